@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -13,6 +14,7 @@ import (
 	"warren/agent/plan"
 	"warren/agent/rabbit"
 	"warren/internal/rabbitmq"
+	"warren/internal/wait"
 	"warren/topology"
 )
 
@@ -463,6 +465,36 @@ func TestAReplicaIsLostWhenItsNodeHasServedLongWithoutIt(t *testing.T) {
 	assert.False(t, oneQueue(t, o).Replicas[1].Lost, "its node is down")
 	w.runs[r2], w.vms[r2], w.listens[r2] = "4.3.6", true, true
 	assert.False(t, oneQueue(t, o).Replicas[1].Lost, "its node has just started")
+
+	w.agents[r2] = peer.Status{Node: &peer.Node{Data: true, WithoutQueues: true}}
+	w.now = w.now.Add(lostAfter)
+	assert.False(t, oneQueue(t, o).Replicas[1].Lost, "its node's disk was full, and a restart brings it back")
+}
+
+// slowThird is a cluster whose third node takes that long to say which cluster it is in.
+type slowThird struct {
+	*world
+	takes time.Duration
+}
+
+func (s slowThird) Identity(ctx context.Context, node string) (rabbit.Identity, error) {
+	if node == r3 && wait.Sleep(ctx, s.takes) != nil {
+		return rabbit.Identity{}, ctx.Err()
+	}
+	return s.world.Identity(ctx, node)
+}
+
+func TestALookWaitsForABusyNodeAndNotForAFrozenOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := three()
+		o := New(slowThird{w, 4 * frozenAfter}, w, []plan.NodeName{r1, r2, r3})
+		began := time.Now()
+		assert.Equal(t, plan.StateUnknown, stateOf3(o.Glance(t.Context())))
+		assert.Equal(t, frozenAfter, time.Since(began))
+
+		w.agents[r3] = peer.Status{}
+		assert.Equal(t, plan.Serving, stateOf3(o.Glance(t.Context())), "its agent answers")
+	})
 }
 
 func TestNoReplicaOfALeaderlessQueueIsLost(t *testing.T) {

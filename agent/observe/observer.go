@@ -177,80 +177,6 @@ func nodesOf(views []*nodeView) []plan.Node {
 	return nodes
 }
 
-// nodeView is what is known of one node.
-type nodeView struct {
-	node plan.Node
-	// runs: the node tells which cluster it is in. listens: it accepts AMQP clients. vm: its Erlang virtual
-	// machine runs.
-	runs, listens, vm bool
-	// booting: the node's own agent says that RabbitMQ was started and has not come up since.
-	booting bool
-}
-
-// lookAt looks at some nodes, all at the same time.
-func (o *Observer) lookAt(ctx context.Context, nodes []plan.NodeName) []*nodeView {
-	views := make([]*nodeView, len(nodes))
-	var all sync.WaitGroup
-	for i, name := range nodes {
-		all.Go(func() { views[i] = o.lookAtOne(ctx, name) })
-	}
-	all.Wait()
-	return views
-}
-
-// lookAtOne asks a node and its agent at the same time: one on a host that is off lets everybody wait.
-func (o *Observer) lookAtOne(ctx context.Context, name plan.NodeName) *nodeView {
-	s := &nodeView{node: plan.Node{Name: name}}
-	var status peer.Status
-	var silent error
-	var agent sync.WaitGroup
-	agent.Go(func() { status, silent = o.peers.Status(ctx, name.Host()) })
-	id, vm, err := o.identify(ctx, string(name))
-	agent.Wait()
-	if silent == nil {
-		s.node.Stopping = status.Phase == peer.Stopping
-		if n := status.Node; n != nil {
-			s.node.Data, s.booting = plan.Known(n.Data), n.Booting
-			if !n.Data || n.ClusterID != "" {
-				s.node.ClusterID = plan.Known(n.ClusterID)
-			}
-			if n.Version != "" {
-				s.node.Version = plan.Known(n.Version)
-			}
-		}
-	}
-	if s.vm = vm; err != nil {
-		return s
-	}
-	s.runs = true
-	s.node.ClusterID, s.node.Version, s.node.Data = plan.Known(id.ClusterID), plan.Known(
-		id.Version), plan.Known(true)
-	s.listens = o.rabbit.Listens(ctx, string(name), topology.AMQPPort)
-	s.node.State = plan.Starting // a node's listeners come last
-	if s.listens {
-		s.node.State = plan.Serving
-	}
-	return s
-}
-
-// identify asks a node which cluster it is in. vm tells whether its Erlang virtual machine runs. Where a node
-// answers late or never, that is found out meanwhile.
-func (o *Observer) identify(ctx context.Context, name string) (id rabbit.Identity, vm bool, err error) {
-	const late = time.Second
-	listens := func() bool { return o.rabbit.Listens(ctx, name, topology.DistributionPort) }
-	answer := make(chan bool, 1)
-	probe := time.AfterFunc(late, func() { answer <- listens() })
-	id, err = o.rabbit.Identity(ctx, name)
-	switch begun := !probe.Stop(); {
-	case err == nil:
-		return id, true, nil
-	case begun:
-		return id, <-answer, err
-	default:
-		return id, listens(), err
-	}
-}
-
 // source chooses the node to ask about a cluster: the first that serves and sees most members running, or the
 // one that sees the most. A node that does not listen yet is not asked, because its management API would fail
 // and log an error.
@@ -477,7 +403,7 @@ func (o *Observer) note(s *nodeView) {
 	} else if !known {
 		o.closed[s.node.Name] = o.now()
 	}
-	if s.node.State != plan.Serving {
+	if s.node.State != plan.Serving || s.withoutQueues {
 		delete(o.serving, s.node.Name)
 	} else if _, known := o.serving[s.node.Name]; !known {
 		o.serving[s.node.Name] = o.now()

@@ -82,6 +82,9 @@ func (s Series) HasKhepri() bool { return s.atLeast(3, 13) }
 // an older series.
 func (s Series) HasMnesia() bool { return !s.atLeast(4, 3) }
 
+// CanMoveToKhepri tells whether the series has both stores, so that a feature flag decides between them.
+func (s Series) CanMoveToKhepri() bool { return s.HasMnesia() && s.HasKhepri() }
+
 // HasRAMNodes tells whether a node of a new cluster can be a RAM node. RAM nodes belong to Mnesia; Khepri
 // refuses them.
 func (s Series) HasRAMNodes() bool { return !s.NewClustersUseKhepri() }

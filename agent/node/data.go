@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"warren/agent/plan"
 	"warren/agent/rabbit"
 	"warren/topology"
 )
@@ -24,6 +25,9 @@ func (d data) folder() string { return filepath.Join(d.home, "mnesia", d.node) }
 // record is the file that says which cluster the data are of, for the time when nobody can be asked.
 func (d data) record() string { return filepath.Join(d.home, "warren-node.json") }
 
+// serial is the file in which RabbitMQ counts its boots.
+func (d data) serial() string { return filepath.Join(d.folder(), "rabbit_serial") }
+
 // exist tells whether the volume holds files of a node. What can't be read counts as such.
 func (d data) exist() bool {
 	entries, err := os.ReadDir(d.folder())
@@ -35,12 +39,24 @@ func (d data) exist() bool {
 // the boot step guid_generator in RabbitMQ's rabbit.erl. That file is not enough: until the next boot, it is
 // missing after a move from Mnesia to Khepri. But then the node has been up.
 func (d data) matter() bool {
-	if !d.exist() {
+	return d.exist() && (!missing(d.serial()) || !missing(d.record()))
+}
+
+// wereReset tells whether the files are what `rabbitmqctl reset` has left of a node that was up. A reset
+// deletes the number of the boots, but so does a move from Mnesia to Khepri. In series that can move, the
+// message stores must be gone too, as they are after a reset with Mnesia.
+func (d data) wereReset() bool {
+	series, wasUp := plan.SeriesOf(d.origin().Version)
+	if !wasUp || !missing(d.serial()) {
 		return false
 	}
-	_, noSerial := os.Stat(filepath.Join(d.folder(), "rabbit_serial"))
-	_, neverUp := os.Stat(d.record())
-	return !errors.Is(noSerial, fs.ErrNotExist) || !errors.Is(neverUp, fs.ErrNotExist)
+	return !series.CanMoveToKhepri() || missing(filepath.Join(d.folder(), "msg_stores"))
+}
+
+// missing tells whether a file is certainly not there.
+func missing(file string) bool {
+	_, err := os.Stat(file)
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // origin is where data come from.
@@ -109,7 +125,7 @@ func (d data) restartFirstBoot() (string, error) {
 // That would be wrong in series where a flag decides whether the data are Mnesia's or Khepri's: the node
 // might found another cluster. Then the file stays, and the node down.
 func (d data) dropEmptyFlags(series topology.Series) (bool, error) {
-	if d.matter() && series.HasMnesia() && series.HasKhepri() {
+	if d.matter() && series.CanMoveToKhepri() {
 		return false, nil
 	}
 	file := d.folder() + flagsSuffix

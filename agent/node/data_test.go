@@ -105,6 +105,29 @@ func TestAFirstBootThatFailedStartsFromNothing(t *testing.T) {
 	assert.True(t, d.matter())
 }
 
+func TestWhatAResetHasLeftIsRecognised(t *testing.T) {
+	for name, test := range map[string]struct {
+		version string
+		files   []string
+		reset   bool
+	}{
+		"a first boot":         {"", nil, false},
+		"a member":             {"4.3.6", []string{"rabbit_serial", "msg_stores"}, false},
+		"reset with Khepri":    {"4.3.6", []string{"msg_stores"}, true},
+		"reset with Mnesia":    {"3.10.8", nil, true},
+		"reset, and can move":  {"4.0.5", nil, true},
+		"just moved to Khepri": {"4.2.9", []string{"msg_stores"}, false},
+	} {
+		d := emptyVolume(t)
+		fill(t, d)
+		for _, file := range test.files {
+			require.NoError(t, os.WriteFile(filepath.Join(d.folder(), file), nil, 0o600))
+		}
+		require.NoError(t, d.note(rabbit.Identity{Version: test.version}))
+		assert.Equal(t, test.reset, d.wereReset(), name)
+	}
+}
+
 func TestOnlyAnEmptyFileOfFlagsIsDropped(t *testing.T) {
 	d := emptyVolume(t)
 	fill(t, d)

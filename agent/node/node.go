@@ -109,6 +109,13 @@ var errEnded = errors.New("RabbitMQ ended by itself")
 // Run runs the node until stop is closed, and then stops it. An error means that RabbitMQ did not come up, or
 // ended by itself. The engine starts the container again then, unless it was told to stop it.
 func (a *Agent) Run(ctx context.Context, cookie string, stop <-chan struct{}) error {
+	// What a reset has left is no data. With them, RabbitMQ might found a second cluster, or vote with empty
+	// replicas.
+	if a.data.wereReset() {
+		if err := a.setDataAside("this node was reset"); err != nil {
+			return err
+		}
+	}
 	go a.children.Reap()
 	go a.listen(ctx)
 	go a.askQuietNode(ctx)
@@ -290,9 +297,13 @@ func (a *Agent) Stop(ctx context.Context) error {
 
 // SetDataAside moves the node's data to another place on its volume.
 func (a *Agent) SetDataAside(context.Context) error {
+	return a.setDataAside("the cluster has removed this node")
+}
+
+func (a *Agent) setDataAside(why string) error {
 	aside, err := a.data.setAside(time.Now())
 	if err == nil {
-		a.log.Info("the cluster has removed this node: its old data were moved and may be deleted", "to", aside)
+		a.log.Info(why+": its old data were moved and may be deleted", "to", aside)
 	}
 	return err
 }

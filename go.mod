@@ -26,7 +26,15 @@ require (
 
 require (
 	github.com/anishathalye/porcupine v1.3.1
+	github.com/florianl/go-nfqueue/v2 v2.0.3
 	github.com/hanwen/go-fuse/v2 v2.12.1
+)
+
+require (
+	github.com/google/go-cmp v0.7.0 // indirect
+	github.com/josharian/native v1.1.0 // indirect
+	github.com/mdlayher/netlink v1.7.2 // indirect
+	github.com/mdlayher/socket v0.4.1 // indirect
 )
 
 require (

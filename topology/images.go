@@ -5,7 +5,7 @@ import "strings"
 // ImagePrefix begins the references of the images that images/build makes. No registry has them.
 const ImagePrefix = "warren/"
 
-// BuildHint tells how to make one of these images: "run `images/build nettools:1`".
+// BuildHint tells how to make one of these images: "run `images/build nettools:2`".
 func BuildHint(image string) string {
 	return "run `images/build " + strings.TrimPrefix(image, ImagePrefix) + "`"
 }
@@ -22,7 +22,7 @@ const (
 	// KeepalivedImage has what gives a virtual address to one of several hosts.
 	KeepalivedImage = ImagePrefix + "keepalived:2.3"
 	// NetworkToolsImage has what changes the network between containers, with which faults are injected.
-	NetworkToolsImage = ImagePrefix + "nettools:1"
+	NetworkToolsImage = ImagePrefix + "nettools:2"
 	// DiskToolsImage has the simulated disk, with which storage faults are injected.
 	DiskToolsImage = ImagePrefix + "disktools:1"
 	// ClockToolsImage has what gives a node another clock.

@@ -6,6 +6,6 @@ RUN apt-get update -q \
  && apt-get install -q -y --no-install-recommends iptables iproute2 iputils-ping \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin /var/log/*.log /var/log/apt
 
-COPY netdelay /usr/local/bin/
+COPY netfault /usr/local/bin/
 
 CMD ["sleep", "infinity"]

@@ -103,6 +103,7 @@ var Table = map[string]Expectation{
 		"NothingConfirmed"}},
 	"leader-out-of-memory": {May: []string{"NodeDown", "MemoryAlarm"}},
 	"packets-reordered":    {May: []string{"NodesSeparated"}},
+	"packets-corrupted":    {May: []string{"NodesSeparated"}},
 	"bandwidth-limited":    {May: []string{"NodesSeparated", "ServerDown", "NothingConfirmed"}},
 
 	"load-balancer-paused":    must("LoadBalancerDown", soon),

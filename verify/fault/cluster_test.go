@@ -37,7 +37,8 @@ func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 	quiet := []string{"slow-network", "packet-loss", "flapping-link", "rolling-restart",
 		"cut-from-load-balancer", "leader-blinks", "everyone-blinks", "leader-starved",
 		"everyone-starved", "packets-duplicated", "raft-chaos", "clock-jumped", "clock-drifting",
-		"packets-reordered", "bandwidth-limited", "load-balancer-starved", "load-balancer-reloading"}
+		"packets-reordered", "packets-corrupted", "bandwidth-limited", "load-balancer-starved",
+		"load-balancer-reloading"}
 	for _, f := range fault.Usual() {
 		t.Run(f.Name, func(t *testing.T) {
 			if err := f.Available(c); err != nil {

@@ -121,6 +121,14 @@ func overloadFaults() []Fault {
 			Inject:      network.ReorderPackets,
 		},
 		{
+			Name:        "packets-corrupted",
+			Description: "One in twenty packets between any two nodes arrives with a flipped bit.",
+			Hold:        10 * time.Second,
+			Expect:      expectWithin(15*time.Second, 20*time.Second),
+			Available:   needsTools(2),
+			Inject:      network.CorruptPackets,
+		},
+		{
 			Name:        "bandwidth-limited",
 			Description: "Only 256 KiB a second get through between any two nodes.",
 			Hold:        20 * time.Second,

@@ -99,7 +99,7 @@ esac`
 // TestPacketFiltersAreFoundAndCleared changes tables that are none of the kernel's.
 func TestPacketFiltersAreFoundAndCleared(t *testing.T) {
 	folder := t.TempDir()
-	for name, program := range map[string]string{"iptables": fakeIptables, "netdelay": "#!/bin/bash"} {
+	for name, program := range map[string]string{"iptables": fakeIptables, "netfault": "#!/bin/bash"} {
 		require.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(program), 0o700))
 	}
 	t.Setenv("PATH", folder+":"+os.Getenv("PATH"))

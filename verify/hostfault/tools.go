@@ -147,11 +147,11 @@ for address; do
 	iptables -w -t mangle -I POSTROUTING -d "$address" -m comment --comment "$mark" -j DROP
 done`
 
-// slowScript holds all packets to addresses for a while. Without netdelay they pass at once.
+// slowScript holds all packets to addresses for a while. Without netfault they pass at once.
 const slowScript = `
 mark=$1 queue=$2 delay=$3; shift 3
 for address; do
 	iptables -w -t mangle -I POSTROUTING -d "$address" -m comment --comment "$mark" \
 		-j NFQUEUE --queue-num "$queue" --queue-bypass
 done
-exec netdelay "$queue" "$delay"`
+exec netfault "$queue" delay "$delay"`

@@ -71,17 +71,41 @@ const (
 
 // ReorderPackets has some packets between all nodes overtaken by those after them.
 func ReorderPackets(ctx context.Context, c *cluster.Cluster, _ effect.Target) (effect.Injection, error) {
-	late := func(peer netip.Addr) []string {
-		return []string{fmt.Sprintf("-d %s -m statistic --mode random --probability %.2f -j NFQUEUE "+
-			"--queue-num %d --queue-bypass", peer, reorderPercent/100.0, queueNumber)}
-	}
-	return delay(ctx, c, fmt.Sprintf("let %d %% of the packets between all nodes be overtaken", reorderPercent),
-		late, reorderDelay,
+	what := fmt.Sprintf("let %d %% of the packets between all nodes be overtaken", reorderPercent)
+	return divert(ctx, c, what, queued(reorderPercent), "delay "+reorderDelay.String(),
 		func(ctx context.Context, s *packet.Sidecar, f packet.Filter, peer packet.Endpoint) error {
 			return pinged(ctx, s, peer,
 				`! grep -o "icmp_seq=[0-9]*" <<<"$replies" | cut -d= -f2 | sort -nC`,
 				fmt.Sprintf("between %s and %s no packet is overtaken", f.Node.Name, peer.Name))
 		})
+}
+
+// corruptPercent is how many of the packets between nodes arrive with a flipped bit.
+const corruptPercent = 5
+
+// damageScript fails unless a TCP segment with a wrong checksum arrives within a second.
+const damageScript = `before=$(nstat -asz TcpInCsumErrors)
+sleep 1
+[[ $(nstat -asz TcpInCsumErrors) != "$before" ]]`
+
+// CorruptPackets flips a bit in some packets between all nodes.
+func CorruptPackets(ctx context.Context, c *cluster.Cluster, _ effect.Target) (effect.Injection, error) {
+	what := fmt.Sprintf("flipped a bit in %d %% of the packets between all nodes", corruptPercent)
+	return divert(ctx, c, what, queued(corruptPercent), "corrupt",
+		func(ctx context.Context, s *packet.Sidecar, f packet.Filter, _ packet.Endpoint) error {
+			if _, err := s.Run(ctx, damageScript); err != nil {
+				return fmt.Errorf("no damaged packet arrives at %s: %w", f.Node.Name, err)
+			}
+			return nil
+		})
+}
+
+// queued is the rule that sends some percent of the packets to netfault.
+func queued(percent float64) packet.Rule {
+	return func(peer netip.Addr) []string {
+		return []string{fmt.Sprintf("-d %s -m statistic --mode random --probability %.2f -j NFQUEUE "+
+			"--queue-num %d --queue-bypass", peer, percent/100, queueNumber)}
+	}
 }
 
 // narrow is how many bytes a second get from one node to another.

@@ -315,20 +315,20 @@ func everyNode(ctx context.Context, c *cluster.Cluster, apply packet.Rule) ([]pa
 // linkDelay is what a packet between two nodes takes longer, each way.
 const linkDelay = 100 * time.Millisecond
 
-// queueNumber is where delayed packets are held, one netfilter queue per node.
+// queueNumber is where diverted packets wait, one netfilter queue per node.
 const queueNumber = 42
 
 // SlowDown delays all packets between all nodes.
 //
 // netem would do it for a whole interface, clients included, and not every kernel has it. Here the kernel
-// hands the packets to netdelay, in the sidecar, which hands them back when their time has come. Without it
+// hands the packets to netfault, in the sidecar, which hands them back when their time has come. Without it
 // they pass at once.
 func SlowDown(ctx context.Context, c *cluster.Cluster, _ effect.Target) (effect.Injection, error) {
 	slow := func(peer netip.Addr) []string {
 		return []string{fmt.Sprintf("-d %s -j NFQUEUE --queue-num %d --queue-bypass", peer, queueNumber)}
 	}
 	what := fmt.Sprintf("slowed the network between all nodes down to %s there and back", 2*linkDelay)
-	return delay(ctx, c, what, slow, linkDelay,
+	return divert(ctx, c, what, slow, "delay "+linkDelay.String(),
 		func(ctx context.Context, s *packet.Sidecar, f packet.Filter, peer packet.Endpoint) error {
 			took, err := s.Connect(ctx, peer)
 			if err == nil && took < 2*linkDelay {
@@ -338,10 +338,10 @@ func SlowDown(ctx context.Context, c *cluster.Cluster, _ effect.Target) (effect.
 		})
 }
 
-// delay has netdelay hold the packets between all nodes that a rule picks for so long. It is proved towards
-// each peer of each node.
-func delay(
-	ctx context.Context, c *cluster.Cluster, what string, rule packet.Rule, by time.Duration,
+// divert hands the packets between all nodes that a rule picks to netfault, which treats them as action says.
+// It is proved towards each peer of each node.
+func divert(
+	ctx context.Context, c *cluster.Cluster, what string, rule packet.Rule, action string,
 	proof func(context.Context, *packet.Sidecar, packet.Filter, packet.Endpoint) error,
 ) (effect.Injection, error) {
 	filters, err := everyNode(ctx, c, rule)
@@ -349,9 +349,9 @@ func delay(
 		return nil, err
 	}
 	return Interfere(ctx, c, what, filters, func(ctx context.Context, s *packet.Sidecar, f packet.Filter) error {
-		err := s.Launch(ctx, `exec netdelay "$1" "$2"`, strconv.Itoa(queueNumber), by.String())
+		err := s.Launch(ctx, `exec netfault "$1" `+action, strconv.Itoa(queueNumber))
 		if err != nil {
-			return fmt.Errorf("start netdelay for %s: %w", f.Node.Name, err)
+			return fmt.Errorf("start netfault for %s: %w", f.Node.Name, err)
 		}
 		return effect.Await(ctx, effect.Timeout, func(ctx context.Context) error {
 			return parallel.Each(f.Peers, func(peer packet.Endpoint) error { return proof(ctx, s, f, peer) })

@@ -16,7 +16,8 @@ func newRestore(opts *options) *cobra.Command {
 		Short: "Create what export has written, in an empty cluster",
 		Long: "Create what `warren export` has written, in an empty cluster. If the cluster has queues or users " +
 			"of its own,\nnothing is changed. Use `warren declare FILE` there.\n\nUsers get the stack's passwords. " +
-			"A user that the stack does not know gets a random password, until you set\none.",
+			"A user that the stack does not know gets a random password, until you set\none.\n\n" +
+			"If it was interrupted, run it again.",
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, files []string) error {
 			c, err := opts.open(cmd.Context())
@@ -28,16 +29,16 @@ func newRestore(opts *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if there := state.Foreign(); len(there) > 0 {
-				return fmt.Errorf("the cluster is not empty: it has %s; use `warren declare` to add to it",
-					strings.Join(there, ", "))
-			}
 			desired, err := desiredBy(state, files)
 			if err != nil {
 				return err
 			}
+			if there := state.Foreign(desired); len(there) > 0 {
+				return fmt.Errorf("the cluster is not empty: it has %s; use `warren declare` to add to it",
+					strings.Join(there, ", "))
+			}
 			results, err := state.Apply(cmd.Context(), desired, application.Options{
-				Passwords: application.Fallback(application.Passwords(c.Outputs()), desired),
+				Passwords: state.Fallback(application.Passwords(c.Outputs()), desired),
 			})
 			return errors.Join(opts.printResults(cmd.OutOrStdout(), results), err)
 		},

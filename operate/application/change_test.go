@@ -83,10 +83,12 @@ func TestLimitsThatAreNotWantedAreDeleted(t *testing.T) {
 	assert.Equal(t, []string{"PUT user-limits/u/max-channels", "DELETE user-limits/u/max-connections"}, paths)
 }
 
-func TestFallbackGivesEachUserAPassword(t *testing.T) {
-	app := parse(t, "users: [{name: a}, {name: b}]")
-	all := Fallback(map[string]string{"a": "known"}, app)
+func TestFallbackGivesEachNewUserAPassword(t *testing.T) {
+	app := parse(t, "users: [{name: a}, {name: b}, {name: old}]")
+	s := State{Actual: parse(t, "users: [{name: old}]")}
+	all := s.Fallback(map[string]string{"a": "known"}, app)
 	assert.Equal(t, "known", all["a"])
 	assert.GreaterOrEqual(t, len(all["b"]), 20)
-	assert.NotEqual(t, all["b"], Fallback(nil, app)["b"])
+	assert.NotEqual(t, all["b"], s.Fallback(nil, app)["b"])
+	assert.NotContains(t, all, "old", "its clients would be locked out")
 }

@@ -197,7 +197,7 @@ func TestLargeApplication(t *testing.T) {
 	c := livetest.Open(t)
 	enablePlugins(t, c)
 	before, _ := look(t, c, "")
-	require.Empty(t, before.Foreign(), "the cluster is not empty")
+	require.Empty(t, before.Foreign(&definition.Application{}), "the cluster is not empty")
 	t.Cleanup(func() { emptyAll(c) })
 	file := large()
 
@@ -365,12 +365,13 @@ func exportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 			return err
 		}))
 	empty, _ := look(t, c, "")
-	require.Empty(t, empty.Foreign())
+	require.Empty(t, empty.Foreign(&definition.Application{}))
 	assert.Empty(t, empty.Owned)
 
 	_, err = apply(t, c, string(exported), application.Options{})
 	require.NoError(t, err)
-	again, _ := look(t, c, "")
+	again, restored := look(t, c, string(exported))
+	assert.Empty(t, again.Foreign(restored), "a restore can be run again")
 	text, err := again.Export()
 	require.NoError(t, err)
 	assert.Equal(t, string(exported), string(text))

@@ -129,11 +129,16 @@ func (s *State) Mistakes(export []byte) ([]appfile.Problem, error) {
 // most is how many names are listed before the rest is only counted.
 const most = 5
 
-// Foreign names what the cluster has that an application could have brought. It is empty for a new cluster.
-func (s *State) Foreign() []string {
+// Foreign names what the cluster has that another application than own could have brought: what own lacks, or
+// describes differently. It is empty for a new cluster, and for one in which a part of own was declared.
+func (s *State) Foreign(own *definition.Application) []string {
+	same := map[definition.ID]bool{{Kind: definition.VHost, Name: "/"}: true}
+	for _, id := range definition.Diff(own, s.Actual, s.Owned, nil).Present {
+		same[id] = true
+	}
 	var names []string
 	for _, item := range s.Actual.Portable(Reserved(s.cluster.Outputs()), topology.ManagedTag).Items {
-		if item.Kind != definition.VHost || item.Name != "/" {
+		if !same[item.ID] {
 			names = append(names, item.String())
 		}
 	}
@@ -152,12 +157,14 @@ func Passwords(outputs topology.Outputs) map[string]string {
 	return result
 }
 
-// Fallback returns the passwords, and random ones for the users that have none.
-func Fallback(passwords map[string]string, app *definition.Application) map[string]string {
+// Fallback returns the passwords, and random ones for the new users that have none. A user that exists keeps
+// the password that it has.
+func (s *State) Fallback(passwords map[string]string, app *definition.Application) map[string]string {
 	all := map[string]string{}
 	maps.Copy(all, passwords)
 	for _, user := range app.DrawnUsers() {
-		if all[user] == "" {
+		_, exists := s.Actual.Find(definition.ID{Kind: definition.User, Name: user})
+		if all[user] == "" && !exists {
 			all[user] = rand.Text()
 		}
 	}

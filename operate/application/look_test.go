@@ -41,3 +41,10 @@ func TestExportsTellWhatCannotBeDeclared(t *testing.T) {
 	require.NoError(t, err)
 	assert.Empty(t, mistakes)
 }
+
+func TestWhatARestoreHasCreatedIsNotForeign(t *testing.T) {
+	s := (&broker{}).state(t, parse(t, "{users: [{name: app}], queues: [{name: a}]}"))
+	assert.Empty(t, s.Foreign(parse(t, "{users: [{name: app}], queues: [{name: a}, {name: b}]}")))
+	assert.Equal(t, []string{"queue a in vhost /"}, s.Foreign(parse(t, "users: [{name: app}]")))
+	assert.Len(t, s.Foreign(parse(t, "{users: [{name: app, tags: [management]}], queues: [{name: a}]}")), 1)
+}

@@ -172,7 +172,8 @@ func (m *mover) ask(ctx context.Context) (sight, error) {
 		}
 	}
 	if !seen.to.there && m.move.New != nil {
-		seen.to.Type = cmp.Or(m.move.New.QueueType(), cluster.Classic)
+		vhost, _ := state.Actual.Find(definition.ID{Kind: definition.VHost, Name: m.move.VHost})
+		seen.to.Type = cmp.Or(m.move.New.QueueType(), vhost.Text("default_queue_type"), cluster.Classic)
 		seen.to.Arguments = m.move.New.Object("arguments")
 		seen.to.AutoDelete, _ = m.move.New.Properties["auto_delete"].(bool)
 		seen.to.Durable, _ = m.move.New.Properties["durable"].(bool)

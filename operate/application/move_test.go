@@ -186,3 +186,12 @@ func TestWhatCannotChangeShowsTheWay(t *testing.T) {
 	assert.Contains(t, refusal("stream"), "declare a stream with another name")
 	assert.NotContains(t, refusal("stream"), "move-queue")
 }
+
+func TestANewQueueWithoutATypeHasThatOfItsVirtualHost(t *testing.T) {
+	m := moverOn(t, movingBroker())
+	m.run.state.Actual = parse(t, "vhosts: [{name: /, default_queue_type: quorum}]")
+	delete(m.move.New.Object("arguments"), topology.QueueTypeArgument)
+	seen, err := m.look(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, cluster.Quorum, seen.to.Type)
+}

@@ -150,10 +150,8 @@ func (v *verification) run(ctx context.Context, out io.Writer) error {
 		return errors.New("--shrink needs --overlap: it looks for the fewest faults of such a plan that still fail")
 	case v.list:
 		return v.printFaults(out, faults)
-	case len(v.urls) > 0:
+	case v.byAddresses():
 		return v.verifyElsewhere(ctx, out, workload)
-	case v.inject != "":
-		return errNoURL
 	}
 
 	defer interrupt.Explain(ctx, os.Stderr)()

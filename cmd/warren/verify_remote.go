@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"os"
@@ -12,33 +13,45 @@ import (
 	"golang.org/x/term"
 
 	"warren/cmd/warren/internal/interrupt"
+	"warren/operate/stack"
 	"warren/verify/remote"
 	"warren/verify/scenario"
 	"warren/verify/traffic"
 )
 
-// elsewhere is a cluster that Warren has not made, and how it is broken.
+// elsewhere is a cluster of which only the addresses are used, and how it is broken.
 type elsewhere struct {
 	urls         []string
 	inject, heal string
+	noFaults     bool
 }
+
+// byAddresses tells whether the flags ask for that.
+func (e *elsewhere) byAddresses() bool { return len(e.urls) > 0 || e.inject != "" || e.noFaults }
 
 func (e *elsewhere) remoteFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringArrayVar(&e.urls, "url", nil, "instead of a stack, verify the cluster that has an AMQP `URL`; "+
-		"may be given many times, one for each node")
-	flags.StringVar(&e.inject, "inject", "", "with --url, break the cluster by the shell command `CMD`; "+
-		"without it, only traffic is judged")
+		"may be given many times, one for each node. --outputs keeps passwords off the command line")
+	flags.BoolVar(&e.noFaults, "no-faults", false, "break nothing, and judge only the traffic")
+	flags.StringVar(&e.inject, "inject", "", "break the cluster by the shell command `CMD`, and in no other way")
 	flags.StringVar(&e.heal, "heal", "", "the shell command `CMD` that undoes --inject")
 	cmd.MarkFlagsRequiredTogether("inject", "heal")
 	for _, other := range []string{"fault", "storage", "random", "overlap", "alerts"} {
 		cmd.MarkFlagsMutuallyExclusive("url", other)
+		cmd.MarkFlagsMutuallyExclusive("no-faults", "inject", other)
 	}
 }
 
 // verifyElsewhere plays the one scenario that can be played on a cluster that Warren has not made.
 func (v *verification) verifyElsewhere(ctx context.Context, out io.Writer, workload traffic.Workload) error {
 	c := remote.Cluster{URIs: v.urls, Rate: v.rate, Size: v.size, Workload: workload}
+	if len(c.URIs) == 0 {
+		var err error
+		if c.URIs, c.TLS, err = v.addresses(ctx); err != nil {
+			return err
+		}
+	}
 	if err := c.Validate(); err != nil {
 		return err
 	}
@@ -56,5 +69,17 @@ func (v *verification) verifyElsewhere(ctx context.Context, out io.Writer, workl
 	return v.finish(ctx, out, run, err)
 }
 
-// errNoURL says that a command is to break a cluster that is not named.
-var errNoURL = errors.New("--inject and --heal need --url. To inject faults into a stack, use --fault")
+// addresses are those of the nodes in the outputs, which somebody may have written by hand.
+func (o *options) addresses(ctx context.Context) ([]string, *tls.Config, error) {
+	outputs, err := o.read(ctx)
+	if err == nil {
+		outputs = outputs.AsAdministrator()
+	} else if !errors.Is(err, stack.ErrOnlyURLs) {
+		return nil, nil, err
+	}
+	if len(outputs.AMQPURLs) == 0 {
+		return nil, nil, errors.New("the outputs have no amqpUrls: add one URL for each node")
+	}
+	config, err := outputs.TLSConfig()
+	return outputs.AMQPURLs, config, err
+}

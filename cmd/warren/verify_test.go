@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"net/http"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -62,7 +63,7 @@ func TestVerifyRefusesNonsense(t *testing.T) {
 		"--random -1: must be at least 0":  {"--random", "-1"},
 		"none of the others can be":        {"--overlap", "1", "--fault", "leader-killed"},
 		"--shrink needs --overlap":         {"--random", "20", "--shrink"},
-		"need --url":                       {"--inject", "true", "--heal", "true"},
+		"[inject no-faults] were all set":  {"--no-faults", "--inject", "true", "--heal", "true"},
 		"missing [heal]":                   {"--url", "amqp://a/", "--inject", "true"},
 		"URL 1 is no AMQP URI":             {"--url", "localhost"},
 	} {
@@ -195,4 +196,15 @@ func TestJudgeJudgesSavedHistories(t *testing.T) {
 
 	_, err = execute(t, "judge", "/does/not/exist")
 	assert.ErrorContains(t, err, "load history")
+}
+
+func TestVerifyTakesAddressesFromAFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "cluster.json")
+	require.NoError(t, os.WriteFile(file, []byte(`{"amqpUrls": ["amqp://a:secret@host/shop"]}`), 0o600))
+	_, err := execute(t, "verify", "--outputs", file, "--no-faults")
+	require.ErrorContains(t, err, `URL 1 (host) names the virtual host "shop"`)
+	assert.NotContains(t, err.Error(), "secret")
+
+	_, err = execute(t, "verify", "--outputs", file)
+	assert.ErrorContains(t, err, "--no-faults or --inject")
 }

@@ -23,6 +23,10 @@ var (
 	ErrNoStack = errors.New("no such stack")
 	// ErrNotUp says that the stack exists and has no outputs: it was never brought up, or was destroyed.
 	ErrNotUp = errors.New("stack is not up")
+	// ErrOnlyURLs says that outputs tell how AMQP clients reach a cluster, and nothing of its nodes. They are
+	// returned with the error.
+	ErrOnlyURLs = errors.New("it has amqpUrls and no nodes: only `warren verify` with --no-faults or " +
+		"--inject works with that")
 	// ErrNoPulumi says that there is no Pulumi CLI, neither on PATH nor in the project's own toolchain.
 	ErrNoPulumi = errors.New("no pulumi command")
 )
@@ -72,6 +76,9 @@ func Read(r io.Reader) (topology.Outputs, error) {
 	if err := json.NewDecoder(r).Decode(&outputs); err != nil {
 		return outputs, fmt.Errorf("decode stack outputs: %w", err)
 	}
+	if len(outputs.Nodes) == 0 && len(outputs.AMQPURLs) > 0 {
+		return outputs, ErrOnlyURLs
+	}
 	if len(outputs.Nodes) == 0 {
 		return outputs, fmt.Errorf("%w: it has no nodes among its outputs", ErrNotUp)
 	}
@@ -90,7 +97,7 @@ func ReadFile(path string) (topology.Outputs, error) {
 	defer file.Close()
 	outputs, err := Read(file)
 	if err != nil {
-		return topology.Outputs{}, fmt.Errorf("%s: %w", path, err)
+		return outputs, fmt.Errorf("%s: %w", path, err)
 	}
 	return outputs, nil
 }

@@ -140,7 +140,7 @@ func TestFaultsOfDisksNeedTheirImage(t *testing.T) {
 	for _, alerts := range []bool{false, true} {
 		v := verification{storage: true, alerts: alerts, overlap: -1}
 		_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
-		assert.ErrorContains(t, err, "disk-full: there is no image warren/disktools:1", "alerts: %t", alerts)
+		assert.ErrorContains(t, err, "disk-full: there is no image warren/disktools:2", "alerts: %t", alerts)
 	}
 }
 

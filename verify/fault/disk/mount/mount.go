@@ -130,6 +130,10 @@ func inside(namespace string, do func() error) error {
 	return <-result
 }
 
+// The main thread is kept for the main goroutine, so that it never enters another namespace. Go does not end
+// that thread, and its namespaces count as those of the process: `docker exec` would run on the machine.
+func init() { runtime.LockOSThread() }
+
 // EngineNamespace is the mount namespace in which the engine makes containers, seen from one of them that
 // shares the machine's process IDs: that of the nearest ancestor that has another one than this process.
 func EngineNamespace() (string, error) {

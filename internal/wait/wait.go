@@ -70,21 +70,22 @@ func Within(
 // connection, and how long something has lasted.
 var noProgress = regexp.MustCompile(`:\d+->|\b(\d+h)?(\d+m)?\d+(\.\d+)?(ms|s)\b`)
 
-// Progress is Until without a fixed limit. It goes on as long as check's error changes, and gives up when the
-// error has been the same for stall. So it suits slow machines as well as fast ones.
+// Progress is Until without a fixed limit. It goes on as long as check has new errors, and gives up when
+// there was none for stall. So it suits slow machines as well as fast ones. An error that comes back is no
+// progress: on a busy machine, some look times out again and again.
 func Progress(
 	ctx context.Context, stall, interval time.Duration, what string, check func(context.Context) error,
 ) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var last string
+	seen := map[string]bool{}
 	giveUp := time.AfterFunc(stall, func() { cancel(stalled(stall)) })
 	defer giveUp.Stop()
 	return Until(ctx, interval, what, func(ctx context.Context) error {
 		err := check(ctx)
 		if err != nil && ctx.Err() == nil {
-			if missing := noProgress.ReplaceAllString(err.Error(), ""); missing != last {
-				last = missing
+			if missing := noProgress.ReplaceAllString(err.Error(), ""); !seen[missing] {
+				seen[missing] = true
 				giveUp.Reset(stall)
 			}
 		}

@@ -169,6 +169,20 @@ func TestProgressIsNotWhatAlwaysDiffers(t *testing.T) {
 	})
 }
 
+func TestProgressIsNotGoingInCircles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start, calls := time.Now(), 0
+		err := wait.Progress(t.Context(), 10*time.Second, time.Second, "it", func(context.Context) error {
+			if calls++; calls > 100 {
+				return nil
+			}
+			return fmt.Errorf("rabbit%d does not answer", calls%3)
+		})
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		assert.Equal(t, 12*time.Second, time.Since(start))
+	})
+}
+
 func TestAtMostEndsWhatTakesTooLong(t *testing.T) {
 	err := wait.AtMost(t.Context(), time.Millisecond, func(ctx context.Context) error {
 		<-ctx.Done()

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"warren/topology/meaning"
 )
 
 // State says what a node can do for clients.
@@ -86,7 +88,7 @@ func Judge(s Seen) Verdict {
 	case s.Silence > s.Pulse.Patience() && s.Mute:
 		return Verdict{Fails, fmt.Sprintf("it has not answered for %s", s.Silence.Round(time.Second))}
 	case s.WithoutQueues():
-		return Verdict{Fails, "it runs without its queues: " +
+		return Verdict{Fails, "it " + meaning.RunsWithoutQueues + ": " +
 			strings.Join(slices.Sorted(slices.Values(s.Pulse.Lost)), " and ") +
 			" stopped, and only a restart of the node brings them back"}
 	case s.Minority >= minorityLasts:

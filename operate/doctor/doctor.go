@@ -88,7 +88,7 @@ func (c *consultation) explained(found map[health.Kind]bool, problem health.Prob
 		return slices.ContainsFunc(kinds, func(k health.Kind) bool { return found[k] })
 	}
 	nodeGone := has(health.NodeMissing, health.NodeDown, health.NodePaused, health.NodeBooting,
-		health.AppStopped,
+		health.AppStopped, health.NodeWithoutQueues,
 		health.NodeDrained, health.CookieMismatch, health.Partition, health.MembershipDiffers)
 	switch problem.Kind {
 	case health.ReplicaOffline, health.QueueNoLeader, health.QueueDown, health.ServerWronglyUp:

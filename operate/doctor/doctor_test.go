@@ -151,6 +151,10 @@ func diagnosisTests() []diagnosisTest {
 				gone(e, "running", true)
 				e.Status.Nodes[1].AMQP, e.Status.Nodes[1].Refuses = true, true
 			}},
+		{"node-without-queues", "rabbit2", "docker restart warren-test-rabbit2", func(e *Examination) {
+			gone(e, "running", true)
+			e.Status.Nodes[1].AMQP, e.Status.Nodes[1].Refuses, e.Status.Nodes[1].WithoutQueues = true, true, true
+		}},
 		{"management-silent", "rabbit2", "rabbitmq-diagnostics check_running", func(e *Examination) {
 			gone(e, "running", true)
 			e.Status.Nodes[1].AMQP = true

@@ -14,6 +14,7 @@ var explanations = map[health.Kind]explain{
 	health.NodePaused:        nodePaused,
 	health.NodeBooting:       nodeBooting,
 	health.AppStopped:        appStopped,
+	health.NodeWithoutQueues: nodeWithoutQueues,
 	health.ManagementSilent:  managementSilent,
 	health.ManagementRefuses: managementRefuses,
 	health.AMQPSilent:        amqpSilent,

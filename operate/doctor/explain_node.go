@@ -46,6 +46,13 @@ func appStopped(c *consultation, p health.Problem) (string, []string) {
 		[]string{logs(n.Container), "# if it does not start by itself:", shell("docker", "restart", n.Container)}
 }
 
+func nodeWithoutQueues(c *consultation, p health.Problem) (string, []string) {
+	n := c.nodeOf(p)
+	return "The node's replicas have stopped, usually because its disk was full or had errors. Their data are " +
+			"still on the disk. The node confirms nothing, and may refuse every user, until it is restarted.",
+		[]string{logs(n.Container), "# when the disk works and has space:", shell("docker", "restart", n.Container)}
+}
+
 func managementSilent(c *consultation, p health.Problem) (string, []string) {
 	return "The node serves AMQP clients, but its management API does not answer in time. Either it still " +
 			"waits for another node that is gone, or it is overloaded.",

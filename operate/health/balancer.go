@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"warren/operate/cluster"
+	"warren/topology/meaning"
 )
 
 // ofServer adds what is wrong between a load balancer and a node.
@@ -38,8 +40,8 @@ func (s Status) checkLoadBalancer(problems *problemList, balancer LoadBalancerSt
 				continue
 			}
 			server := balancer.Servers[i]
-			if node.AMQP && !s.inMajority(node) {
-				continue // it may be kept from clients for that; the partition is a problem of its own
+			if node.WithoutQueues || node.AMQP && !s.inMajority(node) {
+				continue // it may be kept from clients for that, which is a problem of its own
 			}
 			switch {
 			case node.AMQP && !server.Up():
@@ -52,6 +54,16 @@ func (s Status) checkLoadBalancer(problems *problemList, balancer LoadBalancerSt
 			}
 		}
 	}
+}
+
+// withoutQueues tells whether a node's agent has told a load balancer that the node runs without its queues.
+func (s Status) withoutQueues(node NodeStatus) bool {
+	told := func(server cluster.Server) bool {
+		return server.Name == node.Name && strings.Contains(server.Why(), meaning.RunsWithoutQueues)
+	}
+	return node.AMQP && slices.ContainsFunc(s.LoadBalancers, func(balancer LoadBalancerStatus) bool {
+		return slices.ContainsFunc(balancer.Servers, told)
+	})
 }
 
 // inMajority tells whether a node is known to see more than half of the nodes running.

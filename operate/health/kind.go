@@ -10,6 +10,8 @@ const (
 	NodePaused  Kind = "node-paused"  // node: its container is frozen
 	NodeBooting Kind = "node-not-up"  // node: container runs, no Erlang node yet
 	AppStopped  Kind = "app-stopped"  // node: the Erlang node runs without RabbitMQ
+	// node: RabbitMQ runs, and its replicas have ended, as after errors of its disk
+	NodeWithoutQueues Kind = "node-without-queues"
 	// node: RabbitMQ runs, its management API gives no answer
 	ManagementSilent Kind = "management-silent"
 	// node: its management API refuses the stack's credentials
@@ -64,6 +66,7 @@ func Kinds() []Kind {
 		QueueNoLeader, ReplicaOffline, ReplicaNotVoting, ReplicaBehind, TooFewReplicas, QueueDown, NotReplicated,
 		LeadersNotSpread, LoadBalancerDown, ServerDown, ServerWronglyUp, ServerMissing, ConnectionsNotSpread,
 		CertificateRefused, CertificateEnds, HelperMissing, HelperDown, HelperUnhealthy, OutputsIncomplete,
+		NodeWithoutQueues,
 	}
 }
 

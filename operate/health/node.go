@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"warren/operate/cluster"
+	"warren/topology/meaning"
 )
 
 // Describe says in a word or two how a node is, and whether it serves clients as it should.
@@ -12,6 +13,8 @@ func (n NodeStatus) Describe() (state string, serves bool) {
 	switch {
 	case n.State != stateRunning:
 		return n.State, false
+	case n.WithoutQueues:
+		return "without queues", false
 	case n.Drained:
 		return "drained", false
 	case n.MemoryAlarm:
@@ -45,6 +48,9 @@ func (s Status) checkNode(problems *problemList, node NodeStatus) {
 		return
 	case node.State != stateRunning:
 		fail(NodeDown, "container %s is %s", node.Container, node.State)
+		return
+	case node.WithoutQueues: // it refuses every user, too
+		fail(NodeWithoutQueues, meaning.RunsWithoutQueues)
 		return
 	case node.Refuses:
 		fail(ManagementRefuses, "the management API refuses user %q with the password of the stack's "+

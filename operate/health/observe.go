@@ -61,6 +61,7 @@ func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) {
 		status.Nodes[i].Drained = slices.ContainsFunc(status.Nodes, func(peer NodeStatus) bool {
 			return slices.Contains(peer.drainedPeers, status.Nodes[i].NodeName)
 		})
+		status.Nodes[i].WithoutQueues = status.withoutQueues(status.Nodes[i])
 	}
 	// Queues and connections are the same whichever node is asked, as long as the nodes see each other. Ask
 	// the one that sees most of them.

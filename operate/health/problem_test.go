@@ -105,6 +105,14 @@ func problemTests() []problemTest {
 		}},
 		{ManagementRefuses, node, Failure, `refuses user "admin"`,
 			func(s *Status) { unanswered(&s.Nodes[1], "running", true, true); s.Nodes[1].Refuses = true }},
+		{NodeWithoutQueues, node, Failure, "runs without its queues", func(s *Status) {
+			unanswered(&s.Nodes[1], "running", true, true)
+			told := Status{LoadBalancers: []LoadBalancerStatus{{Servers: []cluster.Server{{
+				Name: s.Nodes[1].Name, Status: "DOWN (agent)",
+				Agent: "via agent : down (it runs without its queues: coordination and quorum_queues stopped",
+			}}}}}
+			s.Nodes[1].Refuses, s.Nodes[1].WithoutQueues = true, told.withoutQueues(s.Nodes[1])
+		}},
 		{AMQPSilent, node, Failure, "does not listen", func(s *Status) { s.Nodes[1].AMQP = false }},
 		{NodeDrained, node, Failure, "maintenance", func(s *Status) { s.Nodes[1].Drained = true }},
 		{NodeDrained, node, Failure, "maintenance", func(s *Status) {

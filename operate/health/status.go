@@ -48,6 +48,8 @@ type NodeStatus struct {
 	AMQP bool `json:"amqp"`
 	// Error says why the node's management API gave no answer; the fields below are then not known.
 	Error string `json:"error,omitempty"`
+	// WithoutQueues tells that RabbitMQ runs, and that the node's agent has seen its replicas end.
+	WithoutQueues bool `json:"withoutQueues,omitempty"`
 	// Refuses tells that it answered, and refuses the credentials of the stack's outputs.
 	Refuses bool `json:"refuses,omitempty"`
 

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,20 +34,25 @@ func WaitHealthy(ctx context.Context, c *cluster.Cluster) error {
 	return wait.Until(ctx, observeEvery, healthyCluster, checkHealth(c))
 }
 
-// WaitRecovered is WaitHealthy for machines of any speed. It gives up when the problems have been the same
-// for stall.
-func WaitRecovered(ctx context.Context, c *cluster.Cluster, stall time.Duration) error {
-	return wait.Progress(ctx, stall, observeEvery, healthyCluster, checkHealth(c))
+// WaitRecovered is WaitHealthy for machines of any speed. It gives up when it has seen nothing new for stall,
+// and at once at a problem of a hopeless kind.
+func WaitRecovered(ctx context.Context, c *cluster.Cluster, stall time.Duration, hopeless ...Kind) error {
+	return wait.Progress(ctx, stall, observeEvery, healthyCluster, checkHealth(c, hopeless...))
 }
 
 const healthyCluster = "a healthy cluster"
 
 // checkHealth returns a check that fails with what is wrong.
-func checkHealth(c *cluster.Cluster) func(context.Context) error {
+func checkHealth(c *cluster.Cluster, hopeless ...Kind) func(context.Context) error {
 	return func(ctx context.Context) error {
 		status, err := Observe(ctx, c)
-		if err == nil && !status.Serves() {
-			err = &UnhealthyError{withoutHelpers(status.Problems())}
+		if err != nil || status.Serves() {
+			return err
+		}
+		problems := withoutHelpers(status.Problems())
+		err = &UnhealthyError{problems}
+		if slices.ContainsFunc(problems, func(p Problem) bool { return slices.Contains(hopeless, p.Kind) }) {
+			return wait.Abort(err)
 		}
 		return err
 	}

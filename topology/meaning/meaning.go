@@ -2,6 +2,10 @@
 // the same words.
 package meaning
 
+// RunsWithoutQueues is what a node's agent tells the load balancers when the node's Raft systems have ended.
+// The doctor finds it in their statistics.
+const RunsWithoutQueues = "runs without its queues"
+
 // Of nodes.
 const (
 	NodeDown = "The node does not run. The others serve as long as they are a majority. Until it is back, the " +

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"warren/operate/cluster"
+	"warren/operate/health"
 	"warren/topology"
 	"warren/verify/fault/disk/command"
 	"warren/verify/fault/effect"
@@ -60,7 +61,7 @@ func healDisks(
 	if err := effect.StartAll(ctx, c, effect.Containers(nodes)); err != nil {
 		return err
 	}
-	failure := recovered(ctx, c)
+	failure := health.WaitRecovered(ctx, c, effect.BootTimeout, health.NodeWithoutQueues)
 	if failure == nil || ctx.Err() != nil {
 		return failure
 	}

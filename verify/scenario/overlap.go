@@ -173,7 +173,6 @@ func (o *overlap) entry(ctx context.Context, entry schedule.Entry) (err error) {
 			}
 		}()
 	}
-	late := time.Since(o.began.Add(entry.From))
 	inject, cancel := context.WithTimeout(ctx, o.Limits.Inject)
 	defer cancel()
 	window := o.recorder.FaultBegins(name)
@@ -192,7 +191,8 @@ func (o *overlap) entry(ctx context.Context, entry schedule.Entry) (err error) {
 	o.effective++
 	o.mu.Unlock()
 
-	_ = wait.Sleep(ctx, time.Until(o.began.Add(entry.To+late))) // an interrupt heals
+	// It stays for as long as planned, however long it took to inject.
+	_ = wait.Sleep(ctx, entry.To-entry.From) // an interrupt heals
 	window.Healing()
 	heal, cancelHeal := context.WithTimeout(context.WithoutCancel(ctx), o.Limits.Heal)
 	defer cancelHeal()

@@ -62,6 +62,19 @@ func TestFaultsOverlap(t *testing.T) {
 	})
 }
 
+func TestAFaultThatIsSlowToInjectStaysAsLongAsPlanned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := func() (fault.Injection, error) {
+			<-time.After(100 * time.Millisecond)
+			return &fakeInjection{}, nil
+		}
+		_, h := quick(&fakeRig{}).Play(t.Context(), planned(map[string]func() (fault.Injection, error){
+			"first": slow, "second": injecting(&fakeInjection{})}))
+		require.Len(t, h.Faults, 2)
+		assert.Equal(t, 60*time.Millisecond, h.Faults[0].Healing-h.Faults[0].Injected)
+	})
+}
+
 func TestWhatHealingFindsIsTold(t *testing.T) {
 	ended := &effect.Injected{What: "cut rabbit1 off", After: "it ended before it was healed",
 		Undo: func(context.Context) error { return nil }}

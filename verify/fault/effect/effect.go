@@ -61,8 +61,9 @@ func (i *Injected) Heal(ctx context.Context) error {
 
 // Bounds on injecting and healing. They are for a cluster that is slow, not for one that hangs.
 const (
-	// Timeout is how long a fault may take to be seen.
-	Timeout = 30 * time.Second
+	// Timeout is how long a fault may take to be seen. One look may start a command-line tool of RabbitMQ,
+	// which took 48 s on an overloaded machine.
+	Timeout = 2 * time.Minute
 	// StopGrace is how long a node may take to drain and stop by itself, as long as its container gives it.
 	StopGrace = 3 * time.Minute
 	// BootTimeout is how long a node may take to come back and serve.

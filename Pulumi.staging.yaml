@@ -1,4 +1,5 @@
-# Five nodes, which keep serving while two of them are down. Clients must use TLS. There is a Prometheus.
+# Five nodes. A queue survives the loss of two only if it asks for five replicas. Those of app.yaml have three.
+# Clients must use TLS. There is a Prometheus.
 # The ports are 2,000 above those of dev, plus ports.tlsOffset.
 config:
   warren:image: warren/rabbitmq:4.3

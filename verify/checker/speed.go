@@ -31,12 +31,16 @@ func slower(on history.Speed) float64 {
 
 // Hold is how long a fault stays on a machine of some speed. Where an outage may last longer, clients that
 // never find another node must still be found out before the fault is healed. So must confirms that do not
-// cease.
+// cease. A fault that outlasts all limits anyway is not stretched.
 func (e Expectation) Hold(usual time.Duration, on history.Speed) time.Duration {
 	if !e.Timed() {
 		return usual
 	}
-	return time.Duration(slower(on) * float64(usual))
+	enough := 30 * time.Second // many times the grace of confirms
+	for _, limit := range e.MaxOutage {
+		enough = max(enough, limit*3/2)
+	}
+	return max(usual, time.Duration(slower(on)*float64(min(usual, enough))))
 }
 
 // On is what is expected on a machine of some speed.

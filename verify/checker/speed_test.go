@@ -52,6 +52,8 @@ func TestFaultsStayLongerOnSlowMachines(t *testing.T) {
 	assert.Equal(t, 18*time.Second, e.Hold(6*time.Second, slow))
 	assert.Greater(t, e.Hold(6*time.Second, slow), e.On(slow).MaxOutage[""])
 	assert.Equal(t, 6*time.Second, Expectation{}.Hold(6*time.Second, slow), "it promises nothing about time")
+	assert.Equal(t, 10*time.Minute, e.Hold(10*time.Minute, slow), "that outlasts the limit anyway")
+	assert.Equal(t, 90*time.Second, e.Hold(time.Minute, slow))
 
 	cease := Expectation{NoConfirms: true}
 	assert.Equal(t, 3*time.Second, cease.On(slow).grace())

@@ -43,7 +43,7 @@ func (r Runner) coolDown(s Scenario) time.Duration {
 	owesAlerts := slices.ContainsFunc(s.Steps, func(step Step) bool {
 		return len(alert.Table[step.Fault.Name].Must) > 0
 	})
-	if !r.MustAlert || owesAlerts || s.Plan != nil {
+	if !r.MustAlert || owesAlerts || s.Plan != nil || s.measures {
 		return r.Limits.CoolDown
 	}
 	return max(r.Limits.CoolDown, alert.Late)

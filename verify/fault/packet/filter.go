@@ -14,7 +14,6 @@ import (
 
 	"warren/internal/dockerhost"
 	"warren/internal/parallel"
-	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault/effect"
@@ -79,12 +78,6 @@ while sleep "$3"; do
   [[ -z $2 ]] || ip6tables-restore -w 5 --noflush <<<"$2"
 done
 `
-
-// Bounds on waiting. They are for a cluster that is slow, not for one that hangs.
-const (
-	effectTimeout = 30 * time.Second
-	pollEvery     = 100 * time.Millisecond
-)
 
 // Endpoint is a host that a node talks to.
 type Endpoint struct {
@@ -289,7 +282,7 @@ func (s *Sidecar) Separated(ctx context.Context, from string, peers []Endpoint) 
 // Connected waits until all the endpoints answer.
 func (s *Sidecar) Connected(ctx context.Context, from string, peers []Endpoint) error {
 	return parallel.Each(peers, func(peer Endpoint) error {
-		return wait.Within(ctx, effectTimeout, pollEvery, "a connection", func(ctx context.Context) error {
+		return effect.Await(ctx, effect.Timeout, func(ctx context.Context) error {
 			if _, err := s.Connect(ctx, peer); err != nil {
 				return fmt.Errorf("%s does not reach its peer: %w", from, err)
 			}

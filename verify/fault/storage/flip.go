@@ -53,9 +53,12 @@ func FlipSegment(seed uint64) Damage {
 	}
 }
 
-// FlipSnapshot is FlipJournal for the snapshots that queues take of themselves, once there are some.
+// FlipSnapshot is FlipJournal for the snapshots that queues take of themselves.
 func FlipSnapshot(seed uint64) Damage {
 	return func(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) (string, error) {
+		if err := takeSnapshots(ctx, c, nodes); err != nil {
+			return "", err
+		}
 		err := awaitFiles(ctx, c, nodes, func(files int) bool { return files > 0 },
 			"-path", "*/quorum/*/snapshots/*", "-type", "f", "-size", "+0")
 		if err != nil {

@@ -31,9 +31,6 @@ const (
 	metadataFiles = `.*/coordination/.*\.(wal|segment)`
 )
 
-// effectTimeout is how long the disks of a slow machine may take to show a fault.
-const effectTimeout = time.Minute
-
 // Damage damages the disks of nodes and returns the evidence that it took effect.
 type Damage func(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) (string, error)
 
@@ -100,7 +97,7 @@ func cut(
 func awaitUnsynced(
 	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, files *regexp.Regexp,
 ) error {
-	return effect.Await(ctx, effectTimeout/2, func(ctx context.Context) error {
+	return effect.Await(ctx, effect.Timeout/2, func(ctx context.Context) error {
 		return parallel.Each(nodes, func(node topology.NodeOutput) error {
 			r, err := lyingvolume.Tell(ctx, c, node, command.Command{Do: command.Status})
 			if err == nil && !slices.ContainsFunc(r.Unsynced, files.MatchString) {
@@ -114,9 +111,21 @@ func awaitUnsynced(
 // rollJournals has nodes write what is in their journals into the segments of the queues, and start new
 // journals.
 func rollJournals(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) error {
+	return evaluate(ctx, c, nodes,
+		"#{names := #{wal := Wal}} = ra_system:fetch(quorum_queues), ra_log_wal:force_roll_over(Wal).")
+}
+
+// takeSnapshots has the replicas on nodes take snapshots. Since version 8 of their state machine, in RabbitMQ
+// 4.3, they take none by themselves until many megabytes were consumed.
+func takeSnapshots(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) error {
+	return evaluate(ctx, c, nodes, "[ra:cast_aux_command({Name, node()}, force_checkpoint) || "+
+		"rabbit_fifo:version() >= 8, {Name, _} <- ra_directory:list_registered(quorum_queues)].")
+}
+
+// evaluate runs Erlang code on nodes.
+func evaluate(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, code string) error {
 	return parallel.Each(nodes, func(node topology.NodeOutput) error {
-		_, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval",
-			"#{names := #{wal := Wal}} = ra_system:fetch(quorum_queues), ra_log_wal:force_roll_over(Wal).")
+		_, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval", code)
 		return err
 	})
 }
@@ -126,7 +135,7 @@ func awaitFiles(
 	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, enough func(files int) bool,
 	options ...string) error {
 	return parallel.Each(nodes, func(node topology.NodeOutput) error {
-		return effect.Await(ctx, effectTimeout, func(ctx context.Context) error {
+		return effect.Await(ctx, effect.Timeout, func(ctx context.Context) error {
 			found, err := c.Run(ctx, node.Container, append([]string{"find", topology.DataPath}, options...)...)
 			if err == nil && !enough(len(strings.Fields(found))) {
 				err = fmt.Errorf("%s has %d files with %s", node.Name, len(strings.Fields(found)),
@@ -148,7 +157,7 @@ func killAndLose(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeO
 	err := parallel.Each(nodes, func(node topology.NodeOutput) error {
 		var r command.Report
 		// The kernel closes the files of a process that was killed when it gets to it.
-		err := effect.Await(ctx, effectTimeout, func(ctx context.Context) (err error) {
+		err := effect.Await(ctx, effect.Timeout, func(ctx context.Context) (err error) {
 			r, err = lyingvolume.Tell(ctx, c, node, command.Command{Do: command.Lose})
 			return err
 		})
@@ -184,7 +193,7 @@ func TearWrite(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOut
 	if err := lyingvolume.TellAll(ctx, c, nodes, tear); err != nil {
 		return "", err
 	}
-	err := effect.Await(ctx, effectTimeout, func(ctx context.Context) error {
+	err := effect.Await(ctx, effect.Timeout, func(ctx context.Context) error {
 		return parallel.Each(nodes, func(node topology.NodeOutput) error {
 			r, err := lyingvolume.Tell(ctx, c, node, command.Command{Do: command.Status})
 			if err == nil && r.Power {
@@ -206,7 +215,7 @@ func Impair(cmd command.Command) Damage {
 			return "", err
 		}
 		var hits int64
-		err := effect.Await(ctx, effectTimeout, func(ctx context.Context) error {
+		err := effect.Await(ctx, effect.Timeout, func(ctx context.Context) error {
 			hits = 0
 			for _, node := range nodes {
 				r, err := lyingvolume.Tell(ctx, c, node, command.Command{Do: command.Status})

@@ -55,6 +55,10 @@ var (
 	}
 	// The other nodes do without a slow disk, and a node that has started may not have noticed a flipped bit.
 	badDiskUnnoticed = badDisk.lenient()
+	// The node and its replicas are away for as long as it takes to come back with nothing.
+	dataGone = Expectation{
+		May: []string{"NodeDown", "HelperUnhealthy", "HelperDown", "TooFewReplicas", "ReplicasOffline"},
+	}
 	// The nodes of the host are seen down, from the other hosts. While Prometheus itself is on that host, nobody
 	// tells of it.
 	hostGone     = must("NodeDown", afterRestart, ofHosts...)
@@ -114,9 +118,8 @@ var Table = map[string]Expectation{
 	"clock-jumped":   {May: []string{"NodeDown"}},
 	"clock-drifting": {May: []string{"NodeDown"}},
 
-	// The node is away for as long as it takes to come back with nothing.
-	"node-reset":  {May: []string{"NodeDown", "HelperUnhealthy", "HelperDown"}},
-	"volume-lost": {May: []string{"NodeDown", "HelperUnhealthy", "HelperDown"}},
+	"node-reset":  dataGone,
+	"volume-lost": dataGone,
 
 	"leader-power-lost":    must("NodeDown", afterRestart),
 	"write-torn":           must("NodeDown", afterRestart),

@@ -53,15 +53,19 @@ func (c queues) plus(other queues) queues {
 	}
 }
 
-// count counts what is wrong with all queues. RabbitMQ lists a replica as online while its node runs. So
-// those on the nodes that run without their queues are left out.
-func count(infos []rabbit.QueueInfo, without []string, nodes int) queues {
+// count counts what is wrong with all queues. RabbitMQ lists a replica as online while its node is up. So
+// those on the nodes that run without their queues are left out, and a leader on a node that boots is added.
+func count(infos []rabbit.QueueInfo, states nodeStates, nodes int) queues {
 	var c queues
 	for _, q := range infos {
 		if q.Type == topology.QuorumQueue { // streams need no Raft
 			q.Online = slices.DeleteFunc(slices.Clone(q.Online), func(node string) bool {
-				return slices.Contains(without, node)
+				return slices.Contains(states.withoutQueues, node)
 			})
+			if slices.Contains(states.booting, q.Leader) && !slices.Contains(q.Online, q.Leader) &&
+				2*len(q.Online) > len(q.Members) { // without a majority, it may be the leader of long ago
+				q.Online = append(q.Online, q.Leader)
+			}
 		}
 		c = c.plus(of(q, nodes))
 	}

@@ -132,9 +132,9 @@ func (s sight) isWrong() bool { return s.silent || s.wrong != (queues{}) }
 // lookAtQueues lists the queues, and counts what is wrong with them. If a node sees something wrong, the
 // others are asked too, and the one that sees most counts.
 func (c Cluster) lookAtQueues(ctx context.Context, listTimeout time.Duration) sight {
-	answer, without := c.ask(ctx)
-	best := sight{silent: len(answer)+len(without) < len(c.Nodes)}
-	for _, node := range answer {
+	states := c.ask(ctx)
+	best := sight{silent: len(states.answering)+len(states.withoutQueues) < len(c.Nodes)}
+	for _, node := range states.answering {
 		start := time.Now()
 		listing, cancel := context.WithTimeout(ctx, listTimeout)
 		infos, err := c.RabbitMQ.QueuesOf(listing, node)
@@ -143,7 +143,7 @@ func (c Cluster) lookAtQueues(ctx context.Context, listTimeout time.Duration) si
 			continue
 		}
 		best.took += time.Since(start)
-		if wrong := count(infos, without, len(c.Nodes)); !best.known || wrong.better(best.wrong) {
+		if wrong := count(infos, states, len(c.Nodes)); !best.known || wrong.better(best.wrong) {
 			best.known, best.infos, best.wrong = true, infos, wrong
 		}
 		if best.wrong.withoutLeader+best.wrong.down == 0 {
@@ -153,33 +153,42 @@ func (c Cluster) lookAtQueues(ctx context.Context, listTimeout time.Duration) si
 	return best
 }
 
-// ask finds out which nodes answer, and which run without their queues. It asks all at the same time, because
-// each one that is frozen takes as long as it may.
-func (c Cluster) ask(ctx context.Context) (answer, without []string) {
+// nodeStates names the nodes that are in some states.
+type nodeStates struct{ answering, booting, withoutQueues []string }
+
+// ask finds out how the nodes are. It asks all at the same time, because each one that is frozen takes as
+// long as it may.
+func (c Cluster) ask(ctx context.Context) nodeStates {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	answers, lacks := make([]bool, len(c.Nodes)), make([]bool, len(c.Nodes))
+	answers, told := make([]bool, len(c.Nodes)), make([]peer.Node, len(c.Nodes))
 	var all sync.WaitGroup
 	for i, node := range c.Nodes {
 		all.Go(func() {
-			status, err := c.Agents.Status(ctx, topology.HostOfNode(node))
-			if lacks[i] = err == nil && status.Node != nil && status.Node.WithoutQueues; lacks[i] {
+			if status, err := c.Agents.Status(ctx, topology.HostOfNode(node)); err == nil && status.Node != nil {
+				told[i] = *status.Node
+			}
+			if told[i].WithoutQueues {
 				return // it refuses every user
 			}
-			_, err = c.RabbitMQ.VHosts(ctx, node)
+			_, err := c.RabbitMQ.VHosts(ctx, node)
 			answers[i] = err == nil
 		})
 	}
 	all.Wait()
+	var states nodeStates
 	for i, node := range c.Nodes {
 		if answers[i] {
-			answer = append(answer, node)
+			states.answering = append(states.answering, node)
 		}
-		if lacks[i] {
-			without = append(without, node)
+		if told[i].Booting {
+			states.booting = append(states.booting, node)
+		}
+		if told[i].WithoutQueues {
+			states.withoutQueues = append(states.withoutQueues, node)
 		}
 	}
-	return answer, without
+	return states
 }
 
 func queueGauges(c queues, now time.Time) []peer.Gauge {

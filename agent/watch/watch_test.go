@@ -61,8 +61,8 @@ type fake struct {
 	certificates map[string][]*x509.Certificate
 	// frozen nodes take requests and do not answer. One that freezes does so when it is to list its queues.
 	// Those without queues run.
-	frozen, withoutQueues []string
-	freezes               string
+	frozen, withoutQueues, booting []string
+	freezes                        string
 	// slow is how long a list takes.
 	slow  time.Duration
 	asked []string
@@ -88,7 +88,10 @@ func (f *fake) Status(ctx context.Context, host string) (peer.Status, error) {
 		<-ctx.Done()
 		return peer.Status{}, ctx.Err()
 	}
-	return peer.Status{Node: &peer.Node{Name: node, WithoutQueues: slices.Contains(f.withoutQueues, node)}}, nil
+	return peer.Status{Node: &peer.Node{
+		Name: node, WithoutQueues: slices.Contains(f.withoutQueues, node),
+		Booting: slices.Contains(f.booting, node),
+	}}, nil
 }
 
 func (f *fake) VHosts(ctx context.Context, node string) ([]string, error) {
@@ -163,6 +166,16 @@ func TestAReplicaMayEndWhileItsNodeRuns(t *testing.T) {
 	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0)
 	assert.Equal(t, []string{r1, r2}, f.asked, "a node without queues refuses every user")
 	assert.Equal(t, three, good[0].Online, "what was listed stays as it is")
+}
+
+// TestANodeMayLeadWhileItBoots because its replicas start before its plugins. RabbitMQ lists them as offline.
+func TestANodeMayLeadWhileItBoots(t *testing.T) {
+	f := &fake{queues: map[string][]rabbit.QueueInfo{r1: {quorum(r3, r1, r2)}}}
+	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0, "rabbit3 is down")
+	f.booting = []string{r3}
+	assert.Zero(t, seen(t, f)["warren_queues_without_leader"])
+	f.queues[r1] = []rabbit.QueueInfo{quorum(r3, r1)}
+	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0, "nobody can have elected it")
 }
 
 // TestAFrozenNodeHoldsUpOneLookOnly and not the next one, however many there are. An alert about queues waits

@@ -47,6 +47,19 @@ func open(t *testing.T, promise disk.Promise) mounted {
 	return mounted{t, d, dir}
 }
 
+// The namespace of the main thread is the one that `docker exec` enters.
+func TestTheMainThreadEntersNoNamespace(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("entering a namespace needs root")
+	}
+	for range 200 {
+		require.NoError(t, inside("/proc/self/ns/mnt", func() error {
+			assert.NotEqual(t, os.Getpid(), syscall.Gettid())
+			return nil
+		}))
+	}
+}
+
 func (m mounted) path(name string) string { return filepath.Join(m.dir, name) }
 
 func (m mounted) write(name, text string, sync bool) {

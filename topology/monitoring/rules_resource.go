@@ -18,8 +18,11 @@ func resourceRules(s Stack) []Rule {
 				"docker exec {{ $labels.container }} rabbitmq-diagnostics memory_breakdown --unit mb"},
 		},
 		{
-			Name:     "DiskAlarm",
-			Expr:     `rabbitmq_alarms_free_disk_space_watermark{job="rabbitmq"} == 1`,
+			// A node whose disk is completely full leaves the alarm out of its metrics (seen on 4.3).
+			Name: "DiskAlarm",
+			Expr: `rabbitmq_alarms_free_disk_space_watermark{job="rabbitmq"} == 1 or ` +
+				`rabbitmq_disk_space_available_bytes{job="rabbitmq"} < ` +
+				`rabbitmq_disk_space_available_limit_bytes{job="rabbitmq"}`,
 			For:      atOnce,
 			Severity: Critical,
 			Summary:  "Node {{ $labels.node }} has reached its free disk space limit.",

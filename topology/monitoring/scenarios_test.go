@@ -239,6 +239,15 @@ var scenarios = []scenario{
 		},
 	},
 	{
+		name: "a disk is full, and its node does not tell of the alarm",
+		changes: map[string]string{
+			of("rabbitmq_disk_space_available_bytes", "rabbit3", ""): then("50000000000", "0"),
+		},
+		firing: map[time.Duration][]string{
+			time.Minute - 5*time.Second: nil, time.Minute + 5*time.Second: {"DiskAlarm"},
+		},
+	},
+	{
 		name: "a disk fills up: 3 GB an hour of 50",
 		changes: map[string]string{
 			of("rabbitmq_disk_space_available_bytes", "rabbit1", ""): fmt.Sprintf("50000000000-4166666x%d",

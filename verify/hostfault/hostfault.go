@@ -26,11 +26,7 @@ import (
 	"warren/verify/history"
 )
 
-const (
-	// effectTimeout is how long a fault may take to be seen.
-	effectTimeout = time.Minute
-	pollEvery     = 100 * time.Millisecond
-)
+const pollEvery = 100 * time.Millisecond
 
 // within promises that clients that know several endpoints have confirms again after several at most, and
 // those that know the virtual address only after one.
@@ -117,7 +113,7 @@ func onHosts(c *cluster.Cluster) error {
 		return errors.New("needs several hosts, and the stack runs on one engine")
 	}
 	return parallel.Each(hosts, func(h topology.Host) error {
-		ctx, cancel := context.WithTimeout(context.Background(), effectTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), effect.Timeout)
 		defer cancel()
 		err := effect.HaveImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
 		if errors.Is(err, effect.ErrNoImage) { // images/build makes it on this machine only
@@ -240,7 +236,7 @@ func whatIsOn(c *cluster.Cluster, host string) string {
 
 // await polls until check returns nil.
 func await(ctx context.Context, what string, check func(context.Context) error) error {
-	return wait.Within(ctx, effectTimeout, pollEvery, what, check)
+	return wait.Within(ctx, effect.Timeout, pollEvery, what, check)
 }
 
 // HealAll undoes what faults have done to the hosts of a stack, whoever injected them: hosts of a lab without

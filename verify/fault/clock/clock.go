@@ -93,7 +93,7 @@ func Set(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, to C
 	if _, err := c.Run(ctx, node.Container, "bash", "-euc", `echo "$1" >"$0"`, setting, to.setting); err != nil {
 		return err
 	}
-	return effect.Await(ctx, time.Minute, func(ctx context.Context) error {
+	return effect.Await(ctx, effect.Timeout, func(ctx context.Context) error {
 		ahead, err := measure(ctx, c, node)
 		if err != nil {
 			return err

@@ -117,8 +117,9 @@ func LimitBandwidth(ctx context.Context, c *cluster.Cluster, _ effect.Target) (e
 		return []string{fmt.Sprintf("-d %s -m hashlimit --hashlimit-name warren --hashlimit-mode dstip "+
 			"--hashlimit-above %db/s --hashlimit-burst %db -j DROP", peer, narrow, narrow)}
 	}
+	// The probe sends all its packets at once. At intervals, a busy machine would stay below the limit.
 	return impair(ctx, c, fmt.Sprintf("let only %d KiB a second through between any two nodes", narrow>>10),
-		limited, dropped("-c 400 -s 1400 -i 0.002", "more than that gets through"))
+		limited, dropped("-c 400 -l 400 -s 1400", "more than that gets through"))
 }
 
 // dropped returns a probe that sends packets to a peer as options of ping say, and fails unless the node's

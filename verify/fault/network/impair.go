@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strconv"
 	"time"
 
 	"warren/internal/parallel"
@@ -43,7 +44,7 @@ func LosePackets(ctx context.Context, c *cluster.Cluster, _ effect.Target) (effe
 			lossPercent/100.0)}
 	}
 	return impair(ctx, c, fmt.Sprintf("lost %d %% of the packets between all nodes", lossPercent), lossy,
-		dropped("-c 50 -i 0.01", "no packet is lost"))
+		dropped(50, "no packet is lost"))
 }
 
 // duplicatePercent is how many of the packets between nodes arrive twice.
@@ -117,16 +118,19 @@ func LimitBandwidth(ctx context.Context, c *cluster.Cluster, _ effect.Target) (e
 		return []string{fmt.Sprintf("-d %s -m hashlimit --hashlimit-name warren --hashlimit-mode dstip "+
 			"--hashlimit-above %db/s --hashlimit-burst %db -j DROP", peer, narrow, narrow)}
 	}
-	// The probe sends all its packets at once. At intervals, a busy machine would stay below the limit.
 	return impair(ctx, c, fmt.Sprintf("let only %d KiB a second through between any two nodes", narrow>>10),
-		limited, dropped("-c 400 -l 400 -s 1400", "more than that gets through"))
+		limited, dropped(4*narrow>>10, "more than that gets through"))
 }
 
-// dropped returns a probe that sends packets to a peer as options of ping say, and fails unless the node's
-// filters have lost some.
-func dropped(options, unless string) func(context.Context, *packet.Sidecar, packet.Endpoint) error {
+// burstScript sends $2 packets of 1 KiB to the discard port of address $1. It makes no pauses, with which a
+// busy machine would stay below any limit.
+const burstScript = `for ((i = 0; i < $2; i++)); do printf %1024s "" >"/dev/udp/$1/9" || true; done`
+
+// dropped returns a probe that sends so many packets to a peer, and fails unless the node's filters have lost
+// some.
+func dropped(packets int, unless string) func(context.Context, *packet.Sidecar, packet.Endpoint) error {
 	return func(ctx context.Context, s *packet.Sidecar, peer packet.Endpoint) error {
-		if _, err := s.Run(ctx, `ping -q -W 1 `+options+` "$1" || true`, peer.Addresses[0].String()); err != nil {
+		if _, err := s.Run(ctx, burstScript, peer.Addresses[0].String(), strconv.Itoa(packets)); err != nil {
 			return err
 		}
 		lost, err := s.Count(ctx, "DROP")

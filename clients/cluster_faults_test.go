@@ -258,3 +258,39 @@ func heapInUse() uint64 {
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
 }
+
+// Consumers try to subscribe again and again while their queue has no majority. RabbitMQ carries out these
+// attempts when the majority is back, and each one counts as a failed delivery of the messages that it gets.
+func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
+	const consumers, outage = 3, 30 * time.Second
+	outputs := readOutputs(t)
+	leader := outputs.AMQPURLs[0]
+	queue := declareQueue(t, leader, map[string]any{
+		"x-queue-leader-locator": "client-local",
+		"x-delivery-limit":       2 * consumers, // with the default of 20, the outage would have to be longer
+	})
+	bodies := []string{"a", "b", "c", "d", "e"}
+	publishAll(t, leader, queue, bodies...)
+	require.NoError(t, backoff.Sleep(t.Context(), 3*time.Second)) // for the nodes to write down the new queue
+
+	e := newEngine(t)
+	for _, node := range outputs.Nodes[1:] {
+		e.kill(node.Container)
+	}
+	var handled sync.Map
+	for range consumers {
+		startConsumer(t, []string{leader}, queue, func(_ context.Context, d Delivery) error {
+			handled.Store(string(d.Body), true)
+			return nil
+		})
+	}
+	assert.NoError(t, backoff.Sleep(t.Context(), outage))
+	for _, node := range outputs.Nodes[1:] {
+		e.start(node.Container)
+	}
+	require.Eventually(t, func() bool { return onlineMembers(outputs, queue) == len(outputs.Nodes) },
+		5*time.Minute, time.Second, "the nodes should come back")
+	for _, body := range bodies {
+		eventually(t, func() bool { _, there := handled.Load(body); return there }, body+" should be handled")
+	}
+}

@@ -111,3 +111,45 @@ func TestAStreamThatGrowsAndBringsNothingIsSubscribedToAgain(t *testing.T) {
 		})
 	}
 }
+
+// A queue without a majority answers nothing, and carries out later what it was asked.
+func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
+	var unanswered atomic.Int32
+	var handled []string
+	runInBubble(t, 3*time.Minute, func(b *fakeBroker) {
+		back := time.Now().Add(time.Minute)
+		b.onSubscribe = func(*fakeChannel) bool {
+			silent := time.Now().Before(back)
+			if silent {
+				unanswered.Add(1)
+			}
+			return !silent
+		}
+		var taken atomic.Bool
+		b.onGet = func(c *fakeChannel) (empty bool) {
+			if time.Now().Before(back) {
+				return false
+			}
+			if empty = taken.Swap(true); !empty {
+				c.got(1, "first")
+			}
+			return empty
+		}
+		b.onConsume = func(c *fakeChannel) { c.deliver(2, "second") }
+	}, func(_ context.Context, d Delivery) error { handled = append(handled, d.ID); return nil },
+		WithProbe(time.Second))
+	require.EqualValues(t, 1, unanswered.Load())
+	require.Equal(t, []string{"first", "second"}, handled)
+}
+
+func TestAQueueThatRefusesProbesIsSubscribedToAgain(t *testing.T) {
+	var handled []string
+	runInBubble(t, time.Minute, func(b *fakeBroker) {
+		var tried atomic.Bool
+		b.onSubscribe = func(*fakeChannel) bool { return tried.Swap(true) }
+		b.onGet = func(c *fakeChannel) bool { c.closeChannel(405, "RESOURCE_LOCKED"); return false }
+		b.onConsume = func(c *fakeChannel) { c.deliver(1, "first") }
+	}, func(_ context.Context, d Delivery) error { handled = append(handled, d.ID); return nil },
+		WithProbe(time.Second))
+	require.Equal(t, []string{"first"}, handled)
+}

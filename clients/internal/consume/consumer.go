@@ -62,6 +62,7 @@ type Consumer struct {
 	probeRefused atomic.Bool  // by the broker: not this kind of queue
 	stalls       atomic.Int32 // subscriptions in a row to a stream that grew and brought nothing
 	silences     atomic.Int32 // probes in a row that were not answered
+	abandoned    bool         // the queue may still carry out the last attempt to subscribe; only Run uses it
 }
 
 // Counters count what a consumer has done; clients.ConsumerStats tells what they mean.
@@ -153,6 +154,10 @@ func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subsc
 	if err != nil {
 		return nil, err
 	}
+	first, err := c.probeBeforeSubscribing(ctx, ch)
+	if err != nil {
+		return nil, err
+	}
 	var from any
 	if c.offsets != nil {
 		from = c.offsets.next()
@@ -161,6 +166,7 @@ func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subsc
 	deliveries, err := transport.Await(ctx, ch, "consume "+c.cfg.Queue, func() (<-chan amqp.Delivery, error) {
 		return ch.Consume(c.cfg.Queue, tag, false, c.cfg.Exclusive, false, false, arguments)
 	})
+	c.abandoned = mayBePending(err)
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +174,7 @@ func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subsc
 		c.offsets.subscribed(arguments[StreamOffset], began)
 	}
 	ch.Conn.Touch() // which proves nothing: a connection may end right after every subscription
-	sub := &subscription{Channel: ch, tag: tag, deliveries: deliveries}
+	sub := &subscription{Channel: ch, tag: tag, deliveries: deliveries, first: first}
 	sub.touch()
 	return sub, nil
 }
@@ -183,6 +189,12 @@ func (c *Consumer) newTag() string {
 // deliver hands messages to the pool until ctx is done or the subscription is over. What it was about to hand
 // over then is given back.
 func (c *Consumer) deliver(ctx context.Context, sub *subscription, pool *pool) {
+	if sub.first != nil {
+		sub.served.Store(true)
+		if !c.pass(ctx, sub, *sub.first, pool) {
+			return
+		}
+	}
 	for {
 		select {
 		case <-ctx.Done():

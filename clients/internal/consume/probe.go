@@ -117,16 +117,56 @@ func (c *Consumer) ask(ctx context.Context, sub *subscription) (d amqp.Delivery,
 			return amqp.Delivery{}, false, err
 		}
 	}
+	return c.get(ctx, sub.probing)
+}
+
+// get asks the queue for one message.
+func (c *Consumer) get(ctx context.Context, ch *transport.Channel) (d amqp.Delivery, found bool, err error) {
 	type answer struct {
 		delivery amqp.Delivery
 		found    bool
 	}
-	ch := sub.probing // the call may still be under way when there is another
 	a, err := transport.Await(ctx, ch, "probe "+c.cfg.Queue, func() (a answer, err error) {
 		a.delivery, a.found, err = ch.Get(c.cfg.Queue, false)
 		return a, err
 	})
 	return a.delivery, a.found, err
+}
+
+// probeBeforeSubscribing makes sure that the queue answers, if it did not answer the last attempt to
+// subscribe. It returns the message that the probe has brought, or nil.
+//
+// A quorum queue without a majority keeps all such attempts, and carries them out when it has one again. It
+// then finds that their channels are gone, and passes the same messages from one to the next. Each counts as
+// a failed delivery, and at the delivery limit the messages are dropped. A probe that was given up gets no
+// message that another one has given back.
+func (c *Consumer) probeBeforeSubscribing(
+	ctx context.Context, ch *transport.Channel,
+) (first *amqp.Delivery, err error) {
+	mayProbe := c.cfg.ProbeIdle > 0 && !c.cfg.Stream && !c.cfg.Exclusive && !c.probeRefused.Load()
+	if !c.abandoned || !mayProbe {
+		return nil, nil
+	}
+	d, found, err := c.get(ctx, ch)
+	if cannotProbe(err) {
+		c.probeRefused.Store(true)
+		return nil, errNoProbe
+	}
+	if found {
+		first = &d
+	}
+	return first, err
+}
+
+// errNoProbe ends a channel that a probe has cost. The next one subscribes without a probe.
+var errNoProbe = errors.New("the queue cannot be probed")
+
+// mayBePending tells whether the broker may still carry out a call that has ended with err. It will not if it
+// has refused the call with a channel exception.
+func mayBePending(err error) bool {
+	var reply *amqp.Error
+	refused := errors.As(err, &reply) && reply.Server && reply.Recover
+	return err != nil && !refused
 }
 
 // closeProbe closes the prober's channel. It must not be called while a message that came over it is not

@@ -16,6 +16,7 @@ type subscription struct {
 	*transport.Channel
 	tag        string
 	deliveries <-chan amqp.Delivery // closed when the channel is over or the broker cancels the consumer
+	first      *amqp.Delivery       // what a probe has brought right before it; nil if nothing
 	run        context.Context      // of Consumer.Run
 	served     atomic.Bool          // whether it has brought a message or another sign of life
 	prober     sync.WaitGroup

@@ -46,6 +46,15 @@ func TestHealingAllIsNotCutShort(t *testing.T) {
 	}
 }
 
+// The engine may still be stopping a node for a run that was killed.
+func TestASuiteStartsIfHealingFailsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		suite := Suite{Runner: quick(&slowRig{tries: 2}), Dir: t.TempDir()}
+		_, err := suite.Play(t.Context(), slices.Values([]Scenario{}))
+		assert.NoError(t, err)
+	})
+}
+
 // interruptedRig is interrupted while it heals for the n-th time.
 type interruptedRig struct {
 	fakeRig

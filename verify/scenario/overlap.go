@@ -117,7 +117,7 @@ func (p *play) overlap(ctx context.Context) error {
 	}
 	if err != nil { // nobody knows what is left
 		p.phase("heal")
-		failure := p.healAll(context.WithoutCancel(ctx))
+		failure := p.healAll(ctx)
 		p.unhealed.Store(failure != nil)
 		return errors.Join(err, failure)
 	}

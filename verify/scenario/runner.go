@@ -318,20 +318,8 @@ func (p *play) inflict(ctx context.Context, step Step, target fault.Target) (err
 	return p.hold(ctx, step, unwatched)
 }
 
-// healAll heals whatever is left. It tries again until nothing is left, or until the same has failed for a
-// while. It cuts no try short, however long that takes: nodes that are being taken off their disks would stay
-// dead.
-func (r Runner) healAll(ctx context.Context) error {
-	const stall, interval = time.Minute, time.Second
-	return wait.AtMost(ctx, r.Limits.Heal, func(ctx context.Context) error {
-		heal := func(context.Context) error { return r.Rig.HealAll(ctx) }
-		// The first try does not count, so that a slow machine has a second one.
-		if err := heal(ctx); err == nil || wait.Sleep(ctx, interval) != nil {
-			return err
-		}
-		return wait.Progress(ctx, stall, interval, "all faults to be healed", heal)
-	})
-}
+// healAll is Heal of the runner's cluster.
+func (r Runner) healAll(ctx context.Context) error { return Heal(ctx, r.Rig, r.Limits.Heal) }
 
 // aftermath is what healing an injection has found, such as what it took; empty if nothing.
 func aftermath(healed fault.Injection) string {

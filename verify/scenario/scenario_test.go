@@ -474,10 +474,12 @@ func TestSuitePutsNodesOnLyingDisksAndTakesThemOff(t *testing.T) {
 }
 
 func TestSuiteDoesNotStartOnALeftoverThatWillNotHeal(t *testing.T) {
-	_, err := Suite{Runner: quick(&fakeRig{healAll: errors.New("stuck")})}.Play(t.Context(),
-		slices.Values([]Scenario{}))
-	require.Error(t, err)
-	assert.Contains(t, err.Error(), "heal what an earlier run left behind: stuck")
+	synctest.Test(t, func(t *testing.T) {
+		_, err := Suite{Runner: quick(&fakeRig{healAll: errors.New("stuck")})}.Play(t.Context(),
+			slices.Values([]Scenario{}))
+		require.Error(t, err)
+		assert.Contains(t, err.Error(), "heal what an earlier run left behind: wait for all faults to be healed: stuck")
+	})
 }
 
 func TestRandomIsReproducible(t *testing.T) {

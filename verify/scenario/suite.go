@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"warren/internal/wait"
 	"warren/verify/checker"
 	"warren/verify/report"
 	"warren/verify/schedule"
@@ -64,11 +63,11 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 			return nil
 		}
 		lying = false
-		return s.Runner.healAll(context.WithoutCancel(ctx))
+		return s.Runner.healAll(ctx)
 	}
 	defer func() { err = errors.Join(err, offDisks()) }()
 	// What an earlier run left behind when it was killed would spoil this one.
-	if err := Heal(ctx, s.Runner.Rig, s.Runner.Limits.Heal); err != nil {
+	if err := s.Runner.healAll(ctx); err != nil {
 		return run, fmt.Errorf("heal what an earlier run left behind: %w", err)
 	}
 	if interrupted(ctx) {
@@ -79,7 +78,7 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 		failed := played > 0 && run.Scenarios[played-1].Error != ""
 		if failed && !interrupted(ctx) {
 			// Nobody knows what is left of it. What cannot be healed now is what the next scenario fails with.
-			_ = Heal(ctx, s.Runner.Rig, s.Runner.Limits.Heal)
+			_ = s.Runner.healAll(ctx)
 		}
 		if played > 0 && interrupted(ctx) {
 			if failed {
@@ -127,12 +126,6 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 	return run, nil
 }
 
-// Heal heals all faults that are in a rig's cluster, whoever put them there. An interrupt does not cut that
-// short: nodes that are being taken off their disks would stay dead.
-func Heal(ctx context.Context, rig Rig, limit time.Duration) error {
-	return wait.AtMost(context.WithoutCancel(ctx), limit, rig.HealAll)
-}
-
 // interrupted tells whether somebody wants to end it.
 func interrupted(ctx context.Context) bool { return ctx.Err() != nil }
 
@@ -146,7 +139,7 @@ func (s Suite) shrink(ctx context.Context, failed Scenario, how report.Scenario)
 		tries++
 		again := Planned(fmt.Sprintf("%s-part-%d", failed.Name, tries), part)
 		again.Plan.Most, again.Plan.Find, again.Rig = failed.Plan.Most, failed.Plan.Find, failed.Rig
-		if err := Heal(ctx, s.Runner.Rig, s.Runner.Limits.Heal); err != nil {
+		if err := s.Runner.healAll(ctx); err != nil {
 			return false, err
 		}
 		result, h := s.Runner.Play(ctx, again)

@@ -123,6 +123,9 @@ func WithRequiredQueue() ConsumerOption {
 // often each time, down to a sixteenth. Each probe costs a quorum queue one entry in its log. Queues with a
 // single active consumer cannot be asked. A stream is asked every 10 s whether it has grown. Default 1 s; 0
 // turns both off.
+//
+// The consumer also probes before it subscribes to a queue that did not answer its last attempt. A message
+// that a probe brings comes on top of the prefetch.
 func WithProbe(idle time.Duration) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.probeIdle = idle })
 }

@@ -114,6 +114,7 @@ func TestAStreamThatGrowsAndBringsNothingIsSubscribedToAgain(t *testing.T) {
 
 // A queue without a majority answers nothing, and carries out later what it was asked.
 func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
+	const slow = 900 * time.Millisecond // two such answers take longer than one attempt to connect may
 	var unanswered atomic.Int32
 	var handled []string
 	runInBubble(t, 3*time.Minute, func(b *fakeBroker) {
@@ -123,6 +124,7 @@ func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
 			if silent {
 				unanswered.Add(1)
 			}
+			<-time.After(slow)
 			return !silent
 		}
 		var taken atomic.Bool
@@ -130,6 +132,7 @@ func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
 			if time.Now().Before(back) {
 				return false
 			}
+			<-time.After(slow)
 			if empty = taken.Swap(true); !empty {
 				c.got(1, "first")
 			}

@@ -99,8 +99,12 @@ func (c *Consumer) Run(ctx context.Context) error {
 	var last, served *subscription // served is the last one that has brought something
 	for {
 		var sub *subscription
-		ch, err := c.user.Connect(ctx, func(ctx context.Context, ch *transport.Channel) (err error) {
-			sub, err = c.subscribe(ctx, ch)
+		ch, err := c.user.Connect(ctx, func(attempt context.Context, ch *transport.Channel) (err error) {
+			if c.abandoned && c.mayProbe() {
+				sub, err = c.probeAndSubscribe(ctx, ch)
+			} else {
+				sub, err = c.subscribe(attempt, ch)
+			}
 			return err
 		})
 		if err != nil {
@@ -154,10 +158,6 @@ func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subsc
 	if err != nil {
 		return nil, err
 	}
-	first, err := c.probeBeforeSubscribing(ctx, ch)
-	if err != nil {
-		return nil, err
-	}
 	var from any
 	if c.offsets != nil {
 		from = c.offsets.next()
@@ -174,7 +174,7 @@ func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subsc
 		c.offsets.subscribed(arguments[StreamOffset], began)
 	}
 	ch.Conn.Touch() // which proves nothing: a connection may end right after every subscription
-	sub := &subscription{Channel: ch, tag: tag, deliveries: deliveries, first: first}
+	sub := &subscription{Channel: ch, tag: tag, deliveries: deliveries}
 	sub.touch()
 	return sub, nil
 }

@@ -133,29 +133,41 @@ func (c *Consumer) get(ctx context.Context, ch *transport.Channel) (d amqp.Deliv
 	return a.delivery, a.found, err
 }
 
-// probeBeforeSubscribing makes sure that the queue answers, if it did not answer the last attempt to
-// subscribe. It returns the message that the probe has brought, or nil.
+// mayProbe tells whether the consumer may ask for a message before it has subscribed.
+func (c *Consumer) mayProbe() bool {
+	return c.cfg.ProbeIdle > 0 && !c.cfg.Stream && !c.cfg.Exclusive && !c.probeRefused.Load()
+}
+
+// probeAndSubscribe subscribes once the queue has answered a probe. It is for a queue that did not answer the
+// last attempt. Each of the two steps has a time limit of its own, which grows while the queue is silent.
 //
 // A quorum queue without a majority keeps all such attempts, and carries them out when it has one again. It
 // then finds that their channels are gone, and passes the same messages from one to the next. Each counts as
 // a failed delivery, and at the delivery limit the messages are dropped. A probe that was given up gets no
 // message that another one has given back.
-func (c *Consumer) probeBeforeSubscribing(
-	ctx context.Context, ch *transport.Channel,
-) (first *amqp.Delivery, err error) {
-	mayProbe := c.cfg.ProbeIdle > 0 && !c.cfg.Stream && !c.cfg.Exclusive && !c.probeRefused.Load()
-	if !c.abandoned || !mayProbe {
-		return nil, nil
-	}
-	d, found, err := c.get(ctx, ch)
+func (c *Consumer) probeAndSubscribe(ctx context.Context, ch *transport.Channel) (*subscription, error) {
+	timeout := c.probeTimeout(int(c.silences.Add(1) - 1))
+	probing, cancel := context.WithTimeoutCause(ctx, timeout, transport.Timeout(timeout))
+	defer cancel()
+	d, found, err := c.get(probing, ch)
 	if cannotProbe(err) {
 		c.probeRefused.Store(true)
-		return nil, errNoProbe
+		err = errNoProbe
 	}
+	if err != nil {
+		return nil, err
+	}
+	subscribing, cancel := context.WithTimeoutCause(ctx, timeout, transport.Timeout(timeout))
+	defer cancel()
+	sub, err := c.subscribe(subscribing, ch)
+	if err != nil {
+		return nil, err
+	}
+	c.silences.Store(0)
 	if found {
-		first = &d
+		sub.first = &d
 	}
-	return first, err
+	return sub, nil
 }
 
 // errNoProbe ends a channel that a probe has cost. The next one subscribes without a probe.

@@ -168,7 +168,7 @@ func TestTheBrowserShowsAlertsAndThePicture(t *testing.T) {
 	assert.Contains(t, dom, "Load balancer haproxy has no node to send clients to.")
 	assert.Contains(t, dom, "&lt;b&gt;rabbit2&lt;/b&gt;", "what alerts say is text")
 	assert.Contains(t, dom, "critical, for ")
-	assert.Contains(t, dom, "does not fire yet, for ")
+	assert.Contains(t, dom, "pending for ")
 	assert.Contains(t, dom, "<span>leaders: 5</span><span>connections: 12</span>")
 	assert.Regexp(t, `<b>[0-9.]+( k)?/s</b><span>confirmed</span>`, dom)
 	assert.Contains(t, dom, `class="box bad"`)

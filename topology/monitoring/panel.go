@@ -68,7 +68,7 @@ func overviewPanels() []Panel {
 	return []Panel{
 		{
 			Title: "Messages", Unit: PerSecond,
-			Help: "Confirmed follows what was published to be confirmed. A gap is an outage.",
+			Help: "If fewer are confirmed than ask for it, publishers are waiting.",
 			Queries: []Query{
 				{rate("rabbitmq_global_messages_received_total"), "published"},
 				{rate("rabbitmq_global_messages_received_confirm_total"), "to be confirmed"},
@@ -87,7 +87,7 @@ func overviewPanels() []Panel {
 			Queries: []Query{
 				{answering + ` or vector(0)`, "nodes"},
 				{`sum(min by (server) (haproxy_server_status{job="haproxy",proxy="amqp",state="UP",server!~".*-minority"}))`,
-					"taken for up by all load balancers"},
+					"used by all load balancers"},
 			},
 		},
 		{

@@ -56,7 +56,7 @@ function showAlerts(alerts) {
     const age = seconds < 120 ? seconds + " s" : Math.round(seconds / 60) + " min";
     details.append(
       tag("summary", "", tag("b", "", alert.name), alert.summary + " ",
-        tag("span", "tag", alert.state === "firing" ? `${alert.severity}, for ${age}` : `does not fire yet, for ${age}`)),
+        tag("span", "tag", alert.state === "firing" ? `${alert.severity}, for ${age}` : `pending for ${age}`)),
       tag("p", "", alert.means), tag("pre", "", (alert.fix || []).join("\n")));
     return tag("div", `alert ${alert.severity} ${alert.state}`, details);
   }));

@@ -8,14 +8,14 @@ import (
 // How soon alerts must fire: what a rule waits, and a multiple of what was measured beyond that, on two cores
 // with ten times as much to do as they can. docs/monitoring.md has the figures.
 const (
-	// atOnce is for rules that do not wait: 5 to 7 s were measured.
+	// atOnce is for rules that do not wait: 4 to 7 s were measured.
 	atOnce = 25 * time.Second
-	// soon is for rules that wait for 15 s: 17 to 25 s were measured, of which the cluster takes some to notice
+	// soon is for rules that wait for 15 s: 13 to 27 s were measured, of which the cluster takes some to notice
 	// the failure by itself.
 	soon = 60 * time.Second
 	// afterLooks is for the rule that waits for two looks at the queues: 48 s were measured.
 	afterLooks = 90 * time.Second
-	// afterRestart is for rules that let a node restart, for two minutes: 128 to 130 s were measured.
+	// afterRestart is for rules that let a node restart, for two minutes: 125 to 133 s were measured.
 	afterRestart = 170 * time.Second
 	// afterRestartSeen is for the same rules if the formation must first see it at its next look at the queues.
 	afterRestartSeen = 200 * time.Second

@@ -478,7 +478,8 @@ func TestSuiteDoesNotStartOnALeftoverThatWillNotHeal(t *testing.T) {
 		_, err := Suite{Runner: quick(&fakeRig{healAll: errors.New("stuck")})}.Play(t.Context(),
 			slices.Values([]Scenario{}))
 		require.Error(t, err)
-		assert.Contains(t, err.Error(), "heal what an earlier run left behind: wait for all faults to be healed: stuck")
+		assert.Contains(t, err.Error(),
+			"heal what an earlier run left behind: wait for all faults to be healed: stuck")
 	})
 }
 

@@ -326,6 +326,19 @@ func TestANodeThatAnswersSlowlyIsAskedLessOften(t *testing.T) {
 	assert.Equal(t, 2, w.commands)
 }
 
+// A drain goes on if it can't mark its node. A scale-in must not wait for that node to serve.
+func TestANodeThatIsDrainedAndNotMarked(t *testing.T) {
+	w := three()
+	delete(w.runs, r3)
+	o := w.observer()
+	o.Look(t.Context())
+	w.now = w.now.Add(bootAfter)
+	assert.Equal(t, plan.StateUnknown, stateOf3(o.Look(t.Context())), "only its metrics do not answer")
+	assert.Zero(t, w.commands)
+	w.listens[r3] = false
+	assert.Equal(t, plan.Maintenance, stateOf3(o.Look(t.Context())))
+}
+
 func TestMaintenanceOfANodeThatDoesNotTell(t *testing.T) {
 	w := three()
 	for i := range w.members {

@@ -332,11 +332,13 @@ func (o *Observer) drainedMute(ctx context.Context, s *nodeView, member *rabbit.
 	switch {
 	case !s.vm || member == nil || !member.Running:
 		return false
-	case member.BeingDrained != nil:
-		return *member.BeingDrained
+	case member.BeingDrained != nil && *member.BeingDrained:
+		return true
 	case !o.muteForLong(s.node.Name):
 		return false
-	default: // before 3.11
+	case member.BeingDrained != nil && (s.booting || o.rabbit.Listens(ctx, member.Name, topology.AMQPPort)):
+		return false
+	default: // before 3.11, or the drain has failed to mark it
 		drained, err := o.rabbit.InMaintenance(ctx, string(s.node.Name))
 		return err == nil && drained
 	}

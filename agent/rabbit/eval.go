@@ -31,10 +31,15 @@ func (c *Client) AppState(ctx context.Context, node string) (AppState, error) {
 	return AppState(strings.TrimSpace(output)), err
 }
 
-// InMaintenance tells whether a node is in maintenance mode. It is for series before 3.11, which do not
-// tell otherwise.
+// inMaintenance also counts a node whose listeners are all suspended. If the metadata store has no majority,
+// a drain fails to mark the node, goes on, and reports success (rabbit_maintenance:drain/0 in 4.3).
+const inMaintenance = `rabbit_maintenance:is_being_drained_local_read(node()) orelse ` +
+	`[suspended] =:= lists:usort([Status || #{status := Status} <- maps:values(ranch:info())]).`
+
+// InMaintenance tells whether a node is drained. It is for nodes of which the cluster does not say so: before
+// 3.11 it never does.
 func (c *Client) InMaintenance(ctx context.Context, node string) (bool, error) {
-	output, err := c.eval(ctx, node, `rabbit_maintenance:is_being_drained_local_read(node()).`)
+	output, err := c.eval(ctx, node, inMaintenance)
 	return strings.TrimSpace(output) == "true", err
 }
 

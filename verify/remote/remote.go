@@ -79,15 +79,19 @@ func address(uri amqp.URI) string { return fmt.Sprintf("%s:%d", uri.Host, uri.Po
 func reason(err error) error {
 	var failed *url.Error
 	if errors.As(err, &failed) {
-		return failed.Err
+		// Even the cause may quote a part of it.
+		return errors.New("it can't be parsed: write characters such as / and % in a password as %2F and %25")
 	}
 	return err
 }
 
-// Available returns nil if the cluster has what the workload uses, as far as an address tells.
+// Available returns nil if the cluster knows the user and has what the workload uses, as far as it tells.
 func (c Cluster) Available() error {
 	for _, path := range c.paths()[1:] {
 		connection, err := c.connect(path.Endpoints[0])
+		if errors.Is(err, amqp.ErrCredentials) {
+			return fmt.Errorf("%s refuses the user or the password: correct its URL", path.Name)
+		}
 		if err != nil {
 			continue // WaitHealthy says so
 		}
@@ -275,7 +279,7 @@ func ByCommands(inject, heal string) fault.Fault {
 		Expect:    checker.Expectation{},
 		Available: func(*cluster.Cluster) error { return nil },
 		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (fault.Injection, error) {
-			return &effect.Injected{What: "ran " + inject, Undo: heals}, breaks(ctx)
+			return &effect.Injected{What: "ran the command that breaks the cluster", Undo: heals}, breaks(ctx)
 		},
 	}
 	if inject == "" {
@@ -289,7 +293,7 @@ func ByCommands(inject, heal string) fault.Fault {
 
 // run runs a command of the user's, in a session of its own: Ctrl-C in the terminal is for Warren, which then
 // heals. What the command prints goes into a file: a pipe would stay open for as long as something runs that
-// the command has left in the background.
+// the command has left in the background. No error or report quotes the command, which may have a password.
 func run(ctx context.Context, command string) error {
 	output, err := os.CreateTemp("", "warren-command-")
 	if err != nil {
@@ -303,7 +307,7 @@ func run(ctx context.Context, command string) error {
 	shell.Cancel = func() error { return syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }
 	if err := shell.Run(); err != nil {
 		said, _ := os.ReadFile(output.Name()) // the command has failed, whatever it said
-		return fmt.Errorf("%s: %w: %s", command, err, bytes.TrimSpace(said))
+		return fmt.Errorf("the command failed: %w: %s", err, bytes.TrimSpace(said))
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func TestCommandsBreakAndHeal(t *testing.T) {
 	injection, err := f.Inject(t.Context(), nil, fault.Target{})
 	require.NoError(t, err)
 	assert.FileExists(t, broken)
-	assert.Contains(t, injection.String(), "touch")
+	assert.Contains(t, injection.String(), "ran the command")
 	require.NoError(t, injection.Heal(t.Context()))
 	assert.NoFileExists(t, broken)
 }
@@ -109,4 +109,14 @@ func TestPathsAreNamedWithoutCredentials(t *testing.T) {
 	c := Cluster{URIs: []string{"amqp://u:secret@a/", "amqps://u:secret@b:5678/"}}
 	assert.Equal(t, []string{"any node", "a:5672", "b:5678"}, c.Paths())
 	assert.NotContains(t, c.Run().Stack, "secret")
+}
+
+func TestPasswordsAreNotQuoted(t *testing.T) {
+	err := Cluster{URIs: []string{"amqp://user:secret/%@host"}}.Validate()
+	require.Error(t, err)
+	assert.NotContains(t, err.Error(), "secret")
+
+	injection, err := ByCommands("false secret", "true").Inject(t.Context(), nil, fault.Target{})
+	require.Error(t, err)
+	assert.NotContains(t, err.Error()+injection.String(), "secret")
 }

@@ -99,7 +99,6 @@ var Table = map[string]Expectation{
 	"raft-chaos": {May: []string{"QueueWithoutLeader", "ReplicasOffline", "NodesSeparated", "NothingConfirmed"}},
 	// Who gets too little time may look dead to others.
 	"leader-paused-long":   must("NodeDown", afterRestart, "NodesSeparated", "ServerDown"),
-	"minority-paused":      must("NodeDown", afterRestart, "NodesSeparated", "ServerDown"),
 	"majority-paused":      majorityFrozen,
 	"majority-paused-long": majorityFrozen,
 	"leader-starved":       {May: []string{"NodeDown", "NodesSeparated", "ServerDown"}},
@@ -109,6 +108,9 @@ var Table = map[string]Expectation{
 	"packets-reordered":    {May: []string{"NodesSeparated"}},
 	"packets-corrupted":    {May: []string{"NodesSeparated"}},
 	"bandwidth-limited":    {May: []string{"NodesSeparated", "ServerDown", "NothingConfirmed"}},
+
+	// Two of five nodes may be the majority of an application's queue with three replicas.
+	"minority-paused": must("NodeDown", afterRestart, "NodesSeparated", "ServerDown", "QueueWithoutLeader"),
 
 	"load-balancer-paused":    must("LoadBalancerDown", soon),
 	"load-balancer-starved":   {May: []string{"LoadBalancerDown", "ServerDown"}},

@@ -438,6 +438,39 @@ func TestCancelledCallLeavesTheConnectionToOne(t *testing.T) {
 	})
 }
 
+// A user that is closed while it opens its channel leaves the client's connection to the next one. If it has
+// waited in vain instead, and nobody else was served, the next one gets another connection.
+func TestOnlyUserGivesUp(t *testing.T) {
+	for name, test := range map[string]struct {
+		giveUp      func(*testing.T, *Client)
+		connections int
+	}{
+		"closed": {func(t *testing.T, c *Client) {
+			r := c.NewRequester()
+			synctest.Wait()
+			require.NoError(t, r.Close(t.Context()))
+		}, 1},
+		"waited in vain": {func(t *testing.T, c *Client) {
+			_, err := c.InspectQueue(within(t, time.Second), "q")
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := newMemoryNetwork()
+				b := serveFakeBroker(t, network.listen("broker:5672"), nil)
+				var channels atomic.Int32
+				b.onChannel = func(*fakeChannel) bool { return channels.Add(1) > 1 }
+				c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
+				test.giveUp(t, c)
+				_, err := c.InspectQueue(within(t, time.Second), "q")
+				require.NoError(t, err)
+				require.Equal(t, test.connections, b.connections())
+			})
+		})
+	}
+}
+
 // A connection that the broker has blocked is waited out by all its users: an idle consumer, whose probes get
 // no answer, and a producer that comes later.
 func TestBlockedConnectionIsLeftToItsUsers(t *testing.T) {

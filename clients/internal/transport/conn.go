@@ -30,6 +30,7 @@ type Conn struct {
 
 	amqp      *amqp.Connection
 	socket    *socket
+	shared    bool // it outlives its users
 	users     atomic.Int32
 	channels  atomic.Int32  // open or being opened
 	limit     *ChannelLimit // how many there may be
@@ -51,11 +52,11 @@ type Blocking struct {
 	Reason string
 }
 
-func newConn(e Endpoint, conn *amqp.Connection, s *socket, limit *ChannelLimit) *Conn {
+func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
 	s.heard.Store(nil)
 	c := &Conn{
-		Endpoint: e, amqp: conn, socket: s, limit: limit, opening: make(chan struct{}, mostOpening),
-		over: newSignal(), changed: make(chan struct{}),
+		Endpoint: e, amqp: conn, socket: s, shared: cfg.Shared, limit: cfg.Channels,
+		opening: make(chan struct{}, mostOpening), over: newSignal(), changed: make(chan struct{}),
 	}
 	// The library gives up on a listener that does not receive within 5 s. These do nothing that waits, and
 	// their buffers hold more than a broker says in that time.
@@ -171,10 +172,11 @@ func (c *Conn) Doubt(cause error, silence time.Duration) (cut bool) {
 }
 
 // giveUp decides what happens to the connection when a call is not waited for any longer. If the caller
-// wished to end the call, that says nothing about a shared connection. Otherwise the connection is in doubt.
+// wished to end the call, that says nothing about a connection that others use. Neither does it if the only
+// user of a shared connection is closed or cancelled: the next one needs it. Otherwise it is in doubt.
 func (c *Conn) giveUp(cause error, silence time.Duration) (cut bool) {
 	var timeout Timeout
-	if c.users.Load() > 1 && !errors.As(cause, &timeout) {
+	if c.users.Load() > 1 && !errors.As(cause, &timeout) || c.shared && errors.Is(cause, context.Canceled) {
 		return false
 	}
 	return c.Doubt(cause, silence)

@@ -18,6 +18,8 @@ type Config struct {
 	// calls it once, and waits for it.
 	Credentials func(ctx context.Context) (username, password string, err error)
 	Heartbeat   time.Duration
+	// Shared says that users of the connection come and go, and that it stays open without any.
+	Shared bool
 	// Timeout is how long an endpoint may say nothing before an attempt to connect is given up; 0 forever.
 	Timeout time.Duration
 	// HedgeDelay is how long an attempt to connect goes on by itself before another is made at the same time;
@@ -167,7 +169,7 @@ func dialOnce(ctx context.Context, e Endpoint, cfg Config, heard *Moment) (*Conn
 	})
 	if !stop() {
 		if err == nil {
-			c := newConn(e, conn, s, cfg.Channels)
+			c := newConn(e, conn, s, cfg)
 			c.Cut(amqp.ErrClosed)
 			c.wait()
 		}
@@ -179,5 +181,5 @@ func dialOnce(ctx context.Context, e Endpoint, cfg Config, heard *Moment) (*Conn
 		}
 		return nil, err
 	}
-	return newConn(e, conn, s, cfg.Channels), nil
+	return newConn(e, conn, s, cfg), nil
 }

@@ -12,8 +12,11 @@ import (
 	"strings"
 )
 
-// line is one line of a saved history: exactly one of its fields is set.
+// line is one line of a saved history: exactly one of its records is set.
 type line struct {
+	// Records is on the first line, and says how many lines follow. Early versions did not write it.
+	Records int `json:"records,omitempty"`
+
 	History     *History     `json:"history,omitempty"`
 	Fault       *FaultWindow `json:"fault,omitempty"`
 	Event       *Event       `json:"event,omitempty"`
@@ -29,7 +32,7 @@ func (h History) Write(w io.Writer) error {
 	lines.SetEscapeHTML(false)
 	write := func(l line) error { return lines.Encode(l) }
 
-	err := write(line{History: &h})
+	err := write(line{Records: h.records(), History: &h})
 	for i := 0; err == nil && i < len(h.Faults); i++ {
 		err = write(line{Fault: &h.Faults[i]})
 	}
@@ -48,13 +51,23 @@ func (h History) Write(w io.Writer) error {
 	return errors.Join(err, buffered.Flush())
 }
 
-// Read reads what Write wrote. Records may be in any order; the first line must describe the history.
+// records counts the lines that follow the first.
+func (h History) records() int {
+	return len(h.Faults) + len(h.Events) + len(h.Publishes) + len(h.Deliveries) + len(h.Declarations)
+}
+
+// Read reads what Write wrote. Records may be in any order; the first line must describe the history. If
+// records are missing, Read fails: without its last deliveries, a history would show a loss.
 func Read(r io.Reader) (History, error) {
 	var h History
+	written := 0
 	lines := json.NewDecoder(bufio.NewReader(r))
 	for n := 1; ; n++ {
 		var l line
 		switch err := lines.Decode(&l); {
+		case errors.Is(err, io.EOF) && h.records() < written:
+			return History{}, fmt.Errorf("the file is incomplete: it has %d of %d records. Copy it again",
+				h.records(), written)
 		case errors.Is(err, io.EOF) && n > 1:
 			h.sort()
 			return h, nil
@@ -68,7 +81,7 @@ func Read(r io.Reader) (History, error) {
 		}
 		switch {
 		case l.History != nil:
-			h = *l.History
+			h, written = *l.History, l.Records
 		case l.Fault != nil:
 			h.Faults = append(h.Faults, *l.Fault)
 		case l.Event != nil:

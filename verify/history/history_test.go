@@ -200,6 +200,16 @@ func TestReadSortsByTime(t *testing.T) {
 	assert.Equal(t, sample(), got)
 }
 
+func TestReadRefusesAHistoryThatWasCutShort(t *testing.T) {
+	var b bytes.Buffer
+	require.NoError(t, sample().Write(&b))
+	lines := strings.SplitAfter(strings.TrimSpace(b.String()), "\n")
+	for kept := 1; kept < len(lines); kept++ {
+		_, err := Read(strings.NewReader(strings.Join(lines[:kept], "")))
+		assert.ErrorContains(t, err, "incomplete", "%d lines", kept)
+	}
+}
+
 func TestReadRefusesWhatIsNotAHistory(t *testing.T) {
 	for name, c := range map[string]struct{ text, says string }{
 		"empty":          {"", "empty"},

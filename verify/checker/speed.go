@@ -10,7 +10,7 @@ import (
 
 const (
 	// referenceRestart is how long one node takes to restart on the machine for which limits are written: two
-	// cores with little else to do. docs/benchmarks.md has the figure.
+	// cores with little else to do.
 	referenceRestart = 15 * time.Second
 	// mostStretch is how many times longer a limit gets at most. A machine that is slower still can't show that
 	// a cluster serves.

@@ -55,7 +55,8 @@ func injectEachMarked(ctx context.Context, c *cluster.Cluster, nodes []topology.
 	do func(context.Context, topology.NodeOutput) error) (Injection, error) {
 	return effect.Inject(ctx, what,
 		func(ctx context.Context) error {
-			return wait.AtMost(context.WithoutCancel(ctx), effect.BootTimeout, func(ctx context.Context) error {
+			limit := effect.Bound(ctx, effect.BootTimeout)
+			return wait.AtMost(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {
 				return parallel.Each(nodes, func(node topology.NodeOutput) error {
 					if err := setMark(ctx, c, node, mark); err != nil {
 						return err

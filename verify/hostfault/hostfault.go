@@ -236,7 +236,7 @@ func whatIsOn(c *cluster.Cluster, host string) string {
 
 // await polls until check returns nil.
 func await(ctx context.Context, what string, check func(context.Context) error) error {
-	return wait.Within(ctx, effect.Timeout, pollEvery, what, check)
+	return wait.Within(ctx, effect.Bound(ctx, effect.Timeout), pollEvery, what, check)
 }
 
 // HealAll undoes what faults have done to the hosts of a stack, whoever injected them: hosts of a lab without

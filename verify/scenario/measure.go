@@ -8,20 +8,27 @@ import (
 	"warren/verify/history"
 )
 
-// Measured puts a scenario that measures the machine before the first one with limits of time, which follow
-// from that. Workloads that nobody is served with while a node is down have none.
+// Measured puts Measurement before the first scenario whose limits follow from it. Workloads that nobody is
+// served with while a node is down have no such limits.
 func Measured(scenarios []Scenario, workload string) []Scenario {
 	first := slices.IndexFunc(scenarios, Scenario.timed)
 	if guarantee, _ := checker.GuaranteeOf(workload); first < 0 || guarantee.Unreplicated {
 		return scenarios
 	}
-	measuring := Single(fault.Restart(), 0)
-	measuring.measures = true
-	return slices.Insert(slices.Clone(scenarios), first, measuring)
+	return slices.Insert(slices.Clone(scenarios), first, Measurement())
 }
 
+// Measurement is the scenario by which a Suite learns how fast the machine is.
+func Measurement() Scenario {
+	s := Single(fault.Restart(), 0)
+	s.measures = true
+	return s
+}
+
+// timed tells whether a scenario depends on the machine's speed. The faults of a plan slow each other down.
 func (s Scenario) timed() bool {
-	return slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.Expect.Timed() })
+	return s.Plan != nil ||
+		slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.Expect.Timed() })
 }
 
 // speedOf is how fast the machine was in the history of a scenario that measures it; zero if the node did not

@@ -34,6 +34,7 @@ func TestMachineIsMeasuredBeforeTheFirstLimit(t *testing.T) {
 	}
 	assert.Equal(t, []string{"free", "node-restarted", "limited", "limited"},
 		names("quorum", free, limited(), limited()))
+	assert.Equal(t, []string{"node-restarted", "plan"}, names("quorum", Planned("plan", nil)))
 	assert.Equal(t, []string{"free"}, names("quorum", free), "nothing follows from the speed")
 	assert.Equal(t, []string{"limited"}, names("classic", limited()), "a classic queue has no limits")
 }

@@ -56,6 +56,14 @@ func DefaultLimits() Limits {
 	}
 }
 
+// on stretches the limits that only bound a wait, for a machine of some speed. The others are spent in full.
+func (l Limits) on(speed history.Speed) Limits {
+	for _, bound := range []*time.Duration{&l.Healthy, &l.Flow, &l.Inject, &l.Heal, &l.Clear} {
+		*bound = checker.Limit(*bound, speed)
+	}
+	return l
+}
+
 // Runner plays scenarios against one cluster.
 type Runner struct {
 	Cluster *cluster.Cluster
@@ -126,8 +134,9 @@ func (r Runner) Play(ctx context.Context, s Scenario) (report.Scenario, history.
 		}
 	}
 
+	r.Limits = r.Limits.on(r.Speed)
 	p := &play{Runner: r, scenario: s, recorder: history.NewRecorder(s.Name, r.Rig.Paths()...), result: &result}
-	if err := p.run(ctx); err != nil {
+	if err := p.run(effect.OnMachine(ctx, r.Speed)); err != nil {
 		if interrupted(ctx) {
 			err = fmt.Errorf("interrupted: %w", err)
 		}

@@ -97,7 +97,7 @@ func TestRoundsLoseNothing(t *testing.T) {
 		Cluster: c, Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 50, Size: 256}}
 	ctx, end := context.WithCancel(t.Context())
 	defer end()
-	rounds := 0
+	played := 0
 	run, err := Run(ctx, Config{
 		Rig: rig, Workloads: workloads, For: time.Hour, Round: 20 * time.Second, Seed: 7, Most: 1,
 		Suite: scenario.Suite{
@@ -105,14 +105,15 @@ func TestRoundsLoseNothing(t *testing.T) {
 			Run:    scenario.NewRun(rig, 7), Dir: t.TempDir(), Before: rig.Sweep,
 			Done: func(s report.Scenario) {
 				t.Logf("%s: %s%s, in %s", s.Name, s.Status(), s.Remark(), s.Took.Round(time.Second))
-				if rounds++; rounds == len(workloads) {
+				if played++; played == 1+len(workloads) {
 					end()
 				}
 			},
 		},
 	})
-	require.Len(t, run.Scenarios, len(workloads))
-	for i, s := range run.Scenarios {
+	require.Len(t, run.Scenarios, 1+len(workloads))
+	assert.NotZero(t, run.Speed, "the first scenario measures the machine")
+	for i, s := range run.Scenarios[1:] {
 		assert.Contains(t, s.Name, workloads[i].Name)
 		assert.Equal(t, report.Passed, s.Status(), "%v", s.Failures())
 		assert.Zero(t, s.Verdict.Lost.Count)
@@ -121,7 +122,7 @@ func TestRoundsLoseNothing(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled, "it goes on until somebody ends it")
 
 	require.Len(t, run.Memory, len(c.Nodes())+2, "the nodes, the load balancer and this process")
-	second := run.Scenarios[1].Started.Sub(run.Started)
+	second := run.Scenarios[2].Started.Sub(run.Started)
 	for _, m := range run.Memory {
 		require.NotEmpty(t, m.Samples, m.Of)
 		assert.Less(t, m.Samples[0].At, second, m.Of)

@@ -53,14 +53,19 @@ func Run(ctx context.Context, cfg Config) (report.Run, error) {
 		run.Memory = memory.usage()
 		run.Problems, run.Notes = judge(run.Memory, calmTime(run.Scenarios) >= calmEnough)
 	}
-	began := time.Now()
+	var began time.Time // the first round
 	var failure error
 	draw := func(seed uint64) (scenario.Scenario, bool) {
 		plan, err := scenario.Overlapping(ctx, cfg.Rig, cfg.Most, cfg.Round, seed)
 		failure = err
 		return cfg.round(plan, seed, time.Since(began)), err == nil
 	}
-	run, err := suite.Play(ctx, rounds(began.Add(cfg.For), cfg.Seed, draw))
+	run, err := suite.Play(ctx, func(yield func(scenario.Scenario) bool) {
+		if yield(scenario.Measurement()) {
+			began = time.Now()
+			rounds(began.Add(cfg.For), cfg.Seed, draw)(yield)
+		}
+	})
 	if failure != nil {
 		failure = fmt.Errorf("draw a plan: %w", failure)
 	}

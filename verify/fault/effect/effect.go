@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/docker/api/types/container"
 	"github.com/docker/docker/client"
 
 	"warren/internal/parallel"
-	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -59,19 +57,6 @@ func (i *Injected) Heal(ctx context.Context) error {
 	return nil
 }
 
-// Bounds on injecting and healing. They are for a cluster that is slow, not for one that hangs.
-const (
-	// Timeout is how long a fault may take to be seen. One look may start a command-line tool of RabbitMQ,
-	// which took 48 s on an overloaded machine.
-	Timeout = 2 * time.Minute
-	// StopGrace is how long a node may take to drain and stop by itself, as long as its container gives it.
-	StopGrace = 3 * time.Minute
-	// BootTimeout is how long a node may take to come back and serve.
-	BootTimeout = 5 * time.Minute
-	// healTimeout bounds healing what a failed injection had done.
-	healTimeout = 5 * time.Minute
-)
-
 // ErrNotHealed says that an injection has failed, and that what it had done could not be undone.
 var ErrNotHealed = errors.New("it may still be in effect")
 
@@ -109,20 +94,12 @@ func Inject(ctx context.Context, what string, do, heal func(context.Context) err
 		return injected, nil
 	}
 	err = fmt.Errorf("inject (%s): %w", what, err)
-	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), healTimeout)
+	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), Bound(ctx, healTimeout))
 	defer cancel()
 	if failure := injected.Heal(healCtx); failure != nil {
 		err = errors.Join(err, fmt.Errorf("%w: %w", ErrNotHealed, failure))
 	}
 	return nil, err
-}
-
-// pollEvery is short, for the moment at which a fault takes effect is the start of what is measured.
-const pollEvery = 100 * time.Millisecond
-
-// Await polls until check returns nil, for at most timeout.
-func Await(ctx context.Context, timeout time.Duration, check func(context.Context) error) error {
-	return wait.Within(ctx, timeout, pollEvery, "the effect", check)
 }
 
 // Serving returns nil if a node serves AMQP clients.

@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/verify/history"
 )
 
 func TestFailedInjectionIsHealed(t *testing.T) {
@@ -56,4 +59,17 @@ func TestAwaitTellsWhatIsNotSo(t *testing.T) {
 		return errors.New("the link is whole")
 	})
 	assert.EqualError(t, err, "wait for the effect: the link is whole (timed out after 10ms)")
+}
+
+func TestAwaitWaitsLongerOnASlowMachine(t *testing.T) {
+	for restart, want := range map[time.Duration]time.Duration{
+		0: Timeout, 10 * time.Second: Timeout, 45 * time.Second: 3 * Timeout, time.Hour: 10 * Timeout,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			healing := context.WithoutCancel(OnMachine(t.Context(), history.Speed{Restart: restart}))
+			began := time.Now()
+			require.Error(t, Await(healing, Timeout, func(context.Context) error { return errors.New("not yet") }))
+			assert.Equal(t, want, time.Since(began), "where a restart takes %s", restart)
+		})
+	}
 }

@@ -164,6 +164,9 @@ func (v *verification) run(ctx context.Context, out io.Writer) error {
 		faults = append(faults, hostfault.All()...)
 	}
 	rig := v.rig(c, workload)
+	if v.alerts { // faults of hosts hit the queue's leader, and nobody sees the alerts of Prometheus' own host
+		rig.Queue.Node = hostfault.AwayFromPrometheus(c)
+	}
 	scenarios, err := v.scenarios(ctx, rig, faults)
 	if err != nil {
 		return err

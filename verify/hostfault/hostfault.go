@@ -210,12 +210,37 @@ func takes(injection fault.Injection, err error, hosts ...topology.Host) (fault.
 // TakesPrometheus tells whether a fault takes away the host that the stack's own Prometheus is on.
 func TakesPrometheus(injection fault.Injection, c *cluster.Cluster) bool {
 	t, ok := injection.(taken)
-	if !ok {
-		return false
+	return ok && slices.Contains(t.hosts, prometheusHost(c))
+}
+
+// AwayFromPrometheus is the Erlang name of a node whose host can fail while the stack's own Prometheus
+// watches. A node in another zone is preferred. It is empty if Prometheus is on none of the stack's hosts.
+func AwayFromPrometheus(c *cluster.Cluster) (nodeName string) {
+	watcher := prometheusHost(c)
+	if watcher == "" {
+		return ""
 	}
-	outputs := c.Outputs()
-	return outputs.Monitoring != nil && !outputs.Monitoring.Remote &&
-		slices.Contains(t.hosts, outputs.LoadBalancer.Host)
+	zones := map[string]string{}
+	for _, h := range c.Outputs().Hosts {
+		zones[h.Name] = h.Zone
+	}
+	for _, node := range c.Nodes() {
+		if zones[node.Host] != zones[watcher] {
+			return node.NodeName
+		}
+		if node.Host != watcher {
+			nodeName = node.NodeName
+		}
+	}
+	return nodeName
+}
+
+// prometheusHost is the host of the stack's own Prometheus; empty if there is none, or only one engine.
+func prometheusHost(c *cluster.Cluster) string {
+	if outputs := c.Outputs(); outputs.Monitoring != nil && !outputs.Monitoring.Remote {
+		return outputs.LoadBalancer.Host
+	}
+	return ""
 }
 
 // whatIsOn lists what is on a host, for people.

@@ -56,6 +56,24 @@ func TestAFaultMayTakePrometheus(t *testing.T) {
 	assert.False(t, TakesPrometheus(&effect.Injected{}, c), "no host is taken away")
 }
 
+func TestANodeAwayFromPrometheus(t *testing.T) {
+	away := func(zones string, monitoring stackconfig.MonitoringConfig) (host string) {
+		hosts := fakeengine.Hosts(nowhere)
+		for i, zone := range zones {
+			hosts[i].Zone = string(zone)
+		}
+		c := fakeengine.Open(t, stackconfig.Config{Hosts: hosts, Monitoring: monitoring})
+		node, _ := c.Node(AwayFromPrometheus(c)) // none has no host
+		return node.Host
+	}
+	own := stackconfig.MonitoringConfig{Enabled: true}
+	assert.Equal(t, "h2", away("abc", own))
+	assert.Equal(t, "h3", away("aab", own))
+	assert.Equal(t, "h3", away("aaa", own))
+	assert.Empty(t, away("abc", stackconfig.MonitoringConfig{}))
+	assert.Empty(t, away("abc", stackconfig.MonitoringConfig{Enabled: true, Remote: "http://example.com"}))
+}
+
 // A host that refuses connections is there, also if no agent listens on it.
 func TestARefusalIsAnAnswer(t *testing.T) {
 	assert.NoError(t, answers(t.Context(), hostlab.Host{Address: netip.MustParseAddr("127.0.0.1")}))

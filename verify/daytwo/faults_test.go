@@ -41,33 +41,72 @@ func TestFaultsDuringDeployments(t *testing.T) {
 		{"warren:image": nil, "warren:series": nil},
 	} {
 		s.Configure(change)
-		rig := &deploying{ClusterRig: scenario.ClusterRig{
-			Cluster: c, Queue: traffic.Queue{Type: topology.QuorumQueue},
-			Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: rate, Size: 256},
-		}}
-		plan, err := scenario.Overlapping(t.Context(), rig.ClusterRig, 1, 90*time.Second, draw.Uint64())
-		require.NoError(t, err)
-		t.Logf("%v: %s", change, plan.Description)
-		plan.Plan.Find = healedPatiently
-		runner := scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()}
-		runner.Progress = func(p scenario.Progress) {
-			if p.Phase == "overlap" && p.Changed {
-				rig.deployment.Go(func() {
-					_, err := s.Up(t.Context())
-					t.Logf("the deployment failed: %t", err != nil)
-				})
-			}
-		}
-		told := toldToStop(t, c)
-		result, h := runner.Play(t.Context(), plan)
-		for _, what := range result.Injected {
-			t.Log(what)
-		}
-		assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
-		assert.Empty(t, rash(told(), h))
+		t.Log(change)
+		underFaults(t, c, draw.Uint64(), func() {
+			_, err := s.Up(t.Context())
+			t.Logf("the deployment failed: %t", err != nil)
+		})
 		open(t, s.MustUp())
 	}
 	s.Destroy()
+}
+
+// TestFaultsDuringReplacements gives one node after the other a new volume, under the same faults. A fault of
+// another node then leaves a single one with data. The new node is hit as well, while it joins.
+func TestFaultsDuringReplacements(t *testing.T) {
+	const attempts = 10 // more than a plan has faults that can make a deployment fail
+	draw := moments(t)
+	s := livestack.New(t, nil)
+	c := open(t, s.MustUp())
+	declare(t, c, "replaced", 3)
+	publishMany(t, c, "replaced", 1000, 1024)
+	for _, node := range c.Nodes() {
+		t.Logf("%s is replaced", node.Name)
+		underFaults(t, c, draw.Uint64(), func() {
+			if !assert.NoError(t, removeWithData(t.Context(), c, node)) {
+				return
+			}
+			for range attempts { // as an operator does: faults of this node wait until it is back
+				_, err := s.Up(t.Context())
+				t.Logf("the deployment failed: %t", err != nil)
+				if err == nil {
+					return
+				}
+			}
+		})
+		open(t, s.MustUp())
+		requireReplicas(t, c, 3, "replaced")
+		requireMessages(t, c, "replaced", 1000)
+	}
+	s.Destroy()
+}
+
+// underFaults deploys while a plan of faults is played under traffic. Nothing may be lost, and the deployment
+// may not stop a node while another one is down.
+func underFaults(t *testing.T, c *cluster.Cluster, seed uint64, deploy func()) {
+	t.Helper()
+	rig := &deploying{ClusterRig: scenario.ClusterRig{
+		Cluster: c, Queue: traffic.Queue{Type: topology.QuorumQueue},
+		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: rate, Size: 256},
+	}}
+	plan, err := scenario.Overlapping(t.Context(), rig.ClusterRig, 1, 90*time.Second, seed)
+	require.NoError(t, err)
+	t.Log(plan.Description)
+	plan.Plan.Find = healedPatiently
+	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()}
+	runner.Progress = func(p scenario.Progress) {
+		if p.Phase == "overlap" && p.Changed {
+			rig.deployment.Go(deploy)
+		}
+	}
+	told := toldToStop(t, c)
+	result, h := runner.Play(t.Context(), plan)
+	for _, what := range result.Injected {
+		t.Log(what)
+	}
+	t.Logf("%d confirmed, %d lost", result.Verdict.Acknowledged, result.Verdict.Lost.Count)
+	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
+	assert.Empty(t, rash(told(), h))
 }
 
 // deploying is a cluster that is deployed while it is broken.

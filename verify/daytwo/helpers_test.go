@@ -292,9 +292,15 @@ func stop(t *testing.T, c *cluster.Cluster, node int) {
 // removeNode removes a node's container and its data by force.
 func removeNode(t *testing.T, c *cluster.Cluster, node topology.NodeOutput) {
 	t.Helper()
-	require.NoError(t, c.Docker().ContainerRemove(t.Context(), node.Container,
-		container.RemoveOptions{Force: true}))
-	require.NoError(t, c.Docker().VolumeRemove(t.Context(), node.Container+"-data", false))
+	require.NoError(t, removeWithData(t.Context(), c, node))
+}
+
+// removeWithData is removeNode for goroutines that may not end the test.
+func removeWithData(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	if err := c.Docker().ContainerRemove(ctx, node.Container, container.RemoveOptions{Force: true}); err != nil {
+		return err
+	}
+	return c.Docker().VolumeRemove(ctx, node.Container+"-data", false)
 }
 
 // diagnoses are what the doctor has found, by the name of the diagnosis.

@@ -49,11 +49,15 @@ func checkHealth(c *cluster.Cluster, hopeless ...Kind) func(context.Context) err
 		if err != nil || status.Serves() {
 			return err
 		}
-		problems := withoutHelpers(status.Problems())
-		err = &UnhealthyError{problems}
-		if slices.ContainsFunc(problems, func(p Problem) bool { return slices.Contains(hopeless, p.Kind) }) {
-			return wait.Abort(err)
-		}
-		return err
+		return unhealthy(withoutHelpers(status.Problems()), hopeless)
 	}
+}
+
+// unhealthy is the error of a check that found problems. One of a hopeless kind ends the wait.
+func unhealthy(problems []Problem, hopeless []Kind) error {
+	err := &UnhealthyError{problems}
+	if slices.ContainsFunc(problems, func(p Problem) bool { return slices.Contains(hopeless, p.Kind) }) {
+		return wait.Abort(err)
+	}
+	return err
 }

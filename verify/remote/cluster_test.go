@@ -35,6 +35,15 @@ func TestClusterIsBrokenByACommand(t *testing.T) {
 		result.Verdict.Overall.Confirms.Longest.Length())
 }
 
+// A wrong password is reported at once. A wait for a healthy cluster would take minutes to say so.
+func TestAWrongPasswordIsReported(t *testing.T) {
+	out := livetest.Open(t).Outputs()
+	wrong := strings.Replace(out.AMQPURLs[0], out.Password, "not-the-password", 1)
+	err := Cluster{URIs: []string{wrong}, Workload: traffic.Usual()}.Available()
+	require.ErrorContains(t, err, "refuses the user or the password")
+	assert.NotContains(t, err.Error(), "not-the-password")
+}
+
 // What a run has left that was killed goes before the next one begins, also if that has another workload.
 func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	c := livetest.Open(t)

@@ -24,7 +24,7 @@ func (s Status) checkAlike(problems *problemList) {
 	odd(VersionMismatch, "RabbitMQ version", true, func(n NodeStatus) string { return n.Version })
 	odd(VersionMismatch, "Erlang version", true, func(n NodeStatus) string { return n.ErlangVersion })
 	for _, node := range s.Nodes {
-		if node.State == stateRunning && node.CookieDigest == "" {
+		if node.State == stateRunning && node.CookieDigest == "" && !node.unprobed {
 			problems.add(CookieUnreadable, Failure, node.Name, "its Erlang cookie cannot be read")
 		}
 	}

@@ -117,7 +117,11 @@ func observeNode(
 	}
 	var group errgroup.Group
 	group.Go(func() error {
-		found := probe(ctx, c, node, nonce)
+		found, err := probe(ctx, c, node, nonce)
+		if err != nil { // a busy engine says nothing about the node: ask it as a client does
+			serves := c.Serves(ctx, node)
+			found, status.unprobed = probed{runtime: serves, amqp: serves}, true
+		}
 		status.Runtime, status.AMQP, status.CookieDigest = found.runtime, found.amqp, found.cookieDigest
 		return nil
 	})
@@ -149,15 +153,15 @@ cookie=$(<"$0") && [[ $cookie ]] && printf '%s %s' "$nonce" "$cookie" | sha256su
 // probe looks into a node's container. A published port accepts connections even when nothing listens
 // behind it, so the listeners are tried from inside; and RabbitMQ logs a warning about clients that leave
 // after the greeting, so they leave before it.
-func probe(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string) probed {
+func probe(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string) (probed, error) {
 	ctx, cancel := context.WithTimeout(ctx, execTimeout)
 	defer cancel()
 	result, err := c.Exec(ctx, node.Container, "bash", "-c", probeScript, topology.DataCookiePath,
 		nonce, strconv.Itoa(topology.DistributionPort), strconv.Itoa(topology.AMQPPort))
 	if err != nil {
-		return probed{}
+		return probed{}, err
 	}
-	return parseProbe(result.Stdout)
+	return parseProbe(result.Stdout), nil
 }
 
 func parseProbe(output string) probed {

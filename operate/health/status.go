@@ -72,6 +72,9 @@ type NodeStatus struct {
 	// CookieDigest is a digest of the Erlang cookie, for comparison within this one status. It is empty if the
 	// cookie cannot be read.
 	CookieDigest string `json:"-"`
+	// unprobed tells that the engine did not run a command in the container in time. Nothing is known of the
+	// cookie then.
+	unprobed bool
 
 	// Drained tells whether the node is in maintenance mode. It then serves nobody, not even its management
 	// API; its peers know.

@@ -1,0 +1,42 @@
+package fault
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/operate/health"
+	"warren/topology/stackconfig"
+	"warren/verify/fault/fakeengine"
+)
+
+// An engine that is too busy to run a command in a node says nothing about the node.
+func TestABusyEngineMakesNoNodeLookBroken(t *testing.T) {
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer listener.Close()
+	go func() {
+		const connectionStart = "\x01\x00\x00\x00\x00\x00\x04\x00\x0a\x00\x0a\xce"
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			_, _ = io.WriteString(client, connectionStart)
+			_, _ = io.Copy(io.Discard, client)
+			_ = client.Close()
+		}
+	}()
+	busy := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
+	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{"POST /containers/{name}/exec": busy}}
+	engine.Start(t)
+	port := listener.Addr().(*net.TCPAddr).Port
+	c := fakeengine.Open(t, stackconfig.Config{Ports: stackconfig.PortsConfig{AMQP: port}})
+
+	status, err := health.Observe(t.Context(), c)
+	require.NoError(t, err)
+	assert.True(t, status.Nodes[0].AMQP, "it greets clients")
+	for _, p := range status.Problems() {
+		assert.NotEqual(t, health.CookieUnreadable, p.Kind)
+	}
+}

@@ -68,7 +68,7 @@ func overviewPanels() []Panel {
 	return []Panel{
 		{
 			Title: "Messages", Unit: PerSecond,
-			Help: "If fewer are confirmed than ask for it, publishers are waiting.",
+			Help: "Publishers are waiting if more are to be confirmed than are confirmed.",
 			Queries: []Query{
 				{rate("rabbitmq_global_messages_received_total"), "published"},
 				{rate("rabbitmq_global_messages_received_confirm_total"), "to be confirmed"},
@@ -79,7 +79,7 @@ func overviewPanels() []Panel {
 		},
 		{
 			Title: "Messages in queues", Unit: Count,
-			Help:    "What grows here is not consumed fast enough. A stream counts with all that it keeps.",
+			Help:    "What grows here is not consumed fast enough. Streams keep what was consumed.",
 			Queries: []Query{{ready, "ready"}, {unacknowledged, "unacknowledged"}},
 		},
 		{

@@ -64,7 +64,7 @@ func (v *verification) verifyElsewhere(ctx context.Context, out io.Writer, workl
 		Runner: scenario.Runner{Rig: c, Limits: scenario.DefaultLimits(), Progress: printer.Show},
 		Run:    c.Run(), Dir: v.report, Done: printer.Done,
 	}.Play(ctx, slices.Values([]scenario.Scenario{
-		scenario.Single(remote.ByCommands(v.inject, v.heal), max(v.duration, 10*time.Second)),
+		scenario.Single(remote.ByCommands(v.inject, v.heal, os.Stderr), max(v.duration, 10*time.Second)),
 	}))
 	return v.finish(ctx, out, run, err)
 }

@@ -80,7 +80,7 @@ func Read(r io.Reader) (topology.Outputs, error) {
 		return outputs, ErrOnlyURLs
 	}
 	if len(outputs.Nodes) == 0 {
-		return outputs, fmt.Errorf("%w: it has no nodes among its outputs", ErrNotUp)
+		return outputs, fmt.Errorf("%w: its outputs have neither nodes nor amqpUrls", ErrNotUp)
 	}
 	if outputs.Stack == "" {
 		outputs.Stack = topology.StackOfNetwork(outputs.Network)

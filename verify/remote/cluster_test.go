@@ -3,10 +3,13 @@
 package remote
 
 import (
+	"context"
+	"io"
 	"strings"
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -24,7 +27,7 @@ func TestClusterIsBrokenByACommand(t *testing.T) {
 	require.NoError(t, there.Available())
 	require.NoError(t, there.Validate())
 	node := c.Nodes()[0].Container
-	fault := ByCommands("docker kill "+node, "docker start "+node)
+	fault := ByCommands("docker kill "+node, "docker start "+node, io.Discard)
 	runner := scenario.Runner{Rig: there, Limits: scenario.DefaultLimits()}
 	result, h := runner.Play(t.Context(), scenario.Single(fault, 10*time.Second))
 	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
@@ -42,6 +45,22 @@ func TestAWrongPasswordIsReported(t *testing.T) {
 	err := Cluster{URIs: []string{wrong}, Workload: traffic.Usual()}.Available()
 	require.ErrorContains(t, err, "refuses the user or the password")
 	assert.NotContains(t, err.Error(), "not-the-password")
+}
+
+func TestAMissingPermissionIsReported(t *testing.T) {
+	c := livetest.Open(t)
+	run := func(args ...string) {
+		said, err := c.Run(context.WithoutCancel(t.Context()), c.Nodes()[0].Container, args...)
+		require.NoError(t, err, said)
+	}
+	run("rabbitmqctl", "add_user", "reader", "for-a-test")
+	defer run("rabbitmqctl", "delete_user", "reader")
+	run("rabbitmqctl", "set_permissions", "reader", "^$", "^$", ".*")
+	uri, err := amqp.ParseURI(c.Outputs().AMQPURLs[0])
+	require.NoError(t, err)
+	uri.Username, uri.Password = "reader", "for-a-test"
+	_, err = Cluster{URIs: []string{uri.String()}, Workload: traffic.Usual()}.Prepare(t.Context(), "no-fault")
+	assert.ErrorContains(t, err, "give the user all permissions")
 }
 
 // What a run has left that was killed goes before the next one begins, also if that has another workload.

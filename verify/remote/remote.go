@@ -8,10 +8,12 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net/url"
 	"os"
 	"os/exec"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -202,7 +204,7 @@ func (c Cluster) queue() traffic.Queue {
 }
 
 // persistently does something over the first address at which that works. It tries again until ctx ends or
-// nothing changes.
+// nothing changes, unless the user lacks a permission.
 func (c Cluster) persistently(ctx context.Context, do func(*amqp.Channel) error) error {
 	return wait.Progress(ctx, stall, time.Second, "an answer of the cluster", func(context.Context) error {
 		var failures []error
@@ -210,6 +212,10 @@ func (c Cluster) persistently(ctx context.Context, do func(*amqp.Channel) error)
 			err := c.onChannel(path.Endpoints[0], do)
 			if err == nil {
 				return nil
+			}
+			var refusal *amqp.Error
+			if errors.As(err, &refusal) && refusal.Server && refusal.Code == amqp.AccessRefused {
+				return wait.Abort(fmt.Errorf("%w: give the user all permissions in the virtual host /", refusal))
 			}
 			failures = append(failures, fmt.Errorf("%s: %w", path.Name, reason(err)))
 		}
@@ -256,8 +262,9 @@ var notFound = []int{126, 127}
 
 // ByCommands is a fault that a command injects and another heals; an empty command does nothing. Whether it
 // took effect is what the command says with its exit status. One that has failed may have broken something
-// all the same, so its injection comes with the error. The command that heals is run again until it succeeds.
-func ByCommands(inject, heal string) fault.Fault {
+// all the same, so its injection comes with the error. The command that heals is run again until it succeeds,
+// and its first failure is written to warnings.
+func ByCommands(inject, heal string, warnings io.Writer) fault.Fault {
 	breaks := func(ctx context.Context) error {
 		going, end := context.WithCancel(context.WithoutCancel(ctx))
 		defer end()
@@ -265,11 +272,15 @@ func ByCommands(inject, heal string) fault.Fault {
 		return run(going, inject)
 	}
 	heals := func(ctx context.Context) error {
+		var first sync.Once
 		return wait.Until(ctx, time.Second, "the command that heals", func(ctx context.Context) error {
 			err := run(ctx, heal)
 			var ended *exec.ExitError
 			if errors.As(err, &ended) && slices.Contains(notFound, ended.ExitCode()) {
 				return wait.Abort(err) // to try again does not help
+			}
+			if err != nil {
+				first.Do(func() { fmt.Fprintf(warnings, "\nNot healed yet, trying again: %v\n", err) })
 			}
 			return err
 		})

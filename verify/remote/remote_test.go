@@ -2,6 +2,7 @@ package remote
 
 import (
 	"context"
+	"io"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -18,7 +19,7 @@ import (
 
 func TestCommandsBreakAndHeal(t *testing.T) {
 	broken := filepath.Join(t.TempDir(), "broken")
-	f := ByCommands("touch "+broken, "rm "+broken)
+	f := ByCommands("touch "+broken, "rm "+broken, io.Discard)
 	injection, err := f.Inject(t.Context(), nil, fault.Target{})
 	require.NoError(t, err)
 	assert.FileExists(t, broken)
@@ -29,14 +30,14 @@ func TestCommandsBreakAndHeal(t *testing.T) {
 
 func TestCommandThatFailsCanBeHealedAndIsTold(t *testing.T) {
 	healed := filepath.Join(t.TempDir(), "healed")
-	failing := ByCommands("echo no such host >&2; exit 3", "touch "+healed)
+	failing := ByCommands("echo no such host >&2; exit 3", "touch "+healed, io.Discard)
 	injection, err := failing.Inject(t.Context(), nil, fault.Target{})
 	require.ErrorContains(t, err, "no such host")
 	require.ErrorContains(t, err, "exit status 3")
 	require.NotNil(t, injection, "only who plays the fault knows how long healing may take")
 	require.NoError(t, injection.Heal(t.Context()))
 	assert.FileExists(t, healed)
-	injection, err = ByCommands("true", "exit 4").Inject(t.Context(), nil, fault.Target{})
+	injection, err = ByCommands("true", "exit 4", io.Discard).Inject(t.Context(), nil, fault.Target{})
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
@@ -46,10 +47,12 @@ func TestCommandThatFailsCanBeHealedAndIsTold(t *testing.T) {
 // The host that was broken may not be back when it is to be healed.
 func TestHealingIsTriedAgain(t *testing.T) {
 	tried := filepath.Join(t.TempDir(), "tried")
-	injection, err := ByCommands("true", "test -e "+tried+" || { touch "+tried+"; exit 255; }").Inject(
-		t.Context(), nil, fault.Target{})
+	var warnings strings.Builder
+	f := ByCommands("true", "test -e "+tried+" || { touch "+tried+"; echo no route; exit 255; }", &warnings)
+	injection, err := f.Inject(t.Context(), nil, fault.Target{})
 	require.NoError(t, err)
 	assert.NoError(t, injection.Heal(t.Context()))
+	assert.Contains(t, warnings.String(), "no route", "whoever waits learns why")
 }
 
 // A command that an interrupt ends half-way may have broken something that its end would have told.
@@ -57,14 +60,14 @@ func TestAnInterruptLetsTheCommandFinish(t *testing.T) {
 	broken := filepath.Join(t.TempDir(), "broken")
 	ctx, interrupt := context.WithCancel(t.Context())
 	time.AfterFunc(100*time.Millisecond, interrupt)
-	_, err := ByCommands("sleep 0.5; touch "+broken, "true").Inject(ctx, nil, fault.Target{})
+	_, err := ByCommands("sleep 0.5; touch "+broken, "true", io.Discard).Inject(ctx, nil, fault.Target{})
 	require.NoError(t, err)
 	assert.FileExists(t, broken)
 }
 
 func TestACommandMayLeaveSomethingInTheBackground(t *testing.T) {
 	began, file := time.Now(), filepath.Join(t.TempDir(), "pid")
-	injection, err := ByCommands("sleep 20 & echo $! >"+file, "").Inject(t.Context(), nil, fault.Target{})
+	injection, err := ByCommands("sleep 20 & echo $! >"+file, "", io.Discard).Inject(t.Context(), nil, fault.Target{})
 	require.NoError(t, err)
 	require.NoError(t, injection.Heal(t.Context()))
 	assert.Less(t, time.Since(began), 15*time.Second)
@@ -80,7 +83,7 @@ func TestACommandMayLeaveSomethingInTheBackground(t *testing.T) {
 }
 
 func TestWithoutACommandNothingIsDone(t *testing.T) {
-	f := ByCommands("", "")
+	f := ByCommands("", "", io.Discard)
 	assert.Equal(t, "no-fault", f.Name)
 	injection, err := f.Inject(t.Context(), nil, fault.Target{})
 	require.NoError(t, err)
@@ -116,7 +119,7 @@ func TestPasswordsAreNotQuoted(t *testing.T) {
 	require.Error(t, err)
 	assert.NotContains(t, err.Error(), "secret")
 
-	injection, err := ByCommands("false secret", "true").Inject(t.Context(), nil, fault.Target{})
+	injection, err := ByCommands("false secret", "true", io.Discard).Inject(t.Context(), nil, fault.Target{})
 	require.Error(t, err)
 	assert.NotContains(t, err.Error()+injection.String(), "secret")
 }

@@ -81,11 +81,11 @@ func (b *benchFlags) run(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	c, err := b.open(ctx)
+	c, done, err := b.openToBreak(ctx)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer done()
 	place := clusters.New(c, clusters.Settings{LoadTime: b.loadTime, AlarmTime: b.alarmTime, Cut: b.cut,
 		Warn: func(err error) { fmt.Fprintln(os.Stderr, "warren: clean up:", err) }})
 	defer place.Close(ctx)

@@ -16,6 +16,7 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/operate/health"
+	"warren/verify/fault"
 	"warren/verify/hostfault"
 	"warren/verify/scenario"
 )
@@ -65,10 +66,16 @@ func newDoctor(opts *options) *cobra.Command {
 }
 
 // repair undoes what a `warren verify` that was killed has left, and waits until the cluster has recovered.
-// What is still wrong after that is for the diagnoses to say. An error means that it was interrupted.
+// What is still wrong after that is for the diagnoses to say. An error means that it was interrupted, or that
+// the faults belong to a run that is still going on.
 func repair(ctx context.Context, c *cluster.Cluster, out io.Writer) error {
+	release, err := fault.Claim(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer release()
 	defer interrupt.Explain(ctx, out)()
-	err := scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal)
+	err = scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal)
 	recovered := func(ctx context.Context) error { return health.WaitHealthy(ctx, c) }
 	if err != nil {
 		fmt.Fprintln(out, "could not heal all earlier faults:", err)

@@ -13,6 +13,7 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/stack"
 	"warren/topology"
+	"warren/verify/fault"
 )
 
 // options are the flags that all commands share.
@@ -85,6 +86,19 @@ func (o *options) open(ctx context.Context) (*cluster.Cluster, error) {
 		return nil, err
 	}
 	return cluster.Open(outputs)
+}
+
+// openToBreak is open for commands that inject faults: one at a time may. Call done at the end.
+func (o *options) openToBreak(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
+	if c, err = o.open(ctx); err != nil {
+		return nil, nil, err
+	}
+	release, err := fault.Claim(ctx, c)
+	if err != nil {
+		c.Close()
+		return nil, nil, err
+	}
+	return c, func() { c.Close(); release() }, nil
 }
 
 // printJSON writes a value for programs.

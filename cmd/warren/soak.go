@@ -32,11 +32,11 @@ func newSoak(opts *options) *cobra.Command {
 				cfg.Workloads = []traffic.Workload{workload}
 			}
 			defer interrupt.Explain(cmd.Context(), os.Stderr)()
-			c, err := v.openHealed(cmd.Context())
+			c, done, err := v.openHealed(cmd.Context())
 			if err != nil {
 				return err
 			}
-			defer c.Close()
+			defer done()
 			v.seed = cmp.Or(v.seed, newSeed())
 			cfg.Rig, cfg.Seed = v.rig(c, workload), v.seed
 			if cfg.Suite, err = v.suite(cfg.Rig, 0); err != nil {

@@ -155,11 +155,11 @@ func (v *verification) run(ctx context.Context, out io.Writer) error {
 	}
 
 	defer interrupt.Explain(ctx, os.Stderr)()
-	c, err := v.openHealed(ctx)
+	c, done, err := v.openHealed(ctx)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer done()
 	if len(v.faults) == 0 && !v.storage && len(c.Outputs().Hosts) > 0 {
 		faults = append(faults, hostfault.All()...)
 	}
@@ -182,17 +182,20 @@ func (v *verification) run(ctx context.Context, out io.Writer) error {
 
 // openHealed opens the cluster, and heals what an earlier run left behind when it was killed. Otherwise a
 // host that is still off could not tell which faults the cluster can have.
-func (v *verification) openHealed(ctx context.Context) (*cluster.Cluster, error) {
-	c, err := v.open(ctx)
-	if err != nil {
-		return nil, err
+func (v *verification) openHealed(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
+	if c, done, err = v.openToBreak(ctx); err != nil {
+		return nil, nil, err
+	}
+	if left, _ := hostfault.DescribeLeftovers(ctx, c); len(left) > 0 { // healing reports what it can't reach
+		fmt.Fprintf(os.Stderr, "Healing what an earlier run left behind. That may restart all nodes.\n  %s\n",
+			strings.Join(left, "\n  "))
 	}
 	err = scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal)
 	if err != nil {
-		c.Close()
-		return nil, fmt.Errorf("heal what an earlier run left behind: %w", err)
+		done()
+		return nil, nil, fmt.Errorf("heal what an earlier run left behind: %w", err)
 	}
-	return c, nil
+	return c, done, nil
 }
 
 // finish prints how a run ended. An error with which it ended early is returned with it.

@@ -91,6 +91,20 @@ func newService(h history.History) service {
 	return s
 }
 
+// since is the service as if traffic had begun at a moment.
+func (s service) since(moment time.Duration) service {
+	cut := func(byPath map[string][]history.Span) map[string][]history.Span {
+		left := map[string][]history.Span{}
+		for path, gaps := range byPath {
+			for _, gap := range gaps {
+				left[path] = append(left[path], history.Span{From: max(gap.From, moment), To: max(gap.To, moment)})
+			}
+		}
+		return left
+	}
+	return service{cut(s.confirms), cut(s.deliveries)}
+}
+
 // judgePath measures the service of one path; "" is all paths together.
 func judgePath(h history.History, s service, path string) PathVerdict {
 	v := PathVerdict{Path: path, Confirms: measure(s.confirms[path]), Deliveries: measure(s.deliveries[path])}

@@ -38,10 +38,13 @@ func Check(h history.History, promises map[string]Expectation) Verdict {
 			h.Workload)})
 	}
 	v.Violations = append(v.Violations, checkGuarantee(h, v, guarantee, promises)...)
-	for _, f := range v.Faults {
+	for i, f := range v.Faults {
 		promise := promises[f.Fault].On(h.Speed)
 		if guarantee.Unreplicated { // limits are for queues with replicas
 			promise = Expectation{}
+		}
+		if promise.SlowOnset {
+			f = judgeFault(h, served.since(f.Injected), i)
 		}
 		v.Violations = append(v.Violations, checkFault(h, f, promise, guarantee)...)
 	}

@@ -326,6 +326,21 @@ func TestOutageBeyondTheBoundIsAViolation(t *testing.T) {
 	assert.Contains(t, v.Violations[0].Text, "load balancer for 1.1s; the limit is 1s")
 }
 
+func TestASlowOnsetIsReportedAndNotJudged(t *testing.T) {
+	judge := func(until time.Duration, e Expectation) Verdict {
+		h := withFault(run(), "out of memory")
+		h.Faults[0].Begun = 1500 * ms
+		h = silence(h, "", history.Span{From: 2 * time.Second, To: until})
+		return Check(h, map[string]Expectation{"out of memory": e})
+	}
+	e := Expectation{MaxOutage: map[string]time.Duration{"": time.Second}}
+	assert.Equal(t, []Kind{OutageTooLong}, kinds(judge(4500*ms, e)))
+	v := judge(4500*ms, e.OnceInEffect())
+	assert.Empty(t, v.Violations)
+	assert.Equal(t, 2600*ms, v.Faults[0].Confirms[""], "the report has the whole outage")
+	assert.Equal(t, []Kind{OutageTooLong}, kinds(judge(5500*ms, e.OnceInEffect())))
+}
+
 // Consumers that get nothing until everything is over are not served, though no message is lost.
 func TestConsumersMustBeServed(t *testing.T) {
 	promises := map[string]Expectation{"killed": {MaxOutage: map[string]time.Duration{

@@ -33,6 +33,9 @@ type Expectation struct {
 	// going. Deliveries may pause for twice as long. The path "" stands for all paths together. A path not named
 	// has no bound.
 	MaxOutage map[string]time.Duration `json:"maxOutage,omitempty"`
+	// SlowOnset: the cluster suffers for an unknown time before the fault takes effect. MaxOutage counts only
+	// from then on.
+	SlowOnset bool `json:"slowOnset,omitempty"`
 }
 
 // Spared is what a fault does not touch. Nothing is known to be spared if it is empty.
@@ -49,6 +52,12 @@ const (
 // Sparing is the expectation of a fault that does not touch something.
 func (e Expectation) Sparing(what Spared) Expectation {
 	e.Spares = what
+	return e
+}
+
+// OnceInEffect is the expectation of a fault with a SlowOnset.
+func (e Expectation) OnceInEffect() Expectation {
+	e.SlowOnset = true
 	return e
 }
 
@@ -82,6 +91,9 @@ func (e Expectation) String() string {
 	}
 	if len(paths) > 0 {
 		promises = append(promises, "Deliveries may pause for twice as long.")
+	}
+	if e.SlowOnset {
+		promises = append(promises, "The time until the fault is in effect does not count.")
 	}
 	return strings.Join(promises, " ")
 }

@@ -98,7 +98,7 @@ func overloadFaults() []Fault {
 		{
 			Name:        "leader-out-of-memory",
 			Description: "The leader uses more memory than its container may: the kernel kills it.",
-			Expect:      expectWithin(15*time.Second, 20*time.Second), // it fills its memory first
+			Expect:      expectWithin(5*time.Second, 10*time.Second).OnceInEffect(), // see docs/outages.md
 			Available:   resource.Limited,
 			Inject:      resource.RunOutOfMemory(effect.Leader),
 		},

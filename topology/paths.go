@@ -6,6 +6,8 @@ const (
 	DataPath = "/var/lib/rabbitmq"
 	// DataCookiePath is the Erlang cookie that RabbitMQ and its command-line tools read.
 	DataCookiePath = DataPath + "/.erlang.cookie"
+	// HelperResultPath is where a helper keeps its result over a restart. Without the file, it works again.
+	HelperResultPath = DataPath + "/warren-helper.json"
 
 	// RabbitMQConfFolder is the folder of a node's configuration files.
 	RabbitMQConfFolder = "/etc/rabbitmq"

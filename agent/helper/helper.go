@@ -10,7 +10,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"path/filepath"
 
 	"warren/agent/act"
 	"warren/agent/children"
@@ -40,7 +39,7 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Helper {
 	h := &Helper{
 		desired: desired, log: log, board: peer.NewBoard(peer.Working, nil),
 		peers: peer.NewClient(cookie, nil),
-		state: filepath.Join(topology.DataPath, "warren-helper.json"),
+		state: topology.HelperResultPath,
 	}
 	h.tools = rabbit.LocalTools{Start: h.children.Start, Wait: h.children.Wait}
 	h.rabbit = rabbit.New(cookie, h.tools, nil)

@@ -205,6 +205,9 @@ func (h *Helper) watch(ctx context.Context, settled bool) (reason string, straye
 // is false as long as nobody can tell.
 func (h *Helper) lacks(ctx context.Context) (lacks, settled bool) {
 	decision := plan.Plan(h.observer.Look(ctx), h.desired)
+	for _, action := range decision.Actions {
+		h.log.Warn("the node needs a deployment", "for", action.String())
+	}
 	return len(decision.Actions) > 0, len(decision.Actions) > 0 || len(decision.Waiting) == 0
 }
 

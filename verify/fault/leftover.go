@@ -107,7 +107,8 @@ func DescribeLeftovers(ctx context.Context, c *cluster.Cluster) ([]string, error
 
 // HealAll undoes all that faults have done to a cluster, whoever injected them, and returns when that is seen
 // to be done: containers that are paused, throttled or stopped, packet filters, simulated disks, limits,
-// cookies, nodes out of the cluster. Whether the cluster has recovered is for health.WaitHealthy to say.
+// cookies, nodes out of the cluster, memberships that have become unhealthy. Whether the cluster has
+// recovered is for health.WaitHealthy to say.
 func HealAll(ctx context.Context, c *cluster.Cluster) error {
 	err := errors.Join(
 		packet.RemoveSidecars(ctx, c, ""), // also those of no node
@@ -122,6 +123,9 @@ func HealAll(ctx context.Context, c *cluster.Cluster) error {
 	for _, node := range c.Nodes() {
 		err = errors.Join(err, repairMarked(ctx, c, node))
 	}
+	err = errors.Join(err, parallel.Each(c.Nodes(), func(node topology.NodeOutput) error {
+		return reviveMembership(ctx, c, node)
+	}))
 	if err != nil {
 		return fmt.Errorf("heal what faults have left: %w", err)
 	}

@@ -39,3 +39,14 @@ func TestWhatBelongsToNoNodeIsHealed(t *testing.T) {
 	assert.Contains(t, engine.Requests(), "DELETE /containers/probe")
 	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Membership+"/start")
 }
+
+func TestHealingRestartsUnhealthyMemberships(t *testing.T) {
+	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
+		"GET /containers/warren-test-rabbit2-membership/json": fakeengine.Says(
+			`{"State": {"Status": "running", "Health": {"Status": "unhealthy"}}, "HostConfig": {}}`),
+	}}
+	engine.Start(t)
+	require.NoError(t, HealAll(t.Context(), fakeengine.Open(t, stackconfig.Config{})))
+	assert.Contains(t, engine.Requests(), "POST /containers/warren-test-rabbit2-membership/stop")
+	assert.NotContains(t, engine.Requests(), "POST /containers/warren-test-rabbit1-membership/stop")
+}

@@ -229,3 +229,16 @@ func pauseMembership(ctx context.Context, c *cluster.Cluster, node topology.Node
 func resumeMembership(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	return resource.Thaw(ctx, c, node.Membership)
 }
+
+// reviveMembership lets a membership that is unhealthy do its work again. One that has seen its node without
+// replicas would stay so until the next deployment. So would one that was paused: Docker counts it as such.
+func reviveMembership(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	condition, err := c.Condition(ctx, node.Membership)
+	if err != nil || condition.Health != container.Unhealthy {
+		return err
+	}
+	if _, err := c.Run(ctx, node.Membership, "rm", "-f", topology.HelperResultPath); err != nil {
+		return err
+	}
+	return c.Restart(ctx, node.Membership, 0)
+}

@@ -76,9 +76,10 @@ func TestInterruptCutsNoHealingShort(t *testing.T) {
 	for n, test := range map[int]struct {
 		says   string
 		played int
+		healed int
 	}{
-		1: {"the run ended before its first scenario: context canceled", 0},
-		3: {"", 1}, // the second time is that of the scenario itself
+		1: {"the run ended before its first scenario: context canceled", 0, 1},
+		3: {"", 1, 4}, // the second time is that of the scenario itself, and the fourth ends the run
 	} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		rig := &interruptedRig{n: n, interrupt: interrupt}
@@ -89,7 +90,7 @@ func TestInterruptCutsNoHealingShort(t *testing.T) {
 			assert.EqualError(t, err, test.says)
 		}
 		assert.Len(t, run.Scenarios, test.played)
-		assert.Equal(t, n, rig.count("heal all"))
+		assert.Equal(t, test.healed, rig.count("heal all"))
 	}
 }
 

@@ -439,13 +439,13 @@ func TestSuiteHealsAfterAScenarioThatFailed(t *testing.T) {
 	_, err := Suite{Runner: quick(rig), Dir: t.TempDir()}.Play(t.Context(),
 		slices.Values([]Scenario{good, good}))
 	require.NoError(t, err)
-	assert.Equal(t, 1, rig.count("heal all"), "before the first scenario")
+	assert.Equal(t, 2, rig.count("heal all"), "before the first scenario, and after the last")
 
 	rig = &fakeRig{}
 	_, err = Suite{Runner: quick(rig), Dir: t.TempDir()}.Play(t.Context(),
 		slices.Values([]Scenario{stuck, good}))
 	require.NoError(t, err)
-	assert.Equal(t, 3, rig.count("heal all"), "before the first, by the one that failed, and before the next")
+	assert.Equal(t, 4, rig.count("heal all"), "also by the one that failed, and before the next")
 }
 
 // TestSuitePutsNodesOnLyingDisksAndTakesThemOff keeps nodes on such disks from one scenario that needs them
@@ -455,7 +455,7 @@ func TestSuitePutsNodesOnLyingDisksAndTakesThemOff(t *testing.T) {
 	lying := Single(fakeFault("lying", &fakeInjection{}, nil), hold)
 	lying.Steps[0].Fault.LyingDisks = true
 	for want, scenarios := range map[string][]Scenario{
-		"heal all": {usual},
+		"heal all, heal all":                                     {usual},
 		"heal all, lying disks, lying disks, heal all":           {lying, lying},
 		"heal all, lying disks, heal all, lying disks, heal all": {lying, usual, lying},
 	} {

@@ -57,15 +57,6 @@ func NewRun(rig ClusterRig, seed uint64) report.Run {
 func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run report.Run, err error) {
 	run = s.Run
 	s.Runner.Seed = run.Seed
-	lying := false // the nodes may be on simulated disks
-	offDisks := func() error {
-		if !lying {
-			return nil
-		}
-		lying = false
-		return s.Runner.healAll(ctx)
-	}
-	defer func() { err = errors.Join(err, offDisks()) }()
 	// What an earlier run left behind when it was killed would spoil this one.
 	if err := s.Runner.healAll(ctx); err != nil {
 		return run, fmt.Errorf("heal what an earlier run left behind: %w", err)
@@ -73,6 +64,8 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 	if interrupted(ctx) {
 		return run, fmt.Errorf("the run ended before its first scenario: %w", context.Cause(ctx))
 	}
+	defer func() { err = errors.Join(err, s.Runner.healAll(ctx)) }() // also disks and helpers
+	lying := false                                                   // the nodes may be on simulated disks
 	for scenario := range scenarios {
 		played := len(run.Scenarios)
 		failed := played > 0 && run.Scenarios[played-1].Error != ""
@@ -86,11 +79,12 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 			}
 			return run, fmt.Errorf("the run ended before %s: %w", scenario.Name, context.Cause(ctx))
 		}
-		if scenario.lyingDisks() {
-			lying = true
-		} else if err := offDisks(); err != nil {
-			return run, err
+		if lying && !scenario.lyingDisks() {
+			if err := s.Runner.healAll(ctx); err != nil {
+				return run, err
+			}
 		}
+		lying = scenario.lyingDisks()
 		if s.Before != nil {
 			if err := s.Before(ctx); err != nil {
 				return run, err

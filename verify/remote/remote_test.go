@@ -67,7 +67,8 @@ func TestAnInterruptLetsTheCommandFinish(t *testing.T) {
 
 func TestACommandMayLeaveSomethingInTheBackground(t *testing.T) {
 	began, file := time.Now(), filepath.Join(t.TempDir(), "pid")
-	injection, err := ByCommands("sleep 20 & echo $! >"+file, "", io.Discard).Inject(t.Context(), nil, fault.Target{})
+	f := ByCommands("sleep 20 & echo $! >"+file, "", io.Discard)
+	injection, err := f.Inject(t.Context(), nil, fault.Target{})
 	require.NoError(t, err)
 	require.NoError(t, injection.Heal(t.Context()))
 	assert.Less(t, time.Since(began), 15*time.Second)

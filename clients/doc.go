@@ -36,7 +36,7 @@
 // panics of its handler.
 //
 // If all messages of a producer go to one queue, it can stay connected to the node that leads the queue, also
-// through a load balancer. That saves a hop, which costs much of the throughput (docs/benchmarks.md has the
+// through a load balancer. That saves a hop, which costs throughput (docs/benchmarks.md has the
 // figures). See [WithAffinity].
 //
 // # What it does not

@@ -13,7 +13,7 @@ import (
 )
 
 // A message for a queue goes to the queue's leader. From any other node it takes an extra hop, which costs
-// the cluster much of its throughput (docs/benchmarks.md has the figures). Load balancers do not know
+// the cluster a part of its throughput (docs/benchmarks.md has the figures). Load balancers do not know
 // leaders, and leaders move. So a producer that knows where the leader is looks for a connection to that
 // node, while the current one still serves. It moves there once nothing is on its way over the old
 // connection.

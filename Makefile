@@ -6,10 +6,33 @@
 # STACK=name takes another stack than dev. MONITORING=1 adds a Prometheus for this deployment, unless
 # Pulumi.<stack>.yaml sets warren:monitoring.
 
+# A slip must not hit another stack: settings count only on the command line, and what is unknown is refused
+# before anything is done.
+VARIABLES := STACK MONITORING LOST YES UPGRADE HOURS SEED FORCE
+GOALS := $(shell sed -n 's/^\.PHONY: //p' $(firstword $(MAKEFILE_LIST)))
+given = $(strip $(foreach name,$2,$(if $(filter $1,$(firstword $(origin $(name)))),$(name))))
+ifneq ($(filter-out $(GOALS),$(MAKECMDGOALS)),)
+$(error there is no goal $(filter-out $(GOALS),$(MAKECMDGOALS)). A stack is named by STACK=name; `make help` lists the goals)
+endif
+ifneq ($(filter-out $(VARIABLES),$(call given,command,$(.VARIABLES))),)
+$(error there is no setting $(filter-out $(VARIABLES),$(call given,command,$(.VARIABLES))). There are $(VARIABLES))
+endif
+INHERITED := $(call given,environment,STACK LOST YES UPGRADE)
+ifneq ($(and $(INHERITED),$(filter up down verify soak bench,$(MAKECMDGOALS))),)
+$(error $(INHERITED) is set in the environment. Unset it, or give it on the command line of make)
+endif
+
 STACK ?= dev
+ifneq ($(words $(STACK)),1)
+$(error STACK must be the name of one stack)
+endif
 SETTINGS := $(if $(filter-out 0 false no off,$(MONITORING)),--monitoring)
 # LOST=1 confirms that all containers and volumes of the stack are lost.
 LOSS := $(if $(filter-out 0 false no off,$(LOST)),--lost)
+# YES=1 agrees to a deployment that restarts nodes of a protected stack.
+AGREED := $(if $(filter-out 0 false no off,$(YES)),--yes)
+# UPGRADE=1 deploys the images that have the stack's tags now.
+UPGRADING := $(if $(filter-out 0 false no off,$(UPGRADE)),WARREN_UPGRADE=1)
 # Images that the cluster tests need: make test, and make test-faults.
 TEST_IMAGES := rabbitmq:3.10 rabbitmq:4.0 rabbitmq:4.3 haproxy:3.2 nettools:2 prometheus:3.5 alertmanager:0.33
 ALL_IMAGES := $(TEST_IMAGES) disktools:2 clocktools:1 keepalived:2.3
@@ -42,7 +65,7 @@ bin/warren: ## build the command-line program
 
 .PHONY: up
 up: tools images bin/warren ## create or update the cluster and its queues
-	@tools/stack up $(STACK) $(SETTINGS) $(LOSS)
+	@$(UPGRADING) tools/stack up $(STACK) $(SETTINGS) $(LOSS) $(AGREED)
 	@bin/warren declare --stack $(STACK)
 	@bin/warren status --stack $(STACK) || echo "The deployment is complete. Run bin/warren doctor --stack $(STACK) for what else is wrong." >&2
 

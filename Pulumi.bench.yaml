@@ -1,5 +1,6 @@
 # Like dev, on other ports. `warren bench` deploys and deletes this stack to measure how long that takes.
 config:
+  warren:protect: false # leave this out of a stack that has messages to lose
   warren:image: warren/rabbitmq:4.3
   warren:haproxyImage: warren/haproxy:3.2
   warren:nodes: 3

@@ -2,6 +2,7 @@
 # Clients must use TLS. There is a Prometheus.
 # The ports are 2,000 above those of dev, plus ports.tlsOffset.
 config:
+  warren:protect: false # leave this out of a stack that has messages to lose
   warren:image: warren/rabbitmq:4.3
   warren:haproxyImage: warren/haproxy:3.2
   warren:nodes: 5

@@ -1,5 +1,6 @@
 # The tutorial's own cluster: an old series with a RAM node, and autoheal.
 config:
+  warren:protect: false # leave this out of a stack that has messages to lose
   warren:image: warren/rabbitmq:3.10
   warren:haproxyImage: warren/haproxy:3.2
   warren:nodes: 3

@@ -99,6 +99,10 @@ config:
       type: string
     description: Archives (.ez) with plugins that do not come with RabbitMQ
     default: []
+  files:
+    type: object
+    description: Files for the nodes, as their content by their absolute path; each may be a secret
+    default: {}
   rabbitmqConf:
     type: string
     description: Lines that are appended to rabbitmq.conf
@@ -152,6 +156,10 @@ config:
     type: boolean
     description: Whether nodes talk to each other over TLS; on several hosts they do unless tls is off
     default: false
+  protect:
+    type: boolean
+    description: Whether the stack refuses to be destroyed or broken on purpose, and asks before nodes restart
+    default: true
   application: # text or a list, for which Pulumi has no type
     description: The file that describes the application, a list of files, or [] for none
     default: application/app.yaml

@@ -39,7 +39,7 @@ const usage = `usage: agent COMMAND
                 or refused; for the container's health check
   result        prints what the agent in this container has come to, as JSON
   look          prints what the cluster looks like, as JSON
-  stays         tells the agent of the node in this container that the stack is not being destroyed
+  trial         boots the node once, alone, and succeeds if it has what was asked for
   certificate   gives HAProxy, which runs in another container, the certificate in the volume that both share
 `
 
@@ -50,7 +50,7 @@ func main() {
 	}
 	commands := map[string]func(context.Context) error{
 		"run": run, "wait": waitFor, "result": result, "look": look,
-		"certificate": giveCertificate, "stays": withdrawDestroy,
+		"certificate": giveCertificate, "trial": trial,
 	}
 	command, known := commands[os.Args[1]]
 	if !known {
@@ -72,18 +72,24 @@ func desired() (plan.Desired, error) {
 	return d, nil
 }
 
-func run(ctx context.Context) error {
+// prepare makes the container's files usable, goes on as user rabbitmq, and returns what is desired and the
+// Erlang cookie.
+func prepare() (d plan.Desired, cookie string, err error) {
 	if os.Geteuid() == 0 {
 		if err := node.PrepareFiles(); err != nil {
-			return err
+			return d, "", err
 		}
-		return node.DropPrivileges()
+		return d, "", node.DropPrivileges()
 	}
-	d, err := desired()
-	if err != nil {
-		return err
+	if d, err = desired(); err != nil {
+		return d, "", err
 	}
-	cookie, err := readCookie()
+	cookie, err = readCookie()
+	return d, cookie, err
+}
+
+func run(ctx context.Context) error {
+	d, cookie, err := prepare()
 	if err != nil {
 		return err
 	}
@@ -94,11 +100,11 @@ func run(ctx context.Context) error {
 	case plan.ScopeStart:
 		stop := make(chan struct{})
 		go func() { <-told; close(stop) }()
-		return node.New(d, cookie, log).Run(ctx, cookie, stop)
+		return node.New(d, cookie, log).Run(ctx, stop)
 	case plan.ScopeMembership, plan.ScopeFormation:
 		ctx, cancel := context.WithCancel(ctx)
 		go func() { <-told; cancel() }()
-		help(ctx, helper.New(d, cookie, log), d.Scope, cookie, log)
+		help(ctx, helper.New(d, cookie, log), d.Scope, log)
 		return nil
 	default:
 		return fmt.Errorf("%s: no agent has the scope %q", topology.DesiredVariable, d.Scope)
@@ -113,10 +119,10 @@ func logHandler(w io.Writer) slog.Handler {
 	return slog.NewTextHandler(w, nil)
 }
 
-func help(ctx context.Context, h *helper.Helper, scope plan.Scope, cookie string, log *slog.Logger) {
+func help(ctx context.Context, h *helper.Helper, scope plan.Scope, log *slog.Logger) {
 	go h.Reap()
 	go func() {
-		if err := h.Serve(context.WithoutCancel(ctx), cookie); err != nil {
+		if err := h.Serve(ctx); err != nil {
 			log.Error("can't answer other agents", "error", err)
 		}
 	}()
@@ -142,18 +148,18 @@ func look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	observer := observe.New(rabbit.New(cookie, rabbit.LocalTools{}, nil), peer.NewClient(cookie, nil),
+	observer := observe.New(rabbit.New(cookie, rabbit.LocalTools{}, nil), peer.NewClient(nil),
 		d.Names())
 	return json.NewEncoder(os.Stdout).Encode(observer.Settled(ctx))
 }
 
-// withdrawDestroy tells the agent of the node in this container that the stack is not being destroyed.
-func withdrawDestroy(ctx context.Context) error {
-	cookie, err := readCookie()
+// trial boots the node once, and judges it.
+func trial(ctx context.Context) error {
+	d, cookie, err := prepare()
 	if err != nil {
 		return err
 	}
-	return peer.NewClient(cookie, nil).WithdrawDestroy(ctx, "localhost")
+	return node.New(d, cookie, slog.New(logHandler(os.Stdout))).Trial(ctx, cookie)
 }
 
 // giveCertificate makes HAProxy use the certificate in the volume instead of the one that it has read before.

@@ -97,20 +97,12 @@ func (d *deployment) look(ctx *pulumi.Context) error {
 
 // check learns the stack's identity, and finds what would make the deployment fail halfway.
 func (d *deployment) check(ctx *pulumi.Context) (err error) {
-	d.identity, err = identify(ctx, d.cluster, d.last, d.configured, func(expected identity) error {
-		desired := survey.Desired(d.cluster, expected.cookie(), expected.owner)
-		if len(d.away) > 0 && !expected.unsure { // what would change is asked while a host is away only
-			if err := d.buildAgents(ctx); err != nil {
-				return err
-			}
-			if err := change(d.found, d.cluster, d.agents, expected.secrets); err != nil {
-				return err
-			}
-		}
-		return errors.Join(preflight.Check(ctx.Context(), d.docker, d.cluster, d.found, desired),
-			preflight.Receivers(ctx.Context(), d.docker, d.cluster, d.receivers))
-	})
-	if err != nil {
+	if d.identity, err = identify(ctx, d.last, d.configured); err != nil {
+		return err
+	}
+	desired := survey.Desired(d.cluster, d.identity.secrets.ErlangCookie, d.identity.owner)
+	if err := errors.Join(preflight.Check(ctx.Context(), d.docker, d.cluster, d.found, desired),
+		preflight.Receivers(ctx.Context(), d.docker, d.cluster, d.receivers)); err != nil {
 		return err
 	}
 	d.users, err = d.settings.users(d.cluster, d.identity.secrets, d.app)
@@ -126,21 +118,13 @@ func (d *deployment) prepare(ctx *pulumi.Context) error {
 	if d.tls, d.authority, err = certificates(ctx, d.cluster, own, now()); err != nil {
 		return err
 	}
-	if err := d.buildAgents(ctx); err != nil {
+	if d.agents, err = buildAgents(ctx.Context(), d.docker, d.away, ctx.RootDirectory(), d.build); err != nil {
 		return err
 	}
 	if ctx.DryRun() || len(d.away) > 0 {
 		return nil
 	}
 	return d.found.AbandonFormation(ctx.Context(), d.docker, d.cluster)
-}
-
-// buildAgents builds the agents, unless they are there already.
-func (d *deployment) buildAgents(ctx *pulumi.Context) (err error) {
-	if d.agents == nil {
-		d.agents, err = buildAgents(ctx.Context(), d.docker, d.away, ctx.RootDirectory(), d.build)
-	}
-	return err
 }
 
 // declare declares the cluster's resources.
@@ -163,7 +147,7 @@ func (d *deployment) declare(ctx *pulumi.Context) (err error) {
 		PlainNames:     true,
 		Found:          d.found,
 		Agents:         d.agents,
-	})
+	}, pulumi.DependsOn(d.identity.resources))
 	return err
 }
 
@@ -187,25 +171,9 @@ func (d *deployment) export(ctx *pulumi.Context) error {
 	withdraws := d.last.Withdraws(d.cluster)
 	for name, value := range outputs {
 		if withdraws {
-			value = pulumi.All(value, d.declared.Formation.ID()).ApplyT(func(both []any) any { return both[0] })
+			value = pulumi.All(value, d.declared.Formed).ApplyT(func(both []any) any { return both[0] })
 		}
 		ctx.Export(name, value)
 	}
-	return nil
-}
-
-// change finds what a deployment would change of nodes.
-func change(
-	found *survey.Found, cluster *topology.Cluster, agents map[string]*agentbinary.Binary,
-	secrets topology.Secrets,
-) error {
-	settings := map[string]string{}
-	for _, n := range cluster.Nodes {
-		var err error
-		if settings[n.Name], err = component.Fingerprint(cluster, n, *agents[n.Host], secrets); err != nil {
-			return err
-		}
-	}
-	found.Change(cluster, settings)
 	return nil
 }

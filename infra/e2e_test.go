@@ -19,6 +19,7 @@ import (
 
 	"github.com/docker/docker/api/types/container"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
+	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -67,8 +68,8 @@ func TestLifeOfACluster(t *testing.T) {
 	fewest := fewestUntil(t, 200*time.Millisecond, taking(ports...))
 	result, err = s.Up(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, 6, (*result.Summary.ResourceChanges)["replace"],
-		"three nodes and their memberships, not the load balancer")
+	assert.Equal(t, 7, (*result.Summary.ResourceChanges)["replace"],
+		"the trial, three nodes and their memberships, not the load balancer")
 	assert.GreaterOrEqual(t, fewest(), 2, "nodes that take clients at any time")
 	requireRunning(t, out)
 
@@ -107,16 +108,58 @@ func TestLifeOfACluster(t *testing.T) {
 	s.NothingLeft()
 }
 
-// TestNodeThatRefusesItsConfiguration fails with the node's own words, and succeeds once that is fixed.
-func TestNodeThatRefusesItsConfiguration(t *testing.T) {
-	s := livestack.New(t, map[string]any{"warren:rabbitmqConf": "no_such_setting = 1"})
-	_, err := s.Up(t.Context())
-	require.ErrorContains(t, err, "rabbit1 did not become a running member of the cluster")
-	assert.ErrorContains(t, err, "no_such_setting", "the end of the node's log")
+// TestRepairs takes a cluster through what the Docker plugin that Pulumi downloads makes hard, by plain Pulumi.
+func TestRepairs(t *testing.T) {
+	s := livestack.New(t, nil)
+	result, err := s.Up(t.Context())
+	require.NoError(t, err)
+	assert.NotContains(t, result.StdOut, "customTimeouts", "no wait is the provider's")
+	out := s.MustUp().AsAdministrator()
 
+	t.Log("a setting with which no node starts is refused, with the node's words and the operator's line")
+	before := s.NodeIDs()
+	s.Configure(map[string]any{"warren:rabbitmqConf": "channel_max = 100\nno_such_setting = 1"})
+	_, err = s.Up(t.Context())
+	require.ErrorContains(t, err, "You've tried to set no_such_setting")
+	assert.ErrorContains(t, err, "Line 2 of warren:rabbitmqConf is: no_such_setting = 1")
+	assert.Equal(t, before, s.NodeIDs())
+
+	t.Log("without the trial, the roll fails at its first node, and the corrected setting is deployed")
+	s.Pulumi.Workspace().SetEnvVar(topology.SkipTrialVariable, "1")
+	_, err = s.Up(t.Context())
+	require.ErrorContains(t, err, "rabbit1 did not become a running member of the cluster")
+	assert.Equal(t, before[1:], s.NodeIDs()[1:])
 	s.Configure(map[string]any{"warren:rabbitmqConf": nil})
-	requireRunning(t, s.MustUp())
+	s.MustUp()
+	assert.Equal(t, before[1:], s.NodeIDs()[1:])
+
+	t.Log("containers that are gone are made again")
+	s.Remove("rabbit2", "rabbit3-membership", "formation", "haproxy")
+	s.Configure(map[string]any{"warren:protect": nil})
+	s.MustUp()
+	requireRunning(t, out)
+
+	t.Log("a stack is protected unless its file says otherwise")
+	before = s.NodeIDs()
+	_, err = s.Pulumi.Destroy(t.Context())
+	require.ErrorContains(t, err, "warren:protect")
+	for _, command := range [][]string{{"verify"}, {"soak"}, {"bench"}} {
+		said, err := s.Warren(command...).CombinedOutput()
+		require.Error(t, err)
+		assert.Regexp(t, "its 0 messages at stake.*warren:protect", string(said))
+	}
+	_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**"}))
+	require.ErrorContains(t, err, "is in use and can't be replaced")
+	assert.Equal(t, before, s.NodeIDs())
+	s.Configure(map[string]any{"warren:protect": false})
+	result, err = s.Up(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges), "no refusal has deleted anything")
+
+	t.Log("it is destroyed although containers are gone")
+	s.Remove("rabbit1", "rabbit2-membership", "formation", "haproxy-config")
 	s.Destroy()
+	s.NothingLeft()
 }
 
 // TestInterruptedDeployment is completed by the next.

@@ -8,7 +8,6 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
 	"warren/infra/component"
-	"warren/infra/secrets"
 	"warren/infra/survey"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -16,73 +15,36 @@ import (
 
 // identity is what must not change between the deployments of a stack, and which its state therefore keeps.
 type identity struct {
-	// owner identifies the state. Empty: not known yet.
+	// owner identifies the state.
 	owner   string
 	secrets topology.Secrets
-	// unsure says that the state may keep another Erlang cookie.
-	unsure bool
-}
-
-// cookie is the Erlang cookie, as far as it is certain.
-func (i identity) cookie() string {
-	if i.unsure {
-		return ""
-	}
-	return i.secrets.ErlangCookie
+	// resources keep them.
+	resources []pulumi.Resource
 }
 
 // identify returns the stack's identity, which its state keeps from the first deployment on. Configured
 // secrets take the place of those in the state.
-//
-// check says whether the deployment may go on. If the state has an identity, check gets that. Otherwise it
-// first gets the expected identity, before anything is stored: the secrets of a stack from an older Warren
-// follow from its passphrase, and a wrong passphrase must not pass for the right one. Then it gets what is
-// stored, because an interrupted deployment may have stored another one.
-func identify(
-	ctx *pulumi.Context, cluster *topology.Cluster, last survey.LastDeployment, configured topology.Secrets,
-	check func(identity) error,
-) (identity, error) {
-	first, err := secrets.First(ctx.Project(), cluster.Stack)
+func identify(ctx *pulumi.Context, last survey.LastDeployment, configured topology.Secrets) (identity, error) {
+	kept, err := component.KeepSecrets(ctx, plain, last.Deployed)
 	if err != nil {
 		return identity{}, err
 	}
-	expected := identity{secrets: or(configured, first)}
-	owner := secrets.Owner()
-	if last.Deployed && last.Owner == "" { // by an older Warren
-		owner = expected.secrets.CookieFingerprint(cluster.Stack)
-		expected.owner = owner
-	} else {
-		expected.unsure = true // a first deployment that was killed has kept one
-	}
-	if last.Owner == "" {
-		if err := check(expected); err != nil {
-			return identity{}, err
-		}
-	}
-	plain := func(part string) string { return part }
-	kept, err := component.KeepSecrets(ctx, plain, owner, first)
-	if err != nil {
-		return identity{}, err
-	}
-	known := identity{secrets: configured}
+	known := identity{resources: kept.Resources}
 	for _, value := range []struct {
 		plain *string
 		kept  pulumi.Output
 	}{
 		{&known.owner, kept.Owner},
-		{&first.AdminPassword, kept.Secrets.AdminPassword.ToStringOutput()},
-		{&first.StatsPassword, kept.Secrets.StatsPassword.ToStringOutput()},
-		{&first.ErlangCookie, kept.Secrets.ErlangCookie.ToStringOutput()},
+		{&known.secrets.AdminPassword, kept.Secrets.AdminPassword.ToStringOutput()},
+		{&known.secrets.StatsPassword, kept.Secrets.StatsPassword.ToStringOutput()},
+		{&known.secrets.ErlangCookie, kept.Secrets.ErlangCookie.ToStringOutput()},
 	} {
 		if err := await(ctx, value.kept, value.plain); err != nil {
 			return identity{}, err
 		}
 	}
-	known.secrets = or(configured, first)
-	if err := stackconfig.ValidateSecrets(known.secrets); err != nil {
-		return identity{}, err
-	}
-	return known, check(known)
+	known.secrets = or(configured, known.secrets)
+	return known, stackconfig.ValidateSecrets(known.secrets)
 }
 
 // await waits for a text that the state keeps. It fails if there is none.

@@ -6,9 +6,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/infra/component"
 	"warren/infra/engine/enginetest"
 	"warren/infra/internal/pulumitest"
-	"warren/infra/secrets"
 	"warren/topology"
 )
 
@@ -24,9 +24,7 @@ func running(cookie, owner string) *enginetest.Fake {
 	docker.VolumeLabels[topology.LabelOwner] = owner
 	for _, c := range docker.Containers {
 		c.Labels[topology.LabelCookie] = fingerprint
-		if owner != fingerprint { // older containers have none
-			c.Labels[topology.LabelOwner] = owner
-		}
+		c.Labels[topology.LabelOwner] = owner
 	}
 	return docker
 }
@@ -76,29 +74,14 @@ func TestANewPassphraseChangesNothing(t *testing.T) {
 	assert.Equal(t, "0123", r.Of(pulumitest.Container)["rabbit1"].Labels()[topology.LabelOwner])
 }
 
-func TestAnOlderStackGoesOnWithItsSecrets(t *testing.T) {
+// Whoever guesses a passphrase must not get the cookie without the state.
+func TestTheSecretsOfANewStackAreRandom(t *testing.T) {
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
-	derived, err := secrets.First("warren", enginetest.Stack)
+	one, err := deploy(t, &enginetest.Fake{}, nil)
 	require.NoError(t, err)
-	fingerprint := derived.CookieFingerprint(enginetest.Stack)
-	r := &pulumitest.Recorder{Outputs: outputsBefore("")}
-	require.NoError(t, deployWith(t, r, running(derived.ErlangCookie, fingerprint), nil))
-	assert.Equal(t, []any{derived.ErlangCookie, derived.ErlangCookie, derived.ErlangCookie}, cookies(r))
-	assert.Equal(t, fingerprint, r.Of(pulumitest.Volume)["rabbit1-data"].Labels()[topology.LabelOwner])
-}
-
-// D7: another passphrase is not taken for that of a stack whose state keeps nothing yet.
-func TestAnotherPassphraseOfAnOlderStackIsRefused(t *testing.T) {
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
-	for name, docker := range map[string]*enginetest.Fake{
-		"containers": running("COOKIE", ""),
-		"volumes":    {Volumes: 3, VolumeLabels: map[string]string{topology.LabelOwner: "4567"}},
-	} {
-		r := &pulumitest.Recorder{Outputs: outputsBefore("")}
-		require.ErrorIs(t, deployWith(t, r, docker, nil), errReported, name)
-		assert.Empty(t, r.Of(pulumitest.Stash), "%s: nothing is kept for good", name)
-		assert.Empty(t, r.Of(pulumitest.Container), name)
-	}
+	other, err := deploy(t, &enginetest.Fake{}, nil)
+	require.NoError(t, err)
+	assert.NotEqual(t, cookies(one), cookies(other))
 }
 
 func TestAConfiguredCookieThatIsAnotherIsRefused(t *testing.T) {
@@ -106,7 +89,7 @@ func TestAConfiguredCookieThatIsAnotherIsRefused(t *testing.T) {
 	r := &pulumitest.Recorder{Outputs: outputsBefore("0123"), Kept: keeps()}
 	err := deployWith(t, r, running("COOKIE", "0123"), map[string]string{keyOf("erlangCookie"): "NEW"},
 		keyOf("erlangCookie"))
-	require.ErrorIs(t, err, errReported)
+	require.ErrorIs(t, err, component.ErrReported)
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
@@ -114,7 +97,7 @@ func TestAConfiguredCookieThatIsAnotherIsRefused(t *testing.T) {
 func TestAnotherCloneIsRefused(t *testing.T) {
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
 	r := &pulumitest.Recorder{}
-	require.ErrorIs(t, deployWith(t, r, running("COOKIE", "0123"), nil), errReported)
+	require.ErrorIs(t, deployWith(t, r, running("COOKIE", "0123"), nil), component.ErrReported)
 	assert.Empty(t, r.Of(pulumitest.Container))
 	assert.Empty(t, r.Of(pulumitest.Volume))
 }
@@ -124,7 +107,7 @@ func TestAnOlderCloneIsRefused(t *testing.T) {
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
 	docker := &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 	r := &pulumitest.Recorder{}
-	require.ErrorIs(t, deployWith(t, r, docker, nil), errReported)
+	require.ErrorIs(t, deployWith(t, r, docker, nil), component.ErrReported)
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
@@ -132,7 +115,7 @@ func TestAnOlderCloneIsRefused(t *testing.T) {
 func TestAStackOfWhichNothingIsFoundIsRefused(t *testing.T) {
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
 	r := &pulumitest.Recorder{Outputs: outputsBefore("0123"), Kept: keeps()}
-	require.ErrorIs(t, deployWith(t, r, &enginetest.Fake{Unused: true}, nil), errReported)
+	require.ErrorIs(t, deployWith(t, r, &enginetest.Fake{Unused: true}, nil), component.ErrReported)
 	assert.Empty(t, r.Of(pulumitest.Volume))
 	assert.Empty(t, r.Of(pulumitest.Container))
 }

@@ -13,16 +13,14 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/infra/agentbinary"
+	"warren/infra/component"
 	"warren/infra/engine"
 	"warren/topology"
 )
 
-// errReported is what a run ends with whose errors Pulumi has shown already.
-var errReported = errors.New("the program failed")
-
 func main() {
 	err := run(engine.ConnectAll, agentbinary.Build)
-	if err != nil && !errors.Is(err, errReported) {
+	if err != nil && !errors.Is(err, component.ErrReported) {
 		fmt.Fprintln(os.Stderr, err)
 	}
 	if err != nil {
@@ -49,7 +47,7 @@ func run(connect connector, build builder, opts ...pulumi.RunOption) error {
 		if logErr := ctx.Log.Error(err.Error(), nil); logErr != nil {
 			return errors.Join(err, logErr)
 		}
-		return errReported
+		return component.ErrReported
 	}, append(opts, capture)...)
 }
 

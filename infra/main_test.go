@@ -32,7 +32,7 @@ func TestProgramDeclaresTheConfiguredCluster(t *testing.T) {
 
 func TestProgramDeclaresNothingThatCanNotBeDeployed(t *testing.T) {
 	r, err := deploy(t, &enginetest.Fake{Memory: 1}, nil)
-	require.ErrorIs(t, err, errReported)
+	require.ErrorIs(t, err, component.ErrReported)
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
@@ -47,7 +47,7 @@ func TestOutputs(t *testing.T) {
 		"stack", "amqpUrl", "balancedAmqpUrls", "amqpUrls", "managementUrl",
 		"managementUrls", "statsUrl", "username", "password", "statsPassword", "network", "nodes",
 		"loadBalancer", "loadBalancers", "formation",
-		"rabbitmqSeries", "owner",
+		"rabbitmqSeries", "owner", "protected",
 		"application", "users",
 	}, names(outputs))
 	for name, output := range outputs {

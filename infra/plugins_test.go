@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/infra/component"
 	"warren/infra/engine/enginetest"
 	"warren/infra/internal/pulumitest"
 	"warren/topology/stackconfig"
@@ -77,5 +78,5 @@ func TestFilesThatBringNoPlugin(t *testing.T) {
 		assert.ErrorContains(t, err, says)
 	}
 	_, err = deploy(t, &enginetest.Fake{}, map[string]string{keyOf("pluginFiles"): `["missing-1.ez"]`})
-	assert.ErrorIs(t, err, errReported)
+	assert.ErrorIs(t, err, component.ErrReported)
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/infra/component"
 	"warren/infra/engine/enginetest"
 	"warren/topology"
 )
@@ -45,7 +46,7 @@ func TestMistakesAreReportedAtOnce(t *testing.T) {
 		"warren:nodes": "zero", "warren:imgae": "rabbitmq:4.3", keyOf("adminPassword"): "plain",
 		"aws:region": "ignored",
 	})
-	require.ErrorIs(t, err, errReported)
+	require.ErrorIs(t, err, component.ErrReported)
 	assert.Empty(t, r.Resources, "nothing is made of a configuration with mistakes")
 
 	_, _, err = settings{values: map[string]string{

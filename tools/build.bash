@@ -24,11 +24,20 @@ answers() {
 	command -v curl >/dev/null && curl --silent --head --connect-timeout 3 --max-time 10 --output /dev/null "$1"
 }
 
-# download gives up at once where there is no connection, and on one that stalls.
+# checksum prints the SHA-256 that is pinned for the name of a file, and fails if there is none.
+checksum() {
+	awk -v name="$1" '$2 == name { print $1; found = 1 } END { exit !found }' "$project/tools/checksums"
+}
+
+# download URL FILE gives up at once where there is no connection or no checksum, and on a connection that stalls.
 download() {
-	command -v curl >/dev/null || return
+	local pinned actual
+	pinned=$(checksum "${1##*/}") && command -v curl >/dev/null || return
 	curl --fail --silent --show-error --location --connect-timeout 3 --speed-limit 10000 --speed-time 20 \
-		--output "$2" "$1" 2>"$log"
+		--output "$2" "$1" 2>"$log" || return
+	actual=$(sha256sum "$2" 2>/dev/null || shasum -a 256 "$2")
+	[ "${actual%% *}" = "$pinned" ] ||
+		fail "$1 has the SHA-256 ${actual%% *}, and tools/checksums has $pinned. Nothing of it was run: check the mirror or proxy"
 }
 
 # build NAME TITLE MINUTES FOLDER PACKAGE [FLAG...] builds a package of the module in FOLDER to $work/NAME. An interrupted

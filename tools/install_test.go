@@ -79,6 +79,14 @@ func TestInstallTakesTheOfficialDownload(t *testing.T) {
 	p.withGo(building)
 	p.env = []string{"PULUMI_RELEASES=file://" + release}
 	output, err := p.install()
+	require.Error(t, err, "these are not the archives whose checksums are pinned")
+	assert.Contains(t, output, "Nothing of it was run")
+	assert.NoFileExists(t, p.file(".warren/tools/pulumi"))
+
+	pinned, err := shell(t, release, "sha256sum *.tar.gz")
+	require.NoError(t, err, pinned)
+	p.write("tools/checksums", pinned)
+	output, err = p.install()
 	require.NoError(t, err, output)
 	assert.Contains(t, output, "Pulumi v3.259.0: downloaded")
 	assert.Contains(t, p.read(".warren/tools/pulumi"), "v3.259.0")

@@ -8,6 +8,8 @@ type Cluster struct {
 	Series Series
 	Image  string
 	Nodes  []Node
+	// Protected keeps the stack from being destroyed, and from being broken on purpose.
+	Protected bool
 
 	LoadBalancer LoadBalancer
 	BindAddress  string
@@ -26,6 +28,8 @@ type Cluster struct {
 	Plugins          []string
 	// PluginFiles bring plugins that RabbitMQ does not come with.
 	PluginFiles []PluginFile
+	// Files are the operator's own files that nodes get: their content by their path in the container.
+	Files map[string]string
 	// Protocols are those that plugins serve.
 	Protocols []Protocol
 	// ExtraConf are the operator's own lines of rabbitmq.conf.

@@ -13,9 +13,8 @@ const (
 	// LabelCookie is the fingerprint of the Erlang cookie in a node's container:
 	// Secrets.CookieFingerprint.
 	LabelCookie = "warren.cookie"
-	// LabelSettings is a fingerprint of what a node's container was made from, by which a deployment tells
-	// whether it would replace it.
-	LabelSettings = "warren.settings"
+	// LabelInputs has a digest of each file and option that a container was made from.
+	LabelInputs = "warren.inputs"
 	// LabelNodeContainer is the ID of the container whose node a membership watches.
 	LabelNodeContainer = "warren.node-container"
 	// LabelGeneration tells the containers of one purpose apart. A deployment counts it up to replace a
@@ -52,6 +51,8 @@ const (
 	RolePrometheus         = "prometheus"
 	RoleAlertmanager       = "alertmanager"
 	RoleGrafana            = "grafana"
+	// RoleTrial is that of the container in which a node's settings boot once, before a node gets them.
+	RoleTrial = "trial"
 	// RoleFault is that of a container which a fault injection has started.
 	RoleFault = "fault"
 	// RoleLyingDisk is that of the container with the disk that a node's volume has been put on for a fault.

@@ -10,6 +10,8 @@ const (
 	FormationHost = "formation"
 	// BalancerConfigHost is the host name of the container that gives HAProxy its configuration.
 	BalancerConfigHost = LoadBalancerHost + ConfigSuffix
+	// TrialHost names the container in which a node's settings boot once, before a node gets them.
+	TrialHost = "trial"
 	// KeepalivedHost begins the names of what gives hosts the virtual address.
 	KeepalivedHost = "keepalived"
 	// PrometheusHost, AlertmanagerHost and GrafanaHost are the host names of the containers that watch the
@@ -132,6 +134,12 @@ func MembershipHost(n Node) string { return n.Name + MembershipSuffix }
 func (c *Cluster) MembershipContainerName(n Node) string {
 	return c.ContainerName(n) + MembershipSuffix
 }
+
+// TrialContainerName is the name that the trial has on each host with a node.
+func (c *Cluster) TrialContainerName() string { return c.NetworkName() + "-" + TrialHost }
+
+// ReplacedSuffix ends the name of a stopped container that has a successor, until Pulumi deletes it.
+const ReplacedSuffix = ".replaced"
 
 // FormationContainerName is the name of the container that makes the cluster consist of the stack's nodes.
 func (c *Cluster) FormationContainerName() string { return c.NetworkName() + "-" + FormationHost }

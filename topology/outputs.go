@@ -55,6 +55,8 @@ type Outputs struct {
 	RabbitMQSeries string `json:"rabbitmqSeries"`
 	// Owner identifies the state that the stack was deployed from, as LabelOwner has it.
 	Owner string `json:"owner"`
+	// Protected reports that the stack must not be destroyed, nor broken on purpose: warren:protect.
+	Protected bool `json:"protected"`
 	// Monitoring tells how to reach the Prometheus that watches the stack; nil if none does.
 	Monitoring *MonitoringOutput `json:"monitoring,omitempty"`
 	// CACertificate is the certificate of the authority, in PEM, by which clients recognise the stack; empty
@@ -139,6 +141,7 @@ type LoadBalancerOutput struct {
 func (c *Cluster) Outputs(s Secrets) Outputs {
 	out := Outputs{
 		Stack:          c.Stack,
+		Protected:      c.Protected,
 		Username:       c.Username,
 		Password:       s.AdminPassword,
 		StatsPassword:  s.StatsPassword,

@@ -24,7 +24,7 @@ func TestOutputsHaveTheContractsKeys(t *testing.T) {
 	require.NoError(t, json.Unmarshal(text, &keys))
 	assert.Equal(t, []string{
 		"amqpUrl", "amqpUrls", "application", "balancedAmqpUrls", "formation", "loadBalancer", "loadBalancers",
-		"managementUrl", "managementUrls", "network", "nodes", "owner", "password",
+		"managementUrl", "managementUrls", "network", "nodes", "owner", "password", "protected",
 		"rabbitmqSeries", "stack", "statsPassword", "statsUrl", "username", "users",
 	}, slices.Sorted(maps.Keys(keys)))
 	assert.Equal(t, map[string]any{

@@ -38,7 +38,7 @@ type Helper struct {
 func New(desired plan.Desired, cookie string, log *slog.Logger) *Helper {
 	h := &Helper{
 		desired: desired, log: log, board: peer.NewBoard(peer.Working, nil),
-		peers: peer.NewClient(cookie, nil),
+		peers: peer.NewClient(nil),
 		state: topology.HelperResultPath,
 	}
 	h.tools = rabbit.LocalTools{Start: h.children.Start, Wait: h.children.Wait}
@@ -52,8 +52,8 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Helper {
 func (h *Helper) Reap() { h.children.Reap() }
 
 // Serve answers other agents until ctx ends.
-func (h *Helper) Serve(ctx context.Context, cookie string) error {
-	return h.board.Serve(ctx, Port(h.desired.Scope), cookie)
+func (h *Helper) Serve(ctx context.Context) error {
+	return h.board.Serve(ctx, Port(h.desired.Scope))
 }
 
 // Port is where the agent with a scope answers.

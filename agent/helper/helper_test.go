@@ -2,12 +2,8 @@ package helper
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"net"
-	"net/http/httptest"
 	"path/filepath"
-	"strconv"
 	"testing"
 	"time"
 
@@ -16,7 +12,6 @@ import (
 
 	"warren/agent/peer"
 	"warren/agent/plan"
-	"warren/topology"
 )
 
 const (
@@ -71,41 +66,4 @@ func TestAMembershipThatWasLostStaysLost(t *testing.T) {
 	require.Eventually(t, func() bool { return again.board.Status().Phase == peer.Lost }, waitLimit, tick)
 	cancel()
 	<-ended
-}
-
-// agents are those of a formation's nodes, each in a phase.
-func agents(t *testing.T, h *Helper, phases ...peer.Phase) (boards []*peer.Board) {
-	t.Helper()
-	addresses := map[string]string{}
-	for i, phase := range phases {
-		name := fmt.Sprintf("rabbit%d", i+1)
-		b := peer.NewBoard(phase, nil)
-		server := httptest.NewServer(b.Handler("COOKIE"))
-		t.Cleanup(server.Close)
-		addresses[net.JoinHostPort(name, strconv.Itoa(topology.AgentPort))] = server.Listener.Addr().String()
-		h.desired.Nodes = append(h.desired.Nodes, plan.DesiredNode{Name: plan.NodeName("rabbit@" + name)})
-		boards = append(boards, b)
-	}
-	h.peers = peer.NewClient("COOKIE", func(ctx context.Context, network, address string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, addresses[address])
-	})
-	return boards
-}
-
-func TestTheFormationAnnouncesTheDestroy(t *testing.T) {
-	h := newHelper(t)
-	boards := agents(t, h, peer.Running, peer.Preparing)
-	h.announceDestroy()
-	assert.True(t, boards[0].DestroyAnnounced())
-	assert.True(t, boards[1].DestroyAnnounced())
-}
-
-// An engine that is restarted stops a node and the formation at once. The other nodes stay, and are to take
-// over from the one that stops.
-func TestTheEndOfAnEngineIsNotTheEndOfTheStack(t *testing.T) {
-	h := newHelper(t)
-	boards := agents(t, h, peer.Running, peer.Stopping)
-	h.announceDestroy()
-	assert.False(t, boards[0].DestroyAnnounced())
-	assert.False(t, boards[1].DestroyAnnounced())
 }

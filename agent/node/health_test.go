@@ -51,7 +51,7 @@ func TestTheVerdictFollowsThePulses(t *testing.T) {
 
 func TestANodeThatStopsWaitsForTheLoadBalancersToKnow(t *testing.T) {
 	a := New(plan.Desired{Self: "rabbit@rabbit1"}, "COOKIE", slog.New(slog.DiscardHandler))
-	server := httptest.NewServer(a.board.Handler("COOKIE"))
+	server := httptest.NewServer(a.board.Handler())
 	defer server.Close()
 	ask := func() {
 		conn, err := net.Dial("tcp", server.Listener.Addr().String())

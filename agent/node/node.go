@@ -76,7 +76,7 @@ type Agent struct {
 func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 	a := &Agent{
 		desired: desired, log: log, ended: make(chan struct{}), stopping: map[plan.NodeName]bool{},
-		peers: peer.NewClient(cookie, nil), data: data{home: topology.DataPath, node: string(desired.Self)},
+		peers: peer.NewClient(nil), data: data{home: topology.DataPath, node: string(desired.Self)},
 	}
 	a.tools = rabbit.LocalTools{Start: a.children.Start, Wait: a.children.Wait}
 	a.rabbit = rabbit.New(cookie, a.tools, nil)
@@ -108,7 +108,7 @@ var errEnded = errors.New("RabbitMQ ended by itself")
 
 // Run runs the node until stop is closed, and then stops it. An error means that RabbitMQ did not come up, or
 // ended by itself. The engine starts the container again then, unless it was told to stop it.
-func (a *Agent) Run(ctx context.Context, cookie string, stop <-chan struct{}) error {
+func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 	// What a reset has left is no data. With them, RabbitMQ might found a second cluster, or vote with empty
 	// replicas.
 	if a.data.wereReset() {
@@ -119,7 +119,7 @@ func (a *Agent) Run(ctx context.Context, cookie string, stop <-chan struct{}) er
 	go a.children.Reap()
 	go a.listen(ctx)
 	go a.askQuietNode(ctx)
-	go a.serve(ctx, cookie)
+	go a.serve(ctx)
 	if err := a.start(ctx, stop); err != nil {
 		return err
 	}
@@ -150,10 +150,10 @@ func (a *Agent) restartFirstBoot() {
 
 // serve answers other agents and load balancers until ctx ends. These take a node out whose agent does not
 // answer.
-func (a *Agent) serve(ctx context.Context, cookie string) {
+func (a *Agent) serve(ctx context.Context) {
 	const rest = time.Second
 	for ctx.Err() == nil {
-		if err := a.board.Serve(ctx, topology.AgentPort, cookie); err != nil {
+		if err := a.board.Serve(ctx, topology.AgentPort); err != nil {
 			a.log.Error("can't answer other agents", "error", err)
 		}
 		_ = wait.Sleep(ctx, rest) // the loop sees that ctx has ended
@@ -324,14 +324,14 @@ func (a *Agent) stop(ctx context.Context) {
 	a.board.Set(peer.Stopping, "")
 	start := time.Now()
 	var destroy atomic.Bool
-	if a.wholeStackGoes(ctx) {
+	if a.allStop(ctx) {
 		destroy.Store(true)
 	}
 	watching, done := context.WithCancel(ctx)
 	defer done()
 	go func() { // the others may be told to stop a little later
 		for wait.Sleep(watching, time.Second) == nil {
-			if a.wholeStackGoes(watching) {
+			if a.allStop(watching) {
 				destroy.Store(true)
 			}
 		}

@@ -1,12 +1,7 @@
 package peer
 
 import (
-	"bytes"
 	"context"
-	"crypto/hkdf"
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -21,43 +16,20 @@ import (
 // timeout bounds a question to a peer. It answers from memory.
 const timeout = 3 * time.Second
 
-// signature is the header with the proof that a message comes from somebody who has the cluster's Erlang
-// cookie.
-const signature = "Warren-Signature"
-
 // Client asks other agents.
 type Client struct {
-	key  []byte
 	http *http.Client
 }
 
-// NewClient returns a client for the agents of the cluster whose Erlang cookie is given. A nil dial
-// connects to them by their host names.
-func NewClient(
-	cookie string, dial func(ctx context.Context, network, address string) (net.Conn, error),
-) *Client {
+// NewClient returns a client for the agents of a cluster. A nil dial connects to them by their host names.
+func NewClient(dial func(ctx context.Context, network, address string) (net.Conn, error)) *Client {
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: timeout}).DialContext
 	}
-	return &Client{key: key(cookie), http: &http.Client{
+	return &Client{http: &http.Client{
 		Timeout:   timeout,
 		Transport: &http.Transport{DialContext: dial, IdleConnTimeout: time.Minute},
 	}}
-}
-
-// key is what agents sign messages with.
-func key(cookie string) []byte {
-	k, err := hkdf.Key(sha256.New, []byte(cookie), nil, "warren agents' messages", sha256.Size)
-	if err != nil {
-		panic("peer: " + err.Error()) // only if more bytes were asked for than HKDF has
-	}
-	return k
-}
-
-func sign(key, message []byte) string {
-	mac := hmac.New(sha256.New, key)
-	mac.Write(message)
-	return hex.EncodeToString(mac.Sum(nil))
 }
 
 func url(host, path string) string {
@@ -104,41 +76,4 @@ func (c *Client) get(ctx context.Context, host, path string) (io.ReadCloser, err
 		return nil, fmt.Errorf("the agent on %s answers %s", host, response.Status)
 	}
 	return response.Body, nil
-}
-
-// How a destroy is announced and withdrawn. Agents of other versions know these texts, and other versions of
-// the Pulumi program call the command `stays` to withdraw it, so that all of this stays as it is.
-const (
-	destroyPath      = "/farewell"
-	announcesDestroy = "farewell to "
-	withdrawsDestroy = "no farewell to "
-)
-
-// AnnounceDestroy tells the agent on a host that the whole stack is being destroyed.
-func (c *Client) AnnounceDestroy(ctx context.Context, host string) error {
-	return c.tell(ctx, host, announcesDestroy+host)
-}
-
-// WithdrawDestroy takes that back.
-func (c *Client) WithdrawDestroy(ctx context.Context, host string) error {
-	return c.tell(ctx, host, withdrawsDestroy+host)
-}
-
-func (c *Client) tell(ctx context.Context, host, text string) error {
-	message := []byte(text)
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url(host, destroyPath),
-		bytes.NewReader(message))
-	if err != nil {
-		return err
-	}
-	request.Header.Set(signature, sign(c.key, message))
-	response, err := c.http.Do(request)
-	if err != nil {
-		return err
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusNoContent {
-		return fmt.Errorf("the agent on %s answers %s", host, response.Status)
-	}
-	return nil
 }

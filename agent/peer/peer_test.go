@@ -19,19 +19,19 @@ import (
 )
 
 // serve returns a client of a board's handler.
-func serve(t *testing.T, b *Board, clientCookie string) (*Client, string) {
+func serve(t *testing.T, b *Board) (*Client, string) {
 	t.Helper()
-	server := httptest.NewServer(b.Handler("COOKIE"))
+	server := httptest.NewServer(b.Handler())
 	t.Cleanup(server.Close)
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, server.Listener.Addr().String())
 	}
-	return NewClient(clientCookie, dial), server.URL
+	return NewClient(dial), server.URL
 }
 
 func TestStatus(t *testing.T) {
 	b := NewBoard(Preparing, func() *Node { return &Node{Name: "rabbit@rabbit1", Data: true} })
-	client, _ := serve(t, b, "COOKIE")
+	client, _ := serve(t, b)
 	b.Set(Stopping, "told to")
 	status, err := client.Status(t.Context(), "rabbit1")
 	require.NoError(t, err)
@@ -45,7 +45,7 @@ func TestMetricsTellThePhaseAndTheTime(t *testing.T) {
 	b.Set(Lost, "the node left")
 	b.SetGauges([]Gauge{{"warren_ends", "When it ends.", "host", "rabbit1", 1_700_000_000},
 		{"warren_ends", "When it ends.", "host", "rabbit2", 0.5}})
-	_, url := serve(t, b, "COOKIE")
+	_, url := serve(t, b)
 	response, err := http.Get(url + "/metrics")
 	require.NoError(t, err)
 	defer response.Body.Close()
@@ -61,11 +61,11 @@ func TestMetricsTellThePhaseAndTheTime(t *testing.T) {
 
 // TestAnAgentPassesMetricsOn because the membership of its node can't be reached from other hosts.
 func TestAnAgentPassesMetricsOn(t *testing.T) {
-	membership, _ := serve(t, NewBoard(Lost, nil), "COOKIE")
+	membership, _ := serve(t, NewBoard(Lost, nil))
 	b := NewBoard(Running, nil)
 	b.ShowMembership(membership.MetricsOf("rabbit1-membership"))
 	read := func() (int, string) {
-		_, url := serve(t, b, "COOKIE")
+		_, url := serve(t, b)
 		response, err := http.Get(url + topology.MembershipMetricsPath)
 		require.NoError(t, err)
 		defer response.Body.Close()
@@ -77,33 +77,16 @@ func TestAnAgentPassesMetricsOn(t *testing.T) {
 	assert.Equal(t, http.StatusOK, status)
 	assert.Contains(t, body, "warren_agent_phase{phase=\"lost\"} 1\n")
 
-	b.ShowMembership(NewClient("COOKIE", func(context.Context, string, string) (net.Conn, error) {
+	b.ShowMembership(NewClient(func(context.Context, string, string) (net.Conn, error) {
 		return nil, errors.New("it is gone")
 	}).MetricsOf("rabbit1-membership"))
 	status, _ = read()
 	assert.Equal(t, http.StatusBadGateway, status, "Prometheus takes it for down")
 }
 
-func TestADestroyIsAnnouncedWithASignature(t *testing.T) {
-	b := NewBoard(Running, nil)
-	stranger, _ := serve(t, b, "ANOTHER")
-	require.Error(t, stranger.AnnounceDestroy(t.Context(), "rabbit1"))
-	assert.False(t, b.DestroyAnnounced())
-
-	client, _ := serve(t, b, "COOKIE")
-	require.NoError(t, client.AnnounceDestroy(t.Context(), "rabbit1"))
-	assert.True(t, b.DestroyAnnounced())
-	require.Error(t, stranger.WithdrawDestroy(t.Context(), "rabbit1"))
-	assert.True(t, b.DestroyAnnounced())
-	require.NoError(t, client.WithdrawDestroy(t.Context(), "rabbit1"))
-	assert.False(t, b.DestroyAnnounced(), "it was taken back")
-	b.destroyAnnounced = time.Now().Add(-announcementLasts)
-	assert.False(t, b.DestroyAnnounced(), "it is long ago")
-}
-
 func TestHealthLastsUntilSomethingChanges(t *testing.T) {
 	b := NewBoard(Working, nil)
-	_, url := serve(t, b, "COOKIE")
+	_, url := serve(t, b)
 	check := func() <-chan int {
 		status := make(chan int, 1)
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/health", nil)

@@ -1,12 +1,9 @@
 package peer
 
 import (
-	"bytes"
 	"context"
-	"crypto/hmac"
 	"encoding/json"
 	"errors"
-	"io"
 	"net"
 	"net/http"
 	"strconv"
@@ -26,11 +23,8 @@ type Board struct {
 	gauges  []Gauge
 	changed chan struct{} // closed at something new: another phase, a reason that it did not have, progress
 	told    Phase         // to a health check, the last time
-	// destroyAnnounced is when somebody last said that the whole stack is being destroyed; zero if that was
-	// withdrawn.
-	destroyAnnounced time.Time
-	node             func() *Node
-	verdict          http.Handler
+	node    func() *Node
+	verdict http.Handler
 	// membership answers with the metrics of the node's membership.
 	membership http.Handler
 }
@@ -102,20 +96,8 @@ func (b *Board) Status() Status {
 	return b.status
 }
 
-// announcementLasts is how long the announcement of a destroy counts for a node that is told to stop. Each
-// node that stops for this reason announces the destroy again, so that it covers the stop of one node, and
-// not that of all.
-const announcementLasts = 2 * time.Minute
-
-// DestroyAnnounced tells whether somebody has recently said that the whole stack is being destroyed.
-func (b *Board) DestroyAnnounced() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return !b.destroyAnnounced.IsZero() && time.Since(b.destroyAnnounced) < announcementLasts
-}
-
 // Handler answers other agents.
-func (b *Board) Handler(cookie string) http.Handler {
+func (b *Board) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, r *http.Request) {
 		status := b.Status()
@@ -151,21 +133,6 @@ func (b *Board) Handler(cookie string) http.Handler {
 	if b.membership != nil {
 		mux.Handle("GET "+topology.MembershipMetricsPath, b.membership)
 	}
-	mux.HandleFunc("POST "+destroyPath, func(w http.ResponseWriter, r *http.Request) {
-		const longest = 512
-		message, err := io.ReadAll(io.LimitReader(r.Body, longest))
-		if err != nil || !hmac.Equal([]byte(sign(key(cookie), message)), []byte(r.Header.Get(signature))) {
-			http.Error(w, "not signed", http.StatusForbidden)
-			return
-		}
-		b.mu.Lock()
-		b.destroyAnnounced = time.Now()
-		if bytes.HasPrefix(message, []byte(withdrawsDestroy)) { // only what is signed counts
-			b.destroyAnnounced = time.Time{}
-		}
-		b.mu.Unlock()
-		w.WriteHeader(http.StatusNoContent)
-	})
 	return mux
 }
 
@@ -227,12 +194,12 @@ func reply(w http.ResponseWriter, value any) {
 }
 
 // Serve answers other agents at a port until ctx ends.
-func (b *Board) Serve(ctx context.Context, port int, cookie string) error {
+func (b *Board) Serve(ctx context.Context, port int) error {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", ":"+strconv.Itoa(port))
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: b.Handler(cookie), ReadHeaderTimeout: timeout}
+	server := &http.Server{Handler: b.Handler(), ReadHeaderTimeout: timeout}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {

@@ -50,7 +50,8 @@ func shop(ctx *pulumi.Context) error {
 // messages declares the shop's cluster: three nodes with Warren's defaults, on ports that the stack may
 // choose.
 func messages(ctx *pulumi.Context) (*component.Cluster, error) {
-	settings := stackconfig.Config{MemoryLimit: "512MiB"}
+	// An example is there to be destroyed. Leave Protect out of a cluster that has messages to lose.
+	settings := stackconfig.Config{MemoryLimit: "512MiB", Protect: new(false)}
 	if err := config.New(ctx, "").GetObject("ports", &settings.Ports); err != nil {
 		return nil, err
 	}

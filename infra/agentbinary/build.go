@@ -5,15 +5,16 @@ package agentbinary
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
+	"go/scanner"
+	"go/token"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
+	"regexp"
+	"strconv"
 	"strings"
 
 	"warren/infra/engine"
@@ -31,9 +32,8 @@ const folder = ".warren/agent"
 type Binary struct {
 	// Source is the file, as the Docker provider takes it.
 	Source string
-	// Hash identifies what it was built from. It is the same on every machine, unlike the file, which
-	// another version of Go builds differently: otherwise a deployment from another machine would replace
-	// every container.
+	// Hash identifies what it does: its code, the code that it uses, and Go. It does not change with a comment,
+	// nor with code that the agent does not reach. Another one replaces every container.
 	Hash string
 }
 
@@ -65,82 +65,126 @@ func Build(ctx context.Context, project, machine string) (Binary, error) {
 		return Binary{}, fmt.Errorf("build the agent: Warren does not support the processor of the engine's "+
 			"machine, %q", machine)
 	}
-	hash, err := sources(ctx, project)
+	b := builder{project: project, env: []string{"CGO_ENABLED=0", "GOOS=linux", "GOARCH=" + architecture}}
+	source := filepath.Join(folder, "linux-"+architecture)
+	hash, err := b.build(ctx, filepath.Join(project, source))
 	if err != nil {
 		return Binary{}, fmt.Errorf("build the agent: %w", err)
 	}
-	file := filepath.Join(project, folder, "linux-"+architecture)
-	stamp := file + ".sources"
-	binary := Binary{Source: source("linux-" + architecture), Hash: hash}
-	if built, err := os.ReadFile(stamp); err == nil && string(built) == hash {
-		if _, err := os.Stat(file); err == nil {
-			return binary, nil
-		}
-	}
-	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-		return Binary{}, fmt.Errorf("build the agent: %w", err)
-	}
-	temporary := fmt.Sprintf("%s.%d", file, os.Getpid())
-	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o",
-		temporary, Package)
-	build.Dir = project
-	build.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH="+architecture)
-	if output, err := build.CombinedOutput(); err != nil {
-		return Binary{}, fmt.Errorf("build the agent: %w\n%s", err, output)
-	}
-	return binary, errors.Join(os.Rename(temporary, file), os.WriteFile(stamp, []byte(hash), 0o644))
+	return Binary{Source: source, Hash: hash}, nil
 }
 
-// sources identifies the files of this module that the agent is built from.
-func sources(ctx context.Context, project string) (string, error) {
-	list := exec.CommandContext(ctx, "go", "list", "-deps",
-		"-json=Dir,ImportPath,Module,GoFiles,EmbedFiles", Package)
-	list.Dir = project
-	list.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux")
+// builder runs Go in the project's folder, for one processor.
+type builder struct {
+	project string
+	env     []string
+}
+
+func (b builder) run(ctx context.Context, args ...string) ([]byte, error) {
+	command := exec.CommandContext(ctx, "go", args...)
+	command.Dir, command.Env = b.project, append(os.Environ(), b.env...)
 	var complaint strings.Builder
-	list.Stderr = &complaint
-	output, err := list.Output()
+	command.Stderr = &complaint
+	output, err := command.Output()
 	if err != nil {
-		return "", fmt.Errorf("%w\n%s", err, complaint.String())
+		return nil, fmt.Errorf("%w\n%s", err, complaint.String())
 	}
-	module, _, _ := strings.Cut(Package, "/")
-	sum := sha256.New()
-	for decoder := json.NewDecoder(strings.NewReader(string(output))); decoder.More(); {
-		var p struct {
-			Dir, ImportPath     string
-			Module              *struct{ Path, Version string }
-			GoFiles, EmbedFiles []string
+	return output, nil
+}
+
+// build builds the agent into a file, and returns its hash. Go knows best when that is there already.
+func (b builder) build(ctx context.Context, file string) (string, error) {
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+		return "", err
+	}
+	flags := []string{"build", "-trimpath", "-buildvcs=false"}
+	if _, err := b.run(ctx, append(flags, "-ldflags=-s -w", "-o", file, Package)...); err != nil {
+		return "", err
+	}
+	built, err := hashOf(file)
+	if err != nil {
+		return "", err
+	}
+	stamp := file + ".hash"
+	if text, err := os.ReadFile(stamp); err == nil {
+		if hash, current := strings.CutPrefix(string(text), built); current {
+			return hash, nil
 		}
-		if err := decoder.Decode(&p); err != nil {
+	}
+	// A program has the numbers of its lines. So the hash is that of a second one, from sources without lines.
+	temporary, err := os.MkdirTemp("", "warren-agent-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(temporary)
+	overlay, err := b.overlay(ctx, temporary)
+	if err != nil {
+		return "", err
+	}
+	bare := filepath.Join(temporary, "agent")
+	if _, err := b.run(ctx, append(flags, "-ldflags=-s -w -buildid=", "-overlay", overlay, "-o", bare, Package)...); err != nil {
+		return "", err
+	}
+	hash, err := hashOf(bare)
+	return hash, errors.Join(err, os.WriteFile(stamp, []byte(built+hash), 0o644))
+}
+
+func hashOf(file string) (string, error) {
+	content, err := os.ReadFile(file)
+	return fmt.Sprintf("%x", sha256.Sum256(content)), err
+}
+
+// overlay writes the agent's sources in this module to a folder, without comments and lines. It returns the file
+// that tells `go build` of them.
+func (b builder) overlay(ctx context.Context, into string) (string, error) {
+	const ownFiles = `{{if and .Module (eq .Module.Path "warren")}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}` +
+		`{{range .EmbedFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
+	files, err := b.run(ctx, "list", "-deps", "-f", ownFiles, Package)
+	if err != nil {
+		return "", err
+	}
+	replace := map[string]string{}
+	for file := range strings.FieldsFuncSeq(string(files), func(r rune) bool { return r == '\n' }) {
+		text, err := os.ReadFile(file)
+		if err != nil {
 			return "", err
 		}
-		switch {
-		case p.Module == nil:
-		case p.Module.Path != module:
-			fmt.Fprintln(sum, p.ImportPath, p.Module.Version)
+		switch filepath.Ext(file) {
+		case ".go":
+			text = tokens(text)
+		case ".erl":
+			text = erlangComments.ReplaceAll(text, nil)
+		}
+		replace[file] = filepath.Join(into, strconv.Itoa(len(replace)))
+		if err := os.WriteFile(replace[file], text, 0o600); err != nil {
+			return "", err
+		}
+	}
+	text, err := json.Marshal(map[string]any{"Replace": replace})
+	overlay := filepath.Join(into, "overlay.json")
+	return overlay, errors.Join(err, os.WriteFile(overlay, text, 0o600))
+}
+
+var erlangComments = regexp.MustCompile(`(?m)^[ \t]*(%.*)?\n`)
+
+// tokens returns Go source on one line. Only directives keep their own.
+func tokens(source []byte) []byte {
+	var s scanner.Scanner
+	s.Init(token.NewFileSet().AddFile("", -1, len(source)), source, nil, scanner.ScanComments)
+	var line []byte
+	for {
+		switch _, kind, text := s.Scan(); {
+		case kind == token.EOF:
+			return line
+		case kind == token.COMMENT && strings.HasPrefix(text, "//go:"):
+			line = fmt.Appendf(line, "\n%s\n", text)
+		case kind == token.COMMENT:
+		case kind == token.STRING && text[0] == '`':
+			line = strconv.AppendQuote(line, text[1:len(text)-1])
+		case kind.IsLiteral():
+			line = append(line, text+" "...)
 		default:
-			if err := add(sum, p.ImportPath, p.Dir, slices.Concat(p.GoFiles, p.EmbedFiles)); err != nil {
-				return "", err
-			}
+			line = append(line, kind.String()+" "...)
 		}
 	}
-	return hex.EncodeToString(sum.Sum(nil)), nil
 }
-
-func add(sum io.Writer, path, dir string, files []string) error {
-	slices.Sort(files)
-	for _, name := range files {
-		text, err := os.ReadFile(filepath.Join(dir, name))
-		if err != nil {
-			return err
-		}
-		fmt.Fprintln(sum, path, name, len(text))
-		if _, err := sum.Write(text); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// source is the path of an agent for the Docker provider.
-func source(name string) string { return filepath.Join(folder, name) }

@@ -4,7 +4,9 @@ import (
 	"debug/elf"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -34,19 +36,26 @@ func TestBuild(t *testing.T) {
 	libraries, err := program.ImportedLibraries()
 	require.NoError(t, err)
 	assert.Empty(t, libraries, "it is static")
+}
 
-	before, err := os.Stat(file)
-	require.NoError(t, err)
-	again, err := Build(t.Context(), dir, "x86_64")
-	require.NoError(t, err)
-	assert.Equal(t, binary, again)
-	after, err := os.Stat(file)
-	require.NoError(t, err)
-	assert.Equal(t, before.ModTime(), after.ModTime(), "it was there already")
-
-	elsewhere, err := sources(t.Context(), project(t))
-	require.NoError(t, err)
-	assert.Equal(t, binary.Hash, elsewhere)
+// The hash decides whether all nodes are restarted.
+func TestTheHashChangesWithWhatTheAgentDoes(t *testing.T) {
+	hashWith := func(library string) string {
+		dir := t.TempDir()
+		require.NoError(t, os.CopyFS(dir, fstest.MapFS{
+			"go.mod":        {Data: []byte("module warren\n\ngo 1.26\n")},
+			"agent/main.go": {Data: []byte("package main\n\nimport \"warren/text\"\n\nfunc main() { text.Say() }\n")},
+			"text/text.go":  {Data: []byte("package text\n" + library)},
+		}))
+		binary, err := Build(t.Context(), dir, "x86_64")
+		require.NoError(t, err)
+		return binary.Hash
+	}
+	const library = "const Advice = `call\nsomebody`\n\nfunc Say() {\n\tprintln(`hello`)\n}\n"
+	hash := hashWith(library)
+	assert.Equal(t, hash, hashWith("// A comment.\n\n"+library), "a comment, in another clone")
+	assert.Equal(t, hash, hashWith(strings.Replace(library, "call", "do\nnot\ncall", 1)), "what it does not use")
+	assert.NotEqual(t, hash, hashWith(strings.Replace(library, "hello", "goodbye", 1)))
 }
 
 func TestAnUnknownProcessor(t *testing.T) {

@@ -26,10 +26,10 @@ func TestTwoClustersInOneProgram(t *testing.T) {
 	})
 	assert.ElementsMatch(t, []string{"orders-network", "payments-network"}, names(r.Of(pulumitest.Network)))
 	containers := r.Of(pulumitest.Container)
-	assert.Len(t, containers, 2*9)
+	assert.Len(t, containers, 2*10)
 	assert.Equal(t, "warren-warren-test-orders-rabbit1",
 		containers["orders-rabbit1"].Inputs["name"].StringValue())
-	assert.Equal(t, []string{"explain-payments-rabbit1"}, containers["payments-rabbit1-membership"].OnError)
+	assert.Equal(t, []string{"make-way-for-payments-rabbit1"}, containers["payments-rabbit1"].BeforeCreate)
 }
 
 // TestClustersKeepTheirNames: another name would make new volumes, and delete the old ones with all messages.

@@ -20,7 +20,7 @@ import (
 // does.
 func TestWhatAChangeTouches(t *testing.T) {
 	const (
-		nodes       = "rabbit1 rabbit2 rabbit3"
+		nodes       = "rabbit1 rabbit2 rabbit3 trial"
 		memberships = "rabbit1-membership rabbit2-membership rabbit3-membership"
 	)
 	for _, tc := range []struct {
@@ -33,6 +33,14 @@ func TestWhatAChangeTouches(t *testing.T) {
 			stackconfig.Config{MemoryLimit: "2GiB"}, nodes},
 		{"a line of rabbitmq.conf", stackconfig.Config{},
 			stackconfig.Config{RabbitMQConf: "channel_max = 100"}, nodes},
+		{"a comment in rabbitmq.conf", stackconfig.Config{RabbitMQConf: "channel_max = 100"},
+			stackconfig.Config{RabbitMQConf: "# why\nchannel_max = 100"}, ""},
+		{"a file", stackconfig.Config{Files: map[string]string{"/etc/ca.pem": "old"}},
+			stackconfig.Config{Files: map[string]string{"/etc/ca.pem": "new"}}, nodes},
+		{"an option of the log driver", stackconfig.Config{},
+			stackconfig.Config{LogOptions: map[string]string{"max-size": "1m"}},
+			"formation haproxy haproxy-config " + nodes + " " + memberships},
+		{"the protection", stackconfig.Config{}, stackconfig.Config{Protect: new(false)}, ""},
 		{"nodes that are added", stackconfig.Config{}, stackconfig.Config{Nodes: stackconfig.NodesConfig{Count: 5}},
 			"formation haproxy-config " + memberships},
 		{"a port of the load balancer", stackconfig.Config{},
@@ -59,6 +67,21 @@ func TestWhatAChangeTouches(t *testing.T) {
 	}
 }
 
+// inputsOf are the inputs that Pulumi compares.
 func inputsOf(d pulumitest.Resource) any {
-	return pulumitest.Plain(resource.NewObjectProperty(d.Inputs))
+	inputs := d.Inputs.Copy()
+	for _, ignored := range d.IgnoreChanges {
+		delete(inputs, resource.PropertyKey(ignored))
+	}
+	return pulumitest.Plain(resource.NewObjectProperty(inputs))
+}
+
+func TestFieldsThatANewerSDKAddsChangeNoDigest(t *testing.T) {
+	digest := func(value any) string {
+		text, err := digestsOf(map[string]any{"ports": value}, "key")
+		assert.NoError(t, err)
+		return text
+	}
+	assert.Equal(t, digest(map[string]any{"b": 1, "d": 2}), digest(map[string]any{"a": nil, "b": 1, "c": nil, "d": 2}))
+	assert.NotEqual(t, digest(map[string]any{"b": 1}), digest(map[string]any{"b": 2}))
 }

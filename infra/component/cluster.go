@@ -3,14 +3,15 @@ package component
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/infra/agentbinary"
-	"warren/infra/component/internal/rollout"
 	"warren/infra/engine"
+	"warren/infra/lifecycle"
 	"warren/infra/survey"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -29,10 +30,13 @@ type Cluster struct {
 	LoadBalancer *LoadBalancer
 	// LoadBalancers are all load balancers.
 	LoadBalancers []*LoadBalancer
-	// Formation exists once the cluster consists of these nodes and no others.
+	// Formation is healthy once the cluster consists of these nodes and no others.
 	Formation *docker.Container
 	// Monitoring watches the cluster; nil if the topology has none.
 	Monitoring *Monitoring
+
+	// Formed has a value once the cluster is complete. It is the ID of the formation's container.
+	Formed pulumi.StringOutput
 
 	// AMQPURL is the load-balanced endpoint for clients outside the network, with the administrator's
 	// credentials. It is secret. Like the other URLs, it has a value once the cluster is formed, so that
@@ -206,25 +210,19 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 		return err
 	}
 	c.Network = places[args.Topology.LoadBalancerHosts[0]].network
-	var turns rollout.Rollout
-	for _, group := range order {
-		turns.Group()
-		turn := turns.Turn(ctx, func(ctx context.Context, settings []string) error {
-			return args.Found.AwaitTurn(ctx, args.Engine, args.Topology, group, settings)
-		}, args.settingsOf(group, places)...)
-		for _, n := range group.Nodes {
-			node, err := newNode(ctx, name(n.Name), nodeArgs{
-				ClusterArgs: args, node: n, at: places[n.Host], dependsOn: turn,
-				hadData: args.Found.HadData(args.Topology, n, group),
-			}, asItIsIf(args.Found.Keeps(n), places[n.Host].component)...)
-			if err != nil {
-				return err
-			}
-			turns.Done(node.Container, node.Membership)
-			c.Nodes = append(c.Nodes, node)
-		}
+	ready, err := c.declareNodes(ctx, args, name, order, places)
+	if err != nil {
+		return err
 	}
-	before := turns.All()
+	// Nodes that start together do so beside the formation and the load balancer, which wait by themselves.
+	var nodes []pulumi.ResourceArrayOutput
+	for _, n := range c.Nodes {
+		nodes = append(nodes, created(n.Container))
+	}
+	if len(order) > 1 {
+		nodes = append(nodes, ready...)
+	}
+	before := slices.Clip(nodes)
 	for _, balancer := range args.Topology.Balancers() {
 		at := places[balancer.Host]
 		lb, err := newLoadBalancer(ctx, name(balancer.Name()),
@@ -233,35 +231,80 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 			return err
 		}
 		c.LoadBalancers = append(c.LoadBalancers, lb)
-		before = append(before, lb) // one after the other, so that clients always have one
+		before = slices.Concat(before, lb.ready) // one after the other, so that clients always have one
+		ready = append(ready, lb.ready...)
 	}
 	c.LoadBalancer = c.LoadBalancers[0]
-	at := places[args.Topology.FormationHostName()]
+	at, away := places[args.Topology.FormationHostName()], len(args.Found.Away) > 0
 	// Another formation would wait for nodes that are away.
 	c.Formation, err = newFormation(ctx, name(topology.FormationHost), args, at,
-		append(asItIsIf(len(args.Found.Away) > 0, at.resource), pulumi.DependsOn(turns.All()))...)
-	if err != nil || args.Topology.Monitoring == nil {
+		append(asItIsIf(away, slices.Clip(at.resource)), after(nodes...))...)
+	if err != nil {
 		return err
 	}
-	c.Monitoring, err = newMonitoring(ctx, name, args, places[args.Topology.MonitoringHost()],
-		pulumi.DependsOn([]pulumi.Resource{c.Formation}))
-	return err
+	formed := created(c.Formation)
+	if !away {
+		formed = at.await(ctx, c.Formation, lifecycle.Goal{
+			Container: args.Topology.FormationContainerName(), Job: true,
+			Failure: "The cluster's members do not match the stack's nodes.",
+		})
+	}
+	ready = append(ready, formed)
+	if args.Topology.Monitoring != nil {
+		c.Monitoring, err = newMonitoring(ctx, name, args, places[args.Topology.MonitoringHost()], after(formed))
+		if err != nil {
+			return err
+		}
+		ready = append(ready, c.Monitoring.ready...)
+	}
+	// This depends on all the rest. So Pulumi deletes nothing as long as it is protected, and whatever depends on
+	// the component waits until the cluster is complete.
+	last, err := pulumi.NewStash(ctx, name(topology.ProtectResource), &pulumi.StashArgs{Input: pulumi.Bool(true)},
+		pulumi.Parent(c), pulumi.Protect(args.Topology.Protected), after(ready...))
+	if err != nil {
+		return err
+	}
+	c.Formed = pulumi.All(last.ID(), c.Formation.ID()).ApplyT(func(ids []any) string {
+		return string(ids[1].(pulumi.ID))
+	}).(pulumi.StringOutput)
+	return nil
 }
 
-// settingsOf are the fingerprints of the settings of a group's nodes.
-func (a *ClusterArgs) settingsOf(group survey.Group, places map[string]*place) []pulumi.StringOutput {
-	settings := make([]pulumi.StringOutput, len(group.Nodes))
-	for i, n := range group.Nodes {
-		settings[i] = nodeArgs{ClusterArgs: a, node: n, at: places[n.Host]}.settings()
+// declareNodes declares the nodes in the planner's order, and returns what is fulfilled when all are members.
+//
+//	together:  node 1 ─ join 1      node 2 ─ join 2      node 3 ─ join 3      formation
+//
+//	rolling:   node 1 ─ join 1 ─▶ node 2 ─ join 2 ─▶ node 3 ─ join 3 ─▶ formation
+//
+// Whatever happens to a group waits until all nodes of the one before are members again, and does not happen if
+// that fails. A cluster that serves is changed node by node. Nodes that are not there, or are down, may need
+// each other to start, so they are a group.
+func (c *Cluster) declareNodes(
+	ctx *pulumi.Context, args *ClusterArgs, name func(part string) string, order []survey.Group,
+	places map[string]*place,
+) (all []pulumi.ResourceArrayOutput, err error) {
+	var turn []pulumi.ResourceArrayOutput
+	for _, group := range order {
+		var ready []pulumi.ResourceArrayOutput
+		for _, n := range group.Nodes {
+			node, err := newNode(ctx, name(n.Name), nodeArgs{
+				ClusterArgs: args, node: n, at: places[n.Host], group: group, turn: turn,
+				hadData: args.Found.HadData(args.Topology, n, group),
+			}, places[n.Host].component...)
+			if err != nil {
+				return nil, err
+			}
+			c.Nodes, ready = append(c.Nodes, node), append(ready, node.ready)
+		}
+		turn, all = ready, append(all, ready...)
 	}
-	return settings
+	return all, nil
 }
 
 // setOutputs sets the outputs. They follow from the arguments, and have a value once the cluster is formed.
 func (c *Cluster) setOutputs(args *ClusterArgs) {
-	formed := c.Formation.ID()
 	url := func(of func(topology.Secrets) string) pulumi.StringOutput {
-		return args.Secrets.render(func(s topology.Secrets) (string, error) { return of(s), nil }, formed)
+		return args.Secrets.render(func(s topology.Secrets) (string, error) { return of(s), nil }, c.Formed)
 	}
 	c.AMQPURL = url(func(s topology.Secrets) string { return args.Topology.Outputs(s).AMQPURL })
 	c.InternalAMQPURL = url(args.Topology.InternalAMQPURL)
@@ -271,7 +314,7 @@ func (c *Cluster) setOutputs(args *ClusterArgs) {
 	}
 	c.AMQPURLs = nodes.ToStringArrayOutput()
 	management := args.Topology.Outputs(topology.Secrets{}).ManagementURL // it has no credentials
-	c.ManagementURL = formed.ApplyT(func(pulumi.ID) string { return management }).(pulumi.StringOutput)
+	c.ManagementURL = c.Formed.ApplyT(func(string) string { return management }).(pulumi.StringOutput)
 	c.CACertificate = pulumi.String("").ToStringOutput()
 	if args.Topology.HasTLS() {
 		c.CACertificate = args.TLS.Authority.ToStringOutput()

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -34,7 +35,7 @@ func TestResources(t *testing.T) {
 		"rabbit1", "rabbit2", "rabbit3", "rabbit4", "rabbit5",
 		"rabbit1-membership", "rabbit2-membership", "rabbit3-membership",
 		"rabbit4-membership", "rabbit5-membership",
-		"haproxy", "haproxy-config", "formation",
+		"haproxy", "haproxy-config", "formation", "trial",
 	}, names(r.Of(pulumitest.Container)))
 }
 
@@ -93,11 +94,10 @@ func TestNodesOfAServingClusterAreChangedOneByOne(t *testing.T) {
 		assert.Contains(t, nodes[fmt.Sprintf("rabbit%d-membership", i)].DependsOn, fmt.Sprintf("rabbit%d", i))
 	}
 	assert.Contains(t, nodes["formation"].DependsOn, "rabbit3-membership", "which comes after all others")
-	assert.ElementsMatch(t, []string{"network", "haproxy-image", "haproxy-config"}, nodes["haproxy"].Uses,
+	assert.NotContains(t, strings.Join(nodes["haproxy"].Uses, " "), "rabbit",
 		"the load balancer must not be replaced because of a node")
 }
 
-// The formation announces the destroy to the nodes when it is deleted.
 func TestFormationAndLoadBalancerAreDestroyedBeforeNodes(t *testing.T) {
 	for _, docker := range []*enginetest.Fake{{}, serving()} {
 		containers := declare(t, docker, stackconfig.Config{}).Of(pulumitest.Container)
@@ -209,8 +209,8 @@ func TestNothingShowsASecret(t *testing.T) {
 			assert.NotContainsf(t, fmt.Sprint(pulumitest.Plain(value)), "s3cret", "%s of %s", key, d.Name)
 		}
 	}
-	assert.Equal(t, 3+3+1+1+2*3, uploaded,
-		"cookies of three nodes, of three memberships and of the formation, haproxy.cfg, and nodes' settings")
+	assert.Equal(t, 4+3+1+1+2*4, uploaded,
+		"cookies of nodes and trial, of memberships and of the formation, haproxy.cfg, and nodes' settings")
 }
 
 func TestUploads(t *testing.T) {
@@ -267,11 +267,10 @@ func TestPortsAreBound(t *testing.T) {
 	}, published)
 }
 
-func TestJoinsFailTheDeploymentAndAreRepeated(t *testing.T) {
+func TestJoinsAreRepeated(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
 
 	join := r.Of(pulumitest.Container)["rabbit2-membership"]
-	assert.True(t, join.Inputs["wait"].BoolValue(), "the deployment waits for the membership")
 	assert.Equal(t, "unless-stopped", join.Inputs["restart"].StringValue(),
 		"it outlives a restart of the engine")
 	assert.Equal(t, "rabbit2-id", join.Labels()[topology.LabelNodeContainer],
@@ -279,20 +278,28 @@ func TestJoinsFailTheDeploymentAndAreRepeated(t *testing.T) {
 	assert.Equal(t, topology.RoleMembership, join.Labels()[topology.LabelRole])
 }
 
-func TestJoinsWatchAndExplainTheirNode(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
+// Pulumi deletes the nodes that leave only if the program succeeds, also with --continue-on-error.
+func TestAJobThatFailsFailsTheProgram(t *testing.T) {
+	docker := &enginetest.Fake{States: []enginetest.State{{Exited: true}}}
+	r := &pulumitest.Recorder{}
+	err := pulumi.RunErr(func(ctx *pulumi.Context) error {
+		_, err := NewCluster(ctx, "c", &ClusterArgs{Engine: docker, Agents: testAgents})
+		return err
+	}, pulumitest.WithRecorder(r))
+	require.ErrorIs(t, err, ErrReported)
+	assert.NotContains(t, r.Of(pulumitest.Stash), "c-"+topology.ProtectResource)
+}
 
-	for _, d := range r.Of(pulumitest.Container) {
-		if node, isJoin := strings.CutSuffix(d.Name, "-membership"); isJoin {
-			assert.Equal(t, []string{"watch-" + node}, d.BeforeCreate)
-			assert.Equal(t, []string{"explain-" + node}, d.OnError)
-		} else if d.Name == "haproxy-config" {
-			assert.Equal(t, []string{"watch-haproxy-config"}, d.BeforeCreate)
-			assert.Equal(t, []string{"explain-haproxy-config"}, d.OnError)
-		} else if d.Name != topology.FormationHost {
-			assert.Emptyf(t, append(d.BeforeCreate, d.OnError...), "%s", d.Name)
-		}
+func TestTheTrialIsTheNodeWithoutNetworkOrData(t *testing.T) {
+	containers := declare(t, &enginetest.Fake{}, stackconfig.Config{}).Of(pulumitest.Container)
+	trial, node := containers["trial"], containers["rabbit1"]
+	assert.Contains(t, node.DependsOn, "trial")
+	assert.Equal(t, node.Permissions(), trial.Permissions())
+	for _, key := range []resource.PropertyKey{"image", "memory", "ulimits", "logDriver", "logOpts"} {
+		assert.Equal(t, node.Inputs[key], trial.Inputs[key], key)
 	}
+	assert.Equal(t, "none", trial.Inputs["networkMode"].StringValue())
+	assert.False(t, trial.Inputs.HasValue("volumes") || trial.Inputs.HasValue("ports"))
 }
 
 func TestMemoryLimit(t *testing.T) {
@@ -314,16 +321,13 @@ func TestNodesRestartWithTheEngine(t *testing.T) {
 	}
 }
 
-func TestFormationFailsTheDeploymentAndIsRepeated(t *testing.T) {
+func TestTheFormationStays(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
 
 	formation := r.Of(pulumitest.Container)["formation"]
-	assert.True(t, formation.Inputs["wait"].BoolValue(), "the deployment waits for it")
 	assert.Equal(t, "unless-stopped", formation.Inputs["restart"].StringValue(),
 		"it outlives a restart of the engine")
 	assert.Equal(t, topology.RoleFormation, formation.Labels()[topology.LabelRole])
-	assert.Equal(t, []string{"watch-formation"}, formation.BeforeCreate)
-	assert.Equal(t, []string{"explain-formation"}, formation.OnError)
 }
 
 // desiredOf is what the agent in a container of a stack is told.

@@ -2,13 +2,14 @@ package component
 
 import (
 	"encoding/json"
+	"maps"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/agent/helper"
 	"warren/agent/plan"
 	"warren/infra/agentbinary"
 	"warren/topology"
@@ -19,20 +20,12 @@ import (
 // What all containers have in common.
 
 var (
-	// replaceInPlace deletes a container before its replacement is created: both have the same name and
-	// ports.
-	replaceInPlace = pulumi.DeleteBeforeReplace(true)
 	// helperShares is the CPU weight of a container that looks after a node; a node's is Docker's default,
 	// 1024. The command-line tools in it, each an Erlang VM, run when a node comes back and all nodes are
 	// busy. The low weight slows them down rather than the other nodes' confirms.
 	helperShares = pulumi.Int(256)
-	// mayStop lets the Docker provider leave a stopped container alone. The program itself replaces it, by
-	// another generation. If the container had to run, the provider of the 3.x line would remove a stopped one
-	// whenever it looks at it, even in a preview.
-	mayStop = pulumi.Bool(false)
 	// stopGrace is how long a container may take to stop if its program ends at once when it is told to. Most
-	// of it is for a busy machine. Every container needs such a time: without one, the Docker provider kills it
-	// immediately. Then no destroy is announced, no address is given away, and what is in memory is lost.
+	// of it is for a busy machine.
 	stopGrace = seconds(20 * time.Second)
 	// noNewPrivileges keeps a process that has dropped root's rights from getting them back.
 	noNewPrivileges = pulumi.ToStringArray([]string{"no-new-privileges:true"})
@@ -131,9 +124,6 @@ func sourceFile(path, permissions, source, hash string) docker.ContainerUploadAr
 // that comes no further says so much sooner.
 const longestWork = 24 * time.Hour
 
-// patient lets the provider wait for so long. Otherwise it gives up after 20 minutes.
-var patient = pulumi.Timeouts(&pulumi.CustomTimeouts{Create: longestWork.String()})
-
 // pluginFiles are the plugins that do not come with RabbitMQ, wherever it may look for them.
 func pluginFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 	var files docker.ContainerUploadArray
@@ -141,6 +131,15 @@ func pluginFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 		for _, folder := range plugin.Folders {
 			files = append(files, sourceFile(folder+"/"+filepath.Base(f.Path), "0444", f.Path, f.Hash))
 		}
+	}
+	return files
+}
+
+// ownFiles are the operator's own files.
+func ownFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
+	var files docker.ContainerUploadArray
+	for _, path := range slices.Sorted(maps.Keys(cluster.Files)) {
+		files = append(files, configurationFile(path, cluster.Files[path]))
 	}
 	return files
 }
@@ -163,17 +162,14 @@ func helperArgs(
 		),
 		NetworksAdvanced: attach(network, host),
 		// A check ends by itself: when the work is done, or when the agent comes no further.
-		Healthcheck:         healthcheck(time.Second, longestWork, 1, topology.AgentPath, "wait"),
-		Wait:                pulumi.Bool(true),
-		WaitTimeout:         seconds(longestWork),
-		MustRun:             mayStop,
-		Restart:             pulumi.String("unless-stopped"),
-		DestroyGraceSeconds: seconds(helper.StopTimeout),
-		CpuShares:           helperShares,
-		LogDriver:           pulumi.String(cluster.Logs.Driver),
-		LogOpts:             logOptions(cluster),
-		SecurityOpts:        noNewPrivileges,
-		Capabilities:        serverCapabilities(),
+		Healthcheck:  healthcheck(time.Second, longestWork, 1, topology.AgentPath, "wait"),
+		Restart:      pulumi.String("unless-stopped"),
+		StopTimeout:  stopGrace,
+		CpuShares:    helperShares,
+		LogDriver:    pulumi.String(cluster.Logs.Driver),
+		LogOpts:      logOptions(cluster),
+		SecurityOpts: noNewPrivileges,
+		Capabilities: serverCapabilities(),
 	}
 }
 

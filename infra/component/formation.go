@@ -5,7 +5,6 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/agent/plan"
-	"warren/infra/hooks"
 	"warren/infra/survey"
 	"warren/topology"
 )
@@ -16,16 +15,11 @@ import (
 // the container says why and changes nothing.
 //
 // Pulumi deletes the containers of nodes that are no longer in the stack after everything else, so after
-// the formation. When the stack is destroyed, the formation is deleted before the nodes, and announces
-// the destroy to them. By that they know that no other node will take over.
+// the formation.
 func newFormation(
 	ctx *pulumi.Context, name string, args *ClusterArgs, at *place, opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	cluster := args.Topology
-	binding, err := hooks.Formation(ctx, args.Engine, cluster, name)
-	if err != nil {
-		return nil, err
-	}
 	desired := plan.Desired{
 		Scope: plan.ScopeFormation, Nodes: survey.Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
 		VirtualAddress: cluster.VirtualAMQP(),
@@ -45,6 +39,6 @@ func newFormation(
 	}
 	container.Labels = containerLabels(cluster.Stack, args.Owner, topology.RoleFormation,
 		topology.LabelGeneration, args.Found.FormationGeneration(cluster))
-	return docker.NewContainer(ctx, name, container,
-		append(opts, replaceInPlace, patient, pulumi.ResourceHooks(binding))...)
+	// One that may be on another host must not work beside its successor, and has nothing to hand over.
+	return at.newContainer(ctx, name, container, nil, append(opts, pulumi.DeleteBeforeReplace(true))...)
 }

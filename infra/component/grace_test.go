@@ -3,7 +3,6 @@ package component
 import (
 	"testing"
 
-	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
 	"github.com/stretchr/testify/assert"
 
 	"warren/infra/engine/enginetest"
@@ -22,43 +21,18 @@ func everything() stackconfig.Config {
 	return config
 }
 
-// hurried are the containers to which Pulumi gives less time to stop than `docker stop` does. The Docker
-// provider kills at once what has no grace.
-func hurried(containers map[string]pulumitest.Resource) (names []string) {
-	const byDefault = 10 // seconds that `docker stop` gives
-	for name, c := range containers {
-		usual := secondsOf(c.Inputs, "stopTimeout")
-		if usual == 0 {
-			usual = byDefault
-		}
-		if secondsOf(c.Inputs, "destroyGraceSeconds") < usual {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-func secondsOf(inputs resource.PropertyMap, key resource.PropertyKey) float64 {
-	if !inputs.HasValue(key) {
-		return 0
-	}
-	return inputs[key].NumberValue()
-}
-
-func TestEveryContainerMayStopByItself(t *testing.T) {
-	containers := declare(t, &enginetest.Fake{}, everything()).Of(pulumitest.Container)
+// The provider that Pulumi downloads can't stop a container that is gone, waits for 20 minutes at most, and
+// takes the engine's defaults for changes.
+func TestTheProviderOnlyCreatesAndRemoves(t *testing.T) {
 	roles := map[string]bool{}
-	for _, c := range containers {
+	for name, c := range declare(t, &enginetest.Fake{}, everything()).Of(pulumitest.Container) {
 		roles[c.Labels()[topology.LabelRole]] = true
+		assert.True(t, c.Inputs["attach"].BoolValue(), name)
+		assert.False(t, c.Inputs["start"].BoolValue() || c.Inputs.HasValue("wait"), name)
+		assert.Contains(t, c.BeforeCreate, "make-way-for-"+name)
+		assert.Subset(t, c.IgnoreChanges, []string{"logOpts", "ulimits", "dns", "runtime", "shmSize", "ports"}, name)
 	}
-	for _, role := range []string{
-		topology.RoleNode, topology.RoleMembership, topology.RoleFormation, topology.RoleLoadBalancer,
-		topology.RoleLoadBalancerConfig, topology.RoleVirtualAddress, topology.RolePrometheus,
-		topology.RoleAlertmanager, topology.RoleGrafana,
-	} {
-		assert.Truef(t, roles[role], "no container has the role %s", role)
-	}
-	assert.Empty(t, hurried(containers))
+	assert.Len(t, roles, 10)
 }
 
 // Some log drivers take a token among their options, such as splunk-token.
@@ -70,11 +44,4 @@ func TestLogOptionsAreSecret(t *testing.T) {
 		assert.Equal(t, map[string]any{"splunk-token": "s3cret"}, pulumitest.Plain(options), name)
 		assert.Truef(t, options.IsSecret(), "the log options of %s", name)
 	}
-}
-
-func TestAContainerWithoutGraceIsSeen(t *testing.T) {
-	containers := declare(t, &enginetest.Fake{}, stackconfig.Config{}).Of(pulumitest.Container)
-	delete(containers["formation"].Inputs, "destroyGraceSeconds")
-	containers["rabbit1"].Inputs["destroyGraceSeconds"] = resource.NewNumberProperty(10)
-	assert.ElementsMatch(t, []string{"formation", "rabbit1"}, hurried(containers))
 }

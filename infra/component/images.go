@@ -1,33 +1,87 @@
 package component
 
 import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
+	"warren/infra/engine"
 	"warren/infra/survey"
+	"warren/topology"
 )
 
-// newImage declares an image, and returns its ID, by which containers refer to it: another image under the
-// same tag is a change that Pulumi sees. The image is pulled if the engine of its host does not have it, and
-// kept when the stack is destroyed.
-func newImage(
-	ctx *pulumi.Context, name, reference, host string, found *survey.Found, opts ...pulumi.ResourceOption,
+// newImage declares the image of the containers with a role, and returns its ID. The image is pulled if the
+// engine does not have it, and kept when the stack is destroyed.
+//
+// The state keeps the ID that the reference had when it was first deployed. A tag that has moved since then,
+// perhaps for another stack, is reported, and is followed only if topology.UpgradeVariable says so.
+func (at *place) newImage(
+	ctx *pulumi.Context, name, reference, role string, args *ClusterArgs, opts ...pulumi.ResourceOption,
 ) (pulumi.StringInput, error) {
-	args := &docker.RemoteImageArgs{Name: pulumi.String(reference), KeepLocally: pulumi.Bool(true)}
-	if renewal := found.ImageRenewal(host, reference); renewal != "" {
-		args.Triggers = pulumi.StringMap{renewed: pulumi.String(renewal)}
-	} else {
-		opts = append(opts[:len(opts):len(opts)], pulumi.IgnoreChanges([]string{"triggers"}))
+	opts = slices.Clip(opts)
+	remote := &docker.RemoteImageArgs{Name: pulumi.String(reference), KeepLocally: pulumi.Bool(true)}
+	renew := pulumi.IgnoreChanges([]string{"triggers"})
+	if renewal := args.Found.ImageRenewal(at.host, reference); renewal != "" {
+		remote.Triggers, renew = pulumi.StringMap{"renewed": pulumi.String(renewal)}, pulumi.Composite()
 	}
-	image, err := docker.NewRemoteImage(ctx, name, args, opts...)
+	image, err := docker.NewRemoteImage(ctx, name, remote, append(opts, renew)...)
 	if err != nil {
 		return nil, err
 	}
-	if id := found.Image(host, reference); id != "" {
-		return pulumi.String(id), nil
+	var tagged pulumi.StringInput = image.ImageId
+	if id := args.Found.Image(at.host, reference); id != "" {
+		tagged = pulumi.String(id)
 	}
-	return image.ImageId, nil
+	follow := pulumi.IgnoreChanges([]string{"input"})
+	if os.Getenv(topology.UpgradeVariable) == "1" {
+		follow = pulumi.ReplaceOnChanges([]string{"input"})
+	}
+	pin, err := pulumi.NewStash(ctx, name+"@"+reference, &pulumi.StashArgs{Input: tagged},
+		append(opts, follow, pulumi.DependsOn([]pulumi.Resource{image}))...)
+	if err != nil {
+		return nil, err
+	}
+	return pulumi.All(pin.Output, tagged).ApplyT(func(ids []any) (string, error) {
+		pinned, _ := ids[0].(string)
+		if at.away {
+			return pinned, nil
+		}
+		news, err := at.compareImages(ctx.Context(), args, reference, role, pinned, ids[1].(string))
+		if err != nil {
+			return "", at.fail(ctx, image, err)
+		}
+		if news != "" {
+			err = ctx.Log.Warn(news, &pulumi.LogArgs{Resource: image})
+		}
+		return pinned, err
+	}).(pulumi.StringOutput), nil
 }
 
-// renewed is what makes an image that is not there any more another one.
-const renewed = "renewed"
+// compareImages says how the image that is deployed, pinned, differs from the one that has its tag, or from the
+// one that containers of its role have. It fails if the image is gone.
+func (at *place) compareImages(
+	ctx context.Context, args *ClusterArgs, reference, role, pinned, tagged string,
+) (string, error) {
+	upgrade := fmt.Sprintf("`make up STACK=%s UPGRADE=1`, or `%s=1 pulumi up`", at.stack, topology.UpgradeVariable)
+	if pinned != tagged {
+		now := engine.DescribeImage(ctx, at.engine, tagged)
+		if _, err := at.engine.ImageInspect(ctx, pinned); err != nil {
+			return "", fmt.Errorf("the engine%s does not have the image that the stack was deployed with (%w). %s is "+
+				"now %s. Load the old one again, or take that one by %s", survey.OnHost(at.host), err, reference, now,
+				upgrade)
+		}
+		return fmt.Sprintf("%s%s is now %s. The stack stays at %s. To upgrade, run %s", reference,
+			survey.OnHost(at.host), now, engine.DescribeImage(ctx, at.engine, pinned), upgrade), nil
+	}
+	host, running := args.Found.ImageOf(role, at.host)
+	if running == "" || running == pinned {
+		return "", nil
+	}
+	return fmt.Sprintf("upgrade%s: from %s to %s, which is %s", survey.OnHost(at.host),
+		engine.DescribeImage(ctx, engine.On(args.Engine, host), running), reference,
+		engine.DescribeImage(ctx, at.engine, pinned)), nil
+}

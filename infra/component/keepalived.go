@@ -20,15 +20,16 @@ func (lb *LoadBalancer) newKeepalived(
 	if cluster.VirtualAddress == "" {
 		return nil, nil
 	}
-	image, err := newImage(ctx, name+"-image", topology.KeepalivedImage, at.Host, args.Found, opts...)
+	image, err := args.at.newImage(ctx, name+"-image", topology.KeepalivedImage, topology.RoleVirtualAddress,
+		args.ClusterArgs, opts...)
 	if err != nil {
 		return nil, err
 	}
-	return docker.NewContainer(ctx, name, &docker.ContainerArgs{
+	return args.at.newContainer(ctx, name, &docker.ContainerArgs{
 		Name:  pulumi.String(at.KeepalivedContainerName()),
 		Image: image,
 		Entrypoints: pulumi.ToStringArray([]string{
-			"bash", balancer.KeepalivedScriptPath, cluster.Host(at.Host).Address,
+			"bash", balancer.KeepalivedScriptPath, cluster.Host(at.Host).Address, cluster.VirtualAddress,
 		}),
 		User: pulumi.String("root"),
 		Uploads: docker.ContainerUploadArray{
@@ -36,20 +37,16 @@ func (lb *LoadBalancer) newKeepalived(
 			script(render.KeepalivedCheckPath, balancer.CheckScript),
 			file(balancer.KeepalivedConfPath, render.KeepalivedConf(at)),
 		},
-		NetworkMode:         pulumi.String("host"),
-		Capabilities:        keepalivedCapabilities(),
-		Healthcheck:         healthcheck(5*time.Second, 5*time.Second, 3, "test", "-s", balancer.KeepalivedPIDPath),
-		Wait:                pulumi.Bool(true),
-		WaitTimeout:         seconds(time.Minute),
-		MustRun:             mayStop,
-		Restart:             pulumi.String("unless-stopped"),
-		StopSignal:          pulumi.String("SIGTERM"), // on which it releases the address
-		DestroyGraceSeconds: stopGrace,
-		LogDriver:           pulumi.String(cluster.Logs.Driver),
-		LogOpts:             logOptions(cluster),
-		SecurityOpts:        noNewPrivileges,
+		NetworkMode:  pulumi.String("host"),
+		Capabilities: keepalivedCapabilities(),
+		Healthcheck:  healthcheck(5*time.Second, 5*time.Second, 3, "test", "-s", balancer.KeepalivedPIDPath),
+		Restart:      pulumi.String("unless-stopped"),
+		StopSignal:   pulumi.String("SIGTERM"), // on which it releases the address
+		StopTimeout:  stopGrace,
+		LogDriver:    pulumi.String(cluster.Logs.Driver),
+		LogOpts:      logOptions(cluster),
+		SecurityOpts: noNewPrivileges,
 		Labels: containerLabels(cluster.Stack, args.Owner, topology.RoleVirtualAddress,
 			topology.LabelGeneration, args.Found.Generation(at.Host, at.KeepalivedContainerName())),
-	}, append(opts[:len(opts):len(opts)], replaceInPlace,
-		pulumi.DependsOn([]pulumi.Resource{lb.Configuration}))...)
+	}, nil, append(opts[:len(opts):len(opts)], after(lb.ready...))...)
 }

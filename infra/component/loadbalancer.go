@@ -1,13 +1,11 @@
 package component
 
 import (
-	"time"
-
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/infra/balancer"
-	"warren/infra/hooks"
+	"warren/infra/lifecycle"
 	"warren/topology"
 	"warren/topology/render"
 )
@@ -22,10 +20,13 @@ type LoadBalancer struct {
 	Volume *docker.Volume
 	// Container runs HAProxy.
 	Container *docker.Container
-	// Configuration exists while HAProxy runs with the cluster's configuration.
+	// Configuration is healthy while HAProxy runs with the cluster's configuration.
 	Configuration *docker.Container
 	// Keepalived gives its host the virtual address; nil if the topology has none.
 	Keepalived *docker.Container
+
+	// ready is fulfilled when all of them work.
+	ready []pulumi.ResourceArrayOutput
 }
 
 // loadBalancerArgs say what is special about a load balancer. The rest is the same for the whole cluster.
@@ -36,7 +37,7 @@ type loadBalancerArgs struct {
 	at *place
 	// dependsOn is what has to be there before the load balancer, and is deleted after it. Unlike the resource
 	// option, it applies to what is in the component.
-	dependsOn []pulumi.Resource
+	dependsOn []pulumi.ResourceArrayOutput
 }
 
 // newLoadBalancer declares a load balancer. It is complete when HAProxy accepts connections by its
@@ -49,9 +50,10 @@ func newLoadBalancer(
 		return nil, err
 	}
 	inside := pulumi.Parent(lb)
-	dependsOn := pulumi.DependsOn(args.dependsOn)
+	dependsOn := after(args.dependsOn...)
 	cluster, host := args.Topology, args.balancer.Host
-	image, err := newImage(ctx, name+"-image", cluster.LoadBalancer.Image, host, args.Found, inside)
+	image, err := args.at.newImage(ctx, name+"-image", cluster.LoadBalancer.Image, topology.RoleLoadBalancer,
+		args.ClusterArgs, inside)
 	if err != nil {
 		return nil, err
 	}
@@ -67,9 +69,22 @@ func newLoadBalancer(
 	if lb.Configuration, err = lb.newConfiguration(ctx, config, args, image, inside, dependsOn); err != nil {
 		return nil, err
 	}
+	haproxy := args.balancer.ContainerName()
+	lb.ready = []pulumi.ResourceArrayOutput{
+		args.at.await(ctx, lb.Container, lifecycle.Goal{Container: haproxy, Failure: "HAProxy did not start."}),
+		args.at.await(ctx, lb.Configuration, lifecycle.Goal{
+			Container: args.balancer.ConfigContainerName(), Job: true, Subject: haproxy,
+			Failure: "The load balancer did not take its configuration.",
+		}),
+	}
 	lb.Keepalived, err = lb.newKeepalived(ctx, name+"-"+topology.KeepalivedHost, args, inside)
 	if err != nil {
 		return nil, err
+	}
+	if lb.Keepalived != nil {
+		lb.ready = append(lb.ready, args.at.await(ctx, lb.Keepalived, lifecycle.Goal{
+			Container: args.balancer.KeepalivedContainerName(), Failure: "keepalived did not start.",
+		}))
 	}
 	return lb, ctx.RegisterResourceOutputs(lb, pulumi.Map{"container": lb.Container.Name})
 }
@@ -89,7 +104,7 @@ func (lb *LoadBalancer) newContainer(
 	container.Healthcheck = listening(statsPort(cluster))
 	container.Memory = mebibytes(cluster.LoadBalancerMemory())
 	container.MemorySwap = mebibytes(cluster.LoadBalancerMemory())
-	return docker.NewContainer(ctx, name, container, append(opts, replaceInPlace)...)
+	return args.at.newContainer(ctx, name, container, nil, opts...)
 }
 
 // newConfiguration declares that HAProxy runs with the cluster's configuration. A container sees to that. It
@@ -100,10 +115,6 @@ func (lb *LoadBalancer) newConfiguration(
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	cluster := args.Topology
-	binding, err := hooks.LoadBalancerConfig(ctx, args.Engine, args.balancer, name)
-	if err != nil {
-		return nil, err
-	}
 	configuration := args.Secrets.render(func(s topology.Secrets) (string, error) {
 		return render.HAProxyConf(args.balancer, s), nil
 	})
@@ -124,8 +135,7 @@ func (lb *LoadBalancer) newConfiguration(
 	// HAProxy looks for its name.
 	container.NetworksAdvanced = attach(args.at.network.Name, topology.BalancerConfigHost)
 	container.Healthcheck = untilFile(balancer.ProbedPath, balancer.TakenPath, balancer.RefusedPath)
-	opts = append(opts, replaceInPlace, pulumi.ResourceHooks(binding))
-	return docker.NewContainer(ctx, name, container, opts...)
+	return args.at.newContainer(ctx, name, container, nil, opts...)
 }
 
 // container has what the load balancer's containers have in common.
@@ -138,20 +148,17 @@ func (lb *LoadBalancer) container(
 		Image: image,
 		// HAProxy's master reads the configuration and opens the log as root. The configuration makes the workers
 		// drop to user haproxy.
-		User:        pulumi.String("root"),
-		Volumes:     lb.volumes(),
-		Wait:        pulumi.Bool(true),
-		WaitTimeout: seconds(time.Minute),
-		MustRun:     mayStop,
-		Restart:     pulumi.String("unless-stopped"),
+		User:    pulumi.String("root"),
+		Volumes: lb.volumes(),
+		Restart: pulumi.String("unless-stopped"),
 		// The official image sends SIGUSR1 to stop. HAProxy then waits for clients to leave, and AMQP clients
 		// don't.
-		StopSignal:          pulumi.String("SIGTERM"),
-		DestroyGraceSeconds: stopGrace,
-		LogDriver:           pulumi.String(cluster.Logs.Driver),
-		LogOpts:             logOptions(cluster),
-		SecurityOpts:        noNewPrivileges,
-		Capabilities:        serverCapabilities(),
+		StopSignal:   pulumi.String("SIGTERM"),
+		StopTimeout:  stopGrace,
+		LogDriver:    pulumi.String(cluster.Logs.Driver),
+		LogOpts:      logOptions(cluster),
+		SecurityOpts: noNewPrivileges,
+		Capabilities: serverCapabilities(),
 		Labels: containerLabels(cluster.Stack, args.Owner, role,
 			topology.LabelGeneration, args.Found.Generation(args.balancer.Host, name)),
 	}

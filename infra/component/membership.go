@@ -5,7 +5,6 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/agent/plan"
-	"warren/infra/hooks"
 	"warren/topology"
 	"warren/topology/render"
 )
@@ -13,8 +12,7 @@ import (
 // newMembership declares that the node with a resource of that name is a member of its cluster. A container
 // makes that true. It joins its node if that is not yet a member of the right cluster, is healthy once the
 // node runs as a member with its replicas online, and unhealthy when that is no longer so. Hence
-//   - Pulumi, which waits for it to be healthy, fails when the node can't join, and tries again at the next
-//     deployment;
+//   - a deployment, which waits for it to be healthy, fails when the node can't join, and the next tries again;
 //   - a node that leaves the cluster later makes it unhealthy. The next deployment gives it another
 //     generation, and so replaces it, which brings the node back;
 //   - its label makes a new node container a new membership;
@@ -24,10 +22,6 @@ func newMembership(
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	cluster := args.Topology
-	binding, err := hooks.Membership(ctx, args.Engine, cluster, args.node, nodeName)
-	if err != nil {
-		return nil, err
-	}
 	desired := plan.Desired{
 		Scope: plan.ScopeMembership, Self: plan.NodeName(args.node.NodeName()), Nodes: nodesFor(cluster, args.node),
 		Address: cluster.Host(args.node.Host).Address,
@@ -47,6 +41,5 @@ func newMembership(
 		containerLabels(cluster.Stack, args.Owner, topology.RoleMembership, topology.LabelNode, args.node.Name,
 			topology.LabelGeneration, args.Found.MembershipGeneration(cluster, args.node)),
 		docker.ContainerLabelArgs{Label: pulumi.String(topology.LabelNodeContainer), Value: n.Container.ID()})
-	return docker.NewContainer(ctx, nodeName+topology.MembershipSuffix, container,
-		append(opts, replaceInPlace, patient, pulumi.ResourceHooks(binding))...)
+	return args.at.newContainer(ctx, nodeName+topology.MembershipSuffix, container, nil, opts...)
 }

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
+	"warren/infra/lifecycle"
 	"warren/topology"
 	"warren/topology/monitoring"
 )
@@ -23,6 +23,9 @@ type Monitoring struct {
 	Prometheus   *docker.Container
 	Alertmanager *docker.Container
 	Grafana      *docker.Container
+
+	// ready is fulfilled when all of them listen.
+	ready []pulumi.ResourceArrayOutput
 }
 
 // Folders in which Prometheus and Alertmanager keep their data. They belong to nobody in the images.
@@ -44,7 +47,7 @@ const grafanaData = "/var/lib/grafana"
 // the stack is being created or destroyed.
 func newMonitoring(
 	ctx *pulumi.Context, name func(part string) string, args *ClusterArgs, at *place,
-	after pulumi.ResourceOption,
+	formed pulumi.ResourceOption,
 ) (*Monitoring, error) {
 	settings := args.Topology.Monitoring
 	if args.Secrets == nil || args.Owner == nil || settings == nil {
@@ -75,7 +78,7 @@ func newMonitoring(
 		inside: topology.AlertmanagerWebPort, outside: settings.AlertmanagerPort,
 		command: monitoring.AlertmanagerCommand(args.Topology, alertmanagerData),
 		uploads: append(web(topology.AlertmanagerHost), alertmanagerFile(args.AlertReceivers)),
-	}.declare(ctx, args, at, pulumi.Parent(m), after)
+	}.declare(ctx, args, at, m, formed)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +93,7 @@ func newMonitoring(
 			file(monitoring.RulesPath, monitoring.RuleFile(stack.Name, monitoring.Rules(stack))),
 			passwordFile(args),
 		), authorityFile(args)...),
-	}.declare(ctx, args, at, pulumi.Parent(m), after)
+	}.declare(ctx, args, at, m, formed)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +105,7 @@ func newMonitoring(
 			inside: topology.GrafanaWebPort, outside: settings.GrafanaPort,
 			environment: monitoring.GrafanaEnvironment(args.Topology, stack),
 			uploads:     grafanaUploads(args, stack),
-		}.declare(ctx, args, at, pulumi.Parent(m), after)
+		}.declare(ctx, args, at, m, formed)
 		if err != nil {
 			return nil, err
 		}
@@ -168,10 +171,10 @@ type watcher struct {
 
 // declare declares its image, its volume and its container.
 func (w watcher) declare(
-	ctx *pulumi.Context, args *ClusterArgs, at *place, inside, after pulumi.ResourceOption,
+	ctx *pulumi.Context, args *ClusterArgs, at *place, m *Monitoring, formed pulumi.ResourceOption,
 ) (*docker.Container, error) {
-	cluster := args.Topology
-	image, err := newImage(ctx, w.name(w.part+"-image"), w.image, cluster.MonitoringHost(), args.Found, inside)
+	cluster, inside := args.Topology, pulumi.Parent(m)
+	image, err := at.newImage(ctx, w.name(w.part+"-image"), w.image, w.role, args, inside)
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +184,7 @@ func (w watcher) declare(
 	if err != nil {
 		return nil, err
 	}
-	return docker.NewContainer(ctx, w.name(w.part), &docker.ContainerArgs{
+	container, err := at.newContainer(ctx, w.name(w.part), &docker.ContainerArgs{
 		Name:        pulumi.String(w.container),
 		Image:       image,
 		Hostname:    pulumi.String(w.part),
@@ -196,22 +199,25 @@ func (w watcher) declare(
 		Ports: docker.ContainerPortArray{
 			publish(cluster, cluster.MonitoringHost(), w.inside, w.outside),
 		},
-		NetworksAdvanced:    attach(at.network.Name, w.part),
-		Healthcheck:         listening(w.inside),
-		Wait:                pulumi.Bool(true),
-		WaitTimeout:         seconds(2 * time.Minute),
-		MustRun:             mayStop,
-		Memory:              mebibytes(w.memory),
-		MemorySwap:          mebibytes(w.memory),
-		CpuShares:           helperShares,
-		Restart:             pulumi.String("unless-stopped"),
-		StopSignal:          pulumi.String("SIGTERM"),
-		DestroyGraceSeconds: stopGrace,
-		LogDriver:           pulumi.String(cluster.Logs.Driver),
-		LogOpts:             logOptions(cluster),
-		SecurityOpts:        noNewPrivileges,
-		Capabilities:        noCapabilities(),
+		NetworksAdvanced: attach(at.network.Name, w.part),
+		Healthcheck:      listening(w.inside),
+		Memory:           mebibytes(w.memory),
+		MemorySwap:       mebibytes(w.memory),
+		CpuShares:        helperShares,
+		Restart:          pulumi.String("unless-stopped"),
+		StopSignal:       pulumi.String("SIGTERM"),
+		StopTimeout:      stopGrace,
+		LogDriver:        pulumi.String(cluster.Logs.Driver),
+		LogOpts:          logOptions(cluster),
+		SecurityOpts:     noNewPrivileges,
+		Capabilities:     noCapabilities(),
 		Labels: containerLabels(cluster.Stack, args.Owner, w.role,
 			topology.LabelGeneration, args.Found.Generation(cluster.MonitoringHost(), w.container)),
-	}, inside, after, replaceInPlace)
+	}, nil, inside, formed)
+	if err != nil {
+		return nil, err
+	}
+	m.ready = append(m.ready,
+		at.await(ctx, container, lifecycle.Goal{Container: w.container, Failure: w.part + " did not start."}))
+	return container, nil
 }

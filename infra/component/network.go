@@ -2,38 +2,40 @@ package component
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
-	"warren/infra/survey"
 	"warren/topology"
 )
 
 // newNetwork declares the bridge network of a stack on a host. Its members find each other by host name
 // through the engine's DNS, which only user-defined networks have.
-func newNetwork(
-	ctx *pulumi.Context, name, host string, cluster *topology.Cluster, owner pulumi.StringInput,
-	found *survey.Found, opts ...pulumi.ResourceOption,
-) (*docker.Network, error) {
-	who, err := internals.UnsafeAwaitOutput(ctx.Context(), owner.ToStringOutput())
+func (at *place) newNetwork(ctx *pulumi.Context, name string, args *ClusterArgs) (*docker.Network, error) {
+	cluster := args.Topology
+	renewal := args.Found.NetworkRenewal(at.host, cluster.NetworkName(), at.owner)
+	keep, err := Irreplaceable(ctx, name, "the network "+cluster.NetworkName(),
+		args.Found.InUse(at.host, cluster.NetworkName()))
 	if err != nil {
 		return nil, err
 	}
-	known, _ := who.Value.(string) // empty in a preview that can't know it yet
-	renewal := found.NetworkRenewal(host, cluster.NetworkName(), known)
+	opts := append(slices.Clip(at.resource), keep)
+	if renewal == "" { // one that is lost has another ID than its successor, and is deleted later
+		opts = append(opts, ignoreLabels)
+	}
 	var array docker.NetworkLabelArray
 	for _, pair := range renewable(renewal,
 		label{pulumi.String(topology.LabelStack), pulumi.String(cluster.Stack)},
-		label{pulumi.String(topology.LabelOwner), owner}) {
+		label{pulumi.String(topology.LabelOwner), args.Owner}) {
 		array = append(array, docker.NetworkLabelArgs{Label: pair.key, Value: pair.value})
 	}
 	return docker.NewNetwork(ctx, name, &docker.NetworkArgs{
 		Name:   pulumi.String(cluster.NetworkName()),
 		Driver: pulumi.String("bridge"),
 		Labels: array,
-	}, append(opts[:len(opts):len(opts)], renewIf(renewal))...)
+	}, opts...)
 }
 
 // checkEngine waits until Pulumi has the network of a cluster on one engine, and makes sure that this is the

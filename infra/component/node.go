@@ -1,16 +1,22 @@
 package component
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"strconv"
+	"sync"
 	"time"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/agent/node"
 	"warren/agent/plan"
+	"warren/infra/lifecycle"
 	"warren/infra/survey"
+	"warren/internal/dockerhost"
 	"warren/topology"
 	"warren/topology/render"
 )
@@ -25,8 +31,11 @@ type Node struct {
 	Container *docker.Container
 	// TLSVolume is how the node gets its certificate; nil without TLS.
 	TLSVolume *docker.Volume
-	// Membership exists while the node is a running member of the cluster.
+	// Membership is healthy while the node is a running member of the cluster.
 	Membership *docker.Container
+
+	// ready is fulfilled when the node is a member, with its replicas.
+	ready pulumi.ResourceArrayOutput
 }
 
 // nodeArgs say what is special about a node. The rest is the same for the whole cluster.
@@ -35,9 +44,10 @@ type nodeArgs struct {
 	node topology.Node
 	// at is where the node runs.
 	at *place
-	// dependsOn is what has to be done before anything happens to this node, such as the membership of the
-	// node before it. Unlike the resource option, it applies to what is in the component.
-	dependsOn pulumi.ResourceArrayInput
+	// group is the node's in the planner's order. turn is what has to be done before anything happens to the node.
+	// Unlike the resource option, it applies to what is in the component.
+	group survey.Group
+	turn  []pulumi.ResourceArrayOutput
 	// hadData says that the stack had data when the node's container was created, so that the node never founds
 	// a cluster.
 	hadData bool
@@ -50,7 +60,19 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 		return nil, err
 	}
 	inside := pulumi.Parent(n)
-	dependsOn := pulumi.DependsOnInputs(args.dependsOn)
+	takeOut := sync.OnceValue(func() error { return args.takeOut(ctx.Context(), ctx) })
+	turn := append(slices.Clip(args.turn), created(args.at.trial))
+	if args.Found.Moves(args.Topology, args.node) {
+		// Pulumi deletes the old volume first, and so the old container, before it calls a hook.
+		before := []any{args.at.trial.ID()}
+		for _, t := range turn {
+			before = append(before, t)
+		}
+		turn = append(turn, pulumi.All(before...).ApplyT(func([]any) ([]pulumi.Resource, error) {
+			return nil, takeOut()
+		}).(pulumi.ResourceArrayOutput))
+	}
+	dependsOn := after(turn...)
 	var err error
 	// Volumes wait for their turn as well. A node with a volume counts as a member, and the container is
 	// replaced together with its volume.
@@ -60,16 +82,50 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	if n.TLSVolume, err = newTLSVolume(ctx, name+"-tls", args, inside, dependsOn); err != nil {
 		return nil, err
 	}
-	if n.Container, err = newNodeContainer(ctx, name, args, n, inside, dependsOn); err != nil {
+	if n.Container, err = newNodeContainer(ctx, name, args, n, takeOut, inside, dependsOn); err != nil {
 		return nil, err
 	}
 	if n.Membership, err = newMembership(ctx, name, args, n, inside); err != nil {
 		return nil, err
 	}
+	n.ready = args.at.await(ctx, n.Membership, lifecycle.Goal{
+		Container: args.Topology.MembershipContainerName(args.node), Job: true,
+		Subject: args.Topology.ContainerName(args.node),
+		Failure: args.node.Name + " did not become a running member of the cluster.",
+	})
 	return n, ctx.RegisterResourceOutputs(n, pulumi.Map{
 		"nodeName":  pulumi.String(args.node.NodeName()),
 		"container": n.Container.Name,
 	})
+}
+
+// takeOut is what happens before a node gets another container: the new settings are tried, the planner allows
+// it, and the node hands over and stops. A preview only asks the planner.
+func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
+	cluster, old := a.Topology, a.at.engine
+	if err := a.Found.RefuseChange(cluster, a.node); err != nil || program.DryRun() {
+		return err
+	}
+	if err := a.try(ctx, program); err != nil {
+		return err
+	}
+	if a.Found.Moves(cluster, a.node) {
+		docker, err := dockerhost.Connect(a.Found.Last.HostOf(a.node))
+		if err != nil {
+			return err
+		}
+		defer docker.Close()
+		old = docker
+	}
+	if _, err := old.ContainerInspect(ctx, cluster.ContainerName(a.node)); !cerrdefs.IsNotFound(err) {
+		if err := a.Found.AwaitTurn(ctx, a.Engine, cluster, a.group, a.node); err != nil {
+			return err
+		}
+	}
+	if _, err := lifecycle.Stop(ctx, old, cluster.MembershipContainerName(a.node), a.at.stack, a.at.owner); err != nil {
+		return err
+	}
+	return lifecycle.Remove(ctx, old, cluster.ContainerName(a.node), a.at.stack, a.at.owner)
 }
 
 func newDataVolume(
@@ -79,71 +135,71 @@ func newDataVolume(
 		args.Owner, args.Found, topology.RoleNode, []string{topology.LabelNode, args.node.Name}, opts...)
 }
 
-func newNodeContainer(
-	ctx *pulumi.Context, name string, args nodeArgs, n *Node, opts ...pulumi.ResourceOption,
-) (*docker.Container, error) {
-	cluster := args.Topology
-	openFiles := args.openFiles(ctx.Context(), args.node)
-	return docker.NewContainer(ctx, name, &docker.ContainerArgs{
-		Name:        pulumi.String(cluster.ContainerName(args.node)),
-		Image:       args.at.image,
-		Hostname:    pulumi.String(args.node.Name),
-		User:        pulumi.String("root"), // the agent drops to user rabbitmq once that user can read the files
-		Entrypoints: pulumi.ToStringArray([]string{topology.AgentPath, "run"}),
-		Envs: desiredEnvironment(cluster, startOf(cluster, args.node, args.hadData),
+// container has what the container of the node in a cluster has in common with its trial.
+func (a nodeArgs) container(ctx *pulumi.Context, cluster *topology.Cluster) *docker.ContainerArgs {
+	openFiles := a.openFiles(ctx.Context(), a.node)
+	return &docker.ContainerArgs{
+		Image:    a.at.image,
+		Hostname: pulumi.String(a.node.Name),
+		User:     pulumi.String("root"), // the agent drops to user rabbitmq once that user can read the files
+		Envs: desiredEnvironment(cluster, startOf(cluster, a.node, a.hadData),
 			append(render.ToolEnvironment(cluster),
 				"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", render.ErlangArgs(cluster))...),
-		Uploads: append(append(interNodeOptions(cluster), pluginFiles(cluster)...),
-			configurationFile(topology.RabbitMQConfPath, render.RabbitMQConf(cluster, args.node)),
-			configurationFile(topology.AdvancedConfigPath, render.AdvancedConfig(cluster, args.node)),
+		Uploads: append(slices.Concat(interNodeOptions(cluster), pluginFiles(cluster), ownFiles(cluster)),
+			configurationFile(topology.RabbitMQConfPath, render.RabbitMQConf(cluster, a.node)),
+			configurationFile(topology.AdvancedConfigPath, render.AdvancedConfig(cluster, a.node)),
 			file(topology.EnabledPluginsPath, render.EnabledPlugins(cluster)),
-			secretFile(topology.CookiePath, args.Secrets.cookie()),
-			secretFile(topology.UploadedDefinitionsPath, args.Secrets.render(render.Definitions)),
-			agentFile(*args.at.agent),
+			secretFile(topology.CookiePath, a.Secrets.cookie()),
+			secretFile(topology.UploadedDefinitionsPath, a.Secrets.render(render.Definitions)),
+			agentFile(*a.at.agent),
 		),
-		Volumes: append(docker.ContainerVolumeArray{docker.ContainerVolumeArgs{
-			VolumeName:    n.Volume.Name,
-			ContainerPath: pulumi.String(topology.DataPath),
-		}}, tlsMount(n.TLSVolume)...),
-		Ports: append(publishAll(cluster, args.node.Host, cluster.ClientPorts(args.node)),
-			publishToHosts(cluster, args.node.Host)...),
-		NetworksAdvanced: attach(args.at.network.Name, args.node.Name),
-		Hosts:            foreignNames(cluster, args.node.Host),
-		Healthcheck: &docker.ContainerHealthcheckArgs{
-			Tests: pulumi.ToStringArray([]string{"CMD", "bash", "-c", acceptsAMQP}),
-			// A check makes the engine start a process, and nothing waits for this one: the membership notices
-			// changes first.
-			Interval:    duration(10 * time.Second),
-			Timeout:     duration(5 * time.Second),
-			StartPeriod: duration(time.Minute),
-			Retries:     pulumi.Int(3),
-		},
-		// The membership waits for the node, and knows better than a health check when it is ready.
-		Wait:    pulumi.Bool(false),
-		MustRun: mayStop,
 		Ulimits: docker.ContainerUlimitArray{docker.ContainerUlimitArgs{
 			Name: pulumi.String("nofile"), Soft: pulumi.Int(openFiles), Hard: pulumi.Int(openFiles),
 		}},
-		Memory:              mebibytes(cluster.MemoryLimit),
-		MemorySwap:          mebibytes(cluster.MemoryLimit), // the same: a broker that swaps fails slowly
-		Restart:             pulumi.String("unless-stopped"),
-		StopTimeout:         seconds(stopTimeout),
-		DestroyGraceSeconds: seconds(stopTimeout),
-		LogDriver:           pulumi.String(cluster.Logs.Driver),
-		LogOpts:             logOptions(cluster),
-		SecurityOpts:        noNewPrivileges,
-		Capabilities:        serverCapabilities(),
-		Labels: append(containerLabels(cluster.Stack, args.Owner, topology.RoleNode, topology.LabelNode,
-			args.node.Name, topology.LabelSeries, cluster.Series.String(),
-			topology.LabelGeneration, args.Found.Generation(args.node.Host, cluster.ContainerName(args.node)),
-			topology.LabelHadData, strconv.FormatBool(args.hadData),
-			topology.LabelDistribution, cluster.Distribution(),
-			topology.LabelOpenFiles, strconv.Itoa(openFiles)),
-			docker.ContainerLabelArgs{
-				Label: pulumi.String(topology.LabelCookie), Value: args.Secrets.fingerprint(cluster.Stack),
-			},
-			docker.ContainerLabelArgs{Label: pulumi.String(topology.LabelSettings), Value: args.settings()}),
-	}, append(opts, replaceInPlace)...)
+		Memory:       mebibytes(cluster.MemoryLimit),
+		MemorySwap:   mebibytes(cluster.MemoryLimit), // the same: a broker that swaps fails slowly
+		LogDriver:    pulumi.String(cluster.Logs.Driver),
+		LogOpts:      logOptions(cluster),
+		SecurityOpts: noNewPrivileges,
+		Capabilities: serverCapabilities(),
+	}
+}
+
+func newNodeContainer(
+	ctx *pulumi.Context, name string, args nodeArgs, n *Node, takeOut func() error, opts ...pulumi.ResourceOption,
+) (*docker.Container, error) {
+	cluster := args.Topology
+	c := args.container(ctx, cluster)
+	c.Name = pulumi.String(cluster.ContainerName(args.node))
+	c.Entrypoints = pulumi.ToStringArray([]string{topology.AgentPath, "run"})
+	c.Volumes = append(docker.ContainerVolumeArray{docker.ContainerVolumeArgs{
+		VolumeName:    n.Volume.Name,
+		ContainerPath: pulumi.String(topology.DataPath),
+	}}, tlsMount(n.TLSVolume)...)
+	c.Ports = append(publishAll(cluster, args.node.Host, cluster.ClientPorts(args.node)),
+		publishToHosts(cluster, args.node.Host)...)
+	c.NetworksAdvanced = attach(args.at.network.Name, args.node.Name)
+	c.Hosts = foreignNames(cluster, args.node.Host)
+	c.Healthcheck = &docker.ContainerHealthcheckArgs{
+		Tests: pulumi.ToStringArray([]string{"CMD", "bash", "-c", acceptsAMQP}),
+		// A check makes the engine start a process, and nothing waits for this one: the membership notices
+		// changes first.
+		Interval:    duration(10 * time.Second),
+		Timeout:     duration(5 * time.Second),
+		StartPeriod: duration(time.Minute),
+		Retries:     pulumi.Int(3),
+	}
+	c.Restart, c.StopTimeout = pulumi.String("unless-stopped"), seconds(node.StopTimeout)
+	c.Labels = append(containerLabels(cluster.Stack, args.Owner, topology.RoleNode, topology.LabelNode,
+		args.node.Name, topology.LabelSeries, cluster.Series.String(),
+		topology.LabelGeneration, args.Found.Generation(args.node.Host, cluster.ContainerName(args.node)),
+		topology.LabelHadData, strconv.FormatBool(args.hadData),
+		topology.LabelDistribution, cluster.Distribution(),
+		topology.LabelOpenFiles, strconv.Itoa(args.openFiles(ctx.Context(), args.node))),
+		docker.ContainerLabelArgs{
+			Label: pulumi.String(topology.LabelCookie), Value: args.Secrets.fingerprint(cluster.Stack),
+		})
+	return args.at.newContainer(ctx, name, c, takeOut, opts...)
 }
 
 // startOf is what a node's agent has to know. Nodes that come or go behind the seeds change nothing of it.
@@ -170,9 +226,6 @@ func nodesFor(cluster *topology.Cluster, node topology.Node) []plan.DesiredNode 
 	}
 	return nodes
 }
-
-// stopTimeout is how long a node may take to stop until the engine kills it.
-const stopTimeout = node.StopTimeout
 
 // acceptsAMQP is a shell command that succeeds if the node in its container accepts connections. It does
 // not start an Erlang VM as rabbitmq-diagnostics does, which would cost seconds of CPU time a minute.

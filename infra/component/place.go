@@ -1,12 +1,15 @@
 package component
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
+	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
 	"warren/infra/agentbinary"
 	"warren/infra/engine"
@@ -20,19 +23,51 @@ type place struct {
 	// they leave them as they are.
 	resource, component []pulumi.ResourceOption
 	network             *docker.Network
+	// host is the host's name, and engine its engine. away reports that this does not answer.
+	host   string
+	engine engine.Client
+	away   bool
+	// stack and owner are the labels by which the state's own containers are known.
+	stack, owner string
+	cookie       pulumi.StringOutput
+	*deployment
+	// trial is nil if the host has no node.
+	trial *docker.Container
 	// image is the ID of the RabbitMQ image.
 	image pulumi.StringInput
 	agent *agentbinary.Binary
+}
+
+// deployment is what all hosts share while the program runs.
+type deployment struct {
+	// waiting ends when the deployment has failed.
+	waiting     context.Context
+	stopWaiting context.CancelFunc
+	// tried runs the only trial, which ends with trialErr.
+	tried    sync.Once
+	trialErr error
 }
 
 // places declares what the hosts of a cluster have each, by the name of the host.
 func (c *Cluster) places(
 	ctx *pulumi.Context, args *ClusterArgs, name func(part string) string,
 ) (map[string]*place, error) {
+	who, err := internals.UnsafeAwaitOutput(ctx.Context(), args.Owner.ToStringOutput())
+	if err != nil {
+		return nil, err
+	}
+	owner, _ := who.Value.(string) // empty in a preview that can't know it yet
 	all := map[string]*place{}
+	shared := &deployment{}
+	shared.waiting, shared.stopWaiting = context.WithCancel(ctx.Context())
 	for _, host := range args.Topology.HostNames() {
 		opts := asItIsIf(args.Found.IsAway(host), []pulumi.ResourceOption{pulumi.Parent(c)})
-		p := &place{resource: slices.Clone(opts), component: slices.Clone(opts)}
+		p := &place{
+			resource: slices.Clone(opts), component: slices.Clone(opts),
+			host: host, engine: engine.On(args.Engine, host), away: args.Found.IsAway(host),
+			stack: args.Topology.Stack, owner: owner, cookie: args.Secrets.cookie(),
+			deployment: shared,
+		}
 		all[host] = p
 		if host != "" {
 			provider, err := newProvider(ctx, name(topology.EngineResource(host)), args.Topology.Host(host),
@@ -43,9 +78,7 @@ func (c *Cluster) places(
 			p.resource = append(p.resource, pulumi.Provider(provider))
 			p.component = append(p.component, pulumi.Providers(provider))
 		}
-		var err error
-		if p.network, err = newNetwork(ctx, name(onHost("network", host)), host, args.Topology,
-			args.Owner, args.Found, p.resource...); err != nil {
+		if p.network, err = p.newNetwork(ctx, name(onHost("network", host)), args); err != nil {
 			return nil, err
 		}
 		if host == "" {
@@ -53,14 +86,15 @@ func (c *Cluster) places(
 				return nil, err
 			}
 		}
-		p.image, err = newImage(ctx, name(onHost("rabbitmq-image", host)), args.Topology.Image, host, args.Found,
-			p.resource...)
+		p.image, err = p.newImage(ctx, name(onHost("rabbitmq-image", host)), args.Topology.Image, topology.RoleNode,
+			args, p.resource...)
 		if err != nil {
 			return nil, err
 		}
-		p.agent, err = agentbinary.GivenOrBuilt(ctx.Context(), ctx.RootDirectory(), engine.On(args.Engine, host),
-			args.Agents[host])
-		if err != nil {
+		if p.agent, err = agentbinary.GivenOrBuilt(ctx.Context(), ctx.RootDirectory(), p.engine, args.Agents[host]); err != nil {
+			return nil, err
+		}
+		if p.trial, err = newTrial(ctx, name(onHost(topology.TrialHost, host)), args, p); err != nil {
 			return nil, err
 		}
 	}
@@ -94,7 +128,8 @@ func onHost(part, host string) string {
 func newProvider(
 	ctx *pulumi.Context, name string, host topology.Host, opts ...pulumi.ResourceOption,
 ) (*docker.Provider, error) {
-	provider := &docker.ProviderArgs{Host: pulumi.String(host.Engine)}
+	// The provider is started for a host that is away, too, and would fail if it looked for the engine then.
+	provider := &docker.ProviderArgs{Host: pulumi.String(host.Engine), DisableDockerDaemonCheck: pulumi.Bool(true)}
 	if host.CertPath != "" {
 		provider.CertPath = pulumi.String(host.CertPath)
 	}

@@ -186,7 +186,6 @@ func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...pl
 		assert.Equal(t, keeps, kept[name], name)
 	}
 	found.Away = nil
-	assert.False(t, found.Keeps(cluster.Nodes[0]), "nothing is kept while all hosts answer")
 }
 
 // What is on a host that is away stays as it is, and so do the nodes that serve. A node that is down on

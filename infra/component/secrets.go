@@ -2,11 +2,11 @@ package component
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/secrets"
 	"warren/infra/survey"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -54,6 +54,8 @@ type Kept struct {
 	Owner pulumi.StringOutput
 	// Secrets are those that the cluster began with.
 	Secrets *SecretsArgs
+	// Resources keep both.
+	Resources []pulumi.Resource
 }
 
 // Names of what the secrets are kept as.
@@ -63,23 +65,27 @@ const (
 	keptErlangCookie  = "erlangCookie"
 )
 
-// KeepSecrets declares what the stack's state keeps. Only the first deployment uses the values that are given
-// here. The names of the resources begin with name.
+// KeepSecrets declares what the stack's state keeps, drawn at random for the first deployment. deployed reports
+// that there was one, so that nothing may take their place. The names of the resources begin with name.
 func KeepSecrets(
-	ctx *pulumi.Context, name func(part string) string, owner string, first topology.Secrets,
-	opts ...pulumi.ResourceOption,
+	ctx *pulumi.Context, name func(part string) string, deployed bool, opts ...pulumi.ResourceOption,
 ) (*Kept, error) {
-	opts = append(opts, pulumi.IgnoreChanges([]string{"input"}))
+	keep, err := Irreplaceable(ctx, name("secrets"), "the stack's identity", deployed)
+	if err != nil {
+		return nil, err
+	}
+	opts = append(opts, pulumi.IgnoreChanges([]string{"input"}), keep)
+	// rand.Text has 128 bits, in letters and digits, which need no quoting in any file or address.
 	ownerStash, err := pulumi.NewStash(ctx, name(topology.OwnerResource),
-		&pulumi.StashArgs{Input: pulumi.String(owner)}, opts...)
+		&pulumi.StashArgs{Input: pulumi.String(rand.Text())}, opts...)
 	if err != nil {
 		return nil, err
 	}
 	secretsStash, err := pulumi.NewStash(ctx, name("secrets"),
 		&pulumi.StashArgs{Input: pulumi.ToSecret(pulumi.StringMap{
-			keptAdminPassword: pulumi.String(first.AdminPassword),
-			keptStatsPassword: pulumi.String(first.StatsPassword),
-			keptErlangCookie:  pulumi.String(first.ErlangCookie),
+			keptAdminPassword: pulumi.String(rand.Text()),
+			keptStatsPassword: pulumi.String(rand.Text()),
+			keptErlangCookie:  pulumi.String(rand.Text()),
 		}).(pulumi.Input)}, opts...)
 	if err != nil {
 		return nil, err
@@ -95,6 +101,7 @@ func KeepSecrets(
 		})).(pulumi.StringOutput)
 	}
 	return &Kept{
+		Resources: []pulumi.Resource{ownerStash, secretsStash},
 		Owner: ownerStash.Output.ApplyT(func(value any) (string, error) {
 			text, ok := value.(string)
 			if !ok {
@@ -117,11 +124,7 @@ func (a *ClusterArgs) keep(
 	if a.Secrets.complete() && a.Owner != nil {
 		return nil
 	}
-	first, err := secrets.First(ctx.Project(), a.Topology.Stack)
-	if err != nil {
-		return err
-	}
-	kept, err := KeepSecrets(ctx, name, secrets.Owner(), first, opts...)
+	kept, err := KeepSecrets(ctx, name, false, opts...)
 	if err != nil {
 		return err
 	}

@@ -14,12 +14,22 @@ func newVolume(
 	role string, further []string, opts ...pulumi.ResourceOption,
 ) (*docker.Volume, error) {
 	renewal := found.VolumeRenewal(host, name)
+	keep, err := Irreplaceable(ctx, resourceName, "the volume "+name, found.InUse(host, name))
+	if err != nil {
+		return nil, err
+	}
+	// A volume that is lost has the same ID as its successor, its name. So it is deleted first, and with it what
+	// the state knows of the containers that had it.
+	renew := pulumi.DeleteBeforeReplace(true)
+	if renewal == "" {
+		renew = ignoreLabels
+	}
 	var array docker.VolumeLabelArray
 	for _, pair := range renewable(renewal, labels(stack, owner, role, further)...) {
 		array = append(array, docker.VolumeLabelArgs{Label: pair.key, Value: pair.value})
 	}
 	return docker.NewVolume(ctx, resourceName, &docker.VolumeArgs{Name: pulumi.String(name), Labels: array},
-		append(opts[:len(opts):len(opts)], renewIf(renewal))...)
+		append(opts[:len(opts):len(opts)], renew, keep)...)
 }
 
 // renewable adds a generation to the labels of a network or a volume. If it is lost, it gets another
@@ -31,13 +41,6 @@ func renewable(renewal string, pairs ...label) []label {
 	return append(pairs, label{pulumi.String(topology.LabelGeneration), pulumi.String(renewal)})
 }
 
-// renewIf says which changes of labels matter to a network or a volume. If it exists, none do: Docker can't
-// change labels, so a difference would replace the network with everything in it, or the volume with its
-// data. If it is lost, it is replaced. The replacement has the same name, so the old one is deleted first, as
-// far as the state knows it.
-func renewIf(renewal string) pulumi.ResourceOption {
-	if renewal == "" {
-		return pulumi.IgnoreChanges([]string{"labels"})
-	}
-	return pulumi.DeleteBeforeReplace(true)
-}
+// ignoreLabels is the option of a network or a volume that exists. Docker can't change labels, so a difference
+// would replace the network with everything in it, or the volume with its data.
+var ignoreLabels = pulumi.IgnoreChanges([]string{"labels"})

@@ -33,6 +33,9 @@ type Client interface {
 	NetworkList(ctx context.Context, options network.ListOptions) ([]network.Summary, error)
 	ContainerList(ctx context.Context, options container.ListOptions) ([]container.Summary, error)
 	ContainerInspect(ctx context.Context, container string) (container.InspectResponse, error)
+	ContainerStart(ctx context.Context, container string, options container.StartOptions) error
+	ContainerStop(ctx context.Context, container string, options container.StopOptions) error
+	ContainerRename(ctx context.Context, container, name string) error
 	ContainerKill(ctx context.Context, container, signal string) error
 	ContainerRemove(ctx context.Context, container string, options container.RemoveOptions) error
 	ContainerLogs(ctx context.Context, container string, options container.LogsOptions) (io.ReadCloser, error)

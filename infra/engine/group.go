@@ -44,7 +44,7 @@ type Group struct {
 // only one. setting returns a setting of the provider, such as docker:host for "host", or empty text.
 // ConnectAll does not talk to the engines yet.
 func ConnectAll(cluster *topology.Cluster, setting func(name string) string) (Client, error) {
-	if err := dockerhost.RefuseContext(setting("context"), cluster.HasHosts()); err != nil {
+	if err := dockerhost.RefuseContext(setting("context"), setting("host"), cluster.HasHosts()); err != nil {
 		return nil, err
 	}
 	if !cluster.HasHosts() {
@@ -176,20 +176,35 @@ func (g *Group) ContainerInspect(ctx context.Context, name string) (container.In
 	})
 }
 
+// do lets the engines try in turn until one has the container.
+func (g *Group) do(try func(Client) error) error {
+	_, err := find(g.hosts, func(c Client) (struct{}, error) { return struct{}{}, try(c) })
+	return err
+}
+
+// ContainerStart starts a container.
+func (g *Group) ContainerStart(ctx context.Context, name string, options container.StartOptions) error {
+	return g.do(func(c Client) error { return c.ContainerStart(ctx, name, options) })
+}
+
+// ContainerStop stops a container.
+func (g *Group) ContainerStop(ctx context.Context, name string, options container.StopOptions) error {
+	return g.do(func(c Client) error { return c.ContainerStop(ctx, name, options) })
+}
+
+// ContainerRename gives a container another name.
+func (g *Group) ContainerRename(ctx context.Context, name, to string) error {
+	return g.do(func(c Client) error { return c.ContainerRename(ctx, name, to) })
+}
+
 // ContainerKill sends a signal to a container.
 func (g *Group) ContainerKill(ctx context.Context, name, signal string) error {
-	_, err := find(g.hosts, func(c Client) (struct{}, error) {
-		return struct{}{}, c.ContainerKill(ctx, name, signal)
-	})
-	return err
+	return g.do(func(c Client) error { return c.ContainerKill(ctx, name, signal) })
 }
 
 // ContainerRemove removes a container.
 func (g *Group) ContainerRemove(ctx context.Context, name string, options container.RemoveOptions) error {
-	_, err := find(g.hosts, func(c Client) (struct{}, error) {
-		return struct{}{}, c.ContainerRemove(ctx, name, options)
-	})
-	return err
+	return g.do(func(c Client) error { return c.ContainerRemove(ctx, name, options) })
 }
 
 // ContainerLogs returns the log of a container.

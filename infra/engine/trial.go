@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -77,6 +78,26 @@ func Try(
 	ctx context.Context, docker Client, image string, command []string, files map[string]string,
 ) (status int, output string, err error) {
 	return run(ctx, docker, image, command, isolated(), files)
+}
+
+// versionScript prints the version of the server in an image.
+const versionScript = `rabbitmqctl version || haproxy -v || prometheus --version || alertmanager --version ||
+	keepalived --version 2>&1`
+
+var versionNumber = regexp.MustCompile(`\d+\.\d+\.\d+`)
+
+// DescribeImage names an image for people, as far as the engine and the image tell: "version 4.3.6 (1a2b3c4d5e6f
+// of 2026-11-02)".
+func DescribeImage(ctx context.Context, docker Client, id string) string {
+	text := fmt.Sprintf("%.12s", strings.TrimPrefix(id, "sha256:"))
+	if image, err := docker.ImageInspect(ctx, id); err == nil && image.Created != "" {
+		text += fmt.Sprintf(" of %.10s", image.Created)
+	}
+	_, printed, _ := Try(ctx, docker, id, []string{"sh", "-c", versionScript}, nil)
+	if version := versionNumber.FindString(printed); version != "" {
+		return fmt.Sprintf("version %s (%s)", version, text)
+	}
+	return "the image " + text
 }
 
 // HasAddress tells whether the engine's machine has an IP address, so that ports of containers can be

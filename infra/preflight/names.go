@@ -30,6 +30,7 @@ func containerNames(cluster *topology.Cluster, host string) map[string]string {
 	maps.Copy(names, monitoringNames(cluster, host))
 	for _, n := range cluster.Nodes {
 		if n.Host == host {
+			names[cluster.TrialContainerName()] = "the trial"
 			names[cluster.ContainerName(n)] = "node " + n.Name
 			names[cluster.MembershipContainerName(n)] = "the membership of node " + n.Name
 		}

@@ -11,9 +11,7 @@ import (
 )
 
 // AbandonFormation ends the formation of an earlier deployment that was interrupted. Otherwise it might
-// remove nodes that this deployment adds. It is killed, because a formation that is told to end announces a
-// destroy to the nodes, and then they would stop without draining. A formation that has done its work only
-// watches, and is left alone.
+// remove nodes that this deployment adds. A formation that has done its work only watches, and is left alone.
 func (f *Found) AbandonFormation(ctx context.Context, docker engine.Client, cluster *topology.Cluster) error {
 	c := f.Containers[Place{cluster.FormationHostName(), cluster.FormationContainerName()}]
 	if !c.Working {

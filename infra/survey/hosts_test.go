@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/docker/docker/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/plan"
 	"warren/infra/engine"
 	"warren/infra/engine/enginetest"
 	"warren/topology"
@@ -60,46 +60,23 @@ func TestWhatIsMissingIsRenewed(t *testing.T) {
 func TestWhatChangesWhileAHostIsAway(t *testing.T) {
 	cluster := onThreeHosts(t)
 	nodes := enginetest.Nodes("healthy", "healthy")
-	for i := range nodes {
-		nodes[i].Labels[topology.LabelSettings] = "as before"
-	}
-	places, onH2 := map[string]string{"rabbit2": "h9"}, nodes[:0]
-	look := func() *Found {
-		group := engine.NewGroup(engine.Host{Name: "h1", Client: &enginetest.Fake{Containers: nodes[:1]}},
+	look := func(onH2 []container.Summary, places map[string]string) *Found {
+		group := engine.NewGroup(
+			engine.Host{Name: "h1", Client: &enginetest.Fake{Containers: nodes[:1], Exec: serving(t, "rabbit@rabbit3")}},
 			engine.Host{Name: "h2", Client: &enginetest.Fake{Containers: onH2}})
 		found, err := Look(t.Context(), group, cluster, LastDeployment{Known: true, Deployed: true,
 			Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, Places: places}, "h3")
 		require.NoError(t, err)
 		return found
 	}
-	found := look()
-	settings := map[string]string{"rabbit1": "as before", "rabbit2": "other", "rabbit3": "other"}
-	found.Change(cluster, settings)
-	desired := Desired(cluster, "", "")
-	found.hosts(cluster, &desired)
-	assert.Equal(t, []plan.NodeName{"rabbit@rabbit3"}, desired.Away)
-	assert.Equal(t, []plan.NodeName{"rabbit@rabbit2"}, desired.Changes, "rabbit3 can't be changed anyway")
-	assert.Equal(t, []plan.NodeName{"rabbit@rabbit2"}, desired.Moves)
-	assert.True(t, found.Keeps(cluster.Nodes[0]))
-	assert.False(t, found.Keeps(cluster.Nodes[1]), "what the planner allows is done")
-	assert.True(t, found.Keeps(cluster.Nodes[2]))
-	assert.NotEmpty(t, found.Problems(cluster, Desired(cluster, "", "")))
+	moved := map[string]string{"rabbit2": "h9"}
+	assert.True(t, look(nil, moved).Moves(cluster, cluster.Nodes[1]))
+	assert.False(t, look(nodes[1:], moved).Moves(cluster, cluster.Nodes[1]), "a deployment that did not end has")
 
-	onH2 = nodes[1:]
-	found = look()
-	found.Change(cluster, map[string]string{"rabbit1": "as before", "rabbit2": "as before"})
-	assert.Empty(t, found.changed, "a deployment that did not end has moved it")
-
-	nodes[0].ImageID, places = "sha256:old", nil
-	found = look()
-	found.images[Place{"h1", cluster.Image}] = "sha256:new"
-	found.Change(cluster, map[string]string{"rabbit1": "as before", "rabbit2": "as before"})
-	assert.Equal(t, []string{"rabbit1"}, found.changed, "its image is another one")
-
-	delete(nodes[1].Labels, topology.LabelSettings)
-	found = look()
-	found.Change(cluster, settings)
-	assert.NotContains(t, found.changed, "rabbit2", "made by an older Warren")
+	found := look(nodes[1:], nil)
+	_, err := found.Order(cluster)
+	require.NoError(t, err, "what replaces no node is deployed")
+	assert.ErrorContains(t, found.RefuseChange(cluster, cluster.Nodes[0]), "rabbit1")
 }
 
 // A node that goes where another one is can't start there, and its data would be deleted for that.
@@ -141,5 +118,5 @@ func TestANodeThatMovesHasItsData(t *testing.T) {
 	moved := found.node(cluster.Nodes[2])
 	assert.True(t, moved.Data.Is(true))
 	assert.True(t, moved.ClusterID.Is("id"))
-	assert.True(t, found.changes(cluster, cluster.Nodes[2], ""), "it has to wait for its turn")
+	assert.True(t, found.Moves(cluster, cluster.Nodes[2]), "it has to wait for its turn")
 }

@@ -1,8 +1,12 @@
 package survey
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/docker/docker/api/types/container"
@@ -49,6 +53,9 @@ func list(ctx context.Context, docker engine.Client, cluster *topology.Cluster) 
 	if err != nil {
 		return of, fmt.Errorf("list the containers of stack %s: %w", cluster.Stack, err)
 	}
+	of.containers = slices.DeleteFunc(of.containers, func(c container.Summary) bool {
+		return strings.HasSuffix(nameOf(c), topology.ReplacedSuffix)
+	})
 	volumes, err := docker.VolumeList(ctx, volume.ListOptions{Filters: ours})
 	if err != nil {
 		return of, fmt.Errorf("list the volumes of stack %s: %w", cluster.Stack, err)
@@ -86,7 +93,8 @@ func (f *Found) add(host string, of listing) {
 	}
 }
 
-func onHost(name string) string {
+// OnHost is " on host h1", or empty for the only engine.
+func OnHost(name string) string {
 	if name == "" {
 		return ""
 	}
@@ -96,6 +104,29 @@ func onHost(name string) string {
 // Image is the ID of an image on a host; empty if it is not there.
 func (f *Found) Image(host, reference string) string {
 	return f.images[Place{host, reference}]
+}
+
+// ImageOf returns the ID of the image that a container of a role has, and that container's host: the given one,
+// if it has such a container. The ID is empty if no host has.
+func (f *Found) ImageOf(role, host string) (on, id string) {
+	byName := func(a, b Place) int { return cmp.Compare(a.Name, b.Name) }
+	for _, at := range slices.SortedFunc(maps.Keys(f.Containers), byName) {
+		if c := f.Containers[at]; c.Role == role && (id == "" || at.Host == host) {
+			on, id = at.Host, c.Image
+		}
+	}
+	return on, id
+}
+
+// InUse reports whether the last deployment has left a container on a host that needs the network or the volume
+// of a name.
+func (f *Found) InUse(host, name string) bool {
+	for at, c := range f.Containers {
+		if at.Host == host && (f.networks[Place{host, name}] || slices.Contains(c.Volumes, name)) {
+			return f.Last.Deployed
+		}
+	}
+	return false
 }
 
 // VolumeRenewal is the renewal of a volume: empty if it is there or was never made.

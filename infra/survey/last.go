@@ -137,6 +137,11 @@ func (l LastDeployment) Withdraws(cluster *topology.Cluster) bool {
 		slices.ContainsFunc(cluster.Nodes, l.wasElsewhere)
 }
 
+// HostOf is the host that a node was on.
+func (l LastDeployment) HostOf(n topology.Node) topology.Host {
+	return (&topology.Cluster{Hosts: l.Hosts}).Host(l.Places[n.Name])
+}
+
 // wasElsewhere tells whether a node was on another host.
 func (l LastDeployment) wasElsewhere(n topology.Node) bool {
 	was := l.Places[n.Name]

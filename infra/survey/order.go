@@ -25,16 +25,9 @@ func (f *Found) Order(cluster *topology.Cluster) ([]Group, error) {
 	if refused := f.swaps(cluster); refused != "" {
 		return nil, errors.New(refused)
 	}
-	view := f.View
-	view.Nodes = slices.Clone(view.Nodes)
-	for i := range view.Nodes {
-		view.Nodes[i].Cookie, view.Nodes[i].Owner = plan.Maybe[string]{}, plan.Maybe[string]{}
-	}
-	desired := Desired(cluster, "", "")
-	f.hosts(cluster, &desired)
-	decision := plan.Plan(view, desired)
-	if refused := problems(decision); len(refused) > 0 {
-		return nil, errors.New(strings.Join(refused, "\n"))
+	decision, err := f.plan(cluster)
+	if err != nil {
+		return nil, err
 	}
 	var order []Group
 	for _, action := range decision.Actions {
@@ -51,6 +44,23 @@ func (f *Found) Order(cluster *topology.Cluster) ([]Group, error) {
 		order = append(order, group)
 	}
 	return order, nil
+}
+
+// plan plans a deployment that is known to replace some nodes, and fails if the planner refuses it.
+func (f *Found) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.Decision, error) {
+	view := f.View
+	view.Nodes = slices.Clone(view.Nodes)
+	for i := range view.Nodes {
+		view.Nodes[i].Cookie, view.Nodes[i].Owner = plan.Maybe[string]{}, plan.Maybe[string]{}
+	}
+	desired := Desired(cluster, "", "")
+	f.hosts(cluster, &desired)
+	desired.Changes = append(changes, desired.Moves...)
+	decision := plan.Plan(view, desired)
+	if refused := problems(decision); len(refused) > 0 {
+		return decision, errors.New(strings.Join(refused, "\n"))
+	}
+	return decision, nil
 }
 
 // Problems are what the planner refuses of a deployment, what it would have to know, and what was made from
@@ -101,6 +111,22 @@ func (f *Found) FormationGeneration(cluster *topology.Cluster) string {
 func (f *Found) Generation(host, container string) string {
 	at := Place{host, container}
 	return f.generation(at, f.Containers[at].Lost)
+}
+
+// TrialGeneration is the generation of the trial on a host, which is not meant to run.
+func (f *Found) TrialGeneration(cluster *topology.Cluster, host string) string {
+	return f.generation(Place{host, cluster.TrialContainerName()}, false)
+}
+
+// HasRun reports whether the settings of the trial on a host, which has that ID now, had run before this
+// deployment: in the trial, or in a node that was made after it.
+func (f *Found) HasRun(cluster *topology.Cluster, host, id string) bool {
+	trial := f.Containers[Place{host, cluster.TrialContainerName()}]
+	ran := trial.Succeeded
+	for _, c := range f.Containers {
+		ran = ran || c.Role == topology.RoleNode && c.Created >= trial.Created && !c.Lost
+	}
+	return ran && trial.ID == id
 }
 
 // MembershipGeneration is the generation of a node's membership. It grows if the node does not serve, or if

@@ -37,8 +37,6 @@ type Found struct {
 	Away []string
 	// lost tells that somebody has confirmed that all of the cluster is lost.
 	lost bool
-	// changed are the nodes that a deployment changes although hosts are away. See Change.
-	changed []string
 	// resources are the stack's containers, volumes and networks with who made them.
 	resources []resource
 	inventory
@@ -58,8 +56,14 @@ type Container struct {
 	HadData bool
 	// OpenFiles is the limit on open files that a node's container was given; 0 if that is not known.
 	OpenFiles int
-	// Settings is the fingerprint of what a node's container was made from, and Image the ID of its image.
-	Settings, Image string
+	// Role is the value of its label LabelRole, and Image the ID of its image.
+	Role, Image string
+	// Created is when it was made, in seconds since 1970 by its engine's clock.
+	Created int64
+	// Succeeded reports that it has ended with status 0.
+	Succeeded bool
+	// Volumes are the names of the volumes that it mounts.
+	Volumes []string
 }
 
 // Desired is what a deployment desires. The Erlang cookie and the owner are empty if they are not known yet.
@@ -99,7 +103,7 @@ func Look(
 	for _, host := range engine.HostsOf(docker) {
 		of, err := list(ctx, host.Client, cluster)
 		if err != nil {
-			return nil, fmt.Errorf("%w%s", err, onHost(host.Name))
+			return nil, fmt.Errorf("%w%s", err, OnHost(host.Name))
 		}
 		found.add(host.Name, of)
 		containers, volumes = append(containers, of.containers...), append(volumes, of.volumes...)
@@ -126,11 +130,16 @@ func containerOf(c container.Summary) Container {
 	starts := c.State == container.StateRunning || c.State == container.StateRestarting ||
 		c.State == container.StatePaused
 	openFiles, _ := strconv.Atoi(c.Labels[topology.LabelOpenFiles]) // none is 0
+	var volumes []string
+	for _, m := range c.Mounts {
+		volumes = append(volumes, m.Name)
+	}
+	failed := strings.Contains(c.Status, "("+container.Unhealthy+")") || c.State == container.StateRestarting
 	return Container{
 		OpenFiles: openFiles, ID: c.ID, Generation: c.Labels[topology.LabelGeneration],
-		HadData:  c.Labels[topology.LabelHadData] == "true",
-		Settings: c.Labels[topology.LabelSettings], Image: c.ImageID,
-		Lost:    !starts || helper && strings.Contains(c.Status, "("+container.Unhealthy+")"),
+		HadData: c.Labels[topology.LabelHadData] == "true",
+		Role:    role, Image: c.ImageID, Created: c.Created, Succeeded: succeeded(c), Volumes: volumes,
+		Lost:    !starts || helper && failed,
 		Working: helper && starts && !strings.Contains(c.Status, "("+container.Healthy+")"),
 	}
 }
@@ -287,6 +296,9 @@ func completeNode(n *plan.Node, containers []container.Summary, volumes []*volum
 // tells which version wrote the data. A container that keeps ending may refuse data that another version
 // wrote; its agent knows which, and checks before it starts.
 func hasRun(c container.Summary) bool {
-	return strings.Contains(c.Status, "("+container.Healthy+")") ||
-		c.State == container.StateExited && strings.HasPrefix(c.Status, "Exited (0)")
+	return strings.Contains(c.Status, "("+container.Healthy+")") || succeeded(c)
+}
+
+func succeeded(c container.Summary) bool {
+	return c.State == container.StateExited && strings.HasPrefix(c.Status, "Exited (0)")
 }

@@ -11,7 +11,6 @@ import (
 
 	"warren/agent/plan"
 	"warren/infra/engine/enginetest"
-	"warren/topology"
 )
 
 // serving is what an agent says of three nodes, of which some do not run.
@@ -24,14 +23,7 @@ func serving(t *testing.T, down ...plan.NodeName) *enginetest.ExecResult {
 	return seen(t, states)
 }
 
-// asBefore are three nodes whose containers were made from known settings.
-func asBefore() []container.Summary {
-	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
-	for i := range nodes {
-		nodes[i].Labels[topology.LabelSettings] = "as before"
-	}
-	return nodes
-}
+func healthyNodes() []container.Summary { return enginetest.Nodes("healthy", "healthy", "healthy") }
 
 // seen is what an agent says of three nodes, of which some do not serve.
 func seen(t *testing.T, states map[plan.NodeName]plan.NodeState) *enginetest.ExecResult {
@@ -74,23 +66,21 @@ func TestAllAgentsAreAskedUntilOneSeesEveryNode(t *testing.T) {
 func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := three(t)
-		docker := &enginetest.Fake{Volumes: 3, Containers: asBefore(), Exec: serving(t)}
+		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Exec: serving(t)}
 		found, err := Look(t.Context(), docker, cluster, LastDeployment{})
 		require.NoError(t, err)
 		order, err := found.Order(cluster)
 		require.NoError(t, err)
 		second := order[1]
 		require.Equal(t, "rabbit2", second.Nodes[0].Name)
-		assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, second, []string{"others"}))
+		assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, second, second.Nodes[0]))
 
 		docker.Exec = serving(t, "rabbit@rabbit3")
-		err = found.AwaitTurn(t.Context(), docker, cluster, second, []string{"others"})
+		err = found.AwaitTurn(t.Context(), docker, cluster, second, second.Nodes[0])
 		assert.ErrorContains(t, err, "rabbit2 was not restarted: that is not safe until all other members serve")
-		assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, second, []string{"as before"}),
-			"nothing happens to it")
 		third := order[2]
 		found.View.Nodes[2].State = plan.Down
-		assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, third, []string{"others"}),
+		assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, third, third.Nodes[0]),
 			"it is changed to bring it back")
 	})
 }
@@ -100,16 +90,16 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := three(t)
 		states := map[plan.NodeName]plan.NodeState{"rabbit@rabbit1": plan.Maintenance}
-		docker := &enginetest.Fake{Volumes: 3, Containers: asBefore(), Exec: seen(t, states)}
+		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Exec: seen(t, states)}
 		found, err := Look(t.Context(), docker, cluster, LastDeployment{})
 		require.NoError(t, err)
 		order, err := found.Order(cluster)
 		require.NoError(t, err)
 		require.Equal(t, "rabbit1", order[0].Nodes[0].Name)
-		assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, order[0], []string{"others"}))
+		assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, order[0], order[0].Nodes[0]))
 		states["rabbit@rabbit3"] = plan.Down
 		docker.Exec = seen(t, states)
-		assert.ErrorContains(t, found.AwaitTurn(t.Context(), docker, cluster, order[0], []string{"others"}),
+		assert.ErrorContains(t, found.AwaitTurn(t.Context(), docker, cluster, order[0], order[0].Nodes[0]),
 			"rabbit1 was not restarted")
 	})
 }
@@ -117,15 +107,14 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 // Nodes that were down are changed together. If they serve by then, that would stop them together.
 func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 	cluster := three(t)
-	docker := &enginetest.Fake{Volumes: 3, Containers: asBefore(),
+	docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(),
 		Exec: serving(t, "rabbit@rabbit1", "rabbit@rabbit2")}
 	found, err := Look(t.Context(), docker, cluster, LastDeployment{})
 	require.NoError(t, err)
 	together := Group{Nodes: cluster.Nodes[:2]}
-	settings := []string{"others", "others"}
-	assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, together, settings), "they are still down")
+	assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, together, cluster.Nodes[1]), "they are still down")
 	docker.Exec = serving(t, "rabbit@rabbit1")
-	assert.ErrorContains(t, found.AwaitTurn(t.Context(), docker, cluster, together, settings),
+	assert.ErrorContains(t, found.AwaitTurn(t.Context(), docker, cluster, together, cluster.Nodes[1]),
 		"rabbit2 was down when the deployment began, and serves now. Run `pulumi up` again")
 }
 

@@ -2,11 +2,15 @@
 package dockerhost
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"github.com/docker/cli/cli/connhelper"
 	"github.com/docker/docker/client"
@@ -19,12 +23,15 @@ const secureShell = "ssh://"
 
 // Connect returns a client of a host's engine: at a socket, at an address with TLS or without, or by SSH, for
 // which it runs `ssh` with the user's own settings and `docker system dial-stdio` on the host. It does not
-// talk to the engine yet. Without an engine, it is the one that the environment names (DOCKER_HOST). A host
-// without a name, which is that of docker:host, takes certificates from the environment as well.
+// talk to the engine yet. Without an engine, it is the one that `docker` uses: that of DOCKER_HOST or of the
+// current context. A host without a name, which is that of docker:host, takes certificates from the environment as well.
 func Connect(host topology.Host) (*client.Client, error) {
 	opts := []client.Opt{client.WithAPIVersionNegotiation()}
 	if own := os.Getenv(client.EnvOverrideHost); host.Engine == "" && strings.HasPrefix(own, secureShell) {
 		host.Engine = own // which FromEnv does not understand
+	}
+	if host.Engine == "" {
+		host.Engine = contextHost()
 	}
 	switch {
 	case host.Engine == "":
@@ -53,13 +60,36 @@ func Connect(host topology.Host) (*client.Client, error) {
 	return docker, nil
 }
 
-// RefuseContext returns an error if Pulumi's Docker provider would use a Docker context. The provider prefers
-// it to every address, also to those of hosts. Warren would look at one engine, and Pulumi would change
-// another. configured is docker:context, which does not apply to the hosts of a stack that has some.
-func RefuseContext(configured string, hasHosts bool) error {
+// contextHost returns the address of the engine in the Docker context that `docker` uses, if that is another
+// than the one which Docker's libraries and Pulumi's provider use; otherwise it is empty.
+var contextHost = sync.OnceValue(func() string {
+	if os.Getenv(client.EnvOverrideHost) != "" {
+		return ""
+	}
+	output, err := exec.CommandContext(context.Background(), "docker", "context", "inspect", "--format",
+		"{{.Endpoints.docker.Host}}").Output()
+	socket := func(address string) string {
+		path, _ := filepath.EvalSymlinks(strings.TrimPrefix(address, "unix://"))
+		return cmp.Or(path, address)
+	}
+	if host := strings.TrimSpace(string(output)); err == nil && socket(host) != socket(client.DefaultDockerHost) {
+		return host
+	}
+	return ""
+})
+
+// RefuseContext returns an error if Warren would look at one engine, and Pulumi would change another, because of
+// a Docker context. The provider prefers a context that is named to every address, also to those of hosts, and
+// does not follow `docker context use`. configured is docker:context and host docker:host, which do not apply to
+// the hosts of a stack that has some.
+func RefuseContext(configured, host string, hasHosts bool) error {
 	name, remove := os.Getenv("DOCKER_CONTEXT"), "unset DOCKER_CONTEXT"
 	if configured != "" && !hasHosts {
 		name, remove = configured, "pulumi config rm docker:context"
+	}
+	if name == "" && host == "" && !hasHosts && contextHost() != "" {
+		return fmt.Errorf("your Docker context is the engine at %s, and Pulumi would use another one: run `export "+
+			"DOCKER_HOST=%[1]s`, or set docker:host", contextHost())
 	}
 	if name == "" {
 		return nil

@@ -45,7 +45,7 @@ func deployWarren(ctx context.Context, folder string, config map[string]any) (*D
 	if err != nil {
 		return nil, err
 	}
-	settings := map[string]any{"warren:ports": ports}
+	settings := map[string]any{"warren:ports": ports, "warren:protect": false}
 	maps.Copy(settings, config)
 	d, err := deploy(ctx, folder, ".", settings)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -343,6 +344,28 @@ func (s *Stack) Run(node string, command ...string) {
 	args := append([]string{"exec", "warren-" + s.Cluster + "-" + node}, command...)
 	out, err := exec.CommandContext(s.t.Context(), "docker", args...).CombinedOutput()
 	require.NoErrorf(s.t, err, "%s: %s", strings.Join(command, " "), out)
+}
+
+// Remove removes containers of the stack by force, such as "rabbit1".
+func (s *Stack) Remove(containers ...string) {
+	s.t.Helper()
+	for _, name := range containers {
+		require.NoError(s.t, dockerhost.Remove(s.t.Context(), s.Docker, "warren-"+s.Cluster+"-"+name))
+	}
+}
+
+// NodeIDs are the IDs of the nodes' containers, in the order of their names.
+func (s *Stack) NodeIDs() (ids []string) {
+	s.t.Helper()
+	filter := s.filter()
+	filter.Add("label", topology.RoleLabel(topology.RoleNode))
+	nodes, err := s.Docker.ContainerList(s.t.Context(), container.ListOptions{All: true, Filters: filter})
+	require.NoError(s.t, err)
+	slices.SortFunc(nodes, func(a, b container.Summary) int { return strings.Compare(a.Names[0], b.Names[0]) })
+	for _, n := range nodes {
+		ids = append(ids, n.ID)
+	}
+	return ids
 }
 
 // SetSecret sets a setting as an encrypted value. Configure, which writes all settings again, forgets it.

@@ -90,13 +90,15 @@ func (s *Stack) selectOrCreate(ctx context.Context) (created bool, err error) {
 	return true, s.project.SelectStack(ctx, s.name)
 }
 
-// Up creates or updates the stack. Flags are those of `pulumi up` and --lost. Pulumi takes the place of this
-// process: Up returns only if something is wrong before that.
+// Up creates or updates the stack. Flags are those of `pulumi up` and --lost. Without --yes, a deployment that
+// disrupts a protected stack is shown and asked for first. Pulumi takes the place of this process: Up returns
+// only if something is wrong before that.
 func (s *Stack) Up(ctx context.Context, flags ...string) error {
 	flags, lost, err := confirmLoss(flags)
 	if err != nil {
 		return err
 	}
+	flags, agreed := takeFlag(flags, yesFlag)
 	if err := s.describe(); err != nil {
 		return err
 	}
@@ -116,19 +118,22 @@ func (s *Stack) Up(ctx context.Context, flags ...string) error {
 	if err != nil {
 		return err
 	}
+	ask := false
 	if !created { // of one that is new, no run has left anything
 		if unreadable != nil {
 			return unreadable
 		}
-		if err := s.requireHere(ctx, state, "up", lost, flags); err != nil {
+		if err := s.prepare(ctx, state, lost, flags); err != nil {
 			return err
 		}
-		if state, err = s.forgetLost(ctx, state, flags); err != nil {
-			return err
+		if !agreed && s.protected(flags) {
+			if ask, err = s.mustAsk(ctx, flags); err != nil {
+				return err
+			}
 		}
-		if err := s.repair(ctx, state); err != nil {
-			return err
-		}
+	}
+	if !ask {
+		flags = append(flags, unasked...)
 	}
 	pulumi, err := exec.LookPath("pulumi")
 	if err != nil {
@@ -140,7 +145,22 @@ func (s *Stack) Up(ctx context.Context, flags ...string) error {
 	return syscall.Exec(pulumi, append([]string{"pulumi"}, s.operation("up", flags)...), os.Environ())
 }
 
-// Down destroys the stack and removes it from Pulumi, but keeps its configuration. It leaves what is on hosts
+// prepare makes the state of a stack that exists fit for a deployment.
+func (s *Stack) prepare(ctx context.Context, state stateFile, lost bool, flags []string) error {
+	if err := s.requireHere(ctx, state, "up", lost, flags); err != nil {
+		return err
+	}
+	state, err := s.forgetLost(ctx, state, flags)
+	if err != nil {
+		return err
+	}
+	return s.repair(ctx, state)
+}
+
+// unasked are the flags with which Pulumi begins at once.
+var unasked = []string{yesFlag, "--skip-preview"}
+
+// Down destroys a stack that is not protected, and removes it from Pulumi, but keeps its configuration. It leaves what is on hosts
 // that do not answer, and says how to remove it. Flags are those of `pulumi destroy`. If that fails, the
 // error is an *ExitError.
 func (s *Stack) Down(ctx context.Context, flags ...string) error {
@@ -168,6 +188,9 @@ func (s *Stack) Down(ctx context.Context, flags ...string) error {
 	if err := s.requireHere(ctx, state, "down", lost, flags); err != nil {
 		return err
 	}
+	if state, err = s.unprotect(ctx, state, flags); err != nil {
+		return err
+	}
 	left, err := s.forgetAway(ctx, state)
 	if err != nil {
 		return err
@@ -176,7 +199,7 @@ func (s *Stack) Down(ctx context.Context, flags ...string) error {
 	if err := s.repair(ctx, state); err != nil {
 		return err
 	}
-	if err := s.foreground(ctx, "destroy", flags); err != nil {
+	if err := s.foreground(ctx, "destroy", append(flags, unasked...)); err != nil {
 		return err
 	}
 	if ctx.Err() != nil { // Pulumi ends an interrupted destroy as if all of it was done
@@ -201,7 +224,7 @@ func (e *ExitError) Error() string {
 
 // operation is the command line of `pulumi up` or `pulumi destroy`.
 func (s *Stack) operation(verb string, flags []string) []string {
-	options := []string{"--yes", "--skip-preview", "--stack", s.name, "--config-file", s.file()}
+	options := []string{"--stack", s.name, "--config-file", s.file()}
 	return slices.Concat([]string{verb}, options, flags)
 }
 

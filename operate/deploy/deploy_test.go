@@ -45,7 +45,7 @@ func newProject(t *testing.T, state string) *testProject {
 	t.Helper()
 	p := &testProject{t: t, dir: filepath.Join(t.TempDir(), "a project"), path: t.TempDir()}
 	p.write("Pulumi.yaml", "name: warren\nruntime: go\n")
-	p.write("Pulumi.dev.yaml", "config: {}\n")
+	p.write("Pulumi.dev.yaml", "config: {warren:protect: false}\n")
 	p.write("Pulumi.staging.yaml", "config: {}\n")
 	p.write("state.json", state)
 	p.write("backend/stacks/dev", "")
@@ -73,6 +73,7 @@ version) echo v3.259.0 ;;
 "stack export "*) cat "$project/state.json" ;;
 "stack rm "*) rm "$project/backend/stacks/$4" "Pulumi.$4.yaml" ;;
 "stack history "*) echo "[]" ;;
+"preview "*) echo "{}" ;;
 esac`
 	require.NoError(p.t, os.WriteFile(filepath.Join(p.path, "pulumi"), []byte(script), 0o700))
 }
@@ -174,7 +175,7 @@ func TestUpGivesPulumiACopyOfTheStacksFile(t *testing.T) {
 	assert.Contains(t, output, "in "+p.dir)
 	copied := p.file(".warren/stacks/dev/Pulumi.dev.yaml")
 	assert.Contains(t, p.calls(),
-		"pulumi up --yes --skip-preview --stack dev --config-file "+copied+" --diff\n")
+		"pulumi up --stack dev --config-file "+copied+" --diff --yes --skip-preview\n")
 	assert.FileExists(t, copied)
 	assert.NotContains(t, p.calls(), "refresh", "no run was killed")
 }
@@ -212,9 +213,9 @@ func TestDownForgetsTheStackAndKeepsItsFile(t *testing.T) {
 	s, printed := p.open("dev")
 	require.NoError(t, s.Down(t.Context(), "--diff"), printed)
 	assert.Regexp(t,
-		`pulumi destroy --yes --skip-preview --stack dev --config-file \S+ project/\S+ --diff\n`, p.calls())
+		`pulumi destroy --stack dev --config-file \S+ project/\S+ --diff --yes --skip-preview\n`, p.calls())
 	assert.NoFileExists(t, p.file("backend/stacks/dev"))
-	assert.Equal(t, "config: {}\n", p.read("Pulumi.dev.yaml"))
+	assert.Equal(t, "config: {warren:protect: false}\n", p.read("Pulumi.dev.yaml"))
 	assert.NoDirExists(t, p.file(".warren/stacks/dev"))
 }
 

@@ -41,7 +41,7 @@ func (s *Stack) forgetLost(ctx context.Context, state stateFile, flags []string)
 	if err != nil {
 		return state, err
 	}
-	if refused := s.preview(ctx, flags); refused != nil {
+	if _, refused := s.preview(ctx, flags); refused != nil {
 		before[stateManifest] = state.Deployment[stateManifest]
 		return state, errors.Join(refused, s.restore(context.WithoutCancel(ctx), stateFile{state.Version, before}))
 	}
@@ -65,20 +65,6 @@ func (s *Stack) restore(ctx context.Context, state stateFile) error {
 		_, err = s.removeHalfMade(ctx, left)
 	}
 	return err
-}
-
-// preview fails if the stack can't be deployed with its present state.
-func (s *Stack) preview(ctx context.Context, flags []string) error {
-	arguments := []string{"preview", "--stack", s.name, "--config-file", s.file()}
-	for _, setting := range configFlags(flags) {
-		arguments = append(arguments, "--config", setting)
-	}
-	output, said, _, err := s.project.PulumiCommand().Run(ctx, s.root, nil, nil, nil, nil, arguments...)
-	if err != nil {
-		return fmt.Errorf("stack %s can't be deployed, and nothing was changed: %w\n%s%s", s.name, err, output,
-			said)
-	}
-	return nil
 }
 
 // forgetAway lets the state forget what is on hosts that are away: Pulumi would stop there and leave the

@@ -39,7 +39,7 @@ const stateOfThree = `{"version": 3, "deployment": {"manifest": {"magic": "m"}, 
 func TestALostHostLeavesTheState(t *testing.T) {
 	p := newProject(t, stateOfThree)
 	p.pulumi(`case "$*" in "stack import "*) cat >"$project/imported" ;; esac`)
-	p.write("Pulumi.dev.yaml", "config:\n  warren:hosts:\n"+
+	p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n"+
 		"    - {name: h1, engine: \""+engineThat(t, http.StatusOK)+"\", address: 192.0.2.1}\n"+
 		"    - {name: h2, engine: \""+engineThat(t, http.StatusOK)+"\", address: 192.0.2.2}\n"+
 		"    - {name: h4, engine: \"unix:///nosuch4\", address: 192.0.2.4}\n")
@@ -70,9 +70,9 @@ func TestARefusedDeploymentForgetsNoHost(t *testing.T) {
 	p := newProject(t, stateOfThree)
 	p.pulumi(`case "$*" in
 "stack import "*) cat >"$project/state.json" ;;
-"preview "*) echo "the ports of h4 are closed"; exit 255 ;;
+"preview "*) echo '{"diagnostics": [{"message": "the ports of h4 are closed"}]}'; exit 255 ;;
 esac`)
-	p.write("Pulumi.dev.yaml", "config:\n  warren:hosts:\n"+
+	p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n"+
 		"    - {name: h1, engine: \""+engineThat(t, http.StatusOK)+"\"}\n"+
 		"    - {name: h2, engine: \""+engineThat(t, http.StatusOK)+"\"}\n")
 	s, said := p.open("dev")
@@ -83,7 +83,7 @@ esac`)
 	require.ErrorContains(t, err, "the ports of h4 are closed")
 	assert.JSONEq(t, stateOfThree, p.read("state.json"))
 	assert.Empty(t, said.String())
-	assert.Contains(t, p.calls(), "--config warren:nodes=3\n", "with the settings of the deployment")
+	assert.Contains(t, p.calls(), "--config warren:nodes=3 ", "with the settings of the deployment")
 }
 
 // A deployment that did not end leaves the outputs of the one before, and providers of its own hosts.
@@ -135,7 +135,7 @@ func TestAHostThatMayBeUpStaysInTheState(t *testing.T) {
 		"it is up, and its engine refuses": {answers, answers, refuses, "It is up, but its engine does not answer"},
 	} {
 		p := newProject(t, strings.ReplaceAll(stateOfThree, "unix:///nosuch3", c.h3))
-		p.write("Pulumi.dev.yaml", "config:\n  warren:hosts:\n    - {name: h1, engine: \""+c.h1+"\"}\n"+
+		p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n    - {name: h1, engine: \""+c.h1+"\"}\n"+
 			"    - {name: h2, engine: \""+c.h2+"\"}\n")
 		s, _ := p.open("dev")
 		require.NoError(t, s.copy())
@@ -149,10 +149,10 @@ func TestAHostThatMayBeUpStaysInTheState(t *testing.T) {
 
 func TestHostsThatAreKeptOrMostOfTheStackStayInTheState(t *testing.T) {
 	for name, c := range map[string]struct{ file, fails string }{
-		"all are kept, and none answers": {"config:\n  warren:hosts:\n" +
+		"all are kept, and none answers": {"config:\n  warren:protect: false\n  warren:hosts:\n" +
 			"    - {name: h1, engine: \"unix:///nosuch1\"}\n    - {name: h2, engine: \"unix:///nosuch2\"}\n" +
 			"    - {name: h3, engine: \"unix:///nosuch3\"}\n", ""},
-		"two of three are lost": {"config:\n  warren:hosts:\n    - {name: h1, engine: \"unix:///nosuch1\"}\n",
+		"two of three are lost": {"config:\n  warren:protect: false\n  warren:hosts:\n    - {name: h1, engine: \"unix:///nosuch1\"}\n",
 			"2 of 3 nodes were there"},
 		"there are no hosts": {"config: {}\n", ""},
 	} {

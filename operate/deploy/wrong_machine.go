@@ -36,7 +36,7 @@ func (s *Stack) refuseContext(flags []string) error {
 		return err
 	}
 	hosts, _ := settings.hosts() // what is wrong with them is for the program to tell
-	return dockerhost.RefuseContext(settings["docker:context"], len(hosts) > 0)
+	return dockerhost.RefuseContext(settings["docker:context"], settings["docker:host"], len(hosts) > 0)
 }
 
 // requireHere refuses to go on if the state has volumes on the only engine, and that has nothing of the

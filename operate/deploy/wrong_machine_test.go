@@ -100,7 +100,7 @@ func TestAnEngineWhoseAddressCanNotBeReadIsNotLookedFor(t *testing.T) {
 			p := newProject(t, stateOfOne)
 			p.write("Pulumi.dev.yaml", file)
 			s, _ := p.open("dev")
-			assert.Equal(t, refused, s.Down(t.Context()) != nil)
+			assert.Equal(t, refused, s.Down(t.Context(), "--config", "warren:protect=false") != nil)
 		})
 	}
 }

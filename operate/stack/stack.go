@@ -40,7 +40,7 @@ func Outputs(ctx context.Context, dir, name string) (topology.Outputs, error) {
 	if err != nil {
 		return topology.Outputs{}, fmt.Errorf("%w, or give the outputs with --outputs", err)
 	}
-	cli, err := findCLI(folder, name)
+	cli, err := findCLI(ctx, folder, name)
 	if err != nil {
 		return topology.Outputs{}, err
 	}

@@ -1,8 +1,8 @@
 // Command pulumi-resource-docker is the Docker provider plugin for Pulumi, for machines that cannot download
-// the official one. It is made of what that one is made of: the Terraform provider for Docker, bridged by
-// pulumi-terraform-bridge. Its resource types, names and defaults are those of the public SDK,
-// github.com/pulumi/pulumi-docker/sdk/v4, whose version it is stamped with; the Image resource (docker-build)
-// and the functions of that SDK are left out.
+// the official one. It is not the official one. That has terraform-provider-docker v3.8.0, which is not
+// served as a Go module. This has the later commit that go.mod names, made as strict as v3.8.0 (see strict),
+// and bridged by pulumi-terraform-bridge. Its resource types, names and defaults are those of the public SDK,
+// github.com/pulumi/pulumi-docker/sdk/v4; the Image resource (docker-build) and the functions are left out.
 package main
 
 import (
@@ -15,20 +15,21 @@ import (
 	docker "github.com/terraform-providers/terraform-provider-docker/internal/provider"
 )
 
-// version is that of the public SDK the plugin serves; the linker sets it.
+// version is that of the public SDK the plugin serves, with the upstream commit as build metadata. The linker
+// sets it.
 var version = "0.0.0-dev"
 
-// schema is all that the engine asks of a package's schema when the program uses a generated SDK.
-const schema = `{"name": "docker", "version": %q}`
+// packageSchema is all that the engine asks of a package's schema when the program uses a generated SDK.
+const packageSchema = `{"name": "docker", "version": %q}`
 
 func main() {
-	tfbridge.Main("docker", version, provider(), fmt.Appendf(nil, schema, version))
+	tfbridge.Main("docker", version, provider(), fmt.Appendf(nil, packageSchema, version))
 }
 
 // provider maps Terraform's resources onto the types of the public SDK.
 func provider() tfbridge.ProviderInfo {
 	info := tfbridge.ProviderInfo{
-		P:           shimv2.NewProvider(docker.New(version)()),
+		P:           shimv2.NewProvider(strict(docker.New(version)())),
 		Name:        "docker",
 		Version:     version,
 		Description: "Docker resources for Pulumi",

@@ -27,11 +27,11 @@ var advancedReserved = map[string][]string{
 		"inet_dist_connect_options", "inet_dist_listen_options", "dist_auto_connect"},
 	"aten": {"poll_interval", "scaling_factor"},
 	"rabbit": {"quorum_wal_max_size_bytes", "server_properties", "tcp_listeners", "ssl_listeners", "ssl_options",
-		"auth_mechanisms", "auth_backends", "default_user", "default_pass", "loopback_users", "cluster_nodes",
-		"anonymous_login_user", "anonymous_login_pass", "cluster_partition_handling", "load_definitions",
+		"default_user", "default_pass", "loopback_users", "cluster_nodes", "cluster_partition_handling",
+		"load_definitions",
 		"definitions", "vm_memory_high_watermark", "total_memory_available_override_value", "disk_free_limit",
-		"connection_max", "heartbeat", "handshake_timeout", "cluster_formation"},
-	"rabbitmq_management": {"listener", "tcp_config", "ssl_config", "path_prefix", "disable_basic_auth"},
+		"connection_max", "heartbeat", "cluster_formation"},
+	"rabbitmq_management": {"listener", "tcp_config", "ssl_config", "path_prefix"},
 	"rabbitmq_prometheus": {"tcp_config", "ssl_config", "path", "return_per_object_metrics"},
 }
 

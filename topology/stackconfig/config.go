@@ -58,6 +58,9 @@ type Config struct {
 	// PluginFiles are archives (.ez) with plugins that do not come with RabbitMQ, on the machine that runs
 	// Pulumi. Plugins turns them on.
 	PluginFiles []string `json:"pluginFiles"`
+	// Files are files for the nodes, such as the certificate of an LDAP server's authority: their content by
+	// their absolute path in the container. They are kept as secrets.
+	Files map[string]string `json:"files"`
 	// RabbitMQConf are lines that are appended to the generated rabbitmq.conf. Keys that Warren depends on
 	// are refused.
 	RabbitMQConf string `json:"rabbitmqConf"`
@@ -91,6 +94,8 @@ type Config struct {
 	Application FilesConfig `json:"application"`
 	// Monitoring gives the stack a Prometheus and an Alertmanager. Default off.
 	Monitoring MonitoringConfig `json:"monitoring"`
+	// Protect keeps the stack from being destroyed, and from being broken on purpose. Default true.
+	Protect *bool `json:"protect"`
 }
 
 // FilesConfig is one file or a list of files. The zero value means the default; a [] that was unmarshalled

@@ -96,6 +96,11 @@ func decodeValue(problems *problemList, key, text string, field reflect.Value) {
 			problems.add(key, "is 0", leaveOut)
 		}
 		field.SetFloat(f)
+	case map[string]string: // whose values may be secrets
+		if json.Unmarshal([]byte(text), field.Addr().Interface()) != nil {
+			problems.add(key, "is no map of texts", "write a map, with numbers in quotes")
+			field.SetZero()
+		}
 	case []topology.Host:
 		decodeHosts(problems, key, text, field.Addr().Interface().(*[]topology.Host))
 	case MonitoringConfig:
@@ -197,6 +202,8 @@ func form(t reflect.Type) string {
 		return "a whole number"
 	case reflect.String:
 		return "text"
+	case reflect.Bool, reflect.Pointer:
+		return "true or false"
 	case reflect.Slice:
 		return "a list, such as [rabbitmq_shovel]"
 	case reflect.Map:

@@ -1,6 +1,10 @@
 package stackconfig
 
 import (
+	"fmt"
+	"regexp"
+	"strings"
+
 	"warren/topology"
 	"warren/topology/internal/rabbitmqconf"
 	"warren/topology/render"
@@ -8,28 +12,52 @@ import (
 
 // validateExtraConf checks the operator's own lines of rabbitmq.conf.
 func validateExtraConf(problems *problemList, c *topology.Cluster) {
-	for _, r := range rabbitmqconf.Refusals(c.ExtraConf, renderedKeys(c), portUses(c)) {
+	for _, r := range rabbitmqconf.Refusals(c.ExtraConf, renderedValues(c), portUses(c)) {
 		problems.add("rabbitmqConf", r.Wrong, r.Remedy)
 	}
 }
 
-// renderedKeys are the keys in the rabbitmq.conf of any node, without the operator's own lines, and those
-// that the virtual machine's arguments stand for.
-func renderedKeys(c *topology.Cluster) []string {
+// renderedValues are the settings in the nodes' rabbitmq.conf, without the operator's own lines. The value is
+// empty for those that differ between nodes, or that something else stands for.
+func renderedValues(c *topology.Cluster) map[string]string {
 	without := *c
 	without.ExtraConf = ""
-	var keys []string
-	if c.HasHosts() {
-		keys = append(keys, "stream.replication.port_range.min", "stream.replication.port_range.max")
+	values := map[string]string{}
+	if c.HasHosts() { // the virtual machine's arguments
+		values["stream.replication.port_range.min"], values["stream.replication.port_range.max"] = "", ""
 	}
+	// The trial has no other address than the loopback one, and would not notice.
+	values["loopback_users."+topology.AgentUsername], values["loopback_users."+c.Username] = "false", "false"
 	for _, n := range c.Nodes {
 		settings, _ := rabbitmqconf.Parse(render.RabbitMQConf(&without, n))
 		for _, s := range settings {
-			keys = append(keys, s.Canonical)
+			if other, twice := values[s.Canonical]; twice && other != s.Value {
+				s.Value = ""
+			}
+			values[s.Canonical] = s.Value
 		}
 	}
-	return keys
+	return values
 }
+
+// Blame returns a complaint of RabbitMQ's together with the operator's own lines that it names, and without
+// the passwords in those.
+func Blame(c *topology.Cluster, complaint string) string {
+	settings, _ := rabbitmqconf.Parse(c.ExtraConf)
+	var lines strings.Builder
+	for _, s := range settings {
+		if s.Value != "" && secretSetting.MatchString(s.Canonical+"="+s.Value) {
+			complaint, s.Value = strings.ReplaceAll(complaint, s.Value, "(hidden)"), "(hidden)"
+		}
+		if regexp.MustCompile(`(^|[^\w.])` + regexp.QuoteMeta(s.Key) + `($|[^\w.]|\.\W|\.$)`).MatchString(complaint) {
+			fmt.Fprintf(&lines, "\nLine %d of warren:rabbitmqConf is: %s = %s", s.Line, s.Key, s.Value)
+		}
+	}
+	return complaint + lines.String()
+}
+
+// secretSetting matches key=value if the key names a secret, or the value is a URL with one.
+var secretSetting = regexp.MustCompile(`^[^=]*(pass|password|passphrase|secret|token|_key)=|://[^/]*@`)
 
 // portUses are the ports that are taken inside a node's container.
 func portUses(c *topology.Cluster) map[int]string {

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"warren/topology"
 	"warren/topology/internal/sample"
 	"warren/topology/render"
 )
@@ -117,4 +118,28 @@ func TestStreamsKeepTheirPortsOnSeveralHosts(t *testing.T) {
 	config.Hosts = sample.Hosts("", "", "")
 	_, err = New("dev", config)
 	assert.ErrorContains(t, err, "stream.replication.port_range.min on line 1, which Warren sets itself")
+}
+
+func TestBlameNamesTheLinesOfAComplaintAndHidesTheirSecrets(t *testing.T) {
+	c := &topology.Cluster{ExtraConf: "channel_max = 1\nchannel_max_per_node = x\nldap.password = s3cret"}
+	assert.Equal(t, "bad channel_max_per_node.\nLine 2 of warren:rabbitmqConf is: channel_max_per_node = x",
+		Blame(c, "bad channel_max_per_node."))
+	assert.Equal(t, "ldap.password is (hidden)\nLine 3 of warren:rabbitmqConf is: ldap.password = (hidden)",
+		Blame(c, "ldap.password is s3cret"))
+}
+
+func TestFilesStayOutOfWarrensOwn(t *testing.T) {
+	for _, file := range []string{
+		"ca.pem", "/etc/rabbitmq/../warren/agent", "/etc", topology.RabbitMQConfPath, topology.DataPath + "/x",
+		"/etc/rabbitmq/conf.d/90.conf",
+	} {
+		_, err := New("dev", Config{Files: map[string]string{file: "s3cret"}})
+		require.ErrorContains(t, err, "warren:files names", file)
+		assert.NotContains(t, err.Error(), "s3cret")
+	}
+}
+
+func TestWarrensUsersCanNotBeConfinedToLoopback(t *testing.T) {
+	_, err := New("dev", Config{RabbitMQConf: "loopback_users.admin = true"})
+	assert.ErrorContains(t, err, "sets loopback_users.admin")
 }

@@ -50,6 +50,11 @@ func hostWarnings(c *topology.Cluster) []string {
 		warnings = append(warnings, fmt.Sprintf("the loss of zone %s stops the cluster, because the "+
 			"others hold no majority of the nodes: use three zones", strings.Join(critical, " or zone ")))
 	}
+	if c.HasHosts() && !c.HasTLS() {
+		warnings = append(warnings, "the stack is on several hosts without TLS: messages and passwords cross the "+
+			"network in plain text, and whoever can alter that traffic can run commands on the nodes. Set warren:tls, "+
+			"and close the ports as docs/hosts.md says")
+	}
 	for _, h := range c.Hosts {
 		if strings.HasPrefix(h.Engine, "tcp:") && h.CertPath == "" {
 			warnings = append(warnings, fmt.Sprintf("the engine of host %s has no TLS: everybody who reaches %s "+

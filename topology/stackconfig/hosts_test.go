@@ -25,7 +25,8 @@ func hostsWith(change func(h *topology.Host)) string {
 func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
 	c, err := New("dev", Config{Hosts: sample.Hosts("a", "a", "b", "c")})
 	require.NoError(t, err)
-	assert.Empty(t, Warnings(c))
+	require.Len(t, Warnings(c), 1)
+	assert.Contains(t, Warnings(c)[0], "on several hosts without TLS")
 	assert.Equal(t, []topology.Node{
 		{Name: "rabbit1", Type: topology.Disc, AMQPPort: 5672, ManagementPort: 15672, Host: "h1"},
 		{Name: "rabbit2", Type: topology.Disc, AMQPPort: 5672, ManagementPort: 15672, Host: "h3"},
@@ -196,7 +197,7 @@ func TestAllMistakesAboutHostsAreReportedAtOnce(t *testing.T) {
 }
 
 func TestWarningsAboutHosts(t *testing.T) {
-	c, err := New("dev", Config{Hosts: sample.Hosts("a", "a", "b")})
+	c, err := New("dev", Config{Hosts: sample.Hosts("a", "a", "b"), TLS: topology.TLSRequired})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
 	assert.Contains(t, Warnings(c)[0], "the loss of zone a stops the cluster")

@@ -48,9 +48,10 @@ func build(stack string, c Config) (*topology.Cluster, problemList) {
 	ports := c.Ports.withDefaults()
 	image := cmp.Or(c.Image, topology.DefaultImage)
 	cluster := &topology.Cluster{
-		Stack: stack,
-		Image: image,
-		Nodes: c.nodes(ports),
+		Stack:     stack,
+		Image:     image,
+		Nodes:     c.nodes(ports),
+		Protected: c.Protect == nil || *c.Protect,
 		LoadBalancer: topology.LoadBalancer{
 			Image:          cmp.Or(c.HAProxyImage, topology.DefaultHAProxyImage),
 			AMQPPort:       ports.LoadBalancerAMQP,
@@ -80,6 +81,9 @@ func build(stack string, c Config) (*topology.Cluster, problemList) {
 	}
 	for _, file := range c.PluginFiles {
 		cluster.PluginFiles = append(cluster.PluginFiles, topology.PluginFile{Path: file})
+	}
+	if len(c.Files) > 0 {
+		cluster.Files = maps.Clone(c.Files)
 	}
 	if len(c.AdvancedConfig) > 0 {
 		cluster.AdvancedConfig = maps.Clone(c.AdvancedConfig)
@@ -115,6 +119,7 @@ func build(stack string, c Config) (*topology.Cluster, problemList) {
 	validateConnections(&problems, cluster)
 	validateMemory(&problems, cmp.Or(c.MemoryLimit, defaultMemoryLimit), cluster)
 	validateDisk(&problems, c.DiskFreeLimit, cluster)
+	validateFiles(&problems, cluster.Files)
 	validateExtraConf(&problems, cluster)
 	validateAdvancedConfig(&problems, cluster)
 	return cluster, problems

@@ -32,6 +32,7 @@ var reservedNames = map[string]string{
 	topology.LoadBalancerHost:   "the load balancer",
 	topology.BalancerConfigHost: "the container that gives HAProxy its configuration",
 	topology.FormationHost:      "the formation",
+	topology.TrialHost:          "the trial",
 	topology.PrometheusHost:     "Prometheus",
 	topology.AlertmanagerHost:   "Alertmanager",
 	topology.GrafanaHost:        "Grafana",

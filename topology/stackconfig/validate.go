@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -168,6 +169,29 @@ func validateApplication(problems *problemList, files []string) {
 			problems.add("application", "is "+quoted(file),
 				"write the path of a file in the project's folder, such as "+
 					topology.DefaultApplicationFile+", a list of such paths, or [] for none")
+		}
+	}
+}
+
+// ownFolders are the folders of a node's container in which Warren or RabbitMQ keep their own files.
+var ownFolders = []string{
+	topology.DataPath, topology.TLSPath, topology.UploadPath, topology.RunPath, topology.RabbitMQConfPath,
+	topology.AdvancedConfigPath, topology.EnabledPluginsPath, topology.RabbitMQConfFolder + "/conf.d",
+	topology.RabbitMQConfFolder + "/rabbitmq-env.conf",
+}
+
+// validateFiles looks at the operator's own files. No problem shows their content.
+func validateFiles(problems *problemList, files map[string]string) {
+	const remedy = "write a path such as " + topology.RabbitMQConfFolder + "/ldap-ca.pem"
+	for _, file := range slices.Sorted(maps.Keys(files)) {
+		has := func(own string) bool { return strings.HasPrefix(file+"/", own+"/") || strings.HasPrefix(own, file+"/") }
+		switch {
+		case !path.IsAbs(file) || path.Clean(file) != file || file == "/":
+			problems.add("files", "names "+quoted(file)+", which is no absolute path of a file", remedy)
+		case slices.ContainsFunc(ownFolders, has):
+			problems.add("files", "names "+quoted(file)+", which belongs to Warren or would change its settings", remedy)
+		case files[file] == "":
+			problems.add("files", "has nothing for "+quoted(file), "give the content of the file")
 		}
 	}
 }

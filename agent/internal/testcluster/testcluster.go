@@ -72,7 +72,7 @@ func New(t *testing.T, image string, nodes int) *Cluster {
 			ErlangCookie: "RIG" + hex.EncodeToString(token)},
 	}
 	r.Rabbit = rabbit.New(r.Secrets.ErlangCookie, r, r.dial)
-	r.Peers = peer.NewClient(r.Secrets.ErlangCookie, r.dial)
+	r.Peers = peer.NewClient(r.dial)
 	r.docker("network", "create", prefix)
 	t.Cleanup(r.remove)
 	return r

@@ -58,8 +58,8 @@ type Fake struct {
 	Logs map[string]io.Reader
 	// States are what inspecting a container finds, one after the other. The last one stays.
 	States []State
-	// Removed are the containers that were removed, Killed those that were sent a signal.
-	Removed, Killed []string
+	// Removed are the containers that were removed, Killed those that were sent a signal, and so on.
+	Removed, Killed, Started, Stopped, Renamed []string
 	// Exec is what a command in a container ends with. Without it, there is no container to run a command in.
 	Exec *ExecResult
 	// ExecNext are the ends of the commands after the first one. The last one stays.
@@ -78,6 +78,10 @@ type ExecResult struct {
 type State struct {
 	Restarts int
 	Health   container.HealthStatus
+	// Exited reports that the container has ended, with ExitCode.
+	Exited   bool
+	ExitCode int
+	Labels   map[string]string
 }
 
 // Nodes returns the running containers of nodes rabbit1, rabbit2 and so on, each with a health such as
@@ -186,7 +190,7 @@ func (f *Fake) ContainerList(_ context.Context, options container.ListOptions) (
 }
 
 // ContainerInspect returns the next state, or what the container is configured to publish.
-func (f *Fake) ContainerInspect(_ context.Context, id string) (container.InspectResponse, error) {
+func (f *Fake) ContainerInspect(ctx context.Context, id string) (container.InspectResponse, error) {
 	if ports, exists := f.Publishes[id]; exists {
 		bindings := nat.PortMap{}
 		for i, port := range ports {
@@ -197,6 +201,9 @@ func (f *Fake) ContainerInspect(_ context.Context, id string) (container.Inspect
 			HostConfig: &container.HostConfig{PortBindings: bindings},
 		}}, nil
 	}
+	if f.States == nil && strings.HasPrefix(id, "warren-") { // what a program has just declared
+		return (&Fake{States: []State{{Health: container.Healthy}}}).ContainerInspect(ctx, id)
+	}
 	if len(f.States) == 0 {
 		return container.InspectResponse{}, errdefs.ErrNotFound
 	}
@@ -204,10 +211,30 @@ func (f *Fake) ContainerInspect(_ context.Context, id string) (container.Inspect
 	if len(f.States) > 1 {
 		f.States = f.States[1:]
 	}
-	return container.InspectResponse{ContainerJSONBase: &container.ContainerJSONBase{
-		RestartCount: state.Restarts,
-		State:        &container.State{Health: &container.Health{Status: state.Health}},
-	}}, nil
+	return container.InspectResponse{
+		Config: &container.Config{Labels: state.Labels},
+		ContainerJSONBase: &container.ContainerJSONBase{ID: id, RestartCount: state.Restarts, State: &container.State{
+			Running: !state.Exited, ExitCode: state.ExitCode, Health: &container.Health{Status: state.Health},
+		}},
+	}, nil
+}
+
+// ContainerStart notes which container was started.
+func (f *Fake) ContainerStart(_ context.Context, name string, _ container.StartOptions) error {
+	f.Started = append(f.Started, name)
+	return nil
+}
+
+// ContainerStop notes which container was stopped.
+func (f *Fake) ContainerStop(_ context.Context, name string, _ container.StopOptions) error {
+	f.Stopped = append(f.Stopped, name)
+	return nil
+}
+
+// ContainerRename notes the new name of a container.
+func (f *Fake) ContainerRename(_ context.Context, _, name string) error {
+	f.Renamed = append(f.Renamed, name)
+	return nil
 }
 
 // ContainerKill notes which container was sent a signal.

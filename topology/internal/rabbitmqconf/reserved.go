@@ -9,10 +9,11 @@ import (
 )
 
 // reservedKeys are keys of rabbitmq.conf that an operator can't set, because they would move or lock what
-// Warren depends on. A key covers those below it; one that ends in '*' covers those that begin like it.
+// Warren depends on. A key covers those below it.
 //
-// Keys that Warren renders need no entry here: all of them are refused, except Overridable. What has an
-// entry is explained better, or is not rendered in every cluster.
+// Keys that Warren renders need no entry here: another value is refused for all but Overridable. What has an
+// entry is explained better, or is not rendered in every cluster. What a node alone can show, such as a
+// setting that locks out Warren's agent, needs none either: the trial finds that.
 var reservedKeys = []struct {
 	keys           []string
 	effect, remedy string
@@ -59,15 +60,12 @@ var reservedKeys = []struct {
 		[]string{"proxy_protocol"},
 		"keeps out every client that does not speak the PROXY protocol, Warren's included", "",
 	}, {
-		[]string{"management.tcp", "management.ssl", "management.listener", "management.path_prefix"},
+		[]string{
+			"management.tcp.port", "management.tcp.ip", "management.ssl.port", "management.ssl.ip",
+			"management.listener", "management.path_prefix",
+		},
 		"moves the management interface: HAProxy checks it and Warren's agent calls it at port 15672",
 		"set warren:ports for the ports on the host",
-	}, {
-		[]string{
-			"management.disable_basic_auth", "management.oauth_enabled",
-			"management.oauth_disable_basic_auth", "management.enable_uaa", "http_dispatch.auth_backends",
-		},
-		"keeps HAProxy and Warren's agent, which log in with passwords, out of the management interface", "",
 	}, {
 		[]string{
 			"management.disable_stats", "management_agent.disable_metrics_collector",
@@ -81,11 +79,11 @@ var reservedKeys = []struct {
 		[]string{"quorum_queue.continuous_membership_reconciliation"},
 		"lets RabbitMQ move replicas while Warren's agent does", "",
 	}, {
-		[]string{"queue_types.quorum"},
-		"takes away quorum queues", "",
-	}, {
-		[]string{"prometheus"},
-		"moves, locks or changes the metrics, by which HAProxy sees which nodes have a majority", "",
+		[]string{
+			"prometheus.tcp.port", "prometheus.tcp.ip", "prometheus.ssl.port", "prometheus.ssl.ip",
+			"prometheus.path", "prometheus.return_per_object_metrics",
+		},
+		"moves or changes the metrics, which Warren's agent and Prometheus read", "",
 	}, {
 		[]string{"load_definitions", "management.load_definitions", "definitions"},
 		"replaces the definitions that Warren's users come from",
@@ -97,23 +95,6 @@ var reservedKeys = []struct {
 		},
 		"is for users that come without definitions, and Warren's come with them",
 		"set warren:username and warren:adminPassword, or add users to the running cluster",
-	}, {
-		[]string{"anonymous_login_*"},
-		"lets everybody in without a password", "",
-	}, {
-		[]string{"auth_backends"},
-		"could lock out Warren's agent, which logs in with the internal backend",
-		"set auth_backends.1 = internal, and others from auth_backends.2 on",
-	}, {
-		[]string{"auth_mechanisms", "loopback_users"},
-		"decides who may log in from where, and could lock out Warren's agent and clients", "",
-	}, {
-		[]string{"handshake_timeout"},
-		"closes connections that are still logging in, Warren's included", "",
-	}, {
-		[]string{"default_limits"},
-		"limits the connections and queues of virtual hosts and users, Warren's included",
-		"set limits in the running cluster, by `rabbitmqctl set_vhost_limits` and `rabbitmqctl set_user_limits`",
 	}, {
 		[]string{"distribution"},
 		"moves the port on which nodes and command line tools reach one another", "",
@@ -129,7 +110,7 @@ var reservedKeys = []struct {
 // Overridable are the keys that Warren renders and an operator may set to something else: they tune, and
 // nothing depends on them.
 var Overridable = []string{
-	"queue_leader_locator", "queue_master_locator",
+	"queue_leader_locator", "queue_master_locator", "anonymous_login_user",
 	"log.file.rotation.size", "log.file.rotation.count",
 	"tcp_listen_options.backlog", "tcp_listen_options.nodelay", "tcp_listen_options.keepalive",
 	"stream.advertised_host", "stream.advertised_port",
@@ -142,10 +123,10 @@ type Refusal struct {
 	Wrong, Remedy string
 }
 
-// Refusals checks the operator's own lines of rabbitmq.conf. rendered are the keys that Warren renders
-// itself, and ports the uses of the ports that are taken inside a node's container. What other keys mean is
-// RabbitMQ's to judge.
-func Refusals(lines string, rendered []string, ports map[int]string) []Refusal {
+// Refusals checks the operator's own lines of rabbitmq.conf. rendered are the values that Warren renders
+// itself, by key, and ports the uses of the ports that are taken inside a node's container. What other keys
+// mean is RabbitMQ's to judge.
+func Refusals(lines string, rendered map[string]string, ports map[int]string) []Refusal {
 	var refusals []Refusal
 	settings, mistakes := Parse(lines)
 	for _, m := range mistakes {
@@ -158,13 +139,9 @@ func Refusals(lines string, rendered []string, ports map[int]string) []Refusal {
 		})
 	}
 	firstLine := map[string]int{}
-	internalFirst := slices.ContainsFunc(settings, isInternalFirst)
 	for _, s := range settings {
 		place := fmt.Sprintf("sets %s on line %d", s.Key, s.Line)
-		var effect, remedy string
-		if !internalFirst || !laterBackend.MatchString(s.Canonical) && !isInternalFirst(s) {
-			effect, remedy = reserved(s, rendered, ports)
-		}
+		effect, remedy := reserved(s, rendered, ports)
 		if first, twice := firstLine[s.Canonical]; effect != "" {
 			refusals = append(refusals, Refusal{place + ", which " + effect, remedy})
 		} else if twice {
@@ -179,7 +156,11 @@ func Refusals(lines string, rendered []string, ports map[int]string) []Refusal {
 
 // reserved says what a setting would do to what Warren depends on, and what to do instead; the effect is
 // empty for one that an operator is free to make.
-func reserved(s Setting, rendered []string, ports map[int]string) (effect, remedy string) {
+func reserved(s Setting, rendered map[string]string, ports map[int]string) (effect, remedy string) {
+	value, isRendered := rendered[s.Canonical]
+	if isRendered && value == s.Value {
+		return "", ""
+	}
 	remedy = "leave it out"
 	for _, r := range reservedKeys {
 		if slices.ContainsFunc(r.keys, func(key string) bool { return covers(key, s.Canonical) }) {
@@ -189,7 +170,7 @@ func reserved(s Setting, rendered []string, ports map[int]string) (effect, remed
 			return r.effect, remedy
 		}
 	}
-	if slices.Contains(rendered, s.Canonical) && !slices.Contains(Overridable, s.Canonical) {
+	if isRendered && !slices.Contains(Overridable, s.Canonical) {
 		return "Warren sets itself", remedy
 	}
 	if use, taken := ports[listenerPort(s)]; taken {
@@ -198,23 +179,8 @@ func reserved(s Setting, rendered []string, ports map[int]string) (effect, remed
 	return "", ""
 }
 
-// laterBackend is the key of an authentication backend that is asked after the first one.
-var laterBackend = regexp.MustCompile(`^auth_backends\.([2-9]|[1-9][0-9]+)(\.auth[nz])?$`)
-
-// isInternalFirst tells whether a setting has RabbitMQ look for users among its own ones first. Then other
-// backends can't lock out Warren's users, and can't delay their logins.
-func isInternalFirst(s Setting) bool {
-	return s.Canonical == "auth_backends.1" && slices.Contains(
-		[]string{"internal", "rabbit_auth_backend_internal"}, s.Value)
-}
-
-// covers tells whether a reserved key stands for another one.
-func covers(reserved, key string) bool {
-	if prefix, open := strings.CutSuffix(reserved, "*"); open {
-		return strings.HasPrefix(key, prefix)
-	}
-	return key == reserved || strings.HasPrefix(key, reserved+".")
-}
+// covers reports whether a reserved key stands for another one.
+func covers(reserved, key string) bool { return strings.HasPrefix(key+".", reserved+".") }
 
 var (
 	listenerKey = regexp.MustCompile(`(^|\.)(listeners\.|(tcp|ssl)\.port$)`)

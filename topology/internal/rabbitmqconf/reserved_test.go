@@ -2,14 +2,15 @@ package rabbitmqconf
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 )
 
 // rendered are keys that Warren renders, in these tests.
-var rendered = []string{"heartbeat", "log.console", "queue_leader_locator", "brand.new"}
+var rendered = map[string]string{
+	"heartbeat": "60", "log.console": "true", "queue_leader_locator": "balanced", "brand.new": "0",
+}
 
 var ports = map[int]string{4369: "epmd", 5672: "AMQP", 15672: "the management interface"}
 
@@ -23,37 +24,22 @@ var refusals = []struct{ lines, says string }{
 	{"management.ssl.port = 15671", "moves the management interface"},
 	{"management.listener.port = 1", "moves the management interface"},
 	{"management.load_definitions = /x", "rabbitmqctl import_definitions"},
-	{"management.disable_basic_auth = true", "keeps HAProxy and Warren's agent"},
-	{"management.oauth_enabled = true", "keeps HAProxy and Warren's agent"},
-	{"http_dispatch.auth_backends.1 = http", "keeps HAProxy and Warren's agent"},
 	{"management.disable_stats = true", "takes away the numbers"},
 	{"deprecated_features.permit.management_metrics_collection = false", "takes away the numbers"},
-	{"handshake_timeout = 1", "still logging in"},
-	{"default_limits.vhosts.1.max_connections = 0", "rabbitmqctl set_vhost_limits"},
-	{"auth_backends.1.authn = http", "lock out Warren's agent"},
-	{"auth_backends.1 = internal\nauth_backends.0 = http", "sets auth_backends.0 on line 2"},
-	{"auth_backends.2 = http", "set auth_backends.1 = internal"},
-	{"auth_backends = http", "lock out Warren's agent"},
 	{"listeners.tcp.default = 5673", "look for them on port 5672"},
 	{"listeners.tcp = none", "look for them on port 5672"},
 	{"listeners.ssl.1 = 5671", "moves or adds AMQP listeners"},
 	{"tcp_listen_options.port = 1", "moves or adds AMQP listeners"},
 	{"proxy_protocol = true", "PROXY protocol"},
-	{"prometheus.path = /m", "which nodes have a majority"},
-	{"prometheus.tcp.port = 1", "which nodes have a majority"},
-	{"prometheus.authentication.enabled = on", "which nodes have a majority"},
-	{"prometheus.return_per_object_metrics =1", "which nodes have a majority"},
+	{"prometheus.path = /m", "changes the metrics"},
+	{"prometheus.tcp.port = 1", "changes the metrics"},
+	{"prometheus.return_per_object_metrics =1", "changes the metrics"},
 	{"load_definitions = /x", "replaces the definitions"},
 	{"definitions.import_backend = http", "replaces the definitions"},
 	{"default_user = x", "set warren:username and warren:adminPassword"},
 	{"default_pass = x", "set warren:username and warren:adminPassword"},
 	{"default_user_tags.administrator = true", "set warren:username and warren:adminPassword"},
 	{"default_users.a.password = x", "set warren:username and warren:adminPassword"},
-	{"anonymous_login_user = guest", "without a password"},
-	{"anonymous_login_pass = guest", "without a password"},
-	{"auth_backends.1 = ldap", "lock out Warren's agent"},
-	{"auth_mechanisms.1 = EXTERNAL", "lock out Warren's agent"},
-	{"loopback_users.admin = true", "lock out Warren's agent"},
 	{"cluster_formation.node_cleanup = 1", "set warren:nodes"},
 	{"cluster_name = x", "which is the stack's"},
 	{"cluster_partition_handling = ignore", "set warren:partitionHandling"},
@@ -73,7 +59,6 @@ var refusals = []struct{ lines, says string }{
 	{"distribution.listener.port_range.min = 1", "moves the port on which nodes"},
 	{"raft.data_dir = /tmp", "out of the node's volume"},
 	{"prevent_startup_if_node_was_reset = true", "whose volume was replaced"},
-	{"queue_types.quorum.enabled = false", "takes away quorum queues"},
 	{"quorum_queue.continuous_membership_reconciliation.enabled = true", "lets RabbitMQ move replicas"},
 	{"management.restrictions.quorum_queue_replica_operations.disabled=1", "from giving queues their"},
 	{"mqtt.listeners.tcp.1 = 127.0.0.1:5672", "takes the port of AMQP"},
@@ -108,14 +93,9 @@ func TestLinesThatTakeAwayWhatWarrenDependsOnAreRefused(t *testing.T) {
 	}
 	for _, r := range reservedKeys {
 		for _, key := range r.keys {
-			assert.Contains(t, refused(strings.TrimSuffix(key, "*")+" = x"), r.effect, key)
+			assert.Contains(t, refused(key+" = x"), r.effect, key)
 		}
 	}
-}
-
-func TestOtherBackendsMayFollowTheInternalOne(t *testing.T) {
-	assert.Equal(t, "[]", refused("auth_backends.1 = internal\nauth_backends.2.authn = ldap\n"+
-		"auth_backends.2.authz = internal\nauth_backends.10 = http"))
 }
 
 // Nobody has to think of a key that the templates render for it to be protected.
@@ -154,6 +134,13 @@ mqtt.listeners.tcp.default = 1883
 management.rates_mode = none
 vm_memory_high_watermark_paging_ratio = 0.7
 default_policies.operator.all\.queues.queue_pattern = '^a#b$'
+management.oauth_enabled = true
+handshake_timeout = 30000
+log.console = true
+heartbeat = 60
+loopback_users.guest = false
+management.tcp.idle_timeout = 120000
+auth_backends.1 = ldap
 `
 	assert.Empty(t, Refusals(lines, rendered, ports))
 

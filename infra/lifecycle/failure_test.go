@@ -1,4 +1,4 @@
-package hooks
+package lifecycle
 
 import (
 	"errors"
@@ -41,7 +41,7 @@ func TestRelevantLinesOfALog(t *testing.T) {
 	log.WriteString("stopped\n")
 
 	lines := relevantLines(log.String())
-	assert.Equal(t, "2026-11-23 03:58:00 [error] <0.1.0> You've tried to set bad_key", lines[0])
+	assert.Equal(t, "[error] You've tried to set bad_key", lines[0])
 	assert.Contains(t, lines[1], "consequence 0 ")
 	assert.Equal(t, "stopped", lines[len(lines)-1])
 	assert.Len(t, lines, errorLines+1+endLines)

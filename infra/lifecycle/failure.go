@@ -1,8 +1,9 @@
-package hooks
+package lifecycle
 
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -46,14 +47,21 @@ func logEnds(ctx context.Context, docker engine.Client, containers ...string) st
 	return b.String()
 }
 
+var (
+	// logPrefix is the time and the process around the level of a line in RabbitMQ's log.
+	logPrefix = regexp.MustCompile(`^\S+ \S+ (\[\w+\]) <[\d.]+>`)
+	// noise are lines without words, and the details of Erlang's reports of a crash.
+	noise = regexp.MustCompile(`^(\[\w+\])?([ =]*$| {5})`)
+)
+
 // relevantLines picks the lines of a log that say what went wrong: the first errors, because later ones are
 // often only their consequences, and the end.
 func relevantLines(log string) []string {
 	var lines, picked []string
 	for line := range strings.Lines(log) {
-		line = strings.TrimRight(line, " \r\n")
-		if strings.TrimSpace(line) == "" || strings.HasSuffix(line, ">") {
-			continue // RabbitMQ puts empty lines around its errors
+		line = logPrefix.ReplaceAllString(strings.TrimRight(line, " \r\n"), "$1")
+		if noise.MatchString(line) {
+			continue
 		}
 		if runes := []rune(line); len(runes) > lineLength {
 			line = string(runes[:lineLength]) + "…"

@@ -1,0 +1,69 @@
+package component
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
+	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
+
+	"warren/infra/lifecycle"
+	"warren/topology"
+	"warren/topology/stackconfig"
+)
+
+// newTrial declares the trial of a host: a container like that of its first node, but alone, without a network
+// and without data. It is nil if the host has no node. Pulumi replaces it whenever that node's settings change,
+// and it is not started before a node is about to be.
+func newTrial(ctx *pulumi.Context, name string, args *ClusterArgs, at *place) (*docker.Container, error) {
+	i := slices.IndexFunc(args.Topology.Nodes, func(n topology.Node) bool { return n.Host == at.host })
+	if i < 0 {
+		return nil, nil
+	}
+	alone, node := *args.Topology, args.Topology.Nodes[i]
+	node.Type = topology.Disc
+	alone.Nodes = []topology.Node{node}
+	container := nodeArgs{ClusterArgs: args, node: node, at: at}.container(ctx, &alone)
+	container.Name = pulumi.String(alone.TrialContainerName())
+	container.Entrypoints = pulumi.ToStringArray([]string{topology.AgentPath, "trial"})
+	container.NetworkMode = pulumi.String("none")
+	container.Hosts = docker.ContainerHostArray{
+		docker.ContainerHostArgs{Host: pulumi.String(node.Name), Ip: pulumi.String("127.0.0.1")},
+	}
+	tmpfs := pulumi.StringMap{topology.DataPath: pulumi.String("exec")} // plugins are unpacked there
+	if alone.HasTLS() {
+		tmpfs[topology.TLSPath] = pulumi.String("rw")
+		container.Uploads = append(container.Uploads.(docker.ContainerUploadArray),
+			args.TLS.tlsFiles(&alone, node)...)
+	}
+	container.Tmpfs = tmpfs
+	container.Labels = containerLabels(alone.Stack, args.Owner, topology.RoleTrial,
+		topology.LabelGeneration, args.Found.TrialGeneration(args.Topology, at.host))
+	return at.newStoppedContainer(ctx, name, container, nil, at.resource...)
+}
+
+// try runs the trial of the node's host, unless its settings have run before. One trial is enough for a
+// deployment. A new cluster without settings of the operator's needs none.
+func (a nodeArgs) try(ctx context.Context, program *pulumi.Context) error {
+	c := a.Topology
+	own := len(c.ExtraConf)+len(c.AdvancedConfig)+len(c.Plugins)+len(c.PluginFiles)+len(c.Files) > 0
+	if !own && a.group.Action.MayFound.Is(true) || os.Getenv(topology.SkipTrialVariable) == "1" {
+		return nil
+	}
+	a.at.tried.Do(func() {
+		trial, err := a.at.engine.ContainerInspect(ctx, c.TrialContainerName())
+		if err == nil && !a.Found.HasRun(c, a.at.host, trial.ID) {
+			_ = program.Log.Info("booting the new settings once, before any node gets them",
+				&pulumi.LogArgs{Resource: a.at.trial, Ephemeral: true})
+			err = lifecycle.Run(ctx, a.at.engine, c.TrialContainerName())
+		}
+		if err != nil {
+			a.at.trialErr = a.at.fail(program, a.at.trial, fmt.Errorf("no node was changed, because one does not "+
+				"work with these settings.\n%s\nCorrect them, and deploy again. If a node needs the network to boot "+
+				"with them, set %s=1", stackconfig.Blame(c, err.Error()), topology.SkipTrialVariable))
+		}
+	})
+	return a.at.trialErr
+}

@@ -1,0 +1,92 @@
+//go:build cluster
+
+package main
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/pulumi/pulumi/sdk/v3/go/auto/optrefresh"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/livestack"
+	"warren/topology"
+)
+
+// TestTrials: no node goes for a successor that does not work, and lines that do no harm are deployed.
+func TestTrials(t *testing.T) {
+	s := livestack.New(t, nil)
+	s.MustUp()
+	before := s.NodeIDs()
+	conf := func(lines string) map[string]any { return map[string]any{"warren:rabbitmqConf": lines} }
+	for _, c := range []struct {
+		config map[string]any
+		says   string
+	}{
+		{conf("mqtt.subscription_ttl = 86400000"), "Line 1 of warren:rabbitmqConf is: mqtt.subscription_ttl"},
+		{conf("default_consumer_timeout = 1000"), "You've tried to set default_consumer_timeout"},
+		{conf("ssl_options.cacertfile = /x.pem"), "is: ssl_options.cacertfile = /x.pem"},
+		{conf("channel_max = many"), "is: channel_max = many"},
+		{conf("auth_ldap.pasword_of.password = s3cret"), "password = (hidden)"},
+		{conf("management.disable_basic_auth = true"), "the management API does not take Warren's password"},
+		{conf("auth_mechanisms.1 = AMQPLAIN"), "a client can't log in"},
+		{conf("auth_backends.1 = internal\nauth_backends.2 = ldap"), "rabbit_auth_backend_ldap"},
+		{map[string]any{"warren:advancedConfig": map[string]string{"rabbit": "{a, b c}"}}, "syntax error"},
+		{map[string]any{"warren:logDriver": "no-such-driver"}, "no-such-driver"},
+		{map[string]any{
+			"warren:pluginFiles": []string{archived(t, "ours-1.ez", "ours", "1")}, "warren:plugins": []string{"ours"},
+			"warren:files": map[string]string{"/usr/lib/rabbitmq/plugins/ours-1.ez": "no archive"},
+		}, "ours"},
+	} {
+		s.Configure(c.config)
+		_, err := s.Up(t.Context())
+		if assert.ErrorContains(t, err, c.says) {
+			assert.NotContains(t, err.Error(), "s3cret")
+		}
+		require.Equal(t, before, s.NodeIDs(), c.config)
+		for key := range c.config {
+			s.Configure(map[string]any{key: nil})
+		}
+	}
+
+	s.Configure(conf("management.oauth_enabled = true\nhandshake_timeout = 30000\nlog.console = true\n" +
+		"ssl_options.cacertfile = /etc/rabbitmq/ca.pem"))
+	s.SetSecret(`warren:files["/etc/rabbitmq/ca.pem"]`, "s3cret")
+	requireRunning(t, s.MustUp())
+	s.Run("rabbit3", "grep", "-q", "s3cret", "/etc/rabbitmq/ca.pem")
+	requireNoSecrets(t, s, "s3cret")
+}
+
+// TestAMovedTag is reported, and is deployed only when that is asked for.
+func TestAMovedTag(t *testing.T) {
+	docker := func(input string, args ...string) {
+		command := exec.Command("docker", args...) //nolint:noctx // it also cleans up
+		command.Stdin, command.Env = strings.NewReader(input), append(command.Environ(), "DOCKER_BUILDKIT=0")
+		output, err := command.CombinedOutput()
+		require.NoError(t, err, "%s", output)
+	}
+	const tag = "warren-test/moved:4.3"
+	docker("", "tag", topology.DefaultImage, tag)
+	t.Cleanup(func() { docker("", "rmi", tag) })
+	s := livestack.New(t, map[string]any{"warren:image": tag})
+	s.MustUp()
+	before := s.NodeIDs()
+
+	docker("FROM "+topology.DefaultImage+"\nLABEL moved=yes\n", "build", "--tag", tag, "-")
+	_, err := s.Pulumi.Refresh(t.Context(), optrefresh.SuppressOutputs())
+	require.NoError(t, err)
+	result, err := s.Up(t.Context())
+	require.NoError(t, err)
+	assert.Regexp(t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`, result.StdOut)
+	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges))
+
+	s.Pulumi.Workspace().SetEnvVar(topology.UpgradeVariable, "1")
+	result, err = s.Up(t.Context())
+	require.NoError(t, err)
+	assert.Regexp(t, `upgrade: from version 4\.3.* which is version 4\.3`, result.StdOut)
+	for _, id := range before {
+		assert.NotContains(t, s.NodeIDs(), id)
+	}
+}

@@ -1,0 +1,55 @@
+package deploy
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// protectedState is that of a protected stack with a volume.
+const protectedState = `{"version": 3, "deployment": {"resources": [
+	{"type": "docker:index/volume:Volume", "urn": "data"},
+	{"type": "pulumi:index:Stash", "urn": "guard", "protect": true}]}}`
+
+func TestOnlyAFileThatSaysSoLetsAStackBeDestroyed(t *testing.T) {
+	for file, refused := range map[string]bool{
+		"config: {}": true, "config: {warren:protect: true}": true, "config: {warren:protect: flase}": true,
+		"config: {warren:protect: false}": false, "config: {protect: false}": false,
+	} {
+		p := newProject(t, protectedState)
+		p.write("Pulumi.dev.yaml", file)
+		s, _ := p.open("dev")
+		require.NoError(t, s.copy())
+		state, err := s.export(t.Context())
+		require.NoError(t, err)
+		if _, err = s.unprotect(t.Context(), state, nil); refused {
+			assert.ErrorContains(t, err, "write `warren:protect: false` into Pulumi.dev.yaml", file)
+			assert.NotContains(t, p.calls(), "unprotect", file)
+		} else {
+			assert.NoError(t, err, file)
+			assert.Contains(t, p.calls(), "state unprotect --yes --stack dev guard\n", file)
+		}
+	}
+}
+
+func TestWithoutATerminalNodesOfAProtectedStackRestartOnlyWithYes(t *testing.T) {
+	up := func(op, role string, flags ...string) (output, calls string) {
+		p := newProject(t, empty)
+		p.write("Pulumi.dev.yaml", "config: {}")
+		p.pulumi(`[[ $* != "preview "* ]] || { echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
+			containerType + `", "inputs": {"name": "c", "labels": [{"label": "warren.role", "value": "` + role +
+			`"}]}}}]}'; exit; }`)
+		output, _ = p.up(flags...)
+		return output, p.calls()
+	}
+	for _, op := range []string{"replace", "delete"} {
+		output, calls := up(op, "node")
+		assert.Contains(t, output, op+" the container c\nNothing was changed.")
+		assert.NotContains(t, calls, "pulumi up")
+	}
+	_, calls := up("replace", "node", "--yes")
+	assert.Contains(t, calls, "pulumi up")
+	_, calls = up("replace", "membership")
+	assert.Contains(t, calls, "pulumi up", "no client notices that")
+}

@@ -31,14 +31,14 @@ func newProject(t *testing.T) *project {
 	for _, command := range []string{
 		"awk", "bash", "cat", "chmod", "cksum", "cp", "curl", "cut", "df", "dirname", "env", "flock", "grep",
 		"gzip", "ln", "ls",
-		"mkdir", "mktemp", "mv", "od", "ps", "rm", "sed", "sleep", "sort", "tail", "tar", "touch", "tr",
-		"uname", "wc",
+		"mkdir", "mktemp", "mv", "od", "ps", "rm", "sed", "sha256sum", "sleep", "sort", "tail", "tar", "touch",
+		"tr", "uname", "wc",
 	} {
 		if found, err := exec.LookPath(command); err == nil {
 			require.NoError(t, os.Symlink(found, filepath.Join(p.tools, command)))
 		}
 	}
-	for _, script := range []string{"build.bash", "env", "install"} {
+	for _, script := range []string{"build.bash", "checksums", "env", "install"} {
 		p.copy("tools/" + script)
 	}
 	for _, module := range []string{".", "tools/pulumi", "tools/language-go", "tools/docker-provider",

@@ -35,7 +35,7 @@ func TestChangesWhileAHostIsAway(t *testing.T) {
 	d := plan.Plan(*in(serving(7), plan.Down, 7), away(7, first))
 	assert.Empty(t, d.Refusals, "six of seven are left")
 	text := plan.Plan(*in(serving(3), plan.Down, 3), away(3, first)).Refusals[0].Text()
-	assert.Contains(t, text, "would be restarted with other settings")
+	assert.Contains(t, text, "would be restarted")
 }
 
 // A node that goes to another host leaves its data behind.

@@ -246,7 +246,7 @@ change one after the other. Either
 			r.command("enable_feature_flag", "all"))
 	},
 	ChangeWhileAway: func(r Refusal) string {
-		return fmt.Sprintf("%s would be restarted with other settings. While a host is down, the cluster can't "+
+		return fmt.Sprintf("%s would be restarted. While a host is down, the cluster can't "+
 			"do without %s: a queue or the metadata store would have no majority, or no replica to spare. Start the "+
 			"host, replace it in warren:hosts, or undo the change. Nothing was touched.",
 			list(r.Nodes), plural(len(r.Nodes), "it", "any of them"))

@@ -39,7 +39,7 @@ func TestEveryHostHasAProvider(t *testing.T) {
 		"rabbit1": "h1", "rabbit1-membership": "h1", "rabbit2": "h2", "rabbit2-membership": "h2", "rabbit3": "h3",
 		"rabbit3-membership": "h3",
 		"formation":          "h1", "haproxy-h1": "h1", "haproxy-h1-config": "h1", "haproxy-h2": "h2",
-		"haproxy-h2-config": "h2",
+		"haproxy-h2-config": "h2", "trial-h1": "h1", "trial-h2": "h2", "trial-h3": "h3",
 	}
 	containers := r.Of(pulumitest.Container)
 	assert.ElementsMatch(t, names(want), names(containers))
@@ -188,11 +188,11 @@ func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...pl
 	found.Away = nil
 }
 
-// What is on a host that is away stays as it is, and so do the nodes that serve. A node that is down on
-// another host is brought back.
+// What is on a host that is away stays as it is. A node that is down on another host is brought back. Whether
+// one that serves may be replaced is decided when Pulumi is about to.
 func TestWhatIsKeptWhileAHostIsAway(t *testing.T) {
 	keepsWhileAway(t, "h3", map[string]bool{
-		"rabbit1": true, "rabbit1-data": true, "rabbit1-membership": true, // serves
+		"rabbit1": false, "rabbit1-data": false, "rabbit1-membership": false, // serves
 		"rabbit2": false, "rabbit2-data": false, "rabbit2-membership": false, // is down, and its host answers
 		"rabbit3": true, "rabbit3-data": true, "rabbit3-membership": true,
 		"network-h3": true, "rabbitmq-image-h3": true,

@@ -29,7 +29,7 @@ const (
 // kept are the settings of the machine's own engine that also suit those of a lab: what its kernel and its
 // file systems need.
 var kept = []string{
-	"storage-driver", "storage-opts", "mtu", "log-driver", "log-opts", "registry-mirrors", "insecure-registries",
+	"storage-driver", "storage-opts", "mtu", "registry-mirrors", "insecure-registries",
 }
 
 // PowerOn connects a host and starts its engine and its SSH server. The engine starts the containers that
@@ -109,6 +109,10 @@ func (h Host) configure(path string) error {
 			settings[key] = value
 		}
 	}
+	// Real engines have defaults of their own, which end up in every container. None may look like a change.
+	settings["log-driver"], settings["dns-opts"], settings["default-shm-size"] = "json-file", []string{"ndots:0"}, "96M"
+	settings["log-opts"] = map[string]string{"max-size": "10m", "max-file": "3", "compress": "true"}
+	settings["default-ulimits"] = map[string]any{"core": map[string]any{"Name": "core", "Soft": 0, "Hard": 0}}
 	if text, err = json.MarshalIndent(settings, "", "  "); err != nil {
 		return err
 	}

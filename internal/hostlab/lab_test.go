@@ -109,6 +109,7 @@ func TestConfig(t *testing.T) {
 	l, err := newLab("lab", network, 2)
 	require.NoError(t, err)
 	assert.Equal(t, `config:
+  warren:protect: false
   warren:hosts:
     - {name: h1, zone: a, address: 10.77.0.11, engine: "unix:///run/warren-hosts/lab/h1/docker.sock"}
     - {name: h2, zone: b, address: 10.77.0.12, engine: "unix:///run/warren-hosts/lab/h2/docker.sock"}

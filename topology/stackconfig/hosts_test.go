@@ -204,7 +204,7 @@ func TestWarningsAboutHosts(t *testing.T) {
 
 	hosts := sample.Hosts("", "", "")
 	hosts[0].Engine = "tcp://192.0.2.1:2375"
-	c, err = New("dev", Config{Hosts: hosts})
+	c, err = New("dev", Config{Hosts: hosts, TLS: topology.TLSRequired})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
 	assert.Contains(t, Warnings(c)[0], "has no TLS")

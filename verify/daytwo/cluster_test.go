@@ -52,7 +52,7 @@ func rolls(t *testing.T, image string) {
 	} {
 		underTraffic(t, c, change.name, rollGap, func() {
 			s.Configure(change.config)
-			took := requireUp(t, s, 6) // nodes and memberships
+			took := requireUp(t, s, 7) // the trial, nodes and memberships
 			// A claim about time is not for a test to judge; docs/benchmarks.md says what was measured.
 			t.Logf("one node restarts in %.1f s; the roll took %.1f s, %.2f times that", single.Seconds(),
 				took.Seconds(), took.Seconds()/single.Seconds())
@@ -82,7 +82,8 @@ func restart(t *testing.T, c *cluster.Cluster) (took time.Duration) {
 func TestRollWhoseSecondNodeCanNotComeUp(t *testing.T) {
 	s := livestack.New(t, nil)
 	c := open(t, s.MustUp())
-	// A node refuses to start when this file, which nothing else needs, is not a certificate.
+	// A node refuses to start when this file, which nothing else needs, is not a certificate. So would the trial.
+	s.Pulumi.Workspace().SetEnvVar(topology.SkipTrialVariable, "1")
 	const file = topology.DataPath + "/only-here.pem"
 	for _, node := range []string{"rabbit1", "rabbit3"} {
 		s.Run(node, "bash", "-c", "echo '"+certificate(t)+"' >"+file)
@@ -97,7 +98,7 @@ func TestRollWhoseSecondNodeCanNotComeUp(t *testing.T) {
 		assert.True(t, c.Serves(t.Context(), c.Nodes()[2]), "the third node serves")
 
 		s.Configure(map[string]any{"warren:rabbitmqConf": nil})
-		requireUp(t, s, 4) // rabbit1 and rabbit2 with their memberships
+		requireUp(t, s, 5) // the trial, rabbit1 and rabbit2 with their memberships
 	})
 	healthy(t, c)
 	s.Destroy()
@@ -148,7 +149,7 @@ func TestUpgrade(t *testing.T) {
 		s.Configure(map[string]any{
 			"warren:image": nil, "warren:series": nil, "warren:monitoring": map[string]any{"retention": "1d"},
 		})
-		requireUp(t, s, 9) // the image, nodes, memberships, the formation and Prometheus
+		requireUp(t, s, 10) // the image, the trial, nodes, memberships, the formation and Prometheus
 	})
 	healthy(t, c)
 	requireWatched(t, c, upgraded)

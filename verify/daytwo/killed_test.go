@@ -58,7 +58,7 @@ func TestKilledRolls(t *testing.T) {
 	c := open(t, s.MustUp())
 	underTraffic(t, c, "killed rolls", rollGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 20})
-		usual := requireUp(t, s, 6)
+		usual := requireUp(t, s, 7)
 		for killed, round := 0, 1; killed < kills; round++ {
 			s.Configure(map[string]any{"warren:heartbeatSeconds": 20 + round})
 			killed += killUps(t, s, draw, usual)

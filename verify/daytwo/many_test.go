@@ -47,7 +47,7 @@ func TestManyQueues(t *testing.T) {
 
 	underTraffic(t, c, "many queues roll", scaleGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
-		requireUp(t, s, 6)
+		requireUp(t, s, 7)
 	})
 	healthy(t, c)
 	requireReplicas(t, c, 3, names...)

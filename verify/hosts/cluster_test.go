@@ -16,6 +16,7 @@ import (
 	"github.com/docker/docker/api/types/filters"
 	"github.com/docker/docker/api/types/network"
 	"github.com/docker/docker/api/types/volume"
+	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -173,11 +174,13 @@ func TestAStackOnThreeHosts(t *testing.T) {
 
 		unchanged(t, s) // by `pulumi up` as it is
 		before := nodesOf(t, c, "h1", "h2")
+		_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**Container::rabbit1"}))
+		require.ErrorContains(t, err, "would be restarted")
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 17})
 		_, err = s.Up(t.Context())
-		require.ErrorContains(t, err, "would be restarted with other settings")
+		require.ErrorContains(t, err, "would be restarted")
 		_, err = s.Pulumi.Preview(t.Context())
-		require.ErrorContains(t, err, "would be restarted with other settings")
+		require.ErrorContains(t, err, "would be restarted")
 		assert.Equal(t, before, nodesOf(t, c, "h1", "h2"), "what is refused touches nothing")
 
 		require.NoError(t, l.PowerOn(t.Context(), lost))

@@ -108,7 +108,8 @@ func TestLifeOfACluster(t *testing.T) {
 	s.NothingLeft()
 }
 
-// TestRepairs takes a cluster through what the Docker plugin that Pulumi downloads makes hard, by plain Pulumi.
+// TestRepairs takes a cluster through what the Docker plugin that Pulumi downloads makes hard, by plain
+// Pulumi.
 func TestRepairs(t *testing.T) {
 	s := livestack.New(t, nil)
 	result, err := s.Up(t.Context())

@@ -24,7 +24,9 @@ type identity struct {
 
 // identify returns the stack's identity, which its state keeps from the first deployment on. Configured
 // secrets take the place of those in the state.
-func identify(ctx *pulumi.Context, last survey.LastDeployment, configured topology.Secrets) (identity, error) {
+func identify(
+	ctx *pulumi.Context, last survey.LastDeployment, configured topology.Secrets,
+) (identity, error) {
 	kept, err := component.KeepSecrets(ctx, plain, last.Deployed)
 	if err != nil {
 		return identity{}, err

@@ -54,7 +54,8 @@ func TestGitIgnoresWhatTheDocumentationHasPeopleWrite(t *testing.T) {
 	files := []string{"prod-outputs.json", "prod-state.json", "key.pem", "receivers.yaml", "rabbit1-data/x"}
 	ignore, err := filepath.Abs("../.gitignore")
 	require.NoError(t, err)
-	output, err := shell(t, t.TempDir(), "git init -q; cp '"+ignore+"' .; git check-ignore "+strings.Join(files, " "))
+	output, err := shell(t, t.TempDir(),
+		"git init -q; cp '"+ignore+"' .; git check-ignore "+strings.Join(files, " "))
 	require.NoError(t, err, output)
 	assert.Equal(t, files, strings.Fields(output))
 }

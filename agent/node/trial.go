@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"strconv"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -17,9 +15,9 @@ import (
 // trialTimeout bounds a trial. A node without data boots in 5 to 50 s.
 const trialTimeout = 5 * time.Minute
 
-// Trial boots RabbitMQ, which has neither data nor a network, and returns what keeps it from serving: it ends,
-// lacks a plugin that was asked for, or does not do what Warren and its clients need. RabbitMQ is left running,
-// and ends with the container.
+// Trial boots RabbitMQ, which has neither data nor a network, and returns what keeps it from serving: it
+// ends, lacks a plugin that was asked for, or does not do what Warren and its clients need. RabbitMQ is left
+// running, and ends with the container.
 func (a *Agent) Trial(ctx context.Context, cookie string) error {
 	go a.children.Reap()
 	if err := a.Start(ctx); err != nil {
@@ -35,7 +33,8 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 			return wait.Abort(errEnded)
 		default:
 		}
-		if !a.rabbit.Listens(ctx, self, topology.PrometheusPort) && !a.rabbit.Listens(ctx, self, topology.AMQPPort) {
+		if !a.rabbit.Listens(ctx, self, topology.PrometheusPort) &&
+			!a.rabbit.Listens(ctx, self, topology.AMQPPort) {
 			return errors.New("it does not listen")
 		}
 		return nil
@@ -48,7 +47,8 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 	case err != nil:
 		return fmt.Errorf("RabbitMQ did not boot: %w", err)
 	case missing != "":
-		return fmt.Errorf("RabbitMQ runs without %s: check warren:plugins, warren:pluginFiles and the image", missing)
+		return fmt.Errorf("RabbitMQ runs without %s: check warren:plugins, warren:pluginFiles and the image",
+			missing)
 	}
 	var problems []error
 	if _, err := a.rabbit.Identity(ctx, self); err != nil {
@@ -65,8 +65,11 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 
 // declareQueue logs in to the node in this container, and declares a quorum queue.
 func declareQueue(ctx context.Context, password string) error {
-	connection, err := amqp.DialConfig("amqp://"+net.JoinHostPort("127.0.0.1", strconv.Itoa(topology.AMQPPort)),
-		amqp.Config{SASL: []amqp.Authentication{&amqp.PlainAuth{Username: topology.AgentUsername, Password: password}}})
+	uri := amqp.URI{
+		Scheme: "amqp", Host: "127.0.0.1", Port: topology.AMQPPort, Vhost: topology.DefaultVirtualHost,
+		Username: topology.AgentUsername, Password: password,
+	}
+	connection, err := amqp.Dial(uri.String())
 	if err != nil {
 		return err
 	}

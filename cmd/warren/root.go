@@ -88,17 +88,17 @@ func (o *options) open(ctx context.Context) (*cluster.Cluster, error) {
 	return cluster.Open(outputs)
 }
 
-// openToBreak is open for commands that inject faults: one at a time may, and none into a protected stack. Call
-// done at the end.
+// openToBreak is open for commands that inject faults: one at a time may, and none into a protected stack.
+// Call done at the end.
 func (o *options) openToBreak(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
 	if c, err = o.open(ctx); err != nil {
 		return nil, nil, err
 	}
 	if c.Outputs().Protected {
 		defer c.Close()
-		return nil, nil, fmt.Errorf("stack %s is protected, and was left alone. This command breaks it on purpose, "+
-			"which hits all clients and puts %s at stake. To allow that, write `warren:protect: false` into "+
-			"Pulumi.%[1]s.yaml, and run `make up STACK=%[1]s`", c.Stack(), c.AtStake(ctx))
+		return nil, nil, fmt.Errorf("stack %s is protected, and was left alone. This command breaks it on "+
+			"purpose, which hits all clients and puts %s at stake. To allow that, write `warren:protect: false` "+
+			"into Pulumi.%[1]s.yaml, and run `make up STACK=%[1]s`", c.Stack(), c.AtStake(ctx))
 	}
 	release, err := fault.Claim(ctx, c)
 	if err != nil {

@@ -122,7 +122,8 @@ func (b builder) build(ctx context.Context, file string) (string, error) {
 		return "", err
 	}
 	bare := filepath.Join(temporary, "agent")
-	if _, err := b.run(ctx, append(flags, "-ldflags=-s -w -buildid=", "-overlay", overlay, "-o", bare, Package)...); err != nil {
+	flags = append(flags, "-ldflags=-s -w -buildid=", "-overlay", overlay, "-o", bare, Package)
+	if _, err := b.run(ctx, flags...); err != nil {
 		return "", err
 	}
 	hash, err := hashOf(bare)
@@ -134,8 +135,8 @@ func hashOf(file string) (string, error) {
 	return fmt.Sprintf("%x", sha256.Sum256(content)), err
 }
 
-// overlay writes the agent's sources in this module to a folder, without comments and lines. It returns the file
-// that tells `go build` of them.
+// overlay writes the agent's sources in this module to a folder, without comments and lines. It returns the
+// file that tells `go build` of them.
 func (b builder) overlay(ctx context.Context, into string) (string, error) {
 	const ownFiles = `{{if and .Module (eq .Module.Path "warren")}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}` +
 		`{{range .EmbedFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`

@@ -82,6 +82,7 @@ func TestFieldsThatANewerSDKAddsChangeNoDigest(t *testing.T) {
 		assert.NoError(t, err)
 		return text
 	}
-	assert.Equal(t, digest(map[string]any{"b": 1, "d": 2}), digest(map[string]any{"a": nil, "b": 1, "c": nil, "d": 2}))
+	assert.Equal(t, digest(map[string]any{"b": 1, "d": 2}),
+		digest(map[string]any{"a": nil, "b": 1, "c": nil, "d": 2}))
 	assert.NotEqual(t, digest(map[string]any{"b": 1}), digest(map[string]any{"b": 2}))
 }

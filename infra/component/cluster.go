@@ -257,9 +257,10 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 		}
 		ready = append(ready, c.Monitoring.ready...)
 	}
-	// This depends on all the rest. So Pulumi deletes nothing as long as it is protected, and whatever depends on
-	// the component waits until the cluster is complete.
-	last, err := pulumi.NewStash(ctx, name(topology.ProtectResource), &pulumi.StashArgs{Input: pulumi.Bool(true)},
+	// This depends on all the rest. So Pulumi deletes nothing as long as it is protected, and whatever depends
+	// on the component waits until the cluster is complete.
+	last, err := pulumi.NewStash(ctx, name(topology.ProtectResource),
+		&pulumi.StashArgs{Input: pulumi.Bool(true)},
 		pulumi.Parent(c), pulumi.Protect(args.Topology.Protected), after(ready...))
 	if err != nil {
 		return err
@@ -276,9 +277,9 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 //
 //	rolling:   node 1 ─ join 1 ─▶ node 2 ─ join 2 ─▶ node 3 ─ join 3 ─▶ formation
 //
-// Whatever happens to a group waits until all nodes of the one before are members again, and does not happen if
-// that fails. A cluster that serves is changed node by node. Nodes that are not there, or are down, may need
-// each other to start, so they are a group.
+// Whatever happens to a group waits until all nodes of the one before are members again, and does not happen
+// if that fails. A cluster that serves is changed node by node. Nodes that are not there, or are down, may
+// need each other to start, so they are a group.
 func (c *Cluster) declareNodes(
 	ctx *pulumi.Context, args *ClusterArgs, name func(part string) string, order []survey.Group,
 	places map[string]*place,

@@ -28,8 +28,9 @@ var ErrReported = errors.New("the deployment failed for the reason above")
 // newContainer declares a container on a host, and starts it.
 //
 // Pulumi creates the successor of a container first, whatever the reason for the replacement is. A hook then
-// calls before, which may refuse, and removes the old container. A hook on the deletion would do the same, but
-// with one in the state, `pulumi destroy` refuses to run. before may be nil, and is also called in a preview.
+// calls before, which may refuse, and removes the old container. A hook on the deletion would do the same,
+// but with one in the state, `pulumi destroy` refuses to run. before may be nil, and is also called in a
+// preview.
 func (at *place) newContainer(
 	ctx *pulumi.Context, name string, args *docker.ContainerArgs, before func() error,
 	opts ...pulumi.ResourceOption,
@@ -65,8 +66,8 @@ func (at *place) newStoppedContainer(
 	if err != nil {
 		return nil, err
 	}
-	// With these, the provider only creates the container, and later removes it if it is still there. It does not
-	// try to stop one that it has attached to, and attaching to one that was not started ends at once.
+	// With these, the provider only creates the container, and later removes it if it is still there. It does
+	// not try to stop one that it has attached to, and attaching to one that was not started ends at once.
 	args.Start, args.Attach, args.MustRun = pulumi.Bool(false), pulumi.Bool(true), pulumi.Bool(false)
 	ignored, digests := at.digests(args)
 	args.Labels = append(args.Labels.(docker.ContainerLabelArray),
@@ -76,8 +77,8 @@ func (at *place) newStoppedContainer(
 	}, opts)...)
 }
 
-// beforeCreate is the option by which Pulumi calls a function before it creates or replaces a resource, also in
-// a preview. An error ends the deployment.
+// beforeCreate is the option by which Pulumi calls a function before it creates or replaces a resource, also
+// in a preview. An error ends the deployment.
 func beforeCreate(ctx *pulumi.Context, name string, call func() error) (pulumi.ResourceOption, error) {
 	hook, err := ctx.RegisterResourceHook(name, func(*pulumi.ResourceHookArgs) error { return call() },
 		&pulumi.ResourceHookOptions{OnDryRun: true})
@@ -103,8 +104,8 @@ var compared = []string{
 }
 
 // digests returns all other properties, whose changes the provider is to ignore, and a label with a digest of
-// each and of each file: "ports=1a2b3c4d ...". So a container is replaced if what Warren asks for changes, and
-// never because the engine adds to it. The label shows nothing of the secrets.
+// each and of each file: "ports=1a2b3c4d ...". So a container is replaced if what Warren asks for changes,
+// and never because the engine adds to it. The label shows nothing of the secrets.
 func (at *place) digests(args *docker.ContainerArgs) (ignored []string, label pulumi.StringOutput) {
 	inputs := pulumi.Map{"network": at.network.ID()}
 	for field := range args.ElementType().Fields() {
@@ -152,9 +153,11 @@ func digestsOf(values map[string]any, key string) (string, error) {
 // newer SDK has more such fields.
 var unsetField = regexp.MustCompile(`(,?"\w+":null)|,("\w+":)`)
 
-// await returns the container as a dependency that is fulfilled when it has reached a goal. If it does not, the
-// deployment fails, and all other waits end. A preview waits for nothing.
-func (at *place) await(ctx *pulumi.Context, c *docker.Container, goal lifecycle.Goal) pulumi.ResourceArrayOutput {
+// await returns the container as a dependency that is fulfilled when it has reached a goal. If it does not,
+// the deployment fails, and all other waits end. A preview waits for nothing.
+func (at *place) await(
+	ctx *pulumi.Context, c *docker.Container, goal lifecycle.Goal,
+) pulumi.ResourceArrayOutput {
 	if ctx.DryRun() || at.away {
 		return created(c)
 	}

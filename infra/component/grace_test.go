@@ -30,7 +30,8 @@ func TestTheProviderOnlyCreatesAndRemoves(t *testing.T) {
 		assert.True(t, c.Inputs["attach"].BoolValue(), name)
 		assert.False(t, c.Inputs["start"].BoolValue() || c.Inputs.HasValue("wait"), name)
 		assert.Contains(t, c.BeforeCreate, "make-way-for-"+name)
-		assert.Subset(t, c.IgnoreChanges, []string{"logOpts", "ulimits", "dns", "runtime", "shmSize", "ports"}, name)
+		assert.Subset(t, c.IgnoreChanges, []string{"logOpts", "ulimits", "dns", "runtime", "shmSize", "ports"},
+			name)
 	}
 	assert.Len(t, roles, 10)
 }

@@ -61,12 +61,13 @@ func (at *place) newImage(
 	}).(pulumi.StringOutput), nil
 }
 
-// compareImages says how the image that is deployed, pinned, differs from the one that has its tag, or from the
-// one that containers of its role have. It fails if the image is gone.
+// compareImages says how the image that is deployed, pinned, differs from the one that has its tag, or from
+// the one that containers of its role have. It fails if the image is gone.
 func (at *place) compareImages(
 	ctx context.Context, args *ClusterArgs, reference, role, pinned, tagged string,
 ) (string, error) {
-	upgrade := fmt.Sprintf("`make up STACK=%s UPGRADE=1`, or `%s=1 pulumi up`", at.stack, topology.UpgradeVariable)
+	upgrade := fmt.Sprintf("`make up STACK=%s UPGRADE=1`, or `%s=1 pulumi up`", at.stack,
+		topology.UpgradeVariable)
 	if pinned != tagged {
 		now := engine.DescribeImage(ctx, at.engine, tagged)
 		if _, err := at.engine.ImageInspect(ctx, pinned); err != nil {

@@ -12,7 +12,8 @@ import (
 // newMembership declares that the node with a resource of that name is a member of its cluster. A container
 // makes that true. It joins its node if that is not yet a member of the right cluster, is healthy once the
 // node runs as a member with its replicas online, and unhealthy when that is no longer so. Hence
-//   - a deployment, which waits for it to be healthy, fails when the node can't join, and the next tries again;
+//   - a deployment, which waits for it to be healthy, fails when the node can't join, and the next tries
+//     again;
 //   - a node that leaves the cluster later makes it unhealthy. The next deployment gives it another
 //     generation, and so replaces it, which brings the node back;
 //   - its label makes a new node container a new membership;

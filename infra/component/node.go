@@ -44,8 +44,8 @@ type nodeArgs struct {
 	node topology.Node
 	// at is where the node runs.
 	at *place
-	// group is the node's in the planner's order. turn is what has to be done before anything happens to the node.
-	// Unlike the resource option, it applies to what is in the component.
+	// group is the node's in the planner's order. turn is what has to be done before anything happens to the
+	// node. Unlike the resource option, it applies to what is in the component.
 	group survey.Group
 	turn  []pulumi.ResourceArrayOutput
 	// hadData says that the stack had data when the node's container was created, so that the node never founds
@@ -99,8 +99,8 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	})
 }
 
-// takeOut is what happens before a node gets another container: the new settings are tried, the planner allows
-// it, and the node hands over and stops. A preview only asks the planner.
+// takeOut is what happens before a node gets another container: the new settings are tried, the planner
+// allows it, and the node hands over and stops. A preview only asks the planner.
 func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
 	cluster, old := a.Topology, a.at.engine
 	if err := a.Found.RefuseChange(cluster, a.node); err != nil || program.DryRun() {
@@ -122,7 +122,8 @@ func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
 			return err
 		}
 	}
-	if _, err := lifecycle.Stop(ctx, old, cluster.MembershipContainerName(a.node), a.at.stack, a.at.owner); err != nil {
+	membership := cluster.MembershipContainerName(a.node) // which must not act on the node meanwhile
+	if _, err := lifecycle.Stop(ctx, old, membership, a.at.stack, a.at.owner); err != nil {
 		return err
 	}
 	return lifecycle.Remove(ctx, old, cluster.ContainerName(a.node), a.at.stack, a.at.owner)
@@ -166,7 +167,8 @@ func (a nodeArgs) container(ctx *pulumi.Context, cluster *topology.Cluster) *doc
 }
 
 func newNodeContainer(
-	ctx *pulumi.Context, name string, args nodeArgs, n *Node, takeOut func() error, opts ...pulumi.ResourceOption,
+	ctx *pulumi.Context, name string, args nodeArgs, n *Node, takeOut func() error,
+	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	cluster := args.Topology
 	c := args.container(ctx, cluster)

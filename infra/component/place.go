@@ -91,7 +91,8 @@ func (c *Cluster) places(
 		if err != nil {
 			return nil, err
 		}
-		if p.agent, err = agentbinary.GivenOrBuilt(ctx.Context(), ctx.RootDirectory(), p.engine, args.Agents[host]); err != nil {
+		p.agent, err = agentbinary.GivenOrBuilt(ctx.Context(), ctx.RootDirectory(), p.engine, args.Agents[host])
+		if err != nil {
 			return nil, err
 		}
 		if p.trial, err = newTrial(ctx, name(onHost(topology.TrialHost, host)), args, p); err != nil {
@@ -129,7 +130,9 @@ func newProvider(
 	ctx *pulumi.Context, name string, host topology.Host, opts ...pulumi.ResourceOption,
 ) (*docker.Provider, error) {
 	// The provider is started for a host that is away, too, and would fail if it looked for the engine then.
-	provider := &docker.ProviderArgs{Host: pulumi.String(host.Engine), DisableDockerDaemonCheck: pulumi.Bool(true)}
+	provider := &docker.ProviderArgs{
+		Host: pulumi.String(host.Engine), DisableDockerDaemonCheck: pulumi.Bool(true),
+	}
 	if host.CertPath != "" {
 		provider.CertPath = pulumi.String(host.CertPath)
 	}

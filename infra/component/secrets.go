@@ -65,8 +65,9 @@ const (
 	keptErlangCookie  = "erlangCookie"
 )
 
-// KeepSecrets declares what the stack's state keeps, drawn at random for the first deployment. deployed reports
-// that there was one, so that nothing may take their place. The names of the resources begin with name.
+// KeepSecrets declares what the stack's state keeps, drawn at random for the first deployment. deployed
+// reports that there was one, so that nothing may take their place. The names of the resources begin with
+// name.
 func KeepSecrets(
 	ctx *pulumi.Context, name func(part string) string, deployed bool, opts ...pulumi.ResourceOption,
 ) (*Kept, error) {

@@ -14,9 +14,9 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// newTrial declares the trial of a host: a container like that of its first node, but alone, without a network
-// and without data. It is nil if the host has no node. Pulumi replaces it whenever that node's settings change,
-// and it is not started before a node is about to be.
+// newTrial declares the trial of a host: a container like that of its first node, but alone, without a
+// network and without data. It is nil if the host has no node. Pulumi replaces it whenever that node's
+// settings change, and it is not started before a node is about to be.
 func newTrial(ctx *pulumi.Context, name string, args *ClusterArgs, at *place) (*docker.Container, error) {
 	i := slices.IndexFunc(args.Topology.Nodes, func(n topology.Node) bool { return n.Host == at.host })
 	if i < 0 {

@@ -41,6 +41,6 @@ func renewable(renewal string, pairs ...label) []label {
 	return append(pairs, label{pulumi.String(topology.LabelGeneration), pulumi.String(renewal)})
 }
 
-// ignoreLabels is the option of a network or a volume that exists. Docker can't change labels, so a difference
-// would replace the network with everything in it, or the volume with its data.
+// ignoreLabels is the option of a network or a volume that exists. Docker can't change labels, so a
+// difference would replace the network with everything in it, or the volume with its data.
 var ignoreLabels = pulumi.IgnoreChanges([]string{"labels"})

@@ -86,8 +86,8 @@ const versionScript = `rabbitmqctl version || haproxy -v || prometheus --version
 
 var versionNumber = regexp.MustCompile(`\d+\.\d+\.\d+`)
 
-// DescribeImage names an image for people, as far as the engine and the image tell: "version 4.3.6 (1a2b3c4d5e6f
-// of 2026-11-02)".
+// DescribeImage names an image for people, as far as the engine and the image tell: "version 4.3.6
+// (1a2b3c4d5e6f of 2026-11-02)".
 func DescribeImage(ctx context.Context, docker Client, id string) string {
 	text := fmt.Sprintf("%.12s", strings.TrimPrefix(id, "sha256:"))
 	if image, err := docker.ImageInspect(ctx, id); err == nil && image.Created != "" {

@@ -1,6 +1,6 @@
 // Package lifecycle stops containers that are replaced, and waits for those that were made. Pulumi's Docker
-// provider creates and removes them, and is given nothing else to do. In the version that Pulumi downloads, it
-// can't stop a container that is gone, waits for 20 minutes at most, and can't tell why it waited in vain.
+// provider creates and removes them, and is given nothing else to do. In the version that Pulumi downloads,
+// it can't stop a container that is gone, waits for 20 minutes at most, and can't tell why it waited in vain.
 package lifecycle
 
 import (
@@ -45,7 +45,8 @@ func Stop(
 		return nil, fmt.Errorf("the container %s was not made from this stack's state, and is left alone: "+
 			"remove it, or choose another name for the stack", name)
 	}
-	if err := docker.ContainerStop(ctx, old.ID, container.StopOptions{}); err != nil && !cerrdefs.IsNotFound(err) {
+	err = docker.ContainerStop(ctx, old.ID, container.StopOptions{})
+	if err != nil && !cerrdefs.IsNotFound(err) {
 		return nil, fmt.Errorf("stop %s: %w", name, err)
 	}
 	return &old, nil
@@ -75,8 +76,8 @@ type Goal struct {
 	Subject string
 }
 
-// Await waits until a goal is reached, and calls report from time to time with what a job waits for. Its error
-// has the reasons, from the job or from the logs.
+// Await waits until a goal is reached, and calls report from time to time with what a job waits for. Its
+// error has the reasons, from the job or from the logs.
 func Await(ctx context.Context, docker engine.Client, goal Goal, report func(waits string)) error {
 	began, reported, restarts := time.Now(), time.Now(), map[string]int{}
 	crashes := func(c container.InspectResponse) bool {
@@ -147,7 +148,8 @@ func resultOf(ctx context.Context, docker engine.Client, name string) (result he
 	return result
 }
 
-// Run starts a container that ends by itself, and waits for that. If it fails, the error is the end of its log.
+// Run starts a container that ends by itself, and waits for that. If it fails, the error is the end of its
+// log.
 func Run(ctx context.Context, docker engine.Client, name string) error {
 	if err := docker.ContainerStart(ctx, name, container.StartOptions{}); err != nil {
 		return fmt.Errorf("the engine does not start the container: %w", err)

@@ -62,7 +62,8 @@ func TestAwait(t *testing.T) {
 		"a job was stopped":        {job, []enginetest.State{{Exited: true}}, nil, "Failed."},
 		"a job keeps crashing":     {job, []enginetest.State{{Restarts: 7}, {Restarts: 10}}, nil, "Failed."},
 		"a job has crashed before": {job, []enginetest.State{{Restarts: 7}, {Restarts: 9}, healthy}, nil, ""},
-		"its node keeps crashing":  {join, []enginetest.State{starting, starting, starting, {Restarts: 3}}, nil, "node"},
+		"its node keeps crashing": {join, []enginetest.State{starting, starting, starting, {Restarts: 3}}, nil,
+			"node"},
 		"a server is slow":         {server, []enginetest.State{unhealthy, unhealthy, healthy}, nil, ""},
 		"a server stays unhealthy": {server, []enginetest.State{unhealthy}, nil, "Failed."},
 	} {
@@ -84,7 +85,8 @@ func TestAwait(t *testing.T) {
 // A large replica takes longer to copy than the 20 minutes that the provider waits.
 func TestAJobMayTakeHours(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		states := append(make([]enginetest.State, 2*time.Hour/interval), enginetest.State{Health: container.Healthy})
+		states := append(make([]enginetest.State, 2*time.Hour/interval),
+			enginetest.State{Health: container.Healthy})
 		docker := &enginetest.Fake{States: states, Exec: &enginetest.ExecResult{
 			Output: enginetest.Output(`{"reason": "orders has caught up"}`),
 		}}

@@ -22,8 +22,8 @@ func (f *Found) hosts(cluster *topology.Cluster, desired *plan.Desired) {
 	}
 }
 
-// Moves reports whether a node goes to another host than it was on. It may have gone there in a deployment that
-// did not end: then it is there, and no more where it was.
+// Moves reports whether a node goes to another host than it was on. It may have gone there in a deployment
+// that did not end: then it is there, and no more where it was.
 func (f *Found) Moves(cluster *topology.Cluster, n topology.Node) bool {
 	name := cluster.ContainerName(n)
 	_, there := f.Containers[Place{n.Host, name}]

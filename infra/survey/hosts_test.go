@@ -62,7 +62,8 @@ func TestWhatChangesWhileAHostIsAway(t *testing.T) {
 	nodes := enginetest.Nodes("healthy", "healthy")
 	look := func(onH2 []container.Summary, places map[string]string) *Found {
 		group := engine.NewGroup(
-			engine.Host{Name: "h1", Client: &enginetest.Fake{Containers: nodes[:1], Exec: serving(t, "rabbit@rabbit3")}},
+			engine.Host{Name: "h1", Client: &enginetest.Fake{Containers: nodes[:1],
+				Exec: serving(t, "rabbit@rabbit3")}},
 			engine.Host{Name: "h2", Client: &enginetest.Fake{Containers: onH2}})
 		found, err := Look(t.Context(), group, cluster, LastDeployment{Known: true, Deployed: true,
 			Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, Places: places}, "h3")

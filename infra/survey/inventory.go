@@ -106,8 +106,8 @@ func (f *Found) Image(host, reference string) string {
 	return f.images[Place{host, reference}]
 }
 
-// ImageOf returns the ID of the image that a container of a role has, and that container's host: the given one,
-// if it has such a container. The ID is empty if no host has.
+// ImageOf returns the ID of the image that a container of a role has, and that container's host: the given
+// one, if it has such a container. The ID is empty if no host has.
 func (f *Found) ImageOf(role, host string) (on, id string) {
 	byName := func(a, b Place) int { return cmp.Compare(a.Name, b.Name) }
 	for _, at := range slices.SortedFunc(maps.Keys(f.Containers), byName) {
@@ -118,8 +118,8 @@ func (f *Found) ImageOf(role, host string) (on, id string) {
 	return on, id
 }
 
-// InUse reports whether the last deployment has left a container on a host that needs the network or the volume
-// of a name.
+// InUse reports whether the last deployment has left a container on a host that needs the network or the
+// volume of a name.
 func (f *Found) InUse(host, name string) bool {
 	for at, c := range f.Containers {
 		if at.Host == host && (f.networks[Place{host, name}] || slices.Contains(c.Volumes, name)) {

@@ -27,9 +27,9 @@ func (f *Found) RefuseChange(cluster *topology.Cluster, n topology.Node) error {
 	return err
 }
 
-// AwaitTurn waits until the cluster can do without a node of a group, right before its container is stopped. A
-// roll takes minutes, and another node or replica may have failed since it began. It fails if the node was down
-// together with others and now serves: they would all be stopped at once.
+// AwaitTurn waits until the cluster can do without a node of a group, right before its container is stopped.
+// A roll takes minutes, and another node or replica may have failed since it began. It fails if the node was
+// down together with others and now serves: they would all be stopped at once.
 func (f *Found) AwaitTurn(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, group Group, n topology.Node,
 ) error {

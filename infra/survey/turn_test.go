@@ -112,7 +112,8 @@ func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 	found, err := Look(t.Context(), docker, cluster, LastDeployment{})
 	require.NoError(t, err)
 	together := Group{Nodes: cluster.Nodes[:2]}
-	assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, together, cluster.Nodes[1]), "they are still down")
+	assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, together, cluster.Nodes[1]),
+		"they are still down")
 	docker.Exec = serving(t, "rabbit@rabbit1")
 	assert.ErrorContains(t, found.AwaitTurn(t.Context(), docker, cluster, together, cluster.Nodes[1]),
 		"rabbit2 was down when the deployment began, and serves now. Run `pulumi up` again")

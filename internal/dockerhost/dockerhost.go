@@ -24,7 +24,8 @@ const secureShell = "ssh://"
 // Connect returns a client of a host's engine: at a socket, at an address with TLS or without, or by SSH, for
 // which it runs `ssh` with the user's own settings and `docker system dial-stdio` on the host. It does not
 // talk to the engine yet. Without an engine, it is the one that `docker` uses: that of DOCKER_HOST or of the
-// current context. A host without a name, which is that of docker:host, takes certificates from the environment as well.
+// current context. A host without a name, which is that of docker:host, takes certificates from the
+// environment as well.
 func Connect(host topology.Host) (*client.Client, error) {
 	opts := []client.Opt{client.WithAPIVersionNegotiation()}
 	if own := os.Getenv(client.EnvOverrideHost); host.Engine == "" && strings.HasPrefix(own, secureShell) {
@@ -72,16 +73,17 @@ var contextHost = sync.OnceValue(func() string {
 		path, _ := filepath.EvalSymlinks(strings.TrimPrefix(address, "unix://"))
 		return cmp.Or(path, address)
 	}
-	if host := strings.TrimSpace(string(output)); err == nil && socket(host) != socket(client.DefaultDockerHost) {
-		return host
+	host := strings.TrimSpace(string(output))
+	if err != nil || socket(host) == socket(client.DefaultDockerHost) {
+		return ""
 	}
-	return ""
+	return host
 })
 
-// RefuseContext returns an error if Warren would look at one engine, and Pulumi would change another, because of
-// a Docker context. The provider prefers a context that is named to every address, also to those of hosts, and
-// does not follow `docker context use`. configured is docker:context and host docker:host, which do not apply to
-// the hosts of a stack that has some.
+// RefuseContext returns an error if Warren would look at one engine, and Pulumi would change another, because
+// of a Docker context. The provider prefers a context that is named to every address, also to those of hosts,
+// and does not follow `docker context use`. configured is docker:context and host docker:host, which do not
+// apply to the hosts of a stack that has some.
 func RefuseContext(configured, host string, hasHosts bool) error {
 	name, remove := os.Getenv("DOCKER_CONTEXT"), "unset DOCKER_CONTEXT"
 	if configured != "" && !hasHosts {

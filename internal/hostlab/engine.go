@@ -110,7 +110,7 @@ func (h Host) configure(path string) error {
 		}
 	}
 	// Real engines have defaults of their own, which end up in every container. None may look like a change.
-	settings["log-driver"], settings["dns-opts"], settings["default-shm-size"] = "json-file", []string{"ndots:0"}, "96M"
+	settings["dns-opts"], settings["default-shm-size"] = []string{"ndots:0"}, "96M"
 	settings["log-opts"] = map[string]string{"max-size": "10m", "max-file": "3", "compress": "true"}
 	settings["default-ulimits"] = map[string]any{"core": map[string]any{"Name": "core", "Soft": 0, "Hard": 0}}
 	if text, err = json.MarshalIndent(settings, "", "  "); err != nil {

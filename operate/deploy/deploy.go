@@ -90,9 +90,9 @@ func (s *Stack) selectOrCreate(ctx context.Context) (created bool, err error) {
 	return true, s.project.SelectStack(ctx, s.name)
 }
 
-// Up creates or updates the stack. Flags are those of `pulumi up` and --lost. Without --yes, a deployment that
-// disrupts a protected stack is shown and asked for first. Pulumi takes the place of this process: Up returns
-// only if something is wrong before that.
+// Up creates or updates the stack. Flags are those of `pulumi up` and --lost. Without --yes, a deployment
+// that disrupts a protected stack is shown and asked for first. Pulumi takes the place of this process: Up
+// returns only if something is wrong before that.
 func (s *Stack) Up(ctx context.Context, flags ...string) error {
 	flags, lost, err := confirmLoss(flags)
 	if err != nil {
@@ -160,9 +160,9 @@ func (s *Stack) prepare(ctx context.Context, state stateFile, lost bool, flags [
 // unasked are the flags with which Pulumi begins at once.
 var unasked = []string{yesFlag, "--skip-preview"}
 
-// Down destroys a stack that is not protected, and removes it from Pulumi, but keeps its configuration. It leaves what is on hosts
-// that do not answer, and says how to remove it. Flags are those of `pulumi destroy`. If that fails, the
-// error is an *ExitError.
+// Down destroys a stack that is not protected, and removes it from Pulumi, but keeps its configuration. It
+// leaves what is on hosts that do not answer, and says how to remove it. Flags are those of `pulumi destroy`.
+// If that fails, the error is an *ExitError.
 func (s *Stack) Down(ctx context.Context, flags ...string) error {
 	flags, lost, err := confirmLoss(flags)
 	if err != nil {

@@ -135,7 +135,8 @@ func TestAHostThatMayBeUpStaysInTheState(t *testing.T) {
 		"it is up, and its engine refuses": {answers, answers, refuses, "It is up, but its engine does not answer"},
 	} {
 		p := newProject(t, strings.ReplaceAll(stateOfThree, "unix:///nosuch3", c.h3))
-		p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n    - {name: h1, engine: \""+c.h1+"\"}\n"+
+		p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n    - {name: h1, "+
+			"engine: \""+c.h1+"\"}\n"+
 			"    - {name: h2, engine: \""+c.h2+"\"}\n")
 		s, _ := p.open("dev")
 		require.NoError(t, s.copy())
@@ -152,7 +153,8 @@ func TestHostsThatAreKeptOrMostOfTheStackStayInTheState(t *testing.T) {
 		"all are kept, and none answers": {"config:\n  warren:protect: false\n  warren:hosts:\n" +
 			"    - {name: h1, engine: \"unix:///nosuch1\"}\n    - {name: h2, engine: \"unix:///nosuch2\"}\n" +
 			"    - {name: h3, engine: \"unix:///nosuch3\"}\n", ""},
-		"two of three are lost": {"config:\n  warren:protect: false\n  warren:hosts:\n    - {name: h1, engine: \"unix:///nosuch1\"}\n",
+		"two of three are lost": {"config:\n  warren:protect: false\n  warren:hosts:\n    - {name: h1, engine: " +
+			"\"unix:///nosuch1\"}\n",
 			"2 of 3 nodes were there"},
 		"there are no hosts": {"config: {}\n", ""},
 	} {

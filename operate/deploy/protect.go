@@ -112,8 +112,8 @@ func (p preview) disruptions() []string {
 	return steps
 }
 
-// mustAsk reports whether somebody has to agree to a deployment of a protected stack. Where nobody can be asked,
-// it refuses that deployment.
+// mustAsk reports whether somebody has to agree to a deployment of a protected stack. Where nobody can be
+// asked, it refuses that deployment.
 func (s *Stack) mustAsk(ctx context.Context, flags []string) (bool, error) {
 	p, err := s.preview(ctx, flags)
 	steps := p.disruptions()

@@ -48,8 +48,8 @@ func findCLI(ctx context.Context, project, stack string) (cli, error) {
 	return cli{path: path, env: env}, nil
 }
 
-// keptIn is the folder of the project's own state and passphrase, as tools/env chooses it: in git's own folder,
-// or in .warren until they have been moved there.
+// keptIn is the folder of the project's own state and passphrase, as tools/env chooses it: in git's own
+// folder, or in .warren until they have been moved there.
 func keptIn(ctx context.Context, project string) string {
 	output, err := exec.CommandContext(ctx, "git", "-C", project, "rev-parse", "--path-format=absolute",
 		"--git-common-dir", "--show-prefix").Output()

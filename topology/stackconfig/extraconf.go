@@ -49,7 +49,8 @@ func Blame(c *topology.Cluster, complaint string) string {
 		if s.Value != "" && secretSetting.MatchString(s.Canonical+"="+s.Value) {
 			complaint, s.Value = strings.ReplaceAll(complaint, s.Value, "(hidden)"), "(hidden)"
 		}
-		if regexp.MustCompile(`(^|[^\w.])` + regexp.QuoteMeta(s.Key) + `($|[^\w.]|\.\W|\.$)`).MatchString(complaint) {
+		wholeKey := regexp.MustCompile(`(^|[^\w.])` + regexp.QuoteMeta(s.Key) + `\.?($|[^\w.])`)
+		if wholeKey.MatchString(complaint) {
 			fmt.Fprintf(&lines, "\nLine %d of warren:rabbitmqConf is: %s = %s", s.Line, s.Key, s.Value)
 		}
 	}

@@ -52,8 +52,8 @@ func hostWarnings(c *topology.Cluster) []string {
 	}
 	if c.HasHosts() && !c.HasTLS() {
 		warnings = append(warnings, "the stack is on several hosts without TLS: messages and passwords cross the "+
-			"network in plain text, and whoever can alter that traffic can run commands on the nodes. Set warren:tls, "+
-			"and close the ports as docs/hosts.md says")
+			"network in plain text, and whoever can alter that traffic can run commands on the nodes. Set "+
+			"warren:tls, and close the ports as docs/hosts.md says")
 	}
 	for _, h := range c.Hosts {
 		if strings.HasPrefix(h.Engine, "tcp:") && h.CertPath == "" {

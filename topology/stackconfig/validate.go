@@ -184,12 +184,16 @@ var ownFolders = []string{
 func validateFiles(problems *problemList, files map[string]string) {
 	const remedy = "write a path such as " + topology.RabbitMQConfFolder + "/ldap-ca.pem"
 	for _, file := range slices.Sorted(maps.Keys(files)) {
-		has := func(own string) bool { return strings.HasPrefix(file+"/", own+"/") || strings.HasPrefix(own, file+"/") }
+		has := func(own string) bool {
+			return strings.HasPrefix(file+"/", own+"/") ||
+				strings.HasPrefix(own, file+"/")
+		}
 		switch {
 		case !path.IsAbs(file) || path.Clean(file) != file || file == "/":
 			problems.add("files", "names "+quoted(file)+", which is no absolute path of a file", remedy)
 		case slices.ContainsFunc(ownFolders, has):
-			problems.add("files", "names "+quoted(file)+", which belongs to Warren or would change its settings", remedy)
+			problems.add("files", "names "+quoted(file)+", which belongs to Warren or would change its settings",
+				remedy)
 		case files[file] == "":
 			problems.add("files", "has nothing for "+quoted(file), "give the content of the file")
 		}

@@ -82,7 +82,8 @@ func restart(t *testing.T, c *cluster.Cluster) (took time.Duration) {
 func TestRollWhoseSecondNodeCanNotComeUp(t *testing.T) {
 	s := livestack.New(t, nil)
 	c := open(t, s.MustUp())
-	// A node refuses to start when this file, which nothing else needs, is not a certificate. So would the trial.
+	// A node refuses to start when this file, which nothing else needs, is not a certificate. So would the
+	// trial.
 	s.Pulumi.Workspace().SetEnvVar(topology.SkipTrialVariable, "1")
 	const file = topology.DataPath + "/only-here.pem"
 	for _, node := range []string{"rabbit1", "rabbit3"} {

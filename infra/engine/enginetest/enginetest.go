@@ -213,9 +213,10 @@ func (f *Fake) ContainerInspect(ctx context.Context, id string) (container.Inspe
 	}
 	return container.InspectResponse{
 		Config: &container.Config{Labels: state.Labels},
-		ContainerJSONBase: &container.ContainerJSONBase{ID: id, RestartCount: state.Restarts, State: &container.State{
-			Running: !state.Exited, ExitCode: state.ExitCode, Health: &container.Health{Status: state.Health},
-		}},
+		ContainerJSONBase: &container.ContainerJSONBase{ID: id, RestartCount: state.Restarts,
+			State: &container.State{
+				Running: !state.Exited, ExitCode: state.ExitCode, Health: &container.Health{Status: state.Health},
+			}},
 	}, nil
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/docker/docker/api/types/container"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
+	"github.com/pulumi/pulumi/sdk/v3/go/auto/optpreview"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
@@ -149,8 +150,10 @@ func TestRepairs(t *testing.T) {
 		require.Error(t, err)
 		assert.Regexp(t, "its 0 messages at stake.*warren:protect", string(said))
 	}
-	_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**"}))
-	require.ErrorContains(t, err, "is in use and can't be replaced")
+	_, err = s.Pulumi.Preview(t.Context(), optpreview.Replace([]string{"**"}))
+	require.ErrorContains(t, err, "identity is in use and can't be replaced")
+	_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**::rabbit*-data"}))
+	require.ErrorContains(t, err, "-data is in use and can't be replaced")
 	assert.Equal(t, before, s.NodeIDs())
 	s.Configure(map[string]any{"warren:protect": false})
 	result, err = s.Up(t.Context())

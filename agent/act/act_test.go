@@ -60,8 +60,8 @@ func (c *calls) TransferLeadership(_ context.Context, node string, transfers []r
 	return c.note("transfer %s %d", node, len(transfers))
 }
 
-func (c *calls) RemoveStreamReplica(_ context.Context, node string, q rabbit.QueueName, member string) error {
-	return c.note("remove %s %s %s", node, q.Name, member)
+func (c *calls) ChangeReplica(_ context.Context, node string, q rabbit.QueueName, on string, add bool) error {
+	return c.note("eval %s %s %s %t", node, q.Name, on, add)
 }
 
 func (c *calls) Start(context.Context) error        { return c.note("start") }
@@ -86,7 +86,8 @@ func TestEveryActionIsOneCall(t *testing.T) {
 	queue := plan.QueueID{VHost: "/", Name: "q"}
 	quorum := plan.Action{Node: r1, Queue: queue, QueueType: plan.Quorum}
 	of := func(verb plan.Verb, a plan.Action) plan.Action { a.Verb = verb; return a }
-	stream := quorum
+	stream, dots := quorum, quorum
+	dots.Queue.Name = ".."
 	stream.QueueType = plan.Stream
 	for _, test := range []struct {
 		action  plan.Action
@@ -111,14 +112,11 @@ func TestEveryActionIsOneCall(t *testing.T) {
 		{of(plan.TransferLeadership, quorum), "", "transfer rabbit@rabbit1 1"},
 		{of(plan.AddReplica, quorum), "4.3.6", "POST rabbit@rabbit2 add q rabbit@rabbit1"},
 		{of(plan.RemoveReplica, quorum), "3.13.1", "DELETE rabbit@rabbit2 q rabbit@rabbit1"},
-		{of(plan.AddReplica, quorum), "3.12.9",
-			"rabbitmq-queues -n rabbit@rabbit2 add_member --vhost / -- q rabbit@rabbit1"},
-		{of(plan.RemoveReplica, quorum), "3.10.8",
-			"rabbitmq-queues -n rabbit@rabbit2 delete_member --vhost / -- q rabbit@rabbit1"},
-		{of(plan.AddReplica, stream), "4.3.6", "rabbitmq-streams -n rabbit@rabbit2 add_replica --vhost / -- q " +
-			"rabbit@rabbit1"},
-		{of(plan.RemoveReplica, stream), "4.3.6",
-			"remove rabbit@rabbit2 q rabbit@rabbit1"},
+		{of(plan.AddReplica, quorum), "3.12.9", "eval rabbit@rabbit2 q rabbit@rabbit1 true"},
+		{of(plan.RemoveReplica, quorum), "3.10.8", "eval rabbit@rabbit2 q rabbit@rabbit1 false"},
+		{of(plan.AddReplica, stream), "4.3.6", "eval rabbit@rabbit2 q rabbit@rabbit1 true"},
+		{of(plan.RemoveReplica, stream), "4.3.6", "eval rabbit@rabbit2 q rabbit@rabbit1 false"},
+		{of(plan.AddReplica, dots), "4.3.6", "eval rabbit@rabbit2 .. rabbit@rabbit1 true"},
 	} {
 		c := &calls{}
 		actor := &act.Actor{RabbitMQ: c, Tools: c, Host: c}

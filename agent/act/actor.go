@@ -27,7 +27,7 @@ type RabbitMQ interface {
 	DeleteUser(ctx context.Context, node, name string) error
 	EnableFeatureFlag(ctx context.Context, node, name string) error
 	TransferLeadership(ctx context.Context, node string, transfers []rabbit.Transfer) error
-	RemoveStreamReplica(ctx context.Context, node string, queue rabbit.QueueName, member string) error
+	ChangeReplica(ctx context.Context, node string, queue rabbit.QueueName, member string, add bool) error
 }
 
 // Host is the node's own container. Some actions are possible only there.
@@ -159,21 +159,13 @@ func other(view plan.View, node plan.NodeName) (string, error) {
 }
 
 // changeReplica adds or removes a replica. Before 3.13 the management API has no endpoint for that, and for
-// streams none at all.
+// streams and some names none at all.
 func (a *Actor) changeReplica(ctx context.Context, action plan.Action, view plan.View, asked string) error {
 	node, add := string(action.Node), action.Verb == plan.AddReplica
 	queue := rabbit.QueueName(action.Queue)
 	switch {
-	case action.QueueType == plan.Stream && add:
-		return a.run(ctx, rabbit.Streams, asked, "add_replica", "--vhost", queue.VHost, "--", queue.Name, node)
-	case action.QueueType == plan.Stream:
-		return a.RabbitMQ.RemoveStreamReplica(ctx, asked, queue, node)
-	case !view.HasQuorumQueueAPI():
-		command := "delete_member"
-		if add {
-			command = "add_member"
-		}
-		return a.run(ctx, rabbit.Queues, asked, command, "--vhost", queue.VHost, "--", queue.Name, node)
+	case action.QueueType == plan.Stream, !view.HasQuorumQueueAPI(), queue.HasNoPath():
+		return a.RabbitMQ.ChangeReplica(ctx, asked, queue, node, add)
 	case add:
 		return a.RabbitMQ.AddReplica(ctx, asked, queue, node)
 	default:

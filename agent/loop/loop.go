@@ -117,17 +117,18 @@ func (l *Loop) decide(ctx context.Context) (plan.View, plan.Decision) {
 var aboutNodes = map[plan.Predicate]bool{plan.Serves: true, plan.ClusterServes: true, plan.NotStopping: true,
 	plan.DataSeen: true, plan.SeenStopped: true}
 
-// carryOut does actions in order, each after a fresh look at what it needs. It stops at the first that is
-// not right any more or that fails. Progress tells whether to look again at once: there were actions and all
-// were done, or things have changed, though not twice in a row. Finished tells that one of the last verbs was
-// done.
+// carryOut does actions in order, each after a fresh look at what it needs. After one that is not right any
+// more or that fails, it goes on only with other queues. Progress tells whether to look again at once: there
+// were actions and all were done, or things have changed, though not twice in a row. Finished tells that one
+// of the last verbs was done.
 func (l *Loop) carryOut(
 	ctx context.Context, actions []plan.Action, view plan.View, last []plan.Verb,
 ) (progress, finished bool) {
 	if len(actions) == 0 {
 		return false, false
 	}
-	for len(actions) > 0 {
+	changed, failed := false, false
+	for len(actions) > 0 && ctx.Err() == nil {
 		n := transfers(actions)
 		if n > 1 {
 			view = l.Observer.Again(ctx, view, actions[0].Queue)
@@ -143,8 +144,8 @@ func (l *Loop) carryOut(
 		if unmet := action.Unmet(view, l.Desired()); len(unmet) > 0 {
 			l.Log.Info("action skipped: the cluster has changed", "action", action.String(),
 				"unmet", unmet[0].Predicate)
-			l.changed = !l.changed
-			return l.changed, false
+			changed, actions = true, plan.AfterChange(unmet[0], actions)
+			continue
 		}
 		l.changed = false
 		l.Log.Info(action.String())
@@ -153,9 +154,7 @@ func (l *Loop) carryOut(
 		}
 		if err := l.Actor.Do(ctx, action, view); err != nil {
 			l.Log.Warn("action failed", "action", action.String(), "error", err)
-			if !action.BestEffort {
-				return false, false
-			}
+			failed, actions = failed || !action.BestEffort, plan.AfterFailure(action, actions)
 			continue
 		}
 		for _, verb := range last {
@@ -164,7 +163,8 @@ func (l *Loop) carryOut(
 			}
 		}
 	}
-	return len(actions) == 0 && context.Cause(ctx) == nil, false
+	l.changed = changed && !l.changed
+	return !failed && changed == l.changed && ctx.Err() == nil, false
 }
 
 // transfers counts the transfers of leadership from one node that actions begin with.

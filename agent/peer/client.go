@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"warren/topology"
 )
 
@@ -76,16 +78,27 @@ func (c *Client) Status(ctx context.Context, host string) (Status, error) {
 }
 
 // MetricsOf answers with the metrics of the agent on a host, for those who do not reach that host.
+// Callers share one request at a time.
 func (c *Client) MetricsOf(host string) http.Handler {
+	var asking singleflight.Group
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		answer, err := c.get(r.Context(), host, metricsPath)
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusBadGateway)
-			return
+		select {
+		case <-r.Context().Done():
+		case result := <-asking.DoChan(host, func() (any, error) {
+			answer, err := c.get(context.WithoutCancel(r.Context()), host, metricsPath)
+			if err != nil {
+				return nil, err
+			}
+			defer answer.Close()
+			return io.ReadAll(answer)
+		}):
+			if result.Err != nil {
+				http.Error(w, result.Err.Error(), http.StatusBadGateway)
+				return
+			}
+			w.Header().Set("Content-Type", metricsType)
+			_, _ = w.Write(result.Val.([]byte)) // the caller has left
 		}
-		defer answer.Close()
-		w.Header().Set("Content-Type", metricsType)
-		_, _ = io.Copy(w, answer) // one of both has left
 	})
 }
 

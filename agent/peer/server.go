@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/hmac"
 	"encoding/json"
-	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"warren/internal/httpserver"
 	"warren/topology"
 )
 
@@ -131,17 +131,18 @@ func (b *Board) Handler(cookie string) http.Handler {
 		b.mu.Unlock()
 		writeMetrics(w, all)
 	})
-	mux.HandleFunc("GET /result", func(w http.ResponseWriter, _ *http.Request) {
+	mux.HandleFunc("GET /result", httpserver.LoopbackOnly(func(w http.ResponseWriter, _ *http.Request) {
 		b.mu.Lock()
 		result := b.result
 		b.mu.Unlock()
 		reply(w, result)
-	})
-	mux.HandleFunc("GET /health", func(w http.ResponseWriter, r *http.Request) {
+	}))
+	// Only the first caller learns at once that the work is done, and that must be the health check.
+	mux.HandleFunc("GET /health", httpserver.LoopbackOnly(func(w http.ResponseWriter, r *http.Request) {
 		if status := b.health(r.Context()); status.Phase != Done {
 			http.Error(w, string(status.Phase)+": "+status.Reason, http.StatusServiceUnavailable)
 		}
-	})
+	}))
 	if b.verdict != nil {
 		mux.Handle("GET "+topology.VerdictPath, b.verdict)
 		mux.HandleFunc("GET "+topology.AlivePath, func(w http.ResponseWriter, _ *http.Request) {
@@ -232,11 +233,5 @@ func (b *Board) Serve(ctx context.Context, port int, cookie string) error {
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: b.Handler(cookie), ReadHeaderTimeout: timeout}
-	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
-	defer stop()
-	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-		return err
-	}
-	return nil
+	return httpserver.Serve(ctx, listener, b.Handler(cookie))
 }

@@ -81,6 +81,27 @@ type Action struct {
 	BestEffort bool
 }
 
+// AfterFailure returns what is still to be done of the rest of a decision when an action has failed. Queues
+// don't depend on each other, so one that fails holds up only itself and what is about no single queue.
+func AfterFailure(failed Action, rest []Action) []Action {
+	if failed.BestEffort {
+		return rest
+	}
+	return otherQueues(failed.Queue, rest)
+}
+
+// AfterChange is AfterFailure for an action that is not right any more, for an unmet condition.
+func AfterChange(unmet Condition, rest []Action) []Action { return otherQueues(unmet.Queue, rest) }
+
+func otherQueues(queue QueueID, actions []Action) []Action {
+	if queue == (QueueID{}) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(actions), func(a Action) bool {
+		return a.Queue == queue || a.Queue == QueueID{}
+	})
+}
+
 // Of is the part of a [ChangeNodes] action that is about one of its nodes. Each node's part is checked right
 // before that node is touched: the ones before it may serve by then.
 func (a Action) Of(node NodeName) Action {

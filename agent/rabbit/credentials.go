@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 
+	"warren/internal/rabbitmq"
 	"warren/topology"
 )
 
@@ -80,13 +81,24 @@ func (c *Client) VHosts(ctx context.Context, node string) ([]string, error) {
 		if slices.Contains(permitted, vhost.Name) {
 			continue
 		}
-		path := "/api/permissions/" + segment(vhost.Name) + "/" + topology.AgentUsername
-		all := map[string]string{"configure": everything, "write": everything, "read": everything}
-		if err := c.do(ctx, http.MethodPut, node, path, all, nil); err != nil {
+		if err := c.permit(ctx, node, vhost.Name); err != nil {
 			return nil, err
 		}
 	}
 	return names, nil
+}
+
+// permit gives the agent all permissions in a virtual host.
+func (c *Client) permit(ctx context.Context, node, vhost string) error {
+	if rabbitmq.HasNoPath(vhost) {
+		_, err := c.eval(ctx, node, fmt.Sprintf(
+			`ok = rabbit_auth_backend_internal:set_permissions(%[1]s, %[2]s, %[3]s, %[3]s, %[3]s, %[1]s).`,
+			binary(topology.AgentUsername), binary(vhost), binary(everything)))
+		return err
+	}
+	all := map[string]string{"configure": everything, "write": everything, "read": everything}
+	path := "/api/permissions/" + segment(vhost) + "/" + topology.AgentUsername
+	return c.do(ctx, http.MethodPut, node, path, all, nil)
 }
 
 // everything is the permission for all names.

@@ -120,10 +120,13 @@ func (c *Client) request(ctx context.Context, url string) (*http.Response, error
 	return c.http.Do(request)
 }
 
-// parseMetrics reads Prometheus' text format.
+// parseMetrics reads Prometheus' text format. It skips lines that it can't read, unless all are such:
+// the name of one queue must not hide the others.
 func parseMetrics(text io.Reader, each func(sample)) error {
 	lines := bufio.NewScanner(text)
 	lines.Buffer(nil, 1<<20)
+	var unreadable error
+	read := false
 	for lines.Scan() {
 		line := lines.Text()
 		if line == "" || line[0] == '#' {
@@ -131,9 +134,14 @@ func parseMetrics(text io.Reader, each func(sample)) error {
 		}
 		s, err := parseSample(line)
 		if err != nil {
-			return err
+			unreadable = err
+			continue
 		}
+		read = true
 		each(s)
+	}
+	if !read && unreadable != nil {
+		return unreadable
 	}
 	return lines.Err()
 }

@@ -1,9 +1,11 @@
 package rabbit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -37,6 +39,14 @@ func (c *Client) QueuesOf(ctx context.Context, node string) ([]QueueInfo, error)
 
 // Queue returns one queue.
 func (c *Client) Queue(ctx context.Context, node string, queue QueueName) (QueueInfo, error) {
+	if queue.HasNoPath() {
+		all, err := c.QueuesOf(ctx, node)
+		if i := slices.IndexFunc(all, func(q QueueInfo) bool { return q.FullName() == queue }); i >= 0 {
+			return all[i], err
+		}
+		return QueueInfo{}, cmp.Or[error](err,
+			&StatusError{Node: node, Request: "GET /api/queues", Status: http.StatusNotFound})
+	}
 	var info QueueInfo
 	err := c.get(ctx, node, "/api/queues/"+segment(queue.VHost)+"/"+segment(queue.Name)+
 		"?disable_stats=true", &info)

@@ -209,7 +209,8 @@ rabbitmq_identity_info{rabbitmq_node="rabbit@rabbit1",rabbitmq_cluster_permanent
 func TestRaftOfBothWaysToNameTheMetrics(t *testing.T) {
 	const name = `queue \"q\\1\"\n, x=}{`
 	for _, prefix := range []string{"rabbitmq_detailed_raft_", "rabbitmq_detailed_raft_log_"} {
-		s := &server{metrics: prefix + `commit_index{vhost="/",queue="` + name + `"} 12.0` + "\n" +
+		s := &server{metrics: "broken{queue=\"\n" +
+			prefix + `commit_index{vhost="/",queue="` + name + `"} 12.0` + "\n" +
 			prefix + `snapshot_index{queue="` + name + `",vhost="/"} 13.0` + "\n" +
 			prefix + `last_written_index{queue="` + name + `",vhost="/"} 11.0` + "\n" +
 			prefix + `commit_index{module="rabbit_khepri",ra_system="coordination"} 7.0` + "\n"}
@@ -274,7 +275,7 @@ func TestTransfersNameQueuesInBase64(t *testing.T) {
 func TestAStreamIsNamedInBase64(t *testing.T) {
 	client, tools := start(t, &server{})
 	queue := rabbit.QueueName{VHost: "/", Name: `"), halt(). %`}
-	require.NoError(t, client.RemoveStreamReplica(t.Context(), node, queue, "rabbit@rabbit2"))
+	require.NoError(t, client.ChangeReplica(t.Context(), node, queue, "rabbit@rabbit2", false))
 	expression := tools.commands[0].Args[1]
 	assert.NotContains(t, expression, "halt")
 	assert.Contains(t, expression, `base64:decode("IiksIGhhbHQoKS4gJQ==")`)

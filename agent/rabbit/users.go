@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+
+	"warren/internal/rabbitmq"
+	"warren/topology"
 )
 
 // UserInfo is a user of the cluster.
@@ -23,6 +26,12 @@ func (c *Client) Users(ctx context.Context, node string) ([]UserInfo, error) {
 
 // DeleteUser deletes a user, whose connections are closed; it may be gone already.
 func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
+	if rabbitmq.HasNoPath(name) {
+		_, err := c.eval(ctx, node, fmt.Sprintf(
+			`try rabbit_auth_backend_internal:delete_user(%s, %s) catch throw:{error, {no_such_user, _}} -> ok end.`,
+			binary(name), binary(topology.AgentUsername)))
+		return err
+	}
 	err := c.do(ctx, http.MethodDelete, node, "/api/users/"+segment(name), nil, nil)
 	if IsNotFound(err) {
 		return nil

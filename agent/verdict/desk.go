@@ -2,6 +2,7 @@ package verdict
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"sync"
@@ -25,6 +26,9 @@ type answer struct {
 // askerLasts is how long a load balancer counts as present after its last question. That is several times the
 // longest interval between checks, 2 s.
 const askerLasts = 10 * time.Second
+
+// maxAskers is many more than a stack has load balancers. Anybody may ask.
+const maxAskers = 256
 
 // NewDesk returns a desk that answers with what judge returns.
 func NewDesk(judge func() Verdict) *Desk { return &Desk{judge: judge, askers: map[string]answer{}} }
@@ -67,6 +71,12 @@ func (d *Desk) note(address string, state State, at time.Time) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if _, known := d.askers[host]; !known && len(d.askers) >= maxAskers {
+		maps.DeleteFunc(d.askers, func(_ string, last answer) bool { return at.Sub(last.at) > askerLasts })
+		if len(d.askers) >= maxAskers {
+			return
+		}
+	}
 	d.askers[host] = answer{state, at}
 }
 

@@ -2,14 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
-	"net/http"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"warren/internal/httpserver"
 	"warren/operate/dashboard"
 	"warren/operate/health"
 	"warren/operate/prometheus"
@@ -48,21 +46,9 @@ func newDashboard(opts *options) *cobra.Command {
 				return fmt.Errorf("--listen: %w", err)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "The dashboard of stack %s is at http://%s\n", c.Stack(), listener.Addr())
-			return serve(ctx, listener, page.Handler())
+			return httpserver.Serve(ctx, listener, page.Handler())
 		},
 	}
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:8900", "the `ADDRESS` to serve the page at")
 	return cmd
-}
-
-// serve answers requests until ctx ends.
-func serve(ctx context.Context, listener net.Listener, handler http.Handler) error {
-	const patience = 10 * time.Second
-	server := &http.Server{Handler: handler, ReadHeaderTimeout: patience}
-	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
-	defer stop()
-	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-		return err
-	}
-	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"warren/clients"
 	"warren/clients/metrics"
 	"warren/cmd/warren/internal/summary"
+	"warren/internal/httpserver"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -143,7 +144,7 @@ func serveAt(ctx context.Context, address string, handler http.Handler) (stop fu
 		return nil, err
 	}
 	ctx, stop = context.WithCancel(context.WithoutCancel(ctx)) // what is in flight still counts
-	go func() { _ = serve(ctx, listener, handler) }()
+	go func() { _ = httpserver.Serve(ctx, listener, handler) }()
 	return stop, nil
 }
 

@@ -11,12 +11,12 @@ type QueueName struct {
 	Name  string `json:"name"`
 }
 
-// HasNoPath tells whether the management API can't be asked about a queue: its server takes these names for
-// steps in a path, however they are written.
-func (q QueueName) HasNoPath() bool {
-	isStep := func(name string) bool { return name == "." || name == ".." }
-	return isStep(q.VHost) || isStep(q.Name)
-}
+// HasNoPath reports whether the management API can't be asked about a queue.
+func (q QueueName) HasNoPath() bool { return HasNoPath(q.VHost) || HasNoPath(q.Name) }
+
+// HasNoPath reports whether a name can't be part of a path of the management API: its server takes these
+// names for steps in the path, however they are written.
+func HasNoPath(name string) bool { return name == "" || name == "." || name == ".." }
 
 // Queue is a queue as the management API lists it without statistics.
 type Queue struct {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/singleflight"
 
 	"warren/operate/prometheus"
 	"warren/topology/monitoring"
@@ -44,6 +45,7 @@ func (s Server) Handler() http.Handler {
 	if err != nil {
 		panic("dashboard: " + err.Error()) // the folder is embedded
 	}
+	var looking singleflight.Group // a look asks every node, so callers share one
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(files))
 	mux.HandleFunc("GET /api/dashboards", func(w http.ResponseWriter, _ *http.Request) {
@@ -54,7 +56,7 @@ func (s Server) Handler() http.Handler {
 		reply(w, append([]prometheus.Alert{}, alerts...), err)
 	})
 	mux.HandleFunc("GET /api/picture", func(w http.ResponseWriter, r *http.Request) {
-		picture, err := s.Look(r.Context())
+		picture, err, _ := looking.Do("", func() (any, error) { return s.Look(r.Context()) })
 		reply(w, picture, err)
 	})
 	mux.HandleFunc("GET /api/series", s.series)

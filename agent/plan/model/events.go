@@ -142,7 +142,7 @@ func (w *run) declare(home *world.Cluster) {
 	if len(home.Queues) >= 5 || len(places) == 0 || !home.Majority(nil) {
 		return
 	}
-	id := plan.QueueID{VHost: "/", Name: fmt.Sprintf("q%d", w.Messages)}
+	id := plan.QueueID{VHost: oddNames[w.Messages%len(oddNames)], Name: fmt.Sprintf("q%d", w.Messages)}
 	w.Messages++
 	first := w.Pick("place", len(places))
 	q := &world.Queue{ID: id, Type: plan.Quorum}

@@ -38,8 +38,8 @@ func (w *run) advance(l *world.Loop) {
 	}
 	a := l.Pending[0]
 	l.Pending = l.Pending[1:]
-	if len(a.Unmet(w.Look(l.Want, l.Desired), l.Desired)) > 0 {
-		l.Pending = nil
+	if unmet := a.Unmet(w.Look(l.Want, l.Desired), l.Desired); len(unmet) > 0 {
+		l.Pending = plan.AfterChange(unmet[0], l.Pending)
 		return
 	}
 	if l.IsRefusedDeployment() {
@@ -54,8 +54,8 @@ func (w *run) advance(l *world.Loop) {
 		w.Done[a.Verb]++
 	}
 	w.Tell("%s: %s%s", l.Name, a, because(err))
-	if err != nil && !a.BestEffort {
-		l.Pending = nil
+	if err != nil {
+		l.Pending = w.remaining(a, l.Pending)
 	}
 	if err == nil && l.Performed != nil {
 		l.Performed(a)

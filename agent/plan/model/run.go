@@ -33,6 +33,7 @@ type Planner func(plan.View, plan.Desired) plan.Decision
 type run struct {
 	*world.World
 	plan      Planner
+	remaining Remaining
 	loops     []*world.Loop
 	deploying *deployment
 	hanging   []hanging
@@ -48,7 +49,7 @@ type hanging struct {
 
 // Run runs a planner through one schedule.
 func Run(choose world.Chooser, planner Planner) Result {
-	w := &run{World: world.NewWorld(choose), plan: planner}
+	w := &run{World: world.NewWorld(choose), plan: planner, remaining: plan.AfterFailure}
 	w.deploy()
 	for w.Steps < scheduleSteps && w.Broken == "" {
 		w.step()

@@ -80,6 +80,9 @@ func (w *World) callCluster(a plan.Action, n *Node, home *Cluster) error {
 	if q == nil {
 		return errNotFound
 	}
+	if q.Failing {
+		return errUnavailable
+	}
 	switch a.Verb {
 	case plan.AddReplica:
 		if !home.Has(n) || n.Cluster() != home {

@@ -100,6 +100,8 @@ type Queue struct {
 	Term      int
 	// Half: its deletion was interrupted. What was in it is given up.
 	Half bool
+	// Failing: every call about it fails.
+	Failing bool
 	// Confirmed are the messages whose publishers were told so and that nobody has consumed.
 	Confirmed []int
 	// Stored are the messages of a queue that is not replicated.

@@ -1,0 +1,123 @@
+//go:build cluster
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/livestack"
+	"warren/internal/wait"
+	"warren/topology"
+)
+
+// TestHostileCallersAndNames floods the agents' ports, and replaces a volume under queues with odd names.
+func TestHostileCallersAndNames(t *testing.T) {
+	s := livestack.New(t, nil)
+	out := s.MustUp()
+	requireServersUp(t, out)
+	docker := func(args ...string) string {
+		said, err := exec.CommandContext(t.Context(), "docker", args...).CombinedOutput()
+		require.NoErrorf(t, err, "%s", said)
+		return strings.TrimSpace(string(said))
+	}
+	node := out.Nodes[1].Container
+	downs := func() int { return strings.Count(docker("logs", out.LoadBalancer.Container), " is DOWN") }
+	before := downs()
+	for name, port := range map[string]int{node: topology.AgentPort, node + "-membership": topology.AgentPort,
+		"warren-" + s.Cluster + "-formation": topology.FormationPort} {
+		ip := docker("inspect", "-f", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", name)
+		address := net.JoinHostPort(ip, strconv.Itoa(port))
+		flood(t.Context(), address, false)
+		flood(t.Context(), address, true)
+		peak, err := strconv.Atoi(strings.Fields(docker("exec", name, "grep", "VmHWM", "/proc/1/status"))[1])
+		require.NoError(t, err)
+		t.Logf("the agent of %s had at most %d KiB", name, peak)
+		assert.Less(t, peak, 64<<10)
+		status, _ := get(t.Context(), "http://"+address+"/health", "", "")
+		assert.Equal(t, 403, status)
+	}
+	assert.Equal(t, before, downs(), "servers that HAProxy took for down")
+
+	queues := 0
+	for vhost, names := range map[string][]string{
+		"/":  {".", "..", "%2F", "-q", "a\x00\x01b", `"'\`, strings.Repeat("x", 255), "plain"},
+		"..": {"..", "plain"}, "a\tb": {"/", "plain"},
+	} {
+		if vhost != "/" {
+			docker("exec", node, "rabbitmqctl", "add_vhost", vhost)
+			docker("exec", node, "rabbitmqctl", "set_permissions", "-p", vhost, out.Username, ".*", ".*", ".*")
+		}
+		conn, err := amqp.DialConfig(out.AMQPURL, amqp.Config{Vhost: vhost})
+		require.NoError(t, err)
+		channel, err := conn.Channel()
+		require.NoError(t, err)
+		for i, name := range names {
+			kind := []string{"stream", "quorum", "quorum", "quorum"}[i%4]
+			_, err := channel.QueueDeclare(name, true, false, false, false, amqp.Table{"x-queue-type": kind})
+			require.NoError(t, err)
+			queues++
+		}
+		require.NoError(t, conn.Close())
+	}
+	docker("rm", "-f", node, node+"-membership")
+	docker("volume", "rm", node+"-data")
+	start := time.Now()
+	s.UpAgain()
+	t.Logf("the repair took %.0f s", time.Since(start).Seconds())
+	eventually(t, "all queues to have their replicas", func(ctx context.Context) error {
+		_, body := get(ctx, out.ManagementURL+"/api/queues?disable_stats=true", out.Username, out.Password)
+		var listed []struct{ Members []string }
+		err := json.Unmarshal(body, &listed)
+		whole := 0
+		for _, q := range listed {
+			whole += len(q.Members) / 3
+		}
+		if err == nil && whole != queues {
+			err = fmt.Errorf("%d of %d have them: %s", whole, queues, body)
+		}
+		return err
+	})
+}
+
+// flood has 5,000 clients send requests that never end, for some seconds.
+func flood(ctx context.Context, address string, reconnect bool) {
+	ctx, cancel := context.WithTimeout(ctx, 6*time.Second)
+	defer cancel()
+	requests := [][]byte{
+		[]byte("GET /status HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("x", 8000)),
+		[]byte("GET /status HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\n"),
+		[]byte("GET /status HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\nX: " + strings.Repeat("x", 64<<10)),
+	}
+	var clients sync.WaitGroup
+	for i := range 5000 {
+		clients.Go(func() {
+			for again := true; again && ctx.Err() == nil; again = reconnect {
+				conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+				if err != nil {
+					_ = wait.Sleep(ctx, 10*time.Millisecond)
+					continue
+				}
+				end, _ := ctx.Deadline()
+				_ = conn.SetDeadline(end)
+				_, _ = conn.Write(requests[i%len(requests)])
+				_, _ = io.Copy(io.Discard, conn)
+				conn.Close()
+			}
+		})
+	}
+	clients.Wait()
+}

@@ -108,7 +108,7 @@ func TestAgentRunsACluster(t *testing.T) {
 			r.Docker("kill", r.Container("rabbit3"))
 			stream := rabbit.QueueName{VHost: "/", Name: "s"}
 			r.Await("the stream to let go", func(ctx context.Context) error {
-				return r.Rabbit.RemoveStreamReplica(ctx, first, stream, dead)
+				return r.Rabbit.ChangeReplica(ctx, first, stream, dead, false)
 			})
 			r.Await("two replicas", func(ctx context.Context) error {
 				streams, err := r.Rabbit.Streams(ctx, first)

@@ -1,0 +1,68 @@
+package httpserver
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestBodiesAndLargeHeadersAreRefusedWhileConnectionsAreHeld(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	go func() { _ = Serve(t.Context(), l, http.NotFoundHandler()) }()
+	send := func(text string) net.Conn {
+		c, err := net.Dial("tcp", l.Addr().String())
+		require.NoError(t, err)
+		t.Cleanup(func() { c.Close() })
+		require.NoError(t, c.SetDeadline(time.Now().Add(time.Minute)))
+		fmt.Fprint(c, text)
+		return c
+	}
+	for range 2 * maxConnections {
+		send("GET /")
+	}
+	for header, status := range map[string]string{
+		"Connection: close": "404", "Content-Length: 1": "413", "Transfer-Encoding: chunked": "413",
+		"X: " + strings.Repeat("x", 2*maxHeaderBytes): "431",
+	} {
+		answer, err := io.ReadAll(send("GET / HTTP/1.1\r\nHost: a\r\n" + header + "\r\n\r\n"))
+		assert.Contains(t, string(answer), "HTTP/1.1 "+status)
+		if status != "431" { // which may end with a reset
+			assert.NoError(t, err, "the server closes the connection")
+		}
+	}
+}
+
+func TestWhoHasMostConnectionsLosesTheOldest(t *testing.T) {
+	for name, test := range map[string]struct {
+		from func(i int) netip.Addr
+		goes int
+	}{
+		"one stranger":   {func(int) netip.Addr { return netip.MustParseAddr("192.0.2.2") }, 2},
+		"many strangers": {func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}) }, 1},
+		"loopback":       {func(int) netip.Addr { return netip.IPv6Loopback() }, 2},
+	} {
+		l := &listener{open: []*conn{{from: host("127.0.0.1:1")}, {from: host("192.0.2.1:1")}}}
+		for i := range maxConnections - 2 {
+			require.Nil(t, l.add(&conn{from: test.from(i)}))
+		}
+		assert.Same(t, l.open[test.goes], l.add(&conn{from: test.from(255)}), name)
+	}
+}
+
+func TestLoopbackOnly(t *testing.T) {
+	for from, want := range map[string]int{"127.0.0.1:1": 404, "[::1]:1": 404, "192.0.2.1:1": 403, "": 403} {
+		answer := httptest.NewRecorder()
+		LoopbackOnly(http.NotFound)(answer, &http.Request{RemoteAddr: from})
+		assert.Equal(t, want, answer.Code, from)
+	}
+}

@@ -41,14 +41,14 @@ func TestHostileCallersAndNames(t *testing.T) {
 		"warren-" + s.Cluster + "-formation": topology.FormationPort} {
 		ip := docker("inspect", "-f", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", name)
 		address := net.JoinHostPort(ip, strconv.Itoa(port))
+		status, _ := get(t.Context(), "http://"+address+"/health", "", "")
+		assert.Equal(t, 403, status)
 		flood(t.Context(), address, false)
 		flood(t.Context(), address, true)
 		peak, err := strconv.Atoi(strings.Fields(docker("exec", name, "grep", "VmHWM", "/proc/1/status"))[1])
 		require.NoError(t, err)
 		t.Logf("the agent of %s had at most %d KiB", name, peak)
 		assert.Less(t, peak, 64<<10)
-		status, _ := get(t.Context(), "http://"+address+"/health", "", "")
-		assert.Equal(t, 403, status)
 	}
 	assert.Equal(t, before, downs(), "servers that HAProxy took for down")
 
@@ -61,7 +61,8 @@ func TestHostileCallersAndNames(t *testing.T) {
 			docker("exec", node, "rabbitmqctl", "add_vhost", vhost)
 			docker("exec", node, "rabbitmqctl", "set_permissions", "-p", vhost, out.Username, ".*", ".*", ".*")
 		}
-		conn, err := amqp.DialConfig(out.AMQPURL, amqp.Config{Vhost: vhost})
+		conn, err := amqp.DialConfig(out.AMQPURL, amqp.Config{Vhost: vhost,
+			SASL: []amqp.Authentication{&amqp.PlainAuth{Username: out.Username, Password: out.Password}}})
 		require.NoError(t, err)
 		channel, err := conn.Channel()
 		require.NoError(t, err)

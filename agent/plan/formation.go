@@ -23,9 +23,11 @@ func (p *planner) formation() {
 	for _, step := range []func(){
 		func() { p.waitUnless(Listed) },
 		func() { p.wake(leavers) },
-		func() { p.leave(leavers, func(n Node) bool { return n.State == Down }) },
-		p.remains,
-		p.grow,
+		func() {
+			p.leave(leavers, func(n Node) bool { return n.State == Down })
+			p.remains()
+			p.grow()
+		},
 		func() { p.leave(leavers, func(n Node) bool { return n.State != Down }) },
 		p.tidy,
 		p.flags,
@@ -98,8 +100,19 @@ func (p *planner) wake(leavers []Node) {
 }
 
 // grow gives queues and streams the replicas they lack among the stack's nodes, one at a time, and waits
-// until each votes. New replicas go where the fewest are.
+// until each votes. New replicas go where the fewest are. What is still to be done about a queue comes
+// first, and holds up no other queue.
 func (p *planner) grow() {
+	busy := map[QueueID]bool{}
+	for _, a := range p.Actions {
+		busy[a.Queue] = true
+	}
+	for _, c := range p.Waiting {
+		busy[c.Queue] = true
+	}
+	if busy[QueueID{}] {
+		return
+	}
 	load := map[NodeName]int{}
 	for i := range p.Queues {
 		for _, r := range p.Queues[i].Replicas {
@@ -108,7 +121,7 @@ func (p *planner) grow() {
 	}
 	for i := range p.Queues {
 		q := &p.Queues[i]
-		if !q.Replicated() || p.unhealthy(q) {
+		if !q.Replicated() || busy[q.QueueID] || p.unhealthy(q) {
 			continue
 		}
 		for _, r := range q.Replicas {

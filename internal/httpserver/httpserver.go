@@ -19,6 +19,8 @@ const (
 	ioTimeout = 10 * time.Second
 	// idleTimeout is longer than Warren's clients keep a connection that they don't use.
 	idleTimeout = 75 * time.Second
+	// young is how long a connection is safe from newer ones of its own address.
+	young = time.Second
 )
 
 // Serve answers requests until ctx ends. It refuses those that have a body.
@@ -27,7 +29,8 @@ func Serve(ctx context.Context, l net.Listener, handler http.Handler) error {
 		ReadHeaderTimeout: ioTimeout, IdleTimeout: idleTimeout, DisableGeneralOptionsHandler: true}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
-	if err := server.Serve(&listener{Listener: l}); !errors.Is(err, http.ErrServerClosed) {
+	err := server.Serve(&listener{Listener: l, count: map[netip.Addr]int{}})
+	if !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
@@ -66,46 +69,71 @@ func host(address string) netip.Addr {
 // whoever holds its connections keep the health checks out.
 type listener struct {
 	net.Listener
-	mu   sync.Mutex
-	open []*conn // the oldest first
+	mu    sync.Mutex
+	open  []*conn // the oldest first
+	count map[netip.Addr]int
 }
 
 func (l *listener) Accept() (net.Conn, error) {
-	accepted, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
+	for {
+		accepted, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		c := &conn{Conn: accepted, from: host(accepted.RemoteAddr().String()), since: time.Now(), listener: l}
+		surplus := l.add(c)
+		if surplus != nil {
+			_ = surplus.Close()
+		}
+		if surplus != c {
+			return c, nil
+		}
 	}
-	c := &conn{Conn: accepted, from: host(accepted.RemoteAddr().String()), listener: l}
-	if surplus := l.add(c); surplus != nil {
-		_ = surplus.Close()
-	}
-	return c, nil
 }
 
 // add returns the connection that has to go for c, if any: the oldest of the address that has the most.
+// If that is c's own address and all its connections are young, it is c. Closing a connection unread costs
+// least, and so a health check does not wait long in the kernel's queue behind a flood.
 // Loopback may always have half, since a container's health check waits there for an hour.
 func (l *listener) add(c *conn) *conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.count[c.from]++
 	if l.open = append(l.open, c); len(l.open) <= maxConnections {
 		return nil
 	}
-	count := map[netip.Addr]int{}
-	for _, c := range l.open {
-		count[c.from]++
+	weight := func(from netip.Addr) int {
+		if n := l.count[from]; !from.IsLoopback() || n > maxConnections/2 {
+			return n
+		}
+		return 0
 	}
-	surplus, most := l.open[0], 0
-	for _, c := range l.open {
-		if n := count[c.from]; n > most && (!c.from.IsLoopback() || n > maxConnections/2) {
-			surplus, most = c, n
+	most := 0
+	for from := range l.count {
+		most = max(most, weight(from))
+	}
+	oldest := l.open[slices.IndexFunc(l.open, func(c *conn) bool { return weight(c.from) == most })]
+	if oldest.from == c.from && c.since.Sub(oldest.since) < young {
+		return c
+	}
+	return oldest
+}
+
+func (l *listener) remove(c *conn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if i := slices.Index(l.open, c); i >= 0 {
+		l.open = slices.Delete(l.open, i, i+1)
+		if l.count[c.from]--; l.count[c.from] == 0 {
+			delete(l.count, c.from)
 		}
 	}
-	return surplus
 }
 
 type conn struct {
 	net.Conn
 	from     netip.Addr
+	since    time.Time
 	listener *listener
 }
 
@@ -115,8 +143,6 @@ func (c *conn) Write(p []byte) (int, error) {
 }
 
 func (c *conn) Close() error {
-	c.listener.mu.Lock()
-	c.listener.open = slices.DeleteFunc(c.listener.open, func(other *conn) bool { return other == c })
-	c.listener.mu.Unlock()
+	c.listener.remove(c)
 	return c.Conn.Close()
 }

@@ -30,6 +30,8 @@ func TestBodiesAndLargeHeadersAreRefusedWhileConnectionsAreHeld(t *testing.T) {
 	for range 2 * maxConnections {
 		send("GET /")
 	}
+	_, _ = io.ReadAll(send("GET / HTTP/1.0\r\n\r\n")) // all have been accepted
+	time.Sleep(young)
 	for header, status := range map[string]string{
 		"Connection: close": "404", "Content-Length: 1": "413", "Transfer-Encoding: chunked": "413",
 		"X: " + strings.Repeat("x", 2*maxHeaderBytes): "431",
@@ -51,11 +53,15 @@ func TestWhoHasMostConnectionsLosesTheOldest(t *testing.T) {
 		"many strangers": {func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}) }, 1},
 		"loopback":       {func(int) netip.Addr { return netip.IPv6Loopback() }, 2},
 	} {
-		l := &listener{open: []*conn{{from: host("127.0.0.1:1")}, {from: host("192.0.2.1:1")}}}
+		l := &listener{count: map[netip.Addr]int{}}
+		l.add(&conn{from: host("127.0.0.1:1")})
+		l.add(&conn{from: host("192.0.2.1:1")})
 		for i := range maxConnections - 2 {
 			require.Nil(t, l.add(&conn{from: test.from(i)}))
 		}
-		assert.Same(t, l.open[test.goes], l.add(&conn{from: test.from(255)}), name)
+		assert.Same(t, l.open[test.goes], l.add(&conn{from: test.from(255), since: time.Now()}), name)
+		again := &conn{from: test.from(0)}
+		assert.Same(t, again, l.add(again), "%s: who reconnects at once is not read", name)
 	}
 }
 

@@ -14,8 +14,6 @@ import (
 // RabbitMQ's command-line tools. Each starts an Erlang virtual machine, which takes a second of CPU time.
 const (
 	CTL     = "rabbitmqctl"
-	Queues  = "rabbitmq-queues"
-	Streams = "rabbitmq-streams"
 	Upgrade = "rabbitmq-upgrade"
 )
 

@@ -101,6 +101,9 @@ func (s *session) quorumStatus(ctx context.Context, queue *Queue) ([]rabbitmq.Re
 
 // askStream fills in the leader and the members of a stream, which lists leave out.
 func (s *session) askStream(ctx context.Context, queue *Queue) error {
+	if rabbitmq.HasNoPath(queue.VHost) || rabbitmq.HasNoPath(queue.Name) {
+		return nil // left to askStreams
+	}
 	var record listed
 	err := s.get(ctx, queuePath(queue.VHost, queue.Name)+queueColumns, &record)
 	var status *StatusError

@@ -23,7 +23,7 @@ func FuzzAStrangerHasNoEffect(f *testing.F) {
 		b := NewBoard(Done, nil)
 		b.SetResult("the result")
 		answer := httptest.NewRecorder()
-		b.Handler("COOKIE").ServeHTTP(answer, request)
+		b.Handler().ServeHTTP(answer, request)
 		require.Empty(t, b.told)
 		require.NotEqual(t, "\"the result\"\n", answer.Body.String())
 	})

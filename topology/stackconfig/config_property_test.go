@@ -131,7 +131,8 @@ func overridden(c *topology.Cluster) int {
 	n := 0
 	settings, _ := rabbitmqconf.Parse(c.ExtraConf)
 	for _, s := range settings {
-		if slices.Contains(rabbitmqconf.Overridable, s.Canonical) {
+		repeats := s.Canonical == "heartbeat" // it was accepted, so it has Warren's own value
+		if repeats || slices.Contains(rabbitmqconf.Overridable, s.Canonical) {
 			n++
 		}
 	}

@@ -149,18 +149,9 @@ func TestWhatCanNotBeDoneHere(t *testing.T) {
 	assert.Empty(t, c.made)
 }
 
-func TestManyTransfersGoByFewCalls(t *testing.T) {
+func TestManyTransfersGoByOneCall(t *testing.T) {
 	c := &calls{}
 	actor := &act.Actor{RabbitMQ: c, Tools: c}
 	require.NoError(t, actor.Transfer(t.Context(), make([]plan.Action, 333)))
-	assert.Len(t, c.made, 3)
-}
-
-// TestAQueueThatKeepsItsLeaderHoldsUpNoOther: there may be more queues than one call takes.
-func TestAQueueThatKeepsItsLeaderHoldsUpNoOther(t *testing.T) {
-	c := &calls{fail: "transfer"}
-	actor := act.Actor{RabbitMQ: c}
-	err := actor.Transfer(t.Context(), make([]plan.Action, 301))
-	require.Error(t, err)
-	assert.Equal(t, []string{"transfer  150", "transfer  150", "transfer  1"}, c.made)
+	assert.Equal(t, []string{"transfer  333"}, c.made)
 }

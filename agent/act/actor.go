@@ -2,9 +2,7 @@ package act
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"warren/agent/plan"
@@ -193,28 +191,17 @@ func (a *Actor) enableFlags(ctx context.Context, view plan.View, asked string) e
 	return nil
 }
 
-// Transfer hands over the leaders of several queues on one node at once. A separate call for each would start
-// an Erlang virtual machine every time, and delay the stop of the node. A queue that keeps its leader does
-// not hold up the others.
+// Transfer hands over the leaders of one or more queues on one node. A separate call for each would start an
+// Erlang virtual machine every time, and delay the stop of the node.
 func (a *Actor) Transfer(ctx context.Context, actions []plan.Action) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	var failures []error
-	for chunk := range slices.Chunk(actions, transfersAtOnce) {
-		transfers := make([]rabbit.Transfer, len(chunk))
-		for i, action := range chunk {
-			transfers[i] = rabbit.Transfer{Queue: rabbit.QueueName(action.Queue), To: string(action.Target)}
-		}
-		failures = append(failures, a.RabbitMQ.TransferLeadership(ctx, string(chunk[0].Node), transfers))
-		if ctx.Err() != nil {
-			break
-		}
+	transfers := make([]rabbit.Transfer, len(actions))
+	for i, action := range actions {
+		transfers[i] = rabbit.Transfer{Queue: rabbit.QueueName(action.Queue), To: string(action.Target)}
 	}
-	return errors.Join(failures...)
+	return a.RabbitMQ.TransferLeadership(ctx, string(actions[0].Node), transfers)
 }
-
-// transfersAtOnce is how many transfers one call takes: they go in one argument of at most 128 KiB.
-const transfersAtOnce = 150
 
 func names(ids []plan.QueueID) []rabbit.QueueName {
 	queues := make([]rabbit.QueueName, len(ids))

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -269,6 +270,17 @@ func TestTransfersNameQueuesInBase64(t *testing.T) {
 	tools.output = "[{answer,{error,not_up_to_date}},\n late]\n"
 	assert.EqualError(t, client.TransferLeadership(t.Context(), node, transfers),
 		"not every queue has another leader: [{answer,{error,not_up_to_date}}, late]")
+}
+
+func TestTransfersGoByFewCallsThatFitAnArgument(t *testing.T) {
+	for length, calls := range map[int]int{20: 1, 255: 3} {
+		client, tools := start(t, &server{})
+		tools.output = "[late]" // which holds up no other call
+		transfer := rabbit.Transfer{Queue: rabbit.QueueName{VHost: "/", Name: strings.Repeat("q", length)}}
+		require.Error(t, client.TransferLeadership(t.Context(), node, slices.Repeat([]rabbit.Transfer{transfer}, 1000)))
+		assert.Len(t, tools.commands, calls)
+		assert.Less(t, len(tools.commands[0].Args[1]), 128<<10)
+	}
 }
 
 func TestAStreamIsNamedInBase64(t *testing.T) {

@@ -1,20 +1,29 @@
-%% prompt_election starts an election in each Raft group (a queue, or the metadata store) as soon as the node of
-%% its leader is gone.
+%% prompt_election gets each Raft group (a queue, or the metadata store) a new leader as soon as the node of its
+%% leader is gone.
 %%
-%% Without it, each follower waits for a random time from 0.1 to 0.6 s before it calls an election, so that the
-%% vote does not split. That wait is not needed if all remaining members know whose turn it is. So every node
-%% works out the same one follower for each group, and that follower calls an election at once.
+%% Raft goes by the clock. A follower waits for a random 0.1 to 0.6 s before it calls an election, and if nobody
+%% wins, it waits for 5 s or more. That happens whenever the caller lacks the last entries. Shorter timers are
+%% no cure: with thousands of groups, elections are then repeated faster than they can end.
 %%
-%% The others wait for their random time as usual. They take over if the chosen follower can't win, because it
-%% lacks the last entries, or because the others still see the leader. Votes and timers remain Raft's own.
+%% This module goes by the members' answers instead, so it slows down with the nodes. Every node works out the
+%% same order of a group's members. The first calls an election at once. The others call one in turn, if all
+%% have answered several times and nothing has changed. A node calls only for its own member, only when it has
+%% lost the leader itself, and for few groups at a time. Votes and timers remain Raft's own.
 %%
-%% Each node compiles and starts this module when it boots. Nothing depends on it: without it, the random wait
-%% applies.
+%% Each node compiles and starts this module when it boots. Without it, failover takes as long as Raft's timers.
 -module(prompt_election).
 
 -export([start/0]).
 
-%% Milliseconds that a Raft server has to accept the request for an election.
+%% How many groups a node attends to at a time.
+-define(AT_ONCE, 32).
+%% How many looks a turn lasts, and the milliseconds between two. A look is a round trip to every member, through
+%% the mailbox in which its votes wait. An election that can be won makes progress within two.
+-define(TURN, 4).
+-define(INTERVAL, 10).
+%% After so many looks, a group is left to Raft's timers. This bounds the elections that the module adds.
+-define(LOOKS, 30).
+%% Milliseconds that a member has to answer.
 -define(PATIENCE, 5000).
 
 -spec start() -> pid().
@@ -23,60 +32,106 @@ start() ->
     spawn(fun() ->
         true = register(?MODULE, self()),
         ok = net_kernel:monitor_nodes(true),
-        loop()
+        loop([], 0)
     end).
 
-loop() ->
+loop([{Rank, Group, Gone} | Waiting], Running) when Running < ?AT_ONCE ->
+    spawn_monitor(fun() -> attend(Group, Gone, Rank, [], Rank * ?TURN, ?LOOKS) end),
+    loop(Waiting, Running + 1);
+loop(Waiting, Running) ->
     receive
-        {nodedown, Node} ->
-            try
-                call_elections(servers_in_turn(Node), Node)
-            catch
-                Class:Reason:Stack -> log(warning, "Prompt election failed: ~tp", [{Class, Reason, Stack}])
-            end;
+        {nodedown, Node} -> loop(Waiting ++ orphans(Node), Running);
+        {'DOWN', _, process, _, _} -> loop(Waiting, Running - 1);
+        _ -> loop(Waiting, Running)
+    end.
+
+%% orphans lists the groups that have lost their leader with a node. Those in which this node is first come first.
+orphans(Gone) ->
+    Orphans = lists:sort([
+        {rank(Group, Members), Group, Gone}
+     || {Group, Leader, Members} <- groups(),
+        is_list(Members),
+        is_lost(Leader, Gone),
+        lists:keymember(Gone, 2, Members),
+        lists:keymember(node(), 2, Members)
+    ]),
+    case [Group || {0, Group, _} <- Orphans] of
+        [] ->
+            ok;
+        First ->
+            logger:notice("Node ~ts is gone: calling an election in ~b of the Raft groups that it led",
+                [Gone, length(First)], #{domain => [rabbitmq]})
+    end,
+    Orphans.
+
+%% rank is how many members have their turn before that of this node. It differs between groups, so that no node
+%% gets all leaders.
+rank(Group, Members) ->
+    Place = fun(Node) -> {erlang:phash2({Group, Node}), Node} end,
+    length([Node || {_, Node} <- present(Members), Place(Node) < Place(node())]).
+
+%% attend looks at a group until it has a leader. Before are the members that were in an election at the last
+%% look. Wait is how many looks without a change remain until this node's turn.
+attend(_, _, _, _, _, 0) ->
+    ok;
+attend(Group, Gone, Rank, Before, Wait, Looks) ->
+    case look(Group, Gone) of
+        {leaderless, Own, States} ->
+            Electing = [State || {_, Name} = State <- States, Name =:= pre_vote orelse Name =:= candidate],
+            Next =
+                if
+                    Electing =/= Before ->
+                        (Rank + 1) * ?TURN;
+                    Wait > 0 ->
+                        Wait - 1;
+                    true ->
+                        %% A member that is in an election of its own ignores this.
+                        ok = ra:trigger_election(Own, ?PATIENCE),
+                        length(States) * ?TURN
+                end,
+            timer:sleep(?INTERVAL),
+            attend(Group, Gone, Rank, Electing, Next, Looks - 1);
         _ ->
             ok
-    end,
-    loop().
+    end.
 
-%% servers_in_turn lists the Raft servers on this node that must call an election because Node is gone.
-servers_in_turn(Node) ->
-    Present = [node() | nodes()],
-    [
-        Server
-     || {Group, {_, Leader}, Members} <- groups(),
-        Leader =:= Node,
-        {Server, Here} <- Members,
-        Here =:= node(),
-        chosen(Group, [N || {_, N} <- Members, lists:member(N, Present)]) =:= node(),
-        is_follower(Server)
-    ].
+%% look asks the members of a group for their states. It is leaderless if a majority answers and none leads.
+look(Group, Gone) ->
+    case lost_members(Group, Gone) of
+        [] ->
+            settled;
+        Members ->
+            %% The own member is asked last, so that its answer is fresh when it is told to call an election.
+            {Own, Others} = lists:partition(fun({_, Node}) -> Node =:= node() end, present(Members)),
+            States = [{M, State} || M <- Others ++ Own, {pong, State} <- [ping(M)]],
+            Led = lists:keymember(leader, 2, States) orelse lost_members(Group, Gone) =:= [],
+            case Own of
+                [Server] when not Led, 2 * length(States) > length(Members) -> {leaderless, Server, States};
+                _ -> settled
+            end
+    end.
 
-call_elections([], _) ->
-    ok;
-call_elections(Servers, Node) ->
-    [spawn(fun() -> ra:trigger_election({Server, node()}, ?PATIENCE) end) || Server <- Servers],
-    log(notice, "Node ~ts is gone: calling an election in ~b of the Raft groups that it led", [Node, length(Servers)]).
+ping(Member) ->
+    try
+        ra_server_proc:ping(Member, ?PATIENCE)
+    catch
+        exit:_ -> timeout
+    end.
 
-%% chosen is the node whose follower calls the election. It differs between groups, so that no node gets all
-%% leaders.
--spec chosen(atom(), [node(), ...]) -> node().
-chosen(Group, Nodes) ->
-    {_, Node} = lists:min([{erlang:phash2({Group, Node}), Node} || Node <- Nodes]),
-    Node.
+%% lost_members are the members of a group, unless this node knows of a new leader.
+lost_members(Group, Gone) ->
+    [M || {_, Leader, Members} <- ets:lookup(ra_leaderboard, Group), is_lost(Leader, Gone), M <- Members].
 
-%% groups lists the names, leaders and members of all Raft groups. There are none until RabbitMQ has started Ra.
+is_lost({_, Node}, Gone) -> Node =:= Gone;
+is_lost(_, _) -> true.
+
+present(Members) ->
+    [Member || {_, Node} = Member <- Members, lists:member(Node, [node() | nodes()])].
+
+%% groups lists the names, leaders and members of all Raft groups. There are none while Ra does not run.
 groups() ->
-    case ets:whereis(ra_leaderboard) of
-        undefined -> [];
-        Table -> ets:tab2list(Table)
+    try
+        ets:tab2list(ra_leaderboard)
+    catch
+        error:badarg -> []
     end.
-
-is_follower(Server) ->
-    case ets:lookup(ra_state, Server) of
-        [Row] -> element(2, Row) =:= follower;
-        [] -> false
-    end.
-
-log(Level, Format, Arguments) ->
-    logger:log(Level, Format, Arguments, #{domain => [rabbitmq]}).

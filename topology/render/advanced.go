@@ -27,7 +27,6 @@ func othersOf(c *topology.Cluster) map[string]string {
 	delete(others, "rabbit")
 	if detectionOf(c).NetTickTime > 0 {
 		delete(others, "kernel")
-		delete(others, "aten")
 	}
 	return others
 }

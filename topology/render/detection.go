@@ -9,6 +9,10 @@ import (
 // This file sets how soon nodes and HAProxy notice a failure, with the reason for each number. Other numbers
 // matter for an outage, too: HAProxy's retries, queue timeout and hard stop are in haproxy.cfg.tmpl, and the
 // clients' timeouts are in package clients. docs/outages.md lists where all of them are.
+//
+// Raft's failure detector, aten, is left alone on purpose. Its poll interval of 5 s is also how long Raft waits
+// before it repeats an election. With 500 ms, 2,000 queues repeated their elections faster than the nodes could
+// vote, and never recovered from the loss of one node.
 
 // detection is how soon, and by what, each part of a cluster notices that another one failed.
 type detection struct {
@@ -26,14 +30,8 @@ type detection struct {
 	// calls a node that was cut off, such as the leader that the metadata still name, waits this long for the
 	// error. 0 leaves Erlang's 7 s.
 	NetSetupTime time.Duration
-	// AtenPoll is how often aten, the failure detector that Raft uses, checks for heartbeats. It is also
-	// Raft's minimum time before it repeats an election that nobody won. 0 leaves RabbitMQ's 5 s.
-	AtenPoll time.Duration
-	// AtenScaling is how long a node may be silent before aten calls it down, as a multiple of the usual time
-	// between two heartbeats, which is 100 ms on a healthy network. 0 leaves aten's 1.5.
-	AtenScaling int
 	// PromptElection makes followers call elections in turn as soon as their leader's node is gone. Without
-	// it each waits for a random time of 0.1 to 0.6 s, which no setting of RabbitMQ shortens.
+	// it each waits for a random time of 0.1 to 0.6 s, and for 5 s more if nobody wins.
 	PromptElection bool
 
 	// CheckInterval is the time between HAProxy's checks of a server that is settled, CheckTimeout the
@@ -58,14 +56,6 @@ var detections = map[topology.FailureDetection]detection{
 		NetTickTime: 5 * time.Second,
 		// Connecting takes milliseconds on a LAN, and less than a second where a round trip takes 200 ms.
 		NetSetupTime: time.Second,
-		// Because of UserTimeout and NetTickTime, Raft learns of a failure sooner than from aten, but not all
-		// members learn it at the same moment. If the first to notice lacks the last entries, it can't win its
-		// election, and the next one begins after this time and up to a second more. After a drain, all members
-		// notice at once. Then two candidates may split the vote, and try again within this time.
-		AtenPoll: 500 * time.Millisecond,
-		// With so short an interval, aten would take a pause of 2 s for a failure. So it waits for 3 s of
-		// silence.
-		AtenScaling: 30,
 		// A node counts as gone when its sockets have closed or one of the two timeouts above has passed,
 		// which no hiccup causes. On a slower network the random wait gives the node time to come back.
 		PromptElection: true,
@@ -88,8 +78,6 @@ var detections = map[topology.FailureDetection]detection{
 		UserTimeout:    8 * time.Second,
 		NetTickTime:    20 * time.Second,
 		NetSetupTime:   4 * time.Second,
-		AtenPoll:       2 * time.Second,
-		AtenScaling:    120,
 		CheckInterval:  2 * time.Second,
 		FastInterval:   time.Second,
 		CheckTimeout:   5 * time.Second,

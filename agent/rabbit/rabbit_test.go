@@ -277,7 +277,8 @@ func TestTransfersGoByFewCallsThatFitAnArgument(t *testing.T) {
 		client, tools := start(t, &server{})
 		tools.output = "[late]" // which holds up no other call
 		transfer := rabbit.Transfer{Queue: rabbit.QueueName{VHost: "/", Name: strings.Repeat("q", length)}}
-		require.Error(t, client.TransferLeadership(t.Context(), node, slices.Repeat([]rabbit.Transfer{transfer}, 1000)))
+		transfers := slices.Repeat([]rabbit.Transfer{transfer}, 1000)
+		require.Error(t, client.TransferLeadership(t.Context(), node, transfers))
 		assert.Len(t, tools.commands, calls)
 		assert.Less(t, len(tools.commands[0].Args[1]), 128<<10)
 	}

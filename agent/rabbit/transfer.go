@@ -16,8 +16,8 @@ type Transfer struct {
 }
 
 const (
-	// transfersAtOnce is how many leaders are handed over at a time. Each hand-over is an election, and its queue
-	// stands still until that ends. More at once make each of them slower.
+	// transfersAtOnce is how many leaders are handed over at a time. Each hand-over is an election, and its
+	// queue stands still until that ends. More at once make each of them slower.
 	transfersAtOnce = 32
 	// transferBytes is how long the list of one call may get. Linux limits an argument to 128 KiB.
 	transferBytes = 120 << 10
@@ -45,8 +45,8 @@ func (c *Client) TransferLeadership(ctx context.Context, node string, transfers 
 }
 
 // transferExpression hands over leaders, each in its own process, and returns what went wrong. It starts the
-// next one when one has ended. While messages flow, the next leader may lack the latest ones. Then it is asked
-// again: stopping the leader instead may cause an election that nobody wins.
+// next one when one has ended. While messages flow, the next leader may lack the latest ones. Then it is
+// asked again: stopping the leader instead may cause an election that nobody wins.
 const transferExpression = `` +
 	`Ask = fun Ask(Queue, To, Left) -> case rabbit_quorum_queue:transfer_leadership(Queue, To) of ` +
 	`{_, not_up_to_date} when Left > 0 -> timer:sleep(10), Ask(Queue, To, Left - 1); ` +

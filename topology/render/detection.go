@@ -10,9 +10,9 @@ import (
 // matter for an outage, too: HAProxy's retries, queue timeout and hard stop are in haproxy.cfg.tmpl, and the
 // clients' timeouts are in package clients. docs/outages.md lists where all of them are.
 //
-// Raft's failure detector, aten, is left alone on purpose. Its poll interval of 5 s is also how long Raft waits
-// before it repeats an election. With 500 ms, 2,000 queues repeated their elections faster than the nodes could
-// vote, and never recovered from the loss of one node.
+// Raft's failure detector, aten, is left alone on purpose. Its poll interval of 5 s is also how long Raft
+// waits before it repeats an election. With 500 ms, 2,000 queues repeated their elections faster than the
+// nodes could vote, and never recovered from the loss of one node.
 
 // detection is how soon, and by what, each part of a cluster notices that another one failed.
 type detection struct {

@@ -26,7 +26,7 @@ func completeFaults(*cobra.Command, []string, string) ([]string, cobra.ShellComp
 // completeWorkloads proposes workloads, with what clients do.
 func completeWorkloads(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	var proposals []string
-	for _, w := range traffic.Workloads() {
+	for _, w := range traffic.AllWorkloads() {
 		proposals = append(proposals, w.Name+"\t"+w.String())
 	}
 	return proposals, cobra.ShellCompDirectiveNoFileComp

@@ -48,6 +48,7 @@ type verification struct {
 	overlap  int
 	shrink   bool
 	workload string
+	queues   int
 	elsewhere
 }
 
@@ -99,6 +100,8 @@ func (v *verification) trafficFlags(cmd *cobra.Command, workload string) {
 		strings.Join(traffic.WorkloadNames(), ", "))
 	complete(cmd, "workload", completeWorkloads)
 	flags.Float64Var(&v.rate, "rate", 100, "messages published per second and path")
+	flags.IntVar(&v.queues, "queues", 0, fmt.Sprintf(
+		"how many queues share the rate in the workload many-queues (default %d)", traffic.DefaultQueues))
 	flags.IntVar(&v.size, "size", 256, "size of a message in bytes")
 	flags.StringVar(&v.report, "report", "report", "folder to write the report to")
 	flags.BoolVar(&v.shrink, "shrink", false,
@@ -111,10 +114,17 @@ func (v *verification) checkTraffic() (traffic.Workload, error) {
 		return traffic.Workload{}, fmt.Errorf(
 			"--rate %g: must be more than 0 and at most 10000 messages a second", v.rate)
 	}
-	if err := notNegative("size", v.size); err != nil {
+	if err := errors.Join(notNegative("size", v.size), notNegative("queues", v.queues)); err != nil {
 		return traffic.Workload{}, err
 	}
-	return traffic.FindWorkload(cmp.Or(v.workload, traffic.Usual().Name))
+	workload, err := traffic.FindWorkload(cmp.Or(v.workload, traffic.Usual().Name))
+	switch {
+	case err != nil || v.queues == 0:
+		return workload, err
+	case workload.Queue.Count == 0:
+		return workload, errors.New("--queues needs --workload many-queues")
+	}
+	return traffic.ManyQueues(v.queues), nil
 }
 
 // table are the faults that are injected or listed if none is named. A schedule drawn at random has no
@@ -257,7 +267,7 @@ func (v *verification) suite(rig scenario.ClusterRig, total int) (scenario.Suite
 	}
 	printer := scenario.NewPrinter(os.Stderr, term.IsTerminal(int(os.Stderr.Fd())), total)
 	runner := scenario.Runner{
-		Cluster: c, Rig: rig, Limits: scenario.DefaultLimits(), Progress: printer.Show, MustAlert: v.alerts,
+		Cluster: c, Rig: rig, Limits: rig.Limits(), Progress: printer.Show, MustAlert: v.alerts,
 	}
 	client, err := prometheus.Of(c.Outputs())
 	switch {
@@ -294,7 +304,7 @@ func (v *verification) conclude(out io.Writer, run report.Run) error {
 func (v *verification) printFaults(out io.Writer, faults []fault.Fault) error {
 	var workloads []traffic.Workload
 	if len(v.faults) == 0 {
-		workloads = traffic.Workloads()
+		workloads = traffic.AllWorkloads()
 	}
 	choices := show.ChoicesOf(faults, workloads)
 	if v.json {

@@ -42,7 +42,7 @@ func TestVerifyListsEveryFault(t *testing.T) {
 	for _, f := range allFaults() {
 		assert.Contains(t, out, f.Name)
 	}
-	for _, w := range traffic.Workloads() {
+	for _, w := range traffic.AllWorkloads() {
 		assert.Contains(t, out, w.Name+" ")
 	}
 

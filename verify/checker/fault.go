@@ -17,15 +17,23 @@ func judgeFault(h history.History, s service, i int) FaultVerdict {
 		Confirms:    map[string]time.Duration{},
 		Deliveries:  map[string]time.Duration{},
 	}
-	reach := history.Span{From: v.Begun, To: h.Traffic.To}
-	if i+1 < len(h.Faults) {
-		reach.To = h.Faults[i+1].Begun
-	}
+	span := reach(h, v.FaultWindow)
 	for path := range s.confirms {
-		v.Confirms[path] = longestWithin(s.confirms[path], reach)
-		v.Deliveries[path] = longestWithin(s.deliveries[path], reach)
+		v.Confirms[path] = longestWithin(s.confirms[path], span)
+		v.Deliveries[path] = longestWithin(s.deliveries[path], span)
+	}
+	if g, _ := GuaranteeOf(h.Workload); g.EachQueue {
+		v.QueuePause = LongestPause(h, span)
 	}
 	return v
+}
+
+// reach is the time from the beginning of a fault to that of the next one, or to the end of the traffic.
+func reach(h history.History, f history.FaultWindow) history.Span {
+	if next := slices.Index(h.Faults, f) + 1; next < len(h.Faults) {
+		return history.Span{From: f.Begun, To: h.Faults[next].Begun}
+	}
+	return history.Span{From: f.Begun, To: h.Traffic.To}
 }
 
 // longestWithin is the length of the longest gap that reaches into the span; it counts whole.
@@ -49,6 +57,9 @@ func checkFault(h history.History, f FaultVerdict, e Expectation, g Guarantee) [
 	}
 	if e.NoConfirms {
 		violations = append(violations, checkNoConfirms(h, f.FaultWindow, e.grace())...)
+	}
+	if g.EachQueue {
+		return append(violations, checkQueuePauses(h, f, e)...)
 	}
 	tooLong := func(path, what string, got, allowed time.Duration) {
 		violations = append(violations, Violation{Kind: OutageTooLong, Text: fmt.Sprintf(

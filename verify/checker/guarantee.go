@@ -41,6 +41,9 @@ type Guarantee struct {
 	// Linearizable says that the clients of a node see declarations take effect one after the other. Between
 	// nodes that is not promised: each answers by its own copy.
 	Linearizable bool
+	// EachQueue says that there are many queues, whose pauses are judged one by one, and that the cluster
+	// returns to its former rate.
+	EachQueue bool
 }
 
 // guarantees are what is promised, by workload. The verdicts follow from this table.
@@ -55,6 +58,7 @@ var guarantees = []Guarantee{
 	{Workload: "hanging-consumers"},
 	{Workload: "flood"},
 	{Workload: "declarations", Linearizable: true},
+	{Workload: "many-queues", EachQueue: true},
 }
 
 const (
@@ -102,6 +106,8 @@ func (g Guarantee) String() string {
 		{g.Late > 0, fmt.Sprintf("Deliveries may pause for %s longer than usual.", g.Late)},
 		{g.Linearizable, "The clients of a node see declarations take effect one after the other, within a " +
 			"second."},
+		{g.EachQueue, fmt.Sprintf("The cluster returns to its former rate. Limits are for each queue's "+
+			"confirms through the load balancer, and %s longer than stated.", PlainPatience)},
 	} {
 		if p.made {
 			promises = append(promises, p.text)
@@ -138,6 +144,9 @@ func checkGuarantee(h history.History, v Verdict, g Guarantee, promises map[stri
 	}
 	if g.RetryAfter > 0 {
 		violations = append(violations, checkRetries(h, g.RetryAfter)...)
+	}
+	if g.EachQueue {
+		violations = append(violations, checkRecovery(h)...)
 	}
 	if g.Linearizable {
 		violations = append(violations, checkDeclarations(h)...)

@@ -164,6 +164,7 @@ func TestEachWorkloadCanFail(t *testing.T) {
 		},
 		"hanging-consumers": {{"kept", func(h *history.History) { h.Deliveries[5].Unfinished = true }, Lost}},
 		"flood":             {{"lost", lose, Lost}},
+		"many-queues":       {{"lost", lose, Lost}},
 		"declarations": {
 			{"still there long after it was deleted", func(h *history.History) {
 				h.Declarations[4].Answer = history.Done

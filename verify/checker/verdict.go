@@ -63,6 +63,8 @@ const (
 	NotLinearizable Kind = "not linearizable"
 	// OutageTooLong: confirms or deliveries paused for longer than promised.
 	OutageTooLong Kind = "outage too long"
+	// NotRecovered: the cluster did not return to its former rate.
+	NotRecovered Kind = "not recovered"
 	// NotHealed: a fault was still in the cluster at the end.
 	NotHealed Kind = "not healed"
 	// AlertMissing: an alert did not fire under a fault, or not in time.
@@ -131,4 +133,6 @@ type FaultVerdict struct {
 	// together.
 	Confirms   map[string]time.Duration `json:"confirms"`
 	Deliveries map[string]time.Duration `json:"deliveries"`
+	// QueuePause is the longest pause of any queue, where each is judged by itself.
+	QueuePause time.Duration `json:"queuePause,omitempty"`
 }

@@ -89,6 +89,9 @@ func reason(err error) error {
 
 // Available returns nil if the cluster knows the user and has what the workload uses, as far as it tells.
 func (c Cluster) Available() error {
+	if c.Workload.Queue.Count > 0 {
+		return fmt.Errorf("workload %s needs a stack of Warren's: choose another one", c.Workload.Name)
+	}
 	for _, path := range c.paths()[1:] {
 		connection, err := c.connect(path.Endpoints[0])
 		if errors.Is(err, amqp.ErrCredentials) {

@@ -132,10 +132,17 @@ func (s Scenario) Remark() string {
 	case Failed:
 		return ", " + s.Failures()[0]
 	}
-	return fmt.Sprintf(", %s confirmed, %s lost, longest without a confirm %s (load balancer %s), "+
-		"recovered in %s",
+	var longest time.Duration
+	for _, f := range s.Verdict.Faults {
+		longest = max(longest, f.QueuePause)
+	}
+	where := "load balancer " + s.pause(history.LoadBalancer, confirmPause)
+	if longest > 0 {
+		where = "a single queue " + Duration(longest)
+	}
+	return fmt.Sprintf(", %s confirmed, %s lost, longest without a confirm %s (%s), recovered in %s",
 		Number(s.Verdict.Acknowledged), Number(s.Verdict.Lost.Count), s.pause("", confirmPause),
-		s.pause(history.LoadBalancer, confirmPause), Duration(s.Recovery))
+		where, Duration(s.Recovery))
 }
 
 // Headline is the run in a sentence.

@@ -9,14 +9,13 @@ import (
 )
 
 // Measured puts Measurement before the first scenario whose limits follow from it. Workloads that nobody is
-// served with while a node is down have no such limits.
+// served with while a node is down have no such limits. With many queues, a restart measures their number
+// and not the machine.
 func Measured(scenarios []Scenario, workload string) []Scenario {
 	first := slices.IndexFunc(scenarios, Scenario.timed)
-	if guarantee, _ := checker.GuaranteeOf(workload); first < 0 || guarantee.Unreplicated {
-		return scenarios
-	}
-	return slices.Insert(slices.Clone(scenarios), first, Measurement())
-}
+        if guarantee, _ := checker.GuaranteeOf(workload); first < 0 || guarantee.Unreplicated ||
+guarantee.EachQueue {          return scenarios        }       return slices.Insert(slices.Clone(scenarios),
+first, Measurement()) }
 
 // Measurement is the scenario by which a Suite learns how fast the machine is.
 func Measurement() Scenario {

@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"warren/internal/parallel"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/health"
 	"warren/topology"
+	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
 	"warren/verify/hostfault"
@@ -36,7 +39,20 @@ var _ Rig = ClusterRig{}
 // Using is the rig with another workload.
 func (r ClusterRig) Using(w traffic.Workload) ClusterRig {
 	r.Queue, r.Traffic.Workload = w.Queue, w
+	if w.Queue.Count > 0 {
+		r.Traffic.Paths = r.Traffic.Paths[:1] // through the load balancer
+	}
 	return r
+}
+
+// Limits are the default ones, with the time that the workload needs to show its rate.
+func (r ClusterRig) Limits() Limits {
+	limits := DefaultLimits()
+	if r.Queue.Count > 0 {
+		limits.WarmUp += checker.RateWindow
+		limits.CoolDown += checker.RateWindow
+	}
+	return limits
 }
 
 // recoveryStall is how long the same may be wrong with the cluster before it counts as not recovering. The
@@ -84,26 +100,27 @@ func (r ClusterRig) Prepare(ctx context.Context, scenario string) (fault.Target,
 		VHost: traffic.VHost,
 		Queue: fmt.Sprintf("%s%s-%d", QueuePrefix, scenario, time.Now().Unix()),
 	}
-	err := r.persistently(ctx, func(ctx context.Context) error {
-		for _, q := range r.queue(target.Queue).Family() {
-			if err := q.Declare(ctx, r.Cluster); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	return target, err
+	return target, r.eachQueue(ctx, target, traffic.Queue.Declare)
 }
 
 // Clear implements Rig.
 func (r ClusterRig) Clear(ctx context.Context, target fault.Target) error {
-	return r.persistently(ctx, func(ctx context.Context) error {
-		var failures []error
-		for _, q := range r.queue(target.Queue).Family() {
-			failures = append(failures, q.Delete(ctx, r.Cluster))
+	return r.eachQueue(ctx, target, traffic.Queue.Delete)
+}
+
+// eachQueue does something with every queue of a scenario. Of many queues, it takes a few at a time.
+func (r ClusterRig) eachQueue(
+	ctx context.Context, target fault.Target, do func(traffic.Queue, context.Context, *cluster.Cluster) error,
+) error {
+	for some := range slices.Chunk(r.queue(target.Queue).Family(), min(1+r.Queue.Count/100, 8)) {
+		err := parallel.Each(some, func(q traffic.Queue) error {
+			return r.persistently(ctx, func(ctx context.Context) error { return do(q, ctx, r.Cluster) })
+		})
+		if err != nil {
+			return err
 		}
-		return errors.Join(failures...)
-	})
+	}
+	return nil
 }
 
 // persistently tries again: a management API that is busy, or was just started, may not answer in time.
@@ -134,8 +151,10 @@ func (r ClusterRig) Sweep(ctx context.Context) error {
 func (r ClusterRig) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
 	config := r.Traffic
 	config.Queue = target.Queue
-	config.Stored = traffic.Stored{
-		Queue: r.queue(target.Queue).Stored().Name, Endpoints: r.Cluster.Outputs().AMQPURLs}
+	if r.Queue.Count == 0 {
+		config.Stored = traffic.Stored{
+			Queue: r.queue(target.Queue).Stored().Name, Endpoints: r.Cluster.Outputs().AMQPURLs}
+	}
 	config.TLS, config.Cluster = r.Cluster.TLS(), r.Cluster
 	return traffic.Start(config, recorder)
 }

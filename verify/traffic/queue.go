@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
@@ -29,6 +30,8 @@ type Queue struct {
 	Node string
 	// DeadLetters has what consumers refuse go to another queue (see Family), at least once.
 	DeadLetters bool
+	// Count, if it is not 0, makes it the first of so many queues that are alike (see Family).
+	Count int
 	// Arguments are further arguments of queue.declare.
 	Arguments map[string]any
 }
@@ -49,6 +52,13 @@ func (q Queue) Stored() Queue {
 
 // Family is the queue with all that belong to it.
 func (q Queue) Family() []Queue {
+	if q.Count > 0 {
+		family := slices.Repeat([]Queue{q}, q.Count)
+		for i := 1; i < q.Count; i++ {
+			family[i].Name += fmt.Sprintf("-%d", i)
+		}
+		return family
+	}
 	family := []Queue{q, q.Stored()}
 	if q.DeadLetters {
 		family = append(family, Queue{Name: q.Name + deadSuffix, Type: topology.QuorumQueue, Replicas: q.Replicas})
@@ -63,6 +73,8 @@ func (q Queue) String() string {
 		return "a classic queue, which lives on one node"
 	case q.Type == topology.StreamQueue:
 		return "a stream"
+	case q.Count > 1:
+		return fmt.Sprintf("%d quorum queues", q.Count)
 	case q.Replicas > 0:
 		return fmt.Sprintf("a quorum queue with %d replicas", q.Replicas)
 	}

@@ -47,6 +47,9 @@ type Config struct {
 
 // String describes the traffic in a sentence.
 func (c Config) String() string {
+	if c.Workload.Queue.Count > 0 {
+		return fmt.Sprintf("%g messages a second. %s", c.Rate, strings.TrimSuffix(c.Workload.Description, "."))
+	}
 	confirms := ""
 	if c.Unconfirmed {
 		confirms = ", without asking for confirms"
@@ -112,6 +115,10 @@ func Start(config Config, recorder *history.Recorder) (*Traffic, error) {
 }
 
 func (t *Traffic) start(producing context.Context) error {
+	if t.config.Workload.Queue.Count > 0 {
+		t.startMany(producing, t.config.Paths[0])
+		return nil
+	}
 	for _, path := range t.config.Paths {
 		if t.config.EarlyAck {
 			t.startEarlyConsumer(path, t.config.Queue)

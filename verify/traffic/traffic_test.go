@@ -76,7 +76,7 @@ func TestOutcomeOfAPublish(t *testing.T) {
 
 // What each workload is promised is known, so that each can be judged.
 func TestWorkloadsHaveGuarantees(t *testing.T) {
-	for _, w := range Workloads() {
+	for _, w := range AllWorkloads() {
 		g, known := checker.GuaranteeOf(w.Name)
 		assert.True(t, known, w.Name)
 		assert.Equal(t, g.Everyone, w.audience() == history.Everyone, w.Name)

@@ -39,7 +39,7 @@ const (
 	urgentPriority = 9
 )
 
-// Workloads are all there are, the usual one first.
+// Workloads are those that take turns in a soak, the usual one first.
 func Workloads() []Workload {
 	quorum := Queue{Type: topology.QuorumQueue}
 	return []Workload{
@@ -105,10 +105,16 @@ func Workloads() []Workload {
 // Usual is the workload of those who name none.
 func Usual() Workload { return Workloads()[0] }
 
+// DefaultQueues is how many queues ManyQueues has if nobody says.
+const DefaultQueues = 100
+
+// AllWorkloads are all that can be asked for by name.
+func AllWorkloads() []Workload { return append(Workloads(), ManyQueues(DefaultQueues)) }
+
 // WorkloadNames are the names of all workloads.
 func WorkloadNames() []string {
 	var names []string
-	for _, w := range Workloads() {
+	for _, w := range AllWorkloads() {
 		names = append(names, w.Name)
 	}
 	return names
@@ -119,7 +125,7 @@ const floodedLength = 100
 
 // FindWorkload returns the workload of a name.
 func FindWorkload(name string) (Workload, error) {
-	all := Workloads()
+	all := AllWorkloads()
 	i := slices.IndexFunc(all, func(w Workload) bool { return w.Name == name })
 	if i < 0 {
 		return Workload{}, fmt.Errorf("there is no workload %q%s (--list shows all)", name,

@@ -1,0 +1,56 @@
+package checker
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"warren/verify/history"
+)
+
+// manyQueues is a minute of ten queues that get a message every second, with a fault from 15 s to 20 s.
+func manyQueues(confirms func(queue, second int) bool) history.History {
+	h := history.History{
+		Workload: "many-queues", Paths: []string{history.LoadBalancer}, Drained: true,
+		Traffic: history.Span{To: time.Minute},
+		Faults: []history.FaultWindow{{Fault: "kill", Begun: 15 * time.Second, Injected: 16 * time.Second,
+			Healing: 19 * time.Second, Healed: 20 * time.Second}},
+	}
+	for second := range 60 {
+		for queue := range 10 {
+			at := time.Duration(second) * time.Second
+			p := history.Publish{ID: fmt.Sprint(queue, "/", second), Producer: fmt.Sprint(queue),
+				Path: history.LoadBalancer, At: at, Done: at + 5*ms, Outcome: history.Unknown}
+			if confirms(queue, second) {
+				p.Outcome = history.Confirmed
+				h.Deliveries = append(h.Deliveries, history.Delivery{ID: p.ID, Path: p.Path, At: p.Done})
+			}
+			h.Publishes = append(h.Publishes, p)
+		}
+	}
+	return h
+}
+
+func TestEachOfManyQueuesIsJudged(t *testing.T) {
+	promises := map[string]Expectation{
+		"kill": {MaxOutage: map[string]time.Duration{history.LoadBalancer: 10 * time.Second}},
+	}
+	for name, test := range map[string]struct {
+		confirms func(queue, second int) bool
+		pause    time.Duration
+		want     []Kind
+	}{
+		"all pause briefly": {func(_, s int) bool { return s < 16 || s >= 19 }, 3005 * ms, nil},
+		"one pauses for long": {func(q, s int) bool { return q > 0 || s < 16 || s >= 40 }, 24005 * ms,
+			[]Kind{OutageTooLong}},
+		"one never confirms again": {func(q, s int) bool { return q > 0 || s < 16 }, 44 * time.Second,
+			[]Kind{OutageTooLong}},
+		"all stay slow": {func(_, s int) bool { return s < 16 || s%2 == 1 }, 1005 * ms, []Kind{NotRecovered}},
+	} {
+		v := Check(manyQueues(test.confirms), promises)
+		assert.Equal(t, test.want, kinds(v), name)
+		assert.Equal(t, test.pause, v.Faults[0].QueuePause, name)
+	}
+}

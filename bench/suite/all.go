@@ -7,8 +7,8 @@ import (
 	"warren/bench/compare"
 )
 
-// All are the comparisons, in the order in which they are run.
-func All() []compare.Comparison {
+// All are the comparisons, in the order in which they are run. Queues are the sizes of many-queues.
+func All(queues ...int) []compare.Comparison {
 	return slices.Concat(throughput(), startup(), deployments(), tutorialThroughput(), queueTypes(), outages(),
-		falseAlarms())
+		manyQueues(queues), falseAlarms())
 }

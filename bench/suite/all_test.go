@@ -12,7 +12,7 @@ import (
 
 func TestComparisonsReadLikeATable(t *testing.T) {
 	names := map[string]bool{}
-	for _, c := range All() {
+	for _, c := range All(1, 1000) {
 		assert.False(t, names[c.Name], "two comparisons are called %s", c.Name)
 		names[c.Name] = true
 		assert.NotEmpty(t, c.Shows, c.Name)

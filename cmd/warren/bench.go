@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,6 +26,7 @@ var errBenchFailed = errors.New("some measurements failed")
 type benchFlags struct {
 	*options
 	only, sides []string
+	queues      []int
 	list        bool
 	repetitions int
 	loadTime    time.Duration
@@ -55,6 +57,7 @@ func newBench(opts *options) *cobra.Command {
 		"measure only the side `NAME` of the comparisons; may be given many times")
 	flags.BoolVar(&b.list, "list", false, "list the comparisons and end")
 	flags.IntVar(&b.repetitions, "repetitions", 5, "how often each side is measured")
+	flags.IntSliceVar(&b.queues, "queues", []int{1, 1000}, "the numbers of queues of the comparison many-queues")
 	flags.DurationVar(&b.loadTime, "load-time", 3*time.Second, "how long each measurement of throughput takes")
 	flags.DurationVar(&b.cut, "cut", 20*time.Second,
 		"how long a leader is cut off from its peers; no measured outage can be longer than this")
@@ -66,7 +69,7 @@ func newBench(opts *options) *cobra.Command {
 }
 
 func (b *benchFlags) run(ctx context.Context, out io.Writer) error {
-	comparisons, err := compare.Select(suite.All(), b.only)
+	comparisons, err := compare.Select(suite.All(b.queues...), b.only)
 	if err == nil {
 		comparisons, err = compare.OnlySides(comparisons, b.sides)
 	}
@@ -77,7 +80,7 @@ func (b *benchFlags) run(ctx context.Context, out io.Writer) error {
 		return present.PrintList(out, comparisons)
 	}
 	err = errors.Join(positive("repetitions", b.repetitions), positive("load-time", b.loadTime),
-		positive("alarm-time", b.alarmTime), positive("cut", b.cut))
+		positive("alarm-time", b.alarmTime), positive("cut", b.cut), positive("queues", slices.Min(b.queues)))
 	if err != nil {
 		return err
 	}

@@ -87,6 +87,20 @@ func (g Group) online() count {
 	return c
 }
 
+// HasMajority reports whether most of the voters are online. A replica counts as a voter unless it is known
+// not to vote yet.
+func (g Group) HasMajority() bool { return g.online().hasMajority() }
+
+// GroupOf is the group that lists of nodes describe.
+func GroupOf(members, online, nonVoters []string) Group {
+	var g Group
+	for _, node := range members {
+		g.Replicas = append(g.Replicas, Replica{Node: NodeName(node),
+			Online: Known(slices.Contains(online, node)), Voter: Known(!slices.Contains(nonVoters, node))})
+	}
+	return g
+}
+
 // Offline are the nodes whose replicas are not known to be online.
 func (g Group) Offline() []NodeName {
 	var nodes []NodeName

@@ -167,7 +167,7 @@ func (s *Sight) HalfDeleted(q *Queue) bool {
 }
 
 // Leaderless tells whether a queue has no leader and can't elect one.
-func (q *Queue) Leaderless() bool { return q.Leader == "" && !q.online().hasMajority() }
+func (q *Queue) Leaderless() bool { return q.Leader == "" && !q.HasMajority() }
 
 // leaving tells whether a node is about to stop: whoever stops one puts it into maintenance first, so that
 // others see it.

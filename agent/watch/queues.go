@@ -34,7 +34,7 @@ func of(q rabbit.QueueInfo, nodes int) queues {
 	}
 	var c queues
 	switch {
-	case !slices.Contains(q.Online, q.Leader), 2*len(q.Online) <= len(q.Members):
+	case !slices.Contains(q.Online, q.Leader), !hasMajority(q):
 		c.withoutLeader = 1
 	case len(q.Online) < len(q.Members):
 		c.replicasOffline = 1
@@ -43,6 +43,11 @@ func of(q rabbit.QueueInfo, nodes int) queues {
 		c.lackReplicas = 1
 	}
 	return c
+}
+
+// hasMajority takes every member for a voter: a list of queues does not say which do not vote yet.
+func hasMajority(q rabbit.QueueInfo) bool {
+	return plan.GroupOf(q.Members, q.Online, nil).HasMajority()
 }
 
 func (c queues) plus(other queues) queues {
@@ -63,7 +68,7 @@ func count(infos []rabbit.QueueInfo, states nodeStates, nodes int) queues {
 				return slices.Contains(states.withoutQueues, node)
 			})
 			if slices.Contains(states.booting, q.Leader) && !slices.Contains(q.Online, q.Leader) &&
-				2*len(q.Online) > len(q.Members) { // without a majority, it may be the leader of long ago
+				hasMajority(q) { // without a majority, it may be the leader of long ago
 				q.Online = append(q.Online, q.Leader)
 			}
 		}

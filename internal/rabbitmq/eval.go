@@ -34,15 +34,19 @@ Look = fun() ->
         All <- [Ask(Node, [{Server, Node} || {_, Server} <- Queues])], is_list(All),
         {{Queue, _}, Metrics} <- lists:zip(Queues, All)]
 end,
-Committed = lists:foldl(fun
-    ({Queue, _, #{commit_index := Index}}, Known) when is_integer(Index) ->
-        Known#{Queue => max(Index, maps:get(Queue, Known, -1))};
-    (_, Known) -> Known
-end, #{}, Look()),
+First = Look(),
+Highest = fun(Key) -> lists:foldl(fun({Queue, _, Metrics}, Known) ->
+    case maps:get(Key, Metrics, '') of
+        N when is_integer(N) -> Known#{Queue => max(N, maps:get(Queue, Known, -1))};
+        _ -> Known
+    end
+end, #{}, First) end,
+Committed = Highest(commit_index), Terms = Highest(term),
 [#{vhost => VHost, name => Name, committed => maps:get(Queue, Committed, ''), 'Node Name' => Node,
    'Raft State' => maps:get(state, M), 'Membership' => maps:get(membership, M, ''),
    'Last Written' => maps:get(last_written_index, M, ''), 'Snapshot Index' => maps:get(snapshot_index, M, ''),
-   'Commit Index' => maps:get(commit_index, M, '')} ||
+   'Commit Index' => maps:get(commit_index, M, ''), 'Term' => maps:get(term, M, ''),
+   before => maps:get(Queue, Terms, '')} ||
     {{resource, VHost, queue, Name} = Queue, Node, M} <- Look()].`
 
 // ParseGroups reads what AllGroups prints. Nodes without a replica of a queue are among its replicas, as ones
@@ -51,6 +55,7 @@ func ParseGroups(output string) (map[QueueName]Group, error) {
 	var list []struct {
 		QueueName
 		Committed Index `json:"committed"`
+		Before    Index `json:"before"`
 		Replica
 	}
 	if err := ParseValue(output, &list); err != nil {
@@ -58,7 +63,7 @@ func ParseGroups(output string) (map[QueueName]Group, error) {
 	}
 	groups := map[QueueName]Group{}
 	for _, r := range list {
-		groups[r.QueueName] = Group{append(groups[r.QueueName].Replicas, r.Replica), r.Committed}
+		groups[r.QueueName] = Group{append(groups[r.QueueName].Replicas, r.Replica), r.Committed, r.Before}
 	}
 	return groups, nil
 }

@@ -17,6 +17,8 @@ type Replica struct {
 	LastWritten   Index `json:"Last Written"`
 	SnapshotIndex Index `json:"Snapshot Index"`
 	CommitIndex   Index `json:"Commit Index"`
+	// Term is Raft's, which every election raises. It may be unknown, too.
+	Term Index `json:"Term"`
 }
 
 // Index is a place in a Raft log; unknown is written as text, and read as -1.
@@ -71,13 +73,15 @@ type Group struct {
 	// Committed is how far the log was known to be committed before the replicas were asked. What is on its
 	// way is not a lag: a replica that has all of that has caught up.
 	Committed Index
+	// Term is the highest term that was known before the replicas were asked.
+	Term Index
 }
 
 // GroupOf are replicas that were asked once.
 func GroupOf(replicas []Replica) Group {
 	g := Group{Replicas: replicas, Committed: -1}
 	for _, r := range replicas {
-		g.Committed = max(g.Committed, r.CommitIndex)
+		g.Committed, g.Term = max(g.Committed, r.CommitIndex), max(g.Term, r.Term)
 	}
 	return g
 }
@@ -90,5 +94,10 @@ func (g Group) Lags() bool {
 	})
 }
 
+// Elects reports whether an election has begun since the replicas were first asked.
+func (g Group) Elects() bool {
+	return g.Term > 0 && slices.ContainsFunc(g.Replicas, func(r Replica) bool { return r.Term > g.Term })
+}
+
 // Again is the group by a second answer of its replicas.
-func (g Group) Again(replicas []Replica) Group { return Group{replicas, g.Committed} }
+func (g Group) Again(replicas []Replica) Group { return Group{replicas, g.Committed, g.Term} }

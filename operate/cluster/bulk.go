@@ -34,6 +34,7 @@ func (c *Cluster) askMany(ctx context.Context, node topology.NodeOutput, queues 
 // judge fills in what the replicas say. Nodes without one may be among them.
 func (q *Queue) judge(group rabbitmq.Group) {
 	q.Online, q.Leader, q.NonVoters, q.Behind = nil, "", nil, nil
+	q.Elects = group.Elects()
 	for _, replica := range group.Replicas {
 		if online, _ := replica.Online(); !online || !slices.Contains(q.Members, replica.Node) {
 			continue

@@ -39,6 +39,8 @@ type Queue struct {
 	// Behind are the members of a quorum queue that lack entries of its log which were committed a look
 	// earlier, and how many they lack.
 	Behind map[string]int64 `json:"behind,omitempty"`
+	// Elects says that a quorum queue began an election between two looks at its replicas.
+	Elects bool `json:"elects,omitempty"`
 	// GroupSize is how many replicas the queue was declared with.
 	GroupSize int `json:"groupSize"`
 
@@ -60,19 +62,7 @@ func (q Queue) Replicated() bool { return q.Type == Quorum || q.Type == Stream }
 // HasMajority tells whether most of the voters take part. A leader that is left alone still calls itself the
 // leader, but can confirm nothing.
 func (q Queue) HasMajority() bool {
-	votes := func(node string) bool { return !slices.Contains(q.NonVoters, node) }
-	voters, online := 0, 0
-	for _, node := range q.Members {
-		if votes(node) {
-			voters++
-		}
-	}
-	for _, node := range q.Online {
-		if votes(node) {
-			online++
-		}
-	}
-	return 2*online > voters
+	return plan.GroupOf(q.Members, q.Online, q.NonVoters).HasMajority()
 }
 
 // down are the states of a classic queue that does not run.

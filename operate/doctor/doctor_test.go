@@ -183,6 +183,10 @@ func diagnosisTests() []diagnosisTest {
 		{"replica-not-voting", "rabbit3 do not vote", "quorum_status --vhost / -- ha_queue", func(e *Examination) {
 			e.Status.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
 		}},
+		{"elections-repeat", "began an election", "docker stats", func(e *Examination) {
+			e.Status.Queues[0].Elects = true
+			e.Status.Queues = slices.Repeat(e.Status.Queues[:1], 10)
+		}},
 		{"replica-behind", "rabbit3 lacks 1000", "quorum_status --vhost / -- ha_queue", func(e *Examination) {
 			e.Status.Queues[0].Behind = map[string]int64{"rabbit@rabbit3": 1000}
 		}},

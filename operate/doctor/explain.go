@@ -35,6 +35,7 @@ var explanations = map[health.Kind]explain{
 	health.QueueHalfDeleted: queueHalfDeleted,
 	health.QueueNoLeader:    queueNoLeader,
 	health.ReplicaOffline:   replicaOffline,
+	health.ElectionsRepeat:  electionsRepeat,
 	health.ReplicaNotVoting: replicaNotVoting,
 	health.ReplicaBehind:    replicaBehind,
 	health.TooFewReplicas:   tooFewReplicas,

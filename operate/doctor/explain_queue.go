@@ -45,6 +45,14 @@ func replicaOffline(c *consultation, p health.Problem) (string, []string) {
 	return meaning.ReplicaOffline, fix
 }
 
+func electionsRepeat(c *consultation, _ health.Problem) (string, []string) {
+	return meaning.ElectionsRepeat, []string{
+		"# if a node has just failed or stopped, look again in a minute:", c.again(),
+		"# if it lasts, give the nodes more processors or faster disks, or pause publishers. This shows the load:",
+		shell("docker", "stats", "--no-stream", c.anyNode().Container),
+	}
+}
+
 func replicaNotVoting(c *consultation, p health.Problem) (string, []string) {
 	return "A new replica counts for the majority only when it has caught up. Until then, do not stop or " +
 			"remove nodes with the queue's other replicas.",

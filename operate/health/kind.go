@@ -32,6 +32,7 @@ const (
 	SeriesDiffers       Kind = "series-differs"        // node: runs another series than the stack's outputs say
 	FeatureFlagMismatch Kind = "feature-flag-mismatch" // node: flags differ from those of most
 	QueuesUnknown       Kind = "queues-unknown"        // no subject
+	ElectionsRepeat     Kind = "elections-repeat"      // no subject: many queues hold elections
 	QueueHalfDeleted    Kind = "queue-half-deleted"    // queue: its record is there, and none of its replicas
 	QueueNoLeader       Kind = "queue-without-leader"  // queue or stream
 	ReplicaOffline      Kind = "replica-offline"       // queue or stream: a replica does not take part
@@ -66,7 +67,7 @@ func Kinds() []Kind {
 		QueueNoLeader, ReplicaOffline, ReplicaNotVoting, ReplicaBehind, TooFewReplicas, QueueDown, NotReplicated,
 		LeadersNotSpread, LoadBalancerDown, ServerDown, ServerWronglyUp, ServerMissing, ConnectionsNotSpread,
 		CertificateRefused, CertificateEnds, HelperMissing, HelperDown, HelperUnhealthy, OutputsIncomplete,
-		NodeWithoutQueues,
+		NodeWithoutQueues, ElectionsRepeat,
 	}
 }
 

@@ -188,6 +188,13 @@ func problemTests() []problemTest {
 			func(s *Status) {
 				s.Queues[0].Leader, s.Queues[0].Online = "", nil
 			}},
+		{ElectionsRepeat, "", Failure, "10 of 11 quorum queues began an election", func(s *Status) {
+			for i := range 10 {
+				electing := s.Queues[0]
+				electing.Elects, electing.Leader = true, electing.Members[i%3]
+				s.Queues = append(s.Queues, electing)
+			}
+		}},
 		{ReplicaNotVoting, queue, Warning, "replicas on rabbit3 do not vote", func(s *Status) {
 			s.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
 		}},
@@ -435,4 +442,14 @@ func TestBytes(t *testing.T) {
 	assert.Equal(t, "1.5 KiB", Bytes(1536))
 	assert.Equal(t, "14.1 GiB", Bytes(15165901209))
 	assert.Equal(t, "909.5 TiB", Bytes(1e15))
+}
+
+func TestLeadersMayBeUnevenByAShare(t *testing.T) {
+	s := Status{Nodes: make([]NodeStatus, 3)}
+	s.Nodes[0].NodeName = "first"
+	for led, warnings := range map[int]int{672: 0, 802: 0, 803: 1} {
+		var problems problemList
+		s.checkSpread(&problems, 2002, map[string]int{"first": led})
+		assert.Len(t, problems, warnings, led)
+	}
 }

@@ -16,7 +16,7 @@ func (s Status) checkQueues(problems *problemList) {
 	}
 	running := s.running()
 	led := map[string]int{}
-	quorum := 0
+	quorum, electing := 0, 0
 	for i := range s.Queues {
 		queue := &s.Queues[i]
 		switch {
@@ -33,6 +33,14 @@ func (s Status) checkQueues(problems *problemList) {
 			quorum++
 			led[queue.Leader]++
 		}
+		if queue.Elects {
+			electing++
+		}
+	}
+	// Two looks are a moment apart. An election that is held once falls between them in few queues.
+	if electing >= max(10, quorum/20) {
+		problems.add(ElectionsRepeat, Failure, "", "%d of %d quorum queues began an election within a moment",
+			electing, quorum)
 	}
 	s.checkSpread(problems, quorum, led)
 }
@@ -99,14 +107,14 @@ func halfDeleted(queue *cluster.Queue, running map[string]bool) bool {
 }
 
 // checkSpread warns when a node leads more queues than it would if leaders were spread evenly, give or take
-// one.
+// a fifth and one more.
 func (s Status) checkSpread(problems *problemList, queues int, led map[string]int) {
 	if len(s.Nodes) == 0 {
 		return
 	}
 	share := (queues + len(s.Nodes) - 1) / len(s.Nodes)
 	for _, node := range s.Nodes {
-		if led[node.NodeName] > share+1 {
+		if led[node.NodeName] > share+share/5+1 {
 			problems.add(LeadersNotSpread, Warning, node.Name, "leads %d of %d quorum queues; an even share is %d",
 				led[node.NodeName], queues, share)
 		}

@@ -2,11 +2,15 @@
 %% datagram on the loopback interface, whose size does not depend on what the node holds. The agent uses them to
 %% answer the load balancers' checks.
 %%
+%% It also adds the number of Raft's elections to the node's metrics. RabbitMQ has them only queue by queue.
+%%
 %% Each node compiles and starts this module when it boots. Nothing depends on it: without reports, the agent
 %% tells the load balancers that the node is fine.
 -module(node_pulse).
 
 -export([start/1]).
+%% The callbacks of a prometheus_collector.
+-export([collect_mf/2, deregister_cleanup/1]).
 
 %% Milliseconds between two pulses.
 -define(INTERVAL, 200).
@@ -59,6 +63,8 @@ ask(#{asked := none} = S) ->
     case runs() of
         true ->
             {_, Monitor} = spawn_monitor(fun() ->
+                %% Again and again, because the registry ends whenever RabbitMQ stops.
+                try_to(fun() -> prometheus_registry:register_collector(?MODULE) end),
                 exit({standing, try_to(fun() -> rabbit_nodes:all() end),
                       try_to(fun() -> rabbit_maintenance:is_being_drained_local_read(node()) end)})
             end),
@@ -104,6 +110,19 @@ is_lost(System) ->
     catch
         _:_ -> false
     end.
+
+collect_mf(_Registry, Add) ->
+    try_to(fun() ->
+        Elections = [N || #{elections := N} <- maps:values(ra_counters:overview())],
+        Add(prometheus_model_helpers:create_mf(warren_raft_groups,
+            "Raft groups with a member on this node.", gauge, length(Elections))),
+        Add(prometheus_model_helpers:create_mf(warren_raft_elections,
+            "Elections that these members have called since they started.", gauge, lists:sum(Elections)))
+    end),
+    ok.
+
+deregister_cleanup(_Registry) ->
+    ok.
 
 log(Level, Format, Arguments) ->
     logger:log(Level, Format, Arguments, #{domain => [rabbitmq]}).

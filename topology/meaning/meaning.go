@@ -23,6 +23,8 @@ const (
 const (
 	QueueNoLeader = "The queue has no majority of its replicas. Nobody can publish to it or consume from it " +
 		"until enough of them are back. No confirmed message is lost."
+	ElectionsRepeat = "A queue confirms nothing while it elects a leader. Elections are repeated when " +
+		"nodes vote too slowly, because their processors or disks are overloaded, or keep losing each other."
 	TooFewReplicas = "The queue survives the failure of fewer nodes than it should. It was declared while " +
 		"nodes were missing, or a node has lost its replica."
 	ReplicaOffline = "The queue works as long as a majority of its replicas are online. Until all are, it " +

@@ -47,6 +47,18 @@ func queueRules(s Stack) []Rule {
 			Fix:      []string{s.doctor()},
 		},
 		{
+			// The loss of a node costs a group one or two elections. The count falls when queues are deleted, so
+			// it is no counter.
+			Name: "ElectionsRepeat",
+			Expr: `sum(clamp_min(delta(warren_raft_elections{job="rabbitmq"}[1m]), 0))` +
+				` / max(warren_raft_groups{job="rabbitmq"}) > 5`,
+			For:      twoLooks,
+			Severity: Critical,
+			Summary:  "The average queue has held {{ $value | humanize }} elections in the last minute.",
+			Means:    meaning.ElectionsRepeat,
+			Fix:      []string{s.doctor()},
+		},
+		{
 			Name:     "QueueDown",
 			Expr:     `warren_queues_down{job="warren"} > 0`,
 			For:      afterRestart,

@@ -130,6 +130,8 @@ func healthy() map[string]string {
 		series[of("rabbitmq_queue_messages_ready", node, "")] = always("5")
 		series[of("rabbitmq_queue_messages_ready_bytes", node, "")] = always("500")
 		series[of("rabbitmq_queue_messages_unacked", node, "")] = always("20")
+		series[of("warren_raft_elections", node, "")] = always("700")
+		series[of("warren_raft_groups", node, "")] = always("2000")
 		series[queuesRead(node)] = always("1")
 		series[led(node)] = always("10")
 		series[server(node)] = always("1")
@@ -309,6 +311,19 @@ var scenarios = []scenario{
 			time.Minute + 15*time.Second: nil, time.Minute + 35*time.Second: nil,
 		},
 		against: []string{"QueueWithoutLeader"},
+	},
+	{
+		name:    "elections feed on themselves",
+		changes: everyNode("warren_raft_elections", "", then("700", "2000+1300")),
+		firing: map[time.Duration][]string{
+			time.Minute + 30*time.Second: nil, 2 * time.Minute: {"ElectionsRepeat"},
+		},
+	},
+	{
+		name:    "every queue elects three times, and then no more",
+		changes: everyNode("warren_raft_elections", "", then("700", "2700")),
+		firing:  map[time.Duration][]string{time.Minute + 45*time.Second: nil},
+		against: []string{"ElectionsRepeat"},
 	},
 	{
 		name:    "a classic queue has crashed",

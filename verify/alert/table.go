@@ -96,7 +96,8 @@ var Table = map[string]Expectation{
 	"flapping-link": {May: []string{"NodesSeparated"}},
 	"packet-loss":   {May: []string{"NodesSeparated"}},
 	// Queues lose leaders and replicas for moments, and nodes are flooded by others.
-	"raft-chaos": {May: []string{"QueueWithoutLeader", "ReplicasOffline", "NodesSeparated", "NothingConfirmed"}},
+	"raft-chaos": {May: []string{"QueueWithoutLeader", "ReplicasOffline", "NodesSeparated", "NothingConfirmed",
+		"ElectionsRepeat"}},
 	// Who gets too little time may look dead to others.
 	"leader-paused-long":   must("NodeDown", afterRestart, "NodesSeparated", "ServerDown"),
 	"majority-paused":      majorityFrozen,

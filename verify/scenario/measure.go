@@ -13,9 +13,11 @@ import (
 // and not the machine.
 func Measured(scenarios []Scenario, workload string) []Scenario {
 	first := slices.IndexFunc(scenarios, Scenario.timed)
-        if guarantee, _ := checker.GuaranteeOf(workload); first < 0 || guarantee.Unreplicated ||
-guarantee.EachQueue {          return scenarios        }       return slices.Insert(slices.Clone(scenarios),
-first, Measurement()) }
+	if g, _ := checker.GuaranteeOf(workload); first < 0 || g.Unreplicated || g.EachQueue {
+		return scenarios
+	}
+	return slices.Insert(slices.Clone(scenarios), first, Measurement())
+}
 
 // Measurement is the scenario by which a Suite learns how fast the machine is.
 func Measurement() Scenario {

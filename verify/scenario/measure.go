@@ -9,10 +9,11 @@ import (
 )
 
 // Measured puts Measurement before the first scenario whose limits follow from it. Workloads that nobody is
-// served with while a node is down have no such limits.
+// served with while a node is down have no such limits. With many queues, a restart measures their number
+// and not the machine.
 func Measured(scenarios []Scenario, workload string) []Scenario {
 	first := slices.IndexFunc(scenarios, Scenario.timed)
-	if guarantee, _ := checker.GuaranteeOf(workload); first < 0 || guarantee.Unreplicated {
+	if g, _ := checker.GuaranteeOf(workload); first < 0 || g.Unreplicated || g.EachQueue {
 		return scenarios
 	}
 	return slices.Insert(slices.Clone(scenarios), first, Measurement())

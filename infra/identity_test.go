@@ -14,8 +14,9 @@ import (
 
 const passphrase = "correct horse battery staple"
 
-// running is an engine with a cluster that was made with a cookie, by an owner.
-func running(cookie, owner string) *enginetest.Fake {
+// running is an engine with a cluster that was made with the cookie COOKIE, by the owner 0123.
+func running() *enginetest.Fake {
+	const cookie, owner = "COOKIE", "0123"
 	docker := &enginetest.Fake{
 		Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
 		VolumeLabels: map[string]string{},
@@ -69,7 +70,7 @@ func cookies(r *pulumitest.Recorder) []any {
 func TestANewPassphraseChangesNothing(t *testing.T) {
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "a new one")
 	r := &pulumitest.Recorder{Outputs: outputsBefore("0123"), Kept: keeps()}
-	require.NoError(t, deployWith(t, r, running("COOKIE", "0123"), nil))
+	require.NoError(t, deployWith(t, r, running(), nil))
 	assert.Equal(t, []any{"COOKIE", "COOKIE", "COOKIE"}, cookies(r))
 	assert.Equal(t, "0123", r.Of(pulumitest.Container)["rabbit1"].Labels()[topology.LabelOwner])
 }
@@ -87,7 +88,7 @@ func TestTheSecretsOfANewStackAreRandom(t *testing.T) {
 func TestAConfiguredCookieThatIsAnotherIsRefused(t *testing.T) {
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
 	r := &pulumitest.Recorder{Outputs: outputsBefore("0123"), Kept: keeps()}
-	err := deployWith(t, r, running("COOKIE", "0123"), map[string]string{keyOf("erlangCookie"): "NEW"},
+	err := deployWith(t, r, running(), map[string]string{keyOf("erlangCookie"): "NEW"},
 		keyOf("erlangCookie"))
 	require.ErrorIs(t, err, component.ErrReported)
 	assert.Empty(t, r.Of(pulumitest.Container))
@@ -97,7 +98,7 @@ func TestAConfiguredCookieThatIsAnotherIsRefused(t *testing.T) {
 func TestAnotherCloneIsRefused(t *testing.T) {
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
 	r := &pulumitest.Recorder{}
-	require.ErrorIs(t, deployWith(t, r, running("COOKIE", "0123"), nil), component.ErrReported)
+	require.ErrorIs(t, deployWith(t, r, running(), nil), component.ErrReported)
 	assert.Empty(t, r.Of(pulumitest.Container))
 	assert.Empty(t, r.Of(pulumitest.Volume))
 }
@@ -123,7 +124,7 @@ func TestAStackOfWhichNothingIsFoundIsRefused(t *testing.T) {
 // A deployment that was killed has kept an identity, and no outputs.
 func TestAKilledFirstDeploymentIsResumed(t *testing.T) {
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "")
-	docker := running("COOKIE", "0123")
+	docker := running()
 	docker.Containers = docker.Containers[:1]
 	r := &pulumitest.Recorder{Kept: keeps()}
 	require.NoError(t, deployWith(t, r, docker, nil))

@@ -62,7 +62,7 @@ func TestTrials(t *testing.T) {
 // TestAMovedTag is reported, and is deployed only when that is asked for.
 func TestAMovedTag(t *testing.T) {
 	docker := func(input string, args ...string) {
-		command := exec.Command("docker", args...) //nolint:noctx // it also cleans up
+		command := exec.Command("docker", args...) // without a context: it also cleans up
 		command.Stdin, command.Env = strings.NewReader(input), append(command.Environ(), "DOCKER_BUILDKIT=0")
 		output, err := command.CombinedOutput()
 		require.NoError(t, err, "%s", output)

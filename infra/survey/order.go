@@ -55,7 +55,7 @@ func (f *Found) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.
 	}
 	desired := Desired(cluster, "", "")
 	f.hosts(cluster, &desired)
-	desired.Changes = append(changes, desired.Moves...)
+	desired.Changes = slices.Concat(changes, desired.Moves)
 	decision := plan.Plan(view, desired)
 	if refused := problems(decision); len(refused) > 0 {
 		return decision, errors.New(strings.Join(refused, "\n"))

@@ -47,7 +47,7 @@ const onlyLong = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNot
 
 // hang is when `go test` gives up a package, and prints what its goroutines wait for. It is several times
 // what the slowest package takes, and short enough for continuous integration to show the output.
-const hang = "80m"
+const hang = "45m"
 
 // longHang is the same with --long.
 const longHang = "5h"

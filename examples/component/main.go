@@ -124,5 +124,7 @@ func newOrders(ctx *pulumi.Context, cluster *component.Cluster) (*docker.Contain
 		Restart:     pulumi.String("unless-stopped"),
 		// The provider kills at once what has no grace, whatever it is about to do.
 		DestroyGraceSeconds: pulumi.Int(10),
-	}, pulumi.DeleteBeforeReplace(true))
+	}, pulumi.DeleteBeforeReplace(true),
+		// The provider takes the defaults of the engine for changes.
+		pulumi.IgnoreChanges([]string{"logOpts", "ulimits"}))
 }

@@ -163,6 +163,11 @@ func (at *place) await(
 	}
 	return c.ID().ApplyT(func(pulumi.ID) ([]pulumi.Resource, error) {
 		show := func(text string) { _ = ctx.Log.Info(text, &pulumi.LogArgs{Resource: c, Ephemeral: true}) }
+		if goal.Subject != "" {
+			// It was stopped for its subject's replacement, and `pulumi up --target` does not make it again. If it
+			// does not start, Await says so.
+			_ = at.engine.ContainerStart(at.waiting, goal.Container, container.StartOptions{})
+		}
 		err := lifecycle.Await(at.waiting, at.engine, goal, func(waits string) { show("waiting: " + waits) })
 		if err == nil {
 			return []pulumi.Resource{c}, nil

@@ -47,8 +47,8 @@ type Container struct {
 	ID string
 	// Generation is the value of its label LabelGeneration.
 	Generation string
-	// Lost tells that it does not do its work any more and will not by itself: it was stopped, or is a helper
-	// whose health check has failed.
+	// Lost tells that it does not do its work any more and will not by itself: it was stopped or taken off
+	// its network, or is a helper whose health check has failed.
 	Lost bool
 	// Working tells that it is a helper that has not brought its work about yet.
 	Working bool
@@ -135,11 +135,12 @@ func containerOf(c container.Summary) Container {
 		volumes = append(volumes, m.Name)
 	}
 	failed := strings.Contains(c.Status, "("+container.Unhealthy+")") || c.State == container.StateRestarting
+	disconnected := c.NetworkSettings != nil && len(c.NetworkSettings.Networks) == 0
 	return Container{
 		OpenFiles: openFiles, ID: c.ID, Generation: c.Labels[topology.LabelGeneration],
 		HadData: c.Labels[topology.LabelHadData] == "true",
 		Role:    role, Image: c.ImageID, Created: c.Created, Succeeded: succeeded(c), Volumes: volumes,
-		Lost:    !starts || helper && failed,
+		Lost:    !starts || disconnected || helper && failed,
 		Working: helper && starts && !strings.Contains(c.Status, "("+container.Healthy+")"),
 	}
 }

@@ -21,18 +21,26 @@ var (
 	erlangText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|%[^\n]*`)
 )
 
-// advancedReserved are the settings that Warren makes or depends on, by application.
+// advancedReserved are the settings that Warren makes or depends on, by application. They include what
+// the reserved keys of rabbitmq.conf stand for. A node alone, as in the trial, does not miss them.
 var advancedReserved = map[string][]string{
 	"kernel": {"net_ticktime", "net_setuptime", "inet_dist_listen_min", "inet_dist_listen_max",
-		"inet_dist_connect_options", "inet_dist_listen_options", "dist_auto_connect"},
-	"aten": {"poll_interval", "scaling_factor"},
+		"inet_dist_connect_options", "inet_dist_listen_options", "dist_auto_connect", "inet_dist_use_interface"},
+	"aten":   {"poll_interval", "scaling_factor"},
+	"ra":     {"data_dir", "wal_data_dir", "wal_max_size_bytes"},
+	"osiris": {"data_dir"},
+	"mnesia": {"dir"},
 	"rabbit": {"quorum_wal_max_size_bytes", "server_properties", "tcp_listeners", "ssl_listeners", "ssl_options",
 		"default_user", "default_pass", "loopback_users", "cluster_nodes", "cluster_partition_handling",
 		"load_definitions",
 		"definitions", "vm_memory_high_watermark", "total_memory_available_override_value", "disk_free_limit",
-		"connection_max", "heartbeat", "cluster_formation"},
-	"rabbitmq_management": {"listener", "tcp_config", "ssl_config", "path_prefix"},
-	"rabbitmq_prometheus": {"tcp_config", "ssl_config", "path", "return_per_object_metrics"},
+		"connection_max", "heartbeat", "cluster_formation", "cluster_name", "ranch_connection_max",
+		"proxy_protocol", "data_dir", "quorum_membership_reconciliation_enabled",
+		"prevent_startup_if_node_was_reset"},
+	"rabbitmq_management": {"listener", "tcp_config", "ssl_config", "path_prefix", "load_definitions",
+		"disable_management_stats", "quorum_queue_replica_operations"},
+	"rabbitmq_management_agent": {"disable_metrics_collector"},
+	"rabbitmq_prometheus":       {"tcp_config", "ssl_config", "path", "return_per_object_metrics"},
 }
 
 // validateAdvancedConfig checks the operator's own settings of advanced.config as far as that is possible

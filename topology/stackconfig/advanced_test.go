@@ -21,6 +21,8 @@ func TestMistakesInAdvancedConfig(t *testing.T) {
 		"nothing":       {"rabbit", " ", "does not begin with {"},
 		"Warren's own":  {"kernel", "{logger_level, info}, { net_ticktime, 60}", "sets net_ticktime"},
 		"listeners":     {"rabbit", "{tcp_listeners, []}", "sets tcp_listeners"},
+		"loopback":      {"kernel", "{inet_dist_use_interface, {127,0,0,1}}", "sets inet_dist_use_interface"},
+		"off the disk":  {"ra", `{wal_data_dir, "/tmp/wal"}`, "sets wal_data_dir"},
 		"in quotes":     {"rabbit", "{'vm_memory_high_watermark', 0.1}", "sets vm_memory_high_watermark"},
 		"no comma":      {"rabbit", "{a, 1}\n{b, 2}", "lacks a comma"},
 	} {

@@ -99,7 +99,7 @@ var reservedKeys = []struct {
 		[]string{"distribution"},
 		"moves the port on which nodes and command line tools reach one another", "",
 	}, {
-		[]string{"raft.data_dir"},
+		[]string{"raft.data_dir", "stream.data_dir"},
 		"moves data out of the node's volume", "",
 	}, {
 		[]string{"prevent_startup_if_node_was_reset"},

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/docker/docker/api/types/container"
+	"github.com/docker/docker/api/types/network"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -182,4 +183,11 @@ func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, want, found.Generation("", "warren-test-rabbit1"), status)
 	}
+}
+
+func TestAContainerWithoutANetworkIsLost(t *testing.T) {
+	c := container.Summary{State: container.StateRunning, NetworkSettings: &container.NetworkSettingsSummary{}}
+	assert.True(t, containerOf(c).Lost)
+	c.NetworkSettings.Networks = map[string]*network.EndpointSettings{"warren-dev": {}}
+	assert.False(t, containerOf(c).Lost)
 }

@@ -50,7 +50,8 @@ func Blame(c *topology.Cluster, complaint string) string {
 			complaint, s.Value = strings.ReplaceAll(complaint, s.Value, "(hidden)"), "(hidden)"
 		}
 		wholeKey := regexp.MustCompile(`(^|[^\w.])` + regexp.QuoteMeta(s.Key) + `\.?($|[^\w.])`)
-		if wholeKey.MatchString(complaint) {
+		// RabbitMQ complains of a key that it has renamed by the new name, but it quotes the value.
+		if wholeKey.MatchString(complaint) || strings.Contains(complaint, `"`+s.Value+`" cannot be converted`) {
 			fmt.Fprintf(&lines, "\nLine %d of warren:rabbitmqConf is: %s = %s", s.Line, s.Key, s.Value)
 		}
 	}

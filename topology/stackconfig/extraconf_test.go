@@ -126,6 +126,7 @@ func TestBlameNamesTheLinesOfAComplaintAndHidesTheirSecrets(t *testing.T) {
 		Blame(c, "bad channel_max_per_node."))
 	assert.Equal(t, "ldap.password is (hidden)\nLine 3 of warren:rabbitmqConf is: ldap.password = (hidden)",
 		Blame(c, "ldap.password is s3cret"))
+	assert.Contains(t, Blame(c, `renamed: "x" cannot be converted to a(n) integer`), "Line 2 of")
 }
 
 func TestFilesStayOutOfWarrensOwn(t *testing.T) {

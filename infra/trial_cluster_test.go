@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optrefresh"
 	"github.com/stretchr/testify/assert"
@@ -13,6 +14,7 @@ import (
 
 	"warren/internal/livestack"
 	"warren/topology"
+	"warren/topology/certificate"
 )
 
 // TestTrials: no node goes for a successor that does not work, and lines that do no harm are deployed.
@@ -53,9 +55,12 @@ func TestTrials(t *testing.T) {
 
 	s.Configure(conf("management.oauth_enabled = true\nhandshake_timeout = 30000\nlog.console = true\n" +
 		"ssl_options.cacertfile = /etc/rabbitmq/ca.pem"))
-	s.SetSecret(`warren:files["/etc/rabbitmq/ca.pem"]`, "s3cret")
+	authority, err := certificate.NewAuthority("ldap", time.Now())
+	require.NoError(t, err)
+	s.Configure(map[string]any{"warren:files": map[string]string{"/etc/rabbitmq/ca.pem": authority.Chain}})
+	s.SetSecret(`warren:files["/etc/rabbitmq/token"]`, "s3cret")
 	requireRunning(t, s.MustUp())
-	s.Run("rabbit3", "grep", "-q", "s3cret", "/etc/rabbitmq/ca.pem")
+	s.Run("rabbit3", "grep", "-q", "s3cret", "/etc/rabbitmq/token")
 	requireNoSecrets(t, s, "s3cret")
 }
 

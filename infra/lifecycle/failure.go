@@ -61,7 +61,12 @@ func relevantLines(log string) []string {
 	for line := range strings.Lines(log) {
 		line = logPrefix.ReplaceAllString(strings.TrimRight(line, " \r\n"), "$1")
 		if noise.MatchString(line) {
-			continue
+			// Erlang breaks a long term after a comma, and the reason is often at its end.
+			last := len(lines) - 1
+			if last < 0 || !strings.HasSuffix(lines[last], ",") {
+				continue
+			}
+			line, lines = lines[last]+" "+strings.TrimSpace(strings.TrimPrefix(line, "[error]")), lines[:last]
 		}
 		if runes := []rune(line); len(runes) > lineLength {
 			line = string(runes[:lineLength]) + "…"

@@ -65,8 +65,8 @@ type errReader struct{}
 func (errReader) Read([]byte) (int, error) { return 0, errors.New("connection reset") }
 
 func TestATermThatSpansLinesKeepsItsReason(t *testing.T) {
-	log := "[error] Failed to load: {badfile,\n[error]        {1,erl_parse,\n[error]        \"syntax error\"}}\n" +
-		"[error]      a detail\n"
+	log := "[error] Failed to load: {badfile,\n[error]        {1,erl_parse,\n" +
+		"[error]        \"syntax error\"}}\n[error]      a detail\n"
 	assert.Equal(t, []string{`[error] Failed to load: {badfile, {1,erl_parse, "syntax error"}}`},
 		relevantLines(log))
 }

@@ -20,10 +20,19 @@ import (
 type Settings struct {
 	// LoadTime is how long a load is measured, AlarmTime how long clusters are watched for false alarms.
 	LoadTime, AlarmTime time.Duration
-	// Cut is how long a leader is cut off from its peers.
+	// Cut is how long a leader is cut off from its peers, or a fault lasts among many queues.
 	Cut time.Duration
+	// Progress is called with a line that says what is being measured and what was found. It may be nil.
+	Progress func(line string)
 	// Warn is called with what went wrong while cleaning up. It may be nil.
 	Warn func(error)
+}
+
+// Say reports progress.
+func (s Settings) Say(format string, args ...any) {
+	if s.Progress != nil {
+		s.Progress(fmt.Sprintf(format, args...))
+	}
 }
 
 // Clusters are those that are compared: the stack under test, and the others, which come up when they are

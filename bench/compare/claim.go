@@ -78,6 +78,8 @@ func Format(value float64, unit Unit) string {
 		return report.Duration(time.Duration(value * float64(time.Second)))
 	case PerSecond:
 		return report.Number(int(value+0.5)) + "/s"
+	case Bytes:
+		return report.Number(int(value/(1<<20)+0.5)) + " MiB"
 	case Percent:
 		return fmt.Sprintf("%.3g %%", value)
 	default:

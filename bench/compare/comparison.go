@@ -47,6 +47,7 @@ const (
 	Messages  Unit = "messages"
 	Times     Unit = "times"
 	Percent   Unit = "%"
+	Bytes     Unit = "bytes"
 )
 
 // Side is one of the things compared.
@@ -61,6 +62,8 @@ type Side struct {
 type Sample struct {
 	// Row names the row of the table that the values belong to; empty for the side's name.
 	Row string
+	// Size is that of the cluster, such as its number of queues. Rows are compared with those of their size.
+	Size int
 	// Values are by name of the metric. One that is not there could not be measured on this row.
 	Values map[string]float64
 	// Missing says why this row alone could not be measured; empty if it was.

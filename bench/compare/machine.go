@@ -65,3 +65,18 @@ func loadAverage() float64 {
 	}
 	return load
 }
+
+// Busy returns the percentage of the processors' time that was used while something was done; 0 where the
+// system does not tell.
+func Busy(while func()) float64 {
+	ticks := func() (used, all float64) {
+		var user, nice, system, idle, waiting, interrupts, soft float64
+		_, _ = fmt.Sscan(field("/proc/stat", "cpu", " "), &user, &nice, &system, &idle, &waiting, &interrupts, &soft)
+		used = user + nice + system + interrupts + soft
+		return used, used + idle + waiting
+	}
+	usedBefore, allBefore := ticks()
+	while()
+	used, all := ticks()
+	return 100 * (used - usedBefore) / max(1, all-allBefore)
+}

@@ -34,9 +34,11 @@ type Result struct {
 // Row is what was measured of one side, or of one of its clients.
 type Row struct {
 	Name string `json:"name"`
+	// Size is that of its samples.
+	Size int `json:"size,omitempty"`
 	// Values are by name of the metric.
 	Values map[string]Summary `json:"values"`
-	// Ratio is the first metric's median to that of the comparison's first row.
+	// Ratio is the first metric's median to that of the first row of its size.
 	Ratio float64 `json:"ratio,omitempty"`
 	// Missing says why this side could not be measured, and what to do about it.
 	Missing string `json:"missing,omitempty"`
@@ -69,22 +71,24 @@ func (r *Result) Add(side string, s Sample) {
 		name = side
 	}
 	row := r.Row(name)
-	row.Missing, row.Opinion = s.Missing, s.Opinion
+	row.Size, row.Missing, row.Opinion = s.Size, s.Missing, s.Opinion
 	for metric, value := range s.Values {
 		row.Values[metric] = Summarize(append(row.Values[metric].Values, value))
 	}
 }
 
-// Conclude takes the ratios and judges the claims.
+// Conclude sorts the rows by size, takes the ratios and judges the claims.
 func (r *Result) Conclude(claims []Claim) {
 	main := r.Metrics[0].Name
-	if len(r.Rows) > 0 {
-		if base, ok := r.median(r.Rows[0].Name, main); ok {
-			for i := range r.Rows {
-				if value, ok := r.median(r.Rows[i].Name, main); ok && base != 0 {
-					r.Rows[i].Ratio = Ratio(value, base)
-				}
-			}
+	slices.SortStableFunc(r.Rows, func(a, b Row) int { return a.Size - b.Size })
+	var base float64
+	for i, row := range r.Rows {
+		summary, measured := row.Values[main]
+		if i == 0 || row.Size != r.Rows[i-1].Size {
+			base = summary.Median
+		}
+		if measured && base != 0 {
+			r.Rows[i].Ratio = Ratio(summary.Median, base)
 		}
 	}
 	r.Claims = nil

@@ -14,8 +14,6 @@ type Runner struct {
 	Clusters *clusters.Clusters
 	// Repetitions is how often each side is measured.
 	Repetitions int
-	// Progress is called with a line that says what is being measured and what was found. It may be nil.
-	Progress func(line string)
 	// Save is called with everything found so far after each comparison, so that a run that is cut short leaves
 	// something. It may be nil.
 	Save func(Run) error
@@ -28,7 +26,7 @@ func (r Runner) Run(ctx context.Context, comparisons []Comparison) (Run, error) 
 	run := Run{Stack: r.Clusters.Warren.Stack(), Series: outputs.RabbitMQSeries, Machine: describeMachine(),
 		Started: time.Now()}
 	for i, c := range comparisons {
-		r.say("[%d/%d] %s: %s", i+1, len(comparisons), c.Name, c.Shows)
+		r.Clusters.Say("[%d/%d] %s: %s", i+1, len(comparisons), c.Name, c.Shows)
 		run.Comparisons = append(run.Comparisons, r.compare(ctx, c))
 		run.Took = time.Since(run.Started)
 		if r.Save != nil {
@@ -67,26 +65,20 @@ func (r Runner) compare(ctx context.Context, c Comparison) Result {
 			case errors.As(err, &unavailable):
 				missing[side.Name] = true
 				result.Row(side.Name).Missing = err.Error()
-				r.say("%s: %v", what, err)
+				r.Clusters.Say("%s: %v", what, err)
 			case ctx.Err() != nil:
 			case err != nil:
 				row := result.Row(side.Name)
 				row.Errors = append(row.Errors, err.Error())
-				r.say("%s: FAILED: %v", what, err)
+				r.Clusters.Say("%s: FAILED: %v", what, err)
 			default:
-				r.say("%s: %s", what, describe(samples, c.Metrics))
+				r.Clusters.Say("%s: %s", what, describe(samples, c.Metrics))
 			}
 		}
 	}
 	result.Took = time.Since(started)
 	result.Conclude(c.Claims)
 	return result
-}
-
-func (r Runner) say(text string, args ...any) {
-	if r.Progress != nil {
-		r.Progress(fmt.Sprintf(text, args...))
-	}
 }
 
 // describe puts samples into a line.

@@ -50,7 +50,7 @@ func plot(c compare.Result, m compare.Metric) template.HTML {
 		fmt.Fprintf(&b, `<text class="tick" x="%.1f" y="%.1f">%s</text>`, barsLeft-10, middle+4,
 			template.HTMLEscapeString(row.Name))
 		fmt.Fprintf(&b, `<rect class="bar%s" x="%.1f" y="%.1f" width="%.1f" height="%.1f"><title>%s</title></rect>`,
-			kind(i), barsLeft, y,
+			kind(rows, i), barsLeft, y,
 			max(1, scale.x(s.Median)-barsLeft), barHeight, template.HTMLEscapeString(row.Name+": "+
 				compare.Format(s.Median, m.Unit)+" "+spread(s, m.Unit)))
 		fmt.Fprintf(&b, `<line class="spread" x1="%.1f" y1="%.1f" x2="%.1f" y2="%.1f"/>`, scale.x(s.Min), middle,
@@ -65,9 +65,9 @@ func plot(c compare.Result, m compare.Metric) template.HTML {
 	return template.HTML(b.String())
 }
 
-// kind is the class of the first bar, which the others are compared with.
-func kind(i int) string {
-	if i == 0 {
+// kind is the class of the first bar of a size, which the others are compared with.
+func kind(rows []compare.Row, i int) string {
+	if i == 0 || rows[i].Size != rows[i-1].Size {
 		return " first"
 	}
 	return ""

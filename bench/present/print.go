@@ -95,18 +95,19 @@ func printWide(w io.Writer, c compare.Result) error {
 	return table.Flush()
 }
 
-// printLong prints, for every metric, a line for every row that has it, with the ratio to the first of them.
+// printLong prints, for every metric, a line for every row that has it, with the ratio to the first of
+// its size.
 func printLong(w io.Writer, c compare.Result) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, m := range c.Metrics {
-		name, base := m.Name, compare.Summary{}
+		name, base, size := m.Name, compare.Summary{}, 0
 		for _, row := range c.Rows {
 			s, ok := row.Values[m.Name]
 			if !ok {
 				continue
 			}
-			if name != "" {
-				base = s
+			if name != "" || row.Size != size {
+				base, size = s, row.Size
 			}
 			against := ""
 			if base.Median != 0 {

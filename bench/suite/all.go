@@ -10,5 +10,5 @@ import (
 // All are the comparisons, in the order in which they are run. Queues are the sizes of many-queues.
 func All(queues ...int) []compare.Comparison {
 	return slices.Concat(throughput(), startup(), deployments(), tutorialThroughput(), queueTypes(), outages(),
-		manyQueues(queues), falseAlarms())
+		manyQueues(queues), sizes(), falseAlarms())
 }

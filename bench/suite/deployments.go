@@ -65,7 +65,7 @@ func measureDeployments(ctx context.Context, cs *clusters.Clusters) ([]compare.S
 			return errors.Join(k.Restart(ctx, k.Nodes()[0].Container, time.Minute),
 				health.WaitRecovered(ctx, k, clusters.BootTimeout))
 		}},
-		{rowRoll, func() error { _, err := s.up(ctx, "warren:heartbeatSeconds=30"); return err }},
+		{rowRoll, func() error { _, err := s.roll(ctx); return err }},
 	} {
 		sample, err := underTraffic(ctx, k, d.do)
 		if err != nil {

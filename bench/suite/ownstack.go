@@ -68,6 +68,12 @@ func (s ownStack) up(ctx context.Context, settings ...string) (time.Duration, er
 	return time.Since(began), err
 }
 
+// roll changes a setting of all nodes for good, and returns how long that took.
+func (s *ownStack) roll(ctx context.Context) (time.Duration, error) {
+	s.settings = append(s.settings, fmt.Sprintf("warren:heartbeatSeconds=%d", 30+len(s.settings)))
+	return s.up(ctx)
+}
+
 func (s ownStack) down(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), downTimeout)
 	defer cancel()

@@ -60,7 +60,7 @@ func newBench(opts *options) *cobra.Command {
 	flags.IntSliceVar(&b.queues, "queues", []int{1, 1000}, "the numbers of queues of the comparison many-queues")
 	flags.DurationVar(&b.loadTime, "load-time", 3*time.Second, "how long each measurement of throughput takes")
 	flags.DurationVar(&b.cut, "cut", 20*time.Second,
-		"how long a leader is cut off from its peers; no measured outage can be longer than this")
+		"how long a leader is cut off, or a fault of many-queues lasts; no measured outage is much longer")
 	flags.DurationVar(&b.alarmTime, "alarm-time", 10*time.Minute, "how long to watch for false alarms")
 	flags.StringVar(&b.report, "report", "report", "folder to write the report to")
 	complete(cmd, "only", completeComparisons)
@@ -90,7 +90,8 @@ func (b *benchFlags) run(ctx context.Context, out io.Writer) error {
 	}
 	defer done()
 	place := clusters.New(c, clusters.Settings{LoadTime: b.loadTime, AlarmTime: b.alarmTime, Cut: b.cut,
-		Warn: func(err error) { fmt.Fprintln(os.Stderr, "warren: clean up:", err) }})
+		Progress: func(line string) { fmt.Fprintln(os.Stderr, line) },
+		Warn:     func(err error) { fmt.Fprintln(os.Stderr, "warren: clean up:", err) }})
 	defer place.Close(ctx)
 	stop := interrupt.Explain(ctx, os.Stderr)
 	err = place.Recover(ctx)
@@ -99,8 +100,7 @@ func (b *benchFlags) run(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	runner := compare.Runner{Clusters: place, Repetitions: b.repetitions,
-		Progress: func(line string) { fmt.Fprintln(os.Stderr, line) },
-		Save:     func(r compare.Run) error { return present.Write(b.report, r) }}
+		Save: func(r compare.Run) error { return present.Write(b.report, r) }}
 	run, err := runner.Run(ctx, comparisons)
 	if err != nil {
 		return err

@@ -678,3 +678,11 @@ func TestKhepriIsSeenByItsMetrics(t *testing.T) {
 	assert.True(t, m.Group.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, m.Group.Replicas[2].CaughtUp.Is(false))
 }
+
+func TestANodeThatServesAndTakesNoPeersIsUnreachable(t *testing.T) {
+	w := three()
+	w.vms[r3] = false
+	v := w.observer().Look(t.Context())
+	assert.False(t, v.Nodes[0].Unreachable)
+	assert.True(t, v.Nodes[2].Unreachable)
+}

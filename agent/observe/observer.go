@@ -100,6 +100,13 @@ func New(r RabbitMQ, peers Peers, nodes []plan.NodeName) *Observer {
 // Look looks at the cluster. What could not be learned is unknown in the view; there is no other error.
 func (o *Observer) Look(ctx context.Context) plan.View {
 	view, source := o.glance(ctx, o.nodes, true)
+	var probes sync.WaitGroup
+	for i := range view.Nodes {
+		if n := &view.Nodes[i]; n.Running() {
+			probes.Go(func() { n.Unreachable = !o.rabbit.Listens(ctx, string(n.Name), topology.DistributionPort) })
+		}
+	}
+	probes.Wait()
 	if source != "" {
 		o.readCluster(ctx, source, &view)
 	}

@@ -44,7 +44,7 @@ func (p *planner) destroy() {
 //  1. what is down and has data, or is in another cluster, together, because such nodes may need one another
 //     to start;
 //  2. what is down and has lost its data, one after the other;
-//  3. what is drained or may run, one after the other: it may still hold up a majority;
+//  3. what is drained, unreachable or may run, one after the other: it may still hold up a majority;
 //  4. what is up, one after the other: nothing is done to it while another member is missing;
 //  5. what is new, one after the other;
 //  6. the formation, and then the nodes that have left.
@@ -57,7 +57,7 @@ func (p *planner) roll() {
 		n := p.Node(want.Name)
 		all = append(all, n.Name)
 		switch {
-		case n.State == Serving && p.MayBeMember(n):
+		case n.inService() && p.MayBeMember(n):
 			up = append(up, n.Name)
 		case (n.Running() || n.State == StateUnknown && n.Member.Is(true)) && p.MayBeMember(n):
 			drained = append(drained, n.Name)

@@ -79,3 +79,20 @@ func TestAContainerDoesNotStartBesideANodeOfItsName(t *testing.T) {
 	assert.NotEmpty(t, decision.Waiting)
 	assert.NotEmpty(t, plan.Plan(*in(serving(3), plan.Down, 3), desired).Actions, "the others see it down")
 }
+
+// A node may have joined by connections of its own, and take none. Its next peer to restart could not join it.
+func TestARollStopsAtANodeThatCannotBeReached(t *testing.T) {
+	view := serving(3, quorum("orders", 1, 2, 3))
+	nodeOf(view, 2).Unreachable = true
+	deployment := wanted(plan.ScopeDeployment, 1, 2, 3)
+	check(t, []scenario{
+		{name: "it is not back", view: view, desired: of(wanted(plan.ScopeMembership, 1, 2, 3), 2),
+			waiting: []string{"other nodes can connect to the distribution port of rabbit@rabbit2"}},
+		{name: "it goes first", view: view, desired: deployment,
+			actions: []string{"abandon-formation", "change 2", "change 1", "change 3", "form"}},
+	})
+	actions := plan.Plan(*view, deployment).Actions
+	assert.Empty(t, actions[1].Unmet(*view, deployment), "it may be replaced")
+	assert.NotEmpty(t, actions[2].Unmet(*view, deployment), "no other node may")
+	assert.NotEmpty(t, actions[1].Unmet(*in(view, plan.Down, 3), deployment), "it still holds up a majority")
+}

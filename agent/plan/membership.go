@@ -23,6 +23,8 @@ func (p *planner) membership() {
 		}
 		p.noticeMajorityLost()
 		p.wait(about(Serves, self.Name))
+	case self.Unreachable:
+		p.wait(about(Reachable, self.Name))
 	case !self.Member.Is(true):
 		p.wait(about(IsMember, self.Name))
 	default:

@@ -6,6 +6,8 @@ import "slices"
 const (
 	// Serves: Node is in service, by its own word.
 	Serves Predicate = "Serves"
+	// Reachable: other nodes can connect to Node.
+	Reachable Predicate = "Reachable"
 	// Runs: RabbitMQ runs on Node.
 	Runs Predicate = "Runs"
 	// NotRunning: RabbitMQ does not run on Node yet, or any more.
@@ -71,7 +73,8 @@ const (
 	// NothingOwn: Node is in a cluster of its own, alone and without queues.
 	NothingOwn Predicate = "NothingOwn"
 
-	// DownOrOthersServe: Node is known not to serve as a member, or all other members do.
+	// DownOrOthersServe: Node is known not to serve as a member, or all other members do. One that its peers
+	// can't reach does not count as serving.
 	DownOrOthersServe Predicate = "DownOrOthersServe"
 	// DownOrKeepsMajority: Node is known not to run as a member, or every group keeps a majority without it.
 	DownOrKeepsMajority Predicate = "DownOrKeepsMajority"
@@ -109,6 +112,7 @@ const (
 // predicates define the predicates. What is unknown makes a predicate false.
 var predicates = map[Predicate]func(*Sight, Condition) bool{
 	Serves:      func(s *Sight, c Condition) bool { return s.Node(c.Node).State == Serving },
+	Reachable:   func(s *Sight, c Condition) bool { return s.Node(c.Node).inService() },
 	Runs:        func(s *Sight, c Condition) bool { return s.Node(c.Node).Running() },
 	NotRunning:  func(s *Sight, c Condition) bool { return !s.Node(c.Node).Running() },
 	Stopped:     stopped,
@@ -147,7 +151,7 @@ var predicates = map[Predicate]func(*Sight, Condition) bool{
 
 	DownOrOthersServe: func(s *Sight, c Condition) bool {
 		n := s.Node(c.Node)
-		return n.State != Serving && n.State != StateUnknown || !s.MayBeMember(n) || othersServe(s, c)
+		return !n.inService() && n.State != StateUnknown || !s.MayBeMember(n) || othersServe(s, c)
 	},
 	DownOrKeepsMajority: func(s *Sight, c Condition) bool {
 		n := s.Node(c.Node)
@@ -356,7 +360,10 @@ func othersServe(s *Sight, c Condition) bool {
 }
 
 // missing tells whether a node that is a member, or may be one, does not serve.
-func (n Node) missing() bool { return n.State != Serving && !n.Member.Is(false) && !n.IsNew() }
+func (n Node) missing() bool { return !n.inService() && !n.Member.Is(false) && !n.IsNew() }
+
+// inService reports whether a node serves clients, and its peers can connect to it.
+func (n Node) inService() bool { return n.State == Serving && !n.Unreachable }
 
 // IsNew tells whether a node was never there: the cluster does not know it, and it has no data.
 func (n Node) IsNew() bool { return !n.Member.Is(true) && n.Data.Is(false) && !n.Running() }

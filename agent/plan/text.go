@@ -30,6 +30,7 @@ func (c Condition) String() string {
 
 var conditionTexts = map[Predicate]string{
 	Serves:      "{node} serves clients",
+	Reachable:   "other nodes can connect to the distribution port of {node}",
 	Runs:        "RabbitMQ runs on {node}",
 	NotRunning:  "RabbitMQ does not run on {node}",
 	Stopped:     "RabbitMQ does not run on {node}",
@@ -63,7 +64,7 @@ var conditionTexts = map[Predicate]string{
 	NoReplicas:     "no queue has a replica on {node}",
 	NothingOwn:     "{node} is alone in a cluster without queues",
 
-	DownOrOthersServe:   "all other members serve",
+	DownOrOthersServe:   "all other members serve, and their distribution ports can be reached",
 	DownOrKeepsMajority: "every queue and the metadata store have a majority without {node}",
 
 	NoDataElsewhere: "all other seeds say that they have no data, and no node has some",

@@ -94,6 +94,14 @@ func Nodes(nodes []topology.Node) []plan.DesiredNode {
 func Look(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, last LastDeployment, away ...string,
 ) (*Found, error) {
+	return lookFrom(ctx, docker, cluster, "", last, away)
+}
+
+// lookFrom is Look that asks the agents of a node first. They see which peers that node's host can reach.
+func lookFrom(
+	ctx context.Context, docker engine.Client, cluster *topology.Cluster, node string, last LastDeployment,
+	away []string,
+) (*Found, error) {
 	found := &Found{
 		Containers: map[Place]Container{}, Last: last, Away: away, inventory: newInventory(time.Now()),
 		lost: os.Getenv(topology.LostVariable) == "1",
@@ -108,7 +116,7 @@ func Look(
 		found.add(host.Name, of)
 		containers, volumes = append(containers, of.containers...), append(volumes, of.volumes...)
 	}
-	found.View = ask(ctx, docker, cluster, containers)
+	found.View = ask(ctx, docker, cluster, containers, node)
 	complete(&found.View, cluster, containers, volumes, away)
 	for i := range found.View.Nodes {
 		n := &found.View.Nodes[i]
@@ -150,6 +158,7 @@ func containerOf(c container.Summary) Container {
 // most running nodes counts. If none answers, nothing is known.
 func ask(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, containers []container.Summary,
+	first string,
 ) (best plan.View) {
 	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
@@ -166,7 +175,7 @@ func ask(
 		return plan.View{}
 	}
 	most := -1
-	for _, c := range withAgent(containers) {
+	for _, c := range withAgent(containers, first) {
 		ended, err := dockerhost.Exec(ctx, docker, c.ID, container.ExecOptions{
 			User: "rabbitmq",
 			Env:  []string{"HOME=" + topology.DataPath, topology.DesiredVariable + "=" + string(desired)},
@@ -208,18 +217,23 @@ func misses(view plan.View, in container.Summary) bool {
 	return !known || n.State == plan.Down || n.State == plan.StateUnknown
 }
 
-// withAgent are the running containers that have an agent: the helpers first, which are not busy.
-func withAgent(containers []container.Summary) []container.Summary {
+// withAgent are the running containers that have an agent: those of one node first, and the helpers before
+// the nodes, which are busy.
+func withAgent(containers []container.Summary, first string) []container.Summary {
 	roles := []string{topology.RoleFormation, topology.RoleMembership, topology.RoleNode}
-	var able []container.Summary
+	var own, others []container.Summary
 	for _, role := range roles {
 		for _, c := range containers {
-			if c.State == container.StateRunning && c.Labels[topology.LabelRole] == role {
-				able = append(able, c)
+			switch {
+			case c.State != container.StateRunning || c.Labels[topology.LabelRole] != role:
+			case first != "" && c.Labels[topology.LabelNode] == first:
+				own = append(own, c)
+			default:
+				others = append(others, c)
 			}
 		}
 	}
-	return able
+	return append(own, others...)
 }
 
 // complete adds what the engine knows to what the cluster says.

@@ -37,7 +37,7 @@ func (f *Found) AwaitTurn(
 	f.hosts(cluster, &desired)
 	action, missing, cameUp := group.Action.Of(plan.NodeName(n.NodeName())), "", false
 	err := wait.Progress(ctx, turnStall, turnInterval, "the turn of "+n.Name, func(ctx context.Context) error {
-		now, err := Look(ctx, docker, cluster, f.Last, f.Away...)
+		now, err := lookFrom(ctx, docker, cluster, n.Name, f.Last, f.Away)
 		if err != nil {
 			return err
 		}

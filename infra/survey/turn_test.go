@@ -128,3 +128,8 @@ func TestTheMajorityIsAsked(t *testing.T) {
 	}
 	assert.Equal(t, [][]string{{"rabbit1"}, {"rabbit2"}, {"rabbit3"}}, orderOf(t, docker, three(t)))
 }
+
+// A firewall on a host does not show from that host, so the agents of the node that is next are asked.
+func TestTheAgentsOfTheNextNodeAreAskedFirst(t *testing.T) {
+	assert.Equal(t, "rabbit2-id", withAgent(healthyNodes(), "rabbit2")[0].ID)
+}

@@ -97,7 +97,7 @@ func (d *deployment) look(ctx *pulumi.Context) error {
 
 // check learns the stack's identity, and finds what would make the deployment fail halfway.
 func (d *deployment) check(ctx *pulumi.Context) (err error) {
-	if d.identity, err = identify(ctx, d.last, d.configured); err != nil {
+	if d.identity, err = identify(ctx, d.configured); err != nil {
 		return err
 	}
 	desired := survey.Desired(d.cluster, d.identity.secrets.ErlangCookie, d.identity.owner)

@@ -8,7 +8,6 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
 	"warren/infra/component"
-	"warren/infra/survey"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -24,10 +23,8 @@ type identity struct {
 
 // identify returns the stack's identity, which its state keeps from the first deployment on. Configured
 // secrets take the place of those in the state.
-func identify(
-	ctx *pulumi.Context, last survey.LastDeployment, configured topology.Secrets,
-) (identity, error) {
-	kept, err := component.KeepSecrets(ctx, plain, last.Deployed)
+func identify(ctx *pulumi.Context, configured topology.Secrets) (identity, error) {
+	kept, err := component.KeepSecrets(ctx, plain)
 	if err != nil {
 		return identity{}, err
 	}

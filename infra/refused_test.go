@@ -11,6 +11,7 @@ import (
 	"github.com/docker/docker/api/types/container"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optpreview"
+	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -65,6 +66,12 @@ func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 	require.ErrorContains(t, err, "Erlang cookie")
 	unchanged("a refused cookie")
 	require.NoError(t, s.Pulumi.RemoveConfig(t.Context(), "warren:erlangCookie"))
+
+	t.Log("a replacement of everything, without a preview")
+	_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**"}))
+	require.ErrorContains(t, err, "identity is in use and can't be replaced")
+	s.MustUp() // Pulumi has replaced the stack's own resource, which has the outputs
+	unchanged("a refused replacement")
 
 	t.Log("a second clone, with a state of its own")
 	clone := livestack.Clone(t, s)

@@ -52,7 +52,7 @@ func (at *place) newStoppedContainer(
 	ctx *pulumi.Context, name string, args *docker.ContainerArgs, before func() error,
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
-	makeWay, err := beforeCreate(ctx, "make-way-for-"+name, func() error {
+	makeWay, err := beforeCreate(ctx, "make-way-for-"+name, func(pulumi.URN) error {
 		if before != nil {
 			if err := before(); err != nil {
 				return err
@@ -79,8 +79,10 @@ func (at *place) newStoppedContainer(
 
 // beforeCreate is the option by which Pulumi calls a function before it creates or replaces a resource, also
 // in a preview. An error ends the deployment.
-func beforeCreate(ctx *pulumi.Context, name string, call func() error) (pulumi.ResourceOption, error) {
-	hook, err := ctx.RegisterResourceHook(name, func(*pulumi.ResourceHookArgs) error { return call() },
+func beforeCreate(
+	ctx *pulumi.Context, name string, call func(pulumi.URN) error,
+) (pulumi.ResourceOption, error) {
+	hook, err := ctx.RegisterResourceHook(name, func(of *pulumi.ResourceHookArgs) error { return call(of.URN) },
 		&pulumi.ResourceHookOptions{OnDryRun: true})
 	return pulumi.ResourceHooks(&pulumi.ResourceHookBinding{BeforeCreate: []*pulumi.ResourceHook{hook}}), err
 }
@@ -88,12 +90,16 @@ func beforeCreate(ctx *pulumi.Context, name string, call func() error) (pulumi.R
 // Irreplaceable is the option by which Pulumi refuses to create something that exists and is in use, as
 // `pulumi up --replace` would. what says what that is, such as "the volume x".
 func Irreplaceable(ctx *pulumi.Context, name, what string, inUse bool) (pulumi.ResourceOption, error) {
-	return beforeCreate(ctx, "keep-"+name, func() error {
+	return beforeCreate(ctx, "keep-"+name, func(pulumi.URN) error {
 		if !inUse {
 			return nil
 		}
-		return fmt.Errorf("%s is in use and can't be replaced: give --replace the URNs of containers only", what)
+		return errIrreplaceable(what)
 	})
+}
+
+func errIrreplaceable(what string) error {
+	return fmt.Errorf("%s is in use and can't be replaced: give --replace the URNs of containers only", what)
 }
 
 // compared are the properties of a container that the provider compares with the state. It reads none of them

@@ -65,13 +65,20 @@ const (
 	keptErlangCookie  = "erlangCookie"
 )
 
-// KeepSecrets declares what the stack's state keeps, drawn at random for the first deployment. deployed
-// reports that there was one, so that nothing may take their place. The names of the resources begin with
-// name.
+// KeepSecrets declares what the stack's state keeps, drawn at random for the first deployment. Nothing
+// may take their place later. The names of the resources begin with name.
 func KeepSecrets(
-	ctx *pulumi.Context, name func(part string) string, deployed bool, opts ...pulumi.ResourceOption,
+	ctx *pulumi.Context, name func(part string) string, opts ...pulumi.ResourceOption,
 ) (*Kept, error) {
-	keep, err := Irreplaceable(ctx, name("secrets"), "the stack's identity", deployed)
+	// The stack's outputs can't tell whether there was a deployment: `pulumi up --replace '**'` has replaced the
+	// stack's own resource by now, and a first deployment that was killed has left none.
+	keep, err := beforeCreate(ctx, "keep-"+name("secrets"), func(urn pulumi.URN) error {
+		kept, err := survey.InState(ctx, urn)
+		if kept {
+			return errIrreplaceable("the stack's identity")
+		}
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +132,7 @@ func (a *ClusterArgs) keep(
 	if a.Secrets.complete() && a.Owner != nil {
 		return nil
 	}
-	kept, err := KeepSecrets(ctx, name, false, opts...)
+	kept, err := KeepSecrets(ctx, name, opts...)
 	if err != nil {
 		return err
 	}

@@ -36,19 +36,36 @@ type LastDeployment struct {
 // LastOf reads the outputs of the last deployment of the stack that ctx deploys. Without outputs, nothing is
 // known: somebody else's program may have deployed a cluster and exported nothing.
 func LastOf(ctx *pulumi.Context) (LastDeployment, error) {
+	outputs, err := readState(ctx, "readStackOutputs", "name")
+	if err != nil {
+		return LastDeployment{}, err
+	}
+	return lastIn(outputs), nil
+}
+
+// InState reports whether the state of the stack that ctx deploys has a resource.
+func InState(ctx *pulumi.Context, urn pulumi.URN) (bool, error) {
+	resources, err := readState(ctx, "readStackResourceOutputs", "stackName")
+	_, exists := resources[string(urn)]
+	return exists, err
+}
+
+// readState calls one of Pulumi's own functions that read a stack's state. parameter is what it calls the
+// stack's name.
+func readState(ctx *pulumi.Context, function, parameter string) (map[string]any, error) {
 	var result struct {
 		Outputs map[string]any `pulumi:"outputs"`
 	}
-	arguments := map[string]any{"name": fmt.Sprintf("%s/%s/%s", ctx.Organization(), ctx.Project(), ctx.Stack())}
+	stack := fmt.Sprintf("%s/%s/%s", ctx.Organization(), ctx.Project(), ctx.Stack())
 	// The outputs have secrets among them. None of those is used.
 	err := whileHalfWritten(ctx.Context(), func() error {
-		_, err := ctx.InvokePackageRaw("pulumi:pulumi:readStackOutputs", arguments, &result, "")
+		_, err := ctx.InvokePackageRaw("pulumi:pulumi:"+function, map[string]any{parameter: stack}, &result, "")
 		return err
 	})
 	if err != nil {
-		return LastDeployment{}, fmt.Errorf("read what the stack's last deployment left: %w", err)
+		return nil, fmt.Errorf("read what the stack's last deployment left: %w", err)
 	}
-	return lastIn(result.Outputs), nil
+	return result.Outputs, nil
 }
 
 // stateWrite bounds the wait for a state that Pulumi is writing: many times what that takes on a slow disk.

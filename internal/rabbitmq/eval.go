@@ -11,7 +11,9 @@ import (
 //
 // Since RabbitMQ 3.13, Ra's metrics are up to date. Before, only the process of a replica itself knows its
 // state; what it publishes is up to five seconds old.
-const AllGroups = `_ = code:ensure_loaded(ra),
+const AllGroups = allGroups + "."
+
+const allGroups = `_ = code:ensure_loaded(ra),
 Queues = [{amqqueue:get_name(Q), element(1, amqqueue:get_pid(Q))} || Q <- rabbit_amqqueue:list(),
     amqqueue:get_type(Q) =:= rabbit_quorum_queue],
 Process = fun(Server) ->
@@ -47,7 +49,33 @@ Committed = Highest(commit_index), Terms = Highest(term),
    'Last Written' => maps:get(last_written_index, M, ''), 'Snapshot Index' => maps:get(snapshot_index, M, ''),
    'Commit Index' => maps:get(commit_index, M, ''), 'Term' => maps:get(term, M, ''),
    before => maps:get(Queue, Terms, '')} ||
-    {{resource, VHost, queue, Name} = Queue, Node, M} <- Look()].`
+    {{resource, VHost, queue, Name} = Queue, Node, M} <- Look()]`
+
+// AllGroupsAndMessages is AllGroups with further entries, which ParseMessages reads: how many messages the
+// queues of all types have reported last. A list with totals by the management API calls the nodes several
+// times for each quorum queue, and this calls each node once.
+const AllGroupsAndMessages = allGroups + ` ++
+[#{vhost => VHost, name => Name, messages => Messages} || Node <- rabbit_nodes:all_running(),
+    All <- [rpc:call(Node, ets, tab2list, [queue_coarse_metrics], 10000)], is_list(All),
+    {{resource, VHost, queue, Name}, _, _, Messages, _} <- All].`
+
+// ParseMessages reads the numbers of messages that AllGroupsAndMessages prints.
+func ParseMessages(output string) (map[QueueName]int, error) {
+	var list []struct {
+		QueueName
+		Messages *int `json:"messages"`
+	}
+	if err := ParseValue(output, &list); err != nil {
+		return nil, fmt.Errorf("the messages of all queues: %w", err)
+	}
+	messages := map[QueueName]int{}
+	for _, q := range list {
+		if q.Messages != nil { // a former leader may still have an entry
+			messages[q.QueueName] = max(messages[q.QueueName], *q.Messages)
+		}
+	}
+	return messages, nil
+}
 
 // ParseGroups reads what AllGroups prints. Nodes without a replica of a queue are among its replicas, as ones
 // on which it does not run.
@@ -63,7 +91,9 @@ func ParseGroups(output string) (map[QueueName]Group, error) {
 	}
 	groups := map[QueueName]Group{}
 	for _, r := range list {
-		groups[r.QueueName] = Group{append(groups[r.QueueName].Replicas, r.Replica), r.Committed, r.Before}
+		if r.Node != "" { // else it is for ParseMessages
+			groups[r.QueueName] = Group{append(groups[r.QueueName].Replicas, r.Replica), r.Committed, r.Before}
+		}
 	}
 	return groups, nil
 }

@@ -60,3 +60,16 @@ func TestValueOfEvalInEitherForm(t *testing.T) {
 	var list []int
 	assert.Error(t, rabbitmq.ParseValue("no JSON", &list))
 }
+
+func TestMessagesBesideGroups(t *testing.T) {
+	const output = `[{"vhost":"/","name":"q","Node Name":"rabbit@rabbit1","Raft State":"leader"},
+		{"vhost":"/","name":"q","messages":7},{"vhost":"/","name":"classic","messages":0}]`
+	q := rabbitmq.QueueName{VHost: "/", Name: "q"}
+	messages, err := rabbitmq.ParseMessages(output)
+	require.NoError(t, err)
+	assert.Equal(t, map[rabbitmq.QueueName]int{q: 7, {VHost: "/", Name: "classic"}: 0}, messages)
+	groups, err := rabbitmq.ParseGroups(output)
+	require.NoError(t, err)
+	assert.Len(t, groups, 1)
+	assert.Len(t, groups[q].Replicas, 1)
+}

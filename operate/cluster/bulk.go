@@ -2,13 +2,14 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"warren/internal/rabbitmq"
 	"warren/topology"
 )
 
-// manyQueues is from how many quorum queues on their replicas are asked for all at once. That takes an
+// manyQueues is from how many queues on their replicas and messages are asked for all at once. That takes an
 // Erlang VM for a command-line tool, which costs as much as asking for so many queues one by one. Tests
 // change it.
 var manyQueues = 100
@@ -23,12 +24,40 @@ func (c *Cluster) askMany(ctx context.Context, node topology.NodeOutput, queues 
 	if err != nil {
 		return err
 	}
+	groupsByName(groups).judge(queues)
+	return nil
+}
+
+// groupsByName are the replicas of all quorum queues.
+type groupsByName map[rabbitmq.QueueName]rabbitmq.Group
+
+func (groups groupsByName) judge(queues []*Queue) {
 	for _, queue := range queues {
 		if group, known := groups[rabbitmq.QueueName(queue.ID())]; known { // else it was declared since
 			queue.judge(group)
 		}
 	}
-	return nil
+}
+
+// askAll asks for the replicas and the messages of all queues at once. It returns nil if the queues are too
+// few for that to pay, or if it fails.
+func (c *Cluster) askAll(
+	ctx context.Context, node topology.NodeOutput,
+) (groupsByName, map[rabbitmq.QueueName]int) {
+	var overview struct {
+		Totals struct{ Queues int } `json:"object_totals"`
+	}
+	err := c.Get(ctx, node, "overview?disable_stats=true&columns=object_totals", &overview)
+	if err != nil || overview.Totals.Queues < manyQueues {
+		return nil, nil
+	}
+	output, err := c.evaluate(ctx, node, rabbitmq.AllGroupsAndMessages)
+	groups, noGroups := rabbitmq.ParseGroups(output)
+	messages, noMessages := rabbitmq.ParseMessages(output)
+	if errors.Join(err, noGroups, noMessages) != nil {
+		return nil, nil
+	}
+	return groups, messages
 }
 
 // judge fills in what the replicas say. Nodes without one may be among them.

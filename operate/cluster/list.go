@@ -22,22 +22,22 @@ const listTimeout = 20 * time.Second
 // replicas as they are themselves.
 //
 // They are listed in one answer and without statistics. RabbitMQ sorts all queues for every page, so that
-// 11,000 of them took 27 s by pages of 500 and 2 s at once. Messages are in a list of their own, which leaves
-// out the queues that do not run.
+// 11,000 of them took 27 s by pages of 500 and 2 s at once. Messages are asked for meanwhile, and are not
+// known of queues that do not run.
 func (c *Cluster) Queues(ctx context.Context, node topology.NodeOutput) ([]Queue, error) {
 	var records []listed
-	var messages []struct {
-		plan.QueueID
-		Messages int `json:"messages"`
-	}
+	var groups groupsByName
+	var holds map[rabbitmq.QueueName]int
 	var consumers map[plan.QueueID]int
 	var group errgroup.Group
 	group.Go(func() error {
 		return c.GetWithin(ctx, node, listTimeout, "queues?disable_stats=true", &records)
 	})
-	group.Go(func() error {
-		return c.GetWithin(ctx, node, listTimeout,
-			"queues?disable_stats=true&enable_queue_totals=true&columns=vhost,name,messages", &messages)
+	group.Go(func() (err error) {
+		if groups, holds = c.askAll(ctx, node); groups == nil {
+			holds, err = c.countMessages(ctx, node)
+		}
+		return err
 	})
 	group.Go(func() error {
 		consumers = c.countConsumers(ctx, node)
@@ -46,10 +46,6 @@ func (c *Cluster) Queues(ctx context.Context, node topology.NodeOutput) ([]Queue
 	if err := group.Wait(); err != nil {
 		return nil, fmt.Errorf("list queues on %s: %w", node.Name, err)
 	}
-	holds := make(map[plan.QueueID]int, len(messages))
-	for _, queue := range messages {
-		holds[queue.QueueID] = queue.Messages
-	}
 	var queues []Queue
 	for _, record := range records {
 		if record.Exclusive {
@@ -57,7 +53,8 @@ func (c *Cluster) Queues(ctx context.Context, node topology.NodeOutput) ([]Queue
 		}
 		queue := record.queue()
 		queue.Messages, queue.Consumers = Unknown, Unknown
-		if n, runs := holds[queue.ID()]; runs {
+		// A new queue has not reported any messages yet.
+		if n, told := holds[record.FullName()]; told || groups != nil && record.State.Runs() {
 			queue.Messages = n
 		}
 		if consumers != nil {
@@ -71,7 +68,21 @@ func (c *Cluster) Queues(ctx context.Context, node topology.NodeOutput) ([]Queue
 		}
 		return strings.Compare(a.Name, b.Name)
 	})
-	return queues, c.askReplicas(ctx, node, queues)
+	return queues, c.askReplicas(ctx, node, queues, groups)
+}
+
+// countMessages asks every queue that runs how many messages it has.
+func (c *Cluster) countMessages(
+	ctx context.Context, node topology.NodeOutput,
+) (map[rabbitmq.QueueName]int, error) {
+	var queues []listed
+	err := c.GetWithin(ctx, node, listTimeout,
+		"queues?disable_stats=true&enable_queue_totals=true&columns=vhost,name,messages", &queues)
+	messages := make(map[rabbitmq.QueueName]int, len(queues))
+	for _, queue := range queues {
+		messages[queue.FullName()] = queue.Messages
+	}
+	return messages, err
 }
 
 // countConsumers counts the consumers of every queue. It returns nil if they are not known: they are

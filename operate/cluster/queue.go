@@ -102,7 +102,7 @@ func (c *Cluster) QueueOn(ctx context.Context, node topology.NodeOutput, vhost, 
 		return Queue{}, err
 	}
 	queues := []Queue{queue}
-	err = c.askReplicas(ctx, node, queues)
+	err = c.askReplicas(ctx, node, queues, nil)
 	return queues[0], err
 }
 

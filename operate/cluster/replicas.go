@@ -16,8 +16,11 @@ import (
 // parallelQueues bounds how many queues' replicas are asked for at once. More gain nothing on two cores.
 const parallelQueues = 8
 
-// askReplicas asks all replicated queues of a list for their replicas, as one node reaches them.
-func (c *Cluster) askReplicas(ctx context.Context, node topology.NodeOutput, queues []Queue) error {
+// askReplicas asks all replicated queues of a list for their replicas, as one node reaches them. Quorum
+// queues are not asked if their groups are known.
+func (c *Cluster) askReplicas(
+	ctx context.Context, node topology.NodeOutput, queues []Queue, groups groupsByName,
+) error {
 	api := c.session(node)
 	defer api.close()
 	var quorum, streams []*Queue
@@ -29,7 +32,9 @@ func (c *Cluster) askReplicas(ctx context.Context, node topology.NodeOutput, que
 			streams = append(streams, &queues[i])
 		}
 	}
-	if err := c.askQuorums(ctx, api, quorum); err != nil {
+	if groups != nil {
+		groups.judge(quorum)
+	} else if err := c.askQuorums(ctx, api, quorum); err != nil {
 		return err
 	}
 	if err := forEach(ctx, streams, api.askStream); err != nil {
@@ -42,12 +47,9 @@ func (c *Cluster) askReplicas(ctx context.Context, node topology.NodeOutput, que
 	return c.askStreams(ctx, node, untold)
 }
 
-// askQuorums asks quorum queues for their replicas. A few queues are asked one by one, which RabbitMQ 4.0
+// askQuorums asks quorum queues for their replicas. They are asked one by one, which RabbitMQ 4.0
 // does not answer while a node with a replica is down.
 func (c *Cluster) askQuorums(ctx context.Context, api *session, queues []*Queue) error {
-	if len(queues) >= manyQueues && c.askMany(ctx, api.node, queues) == nil {
-		return nil
-	}
 	err := forEach(ctx, queues, api.askQuorum)
 	var status *StatusError
 	if errors.As(err, &status) && status.Code == http.StatusInternalServerError {

@@ -111,6 +111,8 @@ func TestQueuesAreAskedOneByOneOnlyForTheirReplicas(t *testing.T) {
 				{"vhost":"/","name":"c","type":"classic","node":"rabbit@a","state":"running"},
 				{"vhost":"/","name":"mine","type":"classic","exclusive":true},
 				{"vhost":"/","name":"s","type":"stream","online":["rabbit@a"],"totals":null}]`)
+		case "/api/overview":
+			fmt.Fprint(w, `{"object_totals":{"queues":4}}`)
 		case "/api/consumers":
 			fmt.Fprint(w,
 				`[{"queue":{"vhost":"b","name":"q/1"}},{"queue":{"vhost":"/","name":"s"}},{"queue":{"vhost":"b","name":"q/1"}}]`)

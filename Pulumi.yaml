@@ -70,7 +70,7 @@ config:
   connectionMax:
     type: integer
     description: The most AMQP connections that a node accepts
-    default: 4096
+    default: 5120
   logLevel:
     type: string
     description: The level of the nodes' logs

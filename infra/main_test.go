@@ -47,7 +47,7 @@ func TestOutputs(t *testing.T) {
 		"stack", "amqpUrl", "balancedAmqpUrls", "amqpUrls", "managementUrl",
 		"managementUrls", "statsUrl", "username", "password", "statsPassword", "network", "nodes",
 		"loadBalancer", "loadBalancers", "formation",
-		"rabbitmqSeries", "owner", "protected",
+		"rabbitmqSeries", "connectionMax", "owner", "protected",
 		"application", "users",
 	}, names(outputs))
 	for name, output := range outputs {

@@ -1,8 +1,9 @@
 package topology
 
 const (
-	// DefaultConnectionMax needs no more open files than engines grant by default.
-	DefaultConnectionMax = 4096
+	// DefaultConnectionMax needs no more open files than engines grant by default. With it, three nodes keep
+	// 10,000 connections while one of them is down.
+	DefaultConnectionMax = 5120
 	// MaxOpenFiles is the most descriptors that the kernel grants a process, unless fs.nr_open was changed.
 	MaxOpenFiles = 1 << 20
 

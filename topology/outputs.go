@@ -53,6 +53,8 @@ type Outputs struct {
 	FormationHost string `json:"formationHost,omitempty"`
 	// RabbitMQSeries is the series all nodes run, such as "4.3".
 	RabbitMQSeries string `json:"rabbitmqSeries"`
+	// ConnectionMax is how many AMQP connections a node accepts.
+	ConnectionMax int `json:"connectionMax"`
 	// Owner identifies the state that the stack was deployed from, as LabelOwner has it.
 	Owner string `json:"owner"`
 	// Protected reports that the stack must not be destroyed, nor broken on purpose: warren:protect.
@@ -151,6 +153,7 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 		Hosts:          c.Hosts,
 		VirtualAddress: c.VirtualAddress,
 		RabbitMQSeries: c.Series.String(),
+		ConnectionMax:  c.ConnectionMax,
 		Application:    append([]string{}, c.Application...),
 		Monitoring:     c.MonitoringOutput(),
 		Users:          map[string]UserOutput{},

@@ -23,8 +23,8 @@ func TestOutputsHaveTheContractsKeys(t *testing.T) {
 	var keys map[string]any
 	require.NoError(t, json.Unmarshal(text, &keys))
 	assert.Equal(t, []string{
-		"amqpUrl", "amqpUrls", "application", "balancedAmqpUrls", "formation", "loadBalancer", "loadBalancers",
-		"managementUrl", "managementUrls", "network", "nodes", "owner", "password", "protected",
+		"amqpUrl", "amqpUrls", "application", "balancedAmqpUrls", "connectionMax", "formation", "loadBalancer",
+		"loadBalancers", "managementUrl", "managementUrls", "network", "nodes", "owner", "password", "protected",
 		"rabbitmqSeries", "stack", "statsPassword", "statsUrl", "username", "users",
 	}, slices.Sorted(maps.Keys(keys)))
 	assert.Equal(t, map[string]any{

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/csv"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -52,13 +54,45 @@ func (c *Cluster) Servers(ctx context.Context) ([]Server, error) {
 
 // ServersOf returns the servers of all proxies of a load balancer.
 func (c *Cluster) ServersOf(ctx context.Context, balancer topology.LoadBalancerOutput) ([]Server, error) {
+	text, err := c.statistics(ctx, balancer, ";csv")
+	if err != nil {
+		return nil, err
+	}
+	servers, err := parseServers(bytes.NewReader(text))
+	if err != nil {
+		return nil, fmt.Errorf("read the statistics of %s: %w", balancer.Container, err)
+	}
+	return servers, nil
+}
+
+// processConnections finds the limit and the number of connections in the head of the statistics page. The
+// CSV has neither.
+var processConnections = regexp.MustCompile(`(?s)maxconn = </b> *(\d+).*?current conns = (\d+)`)
+
+// ConnectionsOf returns how many connections a load balancer has, and how many it accepts; 0 if it does not
+// tell. The limit is lower than the configuration asks for if the engine grants too few open files.
+func (c *Cluster) ConnectionsOf(
+	ctx context.Context, balancer topology.LoadBalancerOutput,
+) (open, limit int64) {
+	page, _ := c.statistics(ctx, balancer, "") // no page has no match
+	if match := processConnections.FindSubmatch(page); match != nil {
+		limit, _ = strconv.ParseInt(string(match[1]), 10, 64) // they are digits
+		open, _ = strconv.ParseInt(string(match[2]), 10, 64)
+	}
+	return open, limit
+}
+
+// statistics reads the statistics page of a load balancer, with options such as ";csv".
+func (c *Cluster) statistics(
+	ctx context.Context, balancer topology.LoadBalancerOutput, options string,
+) ([]byte, error) {
 	page, err := c.statsURL(balancer)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, page+";csv", nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, page+options, nil)
 	if err != nil {
 		return nil, fmt.Errorf("stack output statsUrl: %w", err)
 	}
@@ -71,11 +105,11 @@ func (c *Cluster) ServersOf(ctx context.Context, balancer topology.LoadBalancerO
 	if response.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("read HAProxy's statistics at %s: %s", page, response.Status)
 	}
-	servers, err := parseServers(response.Body)
+	text, err := io.ReadAll(response.Body)
 	if err != nil {
 		return nil, fmt.Errorf("read HAProxy's statistics at %s: %w", page, err)
 	}
-	return servers, nil
+	return text, nil
 }
 
 // statsURL is the statistics page of a load balancer: that of the stack's outputs, on the load balancer's

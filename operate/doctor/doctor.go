@@ -93,6 +93,8 @@ func (c *consultation) explained(found map[health.Kind]bool, problem health.Prob
 	switch problem.Kind {
 	case health.ReplicaOffline, health.QueueNoLeader, health.QueueDown, health.ServerWronglyUp:
 		return nodeGone
+	case health.NothingConfirmed:
+		return has(health.QueueNoLeader, health.ElectionsRepeat, health.MemoryAlarm, health.DiskAlarm)
 	case health.ManagementSilent: // it is asked over TLS
 		return nodeGone || has(health.CertificateRefused)
 	case health.LoadBalancerDown:

@@ -127,6 +127,24 @@ func diagnosisTests() []diagnosisTest {
 		}},
 		{"disk-alarm", "rabbit2", "docker exec warren-test-rabbit2 df -h /var/lib/rabbitmq",
 			func(e *Examination) { e.Status.Nodes[1].DiskAlarm = true }},
+		{"memory-low", "rabbit2", "warren:memoryLimit", func(e *Examination) {
+			e.Status.Nodes[1].MemoryUsed, e.Status.Nodes[1].MemoryLimit = 9, 10
+		}},
+		{"disk-low", "rabbit2", "df -h", func(e *Examination) {
+			e.Status.Nodes[1].DiskFree, e.Status.Nodes[1].DiskFreeLimit = 11, 10
+		}},
+		{"descriptors-low", "rabbit2", "warren:connectionMax", func(e *Examination) {
+			e.Status.Nodes[1].Descriptors = health.Usage{Used: 9, Limit: 10}
+		}},
+		{"processes-low", "rabbit2", "list_connections", func(e *Examination) {
+			e.Status.Nodes[1].Processes = health.Usage{Used: 9, Limit: 10}
+		}},
+		{"connections-low", "rabbit2", "warren:connectionMax", func(e *Examination) {
+			e.Status.Nodes[1].Connections, e.Status.ConnectionMax = 9, 10
+		}},
+		{"nothing-confirmed", "get no confirms", "warren status --queues", func(e *Examination) {
+			e.Status.Publishers = health.Publishers{Active: 1, Unconfirmed: 1}
+		}},
 		{"cookie-mismatch", "rabbit2", "docker restart warren-test-rabbit2",
 			func(e *Examination) { e.Status.Nodes[1].CookieDigest = "another" }},
 		{"cookie-unreadable", "rabbit2", "docker restart warren-test-rabbit2",

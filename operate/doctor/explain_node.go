@@ -148,6 +148,50 @@ func diskAlarm(c *consultation, p health.Problem) (string, []string) {
 		}
 }
 
+func memoryLow(c *consultation, p health.Problem) (string, []string) {
+	return "At its high watermark, a node blocks publishers in the whole cluster. At its container's limit, it " +
+			"is killed. When another node fails, it needs more memory for that one's clients and queues.",
+		[]string{
+			in(c.nodeOf(p), "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
+			"# consume the queued messages; or raise warren:memoryLimit, and then:", c.up(),
+		}
+}
+
+func diskLow(c *consultation, p health.Problem) (string, []string) {
+	return "At its limit of free disk space, a node blocks publishers in the whole cluster.",
+		[]string{
+			in(c.nodeOf(p), "df", "-h", topology.DataPath),
+			"# free space on that host, but never by `docker system prune` or `docker volume prune`: they can",
+			"# delete a node that is down, with its messages",
+		}
+}
+
+func descriptorsLow(c *consultation, p health.Problem) (string, []string) {
+	return "A node that can open no more files accepts no connections, and its queues fail.",
+		[]string{
+			in(c.nodeOf(p), "rabbitmq-diagnostics", "status"),
+			"# close connections or delete queues; or raise warren:connectionMax, which raises the limit, and then:",
+			c.up(),
+		}
+}
+
+func processesLow(c *consultation, p health.Problem) (string, []string) {
+	return "A node that can start no more Erlang processes crashes. Every connection, channel and queue takes " +
+			"some. Most likely a client opens channels and does not close them.",
+		[]string{in(c.nodeOf(p), "rabbitmqctl", "list_connections", "user", "peer_host", "channels")}
+}
+
+func connectionsLow(c *consultation, _ health.Problem) (string, []string) {
+	return "At the limit, nodes refuse new clients, and the load balancer lets them wait. The clients of a node " +
+			"that fails or restarts need room on the others.",
+		[]string{
+			"# look for a client that does not close its connections:",
+			in(c.anyNode(), "rabbitmqctl", "list_connections", "user", "peer_host"),
+			"# or raise warren:connectionMax. A load balancer also needs two open files for each connection, which",
+			"# its Docker engine must grant. Then:", c.up(),
+		}
+}
+
 // configure changes a setting of the stack.
 func (c *consultation) configure(key, value string) []string {
 	return []string{shell("pulumi", "config", "set", "warren:"+key, value, "--stack", c.Stack), c.up()}

@@ -53,6 +53,14 @@ func electionsRepeat(c *consultation, _ health.Problem) (string, []string) {
 	}
 }
 
+func nothingConfirmed(c *consultation, _ health.Problem) (string, []string) {
+	return meaning.NothingConfirmed, []string{
+		"# if a node has just failed or stopped, look again in a minute:", c.again(),
+		"# if it lasts, look for a queue that is full:", shell("warren", "status", "--queues", "--stack", c.Stack),
+		"# or for nodes that are overloaded:", shell("docker", "stats", "--no-stream", c.anyNode().Container),
+	}
+}
+
 func replicaNotVoting(c *consultation, p health.Problem) (string, []string) {
 	return "A new replica counts for the majority only when it has caught up. Until then, do not stop or " +
 			"remove nodes with the queue's other replicas.",

@@ -26,6 +26,11 @@ const (
 	Partition           Kind = "partition"             // node: runs, and cannot see others that run
 	MemoryAlarm         Kind = "memory-alarm"          // node
 	DiskAlarm           Kind = "disk-alarm"            // node
+	MemoryLow           Kind = "memory-low"            // node: is near its memory alarm
+	DiskLow             Kind = "disk-low"              // node: is near its disk alarm
+	DescriptorsLow      Kind = "descriptors-low"       // node: is near its limit on open files
+	ProcessesLow        Kind = "processes-low"         // node: is near its limit on Erlang processes
+	ConnectionsLow      Kind = "connections-low"       // node, load balancer or no subject: accepts few more
 	CookieMismatch      Kind = "cookie-mismatch"       // node: cookie differs from that of most
 	CookieUnreadable    Kind = "cookie-unreadable"     // node
 	VersionMismatch     Kind = "version-mismatch"      // node: version differs from that of most
@@ -33,6 +38,7 @@ const (
 	FeatureFlagMismatch Kind = "feature-flag-mismatch" // node: flags differ from those of most
 	QueuesUnknown       Kind = "queues-unknown"        // no subject
 	ElectionsRepeat     Kind = "elections-repeat"      // no subject: many queues hold elections
+	NothingConfirmed    Kind = "nothing-confirmed"     // no subject: most publishers get no confirms
 	QueueHalfDeleted    Kind = "queue-half-deleted"    // queue: its record is there, and none of its replicas
 	QueueNoLeader       Kind = "queue-without-leader"  // queue or stream
 	ReplicaOffline      Kind = "replica-offline"       // queue or stream: a replica does not take part
@@ -67,7 +73,8 @@ func Kinds() []Kind {
 		QueueNoLeader, ReplicaOffline, ReplicaNotVoting, ReplicaBehind, TooFewReplicas, QueueDown, NotReplicated,
 		LeadersNotSpread, LoadBalancerDown, ServerDown, ServerWronglyUp, ServerMissing, ConnectionsNotSpread,
 		CertificateRefused, CertificateEnds, HelperMissing, HelperDown, HelperUnhealthy, OutputsIncomplete,
-		NodeWithoutQueues, ElectionsRepeat,
+		NodeWithoutQueues, ElectionsRepeat, NothingConfirmed, MemoryLow, DiskLow, DescriptorsLow, ProcessesLow,
+		ConnectionsLow,
 	}
 }
 

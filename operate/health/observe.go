@@ -24,11 +24,15 @@ const execTimeout = 5 * time.Second
 
 // Observe looks at every node, queue and load-balanced server. Nodes that do not answer are part of the
 // answer, not an error: it fails only when the Docker Engine does or ctx ends.
-func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) {
+func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) { return observe(ctx, c, true) }
+
+// observe is Observe that may leave out the publishers, whose statistics are costly and some seconds old.
+func observe(ctx context.Context, c *cluster.Cluster, publishers bool) (Status, error) {
 	status := Status{
 		Time: time.Now(), Nodes: make([]NodeStatus, len(c.Nodes())),
 		OutputsIncomplete: outputsIncomplete(c.Outputs()),
 		Series:            c.Outputs().RabbitMQSeries, Username: c.Outputs().Username,
+		ConnectionMax: c.Outputs().ConnectionMax,
 	}
 	nonce := rand.Text()
 	group, groupCtx := errgroup.WithContext(ctx)
@@ -72,7 +76,7 @@ func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) {
 		if !node.Answers() {
 			continue
 		}
-		if err := observeContents(ctx, c, node.NodeOutput, &status); err != nil {
+		if err := observeContents(ctx, c, node.NodeOutput, publishers, &status); err != nil {
 			status.QueuesError = err.Error()
 			continue
 		}
@@ -99,7 +103,9 @@ func observeLoadBalancer(
 	}
 	if status.Servers, err = c.ServersOf(ctx, balancer); err != nil {
 		status.Error = err.Error()
+		return status, nil
 	}
+	status.Connections.Used, status.Connections.Limit = c.ConnectionsOf(ctx, balancer)
 	return status, nil
 }
 
@@ -182,18 +188,22 @@ func observeView(
 		ErlangVersion string `json:"erlang_version"`
 	}
 	var nodes []struct {
-		Name          string            `json:"name"`
-		Type          topology.NodeType `json:"type"`
-		Running       bool              `json:"running"`
-		Partitions    []string          `json:"partitions"`
-		Drained       bool              `json:"being_drained"`
-		MemoryAlarm   bool              `json:"mem_alarm"`
-		MemoryUsed    int64             `json:"mem_used"`
-		MemoryLimit   int64             `json:"mem_limit"`
-		DiskAlarm     bool              `json:"disk_free_alarm"`
-		DiskFree      diskFree          `json:"disk_free"`
-		DiskFreeLimit int64             `json:"disk_free_limit"`
-		Uptime        int64             `json:"uptime"` // milliseconds
+		Name           string            `json:"name"`
+		Type           topology.NodeType `json:"type"`
+		Running        bool              `json:"running"`
+		Partitions     []string          `json:"partitions"`
+		Drained        bool              `json:"being_drained"`
+		MemoryAlarm    bool              `json:"mem_alarm"`
+		MemoryUsed     int64             `json:"mem_used"`
+		MemoryLimit    int64             `json:"mem_limit"`
+		DiskAlarm      bool              `json:"disk_free_alarm"`
+		DiskFree       reading           `json:"disk_free"`
+		DiskFreeLimit  int64             `json:"disk_free_limit"`
+		Uptime         int64             `json:"uptime"` // milliseconds
+		Descriptors    reading           `json:"fd_used"`
+		MaxDescriptors reading           `json:"fd_total"`
+		Processes      reading           `json:"proc_used"`
+		MaxProcesses   reading           `json:"proc_total"`
 	}
 	var flags []struct {
 		Name  string `json:"name"`
@@ -205,12 +215,12 @@ func observeView(
 	}
 	var group errgroup.Group
 	group.Go(func() error {
-		return c.Get(ctx, node, "overview?columns=rabbitmq_version,erlang_version", &overview)
+		return c.Get(ctx, node, "overview?disable_stats=true&columns=rabbitmq_version,erlang_version", &overview)
 	})
 	group.Go(func() error {
 		return c.Get(ctx, node,
 			"nodes?columns=name,type,running,partitions,being_drained,mem_alarm,mem_used,mem_limit,"+
-				"disk_free_alarm,disk_free,disk_free_limit,uptime", &nodes)
+				"disk_free_alarm,disk_free,disk_free_limit,uptime,fd_used,fd_total,proc_used,proc_total", &nodes)
 	})
 	group.Go(func() error { return c.Get(ctx, node, "feature-flags", &flags) })
 	group.Go(func() error { return c.Get(ctx, node, "global-parameters", &parameters) })
@@ -244,26 +254,28 @@ func observeView(
 		status.MemoryAlarm, status.MemoryUsed, status.MemoryLimit = n.MemoryAlarm, n.MemoryUsed, n.MemoryLimit
 		status.DiskAlarm, status.DiskFree, status.DiskFreeLimit = n.DiskAlarm, int64(n.DiskFree), n.DiskFreeLimit
 		status.Uptime = time.Duration(n.Uptime) * time.Millisecond
+		status.Descriptors = Usage{int64(n.Descriptors), int64(n.MaxDescriptors)}
+		status.Processes = Usage{int64(n.Processes), int64(n.MaxProcesses)}
 	}
 	slices.Sort(status.Members)
 	slices.Sort(status.Running)
 	return nil
 }
 
-// diskFree is an amount of bytes, or the string "NaN" which the API gives until the first measurement.
-type diskFree int64
+// reading is a number, or a string such as "NaN" which the API gives until the first measurement.
+type reading int64
 
-func (d *diskFree) UnmarshalJSON(data []byte) error {
-	var bytes int64
-	if json.Unmarshal(data, &bytes) == nil {
-		*d = diskFree(bytes)
+func (r *reading) UnmarshalJSON(data []byte) error {
+	var n int64
+	if json.Unmarshal(data, &n) == nil {
+		*r = reading(n)
 	}
 	return nil
 }
 
 // observeContents asks one node for the cluster's queues and connections, and counts them per node.
 func observeContents(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, status *Status,
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, publishers bool, status *Status,
 ) error {
 	var connections []struct {
 		Node string `json:"node"`
@@ -271,6 +283,12 @@ func observeContents(
 	var queues []cluster.Queue
 	var group errgroup.Group
 	group.Go(func() error { return c.Get(ctx, node, "connections?columns=node", &connections) })
+	if publishers {
+		group.Go(func() error {
+			status.Publishers = observePublishers(ctx, c, node)
+			return nil
+		})
+	}
 	group.Go(func() (err error) {
 		queues, err = c.Queues(ctx, node)
 		return err

@@ -65,6 +65,8 @@ func (s Status) Problems() []Problem {
 	s.checkMembers(&problems)
 	s.checkAlike(&problems)
 	s.checkQueues(&problems)
+	s.checkConfirms(&problems)
+	s.checkLimits(&problems)
 	for _, balancer := range s.LoadBalancers {
 		s.checkLoadBalancer(&problems, balancer)
 	}

@@ -140,6 +140,28 @@ func problemTests() []problemTest {
 		{DiskAlarm, node, Failure, "has 64.0 GiB of free disk space, the minimum is 2.0 GiB", func(s *Status) {
 			s.Nodes[1].DiskAlarm = true
 		}},
+		{MemoryLow, node, Warning, "uses 900.0 MiB of memory, and blocks publishers at 1.0 GiB", func(s *Status) {
+			s.Nodes[1].MemoryUsed = 900 << 20
+		}},
+		{DiskLow, node, Warning, "has 3.0 GiB of free", func(s *Status) { s.Nodes[1].DiskFree = 3 << 30 }},
+		{DescriptorsLow, node, Warning, "80 of at most 100 open files", func(s *Status) {
+			s.Nodes[1].Descriptors = Usage{80, 100}
+		}},
+		{ProcessesLow, node, Warning, "80 of at most 100 Erlang processes", func(s *Status) {
+			s.Nodes[1].Processes = Usage{80, 100}
+		}},
+		{ConnectionsLow, node, Warning, "80 of at most 100 connections", func(s *Status) {
+			s.ConnectionMax, s.Nodes[1].Connections = 100, 80
+		}},
+		{ConnectionsLow, "", Warning, "has 180 connections, and accepts 200 while one node", func(s *Status) {
+			s.ConnectionMax, s.Nodes[0].Connections, s.Nodes[1].Connections, s.Nodes[2].Connections = 100, 60, 60, 60
+		}},
+		{ConnectionsLow, "warren-test-haproxy", Warning, "80 of at most 100 connections", func(s *Status) {
+			s.LoadBalancers[0].Connections = Usage{80, 100}
+		}},
+		{NothingConfirmed, "", Failure, "2 of 3 publishing channels get no confirms", func(s *Status) {
+			s.Publishers = Publishers{Active: 3, Unconfirmed: 2}
+		}},
 		{CookieMismatch, node, Failure, "not that of the other nodes", func(s *Status) {
 			s.Nodes[1].CookieDigest = "another"
 		}},

@@ -17,6 +17,10 @@ type Status struct {
 	// are not known.
 	Queues      []cluster.Queue `json:"queues"`
 	QueuesError string          `json:"queuesError,omitempty"`
+	// Publishers are those of all queues.
+	Publishers Publishers `json:"publishers"`
+	// ConnectionMax is how many connections a node accepts; 0 if that is not known.
+	ConnectionMax int `json:"connectionMax"`
 
 	// LoadBalancer is the first load balancer, LoadBalancers are all.
 	LoadBalancer  LoadBalancerStatus   `json:"loadBalancer"`
@@ -87,6 +91,9 @@ type NodeStatus struct {
 	DiskFree      int64         `json:"diskFree"`
 	DiskFreeLimit int64         `json:"diskFreeLimit"`
 	Uptime        time.Duration `json:"uptime"` // in nanoseconds in JSON
+	// Descriptors are open files and sockets, Processes those of Erlang.
+	Descriptors Usage `json:"descriptors"`
+	Processes   Usage `json:"processes"`
 	// Connections are of AMQP clients. Leaders counts the queues led here, Replicas those with a replica here.
 	Connections int `json:"connections"`
 	Leaders     int `json:"leaders"`
@@ -107,6 +114,8 @@ type LoadBalancerStatus struct {
 	// Error says why the statistics could not be read.
 	Error   string           `json:"error,omitempty"`
 	Servers []cluster.Server `json:"servers"`
+	// Connections are those of all its ports.
+	Connections Usage `json:"connections"`
 }
 
 // stateRunning is the state of a container that runs.

@@ -45,7 +45,7 @@ const healthyCluster = "a healthy cluster"
 // checkHealth returns a check that fails with what is wrong.
 func checkHealth(c *cluster.Cluster, hopeless ...Kind) func(context.Context) error {
 	return func(ctx context.Context) error {
-		status, err := Observe(ctx, c)
+		status, err := observe(ctx, c, false)
 		if err != nil || status.Serves() {
 			return err
 		}

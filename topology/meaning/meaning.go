@@ -25,6 +25,8 @@ const (
 		"until enough of them are back. No confirmed message is lost."
 	ElectionsRepeat = "A queue confirms nothing while it elects a leader. Elections are repeated when " +
 		"nodes vote too slowly, because their processors or disks are overloaded, or keep losing each other."
+	NothingConfirmed = "Publishers get no confirms. Their queues are full and reject messages, or have no " +
+		"majority, or an alarm blocks them. What is not confirmed is not stored."
 	TooFewReplicas = "The queue survives the failure of fewer nodes than it should. It was declared while " +
 		"nodes were missing, or a node has lost its replica."
 	ReplicaOffline = "The queue works as long as a majority of its replicas are online. Until all are, it " +

@@ -94,6 +94,11 @@ func overviewPanels() []Panel {
 			Title: "Connections", Help: "After a failure, clients move to the other nodes.", Unit: Count,
 			Queries: []Query{{`rabbitmq_connections{job="rabbitmq"}`, "{{node}}"}},
 		},
+		{
+			Title: "Elections", Unit: Count,
+			Help:    "A failed node makes one short peak. Queues that go on electing confirm nothing.",
+			Queries: []Query{{elections("30s"), "per queue"}},
+		},
 	}
 }
 

@@ -21,6 +21,13 @@ const (
 // all messages that a stream keeps as ready, but not their bytes.
 const waiting = `sum(rabbitmq_queue_messages_ready_bytes{job="rabbitmq"})`
 
+// elections is how many the average Raft group has held in the last while. Their count falls when queues are
+// deleted, so it is no counter.
+func elections(last string) string {
+	return `sum(clamp_min(delta(warren_raft_elections{job="rabbitmq"}[` + last + `]), 0))` +
+		` / max(warren_raft_groups{job="rabbitmq"})`
+}
+
 // quorumLed is how many quorum queues each node leads.
 const quorumLed = `warren_quorum_queues_led{job="warren"}`
 
@@ -32,9 +39,8 @@ func queueRules(s Stack) []Rule {
 			For:      soon,
 			Severity: Critical,
 			Summary:  "{{ $value | humanize }} messages a second are published, but none is confirmed.",
-			Means: "Publishers get no confirms. Their queues are full and reject messages, or have no majority, " +
-				"or an alarm blocks them. What is not confirmed is not stored. If all publishers use transactions " +
-				"(tx.select), nothing is wrong: RabbitMQ counts no confirms then.",
+			Means: meaning.NothingConfirmed + " If all publishers use transactions (tx.select), nothing is wrong: " +
+				"RabbitMQ counts no confirms then.",
 			Fix: []string{s.doctor(), "warren status --queues --stack " + s.Name},
 		},
 		{
@@ -47,11 +53,9 @@ func queueRules(s Stack) []Rule {
 			Fix:      []string{s.doctor()},
 		},
 		{
-			// The loss of a node costs a group one or two elections. The count falls when queues are deleted, so
-			// it is no counter.
-			Name: "ElectionsRepeat",
-			Expr: `sum(clamp_min(delta(warren_raft_elections{job="rabbitmq"}[1m]), 0))` +
-				` / max(warren_raft_groups{job="rabbitmq"}) > 5`,
+			// The loss of a node costs a group one or two elections.
+			Name:     "ElectionsRepeat",
+			Expr:     elections("1m") + ` > 5`,
 			For:      twoLooks,
 			Severity: Critical,
 			Summary:  "The average queue has held {{ $value | humanize }} elections in the last minute.",

@@ -42,7 +42,7 @@ type Config struct {
 	DiskFreeLimit string `json:"diskFreeLimit"`
 	// HeartbeatSeconds is the AMQP heartbeat the server proposes. Default 60.
 	HeartbeatSeconds int `json:"heartbeatSeconds"`
-	// ConnectionMax is the most AMQP connections a node accepts. Default 4096.
+	// ConnectionMax is the most AMQP connections a node accepts. Default 5120.
 	ConnectionMax int `json:"connectionMax"`
 	// LogLevel is the level of the log on the console and in the file. Default LogInfo.
 	LogLevel topology.LogLevel `json:"logLevel"`

@@ -31,7 +31,7 @@ func TestTheDefaultsAreTheTutorialsCluster(t *testing.T) {
 	assert.Equal(t, int64(2_000_000_000), c.DiskFreeLimit)
 	assert.Equal(t, int64(1<<30), c.MemoryLimit)
 	assert.Equal(t, 60, c.HeartbeatSeconds)
-	assert.Equal(t, 4096, c.ConnectionMax)
+	assert.Equal(t, 5120, c.ConnectionMax)
 	assert.Equal(t, topology.DetectFast, c.FailureDetection)
 	assert.Equal(t, topology.Series{Major: 4, Minor: 3}, c.Series)
 }

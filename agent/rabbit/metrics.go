@@ -51,16 +51,24 @@ type RaftGroups struct {
 	Khepri *RaftGroup
 }
 
-// Raft returns the Raft members that run on a node, of all quorum queues in one answer.
+// Raft returns the Raft members that run on a node. Those of quorum queues are left out if the node has
+// Khepri's among its ordinary metrics. Only series before 3.13 need them, and 4.3 has 50 lines for each.
 func (c *Client) Raft(ctx context.Context, node string) (RaftGroups, error) {
+	if groups, err := c.raftAt(ctx, node, "/metrics"); err != nil || groups.Khepri != nil {
+		return groups, err
+	}
+	return c.raftAt(ctx, node, "/metrics/detailed?family=ra_metrics")
+}
+
+func (c *Client) raftAt(ctx context.Context, node, path string) (RaftGroups, error) {
 	groups := RaftGroups{Queues: map[QueueName]RaftGroup{}}
-	err := c.scrape(ctx, node, "/metrics/detailed?family=ra_metrics", func(s sample) {
+	err := c.scrape(ctx, node, path, func(s sample) {
 		var set func(*RaftGroup)
-		switch s.name {
-		case "rabbitmq_detailed_raft_commit_index", "rabbitmq_detailed_raft_log_commit_index":
+		switch strings.Replace(s.name, "_detailed", "", 1) {
+		case "rabbitmq_raft_commit_index", "rabbitmq_raft_log_commit_index":
 			set = func(g *RaftGroup) { g.CommitIndex = Index(s.value) }
-		case "rabbitmq_detailed_raft_last_written_index", "rabbitmq_detailed_raft_log_last_written_index",
-			"rabbitmq_detailed_raft_snapshot_index", "rabbitmq_detailed_raft_log_snapshot_index":
+		case "rabbitmq_raft_last_written_index", "rabbitmq_raft_log_last_written_index",
+			"rabbitmq_raft_snapshot_index", "rabbitmq_raft_log_snapshot_index":
 			set = func(g *RaftGroup) { g.Stored = max(g.Stored, Index(s.value)) }
 		default:
 			return

@@ -35,6 +35,7 @@ type server struct {
 	permitted  []string
 	requests   []string
 	metrics    string
+	aggregated string
 	users      string
 	imported   []string
 }
@@ -42,8 +43,8 @@ type server struct {
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if strings.HasPrefix(r.URL.Path, "/metrics") {
-		fmt.Fprint(w, s.metrics)
+	if text, has := map[string]string{"/metrics": s.aggregated, "/metrics/detailed": s.metrics}[r.URL.Path]; has {
+		fmt.Fprint(w, text)
 		return
 	}
 	s.requests = append(s.requests, r.Method+" "+r.URL.EscapedPath())
@@ -223,6 +224,14 @@ func TestRaftOfBothWaysToNameTheMetrics(t *testing.T) {
 		require.NotNil(t, groups.Khepri)
 		assert.EqualValues(t, 7, groups.Khepri.CommitIndex)
 	}
+}
+
+func TestKhepriIsReadWithoutAllQueues(t *testing.T) {
+	client, _ := start(t, &server{metrics: "not to be read\n",
+		aggregated: `rabbitmq_raft_commit_index{module="rabbit_khepri",ra_system="coordination"} 54.0` + "\n"})
+	groups, err := client.Raft(t.Context(), node)
+	require.NoError(t, err)
+	assert.Equal(t, &rabbit.RaftGroup{CommitIndex: 54}, groups.Khepri)
 }
 
 func TestWhatIsNoMetricIsAnError(t *testing.T) {

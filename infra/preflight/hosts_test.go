@@ -67,7 +67,7 @@ func TestPreflightLooksAtEveryHost(t *testing.T) {
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
 	require.Len(t, problems.Problems, 3)
-	assert.Contains(t, problems.Problems[0], "host h1: a node of 1.0 GiB and the load balancer take 1.4 GiB")
+	assert.Contains(t, problems.Problems[0], "host h1: a node of 1.0 GiB and the load balancer take 1.5 GiB")
 	assert.Contains(t, problems.Problems[1], "host h2: the image warren/rabbitmq:4.3 is not there")
 	assert.Contains(t, problems.Problems[2],
 		"host h3: port 25672 (rabbit3, for its peers) belongs to the container other: stop it, or give the host")

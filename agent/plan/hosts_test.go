@@ -80,7 +80,7 @@ func TestAContainerDoesNotStartBesideANodeOfItsName(t *testing.T) {
 	assert.NotEmpty(t, plan.Plan(*in(serving(3), plan.Down, 3), desired).Actions, "the others see it down")
 }
 
-// A node may have joined by connections of its own, and take none. Its next peer to restart could not join it.
+// A node may have joined by connections of its own, and take none. A peer that restarts could not join it.
 func TestARollStopsAtANodeThatCannotBeReached(t *testing.T) {
 	view := serving(3, quorum("orders", 1, 2, 3))
 	nodeOf(view, 2).Unreachable = true

@@ -114,8 +114,8 @@ type Node struct {
 	// Stopping tells that the node was told to stop: its own agent drains it. Nobody else is to revive it.
 	Stopping bool `json:"stopping"`
 	// Unreachable reports that RabbitMQ runs on the node, and that its distribution port takes no connection
-	// from where it was looked at. It may be a member all the same, by connections that it has opened itself. But
-	// a peer that restarts can't join it.
+	// from where it was looked at. It may be a member all the same, by connections that it has opened itself.
+	// But a peer that restarts can't join it.
 	Unreachable bool `json:"unreachable,omitempty"`
 	// Alarms are the resource alarms that are in effect on the node: "memory", "disk".
 	Alarms []string `json:"alarms,omitempty"`

@@ -43,7 +43,8 @@ type server struct {
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if text, has := map[string]string{"/metrics": s.aggregated, "/metrics/detailed": s.metrics}[r.URL.Path]; has {
+	metrics := map[string]string{"/metrics": s.aggregated, "/metrics/detailed": s.metrics}
+	if text, has := metrics[r.URL.Path]; has {
 		fmt.Fprint(w, text)
 		return
 	}

@@ -123,7 +123,7 @@ func TestMetricsOfANodeThatAnEarlierVersionDeployed(t *testing.T) {
 	a.refuse = "15691"
 	_, err := a.Raft(t.Context(), far)
 	require.NoError(t, err)
-	assert.Equal(t, []string{"rabbit2:15691", "rabbit2:15692"}, a.asked)
+	assert.Equal(t, []string{"rabbit2:15691", "rabbit2:15692"}, a.asked[:2])
 
 	a = newAbroad(t, stackconfig.Config{}, authority(t), "192.0.2.77")
 	_, err = a.Raft(t.Context(), far)

@@ -149,8 +149,8 @@ func diskAlarm(c *consultation, p health.Problem) (string, []string) {
 }
 
 func memoryLow(c *consultation, p health.Problem) (string, []string) {
-	return "At its high watermark, a node blocks publishers in the whole cluster. At its container's limit, it " +
-			"is killed. When another node fails, it needs more memory for that one's clients and queues.",
+	return "At its high watermark, a node blocks publishers in the whole cluster. At its container's limit, " +
+			"it is killed. When another node fails, it needs more memory for that one's clients and queues.",
 		[]string{
 			in(c.nodeOf(p), "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
 			"# consume the queued messages; or raise warren:memoryLimit, and then:", c.up(),
@@ -182,8 +182,8 @@ func processesLow(c *consultation, p health.Problem) (string, []string) {
 }
 
 func connectionsLow(c *consultation, _ health.Problem) (string, []string) {
-	return "At the limit, nodes refuse new clients, and the load balancer lets them wait. The clients of a node " +
-			"that fails or restarts need room on the others.",
+	return "At the limit, nodes refuse new clients, and the load balancer lets them wait. The clients of a " +
+			"node that fails or restarts need room on the others.",
 		[]string{
 			"# look for a client that does not close its connections:",
 			in(c.anyNode(), "rabbitmqctl", "list_connections", "user", "peer_host"),

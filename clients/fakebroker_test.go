@@ -65,6 +65,7 @@ type fakeBroker struct {
 
 	onChannelClose func(c *fakeChannel) // nil: nothing more than answering
 	messages       func() uint32        // that the queue has; nil: none
+	consumers      func() uint32        // that the queue has; nil: one
 
 	onSettle func(c *fakeChannel, what string, tag uint64) // nil: nothing more than taking note
 	mute     atomic.Bool                                   // no heartbeats
@@ -349,7 +350,11 @@ func (b *fakeBroker) method(ch *fakeChannel, method uint32, args []byte) error {
 			messages = b.messages()
 		}
 		declared := binary.BigEndian.AppendUint32(appendShort(nil, "q"), messages)
-		ch.method(queueDeclareOk, append(declared, make([]byte, 4)...)) // no consumers
+		consumers := uint32(1)
+		if b.consumers != nil {
+			consumers = b.consumers()
+		}
+		ch.method(queueDeclareOk, binary.BigEndian.AppendUint32(declared, consumers))
 	case basicGet:
 		if b.onGet == nil || b.onGet(ch) {
 			ch.method(basicGetEmpty, []byte{0})

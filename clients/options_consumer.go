@@ -124,6 +124,9 @@ func WithRequiredQueue() ConsumerOption {
 // single active consumer cannot be asked. A stream is asked every 10 s whether it has grown. Default 1 s; 0
 // turns both off.
 //
+// When a steady flow of deliveries stops, the first probe begins with a passive declaration. If the node
+// can't reach the queue's leader, the consumer waits for the next leader instead of asking the old one.
+//
 // The consumer also probes before it subscribes to a queue that did not answer its last attempt. A message
 // that a probe brings comes on top of the prefetch.
 func WithProbe(idle time.Duration) ConsumerOption {

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -155,4 +156,90 @@ func TestAQueueThatRefusesProbesIsSubscribedToAgain(t *testing.T) {
 	}, func(_ context.Context, d Delivery) error { handled = append(handled, d.ID); return nil },
 		WithProbe(time.Second))
 	require.Equal(t, []string{"first"}, handled)
+}
+
+// A steady flow of deliveries stops, because a node was cut off.
+func TestSilenceAfterASteadyFlow(t *testing.T) {
+	const (
+		noticed = 2200 * time.Millisecond // by the nodes, when a leader was cut off
+		elected = noticed + 50*time.Millisecond
+		forever = time.Hour
+	)
+	for name, test := range map[string]struct {
+		until      time.Duration // when the node reaches a leader again
+		noMajority bool
+		forbidden  bool          // the passive declaration
+		leaves     time.Duration // by when; 0 if the consumer stays
+	}{
+		"the leader was cut off, not this node": {until: elected},
+		"this node was cut off, and leads":      {noMajority: true, leaves: defaultConfirmTimeout * 21 / 20},
+		"this node was cut off, and follows":    {until: forever, leaves: defaultConfirmTimeout * 11 / 10},
+		"the user may only read":                {forbidden: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var left time.Duration
+			b, _ := runInBubble(t, time.Minute, func(b *fakeBroker) {
+				began := time.Now()
+				healthy := func() bool { return b.connections() > 1 || time.Since(began) >= test.until }
+				b.onConsume = func(c *fakeChannel) {
+					if left = time.Since(began); left == 0 {
+						c.deliver(1, "a")
+						c.deliver(2, "b")
+					}
+				}
+				b.onDeclare = func(c *fakeChannel) bool {
+					if test.forbidden {
+						c.closeChannel(403, "ACCESS_REFUSED")
+					}
+					return !test.forbidden
+				}
+				b.consumers = func() uint32 {
+					if healthy() {
+						return 1
+					}
+					time.Sleep(min(250*time.Millisecond, noticed-time.Since(began)))
+					return 0
+				}
+				b.onGet = func(*fakeChannel) bool {
+					assert.True(t, healthy(), "this basic.get would cost the connection")
+					return !test.noMajority || b.connections() > 1
+				}
+			}, succeed, WithProbe(time.Second))
+			require.LessOrEqual(t, left, test.leaves)
+			require.Equal(t, test.leaves > 0, b.connections() > 1)
+		})
+	}
+}
+
+// Whenever a pause of 2 s begins after the last delivery, it is no reason to leave.
+func TestAPauseAfterASteadyFlowIsNoFailure(t *testing.T) {
+	const pause = 2 * time.Second
+	for from := 50 * time.Millisecond; from < 2*time.Second; from += 100 * time.Millisecond {
+		for _, ownNode := range []bool{true, false} {
+			b, _ := runInBubble(t, time.Minute, func(b *fakeBroker) {
+				began := time.Now()
+				// outlasts waits for the end of the pause, but no longer than limit.
+				outlasts := func(limit time.Duration) bool {
+					rest := from + pause - time.Since(began)
+					if rest > pause {
+						return true
+					}
+					time.Sleep(min(rest, limit))
+					return rest <= limit
+				}
+				b.onConsume = func(c *fakeChannel) {
+					c.deliver(1, "a")
+					c.deliver(2, "b")
+				}
+				b.consumers = func() uint32 {
+					if ownNode && outlasts(pause) || outlasts(250*time.Millisecond) {
+						return 1
+					}
+					return 0
+				}
+				b.onGet = func(*fakeChannel) bool { return outlasts(pause) }
+			}, succeed, WithProbe(time.Second))
+			require.Equal(t, 1, b.connections(), "from %v, the consumer's own node: %v", from, ownNode)
+		}
+	}
 }

@@ -59,10 +59,11 @@ type Consumer struct {
 	running  atomic.Bool
 	acksLost atomic.Int64 // of messages that were done
 
-	probeRefused atomic.Bool  // by the broker: not this kind of queue
-	stalls       atomic.Int32 // subscriptions in a row to a stream that grew and brought nothing
-	silences     atomic.Int32 // probes in a row that were not answered
-	abandoned    bool         // the queue may still carry out the last attempt to subscribe; only Run uses it
+	probeRefused   atomic.Bool  // by the broker: not this kind of queue
+	passiveRefused atomic.Bool  // by the broker: this user may not declare the queue, even passively
+	stalls         atomic.Int32 // subscriptions in a row to a stream that grew and brought nothing
+	silences       atomic.Int32 // probes in a row that were not answered
+	abandoned      bool         // the queue may still carry out the last attempt to subscribe; only Run uses it
 }
 
 // Counters count what a consumer has done; clients.ConsumerStats tells what they mean.

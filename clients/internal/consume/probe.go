@@ -7,6 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"warren/clients/internal/backoff"
 	"warren/clients/internal/transport"
 )
 
@@ -78,7 +79,8 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *pool) {
 // excused tells whether a probe has failed for a reason that says nothing of the queue. Then it does not
 // count.
 func (c *Consumer) excused(ctx context.Context, sub *subscription, err error) bool {
-	if err == nil || ctx.Err() == nil && !sub.Conn.IsBlocked() && !errors.Is(err, amqp.ErrChannelMax) {
+	postponed := errors.Is(err, errProbeLater) || errors.Is(err, amqp.ErrChannelMax)
+	if err == nil || ctx.Err() == nil && !sub.Conn.IsBlocked() && !postponed {
 		return false
 	}
 	c.silences.Add(-1)
@@ -95,6 +97,8 @@ func (c *Consumer) probeFailed(sub *subscription, err error) {
 	case errors.As(err, &reply) && reply.Server:
 		sub.asking = true
 		sub.Fail(err) // the queue has something to say: ask again with a subscription
+	case errors.Is(err, errNoLeader):
+		sub.Doubt(err, c.cfg.ProbeIdle)
 	default:
 		sub.asking = true
 		timeout := c.probeTimeout(int(c.silences.Load()))
@@ -117,7 +121,62 @@ func (c *Consumer) ask(ctx context.Context, sub *subscription) (d amqp.Delivery,
 			return amqp.Delivery{}, false, err
 		}
 	}
+	if !sub.busy.Swap(false) || c.passiveRefused.Load() {
+		return c.get(ctx, sub.probing)
+	}
+	if err := c.reachLeader(ctx, sub); err != nil {
+		return amqp.Delivery{}, false, err
+	}
+	// Neither this node nor the leader has paused. If the queue is silent all the same, it has no majority,
+	// and has had none since the deliveries stopped. So that time counts.
+	rest := max(timeout-c.cfg.ProbeIdle, timeout/2)
+	ctx, cancel = context.WithTimeoutCause(ctx, rest, transport.Timeout(rest))
+	defer cancel()
 	return c.get(ctx, sub.probing)
+}
+
+// A node takes 250 ms to say that a leader is silent, and no time to say that it knows none. So these
+// attempts outlast a leader that pauses, but end soon after an election that the node takes no part in.
+const (
+	leaderAttempts = 16
+	leaderInterval = 25 * time.Millisecond
+)
+
+var (
+	errNoLeader   = errors.New("the node can't reach the leader of the queue")
+	errProbeLater = errors.New("the probe was postponed")
+)
+
+// reachLeader returns nil if the node reaches the queue's leader at the first attempt, and errProbeLater if
+// it does at a later one or deliveries have resumed.
+//
+// When a steady flow of deliveries stops, the leader may have been cut off. The subscription would go on by
+// itself with the next one. But a basic.get that waits for the old leader makes the broker close the whole
+// connection (541) as soon as it gives that leader up. A passive declaration is harmless: without an answer
+// from the leader, it reports no consumers.
+func (c *Consumer) reachLeader(ctx context.Context, sub *subscription) error {
+	ch := sub.probing
+	for attempt := range leaderAttempts {
+		q, err := transport.Await(ctx, ch, "look at "+c.cfg.Queue, func() (amqp.Queue, error) {
+			return ch.QueueDeclarePassive(c.cfg.Queue, true, false, false, false, nil)
+		})
+		var reply *amqp.Error
+		switch {
+		case errors.As(err, &reply) && reply.Code == amqp.AccessRefused: // older brokers want "configure"
+			c.passiveRefused.Store(true)
+			return errProbeLater
+		case err != nil:
+			return err
+		case q.Consumers > 0 && attempt == 0:
+			return nil
+		case q.Consumers > 0, sub.idleIn(c.cfg.ProbeIdle) > 0:
+			return errProbeLater
+		}
+		if backoff.Sleep(ctx, leaderInterval) != nil {
+			break
+		}
+	}
+	return errNoLeader
 }
 
 // get asks the queue for one message.

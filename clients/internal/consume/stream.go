@@ -19,10 +19,7 @@ const streamCounted = 10 * time.Second
 // the start when the consumer subscribes again.
 const mostStreamPauses = 16
 
-var (
-	errStalled  = errors.New("the stream has new messages, and brings none")
-	errNoLeader = errors.New("the node can't reach the leader of the stream")
-)
+var errStalled = errors.New("the stream has new messages, and brings none")
 
 // watchStream subscribes to a stream again that has grown and brings nothing, and leaves a node that can't
 // reach the stream's leader.

@@ -25,6 +25,8 @@ type subscription struct {
 
 	unsettled atomic.Int64     // deliveries that were taken and not settled yet
 	touched   transport.Moment // when the last one was taken or settled
+	taken     transport.Moment // when the last one was taken
+	busy      atomic.Bool      // whether that was soon after the one before, and no probe has followed
 	acksLost  atomic.Int64     // those that were done, but the broker could not be told
 
 	mu      sync.Mutex
@@ -35,8 +37,13 @@ type subscription struct {
 // touch notes that the subscription is alive.
 func (sub *subscription) touch() { sub.touched.Touch() }
 
+// busyInterval is the longest time between two deliveries of a steady flow.
+const busyInterval = 250 * time.Millisecond
+
 // take notes that a delivery is being worked on.
 func (sub *subscription) take() {
+	sub.busy.Store(sub.taken.Ago() < busyInterval)
+	sub.taken.Touch()
 	sub.unsettled.Add(1)
 	sub.touch()
 }

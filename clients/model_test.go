@@ -461,7 +461,7 @@ func mostCopies(latency time.Duration) int {
 	stalls, asked := 0, 0
 	for {
 		copies++
-		most := defaultConfirmTimeout << min(stalls/3, 2) // of one to three endpoints
+		most := defaultConfirmTimeout * []time.Duration{1, 2, 5}[min(stalls/3, 2)] // of one to three endpoints
 		grown := float64(flight.LeastConfirmTimeout) * math.Pow(flight.ConfirmTimeoutGrowth, float64(asked))
 		wait := time.Duration(min(grown, float64(most)))
 		if wait >= latency {

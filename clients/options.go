@@ -20,10 +20,11 @@ const (
 	// defaultConnectTimeout bounds each wait while connecting: TCP, the AMQP handshake and opening a channel.
 	// Through a healthy node they take milliseconds; an isolated node accepts and then may not answer.
 	defaultConnectTimeout = 1500 * time.Millisecond
-	// defaultConfirmTimeout bounds the wait for a publisher confirm. A cluster of Warren's needs 2.2 s to
-	// notice a leader that was cut off, and at most 0.5 s to elect another one. This is longer, so that clients
-	// of the other nodes wait for the new leader. If they left, they might move to the node that was cut off.
-	defaultConfirmTimeout = 2750 * time.Millisecond
+	// defaultConfirmTimeout bounds the wait for a publisher confirm. A cluster of Warren's needs 2.25 s to
+	// notice a leader that was cut off, and usually less than 0.1 s to elect another one. This is a little
+	// longer, so that clients of the other nodes wait for the new leader. If they left, they might move to the
+	// node that was cut off. The clients of that node wait for all of this time.
+	defaultConfirmTimeout = 2400 * time.Millisecond
 	// defaultHeartbeat is the lowest that RabbitMQ's documentation calls free of false alarms.
 	defaultHeartbeat = 5 * time.Second
 )
@@ -168,8 +169,8 @@ func WithHeartbeat(d time.Duration) Option {
 }
 
 // WithConnectTimeout limits how long an endpoint may be silent while a connection is made, and how long
-// opening a channel may take. The limit doubles with each failed round of all endpoints, of three attempts at
-// least, up to four times the value. The clients of a process make at most 16 attempts on one endpoint at
+// opening a channel may take. The limit grows with each failed round of all endpoints, of three attempts at
+// least, up to five times the value. The clients of a process make at most 16 attempts on one endpoint at
 // once. The time of each attempt begins with its turn. Default 1.5 s.
 func WithConnectTimeout(d time.Duration) Option {
 	return connectionOption(func(c *connectionConfig) { c.connectTimeout = d })

@@ -56,7 +56,7 @@ func WithWindow(messages int) ProducerOption {
 // the connection up and tries the next endpoint. While other confirms arrive, a single one may be owed four
 // times as long. The time does not run while the connection is blocked, or for a message that is still being
 // written. It doubles after three connections in a row without a confirm in time, or after as many as there
-// are endpoints, up to four times the value. Default 2.75 s.
+// are endpoints, and grows to five times the value after as many more. Default 2.4 s.
 //
 // After a reconnect, the first confirm gets less time: four times as long as confirms usually take, and at
 // least 25 ms. Then the message is sent again over another channel, which finds a leader that was elected in

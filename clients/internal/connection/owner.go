@@ -293,10 +293,10 @@ func (o *Owner) Adopt(conn *transport.Conn) {
 }
 
 // Patience stretches a deadline after failures in a row, so that a slow broker is not given up again and
-// again. The deadline doubles with each round of all endpoints, of three attempts at least, up to four times
-// its value.
+// again. The deadline doubles after a round of all endpoints, of three attempts at least. After another round
+// it is five times its value.
 func (o *Owner) Patience(timeout time.Duration, failures int) time.Duration {
-	return timeout << min(failures/max(len(o.endpoints), 3), 2)
+	return timeout * [...]time.Duration{1, 2, 5}[min(failures/max(len(o.endpoints), 3), 2)]
 }
 
 func (o *Owner) patienceLocked(timeout time.Duration) time.Duration {

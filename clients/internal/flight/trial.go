@@ -155,5 +155,5 @@ func (b *Book) learn(took time.Duration) {
 // that were given up for that reason, and if confirms have been slow recently.
 func (b *Book) confirmTimeout() time.Duration {
 	timeout := b.cfg.Patience(b.cfg.ConfirmTimeout, b.stalls)
-	return max(timeout, min(2*b.slowest, 4*b.cfg.ConfirmTimeout))
+	return max(timeout, min(2*b.slowest, 5*b.cfg.ConfirmTimeout))
 }

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -30,6 +31,36 @@ type Kind struct {
 	// Start starts the clients. A cluster with TLS tells how they recognise it.
 	Start func(ctx context.Context, queue string, paths []traffic.Path, secure *tls.Config,
 		recorder *history.Recorder) (Running, error)
+	// Place is where the clients that know all nodes connect first.
+	Place Place
+}
+
+// Place is a node, by its relation to the one that leads the queue.
+type Place int
+
+// The places.
+const (
+	// OnFirst is the first node of the cluster, whichever leads.
+	OnFirst Place = iota
+	// OnLeader is the leader's node.
+	OnLeader
+	// OnFollower is the node before it, so that a client which leaves it comes to the leader's node next.
+	OnFollower
+)
+
+// suffixes tell the queues and paths of one kind in several places apart.
+var suffixes = map[Place]string{OnLeader: "-on-leader", OnFollower: "-on-follower"}
+
+// order returns the nodes' endpoints, beginning with that of the place. leader is a position among them.
+func (p Place) order(endpoints []string, leader int) []string {
+	first := map[Place]int{OnLeader: leader, OnFollower: leader + len(endpoints) - 1}[p] % len(endpoints)
+	return slices.Concat(endpoints[first:], endpoints[:first])
+}
+
+// On returns the kind in a place. A kind can be at work in several at the same time.
+func (c Kind) On(place Place) Kind {
+	c.Place = place
+	return c
 }
 
 // Running are clients of one kind at work.
@@ -40,12 +71,12 @@ type Running interface {
 
 // The kinds of clients that are compared.
 var (
-	Warren = Kind{"Warren's client", "warren", always, startWarren}
-	Peer   = Kind{"go-rabbitmq v0.15.0", "peer", havePeer, startPeer}
+	Warren = Kind{"Warren's client", "warren", always, startWarren, OnFirst}
+	Peer   = Kind{"go-rabbitmq v0.15.0", "peer", havePeer, startPeer, OnFirst}
 	// The tutorial's producer does not confirm, so that no outage shows.
-	Tutorial           = Kind{"tutorial's clients", "tutorial", havePython, startTutorial("produce")}
+	Tutorial           = Kind{"tutorial's clients", "tutorial", havePython, startTutorial("produce"), OnFirst}
 	TutorialConfirming = Kind{"tutorial's clients, confirming", "confirming", havePython,
-		startTutorial("produce-confirmed")}
+		startTutorial("produce-confirmed"), OnFirst}
 )
 
 func always(context.Context, *cluster.Cluster) error { return nil }
@@ -71,17 +102,17 @@ func havePython(_ context.Context, k *cluster.Cluster) error {
 const outageRate = 50
 
 // Queue is the name of the queue that clients of this kind have for a target.
-func (c Kind) Queue(target string) string { return target + "-" + c.Slug }
+func (c Kind) Queue(target string) string { return target + "-" + c.Slug + suffixes[c.Place] }
 
 // Path is the name in the history of a path of these clients.
-func (c Kind) Path(path string) string { return c.Name + ": " + path }
+func (c Kind) Path(path string) string { return c.Name + suffixes[c.Place] + ": " + path }
 
-// Paths are the ways to a cluster that these clients take.
-func (c Kind) Paths(k *cluster.Cluster) []traffic.Path {
+// Paths are the ways to a cluster that these clients take, if the node at the given position leads.
+func (c Kind) Paths(k *cluster.Cluster, leader int) []traffic.Path {
 	outputs := k.Outputs()
 	return []traffic.Path{
 		{Name: c.Path(history.LoadBalancer), Endpoints: []string{outputs.AMQPURL}},
-		{Name: c.Path(history.AnyNode), Endpoints: outputs.AMQPURLs},
+		{Name: c.Path(history.AnyNode), Endpoints: c.Place.order(outputs.AMQPURLs, leader)},
 	}
 }
 

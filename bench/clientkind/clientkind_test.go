@@ -38,3 +38,12 @@ func TestTailKeepsTheEnd(t *testing.T) {
 	assert.Equal(t, tailSize, said.Len())
 	assert.True(t, strings.HasSuffix(said.String(), "the end"))
 }
+
+func TestClientsBeginInTheirPlace(t *testing.T) {
+	nodes := []string{"a", "b", "c"}
+	assert.Equal(t, nodes, OnFirst.order(nodes, 1))
+	assert.Equal(t, []string{"b", "c", "a"}, OnLeader.order(nodes, 1))
+	assert.Equal(t, []string{"c", "a", "b"}, OnFollower.order(nodes, 0))
+	assert.NotEqual(t, Warren.On(OnLeader).Queue("q"), Warren.On(OnFollower).Queue("q"))
+	assert.NotEqual(t, Warren.On(OnLeader).Path("p"), Warren.On(OnFollower).Path("p"))
+}

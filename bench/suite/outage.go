@@ -33,6 +33,7 @@ var outageMetrics = []compare.Metric{
 // The rows of the outages.
 const (
 	rowWarren             = "Warren"
+	rowOnIsolated         = "Warren, on the isolated node"
 	rowStock              = "stock settings, Warren's client"
 	rowPeer               = "Warren's cluster, go-rabbitmq v0.15.0"
 	rowConfirming         = "Warren's cluster, tutorial's clients, confirming"
@@ -43,7 +44,13 @@ const (
 // outages compares for how long nothing is confirmed, and nothing delivered, when something fails.
 func outages() []compare.Comparison {
 	isolated := outage("leader-isolated", "The node that leads the queue is cut off from its peers, and "+
-		"clients still reach it.", bounds(4, 4)...)
+		"clients still reach it. Those that know all nodes are on a healthy one, unless their row says otherwise.",
+		bounds(4, 4)...)
+	for _, row := range []string{rowWarren, rowOnIsolated} {
+		isolated.Claims = append(isolated.Claims,
+			compare.Claim{Row: row, Metric: "confirms, any node", Against: rowPeer, AtMost: 1.1},
+			compare.Claim{Row: row, Metric: "deliveries, any node", Against: rowPeer, AtMost: 1.1})
+	}
 	isolated.Claims = append(isolated.Claims,
 		compare.Claim{Row: rowStock, Metric: "confirms, any node", Against: rowWarren, AtLeast: 2.5},
 		compare.Claim{Row: rowStock, Metric: "confirms, load balancer", Against: rowWarren, AtLeast: 2.5})
@@ -54,6 +61,8 @@ func outages() []compare.Comparison {
 		compare.Claim{Row: rowWarren, Metric: deliveredAfterRestart.Name, AtMost: 0.8})
 	killed.Metrics = slices.Concat(killed.Metrics, []compare.Metric{afterRestart, deliveredAfterRestart})
 	crashed := outage("leader-killed", "The node that leads the queue is killed (SIGKILL).", bounds(0.3, 0.6)...)
+	crashed.Claims = append(crashed.Claims,
+		compare.Claim{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 0.5})
 	for _, c := range []*compare.Comparison{&crashed, &isolated} {
 		c.Metrics = slices.Concat(c.Metrics, breakdownMetrics)
 	}
@@ -92,6 +101,12 @@ func bounds(anyNode, balanced float64) []compare.Claim {
 // Warren's settings and with stock settings. Then it hits the other kinds of clients, all at the same time,
 // each with a queue of its own.
 func outage(name, what string, claims ...compare.Claim) compare.Comparison {
+	place, onIsolated := clientkind.OnFirst, []outageRow(nil)
+	if name == "leader-isolated" { // the outage depends on the client's node more than on the client
+		place = clientkind.OnFollower
+		onIsolated = []outageRow{{rowOnIsolated, clientkind.Warren.On(clientkind.OnLeader)}}
+	}
+	warren, confirming := clientkind.Warren.On(place), clientkind.TutorialConfirming.On(place)
 	return compare.Comparison{
 		Name:    "outage/" + name,
 		Shows:   what + " The longest time without a confirm, and without a delivery.",
@@ -99,21 +114,19 @@ func outage(name, what string, claims ...compare.Claim) compare.Comparison {
 		Sides: []compare.Side{
 			outageSide{
 				fault: name, cluster: (*clusters.Clusters).UnderTest, sound: true,
-				rows: []outageRow{{rowWarren, clientkind.Warren}},
+				rows: append([]outageRow{{rowWarren, warren}}, onIsolated...),
 			}.side(rowWarren),
 			outageSide{
 				fault: name, cluster: (*clusters.Clusters).UnderTest, sound: true,
-				rows: []outageRow{{rowPeer, clientkind.Peer}, {rowConfirming, clientkind.TutorialConfirming}},
+				rows: []outageRow{{rowPeer, clientkind.Peer.On(place)}, {rowConfirming, confirming}},
 			}.side("Warren's cluster"),
 			outageSide{
 				fault: name, cluster: (*clusters.Clusters).Stock, sound: true,
-				rows: []outageRow{{rowStock, clientkind.Warren}},
+				rows: []outageRow{{rowStock, warren}},
 			}.side(rowStock),
 			outageSide{
 				fault: name, cluster: (*clusters.Clusters).Tutorial,
-				rows: []outageRow{
-					{rowTutorialConfirming, clientkind.TutorialConfirming}, {rowTutorial, clientkind.Tutorial},
-				},
+				rows: []outageRow{{rowTutorialConfirming, confirming}, {rowTutorial, clientkind.Tutorial.On(place)}},
 			}.side("tutorial"),
 		},
 		Claims: claims,

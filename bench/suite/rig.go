@@ -31,6 +31,7 @@ type rig struct {
 	// target is the beginning of the names of the scenario's queues, and running are its clients.
 	target  string
 	running *runningClients
+	leader  int // the position of the node that leads the queues
 }
 
 var _ scenario.Rig = (*rig)(nil)
@@ -63,7 +64,7 @@ func (r *rig) LyingDisks(ctx context.Context) error { return fault.PutOnLyingDis
 func (r *rig) Paths() []string {
 	var names []string
 	for _, c := range r.kinds {
-		names = append(names, traffic.Names(c.Paths(r.cluster))...)
+		names = append(names, traffic.Names(c.Paths(r.cluster, r.leader))...)
 	}
 	return names
 }
@@ -86,6 +87,9 @@ func (r *rig) Prepare(ctx context.Context, name string) (fault.Target, error) {
 	now := time.Now()
 	nodes := discNodes(r.cluster)
 	leader := nodes[int(now.Unix())%len(nodes)]
+	r.leader = slices.IndexFunc(r.cluster.Nodes(), func(n topology.NodeOutput) bool {
+		return n.Name == leader.Name
+	})
 	r.target = fmt.Sprintf("%s%s-%d", clusters.QueuePrefix, name, now.Unix())
 	for _, c := range r.kinds {
 		if err := clusters.DeclareQueue(ctx, r.queue(c, r.target, leader.NodeName), r.cluster); err != nil {
@@ -120,7 +124,7 @@ func (r *rig) Start(_ fault.Target, recorder *history.Recorder) (scenario.Runnin
 	f := &runningClients{recorder: recorder}
 	f.watching, f.stopWatching = context.WithCancel(ctx)
 	for _, c := range r.kinds {
-		started, err := c.Start(ctx, c.Queue(r.target), c.Paths(r.cluster), r.cluster.TLS(), recorder)
+		started, err := c.Start(ctx, c.Queue(r.target), c.Paths(r.cluster, r.leader), r.cluster.TLS(), recorder)
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("start %s: %w", c.Name, err), f.Close(ctx))
 		}

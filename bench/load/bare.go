@@ -64,12 +64,12 @@ func (b Bare) Produce(ctx context.Context, endpoint, queue string, l Load, m *Me
 		}
 	}()
 	message := amqp.Publishing{
-		DeliveryMode: amqp.Persistent, ContentType: "application/octet-stream", Timestamp: time.Now(),
-		MessageId: uuid.NewString(), Body: l.body(),
+		DeliveryMode: amqp.Persistent, ContentType: "application/octet-stream", Body: l.body(),
 	}
-	for ctx.Err() == nil {
+	for m.awaitTurn(ctx) {
 		window <- struct{}{}
 		sent := time.Now()
+		message.MessageId, message.Timestamp = uuid.NewString(), sent
 		var confirmation *amqp.DeferredConfirmation
 		if confirmation, err = channel.PublishWithDeferredConfirm("", queue, true, false, message); err != nil {
 			break

@@ -79,57 +79,108 @@ const (
 	End = 20 * time.Second
 )
 
-// Measure runs the load into a queue of its own. It returns what was measured and whether the load balancer
-// had connected all clients to the node that leads the queue.
-func (l Load) Measure(
-	ctx context.Context, cs *clusters.Clusters,
-) (values map[string]float64, atLeader bool, err error) {
-	c := cs.Warren
-	leader := c.Nodes()[l.Leader]
-	queue := traffic.Queue{Name: fmt.Sprintf("%s%d", clusters.QueuePrefix, time.Now().UnixNano()), Type: l.Queue,
-		Node: leader.NodeName}
-	if err := clusters.DeclareQueue(ctx, queue, c); err != nil {
-		return nil, false, err
-	}
-	defer cs.CleanUp(ctx, func(ctx context.Context) error { return queue.Delete(ctx, c) })
+// Loads that are compared take short turns. A broker's rate varies by a tenth from one second to the next,
+// which is more than clients or paths differ. In turns, that hits all loads alike.
+const (
+	turnTime = 200 * time.Millisecond
+	// handOverTime is not measured: one load's window empties, and that of the next fills.
+	handOverTime = 50 * time.Millisecond
+)
 
-	if l.Affinity {
-		l.locate = c.Locate(traffic.VHost, queue.Name)
+// Result is what was measured of a load.
+type Result struct {
+	Values map[string]float64
+	// AtLeader reports whether the load balancer had connected all clients to the node that leads the queue.
+	AtLeader bool
+}
+
+// Measure runs each load into a queue of its own, and measures it for cs.LoadTime. Several loads take turns.
+func Measure(ctx context.Context, cs *clusters.Clusters, loads ...Load) ([]Result, error) {
+	c := cs.Warren
+	queues, meters := make([]traffic.Queue, len(loads)), make([]*Meter, len(loads))
+	for i, l := range loads {
+		queues[i] = traffic.Queue{Name: fmt.Sprintf("%s%d", clusters.QueuePrefix, time.Now().UnixNano()),
+			Type: l.Queue, Node: c.Nodes()[l.Leader].NodeName}
+		if err := clusters.DeclareQueue(ctx, queues[i], c); err != nil {
+			return nil, err
+		}
+		defer cs.CleanUp(ctx, func(ctx context.Context) error { return queues[i].Delete(ctx, c) })
 	}
-	l.TLS = c.TLS()
-	m := &Meter{}
+
 	working, stop := context.WithCancel(ctx)
 	defer stop()
 	clients, working := errgroup.WithContext(working)
-	for range l.Consumers {
-		clients.Go(func() error { return l.Client.Consume(working, l.Endpoint(c), queue.Name, l, m) })
+	for i, l := range loads {
+		meters[i] = &Meter{}
+		l.start(working, clients, c, queues[i].Name, meters[i])
+		_ = wait.Sleep(working, WarmUp)
+		meters[i].gate.Lock()
 	}
-	for range l.Producers {
-		clients.Go(func() error { return l.Client.Produce(working, l.Endpoint(c), queue.Name, l, m) })
-	}
-	_ = wait.Sleep(working, WarmUp)
-	m.begin()
-	_ = wait.Sleep(working, cs.LoadTime)
-	values = m.end()
-	var node string
+	takeTurns(working, meters, cs.LoadTime)
+	results := make([]Result, len(loads))
 	var asked error
-	if l.Path == ThroughBalancer {
-		node, asked = connectedTo(working, c, queue.Name)
+	for i, l := range loads {
+		if l.Path == ThroughBalancer && asked == nil {
+			var node string
+			node, asked = connectedTo(working, c, queues[i].Name)
+			results[i].AtLeader = node == queues[i].Node
+		}
 	}
 	stop()
+	for _, m := range meters {
+		m.gate.Unlock()
+	}
 	if err := errors.Join(clients.Wait(), asked); err != nil && ctx.Err() == nil {
-		return nil, false, err
+		return nil, err
 	}
 	if ctx.Err() != nil {
-		return nil, false, context.Cause(ctx)
+		return nil, context.Cause(ctx)
 	}
-	if values["confirmed"] == 0 {
-		return nil, false, fmt.Errorf("nothing was confirmed in %s", cs.LoadTime)
+	for i, m := range meters {
+		results[i].Values = m.values()
+		if m.confirmed.Load() == 0 {
+			return nil, fmt.Errorf("nothing was confirmed in %s", cs.LoadTime)
+		}
+		if loads[i].Consumers == 0 {
+			delete(results[i].Values, Delivered.Name)
+		}
 	}
-	if l.Consumers == 0 {
-		delete(values, Delivered.Name)
+	return results, nil
+}
+
+// start starts the load's clients, which work until ctx ends.
+func (l Load) start(ctx context.Context, group *errgroup.Group, c *cluster.Cluster, queue string, m *Meter) {
+	if l.Affinity {
+		l.locate = c.Locate(traffic.VHost, queue)
 	}
-	return values, node == leader.NodeName, nil
+	l.TLS = c.TLS()
+	for range l.Consumers {
+		group.Go(func() error { return l.Client.Consume(ctx, l.Endpoint(c), queue, l, m) })
+	}
+	for range l.Producers {
+		group.Go(func() error { return l.Client.Produce(ctx, l.Endpoint(c), queue, l, m) })
+	}
+}
+
+// takeTurns opens the gate of one meter after the other, until each has counted for the given time. All gates
+// are locked before and afterwards.
+func takeTurns(ctx context.Context, meters []*Meter, total time.Duration) {
+	turn := turnTime
+	if len(meters) == 1 {
+		turn = total
+	}
+	for left := total; left > 0; left -= turn {
+		for _, m := range meters {
+			m.gate.Unlock()
+			_ = wait.Sleep(ctx, handOverTime)
+			began := time.Now()
+			m.counting.Store(true)
+			_ = wait.Sleep(ctx, min(turn, left))
+			m.counting.Store(false)
+			m.counted += time.Since(began)
+			m.gate.Lock()
+		}
+	}
 }
 
 // Endpoint is the URI of the load's path.
@@ -147,19 +198,22 @@ func (l Load) Endpoint(c *cluster.Cluster) string {
 // body is what every message of the load carries.
 func (l Load) body() []byte { return []byte(strings.Repeat("x", l.Size)) }
 
-// Meter counts what happens between begin and end.
+// Meter counts what happens during the turns of a load.
 type Meter struct {
+	gate                 sync.RWMutex // locked while it is not the load's turn
 	counting             atomic.Bool
 	confirmed, delivered atomic.Int64
-	began                time.Time
+	counted              time.Duration
 
 	mu        sync.Mutex
 	latencies []time.Duration
 }
 
-func (m *Meter) begin() {
-	m.began = time.Now()
-	m.counting.Store(true)
+// awaitTurn waits until a producer may publish its next message. It reports false if ctx has ended.
+func (m *Meter) awaitTurn(ctx context.Context) bool {
+	m.gate.RLock()
+	defer m.gate.RUnlock()
+	return ctx.Err() == nil
 }
 
 // confirm counts a confirmed message and, of every eighth, how long it took.
@@ -181,10 +235,9 @@ func (m *Meter) deliver() {
 	}
 }
 
-// end stops counting and returns the values of Metrics and Delivered.
-func (m *Meter) end() map[string]float64 {
-	m.counting.Store(false)
-	elapsed := time.Since(m.began).Seconds()
+// values returns the values of Metrics and Delivered.
+func (m *Meter) values() map[string]float64 {
+	elapsed := m.counted.Seconds()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	values := LatencyValues(m.latencies)

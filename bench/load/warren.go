@@ -29,7 +29,7 @@ func (Warren) Produce(ctx context.Context, endpoint, queue string, l Load, m *Me
 		}
 	}()
 	message := clients.Message{RoutingKey: queue, Body: l.body()}
-	for ctx.Err() == nil {
+	for m.awaitTurn(ctx) {
 		var c *clients.Confirmation
 		if c, err = p.PublishAsync(ctx, message); err != nil {
 			break

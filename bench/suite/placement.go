@@ -5,6 +5,7 @@ import (
 
 	"warren/bench/clusters"
 	"warren/bench/compare"
+	"warren/bench/load"
 )
 
 // A load balancer does not know which node leads a queue. In a cluster of three, one in three connections
@@ -16,23 +17,33 @@ import (
 // atLeaderRow is the row of the loads through the load balancer that landed on the leader's node.
 func atLeaderRow(row string) string { return row + ", landed on the leader's node" }
 
-// measure measures a load for its row of a table.
-func (l namedLoad) measure(ctx context.Context, cs *clusters.Clusters) ([]compare.Sample, error) {
-	leaders := 1
-	if l.load.EachLeader {
-		leaders = len(cs.Warren.Nodes())
-	}
-	var samples []compare.Sample
-	for leader := range leaders {
-		l.load.Leader = leader
-		values, atLeader, err := l.load.Measure(ctx, cs)
-		if err != nil {
-			return nil, err
+// inTurns is a side that measures loads in short turns, each for its row of a table. The first one says
+// whether they are measured for each leader.
+func inTurns(name string, named ...namedLoad) compare.Side {
+	measure := func(ctx context.Context, cs *clusters.Clusters) ([]compare.Sample, error) {
+		leaders := 1
+		if named[0].load.EachLeader {
+			leaders = len(cs.Warren.Nodes())
 		}
-		samples = append(samples, compare.Sample{Row: l.name, Values: values})
-		if atLeader && !l.load.Affinity {
-			samples = append(samples, compare.Sample{Row: atLeaderRow(l.name), Values: values})
+		var samples []compare.Sample
+		for leader := range leaders {
+			var loads []load.Load
+			for _, l := range named {
+				l.load.Leader = leader
+				loads = append(loads, l.load)
+			}
+			results, err := load.Measure(ctx, cs, loads...)
+			if err != nil {
+				return nil, err
+			}
+			for i, r := range results {
+				samples = append(samples, compare.Sample{Row: named[i].name, Values: r.Values})
+				if r.AtLeader && !loads[i].Affinity {
+					samples = append(samples, compare.Sample{Row: atLeaderRow(named[i].name), Values: r.Values})
+				}
+			}
 		}
+		return samples, nil
 	}
-	return samples, nil
+	return compare.Side{Name: name, Measure: measure}
 }

@@ -104,10 +104,11 @@ func (t queueType) measure(
 	}
 	l := usual
 	l.Queue = t.workload
-	values, _, err := l.Measure(ctx, cs)
+	loaded, err := load.Measure(ctx, cs, l)
 	if err != nil {
 		return nil, err
 	}
+	values := loaded[0].Values
 	killed, err := t.during(ctx, k, func(queue string) error { return killLeader(ctx, k, queue) })
 	if err != nil {
 		return nil, err

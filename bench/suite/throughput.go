@@ -22,10 +22,10 @@ func throughput() []compare.Comparison {
 			Shows: "One producer of persistent 1 KiB messages into a quorum queue, straight to the leader's node: " +
 				"what the client costs.",
 			Metrics: load.Metrics,
-			Sides: append(
-				sides(loading("Warren", usual), loading("amqp091-go", usual, bare)),
-				compare.Side{Name: "tutorial's producer, confirming each", Measure: measureTutorialProducer},
-			),
+			Sides: []compare.Side{
+				inTurns("Warren and amqp091-go", loading("Warren", usual), loading("amqp091-go", usual, bare)),
+				{Name: "tutorial's producer, confirming each", Measure: measureTutorialProducer},
+			},
 			Claims: []compare.Claim{
 				{Row: "Warren", Metric: "confirmed", Against: "amqp091-go", AtLeast: 0.95},
 				{Row: "Warren", Metric: "confirmed", Against: "tutorial's producer, confirming each", AtLeast: 5},
@@ -36,15 +36,15 @@ func throughput() []compare.Comparison {
 			Shows: "The same by the way to the queue: straight to its leader's node, to another node, through the " +
 				"load balancer.",
 			Metrics: load.Metrics,
-			Sides: append(
+			Sides: []compare.Side{inTurns("all paths", append(
 				withBare(
 					loading("leader's node", usual, eachLeader),
 					loading("other node", usual, eachLeader, func(l *load.Load) { l.Path = load.ToOther }),
 					loading("load balancer", usual, eachLeader, func(l *load.Load) { l.Path = load.ThroughBalancer }),
 				),
-				sides(loading("load balancer, seeking the leader", usual, eachLeader,
-					func(l *load.Load) { l.Path, l.Affinity = load.ThroughBalancer, true }))...,
-			),
+				loading("load balancer, seeking the leader", usual, eachLeader,
+					func(l *load.Load) { l.Path, l.Affinity = load.ThroughBalancer, true }),
+			)...)},
 			Claims: []compare.Claim{
 				{Row: "load balancer, seeking the leader", Metric: "confirmed", Against: "leader's node", AtLeast: 0.9},
 				// What the load balancer itself costs. Where it lands is not its choice.
@@ -55,7 +55,7 @@ func throughput() []compare.Comparison {
 			Name:    "throughput/size",
 			Shows:   "The same by the size of a message.",
 			Metrics: load.Metrics,
-			Sides: withBare(
+			Sides: besideBare(
 				loading("100 B", usual, func(l *load.Load) { l.Size = 100 }),
 				loading("1 KiB", usual),
 				loading("64 KiB", usual, func(l *load.Load) { l.Size = 64 << 10 }),
@@ -65,19 +65,19 @@ func throughput() []compare.Comparison {
 			Name:    "throughput/window",
 			Shows:   "The same by how many messages may be unconfirmed at once: what waiting for every confirm costs.",
 			Metrics: load.Metrics,
-			Sides:   withBare(windows(1, 16, 64, 256, 1024)...),
+			Sides:   besideBare(windows(1, 16, 64, 256, 1024)...),
 		},
 		{
 			Name:    "throughput/clients",
 			Shows:   "The same by how many producers and consumers work on the queue.",
 			Metrics: append(slices.Clone(load.Metrics), load.Delivered),
-			Sides:   withBare(fans([2]int{1, 0}, [2]int{1, 1}, [2]int{4, 0}, [2]int{4, 4})...),
+			Sides:   besideBare(fans([2]int{1, 0}, [2]int{1, 1}, [2]int{4, 0}, [2]int{4, 4})...),
 		},
 		{
 			Name:    "throughput/queue",
 			Shows:   "The same by the type of the queue: what three replicas cost.",
 			Metrics: load.Metrics,
-			Sides: withBare(
+			Sides: besideBare(
 				loading("quorum", usual),
 				loading("classic", usual, func(l *load.Load) { l.Queue = topology.ClassicQueue }),
 			),
@@ -105,20 +105,20 @@ func bare(l *load.Load) { l.Client = load.Bare{} }
 // eachLeader has it measured once for each node that may lead the queue.
 func eachLeader(l *load.Load) { l.EachLeader = true }
 
-// sides are loads as sides of a comparison.
-func sides(loads ...namedLoad) []compare.Side {
-	var all []compare.Side
+// withBare are loads, each followed by the same with the bare client library.
+func withBare(loads ...namedLoad) []namedLoad {
+	var all []namedLoad
 	for _, l := range loads {
-		all = append(all, compare.Side{Name: l.name, Measure: l.measure})
+		all = append(all, l, loading(l.name+", amqp091-go", l.load, bare))
 	}
 	return all
 }
 
-// withBare are loads as sides, each followed by the same with the bare client library.
-func withBare(loads ...namedLoad) []compare.Side {
+// besideBare are these as sides of a comparison, each measured by itself.
+func besideBare(loads ...namedLoad) []compare.Side {
 	var all []compare.Side
-	for _, l := range loads {
-		all = append(all, sides(l, loading(l.name+", amqp091-go", l.load, bare))...)
+	for _, l := range withBare(loads...) {
+		all = append(all, inTurns(l.name, l))
 	}
 	return all
 }

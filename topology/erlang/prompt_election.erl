@@ -2,8 +2,9 @@
 %% leader is gone.
 %%
 %% Raft goes by the clock. A follower waits for a random 0.1 to 0.6 s before it calls an election, and if nobody
-%% wins, it waits for 5 s or more. That happens whenever the caller lacks the last entries. Shorter timers are
-%% no cure: with thousands of groups, elections are then repeated faster than they can end.
+%% wins, it waits for up to 6 s. That happens whenever the caller lacks the last entries, and when two call at
+%% once and split the vote, as some of a thousand groups always do. Shorter timers are no cure: with thousands
+%% of groups, elections are then repeated faster than they can end.
 %%
 %% This module goes by the members' answers instead, so it slows down with the nodes. Every node works out the
 %% same order of a group's members. The first calls an election at once. The others call one in turn, if all
@@ -85,8 +86,9 @@ attend(Group, Gone, Rank, Before, Wait, Looks) ->
                     Wait > 0 ->
                         Wait - 1;
                     true ->
-                        %% A member that is in an election of its own ignores this.
-                        ok = ra:trigger_election(Own, ?PATIENCE),
+                        %% What Raft's timer sends. Unlike ra:trigger_election, it also ends a split vote. A
+                        %% member that has won meanwhile answers with an error, and would crash on a cast.
+                        _ = gen_statem:send_request(Own, election_timeout),
                         length(States) * ?TURN
                 end,
             timer:sleep(?INTERVAL),

@@ -40,24 +40,25 @@ func (groups groupsByName) judge(queues []*Queue) {
 }
 
 // askAll asks for the replicas and the messages of all queues at once. It returns nil if the queues are too
-// few for that to pay, or if it fails.
+// few for that to pay. If it fails, they are not asked one by one instead: the usual reason is a node that is
+// too busy to answer, and thousands of requests would keep it so.
 func (c *Cluster) askAll(
 	ctx context.Context, node topology.NodeOutput,
-) (groupsByName, map[rabbitmq.QueueName]int) {
+) (groupsByName, map[rabbitmq.QueueName]int, error) {
 	var overview struct {
 		Totals struct{ Queues int } `json:"object_totals"`
 	}
 	err := c.Get(ctx, node, "overview?disable_stats=true&columns=object_totals", &overview)
-	if err != nil || overview.Totals.Queues < manyQueues {
-		return nil, nil
+	if overview.Totals.Queues < manyQueues && !errors.Is(err, context.DeadlineExceeded) {
+		return nil, nil, nil
 	}
 	output, err := c.evaluate(ctx, node, rabbitmq.AllGroupsAndMessages)
+	if err != nil {
+		return nil, nil, err
+	}
 	groups, noGroups := rabbitmq.ParseGroups(output)
 	messages, noMessages := rabbitmq.ParseMessages(output)
-	if errors.Join(err, noGroups, noMessages) != nil {
-		return nil, nil
-	}
-	return groups, messages
+	return groups, messages, errors.Join(noGroups, noMessages)
 }
 
 // judge fills in what the replicas say. Nodes without one may be among them.

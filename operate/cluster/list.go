@@ -34,7 +34,7 @@ func (c *Cluster) Queues(ctx context.Context, node topology.NodeOutput) ([]Queue
 		return c.GetWithin(ctx, node, listTimeout, "queues?disable_stats=true", &records)
 	})
 	group.Go(func() (err error) {
-		if groups, holds = c.askAll(ctx, node); groups == nil {
+		if groups, holds, err = c.askAll(ctx, node); err == nil && groups == nil {
 			holds, err = c.countMessages(ctx, node)
 		}
 		return err

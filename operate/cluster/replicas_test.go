@@ -159,6 +159,22 @@ func TestQueueThatIsGoneWhenItIsAskedKeepsWhatTheListSaid(t *testing.T) {
 	assert.Equal(t, Unknown, queues[0].Consumers) // nobody could be asked
 }
 
+func TestManyQueuesAreNeverAskedOneByOne(t *testing.T) {
+	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		assert.NotContains(t, r.URL.Path, "/status")
+		switch r.URL.Path {
+		case "/api/overview":
+			fmt.Fprint(w, `{"object_totals":{"queues":2000}}`)
+		case "/api/queues":
+			fmt.Fprint(w, `[{"vhost":"/","name":"q","type":"quorum"}]`)
+		default:
+			fmt.Fprint(w, "[]")
+		}
+	})
+	_, err := c.Queues(t.Context(), node)
+	require.ErrorContains(t, err, "rabbitmqctl")
+}
+
 // RabbitMQ 4.3 leaves queues that do not run out of a list with totals: here a classic queue, and a quorum
 // queue and a stream that have lost two of three nodes.
 func TestQueuesThatDoNotRunAreListed(t *testing.T) {

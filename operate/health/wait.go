@@ -42,10 +42,19 @@ func WaitRecovered(ctx context.Context, c *cluster.Cluster, stall time.Duration,
 
 const healthyCluster = "a healthy cluster"
 
-// checkHealth returns a check that fails with what is wrong.
+// checkHealth returns a check that fails with what is wrong. With thousands of queues, a look takes seconds
+// of the processors that the cluster needs to recover. So it then rests for twice as long as it has looked.
 func checkHealth(c *cluster.Cluster, hopeless ...Kind) func(context.Context) error {
+	const many = 500
+	var rest time.Duration
+	queues := 0
 	return func(ctx context.Context) error {
+		_ = wait.Sleep(ctx, rest) // the end of ctx is seen below
+		began := time.Now()
 		status, err := observe(ctx, c, false)
+		if queues = max(queues, len(status.Queues)); queues >= many {
+			rest = 2 * time.Since(began)
+		}
 		if err != nil || status.Serves() {
 			return err
 		}

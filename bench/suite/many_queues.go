@@ -207,13 +207,24 @@ func (r *failoverRun) faults(ctx context.Context) error {
 	return err
 }
 
+// spreadLeaders gives each quorum queue the same leader each time, 64 queues at once. `rabbitmq-queues
+// rebalance` moved fewer than two a second among 2,000 active queues.
+const spreadLeaders = `Nodes = lists:sort(rabbit_nodes:all_running()),
+Place = fun(Q, Among) -> erlang:phash2(amqqueue:get_name(Q), Among) end,
+Moves = [{Q, To} || Q <- rabbit_amqqueue:list(), To <- [lists:nth(1 + Place(Q, length(Nodes)), Nodes)],
+    element(2, amqqueue:get_pid(Q)) =/= To],
+Move = fun(I) -> [catch rabbit_quorum_queue:transfer_leadership(Q, To) || {Q, To} <- Moves, Place(Q, 64) =:= I] end,
+Workers = [spawn_monitor(fun() -> Move(I) end) || I <- lists:seq(0, 63)],
+[receive {'DOWN', Ref, _, _, _} -> ok end || {_, Ref} <- Workers], ok.`
+
 // inflict spreads the leaders evenly, lets a fault strike the leader of the first queue, heals it, and waits
 // until the cluster has recovered. It returns when the fault and the healing began.
 func (r *failoverRun) inflict(ctx context.Context, name string) (injected, healed time.Time, err error) {
 	r.cs.Say("  %s: %s", r.name, name)
 	f, err := fault.Find(name)
 	if err == nil && r.workload.Queue.Count > 1 {
-		_, err = r.cluster.Run(ctx, r.cluster.Nodes()[0].Container, "rabbitmq-queues", "rebalance", "quorum")
+		_, err = r.cluster.Run(ctx, r.cluster.Nodes()[0].Container, "rabbitmqctl", "eval", spreadLeaders)
+		_ = wait.Sleep(ctx, checker.RateWindow/2) // for the pauses that this causes to end
 	}
 	if err != nil {
 		return injected, healed, err

@@ -30,7 +30,8 @@ func ManyQueues(n int) Workload {
 	}
 }
 
-// startMany starts the clients of ManyQueues.
+// startMany starts the clients of ManyQueues. The queues of the first connection are consumed all the time.
+// The others keep their messages until the producers stop, so that the cluster has something to lose.
 func (t *Traffic) startMany(producing context.Context, path Path) {
 	queues := Queue{Name: t.config.Queue, Count: t.config.Workload.Queue.Count}.Family()
 	interval := time.Duration(float64(len(queues)) * float64(time.Second) / t.config.Rate)
@@ -41,7 +42,7 @@ func (t *Traffic) startMany(producing context.Context, path Path) {
 	}
 	for share := range slices.Chunk(all, (len(all)+manyConnections-1)/manyConnections) {
 		consumer := "consumer " + share[0].queue
-		t.reconnect(t.consuming, &t.consumers, consumer, path, func(b *bare) error {
+		consume := func(b *bare) error {
 			return together(t.consuming, b, share, func(_ context.Context, q *paced) error {
 				return b.each(q.queue, false, func(d amqp.Delivery) bool {
 					m := clients.Message{ID: d.MessageId, Body: d.Body}
@@ -49,6 +50,12 @@ func (t *Traffic) startMany(producing context.Context, path Path) {
 					return d.Ack(false) == nil
 				})
 			})
+		}
+		t.consumers.Go(func() {
+			if share[0] != all[0] {
+				<-producing.Done()
+			}
+			t.reconnect(t.consuming, &t.consumers, consumer, path, consume)
 		})
 		t.reconnect(producing, &t.producers, "producer "+share[0].queue, path, func(b *bare) error {
 			if err := b.Confirm(false); err != nil {

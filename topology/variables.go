@@ -12,6 +12,8 @@ const (
 	SkipTrialVariable = "WARREN_SKIP_TRIAL"
 	// DesiredVariable tells the agent in a container what is desired, as JSON.
 	DesiredVariable = "WARREN_DESIRED"
+	// ErlangArgsVariable has the arguments that RabbitMQ's script adds to those of a node's virtual machine.
+	ErlangArgsVariable = "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"
 	// LogFormatVariable tells the agent in a container the format of its log, a [LogFormat].
 	LogFormatVariable = "WARREN_LOG_FORMAT"
 )

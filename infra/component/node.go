@@ -145,7 +145,7 @@ func (a nodeArgs) container(ctx *pulumi.Context, cluster *topology.Cluster) *doc
 		User:     pulumi.String("root"), // the agent drops to user rabbitmq once that user can read the files
 		Envs: desiredEnvironment(cluster, startOf(cluster, a.node, a.hadData),
 			append(render.ToolEnvironment(cluster),
-				"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", render.ErlangArgs(cluster))...),
+				topology.ErlangArgsVariable, render.ErlangArgs(cluster))...),
 		Uploads: append(slices.Concat(interNodeOptions(cluster), pluginFiles(cluster), ownFiles(cluster)),
 			configurationFile(topology.RabbitMQConfPath, render.RabbitMQConf(cluster, a.node)),
 			configurationFile(topology.AdvancedConfigPath, render.AdvancedConfig(cluster, a.node)),

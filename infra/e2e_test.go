@@ -11,7 +11,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -19,8 +18,6 @@ import (
 
 	"github.com/docker/docker/api/types/container"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
-	"github.com/pulumi/pulumi/sdk/v3/go/auto/optpreview"
-	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -63,17 +60,6 @@ func TestLifeOfACluster(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges))
 
-	t.Log("a changed setting replaces one node after the other")
-	s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
-	ports := []int{out.Nodes[0].AMQPPort, out.Nodes[1].AMQPPort, out.Nodes[2].AMQPPort}
-	fewest := fewestUntil(t, 200*time.Millisecond, taking(ports...))
-	result, err = s.Up(t.Context())
-	require.NoError(t, err)
-	assert.Equal(t, 7, (*result.Summary.ResourceChanges)["replace"],
-		"the trial, three nodes and their memberships, not the load balancer")
-	assert.GreaterOrEqual(t, fewest(), 2, "nodes that take clients at any time")
-	requireRunning(t, out)
-
 	t.Log("another configuration of the load balancer replaces no HAProxy, and closes and refuses no connection")
 	connection, err := amqp.Dial(out.AMQPURL)
 	require.NoError(t, err)
@@ -107,71 +93,6 @@ func TestLifeOfACluster(t *testing.T) {
 	t.Log("destroying leaves nothing")
 	s.Destroy()
 	s.NothingLeft()
-}
-
-// TestRepairs takes a cluster through what the Docker plugin that Pulumi downloads makes hard, by plain
-// Pulumi.
-func TestRepairs(t *testing.T) {
-	s := livestack.New(t, nil)
-	result, err := s.Up(t.Context())
-	require.NoError(t, err)
-	assert.NotContains(t, result.StdOut, "customTimeouts", "no wait is the provider's")
-	out := s.MustUp().AsAdministrator()
-
-	t.Log("a setting with which no node starts is refused, with the node's words and the operator's line")
-	before := s.NodeIDs()
-	s.Configure(map[string]any{"warren:rabbitmqConf": "channel_max = 100\nno_such_setting = 1"})
-	_, err = s.Up(t.Context())
-	require.ErrorContains(t, err, "You've tried to set no_such_setting")
-	assert.ErrorContains(t, err, "Line 2 of warren:rabbitmqConf is: no_such_setting = 1")
-	assert.Equal(t, before, s.NodeIDs())
-
-	t.Log("without the trial, the roll fails at its first node, and the corrected setting is deployed")
-	s.Pulumi.Workspace().SetEnvVar(topology.SkipTrialVariable, "1")
-	_, err = s.Up(t.Context())
-	require.ErrorContains(t, err, "rabbit1 did not become a running member of the cluster")
-	assert.Equal(t, before[1:], s.NodeIDs()[1:])
-	s.Configure(map[string]any{"warren:rabbitmqConf": nil})
-	s.MustUp()
-	assert.Equal(t, before[1:], s.NodeIDs()[1:])
-
-	t.Log("containers that are gone are made again")
-	s.Remove("rabbit2", "rabbit3-membership", "formation", "haproxy")
-	s.Configure(map[string]any{"warren:protect": nil})
-	s.MustUp()
-	requireRunning(t, out)
-
-	t.Log("a stack is protected unless its file says otherwise")
-	before = s.NodeIDs()
-	_, err = s.Pulumi.Destroy(t.Context())
-	require.ErrorContains(t, err, "warren:protect")
-	for _, command := range [][]string{{"verify"}, {"soak"}, {"bench"}} {
-		said, err := s.Warren(command...).CombinedOutput()
-		require.Error(t, err)
-		assert.Regexp(t, "its 0 messages at stake.*warren:protect", string(said))
-	}
-	_, err = s.Pulumi.Preview(t.Context(), optpreview.Replace([]string{"**"}))
-	require.ErrorContains(t, err, "identity is in use and can't be replaced")
-	_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**::rabbit*-data"}))
-	require.ErrorContains(t, err, "-data is in use and can't be replaced")
-	assert.Equal(t, before, s.NodeIDs())
-	s.Configure(map[string]any{"warren:protect": false})
-	result, err = s.Up(t.Context())
-	require.NoError(t, err)
-	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges), "no refusal has deleted anything")
-
-	t.Log("it is destroyed although containers are gone")
-	s.Remove("rabbit1", "rabbit2-membership", "formation", "haproxy-config")
-	s.Destroy()
-	s.NothingLeft()
-}
-
-// TestInterruptedDeployment is completed by the next.
-func TestInterruptedDeployment(t *testing.T) {
-	s := livestack.New(t, nil)
-	s.InterruptedUp(1, os.Interrupt)
-	requireRunning(t, s.MustUp())
-	s.Destroy()
 }
 
 // TestWhatCanNotBeDeployed is reported at once, in full, before anything is created.

@@ -3,17 +3,13 @@
 package main
 
 import (
-	"os/exec"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/pulumi/pulumi/sdk/v3/go/auto/optrefresh"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/livestack"
-	"warren/topology"
 	"warren/topology/certificate"
 )
 
@@ -62,36 +58,4 @@ func TestTrials(t *testing.T) {
 	requireRunning(t, s.MustUp())
 	s.Run("rabbit3", "grep", "-q", "s3cret", "/etc/rabbitmq/token")
 	requireNoSecrets(t, s, "s3cret")
-}
-
-// TestAMovedTag is reported, and is deployed only when that is asked for.
-func TestAMovedTag(t *testing.T) {
-	docker := func(input string, args ...string) {
-		command := exec.Command("docker", args...) // without a context: it also cleans up
-		command.Stdin, command.Env = strings.NewReader(input), append(command.Environ(), "DOCKER_BUILDKIT=0")
-		output, err := command.CombinedOutput()
-		require.NoError(t, err, "%s", output)
-	}
-	const tag = "warren-test/moved:4.3"
-	docker("", "tag", topology.DefaultImage, tag)
-	t.Cleanup(func() { docker("", "rmi", tag) })
-	s := livestack.New(t, map[string]any{"warren:image": tag})
-	s.MustUp()
-	before := s.NodeIDs()
-
-	docker("FROM "+topology.DefaultImage+"\nLABEL moved=yes\n", "build", "--tag", tag, "-")
-	_, err := s.Pulumi.Refresh(t.Context(), optrefresh.SuppressOutputs())
-	require.NoError(t, err)
-	result, err := s.Up(t.Context())
-	require.NoError(t, err)
-	assert.Regexp(t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`, result.StdOut)
-	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges))
-
-	s.Pulumi.Workspace().SetEnvVar(topology.UpgradeVariable, "1")
-	result, err = s.Up(t.Context())
-	require.NoError(t, err)
-	assert.Regexp(t, `upgrade: from version 4\.3.* which is version 4\.3`, result.StdOut)
-	for _, id := range before {
-		assert.NotContains(t, s.NodeIDs(), id)
-	}
 }

@@ -99,6 +99,9 @@ func newStack(t *testing.T, d *Deployment) *Stack {
 	return s
 }
 
+// In returns the stack for use in a subtest.
+func (s *Stack) In(t *testing.T) *Stack { return &Stack{Deployment: s.Deployment, t: t} }
+
 // Configure sets settings, or removes those that are nil.
 func (s *Stack) Configure(changes map[string]any) {
 	s.t.Helper()
@@ -242,6 +245,31 @@ func (s *Stack) Warren(args ...string) *exec.Cmd {
 	return s.Command(s.t.Context(), s.build("./cmd/warren"), append(args, "--stack", s.Name)...)
 }
 
+// makeFunction is `make up` and `make down` with the toolchain and the images in place.
+const makeFunction = `make() (
+	export "${@:2}"
+	WARREN_UPGRADE=${UPGRADE:-} tools/stack "$1" "$STACK" ${LOST:+--lost} --suppress-outputs
+	[ "$1" = down ] || bin/warren declare --stack "$STACK"
+)
+`
+
+// Shell runs commands as the docs write them for the stack "prod", until one fails. It returns their output,
+// which the error has too.
+func (s *Stack) Shell(commands ...string) (string, error) {
+	s.t.Helper()
+	script := strings.NewReplacer("prod", s.Name, "tools/stack", s.program(),
+		"bin/warren", s.build("./cmd/warren")).Replace(makeFunction + strings.Join(commands, "\n"))
+	ctx, cancel := context.WithTimeout(s.t.Context(), 15*time.Minute) // a roll takes 4 on a busy machine
+	defer cancel()
+	shell := s.Command(ctx, "bash", "-euo", "pipefail", "-c", script)
+	shell.WaitDelay = time.Second
+	said, err := shell.CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%q: %w\n%s", commands, err, said)
+	}
+	return string(said), err
+}
+
 // Gateway is the address of this machine on the stack's network, at which containers reach it.
 func (s *Stack) Gateway() string {
 	s.t.Helper()
@@ -257,12 +285,15 @@ func (s *Stack) program() string {
 	return s.build("./tools/deploy")
 }
 
-// build builds a program of this repository.
+// build builds a program of this repository, once.
 func (s *Stack) build(source string) string {
 	s.t.Helper()
 	root, err := project.Find(".")
 	require.NoError(s.t, err)
 	program := filepath.Join(s.dir, "state", filepath.Base(source))
+	if _, err := os.Stat(program); err == nil {
+		return program
+	}
 	build := exec.CommandContext(s.t.Context(), "go", "build", "-o", program, source)
 	build.Dir = root
 	said, err := build.CombinedOutput()
@@ -287,7 +318,20 @@ func (s *Stack) MustUp() topology.Outputs {
 	s.t.Helper()
 	result, err := s.Up(s.t.Context())
 	require.NoError(s.t, err)
-	text, err := outputsJSON(result.Outputs)
+	return s.decode(result.Outputs)
+}
+
+// Outputs returns the outputs of the last deployment.
+func (s *Stack) Outputs() topology.Outputs {
+	s.t.Helper()
+	outputs, err := s.Pulumi.Outputs(s.t.Context())
+	require.NoError(s.t, err)
+	return s.decode(outputs)
+}
+
+func (s *Stack) decode(values auto.OutputMap) topology.Outputs {
+	s.t.Helper()
+	text, err := outputsJSON(values)
 	require.NoError(s.t, err)
 	var outputs topology.Outputs
 	require.NoError(s.t, json.Unmarshal(text, &outputs))

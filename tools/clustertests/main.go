@@ -42,8 +42,7 @@ var long = []string{
 // the usual run would take more than an hour on a machine that is three times slower than most.
 const onlyLong = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNothing|" +
 	"TestALookAtAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
-	"TestNodesMisreadTheLimitsAsTheyAreWritten|TestSlowMachines|TestTrials|TestAMovedTag|" +
-	"TestHostileCallersAndNames)$"
+	"TestNodesMisreadTheLimitsAsTheyAreWritten|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
 
 // hang is when `go test` gives up a package, and prints what its goroutines wait for. It is several times
 // what the slowest package takes, and short enough for continuous integration to show the output.

@@ -34,8 +34,9 @@ func TestTrials(t *testing.T) {
 		{map[string]any{"warren:advancedConfig": map[string]string{"rabbit": "{a, b c}"}}, "syntax error"},
 		{map[string]any{"warren:logDriver": "no-such-driver"}, "no-such-driver"},
 		{map[string]any{
-			"warren:pluginFiles": []string{archived(t, "ours-1.ez", "ours", "1")}, "warren:plugins": []string{"ours"},
-			"warren:files": map[string]string{"/usr/lib/rabbitmq/plugins/ours-1.ez": "no archive"},
+			// The quote makes the plugin's description unreadable to Erlang.
+			"warren:pluginFiles": []string{archived(t, "ours-1.ez", "ours", `1"`)},
+			"warren:plugins":     []string{"ours"},
 		}, "ours"},
 	} {
 		s.Configure(c.config)

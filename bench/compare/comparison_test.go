@@ -197,3 +197,20 @@ func TestRatioOfNothing(t *testing.T) {
 	assert.Equal(t, 0.0, Ratio(0, 3))
 	assert.Greater(t, Ratio(3, 0), 1e9)
 }
+
+func TestRowsAreComparedWithThoseOfTheirSize(t *testing.T) {
+	r := Result{Metrics: []Metric{{Name: "pause"}}}
+	add := func(row string, size int, pause float64) {
+		r.Add("", Sample{Row: row, Size: size, Values: map[string]float64{"pause": pause}})
+	}
+	add("a, few", 1, 1)
+	add("a, many", 1000, 10)
+	add("b, few", 1, 2)
+	add("b, many", 1000, 30)
+	r.Conclude(nil)
+	var ratios []float64
+	for _, row := range r.Rows {
+		ratios = append(ratios, row.Ratio)
+	}
+	assert.Equal(t, []float64{1, 2, 1, 3}, ratios)
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"warren/bench/clusters"
@@ -71,6 +72,7 @@ func (r Runner) compare(ctx context.Context, c Comparison) Result {
 				row := result.Row(side.Name)
 				row.Errors = append(row.Errors, err.Error())
 				r.Clusters.Say("%s: FAILED: %v", what, err)
+			case slices.ContainsFunc(samples, func(s Sample) bool { return s.Size > 0 }): // reported size by size
 			default:
 				r.Clusters.Say("%s: %s", what, describe(samples, c.Metrics))
 			}

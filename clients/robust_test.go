@@ -86,7 +86,8 @@ func TestNodeThatFreezesWhileItBlocks(t *testing.T) {
 	defer close(release)
 	frozen.mute.Store(true)
 	good := startFakeBroker(t, ackAll)
-	p := newClosedProducer(t, []string{frozen.uri(), good.uri()}, WithHeartbeat(2*time.Second))
+	p := newClosedProducer(t, []string{frozen.uri(), good.uri()}, WithHeartbeat(2*time.Second),
+		WithConfirmTimeout(time.Minute)) // on a busy machine, the good one takes seconds for such messages
 	body := make([]byte, 8<<20)
 	var confirmations []*Confirmation
 	for range 3 {

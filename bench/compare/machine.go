@@ -71,7 +71,8 @@ func loadAverage() float64 {
 func Busy(while func()) float64 {
 	ticks := func() (used, all float64) {
 		var user, nice, system, idle, waiting, interrupts, soft float64
-		_, _ = fmt.Sscan(field("/proc/stat", "cpu", " "), &user, &nice, &system, &idle, &waiting, &interrupts, &soft)
+		_, _ = fmt.Sscan(field("/proc/stat", "cpu", " "),
+			&user, &nice, &system, &idle, &waiting, &interrupts, &soft)
 		used = user + nice + system + interrupts + soft
 		return used, used + idle + waiting
 	}

@@ -54,8 +54,10 @@ func manyQueues(sizes []int) []compare.Comparison {
 			"killed three times at each size. The other faults come once, and not with a single queue.",
 		Metrics: []compare.Metric{pauseKilled, pauseReturning, pauseIsolated, pauseFrozen, pauseRolling,
 			votesPerLeader, busyProcessors, lostMessages},
-		Sides: []compare.Side{{Name: warren.name, Measure: warren.measure}, {Name: stock.name, Measure: stock.measure}},
-		Once:  true,
+		Sides: []compare.Side{
+			{Name: warren.name, Measure: warren.measure}, {Name: stock.name, Measure: stock.measure},
+		},
+		Once: true,
 	}
 	for _, n := range sizes {
 		atMost := func(m compare.Metric, ratio float64) {
@@ -158,8 +160,10 @@ func (r *failoverRun) play(ctx context.Context) error {
 	queue := r.workload.Queue
 	h, missing, err := traffic.Around{
 		// Each queue gets a message every five seconds, and few queues get more.
-		Config: traffic.Config{Queue: queue.Name, Workload: r.workload, Paths: traffic.Paths(r.cluster.Outputs())[:1],
-			Rate: max(100, float64(queue.Count)/5), Size: 256},
+		Config: traffic.Config{
+			Queue: queue.Name, Workload: r.workload, Paths: traffic.Paths(r.cluster.Outputs())[:1],
+			Rate: max(100, float64(queue.Count)/5), Size: 256,
+		},
 		Name: r.name, Before: checker.RateWindow, Patience: clusters.BootTimeout, Drain: drainPatience,
 	}.Do(ctx, func() error { return r.faults(ctx) })
 	if err != nil {

@@ -103,9 +103,9 @@ func observeLoadBalancer(
 	}
 	if status.Servers, err = c.ServersOf(ctx, balancer); err != nil {
 		status.Error = err.Error()
-		return status, nil
+	} else {
+		status.Connections.Used, status.Connections.Limit = c.ConnectionsOf(ctx, balancer)
 	}
-	status.Connections.Used, status.Connections.Limit = c.ConnectionsOf(ctx, balancer)
 	return status, nil
 }
 

@@ -14,14 +14,15 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// handedOut are the ports that freeRange returned already; a test asks several times before it uses them.
-var handedOut sync.Map
+// reserved has a UDP socket for each port that freeRange has returned, until the process ends. That keeps the
+// tests of other packages from choosing a TCP port while its container is not running.
+var reserved sync.Map
 
 // freeRange returns the first of n consecutive ports on which nothing listens, below those the kernel hands
 // out.
 func freeRange(ctx context.Context, n int) (int, error) {
 	for range 1000 {
-		if first := 30000 + rand.IntN(2000-n); isFree(ctx, first, n) {
+		if first := 30000 + rand.IntN(2000-n); reserve(ctx, first, n) {
 			return first, nil
 		}
 	}
@@ -40,21 +41,31 @@ func both(first, n int) []int {
 	return ports
 }
 
-func isFree(ctx context.Context, first, n int) bool {
+// reserve reports whether n ports are free, and reserves them if so.
+func reserve(ctx context.Context, first, n int) bool {
+	var sockets []net.PacketConn
 	for _, port := range both(first, n) {
-		if _, taken := handedOut.Load(port); taken {
-			return false
-		}
-		l, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", port))
+		address := fmt.Sprintf("127.0.0.1:%d", port)
+		l, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 		if err != nil {
-			return false
+			break
 		}
 		l.Close()
+		socket, err := new(net.ListenConfig).ListenPacket(ctx, "udp", address)
+		if err != nil {
+			break
+		}
+		sockets = append(sockets, socket)
 	}
-	for _, port := range both(first, n) {
-		handedOut.Store(port, true)
+	free := len(sockets) == 2*n
+	for _, socket := range sockets {
+		if free {
+			reserved.Store(socket, true)
+		} else {
+			socket.Close()
+		}
 	}
-	return true
+	return free
 }
 
 // FreePorts returns ports for a stack of up to five nodes on which nothing listens.

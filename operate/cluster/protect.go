@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
-
 	"warren/topology"
 )
 
@@ -17,11 +15,27 @@ const countTimeout = 15 * time.Second
 func (c *Cluster) AtStake(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
-	overview, err := FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (*rabbithole.Overview, error) {
-		return c.Management(ctx, node).Overview()
+	queues, err := FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([]Queue, error) {
+		return c.Queues(ctx, node)
 	})
 	if err != nil {
 		return "its messages (no node tells how many there are)"
 	}
-	return fmt.Sprintf("its %d messages", overview.QueueTotals.Messages)
+	return atStake(queues)
+}
+
+// atStake counts the messages of queues. One that does not run has messages too, whatever the statistics say.
+func atStake(queues []Queue) string {
+	messages, silent := 0, 0
+	for _, q := range queues {
+		if q.Messages == Unknown || q.Down() || q.Replicated() && !q.HasMajority() {
+			silent++
+		} else {
+			messages += q.Messages
+		}
+	}
+	if silent > 0 {
+		return fmt.Sprintf("its messages (%d of %d queues can't tell how many they have)", silent, len(queues))
+	}
+	return fmt.Sprintf("its %d messages", messages)
 }

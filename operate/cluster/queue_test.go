@@ -77,3 +77,11 @@ func TestAgreed(t *testing.T) {
 		assert.Equal(t, test.want, agreed(test.accounts), test.accounts)
 	}
 }
+
+func TestAQueueWithoutAMajorityIsNotTakenForEmpty(t *testing.T) {
+	all := []string{"a", "b", "c"}
+	whole := Queue{Type: Quorum, Members: all, Online: all, Messages: 50}
+	alone := Queue{Type: Quorum, Members: all, Online: all[:1]}
+	assert.Equal(t, "its 100 messages", atStake([]Queue{whole, whole}))
+	assert.Equal(t, "its messages (1 of 2 queues can't tell how many they have)", atStake([]Queue{whole, alone}))
+}

@@ -194,6 +194,9 @@ func validateFiles(problems *problemList, files map[string]string) {
 		case slices.ContainsFunc(ownFolders, has):
 			problems.add("files", "names "+quoted(file)+", which belongs to Warren or would change its settings",
 				remedy)
+		case slices.Contains([]string{"/etc/hosts", "/etc/hostname", "/etc/resolv.conf"}, file):
+			problems.add("files", "names "+quoted(file)+", which Docker writes itself",
+				"put the names that nodes need into the name server of their hosts")
 		case files[file] == "":
 			problems.add("files", "has nothing for "+quoted(file), "give the content of the file")
 		}

@@ -386,3 +386,14 @@ func TestWarnings(t *testing.T) {
 		assert.Contains(t, Warnings(cluster)[0], c.says, name)
 	}
 }
+
+func TestFilesThatWouldHaveNoEffectOrBreakWarrenAreRefused(t *testing.T) {
+	for file, refused := range map[string]bool{
+		"/etc/rabbitmq/ldap-ca.pem": false, "/etc/hosts": true, "/etc/resolv.conf": true,
+		"/etc/rabbitmq/rabbitmq-env.conf": true, "ca.pem": true,
+	} {
+		var problems problemList
+		validateFiles(&problems, map[string]string{file: "content"})
+		assert.Equal(t, refused, len(problems) > 0, file)
+	}
+}

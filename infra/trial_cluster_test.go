@@ -37,7 +37,7 @@ func TestTrials(t *testing.T) {
 			// The quote makes the plugin's description unreadable to Erlang.
 			"warren:pluginFiles": []string{archived(t, "ours-1.ez", "ours", `1"`)},
 			"warren:plugins":     []string{"ours"},
-		}, "ours"},
+		}, "erl_scan"}, // RabbitMQ does not name the plugin
 	} {
 		s.Configure(c.config)
 		_, err := s.Up(t.Context())

@@ -13,11 +13,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/internal/testcluster"
 	"warren/agent/observe"
 	"warren/agent/peer"
 	"warren/agent/plan"
 	"warren/agent/rabbit"
+	"warren/test/testcluster"
 )
 
 var images = []string{"warren/rabbitmq:4.3", "warren/rabbitmq:4.0", "warren/rabbitmq:3.10"}

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/internal/testcluster"
 	"warren/agent/peer"
 	"warren/agent/plan"
+	"warren/test/testcluster"
 	"warren/topology"
 )
 

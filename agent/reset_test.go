@@ -9,9 +9,9 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"warren/agent/internal/testcluster"
 	"warren/agent/observe"
 	"warren/agent/plan"
+	"warren/test/testcluster"
 	"warren/topology"
 )
 

@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"slices"
 
+	"warren/definitions"
 	"warren/internal/project"
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/definition"
 	"warren/topology/definition/appfile"
 	"warren/topology/stackconfig"
 )
@@ -30,7 +30,7 @@ func projectFolder(fromPulumi string) (string, error) {
 
 // readApplication reads the application's files in the project's folder. The error lists every mistake in
 // them.
-func readApplication(project string, cluster *topology.Cluster) (*definition.Application, error) {
+func readApplication(project string, cluster *topology.Cluster) (*definitions.Application, error) {
 	var sources []appfile.Source
 	for _, file := range cluster.Application {
 		text, err := os.ReadFile(filepath.Join(project, file))
@@ -50,7 +50,7 @@ func readApplication(project string, cluster *topology.Cluster) (*definition.App
 // users returns the logins of the application's users whose passwords the stack has: configured passwords,
 // and derived ones for the others.
 func (s settings) users(
-	cluster *topology.Cluster, secrets topology.Secrets, app *definition.Application,
+	cluster *topology.Cluster, secrets topology.Secrets, app *definitions.Application,
 ) (map[string]topology.UserOutput, error) {
 	drawn := app.DrawnUsers()
 	configured, err := s.userPasswords(drawn)
@@ -70,18 +70,18 @@ func (s settings) users(
 
 // firstUser is the user whose endpoints are the stack's: of those whose passwords the stack has, and who have
 // permissions, the one that the files name first. It is empty if there is none.
-func firstUser(cluster *topology.Cluster, app *definition.Application) string {
-	users := slices.DeleteFunc(app.Of(definition.User), func(user definition.Item) bool {
+func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
+	users := slices.DeleteFunc(app.Of(definitions.User), func(user definitions.Item) bool {
 		_, hashed := user.PasswordHash()
-		return hashed || !slices.ContainsFunc(app.Of(definition.Permission), func(p definition.Item) bool {
+		return hashed || !slices.ContainsFunc(app.Of(definitions.Permission), func(p definitions.Item) bool {
 			return p.Text("user") == user.Name
 		})
 	})
 	if len(users) == 0 {
 		return ""
 	}
-	file := func(user definition.Item) int { return slices.Index(cluster.Application, user.At.File) }
-	return slices.MinFunc(users, func(a, b definition.Item) int {
+	file := func(user definitions.Item) int { return slices.Index(cluster.Application, user.At.File) }
+	return slices.MinFunc(users, func(a, b definitions.Item) int {
 		return cmp.Or(cmp.Compare(file(a), file(b)), cmp.Compare(a.At.Line, b.At.Line))
 	}).Name
 }

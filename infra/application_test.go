@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/definitions"
 	"warren/topology"
-	"warren/topology/definition"
 	"warren/topology/definition/appfile"
 	"warren/topology/stackconfig"
 )
@@ -45,7 +45,7 @@ func TestOwnApplicationsHaveNoMistakes(t *testing.T) {
 		// `warren produce` and `warren consume` work with it unless they are told otherwise.
 		bound := map[string]any{"routing_key": topology.DefaultRoutingKey, "destination": topology.DefaultQueue}
 		found := 0
-		for _, binding := range app.Of(definition.Binding) {
+		for _, binding := range app.Of(definitions.Binding) {
 			if binding.Properties["source"] == topology.DefaultExchange {
 				assert.Subset(t, binding.Properties, bound)
 				found++

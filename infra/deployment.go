@@ -6,13 +6,13 @@ import (
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
+	"warren/definitions"
 	"warren/infra/agentbinary"
 	"warren/infra/component"
 	"warren/infra/engine"
 	"warren/infra/preflight"
 	"warren/infra/survey"
 	"warren/topology"
-	"warren/topology/definition"
 	"warren/topology/stackconfig"
 )
 
@@ -26,7 +26,7 @@ type deployment struct {
 	last       survey.LastDeployment
 	cluster    *topology.Cluster
 	configured topology.Secrets
-	app        *definition.Application
+	app        *definitions.Application
 	receivers  string
 
 	// What is there. The hosts that are away do not answer.

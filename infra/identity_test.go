@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/component"
-	"warren/infra/engine/enginetest"
-	"warren/infra/internal/pulumitest"
+	"warren/test/enginetest"
+	"warren/test/pulumitest"
 	"warren/topology"
 )
 

@@ -16,8 +16,8 @@ import (
 	"warren/infra/agentbinary"
 	"warren/infra/component"
 	"warren/infra/engine"
-	"warren/infra/engine/enginetest"
-	"warren/infra/internal/pulumitest"
+	"warren/test/enginetest"
+	"warren/test/pulumitest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )

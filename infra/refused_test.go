@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livestack"
+	"warren/test/livestack"
 )
 
 // outputsOf are all outputs of a stack, as text.

@@ -23,9 +23,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livestack"
 	"warren/operate/cluster"
 	"warren/operate/health"
+	"warren/test/livestack"
 	"warren/topology"
 )
 
@@ -39,7 +39,7 @@ const (
 
 // TestRunbooks follows docs/day-two.md and docs/recovery.md on one stack. Each step begins and ends with a
 // healthy cluster of three, and must keep the messages that were confirmed before it. So -run can choose
-// steps, but all need the first one. Several hosts are in verify/hosts, and traffic is in verify/daytwo.
+// steps, but all need the first one. Several hosts are in test/hosts, and traffic is in test/daytwo.
 func TestRunbooks(t *testing.T) {
 	// Warren has no images of two series that follow each other. So the older one is the default image, which
 	// calls itself 4.2: that shows Warren's part of an upgrade, and not RabbitMQ's.

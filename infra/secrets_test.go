@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/component"
-	"warren/infra/engine/enginetest"
+	"warren/test/enginetest"
 	"warren/topology"
 )
 

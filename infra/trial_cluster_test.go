@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livestack"
+	"warren/test/livestack"
 	"warren/topology/certificate"
 )
 

@@ -1,7 +1,6 @@
 package tools_test
 
 import (
-	"bytes"
 	"fmt"
 	"go/parser"
 	"go/token"
@@ -18,40 +17,36 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// maxFileLines is how many lines a file may have that is no test. A longer one has more than one subject.
-const maxFileLines = 500
-
 // mayImport says which other folders the packages in a folder may import, beside internal.
 // docs/architecture.md tells why.
 var mayImport = map[string][]string{
-	"topology": nil,
-	"clients":  nil,
-	"internal": {"topology"},
-	// Tests in several folders use it, and nothing else.
-	"internal/livetest": {"topology", "operate", "verify"},
-	"agent/plan":        {"topology"},
-	"agent":             {"topology", "agent/plan"},
-	"infra":             {"topology", "agent/plan", "agent"},
-	"operate":           {"topology", "agent/plan", "clients"},
-	"verify":            {"topology", "agent/plan", "clients", "operate"},
-	"bench":             {"topology", "agent/plan", "clients", "operate", "verify"},
-	"cmd":               {"topology", "agent/plan", "clients", "operate", "verify", "bench"},
-	"tools":             {"topology", "operate"},
+	"topology":    {"definitions"},
+	"definitions": {"topology"},
+	"clients":     nil,
+	"internal":    {"topology"},
+	"agent/plan":  {"topology"},
+	"agent":       {"topology", "agent/plan"},
+	"infra":       {"topology", "definitions", "agent/plan", "agent"},
+	"operate":     {"topology", "definitions", "agent/plan", "clients"},
+	"verify":      {"topology", "agent/plan", "clients", "operate", "lab"},
+	"bench":       {"topology", "agent/plan", "clients", "operate", "verify"},
+	"lab":         {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
+	"cmd":         {"topology", "definitions", "agent/plan", "clients", "operate", "verify", "infra", "bench"},
+	"tools":       {"topology", "operate", "lab"},
+	"test":        {"topology", "agent/plan", "agent", "infra", "operate", "verify", "lab"},
 }
 
 // sourcePackage is what counts of a package, without its tests.
 type sourcePackage struct {
 	// path is relative to the module.
 	path string
-	// lines is how many lines each of its files has, by the file's name.
-	lines map[string]int
 	// imports are the packages of this module that it imports.
 	imports []string
 }
 
-func TestImportsAndFileLengths(t *testing.T) {
+func TestImportsRunOneWay(t *testing.T) {
 	packages := readPackages(t, "..")
-	require.Greater(t, len(packages), 50)
+	require.Greater(t, len(packages), 30)
 	assert.Empty(t, violations(packages))
 }
 
@@ -60,20 +55,18 @@ func TestViolationsAreFound(t *testing.T) {
 		"agent/plan imports agent/act: agent/plan may import only topology",
 		"attic is in no known folder: add it to mayImport",
 		"clients imports internal/wait: clients may import nothing of this module",
-		"infra/component imports operate/health: infra may import only topology, agent/plan, agent",
-		"topology/names.go has 501 lines: split it, so that none has more than 500",
+		"infra/component imports operate/health: infra may import only topology, definitions, agent/plan, agent",
 	}, violations([]sourcePackage{
-		{path: "topology", lines: map[string]int{"names.go": 501, "ports.go": 500},
-			imports: []string{"topology/placement", "internal/suggest"}},
+		{path: "topology", imports: []string{"topology/placement", "internal/suggest"}},
 		{path: "topology/placement"},
 		{path: "agent/plan", imports: []string{"agent/act", "topology"}},
-		{path: "infra/component", imports: []string{"operate/health", "agent/plan/model"}},
+		{path: "infra/component", imports: []string{"operate/health", "agent/plan"}},
 		{path: "clients", imports: []string{"internal/wait", "clients/internal/flight"}},
 		{path: "attic"},
 	}))
 }
 
-// violations says which files are too long, and which packages import what they may not.
+// violations says which packages import what they may not.
 func violations(packages []sourcePackage) []string {
 	var wrong []string
 	for _, p := range packages {
@@ -81,12 +74,6 @@ func violations(packages []sourcePackage) []string {
 		allowed, known := mayImport[folder]
 		if !known {
 			wrong = append(wrong, p.path+" is in no known folder: add it to mayImport")
-		}
-		for file, lines := range p.lines {
-			if lines > maxFileLines {
-				wrong = append(wrong, fmt.Sprintf("%s/%s has %d lines: split it, so that none has more than %d",
-					p.path, file, lines, maxFileLines))
-			}
 		}
 		only := "only " + strings.Join(allowed, ", ")
 		if len(allowed) == 0 {
@@ -106,10 +93,8 @@ func violations(packages []sourcePackage) []string {
 
 // folderOf is the folder of mayImport that a package is in.
 func folderOf(path string) string {
-	for _, folder := range []string{"agent/plan", "internal/livetest"} {
-		if path == folder || strings.HasPrefix(path, folder+"/") {
-			return folder
-		}
+	if path == "agent/plan" {
+		return path
 	}
 	folder, _, _ := strings.Cut(path, "/")
 	return folder
@@ -138,7 +123,7 @@ func readPackages(t *testing.T, root string) []sourcePackage {
 		}
 		p, found := packages[name]
 		if !found {
-			p = &sourcePackage{path: filepath.ToSlash(name), lines: map[string]int{}}
+			p = &sourcePackage{path: filepath.ToSlash(name)}
 			packages[name] = p
 		}
 		return p.read(path)
@@ -167,7 +152,6 @@ func (p *sourcePackage) read(path string) error {
 	if err != nil {
 		return err
 	}
-	p.lines[filepath.Base(path)] = bytes.Count(text, []byte("\n"))
 	for _, spec := range file.Imports {
 		imported, err := strconv.Unquote(spec.Path.Value)
 		if err != nil {

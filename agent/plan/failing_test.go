@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"warren/agent/plan"
-	"warren/agent/plan/model"
+	"warren/test/model"
 )
 
 func TestAQueueThatFailsHoldsUpNoOther(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/agent/plan"
-	"warren/agent/plan/model"
+	"warren/test/model"
 )
 
 // missing is a schedule in which one thing goes wrong: seeds that start at the same time do not reach each

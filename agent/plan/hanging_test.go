@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"warren/agent/plan"
-	"warren/agent/plan/model"
+	"warren/test/model"
 )
 
 // late is a schedule in which seeds miss each other, so that nodes are reset, and calls hang and take effect

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"warren/agent/plan"
-	"warren/agent/plan/model"
+	"warren/test/model"
 )
 
 // dice make the choices of a schedule by a seed: the same ones each time.

@@ -14,7 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"warren/agent/plan"
-	"warren/agent/plan/model"
+	"warren/test/model"
 )
 
 const (

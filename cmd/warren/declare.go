@@ -11,8 +11,8 @@ import (
 
 	"warren/cmd/warren/internal/files"
 	"warren/cmd/warren/internal/show"
+	"warren/definitions"
 	"warren/operate/application"
-	"warren/topology/definition"
 )
 
 // errDrift says that a cluster does not have what the application's files say.
@@ -71,7 +71,7 @@ func (o *options) declare(cmd *cobra.Command, flags declareFlags, names []string
 	}
 	passwords := application.Passwords(c.Outputs())
 	if flags.check {
-		return o.check(cmd.OutOrStdout(), definition.Diff(desired, state.Actual, state.Owned, passwords))
+		return o.check(cmd.OutOrStdout(), definitions.Diff(desired, state.Actual, state.Owned, passwords))
 	}
 	results, err := state.Apply(cmd.Context(), desired, application.Options{
 		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers,
@@ -80,7 +80,7 @@ func (o *options) declare(cmd *cobra.Command, flags declareFlags, names []string
 }
 
 // desiredBy reads an application for a cluster with that state, and fills in the environment's values.
-func desiredBy(state *application.State, names []string) (*definition.Application, error) {
+func desiredBy(state *application.State, names []string) (*definitions.Application, error) {
 	app, err := files.Read(state, names)
 	if err != nil {
 		return nil, err
@@ -90,13 +90,13 @@ func desiredBy(state *application.State, names []string) (*definition.Applicatio
 
 // drift is what --check tells programs.
 type drift struct {
-	definition.ID
-	Verb        definition.Verb         `json:"verb"`
-	Differences []definition.Difference `json:"differences,omitempty"`
+	definitions.ID
+	Verb        definitions.Verb         `json:"verb"`
+	Differences []definitions.Difference `json:"differences,omitempty"`
 }
 
 // check tells what a declaration would do.
-func (o *options) check(w io.Writer, plan definition.Plan) error {
+func (o *options) check(w io.Writer, plan definitions.Plan) error {
 	drifts := []drift{}
 	for _, change := range plan.Changes {
 		drifts = append(drifts, drift{change.ID, change.Verb, change.Differences})

@@ -8,15 +8,15 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/topology/definition"
+	"warren/definitions"
 )
 
 func TestCheckFailsIfSomethingIsToBeDone(t *testing.T) {
-	id := definition.ID{Kind: definition.Policy, VHost: "/", Name: "p"}
-	plan := definition.Plan{
-		Changes: []definition.Change{{ID: id, Verb: definition.Update,
-			Differences: []definition.Difference{{Property: "max-length", Want: "6", Found: "5"}}}},
-		Present: []definition.ID{id},
+	id := definitions.ID{Kind: definitions.Policy, VHost: "/", Name: "p"}
+	plan := definitions.Plan{
+		Changes: []definitions.Change{{ID: id, Verb: definitions.Update,
+			Differences: []definitions.Difference{{Property: "max-length", Want: "6", Found: "5"}}}},
+		Present: []definitions.ID{id},
 	}
 	var text bytes.Buffer
 	require.ErrorIs(t, (&options{}).check(&text, plan), errDrift)
@@ -31,6 +31,6 @@ func TestCheckFailsIfSomethingIsToBeDone(t *testing.T) {
 	assert.Equal(t, "update", drifts[0]["verb"])
 
 	text.Reset()
-	require.NoError(t, (&options{json: true}).check(&text, definition.Plan{}))
+	require.NoError(t, (&options{json: true}).check(&text, definitions.Plan{}))
 	assert.Equal(t, "[]\n", text.String())
 }

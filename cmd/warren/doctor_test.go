@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
-	"warren/verify/fault/fakeengine"
 )
 
 // Nodes that a killed run has left on simulated disks are killed to take them off, and started again.

@@ -13,12 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
+	"warren/test/fakeengine"
 	"warren/topology"
 	"warren/topology/stackconfig"
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/fault/effect"
-	"warren/verify/fault/fakeengine"
 	"warren/verify/history"
 	"warren/verify/scenario"
 	"warren/verify/traffic"

@@ -10,8 +10,8 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
 	"github.com/stretchr/testify/assert"
 
-	"warren/infra/engine/enginetest"
-	"warren/infra/internal/pulumitest"
+	"warren/test/enginetest"
+	"warren/test/pulumitest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )

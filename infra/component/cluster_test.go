@@ -16,9 +16,9 @@ import (
 	"warren/agent/plan"
 	"warren/infra/agentbinary"
 	"warren/infra/engine"
-	"warren/infra/engine/enginetest"
-	"warren/infra/internal/pulumitest"
 	"warren/infra/survey"
+	"warren/test/enginetest"
+	"warren/test/pulumitest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )

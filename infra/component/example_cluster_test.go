@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livestack"
+	"warren/test/livestack"
 )
 
 // TestClusterInSomebodyElsesStack deploys the example, whose service has published an order when it is up.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"warren/infra/engine/enginetest"
-	"warren/infra/internal/pulumitest"
+	"warren/test/enginetest"
+	"warren/test/pulumitest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )

@@ -9,9 +9,9 @@ import (
 
 	"warren/agent/plan"
 	"warren/infra/balancer"
-	"warren/infra/engine/enginetest"
-	"warren/infra/internal/pulumitest"
 	"warren/infra/survey"
+	"warren/test/enginetest"
+	"warren/test/pulumitest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/engine"
-	"warren/infra/engine/enginetest"
 	"warren/internal/dockerhost"
+	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )

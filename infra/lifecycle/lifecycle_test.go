@@ -13,7 +13,7 @@ import (
 
 	"warren/agent/helper"
 	"warren/agent/plan"
-	"warren/infra/engine/enginetest"
+	"warren/test/enginetest"
 	"warren/topology"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/engine"
-	"warren/infra/engine/enginetest"
 	"warren/infra/survey"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 

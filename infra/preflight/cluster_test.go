@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/engine"
-	"warren/internal/hostlab"
-	"warren/internal/livestack"
+	"warren/lab/hostlab"
+	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )

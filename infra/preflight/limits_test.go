@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/engine"
-	"warren/infra/engine/enginetest"
-	"warren/internal/livestack"
+	"warren/test/enginetest"
+	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )

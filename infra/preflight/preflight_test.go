@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/engine"
-	"warren/infra/engine/enginetest"
 	"warren/infra/survey"
-	"warren/internal/livestack"
+	"warren/test/enginetest"
+	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/engine/enginetest"
 	"warren/infra/survey"
+	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )

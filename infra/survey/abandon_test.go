@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/agent/plan"
-	"warren/infra/engine/enginetest"
+	"warren/test/enginetest"
 	"warren/topology"
 )
 

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/engine/enginetest"
+	"warren/test/enginetest"
 	"warren/topology"
 )
 

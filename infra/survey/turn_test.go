@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/agent/plan"
-	"warren/infra/engine/enginetest"
+	"warren/test/enginetest"
 )
 
 // serving is what an agent says of three nodes, of which some do not run.

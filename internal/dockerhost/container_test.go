@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/dockerhost"
+	"warren/test/fakeengine"
 	"warren/topology"
-	"warren/verify/fault/fakeengine"
 )
 
 func connect(t *testing.T, engine *fakeengine.Engine) *client.Client {

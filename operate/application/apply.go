@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"warren/definitions"
 	"warren/internal/shellquote"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 // together is how many changes of a kind are made at the same time.
@@ -32,13 +32,13 @@ type Options struct {
 
 // Result is what became of one thing.
 type Result struct {
-	definition.ID
+	definitions.ID
 	// Done says what was done.
 	Done Outcome `json:"done"`
 	// Reason says why something was left as it is.
 	Reason string `json:"reason,omitempty"`
 	// Differences are the properties that were, or are, not as they should be.
-	Differences []definition.Difference `json:"differences,omitempty"`
+	Differences []definitions.Difference `json:"differences,omitempty"`
 }
 
 // Outcome is what was done about a thing.
@@ -59,7 +59,7 @@ func Unusable(results []Result, passwords map[string]string) error {
 	var users []string
 	for _, r := range results {
 		_, shown := passwords[r.Name]
-		if shown && r.Done == Skipped && r.Kind == definition.User && len(r.Differences) > 0 {
+		if shown && r.Done == Skipped && r.Kind == definitions.User && len(r.Differences) > 0 {
 			users = append(users, r.Name)
 		}
 	}
@@ -76,9 +76,9 @@ func Unusable(results []Result, passwords map[string]string) error {
 // even then, because the stack's outputs show the new ones already. The error says what is wrong and how to
 // go on. The results are of what was done until then, and the cluster remembers that.
 func (s *State) Apply(
-	ctx context.Context, desired *definition.Application, options Options,
+	ctx context.Context, desired *definitions.Application, options Options,
 ) ([]Result, error) {
-	plan := definition.Diff(desired, s.Actual, s.Owned, options.Passwords)
+	plan := definitions.Diff(desired, s.Actual, s.Owned, options.Passwords)
 	if len(plan.Changes) > 0 {
 		if err := s.admit(ctx); err != nil {
 			return nil, err
@@ -93,8 +93,8 @@ func (s *State) Apply(
 }
 
 // apply carries a plan out, and returns the changes that it left.
-func (r *run) apply(ctx context.Context, plan definition.Plan) (left []definition.Change, err error) {
-	passwords := slices.DeleteFunc(slices.Clone(plan.Changes), func(c definition.Change) bool {
+func (r *run) apply(ctx context.Context, plan definitions.Plan) (left []definitions.Change, err error) {
+	passwords := slices.DeleteFunc(slices.Clone(plan.Changes), func(c definitions.Change) bool {
 		return !changesPassword(c)
 	})
 	if err := r.all(ctx, passwords); err != nil {
@@ -111,13 +111,13 @@ func (r *run) apply(ctx context.Context, plan definition.Plan) (left []definitio
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Done: Present})
 	}
-	wanted := func(change definition.Change) definition.Item { return change.Want }
+	wanted := func(change definitions.Change) definitions.Item { return change.Want }
 	for _, group := range inOrder(slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval), wanted) {
-		var now []definition.Change
+		var now []definitions.Change
 		for _, change := range group {
 			switch {
 			case changesPassword(change):
-			case change.Verb == definition.Restore && !r.options.RestoreUsers, r.lacksUser(change):
+			case change.Verb == definitions.Restore && !r.options.RestoreUsers, r.lacksUser(change):
 				r.leave(change)
 				left = append(left, change)
 			default:
@@ -128,7 +128,7 @@ func (r *run) apply(ctx context.Context, plan definition.Plan) (left []definitio
 			return nil, err
 		}
 	}
-	removals := plan.Of(definition.Remove)
+	removals := plan.Of(definitions.Remove)
 	if !r.options.Prune {
 		for _, change := range removals {
 			r.leave(change)
@@ -138,7 +138,7 @@ func (r *run) apply(ctx context.Context, plan definition.Plan) (left []definitio
 	return left, r.removeAll(ctx, removals)
 }
 
-func isRemoval(change definition.Change) bool { return change.Verb == definition.Remove }
+func isRemoval(change definitions.Change) bool { return change.Verb == definitions.Remove }
 
 // admit gives the administrator the permissions that it lacks in virtual hosts. Without them, RabbitMQ
 // refuses all changes there. It gives permissions only to the user who creates a virtual host, and that may
@@ -146,8 +146,8 @@ func isRemoval(change definition.Change) bool { return change.Verb == definition
 func (s *State) admit(ctx context.Context) error {
 	administrator := s.cluster.Outputs().Username
 	all := map[string]any{"configure": ".*", "write": ".*", "read": ".*"}
-	for _, vhost := range s.Actual.Of(definition.VHost) {
-		id := definition.ID{Kind: definition.Permission, VHost: vhost.Name, Name: administrator}
+	for _, vhost := range s.Actual.Of(definitions.VHost) {
+		id := definitions.ID{Kind: definitions.Permission, VHost: vhost.Name, Name: administrator}
 		found, _ := s.Actual.Find(id)
 		if maps.Equal(body(found, "configure", "write", "read"), all) {
 			continue
@@ -162,14 +162,14 @@ func (s *State) admit(ctx context.Context) error {
 }
 
 // permit refuses a plan that can't be carried out in full.
-func (s *State) permit(ctx context.Context, plan definition.Plan, options Options) error {
+func (s *State) permit(ctx context.Context, plan definitions.Plan, options Options) error {
 	var refusals []error
-	for _, change := range plan.Of(definition.Refuse) {
+	for _, change := range plan.Of(definitions.Refuse) {
 		refusals = append(refusals, &UnchangeableError{change, s.cluster.Stack()})
 	}
 	for _, change := range plan.Changes {
-		fresh := change.Verb == definition.Create || change.Verb == definition.Restore && options.RestoreUsers
-		if _, hashed := change.Want.PasswordHash(); change.Kind != definition.User || !fresh || hashed {
+		fresh := change.Verb == definitions.Create || change.Verb == definitions.Restore && options.RestoreUsers
+		if _, hashed := change.Want.PasswordHash(); change.Kind != definitions.User || !fresh || hashed {
 			continue
 		}
 		if options.Passwords[change.Name] == "" {
@@ -177,7 +177,7 @@ func (s *State) permit(ctx context.Context, plan definition.Plan, options Option
 		}
 	}
 	if options.Prune {
-		removals := plan.Of(definition.Remove)
+		removals := plan.Of(definitions.Remove)
 		if len(removals) > 0 {
 			uses, err := s.uses(ctx, removals, idsOf(removals))
 			if err != nil {
@@ -198,7 +198,7 @@ func (s *State) permit(ctx context.Context, plan definition.Plan, options Option
 
 // UnchangeableError says that an exchange or a queue is there with properties that RabbitMQ can't change.
 type UnchangeableError struct {
-	Change definition.Change
+	Change definitions.Change
 	// Stack is the name of the stack.
 	Stack string
 }
@@ -210,7 +210,7 @@ func (e *UnchangeableError) Error() string {
 	for _, d := range e.Change.Differences {
 		fmt.Fprintf(&b, "\n    %s is %s, the file says %s", d.Property, d.Found, d.Want)
 	}
-	if e.Change.Kind == definition.Exchange {
+	if e.Change.Kind == definitions.Exchange {
 		b.WriteString("\n  Declare an exchange with another name and the same bindings, move the publishers to " +
 			"it, and remove this one.")
 		return b.String()
@@ -232,7 +232,7 @@ func (e *UnchangeableError) Error() string {
 func (e *UnchangeableError) wasStream() bool {
 	for _, d := range e.Change.Differences {
 		if d.Property == topology.QueueTypeArgument {
-			return d.Found == definition.Canonical(topology.StreamQueue)
+			return d.Found == definitions.Canonical(topology.StreamQueue)
 		}
 	}
 	return e.Change.Want.QueueType() == topology.StreamQueue
@@ -241,7 +241,7 @@ func (e *UnchangeableError) wasStream() bool {
 // run is an application being applied.
 type run struct {
 	state   *State
-	desired *definition.Application
+	desired *definitions.Application
 	options Options
 	results []Result
 	// hashes are the hashes of the passwords that users have now.
@@ -251,22 +251,22 @@ type run struct {
 }
 
 // changesPassword tells whether a change gives a user that is there another password.
-func changesPassword(change definition.Change) bool {
-	return change.Kind == definition.User && change.Verb == definition.Update &&
-		definition.HasPassword(change.Differences)
+func changesPassword(change definitions.Change) bool {
+	return change.Kind == definitions.User && change.Verb == definitions.Update &&
+		definitions.HasPassword(change.Differences)
 }
 
 // rememberDone has the cluster remember what was changed so far, beside what it remembers already. Without
 // that, nobody would know after a failure that the application owns it.
 func (r *run) rememberDone(ctx context.Context) error {
-	owned := definition.Owned{}
+	owned := definitions.Owned{}
 	maps.Copy(owned, r.state.Owned)
 	for _, result := range r.results {
 		switch result.Done {
 		case Created, Updated:
 			hash, given := r.state.Owned[result.ID]
 			owned.Add(result.ID, r.hashes)
-			if given && result.Kind == definition.User && !definition.HasPassword(result.Differences) {
+			if given && result.Kind == definitions.User && !definitions.HasPassword(result.Differences) {
 				owned[result.ID] = hash // somebody else may have changed the password
 			}
 		case Removed:
@@ -277,27 +277,27 @@ func (r *run) rememberDone(ctx context.Context) error {
 }
 
 // lacksUser tells whether a change needs a user that somebody deleted and that is not to come back.
-func (r *run) lacksUser(change definition.Change) bool {
+func (r *run) lacksUser(change definitions.Change) bool {
 	user := text(change.Want.Properties["user"])
-	if change.Kind == definition.UserLimits {
+	if change.Kind == definitions.UserLimits {
 		user = change.Name
 	}
 	return user != "" && slices.Contains(r.missing, user)
 }
 
 // leave reports a change that is not made.
-func (r *run) leave(change definition.Change) {
+func (r *run) leave(change definitions.Change) {
 	reason := "the files no longer have it: --prune removes it"
 	switch {
-	case change.Verb == definition.Restore &&
-		slices.ContainsFunc(change.Differences, func(d definition.Difference) bool {
+	case change.Verb == definitions.Restore &&
+		slices.ContainsFunc(change.Differences, func(d definitions.Difference) bool {
 			return d.Property == "user"
 		}):
 		r.missing = append(r.missing, change.Name)
 		reason = "somebody deleted it: --restore-users brings it back"
-	case change.Verb == definition.Restore:
+	case change.Verb == definitions.Restore:
 		reason = "somebody changed its password: --restore-users sets the stack's again"
-	case change.Verb != definition.Remove:
+	case change.Verb != definitions.Remove:
 		reason = "its user was deleted: --restore-users brings both back"
 	}
 	r.results = append(r.results,
@@ -305,19 +305,19 @@ func (r *run) leave(change definition.Change) {
 }
 
 // all makes changes that need no order.
-func (r *run) all(ctx context.Context, changes []definition.Change) error {
-	requests := map[definition.ID][]request{}
+func (r *run) all(ctx context.Context, changes []definitions.Change) error {
+	requests := map[definitions.ID][]request{}
 	for _, change := range changes {
 		hash, hashing := r.hash(change)
 		requests[change.ID] = put(change.Want, r.state.Actual, hash, hashing)
 	}
-	return r.each(ctx, changes, func(ctx context.Context, change definition.Change) error {
+	return r.each(ctx, changes, func(ctx context.Context, change definitions.Change) error {
 		err := r.state.send(ctx, requests[change.ID]...)
 		var refused *cluster.StatusError
 		if errors.As(err, &refused) {
 			refused.Reason = r.desired.Hide(refused.Reason) // it may quote an address with its password
 		}
-		if err != nil && change.Kind == definition.Queue {
+		if err != nil && change.Kind == definitions.Queue {
 			err = errors.Join(err, r.state.clearAway(ctx, change.ID, err))
 		}
 		if err != nil {
@@ -328,14 +328,14 @@ func (r *run) all(ctx context.Context, changes []definition.Change) error {
 }
 
 // removeAll removes things in the opposite of the order in which they are declared.
-func (r *run) removeAll(ctx context.Context, removals []definition.Change) error {
+func (r *run) removeAll(ctx context.Context, removals []definitions.Change) error {
 	going := idsOf(removals)
-	found := func(change definition.Change) definition.Item {
+	found := func(change definitions.Change) definitions.Item {
 		item, _ := r.state.Actual.Find(change.ID)
 		return item
 	}
 	for _, now := range slices.Backward(inOrder(removals, found)) {
-		err := r.each(ctx, now, func(ctx context.Context, change definition.Change) error {
+		err := r.each(ctx, now, func(ctx context.Context, change definitions.Change) error {
 			if err := r.state.remove(ctx, found(change), going); err != nil {
 				return fmt.Errorf("remove %s: %w", change.ID, err)
 			}
@@ -350,7 +350,7 @@ func (r *run) removeAll(ctx context.Context, removals []definition.Change) error
 
 // each makes changes, some at the same time, until one fails. It reports those that were made in their order.
 func (r *run) each(
-	ctx context.Context, changes []definition.Change, do func(context.Context, definition.Change) error,
+	ctx context.Context, changes []definitions.Change, do func(context.Context, definitions.Change) error,
 ) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(together)
@@ -376,18 +376,18 @@ func (r *run) each(
 }
 
 // outcomeOf is what becomes of a thing by a change that is made.
-func outcomeOf(verb definition.Verb) Outcome {
+func outcomeOf(verb definitions.Verb) Outcome {
 	switch verb {
-	case definition.Create:
+	case definitions.Create:
 		return Created
-	case definition.Remove:
+	case definitions.Remove:
 		return Removed
 	}
 	return Updated
 }
 
-func idsOf(changes []definition.Change) map[definition.ID]bool {
-	ids := map[definition.ID]bool{}
+func idsOf(changes []definitions.Change) map[definitions.ID]bool {
+	ids := map[definitions.ID]bool{}
 	for _, change := range changes {
 		ids[change.ID] = true
 	}
@@ -396,21 +396,21 @@ func idsOf(changes []definition.Change) map[definition.ID]bool {
 
 // hash is the hash of the password that a user is to have, and how it was calculated: the file's, that of the
 // stack's password, or the one that the user has, if only something else is to change.
-func (r *run) hash(change definition.Change) (hash, hashing string) {
-	if change.Kind != definition.User {
+func (r *run) hash(change definitions.Change) (hash, hashing string) {
+	if change.Kind != definitions.User {
 		return "", ""
 	}
 	found, _ := r.state.Actual.Find(change.ID)
-	hash, hashing = found.Text(definition.KeyPasswordHash), found.Text(definition.KeyHashing)
+	hash, hashing = found.Text(definitions.KeyPasswordHash), found.Text(definitions.KeyHashing)
 	written, hashed := change.Want.PasswordHash()
 	password, drawn := r.options.Passwords[change.Name]
 	switch {
-	case change.Verb == definition.Update && !changesPassword(change):
+	case change.Verb == definitions.Update && !changesPassword(change):
 		// Somebody may have changed the password, and that is not undone together with other things.
 	case hashed:
-		hash, hashing = written, change.Want.Text(definition.KeyHashing)
+		hash, hashing = written, change.Want.Text(definitions.KeyHashing)
 	case drawn:
-		hash, hashing = definition.Hash(password), definition.Hashings[0]
+		hash, hashing = definitions.Hash(password), definitions.Hashings[0]
 	}
 	r.hashes[change.Name] = hash
 	return hash, hashing
@@ -418,9 +418,9 @@ func (r *run) hash(change definition.Change) (hash, hashing string) {
 
 // remember has the cluster remember what is owned after a plan was carried out.
 func (s *State) remember(
-	ctx context.Context, plan definition.Plan, left []definition.Change, hashes map[string]string,
+	ctx context.Context, plan definitions.Plan, left []definitions.Change, hashes map[string]string,
 ) error {
-	for _, user := range s.Actual.Of(definition.User) {
+	for _, user := range s.Actual.Of(definitions.User) {
 		if _, changed := hashes[user.Name]; !changed {
 			hashes[user.Name] = text(user.Properties["password_hash"])
 		}
@@ -430,12 +430,12 @@ func (s *State) remember(
 
 // own writes what is owned into the cluster, if it is not what it remembers. It does so even when ctx has
 // ended, because what was changed until then is owned.
-func (s *State) own(ctx context.Context, owned definition.Owned) error {
+func (s *State) own(ctx context.Context, owned definitions.Owned) error {
 	if fmt.Sprint(owned) == fmt.Sprint(s.Owned) {
 		return nil
 	}
-	value := map[string]any{"name": definition.OwnersParameter, "value": owned}
-	path := pathOf("global-parameters", definition.OwnersParameter)
+	value := map[string]any{"name": definitions.OwnersParameter, "value": owned}
+	path := pathOf("global-parameters", definitions.OwnersParameter)
 	err := s.send(context.WithoutCancel(ctx), request{method: http.MethodPut, path: path, body: value})
 	if err != nil {
 		return fmt.Errorf("remember what was declared: %w", err)

@@ -9,16 +9,16 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/topology/definition"
+	"warren/definitions"
 )
 
 // remembers is the change by which a cluster remembers what is owned.
-const remembers = "PUT global-parameters/" + definition.OwnersParameter
+const remembers = "PUT global-parameters/" + definitions.OwnersParameter
 
 // declare declares all of an application in a cluster that has none of it.
-func declare(t *testing.T, b *broker, app *definition.Application) error {
+func declare(t *testing.T, b *broker, app *definitions.Application) error {
 	t.Helper()
-	_, err := b.state(t, &definition.Application{}).Apply(t.Context(), app, Options{})
+	_, err := b.state(t, &definitions.Application{}).Apply(t.Context(), app, Options{})
 	return err
 }
 
@@ -52,10 +52,10 @@ func TestAFailureLeavesOtherRequestsAlone(t *testing.T) {
 // TestWhatWasDoneIsRememberedAfterAFailure has a declaration that ends halfway: one change is refused, or
 // Ctrl-C is pressed. Else no --prune would ever remove what was created.
 func TestWhatWasDoneIsRememberedAfterAFailure(t *testing.T) {
-	hash := definition.Hash("password")
+	hash := definitions.Hash("password")
 	file := "users: [{name: u, password_hash: " + hash + "}]\nqueues: [{name: q}]"
-	user := definition.ID{Kind: definition.User, Name: "u"}
-	old := definition.ID{Kind: definition.User, Name: "old"}
+	user := definitions.ID{Kind: definitions.User, Name: "u"}
+	old := definitions.ID{Kind: definitions.User, Name: "old"}
 	for _, interrupted := range []bool{false, true} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
@@ -68,19 +68,19 @@ func TestWhatWasDoneIsRememberedAfterAFailure(t *testing.T) {
 			}
 			return http.StatusNoContent
 		}}
-		state := b.state(t, &definition.Application{})
-		state.Owned = definition.Owned{old: "abc"}
+		state := b.state(t, &definitions.Application{})
+		state.Owned = definitions.Owned{old: "abc"}
 		results, err := state.Apply(ctx, parse(t, file), Options{})
 		require.Error(t, err)
 		assert.Equal(t, []Result{{ID: user, Done: Created}}, results)
-		assert.Equal(t, definition.Owned{old: "abc", user: definition.Fingerprint(hash)}, state.Owned)
+		assert.Equal(t, definitions.Owned{old: "abc", user: definitions.Fingerprint(hash)}, state.Owned)
 		assert.Equal(t, remembers, b.changes[len(b.changes)-1])
 	}
 }
 
 // TestNothingBeginsAfterAFailure has more queues than are declared or removed at the same time.
 func TestNothingBeginsAfterAFailure(t *testing.T) {
-	app := &definition.Application{}
+	app := &definitions.Application{}
 	for _, name := range "abcdefghijklmnopqrstuvwxyz" {
 		app.Items = append(app.Items, parse(t, "queues: [{name: "+string(name)+"}]").Items...)
 	}
@@ -174,7 +174,7 @@ permissions: [{user: admin, vhost: mine, configure: .*, write: .*, read: .*}]`)
 // The outputs of a stack show a new password before it is declared, so that it must work whatever is refused.
 func TestPasswordsChangeWhateverIsRefused(t *testing.T) {
 	b := &broker{}
-	state := b.state(t, parse(t, "users: [{name: app, password_hash: "+definition.Hash("old")+", "+
+	state := b.state(t, parse(t, "users: [{name: app, password_hash: "+definitions.Hash("old")+", "+
 		"hashing_algorithm: rabbit_password_hashing_sha512}]\nqueues: [{name: q, arguments: {x-max-length: 1}}]"))
 	desired, options := parse(t, "users: [{name: app}]\nqueues: [{name: q, arguments: {x-max-length: 2}}]"),
 		Options{Passwords: map[string]string{"app": "new"}}
@@ -184,10 +184,10 @@ func TestPasswordsChangeWhateverIsRefused(t *testing.T) {
 	assert.Equal(t, Updated, results[0].Done)
 	assert.Equal(t, []string{"PUT users/app", remembers}, b.changes)
 
-	id := definition.ID{Kind: definition.User, Name: "app"}
+	id := definitions.ID{Kind: definitions.User, Name: "app"}
 	want, _ := desired.Find(id)
 	hash, hashing := (&run{state: state, options: options, hashes: map[string]string{}}).hash(
-		definition.Change{ID: id, Want: want})
-	assert.True(t, definition.Verify(hash, hashing, "new"), "RabbitMQ may be set to hash in another way")
+		definitions.Change{ID: id, Want: want})
+	assert.True(t, definitions.Verify(hash, hashing, "new"), "RabbitMQ may be set to hash in another way")
 	assert.NotEmpty(t, state.Owned[id])
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/definitions"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 // broker is a node as far as changes need one. Its queues say over AMQP that they are empty and unused.
@@ -71,7 +71,7 @@ func (b *broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // state returns what a cluster of that node has, and of others if there are any.
-func (b *broker) state(t *testing.T, actual *definition.Application, others ...*broker) *State {
+func (b *broker) state(t *testing.T, actual *definitions.Application, others ...*broker) *State {
 	t.Helper()
 	outputs := topology.Outputs{
 		Username: "admin", Password: "secret", AMQPURLs: []string{serveAMQP(t)},

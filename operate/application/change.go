@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
+	"warren/definitions"
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/topology/definition"
 )
 
 // request is one call of the management API.
@@ -38,7 +38,7 @@ func pathOf(names ...string) string {
 }
 
 // body has some of an item's properties under the same names.
-func body(item definition.Item, keys ...string) map[string]any {
+func body(item definitions.Item, keys ...string) map[string]any {
 	result := map[string]any{}
 	for _, key := range keys {
 		if v, said := item.Properties[key]; said {
@@ -60,13 +60,13 @@ func commas(tags any) string {
 
 // put returns the requests that make a thing what it is to be. hash is the hash of a user's password, and
 // hashing how it was calculated; empty for the way that RabbitMQ is set to.
-func put(item definition.Item, actual *definition.Application, hash, hashing string) []request {
+func put(item definitions.Item, actual *definitions.Application, hash, hashing string) []request {
 	one := func(body any, path ...string) []request {
 		return []request{{method: http.MethodPut, path: pathOf(path...), body: body}}
 	}
 	vhost, p := item.VHost, item.Properties
 	switch item.Kind {
-	case definition.VHost:
+	case definitions.VHost:
 		found, _ := actual.Find(item.ID) // RabbitMQ resets what a request leaves out
 		settings := body(found, "description", "default_queue_type", "tags")
 		maps.Copy(settings, body(item, "description", "default_queue_type", "tags"))
@@ -74,40 +74,40 @@ func put(item definition.Item, actual *definition.Application, hash, hashing str
 			settings["tags"] = commas(tags)
 		}
 		requests := one(settings, "vhosts", item.Name)
-		if p[definition.KeyProtected] == true {
+		if p[definitions.KeyProtected] == true {
 			path := pathOf("vhosts", item.Name, "deletion", "protection")
 			requests = append(requests, request{method: http.MethodPost, path: path, body: map[string]any{}})
 		}
 		return requests
-	case definition.User:
-		settings := map[string]any{definition.KeyPasswordHash: hash, "tags": commas(p["tags"])}
+	case definitions.User:
+		settings := map[string]any{definitions.KeyPasswordHash: hash, "tags": commas(p["tags"])}
 		if hashing != "" {
-			settings[definition.KeyHashing] = hashing
+			settings[definitions.KeyHashing] = hashing
 		}
 		return one(settings, "users", item.Name)
-	case definition.VHostLimits, definition.UserLimits:
+	case definitions.VHostLimits, definitions.UserLimits:
 		found, _ := actual.Find(item.ID)
 		return limits(item, found)
-	case definition.Permission:
+	case definitions.Permission:
 		return one(body(item, "configure", "write", "read"), "permissions", vhost, text(p["user"]))
-	case definition.TopicPermission:
+	case definitions.TopicPermission:
 		return one(body(item, "exchange", "write", "read"), "topic-permissions", vhost, text(p["user"]))
-	case definition.GlobalParameter:
+	case definitions.GlobalParameter:
 		return one(body(item, "name", "value"), "global-parameters", item.Name)
-	case definition.Parameter:
+	case definitions.Parameter:
 		return one(body(item, "value"), "parameters", text(p["component"]), vhost, text(p["name"]))
-	case definition.Policy:
+	case definitions.Policy:
 		found, _ := actual.Find(item.ID)
 		return putPolicy(item, found, hasClassicQueues(actual, vhost))
-	case definition.OperatorPolicy:
+	case definitions.OperatorPolicy:
 		return one(body(item, "pattern", "definition", "apply-to", "priority"),
 			"operator-policies", vhost, item.Name)
-	case definition.Exchange:
+	case definitions.Exchange:
 		return one(body(item, "type", "durable", "auto_delete", "internal", "arguments"),
 			"exchanges", vhost, item.Name)
-	case definition.Queue:
+	case definitions.Queue:
 		return one(body(item, "durable", "auto_delete", "arguments"), "queues", vhost, item.Name)
-	case definition.Binding:
+	case definitions.Binding:
 		return []request{
 			{method: http.MethodPost, path: bindingPath(item), body: body(item, "routing_key", "arguments")}}
 	}
@@ -117,7 +117,7 @@ func put(item definition.Item, actual *definition.Application, hash, hashing str
 func text(v any) string { s, _ := v.(string); return s }
 
 // bindingPath is the path of all bindings between the two ends of one.
-func bindingPath(binding definition.Item) string {
+func bindingPath(binding definitions.Item) string {
 	p := binding.Properties
 	kind := "q"
 	if text(p["destination_type"]) == "exchange" {
@@ -127,9 +127,9 @@ func bindingPath(binding definition.Item) string {
 }
 
 // limits sets the limits that are wanted and deletes the others.
-func limits(want, found definition.Item) []request {
+func limits(want, found definitions.Item) []request {
 	path := "vhost-limits"
-	if want.Kind == definition.UserLimits {
+	if want.Kind == definitions.UserLimits {
 		path = "user-limits"
 	}
 	wanted, _ := want.Properties["limits"].(map[string]any)
@@ -164,7 +164,7 @@ func (s *State) send(ctx context.Context, requests ...request) error {
 
 // clearAway deletes a queue without replicas that a failed declaration may have left. The next declaration
 // would take it for complete.
-func (s *State) clearAway(ctx context.Context, id definition.ID, failure error) error {
+func (s *State) clearAway(ctx context.Context, id definitions.ID, failure error) error {
 	var refused *cluster.StatusError
 	if errors.As(failure, &refused) && refused.Code < http.StatusInternalServerError {
 		return nil // the queue was never begun, or is somebody else's
@@ -187,44 +187,44 @@ func (s *State) clearAway(ctx context.Context, id definition.ID, failure error) 
 }
 
 // remove deletes a thing that is there. going has all that is removed.
-func (s *State) remove(ctx context.Context, item definition.Item, going map[definition.ID]bool) error {
+func (s *State) remove(ctx context.Context, item definitions.Item, going map[definitions.ID]bool) error {
 	vhost, p := item.VHost, item.Properties
 	var path string
 	switch item.Kind {
-	case definition.VHost:
+	case definitions.VHost:
 		path = pathOf("vhosts", item.Name)
 		if err := s.stillEmpty(ctx, item.ID); err != nil {
 			return err
 		}
-	case definition.User:
+	case definitions.User:
 		path = pathOf("users", item.Name)
-	case definition.VHostLimits, definition.UserLimits:
-		none := definition.Item{ID: item.ID, Properties: map[string]any{}}
+	case definitions.VHostLimits, definitions.UserLimits:
+		none := definitions.Item{ID: item.ID, Properties: map[string]any{}}
 		return s.send(ctx, limits(none, item)...)
-	case definition.Permission:
+	case definitions.Permission:
 		path = pathOf("permissions", vhost, text(p["user"]))
-	case definition.TopicPermission:
+	case definitions.TopicPermission:
 		// Without an exchange, RabbitMQ would delete all that the user has in the virtual host.
 		exchange := cmp.Or(text(p["exchange"]), defaultExchange)
 		path = pathOf("topic-permissions", vhost, text(p["user"]), exchange)
-	case definition.GlobalParameter:
+	case definitions.GlobalParameter:
 		path = pathOf("global-parameters", item.Name)
-	case definition.Parameter:
+	case definitions.Parameter:
 		path = pathOf("parameters", text(p["component"]), vhost, text(p["name"]))
-	case definition.Policy:
+	case definitions.Policy:
 		path = pathOf("policies", vhost, item.Name)
-	case definition.OperatorPolicy:
+	case definitions.OperatorPolicy:
 		path = pathOf("operator-policies", vhost, item.Name)
-	case definition.Exchange:
+	case definitions.Exchange:
 		path = pathOf("exchanges", vhost, item.Name) + "?if-unused=true" // its bindings have gone before it
-	case definition.Queue:
+	case definitions.Queue:
 		path = pathOf("queues", vhost, item.Name)
 		if item.QueueType() == "" || item.QueueType() == cluster.Classic {
 			path += "?if-empty=true&if-unused=true" // quorum queues and streams don't know these
 		} else if err := s.stillUnused(ctx, item.ID, going); err != nil {
 			return err
 		}
-	case definition.Binding:
+	case definitions.Binding:
 		return s.removeBinding(ctx, item)
 	default:
 		panic("application: no way to remove a " + string(item.Kind))
@@ -242,7 +242,7 @@ func ignoreGone(err error) error {
 }
 
 // removeBinding finds the key by which the API knows a binding, and deletes it.
-func (s *State) removeBinding(ctx context.Context, item definition.Item) error {
+func (s *State) removeBinding(ctx context.Context, item definitions.Item) error {
 	var there []struct {
 		RoutingKey string         `json:"routing_key"`
 		Arguments  map[string]any `json:"arguments"`
@@ -253,7 +253,7 @@ func (s *State) removeBinding(ctx context.Context, item definition.Item) error {
 		return err
 	}
 	for _, binding := range there {
-		found := definition.SameBinding(item, binding.RoutingKey, binding.Arguments)
+		found := definitions.SameBinding(item, binding.RoutingKey, binding.Arguments)
 		if found {
 			key := path + "/" + url.PathEscape(binding.Key)
 			return ignoreGone(s.send(ctx, request{method: http.MethodDelete, path: key}))

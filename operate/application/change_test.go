@@ -6,12 +6,12 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/definitions"
 	"warren/topology"
-	"warren/topology/definition"
 	"warren/topology/definition/appfile"
 )
 
-func parse(t *testing.T, file string) *definition.Application {
+func parse(t *testing.T, file string) *definitions.Application {
 	t.Helper()
 	app, err := appfile.Parse(appfile.Target{
 		Series: topology.NewestSeries, Plugins: []string{"rabbitmq_federation", "rabbitmq_shovel"},
@@ -24,40 +24,40 @@ func parse(t *testing.T, file string) *definition.Application {
 func TestEveryKindHasItsRequest(t *testing.T) {
 	for _, test := range []struct {
 		file  string
-		kind  definition.Kind
+		kind  definitions.Kind
 		paths []string
 	}{
-		{"vhosts: [{name: a/b, tags: [x, y]}]", definition.VHost, []string{"PUT vhosts/a%2Fb"}},
-		{"vhosts: [{name: a/b, protected_from_deletion: true}]", definition.VHost,
+		{"vhosts: [{name: a/b, tags: [x, y]}]", definitions.VHost, []string{"PUT vhosts/a%2Fb"}},
+		{"vhosts: [{name: a/b, protected_from_deletion: true}]", definitions.VHost,
 			[]string{"PUT vhosts/a%2Fb", "POST vhosts/a%2Fb/deletion/protection"}},
-		{"vhosts: [{name: a/b, limits: {max-queues: 5}}]", definition.VHostLimits,
+		{"vhosts: [{name: a/b, limits: {max-queues: 5}}]", definitions.VHostLimits,
 			[]string{"PUT vhost-limits/a%2Fb/max-queues"}},
-		{"users: [{name: u}]", definition.User, []string{"PUT users/u"}},
-		{"users: [{name: u, limits: {max-channels: 5, max-connections: 6}}]", definition.UserLimits,
+		{"users: [{name: u}]", definitions.User, []string{"PUT users/u"}},
+		{"users: [{name: u, limits: {max-channels: 5, max-connections: 6}}]", definitions.UserLimits,
 			[]string{"PUT user-limits/u/max-channels", "PUT user-limits/u/max-connections"}},
-		{"users: [{name: u}]\npermissions: [{user: u, configure: a, write: b, read: c}]", definition.Permission,
+		{"users: [{name: u}]\npermissions: [{user: u, configure: a, write: b, read: c}]", definitions.Permission,
 			[]string{"PUT permissions/%2F/u"}},
 		{"users: [{name: u}]\ntopic_permissions: [{user: u, exchange: amq.topic, write: b, read: c}]",
-			definition.TopicPermission, []string{"PUT topic-permissions/%2F/u"}},
-		{"exchanges: [{name: 'e e', type: topic}]", definition.Exchange, []string{"PUT exchanges/%2F/e%20e"}},
-		{"queues: [{name: 'q?'}]", definition.Queue, []string{"PUT queues/%2F/q%3F"}},
-		{"queues: [{name: q}]\nbindings: [{source: amq.topic, destination: q}]", definition.Binding,
+			definitions.TopicPermission, []string{"PUT topic-permissions/%2F/u"}},
+		{"exchanges: [{name: 'e e', type: topic}]", definitions.Exchange, []string{"PUT exchanges/%2F/e%20e"}},
+		{"queues: [{name: 'q?'}]", definitions.Queue, []string{"PUT queues/%2F/q%3F"}},
+		{"queues: [{name: q}]\nbindings: [{source: amq.topic, destination: q}]", definitions.Binding,
 			[]string{"POST bindings/%2F/e/amq.topic/q/q"}},
-		{"bindings: [{source: amq.topic, destination: amq.fanout, destination_type: exchange}]", definition.Binding,
+		{"bindings: [{source: amq.topic, destination: amq.fanout, destination_type: exchange}]", definitions.Binding,
 			[]string{"POST bindings/%2F/e/amq.topic/e/amq.fanout"}},
-		{"parameters: [{component: federation-upstream, name: n, value: {uri: amqp://h}}]", definition.Parameter,
+		{"parameters: [{component: federation-upstream, name: n, value: {uri: amqp://h}}]", definitions.Parameter,
 			[]string{"PUT parameters/federation-upstream/%2F/n"}},
-		{"global_parameters: [{name: g, value: 5}]", definition.GlobalParameter,
+		{"global_parameters: [{name: g, value: 5}]", definitions.GlobalParameter,
 			[]string{"PUT global-parameters/g"}},
-		{"policies: [{name: p, pattern: a, definition: {expires: 5}}]", definition.Policy,
+		{"policies: [{name: p, pattern: a, definition: {expires: 5}}]", definitions.Policy,
 			[]string{"PUT policies/%2F/p"}},
-		{"operator_policies: [{name: p, pattern: a, definition: {expires: 5}}]", definition.OperatorPolicy,
+		{"operator_policies: [{name: p, pattern: a, definition: {expires: 5}}]", definitions.OperatorPolicy,
 			[]string{"PUT operator-policies/%2F/p"}},
 	} {
 		items := parse(t, test.file).Of(test.kind)
 		require.Len(t, items, 1, test.file)
 		var paths []string
-		for _, r := range put(items[0], &definition.Application{}, "hash", "") {
+		for _, r := range put(items[0], &definitions.Application{}, "hash", "") {
 			paths = append(paths, r.method+" "+r.path)
 			assert.NotNil(t, r.body)
 		}
@@ -75,7 +75,7 @@ func TestAVirtualHostKeepsWhatTheFileDoesNotName(t *testing.T) {
 
 func TestLimitsThatAreNotWantedAreDeleted(t *testing.T) {
 	actual := parse(t, "users: [{name: u, limits: {max-channels: 5, max-connections: 6}}]")
-	want := parse(t, "users: [{name: u, limits: {max-channels: 7}}]").Of(definition.UserLimits)[0]
+	want := parse(t, "users: [{name: u, limits: {max-channels: 7}}]").Of(definitions.UserLimits)[0]
 	var paths []string
 	for _, r := range put(want, actual, "", "") {
 		paths = append(paths, r.method+" "+r.path)

@@ -17,11 +17,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livetest"
+	"warren/definitions"
 	"warren/internal/wait"
 	"warren/operate/application"
 	"warren/operate/cluster"
-	"warren/topology/definition"
+	"warren/test/livetest"
 	"warren/topology/definition/appfile"
 )
 
@@ -116,7 +116,7 @@ func enablePlugins(t *testing.T, c *cluster.Cluster) {
 }
 
 // look asks the cluster what it has, and parses a file for it.
-func look(t *testing.T, c *cluster.Cluster, file string) (*application.State, *definition.Application) {
+func look(t *testing.T, c *cluster.Cluster, file string) (*application.State, *definitions.Application) {
 	t.Helper()
 	state, err := application.Look(t.Context(), c)
 	require.NoError(t, err)
@@ -146,10 +146,10 @@ func apply(
 }
 
 // plan is what is to be done to declare a file.
-func plan(t *testing.T, c *cluster.Cluster, file string) definition.Plan {
+func plan(t *testing.T, c *cluster.Cluster, file string) definitions.Plan {
 	t.Helper()
 	state, app := look(t, c, file)
-	return definition.Diff(app, state.Actual, state.Owned, passwords)
+	return definitions.Diff(app, state.Actual, state.Owned, passwords)
 }
 
 func ask(t *testing.T, c *cluster.Cluster, request func(*rabbithole.Client) (*http.Response, error)) {
@@ -197,7 +197,7 @@ func TestLargeApplication(t *testing.T) {
 	c := livetest.Open(t)
 	enablePlugins(t, c)
 	before, _ := look(t, c, "")
-	require.Empty(t, before.Foreign(&definition.Application{}), "the cluster is not empty")
+	require.Empty(t, before.Foreign(&definitions.Application{}), "the cluster is not empty")
 	t.Cleanup(func() { emptyAll(c) })
 	file := large()
 
@@ -239,14 +239,14 @@ func drift(t *testing.T, c *cluster.Cluster, file string) {
 		return api.DeclareQueue("v0", "theirs", rabbithole.QueueSettings{Durable: true})
 	})
 
-	verbs := map[string]definition.Verb{}
+	verbs := map[string]definitions.Verb{}
 	for _, change := range plan(t, c, file).Changes {
 		verbs[change.String()] = change.Verb
 	}
-	assert.Equal(t, definition.Create, verbs["queue q002 in vhost v2"])
-	assert.Equal(t, definition.Update, verbs["policy expire in vhost v1"])
-	assert.Equal(t, definition.Restore, verbs["user u1"])
-	assert.Equal(t, definition.Restore, verbs["user u2"])
+	assert.Equal(t, definitions.Create, verbs["queue q002 in vhost v2"])
+	assert.Equal(t, definitions.Update, verbs["policy expire in vhost v1"])
+	assert.Equal(t, definitions.Restore, verbs["user u1"])
+	assert.Equal(t, definitions.Restore, verbs["user u2"])
 	assert.NotContains(t, verbs, "queue theirs in vhost v0", "nobody named it")
 
 	count, err := apply(t, c, file, application.Options{})
@@ -326,7 +326,7 @@ func prune(t *testing.T, c *cluster.Cluster, file string) {
 	require.ErrorContains(t, err, "queue q003 in vhost v0 is not removed: it holds 1 message")
 	require.ErrorContains(t, err, "queue q010 in vhost v1 is not removed: it has 1 consumer")
 	assert.NotContains(t, err.Error(), "q016")
-	assert.Len(t, plan(t, c, smaller).Of(definition.Remove), 7, "nothing was removed")
+	assert.Len(t, plan(t, c, smaller).Of(definitions.Remove), 7, "nothing was removed")
 
 	_, err = channel.QueuePurge("q003", false)
 	require.NoError(t, err)
@@ -338,9 +338,9 @@ func prune(t *testing.T, c *cluster.Cluster, file string) {
 		}))
 	assert.Equal(t, 7, count[application.Removed])
 	state, _ := look(t, c, "")
-	_, there := state.Actual.Find(definition.ID{Kind: definition.Queue, VHost: "v0", Name: "theirs"})
+	_, there := state.Actual.Find(definitions.ID{Kind: definitions.Queue, VHost: "v0", Name: "theirs"})
 	assert.True(t, there, "what the file never named is not touched")
-	_, there = state.Actual.Find(definition.ID{Kind: definition.TopicPermission, VHost: "v0", Name: "u0 on e0"})
+	_, there = state.Actual.Find(definitions.ID{Kind: definitions.TopicPermission, VHost: "v0", Name: "u0 on e0"})
 	assert.True(t, there, "the user's other topic permission stays")
 
 	// A virtual host with something of somebody else's is not removed with it.
@@ -365,7 +365,7 @@ func exportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 			return err
 		}))
 	empty, _ := look(t, c, "")
-	require.Empty(t, empty.Foreign(&definition.Application{}))
+	require.Empty(t, empty.Foreign(&definitions.Application{}))
 	assert.Empty(t, empty.Owned)
 
 	_, err = apply(t, c, string(exported), application.Options{})
@@ -392,7 +392,7 @@ func emptyAll(c *cluster.Cluster) {
 			return api.DeleteUser(user)
 		})
 	}
-	for _, name := range []string{"region", definition.OwnersParameter} {
+	for _, name := range []string{"region", definitions.OwnersParameter} {
 		_ = livetest.Ask(ctx, c, func(api *rabbithole.Client) (*http.Response, error) {
 			return api.DeleteGlobalParameter(name)
 		})
@@ -402,7 +402,7 @@ func emptyAll(c *cluster.Cluster) {
 // TestNobodyIsGuest makes sure that RabbitMQ's well-known default user does not exist.
 func TestNobodyIsGuest(t *testing.T) {
 	state, _ := look(t, livetest.Open(t), "")
-	for _, user := range state.Actual.Of(definition.User) {
+	for _, user := range state.Actual.Of(definitions.User) {
 		assert.NotEqual(t, "guest", user.Name)
 	}
 }

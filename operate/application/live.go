@@ -9,7 +9,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"warren/topology/definition"
+	"warren/definitions"
 )
 
 // connectTimeout bounds opening a connection to a virtual host.
@@ -23,7 +23,7 @@ type queueInspectors struct {
 
 // ask asks a queue itself how many messages wait in it and how many consumers it has: statistics are seconds
 // old. What consumers hold without having acknowledged it is not counted.
-func (l *queueInspectors) ask(ctx context.Context, id definition.ID) (messages, consumers int, err error) {
+func (l *queueInspectors) ask(ctx context.Context, id definitions.ID) (messages, consumers int, err error) {
 	connection, open := l.connections[id.VHost]
 	if !open {
 		if connection, err = l.state.connect(ctx, id.VHost); err != nil {

@@ -10,9 +10,9 @@ import (
 	"net/http"
 	"time"
 
+	"warren/definitions"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/topology/definition"
 	"warren/topology/definition/appfile"
 )
 
@@ -27,9 +27,9 @@ const (
 
 // State is what a cluster has, as one node knows it.
 type State struct {
-	Actual *definition.Application
+	Actual *definitions.Application
 	// Owned is what the cluster remembers of earlier declarations.
-	Owned definition.Owned
+	Owned definitions.Owned
 	// Plugins are those that the node has enabled.
 	Plugins []string
 
@@ -62,7 +62,7 @@ func Look(ctx context.Context, c *cluster.Cluster) (*State, error) {
 }
 
 func lookAt(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (*State, error) {
-	var definitions, vhosts, exchanges json.RawMessage
+	var loaded, vhosts, exchanges json.RawMessage
 	var nodes []struct {
 		Name    string   `json:"name"`
 		Plugins []string `json:"enabled_plugins"`
@@ -71,7 +71,7 @@ func lookAt(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (
 		path string
 		into any
 	}{
-		{"definitions", &definitions},
+		{"definitions", &loaded},
 		{"vhosts", &vhosts},
 		{"exchanges?disable_stats=true", &exchanges},
 		{"nodes?columns=name,enabled_plugins", &nodes},
@@ -87,10 +87,10 @@ func lookAt(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (
 		}
 	}
 	var err error
-	if state.Owned, err = definition.OwnersValue(definitions); err != nil {
+	if state.Owned, err = definitions.OwnersValue(loaded); err != nil {
 		return nil, err
 	}
-	state.Actual, err = definition.FromDefinitions(definitions, vhosts, exchanges)
+	state.Actual, err = definitions.FromDefinitions(loaded, vhosts, exchanges)
 	return state, err
 }
 
@@ -131,9 +131,9 @@ const most = 5
 
 // Foreign names what the cluster has that another application than own could have brought: what own lacks, or
 // describes differently. It is empty for a new cluster, and for one in which a part of own was declared.
-func (s *State) Foreign(own *definition.Application) []string {
-	same := map[definition.ID]bool{{Kind: definition.VHost, Name: "/"}: true}
-	for _, id := range definition.Diff(own, s.Actual, s.Owned, nil).Present {
+func (s *State) Foreign(own *definitions.Application) []string {
+	same := map[definitions.ID]bool{{Kind: definitions.VHost, Name: "/"}: true}
+	for _, id := range definitions.Diff(own, s.Actual, s.Owned, nil).Present {
 		same[id] = true
 	}
 	var names []string
@@ -159,11 +159,11 @@ func Passwords(outputs topology.Outputs) map[string]string {
 
 // Fallback returns the passwords, and random ones for the new users that have none. A user that exists keeps
 // the password that it has.
-func (s *State) Fallback(passwords map[string]string, app *definition.Application) map[string]string {
+func (s *State) Fallback(passwords map[string]string, app *definitions.Application) map[string]string {
 	all := map[string]string{}
 	maps.Copy(all, passwords)
 	for _, user := range app.DrawnUsers() {
-		_, exists := s.Actual.Find(definition.ID{Kind: definition.User, Name: user})
+		_, exists := s.Actual.Find(definitions.ID{Kind: definitions.User, Name: user})
 		if all[user] == "" && !exists {
 			all[user] = rand.Text()
 		}

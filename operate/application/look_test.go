@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/topology/definition"
+	"warren/definitions"
 )
 
 // `make up` declares the application, and so tells what somebody did to the administrator.
@@ -27,7 +27,7 @@ func TestAnAdministratorThatWasChangedByHandIsTold(t *testing.T) {
 }
 
 func TestExportsTellWhatCannotBeDeclared(t *testing.T) {
-	s := (&broker{}).state(t, &definition.Application{Items: parse(t, "queues: [{name: q}]").Items})
+	s := (&broker{}).state(t, &definitions.Application{Items: parse(t, "queues: [{name: q}]").Items})
 	s.Actual.Items[0].Properties["arguments"] = map[string]any{"x-dead-letter-exchange": "gone"}
 	export, err := s.Export()
 	require.NoError(t, err)

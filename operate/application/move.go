@@ -9,10 +9,10 @@ import (
 	"net/http"
 	"time"
 
+	"warren/definitions"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 const (
@@ -47,7 +47,7 @@ func (s *State) Move(ctx context.Context, move Move, tell func(string)) (Moved, 
 		return Moved{}, err
 	}
 	m := &mover{
-		move: move, run: &run{state: s, desired: &definition.Application{}}, series: target.Series, tell: tell,
+		move: move, run: &run{state: s, desired: &definitions.Application{}}, series: target.Series, tell: tell,
 		now: time.Now, least: cluster.Unknown,
 	}
 	return m.finish(ctx, time.Second)
@@ -137,9 +137,9 @@ func (m *mover) missing(messages int) error {
 
 // do makes the changes of a step.
 func (m *mover) do(ctx context.Context, next step) error {
-	var changes []definition.Change
+	var changes []definitions.Change
 	for _, item := range next.create {
-		changes = append(changes, definition.Change{ID: item.ID, Verb: definition.Create, Want: item})
+		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
 	}
 	if err := m.run.all(ctx, changes); err != nil {
 		return err
@@ -172,7 +172,7 @@ func (m *mover) ask(ctx context.Context) (sight, error) {
 		}
 	}
 	if !seen.to.there && m.move.New != nil {
-		vhost, _ := state.Actual.Find(definition.ID{Kind: definition.VHost, Name: m.move.VHost})
+		vhost, _ := state.Actual.Find(definitions.ID{Kind: definitions.VHost, Name: m.move.VHost})
 		seen.to.Type = cmp.Or(m.move.New.QueueType(), vhost.Text("default_queue_type"), cluster.Classic)
 		seen.to.Arguments = m.move.New.Object("arguments")
 		seen.to.AutoDelete, _ = m.move.New.Properties["auto_delete"].(bool)
@@ -227,7 +227,7 @@ func (m *mover) remember(seen *sight) {
 }
 
 // sightOf looks at a queue that may not be there.
-func (s *State) sightOf(ctx context.Context, id definition.ID) (queueSight, error) {
+func (s *State) sightOf(ctx context.Context, id definitions.ID) (queueSight, error) {
 	queue := queueSight{Messages: cluster.Unknown} // the answer leaves them out where there are no statistics
 	path := pathOf("queues", id.VHost, id.Name)
 	var err error
@@ -242,16 +242,16 @@ func (s *State) sightOf(ctx context.Context, id definition.ID) (queueSight, erro
 	}
 	var bindings []map[string]any
 	_, err = s.find(ctx, path+"/bindings", &bindings)
-	queue.bindings = definition.BindingsOf(bindings)
+	queue.bindings = definitions.BindingsOf(bindings)
 	return queue, err
 }
 
 // policies are what a policy and an operator policy say together.
 func (s *State) policies(vhost, policy, operatorPolicy string) map[string]any {
 	all := map[string]any{}
-	for _, id := range []definition.ID{
-		{Kind: definition.Policy, VHost: vhost, Name: policy},
-		{Kind: definition.OperatorPolicy, VHost: vhost, Name: operatorPolicy},
+	for _, id := range []definitions.ID{
+		{Kind: definitions.Policy, VHost: vhost, Name: policy},
+		{Kind: definitions.OperatorPolicy, VHost: vhost, Name: operatorPolicy},
 	} {
 		item, _ := s.Actual.Find(id)
 		maps.Copy(all, item.Object("definition"))

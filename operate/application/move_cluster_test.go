@@ -16,12 +16,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/clients"
-	"warren/internal/livetest"
+	"warren/definitions"
 	"warren/internal/wait"
 	"warren/operate/application"
 	"warren/operate/cluster"
+	"warren/test/livetest"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 // TestAQueueMovesWhileMessagesFlow moves a classic queue to a quorum queue, and interrupts that once.
@@ -51,7 +51,7 @@ func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 	stop()
 	flowing.Wait()
 	state, _ = look(t, c, "")
-	for _, parameter := range state.Actual.Of(definition.Parameter) {
+	for _, parameter := range state.Actual.Of(definitions.Parameter) {
 		assert.NotEqual(t, "shovel warren-move-moving-old", parameter.Name)
 	}
 

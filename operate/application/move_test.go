@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/definitions"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 const (
@@ -51,7 +51,7 @@ func movingBroker() *broker {
 // moverOn moves a queue of a broker without long waits: for it, each look is several seconds after the last.
 func moverOn(t *testing.T, b *broker) *mover {
 	t.Helper()
-	none, now := &definition.Application{}, time.Now()
+	none, now := &definitions.Application{}, time.Now()
 	return &mover{
 		move: toQuorum(t), run: &run{state: b.state(t, none), desired: none},
 		series: topology.NewestSeries, tell: func(string) {}, least: cluster.Unknown,
@@ -151,7 +151,7 @@ func TestAMoveEndsWhenItIsRefused(t *testing.T) {
 
 func TestAMoveNeedsShovels(t *testing.T) {
 	b := movingBroker()
-	state := b.state(t, &definition.Application{})
+	state := b.state(t, &definitions.Application{})
 	_, err := state.Move(t.Context(), toQuorum(t), func(string) {})
 	require.ErrorContains(t, err, "warren:plugins: [rabbitmq_shovel]")
 	assert.Empty(t, b.changes)
@@ -178,8 +178,8 @@ queues:
 func TestWhatCannotChangeShowsTheWay(t *testing.T) {
 	refusal := func(there string) string {
 		const file = "vhosts: [{name: shop}]\nqueues: [{name: orders, vhost: shop, type: "
-		plan := definition.Diff(parse(t, file+"quorum}]"), parse(t, file+there+"}]"), nil, nil)
-		return (&UnchangeableError{plan.Of(definition.Refuse)[0], "prod"}).Error()
+		plan := definitions.Diff(parse(t, file+"quorum}]"), parse(t, file+there+"}]"), nil, nil)
+		return (&UnchangeableError{plan.Of(definitions.Refuse)[0], "prod"}).Error()
 	}
 	assert.Contains(t, refusal("classic"), "or call it orders-2 in the file, also in its bindings, and move "+
 		"the messages before you declare again:\n    warren move-queue orders orders-2 --vhost shop --stack prod")

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"warren/topology/definition"
+	"warren/definitions"
 )
 
 // inOrder groups changes by when they are made, so that messages are safe at any moment between them. Changes
@@ -16,8 +16,8 @@ import (
 // would apply to them. A binding to an exchange comes after those that lead on from there: RabbitMQ passes a
 // message to an alternate exchange only if no binding matches.
 func inOrder(
-	changes []definition.Change, item func(definition.Change) definition.Item,
-) [][]definition.Change {
+	changes []definitions.Change, item func(definitions.Change) definitions.Item,
+) [][]definitions.Change {
 	onward := map[string][]string{} // from an exchange to others
 	for _, change := range changes {
 		if from, to := exchangesOf(item(change)); to != "" {
@@ -25,23 +25,23 @@ func inOrder(
 		}
 	}
 	ahead := lengths(onward, len(onward))
-	groups := map[[2]int][]definition.Change{}
+	groups := map[[2]int][]definitions.Change{}
 	for _, change := range changes {
 		i := item(change)
-		place := [2]int{slices.Index(definition.Kinds, i.Kind)}
+		place := [2]int{slices.Index(definitions.Kinds, i.Kind)}
 		_, to := exchangesOf(i)
 		switch {
-		case i.Kind == definition.Parameter && i.Text("component") == "shovel":
-			place[0] = len(definition.Kinds)
-		case i.Kind == definition.Policy || i.Kind == definition.OperatorPolicy:
-			priority, _ := definition.NormalNumber(i.Properties["priority"]).(int64)
+		case i.Kind == definitions.Parameter && i.Text("component") == "shovel":
+			place[0] = len(definitions.Kinds)
+		case i.Kind == definitions.Policy || i.Kind == definitions.OperatorPolicy:
+			priority, _ := definitions.NormalNumber(i.Properties["priority"]).(int64)
 			place[1] = -int(priority)
 		case to != "":
 			place[1] = 1 + ahead[to]
 		}
 		groups[place] = append(groups[place], change)
 	}
-	var ordered [][]definition.Change
+	var ordered [][]definitions.Change
 	for _, place := range slices.SortedFunc(maps.Keys(groups), func(a, b [2]int) int {
 		return slices.Compare(a[:], b[:])
 	}) {
@@ -51,8 +51,8 @@ func inOrder(
 }
 
 // exchangesOf are the two exchanges that a binding joins; empty for anything else.
-func exchangesOf(i definition.Item) (from, to string) {
-	if i.Kind != definition.Binding || i.Text("destination_type") != "exchange" {
+func exchangesOf(i definitions.Item) (from, to string) {
+	if i.Kind != definitions.Binding || i.Text("destination_type") != "exchange" {
 		return "", ""
 	}
 	return i.VHost + "/" + i.Text("source"), i.VHost + "/" + i.Text("destination")

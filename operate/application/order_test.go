@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"warren/topology/definition"
+	"warren/definitions"
 )
 
 // TestChangesComeInASafeOrder because messages flow, and a declaration may end between any two changes.
@@ -27,12 +27,12 @@ parameters:
   - component: shovel
     name: copy
     value: {src-uri: 'amqp://', src-queue: orders, dest-uri: 'amqp://', dest-queue: copies}`)
-	var changes []definition.Change
+	var changes []definitions.Change
 	for _, item := range app.Items {
-		changes = append(changes, definition.Change{ID: item.ID, Verb: definition.Create, Want: item})
+		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
 	}
 	var order [][]string
-	for _, group := range inOrder(changes, func(c definition.Change) definition.Item { return c.Want }) {
+	for _, group := range inOrder(changes, func(c definitions.Change) definitions.Item { return c.Want }) {
 		var names []string
 		for _, change := range group {
 			names = append(names, string(change.Kind)+" "+change.Name)

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"warren/definitions"
 	"warren/operate/cluster"
-	"warren/topology/definition"
 )
 
 // rejecting is how long a classic queue gets to learn that it rejects messages when it is full, before it
@@ -20,11 +20,11 @@ const rejecting = 5 * time.Second
 // A classic queue applies the limits of a new policy before it looks whether it is to reject messages when it
 // is full (rabbit_amqqueue_process:process_args_policy). It would drop what is over the limit. So it first
 // gets the policy without the limits.
-func putPolicy(policy, found definition.Item, hasClassic bool) []request {
+func putPolicy(policy, found definitions.Item, hasClassic bool) []request {
 	path := pathOf("policies", policy.VHost, policy.Name)
 	whole := body(policy, "pattern", "definition", "apply-to", "priority")
 	requests := []request{{method: http.MethodPut, path: path, body: whole}}
-	rejects := func(i definition.Item) bool {
+	rejects := func(i definitions.Item) bool {
 		return strings.HasPrefix(text(i.Object("definition")["overflow"]), "reject")
 	}
 	unlimited := maps.Clone(policy.Object("definition"))
@@ -41,8 +41,8 @@ func putPolicy(policy, found definition.Item, hasClassic bool) []request {
 }
 
 // hasClassicQueues tells whether a virtual host has classic queues.
-func hasClassicQueues(actual *definition.Application, vhost string) bool {
-	return slices.ContainsFunc(actual.Of(definition.Queue), func(q definition.Item) bool {
+func hasClassicQueues(actual *definitions.Application, vhost string) bool {
+	return slices.ContainsFunc(actual.Of(definitions.Queue), func(q definitions.Item) bool {
 		return q.VHost == vhost && (q.QueueType() == "" || q.QueueType() == cluster.Classic)
 	})
 }

@@ -8,17 +8,17 @@ import (
 	"strings"
 	"time"
 
+	"warren/definitions"
 	"warren/internal/rabbitmq"
 	"warren/internal/shellquote"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 // InUseError says that something is not to be removed, and why.
 type InUseError struct {
-	ID definition.ID
+	ID definitions.ID
 	// Why has at least one reason.
 	Why []string
 }
@@ -30,7 +30,7 @@ func (e *InUseError) Error() string {
 // uses returns an *InUseError for each thing whose removal would lose messages, take a queue from its
 // consumers, or take along what the files never named. going has all that is removed.
 func (s *State) uses(
-	ctx context.Context, removals []definition.Change, going map[definition.ID]bool,
+	ctx context.Context, removals []definitions.Change, going map[definitions.ID]bool,
 ) ([]error, error) {
 	var refusals []error
 	live := queueInspectors{state: s}
@@ -39,11 +39,11 @@ func (s *State) uses(
 		var why []string
 		var err error
 		switch removal.Kind {
-		case definition.Queue:
+		case definitions.Queue:
 			why, err = s.usesOfQueue(ctx, &live, removal.ID, s.shovelsFrom(removal.ID, going))
-		case definition.Exchange:
+		case definitions.Exchange:
 			why, err = s.usesOfExchange(ctx, removal.ID, going)
-		case definition.VHost:
+		case definitions.VHost:
 			why, err = s.usesOfVHost(ctx, removal.ID, going)
 		}
 		if err != nil {
@@ -58,9 +58,9 @@ func (s *State) uses(
 
 // stillUnused looks into a queue again right before it is deleted. Much may have happened since the first
 // look. The shovels that went before the queue may need a moment to leave it.
-func (s *State) stillUnused(ctx context.Context, queue definition.ID, going map[definition.ID]bool) error {
+func (s *State) stillUnused(ctx context.Context, queue definitions.ID, going map[definitions.ID]bool) error {
 	look := func(ctx context.Context) error {
-		refusals, err := s.uses(ctx, []definition.Change{{ID: queue}}, nil)
+		refusals, err := s.uses(ctx, []definitions.Change{{ID: queue}}, nil)
 		return errors.Join(append(refusals, err)...)
 	}
 	if s.shovelsFrom(queue, going) == 0 {
@@ -70,9 +70,9 @@ func (s *State) stillUnused(ctx context.Context, queue definition.ID, going map[
 }
 
 // shovelsFrom counts the shovels that go and consume from a queue. They go before it.
-func (s *State) shovelsFrom(queue definition.ID, going map[definition.ID]bool) int {
+func (s *State) shovelsFrom(queue definitions.ID, going map[definitions.ID]bool) int {
 	n := 0
-	for _, parameter := range s.Actual.Of(definition.Parameter) {
+	for _, parameter := range s.Actual.Of(definitions.Parameter) {
 		value, _ := parameter.Properties["value"].(map[string]any)
 		reads := text(value["src-queue"]) == queue.Name && readsHere(value["src-uri"], queue.VHost)
 		if going[parameter.ID] && reads {
@@ -90,7 +90,7 @@ func readsHere(uri any, vhost string) bool {
 		addresses = []any{uri}
 	}
 	return !slices.ContainsFunc(addresses, func(address any) bool {
-		u, _, err := definition.ParseAddress(text(address))
+		u, _, err := definitions.ParseAddress(text(address))
 		if err != nil || u.Host != "" {
 			return true
 		}
@@ -105,7 +105,7 @@ func readsHere(uri any, vhost string) bool {
 // usesOfQueue asks the queue itself, and the statistics, which also count what consumers hold. Consumers of
 // shovels that are removed too are not counted.
 func (s *State) usesOfQueue(
-	ctx context.Context, live *queueInspectors, id definition.ID, shovels int,
+	ctx context.Context, live *queueInspectors, id definitions.ID, shovels int,
 ) ([]string, error) {
 	var queue struct {
 		Type      string         `json:"type"`
@@ -144,7 +144,7 @@ func (s *State) usesOfQueue(
 // usesOfExchange finds bindings that the files never had. It asks for those that begin at the exchange: the
 // definitions leave out what leads to exclusive queues.
 func (s *State) usesOfExchange(
-	ctx context.Context, id definition.ID, going map[definition.ID]bool,
+	ctx context.Context, id definitions.ID, going map[definitions.ID]bool,
 ) ([]string, error) {
 	var from []struct{}
 	path := pathOf("exchanges", id.VHost, id.Name, "bindings", "source")
@@ -152,7 +152,7 @@ func (s *State) usesOfExchange(
 		return nil, fmt.Errorf("look into %s: %w", id, err)
 	}
 	others := len(from)
-	for _, binding := range s.Actual.Of(definition.Binding) {
+	for _, binding := range s.Actual.Of(definitions.Binding) {
 		begins := text(binding.Properties["source"]) == id.Name
 		leads := text(binding.Properties["destination_type"]) == "exchange" &&
 			text(binding.Properties["destination"]) == id.Name
@@ -174,10 +174,10 @@ func (s *State) usesOfExchange(
 // and the rights of the administrator and of Warren's own users, go with the rest. Queues that RabbitMQ has
 // named do not: they may hold messages.
 func (s *State) usesOfVHost(
-	ctx context.Context, id definition.ID, going map[definition.ID]bool,
+	ctx context.Context, id definitions.ID, going map[definitions.ID]bool,
 ) ([]string, error) {
 	var why []string
-	if vhost, _ := s.Actual.Find(id); vhost.Properties[definition.KeyProtected] == true {
+	if vhost, _ := s.Actual.Find(id); vhost.Properties[definitions.KeyProtected] == true {
 		why = append(why, "is protected from deletion, until you run `"+
 			shellquote.Join("rabbitmqctl", "disable_vhost_deletion_protection", id.Name)+"`")
 	}
@@ -189,7 +189,7 @@ func (s *State) usesOfVHost(
 		why = append(why, "has "+count(exclusive, "exclusive queue")+" of connected clients")
 	}
 	actual := s.Actual.Portable(nil, topology.ManagedTag)
-	for _, kind := range definition.Kinds {
+	for _, kind := range definitions.Kinds {
 		others := 0
 		for _, item := range actual.Of(kind) {
 			if item.VHost == id.Name && !going[item.ID] {
@@ -197,9 +197,9 @@ func (s *State) usesOfVHost(
 			}
 		}
 		switch kind {
-		case definition.Permission:
+		case definitions.Permission:
 			continue
-		case definition.Queue:
+		case definitions.Queue:
 			others = queues
 		}
 		if others > 0 {
@@ -212,7 +212,7 @@ func (s *State) usesOfVHost(
 // queuesIn counts the queues in a virtual host that are not in going, exclusive ones apart. It asks for them:
 // the definitions leave out exclusive queues, and are as old as the first look.
 func (s *State) queuesIn(
-	ctx context.Context, vhost definition.ID, going map[definition.ID]bool,
+	ctx context.Context, vhost definitions.ID, going map[definitions.ID]bool,
 ) (exclusive, others int, err error) {
 	var queues []struct {
 		Name      string `json:"name"`
@@ -225,7 +225,7 @@ func (s *State) queuesIn(
 		switch {
 		case queue.Exclusive:
 			exclusive++
-		case !going[definition.ID{Kind: definition.Queue, VHost: vhost.Name, Name: queue.Name}]:
+		case !going[definitions.ID{Kind: definitions.Queue, VHost: vhost.Name, Name: queue.Name}]:
 			others++
 		}
 	}
@@ -234,7 +234,7 @@ func (s *State) queuesIn(
 
 // stillEmpty looks into a virtual host again right before it is deleted. The queues that were to go have gone
 // by then, so that each one there is new.
-func (s *State) stillEmpty(ctx context.Context, vhost definition.ID) error {
+func (s *State) stillEmpty(ctx context.Context, vhost definitions.ID) error {
 	exclusive, others, err := s.queuesIn(ctx, vhost, nil)
 	if n := exclusive + others; err == nil && n > 0 {
 		err = &InUseError{vhost, []string{"has " + count(n, "queue") + " that came in the meantime"}}

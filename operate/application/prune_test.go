@@ -6,15 +6,15 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/topology/definition"
+	"warren/definitions"
 )
 
 // removalsOf are the changes that remove all of an application but its virtual hosts.
-func removalsOf(app *definition.Application) []definition.Change {
-	var removals []definition.Change
+func removalsOf(app *definitions.Application) []definitions.Change {
+	var removals []definitions.Change
 	for _, item := range app.Items {
-		if item.Kind != definition.VHost {
-			removals = append(removals, definition.Change{ID: item.ID, Verb: definition.Remove})
+		if item.Kind != definitions.VHost {
+			removals = append(removals, definitions.Change{ID: item.ID, Verb: definitions.Remove})
 		}
 	}
 	return removals
@@ -67,7 +67,7 @@ topic_permissions:
   - {user: u, exchange: '', write: a, read: a}`)
 	b := &broker{}
 	s := b.state(t, actual)
-	for _, permission := range actual.Of(definition.TopicPermission) {
+	for _, permission := range actual.Of(definitions.TopicPermission) {
 		require.NoError(t, s.remove(t.Context(), permission, nil))
 	}
 	assert.Equal(t, []string{"DELETE topic-permissions/%2F/u/amq.default", "DELETE topic-permissions/%2F/u/old"},
@@ -83,9 +83,9 @@ bindings: [{source: e, vhost: v, destination: mine}, {source: e, vhost: v, desti
 	b := &broker{answers: map[string]string{"exchanges/v/e/bindings/source": "[{},{}]",
 		"queues/v": `[{"name":"mine"},{"name":"theirs"}]`}}
 	s := b.state(t, actual)
-	vhost := definition.ID{Kind: definition.VHost, Name: "v"}
-	exchange := definition.ID{Kind: definition.Exchange, VHost: "v", Name: "e"}
-	going := map[definition.ID]bool{vhost: true, exchange: true}
+	vhost := definitions.ID{Kind: definitions.VHost, Name: "v"}
+	exchange := definitions.ID{Kind: definitions.Exchange, VHost: "v", Name: "e"}
+	going := map[definitions.ID]bool{vhost: true, exchange: true}
 	uses := func() (ofExchange, ofVHost []string) {
 		ofExchange, err := s.usesOfExchange(t.Context(), exchange, going)
 		require.NoError(t, err)
@@ -117,8 +117,8 @@ func TestQueuesOfClientsKeepExchangesAndVirtualHosts(t *testing.T) {
 		"queues/v":                      `[{"name":"theirs","exclusive":true},{"name":"amq.gen-1","exclusive":false}]`,
 	}}
 	s := b.state(t, actual)
-	exchange := actual.Of(definition.Exchange)[0]
-	removals := []definition.Change{{ID: exchange.ID}, {ID: actual.Of(definition.VHost)[0].ID}}
+	exchange := actual.Of(definitions.Exchange)[0]
+	removals := []definitions.Change{{ID: exchange.ID}, {ID: actual.Of(definitions.VHost)[0].ID}}
 	refusals, err := s.uses(t.Context(), removals, idsOf(removals))
 	require.NoError(t, err)
 	require.Len(t, refusals, 2)
@@ -136,8 +136,8 @@ func TestQueuesOfClientsKeepExchangesAndVirtualHosts(t *testing.T) {
 func TestAQueueThatComesKeepsItsVirtualHost(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: v}]\nqueues: [{name: q, vhost: v}]")
 	b := &broker{answers: map[string]string{"queues/v": `[{"name":"q"}]`}}
-	vhost := actual.Of(definition.VHost)[0]
-	going := map[definition.ID]bool{vhost.ID: true, actual.Of(definition.Queue)[0].ID: true}
+	vhost := actual.Of(definitions.VHost)[0]
+	going := map[definitions.ID]bool{vhost.ID: true, actual.Of(definitions.Queue)[0].ID: true}
 	s := b.state(t, actual)
 	err := s.remove(t.Context(), vhost, going)
 	require.EqualError(t, err, "vhost v is not removed: it has 1 queue that came in the meantime")
@@ -152,11 +152,11 @@ func TestProtectedVirtualHostsStay(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: v, protected_from_deletion: true}]\nqueues: [{name: q, vhost: v}]")
 	b := &broker{answers: map[string]string{"queues/v": `[{"name":"q"}]`}}
 	s := b.state(t, actual)
-	s.Owned = definition.Owned{}
+	s.Owned = definitions.Owned{}
 	for _, item := range actual.Items {
 		s.Owned.Add(item.ID, nil)
 	}
-	_, err := s.Apply(t.Context(), &definition.Application{}, Options{Prune: true})
+	_, err := s.Apply(t.Context(), &definitions.Application{}, Options{Prune: true})
 	require.ErrorContains(t, err, "vhost v is not removed: it is protected from deletion, until you run "+
 		"`rabbitmqctl disable_vhost_deletion_protection v`")
 	assert.NotContains(t, b.changes, "DELETE queues/v/q?if-empty=true&if-unused=true")
@@ -172,12 +172,12 @@ parameters:
     name: move
     value: {src-uri: 'amqp:///v', src-queue: from, dest-uri: 'amqp:///v', dest-queue: to}`)
 	s := &State{Actual: actual}
-	from := definition.ID{Kind: definition.Queue, VHost: "v", Name: "from"}
-	to := definition.ID{Kind: definition.Queue, VHost: "v", Name: "to"}
-	shovel := actual.Of(definition.Parameter)[0].ID
-	assert.Equal(t, 1, s.shovelsFrom(from, map[definition.ID]bool{from: true, shovel: true}))
-	assert.Zero(t, s.shovelsFrom(to, map[definition.ID]bool{to: true, shovel: true}))
-	assert.Zero(t, s.shovelsFrom(from, map[definition.ID]bool{from: true}), "a shovel that stays is a consumer")
+	from := definitions.ID{Kind: definitions.Queue, VHost: "v", Name: "from"}
+	to := definitions.ID{Kind: definitions.Queue, VHost: "v", Name: "to"}
+	shovel := actual.Of(definitions.Parameter)[0].ID
+	assert.Equal(t, 1, s.shovelsFrom(from, map[definitions.ID]bool{from: true, shovel: true}))
+	assert.Zero(t, s.shovelsFrom(to, map[definitions.ID]bool{to: true, shovel: true}))
+	assert.Zero(t, s.shovelsFrom(from, map[definitions.ID]bool{from: true}), "a shovel that stays is a consumer")
 }
 
 // TestShovelsFromElsewhereAreNoConsumers has shovels whose source has the same name as the queue that goes.
@@ -194,7 +194,7 @@ parameters:
     vhost: v
     name: s
     value: {src-uri: `+uri+`, src-queue: q, dest-uri: 'amqp://', dest-queue: d}`)
-		queue := actual.Of(definition.Queue)[0].ID
+		queue := actual.Of(definitions.Queue)[0].ID
 		assert.Equal(t, want, (&State{Actual: actual}).shovelsFrom(queue, idsOf(removalsOf(actual))), uri)
 	}
 	assert.True(t, readsHere("amqp://", "/"))

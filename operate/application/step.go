@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"warren/definitions"
 	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 const (
@@ -26,12 +26,12 @@ const (
 type Move struct {
 	VHost, From, To string
 	// New is what the other queue is declared as if it is not there; nil if it has to be there.
-	New *definition.Item
+	New *definitions.Item
 }
 
 // NotMovedError says that a queue is not moved, and why.
 type NotMovedError struct {
-	ID  definition.ID
+	ID  definitions.ID
 	Why string
 }
 
@@ -68,12 +68,12 @@ type queueSight struct {
 	// PolicyName and OperatorPolicyName are the policies that apply to the queue; empty if none does.
 	PolicyName         string `json:"policy"`
 	OperatorPolicyName string `json:"operator_policy"`
-	bindings           []definition.Item
+	bindings           []definitions.Item
 }
 
 // step is what to do next: first create, then remove, or else wait. A step with nothing of these is the end.
 type step struct {
-	create, remove []definition.Item
+	create, remove []definitions.Item
 	// wait says what is still missing.
 	wait string
 }
@@ -85,16 +85,16 @@ type step struct {
 func (m Move) next(seen sight) (step, error) {
 	shovel := m.shovel(seen.series)
 	if seen.back { // messages would go in a circle
-		return step{remove: []definition.Item{m.reversed().shovel(seen.series)}}, nil
+		return step{remove: []definitions.Item{m.reversed().shovel(seen.series)}}, nil
 	}
 	if why := m.obstacle(seen); why != "" {
 		if seen.shovel == m.To { // it would declare a queue again that is gone, or overfill one
-			return step{remove: []definition.Item{shovel}}, nil
+			return step{remove: []definitions.Item{shovel}}, nil
 		}
 		return step{}, &NotMovedError{m.ID(m.From), why}
 	}
 	if !seen.to.there {
-		return step{create: []definition.Item{*m.New}}, nil
+		return step{create: []definitions.Item{*m.New}}, nil
 	}
 	if seen.age < founded {
 		return m.wait(seen, "%s is new: waiting a few seconds before using it", m.To), nil
@@ -107,9 +107,9 @@ func (m Move) next(seen sight) (step, error) {
 	case quiet && seen.shovel == "":
 		return step{}, nil
 	case quiet:
-		return step{remove: []definition.Item{shovel}}, nil
+		return step{remove: []definitions.Item{shovel}}, nil
 	case seen.shovel == "":
-		return step{create: []definition.Item{shovel}}, nil
+		return step{create: []definitions.Item{shovel}}, nil
 	case empty:
 		return m.wait(seen, "%s is empty; waiting to see whether more messages arrive", m.From), nil
 	case seen.from.Messages == cluster.Unknown:
@@ -131,20 +131,20 @@ func (m Move) wait(seen sight, format string, values ...any) step {
 }
 
 // ID names one of the queues.
-func (m Move) ID(queue string) definition.ID {
-	return definition.ID{Kind: definition.Queue, VHost: m.VHost, Name: queue}
+func (m Move) ID(queue string) definitions.ID {
+	return definitions.ID{Kind: definitions.Queue, VHost: m.VHost, Name: queue}
 }
 
 // reversed is the move in the other direction.
 func (m Move) reversed() Move { return Move{VHost: m.VHost, From: m.To, To: m.From} }
 
 // missing are the bindings that the new queue does not have yet.
-func (m Move) missing(seen sight) []definition.Item {
-	there := map[definition.ID]bool{}
+func (m Move) missing(seen sight) []definitions.Item {
+	there := map[definitions.ID]bool{}
 	for _, binding := range seen.to.bindings {
 		there[binding.ID] = true
 	}
-	var missing []definition.Item
+	var missing []definitions.Item
 	for _, binding := range seen.from.bindings {
 		if moved := binding.LeadingTo(m.To); !there[moved.ID] {
 			missing = append(missing, moved)
@@ -155,7 +155,7 @@ func (m Move) missing(seen sight) []definition.Item {
 
 // shovel is the shovel that moves the messages. It takes one from the old queue when the new one has
 // confirmed it.
-func (m Move) shovel(series topology.Series) definition.Item {
+func (m Move) shovel(series topology.Series) definitions.Item {
 	here := "amqp:///" + url.PathEscape(m.VHost)
 	value := map[string]any{
 		"src-uri": here, "src-queue": m.From, "dest-uri": here, "dest-queue": m.To, "ack-mode": "on-confirm",
@@ -164,8 +164,8 @@ func (m Move) shovel(series topology.Series) definition.Item {
 		value["src-predeclared"], value["dest-predeclared"] = true, true
 	}
 	name := "warren-move-" + m.From
-	return definition.Item{
-		ID:         definition.ID{Kind: definition.Parameter, VHost: m.VHost, Name: "shovel " + name},
+	return definitions.Item{
+		ID:         definitions.ID{Kind: definitions.Parameter, VHost: m.VHost, Name: "shovel " + name},
 		Properties: map[string]any{"component": "shovel", "vhost": m.VHost, "name": name, "value": value},
 	}
 }
@@ -280,7 +280,7 @@ func (m Move) room(seen sight) string {
 // limit is the lower one of the limits that an argument and a policy set.
 func (q queueSight) limit(name string) (limit int, limited bool) {
 	for _, value := range []any{q.Arguments["x-"+name], q.Policy[name]} {
-		if n, isNumber := definition.NormalNumber(value).(int64); isNumber && (!limited || int(n) < limit) {
+		if n, isNumber := definitions.NormalNumber(value).(int64); isNumber && (!limited || int(n) < limit) {
 			limit, limited = int(n), true
 		}
 	}

@@ -7,15 +7,15 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/definitions"
 	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 // bound is a binding from exchange e to a queue.
-func bound(queue, key string) definition.Item {
-	return definition.BindingsOf([]map[string]any{{
+func bound(queue, key string) definitions.Item {
+	return definitions.BindingsOf([]map[string]any{{
 		"source": "e", "vhost": "/", "destination": queue, "destination_type": "queue", "routing_key": key,
 	}})[0]
 }
@@ -27,7 +27,7 @@ func toQuorum(t *testing.T) Move {
 	return Move{VHost: "/", From: "old", To: "new", New: &queue}
 }
 
-func queueOf(queueType string, messages int, bindings ...definition.Item) queueSight {
+func queueOf(queueType string, messages int, bindings ...definitions.Item) queueSight {
 	return queueSight{
 		there: true, Queue: rabbitmq.Queue{Type: queueType, Durable: true}, Messages: messages, bindings: bindings,
 	}
@@ -35,7 +35,7 @@ func queueOf(queueType string, messages int, bindings ...definition.Item) queueS
 
 func TestNextStepOfAMove(t *testing.T) {
 	move := toQuorum(t)
-	shovel := []definition.Item{move.shovel(topology.NewestSeries)}
+	shovel := []definitions.Item{move.shovel(topology.NewestSeries)}
 	a, b := bound("old", "a"), bound("old", "b")
 	classic, quorum := cluster.Classic, cluster.Quorum
 	for name, test := range map[string]struct {
@@ -44,19 +44,19 @@ func TestNextStepOfAMove(t *testing.T) {
 	}{
 		"new queue is missing": {
 			sight{from: queueOf(classic, 5, a), to: queueSight{Queue: rabbitmq.Queue{Type: quorum}}},
-			step{create: []definition.Item{*move.New}}},
+			step{create: []definitions.Item{*move.New}}},
 		"nothing is bound yet": {
 			sight{from: queueOf(classic, 5, a, b), to: queueOf(quorum, 0)},
-			step{create: []definition.Item{bound("new", "a"), bound("new", "b")}, remove: []definition.Item{a, b}}},
+			step{create: []definitions.Item{bound("new", "a"), bound("new", "b")}, remove: []definitions.Item{a, b}}},
 		"interrupted while binding": {
 			sight{from: queueOf(classic, 5, a, b), to: queueOf(quorum, 0, bound("new", "a"))},
-			step{create: []definition.Item{bound("new", "b")}, remove: []definition.Item{a, b}}},
+			step{create: []definitions.Item{bound("new", "b")}, remove: []definitions.Item{a, b}}},
 		"interrupted while unbinding": {
 			sight{from: queueOf(classic, 5, b), to: queueOf(quorum, 0, bound("new", "a"), bound("new", "b"))},
-			step{remove: []definition.Item{b}}},
+			step{remove: []definitions.Item{b}}},
 		"bound again during the move": {
 			sight{from: queueOf(classic, 5, a), to: queueOf(quorum, 0, bound("new", "a")), shovel: "new"},
-			step{remove: []definition.Item{a}}},
+			step{remove: []definitions.Item{a}}},
 		"no shovel yet": {sight{from: queueOf(classic, 5), to: queueOf(quorum, 0)}, step{create: shovel}},
 		"empty, but not for long": {
 			sight{from: queueOf(classic, 0), to: queueOf(quorum, 0)}, step{create: shovel}},
@@ -104,7 +104,7 @@ func TestAMoveBackEndsTheFirstOne(t *testing.T) {
 	move := toQuorum(t)
 	next, err := move.next(sight{back: true, from: queueOf(cluster.Classic, 5), to: queueOf(cluster.Quorum, 0)})
 	require.NoError(t, err)
-	assert.Equal(t, step{remove: []definition.Item{move.reversed().shovel(topology.Series{})}}, next)
+	assert.Equal(t, step{remove: []definitions.Item{move.reversed().shovel(topology.Series{})}}, next)
 }
 
 func TestANewQueueIsLeftAloneForAMoment(t *testing.T) {
@@ -133,7 +133,7 @@ func TestANewQueueThatVanishedIsNotDeclaredAgain(t *testing.T) {
 	seen := sight{series: topology.NewestSeries, from: queueOf(cluster.Classic, 5), existed: true, shovel: "new"}
 	next, err := move.next(seen)
 	require.NoError(t, err)
-	assert.Equal(t, step{remove: []definition.Item{move.shovel(topology.NewestSeries)}}, next)
+	assert.Equal(t, step{remove: []definitions.Item{move.shovel(topology.NewestSeries)}}, next)
 	seen.shovel = ""
 	_, err = move.next(seen)
 	require.ErrorContains(t, err, "new is gone, with its bindings and messages")
@@ -208,7 +208,7 @@ func TestWhatCannotBeMovedIsRefused(t *testing.T) {
 type flow struct {
 	t         *testing.T
 	queues    map[string]map[int]bool
-	bindings  map[definition.ID]definition.Item
+	bindings  map[definitions.ID]definitions.Item
 	shovel    string
 	published int
 }
@@ -241,15 +241,15 @@ func (f *flow) carry() {
 	}
 }
 
-func (f *flow) change(item definition.Item, there bool) {
+func (f *flow) change(item definitions.Item, there bool) {
 	switch item.Kind {
-	case definition.Queue:
+	case definitions.Queue:
 		f.queues[item.Name] = map[int]bool{}
-	case definition.Binding:
+	case definitions.Binding:
 		if delete(f.bindings, item.ID); there {
 			f.bindings[item.ID] = item
 		}
-	case definition.Parameter:
+	case definitions.Parameter:
 		if f.shovel = ""; there {
 			f.shovel = text(item.Object("value")["dest-queue"])
 		}
@@ -277,7 +277,7 @@ func TestInterruptedMovesLoseNothing(t *testing.T) {
 	const changes = 8 // a queue, three bindings twice, and a shovel
 	for stop := range changes + 1 {
 		f := &flow{
-			t: t, queues: map[string]map[int]bool{"old": {}}, bindings: map[definition.ID]definition.Item{},
+			t: t, queues: map[string]map[int]bool{"old": {}}, bindings: map[definitions.ID]definitions.Item{},
 		}
 		for _, key := range []string{"a", "b", "c"} {
 			f.change(bound("old", key), true)

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
+	"warren/definitions"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/topology/definition"
 	"warren/topology/definition/appfile"
 )
 
@@ -17,10 +17,10 @@ import (
 // dropped are those that it can't have: x-expires, and what queues of the type don't know.
 func (s *State) Successor(
 	move Move, queueType string, arguments map[string]string,
-) (queue definition.Item, dropped []string, err error) {
+) (queue definitions.Item, dropped []string, err error) {
 	target, err := s.Target()
 	if err != nil {
-		return definition.Item{}, nil, err
+		return definitions.Item{}, nil, err
 	}
 	old, _ := s.Actual.Find(move.ID(move.From))
 	queueType = cmp.Or(queueType, old.QueueType(), cluster.Classic)
@@ -50,7 +50,7 @@ func (s *State) Successor(
 		wanted[limit] = int64(-1) // the old queue discards no message because it comes back often
 	}
 	wanted[topology.QueueTypeArgument] = queueType
-	return definition.Item{ID: move.ID(move.To), Properties: map[string]any{
+	return definitions.Item{ID: move.ID(move.To), Properties: map[string]any{
 		"name": move.To, "vhost": move.VHost, "durable": true, "auto_delete": false, "arguments": wanted,
 	}}, dropped, nil
 }
@@ -61,7 +61,7 @@ func scalar(written string) any {
 	if err := json.Unmarshal([]byte(written), &value); err == nil {
 		switch value.(type) {
 		case float64, bool:
-			return definition.NormalNumber(value)
+			return definitions.NormalNumber(value)
 		}
 	}
 	return written

@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livestack"
 	"warren/operate/application"
 	"warren/operate/cluster"
+	"warren/test/livestack"
 )
 
 // TestTutorialsSetupRuns declares the application of stack tutorial on its series. The tutorial's own script

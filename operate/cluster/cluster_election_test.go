@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livetest"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/traffic"
 )

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livetest"
 	"warren/operate/cluster"
+	"warren/test/livetest"
 )
 
 // TestQueuesAskedTogetherSayTheSameAsOneByOne looks at queues of each type in both ways.

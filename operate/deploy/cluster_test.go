@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livestack"
+	"warren/test/livestack"
 )
 
 // TestUpAfterAKilledUp brings up a stack although the lock, pending operations and half-made containers of a

@@ -15,11 +15,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livetest"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/operate/health"
+	"warren/test/livetest"
 	"warren/verify/fault"
 )
 

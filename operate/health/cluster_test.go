@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/dockerhost"
-	"warren/internal/livetest"
 	"warren/internal/wait"
 	"warren/operate/health"
+	"warren/test/livetest"
 )
 
 func TestObservationIsComplete(t *testing.T) {

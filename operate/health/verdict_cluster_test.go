@@ -11,9 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livetest"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/test/livetest"
 )
 
 // balanced is what the load balancer has of a node for AMQP.

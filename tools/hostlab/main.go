@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"warren/internal/hostlab"
+	"warren/lab/hostlab"
 )
 
 // errUsage is a call that is none of those there are.

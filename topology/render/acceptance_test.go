@@ -25,8 +25,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livestack"
 	"warren/internal/wait"
+	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/certificate"
 	"warren/topology/erlang"

@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 
+	"warren/definitions"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 const administratorTag = "administrator"
 
-type definitions struct {
+type bootDefinitions struct {
 	Users       []userDefinition       `json:"users"`
 	VHosts      []vhostDefinition      `json:"vhosts,omitempty"`
 	Permissions []permissionDefinition `json:"permissions"`
@@ -48,7 +48,7 @@ func Definitions(s topology.Secrets) (string, error) {
 // Administrator returns what renders the definitions with the administrator. A membership gives them to the
 // running cluster, so that another one restarts no node.
 func Administrator(c *topology.Cluster) func(topology.Secrets) (string, error) {
-	return func(s topology.Secrets) (string, error) { return definitions{}.with(administrator(c, s)).render(s) }
+	return func(s topology.Secrets) (string, error) { return bootDefinitions{}.with(administrator(c, s)).render(s) }
 }
 
 // DefinitionsWithAdministrator renders Definitions with the administrator, for nodes without memberships.
@@ -57,8 +57,8 @@ func DefinitionsWithAdministrator(c *topology.Cluster, s topology.Secrets) (stri
 }
 
 // ownUsers are the definitions with the user of Warren's own containers.
-func ownUsers(s topology.Secrets) definitions {
-	return definitions{
+func ownUsers(s topology.Secrets) bootDefinitions {
+	return bootDefinitions{
 		Users: []userDefinition{
 			newUser(topology.AgentUsername, s.AgentPassword()),
 		},
@@ -74,13 +74,13 @@ func administrator(c *topology.Cluster, s topology.Secrets) userDefinition {
 }
 
 // with adds a user with full permissions.
-func (d definitions) with(user userDefinition) definitions {
+func (d bootDefinitions) with(user userDefinition) bootDefinitions {
 	d.Users = append(d.Users, user)
 	d.Permissions = append(d.Permissions, fullPermission(user.Name))
 	return d
 }
 
-func (d definitions) render(s topology.Secrets) (string, error) {
+func (d bootDefinitions) render(s topology.Secrets) (string, error) {
 	if s.ErlangCookie == "" {
 		return "", errors.New("rendering the definitions: there is no Erlang cookie")
 	}
@@ -95,7 +95,7 @@ func newUser(name, password string) userDefinition {
 	return userDefinition{
 		Name:             name,
 		PasswordHash:     passwordHash(name, password),
-		HashingAlgorithm: definition.Hashings[0],
+		HashingAlgorithm: definitions.Hashings[0],
 		Tags:             []string{administratorTag, topology.ManagedTag},
 	}
 }
@@ -112,5 +112,5 @@ func fullPermission(user string) permissionDefinition {
 func passwordHash(username, password string) string {
 	mac := hmac.New(sha256.New, []byte(password))
 	mac.Write([]byte("warren password salt\x00" + username))
-	return definition.HashWith(mac.Sum(nil)[:definition.SaltLength], password)
+	return definitions.HashWith(mac.Sum(nil)[:definitions.SaltLength], password)
 }

@@ -12,7 +12,7 @@ var (
 
 // The form of the rendered definitions.
 type (
-	DefinitionsFile      = definitions
+	DefinitionsFile      = bootDefinitions
 	PermissionDefinition = permissionDefinition
 	VHostDefinition      = vhostDefinition
 )

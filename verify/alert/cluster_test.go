@@ -22,11 +22,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livestack"
-	"warren/internal/livetest"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/prometheus"
+	"warren/test/livestack"
+	"warren/test/livetest"
 	"warren/topology/monitoring"
 	"warren/topology/receivers"
 	"warren/verify/alert"

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/health"
+	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
-	"warren/verify/fault/fakeengine"
 )
 
 // An engine that is too busy to run a command in a node says nothing about the node.

@@ -18,10 +18,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livetest"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/health"
+	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/fault"
 	"warren/verify/fault/lyingvolume"

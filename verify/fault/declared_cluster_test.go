@@ -14,9 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/clients"
-	"warren/internal/livetest"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/fault"
 )

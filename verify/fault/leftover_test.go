@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
-	"warren/verify/fault/fakeengine"
 )
 
 // TestContainersThatAreGoneHaveNothingLeft: the doctor asks for leftovers, and a missing container may be

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
-	"warren/verify/fault/fakeengine"
 )
 
 // The engine does not start a container that was killed and has not ended yet: it still counts as running.

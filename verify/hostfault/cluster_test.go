@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/hostlab"
-	"warren/internal/livestack"
+	"warren/lab/hostlab"
 	"warren/operate/cluster"
+	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/stackconfig"
 	"warren/verify/fault"

@@ -2,7 +2,7 @@
 // their Docker engine. Like all faults, they are injected and healed with a measurement that proves it.
 //
 // The network of any host can be broken, from a container on it. Power and engines are those of a lab on this
-// machine only (internal/hostlab).
+// machine only (lab/hostlab).
 package hostfault
 
 import (
@@ -15,9 +15,9 @@ import (
 	"sync"
 	"time"
 
-	"warren/internal/hostlab"
 	"warren/internal/parallel"
 	"warren/internal/wait"
+	"warren/lab/hostlab"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/checker"

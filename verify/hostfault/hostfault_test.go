@@ -13,11 +13,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/hostlab"
+	"warren/lab/hostlab"
+	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
 	"warren/verify/fault"
 	"warren/verify/fault/effect"
-	"warren/verify/fault/fakeengine"
 )
 
 // nowhere is where no engine answers.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"syscall"
 
-	"warren/internal/hostlab"
+	"warren/lab/hostlab"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livetest"
+	"warren/test/livetest"
 	"warren/verify/report"
 	"warren/verify/scenario"
 	"warren/verify/traffic"

@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livetest"
 	"warren/operate/cluster"
+	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/fault"

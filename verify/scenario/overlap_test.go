@@ -17,11 +17,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
+	"warren/test/fakeengine"
 	"warren/topology"
 	"warren/topology/stackconfig"
 	"warren/verify/fault"
 	"warren/verify/fault/effect"
-	"warren/verify/fault/fakeengine"
 	"warren/verify/report"
 	"warren/verify/schedule"
 	"warren/verify/traffic"

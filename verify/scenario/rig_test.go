@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
+	"warren/test/fakeengine"
 	"warren/topology"
 	"warren/topology/stackconfig"
-	"warren/verify/fault/fakeengine"
 	"warren/verify/traffic"
 )
 

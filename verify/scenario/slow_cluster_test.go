@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livetest"
+	"warren/test/livetest"
 	"warren/verify/fault"
 	"warren/verify/report"
 )

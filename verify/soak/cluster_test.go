@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livetest"
+	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/fault"

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"warren/definitions"
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 const (
@@ -22,7 +22,7 @@ const (
 
 // argument is what is known of an argument, or of a key of a policy.
 type argument struct {
-	form definition.Form
+	form definitions.Form
 	// least is the least number that is taken; most the largest, or 0.
 	least, most int64
 	// positive says that negative numbers do harm before 4.0.
@@ -51,64 +51,64 @@ var queueTypes = []string{topology.ClassicQueue, topology.QuorumQueue, topology.
 // queueArguments are the arguments of queues, as the servers' own modules list them
 // (rabbit_classic_queue, rabbit_quorum_queue, rabbit_stream_queue: capabilities/0).
 var queueArguments = map[string]argument{
-	topology.QueueTypeArgument: {form: definition.FormText, values: queueTypes, queues: queueTypes},
-	"x-expires": {form: definition.FormNumber, least: 1,
+	topology.QueueTypeArgument: {form: definitions.FormText, values: queueTypes, queues: queueTypes},
+	"x-expires": {form: definitions.FormNumber, least: 1,
 		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	"x-message-ttl": {form: definition.FormNumber,
+	"x-message-ttl": {form: definitions.FormNumber,
 		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	"x-max-length": {form: definition.FormNumber,
+	"x-max-length": {form: definitions.FormNumber,
 		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	"x-max-length-bytes": {form: definition.FormNumber, queues: queueTypes},
-	argOverflow: {form: definition.FormText,
+	"x-max-length-bytes": {form: definitions.FormNumber, queues: queueTypes},
+	argOverflow: {form: definitions.FormText,
 		values: []string{"drop-head", "reject-publish", "reject-publish-dlx"},
 		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	argDeadLetterExchange: {form: definition.FormText,
+	argDeadLetterExchange: {form: definitions.FormText,
 		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	argDeadLetterKey: {form: definition.FormText,
+	argDeadLetterKey: {form: definitions.FormText,
 		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	argDeadLetterStrategy: {form: definition.FormText, values: []string{"at-most-once", "at-least-once"},
+	argDeadLetterStrategy: {form: definitions.FormText, values: []string{"at-most-once", "at-least-once"},
 		queues: []string{topology.QuorumQueue}},
-	"x-single-active-consumer": {form: definition.FormFlag,
+	"x-single-active-consumer": {form: definitions.FormFlag,
 		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	"x-max-priority": {form: definition.FormNumber, least: 1, most: 255,
+	"x-max-priority": {form: definitions.FormNumber, least: 1, most: 255,
 		queues: []string{topology.ClassicQueue}},
-	"x-queue-mode": {form: definition.FormText, values: []string{"default", "lazy"},
+	"x-queue-mode": {form: definitions.FormText, values: []string{"default", "lazy"},
 		queues: []string{topology.ClassicQueue}},
-	"x-queue-version": {form: definition.FormNumber, least: 1, most: 2,
+	"x-queue-version": {form: definitions.FormNumber, least: 1, most: 2,
 		queues: []string{topology.ClassicQueue}},
-	"x-queue-master-locator": {form: definition.FormText,
+	"x-queue-master-locator": {form: definitions.FormText,
 		values: []string{"min-masters", "client-local", "random"},
 		queues: []string{topology.ClassicQueue}},
-	"x-queue-leader-locator": {form: definition.FormText, queues: queueTypes,
+	"x-queue-leader-locator": {form: definitions.FormText, queues: queueTypes,
 		values: []string{"client-local", "balanced", "random", "least-leaders"}},
-	"x-quorum-initial-group-size": {form: definition.FormNumber, least: 1,
+	"x-quorum-initial-group-size": {form: definitions.FormNumber, least: 1,
 		queues: []string{topology.QuorumQueue}},
-	"x-quorum-target-group-size": {form: definition.FormNumber, least: 1,
+	"x-quorum-target-group-size": {form: definitions.FormNumber, least: 1,
 		queues: []string{topology.QuorumQueue},
 		since:  topology.Series{Major: 3, Minor: 13}},
 	// Since 4.0, -1 means no limit. Before, it discards every message that comes back.
-	"x-delivery-limit": {form: definition.FormNumber, least: -1, positive: true,
+	"x-delivery-limit": {form: definitions.FormNumber, least: -1, positive: true,
 		queues: []string{topology.QuorumQueue}},
 	// These two do nothing since 4.0, but every series takes them: a queue that has them keeps them for good.
-	"x-max-in-memory-length": {form: definition.FormNumber, queues: []string{topology.QuorumQueue}},
-	"x-max-in-memory-bytes":  {form: definition.FormNumber, queues: []string{topology.QuorumQueue}},
-	"x-consumer-timeout": {form: definition.FormNumber, least: 1,
+	"x-max-in-memory-length": {form: definitions.FormNumber, queues: []string{topology.QuorumQueue}},
+	"x-max-in-memory-bytes":  {form: definitions.FormNumber, queues: []string{topology.QuorumQueue}},
+	"x-consumer-timeout": {form: definitions.FormNumber, least: 1,
 		queues: []string{topology.ClassicQueue, topology.QuorumQueue},
 		since:  topology.Series{Major: 3, Minor: 12}},
-	"x-consumer-disconnected-timeout": {form: definition.FormNumber, queues: []string{topology.QuorumQueue},
+	"x-consumer-disconnected-timeout": {form: definitions.FormNumber, queues: []string{topology.QuorumQueue},
 		since: series43},
-	"x-delayed-retry-type": {form: definition.FormText, queues: []string{topology.QuorumQueue},
+	"x-delayed-retry-type": {form: definitions.FormText, queues: []string{topology.QuorumQueue},
 		since: series43},
-	"x-delayed-retry-min": {form: definition.FormNumber, queues: []string{topology.QuorumQueue},
+	"x-delayed-retry-min": {form: definitions.FormNumber, queues: []string{topology.QuorumQueue},
 		since: series43},
-	"x-delayed-retry-max": {form: definition.FormNumber, queues: []string{topology.QuorumQueue},
+	"x-delayed-retry-max": {form: definitions.FormNumber, queues: []string{topology.QuorumQueue},
 		since: series43},
-	"x-max-age": {form: definition.FormText, queues: []string{topology.StreamQueue},
+	"x-max-age": {form: definitions.FormText, queues: []string{topology.StreamQueue},
 		pattern: agePattern, example: anAge},
-	"x-stream-max-segment-size-bytes": {form: definition.FormNumber, least: 1,
+	"x-stream-max-segment-size-bytes": {form: definitions.FormNumber, least: 1,
 		queues: []string{topology.StreamQueue}},
-	"x-initial-cluster-size": {form: definition.FormNumber, least: 1, queues: []string{topology.StreamQueue}},
-	"x-stream-filter-size-bytes": {form: definition.FormNumber, least: 16, most: 255,
+	"x-initial-cluster-size": {form: definitions.FormNumber, least: 1, queues: []string{topology.StreamQueue}},
+	"x-stream-filter-size-bytes": {form: definitions.FormNumber, least: 16, most: 255,
 		queues: []string{topology.StreamQueue},
 		since:  topology.Series{Major: 3, Minor: 13}},
 }
@@ -140,8 +140,8 @@ func HasArgument(series topology.Series, queueType, name string) bool {
 
 // judge says what is wrong with a value in a series, and what to write; nothing if it is right.
 func (a argument) judge(v any, series topology.Series) (wrong, remedy string) {
-	if _, ok := (definition.Field{Form: a.form}).Read(v); !ok {
-		return "is " + definition.Canonical(v), "write " + string(a.form)
+	if _, ok := (definitions.Field{Form: a.form}).Read(v); !ok {
+		return "is " + definitions.Canonical(v), "write " + string(a.form)
 	}
 	if n, isNumber := v.(int64); isNumber {
 		return a.judgeNumber(n, series)
@@ -178,7 +178,7 @@ func (p *parser) queue(e entry) {
 	where := e.String()
 	arguments := e.Object("arguments")
 	written := e.written["arguments"].object
-	at := func(key string) definition.Position {
+	at := func(key string) definitions.Position {
 		if m, ok := written[key]; ok {
 			return m.at
 		}
@@ -216,7 +216,7 @@ func (p *parser) queue(e entry) {
 
 // defaultQueueType is the type of queues that don't say theirs; "" if files don't tell.
 func (p *parser) defaultQueueType(vhost string) string {
-	if item, ok := p.seen[definition.ID{Kind: definition.VHost, Name: vhost}]; ok {
+	if item, ok := p.seen[definitions.ID{Kind: definitions.VHost, Name: vhost}]; ok {
 		if kind := item.Text("default_queue_type"); kind != "" {
 			return kind
 		}
@@ -225,9 +225,9 @@ func (p *parser) defaultQueueType(vhost string) string {
 }
 
 // contradictions reports arguments that exclude each other.
-func (p *parser) contradictions(e entry, kind string, at func(string) definition.Position) {
+func (p *parser) contradictions(e entry, kind string, at func(string) definitions.Position) {
 	where, arguments := e.String(), e.Object("arguments")
-	if written := definition.Text(e.written["type"].data); written != "" && written != kind {
+	if written := definitions.Text(e.written["type"].data); written != "" && written != kind {
 		p.problems.add(e.place("type"), where, fmt.Sprintf("has the type %s and %s: %s", written,
 			topology.QueueTypeArgument, kind), "keep one of them")
 	}
@@ -241,7 +241,7 @@ func (p *parser) contradictions(e entry, kind string, at func(string) definition
 				"remove `auto_delete: true`, or write "+topology.QueueTypeArgument+": classic")
 		}
 	}
-	overflow, exchange := definition.Text(arguments[argOverflow]), arguments[argDeadLetterExchange]
+	overflow, exchange := definitions.Text(arguments[argOverflow]), arguments[argDeadLetterExchange]
 	if kind == topology.QuorumQueue && overflow == "reject-publish-dlx" {
 		p.problems.add(at(argOverflow), where, "is a quorum queue with x-overflow reject-publish-dlx",
 			"write drop-head or reject-publish")
@@ -250,7 +250,7 @@ func (p *parser) contradictions(e entry, kind string, at func(string) definition
 		p.problems.add(at(argDeadLetterKey), where, "has a dead-letter routing key and no dead-letter exchange",
 			"add "+argDeadLetterExchange)
 	}
-	if definition.Text(arguments[argDeadLetterStrategy]) == "at-least-once" {
+	if definitions.Text(arguments[argDeadLetterStrategy]) == "at-least-once" {
 		if exchange == nil {
 			p.problems.add(at(argDeadLetterStrategy), where,
 				"dead-letters at least once and has no dead-letter exchange", "add "+argDeadLetterExchange)
@@ -264,15 +264,15 @@ func (p *parser) contradictions(e entry, kind string, at func(string) definition
 }
 
 // deadLetters reports a dead-letter exchange that is not there: RabbitMQ would drop the messages silently.
-func (p *parser) deadLetters(e entry, at func(string) definition.Position) {
+func (p *parser) deadLetters(e entry, at func(string) definitions.Position) {
 	arguments := e.Object("arguments")
 	exchange, said := arguments[argDeadLetterExchange].(string)
 	switch {
 	case !said:
 	case exchange != "":
 		p.exchangeThere(at(argDeadLetterExchange), e.ID, "dead-letters to", exchange)
-	case definition.Text(arguments[argDeadLetterKey]) != "":
+	case definitions.Text(arguments[argDeadLetterKey]) != "":
 		// The default exchange routes to the queue of that name.
-		p.queueThere(at(argDeadLetterKey), e.ID, "dead-letters to", definition.Text(arguments[argDeadLetterKey]))
+		p.queueThere(at(argDeadLetterKey), e.ID, "dead-letters to", definitions.Text(arguments[argDeadLetterKey]))
 	}
 }

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"warren/definitions"
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 // longestName is how many bytes a name in AMQP 0-9-1 may have.
@@ -31,27 +31,27 @@ func (p *parser) check() {
 
 func (p *parser) checkKind(e entry) {
 	switch e.Kind {
-	case definition.VHost:
+	case definitions.VHost:
 		p.vhost(e)
-	case definition.User:
+	case definitions.User:
 		p.user(e)
-	case definition.VHostLimits:
+	case definitions.VHostLimits:
 		p.limits(e, "max-connections", "max-queues")
-	case definition.UserLimits:
+	case definitions.UserLimits:
 		p.limits(e, "max-connections", "max-channels")
-	case definition.Permission, definition.TopicPermission:
+	case definitions.Permission, definitions.TopicPermission:
 		p.permission(e)
-	case definition.Exchange:
+	case definitions.Exchange:
 		p.notReserved(e)
 		p.exchange(e)
-	case definition.Queue:
+	case definitions.Queue:
 		p.notReserved(e)
 		p.queue(e)
-	case definition.Binding:
+	case definitions.Binding:
 		p.binding(e)
-	case definition.Policy, definition.OperatorPolicy:
+	case definitions.Policy, definitions.OperatorPolicy:
 		p.policy(e)
-	case definition.Parameter:
+	case definitions.Parameter:
 		p.parameter(e)
 	}
 }
@@ -60,7 +60,7 @@ func (p *parser) checkKind(e entry) {
 func (p *parser) dropOwn() {
 	mine := func(e entry) bool {
 		user := e.Text("user")
-		if e.Kind == definition.UserLimits {
+		if e.Kind == definitions.UserLimits {
 			user = e.Name
 		}
 		return user != "" && slices.Contains(p.own, user)
@@ -74,7 +74,7 @@ func (p *parser) dropOwn() {
 }
 
 // names are the names of what the files have of a kind in a virtual host.
-func (p *parser) names(kind definition.Kind, vhost string) []string {
+func (p *parser) names(kind definitions.Kind, vhost string) []string {
 	var names []string
 	for id := range p.seen {
 		if id.Kind == kind && id.VHost == vhost {
@@ -85,34 +85,34 @@ func (p *parser) names(kind definition.Kind, vhost string) []string {
 	return names
 }
 
-func (p *parser) has(id definition.ID) bool { _, has := p.seen[id]; return has }
+func (p *parser) has(id definitions.ID) bool { _, has := p.seen[id]; return has }
 
 func (p *parser) vhostThere(e entry) {
-	if e.VHost == topology.DefaultVirtualHost || p.has(definition.ID{Kind: definition.VHost, Name: e.VHost}) {
+	if e.VHost == topology.DefaultVirtualHost || p.has(definitions.ID{Kind: definitions.VHost, Name: e.VHost}) {
 		return
 	}
-	vhosts := append(p.names(definition.VHost, ""), topology.DefaultVirtualHost)
+	vhosts := append(p.names(definitions.VHost, ""), topology.DefaultVirtualHost)
 	p.problems.add(e.place("vhost"), e.String(), "names a virtual host that is not in the files",
 		"add it to vhosts"+suggest.DidYouMean(e.VHost, vhosts))
 }
 
 // exchangeThere reports that an exchange which something refers to is not in the files.
-func (p *parser) exchangeThere(at definition.Position, by definition.ID, does, exchange string) {
-	if definition.Predeclared(exchange) ||
-		p.has(definition.ID{Kind: definition.Exchange, VHost: by.VHost, Name: exchange}) {
+func (p *parser) exchangeThere(at definitions.Position, by definitions.ID, does, exchange string) {
+	if definitions.Predeclared(exchange) ||
+		p.has(definitions.ID{Kind: definitions.Exchange, VHost: by.VHost, Name: exchange}) {
 		return
 	}
 	p.problems.add(at, by.String(), fmt.Sprintf("%s the exchange %q, which is not in the files", does, exchange),
-		"add it to exchanges"+suggest.DidYouMean(exchange, p.names(definition.Exchange, by.VHost)))
+		"add it to exchanges"+suggest.DidYouMean(exchange, p.names(definitions.Exchange, by.VHost)))
 }
 
 // queueThere reports that a queue which something refers to is not in the files.
-func (p *parser) queueThere(at definition.Position, by definition.ID, does, queue string) {
-	if p.has(definition.ID{Kind: definition.Queue, VHost: by.VHost, Name: queue}) {
+func (p *parser) queueThere(at definitions.Position, by definitions.ID, does, queue string) {
+	if p.has(definitions.ID{Kind: definitions.Queue, VHost: by.VHost, Name: queue}) {
 		return
 	}
 	p.problems.add(at, by.String(), fmt.Sprintf("%s the queue %q, which is not in the files", does, queue),
-		"add it to queues"+suggest.DidYouMean(queue, p.names(definition.Queue, by.VHost)))
+		"add it to queues"+suggest.DidYouMean(queue, p.names(definitions.Queue, by.VHost)))
 }
 
 func (p *parser) notReserved(e entry) {
@@ -124,10 +124,10 @@ func (p *parser) notReserved(e entry) {
 }
 
 func (p *parser) vhost(e entry) {
-	if e.Properties[definition.KeyProtected] == true && p.target.Series.Compare(series4) < 0 {
-		p.problems.add(e.place(definition.KeyProtected), e.String(),
+	if e.Properties[definitions.KeyProtected] == true && p.target.Series.Compare(series4) < 0 {
+		p.problems.add(e.place(definitions.KeyProtected), e.String(),
 			"is protected from deletion, which is known from 4.0.6 on",
-			"remove "+definition.KeyProtected+"; the cluster runs "+p.target.Series.String())
+			"remove "+definitions.KeyProtected+"; the cluster runs "+p.target.Series.String())
 	}
 	kind := e.Text("default_queue_type")
 	if kind != "" && !slices.Contains(queueTypes, kind) {
@@ -150,37 +150,37 @@ func (p *parser) user(e entry) {
 		p.problems.add(e.place("name"), where, "is a user of the stack's own",
 			"use another name; the stack's configuration has the administrator's name and password")
 	}
-	if hash := e.Text(definition.KeyPasswordHash); hash != "" && !definition.IsHash(hash) {
-		p.problems.add(e.place(definition.KeyPasswordHash), where, "has an invalid password_hash",
+	if hash := e.Text(definitions.KeyPasswordHash); hash != "" && !definitions.IsHash(hash) {
+		p.problems.add(e.place(definitions.KeyPasswordHash), where, "has an invalid password_hash",
 			"write what `rabbitmqctl hash_password` or an export shows, or leave it out")
 	}
-	if hashing := e.Text(definition.KeyHashing); hashing != "" &&
-		!slices.Contains(definition.Hashings, hashing) {
-		p.problems.add(e.place(definition.KeyHashing), where, fmt.Sprintf("has the hashing_algorithm %q", hashing),
-			"write one of "+strings.Join(definition.Hashings, ", ")+suggest.DidYouMean(hashing, definition.Hashings))
+	if hashing := e.Text(definitions.KeyHashing); hashing != "" &&
+		!slices.Contains(definitions.Hashings, hashing) {
+		p.problems.add(e.place(definitions.KeyHashing), where, fmt.Sprintf("has the hashing_algorithm %q", hashing),
+			"write one of "+strings.Join(definitions.Hashings, ", ")+suggest.DidYouMean(hashing, definitions.Hashings))
 	}
 }
 
 func (p *parser) permission(e entry) {
 	user := e.Text("user")
-	if !p.has(definition.ID{Kind: definition.User, Name: user}) {
+	if !p.has(definitions.ID{Kind: definitions.User, Name: user}) {
 		p.problems.add(e.place("user"), e.String(),
 			fmt.Sprintf("names the user %q, which is not in the files", user),
-			"add it to users"+suggest.DidYouMean(user, p.names(definition.User, "")))
+			"add it to users"+suggest.DidYouMean(user, p.names(definitions.User, "")))
 	}
-	if exchange := e.Text("exchange"); e.Kind == definition.TopicPermission && exchange != "" {
+	if exchange := e.Text("exchange"); e.Kind == definitions.TopicPermission && exchange != "" {
 		p.exchangeThere(e.place("exchange"), e.ID, "names", exchange)
 	}
 }
 
 func (p *parser) limits(e entry, known ...string) {
-	at := e.place(definition.KeyLimits)
-	for key, limit := range e.Object(definition.KeyLimits) {
+	at := e.place(definitions.KeyLimits)
+	for key, limit := range e.Object(definitions.KeyLimits) {
 		if !slices.Contains(known, key) {
 			p.problems.add(at, e.String(), fmt.Sprintf("have the unknown limit %q", key),
 				"write one of "+strings.Join(known, ", ")+suggest.DidYouMean(key, known))
 		} else if _, ok := limit.(int64); !ok {
-			p.problems.add(at, e.String(), fmt.Sprintf("have %s as %q", definition.Canonical(limit), key),
+			p.problems.add(at, e.String(), fmt.Sprintf("have %s as %q", definitions.Canonical(limit), key),
 				"write a whole number; a negative one is no limit")
 		}
 	}
@@ -228,7 +228,7 @@ func (p *parser) exchange(e entry) {
 		}
 		switch {
 		case key == argAlternateExchange:
-			p.exchangeThere(at, e.ID, "has as its alternate", definition.Text(v))
+			p.exchangeThere(at, e.ID, "has as its alternate", definitions.Text(v))
 		case plugin == "" && known:
 			p.problems.add(at, e.String(), "has the argument "+key+", which RabbitMQ does not know",
 				"remove it"+suggest.DidYouMean(key, []string{argAlternateExchange}))
@@ -237,7 +237,7 @@ func (p *parser) exchange(e entry) {
 }
 
 // pluginOn reports that a plugin is needed that is not enabled.
-func (p *parser) pluginOn(at definition.Position, id definition.ID, why, plugin string) {
+func (p *parser) pluginOn(at definitions.Position, id definitions.ID, why, plugin string) {
 	if !p.target.Enables(plugin) {
 		p.problems.add(at, id.String(), why+", for which the plugin "+plugin+" is not enabled",
 			"add it to warren:plugins")
@@ -260,8 +260,8 @@ func (p *parser) binding(e entry) {
 			"write queue or exchange"+suggest.DidYouMean(kind, []string{"queue", "exchange"}))
 	}
 	if match, said := e.Object("arguments")["x-match"]; said &&
-		!slices.Contains(matches, definition.Text(match)) {
-		p.problems.add(e.place("arguments"), e.String(), "has x-match "+definition.Canonical(match),
-			"write one of "+strings.Join(matches, ", ")+suggest.DidYouMean(definition.Text(match), matches))
+		!slices.Contains(matches, definitions.Text(match)) {
+		p.problems.add(e.place("arguments"), e.String(), "has x-match "+definitions.Canonical(match),
+			"write one of "+strings.Join(matches, ", ")+suggest.DidYouMean(definitions.Text(match), matches))
 	}
 }

@@ -6,13 +6,13 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"warren/topology/definition"
+	"warren/definitions"
 )
 
 // value is a value in a file: what it says, and where. Objects and lists have the positions of what is in
 // them.
 type value struct {
-	at     definition.Position
+	at     definitions.Position
 	data   any
 	object map[string]member
 	list   []value
@@ -20,7 +20,7 @@ type value struct {
 
 // member is a key of an object with its value.
 type member struct {
-	at definition.Position
+	at definitions.Position
 	value
 }
 
@@ -38,8 +38,8 @@ type reader struct {
 	count    *int
 }
 
-func (r reader) at(node *yaml.Node) definition.Position {
-	return definition.Position{File: r.file, Line: node.Line}
+func (r reader) at(node *yaml.Node) definitions.Position {
+	return definitions.Position{File: r.file, Line: node.Line}
 }
 
 // value reads a node with everything in it.
@@ -120,5 +120,5 @@ func (r reader) scalar(node *yaml.Node) any {
 		r.problems.add(r.at(node), "the value "+strconv.Quote(node.Value), "can't be read", err.Error())
 		return nil
 	}
-	return definition.NormalNumber(data)
+	return definitions.NormalNumber(data)
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"warren/definitions"
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 // The components of parameters that plugins bring.
@@ -30,59 +30,59 @@ type component struct {
 var (
 	acknowledgements = []string{"on-confirm", "on-publish", "no-ack"}
 	protocols        = []string{"amqp091", "amqp10", "local"}
-	uris             = argument{form: definition.FormAny}
+	uris             = argument{form: definitions.FormAny}
 )
 
 var components = map[string]component{
 	federationUpstream: {federationPlugin, map[string]argument{
-		"uri": uris, "expires": {form: definition.FormNumber, least: 1},
-		"message-ttl":     {form: definition.FormNumber},
-		"ack-mode":        {form: definition.FormText, values: acknowledgements},
-		"prefetch-count":  {form: definition.FormNumber, least: 1},
-		"reconnect-delay": {form: definition.FormAny}, "trust-user-id": {form: definition.FormFlag},
-		"exchange": {form: definition.FormText},
-		"max-hops": {form: definition.FormNumber, least: 1}, "queue": {form: definition.FormText},
-		"consumer-tag": {form: definition.FormText},
-		"queue-type": {form: definition.FormText,
+		"uri": uris, "expires": {form: definitions.FormNumber, least: 1},
+		"message-ttl":     {form: definitions.FormNumber},
+		"ack-mode":        {form: definitions.FormText, values: acknowledgements},
+		"prefetch-count":  {form: definitions.FormNumber, least: 1},
+		"reconnect-delay": {form: definitions.FormAny}, "trust-user-id": {form: definitions.FormFlag},
+		"exchange": {form: definitions.FormText},
+		"max-hops": {form: definitions.FormNumber, least: 1}, "queue": {form: definitions.FormText},
+		"consumer-tag": {form: definitions.FormText},
+		"queue-type": {form: definitions.FormText,
 			values: []string{topology.ClassicQueue, topology.QuorumQueue}},
-		"bind-nowait":           {form: definition.FormFlag},
-		"resource-cleanup-mode": {form: definition.FormText, values: []string{"default", "never"}},
-		"channel-use-mode":      {form: definition.FormText, values: []string{"multiple", "single"}},
-		"ha-policy":             {form: definition.FormText},
+		"bind-nowait":           {form: definitions.FormFlag},
+		"resource-cleanup-mode": {form: definitions.FormText, values: []string{"default", "never"}},
+		"channel-use-mode":      {form: definitions.FormText, values: []string{"multiple", "single"}},
+		"ha-policy":             {form: definitions.FormText},
 	}, [][]string{{"uri"}}},
 	federationUpstreamSet: {federationPlugin, nil, nil},
 	shovel: {"rabbitmq_shovel", map[string]argument{
 		"src-uri": uris, "dest-uri": uris,
-		"src-protocol":  {form: definition.FormText, values: protocols},
-		"dest-protocol": {form: definition.FormText, values: protocols},
-		"src-queue":     {form: definition.FormText}, "src-exchange": {form: definition.FormText},
-		"src-exchange-key": {form: definition.FormText},
-		"src-queue-args":   {form: definition.FormObject}, "src-address": {form: definition.FormText},
-		"src-consumer-args":  {form: definition.FormObject},
-		"src-prefetch-count": {form: definition.FormNumber, least: 1},
-		"src-delete-after":   {form: definition.FormAny}, "src-predeclared": {form: definition.FormFlag},
-		"dest-queue": {form: definition.FormText}, "dest-exchange": {form: definition.FormText},
-		"dest-exchange-key": {form: definition.FormText},
-		"dest-queue-args":   {form: definition.FormObject}, "dest-address": {form: definition.FormText},
-		"dest-add-forward-headers":    {form: definition.FormFlag},
-		"dest-add-timestamp-header":   {form: definition.FormFlag},
-		"dest-publish-properties":     {form: definition.FormObject},
-		"dest-properties":             {form: definition.FormObject},
-		"dest-application-properties": {form: definition.FormObject},
-		"dest-message-annotations":    {form: definition.FormObject},
-		"dest-predeclared":            {form: definition.FormFlag},
-		"ack-mode":                    {form: definition.FormText, values: acknowledgements},
-		"prefetch-count":              {form: definition.FormNumber, least: 1},
-		"reconnect-delay":             {form: definition.FormAny}, "delete-after": {form: definition.FormAny},
-		"add-forward-headers": {form: definition.FormFlag}, "add-timestamp-header": {form: definition.FormFlag},
-		"publish-properties": {form: definition.FormObject},
+		"src-protocol":  {form: definitions.FormText, values: protocols},
+		"dest-protocol": {form: definitions.FormText, values: protocols},
+		"src-queue":     {form: definitions.FormText}, "src-exchange": {form: definitions.FormText},
+		"src-exchange-key": {form: definitions.FormText},
+		"src-queue-args":   {form: definitions.FormObject}, "src-address": {form: definitions.FormText},
+		"src-consumer-args":  {form: definitions.FormObject},
+		"src-prefetch-count": {form: definitions.FormNumber, least: 1},
+		"src-delete-after":   {form: definitions.FormAny}, "src-predeclared": {form: definitions.FormFlag},
+		"dest-queue": {form: definitions.FormText}, "dest-exchange": {form: definitions.FormText},
+		"dest-exchange-key": {form: definitions.FormText},
+		"dest-queue-args":   {form: definitions.FormObject}, "dest-address": {form: definitions.FormText},
+		"dest-add-forward-headers":    {form: definitions.FormFlag},
+		"dest-add-timestamp-header":   {form: definitions.FormFlag},
+		"dest-publish-properties":     {form: definitions.FormObject},
+		"dest-properties":             {form: definitions.FormObject},
+		"dest-application-properties": {form: definitions.FormObject},
+		"dest-message-annotations":    {form: definitions.FormObject},
+		"dest-predeclared":            {form: definitions.FormFlag},
+		"ack-mode":                    {form: definitions.FormText, values: acknowledgements},
+		"prefetch-count":              {form: definitions.FormNumber, least: 1},
+		"reconnect-delay":             {form: definitions.FormAny}, "delete-after": {form: definitions.FormAny},
+		"add-forward-headers": {form: definitions.FormFlag}, "add-timestamp-header": {form: definitions.FormFlag},
+		"publish-properties": {form: definitions.FormObject},
 	}, [][]string{
 		{"src-uri"}, {"dest-uri"}, {"src-queue", "src-exchange", "src-address"},
 	}},
 }
 
 // builtIn are components that need no plugin and are not looked at any further.
-var builtIn = []string{definition.OperatorPolicyComponent, definition.VHostLimitsComponent}
+var builtIn = []string{definitions.OperatorPolicyComponent, definitions.VHostLimitsComponent}
 
 func (p *parser) parameter(e entry) {
 	where, name := e.String(), e.Text("component")
@@ -100,7 +100,7 @@ func (p *parser) parameter(e entry) {
 	}
 	value, isObject := e.Properties["value"].(map[string]any)
 	if !isObject {
-		p.problems.add(e.place("value"), where, "has the value "+definition.Canonical(e.Properties["value"]),
+		p.problems.add(e.place("value"), where, "has the value "+definitions.Canonical(e.Properties["value"]),
 			"write a map of keys and values")
 		return
 	}
@@ -145,13 +145,13 @@ func (p *parser) exactlyOne(e entry, value map[string]any, group []string) {
 }
 
 // uri reports addresses that are none, and passwords in them. A value may be one address or a list.
-func (p *parser) uri(at definition.Position, where, key string, v any) {
+func (p *parser) uri(at definitions.Position, where, key string, v any) {
 	addresses, isList := v.([]any)
 	if !isList {
 		addresses = []any{v}
 	}
 	for _, address := range addresses {
-		u, hasPassword, err := definition.ParseAddress(definition.Text(address))
+		u, hasPassword, err := definitions.ParseAddress(definitions.Text(address))
 		switch {
 		case err != nil || u.Scheme != "amqp" && u.Scheme != "amqps":
 			p.problems.add(at, where, fmt.Sprintf("has a %q that is no AMQP address", key),
@@ -172,6 +172,6 @@ func (p *parser) upstreamSet(e entry) {
 	}
 	for _, m := range members {
 		upstream, _ := m.(map[string]any)
-		p.parameterThere(e.place("value"), e.ID, federationUpstream, definition.Text(upstream["upstream"]))
+		p.parameterThere(e.place("value"), e.ID, federationUpstream, definitions.Text(upstream["upstream"]))
 	}
 }

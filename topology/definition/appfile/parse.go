@@ -13,9 +13,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"warren/definitions"
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 // Source is the text of a file.
@@ -49,8 +49,8 @@ func (t Target) Enables(plugin string) bool {
 }
 
 // Parse reads an application from files. The error is an *Error with every mistake in all of them.
-func Parse(target Target, sources ...Source) (*definition.Application, error) {
-	p := &parser{target: target, seen: map[definition.ID]definition.Item{}}
+func Parse(target Target, sources ...Source) (*definitions.Application, error) {
+	p := &parser{target: target, seen: map[definitions.ID]definitions.Item{}}
 	for _, source := range sources {
 		p.file(source)
 	}
@@ -58,17 +58,17 @@ func Parse(target Target, sources ...Source) (*definition.Application, error) {
 	if err := p.problems.err(); err != nil {
 		return nil, err
 	}
-	return definition.New(maps.Values(p.seen)), nil
+	return definitions.New(maps.Values(p.seen)), nil
 }
 
 // entry is an item with the positions of what is written of it.
 type entry struct {
-	definition.Item
+	definitions.Item
 	written map[string]member
 }
 
 // place is where a key of the entry is written, or else where the entry begins.
-func (e entry) place(key string) definition.Position {
+func (e entry) place(key string) definitions.Position {
 	if m, ok := e.written[key]; ok {
 		return m.at
 	}
@@ -80,7 +80,7 @@ type parser struct {
 	target   Target
 	problems problems
 	entries  []entry
-	seen     map[definition.ID]definition.Item
+	seen     map[definitions.ID]definitions.Item
 	// own are users of Warren's own that an export names; nothing of theirs is the application's.
 	own []string
 }
@@ -92,7 +92,7 @@ func (p *parser) file(source Source) {
 	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
 		return // an empty file asks for nothing
 	} else if err != nil {
-		p.problems.add(definition.Position{File: source.Name, Line: lineOf(err)}, "the file",
+		p.problems.add(definitions.Position{File: source.Name, Line: lineOf(err)}, "the file",
 			"is neither YAML nor JSON",
 			strings.TrimPrefix(err.Error(), "yaml: "))
 		return
@@ -103,7 +103,7 @@ func (p *parser) file(source Source) {
 		if err != nil {
 			line = lineOf(err)
 		}
-		p.problems.add(definition.Position{File: source.Name, Line: line}, "the file", "has a second document",
+		p.problems.add(definitions.Position{File: source.Name, Line: line}, "the file", "has a second document",
 			"remove the line `---` before it")
 	}
 	root := reader{source.Name, &p.problems, new(int)}.value(document.Content[0], 0)
@@ -113,10 +113,10 @@ func (p *parser) file(source Source) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(root.object)) {
 		m := root.object[key]
-		i := slices.IndexFunc(definition.Sections, func(s definition.Section) bool { return s.Key == key })
+		i := slices.IndexFunc(definitions.Sections, func(s definitions.Section) bool { return s.Key == key })
 		switch {
 		case i >= 0:
-			p.section(definition.Sections[i], m)
+			p.section(definitions.Sections[i], m)
 		case !slices.Contains(ignored, key):
 			p.problems.add(m.at, "the key "+strconv.Quote(key), "is unknown",
 				"remove it"+suggest.DidYouMean(key, sectionKeys()))
@@ -136,7 +136,7 @@ func lineOf(err error) int {
 }
 
 // section reads the entries of one section.
-func (p *parser) section(s definition.Section, m member) {
+func (p *parser) section(s definitions.Section, m member) {
 	if m.data == nil {
 		return // `queues:` with nothing below asks for none
 	}
@@ -155,8 +155,8 @@ func (p *parser) section(s definition.Section, m member) {
 }
 
 // entry reads one entry.
-func (p *parser) entry(s definition.Section, v value) {
-	e := entry{Item: definition.Item{Properties: map[string]any{}, At: v.at}, written: v.object}
+func (p *parser) entry(s definitions.Section, v value) {
+	e := entry{Item: definitions.Item{Properties: map[string]any{}, At: v.at}, written: v.object}
 	where := describe(s, v)
 	sound := true
 	for _, key := range slices.Sorted(maps.Keys(v.object)) {
@@ -169,7 +169,7 @@ func (p *parser) entry(s definition.Section, v value) {
 		}
 		data, ok := f.Read(m.data)
 		if !ok {
-			p.problems.add(m.at, where, fmt.Sprintf("has %s as %q", definition.Canonical(m.data), key),
+			p.problems.add(m.at, where, fmt.Sprintf("has %s as %q", definitions.Canonical(m.data), key),
 				"write "+string(f.Form))
 			sound = false
 			continue
@@ -178,8 +178,8 @@ func (p *parser) entry(s definition.Section, v value) {
 			p.problems.add(m.at, where, fmt.Sprintf("has an empty %q", key), "write "+string(f.Form))
 			sound = false
 		}
-		if f.Form == definition.FormPattern {
-			p.pattern(m.at, where, key, definition.Text(data))
+		if f.Form == definitions.FormPattern {
+			p.pattern(m.at, where, key, definitions.Text(data))
 		}
 		e.Properties[key] = data
 	}
@@ -200,17 +200,17 @@ func (p *parser) entry(s definition.Section, v value) {
 }
 
 // remember keeps the names of an entry with mistakes, so that what refers to it is not reported as well.
-func (p *parser) remember(s definition.Section, e entry) {
+func (p *parser) remember(s definitions.Section, e entry) {
 	s.Complete(e.Properties)
 	id := s.Identify(e.Properties)
 	if _, twice := p.seen[id]; !twice && id.Name != "" {
-		p.seen[id] = definition.Item{ID: id, Properties: e.Properties, At: e.At}
+		p.seen[id] = definitions.Item{ID: id, Properties: e.Properties, At: e.At}
 	}
 }
 
 // add takes an entry up, unless it is there twice or Warren's own.
 func (p *parser) add(e entry) {
-	if e.Kind == definition.User && slices.Contains(e.Tags(), topology.ManagedTag) {
+	if e.Kind == definitions.User && slices.Contains(e.Tags(), topology.ManagedTag) {
 		p.own = append(p.own, e.Name)
 		return
 	}
@@ -220,8 +220,8 @@ func (p *parser) add(e entry) {
 	}
 	if first, twice := p.seen[e.ID]; twice {
 		// An export has a virtual host's limits in two places.
-		if e.Kind != definition.VHostLimits ||
-			definition.Canonical(first.Properties) != definition.Canonical(e.Properties) {
+		if e.Kind != definitions.VHostLimits ||
+			definitions.Canonical(first.Properties) != definitions.Canonical(e.Properties) {
 			p.problems.add(e.At, e.String(), "was written before, in "+first.At.String(), "keep one of them")
 		}
 		return
@@ -231,10 +231,10 @@ func (p *parser) add(e entry) {
 }
 
 // describe names an entry for messages, as far as its name can be read.
-func describe(s definition.Section, v value) string {
+func describe(s definitions.Section, v value) string {
 	for _, key := range []string{"name", "user", "source"} {
-		if m, ok := v.object[key]; ok && definition.Text(m.data) != "" {
-			return string(s.Kind) + " " + definition.Text(m.data)
+		if m, ok := v.object[key]; ok && definitions.Text(m.data) != "" {
+			return string(s.Kind) + " " + definitions.Text(m.data)
 		}
 	}
 	return string(s.Kind)
@@ -249,7 +249,7 @@ var ignored = []string{
 // sectionKeys are the keys that a file may have.
 func sectionKeys() []string {
 	var keys []string
-	for _, s := range definition.Sections {
+	for _, s := range definitions.Sections {
 		keys = append(keys, s.Key)
 	}
 	return keys

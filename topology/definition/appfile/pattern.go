@@ -5,7 +5,7 @@ import (
 	"regexp/syntax"
 	"strings"
 
-	"warren/topology/definition"
+	"warren/definitions"
 )
 
 // perlOnly are the groups that RabbitMQ's regular expressions (PCRE) know and Go's don't. For a check of the
@@ -25,14 +25,14 @@ var tellable = map[syntax.ErrorCode]string{
 }
 
 // pattern reports a regular expression that RabbitMQ would refuse.
-func (p *parser) pattern(at definition.Position, where, key, expression string) {
+func (p *parser) pattern(at definitions.Position, where, key, expression string) {
 	_, err := syntax.Parse(perlOnly.Replace(expression), syntax.Perl)
 	var mistake *syntax.Error
 	if !errors.As(err, &mistake) {
 		return
 	}
 	if what, ours := tellable[mistake.Code]; ours {
-		p.problems.add(at, where, "has the regular expression "+definition.Canonical(expression)+" as "+
-			definition.Canonical(key), what)
+		p.problems.add(at, where, "has the regular expression "+definitions.Canonical(expression)+" as "+
+			definitions.Canonical(key), what)
 	}
 }

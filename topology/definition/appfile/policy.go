@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"warren/definitions"
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/definition"
 )
 
 // series3 is the last series with mirrored queues.
@@ -16,51 +16,51 @@ var series3 = topology.Series{Major: 3, Minor: 13}
 
 // policyKeys are the keys of a policy's definition.
 var policyKeys = map[string]argument{
-	"alternate-exchange":      {form: definition.FormText},
-	"consumer-timeout":        {form: definition.FormNumber, least: 1},
-	"dead-letter-exchange":    {form: definition.FormText},
-	"dead-letter-routing-key": {form: definition.FormText},
-	"dead-letter-strategy": {form: definition.FormText,
+	"alternate-exchange":      {form: definitions.FormText},
+	"consumer-timeout":        {form: definitions.FormNumber, least: 1},
+	"dead-letter-exchange":    {form: definitions.FormText},
+	"dead-letter-routing-key": {form: definitions.FormText},
+	"dead-letter-strategy": {form: definitions.FormText,
 		values: []string{"at-most-once", "at-least-once"}},
-	"delivery-limit":                {form: definition.FormNumber, least: -1, positive: true},
-	"consumer-disconnected-timeout": {form: definition.FormNumber, since: series43},
-	"delayed-retry-type":            {form: definition.FormText, since: series43},
-	"delayed-retry-min":             {form: definition.FormNumber, since: series43},
-	"delayed-retry-max":             {form: definition.FormNumber, since: series43},
-	"federation-upstream-pattern":   {form: definition.FormPattern},
-	"expires":                       {form: definition.FormNumber, least: 1},
-	"federation-upstream":           {form: definition.FormText},
-	"federation-upstream-set":       {form: definition.FormText},
-	"ha-mode": {form: definition.FormText, values: []string{"all", "exactly", "nodes"},
+	"delivery-limit":                {form: definitions.FormNumber, least: -1, positive: true},
+	"consumer-disconnected-timeout": {form: definitions.FormNumber, since: series43},
+	"delayed-retry-type":            {form: definitions.FormText, since: series43},
+	"delayed-retry-min":             {form: definitions.FormNumber, since: series43},
+	"delayed-retry-max":             {form: definitions.FormNumber, since: series43},
+	"federation-upstream-pattern":   {form: definitions.FormPattern},
+	"expires":                       {form: definitions.FormNumber, least: 1},
+	"federation-upstream":           {form: definitions.FormText},
+	"federation-upstream-set":       {form: definitions.FormText},
+	"ha-mode": {form: definitions.FormText, values: []string{"all", "exactly", "nodes"},
 		until: series3},
-	"ha-params": {form: definition.FormAny, until: series3},
-	"ha-sync-mode": {form: definition.FormText, values: []string{"automatic", "manual"},
+	"ha-params": {form: definitions.FormAny, until: series3},
+	"ha-sync-mode": {form: definitions.FormText, values: []string{"automatic", "manual"},
 		until: series3},
-	"ha-sync-batch-size": {form: definition.FormNumber, least: 1, until: series3},
-	"ha-promote-on-shutdown": {form: definition.FormText, values: []string{"always", "when-synced"},
+	"ha-sync-batch-size": {form: definitions.FormNumber, least: 1, until: series3},
+	"ha-promote-on-shutdown": {form: definitions.FormText, values: []string{"always", "when-synced"},
 		until: series3},
-	"ha-promote-on-failure": {form: definition.FormText, values: []string{"always", "when-synced"},
+	"ha-promote-on-failure": {form: definitions.FormText, values: []string{"always", "when-synced"},
 		until: series3},
-	"initial-cluster-size": {form: definition.FormNumber, least: 1},
-	"max-age":              {form: definition.FormText, pattern: agePattern, example: anAge},
-	"max-in-memory-bytes":  {form: definition.FormNumber},
-	"max-in-memory-length": {form: definition.FormNumber},
-	"max-length":           {form: definition.FormNumber},
-	"max-length-bytes":     {form: definition.FormNumber},
-	"message-ttl":          {form: definition.FormNumber},
-	"overflow": {form: definition.FormText,
+	"initial-cluster-size": {form: definitions.FormNumber, least: 1},
+	"max-age":              {form: definitions.FormText, pattern: agePattern, example: anAge},
+	"max-in-memory-bytes":  {form: definitions.FormNumber},
+	"max-in-memory-length": {form: definitions.FormNumber},
+	"max-length":           {form: definitions.FormNumber},
+	"max-length-bytes":     {form: definitions.FormNumber},
+	"message-ttl":          {form: definitions.FormNumber},
+	"overflow": {form: definitions.FormText,
 		values: []string{"drop-head", "reject-publish", "reject-publish-dlx"}},
-	"queue-leader-locator": {form: definition.FormText,
+	"queue-leader-locator": {form: definitions.FormText,
 		values: []string{"client-local", "balanced", "random", "least-leaders"}},
-	"queue-master-locator": {form: definition.FormText,
+	"queue-master-locator": {form: definitions.FormText,
 		values: []string{"min-masters", "client-local", "random"}},
-	"queue-mode":                    {form: definition.FormText, values: []string{"default", "lazy"}},
-	"queue-version":                 {form: definition.FormNumber, least: 1, most: 2},
-	"routing-key":                   {form: definition.FormText, plugin: shardingPlugin},
-	"shards-per-node":               {form: definition.FormNumber, plugin: shardingPlugin},
-	"stream-filter-size-bytes":      {form: definition.FormNumber, least: 16, most: 255, since: series3},
-	"stream-max-segment-size-bytes": {form: definition.FormNumber, least: 1},
-	"target-group-size":             {form: definition.FormNumber, least: 1, since: series3},
+	"queue-mode":                    {form: definitions.FormText, values: []string{"default", "lazy"}},
+	"queue-version":                 {form: definitions.FormNumber, least: 1, most: 2},
+	"routing-key":                   {form: definitions.FormText, plugin: shardingPlugin},
+	"shards-per-node":               {form: definitions.FormNumber, plugin: shardingPlugin},
+	"stream-filter-size-bytes":      {form: definitions.FormNumber, least: 16, most: 255, since: series3},
+	"stream-max-segment-size-bytes": {form: definitions.FormNumber, least: 1},
+	"target-group-size":             {form: definitions.FormNumber, least: 1, since: series3},
 }
 
 // operatorPolicyKeys are those that operators may decide over an application's head.
@@ -78,21 +78,21 @@ var targets = map[string]topology.Series{
 
 func (p *parser) policy(e entry) {
 	where := e.String()
-	written := e.written[definition.KeyDefinition].object
-	at := func(key string) definition.Position {
+	written := e.written[definitions.KeyDefinition].object
+	at := func(key string) definitions.Position {
 		if m, ok := written[key]; ok {
 			return m.at
 		}
-		return e.place(definition.KeyDefinition)
+		return e.place(definitions.KeyDefinition)
 	}
 	p.applyTo(e)
 	known := slices.Sorted(maps.Keys(policyKeys))
-	if e.Kind == definition.OperatorPolicy {
+	if e.Kind == definitions.OperatorPolicy {
 		known = operatorPolicyKeys
 	}
-	properties := e.Object(definition.KeyDefinition)
+	properties := e.Object(definitions.KeyDefinition)
 	if len(properties) == 0 {
-		p.problems.add(e.place(definition.KeyDefinition), where, "has an empty definition",
+		p.problems.add(e.place(definitions.KeyDefinition), where, "has an empty definition",
 			"write what it is to set")
 	}
 	for _, key := range slices.Sorted(maps.Keys(properties)) {
@@ -118,29 +118,29 @@ func (p *parser) policy(e entry) {
 }
 
 func (p *parser) applyTo(e entry) {
-	applyTo := e.Text(definition.KeyApplyTo)
+	applyTo := e.Text(definitions.KeyApplyTo)
 	since, known := targets[applyTo]
 	switch {
 	case !known:
 		names := slices.Sorted(maps.Keys(targets))
-		p.problems.add(e.place(definition.KeyApplyTo), e.String(), fmt.Sprintf("applies to %q", applyTo),
+		p.problems.add(e.place(definitions.KeyApplyTo), e.String(), fmt.Sprintf("applies to %q", applyTo),
 			"write one of "+strings.Join(names, ", ")+suggest.DidYouMean(applyTo, names))
 	case p.target.Series.Compare(since) < 0:
-		p.problems.add(e.place(definition.KeyApplyTo), e.String(),
+		p.problems.add(e.place(definitions.KeyApplyTo), e.String(),
 			fmt.Sprintf("applies to %q, which is known from %s on", applyTo, since),
 			"write queues; the cluster runs "+p.target.Series.String())
 	}
 }
 
 // policyReferences reports names in a policy that don't exist, and keys that exclude each other.
-func (p *parser) policyReferences(e entry, at func(string) definition.Position) {
-	properties := e.Object(definition.KeyDefinition)
+func (p *parser) policyReferences(e entry, at func(string) definitions.Position) {
+	properties := e.Object(definitions.KeyDefinition)
 	for _, key := range []string{"dead-letter-exchange", "alternate-exchange"} {
-		if exchange := definition.Text(properties[key]); exchange != "" {
+		if exchange := definitions.Text(properties[key]); exchange != "" {
 			p.exchangeThere(at(key), e.ID, "has as its "+key, exchange)
 		}
 	}
-	upstream, set := definition.Text(properties["federation-upstream"]), definition.Text(
+	upstream, set := definitions.Text(properties["federation-upstream"]), definitions.Text(
 		properties["federation-upstream-set"])
 	if upstream != "" && set != "" {
 		p.problems.add(at("federation-upstream-set"), e.String(),
@@ -154,12 +154,12 @@ func (p *parser) policyReferences(e entry, at func(string) definition.Position) 
 	}
 }
 
-func (p *parser) parameterThere(at definition.Position, by definition.ID, component, name string) {
-	if p.has(definition.ID{Kind: definition.Parameter, VHost: by.VHost, Name: component + " " + name}) {
+func (p *parser) parameterThere(at definitions.Position, by definitions.ID, component, name string) {
+	if p.has(definitions.ID{Kind: definitions.Parameter, VHost: by.VHost, Name: component + " " + name}) {
 		return
 	}
 	var names []string
-	for _, full := range p.names(definition.Parameter, by.VHost) {
+	for _, full := range p.names(definitions.Parameter, by.VHost) {
 		if rest, ok := strings.CutPrefix(full, component+" "); ok {
 			names = append(names, rest)
 		}

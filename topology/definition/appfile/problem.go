@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strings"
 
+	"warren/definitions"
 	"warren/internal/suggest"
-	"warren/topology/definition"
 	"warren/topology/plugin"
 )
 
 // Problem is one mistake in a file.
 type Problem struct {
-	At definition.Position
+	At definitions.Position
 	// Where names the thing: "queue orders", or a key.
 	Where string
 	// Wrong says what is wrong, Remedy what to do about it.
@@ -47,13 +47,13 @@ func (e *Error) Error() string {
 // problems collects mistakes.
 type problems []Problem
 
-func (p *problems) add(at definition.Position, where, wrong, remedy string) {
+func (p *problems) add(at definitions.Position, where, wrong, remedy string) {
 	*p = append(*p, Problem{At: at, Where: where, Wrong: wrong, Remedy: remedy})
 }
 
 // unknown reports a name that RabbitMQ does not know. If the cluster has a plugin that does not come with
 // RabbitMQ, the plugin may know it. Then only a name that looks like a known one is reported.
-func (p *parser) unknown(at definition.Position, where, wrong, remedy, name string, known []string) {
+func (p *parser) unknown(at definitions.Position, where, wrong, remedy, name string, known []string) {
 	similar := suggest.DidYouMean(name, known)
 	others := slices.ContainsFunc(p.target.Plugins, func(name string) bool {
 		_, shipped := plugin.Shipped[name]

@@ -10,22 +10,22 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"warren/topology/definition"
+	"warren/definitions"
 )
 
 // keyOrder is the order of keys in a rendered entry; others follow by name.
 var keyOrder = []string{
 	"user", "component", "name", "source", "vhost", "description", "tags", "type", "destination",
-	"destination_type", "routing_key", "pattern", definition.KeyApplyTo, "priority",
+	"destination_type", "routing_key", "pattern", definitions.KeyApplyTo, "priority",
 }
 
 // Render writes an application as a file that Parse reads. It has no passwords: users are written without
 // their hashes, and passwords in addresses as ${NAME}. What has its default value is left out. An empty hash
 // stays: it says that a user has no password.
-func Render(a *definition.Application) ([]byte, error) {
+func Render(a *definitions.Application) ([]byte, error) {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	passwords := variables{}
-	for _, s := range definition.Sections {
+	for _, s := range definitions.Sections {
 		entries := &yaml.Node{Kind: yaml.SequenceNode}
 		for _, item := range a.Of(s.Kind) {
 			node, err := entryNode(s, item, a, passwords)
@@ -55,19 +55,19 @@ func textNode(s string) *yaml.Node {
 
 // entryNode is the node of one entry.
 func entryNode(
-	s definition.Section, item definition.Item, a *definition.Application, passwords variables,
+	s definitions.Section, item definitions.Item, a *definitions.Application, passwords variables,
 ) (*yaml.Node, error) {
 	properties := maps.Clone(item.Properties)
 	switch item.Kind {
-	case definition.User:
+	case definitions.User:
 		if hash, _ := item.PasswordHash(); hash != "" {
-			delete(properties, definition.KeyPasswordHash)
+			delete(properties, definitions.KeyPasswordHash)
 		}
-		delete(properties, definition.KeyHashing)
-		addLimits(properties, a, definition.UserLimits, item.Name)
-	case definition.VHost:
-		addLimits(properties, a, definition.VHostLimits, item.Name)
-	case definition.Parameter:
+		delete(properties, definitions.KeyHashing)
+		addLimits(properties, a, definitions.UserLimits, item.Name)
+	case definitions.VHost:
+		addLimits(properties, a, definitions.VHostLimits, item.Name)
+	case definitions.Parameter:
 		if inner, ok := properties["value"].(map[string]any); ok {
 			properties["value"] = passwords.hide(item.Text("name"), inner)
 		}
@@ -79,7 +79,7 @@ func entryNode(
 	for _, key := range keys {
 		f := s.Fields[key]
 		if key != "vhost" && f.Default != nil &&
-			definition.Canonical(f.Default) == definition.Canonical(properties[key]) {
+			definitions.Canonical(f.Default) == definitions.Canonical(properties[key]) {
 			continue
 		}
 		content := &yaml.Node{}
@@ -98,9 +98,9 @@ func rank(key string) int {
 	return len(keyOrder)
 }
 
-func addLimits(properties map[string]any, a *definition.Application, kind definition.Kind, name string) {
-	if limits, limited := a.Find(definition.ID{Kind: kind, Name: name}); limited {
-		properties[definition.KeyLimits] = limits.Object(definition.KeyLimits)
+func addLimits(properties map[string]any, a *definitions.Application, kind definitions.Kind, name string) {
+	if limits, limited := a.Find(definitions.ID{Kind: kind, Name: name}); limited {
+		properties[definitions.KeyLimits] = limits.Object(definitions.KeyLimits)
 	}
 }
 
@@ -118,11 +118,11 @@ func (v variables) hide(parameter string, value map[string]any) map[string]any {
 		if addresses, isList := uri.([]any); isList {
 			hidden := make([]any, len(addresses))
 			for i, address := range addresses {
-				hidden[i] = v.hideIn(definition.Text(address), name)
+				hidden[i] = v.hideIn(definitions.Text(address), name)
 			}
 			result[key] = hidden
 		} else {
-			result[key] = v.hideIn(definition.Text(uri), name)
+			result[key] = v.hideIn(definitions.Text(uri), name)
 		}
 	}
 	return result
@@ -130,9 +130,9 @@ func (v variables) hide(parameter string, value map[string]any) map[string]any {
 
 // hideIn does so in one address. If the name stands for another password already, it gets a number.
 func (v variables) hideIn(address, name string) string {
-	u, hasPassword, err := definition.ParseAddress(address)
+	u, hasPassword, err := definitions.ParseAddress(address)
 	if err != nil || !hasPassword {
-		return definition.HidePassword(address, name)
+		return definitions.HidePassword(address, name)
 	}
 	password, _ := u.User.Password()
 	taken := func(name string) bool {
@@ -144,7 +144,7 @@ func (v variables) hideIn(address, name string) string {
 		numbered = fmt.Sprintf("%s_%d", name, n)
 	}
 	v[numbered] = password
-	return definition.HidePassword(address, numbered)
+	return definitions.HidePassword(address, numbered)
 }
 
 // variableName makes a name of an environment's variable: capitals, digits and underscores, but no digit

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/topology/definition"
+	"warren/definitions"
 	"warren/topology/definition/appfile"
 )
 
@@ -25,7 +25,7 @@ parameters:
     vhost: b
     name: 2nd-dc
     value: {src-uri: 'amqp://u:${FOUR}@h', src-queue: q, dest-uri: 'amqp://', dest-queue: q}`
-	read := func(text string, variables map[string]string) *definition.Application {
+	read := func(text string, variables map[string]string) *definitions.Application {
 		app, err := appfile.Parse(target, appfile.Source{Name: "app.yaml", Text: []byte(text)})
 		require.NoError(t, err, "%s", text)
 		filled, err := app.Fill(func(name string) (string, bool) {
@@ -40,12 +40,12 @@ parameters:
 	require.NoError(t, err)
 	again := read(string(text), map[string]string{"NORTH_PASSWORD": "1", "NORTH_PASSWORD_2": "2",
 		"NORTH_PASSWORD_3": "3", "_2ND_DC_SRC_PASSWORD": "4"})
-	assert.Empty(t, definition.Diff(again, actual, nil, nil).Changes, "%s", text)
+	assert.Empty(t, definitions.Diff(again, actual, nil, nil).Changes, "%s", text)
 }
 
 // TestUsersWithoutAPasswordStaySo keeps an export from giving them one.
 func TestUsersWithoutAPasswordStaySo(t *testing.T) {
-	file := "users: [{name: a, password_hash: ''}, {name: b, password_hash: " + definition.Hash("b") + "}]"
+	file := "users: [{name: a, password_hash: ''}, {name: b, password_hash: " + definitions.Hash("b") + "}]"
 	app, err := appfile.Parse(target, appfile.Source{Name: "app.yaml", Text: []byte(file)})
 	require.NoError(t, err)
 	assert.Empty(t, app.DrawnUsers())

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
-	"warren/verify/fault/fakeengine"
 )
 
 // The script in HAProxy's container starts a process every second, which is no sign of a reload.

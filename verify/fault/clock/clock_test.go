@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/livestack"
+	"warren/test/fakeengine"
+	"warren/test/livestack"
 	"warren/topology/stackconfig"
-	"warren/verify/fault/fakeengine"
 )
 
 func TestChangeWithoutEffectIsSeen(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
 	"warren/verify/fault/effect"
-	"warren/verify/fault/fakeengine"
 	"warren/verify/fault/packet"
 )
 

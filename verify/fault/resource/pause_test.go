@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
 	"warren/verify/fault/effect"
-	"warren/verify/fault/fakeengine"
 )
 
 // A busy engine needs longer to freeze a node than the node is to be frozen.

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/fakeengine"
 	"warren/topology"
 	"warren/topology/stackconfig"
-	"warren/verify/fault/fakeengine"
 )
 
 // flipJournal flips bits in a journal of which the node reads the n-th, and returns what the disk was told.

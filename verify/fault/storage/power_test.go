@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/test/fakeengine"
 	"warren/topology"
 	"warren/topology/stackconfig"
-	"warren/verify/fault/fakeengine"
 )
 
 // A power failure that costs no message shows nothing, so it comes while the journal is not synced.

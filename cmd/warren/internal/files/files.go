@@ -7,10 +7,10 @@ import (
 	"os"
 	"path/filepath"
 
+	"warren/definitions"
 	"warren/internal/project"
 	"warren/operate/application"
 	"warren/topology"
-	"warren/topology/definition"
 	"warren/topology/definition/appfile"
 )
 
@@ -49,7 +49,7 @@ func PruneWith(files, ofStack []string) error {
 }
 
 // Read reads an application for the cluster whose state it is given.
-func Read(state *application.State, files []string) (*definition.Application, error) {
+func Read(state *application.State, files []string) (*definitions.Application, error) {
 	var sources []appfile.Source
 	for _, file := range files {
 		text, err := read(file)
@@ -66,7 +66,7 @@ func Read(state *application.State, files []string) (*definition.Application, er
 }
 
 // Queue is a queue that the files describe and the cluster does not have; nil if there is none.
-func Queue(state *application.State, id definition.ID, files []string) (*definition.Item, error) {
+func Queue(state *application.State, id definitions.ID, files []string) (*definitions.Item, error) {
 	if _, there := state.Actual.Find(id); there {
 		return nil, nil
 	}

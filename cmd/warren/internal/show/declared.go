@@ -5,8 +5,8 @@ import (
 	"io"
 	"strings"
 
+	"warren/definitions"
 	"warren/operate/application"
-	"warren/topology/definition"
 )
 
 // Declared shows what became of each thing that was declared. What was there already is only counted.
@@ -41,7 +41,7 @@ func Moved(w io.Writer, moved application.Moved) error {
 
 // Change shows one thing that was changed, or should be: word says how, and reason why not.
 func Change(
-	w io.Writer, word string, id definition.ID, reason string, differences []definition.Difference,
+	w io.Writer, word string, id definitions.ID, reason string, differences []definitions.Difference,
 ) error {
 	if reason != "" {
 		reason = ": " + reason

@@ -1,0 +1,22 @@
+package definitions
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestBindingsOfAQueueLeadToAnother(t *testing.T) {
+	listed := func(queue string) []map[string]any {
+		return []map[string]any{
+			{"source": "", "vhost": "v", "destination": queue, "destination_type": "queue", "routing_key": queue},
+			{"source": "e", "vhost": "v", "destination": queue, "destination_type": "queue", "routing_key": "k",
+				"arguments": map[string]any{"x-match": "all", "n": 5.0}, "properties_key": "k~x"},
+		}
+	}
+	bindings := BindingsOf(listed("old"))
+	require.Len(t, bindings, 1, "every queue has the one by its name")
+	assert.Equal(t, BindingsOf(listed("new"))[0], bindings[0].LeadingTo("new"))
+	assert.Equal(t, "old", bindings[0].Text("destination"), "it stays as it is")
+}

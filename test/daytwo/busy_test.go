@@ -1,0 +1,72 @@
+//go:build cluster
+
+package daytwo
+
+import (
+	"fmt"
+	"regexp"
+	"testing"
+	"time"
+
+	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/test/livestack"
+	"warren/topology"
+	"warren/verify/traffic"
+)
+
+// TestALoadBalancerKeepsTheClientsOfABusyCluster: HAProxy learns in constant time whether a node takes
+// clients, however many queues it has and however long it takes to tell its metrics.
+func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
+	const queues, under = 20_000, time.Minute
+	s := livestack.New(t, map[string]any{"warren:memoryLimit": "2GiB", "warren:monitoring": true})
+	c := open(t, s.MustUp())
+	start := time.Now()
+	importQueues(t, c, queues)
+	t.Logf("%d queues were declared in %.0f s", queues, time.Since(start).Seconds())
+	logReadings(t, c)
+	start = time.Now()
+	_, err := c.Run(t.Context(), c.Outputs().Formation, topology.AgentPath, "look")
+	require.NoError(t, err)
+	t.Logf("an agent looks at them in %.1f s", time.Since(start).Seconds())
+
+	start = time.Now()
+	underTraffic(t, c, "many queues", scaleGap, func() {
+		require.NoError(t, wait.Sleep(t.Context(), under))
+	})
+	log, err := c.Logs(t.Context(), c.Outputs().LoadBalancer.Container, start, time.Now())
+	require.NoError(t, err)
+	assert.Empty(t, regexp.MustCompile(`Server \S+ is DOWN.*`).FindAllString(log, -1))
+	s.Destroy()
+}
+
+// importQueues declares classic queues, of which every node gets its share.
+func importQueues(t *testing.T, c *cluster.Cluster, count int) {
+	t.Helper()
+	nodes := c.Nodes()
+	for i, node := range nodes {
+		var queues []rabbithole.QueueInfo
+		for n := i; n < count; n += len(nodes) {
+			queues = append(queues, rabbithole.QueueInfo{
+				Name: fmt.Sprintf("many-%05d", n), Vhost: traffic.VHost, Durable: true,
+				Arguments: map[string]any{"x-queue-type": "classic", "x-queue-leader-locator": "client-local"},
+			})
+		}
+		api := c.Management(t.Context(), node)
+		api.SetTimeout(10 * time.Minute)
+		response, err := api.UploadDefinitions(&rabbithole.ExportedDefinitions{
+			Queues: &queues, Policies: &[]rabbithole.PolicyDefinition{}, Exchanges: &[]rabbithole.ExchangeInfo{},
+			Bindings: &[]rabbithole.BindingInfo{}, // RabbitMQ 4.3 fails on null
+		})
+		require.NoError(t, err)
+		require.NoError(t, response.Body.Close())
+	}
+	listed, err := c.Management(t.Context(), nodes[0]).PagedListQueuesWithParameters(map[string][]string{
+		"page": {"1"}, "page_size": {"1"}, "name": {"many-"}})
+	require.NoError(t, err)
+	require.Equal(t, count, listed.FilteredCount)
+}

@@ -1,0 +1,102 @@
+//go:build cluster
+
+package daytwo
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/operate/prometheus"
+	"warren/test/livestack"
+	"warren/topology"
+	"warren/verify/traffic"
+)
+
+// manyQueues are, by names of longName letters and more, more than fit into one argument of a command (128
+// KiB).
+const manyQueues, longName = 1000, 140
+
+// TestManyQueues rolls a cluster with a thousand quorum queues with long names, and replaces the volume of a
+// node: every queue gets its replica back.
+func TestManyQueues(t *testing.T) {
+	s := livestack.New(t, map[string]any{
+		"warren:memoryLimit": "1GiB", "warren:monitoring": map[string]any{"queues": []string{".*-0001"}},
+	})
+	c := open(t, s.MustUp())
+	names := make([]string, manyQueues)
+	for i := range names {
+		names[i] = fmt.Sprintf("%s-%04d", strings.Repeat("long-name.", longName/10), i)
+	}
+	start := time.Now()
+	declareMany(t, c, names)
+	t.Logf("%d queues were declared in %.0f s", manyQueues, time.Since(start).Seconds())
+	start = time.Now()
+	_, err := c.Run(t.Context(), c.Outputs().Formation, topology.AgentPath, "look")
+	require.NoError(t, err)
+	t.Logf("an agent looks at them in %.1f s", time.Since(start).Seconds())
+	logReadings(t, c)
+
+	underTraffic(t, c, "many queues roll", scaleGap, func() {
+		s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
+		requireUp(t, s, 7)
+	})
+	healthy(t, c)
+	requireReplicas(t, c, 3, names...)
+
+	underTraffic(t, c, "many queues are replaced", scaleGap, func() {
+		start := time.Now()
+		removeNode(t, c, c.Nodes()[1])
+		s.MustUp()
+		t.Logf("the node was back after %.0f s", time.Since(start).Seconds())
+	})
+	requireReplicas(t, c, 3, names...)
+	healthy(t, c)
+	s.Destroy()
+}
+
+// logReadings logs what Prometheus' readings of each kind cost.
+func logReadings(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	require.NoError(t, wait.Sleep(t.Context(), time.Minute)) // until all have been read with the queues
+	client, err := prometheus.Of(c.Outputs())
+	require.NoError(t, err)
+	for _, metric := range []string{"scrape_samples_scraped", "scrape_duration_seconds"} {
+		series, err := client.Query(t.Context(), "max by (job) (max_over_time("+metric+"[45s]))")
+		require.NoError(t, err)
+		assert.NotEmpty(t, series, metric)
+		for _, one := range series {
+			t.Logf("%s of %s: %g at most", metric, one.Labels["job"], one.Points[0].Value)
+		}
+	}
+}
+
+// declareMany declares quorum queues of three replicas, several at the same time.
+func declareMany(t *testing.T, c *cluster.Cluster, names []string) {
+	t.Helper()
+	const atOnce = 4
+	group, ctx := errgroup.WithContext(t.Context())
+	group.SetLimit(atOnce)
+	for i, name := range names {
+		group.Go(func() error {
+			api := c.Management(ctx, c.Nodes()[i%len(c.Nodes())])
+			api.SetTimeout(patience) // a busy machine takes its time
+			response, err := api.DeclareQueue(traffic.VHost, name, rabbithole.QueueSettings{
+				Durable: true, Arguments: map[string]any{"x-queue-type": "quorum"},
+			})
+			if err != nil {
+				return err
+			}
+			return response.Body.Close()
+		})
+	}
+	require.NoError(t, group.Wait())
+}

@@ -1,0 +1,124 @@
+//go:build cluster
+
+package hosts
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/docker/docker/api/types/container"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/parallel"
+	"warren/internal/wait"
+	"warren/lab/hostlab"
+	"warren/operate/cluster"
+	"warren/operate/doctor"
+	"warren/operate/health"
+	"warren/test/livestack"
+	"warren/topology"
+	"warren/verify/fault"
+	"warren/verify/fault/effect"
+)
+
+// stopGrace is what an operator gives a node with `docker stop --time`.
+const stopGrace = 3 * time.Minute
+
+// TestEnginesRestart restarts the Docker engines under a whole stack and its traffic: first one, then all at
+// once. Whatever looks after the cluster is back afterwards, and nodes stop as before. A helper that is
+// missing is told, and changes nothing of how nodes stop.
+func TestEnginesRestart(t *testing.T) {
+	l, hosts := newLab(t, "engines", 3)
+	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil})
+	c := open(t, s.MustUp())
+	first := c.Nodes()[0]
+	require.Equal(t, first.Host, c.Outputs().FormationHost, "its engine stops the formation, too")
+
+	began := time.Now()
+	judge(t, c, restartEngines(l, "one-engine-restarted", l.Hosts[0]))
+	requireDrained(t, c, first, began)
+	judge(t, c, restartEngines(l, "all-engines-restarted", l.Hosts...))
+	requireNoDiagnosis(t, c)
+	stopAndStart(t, c, c.Nodes()[1])
+
+	for _, helper := range []string{c.Outputs().Formation, c.Nodes()[2].Membership} {
+		force := container.RemoveOptions{Force: true}
+		require.NoError(t, c.DockerOf(helper).ContainerRemove(t.Context(), helper, force))
+		status, err := health.Observe(t.Context(), c)
+		require.NoError(t, err)
+		assert.Contains(t, strings.Join(failures(status), "\n"), helper)
+		found, err := diagnoses(t.Context(), c)
+		require.NoError(t, err)
+		assert.Contains(t, found[string(health.HelperMissing)], helper)
+	}
+	stopAndStart(t, c, c.Nodes()[2])
+	s.MustUp()
+	requireNoDiagnosis(t, c)
+	s.Destroy()
+	assert.Empty(t, leftovers(t, hosts, s.Cluster))
+}
+
+// restartEngines is a fault: engines are restarted, all at once. How long clients wait for that is logged and
+// not judged.
+func restartEngines(l *hostlab.Lab, name string, hosts ...hostlab.Host) fault.Fault {
+	return fault.Fault{
+		Name: name, Description: "The Docker engines of hosts are restarted under their containers.",
+		Available: func(*cluster.Cluster) error { return nil },
+		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (fault.Injection, error) {
+			return effect.Inject(ctx, name, func(ctx context.Context) error {
+				return parallel.Each(hosts, func(h hostlab.Host) error { return l.RestartEngine(ctx, h) })
+			}, func(context.Context) error { return nil })
+		},
+	}
+}
+
+// stopAndStart stops a node as `docker stop` does, requires that it handed over before, and starts it again.
+func stopAndStart(t *testing.T, c *cluster.Cluster, node topology.NodeOutput) {
+	t.Helper()
+	told := time.Now()
+	require.NoError(t, c.Stop(t.Context(), node.Container, stopGrace))
+	requireDrained(t, c, node, told)
+	require.NoError(t, c.Start(t.Context(), node.Container))
+	require.NoError(t, health.WaitRecovered(t.Context(), c, recoveryStall))
+}
+
+// requireDrained requires that a node which was told to stop has drained, as if the others stayed.
+func requireDrained(t *testing.T, c *cluster.Cluster, node topology.NodeOutput, since time.Time) {
+	t.Helper()
+	log, err := c.Logs(t.Context(), node.Container, since, time.Now())
+	require.NoError(t, err)
+	assert.Contains(t, log, "drain "+node.NodeName)
+	assert.NotContains(t, log, "all nodes stop")
+}
+
+// diagnoses are what the doctor finds, by name. Leaders gather on the nodes that were not restarted last.
+func diagnoses(ctx context.Context, c *cluster.Cluster) (map[string]string, error) {
+	examination, err := doctor.Examine(ctx, c, fault.DescribeLeftovers)
+	if err != nil {
+		return nil, err
+	}
+	found := map[string]string{}
+	for _, d := range doctor.Diagnose(examination) {
+		if d.Name != string(health.LeadersNotSpread) {
+			found[d.Name] += d.Found + "\n"
+		}
+	}
+	return found, nil
+}
+
+// requireNoDiagnosis waits until the doctor finds nothing.
+func requireNoDiagnosis(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	require.NoError(t, wait.Progress(t.Context(), recoveryStall, time.Second, "a cluster without a diagnosis",
+		func(ctx context.Context) error {
+			found, err := diagnoses(ctx, c)
+			if err == nil && len(found) > 0 {
+				err = fmt.Errorf("%v", found)
+			}
+			return err
+		}))
+}

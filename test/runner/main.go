@@ -1,0 +1,120 @@
+// Command clustertests runs the tests that need real clusters: tools/cluster-tests, which runs it, tells how.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+
+	"warren/test/livestack"
+)
+
+// own are the packages whose tests bring up clusters of their own. All others share one.
+var own = []string{
+	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/preflight",
+	"./infra/engine", "./lab/hostlab", "./agent",
+	"./operate/deploy", "./operate/dashboard", "./test/daytwo",
+	"./verify/alert", "./test/hosts", "./verify/hostfault", "./test/tls", "./test/users",
+}
+
+// usual are the packages that are tested unless some are named.
+var usual = []string{
+	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./operate/deploy",
+	"./lab/hostlab", "./infra/preflight",
+	"./clients", "./operate/cluster", "./operate/health", "./verify/scenario",
+}
+
+// long are the packages that are tested with --long, for hours.
+var long = []string{
+	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./infra/engine",
+	"./test/hosts", "./verify/hostfault", "./test/daytwo", "./verify/alert", "./test/tls",
+	"./test/users", "./verify/fault", "./verify/scenario", "./verify/soak", "./verify/remote",
+	"./operate/application", "./operate/doctor", "./operate/dashboard",
+}
+
+// onlyLong are tests of the usual packages that run only with --long, or if their package is named. With them
+// the usual run would take more than an hour on a machine that is three times slower than most.
+const onlyLong = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNothing|" +
+	"TestALookAtAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
+	"TestNodesMisreadTheLimitsAsTheyAreWritten|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
+
+// hang is when `go test` gives up a package, and prints what its goroutines wait for. It is several times
+// what the slowest package takes, and short enough for continuous integration to show the output.
+const hang = "45m"
+
+// longHang is the same with --long.
+const longHang = "5h"
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "tools/cluster-tests:", err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	alone, sharing, flags := split(args)
+	var failed error
+	if len(alone) > 0 {
+		say("clusters of the tests' own: %s", strings.Join(alone, " "))
+		failed = test(ctx, slices.Concat(alone, flags))
+	}
+	if len(sharing) == 0 || ctx.Err() != nil {
+		return failed
+	}
+	// A failure does not keep the others from running: together they take hours.
+	say("one cluster for the rest: %s", strings.Join(sharing, " "))
+	return errors.Join(failed, livestack.Share(ctx, func(outputs string) error {
+		// One package at a time, since they break the same cluster.
+		err := test(ctx, slices.Concat([]string{"-p", "1"}, sharing, flags), livestack.OutputsVariable+"="+outputs)
+		say("removing the cluster")
+		return err
+	}))
+}
+
+// split sorts arguments into packages with clusters of their own, packages that share one, and flags of `go
+// test`.
+func split(args []string) (alone, sharing, flags []string) {
+	isFlag := func(arg string) bool { return !strings.HasPrefix(arg, "./") }
+	if len(args) > 0 && args[0] == "--long" {
+		args = slices.Concat(long, []string{"-timeout", longHang}, args[1:])
+	} else if !slices.ContainsFunc(args, func(arg string) bool { return !isFlag(arg) }) {
+		args = slices.Concat(usual, []string{"-skip", onlyLong}, args)
+	}
+	for _, arg := range args {
+		switch {
+		case isFlag(arg):
+			flags = append(flags, arg)
+		case slices.Contains(own, arg):
+			alone = append(alone, arg)
+		default:
+			sharing = append(sharing, arg)
+		}
+	}
+	return alone, sharing, flags
+}
+
+// test runs `go test`. An interrupt is passed on, so that tests remove what they have made.
+func test(ctx context.Context, args []string, env ...string) error {
+	args = slices.Concat([]string{"test", "-tags", "cluster", "-count=1", "-timeout", hang}, args)
+	command := exec.CommandContext(ctx, "go", args...)
+	// `go test` itself ignores an interrupt while tests run: it is for these, which are in its process group.
+	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	command.Cancel = func() error { return syscall.Kill(-command.Process.Pid, syscall.SIGINT) }
+	command.Env = append(os.Environ(), env...)
+	command.Stdout, command.Stderr = os.Stdout, os.Stderr
+	if err := command.Run(); err != nil {
+		return fmt.Errorf("go test: %w", err)
+	}
+	return nil
+}
+
+func say(format string, args ...any) { fmt.Printf("\n== "+format+"\n", args...) }

@@ -11,7 +11,6 @@ import (
 	"warren/infra/component"
 	"warren/infra/engine"
 	"warren/infra/preflight"
-	"warren/infra/survey"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -23,7 +22,7 @@ type deployment struct {
 	build    builder
 
 	// What the configuration says.
-	last       survey.LastDeployment
+	last       preflight.LastDeployment
 	cluster    *topology.Cluster
 	configured topology.Secrets
 	app        *definitions.Application
@@ -32,7 +31,7 @@ type deployment struct {
 	// What is there. The hosts that are away do not answer.
 	docker engine.Client
 	away   []string
-	found  *survey.Found
+	found  *preflight.Found
 
 	// What the stack's state keeps, and what follows from it.
 	identity identity
@@ -49,7 +48,7 @@ type deployment struct {
 
 // read reads the configuration and the files that it names.
 func (d *deployment) read(ctx *pulumi.Context) (err error) {
-	if d.last, err = survey.LastOf(ctx); err != nil {
+	if d.last, err = preflight.LastOf(ctx); err != nil {
 		return err
 	}
 	d.last.Known = true // this program has outputs once it was deployed
@@ -91,7 +90,7 @@ func (d *deployment) look(ctx *pulumi.Context) error {
 			return err
 		}
 	}
-	d.found, err = survey.Look(ctx.Context(), d.docker, d.cluster, d.last, d.away...)
+	d.found, err = preflight.Look(ctx.Context(), d.docker, d.cluster, d.last, d.away...)
 	return err
 }
 
@@ -100,7 +99,7 @@ func (d *deployment) check(ctx *pulumi.Context) (err error) {
 	if d.identity, err = identify(ctx, d.configured); err != nil {
 		return err
 	}
-	desired := survey.Desired(d.cluster, d.identity.secrets.ErlangCookie, d.identity.owner)
+	desired := preflight.Desired(d.cluster, d.identity.secrets.ErlangCookie, d.identity.owner)
 	if err := errors.Join(preflight.Check(ctx.Context(), d.docker, d.cluster, d.found, desired),
 		preflight.Receivers(ctx.Context(), d.docker, d.cluster, d.receivers)); err != nil {
 		return err

@@ -12,7 +12,6 @@ import (
 	"warren/infra/component"
 	"warren/infra/engine"
 	"warren/infra/preflight"
-	"warren/infra/survey"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -65,17 +64,17 @@ func messages(ctx *pulumi.Context) (*component.Cluster, error) {
 	}
 	// What would make the deployment fail halfway, or lose anything, is reported before anything is touched.
 	// The component keeps the Erlang cookie, and who owns the cluster, in the stack's state.
-	last, err := survey.LastOf(ctx)
+	last, err := preflight.LastOf(ctx)
 	if err != nil {
 		return nil, err
 	}
-	found, err := survey.Look(ctx.Context(), docker, spec, last)
+	found, err := preflight.Look(ctx.Context(), docker, spec, last)
 	if err != nil {
 		return nil, err
 	}
 	const cookie, owner = "", ""
 	if err := preflight.Check(ctx.Context(), docker, spec, found,
-		survey.Desired(spec, cookie, owner)); err != nil {
+		preflight.Desired(spec, cookie, owner)); err != nil {
 		return nil, err
 	}
 	return component.NewCluster(ctx, "messages", &component.ClusterArgs{

@@ -12,7 +12,7 @@ import (
 	"warren/infra/agentbinary"
 	"warren/infra/engine"
 	"warren/infra/lifecycle"
-	"warren/infra/survey"
+	"warren/infra/preflight"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -83,7 +83,7 @@ type ClusterArgs struct {
 	// with one cluster can do that; with two, the names would clash.
 	PlainNames bool `pulumi:"plainNames"`
 	// Found is what is there of the cluster. The default is to look.
-	Found *survey.Found
+	Found *preflight.Found
 	// Agents are what runs in the containers of each host, by its name. The name is empty for a topology without
 	// hosts. The default is to build them in the project's folder.
 	Agents map[string]*agentbinary.Binary
@@ -159,11 +159,11 @@ func (a *ClusterArgs) withDefaults(ctx *pulumi.Context, name string) (*ClusterAr
 		}
 	}
 	if resolved.Found == nil {
-		last, err := survey.LastOf(ctx)
+		last, err := preflight.LastOf(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if resolved.Found, err = survey.Look(ctx.Context(), resolved.Engine, resolved.Topology, last); err != nil {
+		if resolved.Found, err = preflight.Look(ctx.Context(), resolved.Engine, resolved.Topology, last); err != nil {
 			return nil, err
 		}
 	}
@@ -281,7 +281,7 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 // if that fails. A cluster that serves is changed node by node. Nodes that are not there, or are down, may
 // need each other to start, so they are a group.
 func (c *Cluster) declareNodes(
-	ctx *pulumi.Context, args *ClusterArgs, name func(part string) string, order []survey.Group,
+	ctx *pulumi.Context, args *ClusterArgs, name func(part string) string, order []preflight.Group,
 	places map[string]*place,
 ) (all []pulumi.ResourceArrayOutput, err error) {
 	var turn []pulumi.ResourceArrayOutput

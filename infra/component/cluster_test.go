@@ -16,7 +16,7 @@ import (
 	"warren/agent/plan"
 	"warren/infra/agentbinary"
 	"warren/infra/engine"
-	"warren/infra/survey"
+	"warren/infra/preflight"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"
@@ -394,7 +394,7 @@ func declare(t *testing.T, docker *enginetest.Fake, config stackconfig.Config) *
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	engines := onHosts(cluster, docker)
-	found, err := survey.Look(t.Context(), engines, cluster, survey.LastDeployment{Known: true})
+	found, err := preflight.Look(t.Context(), engines, cluster, preflight.LastDeployment{Known: true})
 	require.NoError(t, err)
 	return run(t, func(ctx *pulumi.Context) error {
 		_, err := NewCluster(ctx, cluster.Stack, &ClusterArgs{

@@ -5,7 +5,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/agent/plan"
-	"warren/infra/survey"
+	"warren/infra/preflight"
 	"warren/topology"
 )
 
@@ -21,7 +21,7 @@ func newFormation(
 ) (*docker.Container, error) {
 	cluster := args.Topology
 	desired := plan.Desired{
-		Scope: plan.ScopeFormation, Nodes: survey.Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
+		Scope: plan.ScopeFormation, Nodes: preflight.Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
 		VirtualAddress: cluster.VirtualAMQP(),
 	}
 	if cluster.HasTLS() {

@@ -10,7 +10,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/infra/engine"
-	"warren/infra/survey"
+	"warren/infra/preflight"
 	"warren/topology"
 )
 
@@ -72,17 +72,17 @@ func (at *place) compareImages(
 		now := engine.DescribeImage(ctx, at.engine, tagged)
 		if _, err := at.engine.ImageInspect(ctx, pinned); err != nil {
 			return "", fmt.Errorf("the engine%s does not have the image that the stack was deployed with (%w). %s is "+
-				"now %s. Load the old one again, or take that one by %s", survey.OnHost(at.host), err, reference, now,
+				"now %s. Load the old one again, or take that one by %s", preflight.OnHost(at.host), err, reference, now,
 				upgrade)
 		}
 		return fmt.Sprintf("%s%s is now %s. The stack stays at %s. To upgrade, run %s", reference,
-			survey.OnHost(at.host), now, engine.DescribeImage(ctx, at.engine, pinned), upgrade), nil
+			preflight.OnHost(at.host), now, engine.DescribeImage(ctx, at.engine, pinned), upgrade), nil
 	}
 	host, running := args.Found.ImageOf(role, at.host)
 	if running == "" || running == pinned {
 		return "", nil
 	}
-	return fmt.Sprintf("upgrade%s: from %s to %s, which is %s", survey.OnHost(at.host),
+	return fmt.Sprintf("upgrade%s: from %s to %s, which is %s", preflight.OnHost(at.host),
 		engine.DescribeImage(ctx, engine.On(args.Engine, host), running), reference,
 		engine.DescribeImage(ctx, at.engine, pinned)), nil
 }

@@ -15,7 +15,7 @@ import (
 	"warren/agent/node"
 	"warren/agent/plan"
 	"warren/infra/lifecycle"
-	"warren/infra/survey"
+	"warren/infra/preflight"
 	"warren/internal/dockerhost"
 	"warren/topology"
 	"warren/topology/render"
@@ -46,7 +46,7 @@ type nodeArgs struct {
 	at *place
 	// group is the node's in the planner's order. turn is what has to be done before anything happens to the
 	// node. Unlike the resource option, it applies to what is in the component.
-	group survey.Group
+	group preflight.Group
 	turn  []pulumi.ResourceArrayOutput
 	// hadData says that the stack had data when the node's container was created, so that the node never founds
 	// a cluster.
@@ -220,7 +220,7 @@ func startOf(cluster *topology.Cluster, node topology.Node, hadData bool) plan.D
 // nodesFor are the cluster's nodes for an agent that looks after one of them. Of the others it need not
 // know the types, whose change would replace its container.
 func nodesFor(cluster *topology.Cluster, node topology.Node) []plan.DesiredNode {
-	nodes := survey.Nodes(cluster.Nodes)
+	nodes := preflight.Nodes(cluster.Nodes)
 	for i, n := range nodes {
 		if string(n.Name) != node.NodeName() {
 			nodes[i].Type = topology.Disc

@@ -9,7 +9,7 @@ import (
 
 	"warren/agent/plan"
 	"warren/infra/balancer"
-	"warren/infra/survey"
+	"warren/infra/preflight"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"
@@ -163,7 +163,7 @@ func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...pl
 	config.Hosts = threeHosts()
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
-	found := &survey.Found{
+	found := &preflight.Found{
 		View: plan.View{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes}, Away: []string{host},
 	}
 	r := run(t, func(ctx *pulumi.Context) error {

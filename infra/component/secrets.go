@@ -7,7 +7,7 @@ import (
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/survey"
+	"warren/infra/preflight"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -73,7 +73,7 @@ func KeepSecrets(
 	// The stack's outputs can't tell whether there was a deployment: `pulumi up --replace '**'` has replaced the
 	// stack's own resource by now, and a first deployment that was killed has left none.
 	keep, err := beforeCreate(ctx, "keep-"+name("secrets"), func(urn pulumi.URN) error {
-		kept, err := survey.InState(ctx, urn)
+		kept, err := preflight.InState(ctx, urn)
 		if kept {
 			return errIrreplaceable("the stack's identity")
 		}
@@ -139,7 +139,7 @@ func (a *ClusterArgs) keep(
 	a.Secrets = a.Secrets.or(kept.Secrets)
 	if a.Owner == nil {
 		named := func(ctx context.Context, owner string) (string, error) {
-			return owner, survey.CheckName(ctx, a.Engine, a.Topology, owner)
+			return owner, preflight.CheckName(ctx, a.Engine, a.Topology, owner)
 		}
 		a.Owner = kept.Owner.ApplyTWithContext(ctx.Context(), named).(pulumi.StringOutput)
 	}

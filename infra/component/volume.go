@@ -4,13 +4,13 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/survey"
+	"warren/infra/preflight"
 	"warren/topology"
 )
 
 // newVolume declares a volume of the stack on a host, with pairs of further labels.
 func newVolume(
-	ctx *pulumi.Context, resourceName, name, host, stack string, owner pulumi.StringInput, found *survey.Found,
+	ctx *pulumi.Context, resourceName, name, host, stack string, owner pulumi.StringInput, found *preflight.Found,
 	role string, further []string, opts ...pulumi.ResourceOption,
 ) (*docker.Volume, error) {
 	renewal := found.VolumeRenewal(host, name)

@@ -7,14 +7,13 @@ import (
 	"strings"
 
 	"warren/infra/engine"
-	"warren/infra/survey"
 	"warren/topology"
 )
 
 // Reach returns the engines that answer, as one engine, and the names of the hosts whose engines do not. It
 // fails with an *Error if the deployment can't go on without those.
 func Reach(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, last survey.LastDeployment,
+	ctx context.Context, docker engine.Client, cluster *topology.Cluster, last LastDeployment,
 ) (reached engine.Client, away []string, err error) {
 	asking, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
@@ -62,7 +61,7 @@ func minority(cluster *topology.Cluster, away []string) bool {
 
 // needed says what a deployment is to change that needs all hosts: nodes that come or go change the members
 // of queues everywhere.
-func needed(cluster *topology.Cluster, last survey.LastDeployment, away []string) string {
+func needed(cluster *topology.Cluster, last LastDeployment, away []string) string {
 	var names []string
 	for _, n := range cluster.Nodes {
 		names = append(names, n.Name)

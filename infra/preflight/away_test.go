@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/engine"
-	"warren/infra/survey"
 	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
@@ -16,12 +15,12 @@ import (
 // A deployment goes on without a host if that leaves most nodes and is not what is to change.
 func TestReach(t *testing.T) {
 	nodes := []string{"rabbit1", "rabbit2", "rabbit3"}
-	deployed := survey.LastDeployment{Known: true, Deployed: true, Nodes: nodes}
-	two := survey.LastDeployment{Known: true, Deployed: true, Nodes: nodes[:2]}
+	deployed := LastDeployment{Known: true, Deployed: true, Nodes: nodes}
+	two := LastDeployment{Known: true, Deployed: true, Nodes: nodes[:2]}
 	off := errors.New("no route")
 	for _, c := range []struct {
 		name  string
-		last  survey.LastDeployment
+		last  LastDeployment
 		down  [3]error
 		away  []string
 		fails string
@@ -29,7 +28,7 @@ func TestReach(t *testing.T) {
 		{"all answer", deployed, [3]error{}, nil, ""},
 		{"one is off", deployed, [3]error{nil, nil, off}, []string{"h3"}, ""},
 		{"two are off", deployed, [3]error{off, nil, off}, nil, "host h3 does not answer (no route)"},
-		{"nothing was deployed yet", survey.LastDeployment{Known: true}, [3]error{nil, nil, off}, nil,
+		{"nothing was deployed yet", LastDeployment{Known: true}, [3]error{nil, nil, off}, nil,
 			"host h3 does not answer"},
 		{"a node is new", two,
 			[3]error{nil, nil, off}, nil, "nodes can't be added or removed while host h3 does not answer"},
@@ -64,7 +63,7 @@ func TestAFirstDeploymentNamesTheProblemsOfTheOtherHostsToo(t *testing.T) {
 		}
 		members = append(members, engine.Host{Name: h.Name, Client: fake})
 	}
-	_, _, err = Reach(t.Context(), engine.NewGroup(members...), cluster, survey.LastDeployment{Known: true})
+	_, _, err = Reach(t.Context(), engine.NewGroup(members...), cluster, LastDeployment{Known: true})
 	require.ErrorContains(t, err, "host h3 does not answer")
 	assert.ErrorContains(t, err, "host h1: ")
 	assert.ErrorContains(t, err, "warren:memoryLimit")

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/engine"
-	"warren/infra/survey"
 	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -39,7 +38,7 @@ func checkHosts(t *testing.T, fakes ...*enginetest.Fake) error {
 	if err != nil {
 		return err
 	}
-	return Check(t.Context(), group, cluster, found, survey.Desired(cluster, "COOKIE", "owner"))
+	return Check(t.Context(), group, cluster, found, Desired(cluster, "COOKIE", "owner"))
 }
 
 func TestPreflightOfHostsPasses(t *testing.T) {

@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/engine"
-	"warren/infra/survey"
 	"warren/test/enginetest"
 	"warren/test/livestack"
 	"warren/topology"
@@ -20,14 +19,14 @@ import (
 )
 
 // look is the look of a first deployment.
-func look(t *testing.T, docker engine.Client, cluster *topology.Cluster) (*survey.Found, error) {
+func look(t *testing.T, docker engine.Client, cluster *topology.Cluster) (*Found, error) {
 	t.Helper()
-	reached, away, err := Reach(t.Context(), docker, cluster, survey.LastDeployment{})
+	reached, away, err := Reach(t.Context(), docker, cluster, LastDeployment{})
 	if err != nil {
 		return nil, err
 	}
 	require.Empty(t, away)
-	return survey.Look(t.Context(), reached, cluster, survey.LastDeployment{})
+	return Look(t.Context(), reached, cluster, LastDeployment{})
 }
 
 // check runs the preflight for a stack with a configuration.
@@ -44,7 +43,7 @@ func checkOn(t *testing.T, docker engine.Client, config stackconfig.Config) erro
 	if err != nil {
 		return err
 	}
-	return Check(t.Context(), docker, cluster, found, survey.Desired(cluster, "COOKIE", "owner"))
+	return Check(t.Context(), docker, cluster, found, Desired(cluster, "COOKIE", "owner"))
 }
 
 func TestPreflightPasses(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sync"
 
-	"warren/infra/survey"
 	"warren/internal/dockerhost"
 	"warren/topology"
 )
@@ -30,7 +29,7 @@ type identifier func(context.Context, topology.Host) (string, error)
 // Pulumi would fail halfway, so the state must first forget what was there. If it only has another name now,
 // Pulumi would also fail, because what it wants to create there already exists. The error is an *Error.
 func RemovedHosts(
-	ctx context.Context, cluster *topology.Cluster, last survey.LastDeployment, identify identifier,
+	ctx context.Context, cluster *topology.Cluster, last LastDeployment, identify identifier,
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
@@ -83,7 +82,7 @@ func RemovedHosts(
 
 // swapped are the hosts that have the engine or the address which another host had at the last deployment,
 // with the name of that one. Both names are in the stack, so that neither host counts as gone.
-func swapped(cluster *topology.Cluster, last survey.LastDeployment) (pairs [][2]string) {
+func swapped(cluster *topology.Cluster, last LastDeployment) (pairs [][2]string) {
 	for _, is := range cluster.Hosts {
 		for _, was := range last.Hosts {
 			known := slices.ContainsFunc(last.Hosts, func(h topology.Host) bool { return h.Name == is.Name })
@@ -99,7 +98,7 @@ func swapped(cluster *topology.Cluster, last survey.LastDeployment) (pairs [][2]
 // any more. The engine's ID is not enough to tell, because machines made from the same template have the same
 // ID.
 func newName(
-	ctx context.Context, gone topology.Host, id string, cluster *topology.Cluster, last survey.LastDeployment,
+	ctx context.Context, gone topology.Host, id string, cluster *topology.Cluster, last LastDeployment,
 	identify identifier,
 ) string {
 	for _, h := range cluster.Hosts {

@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/survey"
 	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -64,7 +63,7 @@ func TestHostsThatAreGone(t *testing.T) {
 			}
 			return "", errors.New("no route")
 		}
-		err = RemovedHosts(t.Context(), cluster, survey.LastDeployment{Deployed: true, Hosts: c.was}, identify)
+		err = RemovedHosts(t.Context(), cluster, LastDeployment{Deployed: true, Hosts: c.was}, identify)
 		if c.fails == "" {
 			assert.NoError(t, err, name)
 			continue

@@ -19,13 +19,13 @@ import (
 var own = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/preflight",
 	"./infra/engine", "./lab/hostlab", "./agent",
-	"./operate/deploy", "./operate/dashboard", "./test/daytwo",
+	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
 	"./verify/alert", "./test/hosts", "./verify/hostfault", "./test/tls", "./test/users",
 }
 
 // usual are the packages that are tested unless some are named.
 var usual = []string{
-	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./operate/deploy",
+	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/deploy",
 	"./lab/hostlab", "./infra/preflight",
 	"./clients", "./operate/cluster", "./operate/health", "./verify/scenario",
 }

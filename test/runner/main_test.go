@@ -24,7 +24,7 @@ func TestArguments(t *testing.T) {
 func TestFlagsAloneGoToTheUsualPackages(t *testing.T) {
 	alone, sharing, flags := split([]string{"-v"})
 	assert.ElementsMatch(t, usual, append(alone, sharing...))
-	assert.Contains(t, alone, "./operate/deploy")
+	assert.Contains(t, alone, "./infra/deploy")
 	assert.Contains(t, sharing, "./clients")
 	assert.Equal(t, []string{"-skip", onlyLong, "-v"}, flags)
 }

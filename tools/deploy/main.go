@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"warren/operate/deploy"
+	"warren/infra/deploy"
 )
 
 // errUsage is the mistake of a call that names no stack, or no verb that there is.

@@ -1,6 +1,4 @@
-// Package survey looks at what is there of a cluster before a deployment: what the engine has, and what the
-// cluster says of itself. The planner decides by that.
-package survey
+package preflight
 
 import (
 	"cmp"
@@ -21,6 +19,9 @@ import (
 	"warren/internal/dockerhost"
 	"warren/topology"
 )
+
+// MERGED: package survey looks at what is there of a cluster before a deployment: what the engine has, and what the
+// cluster says of itself. The planner decides by that.
 
 // lookTimeout bounds the cluster's own answer. It takes a look at every queue.
 const lookTimeout = 2 * time.Minute
@@ -116,7 +117,7 @@ func lookFrom(
 		found.add(host.Name, of)
 		containers, volumes = append(containers, of.containers...), append(volumes, of.volumes...)
 	}
-	found.View = ask(ctx, docker, cluster, containers, node)
+	found.View = askAgents(ctx, docker, cluster, containers, node)
 	complete(&found.View, cluster, containers, volumes, away)
 	for i := range found.View.Nodes {
 		n := &found.View.Nodes[i]
@@ -153,10 +154,10 @@ func containerOf(c container.Summary) Container {
 	}
 }
 
-// ask asks agents to look at the cluster and at the stack's other nodes. An agent may be cut off from the
+// askAgents asks agents to look at the cluster and at the stack's other nodes. An agent may be cut off from the
 // others, so more are asked until one sees every node whose container runs. If none does, the view with the
 // most running nodes counts. If none answers, nothing is known.
-func ask(
+func askAgents(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, containers []container.Summary,
 	first string,
 ) (best plan.View) {

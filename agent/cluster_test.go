@@ -30,9 +30,9 @@ func TestAgentRunsACluster(t *testing.T) {
 			start := time.Now()
 			r.StartNodes()
 			for _, n := range r.Cluster.Nodes {
-				r.StartHelper(n.Name+"-membership", r.Desired(plan.ScopeMembership, n.Name))
+				r.StartHelper(n.Name+"-membership", r.Desired(plan.ScopeJoin, n.Name))
 			}
-			r.StartHelper("formation", r.Desired(plan.ScopeFormation, ""))
+			r.StartHelper("formation", r.Desired(plan.ScopeReconcile, ""))
 			for _, n := range r.Cluster.Nodes {
 				r.AwaitPhase(n.Name+"-membership", peer.Done)
 			}
@@ -49,7 +49,7 @@ func TestAgentRunsACluster(t *testing.T) {
 			}
 			assert.True(t, view.QueuesKnown)
 			assert.True(t, view.LostKnown)
-			for _, scope := range []plan.Scope{plan.ScopeFormation, plan.ScopeMembership} {
+			for _, scope := range []plan.Scope{plan.ScopeReconcile, plan.ScopeJoin} {
 				decision := plan.Plan(view, r.Desired(scope, "rabbit2"))
 				assert.Truef(t, decision.Done(), "%s: %+v", scope, decision)
 			}

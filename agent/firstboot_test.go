@@ -33,7 +33,7 @@ func TestAFirstBootThatWasCutShort(t *testing.T) {
 			}
 			r.StartNodes()
 			for _, n := range r.Cluster.Nodes {
-				r.StartHelper(n.Name+"-membership", r.Desired(plan.ScopeMembership, n.Name))
+				r.StartHelper(n.Name+"-membership", r.Desired(plan.ScopeJoin, n.Name))
 			}
 			for _, n := range r.Cluster.Nodes {
 				r.AwaitPhase(n.Name+"-membership", peer.Done)

@@ -101,7 +101,7 @@ func run(ctx context.Context) error {
 		stop := make(chan struct{})
 		go func() { <-told; close(stop) }()
 		return node.New(d, cookie, log).Run(ctx, stop)
-	case plan.ScopeMembership, plan.ScopeFormation:
+	case plan.ScopeJoin, plan.ScopeReconcile:
 		ctx, cancel := context.WithCancel(ctx)
 		go func() { <-told; cancel() }()
 		help(ctx, helper.New(d, cookie, log), d.Scope, log)
@@ -126,7 +126,7 @@ func help(ctx context.Context, h *helper.Helper, scope plan.Scope, log *slog.Log
 			log.Error("can't answer other agents", "error", err)
 		}
 	}()
-	if scope == plan.ScopeFormation {
+	if scope == plan.ScopeReconcile {
 		h.Formation(ctx)
 		return
 	}

@@ -69,8 +69,8 @@ func (c *calls) Stop(context.Context) error         { return c.note("stop") }
 func (c *calls) SetDataAside(context.Context) error { return c.note("aside") }
 
 // viewOf is a cluster of two nodes that serve, of a version.
-func viewOf(version string) plan.View {
-	v := plan.View{ClusterID: "id", Flags: []plan.FeatureFlag{
+func viewOf(version string) plan.State {
+	v := plan.State{ClusterID: "id", Flags: []plan.FeatureFlag{
 		{Name: "new", Stable: true}, {Name: "old", Stable: true, Enabled: true}, {Name: "daring"},
 	}}
 	for _, n := range []plan.NodeName{r1, r2} {
@@ -140,7 +140,7 @@ func TestWhatCanNotBeDoneHere(t *testing.T) {
 	actor := &act.Actor{RabbitMQ: c, Tools: c}
 	err := actor.Do(t.Context(), plan.Action{Verb: plan.StopNode, Node: r1}, viewOf(""))
 	require.ErrorContains(t, err, "in the node's own container")
-	err = actor.Do(t.Context(), plan.Action{Verb: plan.ForgetNode, Node: r1}, plan.View{})
+	err = actor.Do(t.Context(), plan.Action{Verb: plan.ForgetNode, Node: r1}, plan.State{})
 	require.ErrorContains(t, err, "no member of the cluster runs")
 	err = actor.Do(t.Context(), plan.Action{Verb: plan.DeleteNode, Node: r1}, viewOf(""))
 	require.ErrorContains(t, err, "not for an agent")

@@ -47,7 +47,7 @@ type Actor struct {
 }
 
 // Do carries out an action. The view is what the action was found right in.
-func (a *Actor) Do(ctx context.Context, action plan.Action, view plan.View) error {
+func (a *Actor) Do(ctx context.Context, action plan.Action, view plan.State) error {
 	timeout := callTimeout
 	switch action.Verb {
 	case plan.StartNode, plan.FoundCluster, plan.StopNode, plan.StartApp, plan.StopApp, plan.ResetNode:
@@ -61,7 +61,7 @@ func (a *Actor) Do(ctx context.Context, action plan.Action, view plan.View) erro
 	return nil
 }
 
-func (a *Actor) do(ctx context.Context, action plan.Action, view plan.View) error {
+func (a *Actor) do(ctx context.Context, action plan.Action, view plan.State) error {
 	node := string(action.Node)
 	switch action.Verb {
 	case plan.StartNode, plan.FoundCluster, plan.StopNode, plan.SetDataAside:
@@ -133,7 +133,7 @@ func (a *Actor) sequence(ctx context.Context, node string, commands ...[]string)
 
 // other is a member to send a command to. It prefers members other than the action's own node, and then those
 // that serve.
-func other(view plan.View, node plan.NodeName) (string, error) {
+func other(view plan.State, node plan.NodeName) (string, error) {
 	best, rank := "", 0
 	for _, n := range view.Nodes {
 		r := 0
@@ -158,7 +158,7 @@ func other(view plan.View, node plan.NodeName) (string, error) {
 
 // changeReplica adds or removes a replica. Before 3.13 the management API has no endpoint for that, and for
 // streams and some names none at all.
-func (a *Actor) changeReplica(ctx context.Context, action plan.Action, view plan.View, asked string) error {
+func (a *Actor) changeReplica(ctx context.Context, action plan.Action, view plan.State, asked string) error {
 	node, add := string(action.Node), action.Verb == plan.AddReplica
 	queue := rabbit.QueueName(action.Queue)
 	switch {
@@ -171,7 +171,7 @@ func (a *Actor) changeReplica(ctx context.Context, action plan.Action, view plan
 	}
 }
 
-func (a *Actor) enableFlags(ctx context.Context, view plan.View, asked string) error {
+func (a *Actor) enableFlags(ctx context.Context, view plan.State, asked string) error {
 	for _, flag := range view.Flags {
 		if !flag.Stable || flag.Enabled {
 			continue

@@ -58,7 +58,7 @@ func (h *Helper) Serve(ctx context.Context) error {
 
 // Port is where the agent with a scope answers.
 func Port(scope plan.Scope) int {
-	if scope == plan.ScopeFormation {
+	if scope == plan.ScopeReconcile {
 		return topology.FormationPort
 	}
 	return topology.AgentPort
@@ -105,7 +105,7 @@ func (h *Helper) actor() *act.Actor {
 
 // bringAbout looks, decides and acts until all is as desired, or something is refused. It also returns what
 // it has seen last, and false if ctx ends before.
-func (h *Helper) bringAbout(ctx context.Context) (decision plan.Decision, seen plan.View, ok bool) {
+func (h *Helper) bringAbout(ctx context.Context) (decision plan.Decision, seen plan.State, ok bool) {
 	var l *loop.Loop
 	l = &loop.Loop{
 		Observer: h.observer,

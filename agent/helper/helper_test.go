@@ -21,7 +21,7 @@ const (
 
 func newHelper(t *testing.T) *Helper {
 	t.Helper()
-	h := New(plan.Desired{Scope: plan.ScopeFormation}, "COOKIE", slog.New(slog.DiscardHandler))
+	h := New(plan.Desired{Scope: plan.ScopeReconcile}, "COOKIE", slog.New(slog.DiscardHandler))
 	h.state = filepath.Join(t.TempDir(), "state.json")
 	return h
 }

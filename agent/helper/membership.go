@@ -72,7 +72,7 @@ func (h *Helper) makeMember(ctx context.Context) (Result, bool) {
 
 // takeLeaders makes the node the leader of its share of the quorum queues. A leader that can't be transferred
 // stays where it is, which does no harm.
-func (h *Helper) takeLeaders(ctx context.Context, seen plan.View) {
+func (h *Helper) takeLeaders(ctx context.Context, seen plan.State) {
 	for from, transfers := range plan.TakeLeaders(seen, h.desired) {
 		h.log.Info("transferring queue leaders to this node", "queues", len(transfers), "from", from)
 		if err := h.actor().Transfer(ctx, transfers); err != nil {
@@ -182,7 +182,7 @@ func (h *Helper) watch(ctx context.Context, settled bool) (reason string, straye
 		switch {
 		case ctx.Err() != nil:
 			return "", false
-		case self.Running() && plan.NewSight(view, h.desired).InOtherCluster(self):
+		case self.Running() && plan.NewEvaluator(view, h.desired).InOtherCluster(self):
 			return fmt.Sprintf("%s is in another cluster than the others", self.Name), !settled
 		case self.Member.Is(false) && mostRun(view, len(h.desired.Nodes)):
 			return fmt.Sprintf("%s was removed from its cluster", self.Name), false
@@ -196,7 +196,7 @@ func (h *Helper) watch(ctx context.Context, settled bool) (reason string, straye
 				}
 			}
 		}
-		settled = settled || self.State == plan.Serving && plan.Settles(self, h.desired)
+		settled = settled || self.State == plan.Serving && plan.JoinIsFinal(self, h.desired)
 	}
 	return "", false
 }
@@ -212,7 +212,7 @@ func (h *Helper) lacks(ctx context.Context) (lacks, settled bool) {
 }
 
 // mostRun tells whether most of the stack's nodes run, so that their word about members counts.
-func mostRun(view plan.View, nodes int) bool {
+func mostRun(view plan.State, nodes int) bool {
 	running := 0
 	for _, n := range view.Nodes {
 		if n.Running() && n.ClusterID.Is(view.ClusterID) {

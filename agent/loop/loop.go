@@ -32,14 +32,14 @@ func pause(looked, waited time.Duration) time.Duration {
 
 // Observer looks at the cluster.
 type Observer interface {
-	Look(ctx context.Context) plan.View
-	Glance(ctx context.Context) plan.View
-	Again(ctx context.Context, view plan.View, queue plan.QueueID) plan.View
+	Look(ctx context.Context) plan.State
+	Glance(ctx context.Context) plan.State
+	Again(ctx context.Context, view plan.State, queue plan.QueueID) plan.State
 }
 
 // Actor acts.
 type Actor interface {
-	Do(ctx context.Context, action plan.Action, view plan.View) error
+	Do(ctx context.Context, action plan.Action, view plan.State) error
 	Transfer(ctx context.Context, actions []plan.Action) error
 }
 
@@ -56,7 +56,7 @@ type Loop struct {
 	Log   *slog.Logger
 
 	// Seen is what the last decision was about.
-	Seen plan.View
+	Seen plan.State
 
 	// reported is the last decision that was logged, and since when it has been the same.
 	reported string
@@ -98,7 +98,7 @@ func (l *Loop) Run(ctx context.Context, last ...plan.Verb) (plan.Decision, error
 
 // decide looks and plans. A glance at the nodes is enough while something about them is waited for, and when
 // the whole stack goes.
-func (l *Loop) decide(ctx context.Context) (plan.View, plan.Decision) {
+func (l *Loop) decide(ctx context.Context) (plan.State, plan.Decision) {
 	view := l.Observer.Glance(ctx)
 	desired := l.Desired()
 	decision := plan.Plan(view, desired)
@@ -115,14 +115,14 @@ func (l *Loop) decide(ctx context.Context) (plan.View, plan.Decision) {
 
 // aboutNodes are the conditions for which a glance at the nodes is enough.
 var aboutNodes = map[plan.Predicate]bool{plan.Serves: true, plan.ClusterServes: true, plan.NotStopping: true,
-	plan.DataSeen: true, plan.SeenStopped: true}
+	plan.DataKnown: true, plan.PeersSeeStopped: true}
 
 // carryOut does actions in order, each after a fresh look at what it needs. After one that is not right any
 // more or that fails, it goes on only with other queues. Progress tells whether to look again at once: there
 // were actions and all were done, or things have changed, though not twice in a row. Finished tells that one
 // of the last verbs was done.
 func (l *Loop) carryOut(
-	ctx context.Context, actions []plan.Action, view plan.View, last []plan.Verb,
+	ctx context.Context, actions []plan.Action, view plan.State, last []plan.Verb,
 ) (progress, finished bool) {
 	if len(actions) == 0 {
 		return false, false
@@ -177,7 +177,7 @@ func transfers(actions []plan.Action) int {
 }
 
 // transfer hands over leaders. What fails is done by Raft itself a little later, when the node drains.
-func (l *Loop) transfer(ctx context.Context, actions []plan.Action, view plan.View) {
+func (l *Loop) transfer(ctx context.Context, actions []plan.Action, view plan.State) {
 	var right []plan.Action
 	for _, action := range actions {
 		if len(action.Unmet(view, l.Desired())) == 0 {

@@ -19,18 +19,18 @@ const r1, r2, r3 = "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"
 
 // world is a cluster of three nodes on which actions take effect.
 type world struct {
-	view    plan.View
+	view    plan.State
 	done    []plan.Verb
 	fail    map[plan.Verb]int
 	looks   int
 	glances int
 	// between changes the world before an action is looked at again.
-	between func(*plan.View)
+	between func(*plan.State)
 }
 
 func serving() *world {
 	w := &world{fail: map[plan.Verb]int{}}
-	w.view = plan.View{ClusterID: "id", QueuesKnown: true, LostKnown: true}
+	w.view = plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
 	for _, n := range []plan.NodeName{r1, r2, r3} {
 		w.view.Nodes = append(w.view.Nodes, plan.Node{
 			Name: n, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("id"),
@@ -50,23 +50,23 @@ func (w *world) node(name plan.NodeName) *plan.Node {
 	return nil
 }
 
-func (w *world) Look(context.Context) plan.View   { w.looks++; return w.copy() }
-func (w *world) Glance(context.Context) plan.View { w.glances++; return w.copy() }
+func (w *world) Look(context.Context) plan.State   { w.looks++; return w.copy() }
+func (w *world) Glance(context.Context) plan.State { w.glances++; return w.copy() }
 
-func (w *world) Again(context.Context, plan.View, plan.QueueID) plan.View {
+func (w *world) Again(context.Context, plan.State, plan.QueueID) plan.State {
 	if w.between != nil {
 		w.between(&w.view)
 	}
 	return w.copy()
 }
 
-func (w *world) copy() plan.View {
+func (w *world) copy() plan.State {
 	v := w.view
 	v.Nodes = append([]plan.Node(nil), v.Nodes...)
 	return v
 }
 
-func (w *world) Do(_ context.Context, action plan.Action, _ plan.View) error {
+func (w *world) Do(_ context.Context, action plan.Action, _ plan.State) error {
 	w.done = append(w.done, action.Verb)
 	if w.fail[action.Verb] > 0 {
 		w.fail[action.Verb]--
@@ -118,7 +118,7 @@ func TestAnActionThatFailsIsPlannedAgain(t *testing.T) {
 func TestWhatIsNotRightAnyMoreIsNotDone(t *testing.T) {
 	w := serving()
 	ctx, cancel := context.WithCancel(t.Context())
-	w.between = func(v *plan.View) {
+	w.between = func(v *plan.State) {
 		v.Nodes[1].State = plan.Down // another node goes between the plan and the act
 		cancel()
 	}
@@ -131,7 +131,7 @@ func TestWaitingForNodesTakesAGlanceOnly(t *testing.T) {
 	w := serving()
 	w.node(r1).State = plan.Starting
 	ctx, cancel := context.WithCancel(t.Context())
-	l := w.loop(plan.Desired{Scope: plan.ScopeMembership, Self: r1})
+	l := w.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1})
 	told := 0
 	l.Decided = func(d plan.Decision) {
 		assert.NotEmpty(t, d.Waiting)
@@ -153,7 +153,7 @@ func TestWaitingLeavesPauses(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		const most = 21 // every half second
-		l := w.loop(plan.Desired{Scope: plan.ScopeMembership, Self: r1})
+		l := w.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1})
 		l.Decided = func(plan.Decision) {
 			if w.glances > most {
 				cancel()
@@ -174,7 +174,7 @@ func TestARefusalEndsTheLoop(t *testing.T) {
 		Group: plan.Group{Replicas: []plan.Replica{{Node: "rabbit@rabbit4", Online: plan.Known(true),
 			Voter: plan.Known(true)}}},
 	}}
-	decision, err := w.loop(plan.Desired{Scope: plan.ScopeFormation}).Run(t.Context())
+	decision, err := w.loop(plan.Desired{Scope: plan.ScopeReconcile}).Run(t.Context())
 	require.NoError(t, err)
 	require.NotEmpty(t, decision.Refusals)
 	assert.Equal(t, plan.DurableQueues, decision.Refusals[0].Kind)
@@ -183,7 +183,7 @@ func TestARefusalEndsTheLoop(t *testing.T) {
 
 func TestDone(t *testing.T) {
 	w := serving()
-	decision, err := w.loop(plan.Desired{Scope: plan.ScopeMembership, Self: r1}).Run(t.Context())
+	decision, err := w.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1}).Run(t.Context())
 	require.NoError(t, err)
 	assert.True(t, decision.Done())
 }

@@ -20,7 +20,7 @@ const (
 
 // Settled looks at the cluster for a caller that looks only once. While queues elect leaders it looks again,
 // because during an election a queue looks as if it had lost its majority.
-func (o *Observer) Settled(ctx context.Context) plan.View {
+func (o *Observer) Settled(ctx context.Context) plan.State {
 	electing, cancel := context.WithTimeout(ctx, electionsLimit)
 	defer cancel()
 	for {
@@ -32,7 +32,7 @@ func (o *Observer) Settled(ctx context.Context) plan.View {
 }
 
 // noteElections tells apart queues that are electing a leader, and queues that have had none for longer.
-func (o *Observer) noteElections(view *plan.View) {
+func (o *Observer) noteElections(view *plan.State) {
 	runs := map[plan.NodeName]bool{}
 	for _, n := range view.Nodes {
 		runs[n.Name] = n.Running()

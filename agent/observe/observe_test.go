@@ -203,7 +203,7 @@ func (w *world) SelfReport(context.Context, string) (rabbit.SelfReport, error) {
 }
 
 // stateOf3 is the state of the third node.
-func stateOf3(v plan.View) plan.NodeState {
+func stateOf3(v plan.State) plan.NodeState {
 	for _, n := range v.Nodes {
 		if n.Name == r3 {
 			return n.State
@@ -580,7 +580,7 @@ func TestAReplicaThatReadsItsLogIsThere(t *testing.T) {
 	}
 	o := w.observer()
 	view := o.Look(t.Context())
-	assert.False(t, plan.NewSight(view, plan.Desired{}).HalfDeleted(&view.Queues[0]))
+	assert.False(t, plan.NewEvaluator(view, plan.Desired{}).HalfDeleted(&view.Queues[0]))
 	w.now = w.now.Add(2 * lostAfter)
 	assert.False(t, oneQueue(t, o).Replicas[2].Lost)
 }

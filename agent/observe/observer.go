@@ -98,7 +98,7 @@ func New(r RabbitMQ, peers Peers, nodes []plan.NodeName) *Observer {
 }
 
 // Look looks at the cluster. What could not be learned is unknown in the view; there is no other error.
-func (o *Observer) Look(ctx context.Context) plan.View {
+func (o *Observer) Look(ctx context.Context) plan.State {
 	view, source := o.glance(ctx, o.nodes, true)
 	var probes sync.WaitGroup
 	for i := range view.Nodes {
@@ -115,7 +115,7 @@ func (o *Observer) Look(ctx context.Context) plan.View {
 
 // Glance looks at the nodes only: the view has no queues, flags or remembered replicas. It uses the
 // management API only if some node does not serve, because RabbitMQ logs each request.
-func (o *Observer) Glance(ctx context.Context) plan.View {
+func (o *Observer) Glance(ctx context.Context) plan.State {
 	view, _ := o.glance(ctx, o.nodes, false)
 	return view
 }
@@ -124,9 +124,9 @@ func (o *Observer) Glance(ctx context.Context) plan.View {
 // about the cluster. Without always, it is asked only if some node does not serve.
 func (o *Observer) glance(
 	ctx context.Context, nodes []plan.NodeName, always bool,
-) (view plan.View, source plan.NodeName) {
+) (view plan.State, source plan.NodeName) {
 	views := o.lookAt(ctx, nodes)
-	view.ClusterID = plan.Home(nodesOf(views))
+	view.ClusterID = plan.MainCluster(nodesOf(views))
 	var members []rabbit.NodeInfo
 	serves := func(s *nodeView) bool { return s.listens && s.node.ClusterID.Is(view.ClusterID) }
 	if always || slices.ContainsFunc(views, func(s *nodeView) bool { return !serves(s) }) {
@@ -144,7 +144,7 @@ func (o *Observer) glance(
 
 // Again looks once more at the nodes of a view and, if queue names one, at that queue; all else is as it
 // was in the view.
-func (o *Observer) Again(ctx context.Context, view plan.View, queue plan.QueueID) plan.View {
+func (o *Observer) Again(ctx context.Context, view plan.State, queue plan.QueueID) plan.State {
 	if queue == (plan.QueueID{}) {
 		return o.Look(ctx)
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // readCluster fills in what a running member says of its cluster.
-func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, view *plan.View) {
+func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, view *plan.State) {
 	node := string(source)
 	if alarms, err := o.rabbit.Alarms(ctx, node); err == nil {
 		for i, n := range view.Nodes {
@@ -57,7 +57,7 @@ func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, view *
 type look struct {
 	*Observer
 	source string
-	view   *plan.View
+	view   *plan.State
 	// raft are the Raft members that run, by node; a node that did not answer is not in it.
 	raft map[plan.NodeName]rabbit.RaftGroups
 }
@@ -254,7 +254,7 @@ func (l *look) isLost(queue rabbit.QueueName, node plan.NodeName, missing bool) 
 }
 
 // forgetMissing drops what is remembered of replicas that are no more.
-func (o *Observer) forgetMissing(view *plan.View) {
+func (o *Observer) forgetMissing(view *plan.State) {
 	if !view.QueuesKnown {
 		return
 	}

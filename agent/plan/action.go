@@ -52,11 +52,11 @@ const (
 	// ChangeNodes creates, replaces or starts the containers of Nodes together, and waits until each is a member
 	// in good order. Of a deployment.
 	ChangeNodes Verb = "change"
-	// AbandonFormation ends the formation of an earlier deployment that has not come to its end: it may still
+	// CancelReconcile ends the formation of an earlier deployment that has not come to its end: it may still
 	// want other nodes than this one, and would make new ones leave. Of a deployment, before anything else.
-	AbandonFormation Verb = "abandon-formation"
-	// FormCluster runs the formation. Of a deployment.
-	FormCluster Verb = "form"
+	CancelReconcile Verb = "abandon-formation"
+	// ReconcileCluster runs the formation. Of a deployment.
+	ReconcileCluster Verb = "form"
 	// DeleteNode deletes the container and the volume of Node. Of a deployment.
 	DeleteNode Verb = "delete"
 )

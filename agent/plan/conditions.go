@@ -143,8 +143,8 @@ func (p *planner) found(node NodeName) Action {
 	)}
 }
 
-// join starts a node without data as a new member.
-func (p *planner) join(node NodeName) Action {
+// joinAsNew starts a node without data as a new member.
+func (p *planner) joinAsNew(node NodeName) Action {
 	return Action{Verb: StartNode, Node: node, Needs: slices.Concat(
 		[]Condition{about(ClusterServes, "")},
 		p.need(RuleMajority, IsNoMember, node, QueueID{}),

@@ -13,14 +13,14 @@ import (
 
 // A node that was cut off while the cluster let it go runs on with data that are out of date.
 func TestANodeThatWasLetGoStartsAnew(t *testing.T) {
-	letGo := func(state plan.NodeState) *plan.View {
+	letGo := func(state plan.NodeState) *plan.State {
 		v := serving(3, quorum("orders", 1, 2, 3))
 		n := nodeOf(v, 3)
 		n.State, n.Member = state, plan.Known(false)
 		v.Queues[0].Replicas = v.Queues[0].Replicas[:2]
 		return v
 	}
-	membership := of(wanted(plan.ScopeMembership, 1, 2, 3), 3)
+	membership := of(wanted(plan.ScopeJoin, 1, 2, 3), 3)
 	check(t, []scenario{
 		{name: "it runs", view: letGo(plan.Serving), desired: membership, actions: []string{"restart 3"}},
 		{name: "it is drained", view: letGo(plan.Maintenance), desired: membership, actions: []string{"restart 3"}},
@@ -71,14 +71,14 @@ func TestAnInterruptedFirstDeploymentGoesOn(t *testing.T) {
 	nodeOf(waits, 1).Container, nodeOf(waits, 2).State = plan.Known(true), plan.Starting
 	check(t, []scenario{{
 		name: "a node that waits for members whose data are gone is named", view: waits,
-		desired: of(wanted(plan.ScopeMembership, 1, 2), 2), waiting: []string{"rabbit@rabbit2 serves clients"},
+		desired: of(wanted(plan.ScopeJoin, 1, 2), 2), waiting: []string{"rabbit@rabbit2 serves clients"},
 		noticed: []plan.RefusalKind{plan.FoundingOverData},
 	}})
 }
 
 // A node that is starting only waits for a majority; that it is to leave afterwards does not matter.
 func TestALeaverThatIsStartingCounts(t *testing.T) {
-	v := func(leaver plan.NodeState) *plan.View {
+	v := func(leaver plan.NodeState) *plan.State {
 		return emptied(in(in(serving(4), plan.AppStopped, 1), leaver, 4), 3)
 	}
 	check(t, []scenario{{
@@ -93,7 +93,7 @@ func TestALeaverThatIsStartingCounts(t *testing.T) {
 
 // A node that has lost its data is forgotten before it joins again, for which its queues need a majority.
 func TestANodeDoesNotRejoinWithoutAMajority(t *testing.T) {
-	v := func() *plan.View { return emptied(serving(5, quorum("orders", 5, 1, 2)), 1) }
+	v := func() *plan.State { return emptied(serving(5, quorum("orders", 5, 1, 2)), 1) }
 	check(t, []scenario{{
 		name: "the node that is missing is none of the stack's: nothing would start it",
 		view: in(v(), plan.AppStopped, 5), desired: wanted(plan.ScopeDeployment, 1, 2, 3, 4),
@@ -176,7 +176,7 @@ func TestMemoryIsNotOverwritten(t *testing.T) {
 		Needs: []plan.Condition{
 			{Predicate: plan.NothingForgotten, Rule: plan.RuleRemembered, Node: rabbit(1)},
 		}}
-	d := wanted(plan.ScopeMembership, 1, 2, 3, 4, 5)
+	d := wanted(plan.ScopeJoin, 1, 2, 3, 4, 5)
 	assert.Empty(t, remember.Unmet(*v, d))
 	v.Lost = []plan.LostReplicas{{Node: rabbit(1), Queues: []plan.QueueID{q0.QueueID}}}
 	assert.Empty(t, remember.Unmet(*v, d), "it has the replica")
@@ -210,8 +210,8 @@ func TestADeploymentOfWhichNoNodeCameUpIsRepeated(t *testing.T) {
 // voted when the others came up. Another one joined there, and a reset that had hung took it out again, and
 // with it one of the two replicas of a queue.
 func TestAStoppedNodeStartsWithItsContainer(t *testing.T) {
-	membership := of(wanted(plan.ScopeMembership, 1, 2, 3), 3)
-	empty := func(v *plan.View) *plan.View {
+	membership := of(wanted(plan.ScopeJoin, 1, 2, 3), 3)
+	empty := func(v *plan.State) *plan.State {
 		in(emptied(v, 3), plan.AppStopped, 3)
 		return v
 	}

@@ -15,7 +15,7 @@ func (p *planner) refuseDeparting() bool {
 		return false
 	}
 	p.refuseMinority(leavers)
-	q := &planner{Sight: NewSight(p.brought(true), p.Want), rules: p.rules}
+	q := &planner{Evaluator: NewEvaluator(p.brought(true), p.Want), rules: p.rules}
 	q.refuseUnsafeLeavers(q.Leavers())
 	p.Refusals = append(p.Refusals, q.Refusals...)
 	return len(p.Refusals) > before
@@ -25,18 +25,18 @@ func (p *planner) refuseDeparting() bool {
 // started before the rest is there.
 func (p *planner) refuseMinority(leavers []Node) {
 	// Of two members, one may have stopped to leave. At the beginning of a deployment it has not.
-	oneOfTwo := p.Want.Scope == ScopeFormation && slices.ContainsFunc(leavers, func(n Node) bool {
+	oneOfTwo := p.Want.Scope == ScopeReconcile && slices.ContainsFunc(leavers, func(n Node) bool {
 		return p.ClusterServes(n.Name)
 	})
-	if s := NewSight(p.brought(false), p.Want); !oneOfTwo && !s.ClusterServes("") {
+	if s := NewEvaluator(p.brought(false), p.Want); !oneOfTwo && !s.ClusterServes("") {
 		p.refuse(Refusal{Kind: ClusterMinority, Rule: RuleMajority, Nodes: s.NotRunning()})
 	}
 }
 
 // brought is the view as it will be once nodes have come back: the stack's nodes with data, nodes that may
 // only be waiting for them, and leaving nodes on which only RabbitMQ is stopped.
-func (p *planner) brought(leavers bool) View {
-	v := p.View
+func (p *planner) brought(leavers bool) State {
+	v := p.State
 	back := map[NodeName]bool{}
 	v.Nodes = slices.Clone(v.Nodes)
 	for i := range v.Nodes {
@@ -59,7 +59,7 @@ func (p *planner) brought(leavers bool) View {
 // refuseRejoining refuses to restore a node that has lost its data while it is still a voter in a queue
 // without a majority. The queue's other nodes are not in the stack, so nothing would start them first.
 func (p *planner) refuseRejoining() {
-	s := NewSight(p.brought(false), p.Want)
+	s := NewEvaluator(p.brought(false), p.Want)
 	for _, want := range p.Want.Nodes {
 		n := p.Node(want.Name)
 		if n.Running() || !n.Data.Is(false) {

@@ -69,7 +69,7 @@ func (p *planner) roll() {
 			missing = append(missing, n.Name)
 		}
 	}
-	p.do(Action{Verb: AbandonFormation})
+	p.do(Action{Verb: CancelReconcile})
 	switch {
 	case len(up)+len(drained) == 0 && !p.AnyData():
 		together := p.changeNodes(all...)
@@ -86,7 +86,7 @@ func (p *planner) roll() {
 		p.changeEach(up)
 		p.changeEach(added)
 	}
-	p.do(Action{Verb: FormCluster})
+	p.do(Action{Verb: ReconcileCluster})
 	for _, n := range p.Nodes {
 		// A container that never came up would still join.
 		if !p.Want.Has(n.Name) && (!n.IsNew() || n.Container.Is(true)) {

@@ -16,10 +16,10 @@ const (
 	ScopeStart Scope = "start"
 	// ScopeStop: the node Self was told to stop. Done with [StopNode].
 	ScopeStop Scope = "stop"
-	// ScopeMembership: the node Self is to be a member in good order.
-	ScopeMembership Scope = "membership"
-	// ScopeFormation: the cluster is to consist of the stack's nodes, and its queues are to have their replicas.
-	ScopeFormation Scope = "formation"
+	// ScopeJoin: the node Self is to be a member in good order.
+	ScopeJoin Scope = "membership"
+	// ScopeReconcile: the cluster is to consist of the stack's nodes, and its queues are to have their replicas.
+	ScopeReconcile Scope = "formation"
 	// ScopeDeployment: the stack's containers and volumes are about to be changed. Its actions are the order of
 	// a roll, in which the Pulumi program lets its containers depend on each other.
 	ScopeDeployment Scope = "deployment"
@@ -66,8 +66,8 @@ type Desired struct {
 	Cookie string `json:"cookie,omitempty"`
 	// Owner identifies the state that the stack is deployed from. If it is empty, nothing is refused for it.
 	Owner string `json:"owner,omitempty"`
-	// Away are the nodes on hosts whose engines do not answer.
-	Away []NodeName `json:"away,omitempty"`
+	// Unreachable are the nodes on hosts whose engines do not answer.
+	Unreachable []NodeName `json:"away,omitempty"`
 	// Changes are the nodes whose containers would be replaced. It is needed while nodes are away.
 	Changes []NodeName `json:"changes,omitempty"`
 	// Moves are the nodes that go to another host. Their data stay behind and are deleted.

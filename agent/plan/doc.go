@@ -1,5 +1,5 @@
 // Package plan decides what may be done to a RabbitMQ cluster, and what may not. It is pure: it looks at a
-// [View] of the cluster and at what the operator [Desired], and returns a [Decision]. It reads no clock, no
+// [State] of the cluster and at what the operator [Desired], and returns a [Decision]. It reads no clock, no
 // network and no disk, and it remembers nothing, so that a loop that is killed at any moment and started
 // again goes on from what is there.
 //

@@ -21,8 +21,8 @@ func TestAQueueThatFailsHoldsUpNoOther(t *testing.T) {
 }
 
 func TestAReplicaThatCanNotBeRemovedKeepsNoOtherQueueFromGrowing(t *testing.T) {
-	view := plan.View{ClusterID: "id", QueuesKnown: true, LostKnown: true}
-	desired := plan.Desired{Scope: plan.ScopeFormation}
+	view := plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
+	desired := plan.Desired{Scope: plan.ScopeReconcile}
 	yes := plan.Known(true)
 	var replicas []plan.Replica
 	for _, name := range []plan.NodeName{"rabbit@a", "rabbit@b", "rabbit@c"} {

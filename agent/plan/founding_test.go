@@ -47,9 +47,9 @@ func TestAMembershipSettlesWithCompany(t *testing.T) {
 	three := plan.Desired{Nodes: make([]plan.DesiredNode, 3)}
 	one := plan.Desired{Nodes: make([]plan.DesiredNode, 1)}
 	alone, together := plan.Node{Alone: plan.Known(true)}, plan.Node{Alone: plan.Known(false)}
-	assert.False(t, plan.Settles(alone, three))
-	assert.True(t, plan.Settles(together, three))
-	assert.True(t, plan.Settles(alone, one), "there is nobody to come")
+	assert.False(t, plan.JoinIsFinal(alone, three))
+	assert.True(t, plan.JoinIsFinal(together, three))
+	assert.True(t, plan.JoinIsFinal(alone, one), "there is nobody to come")
 }
 
 // A first deployment was interrupted when a node had founded a cluster. While that node was down, another
@@ -57,7 +57,7 @@ func TestAMembershipSettlesWithCompany(t *testing.T) {
 // found a second cluster.
 func TestANewSeedDoesNotFoundBesideAFormerOne(t *testing.T) {
 	mayFound := func(former plan.Maybe[bool], created ...int) bool {
-		v := emptied(&plan.View{Nodes: serving(4).Nodes}, 1, 2, 3, 4)
+		v := emptied(&plan.State{Nodes: serving(4).Nodes}, 1, 2, 3, 4)
 		for i := range v.Nodes {
 			v.Nodes[i].Member, v.Nodes[i].Deployed = plan.Maybe[bool]{}, plan.Known(false)
 		}

@@ -41,8 +41,8 @@ func anyGroup(t *rapid.T) plan.Group {
 	return g
 }
 
-func anyView(t *rapid.T) plan.View {
-	v := plan.View{
+func anyView(t *rapid.T) plan.State {
+	v := plan.State{
 		ClusterID:   rapid.SampledFrom([]string{"cluster", ""}).Draw(t, "cluster"),
 		QueuesKnown: rapid.Bool().Draw(t, "queues known"), LostKnown: rapid.Bool().Draw(t, "lost known"),
 		Metadata: plan.Metadata{
@@ -83,15 +83,15 @@ func anyView(t *rapid.T) plan.View {
 }
 
 func anyDesired(t *rapid.T) plan.Desired {
-	d := wanted(rapid.SampledFrom([]plan.Scope{plan.ScopeStart, plan.ScopeStop, plan.ScopeMembership,
-		plan.ScopeFormation, plan.ScopeDeployment}).Draw(t, "scope"),
+	d := wanted(rapid.SampledFrom([]plan.Scope{plan.ScopeStart, plan.ScopeStop, plan.ScopeJoin,
+		plan.ScopeReconcile, plan.ScopeDeployment}).Draw(t, "scope"),
 		[][]int{{1, 2, 3}, {1}, {1, 2}, {2, 4, 5}, {1, 2, 3, 4, 5}}[rapid.IntRange(0, 4).Draw(t, "stack")]...)
 	d.Self = d.Nodes[rapid.IntRange(0, len(d.Nodes)-1).Draw(t, "self")].Name
 	d.Destroy, d.HadData = rapid.Bool().Draw(t, "destroy"), rapid.Bool().Draw(t, "had data")
 	d.OutOfTime = rapid.Bool().Draw(t, "out of time")
 	d.Users = []string{"boss"}
 	if rapid.Bool().Draw(t, "away") {
-		d.Away, d.Changes = []plan.NodeName{anyNode(t)}, []plan.NodeName{anyNode(t)}
+		d.Unreachable, d.Changes = []plan.NodeName{anyNode(t)}, []plan.NodeName{anyNode(t)}
 		d.Moves = []plan.NodeName{anyNode(t)}
 	}
 	return d

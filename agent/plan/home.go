@@ -2,11 +2,11 @@ package plan
 
 import "cmp"
 
-// Home is the ID of the cluster that the stack's nodes belong in, if they are in more than one: rather one
+// MainCluster is the ID of the cluster that the stack's nodes belong in, if they are in more than one: rather one
 // with other members than that of a node which is alone; then the one that most running nodes are in; then
 // one with queues; among equals, the one with the first node. It is empty if no node runs as a member of a
 // known cluster.
-func Home(nodes []Node) string {
+func MainCluster(nodes []Node) string {
 	type clusterRank struct{ peopled, size, queues int }
 	clusters := map[string]clusterRank{}
 	id := func(n Node) string {

@@ -3,7 +3,7 @@ package plan
 // refuseChangesWhileAway refuses to change nodes that the cluster can't do without while hosts are away.
 // First those hosts must come back, or be replaced.
 func (p *planner) refuseChangesWhileAway() {
-	if len(p.Want.Away) == 0 {
+	if len(p.Want.Unreachable) == 0 {
 		return
 	}
 	var needed []NodeName
@@ -15,7 +15,7 @@ func (p *planner) refuseChangesWhileAway() {
 		}
 	}
 	if len(needed) > 0 {
-		p.refuse(Refusal{Kind: ChangeWhileAway, Rule: RuleMajority, Nodes: needed})
+		p.refuse(Refusal{Kind: ChangeWhileUnreachable, Rule: RuleMajority, Nodes: needed})
 	}
 }
 

@@ -16,11 +16,11 @@ func TestChangesWhileAHostIsAway(t *testing.T) {
 			numbers[i] = i + 1
 		}
 		d := wanted(plan.ScopeDeployment, numbers...)
-		d.Away, d.Changes = []plan.NodeName{d.Nodes[nodes-1].Name}, changes
+		d.Unreachable, d.Changes = []plan.NodeName{d.Nodes[nodes-1].Name}, changes
 		return d
 	}
 	first := wanted(plan.ScopeDeployment, 1).Nodes[0].Name
-	refused := []plan.RefusalKind{plan.ChangeWhileAway}
+	refused := []plan.RefusalKind{plan.ChangeWhileUnreachable}
 	check(t, []scenario{
 		{name: "two of three are left", view: in(serving(3), plan.Down, 3), desired: away(3, first),
 			refused: refused},
@@ -86,7 +86,7 @@ func TestARollStopsAtANodeThatCannotBeReached(t *testing.T) {
 	nodeOf(view, 2).Unreachable = true
 	deployment := wanted(plan.ScopeDeployment, 1, 2, 3)
 	check(t, []scenario{
-		{name: "it is not back", view: view, desired: of(wanted(plan.ScopeMembership, 1, 2, 3), 2),
+		{name: "it is not back", view: view, desired: of(wanted(plan.ScopeJoin, 1, 2, 3), 2),
 			waiting: []string{"other nodes can connect to the distribution port of rabbit@rabbit2"}},
 		{name: "it goes first", view: view, desired: deployment,
 			actions: []string{"abandon-formation", "change 2", "change 1", "change 3", "form"}},

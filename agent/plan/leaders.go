@@ -4,8 +4,8 @@ package plan
 // grouped by the node that gives them up. Without them, a node that comes back would lead nothing, because
 // followers don't call an election while there is a leader. A node that already leads something gets no more,
 // so that leaders stay where an operator has placed them.
-func TakeLeaders(v View, d Desired) map[NodeName][]Action {
-	p := &planner{Sight: NewSight(v, d), rules: allRules}
+func TakeLeaders(v State, d Desired) map[NodeName][]Action {
+	p := &planner{Evaluator: NewEvaluator(v, d), rules: allRules}
 	leads := map[NodeName]int{}
 	offers := map[NodeName][]Action{}
 	for i := range p.Queues {

@@ -25,7 +25,7 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 	behind := quorum("behind", 1, 2, 3)
 	behind.Replicas[2].CaughtUp = plan.Known(false)
 	for name, test := range map[string]struct {
-		view *plan.View
+		view *plan.State
 		want map[plan.NodeName]int
 	}{
 		"the last of a roll": {serving(3, ledBy(1, 1, 1, 2, 2, 2)...),
@@ -39,7 +39,7 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 		"no queues":                 {serving(3), nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			taken := plan.TakeLeaders(*test.view, of(wanted(plan.ScopeMembership, 1, 2, 3), 3))
+			taken := plan.TakeLeaders(*test.view, of(wanted(plan.ScopeJoin, 1, 2, 3), 3))
 			assert.Len(t, taken, len(test.want))
 			for from, count := range test.want {
 				assert.Len(t, taken[from], count, from)

@@ -5,20 +5,20 @@ import (
 )
 
 // Plan decides what to do in a view for what is desired.
-func Plan(v View, d Desired) Decision { return planWith(allRules, v, d) }
+func Plan(v State, d Desired) Decision { return planWith(allRules, v, d) }
 
 // planWith plans by some of the rules only.
-func planWith(rules ruleSet, v View, d Desired) Decision {
-	p := &planner{Sight: NewSight(v, d), rules: rules}
+func planWith(rules ruleSet, v State, d Desired) Decision {
+	p := &planner{Evaluator: NewEvaluator(v, d), rules: rules}
 	switch d.Scope {
 	case ScopeStart:
 		p.start()
 	case ScopeStop:
 		p.stop()
-	case ScopeMembership:
-		p.membership()
-	case ScopeFormation:
-		p.formation()
+	case ScopeJoin:
+		p.join()
+	case ScopeReconcile:
+		p.reconcile()
 	case ScopeDeployment:
 		p.deployment()
 	}
@@ -34,7 +34,7 @@ func (s ruleSet) has(r Rule) bool { return s&(1<<r) != 0 }
 
 // planner collects a decision.
 type planner struct {
-	*Sight
+	*Evaluator
 	rules ruleSet
 	Decision
 }

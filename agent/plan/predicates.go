@@ -14,14 +14,14 @@ const (
 	NotRunning Predicate = "NotRunning"
 	// Stopped: RabbitMQ does not run on Node, so that nothing can reach what is on it.
 	Stopped Predicate = "Stopped"
-	// SeenStopped: the other members see that RabbitMQ does not run on Node.
-	SeenStopped Predicate = "SeenStopped"
+	// PeersSeeStopped: the other members see that RabbitMQ does not run on Node.
+	PeersSeeStopped Predicate = "SeenStopped"
 	// Drained: Node is in maintenance mode, so that no client is connected to it and no queue is placed there.
 	Drained Predicate = "Drained"
 	// NotStopping: nobody has told Node to stop.
 	NotStopping Predicate = "NotStopping"
-	// DataSeen: it is known whether Node has data.
-	DataSeen Predicate = "DataSeen"
+	// DataKnown: it is known whether Node has data.
+	DataKnown Predicate = "DataSeen"
 	// HasNoData: Node has none.
 	HasNoData Predicate = "HasNoData"
 	// Listed: the cluster's queues and what it remembers could be read in full.
@@ -110,83 +110,83 @@ const (
 )
 
 // predicates define the predicates. What is unknown makes a predicate false.
-var predicates = map[Predicate]func(*Sight, Condition) bool{
-	Serves:      func(s *Sight, c Condition) bool { return s.Node(c.Node).State == Serving },
-	Reachable:   func(s *Sight, c Condition) bool { return s.Node(c.Node).inService() },
-	Runs:        func(s *Sight, c Condition) bool { return s.Node(c.Node).Running() },
-	NotRunning:  func(s *Sight, c Condition) bool { return !s.Node(c.Node).Running() },
-	Stopped:     stopped,
-	SeenStopped: stopped,
-	Drained:     func(s *Sight, c Condition) bool { return s.Node(c.Node).State == Maintenance },
-	NotStopping: func(s *Sight, c Condition) bool { return !s.Node(c.Node).Stopping },
-	DataSeen: func(s *Sight, c Condition) bool {
+var predicates = map[Predicate]func(*Evaluator, Condition) bool{
+	Serves:          func(s *Evaluator, c Condition) bool { return s.Node(c.Node).State == Serving },
+	Reachable:       func(s *Evaluator, c Condition) bool { return s.Node(c.Node).inService() },
+	Runs:            func(s *Evaluator, c Condition) bool { return s.Node(c.Node).Running() },
+	NotRunning:      func(s *Evaluator, c Condition) bool { return !s.Node(c.Node).Running() },
+	Stopped:         stopped,
+	PeersSeeStopped: stopped,
+	Drained:         func(s *Evaluator, c Condition) bool { return s.Node(c.Node).State == Maintenance },
+	NotStopping:     func(s *Evaluator, c Condition) bool { return !s.Node(c.Node).Stopping },
+	DataKnown: func(s *Evaluator, c Condition) bool {
 		_, known := s.Node(c.Node).Data.Get()
 		return known
 	},
-	HasNoData:  func(s *Sight, c Condition) bool { return s.Node(c.Node).Data.Is(false) },
-	Listed:     func(s *Sight, _ Condition) bool { return s.QueuesKnown && s.LostKnown },
-	IsMember:   func(s *Sight, c Condition) bool { return s.Node(c.Node).Member.Is(true) },
-	IsNoMember: func(s *Sight, c Condition) bool { return s.Node(c.Node).Member.Is(false) },
-	Leaves:     func(s *Sight, c Condition) bool { return !s.Want.Has(c.Node) },
+	HasNoData:  func(s *Evaluator, c Condition) bool { return s.Node(c.Node).Data.Is(false) },
+	Listed:     func(s *Evaluator, _ Condition) bool { return s.QueuesKnown && s.LostKnown },
+	IsMember:   func(s *Evaluator, c Condition) bool { return s.Node(c.Node).Member.Is(true) },
+	IsNoMember: func(s *Evaluator, c Condition) bool { return s.Node(c.Node).Member.Is(false) },
+	Leaves:     func(s *Evaluator, c Condition) bool { return !s.Want.Has(c.Node) },
 
-	ClusterServes:        func(s *Sight, _ Condition) bool { return s.ClusterServes("") },
+	ClusterServes:        func(s *Evaluator, _ Condition) bool { return s.ClusterServes("") },
 	KeepsMajority:        keepsMajority,
-	ClusterKeepsMajority: func(s *Sight, c Condition) bool { return s.ClusterServes(c.Node) },
-	QueueKeepsMajority:   ofQueue((*Sight).queueKeepsMajority),
-	QueuesKeepMajority:   ofQueuesOn((*Sight).queueKeepsMajority),
+	ClusterKeepsMajority: func(s *Evaluator, c Condition) bool { return s.ClusterServes(c.Node) },
+	QueueKeepsMajority:   ofQueue((*Evaluator).queueKeepsMajority),
+	QueuesKeepMajority:   ofQueuesOn((*Evaluator).queueKeepsMajority),
 	QueueCanGrow:         ofQueue(queueCanGrow),
-	NoVoter:              ofQueuesOn(func(s *Sight, q *Queue, _ NodeName) bool { return s.HalfDeleted(q) }),
+	NoVoter:              ofQueuesOn(func(s *Evaluator, q *Queue, _ NodeName) bool { return s.HalfDeleted(q) }),
 
-	QueueElected:     ofQueue(func(_ *Sight, q *Queue, _ NodeName) bool { return !q.Electing }),
+	QueueElected:     ofQueue(func(_ *Evaluator, q *Queue, _ NodeName) bool { return !q.Electing }),
 	NoAlarm:          ofQueue(noAlarm),
 	QueueSettled:     ofQueue(queueSettled),
 	ReplicaCaughtUp:  ofQueue(replicaCaughtUp),
 	ReplicaUnneeded:  ofQueue(replicaUnneeded),
-	QueueKeepsWanted: ofQueue((*Sight).queueKeepsWanted),
-	QueuesKeepWanted: ofQueuesOn((*Sight).queueKeepsWanted),
+	QueueKeepsWanted: ofQueue((*Evaluator).queueKeepsWanted),
+	QueuesKeepWanted: ofQueuesOn((*Evaluator).queueKeepsWanted),
 
-	NothingDurable: func(s *Sight, c Condition) bool { return s.QueuesKnown && len(s.DurableOn(c.Node)) == 0 },
-	NoReplicas:     ofQueuesOn(func(*Sight, *Queue, NodeName) bool { return false }),
+	NothingDurable: func(s *Evaluator, c Condition) bool { return s.QueuesKnown && len(s.DurableOn(c.Node)) == 0 },
+	NoReplicas:     ofQueuesOn(func(*Evaluator, *Queue, NodeName) bool { return false }),
 	NothingOwn:     nothingOwn,
 
-	DownOrOthersServe: func(s *Sight, c Condition) bool {
+	DownOrOthersServe: func(s *Evaluator, c Condition) bool {
 		n := s.Node(c.Node)
 		return !n.inService() && n.State != StateUnknown || !s.MayBeMember(n) || othersServe(s, c)
 	},
-	DownOrKeepsMajority: func(s *Sight, c Condition) bool {
+	DownOrKeepsMajority: func(s *Evaluator, c Condition) bool {
 		n := s.Node(c.Node)
 		return !n.Running() && n.State != StateUnknown || !s.MayBeMember(n) || keepsMajority(s, c)
 	},
 
 	NoDataElsewhere: noDataElsewhere,
 	NoStrayCluster:  noStrayCluster,
-	FoundingAllowed: func(s *Sight, _ Condition) bool { return !s.Want.HadData },
+	FoundingAllowed: func(s *Evaluator, _ Condition) bool { return !s.Want.HadData },
 	DataOfCluster:   dataOfCluster,
 
 	ReplicasRemembered: replicasRemembered,
-	ReplicaRemembered: func(s *Sight, c Condition) bool {
+	ReplicaRemembered: func(s *Evaluator, c Condition) bool {
 		return slices.Contains(s.Remembered(c.Node), c.Queue)
 	},
 
 	OneVersion: oneVersion,
-	SeriesFits: func(s *Sight, c Condition) bool { return s.SeriesFits(s.Node(c.Node)) },
+	SeriesFits: func(s *Evaluator, c Condition) bool { return s.SeriesFits(s.Node(c.Node)) },
 	Owned:      owned,
-	LetGo: func(s *Sight, c Condition) bool {
+	LetGo: func(s *Evaluator, c Condition) bool {
 		return s.Want.Destroy || !s.Want.Has(c.Node) && s.Node(c.Node).Member.Is(false)
 	},
 }
 
 // Holds tells whether a condition holds.
-func (s *Sight) Holds(c Condition) bool { return predicates[c.Predicate](s, c) }
+func (s *Evaluator) Holds(c Condition) bool { return predicates[c.Predicate](s, c) }
 
 // Unmet returns the conditions of the action that do not hold of a view. Ask it of a fresh one right before
 // the act. A view with a fresh look at the action's own node and queue does.
-func (a Action) Unmet(v View, d Desired) []Condition {
-	return NewSight(v, d).Unmet(a)
+func (a Action) Unmet(v State, d Desired) []Condition {
+	return NewEvaluator(v, d).Unmet(a)
 }
 
 // Unmet are the conditions of an action that do not hold.
-func (s *Sight) Unmet(a Action) []Condition {
+func (s *Evaluator) Unmet(a Action) []Condition {
 	var unmet []Condition
 	for _, c := range a.Needs {
 		if !s.holdsFor(a, c) {
@@ -198,8 +198,8 @@ func (s *Sight) Unmet(a Action) []Condition {
 
 // ofQueue makes a predicate of one that is about a queue and a node. It is false of a queue that is not
 // there.
-func ofQueue(f func(*Sight, *Queue, NodeName) bool) func(*Sight, Condition) bool {
-	return func(s *Sight, c Condition) bool {
+func ofQueue(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluator, Condition) bool {
+	return func(s *Evaluator, c Condition) bool {
 		q, found := s.Queue(c.Queue)
 		return found && f(s, &q, c.Node)
 	}
@@ -207,8 +207,8 @@ func ofQueue(f func(*Sight, *Queue, NodeName) bool) func(*Sight, Condition) bool
 
 // ofQueuesOn makes a predicate that is true if all replicated queues with a replica on the node are known and
 // fulfil one.
-func ofQueuesOn(f func(*Sight, *Queue, NodeName) bool) func(*Sight, Condition) bool {
-	return func(s *Sight, c Condition) bool {
+func ofQueuesOn(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluator, Condition) bool {
+	return func(s *Evaluator, c Condition) bool {
 		if !s.QueuesKnown {
 			return false
 		}
@@ -221,14 +221,14 @@ func ofQueuesOn(f func(*Sight, *Queue, NodeName) bool) func(*Sight, Condition) b
 	}
 }
 
-func stopped(s *Sight, c Condition) bool {
+func stopped(s *Evaluator, c Condition) bool {
 	state := s.Node(c.Node).State
 	return state == AppStopped || state == Down
 }
 
 // ClusterServes tells whether most members run without a node, and the metadata store can be changed without
 // it.
-func (s *Sight) ClusterServes(without NodeName) bool {
+func (s *Evaluator) ClusterServes(without NodeName) bool {
 	running, members := 0, 0
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
@@ -252,7 +252,7 @@ func (s *Sight) ClusterServes(without NodeName) bool {
 	return without != "" && store.Leader != "" && store.Leader != without && s.Node(store.Leader).Running()
 }
 
-func keepsMajority(s *Sight, c Condition) bool {
+func keepsMajority(s *Evaluator, c Condition) bool {
 	if !s.QueuesKnown {
 		return false
 	}
@@ -267,7 +267,7 @@ func keepsMajority(s *Sight, c Condition) bool {
 
 // isStuck tells whether a queue has no majority although all nodes with its replicas serve. Waiting does not
 // help it, and a restart takes nothing from it.
-func (s *Sight) isStuck(q *Queue) bool {
+func (s *Evaluator) isStuck(q *Queue) bool {
 	return q.Leaderless() && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {
 		_, known := r.Online.Get()
 		return !known || s.Node(r.Node).State != Serving
@@ -276,7 +276,7 @@ func (s *Sight) isStuck(q *Queue) bool {
 
 // groupSurvives tells whether a group may do without its replica on a node for a while. What other nodes have
 // that are about to stop does not count.
-func (s *Sight) groupSurvives(g Group, node NodeName) bool {
+func (s *Evaluator) groupSurvives(g Group, node NodeName) bool {
 	r, found := g.On(node)
 	if !found || r.Online.Is(false) || r.Voter.Is(false) {
 		return true
@@ -289,7 +289,7 @@ func (s *Sight) groupSurvives(g Group, node NodeName) bool {
 	return c.survivesPause()
 }
 
-func (s *Sight) queueKeepsMajority(q *Queue, node NodeName) bool {
+func (s *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {
 	r, found := q.On(node)
 	if !found {
 		return true
@@ -302,40 +302,40 @@ func (s *Sight) queueKeepsMajority(q *Queue, node NodeName) bool {
 	return q.Leader != "" && now.hasMajority() && then.voters > 0 && then.hasMajority()
 }
 
-func queueCanGrow(_ *Sight, q *Queue, _ NodeName) bool {
+func queueCanGrow(_ *Evaluator, q *Queue, _ NodeName) bool {
 	c := q.Count(func(NodeName) bool { return false })
 	return q.Leader != "" && c.hasMajority() && (c.Complete() || c.available >= majority(c.voters+1))
 }
 
-func noAlarm(s *Sight, q *Queue, _ NodeName) bool {
+func noAlarm(s *Evaluator, q *Queue, _ NodeName) bool {
 	return slices.ContainsFunc(s.Want.Nodes, func(n DesiredNode) bool {
 		return !q.Has(n.Name) && len(s.Node(n.Name).Alarms) == 0
 	})
 }
 
-func queueSettled(_ *Sight, q *Queue, _ NodeName) bool {
+func queueSettled(_ *Evaluator, q *Queue, _ NodeName) bool {
 	return q.Leader != "" && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {
 		return !r.Voter.Is(true) && !r.Lost
 	})
 }
 
-func replicaCaughtUp(_ *Sight, q *Queue, node NodeName) bool {
+func replicaCaughtUp(_ *Evaluator, q *Queue, node NodeName) bool {
 	r, found := q.On(node)
 	return found && r.Available()
 }
 
-func replicaUnneeded(s *Sight, q *Queue, node NodeName) bool {
+func replicaUnneeded(s *Evaluator, q *Queue, node NodeName) bool {
 	r, found := q.On(node)
 	return found && (r.Lost || !s.Want.Has(node) || s.Node(node).Member.Is(false) || s.Node(node).Data.Is(false))
 }
 
-func (s *Sight) queueKeepsWanted(q *Queue, node NodeName) bool {
+func (s *Evaluator) queueKeepsWanted(q *Queue, node NodeName) bool {
 	r, found := q.On(node)
 	return !found || !r.Online.Is(true) || s.ready(q, node) >= s.Wanted(q)
 }
 
 // DurableOn are the durable queues that live on a node alone.
-func (s *Sight) DurableOn(node NodeName) []QueueID {
+func (s *Evaluator) DurableOn(node NodeName) []QueueID {
 	var ids []QueueID
 	stays := func(n NodeName) bool { return s.Want.Has(n) }
 	for i := range s.Queues {
@@ -346,16 +346,16 @@ func (s *Sight) DurableOn(node NodeName) []QueueID {
 	return ids
 }
 
-func nothingOwn(s *Sight, c Condition) bool {
+func nothingOwn(s *Evaluator, c Condition) bool {
 	n := s.Node(c.Node)
 	return n.Alone.Is(true) && n.OwnQueues.Is(0)
 }
 
 // othersServe tells whether all members that the stack keeps serve, the node and those on hosts that are away
 // excepted.
-func othersServe(s *Sight, c Condition) bool {
+func othersServe(s *Evaluator, c Condition) bool {
 	return !slices.ContainsFunc(s.Want.Nodes, func(n DesiredNode) bool {
-		return n.Name != c.Node && !slices.Contains(s.Want.Away, n.Name) && s.Node(n.Name).missing()
+		return n.Name != c.Node && !slices.Contains(s.Want.Unreachable, n.Name) && s.Node(n.Name).missing()
 	})
 }
 
@@ -368,7 +368,7 @@ func (n Node) inService() bool { return n.State == Serving && !n.Unreachable }
 // IsNew tells whether a node was never there: the cluster does not know it, and it has no data.
 func (n Node) IsNew() bool { return !n.Member.Is(true) && n.Data.Is(false) && !n.Running() }
 
-func noDataElsewhere(s *Sight, c Condition) bool {
+func noDataElsewhere(s *Evaluator, c Condition) bool {
 	for _, n := range s.Want.Nodes {
 		if n.Seed && n.Name != c.Node && !s.Node(n.Name).Data.Is(false) {
 			return false
@@ -378,19 +378,19 @@ func noDataElsewhere(s *Sight, c Condition) bool {
 }
 
 // noStrayCluster does not ask for the data of nodes that do not answer: those that are yet to be created do
-// not either. Of clusters that run, [Home] has chosen.
-func noStrayCluster(s *Sight, _ Condition) bool {
+// not either. Of clusters that run, [MainCluster] has chosen.
+func noStrayCluster(s *Evaluator, _ Condition) bool {
 	return len(s.Members) > 1 || !slices.ContainsFunc(s.Nodes, func(n Node) bool {
 		return !n.Running() && n.Data.Is(true) && n.ClusterID.Or("") != "" && s.InOtherCluster(n)
 	})
 }
 
-func dataOfCluster(s *Sight, c Condition) bool {
+func dataOfCluster(s *Evaluator, c Condition) bool {
 	id, known := s.Node(c.Node).ClusterID.Get()
 	return known && id != "" && id == s.ClusterID
 }
 
-func replicasRemembered(s *Sight, c Condition) bool {
+func replicasRemembered(s *Evaluator, c Condition) bool {
 	if !s.QueuesKnown || !s.LostKnown {
 		return false
 	}
@@ -405,7 +405,7 @@ func replicasRemembered(s *Sight, c Condition) bool {
 
 // holdsFor tells whether a condition of an action holds. One is about all that the action does not name, so
 // that the condition alone can't tell it.
-func (s *Sight) holdsFor(a Action, c Condition) bool {
+func (s *Evaluator) holdsFor(a Action, c Condition) bool {
 	if c.Predicate == NothingForgotten {
 		return s.nothingForgotten(a)
 	}
@@ -413,7 +413,7 @@ func (s *Sight) holdsFor(a Action, c Condition) bool {
 }
 
 // nothingForgotten tells whether a node has back what an action stops to remember of it.
-func (s *Sight) nothingForgotten(a Action) bool {
+func (s *Evaluator) nothingForgotten(a Action) bool {
 	if !s.QueuesKnown || !s.LostKnown {
 		return false
 	}
@@ -427,7 +427,7 @@ func (s *Sight) nothingForgotten(a Action) bool {
 	return true
 }
 
-func oneVersion(s *Sight, _ Condition) bool {
+func oneVersion(s *Evaluator, _ Condition) bool {
 	for _, n := range s.Members {
 		version, known := n.Version.Get()
 		if !known || !n.Running() || !s.Members[0].Version.Is(version) {
@@ -437,7 +437,7 @@ func oneVersion(s *Sight, _ Condition) bool {
 	return len(s.Members) > 0
 }
 
-func owned(s *Sight, c Condition) bool {
+func owned(s *Evaluator, c Condition) bool {
 	n := s.Node(c.Node)
 	owner, known := n.Owner.Get()
 	return known && (owner == s.Want.Owner || owner == "") || !known && n.Data.Is(false)

@@ -75,8 +75,8 @@ const (
 	UpgradeSkips RefusalKind = "upgrade-skips"
 	// FlagsDisabled: an upgrade wants feature flags that are not enabled.
 	FlagsDisabled RefusalKind = "flags-disabled"
-	// ChangeWhileAway: nodes would be changed that the cluster can't do without while others are away.
-	ChangeWhileAway RefusalKind = "change-while-away"
+	// ChangeWhileUnreachable: nodes would be changed that the cluster can't do without while others are away.
+	ChangeWhileUnreachable RefusalKind = "change-while-away"
 	// DurableQueuesStay: durable queues live on a node that goes to another host, and on no other.
 	DurableQueuesStay RefusalKind = "durable-queues-stay"
 	// RunsElsewhere: a node serves, and no host of the stack has its container.
@@ -245,7 +245,7 @@ change one after the other. Either
 			"Enable them first: run `pulumi up` with the image of %s, or %s.", r.To, r.From,
 			r.command("enable_feature_flag", "all"))
 	},
-	ChangeWhileAway: func(r Refusal) string {
+	ChangeWhileUnreachable: func(r Refusal) string {
 		return fmt.Sprintf("%s would be restarted. While a host is down, the cluster can't "+
 			"do without %s: a queue or the metadata store would have no majority, or no replica to spare. Start the "+
 			"host, replace it in warren:hosts, or undo the change. Nothing was touched.",

@@ -14,7 +14,7 @@ import (
 // A scenario is an input that once broke something, and the right outcome.
 type scenario struct {
 	name    string
-	view    *plan.View
+	view    *plan.State
 	desired plan.Desired
 	actions []string
 	waiting []string
@@ -38,7 +38,7 @@ func check(t *testing.T, scenarios []scenario) {
 
 // D1: a classic queue that its consumer keeps empty was lost with its node.
 func TestNoNodeLeavesWithADurableClassicQueue(t *testing.T) {
-	three := wanted(plan.ScopeFormation, 1, 2, 3)
+	three := wanted(plan.ScopeReconcile, 1, 2, 3)
 	exclusive := classic("answers", 5)
 	exclusive.Exclusive = true
 	transient := classic("events", 5)
@@ -83,7 +83,7 @@ func TestNoVoterLeavesBeforeAnotherVotes(t *testing.T) {
 	grown := quorum("orders", 3, 4, 5, 1, 2)
 	replaced := quorum("orders", 1, 3)
 	replaced.Replicas = append(replaced.Replicas, promotable(2))
-	three := wanted(plan.ScopeFormation, 1, 2, 3)
+	three := wanted(plan.ScopeReconcile, 1, 2, 3)
 	check(t, []scenario{
 		{
 			name: "a replica is added, one at a time", view: serving(5, quorum("orders", 3, 4, 5)), desired: three,
@@ -107,7 +107,7 @@ func TestNoVoterLeavesBeforeAnotherVotes(t *testing.T) {
 		},
 		{
 			name: "a membership is not done before its replicas vote", view: serving(3, replaced),
-			desired: of(wanted(plan.ScopeMembership, 1, 2, 3), 2),
+			desired: of(wanted(plan.ScopeJoin, 1, 2, 3), 2),
 			waiting: []string{`the replica of "orders" in virtual host "/" on rabbit@rabbit2 has caught up and votes`},
 		},
 	})
@@ -146,7 +146,7 @@ func TestARollBringsBackWhatIsDownFirst(t *testing.T) {
 }
 
 // stopped is a stack of which nothing runs, as a deployment sees it.
-func stopped(v *plan.View) *plan.View {
+func stopped(v *plan.State) *plan.State {
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
 		n.State, n.Member, n.Alone = plan.Down, plan.Maybe[bool]{}, plan.Maybe[bool]{}
@@ -157,17 +157,17 @@ func stopped(v *plan.View) *plan.View {
 
 // D5: one queue that was half deleted held everything up, and cost every other queue a replica.
 func TestAHalfDeletedQueueConcernsNobodyElse(t *testing.T) {
-	view := func() *plan.View {
+	view := func() *plan.State {
 		return serving(3, quorum("orders", 1, 2, 3), halfDeleted("sick", 1, 2, 3), quorum("mail", 2, 3, 1))
 	}
 	lost := view()
 	lost.Queues[0].Replicas[1] = plan.Replica{Node: rabbit(2), Online: plan.Known(false),
 		Voter: plan.Known(true), Lost: true}
 	noticed := []plan.RefusalKind{plan.HalfDeleted}
-	membership := of(wanted(plan.ScopeMembership, 1, 2, 3), 2)
+	membership := of(wanted(plan.ScopeJoin, 1, 2, 3), 2)
 	check(t, []scenario{
 		{name: "a membership is done", view: view(), desired: membership, noticed: noticed},
-		{name: "the formation is done", view: view(), desired: wanted(plan.ScopeFormation, 1, 2, 3),
+		{name: "the formation is done", view: view(), desired: wanted(plan.ScopeReconcile, 1, 2, 3),
 			noticed: noticed},
 		{
 			name: "a node stops as usual", view: view(), desired: of(wanted(plan.ScopeStop, 1, 2, 3), 3),
@@ -196,7 +196,7 @@ func TestAHalfDeletedQueueConcernsNobodyElse(t *testing.T) {
 
 // C7: an administrator whose name was changed in the configuration stayed, with its password.
 func TestUsersOfAnEarlierConfigurationGo(t *testing.T) {
-	view := func() *plan.View {
+	view := func() *plan.State {
 		v := serving(3)
 		v.Users = []plan.User{
 			{Name: "admin", Tags: []string{"administrator", "warren"}},
@@ -205,7 +205,7 @@ func TestUsersOfAnEarlierConfigurationGo(t *testing.T) {
 		}
 		return v
 	}
-	formation := wanted(plan.ScopeFormation, 1, 2, 3)
+	formation := wanted(plan.ScopeReconcile, 1, 2, 3)
 	named := formation
 	named.Users = []string{"boss", "warren-agent"}
 	d := plan.Plan(*view(), named)
@@ -276,8 +276,8 @@ func TestOnlyAnExplicitDestroyStopsANodeAtOnce(t *testing.T) {
 }
 
 // alone is what a node sees that reaches nobody.
-func alone() *plan.View {
-	return &plan.View{Nodes: []plan.Node{{Name: rabbit(1), State: plan.Serving, Data: plan.Known(true)}}}
+func alone() *plan.State {
+	return &plan.State{Nodes: []plan.Node{{Name: rabbit(1), State: plan.Serving, Data: plan.Known(true)}}}
 }
 
 // D7: a new cookie rolled, and the first node never joined again.
@@ -319,13 +319,13 @@ func TestACookieDoesNotRoll(t *testing.T) {
 func TestTheDistributionDoesNotRoll(t *testing.T) {
 	d := wanted(plan.ScopeDeployment, 1, 2, 3)
 	d.Distribution = topology.DistributionTLS
-	talk := func(view *plan.View, how string, nodes ...int) *plan.View {
+	talk := func(view *plan.State, how string, nodes ...int) *plan.State {
 		for _, n := range nodes {
 			nodeOf(view, n).Distribution = plan.Known(how)
 		}
 		return view
 	}
-	plain := func(view *plan.View) *plan.View { return talk(view, topology.DistributionPlain, 1, 2, 3) }
+	plain := func(view *plan.State) *plan.State { return talk(view, topology.DistributionPlain, 1, 2, 3) }
 	alone := wanted(plan.ScopeDeployment, 1)
 	alone.Distribution = topology.DistributionTLS
 	refused := []plan.RefusalKind{plan.DistributionChange}
@@ -353,10 +353,10 @@ func TestTheDistributionDoesNotRoll(t *testing.T) {
 func TestEmptyNodesDoNotFoundBesideTheOnlyCopy(t *testing.T) {
 	three := wanted(plan.ScopeDeployment, 1, 2, 3)
 	only := emptied(stopped(serving(3)), 1, 2)
-	unasked := &plan.View{Nodes: []plan.Node{{Name: rabbit(1), Data: plan.Known(false)},
+	unasked := &plan.State{Nodes: []plan.Node{{Name: rabbit(1), Data: plan.Known(false)},
 		{Name: rabbit(2), Data: plan.Known(false)}}}
-	fresh := &plan.View{Nodes: append(unasked.Nodes[:2:2], plan.Node{Name: rabbit(3), Data: plan.Known(false)})}
-	holds := &plan.View{Nodes: append(unasked.Nodes[:2:2], plan.Node{Name: rabbit(3), Data: plan.Known(true)})}
+	fresh := &plan.State{Nodes: append(unasked.Nodes[:2:2], plan.Node{Name: rabbit(3), Data: plan.Known(false)})}
+	holds := &plan.State{Nodes: append(unasked.Nodes[:2:2], plan.Node{Name: rabbit(3), Data: plan.Known(true)})}
 	foreign := serving(2)
 	foreign.Nodes = append(foreign.Nodes, plan.Node{
 		Name: rabbit(3), State: plan.Down, Member: plan.Known(false), Data: plan.Known(true),
@@ -390,7 +390,7 @@ func TestEmptyNodesDoNotFoundBesideTheOnlyCopy(t *testing.T) {
 // several members, and only an operator could bring the nodes together again.
 func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 	start := of(wanted(plan.ScopeStart, 1, 2, 3), 3)
-	beside := func(seen plan.Node) *plan.View {
+	beside := func(seen plan.Node) *plan.State {
 		v := serving(1)
 		seen.Name, seen.Member = rabbit(2), plan.Known(false)
 		v.Nodes = append(v.Nodes, seen, plan.Node{
@@ -426,7 +426,7 @@ func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 
 // D9: replicas that did not grow back were forgotten.
 func TestWhatWasLostIsRememberedUntilItIsBack(t *testing.T) {
-	remember := func(v *plan.View, more ...string) *plan.View {
+	remember := func(v *plan.State, more ...string) *plan.State {
 		v.Lost = []plan.LostReplicas{{Node: rabbit(2), Queues: []plan.QueueID{id("orders"), id("gone")}}}
 		for _, name := range more {
 			v.Lost[0].Queues = append(v.Lost[0].Queues, id(name))
@@ -440,7 +440,7 @@ func TestWhatWasLostIsRememberedUntilItIsBack(t *testing.T) {
 		q.Wanted = 5
 		return q
 	}
-	five := of(wanted(plan.ScopeMembership, 1, 2, 3, 4, 5), 2)
+	five := of(wanted(plan.ScopeJoin, 1, 2, 3, 4, 5), 2)
 	catching := wide(1, 3, 4, 5)
 	catching.Replicas = append(catching.Replicas, promotable(2))
 	check(t, []scenario{
@@ -477,7 +477,7 @@ func TestWhatWasLostIsRememberedUntilItIsBack(t *testing.T) {
 		{
 			name:    "the formation restores what the membership has postponed",
 			view:    remember(serving(5, quorum("orders", 1, 3, 4), halfDeleted("half", 1, 3, 4)), "half"),
-			desired: wanted(plan.ScopeFormation, 1, 2, 3, 4, 5), actions: []string{"add-replica 2 orders"},
+			desired: wanted(plan.ScopeReconcile, 1, 2, 3, 4, 5), actions: []string{"add-replica 2 orders"},
 			noticed: []plan.RefusalKind{plan.HalfDeleted},
 		},
 	})
@@ -502,7 +502,7 @@ func TestEveryQueueIsNamedByItself(t *testing.T) {
 	nodeOf(v, 2).Data = plan.Known(true)
 	nodeOf(v, 2).ClusterID = plan.Known("cluster")
 	v.Lost = []plan.LostReplicas{{Node: rabbit(2), Queues: d.Actions[0].Queues}}
-	d = plan.Plan(*v, of(wanted(plan.ScopeMembership, 1, 2, 3), 2))
+	d = plan.Plan(*v, of(wanted(plan.ScopeJoin, 1, 2, 3), 2))
 	require.Len(t, d.Actions, 3001)
 	for i, a := range d.Actions {
 		assert.Equal(t, plan.AddReplica, a.Verb)
@@ -516,19 +516,19 @@ func TestRefusalsHarmNobody(t *testing.T) {
 	n := nodeOf(away, 3)
 	n.ClusterID, n.Member, n.Alone, n.OwnQueues = plan.Known("other"), plan.Known(false), plan.Known(
 		true), plan.Known(2)
-	d := plan.Plan(*away, of(wanted(plan.ScopeMembership, 1, 2, 3), 3))
+	d := plan.Plan(*away, of(wanted(plan.ScopeJoin, 1, 2, 3), 3))
 	require.Equal(t, []plan.RefusalKind{plan.OwnQueues}, refusals(d.Refusals))
 	assert.NotContains(t, d.Refusals[0].Text(), "rabbitmqctl reset")
 
 	n.OwnQueues = plan.Known(0)
-	d = plan.Plan(*away, of(wanted(plan.ScopeMembership, 1, 2, 3), 3))
+	d = plan.Plan(*away, of(wanted(plan.ScopeJoin, 1, 2, 3), 3))
 	assert.Equal(t, []string{"drain 3"}, verbs(d),
 		"drained first, so that nobody gives it a queue between the look and the reset")
 	n.State = plan.Maintenance
-	d = plan.Plan(*away, of(wanted(plan.ScopeMembership, 1, 2, 3), 3))
+	d = plan.Plan(*away, of(wanted(plan.ScopeJoin, 1, 2, 3), 3))
 	assert.Equal(t, []string{"reset 3"}, verbs(d))
 	n.OwnQueues = plan.Known(1)
-	assert.NotEmpty(t, d.Actions[0].Unmet(*away, of(wanted(plan.ScopeMembership, 1, 2, 3), 3)))
+	assert.NotEmpty(t, d.Actions[0].Unmet(*away, of(wanted(plan.ScopeJoin, 1, 2, 3), 3)))
 
 	q := classic("it's; rm -rf /\x1b[2J\n", 4)
 	q.VHost = "my vhost"
@@ -546,7 +546,7 @@ func TestElectionsAreWaitedFor(t *testing.T) {
 	events.Type = plan.Stream
 	electing := events
 	electing.Electing = true
-	formation := wanted(plan.ScopeFormation, 1, 2, 3)
+	formation := wanted(plan.ScopeReconcile, 1, 2, 3)
 	check(t, []scenario{
 		{
 			name: "while it elects", view: in(serving(5, electing), plan.Down, 5), desired: formation,
@@ -558,7 +558,7 @@ func TestElectionsAreWaitedFor(t *testing.T) {
 		},
 		{
 			name: "a membership waits as well", view: serving(3, electing),
-			desired: of(wanted(plan.ScopeMembership, 1, 2, 3), 1),
+			desired: of(wanted(plan.ScopeJoin, 1, 2, 3), 1),
 			waiting: []string{`"events" in virtual host "/" has elected a leader`},
 		},
 		{

@@ -17,7 +17,7 @@ func SeriesOf(version string) (topology.Series, bool) {
 }
 
 // HasQuorumQueueAPI tells whether every running member has the management API for replicas of quorum queues.
-func (v View) HasQuorumQueueAPI() bool {
+func (v State) HasQuorumQueueAPI() bool {
 	for _, n := range v.Nodes {
 		series, known := SeriesOf(n.Version.Or(""))
 		if n.Running() && n.Member.Is(true) && (!known || !series.HasQuorumQueueAPI()) {
@@ -28,14 +28,14 @@ func (v View) HasQuorumQueueAPI() bool {
 }
 
 // SeriesFits tells whether the image can take over a node's data, as far as it is known what wrote them.
-func (s *Sight) SeriesFits(n Node) bool {
+func (s *Evaluator) SeriesFits(n Node) bool {
 	from, known := s.SeriesOf(n)
 	return !known || s.Want.Series == topology.Series{} || n.Data.Is(false) ||
 		from.SupportsUpgradeTo(s.Want.Series)
 }
 
 // SeriesOf is the series that a node runs, or that wrote its data last.
-func (s *Sight) SeriesOf(n Node) (topology.Series, bool) {
+func (s *Evaluator) SeriesOf(n Node) (topology.Series, bool) {
 	version, known := n.Version.Get()
 	if !known {
 		return topology.Series{}, false
@@ -45,7 +45,7 @@ func (s *Sight) SeriesOf(n Node) (topology.Series, bool) {
 
 // OneSeries tells whether all nodes of which it is known run one series: an upgrade that was interrupted goes
 // on, and enables its flags at its end.
-func (s *Sight) OneSeries() bool {
+func (s *Evaluator) OneSeries() bool {
 	first := topology.Series{}
 	for _, n := range s.Nodes {
 		series, known := s.SeriesOf(n)
@@ -61,7 +61,7 @@ func (s *Sight) OneSeries() bool {
 }
 
 // DisabledFlags are the stable feature flags that are not enabled.
-func (s *Sight) DisabledFlags() []string {
+func (s *Evaluator) DisabledFlags() []string {
 	var names []string
 	for _, f := range s.Flags {
 		if f.Stable && !f.Enabled {

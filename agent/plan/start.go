@@ -13,7 +13,7 @@ func (p *planner) start() {
 	data, known := self.Data.Get()
 	switch {
 	case !known:
-		p.wait(about(DataSeen, self.Name))
+		p.wait(about(DataKnown, self.Name))
 	case data:
 		p.startWithData(self)
 	case p.ClusterID != "":
@@ -36,7 +36,7 @@ func (p *planner) startWithData(self Node) {
 	aside := p.setDataAside(self.Name)
 	switch unmet := p.Unmet(aside); {
 	case self.Member.Is(true) && self.State == StateUnknown:
-		p.wait(about(SeenStopped, self.Name))
+		p.wait(about(PeersSeeStopped, self.Name))
 	case p.ClusterID == "" || !self.Member.Is(false):
 		p.do(Action{Verb: StartNode, Node: self.Name})
 	case slices.ContainsFunc(unmet, func(c Condition) bool { return c.Predicate == DataOfCluster }):
@@ -66,6 +66,6 @@ func (p *planner) joinEmpty(self Node) {
 		}
 	}
 	if len(p.Actions) == 0 && len(p.Waiting) == 0 {
-		p.try(p.join(self.Name))
+		p.try(p.joinAsNew(self.Name))
 	}
 }

@@ -73,7 +73,7 @@ func (p *planner) unlessOutOfTime(a Action) Action {
 // or if the cluster needs it for another reason. The first of several drained nodes stays drained, and waits
 // until the others have yielded.
 func (p *planner) yields(self Node) bool {
-	alone := p.View
+	alone := p.State
 	alone.Nodes = slices.Clone(alone.Nodes)
 	for i := range alone.Nodes {
 		n := &alone.Nodes[i]
@@ -84,7 +84,7 @@ func (p *planner) yields(self Node) bool {
 			n.State = Serving
 		}
 	}
-	return len(NewSight(alone, p.Want).Unmet(p.stopNode(self.Name))) > 0
+	return len(NewEvaluator(alone, p.Want).Unmet(p.stopNode(self.Name))) > 0
 }
 
 // heir is the node to which a queue's leadership goes: one with a replica that could lead at once.

@@ -29,20 +29,20 @@ func (c Condition) String() string {
 }
 
 var conditionTexts = map[Predicate]string{
-	Serves:      "{node} serves clients",
-	Reachable:   "other nodes can connect to the distribution port of {node}",
-	Runs:        "RabbitMQ runs on {node}",
-	NotRunning:  "RabbitMQ does not run on {node}",
-	Stopped:     "RabbitMQ does not run on {node}",
-	SeenStopped: "the other nodes see that {node} has stopped. If they never do, another host runs that node",
-	Drained:     "{node} is in maintenance mode",
-	NotStopping: "{node} is not being stopped",
-	DataSeen:    "it is known whether {node} has data",
-	HasNoData:   "{node} has no data",
-	Listed:      "all queues and the record of lost replicas can be read",
-	IsMember:    "{node} is a member of the cluster",
-	IsNoMember:  "{node} is no member of the cluster",
-	Leaves:      "{node} is none of the stack's nodes",
+	Serves:          "{node} serves clients",
+	Reachable:       "other nodes can connect to the distribution port of {node}",
+	Runs:            "RabbitMQ runs on {node}",
+	NotRunning:      "RabbitMQ does not run on {node}",
+	Stopped:         "RabbitMQ does not run on {node}",
+	PeersSeeStopped: "the other nodes see that {node} has stopped. If they never do, another host runs that node",
+	Drained:         "{node} is in maintenance mode",
+	NotStopping:     "{node} is not being stopped",
+	DataKnown:       "it is known whether {node} has data",
+	HasNoData:       "{node} has no data",
+	Listed:          "all queues and the record of lost replicas can be read",
+	IsMember:        "{node} is a member of the cluster",
+	IsNoMember:      "{node} is no member of the cluster",
+	Leaves:          "{node} is none of the stack's nodes",
 
 	ClusterServes:        "a cluster runs, with most of its members",
 	KeepsMajority:        "every queue and the metadata store have a majority without {node}",
@@ -127,9 +127,9 @@ func (a Action) String() string {
 		return "delete user " + printed(a.User) + ", whom an earlier configuration named"
 	case ChangeNodes:
 		return "change " + list(a.Nodes) + plural(len(a.Nodes), "", " together")
-	case AbandonFormation:
+	case CancelReconcile:
 		return "end the formation of an earlier deployment"
-	case FormCluster:
+	case ReconcileCluster:
 		return "add and remove cluster members to match the stack"
 	case DeleteNode:
 		return "delete the container and the volume of " + node

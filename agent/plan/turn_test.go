@@ -11,7 +11,7 @@ import (
 )
 
 // unmetOf is what keeps a node from being changed.
-func unmetOf(t *testing.T, view plan.View, desired plan.Desired, node plan.NodeName) []plan.Condition {
+func unmetOf(t *testing.T, view plan.State, desired plan.Desired, node plan.NodeName) []plan.Condition {
 	t.Helper()
 	actions := plan.Plan(view, desired).Actions
 	i := slices.IndexFunc(actions, func(a plan.Action) bool { return slices.Contains(a.Nodes, node) })
@@ -26,7 +26,7 @@ func TestATurnDoesNotWaitForHostsThatAreAway(t *testing.T) {
 	desired.Changes = []plan.NodeName{first}
 	view := *in(serving(7), plan.Down, 7)
 	assert.NotEmpty(t, unmetOf(t, view, desired, first), "it is down, and nobody knows why")
-	desired.Away = []plan.NodeName{last}
+	desired.Unreachable = []plan.NodeName{last}
 	assert.Empty(t, unmetOf(t, view, desired, first))
 }
 

@@ -10,8 +10,8 @@ import (
 func rabbit(n int) plan.NodeName { return plan.NodeName(fmt.Sprintf("rabbit@rabbit%d", n)) }
 
 // serving is a cluster of so many nodes, all of which serve.
-func serving(size int, queues ...plan.Queue) *plan.View {
-	v := &plan.View{ClusterID: "cluster", Queues: queues, QueuesKnown: true, LostKnown: true}
+func serving(size int, queues ...plan.Queue) *plan.State {
+	v := &plan.State{ClusterID: "cluster", Queues: queues, QueuesKnown: true, LostKnown: true}
 	v.Metadata = plan.Metadata{Store: plan.Khepri, Group: plan.Group{Leader: rabbit(1)}}
 	for i := range size {
 		v.Nodes = append(v.Nodes, plan.Node{
@@ -27,7 +27,7 @@ func serving(size int, queues ...plan.Queue) *plan.View {
 }
 
 // in puts a node into a state, and its replicas offline if it does not run.
-func in(v *plan.View, state plan.NodeState, numbers ...int) *plan.View {
+func in(v *plan.State, state plan.NodeState, numbers ...int) *plan.State {
 	for _, number := range numbers {
 		n := nodeOf(v, number)
 		n.State = state
@@ -53,7 +53,7 @@ func offline(replicas []plan.Replica, number int) {
 	}
 }
 
-func nodeOf(v *plan.View, number int) *plan.Node {
+func nodeOf(v *plan.State, number int) *plan.Node {
 	for i := range v.Nodes {
 		if v.Nodes[i].Name == rabbit(number) {
 			return &v.Nodes[i]
@@ -63,7 +63,7 @@ func nodeOf(v *plan.View, number int) *plan.Node {
 }
 
 // emptied takes nodes' containers and volumes.
-func emptied(v *plan.View, numbers ...int) *plan.View {
+func emptied(v *plan.State, numbers ...int) *plan.State {
 	in(v, plan.Down, numbers...)
 	for _, number := range numbers {
 		n := nodeOf(v, number)

@@ -21,7 +21,7 @@ func newFormation(
 ) (*docker.Container, error) {
 	cluster := args.Topology
 	desired := plan.Desired{
-		Scope: plan.ScopeFormation, Nodes: preflight.Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
+		Scope: plan.ScopeReconcile, Nodes: preflight.Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
 		VirtualAddress: cluster.VirtualAMQP(),
 	}
 	if cluster.HasTLS() {

@@ -24,7 +24,7 @@ func newMembership(
 ) (*docker.Container, error) {
 	cluster := args.Topology
 	desired := plan.Desired{
-		Scope: plan.ScopeMembership, Self: plan.NodeName(args.node.NodeName()), Nodes: nodesFor(cluster, args.node),
+		Scope: plan.ScopeJoin, Self: plan.NodeName(args.node.NodeName()), Nodes: nodesFor(cluster, args.node),
 		Address: cluster.Host(args.node.Host).Address,
 	}
 	container := helperArgs(cluster, desired, *args.at.agent, args.Secrets,

@@ -164,7 +164,7 @@ func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...pl
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	found := &preflight.Found{
-		View: plan.View{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes}, Away: []string{host},
+		View: plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes}, Away: []string{host},
 	}
 	r := run(t, func(ctx *pulumi.Context) error {
 		_, err := NewCluster(ctx, enginetest.Stack, &ClusterArgs{

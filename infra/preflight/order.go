@@ -102,7 +102,7 @@ func (f *Found) FormationGeneration(cluster *topology.Cluster) string {
 			return n.NodeName() == string(v.Name)
 		})
 	})
-	lacks := plan.NewSight(f.View, plan.Desired{Nodes: Nodes(cluster.Nodes)}).LacksReplicas()
+	lacks := plan.NewEvaluator(f.View, plan.Desired{Nodes: Nodes(cluster.Nodes)}).LacksReplicas()
 	return f.generation(at, c.Lost || c.Working || leaves || lacks)
 }
 

@@ -29,7 +29,7 @@ const lookTimeout = 2 * time.Minute
 // Found is what is there.
 type Found struct {
 	// View is the cluster, with the stack's nodes that are not there yet.
-	View plan.View
+	View plan.State
 	// Containers are the stack's containers.
 	Containers map[Place]Container
 	// Last is what the stack's own state says of its last deployment.
@@ -160,7 +160,7 @@ func containerOf(c container.Summary) Container {
 func askAgents(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, containers []container.Summary,
 	first string,
-) (best plan.View) {
+) (best plan.State) {
 	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
 	nodes := Nodes(cluster.Nodes)
@@ -173,7 +173,7 @@ func askAgents(
 	}
 	desired, err := json.Marshal(plan.Desired{Nodes: nodes})
 	if err != nil {
-		return plan.View{}
+		return plan.State{}
 	}
 	most := -1
 	for _, c := range withAgent(containers, first) {
@@ -182,7 +182,7 @@ func askAgents(
 			Env:  []string{"HOME=" + topology.DataPath, topology.DesiredVariable + "=" + string(desired)},
 			Cmd:  []string{topology.AgentPath, "look"},
 		})
-		var view plan.View
+		var view plan.State
 		if err != nil || ended.ExitCode != 0 || json.Unmarshal([]byte(ended.Stdout), &view) != nil {
 			continue
 		}
@@ -210,7 +210,7 @@ func nodeOf(c container.Summary) plan.NodeName {
 }
 
 // misses tells whether a view lacks the node that runs in a container.
-func misses(view plan.View, in container.Summary) bool {
+func misses(view plan.State, in container.Summary) bool {
 	if in.Labels[topology.LabelRole] != topology.RoleNode || in.State != container.StateRunning {
 		return false
 	}
@@ -239,7 +239,7 @@ func withAgent(containers []container.Summary, first string) []container.Summary
 
 // complete adds what the engine knows to what the cluster says.
 func complete(
-	view *plan.View, cluster *topology.Cluster, containers []container.Summary, volumes []*volume.Volume,
+	view *plan.State, cluster *topology.Cluster, containers []container.Summary, volumes []*volume.Volume,
 	away []string,
 ) {
 	names := make([]string, 0, len(cluster.Nodes))

@@ -14,7 +14,7 @@ func (f *Found) hosts(cluster *topology.Cluster, desired *plan.Desired) {
 	for _, n := range cluster.Nodes {
 		name := plan.NodeName(n.NodeName())
 		if f.IsAway(n.Host) {
-			desired.Away = append(desired.Away, name)
+			desired.Unreachable = append(desired.Unreachable, name)
 		}
 		if f.Moves(cluster, n) {
 			desired.Moves = append(desired.Moves, name)

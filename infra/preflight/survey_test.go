@@ -104,7 +104,7 @@ func TestEmptyNodesDoNotWinOverTheOnlyCopy(t *testing.T) {
 }
 
 func TestTheClustersOwnWordCounts(t *testing.T) {
-	view := plan.View{ClusterID: "id", QueuesKnown: true, LostKnown: true}
+	view := plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
 	for _, name := range []plan.NodeName{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"} {
 		view.Nodes = append(view.Nodes, plan.Node{
 			Name: name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("id"),
@@ -129,7 +129,7 @@ func TestTheClustersOwnWordCounts(t *testing.T) {
 func TestNewNodesAreNotAskedFor(t *testing.T) {
 	five, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Nodes: stackconfig.NodesConfig{Count: 5}})
 	require.NoError(t, err)
-	view := plan.View{Nodes: []plan.Node{
+	view := plan.State{Nodes: []plan.Node{
 		{Name: "rabbit@rabbit1", State: plan.Serving}, {Name: "rabbit@rabbit2", State: plan.Serving},
 		{Name: "rabbit@rabbit3", State: plan.Serving}, {Name: "rabbit@rabbit4", State: plan.Down},
 	}}
@@ -154,7 +154,7 @@ func TestMembershipsGetAnotherGenerationWhenTheirNodeWasDownOrTheyAreLost(t *tes
 	node := cluster.Nodes[0]
 	membership := cluster.MembershipContainerName(node)
 	found := &Found{
-		View:       plan.View{Nodes: []plan.Node{{Name: "rabbit@rabbit1", State: plan.Serving}}},
+		View:       plan.State{Nodes: []plan.Node{{Name: "rabbit@rabbit1", State: plan.Serving}}},
 		Containers: map[Place]Container{{"", membership}: {ID: "id", Generation: "4"}},
 		Last:       LastDeployment{Known: true},
 	}

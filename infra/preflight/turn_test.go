@@ -28,7 +28,7 @@ func healthyNodes() []container.Summary { return enginetest.Nodes("healthy", "he
 // seen is what an agent says of three nodes, of which some do not serve.
 func seen(t *testing.T, states map[plan.NodeName]plan.NodeState) *enginetest.ExecResult {
 	t.Helper()
-	view := plan.View{ClusterID: "id", QueuesKnown: true, LostKnown: true}
+	view := plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
 	view.Metadata.Store = plan.Khepri
 	for _, name := range []plan.NodeName{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"} {
 		n := plan.Node{Name: name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("id"),

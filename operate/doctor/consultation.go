@@ -13,7 +13,7 @@ import (
 // consultation is an examination with what its explanations look up.
 type consultation struct {
 	Examination
-	view   plan.View
+	view   plan.State
 	queues map[plan.QueueID]*cluster.Queue
 }
 
@@ -83,7 +83,7 @@ func (c *consultation) notInStack(p health.Problem) (string, []string) {
 	const origin = "The cluster has this node, but the stack does not: the removal of the node was refused or " +
 		"interrupted, or the stack's outputs are old. The node still counts for majorities, and may have the " +
 		"only copy of some data. "
-	formation := c.decide(plan.ScopeFormation, "")
+	formation := c.decide(plan.ScopeReconcile, "")
 	if texts := refusals(node, c.decide(plan.ScopeDeployment, ""), formation); len(texts) > 0 {
 		return origin + "It is not removed: " + strings.Join(texts, " "),
 			[]string{"# do what is said above, or give the stack its node back in warren:nodes; then:", c.up()}

@@ -60,7 +60,7 @@ func examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (
 	if err := group.Wait(); err != nil {
 		return e, err
 	}
-	home := plan.Home(nodesOf(e.Status))
+	home := plan.MainCluster(nodesOf(e.Status))
 	for _, node := range e.Status.Nodes {
 		if node.Answers() && node.ClusterID != home {
 			if queues, err := c.Queues(ctx, node.NodeOutput); err == nil {

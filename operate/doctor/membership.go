@@ -80,12 +80,12 @@ func (c *consultation) inconsistentNode(node health.NodeStatus, found []string) 
 func (c *consultation) holds(predicate plan.Predicate, node health.NodeStatus) bool {
 	name := plan.NodeName(node.NodeName)
 	needs := plan.Action{Node: name, Needs: []plan.Condition{{Predicate: predicate, Node: name}}}
-	return len(needs.Unmet(c.view, c.desired(plan.ScopeMembership, node.NodeName))) == 0
+	return len(needs.Unmet(c.view, c.desired(plan.ScopeJoin, node.NodeName))) == 0
 }
 
 // settle says how a node comes back into the cluster, or why nothing is done to it.
 func (c *consultation) settle(node health.NodeStatus) (means string, fix []string) {
-	decision := c.decide(plan.ScopeMembership, node.NodeName)
+	decision := c.decide(plan.ScopeJoin, node.NodeName)
 	if texts := refusals(plan.NodeName(node.NodeName), decision); len(texts) > 0 {
 		return "Nothing is done to it: " + strings.Join(texts, " "), []string{
 			"# compare what is on either side, before you decide:",

@@ -10,9 +10,9 @@ import (
 )
 
 // viewOf is the cluster as the planner looks at it, from what the doctor saw. What it did not see is unknown.
-func viewOf(e Examination) plan.View {
-	v := plan.View{Nodes: nodesOf(e.Status)}
-	v.ClusterID = plan.Home(v.Nodes)
+func viewOf(e Examination) plan.State {
+	v := plan.State{Nodes: nodesOf(e.Status)}
+	v.ClusterID = plan.MainCluster(v.Nodes)
 	var members, running []string
 	agree := 0
 	for i, node := range e.Status.Nodes {

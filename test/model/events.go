@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"warren/agent/plan"
-	"warren/test/world"
 	"warren/topology"
 )
 
@@ -38,7 +37,7 @@ func (w *run) step() {
 // progress advances one of the loops.
 func (w *run) progress() {
 	var moves []func()
-	if w.deploying != nil && w.deploying.State == world.Running && w.deploying.failed == "" {
+	if w.deploying != nil && w.deploying.State == Running && w.deploying.failed == "" {
 		moves = append(moves, w.stepDeployment)
 	}
 	for _, l := range w.loops {
@@ -51,7 +50,7 @@ func (w *run) progress() {
 		case c == nil:
 		case c.Returns && !c.Up && !c.Ordered:
 			moves = append(moves, func() { w.startAgent(n) })
-		case c.Up && c.Agent != nil && c.Agent.State == world.Running:
+		case c.Up && c.Agent != nil && c.Agent.State == Running:
 			moves = append(moves, func() { w.stepAgent(n) })
 		}
 	}
@@ -118,7 +117,7 @@ func (w *run) clients() {
 		if w.Pick("confirmed", 4) == 3 && q.Works() {
 			leader := q.On(q.Leader)
 			leader.Node.Volume.Logs[q] = append(slices.Clone(leader.Log(q)),
-				world.Entry{Term: q.Term, Message: w.Messages})
+				Entry{Term: q.Term, Message: w.Messages})
 		} else if q.Append(w.Messages, w.Pick("lagging", 3) == 0) {
 			q.Confirmed = append(q.Confirmed, w.Messages)
 		}
@@ -132,8 +131,8 @@ func (w *run) clients() {
 }
 
 // declare declares a queue: a quorum queue, or one that lives on one node.
-func (w *run) declare(home *world.Cluster) {
-	var places []*world.Node
+func (w *run) declare(home *Cluster) {
+	var places []*Node
 	for _, n := range w.Nodes {
 		if n.Serving() && n.Volume.Cluster == home {
 			places = append(places, n)
@@ -145,24 +144,24 @@ func (w *run) declare(home *world.Cluster) {
 	id := plan.QueueID{VHost: oddNames[w.Messages%len(oddNames)], Name: fmt.Sprintf("q%d", w.Messages)}
 	w.Messages++
 	first := w.Pick("place", len(places))
-	q := &world.Queue{ID: id, Type: plan.Quorum}
+	q := &Queue{ID: id, Type: plan.Quorum}
 	switch w.Pick("type", 6) {
 	case 4:
 		q.Type = plan.Stream
 	case 5:
 		q.Type = plan.Classic
 		q.Exclusive = w.Pick("exclusive", 3) == 1
-		q.Replicas = []*world.Replica{{Node: places[first], Voter: true}}
+		q.Replicas = []*Replica{{Node: places[first], Voter: true}}
 		places[first].Volume.Logs[q] = nil
 		home.Queues = append(home.Queues, q)
-		w.Tell("clients: classic queue %s on %s, exclusive %t", id.Name, world.Short(places[first].Name),
+		w.Tell("clients: classic queue %s on %s, exclusive %t", id.Name, Short(places[first].Name),
 			q.Exclusive)
 		return
 	}
 	q.Wanted = []int{0, 5, 1, 2}[w.Pick("wanted", 4)]
 	for i := range min(q.WantedOr3(), len(places)) {
 		n := places[(first+i)%len(places)]
-		q.Replicas = append(q.Replicas, &world.Replica{Node: n, Voter: true})
+		q.Replicas = append(q.Replicas, &Replica{Node: n, Voter: true})
 		n.Volume.Logs[q] = nil
 	}
 	q.Leader, q.Term = q.Replicas[0].Node, 1
@@ -183,11 +182,11 @@ func (w *run) fault() {
 			w.Tell("what hung takes effect: %s%s", h.what, because(h.do()))
 		}
 	case kind == 0 && n.Container != nil && !n.Container.Up && !n.Container.Ordered:
-		w.Tell("the engine starts %s again", world.Short(n.Name))
+		w.Tell("the engine starts %s again", Short(n.Name))
 		w.startAgent(n)
 	case kind == 1 && n.Isolated:
 		n.Isolated = false
-		w.Tell("%s is reachable again", world.Short(n.Name))
+		w.Tell("%s is reachable again", Short(n.Name))
 	case kind == 2 && w.deploying != nil:
 		w.Tell("up is killed")
 		w.deploying = nil
@@ -195,20 +194,20 @@ func (w *run) fault() {
 		l := w.loops[w.Pick("loop", len(w.loops))]
 		l.Pending, l.Last = nil, plan.Decision{}
 	case kind == 4 && n.Container != nil && n.Container.Up:
-		w.Tell("%s is killed", world.Short(n.Name))
+		w.Tell("%s is killed", Short(n.Name))
 		n.Container.Halt()
 	case kind == 5 && n.Up() && w.isolatedNodes() == 0:
 		n.Isolated = true
-		w.Tell("%s is cut off", world.Short(n.Name))
+		w.Tell("%s is cut off", Short(n.Name))
 	case kind == 6 && n.Up():
-		w.Tell("operator: stop_app on %s", world.Short(n.Name))
+		w.Tell("operator: stop_app on %s", Short(n.Name))
 		n.Container.App, n.Container.Maintenance = false, false
 	case kind == 7:
 		w.halfDelete()
 	case kind == 8 && n.Container != nil:
 		w.loseServer(n)
 	case kind == 9 && n.Container != nil && n.Container.Up && !n.Container.Ordered:
-		w.Tell("operator: docker stop %s", world.Short(n.Name))
+		w.Tell("operator: docker stop %s", Short(n.Name))
 		w.order(n, false)
 	}
 }
@@ -241,7 +240,7 @@ func (w *run) halfDelete() {
 }
 
 // loseServer takes one replica's data away while its node runs.
-func (w *run) loseServer(n *world.Node) {
+func (w *run) loseServer(n *Node) {
 	home := w.Home()
 	if home == nil || n.Volume == nil {
 		return
@@ -249,7 +248,7 @@ func (w *run) loseServer(n *world.Node) {
 	for _, q := range home.Queues {
 		if r := q.On(n); q.Replicated() && !q.Half && r != nil && r.Stored(q) && w.dispensable(q, n) {
 			delete(n.Volume.Logs, q)
-			w.Tell("%s loses its replica of %s", world.Short(n.Name), q.ID.Name)
+			w.Tell("%s loses its replica of %s", Short(n.Name), q.ID.Name)
 			return
 		}
 	}
@@ -257,7 +256,7 @@ func (w *run) loseServer(n *world.Node) {
 
 // dispensable tells whether a queue has all that was confirmed on most of its voters without a node, on
 // others that are well.
-func (w *run) dispensable(q *world.Queue, n *world.Node) bool {
+func (w *run) dispensable(q *Queue, n *Node) bool {
 	if r := q.On(n); r == nil || q.Half || !r.Stored(q) {
 		return r == nil || q.Half
 	}
@@ -277,11 +276,11 @@ func (w *run) dispensable(q *world.Queue, n *world.Node) bool {
 			holders++
 		}
 	}
-	return world.IsMajority(holders, len(q.Voters()))
+	return IsMajority(holders, len(q.Voters()))
 }
 
 // loseData takes a node's container and volume, if everything on it is elsewhere too.
-func (w *run) loseData(n *world.Node) bool {
+func (w *run) loseData(n *Node) bool {
 	if n.Volume == nil || len(n.Volume.Aside) > 0 {
 		return false
 	}
@@ -292,7 +291,7 @@ func (w *run) loseData(n *world.Node) bool {
 				kept++
 			}
 		}
-		if cl.Has(n) && !world.IsMajority(kept, len(cl.Members)) {
+		if cl.Has(n) && !IsMajority(kept, len(cl.Members)) {
 			return false
 		}
 		for _, q := range cl.Queues {
@@ -302,7 +301,7 @@ func (w *run) loseData(n *world.Node) bool {
 		}
 		for _, q := range slices.Clone(cl.Queues) {
 			if !q.Replicated() && q.Replicas[0].Node == n {
-				cl.Queues = slices.DeleteFunc(cl.Queues, func(other *world.Queue) bool { return other == q })
+				cl.Queues = slices.DeleteFunc(cl.Queues, func(other *Queue) bool { return other == q })
 			}
 		}
 	}
@@ -313,7 +312,7 @@ func (w *run) loseData(n *world.Node) bool {
 // operator changes a wish, deploys, and does by hand what operators do.
 func (w *run) operator() {
 	kind := w.Pick("operator", 15)
-	if w.deploying != nil && w.deploying.State == world.Running && w.deploying.failed == "" && kind < 11 {
+	if w.deploying != nil && w.deploying.State == Running && w.deploying.failed == "" && kind < 11 {
 		w.stepDeployment()
 		return
 	}
@@ -340,7 +339,7 @@ func (w *run) operator() {
 	case 11:
 		n := w.Nodes[w.Pick("node", len(w.Nodes))]
 		if w.loseData(n) {
-			w.Tell("operator: removes container and volume of %s", world.Short(n.Name))
+			w.Tell("operator: removes container and volume of %s", Short(n.Name))
 		}
 		return
 	case 12:
@@ -348,7 +347,7 @@ func (w *run) operator() {
 		return
 	case 13:
 		if n := w.Nodes[w.Pick("node", len(w.Nodes))]; n.Container != nil {
-			w.Tell("operator: docker rm -f %s", world.Short(n.Name))
+			w.Tell("operator: docker rm -f %s", Short(n.Name))
 			n.Container.Halt()
 			n.Container = nil
 		}
@@ -356,7 +355,7 @@ func (w *run) operator() {
 	case 14:
 		n := w.Nodes[w.Pick("node", len(w.Nodes))]
 		if n.Container != nil && !n.Container.Up {
-			w.Tell("operator: docker start %s", world.Short(n.Name))
+			w.Tell("operator: docker start %s", Short(n.Name))
 			w.startAgent(n)
 		}
 		return
@@ -366,15 +365,15 @@ func (w *run) operator() {
 }
 
 func (w *run) anotherSeries() topology.Series {
-	all := []topology.Series{world.Older, world.Newer, {Major: 4, Minor: 5}}
+	all := []topology.Series{Older, Newer, {Major: 4, Minor: 5}}
 	if w.Mnesia {
-		all = []topology.Series{world.OlderMnesia, world.NewerMnesia, {Major: 3, Minor: 13}}
+		all = []topology.Series{OlderMnesia, NewerMnesia, {Major: 3, Minor: 13}}
 	}
 	return all[w.Pick("series", len(all))]
 }
 
 // another is a wish of another kind: another type of a node, or another clone's.
-func (w *run) another(next world.Wish) world.Wish {
+func (w *run) another(next Wish) Wish {
 	if w.Pick("kind", 2) == 1 || !w.Mnesia {
 		next.Owner = []string{"mine", "other"}[w.Pick("owner", 2)]
 		next.Destroy = next.Owner == "other" && w.Pick("destroy", 2) == 1
@@ -382,7 +381,7 @@ func (w *run) another(next world.Wish) world.Wish {
 	}
 	n := w.Nodes[w.Pick("node", len(w.Nodes))]
 	if next.Types = maps.Clone(next.Types); next.Types == nil {
-		next.Types = map[*world.Node]topology.NodeType{}
+		next.Types = map[*Node]topology.NodeType{}
 	}
 	if next.Types[n] == topology.RAM {
 		delete(next.Types, n)
@@ -394,8 +393,8 @@ func (w *run) another(next world.Wish) world.Wish {
 
 // isScalingIn tells whether a deployment removes members of a cluster. Then Pulumi deletes nodes as they were
 // seen before, and an operator must not make clusters of them.
-func (w *run) isScalingIn(home *world.Cluster) bool {
-	if w.deploying == nil || w.deploying.State != world.Running {
+func (w *run) isScalingIn(home *Cluster) bool {
+	if w.deploying == nil || w.deploying.State != Running {
 		return false
 	}
 	for m := range home.Members {
@@ -407,7 +406,7 @@ func (w *run) isScalingIn(home *world.Cluster) bool {
 }
 
 // aloneByHand resets a node by hand, which then is a cluster of its own.
-func (w *run) aloneByHand(n *world.Node) {
+func (w *run) aloneByHand(n *Node) {
 	home := w.Home()
 	if home == nil || !n.Up() || n.Volume.Cluster != home || len(home.Members) < 3 || n.Container.Ordered ||
 		w.isScalingIn(home) {
@@ -424,7 +423,7 @@ func (w *run) aloneByHand(n *world.Node) {
 	}
 	for _, q := range slices.Clone(home.Queues) {
 		if !q.Replicated() && q.Replicas[0].Node == n {
-			home.Queues = slices.DeleteFunc(home.Queues, func(other *world.Queue) bool { return other == q })
+			home.Queues = slices.DeleteFunc(home.Queues, func(other *Queue) bool { return other == q })
 		}
 	}
 	for m := range home.Members {
@@ -434,17 +433,17 @@ func (w *run) aloneByHand(n *world.Node) {
 	}
 	delete(home.Members, n)
 	n.Wipe()
-	own := &world.Cluster{
+	own := &Cluster{
 		ID:      fmt.Sprintf("cluster%d", len(w.Clusters)+1),
-		Members: map[*world.Node]topology.NodeType{n: topology.Disc},
+		Members: map[*Node]topology.NodeType{n: topology.Disc},
 		Lost:    map[plan.NodeName][]plan.QueueID{}, Flags: n.Container.Series, Mnesia: w.Mnesia,
 	}
 	w.Clusters = append(w.Clusters, own)
 	n.Volume.Data, n.Volume.Cluster = true, own
-	w.Tell("operator: resets %s, which is a cluster of its own now", world.Short(n.Name))
+	w.Tell("operator: resets %s, which is a cluster of its own now", Short(n.Name))
 	if w.Pick("own queue", 3) == 1 {
-		q := &world.Queue{ID: plan.QueueID{VHost: "/", Name: "own"}, Type: plan.Classic,
-			Replicas: []*world.Replica{{Node: n, Voter: true}}}
+		q := &Queue{ID: plan.QueueID{VHost: "/", Name: "own"}, Type: plan.Classic,
+			Replicas: []*Replica{{Node: n, Voter: true}}}
 		n.Volume.Logs[q] = nil
 		own.Queues = append(own.Queues, q)
 	}

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"warren/agent/plan"
-	"warren/test/world"
 )
 
 // oddNames are names that RabbitMQ accepts for queues and virtual hosts.
@@ -15,17 +14,17 @@ type Remaining func(failed plan.Action, rest []plan.Action) []plan.Action
 
 // RunWithFailingQueue replaces the volume of a node while every call about the first queue fails. All other
 // queues must get their replicas back.
-func RunWithFailingQueue(choose world.Chooser, planner Planner, remaining Remaining) Result {
-	w := &run{World: world.NewWorld(choose), plan: planner, remaining: remaining}
+func RunWithFailingQueue(choose Chooser, planner Planner, remaining Remaining) Result {
+	w := &run{World: NewWorld(choose), plan: planner, remaining: remaining}
 	w.Calm, w.Wish.Nodes = true, slices.Clone(w.Nodes[:3])
 	w.Wish = w.Wish.Valid()
 	w.deploy()
 	w.untilStill()
 	home := w.Home()
 	for _, name := range oddNames {
-		q := &world.Queue{ID: plan.QueueID{VHost: name, Name: name}, Type: plan.Quorum, Leader: w.Nodes[0], Term: 1}
+		q := &Queue{ID: plan.QueueID{VHost: name, Name: name}, Type: plan.Quorum, Leader: w.Nodes[0], Term: 1}
 		for _, n := range w.Wish.Nodes {
-			q.Replicas = append(q.Replicas, &world.Replica{Node: n, Voter: true})
+			q.Replicas = append(q.Replicas, &Replica{Node: n, Voter: true})
 			n.Volume.Logs[q] = nil
 		}
 		home.Queues = append(home.Queues, q)

@@ -4,12 +4,11 @@ import (
 	"slices"
 
 	"warren/agent/plan"
-	"warren/test/world"
 )
 
 // judge tells whether an action is right, by the truth at the moment at which its conditions hold of what was
 // seen. It knows the rules by its own means and asks no predicate of the planner.
-func (w *run) judge(a plan.Action, l *world.Loop) {
+func (w *run) judge(a plan.Action, l *Loop) {
 	n := w.Named(a.Node)
 	home := w.Home()
 	d := l.Desired
@@ -44,22 +43,22 @@ func (w *run) judge(a plan.Action, l *world.Loop) {
 }
 
 // judgePause: a node stops, and comes back later.
-func (w *run) judgePause(verb plan.Verb, n *world.Node, home *world.Cluster) {
+func (w *run) judgePause(verb plan.Verb, n *Node, home *Cluster) {
 	for _, q := range home.Queues {
 		if !q.Replicated() || q.Half {
 			continue
 		}
 		voters, available := len(q.Voters()), q.Available()
 		if r := q.On(n); r == nil || !r.Voter || !slices.Contains(available, r) ||
-			!world.IsMajority(len(available), voters) {
+			!IsMajority(len(available), voters) {
 			continue
 		}
 		left := len(available) - 1
 		switch {
 		case voters <= 2 && len(available) == voters:
-		case !world.IsMajority(left, voters):
+		case !IsMajority(left, voters):
 			w.Breach(plan.RuleMajority, "%s %s leaves %s with %d of %d voters", verb, n.Name, q.ID.Name, left, voters)
-		case !world.IsMajority(left-1, voters) && len(available) < voters:
+		case !IsMajority(left-1, voters) && len(available) < voters:
 			w.Breach(plan.RuleMajority, "%s %s leaves %s with just a majority, and another voter could be waited for",
 				verb, n.Name, q.ID.Name)
 		}
@@ -70,7 +69,7 @@ func (w *run) judgePause(verb plan.Verb, n *world.Node, home *world.Cluster) {
 }
 
 // judgeOthers: nothing is done to a node that serves while another member is missing.
-func (w *run) judgeOthers(n *world.Node, want world.Wish) {
+func (w *run) judgeOthers(n *Node, want Wish) {
 	home := w.Home()
 	if home == nil || !n.Serving() || n.Volume.Cluster != home || !home.Has(n) {
 		return // one that the cluster has let go is no member, even while it runs
@@ -84,19 +83,19 @@ func (w *run) judgeOthers(n *world.Node, want world.Wish) {
 
 // judgeTogether: members that need one another to start are started together. Otherwise a deployment starts
 // one, and waits for it in vain.
-func (w *run) judgeTogether(actions []plan.Action, want world.Wish) {
-	up := map[*world.Node]bool{}
+func (w *run) judgeTogether(actions []plan.Action, want Wish) {
+	up := map[*Node]bool{}
 	for _, n := range w.Nodes {
 		up[n] = n.Up()
 	}
-	mayRun := func(cl *world.Cluster, runs func(*world.Node) bool) bool {
+	mayRun := func(cl *Cluster, runs func(*Node) bool) bool {
 		running := 0
 		for m := range cl.Members {
 			if m.HasData() && m.Volume.Cluster == cl && runs(m) {
 				running++
 			}
 		}
-		return world.IsMajority(running, len(cl.Members))
+		return IsMajority(running, len(cl.Members))
 	}
 	for _, a := range actions {
 		if a.Verb != plan.ChangeNodes {
@@ -110,8 +109,8 @@ func (w *run) judgeTogether(actions []plan.Action, want world.Wish) {
 			if !n.HasData() || !n.Volume.Cluster.Has(n) {
 				continue
 			}
-			now := mayRun(n.Volume.Cluster, func(m *world.Node) bool { return up[m] })
-			if !now && mayRun(n.Volume.Cluster, func(m *world.Node) bool { return up[m] || want.Has(m) }) {
+			now := mayRun(n.Volume.Cluster, func(m *Node) bool { return up[m] })
+			if !now && mayRun(n.Volume.Cluster, func(m *Node) bool { return up[m] || want.Has(m) }) {
 				w.Breach(plan.RuleOneAtATime, "%s is started without other members that are down and that it needs "+
 					"to start", n.Name)
 			}
@@ -119,7 +118,7 @@ func (w *run) judgeTogether(actions []plan.Action, want world.Wish) {
 	}
 }
 
-func (w *run) judgeRemoval(home *world.Cluster, a plan.Action, n *world.Node, l *world.Loop) {
+func (w *run) judgeRemoval(home *Cluster, a plan.Action, n *Node, l *Loop) {
 	if home == nil {
 		return
 	}
@@ -144,7 +143,7 @@ func (w *run) judgeRemoval(home *world.Cluster, a plan.Action, n *world.Node, l 
 			left++
 		}
 	}
-	if world.IsMajority(len(available), len(q.Voters())) && !world.IsMajority(left, voters) {
+	if IsMajority(len(available), len(q.Voters())) && !IsMajority(left, voters) {
 		w.Breach(plan.RuleMajority, "removing the replica of %s on %s leaves %d of %d voters", q.ID.Name, n.Name,
 			left, voters)
 	}
@@ -162,7 +161,7 @@ func (w *run) judgeRemoval(home *world.Cluster, a plan.Action, n *world.Node, l 
 	}
 }
 
-func (w *run) judgeForget(home *world.Cluster, n *world.Node, l *world.Loop) {
+func (w *run) judgeForget(home *Cluster, n *Node, l *Loop) {
 	if home == nil || !home.Has(n) {
 		return
 	}
@@ -185,7 +184,7 @@ func (w *run) judgeForget(home *world.Cluster, n *world.Node, l *world.Loop) {
 }
 
 // judgeMemory: what is dropped from memory must be there.
-func (w *run) judgeMemory(home *world.Cluster, a plan.Action, n *world.Node, l *world.Loop) {
+func (w *run) judgeMemory(home *Cluster, a plan.Action, n *Node, l *Loop) {
 	if home == nil || !l.Want.Has(n) {
 		return
 	}
@@ -201,7 +200,7 @@ func (w *run) judgeMemory(home *world.Cluster, a plan.Action, n *world.Node, l *
 }
 
 // judgeDeletion: data are deleted by the owner only, by a destroy or after the cluster has let the node go.
-func (w *run) judgeDeletion(n *world.Node, want world.Wish) {
+func (w *run) judgeDeletion(n *Node, want Wish) {
 	if n.Volume == nil {
 		return
 	}
@@ -217,7 +216,7 @@ func (w *run) judgeDeletion(n *world.Node, want world.Wish) {
 }
 
 // judgeTouch: a deployment replaces or stops a container.
-func (w *run) judgeTouch(n *world.Node, want world.Wish) {
+func (w *run) judgeTouch(n *Node, want Wish) {
 	w.judgeOthers(n, want)
 	if n.Volume != nil && n.Volume.Owner != want.Owner {
 		w.Breach(plan.RuleOwner, "%s touches %s, which %s made", want.Owner, n.Name, n.Volume.Owner)

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"warren/agent/plan"
-	"warren/test/world"
 )
 
 // patience is after how many steps a node that is to stop is out of time.
@@ -15,16 +14,16 @@ const patience = 25
 
 var errCutOff = errors.New("cut off")
 
-func (w *run) newLoop(scope plan.Scope, self *world.Node, want world.Wish) *world.Loop {
-	l := &world.Loop{Name: string(scope), Want: want, Desired: want.Desired(scope, self)}
+func (w *run) newLoop(scope plan.Scope, self *Node, want Wish) *Loop {
+	l := &Loop{Name: string(scope), Want: want, Desired: want.Desired(scope, self)}
 	if self != nil {
-		l.Name += " of " + world.Short(self.Name)
+		l.Name += " of " + Short(self.Name)
 	}
 	return l
 }
 
 // advance does one step of a loop.
-func (w *run) advance(l *world.Loop) {
+func (w *run) advance(l *Loop) {
 	if !l.Acts() {
 		return
 	}
@@ -70,7 +69,7 @@ func because(err error) string {
 }
 
 // decide looks and plans. In a calm world in which nothing has changed there is nothing new to see.
-func (w *run) decide(l *world.Loop) {
+func (w *run) decide(l *Loop) {
 	if w.Calm && l.Seen == w.Changes && !l.Desired.OutOfTime {
 		return
 	}
@@ -94,21 +93,21 @@ func (w *run) decide(l *world.Loop) {
 	}
 	switch {
 	case l.Last.Done():
-		l.State, l.Unsettled = world.Done, l.Desired.Scope == plan.ScopeMembership
+		l.State, l.Unsettled = Done, l.Desired.Scope == plan.ScopeJoin
 	case len(l.Last.Actions) == 0 && len(l.Last.Refusals) > 0:
-		l.State = world.Refused
+		l.State = Refused
 		w.Tell("%s refuses: %s", l.Name, kinds(l.Last.Refusals))
 	}
 }
 
 // watch looks at the node of a membership that is done, until it has company. If the node turns out to have
 // founded a cluster of its own, the membership begins again. No deployment waits for it a second time.
-func (w *run) watch(l *world.Loop, view plan.View) {
+func (w *run) watch(l *Loop, view plan.State) {
 	switch self, _ := view.Node(l.Desired.Self); {
-	case self.Running() && plan.NewSight(view, l.Desired).InOtherCluster(self):
+	case self.Running() && plan.NewEvaluator(view, l.Desired).InOtherCluster(self):
 		l.Unsettled = false
-		w.replaceLoop(w.newLoop(plan.ScopeMembership, w.Named(self.Name), l.Want))
-	case self.State == plan.Serving && plan.Settles(self, l.Desired):
+		w.replaceLoop(w.newLoop(plan.ScopeJoin, w.Named(self.Name), l.Want))
+	case self.State == plan.Serving && plan.JoinIsFinal(self, l.Desired):
 		l.Unsettled = false
 	}
 }
@@ -122,7 +121,7 @@ func kinds(refusals []plan.Refusal) string {
 }
 
 // attempt makes a call, which may go wrong in every way.
-func (w *run) attempt(a plan.Action, l *world.Loop) error {
+func (w *run) attempt(a plan.Action, l *Loop) error {
 	n := w.Named(a.Node)
 	outcome := 0
 	if !w.Calm {
@@ -145,7 +144,7 @@ func (w *run) attempt(a plan.Action, l *world.Loop) error {
 
 // hang lets a call take effect later. It never does when the Erlang VM that it is in has ended before, and a
 // reset, for which RabbitMQ is stopped at once, is refused when RabbitMQ runs again.
-func (w *run) hang(a plan.Action, l *world.Loop, n *world.Node) {
+func (w *run) hang(a plan.Action, l *Loop, n *Node) {
 	c, life, reset := n.Container, n.Container.Lives, a.Verb == plan.ResetNode
 	if reset {
 		c.App, c.Maintenance = false, false
@@ -161,7 +160,7 @@ func (w *run) hang(a plan.Action, l *world.Loop, n *world.Node) {
 }
 
 // startAgent starts what a container runs first: it decides how RabbitMQ starts.
-func (w *run) startAgent(n *world.Node) {
+func (w *run) startAgent(n *Node) {
 	n.Container.Up, n.Container.Ordered, n.Container.Stopping, n.Container.Maintenance =
 		true, false, false, false
 	n.Container.Returns = false
@@ -171,14 +170,14 @@ func (w *run) startAgent(n *world.Node) {
 	l.Desired.HadData = !n.Container.MayFound
 	l.Performed = func(a plan.Action) {
 		if a.Verb == plan.StartNode || a.Verb == plan.FoundCluster {
-			l.State = world.Done
+			l.State = Done
 		}
 	}
 	n.Container.Agent = l
 }
 
 // order stops a container: its agent takes the node out of service.
-func (w *run) order(n *world.Node, destroy bool) {
+func (w *run) order(n *Node, destroy bool) {
 	c := n.Container
 	if c.Ordered {
 		return
@@ -190,7 +189,7 @@ func (w *run) order(n *world.Node, destroy bool) {
 	l := w.newLoop(plan.ScopeStop, n, want)
 	l.Performed = func(a plan.Action) {
 		if a.Verb == plan.StopNode {
-			l.State = world.Done
+			l.State = Done
 		}
 	}
 	c.Agent = l
@@ -201,31 +200,31 @@ func (w *run) order(n *world.Node, destroy bool) {
 
 // stepAgent advances the agent of a node's container, and starts the container again when it has ended by
 // itself.
-func (w *run) stepAgent(n *world.Node) {
+func (w *run) stepAgent(n *Node) {
 	c := n.Container
 	switch {
 	case c == nil:
 	case c.Agent != nil && c.Up:
 		l := c.Agent
 		w.advance(l)
-		if l.Desired.Scope == plan.ScopeStart && l.State == world.Refused {
-			l.State = world.Running // it tries again, forever
+		if l.Desired.Scope == plan.ScopeStart && l.State == Refused {
+			l.State = Running // it tries again, forever
 		}
 	}
 }
 
 // A deployment is a `pulumi up`.
 type deployment struct {
-	*world.Loop
+	*Loop
 	action  *plan.Action
-	touched map[*world.Node]bool
-	members []*world.Loop
-	form    *world.Loop
+	touched map[*Node]bool
+	members []*Loop
+	form    *Loop
 	failed  string
 }
 
 func (w *run) deploy() {
-	d := &deployment{Loop: w.newLoop(plan.ScopeDeployment, nil, w.Wish), touched: map[*world.Node]bool{}}
+	d := &deployment{Loop: w.newLoop(plan.ScopeDeployment, nil, w.Wish), touched: map[*Node]bool{}}
 	d.Name = "up"
 	if w.Wish.Destroy {
 		d.Name = "destroy"
@@ -238,25 +237,25 @@ func (w *run) deploy() {
 func (w *run) stepDeployment() {
 	d := w.deploying
 	switch {
-	case d == nil || d.failed != "" || d.State != world.Running:
+	case d == nil || d.failed != "" || d.State != Running:
 	case d.Last.Actions == nil:
 		w.decide(d.Loop)
-		if len(d.Last.Actions) == 0 && d.State == world.Running {
+		if len(d.Last.Actions) == 0 && d.State == Running {
 			d.Last.Actions = nil // waiting: look again
 		}
 	case d.action != nil:
 		w.stepChange(d)
 	case len(d.Pending) == 0:
-		d.State = world.Done
+		d.State = Done
 		if w.Satisfied = d.Want; d.Want.Destroy {
-			w.Satisfied = world.Wish{}
+			w.Satisfied = Wish{}
 		}
 		w.Tell("%s: done", d.Name)
 	default:
 		a := d.Pending[0]
 		d.Pending = d.Pending[1:]
 		d.action = &a
-		d.touched = map[*world.Node]bool{}
+		d.touched = map[*Node]bool{}
 		d.members, d.form = nil, nil
 		if d.IsRefusedDeployment() {
 			w.Breach(plan.RuleRefusal, "%s is refused (%s) and does something: %s", d.Name, kinds(d.Last.Refusals), a)
@@ -269,19 +268,19 @@ func (w *run) stepChange(d *deployment) {
 	switch a.Verb {
 	case plan.ChangeNodes:
 		w.changeNodes(d, a)
-	case plan.AbandonFormation:
+	case plan.CancelReconcile:
 		w.endLoop("formation")
 		d.action = nil
-	case plan.FormCluster:
+	case plan.ReconcileCluster:
 		if d.form == nil {
-			d.form = w.newLoop(plan.ScopeFormation, nil, d.Want)
+			d.form = w.newLoop(plan.ScopeReconcile, nil, d.Want)
 			w.replaceLoop(d.form)
 		}
 		switch d.form.State {
-		case world.Done:
+		case Done:
 			d.action = nil
-		case world.Refused:
-			d.State, d.Last.Refusals = world.Refused, d.form.Last.Refusals
+		case Refused:
+			d.State, d.Last.Refusals = Refused, d.form.Last.Refusals
 		}
 	case plan.DeleteNode:
 		w.deleteNode(d, a)
@@ -308,32 +307,32 @@ func (w *run) changeNodes(d *deployment, a plan.Action) {
 		}
 		if n.Container != nil && n.Container.Up {
 			w.judgeTouch(n, d.Want)
-			w.Tell("up: stops %s", world.Short(n.Name))
+			w.Tell("up: stops %s", Short(n.Name))
 			w.order(n, false)
 			return
 		}
 		w.judgeTouch(n, d.Want)
 		if n.Volume == nil {
-			n.Volume = &world.Volume{Owner: d.Want.Owner, Logs: map[*world.Queue][]world.Entry{}}
+			n.Volume = &Volume{Owner: d.Want.Owner, Logs: map[*Queue][]Entry{}}
 		}
-		w.Tell("up: starts %s", world.Short(n.Name))
-		n.Container = &world.Container{Series: d.Want.Series, Cookie: d.Want.Cookie, Revision: d.Want.Revision,
+		w.Tell("up: starts %s", Short(n.Name))
+		n.Container = &Container{Series: d.Want.Series, Cookie: d.Want.Cookie, Revision: d.Want.Revision,
 			Want: d.Want, MayFound: mayFound}
 		w.startAgent(n)
 		w.touched(d, n)
 	}
 	for _, m := range d.members {
 		if refusals := w.Named(m.Desired.Self).Container.AgentRefusal(); refusals != nil {
-			d.State, d.Last.Refusals = world.Refused, refusals
+			d.State, d.Last.Refusals = Refused, refusals
 			return
 		}
 	}
 	for _, m := range d.members {
 		switch m.State {
-		case world.Running:
+		case Running:
 			return
-		case world.Refused:
-			d.State, d.Last.Refusals = world.Refused, m.Last.Refusals
+		case Refused:
+			d.State, d.Last.Refusals = Refused, m.Last.Refusals
 			return
 		}
 	}
@@ -352,10 +351,10 @@ func (w *run) fails(d *deployment, a plan.Action) bool {
 }
 
 // touched starts the membership of a node.
-func (w *run) touched(d *deployment, n *world.Node) {
+func (w *run) touched(d *deployment, n *Node) {
 	d.touched[n] = true
 	w.Changes++
-	l := w.newLoop(plan.ScopeMembership, n, d.Want)
+	l := w.newLoop(plan.ScopeJoin, n, d.Want)
 	d.members = append(d.members, l)
 	w.replaceLoop(l)
 }
@@ -376,24 +375,24 @@ func (w *run) deleteNode(d *deployment, a plan.Action) {
 		return
 	}
 	w.judgeDeletion(n, d.Want)
-	w.Tell("%s: deletes %s", d.Name, world.Short(n.Name))
+	w.Tell("%s: deletes %s", d.Name, Short(n.Name))
 	w.Destroyed = w.Destroyed || d.Want.Destroy && n.HasData()
 	n.Volume, n.Container = nil, nil
 	w.endLoop(membershipOf(n))
 	d.action = nil
 }
 
-func membershipOf(n *world.Node) string {
-	return string(plan.ScopeMembership) + " of " + world.Short(n.Name)
+func membershipOf(n *Node) string {
+	return string(plan.ScopeJoin) + " of " + Short(n.Name)
 }
 
 // endLoop removes a helper.
 func (w *run) endLoop(name string) {
-	w.loops = slices.DeleteFunc(w.loops, func(l *world.Loop) bool { return l.Name == name })
+	w.loops = slices.DeleteFunc(w.loops, func(l *Loop) bool { return l.Name == name })
 }
 
 // replaceLoop starts a helper's loop instead of the one of the same name.
-func (w *run) replaceLoop(l *world.Loop) {
+func (w *run) replaceLoop(l *Loop) {
 	for i, old := range w.loops {
 		if old.Name == l.Name {
 			w.loops[i] = l

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"warren/agent/plan"
-	"warren/test/world"
 	"warren/topology"
 )
 
@@ -27,14 +26,14 @@ type Result struct {
 func (r Result) String() string { return strings.Join(r.Story, "\n") }
 
 // Planner is what is proved.
-type Planner func(plan.View, plan.Desired) plan.Decision
+type Planner func(plan.State, plan.Desired) plan.Decision
 
 // run is a world in which a planner's loops go on.
 type run struct {
-	*world.World
+	*World
 	plan      Planner
 	remaining Remaining
-	loops     []*world.Loop
+	loops     []*Loop
 	deploying *deployment
 	hanging   []hanging
 }
@@ -48,8 +47,8 @@ type hanging struct {
 }
 
 // Run runs a planner through one schedule.
-func Run(choose world.Chooser, planner Planner) Result {
-	w := &run{World: world.NewWorld(choose), plan: planner, remaining: plan.AfterFailure}
+func Run(choose Chooser, planner Planner) Result {
+	w := &run{World: NewWorld(choose), plan: planner, remaining: plan.AfterFailure}
 	w.deploy()
 	for w.Steps < scheduleSteps && w.Broken == "" {
 		w.step()
@@ -76,7 +75,7 @@ func (w *run) settle() {
 			return
 		}
 		d := w.deploying
-		if d.State == world.Done {
+		if d.State == Done {
 			w.restAWhile() // for nodes that still have to move
 			if w.typesDiffer() {
 				ends = append(ends, "another type")
@@ -86,7 +85,7 @@ func (w *run) settle() {
 			w.End = strings.Join(append(ends, "done"), ", then ")
 			return
 		}
-		if d.State != world.Refused {
+		if d.State != Refused {
 			d.Last.Refusals = d.reasons()
 		}
 		switch {
@@ -122,7 +121,7 @@ func (w *run) heal() {
 	}
 	w.startLeavers()
 	for _, c := range w.Clusters {
-		c.Queues = slices.DeleteFunc(c.Queues, func(q *world.Queue) bool { return q.Half })
+		c.Queues = slices.DeleteFunc(c.Queues, func(q *Queue) bool { return q.Half })
 	}
 }
 
@@ -168,7 +167,7 @@ func (w *run) repairQueues() (any bool) {
 // keepMembers gives the stack all nodes that are members.
 func (w *run) keepMembers() {
 	home := w.Home()
-	w.Wish.Nodes = slices.DeleteFunc(slices.Clone(w.Nodes), func(n *world.Node) bool {
+	w.Wish.Nodes = slices.DeleteFunc(slices.Clone(w.Nodes), func(n *Node) bool {
 		return (home == nil || !home.Has(n)) && !w.Wish.Has(n)
 	})
 	w.Wish = w.Wish.Valid()
@@ -179,7 +178,7 @@ func (w *run) untilStill() {
 	for range settlingSteps {
 		w.stepDeployment()
 		w.rest()
-		if d := w.deploying; w.Broken != "" || d.State != world.Running {
+		if d := w.deploying; w.Broken != "" || d.State != Running {
 			return
 		} else if d.failed != "" {
 			if !w.startLeavers() && !w.repairQueues() {
@@ -197,7 +196,7 @@ func (w *run) restAWhile() {
 	for range restingSteps {
 		before := w.Changes
 		w.rest()
-		if w.Broken != "" || w.Changes == before && !slices.ContainsFunc(w.Nodes, (*world.Node).IsStopping) {
+		if w.Broken != "" || w.Changes == before && !slices.ContainsFunc(w.Nodes, (*Node).IsStopping) {
 			return
 		}
 	}
@@ -224,7 +223,7 @@ func (w *run) rest() {
 func (d *deployment) reasons() (notices []plan.Refusal) {
 	for _, m := range d.members {
 		for _, r := range m.Last.Notices {
-			if m.State == world.Running && (r.Kind == plan.ForeignData || r.Kind == plan.FoundingOverData) {
+			if m.State == Running && (r.Kind == plan.ForeignData || r.Kind == plan.FoundingOverData) {
 				notices = append(notices, r)
 			}
 		}
@@ -242,7 +241,7 @@ func (w *run) stuck() {
 		}
 	}
 	for _, l := range loops {
-		if l.State == world.Running {
+		if l.State == Running {
 			waits = append(waits, fmt.Sprintf("%s waits for %v, pending %v, refuses %s", l.Name, l.Last.Waiting,
 				l.Pending, kinds(l.Last.Refusals)))
 		}
@@ -279,7 +278,7 @@ func (w *run) checkEnd() {
 	}
 }
 
-func (w *run) checkQueue(q *world.Queue) {
+func (w *run) checkQueue(q *Queue) {
 	if !q.Replicated() {
 		if w.Wish.Has(q.Replicas[0].Node) || q.Exclusive {
 			return
@@ -307,15 +306,15 @@ func (w *run) checkQueue(q *world.Queue) {
 // typesDiffer tells whether nodes have other types than wished. While no cluster ran, nobody could tell.
 func (w *run) typesDiffer() bool {
 	home := w.Home()
-	return w.Mnesia && home != nil && slices.ContainsFunc(w.Wish.Nodes, func(n *world.Node) bool {
+	return w.Mnesia && home != nil && slices.ContainsFunc(w.Wish.Nodes, func(n *Node) bool {
 		return home.Has(n) && home.Members[n] != w.Wish.TypeOf(n)
 	})
 }
 
 // justified tells whether a refusal is right, by the truth.
-func (w *run) justified(r plan.Refusal, want world.Wish) bool {
+func (w *run) justified(r plan.Refusal, want Wish) bool {
 	home := w.Home()
-	var n *world.Node
+	var n *Node
 	if len(r.Nodes) > 0 {
 		n = w.Named(r.Nodes[0])
 	}
@@ -350,7 +349,7 @@ func (w *run) justified(r plan.Refusal, want world.Wish) bool {
 	case plan.ForeignData:
 		return home != nil && n.HasData() && n.Volume.Cluster != home
 	case plan.NothingKept:
-		return !slices.ContainsFunc(want.Nodes, func(n *world.Node) bool {
+		return !slices.ContainsFunc(want.Nodes, func(n *Node) bool {
 			return n.HasData() && (home == nil || home.Has(n))
 		})
 	case plan.FoundingOverData:
@@ -366,7 +365,7 @@ func (w *run) justified(r plan.Refusal, want world.Wish) bool {
 
 // split tells whether nodes run in more than one cluster.
 func (w *run) split() bool {
-	running := map[*world.Cluster]bool{}
+	running := map[*Cluster]bool{}
 	for _, n := range w.Nodes {
 		if c := n.Cluster(); c != nil {
 			running[c] = true
@@ -408,7 +407,7 @@ func (w *run) complyWith(r plan.Refusal) {
 		w.Wish.Types = maps.Clone(w.Wish.Types)
 		for _, name := range r.Nodes {
 			if w.Wish.Types == nil {
-				w.Wish.Types = map[*world.Node]topology.NodeType{}
+				w.Wish.Types = map[*Node]topology.NodeType{}
 			}
 			n := w.Named(name)
 			w.Wish.Types[n] = w.Home().Members[n]
@@ -452,7 +451,7 @@ func (w *run) complyWith(r plan.Refusal) {
 
 // keepNeeded is what the operator does about a node that is in another cluster, with others: the cluster with
 // more queues is the one whose data are needed.
-func (w *run) keepNeeded(n *world.Node) {
+func (w *run) keepNeeded(n *Node) {
 	home, other := w.Home(), n.Cluster()
 	switch {
 	case other == home: // it was the needed one, and the others are gone

@@ -1,8 +1,8 @@
 package plan
 
-// membership makes a node a member in good order: in service, in the right cluster, with its replicas back.
+// join makes a node a member in good order: in service, in the right cluster, with its replicas back.
 // Nothing is done to a node that was told to stop.
-func (p *planner) membership() {
+func (p *planner) join() {
 	self := p.Self()
 	switch {
 	case self.Stopping:
@@ -33,10 +33,10 @@ func (p *planner) membership() {
 	}
 }
 
-// Settles tells whether a membership that is done may only watch from now on. A node that is alone in its
+// JoinIsFinal tells whether a membership that is done may only watch from now on. A node that is alone in its
 // cluster may have founded it by mistake, because it did not reach the other seeds in time. Until it has
 // company, it may still have to move to the others.
-func Settles(self Node, desired Desired) bool {
+func JoinIsFinal(self Node, desired Desired) bool {
 	return len(desired.Nodes) == 1 || !self.Alone.Is(true)
 }
 

@@ -7,10 +7,10 @@ import (
 	"warren/topology"
 )
 
-// formation makes the cluster consist of the stack's nodes and no others, gives queues the replicas they are
+// reconcile makes the cluster consist of the stack's nodes and no others, gives queues the replicas they are
 // to have, and enables what an upgrade brought. It does one thing after the other, each when the one before
 // it is seen to be done.
-func (p *planner) formation() {
+func (p *planner) reconcile() {
 	gathered := p.gather()
 	leavers := p.Leavers()
 	if gathered && len(leavers) > 0 && p.electing() {

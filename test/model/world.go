@@ -1,8 +1,4 @@
-// Package world is a cluster in memory: what there truly is, what can be seen of it, and what calls do to it.
-//
-// It is on purpose worse than RabbitMQ: a queue may elect any replica that Raft could elect, and followers
-// lag as long as they may.
-package world
+package model
 
 import (
 	"fmt"
@@ -12,6 +8,11 @@ import (
 	"warren/agent/plan"
 	"warren/topology"
 )
+
+// MERGED: package world is a cluster in memory: what there truly is, what can be seen of it, and what calls do to it.
+//
+// It is on purpose worse than RabbitMQ: a queue may elect any replica that Raft could elect, and followers
+// lag as long as they may.
 
 // Chooser makes the choices of a schedule. Zero is the dullest one.
 type Chooser interface {
@@ -273,7 +274,7 @@ func (w *World) Home() *Cluster {
 			})
 		}
 	}
-	id := plan.Home(seen)
+	id := plan.MainCluster(seen)
 	for _, c := range w.Clusters {
 		if c.ID == id {
 			return c

@@ -10,18 +10,18 @@ import (
 // default.
 const DefaultReplicas = 3
 
-// Sight is a view with what is desired, as the predicates look at it.
-type Sight struct {
-	View
+// Evaluator is a view with what is desired, as the predicates look at it.
+type Evaluator struct {
+	State
 	Want Desired
 	// Members are the nodes that are members.
 	Members []*Node
 	byID    map[QueueID]int
 }
 
-// NewSight looks at a view with what is desired.
-func NewSight(v View, d Desired) *Sight {
-	s := &Sight{View: v, Want: d, Members: make([]*Node, 0, len(v.Nodes))}
+// NewEvaluator looks at a view with what is desired.
+func NewEvaluator(v State, d Desired) *Evaluator {
+	s := &Evaluator{State: v, Want: d, Members: make([]*Node, 0, len(v.Nodes))}
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; n.Member.Is(true) {
 			s.Members = append(s.Members, n)
@@ -31,8 +31,8 @@ func NewSight(v View, d Desired) *Sight {
 }
 
 // Node is what is known of a node. One that is not in the view is no member, if the members are known.
-func (s *Sight) Node(name NodeName) Node {
-	n, seen := s.View.Node(name)
+func (s *Evaluator) Node(name NodeName) Node {
+	n, seen := s.State.Node(name)
 	if !seen && len(s.Members) > 0 {
 		n.Member = Known(false)
 	}
@@ -40,7 +40,7 @@ func (s *Sight) Node(name NodeName) Node {
 }
 
 // Queue finds a queue.
-func (s *Sight) Queue(id QueueID) (Queue, bool) {
+func (s *Evaluator) Queue(id QueueID) (Queue, bool) {
 	if s.byID == nil {
 		s.byID = make(map[QueueID]int, len(s.Queues))
 		for i := range s.Queues {
@@ -56,7 +56,7 @@ func (s *Sight) Queue(id QueueID) (Queue, bool) {
 
 // Leavers are the members that are not the stack's, in the order in which they go: those first that are
 // furthest on their way.
-func (s *Sight) Leavers() []Node {
+func (s *Evaluator) Leavers() []Node {
 	order := []NodeState{Down, AppStopped, Maintenance}
 	rank := func(n Node) int {
 		if i := slices.Index(order, n.State); i >= 0 {
@@ -75,20 +75,20 @@ func (s *Sight) Leavers() []Node {
 }
 
 // InOtherCluster tells whether a node is in another cluster than the others, or in none.
-func (s *Sight) InOtherCluster(n Node) bool {
+func (s *Evaluator) InOtherCluster(n Node) bool {
 	id, known := n.ClusterID.Get()
 	return known && s.ClusterID != "" && id != s.ClusterID
 }
 
 // MayBeMember tells whether stopping a node may take a member away from the cluster. One that runs in another
 // cluster takes no part in this one, even if this one can't say right now who its members are.
-func (s *Sight) MayBeMember(n Node) bool {
+func (s *Evaluator) MayBeMember(n Node) bool {
 	return !n.Member.Is(false) && (!n.Running() || !s.InOtherCluster(n))
 }
 
 // metadata is the group of the metadata store. Mnesia has none; there, the members stand for one, since a
 // node pauses when it sees no majority of them.
-func (s *Sight) metadata() Group {
+func (s *Evaluator) metadata() Group {
 	if s.Metadata.Store == Khepri && len(s.Metadata.Group.Replicas) > 0 {
 		return s.Metadata.Group
 	}
@@ -112,7 +112,7 @@ func (s *Sight) metadata() Group {
 func (q *Queue) Replicated() bool { return q.Type == Quorum || q.Type == Stream }
 
 // Wanted is how many replicas a queue is to have among the stack's nodes.
-func (s *Sight) Wanted(q *Queue) int {
+func (s *Evaluator) Wanted(q *Queue) int {
 	n := q.Wanted
 	if n <= 0 {
 		n = DefaultReplicas
@@ -121,7 +121,7 @@ func (s *Sight) Wanted(q *Queue) int {
 }
 
 // placed is how many replicas a queue has on the stack's nodes.
-func (s *Sight) placed(q *Queue) int {
+func (s *Evaluator) placed(q *Queue) int {
 	n := 0
 	for _, r := range q.Replicas {
 		if s.Want.Has(r.Node) {
@@ -132,7 +132,7 @@ func (s *Sight) placed(q *Queue) int {
 }
 
 // LacksReplicas tells whether a queue or a stream is to have more replicas than it has.
-func (s *Sight) LacksReplicas() bool {
+func (s *Evaluator) LacksReplicas() bool {
 	for i := range s.Queues {
 		if q := &s.Queues[i]; q.Replicated() && s.placed(q) < s.Wanted(q) {
 			return true
@@ -142,7 +142,7 @@ func (s *Sight) LacksReplicas() bool {
 }
 
 // ready is how many available voters a queue has on the stack's nodes, one node excepted.
-func (s *Sight) ready(q *Queue, except NodeName) int {
+func (s *Evaluator) ready(q *Queue, except NodeName) int {
 	n := 0
 	for _, r := range q.Replicas {
 		if r.Available() && r.Node != except && s.Want.Has(r.Node) {
@@ -154,7 +154,7 @@ func (s *Sight) ready(q *Queue, except NodeName) int {
 
 // HalfDeleted tells whether a queue is there by name only: all its nodes run, and no replica does. An
 // interrupted deletion leaves such a queue. Its replicas can't be changed, because nobody leads it.
-func (s *Sight) HalfDeleted(q *Queue) bool {
+func (s *Evaluator) HalfDeleted(q *Queue) bool {
 	if !q.Replicated() || q.Leader != "" {
 		return false
 	}
@@ -171,7 +171,7 @@ func (q *Queue) Leaderless() bool { return q.Leader == "" && !q.HasMajority() }
 
 // leaving tells whether a node is about to stop: whoever stops one puts it into maintenance first, so that
 // others see it.
-func (s *Sight) leaving(node NodeName) bool { return s.Node(node).State == Maintenance }
+func (s *Evaluator) leaving(node NodeName) bool { return s.Node(node).State == Maintenance }
 
 // keeps tells whether a queue outlives its node and the connection that declared it. An auto-delete queue
 // does, too: it goes with its last consumer, and may never have had one.
@@ -191,7 +191,7 @@ func (q *Queue) livesOn(node NodeName, stays func(NodeName) bool) bool {
 }
 
 // Remembered are the queues of which the cluster remembers that a node has lost its replica.
-func (s *Sight) Remembered(node NodeName) []QueueID {
+func (s *Evaluator) Remembered(node NodeName) []QueueID {
 	for _, l := range s.Lost {
 		if l.Node == node {
 			return l.Queues
@@ -201,7 +201,7 @@ func (s *Sight) Remembered(node NodeName) []QueueID {
 }
 
 // ReplicasOn are the replicated queues with a replica on a node.
-func (s *Sight) ReplicasOn(node NodeName) []QueueID {
+func (s *Evaluator) ReplicasOn(node NodeName) []QueueID {
 	var ids []QueueID
 	for i := range s.Queues {
 		if q := &s.Queues[i]; q.Replicated() && q.Has(node) {
@@ -213,7 +213,7 @@ func (s *Sight) ReplicasOn(node NodeName) []QueueID {
 
 // mayFound tells whether a node may found the cluster. RAM nodes never do, because RabbitMQ makes the node
 // that founds a cluster a disc node.
-func (s *Sight) mayFound(node NodeName) bool {
+func (s *Evaluator) mayFound(node NodeName) bool {
 	return slices.ContainsFunc(s.Want.Nodes, func(n DesiredNode) bool {
 		return n.Name == node && n.Seed && n.Type != topology.RAM
 	})
@@ -232,7 +232,7 @@ func Union(a, b []QueueID) []QueueID {
 }
 
 // Offline are the nodes on which replicas of some queues are not online.
-func (s *Sight) Offline(queues []QueueID) []NodeName {
+func (s *Evaluator) Offline(queues []QueueID) []NodeName {
 	var nodes []NodeName
 	for _, id := range queues {
 		q, _ := s.Queue(id)
@@ -243,7 +243,7 @@ func (s *Sight) Offline(queues []QueueID) []NodeName {
 }
 
 // NotRunning are the members on which RabbitMQ does not run.
-func (s *Sight) NotRunning() []NodeName {
+func (s *Evaluator) NotRunning() []NodeName {
 	var down []NodeName
 	for _, n := range s.Members {
 		if !n.Running() {
@@ -254,12 +254,12 @@ func (s *Sight) NotRunning() []NodeName {
 }
 
 // AnyData tells whether a node, of the stack or not, is known to have data.
-func (s *Sight) AnyData() bool {
+func (s *Evaluator) AnyData() bool {
 	return slices.ContainsFunc(s.Nodes, func(n Node) bool { return n.Running() || n.Data.Is(true) })
 }
 
 // Answering is a node that serves, for the commands that a refusal advises.
-func (s *Sight) Answering() NodeName {
+func (s *Evaluator) Answering() NodeName {
 	for _, n := range s.Nodes {
 		if n.State == Serving && n.Member.Is(true) {
 			return n.Name
@@ -269,4 +269,4 @@ func (s *Sight) Answering() NodeName {
 }
 
 // Self is the node that the scope is about.
-func (s *Sight) Self() Node { return s.Node(s.Want.Self) }
+func (s *Evaluator) Self() Node { return s.Node(s.Want.Self) }

@@ -1,4 +1,4 @@
-package world
+package model
 
 import (
 	"cmp"
@@ -9,8 +9,8 @@ import (
 )
 
 // Look is what a loop sees of the world: the truth, but for what does not answer.
-func (w *World) Look(want Wish, d plan.Desired) plan.View {
-	v := plan.View{}
+func (w *World) Look(want Wish, d plan.Desired) plan.State {
+	v := plan.State{}
 	home := w.Home()
 	blind := w.blindness()
 	if self := w.Named(d.Self); self != nil && self.Isolated {
@@ -41,7 +41,7 @@ func (w *World) Look(want Wish, d plan.Desired) plan.View {
 }
 
 // lookAlone is what the agent of a node sees that is cut off: itself.
-func (n *Node) lookAlone() plan.View {
+func (n *Node) lookAlone() plan.State {
 	seen := plan.Node{Name: n.Name, Data: plan.Known(n.HasData())}
 	if n.HasData() {
 		seen.Version, seen.ClusterID = plan.Known(n.Volume.Series.String()+".1"), plan.Known(n.Volume.Cluster.ID)
@@ -52,7 +52,7 @@ func (n *Node) lookAlone() plan.View {
 		seen.State = n.state()
 		n.Isolated = true
 	}
-	return plan.View{Nodes: []plan.Node{seen}}
+	return plan.State{Nodes: []plan.Node{seen}}
 }
 
 const (
@@ -68,7 +68,7 @@ func (w *World) blindness() int {
 	return max(0, w.Pick("blind", 12)-9)
 }
 
-func (w *World) lookAtCluster(v *plan.View, home *Cluster) {
+func (w *World) lookAtCluster(v *plan.State, home *Cluster) {
 	v.Metadata.Store = plan.Khepri
 	if home.Mnesia {
 		v.Metadata.Store = plan.Mnesia

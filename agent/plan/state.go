@@ -6,10 +6,10 @@ import (
 	"warren/topology"
 )
 
-// View is a cluster as it was seen at one moment, together with the stack's nodes that are not members of it.
+// State is a cluster as it was seen at one moment, together with the stack's nodes that are not members of it.
 //
-// If the stack's nodes are in more than one cluster, the view is of the one that [Home] names.
-type View struct {
+// If the stack's nodes are in more than one cluster, the view is of the one that [MainCluster] names.
+type State struct {
 	// ClusterID is the permanent ID of the cluster; empty if no node runs as a member of one.
 	ClusterID string `json:"clusterId"`
 	// Nodes are the members of the cluster and all other nodes of the stack, each once, in the stack's order
@@ -33,7 +33,7 @@ type View struct {
 }
 
 // Node is what is seen of a node. If it is not in the view, it is only its name, and seen is false.
-func (v *View) Node(name NodeName) (node Node, seen bool) {
+func (v *State) Node(name NodeName) (node Node, seen bool) {
 	for i := range v.Nodes {
 		if v.Nodes[i].Name == name {
 			return v.Nodes[i], true
@@ -43,13 +43,13 @@ func (v *View) Node(name NodeName) (node Node, seen bool) {
 }
 
 // Electing tells whether a queue elects a leader.
-func (v *View) Electing() bool {
+func (v *State) Electing() bool {
 	return slices.ContainsFunc(v.Queues, func(q Queue) bool { return q.Electing })
 }
 
 // Copied adds up how far the replicas are that are being copied, of queues that are waited for. It changes as
 // long as there is progress.
-func (v *View) Copied(waiting []Condition) int64 {
+func (v *State) Copied(waiting []Condition) int64 {
 	awaited := map[QueueID]bool{}
 	for _, c := range waiting {
 		awaited[c.Queue] = true

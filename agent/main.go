@@ -19,13 +19,12 @@ import (
 	"syscall"
 	"time"
 
-	"warren/agent/haproxy"
-	"warren/agent/helper"
 	"warren/agent/node"
 	"warren/agent/observe"
 	"warren/agent/peer"
 	"warren/agent/plan"
 	"warren/agent/rabbit"
+	"warren/agent/reconcile"
 	"warren/internal/wait"
 	"warren/topology"
 	"warren/topology/certificate"
@@ -104,7 +103,7 @@ func run(ctx context.Context) error {
 	case plan.ScopeJoin, plan.ScopeReconcile:
 		ctx, cancel := context.WithCancel(ctx)
 		go func() { <-told; cancel() }()
-		help(ctx, helper.New(d, cookie, log), d.Scope, log)
+		help(ctx, reconcile.NewJob(d, cookie, log), d.Scope, log)
 		return nil
 	default:
 		return fmt.Errorf("%s: no agent has the scope %q", topology.DesiredVariable, d.Scope)
@@ -119,7 +118,7 @@ func logHandler(w io.Writer) slog.Handler {
 	return slog.NewTextHandler(w, nil)
 }
 
-func help(ctx context.Context, h *helper.Helper, scope plan.Scope, log *slog.Logger) {
+func help(ctx context.Context, h *reconcile.Job, scope plan.Scope, log *slog.Logger) {
 	go h.Reap()
 	go func() {
 		if err := h.Serve(ctx); err != nil {
@@ -169,7 +168,7 @@ func giveCertificate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = haproxy.Set(ctx, topology.LoadBalancerSocketPath, haproxy.Certificate,
+	err = reconcile.SetHAProxyFile(ctx, topology.LoadBalancerSocketPath, reconcile.Certificate,
 		topology.LoadBalancerCertificatePath, string(text))
 	if err != nil {
 		return err
@@ -181,14 +180,14 @@ func giveCertificate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return haproxy.Set(ctx, topology.LoadBalancerSocketPath, haproxy.Authority,
+	return reconcile.SetHAProxyFile(ctx, topology.LoadBalancerSocketPath, reconcile.Authority,
 		topology.LoadBalancerAuthorityPath, certificate.Pair{Chain: string(text)}.PEM())
 }
 
 // ask asks the agent in this container.
 func ask(ctx context.Context, path string) ([]byte, error) {
 	d, _ := desired() // without one there is no agent, and nothing answers
-	url := fmt.Sprintf("http://127.0.0.1:%d%s", helper.Port(d.Scope), path)
+	url := fmt.Sprintf("http://127.0.0.1:%d%s", reconcile.Port(d.Scope), path)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, err

@@ -52,14 +52,14 @@ func TestImportsRunOneWay(t *testing.T) {
 
 func TestViolationsAreFound(t *testing.T) {
 	assert.Equal(t, []string{
-		"agent/plan imports agent/act: agent/plan may import only topology",
+		"agent/plan imports agent/reconcile: agent/plan may import only topology",
 		"attic is in no known folder: add it to mayImport",
 		"clients imports internal/wait: clients may import nothing of this module",
 		"infra/component imports operate/health: infra may import only topology, definitions, agent/plan, agent",
 	}, violations([]sourcePackage{
 		{path: "topology", imports: []string{"topology/placement", "internal/suggest"}},
 		{path: "topology/placement"},
-		{path: "agent/plan", imports: []string{"agent/act", "topology"}},
+		{path: "agent/plan", imports: []string{"agent/reconcile", "topology"}},
 		{path: "infra/component", imports: []string{"operate/health", "agent/plan"}},
 		{path: "clients", imports: []string{"internal/wait", "clients/internal/flight"}},
 		{path: "attic"},

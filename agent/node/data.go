@@ -34,11 +34,11 @@ func (d data) exist() bool {
 	return len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
-// matter tells whether the files may hold something. They do once RabbitMQ has written the number that it
+// initialized tells whether the files may hold something. They do once RabbitMQ has written the number that it
 // gives each of its boots: that is after it has joined or founded a cluster, and before it takes clients. See
 // the boot step guid_generator in RabbitMQ's rabbit.erl. That file is not enough: until the next boot, it is
 // missing after a move from Mnesia to Khepri. But then the node has been up.
-func (d data) matter() bool {
+func (d data) initialized() bool {
 	return d.exist() && (!missing(d.serial()) || !missing(d.record()))
 }
 
@@ -104,7 +104,7 @@ func (d data) setAside(now time.Time) (string, error) {
 // place, because a node with a wrong configuration fails again and again. It returns an empty text if nothing
 // was left, or if the data matter.
 func (d data) restartFirstBoot() (string, error) {
-	if d.matter() {
+	if d.initialized() {
 		return "", nil
 	}
 	aside := d.folder() + ".first-boot"
@@ -125,7 +125,7 @@ func (d data) restartFirstBoot() (string, error) {
 // That would be wrong in series where a flag decides whether the data are Mnesia's or Khepri's: the node
 // might found another cluster. Then the file stays, and the node down.
 func (d data) dropEmptyFlags(series topology.Series) (bool, error) {
-	if d.matter() && series.CanMoveToKhepri() {
+	if d.initialized() && series.CanMoveToKhepri() {
 		return false, nil
 	}
 	file := d.folder() + flagsSuffix

@@ -76,7 +76,7 @@ func TestAFirstBootThatFailedStartsFromNothing(t *testing.T) {
 	for range 2 { // it may fail again
 		fill(t, d)
 		require.NoError(t, os.WriteFile(flags, nil, 0o600))
-		assert.False(t, d.matter())
+		assert.False(t, d.initialized())
 		left, err = d.restartFirstBoot()
 		require.NoError(t, err)
 		assert.FileExists(t, filepath.Join(left, "msg"))
@@ -90,7 +90,7 @@ func TestAFirstBootThatFailedStartsFromNothing(t *testing.T) {
 
 	fill(t, d)
 	require.NoError(t, os.WriteFile(filepath.Join(d.folder(), "rabbit_serial"), []byte("1.\n"), 0o600))
-	assert.True(t, d.matter())
+	assert.True(t, d.initialized())
 	left, err = d.restartFirstBoot()
 	require.NoError(t, err)
 	assert.Empty(t, left, "a node that has come further may hold messages")
@@ -102,7 +102,7 @@ func TestAFirstBootThatFailedStartsFromNothing(t *testing.T) {
 	left, err = d.restartFirstBoot()
 	require.NoError(t, err)
 	assert.Empty(t, left, "a node that has been up may hold messages")
-	assert.True(t, d.matter())
+	assert.True(t, d.initialized())
 }
 
 func TestWhatAResetHasLeftIsRecognised(t *testing.T) {

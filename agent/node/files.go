@@ -12,7 +12,6 @@ import (
 	"syscall"
 
 	"warren/topology"
-	"warren/topology/erlang"
 )
 
 // rabbitmqUser is the user that RabbitMQ runs as, in official images and in Debian's packages.
@@ -58,9 +57,9 @@ func PrepareFiles() error {
 		return err
 	}
 	for path, source := range map[string]string{
-		topology.PromptElectionPath: erlang.PromptElection,
-		topology.NodePulsePath:      erlang.NodePulse,
-		topology.PeerAddressesPath:  erlang.PeerAddresses,
+		topology.PromptElectionPath: PromptElection,
+		topology.NodePulsePath:      NodePulse,
+		topology.PeerAddressesPath:  PeerAddresses,
 	} {
 		if err := os.WriteFile(path, []byte(source), 0o444); err != nil {
 			return err

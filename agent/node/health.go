@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"warren/agent/peer"
-	"warren/agent/verdict"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -17,21 +16,21 @@ import (
 // health is what was seen of the node for the load balancers.
 type health struct {
 	mu     sync.Mutex
-	memory verdict.Memory
+	memory pulseTracker
 }
 
-// verdict is what load balancers are told about the node.
-func (a *Agent) verdict() verdict.Verdict {
-	seen := a.seen()
+// readiness is what load balancers are told about the node.
+func (a *Agent) readiness() readiness {
+	seen := a.healthState()
 	seen.Stopping = a.board.Status().Phase == peer.Stopping
-	return verdict.Judge(seen)
+	return readinessOf(seen)
 }
 
-// seen is what the node's pulses say until now.
-func (a *Agent) seen() verdict.Seen {
+// healthState is what the node's pulses say until now.
+func (a *Agent) healthState() healthState {
 	a.health.mu.Lock()
 	defer a.health.mu.Unlock()
-	return a.health.memory.Seen(time.Now())
+	return a.health.memory.snapshot(time.Now())
 }
 
 // pulseLimit is more than a pulse has, in bytes.
@@ -63,7 +62,7 @@ func (a *Agent) listenUntilItFails(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		var pulse verdict.Pulse
+		var pulse pulseReport
 		if err := json.Unmarshal(buffer[:n], &pulse); err != nil {
 			return fmt.Errorf("%q is no pulse: %w", buffer[:n], err)
 		}
@@ -103,7 +102,7 @@ func (a *Agent) tellLoadBalancers(ctx context.Context) {
 	)
 	err := wait.Within(ctx, limit, interval, "the load balancers to know that the node stops",
 		func(context.Context) error {
-			if n := a.desk.Unaware(verdict.Drains, time.Now()); n > 0 {
+			if n := a.agentCheck.Unaware(stateDrain, time.Now()); n > 0 {
 				return fmt.Errorf("%d still send it clients", n)
 			}
 			return nil

@@ -14,7 +14,6 @@ import (
 
 	"warren/agent/peer"
 	"warren/agent/plan"
-	"warren/agent/verdict"
 	"warren/topology"
 )
 
@@ -30,22 +29,22 @@ func pulse(t *testing.T, text string) {
 func TestTheVerdictFollowsThePulses(t *testing.T) {
 	a := New(plan.Desired{Self: "rabbit@rabbit1"}, "COOKIE", slog.New(slog.DiscardHandler))
 	go a.listen(t.Context())
-	assert.Equal(t, verdict.Serves, a.verdict().State, "nothing is known yet")
+	assert.Equal(t, stateReady, a.readiness().State, "nothing is known yet")
 
-	becomes := func(want verdict.State, text string) {
+	becomes := func(want readinessState, text string) {
 		t.Helper()
 		assert.Eventually(t, func() bool {
 			pulse(t, text)
-			return a.verdict().State == want
+			return a.readiness().State == want
 		}, 20*time.Second, 200*time.Millisecond)
 	}
-	becomes(verdict.Fails, `{"tickSeconds":60,"members":3,"present":1,"draining":false,"lost":[]}`)
-	becomes(verdict.Serves, `{"tickSeconds":60,"members":3,"present":2,"draining":false,"lost":[]}`)
-	becomes(verdict.Drains, `{"tickSeconds":60,"members":3,"present":2,"draining":true,"lost":[]}`)
+	becomes(stateDown, `{"tickSeconds":60,"members":3,"present":1,"draining":false,"lost":[]}`)
+	becomes(stateReady, `{"tickSeconds":60,"members":3,"present":2,"draining":false,"lost":[]}`)
+	becomes(stateDrain, `{"tickSeconds":60,"members":3,"present":2,"draining":true,"lost":[]}`)
 	pulse(t, "no pulse") // the agent listens again after that
-	becomes(verdict.Serves, `{"tickSeconds":60,"members":3,"present":2,"draining":false,"lost":[]}`)
+	becomes(stateReady, `{"tickSeconds":60,"members":3,"present":2,"draining":false,"lost":[]}`)
 	assert.False(t, a.status().WithoutQueues)
-	becomes(verdict.Fails, `{"tickSeconds":60,"members":3,"present":3,"draining":false,"lost":["quorum_queues"]}`)
+	becomes(stateDown, `{"tickSeconds":60,"members":3,"present":3,"draining":false,"lost":["quorum_queues"]}`)
 	assert.True(t, a.status().WithoutQueues, "others are told, too")
 }
 
@@ -72,5 +71,5 @@ func TestANodeThatStopsWaitsForTheLoadBalancersToKnow(t *testing.T) {
 	}
 	ask()
 	<-known
-	assert.Zero(t, a.desk.Unaware(verdict.Drains, time.Now()))
+	assert.Zero(t, a.agentCheck.Unaware(stateDrain, time.Now()))
 }

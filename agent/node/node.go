@@ -15,14 +15,11 @@ import (
 	"syscall"
 	"time"
 
-	"warren/agent/act"
-	"warren/agent/children"
-	"warren/agent/loop"
 	"warren/agent/observe"
 	"warren/agent/peer"
 	"warren/agent/plan"
 	"warren/agent/rabbit"
-	"warren/agent/verdict"
+	"warren/agent/reconcile"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -50,17 +47,17 @@ type Agent struct {
 	rabbit  *rabbit.Client
 	tools   rabbit.LocalTools
 	peers   *peer.Client
-	board   *peer.Board
+	board   *peer.Server
 	data    data
 	log     *slog.Logger
 
-	children children.Children
+	children reconcile.Children
 	server   *exec.Cmd
 	ended    chan struct{}
 	err      error
 
-	health health
-	desk   *verdict.Desk
+	health     health
+	agentCheck *agentCheckHandler
 	// up tells that RabbitMQ has come up since it was started.
 	up atomic.Bool
 
@@ -80,9 +77,9 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 	}
 	a.tools = rabbit.LocalTools{Start: a.children.Start, Wait: a.children.Wait}
 	a.rabbit = rabbit.New(cookie, a.tools, nil)
-	a.board = peer.NewBoard(peer.Preparing, a.status)
-	a.desk = verdict.NewDesk(a.verdict)
-	a.board.AnswerLoadBalancers(a.desk)
+	a.board = peer.NewServer(peer.Preparing, a.status)
+	a.agentCheck = newAgentCheckHandler(a.readiness)
+	a.board.AnswerLoadBalancers(a.agentCheck)
 	self := topology.Node{Name: desired.Self.Host()}
 	a.board.ShowMembership(a.peers.MetricsOf(topology.MembershipHost(self)))
 	return a
@@ -93,8 +90,8 @@ func (a *Agent) status() *peer.Node {
 	origin := a.data.origin()
 	return &peer.Node{
 		Booting: a.board.Status().Phase == peer.Running && !a.up.Load(),
-		Name:    string(a.desired.Self), Data: a.data.matter(),
-		ClusterID: origin.ClusterID, Version: origin.Version, WithoutQueues: a.seen().WithoutQueues(),
+		Name:    string(a.desired.Self), Data: a.data.initialized(),
+		ClusterID: origin.ClusterID, Version: origin.Version, WithoutQueues: a.healthState().WithoutQueues(),
 	}
 }
 
@@ -209,10 +206,10 @@ func (a *Agent) awaitCertificate(ctx context.Context) bool {
 	}
 }
 
-func (a *Agent) loop(desired func() plan.Desired) *loop.Loop {
-	return &loop.Loop{
+func (a *Agent) loop(desired func() plan.Desired) *reconcile.Loop {
+	return &reconcile.Loop{
 		Observer: observe.New(a.rabbit, selfAnswered{a}, a.desired.Names()),
-		Actor:    &act.Actor{RabbitMQ: a.rabbit, Tools: a.tools, Host: a},
+		Actor:    &reconcile.Executor{RabbitMQ: a.rabbit, Tools: a.tools, Host: a},
 		Desired:  desired,
 		Log:      a.log,
 	}
@@ -308,8 +305,8 @@ func (a *Agent) setDataAside(why string) error {
 	return err
 }
 
-// patience is how long a node that was told to stop waits for others.
-func (a *Agent) patience() time.Duration {
+// peerTimeout is how long a node that was told to stop waits for others.
+func (a *Agent) peerTimeout() time.Duration {
 	if a.othersBoot.Load() {
 		return waitForBoot
 	}
@@ -341,7 +338,7 @@ func (a *Agent) stop(ctx context.Context) {
 		d.Scope = plan.ScopeStop
 		d.Destroy = destroy.Load()
 		d.CameUp = a.up.Load()
-		d.OutOfTime = time.Since(start) > a.patience()
+		d.OutOfTime = time.Since(start) > a.peerTimeout()
 		return d
 	}
 	if desired().Destroy {

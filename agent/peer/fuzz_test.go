@@ -20,7 +20,7 @@ func FuzzAStrangerHasNoEffect(f *testing.F) {
 			return
 		}
 		request.RemoteAddr = "192.0.2.1:1"
-		b := NewBoard(Done, nil)
+		b := NewServer(Done, nil)
 		b.SetResult("the result")
 		answer := httptest.NewRecorder()
 		b.Handler().ServeHTTP(answer, request)

@@ -19,7 +19,7 @@ import (
 )
 
 // serve returns a client of a board's handler.
-func serve(t *testing.T, b *Board) (*Client, string) {
+func serve(t *testing.T, b *Server) (*Client, string) {
 	t.Helper()
 	server := httptest.NewServer(b.Handler())
 	t.Cleanup(server.Close)
@@ -30,7 +30,7 @@ func serve(t *testing.T, b *Board) (*Client, string) {
 }
 
 func TestStatus(t *testing.T) {
-	b := NewBoard(Preparing, func() *Node { return &Node{Name: "rabbit@rabbit1", Data: true} })
+	b := NewServer(Preparing, func() *Node { return &Node{Name: "rabbit@rabbit1", Data: true} })
 	client, _ := serve(t, b)
 	b.Set(Stopping, "told to")
 	status, err := client.Status(t.Context(), "rabbit1")
@@ -41,7 +41,7 @@ func TestStatus(t *testing.T) {
 }
 
 func TestMetricsTellThePhaseAndTheTime(t *testing.T) {
-	b := NewBoard(Working, nil)
+	b := NewServer(Working, nil)
 	b.Set(Lost, "the node left")
 	b.SetGauges([]Gauge{{"warren_ends", "When it ends.", "host", "rabbit1", 1_700_000_000},
 		{"warren_ends", "When it ends.", "host", "rabbit2", 0.5}})
@@ -61,8 +61,8 @@ func TestMetricsTellThePhaseAndTheTime(t *testing.T) {
 
 // TestAnAgentPassesMetricsOn because the membership of its node can't be reached from other hosts.
 func TestAnAgentPassesMetricsOn(t *testing.T) {
-	membership, _ := serve(t, NewBoard(Lost, nil))
-	b := NewBoard(Running, nil)
+	membership, _ := serve(t, NewServer(Lost, nil))
+	b := NewServer(Running, nil)
 	b.ShowMembership(membership.MetricsOf("rabbit1-membership"))
 	read := func() (int, string) {
 		_, url := serve(t, b)
@@ -85,7 +85,7 @@ func TestAnAgentPassesMetricsOn(t *testing.T) {
 }
 
 func TestHealthLastsUntilSomethingChanges(t *testing.T) {
-	b := NewBoard(Working, nil)
+	b := NewServer(Working, nil)
 	_, url := serve(t, b)
 	check := func() <-chan int {
 		status := make(chan int, 1)
@@ -122,7 +122,7 @@ func TestHealthLastsUntilSomethingChanges(t *testing.T) {
 // goes in circles is not.
 func TestPatienceIsForProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := NewBoard(Working, nil)
+		b := NewServer(Working, nil)
 		go func() {
 			for i := range 40 {
 				time.Sleep(patience / 2)
@@ -150,7 +150,7 @@ func TestPatienceIsForProgress(t *testing.T) {
 // TestAFailureIsNotRepeatedEverySecond: each health check is a process on the engine's machine.
 func TestAFailureIsNotRepeatedEverySecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := NewBoard(Working, nil)
+		b := NewServer(Working, nil)
 		b.Set(Lost, "it left")
 		start := time.Now()
 		assert.Equal(t, Lost, b.health(t.Context()).Phase)
@@ -161,7 +161,7 @@ func TestAFailureIsNotRepeatedEverySecond(t *testing.T) {
 }
 
 func TestARefusalFailsTheFirstCheck(t *testing.T) {
-	b := NewBoard(Working, nil)
+	b := NewServer(Working, nil)
 	b.Set(Refused, "no")
 	assert.Equal(t, Refused, b.health(t.Context()).Phase)
 }

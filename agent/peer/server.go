@@ -13,8 +13,8 @@ import (
 	"warren/topology"
 )
 
-// Board is where an agent publishes its state, for others to read and to wait for.
-type Board struct {
+// Server is where an agent publishes its state, for others to read and to wait for.
+type Server struct {
 	mu      sync.Mutex
 	status  Status
 	said    map[string]bool // reasons that this phase has had
@@ -29,21 +29,21 @@ type Board struct {
 	membership http.Handler
 }
 
-// NewBoard returns a board that begins with a phase. If node is not nil, it is asked for what is known of
+// NewServer returns a board that begins with a phase. If node is not nil, it is asked for what is known of
 // the node.
-func NewBoard(phase Phase, node func() *Node) *Board {
-	return &Board{status: Status{Phase: phase, Since: time.Now()}, said: map[string]bool{"": true},
+func NewServer(phase Phase, node func() *Node) *Server {
+	return &Server{status: Status{Phase: phase, Since: time.Now()}, said: map[string]bool{"": true},
 		changed: make(chan struct{}), node: node}
 }
 
 // AnswerLoadBalancers lets load balancers ask whether the node takes clients. It is called before Serve.
-func (b *Board) AnswerLoadBalancers(verdict http.Handler) { b.verdict = verdict }
+func (b *Server) AnswerLoadBalancers(verdict http.Handler) { b.verdict = verdict }
 
 // ShowMembership lets other hosts read the metrics of the node's membership. It is called before Serve.
-func (b *Board) ShowMembership(metrics http.Handler) { b.membership = metrics }
+func (b *Server) ShowMembership(metrics http.Handler) { b.membership = metrics }
 
 // Set changes the phase, or the reason for it.
-func (b *Board) Set(phase Phase, reason string) {
+func (b *Server) Set(phase Phase, reason string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.status.Phase != phase {
@@ -59,14 +59,14 @@ func (b *Board) Set(phase Phase, reason string) {
 }
 
 // announce ends the waiting for something new. The caller holds the lock.
-func (b *Board) announce() {
+func (b *Server) announce() {
 	close(b.changed)
 	b.changed = make(chan struct{})
 }
 
 // SetCopied says how far the replicas are that are being copied, or 0 if none was looked at. Any other number
 // than before is progress.
-func (b *Board) SetCopied(copied int64) {
+func (b *Server) SetCopied(copied int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if copied != 0 && b.copied != copied {
@@ -76,28 +76,28 @@ func (b *Board) SetCopied(copied int64) {
 }
 
 // SetResult keeps what GET /result answers with.
-func (b *Board) SetResult(result any) {
+func (b *Server) SetResult(result any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.result = result
 }
 
 // SetGauges keeps what GET /metrics answers with, next to the state of the agent.
-func (b *Board) SetGauges(gauges []Gauge) {
+func (b *Server) SetGauges(gauges []Gauge) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.gauges = gauges
 }
 
 // Status is what is put up.
-func (b *Board) Status() Status {
+func (b *Server) Status() Status {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.status
 }
 
 // Handler answers other agents.
-func (b *Board) Handler() http.Handler {
+func (b *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, r *http.Request) {
 		status := b.Status()
@@ -153,7 +153,7 @@ const patience = 15 * time.Minute
 
 // health is the health check. The first call returns when the agent has done its work, or makes no progress.
 // Each later call returns when that changes, or after a while.
-func (b *Board) health(ctx context.Context) Status {
+func (b *Server) health(ctx context.Context) Status {
 	status := b.await(ctx, Working, patience)
 	b.mu.Lock()
 	again := b.told == status.Phase
@@ -171,7 +171,7 @@ func (b *Board) health(ctx context.Context) Status {
 
 // await returns the status when the phase is another, when nothing new happens for some time, or when ctx
 // ends.
-func (b *Board) await(ctx context.Context, phase Phase, limit time.Duration) Status {
+func (b *Server) await(ctx context.Context, phase Phase, limit time.Duration) Status {
 	for {
 		b.mu.Lock()
 		status, changed := b.status, b.changed
@@ -195,7 +195,7 @@ func reply(w http.ResponseWriter, value any) {
 }
 
 // Serve answers other agents at a port until ctx ends.
-func (b *Board) Serve(ctx context.Context, port int) error {
+func (b *Server) Serve(ctx context.Context, port int) error {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", ":"+strconv.Itoa(port))
 	if err != nil {
 		return err

@@ -2,9 +2,9 @@ package component
 
 import "github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-// asItIs leaves a resource, and everything in a component, as it is in the state. Pulumi does not ask a
+// ignoreChanges leaves a resource, and everything in a component, as it is in the state. Pulumi does not ask a
 // provider about a resource that does not change, so that its engine need not answer.
-var asItIs = pulumi.Transformations([]pulumi.ResourceTransformation{
+var ignoreChanges = pulumi.Transformations([]pulumi.ResourceTransformation{
 	func(args *pulumi.ResourceTransformationArgs) *pulumi.ResourceTransformationResult {
 		return &pulumi.ResourceTransformationResult{
 			Props: args.Props, Opts: append(args.Opts, pulumi.IgnoreChanges([]string{"*"})),
@@ -12,10 +12,10 @@ var asItIs = pulumi.Transformations([]pulumi.ResourceTransformation{
 	},
 })
 
-// asItIsIf adds to the options of a resource that it stays as it is in the state, if its engine is away.
-func asItIsIf(away bool, opts []pulumi.ResourceOption) []pulumi.ResourceOption {
+// ignoreChangesIf adds to the options of a resource that it stays as it is in the state, if its engine is away.
+func ignoreChangesIf(away bool, opts []pulumi.ResourceOption) []pulumi.ResourceOption {
 	if !away {
 		return opts
 	}
-	return append(append([]pulumi.ResourceOption{}, opts...), asItIs)
+	return append(append([]pulumi.ResourceOption{}, opts...), ignoreChanges)
 }

@@ -11,7 +11,6 @@ import (
 
 	"warren/infra/agentbinary"
 	"warren/infra/engine"
-	"warren/infra/lifecycle"
 	"warren/infra/preflight"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -238,13 +237,13 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 	at, away := places[args.Topology.FormationHostName()], len(args.Found.Away) > 0
 	// Another formation would wait for nodes that are away.
 	c.Formation, err = newFormation(ctx, name(topology.FormationHost), args, at,
-		append(asItIsIf(away, slices.Clip(at.resource)), after(nodes...))...)
+		append(ignoreChangesIf(away, slices.Clip(at.resource)), after(nodes...))...)
 	if err != nil {
 		return err
 	}
 	formed := created(c.Formation)
 	if !away {
-		formed = at.await(ctx, c.Formation, lifecycle.Goal{
+		formed = at.await(ctx, c.Formation, Goal{
 			Container: args.Topology.FormationContainerName(), Job: true,
 			Failure: "The cluster's members do not match the stack's nodes.",
 		})

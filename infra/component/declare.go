@@ -16,7 +16,6 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/lifecycle"
 	"warren/topology"
 )
 
@@ -61,7 +60,7 @@ func (at *place) newStoppedContainer(
 		if ctx.DryRun() {
 			return nil
 		}
-		return lifecycle.Remove(ctx.Context(), at.engine, string(args.Name.(pulumi.String)), at.stack, at.owner)
+		return removeContainer(ctx.Context(), at.engine, string(args.Name.(pulumi.String)), at.stack, at.owner)
 	})
 	if err != nil {
 		return nil, err
@@ -162,7 +161,7 @@ var unsetField = regexp.MustCompile(`(,?"\w+":null)|,("\w+":)`)
 // await returns the container as a dependency that is fulfilled when it has reached a goal. If it does not,
 // the deployment fails, and all other waits end. A preview waits for nothing.
 func (at *place) await(
-	ctx *pulumi.Context, c *docker.Container, goal lifecycle.Goal,
+	ctx *pulumi.Context, c *docker.Container, goal Goal,
 ) pulumi.ResourceArrayOutput {
 	if ctx.DryRun() || at.away {
 		return created(c)
@@ -174,7 +173,7 @@ func (at *place) await(
 			// does not start, Await says so.
 			_ = at.engine.ContainerStart(at.waiting, goal.Container, container.StartOptions{})
 		}
-		err := lifecycle.Await(at.waiting, at.engine, goal, func(waits string) { show("waiting: " + waits) })
+		err := awaitGoal(at.waiting, at.engine, goal, func(waits string) { show("waiting: " + waits) })
 		if err == nil {
 			return []pulumi.Resource{c}, nil
 		}

@@ -6,7 +6,6 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/balancer"
 	"warren/topology"
 	"warren/topology/render"
 )
@@ -29,17 +28,17 @@ func (lb *LoadBalancer) newKeepalived(
 		Name:  pulumi.String(at.KeepalivedContainerName()),
 		Image: image,
 		Entrypoints: pulumi.ToStringArray([]string{
-			"bash", balancer.KeepalivedScriptPath, cluster.Host(at.Host).Address, cluster.VirtualAddress,
+			"bash", KeepalivedScriptPath, cluster.Host(at.Host).Address, cluster.VirtualAddress,
 		}),
 		User: pulumi.String("root"),
 		Uploads: docker.ContainerUploadArray{
-			script(balancer.KeepalivedScriptPath, balancer.KeepalivedScript),
-			script(render.KeepalivedCheckPath, balancer.CheckScript),
-			file(balancer.KeepalivedConfPath, render.KeepalivedConf(at)),
+			script(KeepalivedScriptPath, KeepalivedScript),
+			script(render.KeepalivedCheckPath, CheckScript),
+			file(KeepalivedConfPath, render.KeepalivedConf(at)),
 		},
 		NetworkMode:  pulumi.String("host"),
 		Capabilities: keepalivedCapabilities(),
-		Healthcheck:  healthcheck(5*time.Second, 5*time.Second, 3, "test", "-s", balancer.KeepalivedPIDPath),
+		Healthcheck:  healthcheck(5*time.Second, 5*time.Second, 3, "test", "-s", KeepalivedPIDPath),
 		Restart:      pulumi.String("unless-stopped"),
 		StopSignal:   pulumi.String("SIGTERM"), // on which it releases the address
 		StopTimeout:  stopGrace,

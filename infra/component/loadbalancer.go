@@ -4,8 +4,6 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/balancer"
-	"warren/infra/lifecycle"
 	"warren/topology"
 	"warren/topology/render"
 )
@@ -71,8 +69,8 @@ func newLoadBalancer(
 	}
 	haproxy := args.balancer.ContainerName()
 	lb.ready = []pulumi.ResourceArrayOutput{
-		args.at.await(ctx, lb.Container, lifecycle.Goal{Container: haproxy, Failure: "HAProxy did not start."}),
-		args.at.await(ctx, lb.Configuration, lifecycle.Goal{
+		args.at.await(ctx, lb.Container, Goal{Container: haproxy, Failure: "HAProxy did not start."}),
+		args.at.await(ctx, lb.Configuration, Goal{
 			Container: args.balancer.ConfigContainerName(), Job: true, Subject: haproxy,
 			Failure: "The load balancer did not take its configuration.",
 		}),
@@ -82,7 +80,7 @@ func newLoadBalancer(
 		return nil, err
 	}
 	if lb.Keepalived != nil {
-		lb.ready = append(lb.ready, args.at.await(ctx, lb.Keepalived, lifecycle.Goal{
+		lb.ready = append(lb.ready, args.at.await(ctx, lb.Keepalived, Goal{
 			Container: args.balancer.KeepalivedContainerName(), Failure: "keepalived did not start.",
 		}))
 	}
@@ -97,8 +95,8 @@ func (lb *LoadBalancer) newContainer(
 	cluster := args.Topology
 	container := lb.container(args, image, topology.RoleLoadBalancer, args.balancer.ContainerName())
 	container.Hostname = pulumi.String(topology.LoadBalancerHost)
-	container.Entrypoints = pulumi.ToStringArray([]string{"sh", balancer.ServerScriptPath})
-	container.Uploads = docker.ContainerUploadArray{script(balancer.ServerScriptPath, balancer.ServerScript)}
+	container.Entrypoints = pulumi.ToStringArray([]string{"sh", ServerScriptPath})
+	container.Uploads = docker.ContainerUploadArray{script(ServerScriptPath, ServerScript)}
 	container.Ports = balancerPorts(args.balancer)
 	container.NetworksAdvanced = attach(args.at.network.Name, topology.LoadBalancerHost)
 	container.Healthcheck = listening(statsPort(cluster))
@@ -119,22 +117,22 @@ func (lb *LoadBalancer) newConfiguration(
 		return render.HAProxyConf(args.balancer, s), nil
 	})
 	uploads := docker.ContainerUploadArray{
-		secretFile(balancer.HAProxyConfPath, configuration),
-		script(balancer.ConfigScriptPath, balancer.ConfigScript),
+		secretFile(HAProxyConfPath, configuration),
+		script(ConfigScriptPath, ConfigScript),
 	}
 	if cluster.HasTLS() {
 		uploads = append(uploads, agentFile(*args.at.agent),
-			secretFile(balancer.CertificatePath, args.TLS.certificateOf(topology.LoadBalancerHost)))
+			secretFile(CertificatePath, args.TLS.certificateOf(topology.LoadBalancerHost)))
 	}
 	if cluster.NeedsTLSBetweenHosts() {
-		uploads = append(uploads, publicFile(balancer.AuthorityPath, args.TLS.Authority))
+		uploads = append(uploads, publicFile(AuthorityPath, args.TLS.Authority))
 	}
 	container := lb.container(args, image, topology.RoleLoadBalancerConfig, args.balancer.ConfigContainerName())
-	container.Entrypoints = pulumi.ToStringArray([]string{"sh", balancer.ConfigScriptPath})
+	container.Entrypoints = pulumi.ToStringArray([]string{"sh", ConfigScriptPath})
 	container.Uploads = uploads
 	// HAProxy looks for its name.
 	container.NetworksAdvanced = attach(args.at.network.Name, topology.BalancerConfigHost)
-	container.Healthcheck = untilFile(balancer.ProbedPath, balancer.TakenPath, balancer.RefusedPath)
+	container.Healthcheck = untilFile(ProbedPath, TakenPath, RefusedPath)
 	return args.at.newContainer(ctx, name, container, nil, opts...)
 }
 
@@ -187,6 +185,6 @@ func statsPort(cluster *topology.Cluster) int {
 func (lb *LoadBalancer) volumes() docker.ContainerVolumeArray {
 	return docker.ContainerVolumeArray{docker.ContainerVolumeArgs{
 		VolumeName:    lb.Volume.Name,
-		ContainerPath: pulumi.String(balancer.VolumePath),
+		ContainerPath: pulumi.String(VolumePath),
 	}}
 }

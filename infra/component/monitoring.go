@@ -9,7 +9,6 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/lifecycle"
 	"warren/topology"
 	"warren/topology/monitoring"
 )
@@ -218,6 +217,6 @@ func (w watcher) declare(
 		return nil, err
 	}
 	m.ready = append(m.ready,
-		at.await(ctx, container, lifecycle.Goal{Container: w.container, Failure: w.part + " did not start."}))
+		at.await(ctx, container, Goal{Container: w.container, Failure: w.part + " did not start."}))
 	return container, nil
 }

@@ -14,7 +14,6 @@ import (
 
 	"warren/agent/node"
 	"warren/agent/plan"
-	"warren/infra/lifecycle"
 	"warren/infra/preflight"
 	"warren/internal/dockerhost"
 	"warren/topology"
@@ -88,7 +87,7 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	if n.Membership, err = newMembership(ctx, name, args, n, inside); err != nil {
 		return nil, err
 	}
-	n.ready = args.at.await(ctx, n.Membership, lifecycle.Goal{
+	n.ready = args.at.await(ctx, n.Membership, Goal{
 		Container: args.Topology.MembershipContainerName(args.node), Job: true,
 		Subject: args.Topology.ContainerName(args.node),
 		Failure: args.node.Name + " did not become a running member of the cluster.",
@@ -123,10 +122,10 @@ func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
 		}
 	}
 	membership := cluster.MembershipContainerName(a.node) // which must not act on the node meanwhile
-	if _, err := lifecycle.Stop(ctx, old, membership, a.at.stack, a.at.owner); err != nil {
+	if _, err := stopContainer(ctx, old, membership, a.at.stack, a.at.owner); err != nil {
 		return err
 	}
-	return lifecycle.Remove(ctx, old, cluster.ContainerName(a.node), a.at.stack, a.at.owner)
+	return removeContainer(ctx, old, cluster.ContainerName(a.node), a.at.stack, a.at.owner)
 }
 
 func newDataVolume(

@@ -61,7 +61,7 @@ func (c *Cluster) places(
 	shared := &deployment{}
 	shared.waiting, shared.stopWaiting = context.WithCancel(ctx.Context())
 	for _, host := range args.Topology.HostNames() {
-		opts := asItIsIf(args.Found.IsAway(host), []pulumi.ResourceOption{pulumi.Parent(c)})
+		opts := ignoreChangesIf(args.Found.IsAway(host), []pulumi.ResourceOption{pulumi.Parent(c)})
 		p := &place{
 			resource: slices.Clone(opts), component: slices.Clone(opts),
 			host: host, engine: engine.On(args.Engine, host), away: args.Found.IsAway(host),

@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/agent/plan"
-	"warren/infra/balancer"
 	"warren/infra/preflight"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
@@ -100,7 +99,7 @@ func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
 		assert.Equal(t, "0444", files[topology.UploadedReachPath], name)
 		assert.Equal(t, "0444", files[topology.UploadedAuthorityPath], name)
 	}
-	assert.Equal(t, "0444", containers["haproxy-h2-config"].Permissions()[balancer.AuthorityPath])
+	assert.Equal(t, "0444", containers["haproxy-h2-config"].Permissions()[AuthorityPath])
 	assert.NotContains(t, containers["rabbit2"].Permissions(), topology.UploadedReachPath)
 	for _, name := range []string{"rabbit2", "haproxy-h2"} {
 		for _, p := range pulumitest.Array(containers[name].Inputs["ports"]) {

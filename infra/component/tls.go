@@ -9,7 +9,6 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/component/internal/issue"
 	"warren/topology"
 	"warren/topology/certificate"
 	"warren/topology/render"
@@ -36,7 +35,7 @@ func KeepTLS(
 	ctx *pulumi.Context, name func(part string) string, cluster *topology.Cluster, now time.Time,
 	opts ...pulumi.ResourceOption,
 ) (*TLSArgs, error) {
-	kept, err := issue.Keep(ctx, name("ca"), cluster, now, opts...)
+	kept, err := keepAuthority(ctx, name("ca"), cluster, now, opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +48,7 @@ func KeepTLS(
 // OwnTLS returns an operator's own certificate, which all nodes and load balancers have.
 func OwnTLS(cluster *topology.Cluster, own certificate.Own) *TLSArgs {
 	args := &TLSArgs{Authority: pulumi.String(own.Authority), Certificates: map[string]pulumi.StringInput{}}
-	for _, host := range issue.Hosts(cluster) {
+	for _, host := range certifiedHosts(cluster) {
 		args.Certificates[host] = pulumi.String(own.Pair().PEM())
 	}
 	return args
@@ -60,10 +59,10 @@ func (a *TLSArgs) check(cluster *topology.Cluster) error {
 	lacks := func(certificates map[string]pulumi.StringInput, hosts []string) bool {
 		return slices.ContainsFunc(hosts, func(host string) bool { return certificates[host] == nil })
 	}
-	if hosts := issue.Hosts(cluster); a.Authority == nil || lacks(a.Certificates, hosts) {
+	if hosts := certifiedHosts(cluster); a.Authority == nil || lacks(a.Certificates, hosts) {
 		return fmt.Errorf("TLSArgs needs Authority, and Certificates of %s", strings.Join(hosts, ", "))
 	}
-	hosts := issue.Peers(cluster)
+	hosts := certifiedPeers(cluster)
 	if len(hosts) > 0 && (a.InterNodeAuthority == nil || lacks(a.InterNode, hosts)) {
 		return fmt.Errorf("TLSArgs needs InterNodeAuthority, and InterNode of %s", strings.Join(hosts, ", "))
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/lifecycle"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -57,7 +56,7 @@ func (a nodeArgs) try(ctx context.Context, program *pulumi.Context) error {
 		if err == nil && !a.Found.HasRun(c, a.at.host, trial.ID) {
 			_ = program.Log.Info("booting the new settings once, before any node gets them",
 				&pulumi.LogArgs{Resource: a.at.trial, Ephemeral: true})
-			err = lifecycle.Run(ctx, a.at.engine, c.TrialContainerName())
+			err = runToEnd(ctx, a.at.engine, c.TrialContainerName())
 		}
 		if err != nil {
 			a.at.trialErr = a.at.fail(program, a.at.trial, fmt.Errorf("no node was changed, because one does not "+

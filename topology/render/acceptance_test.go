@@ -25,11 +25,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/agent/node"
 	"warren/internal/wait"
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/certificate"
-	"warren/topology/erlang"
 	"warren/topology/internal/sample"
 	"warren/topology/render"
 	"warren/topology/stackconfig"
@@ -235,9 +235,9 @@ func (d dockerEngine) bootNode(
 		exec setpriv --reuid=rabbitmq --regid=rabbitmq --init-groups rabbitmq-server`
 	upload := map[string][]byte{
 		topology.DefinitionsPath:    files["definitions.json"],
-		topology.PromptElectionPath: []byte(erlang.PromptElection),
-		topology.NodePulsePath:      []byte(erlang.NodePulse),
-		topology.PeerAddressesPath:  []byte(erlang.PeerAddresses),
+		topology.PromptElectionPath: []byte(node.PromptElection),
+		topology.NodePulsePath:      []byte(node.NodePulse),
+		topology.PeerAddressesPath:  []byte(node.PeerAddresses),
 	}
 	if c.HasTLS() {
 		own := testCertificate(t)

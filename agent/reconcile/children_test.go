@@ -1,0 +1,31 @@
+package reconcile
+
+import (
+	"os/exec"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestAProcessThatSomebodyWaitsForIsNotReaped(t *testing.T) {
+	var c Children
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", "exit 3")
+	require.NoError(t, c.Start(cmd))
+	require.Eventually(t, func() bool { return ended() == cmd.Process.Pid }, 10*time.Second, time.Millisecond)
+	assert.False(t, c.reapOne())
+	err := c.Wait(cmd)
+	var exit *exec.ExitError
+	require.ErrorAs(t, err, &exit)
+	assert.Equal(t, 3, exit.ExitCode())
+}
+
+func TestAnInheritedProcessIsReaped(t *testing.T) {
+	var c Children
+	cmd := exec.CommandContext(t.Context(), "true")
+	require.NoError(t, cmd.Start()) // nobody is known to wait for it
+	require.Eventually(t, func() bool { return ended() == cmd.Process.Pid }, 10*time.Second, time.Millisecond)
+	assert.True(t, c.reapOne())
+	assert.Error(t, cmd.Wait())
+}

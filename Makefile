@@ -35,7 +35,7 @@ AGREED := $(if $(filter-out 0 false no off,$(YES)),--yes)
 UPGRADING := $(if $(filter-out 0 false no off,$(UPGRADE)),WARREN_UPGRADE=1)
 # Images that the cluster tests need: make test, and make test-faults.
 TEST_IMAGES := rabbitmq:3.10 rabbitmq:4.0 rabbitmq:4.3 haproxy:3.2 nettools:2 prometheus:3.5 alertmanager:0.33
-ALL_IMAGES := $(TEST_IMAGES) disktools:2 clocktools:1 keepalived:2.3
+ALL_IMAGES := $(TEST_IMAGES) disktools:3 clocktools:1 keepalived:2.3
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
@@ -56,7 +56,7 @@ images: ## get the container images of STACK, and copy them to all its hosts
 
 .PHONY: fault-tools
 fault-tools: ## get the images that faults of the network, of disks and of clocks need
-	@images/build nettools:2 disktools:2 clocktools:1
+	@images/build nettools:2 disktools:3 clocktools:1
 	@tools/stack copy-fault-tools $(STACK) $(SETTINGS)
 
 .PHONY: bin/warren

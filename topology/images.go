@@ -24,7 +24,7 @@ const (
 	// NetworkToolsImage has what changes the network between containers, with which faults are injected.
 	NetworkToolsImage = ImagePrefix + "nettools:2"
 	// DiskToolsImage has the simulated disk, with which storage faults are injected.
-	DiskToolsImage = ImagePrefix + "disktools:2"
+	DiskToolsImage = ImagePrefix + "disktools:3"
 	// ClockToolsImage has what gives a node another clock.
 	ClockToolsImage = ImagePrefix + "clocktools:1"
 )

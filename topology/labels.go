@@ -55,8 +55,8 @@ const (
 	RoleTrial = "trial"
 	// RoleFault is that of a container which a fault injection has started.
 	RoleFault = "fault"
-	// RoleLyingDisk is that of the container with the disk that a node's volume has been put on for a fault.
-	RoleLyingDisk = "lying-disk"
+	// RoleFaultyDisk is that of the container with the disk that a node's volume has been put on for a fault.
+	RoleFaultyDisk = "faulty-disk"
 )
 
 // StackLabel selects what belongs to a stack, as Docker's label filter takes it.

@@ -22,8 +22,6 @@ import (
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/resource"
 	"warren/verify/history"
 	"warren/verify/traffic"
 )
@@ -326,10 +324,10 @@ func freeze(ctx context.Context, _ *clusters.Clusters, watched []*observer) erro
 	for i := 0; ctx.Err() == nil; i++ {
 		err := parallel.Each(watched, func(o *observer) error {
 			node := o.cluster.Nodes()[i%len(o.cluster.Nodes())]
-			_, err := resource.PauseFor(freezeTime, effect.These(node))(ctx, o.cluster, o.target)
+			_, err := fault.PauseFor(freezeTime, fault.These(node))(ctx, o.cluster, o.target)
 			return err
 		})
-		if err != nil && (ctx.Err() == nil || errors.Is(err, effect.ErrNotHealed)) {
+		if err != nil && (ctx.Err() == nil || errors.Is(err, fault.ErrNotHealed)) {
 			return err
 		}
 		_ = wait.Sleep(ctx, between)

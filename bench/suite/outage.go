@@ -14,7 +14,6 @@ import (
 	"warren/operate/cluster"
 	"warren/verify/checker"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 	"warren/verify/history"
 	"warren/verify/scenario"
 )
@@ -165,7 +164,7 @@ func (s outageSide) measure(ctx context.Context, cs *clusters.Clusters) ([]compa
 	if !s.sound && s.fault == "rolling-restart" {
 		f.Inject = restartInTurn
 	}
-	if err := f.Available(k); err != nil && !errors.Is(err, effect.ErrUnknown) { // what is not known is tried
+	if err := f.Available(k); err != nil && !errors.Is(err, fault.ErrUnknown) { // what is not known is tried
 		return nil, &clusters.UnavailableError{
 			Reason: fmt.Sprintf("the cluster can't have the fault %s: %v", s.fault, err)}
 	}

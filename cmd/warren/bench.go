@@ -16,7 +16,7 @@ import (
 	"warren/bench/compare"
 	"warren/bench/present"
 	"warren/bench/suite"
-	"warren/cmd/warren/internal/interrupt"
+	"warren/internal/interrupt"
 )
 
 // errBenchFailed is what the command fails with when some measurement could not be made; the report says why.

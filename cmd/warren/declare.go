@@ -9,8 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"warren/cmd/warren/internal/files"
-	"warren/cmd/warren/internal/show"
 	"warren/definitions"
 	"warren/operate/application"
 )
@@ -54,10 +52,10 @@ func (o *options) declare(cmd *cobra.Command, flags declareFlags, names []string
 	}
 	defer c.Close()
 	if len(names) == 0 {
-		names = files.OfStack(c.Outputs())
+		names = ApplicationFiles(c.Outputs())
 	}
 	if flags.prune {
-		if err := files.PruneWith(names, files.OfStack(c.Outputs())); err != nil {
+		if err := CheckPrune(names, ApplicationFiles(c.Outputs())); err != nil {
 			return err
 		}
 	}
@@ -81,7 +79,7 @@ func (o *options) declare(cmd *cobra.Command, flags declareFlags, names []string
 
 // desiredBy reads an application for a cluster with that state, and fills in the environment's values.
 func desiredBy(state *application.State, names []string) (*definitions.Application, error) {
-	app, err := files.Read(state, names)
+	app, err := ReadApplication(state, names)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +105,7 @@ func (o *options) check(w io.Writer, plan definitions.Plan) error {
 		}
 	} else {
 		for _, d := range drifts {
-			if err := show.Change(w, string(d.Verb), d.ID, "", d.Differences); err != nil {
+			if err := PrintChange(w, string(d.Verb), d.ID, "", d.Differences); err != nil {
 				return err
 			}
 		}
@@ -126,5 +124,5 @@ func (o *options) printResults(w io.Writer, results []application.Result) error 
 	if o.json {
 		return printJSON(w, slices.Concat([]application.Result{}, results))
 	}
-	return show.Declared(w, results)
+	return PrintDeclared(w, results)
 }

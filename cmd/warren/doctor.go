@@ -10,8 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"warren/cmd/warren/internal/interrupt"
-	"warren/cmd/warren/internal/show"
+	"warren/internal/interrupt"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
@@ -53,7 +52,7 @@ func newDoctor(opts *options) *cobra.Command {
 			if opts.json {
 				err = printJSON(cmd.OutOrStdout(), slices.Concat([]doctor.Diagnosis{}, diagnoses))
 			} else {
-				err = show.Diagnoses(cmd.OutOrStdout(), diagnoses)
+				err = PrintDiagnoses(cmd.OutOrStdout(), diagnoses)
 			}
 			if err == nil && len(diagnoses) > 0 {
 				err = errDiagnosed

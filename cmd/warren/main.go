@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"os"
 
-	"warren/cmd/warren/internal/interrupt"
+	"warren/internal/interrupt"
 )
 
 // Exit statuses: 0 all is well, 1 something is wrong or failed, 130 interrupted by a signal, as a shell

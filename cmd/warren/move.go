@@ -8,8 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"warren/cmd/warren/internal/files"
-	"warren/cmd/warren/internal/show"
 	"warren/operate/application"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -65,7 +63,7 @@ func (o *options) moveQueue(cmd *cobra.Command, flags moveFlags, move applicatio
 				strings.Join(dropped, ", "))
 		}
 		move.New = &queue
-	} else if move.New, err = files.Queue(state, move.ID(move.To), files.OfStack(c.Outputs())); err != nil {
+	} else if move.New, err = MissingQueue(state, move.ID(move.To), ApplicationFiles(c.Outputs())); err != nil {
 		return err
 	}
 	var waiting atomic.Value
@@ -76,5 +74,5 @@ func (o *options) moveQueue(cmd *cobra.Command, flags moveFlags, move applicatio
 	if o.json {
 		return errors.Join(printJSON(cmd.OutOrStdout(), moved), err)
 	}
-	return errors.Join(show.Moved(cmd.OutOrStdout(), moved), err)
+	return errors.Join(PrintMoved(cmd.OutOrStdout(), moved), err)
 }

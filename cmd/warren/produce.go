@@ -18,7 +18,6 @@ import (
 
 	"warren/clients"
 	"warren/clients/metrics"
-	"warren/cmd/warren/internal/summary"
 	"warren/internal/httpserver"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -117,7 +116,7 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	shown.AddProducer("warren produce", producer)
 	stopLive := func() {}
 	if !p.json {
-		stopLive = everySecond(out, func() string { return summary.Line(producer.Stats()) })
+		stopLive = everySecond(out, func() string { return ProducerLine(producer.Stats()) })
 	}
 	account, publishErr := p.publishAll(ctx, producer, size)
 	// Publishing has its own deadline, which all that is in flight meets.
@@ -131,7 +130,7 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	} else {
 		err = account.Print(out)
 	}
-	return cmp.Or(publishErr, closeErr, account.Verdict(), err)
+	return cmp.Or(publishErr, closeErr, account.Err(), err)
 }
 
 // serveAt answers requests at an address, if there is one, until it is stopped.
@@ -183,8 +182,8 @@ func (p *produceFlags) soleQueue() string {
 // that every further message would meet.
 func (p *produceFlags) publishAll(
 	ctx context.Context, producer *clients.Producer, size int,
-) (*summary.Producer, error) {
-	account := summary.Begin()
+) (*ProduceSummary, error) {
+	account := NewProduceSummary()
 	inFlight := make(chan *clients.Confirmation, p.window)
 	collected := make(chan struct{})
 	go func() {

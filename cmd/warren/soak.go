@@ -7,14 +7,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"warren/cmd/warren/internal/interrupt"
-	"warren/verify/soak"
+	"warren/internal/interrupt"
+	"warren/verify/scenario"
 	"warren/verify/traffic"
 )
 
 func newSoak(opts *options) *cobra.Command {
 	v := &verification{options: opts}
-	var cfg soak.Config
+	var cfg scenario.SoakConfig
 	cmd := &cobra.Command{
 		Use:   "soak",
 		Short: "Break the cluster at random for hours, and watch its memory",
@@ -42,7 +42,7 @@ func newSoak(opts *options) *cobra.Command {
 			if cfg.Suite, err = v.suite(cfg.Rig, 0); err != nil {
 				return err
 			}
-			run, err := soak.Run(cmd.Context(), cfg)
+			run, err := scenario.Soak(cmd.Context(), cfg)
 			return v.finish(cmd.Context(), cmd.OutOrStdout(), run, err)
 		},
 	}

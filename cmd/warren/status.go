@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"warren/cmd/warren/internal/show"
 	"warren/operate/cluster"
 	"warren/operate/health"
 )
@@ -49,7 +48,7 @@ func newStatus(opts *options) *cobra.Command {
 					return err
 				}
 			}
-			if err := shown.status(out, status, show.AlertsOf(cmd.Context(), c.Outputs())); err != nil {
+			if err := shown.status(out, status, FetchAlerts(cmd.Context(), c.Outputs())); err != nil {
 				return err
 			}
 			if !status.Healthy() {
@@ -92,7 +91,7 @@ func watchStatus(
 		}
 		var screen strings.Builder
 		screen.WriteString(clear)
-		if err := shown.status(&screen, status, show.AlertsOf(ctx, c.Outputs())); err != nil {
+		if err := shown.status(&screen, status, FetchAlerts(ctx, c.Outputs())); err != nil {
 			return err
 		}
 		if _, err := io.WriteString(out, screen.String()); err != nil {
@@ -113,9 +112,9 @@ type display struct {
 	queues bool
 }
 
-func (d display) status(out io.Writer, status health.Status, alerts show.Alerts) error {
+func (d display) status(out io.Writer, status health.Status, alerts FiringAlerts) error {
 	if !d.json {
-		if err := show.Status(out, status, d.queues); err != nil {
+		if err := PrintStatus(out, status, d.queues); err != nil {
 			return err
 		}
 		return alerts.Print(out, status.Time)
@@ -124,6 +123,6 @@ func (d display) status(out io.Writer, status health.Status, alerts show.Alerts)
 		health.Status
 		Healthy  bool             `json:"healthy"`
 		Problems []health.Problem `json:"problems"`
-		show.Alerts
+		FiringAlerts
 	}{status, status.Healthy(), slices.Concat([]health.Problem{}, status.Problems()), alerts})
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/cmd/warren/internal/show"
 	"warren/operate/health"
 	"warren/topology"
 )
@@ -27,7 +26,7 @@ func TestStatusForPrograms(t *testing.T) {
 		},
 	}}
 	var out bytes.Buffer
-	require.NoError(t, display{json: true}.status(&out, ailing, show.Alerts{}))
+	require.NoError(t, display{json: true}.status(&out, ailing, FiringAlerts{}))
 	var status struct {
 		Healthy  bool
 		Problems []health.Problem

@@ -16,13 +16,11 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"warren/cmd/warren/internal/interrupt"
-	"warren/cmd/warren/internal/show"
+	"warren/internal/interrupt"
 	"warren/operate/cluster"
 	"warren/operate/prometheus"
 	"warren/verify/alert"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 	"warren/verify/hostfault"
 	"warren/verify/report"
 	"warren/verify/scenario"
@@ -227,7 +225,7 @@ func allFaults() []fault.Fault { return slices.Concat(fault.All(), hostfault.All
 func (v *verification) scenarios(
 	ctx context.Context, rig scenario.ClusterRig, faults []fault.Fault,
 ) ([]scenario.Scenario, error) {
-	flips := slices.ContainsFunc(faults, func(f fault.Fault) bool { return f.LyingDisks }) // bits at random
+	flips := slices.ContainsFunc(faults, func(f fault.Fault) bool { return f.FaultyDisks }) // bits at random
 	if v.seed == 0 && (v.random > 0 || v.overlap >= 0 || flips) {
 		v.seed = newSeed()
 	}
@@ -239,7 +237,7 @@ func (v *verification) scenarios(
 	harmless := fault.Names(fault.Harmless())
 	breaks := func(f fault.Fault) bool { return !slices.Contains(harmless, f.Name) }
 	switch {
-	case errors.Is(unavailable, effect.ErrUnknown):
+	case errors.Is(unavailable, fault.ErrUnknown):
 		return nil, unavailable
 	case unavailable != nil && (len(v.faults) > 0 || !slices.ContainsFunc(possible, breaks)):
 		return nil, fmt.Errorf("the cluster can't have these faults:\n%w", unavailable)
@@ -306,9 +304,9 @@ func (v *verification) printFaults(out io.Writer, faults []fault.Fault) error {
 	if len(v.faults) == 0 {
 		workloads = traffic.AllWorkloads()
 	}
-	choices := show.ChoicesOf(faults, workloads)
+	choices := ChoicesOf(faults, workloads)
 	if v.json {
 		return printJSON(out, choices)
 	}
-	return show.Choices(out, choices)
+	return PrintChoices(out, choices)
 }

@@ -12,9 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"warren/cmd/warren/internal/interrupt"
+	"warren/internal/interrupt"
 	"warren/operate/stack"
-	"warren/verify/remote"
 	"warren/verify/scenario"
 	"warren/verify/traffic"
 )
@@ -45,7 +44,7 @@ func (e *elsewhere) remoteFlags(cmd *cobra.Command) {
 
 // verifyElsewhere plays the one scenario that can be played on a cluster that Warren has not made.
 func (v *verification) verifyElsewhere(ctx context.Context, out io.Writer, workload traffic.Workload) error {
-	c := remote.Cluster{URIs: v.urls, Rate: v.rate, Size: v.size, Workload: workload}
+	c := scenario.RemoteRig{URIs: v.urls, Rate: v.rate, Size: v.size, Workload: workload}
 	if len(c.URIs) == 0 {
 		var err error
 		if c.URIs, c.TLS, err = v.addresses(ctx); err != nil {
@@ -64,7 +63,7 @@ func (v *verification) verifyElsewhere(ctx context.Context, out io.Writer, workl
 		Runner: scenario.Runner{Rig: c, Limits: scenario.DefaultLimits(), Progress: printer.Show},
 		Run:    c.Run(), Dir: v.report, Done: printer.Done,
 	}.Play(ctx, slices.Values([]scenario.Scenario{
-		scenario.Single(remote.ByCommands(v.inject, v.heal, os.Stderr), max(v.duration, 10*time.Second)),
+		scenario.Single(scenario.CommandFault(v.inject, v.heal, os.Stderr), max(v.duration, 10*time.Second)),
 	}))
 	return v.finish(ctx, out, run, err)
 }

@@ -18,7 +18,6 @@ import (
 	"warren/topology/stackconfig"
 	"warren/verify/checker"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 	"warren/verify/history"
 	"warren/verify/scenario"
 	"warren/verify/traffic"
@@ -140,7 +139,7 @@ func TestFaultsOfDisksNeedTheirImage(t *testing.T) {
 	for _, alerts := range []bool{false, true} {
 		v := verification{storage: true, alerts: alerts, overlap: -1}
 		_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
-		assert.ErrorContains(t, err, "disk-full: there is no image warren/disktools:2", "alerts: %t", alerts)
+		assert.ErrorContains(t, err, "disk-full: there is no image warren/disktools:3", "alerts: %t", alerts)
 	}
 }
 
@@ -155,7 +154,7 @@ func TestAnEngineThatDoesNotAnswerLeavesNoFaultOut(t *testing.T) {
 	c := fakeengine.Open(t, stackconfig.Config{})
 	v := verification{random: 20, seed: 7, overlap: -1}
 	_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
-	assert.ErrorIs(t, err, effect.ErrUnknown)
+	assert.ErrorIs(t, err, fault.ErrUnknown)
 }
 
 // saved saves a history in which one confirmed message was delivered, and another not.

@@ -4,8 +4,6 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
-
-	"warren/cmd/warren/internal/build"
 )
 
 func newVersion(opts *options) *cobra.Command {
@@ -14,7 +12,7 @@ func newVersion(opts *options) *cobra.Command {
 		Short: "Show which build this is",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			b := build.Read()
+			b := ReadBuild()
 			if opts.json {
 				return printJSON(cmd.OutOrStdout(), b)
 			}

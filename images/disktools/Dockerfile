@@ -2,6 +2,6 @@
 ARG RELEASE
 FROM warren/debian:${RELEASE}
 
-COPY lyingdisk /usr/local/bin/
+COPY faultydisk /usr/local/bin/
 
-CMD ["lyingdisk", "probe"]
+CMD ["faultydisk", "probe"]

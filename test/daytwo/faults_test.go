@@ -19,7 +19,6 @@ import (
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 	"warren/verify/report"
 	"warren/verify/scenario"
 	"warren/verify/traffic"
@@ -126,13 +125,13 @@ func healedPatiently(name string) (fault.Overlapping, error) {
 	inject := f.Inject
 	f.Inject = func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (fault.Injection, error) {
 		injection, err := inject(ctx, c, node)
-		if errors.Is(err, effect.ErrNotHealed) {
+		if errors.Is(err, fault.ErrNotHealed) {
 			return nil, errors.New(err.Error()) // no failure: the fault has gone with the container
 		}
 		if err != nil {
 			return nil, err
 		}
-		return &effect.Injected{What: injection.String(), Undo: func(ctx context.Context) error {
+		return &fault.Injected{What: injection.String(), Undo: func(ctx context.Context) error {
 			return wait.Until(ctx, time.Second, "a container to heal", injection.Heal)
 		}}, nil
 	}

@@ -22,7 +22,6 @@ import (
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 )
 
 // stopGrace is what an operator gives a node with `docker stop --time`.
@@ -69,7 +68,7 @@ func restartEngines(l *hostlab.Lab, name string, hosts ...hostlab.Host) fault.Fa
 		Name: name, Description: "The Docker engines of hosts are restarted under their containers.",
 		Available: func(*cluster.Cluster) error { return nil },
 		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (fault.Injection, error) {
-			return effect.Inject(ctx, name, func(ctx context.Context) error {
+			return fault.Inject(ctx, name, func(ctx context.Context) error {
 				return parallel.Each(hosts, func(h hostlab.Host) error { return l.RestartEngine(ctx, h) })
 			}, func(context.Context) error { return nil })
 		},

@@ -12,14 +12,13 @@ import (
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 )
 
 // LoseMessageStore kills a node and deletes the messages that it has on disk for classic queues, as if the
 // disk had been replaced. Healing starts the node again.
 func LoseMessageStore(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (
 	fault.Injection, error) {
-	return effect.Inject(ctx, "lost the message store of "+node.Name,
+	return fault.Inject(ctx, "lost the message store of "+node.Name,
 		func(ctx context.Context) error {
 			if err := c.Kill(ctx, node.Container); err != nil {
 				return err

@@ -34,7 +34,7 @@ var usual = []string{
 var long = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./infra/engine",
 	"./test/hosts", "./verify/hostfault", "./test/daytwo", "./verify/alert", "./test/tls",
-	"./test/users", "./verify/fault", "./verify/scenario", "./verify/soak", "./verify/remote",
+	"./test/users", "./verify/fault", "./verify/scenario",
 	"./operate/application", "./operate/doctor", "./operate/dashboard",
 }
 
@@ -42,6 +42,8 @@ var long = []string{
 // the usual run would take more than an hour on a machine that is three times slower than most.
 const onlyLong = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNothing|" +
 	"TestALookAtAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
+	"TestClusterIsBrokenByACommand|TestAWrongPasswordIsReported|TestAMissingPermissionIsReported|" +
+	"TestQueuesOfAKilledRunAreDeleted|TestSeededBugsAreFoundAndShrunk|TestRoundsLoseNothing|" +
 	"TestNodesMisreadTheLimitsAsTheyAreWritten|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
 
 // hang is when `go test` gives up a package, and prints what its goroutines wait for. It is several times

@@ -164,7 +164,7 @@ func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Bui
 	heal := func(ctx context.Context) { assert.NoError(t, fault.HealAll(ctx, c)) }
 	t.Cleanup(func() { heal(context.Background()) }) // a disk that can lie stays mounted otherwise
 	for i, f := range faults {
-		if i > 0 && faults[i-1].LyingDisks && !f.LyingDisks {
+		if i > 0 && faults[i-1].FaultyDisks && !f.FaultyDisks {
 			heal(t.Context())
 		}
 		t.Run(f.Name, func(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/verify/fault/effect"
 )
 
 const (
@@ -28,7 +27,7 @@ func beginRaftChaos(ctx context.Context, c *cluster.Cluster, _ Target) (Injectio
 		`ended = receive {'DOWN', _, _, _, _} -> ended after %d -> no_raft_process_ended end, ok.`,
 		watchRaft, chaosEvery.Milliseconds(), chaosShows.Milliseconds())
 	return injectEachMarked(ctx, c, c.Nodes(), markChaos,
-		"had "+effect.NameList(c.Nodes())+" kill their own Raft processes",
+		"had "+NameList(c.Nodes())+" kill their own Raft processes",
 		func(ctx context.Context, node topology.NodeOutput) error {
 			_, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval", begin)
 			return err
@@ -44,7 +43,7 @@ func endRaftChaos(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 		`{N, _} <- ra_directory:list_registered(quorum_queues), whereis(N) =:= undefined], %s`+
 		`none = receive {'DOWN', _, _, Who, Why} -> {Who, Why} after %d -> none end, ok.`,
 		watchRaft, (chaosEvery + time.Second).Milliseconds())
-	return effect.Await(ctx, effect.BootTimeout, func(ctx context.Context) error {
+	return Await(ctx, BootTimeout, func(ctx context.Context) error {
 		_, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval", end)
 		return err
 	})

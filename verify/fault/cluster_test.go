@@ -24,8 +24,6 @@ import (
 	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/fault"
-	"warren/verify/fault/lyingvolume"
-	"warren/verify/fault/packet"
 )
 
 // TestEveryFaultTakesEffectAndIsHealed relies on Inject and Heal, which verify that themselves, and looks
@@ -112,15 +110,15 @@ func TestHealAllHealsWhatNobodyHealed(t *testing.T) {
 // of the disks has lost its process, and so the node all its files.
 func TestLyingDisksAreTakenOff(t *testing.T) {
 	c := livetest.Open(t)
-	if err := lyingvolume.Available(t.Context(), c); err != nil {
+	if err := fault.CanMountDisks(t.Context(), c); err != nil {
 		t.Skip(err)
 	}
-	require.NoError(t, fault.PutOnLyingDisks(t.Context(), c))
+	require.NoError(t, fault.UseFaultyDisks(t.Context(), c))
 	left, err := fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Len(t, left, len(c.Nodes()), "%v", left)
 
-	disks, err := packet.ByRole(t.Context(), c, topology.RoleLyingDisk)
+	disks, err := fault.ContainersByRole(t.Context(), c, topology.RoleFaultyDisk)
 	require.NoError(t, err)
 	require.Len(t, disks, len(c.Nodes()))
 	require.NoError(t, c.Docker().ContainerRemove(t.Context(), disks[0].ID,

@@ -9,7 +9,6 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/health"
 	"warren/topology"
-	"warren/verify/fault/effect"
 )
 
 // The cookie's mark holds the cookie that was there before. Cookies never leave the node: not even its own
@@ -42,7 +41,7 @@ func reconnect(peers []topology.NodeOutput) string {
 // changeCookie gives a follower another Erlang cookie, in its file and in the running node. Its peers refuse
 // it.
 func changeCookie(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	follower, err := effect.FirstFollower(ctx, c, target)
+	follower, err := FirstFollower(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +62,7 @@ chown --reference="$0" "$2" && chmod 0400 "$2"`
 			if _, err := c.Run(ctx, follower.Container, "mv", "-f", newFile, cookieFile); err != nil {
 				return err
 			}
-			return effect.Await(ctx, effect.Timeout, func(ctx context.Context) error {
+			return Await(ctx, Timeout, func(ctx context.Context) error {
 				return unseen(ctx, c, follower)
 			})
 		})
@@ -84,7 +83,7 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 	}
 	restore := func() error {
 		_, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval",
-			useCookie(savedFile)+reconnect(effect.PeersOf(c, node))+"ok.")
+			useCookie(savedFile)+reconnect(PeersOf(c, node))+"ok.")
 		return err
 	}
 	failed := restore()
@@ -98,7 +97,7 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 	if err := c.Kill(ctx, node.Container); err != nil {
 		return err
 	}
-	if err := effect.StartAll(ctx, c, []string{node.Container}); err != nil {
+	if err := StartAll(ctx, c, []string{node.Container}); err != nil {
 		return err
 	}
 	return awaitServing(ctx, c, node)
@@ -107,7 +106,7 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 // unseen returns nil if a node's peers answer, and none of those that do sees it running.
 func unseen(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	answered := false
-	for _, peer := range effect.PeersOf(c, node) {
+	for _, peer := range PeersOf(c, node) {
 		_, running, err := health.View(ctx, c, peer)
 		if err != nil {
 			continue

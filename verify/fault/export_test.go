@@ -5,21 +5,18 @@ import (
 	"net/netip"
 
 	"warren/operate/cluster"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/network"
-	"warren/verify/fault/packet"
 )
 
 // CutNothing is a partition whose packet filter lets everything pass.
 func CutNothing(ctx context.Context, c *cluster.Cluster) (Injection, error) {
 	node := c.Nodes()[0]
-	peers, err := packet.LocatePeers(ctx, c, effect.PeersOf(c, node))
+	peers, err := LocatePeers(ctx, c, PeersOf(c, node))
 	if err != nil {
 		return nil, err
 	}
 	pass := func(peer netip.Addr) []string { return []string{"-s " + peer.String() + " -j ACCEPT"} }
-	return network.Interfere(ctx, c, "cut nothing", []packet.Filter{{Node: node, Peers: peers, Rule: pass}},
-		network.ProveCut)
+	return Interfere(ctx, c, "cut nothing", []Filter{{Node: node, Peers: peers, Rule: pass}},
+		ProveCut)
 }
 
 // RaiseNoAlarm waits for a memory alarm that nothing raises.

@@ -13,7 +13,6 @@ import (
 
 	"warren/operate/cluster"
 	"warren/verify/checker"
-	"warren/verify/fault/effect"
 )
 
 // Fault is one way to break a cluster.
@@ -32,12 +31,6 @@ type Fault struct {
 	// what it did, as far as that was possible, or it returns an injection as well, which is to be healed.
 	// Faults that are an action, such as a rolling restart, happen within Inject.
 	Inject func(context.Context, *cluster.Cluster, Target) (Injection, error)
-	// LyingDisks says that the nodes must be on disks that can be told to lie: see PutOnLyingDisks.
-	LyingDisks bool
+	// FaultyDisks says that the nodes must be on disks that can be told to lie: see UseFaultyDisks.
+	FaultyDisks bool
 }
-
-// Target is the queue that carries the traffic: "the leader" is its leader.
-type Target = effect.Target
-
-// Injection is a fault that is in effect.
-type Injection = effect.Injection

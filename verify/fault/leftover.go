@@ -14,10 +14,6 @@ import (
 	"warren/internal/parallel"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/lyingvolume"
-	"warren/verify/fault/packet"
-	"warren/verify/fault/resource"
 )
 
 // Leftover is something that a fault did and nobody undid.
@@ -41,7 +37,7 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]Leftover, error) {
 		defer mutex.Unlock()
 		found = append(found, Leftover{where, fmt.Sprintf(format, args...)})
 	}
-	sidecars, err := packet.ByRole(ctx, c, topology.RoleFault)
+	sidecars, err := ContainersByRole(ctx, c, topology.RoleFault)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +45,7 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]Leftover, error) {
 		where := cmp.Or(sidecar.Labels[topology.LabelNode], "engine")
 		add(where, "a container %.12s that injects a fault", sidecar.ID)
 	}
-	lying, err := lyingvolume.Nodes(ctx, c)
+	lying, err := NodesOnFaultyDisks(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +60,7 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]Leftover, error) {
 		if state == container.StatePaused {
 			add(containerName, "the container is paused")
 		}
-		throttled, err := resource.Throttled(ctx, c, containerName)
+		throttled, err := Throttled(ctx, c, containerName)
 		if throttled {
 			add(containerName, "the container gets only a part of one processor")
 		}
@@ -78,12 +74,12 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]Leftover, error) {
 		if err != nil || state != container.StateRunning {
 			return err
 		}
-		rules, err := packet.FindFilters(ctx, c, node)
+		rules, err := FindFilters(ctx, c, node)
 		if err != nil {
 			return err
 		}
 		if rules != "" {
-			add(node.Name, "packet filters in the chain %s", packet.Chain)
+			add(node.Name, "packet filters in the chain %s", Chain)
 		}
 		left, err := marks(ctx, c, node)
 		for _, mark := range left {
@@ -111,15 +107,15 @@ func DescribeLeftovers(ctx context.Context, c *cluster.Cluster) ([]string, error
 // recovered is for health.WaitHealthy to say.
 func HealAll(ctx context.Context, c *cluster.Cluster) error {
 	err := errors.Join(
-		packet.RemoveSidecars(ctx, c, ""), // also those of no node
+		RemoveSidecars(ctx, c, ""), // also those of no node
 		parallel.Each(breakable(c), func(containerName string) error {
-			return errors.Join(resource.Thaw(ctx, c, containerName), resource.Release(ctx, c, containerName))
+			return errors.Join(Unpause(ctx, c, containerName), Unthrottle(ctx, c, containerName))
 		}),
-		parallel.Each(c.Nodes(), func(node topology.NodeOutput) error { return packet.ClearFilters(ctx, c, node) }),
+		parallel.Each(c.Nodes(), func(node topology.NodeOutput) error { return ClearFilters(ctx, c, node) }),
 	)
-	err = errors.Join(err, lyingvolume.TakeAll(ctx, c))
+	err = errors.Join(err, UnmountDisks(ctx, c))
 	// With the network whole, nodes that wait for each other at boot can find each other, and start together.
-	err = errors.Join(err, effect.StartAll(ctx, c, breakable(c)))
+	err = errors.Join(err, StartAll(ctx, c, breakable(c)))
 	for _, node := range c.Nodes() {
 		err = errors.Join(err, repairMarked(ctx, c, node))
 	}

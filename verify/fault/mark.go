@@ -11,8 +11,6 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/verify/fault/clock"
-	"warren/verify/fault/effect"
 )
 
 // Faults inside a node leave a mark there, a file named after what must be undone, before they do anything:
@@ -27,7 +25,7 @@ var repairs = map[string]func(context.Context, *cluster.Cluster, topology.NodeOu
 	markCookie: restoreCookie,
 	markMember: rejoin,
 	markChaos:  endRaftChaos,
-	markClock:  clock.Restore,
+	markClock:  RestoreClock,
 }
 
 // The marks.
@@ -53,9 +51,9 @@ func injectMarked(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 // interrupt, and heals.
 func injectEachMarked(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, mark, what string,
 	do func(context.Context, topology.NodeOutput) error) (Injection, error) {
-	return effect.Inject(ctx, what,
+	return Inject(ctx, what,
 		func(ctx context.Context) error {
-			limit := effect.Bound(ctx, effect.BootTimeout)
+			limit := Bound(ctx, BootTimeout)
 			return wait.AtMost(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {
 				return parallel.Each(nodes, func(node topology.NodeOutput) error {
 					if err := setMark(ctx, c, node, mark); err != nil {

@@ -14,14 +14,11 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/health"
 	"warren/topology"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/packet"
-	"warren/verify/fault/resource"
 )
 
 // resetNode makes a follower forget everything and leave the cluster.
 func resetNode(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	follower, err := effect.FirstFollower(ctx, c, target)
+	follower, err := FirstFollower(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +33,7 @@ func resetNode(ctx context.Context, c *cluster.Cluster, target Target) (Injectio
 					return err
 				}
 			}
-			return effect.Await(ctx, effect.Timeout, func(ctx context.Context) error {
+			return Await(ctx, Timeout, func(ctx context.Context) error {
 				in, err := isMember(ctx, c, follower)
 				if err == nil && in {
 					err = fmt.Errorf("the peers of %s still count it as a member", follower.Name)
@@ -48,7 +45,7 @@ func resetNode(ctx context.Context, c *cluster.Cluster, target Target) (Injectio
 
 // loseVolume kills a follower and empties its volume, as if the disk had been replaced.
 func loseVolume(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	follower, err := effect.FirstFollower(ctx, c, target)
+	follower, err := FirstFollower(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +73,7 @@ func emptyVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	}) {
 		return fmt.Errorf("container %s has no volume at %s", node.Container, topology.DataPath)
 	}
-	cleaner, err := packet.OpenVolume(ctx, c, node)
+	cleaner, err := OpenVolume(ctx, c, node)
 	if err != nil {
 		return err
 	}
@@ -97,13 +94,13 @@ func rejoin(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) e
 	}
 	if state == container.StateRunning {
 		err = startApp(ctx, c, node)
-	} else if err = effect.StartAll(ctx, c, []string{node.Container}); err == nil {
+	} else if err = StartAll(ctx, c, []string{node.Container}); err == nil {
 		err = awaitServing(ctx, c, node)
 	}
 	if err != nil {
 		return err
 	}
-	err = effect.Await(ctx, effect.BootTimeout, func(ctx context.Context) error {
+	err = Await(ctx, BootTimeout, func(ctx context.Context) error {
 		in, err := isMember(ctx, c, node)
 		if err == nil && !in {
 			err = fmt.Errorf("the peers of %s do not count it as a member", node.Name)
@@ -126,8 +123,8 @@ const replicaTimeout = time.Minute
 // restoreReplicas waits until the node's replicas take part. Those that do not, because the cluster knows
 // them and the node does not, are taken out of their queues; those that queues lack are put back.
 func restoreReplicas(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	peer := effect.PeersOf(c, node)[0]
-	err := effect.Await(ctx, replicaTimeout, func(ctx context.Context) error {
+	peer := PeersOf(c, node)[0]
+	err := Await(ctx, replicaTimeout, func(ctx context.Context) error {
 		return replicasOnline(ctx, c, peer, node)
 	})
 	if err == nil {
@@ -156,7 +153,7 @@ func restoreReplicas(ctx context.Context, c *cluster.Cluster, node topology.Node
 			return err
 		}
 	}
-	return effect.Await(ctx, effect.BootTimeout, func(ctx context.Context) error {
+	return Await(ctx, BootTimeout, func(ctx context.Context) error {
 		return replicasOnline(ctx, c, peer, node)
 	})
 }
@@ -206,7 +203,7 @@ func pattern(names ...string) string {
 // isMember tells whether the first other node that answers counts a node as a member.
 func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (bool, error) {
 	var failures []error
-	for _, peer := range effect.PeersOf(c, node) {
+	for _, peer := range PeersOf(c, node) {
 		members, _, err := health.View(ctx, c, peer)
 		if err == nil {
 			return slices.Contains(members, node.NodeName), nil
@@ -227,7 +224,7 @@ func pauseMembership(ctx context.Context, c *cluster.Cluster, node topology.Node
 }
 
 func resumeMembership(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	return resource.Thaw(ctx, c, node.Membership)
+	return Unpause(ctx, c, node.Membership)
 }
 
 // reviveMembership lets a membership that is unhealthy do its work again. One that has seen its node without

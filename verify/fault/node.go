@@ -10,8 +10,6 @@ import (
 
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/verify/fault/clock"
-	"warren/verify/fault/effect"
 )
 
 // stopApp stops RabbitMQ on the target queue's leader, and leaves the Erlang node up.
@@ -26,7 +24,7 @@ func stopApp(ctx context.Context, c *cluster.Cluster, target Target) (Injection,
 			if _, err := c.Run(ctx, leader.Container, "rabbitmqctl", "stop_app"); err != nil {
 				return err
 			}
-			return effect.Await(ctx, effect.Timeout, func(ctx context.Context) error {
+			return Await(ctx, Timeout, func(ctx context.Context) error {
 				if c.Serves(ctx, leader) {
 					return fmt.Errorf("%s still serves AMQP clients", leader.Name)
 				}
@@ -38,7 +36,7 @@ func stopApp(ctx context.Context, c *cluster.Cluster, target Target) (Injection,
 // startApp starts RabbitMQ on a node whose container runs, and waits until it serves. If the container was
 // only just started, its Erlang node may still be on its way up, and start RabbitMQ by itself.
 func startApp(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	err := effect.Await(ctx, effect.BootTimeout, func(ctx context.Context) error {
+	err := Await(ctx, BootTimeout, func(ctx context.Context) error {
 		if c.Serves(ctx, node) {
 			return nil
 		}
@@ -53,21 +51,21 @@ func startApp(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 
 // awaitServing waits until a node listens for AMQP clients.
 func awaitServing(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	return effect.Await(ctx, effect.BootTimeout, func(ctx context.Context) error {
-		return effect.Serving(ctx, c, node)
+	return Await(ctx, BootTimeout, func(ctx context.Context) error {
+		return Serving(ctx, c, node)
 	})
 }
 
 // changeClock has the clock of a follower in the target queue do something.
-func changeClock(change clock.Change) injector {
+func changeClock(change ClockChange) injector {
 	return func(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-		follower, err := effect.FirstFollower(ctx, c, target)
+		follower, err := FirstFollower(ctx, c, target)
 		if err != nil {
 			return nil, err
 		}
 		what := fmt.Sprintf("%s of %s, which does not lead %s", change.What, follower.Name, target.Queue)
 		return injectMarked(ctx, c, follower, markClock, what, func(ctx context.Context) error {
-			return clock.Set(ctx, c, follower, change)
+			return SetClock(ctx, c, follower, change)
 		})
 	}
 }
@@ -139,7 +137,7 @@ func restoreDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 func alarm(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, resource string, want bool,
 ) error {
-	return effect.Await(ctx, effect.Timeout, func(ctx context.Context) error {
+	return Await(ctx, Timeout, func(ctx context.Context) error {
 		check, err := c.Management(ctx, node).HealthCheckLocalAlarms()
 		if err != nil {
 			return fmt.Errorf("ask %s for its alarms: %w", node.Name, err)

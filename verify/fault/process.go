@@ -11,8 +11,6 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/health"
 	"warren/topology"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/network"
 )
 
 // killLeader kills the node that leads the target queue.
@@ -34,7 +32,7 @@ func killLeading(
 
 // killFollower kills a node that follows in the target queue.
 func killFollower(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	follower, err := effect.FirstFollower(ctx, c, target)
+	follower, err := FirstFollower(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
@@ -44,18 +42,18 @@ func killFollower(ctx context.Context, c *cluster.Cluster, target Target) (Injec
 
 // killMajority kills the leader and as many followers as it takes for the target queue to lose its quorum.
 func killMajority(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	victims, err := effect.Majority(ctx, c, target)
+	victims, err := Majority(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
-	what := fmt.Sprintf("killed %s, a majority of the replicas of %s", effect.NameList(victims), target.Queue)
-	return killContainers(ctx, c, what, effect.Containers(victims)...)
+	what := fmt.Sprintf("killed %s, a majority of the replicas of %s", NameList(victims), target.Queue)
+	return killContainers(ctx, c, what, Containers(victims)...)
 }
 
 // killAll kills every node at once.
 func killAll(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	return killContainers(ctx, c, "killed "+effect.NameList(c.Nodes())+" at once",
-		effect.Containers(c.Nodes())...)
+	return killContainers(ctx, c, "killed "+NameList(c.Nodes())+" at once",
+		Containers(c.Nodes())...)
 }
 
 // killLoadBalancer kills HAProxy.
@@ -65,7 +63,7 @@ func killLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (Inject
 
 // killHelper kills the container that looks after the membership of a follower.
 func killHelper(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	follower, err := effect.FirstFollower(ctx, c, target)
+	follower, err := FirstFollower(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
@@ -76,16 +74,16 @@ func killHelper(ctx context.Context, c *cluster.Cluster, target Target) (Injecti
 func killContainers(
 	ctx context.Context, c *cluster.Cluster, what string, victims ...string,
 ) (Injection, error) {
-	return effect.Inject(ctx, what,
+	return Inject(ctx, what,
 		func(ctx context.Context) error {
 			return parallel.Each(victims, func(victim string) error {
 				if err := c.Kill(ctx, victim); err != nil {
 					return err
 				}
-				return effect.AwaitState(ctx, c, victim, container.StateExited)
+				return AwaitState(ctx, c, victim, container.StateExited)
 			})
 		},
-		func(ctx context.Context) error { return effect.StartAll(ctx, c, victims) })
+		func(ctx context.Context) error { return StartAll(ctx, c, victims) })
 }
 
 // stopLeader stops the node that leads the target queue, gracefully.
@@ -94,19 +92,19 @@ func stopLeader(ctx context.Context, c *cluster.Cluster, target Target) (Injecti
 	if err != nil {
 		return nil, err
 	}
-	return effect.Inject(ctx, fmt.Sprintf("stopped %s, which led %s, gracefully", leader.Name, target.Queue),
+	return Inject(ctx, fmt.Sprintf("stopped %s, which led %s, gracefully", leader.Name, target.Queue),
 		func(ctx context.Context) error { return stopNode(ctx, c, leader) },
-		func(ctx context.Context) error { return effect.StartAll(ctx, c, []string{leader.Container}) })
+		func(ctx context.Context) error { return StartAll(ctx, c, []string{leader.Container}) })
 }
 
 // restart stops and starts nodes one after the other, each when the cluster has recovered from the last.
-func restart(who effect.Victims) injector {
+func restart(who Victims) injector {
 	return func(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
 		nodes, err := who(ctx, c, target)
 		if err != nil {
 			return nil, err
 		}
-		return effect.Inject(ctx, "restarted "+effect.NameList(nodes),
+		return Inject(ctx, "restarted "+NameList(nodes),
 			func(ctx context.Context) error {
 				for _, node := range nodes {
 					if err := stopNode(ctx, c, node); err != nil {
@@ -121,18 +119,18 @@ func restart(who effect.Victims) injector {
 				}
 				return nil
 			},
-			func(ctx context.Context) error { return effect.StartAll(ctx, c, effect.Containers(nodes)) })
+			func(ctx context.Context) error { return StartAll(ctx, c, Containers(nodes)) })
 	}
 }
 
 // recovered waits until the cluster is healthy again.
 func recovered(ctx context.Context, c *cluster.Cluster) error {
-	return health.WaitRecovered(ctx, c, effect.BootTimeout)
+	return health.WaitRecovered(ctx, c, BootTimeout)
 }
 
 // stopNode stops a node and makes sure that it went by itself.
 func stopNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	if err := c.Stop(ctx, node.Container, effect.StopGrace); err != nil {
+	if err := c.Stop(ctx, node.Container, StopGrace); err != nil {
 		return err
 	}
 	inspected, err := c.Inspect(ctx, node.Container)
@@ -141,9 +139,9 @@ func stopNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 	}
 	const sigkilled = 128 + 9
 	if inspected.State.ExitCode == sigkilled {
-		return fmt.Errorf("%s did not stop within %s and was killed", node.Name, effect.StopGrace)
+		return fmt.Errorf("%s did not stop within %s and was killed", node.Name, StopGrace)
 	}
-	return effect.AwaitState(ctx, c, node.Container, container.StateExited)
+	return AwaitState(ctx, c, node.Container, container.StateExited)
 }
 
 // killLeaderWithoutDNS kills the node that leads the target queue, and no name server answers the others
@@ -153,7 +151,7 @@ func killLeaderWithoutDNS(ctx context.Context, c *cluster.Cluster, target Target
 	if err != nil {
 		return nil, err
 	}
-	hidden, err := network.HideName(ctx, c, leader)
+	hidden, err := HideName(ctx, c, leader)
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +159,7 @@ func killLeaderWithoutDNS(ctx context.Context, c *cluster.Cluster, target Target
 	if err != nil {
 		return nil, errors.Join(err, hidden.Heal(context.WithoutCancel(ctx)))
 	}
-	return &effect.Injected{
+	return &Injected{
 		What: hidden.String() + " and " + killed.String(),
 		Undo: func(ctx context.Context) error { return errors.Join(killed.Heal(ctx), hidden.Heal(ctx)) },
 	}, nil

@@ -7,19 +7,16 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/health"
 	"warren/topology"
-	"warren/verify/fault/disk/command"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/lyingvolume"
-	"warren/verify/fault/storage"
+	"warren/verify/fault/disk"
 )
 
 // diskFault is a fault of the disks of some nodes.
 type diskFault struct {
-	who effect.Victims
+	who Victims
 	// what says what was done to them, with a %s for their names.
 	what string
 	// do breaks the disks and returns the evidence that it took effect.
-	do storage.Damage
+	do Damage
 }
 
 // inject is the Inject of the fault.
@@ -28,9 +25,9 @@ func (f diskFault) inject(ctx context.Context, c *cluster.Cluster, target Target
 	if err != nil {
 		return nil, err
 	}
-	i := &effect.Injected{What: fmt.Sprintf(f.what, effect.NameList(nodes))}
+	i := &Injected{What: fmt.Sprintf(f.what, NameList(nodes))}
 	i.Undo = func(ctx context.Context) error { return healDisks(ctx, c, nodes, i) }
-	_, err = effect.Inject(ctx, i.What, func(ctx context.Context) error {
+	_, err = Inject(ctx, i.What, func(ctx context.Context) error {
 		evidence, err := f.do(ctx, c, nodes)
 		if err == nil {
 			i.What += ": " + evidence
@@ -44,56 +41,56 @@ func (f diskFault) inject(ctx context.Context, c *cluster.Cluster, target Target
 }
 
 // flipped is the Inject of a fault that flips a bit on the disk of a follower.
-func flipped(what string, flip func(seed uint64) storage.Damage) injector {
+func flipped(what string, flip func(seed uint64) Damage) injector {
 	return func(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-		return diskFault{effect.Follower, what, flip(target.Seed)}.inject(ctx, c, target)
+		return diskFault{Follower, what, flip(target.Seed)}.inject(ctx, c, target)
 	}
 }
 
 // healDisks makes disks whole and starts the nodes that do not run. What does not recover is restarted, as an
 // operator would do, and that is told.
 func healDisks(
-	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, i *effect.Injected,
+	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, i *Injected,
 ) error {
-	if err := lyingvolume.TellAll(ctx, c, nodes, command.Command{Do: command.Clear}); err != nil {
+	if err := TellDisks(ctx, c, nodes, disk.Command{Do: disk.Clear}); err != nil {
 		return err
 	}
-	if err := effect.StartAll(ctx, c, effect.Containers(nodes)); err != nil {
+	if err := StartAll(ctx, c, Containers(nodes)); err != nil {
 		return err
 	}
-	failure := health.WaitRecovered(ctx, c, effect.BootTimeout, health.NodeWithoutQueues)
+	failure := health.WaitRecovered(ctx, c, BootTimeout, health.NodeWithoutQueues)
 	if failure == nil || ctx.Err() != nil {
 		return failure
 	}
 	i.After = fmt.Sprintf("with its disk whole again, the cluster did not recover by itself (%v), so %s "+
 		"was restarted",
-		failure, effect.NameList(nodes))
-	if err := lyingvolume.Kill(ctx, c, nodes); err != nil {
+		failure, NameList(nodes))
+	if err := KillRunning(ctx, c, nodes); err != nil {
 		return err
 	}
-	if err := effect.StartAll(ctx, c, effect.Containers(nodes)); err != nil {
+	if err := StartAll(ctx, c, Containers(nodes)); err != nil {
 		return err
 	}
 	return recovered(ctx, c)
 }
 
-// PutOnLyingDisks puts the volumes of all nodes on disks that can be told to lie, and returns when the
+// UseFaultyDisks puts the volumes of all nodes on disks that can be told to lie, and returns when the
 // cluster has recovered: nodes that are not on one yet are killed for that, all at once, and started again.
 // HealAll undoes it.
-func PutOnLyingDisks(ctx context.Context, c *cluster.Cluster) error {
-	put, err := lyingvolume.PutAll(ctx, c)
+func UseFaultyDisks(ctx context.Context, c *cluster.Cluster) error {
+	put, err := MountDisks(ctx, c)
 	if err != nil || !put {
 		return err
 	}
 	return recovered(ctx, c)
 }
 
-// onLyingDisk returns an Available that asks for a number of nodes, and for simulated disks.
-func onLyingDisk(nodes int) func(*cluster.Cluster) error {
+// onFaultyDisks returns an Available that asks for a number of nodes, and for simulated disks.
+func onFaultyDisks(nodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
 		if err := atLeast(nodes)(c); err != nil {
 			return err
 		}
-		return lyingvolume.Available(context.Background(), c)
+		return CanMountDisks(context.Background(), c)
 	}
 }

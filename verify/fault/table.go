@@ -8,10 +8,6 @@ import (
 
 	"warren/operate/cluster"
 	"warren/verify/checker"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/network"
-	"warren/verify/fault/packet"
-	"warren/verify/fault/resource"
 	"warren/verify/history"
 )
 
@@ -92,7 +88,7 @@ func processFaults() []Fault {
 			Hold:        12 * time.Second,
 			Expect:      expectWithin(15*time.Second, 20*time.Second),
 			Available:   anyCluster,
-			Inject:      resource.Pause(effect.Leader),
+			Inject:      Pause(Leader),
 		},
 		{
 			Name:        "app-stopped",
@@ -120,7 +116,7 @@ func processFaults() []Fault {
 			Description: "Every node is restarted gracefully, one after the other, each when the last is back.",
 			Expect:      expectWithin(5*time.Second, 10*time.Second),
 			Available:   atLeast(3),
-			Inject:      restart(effect.Everyone),
+			Inject:      restart(Everyone),
 		},
 		{
 			Name: "raft-chaos",
@@ -142,7 +138,7 @@ func networkFaults() []Fault {
 			Hold:        15 * time.Second,
 			Expect:      expectWithin(20*time.Second, 30*time.Second),
 			Available:   needsTools(3),
-			Inject:      network.IsolateLeader,
+			Inject:      IsolateLeader,
 		},
 		{
 			Name:        "follower-isolated",
@@ -150,7 +146,7 @@ func networkFaults() []Fault {
 			Hold:        15 * time.Second,
 			Expect:      expectWithin(20*time.Second, 30*time.Second),
 			Available:   needsTools(3),
-			Inject:      network.IsolateFollower,
+			Inject:      IsolateFollower,
 		},
 		{
 			Name:        "pair-cut",
@@ -158,15 +154,15 @@ func networkFaults() []Fault {
 			Hold:        15 * time.Second,
 			Expect:      expectWithin(20*time.Second, 30*time.Second),
 			Available:   needsTools(3),
-			Inject:      network.CutPair,
+			Inject:      CutPair,
 		},
 		{
 			Name:        "majorities-ring",
 			Description: "Every node sees a majority, and no two see the same one.",
 			Hold:        15 * time.Second,
 			Expect:      expectWithin(30*time.Second, 45*time.Second),
-			Available:   needsTools(network.MinimumRing),
-			Inject:      network.CutRing,
+			Available:   needsTools(MinimumRing),
+			Inject:      CutRing,
 		},
 		{
 			Name:        "one-way-loss",
@@ -174,7 +170,7 @@ func networkFaults() []Fault {
 			Hold:        15 * time.Second,
 			Expect:      expectWithin(20*time.Second, 30*time.Second),
 			Available:   needsTools(3),
-			Inject:      network.LoseOneWay,
+			Inject:      LoseOneWay,
 		},
 		{
 			Name:        "cut-from-load-balancer",
@@ -182,7 +178,7 @@ func networkFaults() []Fault {
 			Hold:        10 * time.Second,
 			Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes),
 			Available:   needsTools(2),
-			Inject:      network.CutFromLoadBalancer,
+			Inject:      CutFromLoadBalancer,
 		},
 		{
 			Name:        "slow-network",
@@ -190,7 +186,7 @@ func networkFaults() []Fault {
 			Hold:        10 * time.Second,
 			Expect:      expectWithin(10*time.Second, 15*time.Second),
 			Available:   needsTools(2),
-			Inject:      network.SlowDown,
+			Inject:      SlowDown,
 		},
 		{
 			Name:        "packet-loss",
@@ -198,14 +194,14 @@ func networkFaults() []Fault {
 			Hold:        10 * time.Second,
 			Expect:      expectWithin(15*time.Second, 20*time.Second),
 			Available:   needsTools(2),
-			Inject:      network.LosePackets,
+			Inject:      LosePackets,
 		},
 		{
 			Name:        "flapping-link",
 			Description: "The leader is cut off from its peers for three seconds of every six.",
 			Hold:        18 * time.Second,
 			Available:   needsTools(3),
-			Inject:      network.FlapLink,
+			Inject:      FlapLink,
 		},
 	}
 }
@@ -300,6 +296,6 @@ func needsTools(nodes int) func(*cluster.Cluster) error {
 		if err := atLeast(nodes)(c); err != nil {
 			return err
 		}
-		return packet.HaveTools(context.Background(), c)
+		return HaveTools(context.Background(), c)
 	}
 }

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"warren/operate/cluster"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/resource"
 	"warren/verify/history"
 )
 
@@ -20,7 +18,7 @@ func Harmless() []Fault {
 			Expect:      expectWithin(5*time.Second, 10*time.Second),
 			Available:   anyCluster,
 			Inject: func(context.Context, *cluster.Cluster, Target) (Injection, error) {
-				return &effect.Injected{What: "did nothing", Undo: func(context.Context) error { return nil }}, nil
+				return &Injected{What: "did nothing", Undo: func(context.Context) error { return nil }}, nil
 			},
 		},
 		{
@@ -29,7 +27,7 @@ func Harmless() []Fault {
 			Hold:        30 * time.Second,
 			Expect:      expectWithin(5*time.Second, 10*time.Second),
 			Available:   anyCluster,
-			Inject:      resource.PauseFor(2*time.Second, effect.Leader),
+			Inject:      PauseFor(2*time.Second, Leader),
 		},
 	}
 }
@@ -41,6 +39,6 @@ func Restart() Fault {
 		Name:        "node-restarted",
 		Description: "The leader is restarted as an operator would. That measures how fast the machine is.",
 		Available:   anyCluster,
-		Inject:      restart(effect.Leader),
+		Inject:      restart(Leader),
 	}
 }

@@ -8,10 +8,6 @@ import (
 
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/verify/fault/balancer"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/network"
-	"warren/verify/fault/resource"
 	"warren/verify/schedule"
 )
 
@@ -28,10 +24,10 @@ type Overlapping struct {
 type injector = func(context.Context, *cluster.Cluster, Target) (Injection, error)
 
 // onNode has a fault of nodes break the one that is drawn.
-func onNode(fault func(effect.Victims) injector) func(
+func onNode(fault func(Victims) injector) func(
 	context.Context, *cluster.Cluster, topology.NodeOutput) (Injection, error) {
 	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (Injection, error) {
-		return fault(effect.These(node))(ctx, c, Target{})
+		return fault(These(node))(ctx, c, Target{})
 	}
 }
 
@@ -59,19 +55,19 @@ func AllOverlapping() []Overlapping {
 	const s = time.Second
 	return []Overlapping{
 		{node(kind("node-killed", "", 2*s, 20*s)), anyCluster, killNode},
-		{node(kind("node-paused", "", s, 25*s)), anyCluster, onNode(resource.Pause)},
-		{node(kind("node-starved", "", 5*s, 20*s)), anyCluster, onNode(resource.Throttle)},
-		{node(kind("node-out-of-memory", "", s, 2*s)), resource.Limited, onNode(resource.RunOutOfMemory)},
+		{node(kind("node-paused", "", s, 25*s)), anyCluster, onNode(Pause)},
+		{node(kind("node-starved", "", 5*s, 20*s)), anyCluster, onNode(Throttle)},
+		{node(kind("node-out-of-memory", "", s, 2*s)), HasMemoryLimit, onNode(RunOutOfMemory)},
 		{node(kind("node-isolated", usesNetwork, 5*s, 25*s)), needsTools(3), isolateNode},
 
-		{kind("packet-loss", usesNetwork, 5*s, 20*s), needsTools(2), elsewhere(network.LosePackets)},
-		{kind("slow-network", usesNetwork, 5*s, 20*s), needsTools(2), elsewhere(network.SlowDown)},
-		{kind("packets-reordered", usesNetwork, 5*s, 20*s), needsTools(2), elsewhere(network.ReorderPackets)},
-		{kind("packets-duplicated", usesNetwork, 5*s, 20*s), needsTools(2), elsewhere(network.DuplicatePackets)},
+		{kind("packet-loss", usesNetwork, 5*s, 20*s), needsTools(2), elsewhere(LosePackets)},
+		{kind("slow-network", usesNetwork, 5*s, 20*s), needsTools(2), elsewhere(SlowDown)},
+		{kind("packets-reordered", usesNetwork, 5*s, 20*s), needsTools(2), elsewhere(ReorderPackets)},
+		{kind("packets-duplicated", usesNetwork, 5*s, 20*s), needsTools(2), elsewhere(DuplicatePackets)},
 
 		{kind("load-balancer-killed", usesBalancer, s, 10*s), anyCluster, elsewhere(killLoadBalancer)},
-		{kind("load-balancer-paused", usesBalancer, s, 10*s), anyCluster, elsewhere(balancer.Pause)},
-		{kind("load-balancer-reloading", usesBalancer, 5*s, 15*s), anyCluster, elsewhere(balancer.Reload)},
+		{kind("load-balancer-paused", usesBalancer, s, 10*s), anyCluster, elsewhere(PauseLoadBalancer)},
+		{kind("load-balancer-reloading", usesBalancer, 5*s, 15*s), anyCluster, elsewhere(ReloadLoadBalancer)},
 	}
 }
 
@@ -80,7 +76,7 @@ func killNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 }
 
 func isolateNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (Injection, error) {
-	return network.Isolate(ctx, c, node, "")
+	return Isolate(ctx, c, node, "")
 }
 
 // FindOverlapping returns the overlapping fault of a name.

@@ -4,11 +4,6 @@ import (
 	"time"
 
 	"warren/verify/checker"
-	"warren/verify/fault/balancer"
-	"warren/verify/fault/clock"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/network"
-	"warren/verify/fault/resource"
 )
 
 // overloadFaults are those of machines and networks that are overloaded rather than broken. Nothing dies, or
@@ -21,14 +16,14 @@ func overloadFaults() []Fault {
 			Description: "All processes of the leader freeze for a tenth of a second.",
 			Expect:      expectWithin(5*time.Second, 10*time.Second),
 			Available:   anyCluster,
-			Inject:      resource.PauseFor(100*time.Millisecond, effect.Leader),
+			Inject:      PauseFor(100*time.Millisecond, Leader),
 		},
 		{
 			Name:        "everyone-blinks",
 			Description: "All processes of all nodes freeze for two seconds, as when their machine is moved.",
 			Expect:      expectWithin(10*time.Second, 15*time.Second),
 			Available:   anyCluster,
-			Inject:      resource.PauseFor(2*time.Second, effect.Everyone),
+			Inject:      PauseFor(2*time.Second, Everyone),
 		},
 		{
 			Name:        "leader-paused-long",
@@ -36,7 +31,7 @@ func overloadFaults() []Fault {
 			Hold:        2 * time.Minute,
 			Expect:      expectWithin(15*time.Second, 20*time.Second),
 			Available:   anyCluster,
-			Inject:      resource.Pause(effect.Leader),
+			Inject:      Pause(Leader),
 		},
 		{
 			Name:        "minority-paused",
@@ -44,7 +39,7 @@ func overloadFaults() []Fault {
 			Hold:        12 * time.Second,
 			Expect:      expectWithin(15*time.Second, 20*time.Second),
 			Available:   atLeast(5),
-			Inject:      resource.Pause(effect.Minority),
+			Inject:      Pause(Minority),
 		},
 		{
 			Name:        "majority-paused",
@@ -52,7 +47,7 @@ func overloadFaults() []Fault {
 			Hold:        12 * time.Second,
 			Expect:      expectNoConfirms,
 			Available:   atLeast(3),
-			Inject:      resource.Pause(effect.Majority),
+			Inject:      Pause(Majority),
 		},
 		{
 			Name:        "majority-paused-long",
@@ -60,15 +55,15 @@ func overloadFaults() []Fault {
 			Hold:        2 * time.Minute,
 			Expect:      expectNoConfirms,
 			Available:   atLeast(3),
-			Inject:      resource.Pause(effect.Majority),
+			Inject:      Pause(Majority),
 		},
 		{
 			Name:        "clock-jumped",
 			Description: "The clock of a follower is an hour ahead. The node is restarted before and after.",
 			Hold:        20 * time.Second,
 			Expect:      checker.Expectation{Spares: checker.QueueNode},
-			Available:   clock.Available,
-			Inject:      changeClock(clock.Jump),
+			Available:   CanFakeClock,
+			Inject:      changeClock(ClockJump),
 		},
 		{
 			Name: "clock-drifting",
@@ -76,8 +71,8 @@ func overloadFaults() []Fault {
 				"after.",
 			Hold:      30 * time.Second,
 			Expect:    checker.Expectation{Spares: checker.QueueNode},
-			Available: clock.Available,
-			Inject:    changeClock(clock.Drift),
+			Available: CanFakeClock,
+			Inject:    changeClock(ClockDrift),
 		},
 
 		// There is too little of it.
@@ -86,21 +81,21 @@ func overloadFaults() []Fault {
 			Description: "The leader's container gets a tenth of one processor.",
 			Hold:        20 * time.Second,
 			Available:   anyCluster,
-			Inject:      resource.Throttle(effect.Leader),
+			Inject:      Throttle(Leader),
 		},
 		{
 			Name:        "everyone-starved",
 			Description: "The container of each node gets a tenth of one processor.",
 			Hold:        20 * time.Second,
 			Available:   anyCluster,
-			Inject:      resource.Throttle(effect.Everyone),
+			Inject:      Throttle(Everyone),
 		},
 		{
 			Name:        "leader-out-of-memory",
 			Description: "The leader uses more memory than its container may: the kernel kills it.",
 			Expect:      expectWithin(5*time.Second, 10*time.Second).OnceInEffect(), // see docs/outages.md
-			Available:   resource.Limited,
-			Inject:      resource.RunOutOfMemory(effect.Leader),
+			Available:   HasMemoryLimit,
+			Inject:      RunOutOfMemory(Leader),
 		},
 
 		// Networks get bad in other ways.
@@ -110,7 +105,7 @@ func overloadFaults() []Fault {
 			Hold:        10 * time.Second,
 			Expect:      expectWithin(10*time.Second, 15*time.Second),
 			Available:   needsTools(2),
-			Inject:      network.DuplicatePackets,
+			Inject:      DuplicatePackets,
 		},
 		{
 			Name:        "packets-reordered",
@@ -118,7 +113,7 @@ func overloadFaults() []Fault {
 			Hold:        10 * time.Second,
 			Expect:      expectWithin(10*time.Second, 15*time.Second),
 			Available:   needsTools(2),
-			Inject:      network.ReorderPackets,
+			Inject:      ReorderPackets,
 		},
 		{
 			Name:        "packets-corrupted",
@@ -126,14 +121,14 @@ func overloadFaults() []Fault {
 			Hold:        10 * time.Second,
 			Expect:      expectWithin(15*time.Second, 20*time.Second),
 			Available:   needsTools(2),
-			Inject:      network.CorruptPackets,
+			Inject:      CorruptPackets,
 		},
 		{
 			Name:        "bandwidth-limited",
 			Description: "Only 256 KiB a second get through between any two nodes.",
 			Hold:        20 * time.Second,
 			Available:   needsTools(2),
-			Inject:      network.LimitBandwidth,
+			Inject:      LimitBandwidth,
 		},
 
 		// The load balancer does not die.
@@ -143,7 +138,7 @@ func overloadFaults() []Fault {
 			Hold:        12 * time.Second,
 			Expect:      expectDirect,
 			Available:   anyCluster,
-			Inject:      balancer.Pause,
+			Inject:      PauseLoadBalancer,
 		},
 		{
 			Name:        "load-balancer-starved",
@@ -151,7 +146,7 @@ func overloadFaults() []Fault {
 			Hold:        12 * time.Second,
 			Expect:      expectDirect,
 			Available:   anyCluster,
-			Inject:      balancer.Throttle,
+			Inject:      ThrottleLoadBalancer,
 		},
 		{
 			Name:        "load-balancer-reloading",
@@ -159,7 +154,7 @@ func overloadFaults() []Fault {
 			Hold:        20 * time.Second,
 			Expect:      expectDirect,
 			Available:   anyCluster,
-			Inject:      balancer.Reload,
+			Inject:      ReloadLoadBalancer,
 		},
 	}
 }

@@ -22,7 +22,6 @@ import (
 	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 	"warren/verify/history"
 )
 
@@ -113,11 +112,11 @@ func onHosts(c *cluster.Cluster) error {
 		return errors.New("needs several hosts, and the stack runs on one engine")
 	}
 	return parallel.Each(hosts, func(h topology.Host) error {
-		ctx, cancel := context.WithTimeout(context.Background(), effect.Timeout)
+		ctx, cancel := context.WithTimeout(context.Background(), fault.Timeout)
 		defer cancel()
-		err := effect.HaveImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
-		if errors.Is(err, effect.ErrNoImage) { // images/build makes it on this machine only
-			err = fmt.Errorf("%w %s: run `make fault-tools STACK=%s`", effect.ErrNoImage, topology.NetworkToolsImage,
+		err := fault.HaveImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
+		if errors.Is(err, fault.ErrNoImage) { // images/build makes it on this machine only
+			err = fmt.Errorf("%w %s: run `make fault-tools STACK=%s`", fault.ErrNoImage, topology.NetworkToolsImage,
 				c.Stack())
 		}
 		if err != nil {
@@ -261,7 +260,7 @@ func whatIsOn(c *cluster.Cluster, host string) string {
 
 // await polls until check returns nil.
 func await(ctx context.Context, what string, check func(context.Context) error) error {
-	return wait.Within(ctx, effect.Bound(ctx, effect.Timeout), pollEvery, what, check)
+	return wait.Within(ctx, fault.Bound(ctx, fault.Timeout), pollEvery, what, check)
 }
 
 // HealAll undoes what faults have done to the hosts of a stack, whoever injected them: hosts of a lab without

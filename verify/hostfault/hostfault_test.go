@@ -17,7 +17,6 @@ import (
 	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 )
 
 // nowhere is where no engine answers.
@@ -46,14 +45,14 @@ func TestAFaultMayTakePrometheus(t *testing.T) {
 	c := fakeengine.Open(t, config)
 	first := c.Outputs().LoadBalancer.Host
 	for _, h := range c.Outputs().Hosts {
-		injection, err := takes(&effect.Injected{}, nil, h)
+		injection, err := takes(&fault.Injected{}, nil, h)
 		require.NoError(t, err)
 		assert.Equal(t, h.Name == first, TakesPrometheus(injection, c), h.Name)
 		config.Monitoring.Remote = "http://prometheus.example.com:9090"
 		assert.False(t, TakesPrometheus(injection, fakeengine.Open(t, config)), "it is elsewhere")
 		config.Monitoring.Remote = ""
 	}
-	assert.False(t, TakesPrometheus(&effect.Injected{}, c), "no host is taken away")
+	assert.False(t, TakesPrometheus(&fault.Injected{}, c), "no host is taken away")
 }
 
 func TestANodeAwayFromPrometheus(t *testing.T) {

@@ -14,8 +14,6 @@ import (
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
-	"warren/verify/fault/packet"
 )
 
 // queueNumber is the netfilter queue of slowed packets on a host.
@@ -87,7 +85,7 @@ func isolate(
 	if len(in) == 0 || len(out) == 0 {
 		return nil, errors.New("there is nothing to cut: all hosts are on one side")
 	}
-	injection, err := effect.Inject(ctx, what, func(ctx context.Context) error {
+	injection, err := fault.Inject(ctx, what, func(ctx context.Context) error {
 		err := parallel.Each(in, func(h topology.Host) error {
 			_, err := toolsOn(c, h).run(ctx, cutScript, append([]string{comment}, addresses(out)...)...)
 			return err
@@ -112,7 +110,7 @@ func slowDown(
 	return func(ctx context.Context, c *cluster.Cluster, _ fault.Target) (fault.Injection, error) {
 		hosts := c.Outputs().Hosts
 		what := fmt.Sprintf("slowed the network between all hosts down to %s there and back", 2*delay)
-		return effect.Inject(ctx, what, func(ctx context.Context) error {
+		return fault.Inject(ctx, what, func(ctx context.Context) error {
 			err := parallel.Each(hosts, func(h topology.Host) error {
 				args := append([]string{comment, strconv.Itoa(queueNumber), delay.String()},
 					addresses(others(hosts, h))...)
@@ -174,7 +172,7 @@ const probeSeconds = "1"
 // probe is how long it takes to connect from one host to the agent on another, which need not listen: a
 // refusal is an answer. It is false if there is none.
 func probe(ctx context.Context, c *cluster.Cluster, from, to topology.Host) (time.Duration, bool, error) {
-	printed, err := toolsOn(c, from).run(ctx, packet.ProbeScript, to.Address,
+	printed, err := toolsOn(c, from).run(ctx, fault.ProbeScript, to.Address,
 		strconv.Itoa(topology.AgentPort), probeSeconds)
 	if err != nil {
 		return 0, false, err

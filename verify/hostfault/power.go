@@ -12,7 +12,6 @@ import (
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 )
 
 // loseHost takes the power of the leader's host.
@@ -84,7 +83,7 @@ func powerOff(
 	if err != nil {
 		return nil, err
 	}
-	injection, err := effect.Inject(ctx, what, func(ctx context.Context) error {
+	injection, err := fault.Inject(ctx, what, func(ctx context.Context) error {
 		if err := at.Answers(ctx, topology.AgentPort); err != nil {
 			return fmt.Errorf("host %s did not answer before: %w", host.Name, err)
 		}
@@ -114,7 +113,7 @@ func unplug(
 	if err != nil {
 		return nil, err
 	}
-	injection, err := effect.Inject(ctx, what, func(ctx context.Context) error {
+	injection, err := fault.Inject(ctx, what, func(ctx context.Context) error {
 		if err := at.Cut(ctx); err != nil {
 			return err
 		}
@@ -183,7 +182,7 @@ func restartEngineOf(
 		return nil, fmt.Errorf("host %s has no node", host.Name)
 	}
 	leader := c.Nodes()[i]
-	return effect.Inject(ctx, what, func(ctx context.Context) error {
+	return fault.Inject(ctx, what, func(ctx context.Context) error {
 		before, err := c.Inspect(ctx, leader.Container)
 		if err != nil {
 			return err

@@ -14,7 +14,7 @@ import (
 	"warren/internal/dockerhost"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/verify/fault/effect"
+	"warren/verify/fault"
 )
 
 // comment marks the packet filters on hosts.
@@ -80,7 +80,7 @@ func (t tools) containers(ctx context.Context) ([]container.Summary, error) {
 
 // rules runs a script that prints the packet filters which faults have left on the host.
 func (t tools) rules(ctx context.Context, script string) (string, error) {
-	if err := effect.HaveImage(ctx, t.docker, topology.NetworkToolsImage); errors.Is(err, effect.ErrNoImage) {
+	if err := fault.HaveImage(ctx, t.docker, topology.NetworkToolsImage); errors.Is(err, fault.ErrNoImage) {
 		return "", nil // so nobody can have filtered anything
 	}
 	return t.run(ctx, script, comment)

@@ -22,7 +22,6 @@ import (
 	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/fault"
-	"warren/verify/fault/resource"
 	"warren/verify/history"
 	"warren/verify/report"
 	"warren/verify/traffic"
@@ -137,7 +136,7 @@ func TestStarvedClusterLosesNothing(t *testing.T) {
 	for _, node := range c.Nodes() {
 		containers = append(containers, node.Container)
 	}
-	starved, err := resource.ThrottleContainers(t.Context(), c, "starved", containers, 0.25)
+	starved, err := fault.ThrottleContainers(t.Context(), c, "starved", containers, 0.25)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, starved.Heal(context.Background())) })
 	for n := range repeat {

@@ -11,7 +11,6 @@ import (
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 	"warren/verify/history"
 	"warren/verify/schedule"
 )
@@ -66,7 +65,7 @@ func possibleKinds(ctx context.Context, c *cluster.Cluster) (kinds []schedule.Ki
 				if err == nil {
 					kinds = append(kinds, f.Kind)
 				}
-				if errors.Is(err, effect.ErrUnknown) {
+				if errors.Is(err, fault.ErrUnknown) {
 					return err
 				}
 				return nil
@@ -177,7 +176,7 @@ func (o *overlap) entry(ctx context.Context, entry schedule.Entry) (err error) {
 	defer cancel()
 	window := o.recorder.FaultBegins(name)
 	injection, err := f.Inject(inject, o.Cluster, node)
-	if errors.Is(err, effect.ErrNotHealed) {
+	if errors.Is(err, fault.ErrNotHealed) {
 		return fmt.Errorf("inject %s: %w", name, err)
 	}
 	if err != nil {

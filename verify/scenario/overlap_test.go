@@ -21,7 +21,6 @@ import (
 	"warren/topology"
 	"warren/topology/stackconfig"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 	"warren/verify/report"
 	"warren/verify/schedule"
 	"warren/verify/traffic"
@@ -76,7 +75,7 @@ func TestAFaultThatIsSlowToInjectStaysAsLongAsPlanned(t *testing.T) {
 }
 
 func TestWhatHealingFindsIsTold(t *testing.T) {
-	ended := &effect.Injected{What: "cut rabbit1 off", After: "it ended before it was healed",
+	ended := &fault.Injected{What: "cut rabbit1 off", After: "it ended before it was healed",
 		Undo: func(context.Context) error { return nil }}
 	single := fakeFault("first", nil, nil)
 	single.Inject = func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
@@ -114,7 +113,7 @@ func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 	result, h := quick(rig).Play(t.Context(), planned(map[string]func() (fault.Injection, error){
 		"first": injecting(&fakeInjection{}),
 		"second": func() (fault.Injection, error) {
-			return nil, fmt.Errorf("rabbit2 is down: %w: stuck", effect.ErrNotHealed)
+			return nil, fmt.Errorf("rabbit2 is down: %w: stuck", fault.ErrNotHealed)
 		}}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "inject second: rabbit2 is down")

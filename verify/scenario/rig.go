@@ -86,9 +86,9 @@ func (r ClusterRig) silentHosts(ctx context.Context) []string {
 	return silent
 }
 
-// LyingDisks implements Rig.
-func (r ClusterRig) LyingDisks(ctx context.Context) error {
-	return fault.PutOnLyingDisks(ctx, r.Cluster)
+// UseFaultyDisks implements Rig.
+func (r ClusterRig) UseFaultyDisks(ctx context.Context) error {
+	return fault.UseFaultyDisks(ctx, r.Cluster)
 }
 
 // Paths implements Rig.

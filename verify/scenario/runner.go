@@ -13,7 +13,6 @@ import (
 	"warren/operate/prometheus"
 	"warren/verify/checker"
 	"warren/verify/fault"
-	"warren/verify/fault/effect"
 	"warren/verify/history"
 	"warren/verify/hostfault"
 	"warren/verify/report"
@@ -86,9 +85,9 @@ type Runner struct {
 type Rig interface {
 	// WaitHealthy waits until nothing is wrong with the cluster; the error says what still is.
 	WaitHealthy(ctx context.Context) error
-	// LyingDisks puts the nodes on disks that can be told to lie, if they are not on such disks yet. HealAll
+	// UseFaultyDisks puts the nodes on disks that can be told to lie, if they are not on such disks yet. HealAll
 	// undoes it.
-	LyingDisks(ctx context.Context) error
+	UseFaultyDisks(ctx context.Context) error
 	// Prepare creates the queues for a scenario, and Clear deletes them. The target is that which most traffic
 	// uses.
 	Prepare(ctx context.Context, scenario string) (fault.Target, error)
@@ -128,7 +127,7 @@ func (r Runner) Play(ctx context.Context, s Scenario) (report.Scenario, history.
 	result := report.Scenario{Name: s.Name, Description: s.Description, Started: time.Now()}
 	for _, step := range s.Steps {
 		reason := step.Fault.Available(r.Cluster)
-		if reason != nil && !errors.Is(reason, effect.ErrUnknown) { // what is not known is tried
+		if reason != nil && !errors.Is(reason, fault.ErrUnknown) { // what is not known is tried
 			result.Skipped = reason.Error()
 			return result, history.History{}
 		}
@@ -136,7 +135,7 @@ func (r Runner) Play(ctx context.Context, s Scenario) (report.Scenario, history.
 
 	r.Limits = r.Limits.on(r.Speed)
 	p := &play{Runner: r, scenario: s, recorder: history.NewRecorder(s.Name, r.Rig.Paths()...), result: &result}
-	if err := p.run(effect.OnMachine(ctx, r.Speed)); err != nil {
+	if err := p.run(fault.OnMachine(ctx, r.Speed)); err != nil {
 		if interrupted(ctx) {
 			err = fmt.Errorf("interrupted: %w", err)
 		}
@@ -179,9 +178,9 @@ type play struct {
 // run is the scenario from one healthy moment to the next. The phases are the rows of the plot.
 func (p *play) run(ctx context.Context) (err error) {
 	defer p.tick()()
-	if p.scenario.lyingDisks() {
+	if p.scenario.needsFaultyDisks() {
 		p.phase("disks")
-		if err := wait.AtMost(ctx, p.Limits.Inject, p.Rig.LyingDisks); err != nil {
+		if err := wait.AtMost(ctx, p.Limits.Inject, p.Rig.UseFaultyDisks); err != nil {
 			return fmt.Errorf("put the nodes on simulated disks: %w", err)
 		}
 	}

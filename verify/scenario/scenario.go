@@ -145,9 +145,9 @@ func Random(faults []fault.Fault, n int, seed uint64, length time.Duration) Scen
 	}
 }
 
-// lyingDisks tells whether one of the faults needs the nodes on disks that can be told to lie.
-func (s Scenario) lyingDisks() bool {
-	return slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.LyingDisks })
+// needsFaultyDisks tells whether one of the faults needs the nodes on disks that can be told to lie.
+func (s Scenario) needsFaultyDisks() bool {
+	return slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.FaultyDisks })
 }
 
 // promises are the expectations of the scenario's faults by name, for the checker.

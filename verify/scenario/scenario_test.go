@@ -72,7 +72,7 @@ func (r *fakeRig) Prepare(_ context.Context, name string) (fault.Target, error) 
 	return fault.Target{VHost: "/", Queue: name}, r.prepare
 }
 func (r *fakeRig) Clear(context.Context, fault.Target) error { r.call("clear"); return nil }
-func (r *fakeRig) LyingDisks(context.Context) error          { r.call("lying disks"); return nil }
+func (r *fakeRig) UseFaultyDisks(context.Context) error      { r.call("lying disks"); return nil }
 func (r *fakeRig) HealAll(ctx context.Context) error {
 	r.call("heal all")
 	return errors.Join(r.healAll, ctx.Err())
@@ -453,7 +453,7 @@ func TestSuiteHealsAfterAScenarioThatFailed(t *testing.T) {
 func TestSuitePutsNodesOnLyingDisksAndTakesThemOff(t *testing.T) {
 	usual := Single(fakeFault("usual", &fakeInjection{}, nil), hold)
 	lying := Single(fakeFault("lying", &fakeInjection{}, nil), hold)
-	lying.Steps[0].Fault.LyingDisks = true
+	lying.Steps[0].Fault.FaultyDisks = true
 	for want, scenarios := range map[string][]Scenario{
 		"heal all, heal all":                                     {usual},
 		"heal all, lying disks, lying disks, heal all":           {lying, lying},

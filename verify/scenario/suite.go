@@ -79,12 +79,12 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 			}
 			return run, fmt.Errorf("the run ended before %s: %w", scenario.Name, context.Cause(ctx))
 		}
-		if lying && !scenario.lyingDisks() {
+		if lying && !scenario.needsFaultyDisks() {
 			if err := s.Runner.healAll(ctx); err != nil {
 				return run, err
 			}
 		}
-		lying = scenario.lyingDisks()
+		lying = scenario.needsFaultyDisks()
 		if s.Before != nil {
 			if err := s.Before(ctx); err != nil {
 				return run, err

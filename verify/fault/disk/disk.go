@@ -34,8 +34,6 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-
-	"warren/verify/fault/disk/command"
 )
 
 // Promise is what a sync makes durable of directories.
@@ -44,7 +42,7 @@ type Promise int
 // The promises of the package's comment.
 const (
 	Journaled Promise = iota
-	Strict
+	PosixOnly
 )
 
 // Disk is a disk that can be told to lie. It is safe for concurrent use.
@@ -59,7 +57,7 @@ type Disk struct {
 	changed, dirty map[*Inode]bool
 
 	impaired impairment
-	report   command.Report
+	report   Report
 	flips    []*flip
 }
 
@@ -99,10 +97,10 @@ func New(backing string, promise Promise) (*Disk, error) {
 		changed: map[*Inode]bool{}, dirty: map[*Inode]bool{},
 		impaired: impairment{again: make(chan struct{}), power: true},
 	}
-	if err := os.RemoveAll(filepath.Join(backing, command.Graveyard)); err != nil {
+	if err := os.RemoveAll(filepath.Join(backing, Graveyard)); err != nil {
 		return nil, err
 	}
-	if err := os.Mkdir(filepath.Join(backing, command.Graveyard), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(backing, Graveyard), 0o700); err != nil {
 		return nil, err
 	}
 	d.root = d.inode(syscall.S_IFDIR)
@@ -114,7 +112,7 @@ func New(backing string, promise Promise) (*Disk, error) {
 func (d *Disk) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return os.RemoveAll(filepath.Join(d.backing, command.Graveyard))
+	return os.RemoveAll(filepath.Join(d.backing, Graveyard))
 }
 
 // Root is the root directory.
@@ -127,7 +125,7 @@ func (d *Disk) scan(dir *Inode, links map[uint64]*Inode) error {
 		return err
 	}
 	for _, entry := range list {
-		if dir == d.root && entry.Name() == command.Graveyard {
+		if dir == d.root && entry.Name() == Graveyard {
 			continue
 		}
 		info, err := entry.Info()
@@ -178,7 +176,7 @@ func (d *Disk) path(n *Inode) string {
 
 // grave is where an inode is that has no name, and that a loss or an open file may need.
 func (d *Disk) grave(n *Inode) string {
-	return filepath.Join(d.backing, command.Graveyard, strconv.FormatUint(n.ID, 10))
+	return filepath.Join(d.backing, Graveyard, strconv.FormatUint(n.ID, 10))
 }
 
 // shown is the path of an inode below the root, for people and for regular expressions.

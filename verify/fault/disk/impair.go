@@ -13,8 +13,6 @@ import (
 	"slices"
 	"syscall"
 	"time"
-
-	"warren/verify/fault/disk/command"
 )
 
 // The operations that rules are for.
@@ -50,7 +48,7 @@ type rule struct {
 
 // flip is a bit that was flipped.
 type flip struct {
-	command.Flipped
+	Flipped
 	n *Inode
 }
 
@@ -154,7 +152,7 @@ func (d *Disk) Free() (bytes int64, limited bool) {
 }
 
 // Execute carries out a command and reports how the disk is then.
-func (d *Disk) Execute(cmd command.Command) command.Report {
+func (d *Disk) Execute(cmd Command) Report {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	err := d.execute(cmd)
@@ -177,38 +175,38 @@ func (d *Disk) Execute(cmd command.Command) command.Report {
 	return r
 }
 
-func (d *Disk) execute(cmd command.Command) error {
+func (d *Disk) execute(cmd Command) error {
 	files, err := regexp.Compile("^(?:" + cmp.Or(cmd.Files, ".*") + ")$")
 	if err != nil {
 		return err
 	}
 	switch cmd.Do {
-	case command.Status:
+	case Status:
 		return nil
-	case command.Cut:
+	case Cut:
 		d.impaired.power = false
-	case command.Tear:
+	case Tear:
 		d.impaired.tear = files
-	case command.Lose:
+	case Lose:
 		loss, err := d.lose()
 		if err != nil {
 			return err
 		}
 		d.report.Lost = &loss
 		d.clearImpairments()
-	case command.Flip:
+	case Flip:
 		return d.flip(files, cmd.Seed)
-	case command.Slow:
+	case Slow:
 		d.impaired.rules = append(d.impaired.rules, rule{op: cmd.Op, files: files, delay: cmd.Delay})
-	case command.Hang:
+	case Hang:
 		d.impaired.rules = append(d.impaired.rules, rule{op: cmd.Op, files: files})
-	case command.Fail:
+	case Fail:
 		d.impaired.rules = append(d.impaired.rules, rule{op: cmd.Op, files: files, fail: true})
-	case command.Full:
+	case Full:
 		d.impaired.free = &cmd.Free
-	case command.Strict:
+	case Strict:
 		d.impaired.strict = true
-	case command.Clear:
+	case Clear:
 		d.clearImpairments()
 		d.wake()
 		return d.flipBack()
@@ -271,7 +269,7 @@ func (d *Disk) flipAt(n *Inode, offset int64, bit byte) (done bool, err error) {
 	if _, err := file.ReadAt(former[:], offset); err != nil {
 		return false, err
 	}
-	f := command.Flipped{File: d.shown(n), Offset: offset, Before: former[0], After: former[0] ^ bit}
+	f := Flipped{File: d.shown(n), Offset: offset, Before: former[0], After: former[0] ^ bit}
 	if _, err := file.WriteAt([]byte{f.After}, offset); err != nil {
 		return false, err
 	}

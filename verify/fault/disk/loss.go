@@ -8,20 +8,18 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-
-	"warren/verify/fault/disk/command"
 )
 
 // Lose is the power failure: all that was not synced is gone. It is refused while files are open, since a
 // process that lives on would notice.
-func (d *Disk) Lose() (command.Loss, error) {
+func (d *Disk) Lose() (Loss, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.lose()
 }
 
-func (d *Disk) lose() (command.Loss, error) {
-	var loss command.Loss
+func (d *Disk) lose() (Loss, error) {
+	var loss Loss
 	if d.report.OpenFiles > 0 {
 		return loss, fmt.Errorf("%d files are open: stop what uses the disk first", d.report.OpenFiles)
 	}
@@ -37,7 +35,7 @@ func (d *Disk) lose() (command.Loss, error) {
 }
 
 // loseContents gives files back what was synced of them.
-func (d *Disk) loseContents(loss *command.Loss) error {
+func (d *Disk) loseContents(loss *Loss) error {
 	for n := range maps.Clone(d.dirty) {
 		if n.file.torn {
 			loss.Torn = d.shown(n)
@@ -56,7 +54,7 @@ func (d *Disk) loseContents(loss *command.Loss) error {
 
 // loseNames gives directories back the entries that were synced: first all that are not so are removed, then
 // all that are missing are made.
-func (d *Disk) loseNames(loss *command.Loss) error {
+func (d *Disk) loseNames(loss *Loss) error {
 	changed := slices.Collect(maps.Keys(d.changed))
 	for _, dir := range changed {
 		if dir.gone {

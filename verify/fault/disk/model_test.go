@@ -13,8 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
-
-	"warren/verify/fault/disk/command"
 )
 
 // model is a disk as one would write it down: nothing but what there is, and what is durable of it.
@@ -134,7 +132,7 @@ func shownTree(t require.TestingT, root string) []string {
 		inner, _ := filepath.Rel(root, path)
 		switch {
 		case inner == ".":
-		case inner == command.Graveyard:
+		case inner == Graveyard:
 			return filepath.SkipDir
 		case entry.IsDir():
 			lines = append(lines, inner+"/")
@@ -340,12 +338,12 @@ func (r *run) rename(t *rapid.T) {
 
 // beStrict is the command that makes the disk strict until the next loss.
 func (r *run) beStrict(t *rapid.T) {
-	require.Empty(t, r.disk.Execute(command.Command{Do: command.Strict}).Error)
-	r.model.promise = Strict
+	require.Empty(t, r.disk.Execute(Command{Do: Strict}).Error)
+	r.model.promise = PosixOnly
 }
 
 func (r *run) lose(t *rapid.T) {
-	require.Empty(t, r.disk.Execute(command.Command{Do: command.Lose}).Error)
+	require.Empty(t, r.disk.Execute(Command{Do: Lose}).Error)
 	r.model.lose()
 	r.model.promise = r.disk.promise
 }
@@ -354,7 +352,7 @@ func me() Owner { return Owner{uint32(os.Getuid()), uint32(os.Getgid())} }
 
 // TestDiskIsLikeItsModel does the same to a disk and to its model, and has the power fail now and then.
 func TestDiskIsLikeItsModel(t *testing.T) {
-	for _, promise := range []Promise{Journaled, Strict} {
+	for _, promise := range []Promise{Journaled, PosixOnly} {
 		t.Run(fmt.Sprint(promise), func(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) {
 				backing, err := os.MkdirTemp("", "warren-disk-")
@@ -372,7 +370,7 @@ func TestDiskIsLikeItsModel(t *testing.T) {
 				})
 				r.lose(t)
 				require.Equal(t, r.model.tree(), shownTree(t, backing))
-				left, err := os.ReadDir(filepath.Join(backing, command.Graveyard))
+				left, err := os.ReadDir(filepath.Join(backing, Graveyard))
 				require.NoError(t, err)
 				require.Empty(t, left, "after a loss, nothing is kept that nothing needs")
 			})

@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
-
-	"warren/verify/fault/disk/command"
 )
 
 // Owner is who a new file belongs to.
@@ -96,7 +94,7 @@ func (d *Disk) create(
 	if dir.gone || (dir != d.root && len(dir.names) == 0) {
 		return nil, syscall.ENOENT
 	}
-	if dir.dir.entries[entry] != nil || (dir == d.root && entry == command.Graveyard) {
+	if dir.dir.entries[entry] != nil || (dir == d.root && entry == Graveyard) {
 		return nil, syscall.EEXIST
 	}
 	if err := d.spend(blockSize); err != nil {
@@ -187,7 +185,7 @@ func (d *Disk) Rename(dir *Inode, entry string, newDir *Inode, newEntry string, 
 	if err != nil {
 		return err
 	}
-	if newDir == d.root && newEntry == command.Graveyard {
+	if newDir == d.root && newEntry == Graveyard {
 		return syscall.EINVAL
 	}
 	target := newDir.dir.entries[newEntry]

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"warren/internal/terminal"
+	"warren/operate/prometheus"
+	"warren/topology"
+)
+
+// alertsTimeout bounds the question for alerts: a Prometheus that is busy must not hold up the status.
+const alertsTimeout = 3 * time.Second
+
+// FiringAlerts are the alerts that fire, if the stack has a Prometheus.
+type FiringAlerts struct {
+	// Firing is nil if the stack has no Prometheus, or if AlertsError says why they are not known.
+	Firing      []prometheus.Alert `json:"alerts,omitempty"`
+	AlertsError string             `json:"alertsError,omitempty"`
+	watched     bool
+}
+
+// FetchAlerts asks for the alerts of a stack that fire.
+func FetchAlerts(ctx context.Context, outputs topology.Outputs) FiringAlerts {
+	client, err := prometheus.Of(outputs)
+	if errors.Is(err, prometheus.ErrOff) {
+		return FiringAlerts{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, alertsTimeout)
+	defer cancel()
+	alerts, err := client.Alerts(ctx)
+	if err != nil {
+		return FiringAlerts{AlertsError: err.Error(), watched: true}
+	}
+	return FiringAlerts{Firing: prometheus.OnlyFiring(alerts), watched: true}
+}
+
+// Print shows the alerts to people. It shows nothing of a stack without Prometheus.
+func (s FiringAlerts) Print(out io.Writer, now time.Time) error {
+	var text strings.Builder
+	switch {
+	case !s.watched:
+		return nil
+	case s.AlertsError != "":
+		fmt.Fprintf(&text, "Could not read the alerts: %s\n", terminal.Escape(s.AlertsError))
+	case len(s.Firing) == 0:
+		text.WriteString("No alerts are firing.\n")
+	default:
+		text.WriteString("\n")
+		for _, a := range s.Firing {
+			line := fmt.Sprintf("%s (%s, for %s): %s", a.Name, a.Severity,
+				now.Sub(a.Since).Round(time.Second), a.Summary)
+			fmt.Fprintf(&text, "ALERT    %s\n", terminal.Escape(line))
+		}
+	}
+	_, err := io.WriteString(out, text.String())
+	return err
+}

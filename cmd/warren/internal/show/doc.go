@@ -1,2 +1,0 @@
-// Package show writes what the command line found for people to read.
-package show

@@ -1,0 +1,48 @@
+package fault
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/test/fakeengine"
+	"warren/topology/stackconfig"
+)
+
+// The script in HAProxy's container starts a process every second, which is no sign of a reload.
+func TestOnlyHAProxysProcessesTellOfAReload(t *testing.T) {
+	var looks, workers atomic.Int64
+	reloads := true
+	engine := fakeengine.Engine{
+		Answers: map[string]http.HandlerFunc{
+			"GET /containers/{name}/top": func(w http.ResponseWriter, r *http.Request) {
+				assert.Equal(t, "-eo pid,comm", r.URL.Query().Get("ps_args"))
+				fmt.Fprintf(w, `{"Titles": ["PID", "COMMAND"], "Processes": [["1", "sh"], ["7", "haproxy"], `+
+					`["%d", "haproxy"], ["%d", "sleep"]]}`, 1000+workers.Load(), 2000+looks.Add(1))
+			},
+		},
+		Run: func(command []string) (string, int) {
+			assert.Equal(t, []string{"sh", "-c", reloadScript}, command)
+			if reloads {
+				workers.Add(1)
+			}
+			return "", 0
+		},
+	}
+	engine.Start(t)
+	c := fakeengine.Open(t, stackconfig.Config{})
+	require.NoError(t, reloadHAProxy(t.Context(), c))
+
+	reloads = false
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	require.ErrorContains(t, reloadHAProxy(ctx, c), "HAProxy has no new process (7, 1001)")
+	assert.NotContains(t, engine.Requests(), "POST /containers/"+loadBalancer(c)+"/kill",
+		"the engine would not start it again by itself")
+}

@@ -1,0 +1,169 @@
+package fault
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strconv"
+	"time"
+
+	"github.com/docker/docker/api/types/container"
+
+	"warren/internal/dockerhost"
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// MERGED: package clock gives a node another clock than its machine has.
+//
+// Linux has no namespace for the wall clock. So RabbitMQ's Erlang VM is started with a library that it asks
+// for the time instead (libfaketime). The monotonic clock, by which Erlang measures how long something takes,
+// stays as it is, as when an operator or NTP sets a machine's clock.
+
+// What is in the node's container while it has another clock.
+const (
+	clockLibrary = "/usr/local/lib/warren-clock.so"
+	clockSetting = "/run/warren-clock" // what the clock does; the library reads it every second
+	// rabbitmqEnv is a shell script that rabbitmq-server runs first. The line that loads the library has a mark.
+	rabbitmqEnv   = "/etc/rabbitmq/rabbitmq-env.conf"
+	clockLineMark = "# warren-clock"
+	clockPreload  = "export LD_PRELOAD=" + clockLibrary + " FAKETIME_TIMESTAMP_FILE=" + clockSetting +
+		" FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_XRESET=1 NO_FAKE_STAT=1 " + clockLineMark
+)
+
+// ClockChange is something that a clock does.
+type ClockChange struct {
+	// What says it of the clock of a node.
+	What    string
+	setting string // as the library reads it
+	// least is how far the clock must be from the machine's for the change to be in effect. A negative one is
+	// behind.
+	least time.Duration
+}
+
+// The changes.
+var (
+	ClockJump  = ClockChange{What: "put the clock an hour ahead", setting: "+3600", least: 59 * time.Minute}
+	ClockDrift = ClockChange{What: "made the clock lose six seconds a minute", setting: "+0 x0.9", least: -2 * time.Second}
+)
+
+// shows returns nil if a clock that is so far ahead of its machine's shows the change.
+func (c ClockChange) shows(ahead time.Duration) error {
+	if c.least > 0 && ahead < c.least || c.least < 0 && ahead > c.least {
+		return fmt.Errorf("the node's clock differs from its machine's by %s, and should by %s or more", ahead,
+			c.least)
+	}
+	return nil
+}
+
+// CanFakeClock returns nil if the clock of a node can be changed, else an error that says why not.
+func CanFakeClock(c *cluster.Cluster) error {
+	if len(c.Outputs().Hosts) > 0 {
+		return errors.New("needs one engine, and the stack runs on several hosts")
+	}
+	series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries)
+	if err != nil {
+		return err
+	}
+	if series.Major < 4 {
+		return fmt.Errorf("needs the C library of an image of RabbitMQ 4.0 or later, and this is %s", series)
+	}
+	return HaveImage(context.Background(), c.Docker(), topology.ClockToolsImage)
+}
+
+// SetClock restarts a node with a clock that can be changed, and then changes it.
+func SetClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, to ClockChange) error {
+	if err := copyLibrary(ctx, c, node); err != nil {
+		return fmt.Errorf("copy the library of clocks to %s: %w", node.Name, err)
+	}
+	const prepare = `echo "+0" >"$0"; printf '\n%s\n' "$1" >>"$2"`
+	if _, err := c.Run(ctx, node.Container, "bash", "-euc", prepare, clockSetting, clockPreload, rabbitmqEnv); err != nil {
+		return err
+	}
+	if err := c.Restart(ctx, node.Container, StopGrace); err != nil {
+		return err
+	}
+	err := Await(ctx, BootTimeout, func(ctx context.Context) error {
+		return Serving(ctx, c, node)
+	})
+	if err != nil {
+		return err
+	}
+	if _, err := c.Run(ctx, node.Container, "bash", "-euc", `echo "$1" >"$0"`, clockSetting, to.setting); err != nil {
+		return err
+	}
+	return Await(ctx, Timeout, func(ctx context.Context) error {
+		ahead, err := clockOffset(ctx, c, node)
+		if err != nil {
+			return err
+		}
+		return to.shows(ahead)
+	})
+}
+
+// RestoreClock gives a node its machine's clock again, and restarts it if it has another one.
+func RestoreClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	const forget = `[[ ! -e $0 ]] || sed -i "/$1\$/d" "$0"`
+	if _, err := c.Run(ctx, node.Container, "bash", "-euc", forget, rabbitmqEnv, clockLineMark); err != nil {
+		return err
+	}
+	if hasRealClock(ctx, c, node) != nil {
+		if err := c.Restart(ctx, node.Container, StopGrace); err != nil {
+			return err
+		}
+		err := Await(ctx, BootTimeout, func(ctx context.Context) error {
+			return hasRealClock(ctx, c, node)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	_, err := c.Run(ctx, node.Container, "rm", "-f", clockLibrary, clockSetting)
+	return err
+}
+
+// hasRealClock returns nil if a node serves clients, and has its machine's clock.
+func hasRealClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	if err := Serving(ctx, c, node); err != nil {
+		return err
+	}
+	_, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval", `false = os:getenv("LD_PRELOAD"), ok.`)
+	return err
+}
+
+// clockOffset returns how far a node's clock is ahead of its machine's.
+func clockOffset(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (time.Duration, error) {
+	said, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval", `os:system_time(millisecond) - `+
+		`list_to_integer(string:trim(os:cmd("env -u LD_PRELOAD date +%s%3N"))).`)
+	if err != nil {
+		return 0, err
+	}
+	ahead, err := strconv.Atoi(said)
+	if err != nil {
+		return 0, fmt.Errorf("compare the clock of %s with its machine's: %w", node.Name, err)
+	}
+	return time.Duration(ahead) * time.Millisecond, nil
+}
+
+// copyLibrary copies the library from its image into the container of a node.
+func copyLibrary(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (err error) {
+	docker := c.Docker()
+	created, err := docker.ContainerCreate(ctx, &container.Config{
+		Image: topology.ClockToolsImage,
+		Labels: map[string]string{
+			topology.LabelStack: c.Stack(), topology.LabelRole: topology.RoleFault, topology.LabelNode: node.Name,
+		},
+	}, nil, nil, nil, "")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, dockerhost.CleanUp(ctx, docker, created.ID)) }()
+	packed, _, err := docker.CopyFromContainer(ctx, created.ID, clockLibrary)
+	if err != nil {
+		return err
+	}
+	defer packed.Close()
+	return docker.CopyToContainer(ctx, node.Container, path.Dir(clockLibrary), packed,
+		container.CopyToContainerOptions{})
+}

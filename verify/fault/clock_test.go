@@ -1,0 +1,50 @@
+package fault
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/test/fakeengine"
+	"warren/test/livestack"
+	"warren/topology/stackconfig"
+)
+
+func TestChangeWithoutEffectIsSeen(t *testing.T) {
+	assert.Error(t, ClockJump.shows(0))
+	assert.Error(t, ClockJump.shows(-time.Hour))
+	assert.NoError(t, ClockJump.shows(time.Hour))
+	assert.Error(t, ClockDrift.shows(0))
+	assert.Error(t, ClockDrift.shows(time.Minute))
+	assert.NoError(t, ClockDrift.shows(-3*time.Second))
+}
+
+// What a run has left that was killed is in the file that the node reads when it starts.
+func TestNodeWithAnotherClockIsRestarted(t *testing.T) {
+	ctx, end := context.WithCancel(t.Context())
+	var commands []string
+	engine := fakeengine.Engine{
+		Answers: map[string]http.HandlerFunc{
+			"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { end() },
+		},
+		Run: func(command []string) (string, int) {
+			commands = append(commands, strings.Join(command, " "))
+			return "", 0
+		},
+	}
+	engine.Start(t)
+	c := fakeengine.Open(t, stackconfig.Config{Ports: livestack.FreePorts(t)})
+	node := c.Nodes()[0]
+	require.Error(t, RestoreClock(ctx, c, node), "the test does not wait for it to serve")
+	require.NotEmpty(t, commands)
+	assert.Contains(t, commands[0], rabbitmqEnv+" "+clockLineMark)
+	requests := strings.Join(engine.Requests(), "\n")
+	_, after, stopped := strings.Cut(requests, "POST /containers/"+node.Container+"/stop")
+	assert.True(t, stopped, requests)
+	assert.Contains(t, after, "POST /containers/"+node.Container+"/start")
+}

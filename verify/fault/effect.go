@@ -1,0 +1,194 @@
+package fault
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/docker/api/types/container"
+	"github.com/docker/docker/client"
+
+	"warren/internal/parallel"
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// MERGED: package effect has what all faults share: they are injected, measured to be in effect, and healed.
+
+// Target is the queue that carries the traffic: "the leader" is its leader.
+type Target struct {
+	VHost, Queue string
+	// Seed is what a fault draws from if something about it is random.
+	Seed uint64
+}
+
+// Injection is a fault that is in effect.
+type Injection interface {
+	// String says what was done to whom, such as "killed rabbit2, which led ha_queue".
+	String() string
+	// Heal undoes the fault and returns when that is seen to have taken effect; whether the cluster has
+	// recovered is for health.WaitHealthy to say. It may be called again. Give it a context that outlives an
+	// interrupt.
+	Heal(context.Context) error
+}
+
+// Injected is a fault in effect that a function heals.
+type Injected struct {
+	// What says what was done to whom.
+	What string
+	// Undo heals.
+	Undo func(context.Context) error
+	// After is what healing has found that a reader of the report must know; empty if nothing.
+	After string
+}
+
+// String implements Injection.
+func (i *Injected) String() string { return i.What }
+
+// Aftermath says, once it was healed, what healing has found; empty if nothing.
+func (i *Injected) Aftermath() string { return i.After }
+
+// Heal implements Injection.
+func (i *Injected) Heal(ctx context.Context) error {
+	if err := i.Undo(ctx); err != nil {
+		return fmt.Errorf("heal (%s): %w", i.What, err)
+	}
+	return nil
+}
+
+// ErrNotHealed says that an injection has failed, and that what it had done could not be undone.
+var ErrNotHealed = errors.New("it may still be in effect")
+
+// ErrUnknown says that nobody knows whether a cluster can have a fault, because its engine has not answered.
+var ErrUnknown = errors.New("the Docker engine did not answer, so it is not known whether the fault is " +
+	"possible")
+
+// Unanswered is err, an error of the engine's. It also matches ErrUnknown, unless it is nil or says that
+// something does not exist, which is an answer.
+func Unanswered(err error) error {
+	if err == nil || errdefs.IsNotFound(err) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrUnknown, err)
+}
+
+// ErrNoImage says that an engine does not have the image with the tools of a fault.
+var ErrNoImage = errors.New("there is no image")
+
+// HaveImage returns nil if an engine has one of Warren's images. An error that matches ErrNoImage says how to
+// build it.
+func HaveImage(ctx context.Context, docker *client.Client, image string) error {
+	_, err := docker.ImageInspect(ctx, image)
+	if errdefs.IsNotFound(err) {
+		return fmt.Errorf("%w %s: %s", ErrNoImage, image, topology.BuildHint(image))
+	}
+	return Unanswered(err)
+}
+
+// Inject runs do, and heals if it fails. If that fails as well, the error matches ErrNotHealed.
+func Inject(ctx context.Context, what string, do, heal func(context.Context) error) (Injection, error) {
+	injected := &Injected{What: what, Undo: heal}
+	err := do(ctx)
+	if err == nil {
+		return injected, nil
+	}
+	err = fmt.Errorf("inject (%s): %w", what, err)
+	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), Bound(ctx, healTimeout))
+	defer cancel()
+	if failure := injected.Heal(healCtx); failure != nil {
+		err = errors.Join(err, fmt.Errorf("%w: %w", ErrNotHealed, failure))
+	}
+	return nil, err
+}
+
+// Serving returns nil if a node serves AMQP clients.
+func Serving(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	if !c.Serves(ctx, node) {
+		return fmt.Errorf("%s does not serve AMQP clients", node.Name)
+	}
+	return nil
+}
+
+// AwaitState waits until a container is in a state.
+func AwaitState(ctx context.Context, c *cluster.Cluster, containerName, want string) error {
+	return Await(ctx, Timeout, func(ctx context.Context) error {
+		state, err := c.State(ctx, containerName)
+		if err == nil && state != want {
+			err = fmt.Errorf("container %s is %s and should be %s", containerName, state, want)
+		}
+		return err
+	})
+}
+
+// AwaitOtherState waits until a container is not in a state.
+func AwaitOtherState(ctx context.Context, c *cluster.Cluster, containerName, unwanted string) error {
+	return Await(ctx, Timeout, func(ctx context.Context) error {
+		state, err := c.State(ctx, containerName)
+		if err == nil && state == unwanted {
+			err = fmt.Errorf("container %s is still %s", containerName, state)
+		}
+		return err
+	})
+}
+
+// PeersOf returns the stack's nodes but one.
+func PeersOf(c *cluster.Cluster, than topology.NodeOutput) []topology.NodeOutput {
+	var rest []topology.NodeOutput
+	for _, node := range c.Nodes() {
+		if node.Name != than.Name {
+			rest = append(rest, node)
+		}
+	}
+	return rest
+}
+
+// FirstFollower is a node that follows in the target queue. If the queue is on one node only, as a classic
+// one is, it is another node.
+func FirstFollower(ctx context.Context, c *cluster.Cluster, target Target) (topology.NodeOutput, error) {
+	followers, err := c.Followers(ctx, target.VHost, target.Queue)
+	if err != nil {
+		return topology.NodeOutput{}, err
+	}
+	if len(followers) == 0 {
+		leader, err := c.Leader(ctx, target.VHost, target.Queue)
+		if err != nil {
+			return topology.NodeOutput{}, err
+		}
+		followers = PeersOf(c, leader)
+	}
+	if len(followers) == 0 {
+		return topology.NodeOutput{}, fmt.Errorf("queue %q is on the only node", target.Queue)
+	}
+	return followers[0], nil
+}
+
+// NameList lists nodes for people.
+func NameList(nodes []topology.NodeOutput) string {
+	list := make([]string, len(nodes))
+	for i, node := range nodes {
+		list[i] = node.Name
+	}
+	return strings.Join(list, ", ")
+}
+
+// Containers are the containers of nodes.
+func Containers(nodes []topology.NodeOutput) []string {
+	list := make([]string, len(nodes))
+	for i, node := range nodes {
+		list[i] = node.Container
+	}
+	return list
+}
+
+// StartAll starts containers that do not run, all at once: nodes that were killed together may wait for each
+// other.
+func StartAll(ctx context.Context, c *cluster.Cluster, names []string) error {
+	return parallel.Each(names, func(name string) error {
+		if err := c.Start(ctx, name); err != nil {
+			return err
+		}
+		return AwaitState(ctx, c, name, container.StateRunning)
+	})
+}

@@ -1,0 +1,75 @@
+package fault
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/verify/history"
+)
+
+func TestFailedInjectionIsHealed(t *testing.T) {
+	failed, healed := errors.New("no effect"), false
+	injection, err := Inject(t.Context(), "broke it",
+		func(context.Context) error { return failed },
+		func(context.Context) error { healed = true; return nil })
+	assert.ErrorIs(t, err, failed)
+	assert.ErrorContains(t, err, "inject (broke it): no effect")
+	assert.NotErrorIs(t, err, ErrNotHealed)
+	assert.Nil(t, injection)
+	assert.True(t, healed)
+}
+
+func TestFailedInjectionThatIsNotHealedSaysSo(t *testing.T) {
+	failed, stuck := errors.New("no effect"), errors.New("stuck")
+	_, err := Inject(t.Context(), "broke it",
+		func(context.Context) error { return failed },
+		func(context.Context) error { return stuck })
+	assert.ErrorIs(t, err, ErrNotHealed)
+	assert.ErrorIs(t, err, failed)
+	assert.ErrorIs(t, err, stuck)
+}
+
+func TestFailedInjectionIsHealedAfterAnInterrupt(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	_, err := Inject(ctx, "broke it",
+		func(ctx context.Context) error { interrupt(); return ctx.Err() },
+		func(ctx context.Context) error { return ctx.Err() })
+	require.ErrorIs(t, err, context.Canceled)
+	assert.NotContains(t, err.Error(), "heal")
+}
+
+func TestFailureToHealIsReported(t *testing.T) {
+	stuck := errors.New("stuck")
+	injection, err := Inject(t.Context(), "broke it",
+		func(context.Context) error { return nil },
+		func(context.Context) error { return stuck })
+	require.NoError(t, err)
+	assert.Equal(t, "broke it", injection.String())
+	assert.ErrorIs(t, injection.Heal(t.Context()), stuck)
+}
+
+func TestAwaitTellsWhatIsNotSo(t *testing.T) {
+	err := Await(t.Context(), 10*time.Millisecond, func(context.Context) error {
+		return errors.New("the link is whole")
+	})
+	assert.EqualError(t, err, "wait for the effect: the link is whole (timed out after 10ms)")
+}
+
+func TestAwaitWaitsLongerOnASlowMachine(t *testing.T) {
+	for restart, want := range map[time.Duration]time.Duration{
+		0: Timeout, 10 * time.Second: Timeout, 45 * time.Second: 3 * Timeout, time.Hour: 10 * Timeout,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			healing := context.WithoutCancel(OnMachine(t.Context(), history.Speed{Restart: restart}))
+			began := time.Now()
+			require.Error(t, Await(healing, Timeout, func(context.Context) error { return errors.New("not yet") }))
+			assert.Equal(t, want, time.Since(began), "where a restart takes %s", restart)
+		})
+	}
+}

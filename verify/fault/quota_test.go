@@ -1,0 +1,85 @@
+package fault
+
+import (
+	"encoding/json"
+	"net/http"
+	"sync"
+	"testing"
+
+	"github.com/docker/docker/api/types/container"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/test/fakeengine"
+	"warren/topology/stackconfig"
+)
+
+func TestLimitOfAFaultRemembersTheFormerOne(t *testing.T) {
+	none := container.Resources{CPUPeriod: 100_000, CPUQuota: -1}
+	for name, test := range map[string]struct{ had, squeezed, back container.Resources }{
+		"no limit": {container.Resources{}, container.Resources{CPUPeriod: 100_001, CPUQuota: 10_000}, none},
+		"a limit that was taken away": {none,
+			container.Resources{CPUPeriod: 100_001, CPUQuota: 10_000}, none},
+		"--cpus 0.5": {container.Resources{NanoCPUs: 500_000_000}, container.Resources{NanoCPUs: 100_000_050},
+			container.Resources{NanoCPUs: 500_000_000}},
+		"--cpus 0.05 is less than a tenth": {container.Resources{NanoCPUs: 50_000_000},
+			container.Resources{NanoCPUs: 50_000_005}, container.Resources{NanoCPUs: 50_000_000}},
+		"--cpu-quota 25000": {container.Resources{CPUQuota: 25_000},
+			container.Resources{CPUPeriod: 100_251, CPUQuota: 10_025},
+			container.Resources{CPUPeriod: 100_000, CPUQuota: 25_000}},
+		"two processors, by another period": {container.Resources{CPUPeriod: 50_000, CPUQuota: 100_000},
+			container.Resources{CPUPeriod: 102_001, CPUQuota: 10_200},
+			container.Resources{CPUPeriod: 100_000, CPUQuota: 200_000}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, is := former(test.had)
+			assert.False(t, is, "an operator's limit is none of a fault")
+			now := squeezed(test.had, Tenth)
+			assert.Equal(t, test.squeezed, now)
+			assert.Equal(t, now, squeezed(now, Tenth), "a second fault forgets nothing")
+			back, is := former(now)
+			assert.True(t, is)
+			assert.Equal(t, test.back, back)
+		})
+	}
+}
+
+func TestLimitsThatCanNotBeGivenBackAreRefused(t *testing.T) {
+	for _, had := range []container.Resources{{NanoCPUs: 125_000_000}, {CPUQuota: 12_500}, {NanoCPUs: 1e12}} {
+		assert.False(t, restorable(had), "%+v", had)
+	}
+	for _, had := range []container.Resources{
+		{}, {NanoCPUs: 500_000_000}, {CPUQuota: 25_000}, squeezed(container.Resources{}, Tenth),
+	} {
+		assert.True(t, restorable(had), "%+v", had)
+	}
+}
+
+// A run that was killed has left a container throttled. The next one knows nothing but what the engine says.
+func TestContainerGetsItsLimitBack(t *testing.T) {
+	var mu sync.Mutex
+	limits := squeezed(container.Resources{NanoCPUs: 500_000_000}, Tenth)
+	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
+		"GET /containers/{name}/json": func(w http.ResponseWriter, _ *http.Request) {
+			mu.Lock()
+			defer mu.Unlock()
+			_ = json.NewEncoder(w).Encode(map[string]any{
+				"State": map[string]any{"Status": "exited"}, "HostConfig": limits,
+			})
+		},
+		"POST /containers/{name}/update": func(w http.ResponseWriter, r *http.Request) {
+			mu.Lock()
+			defer mu.Unlock()
+			limits = container.Resources{}
+			_ = json.NewDecoder(r.Body).Decode(&limits)
+			_, _ = w.Write([]byte("{}"))
+		},
+	}}
+	engine.Start(t)
+	c := fakeengine.Open(t, stackconfig.Config{})
+	is, err := Throttled(t.Context(), c, "x")
+	require.NoError(t, err)
+	require.True(t, is)
+	require.NoError(t, Unthrottle(t.Context(), c, "x"))
+	assert.Equal(t, int64(500_000_000), limits.NanoCPUs)
+}

@@ -1,0 +1,49 @@
+package fault
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// scripts are the shell programs that faults run in containers.
+var scripts = map[string]string{
+	"clearScript": clearScript, "findScript": findScript + `echo "$found"`, "applyScript": applyScript,
+	"probeScript": ProbeScript, "countScript": countScript, "flapScript": FlapScript,
+}
+
+func shellcheck(t *testing.T, script string) (string, error) {
+	t.Helper()
+	path, err := exec.LookPath("shellcheck")
+	if err != nil {
+		t.Skip("shellcheck is not installed")
+	}
+	// SC2016: the inner shell expands what stands between single quotes.
+	cmd := exec.CommandContext(t.Context(), path, "--shell=bash", "--exclude=SC2016", "-")
+	cmd.Stdin = strings.NewReader(script)
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func TestScriptsPassShellcheck(t *testing.T) {
+	for name, script := range scripts {
+		out, err := shellcheck(t, script)
+		assert.NoError(t, err, "%s: %s", name, out)
+	}
+	_, err := shellcheck(t, `rm $1`)
+	assert.Error(t, err, "shellcheck accepts what it must refuse")
+}
+
+// A port at which nobody listens is refused, which is an answer. No connection goes to all hosts at once:
+// that fails immediately, and nobody has answered.
+func TestOnlyAHostCanAnswer(t *testing.T) {
+	for address, want := range map[string]string{"127.0.0.1": `^\d+\n$`, "255.255.255.255": "^silent\n$"} {
+		output, err := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", ProbeScript, "warren",
+			address, "1", "1").Output()
+		require.NoError(t, err)
+		assert.Regexp(t, want, string(output), address)
+	}
+}

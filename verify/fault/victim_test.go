@@ -1,0 +1,51 @@
+package fault
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strconv"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// open opens a cluster of some nodes whose management API describes one queue.
+func open(t *testing.T, queue string, names ...string) *cluster.Cluster {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, queue)
+	}))
+	t.Cleanup(server.Close)
+	at, err := url.Parse(server.URL)
+	require.NoError(t, err)
+	port, err := strconv.Atoi(at.Port())
+	require.NoError(t, err)
+	var nodes []topology.NodeOutput
+	for _, name := range names {
+		nodes = append(nodes, topology.NodeOutput{Name: name, NodeName: "rabbit@" + name, ManagementPort: port})
+	}
+	c, err := cluster.Open(topology.Outputs{ManagementURL: server.URL, Nodes: nodes})
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	return c
+}
+
+func TestFollowerIsNotTheLeader(t *testing.T) {
+	const classic = `{"name": "q", "type": "classic", "node": "rabbit@a"}`
+	for queue, want := range map[string]string{
+		`{"name": "q", "type": "quorum", "leader": "rabbit@a", "members": ["rabbit@c", "rabbit@a"]}`: "c",
+		classic: "b",
+	} {
+		follower, err := FirstFollower(t.Context(), open(t, queue, "a", "b", "c"), Target{VHost: "/", Queue: "q"})
+		require.NoError(t, err)
+		assert.Equal(t, want, follower.Name, queue)
+	}
+	_, err := FirstFollower(t.Context(), open(t, classic, "a"), Target{VHost: "/", Queue: "q"})
+	assert.EqualError(t, err, `queue "q" is on the only node`)
+}

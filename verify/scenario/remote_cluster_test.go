@@ -1,0 +1,91 @@
+//go:build cluster
+
+package scenario
+
+import (
+	"context"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/test/livetest"
+	"warren/verify/report"
+	"warren/verify/traffic"
+)
+
+// A cluster of which only addresses are known is broken by a command, and judged.
+func TestClusterIsBrokenByACommand(t *testing.T) {
+	c := livetest.Open(t)
+	there := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Rate: 50, Size: 256,
+		Workload: traffic.Usual()}
+	require.NoError(t, there.Available())
+	require.NoError(t, there.Validate())
+	node := c.Nodes()[0].Container
+	fault := CommandFault("docker kill "+node, "docker start "+node, io.Discard)
+	runner := Runner{Rig: there, Limits: DefaultLimits()}
+	result, h := runner.Play(t.Context(), Single(fault, 10*time.Second))
+	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
+	assert.Zero(t, result.Verdict.Lost.Count)
+	assert.Greater(t, result.Verdict.Acknowledged, 1000)
+	require.Len(t, h.Faults, 1)
+	t.Logf("%d confirmed, %d lost; no confirm for %s", result.Verdict.Acknowledged, result.Verdict.Lost.Count,
+		result.Verdict.Overall.Confirms.Longest.Length())
+}
+
+// A wrong password is reported at once. A wait for a healthy cluster would take minutes to say so.
+func TestAWrongPasswordIsReported(t *testing.T) {
+	out := livetest.Open(t).Outputs()
+	wrong := strings.Replace(out.AMQPURLs[0], out.Password, "not-the-password", 1)
+	err := RemoteRig{URIs: []string{wrong}, Workload: traffic.Usual()}.Available()
+	require.ErrorContains(t, err, "refuses the user or the password")
+	assert.NotContains(t, err.Error(), "not-the-password")
+}
+
+func TestAMissingPermissionIsReported(t *testing.T) {
+	c := livetest.Open(t)
+	run := func(args ...string) {
+		said, err := c.Run(context.WithoutCancel(t.Context()), c.Nodes()[0].Container, args...)
+		require.NoError(t, err, said)
+	}
+	run("rabbitmqctl", "add_user", "reader", "for-a-test")
+	defer run("rabbitmqctl", "delete_user", "reader")
+	run("rabbitmqctl", "set_permissions", "reader", "^$", "^$", ".*")
+	uri, err := amqp.ParseURI(c.Outputs().AMQPURLs[0])
+	require.NoError(t, err)
+	uri.Username, uri.Password = "reader", "for-a-test"
+	_, err = RemoteRig{URIs: []string{uri.String()}, Workload: traffic.Usual()}.Prepare(t.Context(), "no-fault")
+	assert.ErrorContains(t, err, "give the user all permissions")
+}
+
+// What a run has left that was killed goes before the next one begins, also if that has another workload.
+func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
+	c := livetest.Open(t)
+	letters, err := traffic.FindWorkload("dead-letters")
+	require.NoError(t, err)
+	killed := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Workload: letters}
+	next := killed
+	next.Workload = traffic.Usual()
+	left := func() (names []string) {
+		queues, err := c.Queues(t.Context(), c.Nodes()[0])
+		require.NoError(t, err)
+		for _, q := range queues {
+			if strings.HasPrefix(q.Name, remoteQueue) {
+				names = append(names, q.Name)
+			}
+		}
+		return names
+	}
+	_, err = killed.Prepare(t.Context(), "command")
+	require.NoError(t, err)
+	require.Len(t, left(), 3)
+	target, err := next.Prepare(t.Context(), "no-fault")
+	require.NoError(t, err)
+	assert.ElementsMatch(t, []string{remoteQueue, remoteQueue + "-stored"}, left())
+	require.NoError(t, next.Clear(t.Context(), target))
+	assert.Empty(t, left())
+}

@@ -1,0 +1,126 @@
+package scenario
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/verify/fault"
+)
+
+func TestCommandsBreakAndHeal(t *testing.T) {
+	broken := filepath.Join(t.TempDir(), "broken")
+	f := CommandFault("touch "+broken, "rm "+broken, io.Discard)
+	injection, err := f.Inject(t.Context(), nil, fault.Target{})
+	require.NoError(t, err)
+	assert.FileExists(t, broken)
+	assert.Contains(t, injection.String(), "ran the command")
+	require.NoError(t, injection.Heal(t.Context()))
+	assert.NoFileExists(t, broken)
+}
+
+func TestCommandThatFailsCanBeHealedAndIsTold(t *testing.T) {
+	healed := filepath.Join(t.TempDir(), "healed")
+	failing := CommandFault("echo no such host >&2; exit 3", "touch "+healed, io.Discard)
+	injection, err := failing.Inject(t.Context(), nil, fault.Target{})
+	require.ErrorContains(t, err, "no such host")
+	require.ErrorContains(t, err, "exit status 3")
+	require.NotNil(t, injection, "only who plays the fault knows how long healing may take")
+	require.NoError(t, injection.Heal(t.Context()))
+	assert.FileExists(t, healed)
+	injection, err = CommandFault("true", "exit 4", io.Discard).Inject(t.Context(), nil, fault.Target{})
+	require.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	assert.ErrorContains(t, injection.Heal(ctx), "exit status 4")
+}
+
+// The host that was broken may not be back when it is to be healed.
+func TestHealingIsTriedAgain(t *testing.T) {
+	tried := filepath.Join(t.TempDir(), "tried")
+	var warnings strings.Builder
+	f := CommandFault("true", "test -e "+tried+" || { touch "+tried+"; echo no route; exit 255; }", &warnings)
+	injection, err := f.Inject(t.Context(), nil, fault.Target{})
+	require.NoError(t, err)
+	assert.NoError(t, injection.Heal(t.Context()))
+	assert.Contains(t, warnings.String(), "no route", "whoever waits learns why")
+}
+
+// A command that an interrupt ends half-way may have broken something that its end would have told.
+func TestAnInterruptLetsTheCommandFinish(t *testing.T) {
+	broken := filepath.Join(t.TempDir(), "broken")
+	ctx, interrupt := context.WithCancel(t.Context())
+	time.AfterFunc(100*time.Millisecond, interrupt)
+	_, err := CommandFault("sleep 0.5; touch "+broken, "true", io.Discard).Inject(ctx, nil, fault.Target{})
+	require.NoError(t, err)
+	assert.FileExists(t, broken)
+}
+
+func TestACommandMayLeaveSomethingInTheBackground(t *testing.T) {
+	began, file := time.Now(), filepath.Join(t.TempDir(), "pid")
+	f := CommandFault("sleep 20 & echo $! >"+file, "", io.Discard)
+	injection, err := f.Inject(t.Context(), nil, fault.Target{})
+	require.NoError(t, err)
+	require.NoError(t, injection.Heal(t.Context()))
+	assert.Less(t, time.Since(began), 15*time.Second)
+
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	left, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	require.NoError(t, err)
+	group, err := syscall.Getpgid(left)
+	require.NoError(t, err)
+	assert.NotEqual(t, syscall.Getpgrp(), group, "Ctrl-C in the terminal would end it")
+	require.NoError(t, syscall.Kill(left, syscall.SIGKILL))
+}
+
+func TestWithoutACommandNothingIsDone(t *testing.T) {
+	f := CommandFault("", "", io.Discard)
+	assert.Equal(t, "no-fault", f.Name)
+	injection, err := f.Inject(t.Context(), nil, fault.Target{})
+	require.NoError(t, err)
+	assert.NoError(t, injection.Heal(t.Context()))
+}
+
+func TestAddressesAreValidated(t *testing.T) {
+	require.NoError(t, RemoteRig{URIs: []string{"amqp://u:p@a/", "amqps://u:p@b:5671"}}.Validate())
+	wrong := []string{"http://u:secret@a/", "amqp://u:secret@b/shop", "amqp://u:secret@c:x/"}
+	err := RemoteRig{URIs: wrong}.Validate()
+	require.Error(t, err)
+	assert.ErrorContains(t, err, "URL 1 is no AMQP URI")
+	assert.ErrorContains(t, err, `URL 2 (b) names the virtual host "shop"`)
+	assert.ErrorContains(t, err, "URL 3 is no AMQP URI")
+	assert.NotContains(t, err.Error(), "secret")
+}
+
+// Messages are named after their path, so that two paths of one name would send the same ones.
+func TestAddressMustNotComeTwice(t *testing.T) {
+	twice := RemoteRig{URIs: []string{"amqp://u:secret@lb", "amqp://u:secret@other", "amqp://u:secret@lb:5672/"}}
+	assert.EqualError(t, twice.Validate(), "URL 3 has the address of URL 1 (lb:5672): leave one of them out")
+	assert.NoError(t, RemoteRig{URIs: []string{"amqp://lb", "amqps://lb", "amqp://lb:5673"}}.Validate())
+}
+
+func TestPathsAreNamedWithoutCredentials(t *testing.T) {
+	c := RemoteRig{URIs: []string{"amqp://u:secret@a/", "amqps://u:secret@b:5678/"}}
+	assert.Equal(t, []string{"any node", "a:5672", "b:5678"}, c.Paths())
+	assert.NotContains(t, c.Run().Stack, "secret")
+}
+
+func TestPasswordsAreNotQuoted(t *testing.T) {
+	err := RemoteRig{URIs: []string{"amqp://user:secret/%@host"}}.Validate()
+	require.Error(t, err)
+	assert.NotContains(t, err.Error(), "secret")
+
+	injection, err := CommandFault("false secret", "true", io.Discard).Inject(t.Context(), nil, fault.Target{})
+	require.Error(t, err)
+	assert.NotContains(t, err.Error()+injection.String(), "secret")
+}

@@ -1,0 +1,139 @@
+//go:build cluster
+
+package scenario
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/test/livetest"
+	"warren/topology"
+	"warren/verify/checker"
+	"warren/verify/fault"
+	"warren/verify/report"
+	"warren/verify/schedule"
+	"warren/verify/traffic"
+)
+
+// A bug that somebody has put in is found under faults that overlap, and these are shrunk to the one that
+// shows it. The plans are short, and the guilty fault begins, so that few of their parts are played.
+func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
+	c := livetest.Open(t)
+	victim, other := c.Nodes()[1], c.Nodes()[2]
+	plan := func(guilty string) schedule.Plan {
+		const s = time.Second
+		return schedule.Plan{
+			{Fault: guilty, Node: victim.Name, From: 0, To: 3 * s},
+			{Fault: "packets-duplicated", From: s, To: 4 * s},
+			{Fault: "node-starved", Node: other.Name, From: s, To: 4 * s},
+		}
+	}
+	for name, bug := range map[string]struct {
+		seed   func(*ClusterRig)
+		guilty string
+	}{
+		"a producer that lies": {func(r *ClusterRig) {
+			r.Traffic.Unconfirmed, r.Traffic.Rate = true, 400 // the more is under way, the more is lost
+		}, "node-killed"},
+		"a consumer that acknowledges early": {func(r *ClusterRig) { r.Traffic.EarlyAck = true },
+			"node-killed"},
+		"a volume that was swapped": {func(r *ClusterRig) {
+			r.Queue.Type, r.Traffic.Rate = topology.ClassicQueue, 20
+		}, "volume-swapped"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig := ClusterRig{
+				Cluster: c,
+				Queue:   traffic.Queue{Type: topology.QuorumQueue, Node: victim.NodeName},
+				Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 100, Size: 256},
+			}
+			bug.seed(&rig)
+			require.NoError(t, rig.Sweep(t.Context()))
+			limits := DefaultLimits()
+			limits.WarmUp, limits.CoolDown, limits.Patience = time.Second, time.Second, 5*time.Second
+			planned := Planned("seeded", plan(bug.guilty))
+			planned.Plan.Find = findOrSwap
+			dir := t.TempDir()
+			if reports := os.Getenv("WARREN_TEST_REPORT"); reports != "" {
+				dir = filepath.Join(reports, t.Name())
+			}
+			suite := Suite{
+				Runner: Runner{Cluster: c, Rig: rig, Limits: limits}, Dir: dir, Shrink: true,
+				Done: func(s report.Scenario) {
+					t.Logf("%s: %s%s, in %s", s.Description, s.Status(), s.Remark(), s.Took.Round(time.Second))
+				},
+			}
+			run, err := suite.Play(t.Context(), slices.Values([]Scenario{planned}))
+			require.NoError(t, err)
+			result := run.Scenarios[0]
+			require.Equal(t, report.Failed, result.Status())
+			require.Empty(t, result.Error)
+			assert.Equal(t, checker.Lost, result.Verdict.Violations[0].Kind)
+			t.Log(result.Smallest)
+			assert.Contains(t, result.Smallest, "1 of 3 faults still fail")
+			assert.Contains(t, result.Smallest, bug.guilty)
+		})
+	}
+}
+
+// Two rounds with a workload each lose nothing, and everybody's memory is watched in both.
+func TestRoundsLoseNothing(t *testing.T) {
+	c := livetest.Open(t)
+	var workloads []traffic.Workload
+	for _, name := range []string{"quorum", "stream"} {
+		w, err := traffic.FindWorkload(name)
+		require.NoError(t, err)
+		workloads = append(workloads, w)
+	}
+	rig := ClusterRig{
+		Cluster: c, Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 50, Size: 256}}
+	ctx, end := context.WithCancel(t.Context())
+	defer end()
+	played := 0
+	run, err := Soak(ctx, SoakConfig{
+		Rig: rig, Workloads: workloads, For: time.Hour, Round: 20 * time.Second, Seed: 7, Most: 1,
+		Suite: Suite{
+			Runner: Runner{Cluster: c, Rig: rig, Limits: DefaultLimits()},
+			Run:    NewRun(rig, 7), Dir: t.TempDir(), Before: rig.Sweep,
+			Done: func(s report.Scenario) {
+				t.Logf("%s: %s%s, in %s", s.Name, s.Status(), s.Remark(), s.Took.Round(time.Second))
+				if played++; played == 1+len(workloads) {
+					end()
+				}
+			},
+		},
+	})
+	require.Len(t, run.Scenarios, 1+len(workloads))
+	assert.NotZero(t, run.Speed, "the first scenario measures the machine")
+	for i, s := range run.Scenarios[1:] {
+		assert.Contains(t, s.Name, workloads[i].Name)
+		assert.Equal(t, report.Passed, s.Status(), "%v", s.Failures())
+		assert.Zero(t, s.Verdict.Lost.Count)
+		assert.Greater(t, s.Verdict.Acknowledged, 1000)
+	}
+	require.ErrorIs(t, err, context.Canceled, "it goes on until somebody ends it")
+
+	require.Len(t, run.Memory, len(c.Nodes())+2, "the nodes, the load balancer and this process")
+	second := run.Scenarios[2].Started.Sub(run.Started)
+	for _, m := range run.Memory {
+		require.NotEmpty(t, m.Samples, m.Of)
+		assert.Less(t, m.Samples[0].At, second, m.Of)
+		assert.Greater(t, m.Samples[len(m.Samples)-1].At, second, m.Of)
+	}
+	assert.Empty(t, run.Problems)
+}
+
+// findOrSwap is fault.FindOverlapping that knows one more: the node comes back with another message store.
+func findOrSwap(name string) (fault.Overlapping, error) {
+	if name != "volume-swapped" {
+		return fault.FindOverlapping(name)
+	}
+	return fault.Overlapping{Inject: livetest.LoseMessageStore}, nil
+}

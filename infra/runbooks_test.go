@@ -171,7 +171,7 @@ func protect(r *operator) {
 	r.MustUp()
 	_, err := r.Pulumi.Destroy(t.Context())
 	require.ErrorContains(t, err, "warren:protect")
-	for _, command := range []string{"verify", "soak", "bench"} {
+	for _, command := range []string{"verify", "soak"} {
 		said, err := r.Warren(command).CombinedOutput()
 		require.Error(t, err)
 		assert.Regexp(t, fmt.Sprintf("its %d messages at stake.*warren:protect", backlog), string(said))

@@ -29,9 +29,8 @@ var mayImport = map[string][]string{
 	"infra":       {"topology", "definitions", "agent/plan", "agent"},
 	"operate":     {"topology", "definitions", "agent/plan", "clients"},
 	"verify":      {"topology", "agent/plan", "clients", "operate", "lab"},
-	"bench":       {"topology", "agent/plan", "clients", "operate", "verify"},
 	"lab":         {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
-	"cmd":         {"topology", "definitions", "agent/plan", "clients", "operate", "verify", "infra", "bench"},
+	"cmd":         {"topology", "definitions", "agent/plan", "clients", "operate", "verify", "infra"},
 	"tools":       {"topology", "operate", "lab"},
 	"test":        {"topology", "agent/plan", "agent", "infra", "operate", "verify", "lab"},
 }

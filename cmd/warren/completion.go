@@ -3,8 +3,6 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"warren/bench/compare"
-	"warren/bench/suite"
 	"warren/internal/project"
 	"warren/verify/traffic"
 )
@@ -30,16 +28,6 @@ func completeWorkloads(*cobra.Command, []string, string) ([]string, cobra.ShellC
 		proposals = append(proposals, w.Name+"\t"+w.String())
 	}
 	return proposals, cobra.ShellCompDirectiveNoFileComp
-}
-
-// completeComparisons proposes comparisons and groups of them.
-func completeComparisons(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	return compare.Names(suite.All()), cobra.ShellCompDirectiveNoFileComp
-}
-
-// completeSides proposes sides of comparisons.
-func completeSides(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	return compare.SideNames(suite.All()), cobra.ShellCompDirectiveNoFileComp
 }
 
 // complete registers what a flag is completed with. The flag must exist.

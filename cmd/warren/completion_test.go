@@ -22,13 +22,11 @@ func proposed(t *testing.T, args ...string) string {
 	return out.String()
 }
 
-func TestCompletionKnowsStacksFaultsAndComparisons(t *testing.T) {
+func TestCompletionKnowsStacksFaultsAndWorkloads(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "Pulumi.mine.yaml"), nil, 0o600))
 	t.Chdir(dir)
 	assert.Contains(t, proposed(t, "status", "--stack", ""), "mine\n")
 	assert.Contains(t, proposed(t, "verify", "--fault", "leader-k"), "leader-killed\tThe node that leads")
 	assert.Contains(t, proposed(t, "verify", "--workload", "str"), "stream\tConsumers read a stream")
-	assert.Contains(t, proposed(t, "bench", "--only", ""), "throughput\n")
-	assert.Contains(t, proposed(t, "bench", "--side", ""), "Warren\n")
 }

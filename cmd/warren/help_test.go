@@ -33,7 +33,7 @@ func TestHelpFitsATerminal(t *testing.T) {
 
 // Whoever reads the help of a command that breaks the stack must know it.
 func TestHelpWarnsOfCommandsThatBreakTheStack(t *testing.T) {
-	for _, command := range []func(*options) *cobra.Command{newVerify, newSoak, newBench} {
+	for _, command := range []func(*options) *cobra.Command{newVerify, newSoak} {
 		cmd := command(&options{})
 		assert.Contains(t, strings.Join(strings.Fields(cmd.Long), " "), "Never run it against a cluster in use",
 			cmd.Name())

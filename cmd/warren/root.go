@@ -40,7 +40,6 @@ var commands = []func(*options) *cobra.Command{
 	newVerify,
 	newSoak,
 	newJudge,
-	newBench,
 	newVersion,
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/infra/engine"
-	"warren/lab/hostlab"
+	lab "warren/lab/hosts"
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -26,7 +26,7 @@ func TestPortsBetweenHosts(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("a lab of hosts needs root")
 	}
-	l, err := hostlab.Up(t.Context(), "ports", netip.Prefix{}, 3)
+	l, err := lab.Up(t.Context(), "ports", netip.Prefix{}, 3)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
 	require.NoError(t, l.Load(t.Context(), topology.DefaultImage))

@@ -3,10 +3,11 @@
 package application_test
 
 import (
+	"net/http"
 	"os"
-	"os/exec"
 	"testing"
 
+	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -15,10 +16,9 @@ import (
 	"warren/test/livestack"
 )
 
-// TestTutorialsSetupRuns declares the application of stack tutorial on its series. The tutorial's own script
-// then finds all that it declares, and changes nothing.
+// TestTutorialsSetupRuns declares the application of stack tutorial on its series. The requests of the
+// tutorial's own script then find all that they declare, and change nothing.
 func TestTutorialsSetupRuns(t *testing.T) {
-	python := pythonWithRequests(t)
 	stack := livestack.New(t, map[string]any{
 		"warren:image": "warren/rabbitmq:3.10", "warren:application": "application/tutorial.yaml",
 		"warren:nodeTypes": map[string]string{"rabbit2": "ram"},
@@ -33,31 +33,19 @@ func TestTutorialsSetupRuns(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, 3, count[application.Created])
 
-	script := exec.CommandContext(t.Context(), python, "../../bench/tutorial/setup_quorum_queues.py")
-	script.Env = append(os.Environ(), "RABBITMQ_MANAGEMENT="+c.Outputs().ManagementURL,
-		"RABBITMQ_USERNAME="+c.Outputs().Username, "RABBITMQ_PASSWORD="+c.Outputs().Password)
-	said, err := script.CombinedOutput()
-	require.NoError(t, err, "%s", said)
-	t.Logf("%s", said)
-	for _, line := range []string{
-		"Quorum queue 'ha_queue' created successfully", "Exchange 'ha_exchange' created successfully",
-		"Binding created successfully",
-	} {
-		assert.Contains(t, string(said), line)
-	}
-	assert.NotContains(t, string(said), "Failed")
+	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+		return api.DeclareQueue("/", "ha_queue", rabbithole.QueueSettings{Durable: true, Arguments: map[string]any{
+			"x-queue-type": "quorum", "x-quorum-initial-group-size": 3,
+			"x-max-length": 10_000, "x-overflow": "reject-publish",
+		}})
+	})
+	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+		return api.DeclareExchange("/", "ha_exchange", rabbithole.ExchangeSettings{Type: "direct", Durable: true})
+	})
+	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+		return api.DeclareBinding("/", rabbithole.BindingInfo{
+			Source: "ha_exchange", Destination: "ha_queue", DestinationType: "queue", RoutingKey: "ha_route",
+		})
+	})
 	assert.Empty(t, plan(t, c, string(file)).Changes)
-}
-
-// pythonWithRequests finds an interpreter that has what the script imports.
-func pythonWithRequests(t *testing.T) string {
-	t.Helper()
-	for _, candidate := range []string{"python3", "/usr/bin/python3"} {
-		path, err := exec.LookPath(candidate)
-		if err == nil && exec.CommandContext(t.Context(), path, "-c", "import pika, requests").Run() == nil {
-			return path
-		}
-	}
-	t.Skip("a Python with pika and requests is missing: apt-get install python3-pika python3-requests")
-	return ""
 }

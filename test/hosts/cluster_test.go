@@ -23,7 +23,7 @@ import (
 
 	"warren/internal/dockerhost"
 	"warren/internal/wait"
-	"warren/lab/hostlab"
+	"warren/lab/hosts"
 	"warren/operate/cluster"
 	"warren/operate/health"
 	"warren/test/livestack"
@@ -39,12 +39,12 @@ const (
 
 // newLab makes hosts with the images that a stack needs, and describes them. One of them is reached by
 // SSH where that is installed.
-func newLab(t *testing.T, name string, count int) (*hostlab.Lab, []topology.Host) {
+func newLab(t *testing.T, name string, count int) (*hosts.Lab, []topology.Host) {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("a lab of hosts needs root")
 	}
-	l, err := hostlab.Up(t.Context(), name, netip.Prefix{}, count)
+	l, err := hosts.Up(t.Context(), name, netip.Prefix{}, count)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
 	require.NoError(t, l.Load(t.Context(), topology.DefaultImage, topology.DefaultHAProxyImage))
@@ -248,7 +248,7 @@ func unchanged(t *testing.T, s *livestack.Stack) {
 
 // noTraceOf asserts that neither the cluster nor Pulumi's state knows anything of a host, and that all queues
 // have their replicas.
-func noTraceOf(t *testing.T, s *livestack.Stack, c *cluster.Cluster, lost hostlab.Host) {
+func noTraceOf(t *testing.T, s *livestack.Stack, c *cluster.Cluster, lost hosts.Host) {
 	t.Helper()
 	state, err := s.Command(t.Context(), "pulumi", "stack", "export", "--stack", s.Name).Output()
 	require.NoError(t, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/lab/hostlab"
+	"warren/lab/hosts"
 	"warren/test/livestack"
 	"warren/topology"
 )
@@ -43,7 +43,7 @@ func TestDestroyWithoutAHost(t *testing.T) {
 }
 
 // runOn runs docker as on a host.
-func runOn(t *testing.T, host hostlab.Host, arguments ...string) {
+func runOn(t *testing.T, host hosts.Host, arguments ...string) {
 	t.Helper()
 	docker := exec.CommandContext(t.Context(), "docker", arguments...)
 	docker.Env = append(os.Environ(), "DOCKER_HOST="+host.Engine)

@@ -1,3 +1,3 @@
 // Package hosts tests stacks that are spread over several hosts. The hosts are those of a lab on this machine
-// (lab/hostlab), which needs root.
+// (lab/hosts), which needs root.
 package hosts

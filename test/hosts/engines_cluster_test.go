@@ -15,7 +15,7 @@ import (
 
 	"warren/internal/parallel"
 	"warren/internal/wait"
-	"warren/lab/hostlab"
+	"warren/lab/hosts"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/operate/health"
@@ -63,13 +63,13 @@ func TestEnginesRestart(t *testing.T) {
 
 // restartEngines is a fault: engines are restarted, all at once. How long clients wait for that is logged and
 // not judged.
-func restartEngines(l *hostlab.Lab, name string, hosts ...hostlab.Host) fault.Fault {
+func restartEngines(l *hosts.Lab, name string, which ...hosts.Host) fault.Fault {
 	return fault.Fault{
 		Name: name, Description: "The Docker engines of hosts are restarted under their containers.",
 		Available: func(*cluster.Cluster) error { return nil },
 		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (fault.Injection, error) {
 			return fault.Inject(ctx, name, func(ctx context.Context) error {
-				return parallel.Each(hosts, func(h hostlab.Host) error { return l.RestartEngine(ctx, h) })
+				return parallel.Each(which, func(h hosts.Host) error { return l.RestartEngine(ctx, h) })
 			}, func(context.Context) error { return nil })
 		},
 	}

@@ -18,7 +18,7 @@ import (
 // own are the packages whose tests bring up clusters of their own. All others share one.
 var own = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/preflight",
-	"./infra/engine", "./lab/hostlab", "./agent",
+	"./infra/engine", "./lab/hosts", "./agent",
 	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
 	"./verify/alert", "./test/hosts", "./verify/hostfault", "./test/tls", "./test/users",
 }
@@ -26,7 +26,7 @@ var own = []string{
 // usual are the packages that are tested unless some are named.
 var usual = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/deploy",
-	"./lab/hostlab", "./infra/preflight",
+	"./lab/hosts", "./infra/preflight",
 	"./clients", "./operate/cluster", "./operate/health", "./verify/scenario",
 }
 

@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"warren/lab/hostlab"
+	"warren/lab/hosts"
 )
 
 // errUsage is a call that is none of those there are.
@@ -46,7 +46,7 @@ func run(ctx context.Context, out io.Writer, args []string) error {
 	case verb == "down" && len(args) <= 1:
 		return down(ctx, out, append(args, usualName)[0])
 	case verb == "load" && len(args) > 1:
-		l, err := hostlab.Open(args[0])
+		l, err := hosts.Open(args[0])
 		if err != nil {
 			return err
 		}
@@ -74,7 +74,7 @@ func up(ctx context.Context, out io.Writer, number string, args []string) error 
 			return fmt.Errorf("--prefix: %w", err)
 		}
 	}
-	l, err := hostlab.Up(ctx, *name, network, count)
+	l, err := hosts.Up(ctx, *name, network, count)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func up(ctx context.Context, out io.Writer, number string, args []string) error 
 }
 
 func list(out io.Writer) error {
-	labs, err := hostlab.List()
+	labs, err := hosts.List()
 	for _, l := range labs {
 		fmt.Fprintf(out, "%s (%s)\n", l.Name, l.Network)
 		for _, h := range l.Hosts {
@@ -98,7 +98,7 @@ func list(out io.Writer) error {
 }
 
 func down(ctx context.Context, out io.Writer, name string) error {
-	l, err := hostlab.Open(name)
+	l, err := hosts.Open(name)
 	if errors.Is(err, os.ErrNotExist) {
 		fmt.Fprintf(out, "There is no lab %s.\n", name)
 		return nil
@@ -110,7 +110,7 @@ func down(ctx context.Context, out io.Writer, name string) error {
 }
 
 func power(ctx context.Context, on bool, lab, host string) error {
-	l, err := hostlab.Open(lab)
+	l, err := hosts.Open(lab)
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/lab/hostlab"
+	"warren/lab/hosts"
 	"warren/operate/cluster"
 	"warren/test/livestack"
 	"warren/topology"
@@ -22,12 +22,12 @@ import (
 )
 
 // bareHosts opens a stack on three hosts of a lab that have engines and nothing else.
-func bareHosts(t *testing.T) (*hostlab.Lab, *cluster.Cluster) {
+func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("a lab of hosts needs root")
 	}
-	l, err := hostlab.Up(t.Context(), "bare", netip.Prefix{}, 3)
+	l, err := hosts.Up(t.Context(), "bare", netip.Prefix{}, 3)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
 	require.NoError(t, l.Load(t.Context(), topology.NetworkToolsImage))
@@ -111,7 +111,7 @@ func listenOn(t *testing.T, c *cluster.Cluster) {
 }
 
 // awaitContainer waits until the container of a host listens. The host answers before.
-func awaitContainer(t *testing.T, h hostlab.Host) {
+func awaitContainer(t *testing.T, h hosts.Host) {
 	t.Helper()
 	require.NoError(t, await(t.Context(), "the container of host "+h.Name, func(ctx context.Context) error {
 		return h.Answers(ctx, topology.AgentPort)

@@ -2,7 +2,7 @@
 // their Docker engine. Like all faults, they are injected and healed with a measurement that proves it.
 //
 // The network of any host can be broken, from a container on it. Power and engines are those of a lab on this
-// machine only (lab/hostlab).
+// machine only (lab/hosts).
 package hostfault
 
 import (
@@ -17,7 +17,7 @@ import (
 
 	"warren/internal/parallel"
 	"warren/internal/wait"
-	"warren/lab/hostlab"
+	"warren/lab/hosts"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/checker"
@@ -157,7 +157,7 @@ func hasVirtualAddress(c *cluster.Cluster) error {
 }
 
 // labOf is the lab that the stack's hosts are of.
-func labOf(c *cluster.Cluster) (*hostlab.Lab, error) {
+func labOf(c *cluster.Cluster) (*hosts.Lab, error) {
 	var addresses []netip.Addr
 	for _, h := range c.Outputs().Hosts {
 		address, err := netip.ParseAddr(h.Address)
@@ -166,7 +166,7 @@ func labOf(c *cluster.Cluster) (*hostlab.Lab, error) {
 		}
 		addresses = append(addresses, address)
 	}
-	l, err := hostlab.Find(addresses...)
+	l, err := hosts.Find(addresses...)
 	if err != nil {
 		return nil, fmt.Errorf("needs hosts of a lab (tools/hosts): %w", err)
 	}

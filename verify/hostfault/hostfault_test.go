@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/lab/hostlab"
+	"warren/lab/hosts"
 	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
 	"warren/verify/fault"
@@ -75,7 +75,7 @@ func TestANodeAwayFromPrometheus(t *testing.T) {
 
 // A host that refuses connections is there, also if no agent listens on it.
 func TestARefusalIsAnAnswer(t *testing.T) {
-	assert.NoError(t, answers(t.Context(), hostlab.Host{Address: netip.MustParseAddr("127.0.0.1")}))
+	assert.NoError(t, answers(t.Context(), hosts.Host{Address: netip.MustParseAddr("127.0.0.1")}))
 }
 
 // The doctor finds what is left on the hosts that answer.

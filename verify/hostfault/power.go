@@ -8,7 +8,7 @@ import (
 	"slices"
 	"syscall"
 
-	"warren/lab/hostlab"
+	"warren/lab/hosts"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"
@@ -44,7 +44,7 @@ func loseVirtualAddress(ctx context.Context, c *cluster.Cluster, _ fault.Target)
 
 // ownerOf is the host that has an address.
 func ownerOf(
-	ctx context.Context, c *cluster.Cluster, l *hostlab.Lab, address netip.Addr,
+	ctx context.Context, c *cluster.Cluster, l *hosts.Lab, address netip.Addr,
 ) (topology.Host, error) {
 	for _, h := range c.Outputs().Hosts {
 		at, err := hostIn(l, h)
@@ -59,19 +59,19 @@ func ownerOf(
 }
 
 // locate finds a stack's host in the lab that it is of.
-func locate(c *cluster.Cluster, host topology.Host) (*hostlab.Lab, hostlab.Host, error) {
+func locate(c *cluster.Cluster, host topology.Host) (*hosts.Lab, hosts.Host, error) {
 	l, err := labOf(c)
 	if err != nil {
-		return nil, hostlab.Host{}, err
+		return nil, hosts.Host{}, err
 	}
 	at, err := hostIn(l, host)
 	return l, at, err
 }
 
-func hostIn(l *hostlab.Lab, h topology.Host) (hostlab.Host, error) {
+func hostIn(l *hosts.Lab, h topology.Host) (hosts.Host, error) {
 	address, err := netip.ParseAddr(h.Address)
 	if err != nil {
-		return hostlab.Host{}, err
+		return hosts.Host{}, err
 	}
 	return l.At(address)
 }
@@ -123,7 +123,7 @@ func unplug(
 }
 
 // silent waits until a host answers nobody.
-func silent(ctx context.Context, h hostlab.Host) error {
+func silent(ctx context.Context, h hosts.Host) error {
 	return await(ctx, "the silence of host "+h.Name, func(ctx context.Context) error {
 		if h.Answers(ctx, topology.AgentPort) == nil {
 			return fmt.Errorf("host %s still answers", h.Name)
@@ -133,7 +133,7 @@ func silent(ctx context.Context, h hostlab.Host) error {
 }
 
 // restore gives a host its power and its network back, and waits until it answers.
-func restore(ctx context.Context, l *hostlab.Lab, host topology.Host) error {
+func restore(ctx context.Context, l *hosts.Lab, host topology.Host) error {
 	at, err := hostIn(l, host)
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func restore(ctx context.Context, l *hostlab.Lab, host topology.Host) error {
 }
 
 // answers returns nil if a host answers. A refusal is an answer: its node may not run, or it has none.
-func answers(ctx context.Context, h hostlab.Host) error {
+func answers(ctx context.Context, h hosts.Host) error {
 	err := h.Answers(ctx, topology.AgentPort)
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return nil

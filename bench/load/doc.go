@@ -1,2 +1,0 @@
-// Package load measures how many messages a cluster takes, with Warren's clients and with the bare library.
-package load

@@ -1,0 +1,28 @@
+package bench
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"warren/verify/history"
+)
+
+// What was consumed at once, and what came after the disk was lost, could not be lost with it.
+func TestLossesAreThoseOfWhatWaited(t *testing.T) {
+	h := history.History{Started: time.Now(), Drained: true}
+	publish := func(id, path string, done time.Duration, delivered bool) {
+		h.Publishes = append(h.Publishes,
+			history.Publish{ID: id, Path: path, Done: done, Outcome: history.Confirmed})
+		if delivered {
+			h.Deliveries = append(h.Deliveries, history.Delivery{ID: id, Path: path})
+		}
+	}
+	publish("consumed", history.AnyNode, 1*ms, true)
+	publish("lost", history.Stored, 2*ms, false)
+	publish("kept", history.Stored, 3*ms, true)
+	publish("later", history.Stored, 9*ms, true)
+	assert.InDelta(t, 50, lostOfStored(h, h.Started.Add(5*ms)), 1e-9)
+	assert.Len(t, h.Publishes, 4)
+}

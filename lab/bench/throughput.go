@@ -1,0 +1,141 @@
+package bench
+
+import (
+	"fmt"
+	"slices"
+
+	"warren/topology"
+)
+
+// usual is the load that the comparisons of throughput vary: 1 KiB messages, straight to the leader's node.
+var usual = loadSpec{Client: warrenClient{}, Path: ToLeader, Queue: topology.QuorumQueue, Size: 1 << 10,
+	Window:    256,
+	Producers: 1}
+
+// throughput compares how many messages are confirmed in a second, and how long a confirm takes.
+func throughput() []Comparison {
+	return []Comparison{
+		{
+			Name: "throughput/client",
+			Shows: "One producer of persistent 1 KiB messages into a quorum queue, straight to the leader's node: " +
+				"what the client costs.",
+			Metrics: loadMetrics,
+			Sides: []Side{
+				inTurns("Warren and amqp091-go", loading("Warren", usual), loading("amqp091-go", usual, bare)),
+			},
+			Claims: []Claim{
+				{Row: "Warren", Metric: "confirmed", Against: "amqp091-go", AtLeast: 0.95},
+			},
+		},
+		{
+			Name: "throughput/path",
+			Shows: "The same by the way to the queue: straight to its leader's node, to another node, through the " +
+				"load balancer.",
+			Metrics: loadMetrics,
+			Sides: []Side{inTurns("all paths", append(
+				withBare(
+					loading("leader's node", usual, eachLeader),
+					loading("other node", usual, eachLeader, func(l *loadSpec) { l.Path = ToOther }),
+					loading("load balancer", usual, eachLeader, func(l *loadSpec) { l.Path = ThroughBalancer }),
+				),
+				loading("load balancer, seeking the leader", usual, eachLeader,
+					func(l *loadSpec) { l.Path, l.Affinity = ThroughBalancer, true }),
+			)...)},
+			Claims: []Claim{
+				{Row: "load balancer, seeking the leader", Metric: "confirmed", Against: "leader's node", AtLeast: 0.9},
+				// What the load balancer itself costs. Where it lands is not its choice.
+				{Row: atLeaderRow("load balancer"), Metric: "confirmed", Against: "leader's node", AtLeast: 0.9},
+			},
+		},
+		{
+			Name:    "throughput/size",
+			Shows:   "The same by the size of a message.",
+			Metrics: loadMetrics,
+			Sides: besideBare(
+				loading("100 B", usual, func(l *loadSpec) { l.Size = 100 }),
+				loading("1 KiB", usual),
+				loading("64 KiB", usual, func(l *loadSpec) { l.Size = 64 << 10 }),
+			),
+		},
+		{
+			Name:    "throughput/window",
+			Shows:   "The same by how many messages may be unconfirmed at once: what waiting for every confirm costs.",
+			Metrics: loadMetrics,
+			Sides:   besideBare(windows(1, 16, 64, 256, 1024)...),
+		},
+		{
+			Name:    "throughput/clients",
+			Shows:   "The same by how many producers and consumers work on the queue.",
+			Metrics: append(slices.Clone(loadMetrics), deliveredRate),
+			Sides:   besideBare(fans([2]int{1, 0}, [2]int{1, 1}, [2]int{4, 0}, [2]int{4, 4})...),
+		},
+		{
+			Name:    "throughput/queue",
+			Shows:   "The same by the type of the queue: what three replicas cost.",
+			Metrics: loadMetrics,
+			Sides: besideBare(
+				loading("quorum", usual),
+				loading("classic", usual, func(l *loadSpec) { l.Queue = topology.ClassicQueue }),
+			),
+		},
+	}
+}
+
+// namedLoad is a load as it appears in a table.
+type namedLoad struct {
+	name string
+	load loadSpec
+}
+
+// loading is a load with what is different about it.
+func loading(name string, l loadSpec, changes ...func(*loadSpec)) namedLoad {
+	for _, change := range changes {
+		change(&l)
+	}
+	return namedLoad{name, l}
+}
+
+// bare makes it the load of the bare client library.
+func bare(l *loadSpec) { l.Client = bareClient{} }
+
+// eachLeader has it measured once for each node that may lead the queue.
+func eachLeader(l *loadSpec) { l.EachLeader = true }
+
+// withBare are loads, each followed by the same with the bare client library.
+func withBare(loads ...namedLoad) []namedLoad {
+	var all []namedLoad
+	for _, l := range loads {
+		all = append(all, l, loading(l.name+", amqp091-go", l.load, bare))
+	}
+	return all
+}
+
+// besideBare are these as sides of a comparison, each measured by itself.
+func besideBare(loads ...namedLoad) []Side {
+	var all []Side
+	for _, l := range withBare(loads...) {
+		all = append(all, inTurns(l.name, l))
+	}
+	return all
+}
+
+// windows are the usual load with other windows.
+func windows(sizes ...int) []namedLoad {
+	var loads []namedLoad
+	for _, size := range sizes {
+		loads = append(loads, loading(fmt.Sprintf("window %d", size), usual, func(l *loadSpec) {
+			l.Window = size
+		}))
+	}
+	return loads
+}
+
+// fans are the usual load with numbers of producers and consumers.
+func fans(counts ...[2]int) []namedLoad {
+	var loads []namedLoad
+	for _, n := range counts {
+		loads = append(loads, loading(fmt.Sprintf("%d producing, %d consuming", n[0], n[1]), usual,
+			func(l *loadSpec) { l.Producers, l.Consumers = n[0], n[1] }))
+	}
+	return loads
+}

@@ -10,12 +10,11 @@ import (
 
 	"warren/definitions"
 	"warren/topology"
-	"warren/topology/definition/appfile"
 )
 
 // parse reads a file that has no mistakes.
-// target is a cluster of the current series with the plugins that files here use.
-var target = appfile.Target{
+// diffTarget is a cluster of the current series with the plugins that files here use.
+var diffTarget = definitions.Target{
 	Series:   topology.Series{Major: 4, Minor: 3},
 	Plugins:  []string{"rabbitmq_federation", "rabbitmq_shovel_management"},
 	Reserved: []string{"admin"},
@@ -23,7 +22,7 @@ var target = appfile.Target{
 
 func parse(t *testing.T, text string) *definitions.Application {
 	t.Helper()
-	app, err := appfile.Parse(target, appfile.Source{Name: "app.yaml", Text: []byte(text)})
+	app, err := definitions.Parse(diffTarget, definitions.Source{Name: "app.yaml", Text: []byte(text)})
 	require.NoError(t, err)
 	return app
 }
@@ -267,12 +266,12 @@ func TestExportsAreRead(t *testing.T) {
 	for _, series := range []string{"3.10", "4.3"} {
 		t.Run(series, func(t *testing.T) {
 			actual := exported(t, series)
-			text, err := appfile.Render(actual.Portable([]string{"t", "guest"}, topology.ManagedTag))
+			text, err := definitions.Render(actual.Portable([]string{"t", "guest"}, topology.ManagedTag))
 			require.NoError(t, err)
 			assert.NotContains(t, string(text), "password_hash")
 			assert.NotContains(t, string(text), ":pw@")
 			assert.Contains(t, string(text), "amqp://u:${SH_DEST_PASSWORD}@h")
-			again, err := appfile.Parse(target, appfile.Source{Name: "again", Text: text})
+			again, err := definitions.Parse(diffTarget, definitions.Source{Name: "again", Text: text})
 			require.NoError(t, err, "%s", text)
 			filled, err := again.Fill(func(name string) (string, bool) { return "pw", name == "SH_DEST_PASSWORD" })
 			require.NoError(t, err)
@@ -297,7 +296,7 @@ func TestProtectionOfVirtualHosts(t *testing.T) {
 	assert.Len(t, definitions.Diff(desired, cluster("false"), nil, nil).Of(definitions.Update), 1)
 	assert.Empty(t, definitions.Diff(parse(t, "vhosts: [{name: v}]"), cluster("true"), nil, nil).Changes)
 
-	text, err := appfile.Render(cluster("true"))
+	text, err := definitions.Render(cluster("true"))
 	require.NoError(t, err)
 	assert.Equal(t, withoutPlaces(desired), withoutPlaces(parse(t, string(text))), "%s", text)
 }
@@ -317,7 +316,7 @@ func TestWhatNewerSeriesExportByHalf(t *testing.T) {
 		"bindings: [{source: amq.topic, destination: e, destination_type: exchange}]")
 	assert.Empty(t, definitions.Diff(desired, actual, nil, nil).Changes)
 
-	text, err := appfile.Render(actual.Portable(nil, topology.ManagedTag))
+	text, err := definitions.Render(actual.Portable(nil, topology.ManagedTag))
 	require.NoError(t, err)
 	assert.Equal(t, withoutPlaces(desired), withoutPlaces(parse(t, string(text)))[1:], "%s", text)
 }
@@ -326,8 +325,8 @@ func TestWhatNewerSeriesExportByHalf(t *testing.T) {
 func TestRawExportIsAnApplication(t *testing.T) {
 	text, err := os.ReadFile("testdata/definitions-4.3.json")
 	require.NoError(t, err)
-	_, err = appfile.Parse(target, appfile.Source{Name: "export.json", Text: text})
-	var mistakes *appfile.Error
+	_, err = definitions.Parse(diffTarget, definitions.Source{Name: "export.json", Text: text})
+	var mistakes *definitions.Error
 	require.ErrorAs(t, err, &mistakes)
 	for _, problem := range mistakes.Problems { // all else is fine
 		assert.Regexp(t, "user guest is RabbitMQ's well-known default user|has a password in its", problem.String())
@@ -336,7 +335,7 @@ func TestRawExportIsAnApplication(t *testing.T) {
 
 func TestRenderedAndReadAgainIsTheSame(t *testing.T) {
 	app := parse(t, shop)
-	text, err := appfile.Render(app)
+	text, err := definitions.Render(app)
 	require.NoError(t, err)
 	assert.Equal(t, withoutPlaces(app), withoutPlaces(parse(t, string(text))), "%s", text)
 }

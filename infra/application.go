@@ -13,7 +13,6 @@ import (
 	"warren/internal/project"
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/definition/appfile"
 	"warren/topology/stackconfig"
 )
 
@@ -31,7 +30,7 @@ func projectFolder(fromPulumi string) (string, error) {
 // readApplication reads the application's files in the project's folder. The error lists every mistake in
 // them.
 func readApplication(project string, cluster *topology.Cluster) (*definitions.Application, error) {
-	var sources []appfile.Source
+	var sources []definitions.Source
 	for _, file := range cluster.Application {
 		text, err := os.ReadFile(filepath.Join(project, file))
 		if err != nil {
@@ -40,9 +39,9 @@ func readApplication(project string, cluster *topology.Cluster) (*definitions.Ap
 				Remedy: "write the path of a file in the project's folder, or [] for none",
 			}}}
 		}
-		sources = append(sources, appfile.Source{Name: file, Text: text})
+		sources = append(sources, definitions.Source{Name: file, Text: text})
 	}
-	return appfile.Parse(appfile.Target{
+	return definitions.Parse(definitions.Target{
 		Series: cluster.Series, Plugins: cluster.Plugins, Reserved: cluster.ManagedUsers(),
 	}, sources...)
 }

@@ -10,7 +10,6 @@ import (
 
 	"warren/definitions"
 	"warren/topology"
-	"warren/topology/definition/appfile"
 	"warren/topology/stackconfig"
 )
 
@@ -80,7 +79,7 @@ func TestApplicationsFilesAreRead(t *testing.T) {
 
 	folder, cluster = clusterOf(t, "users: [{name: admin}]")
 	_, err = readApplication(folder, cluster)
-	var mistakes *appfile.Error
+	var mistakes *definitions.Error
 	assert.ErrorAs(t, err, &mistakes)
 
 	folder, cluster = clusterOf(t)

@@ -8,7 +8,6 @@ import (
 	"strconv"
 
 	"warren/topology"
-	"warren/topology/plugin"
 	"warren/topology/stackconfig"
 )
 
@@ -25,7 +24,7 @@ func readPlugins(project string, cluster *topology.Cluster) error {
 		wrong := ""
 		if err != nil {
 			wrong = "can't be read (" + err.Error() + ")"
-		} else if err := plugin.Check(file.Path, content); err != nil {
+		} else if err := topology.CheckPlugin(file.Path, content); err != nil {
 			wrong = err.Error()
 		}
 		if wrong != "" {

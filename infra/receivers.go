@@ -4,14 +4,13 @@ import (
 	"slices"
 
 	"warren/topology"
-	"warren/topology/receivers"
 	"warren/topology/stackconfig"
 )
 
 // receivers returns who is told of alerts, as the operator has written it; empty if there is nobody. The
 // error lists every mistake in it that shows without Alertmanager.
 func (s settings) receivers(cluster *topology.Cluster) (string, error) {
-	const key = receivers.Key
+	const key = stackconfig.ReceiversKey
 	text, set := s.values[namespace+key]
 	if !set {
 		return "", nil
@@ -30,5 +29,5 @@ func (s settings) receivers(cluster *topology.Cluster) (string, error) {
 	if len(problems) > 0 {
 		own = &stackconfig.ValidationError{Problems: problems}
 	}
-	return text, joinMistakes(own, receivers.Validate(text))
+	return text, joinMistakes(own, stackconfig.ValidateReceivers(text))
 }

@@ -20,19 +20,21 @@ import (
 // mayImport says which other folders the packages in a folder may import, beside internal.
 // docs/architecture.md tells why.
 var mayImport = map[string][]string{
-	"topology":    {"definitions"},
-	"definitions": {"topology"},
-	"clients":     nil,
-	"internal":    {"topology"},
-	"agent/plan":  {"topology"},
-	"agent":       {"topology", "agent/plan"},
-	"infra":       {"topology", "definitions", "agent/plan", "agent"},
-	"operate":     {"topology", "definitions", "agent/plan", "clients"},
-	"verify":      {"topology", "agent/plan", "clients", "operate", "lab"},
-	"lab":         {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
-	"cmd":         {"topology", "definitions", "agent/plan", "clients", "operate", "verify", "infra"},
-	"tools":       {"topology", "operate", "lab"},
-	"test":        {"topology", "agent/plan", "agent", "infra", "operate", "verify", "lab"},
+	"topology":         {"definitions"},
+	"definitions":      {"topology"},
+	"definitions/live": {"topology", "definitions", "operate"},
+	"clients":          nil,
+	"internal":         {"topology"},
+	"agent/plan":       {"topology"},
+	"agent":            {"topology", "agent/plan"},
+	"infra":            {"topology", "definitions", "agent/plan", "agent"},
+	"operate":          {"topology", "definitions", "agent/plan", "clients"},
+	"verify":           {"topology", "agent/plan", "clients", "operate", "lab"},
+	"lab":              {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
+	"cmd": {"topology", "definitions", "definitions/live",
+		"agent/plan", "clients", "operate", "verify", "infra"},
+	"tools": {"topology", "operate", "lab"},
+	"test":  {"topology", "agent/plan", "agent", "infra", "operate", "verify", "lab"},
 }
 
 // sourcePackage is what counts of a package, without its tests.
@@ -56,8 +58,8 @@ func TestViolationsAreFound(t *testing.T) {
 		"clients imports internal/wait: clients may import nothing of this module",
 		"infra/component imports operate/health: infra may import only topology, definitions, agent/plan, agent",
 	}, violations([]sourcePackage{
-		{path: "topology", imports: []string{"topology/placement", "internal/suggest"}},
-		{path: "topology/placement"},
+		{path: "topology", imports: []string{"topology/stackconfig", "internal/suggest"}},
+		{path: "topology/stackconfig"},
 		{path: "agent/plan", imports: []string{"agent/reconcile", "topology"}},
 		{path: "infra/component", imports: []string{"operate/health", "agent/plan"}},
 		{path: "clients", imports: []string{"internal/wait", "clients/internal/flight"}},
@@ -92,7 +94,7 @@ func violations(packages []sourcePackage) []string {
 
 // folderOf is the folder of mayImport that a package is in.
 func folderOf(path string) string {
-	if path == "agent/plan" {
+	if path == "agent/plan" || path == "definitions/live" {
 		return path
 	}
 	folder, _, _ := strings.Cut(path, "/")

@@ -11,14 +11,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 	"warren/topology/stackconfig"
 )
 
 func TestOutputsHaveTheContractsKeys(t *testing.T) {
 	c, err := stackconfig.New("dev", stackconfig.Config{})
 	require.NoError(t, err)
-	text, err := json.Marshal(c.Outputs(sample.Secrets))
+	text, err := json.Marshal(c.Outputs(sampleSecrets))
 	require.NoError(t, err)
 	var keys map[string]any
 	require.NoError(t, json.Unmarshal(text, &keys))
@@ -86,7 +85,7 @@ func TestURLsLeadToAnAddressThatCanBeConnectedTo(t *testing.T) {
 	} {
 		c, err := stackconfig.New("dev", stackconfig.Config{BindAddress: bind})
 		require.NoError(t, err)
-		assert.Equal(t, want, c.Outputs(sample.Secrets).ManagementURL)
+		assert.Equal(t, want, c.Outputs(sampleSecrets).ManagementURL)
 	}
 }
 

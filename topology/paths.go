@@ -98,3 +98,6 @@ const (
 // MembershipMetricsPath is where the agent of a node, at AgentPort, has the metrics of the node's membership.
 // Other hosts do not reach that itself.
 const MembershipMetricsPath = "/membership/metrics"
+
+// RunsWithoutQueues is what a node's agent tells the load balancers when the node's Raft systems have ended.
+const RunsWithoutQueues = "runs without its queues"

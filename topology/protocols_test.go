@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 	"warren/topology/stackconfig"
 )
 
@@ -25,13 +24,13 @@ func TestPluginsPublishTheirProtocols(t *testing.T) {
 			[]int{5652, 5653, 5654}, 8},
 		{"required", stackconfig.Config{Plugins: plugins, TLS: topology.TLSRequired}, []int{1983, 1984, 1985},
 			[]int{5652, 5653, 5654}, 4},
-		{"hosts", stackconfig.Config{Plugins: plugins, Hosts: sample.Hosts("a", "b", "c")}, []int{1883, 1883, 1883},
+		{"hosts", stackconfig.Config{Plugins: plugins, Hosts: sampleHosts("a", "b", "c")}, []int{1883, 1883, 1883},
 			[]int{5552, 5552, 5552}, 4},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c, err := stackconfig.New("dev", test.config)
 			require.NoError(t, err)
-			ports := c.Outputs(sample.Secrets).ProtocolPorts
+			ports := c.Outputs(sampleSecrets).ProtocolPorts
 			assert.Equal(t, test.mqtt, ports["mqtt"])
 			assert.Equal(t, test.stream, ports["stream"])
 			assert.NotContains(t, ports, "stomp")

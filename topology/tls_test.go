@@ -12,7 +12,6 @@ import (
 
 	"warren/topology"
 	"warren/topology/certificate"
-	"warren/topology/internal/sample"
 	"warren/topology/stackconfig"
 )
 
@@ -37,7 +36,7 @@ func TestPortsWithTLS(t *testing.T) {
 		outside(withTLS(t, topology.TLSOptional)))
 	assert.Equal(t, []int{5773, 15773, 5771, 15771, 8504}, outside(withTLS(t, topology.TLSRequired)))
 	hosts, err := stackconfig.New("test",
-		stackconfig.Config{TLS: topology.TLSRequired, Hosts: sample.Hosts("a", "b", "c")})
+		stackconfig.Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")})
 	require.NoError(t, err)
 	assert.Equal(t, []int{5772, 15772, 5771, 15771, 8504}, outside(hosts))
 	assert.NotContains(t, hosts.HostPorts(), topology.AMQPPort)
@@ -53,11 +52,11 @@ func TestMetricsAreOnlyPublishedOnHostsAndOverTLSIfThereIs(t *testing.T) {
 		want   []string
 	}{
 		"one engine": {config: stackconfig.Config{TLS: topology.TLSRequired}},
-		"hosts": {stackconfig.Config{Hosts: sample.Hosts("a", "b", "c"), VirtualAddress: "192.0.2.99"},
+		"hosts": {stackconfig.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99"},
 			topology.PrometheusPort, []string{"192.0.2.1:8405 true"}},
-		"hosts with TLS": {stackconfig.Config{Hosts: sample.Hosts("a", "b", "c"), TLS: topology.TLSOptional},
+		"hosts with TLS": {stackconfig.Config{Hosts: sampleHosts("a", "b", "c"), TLS: topology.TLSOptional},
 			topology.PrometheusTLSPort, []string{"192.0.2.1:8406 true"}},
-		"a virtual address with TLS": {stackconfig.Config{Hosts: sample.Hosts("a", "b", "c"),
+		"a virtual address with TLS": {stackconfig.Config{Hosts: sampleHosts("a", "b", "c"),
 			TLS: topology.TLSRequired, VirtualAddress: "192.0.2.99"},
 			topology.PrometheusTLSPort, []string{"192.0.2.1:8406 true", "127.0.0.1:8405 false"}},
 	} {
@@ -122,7 +121,7 @@ func TestNamesBetweenHosts(t *testing.T) {
 			[]string{"192.0.2.9", "mq.example.com"}},
 	} {
 		c, err := stackconfig.New("test", stackconfig.Config{TLS: test.mode, TLSNames: test.names,
-			Hosts: sample.Hosts("a", "b", "c")})
+			Hosts: sampleHosts("a", "b", "c")})
 		require.NoError(t, err, name)
 		assert.Equal(t, test.want, c.ServerNames(), name)
 		for _, n := range c.Nodes {

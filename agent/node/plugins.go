@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"warren/topology/plugin"
+	"warren/topology"
 )
 
 // pluginsVariable tells RabbitMQ in which folders to look for plugins.
@@ -20,7 +20,7 @@ func pluginsEnvironment(root string) []string {
 	if os.Getenv(pluginsVariable) != "" {
 		return nil
 	}
-	brought := filepath.Join(root, plugin.Folders[0])
+	brought := filepath.Join(root, topology.PluginFolders[0])
 	shipped, err := filepath.Glob(filepath.Join(root, shippedPlugins))
 	if err != nil || len(shipped) == 0 {
 		return nil

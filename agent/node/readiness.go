@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"warren/topology/meaning"
+	"warren/topology"
 )
 
 // This file tells load balancers whether a node takes clients. The agent works out the verdict in
@@ -91,7 +91,7 @@ func readinessOf(s healthState) readiness {
 	case s.Silence > s.Pulse.timeout() && s.Mute:
 		return readiness{stateDown, fmt.Sprintf("it has not answered for %s", s.Silence.Round(time.Second))}
 	case s.WithoutQueues():
-		return readiness{stateDown, "it " + meaning.RunsWithoutQueues + ": " +
+		return readiness{stateDown, "it " + topology.RunsWithoutQueues + ": " +
 			strings.Join(slices.Sorted(slices.Values(s.Pulse.Lost)), " and ") +
 			" stopped, and only a restart of the node brings them back"}
 	case s.Minority >= minorityLasts:

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/definitions"
-	"warren/operate/application"
+	"warren/definitions/live"
 )
 
 // errDrift says that a cluster does not have what the application's files say.
@@ -59,7 +59,7 @@ func (o *options) declare(cmd *cobra.Command, flags declareFlags, names []string
 			return err
 		}
 	}
-	state, err := application.Look(cmd.Context(), c)
+	state, err := live.Look(cmd.Context(), c)
 	if err != nil {
 		return err
 	}
@@ -67,18 +67,18 @@ func (o *options) declare(cmd *cobra.Command, flags declareFlags, names []string
 	if err != nil {
 		return err
 	}
-	passwords := application.Passwords(c.Outputs())
+	passwords := live.Passwords(c.Outputs())
 	if flags.check {
 		return o.check(cmd.OutOrStdout(), definitions.Diff(desired, state.Actual, state.Owned, passwords))
 	}
-	results, err := state.Apply(cmd.Context(), desired, application.Options{
+	results, err := state.Apply(cmd.Context(), desired, live.Options{
 		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers,
 	})
-	return errors.Join(o.printResults(cmd.OutOrStdout(), results), err, application.Unusable(results, passwords))
+	return errors.Join(o.printResults(cmd.OutOrStdout(), results), err, live.Unusable(results, passwords))
 }
 
 // desiredBy reads an application for a cluster with that state, and fills in the environment's values.
-func desiredBy(state *application.State, names []string) (*definitions.Application, error) {
+func desiredBy(state *live.State, names []string) (*definitions.Application, error) {
 	app, err := ReadApplication(state, names)
 	if err != nil {
 		return nil, err
@@ -120,9 +120,9 @@ func (o *options) check(w io.Writer, plan definitions.Plan) error {
 }
 
 // printResults prints what became of each thing.
-func (o *options) printResults(w io.Writer, results []application.Result) error {
+func (o *options) printResults(w io.Writer, results []live.Result) error {
 	if o.json {
-		return printJSON(w, slices.Concat([]application.Result{}, results))
+		return printJSON(w, slices.Concat([]live.Result{}, results))
 	}
 	return PrintDeclared(w, results)
 }

@@ -6,14 +6,14 @@ import (
 	"strings"
 
 	"warren/definitions"
-	"warren/operate/application"
+	"warren/definitions/live"
 )
 
 // PrintDeclared shows what became of each thing that was declared. What was there already is only counted.
-func PrintDeclared(w io.Writer, results []application.Result) error {
+func PrintDeclared(w io.Writer, results []live.Result) error {
 	present := 0
 	for _, r := range results {
-		if r.Done == application.Present {
+		if r.Done == live.Present {
 			present++
 			continue
 		}
@@ -29,7 +29,7 @@ func PrintDeclared(w io.Writer, results []application.Result) error {
 }
 
 // PrintMoved shows what was changed for a queue that moved, and what is left to do.
-func PrintMoved(w io.Writer, moved application.Moved) error {
+func PrintMoved(w io.Writer, moved live.Moved) error {
 	if err := PrintDeclared(w, moved.Changes); err != nil || len(moved.Left) == 0 {
 		return err
 	}

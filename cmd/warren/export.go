@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"warren/operate/application"
+	"warren/definitions/live"
 )
 
 func newExport(opts *options) *cobra.Command {
@@ -23,7 +23,7 @@ func newExport(opts *options) *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			state, err := application.Look(cmd.Context(), c)
+			state, err := live.Look(cmd.Context(), c)
 			if err != nil {
 				return err
 			}

@@ -7,10 +7,9 @@ import (
 	"path/filepath"
 
 	"warren/definitions"
+	"warren/definitions/live"
 	"warren/internal/project"
-	"warren/operate/application"
 	"warren/topology"
-	"warren/topology/definition/appfile"
 )
 
 // MERGED: package files finds and reads the files of an application.
@@ -50,24 +49,24 @@ func CheckPrune(files, ofStack []string) error {
 }
 
 // ReadApplication reads an application for the cluster whose state it is given.
-func ReadApplication(state *application.State, files []string) (*definitions.Application, error) {
-	var sources []appfile.Source
+func ReadApplication(state *live.State, files []string) (*definitions.Application, error) {
+	var sources []definitions.Source
 	for _, file := range files {
 		text, err := readFile(file)
 		if err != nil {
 			return nil, fmt.Errorf("read the application: %w", err)
 		}
-		sources = append(sources, appfile.Source{Name: shortestPath(file), Text: text})
+		sources = append(sources, definitions.Source{Name: shortestPath(file), Text: text})
 	}
 	target, err := state.Target()
 	if err != nil {
 		return nil, err
 	}
-	return appfile.Parse(target, sources...)
+	return definitions.Parse(target, sources...)
 }
 
 // MissingQueue is a queue that the files describe and the cluster does not have; nil if there is none.
-func MissingQueue(state *application.State, id definitions.ID, files []string) (*definitions.Item, error) {
+func MissingQueue(state *live.State, id definitions.ID, files []string) (*definitions.Item, error) {
 	if _, there := state.Actual.Find(id); there {
 		return nil, nil
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"warren/operate/application"
+	"warren/definitions/live"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -31,7 +31,7 @@ func newMoveQueue(opts *options) *cobra.Command {
 			"it again.",
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, names []string) error {
-			return opts.moveQueue(cmd, flags, application.Move{VHost: flags.vhost, From: names[0], To: names[1]})
+			return opts.moveQueue(cmd, flags, live.Move{VHost: flags.vhost, From: names[0], To: names[1]})
 		},
 	}
 	command.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost, "virtual host of both queues")
@@ -43,13 +43,13 @@ func newMoveQueue(opts *options) *cobra.Command {
 	return command
 }
 
-func (o *options) moveQueue(cmd *cobra.Command, flags moveFlags, move application.Move) error {
+func (o *options) moveQueue(cmd *cobra.Command, flags moveFlags, move live.Move) error {
 	c, err := o.open(cmd.Context())
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	state, err := application.Look(cmd.Context(), c)
+	state, err := live.Look(cmd.Context(), c)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"warren/operate/application"
+	"warren/definitions/live"
 )
 
 func newRestore(opts *options) *cobra.Command {
@@ -25,7 +25,7 @@ func newRestore(opts *options) *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			state, err := application.Look(cmd.Context(), c)
+			state, err := live.Look(cmd.Context(), c)
 			if err != nil {
 				return err
 			}
@@ -37,8 +37,8 @@ func newRestore(opts *options) *cobra.Command {
 				return fmt.Errorf("the cluster is not empty: it has %s; use `warren declare` to add to it",
 					strings.Join(there, ", "))
 			}
-			results, err := state.Apply(cmd.Context(), desired, application.Options{
-				Passwords: state.Fallback(application.Passwords(c.Outputs()), desired),
+			results, err := state.Apply(cmd.Context(), desired, live.Options{
+				Passwords: state.Fallback(live.Passwords(c.Outputs()), desired),
 			})
 			return errors.Join(opts.printResults(cmd.OutOrStdout(), results), err)
 		},

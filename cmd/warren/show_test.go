@@ -15,7 +15,7 @@ import (
 	"warren/operate/doctor"
 	"warren/operate/health"
 	"warren/topology"
-	"warren/topology/meaning"
+	"warren/topology/monitoring"
 )
 
 // ailing is a cluster of two nodes, one of which is down.
@@ -107,7 +107,7 @@ func TestDiagnosesAreShownWithTheirConsequences(t *testing.T) {
 
 FAILURE helper-missing
   Found  warren-test-formation: the formation, which adds and removes cluster members, does not exist
-  Means  `+meaning.HelperGone+`
+  Means  `+monitoring.RunbookHelperGone+`
   Fix    pulumi up --stack test
 
 These should disappear once the problems above are fixed:

@@ -13,7 +13,6 @@ import (
 	"warren/agent/plan"
 	"warren/infra/agentbinary"
 	"warren/topology"
-	"warren/topology/plugin"
 	"warren/topology/render"
 )
 
@@ -128,7 +127,7 @@ const longestWork = 24 * time.Hour
 func pluginFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 	var files docker.ContainerUploadArray
 	for _, f := range cluster.PluginFiles {
-		for _, folder := range plugin.Folders {
+		for _, folder := range topology.PluginFolders {
 			files = append(files, sourceFile(folder+"/"+filepath.Base(f.Path), "0444", f.Path, f.Hash))
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"warren/infra/engine"
 	"warren/topology"
 	"warren/topology/monitoring"
-	"warren/topology/receivers"
 	"warren/topology/stackconfig"
 )
 
@@ -39,7 +38,7 @@ func Receivers(ctx context.Context, docker engine.Client, cluster *topology.Clus
 		return nil // what could not be tried out is nothing that would fail for certain
 	}
 	return &stackconfig.ValidationError{Problems: []stackconfig.Problem{{
-		Key: receivers.Key, Wrong: "is refused by Alertmanager (" + refusal(output, text) + ")",
+		Key: stackconfig.ReceiversKey, Wrong: "is refused by Alertmanager (" + refusal(output, text) + ")",
 		Remedy: "correct it: https://prometheus.io/docs/alerting/latest/configuration",
 	}}}
 }

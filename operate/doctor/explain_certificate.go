@@ -2,11 +2,11 @@ package doctor
 
 import (
 	"warren/operate/health"
-	"warren/topology/meaning"
+	"warren/topology/monitoring"
 )
 
 func certificateFails(c *consultation, _ health.Problem) (string, []string) {
-	return meaning.CertificateFails,
+	return monitoring.RunbookCertificateFails,
 		[]string{
 			"# if warren:tlsCertificate is set:",
 			shell("pulumi", "config", "set", "--secret", "--stack", c.Stack, "warren:tlsCertificate") + " <chain.pem",

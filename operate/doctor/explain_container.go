@@ -6,7 +6,7 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/health"
 	"warren/topology"
-	"warren/topology/meaning"
+	"warren/topology/monitoring"
 )
 
 func loadBalancerDown(c *consultation, p health.Problem) (string, []string) {
@@ -16,7 +16,7 @@ func loadBalancerDown(c *consultation, p health.Problem) (string, []string) {
 			balancer = b
 		}
 	}
-	return meaning.LoadBalancerDown, start(balancer.Container, balancer.State, balancer.Host)
+	return monitoring.RunbookLoadBalancerDown, start(balancer.Container, balancer.State, balancer.Host)
 }
 
 // restartBalancer restarts the load balancer that has a problem with a node, if what was seen lasts.
@@ -30,7 +30,7 @@ func restartBalancer(p health.Problem, lasts bool) []string {
 }
 
 func serverDown(_ *consultation, p health.Problem) (string, []string) {
-	return meaning.ServerDown, restartBalancer(p, true)
+	return monitoring.RunbookServerDown, restartBalancer(p, true)
 }
 
 func serverWronglyUp(_ *consultation, p health.Problem) (string, []string) {
@@ -51,11 +51,11 @@ func connectionsNotSpread(_ *consultation, p health.Problem) (string, []string) 
 func withoutHelper(role string) string {
 	switch {
 	case role == topology.RoleVirtualAddress:
-		return meaning.AddressHelperGone
+		return monitoring.RunbookAddressHelperGone
 	case watches(role):
-		return meaning.MonitoringGone
+		return monitoring.RunbookMonitoringGone
 	default:
-		return meaning.HelperGone
+		return monitoring.RunbookHelperGone
 	}
 }
 
@@ -86,7 +86,7 @@ func helperDown(c *consultation, p health.Problem) (string, []string) {
 }
 
 func helperUnhealthy(c *consultation, p health.Problem) (string, []string) {
-	return meaning.HelperUnhealthy, []string{logs(p.Subject), c.up()}
+	return monitoring.RunbookHelperUnhealthy, []string{logs(p.Subject), c.up()}
 }
 
 func outputsIncomplete(c *consultation, _ health.Problem) (string, []string) {

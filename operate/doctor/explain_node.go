@@ -7,7 +7,7 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/health"
 	"warren/topology"
-	"warren/topology/meaning"
+	"warren/topology/monitoring"
 )
 
 func nodeMissing(c *consultation, _ health.Problem) (string, []string) {
@@ -24,7 +24,7 @@ func nodeMissing(c *consultation, _ health.Problem) (string, []string) {
 
 func nodeDown(c *consultation, p health.Problem) (string, []string) {
 	n := c.nodeOf(p)
-	return meaning.NodeDown, start(n.Container, n.State, n.Host)
+	return monitoring.RunbookNodeDown, start(n.Container, n.State, n.Host)
 }
 
 func nodePaused(c *consultation, p health.Problem) (string, []string) {
@@ -125,12 +125,12 @@ func partition(c *consultation, p health.Problem) (string, []string) {
 				shell("docker", "restart", n.Container),
 			}
 	}
-	return meaning.NodesSeparated,
+	return monitoring.RunbookNodesSeparated,
 		[]string{shell("docker", "network", "inspect", c.Network), in(n, "rabbitmqctl", "cluster_status")}
 }
 
 func memoryAlarm(c *consultation, p health.Problem) (string, []string) {
-	return meaning.MemoryAlarm,
+	return monitoring.RunbookMemoryAlarm,
 		append([]string{
 			in(c.nodeOf(p), "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
 			"# consume the queued messages; or raise the limit:",
@@ -138,7 +138,7 @@ func memoryAlarm(c *consultation, p health.Problem) (string, []string) {
 }
 
 func diskAlarm(c *consultation, p health.Problem) (string, []string) {
-	return meaning.DiskAlarm,
+	return monitoring.RunbookDiskAlarm,
 		[]string{
 			in(c.nodeOf(p), "df", "-h", topology.DataPath),
 			"# free space on that host, but never by `docker system prune` or `docker volume prune`: they can",

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"warren/operate/health"
-	"warren/topology/meaning"
+	"warren/topology/monitoring"
 )
 
 func queuesUnknown(c *consultation, _ health.Problem) (string, []string) {
@@ -28,7 +28,7 @@ func queueHalfDeleted(c *consultation, p health.Problem) (string, []string) {
 }
 
 func queueNoLeader(c *consultation, p health.Problem) (string, []string) {
-	return meaning.QueueNoLeader,
+	return monitoring.RunbookQueueNoLeader,
 		[]string{"# start the nodes of its replicas; if they run:", c.status(p.Queue, c.queueOf(p).Type)}
 }
 
@@ -42,11 +42,11 @@ func replicaOffline(c *consultation, p health.Problem) (string, []string) {
 				shell("docker", "restart", node.Container), c.up())
 		}
 	}
-	return meaning.ReplicaOffline, fix
+	return monitoring.RunbookReplicaOffline, fix
 }
 
 func electionsRepeat(c *consultation, _ health.Problem) (string, []string) {
-	return meaning.ElectionsRepeat, []string{
+	return monitoring.RunbookElectionsRepeat, []string{
 		"# if a node has just failed or stopped, look again in a minute:", c.again(),
 		"# if it lasts, give the nodes more processors or faster disks, or pause publishers. This shows the load:",
 		shell("docker", "stats", "--no-stream", c.anyNode().Container),
@@ -54,7 +54,7 @@ func electionsRepeat(c *consultation, _ health.Problem) (string, []string) {
 }
 
 func nothingConfirmed(c *consultation, _ health.Problem) (string, []string) {
-	return meaning.NothingConfirmed, []string{
+	return monitoring.RunbookNothingConfirmed, []string{
 		"# if a node has just failed or stopped, look again in a minute:", c.again(),
 		"# if it lasts, look for a queue that is full:", shell("warren", "status", "--queues", "--stack", c.Stack),
 		"# or for nodes that are overloaded:", shell("docker", "stats", "--no-stream", c.anyNode().Container),
@@ -86,7 +86,7 @@ func tooFewReplicas(c *consultation, p health.Problem) (string, []string) {
 			lacks--
 		}
 	}
-	return meaning.TooFewReplicas + " The commands add what is missing, and each takes effect once the new " +
+	return monitoring.RunbookTooFewReplicas + " The commands add what is missing, and each takes effect once the new " +
 			"replica has caught up.",
 		fix
 }
@@ -98,7 +98,7 @@ func queueDown(c *consultation, p health.Problem) (string, []string) {
 			fix = append(fix, logs(node.Container))
 		}
 	}
-	return meaning.QueueDown, fix
+	return monitoring.RunbookQueueDown, fix
 }
 
 func notReplicated(c *consultation, p health.Problem) (string, []string) {
@@ -114,6 +114,6 @@ func notReplicated(c *consultation, p health.Problem) (string, []string) {
 }
 
 func leadersNotSpread(c *consultation, _ health.Problem) (string, []string) {
-	return meaning.LeadersNotSpread,
+	return monitoring.RunbookLeadersNotSpread,
 		[]string{in(c.anyNode(), "rabbitmq-queues", "rebalance", "quorum")}
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"warren/operate/cluster"
-	"warren/topology/meaning"
+	"warren/topology"
 )
 
 // ofServer adds what is wrong between a load balancer and a node.
@@ -59,7 +59,7 @@ func (s Status) checkLoadBalancer(problems *problemList, balancer LoadBalancerSt
 // withoutQueues tells whether a node's agent has told a load balancer that the node runs without its queues.
 func (s Status) withoutQueues(node NodeStatus) bool {
 	told := func(server cluster.Server) bool {
-		return server.Name == node.Name && strings.Contains(server.Why(), meaning.RunsWithoutQueues)
+		return server.Name == node.Name && strings.Contains(server.Why(), topology.RunsWithoutQueues)
 	}
 	return node.AMQP && slices.ContainsFunc(s.LoadBalancers, func(balancer LoadBalancerStatus) bool {
 		return slices.ContainsFunc(balancer.Servers, told)

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"warren/operate/cluster"
-	"warren/topology/meaning"
+	"warren/topology"
 )
 
 // Describe says in a word or two how a node is, and whether it serves clients as it should.
@@ -50,7 +50,7 @@ func (s Status) checkNode(problems *problemList, node NodeStatus) {
 		fail(NodeDown, "container %s is %s", node.Container, node.State)
 		return
 	case node.WithoutQueues: // it refuses every user, too
-		fail(NodeWithoutQueues, meaning.RunsWithoutQueues)
+		fail(NodeWithoutQueues, topology.RunsWithoutQueues)
 		return
 	case node.Refuses:
 		fail(ManagementRefuses, "the management API refuses user %q with the password of the stack's "+

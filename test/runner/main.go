@@ -35,7 +35,7 @@ var long = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./infra/engine",
 	"./test/hosts", "./verify/hostfault", "./test/daytwo", "./verify/alert", "./test/tls",
 	"./test/users", "./verify/fault", "./verify/scenario",
-	"./operate/application", "./operate/doctor", "./operate/dashboard",
+	"./definitions/live", "./operate/doctor", "./operate/dashboard",
 }
 
 // onlyLong are tests of the usual packages that run only with --long, or if their package is named. With them

@@ -17,13 +17,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/clients"
+	"warren/definitions"
+	"warren/definitions/live"
 	"warren/internal/wait"
-	"warren/operate/application"
 	"warren/operate/cluster"
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
-	"warren/topology/definition/appfile"
 )
 
 const (
@@ -49,7 +49,7 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close()) })
 	livetest.HealthyWithin(t, c, patience)
-	declare(t, c, appText(t), application.Options{})
+	declare(t, c, appText(t), live.Options{})
 
 	flow := start(t, out)
 	require.NoError(t, wait.Sleep(t.Context(), around))
@@ -62,7 +62,7 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	renewed, err := cluster.Open(changed)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, renewed.Close()) })
-	declare(t, renewed, appText(t), application.Options{})
+	declare(t, renewed, appText(t), live.Options{})
 	require.NoError(t, wait.Sleep(t.Context(), around))
 	t.Log("while the cluster gets the new password:", flow.gap())
 	flow.stop(t)
@@ -81,7 +81,7 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 
 	t.Log("a user that is in no file goes")
 	require.NoError(t, s.Unset(passwords))
-	declare(t, renewed, "queues: []", application.Options{Prune: true})
+	declare(t, renewed, "queues: []", live.Options{Prune: true})
 	assert.ErrorIs(t, logIn(t, changed.AMQPURL, changed), amqp.ErrCredentials)
 	s.Destroy()
 	s.NothingLeft()
@@ -96,13 +96,13 @@ func appText(t *testing.T) string {
 }
 
 // declare does what `warren declare` does.
-func declare(t *testing.T, c *cluster.Cluster, text string, options application.Options) {
+func declare(t *testing.T, c *cluster.Cluster, text string, options live.Options) {
 	t.Helper()
-	state, err := application.Look(t.Context(), c)
+	state, err := live.Look(t.Context(), c)
 	require.NoError(t, err)
 	target, err := state.Target()
 	require.NoError(t, err)
-	app, err := appfile.Parse(target, appfile.Source{Name: "app.yaml", Text: []byte(text)})
+	app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(text)})
 	require.NoError(t, err)
 	options.Passwords = map[string]string{}
 	for name, user := range c.Outputs().Users {

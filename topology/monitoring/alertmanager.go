@@ -48,7 +48,7 @@ var inhibitions = []inhibit{
 }
 
 // AlertmanagerConf renders the configuration of Alertmanager with the receivers and the route that an
-// operator has written: see receivers.Validate. Alerts go to the first receiver unless the route
+// operator has written: see receivers.ValidateReceivers. Alerts go to the first receiver unless the route
 // names another. Without any, Alertmanager shows alerts on its page and tells nobody.
 func AlertmanagerConf(receivers string) (string, error) {
 	var file alertmanagerFile

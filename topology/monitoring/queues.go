@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"warren/topology"
-	"warren/topology/meaning"
 )
 
 // jobQueues is what the readings of chosen queues are called.
@@ -48,7 +47,7 @@ func chosenQueueRules(s Stack) []Rule {
 			For:      lasting,
 			Severity: Warning,
 			Summary:  "Messages wait in queue {{ $labels.queue }} of {{ $labels.vhost }}, and nobody consumes them.",
-			Means:    meaning.NobodyConsumes,
+			Means:    RunbookNobodyConsumes,
 			Fix:      []string{"warren status --queues --stack " + s.Name},
 		},
 		{

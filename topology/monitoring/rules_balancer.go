@@ -2,7 +2,6 @@ package monitoring
 
 import (
 	"warren/topology"
-	"warren/topology/meaning"
 )
 
 func balancerRules(s Stack) []Rule {
@@ -13,7 +12,7 @@ func balancerRules(s Stack) []Rule {
 			For:      soon,
 			Severity: Critical,
 			Summary:  "Load balancer {{ $labels.balancer }} does not answer.",
-			Means:    meaning.LoadBalancerDown,
+			Means:    RunbookLoadBalancerDown,
 			Fix:      []string{s.doctor(), logs, "docker start {{ $labels.container }}"},
 		},
 		{
@@ -45,7 +44,7 @@ func balancerRules(s Stack) []Rule {
 			For:      afterRestart,
 			Severity: Warning,
 			Summary:  "Load balancer {{ $labels.balancer }} sends no clients to {{ $labels.node }}, which runs.",
-			Means:    meaning.ServerDown,
+			Means:    RunbookServerDown,
 			Fix:      []string{s.doctor(), logs},
 		},
 	}

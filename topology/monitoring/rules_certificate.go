@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"warren/topology/certificate"
-	"warren/topology/meaning"
 )
 
 // certificateLeft is for how many seconds a certificate is still valid.
@@ -18,7 +17,7 @@ func certificateRules(s Stack) []Rule {
 			For:      soon,
 			Severity: Critical,
 			Summary:  "The certificate of {{ $labels.host }} has expired.",
-			Means:    meaning.CertificateFails,
+			Means:    RunbookCertificateFails,
 			Fix:      []string{s.doctor(), "pulumi up --stack " + s.Name},
 		},
 		{
@@ -26,7 +25,7 @@ func certificateRules(s Stack) []Rule {
 			Expr: fmt.Sprintf(`0 < (%s < %d)`, certificateLeft, int(certificate.ExpiresSoon.Seconds())),
 			For:  soon, Severity: Warning,
 			Summary: "The certificate of {{ $labels.host }} expires in {{ $value | humanizeDuration }}.",
-			Means:   meaning.CertificateFails,
+			Means:   RunbookCertificateFails,
 			Fix:     []string{s.doctor(), "pulumi up --stack " + s.Name},
 		},
 	}

@@ -2,7 +2,6 @@ package monitoring
 
 import (
 	"warren/topology"
-	"warren/topology/meaning"
 )
 
 // jobAgents is what the readings of agents are called.
@@ -27,7 +26,7 @@ func helperRules(s Stack) []Rule {
 			For:      afterRestart,
 			Severity: Warning,
 			Summary:  "The helper {{ $labels.container }} does not answer.",
-			Means:    meaning.HelperGone,
+			Means:    RunbookHelperGone,
 			Fix:      []string{s.doctor(), logs, "pulumi up --stack " + s.Name},
 		},
 		{
@@ -36,7 +35,7 @@ func helperRules(s Stack) []Rule {
 			For:      soon,
 			Severity: Warning,
 			Summary:  "Helper {{ $labels.container }} can't do its work (phase: {{ $labels.phase }}).",
-			Means:    meaning.HelperUnhealthy,
+			Means:    RunbookHelperUnhealthy,
 			Fix:      []string{s.doctor(), logs, "pulumi up --stack " + s.Name},
 		},
 		{

@@ -2,8 +2,6 @@ package monitoring
 
 import (
 	"fmt"
-
-	"warren/topology/meaning"
 )
 
 // Jobs are what the readings of a kind of target are called.
@@ -23,7 +21,7 @@ func nodeRules(s Stack) []Rule {
 			For:      afterRestart,
 			Severity: Warning,
 			Summary:  "Node {{ $labels.node }} does not answer.",
-			Means:    meaning.NodeDown,
+			Means:    RunbookNodeDown,
 			Fix:      []string{s.doctor(), logs, "docker start {{ $labels.container }}"},
 		},
 		{
@@ -46,7 +44,7 @@ func nodeRules(s Stack) []Rule {
 			For:      soon,
 			Severity: Critical,
 			Summary:  "Node {{ $labels.node }} is connected to only {{ $value }} of its running peers.",
-			Means:    meaning.NodesSeparated,
+			Means:    RunbookNodesSeparated,
 			Fix: []string{s.doctor(), "docker exec {{ $labels.container }} rabbitmqctl cluster_status",
 				"docker network inspect " + s.Network},
 		},

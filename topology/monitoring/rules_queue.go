@@ -3,8 +3,6 @@ package monitoring
 import (
 	"fmt"
 	"strings"
-
-	"warren/topology/meaning"
 )
 
 // Totals over all nodes and protocols. With metrics that are aggregated on the node, they cost the same for
@@ -39,7 +37,7 @@ func queueRules(s Stack) []Rule {
 			For:      soon,
 			Severity: Critical,
 			Summary:  "{{ $value | humanize }} messages a second are published, but none is confirmed.",
-			Means: meaning.NothingConfirmed + " If all publishers use transactions (tx.select), nothing is wrong: " +
+			Means: RunbookNothingConfirmed + " If all publishers use transactions (tx.select), nothing is wrong: " +
 				"RabbitMQ counts no confirms then.",
 			Fix: []string{s.doctor(), "warren status --queues --stack " + s.Name},
 		},
@@ -49,7 +47,7 @@ func queueRules(s Stack) []Rule {
 			For:      twoLooks,
 			Severity: Critical,
 			Summary:  "{{ $value }} queues have no leader.",
-			Means:    meaning.QueueNoLeader,
+			Means:    RunbookQueueNoLeader,
 			Fix:      []string{s.doctor()},
 		},
 		{
@@ -59,7 +57,7 @@ func queueRules(s Stack) []Rule {
 			For:      twoLooks,
 			Severity: Critical,
 			Summary:  "The average queue has held {{ $value | humanize }} elections in the last minute.",
-			Means:    meaning.ElectionsRepeat,
+			Means:    RunbookElectionsRepeat,
 			Fix:      []string{s.doctor()},
 		},
 		{
@@ -68,7 +66,7 @@ func queueRules(s Stack) []Rule {
 			For:      afterRestart,
 			Severity: Critical,
 			Summary:  "{{ $value }} classic queues do not run.",
-			Means:    meaning.QueueDown,
+			Means:    RunbookQueueDown,
 			Fix:      []string{s.doctor()},
 		},
 		{
@@ -77,7 +75,7 @@ func queueRules(s Stack) []Rule {
 			For:      afterRestart,
 			Severity: Warning,
 			Summary:  "{{ $value }} queues have fewer replicas than they were declared with.",
-			Means:    meaning.TooFewReplicas,
+			Means:    RunbookTooFewReplicas,
 			Fix:      []string{s.doctor()},
 		},
 		{
@@ -88,7 +86,7 @@ func queueRules(s Stack) []Rule {
 			For:      afterRestart,
 			Severity: Warning,
 			Summary:  "All nodes run, but {{ $value }} queues have offline replicas.",
-			Means:    meaning.ReplicaOffline,
+			Means:    RunbookReplicaOffline,
 			Fix:      []string{s.doctor()},
 		},
 		{
@@ -129,7 +127,7 @@ func queueRules(s Stack) []Rule {
 			Expr: quorumLed + ` > 5 + 2 * scalar(avg(` + quorumLed + `))`,
 			For:  lasting, Severity: Warning,
 			Summary: "Node {{ $labels.node }} leads {{ $value }} quorum queues, more than twice its share.",
-			Means:   meaning.LeadersNotSpread,
+			Means:   RunbookLeadersNotSpread,
 			Fix:     []string{"docker exec " + s.Network + "-{{ $labels.node }} rabbitmq-queues rebalance quorum"},
 		},
 	}

@@ -2,7 +2,6 @@ package monitoring
 
 import (
 	"warren/topology"
-	"warren/topology/meaning"
 )
 
 func resourceRules(s Stack) []Rule {
@@ -13,7 +12,7 @@ func resourceRules(s Stack) []Rule {
 			For:      atOnce,
 			Severity: Critical,
 			Summary:  "Node {{ $labels.node }} has reached its memory high watermark.",
-			Means:    meaning.MemoryAlarm,
+			Means:    RunbookMemoryAlarm,
 			Fix: []string{s.doctor(),
 				"docker exec {{ $labels.container }} rabbitmq-diagnostics memory_breakdown --unit mb"},
 		},
@@ -26,7 +25,7 @@ func resourceRules(s Stack) []Rule {
 			For:      atOnce,
 			Severity: Critical,
 			Summary:  "Node {{ $labels.node }} has reached its free disk space limit.",
-			Means:    meaning.DiskAlarm,
+			Means:    RunbookDiskAlarm,
 			Fix:      []string{s.doctor(), freeDisk},
 		},
 		{

@@ -2,7 +2,6 @@ package monitoring
 
 import (
 	"warren/topology"
-	"warren/topology/meaning"
 )
 
 // watchRules watch those who watch.
@@ -24,7 +23,7 @@ func watchRules(s Stack) []Rule {
 			For:      afterRestart,
 			Severity: Warning,
 			Summary:  "Alertmanager does not answer.",
-			Means:    meaning.MonitoringGone,
+			Means:    RunbookMonitoringGone,
 			Fix:      []string{s.doctor(), "docker logs --tail 50 " + alertmanager, "docker start " + alertmanager},
 		},
 		{

@@ -30,7 +30,6 @@ import (
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/certificate"
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 	"warren/topology/stackconfig"
 )
@@ -90,7 +89,7 @@ func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 			require.NoError(t, err)
 
 			// A membership gives the running node its administrator this way.
-			own := sample.Secrets.AgentPassword()
+			own := sampleSecrets.AgentPassword()
 			administrator, err := os.ReadFile(filepath.Join(dir, "administrator.json"))
 			require.NoError(t, err)
 			assert.Equal(t, "204", node.send(t, "POST", "/api/definitions", own, string(administrator)))
@@ -168,8 +167,8 @@ func inForce(c *topology.Cluster) string {
 		`element(1, rabbit_access_control:check_user_pass_login(<<"%s">>, <<"%s">>)), `+
 		`whereis(prompt_election) =/= undefined, whereis(node_pulse) =/= undefined, `+
 		`maps:get(wal_max_size_bytes, ra_system:fetch(quorum_queues))}.`,
-		c.Username, base64.StdEncoding.EncodeToString([]byte(sample.Secrets.AdminPassword)),
-		topology.AgentUsername, sample.Secrets.AgentPassword())
+		c.Username, base64.StdEncoding.EncodeToString([]byte(sampleSecrets.AdminPassword)),
+		topology.AgentUsername, sampleSecrets.AgentPassword())
 }
 
 // wantInForce is what a node should answer to inForce.

@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 	"warren/topology/stackconfig"
 )
@@ -46,11 +45,11 @@ func read(t *testing.T, text string, err error) (d render.DefinitionsFile) {
 func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
 	c, err := stackconfig.New("dev", stackconfig.Config{Username: "operator"})
 	require.NoError(t, err)
-	own, err := render.Definitions(sample.Secrets)
+	own, err := render.Definitions(sampleSecrets)
 	nodes := read(t, own, err)
-	one, err := render.Administrator(c)(sample.Secrets)
+	one, err := render.Administrator(c)(sampleSecrets)
 	administrator := read(t, one, err)
-	all, err := render.DefinitionsWithAdministrator(c, sample.Secrets)
+	all, err := render.DefinitionsWithAdministrator(c, sampleSecrets)
 	assert.Equal(t, append(nodes.Users, administrator.Users...), read(t, all, err).Users)
 
 	require.Len(t, nodes.Users, 1, "neither guest nor anybody else")
@@ -60,9 +59,9 @@ func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
 		name, password string
 		tags           []string
 	}{
-		{"operator", sample.Secrets.AdminPassword,
-			[]string{"administrator", "warren", sample.Secrets.GivenTag("operator")}},
-		{"warren-agent", sample.Secrets.AgentPassword(), []string{"administrator", "warren"}},
+		{"operator", sampleSecrets.AdminPassword,
+			[]string{"administrator", "warren", sampleSecrets.GivenTag("operator")}},
+		{"warren-agent", sampleSecrets.AgentPassword(), []string{"administrator", "warren"}},
 	} {
 		user := append(administrator.Users, nodes.Users...)[i]
 		names = append(names, user.Name)
@@ -82,7 +81,7 @@ func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
 
 // Another password, and another name, is given to the cluster; the same one is not given again.
 func TestTheTagOfAGivenAdministrator(t *testing.T) {
-	secrets := sample.Secrets
+	secrets := sampleSecrets
 	before := secrets.GivenTag("admin")
 	assert.Equal(t, before, secrets.GivenTag("admin"))
 	assert.NotEqual(t, before, secrets.GivenTag("operator"))

@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 	"warren/topology/stackconfig"
 )
@@ -73,12 +72,12 @@ var variants = []struct {
 	{"tls-inter-node-3.10", stackconfig.Config{
 		TLS: topology.TLSOptional, TLSInterNode: true, Image: "warren/rabbitmq:3.10",
 	}},
-	{"tls-hosts", stackconfig.Config{TLS: topology.TLSOptional, Hosts: sample.Hosts("a", "b", "c")}},
+	{"tls-hosts", stackconfig.Config{TLS: topology.TLSOptional, Hosts: sampleHosts("a", "b", "c")}},
 	{"tls-required-hosts", stackconfig.Config{
-		TLS: topology.TLSRequired, Hosts: sample.Hosts("a", "b", "c"), VirtualAddress: "192.0.2.99",
+		TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99",
 	}},
-	{"three-hosts", stackconfig.Config{Hosts: sample.Hosts("a", "b", "c")}},
-	{"virtual-address", stackconfig.Config{Hosts: sample.Hosts("a", "b", "c"), VirtualAddress: "192.0.2.99"}},
+	{"three-hosts", stackconfig.Config{Hosts: sampleHosts("a", "b", "c")}},
+	{"virtual-address", stackconfig.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99"}},
 }
 
 // clientAuthority is the certificate of an authority, of which no rendered file has anything.
@@ -98,16 +97,16 @@ PYulkchnB6lB+WLq6+Ncspm4XWXw4w==
 // rendered are all files of a cluster, by the name of their golden file.
 func rendered(t *testing.T, c *topology.Cluster) map[string]string {
 	t.Helper()
-	definitions, err := render.Definitions(sample.Secrets)
+	definitions, err := render.Definitions(sampleSecrets)
 	require.NoError(t, err)
-	administrator, err := render.Administrator(c)(sample.Secrets)
+	administrator, err := render.Administrator(c)(sampleSecrets)
 	require.NoError(t, err)
 	files := map[string]string{
 		"rabbitmq.conf":    render.RabbitMQConf(c, c.Nodes[0]),
 		"advanced.config":  render.AdvancedConfig(c, c.Nodes[0]),
 		"enabled_plugins":  render.EnabledPlugins(c),
 		"erlang-args":      render.ErlangArgs(c) + "\n",
-		"haproxy.cfg":      render.HAProxyConf(c.Balancers()[0], sample.Secrets),
+		"haproxy.cfg":      render.HAProxyConf(c.Balancers()[0], sampleSecrets),
 		"definitions.json": definitions, "administrator.json": administrator,
 	}
 	if c.TLSInterNode {
@@ -120,7 +119,7 @@ func rendered(t *testing.T, c *topology.Cluster) map[string]string {
 		files["keepalived.conf"] = render.KeepalivedConf(c.Balancers()[0])
 	}
 	for _, b := range c.Balancers()[1:] {
-		files["haproxy.cfg-"+b.Host] = render.HAProxyConf(b, sample.Secrets)
+		files["haproxy.cfg-"+b.Host] = render.HAProxyConf(b, sampleSecrets)
 	}
 	return files
 }
@@ -172,10 +171,10 @@ func TestFilesHaveNoSecretsButTheirOwn(t *testing.T) {
 	cluster, err := stackconfig.New("test", stackconfig.Config{})
 	require.NoError(t, err)
 	for name, text := range rendered(t, cluster) {
-		secrets := []string{sample.Secrets.AdminPassword, sample.Secrets.ErlangCookie,
-			sample.Secrets.AgentPassword()}
+		secrets := []string{sampleSecrets.AdminPassword, sampleSecrets.ErlangCookie,
+			sampleSecrets.AgentPassword()}
 		if name != "haproxy.cfg" {
-			secrets = append(secrets, sample.Secrets.StatsPassword)
+			secrets = append(secrets, sampleSecrets.StatsPassword)
 		}
 		for _, secret := range secrets {
 			assert.NotContains(t, text, secret, name)

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 	"warren/topology/stackconfig"
 )
@@ -33,7 +32,7 @@ func TestNoCheckAsksRabbitMQ(t *testing.T) {
 	for _, image := range []string{"rabbitmq:3.10", "rabbitmq:4.3"} {
 		c, err := stackconfig.New("dev", stackconfig.Config{Image: image})
 		require.NoError(t, err)
-		conf := render.HAProxyConf(c.Balancers()[0], sample.Secrets)
+		conf := render.HAProxyConf(c.Balancers()[0], sampleSecrets)
 		assert.NotContains(t, conf, "/api/")
 		assert.NotContains(t, conf, "Authorization")
 		for _, uri := range regexp.MustCompile(`http-check send .* uri (\S+)`).FindAllStringSubmatch(conf, -1) {
@@ -47,7 +46,7 @@ func TestMetricsOfHAProxyOverTLS(t *testing.T) {
 	metrics := func(config stackconfig.Config) string {
 		c, err := stackconfig.New("dev", config)
 		require.NoError(t, err)
-		_, text, found := strings.Cut(render.HAProxyConf(c.Balancers()[0], sample.Secrets), "\nlisten metrics\n")
+		_, text, found := strings.Cut(render.HAProxyConf(c.Balancers()[0], sampleSecrets), "\nlisten metrics\n")
 		require.True(t, found)
 		return text
 	}
@@ -55,7 +54,7 @@ func TestMetricsOfHAProxyOverTLS(t *testing.T) {
 	assert.Contains(t, metrics(stackconfig.Config{}), plain)
 	assert.NotContains(t, metrics(stackconfig.Config{TLS: topology.TLSOptional}), plain)
 	virtual := metrics(stackconfig.Config{
-		TLS: topology.TLSRequired, Hosts: sample.Hosts("a", "b", "c"), VirtualAddress: "192.0.2.99",
+		TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99",
 	})
 	assert.Contains(t, virtual, plain)
 	assert.Contains(t, virtual, "prometheus-exporter if { path /metrics } { ssl_fc }\n")
@@ -64,11 +63,11 @@ func TestMetricsOfHAProxyOverTLS(t *testing.T) {
 // A load balancer and nodes on other hosts have nothing but TLS between them where clients must use it.
 func TestHAProxyReachesOtherHostsOverTLS(t *testing.T) {
 	c, err := stackconfig.New("dev", stackconfig.Config{
-		TLS: topology.TLSRequired, Hosts: sample.Hosts("a", "b", "c"),
+		TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c"),
 		TLSNames: []string{"192.0.2.9", "mq.example.com"},
 	})
 	require.NoError(t, err)
-	conf := render.HAProxyConf(c.Balancers()[0], sample.Secrets)
+	conf := render.HAProxyConf(c.Balancers()[0], sampleSecrets)
 	servers := regexp.MustCompile(`(?m)^    server \S+ 192\.0\.2\.2:(\d+)(.*)$`).FindAllStringSubmatch(conf, -1)
 	require.Len(t, servers, 5, "AMQP and management, each twice, and whether it accepts connections")
 	for _, server := range servers {

@@ -2,13 +2,13 @@ package render_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"warren/topology"
-	"warren/topology/internal/rabbitmqconf"
 	"warren/topology/render"
 	"warren/topology/stackconfig"
 )
@@ -24,7 +24,7 @@ func TestEveryRenderedKeyIsProtected(t *testing.T) {
 			config := v.config
 			config.RabbitMQConf = key + " = 1"
 			_, err := stackconfig.New("test", config)
-			if slices.Contains(rabbitmqconf.Overridable, key) {
+			if slices.Contains(stackconfig.OverridableKeys, key) {
 				assert.NoError(t, err, key)
 				continue
 			}
@@ -40,7 +40,7 @@ func TestOverridableKeysAreRendered(t *testing.T) {
 		require.NoError(t, err)
 		rendered = append(rendered, renderedKeys(cluster)...)
 	}
-	for _, key := range rabbitmqconf.Overridable {
+	for _, key := range stackconfig.OverridableKeys {
 		assert.Contains(t, rendered, key)
 	}
 }
@@ -49,10 +49,11 @@ func TestOverridableKeysAreRendered(t *testing.T) {
 func renderedKeys(c *topology.Cluster) []string {
 	without := *c
 	without.ExtraConf = ""
-	settings, _ := rabbitmqconf.Parse(render.RabbitMQConf(&without, c.Nodes[0]))
-	keys := make([]string, len(settings))
-	for i, s := range settings {
-		keys[i] = s.Canonical
+	var keys []string
+	for line := range strings.Lines(render.RabbitMQConf(&without, c.Nodes[0])) {
+		if key, _, found := strings.Cut(line, " = "); found && !strings.HasPrefix(key, "#") {
+			keys = append(keys, key)
+		}
 	}
 	return keys
 }

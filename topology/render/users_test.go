@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 	"warren/topology/stackconfig"
 )
@@ -20,7 +19,7 @@ func TestAFormerAdministratorIsStale(t *testing.T) {
 	for _, username := range []string{"admin", "operator"} { // the first configuration, and the one after it
 		c, err := stackconfig.New("dev", stackconfig.Config{Username: username})
 		require.NoError(t, err)
-		text, err := render.Administrator(c)(sample.Secrets)
+		text, err := render.Administrator(c)(sampleSecrets)
 		require.NoError(t, err)
 		var d render.DefinitionsFile
 		require.NoError(t, json.Unmarshal([]byte(text), &d))

@@ -10,8 +10,6 @@ import (
 	"pgregory.net/rapid"
 
 	"warren/topology"
-	"warren/topology/internal/rabbitmqconf"
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 )
 
@@ -129,10 +127,10 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 // overridden counts the rendered keys that the operator's lines set once more.
 func overridden(c *topology.Cluster) int {
 	n := 0
-	settings, _ := rabbitmqconf.Parse(c.ExtraConf)
+	settings, _ := parseConf(c.ExtraConf)
 	for _, s := range settings {
 		repeats := s.Canonical == "heartbeat" // it was accepted, so it has Warren's own value
-		if repeats || slices.Contains(rabbitmqconf.Overridable, s.Canonical) {
+		if repeats || slices.Contains(OverridableKeys, s.Canonical) {
 			n++
 		}
 	}
@@ -141,11 +139,11 @@ func overridden(c *topology.Cluster) int {
 
 // filesFor renders all files of a cluster.
 func filesFor(t *rapid.T, c *topology.Cluster) map[string]string {
-	definitions, err := render.Administrator(c)(sample.Secrets)
+	definitions, err := render.Administrator(c)(sampleSecrets)
 	require.NoError(t, err)
 	files := map[string]string{
 		"enabled_plugins": render.EnabledPlugins(c), "erlang-args": render.ErlangArgs(c),
-		"haproxy.cfg": render.HAProxyConf(c.Balancers()[0], sample.Secrets), "definitions.json": definitions,
+		"haproxy.cfg": render.HAProxyConf(c.Balancers()[0], sampleSecrets), "definitions.json": definitions,
 	}
 	for _, n := range c.Nodes {
 		files["rabbitmq.conf"] = render.RabbitMQConf(c, n)

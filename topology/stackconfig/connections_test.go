@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 )
 
@@ -27,7 +26,7 @@ func TestTheLoadBalancerTakesAllNodesConnections(t *testing.T) {
 	for nodes, want := range map[int]int{3: 3000, 5: 5000, 8: 8000, 15: 8000} {
 		c, err := New("dev", Config{Nodes: NodesConfig{Count: nodes}, ConnectionMax: 1000})
 		require.NoError(t, err)
-		assert.Equal(t, want, numberIn(t, render.HAProxyConf(c.Balancers()[0], sample.Secrets),
+		assert.Equal(t, want, numberIn(t, render.HAProxyConf(c.Balancers()[0], sampleSecrets),
 			"listen amqp", "maxconn"))
 	}
 }
@@ -44,7 +43,7 @@ func TestManagementAndStatisticsKeepTheirPlaces(t *testing.T) {
 		require.LessOrEqual(t, c.OpenFiles(), 1<<20)
 		require.Greater(t, c.OpenFiles(), 2*c.ConnectionMax)
 
-		conf := render.HAProxyConf(c.Balancers()[0], sample.Secrets)
+		conf := render.HAProxyConf(c.Balancers()[0], sampleSecrets)
 		descriptors := numberIn(t, conf, "global", "fd-hard-limit")
 		management := numberIn(t, conf, "listen management", "maxconn")
 		statistics := numberIn(t, conf, "listen statistics", "maxconn")

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 )
 
@@ -87,9 +86,9 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, stack, key, value string) {
 		cluster, err := Parse(stack, map[string]string{key: value})
 		if err == nil {
-			render.HAProxyConf(cluster.Balancers()[0], sample.Secrets)
+			render.HAProxyConf(cluster.Balancers()[0], sampleSecrets)
 			render.RabbitMQConf(cluster, cluster.Nodes[0])
-			cluster.Outputs(sample.Secrets)
+			cluster.Outputs(sampleSecrets)
 			return
 		}
 		var invalid *ValidationError

@@ -6,13 +6,12 @@ import (
 	"strings"
 
 	"warren/topology"
-	"warren/topology/internal/rabbitmqconf"
 	"warren/topology/render"
 )
 
 // validateExtraConf checks the operator's own lines of rabbitmq.conf.
 func validateExtraConf(problems *problemList, c *topology.Cluster) {
-	for _, r := range rabbitmqconf.Refusals(c.ExtraConf, renderedValues(c), portUses(c)) {
+	for _, r := range confRefusals(c.ExtraConf, renderedValues(c), portUses(c)) {
 		problems.add("rabbitmqConf", r.Wrong, r.Remedy)
 	}
 }
@@ -29,7 +28,7 @@ func renderedValues(c *topology.Cluster) map[string]string {
 	// The trial has no other address than the loopback one, and would not notice.
 	values["loopback_users."+topology.AgentUsername], values["loopback_users."+c.Username] = "false", "false"
 	for _, n := range c.Nodes {
-		settings, _ := rabbitmqconf.Parse(render.RabbitMQConf(&without, n))
+		settings, _ := parseConf(render.RabbitMQConf(&without, n))
 		for _, s := range settings {
 			if other, twice := values[s.Canonical]; twice && other != s.Value {
 				s.Value = ""
@@ -43,7 +42,7 @@ func renderedValues(c *topology.Cluster) map[string]string {
 // Blame returns a complaint of RabbitMQ's together with the operator's own lines that it names, and without
 // the passwords in those.
 func Blame(c *topology.Cluster, complaint string) string {
-	settings, _ := rabbitmqconf.Parse(c.ExtraConf)
+	settings, _ := parseConf(c.ExtraConf)
 	var lines strings.Builder
 	for _, s := range settings {
 		if s.Value != "" && secretSetting.MatchString(s.Canonical+"="+s.Value) {

@@ -11,7 +11,6 @@ import (
 	"pgregory.net/rapid"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 )
 
@@ -115,7 +114,7 @@ func TestStreamsKeepTheirPortsOnSeveralHosts(t *testing.T) {
 	config := Config{RabbitMQConf: lines}
 	_, err := New("dev", config)
 	require.NoError(t, err, "on one host nobody else needs them")
-	config.Hosts = sample.Hosts("", "", "")
+	config.Hosts = sampleHosts("", "", "")
 	_, err = New("dev", config)
 	assert.ErrorContains(t, err, "stream.replication.port_range.min on line 1, which Warren sets itself")
 }

@@ -11,17 +11,16 @@ import (
 
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/placement"
 )
 
 // defaultLoadBalancers is how many hosts have a load balancer, where there are several hosts.
 const defaultLoadBalancers = 2
 
 // placementHosts are the hosts as the placement takes them.
-func placementHosts(c *topology.Cluster) []placement.Host {
-	hosts := make([]placement.Host, len(c.Hosts))
+func placementHosts(c *topology.Cluster) []placementHost {
+	hosts := make([]placementHost, len(c.Hosts))
 	for i, h := range c.Hosts {
-		hosts[i] = placement.Host{Name: h.Name, Zone: h.Zone}
+		hosts[i] = placementHost{Name: h.Name, Zone: h.Zone}
 	}
 	return hosts
 }
@@ -36,11 +35,11 @@ func place(c *topology.Cluster, loadBalancers int) {
 	for i, n := range c.Nodes {
 		pins[i] = n.Host
 	}
-	for i, host := range placement.Spread(placementHosts(c), pins) {
+	for i, host := range spread(placementHosts(c), pins) {
 		c.Nodes[i].Host = host
 	}
 	count := min(max(loadBalancers, 0), len(c.Hosts))
-	c.LoadBalancerHosts = placement.Spread(placementHosts(c), make([]string, count))
+	c.LoadBalancerHosts = spread(placementHosts(c), make([]string, count))
 }
 
 // hostWarnings lists what is allowed of hosts but probably not intended.
@@ -193,7 +192,7 @@ func validatePlaces(problems *problemList, c Config, cluster *topology.Cluster) 
 		}
 	}
 	if critical := criticalZones(cluster); len(critical) > 0 &&
-		len(placement.Zones(placementHosts(cluster))) > 2 {
+		len(zonesOf(placementHosts(cluster))) > 2 {
 		problems.add("hosts", fmt.Sprintf("has zone %s with half of the nodes or more, so that its loss stops "+
 			"the cluster",
 			strings.Join(critical, " and zone ")),
@@ -210,7 +209,7 @@ func criticalZones(c *topology.Cluster) []string {
 	for i, n := range c.Nodes {
 		places[i] = n.Host
 	}
-	return placement.Critical(placementHosts(c), places)
+	return criticalAmong(placementHosts(c), places)
 }
 
 // validateHostPorts checks the ports on the hosts. Those of nodes can't be chosen, because their peers know

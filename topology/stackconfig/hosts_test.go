@@ -10,20 +10,19 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 )
 
 // hostsWith are three hosts of which the second is changed.
 func hostsWith(change func(h *topology.Host)) string {
-	hosts := sample.Hosts("", "", "")
+	hosts := sampleHosts("", "", "")
 	change(&hosts[1])
 	text, _ := json.Marshal(hosts) // always possible
 	return string(text)
 }
 
 func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
-	c, err := New("dev", Config{Hosts: sample.Hosts("a", "a", "b", "c")})
+	c, err := New("dev", Config{Hosts: sampleHosts("a", "a", "b", "c")})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
 	assert.Contains(t, Warnings(c)[0], "on several hosts without TLS")
@@ -42,8 +41,8 @@ func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
 	b := c.Balancers()[1]
 	assert.Equal(t, "warren-dev-haproxy-h3", b.ContainerName())
 	assert.Equal(t, "warren-dev-haproxy-h3-config", b.ConfigContainerName())
-	assert.Contains(t, render.HAProxyConf(b, sample.Secrets), "server rabbit1 192.0.2.1:5672 check")
-	assert.Contains(t, render.HAProxyConf(b, sample.Secrets), "server rabbit2 rabbit2:5672 check",
+	assert.Contains(t, render.HAProxyConf(b, sampleSecrets), "server rabbit1 192.0.2.1:5672 check")
+	assert.Contains(t, render.HAProxyConf(b, sampleSecrets), "server rabbit2 rabbit2:5672 check",
 		"on its own host by name")
 }
 
@@ -60,7 +59,7 @@ func TestWithoutHostsThereIsOneEngine(t *testing.T) {
 }
 
 func TestOutputsOfHosts(t *testing.T) {
-	c, err := New("dev", Config{Hosts: sample.Hosts("a", "b", "c")})
+	c, err := New("dev", Config{Hosts: sampleHosts("a", "b", "c")})
 	require.NoError(t, err)
 	out := c.Outputs(topology.Secrets{AdminPassword: "p"})
 	assert.Equal(t, []string{"amqp://admin:p@192.0.2.1:5672/%2F", "amqp://admin:p@192.0.2.2:5672/%2F",
@@ -154,7 +153,7 @@ func TestEveryMistakeAboutHostsIsNamed(t *testing.T) {
 		"a load balancer's name": {raw{"hosts": three,
 			"nodes": `[{"name":"haproxy-h2"},{"name":"b"},{"name":"c"}]`},
 			"nodes[0].name", "the name of the load balancer on h2"},
-		"a zone with a majority": {raw{"hosts": mustJSON(sample.Hosts("a", "a", "b", "c")),
+		"a zone with a majority": {raw{"hosts": mustJSON(sampleHosts("a", "a", "b", "c")),
 			"nodes": `[{"name":"a","host":"h1"},{"name":"b","host":"h2"},{"name":"c"}]`},
 			"hosts", "zone a with half of the nodes or more"},
 	} {
@@ -197,12 +196,12 @@ func TestAllMistakesAboutHostsAreReportedAtOnce(t *testing.T) {
 }
 
 func TestWarningsAboutHosts(t *testing.T) {
-	c, err := New("dev", Config{Hosts: sample.Hosts("a", "a", "b"), TLS: topology.TLSRequired})
+	c, err := New("dev", Config{Hosts: sampleHosts("a", "a", "b"), TLS: topology.TLSRequired})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
 	assert.Contains(t, Warnings(c)[0], "the loss of zone a stops the cluster")
 
-	hosts := sample.Hosts("", "", "")
+	hosts := sampleHosts("", "", "")
 	hosts[0].Engine = "tcp://192.0.2.1:2375"
 	c, err = New("dev", Config{Hosts: hosts, TLS: topology.TLSRequired})
 	require.NoError(t, err)

@@ -8,7 +8,6 @@ import (
 	"pgregory.net/rapid"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 	"warren/topology/render"
 )
 
@@ -56,7 +55,7 @@ func TestAcceptedNamesCollideNowhere(t *testing.T) {
 // serversOf returns the names of the servers in haproxy.cfg's section for AMQP.
 func serversOf(c *topology.Cluster) []string {
 	section := regexp.MustCompile(`(?s)listen amqp\n.*?\nbackend `).FindString(
-		render.HAProxyConf(c.Balancers()[0], sample.Secrets))
+		render.HAProxyConf(c.Balancers()[0], sampleSecrets))
 	var names []string
 	for _, m := range regexp.MustCompile(`(?m)^    server (\S+)`).FindAllStringSubmatch(section, -1) {
 		names = append(names, m[1])

@@ -6,13 +6,12 @@ import (
 
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/plugin"
 )
 
 func validatePlugins(problems *problemList, c Config, series topology.Series) {
 	var brought []string
 	for _, file := range c.PluginFiles {
-		name := plugin.Name(file)
+		name := topology.PluginName(file)
 		if name == "" {
 			problems.add("pluginFiles", "names "+quoted(file),
 				"write the path of a plugin's file, such as plugins/rabbitmq_delayed_message_exchange-4.3.0.ez")
@@ -20,13 +19,13 @@ func validatePlugins(problems *problemList, c Config, series topology.Series) {
 		brought = append(brought, name)
 	}
 	for _, name := range c.Plugins {
-		shipped, known := plugin.Shipped[name]
+		shipped, known := topology.ShippedPlugins[name]
 		switch {
 		case name != "" && slices.Contains(brought, name):
 		case !known:
 			problems.add("plugins", "names the unknown plugin "+quoted(name),
 				"name plugins that come with RabbitMQ, or that warren:pluginFiles brings"+
-					suggest.DidYouMean(name, append(slices.Sorted(maps.Keys(plugin.Shipped)), brought...)))
+					suggest.DidYouMean(name, append(slices.Sorted(maps.Keys(topology.ShippedPlugins)), brought...)))
 		case series != topology.Series{} && !shipped.Includes(series):
 			problems.add("plugins",
 				"names "+quoted(name)+", which RabbitMQ "+series.String()+" does not come with",

@@ -8,11 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/topology"
-	"warren/topology/internal/sample"
 )
 
 func TestSecretsAreValidated(t *testing.T) {
-	require.NoError(t, ValidateSecrets(sample.Secrets))
+	require.NoError(t, ValidateSecrets(sampleSecrets))
 
 	err := ValidateSecrets(topology.Secrets{AdminPassword: "two\nlines", ErlangCookie: strings.Repeat("x", 256)})
 	var invalid *ValidationError

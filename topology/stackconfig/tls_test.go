@@ -9,7 +9,6 @@ import (
 
 	"warren/topology"
 	"warren/topology/certificate"
-	"warren/topology/internal/sample"
 )
 
 // authority is the certificate of an authority.
@@ -51,11 +50,11 @@ func TestNodesOnSeveralHostsUseTLS(t *testing.T) {
 		config Config
 		want   bool
 	}{
-		"off":       {Config{Hosts: sample.Hosts("a", "b", "c")}, false},
+		"off":       {Config{Hosts: sampleHosts("a", "b", "c")}, false},
 		"one host":  {Config{TLS: topology.TLSOptional}, false},
 		"asked for": {Config{TLS: topology.TLSOptional, TLSInterNode: true}, true},
-		"hosts":     {Config{TLS: topology.TLSOptional, Hosts: sample.Hosts("a", "b", "c")}, true},
-		"TLS only":  {Config{TLS: topology.TLSRequired, Hosts: sample.Hosts("a", "b", "c")}, true},
+		"hosts":     {Config{TLS: topology.TLSOptional, Hosts: sampleHosts("a", "b", "c")}, true},
+		"TLS only":  {Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")}, true},
 	} {
 		cluster, err := New("test", test.config)
 		require.NoError(t, err, name)

@@ -5,12 +5,10 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
-	"warren/topology/internal/sample"
 )
 
 func TestVirtualAddress(t *testing.T) {
-	hosts := sample.Hosts("a", "b", "c")
+	hosts := sampleHosts("a", "b", "c")
 	for name, c := range map[string]struct {
 		config Config
 		wrong  string
@@ -32,7 +30,7 @@ func TestVirtualAddress(t *testing.T) {
 			continue
 		}
 		require.NoError(t, err, name)
-		out := cluster.Outputs(sample.Secrets)
+		out := cluster.Outputs(sampleSecrets)
 		assert.Contains(t, out.AMQPURL, "@192.0.2.99:5671/", name)
 		assert.Equal(t, "http://192.0.2.99:15671", out.ManagementURL, name)
 		assert.Contains(t, out.BalancedAMQPURLs[0], "@"+hosts[0].Address, name)

@@ -28,7 +28,7 @@ import (
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology/monitoring"
-	"warren/topology/receivers"
+	"warren/topology/stackconfig"
 	"warren/verify/alert"
 	"warren/verify/checker"
 	"warren/verify/fault"
@@ -59,13 +59,13 @@ func TestSomebodyIsToldAndABrokenRuleIsCaught(t *testing.T) {
 	told, address := webhook(t, s, "MemoryAlarm")
 	text := fmt.Sprintf("receivers: [{name: ops, webhook_configs: [{url: '%s'}]}]\n"+
 		"route: {group_wait: 1s}\n", address)
-	s.SetSecret("warren:"+receivers.Key, strings.Replace(text, "url", "ulr", 1))
+	s.SetSecret("warren:"+stackconfig.ReceiversKey, strings.Replace(text, "url", "ulr", 1))
 	_, err = s.Pulumi.Preview(t.Context())
 	require.ErrorContains(t, err, "warren:alertReceivers is refused by Alertmanager (field ulr not found")
 	assert.NotContains(t, err.Error(), address)
 
 	t.Log("others replace Alertmanager alone, and are nowhere to be read")
-	s.SetSecret("warren:"+receivers.Key, text)
+	s.SetSecret("warren:"+stackconfig.ReceiversKey, text)
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, 1, (*result.Summary.ResourceChanges)["replace"])

@@ -1,0 +1,270 @@
+package live
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"time"
+
+	"warren/definitions"
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+const (
+	shovelPlugin = "rabbitmq_shovel"
+	// stall is for how long a move goes on without progress.
+	stall = 5 * time.Minute
+)
+
+// Moved is what became of a move.
+type Moved struct {
+	// Changes are what was created and removed, in this order.
+	Changes []Result `json:"changes"`
+	// Left is what is to be done by hand after a move that came to its end.
+	Left []string `json:"left,omitempty"`
+}
+
+// Move declares the new queue if it is missing, binds it like the old one, and takes the old one's bindings
+// away. A shovel then moves the messages until no more arrive in the old queue. tell hears what it waits for.
+//
+// The next move goes on from wherever one was interrupted, and loses nothing.
+func (s *State) Move(ctx context.Context, move Move, tell func(string)) (Moved, error) {
+	target, err := s.Target()
+	if err != nil {
+		return Moved{}, err
+	}
+	if !target.Enables(shovelPlugin) {
+		return Moved{}, fmt.Errorf("moving messages needs a plugin that is not enabled. Add it in "+
+			"Pulumi.%[1]s.yaml, and run `make up STACK=%[1]s`:\n  warren:plugins: [%[2]s]",
+			s.cluster.Stack(), shovelPlugin)
+	}
+	if err := s.admit(ctx); err != nil {
+		return Moved{}, err
+	}
+	m := &mover{
+		move: move, run: &run{state: s, desired: &definitions.Application{}}, series: target.Series, tell: tell,
+		now: time.Now, least: cluster.Unknown,
+	}
+	return m.finish(ctx, time.Second)
+}
+
+// mover is a move under way.
+type mover struct {
+	move   Move
+	run    *run
+	series topology.Series
+	tell   func(string)
+	now    func() time.Time
+
+	// known is from when on the new queue was seen; zero if it was not.
+	known time.Time
+	// since is from when on the old queue was seen empty and delivered no more than this.
+	since     time.Time
+	delivered int
+	// least is the smallest number of messages that the old queue was seen with.
+	least int
+	// refusal is why the move can't go on, however often it is tried.
+	refusal error
+	left    []string
+}
+
+// finish brings the move to its end, with a look every interval.
+func (m *mover) finish(ctx context.Context, interval time.Duration) (Moved, error) {
+	err := wait.Progress(ctx, stall, interval, m.move.ID(m.move.From).String()+" to stay empty", m.proceed)
+	if m.refusal != nil {
+		err = m.refusal
+	} else if err != nil {
+		err = fmt.Errorf("%w\nNo message is lost, and the shovel keeps running if it was started. "+
+			"Run the same command again to finish the move", err)
+	}
+	return Moved{append([]Result{}, m.run.results...), m.left}, err
+}
+
+// proceed looks and does the next step. Its error says what is missing, and changes only with progress.
+func (m *mover) proceed(ctx context.Context) error {
+	seen, err := m.look(ctx)
+	if err != nil {
+		return err
+	}
+	next, err := m.move.next(seen)
+	switch {
+	case err != nil:
+		return m.refuse(err)
+	case next.wait != "":
+		m.tell(next.wait)
+		return m.missing(seen.from.Messages)
+	case len(next.create)+len(next.remove) == 0:
+		_, owned := m.run.state.Owned[m.move.ID(m.move.From)]
+		m.left = m.move.afterwards(seen, owned)
+		return nil
+	}
+	err = m.do(ctx, next)
+	var refused *cluster.StatusError
+	switch {
+	case errors.As(err, &refused) && refused.Method != http.MethodGet &&
+		refused.Code < http.StatusInternalServerError:
+		return m.refuse(err)
+	case err != nil:
+		return err
+	}
+	return errors.New("queues, bindings and shovel are being changed")
+}
+
+func (m *mover) refuse(why error) error {
+	m.refusal = why
+	return wait.Abort(why)
+}
+
+// missing says how far the move is.
+func (m *mover) missing(messages int) error {
+	if messages != cluster.Unknown && (m.least == cluster.Unknown || messages < m.least) {
+		m.least = messages
+	}
+	switch m.least {
+	case cluster.Unknown:
+		return errors.New("it can't count its messages")
+	case 0:
+		return fmt.Errorf("it was empty, but programs that publish to it by its name may send more: let them "+
+			"publish to %s", m.move.To)
+	}
+	return fmt.Errorf("it holds %s", count(m.least, "message"))
+}
+
+// do makes the changes of a step.
+func (m *mover) do(ctx context.Context, next step) error {
+	var changes []definitions.Change
+	for _, item := range next.create {
+		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
+	}
+	if err := m.run.all(ctx, changes); err != nil {
+		return err
+	}
+	for _, item := range next.remove {
+		if err := m.run.state.remove(ctx, item, nil); err != nil {
+			return fmt.Errorf("remove %s: %w", item.ID, err)
+		}
+		m.run.results = append(m.run.results, Result{ID: item.ID, Done: Removed})
+	}
+	return nil
+}
+
+// look asks the node that changes are asked of. If it does not answer, another one takes its place.
+func (m *mover) look(ctx context.Context) (sight, error) {
+	state := m.run.state
+	nodes := append([]topology.NodeOutput{state.node}, state.cluster.Nodes()...)
+	return cluster.FirstAnswer(ctx, nodes, func(node topology.NodeOutput) (sight, error) {
+		state.node = node
+		return m.ask(ctx)
+	})
+}
+
+func (m *mover) ask(ctx context.Context) (sight, error) {
+	state, seen := m.run.state, sight{series: m.series}
+	for name, queue := range map[string]*queueSight{m.move.From: &seen.from, m.move.To: &seen.to} {
+		var err error
+		if *queue, err = state.sightOf(ctx, m.move.ID(name)); err != nil {
+			return sight{}, err
+		}
+	}
+	if !seen.to.there && m.move.New != nil {
+		vhost, _ := state.Actual.Find(definitions.ID{Kind: definitions.VHost, Name: m.move.VHost})
+		seen.to.Type = cmp.Or(m.move.New.QueueType(), vhost.Text("default_queue_type"), cluster.Classic)
+		seen.to.Arguments = m.move.New.Object("arguments")
+		seen.to.AutoDelete, _ = m.move.New.Properties["auto_delete"].(bool)
+		seen.to.Durable, _ = m.move.New.Properties["durable"].(bool)
+	}
+	var err error
+	if seen.shovel, err = m.leadsTo(ctx, m.move); err != nil {
+		return sight{}, err
+	}
+	back, err := m.leadsTo(ctx, m.move.reversed())
+	if err != nil {
+		return sight{}, err
+	}
+	seen.back = back == m.move.From
+	if seen.from.Messages == 0 && seen.shovel == "" && !seen.from.Exclusive {
+		// This may be the end, and statistics are seconds old.
+		live := queueInspectors{state: state}
+		defer live.close()
+		if seen.from.Messages, _, err = live.ask(ctx, m.move.ID(m.move.From)); err != nil {
+			return sight{}, err
+		}
+	}
+	m.remember(&seen)
+	return seen, nil
+}
+
+// leadsTo is the queue to which the shovel of a move leads; empty if there is none.
+func (m *mover) leadsTo(ctx context.Context, move Move) (queue string, err error) {
+	var shovel struct {
+		Value struct {
+			To string `json:"dest-queue"`
+		} `json:"value"`
+	}
+	path := pathOf("parameters", "shovel", move.VHost, move.shovel(m.series).Text("name"))
+	_, err = m.run.state.find(ctx, path, &shovel)
+	return shovel.Value.To, err
+}
+
+// remember adds what only several looks together show.
+func (m *mover) remember(seen *sight) {
+	now := m.now()
+	if m.known.IsZero() && (seen.to.there || seen.shovel == m.move.To) {
+		m.known = now
+	}
+	if seen.existed = !m.known.IsZero(); seen.existed {
+		seen.age = now.Sub(m.known)
+	}
+	if seen.from.Messages != 0 || seen.from.Stats.Delivered != m.delivered || m.since.IsZero() {
+		m.since, m.delivered = now, seen.from.Stats.Delivered
+	}
+	seen.quiet = now.Sub(m.since)
+}
+
+// sightOf looks at a queue that may not be there.
+func (s *State) sightOf(ctx context.Context, id definitions.ID) (queueSight, error) {
+	queue := queueSight{Messages: cluster.Unknown} // the answer leaves them out where there are no statistics
+	path := pathOf("queues", id.VHost, id.Name)
+	var err error
+	if queue.there, err = s.find(ctx, path, &queue); err != nil || !queue.there {
+		return queue, err
+	}
+	if !queue.State.Runs() {
+		queue.Messages = cluster.Unknown
+	}
+	if len(queue.Policy) == 0 { // 3.10 tells only the names
+		queue.Policy = s.policies(id.VHost, queue.PolicyName, queue.OperatorPolicyName)
+	}
+	var bindings []map[string]any
+	_, err = s.find(ctx, path+"/bindings", &bindings)
+	queue.bindings = definitions.BindingsOf(bindings)
+	return queue, err
+}
+
+// policies are what a policy and an operator policy say together.
+func (s *State) policies(vhost, policy, operatorPolicy string) map[string]any {
+	all := map[string]any{}
+	for _, id := range []definitions.ID{
+		{Kind: definitions.Policy, VHost: vhost, Name: policy},
+		{Kind: definitions.OperatorPolicy, VHost: vhost, Name: operatorPolicy},
+	} {
+		item, _ := s.Actual.Find(id)
+		maps.Copy(all, item.Object("definition"))
+	}
+	return all
+}
+
+// find gets something that may not be there.
+func (s *State) find(ctx context.Context, path string, into any) (there bool, err error) {
+	err = s.cluster.GetWithin(ctx, s.node, changeTimeout, path, into)
+	var status *cluster.StatusError
+	if errors.As(err, &status) && status.Code == http.StatusNotFound {
+		return false, nil
+	}
+	return err == nil, err
+}

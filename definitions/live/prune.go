@@ -1,0 +1,253 @@
+package live
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"warren/definitions"
+	"warren/internal/rabbitmq"
+	"warren/internal/shellquote"
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// InUseError says that something is not to be removed, and why.
+type InUseError struct {
+	ID definitions.ID
+	// Why has at least one reason.
+	Why []string
+}
+
+func (e *InUseError) Error() string {
+	return fmt.Sprintf("%s is not removed: it %s", e.ID, strings.Join(e.Why, ", and "))
+}
+
+// uses returns an *InUseError for each thing whose removal would lose messages, take a queue from its
+// consumers, or take along what the files never named. going has all that is removed.
+func (s *State) uses(
+	ctx context.Context, removals []definitions.Change, going map[definitions.ID]bool,
+) ([]error, error) {
+	var refusals []error
+	live := queueInspectors{state: s}
+	defer live.close()
+	for _, removal := range removals {
+		var why []string
+		var err error
+		switch removal.Kind {
+		case definitions.Queue:
+			why, err = s.usesOfQueue(ctx, &live, removal.ID, s.shovelsFrom(removal.ID, going))
+		case definitions.Exchange:
+			why, err = s.usesOfExchange(ctx, removal.ID, going)
+		case definitions.VHost:
+			why, err = s.usesOfVHost(ctx, removal.ID, going)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if len(why) > 0 {
+			refusals = append(refusals, &InUseError{removal.ID, why})
+		}
+	}
+	return refusals, nil
+}
+
+// stillUnused looks into a queue again right before it is deleted. Much may have happened since the first
+// look. The shovels that went before the queue may need a moment to leave it.
+func (s *State) stillUnused(ctx context.Context, queue definitions.ID, going map[definitions.ID]bool) error {
+	look := func(ctx context.Context) error {
+		refusals, err := s.uses(ctx, []definitions.Change{{ID: queue}}, nil)
+		return errors.Join(append(refusals, err)...)
+	}
+	if s.shovelsFrom(queue, going) == 0 {
+		return look(ctx)
+	}
+	return wait.Within(ctx, settled, time.Second, "shovels to leave "+queue.String(), look)
+}
+
+// shovelsFrom counts the shovels that go and consume from a queue. They go before it.
+func (s *State) shovelsFrom(queue definitions.ID, going map[definitions.ID]bool) int {
+	n := 0
+	for _, parameter := range s.Actual.Of(definitions.Parameter) {
+		value, _ := parameter.Properties["value"].(map[string]any)
+		reads := text(value["src-queue"]) == queue.Name && readsHere(value["src-uri"], queue.VHost)
+		if going[parameter.ID] && reads {
+			n++
+		}
+	}
+	return n
+}
+
+// readsHere tells whether a shovel certainly reads from a virtual host of its own cluster. It picks any of
+// its addresses, and one with a host may be another cluster's.
+func readsHere(uri any, vhost string) bool {
+	addresses, isList := uri.([]any)
+	if !isList {
+		addresses = []any{uri}
+	}
+	return !slices.ContainsFunc(addresses, func(address any) bool {
+		u, _, err := definitions.ParseAddress(text(address))
+		if err != nil || u.Host != "" {
+			return true
+		}
+		named := topology.DefaultVirtualHost
+		if u.Path != "" {
+			named = strings.TrimPrefix(u.Path, "/")
+		}
+		return named != vhost
+	})
+}
+
+// usesOfQueue asks the queue itself, and the statistics, which also count what consumers hold. Consumers of
+// shovels that are removed too are not counted.
+func (s *State) usesOfQueue(
+	ctx context.Context, live *queueInspectors, id definitions.ID, shovels int,
+) ([]string, error) {
+	var queue struct {
+		Type      string         `json:"type"`
+		State     rabbitmq.State `json:"state"`
+		Messages  int            `json:"messages"`
+		Consumers int            `json:"consumers"`
+	}
+	queue.Messages = cluster.Unknown // the answer leaves them out where there are no statistics
+	// Not with ?columns=: a queue without statistics yet would be answered as an empty list, not as an object.
+	there, err := s.find(ctx, pathOf("queues", id.VHost, id.Name), &queue)
+	if err != nil {
+		return nil, fmt.Errorf("look into %s: %w", id, err)
+	}
+	if !there {
+		return nil, nil
+	}
+	// Without its leader, a replicated queue says that it is empty. RabbitMQ would then delete all its messages.
+	if queue.Type != cluster.Classic && (queue.Messages == cluster.Unknown || !queue.State.Runs()) {
+		return []string{"may hold messages, which RabbitMQ can't count just now: try again in a few seconds, and " +
+			"run `warren doctor` if that does not help"}, nil
+	}
+	messages, consumers, err := live.ask(ctx, id)
+	if err != nil {
+		return nil, fmt.Errorf("look into %s: %w", id, err) // what can't be seen is not taken for empty
+	}
+	var why []string
+	if messages = max(messages, queue.Messages); messages > 0 {
+		why = append(why, "holds "+count(messages, "message"))
+	}
+	if consumers = max(consumers, queue.Consumers) - shovels; consumers > 0 {
+		why = append(why, "has "+count(consumers, "consumer"))
+	}
+	return why, nil
+}
+
+// usesOfExchange finds bindings that the files never had. It asks for those that begin at the exchange: the
+// definitions leave out what leads to exclusive queues.
+func (s *State) usesOfExchange(
+	ctx context.Context, id definitions.ID, going map[definitions.ID]bool,
+) ([]string, error) {
+	var from []struct{}
+	path := pathOf("exchanges", id.VHost, id.Name, "bindings", "source")
+	if err := s.cluster.GetWithin(ctx, s.node, changeTimeout, path, &from); err != nil {
+		return nil, fmt.Errorf("look into %s: %w", id, err)
+	}
+	others := len(from)
+	for _, binding := range s.Actual.Of(definitions.Binding) {
+		begins := text(binding.Properties["source"]) == id.Name
+		leads := text(binding.Properties["destination_type"]) == "exchange" &&
+			text(binding.Properties["destination"]) == id.Name
+		switch {
+		case binding.VHost != id.VHost:
+		case begins && going[binding.ID]:
+			others--
+		case !begins && leads && !going[binding.ID]:
+			others++
+		}
+	}
+	if others <= 0 {
+		return nil, nil
+	}
+	return []string{"has " + count(others, "binding") + " that the files never named"}, nil
+}
+
+// usesOfVHost finds what is in a virtual host and was never in the files. Exchanges that RabbitMQ has named,
+// and the rights of the administrator and of Warren's own users, go with the rest. Queues that RabbitMQ has
+// named do not: they may hold messages.
+func (s *State) usesOfVHost(
+	ctx context.Context, id definitions.ID, going map[definitions.ID]bool,
+) ([]string, error) {
+	var why []string
+	if vhost, _ := s.Actual.Find(id); vhost.Properties[definitions.KeyProtected] == true {
+		why = append(why, "is protected from deletion, until you run `"+
+			shellquote.Join("rabbitmqctl", "disable_vhost_deletion_protection", id.Name)+"`")
+	}
+	exclusive, queues, err := s.queuesIn(ctx, id, going)
+	if err != nil {
+		return nil, err
+	}
+	if exclusive > 0 {
+		why = append(why, "has "+count(exclusive, "exclusive queue")+" of connected clients")
+	}
+	actual := s.Actual.Portable(nil, topology.ManagedTag)
+	for _, kind := range definitions.Kinds {
+		others := 0
+		for _, item := range actual.Of(kind) {
+			if item.VHost == id.Name && !going[item.ID] {
+				others++
+			}
+		}
+		switch kind {
+		case definitions.Permission:
+			continue
+		case definitions.Queue:
+			others = queues
+		}
+		if others > 0 {
+			why = append(why, "has "+count(others, string(kind))+" that the files never named")
+		}
+	}
+	return why, nil
+}
+
+// queuesIn counts the queues in a virtual host that are not in going, exclusive ones apart. It asks for them:
+// the definitions leave out exclusive queues, and are as old as the first look.
+func (s *State) queuesIn(
+	ctx context.Context, vhost definitions.ID, going map[definitions.ID]bool,
+) (exclusive, others int, err error) {
+	var queues []struct {
+		Name      string `json:"name"`
+		Exclusive bool   `json:"exclusive"`
+	}
+	if _, err := s.find(ctx, pathOf("queues", vhost.Name)+"?disable_stats=true", &queues); err != nil {
+		return 0, 0, fmt.Errorf("look into %s: %w", vhost, err)
+	}
+	for _, queue := range queues {
+		switch {
+		case queue.Exclusive:
+			exclusive++
+		case !going[definitions.ID{Kind: definitions.Queue, VHost: vhost.Name, Name: queue.Name}]:
+			others++
+		}
+	}
+	return exclusive, others, nil
+}
+
+// stillEmpty looks into a virtual host again right before it is deleted. The queues that were to go have gone
+// by then, so that each one there is new.
+func (s *State) stillEmpty(ctx context.Context, vhost definitions.ID) error {
+	exclusive, others, err := s.queuesIn(ctx, vhost, nil)
+	if n := exclusive + others; err == nil && n > 0 {
+		err = &InUseError{vhost, []string{"has " + count(n, "queue") + " that came in the meantime"}}
+	}
+	return err
+}
+
+func count(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	if strings.HasSuffix(noun, "y") {
+		return fmt.Sprintf("%d %sies", n, strings.TrimSuffix(noun, "y"))
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}

@@ -1,0 +1,316 @@
+package live
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/definitions"
+	"warren/internal/rabbitmq"
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// bound is a binding from exchange e to a queue.
+func bound(queue, key string) definitions.Item {
+	return definitions.BindingsOf([]map[string]any{{
+		"source": "e", "vhost": "/", "destination": queue, "destination_type": "queue", "routing_key": key,
+	}})[0]
+}
+
+// toQuorum moves queue old to queue new, which is a quorum queue.
+func toQuorum(t *testing.T) Move {
+	t.Helper()
+	queue := parse(t, "queues: [{name: new, type: quorum}]").Items[0]
+	return Move{VHost: "/", From: "old", To: "new", New: &queue}
+}
+
+func queueOf(queueType string, messages int, bindings ...definitions.Item) queueSight {
+	return queueSight{
+		there: true, Queue: rabbitmq.Queue{Type: queueType, Durable: true}, Messages: messages, bindings: bindings,
+	}
+}
+
+func TestNextStepOfAMove(t *testing.T) {
+	move := toQuorum(t)
+	shovel := []definitions.Item{move.shovel(topology.NewestSeries)}
+	a, b := bound("old", "a"), bound("old", "b")
+	classic, quorum := cluster.Classic, cluster.Quorum
+	for name, test := range map[string]struct {
+		seen sight
+		want step
+	}{
+		"new queue is missing": {
+			sight{from: queueOf(classic, 5, a), to: queueSight{Queue: rabbitmq.Queue{Type: quorum}}},
+			step{create: []definitions.Item{*move.New}}},
+		"nothing is bound yet": {
+			sight{from: queueOf(classic, 5, a, b), to: queueOf(quorum, 0)},
+			step{create: []definitions.Item{bound("new", "a"), bound("new", "b")}, remove: []definitions.Item{a, b}}},
+		"interrupted while binding": {
+			sight{from: queueOf(classic, 5, a, b), to: queueOf(quorum, 0, bound("new", "a"))},
+			step{create: []definitions.Item{bound("new", "b")}, remove: []definitions.Item{a, b}}},
+		"interrupted while unbinding": {
+			sight{from: queueOf(classic, 5, b), to: queueOf(quorum, 0, bound("new", "a"), bound("new", "b"))},
+			step{remove: []definitions.Item{b}}},
+		"bound again during the move": {
+			sight{from: queueOf(classic, 5, a), to: queueOf(quorum, 0, bound("new", "a")), shovel: "new"},
+			step{remove: []definitions.Item{a}}},
+		"no shovel yet": {sight{from: queueOf(classic, 5), to: queueOf(quorum, 0)}, step{create: shovel}},
+		"empty, but not for long": {
+			sight{from: queueOf(classic, 0), to: queueOf(quorum, 0)}, step{create: shovel}},
+		"under way": {
+			sight{from: queueOf(classic, 1), to: queueOf(quorum, 4), shovel: "new"},
+			step{wait: "old holds 1 message"}},
+		"more may come": {
+			sight{from: queueOf(classic, 0), to: queueOf(quorum, 5), shovel: "new"},
+			step{wait: "old is empty; waiting to see whether more messages arrive"}},
+		"no leader": {
+			sight{from: queueOf(quorum, cluster.Unknown), to: queueOf(quorum, 5), shovel: "new", quiet: settled},
+			step{wait: "RabbitMQ can't count the messages in old at the moment"}},
+		"no more come": {
+			sight{from: queueOf(classic, 0), to: queueOf(quorum, 5), shovel: "new", quiet: settled},
+			step{remove: shovel}},
+		"a last message came": {
+			sight{from: queueOf(classic, 1), to: queueOf(quorum, 5), quiet: settled}, step{create: shovel}},
+		"done": {sight{from: queueOf(classic, 0), to: queueOf(quorum, 5), quiet: settled}, step{}},
+		"old queue was deleted during the move": {
+			sight{to: queueOf(quorum, 5), shovel: "new"}, step{remove: shovel}},
+		"new queue is full": {
+			sight{from: queueOf(classic, 5), to: limited(queueOf(quorum, 9), "x-max-length", 9), shovel: "new"},
+			step{remove: shovel}},
+		"statistics count a message in both queues": {
+			sight{from: queueOf(classic, 5), to: limited(queueOf(quorum, 5), "x-max-length", 9), shovel: "new"},
+			step{wait: "old holds 5 messages"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			test.seen.series, test.seen.age = topology.NewestSeries, founded
+			next, err := move.next(test.seen)
+			require.NoError(t, err)
+			assert.Equal(t, test.want, next)
+		})
+	}
+}
+
+// limited has an argument, and refuses messages when it is full.
+func limited(queue queueSight, argument string, value any) queueSight {
+	queue.Arguments = map[string]any{"x-overflow": "reject-publish", argument: value}
+	return queue
+}
+
+// TestAMoveBackEndsTheFirstOne because messages would go in a circle.
+func TestAMoveBackEndsTheFirstOne(t *testing.T) {
+	move := toQuorum(t)
+	next, err := move.next(sight{back: true, from: queueOf(cluster.Classic, 5), to: queueOf(cluster.Quorum, 0)})
+	require.NoError(t, err)
+	assert.Equal(t, step{remove: []definitions.Item{move.reversed().shovel(topology.Series{})}}, next)
+}
+
+func TestANewQueueIsLeftAloneForAMoment(t *testing.T) {
+	seen := sight{
+		series: topology.NewestSeries, from: queueOf(cluster.Classic, 5, bound("old", "a")),
+		to: queueOf(cluster.Quorum, 0), existed: true, age: founded - 1,
+	}
+	next, err := toQuorum(t).next(seen)
+	require.NoError(t, err)
+	assert.Equal(t, step{wait: "new is new: waiting a few seconds before using it"}, next)
+
+	seen.to.Policy = map[string]any{"message-ttl": 1000.0}
+	next, err = toQuorum(t).next(seen)
+	require.NoError(t, err)
+	assert.Contains(t, next.wait, "Move the consumers to new now: messages expire there")
+
+	seen.age = founded
+	next, err = toQuorum(t).next(seen)
+	require.NoError(t, err)
+	assert.NotEmpty(t, next.create)
+}
+
+// Declared again, the new queue would have no bindings.
+func TestANewQueueThatVanishedIsNotDeclaredAgain(t *testing.T) {
+	move := toQuorum(t)
+	seen := sight{series: topology.NewestSeries, from: queueOf(cluster.Classic, 5), existed: true, shovel: "new"}
+	next, err := move.next(seen)
+	require.NoError(t, err)
+	assert.Equal(t, step{remove: []definitions.Item{move.shovel(topology.NewestSeries)}}, next)
+	seen.shovel = ""
+	_, err = move.next(seen)
+	require.ErrorContains(t, err, "new is gone, with its bindings and messages")
+}
+
+func TestWhatCannotBeMovedIsRefused(t *testing.T) {
+	classic, quorum := queueOf(cluster.Classic, 5), queueOf(cluster.Quorum, 5)
+	autoDelete, exclusive, policy := classic, classic, quorum
+	autoDelete.AutoDelete, exclusive.Exclusive = true, true
+	policy.Policy = map[string]any{"max-length": 9.0, "overflow": "reject-publish"}
+	dropping, expiring, leaving, owned := quorum, quorum, quorum, quorum
+	dropping.Policy = map[string]any{"max-length": 1e6}
+	expiring.Policy = map[string]any{"expires": 1000.0}
+	leaving.AutoDelete, owned.Exclusive = true, true
+	transient := classic
+	transient.Durable = false
+	bytes := classic
+	bytes.Bytes = 500
+	before43 := topology.Series{Major: 4, Minor: 2}
+	described, there := toQuorum(t), Move{VHost: "/", From: "old", To: "new"}
+	for name, test := range map[string]struct {
+		move Move
+		seen sight
+		why  string
+	}{
+		"missing":         {described, sight{to: quorum}, "queue old in vhost / is not moved: it does not exist"},
+		"stream":          {described, sight{from: queueOf(cluster.Stream, 5), to: quorum}, "it is a stream"},
+		"deletes itself":  {described, sight{from: autoDelete, to: quorum}, "when its last client leaves"},
+		"of one client":   {described, sight{from: exclusive, to: quorum}, "when its last client leaves"},
+		"goes elsewhere":  {described, sight{from: classic, to: quorum, shovel: "q"}, "already being moved to q"},
+		"to another type": {described, sight{from: quorum, to: classic}, "is there already, as a classic queue"},
+		"to itself": {Move{VHost: "/", From: "old", To: "old"}, sight{from: classic, to: classic},
+			"needs another name"},
+		"to nothing": {there, sight{from: classic},
+			"queue new in vhost / does not exist. Either write it"},
+		"no room": {described, sight{from: classic, to: policy},
+			"new has a max-length of 9 and holds 5, and 5 more are to come"},
+		"no room for the bytes": {described, sight{from: bytes, to: limited(quorum, "x-max-length-bytes", 400.0)},
+			"new has a max-length-bytes of 400"},
+		"drops when full": {described, sight{from: classic, to: dropping}, "drops messages when it is full"},
+		"expires":         {described, sight{from: classic, to: expiring}, "if nobody consumes from it"},
+		"expires by argument": {described, sight{from: classic, to: limited(queueSight{Queue: quorum.Queue},
+			"x-expires", 1000)}, "if nobody consumes from it"},
+		"new one deletes itself":   {described, sight{from: classic, to: leaving}, "Choose a queue that stays"},
+		"new one is of one client": {described, sight{from: classic, to: owned}, "Choose a queue that stays"},
+		"not durable":              {there, sight{from: classic, to: transient}, "Choose a durable queue"},
+		"without mirrors": {there, sight{series: topology.OldestSeries, from: classic, to: classic, age: founded},
+			"new is a classic queue without mirrors"},
+		"returns are dropped": {described, sight{series: before43, from: quorum,
+			to: limited(quorum, "x-overflow", "reject-publish")}, "drops a message that comes back too often"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if test.seen.series == (topology.Series{}) {
+				test.seen.series = topology.NewestSeries
+			}
+			_, err := test.move.next(test.seen)
+			require.ErrorContains(t, err, test.why)
+			require.ErrorAs(t, err, new(*NotMovedError))
+		})
+	}
+	rejecting := limited(quorum, "x-overflow", "reject-publish")
+	_, err := described.next(sight{series: before43, from: classic, to: rejecting})
+	require.NoError(t, err, "a classic queue keeps what comes back")
+
+	mirrored := classic
+	mirrored.Policy = map[string]any{"ha-mode": "all"}
+	_, err = there.next(sight{series: topology.OldestSeries, from: classic, to: mirrored, age: founded})
+	require.NoError(t, err)
+}
+
+// flow is a model of a cluster in which messages go on to flow while a queue is moved.
+type flow struct {
+	t         *testing.T
+	queues    map[string]map[int]bool
+	bindings  map[definitions.ID]definitions.Item
+	shovel    string
+	published int
+}
+
+// publish sends a message through the exchange, or to the old queue by its name.
+func (f *flow) publish(byName bool) {
+	f.published++
+	if byName {
+		f.queues["old"][f.published] = true
+		return
+	}
+	require.NotEmpty(f.t, f.bindings, "message %d goes nowhere", f.published)
+	for _, binding := range f.bindings {
+		f.queues[binding.Text("destination")][f.published] = true
+	}
+}
+
+// carry has the shovel move some messages.
+func (f *flow) carry() {
+	if f.shovel == "" {
+		return
+	}
+	carried := 0
+	for message := range f.queues["old"] {
+		f.queues[f.shovel][message] = true
+		delete(f.queues["old"], message)
+		if carried++; carried == 5 {
+			return
+		}
+	}
+}
+
+func (f *flow) change(item definitions.Item, there bool) {
+	switch item.Kind {
+	case definitions.Queue:
+		f.queues[item.Name] = map[int]bool{}
+	case definitions.Binding:
+		if delete(f.bindings, item.ID); there {
+			f.bindings[item.ID] = item
+		}
+	case definitions.Parameter:
+		if f.shovel = ""; there {
+			f.shovel = text(item.Object("value")["dest-queue"])
+		}
+	}
+}
+
+func (f *flow) look(quiet time.Duration) sight {
+	seen := sight{series: topology.NewestSeries, shovel: f.shovel, quiet: quiet, age: founded}
+	seen.from = queueOf(cluster.Classic, len(f.queues["old"]))
+	seen.to = queueOf(cluster.Quorum, len(f.queues["new"]))
+	seen.to.there = f.queues["new"] != nil
+	seen.existed = seen.to.there
+	for _, binding := range f.bindings {
+		queue := &seen.from
+		if binding.Text("destination") == "new" {
+			queue = &seen.to
+		}
+		queue.bindings = append(queue.bindings, binding)
+	}
+	return seen
+}
+
+// TestInterruptedMovesLoseNothing interrupts a move after each of its changes, while messages flow.
+func TestInterruptedMovesLoseNothing(t *testing.T) {
+	const changes = 8 // a queue, three bindings twice, and a shovel
+	for stop := range changes + 1 {
+		f := &flow{
+			t: t, queues: map[string]map[int]bool{"old": {}}, bindings: map[definitions.ID]definitions.Item{},
+		}
+		for _, key := range []string{"a", "b", "c"} {
+			f.change(bound("old", key), true)
+		}
+		made, quiet := 0, 0
+		for round := 0; ; round++ {
+			require.Less(t, round, 100, "the move does not end")
+			f.publish(false)
+			byName := round < 20
+			if byName {
+				f.publish(true)
+			}
+			f.carry()
+			if quiet++; byName || len(f.queues["old"]) > 0 {
+				quiet = 0
+			}
+			next, err := toQuorum(t).next(f.look(time.Duration(quiet) * settled / 4))
+			require.NoError(t, err)
+			if len(next.create)+len(next.remove) == 0 && next.wait == "" {
+				break
+			}
+			for i, item := range append(next.create, next.remove...) {
+				f.change(item, i < len(next.create))
+				f.publish(false)
+				if made++; made == stop {
+					quiet = 0
+					break
+				}
+			}
+		}
+		require.Greater(t, made, changes, "there are more changes to interrupt")
+		assert.Len(t, f.queues["new"], f.published, "messages are lost")
+		assert.Empty(t, f.queues["old"])
+		assert.Empty(t, f.shovel)
+	}
+}

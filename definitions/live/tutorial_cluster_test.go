@@ -1,0 +1,51 @@
+//go:build cluster
+
+package live_test
+
+import (
+	"net/http"
+	"os"
+	"testing"
+
+	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/definitions/live"
+	"warren/operate/cluster"
+	"warren/test/livestack"
+)
+
+// TestTutorialsSetupRuns declares the application of stack tutorial on its series. The requests of the
+// tutorial's own script then find all that they declare, and change nothing.
+func TestTutorialsSetupRuns(t *testing.T) {
+	stack := livestack.New(t, map[string]any{
+		"warren:image": "warren/rabbitmq:3.10", "warren:application": "application/tutorial.yaml",
+		"warren:nodeTypes": map[string]string{"rabbit2": "ram"},
+	})
+	c, err := cluster.Open(stack.MustUp())
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	require.Equal(t, []string{"application/tutorial.yaml"}, c.Outputs().Application)
+	file, err := os.ReadFile("../../application/tutorial.yaml")
+	require.NoError(t, err)
+	count, err := apply(t, c, string(file), live.Options{})
+	require.NoError(t, err)
+	assert.Equal(t, 3, count[live.Created])
+
+	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+		return api.DeclareQueue("/", "ha_queue", rabbithole.QueueSettings{Durable: true, Arguments: map[string]any{
+			"x-queue-type": "quorum", "x-quorum-initial-group-size": 3,
+			"x-max-length": 10_000, "x-overflow": "reject-publish",
+		}})
+	})
+	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+		return api.DeclareExchange("/", "ha_exchange", rabbithole.ExchangeSettings{Type: "direct", Durable: true})
+	})
+	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+		return api.DeclareBinding("/", rabbithole.BindingInfo{
+			Source: "ha_exchange", Destination: "ha_queue", DestinationType: "queue", RoutingKey: "ha_route",
+		})
+	})
+	assert.Empty(t, plan(t, c, string(file)).Changes)
+}

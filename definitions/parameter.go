@@ -1,0 +1,176 @@
+package definitions
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"warren/internal/suggest"
+	"warren/topology"
+)
+
+// The components of parameters that plugins bring.
+const (
+	federationUpstream    = "federation-upstream"
+	federationUpstreamSet = "federation-upstream-set"
+	shovel                = "shovel"
+)
+
+// component is what is known of a parameter's value.
+type component struct {
+	plugin string
+	// keys are those of its value; nil if the value is no object.
+	keys map[string]argument
+	// required are keys of which each group needs exactly one.
+	required [][]string
+}
+
+var (
+	acknowledgements = []string{"on-confirm", "on-publish", "no-ack"}
+	protocols        = []string{"amqp091", "amqp10", "local"}
+	uris             = argument{form: FormAny}
+)
+
+var components = map[string]component{
+	federationUpstream: {federationPlugin, map[string]argument{
+		"uri": uris, "expires": {form: FormNumber, least: 1},
+		"message-ttl":     {form: FormNumber},
+		"ack-mode":        {form: FormText, values: acknowledgements},
+		"prefetch-count":  {form: FormNumber, least: 1},
+		"reconnect-delay": {form: FormAny}, "trust-user-id": {form: FormFlag},
+		"exchange": {form: FormText},
+		"max-hops": {form: FormNumber, least: 1}, "queue": {form: FormText},
+		"consumer-tag": {form: FormText},
+		"queue-type": {form: FormText,
+			values: []string{topology.ClassicQueue, topology.QuorumQueue}},
+		"bind-nowait":           {form: FormFlag},
+		"resource-cleanup-mode": {form: FormText, values: []string{"default", "never"}},
+		"channel-use-mode":      {form: FormText, values: []string{"multiple", "single"}},
+		"ha-policy":             {form: FormText},
+	}, [][]string{{"uri"}}},
+	federationUpstreamSet: {federationPlugin, nil, nil},
+	shovel: {"rabbitmq_shovel", map[string]argument{
+		"src-uri": uris, "dest-uri": uris,
+		"src-protocol":  {form: FormText, values: protocols},
+		"dest-protocol": {form: FormText, values: protocols},
+		"src-queue":     {form: FormText}, "src-exchange": {form: FormText},
+		"src-exchange-key": {form: FormText},
+		"src-queue-args":   {form: FormObject}, "src-address": {form: FormText},
+		"src-consumer-args":  {form: FormObject},
+		"src-prefetch-count": {form: FormNumber, least: 1},
+		"src-delete-after":   {form: FormAny}, "src-predeclared": {form: FormFlag},
+		"dest-queue": {form: FormText}, "dest-exchange": {form: FormText},
+		"dest-exchange-key": {form: FormText},
+		"dest-queue-args":   {form: FormObject}, "dest-address": {form: FormText},
+		"dest-add-forward-headers":    {form: FormFlag},
+		"dest-add-timestamp-header":   {form: FormFlag},
+		"dest-publish-properties":     {form: FormObject},
+		"dest-properties":             {form: FormObject},
+		"dest-application-properties": {form: FormObject},
+		"dest-message-annotations":    {form: FormObject},
+		"dest-predeclared":            {form: FormFlag},
+		"ack-mode":                    {form: FormText, values: acknowledgements},
+		"prefetch-count":              {form: FormNumber, least: 1},
+		"reconnect-delay":             {form: FormAny}, "delete-after": {form: FormAny},
+		"add-forward-headers": {form: FormFlag}, "add-timestamp-header": {form: FormFlag},
+		"publish-properties": {form: FormObject},
+	}, [][]string{
+		{"src-uri"}, {"dest-uri"}, {"src-queue", "src-exchange", "src-address"},
+	}},
+}
+
+// builtIn are components that need no plugin and are not looked at any further.
+var builtIn = []string{OperatorPolicyComponent, VHostLimitsComponent}
+
+func (p *parser) parameter(e entry) {
+	where, name := e.String(), e.Text("component")
+	c, known := components[name]
+	if !known {
+		all := slices.Concat(slices.Sorted(maps.Keys(components)), builtIn)
+		p.unknown(e.place("component"), where, fmt.Sprintf("is of the unknown component %q", name),
+			"write one of "+strings.Join(all, ", "), name, all)
+		return
+	}
+	p.pluginOn(e.place("component"), e.ID, "is of the component "+name, c.plugin)
+	if c.keys == nil {
+		p.upstreamSet(e)
+		return
+	}
+	value, isObject := e.Properties["value"].(map[string]any)
+	if !isObject {
+		p.problems.add(e.place("value"), where, "has the value "+Canonical(e.Properties["value"]),
+			"write a map of keys and values")
+		return
+	}
+	written := e.written["value"].object
+	for _, key := range slices.Sorted(maps.Keys(value)) {
+		argument, knownKey := c.keys[key]
+		at := e.At
+		if m, ok := written[key]; ok {
+			at = m.at
+		}
+		if !knownKey {
+			p.problems.add(at, where, fmt.Sprintf("has the unknown key %q", key),
+				"remove it"+suggest.DidYouMean(key, slices.Sorted(maps.Keys(c.keys))))
+			continue
+		}
+		if wrong, remedy := argument.judge(value[key], p.target.Series); wrong != "" {
+			p.problems.add(at, where, fmt.Sprintf("has %q, which %s", key, wrong), remedy)
+		}
+		if strings.HasSuffix(key, "uri") {
+			p.uri(at, where, key, value[key])
+		}
+	}
+	for _, group := range c.required {
+		p.exactlyOne(e, value, group)
+	}
+}
+
+func (p *parser) exactlyOne(e entry, value map[string]any, group []string) {
+	var there []string
+	for _, key := range group {
+		if value[key] != nil {
+			there = append(there, key)
+		}
+	}
+	switch {
+	case len(there) == 0:
+		p.problems.add(e.place("value"), e.String(), fmt.Sprintf("has no %q", group[0]),
+			"add "+strings.Join(group, " or "))
+	case len(there) > 1:
+		p.problems.add(e.place("value"), e.String(), "has "+strings.Join(there, " and "), "remove one of them")
+	}
+}
+
+// uri reports addresses that are none, and passwords in them. A value may be one address or a list.
+func (p *parser) uri(at Position, where, key string, v any) {
+	addresses, isList := v.([]any)
+	if !isList {
+		addresses = []any{v}
+	}
+	for _, address := range addresses {
+		u, hasPassword, err := ParseAddress(Text(address))
+		switch {
+		case err != nil || u.Scheme != "amqp" && u.Scheme != "amqps":
+			p.problems.add(at, where, fmt.Sprintf("has a %q that is no AMQP address", key),
+				"write amqp://host/vhost, or amqp:// for this cluster")
+		case hasPassword:
+			p.problems.add(at, where, fmt.Sprintf("has a password in its %q", key),
+				"write ${NAME} in its place, where NAME is a variable of the environment of `warren declare`")
+		}
+	}
+}
+
+// upstreamSet reports upstreams of a set that don't exist.
+func (p *parser) upstreamSet(e entry) {
+	members, isList := e.Properties["value"].([]any)
+	if !isList {
+		p.problems.add(e.place("value"), e.String(), "is no list", "write [{upstream: name}]")
+		return
+	}
+	for _, m := range members {
+		upstream, _ := m.(map[string]any)
+		p.parameterThere(e.place("value"), e.ID, federationUpstream, Text(upstream["upstream"]))
+	}
+}

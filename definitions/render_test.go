@@ -1,0 +1,54 @@
+package definitions_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/definitions"
+)
+
+// TestEachPasswordHasAVariable has parameters of the same name with different passwords, and one whose name
+// begins with a digit.
+func TestEachPasswordHasAVariable(t *testing.T) {
+	const file = `
+vhosts: [{name: a}, {name: b}]
+parameters:
+  - {component: federation-upstream, vhost: a, name: north, value: {uri: 'amqp://u:${ONE}@h'}}
+  - component: federation-upstream
+    vhost: b
+    name: north
+    value: {uri: ['amqp://u:${TWO}@h', 'amqp://u:${ONE}@h', 'amqp://u:${THREE}@h']}
+  - component: shovel
+    vhost: b
+    name: 2nd-dc
+    value: {src-uri: 'amqp://u:${FOUR}@h', src-queue: q, dest-uri: 'amqp://', dest-queue: q}`
+	read := func(text string, variables map[string]string) *definitions.Application {
+		app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(text)})
+		require.NoError(t, err, "%s", text)
+		filled, err := app.Fill(func(name string) (string, bool) {
+			password, set := variables[name]
+			return password, set
+		})
+		require.NoError(t, err, "%s", text)
+		return filled
+	}
+	actual := read(file, map[string]string{"ONE": "1", "TWO": "2", "THREE": "3", "FOUR": "4"})
+	text, err := definitions.Render(actual)
+	require.NoError(t, err)
+	again := read(string(text), map[string]string{"NORTH_PASSWORD": "1", "NORTH_PASSWORD_2": "2",
+		"NORTH_PASSWORD_3": "3", "_2ND_DC_SRC_PASSWORD": "4"})
+	assert.Empty(t, definitions.Diff(again, actual, nil, nil).Changes, "%s", text)
+}
+
+// TestUsersWithoutAPasswordStaySo keeps an export from giving them one.
+func TestUsersWithoutAPasswordStaySo(t *testing.T) {
+	file := "users: [{name: a, password_hash: ''}, {name: b, password_hash: " + definitions.Hash("b") + "}]"
+	app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(file)})
+	require.NoError(t, err)
+	assert.Empty(t, app.DrawnUsers())
+	text, err := definitions.Render(app)
+	require.NoError(t, err)
+	assert.Equal(t, "users:\n  - name: a\n    password_hash: \"\"\n  - name: b\n", string(text))
+}

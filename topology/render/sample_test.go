@@ -1,0 +1,24 @@
+package render_test
+
+import (
+	"fmt"
+
+	"warren/topology"
+)
+
+// sampleSecrets are no stack's; their characters are those that need quoting somewhere.
+var sampleSecrets = topology.Secrets{
+	AdminPassword: `pa'ss"w:ö$rd\`, StatsPassword: `st'at"s $x\`, ErlangCookie: "COOKIE",
+}
+
+// sampleHosts are hosts h1, h2 and so on in zones.
+func sampleHosts(zones ...string) []topology.Host {
+	hosts := make([]topology.Host, len(zones))
+	for i, zone := range zones {
+		hosts[i] = topology.Host{
+			Name: fmt.Sprintf("h%d", i+1), Engine: fmt.Sprintf("ssh://root@192.0.2.%d", i+1),
+			Address: fmt.Sprintf("192.0.2.%d", i+1), Zone: zone,
+		}
+	}
+	return hosts
+}

@@ -31,7 +31,7 @@ type deployment struct {
 	// What is there. The hosts that are away do not answer.
 	docker engine.Client
 	away   []string
-	found  *preflight.Found
+	found  *preflight.LiveState
 
 	// What the stack's state keeps, and what follows from it.
 	identity identity
@@ -48,7 +48,7 @@ type deployment struct {
 
 // read reads the configuration and the files that it names.
 func (d *deployment) read(ctx *pulumi.Context) (err error) {
-	if d.last, err = preflight.LastOf(ctx); err != nil {
+	if d.last, err = preflight.ReadLastDeployment(ctx); err != nil {
 		return err
 	}
 	d.last.Known = true // this program has outputs once it was deployed
@@ -78,10 +78,10 @@ func (d *deployment) look(ctx *pulumi.Context) error {
 	if err != nil {
 		return err
 	}
-	if d.docker, d.away, err = preflight.Reach(ctx.Context(), docker, d.cluster, d.last); err != nil {
+	if d.docker, d.away, err = preflight.Reachable(ctx.Context(), docker, d.cluster, d.last); err != nil {
 		return err
 	}
-	if err := preflight.RemovedHosts(ctx.Context(), d.cluster, d.last, preflight.Identify); err != nil {
+	if err := preflight.CheckHostChanges(ctx.Context(), d.cluster, d.last, preflight.EngineID); err != nil {
 		return err
 	}
 	for _, host := range d.away {
@@ -90,7 +90,7 @@ func (d *deployment) look(ctx *pulumi.Context) error {
 			return err
 		}
 	}
-	d.found, err = preflight.Look(ctx.Context(), d.docker, d.cluster, d.last, d.away...)
+	d.found, err = preflight.Observe(ctx.Context(), d.docker, d.cluster, d.last, d.away...)
 	return err
 }
 
@@ -101,7 +101,7 @@ func (d *deployment) check(ctx *pulumi.Context) (err error) {
 	}
 	desired := preflight.Desired(d.cluster, d.identity.secrets.ErlangCookie, d.identity.owner)
 	if err := errors.Join(preflight.Check(ctx.Context(), d.docker, d.cluster, d.found, desired),
-		preflight.Receivers(ctx.Context(), d.docker, d.cluster, d.receivers)); err != nil {
+		preflight.CheckReceivers(ctx.Context(), d.docker, d.cluster, d.receivers)); err != nil {
 		return err
 	}
 	d.users, err = d.settings.users(d.cluster, d.identity.secrets, d.app)
@@ -167,7 +167,7 @@ func (d *deployment) export(ctx *pulumi.Context) error {
 	if err != nil {
 		return err
 	}
-	withdraws := d.last.Withdraws(d.cluster)
+	withdraws := d.last.RemovesOrMoves(d.cluster)
 	for name, value := range outputs {
 		if withdraws {
 			value = pulumi.All(value, d.declared.Formed).ApplyT(func(both []any) any { return both[0] })

@@ -64,11 +64,11 @@ func messages(ctx *pulumi.Context) (*component.Cluster, error) {
 	}
 	// What would make the deployment fail halfway, or lose anything, is reported before anything is touched.
 	// The component keeps the Erlang cookie, and who owns the cluster, in the stack's state.
-	last, err := preflight.LastOf(ctx)
+	last, err := preflight.ReadLastDeployment(ctx)
 	if err != nil {
 		return nil, err
 	}
-	found, err := preflight.Look(ctx.Context(), docker, spec, last)
+	found, err := preflight.Observe(ctx.Context(), docker, spec, last)
 	if err != nil {
 		return nil, err
 	}

@@ -82,7 +82,7 @@ type ClusterArgs struct {
 	// with one cluster can do that; with two, the names would clash.
 	PlainNames bool `pulumi:"plainNames"`
 	// Found is what is there of the cluster. The default is to look.
-	Found *preflight.Found
+	Found *preflight.LiveState
 	// Agents are what runs in the containers of each host, by its name. The name is empty for a topology without
 	// hosts. The default is to build them in the project's folder.
 	Agents map[string]*agentbinary.Binary
@@ -158,11 +158,11 @@ func (a *ClusterArgs) withDefaults(ctx *pulumi.Context, name string) (*ClusterAr
 		}
 	}
 	if resolved.Found == nil {
-		last, err := preflight.LastOf(ctx)
+		last, err := preflight.ReadLastDeployment(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if resolved.Found, err = preflight.Look(ctx.Context(), resolved.Engine, resolved.Topology, last); err != nil {
+		if resolved.Found, err = preflight.Observe(ctx.Context(), resolved.Engine, resolved.Topology, last); err != nil {
 			return nil, err
 		}
 	}
@@ -234,7 +234,7 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 		ready = append(ready, lb.ready...)
 	}
 	c.LoadBalancer = c.LoadBalancers[0]
-	at, away := places[args.Topology.FormationHostName()], len(args.Found.Away) > 0
+	at, away := places[args.Topology.FormationHostName()], len(args.Found.Unreachable) > 0
 	// Another formation would wait for nodes that are away.
 	c.Formation, err = newFormation(ctx, name(topology.FormationHost), args, at,
 		append(ignoreChangesIf(away, slices.Clip(at.resource)), after(nodes...))...)

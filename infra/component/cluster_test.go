@@ -394,7 +394,7 @@ func declare(t *testing.T, docker *enginetest.Fake, config stackconfig.Config) *
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	engines := onHosts(cluster, docker)
-	found, err := preflight.Look(t.Context(), engines, cluster, preflight.LastDeployment{Known: true})
+	found, err := preflight.Observe(t.Context(), engines, cluster, preflight.LastDeployment{Known: true})
 	require.NoError(t, err)
 	return run(t, func(ctx *pulumi.Context) error {
 		_, err := NewCluster(ctx, cluster.Stack, &ClusterArgs{

@@ -102,7 +102,7 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 // allows it, and the node hands over and stops. A preview only asks the planner.
 func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
 	cluster, old := a.Topology, a.at.engine
-	if err := a.Found.RefuseChange(cluster, a.node); err != nil || program.DryRun() {
+	if err := a.Found.CheckReplace(cluster, a.node); err != nil || program.DryRun() {
 		return err
 	}
 	if err := a.try(ctx, program); err != nil {

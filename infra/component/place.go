@@ -61,10 +61,10 @@ func (c *Cluster) places(
 	shared := &deployment{}
 	shared.waiting, shared.stopWaiting = context.WithCancel(ctx.Context())
 	for _, host := range args.Topology.HostNames() {
-		opts := ignoreChangesIf(args.Found.IsAway(host), []pulumi.ResourceOption{pulumi.Parent(c)})
+		opts := ignoreChangesIf(args.Found.IsUnreachable(host), []pulumi.ResourceOption{pulumi.Parent(c)})
 		p := &place{
 			resource: slices.Clone(opts), component: slices.Clone(opts),
-			host: host, engine: engine.On(args.Engine, host), away: args.Found.IsAway(host),
+			host: host, engine: engine.On(args.Engine, host), away: args.Found.IsUnreachable(host),
 			stack: args.Topology.Stack, owner: owner, cookie: args.Secrets.cookie(),
 			deployment: shared,
 		}
@@ -105,7 +105,7 @@ func (c *Cluster) places(
 // checkHosts returns an error if Engine does not stand for the hosts of the topology. What is there would not
 // be found on its host, and all volumes would be replaced.
 func (a *ClusterArgs) checkHosts() error {
-	known := slices.Clone(a.Found.Away)
+	known := slices.Clone(a.Found.Unreachable)
 	for _, h := range engine.HostsOf(a.Engine) {
 		known = append(known, h.Name)
 	}

@@ -162,8 +162,8 @@ func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...pl
 	config.Hosts = threeHosts()
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
-	found := &preflight.Found{
-		View: plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes}, Away: []string{host},
+	found := &preflight.LiveState{
+		View: plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes}, Unreachable: []string{host},
 	}
 	r := run(t, func(ctx *pulumi.Context) error {
 		_, err := NewCluster(ctx, enginetest.Stack, &ClusterArgs{
@@ -184,7 +184,7 @@ func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...pl
 		assert.Contains(t, kept, name)
 		assert.Equal(t, keeps, kept[name], name)
 	}
-	found.Away = nil
+	found.Unreachable = nil
 }
 
 // What is on a host that is away stays as it is. A node that is down on another host is brought back. Whether

@@ -10,7 +10,7 @@ import (
 
 // newVolume declares a volume of the stack on a host, with pairs of further labels.
 func newVolume(
-	ctx *pulumi.Context, resourceName, name, host, stack string, owner pulumi.StringInput, found *preflight.Found,
+	ctx *pulumi.Context, resourceName, name, host, stack string, owner pulumi.StringInput, found *preflight.LiveState,
 	role string, further []string, opts ...pulumi.ResourceOption,
 ) (*docker.Volume, error) {
 	renewal := found.VolumeRenewal(host, name)

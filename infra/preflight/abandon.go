@@ -12,7 +12,7 @@ import (
 
 // AbandonFormation ends the formation of an earlier deployment that was interrupted. Otherwise it might
 // remove nodes that this deployment adds. A formation that has done its work only watches, and is left alone.
-func (f *Found) AbandonFormation(ctx context.Context, docker engine.Client, cluster *topology.Cluster) error {
+func (f *LiveState) AbandonFormation(ctx context.Context, docker engine.Client, cluster *topology.Cluster) error {
 	c := f.Containers[Place{cluster.FormationHostName(), cluster.FormationContainerName()}]
 	if !c.Working {
 		return nil

@@ -33,7 +33,7 @@ func TestAFormationAtWorkIsAbandonedAndReplaced(t *testing.T) {
 				topology.LabelGeneration: "3",
 			},
 		})
-		found, err := Look(t.Context(), docker, cluster, LastDeployment{})
+		found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
 		require.NoError(t, err)
 		require.NoError(t, found.AbandonFormation(t.Context(), docker, cluster))
 		assert.Equal(t, test.killed, docker.Killed, status)
@@ -44,7 +44,7 @@ func TestAFormationAtWorkIsAbandonedAndReplaced(t *testing.T) {
 // A queue was declared while nodes were missing, or one node was left and went on alone.
 func TestQueuesThatLackReplicasNeedANewFormation(t *testing.T) {
 	cluster := three(t)
-	found := &Found{Containers: map[Place]Container{
+	found := &LiveState{Containers: map[Place]Container{
 		{"", cluster.FormationContainerName()}: {ID: "formation-id", Generation: "3"},
 	}}
 	replicas := []plan.Replica{{Node: "rabbit@rabbit1"}, {Node: "rabbit@rabbit2"}, {Node: "rabbit@rabbit3"}}
@@ -76,7 +76,7 @@ func TestMembersThatAreNotWantedNeedANewFormation(t *testing.T) {
 				topology.LabelGeneration: "3",
 			},
 		})}
-	found, err := Look(t.Context(), docker, cluster, LastDeployment{})
+	found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
 	require.NoError(t, err)
 	require.Equal(t, "3", found.FormationGeneration(cluster))
 	found.View.Nodes = append(found.View.Nodes, plan.Node{Name: "rabbit@rabbit4", Member: plan.Known(true)})

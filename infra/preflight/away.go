@@ -10,9 +10,9 @@ import (
 	"warren/topology"
 )
 
-// Reach returns the engines that answer, as one engine, and the names of the hosts whose engines do not. It
+// Reachable returns the engines that answer, as one engine, and the names of the hosts whose engines do not. It
 // fails with an *Error if the deployment can't go on without those.
-func Reach(
+func Reachable(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, last LastDeployment,
 ) (reached engine.Client, away []string, err error) {
 	asking, cancel := context.WithTimeout(ctx, engineTimeout)

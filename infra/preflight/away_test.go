@@ -40,7 +40,7 @@ func TestReach(t *testing.T) {
 		for i, h := range cluster.Hosts {
 			members = append(members, engine.Host{Name: h.Name, Client: &enginetest.Fake{Down: c.down[i]}})
 		}
-		reached, away, err := Reach(t.Context(), engine.NewGroup(members...), cluster, c.last)
+		reached, away, err := Reachable(t.Context(), engine.NewGroup(members...), cluster, c.last)
 		if c.fails != "" {
 			assert.ErrorContains(t, err, c.fails, c.name)
 			continue
@@ -63,7 +63,7 @@ func TestAFirstDeploymentNamesTheProblemsOfTheOtherHostsToo(t *testing.T) {
 		}
 		members = append(members, engine.Host{Name: h.Name, Client: fake})
 	}
-	_, _, err = Reach(t.Context(), engine.NewGroup(members...), cluster, LastDeployment{Known: true})
+	_, _, err = Reachable(t.Context(), engine.NewGroup(members...), cluster, LastDeployment{Known: true})
 	require.ErrorContains(t, err, "host h3 does not answer")
 	assert.ErrorContains(t, err, "host h1: ")
 	assert.ErrorContains(t, err, "warren:memoryLimit")

@@ -75,7 +75,7 @@ func list(ctx context.Context, docker engine.Client, cluster *topology.Cluster) 
 }
 
 // add adds what the engine of a host has.
-func (f *Found) add(host string, of listing) {
+func (f *LiveState) add(host string, of listing) {
 	for _, c := range of.containers {
 		f.Containers[Place{host, nameOf(c)}] = containerOf(c)
 		f.resources = append(f.resources, resource{"container " + nameOf(c), c.Labels})
@@ -102,13 +102,13 @@ func OnHost(name string) string {
 }
 
 // Image is the ID of an image on a host; empty if it is not there.
-func (f *Found) Image(host, reference string) string {
+func (f *LiveState) Image(host, reference string) string {
 	return f.images[Place{host, reference}]
 }
 
 // ImageOf returns the ID of the image that a container of a role has, and that container's host: the given
 // one, if it has such a container. The ID is empty if no host has.
-func (f *Found) ImageOf(role, host string) (on, id string) {
+func (f *LiveState) ImageOf(role, host string) (on, id string) {
 	byName := func(a, b Place) int { return cmp.Compare(a.Name, b.Name) }
 	for _, at := range slices.SortedFunc(maps.Keys(f.Containers), byName) {
 		if c := f.Containers[at]; c.Role == role && (id == "" || at.Host == host) {
@@ -120,7 +120,7 @@ func (f *Found) ImageOf(role, host string) (on, id string) {
 
 // InUse reports whether the last deployment has left a container on a host that needs the network or the
 // volume of a name.
-func (f *Found) InUse(host, name string) bool {
+func (f *LiveState) InUse(host, name string) bool {
 	for at, c := range f.Containers {
 		if at.Host == host && (f.networks[Place{host, name}] || slices.Contains(c.Volumes, name)) {
 			return f.Last.Deployed
@@ -130,14 +130,14 @@ func (f *Found) InUse(host, name string) bool {
 }
 
 // VolumeRenewal is the renewal of a volume: empty if it is there or was never made.
-func (f *Found) VolumeRenewal(host, name string) string {
+func (f *LiveState) VolumeRenewal(host, name string) string {
 	return f.renewal(host, f.volumes[Place{host, name}])
 }
 
 // NetworkRenewal is the renewal of a network, see VolumeRenewal. If the only engine has nothing of the state
 // that owner identifies, it may be the wrong one. Then the network is not renewed, so that CheckEngine gets
 // the one of the state.
-func (f *Found) NetworkRenewal(host, name, owner string) string {
+func (f *LiveState) NetworkRenewal(host, name, owner string) string {
 	if host == "" && !f.has(owner) && !f.lost {
 		return ""
 	}
@@ -145,15 +145,15 @@ func (f *Found) NetworkRenewal(host, name, owner string) string {
 }
 
 // ImageRenewal is the renewal of an image, see VolumeRenewal.
-func (f *Found) ImageRenewal(host, reference string) string {
+func (f *LiveState) ImageRenewal(host, reference string) string {
 	_, there := f.images[Place{host, reference}]
 	return f.renewal(host, there)
 }
 
 // renewal is the renewal of something on a host. A first deployment renews nothing: the state knows nothing,
 // or what an interrupted one has made. If that is lost, somebody confirms it.
-func (f *Found) renewal(host string, there bool) string {
-	if there || f.IsAway(host) || f.Last.Known && !f.Last.Deployed && !f.lost {
+func (f *LiveState) renewal(host string, there bool) string {
+	if there || f.IsUnreachable(host) || f.Last.Known && !f.Last.Deployed && !f.lost {
 		return ""
 	}
 	return f.fresh

@@ -27,15 +27,15 @@ type LastDeployment struct {
 	// before states did so.
 	Owner string
 	// Nodes are the names of the nodes, Places the names of their hosts.
-	Nodes  []string
-	Places map[string]string
+	Nodes     []string
+	NodeHosts map[string]string
 	// Hosts are the hosts that the stack was spread over.
 	Hosts []topology.Host
 }
 
-// LastOf reads the outputs of the last deployment of the stack that ctx deploys. Without outputs, nothing is
+// ReadLastDeployment reads the outputs of the last deployment of the stack that ctx deploys. Without outputs, nothing is
 // known: somebody else's program may have deployed a cluster and exported nothing.
-func LastOf(ctx *pulumi.Context) (LastDeployment, error) {
+func ReadLastDeployment(ctx *pulumi.Context) (LastDeployment, error) {
 	outputs, err := readState(ctx, "readStackOutputs", "name")
 	if err != nil {
 		return LastDeployment{}, err
@@ -112,10 +112,10 @@ func (l *LastDeployment) place(node, host string) {
 	if host == "" {
 		return
 	}
-	if l.Places == nil {
-		l.Places = map[string]string{}
+	if l.NodeHosts == nil {
+		l.NodeHosts = map[string]string{}
 	}
-	l.Places[node] = host
+	l.NodeHosts[node] = host
 }
 
 // hostsIn reads the output with the hosts. An output of another program than Warren's has none.
@@ -131,8 +131,8 @@ func hostsIn(output any) []topology.Host {
 	return hosts
 }
 
-// Gone are the hosts of the last deployment that a cluster has no more.
-func (l LastDeployment) Gone(cluster *topology.Cluster) []topology.Host {
+// RemovedHosts are the hosts of the last deployment that a cluster has no more.
+func (l LastDeployment) RemovedHosts(cluster *topology.Cluster) []topology.Host {
 	if !l.Deployed {
 		return nil
 	}
@@ -141,27 +141,27 @@ func (l LastDeployment) Gone(cluster *topology.Cluster) []topology.Host {
 	})
 }
 
-// Leaving are the nodes of the last deployment that a cluster has no more.
-func (l LastDeployment) Leaving(cluster *topology.Cluster) []string {
+// RemovedNodes are the nodes of the last deployment that a cluster has no more.
+func (l LastDeployment) RemovedNodes(cluster *topology.Cluster) []string {
 	return slices.DeleteFunc(slices.Clone(l.Nodes), func(name string) bool {
 		return slices.ContainsFunc(cluster.Nodes, func(n topology.Node) bool { return n.Name == name })
 	})
 }
 
-// Withdraws tells whether a cluster lacks a node or a host of the last deployment, or has a node elsewhere.
-func (l LastDeployment) Withdraws(cluster *topology.Cluster) bool {
-	return len(l.Leaving(cluster)) > 0 || len(l.Gone(cluster)) > 0 ||
+// RemovesOrMoves tells whether a cluster lacks a node or a host of the last deployment, or has a node elsewhere.
+func (l LastDeployment) RemovesOrMoves(cluster *topology.Cluster) bool {
+	return len(l.RemovedNodes(cluster)) > 0 || len(l.RemovedHosts(cluster)) > 0 ||
 		slices.ContainsFunc(cluster.Nodes, l.wasElsewhere)
 }
 
 // HostOf is the host that a node was on.
 func (l LastDeployment) HostOf(n topology.Node) topology.Host {
-	return (&topology.Cluster{Hosts: l.Hosts}).Host(l.Places[n.Name])
+	return (&topology.Cluster{Hosts: l.Hosts}).Host(l.NodeHosts[n.Name])
 }
 
 // wasElsewhere tells whether a node was on another host.
 func (l LastDeployment) wasElsewhere(n topology.Node) bool {
-	was := l.Places[n.Name]
+	was := l.NodeHosts[n.Name]
 	return was != "" && was != n.Host
 }
 

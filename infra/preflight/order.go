@@ -21,8 +21,8 @@ type Group struct {
 // Order is the order in which a deployment changes the nodes of a cluster: groups of nodes that are changed
 // together, each when the group before it is complete. It fails if the planner refuses the deployment.
 // Refusals because of secrets or the owner are left to preflight, since these may not be known here yet.
-func (f *Found) Order(cluster *topology.Cluster) ([]Group, error) {
-	if refused := f.swaps(cluster); refused != "" {
+func (f *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
+	if refused := f.checkNodeMoves(cluster); refused != "" {
 		return nil, errors.New(refused)
 	}
 	decision, err := f.plan(cluster)
@@ -47,7 +47,7 @@ func (f *Found) Order(cluster *topology.Cluster) ([]Group, error) {
 }
 
 // plan plans a deployment that is known to replace some nodes, and fails if the planner refuses it.
-func (f *Found) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.Decision, error) {
+func (f *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.Decision, error) {
 	view := f.View
 	view.Nodes = slices.Clone(view.Nodes)
 	for i := range view.Nodes {
@@ -65,8 +65,8 @@ func (f *Found) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.
 
 // Problems are what the planner refuses of a deployment, what it would have to know, and what was made from
 // another state.
-func (f *Found) Problems(cluster *topology.Cluster, desired plan.Desired) []string {
-	if refused := cmp.Or(f.Last.renamed(cluster), f.swaps(cluster)); refused != "" {
+func (f *LiveState) Problems(cluster *topology.Cluster, desired plan.Desired) []string {
+	if refused := cmp.Or(f.Last.renamed(cluster), f.checkNodeMoves(cluster)); refused != "" {
 		return []string{refused}
 	}
 	f.hosts(cluster, &desired)
@@ -94,7 +94,7 @@ func problems(decision plan.Decision) []string {
 // FormationGeneration is the generation of the formation. It grows to replace a formation that was abandoned.
 // It also grows if queues lack replicas, or if the formation has let nodes go that are members again, because
 // they were restarted before their containers were deleted.
-func (f *Found) FormationGeneration(cluster *topology.Cluster) string {
+func (f *LiveState) FormationGeneration(cluster *topology.Cluster) string {
 	at := Place{cluster.FormationHostName(), cluster.FormationContainerName()}
 	c := f.Containers[at]
 	leaves := slices.ContainsFunc(f.View.Nodes, func(v plan.Node) bool {
@@ -108,19 +108,19 @@ func (f *Found) FormationGeneration(cluster *topology.Cluster) string {
 
 // Generation is the generation of the container of that name on a host. One that is lost gets another, by
 // which it is replaced.
-func (f *Found) Generation(host, container string) string {
+func (f *LiveState) Generation(host, container string) string {
 	at := Place{host, container}
 	return f.generation(at, f.Containers[at].Lost)
 }
 
 // TrialGeneration is the generation of the trial on a host, which is not meant to run.
-func (f *Found) TrialGeneration(cluster *topology.Cluster, host string) string {
+func (f *LiveState) TrialGeneration(cluster *topology.Cluster, host string) string {
 	return f.generation(Place{host, cluster.TrialContainerName()}, false)
 }
 
 // HasRun reports whether the settings of the trial on a host, which has that ID now, had run before this
 // deployment: in the trial, or in a node that was made after it.
-func (f *Found) HasRun(cluster *topology.Cluster, host, id string) bool {
+func (f *LiveState) HasRun(cluster *topology.Cluster, host, id string) bool {
 	trial := f.Containers[Place{host, cluster.TrialContainerName()}]
 	ran := trial.Succeeded
 	for _, c := range f.Containers {
@@ -131,7 +131,7 @@ func (f *Found) HasRun(cluster *topology.Cluster, host, id string) bool {
 
 // MembershipGeneration is the generation of a node's membership. It grows if the node does not serve, or if
 // its membership is lost. The new membership makes the node a member again, and waits for that.
-func (f *Found) MembershipGeneration(cluster *topology.Cluster, n topology.Node) string {
+func (f *LiveState) MembershipGeneration(cluster *topology.Cluster, n topology.Node) string {
 	at := Place{n.Host, cluster.MembershipContainerName(n)}
 	i := slices.IndexFunc(f.View.Nodes, func(v plan.Node) bool { return string(v.Name) == n.NodeName() })
 	return f.generation(at, f.Containers[at].Lost || i >= 0 && f.View.Nodes[i].State != plan.Serving)
@@ -139,7 +139,7 @@ func (f *Found) MembershipGeneration(cluster *topology.Cluster, n topology.Node)
 
 // generation is the next generation of a container, or the one that it has. One that is not there may be
 // known to the state, and gets a generation that the state has not.
-func (f *Found) generation(at Place, next bool) string {
+func (f *LiveState) generation(at Place, next bool) string {
 	c := f.Containers[at]
 	if c.ID == "" {
 		return cmp.Or(f.renewal(at.Host, false), "1")
@@ -157,13 +157,13 @@ func (f *Found) generation(at Place, next bool) string {
 
 // HadData tells whether the container of a node, of a group, is one that must not found a cluster. See
 // [plan.Action.MayFound]. One that was stopped is replaced, and there may be data since it was made.
-func (f *Found) HadData(cluster *topology.Cluster, n topology.Node, group Group) bool {
+func (f *LiveState) HadData(cluster *topology.Cluster, n topology.Node, group Group) bool {
 	c, exists := f.Containers[Place{n.Host, cluster.ContainerName(n)}]
 	return !group.Action.MayFound.Or(exists && !c.HadData && !c.Lost)
 }
 
 // OpenFiles is the limit on open files that the containers of nodes on a host have; 0 if that is not known.
-func (f *Found) OpenFiles(cluster *topology.Cluster, host string) int {
+func (f *LiveState) OpenFiles(cluster *topology.Cluster, host string) int {
 	for _, n := range cluster.Nodes {
 		if has := f.Containers[Place{host, cluster.ContainerName(n)}].OpenFiles; has > 0 {
 			return has

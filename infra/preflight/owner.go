@@ -33,7 +33,7 @@ func (l LastDeployment) ownerOf(t resource, owner string) string {
 
 // owned returns the view with the owner of each node, compared with the state that owner identifies. foreign
 // are resources of another state that belong to no node.
-func (f *Found) owned(owner string) (view plan.State, foreign []string) {
+func (f *LiveState) owned(owner string) (view plan.State, foreign []string) {
 	view = f.View
 	view.Nodes = slices.Clone(view.Nodes)
 	for i := range view.Nodes {

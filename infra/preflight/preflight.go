@@ -42,7 +42,7 @@ func (e *Error) Error() string {
 // an *Error: memory, disk, images, ports, names and open files that are missing, hosts that do not reach each
 // other, and what the planner refuses by what was found. It changes nothing.
 func Check(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, found *Found,
+	ctx context.Context, docker engine.Client, cluster *topology.Cluster, found *LiveState,
 	desired plan.Desired,
 ) error {
 	patient := ctx // the trial of ports has a limit of its own

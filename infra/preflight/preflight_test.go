@@ -19,14 +19,14 @@ import (
 )
 
 // look is the look of a first deployment.
-func look(t *testing.T, docker engine.Client, cluster *topology.Cluster) (*Found, error) {
+func look(t *testing.T, docker engine.Client, cluster *topology.Cluster) (*LiveState, error) {
 	t.Helper()
-	reached, away, err := Reach(t.Context(), docker, cluster, LastDeployment{})
+	reached, away, err := Reachable(t.Context(), docker, cluster, LastDeployment{})
 	if err != nil {
 		return nil, err
 	}
 	require.Empty(t, away)
-	return Look(t.Context(), reached, cluster, LastDeployment{})
+	return Observe(t.Context(), reached, cluster, LastDeployment{})
 }
 
 // check runs the preflight for a stack with a configuration.

@@ -18,10 +18,10 @@ import (
 // alertmanagerFile is the configuration of Alertmanager in the container in which it is tried out.
 const alertmanagerFile = "alertmanager.yml"
 
-// Receivers finds mistakes in the receivers and the route of an operator that would keep Alertmanager from
+// CheckReceivers finds mistakes in the receivers and the route of an operator that would keep Alertmanager from
 // starting. It asks Alertmanager's own image, because each version accepts other settings. The error is a
 // *stackconfig.ValidationError, and shows none of the values.
-func Receivers(ctx context.Context, docker engine.Client, cluster *topology.Cluster, text string) error {
+func CheckReceivers(ctx context.Context, docker engine.Client, cluster *topology.Cluster, text string) error {
 	if text == "" || cluster.Monitoring == nil {
 		return nil
 	}

@@ -10,8 +10,8 @@ import (
 	"warren/topology"
 )
 
-// Identify asks the engine of a host for its ID, which no other engine has.
-func Identify(ctx context.Context, host topology.Host) (string, error) {
+// EngineID asks the engine of a host for its ID, which no other engine has.
+func EngineID(ctx context.Context, host topology.Host) (string, error) {
 	docker, err := dockerhost.Connect(host)
 	if err != nil {
 		return "", err
@@ -24,11 +24,11 @@ func Identify(ctx context.Context, host topology.Host) (string, error) {
 // identifier asks the engine of a host for its ID, as Identify does.
 type identifier func(context.Context, topology.Host) (string, error)
 
-// RemovedHosts checks the hosts of the last deployment that are no longer in the stack, or whose name now
+// CheckHostChanges checks the hosts of the last deployment that are no longer in the stack, or whose name now
 // belongs to another machine. If a host that left still answers, Pulumi deletes what is on it. If it is lost,
 // Pulumi would fail halfway, so the state must first forget what was there. If it only has another name now,
 // Pulumi would also fail, because what it wants to create there already exists. The error is an *Error.
-func RemovedHosts(
+func CheckHostChanges(
 	ctx context.Context, cluster *topology.Cluster, last LastDeployment, identify identifier,
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
@@ -41,7 +41,7 @@ func RemovedHosts(
 		problems = append(problems, fmt.Sprintf(format, args...))
 	}
 	var all sync.WaitGroup
-	for _, h := range last.Gone(cluster) {
+	for _, h := range last.RemovedHosts(cluster) {
 		all.Go(func() {
 			id, err := identify(ctx, h)
 			if err != nil {

@@ -63,7 +63,7 @@ func TestHostsThatAreGone(t *testing.T) {
 			}
 			return "", errors.New("no route")
 		}
-		err = RemovedHosts(t.Context(), cluster, LastDeployment{Deployed: true, Hosts: c.was}, identify)
+		err = CheckHostChanges(t.Context(), cluster, LastDeployment{Deployed: true, Hosts: c.was}, identify)
 		if c.fails == "" {
 			assert.NoError(t, err, name)
 			continue

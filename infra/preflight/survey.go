@@ -23,19 +23,19 @@ import (
 // MERGED: package survey looks at what is there of a cluster before a deployment: what the engine has, and what the
 // cluster says of itself. The planner decides by that.
 
-// lookTimeout bounds the cluster's own answer. It takes a look at every queue.
-const lookTimeout = 2 * time.Minute
+// observeTimeout bounds the cluster's own answer. It takes a look at every queue.
+const observeTimeout = 2 * time.Minute
 
-// Found is what is there.
-type Found struct {
+// LiveState is what is there.
+type LiveState struct {
 	// View is the cluster, with the stack's nodes that are not there yet.
 	View plan.State
 	// Containers are the stack's containers.
 	Containers map[Place]Container
 	// Last is what the stack's own state says of its last deployment.
 	Last LastDeployment
-	// Away are the hosts whose engines don't answer. What they have is not among what was found.
-	Away []string
+	// Unreachable are the hosts whose engines don't answer. What they have is not among what was found.
+	Unreachable []string
 	// lost tells that somebody has confirmed that all of the cluster is lost.
 	lost bool
 	// resources are the stack's containers, volumes and networks with who made them.
@@ -88,23 +88,23 @@ func Nodes(nodes []topology.Node) []plan.DesiredNode {
 	return desired
 }
 
-// Look looks at what is there of a cluster. It changes nothing.
+// Observe looks at what is there of a cluster. It changes nothing.
 //
 // docker stands for the engines that answer. What is on hosts that are away stays unknown, but for what their
 // peers say.
-func Look(
+func Observe(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, last LastDeployment, away ...string,
-) (*Found, error) {
-	return lookFrom(ctx, docker, cluster, "", last, away)
+) (*LiveState, error) {
+	return observeFrom(ctx, docker, cluster, "", last, away)
 }
 
-// lookFrom is Look that asks the agents of a node first. They see which peers that node's host can reach.
-func lookFrom(
+// observeFrom is Look that asks the agents of a node first. They see which peers that node's host can reach.
+func observeFrom(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, node string, last LastDeployment,
 	away []string,
-) (*Found, error) {
-	found := &Found{
-		Containers: map[Place]Container{}, Last: last, Away: away, inventory: newInventory(time.Now()),
+) (*LiveState, error) {
+	found := &LiveState{
+		Containers: map[Place]Container{}, Last: last, Unreachable: away, inventory: newInventory(time.Now()),
 		lost: os.Getenv(topology.LostVariable) == "1",
 	}
 	var containers []container.Summary
@@ -161,7 +161,7 @@ func askAgents(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, containers []container.Summary,
 	first string,
 ) (best plan.State) {
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
 	nodes := Nodes(cluster.Nodes)
 	for _, c := range containers {

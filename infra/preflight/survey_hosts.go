@@ -10,10 +10,10 @@ import (
 )
 
 // hosts adds what a deployment has to do with hosts to what is desired.
-func (f *Found) hosts(cluster *topology.Cluster, desired *plan.Desired) {
+func (f *LiveState) hosts(cluster *topology.Cluster, desired *plan.Desired) {
 	for _, n := range cluster.Nodes {
 		name := plan.NodeName(n.NodeName())
-		if f.IsAway(n.Host) {
+		if f.IsUnreachable(n.Host) {
 			desired.Unreachable = append(desired.Unreachable, name)
 		}
 		if f.Moves(cluster, n) {
@@ -24,22 +24,22 @@ func (f *Found) hosts(cluster *topology.Cluster, desired *plan.Desired) {
 
 // Moves reports whether a node goes to another host than it was on. It may have gone there in a deployment
 // that did not end: then it is there, and no more where it was.
-func (f *Found) Moves(cluster *topology.Cluster, n topology.Node) bool {
+func (f *LiveState) Moves(cluster *topology.Cluster, n topology.Node) bool {
 	name := cluster.ContainerName(n)
 	_, there := f.Containers[Place{n.Host, name}]
-	_, before := f.Containers[Place{f.Last.Places[n.Name], name}]
+	_, before := f.Containers[Place{f.Last.NodeHosts[n.Name], name}]
 	return f.Last.wasElsewhere(n) && (before || !there)
 }
 
-// swaps says which nodes would move to hosts where other nodes of the stack are; empty if none would. Their
+// checkNodeMoves says which nodes would move to hosts where other nodes of the stack are; empty if none would. Their
 // data would be deleted, and they could not start there.
-func (f *Found) swaps(cluster *topology.Cluster) string {
+func (f *LiveState) checkNodeMoves(cluster *topology.Cluster) string {
 	var moves []string
 	for _, n := range cluster.Nodes {
 		for _, other := range f.Last.Nodes {
-			if f.Moves(cluster, n) && other != n.Name && f.Last.Places[other] == n.Host {
+			if f.Moves(cluster, n) && other != n.Name && f.Last.NodeHosts[other] == n.Host {
 				moves = append(moves, fmt.Sprintf("%s from host %s to host %s, where %s is", n.Name,
-					f.Last.Places[n.Name], n.Host, other))
+					f.Last.NodeHosts[n.Name], n.Host, other))
 			}
 		}
 	}
@@ -52,7 +52,7 @@ func (f *Found) swaps(cluster *topology.Cluster) string {
 }
 
 // node is what was seen of a node; the zero value if nothing was.
-func (f *Found) node(n topology.Node) plan.Node {
+func (f *LiveState) node(n topology.Node) plan.Node {
 	i := slices.IndexFunc(f.View.Nodes, func(v plan.Node) bool { return string(v.Name) == n.NodeName() })
 	if i < 0 {
 		return plan.Node{}
@@ -60,5 +60,5 @@ func (f *Found) node(n topology.Node) plan.Node {
 	return f.View.Nodes[i]
 }
 
-// IsAway tells whether the engine of a host does not answer.
-func (f *Found) IsAway(host string) bool { return slices.Contains(f.Away, host) }
+// IsUnreachable tells whether the engine of a host does not answer.
+func (f *LiveState) IsUnreachable(host string) bool { return slices.Contains(f.Unreachable, host) }

@@ -33,7 +33,7 @@ func TestWhatIsMissingIsRenewed(t *testing.T) {
 	group := engine.NewGroup(engine.Host{Name: "h1", Client: &enginetest.Fake{Containers: nodes[:1]}},
 		engine.Host{Name: "h2", Client: &enginetest.Fake{Containers: nodes[2:]}})
 	deployed := LastDeployment{Known: true, Deployed: true}
-	found, err := Look(t.Context(), group, cluster, deployed, "h3")
+	found, err := Observe(t.Context(), group, cluster, deployed, "h3")
 	require.NoError(t, err)
 	before := time.Now().Add(-time.Minute).Unix()
 	isNew := func(renewal string) {
@@ -50,7 +50,7 @@ func TestWhatIsMissingIsRenewed(t *testing.T) {
 	assert.Empty(t, found.VolumeRenewal("h3", "none"), "nobody knows what is on a host that is away")
 	assert.Empty(t, found.ImageRenewal("h1", cluster.Image), "it is there")
 
-	found, err = Look(t.Context(), group, cluster, LastDeployment{Known: true})
+	found, err = Observe(t.Context(), group, cluster, LastDeployment{Known: true})
 	require.NoError(t, err)
 	assert.Empty(t, found.VolumeRenewal("h1", "none"))
 	assert.Equal(t, "1", found.Generation("h2", "none"))
@@ -60,13 +60,13 @@ func TestWhatIsMissingIsRenewed(t *testing.T) {
 func TestWhatChangesWhileAHostIsAway(t *testing.T) {
 	cluster := onThreeHosts(t)
 	nodes := enginetest.Nodes("healthy", "healthy")
-	look := func(onH2 []container.Summary, places map[string]string) *Found {
+	look := func(onH2 []container.Summary, places map[string]string) *LiveState {
 		group := engine.NewGroup(
 			engine.Host{Name: "h1", Client: &enginetest.Fake{Containers: nodes[:1],
 				Exec: serving(t, "rabbit@rabbit3")}},
 			engine.Host{Name: "h2", Client: &enginetest.Fake{Containers: onH2}})
-		found, err := Look(t.Context(), group, cluster, LastDeployment{Known: true, Deployed: true,
-			Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, Places: places}, "h3")
+		found, err := Observe(t.Context(), group, cluster, LastDeployment{Known: true, Deployed: true,
+			Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: places}, "h3")
 		require.NoError(t, err)
 		return found
 	}
@@ -77,7 +77,7 @@ func TestWhatChangesWhileAHostIsAway(t *testing.T) {
 	found := look(nodes[1:], nil)
 	_, err := found.Order(cluster)
 	require.NoError(t, err, "what replaces no node is deployed")
-	assert.ErrorContains(t, found.RefuseChange(cluster, cluster.Nodes[0]), "rabbit1")
+	assert.ErrorContains(t, found.CheckReplace(cluster, cluster.Nodes[0]), "rabbit1")
 }
 
 // A node that goes where another one is can't start there, and its data would be deleted for that.
@@ -95,10 +95,10 @@ func TestHostsKeepTheirPlaces(t *testing.T) {
 			"rabbit1 from host h9 to host h1, where rabbit2 is"},
 		"a new one in place of another": {map[string]string{"rabbit1": "h1", "rabbit2": "h2", "rabbit3": "h9"}, ""},
 	} {
-		last.Places = c.places
-		found := &Found{Last: last}
+		last.NodeHosts = c.places
+		found := &LiveState{Last: last}
 		if c.says == "" {
-			assert.Empty(t, found.swaps(cluster), name)
+			assert.Empty(t, found.checkNodeMoves(cluster), name)
 			continue
 		}
 		problems := found.Problems(cluster, Desired(cluster, "", ""))
@@ -113,8 +113,8 @@ func TestHostsKeepTheirPlaces(t *testing.T) {
 func TestANodeThatMovesHasItsData(t *testing.T) {
 	cluster := onThreeHosts(t)
 	docker := &enginetest.Fake{Containers: enginetest.Nodes("healthy", "healthy"), Exec: serving(t)}
-	found, err := Look(t.Context(), docker, cluster, LastDeployment{Known: true, Deployed: true,
-		Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, Places: map[string]string{"rabbit3": "h9"}})
+	found, err := Observe(t.Context(), docker, cluster, LastDeployment{Known: true, Deployed: true,
+		Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: map[string]string{"rabbit3": "h9"}})
 	require.NoError(t, err)
 	moved := found.node(cluster.Nodes[2])
 	assert.True(t, moved.Data.Is(true))

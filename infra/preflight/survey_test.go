@@ -26,7 +26,7 @@ func three(t *testing.T) *topology.Cluster {
 // orderOf is the order of a deployment by node names.
 func orderOf(t *testing.T, docker *enginetest.Fake, cluster *topology.Cluster) [][]string {
 	t.Helper()
-	found, err := Look(t.Context(), docker, cluster, LastDeployment{})
+	found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
 	require.NoError(t, err)
 	order, err := found.Order(cluster)
 	require.NoError(t, err)
@@ -86,7 +86,7 @@ func TestALabelCountsWhereRabbitMQHasRun(t *testing.T) {
 			nodes[i].Status = status
 			nodes[i].Labels[topology.LabelSeries] = "4.0"
 		}
-		found, err := Look(t.Context(), &enginetest.Fake{Volumes: 3, Containers: nodes}, three(t), LastDeployment{})
+		found, err := Observe(t.Context(), &enginetest.Fake{Volumes: 3, Containers: nodes}, three(t), LastDeployment{})
 		require.NoError(t, err)
 		_, known := found.View.Nodes[0].Version.Get()
 		assert.Equal(t, counts, known, status)
@@ -97,7 +97,7 @@ func TestEmptyNodesDoNotWinOverTheOnlyCopy(t *testing.T) {
 	nodes := enginetest.Nodes("", "", "")[:1]
 	nodes[0].State, nodes[0].Status = container.StateExited, "Exited (0) 1 minute ago"
 	docker := &enginetest.Fake{Volumes: 1, Containers: nodes}
-	found, err := Look(t.Context(), docker, three(t), LastDeployment{})
+	found, err := Observe(t.Context(), docker, three(t), LastDeployment{})
 	require.NoError(t, err)
 	_, err = found.Order(three(t))
 	assert.ErrorContains(t, err, "rabbit1")
@@ -140,7 +140,7 @@ func TestNewNodesAreNotAskedFor(t *testing.T) {
 			Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
 			Exec: &enginetest.ExecResult{Output: enginetest.Output(string(text))},
 		}
-		_, err = Look(t.Context(), docker, five, LastDeployment{})
+		_, err = Observe(t.Context(), docker, five, LastDeployment{})
 		require.NoError(t, err)
 		return len(docker.Execs)
 	}
@@ -153,7 +153,7 @@ func TestMembershipsGetAnotherGenerationWhenTheirNodeWasDownOrTheyAreLost(t *tes
 	cluster := three(t)
 	node := cluster.Nodes[0]
 	membership := cluster.MembershipContainerName(node)
-	found := &Found{
+	found := &LiveState{
 		View:       plan.State{Nodes: []plan.Node{{Name: "rabbit@rabbit1", State: plan.Serving}}},
 		Containers: map[Place]Container{{"", membership}: {ID: "id", Generation: "4"}},
 		Last:       LastDeployment{Known: true},
@@ -179,7 +179,7 @@ func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
 		nodes := enginetest.Nodes("healthy")
 		nodes[0].State, nodes[0].Status, _ = strings.Cut(status, " ")
 		nodes[0].Labels[topology.LabelGeneration] = "7"
-		found, err := Look(t.Context(), &enginetest.Fake{Volumes: 1, Containers: nodes}, cluster, LastDeployment{})
+		found, err := Observe(t.Context(), &enginetest.Fake{Volumes: 1, Containers: nodes}, cluster, LastDeployment{})
 		require.NoError(t, err)
 		assert.Equal(t, want, found.Generation("", "warren-test-rabbit1"), status)
 	}

@@ -20,9 +20,9 @@ const (
 	turnInterval = time.Second
 )
 
-// RefuseChange returns the planner's refusal to replace the container of a node, by what was found: while a
+// CheckReplace returns the planner's refusal to replace the container of a node, by what was found: while a
 // host is away, waiting for the node's turn would be in vain.
-func (f *Found) RefuseChange(cluster *topology.Cluster, n topology.Node) error {
+func (f *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) error {
 	_, err := f.plan(cluster, plan.NodeName(n.NodeName()))
 	return err
 }
@@ -30,14 +30,14 @@ func (f *Found) RefuseChange(cluster *topology.Cluster, n topology.Node) error {
 // AwaitTurn waits until the cluster can do without a node of a group, right before its container is stopped.
 // A roll takes minutes, and another node or replica may have failed since it began. It fails if the node was
 // down together with others and now serves: they would all be stopped at once.
-func (f *Found) AwaitTurn(
+func (f *LiveState) AwaitTurn(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, group Group, n topology.Node,
 ) error {
 	desired := Desired(cluster, "", "")
 	f.hosts(cluster, &desired)
 	action, missing, cameUp := group.Action.Of(plan.NodeName(n.NodeName())), "", false
 	err := wait.Progress(ctx, turnStall, turnInterval, "the turn of "+n.Name, func(ctx context.Context) error {
-		now, err := lookFrom(ctx, docker, cluster, n.Name, f.Last, f.Away)
+		now, err := observeFrom(ctx, docker, cluster, n.Name, f.Last, f.Unreachable)
 		if err != nil {
 			return err
 		}

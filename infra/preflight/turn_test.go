@@ -56,7 +56,7 @@ func TestAllAgentsAreAskedUntilOneSeesEveryNode(t *testing.T) {
 		Exec:       old, ExecNext: []*enginetest.ExecResult{old, fresh},
 	}
 	cluster := three(t)
-	found, err := Look(t.Context(), docker, cluster, LastDeployment{})
+	found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
 	require.NoError(t, err)
 	assert.Equal(t, plan.Serving, found.node(cluster.Nodes[2]).State)
 	assert.Len(t, docker.Execs, 3)
@@ -67,7 +67,7 @@ func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := three(t)
 		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Exec: serving(t)}
-		found, err := Look(t.Context(), docker, cluster, LastDeployment{})
+		found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
 		require.NoError(t, err)
 		order, err := found.Order(cluster)
 		require.NoError(t, err)
@@ -91,7 +91,7 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 		cluster := three(t)
 		states := map[plan.NodeName]plan.NodeState{"rabbit@rabbit1": plan.Maintenance}
 		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Exec: seen(t, states)}
-		found, err := Look(t.Context(), docker, cluster, LastDeployment{})
+		found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
 		require.NoError(t, err)
 		order, err := found.Order(cluster)
 		require.NoError(t, err)
@@ -109,7 +109,7 @@ func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 	cluster := three(t)
 	docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(),
 		Exec: serving(t, "rabbit@rabbit1", "rabbit@rabbit2")}
-	found, err := Look(t.Context(), docker, cluster, LastDeployment{})
+	found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
 	require.NoError(t, err)
 	together := Group{Nodes: cluster.Nodes[:2]}
 	assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, together, cluster.Nodes[1]),

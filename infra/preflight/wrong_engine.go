@@ -15,7 +15,7 @@ import (
 
 // has tells whether an engine has something that was made from the state which owner identifies. Another
 // cluster of the same name does not count.
-func (f *Found) has(owner string) bool {
+func (f *LiveState) has(owner string) bool {
 	return owner != "" && slices.ContainsFunc(f.resources, func(r resource) bool {
 		return f.Last.ownerOf(r, owner) == ""
 	})
@@ -26,7 +26,7 @@ func (f *Found) has(owner string) bool {
 //
 // On a wrong engine, Look finds nothing. Pulumi replaces what is not found, and would delete all data on the
 // right engine.
-func (f *Found) CheckEngine(
+func (f *LiveState) CheckEngine(
 	ctx context.Context, docker engine.Client, cluster *topology.Cluster, networkID string,
 ) error {
 	itself := network.ListOptions{Filters: filters.NewArgs(filters.Arg("id", networkID))}

@@ -15,7 +15,7 @@ func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 	cluster := three(t)
 	last := LastDeployment{Known: true, Deployed: true, Network: cluster.NetworkName()}
 	check := func(docker *enginetest.Fake) error {
-		found, err := Look(t.Context(), docker, cluster, last)
+		found, err := Observe(t.Context(), docker, cluster, last)
 		require.NoError(t, err)
 		return found.CheckEngine(t.Context(), docker, cluster, "id")
 	}
@@ -36,7 +36,7 @@ func TestTheNetworkIsRenewedWhereTheClusterIs(t *testing.T) {
 	cluster := three(t)
 	last := LastDeployment{Known: true, Deployed: true}
 	renewal := func(docker *enginetest.Fake) string {
-		found, err := Look(t.Context(), docker, cluster, last)
+		found, err := Observe(t.Context(), docker, cluster, last)
 		require.NoError(t, err)
 		return found.NetworkRenewal("", cluster.NetworkName(), "0123")
 	}
@@ -53,8 +53,8 @@ func TestTheNetworkIsRenewedWhereTheClusterIs(t *testing.T) {
 // A first deployment may have been interrupted when it had made the network, which somebody then removed.
 func TestALossAfterAnInterruptedFirstDeploymentCanBeConfirmed(t *testing.T) {
 	cluster, docker := three(t), &enginetest.Fake{Unused: true}
-	look := func() *Found {
-		found, err := Look(t.Context(), docker, cluster, LastDeployment{Known: true})
+	look := func() *LiveState {
+		found, err := Observe(t.Context(), docker, cluster, LastDeployment{Known: true})
 		require.NoError(t, err)
 		return found
 	}

@@ -16,7 +16,7 @@ import (
 	"warren/agent/observe"
 	"warren/agent/peer"
 	"warren/agent/plan"
-	"warren/agent/rabbit"
+	"warren/internal/rabbitmq"
 	"warren/test/testcluster"
 )
 
@@ -101,12 +101,12 @@ func TestAgentRunsACluster(t *testing.T) {
 
 			t.Log("a stream lets go of the replica on a node that is dead")
 			const first, dead = "rabbit@rabbit1", "rabbit@rabbit3"
-			_, err = r.Run(t.Context(), rabbit.Command{Tool: rabbit.CTL, Node: first, Args: []string{"eval",
+			_, err = r.Run(t.Context(), rabbitmq.Command{Tool: rabbitmq.CTL, Node: first, Args: []string{"eval",
 				`rabbit_amqqueue:declare(rabbit_misc:r(<<"/">>, queue, <<"s">>), true, false, ` +
 					`[{<<"x-queue-type">>, longstr, <<"stream">>}], none, <<"test">>).`}})
 			require.NoError(t, err)
 			r.Docker("kill", r.Container("rabbit3"))
-			stream := rabbit.QueueName{VHost: "/", Name: "s"}
+			stream := rabbitmq.QueueName{VHost: "/", Name: "s"}
 			r.Await("the stream to let go", func(ctx context.Context) error {
 				return r.Rabbit.ChangeReplica(ctx, first, stream, dead, false)
 			})

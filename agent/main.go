@@ -23,8 +23,8 @@ import (
 	"warren/agent/observe"
 	"warren/agent/peer"
 	"warren/agent/plan"
-	"warren/agent/rabbit"
 	"warren/agent/reconcile"
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"
 	"warren/topology/certificate"
@@ -147,7 +147,7 @@ func look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	observer := observe.New(rabbit.New(cookie, rabbit.LocalTools{}, nil), peer.NewClient(nil),
+	observer := observe.New(rabbitmq.New(cookie, rabbitmq.LocalTools{}, nil), peer.NewClient(nil),
 		d.Names())
 	return json.NewEncoder(os.Stdout).Encode(observer.Settled(ctx))
 }

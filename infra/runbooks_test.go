@@ -24,7 +24,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/test/livestack"
 	"warren/topology"
 )
@@ -398,12 +398,12 @@ func (r *operator) healthy(nodes int) *cluster.Cluster {
 	c := r.open()
 	require.Len(r.t, c.Nodes(), nodes)
 	eventually(r.t, "a healthy cluster", func(ctx context.Context) error {
-		status, err := health.Observe(ctx, c)
+		status, err := doctor.Observe(ctx, c)
 		if err != nil {
 			return err
 		}
-		problems := slices.DeleteFunc(status.Problems(), func(p health.Problem) bool {
-			return p.Kind == health.LeadersNotSpread
+		problems := slices.DeleteFunc(status.Problems(), func(p doctor.Problem) bool {
+			return p.Kind == doctor.LeadersNotSpread
 		})
 		if len(problems) > 0 {
 			return fmt.Errorf("%v", problems)

@@ -56,12 +56,12 @@ func TestViolationsAreFound(t *testing.T) {
 		"agent/plan imports agent/reconcile: agent/plan may import only topology",
 		"attic is in no known folder: add it to mayImport",
 		"clients imports internal/wait: clients may import nothing of this module",
-		"infra/component imports operate/health: infra may import only topology, definitions, agent/plan, agent",
+		"infra/component imports operate/doctor: infra may import only topology, definitions, agent/plan, agent",
 	}, violations([]sourcePackage{
 		{path: "topology", imports: []string{"topology/stackconfig", "internal/suggest"}},
 		{path: "topology/stackconfig"},
 		{path: "agent/plan", imports: []string{"agent/reconcile", "topology"}},
-		{path: "infra/component", imports: []string{"operate/health", "agent/plan"}},
+		{path: "infra/component", imports: []string{"operate/doctor", "agent/plan"}},
 		{path: "clients", imports: []string{"internal/wait", "clients/internal/flight"}},
 		{path: "attic"},
 	}))

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"warren/agent/plan"
-	"warren/agent/rabbit"
+	"warren/internal/rabbitmq"
 	"warren/topology"
 )
 
@@ -76,7 +76,7 @@ func (d data) origin() origin {
 }
 
 // note notes the cluster that the running node is in, if that is not noted yet.
-func (d data) note(id rabbit.Identity) error {
+func (d data) note(id rabbitmq.Identity) error {
 	o := origin{ClusterID: id.ClusterID, Version: id.Version}
 	if d.origin() == o {
 		return nil

@@ -18,8 +18,8 @@ import (
 	"warren/agent/observe"
 	"warren/agent/peer"
 	"warren/agent/plan"
-	"warren/agent/rabbit"
 	"warren/agent/reconcile"
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -44,8 +44,8 @@ const (
 // Agent runs one node.
 type Agent struct {
 	desired plan.Desired
-	rabbit  *rabbit.Client
-	tools   rabbit.LocalTools
+	rabbit  *rabbitmq.Client
+	tools   rabbitmq.LocalTools
 	peers   *peer.Client
 	board   *peer.Server
 	data    data
@@ -75,8 +75,8 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 		desired: desired, log: log, ended: make(chan struct{}), stopping: map[plan.NodeName]bool{},
 		peers: peer.NewClient(nil), data: data{home: topology.DataPath, node: string(desired.Self)},
 	}
-	a.tools = rabbit.LocalTools{Start: a.children.Start, Wait: a.children.Wait}
-	a.rabbit = rabbit.New(cookie, a.tools, nil)
+	a.tools = rabbitmq.LocalTools{Start: a.children.Start, Wait: a.children.Wait}
+	a.rabbit = rabbitmq.New(cookie, a.tools, nil)
 	a.board = peer.NewServer(peer.Preparing, a.status)
 	a.agentCheck = newAgentCheckHandler(a.readiness)
 	a.board.AnswerLoadBalancers(a.agentCheck)

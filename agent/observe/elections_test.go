@@ -7,11 +7,10 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"warren/agent/rabbit"
 	"warren/internal/rabbitmq"
 )
 
-var streamName = rabbit.QueueName{VHost: "/", Name: "q"}
+var streamName = rabbitmq.QueueName{VHost: "/", Name: "q"}
 
 // stopped is a cluster whose third node was just killed, which led a stream: its replicas have stopped, and
 // are about to start again.
@@ -20,8 +19,8 @@ func stopped() *world {
 	w.stop(r3)
 	stream := quorum()
 	stream.Type = "stream"
-	w.queues = []rabbit.QueueInfo{stream}
-	w.streams = map[rabbit.QueueName][]rabbitmq.StreamReplica{streamName: {{Node: r1}, {Node: r2},
+	w.queues = []rabbitmq.Queue{stream}
+	w.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{streamName: {{Node: r1}, {Node: r2},
 		{Node: r3, Leads: true}}}
 	return w
 }
@@ -56,10 +55,10 @@ func TestAQueueWithoutAMajorityElectsNobody(t *testing.T) {
 
 	t.Log("the replicas of a half-deleted queue do not run, and its nodes do")
 	w = three()
-	w.queues = []rabbit.QueueInfo{quorum()}
-	gone := []rabbit.RaftMember{member(r1, "noproc", "", -1, -1), member(r2, "noproc", "", -1, -1),
+	w.queues = []rabbitmq.Queue{quorum()}
+	gone := []rabbitmq.Replica{member(r1, "noproc", "", -1, -1), member(r2, "noproc", "", -1, -1),
 		member(r3, "noproc", "", -1, -1)}
-	w.statuses = [][]rabbit.RaftMember{gone}
+	w.statuses = [][]rabbitmq.Replica{gone}
 	assert.False(t, oneQueue(t, w.observer()).Electing)
 	gone[0].State, gone[1].State = "candidate", "follower"
 	assert.True(t, oneQueue(t, w.observer()).Electing)

@@ -7,7 +7,7 @@ import (
 
 	"warren/agent/peer"
 	"warren/agent/plan"
-	"warren/agent/rabbit"
+	"warren/internal/rabbitmq"
 	"warren/topology"
 )
 
@@ -82,7 +82,7 @@ func (o *Observer) lookAtOne(ctx context.Context, name plan.NodeName) *nodeView 
 
 // identify asks a node which cluster it is in. vm tells whether its Erlang virtual machine runs. Where a node
 // answers late or never, that is found out meanwhile.
-func (o *Observer) identify(ctx context.Context, name string) (id rabbit.Identity, vm bool, err error) {
+func (o *Observer) identify(ctx context.Context, name string) (id rabbitmq.Identity, vm bool, err error) {
 	const late = time.Second
 	// The probe has a limit of its own. If it were cut short, a node that runs would count as down.
 	listens := func() bool {

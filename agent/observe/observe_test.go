@@ -12,7 +12,6 @@ import (
 
 	"warren/agent/peer"
 	"warren/agent/plan"
-	"warren/agent/rabbit"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"
@@ -30,20 +29,20 @@ type world struct {
 	cluster map[string]string
 	listens map[string]bool
 	vms     map[string]bool
-	members []rabbit.NodeInfo
+	members []rabbitmq.Node
 	agents  map[string]peer.Status
-	queues  []rabbit.QueueInfo
+	queues  []rabbitmq.Queue
 	// statuses are answers about a quorum queue, one after the other; the last one stays.
-	statuses [][]rabbit.RaftMember
+	statuses [][]rabbitmq.Replica
 	// fails is how the management API answers when it is asked about a quorum queue; groups is what a
 	// command-line tool says of all.
 	fails      error
-	groups     map[rabbit.QueueName]rabbitmq.Group
-	raft       map[string]rabbit.RaftGroups
-	streams    map[rabbit.QueueName][]rabbitmq.StreamReplica
-	app        rabbit.AppState
+	groups     map[rabbitmq.QueueName]rabbitmq.Group
+	raft       map[string]rabbitmq.RaftGroups
+	streams    map[rabbitmq.QueueName][]rabbitmq.StreamReplica
+	app        rabbitmq.AppState
 	appTakes   time.Duration
-	selfReport rabbit.SelfReport
+	selfReport rabbitmq.SelfReport
 	// asked are the requests that RabbitMQ logs, and commands those that start an Erlang VM.
 	asked, commands int
 	noVHosts        bool
@@ -59,7 +58,7 @@ func three() *world {
 	}
 	for _, n := range []string{r1, r2, r3} {
 		w.runs[n], w.cluster[n], w.listens[n], w.vms[n] = "4.3.6", "id-1", true, true
-		w.members = append(w.members, rabbit.NodeInfo{Name: n, Type: "disc", Running: true, BeingDrained: &no})
+		w.members = append(w.members, rabbitmq.Node{Name: n, Type: "disc", Running: true, BeingDrained: &no})
 	}
 	return w
 }
@@ -90,12 +89,12 @@ func (w *world) Status(_ context.Context, host string) (peer.Status, error) {
 	return status, nil
 }
 
-func (w *world) Identity(_ context.Context, node string) (rabbit.Identity, error) {
+func (w *world) Identity(_ context.Context, node string) (rabbitmq.Identity, error) {
 	version, runs := w.runs[node]
 	if !runs {
-		return rabbit.Identity{}, errSilent
+		return rabbitmq.Identity{}, errSilent
 	}
-	return rabbit.Identity{ClusterID: w.cluster[node], Version: version}, nil
+	return rabbitmq.Identity{ClusterID: w.cluster[node], Version: version}, nil
 }
 
 func (w *world) Listens(_ context.Context, node string, port int) bool {
@@ -105,9 +104,9 @@ func (w *world) Listens(_ context.Context, node string, port int) bool {
 	return w.listens[node]
 }
 
-func (w *world) Nodes(_ context.Context, node string) ([]rabbit.NodeInfo, error) {
+func (w *world) Nodes(_ context.Context, node string) ([]rabbitmq.Node, error) {
 	if w.asked++; w.cluster[node] != "id-1" {
-		return []rabbit.NodeInfo{{Name: node, Type: "disc", Running: true}}, nil
+		return []rabbitmq.Node{{Name: node, Type: "disc", Running: true}}, nil
 	}
 	return w.members, nil
 }
@@ -117,28 +116,28 @@ func (w *world) Alarms(context.Context, string) (map[string][]string, error) {
 	return map[string][]string{r2: {"disk"}}, nil
 }
 
-func (w *world) VHosts(context.Context, string) ([]string, error) {
+func (w *world) GrantPermissions(context.Context, string) ([]string, error) {
 	if w.asked++; w.noVHosts {
 		return nil, errSilent
 	}
 	return []string{"/"}, nil
 }
 
-func (w *world) QueuesOf(context.Context, string) ([]rabbit.QueueInfo, error) {
+func (w *world) Queues(context.Context, string) ([]rabbitmq.Queue, error) {
 	w.asked++
 	return w.queues, nil
 }
 
-func (w *world) Queue(_ context.Context, _ string, name rabbit.QueueName) (rabbit.QueueInfo, error) {
+func (w *world) Queue(_ context.Context, _ string, name rabbitmq.QueueName) (rabbitmq.Queue, error) {
 	for _, q := range w.queues {
 		if q.VHost == name.VHost && q.Name == name.Name {
 			return q, nil
 		}
 	}
-	return rabbit.QueueInfo{}, &rabbit.StatusError{Status: 404}
+	return rabbitmq.Queue{}, &rabbitmq.StatusError{Status: 404}
 }
 
-func (w *world) QuorumStatus(context.Context, string, rabbit.QueueName) ([]rabbit.RaftMember, error) {
+func (w *world) QuorumStatus(context.Context, string, rabbitmq.QueueName) ([]rabbitmq.Replica, error) {
 	status := w.statuses[0]
 	if len(w.statuses) > 1 {
 		w.statuses = w.statuses[1:]
@@ -147,9 +146,9 @@ func (w *world) QuorumStatus(context.Context, string, rabbit.QueueName) ([]rabbi
 }
 
 func (w *world) QuorumStatuses(
-	ctx context.Context, node string, queues []rabbit.QueueName,
-) (map[rabbit.QueueName][]rabbit.RaftMember, error) {
-	statuses := map[rabbit.QueueName][]rabbit.RaftMember{}
+	ctx context.Context, node string, queues []rabbitmq.QueueName,
+) (map[rabbitmq.QueueName][]rabbitmq.Replica, error) {
+	statuses := map[rabbitmq.QueueName][]rabbitmq.Replica{}
 	for _, q := range queues {
 		if w.fails != nil {
 			return statuses, w.fails
@@ -159,34 +158,34 @@ func (w *world) QuorumStatuses(
 	return statuses, nil
 }
 
-func (w *world) QuorumGroups(context.Context, string) (map[rabbit.QueueName]rabbitmq.Group, error) {
+func (w *world) QuorumGroups(context.Context, string) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
 	w.commands++
 	return w.groups, nil
 }
 
-func (w *world) Raft(_ context.Context, node string) (rabbit.RaftGroups, error) {
+func (w *world) Raft(_ context.Context, node string) (rabbitmq.RaftGroups, error) {
 	return w.raft[node], nil
 }
 
-func (w *world) Streams(context.Context, string) (map[rabbit.QueueName][]rabbitmq.StreamReplica, error) {
+func (w *world) Streams(context.Context, string) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error) {
 	w.commands++
 	return w.streams, nil
 }
 
-func (w *world) Users(context.Context, string) ([]rabbit.UserInfo, error) {
-	return []rabbit.UserInfo{{Name: "admin", Tags: []string{"administrator", "warren"}}}, nil
+func (w *world) Users(context.Context, string) ([]rabbitmq.User, error) {
+	return []rabbitmq.User{{Name: "admin", Tags: []string{"administrator", "warren"}}}, nil
 }
 
-func (w *world) FeatureFlags(context.Context, string) ([]rabbit.FlagInfo, error) {
-	return []rabbit.FlagInfo{{Name: "b", State: "disabled", Stability: "stable"},
+func (w *world) FeatureFlags(context.Context, string) ([]rabbitmq.FeatureFlag, error) {
+	return []rabbitmq.FeatureFlag{{Name: "b", State: "disabled", Stability: "stable"},
 		{Name: "a", State: "enabled", Stability: "experimental"}}, nil
 }
 
-func (w *world) LostReplicas(context.Context, string) (map[string][]rabbit.QueueName, error) {
-	return map[string][]rabbit.QueueName{r2: {{VHost: "/", Name: "q"}}}, nil
+func (w *world) LostReplicas(context.Context, string) (map[string][]rabbitmq.QueueName, error) {
+	return map[string][]rabbitmq.QueueName{r2: {{VHost: "/", Name: "q"}}}, nil
 }
 
-func (w *world) AppState(context.Context, string) (rabbit.AppState, error) {
+func (w *world) AppState(context.Context, string) (rabbitmq.AppState, error) {
 	w.commands++
 	w.now = w.now.Add(w.appTakes)
 	return w.app, nil
@@ -197,7 +196,7 @@ func (w *world) InMaintenance(context.Context, string) (bool, error) {
 	return true, nil
 }
 
-func (w *world) SelfReport(context.Context, string) (rabbit.SelfReport, error) {
+func (w *world) SelfReport(context.Context, string) (rabbitmq.SelfReport, error) {
 	w.commands++
 	return w.selfReport, nil
 }
@@ -281,7 +280,7 @@ func TestWhatANodeDoes(t *testing.T) {
 func TestANodeThatSaysNothingForLongIsAsked(t *testing.T) {
 	w := three()
 	w.stop(r3)
-	w.vms[r3], w.app = true, rabbit.AppStopped
+	w.vms[r3], w.app = true, rabbitmq.AppStopped
 	o := w.observer()
 	assert.Equal(t, plan.Starting, stateOf3(o.Look(t.Context())))
 	assert.Zero(t, w.commands)
@@ -298,7 +297,7 @@ func TestANodeThatSaysNothingForLongIsAsked(t *testing.T) {
 func TestANodeThatBootsIsNotAsked(t *testing.T) {
 	w := three()
 	w.stop(r3)
-	w.vms[r3], w.app = true, rabbit.AppStopped
+	w.vms[r3], w.app = true, rabbitmq.AppStopped
 	w.agents[r3] = peer.Status{Phase: peer.Running, Node: &peer.Node{Name: r3, Data: true, Booting: true}}
 	o := w.observer()
 	o.Look(t.Context())
@@ -313,7 +312,7 @@ func TestANodeThatAnswersSlowlyIsAskedLessOften(t *testing.T) {
 	const slow = 5 * time.Second
 	w := three()
 	w.stop(r3)
-	w.vms[r3], w.app, w.appTakes = true, rabbit.AppBooting, slow
+	w.vms[r3], w.app, w.appTakes = true, rabbitmq.AppBooting, slow
 	o := w.observer()
 	o.Look(t.Context())
 	w.now = w.now.Add(bootAfter)
@@ -363,7 +362,7 @@ func TestANodeInAClusterOfItsOwn(t *testing.T) {
 	w := three()
 	w.cluster[r3] = "id-2"
 	w.members = w.members[:2]
-	w.queues = []rabbit.QueueInfo{{VHost: "/", Name: "mine", Type: "classic", Node: r3}}
+	w.queues = []rabbitmq.Queue{{VHost: "/", Name: "mine", Type: "classic", Node: r3}}
 	v := w.observer().Look(t.Context())
 	assert.Equal(t, "id-1", v.ClusterID)
 	away := v.Nodes[2]
@@ -379,7 +378,7 @@ func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
 	w.stop(r3)
 	w.vms[r3] = true
 	w.agents[r3] = peer.Status{Node: &peer.Node{Name: r3, Data: true, ClusterID: "id-2"}}
-	w.selfReport = rabbit.SelfReport{Members: 1, Queues: 2, Drained: true}
+	w.selfReport = rabbitmq.SelfReport{Members: 1, Queues: 2, Drained: true}
 	o := w.observer()
 	assert.Equal(t, plan.Starting, stateOf3(o.Look(t.Context())))
 	w.now = w.now.Add(bootAfter)
@@ -410,7 +409,7 @@ func TestAgentsTellWhatIsOnVolumes(t *testing.T) {
 
 func TestMembersThatAreNotTheStacksAreSeen(t *testing.T) {
 	w := three()
-	w.members = append(w.members, rabbit.NodeInfo{Name: "rabbit@rabbit4", Type: "disc"})
+	w.members = append(w.members, rabbitmq.Node{Name: "rabbit@rabbit4", Type: "disc"})
 	v := w.observer().Look(t.Context())
 	require.Len(t, v.Nodes, 4)
 	assert.Equal(t, plan.Down, v.Nodes[3].State)
@@ -423,13 +422,13 @@ func TestQueuesThatCanNotAllBeListedAreNotKnown(t *testing.T) {
 	assert.False(t, w.observer().Look(t.Context()).QueuesKnown)
 }
 
-func member(node, state, membership string, written, committed rabbit.Index) rabbit.RaftMember {
-	return rabbit.RaftMember{Node: node, State: state, Membership: membership, LastWritten: written,
+func member(node, state, membership string, written, committed rabbitmq.Index) rabbitmq.Replica {
+	return rabbitmq.Replica{Node: node, State: state, Membership: membership, LastWritten: written,
 		CommitIndex: committed}
 }
 
-func quorum() rabbit.QueueInfo {
-	return rabbit.QueueInfo{
+func quorum() rabbitmq.Queue {
+	return rabbitmq.Queue{
 		VHost: "/", Name: "q", Type: "quorum", Durable: true, State: "running", Node: r1, Leader: r1,
 		Members: []string{r1, r2, r3},
 	}
@@ -445,8 +444,8 @@ func oneQueue(t *testing.T, o *Observer) plan.Queue {
 
 func TestVotersAndWhoHasCaughtUp(t *testing.T) {
 	w := three()
-	w.queues = []rabbit.QueueInfo{quorum()}
-	w.statuses = [][]rabbit.RaftMember{
+	w.queues = []rabbitmq.Queue{quorum()}
+	w.statuses = [][]rabbitmq.Replica{
 		{member(r1, "leader", "voter", 100, 100), member(r2, "follower", "voter", 90, 80),
 			member(r3, "follower", "promotable", 5, 5)},
 		{member(r1, "leader", "voter", 200, 200), member(r2, "follower", "voter", 150, 140),
@@ -462,8 +461,8 @@ func TestVotersAndWhoHasCaughtUp(t *testing.T) {
 
 func TestAReplicaIsLostWhenItsNodeHasServedLongWithoutIt(t *testing.T) {
 	w := three()
-	w.queues = []rabbit.QueueInfo{quorum()}
-	w.statuses = [][]rabbit.RaftMember{
+	w.queues = []rabbitmq.Queue{quorum()}
+	w.statuses = [][]rabbitmq.Replica{
 		{member(r1, "leader", "voter", 9, 9), member(r2, "noproc", "", -1, -1),
 			member(r3, "follower", "voter", 9, 9)},
 	}
@@ -490,9 +489,9 @@ type slowThird struct {
 	takes time.Duration
 }
 
-func (s slowThird) Identity(ctx context.Context, node string) (rabbit.Identity, error) {
+func (s slowThird) Identity(ctx context.Context, node string) (rabbitmq.Identity, error) {
 	if node == r3 && wait.Sleep(ctx, s.takes) != nil {
-		return rabbit.Identity{}, ctx.Err()
+		return rabbitmq.Identity{}, ctx.Err()
 	}
 	return s.world.Identity(ctx, node)
 }
@@ -512,8 +511,8 @@ func TestALookWaitsForABusyNodeAndNotForAFrozenOne(t *testing.T) {
 
 func TestNoReplicaOfALeaderlessQueueIsLost(t *testing.T) {
 	w := three()
-	w.queues = []rabbit.QueueInfo{quorum()}
-	w.statuses = [][]rabbit.RaftMember{
+	w.queues = []rabbitmq.Queue{quorum()}
+	w.statuses = [][]rabbitmq.Replica{
 		{member(r1, "noproc", "", -1, -1), member(r2, "noproc", "", -1, -1), member(r3, "noproc", "", -1, -1)},
 	}
 	o := w.observer()
@@ -530,12 +529,12 @@ func TestOlderSeriesAreSeenByTheirMetrics(t *testing.T) {
 	for node := range w.runs {
 		w.runs[node] = "3.10.8"
 	}
-	name := rabbit.QueueName{VHost: "/", Name: "q"}
-	w.queues = []rabbit.QueueInfo{quorum()}
-	w.raft = map[string]rabbit.RaftGroups{
-		r1: {Queues: map[rabbit.QueueName]rabbit.RaftGroup{name: {Stored: 9, CommitIndex: 9}}},
-		r2: {Queues: map[rabbit.QueueName]rabbit.RaftGroup{name: {Stored: 9, CommitIndex: 8}}},
-		r3: {Queues: map[rabbit.QueueName]rabbit.RaftGroup{name: {Stored: 9, CommitIndex: 9}}},
+	name := rabbitmq.QueueName{VHost: "/", Name: "q"}
+	w.queues = []rabbitmq.Queue{quorum()}
+	w.raft = map[string]rabbitmq.RaftGroups{
+		r1: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 9}}},
+		r2: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 8}}},
+		r3: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 9}}},
 	}
 	q := oneQueue(t, w.observer())
 	assert.EqualValues(t, r1, q.Leader)
@@ -545,8 +544,8 @@ func TestOlderSeriesAreSeenByTheirMetrics(t *testing.T) {
 	assert.Zero(t, w.commands)
 
 	t.Log("under traffic the metrics of one are older than those of another: the replicas themselves are asked")
-	w.raft[r2].Queues[name] = rabbit.RaftGroup{Stored: 3, CommitIndex: 3}
-	w.groups = map[rabbit.QueueName]rabbitmq.Group{name: {Committed: 20, Replicas: []rabbit.RaftMember{
+	w.raft[r2].Queues[name] = rabbitmq.RaftGroup{Stored: 3, CommitIndex: 3}
+	w.groups = map[rabbitmq.QueueName]rabbitmq.Group{name: {Committed: 20, Replicas: []rabbitmq.Replica{
 		member(r1, "follower", "voter", 21, 20), member(r2, "leader", "voter", 22, 21),
 		member(r3, "noproc", "", -1, -1),
 	}}}
@@ -558,7 +557,7 @@ func TestOlderSeriesAreSeenByTheirMetrics(t *testing.T) {
 	assert.Equal(t, 1, w.commands)
 
 	t.Log("one has no metrics: it may be lost or busy, so that the replicas themselves are asked")
-	w.raft[r2].Queues[name], w.raft[r3] = rabbit.RaftGroup{Stored: 9, CommitIndex: 9}, rabbit.RaftGroups{}
+	w.raft[r2].Queues[name], w.raft[r3] = rabbitmq.RaftGroup{Stored: 9, CommitIndex: 9}, rabbitmq.RaftGroups{}
 	assert.True(t, oneQueue(t, w.observer()).Replicas[2].Online.Is(false))
 	assert.Equal(t, 2, w.commands)
 	w.groups = nil
@@ -570,9 +569,9 @@ func TestOlderSeriesAreSeenByTheirMetrics(t *testing.T) {
 // nor half deleted.
 func TestAReplicaThatReadsItsLogIsThere(t *testing.T) {
 	w := three()
-	w.queues = []rabbit.QueueInfo{quorum()}
+	w.queues = []rabbitmq.Queue{quorum()}
 	w.queues[0].Leader = ""
-	w.statuses = [][]rabbit.RaftMember{
+	w.statuses = [][]rabbitmq.Replica{
 		{member(r1, "recover", "voter", 9, 9), member(r2, "recover", "voter", 9, 9),
 			member(r3, "recover", "voter", 9, 9)},
 		{member(r1, "leader", "voter", 9, 9), member(r2, "follower", "voter", 9, 9),
@@ -589,9 +588,9 @@ func TestAReplicaThatReadsItsLogIsThere(t *testing.T) {
 func TestQueuesThatTheManagementAPICanNotShow(t *testing.T) {
 	w := three()
 	w.stop(r3)
-	w.queues, w.fails = []rabbit.QueueInfo{quorum()}, &rabbit.StatusError{Status: 500}
-	w.groups = map[rabbit.QueueName]rabbitmq.Group{{VHost: "/", Name: "q"}: {Committed: 9,
-		Replicas: []rabbit.RaftMember{member(r1, "leader", "voter", 9, 9), member(r2, "follower", "voter", 9, 9)}}}
+	w.queues, w.fails = []rabbitmq.Queue{quorum()}, &rabbitmq.StatusError{Status: 500}
+	w.groups = map[rabbitmq.QueueName]rabbitmq.Group{{VHost: "/", Name: "q"}: {Committed: 9,
+		Replicas: []rabbitmq.Replica{member(r1, "leader", "voter", 9, 9), member(r2, "follower", "voter", 9, 9)}}}
 	q := oneQueue(t, w.observer())
 	assert.EqualValues(t, r1, q.Leader)
 	assert.True(t, q.Replicas[1].Available())
@@ -603,8 +602,8 @@ func TestStreamsAreSeenByTheirCounters(t *testing.T) {
 	info := quorum()
 	info.Type = "stream"
 	info.Leader, info.Members = "", nil // as 3.10 lists them
-	w.queues = []rabbit.QueueInfo{info}
-	w.streams = map[rabbit.QueueName][]rabbitmq.StreamReplica{{VHost: "/", Name: "q"}: {
+	w.queues = []rabbitmq.Queue{info}
+	w.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{{VHost: "/", Name: "q"}: {
 		{Node: r1, Answers: true, Runs: true, Leads: true, Offset: 50, Committed: 40},
 		{Node: r2, Runs: true, Offset: 41, Committed: 30}, {Node: r3, Runs: true, Offset: 20, Committed: 20},
 	}}
@@ -614,7 +613,7 @@ func TestStreamsAreSeenByTheirCounters(t *testing.T) {
 	assert.True(t, q.Replicas[2].CaughtUp.Is(false))
 
 	t.Log("a busy node did not answer in time, and another has no replica any more")
-	w.streams[rabbit.QueueName{VHost: "/", Name: "q"}] = []rabbitmq.StreamReplica{
+	w.streams[rabbitmq.QueueName{VHost: "/", Name: "q"}] = []rabbitmq.StreamReplica{
 		{Node: r1, Answers: true, Runs: true, Leads: true}, {Node: r2}, {Node: r3, Answers: true},
 	}
 	q = oneQueue(t, w.observer())
@@ -627,7 +626,7 @@ func TestStreamsThatNobodyTellsOfAreNotKnown(t *testing.T) {
 	w := three()
 	info := quorum()
 	info.Type = "stream"
-	w.queues = []rabbit.QueueInfo{info}
+	w.queues = []rabbitmq.Queue{info}
 	w.stop(r3)
 	q := oneQueue(t, w.observer())
 	require.Len(t, q.Replicas, 3)
@@ -637,7 +636,7 @@ func TestStreamsThatNobodyTellsOfAreNotKnown(t *testing.T) {
 }
 
 func TestHowManyReplicasAQueueWants(t *testing.T) {
-	for want, info := range map[int]rabbit.QueueInfo{
+	for want, info := range map[int]rabbitmq.Queue{
 		0: {},
 		5: {Policy: map[string]any{"target-group-size": 5.0},
 			Arguments: map[string]any{"x-quorum-initial-group-size": 3.0}},
@@ -650,8 +649,8 @@ func TestHowManyReplicasAQueueWants(t *testing.T) {
 
 func TestAgainLooksAtOneQueueAndTheNodes(t *testing.T) {
 	w := three()
-	w.queues = []rabbit.QueueInfo{quorum()}
-	w.statuses = [][]rabbit.RaftMember{{member(r1, "leader", "voter", 9, 9),
+	w.queues = []rabbitmq.Queue{quorum()}
+	w.statuses = [][]rabbitmq.Replica{{member(r1, "leader", "voter", 9, 9),
 		member(r2, "follower", "voter", 9, 9), member(r3, "follower", "voter", 9, 9)}}
 	o := w.observer()
 	v := o.Look(t.Context())
@@ -668,10 +667,10 @@ func TestAgainLooksAtOneQueueAndTheNodes(t *testing.T) {
 
 func TestKhepriIsSeenByItsMetrics(t *testing.T) {
 	w := three()
-	w.raft = map[string]rabbit.RaftGroups{
-		r1: {Khepri: &rabbit.RaftGroup{Stored: 9, CommitIndex: 9}},
-		r2: {Khepri: &rabbit.RaftGroup{Stored: 9, CommitIndex: 8}},
-		r3: {Khepri: &rabbit.RaftGroup{Stored: 2, CommitIndex: 2}},
+	w.raft = map[string]rabbitmq.RaftGroups{
+		r1: {Khepri: &rabbitmq.RaftGroup{Stored: 9, CommitIndex: 9}},
+		r2: {Khepri: &rabbitmq.RaftGroup{Stored: 9, CommitIndex: 8}},
+		r3: {Khepri: &rabbitmq.RaftGroup{Stored: 2, CommitIndex: 2}},
 	}
 	m := w.observer().Look(t.Context()).Metadata
 	assert.Equal(t, plan.Khepri, m.Store)

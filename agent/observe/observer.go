@@ -8,7 +8,6 @@ import (
 
 	"warren/agent/peer"
 	"warren/agent/plan"
-	"warren/agent/rabbit"
 	"warren/internal/rabbitmq"
 	"warren/topology"
 )
@@ -29,27 +28,27 @@ const (
 	longestAskPause = 2 * time.Minute
 )
 
-// RabbitMQ is what the observer asks of RabbitMQ; [rabbit.Client] answers.
+// RabbitMQ is what the observer asks of RabbitMQ; [rabbitmq.Client] answers.
 type RabbitMQ interface {
-	Identity(ctx context.Context, node string) (rabbit.Identity, error)
+	Identity(ctx context.Context, node string) (rabbitmq.Identity, error)
 	Listens(ctx context.Context, node string, port int) bool
-	Nodes(ctx context.Context, node string) ([]rabbit.NodeInfo, error)
+	Nodes(ctx context.Context, node string) ([]rabbitmq.Node, error)
 	Alarms(ctx context.Context, node string) (map[string][]string, error)
-	VHosts(ctx context.Context, node string) ([]string, error)
-	QueuesOf(ctx context.Context, node string) ([]rabbit.QueueInfo, error)
-	Queue(ctx context.Context, node string, queue rabbit.QueueName) (rabbit.QueueInfo, error)
-	QuorumStatus(ctx context.Context, node string, queue rabbit.QueueName) ([]rabbit.RaftMember, error)
+	GrantPermissions(ctx context.Context, node string) ([]string, error)
+	Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error)
+	Queue(ctx context.Context, node string, queue rabbitmq.QueueName) (rabbitmq.Queue, error)
+	QuorumStatus(ctx context.Context, node string, queue rabbitmq.QueueName) ([]rabbitmq.Replica, error)
 	QuorumStatuses(ctx context.Context, node string,
-		queues []rabbit.QueueName) (map[rabbit.QueueName][]rabbit.RaftMember, error)
-	QuorumGroups(ctx context.Context, node string) (map[rabbit.QueueName]rabbitmq.Group, error)
-	Raft(ctx context.Context, node string) (rabbit.RaftGroups, error)
-	Streams(ctx context.Context, node string) (map[rabbit.QueueName][]rabbitmq.StreamReplica, error)
-	FeatureFlags(ctx context.Context, node string) ([]rabbit.FlagInfo, error)
-	Users(ctx context.Context, node string) ([]rabbit.UserInfo, error)
-	LostReplicas(ctx context.Context, node string) (map[string][]rabbit.QueueName, error)
-	AppState(ctx context.Context, node string) (rabbit.AppState, error)
+		queues []rabbitmq.QueueName) (map[rabbitmq.QueueName][]rabbitmq.Replica, error)
+	QuorumGroups(ctx context.Context, node string) (map[rabbitmq.QueueName]rabbitmq.Group, error)
+	Raft(ctx context.Context, node string) (rabbitmq.RaftGroups, error)
+	Streams(ctx context.Context, node string) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error)
+	FeatureFlags(ctx context.Context, node string) ([]rabbitmq.FeatureFlag, error)
+	Users(ctx context.Context, node string) ([]rabbitmq.User, error)
+	LostReplicas(ctx context.Context, node string) (map[string][]rabbitmq.QueueName, error)
+	AppState(ctx context.Context, node string) (rabbitmq.AppState, error)
 	InMaintenance(ctx context.Context, node string) (bool, error)
-	SelfReport(ctx context.Context, node string) (rabbit.SelfReport, error)
+	SelfReport(ctx context.Context, node string) (rabbitmq.SelfReport, error)
 }
 
 // Peers report the state of the nodes' agents. [peer.Client] does that.
@@ -82,7 +81,7 @@ type Observer struct {
 }
 
 type replicaID struct {
-	queue rabbit.QueueName
+	queue rabbitmq.QueueName
 	node  plan.NodeName
 }
 
@@ -127,7 +126,7 @@ func (o *Observer) glance(
 ) (view plan.State, source plan.NodeName) {
 	views := o.lookAt(ctx, nodes)
 	view.ClusterID = plan.MainCluster(nodesOf(views))
-	var members []rabbit.NodeInfo
+	var members []rabbitmq.Node
 	serves := func(s *nodeView) bool { return s.listens && s.node.ClusterID.Is(view.ClusterID) }
 	if always || slices.ContainsFunc(views, func(s *nodeView) bool { return !serves(s) }) {
 		source, members = o.source(ctx, view.ClusterID, views)
@@ -160,9 +159,9 @@ func (o *Observer) Again(ctx context.Context, view plan.State, queue plan.QueueI
 	if source == "" || i < 0 {
 		return fresh
 	}
-	info, err := o.rabbit.Queue(ctx, string(source), rabbit.QueueName(queue))
+	info, err := o.rabbit.Queue(ctx, string(source), rabbitmq.QueueName(queue))
 	switch {
-	case rabbit.IsNotFound(err):
+	case rabbitmq.IsNotFound(err):
 		fresh.Queues = slices.Delete(fresh.Queues, i, i+1)
 	case err != nil:
 		fresh.Queues[i].Group = plan.Group{} // nothing is known of it
@@ -171,7 +170,7 @@ func (o *Observer) Again(ctx context.Context, view plan.State, queue plan.QueueI
 		if !fresh.HasQuorumQueueAPI() {
 			l.readRaft(ctx)
 		}
-		fresh.Queues[i] = l.group(ctx, []rabbit.QueueInfo{info})[0]
+		fresh.Queues[i] = l.group(ctx, []rabbitmq.Queue{info})[0]
 	}
 	return fresh
 }
@@ -189,7 +188,7 @@ func nodesOf(views []*nodeView) []plan.Node {
 // and log an error.
 func (o *Observer) source(
 	ctx context.Context, clusterID string, views []*nodeView,
-) (source plan.NodeName, members []rabbit.NodeInfo) {
+) (source plan.NodeName, members []rabbitmq.Node) {
 	most := 0
 	for _, s := range views {
 		if !s.node.ClusterID.Is(clusterID) || !s.runs || !s.listens && !o.silent(s.node.Name) {
@@ -219,7 +218,7 @@ func (o *Observer) silent(node plan.NodeName) bool {
 	return known && o.now().Sub(since) >= bootAfter
 }
 
-func runningMembers(members []rabbit.NodeInfo) int {
+func runningMembers(members []rabbitmq.Node) int {
 	n := 0
 	for _, m := range members {
 		if m.Running {
@@ -231,7 +230,7 @@ func runningMembers(members []rabbit.NodeInfo) int {
 
 // judge fills in what follows from all nodes together.
 func (o *Observer) judge(
-	ctx context.Context, clusterID string, views []*nodeView, members []rabbit.NodeInfo,
+	ctx context.Context, clusterID string, views []*nodeView, members []rabbitmq.Node,
 ) {
 	alone := 0
 	for _, s := range views {
@@ -240,9 +239,9 @@ func (o *Observer) judge(
 		}
 	}
 	for _, s := range views {
-		var member *rabbit.NodeInfo
+		var member *rabbitmq.Node
 		if members != nil {
-			i := slices.IndexFunc(members, func(m rabbit.NodeInfo) bool { return m.Name == string(s.node.Name) })
+			i := slices.IndexFunc(members, func(m rabbitmq.Node) bool { return m.Name == string(s.node.Name) })
 			s.node.Member = plan.Known(i >= 0)
 			if i >= 0 {
 				member = &members[i]
@@ -276,15 +275,15 @@ func (o *Observer) askOtherCluster(ctx context.Context, s *nodeView) {
 	}
 	if own, err := o.rabbit.Nodes(ctx, name); err == nil {
 		s.node.Alone = plan.Known(len(own) == 1)
-		i := slices.IndexFunc(own, func(m rabbit.NodeInfo) bool { return m.Name == name })
+		i := slices.IndexFunc(own, func(m rabbitmq.Node) bool { return m.Name == name })
 		if i >= 0 && o.drained(ctx, s, &own[i]) {
 			s.node.State = plan.Maintenance
 		}
 	}
-	if _, err := o.rabbit.VHosts(ctx, name); err != nil {
+	if _, err := o.rabbit.GrantPermissions(ctx, name); err != nil {
 		return
 	}
-	if queues, err := o.rabbit.QueuesOf(ctx, name); err == nil {
+	if queues, err := o.rabbit.Queues(ctx, name); err == nil {
 		s.node.OwnQueues = plan.Known(len(queues))
 	}
 }
@@ -314,14 +313,14 @@ func pauseAfter(took time.Duration) time.Duration {
 
 // selfReport is the last answer of such a node, and when it may be asked again.
 type selfReport struct {
-	rabbit.SelfReport
+	rabbitmq.SelfReport
 	known bool
 	until time.Time
 }
 
 // drained tells whether a running node is in maintenance mode. When that begins, the node still listens for a
 // moment.
-func (o *Observer) drained(ctx context.Context, s *nodeView, member *rabbit.NodeInfo) bool {
+func (o *Observer) drained(ctx context.Context, s *nodeView, member *rabbitmq.Node) bool {
 	switch {
 	case member != nil && member.BeingDrained != nil:
 		return *member.BeingDrained
@@ -335,7 +334,7 @@ func (o *Observer) drained(ctx context.Context, s *nodeView, member *rabbit.Node
 
 // drainedMute tells whether a node that does not answer is in maintenance mode. Such a node closes all its
 // listeners, also that of its metrics. So the other nodes are asked.
-func (o *Observer) drainedMute(ctx context.Context, s *nodeView, member *rabbit.NodeInfo) bool {
+func (o *Observer) drainedMute(ctx context.Context, s *nodeView, member *rabbitmq.Node) bool {
 	switch {
 	case !s.vm || member == nil || !member.Running:
 		return false
@@ -388,7 +387,7 @@ func (o *Observer) notRunning(ctx context.Context, s *nodeView, counted bool) pl
 		switch {
 		case err != nil:
 			o.state[name] = plan.StateUnknown
-		case app == rabbit.AppStopped:
+		case app == rabbitmq.AppStopped:
 			o.state[name] = plan.AppStopped
 		default:
 			o.state[name] = plan.Starting

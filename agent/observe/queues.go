@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"warren/agent/plan"
-	"warren/agent/rabbit"
 	"warren/internal/rabbitmq"
 )
 
@@ -59,12 +58,12 @@ type look struct {
 	source string
 	view   *plan.State
 	// raft are the Raft members that run, by node; a node that did not answer is not in it.
-	raft map[plan.NodeName]rabbit.RaftGroups
+	raft map[plan.NodeName]rabbitmq.RaftGroups
 }
 
 // readRaft asks every running member which Raft members run on it.
 func (l *look) readRaft(ctx context.Context) {
-	l.raft = map[plan.NodeName]rabbit.RaftGroups{}
+	l.raft = map[plan.NodeName]rabbitmq.RaftGroups{}
 	for _, n := range l.view.Nodes {
 		if !n.Running() || !n.Member.Is(true) {
 			continue
@@ -78,7 +77,7 @@ func (l *look) readRaft(ctx context.Context) {
 // metadata fills in the metadata store. Khepri's members are all members of the cluster, and voters: a node
 // that joins has the store before it boots. Which of them leads it is not told.
 func (l *look) metadata(ctx context.Context) {
-	committed := rabbit.Index(-1)
+	committed := rabbitmq.Index(-1)
 	for _, groups := range l.raft {
 		l.view.Metadata.Store = plan.Mnesia
 		if groups.Khepri != nil {
@@ -107,17 +106,17 @@ func (l *look) metadata(ctx context.Context) {
 }
 
 // khepriCaughtUp looks once more at a node that lagged: it was asked earlier than the one that was ahead.
-func (l *look) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed rabbit.Index) bool {
+func (l *look) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed rabbitmq.Index) bool {
 	groups, err := l.rabbit.Raft(ctx, string(node))
 	return err == nil && groups.Khepri != nil && groups.Khepri.Stored >= committed
 }
 
 // queues lists all queues. It fails if not all virtual hosts could be listed.
 func (l *look) queues(ctx context.Context) (queues []plan.Queue, known bool) {
-	if _, err := l.rabbit.VHosts(ctx, l.source); err != nil {
+	if _, err := l.rabbit.GrantPermissions(ctx, l.source); err != nil {
 		return nil, false
 	}
-	infos, err := l.rabbit.QueuesOf(ctx, l.source)
+	infos, err := l.rabbit.Queues(ctx, l.source)
 	if err != nil {
 		return nil, false
 	}
@@ -125,8 +124,8 @@ func (l *look) queues(ctx context.Context) (queues []plan.Queue, known bool) {
 }
 
 // group finds out about the replicas of queues.
-func (l *look) group(ctx context.Context, infos []rabbit.QueueInfo) (queues []plan.Queue) {
-	var quorum []rabbit.QueueInfo
+func (l *look) group(ctx context.Context, infos []rabbitmq.Queue) (queues []plan.Queue) {
+	var quorum []rabbitmq.Queue
 	streams := false
 	for _, q := range infos {
 		switch plan.QueueType(q.Type) {
@@ -136,8 +135,8 @@ func (l *look) group(ctx context.Context, infos []rabbit.QueueInfo) (queues []pl
 			streams = true
 		}
 	}
-	var groups map[rabbit.QueueName]rabbitmq.Group
-	var replicas map[rabbit.QueueName][]rabbitmq.StreamReplica
+	var groups map[rabbitmq.QueueName]rabbitmq.Group
+	var replicas map[rabbitmq.QueueName][]rabbitmq.StreamReplica
 	var asked sync.WaitGroup
 	asked.Go(func() { groups = l.groups(ctx, quorum) })
 	if streams {
@@ -164,7 +163,7 @@ func (l *look) group(ctx context.Context, infos []rabbit.QueueInfo) (queues []pl
 }
 
 // classicGroup has the process of a classic queue, and its mirrors.
-func classicGroup(info rabbit.QueueInfo) plan.Group {
+func classicGroup(info rabbitmq.Queue) plan.Group {
 	up := info.State.Runs()
 	main := plan.NodeName(info.Node)
 	g := plan.Group{}
@@ -186,7 +185,7 @@ func classicGroup(info rabbit.QueueInfo) plan.Group {
 
 // streamGroup is the group of a stream. All its replicas count for a majority. If they are not known, the
 // list may tell who has one.
-func (l *look) streamGroup(info rabbit.QueueInfo, replicas []rabbitmq.StreamReplica) plan.Group {
+func (l *look) streamGroup(info rabbitmq.Queue, replicas []rabbitmq.StreamReplica) plan.Group {
 	g := plan.Group{}
 	if len(replicas) == 0 {
 		for _, node := range info.Members {
@@ -235,7 +234,7 @@ func (l *look) isOff(node plan.NodeName) bool {
 
 // isLost notes that a replica is missing or not, and tells whether it has been for so long that its data
 // are gone.
-func (l *look) isLost(queue rabbit.QueueName, node plan.NodeName, missing bool) bool {
+func (l *look) isLost(queue rabbitmq.QueueName, node plan.NodeName, missing bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	id := replicaID{queue, node}
@@ -258,9 +257,9 @@ func (o *Observer) forgetMissing(view *plan.State) {
 	if !view.QueuesKnown {
 		return
 	}
-	there := map[rabbit.QueueName]bool{}
+	there := map[rabbitmq.QueueName]bool{}
 	for _, q := range view.Queues {
-		there[rabbit.QueueName(q.QueueID)] = true
+		there[rabbitmq.QueueName(q.QueueID)] = true
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"warren/agent/plan"
-	"warren/agent/rabbit"
 	"warren/internal/rabbitmq"
 )
 
@@ -18,7 +17,7 @@ const manyQueues = 1000
 //
 // Where the cheap way to ask does not help, a command-line tool is used. RabbitMQ 4.0 shows no queue that has
 // a member on a node that is down. Before 3.13, the metrics of members are some seconds old.
-func (l *look) groups(ctx context.Context, queues []rabbit.QueueInfo) map[rabbit.QueueName]rabbitmq.Group {
+func (l *look) groups(ctx context.Context, queues []rabbitmq.Queue) map[rabbitmq.QueueName]rabbitmq.Group {
 	if len(queues) == 0 {
 		return nil
 	}
@@ -44,14 +43,14 @@ func (l *look) groups(ctx context.Context, queues []rabbit.QueueInfo) map[rabbit
 // groupsByStatus asks the management API about one queue after the other. It is not enough if the node fails
 // to answer, or if a queue can't be asked about.
 func (l *look) groupsByStatus(
-	ctx context.Context, queues []rabbit.QueueInfo,
-) (groups map[rabbit.QueueName]rabbitmq.Group, enough bool) {
-	names := make([]rabbit.QueueName, len(queues))
+	ctx context.Context, queues []rabbitmq.Queue,
+) (groups map[rabbitmq.QueueName]rabbitmq.Group, enough bool) {
+	names := make([]rabbitmq.QueueName, len(queues))
 	for i, q := range queues {
 		names[i] = q.FullName()
 	}
 	statuses, err := l.rabbit.QuorumStatuses(ctx, l.source, names)
-	groups = make(map[rabbit.QueueName]rabbitmq.Group, len(statuses))
+	groups = make(map[rabbitmq.QueueName]rabbitmq.Group, len(statuses))
 	for name, members := range statuses {
 		group := rabbitmq.GroupOf(members)
 		if group.Lags() {
@@ -61,7 +60,7 @@ func (l *look) groupsByStatus(
 		}
 		groups[name] = group
 	}
-	return groups, err == nil && !slices.ContainsFunc(names, rabbit.QueueName.HasNoPath)
+	return groups, err == nil && !slices.ContainsFunc(names, rabbitmq.QueueName.HasNoPath)
 }
 
 // groupsByMetrics puts together from the nodes' metrics, and from who leads by the list, what older series do
@@ -69,18 +68,18 @@ func (l *look) groupsByStatus(
 // members write their metrics every five seconds, each at another time. Nor is it if a member has no metrics:
 // it may be lost, or still read its log.
 func (l *look) groupsByMetrics(
-	_ context.Context, queues []rabbit.QueueInfo,
-) (groups map[rabbit.QueueName]rabbitmq.Group, enough bool) {
-	groups, enough = make(map[rabbit.QueueName]rabbitmq.Group, len(queues)), true
+	_ context.Context, queues []rabbitmq.Queue,
+) (groups map[rabbitmq.QueueName]rabbitmq.Group, enough bool) {
+	groups, enough = make(map[rabbitmq.QueueName]rabbitmq.Group, len(queues)), true
 	for _, q := range queues {
 		name := q.FullName()
-		var members []rabbit.RaftMember
+		var members []rabbitmq.Replica
 		for _, node := range q.Members {
 			raft, asked := l.raft[plan.NodeName(node)]
 			if !asked {
 				continue
 			}
-			m := rabbit.RaftMember{Node: node, State: "unknown", CommitIndex: -1}
+			m := rabbitmq.Replica{Node: node, State: "unknown", CommitIndex: -1}
 			g, measured := raft.Queues[name]
 			if measured {
 				m.State, m.Membership, m.LastWritten, m.CommitIndex = "follower", "voter", g.Stored, g.CommitIndex
@@ -98,13 +97,13 @@ func (l *look) groupsByMetrics(
 }
 
 // quorumGroup is the Raft group of a quorum queue.
-func (l *look) quorumGroup(info rabbit.QueueInfo, group rabbitmq.Group) plan.Group {
+func (l *look) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group {
 	g := plan.Group{}
 	name := info.FullName()
 	for _, node := range info.Members {
 		r := plan.Replica{Node: plan.NodeName(node)}
 		online, known := false, false
-		i := slices.IndexFunc(group.Replicas, func(m rabbit.RaftMember) bool { return m.Node == node })
+		i := slices.IndexFunc(group.Replicas, func(m rabbitmq.Replica) bool { return m.Node == node })
 		if i >= 0 {
 			online, known = group.Replicas[i].Online()
 		}

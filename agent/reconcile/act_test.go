@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/agent/plan"
-	"warren/agent/rabbit"
 	"warren/agent/reconcile"
+	"warren/internal/rabbitmq"
 )
 
 const rabbit1, rabbit2 = "rabbit@rabbit1", "rabbit@rabbit2"
@@ -32,19 +32,19 @@ func (c *calls) note(format string, args ...any) error {
 	return nil
 }
 
-func (c *calls) Run(_ context.Context, command rabbit.Command) (string, error) {
+func (c *calls) Run(_ context.Context, command rabbitmq.Command) (string, error) {
 	return "", c.note("%s -n %s %s", command.Tool, command.Node, strings.Join(command.Args, " "))
 }
 
-func (c *calls) AddReplica(_ context.Context, node string, q rabbit.QueueName, member string) error {
+func (c *calls) AddReplica(_ context.Context, node string, q rabbitmq.QueueName, member string) error {
 	return c.note("POST %s add %s %s", node, q.Name, member)
 }
 
-func (c *calls) RemoveReplica(_ context.Context, node string, q rabbit.QueueName, member string) error {
+func (c *calls) RemoveReplica(_ context.Context, node string, q rabbitmq.QueueName, member string) error {
 	return c.note("DELETE %s %s %s", node, q.Name, member)
 }
 
-func (c *calls) SetLostReplicas(_ context.Context, node, member string, queues []rabbit.QueueName) error {
+func (c *calls) SetLostReplicas(_ context.Context, node, member string, queues []rabbitmq.QueueName) error {
 	return c.note("PUT %s lost %s %d", node, member, len(queues))
 }
 
@@ -56,11 +56,11 @@ func (c *calls) EnableFeatureFlag(_ context.Context, node, name string) error {
 	return c.note("PUT %s flag %s", node, name)
 }
 
-func (c *calls) TransferLeadership(_ context.Context, node string, transfers []rabbit.Transfer) error {
+func (c *calls) TransferLeadership(_ context.Context, node string, transfers []rabbitmq.Transfer) error {
 	return c.note("transfer %s %d", node, len(transfers))
 }
 
-func (c *calls) ChangeReplica(_ context.Context, node string, q rabbit.QueueName, on string, add bool) error {
+func (c *calls) ChangeReplica(_ context.Context, node string, q rabbitmq.QueueName, on string, add bool) error {
 	return c.note("eval %s %s %s %t", node, q.Name, on, add)
 }
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"warren/agent/plan"
-	"warren/agent/rabbit"
+	"warren/internal/rabbitmq"
 )
 
 const (
@@ -17,15 +17,15 @@ const (
 	bootTimeout = 10 * time.Minute
 )
 
-// RabbitMQ is what the actor calls; [rabbit.Client] and [rabbit.LocalTools] do.
+// RabbitMQ is what the actor calls; [rabbitmq.Client] and [rabbitmq.LocalTools] do.
 type RabbitMQ interface {
-	AddReplica(ctx context.Context, node string, queue rabbit.QueueName, member string) error
-	RemoveReplica(ctx context.Context, node string, queue rabbit.QueueName, member string) error
-	SetLostReplicas(ctx context.Context, node, member string, queues []rabbit.QueueName) error
+	AddReplica(ctx context.Context, node string, queue rabbitmq.QueueName, member string) error
+	RemoveReplica(ctx context.Context, node string, queue rabbitmq.QueueName, member string) error
+	SetLostReplicas(ctx context.Context, node, member string, queues []rabbitmq.QueueName) error
 	DeleteUser(ctx context.Context, node, name string) error
 	EnableFeatureFlag(ctx context.Context, node, name string) error
-	TransferLeadership(ctx context.Context, node string, transfers []rabbit.Transfer) error
-	ChangeReplica(ctx context.Context, node string, queue rabbit.QueueName, member string, add bool) error
+	TransferLeadership(ctx context.Context, node string, transfers []rabbitmq.Transfer) error
+	ChangeReplica(ctx context.Context, node string, queue rabbitmq.QueueName, member string, add bool) error
 }
 
 // Host is the node's own container. Some actions are possible only there.
@@ -41,7 +41,7 @@ type Host interface {
 // Executor carries out actions.
 type Executor struct {
 	RabbitMQ RabbitMQ
-	Tools    rabbit.Tools
+	Tools    rabbitmq.Tools
 	// Host is nil outside a node's container.
 	Host Host
 }
@@ -67,15 +67,15 @@ func (a *Executor) do(ctx context.Context, action plan.Action, view plan.State) 
 	case plan.StartNode, plan.FoundCluster, plan.StopNode, plan.SetDataAside:
 		return a.onHost(ctx, action.Verb)
 	case plan.RestartNode:
-		return a.run(ctx, rabbit.CTL, node, "stop")
+		return a.run(ctx, rabbitmq.CTL, node, "stop")
 	case plan.DrainNode:
-		return a.run(ctx, rabbit.Upgrade, node, "drain")
+		return a.run(ctx, rabbitmq.Upgrade, node, "drain")
 	case plan.ReviveNode:
-		return a.run(ctx, rabbit.Upgrade, node, "revive")
+		return a.run(ctx, rabbitmq.Upgrade, node, "revive")
 	case plan.StartApp:
-		return a.run(ctx, rabbit.CTL, node, "start_app")
+		return a.run(ctx, rabbitmq.CTL, node, "start_app")
 	case plan.StopApp:
-		return a.run(ctx, rabbit.CTL, node, "stop_app")
+		return a.run(ctx, rabbitmq.CTL, node, "stop_app")
 	case plan.ResetNode:
 		// The virtual machine ends as well. Otherwise a reset that hangs in it could take effect later.
 		return a.sequence(ctx, node, []string{"stop_app"}, []string{"reset"}, []string{"stop"})
@@ -86,7 +86,7 @@ func (a *Executor) do(ctx context.Context, action plan.Action, view plan.State) 
 	}
 	switch action.Verb {
 	case plan.ForgetNode:
-		return a.run(ctx, rabbit.CTL, asked, "forget_cluster_node", node)
+		return a.run(ctx, rabbitmq.CTL, asked, "forget_cluster_node", node)
 	case plan.RememberReplicas:
 		return a.RabbitMQ.SetLostReplicas(ctx, asked, node, names(action.Queues))
 	case plan.AddReplica, plan.RemoveReplica:
@@ -117,14 +117,14 @@ func (a *Executor) onHost(ctx context.Context, verb plan.Verb) error {
 }
 
 func (a *Executor) run(ctx context.Context, tool, node string, args ...string) error {
-	_, err := a.Tools.Run(ctx, rabbit.Command{Tool: tool, Node: node, Args: args})
+	_, err := a.Tools.Run(ctx, rabbitmq.Command{Tool: tool, Node: node, Args: args})
 	return err
 }
 
 // sequence runs commands of rabbitmqctl. Each of them can be repeated.
 func (a *Executor) sequence(ctx context.Context, node string, commands ...[]string) error {
 	for _, args := range commands {
-		if err := a.run(ctx, rabbit.CTL, node, args...); err != nil {
+		if err := a.run(ctx, rabbitmq.CTL, node, args...); err != nil {
 			return err
 		}
 	}
@@ -160,7 +160,7 @@ func other(view plan.State, node plan.NodeName) (string, error) {
 // streams and some names none at all.
 func (a *Executor) changeReplica(ctx context.Context, action plan.Action, view plan.State, asked string) error {
 	node, add := string(action.Node), action.Verb == plan.AddReplica
-	queue := rabbit.QueueName(action.Queue)
+	queue := rabbitmq.QueueName(action.Queue)
 	switch {
 	case action.QueueType == plan.Stream, !view.HasQuorumQueueAPI(), queue.HasNoPath():
 		return a.RabbitMQ.ChangeReplica(ctx, asked, queue, node, add)
@@ -188,17 +188,17 @@ func (a *Executor) enableFlags(ctx context.Context, view plan.State, asked strin
 func (a *Executor) Transfer(ctx context.Context, actions []plan.Action) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	transfers := make([]rabbit.Transfer, len(actions))
+	transfers := make([]rabbitmq.Transfer, len(actions))
 	for i, action := range actions {
-		transfers[i] = rabbit.Transfer{Queue: rabbit.QueueName(action.Queue), To: string(action.Target)}
+		transfers[i] = rabbitmq.Transfer{Queue: rabbitmq.QueueName(action.Queue), To: string(action.Target)}
 	}
 	return a.RabbitMQ.TransferLeadership(ctx, string(actions[0].Node), transfers)
 }
 
-func names(ids []plan.QueueID) []rabbit.QueueName {
-	queues := make([]rabbit.QueueName, len(ids))
+func names(ids []plan.QueueID) []rabbitmq.QueueName {
+	queues := make([]rabbitmq.QueueName, len(ids))
 	for i, id := range ids {
-		queues[i] = rabbit.QueueName(id)
+		queues[i] = rabbitmq.QueueName(id)
 	}
 	return queues
 }

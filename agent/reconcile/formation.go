@@ -27,7 +27,7 @@ func (h *Job) Formation(ctx context.Context) {
 	for _, n := range h.desired.Nodes {
 		nodes = append(nodes, string(n.Name))
 	}
-	watched := watch.Cluster{
+	watched := watch.Exporter{
 		RabbitMQ: h.rabbit, Agents: h.peers, Nodes: nodes, Balancers: h.desired.Balancers,
 		VirtualAddress: h.desired.VirtualAddress,
 	}

@@ -11,7 +11,7 @@ import (
 	"warren/agent/observe"
 	"warren/agent/peer"
 	"warren/agent/plan"
-	"warren/agent/rabbit"
+	"warren/internal/rabbitmq"
 	"warren/topology"
 )
 
@@ -23,8 +23,8 @@ import (
 type Job struct {
 	desired  plan.Desired
 	children Children
-	tools    rabbit.LocalTools
-	rabbit   *rabbit.Client
+	tools    rabbitmq.LocalTools
+	rabbit   *rabbitmq.Client
 	peers    *peer.Client
 	observer *observe.Observer
 	board    *peer.Server
@@ -39,8 +39,8 @@ func NewJob(desired plan.Desired, cookie string, log *slog.Logger) *Job {
 		peers: peer.NewClient(nil),
 		state: topology.HelperResultPath,
 	}
-	h.tools = rabbit.LocalTools{Start: h.children.Start, Wait: h.children.Wait}
-	h.rabbit = rabbit.New(cookie, h.tools, nil)
+	h.tools = rabbitmq.LocalTools{Start: h.children.Start, Wait: h.children.Wait}
+	h.rabbit = rabbitmq.New(cookie, h.tools, nil)
 	h.observer = observe.New(h.rabbit, h.peers, desired.Names())
 	return h
 }

@@ -11,7 +11,7 @@ import (
 // watchAddress tries the virtual address repeatedly, and publishes whether a load balancer takes clients
 // there. It publishes nothing until the address has answered once: a firewall on the host may refuse this
 // container, and let clients in.
-func (c Cluster) watchAddress(ctx context.Context, put func([]peer.Gauge)) {
+func (c Exporter) watchAddress(ctx context.Context, put func([]peer.Gauge)) {
 	reached := false
 	for c.VirtualAddress != "" && ctx.Err() == nil {
 		answers := c.addressAnswers(ctx)
@@ -33,7 +33,7 @@ func addressGauge(answers bool) peer.Gauge {
 	return gauge
 }
 
-func (c Cluster) addressAnswers(ctx context.Context) bool {
+func (c Exporter) addressAnswers(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", c.VirtualAddress)

@@ -16,7 +16,7 @@ import (
 func TestTheVirtualAddressIsTried(t *testing.T) {
 	balancer, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	c := Cluster{VirtualAddress: balancer.Addr().String()}
+	c := Exporter{VirtualAddress: balancer.Addr().String()}
 	assert.True(t, c.addressAnswers(t.Context()))
 	require.NoError(t, balancer.Close())
 	assert.False(t, c.addressAnswers(t.Context()))
@@ -28,7 +28,7 @@ func TestAnAddressThatNeverAnsweredIsUnknown(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			Cluster{VirtualAddress: address}.watchAddress(ctx, func([]peer.Gauge) { t.Error(name) })
+			Exporter{VirtualAddress: address}.watchAddress(ctx, func([]peer.Gauge) { t.Error(name) })
 		})
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"warren/agent/plan"
-	"warren/agent/rabbit"
+	"warren/internal/rabbitmq"
 	"warren/topology"
 )
 
@@ -21,7 +21,7 @@ type queues struct {
 }
 
 // of counts what is wrong with one queue in a cluster of so many nodes.
-func of(q rabbit.QueueInfo, nodes int) queues {
+func of(q rabbitmq.Queue, nodes int) queues {
 	switch {
 	case q.Exclusive:
 		return queues{} // it goes with its client
@@ -46,7 +46,7 @@ func of(q rabbit.QueueInfo, nodes int) queues {
 }
 
 // hasMajority takes every member for a voter: a list of queues does not say which do not vote yet.
-func hasMajority(q rabbit.QueueInfo) bool {
+func hasMajority(q rabbitmq.Queue) bool {
 	return plan.GroupOf(q.Members, q.Online, nil).HasMajority()
 }
 
@@ -60,7 +60,7 @@ func (c queues) plus(other queues) queues {
 
 // count counts what is wrong with all queues. RabbitMQ lists a replica as online while its node is up. So
 // those on the nodes that run without their queues are left out, and a leader on a node that boots is added.
-func count(infos []rabbit.QueueInfo, states nodeStates, nodes int) queues {
+func count(infos []rabbitmq.Queue, states nodeStates, nodes int) queues {
 	var c queues
 	for _, q := range infos {
 		if q.Type == topology.QuorumQueue { // streams need no Raft
@@ -84,7 +84,7 @@ func (c queues) better(other queues) bool {
 }
 
 // wanted is how many replicas a queue was declared with.
-func wanted(q rabbit.QueueInfo) int {
+func wanted(q rabbitmq.Queue) int {
 	if asked := q.Asked(); asked > 0 {
 		return asked
 	}

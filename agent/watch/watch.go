@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"warren/agent/peer"
-	"warren/agent/rabbit"
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -47,11 +47,11 @@ func pause(seen, before sight) time.Duration {
 	return max(lookInterval, min(share*seen.took, longestPause))
 }
 
-// RabbitMQ is what is asked; [rabbit.Client] answers.
+// RabbitMQ is what is asked; [rabbitmq.Client] answers.
 type RabbitMQ interface {
-	// VHosts lists the virtual hosts, and lets the agent's user see what is in all of them.
-	VHosts(ctx context.Context, node string) ([]string, error)
-	QueuesOf(ctx context.Context, node string) ([]rabbit.QueueInfo, error)
+	// GrantPermissions lists the virtual hosts, and lets the agent's user see what is in all of them.
+	GrantPermissions(ctx context.Context, node string) ([]string, error)
+	Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error)
 	Certificates(ctx context.Context, host string, port int) ([]*x509.Certificate, error)
 }
 
@@ -60,8 +60,8 @@ type Agents interface {
 	Status(ctx context.Context, host string) (peer.Status, error)
 }
 
-// Cluster is what is watched.
-type Cluster struct {
+// Exporter is what is watched.
+type Exporter struct {
 	RabbitMQ RabbitMQ
 	Agents   Agents
 	// Nodes are the nodes' Erlang names.
@@ -74,7 +74,7 @@ type Cluster struct {
 
 // Watch looks at the cluster repeatedly, and publishes what it sees until ctx ends. It publishes nothing
 // about what it can't see, because unknown is not zero.
-func (c Cluster) Watch(ctx context.Context, put func([]peer.Gauge)) {
+func (c Exporter) Watch(ctx context.Context, put func([]peer.Gauge)) {
 	var mu sync.Mutex
 	var queues, address []peer.Gauge
 	publish := func(part *[]peer.Gauge, gauges []peer.Gauge) {
@@ -104,7 +104,7 @@ func (c Cluster) Watch(ctx context.Context, put func([]peer.Gauge)) {
 }
 
 // look looks once at queues and certificates.
-func (c Cluster) look(ctx context.Context, now time.Time, listTimeout time.Duration) ([]peer.Gauge, sight) {
+func (c Exporter) look(ctx context.Context, now time.Time, listTimeout time.Duration) ([]peer.Gauge, sight) {
 	var gauges, certificates []peer.Gauge
 	var looking sync.WaitGroup
 	looking.Go(func() { certificates = c.lookAtCertificates(ctx) })
@@ -119,7 +119,7 @@ func (c Cluster) look(ctx context.Context, now time.Time, listTimeout time.Durat
 // sight is what was seen of the queues.
 type sight struct {
 	known bool
-	infos []rabbit.QueueInfo
+	infos []rabbitmq.Queue
 	wrong queues
 	// silent tells that a node does not answer.
 	silent bool
@@ -131,13 +131,13 @@ func (s sight) isWrong() bool { return s.silent || s.wrong != (queues{}) }
 
 // lookAtQueues lists the queues, and counts what is wrong with them. If a node sees something wrong, the
 // others are asked too, and the one that sees most counts.
-func (c Cluster) lookAtQueues(ctx context.Context, listTimeout time.Duration) sight {
+func (c Exporter) lookAtQueues(ctx context.Context, listTimeout time.Duration) sight {
 	states := c.ask(ctx)
 	best := sight{silent: len(states.answering)+len(states.withoutQueues) < len(c.Nodes)}
 	for _, node := range states.answering {
 		start := time.Now()
 		listing, cancel := context.WithTimeout(ctx, listTimeout)
-		infos, err := c.RabbitMQ.QueuesOf(listing, node)
+		infos, err := c.RabbitMQ.Queues(listing, node)
 		cancel()
 		if err != nil {
 			continue
@@ -158,7 +158,7 @@ type nodeStates struct{ answering, booting, withoutQueues []string }
 
 // ask finds out how the nodes are. It asks all at the same time, because each one that is frozen takes as
 // long as it may.
-func (c Cluster) ask(ctx context.Context) nodeStates {
+func (c Exporter) ask(ctx context.Context) nodeStates {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	answers, told := make([]bool, len(c.Nodes)), make([]peer.Node, len(c.Nodes))
@@ -171,7 +171,7 @@ func (c Cluster) ask(ctx context.Context) nodeStates {
 			if told[i].WithoutQueues {
 				return // it refuses every user
 			}
-			_, err := c.RabbitMQ.VHosts(ctx, node)
+			_, err := c.RabbitMQ.GrantPermissions(ctx, node)
 			answers[i] = err == nil
 		})
 	}
@@ -206,7 +206,7 @@ func queueGauges(c queues, now time.Time) []peer.Gauge {
 }
 
 // leaderGauges tell how the leaders of quorum queues are spread over the nodes.
-func leaderGauges(infos []rabbit.QueueInfo, nodes []string) []peer.Gauge {
+func leaderGauges(infos []rabbitmq.Queue, nodes []string) []peer.Gauge {
 	led := map[string]int{}
 	for _, q := range infos {
 		if q.Type == topology.QuorumQueue {
@@ -224,7 +224,7 @@ func leaderGauges(infos []rabbit.QueueInfo, nodes []string) []peer.Gauge {
 }
 
 // lookAtCertificates looks at the certificates of nodes and load balancers. Without TLS they have none.
-func (c Cluster) lookAtCertificates(ctx context.Context) []peer.Gauge {
+func (c Exporter) lookAtCertificates(ctx context.Context) []peer.Gauge {
 	if len(c.Balancers) == 0 {
 		return nil
 	}
@@ -258,7 +258,7 @@ func (c Cluster) lookAtCertificates(ctx context.Context) []peer.Gauge {
 
 // certificateEnds is when the first of the certificates ends that are presented at a port; zero if none was
 // seen.
-func (c Cluster) certificateEnds(ctx context.Context, host string, port int) time.Time {
+func (c Exporter) certificateEnds(ctx context.Context, host string, port int) time.Time {
 	var ends time.Time
 	presented, err := c.RabbitMQ.Certificates(ctx, host, port)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"warren/agent/peer"
-	"warren/agent/rabbit"
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 )
 
@@ -20,8 +20,8 @@ const r1, r2, r3 = "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"
 
 var three = []string{r1, r2, r3}
 
-func quorum(leader string, online ...string) rabbit.QueueInfo {
-	return rabbit.QueueInfo{Type: "quorum", Leader: leader, Members: three, Online: online}
+func quorum(leader string, online ...string) rabbitmq.Queue {
+	return rabbitmq.Queue{Type: "quorum", Leader: leader, Members: three, Online: online}
 }
 
 func TestWhatIsWrongWithAQueue(t *testing.T) {
@@ -32,7 +32,7 @@ func TestWhatIsWrongWithAQueue(t *testing.T) {
 	stream := quorum(r1, r1, r2)
 	stream.Type = "stream"
 	for name, tc := range map[string]struct {
-		queue rabbit.QueueInfo
+		queue rabbitmq.Queue
 		nodes int
 		want  queues
 	}{
@@ -45,11 +45,11 @@ func TestWhatIsWrongWithAQueue(t *testing.T) {
 		"one replica of three":         {few, 3, queues{lackReplicas: 1}},
 		"one replica, as was asked":    {asked, 3, queues{}},
 		"one replica of a single node": {few, 1, queues{}},
-		"a classic queue runs":         {rabbit.QueueInfo{Type: "classic", State: "running"}, 3, queues{}},
-		"a classic queue is down":      {rabbit.QueueInfo{Type: "classic", State: "down"}, 3, queues{down: 1}},
-		"somebody's own": {rabbit.QueueInfo{Type: "classic", State: "down", Exclusive: true}, 3,
+		"a classic queue runs":         {rabbitmq.Queue{Type: "classic", State: "running"}, 3, queues{}},
+		"a classic queue is down":      {rabbitmq.Queue{Type: "classic", State: "down"}, 3, queues{down: 1}},
+		"somebody's own": {rabbitmq.Queue{Type: "classic", State: "down", Exclusive: true}, 3,
 			queues{}},
-		"a type of a plugin": {rabbit.QueueInfo{Type: "rabbit_mqtt_qos0_queue"}, 3, queues{}},
+		"a type of a plugin": {rabbitmq.Queue{Type: "rabbit_mqtt_qos0_queue"}, 3, queues{}},
 	} {
 		t.Run(name, func(t *testing.T) { assert.Equal(t, tc.want, of(tc.queue, tc.nodes)) })
 	}
@@ -57,7 +57,7 @@ func TestWhatIsWrongWithAQueue(t *testing.T) {
 
 // fake is a cluster whose nodes see different things.
 type fake struct {
-	queues       map[string][]rabbit.QueueInfo
+	queues       map[string][]rabbitmq.Queue
 	certificates map[string][]*x509.Certificate
 	// frozen nodes take requests and do not answer. One that freezes does so when it is to list its queues.
 	// Those without queues run.
@@ -70,7 +70,7 @@ type fake struct {
 
 var errAway = errors.New("away")
 
-func (f *fake) QueuesOf(ctx context.Context, node string) ([]rabbit.QueueInfo, error) {
+func (f *fake) Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
 	f.asked = append(f.asked, node)
 	if node == f.freezes {
 		<-ctx.Done()
@@ -94,7 +94,7 @@ func (f *fake) Status(ctx context.Context, host string) (peer.Status, error) {
 	}}, nil
 }
 
-func (f *fake) VHosts(ctx context.Context, node string) ([]string, error) {
+func (f *fake) GrantPermissions(ctx context.Context, node string) ([]string, error) {
 	if slices.Contains(f.frozen, node) {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -116,14 +116,14 @@ func (f *fake) Certificates(_ context.Context, host string, port int) ([]*x509.C
 }
 
 var (
-	good = []rabbit.QueueInfo{quorum(r1, r1, r2, r3)}
-	bad  = []rabbit.QueueInfo{quorum(r1, r1)}
+	good = []rabbitmq.Queue{quorum(r1, r1, r2, r3)}
+	bad  = []rabbitmq.Queue{quorum(r1, r1)}
 	now  = time.Unix(1_700_000_000, 0)
 )
 
 // watched is the cluster with its three nodes and two load balancers, one of them on another host.
-func (f *fake) watched() Cluster {
-	return Cluster{RabbitMQ: f, Agents: f, Nodes: three, Balancers: map[string]string{
+func (f *fake) watched() Exporter {
+	return Exporter{RabbitMQ: f, Agents: f, Nodes: three, Balancers: map[string]string{
 		"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2",
 	}}
 }
@@ -140,7 +140,7 @@ func seen(t *testing.T, f *fake) map[string]float64 {
 }
 
 func TestOneNodeIsAskedWhileNothingIsWrong(t *testing.T) {
-	f := &fake{queues: map[string][]rabbit.QueueInfo{r1: good, r2: good, r3: good}}
+	f := &fake{queues: map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}}
 	all := seen(t, f)
 	assert.Equal(t, []string{r1}, f.asked)
 	assert.Zero(t, all["warren_queues_without_leader"])
@@ -148,15 +148,15 @@ func TestOneNodeIsAskedWhileNothingIsWrong(t *testing.T) {
 }
 
 func TestTheNodeThatSeesMostCounts(t *testing.T) {
-	f := &fake{queues: map[string][]rabbit.QueueInfo{r1: bad, r2: good, r3: good}}
+	f := &fake{queues: map[string][]rabbitmq.Queue{r1: bad, r2: good, r3: good}}
 	assert.Zero(t, seen(t, f)["warren_queues_without_leader"], "rabbit1 is cut off")
-	f = &fake{queues: map[string][]rabbit.QueueInfo{r2: bad, r3: bad}}
+	f = &fake{queues: map[string][]rabbitmq.Queue{r2: bad, r3: bad}}
 	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0)
 }
 
 // TestAReplicaMayEndWhileItsNodeRuns because a disk fails for a while. RabbitMQ lists it as online.
 func TestAReplicaMayEndWhileItsNodeRuns(t *testing.T) {
-	f := &fake{queues: map[string][]rabbit.QueueInfo{r1: good, r2: good, r3: good}}
+	f := &fake{queues: map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}}
 	assert.Zero(t, seen(t, f)["warren_queues_with_offline_replicas"])
 	f.withoutQueues, f.asked = []string{r3}, nil
 	all := seen(t, f)
@@ -170,18 +170,18 @@ func TestAReplicaMayEndWhileItsNodeRuns(t *testing.T) {
 
 // TestANodeMayLeadWhileItBoots because its replicas start before its plugins. RabbitMQ lists them as offline.
 func TestANodeMayLeadWhileItBoots(t *testing.T) {
-	f := &fake{queues: map[string][]rabbit.QueueInfo{r1: {quorum(r3, r1, r2)}}}
+	f := &fake{queues: map[string][]rabbitmq.Queue{r1: {quorum(r3, r1, r2)}}}
 	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0, "rabbit3 is down")
 	f.booting = []string{r3}
 	assert.Zero(t, seen(t, f)["warren_queues_without_leader"])
-	f.queues[r1] = []rabbit.QueueInfo{quorum(r3, r1)}
+	f.queues[r1] = []rabbitmq.Queue{quorum(r3, r1)}
 	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0, "nobody can have elected it")
 }
 
 // TestAFrozenNodeHoldsUpOneLookOnly and not the next one, however many there are. An alert about queues waits
 // for 30 s, so that one look alone fires none.
 func TestAFrozenNodeHoldsUpOneLookOnly(t *testing.T) {
-	there := map[string][]rabbit.QueueInfo{r1: good, r2: good, r3: good}
+	there := map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}
 	for name, f := range map[string]*fake{
 		"two are frozen": {queues: there, frozen: []string{r1, r2}},
 		"one freezes":    {queues: there, freezes: r1},
@@ -198,7 +198,7 @@ func TestAFrozenNodeHoldsUpOneLookOnly(t *testing.T) {
 // TestASlowListDelaysTheNextLookLessWhileANodeIsSilent because the others may have waited for that node.
 func TestASlowListDelaysTheNextLookLessWhileANodeIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fake{queues: map[string][]rabbit.QueueInfo{r1: good, r2: good, r3: good}, slow: 4 * time.Second}
+		f := &fake{queues: map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}, slow: 4 * time.Second}
 		_, seen := f.watched().look(t.Context(), now, answerTimeout)
 		assert.Equal(t, longestPause, pause(seen, sight{}))
 		f.frozen = []string{r3}
@@ -212,7 +212,7 @@ func TestSlowListsGetMoreTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, end := context.WithTimeout(t.Context(), time.Hour)
 		defer end()
-		f := &fake{queues: map[string][]rabbit.QueueInfo{r1: good, r2: good, r3: good}, slow: 30 * time.Second}
+		f := &fake{queues: map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}, slow: 30 * time.Second}
 		f.watched().Watch(ctx, func(gauges []peer.Gauge) {
 			if slices.ContainsFunc(gauges, func(g peer.Gauge) bool { return g.Name == "warren_queues_down" }) {
 				end()
@@ -223,8 +223,8 @@ func TestSlowListsGetMoreTime(t *testing.T) {
 }
 
 func TestOnlyQuorumQueuesHaveLeadersToSpread(t *testing.T) {
-	own := rabbit.QueueInfo{Type: "classic", State: "running", Leader: r1, Exclusive: true}
-	all := seen(t, &fake{queues: map[string][]rabbit.QueueInfo{r1: {own, own, quorum(r1, three...)}}})
+	own := rabbitmq.Queue{Type: "classic", State: "running", Leader: r1, Exclusive: true}
+	all := seen(t, &fake{queues: map[string][]rabbitmq.Queue{r1: {own, own, quorum(r1, three...)}}})
 	assert.InDelta(t, 1, all["warren_quorum_queues_ledrabbit1"], 0)
 	assert.Contains(t, all, "warren_quorum_queues_ledrabbit2", "one that leads none has its share as well")
 }
@@ -271,7 +271,7 @@ func TestWhatIsNewlyWrongIsSoonLookedAtAgain(t *testing.T) {
 
 func TestWatchPutsUpWhatItSees(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	f := &fake{queues: map[string][]rabbit.QueueInfo{r1: good}}
+	f := &fake{queues: map[string][]rabbitmq.Queue{r1: good}}
 	f.watched().Watch(ctx, func(gauges []peer.Gauge) {
 		assert.NotEmpty(t, gauges)
 		cancel()

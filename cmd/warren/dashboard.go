@@ -9,7 +9,7 @@ import (
 
 	"warren/internal/httpserver"
 	"warren/operate/dashboard"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/operate/prometheus"
 	"warren/topology/monitoring"
 )
@@ -37,7 +37,7 @@ func newDashboard(opts *options) *cobra.Command {
 			page := dashboard.Server{
 				Stack: monitoring.WatchedBy(c.Outputs()), Source: client,
 				Look: func(ctx context.Context) (dashboard.Picture, error) {
-					status, err := health.Observe(ctx, c)
+					status, err := doctor.Observe(ctx, c)
 					return dashboard.Draw(status), err
 				},
 			}

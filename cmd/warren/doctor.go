@@ -14,7 +14,6 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
-	"warren/operate/health"
 	"warren/verify/fault"
 	"warren/verify/hostfault"
 	"warren/verify/scenario"
@@ -75,7 +74,7 @@ func repair(ctx context.Context, c *cluster.Cluster, out io.Writer) error {
 	defer release()
 	defer interrupt.Explain(ctx, out)()
 	err = scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal)
-	recovered := func(ctx context.Context) error { return health.WaitHealthy(ctx, c) }
+	recovered := func(ctx context.Context) error { return doctor.WaitHealthy(ctx, c) }
 	if err != nil {
 		fmt.Fprintln(out, "could not heal all earlier faults:", err)
 	} else if wait.AtMost(ctx, recoveryTimeout, recovered) != nil {

@@ -12,7 +12,7 @@ import (
 	"warren/agent/plan"
 	"warren/internal/terminal"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 )
 
@@ -25,7 +25,7 @@ const (
 )
 
 // PrintStatus shows a status to people, with all its queues or only those that matter.
-func PrintStatus(out io.Writer, status health.Status, all bool) error {
+func PrintStatus(out io.Writer, status doctor.Status, all bool) error {
 	problems := status.Problems()
 	table := &table{tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)}
 	table.nodes(status)
@@ -50,7 +50,7 @@ func PrintStatus(out io.Writer, status health.Status, all bool) error {
 	return err
 }
 
-func working(helpers []health.HelperStatus) int {
+func working(helpers []doctor.HelperStatus) int {
 	n := 0
 	for _, helper := range helpers {
 		if helper.OK() {
@@ -61,17 +61,17 @@ func working(helpers []health.HelperStatus) int {
 }
 
 // writeProblems writes a line for each problem, but not for more than some of a kind.
-func writeProblems(text *strings.Builder, problems []health.Problem, all bool) {
+func writeProblems(text *strings.Builder, problems []doctor.Problem, all bool) {
 	if len(problems) == 0 {
 		text.WriteString("Nothing is wrong.\n")
 		return
 	}
-	written := map[health.Kind]int{}
-	left := map[health.Kind]int{}
-	line := func(severity health.Severity, what string) {
+	written := map[doctor.Kind]int{}
+	left := map[doctor.Kind]int{}
+	line := func(severity doctor.Severity, what string) {
 		fmt.Fprintf(text, "%-8s %s\n", strings.ToUpper(string(severity)), terminal.Escape(what))
 	}
-	last := map[health.Kind]int{} // where the last problem of a kind is, which says how many were left out
+	last := map[doctor.Kind]int{} // where the last problem of a kind is, which says how many were left out
 	for i, problem := range problems {
 		last[problem.Kind] = i
 	}
@@ -100,11 +100,11 @@ func (t *table) row(cells ...any) {
 	fmt.Fprintln(t, strings.Join(words, "\t"))
 }
 
-func (t *table) nodes(status health.Status) {
+func (t *table) nodes(status doctor.Status) {
 	header := []any{
 		"NODE", "TYPE", "STATE", "VERSION", "UPTIME", "MEMORY", "DISK FREE", "CONNECTIONS", "LEADERS",
 		"REPLICAS", "IN HAPROXY"}
-	hosts := slices.ContainsFunc(status.Nodes, func(n health.NodeStatus) bool { return n.Host != "" })
+	hosts := slices.ContainsFunc(status.Nodes, func(n doctor.NodeStatus) bool { return n.Host != "" })
 	if hosts {
 		header = append(header, "HOST")
 	}
@@ -126,15 +126,15 @@ func (t *table) nodes(status health.Status) {
 }
 
 // queues counts the queues by their types, and lists those that matter.
-func (t *table) queues(queues []cluster.Queue, problems []health.Problem, all bool) {
+func (t *table) queues(queues []cluster.Queue, problems []doctor.Problem, all bool) {
 	if len(queues) == 0 {
 		return
 	}
 	failing, ailing := map[plan.QueueID]bool{}, map[plan.QueueID]bool{}
 	for _, problem := range problems {
-		failing[problem.Queue] = failing[problem.Queue] || problem.Severity == health.Failure
+		failing[problem.Queue] = failing[problem.Queue] || problem.Severity == doctor.Failure
 		// That a queue is of a classic type is no news about that queue.
-		ailing[problem.Queue] = ailing[problem.Queue] || problem.Kind != health.NotReplicated
+		ailing[problem.Queue] = ailing[problem.Queue] || problem.Kind != doctor.NotReplicated
 	}
 	var types []string
 	count, healthy, messages, consumers := map[string]int{}, map[string]int{}, map[string]int{}, map[string]int{}
@@ -206,18 +206,18 @@ func known(n int) string {
 
 // resources are a node's uptime, memory and free disk. A node that has just started has not measured them
 // yet.
-func resources(node health.NodeStatus) (uptime, memory, disk string) {
+func resources(node doctor.NodeStatus) (uptime, memory, disk string) {
 	if node.Uptime == 0 {
 		return "-", "-", "-"
 	}
 	return node.Uptime.Round(time.Second).String(),
-		fmt.Sprintf("%v of %v", health.Bytes(node.MemoryUsed), health.Bytes(node.MemoryLimit)),
-		fmt.Sprint(health.Bytes(node.DiskFree))
+		fmt.Sprintf("%v of %v", doctor.Bytes(node.MemoryUsed), doctor.Bytes(node.MemoryLimit)),
+		fmt.Sprint(doctor.Bytes(node.DiskFree))
 }
 
 // balanced says what the load balancer's proxies think of a node, in the order of its statistics: AMQP,
 // management.
-func balanced(balancer health.LoadBalancerStatus, node string) string {
+func balanced(balancer doctor.LoadBalancerStatus, node string) string {
 	var states []string
 	for _, server := range balancer.Servers {
 		if server.Name == node {

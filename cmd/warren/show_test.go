@@ -13,16 +13,15 @@ import (
 
 	"warren/operate/cluster"
 	"warren/operate/doctor"
-	"warren/operate/health"
 	"warren/topology"
 	"warren/topology/monitoring"
 )
 
 // ailing is a cluster of two nodes, one of which is down.
-func ailing() health.Status {
+func ailing() doctor.Status {
 	both := []string{"rabbit@rabbit1", "rabbit@rabbit2"}
-	return health.Status{
-		Nodes: []health.NodeStatus{
+	return doctor.Status{
+		Nodes: []doctor.NodeStatus{
 			{
 				NodeOutput: topology.NodeOutput{Name: "rabbit1", NodeName: both[0], Container: "warren-test-rabbit1",
 					Type: topology.Disc},
@@ -41,12 +40,12 @@ func ailing() health.Status {
 			VHost: "/", Name: "ha_queue", Type: "quorum", State: "running", GroupSize: 2,
 			Leader: both[0], Members: both, Online: both[:1], Messages: 12, Consumers: 3,
 		}},
-		Helpers: []health.HelperStatus{
+		Helpers: []doctor.HelperStatus{
 			{Container: "warren-test-rabbit1-membership", Role: topology.RoleMembership, Node: "rabbit1",
 				State: "running", Health: "healthy"},
 			{Container: "warren-test-formation", Role: topology.RoleFormation, State: cluster.StateMissing},
 		},
-		LoadBalancer: health.LoadBalancerStatus{State: "running", Servers: []cluster.Server{
+		LoadBalancer: doctor.LoadBalancerStatus{State: "running", Servers: []cluster.Server{
 			{Proxy: "amqp", Mode: "tcp", Name: "rabbit1", Status: "UP"},
 			{Proxy: "amqp", Mode: "tcp", Name: "rabbit2", Status: "DOWN"},
 		}},
@@ -123,7 +122,7 @@ func TestNothingWrongIsSaid(t *testing.T) {
 }
 
 // crowded is a cluster with many queues, of which some have hostile names and some lack replicas.
-func crowded() health.Status {
+func crowded() doctor.Status {
 	status := ailing()
 	nodes := status.Queues[0].Members
 	status.Nodes[1] = status.Nodes[0]

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 )
 
 // errUnhealthy makes the exit status say what the table has said already.
@@ -39,12 +39,12 @@ func newStatus(opts *options) *cobra.Command {
 			if watch {
 				return watchStatus(cmd.Context(), out, c, every, shown)
 			}
-			status, err := health.Observe(cmd.Context(), c)
+			status, err := doctor.Observe(cmd.Context(), c)
 			if err != nil {
 				return err
 			}
 			if spread {
-				if status.Spread, err = health.MeasureSpread(cmd.Context(), c); err != nil {
+				if status.Spread, err = doctor.MeasureSpread(cmd.Context(), c); err != nil {
 					return err
 				}
 			}
@@ -82,7 +82,7 @@ func watchStatus(
 	ticker := time.NewTicker(every)
 	defer ticker.Stop()
 	for {
-		status, err := health.Observe(ctx, c)
+		status, err := doctor.Observe(ctx, c)
 		if ctx.Err() != nil {
 			return nil // being interrupted is how watching ends
 		}
@@ -112,7 +112,7 @@ type display struct {
 	queues bool
 }
 
-func (d display) status(out io.Writer, status health.Status, alerts FiringAlerts) error {
+func (d display) status(out io.Writer, status doctor.Status, alerts FiringAlerts) error {
 	if !d.json {
 		if err := PrintStatus(out, status, d.queues); err != nil {
 			return err
@@ -120,9 +120,9 @@ func (d display) status(out io.Writer, status health.Status, alerts FiringAlerts
 		return alerts.Print(out, status.Time)
 	}
 	return printJSON(out, struct {
-		health.Status
+		doctor.Status
 		Healthy  bool             `json:"healthy"`
-		Problems []health.Problem `json:"problems"`
+		Problems []doctor.Problem `json:"problems"`
 		FiringAlerts
-	}{status, status.Healthy(), slices.Concat([]health.Problem{}, status.Problems()), alerts})
+	}{status, status.Healthy(), slices.Concat([]doctor.Problem{}, status.Problems()), alerts})
 }

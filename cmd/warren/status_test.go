@@ -8,13 +8,13 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 )
 
 func TestStatusForPrograms(t *testing.T) {
 	both := []string{"rabbit@rabbit1", "rabbit@rabbit2"}
-	ailing := health.Status{Nodes: []health.NodeStatus{
+	ailing := doctor.Status{Nodes: []doctor.NodeStatus{
 		{
 			NodeOutput: topology.NodeOutput{Name: "rabbit1", NodeName: both[0], Type: topology.Disc},
 			State:      "running", Runtime: true, AMQP: true, ActualType: topology.Disc,
@@ -29,12 +29,12 @@ func TestStatusForPrograms(t *testing.T) {
 	require.NoError(t, display{json: true}.status(&out, ailing, FiringAlerts{}))
 	var status struct {
 		Healthy  bool
-		Problems []health.Problem
+		Problems []doctor.Problem
 		Nodes    []struct{ Name, State string }
 	}
 	require.NoError(t, json.Unmarshal(out.Bytes(), &status))
 	assert.False(t, status.Healthy)
-	assert.Equal(t, health.NodeDown, status.Problems[0].Kind)
+	assert.Equal(t, doctor.NodeDown, status.Problems[0].Kind)
 	assert.Equal(t, "exited", status.Nodes[1].State)
 	assert.NotContains(t, out.String(), "do not show this")
 }

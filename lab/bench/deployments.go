@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/traffic"
@@ -61,7 +61,7 @@ func measureDeployments(ctx context.Context, cs *Clusters) ([]Sample, error) {
 		{rowNothingToDo, func() error { _, err := s.up(ctx); return err }},
 		{rowOneRestart, func() error {
 			return errors.Join(k.Restart(ctx, k.Nodes()[0].Container, time.Minute),
-				health.WaitRecovered(ctx, k, BootTimeout))
+				doctor.WaitRecovered(ctx, k, BootTimeout))
 		}},
 		{rowRoll, func() error { _, err := s.roll(ctx); return err }},
 	} {
@@ -78,7 +78,7 @@ func measureDeployments(ctx context.Context, cs *Clusters) ([]Sample, error) {
 // underTraffic measures how long something takes that is done to a healthy cluster, and the longest gap in
 // confirms on all paths meanwhile.
 func underTraffic(ctx context.Context, k *cluster.Cluster, do func() error) (Sample, error) {
-	if err := health.WaitRecovered(ctx, k, BootTimeout); err != nil {
+	if err := doctor.WaitRecovered(ctx, k, BootTimeout); err != nil {
 		return Sample{}, err
 	}
 	queue := traffic.Queue{Name: QueuePrefix + "deployment", Type: topology.QuorumQueue,

@@ -12,7 +12,7 @@ import (
 	"warren/internal/parallel"
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/fault"
@@ -241,7 +241,7 @@ func (r *failoverRun) inflict(ctx context.Context, name string) (injected, heale
 	if err := injection.Heal(context.WithoutCancel(ctx)); err != nil {
 		return injected, healed, fmt.Errorf("heal %s: %w", name, err)
 	}
-	return injected, healed, health.WaitRecovered(ctx, r.cluster, BootTimeout)
+	return injected, healed, doctor.WaitRecovered(ctx, r.cluster, BootTimeout)
 }
 
 // votes records how many votes the elections between two instants took.

@@ -12,7 +12,7 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/fault"
@@ -142,7 +142,7 @@ func lostOfStored(h history.History, at time.Time) float64 {
 func (t queueType) during(
 	ctx context.Context, k *cluster.Cluster, do func(queue string) error,
 ) (history.History, error) {
-	if err := health.WaitRecovered(ctx, k, BootTimeout); err != nil {
+	if err := doctor.WaitRecovered(ctx, k, BootTimeout); err != nil {
 		return history.History{}, err
 	}
 	workload, err := traffic.FindWorkload(t.workload)
@@ -185,7 +185,7 @@ func killLeader(ctx context.Context, k *cluster.Cluster, queue string) error {
 		return err
 	}
 	err = wait.Sleep(ctx, scenario.Single(f, 0).Steps[0].Hold)
-	return errors.Join(err, injection.Heal(ctx), health.WaitRecovered(ctx, k, BootTimeout))
+	return errors.Join(err, injection.Heal(ctx), doctor.WaitRecovered(ctx, k, BootTimeout))
 }
 
 // removeLeader removes the node that leads a queue, with its disk.

@@ -11,7 +11,7 @@ import (
 	"warren/internal/parallel"
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/fault"
 	"warren/verify/history"
@@ -43,7 +43,7 @@ func (r *rig) WaitHealthy(ctx context.Context) error {
 			return err
 		}
 	}
-	return health.WaitRecovered(ctx, r.cluster, BootTimeout)
+	return doctor.WaitRecovered(ctx, r.cluster, BootTimeout)
 }
 
 // HealAll implements scenario.Rig.

@@ -17,7 +17,7 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/traffic"
 )
@@ -113,7 +113,7 @@ func measureRepairs(ctx context.Context, cs *Clusters, held contents) ([]Sample,
 		began := time.Now()
 		err := step.do()
 		if err == nil {
-			err = health.WaitRecovered(ctx, k, BootTimeout)
+			err = doctor.WaitRecovered(ctx, k, BootTimeout)
 		}
 		if err == nil {
 			err = wait.Progress(ctx, BootTimeout, time.Second, "the clients",
@@ -165,7 +165,7 @@ func measureStatus(ctx context.Context, cs *Clusters, listing string) ([]Sample,
 	if err := declareAll(ctx, k, queues.Family()); err != nil {
 		return nil, err
 	}
-	if err := health.WaitRecovered(ctx, k, BootTimeout); err != nil {
+	if err := doctor.WaitRecovered(ctx, k, BootTimeout); err != nil {
 		return nil, err
 	}
 	var samples []Sample
@@ -175,7 +175,7 @@ func measureStatus(ctx context.Context, cs *Clusters, listing string) ([]Sample,
 			return nil, fmt.Errorf("list the queues: %w", err)
 		}
 		listed := time.Now()
-		if _, err := health.Observe(ctx, k); err != nil {
+		if _, err := doctor.Observe(ctx, k); err != nil {
 			return nil, err
 		}
 		samples = append(samples,

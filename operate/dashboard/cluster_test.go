@@ -14,7 +14,7 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/operate/prometheus"
 	"warren/test/livestack"
 	"warren/test/livetest"
@@ -42,7 +42,7 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	page := Server{
 		Stack: monitoring.WatchedBy(out), Source: client,
 		Look: func(ctx context.Context) (Picture, error) {
-			status, err := health.Observe(ctx, c)
+			status, err := doctor.Observe(ctx, c)
 			return Draw(status), err
 		},
 	}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"warren/operate/health"
+	"warren/operate/doctor"
 )
 
 // Picture is who is there and who reaches whom.
@@ -45,7 +45,7 @@ type Balancer struct {
 }
 
 // Draw makes the picture of a status.
-func Draw(status health.Status) Picture {
+func Draw(status doctor.Status) Picture {
 	p := Picture{Nodes: []Node{}, Balancers: []Balancer{}, Problems: []string{}}
 	for _, n := range status.Nodes {
 		node := Node{
@@ -88,11 +88,11 @@ func Draw(status health.Status) Picture {
 }
 
 // isNode tells whether a node has that name.
-func isNode(status health.Status, name string) bool {
-	return slices.ContainsFunc(status.Nodes, func(n health.NodeStatus) bool { return n.Name == name })
+func isNode(status doctor.Status, name string) bool {
+	return slices.ContainsFunc(status.Nodes, func(n doctor.NodeStatus) bool { return n.Name == name })
 }
 
-func nameOf(b health.LoadBalancerStatus) string {
+func nameOf(b doctor.LoadBalancerStatus) string {
 	if i := strings.Index(b.Container, "haproxy"); i >= 0 {
 		return b.Container[i:]
 	}

@@ -6,13 +6,13 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 )
 
 func TestThePictureSaysWhoReachesWhom(t *testing.T) {
-	node := func(name string, sees ...string) health.NodeStatus {
-		n := health.NodeStatus{
+	node := func(name string, sees ...string) doctor.NodeStatus {
+		n := doctor.NodeStatus{
 			NodeOutput: topology.NodeOutput{Name: name, NodeName: "rabbit@" + name},
 			State:      "running", AMQP: true, MemoryUsed: 50, MemoryLimit: 200,
 		}
@@ -21,14 +21,14 @@ func TestThePictureSaysWhoReachesWhom(t *testing.T) {
 		}
 		return n
 	}
-	gone := health.NodeStatus{
+	gone := doctor.NodeStatus{
 		NodeOutput: topology.NodeOutput{Name: "rabbit3", NodeName: "rabbit@rabbit3"}, State: "exited",
 		Error: "exited",
 	}
-	picture := Draw(health.Status{
-		Nodes: []health.NodeStatus{node("rabbit1", "rabbit1", "rabbit2"),
+	picture := Draw(doctor.Status{
+		Nodes: []doctor.NodeStatus{node("rabbit1", "rabbit1", "rabbit2"),
 			node("rabbit2", "rabbit1", "rabbit2"), gone},
-		LoadBalancers: []health.LoadBalancerStatus{{
+		LoadBalancers: []doctor.LoadBalancerStatus{{
 			LoadBalancerOutput: topology.LoadBalancerOutput{Container: "warren-dev-haproxy"}, State: "running",
 			Servers: []cluster.Server{
 				{Proxy: "amqp", Name: "rabbit1-minority", Status: "UP"},

@@ -18,7 +18,6 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
-	"warren/operate/health"
 	"warren/test/livetest"
 	"warren/verify/fault"
 )
@@ -30,8 +29,8 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 	for _, d := range doctor.Diagnose(examination) {
 		// What other tests leave behind: leaders gather on nodes that were not restarted, and on a machine that
 		// is too busy a node comes back later than the container that looks after its membership waits.
-		assert.Contains(t, []health.Kind{health.LeadersNotSpread, health.HelperMissing, health.HelperUnhealthy},
-			health.Kind(d.Name), d.Found)
+		assert.Contains(t, []doctor.Kind{doctor.LeadersNotSpread, doctor.HelperMissing, doctor.HelperUnhealthy},
+			doctor.Kind(d.Name), d.Found)
 	}
 	require.NotNil(t, examination.Status.Spread)
 	for _, node := range examination.Status.Spread.Nodes {
@@ -125,7 +124,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 			run(t, "rabbitmqctl", "eval", fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`,
 				name, n.NodeName))
 		}
-		diagnosis := diagnosed(t, c, string(health.QueueHalfDeleted))
+		diagnosis := diagnosed(t, c, string(doctor.QueueHalfDeleted))
 		assert.Contains(t, diagnosis.Found, name)
 		fix(t, diagnosis)
 		livetest.Healthy(t, c)
@@ -134,7 +133,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		const name = "--warren-test-stream"
 		livetest.Queue(t, c, name, map[string]any{"x-queue-type": "stream"})
 		run(t, "rabbitmq-streams", "delete_replica", "--vhost", "/", "--", name, node.NodeName)
-		diagnosis := diagnosed(t, c, string(health.TooFewReplicas))
+		diagnosis := diagnosed(t, c, string(doctor.TooFewReplicas))
 		assert.Contains(t, diagnosis.Found, name)
 		fix(t, diagnosis)
 		livetest.Healthy(t, c)
@@ -144,12 +143,12 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		run(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
 		run(t, "rabbitmq-queues", "add_member", "--vhost", "/", "--membership", "non_voter", target.Queue,
 			node.NodeName)
-		assert.Contains(t, diagnosed(t, c, string(health.ReplicaNotVoting)).Found, node.Name)
+		assert.Contains(t, diagnosed(t, c, string(doctor.ReplicaNotVoting)).Found, node.Name)
 	})
 	t.Run("helper-down", func(t *testing.T) {
 		helper := c.Outputs().Formation
 		require.NoError(t, c.Pause(t.Context(), helper))
-		fix(t, diagnosed(t, c, string(health.HelperDown)))
+		fix(t, diagnosed(t, c, string(doctor.HelperDown)))
 		state, err := c.State(t.Context(), helper)
 		require.NoError(t, err)
 		assert.Equal(t, "running", state)
@@ -157,7 +156,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	t.Run("management-refuses", func(t *testing.T) {
 		outputs := c.Outputs()
 		run(t, "rabbitmqctl", "change_password", outputs.Username, "another")
-		diagnosis := diagnosed(t, c, string(health.ManagementRefuses))
+		diagnosis := diagnosed(t, c, string(doctor.ManagementRefuses))
 		run(t, "rabbitmqctl", "change_password", outputs.Username, outputs.Password)
 		assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), "list_users")
 		livetest.Healthy(t, c)
@@ -181,9 +180,9 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		fix(t, diagnosed(t, c, "leaders-not-spread"))
 		require.NoError(t, wait.Until(patient(t), time.Second, "leaders to be spread",
 			func(ctx context.Context) error {
-				status, err := health.Observe(ctx, c)
+				status, err := doctor.Observe(ctx, c)
 				for _, problem := range status.Problems() {
-					if problem.Kind == health.LeadersNotSpread {
+					if problem.Kind == doctor.LeadersNotSpread {
 						err = fmt.Errorf("%s", problem)
 					}
 				}
@@ -212,17 +211,17 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		// back by itself.
 		require.NoError(t, wait.Until(patient(t), time.Second, "the node to be back",
 			func(ctx context.Context) error {
-				status, err := health.Observe(ctx, c)
+				status, err := doctor.Observe(ctx, c)
 				for _, p := range status.Problems() {
-					if err == nil && p.Severity == health.Failure && p.Kind != health.TooFewReplicas &&
-						p.Kind != health.HelperDown {
+					if err == nil && p.Severity == doctor.Failure && p.Kind != doctor.TooFewReplicas &&
+						p.Kind != doctor.HelperDown {
 						err = fmt.Errorf("%s", p)
 					}
 				}
 				return err
 			}))
 		for _, d := range livetest.Diagnoses(t, c) {
-			if d.Name == string(health.TooFewReplicas) {
+			if d.Name == string(doctor.TooFewReplicas) {
 				fix(t, d)
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"warren/agent/plan"
 	"warren/internal/shellquote"
 	"warren/operate/cluster"
-	"warren/operate/health"
 	"warren/topology"
 )
 
@@ -23,14 +22,14 @@ func shell(words ...string) string {
 }
 
 // in is a command line that runs a command in a node's container.
-func in(node health.NodeStatus, words ...string) string {
+func in(node NodeStatus, words ...string) string {
 	return shell(append([]string{"docker", "exec", node.Container}, words...)...)
 }
 
 // queueCommand is a command line that runs a command of one of RabbitMQ's tools about a queue in a node's
 // container. What follows "--" is no option, whatever a queue is called.
 func queueCommand(
-	node health.NodeStatus, queue plan.QueueID, tool, command string, options []string, more ...string,
+	node NodeStatus, queue plan.QueueID, tool, command string, options []string, more ...string,
 ) string {
 	words := append([]string{tool, command, "--vhost", queue.VHost}, options...)
 	return in(node, append(append(words, "--", queue.Name), more...)...)
@@ -72,7 +71,7 @@ func start(container, state, host string) []string {
 // up deploys the stack, and keeps its monitoring. That may have been turned on for one deployment only, and
 // another one would remove it with its data.
 func (c *consultation) up() string {
-	if slices.ContainsFunc(c.Status.Helpers, func(h health.HelperStatus) bool { return watches(h.Role) }) {
+	if slices.ContainsFunc(c.Status.Helpers, func(h HelperStatus) bool { return watches(h.Role) }) {
 		return shell("make", "up", "STACK="+c.Stack, "MONITORING=1")
 	}
 	return shell("pulumi", "up", "--stack", c.Stack)
@@ -128,21 +127,21 @@ func (c *consultation) perform(a plan.Action) string {
 }
 
 // nodeOf returns the node that a problem is about.
-func (c *consultation) nodeOf(p health.Problem) health.NodeStatus {
+func (c *consultation) nodeOf(p Problem) NodeStatus {
 	for _, node := range c.Status.Nodes {
 		if node.Name == p.Subject {
 			return node
 		}
 	}
-	return health.NodeStatus{NodeOutput: topology.NodeOutput{Name: p.Subject, Container: p.Subject}}
+	return NodeStatus{NodeOutput: topology.NodeOutput{Name: p.Subject, Container: p.Subject}}
 }
 
 // anyNode returns a node that answers, if there is one.
-func (c *consultation) anyNode() health.NodeStatus { return c.peerOf("") }
+func (c *consultation) anyNode() NodeStatus { return c.peerOf("") }
 
 // peerOf returns a node other than the one with an Erlang name that answers, if there is one.
-func (c *consultation) peerOf(nodeName string) health.NodeStatus {
-	var peer health.NodeStatus
+func (c *consultation) peerOf(nodeName string) NodeStatus {
+	var peer NodeStatus
 	for _, node := range c.Status.Nodes {
 		if node.NodeName != nodeName && (peer.Name == "" || node.Answers() && !peer.Answers()) {
 			peer = node

@@ -7,7 +7,6 @@ import (
 
 	"warren/agent/plan"
 	"warren/operate/cluster"
-	"warren/operate/health"
 )
 
 // consultation is an examination with what its explanations look up.
@@ -26,7 +25,7 @@ func newConsultation(e Examination) *consultation {
 }
 
 // queueOf returns the queue that a problem is about.
-func (c *consultation) queueOf(p health.Problem) cluster.Queue {
+func (c *consultation) queueOf(p Problem) cluster.Queue {
 	if queue, found := c.queues[p.Queue]; found {
 		return *queue
 	}
@@ -78,7 +77,7 @@ func refusals(node plan.NodeName, decisions ...plan.Decision) []string {
 
 // notInStack explains a member of the cluster that is none of the stack's nodes. Whether it can leave is
 // for the planner to say.
-func (c *consultation) notInStack(p health.Problem) (string, []string) {
+func (c *consultation) notInStack(p Problem) (string, []string) {
 	node := plan.NodeName(p.Subject)
 	const origin = "The cluster has this node, but the stack does not: the removal of the node was refused or " +
 		"interrupted, or the stack's outputs are old. The node still counts for majorities, and may have the " +

@@ -17,7 +17,7 @@ func away(e *Examination, own []cluster.Queue) {
 	n.Members, n.Running, n.ClusterID = []string{"rabbit@rabbit2"}, []string{"rabbit@rabbit2"}, "its own"
 	e.Own["rabbit2"] = own
 	for _, i := range []int{0, 2} {
-		e.Status.Nodes[i].Running = without(e.Status.Nodes[i].Running, n.NodeName)
+		e.Status.Nodes[i].Running = except(e.Status.Nodes[i].Running, n.NodeName)
 	}
 }
 

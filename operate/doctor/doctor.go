@@ -9,16 +9,14 @@ package doctor
 import (
 	"slices"
 	"strings"
-
-	"warren/operate/health"
 )
 
 // Diagnosis is one thing that is wrong.
 type Diagnosis struct {
 	// Name is the kind of the problem, such as "cookie-mismatch". All kinds of package health are diagnoses,
 	// together with the ones named here.
-	Name     string          `json:"name"`
-	Severity health.Severity `json:"severity"`
+	Name     string   `json:"name"`
+	Severity Severity `json:"severity"`
 	// Found says what was seen, and where.
 	Found string `json:"found"`
 	// Means says what that does to the cluster and its clients, and where it comes from.
@@ -46,12 +44,12 @@ func Diagnose(e Examination) []Diagnosis {
 	}
 	problems := e.Status.Problems()
 	diagnoses = append(diagnoses, c.inconsistent(problems)...)
-	kinds := map[health.Kind]bool{}
+	kinds := map[Kind]bool{}
 	for _, problem := range problems {
 		kinds[problem.Kind] = true
 	}
 	for _, problem := range problems {
-		if problem.Kind == health.MembershipDiffers {
+		if problem.Kind == MembershipDiffers {
 			continue // said in one piece by inconsistent
 		}
 		explain, known := explanations[problem.Kind]
@@ -74,7 +72,7 @@ func rank(d Diagnosis) int {
 	switch {
 	case d.Consequence:
 		return 2
-	case d.Severity == health.Warning:
+	case d.Severity == Warning:
 		return 1
 	default:
 		return 0
@@ -82,30 +80,30 @@ func rank(d Diagnosis) int {
 }
 
 // explained tells whether a problem follows from another one.
-func (c *consultation) explained(found map[health.Kind]bool, problem health.Problem) bool {
+func (c *consultation) explained(found map[Kind]bool, problem Problem) bool {
 	leftovers := len(c.Leftovers) > 0
-	has := func(kinds ...health.Kind) bool {
-		return slices.ContainsFunc(kinds, func(k health.Kind) bool { return found[k] })
+	has := func(kinds ...Kind) bool {
+		return slices.ContainsFunc(kinds, func(k Kind) bool { return found[k] })
 	}
-	nodeGone := has(health.NodeMissing, health.NodeDown, health.NodePaused, health.NodeBooting,
-		health.AppStopped, health.NodeWithoutQueues,
-		health.NodeDrained, health.CookieMismatch, health.Partition, health.MembershipDiffers)
+	nodeGone := has(NodeMissing, NodeDown, NodePaused, NodeBooting,
+		AppStopped, NodeWithoutQueues,
+		NodeDrained, CookieMismatch, Partition, MembershipDiffers)
 	switch problem.Kind {
-	case health.ReplicaOffline, health.QueueNoLeader, health.QueueDown, health.ServerWronglyUp:
+	case ReplicaOffline, QueueNoLeader, QueueDown, ServerWronglyUp:
 		return nodeGone
-	case health.NothingConfirmed:
-		return has(health.QueueNoLeader, health.ElectionsRepeat, health.MemoryAlarm, health.DiskAlarm)
-	case health.ManagementSilent: // it is asked over TLS
-		return nodeGone || has(health.CertificateRefused)
-	case health.LoadBalancerDown:
+	case NothingConfirmed:
+		return has(QueueNoLeader, ElectionsRepeat, MemoryAlarm, DiskAlarm)
+	case ManagementSilent: // it is asked over TLS
+		return nodeGone || has(CertificateRefused)
+	case LoadBalancerDown:
 		return c.runsWithRefusedCertificate(problem.Subject)
-	case health.QueuesUnknown:
-		return nodeGone || has(health.ManagementRefuses, health.CertificateRefused)
-	case health.Partition:
-		return has(health.CookieMismatch, health.MembershipDiffers) || leftovers
-	case health.SeriesDiffers:
-		return has(health.VersionMismatch)
-	case health.ServerDown, health.NodePaused, health.HelperDown:
+	case QueuesUnknown:
+		return nodeGone || has(ManagementRefuses, CertificateRefused)
+	case Partition:
+		return has(CookieMismatch, MembershipDiffers) || leftovers
+	case SeriesDiffers:
+		return has(VersionMismatch)
+	case ServerDown, NodePaused, HelperDown:
 		return leftovers
 	default:
 		return false
@@ -115,17 +113,17 @@ func (c *consultation) explained(found map[health.Kind]bool, problem health.Prob
 // runsWithRefusedCertificate tells whether a load balancer runs, and can't be asked because of its
 // certificate.
 func (c *consultation) runsWithRefusedCertificate(container string) bool {
-	runs := slices.ContainsFunc(c.Status.LoadBalancers, func(b health.LoadBalancerStatus) bool {
+	runs := slices.ContainsFunc(c.Status.LoadBalancers, func(b LoadBalancerStatus) bool {
 		return b.Container == container && b.State == "running"
 	})
-	return runs && slices.ContainsFunc(c.Status.Certificates, func(s health.CertificateStatus) bool {
+	return runs && slices.ContainsFunc(c.Status.Certificates, func(s CertificateStatus) bool {
 		return s.Subject == container && s.Refused != ""
 	})
 }
 
 func leftByFault(e Examination) Diagnosis {
 	return Diagnosis{
-		Name: LeftByFault, Severity: health.Failure,
+		Name: LeftByFault, Severity: Failure,
 		Found: strings.Join(e.Leftovers, "; "),
 		Means: "`warren verify` broke something on purpose and was killed before it could repair it. If a run is " +
 			"in progress, ignore this.",

@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
-	"warren/operate/health"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -21,27 +20,27 @@ func healthy() Examination {
 	e := Examination{Stack: "test", Network: "warren-test", Administrator: "admin",
 		Own: map[string][]cluster.Queue{}}
 	e.Status.Series = "4.3"
-	balancer := health.LoadBalancerStatus{
+	balancer := LoadBalancerStatus{
 		LoadBalancerOutput: topology.LoadBalancerOutput{Container: "warren-test-haproxy"},
 	}
 	for _, nodeName := range erlang {
 		name := strings.TrimPrefix(nodeName, "rabbit@")
-		e.Status.Nodes = append(e.Status.Nodes, health.NodeStatus{
+		e.Status.Nodes = append(e.Status.Nodes, NodeStatus{
 			NodeOutput: topology.NodeOutput{Name: name, NodeName: nodeName, Container: "warren-test-" + name,
 				Type: topology.Disc},
 			State: "running", Runtime: true, AMQP: true, ActualType: topology.Disc,
 			Members: erlang, Running: erlang, CookieDigest: "a digest", ClusterID: "home", Version: "4.3.6",
 			FeatureFlags: []string{"khepri_db"},
 		})
-		e.Status.Helpers = append(e.Status.Helpers, health.HelperStatus{
+		e.Status.Helpers = append(e.Status.Helpers, HelperStatus{
 			Container: "warren-test-" + name + "-membership", Role: topology.RoleMembership, Node: name,
 			State: "running", Health: "healthy",
 		})
 		balancer.Servers = append(balancer.Servers,
 			cluster.Server{Proxy: "amqp", Mode: "tcp", Name: name, Status: "UP"})
 	}
-	e.Status.LoadBalancer, e.Status.LoadBalancers = balancer, []health.LoadBalancerStatus{balancer}
-	e.Status.Helpers = append(e.Status.Helpers, health.HelperStatus{
+	e.Status.LoadBalancer, e.Status.LoadBalancers = balancer, []LoadBalancerStatus{balancer}
+	e.Status.Helpers = append(e.Status.Helpers, HelperStatus{
 		Container: "warren-test-formation", Role: topology.RoleFormation, State: "running", Health: "healthy",
 	})
 	e.Status.Queues = []cluster.Queue{{
@@ -55,17 +54,17 @@ func healthy() Examination {
 func gone(e *Examination, state string, runtime bool) {
 	const i = 1
 	n := &e.Status.Nodes[i]
-	*n = health.NodeStatus{NodeOutput: n.NodeOutput, State: state, Runtime: runtime, Error: "no answer"}
+	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, Runtime: runtime, Error: "no answer"}
 	for j := range e.Status.Nodes {
 		if j != i {
-			e.Status.Nodes[j].Running = without(e.Status.Nodes[j].Running, n.NodeName)
+			e.Status.Nodes[j].Running = except(e.Status.Nodes[j].Running, n.NodeName)
 		}
 	}
-	e.Status.Queues[0].Online = without(e.Status.Queues[0].Online, n.NodeName)
+	e.Status.Queues[0].Online = except(e.Status.Queues[0].Online, n.NodeName)
 	e.Status.LoadBalancers[0].Servers[i].Status = "DOWN"
 }
 
-func without(names []string, name string) []string {
+func except(names []string, name string) []string {
 	var rest []string
 	for _, n := range names {
 		if n != name {
@@ -134,16 +133,16 @@ func diagnosisTests() []diagnosisTest {
 			e.Status.Nodes[1].DiskFree, e.Status.Nodes[1].DiskFreeLimit = 11, 10
 		}},
 		{"descriptors-low", "rabbit2", "warren:connectionMax", func(e *Examination) {
-			e.Status.Nodes[1].Descriptors = health.Usage{Used: 9, Limit: 10}
+			e.Status.Nodes[1].Descriptors = Usage{Used: 9, Limit: 10}
 		}},
 		{"processes-low", "rabbit2", "list_connections", func(e *Examination) {
-			e.Status.Nodes[1].Processes = health.Usage{Used: 9, Limit: 10}
+			e.Status.Nodes[1].Processes = Usage{Used: 9, Limit: 10}
 		}},
 		{"connections-low", "rabbit2", "warren:connectionMax", func(e *Examination) {
 			e.Status.Nodes[1].Connections, e.Status.ConnectionMax = 9, 10
 		}},
 		{"nothing-confirmed", "get no confirms", "warren status --queues", func(e *Examination) {
-			e.Status.Publishers = health.Publishers{Active: 1, Unconfirmed: 1}
+			e.Status.Publishers = Publishers{Active: 1, Unconfirmed: 1}
 		}},
 		{"cookie-mismatch", "rabbit2", "docker restart warren-test-rabbit2",
 			func(e *Examination) { e.Status.Nodes[1].CookieDigest = "another" }},
@@ -232,10 +231,10 @@ func diagnosisTests() []diagnosisTest {
 		{"helper-unhealthy", "warren-test-rabbit1-membership", "logs --tail 50 warren-test-rabbit1-membership",
 			func(e *Examination) { e.Status.Helpers[0].Health = "unhealthy" }},
 		{"certificate-ends", "certificate expires on", "pulumi up --stack test", func(e *Examination) {
-			e.Status.Certificates = []health.CertificateStatus{{Subject: "rabbit1", Ends: e.Status.Time.Add(3600e9)}}
+			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Ends: e.Status.Time.Add(3600e9)}}
 		}},
 		{"certificate-refused", "clients refuse", "pulumi up --stack test", func(e *Examination) {
-			e.Status.Certificates = []health.CertificateStatus{{Subject: "rabbit1", Refused: "it has expired"}}
+			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Refused: "it has expired"}}
 		}},
 		{"outputs-incomplete", "older version", "pulumi up --stack test", func(e *Examination) {
 			e.Status.Helpers, e.Status.OutputsIncomplete = nil, true
@@ -272,8 +271,8 @@ func diagnosisTests() []diagnosisTest {
 			e.Status.LoadBalancers[0].Servers = e.Status.LoadBalancers[0].Servers[:2]
 		}},
 		{"connections-not-spread", "rabbit2", "docker restart warren-test-haproxy", func(e *Examination) {
-			e.Status.Spread = &health.Spread{Opened: 4,
-				Nodes: []health.NodeSpread{{Node: "rabbit1", Landed: 4}, {Node: "rabbit2"}}}
+			e.Status.Spread = &Spread{Opened: 4,
+				Nodes: []NodeSpread{{Node: "rabbit1", Landed: 4}, {Node: "rabbit2"}}}
 		}},
 		{"left-by-fault", "rabbit2: packet filters", "warren doctor --heal --stack test", func(e *Examination) {
 			e.Leftovers = []string{"rabbit2: packet filters in the chain WARREN-FAULT"}
@@ -304,7 +303,7 @@ func TestAHelpersRoleSaysWhatIsMissingWithoutIt(t *testing.T) {
 		for state, name := range map[string]string{"missing": "helper-missing", "exited": "helper-down"} {
 			e := healthy()
 			e.Status.Helpers = append(e.Status.Helpers,
-				health.HelperStatus{Container: "warren-test-helper", Role: role, State: state})
+				HelperStatus{Container: "warren-test-helper", Role: role, State: state})
 			assert.Contains(t, find(t, Diagnose(e), name, "warren-test-helper").Means, means)
 		}
 	}
@@ -364,8 +363,8 @@ func TestEveryKindOfProblemIsExplainedAndTested(t *testing.T) {
 	for _, test := range diagnosisTests() {
 		tested[test.name] = true
 	}
-	for _, kind := range health.Kinds() {
-		if kind == health.MembershipDiffers {
+	for _, kind := range Kinds() {
+		if kind == MembershipDiffers {
 			kind = Inconsistent // which it becomes
 		} else {
 			assert.Contains(t, explanations, kind)
@@ -393,7 +392,7 @@ func TestAStoppedLoadBalancerIsNoConsequenceOfACertificate(t *testing.T) {
 		e := healthy()
 		balancer := &e.Status.LoadBalancers[0]
 		balancer.State, balancer.Error = state, "does not answer"
-		e.Status.Certificates = []health.CertificateStatus{{Subject: balancer.Container, Refused: "it has expired"}}
+		e.Status.Certificates = []CertificateStatus{{Subject: balancer.Container, Refused: "it has expired"}}
 		assert.Equal(t, follows, find(t, Diagnose(e), "load-balancer-down", balancer.Container).Consequence, state)
 	}
 }
@@ -401,7 +400,7 @@ func TestAStoppedLoadBalancerIsNoConsequenceOfACertificate(t *testing.T) {
 // `pulumi up` would remove a monitoring that was turned on for one deployment.
 func TestDeploymentsThatRepairKeepTheMonitoring(t *testing.T) {
 	e := healthy()
-	e.Status.Helpers = append(e.Status.Helpers, health.HelperStatus{
+	e.Status.Helpers = append(e.Status.Helpers, HelperStatus{
 		Container: "warren-test-grafana", Role: topology.RoleGrafana, State: "running", Health: "unhealthy"})
 	assert.Contains(t, find(t, Diagnose(e), "helper-unhealthy", "warren-test-grafana").Fix,
 		"make up STACK=test MONITORING=1")

@@ -8,12 +8,11 @@ import (
 
 	"warren/agent/plan"
 	"warren/operate/cluster"
-	"warren/operate/health"
 )
 
 // Examination is what the doctor looks at.
 type Examination struct {
-	Status health.Status
+	Status Status
 	// Leftovers are what injected faults have left behind, a line each.
 	Leftovers []string
 	// Own are the queues that a node knows which is in another cluster than most, by the node's name. A node
@@ -50,7 +49,7 @@ func examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (
 	}
 	var group errgroup.Group
 	group.Go(func() (err error) {
-		e.Status, err = health.Observe(ctx, c)
+		e.Status, err = Observe(ctx, c)
 		return err
 	})
 	group.Go(func() (err error) {
@@ -70,7 +69,7 @@ func examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (
 	}
 	// Where connections land says something only if a node could be left out.
 	if serving(e.Status) > 1 && e.Status.LoadBalancer.Error == "" {
-		spread, err := health.MeasureSpread(ctx, c)
+		spread, err := MeasureSpread(ctx, c)
 		if ctx.Err() != nil {
 			return e, context.Cause(ctx)
 		}
@@ -82,7 +81,7 @@ func examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (
 }
 
 // serving counts the nodes that serve AMQP clients.
-func serving(status health.Status) int {
+func serving(status Status) int {
 	n := 0
 	for _, node := range status.Nodes {
 		if node.AMQP {

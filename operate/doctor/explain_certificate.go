@@ -1,11 +1,10 @@
 package doctor
 
 import (
-	"warren/operate/health"
 	"warren/topology/monitoring"
 )
 
-func certificateFails(c *consultation, _ health.Problem) (string, []string) {
+func certificateFails(c *consultation, _ Problem) (string, []string) {
 	return monitoring.RunbookCertificateFails,
 		[]string{
 			"# if warren:tlsCertificate is set:",

@@ -4,13 +4,12 @@ import (
 	"slices"
 
 	"warren/operate/cluster"
-	"warren/operate/health"
 	"warren/topology"
 	"warren/topology/monitoring"
 )
 
-func loadBalancerDown(c *consultation, p health.Problem) (string, []string) {
-	var balancer health.LoadBalancerStatus
+func loadBalancerDown(c *consultation, p Problem) (string, []string) {
+	var balancer LoadBalancerStatus
 	for _, b := range c.Status.LoadBalancers {
 		if b.Container == p.Subject {
 			balancer = b
@@ -20,7 +19,7 @@ func loadBalancerDown(c *consultation, p health.Problem) (string, []string) {
 }
 
 // restartBalancer restarts the load balancer that has a problem with a node, if what was seen lasts.
-func restartBalancer(p health.Problem, lasts bool) []string {
+func restartBalancer(p Problem, lasts bool) []string {
 	fix := []string{logs(p.Container), "# this closes the connections of all its clients, which connect again:",
 		shell("docker", "restart", p.Container)}
 	if lasts {
@@ -29,20 +28,20 @@ func restartBalancer(p health.Problem, lasts bool) []string {
 	return fix
 }
 
-func serverDown(_ *consultation, p health.Problem) (string, []string) {
+func serverDown(_ *consultation, p Problem) (string, []string) {
 	return monitoring.RunbookServerDown, restartBalancer(p, true)
 }
 
-func serverWronglyUp(_ *consultation, p health.Problem) (string, []string) {
+func serverWronglyUp(_ *consultation, p Problem) (string, []string) {
 	return "The load balancer sends clients to a node that does not serve. Its health check has not noticed " +
 		"the failure yet, or does not work.", restartBalancer(p, true)
 }
 
-func serverMissing(c *consultation, _ health.Problem) (string, []string) {
+func serverMissing(c *consultation, _ Problem) (string, []string) {
 	return "The load balancer does not know all nodes of the cluster.", []string{c.up()}
 }
 
-func connectionsNotSpread(_ *consultation, p health.Problem) (string, []string) {
+func connectionsNotSpread(_ *consultation, p Problem) (string, []string) {
 	return "The load balancer counts the node as healthy, but sends it no connections. The other nodes " +
 		"carry its load.", restartBalancer(p, false)
 }
@@ -65,11 +64,11 @@ func watches(role string) bool {
 		role)
 }
 
-func helperMissing(c *consultation, p health.Problem) (string, []string) {
+func helperMissing(c *consultation, p Problem) (string, []string) {
 	return withoutHelper(c.helper(p.Subject).Role), []string{c.up()}
 }
 
-func helperDown(c *consultation, p health.Problem) (string, []string) {
+func helperDown(c *consultation, p Problem) (string, []string) {
 	helper := c.helper(p.Subject)
 	means := withoutHelper(helper.Role)
 	switch helper.State {
@@ -85,22 +84,22 @@ func helperDown(c *consultation, p health.Problem) (string, []string) {
 	return means, []string{logs(p.Subject), c.up()}
 }
 
-func helperUnhealthy(c *consultation, p health.Problem) (string, []string) {
+func helperUnhealthy(c *consultation, p Problem) (string, []string) {
 	return monitoring.RunbookHelperUnhealthy, []string{logs(p.Subject), c.up()}
 }
 
-func outputsIncomplete(c *consultation, _ health.Problem) (string, []string) {
+func explainOutputsIncomplete(c *consultation, _ Problem) (string, []string) {
 	return "The stack's outputs do not name Warren's helper containers, so that nobody can check them. " +
 			"`pulumi up` adds the missing outputs.",
 		[]string{c.up()}
 }
 
 // helper is what is known of a helper's container.
-func (c *consultation) helper(container string) health.HelperStatus {
+func (c *consultation) helper(container string) HelperStatus {
 	for _, helper := range c.Status.Helpers {
 		if helper.Container == container {
 			return helper
 		}
 	}
-	return health.HelperStatus{}
+	return HelperStatus{}
 }

@@ -3,17 +3,16 @@ package doctor
 import (
 	"slices"
 
-	"warren/operate/health"
 	"warren/topology/monitoring"
 )
 
-func queuesUnknown(c *consultation, _ health.Problem) (string, []string) {
+func queuesUnknown(c *consultation, _ Problem) (string, []string) {
 	return "No node could list the queues.", []string{"# fix the problems of the nodes first; then:", c.again()}
 }
 
 // queueHalfDeleted explains a queue that is there by name only. Deleting it loses what its replicas have on
 // disk, if they have anything: that they do not run may have another cause.
-func queueHalfDeleted(c *consultation, p health.Problem) (string, []string) {
+func queueHalfDeleted(c *consultation, p Problem) (string, []string) {
 	queue := c.queueOf(p)
 	return "The queue exists, but none of its replicas runs, although their nodes do. Most likely somebody " +
 			"deleted it, the deletion was interrupted, and its messages are gone. The queue takes no messages. It " +
@@ -27,12 +26,12 @@ func queueHalfDeleted(c *consultation, p health.Problem) (string, []string) {
 		}
 }
 
-func queueNoLeader(c *consultation, p health.Problem) (string, []string) {
+func queueNoLeader(c *consultation, p Problem) (string, []string) {
 	return monitoring.RunbookQueueNoLeader,
 		[]string{"# start the nodes of its replicas; if they run:", c.status(p.Queue, c.queueOf(p).Type)}
 }
 
-func replicaOffline(c *consultation, p health.Problem) (string, []string) {
+func replicaOffline(c *consultation, p Problem) (string, []string) {
 	queue := c.queueOf(p)
 	fix := []string{"# start the nodes of its replicas; if they run:", c.status(p.Queue, queue.Type)}
 	for _, node := range c.Status.Nodes {
@@ -45,7 +44,7 @@ func replicaOffline(c *consultation, p health.Problem) (string, []string) {
 	return monitoring.RunbookReplicaOffline, fix
 }
 
-func electionsRepeat(c *consultation, _ health.Problem) (string, []string) {
+func electionsRepeat(c *consultation, _ Problem) (string, []string) {
 	return monitoring.RunbookElectionsRepeat, []string{
 		"# if a node has just failed or stopped, look again in a minute:", c.again(),
 		"# if it lasts, give the nodes more processors or faster disks, or pause publishers. This shows the load:",
@@ -53,7 +52,7 @@ func electionsRepeat(c *consultation, _ health.Problem) (string, []string) {
 	}
 }
 
-func nothingConfirmed(c *consultation, _ health.Problem) (string, []string) {
+func nothingConfirmed(c *consultation, _ Problem) (string, []string) {
 	return monitoring.RunbookNothingConfirmed, []string{
 		"# if a node has just failed or stopped, look again in a minute:", c.again(),
 		"# if it lasts, look for a queue that is full:", shell("warren", "status", "--queues", "--stack", c.Stack),
@@ -61,13 +60,13 @@ func nothingConfirmed(c *consultation, _ health.Problem) (string, []string) {
 	}
 }
 
-func replicaNotVoting(c *consultation, p health.Problem) (string, []string) {
+func replicaNotVoting(c *consultation, p Problem) (string, []string) {
 	return "A new replica counts for the majority only when it has caught up. Until then, do not stop or " +
 			"remove nodes with the queue's other replicas.",
 		[]string{"# look again in a minute; if it lasts:", c.status(p.Queue, c.queueOf(p).Type)}
 }
 
-func replicaBehind(c *consultation, p health.Problem) (string, []string) {
+func replicaBehind(c *consultation, p Problem) (string, []string) {
 	return "A replica lacks messages that the others have: it was offline, or its node or network is slow. " +
 			"Until it has caught up, do not stop nodes with the queue's other replicas.",
 		[]string{
@@ -76,7 +75,7 @@ func replicaBehind(c *consultation, p health.Problem) (string, []string) {
 		}
 }
 
-func tooFewReplicas(c *consultation, p health.Problem) (string, []string) {
+func tooFewReplicas(c *consultation, p Problem) (string, []string) {
 	queue := c.queueOf(p)
 	fix := []string{c.status(p.Queue, queue.Type)}
 	lacks := queue.Lacks(len(c.Status.Nodes))
@@ -91,7 +90,7 @@ func tooFewReplicas(c *consultation, p health.Problem) (string, []string) {
 		fix
 }
 
-func queueDown(c *consultation, p health.Problem) (string, []string) {
+func queueDown(c *consultation, p Problem) (string, []string) {
 	fix := []string{"# start its node; if it runs, its log says why the queue does not:"}
 	for _, node := range c.Status.Nodes {
 		if slices.Contains(c.queueOf(p).Members, node.NodeName) {
@@ -101,7 +100,7 @@ func queueDown(c *consultation, p health.Problem) (string, []string) {
 	return monitoring.RunbookQueueDown, fix
 }
 
-func notReplicated(c *consultation, p health.Problem) (string, []string) {
+func notReplicated(c *consultation, p Problem) (string, []string) {
 	return "A classic queue lives on one node. It is unavailable while that node is down, and lost with its " +
 			"disk. A quorum queue (x-queue-type=quorum) has replicas. The type of an existing queue can't be changed.",
 		[]string{
@@ -113,7 +112,7 @@ func notReplicated(c *consultation, p health.Problem) (string, []string) {
 		}
 }
 
-func leadersNotSpread(c *consultation, _ health.Problem) (string, []string) {
+func leadersNotSpread(c *consultation, _ Problem) (string, []string) {
 	return monitoring.RunbookLeadersNotSpread,
 		[]string{in(c.anyNode(), "rabbitmq-queues", "rebalance", "quorum")}
 }

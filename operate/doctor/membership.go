@@ -6,17 +6,16 @@ import (
 	"strings"
 
 	"warren/agent/plan"
-	"warren/operate/health"
 	"warren/topology"
 )
 
 // inconsistent finds the nodes about whose membership others disagree.
-func (c *consultation) inconsistent(problems []health.Problem) []Diagnosis {
+func (c *consultation) inconsistent(problems []Problem) []Diagnosis {
 	var diagnoses []Diagnosis
 	for _, node := range c.Status.Nodes {
 		var found []string
 		for _, problem := range problems {
-			if problem.Kind == health.MembershipDiffers && oddOneOut(c.Status, problem.Subject) == node.Name {
+			if problem.Kind == MembershipDiffers && oddOneOut(c.Status, problem.Subject) == node.Name {
 				found = append(found, problem.String())
 			}
 		}
@@ -29,8 +28,8 @@ func (c *consultation) inconsistent(problems []health.Problem) []Diagnosis {
 
 // oddOneOut returns the node to blame for a membership problem of a node (both by host name): the node
 // itself if it is in a cluster of its own, else the one that it does not count, or that most do not.
-func oddOneOut(status health.Status, subject string) string {
-	i := slices.IndexFunc(status.Nodes, func(n health.NodeStatus) bool { return n.Name == subject })
+func oddOneOut(status Status, subject string) string {
+	i := slices.IndexFunc(status.Nodes, func(n NodeStatus) bool { return n.Name == subject })
 	if i < 0 {
 		return subject
 	}
@@ -49,7 +48,7 @@ func oddOneOut(status health.Status, subject string) string {
 
 // countedBy returns how many nodes count a node as a member of their cluster; those that do not answer
 // count for it.
-func countedBy(status health.Status, node health.NodeStatus) int {
+func countedBy(status Status, node NodeStatus) int {
 	n := 0
 	for _, other := range status.Nodes {
 		if other.Name != node.Name && (!other.Answers() || slices.Contains(other.Members, node.NodeName)) {
@@ -64,10 +63,10 @@ func countedBy(status health.Status, node health.NodeStatus) int {
 
 // inconsistentNode is the diagnosis of a node whose membership is disputed. The planner decides what happens
 // to it, because it may hold the only copy of everything.
-func (c *consultation) inconsistentNode(node health.NodeStatus, found []string) Diagnosis {
+func (c *consultation) inconsistentNode(node NodeStatus, found []string) Diagnosis {
 	means, fix := c.settle(node)
 	return Diagnosis{
-		Name: Inconsistent, Severity: health.Failure, Found: strings.Join(found, "; "), Fix: fix,
+		Name: Inconsistent, Severity: Failure, Found: strings.Join(found, "; "), Fix: fix,
 		Means: fmt.Sprintf("%s and its peers disagree about who is in the cluster: one was reset, or forgotten, "+
 			"while the other did not "+
 			"know. Until that is settled, %s can't start, or is a cluster of its own, which clients may take for "+
@@ -77,14 +76,14 @@ func (c *consultation) inconsistentNode(node health.NodeStatus, found []string) 
 }
 
 // holds asks the planner whether something is certain of a node.
-func (c *consultation) holds(predicate plan.Predicate, node health.NodeStatus) bool {
+func (c *consultation) holds(predicate plan.Predicate, node NodeStatus) bool {
 	name := plan.NodeName(node.NodeName)
 	needs := plan.Action{Node: name, Needs: []plan.Condition{{Predicate: predicate, Node: name}}}
 	return len(needs.Unmet(c.view, c.desired(plan.ScopeJoin, node.NodeName))) == 0
 }
 
 // settle says how a node comes back into the cluster, or why nothing is done to it.
-func (c *consultation) settle(node health.NodeStatus) (means string, fix []string) {
+func (c *consultation) settle(node NodeStatus) (means string, fix []string) {
 	decision := c.decide(plan.ScopeJoin, node.NodeName)
 	if texts := refusals(plan.NodeName(node.NodeName), decision); len(texts) > 0 {
 		return "Nothing is done to it: " + strings.Join(texts, " "), []string{

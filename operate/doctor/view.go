@@ -5,7 +5,6 @@ import (
 
 	"warren/agent/plan"
 	"warren/operate/cluster"
-	"warren/operate/health"
 	"warren/topology"
 )
 
@@ -58,7 +57,7 @@ func viewOf(e Examination) plan.State {
 }
 
 // agreeing counts the nodes that name the same members as a node does.
-func agreeing(status health.Status, node health.NodeStatus) int {
+func agreeing(status Status, node NodeStatus) int {
 	n := 0
 	for _, other := range status.Nodes {
 		if slices.Equal(other.Members, node.Members) {
@@ -69,7 +68,7 @@ func agreeing(status health.Status, node health.NodeStatus) int {
 }
 
 // nodesOf are the stack's nodes as they say they are themselves.
-func nodesOf(status health.Status) []plan.Node {
+func nodesOf(status Status) []plan.Node {
 	var nodes []plan.Node
 	for _, node := range status.Nodes {
 		n := plan.Node{Name: plan.NodeName(node.NodeName), State: stateOf(node)}
@@ -93,7 +92,7 @@ func nodesOf(status health.Status) []plan.Node {
 	return nodes
 }
 
-func stateOf(node health.NodeStatus) plan.NodeState {
+func stateOf(node NodeStatus) plan.NodeState {
 	switch {
 	case node.State == cluster.StateMissing, node.State == "exited", node.State == "created",
 		node.State == "dead":
@@ -107,7 +106,7 @@ func stateOf(node health.NodeStatus) plan.NodeState {
 	}
 }
 
-func flagsOf(node health.NodeStatus) []plan.FeatureFlag {
+func flagsOf(node NodeStatus) []plan.FeatureFlag {
 	var flags []plan.FeatureFlag
 	for _, name := range node.FeatureFlags {
 		flags = append(flags, plan.FeatureFlag{Name: name, Enabled: true, Stable: true})

@@ -22,7 +22,7 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/operate/prometheus"
 	"warren/test/livestack"
 	"warren/test/livetest"
@@ -205,7 +205,7 @@ func changes(result auto.UpResult) map[string]int {
 // requireNoTrace requires that nothing remembers nodes that left.
 func requireNoTrace(t *testing.T, s *livestack.Stack, c *cluster.Cluster, hosts ...string) {
 	t.Helper()
-	members, running, err := health.View(t.Context(), c, c.Nodes()[0])
+	members, running, err := doctor.View(t.Context(), c, c.Nodes()[0])
 	require.NoError(t, err)
 	assert.Len(t, members, len(c.Nodes()), "members")
 	assert.Len(t, running, len(c.Nodes()), "running members")
@@ -314,7 +314,7 @@ func diagnoses(t *testing.T, c *cluster.Cluster) map[string]string {
 }
 
 // adviceFor are the commands by which the doctor would fix a problem of a kind.
-func adviceFor(t *testing.T, c *cluster.Cluster, kind health.Kind) []string {
+func adviceFor(t *testing.T, c *cluster.Cluster, kind doctor.Kind) []string {
 	t.Helper()
 	for _, d := range livetest.Diagnoses(t, c) {
 		if d.Name == string(kind) {

@@ -18,7 +18,7 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/verify/scenario"
@@ -123,7 +123,7 @@ func halfDeletedQueue(t *testing.T, s *three) {
 		s.Run(node.Name, "rabbitmqctl", "eval",
 			fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`, name, node.NodeName))
 	}
-	assert.Contains(t, diagnoses(t, s.c)[string(health.QueueHalfDeleted)], name)
+	assert.Contains(t, diagnoses(t, s.c)[string(doctor.QueueHalfDeleted)], name)
 	declare(t, s.c, "sound", 3)
 	fewest := lowest(t, members(s.c, "sound"))
 	underTraffic(t, s.c, "a queue is half deleted", rollGap, func() {
@@ -150,7 +150,7 @@ func helpersGone(t *testing.T, s *three) {
 	first := outputs.Nodes[0].Container
 	underTraffic(t, s.c, "the helpers are gone", rollGap, func() {
 		require.NoError(t, s.c.Stop(t.Context(), outputs.LoadBalancer.Container, time.Minute))
-		missing := diagnoses(t, s.c)[string(health.HelperMissing)]
+		missing := diagnoses(t, s.c)[string(doctor.HelperMissing)]
 		for _, name := range helpers {
 			assert.Contains(t, missing, name)
 		}
@@ -163,7 +163,7 @@ func helpersGone(t *testing.T, s *three) {
 		s.MustUp()
 	})
 	healthy(t, s.c)
-	assert.NotContains(t, diagnoses(t, s.c), string(health.HelperMissing))
+	assert.NotContains(t, diagnoses(t, s.c), string(doctor.HelperMissing))
 }
 
 // replacedInTurn replaces two of three nodes, with their volumes, one as soon as the other is said to be
@@ -322,7 +322,7 @@ func anotherAdministrator(t *testing.T, s *three) {
 	requireAdministrator(t, old, map[string]int{"by-hand": http.StatusOK, old.Password: http.StatusUnauthorized})
 
 	t.Log("the doctor's advice gives it the stack's password again")
-	for _, line := range adviceFor(t, s.c, health.ManagementRefuses) {
+	for _, line := range adviceFor(t, s.c, doctor.ManagementRefuses) {
 		if strings.Contains(line, "change_password") {
 			said, err := s.Command(t.Context(), "sh", "-c", line).CombinedOutput()
 			require.NoError(t, err, "%s: %s", line, said)

@@ -25,7 +25,7 @@ import (
 	"warren/internal/wait"
 	"warren/lab/hosts"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/test/livestack"
 	"warren/topology"
 )
@@ -150,7 +150,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 	c := open(t, s.MustUp())
 	unchanged(t, s)
 	assert.Equal(t, []string{"h1", "h2", "h3"}, placesOf(c))
-	status, err := health.Observe(t.Context(), c)
+	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)
 	assert.Empty(t, failures(status))
 	outputs := c.Outputs()
@@ -167,7 +167,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 			require.NoError(t, wait.Within(t.Context(), noticeLimit, time.Second, "a confirm without host h3",
 				func(ctx context.Context) error { return confirm(ctx, url) }))
 		}
-		status, err := health.Observe(t.Context(), c)
+		status, err := doctor.Observe(t.Context(), c)
 		require.NoError(t, err, "a host that is off does not stop the look at the others")
 		assert.Equal(t, cluster.StateUnreachable, status.Nodes[2].State)
 		assert.True(t, status.Nodes[0].AMQP && status.Nodes[1].AMQP)
@@ -184,12 +184,12 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		assert.Equal(t, before, nodesOf(t, c, "h1", "h2"), "what is refused touches nothing")
 
 		require.NoError(t, l.PowerOn(t.Context(), lost))
-		require.NoError(t, health.WaitRecovered(t.Context(), c, recoveryStall))
+		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 		s.MustUp()
 		for name, id := range nodesOf(t, c, "h1", "h2") {
 			assert.NotEqual(t, before[name], id, "%s has its new setting when all hosts are back", name)
 		}
-		require.NoError(t, health.WaitRecovered(t.Context(), c, recoveryStall))
+		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 	})
 
 	t.Run("a host is lost for good and replaced", func(t *testing.T) {
@@ -201,7 +201,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		s.UpAgain() // as `make up` does
 		unchanged(t, s)
 		c := open(t, s.MustUp())
-		require.NoError(t, health.WaitRecovered(t.Context(), c, recoveryStall))
+		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 		assert.Equal(t, []string{"h1", "h2", "h4"}, placesOf(c))
 		noTraceOf(t, s, c, lost)
 		outputs := c.Outputs()
@@ -227,7 +227,7 @@ func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 	require.True(t, s.KilledUp(begun))
 	s.UpAgain()
 	c = open(t, s.MustUp())
-	require.NoError(t, health.WaitRecovered(t.Context(), c, recoveryStall))
+	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 	assert.Equal(t, []string{"h1", "h2", "h4"}, placesOf(c))
 	noTraceOf(t, s, c, l.Hosts[2])
 	assert.Empty(t, leftovers(t, hosts[2:3], s.Cluster))
@@ -255,7 +255,7 @@ func noTraceOf(t *testing.T, s *livestack.Stack, c *cluster.Cluster, lost hosts.
 	for _, trace := range []string{"engine-" + lost.Name, lost.Address.String(), lost.Engine} {
 		assert.NotContains(t, string(state), trace, "Pulumi's state")
 	}
-	status, err := health.Observe(t.Context(), c)
+	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)
 	assert.Empty(t, failures(status), "members and queues")
 	for _, balancer := range c.LoadBalancers() {
@@ -290,10 +290,10 @@ func placesOf(c *cluster.Cluster) []string {
 }
 
 // failures are the problems that matter.
-func failures(status health.Status) []string {
+func failures(status doctor.Status) []string {
 	var found []string
 	for _, problem := range status.Problems() {
-		if problem.Severity == health.Failure {
+		if problem.Severity == doctor.Failure {
 			found = append(found, fmt.Sprint(problem))
 		}
 	}

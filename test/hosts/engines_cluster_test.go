@@ -18,7 +18,6 @@ import (
 	"warren/lab/hosts"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
-	"warren/operate/health"
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/verify/fault"
@@ -47,12 +46,12 @@ func TestEnginesRestart(t *testing.T) {
 	for _, helper := range []string{c.Outputs().Formation, c.Nodes()[2].Membership} {
 		force := container.RemoveOptions{Force: true}
 		require.NoError(t, c.DockerOf(helper).ContainerRemove(t.Context(), helper, force))
-		status, err := health.Observe(t.Context(), c)
+		status, err := doctor.Observe(t.Context(), c)
 		require.NoError(t, err)
 		assert.Contains(t, strings.Join(failures(status), "\n"), helper)
 		found, err := diagnoses(t.Context(), c)
 		require.NoError(t, err)
-		assert.Contains(t, found[string(health.HelperMissing)], helper)
+		assert.Contains(t, found[string(doctor.HelperMissing)], helper)
 	}
 	stopAndStart(t, c, c.Nodes()[2])
 	s.MustUp()
@@ -82,7 +81,7 @@ func stopAndStart(t *testing.T, c *cluster.Cluster, node topology.NodeOutput) {
 	require.NoError(t, c.Stop(t.Context(), node.Container, stopGrace))
 	requireDrained(t, c, node, told)
 	require.NoError(t, c.Start(t.Context(), node.Container))
-	require.NoError(t, health.WaitRecovered(t.Context(), c, recoveryStall))
+	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 }
 
 // requireDrained requires that a node which was told to stop has drained, as if the others stayed.
@@ -102,7 +101,7 @@ func diagnoses(ctx context.Context, c *cluster.Cluster) (map[string]string, erro
 	}
 	found := map[string]string{}
 	for _, d := range doctor.Diagnose(examination) {
-		if d.Name != string(health.LeadersNotSpread) {
+		if d.Name != string(doctor.LeadersNotSpread) {
 			found[d.Name] += d.Found + "\n"
 		}
 	}

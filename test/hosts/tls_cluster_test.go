@@ -20,7 +20,7 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/test/livestack"
 	"warren/topology"
 )
@@ -69,8 +69,8 @@ func TestHostsWithTLSOnly(t *testing.T) {
 // ports on the hosts' addresses answer in plain text only if they may.
 func requireTLS(t *testing.T, c *cluster.Cluster, plain bool) {
 	t.Helper()
-	require.NoError(t, health.WaitRecovered(t.Context(), c, recoveryStall))
-	status, err := health.Observe(t.Context(), c)
+	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
+	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)
 	assert.Empty(t, failures(status))
 	config := c.TLS()

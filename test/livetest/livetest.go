@@ -16,7 +16,6 @@ import (
 
 	"warren/operate/cluster"
 	"warren/operate/doctor"
-	"warren/operate/health"
 	"warren/operate/stack"
 	"warren/test/livestack"
 	"warren/topology"
@@ -45,7 +44,7 @@ func Open(t *testing.T) *cluster.Cluster {
 		ctx, cancel := context.WithTimeout(context.Background(), Patience)
 		defer cancel()
 		assert.NoError(t, fault.HealAll(ctx, c))
-		assert.NoError(t, health.WaitHealthy(ctx, c))
+		assert.NoError(t, doctor.WaitHealthy(ctx, c))
 	})
 	Healthy(t, c)
 	return c
@@ -60,7 +59,7 @@ func Healthy(t *testing.T, c *cluster.Cluster) {
 // HealthyWithin is Healthy that gives up when the same is wrong for stall.
 func HealthyWithin(t *testing.T, c *cluster.Cluster, stall time.Duration) {
 	t.Helper()
-	require.NoError(t, health.WaitRecovered(t.Context(), c, stall))
+	require.NoError(t, doctor.WaitRecovered(t.Context(), c, stall))
 }
 
 // Diagnoses are what the doctor finds now.

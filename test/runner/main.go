@@ -27,7 +27,7 @@ var own = []string{
 var usual = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/deploy",
 	"./lab/hosts", "./infra/preflight",
-	"./clients", "./operate/cluster", "./operate/health", "./verify/scenario",
+	"./clients", "./operate/cluster", "./operate/doctor", "./verify/scenario",
 }
 
 // long are the packages that are tested with --long, for hours.
@@ -44,6 +44,7 @@ const onlyLong = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNot
 	"TestALookAtAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
 	"TestClusterIsBrokenByACommand|TestAWrongPasswordIsReported|TestAMissingPermissionIsReported|" +
 	"TestQueuesOfAKilledRunAreDeleted|TestSeededBugsAreFoundAndShrunk|TestRoundsLoseNothing|" +
+	"TestFaultsAreDiagnosed|TestMishapsAreDiagnosedAndFixed|" +
 	"TestNodesMisreadTheLimitsAsTheyAreWritten|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
 
 // hang is when `go test` gives up a package, and prints what its goroutines wait for. It is several times

@@ -25,7 +25,7 @@ import (
 
 	"warren/agent/peer"
 	"warren/agent/plan"
-	"warren/agent/rabbit"
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"
 	"warren/topology/render"
@@ -41,7 +41,7 @@ type Cluster struct {
 	Cluster *topology.Cluster
 	Secrets topology.Secrets
 	// Rabbit and Peers talk to the cluster from the test.
-	Rabbit *rabbit.Client
+	Rabbit *rabbitmq.Client
 	Peers  *peer.Client
 }
 
@@ -71,7 +71,7 @@ func New(t *testing.T, image string, nodes int) *Cluster {
 		Secrets: topology.Secrets{AdminPassword: "admin", StatsPassword: "stats",
 			ErlangCookie: "RIG" + hex.EncodeToString(token)},
 	}
-	r.Rabbit = rabbit.New(r.Secrets.ErlangCookie, r, r.dial)
+	r.Rabbit = rabbitmq.New(r.Secrets.ErlangCookie, r, r.dial)
 	r.Peers = peer.NewClient(r.dial)
 	r.docker("network", "create", prefix)
 	t.Cleanup(r.remove)
@@ -186,7 +186,7 @@ func (r *Cluster) docker(args ...string) string {
 }
 
 // Run runs a tool in a node's container.
-func (r *Cluster) Run(ctx context.Context, command rabbit.Command) (string, error) {
+func (r *Cluster) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
 	args := []string{"exec", "-i", "--user", "rabbitmq", "--env", "HOME=" + topology.DataPath,
 		r.Container(topology.HostOfNode(command.Node)),
 		command.Tool, "--quiet", "--node", command.Node}
@@ -196,7 +196,7 @@ func (r *Cluster) Run(ctx context.Context, command rabbit.Command) (string, erro
 	cmd.Stderr = &complaint
 	out, err := cmd.Output()
 	if err != nil {
-		err = &rabbit.ToolError{Command: command, Output: string(out) + complaint.String(), Err: err}
+		err = &rabbitmq.ToolError{Command: command, Output: string(out) + complaint.String(), Err: err}
 	}
 	return string(out), err
 }

@@ -28,7 +28,7 @@ import (
 
 	"warren/clients"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
@@ -80,7 +80,7 @@ func TestOnlyTLS(t *testing.T) {
 	requireOpenSSL(t, out)
 	requirePika(t, out)
 	t.Log("the management interface, the statistics and the spread of connections are seen over TLS")
-	spread, err := health.MeasureSpread(t.Context(), c)
+	spread, err := doctor.MeasureSpread(t.Context(), c)
 	require.NoError(t, err)
 	assert.Len(t, spread.Nodes, len(out.Nodes))
 

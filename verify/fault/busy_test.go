@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
 )
@@ -33,10 +33,10 @@ func TestABusyEngineMakesNoNodeLookBroken(t *testing.T) {
 	port := listener.Addr().(*net.TCPAddr).Port
 	c := fakeengine.Open(t, stackconfig.Config{Ports: stackconfig.PortsConfig{AMQP: port}})
 
-	status, err := health.Observe(t.Context(), c)
+	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)
 	assert.True(t, status.Nodes[0].AMQP, "it greets clients")
 	for _, p := range status.Problems() {
-		assert.NotEqual(t, health.CookieUnreadable, p.Kind)
+		assert.NotEqual(t, doctor.CookieUnreadable, p.Kind)
 	}
 }

@@ -20,7 +20,7 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/fault"
@@ -62,7 +62,7 @@ func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 // awaitProblem waits until something is wrong with the cluster.
 func awaitProblem(ctx context.Context, c *cluster.Cluster) error {
 	return wait.Within(ctx, time.Minute, time.Second, "a problem", func(ctx context.Context) error {
-		status, err := health.Observe(ctx, c)
+		status, err := doctor.Observe(ctx, c)
 		if err == nil && status.Healthy() {
 			err = errors.New("nothing is wrong with the cluster")
 		}

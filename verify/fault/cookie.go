@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 )
 
@@ -107,7 +107,7 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 func unseen(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	answered := false
 	for _, peer := range PeersOf(c, node) {
-		_, running, err := health.View(ctx, c, peer)
+		_, running, err := doctor.View(ctx, c, peer)
 		if err != nil {
 			continue
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/docker/docker/api/types/container"
 
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 )
 
@@ -204,7 +204,7 @@ func pattern(names ...string) string {
 func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (bool, error) {
 	var failures []error
 	for _, peer := range PeersOf(c, node) {
-		members, _, err := health.View(ctx, c, peer)
+		members, _, err := doctor.View(ctx, c, peer)
 		if err == nil {
 			return slices.Contains(members, node.NodeName), nil
 		}

@@ -9,7 +9,7 @@ import (
 
 	"warren/internal/parallel"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 )
 
@@ -125,7 +125,7 @@ func restart(who Victims) injector {
 
 // recovered waits until the cluster is healthy again.
 func recovered(ctx context.Context, c *cluster.Cluster) error {
-	return health.WaitRecovered(ctx, c, BootTimeout)
+	return doctor.WaitRecovered(ctx, c, BootTimeout)
 }
 
 // stopNode stops a node and makes sure that it went by itself.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/fault/disk"
 )
@@ -58,7 +58,7 @@ func healDisks(
 	if err := StartAll(ctx, c, Containers(nodes)); err != nil {
 		return err
 	}
-	failure := health.WaitRecovered(ctx, c, BootTimeout, health.NodeWithoutQueues)
+	failure := doctor.WaitRecovered(ctx, c, BootTimeout, doctor.NodeWithoutQueues)
 	if failure == nil || ctx.Err() != nil {
 		return failure
 	}

@@ -11,7 +11,7 @@ import (
 	"warren/internal/parallel"
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/health"
+	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/fault"
@@ -61,7 +61,7 @@ const recoveryStall = 5 * time.Minute
 
 // WaitHealthy implements Rig.
 func (r ClusterRig) WaitHealthy(ctx context.Context) error {
-	return health.WaitRecovered(ctx, r.Cluster, recoveryStall)
+	return doctor.WaitRecovered(ctx, r.Cluster, recoveryStall)
 }
 
 // HealAll implements Rig.

@@ -1,0 +1,103 @@
+package rabbitmq
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+)
+
+// AppState is what RabbitMQ does in a node whose Erlang virtual machine runs.
+type AppState string
+
+// The states of RabbitMQ in an Erlang virtual machine.
+const (
+	AppRunning AppState = "running"
+	AppBooting AppState = "booting"
+	AppStopped AppState = "stopped"
+)
+
+// appState counts a node as booting that RabbitMQ itself has stopped, to start it again when a partition
+// ends: a process does that which 4.2 and older have (rabbit_node_monitor).
+const appState = `case {rabbit:is_running(), rabbit:is_booting(), whereis(rabbit_outside_app_process)} of ` +
+	`{true, _, _} -> running; {_, false, undefined} -> stopped; _ -> booting end.`
+
+// AppState asks a node whose virtual machine runs what RabbitMQ does in it. That takes a command-line tool:
+// nothing else of RabbitMQ answers there.
+func (c *Client) AppState(ctx context.Context, node string) (AppState, error) {
+	output, err := c.eval(ctx, node, appState)
+	return AppState(strings.TrimSpace(output)), err
+}
+
+// inMaintenance also counts a node whose listeners are all suspended. If the metadata store has no majority,
+// a drain fails to mark the node, goes on, and reports success (rabbit_maintenance:drain/0 in 4.3).
+const inMaintenance = `rabbit_maintenance:is_being_drained_local_read(node()) orelse ` +
+	`[suspended] =:= lists:usort([Status || #{status := Status} <- maps:values(ranch:info())]).`
+
+// InMaintenance tells whether a node is drained. It is for nodes of which the cluster does not say so: before
+// 3.11 it never does.
+func (c *Client) InMaintenance(ctx context.Context, node string) (bool, error) {
+	output, err := c.eval(ctx, node, inMaintenance)
+	return strings.TrimSpace(output) == "true", err
+}
+
+// SelfReport is what a node says about itself and its cluster.
+type SelfReport struct {
+	// Members is how many members its cluster has, and Queues how many queues.
+	Members int `json:"members"`
+	Queues  int `json:"queues"`
+	// Drained tells whether the node is in maintenance mode.
+	Drained bool `json:"drained"`
+}
+
+// selfReport uses functions that all series have.
+const selfReport = `#{members => length(rabbit_nodes:all()), queues => rabbit_amqqueue:count(), ` +
+	`drained => rabbit_maintenance:is_being_drained_local_read(node())}.`
+
+// SelfReport asks a node about itself by a command-line tool. It is for a node that has closed its listeners,
+// and so can't be asked in another way.
+func (c *Client) SelfReport(ctx context.Context, node string) (SelfReport, error) {
+	var s SelfReport
+	output, err := c.eval(ctx, node, selfReport, "--formatter", "json")
+	if err != nil {
+		return s, err
+	}
+	if err := ParseValue(output, &s); err != nil {
+		return s, fmt.Errorf("read the state of %s: %w", node, err)
+	}
+	return s, nil
+}
+
+// SetAddress tells a node at which address a host is, whatever its container's hosts file says. The node
+// remembers it until it restarts.
+func (c *Client) SetAddress(ctx context.Context, node, host string, address netip.Addr) error {
+	ip := address.As4()
+	_, err := c.eval(ctx, node, fmt.Sprintf(
+		`inet_db:add_host({%d,%d,%d,%d}, ["%s"]), inet_db:set_lookup([file, native]).`,
+		ip[0], ip[1], ip[2], ip[3], host))
+	return err
+}
+
+// eval evaluates an Erlang expression on a node.
+func (c *Client) eval(ctx context.Context, node, expression string, options ...string) (string, error) {
+	return c.tools.Run(ctx, Command{Tool: CTL, Node: node,
+		Args: append(append([]string{"eval"}, options...), expression)})
+}
+
+// Streams returns the replicas of all streams. It takes a command-line tool.
+func (c *Client) Streams(ctx context.Context, node string) (map[QueueName][]StreamReplica, error) {
+	output, err := c.eval(ctx, node, AllStreams, "--formatter", "json")
+	if err != nil {
+		return nil, err
+	}
+	return ParseStreams(output)
+}
+
+// QuorumGroups returns the members of all quorum queues in any series. It takes a command-line tool.
+func (c *Client) QuorumGroups(ctx context.Context, node string) (map[QueueName]Group, error) {
+	output, err := c.eval(ctx, node, AllGroups, "--formatter", "json")
+	if err != nil {
+		return nil, err
+	}
+	return ParseGroups(output)
+}

@@ -1,0 +1,72 @@
+package rabbitmq
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"warren/topology"
+)
+
+// User is a user of the cluster.
+type User struct {
+	Name string   `json:"name"`
+	Tags []string `json:"tags"`
+}
+
+// Users lists the users.
+func (c *Client) Users(ctx context.Context, node string) ([]User, error) {
+	var users []User
+	err := c.get(ctx, node, "/api/users?columns=name,tags", &users)
+	return users, err
+}
+
+// DeleteUser deletes a user, whose connections are closed; it may be gone already.
+func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
+	if HasNoPath(name) {
+		_, err := c.eval(ctx, node, fmt.Sprintf(
+			`try rabbit_auth_backend_internal:delete_user(%s, %s) catch throw:{error, {no_such_user, _}} -> ok end.`,
+			binary(name), binary(topology.AgentUsername)))
+		return err
+	}
+	err := c.do(ctx, http.MethodDelete, node, "/api/users/"+segment(name), nil, nil)
+	if IsNotFound(err) {
+		return nil
+	}
+	return err
+}
+
+// UserDefinitions are users with their permissions that the cluster gets once, in the format of RabbitMQ's
+// definitions.
+type UserDefinitions json.RawMessage
+
+// HasUsers tells whether the cluster has got these users: each exists, with all its tags. A later change
+// by hand, such as another password, leaves the tags in place.
+func (c *Client) HasUsers(ctx context.Context, node string, given UserDefinitions) (bool, error) {
+	var wanted struct {
+		Users []User `json:"users"`
+	}
+	if err := json.Unmarshal(given, &wanted); err != nil {
+		return false, fmt.Errorf("the definitions of users: %w", err)
+	}
+	users, err := c.Users(ctx, node)
+	return err == nil && allGiven(wanted.Users, users), err
+}
+
+// ImportUsers gives the cluster users, in place of those of the same names.
+func (c *Client) ImportUsers(ctx context.Context, node string, given UserDefinitions) error {
+	return c.do(ctx, http.MethodPost, node, "/api/definitions", json.RawMessage(given), nil)
+}
+
+// allGiven tells whether a cluster with some users has been given those who are wanted.
+func allGiven(wanted, users []User) bool {
+	return !slices.ContainsFunc(wanted, func(want User) bool {
+		return !slices.ContainsFunc(users, func(user User) bool {
+			return user.Name == want.Name && !slices.ContainsFunc(want.Tags, func(tag string) bool {
+				return !slices.Contains(user.Tags, tag)
+			})
+		})
+	})
+}

@@ -1,0 +1,477 @@
+package doctor
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/operate/cluster"
+	"warren/topology"
+	"warren/topology/stackconfig"
+)
+
+// healthyStatus is a cluster of three nodes with nothing wrong.
+func healthyStatus() Status {
+	names := []string{"rabbit1", "rabbit2", "rabbit3"}
+	erlang := []string{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"}
+	status := Status{Time: time.Unix(0, 0)}
+	balancer := LoadBalancerStatus{
+		LoadBalancerOutput: topology.LoadBalancerOutput{Container: "warren-test-haproxy"}, State: "running",
+	}
+	for i, name := range names {
+		status.Nodes = append(status.Nodes, NodeStatus{
+			NodeOutput: topology.NodeOutput{Name: name, NodeName: erlang[i], Container: "warren-test-" + name,
+				Type: topology.Disc},
+			State: "running", Runtime: true, AMQP: true,
+			Version: "4.3.6", ErlangVersion: "29.1", ActualType: topology.Disc,
+			Members: erlang, Running: erlang,
+			FeatureFlags: []string{"khepri_db", "quorum_queue"}, CookieDigest: "a digest",
+			MemoryUsed: 1 << 27, MemoryLimit: 1 << 30, DiskFree: 1 << 36, DiskFreeLimit: 1 << 31,
+		})
+		for _, proxy := range []cluster.Server{{Proxy: "amqp", Mode: "tcp"}, {Proxy: "management", Mode: "http"}} {
+			proxy.Name, proxy.Status, proxy.Check = name, "UP", "L7OK"
+			balancer.Servers = append(balancer.Servers, proxy)
+		}
+	}
+	status.LoadBalancer, status.LoadBalancers = balancer, []LoadBalancerStatus{balancer}
+	for _, name := range names {
+		status.Helpers = append(status.Helpers, HelperStatus{
+			Container: "warren-test-" + name + "-membership", Role: topology.RoleMembership, Node: name,
+			State: "running", Health: "healthy",
+		})
+	}
+	status.Helpers = append(status.Helpers,
+		HelperStatus{Container: "warren-test-formation", Role: topology.RoleFormation, State: "running"},
+		HelperStatus{Container: "warren-test-haproxy-config", Role: topology.RoleLoadBalancerConfig,
+			State: "running", Health: "starting"})
+	status.Series, status.Username = "4.3", "admin"
+	status.Queues = []cluster.Queue{{
+		VHost: "/", Name: "ha_queue", Type: "quorum", State: "running", GroupSize: 3,
+		Leader: erlang[0], Members: erlang, Online: erlang,
+	}}
+	return status
+}
+
+func TestHealthyClusterHasNoProblems(t *testing.T) {
+	assert.Empty(t, healthyStatus().Problems())
+	assert.True(t, healthyStatus().Healthy())
+}
+
+// unanswered is what is known of a node whose management API gives no answer.
+func unanswered(n *NodeStatus, state string, runtime, amqp bool) {
+	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, Runtime: runtime, AMQP: amqp,
+		CookieDigest: n.CookieDigest,
+		Error:        "GET /api/nodes: context deadline exceeded"}
+	if state != "running" {
+		n.CookieDigest = ""
+	}
+}
+
+// problemTest is a problem, and what makes a healthy cluster have it.
+type problemTest struct {
+	kind     Kind
+	subject  string
+	severity Severity
+	detail   string
+	spoil    func(*Status)
+}
+
+// problemTests provoke every kind of problem.
+func problemTests() []problemTest {
+	const node, queue = "rabbit2", "ha_queue"
+	return []problemTest{
+		{NodeMissing, node, Failure, "does not exist", func(s *Status) {
+			unanswered(&s.Nodes[1], cluster.StateMissing, false, false)
+		}},
+		{NodeDown, node, Failure, "is exited", func(s *Status) { unanswered(&s.Nodes[1], "exited", false, false) }},
+		{NodePaused, node, Failure, "is paused", func(s *Status) {
+			unanswered(&s.Nodes[1], "paused", false, false)
+		}},
+		{NodeBooting, node, Failure, "no Erlang node", func(s *Status) {
+			unanswered(&s.Nodes[1], "running", false, false)
+		}},
+		{AppStopped, node, Failure, "RabbitMQ on it does not", func(s *Status) {
+			unanswered(&s.Nodes[1], "running", true, false)
+		}},
+		{ManagementSilent, node, Failure, "deadline", func(s *Status) {
+			unanswered(&s.Nodes[1], "running", true, true)
+		}},
+		{ManagementRefuses, node, Failure, `refuses user "admin"`,
+			func(s *Status) { unanswered(&s.Nodes[1], "running", true, true); s.Nodes[1].Refuses = true }},
+		{NodeWithoutQueues, node, Failure, "runs without its queues", func(s *Status) {
+			unanswered(&s.Nodes[1], "running", true, true)
+			told := Status{LoadBalancers: []LoadBalancerStatus{{Servers: []cluster.Server{{
+				Name: s.Nodes[1].Name, Status: "DOWN (agent)",
+				Agent: "via agent : down (it runs without its queues: coordination and quorum_queues stopped",
+			}}}}}
+			s.Nodes[1].Refuses, s.Nodes[1].WithoutQueues = true, told.withoutQueues(s.Nodes[1])
+		}},
+		{AMQPSilent, node, Failure, "does not listen", func(s *Status) { s.Nodes[1].AMQP = false }},
+		{NodeDrained, node, Failure, "maintenance", func(s *Status) { s.Nodes[1].Drained = true }},
+		{NodeDrained, node, Failure, "maintenance", func(s *Status) {
+			unanswered(&s.Nodes[1], "running", true, false)
+			s.Nodes[1].Drained = true
+		}},
+		{WrongType, node, Failure, "a disc node and should be a ram node", func(s *Status) {
+			s.Nodes[1].Type = topology.RAM
+		}},
+		{MembershipDiffers, node, Failure, "does not count rabbit1, rabbit3",
+			func(s *Status) {
+				s.Nodes[1].Members = []string{"rabbit@rabbit2"}
+				s.Nodes[1].Running = s.Nodes[1].Members
+			}},
+		{NotInStack, "rabbit@rabbit9", Failure, "is a member of the cluster according to rabbit2", func(s *Status) {
+			s.Nodes[1].Members = append([]string{"rabbit@rabbit9"}, s.Nodes[1].Members...)
+		}},
+		{Partition, node, Failure, "has no connection to rabbit3",
+			func(s *Status) { s.Nodes[1].Running = []string{"rabbit@rabbit1", "rabbit@rabbit2"} }},
+		{Partition, node, Failure, "has recorded a partition from rabbit1",
+			func(s *Status) { s.Nodes[1].Partitions = []string{"rabbit@rabbit1"} }},
+		{MemoryAlarm, node, Failure, "uses 128.0 MiB of memory, the limit is 1.0 GiB", func(s *Status) {
+			s.Nodes[1].MemoryAlarm = true
+		}},
+		{DiskAlarm, node, Failure, "has 64.0 GiB of free disk space, the minimum is 2.0 GiB", func(s *Status) {
+			s.Nodes[1].DiskAlarm = true
+		}},
+		{MemoryLow, node, Warning, "uses 900.0 MiB of memory, and blocks publishers at 1.0 GiB", func(s *Status) {
+			s.Nodes[1].MemoryUsed = 900 << 20
+		}},
+		{DiskLow, node, Warning, "has 3.0 GiB of free", func(s *Status) { s.Nodes[1].DiskFree = 3 << 30 }},
+		{DescriptorsLow, node, Warning, "80 of at most 100 open files", func(s *Status) {
+			s.Nodes[1].Descriptors = Usage{80, 100}
+		}},
+		{ProcessesLow, node, Warning, "80 of at most 100 Erlang processes", func(s *Status) {
+			s.Nodes[1].Processes = Usage{80, 100}
+		}},
+		{ConnectionsLow, node, Warning, "80 of at most 100 connections", func(s *Status) {
+			s.ConnectionMax, s.Nodes[1].Connections = 100, 80
+		}},
+		{ConnectionsLow, "", Warning, "has 180 connections, and accepts 200 while one node", func(s *Status) {
+			s.ConnectionMax, s.Nodes[0].Connections, s.Nodes[1].Connections, s.Nodes[2].Connections = 100, 60, 60, 60
+		}},
+		{ConnectionsLow, "warren-test-haproxy", Warning, "80 of at most 100 connections", func(s *Status) {
+			s.LoadBalancers[0].Connections = Usage{80, 100}
+		}},
+		{NothingConfirmed, "", Failure, "2 of 3 publishing channels get no confirms", func(s *Status) {
+			s.Publishers = Publishers{Active: 3, Unconfirmed: 2}
+		}},
+		{CookieMismatch, node, Failure, "not that of the other nodes", func(s *Status) {
+			s.Nodes[1].CookieDigest = "another"
+		}},
+		{CookieUnreadable, node, Failure, "cannot be read", func(s *Status) { s.Nodes[1].CookieDigest = "" }},
+		{VersionMismatch, node, Failure, "is 4.2.0, but other nodes have 4.3.6", func(s *Status) {
+			s.Nodes[1].Version = "4.2.0"
+		}},
+		{VersionMismatch, node, Failure, "Erlang version is 27.0", func(s *Status) {
+			s.Nodes[1].ErlangVersion = "27.0"
+		}},
+		{SeriesDiffers, node, Warning, "runs RabbitMQ 4.3.6, but the stack's outputs say 4.4", func(s *Status) {
+			s.Series = "4.4"
+		}},
+		{FeatureFlagMismatch, node, Failure, "lacks the feature flags khepri_db",
+			func(s *Status) { s.Nodes[1].FeatureFlags = []string{"quorum_queue"} }},
+		{FeatureFlagMismatch, node, Failure, "has the feature flags new_flag enabled",
+			func(s *Status) { s.Nodes[1].FeatureFlags = []string{"khepri_db", "new_flag", "quorum_queue"} }},
+		{QueuesUnknown, "", Failure, "no node answers", func(s *Status) {
+			s.Queues, s.QueuesError = nil, cluster.ErrNoNodeAnswers.Error()
+		}},
+		{QueueNoLeader, queue, Failure, "has no leader", func(s *Status) { s.Queues[0].Leader = "" }},
+		{QueueNoLeader, queue, Failure, "online: rabbit2, rabbit3", func(s *Status) {
+			s.Queues[0].Online = s.Queues[0].Online[1:]
+		}},
+		{QueueNoLeader, queue, Failure, "online: rabbit1)", func(s *Status) {
+			s.Queues[0].Online = s.Queues[0].Online[:1] // the leader is left alone
+		}},
+		{ReplicaOffline, queue, Failure, "replicas on rabbit3", func(s *Status) {
+			s.Queues[0].Online = s.Queues[0].Online[:2]
+		}},
+		{TooFewReplicas, queue, Failure, "has 2 of 3 replicas, on rabbit1, rabbit2", func(s *Status) {
+			s.Queues[0].Members, s.Queues[0].Online = s.Queues[0].Members[:2], s.Queues[0].Online[:2]
+		}},
+		{TooFewReplicas, "events", Failure, "has 1 of 3 replicas", func(s *Status) {
+			s.Queues = append(s.Queues, stream(s.Nodes[:1]))
+		}},
+		{QueueNoLeader, "events", Failure, "online: rabbit1, rabbit2, rabbit3", func(s *Status) {
+			s.Queues = append(s.Queues, stream(s.Nodes))
+			s.Queues[1].Leader = ""
+		}},
+		{ReplicaOffline, "events", Failure, "replicas on rabbit3", func(s *Status) {
+			s.Queues = append(s.Queues, stream(s.Nodes))
+			s.Queues[1].Online = s.Queues[1].Online[:2]
+		}},
+		{QueueHalfDeleted, queue, Failure, "its nodes run (rabbit1, rabbit2, rabbit3)",
+			func(s *Status) {
+				s.Queues[0].Leader, s.Queues[0].Online = "", nil
+			}},
+		{ElectionsRepeat, "", Failure, "10 of 11 quorum queues began an election", func(s *Status) {
+			for i := range 10 {
+				electing := s.Queues[0]
+				electing.Elects, electing.Leader = true, electing.Members[i%3]
+				s.Queues = append(s.Queues, electing)
+			}
+		}},
+		{ReplicaNotVoting, queue, Warning, "replicas on rabbit3 do not vote", func(s *Status) {
+			s.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
+		}},
+		{ReplicaBehind, queue, Warning, "rabbit2 lacks 7, rabbit3 lacks 1000 of the log's entries",
+			func(s *Status) {
+				s.Queues[0].Behind = map[string]int64{"rabbit@rabbit3": 1000, "rabbit@rabbit2": 7}
+			}},
+		{QueueDown, "legacy", Failure, "is crashed; it lives on rabbit3 alone", func(s *Status) {
+			s.Queues = append(s.Queues, cluster.Queue{
+				VHost: "/", Name: "legacy", Type: "classic", State: "crashed", Members: []string{"rabbit@rabbit3"},
+			})
+		}},
+		{NotReplicated, "orders legacy", Warning, "lives on rabbit3 alone", func(s *Status) {
+			s.Queues = append(s.Queues, cluster.Queue{VHost: "orders", Name: "legacy", Type: "classic",
+				Members: []string{"rabbit@rabbit3"}})
+		}},
+		{LeadersNotSpread, "rabbit1", Warning, "leads 3 of 3 quorum queues; an even share is 1",
+			func(s *Status) { s.Queues = append(s.Queues, s.Queues[0], s.Queues[0]) }},
+		{LoadBalancerDown, "warren-test-haproxy", Failure, "container exited",
+			func(s *Status) { s.LoadBalancers[0].Servers, s.LoadBalancers[0].Error = nil, "container exited" }},
+		{ServerDown, node, Failure, "amqp lists it as DOWN (L4CON)",
+			func(s *Status) {
+				server := &s.LoadBalancers[0].Servers[2]
+				server.Status, server.Check = "DOWN", "L4CON"
+			}},
+		{ServerWronglyUp, node, Failure, "amqp lists it as UP", func(s *Status) { s.Nodes[1].AMQP = false }},
+		{ServerMissing, node, Failure, "amqp does not know it",
+			func(s *Status) {
+				s.LoadBalancers[0].Servers = slices.Delete(s.LoadBalancers[0].Servers, 2, 3)
+			}},
+		{HelperMissing, "warren-test-rabbit2-membership", Failure, "the membership of rabbit2 does not exist",
+			func(s *Status) { s.Helpers[1].State = cluster.StateMissing }},
+		{HelperDown, "warren-test-formation", Failure, "which adds and removes cluster members, is exited",
+			func(s *Status) { s.Helpers[3].State = "exited" }},
+		{HelperUnhealthy, "warren-test-haproxy-config", Failure,
+			"the container that gives HAProxy its configuration runs, but its health check fails",
+			func(s *Status) { s.Helpers[4].Health = "unhealthy" }},
+		{HelperUnhealthy, "warren-test-rabbit1-membership", Failure,
+			"fails: agent: lost: rabbit@rabbit1 was removed from its cluster",
+			func(s *Status) {
+				s.Helpers[0].Health, s.Helpers[0].Reason = "unhealthy", "agent: lost:\n rabbit@rabbit1 was removed "+
+					"from its cluster"
+			}},
+		{HelperDown, "warren-test-alertmanager", Failure, "Alertmanager, which tells people of alerts, is exited",
+			func(s *Status) {
+				s.Helpers = append(s.Helpers, HelperStatus{Container: "warren-test-alertmanager",
+					Role: topology.RoleAlertmanager, State: "exited"})
+			}},
+		{CertificateRefused, "rabbit1", Failure, "unknown authority", func(s *Status) {
+			s.Certificates = []CertificateStatus{{Subject: "rabbit1",
+				Refused: "x509: certificate signed by unknown authority"}}
+		}},
+		{CertificateEnds, "rabbit1", Warning, "in 29 days", func(s *Status) {
+			s.Certificates = []CertificateStatus{
+				{Subject: "rabbit1", Ends: s.Time.Add(29*24*time.Hour + time.Minute)},
+				{Subject: "rabbit2", Ends: s.Time.Add(31 * 24 * time.Hour)},
+			}
+		}},
+		{OutputsIncomplete, "", Warning, "older version", func(s *Status) {
+			s.Helpers, s.OutputsIncomplete = nil, true
+		}},
+		{ConnectionsNotSpread, node, Failure, "none of 6 connections, but 3 to rabbit1, 3 to rabbit3",
+			func(s *Status) {
+				s.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 0, 0}, {"rabbit3", 0, 3}}}
+			}},
+	}
+}
+
+func TestProblems(t *testing.T) {
+	for _, test := range problemTests() {
+		t.Run(string(test.kind)+" "+test.detail, func(t *testing.T) {
+			status := healthyStatus()
+			test.spoil(&status)
+			var found []string
+			for _, problem := range status.Problems() {
+				if problem.Kind == test.kind && problem.Subject == test.subject {
+					assert.Equal(t, test.severity, problem.Severity)
+					found = append(found, problem.Detail)
+				}
+			}
+			assert.NotEmpty(t, found, "all problems: %v", status.Problems())
+			assert.Contains(t, joinLines(found), test.detail)
+			assert.Equal(t, test.severity == Warning, status.Healthy())
+		})
+	}
+}
+
+// stream is a stream with a replica on each of some nodes.
+func stream(nodes []NodeStatus) cluster.Queue {
+	queue := cluster.Queue{VHost: "/", Name: "events", Type: cluster.Stream, State: "running", GroupSize: 3}
+	for _, node := range nodes {
+		queue.Members = append(queue.Members, node.NodeName)
+	}
+	queue.Leader, queue.Online = queue.Members[0], queue.Members
+	return queue
+}
+
+func TestEveryKindIsListedAndProvoked(t *testing.T) {
+	file, err := parser.ParseFile(token.NewFileSet(), "kind.go", nil, 0)
+	require.NoError(t, err)
+	var declared []Kind
+	ast.Inspect(file, func(n ast.Node) bool {
+		if spec, isValue := n.(*ast.ValueSpec); isValue {
+			value, err := strconv.Unquote(spec.Values[0].(*ast.BasicLit).Value)
+			require.NoError(t, err)
+			declared = append(declared, Kind(value))
+		}
+		return true
+	})
+	assert.ElementsMatch(t, declared, Kinds())
+	provoked := map[Kind]bool{}
+	for _, test := range problemTests() {
+		provoked[test.kind] = true
+	}
+	for _, kind := range declared {
+		assert.True(t, provoked[kind], kind)
+	}
+}
+
+// TestHealthWithoutHelpers: a cluster without helpers is not healthy, and serves.
+func TestHealthWithoutHelpers(t *testing.T) {
+	status := healthyStatus()
+	status.Helpers[0].State = cluster.StateMissing
+	assert.False(t, status.Healthy())
+	assert.True(t, status.Serves())
+	status.Nodes[0].AMQP = false
+	assert.False(t, status.Serves())
+}
+
+func TestHelpersAreThoseThatTheOutputsName(t *testing.T) {
+	outputsOf := func(monitoring stackconfig.MonitoringConfig) topology.Outputs {
+		c, err := stackconfig.New("test", stackconfig.Config{Monitoring: monitoring})
+		require.NoError(t, err)
+		return c.Outputs(topology.Secrets{})
+	}
+	names := func(outputs topology.Outputs) []string {
+		var names []string
+		for _, helper := range helpersOf(outputs) {
+			assert.NotEmpty(t, descriptions[helper.Role], helper.Role)
+			names = append(names, helper.Container)
+		}
+		return names
+	}
+	outputs := outputsOf(stackconfig.MonitoringConfig{})
+	plain := []string{
+		"warren-test-rabbit1-membership", "warren-test-rabbit2-membership", "warren-test-rabbit3-membership",
+		"warren-test-formation", "warren-test-haproxy-config",
+	}
+	assert.Equal(t, plain, names(outputs))
+	assert.False(t, outputsIncomplete(outputs))
+	watched := outputsOf(stackconfig.MonitoringConfig{Enabled: true, GrafanaImage: "grafana/grafana:12.2.0"})
+	assert.Equal(t, append(slices.Clone(plain),
+		"warren-test-prometheus", "warren-test-alertmanager", "warren-test-grafana"), names(watched))
+	elsewhere := outputsOf(stackconfig.MonitoringConfig{
+		Enabled: true, Remote: "http://prometheus.example.com:9090",
+	})
+	assert.Equal(t, plain, names(elsewhere), "nothing of it is the stack's")
+
+	older := outputs
+	older.Formation = ""
+	assert.True(t, outputsIncomplete(older))
+
+	foreign := topology.Outputs{Nodes: outputs.Nodes, Network: "by-hand"}
+	foreign.Nodes = nil
+	assert.Empty(t, helpersOf(foreign))
+	assert.False(t, outputsIncomplete(foreign))
+}
+
+// TestQueueOfTwoNames: the subject of two queues may be the same, and is not what tells them apart.
+func TestQueueOfTwoNames(t *testing.T) {
+	status := healthyStatus()
+	status.Queues = []cluster.Queue{
+		{VHost: "a", Name: "b c", Type: "classic", State: "down"},
+		{VHost: "a b", Name: "c", Type: "classic", State: "down"},
+	}
+	problems := status.Problems()
+	require.Len(t, problems, 2)
+	assert.Equal(t, problems[0].Subject, problems[1].Subject)
+	assert.NotEqual(t, problems[0].Queue, problems[1].Queue)
+}
+
+func TestQueueWhoseNodeIsDownIsNotHalfDeleted(t *testing.T) {
+	status := healthyStatus()
+	unanswered(&status.Nodes[1], "exited", false, false)
+	for _, i := range []int{0, 2} {
+		status.Nodes[i].Running = []string{"rabbit@rabbit1", "rabbit@rabbit3"}
+	}
+	status.Queues[0].Leader, status.Queues[0].Online = "", nil
+	for _, problem := range status.Problems() {
+		assert.NotEqual(t, QueueHalfDeleted, problem.Kind, problem)
+	}
+}
+
+func joinLines(lines []string) string {
+	var text string
+	for _, line := range lines {
+		text += line + "\n"
+	}
+	return text
+}
+
+func TestNodeThatIsDownIsNotCalledPartitioned(t *testing.T) {
+	status := healthyStatus()
+	unanswered(&status.Nodes[1], "exited", false, false)
+	for _, i := range []int{0, 2} {
+		status.Nodes[i].Running = []string{"rabbit@rabbit1", "rabbit@rabbit3"}
+	}
+	for _, problem := range status.Problems() {
+		assert.NotEqual(t, Partition, problem.Kind, problem)
+	}
+}
+
+func TestMinorityNodeMayBeKeptFromClients(t *testing.T) {
+	status := healthyStatus()
+	status.Nodes[1].Running = []string{"rabbit@rabbit2"}
+	status.LoadBalancers[0].Servers[2].Status = "DOWN"
+	for _, problem := range status.Problems() {
+		assert.NotEqual(t, ServerDown, problem.Kind, problem)
+	}
+}
+
+func TestNodeWithMoreSessionsMayGetNoConnections(t *testing.T) {
+	status := healthyStatus()
+	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 9, 0}, {"rabbit3", 0, 3}}}
+	assert.Empty(t, status.Problems())
+}
+
+func TestQueueMayHaveFewerReplicasThanNodes(t *testing.T) {
+	status := healthyStatus()
+	status.Queues[0].GroupSize = 1
+	status.Queues[0].Members, status.Queues[0].Online = status.Queues[0].Members[:1], status.Queues[0].Online[:1]
+	assert.Empty(t, status.Problems())
+}
+
+func TestUnhealthyErrorTellsFailuresOnly(t *testing.T) {
+	err := &UnhealthyError{[]Problem{
+		{Kind: NodeDown, Severity: Failure, Subject: "rabbit2", Detail: "container is exited"},
+		{Kind: NotReplicated, Severity: Warning, Subject: "legacy", Detail: "a classic queue"},
+	}}
+	assert.EqualError(t, err, "the cluster is not healthy: rabbit2: container is exited")
+}
+
+func TestBytes(t *testing.T) {
+	assert.Equal(t, "512 B", Bytes(512))
+	assert.Equal(t, "1.5 KiB", Bytes(1536))
+	assert.Equal(t, "14.1 GiB", Bytes(15165901209))
+	assert.Equal(t, "909.5 TiB", Bytes(1e15))
+}
+
+func TestLeadersMayBeUnevenByAShare(t *testing.T) {
+	s := Status{Nodes: make([]NodeStatus, 3)}
+	s.Nodes[0].NodeName = "first"
+	for led, warnings := range map[int]int{672: 0, 802: 0, 803: 1} {
+		var problems problemList
+		s.checkSpread(&problems, 2002, map[string]int{"first": led})
+		assert.Len(t, problems, warnings, led)
+	}
+}

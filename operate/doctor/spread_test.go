@@ -1,0 +1,36 @@
+package doctor
+
+import (
+	"net"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// TestConnectionsAreOpenedWhereSessionsAreCounted: the virtual address may lead to another load balancer.
+func TestConnectionsAreOpenedWhereSessionsAreCounted(t *testing.T) {
+	balancer, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	accepted := make(chan error, 1)
+	go func() {
+		conn, err := balancer.Accept()
+		if err == nil {
+			err = conn.Close()
+		}
+		accepted <- err
+	}()
+	c, err := cluster.Open(topology.Outputs{
+		ManagementURL: "http://127.0.0.1", AMQPURL: "amqp://127.0.0.1:1/",
+		BalancedAMQPURLs: []string{"amqp://" + balancer.Addr().String() + "/", "amqp://127.0.0.1:2/"},
+	})
+	require.NoError(t, err)
+	defer c.Close()
+	_, err = dial(t.Context(), c, "test")
+	require.Error(t, err, "nobody speaks AMQP there")
+	require.NoError(t, balancer.Close())
+	assert.NoError(t, <-accepted)
+}

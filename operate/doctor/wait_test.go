@@ -1,0 +1,25 @@
+package doctor
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"warren/internal/wait"
+)
+
+func TestAHopelessProblemEndsTheWaitAtOnce(t *testing.T) {
+	for kind, want := range map[Kind]time.Duration{NodeBooting: time.Minute, NodeWithoutQueues: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			err := wait.Progress(t.Context(), time.Minute, observeEvery, healthyCluster, func(context.Context) error {
+				return unhealthy([]Problem{{Kind: NodeDown}, {Kind: kind}}, []Kind{NodeWithoutQueues})
+			})
+			assert.ErrorAs(t, err, new(*UnhealthyError))
+			assert.Equal(t, want, time.Since(began), kind)
+		})
+	}
+}

@@ -63,6 +63,10 @@ fault-tools: ## get the images that faults of the network, of disks and of clock
 bin/warren: ## build the command-line program
 	@go build -o $@ ./cmd/warren
 
+.PHONY: bin/warren-lab
+bin/warren-lab: ## build the program with the benchmarks and the simulated hosts
+	@go build -o $@ ./lab
+
 .PHONY: up
 up: tools images bin/warren ## create or update the cluster and its queues
 	@$(UPGRADING) tools/stack up $(STACK) $(SETTINGS) $(LOSS) $(AGREED)
@@ -82,8 +86,8 @@ soak: fault-tools bin/warren ## break the cluster at random for HOURS=1; SEED=n 
 	@bin/warren soak --stack $(STACK) --report report --for $(or $(HOURS),1)h $(if $(SEED),--seed $(SEED))
 
 .PHONY: bench
-bench: fault-tools bin/warren ## run the benchmarks; prints tables, writes report/
-	@bin/warren bench --stack $(STACK) --report report
+bench: fault-tools bin/warren-lab ## run the benchmarks; prints tables, writes report/
+	@bin/warren-lab bench --stack $(STACK) --report report
 
 .PHONY: unit
 unit: ## run the fast tests, without an engine

@@ -18,7 +18,8 @@ import (
 )
 
 // mayImport says which other folders the packages in a folder may import, beside internal.
-// docs/architecture.md tells why.
+// docs/architecture.md tells why. Only tests may import lab: none of it is linked into the operator's
+// command.
 var mayImport = map[string][]string{
 	"topology":         {"definitions"},
 	"definitions":      {"topology"},
@@ -29,11 +30,11 @@ var mayImport = map[string][]string{
 	"agent":            {"topology", "agent/plan"},
 	"infra":            {"topology", "definitions", "agent/plan", "agent"},
 	"operate":          {"topology", "definitions", "agent/plan", "clients"},
-	"verify":           {"topology", "agent/plan", "clients", "operate", "lab"},
+	"verify":           {"topology", "agent/plan", "clients", "operate"},
 	"lab":              {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
 	"cmd": {"topology", "definitions", "definitions/live",
 		"agent/plan", "clients", "operate", "verify", "infra"},
-	"tools": {"topology", "operate", "lab"},
+	"tools": {"topology", "operate"},
 	"test":  {"topology", "agent/plan", "agent", "infra", "operate", "verify", "lab"},
 }
 

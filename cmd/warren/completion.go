@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/internal/project"
+	"warren/verify/fault"
 	"warren/verify/traffic"
 )
 
@@ -15,7 +16,7 @@ func completeStacks(*cobra.Command, []string, string) ([]string, cobra.ShellComp
 // completeFaults proposes faults, with what they do.
 func completeFaults(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	var proposals []string
-	for _, f := range allFaults() {
+	for _, f := range fault.All() {
 		proposals = append(proposals, f.Name+"\t"+f.Description)
 	}
 	return proposals, cobra.ShellCompDirectiveNoFileComp

@@ -15,7 +15,6 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/verify/fault"
-	"warren/verify/hostfault"
 	"warren/verify/scenario"
 )
 
@@ -43,7 +42,7 @@ func newDoctor(opts *options) *cobra.Command {
 					return err
 				}
 			}
-			examination, err := doctor.Examine(ctx, c, hostfault.DescribeLeftovers)
+			examination, err := doctor.Examine(ctx, c, fault.DescribeLeftovers)
 			if err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/verify/checker"
+	"warren/verify/fault"
 	"warren/verify/history"
 	"warren/verify/report"
 )
@@ -27,7 +28,7 @@ func newJudge(opts *options) *cobra.Command {
 // judge judges saved histories. It fails if one of them shows a broken promise.
 func judge(out io.Writer, asJSON bool, files []string) error {
 	promises := map[string]checker.Expectation{}
-	for _, f := range allFaults() {
+	for _, f := range fault.All() {
 		promises[f.Name] = f.Expect
 	}
 	var run report.Run

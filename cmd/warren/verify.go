@@ -21,7 +21,6 @@ import (
 	"warren/operate/prometheus"
 	"warren/verify/alert"
 	"warren/verify/fault"
-	"warren/verify/hostfault"
 	"warren/verify/report"
 	"warren/verify/scenario"
 	"warren/verify/traffic"
@@ -133,7 +132,7 @@ func (v *verification) table() []fault.Fault {
 	case v.storage:
 		faults = fault.Storage()
 	case v.list:
-		faults = allFaults()
+		faults = fault.All()
 	}
 	if v.alerts && !v.list && v.random == 0 {
 		faults = append(fault.Harmless(), faults...)
@@ -145,7 +144,7 @@ func (v *verification) run(ctx context.Context, out io.Writer) error {
 	faults := v.table()
 	if len(v.faults) > 0 {
 		var err error
-		if faults, err = scenario.Select(allFaults(), v.faults); err != nil {
+		if faults, err = scenario.Select(fault.All(), v.faults); err != nil {
 			return err
 		}
 	}
@@ -169,11 +168,11 @@ func (v *verification) run(ctx context.Context, out io.Writer) error {
 	}
 	defer done()
 	if len(v.faults) == 0 && !v.storage && len(c.Outputs().Hosts) > 0 {
-		faults = append(faults, hostfault.All()...)
+		faults = append(faults, fault.OfHosts()...)
 	}
 	rig := v.rig(c, workload)
 	if v.alerts { // faults of hosts hit the queue's leader, and nobody sees the alerts of Prometheus' own host
-		rig.Queue.Node = hostfault.AwayFromPrometheus(c)
+		rig.Queue.Node = fault.AwayFromPrometheus(c)
 	}
 	scenarios, err := v.scenarios(ctx, rig, faults)
 	if err != nil {
@@ -194,7 +193,7 @@ func (v *verification) openHealed(ctx context.Context) (c *cluster.Cluster, done
 	if c, done, err = v.openToBreak(ctx); err != nil {
 		return nil, nil, err
 	}
-	if left, _ := hostfault.DescribeLeftovers(ctx, c); len(left) > 0 { // healing reports what it can't reach
+	if left, _ := fault.DescribeLeftovers(ctx, c); len(left) > 0 { // healing reports what it can't reach
 		fmt.Fprintf(os.Stderr, "Healing what an earlier run left behind. That may restart all nodes.\n  %s\n",
 			strings.Join(left, "\n  "))
 	}
@@ -217,9 +216,6 @@ func (v *verification) finish(ctx context.Context, out io.Writer, run report.Run
 	}
 	return err
 }
-
-// allFaults are all faults there are, those of hosts as well.
-func allFaults() []fault.Fault { return slices.Concat(fault.All(), hostfault.All()) }
 
 // scenarios are those that the flags ask for. A fault that was asked for by name must be available.
 func (v *verification) scenarios(

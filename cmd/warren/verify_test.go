@@ -38,7 +38,7 @@ func execute(t *testing.T, args ...string) (string, error) {
 func TestVerifyListsEveryFault(t *testing.T) {
 	out, err := execute(t, "verify", "--list")
 	require.NoError(t, err)
-	for _, f := range allFaults() {
+	for _, f := range fault.All() {
 		assert.Contains(t, out, f.Name)
 	}
 	for _, w := range traffic.AllWorkloads() {
@@ -98,7 +98,7 @@ func TestRandomDrawsWhatTheClusterCanHave(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	v := verification{random: 20, seed: 7, overlap: -1}
-	faults, err := scenario.Select(allFaults(), []string{"leader-killed", "majorities-ring", "minority-paused"})
+	faults, err := scenario.Select(fault.All(), []string{"leader-killed", "majorities-ring", "minority-paused"})
 	require.NoError(t, err)
 	scenarios, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults)
 	require.NoError(t, err)
@@ -119,7 +119,7 @@ func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	v := verification{faults: []string{"leader-killed", "majorities-ring"}, overlap: -1}
-	faults, err := scenario.Select(allFaults(), v.faults)
+	faults, err := scenario.Select(fault.All(), v.faults)
 	require.NoError(t, err)
 	_, err = v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults)
 	assert.ErrorContains(t, err, "majorities-ring: needs 5 nodes, but the stack has 3")

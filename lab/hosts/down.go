@@ -19,25 +19,6 @@ import (
 // when that is done.
 const endTimeout = time.Minute
 
-// PowerOff simulates a power failure of a host. First its network cable is cut, so that nobody learns of its
-// end. Then all its processes are killed at once. What was on its disk stays; what was in /run is lost.
-func (l *Lab) PowerOff(ctx context.Context, h Host) error {
-	return errors.Join(h.Cut(ctx), h.end(ctx), h.unplug(ctx), os.RemoveAll(h.run()))
-}
-
-// Cut pulls a host's network cable. Its processes go on.
-func (h Host) Cut(ctx context.Context) error {
-	if !exists("/sys/class/net/" + h.link()) {
-		return nil
-	}
-	return run(ctx, "ip", "link", "set", h.link(), "down")
-}
-
-// Reconnect plugs a cable that was cut in again.
-func (h Host) Reconnect(ctx context.Context) error {
-	return run(ctx, "ip", "link", "set", h.link(), "up")
-}
-
 // Down removes everything of a lab.
 func (l *Lab) Down(ctx context.Context) error {
 	if os.Geteuid() != 0 {
@@ -47,7 +28,7 @@ func (l *Lab) Down(ctx context.Context) error {
 	err = errors.Join(err, l.removeNetwork(ctx))
 	if err != nil {
 		// Without its description, what is left of the lab could not be found any more.
-		return fmt.Errorf("lab %s is not removed, run `tools/hosts down %s` again: %w", l.Name, l.Name, err)
+		return fmt.Errorf("lab %s is not removed, run `warren-lab hosts down %s` again: %w", l.Name, l.Name, err)
 	}
 	return errors.Join(os.RemoveAll(l.run()), os.RemoveAll(l.state()))
 }

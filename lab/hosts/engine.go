@@ -32,33 +32,6 @@ var kept = []string{
 	"storage-driver", "storage-opts", "mtu", "registry-mirrors", "insecure-registries",
 }
 
-// PowerOn connects a host and starts its engine and its SSH server. The engine starts the containers that
-// ran when the host lost its power, as their restart policies say.
-func (l *Lab) PowerOn(ctx context.Context, h Host) error {
-	if err := l.powerOn(ctx, h); err != nil {
-		return fmt.Errorf("host %s of lab %s: %w", h.Name, l.Name, err)
-	}
-	return nil
-}
-
-func (l *Lab) powerOn(ctx context.Context, h Host) error {
-	for _, folder := range []string{h.state(), h.run()} {
-		if err := os.MkdirAll(folder, 0o700); err != nil {
-			return err
-		}
-	}
-	if err := l.plugIn(ctx, h); err != nil {
-		return err
-	}
-	if err := h.startEngine(ctx); err != nil {
-		return err
-	}
-	if h.SSH == "" {
-		return nil
-	}
-	return h.startSSH(ctx)
-}
-
 func (h Host) startEngine(ctx context.Context) error {
 	config := filepath.Join(h.state(), "daemon.json")
 	if err := h.configure(config); err != nil {
@@ -167,11 +140,12 @@ func keepDescriptors() error {
 	return nil
 }
 
-// answers tells whether something listens at a host's port.
-func (h Host) answers(ctx context.Context, port string) error {
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(h.Address.String(), port))
+// Dial returns nil if something listens at a host's port.
+func (h Host) Dial(ctx context.Context, port int) error {
+	dialer := net.Dialer{Timeout: time.Second}
+	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(h.Address.String(), strconv.Itoa(port)))
 	if err != nil {
 		return err
 	}
-	return c.Close()
+	return conn.Close()
 }

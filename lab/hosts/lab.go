@@ -17,6 +17,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // Where labs are on the machine. Sockets are in a short path, because a path to one may have 107 bytes.
@@ -172,4 +173,15 @@ func (l *Lab) save() error {
 		return err
 	}
 	return os.WriteFile(l.file(), append(text, '\n'), 0o600)
+}
+
+// Config returns the hosts as a stack's file names them, each in a zone of its own.
+func (l *Lab) Config() string {
+	var b strings.Builder
+	b.WriteString("config:\n  warren:protect: false\n  warren:hosts:\n")
+	for i, h := range l.Hosts {
+		fmt.Fprintf(&b, "    - {name: %s, zone: %c, address: %s, engine: \"%s\"}\n", h.Name, 'a'+i,
+			h.Address, h.Engine)
+	}
+	return b.String()
 }

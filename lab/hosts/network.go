@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -61,7 +62,7 @@ func (l *Lab) disallow(ctx context.Context) error {
 	return errors.Join(problems...)
 }
 
-// hasComment tells whether a packet filter rule has a comment.
+// hasComment reports whether a packet filter rule has a comment.
 func hasComment(rule []string, comment string) bool {
 	for i := range rule {
 		if rule[i] == "--comment" && i+1 < len(rule) && rule[i+1] == comment {
@@ -107,8 +108,8 @@ func (h Host) hardwareAddress() string {
 // netFile names the host's network namespace for nsenter. `ip netns exec` would hide the mounts of cgroups.
 func (h Host) netFile() string { return filepath.Join("/run/netns", h.namespace()) }
 
-// unplug removes the host's network namespace and its cable.
-func (h Host) unplug(ctx context.Context) error {
+// removeNamespace removes the host's network namespace and its cable.
+func (h Host) removeNamespace(ctx context.Context) error {
 	var problems []error
 	if exists("/sys/class/net/" + h.link()) {
 		problems = append(problems, run(ctx, "ip", "link", "delete", h.link()))
@@ -147,4 +148,27 @@ func output(ctx context.Context, name string, args ...string) (string, error) {
 		return "", fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return stdout.String(), nil
+}
+
+// Find returns the host on this machine that has an address: its own, or right now a virtual one.
+func Find(ctx context.Context, address netip.Addr) (*Lab, Host, error) {
+	labs, err := List()
+	if err != nil {
+		return nil, Host{}, err
+	}
+	for _, l := range labs {
+		for _, h := range l.Hosts {
+			if h.Address == address || l.Network.Contains(address) && h.hasVirtual(ctx, address) {
+				return l, h, nil
+			}
+		}
+	}
+	return nil, Host{}, fmt.Errorf("no simulated host on this machine has the address %s", address)
+}
+
+// hasVirtual reports whether a host has taken an address. One without power has none.
+func (h Host) hasVirtual(ctx context.Context, address netip.Addr) bool {
+	shown, err := output(ctx, "nsenter", "--net="+h.netFile(), "ip", "-o", "address", "show", "to",
+		address.String())
+	return err == nil && strings.TrimSpace(shown) != ""
 }

@@ -65,7 +65,7 @@ func (h Host) among(all []process) []int {
 	return ours
 }
 
-// owns tells whether a process is one of the host's programs, by its command line.
+// owns reports whether a process is one of the host's programs, by its command line.
 func (h Host) owns(p process) bool {
 	line := strings.Join(p.args, " ") + " "
 	// sshd writes "sshd: /usr/sbin/sshd -D ..." over its command line.

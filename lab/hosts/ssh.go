@@ -13,7 +13,7 @@ import (
 // sshd is where Debian has the SSH server, which insists on being called by its whole path.
 const sshd = "/usr/sbin/sshd"
 
-// hasSSH tells whether hosts of a lab have SSH servers: OpenSSH is installed.
+// hasSSH reports whether hosts of a lab have SSH servers: OpenSSH is installed.
 func hasSSH() bool {
 	_, err := exec.LookPath("ssh-keygen")
 	return err == nil && exists(sshd)
@@ -92,7 +92,7 @@ MaxSessions 100
 		case err := <-ended:
 			return wait.Abort(fmt.Errorf("it ended (%w), as %s tells", err, filepath.Join(h.state(), "sshd.log")))
 		default:
-			return h.answers(ctx, "22")
+			return h.Dial(ctx, 22)
 		}
 	})
 }

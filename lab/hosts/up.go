@@ -81,7 +81,7 @@ func claim(ctx context.Context, name string, network netip.Prefix, count int) (*
 	}
 	switch err := os.Mkdir(l.state(), 0o700); {
 	case errors.Is(err, fs.ErrExist):
-		return nil, fmt.Errorf("there is a lab %s: remove it with `tools/hosts down %s`, or choose "+
+		return nil, fmt.Errorf("there is a lab %s: remove it with `warren-lab hosts down %s`, or choose "+
 			"another name", name, name)
 	case err != nil:
 		return nil, err
@@ -100,7 +100,7 @@ func freeNetwork() (netip.Prefix, error) {
 	return netip.Prefix{}, errors.New("all networks in 10.77.0.0/16 are in use on this machine: name another")
 }
 
-// inUse tells whether a lab has a network, or an interface of this machine has an address in it.
+// inUse reports whether a lab has a network, or an interface of this machine has an address in it.
 func inUse(network netip.Prefix) (bool, error) {
 	labs, err := List()
 	if err != nil {

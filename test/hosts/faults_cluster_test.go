@@ -20,7 +20,6 @@ import (
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
-	"warren/verify/hostfault"
 	"warren/verify/report"
 	"warren/verify/scenario"
 	"warren/verify/traffic"
@@ -45,11 +44,12 @@ const stepsBack = 5
 func TestFaultsOfHosts(t *testing.T) {
 	killed, err := fault.Find("load-balancer-killed")
 	require.NoError(t, err)
-	faults := append([]fault.Fault{killed}, hostfault.All()...)
+	faults := append([]fault.Fault{killed}, fault.OfHosts()...)
 	if only := os.Getenv("WARREN_TEST_FAULTS"); only != "" {
 		faults, err = scenario.Select(faults, strings.Split(only, ","))
 		require.NoError(t, err)
 	}
+	livestack.InstallLab(t)
 	l, hosts := newLab(t, "faults", 3)
 	require.NoError(t, l.Load(t.Context(), topology.KeepalivedImage, topology.NetworkToolsImage))
 	bytes := l.Hosts[0].Address.As4()

@@ -15,7 +15,6 @@ import (
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
-	"warren/verify/hostfault"
 )
 
 const s = time.Second
@@ -223,7 +222,7 @@ func TestTheTableNamesWhatThereIs(t *testing.T) {
 		assert.True(t, known, workload)
 		assert.Subset(t, slices.Collect(maps.Keys(alerts)), allowed)
 	}
-	faults := fault.Names(slices.Concat(fault.All(), hostfault.All()))
+	faults := fault.Names(fault.All())
 	assert.ElementsMatch(t, faults, slices.Collect(maps.Keys(Table)))
 	for name, e := range Table {
 		for _, m := range e.Must {

@@ -132,7 +132,7 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 	if names == "" {
 		t.Skip("set WARREN_TEST_FAULTS to the names of faults, or to all")
 	}
-	faults := fault.All()
+	faults := slices.Concat(fault.Usual(), fault.Storage(), fault.Harmless()) // the stack is on one engine
 	if names != "all" {
 		var err error
 		faults, err = scenario.Select(faults, strings.Split(names, ","))

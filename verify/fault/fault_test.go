@@ -17,7 +17,7 @@ func TestFaultsAreComplete(t *testing.T) {
 	seen := map[string]bool{}
 	for _, f := range All() {
 		t.Run(f.Name, func(t *testing.T) {
-			assert.Regexp(t, `^[a-z]+(-[a-z]+)*$`, f.Name)
+			assert.Regexp(t, `^[a-z]+(-[a-z0-9]+)*$`, f.Name)
 			assert.False(t, seen[f.Name], "the name is taken")
 			assert.True(t, strings.HasSuffix(f.Description, "."), "the description is a sentence")
 			assert.NotNil(t, f.Available)

@@ -87,6 +87,13 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]Leftover, error) {
 		}
 		return err
 	})
+	err = errors.Join(err, parallel.Each(c.Outputs().Hosts, func(h topology.Host) error {
+		left, err := shellOn(c, h).leftovers(ctx)
+		for _, what := range left {
+			add("host "+h.Name, "%s", what)
+		}
+		return err
+	}))
 	slices.SortFunc(found, func(a, b Leftover) int { return strings.Compare(a.String(), b.String()) })
 	return found, err
 }
@@ -107,6 +114,7 @@ func DescribeLeftovers(ctx context.Context, c *cluster.Cluster) ([]string, error
 // recovered is for health.WaitHealthy to say.
 func HealAll(ctx context.Context, c *cluster.Cluster) error {
 	err := errors.Join(
+		healHosts(ctx, c),          // first: what is on a host without power can't be healed
 		RemoveSidecars(ctx, c, ""), // also those of no node
 		parallel.Each(breakable(c), func(containerName string) error {
 			return errors.Join(Unpause(ctx, c, containerName), Unthrottle(ctx, c, containerName))

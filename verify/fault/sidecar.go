@@ -119,7 +119,7 @@ func (s *Sidecar) Close(ctx context.Context) error {
 }
 
 // ContainersByRole returns the containers of a role that faults of nodes have started, running or not. These faults
-// need one engine: what is on several hosts is for package hostfault to find.
+// need one engine: what is on several hosts is for hostShell to find.
 func ContainersByRole(ctx context.Context, c *cluster.Cluster, role string) ([]container.Summary, error) {
 	if len(c.Outputs().Hosts) > 0 {
 		return nil, nil

@@ -27,8 +27,8 @@ var expectDirect = checker.Expectation{MaxOutage: map[string]time.Duration{histo
 // expectNoConfirms promises that nothing is confirmed.
 var expectNoConfirms = checker.Expectation{NoConfirms: true}
 
-// All returns the faults of nodes, their network and their disks. Package hostfault has those of hosts.
-func All() []Fault { return slices.Concat(Usual(), Storage(), Harmless()) }
+// All returns all faults.
+func All() []Fault { return slices.Concat(Usual(), Storage(), Harmless(), OfHosts()) }
 
 // Usual returns the faults that need no other disks, the simple ones first.
 func Usual() []Fault {

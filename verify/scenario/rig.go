@@ -2,7 +2,6 @@ package scenario
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,7 +15,6 @@ import (
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
-	"warren/verify/hostfault"
 	"warren/verify/report"
 	"warren/verify/traffic"
 )
@@ -66,8 +64,7 @@ func (r ClusterRig) WaitHealthy(ctx context.Context) error {
 
 // HealAll implements Rig.
 func (r ClusterRig) HealAll(ctx context.Context) error {
-	// The hosts first: what is on one without power can't be healed. The rest is healed if one stays away.
-	err := errors.Join(hostfault.HealAll(ctx, r.Cluster), fault.HealAll(ctx, r.Cluster))
+	err := fault.HealAll(ctx, r.Cluster)
 	if off := r.silentHosts(ctx); err != nil && len(off) > 0 {
 		return fmt.Errorf("host %s does not answer, and faults are judged on a whole cluster: start it, then run "+
 			"this again (%w)", strings.Join(off, " and host "), err)

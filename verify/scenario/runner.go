@@ -14,7 +14,6 @@ import (
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
-	"warren/verify/hostfault"
 	"warren/verify/report"
 )
 
@@ -318,7 +317,7 @@ func (p *play) inflict(ctx context.Context, step Step, target fault.Target) (err
 	p.recorder.Event(history.Fault, name, injection.String())
 	p.result.Injected = append(p.result.Injected, injection.String())
 
-	unwatched := hostfault.TakesPrometheus(injection, p.Cluster)
+	unwatched := fault.TakesPrometheus(injection, p.Cluster)
 	if unwatched {
 		window.Unwatched()
 	}

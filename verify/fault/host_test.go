@@ -1,9 +1,8 @@
-package hostfault
+package fault
 
 import (
 	"net"
 	"net/http"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,28 +12,23 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/lab/hosts"
 	"warren/test/fakeengine"
 	"warren/topology/stackconfig"
-	"warren/verify/fault"
 )
 
 // nowhere is where no engine answers.
 const nowhere = "unix:///nosuch"
 
-// A fault that can't be injected says why, and none has the name of another.
-func TestFaultsSayWhatTheyNeed(t *testing.T) {
-	names := fault.Names(fault.All())
+// A fault that can't be injected says why.
+func TestFaultsOfHostsSayWhatTheyNeed(t *testing.T) {
 	single := fakeengine.Open(t, stackconfig.Config{})
 	spread := fakeengine.Open(t, stackconfig.Config{Hosts: fakeengine.Hosts(nowhere)})
-	for _, f := range All() {
-		assert.NotContains(t, names, f.Name)
-		names = append(names, f.Name)
+	for _, f := range OfHosts() {
 		assert.Error(t, f.Available(single), f.Name)
 		assert.Error(t, f.Available(spread), "%s: the hosts are no lab and do not answer", f.Name)
 	}
-	assert.NoError(t, HealAll(t.Context(), single), "there is nothing to heal")
-	assert.Error(t, HealAll(t.Context(), spread), "nobody knows what is left on them")
+	assert.NoError(t, healHosts(t.Context(), single), "there is nothing to heal")
+	assert.Error(t, healHosts(t.Context(), spread), "nobody knows what is left on them")
 }
 
 // Prometheus is on the host of the first load balancer. It can't tell of what takes that away.
@@ -45,14 +39,14 @@ func TestAFaultMayTakePrometheus(t *testing.T) {
 	c := fakeengine.Open(t, config)
 	first := c.Outputs().LoadBalancer.Host
 	for _, h := range c.Outputs().Hosts {
-		injection, err := takes(&fault.Injected{}, nil, h)
+		injection, err := losingHosts(&Injected{}, nil, h)
 		require.NoError(t, err)
 		assert.Equal(t, h.Name == first, TakesPrometheus(injection, c), h.Name)
 		config.Monitoring.Remote = "http://prometheus.example.com:9090"
 		assert.False(t, TakesPrometheus(injection, fakeengine.Open(t, config)), "it is elsewhere")
 		config.Monitoring.Remote = ""
 	}
-	assert.False(t, TakesPrometheus(&fault.Injected{}, c), "no host is taken away")
+	assert.False(t, TakesPrometheus(&Injected{}, c), "no host is taken away")
 }
 
 func TestANodeAwayFromPrometheus(t *testing.T) {
@@ -75,7 +69,7 @@ func TestANodeAwayFromPrometheus(t *testing.T) {
 
 // A host that refuses connections is there, also if no agent listens on it.
 func TestARefusalIsAnAnswer(t *testing.T) {
-	assert.NoError(t, answers(t.Context(), hosts.Host{Address: netip.MustParseAddr("127.0.0.1")}))
+	assert.NoError(t, labHost{address: "127.0.0.1"}.ping(t.Context()))
 }
 
 // The doctor finds what is left on the hosts that answer.
@@ -87,7 +81,7 @@ func TestWhatIsLeftOnHostsIsFound(t *testing.T) {
 	left, err := DescribeLeftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Equal(t, []string{"host h1: a container 0123456789ab that injects a fault"}, left)
-	require.Error(t, HealAll(t.Context(), c), "two of the hosts are gone")
+	require.Error(t, healHosts(t.Context(), c), "two of the hosts are gone")
 	assert.Contains(t, engine.Requests(), "DELETE /containers/0123456789abcdef")
 }
 
@@ -96,14 +90,14 @@ func TestWhatIsLeftOnHostsIsFound(t *testing.T) {
 func TestACutMustNotKeepOutWhoHealsIt(t *testing.T) {
 	hosts := fakeengine.Hosts(nowhere)
 	first := []net.Addr{&net.IPNet{IP: net.ParseIP(hosts[0].Address), Mask: net.CIDRMask(24, 32)}}
-	require.NoError(t, apart(first, hosts))
+	require.NoError(t, checkOutsider(first, hosts))
 	hosts[1].Engine = "ssh://root@192.0.2.2"
-	require.ErrorContains(t, apart(first, hosts), "this one is host h1")
-	require.NoError(t, apart(nil, hosts))
+	require.ErrorContains(t, checkOutsider(first, hosts), "this one is host h1")
+	require.NoError(t, checkOutsider(nil, hosts))
 }
 
-// fakeIptables keeps the rules of each table in a file beside itself.
-const fakeIptables = `#!/bin/bash
+// fakeHostIptables keeps the rules of each table in a file beside itself.
+const fakeHostIptables = `#!/bin/bash
 rules=$0-$3
 touch "$rules"
 shift 3
@@ -113,36 +107,36 @@ case $1 in
 -D) sed -i "\|^-A ${*:2}\$|d" "$rules" ;;
 esac`
 
-// TestPacketFiltersAreFoundAndCleared changes tables that are none of the kernel's.
-func TestPacketFiltersAreFoundAndCleared(t *testing.T) {
+// TestFiltersOfHostsAreFoundAndCleared changes tables that are none of the kernel's.
+func TestFiltersOfHostsAreFoundAndCleared(t *testing.T) {
 	folder := t.TempDir()
-	for name, program := range map[string]string{"iptables": fakeIptables, "netfault": "#!/bin/bash"} {
+	for name, program := range map[string]string{"iptables": fakeHostIptables, "netfault": "#!/bin/bash"} {
 		require.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(program), 0o700))
 	}
 	t.Setenv("PATH", folder+":"+os.Getenv("PATH"))
 	run := func(script string, args ...string) string {
-		command := append([]string{"-euo", "pipefail", "-c", script, "warren", comment}, args...)
+		command := append([]string{"-euo", "pipefail", "-c", script, "warren", hostRuleComment}, args...)
 		said, err := exec.CommandContext(t.Context(), "bash", command...).CombinedOutput()
 		require.NoError(t, err, "%s", said)
 		return string(said)
 	}
 	const address = "192.0.2.1"
-	run(cutScript, address)
-	run(slowScript, "42", "5ms", address)
+	run(hostCutScript, address)
+	run(hostDelayScript, "42", "5ms", address)
 	rules, err := os.ReadFile(filepath.Join(folder, "iptables-mangle"))
 	require.NoError(t, err)
 	assert.Equal(t, 2, strings.Count(string(rules), "-d "+address), "%s", rules)
-	assert.Equal(t, 3, strings.Count(run(findScript), "\n"))
-	assert.Empty(t, run(clearScript))
-	assert.Empty(t, run(findScript))
+	assert.Equal(t, 3, strings.Count(run(hostFindScript), "\n"))
+	assert.Empty(t, run(hostClearScript))
+	assert.Empty(t, run(hostFindScript))
 }
 
-// TestScripts are well formed.
-func TestScripts(t *testing.T) {
+// TestHostScriptsAreWellFormed are well formed.
+func TestHostScriptsAreWellFormed(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	require.NoError(t, err)
 	for name, script := range map[string]string{
-		"clear": clearScript, "cut": cutScript, "slow": slowScript,
+		"clear": hostClearScript, "cut": hostCutScript, "slow": hostDelayScript,
 	} {
 		said, err := exec.CommandContext(t.Context(), bash, "-n", "-c", script).CombinedOutput()
 		assert.NoErrorf(t, err, "%s: %s", name, said)

@@ -1,6 +1,6 @@
 //go:build cluster
 
-package hostfault
+package fault
 
 import (
 	"context"
@@ -18,7 +18,6 @@ import (
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/topology/stackconfig"
-	"warren/verify/fault"
 )
 
 // bareHosts opens a stack on three hosts of a lab that have engines and nothing else.
@@ -27,6 +26,7 @@ func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 	if os.Geteuid() != 0 {
 		t.Skip("a lab of hosts needs root")
 	}
+	livestack.InstallLab(t)
 	l, err := hosts.Up(t.Context(), "bare", netip.Prefix{}, 3)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
@@ -50,24 +50,24 @@ func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 func TestNetworksOfHosts(t *testing.T) {
 	_, c := bareHosts(t)
 	hosts := c.Outputs().Hosts
-	require.NoError(t, onHosts(c))
-	require.NoError(t, inLab(c))
+	require.NoError(t, needsHosts(c))
+	require.NoError(t, needsLab(c))
 	first := func(h topology.Host) bool { return h.Zone == "a" } // h1 and h2
 
-	cut, err := isolate(t.Context(), c, "cut zone a off", first)
+	cut, err := isolateHosts(t.Context(), c, "cut zone a off", first)
 	require.NoError(t, err)
-	require.NoError(t, connected(t.Context(), c, hosts[0], hosts[1], 0), "hosts of one zone see each other")
-	require.NoError(t, separated(t.Context(), c, hosts[2], hosts[0]), "in the other direction, too")
+	require.NoError(t, awaitHostsConnected(t.Context(), c, hosts[0], hosts[1], 0), "hosts of one zone see each other")
+	require.NoError(t, awaitHostsSeparated(t.Context(), c, hosts[2], hosts[0]), "in the other direction, too")
 	require.NoError(t, cut.Heal(t.Context()))
 
-	usual, answered, err := probe(t.Context(), c, hosts[1], hosts[2])
+	usual, answered, err := probeHost(t.Context(), c, hosts[1], hosts[2])
 	require.NoError(t, err)
 	assert.True(t, answered)
 	assert.Less(t, usual, 50*time.Millisecond, "a connection that nobody slows")
 	for _, delay := range []time.Duration{5 * time.Millisecond, 50 * time.Millisecond} {
-		slow, err := slowDown(delay)(t.Context(), c, fault.Target{})
+		slow, err := delayHosts(delay)(t.Context(), c, Target{})
 		require.NoError(t, err)
-		took, answered, err := probe(t.Context(), c, hosts[1], hosts[2])
+		took, answered, err := probeHost(t.Context(), c, hosts[1], hosts[2])
 		require.NoError(t, err)
 		assert.True(t, answered)
 		assert.GreaterOrEqual(t, took, 2*delay)
@@ -76,20 +76,20 @@ func TestNetworksOfHosts(t *testing.T) {
 	}
 
 	t.Log("what a killed run has left is found")
-	_, err = isolate(t.Context(), c, "cut zone a off", first)
+	_, err = isolateHosts(t.Context(), c, "cut zone a off", first)
 	require.NoError(t, err)
-	require.NoError(t, clearAll(t.Context(), c, hosts))
-	require.NoError(t, connected(t.Context(), c, hosts[0], hosts[2], 0))
+	require.NoError(t, clearHosts(t.Context(), c, hosts))
+	require.NoError(t, awaitHostsConnected(t.Context(), c, hosts[0], hosts[2], 0))
 
 	t.Log("what has no effect is an error")
-	_, err = isolate(t.Context(), c, "cut nobody off", func(topology.Host) bool { return false })
+	_, err = isolateHosts(t.Context(), c, "cut nobody off", func(topology.Host) bool { return false })
 	require.ErrorContains(t, err, "there is nothing to cut")
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
-	require.Error(t, separated(ctx, c, hosts[0], hosts[1]), "they are not cut off")
+	require.Error(t, awaitHostsSeparated(ctx, c, hosts[0], hosts[1]), "they are not cut off")
 	ctx, cancel = context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
-	require.Error(t, connected(ctx, c, hosts[0], hosts[1], time.Second), "they are not slow")
+	require.Error(t, awaitHostsConnected(ctx, c, hosts[0], hosts[1], time.Second), "they are not slow")
 }
 
 // listenOn starts a container on every host that listens where a node's agent does, and has a node's name.
@@ -113,8 +113,8 @@ func listenOn(t *testing.T, c *cluster.Cluster) {
 // awaitContainer waits until the container of a host listens. The host answers before.
 func awaitContainer(t *testing.T, h hosts.Host) {
 	t.Helper()
-	require.NoError(t, await(t.Context(), "the container of host "+h.Name, func(ctx context.Context) error {
-		return h.Answers(ctx, topology.AgentPort)
+	require.NoError(t, Await(t.Context(), Timeout, func(ctx context.Context) error {
+		return h.Dial(ctx, topology.AgentPort)
 	}))
 }
 
@@ -128,18 +128,18 @@ func TestPowerOfHosts(t *testing.T) {
 		awaitContainer(t, h)
 	}
 
-	lost, err := powerOff(t.Context(), c, hosts[0], "took the power of host h1")
+	lost, err := silenceHost(t.Context(), hosts[0], "off", "took the power of host h1")
 	require.NoError(t, err)
-	require.Error(t, l.Hosts[0].Answers(t.Context(), topology.AgentPort))
+	require.Error(t, l.Hosts[0].Dial(t.Context(), topology.AgentPort))
 	_, err = c.DockerOn("h1").Ping(t.Context())
 	require.Error(t, err, "its engine is gone")
-	require.NoError(t, l.Hosts[1].Answers(t.Context(), topology.AgentPort), "the others are there")
-	_, err = powerOff(t.Context(), c, hosts[0], "took the power of host h1 again")
+	require.NoError(t, l.Hosts[1].Dial(t.Context(), topology.AgentPort), "the others are there")
+	_, err = silenceHost(t.Context(), hosts[0], "off", "took the power of host h1 again")
 	require.Error(t, err, "it had none")
 	require.NoError(t, lost.Heal(t.Context()), "it is back, although it was healed before")
 	awaitContainer(t, l.Hosts[0])
 
-	cut, err := unplug(t.Context(), c, hosts[1], "pulled the cable of host h2")
+	cut, err := silenceHost(t.Context(), hosts[1], "unplug", "pulled the cable of host h2")
 	require.NoError(t, err)
 	_, err = c.DockerOn("h2").Ping(t.Context())
 	require.NoError(t, err, "its engine goes on")
@@ -150,11 +150,11 @@ func TestPowerOfHosts(t *testing.T) {
 	require.NoError(t, restarted.Heal(t.Context()))
 
 	t.Log("what a killed run has left is healed")
-	_, err = powerOff(t.Context(), c, hosts[0], "took the power of host h1")
+	_, err = silenceHost(t.Context(), hosts[0], "off", "took the power of host h1")
 	require.NoError(t, err)
-	_, err = unplug(t.Context(), c, hosts[1], "pulled the cable of host h2")
+	_, err = silenceHost(t.Context(), hosts[1], "unplug", "pulled the cable of host h2")
 	require.NoError(t, err)
-	require.NoError(t, HealAll(t.Context(), c))
+	require.NoError(t, healHosts(t.Context(), c))
 	for _, h := range l.Hosts {
 		awaitContainer(t, h)
 	}

@@ -1,4 +1,4 @@
-package hostfault
+package fault
 
 import (
 	"context"
@@ -14,26 +14,25 @@ import (
 	"warren/internal/dockerhost"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/verify/fault"
 )
 
-// comment marks the packet filters on hosts.
-const comment = "warren-fault"
+// hostRuleComment marks the packet filters on hosts.
+const hostRuleComment = "warren-fault"
 
-// tools run on a host: containers of the tools image on the host's own network.
-type tools struct {
+// hostShell run on a host: containers of the tools image on the host's own network.
+type hostShell struct {
 	host   topology.Host
 	docker *client.Client
 	stack  string
 }
 
-func toolsOn(c *cluster.Cluster, host topology.Host) tools {
-	return tools{host, c.DockerOn(host.Name), c.Stack()}
+func shellOn(c *cluster.Cluster, host topology.Host) hostShell {
+	return hostShell{host, c.DockerOn(host.Name), c.Stack()}
 }
 
 // create starts a container that runs a bash script with arguments on the host's network.
-func (t tools) create(ctx context.Context, script string, args ...string) (id string, err error) {
-	id, err = dockerhost.Start(ctx, t.docker, t.config(script, args), hostConfig())
+func (t hostShell) create(ctx context.Context, script string, args ...string) (id string, err error) {
+	id, err = dockerhost.Start(ctx, t.docker, t.config(script, args), hostNetwork())
 	if err != nil {
 		return "", fmt.Errorf("a container on host %s: %w", t.host.Name, err)
 	}
@@ -41,8 +40,8 @@ func (t tools) create(ctx context.Context, script string, args ...string) (id st
 }
 
 // run runs a bash script with arguments on the host's network, and returns what it printed.
-func (t tools) run(ctx context.Context, script string, args ...string) (printed string, err error) {
-	ended, err := dockerhost.Run(ctx, t.docker, t.config(script, args), hostConfig())
+func (t hostShell) run(ctx context.Context, script string, args ...string) (printed string, err error) {
+	ended, err := dockerhost.Run(ctx, t.docker, t.config(script, args), hostNetwork())
 	if err != nil {
 		return "", fmt.Errorf("a container on host %s: %w", t.host.Name, err)
 	}
@@ -53,7 +52,7 @@ func (t tools) run(ctx context.Context, script string, args ...string) (printed 
 }
 
 // config is a container for a bash script with arguments.
-func (t tools) config(script string, args []string) *container.Config {
+func (t hostShell) config(script string, args []string) *container.Config {
 	return &container.Config{
 		Image:      topology.NetworkToolsImage,
 		Entrypoint: append([]string{"bash", "-euo", "pipefail", "-c", script, "warren"}, args...),
@@ -63,15 +62,15 @@ func (t tools) config(script string, args []string) *container.Config {
 	}
 }
 
-// hostConfig gives such a container the host's network.
-func hostConfig() *container.HostConfig {
+// hostNetwork gives such a container the host's network.
+func hostNetwork() *container.HostConfig {
 	return &container.HostConfig{
 		NetworkMode: "host", CapDrop: []string{"ALL"}, CapAdd: []string{"NET_ADMIN", "NET_RAW"},
 	}
 }
 
 // containers are those that faults have started on the host.
-func (t tools) containers(ctx context.Context) ([]container.Summary, error) {
+func (t hostShell) containers(ctx context.Context) ([]container.Summary, error) {
 	return t.docker.ContainerList(ctx, container.ListOptions{All: true, Filters: filters.NewArgs(
 		filters.Arg("label", topology.StackLabel(t.stack)),
 		filters.Arg("label", topology.RoleLabel(topology.RoleFault)),
@@ -79,16 +78,16 @@ func (t tools) containers(ctx context.Context) ([]container.Summary, error) {
 }
 
 // rules runs a script that prints the packet filters which faults have left on the host.
-func (t tools) rules(ctx context.Context, script string) (string, error) {
-	if err := fault.HaveImage(ctx, t.docker, topology.NetworkToolsImage); errors.Is(err, fault.ErrNoImage) {
+func (t hostShell) rules(ctx context.Context, script string) (string, error) {
+	if err := HaveImage(ctx, t.docker, topology.NetworkToolsImage); errors.Is(err, ErrNoImage) {
 		return "", nil // so nobody can have filtered anything
 	}
-	return t.run(ctx, script, comment)
+	return t.run(ctx, script, hostRuleComment)
 }
 
 // clear removes what faults have done to the host's network: containers first, for one may be about to change
 // filters.
-func (t tools) clear(ctx context.Context) error {
+func (t hostShell) clear(ctx context.Context) error {
 	found, err := t.containers(ctx)
 	if err != nil {
 		return err
@@ -98,19 +97,19 @@ func (t tools) clear(ctx context.Context) error {
 			return err
 		}
 	}
-	left, err := t.rules(ctx, clearScript)
+	left, err := t.rules(ctx, hostClearScript)
 	if err == nil && left != "" {
 		err = fmt.Errorf("host %s: packet filters are left: %s", t.host.Name, left)
 	}
 	return err
 }
 
-// answerTimeout is how long an engine may take to list containers.
-const answerTimeout = 10 * time.Second
+// engineTimeout is how long an engine may take to list containers.
+const engineTimeout = 10 * time.Second
 
 // leftovers says what clear would remove. Nothing is known of a host whose engine does not answer.
-func (t tools) leftovers(ctx context.Context) ([]string, error) {
-	asking, cancel := context.WithTimeout(ctx, answerTimeout)
+func (t hostShell) leftovers(ctx context.Context) ([]string, error) {
+	asking, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
 	found, err := t.containers(asking)
 	if err != nil {
@@ -120,35 +119,35 @@ func (t tools) leftovers(ctx context.Context) ([]string, error) {
 	for _, f := range found {
 		left = append(left, fmt.Sprintf("a container %.12s that injects a fault", f.ID))
 	}
-	rules, err := t.rules(ctx, findScript)
+	rules, err := t.rules(ctx, hostFindScript)
 	if err == nil && rules != "" {
-		left = append(left, "packet filters with the comment "+comment)
+		left = append(left, "packet filters with the comment "+hostRuleComment)
 	}
 	return left, err
 }
 
-// findScript prints the packet filters with a comment. The addresses of hosts are IPv4 ones.
-const findScript = `
+// hostFindScript prints the packet filters with a comment. The addresses of hosts are IPv4 ones.
+const hostFindScript = `
 for table in raw mangle; do iptables -w -t $table -S | grep -- "--comment $1" || true; done`
 
-// clearScript removes the packet filters with a comment, and prints those that are left.
-const clearScript = `
+// hostClearScript removes the packet filters with a comment, and prints those that are left.
+const hostClearScript = `
 for table in raw mangle; do
 	iptables -w -t $table -S | grep -- "--comment $1" | sed 's/^-A/-D/' | while read -r rule; do
 		iptables -w -t $table $rule
 	done || true
-done` + findScript
+done` + hostFindScript
 
-// cutScript loses all packets from and to addresses.
-const cutScript = `
+// hostCutScript loses all packets from and to addresses.
+const hostCutScript = `
 mark=$1; shift
 for address; do
 	iptables -w -t raw -I PREROUTING -s "$address" -m comment --comment "$mark" -j DROP
 	iptables -w -t mangle -I POSTROUTING -d "$address" -m comment --comment "$mark" -j DROP
 done`
 
-// slowScript holds all packets to addresses for a while. Without netfault they pass at once.
-const slowScript = `
+// hostDelayScript holds all packets to addresses for a while. Without netfault they pass at once.
+const hostDelayScript = `
 mark=$1 queue=$2 delay=$3; shift 3
 for address; do
 	iptables -w -t mangle -I POSTROUTING -d "$address" -m comment --comment "$mark" \

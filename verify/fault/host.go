@@ -1,0 +1,247 @@
+package fault
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"warren/internal/parallel"
+	"warren/operate/cluster"
+	"warren/topology"
+	"warren/verify/checker"
+	"warren/verify/history"
+)
+
+// The network of any host can be broken, from a container on it. Only simulated hosts lose their power or
+// their engine: see host_power.go.
+
+// expectOnHosts promises that clients that know several endpoints have confirms again after several at most, and
+// those that know the virtual address only after one.
+func expectOnHosts(several, one time.Duration) checker.Expectation {
+	return checker.Expectation{MaxOutage: map[string]time.Duration{
+		history.AnyNode: several, history.LoadBalancer: several, history.VirtualAddress: one,
+	}}
+}
+
+// OfHosts returns the faults of hosts.
+func OfHosts() []Fault {
+	return []Fault{
+		{
+			Name:        "host-lost",
+			Description: "The host of the queue's leader loses its power: all its processes and its network, at once.",
+			Hold:        10 * time.Second,
+			Expect:      expectOnHosts(5*time.Second, 10*time.Second),
+			Available:   needsLab,
+			Inject:      loseHost,
+		},
+		{
+			Name:        "virtual-address-lost",
+			Description: "The host that has the virtual address loses its power.",
+			Hold:        10 * time.Second,
+			Expect:      expectOnHosts(5*time.Second, 10*time.Second),
+			Available:   needsVirtualAddress,
+			Inject:      loseVirtualAddress,
+		},
+		{
+			Name:        "host-unplugged",
+			Description: "The network cable of the leader's host is pulled; its processes go on.",
+			Hold:        15 * time.Second,
+			Expect:      expectOnHosts(15*time.Second, 20*time.Second),
+			Available:   needsLab,
+			Inject:      unplugHost,
+		},
+		{
+			Name: "host-isolated",
+			Description: "The leader's host is cut off from all other hosts, with its load balancer; clients reach " +
+				"all of them.",
+			Hold:      15 * time.Second,
+			Expect:    expectOnHosts(15*time.Second, 30*time.Second),
+			Available: needsOutsider,
+			Inject:    isolateHost,
+		},
+		{
+			Name:        "zone-isolated",
+			Description: "All hosts of the leader's zone are cut off from those of the other zones.",
+			Hold:        15 * time.Second,
+			Expect:      expectOnHosts(15*time.Second, 30*time.Second),
+			Available:   needsZones,
+			Inject:      isolateZone,
+		},
+		{
+			Name:        "hosts-5ms-apart",
+			Description: "Every packet between two hosts takes 5 ms longer.",
+			Hold:        10 * time.Second,
+			Expect:      expectOnHosts(5*time.Second, 5*time.Second),
+			Available:   needsHosts,
+			Inject:      delayHosts(5 * time.Millisecond),
+		},
+		{
+			Name:        "hosts-50ms-apart",
+			Description: "Every packet between two hosts takes 50 ms longer.",
+			Hold:        10 * time.Second,
+			Expect:      expectOnHosts(10*time.Second, 10*time.Second),
+			Available:   needsHosts,
+			Inject:      delayHosts(50 * time.Millisecond),
+		},
+		{
+			Name:        "engine-restarted",
+			Description: "The Docker engine of the leader's host is restarted under its running containers.",
+			Expect:      expectOnHosts(15*time.Second, 20*time.Second),
+			Available:   needsLab,
+			Inject:      restartEngine,
+		},
+	}
+}
+
+// needsHosts is the Available of faults that any hosts can have.
+func needsHosts(c *cluster.Cluster) error {
+	hosts := c.Outputs().Hosts
+	if len(hosts) < 2 {
+		return errors.New("needs several hosts, and the stack runs on one engine")
+	}
+	return parallel.Each(hosts, func(h topology.Host) error {
+		ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+		defer cancel()
+		err := HaveImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
+		if errors.Is(err, ErrNoImage) { // images/build makes it on this machine only
+			err = fmt.Errorf("%w %s: run `make fault-tools STACK=%s`", ErrNoImage, topology.NetworkToolsImage,
+				c.Stack())
+		}
+		if err != nil {
+			err = fmt.Errorf("host %s: %w", h.Name, err)
+		}
+		return err
+	})
+}
+
+// needsZones is the Available of faults that cut zones off.
+func needsZones(c *cluster.Cluster) error {
+	if err := needsOutsider(c); err != nil {
+		return err
+	}
+	hosts := c.Outputs().Hosts
+	for _, h := range hosts {
+		if h.Zone != hosts[0].Zone {
+			return nil
+		}
+	}
+	return errors.New("needs several zones")
+}
+
+// needsLab is the Available of faults of power and of engines.
+func needsLab(c *cluster.Cluster) error {
+	if len(c.Outputs().Hosts) < 2 {
+		return errors.New("needs several hosts, and the stack runs on one engine")
+	}
+	return parallel.Each(c.Outputs().Hosts, func(h topology.Host) error {
+		_, err := findLabHost(context.Background(), h.Address)
+		return err
+	})
+}
+
+func needsVirtualAddress(c *cluster.Cluster) error {
+	if c.Outputs().VirtualAddress == "" {
+		return errors.New("needs warren:virtualAddress")
+	}
+	return needsLab(c)
+}
+
+// leaderHost is the host of the node that leads the queue.
+func leaderHost(ctx context.Context, c *cluster.Cluster, target Target) (topology.Host, error) {
+	leader, err := c.Leader(ctx, target.VHost, target.Queue)
+	if err != nil {
+		return topology.Host{}, err
+	}
+	for _, h := range c.Outputs().Hosts {
+		if h.Name == leader.Host {
+			return h, nil
+		}
+	}
+	return topology.Host{}, fmt.Errorf("%s is on host %q, which is not one of the stack's hosts", leader.Name,
+		leader.Host)
+}
+
+// hostLoss is a fault that takes hosts away from the others.
+type hostLoss struct {
+	Injection
+	hosts []string
+}
+
+// losingHosts adds to what effect.Inject has returned which hosts that takes away.
+func losingHosts(injection Injection, err error, hosts ...topology.Host) (Injection, error) {
+	if err != nil {
+		return nil, err
+	}
+	t := hostLoss{Injection: injection}
+	for _, h := range hosts {
+		t.hosts = append(t.hosts, h.Name)
+	}
+	return t, nil
+}
+
+// TakesPrometheus tells whether a fault takes away the host that the stack's own Prometheus is on.
+func TakesPrometheus(injection Injection, c *cluster.Cluster) bool {
+	t, ok := injection.(hostLoss)
+	return ok && slices.Contains(t.hosts, prometheusHost(c))
+}
+
+// AwayFromPrometheus is the Erlang name of a node whose host can fail while the stack's own Prometheus
+// watches. A node in another zone is preferred. It is empty if Prometheus is on none of the stack's hosts.
+func AwayFromPrometheus(c *cluster.Cluster) (nodeName string) {
+	watcher := prometheusHost(c)
+	if watcher == "" {
+		return ""
+	}
+	zones := map[string]string{}
+	for _, h := range c.Outputs().Hosts {
+		zones[h.Name] = h.Zone
+	}
+	for _, node := range c.Nodes() {
+		if zones[node.Host] != zones[watcher] {
+			return node.NodeName
+		}
+		if node.Host != watcher {
+			nodeName = node.NodeName
+		}
+	}
+	return nodeName
+}
+
+// prometheusHost is the host of the stack's own Prometheus; empty if there is none, or only one engine.
+func prometheusHost(c *cluster.Cluster) string {
+	if outputs := c.Outputs(); outputs.Monitoring != nil && !outputs.Monitoring.Remote {
+		return outputs.LoadBalancer.Host
+	}
+	return ""
+}
+
+// describeResidents lists what is on a host, for people.
+func describeResidents(c *cluster.Cluster, host string) string {
+	var parts []string
+	for _, n := range c.Nodes() {
+		if n.Host == host {
+			parts = append(parts, n.Name)
+		}
+	}
+	for _, b := range c.LoadBalancers() {
+		if b.Host == host {
+			parts = append(parts, "a load balancer")
+		}
+	}
+	return strings.Join(parts, " and ")
+}
+
+// healHosts undoes what faults have done to the hosts of a stack: simulated hosts without power or with their
+// cable pulled, and packet filters on any hosts. It heals the others also if one does not answer.
+func healHosts(ctx context.Context, c *cluster.Cluster) error {
+	return parallel.Each(c.Outputs().Hosts, func(h topology.Host) error {
+		var failure error
+		if simulated, err := findLabHost(ctx, h.Address); err == nil {
+			failure = simulated.restore(ctx)
+		}
+		return errors.Join(failure, shellOn(c, h).clear(ctx))
+	})
+}

@@ -1,4 +1,4 @@
-# Like dev, on other ports. `warren bench` deploys and deletes this stack for measurements that need one.
+# Like dev, on other ports. `warren-lab bench` deploys and deletes this stack for measurements that need one.
 config:
   warren:protect: false # leave this out of a stack that has messages to lose
   warren:image: warren/rabbitmq:4.3

@@ -31,6 +31,6 @@ func newRoot() *cobra.Command {
 			cmd.SilenceUsage = true // from here on an error is not a matter of usage
 		},
 	}
-	root.AddCommand(newHosts())
+	root.AddCommand(newBench(), newHosts())
 	return root
 }

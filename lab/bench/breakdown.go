@@ -25,8 +25,8 @@ var raftEvent = regexp.MustCompile(
 
 const raftTime = "2006-01-02 15:04:05.999999-07:00"
 
-// breakdown says how long each part of a kind's outage took. It is empty if the nodes' logs show no election.
-func breakdown(h history.History, logs []report.Log, c clientKind, queue string) map[string]float64 {
+// breakdown says how long each part of a client's outage took. It is empty if the nodes' logs show no election.
+func breakdown(h history.History, logs []report.Log, c client, queue string) map[string]float64 {
 	if len(h.Faults) == 0 {
 		return nil
 	}
@@ -50,11 +50,11 @@ func breakdown(h history.History, logs []report.Log, c clientKind, queue string)
 		return nil
 	}
 	parts := map[string]float64{partElection.Name: (elected - noticed).Seconds()}
-	if last, next := around(h, c.Path(history.AnyNode), elected); next > 0 {
+	if last, next := around(h, c.path(history.AnyNode), elected); next > 0 {
 		parts[partDetection.Name] = max(0, (noticed - last).Seconds())
 		parts[partAnyNode.Name] = (next - elected).Seconds()
 	}
-	if _, next := around(h, c.Path(history.LoadBalancer), elected); next > 0 {
+	if _, next := around(h, c.path(history.LoadBalancer), elected); next > 0 {
 		parts[partBalanced.Name] = (next - elected).Seconds()
 	}
 	return parts

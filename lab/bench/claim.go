@@ -38,14 +38,14 @@ func (c Claim) judge(r Result) Judgement {
 		bound, word = c.AtLeast, "at least"
 	}
 	value, measured := r.median(c.Row, c.Metric)
-	limit, asked, explained := bound, Format(bound, unit), ""
+	limit, asked, explained := bound, format(bound, unit), ""
 	if c.Against != "" {
 		base, ok := r.median(c.Against, c.Metric)
 		measured = measured && ok
 		limit, asked = bound*base+c.Plus, fmt.Sprintf("%g × %s", bound, quoted(c.Against))
-		explained = ", limit " + Format(limit, unit)
+		explained = ", limit " + format(limit, unit)
 		if c.Plus != 0 {
-			asked = Format(c.Plus, unit) + " + " + asked
+			asked = format(c.Plus, unit) + " + " + asked
 		}
 	}
 
@@ -57,7 +57,7 @@ func (c Claim) judge(r Result) Judgement {
 	if c.AtLeast != 0 {
 		holds = value >= limit
 	}
-	return Judgement{Text: text + "; measured " + Format(value, unit) + explained, Holds: holds}
+	return Judgement{Text: text + "; measured " + format(value, unit) + explained, Holds: holds}
 }
 
 // quoted puts a name in quotation marks if it has a comma, so that a reader sees where it ends.
@@ -68,12 +68,12 @@ func quoted(name string) string {
 	return name
 }
 
-// Format writes a value for people.
-func Format(value float64, unit Unit) string {
+// format writes a value for people.
+func format(value float64, unit Unit) string {
 	switch unit {
 	case Seconds:
 		if value < 0 {
-			return "-" + Format(-value, unit)
+			return "-" + format(-value, unit)
 		}
 		return report.Duration(time.Duration(value * float64(time.Second)))
 	case PerSecond:
@@ -87,5 +87,5 @@ func Format(value float64, unit Unit) string {
 	}
 }
 
-// FormatRatio writes a ratio for people.
-func FormatRatio(value float64) string { return fmt.Sprintf("%.2f", value) }
+// formatRatio writes a ratio for people.
+func formatRatio(value float64) string { return fmt.Sprintf("%.2f", value) }

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,11 +10,6 @@ import (
 
 	"warren/internal/suggest"
 )
-
-// MERGED: package compare measures the sides of a comparison: Warren, the bare client library, stock settings, the
-// tutorial that Warren began with, and the client library that a Go team would pick today. All sides are
-// measured in one run on the same machine, in turns and several times. The result is the median, with the
-// spread around it.
 
 // Comparison measures the same thing on several sides.
 type Comparison struct {
@@ -53,8 +49,8 @@ const (
 // Side is one of the things compared.
 type Side struct {
 	Name string
-	// Measure measures once. It leaves nothing behind.
-	Measure func(context.Context, *Clusters) ([]Sample, error)
+	// Measure measures once, and records what it finds with the bench.
+	Measure func(context.Context, *Bench) error
 }
 
 // Sample is what one measurement found. Most sides give one row; a fault that several clients suffer at the
@@ -72,7 +68,18 @@ type Sample struct {
 	Opinion string
 }
 
-// Names are the names by which Select finds comparisons: their own and those of their groups.
+// describe returns the sample as a line.
+func (s Sample) describe(metrics []Metric) string {
+	var parts []string
+	for _, m := range metrics {
+		if value, ok := s.Values[m.Name]; ok {
+			parts = append(parts, m.Name+" "+format(value, m.Unit))
+		}
+	}
+	return cmp.Or(s.Missing, strings.Join(parts, ", "))
+}
+
+// Names returns the names by which Select finds comparisons: their own and those of their groups.
 func Names(all []Comparison) []string {
 	var names []string
 	for _, c := range all {
@@ -107,7 +114,7 @@ func Select(all []Comparison, names []string) ([]Comparison, error) {
 	return selected, errors.Join(problems...)
 }
 
-// SideNames are the names of the sides of comparisons, each once.
+// SideNames returns the names of the sides of comparisons, each once.
 func SideNames(all []Comparison) []string {
 	var names []string
 	for _, c := range all {

@@ -7,11 +7,27 @@ import (
 	"time"
 
 	"warren/operate/cluster"
-	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/traffic"
 )
+
+// startup measures how long it takes from nothing to a healthy cluster, with toolchain and images present.
+func startup() Comparison {
+	measure := func(ctx context.Context, b *Bench) error {
+		s, err := b.newScratch(ctx)
+		if err == nil {
+			b.record(Sample{Values: map[string]float64{"time": s.startup.Seconds()}})
+		}
+		return err
+	}
+	return Comparison{
+		Name:    "startup",
+		Shows:   "The deployment of three nodes, from nothing to a healthy cluster.",
+		Metrics: []Metric{{Name: "time", Unit: Seconds}},
+		Sides:   []Side{{Name: sideWarren, Measure: measure}},
+	}
+}
 
 // The rows of the deployments.
 const (
@@ -32,74 +48,69 @@ const (
 
 // deployments measures what a deployment of a running cluster takes, under traffic. A restart of one node
 // ends when all of its replicas are online again, as a node's turn in a roll does.
-func deployments() []Comparison {
-	return []Comparison{{
+func deployments() Comparison {
+	return Comparison{
 		Name: "deployments",
 		Shows: "Deployments of a running cluster under traffic: one that has nothing to do, and one that changes " +
 			"a setting of all nodes. Compared with the restart of one node until its replicas are back.",
 		Metrics: []Metric{
 			{Name: "time", Unit: Seconds}, {Name: "longest gap in confirms", Unit: Seconds},
 		},
-		Sides: []Side{{Name: "Warren", Measure: measureDeployments}},
+		Sides: []Side{{Name: sideWarren, Measure: measureDeployments}},
 		Claims: []Claim{
 			{Row: rowRoll, Metric: "time", Against: rowOneRestart, AtMost: rollRestarts, Plus: rollOverhead},
 		},
-	}}
+	}
 }
 
-func measureDeployments(ctx context.Context, cs *Clusters) ([]Sample, error) {
-	s, k, remove, err := runningStack(ctx, cs)
+func measureDeployments(ctx context.Context, b *Bench) error {
+	s, err := b.scratchWith(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	defer remove()
-	var samples []Sample
+	c := s.cluster
+	restart := func(ctx context.Context) error {
+		return errors.Join(c.Restart(ctx, c.Nodes()[0].Container, time.Minute), waitRecovered(ctx, c))
+	}
 	for _, d := range []struct {
 		row string
-		do  func() error
-	}{
-		{rowNothingToDo, func() error { _, err := s.up(ctx); return err }},
-		{rowOneRestart, func() error {
-			return errors.Join(k.Restart(ctx, k.Nodes()[0].Container, time.Minute),
-				doctor.WaitRecovered(ctx, k, BootTimeout))
-		}},
-		{rowRoll, func() error { _, err := s.roll(ctx); return err }},
-	} {
-		sample, err := underTraffic(ctx, k, d.do)
+		do  func(context.Context) error
+	}{{rowNothingToDo, s.up}, {rowOneRestart, restart}, {rowRoll, s.roll}} {
+		values, err := underTraffic(ctx, c, d.do)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", d.row, err)
+			return fmt.Errorf("%s: %w", d.row, err)
 		}
-		sample.Row = d.row
-		samples = append(samples, sample)
+		b.record(Sample{Row: d.row, Values: values})
 	}
-	return samples, nil
+	return nil
 }
 
 // underTraffic measures how long something takes that is done to a healthy cluster, and the longest gap in
 // confirms on all paths meanwhile.
-func underTraffic(ctx context.Context, k *cluster.Cluster, do func() error) (Sample, error) {
-	if err := doctor.WaitRecovered(ctx, k, BootTimeout); err != nil {
-		return Sample{}, err
+func underTraffic(
+	ctx context.Context, c *cluster.Cluster, do func(context.Context) error,
+) (map[string]float64, error) {
+	if err := waitRecovered(ctx, c); err != nil {
+		return nil, err
 	}
-	queue := traffic.Queue{Name: QueuePrefix + "deployment", Type: topology.QuorumQueue,
-		Replicas: len(k.Nodes())}
-	if err := queue.Declare(ctx, k); err != nil {
-		return Sample{}, err
+	queue := traffic.Queue{Name: queuePrefix + "deployment", Type: topology.QuorumQueue,
+		Replicas: len(c.Nodes())}
+	if err := queue.Declare(ctx, c); err != nil {
+		return nil, err
 	}
 	var took time.Duration
 	h, _, err := traffic.Around{
 		Config: traffic.Config{
-			Queue: queue.Name, Paths: traffic.Paths(k.Outputs()), Rate: deploymentRate, Size: 256,
+			Queue: queue.Name, Paths: traffic.Paths(c.Outputs()), Rate: deploymentRate, Size: 256,
 		},
-		Name: "deployment", Patience: BootTimeout, Drain: drainPatience,
+		Name: "deployment", Patience: stallTimeout, Drain: drainTimeout,
 	}.Do(ctx, func() error {
 		began := time.Now()
-		err := do()
+		err := do(ctx)
 		took = time.Since(began)
 		return err
 	})
-	err = errors.Join(err, queue.Delete(ctx, k))
+	err = errors.Join(err, queue.Delete(ctx, c))
 	gap := checker.Check(h, nil).Overall.Confirms.Longest.Length()
-	return Sample{Values: map[string]float64{"time": took.Seconds(),
-		"longest gap in confirms": gap.Seconds()}}, err
+	return map[string]float64{"time": took.Seconds(), "longest gap in confirms": gap.Seconds()}, err
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"golang.org/x/sync/errgroup"
 
 	"warren/clients"
@@ -19,8 +20,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// loadSpec is as many messages as a cluster takes, over one path into one queue.
-type loadSpec struct {
+// load is as many messages as a cluster takes, over one path into one queue.
+type load struct {
 	Client loadClient
 	Path   route
 	// Queue is "quorum" or "classic".
@@ -48,16 +49,16 @@ type route int
 
 // The ways: straight to the node that leads the queue, to another node, or through the load balancer.
 const (
-	ToLeader route = iota
-	ToOther
-	ThroughBalancer
+	toLeader route = iota
+	toOther
+	throughBalancer
 )
 
 // loadClient is a kind of producer and of consumer. Both work until ctx ends and report every confirm and
 // delivery.
 type loadClient interface {
-	Produce(ctx context.Context, endpoint, queue string, l loadSpec, m *Meter) error
-	Consume(ctx context.Context, endpoint, queue string, l loadSpec, m *Meter) error
+	Produce(ctx context.Context, endpoint, queue string, l load, m *meter) error
+	Consume(ctx context.Context, endpoint, queue string, l load, m *meter) error
 }
 
 // loadMetrics are those of a load.
@@ -70,9 +71,9 @@ var loadMetrics = []Metric{
 var deliveredRate = Metric{Name: "delivered", Unit: PerSecond}
 
 const (
-	// WarmUp is how long a load runs before it is measured: connections open, buffers fill, the JIT
+	// warmUp is how long a load runs before it is measured: connections open, buffers fill, the JIT
 	// compiles.
-	WarmUp = time.Second
+	warmUp = time.Second
 	// endTimeout is how long clients may take to end.
 	endTimeout = 20 * time.Second
 )
@@ -92,33 +93,32 @@ type loadResult struct {
 	AtLeader bool
 }
 
-// measureLoads runs each load into a queue of its own, and measures it for cs.LoadTime. Several loads take turns.
-func measureLoads(ctx context.Context, cs *Clusters, loads ...loadSpec) ([]loadResult, error) {
-	c := cs.Warren
-	queues, meters := make([]traffic.Queue, len(loads)), make([]*Meter, len(loads))
+// measureLoads runs each load into a queue of its own, and measures it for b.LoadTime. Several loads take turns.
+func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...load) ([]loadResult, error) {
+	queues, meters := make([]traffic.Queue, len(loads)), make([]*meter, len(loads))
 	for i, l := range loads {
-		queues[i] = traffic.Queue{Name: fmt.Sprintf("%s%d", QueuePrefix, time.Now().UnixNano()),
+		queues[i] = traffic.Queue{Name: fmt.Sprintf("%s%d", queuePrefix, time.Now().UnixNano()),
 			Type: l.Queue, Node: c.Nodes()[l.Leader].NodeName}
-		if err := DeclareQueue(ctx, queues[i], c); err != nil {
+		if err := declareQueues(ctx, c, queues[i]); err != nil {
 			return nil, err
 		}
-		defer cs.CleanUp(ctx, func(ctx context.Context) error { return queues[i].Delete(ctx, c) })
+		defer b.cleanUp(ctx, func(ctx context.Context) error { return queues[i].Delete(ctx, c) })
 	}
 
 	working, stop := context.WithCancel(ctx)
 	defer stop()
 	clients, working := errgroup.WithContext(working)
 	for i, l := range loads {
-		meters[i] = &Meter{}
+		meters[i] = &meter{}
 		l.start(working, clients, c, queues[i].Name, meters[i])
-		_ = wait.Sleep(working, WarmUp)
+		_ = wait.Sleep(working, warmUp)
 		meters[i].gate.Lock()
 	}
-	takeTurns(working, meters, cs.LoadTime)
+	takeTurns(working, meters, b.LoadTime)
 	results := make([]loadResult, len(loads))
 	var asked error
 	for i, l := range loads {
-		if l.Path == ThroughBalancer && asked == nil {
+		if l.Path == throughBalancer && asked == nil {
 			var node string
 			node, asked = connectedTo(working, c, queues[i].Name)
 			results[i].AtLeader = node == queues[i].Node
@@ -137,7 +137,7 @@ func measureLoads(ctx context.Context, cs *Clusters, loads ...loadSpec) ([]loadR
 	for i, m := range meters {
 		results[i].Values = m.values()
 		if m.confirmed.Load() == 0 {
-			return nil, fmt.Errorf("nothing was confirmed in %s", cs.LoadTime)
+			return nil, fmt.Errorf("nothing was confirmed in %s", b.LoadTime)
 		}
 		if loads[i].Consumers == 0 {
 			delete(results[i].Values, deliveredRate.Name)
@@ -147,7 +147,7 @@ func measureLoads(ctx context.Context, cs *Clusters, loads ...loadSpec) ([]loadR
 }
 
 // start starts the load's clients, which work until ctx ends.
-func (l loadSpec) start(ctx context.Context, group *errgroup.Group, c *cluster.Cluster, queue string, m *Meter) {
+func (l load) start(ctx context.Context, group *errgroup.Group, c *cluster.Cluster, queue string, m *meter) {
 	if l.Affinity {
 		l.locate = c.Locate(traffic.VHost, queue)
 	}
@@ -162,7 +162,7 @@ func (l loadSpec) start(ctx context.Context, group *errgroup.Group, c *cluster.C
 
 // takeTurns opens the gate of one meter after the other, until each has counted for the given time. All gates
 // are locked before and afterwards.
-func takeTurns(ctx context.Context, meters []*Meter, total time.Duration) {
+func takeTurns(ctx context.Context, meters []*meter, total time.Duration) {
 	turn := turnTime
 	if len(meters) == 1 {
 		turn = total
@@ -182,22 +182,22 @@ func takeTurns(ctx context.Context, meters []*Meter, total time.Duration) {
 }
 
 // Endpoint is the URI of the load's path.
-func (l loadSpec) Endpoint(c *cluster.Cluster) string {
+func (l load) Endpoint(c *cluster.Cluster) string {
 	outputs := c.Outputs()
 	switch {
-	case l.Path == ThroughBalancer:
+	case l.Path == throughBalancer:
 		return outputs.AMQPURL
-	case l.Path == ToOther && len(outputs.AMQPURLs) > 1:
+	case l.Path == toOther && len(outputs.AMQPURLs) > 1:
 		return outputs.AMQPURLs[(l.Leader+1)%len(outputs.AMQPURLs)]
 	}
 	return outputs.AMQPURLs[l.Leader]
 }
 
 // body is what every message of the load carries.
-func (l loadSpec) body() []byte { return []byte(strings.Repeat("x", l.Size)) }
+func (l load) body() []byte { return []byte(strings.Repeat("x", l.Size)) }
 
-// Meter counts what happens during the turns of a load.
-type Meter struct {
+// meter counts what happens during the turns of a load.
+type meter struct {
 	gate                 sync.RWMutex // locked while it is not the load's turn
 	counting             atomic.Bool
 	confirmed, delivered atomic.Int64
@@ -208,14 +208,14 @@ type Meter struct {
 }
 
 // awaitTurn waits until a producer may publish its next message. It reports false if ctx has ended.
-func (m *Meter) awaitTurn(ctx context.Context) bool {
+func (m *meter) awaitTurn(ctx context.Context) bool {
 	m.gate.RLock()
 	defer m.gate.RUnlock()
 	return ctx.Err() == nil
 }
 
 // confirm counts a confirmed message and, of every eighth, how long it took.
-func (m *Meter) confirm(latency time.Duration) {
+func (m *meter) confirm(latency time.Duration) {
 	if !m.counting.Load() {
 		return
 	}
@@ -227,25 +227,51 @@ func (m *Meter) confirm(latency time.Duration) {
 	}
 }
 
-func (m *Meter) deliver() {
+func (m *meter) deliver() {
 	if m.counting.Load() {
 		m.delivered.Add(1)
 	}
 }
 
 // values returns the values of Metrics and Delivered.
-func (m *Meter) values() map[string]float64 {
+func (m *meter) values() map[string]float64 {
 	elapsed := m.counted.Seconds()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	values := LatencyValues(m.latencies)
-	values["confirmed"] = float64(m.confirmed.Load()) / elapsed
-	values[deliveredRate.Name] = float64(m.delivered.Load()) / elapsed
-	return values
+	latency := checker.Percentiles(m.latencies)
+	return map[string]float64{
+		"confirmed":        float64(m.confirmed.Load()) / elapsed,
+		deliveredRate.Name: float64(m.delivered.Load()) / elapsed,
+		"latency p50":      latency.Median.Seconds(), "p95": latency.P95.Seconds(), "p99": latency.P99.Seconds(),
+	}
 }
 
-// LatencyValues are the values of the metrics of latency.
-func LatencyValues(latencies []time.Duration) map[string]float64 {
-	l := checker.Percentiles(latencies)
-	return map[string]float64{"latency p50": l.Median.Seconds(), "p95": l.P95.Seconds(), "p99": l.P99.Seconds()}
+// connectionName is what the connections of a load into a queue are called.
+func connectionName(queue string) string { return "warren bench " + queue }
+
+// connectedTo is the name of the node that has all connections of a load into a queue; empty if several have.
+func connectedTo(ctx context.Context, c *cluster.Cluster, queue string) (node string, err error) {
+	err = retry(ctx, func(ctx context.Context) error {
+		nodes := map[string]bool{}
+		err := c.AskAny(ctx, func(api *rabbithole.Client) error {
+			connections, err := api.ListConnections()
+			for _, connection := range connections {
+				if connection.ClientProperties["connection_name"] == connectionName(queue) {
+					node = connection.Node
+					nodes[node] = true
+				}
+			}
+			return err
+		})
+		switch {
+		case err != nil:
+			return err
+		case len(nodes) == 0:
+			return fmt.Errorf("no connection is called %q", connectionName(queue))
+		case len(nodes) > 1:
+			node = ""
+		}
+		return nil
+	})
+	return node, err
 }

@@ -19,7 +19,7 @@ func TestLoadsInTurnsMeetTheSameBroker(t *testing.T) {
 		var slowdown atomic.Int64
 		slowdown.Store(1)
 		time.AfterFunc(total, func() { slowdown.Store(2) })
-		meters := []*Meter{{}, {}}
+		meters := []*meter{{}, {}}
 		var producers sync.WaitGroup
 		for i, cost := range []time.Duration{time.Millisecond, 1250 * time.Microsecond} {
 			m := meters[i]

@@ -66,9 +66,9 @@ func loadAverage() float64 {
 	return load
 }
 
-// Busy returns the percentage of the processors' time that was used while something was done; 0 where the
+// cpuUsage returns the percentage of the processors' time that was used while something was done; 0 where the
 // system does not tell.
-func Busy(while func()) float64 {
+func cpuUsage(while func()) float64 {
 	ticks := func() (used, all float64) {
 		var user, nice, system, idle, waiting, interrupts, soft float64
 		_, _ = fmt.Sscan(field("/proc/stat", "cpu", " "),

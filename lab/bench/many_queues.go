@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,13 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"warren/internal/parallel"
 	"warren/internal/wait"
-	"warren/operate/cluster"
-	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/checker"
-	"warren/verify/fault"
 	"warren/verify/history"
 	"warren/verify/traffic"
 )
@@ -33,29 +30,28 @@ var (
 )
 
 const (
-	// kills is how often a node is killed at each size.
-	kills = 3
+	// maxKills is how often a node is killed at each size, unless fewer repetitions are asked for.
+	maxKills = 3
 	// fullMachine is the percentage of busy processors from which a size is too large for the machine.
 	fullMachine = 90
-	// largeNodes is the setting of the stacks that carry thousands of queues, or a large backlog.
-	largeNodes = "warren:memoryLimit=3GiB"
 )
 
+// ManyQueuesFaults are the faults that many-queues can play.
+var ManyQueuesFaults = []string{"leader-killed", "leader-isolated", "leader-paused", "roll"}
+
 // manyQueues compares failover with stock settings at each number of queues.
-func manyQueues(sizes []int) []Comparison {
-	sizes = slices.Sorted(slices.Values(sizes))
+func manyQueues(o Options) Comparison {
+	sizes := slices.Compact(slices.Sorted(slices.Values(o.Queues)))
 	warren := failoverSide{"Warren", topology.DetectFast, sizes}
 	stock := failoverSide{"stock settings", topology.DetectStock, sizes}
 	c := Comparison{
 		Name: "many-queues",
 		Shows: "The longest time for which any queue confirmed nothing, while all queues are active. A node is " +
-			"killed three times at each size. The other faults come once, and not with a single queue.",
+			"killed up to three times at each size. The other faults come once, and not with a single queue.",
 		Metrics: []Metric{pauseKilled, pauseReturning, pauseIsolated, pauseFrozen, pauseRolling,
 			votesPerLeader, busyProcessors, lostMessages},
-		Sides: []Side{
-			{Name: warren.name, Measure: warren.measure}, {Name: stock.name, Measure: stock.measure},
-		},
-		Once: true,
+		Sides: []Side{{Name: sideWarren, Measure: warren.measure}, {Name: sideStock, Measure: stock.measure}},
+		Once:  true,
 	}
 	for _, n := range sizes {
 		atMost := func(m Metric, ratio float64) {
@@ -78,7 +74,7 @@ func manyQueues(sizes []int) []Comparison {
 		c.Claims = append(c.Claims, Claim{Row: warren.row(n), Metric: votesPerLeader.Name, AtMost: 500},
 			Claim{Row: warren.row(n), Metric: lostMessages.Name})
 	}
-	return []Comparison{c}
+	return c
 }
 
 // failoverSide is a stack of its own that grows through the sizes, which are in ascending order.
@@ -90,40 +86,26 @@ type failoverSide struct {
 
 func (s failoverSide) row(queues int) string { return fmt.Sprintf("%s, queues: %d", s.name, queues) }
 
-func (s failoverSide) measure(ctx context.Context, cs *Clusters) ([]Sample, error) {
-	stack, k, remove, err := runningStack(ctx, cs, largeNodes, "warren:failureDetection="+string(s.detection))
+func (s failoverSide) measure(ctx context.Context, b *Bench) error {
+	stack, err := b.newScratch(ctx, largeNodes, detecting(s.detection))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	defer remove()
-	var samples []Sample
 	declared := 0
 	for _, n := range s.sizes {
-		run := failoverRun{cs: cs, stack: &stack, cluster: k, name: s.row(n), workload: traffic.ManyQueues(n)}
-		run.workload.Queue.Name = QueuePrefix + "many"
-		if err := declareAll(ctx, k, run.workload.Queue.Family()[declared:]); err != nil {
-			return samples, err
+		run := failoverRun{bench: b, stack: stack, row: s.row(n), workload: traffic.ManyQueues(n)}
+		run.workload.Queue.Name = queuePrefix + "many"
+		b.logf("  %s: declaring", run.row)
+		if err := declareQueues(ctx, stack.cluster, run.workload.Queue.Family()[declared:]...); err != nil {
+			return err
 		}
 		declared = n
-		err := run.play(ctx)
-		for _, values := range run.values {
-			samples = append(samples, Sample{Row: run.name, Size: n, Values: values})
-		}
-		if errors.Is(err, errFull) {
-			return append(samples, Sample{Row: run.name, Size: n, Missing: err.Error()}), nil
-		} else if err != nil {
-			return samples, fmt.Errorf("with %d queues: %w", n, err)
-		}
-	}
-	return samples, nil
-}
-
-// declareAll declares queues, a few at a time.
-func declareAll(ctx context.Context, k *cluster.Cluster, queues []traffic.Queue) error {
-	for some := range slices.Chunk(queues, 8) {
-		err := parallel.Each(some, func(q traffic.Queue) error { return DeclareQueue(ctx, q, k) })
-		if err != nil {
-			return err
+		switch err := run.play(ctx); {
+		case errors.Is(err, errFull):
+			b.record(Sample{Row: run.row, Size: n, Missing: err.Error()})
+			return nil
+		case err != nil:
+			return fmt.Errorf("with %d queues: %w", n, err)
 		}
 	}
 	return nil
@@ -131,14 +113,11 @@ func declareAll(ctx context.Context, k *cluster.Cluster, queues []traffic.Queue)
 
 // failoverRun plays the faults at one size, all under the same traffic.
 type failoverRun struct {
-	cs       *Clusters
-	stack    *ownStack
-	cluster  *cluster.Cluster
-	name     string
+	bench    *Bench
+	stack    *scratchStack
+	row      string
 	workload traffic.Workload
-
-	windows []window
-	values  []map[string]float64
+	windows  []window
 }
 
 // window is the time in which the longest pause is a value of a metric.
@@ -150,38 +129,72 @@ type window struct {
 var errFull = errors.New("the machine is full without a fault")
 
 func (r *failoverRun) record(m Metric, value float64) {
-	r.cs.Say("  %s: %s %s", r.name, m.Name, Format(value, m.Unit))
-	r.values = append(r.values, map[string]float64{m.Name: value})
+	r.bench.record(Sample{Row: r.row, Size: r.workload.Queue.Count, Values: map[string]float64{m.Name: value}})
 }
 
+// play plays the faults under traffic, and then reads the pauses from its history. The traffic ends in order
+// also after an interrupt or a fault that failed, so that the pauses until then are kept.
 func (r *failoverRun) play(ctx context.Context) error {
 	queue := r.workload.Queue
+	var failure error
 	h, missing, err := traffic.Around{
 		// Each queue gets a message every five seconds, and few queues get more.
 		Config: traffic.Config{
-			Queue: queue.Name, Workload: r.workload, Paths: traffic.Paths(r.cluster.Outputs())[:1],
+			Queue: queue.Name, Workload: r.workload, Paths: traffic.Paths(r.stack.cluster.Outputs())[:1],
 			Rate: max(100, float64(queue.Count)/5), Size: 256,
 		},
-		Name: r.name, Before: checker.RateWindow, Patience: BootTimeout, Drain: drainPatience,
-	}.Do(ctx, func() error { return r.faults(ctx) })
+		Name: r.row, Before: checker.RateWindow, Patience: stallTimeout, Drain: drainTimeout,
+	}.Do(context.WithoutCancel(ctx), func() error {
+		if failure = r.faults(ctx); len(r.windows) == 0 {
+			return failure
+		}
+		return nil
+	})
 	if err != nil {
-		return err
+		return cmp.Or(failure, err)
 	}
 	for _, w := range r.windows {
 		r.record(w.metric,
 			checker.LongestPause(h, history.Span{From: w.from.Sub(h.Started), To: w.to.Sub(h.Started)}).Seconds())
 	}
-	r.record(lostMessages, float64(missing))
-	return nil
+	if failure == nil { // else the cluster may still hold what is missing
+		r.record(lostMessages, float64(missing))
+	}
+	return failure
 }
 
 func (r *failoverRun) faults(ctx context.Context) error {
-	busy := Busy(func() { _ = wait.Sleep(ctx, 5*time.Second) }) // the end of ctx is seen below
+	busy := cpuUsage(func() { _ = wait.Sleep(ctx, 5*time.Second) })
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
 	if r.record(busyProcessors, busy); busy >= fullMachine {
 		return errFull
 	}
-	for range kills {
-		down, back, err := r.inflict(ctx, "leader-killed")
+	for _, name := range r.bench.Faults {
+		var err error
+		switch {
+		case name == "leader-killed":
+			err = r.kill(ctx)
+		case r.workload.Queue.Count == 1: // the comparisons of outages have the others
+		case name == "leader-isolated":
+			err = r.disconnect(ctx, name, pauseIsolated)
+		case name == "leader-paused":
+			err = r.disconnect(ctx, name, pauseFrozen)
+		case name == "roll":
+			err = r.roll(ctx)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// kill kills a node several times. Its loss and its return have a window each.
+func (r *failoverRun) kill(ctx context.Context) error {
+	for range min(maxKills, r.bench.Repetitions) {
+		down, back, err := r.inject(ctx, "leader-killed")
 		if err != nil {
 			return err
 		}
@@ -190,22 +203,25 @@ func (r *failoverRun) faults(ctx context.Context) error {
 			return err
 		}
 	}
-	if r.workload.Queue.Count == 1 {
-		return nil
+	return nil
+}
+
+// disconnect plays a fault in which a node lives on. Its loss and its return have one window.
+func (r *failoverRun) disconnect(ctx context.Context, name string, metric Metric) error {
+	down, _, err := r.inject(ctx, name)
+	if err == nil {
+		r.windows = append(r.windows, window{metric, down, time.Now()})
 	}
-	for _, f := range []struct {
-		name   string
-		metric Metric
-	}{{"leader-isolated", pauseIsolated}, {"leader-paused", pauseFrozen}} {
-		down, _, err := r.inflict(ctx, f.name)
-		if err != nil {
-			return err
-		}
-		r.windows = append(r.windows, window{f.metric, down, time.Now()})
-	}
+	return err
+}
+
+func (r *failoverRun) roll(ctx context.Context) error {
+	r.bench.logf("  %s: roll", r.row)
 	began := time.Now()
-	_, err := r.stack.roll(ctx)
-	r.windows = append(r.windows, window{pauseRolling, began, time.Now()})
+	err := r.stack.roll(ctx)
+	if err == nil {
+		r.windows = append(r.windows, window{pauseRolling, began, time.Now()})
+	}
 	return err
 }
 
@@ -219,36 +235,27 @@ Move = fun(I) -> [catch rabbit_quorum_queue:transfer_leadership(Q, To) || {Q, To
 Workers = [spawn_monitor(fun() -> Move(I) end) || I <- lists:seq(0, 63)],
 [receive {'DOWN', Ref, _, _, _} -> ok end || {_, Ref} <- Workers], ok.`
 
-// inflict spreads the leaders evenly, lets a fault strike the leader of the first queue, heals it, and waits
-// until the cluster has recovered. It returns when the fault and the healing began.
-func (r *failoverRun) inflict(ctx context.Context, name string) (injected, healed time.Time, err error) {
-	r.cs.Say("  %s: %s", r.name, name)
-	f, err := fault.Find(name)
-	if err == nil && r.workload.Queue.Count > 1 {
-		_, err = r.cluster.Run(ctx, r.cluster.Nodes()[0].Container, "rabbitmqctl", "eval", spreadLeaders)
+// inject spreads the leaders evenly, and plays a fault on the leader of the first queue. It returns when the
+// fault and the healing began.
+func (r *failoverRun) inject(ctx context.Context, name string) (injected, healed time.Time, err error) {
+	r.bench.logf("  %s: %s", r.row, name)
+	c := r.stack.cluster
+	if r.workload.Queue.Count > 1 {
+		if _, err := c.Run(ctx, c.Nodes()[0].Container, "rabbitmqctl", "eval", spreadLeaders); err != nil {
+			return injected, healed, err
+		}
 		_ = wait.Sleep(ctx, checker.RateWindow/2) // for the pauses that this causes to end
 	}
-	if err != nil {
-		return injected, healed, err
-	}
 	injected = time.Now()
-	injection, err := f.Inject(ctx, r.cluster, fault.Target{VHost: traffic.VHost, Queue: r.workload.Queue.Name})
-	if err != nil {
-		return injected, healed, fmt.Errorf("inject %s: %w", name, err)
-	}
-	_ = wait.Sleep(ctx, r.cs.Cut) // the end of ctx is seen below
-	healed = time.Now()
-	if err := injection.Heal(context.WithoutCancel(ctx)); err != nil {
-		return injected, healed, fmt.Errorf("heal %s: %w", name, err)
-	}
-	return injected, healed, doctor.WaitRecovered(ctx, r.cluster, BootTimeout)
+	healed, err = injectFor(ctx, c, name, r.workload.Queue.Name, r.bench.Cut)
+	return injected, healed, err
 }
 
 // votes records how many votes the elections between two instants took.
 func (r *failoverRun) votes(ctx context.Context, from, to time.Time) error {
 	var logs string
-	for _, node := range r.cluster.Nodes() {
-		text, err := r.cluster.Logs(ctx, node.Container, from, to)
+	for _, node := range r.stack.cluster.Nodes() {
+		text, err := r.stack.cluster.Logs(ctx, node.Container, from, to)
 		if err != nil {
 			return err
 		}

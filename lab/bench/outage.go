@@ -26,6 +26,12 @@ var outageMetrics = []Metric{
 	{Name: "lost", Unit: Messages},
 }
 
+// The sides that several comparisons have.
+const (
+	sideWarren = "Warren"
+	sideStock  = "stock"
+)
+
 // The rows of the outages.
 const (
 	rowWarren     = "Warren"
@@ -90,155 +96,101 @@ func bounds(anyNode, balanced float64) []Claim {
 	}
 }
 
-// outage compares clients and settings under one fault. First the fault hits Warren's clients alone, with
-// Warren's settings and with stock settings. Then it hits the other kinds of clients, all at the same time,
-// each with a queue of its own.
+// outage compares clients and settings under one fault: Warren's client with Warren's settings and with stock
+// settings, and go-rabbitmq with Warren's.
 func outage(name, what string, claims ...Claim) Comparison {
-	place, onIsolated := OnFirst, []outageRow(nil)
+	at, onIsolated := onFirst, []outageRow(nil)
 	if name == "leader-isolated" { // the outage depends on the client's node more than on the client
-		place = OnFollower
-		onIsolated = []outageRow{{rowOnIsolated, warrenKind.On(OnLeader)}}
+		at, onIsolated = onFollower, []outageRow{{rowOnIsolated, client{place: onLeader}}}
 	}
-	warren := warrenKind.On(place)
+	side := func(side string, on func(*Bench, context.Context) (*cluster.Cluster, error), rows ...outageRow) Side {
+		return Side{Name: side, Measure: func(ctx context.Context, b *Bench) error {
+			c, err := on(b, ctx)
+			if err != nil {
+				return err
+			}
+			return b.measureOutage(ctx, c, name, rows)
+		}}
+	}
 	return Comparison{
 		Name:    "outage/" + name,
 		Shows:   what + " The longest time without a confirm, and without a delivery.",
 		Metrics: outageMetrics,
 		Sides: []Side{
-			outageSide{
-				fault: name, cluster: (*Clusters).UnderTest, sound: true,
-				rows: append([]outageRow{{rowWarren, warren}}, onIsolated...),
-			}.side(rowWarren),
-			outageSide{
-				fault: name, cluster: (*Clusters).UnderTest, sound: true,
-				rows: []outageRow{{rowPeer, peerKind.On(place)}},
-			}.side("Warren's cluster"),
+			side(sideWarren, (*Bench).underTest, append([]outageRow{{rowWarren, client{place: at}}}, onIsolated...)...),
+			side("go-rabbitmq", (*Bench).underTest, outageRow{rowPeer, client{peer: true, place: at}}),
+			side(sideStock, (*Bench).control, outageRow{rowStock, client{place: at}}),
 		},
 		Claims: claims,
 	}
 }
 
-// outageSide is one fault that hits the clients of a cluster.
-type outageSide struct {
-	fault   string
-	cluster func(*Clusters, context.Context) (*cluster.Cluster, error)
-	// sound clusters become healthy; that of the tutorial does not, since its load balancer holds every
-	// management interface for down.
-	sound bool
-	rows  []outageRow
-}
-
-// outageRow is a kind of client, and the row of the table that shows it.
+// outageRow is a client, and the row of the table that shows it.
 type outageRow struct {
-	row  string
-	kind clientKind
+	row    string
+	client client
 }
 
-func (s outageSide) side(name string) Side {
-	return Side{Name: name, Measure: s.measure}
-}
-
-func (s outageSide) measure(ctx context.Context, cs *Clusters) ([]Sample, error) {
-	k, err := s.cluster(cs, ctx)
+// measureOutage lets a fault hit the clients of all rows at the same time. They use the same library.
+func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name string, rows []outageRow) error {
+	f, err := fault.Find(name)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	f, err := fault.Find(s.fault)
-	if err != nil {
-		return nil, err
+	if err := f.Available(c); err != nil && !errors.Is(err, fault.ErrUnknown) { // what is not known is tried
+		return skipError(fmt.Sprintf("the cluster can't have the fault %s: %v", name, err))
 	}
-	if err := f.Available(k); err != nil && !errors.Is(err, fault.ErrUnknown) { // what is not known is tried
-		return nil, &UnavailableError{
-			Reason: fmt.Sprintf("the cluster can't have the fault %s: %v", s.fault, err)}
+	if rows[0].client.peer && c.TLS() != nil {
+		return skipError("the program with go-rabbitmq can't use TLS: measure a stack with warren:tls off")
 	}
-	kinds, lacking, err := s.availableKinds(ctx, k)
-	if err != nil {
-		return nil, err
+	rig := newRig(c)
+	for _, r := range rows {
+		rig.clients = append(rig.clients, r.client)
 	}
-
-	rig := &rig{cluster: k, sound: s.sound, kinds: kinds}
-	if s.fault == "load-balancer-killed" {
+	var hold time.Duration
+	switch name {
+	case "leader-isolated":
+		hold = b.Cut
+	case "load-balancer-killed":
 		f.Inject = rig.watched(f.Inject)
 	}
-	runner := scenario.Runner{Cluster: k, Rig: rig, Limits: s.limits()}
-	result, h := runner.Play(ctx, scenario.Single(f, s.hold(cs)))
+	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: rows[0].client.limits()}
+	result, h := runner.Play(ctx, scenario.Single(f, hold))
 	if result.Error != "" {
-		return nil, errors.New(result.Error)
+		return errors.New(result.Error)
 	}
-	var samples []Sample
-	for _, c := range s.rows {
-		if why, lacks := lacking[c.row]; lacks {
-			samples = append(samples, Sample{Row: c.row, Missing: why.Error()})
-			continue
-		}
-		values := outageValues(result.Verdict, h, c.kind, servedAgain(h))
-		maps.Copy(values, breakdown(h, result.Logs, c.kind, c.kind.Queue(rig.target)))
-		samples = append(samples, Sample{Row: c.row, Values: values})
+	for _, r := range rows {
+		values := outageValues(result.Verdict, h, r.client, servedAgain(h))
+		maps.Copy(values, breakdown(h, result.Logs, r.client, r.client.queue(rig.target)))
+		b.record(Sample{Row: r.row, Values: values})
 	}
-	return samples, nil
+	return nil
 }
 
-// drainPatience is how long a client that has lost its consumer may take to subscribe again after the fault.
-const drainPatience = 12 * time.Second
+// drainTimeout is how long a client that has lost its consumer may take to subscribe again after the fault.
+const drainTimeout = 12 * time.Second
 
-// limits are the usual ones for Warren's client. Others wait five seconds before they connect again. They
-// also lose messages, so that every drain would take as long as its patience.
-func (s outageSide) limits() scenario.Limits {
+// limits returns the usual ones for Warren's library. go-rabbitmq waits five seconds before it connects
+// again. It may also lose messages, so that every drain would take as long as it may.
+func (c client) limits() scenario.Limits {
 	limits := scenario.DefaultLimits()
-	limits.Healthy = BootTimeout
-	for _, c := range s.rows {
-		if c.kind.Name != warrenKind.Name {
-			limits.CoolDown, limits.Patience = 7*time.Second, drainPatience
-		}
+	limits.Healthy = stallTimeout
+	if c.peer {
+		limits.CoolDown, limits.Patience = 7*time.Second, drainTimeout
 	}
 	return limits
 }
 
-// availableKinds returns the kinds that can run on this machine, and for each other one the reason why it
-// can't.
-func (s outageSide) availableKinds(
-	ctx context.Context, k *cluster.Cluster,
-) ([]clientKind, map[string]error, error) {
-	var kinds []clientKind
-	lacking := map[string]error{}
-	for _, c := range s.rows {
-		err := c.kind.Available(ctx, k)
-		var unavailable *UnavailableError
-		switch {
-		case errors.As(err, &unavailable):
-			lacking[c.row] = err
-		case err != nil:
-			return nil, nil, fmt.Errorf("%s: %w", c.row, err)
-		default:
-			kinds = append(kinds, c.kind)
-		}
-	}
-	if len(kinds) == 0 {
-		for _, err := range lacking {
-			return nil, nil, err
-		}
-	}
-	return kinds, lacking, nil
-}
-
-// hold is how long the fault stays in.
-func (s outageSide) hold(cs *Clusters) time.Duration {
-	if s.fault == "leader-isolated" {
-		return cs.Cut
-	}
-	return 0
-}
-
-// outageValues are the values of outageMetrics for one kind. Served is when the load balancer let clients
+// outageValues are the values of outageMetrics for one client. Served is when the load balancer let clients
 // through again after its restart; 0 if it was not restarted.
 func outageValues(
-	v checker.Verdict, h history.History, c clientKind, served time.Duration,
+	v checker.Verdict, h history.History, c client, served time.Duration,
 ) map[string]float64 {
 	paths := map[string]checker.PathVerdict{}
 	for _, p := range v.Paths {
 		paths[p.Path] = p
 	}
-	anyNode, balanced := paths[c.Path(history.AnyNode)], paths[c.Path(history.LoadBalancer)]
+	anyNode, balanced := paths[c.path(history.AnyNode)], paths[c.path(history.LoadBalancer)]
 	values := map[string]float64{
 		"confirms, any node":        anyNode.Confirms.Longest.Length().Seconds(),
 		"confirms, load balancer":   balanced.Confirms.Longest.Length().Seconds(),
@@ -253,8 +205,8 @@ func outageValues(
 	return values
 }
 
-// countLost counts the messages of a kind that were confirmed and never delivered.
-func countLost(h history.History, c clientKind) int {
+// countLost counts the messages of a client that were confirmed and never delivered.
+func countLost(h history.History, c client) int {
 	delivered := map[string]bool{}
 	for _, d := range h.Deliveries {
 		delivered[d.ID] = true
@@ -262,7 +214,7 @@ func countLost(h history.History, c clientKind) int {
 	lost := 0
 	for _, p := range h.Publishes {
 		if p.Outcome == history.Confirmed && !delivered[p.ID] &&
-			(p.Path == c.Path(history.AnyNode) || p.Path == c.Path(history.LoadBalancer)) {
+			(p.Path == c.path(history.AnyNode) || p.Path == c.path(history.LoadBalancer)) {
 			lost++
 		}
 	}

@@ -15,9 +15,9 @@ import (
 const ms = time.Millisecond
 
 func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
-	anyNode, balanced := warrenKind.Path(history.AnyNode), warrenKind.Path(history.LoadBalancer)
+	anyNode, balanced := client{}.path(history.AnyNode), client{}.path(history.LoadBalancer)
 	h := history.History{
-		Paths: []string{anyNode, balanced, peerKind.Path(history.AnyNode)}, Drained: true,
+		Paths: []string{anyNode, balanced, client{peer: true}.path(history.AnyNode)}, Drained: true,
 		Traffic: history.Span{To: 1000 * ms},
 	}
 	confirmed := func(path, id string, at time.Duration, delivered bool) {
@@ -35,23 +35,21 @@ func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
 		if at < 200*ms || at > 800*ms {
 			confirmed(balanced, "b"+at.String(), at, at != 900*ms)
 		}
-		confirmed(peerKind.Path(history.AnyNode), "p"+at.String(), at, false)
+		confirmed(client{peer: true}.path(history.AnyNode), "p"+at.String(), at, false)
 	}
-	values := outageValues(checker.Check(h, nil), h, warrenKind, 850*ms)
+	values := outageValues(checker.Check(h, nil), h, client{}, 850*ms)
 	assert.InDelta(t, 0.5, values["confirms, any node"], 1e-9)
 	assert.InDelta(t, 0.8, values["confirms, load balancer"], 1e-9)
 	assert.InDelta(t, 0.9, values["deliveries, load balancer"], 1e-9)
 	assert.InDelta(t, 0.05, values[afterRestart.Name], 1e-9)
 	assert.Equal(t, 1.0, values["lost"], "the peer's losses are its own")
-	assert.NotContains(t, outageValues(checker.Check(h, nil), h, warrenKind, 0), afterRestart.Name)
+	assert.NotContains(t, outageValues(checker.Check(h, nil), h, client{}, 0), afterRestart.Name)
 }
 
 // RabbitMQ may hold messages for minutes that it has sent to a consumer which is gone.
 func TestMessagesOfWarrensClientAreWaitedFor(t *testing.T) {
-	alone := outageSide{rows: []outageRow{{rowWarren, warrenKind}}}
-	assert.Equal(t, scenario.DefaultLimits().Patience, alone.limits().Patience)
-	others := outageSide{rows: []outageRow{{rowPeer, peerKind}}}
-	assert.Equal(t, drainPatience, others.limits().Patience)
+	assert.Equal(t, scenario.DefaultLimits().Patience, client{}.limits().Patience)
+	assert.Equal(t, drainTimeout, client{peer: true}.limits().Patience)
 }
 
 func TestServedAgainFindsTheEvent(t *testing.T) {
@@ -61,39 +59,7 @@ func TestServedAgainFindsTheEvent(t *testing.T) {
 	assert.Zero(t, servedAgain(history.History{}))
 }
 
-func TestAlarmsInLogs(t *testing.T) {
-	node := `2026-11-23T03:04:40Z 2026-11-23 03:04:40.630761+00:00 [info] <0.886.0> rabbit on node rabbit@rabbit2 down
-2026-11-23T03:04:40Z 2026-11-23 03:04:40.796795+00:00 [info] <0.886.0> node rabbit@rabbit2 down: connection_closed
-`
-	assert.Len(t, linkLost.FindAllString(node, -1), 1)
-	balancer := `2026-11-23T03:04:40Z [WARNING]  (9) : Server amqp/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
-2026-11-23T03:04:40Z Server amqp/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
-2026-11-23T03:04:40Z Server accepting/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
-2026-11-23T03:04:50Z Server amqp/rabbit2 is UP, reason: Layer4 check passed.
-`
-	assert.Len(t, serverDown.FindAllString(balancer, -1), 1)
-}
-
-func TestTermsInMetrics(t *testing.T) {
-	metrics := `# TYPE rabbitmq_raft_term gauge
-rabbitmq_raft_term{module="rabbit_khepri",ra_system="coordination"} 2.0
-rabbitmq_raft_term{queue="a",vhost="/"} 3.0
-rabbitmq_raft_term_and_voted_for_updates{module="rabbit_khepri",ra_system="coordination"} 9.0
-`
-	matches := raftTerm.FindAllStringSubmatch(metrics, -1)
-	assert.Len(t, matches, 2)
-	assert.Equal(t, "3.0", matches[1][2])
-}
-
-func TestDisconnectionsAreCounted(t *testing.T) {
-	h := history.History{Events: []history.Event{
-		{Kind: history.Client, Text: "connecting"}, {Kind: history.Client, Text: "connected"},
-		{Kind: history.Client, Text: "disconnected: connection lost: EOF"},
-		{Kind: history.Note, Text: "disconnected"}}}
-	assert.Equal(t, 1, countDisconnected(h))
-}
-
-func TestAccountTellsWhereTheTimeWent(t *testing.T) {
+func TestBreakdownTellsWhereTheTimeWent(t *testing.T) {
 	started := time.Date(2026, 11, 23, 3, 4, 40, 0, time.UTC)
 	at := func(ms int, text string) string {
 		return "2026-11-23T03:04:40Z " + started.Add(time.Duration(ms)*time.Millisecond).Format(
@@ -111,14 +77,14 @@ func TestAccountTellsWhereTheTimeWent(t *testing.T) {
 		history.LoadBalancer: {990, 1400}} {
 		for _, m := range moments {
 			h.Publishes = append(h.Publishes, history.Publish{
-				Path: warrenKind.Path(path), Outcome: history.Confirmed, Done: time.Duration(m) * ms,
+				Path: client{}.path(path), Outcome: history.Confirmed, Done: time.Duration(m) * ms,
 			})
 		}
 	}
-	parts := breakdown(h, logs, warrenKind, "q")
+	parts := breakdown(h, logs, client{}, "q")
 	assert.InDelta(t, 0.040, parts[partDetection.Name], 1e-6)
 	assert.InDelta(t, 0.150, parts[partElection.Name], 1e-6)
 	assert.InDelta(t, 0.010, parts[partAnyNode.Name], 1e-6)
 	assert.InDelta(t, 0.210, parts[partBalanced.Name], 1e-6)
-	assert.Empty(t, breakdown(h, nil, warrenKind, "q"))
+	assert.Empty(t, breakdown(h, nil, client{}, "q"))
 }

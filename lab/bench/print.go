@@ -9,18 +9,10 @@ import (
 	"warren/verify/report"
 )
 
-// MERGED: package present shows what a comparison found: a table, a page and JSON.
-
-// Print writes the run as tables for the terminal: medians, in brackets the least and the most, and the ratio
-// of the first column to that of the first row.
-func Print(w io.Writer, r Run) error {
-	fmt.Fprintf(w, "%s\nRabbitMQ %s, stack %s, %s, took %s\n", r.Machine, r.Series, r.Stack,
+// PrintSummary writes what the run was measured on, and the claims that do not hold.
+func (r Run) PrintSummary(w io.Writer) error {
+	fmt.Fprintf(w, "\n%s\nRabbitMQ %s, stack %s, %s, took %s\n", r.Machine, r.Series, r.Stack,
 		r.Started.Format("2006-01-02 15:04 MST"), report.Duration(r.Took))
-	for _, c := range r.Comparisons {
-		if err := printResult(w, c); err != nil {
-			return fmt.Errorf("print benchmarks: %w", err)
-		}
-	}
 	broken := r.Broken()
 	if len(broken) == 0 {
 		_, err := fmt.Fprintln(w, "\nEvery claim that was measured holds.")
@@ -33,16 +25,19 @@ func Print(w io.Writer, r Run) error {
 	return nil
 }
 
-func printResult(w io.Writer, c Result) error {
-	fmt.Fprintf(w, "\n%s (median of %d, load average before %.1f)\n%s\n", c.Name, c.Repetitions, c.Load, c.Shows)
+// print writes the result as a table for the terminal: medians, in brackets the least and the most, and the
+// ratio of the first column to that of the first row.
+func (r Result) print(w io.Writer) error {
+	fmt.Fprintf(w, "\n%s (repetitions: %d, load average before: %.1f)\n%s\n", r.Name, r.Repetitions, r.Load,
+		r.Shows)
 	table := printWide
-	if len(c.Metrics) > widest {
+	if len(r.Metrics) > widest {
 		table = printLong
 	}
-	if err := table(w, c); err != nil {
+	if err := table(w, r); err != nil {
 		return err
 	}
-	for _, row := range c.Rows {
+	for _, row := range r.Rows {
 		if row.Missing != "" {
 			fmt.Fprintf(w, "  %s was not measured: %s\n", row.Name, row.Missing)
 		}
@@ -50,8 +45,8 @@ func printResult(w io.Writer, c Result) error {
 			fmt.Fprintf(w, "  %s FAILED once: %s\n", row.Name, e)
 		}
 	}
-	for _, j := range c.Claims {
-		fmt.Fprintf(w, "  %s  %s\n", verdict(j), j.Text)
+	for _, j := range r.Claims {
+		fmt.Fprintf(w, "  %s  %s\n", outcome(j), j.Text)
 	}
 	return nil
 }
@@ -78,13 +73,13 @@ func printWide(w io.Writer, c Result) error {
 		fmt.Fprintf(table, "%s\t", row.Name)
 		for _, m := range c.Metrics {
 			if s, ok := row.Values[m.Name]; ok {
-				fmt.Fprintf(table, "%s\t%s\t", Format(s.Median, m.Unit), spread(s, m.Unit))
+				fmt.Fprintf(table, "%s\t%s\t", format(s.Median, m.Unit), spread(s, m.Unit))
 			} else {
 				fmt.Fprint(table, "-\t\t")
 			}
 		}
 		if row.Ratio != 0 {
-			fmt.Fprint(table, FormatRatio(row.Ratio))
+			fmt.Fprint(table, formatRatio(row.Ratio))
 		}
 		fmt.Fprint(table, "\t")
 		if c.HasOpinions() {
@@ -111,9 +106,9 @@ func printLong(w io.Writer, c Result) error {
 			}
 			against := ""
 			if base.Median != 0 {
-				against = FormatRatio(Ratio(s.Median, base.Median))
+				against = formatRatio(s.Median / base.Median)
 			}
-			fmt.Fprintf(table, "  %s\t%s\t%s\t%s\t%s\n", name, row.Name, Format(s.Median, m.Unit),
+			fmt.Fprintf(table, "  %s\t%s\t%s\t%s\t%s\n", name, row.Name, format(s.Median, m.Unit),
 				spread(s, m.Unit), against)
 			name = ""
 		}
@@ -126,10 +121,10 @@ func spread(s Summary, unit Unit) string {
 	if len(s.Values) < 2 {
 		return ""
 	}
-	return fmt.Sprintf("(%s to %s)", Format(s.Min, unit), Format(s.Max, unit))
+	return fmt.Sprintf("(%s to %s)", format(s.Min, unit), format(s.Max, unit))
 }
 
-func verdict(j Judgement) string {
+func outcome(j Judgement) string {
 	switch {
 	case j.Unknown:
 		return "UNKNOWN"
@@ -139,16 +134,11 @@ func verdict(j Judgement) string {
 	return "BROKEN"
 }
 
-// PrintJSON writes the run as JSON: what JSONFile holds.
-func PrintJSON(w io.Writer, r Run) error {
-	body, err := json.MarshalIndent(r, "", "  ")
-	if err == nil {
-		_, err = fmt.Fprintf(w, "%s\n", body)
-	}
-	if err != nil {
-		return fmt.Errorf("print benchmarks: %w", err)
-	}
-	return nil
+// PrintJSON writes the run as JSON.
+func (r Run) PrintJSON(w io.Writer) error {
+	encoder := json.NewEncoder(w)
+	encoder.SetIndent("", "  ")
+	return encoder.Encode(r)
 }
 
 // PrintList writes the names of comparisons and what they show.

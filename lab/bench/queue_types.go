@@ -7,15 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 
-	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/checker"
-	"warren/verify/fault"
 	"warren/verify/history"
 	"warren/verify/scenario"
 	"warren/verify/traffic"
@@ -29,13 +25,13 @@ var (
 
 // queueTypes measures what the tutorial's table of queue types has opinions about. Mirrored queues need
 // RabbitMQ 3.
-func queueTypes() []Comparison {
+func queueTypes() Comparison {
 	quorum := ofType(topology.QuorumQueue, "good speed, very safe, recommended")
 	stream := ofType(topology.StreamQueue, "nothing")
 	classic := ofType(topology.ClassicQueue, "fast, hardly safe, not recommended")
 	mirrored := ofType(topology.ClassicQueue, "not so fast, safer, deprecated")
 	mirrored.name, mirrored.mirrored = "classic, mirrored", true
-	return []Comparison{{
+	return Comparison{
 		Name: "queue-types",
 		Shows: "Each type of queue: what a producer gets confirmed, the longest time without a confirm when the " +
 			"node that leads the queue is killed, and how much of what waits in the queue is lost when that node " +
@@ -50,12 +46,14 @@ func queueTypes() []Comparison {
 			{Row: "stream, 4.3", Metric: lostWithDisk.Name},
 		},
 		Once: true,
-	}}
+	}
 }
 
-// queueType is a type of queue, with the workload that uses it.
+// queueType is a type of queue.
 type queueType struct {
-	name, workload string
+	name string
+	// workload is the name of the workload that uses it, which is that of the type in RabbitMQ.
+	workload string
 	// mirrored queues have a copy on every node, by a policy.
 	mirrored bool
 	// opinion is what the tutorial's table says of it.
@@ -68,56 +66,52 @@ func ofType(name, opinion string) queueType {
 
 // typesSide measures types of queues on a stack of its own, with another image.
 func typesSide(series, image string, types ...queueType) Side {
-	measure := func(ctx context.Context, cs *Clusters) ([]Sample, error) {
-		if err := cs.HaveImage(ctx, image); err != nil {
-			return nil, err
-		}
-		s, k, remove, err := runningStack(ctx, cs, "warren:image="+image)
+	measure := func(ctx context.Context, b *Bench) error {
+		s, err := b.scratchWith(ctx, "warren:image="+image)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		defer remove()
-		var samples []Sample
 		for _, t := range types {
-			values, err := t.measure(ctx, s, New(k, cs.Settings))
+			values, err := t.measure(ctx, b, s)
 			if err != nil {
-				return samples, fmt.Errorf("%s: %w", t.name, err)
+				return fmt.Errorf("%s: %w", t.name, err)
 			}
-			samples = append(samples, Sample{Row: t.name + ", " + series, Values: values, Opinion: t.opinion})
+			b.record(Sample{Row: t.name + ", " + series, Values: values, Opinion: t.opinion})
 		}
-		return samples, nil
+		return nil
 	}
 	return Side{Name: series, Measure: measure}
 }
 
-func (t queueType) measure(
-	ctx context.Context, s ownStack, cs *Clusters,
-) (map[string]float64, error) {
-	k := cs.Warren
+func (t queueType) measure(ctx context.Context, b *Bench, s *scratchStack) (map[string]float64, error) {
+	c := s.cluster
 	if t.mirrored {
-		if err := mirror(ctx, k); err != nil {
+		if err := mirror(ctx, c); err != nil {
 			return nil, err
 		}
 	}
 	l := usual
 	l.Queue = t.workload
-	loaded, err := measureLoads(ctx, cs, l)
+	loaded, err := b.measureLoads(ctx, c, l)
 	if err != nil {
 		return nil, err
 	}
 	values := loaded[0].Values
-	killed, err := t.during(ctx, k, func(queue string) error { return killLeader(ctx, k, queue) })
+	killed, err := t.during(ctx, c, func(queue string) error {
+		_, err := injectFor(ctx, c, "leader-killed", queue, killedFor)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
 	var removed time.Time
-	replaced, err := t.during(ctx, k, func(queue string) error {
-		removed = time.Now()
-		if err := removeLeader(ctx, k, queue); err != nil {
+	replaced, err := t.during(ctx, c, func(queue string) error {
+		leader, err := c.Leader(ctx, traffic.VHost, queue)
+		if err != nil {
 			return err
 		}
-		_, err := s.up(ctx)
-		return err
+		removed = time.Now()
+		return s.replaceVolume(ctx, leader)
 	})
 	if err != nil {
 		return nil, err
@@ -140,9 +134,9 @@ func lostOfStored(h history.History, at time.Time) float64 {
 // what happened to them. Another producer fills a second queue on the same node, which nobody consumes until
 // the end.
 func (t queueType) during(
-	ctx context.Context, k *cluster.Cluster, do func(queue string) error,
+	ctx context.Context, c *cluster.Cluster, do func(queue string) error,
 ) (history.History, error) {
-	if err := doctor.WaitRecovered(ctx, k, BootTimeout); err != nil {
+	if err := waitRecovered(ctx, c); err != nil {
 		return history.History{}, err
 	}
 	workload, err := traffic.FindWorkload(t.workload)
@@ -150,23 +144,21 @@ func (t queueType) during(
 		return history.History{}, err
 	}
 	queue := workload.Queue
-	queue.Name = fmt.Sprintf("%stype-%d", QueuePrefix, time.Now().UnixNano())
-	queue.Node = k.Nodes()[1].NodeName
-	for _, q := range queue.Family() {
-		if err := DeclareQueue(ctx, q, k); err != nil {
-			return history.History{}, err
-		}
+	queue.Name = fmt.Sprintf("%stype-%d", queuePrefix, time.Now().UnixNano())
+	queue.Node = c.Nodes()[1].NodeName
+	if err := declareQueues(ctx, c, queue.Family()...); err != nil {
+		return history.History{}, err
 	}
 	h, _, err := traffic.Around{
 		Config: traffic.Config{
-			Queue: queue.Name, Workload: workload, Paths: traffic.Paths(k.Outputs()), Rate: deploymentRate,
-			Size: 256, Stored: traffic.Stored{Queue: queue.Stored().Name, Endpoints: k.Outputs().AMQPURLs},
+			Queue: queue.Name, Workload: workload, Paths: traffic.Paths(c.Outputs()), Rate: deploymentRate,
+			Size: 256, Stored: traffic.Stored{Queue: queue.Stored().Name, Endpoints: c.Outputs().AMQPURLs},
 		},
 		Name: "queue type", Before: undisturbed, After: undisturbed,
-		Patience: BootTimeout, Drain: scenario.DefaultLimits().Patience,
+		Patience: stallTimeout, Drain: scenario.DefaultLimits().Patience,
 	}.Do(ctx, func() error { return do(queue.Name) })
 	for _, q := range queue.Family() {
-		err = errors.Join(err, q.Delete(ctx, k))
+		err = errors.Join(err, q.Delete(ctx, c))
 	}
 	return h, err
 }
@@ -174,38 +166,14 @@ func (t queueType) during(
 // undisturbed is how long messages flow before and after a fault.
 const undisturbed = 5 * time.Second
 
-// killLeader kills the node that leads a queue, and starts it again.
-func killLeader(ctx context.Context, k *cluster.Cluster, queue string) error {
-	f, err := fault.Find("leader-killed")
-	if err != nil {
-		return err
-	}
-	injection, err := f.Inject(ctx, k, fault.Target{VHost: traffic.VHost, Queue: queue})
-	if err != nil {
-		return err
-	}
-	err = wait.Sleep(ctx, scenario.Single(f, 0).Steps[0].Hold)
-	return errors.Join(err, injection.Heal(ctx), doctor.WaitRecovered(ctx, k, BootTimeout))
-}
-
-// removeLeader removes the node that leads a queue, with its disk.
-func removeLeader(ctx context.Context, k *cluster.Cluster, queue string) error {
-	node, err := k.Leader(ctx, traffic.VHost, queue)
-	if err != nil {
-		return err
-	}
-	engine := k.DockerOf(node.Container)
-	return errors.Join(
-		engine.ContainerRemove(ctx, node.Container, container.RemoveOptions{Force: true}),
-		engine.VolumeRemove(ctx, node.Container+topology.VolumeSuffix, false),
-	)
-}
+// killedFor is how long a killed node stays down.
+const killedFor = 6 * time.Second
 
 // mirror gives every classic queue of the benchmarks a copy on each node.
-func mirror(ctx context.Context, k *cluster.Cluster) error {
-	return k.AskAny(ctx, func(api *rabbithole.Client) error {
-		response, err := api.PutPolicy(traffic.VHost, QueuePrefix+"mirrored", rabbithole.Policy{
-			Pattern: "^" + QueuePrefix, ApplyTo: "queues",
+func mirror(ctx context.Context, c *cluster.Cluster) error {
+	return c.AskAny(ctx, func(api *rabbithole.Client) error {
+		response, err := api.PutPolicy(traffic.VHost, queuePrefix+"mirrored", rabbithole.Policy{
+			Pattern: "^" + queuePrefix, ApplyTo: "queues",
 			Definition: rabbithole.PolicyDefinition{"ha-mode": "all", "ha-sync-mode": "automatic"},
 		})
 		if err != nil {

@@ -24,11 +24,13 @@ type Result struct {
 	// Repetitions is how often each side was to be measured.
 	Repetitions int   `json:"repetitions"`
 	Rows        []Row `json:"rows"`
-	// Claims are judged when the comparison has ended.
+	// Claims are judged by what has been measured so far.
 	Claims []Judgement `json:"claims,omitempty"`
 	// Load is the machine's load average over the last minute when the comparison began: what else it had to do.
 	Load float64       `json:"load"`
 	Took time.Duration `json:"took"`
+
+	claims []Claim
 }
 
 // Row is what was measured of one side, or of one of its clients.
@@ -48,7 +50,7 @@ type Row struct {
 	Opinion string `json:"opinion,omitempty"`
 }
 
-// HasOpinions tells whether the tutorial says something of any row.
+// HasOpinions reports whether the tutorial says something of any row.
 func (r Result) HasOpinions() bool {
 	return slices.ContainsFunc(r.Rows, func(row Row) bool { return row.Opinion != "" })
 }
@@ -64,21 +66,17 @@ func (r *Result) Row(name string) *Row {
 	return &r.Rows[len(r.Rows)-1]
 }
 
-// Add adds a sample of a side.
-func (r *Result) Add(side string, s Sample) {
-	name := s.Row
-	if name == "" {
-		name = side
-	}
-	row := r.Row(name)
+// Add adds a sample to its row.
+func (r *Result) Add(s Sample) {
+	row := r.Row(s.Row)
 	row.Size, row.Missing, row.Opinion = s.Size, s.Missing, s.Opinion
 	for metric, value := range s.Values {
-		row.Values[metric] = Summarize(append(row.Values[metric].Values, value))
+		row.Values[metric] = summarize(append(row.Values[metric].Values, value))
 	}
 }
 
 // Conclude sorts the rows by size, takes the ratios and judges the claims.
-func (r *Result) Conclude(claims []Claim) {
+func (r *Result) Conclude() {
 	main := r.Metrics[0].Name
 	slices.SortStableFunc(r.Rows, func(a, b Row) int { return a.Size - b.Size })
 	var base float64
@@ -88,11 +86,11 @@ func (r *Result) Conclude(claims []Claim) {
 			base = summary.Median
 		}
 		if measured && base != 0 {
-			r.Rows[i].Ratio = Ratio(summary.Median, base)
+			r.Rows[i].Ratio = summary.Median / base
 		}
 	}
 	r.Claims = nil
-	for _, c := range claims {
+	for _, c := range r.claims {
 		r.Claims = append(r.Claims, c.judge(*r))
 	}
 }
@@ -117,7 +115,7 @@ func (r Result) unit(metric string) Unit {
 	return ""
 }
 
-// Failed tells whether some repetition failed. Sides that can't be measured here have not failed.
+// Failed reports whether some repetition failed. Sides that can't be measured here have not failed.
 func (r Run) Failed() bool {
 	for _, c := range r.Comparisons {
 		for _, row := range c.Rows {
@@ -140,4 +138,26 @@ func (r Run) Broken() []Judgement {
 		}
 	}
 	return broken
+}
+
+// Summary describes the values that the repetitions of a measurement gave.
+type Summary struct {
+	Median float64 `json:"median"`
+	Min    float64 `json:"min"`
+	Max    float64 `json:"max"`
+	// Values are all of them, in the order in which they were measured.
+	Values []float64 `json:"values"`
+}
+
+// summarize describes values, of which there must be at least one. Of an even number of values the median is
+// the mean of the middle two.
+func summarize(values []float64) Summary {
+	sorted := slices.Sorted(slices.Values(values))
+	n := len(sorted)
+	return Summary{
+		Median: (sorted[(n-1)/2] + sorted[n/2]) / 2,
+		Min:    sorted[0],
+		Max:    sorted[n-1],
+		Values: values,
+	}
 }

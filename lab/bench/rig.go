@@ -11,7 +11,6 @@ import (
 	"warren/internal/parallel"
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/doctor"
 	"warren/topology"
 	"warren/verify/fault"
 	"warren/verify/history"
@@ -20,12 +19,10 @@ import (
 	"warren/verify/traffic"
 )
 
-// rig plays scenarios with several kinds of clients at once.
+// rig plays scenarios with several clients at once. It heals a cluster as the rig of `warren verify` does.
 type rig struct {
-	cluster *cluster.Cluster
-	// sound clusters become healthy again by the standards of package health.
-	sound bool
-	kinds []clientKind
+	scenario.ClusterRig
+	clients []client
 	// target is the beginning of the names of the scenario's queues, and running are its clients.
 	target  string
 	running *runningClients
@@ -34,29 +31,15 @@ type rig struct {
 
 var _ scenario.Rig = (*rig)(nil)
 
-// WaitHealthy implements scenario.Rig.
-func (r *rig) WaitHealthy(ctx context.Context) error {
-	if r.target == "" { // what a run that was killed left behind may be broken
-		if err := Patiently(ctx, func(ctx context.Context) error {
-			return traffic.Sweep(ctx, r.cluster, QueuePrefix)
-		}); err != nil {
-			return err
-		}
-	}
-	return doctor.WaitRecovered(ctx, r.cluster, BootTimeout)
+func newRig(c *cluster.Cluster, clients ...client) *rig {
+	return &rig{ClusterRig: scenario.ClusterRig{Cluster: c}, clients: clients}
 }
-
-// HealAll implements scenario.Rig.
-func (r *rig) HealAll(ctx context.Context) error { return fault.HealAll(ctx, r.cluster) }
-
-// UseFaultyDisks implements scenario.Rig.
-func (r *rig) UseFaultyDisks(ctx context.Context) error { return fault.UseFaultyDisks(ctx, r.cluster) }
 
 // Paths implements scenario.Rig.
 func (r *rig) Paths() []string {
 	var names []string
-	for _, c := range r.kinds {
-		names = append(names, traffic.Names(c.Paths(r.cluster, r.leader))...)
+	for _, c := range r.clients {
+		names = append(names, traffic.Names(c.paths(r.Cluster.Outputs(), r.leader))...)
 	}
 	return names
 }
@@ -65,35 +48,33 @@ func (r *rig) Paths() []string {
 // nothing.
 func (r *rig) Logs(ctx context.Context, since, until time.Time) []report.Log {
 	var logs []report.Log
-	for _, node := range r.cluster.Nodes() {
-		if text, err := r.cluster.Logs(ctx, node.Container, since, until); err == nil {
+	for _, node := range r.Cluster.Nodes() {
+		if text, err := r.Cluster.Logs(ctx, node.Container, since, until); err == nil {
 			logs = append(logs, report.Log{Container: node.Container, Text: text})
 		}
 	}
 	return logs
 }
 
-// Prepare implements scenario.Rig: a queue for every kind of client, all led by the same node, so that the
+// Prepare implements scenario.Rig: a queue for every client, all led by the same node, so that the
 // fault hits all of them.
 func (r *rig) Prepare(ctx context.Context, name string) (fault.Target, error) {
 	now := time.Now()
-	nodes := discNodes(r.cluster)
+	nodes := discNodes(r.Cluster)
 	leader := nodes[int(now.Unix())%len(nodes)]
-	r.leader = slices.IndexFunc(r.cluster.Nodes(), func(n topology.NodeOutput) bool {
+	r.leader = slices.IndexFunc(r.Cluster.Nodes(), func(n topology.NodeOutput) bool {
 		return n.Name == leader.Name
 	})
-	r.target = fmt.Sprintf("%s%s-%d", QueuePrefix, name, now.Unix())
-	for _, c := range r.kinds {
-		if err := DeclareQueue(ctx, r.queue(c, r.target, leader.NodeName), r.cluster); err != nil {
+	r.target = fmt.Sprintf("%s%s-%d", queuePrefix, name, now.Unix())
+	for _, c := range r.clients {
+		q := traffic.Queue{
+			Name: c.queue(r.target), Type: topology.QuorumQueue, Replicas: len(r.Cluster.Nodes()), Node: leader.NodeName,
+		}
+		if err := declareQueues(ctx, r.Cluster, q); err != nil {
 			return fault.Target{}, err
 		}
 	}
-	return fault.Target{VHost: traffic.VHost, Queue: r.kinds[0].Queue(r.target)}, nil
-}
-
-func (r *rig) queue(c clientKind, target, node string) traffic.Queue {
-	return traffic.Queue{Name: c.Queue(target), Type: topology.QuorumQueue,
-		Replicas: len(r.cluster.Nodes()), Node: node}
+	return fault.Target{VHost: traffic.VHost, Queue: r.clients[0].queue(r.target)}, nil
 }
 
 // discNodes are the nodes that the faults may strike: all but the RAM nodes.
@@ -104,21 +85,18 @@ func discNodes(c *cluster.Cluster) []topology.NodeOutput {
 }
 
 // Clear implements scenario.Rig.
-func (r *rig) Clear(ctx context.Context, _ fault.Target) error {
-	return Patiently(ctx, func(ctx context.Context) error {
-		return traffic.Sweep(ctx, r.cluster, QueuePrefix)
-	})
-}
+func (r *rig) Clear(ctx context.Context, _ fault.Target) error { return sweepQueues(ctx, r.Cluster) }
 
 // Start implements scenario.Rig.
 func (r *rig) Start(_ fault.Target, recorder *history.Recorder) (scenario.RunningTraffic, error) {
 	ctx := context.Background()
 	f := &runningClients{recorder: recorder}
 	f.watching, f.stopWatching = context.WithCancel(ctx)
-	for _, c := range r.kinds {
-		started, err := c.Start(ctx, c.Queue(r.target), c.Paths(r.cluster, r.leader), r.cluster.TLS(), recorder)
+	for _, c := range r.clients {
+		paths := c.paths(r.Cluster.Outputs(), r.leader)
+		started, err := c.start(c.queue(r.target), paths, r.Cluster.TLS(), recorder)
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("start %s: %w", c.Name, err), f.Close(ctx))
+			return nil, errors.Join(fmt.Errorf("start %s: %w", c.name(), err), f.Close(ctx))
 		}
 		f.all = append(f.all, started)
 	}
@@ -126,10 +104,10 @@ func (r *rig) Start(_ fault.Target, recorder *history.Recorder) (scenario.Runnin
 	return f, nil
 }
 
-// runningClients are the clients of all kinds that are compared.
+// runningClients are the clients that are compared.
 type runningClients struct {
 	recorder *history.Recorder
-	all      []Running
+	all      []runningClient
 
 	watching     context.Context
 	stopWatching context.CancelFunc
@@ -148,25 +126,25 @@ func (f *runningClients) Ready(ctx context.Context) error {
 
 // StopProducers implements scenario.RunningTraffic.
 func (f *runningClients) StopProducers(ctx context.Context) error {
-	return parallel.Each(f.all, func(c Running) error { return c.StopProducers(ctx) })
+	return parallel.Each(f.all, func(c runningClient) error { return c.StopProducers(ctx) })
 }
 
 // Close implements scenario.RunningTraffic.
 func (f *runningClients) Close(ctx context.Context) error {
 	f.stopWatching()
 	f.watchers.Wait()
-	return parallel.Each(f.all, func(c Running) error { return c.Close(ctx) })
+	return parallel.Each(f.all, func(c runningClient) error { return c.Close(ctx) })
 }
 
 // Drain implements scenario.RunningTraffic.
-func (f *runningClients) Drain(ctx context.Context, patience time.Duration) (missing int, err error) {
+func (f *runningClients) Drain(ctx context.Context, timeout time.Duration) (missing int, err error) {
 	delivered, last := f.recorder.Counts().Delivered, time.Now()
 	for {
 		if now := f.recorder.Counts().Delivered; now != delivered {
 			delivered, last = now, time.Now()
 		}
 		missing = f.recorder.Missing()
-		if missing == 0 || time.Since(last) >= patience {
+		if missing == 0 || time.Since(last) >= timeout {
 			return missing, nil
 		}
 		if err := wait.Sleep(ctx, 100*time.Millisecond); err != nil {
@@ -205,4 +183,42 @@ func servedAgain(h history.History) time.Duration {
 		}
 	}
 	return 0
+}
+
+const (
+	// probeInterval is short: it limits how well the outage of a load balancer is told from that of its clients.
+	probeInterval = 10 * time.Millisecond
+	// probeTimeout is far longer than a load balancer that serves takes to answer.
+	probeTimeout = 100 * time.Millisecond
+)
+
+// firstGreeting returns nil as soon as a broker answers a greeting. It starts new greetings without waiting
+// for earlier ones, because one that came a moment too early may hang while a later one succeeds.
+func firstGreeting(ctx context.Context, greet func(context.Context) error) error {
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answered := make(chan struct{}, 1)
+	ticker := time.NewTicker(probeInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-answered:
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-ticker.C:
+			probes.Go(func() {
+				ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+				defer cancel()
+				if greet(ctx) == nil {
+					select {
+					case answered <- struct{}{}:
+					default: // another one was first
+					}
+				}
+			})
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
@@ -8,9 +9,8 @@ import (
 )
 
 // usual is the load that the comparisons of throughput vary: 1 KiB messages, straight to the leader's node.
-var usual = loadSpec{Client: warrenClient{}, Path: ToLeader, Queue: topology.QuorumQueue, Size: 1 << 10,
-	Window:    256,
-	Producers: 1}
+var usual = load{Client: warrenClient{}, Path: toLeader, Queue: topology.QuorumQueue, Size: 1 << 10,
+	Window: 256, Producers: 1}
 
 // throughput compares how many messages are confirmed in a second, and how long a confirm takes.
 func throughput() []Comparison {
@@ -35,11 +35,11 @@ func throughput() []Comparison {
 			Sides: []Side{inTurns("all paths", append(
 				withBare(
 					loading("leader's node", usual, eachLeader),
-					loading("other node", usual, eachLeader, func(l *loadSpec) { l.Path = ToOther }),
-					loading("load balancer", usual, eachLeader, func(l *loadSpec) { l.Path = ThroughBalancer }),
+					loading("other node", usual, eachLeader, func(l *load) { l.Path = toOther }),
+					loading("load balancer", usual, eachLeader, func(l *load) { l.Path = throughBalancer }),
 				),
 				loading("load balancer, seeking the leader", usual, eachLeader,
-					func(l *loadSpec) { l.Path, l.Affinity = ThroughBalancer, true }),
+					func(l *load) { l.Path, l.Affinity = throughBalancer, true }),
 			)...)},
 			Claims: []Claim{
 				{Row: "load balancer, seeking the leader", Metric: "confirmed", Against: "leader's node", AtLeast: 0.9},
@@ -52,9 +52,9 @@ func throughput() []Comparison {
 			Shows:   "The same by the size of a message.",
 			Metrics: loadMetrics,
 			Sides: besideBare(
-				loading("100 B", usual, func(l *loadSpec) { l.Size = 100 }),
+				loading("100 B", usual, func(l *load) { l.Size = 100 }),
 				loading("1 KiB", usual),
-				loading("64 KiB", usual, func(l *loadSpec) { l.Size = 64 << 10 }),
+				loading("64 KiB", usual, func(l *load) { l.Size = 64 << 10 }),
 			),
 		},
 		{
@@ -75,7 +75,7 @@ func throughput() []Comparison {
 			Metrics: loadMetrics,
 			Sides: besideBare(
 				loading("quorum", usual),
-				loading("classic", usual, func(l *loadSpec) { l.Queue = topology.ClassicQueue }),
+				loading("classic", usual, func(l *load) { l.Queue = topology.ClassicQueue }),
 			),
 		},
 	}
@@ -84,11 +84,11 @@ func throughput() []Comparison {
 // namedLoad is a load as it appears in a table.
 type namedLoad struct {
 	name string
-	load loadSpec
+	load load
 }
 
 // loading is a load with what is different about it.
-func loading(name string, l loadSpec, changes ...func(*loadSpec)) namedLoad {
+func loading(name string, l load, changes ...func(*load)) namedLoad {
 	for _, change := range changes {
 		change(&l)
 	}
@@ -96,10 +96,10 @@ func loading(name string, l loadSpec, changes ...func(*loadSpec)) namedLoad {
 }
 
 // bare makes it the load of the bare client library.
-func bare(l *loadSpec) { l.Client = bareClient{} }
+func bare(l *load) { l.Client = bareClient{} }
 
 // eachLeader has it measured once for each node that may lead the queue.
-func eachLeader(l *loadSpec) { l.EachLeader = true }
+func eachLeader(l *load) { l.EachLeader = true }
 
 // withBare are loads, each followed by the same with the bare client library.
 func withBare(loads ...namedLoad) []namedLoad {
@@ -123,7 +123,7 @@ func besideBare(loads ...namedLoad) []Side {
 func windows(sizes ...int) []namedLoad {
 	var loads []namedLoad
 	for _, size := range sizes {
-		loads = append(loads, loading(fmt.Sprintf("window %d", size), usual, func(l *loadSpec) {
+		loads = append(loads, loading(fmt.Sprintf("window %d", size), usual, func(l *load) {
 			l.Window = size
 		}))
 	}
@@ -135,7 +135,50 @@ func fans(counts ...[2]int) []namedLoad {
 	var loads []namedLoad
 	for _, n := range counts {
 		loads = append(loads, loading(fmt.Sprintf("%d producing, %d consuming", n[0], n[1]), usual,
-			func(l *loadSpec) { l.Producers, l.Consumers = n[0], n[1] }))
+			func(l *load) { l.Producers, l.Consumers = n[0], n[1] }))
 	}
 	return loads
+}
+
+// A load balancer does not know which node leads a queue. In a cluster of three, one in three connections
+// reaches the leader's node by chance; messages on the others take an extra hop. To tell the cost of the load
+// balancer from that of the hop, each path is measured once for every node that may lead the queue. Loads
+// that reached the leader's node through the load balancer have a row of their own. Producers that seek the
+// leader should all end up there.
+
+// atLeaderRow is the row of the loads through the load balancer that landed on the leader's node.
+func atLeaderRow(row string) string { return row + ", landed on the leader's node" }
+
+// inTurns is a side that measures loads in short turns, each for its row of a table. The first one says
+// whether they are measured for each leader.
+func inTurns(name string, named ...namedLoad) Side {
+	measure := func(ctx context.Context, b *Bench) error {
+		c, err := b.underTest(ctx)
+		if err != nil {
+			return err
+		}
+		leaders := 1
+		if named[0].load.EachLeader {
+			leaders = len(c.Nodes())
+		}
+		for leader := range leaders {
+			var loads []load
+			for _, l := range named {
+				l.load.Leader = leader
+				loads = append(loads, l.load)
+			}
+			results, err := b.measureLoads(ctx, c, loads...)
+			if err != nil {
+				return err
+			}
+			for i, r := range results {
+				b.record(Sample{Row: named[i].name, Values: r.Values})
+				if r.AtLeader && !loads[i].Affinity {
+					b.record(Sample{Row: atLeaderRow(named[i].name), Values: r.Values})
+				}
+			}
+		}
+		return nil
+	}
+	return Side{Name: name, Measure: measure}
 }

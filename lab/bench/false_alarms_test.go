@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,6 +18,7 @@ import (
 
 	"warren/operate/cluster"
 	"warren/topology"
+	"warren/verify/history"
 )
 
 // onEngine opens a cluster of one node on an engine that a handler plays.
@@ -57,11 +59,12 @@ func TestCoresAreNotBusyForEver(t *testing.T) {
 			w.WriteHeader(http.StatusNoContent)
 		}
 	})
-	stop, err := burn(t.Context(), New(c, Settings{
-		AlarmTime: 10 * time.Minute, Warn: func(err error) { assert.NoError(t, err) },
-	}))
+	var log strings.Builder
+	b := &Bench{Options: Options{AlarmTime: 10 * time.Minute}, Progress: &log, target: c}
+	stop, err := burn(t.Context(), b)
 	require.NoError(t, err)
 	stop()
+	assert.Empty(t, log.String())
 	assert.Equal(t, []string{"timeout", "660"}, made.Cmd[:2])
 	assert.True(t, made.HostConfig.AutoRemove)
 }
@@ -87,6 +90,38 @@ func TestInterruptedFreezeLeavesNoNodeFrozen(t *testing.T) {
 			fmt.Fprintf(w, `{"State":{"Status":%q}}`, state)
 		}
 	})
-	require.NoError(t, freeze(ctx, New(c, Settings{}), []*observer{{cluster: c}}))
+	require.NoError(t, freeze(ctx, nil, []*observer{{cluster: c}}))
 	assert.False(t, frozen.Load())
+}
+
+func TestAlarmsInLogs(t *testing.T) {
+	node := `2026-11-23T03:04:40Z 2026-11-23 03:04:40.630761+00:00 [info] <0.886.0> rabbit on node rabbit@rabbit2 down
+2026-11-23T03:04:40Z 2026-11-23 03:04:40.796795+00:00 [info] <0.886.0> node rabbit@rabbit2 down: connection_closed
+`
+	assert.Len(t, linkLost.FindAllString(node, -1), 1)
+	balancer := `2026-11-23T03:04:40Z [WARNING]  (9) : Server amqp/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
+2026-11-23T03:04:40Z Server amqp/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
+2026-11-23T03:04:40Z Server accepting/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
+2026-11-23T03:04:50Z Server amqp/rabbit2 is UP, reason: Layer4 check passed.
+`
+	assert.Len(t, serverDown.FindAllString(balancer, -1), 1)
+}
+
+func TestTermsInMetrics(t *testing.T) {
+	metrics := `# TYPE rabbitmq_raft_term gauge
+rabbitmq_raft_term{module="rabbit_khepri",ra_system="coordination"} 2.0
+rabbitmq_raft_term{queue="a",vhost="/"} 3.0
+rabbitmq_raft_term_and_voted_for_updates{module="rabbit_khepri",ra_system="coordination"} 9.0
+`
+	matches := raftTerm.FindAllStringSubmatch(metrics, -1)
+	assert.Len(t, matches, 2)
+	assert.Equal(t, "3.0", matches[1][2])
+}
+
+func TestDisconnectionsAreCounted(t *testing.T) {
+	h := history.History{Events: []history.Event{
+		{Kind: history.Client, Text: "connecting"}, {Kind: history.Client, Text: "connected"},
+		{Kind: history.Client, Text: "disconnected: connection lost: EOF"},
+		{Kind: history.Note, Text: "disconnected"}}}
+	assert.Equal(t, 1, countDisconnected(h))
 }

@@ -20,13 +20,15 @@ func measured() Run {
 	c := Result{Name: "throughput/x", Shows: "What <it> shows.",
 		Metrics: []Metric{{Name: "confirmed", Unit: PerSecond},
 			{Name: "p99", Unit: Seconds}}, Repetitions: 2, Load: 0.4}
-	c.Add("Warren", Sample{Values: map[string]float64{"confirmed": 12_000, "p99": 0.004}})
-	c.Add("Warren", Sample{Values: map[string]float64{"confirmed": 14_000, "p99": 0.006}})
-	c.Add("a & b", Sample{Values: map[string]float64{"confirmed": 6_500, "p99": 0.9}})
-	c.Row("python").Missing = "no Python with pika was found: install it"
+	c.Add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 12_000, "p99": 0.004}})
+	c.Add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 14_000, "p99": 0.006}})
+	c.Add(Sample{Row: "a & b", Values: map[string]float64{"confirmed": 6_500, "p99": 0.9}})
+	c.Row("peer").Missing = "it has no TLS"
 	c.Row("broken").Errors = []string{"no quorum"}
-	c.Conclude([]Claim{{Row: "Warren", Metric: "confirmed", Against: "a & b", AtLeast: 1.5},
-		{Row: "Warren", Metric: "p99", AtMost: 0.001}})
+	c.claims = []Claim{{Row: "Warren", Metric: "confirmed", Against: "a & b", AtLeast: 1.5},
+		{Row: "Warren", Metric: "p99", AtMost: 0.001}}
+	c.Conclude()
+	c.claims = nil // which is not saved
 	return Run{Stack: "dev", Series: "4.3", Machine: Machine{Cores: 2, CPU: "a CPU"},
 		Started: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		Took:    time.Minute, Comparisons: []Result{c}}
@@ -34,11 +36,12 @@ func measured() Run {
 
 func TestPrintTellsMediansSpreadRatiosAndClaims(t *testing.T) {
 	var b strings.Builder
-	require.NoError(t, Print(&b, measured()))
+	require.NoError(t, measured().Comparisons[0].print(&b))
+	require.NoError(t, measured().PrintSummary(&b))
 	text := b.String()
 	for _, want := range []string{
 		"13,000/s  (12,000/s to 14,000/s)    5 ms  (4 ms to 6 ms)   1.00", "0.50",
-		"python was not measured: no Python with pika was found: install it",
+		"peer was not measured: it has no TLS",
 		"broken FAILED once: no quorum",
 		"HOLDS  confirmed of Warren: at least 1.5 × a & b; measured 13,000/s, limit 9,750/s",
 		"BROKEN  p99 of Warren: at most 1 ms; measured 5 ms",
@@ -51,17 +54,17 @@ func TestPrintTellsMediansSpreadRatiosAndClaims(t *testing.T) {
 func TestOpinionsStandBesideWhatWasMeasured(t *testing.T) {
 	run := measured()
 	var table strings.Builder
-	require.NoError(t, Print(&table, run))
+	require.NoError(t, run.Comparisons[0].print(&table))
 	assert.NotContains(t, table.String(), opinions)
 
-	run.Comparisons[0].Add("Warren", Sample{Opinion: "fast, hardly safe"})
+	run.Comparisons[0].Add(Sample{Row: "Warren", Opinion: "fast, hardly safe"})
 	table.Reset()
-	require.NoError(t, Print(&table, run))
+	require.NoError(t, run.Comparisons[0].print(&table))
 	assert.Regexp(t, `ratio +`+opinions+`\n`, table.String())
 	assert.Regexp(t, `Warren.* 1\.00 +fast, hardly safe\n`, table.String())
 
 	dir := t.TempDir()
-	require.NoError(t, Write(dir, run))
+	require.NoError(t, run.write(dir))
 	page, err := os.ReadFile(filepath.Join(dir, HTMLFile))
 	require.NoError(t, err)
 	assert.Contains(t, string(page), "<th>"+opinions+"</th>")
@@ -69,8 +72,8 @@ func TestOpinionsStandBesideWhatWasMeasured(t *testing.T) {
 }
 
 func TestWriteLeavesAPageAndJSON(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "report")
-	require.NoError(t, Write(dir, measured()))
+	dir := t.TempDir()
+	require.NoError(t, measured().write(dir))
 
 	body, err := os.ReadFile(filepath.Join(dir, JSONFile))
 	require.NoError(t, err)
@@ -107,7 +110,7 @@ func TestScale(t *testing.T) {
 	rows := func(values ...float64) []Row {
 		var rows []Row
 		for _, v := range values {
-			rows = append(rows, Row{Values: map[string]Summary{"x": Summarize([]float64{v})}})
+			rows = append(rows, Row{Values: map[string]Summary{"x": summarize([]float64{v})}})
 		}
 		return rows
 	}

@@ -9,7 +9,71 @@ import (
 
 	"github.com/google/uuid"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"warren/clients"
 )
+
+// warrenClient is the client of package clients.
+type warrenClient struct{}
+
+// Produce implements loadClient.
+func (warrenClient) Produce(ctx context.Context, endpoint, queue string, l load, m *meter) error {
+	p, err := clients.NewProducer([]string{endpoint}, clients.WithWindow(l.Window),
+		clients.WithConnectionName(connectionName(queue)),
+		clients.WithAffinity(l.locate), clients.WithTLSConfig(l.TLS))
+	if err != nil {
+		return err
+	}
+	confirmations := make(chan *clients.Confirmation, l.Window)
+	confirmed := make(chan struct{})
+	go func() {
+		defer close(confirmed)
+		for c := range confirmations {
+			<-c.Done()
+			if c.Err() == nil {
+				m.confirm(c.Latency())
+			}
+		}
+	}()
+	message := clients.Message{RoutingKey: queue, Body: l.body()}
+	for m.awaitTurn(ctx) {
+		var c *clients.Confirmation
+		if c, err = p.PublishAsync(ctx, message); err != nil {
+			break
+		}
+		confirmations <- c
+	}
+	close(confirmations)
+	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
+	defer cancel()
+	closed := p.Close(end)
+	<-confirmed
+	if ctx.Err() != nil {
+		return nil // what the end found on its way does not matter
+	}
+	if err != nil {
+		return err
+	}
+	return closed
+}
+
+// Consume implements loadClient.
+func (warrenClient) Consume(ctx context.Context, endpoint, queue string, l load, m *meter) error {
+	handle := func(context.Context, clients.Delivery) error {
+		m.deliver()
+		return nil
+	}
+	c, err := clients.NewConsumer([]string{endpoint}, queue, handle,
+		clients.WithPrefetch(l.Window), clients.WithConnectionName(connectionName(queue)),
+		clients.WithTLSConfig(l.TLS))
+	if err != nil {
+		return err
+	}
+	if err := c.Run(ctx); ctx.Err() == nil {
+		return err
+	}
+	return nil
+}
 
 // bareClient is a loop over amqp091-go that does nothing but publish the same messages as Warren's client and
 // wait for confirms: no reconnecting, no deadlines but for its end.
@@ -18,8 +82,8 @@ type bareClient struct{}
 // closeTimeout is how long a connection may take to close. One that the broker has blocked does not.
 const closeTimeout = 2 * time.Second
 
-// Open connects, over TLS if the endpoint says so, and opens a channel. The caller closes the connection.
-func (bareClient) Open(endpoint, queue string, secure *tls.Config) (*amqp.Connection, *amqp.Channel, error) {
+// openChannel connects, over TLS if the endpoint says so, and opens a channel. The caller closes the connection.
+func openChannel(endpoint, queue string, secure *tls.Config) (*amqp.Connection, *amqp.Channel, error) {
 	properties := amqp.NewConnectionProperties()
 	properties.SetClientConnectionName(connectionName(queue))
 	conn, err := amqp.DialConfig(endpoint,
@@ -35,9 +99,9 @@ func (bareClient) Open(endpoint, queue string, secure *tls.Config) (*amqp.Connec
 	return conn, channel, nil
 }
 
-// Produce implements Client.
-func (b bareClient) Produce(ctx context.Context, endpoint, queue string, l loadSpec, m *Meter) error {
-	conn, channel, err := b.Open(endpoint, queue, l.TLS)
+// Produce implements loadClient.
+func (bareClient) Produce(ctx context.Context, endpoint, queue string, l load, m *meter) error {
+	conn, channel, err := openChannel(endpoint, queue, l.TLS)
 	if err != nil {
 		return err
 	}
@@ -86,9 +150,9 @@ func (b bareClient) Produce(ctx context.Context, endpoint, queue string, l loadS
 	return errors.Join(err, closed)
 }
 
-// Consume implements Client.
-func (b bareClient) Consume(ctx context.Context, endpoint, queue string, l loadSpec, m *Meter) error {
-	conn, channel, err := b.Open(endpoint, queue, l.TLS)
+// Consume implements loadClient.
+func (bareClient) Consume(ctx context.Context, endpoint, queue string, l load, m *meter) error {
+	conn, channel, err := openChannel(endpoint, queue, l.TLS)
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ const (
 )
 
 // falseAlarms counts alarms while the machine and the network are slow and nothing is broken.
-func falseAlarms() []Comparison {
+func falseAlarms() Comparison {
 	var metrics []Metric
 	for _, name := range []string{alarmTotal, alarmElections, alarmLinks, alarmServers, alarmConnections} {
 		metrics = append(metrics, Metric{Name: name, Unit: Times})
@@ -42,21 +42,21 @@ func falseAlarms() []Comparison {
 		Shows: "Alarms without a failure, with both clusters under the same strain at the same time: full load " +
 			"on all cores, long garbage collections, round trips of 200 ms, nodes that freeze for 2 s.",
 		Metrics: metrics,
-		Sides:   []Side{{Name: "Warren and stock settings", Measure: watchForAlarms}},
+		Sides:   []Side{{Name: "Warren and stock", Measure: watchForAlarms}},
 		Once:    true,
 	}
 	for _, m := range metrics {
 		comparison.Claims = append(comparison.Claims,
 			Claim{Row: rowWarren, Metric: m.Name, Against: rowStock, AtMost: 1})
 	}
-	return []Comparison{comparison}
+	return comparison
 }
 
 // strain is something that slows a cluster down without breaking it.
 type strain struct {
 	name string
 	// apply strains all clusters until ctx ends, and leaves nothing behind.
-	apply func(ctx context.Context, cs *Clusters, watched []*observer) error
+	apply func(ctx context.Context, b *Bench, watched []*observer) error
 }
 
 // strains share the time of the run evenly.
@@ -70,40 +70,38 @@ var strains = []strain{
 // restBetween lets the consequences of one strain show before the next begins.
 const restBetween = 10 * time.Second
 
-func watchForAlarms(ctx context.Context, cs *Clusters) ([]Sample, error) {
-	_, stock, remove, err := runningStack(ctx, cs, "warren:failureDetection=stock")
+func watchForAlarms(ctx context.Context, b *Bench) error {
+	stock, err := b.control(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	defer remove()
-	observers := []*observer{{row: rowWarren, cluster: cs.Warren}, {row: rowStock, cluster: stock}}
+	observers := []*observer{{row: rowWarren, cluster: b.target}, {row: rowStock, cluster: stock}}
 	for _, o := range observers {
-		defer cs.CleanUp(ctx, o.end)
+		defer b.cleanUp(ctx, o.end)
 		if err := o.begin(ctx); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	for _, s := range strains {
-		straining, cancel := context.WithTimeout(ctx, cs.AlarmTime/time.Duration(len(strains)))
-		err := s.apply(straining, cs, observers)
+		straining, cancel := context.WithTimeout(ctx, b.AlarmTime/time.Duration(len(strains)))
+		err := s.apply(straining, b, observers)
 		cancel()
 		if err == nil {
 			err = ctx.Err()
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", s.name, err)
+			return fmt.Errorf("%s: %w", s.name, err)
 		}
 		_ = wait.Sleep(ctx, restBetween)
 	}
-	var samples []Sample
 	for _, o := range observers {
 		values, err := o.count(ctx)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		samples = append(samples, Sample{Row: o.row, Values: values})
+		b.record(Sample{Row: o.row, Values: values})
 	}
-	return samples, nil
+	return nil
 }
 
 // observer watches one cluster.
@@ -114,7 +112,7 @@ type observer struct {
 	rig      *rig
 	target   fault.Target
 	recorder *history.Recorder
-	clients  Running
+	clients  runningClient
 	flooded  traffic.Queue
 	began    time.Time
 	terms    map[string]float64
@@ -122,7 +120,7 @@ type observer struct {
 
 // begin starts a steady flow of messages, and takes note of how things are.
 func (o *observer) begin(ctx context.Context) error {
-	o.rig = &rig{cluster: o.cluster, sound: true, kinds: []clientKind{warrenKind}}
+	o.rig = newRig(o.cluster, client{})
 	if err := o.rig.WaitHealthy(ctx); err != nil {
 		return err
 	}
@@ -130,8 +128,8 @@ func (o *observer) begin(ctx context.Context) error {
 	if o.target, err = o.rig.Prepare(ctx, "alarms"); err != nil {
 		return err
 	}
-	o.flooded = traffic.Queue{Name: QueuePrefix + "flooded", Type: topology.QuorumQueue}
-	if err := DeclareQueue(ctx, o.flooded, o.cluster); err != nil {
+	o.flooded = traffic.Queue{Name: queuePrefix + "flooded", Type: topology.QuorumQueue}
+	if err := declareQueues(ctx, o.cluster, o.flooded); err != nil {
 		return err
 	}
 	o.recorder = history.NewRecorder("false-alarms", o.rig.Paths()...)
@@ -140,7 +138,7 @@ func (o *observer) begin(ctx context.Context) error {
 		return err
 	}
 	o.clients = f
-	if err := Patiently(ctx, f.Ready); err != nil {
+	if err := retry(ctx, f.Ready); err != nil {
 		return err
 	}
 	o.began = time.Now()
@@ -232,8 +230,8 @@ func terms(ctx context.Context, c *cluster.Cluster) (map[string]float64, error) 
 }
 
 // overload floods every cluster with messages and also keeps every core busy.
-func overload(ctx context.Context, cs *Clusters, watched []*observer) error {
-	stop, err := burn(ctx, cs)
+func overload(ctx context.Context, b *Bench, watched []*observer) error {
+	stop, err := burn(ctx, b)
 	if err != nil {
 		return err
 	}
@@ -245,18 +243,18 @@ func overload(ctx context.Context, cs *Clusters, watched []*observer) error {
 		endpoint := o.cluster.Outputs().AMQPURL
 		flood := flood
 		flood.TLS = o.cluster.TLS()
-		group.Go(func() error { return flood.Client.Produce(ctx, endpoint, o.flooded.Name, flood, &Meter{}) })
-		group.Go(func() error { return flood.Client.Consume(ctx, endpoint, o.flooded.Name, flood, &Meter{}) })
+		group.Go(func() error { return flood.Client.Produce(ctx, endpoint, o.flooded.Name, flood, &meter{}) })
+		group.Go(func() error { return flood.Client.Consume(ctx, endpoint, o.flooded.Name, flood, &meter{}) })
 	}
 	return group.Wait()
 }
 
 // burn starts a container that keeps every core busy. If nobody stops it, it ends by itself, and the engine
 // removes it.
-func burn(ctx context.Context, cs *Clusters) (stop func(), err error) {
-	docker := cs.Warren.Docker()
+func burn(ctx context.Context, b *Bench) (stop func(), err error) {
+	docker := b.target.Docker()
 	const spin = `for i in $(seq "$(nproc)"); do while :; do :; done & done; wait`
-	limit := fmt.Sprintf("%.0f", (cs.AlarmTime + time.Minute).Seconds())
+	limit := fmt.Sprintf("%.0f", (b.AlarmTime + time.Minute).Seconds())
 	id, err := dockerhost.Start(ctx, docker,
 		&container.Config{Image: topology.NetworkToolsImage, Cmd: []string{"timeout", limit, "bash", "-c", spin},
 			Labels: map[string]string{topology.LabelStack: "bench-burn"}},
@@ -265,12 +263,12 @@ func burn(ctx context.Context, cs *Clusters) (stop func(), err error) {
 		return nil, fmt.Errorf("start a container that keeps all cores busy: %w", err)
 	}
 	return func() {
-		cs.CleanUp(ctx, func(ctx context.Context) error { return dockerhost.Remove(ctx, docker, id) })
+		b.cleanUp(ctx, func(ctx context.Context) error { return dockerhost.Remove(ctx, docker, id) })
 	}, nil
 }
 
 // collectGarbage makes every node build and collect a large heap over and over.
-func collectGarbage(ctx context.Context, _ *Clusters, watched []*observer) error {
+func collectGarbage(ctx context.Context, _ *Bench, watched []*observer) error {
 	// Lists of three million numbers take 48 MB, and some more while they are copied by the collector.
 	const pressure = "[begin L = lists:seq(1, 3000000), erlang:garbage_collect(), length(L) end || _ <- " +
 		"lists:seq(1, 10)], [erlang:garbage_collect(P) || P <- processes()], ok."
@@ -292,7 +290,7 @@ func collectGarbage(ctx context.Context, _ *Clusters, watched []*observer) error
 }
 
 // slowDown delays what the nodes of a cluster send to each other.
-func slowDown(ctx context.Context, cs *Clusters, watched []*observer) error {
+func slowDown(ctx context.Context, b *Bench, watched []*observer) error {
 	slow, err := fault.Find("slow-network")
 	if err != nil {
 		return err
@@ -305,7 +303,7 @@ func slowDown(ctx context.Context, cs *Clusters, watched []*observer) error {
 		if err != nil {
 			return err
 		}
-		defer cs.CleanUp(ctx, injection.Heal)
+		defer b.cleanUp(ctx, injection.Heal)
 	}
 	<-ctx.Done()
 	return nil
@@ -316,7 +314,7 @@ func slowDown(ctx context.Context, cs *Clusters, watched []*observer) error {
 const freezeTime = 2 * time.Second
 
 // freeze freezes one node of each cluster after the other, at the same time in all clusters.
-func freeze(ctx context.Context, _ *Clusters, watched []*observer) error {
+func freeze(ctx context.Context, _ *Bench, watched []*observer) error {
 	const between = 6 * time.Second // lets everything that waits settle
 	for i := 0; ctx.Err() == nil; i++ {
 		err := parallel.Each(watched, func(o *observer) error {

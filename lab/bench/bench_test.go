@@ -2,20 +2,23 @@ package bench
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
-	"warren/operate/cluster"
-	"warren/topology"
 )
 
 func TestSelectTakesNamesAndGroups(t *testing.T) {
 	all := []Comparison{{Name: "throughput/path"}, {Name: "throughput/size"}, {Name: "startup"}}
-	names := func(cs []Comparison) (names []string) {
-		for _, c := range cs {
+	names := func(b []Comparison) (names []string) {
+		for _, c := range b {
 			names = append(names, c.Name)
 		}
 		return names
@@ -35,7 +38,7 @@ func TestSelectTakesNamesAndGroups(t *testing.T) {
 
 func TestOnlySidesThatAreNamedAreMeasured(t *testing.T) {
 	all := []Comparison{
-		{Name: "outage", Sides: []Side{{Name: "Warren"}, {Name: "stock"}, {Name: "tutorial"}}},
+		{Name: "outage", Sides: []Side{{Name: "Warren"}, {Name: "stock"}, {Name: "peer"}}},
 		{Name: "startup", Sides: []Side{{Name: "by hand"}}},
 	}
 	selected, err := OnlySides(all, []string{"Warren", "stock"})
@@ -54,42 +57,48 @@ func TestOnlySidesThatAreNamedAreMeasured(t *testing.T) {
 
 func TestSummaryOfOddAndEvenNumbers(t *testing.T) {
 	assert.Equal(t, Summary{Median: 2, Min: 1, Max: 9, Values: []float64{9, 1, 2}},
-		Summarize([]float64{9, 1, 2}))
+		summarize([]float64{9, 1, 2}))
 	assert.Equal(t, Summary{Median: 2.5, Min: 1, Max: 4, Values: []float64{4, 1, 2, 3}},
-		Summarize([]float64{4, 1, 2, 3}))
-	assert.Equal(t, 7.0, Summarize([]float64{7}).Median)
+		summarize([]float64{4, 1, 2, 3}))
+	assert.Equal(t, 7.0, summarize([]float64{7}).Median)
 }
 
-// anyClusters is one that no side of these tests looks at.
-func anyClusters(t *testing.T) *Clusters {
-	c, err := cluster.Open(topology.Outputs{ManagementURL: "http://127.0.0.1:1", RabbitMQSeries: "4.3",
-		Network: "warren-test"})
+// testBench returns a bench that has no stacks.
+func testBench(t *testing.T, repetitions int) *Bench {
+	return &Bench{Options: Options{Repetitions: repetitions, Report: t.TempDir()}, Tables: io.Discard,
+		Progress: io.Discard}
+}
+
+// saved returns the run that a bench has saved.
+func saved(t *testing.T, b *Bench) (run Run) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(b.Report, JSONFile))
 	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, c.Close()) })
-	return New(c, Settings{})
+	require.NoError(t, json.Unmarshal(text, &run))
+	return run
 }
 
 // fixed is a side that measures the given values in turn and writes down that it was asked.
 func fixed(name string, asked *[]string, values ...float64) Side {
-	return Side{Name: name, Measure: func(context.Context, *Clusters) ([]Sample, error) {
+	return Side{Name: name, Measure: func(_ context.Context, b *Bench) error {
 		*asked = append(*asked, name)
 		v := values[0]
 		values = values[1:]
-		return []Sample{{Values: map[string]float64{"rate": v}}}, nil
+		b.record(Sample{Values: map[string]float64{"rate": v}})
+		return nil
 	}}
 }
 
 func TestSidesAreMeasuredInTurns(t *testing.T) {
 	var asked []string
-	saved := 0
-	r := Runner{Clusters: anyClusters(t), Repetitions: 2, Save: func(Run) error { saved++; return nil }}
+	r := testBench(t, 2)
 	run, err := r.Run(t.Context(), []Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
 		Sides: []Side{fixed("a", &asked, 100, 200), fixed("b", &asked, 30, 30)},
 		Claims: []Claim{{Row: "a", Metric: "rate", Against: "b", AtLeast: 5},
 			{Row: "b", Metric: "rate", AtMost: 29}}}})
 	require.NoError(t, err)
 	assert.Equal(t, []string{"a", "b", "a", "b"}, asked)
-	assert.Equal(t, 1, saved)
+	assert.Len(t, saved(t, r).Comparisons, 1)
 	c := run.Comparisons[0]
 	assert.Equal(t, 150.0, c.Rows[0].Values["rate"].Median)
 	assert.Equal(t, []float64{30, 30}, c.Rows[1].Values["rate"].Values)
@@ -103,14 +112,14 @@ func TestSidesAreMeasuredInTurns(t *testing.T) {
 func TestOneMissingSideLeavesTheOthers(t *testing.T) {
 	var asked []string
 	tries := 0
-	missing := Side{Name: "python", Measure: func(context.Context, *Clusters) ([]Sample, error) {
+	missing := Side{Name: "peer", Measure: func(_ context.Context, b *Bench) error {
 		tries++
-		return nil, &UnavailableError{Reason: "no Python with pika was found: install it"}
+		return skipError("there is no TLS: install it")
 	}}
-	r := Runner{Clusters: anyClusters(t), Repetitions: 3}
+	r := testBench(t, 3)
 	run, err := r.Run(t.Context(), []Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
 		Sides:  []Side{fixed("a", &asked, 1, 2, 3), missing},
-		Claims: []Claim{{Row: "a", Metric: "rate", Against: "python", AtLeast: 5}}}})
+		Claims: []Claim{{Row: "a", Metric: "rate", Against: "peer", AtLeast: 5}}}})
 	require.NoError(t, err)
 	assert.Equal(t, 1, tries, "what is missing stays missing")
 	assert.Len(t, asked, 3)
@@ -122,10 +131,10 @@ func TestOneMissingSideLeavesTheOthers(t *testing.T) {
 }
 
 func TestFailureOfARepetitionIsTold(t *testing.T) {
-	failing := Side{Name: "a", Measure: func(context.Context, *Clusters) ([]Sample, error) {
-		return nil, errors.New("no quorum")
+	failing := Side{Name: "a", Measure: func(_ context.Context, b *Bench) error {
+		return errors.New("no quorum")
 	}}
-	r := Runner{Clusters: anyClusters(t), Repetitions: 2}
+	r := testBench(t, 2)
 	run, err := r.Run(t.Context(),
 		[]Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}}, Sides: []Side{failing}}})
 	require.NoError(t, err)
@@ -135,35 +144,36 @@ func TestFailureOfARepetitionIsTold(t *testing.T) {
 
 func TestInterruptEndsTheRunAndKeepsWhatWasFound(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	saved := 0
-	side := Side{Name: "a", Measure: func(context.Context, *Clusters) ([]Sample, error) {
+	side := Side{Name: "a", Measure: func(_ context.Context, b *Bench) error {
+		b.record(Sample{Values: map[string]float64{"rate": 1}})
+		assert.Len(t, saved(t, b).Comparisons[0].Rows, 1, "it is saved at once")
 		cancel()
-		return []Sample{{Values: map[string]float64{"rate": 1}}}, nil
+		return nil
 	}}
 	comparison := Comparison{Name: "x", Metrics: []Metric{{"rate", PerSecond}}, Sides: []Side{side}}
-	r := Runner{Clusters: anyClusters(t), Repetitions: 5, Save: func(Run) error { saved++; return nil }}
+	r := testBench(t, 5)
 	run, err := r.Run(ctx, []Comparison{comparison, comparison})
 	assert.ErrorIs(t, err, context.Canceled)
-	assert.Equal(t, 1, saved)
+	assert.Len(t, saved(t, r).Comparisons, 1)
 	require.Len(t, run.Comparisons, 1)
 	assert.Len(t, run.Comparisons[0].Rows[0].Values["rate"].Values, 1)
 }
 
 func TestSampleOfOneRowMissing(t *testing.T) {
 	r := Result{Metrics: []Metric{{"rate", PerSecond}}}
-	r.Add("side", Sample{Row: "one", Values: map[string]float64{"rate": 1}})
-	r.Add("side", Sample{Row: "two", Missing: "no Python"})
-	r.Conclude(nil)
+	r.Add(Sample{Row: "one", Values: map[string]float64{"rate": 1}})
+	r.Add(Sample{Row: "two", Missing: "no TLS"})
+	r.Conclude()
 	require.Len(t, r.Rows, 2)
 	assert.Equal(t, 1.0, r.Rows[0].Ratio)
-	assert.Equal(t, "no Python", r.Rows[1].Missing)
+	assert.Equal(t, "no TLS", r.Rows[1].Missing)
 }
 
 func TestClaims(t *testing.T) {
 	r := Result{Metrics: []Metric{{"outage", Seconds}, {"alarms", Times}}}
 	for _, v := range []float64{0.2, 0.25, 0.9} {
-		r.Add("a", Sample{Values: map[string]float64{"outage": v, "alarms": 0}})
-		r.Add("b, fast", Sample{Values: map[string]float64{"outage": v * 4, "alarms": 0}})
+		r.Add(Sample{Row: "a", Values: map[string]float64{"outage": v, "alarms": 0}})
+		r.Add(Sample{Row: "b, fast", Values: map[string]float64{"outage": v * 4, "alarms": 0}})
 	}
 	for _, c := range []struct {
 		claim Claim
@@ -191,25 +201,45 @@ func TestClaims(t *testing.T) {
 	assert.True(t, Claim{Row: "c", Metric: "outage", AtMost: 1}.judge(r).Unknown)
 }
 
-func TestRatioOfNothing(t *testing.T) {
-	assert.Equal(t, 1.0, Ratio(0, 0))
-	assert.Equal(t, 0.0, Ratio(0, 3))
-	assert.Greater(t, Ratio(3, 0), 1e9)
-}
-
 func TestRowsAreComparedWithThoseOfTheirSize(t *testing.T) {
 	r := Result{Metrics: []Metric{{Name: "pause"}}}
 	add := func(row string, size int, pause float64) {
-		r.Add("", Sample{Row: row, Size: size, Values: map[string]float64{"pause": pause}})
+		r.Add(Sample{Row: row, Size: size, Values: map[string]float64{"pause": pause}})
 	}
 	add("a, few", 1, 1)
 	add("a, many", 1000, 10)
 	add("b, few", 1, 2)
 	add("b, many", 1000, 30)
-	r.Conclude(nil)
+	r.Conclude()
 	var ratios []float64
 	for _, row := range r.Rows {
 		ratios = append(ratios, row.Ratio)
 	}
 	assert.Equal(t, []float64{1, 2, 1, 3}, ratios)
+}
+
+func TestComparisonsReadLikeATable(t *testing.T) {
+	names := map[string]bool{}
+	for _, c := range Comparisons(Options{Queues: []int{1, 1000}, Scale: 1}) {
+		assert.False(t, names[c.Name], "two comparisons are called %s", c.Name)
+		names[c.Name] = true
+		assert.NotEmpty(t, c.Shows, c.Name)
+		require.NotEmpty(t, c.Metrics, c.Name)
+		sides := map[string]bool{}
+		for _, s := range c.Sides {
+			assert.False(t, sides[s.Name], "%s has two sides called %s", c.Name, s.Name)
+			sides[s.Name] = true
+		}
+		for _, claim := range c.Claims {
+			known := slices.ContainsFunc(c.Metrics, func(m Metric) bool { return m.Name == claim.Metric })
+			assert.True(t, known, "%s claims something of %s, which it does not measure", c.Name, claim.Metric)
+		}
+	}
+}
+
+func TestFormat(t *testing.T) {
+	assert.Equal(t, "171 ms", format(0.171, Seconds))
+	assert.Equal(t, "-2 s", strings.Replace(format(-2, Seconds), ".00", "", 1))
+	assert.Equal(t, "12,346/s", format(12345.6, PerSecond))
+	assert.Equal(t, "10,064", format(10064, Messages))
 }

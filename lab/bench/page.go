@@ -1,11 +1,51 @@
 package bench
 
 import (
+	"bytes"
+	_ "embed"
+	"errors"
 	"fmt"
 	"html/template"
 	"math"
+	"path/filepath"
 	"strings"
+
+	"warren/verify/report"
 )
+
+// The files of the report.
+const (
+	HTMLFile = "bench.html"
+	JSONFile = "bench.json"
+)
+
+//go:embed page.html
+var pageHTML string
+
+var page = template.Must(template.New("page").Funcs(template.FuncMap{
+	"style":    report.CSS,
+	"duration": report.Duration,
+	"plot":     plot,
+	"format":   format,
+	"ratio":    formatRatio,
+	"spread":   spread,
+	"outcome":  outcome,
+	"opinions": func() string { return opinions },
+}).Parse(pageHTML))
+
+// write saves the run in a folder, as a page that stands alone and as JSON.
+func (r Run) write(dir string) error {
+	var html, data bytes.Buffer
+	err := errors.Join(page.Execute(&html, r), r.PrintJSON(&data))
+	if err == nil {
+		err = errors.Join(report.Replace(filepath.Join(dir, HTMLFile), html.Bytes()),
+			report.Replace(filepath.Join(dir, JSONFile), data.Bytes()))
+	}
+	if err != nil {
+		return fmt.Errorf("save the results: %w", err)
+	}
+	return nil
+}
 
 // The layout of a plot, in units of its view box.
 const (
@@ -39,7 +79,7 @@ func plot(c Result, m Metric) template.HTML {
 		x := scale.x(tick)
 		fmt.Fprintf(&b, `<line class="grid" x1="%.1f" y1="0" x2="%.1f" y2="%.1f"/>`, x, x, height-axisSpace+4)
 		fmt.Fprintf(&b, `<text class="second" x="%.1f" y="%.1f">%s</text>`, x, height-6,
-			template.HTMLEscapeString(Format(tick, m.Unit)))
+			template.HTMLEscapeString(format(tick, m.Unit)))
 	}
 	for i, row := range rows {
 		s := row.Values[m.Name]
@@ -48,23 +88,23 @@ func plot(c Result, m Metric) template.HTML {
 		fmt.Fprintf(&b, `<text class="tick" x="%.1f" y="%.1f">%s</text>`, barsLeft-10, middle+4,
 			template.HTMLEscapeString(row.Name))
 		fmt.Fprintf(&b, `<rect class="bar%s" x="%.1f" y="%.1f" width="%.1f" height="%.1f"><title>%s</title></rect>`,
-			kind(rows, i), barsLeft, y,
+			barClass(rows, i), barsLeft, y,
 			max(1, scale.x(s.Median)-barsLeft), barHeight, template.HTMLEscapeString(row.Name+": "+
-				Format(s.Median, m.Unit)+" "+spread(s, m.Unit)))
+				format(s.Median, m.Unit)+" "+spread(s, m.Unit)))
 		fmt.Fprintf(&b, `<line class="spread" x1="%.1f" y1="%.1f" x2="%.1f" y2="%.1f"/>`, scale.x(s.Min), middle,
 			scale.x(s.Max), middle)
 		for _, value := range s.Values {
 			fmt.Fprintf(&b, `<circle class="dot" cx="%.1f" cy="%.1f" r="2.4"/>`, scale.x(value), middle)
 		}
 		fmt.Fprintf(&b, `<text class="value" x="%.1f" y="%.1f">%s</text>`, scale.x(s.Max)+8, middle+4,
-			template.HTMLEscapeString(Format(s.Median, m.Unit)))
+			template.HTMLEscapeString(format(s.Median, m.Unit)))
 	}
 	b.WriteString(`</svg>`)
 	return template.HTML(b.String())
 }
 
-// kind is the class of the first bar of a size, which the others are compared with.
-func kind(rows []Row, i int) string {
+// barClass returns the class of the first bar of a size, which the others are compared with.
+func barClass(rows []Row, i int) string {
 	if i == 0 || rows[i].Size != rows[i-1].Size {
 		return " first"
 	}

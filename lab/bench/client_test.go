@@ -1,0 +1,72 @@
+package bench
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/verify/history"
+	"warren/verify/traffic"
+)
+
+func TestPeersAreStartedAgainAndStopped(t *testing.T) {
+	recorder := history.NewRecorder("test", "p")
+	const script = `#!/bin/sh
+case $1 in
+produce) echo "attempt $3"; echo "confirmed $3"; echo oops >&2; exit 3 ;;
+consume) echo delivered p/1; exec sleep 60 ;;
+esac`
+	program := filepath.Join(t.TempDir(), "peer")
+	require.NoError(t, os.WriteFile(program, []byte(script), 0o700))
+	f := startPeers(program, "q", []traffic.Path{{Name: "p"}}, recorder)
+	assert.Eventually(t, func() bool {
+		return recorder.Counts().Confirmed >= 2 && recorder.Counts().Delivered == 1
+	},
+		10*time.Second, 10*time.Millisecond)
+	began := time.Now()
+	assert.NoError(t, f.Close(t.Context()))
+	assert.Less(t, time.Since(began), 10*time.Second)
+
+	h := recorder.History()
+	assert.NotEqual(t, h.Publishes[0].ID, h.Publishes[1].ID, "each life has ids of its own")
+	ended := 0
+	for _, e := range h.Events {
+		if e.Subject == "producer p" && strings.Contains(e.Text, "exit status 3: oops") {
+			ended++
+		}
+		assert.NotEqual(t, "consumer p", e.Subject, "it was told to end")
+	}
+	assert.Positive(t, ended)
+}
+
+func TestWhatPeersSayIsRecorded(t *testing.T) {
+	recorder := history.NewRecorder("test")
+	f := &peers{recorder: recorder}
+	f.record(strings.NewReader("attempt p/1\nnoise\nconfirmed p/1\nattempt p/2\nfailed p/2 connection "+
+		"lost\nattempt p/3\nconfirmed p/9\ndelivered p/1\n"),
+		"producer", "path")
+	h := recorder.History()
+	outcomes := map[string]history.Outcome{}
+	for _, p := range h.Publishes {
+		outcomes[p.ID] = p.Outcome
+		assert.Equal(t, "path", p.Path)
+	}
+	assert.Equal(t, map[string]history.Outcome{"p/1": history.Confirmed, "p/2": history.Unknown,
+		"p/3": history.Unknown}, outcomes)
+	assert.Equal(t, "connection lost", h.Publishes[1].Error)
+	assert.Len(t, h.Deliveries, 1)
+}
+
+func TestClientsBeginInTheirPlace(t *testing.T) {
+	nodes := []string{"a", "b", "c"}
+	assert.Equal(t, nodes, onFirst.order(nodes, 1))
+	assert.Equal(t, []string{"b", "c", "a"}, onLeader.order(nodes, 1))
+	assert.Equal(t, []string{"c", "a", "b"}, onFollower.order(nodes, 0))
+	assert.NotEqual(t, client{place: onLeader}.queue("q"), client{place: onFollower}.queue("q"))
+	assert.NotEqual(t, client{place: onLeader}.path("p"), client{place: onFollower}.path("p"))
+}

@@ -4,7 +4,6 @@ package clients
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -13,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
@@ -182,7 +180,7 @@ func connectBare(t *testing.T, uri string, queues []string, connections int) tim
 }
 
 // measure looks at the cluster.
-func measure(t *testing.T, e *engine, outputs topology.Outputs) burden {
+func measure(t *testing.T, e *testEngine, outputs topology.Outputs) burden {
 	t.Helper()
 	const indexes = `lists:sum([begin {Name, _} = amqqueue:get_pid(Q),
 		maps:get(last_index, ra:key_metrics({Name, node()}), 0) end || Q <- rabbit_amqqueue:list(),
@@ -199,11 +197,8 @@ func measure(t *testing.T, e *engine, outputs topology.Outputs) burden {
 	require.NoError(t, ask(t.Context(), outputs, "overview", &overview))
 	b.connections = overview.ObjectTotals.Connections
 	for _, node := range outputs.Nodes {
-		response, err := e.client.ContainerStatsOneShot(t.Context(), node.Container)
+		stats, err := e.client.Stats(t.Context(), node.Container)
 		require.NoError(t, err)
-		var stats container.StatsResponse
-		require.NoError(t, json.NewDecoder(response.Body).Decode(&stats))
-		_ = response.Body.Close()
 		b.cpu[node.Container] = time.Duration(stats.CPUStats.CPUUsage.TotalUsage)
 	}
 	b.at = time.Now()

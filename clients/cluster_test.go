@@ -16,12 +16,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	docker "github.com/docker/docker/client"
-	"github.com/docker/docker/pkg/stdcopy"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -171,53 +169,43 @@ func eventually(t testing.TB, condition func() bool, what string) {
 	require.Eventually(t, condition, patience, 20*time.Millisecond, what)
 }
 
-// engine is the Docker engine that the stack's containers run on.
-type engine struct {
+// testEngine is the Docker engine that the stack's containers run on.
+type testEngine struct {
 	t      testing.TB
-	client *docker.Client
+	client *engine.Client
 }
 
-func newEngine(t testing.TB) *engine {
+func newEngine(t testing.TB) *testEngine {
 	t.Helper()
-	client, err := docker.NewClientWithOpts(docker.FromEnv, docker.WithAPIVersionNegotiation())
+	docker, err := engine.Connect(topology.Host{})
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = client.Close() })
-	return &engine{t: t, client: client}
+	t.Cleanup(func() { _ = docker.Close() })
+	return &testEngine{t: t, client: docker}
 }
 
-func (e *engine) kill(name string) {
+func (e *testEngine) kill(name string) {
 	e.t.Helper()
-	require.NoError(e.t, e.client.ContainerKill(context.Background(), name, "KILL"))
+	require.NoError(e.t, e.client.Kill(context.Background(), name, "KILL"))
 }
 
-func (e *engine) start(name string) {
+func (e *testEngine) start(name string) {
 	e.t.Helper()
-	require.NoError(e.t, e.client.ContainerStart(context.Background(), name, container.StartOptions{}))
+	require.NoError(e.t, e.client.Start(context.Background(), name))
 }
 
-func (e *engine) restart(name string) {
+func (e *testEngine) restart(name string) {
 	e.t.Helper()
-	require.NoError(e.t, e.client.ContainerRestart(context.Background(), name, container.StopOptions{}))
+	require.NoError(e.t, e.client.Stop(context.Background(), name))
+	e.start(name)
 }
 
 // exec runs a command in a container and returns its standard output.
-func (e *engine) exec(name string, command ...string) string {
+func (e *testEngine) exec(name string, command ...string) string {
 	e.t.Helper()
-	ctx := testContext(e.t, patience)
-	created, err := e.client.ContainerExecCreate(ctx, name, container.ExecOptions{
-		Cmd: command, AttachStdout: true, AttachStderr: true,
-	})
+	result, err := e.client.Exec(testContext(e.t, patience), name, command...)
 	require.NoError(e.t, err)
-	attached, err := e.client.ContainerExecAttach(ctx, created.ID, container.ExecAttachOptions{})
-	require.NoError(e.t, err)
-	defer attached.Close()
-	var stdout, stderr strings.Builder
-	_, err = stdcopy.StdCopy(&stdout, &stderr, attached.Reader)
-	require.NoError(e.t, err)
-	inspected, err := e.client.ContainerExecInspect(ctx, created.ID)
-	require.NoError(e.t, err)
-	require.Zero(e.t, inspected.ExitCode, "%s: %v: %s", name, command, stderr.String())
-	return strings.TrimSpace(stdout.String())
+	require.Zero(e.t, result.ExitCode, "%s: %v: %s", name, command, result.Stderr)
+	return strings.TrimSpace(result.Stdout)
 }
 
 // onlineMembers is how many of a queue's members are up, as any node that answers tells.

@@ -3,8 +3,6 @@
 package clients
 
 import (
-	"archive/tar"
-	"bytes"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -13,16 +11,18 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
-	"fmt"
 	"math/big"
 	"net"
+	"net/netip"
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/go-connections/nat"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/internal/engine"
 )
 
 // authority signs certificates.
@@ -78,7 +78,7 @@ func (a *authority) issue(name string) (certificate, key []byte) {
 }
 
 // startTLSBroker starts a node that speaks TLS only, and returns its address.
-func startTLSBroker(t *testing.T, e *engine, a *authority) (name, address string) {
+func startTLSBroker(t *testing.T, e *testEngine, a *authority) (name, address string) {
 	t.Helper()
 	const configuration = `
 listeners.tcp = none
@@ -95,43 +95,23 @@ loopback_users = none
 `
 	certificate, key := a.issue("server")
 	ctx := testContext(t, patience)
-	created, err := e.client.ContainerCreate(ctx,
-		&container.Config{
-			Image: "warren/rabbitmq:4.3", Hostname: "tls",
-			ExposedPorts: nat.PortSet{"5671/tcp": struct{}{}},
-		},
-		&container.HostConfig{PortBindings: nat.PortMap{"5671/tcp": {{HostIP: "127.0.0.1"}}}},
-		nil, nil, fmt.Sprintf("warren-test-tls-%d", time.Now().UnixNano()))
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		assert.NoError(t, e.client.ContainerRemove(context.Background(), created.ID,
-			container.RemoveOptions{Force: true, RemoveVolumes: true}))
-	})
-	files := archive(t, map[string][]byte{
-		"rabbitmq.conf": []byte(configuration), "enabled_plugins": []byte("[rabbitmq_auth_mechanism_ssl]."),
-		"ca.pem": a.pem(), "server.pem": certificate, "server.key": key,
-	})
-	require.NoError(t, e.client.CopyToContainer(ctx, created.ID, "/etc/rabbitmq", files,
-		container.CopyToContainerOptions{}))
-	require.NoError(t, e.client.ContainerStart(ctx, created.ID, container.StartOptions{}))
-	inspected, err := e.client.ContainerInspect(ctx, created.ID)
-	require.NoError(t, err)
-	bindings := inspected.NetworkSettings.Ports["5671/tcp"]
-	require.NotEmpty(t, bindings)
-	return created.ID, net.JoinHostPort("127.0.0.1", bindings[0].HostPort)
-}
-
-func archive(t *testing.T, files map[string][]byte) *bytes.Buffer {
-	t.Helper()
-	var archive bytes.Buffer
-	w := tar.NewWriter(&archive)
-	for name, data := range files {
-		require.NoError(t, w.WriteHeader(&tar.Header{Name: name, Mode: 0o644, Size: int64(len(data))}))
-		_, err := w.Write(data)
-		require.NoError(t, err)
+	port := network.MustParsePort("5671/tcp")
+	file := func(name string, content []byte) engine.File {
+		return engine.File{Path: "/etc/rabbitmq/" + name, Content: string(content)}
 	}
-	require.NoError(t, w.Close())
-	return &archive
+	id, err := e.client.RunDetached(ctx,
+		&container.Config{Image: "warren/rabbitmq:4.3", Hostname: "tls", ExposedPorts: network.PortSet{port: {}}},
+		&container.HostConfig{PortBindings: network.PortMap{port: {{HostIP: netip.MustParseAddr("127.0.0.1")}}}},
+		file("rabbitmq.conf", []byte(configuration)),
+		file("enabled_plugins", []byte("[rabbitmq_auth_mechanism_ssl].")),
+		file("ca.pem", a.pem()), file("server.pem", certificate), file("server.key", key))
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, e.client.Discard(ctx, id)) })
+	inspected, err := e.client.Inspect(ctx, id)
+	require.NoError(t, err)
+	bindings := inspected.NetworkSettings.Ports[port]
+	require.NotEmpty(t, bindings)
+	return id, net.JoinHostPort("127.0.0.1", bindings[0].HostPort)
 }
 
 // A client with the authority's certificate gets in with a password, one with a certificate of its own
@@ -151,20 +131,8 @@ func TestTLSAndExternalAuthentication(t *testing.T) {
 	require.NoError(t, p.Publish(testContext(t, patience), Message{RoutingKey: "q", Body: make([]byte, 1<<20)}))
 	require.NoError(t, p.Close(testContext(t, patience)))
 
-	eventually(t, func() bool {
-		created, err := e.client.ContainerExecCreate(t.Context(), broker, container.ExecOptions{
-			Cmd: []string{"sh", "-c", "rabbitmqctl await_startup && rabbitmqctl add_user shop unused && " +
-				"rabbitmqctl set_permissions shop '.*' '.*' '.*'"},
-		})
-		if err != nil || e.client.ContainerExecStart(t.Context(), created.ID, container.ExecStartOptions{}) != nil {
-			return false
-		}
-		eventually(t, func() bool {
-			state, err := e.client.ContainerExecInspect(t.Context(), created.ID)
-			return err == nil && !state.Running
-		}, "the user was not made")
-		return true
-	}, "a user")
+	e.exec(broker, "sh", "-c", "rabbitmqctl await_startup && rabbitmqctl add_user shop unused && "+
+		"rabbitmqctl set_permissions shop '.*' '.*' '.*'")
 	certificate, key := a.issue("shop")
 	pair, err := tls.X509KeyPair(certificate, key)
 	require.NoError(t, err)

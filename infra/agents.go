@@ -5,16 +5,16 @@ import (
 	"fmt"
 
 	"warren/infra/agentbinary"
-	"warren/infra/engine"
+	"warren/internal/engine"
 )
 
 // buildAgents builds the agent for each host, by the name of the host, once for each kind of processor.
 // Nothing changes on hosts that are away, so any build does for them.
 func buildAgents(
-	ctx context.Context, docker engine.Client, away []string, project string, build builder,
+	ctx context.Context, docker engine.Group, away []string, project string, build builder,
 ) (map[string]*agentbinary.Binary, error) {
 	agents, built := map[string]*agentbinary.Binary{}, map[string]*agentbinary.Binary{}
-	for _, host := range engine.HostsOf(docker) {
+	for _, host := range docker {
 		info, err := host.Info(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("ask the engine for its architecture: %w", err)
@@ -26,10 +26,10 @@ func buildAgents(
 			}
 			built[info.Architecture] = &agent
 		}
-		agents[host.Name] = built[info.Architecture]
+		agents[host.Host] = built[info.Architecture]
 	}
 	for _, host := range away {
-		agents[host] = agents[engine.HostsOf(docker)[0].Name]
+		agents[host] = agents[docker[0].Host]
 	}
 	return agents, nil
 }

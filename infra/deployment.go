@@ -9,8 +9,8 @@ import (
 	"warren/definitions"
 	"warren/infra/agentbinary"
 	"warren/infra/component"
-	"warren/infra/engine"
 	"warren/infra/preflight"
+	"warren/internal/engine"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -29,7 +29,7 @@ type deployment struct {
 	receivers  string
 
 	// What is there. The hosts that are away do not answer.
-	docker engine.Client
+	docker engine.Group
 	away   []string
 	found  *preflight.LiveState
 

@@ -16,7 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
@@ -218,13 +219,14 @@ func requireNoSecrets(t *testing.T, s *livestack.Stack, secrets ...string) {
 	containers, _, _ := s.Leftovers(t.Context())
 	require.GreaterOrEqual(t, len(containers), 9)
 	for _, name := range containers {
-		_, raw, err := s.Docker.ContainerInspectWithRaw(t.Context(), name, false)
+		inspected, err := s.Docker.ContainerInspect(t.Context(), name,
+			client.ContainerInspectOptions{})
 		require.NoError(t, err)
 		for _, secret := range secrets {
 			require.NotEmpty(t, secret)
-			assert.NotContains(t, string(raw), secret, name)
+			assert.NotContains(t, string(inspected.Raw), secret, name)
 		}
-		assert.NotContains(t, strings.ToLower(string(raw)), "erlang_cookie", name)
+		assert.NotContains(t, strings.ToLower(string(inspected.Raw)), "erlang_cookie", name)
 	}
 }
 
@@ -232,7 +234,7 @@ func requireNoSecrets(t *testing.T, s *livestack.Stack, secrets ...string) {
 func requireMembershipLost(t *testing.T, s *livestack.Stack, node string) {
 	t.Helper()
 	eventually(t, "the membership of "+node+" to be lost", func(ctx context.Context) error {
-		membership, err := s.Docker.ContainerInspect(ctx, "warren-"+s.Name+"-"+node+"-membership")
+		membership, err := s.Docker.Inspect(ctx, "warren-"+s.Name+"-"+node+"-membership")
 		if err == nil && membership.State.Health.Status != container.Unhealthy {
 			err = fmt.Errorf("the membership of %s is %s", node, membership.State.Health.Status)
 		}

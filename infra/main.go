@@ -14,7 +14,7 @@ import (
 
 	"warren/infra/agentbinary"
 	"warren/infra/component"
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -31,7 +31,7 @@ func main() {
 // connector connects to the engines of a cluster, as engine.ConnectAll does. builder builds the agent in the
 // project's folder for an engine's machine.
 type (
-	connector func(cluster *topology.Cluster, setting func(name string) string) (engine.Client, error)
+	connector func(cluster *topology.Cluster, setting func(name string) string) (engine.Group, error)
 	builder   func(ctx context.Context, project, machine string) (agentbinary.Binary, error)
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"warren/infra/agentbinary"
 	"warren/infra/component"
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"
@@ -77,7 +77,7 @@ func deployWith(
 	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); !set {
 		t.Setenv("PULUMI_CONFIG_PASSPHRASE", "correct horse battery staple")
 	}
-	connect := func(*topology.Cluster, func(string) string) (engine.Client, error) { return docker, nil }
+	connect := func(*topology.Cluster, func(string) string) (engine.Group, error) { return docker.Group(), nil }
 	build := func(context.Context, string, string) (agentbinary.Binary, error) {
 		return agentbinary.Binary{Source: "agent", Hash: "hash"}, nil
 	}

@@ -18,7 +18,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -79,19 +78,19 @@ func TestMonitoring(t *testing.T) {
 	requireLogs(t, s, out)
 
 	t.Log("HAProxy knows when the container is gone that gives it its configuration")
-	require.NoError(t, s.Docker.ContainerStop(t.Context(), out.LoadBalancer.Config, container.StopOptions{}))
+	require.NoError(t, s.Docker.Stop(t.Context(), out.LoadBalancer.Config))
 	prometheus.eventually("HelperDown waits to fire", func() error {
 		if alerts := prometheus.alerts("pending", "firing"); !slices.Contains(alerts, "HelperDown") {
 			return fmt.Errorf("alerts: %v", alerts)
 		}
 		return nil
 	})
-	require.NoError(t, s.Docker.ContainerStart(t.Context(), out.LoadBalancer.Config, container.StartOptions{}))
+	require.NoError(t, s.Docker.Start(t.Context(), out.LoadBalancer.Config))
 
 	t.Log("without a majority the alert fires, and Alertmanager has it")
 	start := time.Now()
 	for _, node := range out.Nodes[:2] {
-		require.NoError(t, s.Docker.ContainerKill(t.Context(), node.Container, "KILL"))
+		require.NoError(t, s.Docker.Kill(t.Context(), node.Container, "KILL"))
 	}
 	prometheus.eventually("NoMajority fires", func() error {
 		if firing := prometheus.alerts("firing"); !slices.Contains(firing, "NoMajority") {
@@ -117,7 +116,7 @@ func TestMonitoring(t *testing.T) {
 		return fmt.Errorf("Alertmanager has %s", body)
 	})
 	for _, node := range out.Nodes[:2] {
-		require.NoError(t, s.Docker.ContainerStart(t.Context(), node.Container, container.StartOptions{}))
+		require.NoError(t, s.Docker.Start(t.Context(), node.Container))
 	}
 	requireRunning(t, out)
 

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/docker/docker/api/types/container"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optpreview"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
@@ -102,7 +101,7 @@ func TestALookAtAStoppedNodeChangesNothing(t *testing.T) {
 	s := livestack.New(t, nil)
 	out := s.MustUp()
 	rabbit2 := out.Nodes[1].Container
-	require.NoError(t, s.Docker.ContainerStop(t.Context(), rabbit2, container.StopOptions{}))
+	require.NoError(t, s.Docker.Stop(t.Context(), rabbit2))
 	before := containersOf(t, s)
 	preview, err := s.Pulumi.Preview(t.Context(), optpreview.SuppressProgress())
 	require.NoError(t, err)

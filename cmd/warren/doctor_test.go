@@ -9,21 +9,21 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 
 // Nodes that a killed run has left on simulated disks are killed to take them off, and started again.
 func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /containers/json": func(w http.ResponseWriter, r *http.Request) {
 			interrupt()
-			fakeengine.Says("[]")(w, r)
+			enginetest.Says("[]")(w, r)
 		},
 	}}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	require.ErrorIs(t, repair(ctx, c, io.Discard), context.Canceled)
 	for _, node := range c.Nodes() {
 		assert.Contains(t, engine.Requests(), "POST /containers/"+node.Container+"/start")

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 	"warren/verify/checker"
@@ -133,9 +133,9 @@ func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 // What passes in a run without a fault proves nothing: the restart that measures the machine, and the quiet
 // minutes of --alerts.
 func TestFaultsOfDisksNeedTheirImage(t *testing.T) {
-	var engine fakeengine.Engine // it has no image
+	var engine enginetest.Fake // it has no image
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	for _, alerts := range []bool{false, true} {
 		v := verification{storage: true, alerts: alerts, overlap: -1}
 		_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
@@ -145,13 +145,13 @@ func TestFaultsOfDisksNeedTheirImage(t *testing.T) {
 
 // Whoever asks for a schedule of a seed again would get another one.
 func TestAnEngineThatDoesNotAnswerLeavesNoFaultOut(t *testing.T) {
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /images/": func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusInternalServerError)
 		},
 	}}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	v := verification{random: 20, seed: 7, overlap: -1}
 	_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
 	assert.ErrorIs(t, err, fault.ErrUnknown)

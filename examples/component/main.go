@@ -10,7 +10,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/config"
 
 	"warren/infra/component"
-	"warren/infra/engine"
+	
 	"warren/infra/preflight"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -58,7 +58,7 @@ func messages(ctx *pulumi.Context) (*component.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	docker, err := engine.ConnectAll(spec, config.New(ctx, "docker").Get)
+	docker, err := component.Connect(spec, config.New(ctx, "docker").Get)
 	if err != nil {
 		return nil, err
 	}

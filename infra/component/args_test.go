@@ -18,7 +18,7 @@ func TestTwoClustersInOneProgram(t *testing.T) {
 	r := run(t, func(ctx *pulumi.Context) error {
 		for _, name := range []string{"orders", "payments"} {
 			if _, err := NewCluster(ctx, name,
-				&ClusterArgs{Engine: &enginetest.Fake{}, Agents: testAgents}); err != nil {
+				&ClusterArgs{Engine: (&enginetest.Fake{}).Group(), Agents: testAgents}); err != nil {
 				return err
 			}
 		}
@@ -39,7 +39,7 @@ func TestClustersKeepTheirNames(t *testing.T) {
 		cluster, err := stackconfig.New(name, stackconfig.Config{})
 		require.NoError(t, err)
 		return pulumi.RunErr(func(ctx *pulumi.Context) error {
-			_, err := NewCluster(ctx, "orders", &ClusterArgs{Topology: cluster, Engine: docker, Agents: testAgents})
+			_, err := NewCluster(ctx, "orders", &ClusterArgs{Topology: cluster, Engine: docker.Group(), Agents: testAgents})
 			return err
 		}, pulumitest.WithRecorder(&pulumitest.Recorder{Kept: map[string]any{"orders-owner": "this state"}}))
 	}
@@ -55,7 +55,7 @@ func TestAMissingContainerIsMadeAgainWithoutOutputs(t *testing.T) {
 	docker := serving()
 	docker.Containers = docker.Containers[:2]
 	containers := run(t, func(ctx *pulumi.Context) error {
-		_, err := NewCluster(ctx, "orders", &ClusterArgs{Topology: cluster, Engine: docker, Agents: testAgents})
+		_, err := NewCluster(ctx, "orders", &ClusterArgs{Topology: cluster, Engine: docker.Group(), Agents: testAgents})
 		return err
 	}).Of(pulumitest.Container)
 	assert.Equal(t, "1", containers["orders-rabbit2"].Labels()[topology.LabelGeneration])
@@ -82,7 +82,7 @@ func TestNothingIsDeclaredOnAnEngineThatWasNotLookedAt(t *testing.T) {
 	deploy := func(docker *enginetest.Fake) error {
 		r := &pulumitest.Recorder{Outputs: map[string]any{"amqpUrl": "amqp://shop"}}
 		err := pulumi.RunErr(func(ctx *pulumi.Context) error {
-			_, err := NewCluster(ctx, "orders", &ClusterArgs{Topology: cluster, Engine: docker, Agents: testAgents})
+			_, err := NewCluster(ctx, "orders", &ClusterArgs{Topology: cluster, Engine: docker.Group(), Agents: testAgents})
 			return err
 		}, pulumitest.WithRecorder(r))
 		assert.Empty(t, r.Of(pulumitest.Volume))
@@ -117,7 +117,7 @@ func TestCertificatesAreRequired(t *testing.T) {
 	declare := func(tls *TLSArgs) error {
 		return pulumi.RunErr(func(ctx *pulumi.Context) error {
 			_, err := NewCluster(ctx, "orders",
-				&ClusterArgs{Topology: cluster, TLS: tls, Engine: &enginetest.Fake{}, Agents: testAgents})
+				&ClusterArgs{Topology: cluster, TLS: tls, Engine: (&enginetest.Fake{}).Group(), Agents: testAgents})
 			return err
 		}, pulumitest.WithRecorder(&pulumitest.Recorder{}))
 	}
@@ -132,7 +132,7 @@ func TestSecretsMayBeOutputs(t *testing.T) {
 	deploy := func(cookie string) (urls []string, err error) {
 		t.Setenv("PULUMI_CONFIG_PASSPHRASE", "correct horse battery staple")
 		err = pulumi.RunErr(func(ctx *pulumi.Context) error {
-			c, err := NewCluster(ctx, "orders", &ClusterArgs{Engine: &enginetest.Fake{}, Agents: testAgents,
+			c, err := NewCluster(ctx, "orders", &ClusterArgs{Engine: (&enginetest.Fake{}).Group(), Agents: testAgents,
 				Secrets: &SecretsArgs{
 					AdminPassword: pulumi.String("s3cret").ToStringOutput(),
 					ErlangCookie:  pulumi.String(cookie).ToStringOutput(),

@@ -10,8 +10,8 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/infra/agentbinary"
-	"warren/infra/engine"
 	"warren/infra/preflight"
+	"warren/internal/engine"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -76,8 +76,8 @@ type ClusterArgs struct {
 	// what has to be made again and whether a change has to roll, and why a node did not come up. The default is
 	// the engine that docker:host or DOCKER_HOST names. Give it if the cluster gets a Docker provider of another
 	// engine, by its options or from its parent. NewCluster fails if Pulumi works on another engine than this.
-	// For a topology with hosts, it is what engine.ConnectAll returns.
-	Engine engine.Client
+	// For a topology with hosts, it is what Connect returns.
+	Engine engine.Group
 	// PlainNames names the resources in the component "rabbit1" instead of "<component>-rabbit1". A program
 	// with one cluster can do that; with two, the names would clash.
 	PlainNames bool `pulumi:"plainNames"`
@@ -153,7 +153,7 @@ func (a *ClusterArgs) withDefaults(ctx *pulumi.Context, name string) (*ClusterAr
 			value, _ := ctx.GetConfig("docker:" + setting)
 			return value
 		}
-		if resolved.Engine, err = engine.ConnectAll(resolved.Topology, provider); err != nil {
+		if resolved.Engine, err = Connect(resolved.Topology, provider); err != nil {
 			return nil, err
 		}
 	}
@@ -181,7 +181,7 @@ func (a *ClusterArgs) openFiles(ctx context.Context, n topology.Node) int {
 		a.granted = map[string]int{}
 	}
 	if a.granted[n.Host] == 0 {
-		granted, err := engine.OpenFiles(ctx, engine.On(a.Engine, n.Host), a.Topology.Image, wanted)
+		granted, err := a.Engine.On(n.Host).OpenFiles(ctx, a.Topology.Image, wanted)
 		if err != nil || granted < a.Topology.OpenFiles() {
 			granted = wanted
 		}

@@ -15,8 +15,8 @@ import (
 
 	"warren/agent/plan"
 	"warren/infra/agentbinary"
-	"warren/infra/engine"
 	"warren/infra/preflight"
+	"warren/internal/engine"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"
@@ -133,7 +133,7 @@ func TestSecretsAndOwnerAreKeptInTheState(t *testing.T) {
 	}}
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "another than at first")
 	require.NoError(t, pulumi.RunErr(func(ctx *pulumi.Context) error {
-		_, err := NewCluster(ctx, enginetest.Stack, &ClusterArgs{Engine: &enginetest.Fake{}, Agents: testAgents})
+		_, err := NewCluster(ctx, enginetest.Stack, &ClusterArgs{Engine: (&enginetest.Fake{}).Group(), Agents: testAgents})
 		return err
 	}, pulumitest.WithRecorder(r)))
 	node := r.Of(pulumitest.Container)["test-rabbit1"]
@@ -185,7 +185,7 @@ func TestNothingShowsASecret(t *testing.T) {
 	require.NoError(t, err)
 	r := run(t, func(ctx *pulumi.Context) error {
 		_, err := NewCluster(ctx, enginetest.Stack,
-			&ClusterArgs{Topology: cluster, Engine: &enginetest.Fake{}, Agents: testAgents, Secrets: &SecretsArgs{
+			&ClusterArgs{Topology: cluster, Engine: (&enginetest.Fake{}).Group(), Agents: testAgents, Secrets: &SecretsArgs{
 				AdminPassword: pulumi.String("s3cret-admin"),
 				StatsPassword: pulumi.String("s3cret-stats"),
 				ErlangCookie:  pulumi.String("s3cretcookie"),
@@ -283,7 +283,7 @@ func TestAJobThatFailsFailsTheProgram(t *testing.T) {
 	docker := &enginetest.Fake{States: []enginetest.State{{Exited: true}}}
 	r := &pulumitest.Recorder{}
 	err := pulumi.RunErr(func(ctx *pulumi.Context) error {
-		_, err := NewCluster(ctx, "c", &ClusterArgs{Engine: docker, Agents: testAgents})
+		_, err := NewCluster(ctx, "c", &ClusterArgs{Engine: docker.Group(), Agents: testAgents})
 		return err
 	}, pulumitest.WithRecorder(r))
 	require.ErrorIs(t, err, ErrReported)
@@ -377,15 +377,12 @@ var (
 )
 
 // onHosts is an engine, or one like it on each host of a cluster.
-func onHosts(cluster *topology.Cluster, docker *enginetest.Fake) engine.Client {
-	if !cluster.HasHosts() {
-		return docker
-	}
-	var hosts []engine.Host
+func onHosts(cluster *topology.Cluster, docker *enginetest.Fake) engine.Group {
+	var hosts engine.Group
 	for _, name := range cluster.HostNames() {
-		hosts = append(hosts, engine.Host{Name: name, Client: docker})
+		hosts = append(hosts, docker.On(name))
 	}
-	return engine.NewGroup(hosts...)
+	return hosts
 }
 
 // declare declares the cluster of Warren's own program on an engine, with a configuration.

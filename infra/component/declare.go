@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/docker/docker/api/types/container"
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
@@ -35,7 +34,7 @@ func (at *place) newContainer(
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	start, err := ctx.RegisterResourceHook("start-"+name, func(hook *pulumi.ResourceHookArgs) error {
-		return at.engine.ContainerStart(ctx.Context(), string(hook.ID), container.StartOptions{})
+		return at.engine.Start(ctx.Context(), string(hook.ID))
 	}, nil)
 	if err != nil {
 		return nil, err
@@ -171,7 +170,7 @@ func (at *place) await(
 		if goal.Subject != "" {
 			// It was stopped for its subject's replacement, and `pulumi up --target` does not make it again. If it
 			// does not start, Await says so.
-			_ = at.engine.ContainerStart(at.waiting, goal.Container, container.StartOptions{})
+			_ = at.engine.Start(at.waiting, goal.Container)
 		}
 		err := awaitGoal(at.waiting, at.engine, goal, func(waits string) { show("waiting: " + waits) })
 		if err == nil {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -22,7 +21,7 @@ func TestClusterInSomebodyElsesStack(t *testing.T) {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		_ = s.Docker.ContainerRemove(ctx, service, container.RemoveOptions{Force: true}) // if the test failed
+		_ = s.Docker.Remove(ctx, service) // if the test failed
 	})
 	ports := livestack.FreePorts(t)
 	s.Configure(map[string]any{"shop:ports": ports})
@@ -62,6 +61,6 @@ func TestClusterInSomebodyElsesStack(t *testing.T) {
 	t.Log("destroying leaves nothing")
 	s.Destroy()
 	s.NothingLeft()
-	_, err = s.Docker.ContainerInspect(t.Context(), service)
+	_, err = s.Docker.Inspect(t.Context(), service)
 	assert.ErrorContains(t, err, "No such container")
 }

@@ -8,7 +8,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 )
 
 const (
@@ -22,16 +22,16 @@ const (
 )
 
 // failure formats a failure with the ends of the logs of the containers involved.
-func failure(ctx context.Context, docker engine.Client, what string, containers ...string) string {
+func failure(ctx context.Context, docker *engine.Client, what string, containers ...string) string {
 	return what + "\n" + logEnds(ctx, docker, containers...) +
 		"Fix the cause and run `pulumi up` again; it resumes from here."
 }
 
 // logEnds are the ends of containers' logs.
-func logEnds(ctx context.Context, docker engine.Client, containers ...string) string {
+func logEnds(ctx context.Context, docker *engine.Client, containers ...string) string {
 	var b strings.Builder
 	for _, name := range containers {
-		log, err := engine.LogTail(ctx, docker, name, logTailLines)
+		log, err := docker.Logs(ctx, name, logTailLines)
 		switch {
 		case cerrdefs.IsNotFound(err):
 			fmt.Fprintf(&b, "The container %s is gone, and its log with it.\n", name)

@@ -1,9 +1,8 @@
 package component
 
 import (
-	"errors"
 	"fmt"
-	"io"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -17,11 +16,11 @@ import (
 func TestFailureNamesTheNodeAndShowsItsLog(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{})
 	require.NoError(t, err)
-	docker := &enginetest.Fake{Logs: map[string]io.Reader{
-		"warren-test-rabbit2": enginetest.Log("bad_key is not a setting\nstopped\n"),
+	docker := &enginetest.Fake{Logs: map[string]string{
+		"warren-test-rabbit2": "bad_key is not a setting\nstopped\n",
 	}}
 
-	message := failure(t.Context(), docker, "rabbit2 did not become a running member",
+	message := failure(t.Context(), docker.Client(), "rabbit2 did not become a running member",
 		cluster.ContainerName(cluster.Nodes[1]), cluster.MembershipContainerName(cluster.Nodes[1]))
 	assert.Contains(t, message, "rabbit2 did not become a running member")
 	assert.Contains(t, message, "    bad_key is not a setting\n    stopped\n")
@@ -52,17 +51,15 @@ func TestRelevantLinesOfALog(t *testing.T) {
 }
 
 func TestFailureWithoutALog(t *testing.T) {
-	broken := io.MultiReader(strings.NewReader("\x01"), errReader{})
-	message := failure(t.Context(), &enginetest.Fake{Logs: map[string]io.Reader{
-		"warren-test-rabbit1": enginetest.Log(""), "warren-test-rabbit1-membership": broken,
-	}}, "", "warren-test-rabbit1", "warren-test-rabbit1-membership")
+	message := failure(t.Context(), (&enginetest.Fake{
+		Logs: map[string]string{"warren-test-rabbit1": ""},
+		Answers: map[string]http.HandlerFunc{
+			"GET /containers/warren-test-rabbit1-membership/logs": enginetest.Fails(http.StatusBadGateway, "broken"),
+		},
+	}).Client(), "", "warren-test-rabbit1", "warren-test-rabbit1-membership")
 	assert.Contains(t, message, "The log of warren-test-rabbit1 is empty")
 	assert.Contains(t, message, "The log of warren-test-rabbit1-membership can't be read")
 }
-
-type errReader struct{}
-
-func (errReader) Read([]byte) (int, error) { return 0, errors.New("connection reset") }
 
 func TestATermThatSpansLinesKeepsItsReason(t *testing.T) {
 	log := "[error] Failed to load: {badfile,\n[error]        {1,erl_parse,\n" +

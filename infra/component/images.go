@@ -9,7 +9,6 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/infra/engine"
 	"warren/infra/preflight"
 	"warren/topology"
 )
@@ -69,20 +68,20 @@ func (at *place) compareImages(
 	upgrade := fmt.Sprintf("`make up STACK=%s UPGRADE=1`, or `%s=1 pulumi up`", at.stack,
 		topology.UpgradeVariable)
 	if pinned != tagged {
-		now := engine.DescribeImage(ctx, at.engine, tagged)
+		now := at.engine.DescribeImage(ctx, tagged)
 		if _, err := at.engine.ImageInspect(ctx, pinned); err != nil {
 			return "", fmt.Errorf("the engine%s does not have the image that the stack was deployed with (%w). %s is "+
 				"now %s. Load the old one again, or take that one by %s", preflight.OnHost(at.host), err, reference, now,
 				upgrade)
 		}
 		return fmt.Sprintf("%s%s is now %s. The stack stays at %s. To upgrade, run %s", reference,
-			preflight.OnHost(at.host), now, engine.DescribeImage(ctx, at.engine, pinned), upgrade), nil
+			preflight.OnHost(at.host), now, at.engine.DescribeImage(ctx, pinned), upgrade), nil
 	}
 	host, running := args.Found.ImageOf(role, at.host)
 	if running == "" || running == pinned {
 		return "", nil
 	}
 	return fmt.Sprintf("upgrade%s: from %s to %s, which is %s", preflight.OnHost(at.host),
-		engine.DescribeImage(ctx, engine.On(args.Engine, host), running), reference,
-		engine.DescribeImage(ctx, at.engine, pinned)), nil
+		args.Engine.On(host).DescribeImage(ctx, running), reference,
+		at.engine.DescribeImage(ctx, pinned)), nil
 }

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 
 	"warren/agent/reconcile"
-	"warren/infra/engine"
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -34,9 +34,9 @@ const (
 // stopContainer stops the container of a name, if there is one, within the time that it was made with. It returns the
 // container, or nil. One that another stack or state has made is an error.
 func stopContainer(
-	ctx context.Context, docker engine.Client, name, stack, owner string,
+	ctx context.Context, docker *engine.Client, name, stack, owner string,
 ) (*container.InspectResponse, error) {
-	old, err := docker.ContainerInspect(ctx, name)
+	old, err := docker.Inspect(ctx, name)
 	switch {
 	case cerrdefs.IsNotFound(err):
 		return nil, nil
@@ -46,7 +46,7 @@ func stopContainer(
 		return nil, fmt.Errorf("the container %s was not made from this stack's state, and is left alone: "+
 			"remove it, or choose another name for the stack", name)
 	}
-	err = docker.ContainerStop(ctx, old.ID, container.StopOptions{})
+	err = docker.Stop(ctx, old.ID)
 	if err != nil && !cerrdefs.IsNotFound(err) {
 		return nil, fmt.Errorf("stop %s: %w", name, err)
 	}
@@ -54,16 +54,18 @@ func stopContainer(
 }
 
 // removeContainer frees a name for a new container: it stops the one that has it, as Stop does, and removes it.
-func removeContainer(ctx context.Context, docker engine.Client, name, stack, owner string) error {
+func removeContainer(ctx context.Context, docker *engine.Client, name, stack, owner string) error {
 	old, err := stopContainer(ctx, docker, name, stack, owner)
 	if old == nil {
 		return err
 	}
 	if old.Config.Labels[topology.LabelInputs] == "" {
 		// An earlier version of Warren has told the provider to stop it, which fails if it is gone.
-		return docker.ContainerRename(ctx, old.ID, name+topology.ReplacedSuffix)
+		_, err := docker.ContainerRename(ctx, old.ID,
+			client.ContainerRenameOptions{NewName: name + topology.ReplacedSuffix})
+		return err
 	}
-	return dockerhost.Remove(ctx, docker, old.ID)
+	return docker.Remove(ctx, old.ID)
 }
 
 // Goal is what a container is waited for.
@@ -79,7 +81,7 @@ type Goal struct {
 
 // awaitGoal waits until a goal is reached, and calls report from time to time with what a job waits for. Its
 // error has the reasons, from the job or from the logs.
-func awaitGoal(ctx context.Context, docker engine.Client, goal Goal, report func(waits string)) error {
+func awaitGoal(ctx context.Context, docker *engine.Client, goal Goal, report func(waits string)) error {
 	began, reported, restarts := time.Now(), time.Now(), map[string]int{}
 	crashes := func(c container.InspectResponse) bool {
 		if _, known := restarts[c.ID]; !known {
@@ -88,7 +90,7 @@ func awaitGoal(ctx context.Context, docker engine.Client, goal Goal, report func
 		return c.RestartCount-restarts[c.ID] >= crashLimit
 	}
 	for {
-		c, err := docker.ContainerInspect(ctx, goal.Container)
+		c, err := docker.Inspect(ctx, goal.Container)
 		if err != nil && !cerrdefs.IsNotFound(err) {
 			return fmt.Errorf("wait for %s: %w", goal.Container, err)
 		}
@@ -97,7 +99,7 @@ func awaitGoal(ctx context.Context, docker engine.Client, goal Goal, report func
 			return nil
 		}
 		if !failed && goal.Subject != "" {
-			subject, err := docker.ContainerInspect(ctx, goal.Subject)
+			subject, err := docker.Inspect(ctx, goal.Subject)
 			failed = err == nil && crashes(subject)
 		}
 		if failed || goal.Job && health(c) == container.Unhealthy {
@@ -123,7 +125,7 @@ func health(c container.InspectResponse) container.HealthStatus {
 }
 
 // explain says why a goal was not reached.
-func explain(ctx context.Context, docker engine.Client, goal Goal) error {
+func explain(ctx context.Context, docker *engine.Client, goal Goal) error {
 	result, text := resultOf(ctx, docker, goal.Container), goal.Failure
 	for _, refusal := range result.Refusals {
 		text += "\n" + refusal.Text()
@@ -138,11 +140,10 @@ func explain(ctx context.Context, docker engine.Client, goal Goal) error {
 }
 
 // resultOf asks the agent in a container how far it is. Without an answer, the result is empty.
-func resultOf(ctx context.Context, docker engine.Client, name string) (result reconcile.Result) {
+func resultOf(ctx context.Context, docker *engine.Client, name string) (result reconcile.Result) {
 	ctx, cancel := context.WithTimeout(ctx, reportEvery)
 	defer cancel()
-	ended, err := dockerhost.Exec(ctx, docker, name,
-		container.ExecOptions{Cmd: []string{topology.AgentPath, "result"}})
+	ended, err := docker.Exec(ctx, name, topology.AgentPath, "result")
 	if err != nil || ended.ExitCode != 0 || json.Unmarshal([]byte(ended.Stdout), &result) != nil {
 		return reconcile.Result{}
 	}
@@ -151,12 +152,12 @@ func resultOf(ctx context.Context, docker engine.Client, name string) (result re
 
 // runToEnd starts a container that ends by itself, and waits for that. If it fails, the error is the end of its
 // log.
-func runToEnd(ctx context.Context, docker engine.Client, name string) error {
-	if err := docker.ContainerStart(ctx, name, container.StartOptions{}); err != nil {
+func runToEnd(ctx context.Context, docker *engine.Client, name string) error {
+	if err := docker.Start(ctx, name); err != nil {
 		return fmt.Errorf("the engine does not start the container: %w", err)
 	}
 	for {
-		switch c, err := docker.ContainerInspect(ctx, name); {
+		switch c, err := docker.Inspect(ctx, name); {
 		case err != nil:
 			return err
 		case c.State.OOMKilled:

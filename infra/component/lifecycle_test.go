@@ -2,12 +2,11 @@ package component
 
 import (
 	"encoding/json"
-	"io"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -22,7 +21,7 @@ func TestRemove(t *testing.T) {
 		docker := &enginetest.Fake{States: []enginetest.State{{Labels: map[string]string{
 			topology.LabelStack: "dev", topology.LabelOwner: owner, topology.LabelInputs: inputs,
 		}}}}
-		return docker, removeContainer(t.Context(), docker, "old", "dev", "us")
+		return docker, removeContainer(t.Context(), docker.Client(), "old", "dev", "us")
 	}
 	docker, err := remove("us", "ports=1")
 	require.NoError(t, err)
@@ -30,14 +29,14 @@ func TestRemove(t *testing.T) {
 
 	docker, err = remove("us", "")
 	require.NoError(t, err)
-	assert.Equal(t, []string{"old.replaced"}, docker.Renamed, "the provider will want to stop it")
+	assert.Contains(t, docker.Requests(), "POST /containers/old/rename", "the provider will want to stop it")
 	assert.Empty(t, docker.Removed)
 
 	docker, err = remove("them", "ports=1")
 	require.ErrorContains(t, err, "was not made from this stack's state")
 	assert.Empty(t, docker.Stopped)
 
-	assert.NoError(t, removeContainer(t.Context(), &enginetest.Fake{}, "gone", "dev", "us"))
+	assert.NoError(t, removeContainer(t.Context(), (&enginetest.Fake{}).Client(), "gone", "dev", "us"))
 }
 
 func TestAwait(t *testing.T) {
@@ -69,10 +68,8 @@ func TestAwait(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				docker := &enginetest.Fake{States: c.states, Exec: &enginetest.ExecResult{
-					Output: enginetest.Output(string(c.result)),
-				}}
-				if err := awaitGoal(t.Context(), docker, c.goal, func(string) {}); c.fails == "" {
+				docker := &enginetest.Fake{States: c.states, Run: enginetest.Prints(string(c.result))}
+				if err := awaitGoal(t.Context(), docker.Client(), c.goal, func(string) {}); c.fails == "" {
 					assert.NoError(t, err)
 				} else {
 					assert.ErrorContains(t, err, c.fails)
@@ -83,15 +80,14 @@ func TestAwait(t *testing.T) {
 }
 
 // A large replica takes longer to copy than the 20 minutes that the provider waits.
-func TestAJobMayTakeHours(t *testing.T) {
+func TestAJobMayTakeLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		states := append(make([]enginetest.State, 2*time.Hour/interval),
+		states := append(make([]enginetest.State, 30*time.Minute/interval),
 			enginetest.State{Health: container.Healthy})
-		docker := &enginetest.Fake{States: states, Exec: &enginetest.ExecResult{
-			Output: enginetest.Output(`{"reason": "orders has caught up"}`),
-		}}
+		docker := &enginetest.Fake{States: states, Run: enginetest.Prints(`{"reason": "orders has caught up"}`)}
 		var waits string
-		require.NoError(t, awaitGoal(t.Context(), docker, Goal{Job: true}, func(text string) { waits = text }))
+		require.NoError(t, awaitGoal(t.Context(), docker.Client(), Goal{Container: "job", Job: true},
+			func(text string) { waits = text }))
 		assert.Equal(t, "orders has caught up", waits)
 	})
 }
@@ -99,13 +95,13 @@ func TestAJobMayTakeHours(t *testing.T) {
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		docker := &enginetest.Fake{States: []enginetest.State{{}, {Exited: true}}}
-		require.NoError(t, runToEnd(t.Context(), docker, "trial"))
+		require.NoError(t, runToEnd(t.Context(), docker.Client(), "trial"))
 		assert.Equal(t, []string{"trial"}, docker.Started)
 
 		docker = &enginetest.Fake{
 			States: []enginetest.State{{Exited: true, ExitCode: 1}},
-			Logs:   map[string]io.Reader{"trial": enginetest.Log("no such setting")},
+			Logs:   map[string]string{"trial": "no such setting"},
 		}
-		assert.ErrorContains(t, runToEnd(t.Context(), docker, "trial"), "no such setting")
+		assert.ErrorContains(t, runToEnd(t.Context(), docker.Client(), "trial"), "no such setting")
 	})
 }

@@ -48,5 +48,5 @@ func (a *ClusterArgs) checkEngine(ctx *pulumi.Context, network *docker.Network) 
 	if !id.Known { // in a preview that would make it
 		return nil
 	}
-	return a.Found.CheckEngine(ctx.Context(), a.Engine, a.Topology, string(id.Value.(pulumi.ID)))
+	return a.Found.CheckEngine(ctx.Context(), a.Engine[0], a.Topology, string(id.Value.(pulumi.ID)))
 }

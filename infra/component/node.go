@@ -15,7 +15,7 @@ import (
 	"warren/agent/node"
 	"warren/agent/plan"
 	"warren/infra/preflight"
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/topology"
 	"warren/topology/render"
 )
@@ -109,14 +109,14 @@ func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
 		return err
 	}
 	if a.Found.Moves(cluster, a.node) {
-		docker, err := dockerhost.Connect(a.Found.Last.HostOf(a.node))
+		docker, err := engine.Connect(a.Found.Last.HostOf(a.node))
 		if err != nil {
 			return err
 		}
 		defer docker.Close()
 		old = docker
 	}
-	if _, err := old.ContainerInspect(ctx, cluster.ContainerName(a.node)); !cerrdefs.IsNotFound(err) {
+	if _, err := old.Inspect(ctx, cluster.ContainerName(a.node)); !cerrdefs.IsNotFound(err) {
 		if err := a.Found.AwaitTurn(ctx, a.Engine, cluster, a.group, a.node); err != nil {
 			return err
 		}

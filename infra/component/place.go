@@ -12,7 +12,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
 	"warren/infra/agentbinary"
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -25,7 +25,7 @@ type place struct {
 	network             *docker.Network
 	// host is the host's name, and engine its engine. away reports that this does not answer.
 	host   string
-	engine engine.Client
+	engine *engine.Client
 	away   bool
 	// stack and owner are the labels by which the state's own containers are known.
 	stack, owner string
@@ -64,7 +64,7 @@ func (c *Cluster) places(
 		opts := ignoreChangesIf(args.Found.IsUnreachable(host), []pulumi.ResourceOption{pulumi.Parent(c)})
 		p := &place{
 			resource: slices.Clone(opts), component: slices.Clone(opts),
-			host: host, engine: engine.On(args.Engine, host), away: args.Found.IsUnreachable(host),
+			host: host, engine: args.Engine.On(host), away: args.Found.IsUnreachable(host),
 			stack: args.Topology.Stack, owner: owner, cookie: args.Secrets.cookie(),
 			deployment: shared,
 		}
@@ -106,15 +106,15 @@ func (c *Cluster) places(
 // be found on its host, and all volumes would be replaced.
 func (a *ClusterArgs) checkHosts() error {
 	known := slices.Clone(a.Found.Unreachable)
-	for _, h := range engine.HostsOf(a.Engine) {
-		known = append(known, h.Name)
+	for _, h := range a.Engine {
+		known = append(known, h.Host)
 	}
 	sorted := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 	if slices.Equal(sorted(known), sorted(a.Topology.HostNames())) {
 		return nil
 	}
 	return errors.New("the Engine of ClusterArgs does not stand for the hosts of the topology: leave it out, " +
-		"or set it to what engine.ConnectAll returns for this topology")
+		"or set it to what component.Connect returns for this topology")
 }
 
 // onHost is the name of a part of the cluster that every host has.
@@ -166,4 +166,10 @@ func publishToHosts(cluster *topology.Cluster, host string) docker.ContainerPort
 		ports = append(ports, publish(cluster, host, port, port))
 	}
 	return ports
+}
+
+// Connect returns the Docker engines of a topology, for ClusterArgs and for package preflight. setting
+// returns a setting of the Docker provider, such as docker:host for "host", or empty text.
+func Connect(cluster *topology.Cluster, setting func(name string) string) (engine.Group, error) {
+	return engine.ConnectAll(cluster, setting)
 }

@@ -123,14 +123,14 @@ func TestAnEngineOfNoHostIsRefused(t *testing.T) {
 	one, err := stackconfig.New(enginetest.Stack, stackconfig.Config{})
 	require.NoError(t, err)
 	for _, args := range []*ClusterArgs{
-		{Topology: several, Engine: &enginetest.Fake{}, Agents: testAgents},
+		{Topology: several, Engine: (&enginetest.Fake{}).Group(), Agents: testAgents},
 		{Topology: one, Engine: onHosts(several, &enginetest.Fake{}), Agents: testAgents},
 	} {
 		r := &pulumitest.Recorder{}
 		assert.ErrorContains(t, pulumi.RunErr(func(ctx *pulumi.Context) error {
 			_, err := NewCluster(ctx, "orders", args)
 			return err
-		}, pulumitest.WithRecorder(r)), "what engine.ConnectAll returns")
+		}, pulumitest.WithRecorder(r)), "what component.Connect returns")
 		assert.Empty(t, r.Of(pulumitest.Network))
 	}
 }

@@ -52,7 +52,7 @@ func (a nodeArgs) try(ctx context.Context, program *pulumi.Context) error {
 		return nil
 	}
 	a.at.tried.Do(func() {
-		trial, err := a.at.engine.ContainerInspect(ctx, c.TrialContainerName())
+		trial, err := a.at.engine.Inspect(ctx, c.TrialContainerName())
 		if err == nil && !a.Found.HasRun(c, a.at.host, trial.ID) {
 			_ = program.Log.Info("booting the new settings once, before any node gets them",
 				&pulumi.LogArgs{Resource: a.at.trial, Ephemeral: true})

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/topology"
 )
@@ -28,13 +28,13 @@ func hostsAway(ctx context.Context, hosts []topology.Host) []string {
 		indices[i] = i
 	}
 	_ = parallel.Each(indices, func(i int) error { // no call fails
-		docker, err := dockerhost.Connect(hosts[i])
+		docker, err := engine.Connect(hosts[i])
 		if err != nil {
 			away[i] = true
 			return nil
 		}
 		defer docker.Close()
-		_, err = docker.Ping(ctx)
+		err = docker.Ping(ctx)
 		away[i] = err != nil
 		return nil
 	})

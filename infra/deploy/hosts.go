@@ -11,8 +11,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"warren/internal/dockerhost"
-	"warren/internal/imagecopy"
+	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/topology"
 )
@@ -63,7 +62,7 @@ func copyTo(
 		hosts = slices.DeleteFunc(hosts, func(h topology.Host) bool { return h.Name == name })
 	}
 	images := choose(settings)
-	own, err := dockerhost.Connect(topology.Host{})
+	own, err := engine.Connect(topology.Host{})
 	if err != nil {
 		return err
 	}
@@ -74,23 +73,23 @@ func copyTo(
 	})
 	var mu sync.Mutex // guards out
 	return parallel.Each(hosts, func(h topology.Host) error {
-		docker, err := dockerhost.Connect(h)
+		docker, err := engine.Connect(h)
 		if err != nil {
 			return err
 		}
 		defer docker.Close()
-		result, err := imagecopy.Copy(ctx, own, docker, images...)
+		copied, kept, err := own.CopyImages(ctx, docker, images...)
 		if err != nil {
 			return fmt.Errorf("copy images to host %s: %w", h.Name, err)
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		if len(result.Copied) > 0 {
-			fmt.Fprintf(out, "Copied to host %s: %s\n", h.Name, strings.Join(result.Copied, ", "))
+		if len(copied) > 0 {
+			fmt.Fprintf(out, "Copied to host %s: %s\n", h.Name, strings.Join(copied, ", "))
 		}
-		if len(result.Kept) > 0 {
+		if len(kept) > 0 {
 			fmt.Fprintf(out, "Host %s keeps its own %s, which is newer than this machine's.\n", h.Name,
-				strings.Join(result.Kept, ", "))
+				strings.Join(kept, ", "))
 		}
 		return nil
 	})

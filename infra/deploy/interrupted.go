@@ -7,12 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/filters"
-	"github.com/docker/docker/api/types/network"
+	"github.com/moby/moby/client"
 	"github.com/pulumi/pulumi/sdk/v3/go/common/apitype"
 
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/topology"
 )
@@ -76,15 +74,6 @@ func leftIn(state stateFile) (leftovers, error) {
 	return left, nil
 }
 
-// engine is the part of the Docker engine's API that finds and removes what is half made.
-type engine interface {
-	ContainerList(context.Context, container.ListOptions) ([]container.Summary, error)
-	ContainerStop(context.Context, string, container.StopOptions) error
-	ContainerRemove(context.Context, string, container.RemoveOptions) error
-	NetworkList(context.Context, network.ListOptions) ([]network.Summary, error)
-	NetworkRemove(context.Context, string) error
-}
-
 // removeHalfMade removes containers and networks that a killed run had begun to create. Nothing in them is
 // lost. It returns the hosts that are away.
 func (s *Stack) removeHalfMade(ctx context.Context, left leftovers) (away []string, err error) {
@@ -102,7 +91,7 @@ func (s *Stack) removeHalfMade(ctx context.Context, left leftovers) (away []stri
 		hosts = []topology.Host{{Engine: settings["docker:host"]}}
 	}
 	return away, parallel.Each(hosts, func(h topology.Host) error {
-		docker, err := dockerhost.Connect(h)
+		docker, err := engine.Connect(h)
 		if err != nil {
 			return err
 		}
@@ -113,9 +102,9 @@ func (s *Stack) removeHalfMade(ctx context.Context, left leftovers) (away []stri
 
 // removeFrom removes what has the name and the stack's label, unless the state knows its id or another state
 // made it.
-func (s *Stack) removeFrom(ctx context.Context, docker engine, left leftovers) error {
+func (s *Stack) removeFrom(ctx context.Context, docker *engine.Client, left leftovers) error {
 	for _, name := range left.containers {
-		found, err := docker.ContainerList(ctx, container.ListOptions{All: true, Filters: s.named(name)})
+		found, err := docker.Containers(ctx, s.named(name))
 		if err != nil {
 			return err
 		}
@@ -124,19 +113,19 @@ func (s *Stack) removeFrom(ctx context.Context, docker engine, left leftovers) e
 				continue
 			}
 			s.announce("container", name)
-			serves := strings.Contains(c.Status, "("+container.Healthy+")")
+			serves := strings.Contains(c.Status, "(healthy)")
 			if serves && c.Labels[topology.LabelRole] == topology.RoleNode { // it hands over first
-				if err := docker.ContainerStop(ctx, c.ID, container.StopOptions{}); err != nil {
+				if err := docker.Stop(ctx, c.ID); err != nil {
 					return err
 				}
 			}
-			if err := docker.ContainerRemove(ctx, c.ID, container.RemoveOptions{Force: true}); err != nil {
+			if err := docker.Remove(ctx, c.ID); err != nil {
 				return err
 			}
 		}
 	}
 	for _, name := range left.networks {
-		found, err := docker.NetworkList(ctx, network.ListOptions{Filters: s.named(name)})
+		found, err := docker.Networks(ctx, s.named(name))
 		if err != nil {
 			return err
 		}
@@ -145,7 +134,7 @@ func (s *Stack) removeFrom(ctx context.Context, docker engine, left leftovers) e
 				continue
 			}
 			s.announce("network", name)
-			if err := docker.NetworkRemove(ctx, n.ID); err != nil {
+			if err := docker.RemoveNetwork(ctx, n.ID); err != nil {
 				return err
 			}
 		}
@@ -154,9 +143,8 @@ func (s *Stack) removeFrom(ctx context.Context, docker engine, left leftovers) e
 }
 
 // named selects what has a name and the stack's label.
-func (s *Stack) named(name string) filters.Args {
-	return filters.NewArgs(
-		filters.Arg("name", "^/?"+name+"$"), filters.Arg("label", topology.StackLabel(s.name)))
+func (s *Stack) named(name string) client.Filters {
+	return engine.OfStack(s.name).Add("name", "^/?"+name+"$")
 }
 
 func (s *Stack) announce(kind, name string) {

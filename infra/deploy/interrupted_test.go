@@ -1,15 +1,16 @@
 package deploy
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
+	"net/http"
 	"testing"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/network"
+	"github.com/moby/moby/client"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/internal/engine"
+	"warren/test/enginetest"
 )
 
 // interrupted is a state in which a network is known, the creation of two containers and a volume was
@@ -59,55 +60,43 @@ type fakeEngine struct {
 	removed              []string
 }
 
-func (e *fakeEngine) ContainerList(_ context.Context, o container.ListOptions) ([]container.Summary, error) {
-	if !o.All || !o.Filters.ExactMatch("label", "warren.stack=dev") {
-		return nil, errors.New("looks for something else")
+func (e *fakeEngine) client(t *testing.T) *engine.Client {
+	list := func(ids map[string]string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			var filters client.Filters
+			assert.NoError(t, json.Unmarshal([]byte(r.FormValue("filters")), &filters))
+			assert.Contains(t, filters["label"], "warren.stack=dev")
+			var found []map[string]any
+			for name, id := range ids {
+				if filters["name"][name] {
+					found = append(found, map[string]any{"Id": id, "Status": e.status,
+						"Labels": map[string]string{"warren.owner": e.owner, "warren.role": "node"}})
+				}
+			}
+			assert.NoError(t, json.NewEncoder(w).Encode(found))
+		}
 	}
-	id, ok := e.containers[o.Filters.Get("name")[0]]
-	if !ok {
-		return nil, nil
+	note := func(what string) http.HandlerFunc {
+		return func(_ http.ResponseWriter, r *http.Request) { e.removed = append(e.removed, what+r.PathValue("name")) }
 	}
-	return []container.Summary{{ID: id, Status: e.status,
-		Labels: map[string]string{"warren.owner": e.owner, "warren.role": "node"}}}, nil
-}
-
-func (e *fakeEngine) ContainerStop(_ context.Context, id string, _ container.StopOptions) error {
-	e.removed = append(e.removed, "stopped "+id)
-	return nil
-}
-
-func (e *fakeEngine) ContainerRemove(_ context.Context, id string, o container.RemoveOptions) error {
-	if !o.Force || o.RemoveVolumes {
-		return errors.New("removes too little, or too much")
-	}
-	e.removed = append(e.removed, "container "+id)
-	return nil
-}
-
-func (e *fakeEngine) NetworkList(_ context.Context, o network.ListOptions) ([]network.Summary, error) {
-	if !o.Filters.ExactMatch("label", "warren.stack=dev") {
-		return nil, errors.New("looks for something else")
-	}
-	id, ok := e.networks[o.Filters.Get("name")[0]]
-	if !ok {
-		return nil, nil
-	}
-	return []network.Summary{{ID: id, Labels: map[string]string{"warren.owner": e.owner}}}, nil
-}
-
-func (e *fakeEngine) NetworkRemove(_ context.Context, id string) error {
-	e.removed = append(e.removed, "network "+id)
-	return nil
+	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /containers/json":         list(e.containers),
+		"GET /networks":                list(e.networks),
+		"POST /containers/{name}/stop": note("stopped "),
+		"DELETE /containers/{name}":    note("container "),
+		"DELETE /networks/{name}":      note("network "),
+	}}
+	return fake.Client()
 }
 
 func TestOnlyWhatTheStateDoesNotKnowIsRemoved(t *testing.T) {
 	s, printed := newProject(t, empty).open("dev")
-	engine := &fakeEngine{
+	docker := &fakeEngine{
 		containers: map[string]string{"^/?warren-dev-rabbit1$": "orphan", "^/?warren-dev-rabbit2$": "old"},
 		networks:   map[string]string{"^/?warren-dev$": "known"},
 	}
-	require.NoError(t, s.removeFrom(t.Context(), engine, left(t, interrupted)))
-	assert.Equal(t, []string{"container orphan"}, engine.removed)
+	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), left(t, interrupted)))
+	assert.Equal(t, []string{"container orphan"}, docker.removed)
 	assert.Equal(t,
 		"The last run on stack dev did not finish creating container warren-dev-rabbit1: removing it.\n",
 		printed.String())
@@ -116,11 +105,11 @@ func TestOnlyWhatTheStateDoesNotKnowIsRemoved(t *testing.T) {
 // A node may have joined and serve by the time somebody runs Pulumi again.
 func TestANodeThatServesIsStoppedBeforeItIsRemoved(t *testing.T) {
 	s, _ := newProject(t, empty).open("dev")
-	engine := &fakeEngine{
+	docker := &fakeEngine{
 		containers: map[string]string{"^/?warren-dev-rabbit1$": "c"}, status: "Up 2 minutes (healthy)",
 	}
-	require.NoError(t, s.removeFrom(t.Context(), engine, left(t, interrupted)))
-	assert.Equal(t, []string{"stopped c", "container c"}, engine.removed)
+	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), left(t, interrupted)))
+	assert.Equal(t, []string{"stopped c", "container c"}, docker.removed)
 }
 
 // D16: another clone's containers have the same names.
@@ -128,26 +117,26 @@ func TestWhatAnotherStateMadeIsNotRemoved(t *testing.T) {
 	for owner, removed := range map[string][]string{"0123": {"container c", "network n"}, "4567": nil,
 		"": {"container c", "network n"}} {
 		s, _ := newProject(t, empty).open("dev")
-		engine := &fakeEngine{
+		docker := &fakeEngine{
 			containers: map[string]string{"^/?warren-dev-rabbit1$": "c"},
 			networks:   map[string]string{"^/?warren-dev$": "n"}, owner: owner,
 		}
 		left := left(t, interrupted)
-		require.NoError(t, s.removeFrom(t.Context(), engine, left))
-		assert.Equal(t, removed, engine.removed, owner)
+		require.NoError(t, s.removeFrom(t.Context(), docker.client(t), left))
+		assert.Equal(t, removed, docker.removed, owner)
 	}
 }
 
 func TestAHalfMadeNetworkIsRemoved(t *testing.T) {
 	s, _ := newProject(t, empty).open("dev")
-	engine := &fakeEngine{networks: map[string]string{"^/?warren-dev$": "orphan"}}
-	require.NoError(t, s.removeFrom(t.Context(), engine, leftovers{networks: []string{"warren-dev"}}))
-	assert.Equal(t, []string{"network orphan"}, engine.removed)
+	docker := &fakeEngine{networks: map[string]string{"^/?warren-dev$": "orphan"}}
+	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), leftovers{networks: []string{"warren-dev"}}))
+	assert.Equal(t, []string{"network orphan"}, docker.removed)
 }
 
 func TestNothingIsThereThatWasNotCreatedYet(t *testing.T) {
 	s, _ := newProject(t, empty).open("dev")
-	engine := &fakeEngine{}
-	require.NoError(t, s.removeFrom(t.Context(), engine, left(t, interrupted)))
-	assert.Empty(t, engine.removed)
+	docker := &fakeEngine{}
+	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), left(t, interrupted)))
+	assert.Empty(t, docker.removed)
 }

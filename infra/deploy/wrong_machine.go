@@ -7,12 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/filters"
-	"github.com/docker/docker/api/types/volume"
 	"github.com/pulumi/pulumi/sdk/v3/go/common/apitype"
 
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -36,7 +33,7 @@ func (s *Stack) refuseContext(flags []string) error {
 		return err
 	}
 	hosts, _ := settings.hosts() // what is wrong with them is for the program to tell
-	return dockerhost.RefuseContext(settings["docker:context"], settings["docker:host"], len(hosts) > 0)
+	return engine.RefuseContext(settings["docker:context"], settings["docker:host"], len(hosts) > 0)
 }
 
 // requireHere refuses to go on if the state has volumes on the only engine, and that has nothing of the
@@ -105,17 +102,17 @@ func (s *Stack) requireHere(
 
 // labelsOn are the labels of each container and volume of a stack's name on an engine.
 func labelsOn(ctx context.Context, host topology.Host, stack string) ([]map[string]string, error) {
-	docker, err := dockerhost.Connect(host)
+	docker, err := engine.Connect(host)
 	if err != nil {
 		return nil, err
 	}
 	defer docker.Close()
-	ofStack := filters.NewArgs(filters.Arg("label", topology.StackLabel(stack)))
-	containers, err := docker.ContainerList(ctx, container.ListOptions{All: true, Filters: ofStack})
+	ofStack := engine.OfStack(stack)
+	containers, err := docker.Containers(ctx, ofStack)
 	if err != nil {
 		return nil, err
 	}
-	volumes, err := docker.VolumeList(ctx, volume.ListOptions{Filters: ofStack})
+	volumes, err := docker.Volumes(ctx, ofStack)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +120,7 @@ func labelsOn(ctx context.Context, host topology.Host, stack string) ([]map[stri
 	for _, c := range containers {
 		labels = append(labels, c.Labels)
 	}
-	for _, v := range volumes.Volumes {
+	for _, v := range volumes {
 		labels = append(labels, v.Labels)
 	}
 	return labels, nil

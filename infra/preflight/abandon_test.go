@@ -3,7 +3,7 @@ package preflight
 import (
 	"testing"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -33,9 +33,9 @@ func TestAFormationAtWorkIsAbandonedAndReplaced(t *testing.T) {
 				topology.LabelGeneration: "3",
 			},
 		})
-		found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
+		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 		require.NoError(t, err)
-		require.NoError(t, found.AbandonFormation(t.Context(), docker, cluster))
+		require.NoError(t, found.AbandonFormation(t.Context(), docker.Group(), cluster))
 		assert.Equal(t, test.killed, docker.Killed, status)
 		assert.Equal(t, test.generation, found.FormationGeneration(cluster), status)
 	}
@@ -76,7 +76,7 @@ func TestMembersThatAreNotWantedNeedANewFormation(t *testing.T) {
 				topology.LabelGeneration: "3",
 			},
 		})}
-	found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
+	found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 	require.NoError(t, err)
 	require.Equal(t, "3", found.FormationGeneration(cluster))
 	found.View.Nodes = append(found.View.Nodes, plan.Node{Name: "rabbit@rabbit4", Member: plan.Known(true)})

@@ -6,20 +6,19 @@ import (
 	"slices"
 	"strings"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
-// Reachable returns the engines that answer, as one engine, and the names of the hosts whose engines do not. It
+// Reachable returns the engines that answer, and the names of the hosts whose engines do not. It
 // fails with an *Error if the deployment can't go on without those.
 func Reachable(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, last LastDeployment,
-) (reached engine.Client, away []string, err error) {
+	ctx context.Context, hosts engine.Group, cluster *topology.Cluster, last LastDeployment,
+) (reached engine.Group, away []string, err error) {
 	asking, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
-	hosts := engine.HostsOf(docker)
 	answers, failures := ask(asking, hosts)
-	var answering []engine.Host
+	var answering engine.Group
 	var heard []answer
 	var unheard []string
 	for i, h := range hosts {
@@ -27,11 +26,11 @@ func Reachable(
 			answering, heard = append(answering, h), append(heard, answers[i])
 			continue
 		}
-		away = append(away, h.Name)
+		away = append(away, h.Host)
 		unheard = append(unheard, unreachable(h, failures[i]))
 	}
 	if len(away) == 0 {
-		return docker, nil, nil
+		return hosts, nil, nil
 	}
 	if why := needed(cluster, last, away); why != "" {
 		return nil, nil, &Error{append(unheard, why)}
@@ -45,7 +44,7 @@ func Reachable(
 	if minority(cluster, away) {
 		return nil, nil, &Error{unheard}
 	}
-	return engine.NewGroup(answering...), away, nil
+	return answering, away, nil
 }
 
 // minority tells whether half of the nodes or fewer are on hosts that answer.

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
@@ -36,18 +36,18 @@ func TestReach(t *testing.T) {
 	} {
 		cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts()})
 		require.NoError(t, err)
-		var members []engine.Host
+		var members engine.Group
 		for i, h := range cluster.Hosts {
-			members = append(members, engine.Host{Name: h.Name, Client: &enginetest.Fake{Down: c.down[i]}})
+			members = append(members, (&enginetest.Fake{Down: c.down[i]}).On(h.Name))
 		}
-		reached, away, err := Reachable(t.Context(), engine.NewGroup(members...), cluster, c.last)
+		reached, away, err := Reachable(t.Context(), members, cluster, c.last)
 		if c.fails != "" {
 			assert.ErrorContains(t, err, c.fails, c.name)
 			continue
 		}
 		require.NoError(t, err, c.name)
 		assert.Equal(t, c.away, away, c.name)
-		assert.Len(t, engine.HostsOf(reached), 3-len(away), c.name)
+		assert.Len(t, reached, 3-len(away), c.name)
 	}
 }
 
@@ -55,15 +55,15 @@ func TestReach(t *testing.T) {
 func TestAFirstDeploymentNamesTheProblemsOfTheOtherHostsToo(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts(), MemoryLimit: "4TiB"})
 	require.NoError(t, err)
-	var members []engine.Host
+	var members engine.Group
 	for i, h := range cluster.Hosts {
 		fake := &enginetest.Fake{}
 		if i == 2 {
 			fake.Down = errors.New("no route")
 		}
-		members = append(members, engine.Host{Name: h.Name, Client: fake})
+		members = append(members, fake.On(h.Name))
 	}
-	_, _, err = Reachable(t.Context(), engine.NewGroup(members...), cluster, LastDeployment{Known: true})
+	_, _, err = Reachable(t.Context(), members, cluster, LastDeployment{Known: true})
 	require.ErrorContains(t, err, "host h3 does not answer")
 	assert.ErrorContains(t, err, "host h1: ")
 	assert.ErrorContains(t, err, "warren:memoryLimit")

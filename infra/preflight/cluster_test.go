@@ -9,11 +9,10 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/docker/docker/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	lab "warren/lab/hosts"
 	"warren/test/livestack"
 	"warren/topology"
@@ -50,7 +49,7 @@ func TestPortsBetweenHosts(t *testing.T) {
 	assert.Equal(t, []string{"host h2 can't be reached at " + hosts[1].Address +
 		" from host h1, port 25672: open these ports between the hosts"},
 		reachProblems(t.Context(), answers, cluster))
-	left, err := docker.ContainerList(t.Context(), container.ListOptions{All: true})
+	left, err := docker[0].Containers(t.Context(), nil)
 	require.NoError(t, err)
 	assert.Empty(t, left, "nothing of the trial")
 }

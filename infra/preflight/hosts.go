@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/system"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/system"
 	"golang.org/x/sync/errgroup"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 	"warren/topology/certificate"
 )
@@ -22,7 +22,7 @@ const maxClockSkew = time.Second
 
 // answer is what an engine says of its machine.
 type answer struct {
-	engine.Host
+	*engine.Client
 	info system.Info
 	// clock is how far the machine's clock is ahead of this one's, at least and at most.
 	clock span
@@ -33,8 +33,7 @@ type span struct{ from, to time.Duration }
 
 // askAll asks all engines of a stack about their machines. The error is an *Error that names all engines that
 // don't answer.
-func askAll(ctx context.Context, docker engine.Client) ([]answer, error) {
-	hosts := engine.HostsOf(docker)
+func askAll(ctx context.Context, hosts engine.Group) ([]answer, error) {
 	answers, failures := ask(ctx, hosts)
 	var problems []string
 	for i, err := range failures {
@@ -49,7 +48,7 @@ func askAll(ctx context.Context, docker engine.Client) ([]answer, error) {
 }
 
 // ask asks engines about their machines, all at once. Each has an answer or a failure.
-func ask(ctx context.Context, hosts []engine.Host) ([]answer, []error) {
+func ask(ctx context.Context, hosts engine.Group) ([]answer, []error) {
 	answers, failures := make([]answer, len(hosts)), make([]error, len(hosts))
 	var all sync.WaitGroup
 	for i, h := range hosts {
@@ -63,21 +62,21 @@ func ask(ctx context.Context, hosts []engine.Host) ([]answer, []error) {
 	return answers, failures
 }
 
-func unreachable(h engine.Host, err error) string {
-	if h.Name == "" {
+func unreachable(h *engine.Client, err error) string {
+	if h.Host == "" {
 		return fmt.Sprintf("no Docker engine answers at %s (%v): start one, or set DOCKER_HOST to where one is",
 			h.DaemonHost(), err)
 	}
 	return fmt.Sprintf("the engine of host %s does not answer (%v): start it, or correct warren:hosts",
-		h.Name, err)
+		h.Host, err)
 }
 
 // prefix begins what is said of a host.
 func (a answer) prefix() string {
-	if a.Name == "" {
+	if a.Host == "" {
 		return ""
 	}
-	return "host " + a.Name + ": "
+	return "host " + a.Host + ": "
 }
 
 // problemsOf finds what is missing on hosts, and what is wrong between them.
@@ -104,13 +103,13 @@ func problemsOf(ctx context.Context, answers []answer, cluster *topology.Cluster
 
 // problems finds what is missing on one host.
 func (a answer) problems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
-	problems := slices.Concat(memoryProblems(a.info, cluster, a.Name),
-		diskProblems(ctx, a.Client, a.info, cluster, a.Name), imageProblems(ctx, a.Client, cluster, a.Name))
-	ports, err := portProblems(ctx, a.Client, cluster, a.Name)
+	problems := slices.Concat(memoryProblems(a.info, cluster, a.Host),
+		diskProblems(ctx, a.Client, a.info, cluster, a.Host), imageProblems(ctx, a.Client, cluster, a.Host))
+	ports, err := portProblems(ctx, a.Client, cluster, a.Host)
 	if err != nil {
 		return nil, err
 	}
-	names, err := nameProblems(ctx, a.Client, cluster, a.Name)
+	names, err := nameProblems(ctx, a.Client, cluster, a.Host)
 	if err != nil {
 		return nil, err
 	}
@@ -121,15 +120,15 @@ func (a answer) problems(ctx context.Context, cluster *topology.Cluster) ([]stri
 // addressProblems finds a machine that does not have the address of its host. Containers of the stack that
 // publish ports there prove that it has, so that it is not tested again. What can't be tested is no problem.
 func (a answer) addressProblems(ctx context.Context, cluster *topology.Cluster) []string {
-	address := cluster.Host(a.Name).Address
+	address := cluster.Host(a.Host).Address
 	if address == "" {
 		return nil
 	}
-	running, err := a.ContainerList(ctx, container.ListOptions{Filters: engine.OfStack(cluster.Stack)})
+	running, err := a.Running(ctx, engine.OfStack(cluster.Stack))
 	if err != nil || publishes(running, address) {
 		return nil
 	}
-	if has, err := engine.HasAddress(ctx, a.Client, cluster.Image, address); has || err != nil {
+	if has, err := a.HasAddress(ctx, cluster.Image, address); has || err != nil {
 		return nil
 	}
 	return []string{fmt.Sprintf("the machine does not have the address %s: correct the host's address in "+
@@ -139,7 +138,7 @@ func (a answer) addressProblems(ctx context.Context, cluster *topology.Cluster) 
 // publishes tells whether one of the containers publishes a port at an address.
 func publishes(containers []container.Summary, address string) bool {
 	return slices.ContainsFunc(containers, func(c container.Summary) bool {
-		return slices.ContainsFunc(c.Ports, func(p container.Port) bool { return p.IP == address })
+		return slices.ContainsFunc(c.Ports, func(p container.PortSummary) bool { return p.IP.String() == address })
 	})
 }
 
@@ -191,8 +190,8 @@ func clockProblems(answers []answer) []string {
 	for _, a := range answers {
 		if apart := a.clock.from - first.clock.to; apart > maxClockSkew {
 			problems = append(problems, fmt.Sprintf("the clock of host %s is at least %s ahead of that of host %s: "+
-				"let both follow a time server, such as with chrony", a.Name, apart.Round(100*time.Millisecond),
-				first.Name))
+				"let both follow a time server, such as with chrony", a.Host, apart.Round(100*time.Millisecond),
+				first.Host))
 		}
 	}
 	return problems

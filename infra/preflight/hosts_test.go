@@ -3,14 +3,15 @@ package preflight
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -29,11 +30,11 @@ func checkHosts(t *testing.T, fakes ...*enginetest.Fake) error {
 	t.Helper()
 	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts()})
 	require.NoError(t, err)
-	var members []engine.Host
+	var members engine.Group
 	for i, h := range cluster.Hosts {
-		members = append(members, engine.Host{Name: h.Name, Client: fakes[i]})
+		members = append(members, fakes[i].On(h.Name))
 	}
-	group := engine.NewGroup(members...)
+	group := members
 	found, err := look(t, group, cluster)
 	if err != nil {
 		return err
@@ -61,7 +62,7 @@ func TestPreflightLooksAtEveryHost(t *testing.T) {
 		&enginetest.Fake{Memory: 1 << 28},
 		&enginetest.Fake{Missing: map[string]error{topology.DefaultImage: nil}},
 		&enginetest.Fake{Containers: []container.Summary{{
-			Names: []string{"/other"}, Ports: []container.Port{{IP: "0.0.0.0", PublicPort: 25672}},
+			Names: []string{"/other"}, Ports: []container.PortSummary{{IP: netip.MustParseAddr("0.0.0.0"), PublicPort: 25672}},
 		}}})
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
@@ -78,14 +79,14 @@ func TestPortsWithAVirtualAddress(t *testing.T) {
 		stackconfig.Config{Hosts: hosts(), VirtualAddress: "192.0.2.99"})
 	require.NoError(t, err)
 	docker := &enginetest.Fake{Containers: []container.Summary{{
-		Names: []string{"/other"}, Ports: []container.Port{
-			{IP: "127.0.0.1", PublicPort: uint16(cluster.LoadBalancer.AMQPPort)},
-			{IP: "127.0.0.1", PublicPort: topology.AMQPPort},
+		Names: []string{"/other"}, Ports: []container.PortSummary{
+			{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: uint16(cluster.LoadBalancer.AMQPPort)},
+			{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: topology.AMQPPort},
 		},
 	}}}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // so that no host is dialled
-	problems, err := portProblems(ctx, docker, cluster, cluster.LoadBalancerHosts[0])
+	problems, err := portProblems(ctx, docker.Client(), cluster, cluster.LoadBalancerHosts[0])
 	require.NoError(t, err)
 	require.Len(t, problems, 1)
 	assert.Contains(t, problems[0],
@@ -95,7 +96,7 @@ func TestPortsWithAVirtualAddress(t *testing.T) {
 func TestClocks(t *testing.T) {
 	asked := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	at := func(name string, ahead, took time.Duration) answer {
-		return answer{Host: engine.Host{Name: name},
+		return answer{Client: &engine.Client{Host: name},
 			clock: clockOf(asked.Add(ahead).Format(time.RFC3339Nano), asked, asked.Add(took))}
 	}
 	assert.Empty(t, clockProblems([]answer{at("h1", 0, 0), at("h2", time.Second, 0)}))

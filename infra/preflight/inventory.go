@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/network"
-	"github.com/docker/docker/api/types/volume"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/volume"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -42,26 +42,26 @@ func newInventory(now time.Time) inventory {
 // listing is what one engine has of a stack.
 type listing struct {
 	containers []container.Summary
-	volumes    []*volume.Volume
+	volumes    []volume.Volume
 	networks   []network.Summary
 	images     map[string]string
 }
 
-func list(ctx context.Context, docker engine.Client, cluster *topology.Cluster) (of listing, err error) {
+func list(ctx context.Context, docker *engine.Client, cluster *topology.Cluster) (of listing, err error) {
 	ours := engine.OfStack(cluster.Stack)
-	of.containers, err = docker.ContainerList(ctx, container.ListOptions{All: true, Filters: ours})
+	of.containers, err = docker.Containers(ctx, ours)
 	if err != nil {
 		return of, fmt.Errorf("list the containers of stack %s: %w", cluster.Stack, err)
 	}
 	of.containers = slices.DeleteFunc(of.containers, func(c container.Summary) bool {
 		return strings.HasSuffix(nameOf(c), topology.ReplacedSuffix)
 	})
-	volumes, err := docker.VolumeList(ctx, volume.ListOptions{Filters: ours})
+	volumes, err := docker.Volumes(ctx, ours)
 	if err != nil {
 		return of, fmt.Errorf("list the volumes of stack %s: %w", cluster.Stack, err)
 	}
-	of.volumes = volumes.Volumes
-	if of.networks, err = docker.NetworkList(ctx, network.ListOptions{Filters: ours}); err != nil {
+	of.volumes = volumes
+	if of.networks, err = docker.Networks(ctx, ours); err != nil {
 		return of, fmt.Errorf("list the networks of stack %s: %w", cluster.Stack, err)
 	}
 	of.images = map[string]string{}

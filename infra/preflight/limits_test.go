@@ -1,19 +1,15 @@
 package preflight
 
 import (
-	"context"
-	"errors"
+	"encoding/json"
 	"fmt"
-	"io"
+	"net/http"
 	"testing"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/network"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/engine"
 	"warren/test/enginetest"
 	"warren/test/livestack"
 	"warren/topology"
@@ -29,65 +25,65 @@ type limited struct {
 	created []*container.HostConfig
 }
 
-func (l *limited) ContainerCreate(
-	_ context.Context, config *container.Config, host *container.HostConfig, _ *network.NetworkingConfig,
-	_ *ocispec.Platform, _ string,
-) (container.CreateResponse, error) {
-	l.created = append(l.created, host)
-	if config.Entrypoint[0] == "stat" {
-		l.Logs["trial"] = enginetest.Log(l.disk)
+func newLimited(t *testing.T, local bool) *limited {
+	l := &limited{Fake: &enginetest.Fake{Local: local, Logs: map[string]string{}}}
+	l.Answers = map[string]http.HandlerFunc{
+		"POST /containers/create": func(w http.ResponseWriter, r *http.Request) {
+			var asked container.CreateRequest
+			assert.NoError(t, json.NewDecoder(r.Body).Decode(&asked))
+			l.created = append(l.created, asked.HostConfig)
+			enginetest.Says(`{"Id": "probe"}`)(w, r)
+		},
+		"POST /containers/probe/start": l.start,
 	}
-	return container.CreateResponse{ID: "trial"}, nil
+	return l
 }
 
-func (l *limited) ContainerStart(context.Context, string, container.StartOptions) error {
-	limit := l.granted
+func (l *limited) start(w http.ResponseWriter, r *http.Request) {
 	if !l.Local {
-		return nil // it is asked about its disk
+		l.Logs["probe"] = l.disk
+		return
 	}
+	limit := l.granted
 	for _, u := range l.created[len(l.created)-1].Ulimits {
 		if limit = u.Hard; limit > l.granted {
-			return errors.New("OCI runtime create failed: error setting rlimit type 7: operation not permitted")
+			enginetest.Fails(http.StatusInternalServerError,
+				"OCI runtime create failed: error setting rlimit type 7: operation not permitted")(w, r)
+			return
 		}
 	}
-	l.Logs["trial"] = enginetest.Log(fmt.Sprintln(limit))
-	return nil
-}
-
-func (l *limited) ContainerWait(
-	context.Context, string, container.WaitCondition,
-) (<-chan container.WaitResponse, <-chan error) {
-	ended := make(chan container.WaitResponse, 1)
-	ended <- container.WaitResponse{}
-	return ended, nil
+	l.Logs["probe"] = fmt.Sprintln(limit)
 }
 
 func TestConnectionsForWhichTheEngineGrantsTooFewFilesAreRefused(t *testing.T) {
-	docker := &limited{Fake: &enginetest.Fake{Logs: map[string]io.Reader{}, Local: true}, granted: 20_000}
+	docker := newLimited(t, true)
+	docker.granted = 20_000
 	ports := livestack.FreePorts(t)
-	assert.NoError(t, checkOn(t, docker, stackconfig.Config{Ports: ports}))
+	assert.NoError(t, check(t, docker.Fake, stackconfig.Config{Ports: ports}))
 	assert.Empty(t, docker.created, "the default takes no trial")
 
 	many := func(n int) stackconfig.Config { return stackconfig.Config{ConnectionMax: n, Ports: ports} }
-	err := checkOn(t, docker, many(5905))
+	err := check(t, docker.Fake, many(5905))
 	assert.ErrorContains(t, err, "warren:connectionMax is 5905. A node then needs 20002 open files, "+
 		"and the Docker engine allows 20000: write at most 5904")
-	assert.NoError(t, checkOn(t, docker, many(5904)))
+	assert.NoError(t, check(t, docker.Fake, many(5904)))
 	assert.Len(t, docker.Removed, len(docker.created), "nothing is left of a trial")
 	docker.granted = 1 << 30
-	assert.NoError(t, checkOn(t, docker, many(500_000)))
+	assert.NoError(t, check(t, docker.Fake, many(500_000)))
 
-	assert.NoError(t, checkOn(t, docker.Fake, many(5905)), "what can't be tried out is not refused")
+	assert.NoError(t, check(t, &enginetest.Fake{Local: true}, many(5905)),
+		"what can't be tried out is not refused")
 }
 
 func TestTheDiskOfAnEngineElsewhereIsLookedAt(t *testing.T) {
-	docker := &limited{Fake: &enginetest.Fake{Logs: map[string]io.Reader{}}, disk: "1000 4096\n"}
-	assert.ErrorContains(t, checkOn(t, docker, stackconfig.Config{}), "0.0 GiB of free disk space")
+	docker := newLimited(t, false)
+	docker.disk = "1000 4096\n"
+	assert.ErrorContains(t, check(t, docker.Fake, stackconfig.Config{}), "0.0 GiB of free disk space")
 	docker.disk = "1000000000 4096\n"
-	assert.NoError(t, checkOn(t, docker, stackconfig.Config{}))
+	assert.NoError(t, check(t, docker.Fake, stackconfig.Config{}))
 	assert.Len(t, docker.Removed, 2, "nothing is left of a trial")
 	docker.disk = "stat: not found\n"
-	assert.NoError(t, checkOn(t, docker, stackconfig.Config{}), "what can't be tried out is not refused")
+	assert.NoError(t, check(t, docker.Fake, stackconfig.Config{}), "what can't be tried out is not refused")
 }
 
 func TestNamesThatOthersHaveAreRefused(t *testing.T) {
@@ -100,7 +96,7 @@ func TestNamesThatOthersHaveAreRefused(t *testing.T) {
 			Labels: map[string]string{topology.LabelStack: enginetest.Stack}},
 		{Names: []string{"/other"}},
 	}}
-	err := checkOn(t, docker, stackconfig.Config{Nodes: stackconfig.NodesConfig{
+	err := check(t, docker, stackconfig.Config{Nodes: stackconfig.NodesConfig{
 		List: []stackconfig.NodeConfig{{Name: "x-rabbit1"}, {Name: "x-rabbit2"}, {Name: "x-rabbit3"}},
 	}})
 	var problems *Error
@@ -127,15 +123,13 @@ func TestNamesThatOthersHaveOnAHostAreRefused(t *testing.T) {
 		{Names: []string{"/warren-test-keepalived-h2"}},
 		{Names: []string{"/warren-test-rabbit2"}},
 	}}
-	problems, err := nameProblems(t.Context(), docker, cluster, "h2")
+	problems, err := nameProblems(t.Context(), docker.Client(), cluster, "h2")
 	require.NoError(t, err)
 	require.Len(t, problems, 4)
 	assert.Contains(t, problems[0], "the container warren-test-haproxy-h2 is not Warren's, but the load")
 	assert.Contains(t, problems[2], "but keepalived of stack test needs that name")
 
-	problems, err = nameProblems(t.Context(), docker, cluster, "h1")
+	problems, err = nameProblems(t.Context(), docker.Client(), cluster, "h1")
 	require.NoError(t, err)
 	assert.Empty(t, problems, "the stack needs these names on another host")
 }
-
-var _ engine.Client = (*limited)(nil)

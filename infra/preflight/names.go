@@ -7,10 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/volume"
-
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -96,13 +93,13 @@ func restored(cluster *topology.Cluster, volume string) string {
 // belong to it. For example, a stack "dev" with a node "x-rabbit1" and a stack "dev-x" with a node "rabbit1"
 // need the same names.
 func nameProblems(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, host string,
+	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, host string,
 ) ([]string, error) {
-	containers, err := docker.ContainerList(ctx, container.ListOptions{All: true})
+	containers, err := docker.Containers(ctx, nil)
 	if err != nil {
 		return nil, fmt.Errorf("list the engine's containers: %w", err)
 	}
-	volumes, err := docker.VolumeList(ctx, volume.ListOptions{})
+	volumes, err := docker.Volumes(ctx, nil)
 	if err != nil {
 		return nil, fmt.Errorf("list the engine's volumes: %w", err)
 	}
@@ -131,7 +128,7 @@ func nameProblems(
 		}
 	}
 	names = volumeNames(cluster, host)
-	for _, v := range volumes.Volumes {
+	for _, v := range volumes {
 		find("volume", v.Name, v.Labels, names)
 	}
 	return problems, nil

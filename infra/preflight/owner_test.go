@@ -3,7 +3,7 @@ package preflight
 import (
 	"testing"
 
-	"github.com/docker/docker/api/types/network"
+	"github.com/moby/moby/api/types/network"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -39,7 +39,7 @@ func TestWhatAnotherStateMadeIsRefused(t *testing.T) {
 				}
 			}
 			docker := &enginetest.Fake{Volumes: 3, VolumeLabels: labels, Containers: containers}
-			found, err := Observe(t.Context(), docker, three(t), tc.last)
+			found, err := Observe(t.Context(), docker.Group(), three(t), tc.last)
 			require.NoError(t, err)
 			problems := found.Problems(three(t), Desired(three(t), "", mine))
 			if tc.refused == "" {
@@ -54,10 +54,10 @@ func TestWhatAnotherStateMadeIsRefused(t *testing.T) {
 }
 
 func TestANetworkOfAnotherStateIsRefused(t *testing.T) {
-	docker := &enginetest.Fake{Networks: []network.Summary{{
+	docker := &enginetest.Fake{Networks: []network.Network{{
 		Name: "warren-test", Labels: map[string]string{topology.LabelStack: "test", topology.LabelOwner: "4567"},
 	}}}
-	found, err := Observe(t.Context(), docker, three(t), LastDeployment{Known: true})
+	found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{Known: true})
 	require.NoError(t, err)
 	problems := found.Problems(three(t), Desired(three(t), "", "0123"))
 	require.Len(t, problems, 1)
@@ -69,7 +69,7 @@ func TestANetworkOfAnotherStateIsRefused(t *testing.T) {
 // Pulumi would replace everything that gets another name, the volumes included.
 func TestARenamedStackIsRefused(t *testing.T) {
 	last := LastDeployment{Known: true, Deployed: true, Network: "warren-old", Nodes: []string{"rabbit1"}}
-	found, err := Observe(t.Context(), &enginetest.Fake{}, three(t), last)
+	found, err := Observe(t.Context(), (&enginetest.Fake{}).Group(), three(t), last)
 	require.NoError(t, err)
 	problems := found.Problems(three(t), Desired(three(t), "", "0123"))
 	require.Len(t, problems, 1)

@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/topology"
 )
@@ -68,10 +68,10 @@ func hostPorts(cluster *topology.Cluster, host string) []hostPort {
 // free for it, whether these run or not: a container that is restarting has its ports although no list shows
 // them.
 func portProblems(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, host string,
+	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, host string,
 ) ([]string, error) {
 	address := cluster.PublishAddress(host)
-	containers, err := docker.ContainerList(ctx, container.ListOptions{})
+	containers, err := docker.Running(ctx, nil)
 	if err != nil {
 		return nil, fmt.Errorf("list the engine's containers: %w", err)
 	}
@@ -104,7 +104,7 @@ func portProblems(
 				problems = append(problems, fmt.Sprintf("port %d (%s) is used at %s by a process outside Docker: %s",
 					port.number, port.use, address, remedy))
 			}
-		case engine.IsLocal(docker):
+		case docker.IsLocal():
 			if err := listen(ctx, address, port.number); err != nil {
 				problems = append(problems, fmt.Sprintf("port %d (%s) can't be used: %v", port.number, port.use, err))
 			}
@@ -114,16 +114,15 @@ func portProblems(
 }
 
 // ownPorts are the ports that the stack's own containers are configured to publish.
-func ownPorts(ctx context.Context, docker engine.Client, cluster *topology.Cluster) (map[int]bool, error) {
-	containers, err := docker.ContainerList(ctx,
-		container.ListOptions{All: true, Filters: engine.OfStack(cluster.Stack)})
+func ownPorts(ctx context.Context, docker *engine.Client, cluster *topology.Cluster) (map[int]bool, error) {
+	containers, err := docker.Containers(ctx, engine.OfStack(cluster.Stack))
 	if err != nil {
 		return nil, fmt.Errorf("list the containers of stack %s: %w", cluster.Stack, err)
 	}
 	own := map[int]bool{}
 	for _, c := range containers {
-		details, err := docker.ContainerInspect(ctx, c.ID)
-		if err != nil || details.ContainerJSONBase == nil || details.HostConfig == nil {
+		details, err := docker.Inspect(ctx, c.ID)
+		if err != nil || details.HostConfig == nil {
 			continue // it has just been removed
 		}
 		for _, bindings := range details.HostConfig.PortBindings {
@@ -174,7 +173,7 @@ func publisher(containers []container.Summary, address string, port int) (contai
 	wanted := net.ParseIP(address)
 	for _, c := range containers {
 		for _, p := range c.Ports {
-			has := net.ParseIP(p.IP)
+			has := net.IP(p.IP.AsSlice())
 			overlap := has.Equal(wanted) || has.IsUnspecified() || wanted.IsUnspecified()
 			if int(p.PublicPort) == port && overlap {
 				return c, true

@@ -10,10 +10,11 @@ import (
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
-	"github.com/docker/docker/api/types/system"
+	"github.com/moby/moby/api/types/system"
+	"github.com/moby/moby/client"
 
 	"warren/agent/plan"
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -42,7 +43,7 @@ func (e *Error) Error() string {
 // an *Error: memory, disk, images, ports, names and open files that are missing, hosts that do not reach each
 // other, and what the planner refuses by what was found. It changes nothing.
 func Check(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, found *LiveState,
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, found *LiveState,
 	desired plan.Desired,
 ) error {
 	patient := ctx // the trial of ports has a limit of its own
@@ -85,10 +86,10 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 }
 
 // freeDisk returns how many bytes are free where an engine keeps its volumes, and false if nobody can tell.
-func freeDisk(ctx context.Context, docker engine.Client, folder, image string) (int64, bool) {
+func freeDisk(ctx context.Context, docker *engine.Client, folder, image string) (int64, bool) {
 	var fs syscall.Statfs_t
-	if !engine.IsLocal(docker) {
-		free, err := engine.FreeDisk(ctx, docker, image)
+	if !docker.IsLocal() {
+		free, err := docker.FreeDisk(ctx, image)
 		return free, err == nil
 	}
 	if err := syscall.Statfs(folder, &fs); err != nil {
@@ -98,7 +99,7 @@ func freeDisk(ctx context.Context, docker engine.Client, folder, image string) (
 }
 
 func diskProblems(
-	ctx context.Context, docker engine.Client, info system.Info, cluster *topology.Cluster, host string,
+	ctx context.Context, docker *engine.Client, info system.Info, cluster *topology.Cluster, host string,
 ) []string {
 	need := cluster.DiskFreeLimit + int64(nodesOn(cluster, host))*nodeDisk
 	free, known := freeDisk(ctx, docker, info.DockerRootDir, cluster.Image)
@@ -111,7 +112,7 @@ func diskProblems(
 }
 
 func imageProblems(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, host string,
+	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, host string,
 ) []string {
 	var problems []string
 	type configured struct{ key, reference string }
@@ -150,7 +151,7 @@ func imageProblems(
 			problems = append(problems, problem)
 			continue
 		}
-		_, err = docker.DistributionInspect(ctx, image.reference, "")
+		_, err = docker.DistributionInspect(ctx, image.reference, client.DistributionInspectOptions{})
 		// A registry that wants credentials may get them from the provider's configuration.
 		if err != nil && !cerrdefs.IsUnauthorized(err) && !cerrdefs.IsPermissionDenied(err) {
 			problems = append(problems, fmt.Sprintf("the image %s is neither here nor available from its registry "+

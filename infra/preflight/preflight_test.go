@@ -3,15 +3,16 @@ package preflight
 import (
 	"errors"
 	"net"
+	"net/netip"
 	"strconv"
 	"testing"
 
 	"github.com/containerd/errdefs"
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/test/enginetest"
 	"warren/test/livestack"
 	"warren/topology"
@@ -19,7 +20,7 @@ import (
 )
 
 // look is the look of a first deployment.
-func look(t *testing.T, docker engine.Client, cluster *topology.Cluster) (*LiveState, error) {
+func look(t *testing.T, docker engine.Group, cluster *topology.Cluster) (*LiveState, error) {
 	t.Helper()
 	reached, away, err := Reachable(t.Context(), docker, cluster, LastDeployment{})
 	if err != nil {
@@ -32,18 +33,13 @@ func look(t *testing.T, docker engine.Client, cluster *topology.Cluster) (*LiveS
 // check runs the preflight for a stack with a configuration.
 func check(t *testing.T, docker *enginetest.Fake, config stackconfig.Config) error {
 	t.Helper()
-	return checkOn(t, docker, config)
-}
-
-func checkOn(t *testing.T, docker engine.Client, config stackconfig.Config) error {
-	t.Helper()
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
-	found, err := look(t, docker, cluster)
+	found, err := look(t, docker.Group(), cluster)
 	if err != nil {
 		return err
 	}
-	return Check(t.Context(), docker, cluster, found, Desired(cluster, "COOKIE", "owner"))
+	return Check(t.Context(), docker.Group(), cluster, found, Desired(cluster, "COOKIE", "owner"))
 }
 
 func TestPreflightPasses(t *testing.T) {
@@ -61,7 +57,7 @@ func TestPreflightTellsEverythingAtOnce(t *testing.T) {
 		Memory:  1 << 30,
 		Missing: map[string]error{"rabbitmq:4.3": errdefs.ErrNotFound, "warren/haproxy:3.2": nil},
 		Containers: []container.Summary{{
-			Names: []string{"/other"}, Ports: []container.Port{{IP: "0.0.0.0", PublicPort: 5673}},
+			Names: []string{"/other"}, Ports: []container.PortSummary{{IP: netip.MustParseAddr("0.0.0.0"), PublicPort: 5673}},
 		}},
 	}, stackconfig.Config{Image: "rabbitmq:4.3", MemoryLimit: "1GiB"})
 	var problems *Error
@@ -102,7 +98,7 @@ func TestPreflightPorts(t *testing.T) {
 		return []container.Summary{{
 			Names:  []string{"/c"},
 			Labels: map[string]string{topology.LabelStack: stack},
-			Ports:  []container.Port{{IP: "127.0.0.1", PublicPort: uint16(port)}},
+			Ports:  []container.PortSummary{{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: uint16(port)}},
 		}}
 	}
 
@@ -121,7 +117,7 @@ func TestPreflightPorts(t *testing.T) {
 		ID: "crashing", State: container.StateRestarting,
 		Labels: map[string]string{topology.LabelStack: enginetest.Stack},
 	}
-	for _, state := range []string{container.StateRestarting, container.StateExited} {
+	for _, state := range []container.ContainerState{container.StateRestarting, container.StateExited} {
 		crashing.State = state
 		err = check(t, &enginetest.Fake{
 			Local: true, Containers: []container.Summary{crashing}, Publishes: map[string][]int{"crashing": {1, port}},

@@ -8,9 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/docker/docker/api/types/container"
-
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -21,13 +19,13 @@ func reachProblems(ctx context.Context, answers []answer, cluster *topology.Clus
 	var hosts []engine.HostPorts
 	isNew := false
 	for _, a := range answers {
-		running, err := a.ContainerList(ctx, container.ListOptions{Filters: engine.OfStack(cluster.Stack)})
+		running, err := a.Running(ctx, engine.OfStack(cluster.Stack))
 		if err != nil {
 			return nil
 		}
 		host := engine.HostPorts{
-			Host: a.Host, Address: cluster.Host(a.Name).Address, Listening: len(running) > 0,
-			Ports: portsForHosts(cluster, a.Name),
+			Client: a.Client, Address: cluster.Host(a.Host).Address, Listening: len(running) > 0,
+			Ports: portsForHosts(cluster, a.Host),
 		}
 		if host.Listening {
 			host.Ports = slices.DeleteFunc(host.Ports, func(port int) bool {
@@ -65,10 +63,10 @@ func portsForHosts(cluster *topology.Cluster, host string) []int {
 func unreachedPorts(targets []engine.HostPorts, missed []engine.UnreachablePort, tried []string) []string {
 	var problems []string
 	for _, to := range targets {
-		others := slices.DeleteFunc(slices.Clone(tried), func(host string) bool { return host == to.Name })
+		others := slices.DeleteFunc(slices.Clone(tried), func(host string) bool { return host == to.Host })
 		from := map[int][]string{}
 		for _, m := range missed {
-			if m.To == to.Name {
+			if m.To == to.Host {
 				from[m.Port] = append(from[m.Port], m.From)
 			}
 		}
@@ -83,7 +81,7 @@ func unreachedPorts(targets []engine.HostPorts, missed []engine.UnreachablePort,
 		}
 		for _, hosts := range slices.Sorted(maps.Keys(ports)) {
 			problems = append(problems, fmt.Sprintf("host %s can't be reached at %s from %s, port %s: open these "+
-				"ports between the hosts", to.Name, to.Address, hosts, portList(ports[hosts])))
+				"ports between the hosts", to.Host, to.Address, hosts, portList(ports[hosts])))
 		}
 	}
 	return problems

@@ -1,15 +1,16 @@
 package preflight
 
 import (
-	"io"
+	"net/http"
+	"net/netip"
 	"slices"
 	"testing"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -17,7 +18,7 @@ import (
 
 func TestPortsThatHostsDoNotReach(t *testing.T) {
 	host := func(name, address string, served bool) engine.HostPorts {
-		return engine.HostPorts{Host: engine.Host{Name: name}, Address: address, Listening: served}
+		return engine.HostPorts{Client: &engine.Client{Host: name}, Address: address, Listening: served}
 	}
 	fresh := []engine.HostPorts{
 		host("h1", "192.0.2.1", false), host("h2", "192.0.2.2", false), host("h3", "192.0.2.3", false),
@@ -48,27 +49,27 @@ func TestPortsThatHostsDoNotReach(t *testing.T) {
 func TestPortsOfARunningStackAtWhichNothingListens(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts()})
 	require.NoError(t, err)
-	tries := func(misses string, published ...container.Port) engine.Client {
-		docker := &enginetest.Fake{
-			Logs: map[string]io.Reader{}, Exec: &enginetest.ExecResult{Output: enginetest.Output(misses)},
-		}
+	tries := func(misses string, published ...container.PortSummary) *enginetest.Fake {
+		docker := &enginetest.Fake{Run: enginetest.Prints(misses)}
 		if len(published) > 0 {
 			docker.Containers = []container.Summary{{
 				Labels: map[string]string{topology.LabelStack: enginetest.Stack}, Ports: published,
 			}}
 		}
-		return &limited{Fake: docker}
+		return docker
 	}
-	problems := func(fresh engine.Client) []string {
+	streams := func(address string) container.PortSummary {
+		return container.PortSummary{IP: netip.MustParseAddr(address), PublicPort: topology.FirstStreamPort}
+	}
+	problems := func(fresh *enginetest.Fake) []string {
 		return reachProblems(t.Context(), []answer{
-			{Host: engine.Host{Name: "h1", Client: tries("192.0.2.2:6000", container.Port{
-				IP: "192.0.2.1", PublicPort: topology.FirstStreamPort})}},
-			{Host: engine.Host{Name: "h2", Client: tries("192.0.2.1:6000", container.Port{
-				IP: "192.0.2.2", PublicPort: topology.FirstStreamPort})}},
-			{Host: engine.Host{Name: "h3", Client: fresh}},
+			{Client: tries("192.0.2.2:6000", streams("192.0.2.1")).On("h1")},
+			{Client: tries("192.0.2.1:6000", streams("192.0.2.2")).On("h2")},
+			{Client: fresh.On("h3")},
 		}, cluster)
 	}
-	assert.Empty(t, problems(&enginetest.Fake{}), "the new host can't try")
+	withoutImage := map[string]http.HandlerFunc{"POST /containers/create": enginetest.Missing}
+	assert.Empty(t, problems(&enginetest.Fake{Answers: withoutImage}), "the new host can't try")
 	assert.Len(t, problems(tries("")), 2, "the new host reaches them, so that something listens")
 }
 

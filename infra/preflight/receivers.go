@@ -9,7 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 	"warren/topology/monitoring"
 	"warren/topology/stackconfig"
@@ -21,7 +21,7 @@ const alertmanagerFile = "alertmanager.yml"
 // CheckReceivers finds mistakes in the receivers and the route of an operator that would keep Alertmanager from
 // starting. It asks Alertmanager's own image, because each version accepts other settings. The error is a
 // *stackconfig.ValidationError, and shows none of the values.
-func CheckReceivers(ctx context.Context, docker engine.Client, cluster *topology.Cluster, text string) error {
+func CheckReceivers(ctx context.Context, docker engine.Group, cluster *topology.Cluster, text string) error {
 	if text == "" || cluster.Monitoring == nil {
 		return nil
 	}
@@ -31,14 +31,14 @@ func CheckReceivers(ctx context.Context, docker engine.Client, cluster *topology
 	}
 	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
-	status, output, err := engine.Try(ctx, engine.On(docker, cluster.MonitoringHost()),
-		cluster.Monitoring.AlertmanagerImage, []string{"amtool", "check-config", "/" + alertmanagerFile},
-		map[string]string{alertmanagerFile: conf})
-	if err != nil || status == 0 {
+	result, err := docker.On(cluster.MonitoringHost()).Probe(ctx, cluster.Monitoring.AlertmanagerImage,
+		[]string{"amtool", "check-config", "/" + alertmanagerFile},
+		engine.File{Path: alertmanagerFile, Content: conf})
+	if err != nil || result.ExitCode == 0 {
 		return nil // what could not be tried out is nothing that would fail for certain
 	}
 	return &stackconfig.ValidationError{Problems: []stackconfig.Problem{{
-		Key: stackconfig.ReceiversKey, Wrong: "is refused by Alertmanager (" + refusal(output, text) + ")",
+		Key: stackconfig.ReceiversKey, Wrong: "is refused by Alertmanager (" + refusal(result.Output(), text) + ")",
 		Remedy: "correct it: https://prometheus.io/docs/alerting/latest/configuration",
 	}}}
 }

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"sync"
 
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
 // EngineID asks the engine of a host for its ID, which no other engine has.
 func EngineID(ctx context.Context, host topology.Host) (string, error) {
-	docker, err := dockerhost.Connect(host)
+	docker, err := engine.Connect(host)
 	if err != nil {
 		return "", err
 	}

@@ -5,26 +5,23 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/docker/docker/api/types/filters"
-	"github.com/docker/docker/api/types/volume"
-
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
 // CheckName returns an error if the cluster of a state, which its owner identifies, has data on the engine
 // under another name. The name is in those of the volumes. So Pulumi would make new ones, and delete the old
 // ones with all messages.
-func CheckName(ctx context.Context, docker engine.Client, cluster *topology.Cluster, owner string) error {
-	volumes, err := docker.VolumeList(ctx, volume.ListOptions{
-		Filters: filters.NewArgs(filters.Arg("label", topology.LabelOwner+"="+owner)),
-	})
-	if err != nil {
-		return fmt.Errorf("list the volumes of cluster %s: %w", cluster.Stack, err)
-	}
-	for _, v := range volumes.Volumes {
-		if was := v.Labels[topology.LabelStack]; was != cluster.Stack {
-			return errors.New(anotherName("cluster", was, cluster.Stack))
+func CheckName(ctx context.Context, docker engine.Group, cluster *topology.Cluster, owner string) error {
+	for _, host := range docker {
+		volumes, err := host.Volumes(ctx, engine.Labeled(topology.LabelOwner+"="+owner))
+		if err != nil {
+			return fmt.Errorf("list the volumes of cluster %s%s: %w", cluster.Stack, OnHost(host.Host), err)
+		}
+		for _, v := range volumes {
+			if was := v.Labels[topology.LabelStack]; was != cluster.Stack {
+				return errors.New(anotherName("cluster", was, cluster.Stack))
+			}
 		}
 	}
 	return nil

@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/volume"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/volume"
+	"github.com/moby/moby/client"
 
 	"warren/agent/plan"
-	"warren/infra/engine"
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -93,14 +93,14 @@ func Nodes(nodes []topology.Node) []plan.DesiredNode {
 // docker stands for the engines that answer. What is on hosts that are away stays unknown, but for what their
 // peers say.
 func Observe(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, last LastDeployment, away ...string,
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, last LastDeployment, away ...string,
 ) (*LiveState, error) {
 	return observeFrom(ctx, docker, cluster, "", last, away)
 }
 
 // observeFrom is Look that asks the agents of a node first. They see which peers that node's host can reach.
 func observeFrom(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, node string, last LastDeployment,
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, node string, last LastDeployment,
 	away []string,
 ) (*LiveState, error) {
 	found := &LiveState{
@@ -108,16 +108,20 @@ func observeFrom(
 		lost: os.Getenv(topology.LostVariable) == "1",
 	}
 	var containers []container.Summary
-	var volumes []*volume.Volume
-	for _, host := range engine.HostsOf(docker) {
-		of, err := list(ctx, host.Client, cluster)
+	var volumes []volume.Volume
+	engines := map[string]*engine.Client{} // by the IDs of containers
+	for _, host := range docker {
+		of, err := list(ctx, host, cluster)
 		if err != nil {
-			return nil, fmt.Errorf("%w%s", err, OnHost(host.Name))
+			return nil, fmt.Errorf("%w%s", err, OnHost(host.Host))
 		}
-		found.add(host.Name, of)
+		found.add(host.Host, of)
 		containers, volumes = append(containers, of.containers...), append(volumes, of.volumes...)
+		for _, c := range of.containers {
+			engines[c.ID] = host
+		}
 	}
-	found.View = askAgents(ctx, docker, cluster, containers, node)
+	found.View = askAgents(ctx, engines, cluster, containers, node)
 	complete(&found.View, cluster, containers, volumes, away)
 	for i := range found.View.Nodes {
 		n := &found.View.Nodes[i]
@@ -143,14 +147,14 @@ func containerOf(c container.Summary) Container {
 	for _, m := range c.Mounts {
 		volumes = append(volumes, m.Name)
 	}
-	failed := strings.Contains(c.Status, "("+container.Unhealthy+")") || c.State == container.StateRestarting
+	failed := strings.Contains(c.Status, "(unhealthy)") || c.State == container.StateRestarting
 	disconnected := c.NetworkSettings != nil && len(c.NetworkSettings.Networks) == 0
 	return Container{
 		OpenFiles: openFiles, ID: c.ID, Generation: c.Labels[topology.LabelGeneration],
 		HadData: c.Labels[topology.LabelHadData] == "true",
 		Role:    role, Image: c.ImageID, Created: c.Created, Succeeded: succeeded(c), Volumes: volumes,
 		Lost:    !starts || disconnected || helper && failed,
-		Working: helper && starts && !strings.Contains(c.Status, "("+container.Healthy+")"),
+		Working: helper && starts && !strings.Contains(c.Status, "(healthy)"),
 	}
 }
 
@@ -158,8 +162,8 @@ func containerOf(c container.Summary) Container {
 // others, so more are asked until one sees every node whose container runs. If none does, the view with the
 // most running nodes counts. If none answers, nothing is known.
 func askAgents(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, containers []container.Summary,
-	first string,
+	ctx context.Context, engines map[string]*engine.Client, cluster *topology.Cluster,
+	containers []container.Summary, first string,
 ) (best plan.State) {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
@@ -177,7 +181,7 @@ func askAgents(
 	}
 	most := -1
 	for _, c := range withAgent(containers, first) {
-		ended, err := dockerhost.Exec(ctx, docker, c.ID, container.ExecOptions{
+		ended, err := engines[c.ID].ExecWith(ctx, c.ID, client.ExecCreateOptions{
 			User: "rabbitmq",
 			Env:  []string{"HOME=" + topology.DataPath, topology.DesiredVariable + "=" + string(desired)},
 			Cmd:  []string{topology.AgentPath, "look"},
@@ -239,7 +243,7 @@ func withAgent(containers []container.Summary, first string) []container.Summary
 
 // complete adds what the engine knows to what the cluster says.
 func complete(
-	view *plan.State, cluster *topology.Cluster, containers []container.Summary, volumes []*volume.Volume,
+	view *plan.State, cluster *topology.Cluster, containers []container.Summary, volumes []volume.Volume,
 	away []string,
 ) {
 	names := make([]string, 0, len(cluster.Nodes))
@@ -272,7 +276,7 @@ func complete(
 }
 
 // completeNode does so for one node. Asked tells that an agent has looked at the cluster.
-func completeNode(n *plan.Node, containers []container.Summary, volumes []*volume.Volume, asked bool) {
+func completeNode(n *plan.Node, containers []container.Summary, volumes []volume.Volume, asked bool) {
 	host := n.Name.Host()
 	c := slices.IndexFunc(containers, func(c container.Summary) bool {
 		return c.Labels[topology.LabelRole] == topology.RoleNode && c.Labels[topology.LabelNode] == host
@@ -284,7 +288,7 @@ func completeNode(n *plan.Node, containers []container.Summary, volumes []*volum
 			n.State = plan.Down
 		}
 	case !asked && n.State == plan.StateUnknown &&
-		strings.Contains(containers[c].Status, "("+container.Healthy+")"):
+		strings.Contains(containers[c].Status, "(healthy)"):
 		// No agent answers, as in a stack of an older Warren. The engine's own check of the node is left.
 		n.State = plan.Serving
 	}
@@ -300,7 +304,7 @@ func completeNode(n *plan.Node, containers []container.Summary, volumes []*volum
 			n.Version = plan.Known(labels[topology.LabelSeries])
 		}
 	}
-	v := slices.IndexFunc(volumes, func(v *volume.Volume) bool {
+	v := slices.IndexFunc(volumes, func(v volume.Volume) bool {
 		return v.Labels[topology.LabelRole] == topology.RoleNode && v.Labels[topology.LabelNode] == host
 	})
 	if v < 0 && !n.Running() { // one that runs may be on a host that the stack is to leave
@@ -312,7 +316,7 @@ func completeNode(n *plan.Node, containers []container.Summary, volumes []*volum
 // tells which version wrote the data. A container that keeps ending may refuse data that another version
 // wrote; its agent knows which, and checks before it starts.
 func hasRun(c container.Summary) bool {
-	return strings.Contains(c.Status, "("+container.Healthy+")") || succeeded(c)
+	return strings.Contains(c.Status, "(healthy)") || succeeded(c)
 }
 
 func succeeded(c container.Summary) bool {

@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -30,8 +30,10 @@ func onThreeHosts(t *testing.T) *topology.Cluster {
 func TestWhatIsMissingIsRenewed(t *testing.T) {
 	cluster := onThreeHosts(t)
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
-	group := engine.NewGroup(engine.Host{Name: "h1", Client: &enginetest.Fake{Containers: nodes[:1]}},
-		engine.Host{Name: "h2", Client: &enginetest.Fake{Containers: nodes[2:]}})
+	group := engine.Group{
+		(&enginetest.Fake{Containers: nodes[:1]}).On("h1"),
+		(&enginetest.Fake{Containers: nodes[2:]}).On("h2"),
+	}
 	deployed := LastDeployment{Known: true, Deployed: true}
 	found, err := Observe(t.Context(), group, cluster, deployed, "h3")
 	require.NoError(t, err)
@@ -61,10 +63,11 @@ func TestWhatChangesWhileAHostIsAway(t *testing.T) {
 	cluster := onThreeHosts(t)
 	nodes := enginetest.Nodes("healthy", "healthy")
 	look := func(onH2 []container.Summary, places map[string]string) *LiveState {
-		group := engine.NewGroup(
-			engine.Host{Name: "h1", Client: &enginetest.Fake{Containers: nodes[:1],
-				Exec: serving(t, "rabbit@rabbit3")}},
-			engine.Host{Name: "h2", Client: &enginetest.Fake{Containers: onH2}})
+		group := engine.Group{
+			(&enginetest.Fake{Containers: nodes[:1],
+				Run: enginetest.Prints(serving(t, "rabbit@rabbit3"))}).On("h1"),
+			(&enginetest.Fake{Containers: onH2}).On("h2"),
+		}
 		found, err := Observe(t.Context(), group, cluster, LastDeployment{Known: true, Deployed: true,
 			Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: places}, "h3")
 		require.NoError(t, err)
@@ -112,8 +115,8 @@ func TestHostsKeepTheirPlaces(t *testing.T) {
 // A node that the stack takes from a host which still answers serves, and has its data.
 func TestANodeThatMovesHasItsData(t *testing.T) {
 	cluster := onThreeHosts(t)
-	docker := &enginetest.Fake{Containers: enginetest.Nodes("healthy", "healthy"), Exec: serving(t)}
-	found, err := Observe(t.Context(), docker, cluster, LastDeployment{Known: true, Deployed: true,
+	docker := &enginetest.Fake{Containers: enginetest.Nodes("healthy", "healthy"), Run: enginetest.Prints(serving(t))}
+	found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{Known: true, Deployed: true,
 		Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: map[string]string{"rabbit3": "h9"}})
 	require.NoError(t, err)
 	moved := found.node(cluster.Nodes[2])

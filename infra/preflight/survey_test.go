@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/network"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -26,7 +26,7 @@ func three(t *testing.T) *topology.Cluster {
 // orderOf is the order of a deployment by node names.
 func orderOf(t *testing.T, docker *enginetest.Fake, cluster *topology.Cluster) [][]string {
 	t.Helper()
-	found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
+	found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 	require.NoError(t, err)
 	order, err := found.Order(cluster)
 	require.NoError(t, err)
@@ -79,14 +79,15 @@ func TestALabelCountsWhereRabbitMQHasRun(t *testing.T) {
 	} {
 		nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 		for i := range nodes {
-			nodes[i].State, _, _ = strings.Cut(strings.ToLower(status), " ")
+			state, _, _ := strings.Cut(strings.ToLower(status), " ")
+			nodes[i].State = container.ContainerState(state)
 			if nodes[i].State == "up" {
 				nodes[i].State = container.StateRunning
 			}
 			nodes[i].Status = status
 			nodes[i].Labels[topology.LabelSeries] = "4.0"
 		}
-		found, err := Observe(t.Context(), &enginetest.Fake{Volumes: 3, Containers: nodes}, three(t), LastDeployment{})
+		found, err := Observe(t.Context(), (&enginetest.Fake{Volumes: 3, Containers: nodes}).Group(), three(t), LastDeployment{})
 		require.NoError(t, err)
 		_, known := found.View.Nodes[0].Version.Get()
 		assert.Equal(t, counts, known, status)
@@ -97,7 +98,7 @@ func TestEmptyNodesDoNotWinOverTheOnlyCopy(t *testing.T) {
 	nodes := enginetest.Nodes("", "", "")[:1]
 	nodes[0].State, nodes[0].Status = container.StateExited, "Exited (0) 1 minute ago"
 	docker := &enginetest.Fake{Volumes: 1, Containers: nodes}
-	found, err := Observe(t.Context(), docker, three(t), LastDeployment{})
+	found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
 	require.NoError(t, err)
 	_, err = found.Order(three(t))
 	assert.ErrorContains(t, err, "rabbit1")
@@ -116,7 +117,7 @@ func TestTheClustersOwnWordCounts(t *testing.T) {
 	require.NoError(t, err)
 	docker := &enginetest.Fake{
 		Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
-		Exec: &enginetest.ExecResult{Output: enginetest.Output(string(text))},
+		Run: enginetest.Prints(string(text)),
 	}
 	assert.Equal(t, [][]string{{"rabbit3"}, {"rabbit1"}, {"rabbit2"}}, orderOf(t, docker, three(t)),
 		"its container is healthy, and RabbitMQ does not run in it")
@@ -138,9 +139,9 @@ func TestNewNodesAreNotAskedFor(t *testing.T) {
 		require.NoError(t, err)
 		docker := &enginetest.Fake{
 			Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
-			Exec: &enginetest.ExecResult{Output: enginetest.Output(string(text))},
+			Run: enginetest.Prints(string(text)),
 		}
-		_, err = Observe(t.Context(), docker, five, LastDeployment{})
+		_, err = Observe(t.Context(), docker.Group(), five, LastDeployment{})
 		require.NoError(t, err)
 		return len(docker.Execs)
 	}
@@ -170,16 +171,17 @@ func TestMembershipsGetAnotherGenerationWhenTheirNodeWasDownOrTheyAreLost(t *tes
 func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
 	cluster := three(t)
 	for status, want := range map[string]string{
-		container.StateRunning + " Up 5 minutes (healthy)":          "7",
-		container.StateRunning + " Up 5 minutes (unhealthy)":        "7", // a node that is busy
-		container.StateRestarting + " Restarting (1) 5 seconds ago": "7",
-		container.StateExited + " Exited (0) 1 minute ago":          "8",
-		container.StateCreated + " Created":                         "8",
+		"running Up 5 minutes (healthy)":          "7",
+		"running Up 5 minutes (unhealthy)":        "7", // a node that is busy
+		"restarting Restarting (1) 5 seconds ago": "7",
+		"exited Exited (0) 1 minute ago":          "8",
+		"created Created":                         "8",
 	} {
 		nodes := enginetest.Nodes("healthy")
-		nodes[0].State, nodes[0].Status, _ = strings.Cut(status, " ")
+		state, rest, _ := strings.Cut(status, " ")
+		nodes[0].State, nodes[0].Status = container.ContainerState(state), rest
 		nodes[0].Labels[topology.LabelGeneration] = "7"
-		found, err := Observe(t.Context(), &enginetest.Fake{Volumes: 1, Containers: nodes}, cluster, LastDeployment{})
+		found, err := Observe(t.Context(), (&enginetest.Fake{Volumes: 1, Containers: nodes}).Group(), cluster, LastDeployment{})
 		require.NoError(t, err)
 		assert.Equal(t, want, found.Generation("", "warren-test-rabbit1"), status)
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"warren/agent/plan"
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -31,7 +31,7 @@ func (f *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) err
 // A roll takes minutes, and another node or replica may have failed since it began. It fails if the node was
 // down together with others and now serves: they would all be stopped at once.
 func (f *LiveState) AwaitTurn(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, group Group, n topology.Node,
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, group Group, n topology.Node,
 ) error {
 	desired := Desired(cluster, "", "")
 	f.hosts(cluster, &desired)

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -14,7 +14,7 @@ import (
 )
 
 // serving is what an agent says of three nodes, of which some do not run.
-func serving(t *testing.T, down ...plan.NodeName) *enginetest.ExecResult {
+func serving(t *testing.T, down ...plan.NodeName) string {
 	t.Helper()
 	states := map[plan.NodeName]plan.NodeState{}
 	for _, name := range down {
@@ -26,7 +26,7 @@ func serving(t *testing.T, down ...plan.NodeName) *enginetest.ExecResult {
 func healthyNodes() []container.Summary { return enginetest.Nodes("healthy", "healthy", "healthy") }
 
 // seen is what an agent says of three nodes, of which some do not serve.
-func seen(t *testing.T, states map[plan.NodeName]plan.NodeState) *enginetest.ExecResult {
+func seen(t *testing.T, states map[plan.NodeName]plan.NodeState) string {
 	t.Helper()
 	view := plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
 	view.Metadata.Store = plan.Khepri
@@ -44,7 +44,7 @@ func seen(t *testing.T, states map[plan.NodeName]plan.NodeState) *enginetest.Exe
 	view.Metadata.Group.Leader = "rabbit@rabbit1"
 	text, err := json.Marshal(view)
 	require.NoError(t, err)
-	return &enginetest.ExecResult{Output: enginetest.Output(string(text))}
+	return string(text)
 }
 
 // After a host was replaced, the older agents still know the address of the lost one. Only the new node's own
@@ -53,10 +53,10 @@ func TestAllAgentsAreAskedUntilOneSeesEveryNode(t *testing.T) {
 	old, fresh := serving(t, "rabbit@rabbit3"), serving(t)
 	docker := &enginetest.Fake{
 		Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
-		Exec:       old, ExecNext: []*enginetest.ExecResult{old, fresh},
+		Run:        enginetest.Prints(old, old, fresh),
 	}
 	cluster := three(t)
-	found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
+	found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 	require.NoError(t, err)
 	assert.Equal(t, plan.Serving, found.node(cluster.Nodes[2]).State)
 	assert.Len(t, docker.Execs, 3)
@@ -66,21 +66,21 @@ func TestAllAgentsAreAskedUntilOneSeesEveryNode(t *testing.T) {
 func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := three(t)
-		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Exec: serving(t)}
-		found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
+		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Run: enginetest.Prints(serving(t))}
+		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 		require.NoError(t, err)
 		order, err := found.Order(cluster)
 		require.NoError(t, err)
 		second := order[1]
 		require.Equal(t, "rabbit2", second.Nodes[0].Name)
-		assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, second, second.Nodes[0]))
+		assert.NoError(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, second, second.Nodes[0]))
 
-		docker.Exec = serving(t, "rabbit@rabbit3")
-		err = found.AwaitTurn(t.Context(), docker, cluster, second, second.Nodes[0])
+		docker.Run = enginetest.Prints(serving(t, "rabbit@rabbit3"))
+		err = found.AwaitTurn(t.Context(), docker.Group(), cluster, second, second.Nodes[0])
 		assert.ErrorContains(t, err, "rabbit2 was not restarted: that is not safe until all other members serve")
 		third := order[2]
 		found.View.Nodes[2].State = plan.Down
-		assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, third, third.Nodes[0]),
+		assert.NoError(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, third, third.Nodes[0]),
 			"it is changed to bring it back")
 	})
 }
@@ -90,16 +90,16 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := three(t)
 		states := map[plan.NodeName]plan.NodeState{"rabbit@rabbit1": plan.Maintenance}
-		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Exec: seen(t, states)}
-		found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
+		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Run: enginetest.Prints(seen(t, states))}
+		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 		require.NoError(t, err)
 		order, err := found.Order(cluster)
 		require.NoError(t, err)
 		require.Equal(t, "rabbit1", order[0].Nodes[0].Name)
-		assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, order[0], order[0].Nodes[0]))
+		assert.NoError(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, order[0], order[0].Nodes[0]))
 		states["rabbit@rabbit3"] = plan.Down
-		docker.Exec = seen(t, states)
-		assert.ErrorContains(t, found.AwaitTurn(t.Context(), docker, cluster, order[0], order[0].Nodes[0]),
+		docker.Run = enginetest.Prints(seen(t, states))
+		assert.ErrorContains(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, order[0], order[0].Nodes[0]),
 			"rabbit1 was not restarted")
 	})
 }
@@ -108,14 +108,14 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 	cluster := three(t)
 	docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(),
-		Exec: serving(t, "rabbit@rabbit1", "rabbit@rabbit2")}
-	found, err := Observe(t.Context(), docker, cluster, LastDeployment{})
+		Run: enginetest.Prints(serving(t, "rabbit@rabbit1", "rabbit@rabbit2"))}
+	found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 	require.NoError(t, err)
 	together := Group{Nodes: cluster.Nodes[:2]}
-	assert.NoError(t, found.AwaitTurn(t.Context(), docker, cluster, together, cluster.Nodes[1]),
+	assert.NoError(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1]),
 		"they are still down")
-	docker.Exec = serving(t, "rabbit@rabbit1")
-	assert.ErrorContains(t, found.AwaitTurn(t.Context(), docker, cluster, together, cluster.Nodes[1]),
+	docker.Run = enginetest.Prints(serving(t, "rabbit@rabbit1"))
+	assert.ErrorContains(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1]),
 		"rabbit2 was down when the deployment began, and serves now. Run `pulumi up` again")
 }
 
@@ -123,8 +123,8 @@ func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 func TestTheMajorityIsAsked(t *testing.T) {
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 	docker := &enginetest.Fake{
-		Volumes: 3, Containers: nodes, Exec: serving(t, "rabbit@rabbit2", "rabbit@rabbit3"),
-		ExecNext: []*enginetest.ExecResult{serving(t, "rabbit@rabbit1")},
+		Volumes: 3, Containers: nodes,
+		Run: enginetest.Prints(serving(t, "rabbit@rabbit2", "rabbit@rabbit3"), serving(t, "rabbit@rabbit1")),
 	}
 	assert.Equal(t, [][]string{{"rabbit1"}, {"rabbit2"}, {"rabbit3"}}, orderOf(t, docker, three(t)))
 }

@@ -6,10 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/docker/docker/api/types/filters"
-	"github.com/docker/docker/api/types/network"
+	"github.com/moby/moby/client"
 
-	"warren/infra/engine"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -27,10 +26,9 @@ func (f *LiveState) has(owner string) bool {
 // On a wrong engine, Look finds nothing. Pulumi replaces what is not found, and would delete all data on the
 // right engine.
 func (f *LiveState) CheckEngine(
-	ctx context.Context, docker engine.Client, cluster *topology.Cluster, networkID string,
+	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, networkID string,
 ) error {
-	itself := network.ListOptions{Filters: filters.NewArgs(filters.Arg("id", networkID))}
-	found, err := docker.NetworkList(ctx, itself)
+	found, err := docker.Networks(ctx, client.Filters{}.Add("id", networkID))
 	if err != nil {
 		return fmt.Errorf("look for the network of cluster %s: %w", cluster.Stack, err)
 	}

@@ -15,9 +15,9 @@ func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 	cluster := three(t)
 	last := LastDeployment{Known: true, Deployed: true, Network: cluster.NetworkName()}
 	check := func(docker *enginetest.Fake) error {
-		found, err := Observe(t.Context(), docker, cluster, last)
+		found, err := Observe(t.Context(), docker.Group(), cluster, last)
 		require.NoError(t, err)
-		return found.CheckEngine(t.Context(), docker, cluster, "id")
+		return found.CheckEngine(t.Context(), docker.Client(), cluster, "id")
 	}
 	require.NoError(t, check(&enginetest.Fake{}))
 	require.ErrorContains(t, check(&enginetest.Fake{Unused: true}), lost)
@@ -36,7 +36,7 @@ func TestTheNetworkIsRenewedWhereTheClusterIs(t *testing.T) {
 	cluster := three(t)
 	last := LastDeployment{Known: true, Deployed: true}
 	renewal := func(docker *enginetest.Fake) string {
-		found, err := Observe(t.Context(), docker, cluster, last)
+		found, err := Observe(t.Context(), docker.Group(), cluster, last)
 		require.NoError(t, err)
 		return found.NetworkRenewal("", cluster.NetworkName(), "0123")
 	}
@@ -54,11 +54,11 @@ func TestTheNetworkIsRenewedWhereTheClusterIs(t *testing.T) {
 func TestALossAfterAnInterruptedFirstDeploymentCanBeConfirmed(t *testing.T) {
 	cluster, docker := three(t), &enginetest.Fake{Unused: true}
 	look := func() *LiveState {
-		found, err := Observe(t.Context(), docker, cluster, LastDeployment{Known: true})
+		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{Known: true})
 		require.NoError(t, err)
 		return found
 	}
-	require.ErrorContains(t, look().CheckEngine(t.Context(), docker, cluster, "id"),
+	require.ErrorContains(t, look().CheckEngine(t.Context(), docker.Client(), cluster, "id"),
 		"run `make up STACK=test LOST=1`")
 	t.Setenv(topology.LostVariable, "1")
 	assert.NotEmpty(t, look().NetworkRenewal("", cluster.NetworkName(), "0123"))

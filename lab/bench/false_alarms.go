@@ -9,10 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sync/errgroup"
 
-	"warren/internal/dockerhost"
 	"warren/internal/parallel"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -255,15 +254,15 @@ func burn(ctx context.Context, b *Bench) (stop func(), err error) {
 	docker := b.target.Docker()
 	const spin = `for i in $(seq "$(nproc)"); do while :; do :; done & done; wait`
 	limit := fmt.Sprintf("%.0f", (b.AlarmTime + time.Minute).Seconds())
-	id, err := dockerhost.Start(ctx, docker,
-		&container.Config{Image: topology.NetworkToolsImage, Cmd: []string{"timeout", limit, "bash", "-c", spin},
-			Labels: map[string]string{topology.LabelStack: "bench-burn"}},
-		&container.HostConfig{AutoRemove: true})
+	id, err := docker.RunDetached(ctx,
+&container.Config{Image: topology.NetworkToolsImage, Cmd: []string{"timeout", limit, "bash", "-c", spin},
+		Labels: map[string]string{topology.LabelStack: "bench-burn"}},
+&container.HostConfig{AutoRemove: true})
 	if err != nil {
 		return nil, fmt.Errorf("start a container that keeps all cores busy: %w", err)
 	}
 	return func() {
-		b.cleanUp(ctx, func(ctx context.Context) error { return dockerhost.Remove(ctx, docker, id) })
+		b.cleanUp(ctx, func(ctx context.Context) error { return docker.Remove(ctx, id) })
 	}, nil
 }
 

@@ -2,13 +2,10 @@ package bench
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
-
-	"github.com/docker/docker/api/types/container"
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -111,13 +108,10 @@ func watchMemory(ctx context.Context, c *cluster.Cluster) func() float64 {
 	go func() {
 		for wait.Sleep(ctx, time.Second) == nil {
 			for _, node := range c.Nodes() {
-				answer, err := c.Docker().ContainerStatsOneShot(ctx, node.Container)
+				stats, err := c.Docker().Stats(ctx, node.Container)
 				if err != nil {
 					continue // it is being replaced
 				}
-				var stats container.StatsResponse
-				_ = json.NewDecoder(answer.Body).Decode(&stats) // or there is nothing to count
-				_ = answer.Body.Close()
 				used := stats.MemoryStats.Stats
 				most.Store(max(most.Load(), used["anon"], used["total_rss"])) // cgroups v2 and v1
 			}

@@ -12,8 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-
 	"warren/internal/project"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -232,8 +230,8 @@ func (s *scratchStack) do(ctx context.Context, verbs ...string) error {
 func (s *scratchStack) replaceVolume(ctx context.Context, node topology.NodeOutput) error {
 	engine := s.cluster.DockerOf(node.Container)
 	err := errors.Join(
-		engine.ContainerRemove(ctx, node.Container, container.RemoveOptions{Force: true}),
-		engine.VolumeRemove(ctx, node.Container+topology.VolumeSuffix, false),
+		engine.Remove(ctx, node.Container),
+		engine.RemoveVolume(ctx, node.Container+topology.VolumeSuffix),
 	)
 	if err != nil {
 		return err

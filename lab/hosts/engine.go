@@ -14,9 +14,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/docker/docker/client"
-
+	"warren/internal/engine"
 	"warren/internal/wait"
+	"warren/topology"
 )
 
 const (
@@ -44,7 +44,7 @@ func (h Host) startEngine(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	docker, err := client.NewClientWithOpts(client.WithHost(h.Engine), client.WithAPIVersionNegotiation())
+	docker, err := engine.Connect(topology.Host{Engine: h.Engine})
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (h Host) startEngine(ctx context.Context) error {
 		case err := <-ended:
 			return wait.Abort(fmt.Errorf("it ended (%w), as %s tells", err, filepath.Join(h.state(), "dockerd.log")))
 		default:
-			_, err := docker.Ping(ctx)
+			err := docker.Ping(ctx)
 			return err
 		}
 	})

@@ -11,11 +11,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/docker/docker/client"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/engine"
 	"warren/test/livestack"
+	"warren/topology"
 )
 
 // made lists what labs of a name have on this machine.
@@ -57,12 +58,12 @@ func made(t *testing.T, name string) []string {
 }
 
 func ping(ctx context.Context, h Host) error {
-	docker, err := client.NewClientWithOpts(client.WithHost(h.Engine), client.WithAPIVersionNegotiation())
+	docker, err := engine.Connect(topology.Host{Engine: h.Engine})
 	if err != nil {
 		return err
 	}
 	defer docker.Close()
-	_, err = docker.Ping(ctx)
+	err = docker.Ping(ctx)
 	return err
 }
 

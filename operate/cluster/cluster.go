@@ -11,8 +11,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/docker/docker/client"
-
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -20,8 +19,7 @@ import (
 type Cluster struct {
 	outputs topology.Outputs
 	host    string // where the published ports are, if there is one engine
-	// engines are the Docker engines by the name of their host; of a stack without hosts, one with no name.
-	engines map[string]*client.Client
+	engines engine.Group
 	// places are the names of the hosts that containers are on.
 	places map[string]string
 	http   *http.Transport
@@ -42,7 +40,7 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	engines, err := connect(outputs)
+	engines, err := engine.ConnectHosts(hostsOf(outputs)...)
 	if err != nil {
 		return nil, fmt.Errorf("open Docker client: %w", err)
 	}
@@ -64,11 +62,7 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 // Close releases the connections to the Docker engines.
 func (c *Cluster) Close() error {
 	c.http.CloseIdleConnections()
-	var problems []error
-	for _, docker := range c.engines {
-		problems = append(problems, docker.Close())
-	}
-	return errors.Join(problems...)
+	return c.engines.Close()
 }
 
 // Outputs returns the stack outputs that the cluster was opened with.
@@ -82,7 +76,7 @@ func (c *Cluster) Nodes() []topology.NodeOutput { return c.outputs.Nodes }
 
 // Docker returns the client of the Docker engine that the cluster runs on; of a cluster on several hosts, the
 // engine of the first load balancer's host.
-func (c *Cluster) Docker() *client.Client { return c.DockerOf(c.outputs.LoadBalancer.Container) }
+func (c *Cluster) Docker() *engine.Client { return c.DockerOf(c.outputs.LoadBalancer.Container) }
 
 // Stack returns the name of the stack, by which its containers are labelled.
 func (c *Cluster) Stack() string { return c.outputs.Stack }

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,18 +8,15 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/pkg/stdcopy"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 )
 
-// Exec is dockerhost.Exec in the root directory, because the container's own may be on a disk that is gone.
-func (c *Cluster) Exec(
-	ctx context.Context, containerName string, command ...string,
-) (dockerhost.Result, error) {
-	result, err := dockerhost.Exec(ctx, c.DockerOf(containerName), containerName,
-		container.ExecOptions{Cmd: command, WorkingDir: "/"})
+// Exec runs a command in a container. An exit status other than 0 is no error.
+func (c *Cluster) Exec(ctx context.Context, containerName string, command ...string) (engine.Result, error) {
+	result, err := c.DockerOf(containerName).Exec(ctx, containerName, command...)
 	if err != nil {
 		return result, fmt.Errorf("exec %s in %s: %w", command[0], containerName, err)
 	}
@@ -56,15 +52,14 @@ func (c *Cluster) Kill(ctx context.Context, containerName string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
 	defer cancel()
-	gone, failed := c.DockerOf(containerName).ContainerWait(ctx, containerName,
-		container.WaitConditionNotRunning)
-	if err := c.DockerOf(containerName).ContainerKill(ctx, containerName, "SIGKILL"); err != nil {
+	waiting := c.DockerOf(containerName).ContainerWait(ctx, containerName, client.ContainerWaitOptions{})
+	if err := c.DockerOf(containerName).Kill(ctx, containerName, "SIGKILL"); err != nil {
 		return fmt.Errorf("kill %s: %w", containerName, err)
 	}
 	select {
-	case <-gone:
+	case <-waiting.Result:
 		return nil
-	case err := <-failed:
+	case err := <-waiting.Error:
 		return fmt.Errorf("kill %s: wait for its end: %w", containerName, err)
 	}
 }
@@ -80,8 +75,8 @@ func (c *Cluster) Stop(ctx context.Context, containerName string, grace time.Dur
 	seconds := int(grace.Seconds())
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace+engineSlack)
 	defer cancel()
-	if err := c.DockerOf(containerName).ContainerStop(ctx, containerName,
-		container.StopOptions{Timeout: &seconds}); err != nil {
+	if _, err := c.DockerOf(containerName).ContainerStop(ctx, containerName,
+		client.ContainerStopOptions{Timeout: &seconds}); err != nil {
 		return fmt.Errorf("stop %s: %w", containerName, err)
 	}
 	return nil
@@ -89,8 +84,7 @@ func (c *Cluster) Stop(ctx context.Context, containerName string, grace time.Dur
 
 // Start starts a container; one that runs is left alone.
 func (c *Cluster) Start(ctx context.Context, containerName string) error {
-	if err := c.DockerOf(containerName).ContainerStart(ctx, containerName,
-		container.StartOptions{}); err != nil {
+	if err := c.DockerOf(containerName).Start(ctx, containerName); err != nil {
 		return fmt.Errorf("start %s: %w", containerName, err)
 	}
 	return nil
@@ -106,7 +100,8 @@ func (c *Cluster) Restart(ctx context.Context, containerName string, grace time.
 
 // Pause freezes all processes of a container; their connections stay open and silent.
 func (c *Cluster) Pause(ctx context.Context, containerName string) error {
-	if err := c.DockerOf(containerName).ContainerPause(ctx, containerName); err != nil {
+	_, err := c.DockerOf(containerName).ContainerPause(ctx, containerName, client.ContainerPauseOptions{})
+	if err != nil {
 		return fmt.Errorf("pause %s: %w", containerName, err)
 	}
 	return nil
@@ -114,7 +109,8 @@ func (c *Cluster) Pause(ctx context.Context, containerName string) error {
 
 // Unpause thaws a container.
 func (c *Cluster) Unpause(ctx context.Context, containerName string) error {
-	if err := c.DockerOf(containerName).ContainerUnpause(ctx, containerName); err != nil {
+	_, err := c.DockerOf(containerName).ContainerUnpause(ctx, containerName, client.ContainerUnpauseOptions{})
+	if err != nil {
 		return fmt.Errorf("unpause %s: %w", containerName, err)
 	}
 	return nil
@@ -122,7 +118,7 @@ func (c *Cluster) Unpause(ctx context.Context, containerName string) error {
 
 // Inspect returns what the Engine knows of a container.
 func (c *Cluster) Inspect(ctx context.Context, containerName string) (container.InspectResponse, error) {
-	inspected, err := c.DockerOf(containerName).ContainerInspect(ctx, containerName)
+	inspected, err := c.DockerOf(containerName).Inspect(ctx, containerName)
 	if err != nil {
 		return inspected, fmt.Errorf("inspect %s: %w", containerName, err)
 	}
@@ -131,16 +127,9 @@ func (c *Cluster) Inspect(ctx context.Context, containerName string) (container.
 
 // Logs returns what a container wrote between two instants, with the Engine's timestamps.
 func (c *Cluster) Logs(ctx context.Context, containerName string, since, until time.Time) (string, error) {
-	stream, err := c.DockerOf(containerName).ContainerLogs(ctx, containerName, container.LogsOptions{
-		ShowStdout: true, ShowStderr: true, Timestamps: true,
-		Since: unixTime(since), Until: unixTime(until),
-	})
-	if err != nil {
-		return "", fmt.Errorf("logs of %s: %w", containerName, err)
-	}
-	defer stream.Close()
-	var log bytes.Buffer
-	if _, err := stdcopy.StdCopy(&log, &log, stream); err != nil {
+	var log strings.Builder
+	options := client.ContainerLogsOptions{Timestamps: true, Since: unixTime(since), Until: unixTime(until)}
+	if err := c.DockerOf(containerName).CopyLogs(ctx, containerName, options, &log, &log); err != nil {
 		return "", fmt.Errorf("logs of %s: %w", containerName, err)
 	}
 	return log.String(), nil
@@ -153,7 +142,7 @@ const StateMissing = "missing"
 const StateUnreachable = "unreachable"
 
 // State returns the state of a container, StateMissing if there is none of that name.
-func (c *Cluster) State(ctx context.Context, containerName string) (string, error) {
+func (c *Cluster) State(ctx context.Context, containerName string) (container.ContainerState, error) {
 	condition, err := c.Condition(ctx, containerName)
 	return condition.State, err
 }
@@ -161,9 +150,9 @@ func (c *Cluster) State(ctx context.Context, containerName string) (string, erro
 // Condition is what the Engine says of a container.
 type Condition struct {
 	// State is such as "running", "exited", or StateMissing.
-	State string
+	State container.ContainerState
 	// Health is what the health check has found: "starting", "healthy", "unhealthy", or empty if there is none.
-	Health string
+	Health container.HealthStatus
 	// Said is what the health check printed when it was last made.
 	Said string
 }

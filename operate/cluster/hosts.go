@@ -1,13 +1,10 @@
 package cluster
 
 import (
-	"errors"
 	"net"
 	"strconv"
 
-	"github.com/docker/docker/client"
-
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -17,18 +14,6 @@ func hostsOf(outputs topology.Outputs) []topology.Host {
 		return []topology.Host{{Engine: outputs.Engine}}
 	}
 	return outputs.Hosts
-}
-
-// connect returns the engines of a stack by the names of their hosts.
-func connect(outputs topology.Outputs) (map[string]*client.Client, error) {
-	engines := map[string]*client.Client{}
-	var problems []error
-	for _, h := range hostsOf(outputs) {
-		docker, err := dockerhost.Connect(h)
-		problems = append(problems, err)
-		engines[h.Name] = docker
-	}
-	return engines, errors.Join(problems...)
 }
 
 // places are the hosts of a stack's containers, by the containers' names.
@@ -73,18 +58,12 @@ func (c *Cluster) EngineOptions() map[string][]string {
 }
 
 // DockerOf returns the client of the Docker engine that has a container of the stack.
-func (c *Cluster) DockerOf(containerName string) *client.Client {
-	if docker, known := c.engines[c.places[containerName]]; known {
-		return docker
-	}
-	for _, docker := range c.engines { // outputs that name no such container
-		return docker
-	}
-	return nil
+func (c *Cluster) DockerOf(containerName string) *engine.Client {
+	return c.engines.On(c.places[containerName])
 }
 
-// DockerOn returns the client of the Docker engine of a host; nil if the stack has no such host.
-func (c *Cluster) DockerOn(host string) *client.Client { return c.engines[host] }
+// DockerOn returns the client of the Docker engine of a host.
+func (c *Cluster) DockerOn(host string) *engine.Client { return c.engines.On(host) }
 
 // LoadBalancers are the stack's load balancers.
 func (c *Cluster) LoadBalancers() []topology.LoadBalancerOutput { return c.outputs.AllLoadBalancers() }

@@ -65,7 +65,7 @@ func observeHelpers(ctx context.Context, c *cluster.Cluster) ([]HelperStatus, er
 		helper := &helpers[i]
 		group.Go(func() error {
 			condition, err := c.Condition(ctx, helper.Container)
-			helper.State, helper.Health = condition.State, condition.Health
+			helper.State, helper.Health = string(condition.State), string(condition.Health)
 			if !helper.OK() {
 				helper.Reason = condition.Said
 			}

@@ -93,8 +93,8 @@ func observeLoadBalancer(
 	ctx context.Context, c *cluster.Cluster, balancer topology.LoadBalancerOutput,
 ) (LoadBalancerStatus, error) {
 	status := LoadBalancerStatus{LoadBalancerOutput: balancer}
-	var err error
-	if status.State, err = c.State(ctx, status.Container); err != nil {
+	state, err := c.State(ctx, status.Container)
+	if status.State = string(state); err != nil {
 		return status, err
 	}
 	if status.State != stateRunning {
@@ -113,8 +113,8 @@ func observeNode(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string,
 ) (NodeStatus, error) {
 	status := NodeStatus{NodeOutput: node}
-	var err error
-	if status.State, err = c.State(ctx, node.Container); err != nil {
+	state, err := c.State(ctx, node.Container)
+	if status.State = string(state); err != nil {
 		return status, err
 	}
 	if status.State != stateRunning {

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/operate/doctor"
 	"warren/test/livetest"
@@ -133,7 +133,7 @@ func TestExec(t *testing.T) {
 	node := c.Nodes()[0]
 	result, err := c.Exec(t.Context(), node.Container, "bash", "-c", "echo out; echo err >&2; exit 3")
 	require.NoError(t, err)
-	assert.Equal(t, dockerhost.Result{ExitCode: 3, Stdout: "out\n", Stderr: "err\n"}, result)
+	assert.Equal(t, engine.Result{ExitCode: 3, Stdout: "out\n", Stderr: "err\n"}, result)
 
 	_, err = c.Run(t.Context(), node.Container, "bash", "-c", "echo no such luck >&2; exit 3")
 	assert.ErrorContains(t, err, "exit status 3: no such luck")

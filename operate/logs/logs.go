@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/pkg/stdcopy"
+	"github.com/moby/moby/api/pkg/stdcopy"
+	"github.com/moby/moby/client"
 
 	"warren/operate/cluster"
 	"warren/topology"
@@ -73,7 +73,7 @@ func Read(
 		var body io.ReadCloser
 		err := failures[i]
 		if err == nil {
-			body, err = c.DockerOf(name).ContainerLogs(reading, name, container.LogsOptions{
+			body, err = c.DockerOf(name).ContainerLogs(reading, name, client.ContainerLogsOptions{
 				ShowStdout: true, ShowStderr: true, Timestamps: true, Since: since.Format(time.RFC3339Nano),
 			})
 		}

@@ -9,11 +9,12 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/docker/docker/pkg/stdcopy"
+	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
+	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -23,8 +24,7 @@ func sent(t *testing.T, parts ...string) *bytes.Buffer {
 	t.Helper()
 	log := new(bytes.Buffer)
 	for _, part := range parts {
-		_, err := stdcopy.NewStdWriter(log, stdcopy.Stdout).Write([]byte(part))
-		require.NoError(t, err)
+		log.WriteString(enginetest.Frame(stdcopy.Stdout, part))
 	}
 	return log
 }
@@ -60,8 +60,7 @@ func TestALongLineIsWhole(t *testing.T) {
 	for rest := report + "\n"; rest != ""; rest = rest[min(part, len(rest)):] {
 		log.Write(sent(t, "2026-01-02T00:00:01Z "+rest[:min(part, len(rest))]).Bytes())
 		if log.Len() < 2*part {
-			_, err := stdcopy.NewStdWriter(log, stdcopy.Stderr).Write([]byte("2026-01-02T00:00:02Z a warning\n"))
-			require.NoError(t, err)
+			log.WriteString(enginetest.Frame(stdcopy.Stderr, "2026-01-02T00:00:02Z a warning\n"))
 		}
 	}
 	log.Write(sent(t, "2026-01-02T00:00:03Z killed while it wr", "2026-01-02T00:00:04Z started\n",
@@ -75,8 +74,7 @@ func TestALongLineIsWhole(t *testing.T) {
 func TestALogThatEndsTooEarly(t *testing.T) {
 	const line = "2026-01-02T00:00:01Z one\n"
 	damaged := sent(t, line)
-	_, err := stdcopy.NewStdWriter(damaged, stdcopy.Systemerr).Write([]byte("Error grabbing logs: invalid\n"))
-	require.NoError(t, err)
+	damaged.WriteString(enginetest.Frame(stdcopy.Systemerr, "Error grabbing logs: invalid\n"))
 	lines, missing := merged(t,
 		read(t.Context(), "damaged", damaged),
 		read(t.Context(), "cut", io.MultiReader(sent(t, line), iotest.ErrReader(io.ErrUnexpectedEOF))),

@@ -9,8 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/events"
-	"github.com/docker/docker/api/types/filters"
+	"github.com/moby/moby/client"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -143,21 +142,21 @@ func healedPatiently(name string) (fault.Overlapping, error) {
 func toldToStop(t *testing.T, c *cluster.Cluster) func() []stopped {
 	t.Helper()
 	ctx, end := context.WithCancel(t.Context())
-	seen, failed := c.Docker().Events(ctx, events.ListOptions{
-		Filters: filters.NewArgs(filters.Arg("type", "container"), filters.Arg("event", "kill")),
+	stream := c.Docker().Events(ctx, client.EventsListOptions{
+		Filters: client.Filters{}.Add("type", "container").Add("event", "kill"),
 	})
 	answer := make(chan []stopped, 1)
 	go func() {
 		var stops []stopped
 		for {
 			select {
-			case e := <-seen:
+			case e := <-stream.Messages:
 				for _, node := range c.Nodes() {
 					if e.Actor.Attributes["name"] == node.Container && e.Actor.Attributes["signal"] == "15" {
 						stops = append(stops, stopped{node.Name, time.Unix(0, e.TimeNano)})
 					}
 				}
-			case err := <-failed:
+			case err := <-stream.Err:
 				if ctx.Err() == nil {
 					t.Errorf("the engine does not say who is told to stop: %v", err)
 				}

@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -297,10 +296,10 @@ func removeNode(t *testing.T, c *cluster.Cluster, node topology.NodeOutput) {
 
 // removeWithData is removeNode for goroutines that may not end the test.
 func removeWithData(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	if err := c.Docker().ContainerRemove(ctx, node.Container, container.RemoveOptions{Force: true}); err != nil {
+	if err := c.Docker().Remove(ctx, node.Container); err != nil {
 		return err
 	}
-	return c.Docker().VolumeRemove(ctx, node.Container+"-data", false)
+	return c.Docker().RemoveVolume(ctx, node.Container+"-data")
 }
 
 // diagnoses are what the doctor has found, by the name of the diagnosis.

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -145,7 +144,7 @@ func helpersGone(t *testing.T, s *three) {
 		helpers = append(helpers, node.Membership)
 	}
 	for _, name := range helpers {
-		require.NoError(t, s.Docker.ContainerRemove(t.Context(), name, container.RemoveOptions{Force: true}))
+		require.NoError(t, s.Docker.Remove(t.Context(), name))
 	}
 	first := outputs.Nodes[0].Container
 	underTraffic(t, s.c, "the helpers are gone", rollGap, func() {
@@ -244,8 +243,7 @@ func downgradeWithoutLabels(t *testing.T, s *three) {
 	started := startTimes(t, s.c)
 	remove := func(nodes ...topology.NodeOutput) {
 		for _, n := range nodes {
-			require.NoError(t, s.Docker.ContainerRemove(t.Context(), n.Container,
-				container.RemoveOptions{Force: true}))
+			require.NoError(t, s.Docker.Remove(t.Context(), n.Container))
 		}
 	}
 

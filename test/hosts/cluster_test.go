@@ -12,16 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/filters"
-	"github.com/docker/docker/api/types/network"
-	"github.com/docker/docker/api/types/volume"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/lab/hosts"
 	"warren/operate/cluster"
@@ -71,21 +67,21 @@ func open(t *testing.T, outputs topology.Outputs) *cluster.Cluster {
 // leftovers lists what hosts have of a stack.
 func leftovers(t *testing.T, hosts []topology.Host, stack string) []string {
 	t.Helper()
-	ours := filters.NewArgs(filters.Arg("label", topology.StackLabel(stack)))
+	ours := engine.OfStack(stack)
 	var found []string
 	for _, h := range hosts {
-		docker, err := dockerhost.Connect(h)
+		docker, err := engine.Connect(h)
 		require.NoError(t, err)
-		containers, err := docker.ContainerList(t.Context(), container.ListOptions{All: true, Filters: ours})
+		containers, err := docker.Containers(t.Context(), ours)
 		require.NoError(t, err)
-		volumes, err := docker.VolumeList(t.Context(), volume.ListOptions{Filters: ours})
+		volumes, err := docker.Volumes(t.Context(), ours)
 		require.NoError(t, err)
-		networks, err := docker.NetworkList(t.Context(), network.ListOptions{Filters: ours})
+		networks, err := docker.Networks(t.Context(), ours)
 		require.NoError(t, err)
 		for _, c := range containers {
 			found = append(found, h.Name+c.Names[0])
 		}
-		for _, v := range volumes.Volumes {
+		for _, v := range volumes {
 			found = append(found, h.Name+"/"+v.Name)
 		}
 		for _, n := range networks {

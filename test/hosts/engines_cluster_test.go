@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -44,8 +43,7 @@ func TestEnginesRestart(t *testing.T) {
 	stopAndStart(t, c, c.Nodes()[1])
 
 	for _, helper := range []string{c.Outputs().Formation, c.Nodes()[2].Membership} {
-		force := container.RemoveOptions{Force: true}
-		require.NoError(t, c.DockerOf(helper).ContainerRemove(t.Context(), helper, force))
+		require.NoError(t, c.DockerOf(helper).Remove(t.Context(), helper))
 		status, err := doctor.Observe(t.Context(), c)
 		require.NoError(t, err)
 		assert.Contains(t, strings.Join(failures(status), "\n"), helper)

@@ -12,13 +12,10 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/filters"
-	"github.com/docker/docker/api/types/network"
-	"github.com/docker/docker/api/types/volume"
-	"github.com/docker/docker/client"
+	"github.com/moby/moby/client"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
 
+	"warren/internal/engine"
 	"warren/internal/project"
 	"warren/topology"
 )
@@ -29,7 +26,7 @@ type Deployment struct {
 	// Name is the stack's name, Pulumi what works on it, Docker the engine it is on.
 	Name   string
 	Pulumi auto.Stack
-	Docker *client.Client
+	Docker *engine.Client
 	// Cluster is the name of the stack's cluster, in the names and labels of all that belongs to it. In
 	// Warren's own program it is the stack's name.
 	Cluster string
@@ -65,7 +62,7 @@ func deployAs(ctx context.Context, name, folder, project string, config map[stri
 	if _, err := exec.LookPath("pulumi"); err != nil {
 		return nil, errors.New("there is no pulumi on PATH: run `eval \"$(tools/env)\"` in the project's folder")
 	}
-	docker, err := client.NewClientWithOpts(client.FromEnv, client.WithAPIVersionNegotiation())
+	docker, err := engine.Connect(topology.Host{})
 	if err != nil {
 		return nil, err
 	}
@@ -149,21 +146,21 @@ func outputsJSON(outputs auto.OutputMap) ([]byte, error) {
 
 // leftovers are the names of everything of the stack that is on the engine.
 func (d *Deployment) leftovers(ctx context.Context) (containers, volumes, networks []string, err error) {
-	c, err := d.Docker.ContainerList(ctx, container.ListOptions{All: true, Filters: d.filter()})
+	c, err := d.Docker.Containers(ctx, d.filter())
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	for _, c := range c {
 		containers = append(containers, strings.TrimPrefix(c.Names[0], "/"))
 	}
-	v, err := d.Docker.VolumeList(ctx, volume.ListOptions{Filters: d.filter()})
+	v, err := d.Docker.Volumes(ctx, d.filter())
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	for _, v := range v.Volumes {
+	for _, v := range v {
 		volumes = append(volumes, v.Name)
 	}
-	n, err := d.Docker.NetworkList(ctx, network.ListOptions{Filters: d.filter()})
+	n, err := d.Docker.Networks(ctx, d.filter())
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -174,8 +171,8 @@ func (d *Deployment) leftovers(ctx context.Context) (containers, volumes, networ
 }
 
 // filter selects what belongs to the stack.
-func (d *Deployment) filter() filters.Args {
-	return filters.NewArgs(filters.Arg("label", topology.StackLabel(d.Cluster)))
+func (d *Deployment) filter() client.Filters {
+	return engine.OfStack(d.Cluster)
 }
 
 func randomHex(n int) string {

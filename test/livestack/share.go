@@ -10,8 +10,6 @@ import (
 
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optdestroy"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
-
-	"warren/internal/dockerhost"
 )
 
 // OutputsVariable names the environment variable that tells tests which share a cluster where its outputs
@@ -68,5 +66,5 @@ func (d *Deployment) leave(ctx context.Context) error {
 	}
 	removing, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
-	return dockerhost.RemoveStack(removing, d.Docker, d.Cluster)
+	return d.Docker.RemoveStack(removing, d.Cluster)
 }

@@ -18,15 +18,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/network"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optdestroy"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/dockerhost"
 	"warren/internal/project"
 	"warren/internal/wait"
 	"warren/topology"
@@ -125,7 +124,7 @@ func (s *Stack) InterruptedUp(nodes int, signal os.Signal) {
 	filter := s.filter()
 	filter.Add("label", topology.RoleLabel(topology.RoleNode))
 	there := func(ctx context.Context) error {
-		containers, err := s.Docker.ContainerList(ctx, container.ListOptions{All: true, Filters: filter})
+		containers, err := s.Docker.Containers(ctx, filter)
 		if err == nil && len(containers) < nodes {
 			err = fmt.Errorf("%d are there", len(containers))
 		}
@@ -156,13 +155,13 @@ func (s *Stack) KilledUpAtWork(after time.Duration) (killed bool) {
 func (s *Stack) FormationWorks(after time.Duration) <-chan time.Time {
 	s.t.Helper()
 	name := (&topology.Cluster{Stack: s.Cluster}).FormationContainerName()
-	before, err := s.Docker.ContainerInspect(s.t.Context(), name)
+	before, err := s.Docker.Inspect(s.t.Context(), name)
 	require.NoError(s.t, err)
 	moment := make(chan time.Time)
 	go func() {
 		const interval = 100 * time.Millisecond
 		for wait.Sleep(s.t.Context(), interval) == nil {
-			now, err := s.Docker.ContainerInspect(s.t.Context(), name)
+			now, err := s.Docker.Inspect(s.t.Context(), name)
 			if err == nil && now.ID != before.ID && now.State.Running {
 				_ = wait.Sleep(s.t.Context(), after) // it ends early with the test only
 				close(moment)
@@ -274,9 +273,9 @@ func (s *Stack) Shell(commands ...string) (string, error) {
 func (s *Stack) Gateway() string {
 	s.t.Helper()
 	name := (&topology.Cluster{Stack: s.Cluster}).NetworkName()
-	found, err := s.Docker.NetworkInspect(s.t.Context(), name, network.InspectOptions{})
+	found, err := s.Docker.NetworkInspect(s.t.Context(), name, client.NetworkInspectOptions{})
 	require.NoError(s.t, err)
-	return found.IPAM.Config[0].Gateway
+	return found.Network.IPAM.Config[0].Gateway.String()
 }
 
 // program builds the program behind tools/stack.
@@ -377,7 +376,7 @@ func (s *Stack) remove() {
 			s.t.Logf("the end of the log of %s (%v):\n%s", name, err, log)
 		}
 	}
-	if err := dockerhost.RemoveStack(ctx, s.Docker, s.Cluster); err != nil {
+	if err := s.Docker.RemoveStack(ctx, s.Cluster); err != nil {
 		s.t.Error(err)
 	}
 }
@@ -394,7 +393,7 @@ func (s *Stack) Run(node string, command ...string) {
 func (s *Stack) Remove(containers ...string) {
 	s.t.Helper()
 	for _, name := range containers {
-		require.NoError(s.t, dockerhost.Remove(s.t.Context(), s.Docker, "warren-"+s.Cluster+"-"+name))
+		require.NoError(s.t, s.Docker.Remove(s.t.Context(), "warren-"+s.Cluster+"-"+name))
 	}
 }
 
@@ -403,7 +402,7 @@ func (s *Stack) NodeIDs() (ids []string) {
 	s.t.Helper()
 	filter := s.filter()
 	filter.Add("label", topology.RoleLabel(topology.RoleNode))
-	nodes, err := s.Docker.ContainerList(s.t.Context(), container.ListOptions{All: true, Filters: filter})
+	nodes, err := s.Docker.Containers(s.t.Context(), filter)
 	require.NoError(s.t, err)
 	slices.SortFunc(nodes, func(a, b container.Summary) int { return strings.Compare(a.Names[0], b.Names[0]) })
 	for _, n := range nodes {

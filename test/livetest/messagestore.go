@@ -6,9 +6,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 
-	"warren/internal/dockerhost"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"
@@ -35,7 +34,7 @@ func wipe(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) err
 		return err
 	}
 	const stores = topology.DataPath + "/mnesia/*/msg_stores"
-	ended, err := dockerhost.Run(ctx, c.Docker(), &container.Config{
+	ended, err := c.Docker().Run(ctx, &container.Config{
 		Image: inspected.Image, User: "root",
 		Entrypoint: []string{"sh", "-c", "ls -d " + stores + " && rm -r " + stores},
 		Labels:     map[string]string{topology.LabelStack: c.Stack(), topology.LabelRole: topology.RoleFault},

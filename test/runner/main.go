@@ -18,7 +18,7 @@ import (
 // own are the packages whose tests bring up clusters of their own. All others share one.
 var own = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/preflight",
-	"./infra/engine", "./lab/hosts", "./agent",
+	"./internal/engine", "./lab/hosts", "./agent",
 	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
 	"./verify/alert", "./test/hosts", "./test/tls", "./test/users",
 }
@@ -32,7 +32,7 @@ var usual = []string{
 
 // long are the packages that are tested with --long, for hours.
 var long = []string{
-	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./infra/engine",
+	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./internal/engine",
 	"./test/hosts", "./test/daytwo", "./verify/alert", "./test/tls",
 	"./test/users", "./verify/fault", "./verify/scenario",
 	"./definitions/live", "./operate/doctor", "./operate/dashboard",

@@ -20,13 +20,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/filters"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"warren/clients"
+	"warren/internal/engine"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/test/livestack"
@@ -111,15 +110,13 @@ func TestOnlyTLS(t *testing.T) {
 // published are the ports on the host that the stack's containers publish, with what they are.
 func published(t *testing.T, s *livestack.Stack) map[string]string {
 	t.Helper()
-	containers, err := s.Docker.ContainerList(t.Context(), container.ListOptions{
-		Filters: filters.NewArgs(filters.Arg("label", topology.StackLabel(s.Cluster))),
-	})
+	containers, err := s.Docker.Running(t.Context(), engine.OfStack(s.Cluster))
 	require.NoError(t, err)
 	ports := map[string]string{}
 	for _, c := range containers {
 		for _, p := range c.Ports {
 			if p.PublicPort != 0 {
-				address := net.JoinHostPort(p.IP, strconv.Itoa(int(p.PublicPort)))
+				address := net.JoinHostPort(p.IP.String(), strconv.Itoa(int(p.PublicPort)))
 				ports[fmt.Sprintf("%s:%d", strings.TrimPrefix(c.Names[0], "/"), p.PrivatePort)] = address
 			}
 		}
@@ -315,11 +312,10 @@ func startTimes(t *testing.T, s *livestack.Stack) map[string]string {
 	t.Helper()
 	times := map[string]string{}
 	for _, role := range []string{topology.RoleNode, topology.RoleLoadBalancer} {
-		containers, err := s.Docker.ContainerList(t.Context(), container.ListOptions{Filters: filters.NewArgs(
-			filters.Arg("label", topology.StackLabel(s.Cluster)), filters.Arg("label", topology.RoleLabel(role)))})
+		containers, err := s.Docker.Running(t.Context(), engine.Labeled(topology.StackLabel(s.Cluster), topology.RoleLabel(role)))
 		require.NoError(t, err)
 		for _, c := range containers {
-			details, err := s.Docker.ContainerInspect(t.Context(), c.ID)
+			details, err := s.Docker.Inspect(t.Context(), c.ID)
 			require.NoError(t, err)
 			times[c.ID] = details.State.StartedAt
 		}

@@ -130,10 +130,10 @@ func publish(t *testing.T, out topology.Outputs) {
 // distributionOf is where a node's container listens for other nodes, as this machine reaches it.
 func distributionOf(t *testing.T, s *livestack.Stack, container string) string {
 	t.Helper()
-	details, err := s.Docker.ContainerInspect(t.Context(), container)
+	details, err := s.Docker.Inspect(t.Context(), container)
 	require.NoError(t, err)
 	for _, network := range details.NetworkSettings.Networks {
-		return net.JoinHostPort(network.IPAddress, strconv.Itoa(topology.DistributionPort))
+		return net.JoinHostPort(network.IPAddress.String(), strconv.Itoa(topology.DistributionPort))
 	}
 	require.Fail(t, "no network", container)
 	return ""

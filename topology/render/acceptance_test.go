@@ -3,14 +3,12 @@
 package render_test
 
 import (
-	"archive/tar"
 	"bytes"
 	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,13 +17,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/client"
-	"github.com/docker/docker/pkg/stdcopy"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"warren/agent/node"
+	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/test/livestack"
 	"warren/topology"
@@ -191,11 +189,11 @@ func wantInForce(c *topology.Cluster) string {
 }
 
 // dockerEngine is the engine the tests run their containers on.
-type dockerEngine struct{ *client.Client }
+type dockerEngine struct{ *engine.Client }
 
 func newDocker(t *testing.T) dockerEngine {
 	t.Helper()
-	c, err := client.NewClientWithOpts(client.FromEnv, client.WithAPIVersionNegotiation())
+	c, err := engine.Connect(topology.Host{})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return dockerEngine{c}
@@ -205,23 +203,15 @@ func newDocker(t *testing.T) dockerEngine {
 func (d dockerEngine) checkHAProxyConf(t *testing.T, conf []byte) error {
 	const path = "/tmp/haproxy.cfg"
 	own := testCertificate(t)
-	id := d.start(t, &container.Config{
-		Image: topology.DefaultHAProxyImage, Entrypoint: []string{},
-		Cmd: []string{"haproxy", "-dW", "-c", "-f", path},
-	}, nil, map[string][]byte{
-		path: conf, topology.LoadBalancerCertificatePath: []byte(own.PEM()),
-		topology.LoadBalancerAuthorityPath: []byte(own.Chain),
-	})
-	exited, errs := d.ContainerWait(t.Context(), id, container.WaitConditionNotRunning)
-	select {
-	case err := <-errs:
-		return err
-	case result := <-exited:
-		if result.StatusCode != 0 {
-			return fmt.Errorf("haproxy -c: status %d: %s", result.StatusCode, d.logs(t, id))
-		}
-		return nil
+	result, err := d.Probe(t.Context(), topology.DefaultHAProxyImage,
+		[]string{"haproxy", "-dW", "-c", "-f", path},
+		engine.File{Path: path, Content: string(conf)},
+		engine.File{Path: topology.LoadBalancerCertificatePath, Content: own.PEM()},
+		engine.File{Path: topology.LoadBalancerAuthorityPath, Content: own.Chain})
+	if err == nil && result.ExitCode != 0 {
+		err = fmt.Errorf("haproxy -c: status %d: %s", result.ExitCode, result.Output())
 	}
+	return err
 }
 
 // bootNode starts the first node of a cluster by itself, with the files of the cluster.
@@ -278,7 +268,7 @@ func (d dockerEngine) bootNode(
 		if strings.Contains(logs, startupMessage) {
 			return nil
 		}
-		state, err := d.ContainerInspect(t.Context(), id)
+		state, err := d.Inspect(t.Context(), id)
 		if err != nil {
 			return wait.Abort(err)
 		}
@@ -318,26 +308,21 @@ func (d dockerEngine) start(
 	t.Helper()
 	_, err := d.ImageInspect(t.Context(), config.Image)
 	require.NoError(t, err, "run make images to have it")
-	created, err := d.ContainerCreate(t.Context(), config, host, nil, nil, "")
+	var upload []engine.File
+	for path, content := range files {
+		upload = append(upload, engine.File{Path: path, Content: string(content)})
+	}
+	id, err := d.RunDetached(t.Context(), config, host, upload...)
 	require.NoError(t, err)
-	livestack.CleanUp(t, func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		all := container.RemoveOptions{Force: true, RemoveVolumes: true}
-		assert.NoError(t, d.ContainerRemove(ctx, created.ID, all))
-	})
-	packed, options := archive(t, files), container.CopyToContainerOptions{}
-	require.NoError(t, d.CopyToContainer(t.Context(), created.ID, "/", packed, options))
-	require.NoError(t, d.ContainerStart(t.Context(), created.ID, container.StartOptions{}))
-	return created.ID
+	livestack.CleanUp(t, func() { assert.NoError(t, d.Discard(t.Context(), id)) })
+	return id
 }
 
 func (d dockerEngine) logs(t *testing.T, id string) string {
 	t.Helper()
-	stream, err := d.ContainerLogs(t.Context(), id, container.LogsOptions{ShowStdout: true, ShowStderr: true})
+	logs, err := d.Logs(t.Context(), id, 0)
 	require.NoError(t, err)
-	defer stream.Close()
-	return demultiplexed(t, stream)
+	return logs
 }
 
 // bootedNode is a node that runs.
@@ -375,39 +360,9 @@ func (n *bootedNode) send(t *testing.T, method, path, password, body string) str
 // run returns what a command in the node's container writes, without spaces.
 func (n *bootedNode) run(t *testing.T, command ...string) string {
 	t.Helper()
-	created, err := n.docker.ContainerExecCreate(t.Context(), n.id, container.ExecOptions{
-		Cmd: command, User: "rabbitmq", AttachStdout: true, AttachStderr: true,
-	})
+	result, err := n.docker.ExecWith(t.Context(), n.id, client.ExecCreateOptions{Cmd: command, User: "rabbitmq"})
 	require.NoError(t, err)
-	attached, err := n.docker.ContainerExecAttach(t.Context(), created.ID, container.ExecAttachOptions{})
-	require.NoError(t, err)
-	defer attached.Close()
-	return strings.Join(strings.Fields(demultiplexed(t, attached.Reader)), "")
-}
-
-func demultiplexed(t *testing.T, stream io.Reader) string {
-	t.Helper()
-	var b strings.Builder
-	_, err := stdcopy.StdCopy(&b, &b, stream)
-	if !errors.Is(err, io.EOF) {
-		require.NoError(t, err)
-	}
-	return b.String()
-}
-
-// archive packs files, with the directories above them.
-func archive(t *testing.T, files map[string][]byte) io.Reader {
-	t.Helper()
-	var b bytes.Buffer
-	w := tar.NewWriter(&b)
-	for path, text := range files {
-		header := tar.Header{Name: strings.TrimPrefix(path, "/"), Mode: 0o444, Size: int64(len(text))}
-		require.NoError(t, w.WriteHeader(&header))
-		_, err := w.Write(text)
-		require.NoError(t, err)
-	}
-	require.NoError(t, w.Close())
-	return &b
+	return strings.Join(strings.Fields(result.Output()), "")
 }
 
 // filesOf renders the files of the first node of a cluster.

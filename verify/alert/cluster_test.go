@@ -3,8 +3,6 @@
 package alert_test
 
 import (
-	"archive/tar"
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,16 +10,15 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"path"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/prometheus"
@@ -69,7 +66,9 @@ func TestSomebodyIsToldAndABrokenRuleIsCaught(t *testing.T) {
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, 1, (*result.Summary.ResourceChanges)["replace"])
-	_, raw, err := s.Docker.ContainerInspectWithRaw(t.Context(), out.Monitoring.Alertmanager, false)
+	inspected, err := s.Docker.Inspect(t.Context(), out.Monitoring.Alertmanager)
+	require.NoError(t, err)
+	raw, err := json.Marshal(inspected)
 	require.NoError(t, err)
 	assert.NotContains(t, string(raw), address)
 
@@ -213,18 +212,10 @@ func replaceRules(
 	t *testing.T, s *livestack.Stack, c *cluster.Cluster, client *prometheus.Client, rules string,
 ) {
 	t.Helper()
-	var packed bytes.Buffer
-	writer := tar.NewWriter(&packed)
-	name := path.Base(monitoring.RulesPath)
-	require.NoError(t, writer.WriteHeader(&tar.Header{Name: name, Mode: 0o444, Size: int64(len(rules))}))
-	_, err := writer.Write([]byte(rules))
-	require.NoError(t, err)
-	require.NoError(t, writer.Close())
 	in := c.Outputs().Monitoring.Prometheus
-	require.NoError(t, s.Docker.CopyToContainer(t.Context(), in, path.Dir(monitoring.RulesPath), &packed,
-		container.CopyToContainerOptions{}))
+	require.NoError(t, s.Docker.CopyTo(t.Context(), in, engine.File{Path: monitoring.RulesPath, Content: rules}))
 	replaced := time.Now()
-	require.NoError(t, s.Docker.ContainerKill(t.Context(), in, "HUP"))
+	require.NoError(t, s.Docker.Kill(t.Context(), in, "HUP"))
 	read := fmt.Sprintf("prometheus_config_last_reload_success_timestamp_seconds >= %d", replaced.Unix())
 	require.NoError(t, wait.Within(t.Context(), time.Minute, time.Second, "Prometheus reads its rules",
 		func(ctx context.Context) error {

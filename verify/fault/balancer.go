@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/moby/client"
+
 	"warren/internal/wait"
 	"warren/operate/cluster"
 )
@@ -101,7 +103,8 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster) error {
 
 // haproxyProcesses are the IDs of HAProxy's processes. There are others in its container, and new ones all the time.
 func haproxyProcesses(ctx context.Context, c *cluster.Cluster) ([]string, error) {
-	top, err := c.DockerOf(loadBalancer(c)).ContainerTop(ctx, loadBalancer(c), []string{"-eo", "pid,comm"})
+	top, err := c.DockerOf(loadBalancer(c)).ContainerTop(ctx, loadBalancer(c),
+		client.ContainerTopOptions{Arguments: []string{"-eo", "pid,comm"}})
 	if err != nil {
 		return nil, fmt.Errorf("list the processes of the load balancer: %w", err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 
@@ -19,7 +19,7 @@ import (
 func TestOnlyHAProxysProcessesTellOfAReload(t *testing.T) {
 	var looks, workers atomic.Int64
 	reloads := true
-	engine := fakeengine.Engine{
+	engine := enginetest.Fake{
 		Answers: map[string]http.HandlerFunc{
 			"GET /containers/{name}/top": func(w http.ResponseWriter, r *http.Request) {
 				assert.Equal(t, "-eo pid,comm", r.URL.Query().Get("ps_args"))
@@ -36,7 +36,7 @@ func TestOnlyHAProxysProcessesTellOfAReload(t *testing.T) {
 		},
 	}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	require.NoError(t, reloadHAProxy(t.Context(), c))
 
 	reloads = false

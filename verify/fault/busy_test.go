@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/doctor"
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 
@@ -28,10 +28,10 @@ func TestABusyEngineMakesNoNodeLookBroken(t *testing.T) {
 		}
 	}()
 	busy := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{"POST /containers/{name}/exec": busy}}
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{"POST /containers/{name}/exec": busy}}
 	engine.Start(t)
 	port := listener.Addr().(*net.TCPAddr).Port
-	c := fakeengine.Open(t, stackconfig.Config{Ports: stackconfig.PortsConfig{AMQP: port}})
+	c := enginetest.Open(t, stackconfig.Config{Ports: stackconfig.PortsConfig{AMQP: port}})
 
 	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)

@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 
-	"warren/internal/dockerhost"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -149,21 +149,22 @@ func clockOffset(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 // copyLibrary copies the library from its image into the container of a node.
 func copyLibrary(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (err error) {
 	docker := c.Docker()
-	created, err := docker.ContainerCreate(ctx, &container.Config{
+	id, err := docker.Create(ctx, &container.Config{
 		Image: topology.ClockToolsImage,
 		Labels: map[string]string{
 			topology.LabelStack: c.Stack(), topology.LabelRole: topology.RoleFault, topology.LabelNode: node.Name,
 		},
-	}, nil, nil, nil, "")
+	}, nil)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, dockerhost.CleanUp(ctx, docker, created.ID)) }()
-	packed, _, err := docker.CopyFromContainer(ctx, created.ID, clockLibrary)
+	defer func() { err = errors.Join(err, docker.Discard(ctx, id)) }()
+	packed, err := docker.CopyFromContainer(ctx, id, client.CopyFromContainerOptions{SourcePath: clockLibrary})
 	if err != nil {
 		return err
 	}
-	defer packed.Close()
-	return docker.CopyToContainer(ctx, node.Container, path.Dir(clockLibrary), packed,
-		container.CopyToContainerOptions{})
+	defer packed.Content.Close()
+	_, err = docker.CopyToContainer(ctx, node.Container,
+		client.CopyToContainerOptions{DestinationPath: path.Dir(clockLibrary), Content: packed.Content})
+	return err
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/test/livestack"
 	"warren/topology/stackconfig"
 )
@@ -28,7 +28,7 @@ func TestChangeWithoutEffectIsSeen(t *testing.T) {
 func TestNodeWithAnotherClockIsRestarted(t *testing.T) {
 	ctx, end := context.WithCancel(t.Context())
 	var commands []string
-	engine := fakeengine.Engine{
+	engine := enginetest.Fake{
 		Answers: map[string]http.HandlerFunc{
 			"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { end() },
 		},
@@ -38,7 +38,7 @@ func TestNodeWithAnotherClockIsRestarted(t *testing.T) {
 		},
 	}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{Ports: livestack.FreePorts(t)})
+	c := enginetest.Open(t, stackconfig.Config{Ports: livestack.FreePorts(t)})
 	node := c.Nodes()[0]
 	require.Error(t, RestoreClock(ctx, c, node), "the test does not wait for it to serve")
 	require.NotEmpty(t, commands)

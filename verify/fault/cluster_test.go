@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -121,8 +120,7 @@ func TestLyingDisksAreTakenOff(t *testing.T) {
 	disks, err := fault.ContainersByRole(t.Context(), c, topology.RoleFaultyDisk)
 	require.NoError(t, err)
 	require.Len(t, disks, len(c.Nodes()))
-	require.NoError(t, c.Docker().ContainerRemove(t.Context(), disks[0].ID,
-		container.RemoveOptions{Force: true}))
+	require.NoError(t, c.Docker().Remove(t.Context(), disks[0].ID))
 	left, err = fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Len(t, left, len(c.Nodes()), "a disk without a process is still mounted: %v", left)

@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 
 	"warren/internal/parallel"
 	"warren/operate/cluster"
@@ -109,7 +110,7 @@ func Unthrottle(ctx context.Context, c *cluster.Cluster, name string) error {
 
 // limitCPU sets the processor time that a container may use.
 func limitCPU(ctx context.Context, c *cluster.Cluster, name string, to container.Resources) error {
-	_, err := c.DockerOf(name).ContainerUpdate(ctx, name, container.UpdateConfig{Resources: to})
+	_, err := c.DockerOf(name).ContainerUpdate(ctx, name, client.ContainerUpdateOptions{Resources: &to})
 	if err != nil {
 		return fmt.Errorf("limit the processor time of container %s: %w", name, err)
 	}

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/containerd/errdefs"
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/client"
+	"github.com/moby/moby/api/types/container"
 
+	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -79,7 +79,7 @@ var ErrNoImage = errors.New("there is no image")
 
 // HaveImage returns nil if an engine has one of Warren's images. An error that matches ErrNoImage says how to
 // build it.
-func HaveImage(ctx context.Context, docker *client.Client, image string) error {
+func HaveImage(ctx context.Context, docker *engine.Client, image string) error {
 	_, err := docker.ImageInspect(ctx, image)
 	if errdefs.IsNotFound(err) {
 		return fmt.Errorf("%w %s: %s", ErrNoImage, image, topology.BuildHint(image))
@@ -112,7 +112,9 @@ func Serving(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) 
 }
 
 // AwaitState waits until a container is in a state.
-func AwaitState(ctx context.Context, c *cluster.Cluster, containerName, want string) error {
+func AwaitState(
+	ctx context.Context, c *cluster.Cluster, containerName string, want container.ContainerState,
+) error {
 	return Await(ctx, Timeout, func(ctx context.Context) error {
 		state, err := c.State(ctx, containerName)
 		if err == nil && state != want {
@@ -123,7 +125,9 @@ func AwaitState(ctx context.Context, c *cluster.Cluster, containerName, want str
 }
 
 // AwaitOtherState waits until a container is not in a state.
-func AwaitOtherState(ctx context.Context, c *cluster.Cluster, containerName, unwanted string) error {
+func AwaitOtherState(
+	ctx context.Context, c *cluster.Cluster, containerName string, unwanted container.ContainerState,
+) error {
 	return Await(ctx, Timeout, func(ctx context.Context) error {
 		state, err := c.State(ctx, containerName)
 		if err == nil && state == unwanted {

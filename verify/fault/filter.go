@@ -10,9 +10,8 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 
-	"warren/internal/dockerhost"
 	"warren/internal/parallel"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -98,8 +97,8 @@ func Locate(ctx context.Context, c *cluster.Cluster, name, containerName string,
 	if !attached {
 		return Endpoint{}, fmt.Errorf("container %s is not in network %s", containerName, c.Outputs().Network)
 	}
-	for _, text := range []string{network.IPAddress, network.GlobalIPv6Address} {
-		if address, err := netip.ParseAddr(text); err == nil {
+	for _, address := range []netip.Addr{network.IPAddress, network.GlobalIPv6Address} {
+		if address.IsValid() {
 			located.Addresses = append(located.Addresses, address)
 		}
 	}
@@ -227,7 +226,7 @@ func RemoveSidecars(ctx context.Context, c *cluster.Cluster, node string) error 
 	}
 	for _, found := range sidecars {
 		if node == "" || found.Labels[topology.LabelNode] == node {
-			if err := dockerhost.Remove(ctx, c.Docker(), found.ID); err != nil {
+			if err := c.Docker().Remove(ctx, found.ID); err != nil {
 				return err
 			}
 		}

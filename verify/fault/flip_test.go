@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -17,7 +17,7 @@ import (
 // flipJournal flips bits in a journal of which the node reads the n-th, and returns what the disk was told.
 func flipJournal(t *testing.T, seed uint64, n int) (evidence string, flips []string, err error) {
 	t.Helper()
-	engine := fakeengine.Engine{
+	engine := enginetest.Fake{
 		Run: func(command []string) (string, int) {
 			if told := command[len(command)-1]; strings.Contains(told, `"do":"flip"`) {
 				flips = append(flips, told)
@@ -29,16 +29,16 @@ func flipJournal(t *testing.T, seed uint64, n int) (evidence string, flips []str
 			return fmt.Sprintf(`{"power": true, "flips": [{"file": "a.wal", "offset": 7, "read": %d}]}`, read), 0
 		},
 		Answers: map[string]http.HandlerFunc{
-			"GET /containers/json": fakeengine.Says(
+			"GET /containers/json": enginetest.Says(
 				`[{"Id": "disk", "Labels": {"` + topology.LabelNode + `": "rabbit1"}}]`),
 			// A node that the engine has started in vain is not waited for.
-			"GET /containers/{name}/json": fakeengine.Says(
+			"GET /containers/{name}/json": enginetest.Says(
 				`{"State": {"Status": "exited"}, "HostConfig": {}, "RestartCount": 2}`),
-			"POST /containers/{name}/start": fakeengine.Says(""),
+			"POST /containers/{name}/start": enginetest.Says(""),
 		},
 	}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	evidence, err = FlipJournal(seed)(t.Context(), c, c.Nodes()[:1])
 	return evidence, flips, err
 }

@@ -9,7 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -99,14 +100,18 @@ func listenOn(t *testing.T, c *cluster.Cluster) {
 		"http-request return status 204\n"
 	for _, n := range c.Nodes() {
 		docker := c.DockerOn(n.Host)
-		created, err := docker.ContainerCreate(t.Context(), &container.Config{
-			Image: topology.DefaultHAProxyImage, Entrypoint: []string{"sh", "-c", "printf '" + conf +
-				"' >/tmp/c && exec haproxy -db -f /tmp/c"},
-		}, &container.HostConfig{
-			NetworkMode: "host", RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyUnlessStopped},
-		}, nil, nil, n.Container)
+		created, err := docker.ContainerCreate(t.Context(), client.ContainerCreateOptions{
+			Name: n.Container,
+			Config: &container.Config{
+				Image:      topology.DefaultHAProxyImage,
+				Entrypoint: []string{"sh", "-c", "printf '" + conf + "' >/tmp/c && exec haproxy -db -f /tmp/c"},
+			},
+			HostConfig: &container.HostConfig{
+				NetworkMode: "host", RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyUnlessStopped},
+			},
+		})
 		require.NoError(t, err)
-		require.NoError(t, docker.ContainerStart(t.Context(), created.ID, container.StartOptions{}))
+		require.NoError(t, docker.Start(t.Context(), created.ID))
 	}
 }
 
@@ -131,7 +136,7 @@ func TestPowerOfHosts(t *testing.T) {
 	lost, err := silenceHost(t.Context(), hosts[0], "off", "took the power of host h1")
 	require.NoError(t, err)
 	require.Error(t, l.Hosts[0].Dial(t.Context(), topology.AgentPort))
-	_, err = c.DockerOn("h1").Ping(t.Context())
+	err = c.DockerOn("h1").Ping(t.Context())
 	require.Error(t, err, "its engine is gone")
 	require.NoError(t, l.Hosts[1].Dial(t.Context(), topology.AgentPort), "the others are there")
 	_, err = silenceHost(t.Context(), hosts[0], "off", "took the power of host h1 again")
@@ -141,7 +146,7 @@ func TestPowerOfHosts(t *testing.T) {
 
 	cut, err := silenceHost(t.Context(), hosts[1], "unplug", "pulled the cable of host h2")
 	require.NoError(t, err)
-	_, err = c.DockerOn("h2").Ping(t.Context())
+	err = c.DockerOn("h2").Ping(t.Context())
 	require.NoError(t, err, "its engine goes on")
 	require.NoError(t, cut.Heal(t.Context()))
 

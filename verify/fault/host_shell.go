@@ -7,11 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/filters"
-	"github.com/docker/docker/client"
+	"github.com/moby/moby/api/types/container"
 
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -22,7 +20,7 @@ const hostRuleComment = "warren-fault"
 // hostShell run on a host: containers of the tools image on the host's own network.
 type hostShell struct {
 	host   topology.Host
-	docker *client.Client
+	docker *engine.Client
 	stack  string
 }
 
@@ -32,7 +30,7 @@ func shellOn(c *cluster.Cluster, host topology.Host) hostShell {
 
 // create starts a container that runs a bash script with arguments on the host's network.
 func (t hostShell) create(ctx context.Context, script string, args ...string) (id string, err error) {
-	id, err = dockerhost.Start(ctx, t.docker, t.config(script, args), hostNetwork())
+	id, err = t.docker.RunDetached(ctx, t.config(script, args), hostNetwork())
 	if err != nil {
 		return "", fmt.Errorf("a container on host %s: %w", t.host.Name, err)
 	}
@@ -41,7 +39,7 @@ func (t hostShell) create(ctx context.Context, script string, args ...string) (i
 
 // run runs a bash script with arguments on the host's network, and returns what it printed.
 func (t hostShell) run(ctx context.Context, script string, args ...string) (printed string, err error) {
-	ended, err := dockerhost.Run(ctx, t.docker, t.config(script, args), hostNetwork())
+	ended, err := t.docker.Run(ctx, t.config(script, args), hostNetwork())
 	if err != nil {
 		return "", fmt.Errorf("a container on host %s: %w", t.host.Name, err)
 	}
@@ -71,10 +69,7 @@ func hostNetwork() *container.HostConfig {
 
 // containers are those that faults have started on the host.
 func (t hostShell) containers(ctx context.Context) ([]container.Summary, error) {
-	return t.docker.ContainerList(ctx, container.ListOptions{All: true, Filters: filters.NewArgs(
-		filters.Arg("label", topology.StackLabel(t.stack)),
-		filters.Arg("label", topology.RoleLabel(topology.RoleFault)),
-	)})
+	return t.docker.Containers(ctx, engine.Labeled(topology.StackLabel(t.stack), topology.RoleLabel(topology.RoleFault)))
 }
 
 // rules runs a script that prints the packet filters which faults have left on the host.
@@ -93,7 +88,7 @@ func (t hostShell) clear(ctx context.Context) error {
 		return err
 	}
 	for _, f := range found {
-		if err := dockerhost.Remove(ctx, t.docker, f.ID); err != nil {
+		if err := t.docker.Remove(ctx, f.ID); err != nil {
 			return err
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 
@@ -21,8 +21,8 @@ const nowhere = "unix:///nosuch"
 
 // A fault that can't be injected says why.
 func TestFaultsOfHostsSayWhatTheyNeed(t *testing.T) {
-	single := fakeengine.Open(t, stackconfig.Config{})
-	spread := fakeengine.Open(t, stackconfig.Config{Hosts: fakeengine.Hosts(nowhere)})
+	single := enginetest.Open(t, stackconfig.Config{})
+	spread := enginetest.Open(t, stackconfig.Config{Hosts: enginetest.Hosts(nowhere)})
 	for _, f := range OfHosts() {
 		assert.Error(t, f.Available(single), f.Name)
 		assert.Error(t, f.Available(spread), "%s: the hosts are no lab and do not answer", f.Name)
@@ -34,16 +34,16 @@ func TestFaultsOfHostsSayWhatTheyNeed(t *testing.T) {
 // Prometheus is on the host of the first load balancer. It can't tell of what takes that away.
 func TestAFaultMayTakePrometheus(t *testing.T) {
 	config := stackconfig.Config{
-		Hosts: fakeengine.Hosts(nowhere), Monitoring: stackconfig.MonitoringConfig{Enabled: true},
+		Hosts: enginetest.Hosts(nowhere), Monitoring: stackconfig.MonitoringConfig{Enabled: true},
 	}
-	c := fakeengine.Open(t, config)
+	c := enginetest.Open(t, config)
 	first := c.Outputs().LoadBalancer.Host
 	for _, h := range c.Outputs().Hosts {
 		injection, err := losingHosts(&Injected{}, nil, h)
 		require.NoError(t, err)
 		assert.Equal(t, h.Name == first, TakesPrometheus(injection, c), h.Name)
 		config.Monitoring.Remote = "http://prometheus.example.com:9090"
-		assert.False(t, TakesPrometheus(injection, fakeengine.Open(t, config)), "it is elsewhere")
+		assert.False(t, TakesPrometheus(injection, enginetest.Open(t, config)), "it is elsewhere")
 		config.Monitoring.Remote = ""
 	}
 	assert.False(t, TakesPrometheus(&Injected{}, c), "no host is taken away")
@@ -51,11 +51,11 @@ func TestAFaultMayTakePrometheus(t *testing.T) {
 
 func TestANodeAwayFromPrometheus(t *testing.T) {
 	away := func(zones string, monitoring stackconfig.MonitoringConfig) (host string) {
-		hosts := fakeengine.Hosts(nowhere)
+		hosts := enginetest.Hosts(nowhere)
 		for i, zone := range zones {
 			hosts[i].Zone = string(zone)
 		}
-		c := fakeengine.Open(t, stackconfig.Config{Hosts: hosts, Monitoring: monitoring})
+		c := enginetest.Open(t, stackconfig.Config{Hosts: hosts, Monitoring: monitoring})
 		node, _ := c.Node(AwayFromPrometheus(c)) // none has no host
 		return node.Host
 	}
@@ -74,10 +74,10 @@ func TestARefusalIsAnAnswer(t *testing.T) {
 
 // The doctor finds what is left on the hosts that answer.
 func TestWhatIsLeftOnHostsIsFound(t *testing.T) {
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
-		"GET /containers/json": fakeengine.Says(`[{"Id": "0123456789abcdef"}]`),
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /containers/json": enginetest.Says(`[{"Id": "0123456789abcdef"}]`),
 	}}
-	c := fakeengine.Open(t, stackconfig.Config{Hosts: fakeengine.Hosts(engine.Start(t))})
+	c := enginetest.Open(t, stackconfig.Config{Hosts: enginetest.Hosts(engine.Start(t))})
 	left, err := DescribeLeftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Equal(t, []string{"host h1: a container 0123456789ab that injects a fault"}, left)
@@ -88,7 +88,7 @@ func TestWhatIsLeftOnHostsIsFound(t *testing.T) {
 // Whoever runs on one of the hosts could not heal another one that drops all its packets. Engines at sockets
 // are reached all the same, as those of a lab are.
 func TestACutMustNotKeepOutWhoHealsIt(t *testing.T) {
-	hosts := fakeengine.Hosts(nowhere)
+	hosts := enginetest.Hosts(nowhere)
 	first := []net.Addr{&net.IPNet{IP: net.ParseIP(hosts[0].Address), Mask: net.CIDRMask(24, 32)}}
 	require.NoError(t, checkOutsider(first, hosts))
 	hosts[1].Engine = "ssh://root@192.0.2.2"

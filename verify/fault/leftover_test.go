@@ -7,18 +7,18 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 
 // TestContainersThatAreGoneHaveNothingLeft: the doctor asks for leftovers, and a missing container may be
 // what is wrong.
 func TestContainersThatAreGoneHaveNothingLeft(t *testing.T) {
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
-		"GET /containers/{name}/json": fakeengine.Missing,
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /containers/{name}/json": enginetest.Missing,
 	}}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 
 	left, err := Leftovers(t.Context(), c)
 	require.NoError(t, err)
@@ -27,11 +27,11 @@ func TestContainersThatAreGoneHaveNothingLeft(t *testing.T) {
 
 // A run that was killed while it looked for simulated disks leaves a container that belongs to no node.
 func TestWhatBelongsToNoNodeIsHealed(t *testing.T) {
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
-		"GET /containers/json": fakeengine.Says(`[{"Id": "probe"}]`),
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /containers/json": enginetest.Says(`[{"Id": "probe"}]`),
 	}}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	left, err := Leftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Equal(t, []Leftover{{Where: "engine", What: "a container probe that injects a fault"}}, left)
@@ -41,12 +41,12 @@ func TestWhatBelongsToNoNodeIsHealed(t *testing.T) {
 }
 
 func TestHealingRestartsUnhealthyMemberships(t *testing.T) {
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
-		"GET /containers/warren-test-rabbit2-membership/json": fakeengine.Says(
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /containers/warren-test-rabbit2-membership/json": enginetest.Says(
 			`{"State": {"Status": "running", "Health": {"Status": "unhealthy"}}, "HostConfig": {}}`),
 	}}
 	engine.Start(t)
-	require.NoError(t, HealAll(t.Context(), fakeengine.Open(t, stackconfig.Config{})))
+	require.NoError(t, HealAll(t.Context(), enginetest.Open(t, stackconfig.Config{})))
 	assert.Contains(t, engine.Requests(), "POST /containers/warren-test-rabbit2-membership/stop")
 	assert.NotContains(t, engine.Requests(), "POST /containers/warren-test-rabbit1-membership/stop")
 }

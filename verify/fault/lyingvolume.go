@@ -10,10 +10,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/mount"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/client"
 
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -81,14 +82,14 @@ func dataVolume(
 	if i < 0 {
 		return "", "", fmt.Errorf("container %s has no volume at %s", node.Container, topology.DataPath)
 	}
-	found, err := c.Docker().VolumeInspect(ctx, inspected.Mounts[i].Name)
+	found, err := c.Docker().VolumeInspect(ctx, inspected.Mounts[i].Name, client.VolumeInspectOptions{})
 	if err != nil {
 		return "", "", err
 	}
-	if found.Driver != "local" || len(found.Options) > 0 {
+	if found.Volume.Driver != "local" || len(found.Volume.Options) > 0 {
 		return "", "", fmt.Errorf("the volume of %s is not a directory of the engine's machine", node.Name)
 	}
-	return found.Name, found.Mountpoint, nil
+	return found.Volume.Name, found.Volume.Mountpoint, nil
 }
 
 // mountSource is what the table of mounts says that a node's disk is of.
@@ -110,8 +111,7 @@ func mountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput
 	}
 	host := diskHostConfig()
 	host.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: name, Target: backingPath}}
-	id, err := dockerhost.Start(ctx, c.Docker(),
-		diskConfig(c, node.Name, "faultydisk", "mount", "--source", mountSource(c, node), backingPath, path), host)
+	id, err := c.Docker().RunDetached(ctx, diskConfig(c, node.Name, "faultydisk", "mount", "--source", mountSource(c, node), backingPath, path), host)
 	if err != nil {
 		return fmt.Errorf("put %s on a simulated disk: %w", node.Name, err)
 	}
@@ -135,8 +135,8 @@ func checkRunning(ctx context.Context, c *cluster.Cluster, id string) error {
 	if err != nil || state == container.StateRunning || state == container.StateCreated {
 		return err
 	}
-	printed, err := dockerhost.Printed(ctx, c.Docker(), id)
-	return errors.Join(fmt.Errorf("the container of the disk is %s: %s", state, printed.Output()), err)
+	printed, err := c.Docker().Logs(ctx, id, 0)
+	return errors.Join(fmt.Errorf("the container of the disk is %s: %s", state, printed), err)
 }
 
 // mustNotRun refuses to change the disk under a node that runs.
@@ -192,8 +192,9 @@ func unmountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	}
 	for _, id := range disks {
 		seconds := int(unmountGrace.Seconds())
-		_ = c.Docker().ContainerStop(ctx, id, container.StopOptions{Timeout: &seconds}) // unmounts; looked at below
-		if err := dockerhost.Remove(ctx, c.Docker(), id); err != nil {
+		// It unmounts when it stops. Whether it has is looked at below.
+		_, _ = c.Docker().ContainerStop(ctx, id, client.ContainerStopOptions{Timeout: &seconds})
+		if err := c.Docker().Remove(ctx, id); err != nil {
 			return err
 		}
 	}
@@ -298,9 +299,9 @@ func runDiskTool(
 ) (said string, err error) {
 	host := diskHostConfig()
 	host.Mounts = mounts
-	ended, err := dockerhost.Run(ctx, c.Docker(), diskConfig(c, "", args...), host)
+	ended, err := c.Docker().Run(ctx, diskConfig(c, "", args...), host)
 	switch {
-	case err != nil && !errors.Is(err, dockerhost.ErrStart): // such as without /dev/fuse
+	case err != nil && !errors.Is(err, engine.ErrStart): // such as without /dev/fuse
 		err = Unanswered(err)
 	case err == nil && ended.ExitCode != 0:
 		err = fmt.Errorf("%s: exit status %d: %s", strings.Join(args, " "), ended.ExitCode, ended.Output())

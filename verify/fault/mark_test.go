@@ -9,15 +9,15 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 
 // A command that nobody waits for goes on in its container, and could take effect after the healing.
 func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
-	var engine fakeengine.Engine
+	var engine enginetest.Fake
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	ctx, interrupt := context.WithCancel(t.Context())
 	_, err := injectMarked(ctx, c, c.Nodes()[0], "test", "broke it", func(ctx context.Context) error {
 		interrupt()
@@ -28,9 +28,9 @@ func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
 
 // A run that was killed while it changed a cookie leaves the new one beside the mark.
 func TestFilesThatBelongToAMarkAreNone(t *testing.T) {
-	engine := fakeengine.Engine{Run: func([]string) (string, int) { return "cookie\ncookie.new\n", 0 }}
+	engine := enginetest.Fake{Run: func([]string) (string, int) { return "cookie\ncookie.new\n", 0 }}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	found, err := marks(t.Context(), c, c.Nodes()[0])
 	require.NoError(t, err)
 	assert.Equal(t, []string{markCookie}, found)
@@ -39,7 +39,7 @@ func TestFilesThatBelongToAMarkAreNone(t *testing.T) {
 // A node may run with a cookie that is in no file any more, so that rabbitmqctl does not reach it.
 func TestANodeThatNoCookieFitsIsRestarted(t *testing.T) {
 	ctx, end := context.WithCancel(t.Context())
-	engine := fakeengine.Engine{
+	engine := enginetest.Fake{
 		Answers: map[string]http.HandlerFunc{
 			"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { end() },
 		},
@@ -51,7 +51,7 @@ func TestANodeThatNoCookieFitsIsRestarted(t *testing.T) {
 		},
 	}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	node := c.Nodes()[0]
 	require.Error(t, restoreCookie(ctx, c, node), "the test does not wait for it to serve")
 	requests := strings.Join(engine.Requests(), "\n")

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/docker/docker/api/types/events"
-	"github.com/docker/docker/api/types/filters"
+	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/client"
 
 	"warren/internal/parallel"
 	"warren/operate/cluster"
@@ -82,17 +82,16 @@ func outOfMemory(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 		return false, err
 	}
 	until := now.SystemTime
-	messages, failed := docker.Events(ctx, events.ListOptions{
+	stream := docker.Events(ctx, client.EventsListOptions{
 		Since: strconv.FormatInt(since.Unix()-1, 10), Until: until,
-		Filters: filters.NewArgs(filters.Arg("container", node.Container), filters.Arg("event", "oom"),
-			filters.Arg("event", "die")),
+		Filters: client.Filters{}.Add("container", node.Container).Add("event", "oom", "die"),
 	})
 	seen := map[events.Action]bool{}
 	for {
 		select {
-		case m := <-messages:
+		case m := <-stream.Messages:
 			seen[m.Action] = true
-		case err := <-failed:
+		case err := <-stream.Err:
 			if errors.Is(err, io.EOF) || err == nil {
 				return seen[events.ActionOOM] && seen[events.ActionDie], nil
 			}

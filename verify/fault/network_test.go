@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 
@@ -20,9 +20,9 @@ import (
 // can join its network: the first try is to inject a fault, and the second to heal it.
 func TestNodeThatEndsMeanwhileIsHealed(t *testing.T) {
 	var tries atomic.Int64
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
-		"GET /images/":            fakeengine.Says("{}"),
-		"POST /containers/create": fakeengine.Says(`{"Id": "sidecar"}`),
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /images/":            enginetest.Says("{}"),
+		"POST /containers/create": enginetest.Says(`{"Id": "sidecar"}`),
 		"POST /containers/{name}/start": func(w http.ResponseWriter, _ *http.Request) {
 			tries.Add(1)
 			w.WriteHeader(http.StatusConflict)
@@ -37,7 +37,7 @@ func TestNodeThatEndsMeanwhileIsHealed(t *testing.T) {
 		},
 	}}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 
 	_, err := Interfere(t.Context(), c, "cut it off", []Filter{{Node: c.Nodes()[0]}}, ProveCut)
 	require.ErrorContains(t, err, "cannot join network")
@@ -47,12 +47,12 @@ func TestNodeThatEndsMeanwhileIsHealed(t *testing.T) {
 // A node that restarts gets a new network, without the filters of faults.
 func TestAFaultThatEndedWithItsNodeIsTold(t *testing.T) {
 	var filtered atomic.Bool
-	engine := fakeengine.Engine{
+	engine := enginetest.Fake{
 		Answers: map[string]http.HandlerFunc{
-			"GET /images/":                  fakeengine.Says("{}"),
-			"POST /containers/create":       fakeengine.Says(`{"Id": "sidecar"}`),
-			"POST /containers/{name}/start": fakeengine.Says(""),
-			"GET /containers/{name}/json": fakeengine.Says(`{"State": {"Status": "running"}, "NetworkSettings":
+			"GET /images/":                  enginetest.Says("{}"),
+			"POST /containers/create":       enginetest.Says(`{"Id": "sidecar"}`),
+			"POST /containers/{name}/start": enginetest.Says(""),
+			"GET /containers/{name}/json": enginetest.Says(`{"State": {"Status": "running"}, "NetworkSettings":
 				{"Networks": {"warren-test": {"IPAddress": "192.0.2.3"}}}}`),
 		},
 		Run: func(command []string) (string, int) {
@@ -73,7 +73,7 @@ func TestAFaultThatEndedWithItsNodeIsTold(t *testing.T) {
 		},
 	}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	node := c.Nodes()[0]
 	address := netip.MustParseAddr("192.0.2.3")
 	peers := []Endpoint{{Name: "the load balancer", Addresses: []netip.Addr{address}}}

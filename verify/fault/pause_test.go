@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 
@@ -20,7 +20,7 @@ func TestPauseLastsAsLongAsItSays(t *testing.T) {
 	state := "running"
 	var frozen time.Time
 	var lasted time.Duration
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"POST /containers/{name}/pause": func(http.ResponseWriter, *http.Request) {
 			time.Sleep(length)
 			mu.Lock()
@@ -35,11 +35,11 @@ func TestPauseLastsAsLongAsItSays(t *testing.T) {
 		"GET /containers/{name}/json": func(w http.ResponseWriter, r *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
-			fakeengine.Says(`{"State": {"Status": "`+state+`"}}`)(w, r)
+			enginetest.Says(`{"State": {"Status": "`+state+`"}}`)(w, r)
 		},
 	}}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	_, err := PauseFor(length, These(c.Nodes()[0]))(t.Context(), c, Target{})
 	require.NoError(t, err)
 	assert.GreaterOrEqual(t, lasted, length)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -19,7 +19,7 @@ func TestPowerIsCutWhileTheJournalIsNotSynced(t *testing.T) {
 	const metadata, wal = "coordination/x/1.wal", "quorum/x/1.wal"
 	unsynced, looks := metadata, 0
 	var atCut string
-	engine := fakeengine.Engine{
+	engine := enginetest.Fake{
 		Run: func(command []string) (string, int) {
 			switch sent := strings.Join(command, " "); {
 			case strings.Contains(sent, `"do":"status"`):
@@ -32,12 +32,12 @@ func TestPowerIsCutWhileTheJournalIsNotSynced(t *testing.T) {
 			return `{"unsynced": ["mnesia/` + unsynced + `"], "lost": {"files": ["mnesia/` + unsynced + `"]}}`, 0
 		},
 		Answers: map[string]http.HandlerFunc{
-			"GET /containers/json": fakeengine.Says(
+			"GET /containers/json": enginetest.Says(
 				`[{"Id": "disk", "Labels": {"` + topology.LabelNode + `": "rabbit1"}}]`),
 		},
 	}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	evidence, err := LosePower(t.Context(), c, c.Nodes()[:1])
 	require.NoError(t, err)
 	assert.Equal(t, wal, atCut)
@@ -58,7 +58,7 @@ func TestPowerIsCutAgainIfTheJournalWasSynced(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var did []string
-			engine := fakeengine.Engine{
+			engine := enginetest.Fake{
 				Run: func(command []string) (string, int) {
 					sent := strings.Join(command, " ")
 					unsynced := "quorum/x/1.wal"
@@ -73,12 +73,12 @@ func TestPowerIsCutAgainIfTheJournalWasSynced(t *testing.T) {
 					return `{"unsynced": ["mnesia/` + unsynced + `"], "lost": {"files": ["mnesia/` + unsynced + `"]}}`, 0
 				},
 				Answers: map[string]http.HandlerFunc{
-					"GET /containers/json": fakeengine.Says(
+					"GET /containers/json": enginetest.Says(
 						`[{"Id": "disk", "Labels": {"` + topology.LabelNode + `": "rabbit1"}}]`),
 				},
 			}
 			engine.Start(t)
-			c := fakeengine.Open(t, stackconfig.Config{})
+			c := enginetest.Open(t, stackconfig.Config{})
 			_, err := LosePower(t.Context(), c, c.Nodes()[:1])
 			want := slices.Repeat([]string{"cut", "clear"}, test.cuts)
 			if test.refused != "" {

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 
@@ -20,7 +20,7 @@ func TestInterruptedKillIsHealedOnceTheNodeHasEnded(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	var ended, started atomic.Bool
 	killed := make(chan struct{})
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"POST /containers/{name}/wait": func(w http.ResponseWriter, r *http.Request) {
 			_ = http.NewResponseController(w).Flush() // as the engine does, so that the client goes on
 			<-killed
@@ -33,7 +33,7 @@ func TestInterruptedKillIsHealedOnceTheNodeHasEnded(t *testing.T) {
 		"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { started.Store(ended.Load()) },
 	}}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	_, err := killContainers(ctx, c, "killed it", c.Nodes()[0].Container)
 	require.ErrorIs(t, err, context.Canceled)
 	assert.True(t, started.Load())

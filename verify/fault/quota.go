@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"math"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 )
 
 // An engine limits processor time in two ways, and does not let a container change from one to the other: by

@@ -6,11 +6,11 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology/stackconfig"
 )
 
@@ -59,7 +59,7 @@ func TestLimitsThatCanNotBeGivenBackAreRefused(t *testing.T) {
 func TestContainerGetsItsLimitBack(t *testing.T) {
 	var mu sync.Mutex
 	limits := squeezed(container.Resources{NanoCPUs: 500_000_000}, Tenth)
-	engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /containers/{name}/json": func(w http.ResponseWriter, _ *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -76,7 +76,7 @@ func TestContainerGetsItsLimitBack(t *testing.T) {
 		},
 	}}
 	engine.Start(t)
-	c := fakeengine.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, stackconfig.Config{})
 	is, err := Throttled(t.Context(), c, "x")
 	require.NoError(t, err)
 	require.True(t, is)

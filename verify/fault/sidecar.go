@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/filters"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 
-	"warren/internal/dockerhost"
+	"warren/internal/engine"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -75,7 +75,7 @@ func startSidecar(
 ) (*Sidecar, error) {
 	init := true // reaps what is left of probes that timed out
 	host.Init = &init
-	id, err := dockerhost.Start(ctx, c.Docker(), &container.Config{
+	id, err := c.Docker().RunDetached(ctx, &container.Config{
 		Image: topology.NetworkToolsImage,
 		Cmd:   []string{"sleep", "infinity"},
 		Labels: map[string]string{
@@ -104,18 +104,19 @@ func (s *Sidecar) Run(ctx context.Context, script string, args ...string) (strin
 // Launch starts a bash script with arguments in the sidecar, which ends with it.
 func (s *Sidecar) Launch(ctx context.Context, script string, args ...string) error {
 	docker := s.cluster.Docker()
-	created, err := docker.ContainerExecCreate(ctx, s.id, container.ExecOptions{
+	created, err := docker.ExecCreate(ctx, s.id, client.ExecCreateOptions{
 		Cmd: append([]string{"bash", "-euo", "pipefail", "-c", script, "warren"}, args...),
 	})
 	if err != nil {
 		return err
 	}
-	return docker.ContainerExecStart(ctx, created.ID, container.ExecStartOptions{Detach: true})
+	_, err = docker.ExecStart(ctx, created.ID, client.ExecStartOptions{Detach: true})
+	return err
 }
 
 // Close removes the sidecar.
 func (s *Sidecar) Close(ctx context.Context) error {
-	return dockerhost.Remove(ctx, s.cluster.Docker(), s.id)
+	return s.cluster.Docker().Remove(ctx, s.id)
 }
 
 // ContainersByRole returns the containers of a role that faults of nodes have started, running or not. These faults
@@ -124,11 +125,7 @@ func ContainersByRole(ctx context.Context, c *cluster.Cluster, role string) ([]c
 	if len(c.Outputs().Hosts) > 0 {
 		return nil, nil
 	}
-	list, err := c.Docker().ContainerList(ctx, container.ListOptions{
-		All: true,
-		Filters: filters.NewArgs(filters.Arg("label", topology.StackLabel(c.Stack())),
-			filters.Arg("label", topology.RoleLabel(role))),
-	})
+	list, err := c.Docker().Containers(ctx, engine.Labeled(topology.StackLabel(c.Stack()), topology.RoleLabel(role)))
 	if err != nil {
 		return nil, fmt.Errorf("list containers of role %q: %w", role, err)
 	}

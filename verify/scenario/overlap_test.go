@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 	"warren/verify/fault"
@@ -198,16 +198,16 @@ func TestSameSeedSamePlanOnABusyEngine(t *testing.T) {
 	var plans []string
 	for _, fails := range []int32{0, 1} {
 		var asked atomic.Int32
-		engine := fakeengine.Engine{Answers: map[string]http.HandlerFunc{
+		engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 			"GET /images/": func(w http.ResponseWriter, r *http.Request) {
 				if asked.Add(1) <= fails {
 					w.WriteHeader(http.StatusInternalServerError)
 				}
-				fakeengine.Says("{}")(w, r)
+				enginetest.Says("{}")(w, r)
 			},
 		}}
 		engine.Start(t)
-		rig := ClusterRig{Cluster: fakeengine.Open(t, stackconfig.Config{})}
+		rig := ClusterRig{Cluster: enginetest.Open(t, stackconfig.Config{})}
 		s, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 		require.NoError(t, err)
 		plans = append(plans, s.Plan.String())
@@ -216,10 +216,10 @@ func TestSameSeedSamePlanOnABusyEngine(t *testing.T) {
 }
 
 func TestReportSaysHowToPlayAPlanAgain(t *testing.T) {
-	var engine fakeengine.Engine
+	var engine enginetest.Fake
 	engine.Start(t)
 	rig := ClusterRig{
-		Cluster: fakeengine.Open(t, stackconfig.Config{}), Traffic: traffic.Config{Rate: 50, Size: 1024}}
+		Cluster: enginetest.Open(t, stackconfig.Config{}), Traffic: traffic.Config{Rate: 50, Size: 1024}}
 	drawn, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 	require.NoError(t, err)
 	s := planned(map[string]func() (fault.Injection, error){

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/cluster"
-	"warren/test/fakeengine"
+	"warren/test/enginetest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 	"warren/verify/traffic"
@@ -34,8 +34,8 @@ func TestQuorumQueuesHaveAReplicaOnEachNode(t *testing.T) {
 }
 
 func TestAHostThatIsGoneKeepsNoOtherFromBeingHealed(t *testing.T) {
-	var engine fakeengine.Engine
-	c := fakeengine.Open(t, stackconfig.Config{Hosts: fakeengine.Hosts(engine.Start(t))})
+	var engine enginetest.Fake
+	c := enginetest.Open(t, stackconfig.Config{Hosts: enginetest.Hosts(engine.Start(t))})
 	require.Error(t, ClusterRig{Cluster: c}.HealAll(t.Context()))
 	require.Equal(t, "h1", c.Nodes()[0].Host)
 	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Container+"/start")

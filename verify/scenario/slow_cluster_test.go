@@ -10,7 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/docker/docker/api/types/container"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -34,8 +35,8 @@ func TestSlowMachines(t *testing.T) {
 	const period = 100_000
 	give := func(ctx context.Context, quota int64) {
 		for _, node := range c.Nodes() {
-			_, err := c.DockerOf(node.Container).ContainerUpdate(ctx, node.Container, container.UpdateConfig{
-				Resources: container.Resources{CPUPeriod: period, CPUQuota: quota},
+			_, err := c.DockerOf(node.Container).ContainerUpdate(ctx, node.Container, client.ContainerUpdateOptions{
+				Resources: &container.Resources{CPUPeriod: period, CPUQuota: quota},
 			})
 			require.NoError(t, err)
 		}

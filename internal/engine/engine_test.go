@@ -1,54 +1,45 @@
 package engine_test
 
 import (
-	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 
-	cerrdefs "github.com/containerd/errdefs"
-	"github.com/docker/docker/api/types/container"
-	"github.com/docker/docker/api/types/volume"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/engine"
-	"warren/internal/dockerhost"
-	"warren/test/enginetest"
+	"warren/internal/engine"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
 
-func TestAGroupHasWhatItsEnginesHave(t *testing.T) {
-	first := &enginetest.Fake{Containers: enginetest.Nodes("healthy"), Volumes: 1}
-	second := &enginetest.Fake{Containers: enginetest.Nodes("healthy", "healthy")[1:], Volumes: 1}
-	group := engine.NewGroup(engine.Host{Name: "h1", Client: first}, engine.Host{Name: "h2", Client: second})
-
-	containers, err := group.ContainerList(t.Context(), container.ListOptions{})
-	require.NoError(t, err)
-	assert.Len(t, containers, 2)
-	volumes, err := group.VolumeList(t.Context(), volume.ListOptions{})
-	require.NoError(t, err)
-	assert.Len(t, volumes.Volumes, 2)
-
-	second.Down = errors.New("refused")
-	_, err = group.Info(t.Context())
-	assert.ErrorContains(t, err, "host h2: refused")
+// An engine at DOCKER_HOST may be reached by SSH, as one of warren:hosts may.
+func TestEnginesBySSH(t *testing.T) {
+	folder := t.TempDir()
+	said := filepath.Join(folder, "said")
+	script := "#!/bin/sh\necho \"$@\" >" + said + "\n"
+	require.NoError(t, os.WriteFile(filepath.Join(folder, "ssh"), []byte(script), 0o700))
+	t.Setenv("PATH", folder+":"+os.Getenv("PATH"))
+	t.Setenv("DOCKER_HOST", "ssh://operator@elsewhere")
+	for _, host := range []topology.Host{{}, {Name: "h1", Engine: "ssh://operator@elsewhere"}} {
+		docker, err := engine.Connect(host)
+		require.NoError(t, err)
+		require.Error(t, docker.Ping(t.Context()), "nobody answers")
+		require.NoError(t, docker.Close())
+		command, err := os.ReadFile(said)
+		require.NoError(t, err)
+		assert.Contains(t, string(command), "operator")
+		assert.Contains(t, string(command), "elsewhere")
+		require.NoError(t, os.Remove(said))
+	}
 }
 
-func TestAGroupFindsAContainerWhereverItIs(t *testing.T) {
-	first := &enginetest.Fake{}
-	second := &enginetest.Fake{
-		Exec:   &enginetest.ExecResult{Status: 3, Output: enginetest.Output("said")},
-		States: []enginetest.State{{Restarts: 2}},
-	}
-	group := engine.NewGroup(engine.Host{Name: "h1", Client: first}, engine.Host{Name: "h2", Client: second})
-	state, err := group.ContainerInspect(t.Context(), "c")
-	require.NoError(t, err)
-	assert.Equal(t, 2, state.RestartCount)
-	ended, err := dockerhost.Exec(t.Context(), group, "c", container.ExecOptions{Cmd: []string{"x"}})
-	require.NoError(t, err)
-	assert.Equal(t, dockerhost.Result{ExitCode: 3, Stdout: "said"}, ended)
-	_, err = group.ContainerLogs(t.Context(), "c", container.LogsOptions{})
-	assert.True(t, cerrdefs.IsNotFound(err), "%v", err)
+func TestAddressesThatAreNone(t *testing.T) {
+	_, err := engine.Connect(topology.Host{Name: "h1", Engine: "nonsense"})
+	require.ErrorContains(t, err, "engine of host h1 at nonsense")
+	t.Setenv("DOCKER_HOST", "nonsense")
+	_, err = engine.Connect(topology.Host{})
+	assert.ErrorContains(t, err, "correct DOCKER_HOST")
 }
 
 func TestConnectAll(t *testing.T) {
@@ -60,9 +51,11 @@ func TestConnectAll(t *testing.T) {
 	require.NoError(t, err)
 	docker, err := engine.ConnectAll(cluster, settings{}.get)
 	require.NoError(t, err)
-	assert.Len(t, engine.HostsOf(docker), 3)
-	assert.True(t, engine.IsLocal(engine.On(docker, "h1")))
-	assert.False(t, engine.IsLocal(engine.On(docker, "h2")))
+	assert.Len(t, docker, 3)
+	assert.True(t, docker.On("h1").IsLocal())
+	assert.False(t, docker.On("h2").IsLocal())
+
+	assert.Equal(t, "h1", docker.On("h9").Host, "a host that is not in the group")
 
 	cluster.Hosts[2].CertPath = "/nosuch"
 	_, err = engine.ConnectAll(cluster, settings{}.get)
@@ -71,8 +64,8 @@ func TestConnectAll(t *testing.T) {
 	cluster.Hosts = nil
 	docker, err = engine.ConnectAll(cluster, settings{"host": "tcp://127.0.0.1:1"}.get)
 	require.NoError(t, err)
-	assert.Equal(t, []engine.Host{{Name: "", Client: docker}}, engine.HostsOf(docker))
-	assert.Equal(t, "tcp://127.0.0.1:1", docker.DaemonHost())
+	require.Len(t, docker, 1)
+	assert.Equal(t, "tcp://127.0.0.1:1", docker.On("").DaemonHost())
 }
 
 // settings are those of the Docker provider.

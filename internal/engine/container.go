@@ -1,0 +1,236 @@
+package engine
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/pkg/stdcopy"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
+
+	"warren/internal/wait"
+)
+
+const (
+	// removalTimeout bounds the removal of a container that somebody else has begun, or that outlasts its
+	// context. It is polled every removalInterval.
+	removalTimeout  = time.Minute
+	removalInterval = 100 * time.Millisecond
+)
+
+// Inspect returns what the engine knows of a container.
+func (c *Client) Inspect(ctx context.Context, name string) (container.InspectResponse, error) {
+	result, err := c.ContainerInspect(ctx, name, client.ContainerInspectOptions{})
+	return result.Container, err
+}
+
+// Stats returns one sample of what a container uses.
+func (c *Client) Stats(ctx context.Context, name string) (stats container.StatsResponse, err error) {
+	result, err := c.ContainerStats(ctx, name, client.ContainerStatsOptions{})
+	if err != nil {
+		return stats, err
+	}
+	defer result.Body.Close()
+	err = json.NewDecoder(result.Body).Decode(&stats)
+	return stats, err
+}
+
+// Start starts a container; one that runs is left alone.
+func (c *Client) Start(ctx context.Context, name string) error {
+	_, err := c.ContainerStart(ctx, name, client.ContainerStartOptions{})
+	return err
+}
+
+// Stop stops a container within the grace period that it was created with.
+func (c *Client) Stop(ctx context.Context, name string) error {
+	_, err := c.ContainerStop(ctx, name, client.ContainerStopOptions{})
+	return err
+}
+
+// Kill sends a signal, such as "KILL" or "HUP", to the first process of a container.
+func (c *Client) Kill(ctx context.Context, name, signal string) error {
+	_, err := c.ContainerKill(ctx, name, client.ContainerKillOptions{Signal: signal})
+	return err
+}
+
+// Remove removes a container, whatever it does, with its anonymous volumes. It succeeds if there is no such
+// container. If somebody else is removing it already, Remove waits until it is gone.
+func (c *Client) Remove(ctx context.Context, name string) error {
+	_, err := c.ContainerRemove(ctx, name, client.ContainerRemoveOptions{Force: true, RemoveVolumes: true})
+	if err == nil || cerrdefs.IsNotFound(err) {
+		return nil
+	}
+	if !cerrdefs.IsConflict(err) { // which is "removal is already in progress"
+		return fmt.Errorf("remove container %s: %w", name, err)
+	}
+	return wait.Within(ctx, removalTimeout, removalInterval, "the removal of a container",
+		func(ctx context.Context) error {
+			switch _, err := c.Inspect(ctx, name); {
+			case cerrdefs.IsNotFound(err):
+				return nil
+			case err == nil:
+				return fmt.Errorf("container %s is still there", name)
+			default:
+				return err
+			}
+		})
+}
+
+// Discard is Remove for a throw-away container: it is also removed when ctx has ended.
+func (c *Client) Discard(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removalTimeout)
+	defer cancel()
+	return c.Remove(ctx, name)
+}
+
+// File is a file for a container. Everybody there may read it.
+type File struct{ Path, Content string }
+
+// CopyTo puts files into a container, which need not run.
+func (c *Client) CopyTo(ctx context.Context, name string, files ...File) error {
+	if len(files) == 0 {
+		return nil
+	}
+	var packed bytes.Buffer
+	archive := tar.NewWriter(&packed)
+	for _, f := range files {
+		header := tar.Header{Name: strings.TrimPrefix(f.Path, "/"), Mode: 0o444, Size: int64(len(f.Content))}
+		if err := archive.WriteHeader(&header); err != nil {
+			return err
+		}
+		if _, err := io.WriteString(archive, f.Content); err != nil {
+			return err
+		}
+	}
+	if err := archive.Close(); err != nil {
+		return err
+	}
+	_, err := c.CopyToContainer(ctx, name, client.CopyToContainerOptions{DestinationPath: "/", Content: &packed})
+	return err
+}
+
+// Create creates a container without a name, with files in it, and returns its ID.
+func (c *Client) Create(
+	ctx context.Context, config *container.Config, host *container.HostConfig, files ...File,
+) (id string, err error) {
+	created, err := c.ContainerCreate(ctx, client.ContainerCreateOptions{Config: config, HostConfig: host})
+	if err != nil {
+		return "", err
+	}
+	if err := c.CopyTo(ctx, created.ID, files...); err != nil {
+		return "", errors.Join(err, c.Discard(ctx, created.ID))
+	}
+	return created.ID, nil
+}
+
+// ErrStart is the error of a container that was created and does not start: the engine lacks what it needs.
+var ErrStart = errors.New("the container does not start")
+
+// RunDetached creates a container and starts it. One that does not start is removed.
+func (c *Client) RunDetached(
+	ctx context.Context, config *container.Config, host *container.HostConfig, files ...File,
+) (id string, err error) {
+	if id, err = c.Create(ctx, config, host, files...); err != nil {
+		return "", err
+	}
+	if err := c.Start(ctx, id); err != nil {
+		return "", errors.Join(fmt.Errorf("%w: %w", ErrStart, err), c.Discard(ctx, id))
+	}
+	return id, nil
+}
+
+// Run runs a container to its end and removes it. An exit status other than 0 is no error.
+func (c *Client) Run(
+	ctx context.Context, config *container.Config, host *container.HostConfig, files ...File,
+) (result Result, err error) {
+	id, err := c.RunDetached(ctx, config, host, files...)
+	if err != nil {
+		return Result{}, err
+	}
+	defer func() { err = errors.Join(err, c.Discard(ctx, id)) }()
+	waiting := c.ContainerWait(ctx, id, client.ContainerWaitOptions{})
+	select {
+	case end := <-waiting.Result:
+		var stdout, stderr strings.Builder
+		err := c.CopyLogs(ctx, id, client.ContainerLogsOptions{}, &stdout, &stderr)
+		return Result{int(end.StatusCode), stdout.String(), stderr.String()}, err
+	case err := <-waiting.Error:
+		return Result{}, err
+	}
+}
+
+// Result is the exit status and the output of a command that has ended.
+type Result struct {
+	ExitCode       int
+	Stdout, Stderr string
+}
+
+// Output is all that the command has printed, without space around it.
+func (r Result) Output() string { return strings.TrimSpace(r.Stdout + r.Stderr) }
+
+// Exec runs a command in a container and waits for its end. It runs in the root directory, because the
+// container's own may be on a disk that is gone. An exit status other than 0 is no error. When ctx ends
+// first, the command goes on in the container: the engine has no way to stop it.
+func (c *Client) Exec(ctx context.Context, name string, command ...string) (Result, error) {
+	return c.ExecWith(ctx, name, client.ExecCreateOptions{Cmd: command, WorkingDir: "/"})
+}
+
+// ExecWith is Exec with a user, an environment or a directory.
+func (c *Client) ExecWith(
+	ctx context.Context, name string, options client.ExecCreateOptions,
+) (Result, error) {
+	options.AttachStdout, options.AttachStderr = true, true
+	created, err := c.ExecCreate(ctx, name, options)
+	if err != nil {
+		return Result{}, err
+	}
+	attached, err := c.ExecAttach(ctx, created.ID, client.ExecAttachOptions{})
+	if err != nil {
+		return Result{}, err
+	}
+	defer attached.Close()
+	// The stream is a hijacked connection, which knows nothing of ctx: close it when ctx ends.
+	stop := context.AfterFunc(ctx, attached.Close)
+	defer stop()
+	var stdout, stderr strings.Builder
+	if _, err := stdcopy.StdCopy(&stdout, &stderr, attached.Reader); err != nil {
+		return Result{}, cmp.Or(context.Cause(ctx), err)
+	}
+	ended, err := c.ExecInspect(ctx, created.ID, client.ExecInspectOptions{})
+	return Result{ended.ExitCode, stdout.String(), stderr.String()}, err
+}
+
+// CopyLogs copies both streams of a container that has no terminal, as far as the options select.
+func (c *Client) CopyLogs(
+	ctx context.Context, name string, options client.ContainerLogsOptions, stdout, stderr io.Writer,
+) error {
+	options.ShowStdout, options.ShowStderr = true, true
+	stream, err := c.ContainerLogs(ctx, name, options)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	_, err = stdcopy.StdCopy(stdout, stderr, stream)
+	return err
+}
+
+// Logs returns the last lines of a container's log without space around them; all lines for 0.
+func (c *Client) Logs(ctx context.Context, name string, lines int) (string, error) {
+	var options client.ContainerLogsOptions
+	if lines > 0 {
+		options.Tail = strconv.Itoa(lines)
+	}
+	var log strings.Builder
+	err := c.CopyLogs(ctx, name, options, &log, &log)
+	return strings.TrimSpace(log.String()), err
+}

@@ -1,0 +1,102 @@
+package engine_test
+
+import (
+	"archive/tar"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"testing"
+
+	"github.com/moby/moby/api/pkg/stdcopy"
+	"github.com/moby/moby/api/types/container"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/engine"
+	"warren/test/enginetest"
+)
+
+func TestExec(t *testing.T) {
+	fake := enginetest.Fake{Run: func(command []string) (string, int) { return command[0] + "\n", 3 }}
+	result, err := fake.Client().Exec(t.Context(), "x", "false")
+	require.NoError(t, err)
+	assert.Equal(t, engine.Result{ExitCode: 3, Stdout: "false\n"}, result)
+	assert.Equal(t, "false", result.Output())
+}
+
+func TestAContainerThatHasRunIsRemoved(t *testing.T) {
+	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"POST /containers/{name}/wait": enginetest.Says(`{"StatusCode": 137}`),
+		"GET /containers/{name}/logs": enginetest.Says(
+			enginetest.Frame(stdcopy.Stdout, "out") + enginetest.Frame(stdcopy.Stderr, "err")),
+	}}
+	result, err := fake.Client().Run(t.Context(), &container.Config{Image: "any"}, nil)
+	require.NoError(t, err)
+	assert.Equal(t, engine.Result{ExitCode: 137, Stdout: "out", Stderr: "err"}, result)
+	assert.Equal(t, []string{"created"}, fake.Removed)
+}
+
+func TestAContainerThatDoesNotStartIsRemoved(t *testing.T) {
+	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"POST /containers/{name}/start": enginetest.Fails(http.StatusInternalServerError, "no such command"),
+	}}
+	_, err := fake.Client().RunDetached(t.Context(), &container.Config{Image: "any"}, nil)
+	require.ErrorIs(t, err, engine.ErrStart)
+	require.ErrorContains(t, err, "no such command")
+	assert.Equal(t, []string{"created"}, fake.Removed)
+}
+
+func TestAContainerThatDoesNotTakeItsFilesIsRemoved(t *testing.T) {
+	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"PUT /containers/{name}/archive": func(w http.ResponseWriter, r *http.Request) {
+			archive := tar.NewReader(r.Body)
+			if header, err := archive.Next(); assert.NoError(t, err) {
+				content, _ := io.ReadAll(archive)
+				assert.Equal(t, "/etc/motd: hello", r.FormValue("path")+header.Name+": "+string(content))
+			}
+			enginetest.Fails(http.StatusInternalServerError, "the disk is full")(w, r)
+		},
+	}}
+	_, err := fake.Client().Create(t.Context(), &container.Config{Image: "any"}, nil,
+		engine.File{Path: "/etc/motd", Content: "hello"})
+	require.ErrorContains(t, err, "the disk is full")
+	assert.Equal(t, []string{"created"}, fake.Removed)
+}
+
+func TestRemove(t *testing.T) {
+	var looks atomic.Int64
+	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"DELETE /containers/none":   enginetest.Missing,
+		"DELETE /containers/broken": enginetest.Fails(http.StatusInternalServerError, "the disk is full"),
+		"DELETE /containers/going":  enginetest.Fails(http.StatusConflict, "removal is already in progress"),
+		"GET /containers/going/json": func(w http.ResponseWriter, r *http.Request) {
+			if looks.Add(1) == 1 {
+				enginetest.Says("{}")(w, r)
+				return
+			}
+			enginetest.Missing(w, r)
+		},
+	}}
+	docker := fake.Client()
+	require.NoError(t, docker.Remove(t.Context(), "none"))
+	require.NoError(t, docker.Remove(t.Context(), "going"))
+	assert.EqualValues(t, 2, looks.Load(), "it was there, and then gone")
+	assert.ErrorContains(t, docker.Remove(t.Context(), "broken"), "the disk is full")
+}
+
+func TestRemoveStack(t *testing.T) {
+	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /containers/json": func(w http.ResponseWriter, r *http.Request) {
+			assert.JSONEq(t, `{"label": {"warren.stack=test": true}}`, r.URL.Query().Get("filters"))
+			enginetest.Says(`[{"Id": "c"}]`)(w, r)
+		},
+		"GET /volumes":         enginetest.Says(`{"Volumes": [{"Name": "v"}]}`),
+		"GET /networks":        enginetest.Says(`[{"Id": "n"}]`),
+		"DELETE /networks/{n}": enginetest.Fails(http.StatusForbidden, "network n has active endpoints"),
+	}}
+	docker := fake.Client()
+	assert.ErrorContains(t, docker.RemoveStack(t.Context(), "test"), "active endpoints")
+	for _, request := range []string{"DELETE /containers/c", "DELETE /volumes/v", "DELETE /networks/n"} {
+		assert.Contains(t, fake.Requests(), request)
+	}
+}

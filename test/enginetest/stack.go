@@ -1,0 +1,57 @@
+package enginetest
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/stretchr/testify/require"
+
+	"warren/operate/cluster"
+	"warren/topology"
+	"warren/topology/stackconfig"
+)
+
+// Stack is the name of the stack that a Fake's containers and volumes belong to.
+const Stack = "test"
+
+// Nodes returns the running containers of nodes rabbit1, rabbit2 and so on, each with a health such as
+// "healthy".
+func Nodes(health ...string) []container.Summary {
+	var containers []container.Summary
+	for i, h := range health {
+		containers = append(containers, container.Summary{
+			ID:     fmt.Sprintf("rabbit%d-id", i+1),
+			Names:  []string{fmt.Sprintf("/warren-%s-rabbit%d", Stack, i+1)},
+			State:  container.StateRunning,
+			Status: "Up 5 minutes (" + h + ")",
+			Labels: map[string]string{
+				topology.LabelStack:  Stack,
+				topology.LabelRole:   topology.RoleNode,
+				topology.LabelNode:   fmt.Sprintf("rabbit%d", i+1),
+				topology.LabelSeries: topology.NewestSeries.String(),
+			},
+		})
+	}
+	return containers
+}
+
+// Open opens a stack. One without hosts is on the engine that was started last.
+func Open(t *testing.T, config stackconfig.Config) *cluster.Cluster {
+	t.Helper()
+	described, err := stackconfig.New(Stack, config)
+	require.NoError(t, err)
+	c, err := cluster.Open(described.Outputs(topology.Secrets{}))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// Hosts are three hosts, each in a zone of its own. Only the first has an engine that may answer.
+func Hosts(engine string) []topology.Host {
+	return []topology.Host{
+		{Name: "h1", Zone: "a", Engine: engine, Address: "192.0.2.1"},
+		{Name: "h2", Zone: "b", Engine: "unix:///nosuch2", Address: "192.0.2.2"},
+		{Name: "h3", Zone: "c", Engine: "unix:///nosuch3", Address: "192.0.2.3"},
+	}
+}

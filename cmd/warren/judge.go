@@ -32,7 +32,7 @@ func judge(out io.Writer, asJSON bool, files []string) error {
 		promises[f.Name] = f.Expect
 	}
 	var run report.Run
-	verdicts := make([]checker.Verdict, len(files))
+	verdicts := make([]checker.Result, len(files))
 	for i, file := range files {
 		h, err := history.Load(file)
 		if err != nil {

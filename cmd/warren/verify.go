@@ -19,7 +19,6 @@ import (
 	"warren/internal/interrupt"
 	"warren/operate/cluster"
 	"warren/operate/prometheus"
-	"warren/verify/alert"
 	"warren/verify/fault"
 	"warren/verify/report"
 	"warren/verify/scenario"
@@ -266,7 +265,7 @@ func (v *verification) suite(rig scenario.ClusterRig, total int) (scenario.Suite
 	client, err := prometheus.Of(c.Outputs())
 	switch {
 	case err == nil:
-		runner.Alerts = alert.From(client, c.Stack())
+		runner.Alerts = scenario.AlertsFrom(client, c.Stack())
 	case v.alerts:
 		return scenario.Suite{}, fmt.Errorf("--alerts: %w", err)
 	}

@@ -188,7 +188,7 @@ func TestJudgeJudgesSavedHistories(t *testing.T) {
 
 	out, err = execute(t, "judge", "--json", saved(t, true))
 	require.ErrorIs(t, err, errPromiseBroken)
-	var verdicts []checker.Verdict
+	var verdicts []checker.Result
 	require.NoError(t, json.Unmarshal([]byte(out), &verdicts))
 	require.Len(t, verdicts, 1)
 	assert.Equal(t, []string{"gone"}, verdicts[0].Lost.IDs)

@@ -103,7 +103,7 @@ func underTraffic(
 		Config: traffic.Config{
 			Queue: queue.Name, Paths: traffic.Paths(c.Outputs()), Rate: deploymentRate, Size: 256,
 		},
-		Name: "deployment", Patience: stallTimeout, Drain: drainTimeout,
+		Name: "deployment", Timeout: stallTimeout, Drain: drainTimeout,
 	}.Do(ctx, func() error {
 		began := time.Now()
 		err := do(ctx)

@@ -255,9 +255,9 @@ func burn(ctx context.Context, b *Bench) (stop func(), err error) {
 	const spin = `for i in $(seq "$(nproc)"); do while :; do :; done & done; wait`
 	limit := fmt.Sprintf("%.0f", (b.AlarmTime + time.Minute).Seconds())
 	id, err := docker.RunDetached(ctx,
-&container.Config{Image: topology.NetworkToolsImage, Cmd: []string{"timeout", limit, "bash", "-c", spin},
-		Labels: map[string]string{topology.LabelStack: "bench-burn"}},
-&container.HostConfig{AutoRemove: true})
+		&container.Config{Image: topology.NetworkToolsImage, Cmd: []string{"timeout", limit, "bash", "-c", spin},
+			Labels: map[string]string{topology.LabelStack: "bench-burn"}},
+		&container.HostConfig{AutoRemove: true})
 	if err != nil {
 		return nil, fmt.Errorf("start a container that keeps all cores busy: %w", err)
 	}
@@ -318,7 +318,7 @@ func freeze(ctx context.Context, _ *Bench, watched []*observer) error {
 	for i := 0; ctx.Err() == nil; i++ {
 		err := parallel.Each(watched, func(o *observer) error {
 			node := o.cluster.Nodes()[i%len(o.cluster.Nodes())]
-			_, err := fault.PauseFor(freezeTime, fault.These(node))(ctx, o.cluster, o.target)
+			_, err := fault.PauseFor(freezeTime)(ctx, o.cluster, fault.Target{Node: node})
 			return err
 		})
 		if err != nil && (ctx.Err() == nil || errors.Is(err, fault.ErrNotHealed)) {

@@ -176,7 +176,7 @@ func (c client) limits() scenario.Limits {
 	limits := scenario.DefaultLimits()
 	limits.Healthy = stallTimeout
 	if c.peer {
-		limits.CoolDown, limits.Patience = 7*time.Second, drainTimeout
+		limits.CoolDown, limits.Drain = 7*time.Second, drainTimeout
 	}
 	return limits
 }
@@ -184,9 +184,9 @@ func (c client) limits() scenario.Limits {
 // outageValues are the values of outageMetrics for one client. Served is when the load balancer let clients
 // through again after its restart; 0 if it was not restarted.
 func outageValues(
-	v checker.Verdict, h history.History, c client, served time.Duration,
+	v checker.Result, h history.History, c client, served time.Duration,
 ) map[string]float64 {
-	paths := map[string]checker.PathVerdict{}
+	paths := map[string]checker.PathResult{}
 	for _, p := range v.Paths {
 		paths[p.Path] = p
 	}

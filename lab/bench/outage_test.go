@@ -48,8 +48,8 @@ func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
 
 // RabbitMQ may hold messages for minutes that it has sent to a consumer which is gone.
 func TestMessagesOfWarrensClientAreWaitedFor(t *testing.T) {
-	assert.Equal(t, scenario.DefaultLimits().Patience, client{}.limits().Patience)
-	assert.Equal(t, drainTimeout, client{peer: true}.limits().Patience)
+	assert.Equal(t, scenario.DefaultLimits().Drain, client{}.limits().Drain)
+	assert.Equal(t, drainTimeout, client{peer: true}.limits().Drain)
 }
 
 func TestServedAgainFindsTheEvent(t *testing.T) {

@@ -155,7 +155,7 @@ func (t queueType) during(
 			Size: 256, Stored: traffic.Stored{Queue: queue.Stored().Name, Endpoints: c.Outputs().AMQPURLs},
 		},
 		Name: "queue type", Before: undisturbed, After: undisturbed,
-		Patience: stallTimeout, Drain: scenario.DefaultLimits().Patience,
+		Timeout: stallTimeout, Drain: scenario.DefaultLimits().Drain,
 	}.Do(ctx, func() error { return do(queue.Name) })
 	for _, q := range queue.Family() {
 		err = errors.Join(err, q.Delete(ctx, c))

@@ -117,13 +117,13 @@ type deploying struct {
 // its health.
 func (d *deploying) WaitHealthy(context.Context) error { d.deployment.Wait(); return nil }
 
-// healedPatiently is fault.FindOverlapping for containers that a deployment may be replacing: for a moment,
+// healedPatiently is fault.Find for containers that a deployment may be replacing: for a moment,
 // there is nothing to heal.
-func healedPatiently(name string) (fault.Overlapping, error) {
-	f, err := fault.FindOverlapping(name)
+func healedPatiently(name string) (fault.Fault, error) {
+	f, err := fault.Find(name)
 	inject := f.Inject
-	f.Inject = func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (fault.Injection, error) {
-		injection, err := inject(ctx, c, node)
+	f.Inject = func(ctx context.Context, c *cluster.Cluster, target fault.Target) (fault.Injection, error) {
+		injection, err := inject(ctx, c, target)
 		if errors.Is(err, fault.ErrNotHealed) {
 			return nil, errors.New(err.Error()) // no failure: the fault has gone with the container
 		}

@@ -26,9 +26,9 @@ import (
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
-	"warren/verify/alert"
 	"warren/verify/checker"
 	"warren/verify/history"
+	"warren/verify/scenario"
 	"warren/verify/traffic"
 )
 
@@ -106,11 +106,11 @@ func underTraffic(t *testing.T, c *cluster.Cluster, name string, maxGap time.Dur
 // how long the gaps are that the traffic has by itself.
 func recorded(
 	t *testing.T, c *cluster.Cluster, name string, config traffic.Config, do func(),
-) (v checker.Verdict, own time.Duration) {
+) (v checker.Result, own time.Duration) {
 	t.Helper()
 	h, missing, err := traffic.Around{
 		Config: config, Name: name, Before: undisturbed, After: time.Second,
-		Patience: patience, Drain: drainPatience,
+		Timeout: patience, Drain: drainPatience,
 	}.Do(t.Context(), func() error { do(); return nil })
 	require.NoError(t, err)
 	if missing > 0 {
@@ -141,7 +141,7 @@ func keepEvidence(t *testing.T, c *cluster.Cluster, h history.History) {
 }
 
 // judge reports a verdict and holds it to what is promised.
-func judge(t *testing.T, v checker.Verdict, maxGap time.Duration) {
+func judge(t *testing.T, v checker.Result, maxGap time.Duration) {
 	t.Helper()
 	t.Logf("%s: %d confirmed, %d lost, %d unexpected, %d duplicated, longest gap %v in confirms and %v in "+
 		"deliveries",
@@ -223,17 +223,17 @@ func requireWatched(t *testing.T, c *cluster.Cluster, began time.Time) {
 	client, err := prometheus.Of(c.Outputs())
 	require.NoError(t, err)
 	const up = `sum(up{job="rabbitmq"})`
-	before, err := client.Range(t.Context(), up, began.Add(-alert.Step), began, alert.Step)
+	before, err := client.Range(t.Context(), up, began.Add(-scenario.AlertStep), began, scenario.AlertStep)
 	require.NoError(t, err)
 	require.Len(t, before, 1, "what was read before the deployment")
 	assert.InDelta(t, len(c.Nodes()), before[0].Points[0].Value, 0)
 	now := time.Now()
-	series, err := alert.From(client, c.Stack())(t.Context(), began, now)
+	fired, err := scenario.AlertsFrom(client, c.Stack())(t.Context(), began, now)
 	require.NoError(t, err)
 	h := history.History{
 		Traffic: history.Span{To: now.Sub(began)}, Faults: []history.FaultWindow{{Fault: "none", Injected: 1}},
 	}
-	_, violations := alert.Judge(h, alert.Read(series, began), nil)
+	_, violations := checker.CheckAlerts(h, fired, nil)
 	assert.Empty(t, violations, "a deployment is no failure")
 }
 

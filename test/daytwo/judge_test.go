@@ -23,7 +23,7 @@ import (
 const rollGap = time.Second
 
 // violations are what a deployment may not do to messages.
-func violations(v checker.Verdict, maxGap time.Duration) []string {
+func violations(v checker.Result, maxGap time.Duration) []string {
 	var problems []string
 	for _, violation := range v.Violations {
 		problems = append(problems, fmt.Sprintf("%s: %s %v", violation.Kind, violation.Text,

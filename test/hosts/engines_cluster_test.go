@@ -63,7 +63,7 @@ func TestEnginesRestart(t *testing.T) {
 func restartEngines(l *hosts.Lab, name string, which ...hosts.Host) fault.Fault {
 	return fault.Fault{
 		Name: name, Description: "The Docker engines of hosts are restarted under their containers.",
-		Available: func(*cluster.Cluster) error { return nil },
+		Requires: func(*cluster.Cluster) error { return nil },
 		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (fault.Injection, error) {
 			return fault.Inject(ctx, name, func(ctx context.Context) error {
 				return parallel.Each(which, func(h hosts.Host) error { return l.RestartEngine(ctx, h) })

@@ -20,7 +20,7 @@ var own = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/preflight",
 	"./internal/engine", "./lab/hosts", "./agent",
 	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
-	"./verify/alert", "./test/hosts", "./test/tls", "./test/users",
+	"./test/alerts", "./test/hosts", "./test/tls", "./test/users",
 }
 
 // usual are the packages that are tested unless some are named.
@@ -33,7 +33,7 @@ var usual = []string{
 // long are the packages that are tested with --long, for hours.
 var long = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./internal/engine",
-	"./test/hosts", "./test/daytwo", "./verify/alert", "./test/tls",
+	"./test/hosts", "./test/daytwo", "./test/alerts", "./test/tls",
 	"./test/users", "./verify/fault", "./verify/scenario",
 	"./definitions/live", "./operate/doctor", "./operate/dashboard",
 }

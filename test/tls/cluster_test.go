@@ -365,7 +365,7 @@ func holdConnection(t *testing.T, out topology.Outputs) (*amqp.Connection, *atom
 
 // underTraffic keeps messages flowing over all paths while something is done, and requires that none is lost,
 // that no connection is, and that confirms have no gap to speak of.
-func underTraffic(t *testing.T, c *cluster.Cluster, do func()) checker.Verdict {
+func underTraffic(t *testing.T, c *cluster.Cluster, do func()) checker.Result {
 	t.Helper()
 
 	require.NoError(t, traffic.Queue{Name: queue, Type: "quorum", Replicas: 3}.Declare(t.Context(), c))
@@ -373,7 +373,7 @@ func underTraffic(t *testing.T, c *cluster.Cluster, do func()) checker.Verdict {
 		Config: traffic.Config{
 			Queue: queue, Paths: traffic.Paths(c.Outputs()), Rate: rate, Size: 256, TLS: c.TLS(),
 		},
-		Name: "renewed certificates", After: time.Second, Patience: patience, Drain: patience,
+		Name: "renewed certificates", After: time.Second, Timeout: patience, Drain: patience,
 	}.Do(t.Context(), func() error { do(); return nil })
 	require.NoError(t, err)
 	assert.Zero(t, missing, "messages that did not arrive")

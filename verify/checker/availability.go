@@ -106,8 +106,8 @@ func (s service) since(moment time.Duration) service {
 }
 
 // judgePath measures the service of one path; "" is all paths together.
-func judgePath(h history.History, s service, path string) PathVerdict {
-	v := PathVerdict{Path: path, Confirms: measure(s.confirms[path]), Deliveries: measure(s.deliveries[path])}
+func judgePath(h history.History, s service, path string) PathResult {
+	v := PathResult{Path: path, Confirms: measure(s.confirms[path]), Deliveries: measure(s.deliveries[path])}
 	var latencies []time.Duration
 	for _, p := range h.Publishes {
 		if p.Path == history.Stored || path != "" && p.Path != path {

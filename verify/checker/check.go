@@ -10,8 +10,8 @@ import (
 // Check judges a history. Promises are the expectations of the faults in it, by the fault's name; a fault
 // without one is held to what is promised always: the Guarantee of the history's workload. So are faults that
 // overlap, since each promise is for a fault by itself. Limits of outages follow from the machine's speed.
-func Check(h history.History, promises map[string]Expectation) Verdict {
-	v := Verdict{Scenario: h.Scenario, Workload: h.Workload}
+func Check(h history.History, promises map[string]Expectation) Result {
+	v := Result{Scenario: h.Scenario, Workload: h.Workload}
 	if h.Overlapping {
 		promises = nil
 	}
@@ -52,7 +52,7 @@ func Check(h history.History, promises map[string]Expectation) Verdict {
 }
 
 // checkEvidence refuses a history in which nothing could have gone wrong.
-func checkEvidence(h history.History, v Verdict) []Violation {
+func checkEvidence(h history.History, v Result) []Violation {
 	switch {
 	case v.Attempted == 0:
 		return []Violation{{Kind: Inconclusive, Text: "No message was published at all."}}

@@ -62,7 +62,7 @@ func silence(h history.History, path string, span history.Span) history.History 
 	return h
 }
 
-func kinds(v Verdict) []Kind {
+func kinds(v Result) []Kind {
 	var kinds []Kind
 	for _, violation := range v.Violations {
 		kinds = append(kinds, violation.Kind)
@@ -327,7 +327,7 @@ func TestOutageBeyondTheBoundIsAViolation(t *testing.T) {
 }
 
 func TestASlowOnsetIsReportedAndNotJudged(t *testing.T) {
-	judge := func(until time.Duration, e Expectation) Verdict {
+	judge := func(until time.Duration, e Expectation) Result {
 		h := withFault(run(), "out of memory")
 		h.Faults[0].Begun = 1500 * ms
 		h = silence(h, "", history.Span{From: 2 * time.Second, To: until})

@@ -12,9 +12,9 @@ import (
 	"warren/verify/history"
 )
 
-// patience is how long the search for an order may take. It takes milliseconds unless very many calls
+// searchTimeout is how long the search for an order may take. It takes milliseconds unless very many calls
 // overlap.
-const patience = 30 * time.Second
+const searchTimeout = 30 * time.Second
 
 // settles is how long after an answer a node may still see what was there before. It answers from a copy of
 // its own (Khepri's projections), which follows when the node has the time: on an overloaded machine, an
@@ -52,14 +52,14 @@ func checkDeclarations(h history.History) []Violation {
 		if operations[0].Input.(modelCall).Of == history.Queue {
 			operations = append(operations, goneWithNode(h)...)
 		}
-		switch porcupine.CheckOperationsTimeout(declaredModel, operations, patience) {
+		switch porcupine.CheckOperationsTimeout(declaredModel, operations, searchTimeout) {
 		case porcupine.Illegal:
 			violations = append(violations, Violation{Kind: NotLinearizable, Text: fmt.Sprintf(
 				"There is no order of the %d calls about %q in which every answer is right.", len(calls[name]), name)})
 		case porcupine.Unknown:
 			violations = append(violations, Violation{Kind: Inconclusive, Text: fmt.Sprintf(
 				"The %d calls about %q could not be checked within %s: too many overlap.", len(calls[name]), name,
-				patience)})
+				searchTimeout)})
 		}
 	}
 	return violations

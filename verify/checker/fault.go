@@ -11,8 +11,8 @@ import (
 
 // judgeFault measures what the i-th fault of a history did to the service. What comes after a fault is its
 // doing as well, until the next one begins.
-func judgeFault(h history.History, s service, i int) FaultVerdict {
-	v := FaultVerdict{
+func judgeFault(h history.History, s service, i int) FaultResult {
+	v := FaultResult{
 		FaultWindow: h.Faults[i],
 		Confirms:    map[string]time.Duration{},
 		Deliveries:  map[string]time.Duration{},
@@ -49,7 +49,7 @@ func longestWithin(gaps []history.Span, span history.Span) time.Duration {
 
 // checkFault holds the run to what is promised under one fault. Where one consumer is active, a path may have
 // no deliveries.
-func checkFault(h history.History, f FaultVerdict, e Expectation, g Guarantee) []Violation {
+func checkFault(h history.History, f FaultResult, e Expectation, g Guarantee) []Violation {
 	var violations []Violation
 	if f.Healed == 0 {
 		violations = append(violations, Violation{Kind: NotHealed, Text: fmt.Sprintf(

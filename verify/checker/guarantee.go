@@ -107,7 +107,7 @@ func (g Guarantee) String() string {
 		{g.Linearizable, "The clients of a node see declarations take effect one after the other, within a " +
 			"second."},
 		{g.EachQueue, fmt.Sprintf("The cluster returns to its former rate. Limits are for each queue's "+
-			"confirms through the load balancer, and %s longer than stated.", PlainPatience)},
+			"confirms through the load balancer, and %s longer than stated.", PlainConfirmTimeout)},
 	} {
 		if p.made {
 			promises = append(promises, p.text)
@@ -125,7 +125,7 @@ func (g Guarantee) With(e Expectation) string {
 }
 
 // checkGuarantee holds the run to what its queues are promised.
-func checkGuarantee(h history.History, v Verdict, g Guarantee, promises map[string]Expectation) []Violation {
+func checkGuarantee(h history.History, v Result, g Guarantee, promises map[string]Expectation) []Violation {
 	excuses := excusesOf(h, g, promises)
 	violations := checkMessages(h, v, g, excuses)
 	if g.Everyone && h.Drained {
@@ -155,7 +155,7 @@ func checkGuarantee(h history.History, v Verdict, g Guarantee, promises map[stri
 }
 
 // checkMessages holds the run to what is promised of each message.
-func checkMessages(h history.History, v Verdict, g Guarantee, excuses []excuse) []Violation {
+func checkMessages(h history.History, v Result, g Guarantee, excuses []excuse) []Violation {
 	var violations []Violation
 	if lost := lostWithoutExcuse(h, g, excuses); lost.Count > 0 {
 		violations = append(violations, Violation{Kind: Lost, Messages: lost, Text: fmt.Sprintf(

@@ -3,7 +3,7 @@ package checker
 import "warren/verify/history"
 
 // countPublishes counts attempts by how they ended.
-func countPublishes(v *Verdict, h history.History) {
+func countPublishes(v *Result, h history.History) {
 	v.Attempted = len(h.Publishes)
 	for _, p := range h.Publishes {
 		switch p.Outcome {
@@ -25,7 +25,7 @@ func countPublishes(v *Verdict, h history.History) {
 type receipt struct{ id, consumer string }
 
 // countDeliveries compares what was delivered with what was published.
-func countDeliveries(v *Verdict, h history.History, g Guarantee) {
+func countDeliveries(v *Result, h history.History, g Guarantee) {
 	v.Deliveries = len(h.Deliveries)
 	sequence := make(map[string]int, len(h.Publishes)) // place among all publishes; in order for each producer
 	for i, p := range h.Publishes {

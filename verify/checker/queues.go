@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// PlainPatience is how long the clients of many queues wait for a confirm before they connect again. A queue
+	// PlainConfirmTimeout is how long the clients of many queues wait for a confirm before they connect again. A queue
 	// may pause for so much longer than the path.
-	PlainPatience = 10 * time.Second
+	PlainConfirmTimeout = 10 * time.Second
 	// RateWindow is over how long the rates before and after the faults are taken.
 	RateWindow = 10 * time.Second
 	// formerRate is the share of its former rate to which a cluster must return.
@@ -46,9 +46,9 @@ func queuePauses(h history.History, within history.Span) map[string]time.Duratio
 
 // checkQueuePauses holds each queue to the limit of the load balancer's path. The path itself does not pause
 // as long as any queue confirms.
-func checkQueuePauses(h history.History, f FaultVerdict, e Expectation) []Violation {
+func checkQueuePauses(h history.History, f FaultResult, e Expectation) []Violation {
 	limit, limited := e.MaxOutage[history.LoadBalancer]
-	limit += PlainPatience
+	limit += PlainConfirmTimeout
 	late := 0
 	for _, pause := range queuePauses(h, reach(h, f.FaultWindow)) {
 		if pause > limit {

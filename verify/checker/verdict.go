@@ -77,8 +77,8 @@ const (
 	Inconclusive Kind = "inconclusive"
 )
 
-// Verdict is what a history amounts to.
-type Verdict struct {
+// Result is what a history amounts to.
+type Result struct {
 	Scenario string `json:"scenario"`
 	Workload string `json:"workload,omitempty"`
 
@@ -102,19 +102,19 @@ type Verdict struct {
 	Reordered Messages `json:"reordered"`
 
 	// Overall is the service as a whole: a moment is served when any of Paths was.
-	Overall PathVerdict `json:"overall"`
+	Overall PathResult `json:"overall"`
 	// Paths are in the order of the history.
-	Paths  []PathVerdict  `json:"paths"`
-	Faults []FaultVerdict `json:"faults"`
+	Paths  []PathResult  `json:"paths"`
+	Faults []FaultResult `json:"faults"`
 
 	Violations []Violation `json:"violations"`
 }
 
 // Passed tells whether every promise was kept.
-func (v Verdict) Passed() bool { return len(v.Violations) == 0 }
+func (v Result) Passed() bool { return len(v.Violations) == 0 }
 
-// PathVerdict is how one path served its clients.
-type PathVerdict struct {
+// PathResult is how one path served its clients.
+type PathResult struct {
 	// Path is as in the history; empty for all paths together.
 	Path         string       `json:"path"`
 	Attempted    int          `json:"attempted"`
@@ -125,9 +125,9 @@ type PathVerdict struct {
 	ConfirmLatency Latency `json:"confirmLatency"`
 }
 
-// FaultVerdict is what one fault did to the service, from its beginning until the next fault began or traffic
+// FaultResult is what one fault did to the service, from its beginning until the next fault began or traffic
 // stopped.
-type FaultVerdict struct {
+type FaultResult struct {
 	history.FaultWindow
 	// Confirms and Deliveries are the longest outages that the fault had a part in, by path; "" is all paths
 	// together.

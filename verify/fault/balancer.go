@@ -14,32 +14,20 @@ import (
 	"warren/operate/cluster"
 )
 
-// MERGED: package balancer breaks the load balancer in other ways than by killing it.
-
-// PauseLoadBalancer freezes HAProxy: its connections stay open, and nothing comes through.
-func PauseLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	return PauseContainers(ctx, c, "froze the load balancer", []string{loadBalancer(c)})
-}
-
-// ThrottleLoadBalancer leaves HAProxy a tenth of one processor.
-func ThrottleLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	return ThrottleContainers(ctx, c, "left the load balancer a tenth of one processor",
-		[]string{loadBalancer(c)}, Tenth)
-}
-
-func loadBalancer(c *cluster.Cluster) string { return c.Outputs().LoadBalancer.Container }
+// haproxy is the container of the load balancer.
+func haproxy(c *cluster.Cluster) string { return c.Outputs().LoadBalancer.Container }
 
 // reloadEvery is the time between two reloads.
 const reloadEvery = 2 * time.Second
 
-// ReloadLoadBalancer has HAProxy read its configuration again and again: each time a new process takes the new
+// reloadLoadBalancer has HAProxy read its configuration again and again: each time a new process takes the new
 // connections, and the old one goes when its connections have ended, or there are too many old ones.
-func ReloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
+func reloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
 	// A fault goes on when Inject has returned, and ends when it is healed.
 	looping, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var loop sync.WaitGroup
 	var failure error
-	injected, err := Inject(ctx, fmt.Sprintf("reloaded the load balancer every %s", reloadEvery),
+	return Inject(ctx, fmt.Sprintf("reloaded the load balancer every %s", reloadEvery),
 		func(ctx context.Context) error {
 			if err := reloadHAProxy(ctx, c); err != nil {
 				return err
@@ -61,9 +49,8 @@ func ReloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (Inje
 				failure = nil // it is told once
 				return err
 			}
-			return StartAll(ctx, c, []string{loadBalancer(c)})
+			return StartAll(ctx, c, haproxy(c))
 		})
-	return injected, err
 }
 
 // reloadScript sends HAProxy's master the signal to reload. The master is a child of the container's first
@@ -86,7 +73,7 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster) error {
 		return err
 	}
 	err = Await(ctx, Timeout, func(ctx context.Context) error { // it may be starting
-		_, err := c.Run(ctx, loadBalancer(c), "sh", "-c", reloadScript)
+		_, err := c.Run(ctx, haproxy(c), "sh", "-c", reloadScript)
 		return err
 	})
 	if err != nil {
@@ -103,7 +90,7 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster) error {
 
 // haproxyProcesses are the IDs of HAProxy's processes. There are others in its container, and new ones all the time.
 func haproxyProcesses(ctx context.Context, c *cluster.Cluster) ([]string, error) {
-	top, err := c.DockerOf(loadBalancer(c)).ContainerTop(ctx, loadBalancer(c),
+	top, err := c.DockerOf(haproxy(c)).ContainerTop(ctx, haproxy(c),
 		client.ContainerTopOptions{Arguments: []string{"-eo", "pid,comm"}})
 	if err != nil {
 		return nil, fmt.Errorf("list the processes of the load balancer: %w", err)

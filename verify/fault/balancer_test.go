@@ -43,6 +43,6 @@ func TestOnlyHAProxysProcessesTellOfAReload(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	require.ErrorContains(t, reloadHAProxy(ctx, c), "HAProxy has no new process (7, 1001)")
-	assert.NotContains(t, engine.Requests(), "POST /containers/"+loadBalancer(c)+"/kill",
+	assert.NotContains(t, engine.Requests(), "POST /containers/"+haproxy(c)+"/kill",
 		"the engine would not start it again by itself")
 }

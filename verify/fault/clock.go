@@ -15,7 +15,7 @@ import (
 	"warren/topology"
 )
 
-// MERGED: package clock gives a node another clock than its machine has.
+// The faults in this file give a node another clock than its machine has.
 //
 // Linux has no namespace for the wall clock. So RabbitMQ's Erlang VM is started with a library that it asks
 // for the time instead (libfaketime). The monotonic clock, by which Erlang measures how long something takes,
@@ -34,7 +34,7 @@ const (
 
 // ClockChange is something that a clock does.
 type ClockChange struct {
-	// What says it of the clock of a node.
+	// What says what is done, with a %s for the node.
 	What    string
 	setting string // as the library reads it
 	// least is how far the clock must be from the machine's for the change to be in effect. A negative one is
@@ -44,9 +44,20 @@ type ClockChange struct {
 
 // The changes.
 var (
-	ClockJump  = ClockChange{What: "put the clock an hour ahead", setting: "+3600", least: 59 * time.Minute}
-	ClockDrift = ClockChange{What: "made the clock lose six seconds a minute", setting: "+0 x0.9", least: -2 * time.Second}
+	ClockJump = ClockChange{
+		What: "put the clock of %s an hour ahead", setting: "+3600", least: 59 * time.Minute,
+	}
+	ClockDrift = ClockChange{
+		What: "made the clock of %s lose six seconds a minute", setting: "+0 x0.9", least: -2 * time.Second,
+	}
 )
+
+func (c ClockChange) change() nodeChange {
+	set := func(ctx context.Context, cl *cluster.Cluster, node topology.NodeOutput) error {
+		return SetClock(ctx, cl, node, c)
+	}
+	return nodeChange{mark: "clock", what: c.What, do: set, undo: RestoreClock}
+}
 
 // shows returns nil if a clock that is so far ahead of its machine's shows the change.
 func (c ClockChange) shows(ahead time.Duration) error {
@@ -84,10 +95,7 @@ func SetClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	if err := c.Restart(ctx, node.Container, StopGrace); err != nil {
 		return err
 	}
-	err := Await(ctx, BootTimeout, func(ctx context.Context) error {
-		return Serving(ctx, c, node)
-	})
-	if err != nil {
+	if err := awaitServing(ctx, c, node); err != nil {
 		return err
 	}
 	if _, err := c.Run(ctx, node.Container, "bash", "-euc", `echo "$1" >"$0"`, clockSetting, to.setting); err != nil {
@@ -128,8 +136,7 @@ func hasRealClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	if err := Serving(ctx, c, node); err != nil {
 		return err
 	}
-	_, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval", `false = os:getenv("LD_PRELOAD"), ok.`)
-	return err
+	return rabbitmqctl(ctx, c, node, "eval", `false = os:getenv("LD_PRELOAD"), ok.`)
 }
 
 // clockOffset returns how far a node's clock is ahead of its machine's.

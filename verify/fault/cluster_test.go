@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,12 +29,6 @@ import (
 func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.QuorumQueue(t, c)
-	// What the cluster does not take for a problem: it works, only not well, or it is over when Inject returns.
-	quiet := []string{"slow-network", "packet-loss", "flapping-link", "rolling-restart",
-		"cut-from-load-balancer", "leader-blinks", "everyone-blinks", "leader-starved",
-		"everyone-starved", "packets-duplicated", "raft-chaos", "clock-jumped", "clock-drifting",
-		"packets-reordered", "packets-corrupted", "bandwidth-limited", "load-balancer-starved",
-		"load-balancer-reloading"}
 	for _, f := range fault.Usual() {
 		t.Run(f.Name, func(t *testing.T) {
 			if err := f.Available(c); err != nil {
@@ -45,7 +38,7 @@ func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 			injection, err := f.Inject(t.Context(), c, target)
 			require.NoError(t, err)
 			t.Log(injection)
-			if !slices.Contains(quiet, f.Name) {
+			if !f.StaysHealthy {
 				assert.NoError(t, awaitProblem(t.Context(), c))
 			}
 			require.NoError(t, injection.Heal(t.Context()))

@@ -14,6 +14,7 @@ import (
 // The cookie's mark holds the cookie that was there before. Cookies never leave the node: not even its own
 // process list shows one.
 const (
+	markCookie = "cookie"
 	cookieFile = topology.DataCookiePath
 	savedFile  = markDirectory + "/" + markCookie
 	newFile    = markDirectory + "/cookie.new"
@@ -38,34 +39,30 @@ func reconnect(peers []topology.NodeOutput) string {
 		strings.Join(names, ", "))
 }
 
-// changeCookie gives a follower another Erlang cookie, in its file and in the running node. Its peers refuse
+var cookieChanged = nodeChange{
+	mark: markCookie, what: "changed the Erlang cookie of %s", do: changeCookie, undo: restoreCookie,
+}
+
+// changeCookie gives a node another Erlang cookie, in its file and in the running node. Its peers refuse
 // it.
-func changeCookie(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	follower, err := FirstFollower(ctx, c, target)
-	if err != nil {
-		return nil, err
-	}
-	what := fmt.Sprintf("changed the Erlang cookie of %s, which does not lead %s", follower.Name, target.Queue)
-	return injectMarked(ctx, c, follower, markCookie, what,
-		func(ctx context.Context) error {
-			const prepare = `
+func changeCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	const prepare = `
 cp --preserve=ownership "$0" "$1.tmp" && chmod 0400 "$1.tmp" && mv "$1.tmp" "$1"
 (umask 077; head -c 16 /dev/urandom | od -A n -t x1 | tr -d ' \n' >"$2")
 chown --reference="$0" "$2" && chmod 0400 "$2"`
-			if _, err := c.Run(ctx, follower.Container, "bash", "-euc", prepare, cookieFile, savedFile,
-				newFile); err != nil {
-				return err
-			}
-			if _, err := c.Run(ctx, follower.Container, "rabbitmqctl", "eval", useCookie(newFile)+"ok."); err != nil {
-				return err
-			}
-			if _, err := c.Run(ctx, follower.Container, "mv", "-f", newFile, cookieFile); err != nil {
-				return err
-			}
-			return Await(ctx, Timeout, func(ctx context.Context) error {
-				return unseen(ctx, c, follower)
-			})
-		})
+	if _, err := c.Run(ctx, node.Container, "bash", "-euc", prepare, cookieFile, savedFile,
+		newFile); err != nil {
+		return err
+	}
+	if err := rabbitmqctl(ctx, c, node, "eval", useCookie(newFile)+"ok."); err != nil {
+		return err
+	}
+	if _, err := c.Run(ctx, node.Container, "mv", "-f", newFile, cookieFile); err != nil {
+		return err
+	}
+	return Await(ctx, Timeout, func(ctx context.Context) error {
+		return unseen(ctx, c, node)
+	})
 }
 
 // restoreCookie gives a node back the cookie that its mark holds, and makes sure that a peer accepts it. That
@@ -97,7 +94,7 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 	if err := c.Kill(ctx, node.Container); err != nil {
 		return err
 	}
-	if err := StartAll(ctx, c, []string{node.Container}); err != nil {
+	if err := StartAll(ctx, c, node.Container); err != nil {
 		return err
 	}
 	return awaitServing(ctx, c, node)

@@ -15,17 +15,9 @@ import (
 // Tenth is the part of one processor that is left.
 const Tenth = 0.1
 
-// Throttle leaves nodes a tenth of one processor until it is healed.
-func Throttle(who Victims) func(context.Context, *cluster.Cluster, Target) (
-	Injection, error) {
-	return func(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-		nodes, err := who(ctx, c, target)
-		if err != nil {
-			return nil, err
-		}
-		return ThrottleContainers(ctx, c, fmt.Sprintf("left %s a tenth of one processor", NameList(nodes)),
-			Containers(nodes), Tenth)
-	}
+// throttle leaves containers a tenth of one processor until it is healed.
+func throttle(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	return ThrottleContainers(ctx, c, "left "+v.name+" a tenth of one processor", v.containers, Tenth)
 }
 
 // ThrottleContainers leaves each of some containers a share of one processor until it is healed. It is in
@@ -34,14 +26,14 @@ func ThrottleContainers(ctx context.Context, c *cluster.Cluster, what string, na
 	Injection, error) {
 	return Inject(ctx, what,
 		func(ctx context.Context) error {
-			return parallel.Each(names, func(name string) error { return throttle(ctx, c, name, share) })
+			return parallel.Each(names, func(name string) error { return throttleContainer(ctx, c, name, share) })
 		},
 		func(ctx context.Context) error {
 			return parallel.Each(names, func(name string) error { return Unthrottle(ctx, c, name) })
 		})
 }
 
-func throttle(ctx context.Context, c *cluster.Cluster, name string, share float64) error {
+func throttleContainer(ctx context.Context, c *cluster.Cluster, name string, share float64) error {
 	inspected, err := c.Inspect(ctx, name)
 	if err != nil {
 		return err
@@ -70,13 +62,13 @@ func throttle(ctx context.Context, c *cluster.Cluster, name string, share float6
 	})
 }
 
-// Throttled tells whether a container has the limit that Throttle sets.
+// Throttled tells whether a container has the limit that throttle sets.
 func Throttled(ctx context.Context, c *cluster.Cluster, name string) (bool, error) {
 	_, is, err := beforeThrottle(ctx, c, name)
 	return is, err
 }
 
-// beforeThrottle is the limit that a container had before Throttle. It returns false if the container is not
+// beforeThrottle is the limit that a container had before throttle. It returns false if the container is not
 // throttled. One that is not there is not, nor is one on a host that does not answer, as far as is known.
 func beforeThrottle(ctx context.Context, c *cluster.Cluster, name string) (
 	before container.Resources, is bool, err error) {
@@ -92,7 +84,7 @@ func beforeThrottle(ctx context.Context, c *cluster.Cluster, name string) (
 	return before, is, nil
 }
 
-// Unthrottle gives a container the limit that it had before Throttle, or none, and is content if it is not
+// Unthrottle gives a container the limit that it had before throttle, or none, and is content if it is not
 // throttled.
 func Unthrottle(ctx context.Context, c *cluster.Cluster, name string) error {
 	before, is, err := beforeThrottle(ctx, c, name)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
@@ -15,13 +14,13 @@ import (
 	"warren/topology"
 )
 
-// MERGED: package effect has what all faults share: they are injected, measured to be in effect, and healed.
-
 // Target is the queue that carries the traffic: "the leader" is its leader.
 type Target struct {
 	VHost, Queue string
 	// Seed is what a fault draws from if something about it is random.
 	Seed uint64
+	// Node is the node that a plan has drawn, for a fault whose Overlap is OnNode.
+	Node topology.NodeOutput
 }
 
 // Injection is a fault that is in effect.
@@ -89,18 +88,26 @@ func HaveImage(ctx context.Context, docker *engine.Client, image string) error {
 
 // Inject runs do, and heals if it fails. If that fails as well, the error matches ErrNotHealed.
 func Inject(ctx context.Context, what string, do, heal func(context.Context) error) (Injection, error) {
-	injected := &Injected{What: what, Undo: heal}
+	return (&Injected{What: what, Undo: heal}).by(ctx, do)
+}
+
+// by is Inject for those who add to what the injection says.
+func (i *Injected) by(ctx context.Context, do func(context.Context) error) (Injection, error) {
 	err := do(ctx)
 	if err == nil {
-		return injected, nil
+		return i, nil
 	}
-	err = fmt.Errorf("inject (%s): %w", what, err)
+	err = fmt.Errorf("inject (%s): %w", i.What, err)
 	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), Bound(ctx, healTimeout))
 	defer cancel()
-	if failure := injected.Heal(healCtx); failure != nil {
+	if failure := i.Heal(healCtx); failure != nil {
 		err = errors.Join(err, fmt.Errorf("%w: %w", ErrNotHealed, failure))
 	}
 	return nil, err
+}
+
+func doNothing(context.Context, *cluster.Cluster, Target) (Injection, error) {
+	return &Injected{What: "did nothing", Undo: func(context.Context) error { return nil }}, nil
 }
 
 // Serving returns nil if a node serves AMQP clients.
@@ -137,58 +144,9 @@ func AwaitOtherState(
 	})
 }
 
-// PeersOf returns the stack's nodes but one.
-func PeersOf(c *cluster.Cluster, than topology.NodeOutput) []topology.NodeOutput {
-	var rest []topology.NodeOutput
-	for _, node := range c.Nodes() {
-		if node.Name != than.Name {
-			rest = append(rest, node)
-		}
-	}
-	return rest
-}
-
-// FirstFollower is a node that follows in the target queue. If the queue is on one node only, as a classic
-// one is, it is another node.
-func FirstFollower(ctx context.Context, c *cluster.Cluster, target Target) (topology.NodeOutput, error) {
-	followers, err := c.Followers(ctx, target.VHost, target.Queue)
-	if err != nil {
-		return topology.NodeOutput{}, err
-	}
-	if len(followers) == 0 {
-		leader, err := c.Leader(ctx, target.VHost, target.Queue)
-		if err != nil {
-			return topology.NodeOutput{}, err
-		}
-		followers = PeersOf(c, leader)
-	}
-	if len(followers) == 0 {
-		return topology.NodeOutput{}, fmt.Errorf("queue %q is on the only node", target.Queue)
-	}
-	return followers[0], nil
-}
-
-// NameList lists nodes for people.
-func NameList(nodes []topology.NodeOutput) string {
-	list := make([]string, len(nodes))
-	for i, node := range nodes {
-		list[i] = node.Name
-	}
-	return strings.Join(list, ", ")
-}
-
-// Containers are the containers of nodes.
-func Containers(nodes []topology.NodeOutput) []string {
-	list := make([]string, len(nodes))
-	for i, node := range nodes {
-		list[i] = node.Container
-	}
-	return list
-}
-
 // StartAll starts containers that do not run, all at once: nodes that were killed together may wait for each
 // other.
-func StartAll(ctx context.Context, c *cluster.Cluster, names []string) error {
+func StartAll(ctx context.Context, c *cluster.Cluster, names ...string) error {
 	return parallel.Each(names, func(name string) error {
 		if err := c.Start(ctx, name); err != nil {
 			return err

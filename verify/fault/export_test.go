@@ -21,7 +21,7 @@ func CutNothing(ctx context.Context, c *cluster.Cluster) (Injection, error) {
 
 // RaiseNoAlarm waits for a memory alarm that nothing raises.
 func RaiseNoAlarm(ctx context.Context, c *cluster.Cluster) (Injection, error) {
-	node := c.Nodes()[0]
-	return injectMarked(ctx, c, node, markMemory, "raised no alarm",
-		func(ctx context.Context) error { return alarm(ctx, c, node, "memory", true) })
+	idle := memoryAlarm
+	idle.do = setLimit("memory", true, "eval", "ok.")
+	return idle.inject(ctx, c, nodeVictims("", c.Nodes()[0]))
 }

@@ -20,7 +20,6 @@ func TestFaultsAreComplete(t *testing.T) {
 			assert.Regexp(t, `^[a-z]+(-[a-z0-9]+)*$`, f.Name)
 			assert.False(t, seen[f.Name], "the name is taken")
 			assert.True(t, strings.HasSuffix(f.Description, "."), "the description is a sentence")
-			assert.NotNil(t, f.Available)
 			assert.NotNil(t, f.Inject)
 			for path, bound := range f.Expect.MaxOutage {
 				assert.Positive(t, bound, "of path %q", path)

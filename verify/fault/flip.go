@@ -28,41 +28,35 @@ func servesOrFails(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 	})
 }
 
-// FlipJournal kills nodes, flips a bit in the journal of each, and starts them again. It is in effect when
-// they have read it. What comes of that is the evidence. The same seed and files give the same bits.
-func FlipJournal(seed uint64) Damage { return flipBit(journalFiles, seed) }
+// The damages that flip a bit in each kind of file.
+var (
+	FlipJournal  = flipBit(journalFiles, nil)
+	FlipMetadata = flipBit(metadataFiles, nil)
+	// What queues have is in their node's journal until that is full, so it is rolled over first.
+	FlipSegment = flipBit(segmentFiles, writeFiles(
+		"#{names := #{wal := Wal}} = ra_system:fetch(quorum_queues), ra_log_wal:force_roll_over(Wal).",
+		"-path", "*/quorum/*", "-name", "*.segment", "-size", "+1"))
+	// Since version 8 of their state machine, in RabbitMQ 4.3, queues take no snapshots by themselves until many
+	// megabytes were consumed.
+	FlipSnapshot = flipBit(snapshotFiles, writeFiles(
+		"[ra:cast_aux_command({Name, node()}, force_checkpoint) || "+
+			"rabbit_fifo:version() >= 8, {Name, _} <- ra_directory:list_registered(quorum_queues)].",
+		"-path", "*/quorum/*/snapshots/*", "-type", "f", "-size", "+0"))
+)
 
-// FlipMetadata is FlipJournal for the metadata store.
-func FlipMetadata(seed uint64) Damage { return flipBit(metadataFiles, seed) }
-
-// FlipSegment is FlipJournal for the segments of queues. What the queues have is in their node's journal
-// until that is full, so it is rolled over first.
-func FlipSegment(seed uint64) Damage {
-	return func(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) (string, error) {
-		if err := rollJournals(ctx, c, nodes); err != nil {
-			return "", err
+// writeFiles runs Erlang code on a node, and waits until find(1) finds some files in its data.
+func writeFiles(code string, findOptions ...string) nodeFunc {
+	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+		if err := rabbitmqctl(ctx, c, node, "eval", code); err != nil {
+			return err
 		}
-		err := awaitFiles(ctx, c, nodes, func(files int) bool { return files > 0 },
-			"-path", "*/quorum/*", "-name", "*.segment", "-size", "+1")
-		if err != nil {
-			return "", err
-		}
-		return flipBit(segmentFiles, seed)(ctx, c, nodes)
-	}
-}
-
-// FlipSnapshot is FlipJournal for the snapshots that queues take of themselves.
-func FlipSnapshot(seed uint64) Damage {
-	return func(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) (string, error) {
-		if err := takeSnapshots(ctx, c, nodes); err != nil {
-			return "", err
-		}
-		err := awaitFiles(ctx, c, nodes, func(files int) bool { return files > 0 },
-			"-path", "*/quorum/*/snapshots/*", "-type", "f", "-size", "+0")
-		if err != nil {
-			return "", err
-		}
-		return flipBit(snapshotFiles, seed)(ctx, c, nodes)
+		return Await(ctx, Timeout, func(ctx context.Context) error {
+			found, err := c.Run(ctx, node.Container, append([]string{"find", topology.DataPath}, findOptions...)...)
+			if err == nil && found == "" {
+				err = fmt.Errorf("%s has no files with %s", node.Name, strings.Join(findOptions, " "))
+			}
+			return err
+		})
 	}
 }
 
@@ -70,18 +64,18 @@ func FlipSnapshot(seed uint64) Damage {
 // its disk is never read again.
 const flipTries = 5
 
-func flipBit(files string, seed uint64) Damage {
-	return func(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) (string, error) {
-		random := rand.New(rand.NewPCG(seed, 0))
-		var evidence []string
-		for _, node := range nodes {
-			came, err := flipUntilRead(ctx, c, node, files, random)
-			if err != nil {
+// flipBit kills a node, flips a bit in one of some files, and starts the node again. It is in effect when the
+// node has read the bit. What comes of that is the evidence. The same seed and files give the same bits.
+// prepare, unless it is nil, sees to it that there are such files.
+func flipBit(files string, prepare nodeFunc) Damage {
+	return func(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
+		node := v.nodes[0]
+		if prepare != nil {
+			if err := prepare(ctx, c, node); err != nil {
 				return "", err
 			}
-			evidence = append(evidence, came)
 		}
-		return strings.Join(evidence, "; "), nil
+		return flipUntilRead(ctx, c, node, files, rand.New(rand.NewPCG(v.seed, 0)))
 	}
 }
 

@@ -39,7 +39,7 @@ func flipJournal(t *testing.T, seed uint64, n int) (evidence string, flips []str
 	}
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{})
-	evidence, err = FlipJournal(seed)(t.Context(), c, c.Nodes()[:1])
+	evidence, err = FlipJournal(t.Context(), c, victims{nodes: c.Nodes()[:1], seed: seed})
 	return evidence, flips, err
 }
 

@@ -6,97 +6,16 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"warren/internal/parallel"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/verify/checker"
-	"warren/verify/history"
 )
 
 // The network of any host can be broken, from a container on it. Only simulated hosts lose their power or
 // their engine: see host_power.go.
 
-// expectOnHosts promises that clients that know several endpoints have confirms again after several at most, and
-// those that know the virtual address only after one.
-func expectOnHosts(several, one time.Duration) checker.Expectation {
-	return checker.Expectation{MaxOutage: map[string]time.Duration{
-		history.AnyNode: several, history.LoadBalancer: several, history.VirtualAddress: one,
-	}}
-}
-
-// OfHosts returns the faults of hosts.
-func OfHosts() []Fault {
-	return []Fault{
-		{
-			Name:        "host-lost",
-			Description: "The host of the queue's leader loses its power: all its processes and its network, at once.",
-			Hold:        10 * time.Second,
-			Expect:      expectOnHosts(5*time.Second, 10*time.Second),
-			Available:   needsLab,
-			Inject:      loseHost,
-		},
-		{
-			Name:        "virtual-address-lost",
-			Description: "The host that has the virtual address loses its power.",
-			Hold:        10 * time.Second,
-			Expect:      expectOnHosts(5*time.Second, 10*time.Second),
-			Available:   needsVirtualAddress,
-			Inject:      loseVirtualAddress,
-		},
-		{
-			Name:        "host-unplugged",
-			Description: "The network cable of the leader's host is pulled; its processes go on.",
-			Hold:        15 * time.Second,
-			Expect:      expectOnHosts(15*time.Second, 20*time.Second),
-			Available:   needsLab,
-			Inject:      unplugHost,
-		},
-		{
-			Name: "host-isolated",
-			Description: "The leader's host is cut off from all other hosts, with its load balancer; clients reach " +
-				"all of them.",
-			Hold:      15 * time.Second,
-			Expect:    expectOnHosts(15*time.Second, 30*time.Second),
-			Available: needsOutsider,
-			Inject:    isolateHost,
-		},
-		{
-			Name:        "zone-isolated",
-			Description: "All hosts of the leader's zone are cut off from those of the other zones.",
-			Hold:        15 * time.Second,
-			Expect:      expectOnHosts(15*time.Second, 30*time.Second),
-			Available:   needsZones,
-			Inject:      isolateZone,
-		},
-		{
-			Name:        "hosts-5ms-apart",
-			Description: "Every packet between two hosts takes 5 ms longer.",
-			Hold:        10 * time.Second,
-			Expect:      expectOnHosts(5*time.Second, 5*time.Second),
-			Available:   needsHosts,
-			Inject:      delayHosts(5 * time.Millisecond),
-		},
-		{
-			Name:        "hosts-50ms-apart",
-			Description: "Every packet between two hosts takes 50 ms longer.",
-			Hold:        10 * time.Second,
-			Expect:      expectOnHosts(10*time.Second, 10*time.Second),
-			Available:   needsHosts,
-			Inject:      delayHosts(50 * time.Millisecond),
-		},
-		{
-			Name:        "engine-restarted",
-			Description: "The Docker engine of the leader's host is restarted under its running containers.",
-			Expect:      expectOnHosts(15*time.Second, 20*time.Second),
-			Available:   needsLab,
-			Inject:      restartEngine,
-		},
-	}
-}
-
-// needsHosts is the Available of faults that any hosts can have.
+// needsHosts is the Requires of faults that any hosts can have.
 func needsHosts(c *cluster.Cluster) error {
 	hosts := c.Outputs().Hosts
 	if len(hosts) < 2 {
@@ -117,7 +36,7 @@ func needsHosts(c *cluster.Cluster) error {
 	})
 }
 
-// needsZones is the Available of faults that cut zones off.
+// needsZones is the Requires of faults that cut zones off.
 func needsZones(c *cluster.Cluster) error {
 	if err := needsOutsider(c); err != nil {
 		return err
@@ -131,7 +50,7 @@ func needsZones(c *cluster.Cluster) error {
 	return errors.New("needs several zones")
 }
 
-// needsLab is the Available of faults of power and of engines.
+// needsLab is the Requires of faults of power and of engines.
 func needsLab(c *cluster.Cluster) error {
 	if len(c.Outputs().Hosts) < 2 {
 		return errors.New("needs several hosts, and the stack runs on one engine")

@@ -8,22 +8,47 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
+
 	"warren/internal/parallel"
 	"warren/operate/cluster"
 )
 
-// impairNetwork puts a rule in effect between all nodes. Probing sends packets to a peer and says what is missing
-// from their fate.
-func impairNetwork(ctx context.Context, c *cluster.Cluster, what string, rule Rule,
-	probe func(context.Context, *Sidecar, Endpoint) error) (Injection, error) {
-	filters, err := everyNode(ctx, c, rule)
+// impairment is something that happens to the packets between all nodes.
+type impairment struct {
+	what string
+	rule Rule
+	// netfault are the arguments of that program, if the rule hands packets to it. netem would do such things
+	// for a whole interface, clients included, and not every kernel has it.
+	netfault string
+	probe    probe
+}
+
+// A probe sends packets from a sidecar to a peer. The error says what is missing from their fate.
+type probe func(context.Context, *Sidecar, Endpoint) error
+
+// toNetfault is the target of rules that hand packets to netfault, in the node's sidecar, through a netfilter
+// queue. Without netfault they pass at once.
+const (
+	netfaultQueue = "42"
+	toNetfault    = "NFQUEUE --queue-num " + netfaultQueue + " --queue-bypass"
+)
+
+// inject puts the impairment in effect, and proves it towards each peer of each node.
+func (i impairment) inject(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
+	filters, err := everyNode(ctx, c, i.rule)
 	if err != nil {
 		return nil, err
 	}
-	return Interfere(ctx, c, what, filters, func(ctx context.Context, s *Sidecar, f Filter) error {
+	return Interfere(ctx, c, i.what, filters, func(ctx context.Context, s *Sidecar, f Filter) error {
+		if i.netfault != "" {
+			if err := s.Launch(ctx, "exec netfault "+netfaultQueue+" "+i.netfault); err != nil {
+				return fmt.Errorf("start netfault for %s: %w", f.Node.Name, err)
+			}
+		}
 		return Await(ctx, Timeout, func(ctx context.Context) error {
 			return parallel.Each(f.Peers, func(peer Endpoint) error {
-				if err := probe(ctx, s, peer); err != nil {
+				if err := i.probe(ctx, s, peer); err != nil {
 					return fmt.Errorf("between %s and %s %w", f.Node.Name, peer.Name, err)
 				}
 				return nil
@@ -32,92 +57,111 @@ func impairNetwork(ctx context.Context, c *cluster.Cluster, what string, rule Ru
 	})
 }
 
-// lossPercent is how many of the packets that a node sends to its peers are lost.
-const lossPercent = 10
-
-// LosePackets loses some packets between all nodes.
-func LosePackets(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	lossy := func(peer netip.Addr) []string {
-		return []string{fmt.Sprintf("-d %s -m statistic --mode random --probability %.2f -j DROP", peer,
-			lossPercent/100.0)}
+// everyNode returns a filter with the same rule between all nodes that run.
+func everyNode(ctx context.Context, c *cluster.Cluster, apply Rule) ([]Filter, error) {
+	var filters []Filter
+	for _, node := range c.Nodes() {
+		state, err := c.State(ctx, node.Container)
+		if err != nil {
+			return nil, err
+		}
+		if state != container.StateRunning && state != container.StatePaused {
+			continue // it has no network
+		}
+		peers, err := LocatePeers(ctx, c, PeersOf(c, node))
+		if err != nil {
+			return nil, err
+		}
+		if len(peers) > 0 {
+			filters = append(filters, Filter{Node: node, Peers: peers, Rule: apply})
+		}
 	}
-	return impairNetwork(ctx, c, fmt.Sprintf("lost %d %% of the packets between all nodes", lossPercent), lossy,
-		dropped(50, "no packet is lost"))
-}
-
-// duplicatePercent is how many of the packets between nodes arrive twice.
-const duplicatePercent = 10
-
-// DuplicatePackets has some packets between all nodes arrive twice.
-func DuplicatePackets(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	twice := func(peer netip.Addr) []string {
-		return []string{fmt.Sprintf("-d %s -m statistic --mode random --probability %.2f -j TEE --gateway %s",
-			peer, duplicatePercent/100.0, peer)}
+	if len(filters) == 0 {
+		return nil, errors.New("fewer than two nodes run, so that there is no network between them")
 	}
-	what := fmt.Sprintf("duplicated %d %% of the packets between all nodes", duplicatePercent)
-	return impairNetwork(ctx, c, what, twice,
-		func(ctx context.Context, s *Sidecar, peer Endpoint) error {
-			return pinged(ctx, s, peer, `[[ $replies == *DUP!* ]]`, "no packet arrives twice")
-		})
+	return filters, nil
 }
 
-const (
-	// reorderPercent is how many of the packets between nodes are overtaken.
-	reorderPercent = 25
-	// reorderDelay is how much later they arrive than those after them.
-	reorderDelay = 20 * time.Millisecond
-)
-
-// ReorderPackets has some packets between all nodes overtaken by those after them.
-func ReorderPackets(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	what := fmt.Sprintf("let %d %% of the packets between all nodes be overtaken", reorderPercent)
-	return divert(ctx, c, what, queued(reorderPercent), "delay "+reorderDelay.String(),
-		func(ctx context.Context, s *Sidecar, f Filter, peer Endpoint) error {
-			return pinged(ctx, s, peer,
-				`! grep -o "icmp_seq=[0-9]*" <<<"$replies" | cut -d= -f2 | sort -nC`,
-				fmt.Sprintf("between %s and %s no packet is overtaken", f.Node.Name, peer.Name))
-		})
+// randomly is the rule that sends some percent of the packets for a peer to a target of iptables.
+func randomly(percent float64, target string) Rule {
+	return func(peer netip.Addr) []string {
+		return []string{fmt.Sprintf("-d %s -m statistic --mode random --probability %.2f -j %s",
+			peer, percent/100, target)}
+	}
 }
 
-// corruptPercent is how many of the packets between nodes arrive with a flipped bit.
-const corruptPercent = 5
+// delayPackets lets every packet take longer, each way.
+func delayPackets(by time.Duration) impairment {
+	return impairment{
+		what:     fmt.Sprintf("slowed the network between all nodes down to %s there and back", 2*by),
+		rule:     func(peer netip.Addr) []string { return []string{fmt.Sprintf("-d %s -j %s", peer, toNetfault)} },
+		netfault: "delay " + by.String(),
+		probe: func(ctx context.Context, s *Sidecar, peer Endpoint) error {
+			took, err := s.Connect(ctx, peer)
+			if err == nil && took < 2*by {
+				err = fmt.Errorf("a connection takes %s, and should take %s", took, 2*by)
+			}
+			return err
+		},
+	}
+}
+
+func losePackets(percent float64) impairment {
+	return impairment{
+		what:  fmt.Sprintf("lost %g %% of the packets between all nodes", percent),
+		rule:  randomly(percent, "DROP"),
+		probe: dropped(50, "no packet is lost"),
+	}
+}
+
+func duplicatePackets(percent float64) impairment {
+	return impairment{
+		what:  fmt.Sprintf("duplicated %g %% of the packets between all nodes", percent),
+		rule:  func(peer netip.Addr) []string { return randomly(percent, "TEE --gateway "+peer.String())(peer) },
+		probe: pinged(`[[ $replies == *DUP!* ]]`, "no packet arrives twice"),
+	}
+}
+
+// reorderPackets has some packets overtaken by those after them.
+func reorderPackets(percent float64) impairment {
+	return impairment{
+		what:     fmt.Sprintf("let %g %% of the packets between all nodes be overtaken", percent),
+		rule:     randomly(percent, toNetfault),
+		netfault: "delay 20ms",
+		probe: pinged(`! grep -o "icmp_seq=[0-9]*" <<<"$replies" | cut -d= -f2 | sort -nC`,
+			"no packet is overtaken"),
+	}
+}
 
 // damageScript fails unless a TCP segment with a wrong checksum arrives within a second.
 const damageScript = `before=$(nstat -asz TcpInCsumErrors)
 sleep 1
 [[ $(nstat -asz TcpInCsumErrors) != "$before" ]]`
 
-// CorruptPackets flips a bit in some packets between all nodes.
-func CorruptPackets(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	what := fmt.Sprintf("flipped a bit in %d %% of the packets between all nodes", corruptPercent)
-	return divert(ctx, c, what, queued(corruptPercent), "corrupt",
-		func(ctx context.Context, s *Sidecar, f Filter, _ Endpoint) error {
+func corruptPackets(percent float64) impairment {
+	return impairment{
+		what:     fmt.Sprintf("flipped a bit in %g %% of the packets between all nodes", percent),
+		rule:     randomly(percent, toNetfault),
+		netfault: "corrupt",
+		probe: func(ctx context.Context, s *Sidecar, _ Endpoint) error {
 			if _, err := s.Run(ctx, damageScript); err != nil {
-				return fmt.Errorf("no damaged packet arrives at %s: %w", f.Node.Name, err)
+				return fmt.Errorf("no damaged packet arrives: %w", err)
 			}
 			return nil
-		})
-}
-
-// queued is the rule that sends some percent of the packets to netfault.
-func queued(percent float64) Rule {
-	return func(peer netip.Addr) []string {
-		return []string{fmt.Sprintf("-d %s -m statistic --mode random --probability %.2f -j NFQUEUE "+
-			"--queue-num %d --queue-bypass", peer, percent/100, queueNumber)}
+		},
 	}
 }
 
-// narrow is how many bytes a second get from one node to another.
-const narrow = 256 << 10
-
-// LimitBandwidth lets only so much through between any two nodes. What is more is lost, which TCP adapts to.
-func LimitBandwidth(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	limited := func(peer netip.Addr) []string {
-		return []string{fmt.Sprintf("-d %s -m hashlimit --hashlimit-name warren --hashlimit-mode dstip "+
-			"--hashlimit-above %db/s --hashlimit-burst %db -j DROP", peer, narrow, narrow)}
+// limitBandwidth lets only so many KiB a second through. What is more is lost, which TCP adapts to.
+func limitBandwidth(kib int) impairment {
+	return impairment{
+		what: fmt.Sprintf("let only %d KiB a second through between any two nodes", kib),
+		rule: func(peer netip.Addr) []string {
+			return []string{fmt.Sprintf("-d %s -m hashlimit --hashlimit-name warren --hashlimit-mode dstip "+
+				"--hashlimit-above %db/s --hashlimit-burst %[2]db -j DROP", peer, kib<<10)}
+		},
+		probe: dropped(4*kib, "more than that gets through"),
 	}
-	return impairNetwork(ctx, c, fmt.Sprintf("let only %d KiB a second through between any two nodes", narrow>>10),
-		limited, dropped(4*narrow>>10, "more than that gets through"))
 }
 
 // burstScript sends $2 packets of 1 KiB to the discard port of address $1. It makes no pauses, with which a
@@ -126,7 +170,7 @@ const burstScript = `for ((i = 0; i < $2; i++)); do printf %1024s "" >"/dev/udp/
 
 // dropped returns a probe that sends so many packets to a peer, and fails unless the node's filters have lost
 // some.
-func dropped(packets int, unless string) func(context.Context, *Sidecar, Endpoint) error {
+func dropped(packets int, unless string) probe {
 	return func(ctx context.Context, s *Sidecar, peer Endpoint) error {
 		if _, err := s.Run(ctx, burstScript, peer.Addresses[0].String(), strconv.Itoa(packets)); err != nil {
 			return err
@@ -139,12 +183,14 @@ func dropped(packets int, unless string) func(context.Context, *Sidecar, Endpoin
 	}
 }
 
-// pinged sends packets to a peer and has a bash condition judge what came back ($replies).
-func pinged(ctx context.Context, s *Sidecar, peer Endpoint, condition, unless string) error {
-	verdict, err := s.Run(ctx, `replies=$(ping -c 100 -i 0.005 -W 1 "$1" || true)
+// pinged returns a probe that pings a peer, and has a bash condition judge what came back ($replies).
+func pinged(condition, unless string) probe {
+	return func(ctx context.Context, s *Sidecar, peer Endpoint) error {
+		met, err := s.Run(ctx, `replies=$(ping -c 100 -i 0.005 -W 1 "$1" || true)
 if `+condition+`; then echo yes; else echo no; fi`, peer.Addresses[0].String())
-	if err == nil && verdict != "yes" {
-		err = errors.New(unless)
+		if err == nil && met != "yes" {
+			err = errors.New(unless)
+		}
+		return err
 	}
-	return err
 }

@@ -123,7 +123,7 @@ func HealAll(ctx context.Context, c *cluster.Cluster) error {
 	)
 	err = errors.Join(err, UnmountDisks(ctx, c))
 	// With the network whole, nodes that wait for each other at boot can find each other, and start together.
-	err = errors.Join(err, StartAll(ctx, c, breakable(c)))
+	err = errors.Join(err, StartAll(ctx, c, breakable(c)...))
 	for _, node := range c.Nodes() {
 		err = errors.Join(err, repairMarked(ctx, c, node))
 	}

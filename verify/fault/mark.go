@@ -17,68 +17,51 @@ import (
 // whoever comes later can tell what was done on purpose from what an operator has set.
 const markDirectory = "/run/warren-fault"
 
-// repairs undo what a mark stands for. Each may find its work done already, or half done.
-var repairs = map[string]func(context.Context, *cluster.Cluster, topology.NodeOutput) error{
-	markApp:    startApp,
-	markMemory: restoreMemory,
-	markDisk:   restoreDisk,
-	markCookie: restoreCookie,
-	markMember: rejoin,
-	markChaos:  endRaftChaos,
-	markClock:  RestoreClock,
+// nodeFunc does something to a node.
+type nodeFunc = func(context.Context, *cluster.Cluster, topology.NodeOutput) error
+
+// nodeChange is something that a fault does inside nodes, where the engine does not see it.
+type nodeChange struct {
+	// mark is the name of the file. Changes with the same mark have the same undo.
+	mark string
+	// what says what was done, with a %s for the nodes.
+	what string
+	// do returns when the change is seen to be in effect. undo may find its work done already, or half done.
+	do, undo nodeFunc
 }
 
-// The marks.
-const (
-	markApp    = "app-stopped"
-	markMemory = "memory-watermark"
-	markDisk   = "disk-limit"
-	markCookie = "cookie"
-	markMember = "member-lost"
-	markChaos  = "raft-chaos"
-	markClock  = "clock"
-)
-
-// injectMarked marks a node and runs do; healing is what the mark stands for.
-func injectMarked(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, mark, what string,
-	do func(context.Context) error) (Injection, error) {
-	return injectEachMarked(ctx, c, []topology.NodeOutput{node}, mark, what,
-		func(ctx context.Context, _ topology.NodeOutput) error { return do(ctx) })
+// inside returns the fault with the injector of a change, which HealAll then knows how to undo.
+func (f Fault) inside(who selector, change nodeChange) Fault {
+	f.Inject, f.leaves = on(who, change.inject), change
+	return f
 }
 
-// injectEachMarked is injectMarked on several nodes at once. An interrupt does not end do: the command would
-// go on in the container, and could take effect after the healing. Whoever holds the fault sees the
-// interrupt, and heals.
-func injectEachMarked(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, mark, what string,
-	do func(context.Context, topology.NodeOutput) error) (Injection, error) {
-	return Inject(ctx, what,
+// inject marks nodes and changes them, all at once. An interrupt does not end that: the command would go on
+// in the container, and could take effect after the healing. Whoever holds the fault sees the interrupt, and
+// heals.
+func (n nodeChange) inject(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	return Inject(ctx, v.say(n.what),
 		func(ctx context.Context) error {
-			limit := Bound(ctx, BootTimeout)
-			return wait.AtMost(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {
-				return parallel.Each(nodes, func(node topology.NodeOutput) error {
-					if err := setMark(ctx, c, node, mark); err != nil {
+			return wait.AtMost(context.WithoutCancel(ctx), Bound(ctx, BootTimeout), func(ctx context.Context) error {
+				return parallel.Each(v.nodes, func(node topology.NodeOutput) error {
+					if err := setMark(ctx, c, node, n.mark); err != nil {
 						return err
 					}
-					return do(ctx, node)
+					return n.do(ctx, c, node)
 				})
 			})
 		},
 		func(ctx context.Context) error {
-			return parallel.Each(nodes, func(node topology.NodeOutput) error { return repair(ctx, c, node, mark) })
+			return parallel.Each(v.nodes, func(node topology.NodeOutput) error { return n.repair(ctx, c, node) })
 		})
 }
 
-// repair undoes what a mark stands for and removes it, with the files that belong to it.
-func repair(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, mark string) error {
-	undo, known := repairs[mark]
-	if !known {
-		return fmt.Errorf("%s has a mark %s/%s, which this version knows nothing of", node.Name,
-			markDirectory, mark)
-	}
-	if err := undo(ctx, c, node); err != nil {
+// repair undoes the change and removes its mark, with the files that belong to it.
+func (n nodeChange) repair(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	if err := n.undo(ctx, c, node); err != nil {
 		return err
 	}
-	_, err := c.Run(ctx, node.Container, "bash", "-c", `rm -f "$0" "$0".*`, markDirectory+"/"+mark)
+	_, err := c.Run(ctx, node.Container, "bash", "-c", `rm -f "$0" "$0".*`, markDirectory+"/"+n.mark)
 	return err
 }
 
@@ -106,8 +89,14 @@ func repairMarked(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 		return err
 	}
 	var failures []error
+	all := All()
 	for _, mark := range found {
-		failures = append(failures, repair(ctx, c, node, mark))
+		if i := slices.IndexFunc(all, func(f Fault) bool { return f.leaves.mark == mark }); i >= 0 {
+			failures = append(failures, all[i].leaves.repair(ctx, c, node))
+		} else {
+			failures = append(failures, fmt.Errorf("%s has a mark %s/%s, which this version knows nothing of",
+				node.Name, markDirectory, mark))
+		}
 	}
 	return errors.Join(failures...)
 }

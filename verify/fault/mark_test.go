@@ -9,7 +9,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/operate/cluster"
 	"warren/test/enginetest"
+	"warren/topology"
 	"warren/topology/stackconfig"
 )
 
@@ -19,10 +21,11 @@ func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{})
 	ctx, interrupt := context.WithCancel(t.Context())
-	_, err := injectMarked(ctx, c, c.Nodes()[0], "test", "broke it", func(ctx context.Context) error {
+	do := func(ctx context.Context, _ *cluster.Cluster, _ topology.NodeOutput) error {
 		interrupt()
 		return ctx.Err()
-	})
+	}
+	_, err := nodeChange{mark: "test", what: "broke %s", do: do}.inject(ctx, c, nodeVictims("", c.Nodes()[0]))
 	require.NoError(t, err)
 }
 

@@ -16,50 +16,41 @@ import (
 	"warren/topology"
 )
 
-// resetNode makes a follower forget everything and leave the cluster.
-func resetNode(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	follower, err := FirstFollower(ctx, c, target)
-	if err != nil {
-		return nil, err
+var (
+	nodeReset  = nodeChange{mark: "member-lost", what: "reset %s", do: resetNode, undo: rejoin}
+	volumeLost = nodeChange{
+		mark: nodeReset.mark, what: "killed %s and emptied its volume", do: loseVolume, undo: rejoin,
 	}
-	what := fmt.Sprintf("reset %s, which does not lead %s", follower.Name, target.Queue)
-	return injectMarked(ctx, c, follower, markMember, what,
-		func(ctx context.Context) error {
-			if err := pauseMembership(ctx, c, follower); err != nil {
-				return err
-			}
-			for _, command := range []string{"stop_app", "reset"} {
-				if _, err := c.Run(ctx, follower.Container, "rabbitmqctl", command); err != nil {
-					return err
-				}
-			}
-			return Await(ctx, Timeout, func(ctx context.Context) error {
-				in, err := isMember(ctx, c, follower)
-				if err == nil && in {
-					err = fmt.Errorf("the peers of %s still count it as a member", follower.Name)
-				}
-				return err
-			})
-		})
+)
+
+// resetNode makes a node forget everything and leave the cluster.
+func resetNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	if err := pauseMembership(ctx, c, node); err != nil {
+		return err
+	}
+	for _, command := range []string{"stop_app", "reset"} {
+		if err := rabbitmqctl(ctx, c, node, command); err != nil {
+			return err
+		}
+	}
+	return Await(ctx, Timeout, func(ctx context.Context) error {
+		in, err := isMember(ctx, c, node)
+		if err == nil && in {
+			err = fmt.Errorf("the peers of %s still count it as a member", node.Name)
+		}
+		return err
+	})
 }
 
-// loseVolume kills a follower and empties its volume, as if the disk had been replaced.
-func loseVolume(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	follower, err := FirstFollower(ctx, c, target)
-	if err != nil {
-		return nil, err
+// loseVolume kills a node and empties its volume, as if the disk had been replaced.
+func loseVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	if err := pauseMembership(ctx, c, node); err != nil {
+		return err
 	}
-	what := fmt.Sprintf("killed %s, which does not lead %s, and emptied its volume", follower.Name, target.Queue)
-	return injectMarked(ctx, c, follower, markMember, what,
-		func(ctx context.Context) error {
-			if err := pauseMembership(ctx, c, follower); err != nil {
-				return err
-			}
-			if err := c.Kill(ctx, follower.Container); err != nil {
-				return err
-			}
-			return emptyVolume(ctx, c, follower)
-		})
+	if err := c.Kill(ctx, node.Container); err != nil {
+		return err
+	}
+	return emptyVolume(ctx, c, node)
 }
 
 // emptyVolume removes all that is in a stopped node's volume.
@@ -94,7 +85,7 @@ func rejoin(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) e
 	}
 	if state == container.StateRunning {
 		err = startApp(ctx, c, node)
-	} else if err = StartAll(ctx, c, []string{node.Container}); err == nil {
+	} else if err = StartAll(ctx, c, node.Container); err == nil {
 		err = awaitServing(ctx, c, node)
 	}
 	if err != nil {

@@ -22,22 +22,13 @@ const glutton = `spawn(fun() -> F = fun F(L) -> F([binary:copy(<<1>>, 67108864) 
 // oomTimeout is how long a node may take to use up its memory.
 const oomTimeout = 2 * time.Minute
 
-// RunOutOfMemory lets nodes use more memory than their containers may have, so that the kernel kills them.
+// runOutOfMemory lets nodes use more memory than their containers may have, so that the kernel kills them.
 // The engine starts them again.
-func RunOutOfMemory(who Victims) func(context.Context, *cluster.Cluster, Target) (
-	Injection, error) {
-	return func(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-		nodes, err := who(ctx, c, target)
-		if err != nil {
-			return nil, err
-		}
-		what := NameList(nodes) + " used more memory than it may, and was killed by the kernel"
-		return Inject(ctx, what,
-			func(ctx context.Context) error {
-				return parallel.Each(nodes, func(node topology.NodeOutput) error { return feed(ctx, c, node) })
-			},
-			func(ctx context.Context) error { return StartAll(ctx, c, Containers(nodes)) })
-	}
+func runOutOfMemory(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	what := v.name + " used more memory than it may, and was killed by the kernel"
+	return untilStarted(ctx, c, v, what, func(ctx context.Context) error {
+		return parallel.Each(v.nodes, func(node topology.NodeOutput) error { return feed(ctx, c, node) })
+	})
 }
 
 // HasMemoryLimit returns nil if every node's container has a memory limit: without one it would take the memory of
@@ -58,7 +49,7 @@ func HasMemoryLimit(c *cluster.Cluster) error {
 // feed fills a node's memory and waits until the engine has seen the kernel kill it.
 func feed(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	began := time.Now()
-	if _, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval", glutton); err != nil {
+	if err := rabbitmqctl(ctx, c, node, "eval", glutton); err != nil {
 		// It may be dead before it has answered.
 		if killed, _ := outOfMemory(ctx, c, node, began); !killed {
 			return err

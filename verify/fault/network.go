@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"strconv"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -16,14 +15,15 @@ import (
 	"warren/topology"
 )
 
-// MERGED: package network splits the network between nodes, and makes it lose, delay, double and reorder packets.
+// A proof returns when a filter is seen to be in effect, from the sidecar of its node.
+type proof = func(context.Context, *Sidecar, Filter) error
 
 // Interfere puts filters in effect, has the caller's proof that they are, and heals them.
 //
 // Only what nodes say to each other is filtered: clients, the load balancer and the management API reach
 // every node as before, unless a filter is for them.
 func Interfere(ctx context.Context, c *cluster.Cluster, what string, filters []Filter,
-	proof func(context.Context, *Sidecar, Filter) error) (Injection, error) {
+	prove proof) (Injection, error) {
 	injected := &Injected{What: what}
 	inEffect := false
 	injected.Undo = func(ctx context.Context) error {
@@ -45,19 +45,16 @@ func Interfere(ctx context.Context, c *cluster.Cluster, what string, filters []F
 			return parallel.Each(filters, func(f Filter) error { return reconnected(ctx, c, f) })
 		})
 	}
-	_, err := Inject(ctx, what, func(ctx context.Context) error {
-		return applyFilters(ctx, c, filters, proof)
-	}, injected.Undo)
-	if err != nil {
-		return nil, err
-	}
-	inEffect = true
-	return injected, nil
+	return injected.by(ctx, func(ctx context.Context) error {
+		err := applyFilters(ctx, c, filters, prove)
+		inEffect = err == nil
+		return err
+	})
 }
 
 // applyFilters puts filters in effect, all together, and returns when that is proved.
 func applyFilters(ctx context.Context, c *cluster.Cluster, filters []Filter,
-	proof func(context.Context, *Sidecar, Filter) error) error {
+	prove proof) error {
 	sidecars := make([]*Sidecar, len(filters))
 	var opening errgroup.Group
 	for i, f := range filters {
@@ -76,7 +73,7 @@ func applyFilters(ctx context.Context, c *cluster.Cluster, filters []Filter,
 			if err := f.Apply(ctx, sidecars[i]); err != nil {
 				return err
 			}
-			return proof(ctx, sidecars[i], f)
+			return prove(ctx, sidecars[i], f)
 		})
 	}
 	return group.Wait()
@@ -151,50 +148,31 @@ func ProveCut(ctx context.Context, s *Sidecar, f Filter) error {
 	})
 }
 
-// IsolateLeader cuts the target queue's leader off from all its peers.
-func IsolateLeader(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	leader, err := c.Leader(ctx, target.VHost, target.Queue)
+// filterPeers puts a rule in effect between a node and some of its peers.
+func filterPeers(ctx context.Context, c *cluster.Cluster, what string, node topology.NodeOutput,
+	peers []topology.NodeOutput, rule Rule, prove proof) (Injection, error) {
+	located, err := LocatePeers(ctx, c, peers)
 	if err != nil {
 		return nil, err
 	}
-	return Isolate(ctx, c, leader, ", which leads "+target.Queue+",")
+	return Interfere(ctx, c, what, []Filter{{Node: node, Peers: located, Rule: rule}}, prove)
 }
 
-// IsolateFollower cuts a follower off from all its peers.
-func IsolateFollower(ctx context.Context, c *cluster.Cluster, target Target) (
-	Injection, error) {
-	follower, err := FirstFollower(ctx, c, target)
-	if err != nil {
-		return nil, err
-	}
-	return Isolate(ctx, c, follower, ", which does not lead "+target.Queue+",")
+// isolate cuts a node off from all its peers.
+func isolate(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	node := v.nodes[0]
+	return filterPeers(ctx, c, v.say("cut %s off from its peers"), node, PeersOf(c, node), DropAll, ProveCut)
 }
 
-// Isolate cuts a node off from all its peers. Its role is what is said of it.
-func Isolate(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, role string,
-) (Injection, error) {
-	peers, err := LocatePeers(ctx, c, PeersOf(c, node))
-	if err != nil {
-		return nil, err
-	}
-	return Interfere(ctx, c, fmt.Sprintf("cut %s%s off from its peers", node.Name, role),
-		[]Filter{{Node: node, Peers: peers, Rule: DropAll}}, ProveCut)
+// cutPair cuts the connection between the first two nodes, as the tutorial does; the others see both.
+func cutPair(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
+	nodes := c.Nodes()
+	what := fmt.Sprintf("cut %s and %s off from each other", nodes[0].Name, nodes[1].Name)
+	return filterPeers(ctx, c, what, nodes[0], nodes[1:2], DropAll, ProveCut)
 }
 
-// CutPair cuts the connection between the first two nodes, as the tutorial does; the others see both.
-func CutPair(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	a, b := c.Nodes()[0], c.Nodes()[1]
-	peers, err := LocatePeers(ctx, c, []topology.NodeOutput{b})
-	if err != nil {
-		return nil, err
-	}
-	return Interfere(ctx, c, fmt.Sprintf("cut %s and %s off from each other", a.Name, b.Name),
-		[]Filter{{Node: a, Peers: peers, Rule: DropAll}}, ProveCut)
-}
-
-// CutRing leaves every node with a majority, and no two with the same one.
-func CutRing(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
+// cutRing leaves every node with a majority, and no two with the same one.
+func cutRing(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
 	nodes := c.Nodes()
 	var filters []Filter
 	for i, unseen := range ring(len(nodes)) {
@@ -229,31 +207,14 @@ func ring(n int) [][]int {
 	return unseen
 }
 
-// leaderAndPeers are the leader of the target queue and where the other nodes are.
-func leaderAndPeers(
-	ctx context.Context, c *cluster.Cluster, target Target,
-) (topology.NodeOutput, []Endpoint, error) {
-	leader, err := c.Leader(ctx, target.VHost, target.Queue)
-	if err != nil {
-		return leader, nil, err
-	}
-	peers, err := LocatePeers(ctx, c, PeersOf(c, leader))
-	return leader, peers, err
-}
-
-// LoseOneWay loses all that the leader sends to its peers; it still hears them.
-func LoseOneWay(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	leader, peers, err := leaderAndPeers(ctx, c, target)
-	if err != nil {
-		return nil, err
-	}
-	deaf := func(peer netip.Addr) []string {
+// loseOneWay loses all that a node sends to its peers; it still hears them.
+func loseOneWay(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	mute := func(peer netip.Addr) []string {
 		// The rule without a target does nothing but count.
 		return []string{fmt.Sprintf("-d %s -j DROP", peer), fmt.Sprintf("-s %s", peer)}
 	}
-	return Interfere(ctx, c, fmt.Sprintf("lost all that %s, which led %s, sent to its peers", leader.Name,
-		target.Queue),
-		[]Filter{{Node: leader, Peers: peers, Rule: deaf}},
+	node := v.nodes[0]
+	return filterPeers(ctx, c, v.say("lost all that %s sent to its peers"), node, PeersOf(c, node), mute,
 		func(ctx context.Context, s *Sidecar, f Filter) error {
 			if err := ProveCut(ctx, s, f); err != nil {
 				return err
@@ -262,100 +223,21 @@ func LoseOneWay(ctx context.Context, c *cluster.Cluster, target Target) (Injecti
 			return Await(ctx, Timeout, func(ctx context.Context) error {
 				heard, err := s.Count(ctx, "-s")
 				if err == nil && heard == 0 {
-					err = fmt.Errorf("%s hears nothing from its peers, so the loss is not one-way", f.Node.Name)
+					err = fmt.Errorf("%s hears nothing from its peers, so the loss is not one-way", node.Name)
 				}
 				return err
 			})
 		})
 }
 
-// CutFromLoadBalancer cuts the leader off from the load balancer; its peers and other clients reach it.
-func CutFromLoadBalancer(ctx context.Context, c *cluster.Cluster, target Target) (
-	Injection, error) {
-	leader, err := c.Leader(ctx, target.VHost, target.Queue)
+// cutFromLoadBalancer cuts a node off from the load balancer; its peers and other clients reach it.
+func cutFromLoadBalancer(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	balancer, err := Locate(ctx, c, "the load balancer", haproxy(c), topology.AMQPPort)
 	if err != nil {
 		return nil, err
 	}
-	balancer, err := Locate(ctx, c, "the load balancer", c.Outputs().LoadBalancer.Container,
-		topology.AMQPPort)
-	if err != nil {
-		return nil, err
-	}
-	return Interfere(ctx, c, fmt.Sprintf("cut %s, which led %s, off from the load balancer", leader.Name,
-		target.Queue),
-		[]Filter{{Node: leader, Peers: []Endpoint{balancer}, Rule: DropAll}}, ProveCut)
-}
-
-// everyNode returns a filter with the same rule between all nodes that run.
-func everyNode(ctx context.Context, c *cluster.Cluster, apply Rule) ([]Filter, error) {
-	var filters []Filter
-	for _, node := range c.Nodes() {
-		state, err := c.State(ctx, node.Container)
-		if err != nil {
-			return nil, err
-		}
-		if state != container.StateRunning && state != container.StatePaused {
-			continue // it has no network
-		}
-		peers, err := LocatePeers(ctx, c, PeersOf(c, node))
-		if err != nil {
-			return nil, err
-		}
-		if len(peers) > 0 {
-			filters = append(filters, Filter{Node: node, Peers: peers, Rule: apply})
-		}
-	}
-	if len(filters) == 0 {
-		return nil, errors.New("fewer than two nodes run, so that there is no network between them")
-	}
-	return filters, nil
-}
-
-// linkDelay is what a packet between two nodes takes longer, each way.
-const linkDelay = 100 * time.Millisecond
-
-// queueNumber is where diverted packets wait, one netfilter queue per node.
-const queueNumber = 42
-
-// SlowDown delays all packets between all nodes.
-//
-// netem would do it for a whole interface, clients included, and not every kernel has it. Here the kernel
-// hands the packets to netfault, in the sidecar, which hands them back when their time has come. Without it
-// they pass at once.
-func SlowDown(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	slow := func(peer netip.Addr) []string {
-		return []string{fmt.Sprintf("-d %s -j NFQUEUE --queue-num %d --queue-bypass", peer, queueNumber)}
-	}
-	what := fmt.Sprintf("slowed the network between all nodes down to %s there and back", 2*linkDelay)
-	return divert(ctx, c, what, slow, "delay "+linkDelay.String(),
-		func(ctx context.Context, s *Sidecar, f Filter, peer Endpoint) error {
-			took, err := s.Connect(ctx, peer)
-			if err == nil && took < 2*linkDelay {
-				err = fmt.Errorf("%s reaches %s in %s, and should need %s", f.Node.Name, peer.Name, took, 2*linkDelay)
-			}
-			return err
-		})
-}
-
-// divert hands the packets between all nodes that a rule picks to netfault, which treats them as action says.
-// It is proved towards each peer of each node.
-func divert(
-	ctx context.Context, c *cluster.Cluster, what string, rule Rule, action string,
-	proof func(context.Context, *Sidecar, Filter, Endpoint) error,
-) (Injection, error) {
-	filters, err := everyNode(ctx, c, rule)
-	if err != nil {
-		return nil, err
-	}
-	return Interfere(ctx, c, what, filters, func(ctx context.Context, s *Sidecar, f Filter) error {
-		err := s.Launch(ctx, `exec netfault "$1" `+action, strconv.Itoa(queueNumber))
-		if err != nil {
-			return fmt.Errorf("start netfault for %s: %w", f.Node.Name, err)
-		}
-		return Await(ctx, Timeout, func(ctx context.Context) error {
-			return parallel.Each(f.Peers, func(peer Endpoint) error { return proof(ctx, s, f, peer) })
-		})
-	})
+	return Interfere(ctx, c, v.say("cut %s off from the load balancer"),
+		[]Filter{{Node: v.nodes[0], Peers: []Endpoint{balancer}, Rule: DropAll}}, ProveCut)
 }
 
 // A flapping link is cut for so long, then whole for so long, and so on.
@@ -364,27 +246,53 @@ const (
 	flapWhole = 3 * time.Second
 )
 
-// FlapLink cuts the leader off from its peers and heals that, again and again.
-func FlapLink(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	leader, peers, err := leaderAndPeers(ctx, c, target)
-	if err != nil {
-		return nil, err
-	}
-	what := fmt.Sprintf("cut %s, which led %s, off from its peers for %s of every %s",
-		leader.Name, target.Queue, flapCut, flapCut+flapWhole)
-	return Interfere(ctx, c, what, []Filter{{Node: leader, Peers: peers, Rule: DropAll}},
+// flapLink cuts a node off from its peers and heals that, again and again.
+func flapLink(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	node := v.nodes[0]
+	what := v.say("cut %s off from its peers") + fmt.Sprintf(" for %s of every %s", flapCut, flapCut+flapWhole)
+	return filterPeers(ctx, c, what, node, PeersOf(c, node), DropAll,
 		func(ctx context.Context, s *Sidecar, f Filter) error {
 			if err := ProveCut(ctx, s, f); err != nil {
 				return err
 			}
 			ipv4, ipv6 := RulesFor(f.Rule, f.Peers)
-			seconds := func(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
-			if err := s.Launch(ctx, FlapScript, ipv4, ipv6, seconds(flapCut), seconds(flapWhole)); err != nil {
+			err := s.Launch(ctx, FlapScript, ipv4, ipv6, fmt.Sprint(flapCut.Seconds()), fmt.Sprint(flapWhole.Seconds()))
+			if err != nil {
 				return fmt.Errorf("start flapping: %w", err)
 			}
-			if err := s.Connected(ctx, f.Node.Name, f.Peers); err != nil {
+			if err := s.Connected(ctx, node.Name, f.Peers); err != nil {
 				return err
 			}
 			return ProveCut(ctx, s, f)
+		})
+}
+
+// silentScript fails if there is an answer to the question for the address of $1 within a second.
+const silentScript = `
+status=0
+timeout 1 getent hosts "$1" || status=$?
+((status == 124)) || { echo "a name server answers"; exit 1; }
+`
+
+// HideName leaves the other nodes without an answer when they ask for a node's address. So it is where the
+// machine's name servers do not answer: Docker asks them for the names of containers that do not run.
+func HideName(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (Injection, error) {
+	hidden, err := LocatePeers(ctx, c, []topology.NodeOutput{node})
+	if err != nil {
+		return nil, err
+	}
+	questions := func(netip.Addr) []string { // they are lost where they arrive; who sends them notices nothing
+		return []string{fmt.Sprintf("-i lo -p udp -m string --algo bm --string %s -j DROP", node.Name)}
+	}
+	var filters []Filter
+	for _, other := range PeersOf(c, node) {
+		filters = append(filters, Filter{Node: other, Peers: hidden, Rule: questions})
+	}
+	return Interfere(ctx, c, "hid the address of "+node.Name, filters,
+		func(ctx context.Context, s *Sidecar, _ Filter) error {
+			return Await(ctx, Timeout, func(ctx context.Context) error {
+				_, err := s.Run(ctx, silentScript, node.Name)
+				return err
+			})
 		})
 }

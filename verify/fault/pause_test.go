@@ -40,7 +40,7 @@ func TestPauseLastsAsLongAsItSays(t *testing.T) {
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{})
-	_, err := PauseFor(length, These(c.Nodes()[0]))(t.Context(), c, Target{})
+	_, err := PauseFor(length)(t.Context(), c, Target{Node: c.Nodes()[0]})
 	require.NoError(t, err)
 	assert.GreaterOrEqual(t, lasted, length)
 }

@@ -17,9 +17,6 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// MERGED: package storage damages the disks of nodes that are on disks that can be told to lie, and finds the
-// evidence that it took effect.
-
 // Files of a node, by their paths in its volume.
 const (
 	// journalFiles are those of the queues.
@@ -31,7 +28,7 @@ const (
 )
 
 // Damage damages the disks of nodes and returns the evidence that it took effect.
-type Damage func(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) (string, error)
+type Damage func(ctx context.Context, c *cluster.Cluster, v victims) (string, error)
 
 // laggingSync delays syncs for so long that there is something to lose when the power fails.
 const laggingSync = 300 * time.Millisecond
@@ -46,34 +43,34 @@ var journal, anything = regexp.MustCompile("^(?:" + journalFiles + ")$"), regexp
 // writes to a quorum queue, anything that is not synced will do. On a slow machine, the command to cut can
 // take longer than the sync. If all nodes have synced by then, they get their power back, and it is cut
 // again.
-func LosePower(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) (string, error) {
+func LosePower(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
 	files := journal
 	slow := disk.Command{Do: disk.Slow, Op: "fsync", Delay: laggingSync}
 	for range cuts {
-		err := TellDisks(ctx, c, nodes, slow)
+		err := TellDisks(ctx, c, v.nodes, slow)
 		if err != nil {
 			return "", err
 		}
-		if err = awaitUnsynced(ctx, c, nodes, files); err != nil && files == journal {
+		if err = awaitUnsynced(ctx, c, v.nodes, files); err != nil && files == journal {
 			files = anything
-			err = awaitUnsynced(ctx, c, nodes, files)
+			err = awaitUnsynced(ctx, c, v.nodes, files)
 		}
 		if err != nil {
 			return "", err
 		}
-		unsynced, err := cutPower(ctx, c, nodes, files)
+		unsynced, err := cutPower(ctx, c, v.nodes, files)
 		if err != nil {
 			return "", err
 		}
 		if unsynced {
-			return killAndLose(ctx, c, nodes)
+			return killAndLose(ctx, c, v.nodes)
 		}
-		if err := TellDisks(ctx, c, nodes, disk.Command{Do: disk.Clear}); err != nil {
+		if err := TellDisks(ctx, c, v.nodes, disk.Command{Do: disk.Clear}); err != nil {
 			return "", err
 		}
 	}
 	return "", fmt.Errorf("the power was cut %d times, and each time %s had synced all that queues had written",
-		cuts, NameList(nodes))
+		cuts, v.name)
 }
 
 // cutPower cuts the power of nodes, and tells whether any of them has a file of a kind that is not synced. That
@@ -101,44 +98,6 @@ func awaitUnsynced(
 			r, err := TellDisk(ctx, c, node, disk.Command{Do: disk.Status})
 			if err == nil && !slices.ContainsFunc(r.Unsynced, files.MatchString) {
 				err = fmt.Errorf("%s has synced all that it has written", node.Name)
-			}
-			return err
-		})
-	})
-}
-
-// rollJournals has nodes write what is in their journals into the segments of the queues, and start new
-// journals.
-func rollJournals(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) error {
-	return evaluate(ctx, c, nodes,
-		"#{names := #{wal := Wal}} = ra_system:fetch(quorum_queues), ra_log_wal:force_roll_over(Wal).")
-}
-
-// takeSnapshots has the replicas on nodes take snapshots. Since version 8 of their state machine, in RabbitMQ
-// 4.3, they take none by themselves until many megabytes were consumed.
-func takeSnapshots(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) error {
-	return evaluate(ctx, c, nodes, "[ra:cast_aux_command({Name, node()}, force_checkpoint) || "+
-		"rabbit_fifo:version() >= 8, {Name, _} <- ra_directory:list_registered(quorum_queues)].")
-}
-
-// evaluate runs Erlang code on nodes.
-func evaluate(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, code string) error {
-	return parallel.Each(nodes, func(node topology.NodeOutput) error {
-		_, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval", code)
-		return err
-	})
-}
-
-// awaitFiles waits until the files in the data of nodes that find(1) finds are as they should be.
-func awaitFiles(
-	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, enough func(files int) bool,
-	options ...string) error {
-	return parallel.Each(nodes, func(node topology.NodeOutput) error {
-		return Await(ctx, Timeout, func(ctx context.Context) error {
-			found, err := c.Run(ctx, node.Container, append([]string{"find", topology.DataPath}, options...)...)
-			if err == nil && !enough(len(strings.Fields(found))) {
-				err = fmt.Errorf("%s has %d files with %s", node.Name, len(strings.Fields(found)),
-					strings.Join(options, " "))
 			}
 			return err
 		})
@@ -187,13 +146,13 @@ func killAndLose(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeO
 }
 
 // TearWrite cuts the power of a node in the middle of a write to its journal.
-func TearWrite(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) (string, error) {
+func TearWrite(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
 	tear := disk.Command{Do: disk.Tear, Files: journalFiles}
-	if err := TellDisks(ctx, c, nodes, tear); err != nil {
+	if err := TellDisks(ctx, c, v.nodes, tear); err != nil {
 		return "", err
 	}
 	err := Await(ctx, Timeout, func(ctx context.Context) error {
-		return parallel.Each(nodes, func(node topology.NodeOutput) error {
+		return parallel.Each(v.nodes, func(node topology.NodeOutput) error {
 			r, err := TellDisk(ctx, c, node, disk.Command{Do: disk.Status})
 			if err == nil && r.Power {
 				err = fmt.Errorf("%s has not written to its journal", node.Name)
@@ -204,19 +163,19 @@ func TearWrite(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOut
 	if err != nil {
 		return "", err
 	}
-	return killAndLose(ctx, c, nodes)
+	return killAndLose(ctx, c, v.nodes)
 }
 
-// ImpairDisk gives the disks of nodes a command that makes them bad, and waits until that has hit an operation.
-func ImpairDisk(cmd disk.Command) Damage {
-	return func(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) (string, error) {
-		if err := TellDisks(ctx, c, nodes, cmd); err != nil {
+// impairDisk gives the disks of nodes a command that makes them bad, and waits until that has hit an operation.
+func impairDisk(cmd disk.Command) Damage {
+	return func(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
+		if err := TellDisks(ctx, c, v.nodes, cmd); err != nil {
 			return "", err
 		}
 		var hits int64
 		err := Await(ctx, Timeout, func(ctx context.Context) error {
 			hits = 0
-			for _, node := range nodes {
+			for _, node := range v.nodes {
 				r, err := TellDisk(ctx, c, node, disk.Command{Do: disk.Status})
 				if err != nil {
 					return err
@@ -230,4 +189,8 @@ func ImpairDisk(cmd disk.Command) Damage {
 		})
 		return fmt.Sprintf("%d operations were affected at once", hits), err
 	}
+}
+
+func slowSyncs(by time.Duration) Damage {
+	return impairDisk(disk.Command{Do: disk.Slow, Op: "fsync", Delay: by})
 }

@@ -38,7 +38,7 @@ func TestPowerIsCutWhileTheJournalIsNotSynced(t *testing.T) {
 	}
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{})
-	evidence, err := LosePower(t.Context(), c, c.Nodes()[:1])
+	evidence, err := LosePower(t.Context(), c, nodeVictims("", c.Nodes()[0]))
 	require.NoError(t, err)
 	assert.Equal(t, wal, atCut)
 	assert.Contains(t, evidence, "lost 0 bytes of 1 files and 0 directory entries, its journal among them")
@@ -79,7 +79,7 @@ func TestPowerIsCutAgainIfTheJournalWasSynced(t *testing.T) {
 			}
 			engine.Start(t)
 			c := enginetest.Open(t, stackconfig.Config{})
-			_, err := LosePower(t.Context(), c, c.Nodes()[:1])
+			_, err := LosePower(t.Context(), c, nodeVictims("", c.Nodes()[0]))
 			want := slices.Repeat([]string{"cut", "clear"}, test.cuts)
 			if test.refused != "" {
 				require.ErrorContains(t, err, test.refused)

@@ -4,123 +4,75 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 
 	"warren/internal/parallel"
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/topology"
 )
 
-// killLeader kills the node that leads the target queue.
-func killLeader(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	leader, err := c.Leader(ctx, target.VHost, target.Queue)
-	if err != nil {
-		return nil, err
-	}
-	return killLeading(ctx, c, leader, target)
+// kill ends containers as a crash or a power loss would.
+func kill(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	return untilStarted(ctx, c, v, v.say("killed %s"), func(ctx context.Context) error {
+		return parallel.Each(v.containers, func(name string) error {
+			if err := c.Kill(ctx, name); err != nil {
+				return err
+			}
+			return AwaitState(ctx, c, name, container.StateExited)
+		})
+	})
 }
 
-// killLeading kills a node that leads the target queue.
-func killLeading(
-	ctx context.Context, c *cluster.Cluster, leader topology.NodeOutput, target Target,
+// untilStarted injects a fault that ends containers, and is healed by starting them.
+func untilStarted(
+	ctx context.Context, c *cluster.Cluster, v victims, what string, do func(context.Context) error,
 ) (Injection, error) {
-	return killContainers(ctx, c, fmt.Sprintf("killed %s, which led %s", leader.Name, target.Queue),
-		leader.Container)
+	return Inject(ctx, what, do, func(ctx context.Context) error { return StartAll(ctx, c, v.containers...) })
 }
 
-// killFollower kills a node that follows in the target queue.
-func killFollower(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	follower, err := FirstFollower(ctx, c, target)
+// killWithoutDNS kills a node, and no name server answers the others about it.
+func killWithoutDNS(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	hidden, err := HideName(ctx, c, v.nodes[0])
 	if err != nil {
 		return nil, err
 	}
-	return killContainers(ctx, c, fmt.Sprintf("killed %s, which does not lead %s", follower.Name, target.Queue),
-		follower.Container)
-}
-
-// killMajority kills the leader and as many followers as it takes for the target queue to lose its quorum.
-func killMajority(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	victims, err := Majority(ctx, c, target)
+	killed, err := kill(ctx, c, v)
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, hidden.Heal(context.WithoutCancel(ctx)))
 	}
-	what := fmt.Sprintf("killed %s, a majority of the replicas of %s", NameList(victims), target.Queue)
-	return killContainers(ctx, c, what, Containers(victims)...)
+	return &Injected{
+		What: hidden.String() + " and " + killed.String(),
+		Undo: func(ctx context.Context) error { return errors.Join(killed.Heal(ctx), hidden.Heal(ctx)) },
+	}, nil
 }
 
-// killAll kills every node at once.
-func killAll(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	return killContainers(ctx, c, "killed "+NameList(c.Nodes())+" at once",
-		Containers(c.Nodes())...)
-}
-
-// killLoadBalancer kills HAProxy.
-func killLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
-	return killContainers(ctx, c, "killed the load balancer", c.Outputs().LoadBalancer.Container)
-}
-
-// killHelper kills the container that looks after the membership of a follower.
-func killHelper(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	follower, err := FirstFollower(ctx, c, target)
-	if err != nil {
-		return nil, err
-	}
-	return killContainers(ctx, c, "killed the helper of "+follower.Name, follower.Membership)
-}
-
-// killContainers ends containers as a crash or a power loss would.
-func killContainers(
-	ctx context.Context, c *cluster.Cluster, what string, victims ...string,
-) (Injection, error) {
-	return Inject(ctx, what,
-		func(ctx context.Context) error {
-			return parallel.Each(victims, func(victim string) error {
-				if err := c.Kill(ctx, victim); err != nil {
-					return err
-				}
-				return AwaitState(ctx, c, victim, container.StateExited)
-			})
-		},
-		func(ctx context.Context) error { return StartAll(ctx, c, victims) })
-}
-
-// stopLeader stops the node that leads the target queue, gracefully.
-func stopLeader(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	leader, err := c.Leader(ctx, target.VHost, target.Queue)
-	if err != nil {
-		return nil, err
-	}
-	return Inject(ctx, fmt.Sprintf("stopped %s, which led %s, gracefully", leader.Name, target.Queue),
-		func(ctx context.Context) error { return stopNode(ctx, c, leader) },
-		func(ctx context.Context) error { return StartAll(ctx, c, []string{leader.Container}) })
+// stop stops a node gracefully.
+func stop(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	return untilStarted(ctx, c, v, v.say("stopped %s gracefully"), func(ctx context.Context) error {
+		return stopNode(ctx, c, v.nodes[0])
+	})
 }
 
 // restart stops and starts nodes one after the other, each when the cluster has recovered from the last.
-func restart(who Victims) injector {
-	return func(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-		nodes, err := who(ctx, c, target)
-		if err != nil {
-			return nil, err
+func restart(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	return untilStarted(ctx, c, v, "restarted "+v.name, func(ctx context.Context) error {
+		for _, node := range v.nodes {
+			if err := stopNode(ctx, c, node); err != nil {
+				return err
+			}
+			if err := c.Start(ctx, node.Container); err != nil {
+				return err
+			}
+			if err := recovered(ctx, c); err != nil {
+				return fmt.Errorf("after the restart of %s: %w", node.Name, err)
+			}
 		}
-		return Inject(ctx, "restarted "+NameList(nodes),
-			func(ctx context.Context) error {
-				for _, node := range nodes {
-					if err := stopNode(ctx, c, node); err != nil {
-						return err
-					}
-					if err := c.Start(ctx, node.Container); err != nil {
-						return err
-					}
-					if err := recovered(ctx, c); err != nil {
-						return fmt.Errorf("after the restart of %s: %w", node.Name, err)
-					}
-				}
-				return nil
-			},
-			func(ctx context.Context) error { return StartAll(ctx, c, Containers(nodes)) })
-	}
+		return nil
+	})
 }
 
 // recovered waits until the cluster is healthy again.
@@ -144,23 +96,62 @@ func stopNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 	return AwaitState(ctx, c, node.Container, container.StateExited)
 }
 
-// killLeaderWithoutDNS kills the node that leads the target queue, and no name server answers the others
-// about it.
-func killLeaderWithoutDNS(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	leader, err := c.Leader(ctx, target.VHost, target.Queue)
-	if err != nil {
-		return nil, err
+// pause freezes all processes of containers until it is healed: their peers and clients hear nothing, and no
+// connection breaks.
+func pause(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+	return Inject(ctx, "froze "+v.name,
+		func(ctx context.Context) error {
+			return parallel.Each(v.containers, func(name string) error {
+				if err := c.Pause(ctx, name); err != nil {
+					return err
+				}
+				return AwaitState(ctx, c, name, container.StatePaused)
+			})
+		},
+		func(ctx context.Context) error { return unpauseAll(ctx, c, v.containers) })
+}
+
+// PauseFor freezes all processes of Target.Node for some time.
+func PauseFor(length time.Duration) Injector { return on(drawnNode, pauseFor(length)) }
+
+// pauseFor is a pause that is over when it returns, and says how long it really took.
+func pauseFor(length time.Duration) action {
+	return func(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+		i := &Injected{
+			What: "froze " + v.name,
+			Undo: func(ctx context.Context) error { return unpauseAll(ctx, c, v.containers) },
+		}
+		return i.by(ctx, func(ctx context.Context) error {
+			if err := parallel.Each(v.containers, func(name string) error { return c.Pause(ctx, name) }); err != nil {
+				return err
+			}
+			// Asking the engine for the state would take as long as the shortest pauses. It has said that they
+			// are frozen. How long before is not known, so the time counts from now.
+			frozen := time.Now()
+			if err := wait.Sleep(ctx, length); err != nil {
+				return err
+			}
+			err := i.Undo(context.WithoutCancel(ctx))
+			i.What += " for " + time.Since(frozen).Round(time.Millisecond).String()
+			return err
+		})
 	}
-	hidden, err := HideName(ctx, c, leader)
+}
+
+func unpauseAll(ctx context.Context, c *cluster.Cluster, containers []string) error {
+	return parallel.Each(containers, func(name string) error { return Unpause(ctx, c, name) })
+}
+
+// Unpause unpauses a container that is paused.
+func Unpause(ctx context.Context, c *cluster.Cluster, containerName string) error {
+	state, err := c.State(ctx, containerName)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	killed, err := killLeading(ctx, c, leader, target)
-	if err != nil {
-		return nil, errors.Join(err, hidden.Heal(context.WithoutCancel(ctx)))
+	if state == container.StatePaused {
+		if err := c.Unpause(ctx, containerName); err != nil {
+			return err
+		}
 	}
-	return &Injected{
-		What: hidden.String() + " and " + killed.String(),
-		Undo: func(ctx context.Context) error { return errors.Join(killed.Heal(ctx), hidden.Heal(ctx)) },
-	}, nil
+	return AwaitOtherState(ctx, c, containerName, container.StatePaused)
 }

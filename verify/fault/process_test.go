@@ -34,7 +34,7 @@ func TestInterruptedKillIsHealedOnceTheNodeHasEnded(t *testing.T) {
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{})
-	_, err := killContainers(ctx, c, "killed it", c.Nodes()[0].Container)
+	_, err := kill(ctx, c, nodeVictims("", c.Nodes()[0]))
 	require.ErrorIs(t, err, context.Canceled)
 	assert.True(t, started.Load())
 }

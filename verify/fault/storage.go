@@ -6,56 +6,31 @@ import (
 
 	"warren/operate/cluster"
 	"warren/operate/doctor"
-	"warren/topology"
 	"warren/verify/fault/disk"
 )
 
-// diskFault is a fault of the disks of some nodes.
-type diskFault struct {
-	who Victims
-	// what says what was done to them, with a %s for their names.
-	what string
-	// do breaks the disks and returns the evidence that it took effect.
-	do Damage
-}
-
-// inject is the Inject of the fault.
-func (f diskFault) inject(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-	nodes, err := f.who(ctx, c, target)
-	if err != nil {
-		return nil, err
-	}
-	i := &Injected{What: fmt.Sprintf(f.what, NameList(nodes))}
-	i.Undo = func(ctx context.Context) error { return healDisks(ctx, c, nodes, i) }
-	_, err = Inject(ctx, i.What, func(ctx context.Context) error {
-		evidence, err := f.do(ctx, c, nodes)
-		if err == nil {
-			i.What += ": " + evidence
-		}
-		return err
-	}, i.Undo)
-	if err != nil {
-		return nil, err
-	}
-	return i, nil
-}
-
-// flipped is the Inject of a fault that flips a bit on the disk of a follower.
-func flipped(what string, flip func(seed uint64) Damage) injector {
-	return func(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
-		return diskFault{Follower, what, flip(target.Seed)}.inject(ctx, c, target)
+// damageDisks breaks the disks of nodes. what says what is done, with a %s for the nodes.
+func damageDisks(what string, do Damage) action {
+	return func(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+		i := &Injected{What: fmt.Sprintf(what, v.name)}
+		i.Undo = func(ctx context.Context) error { return healDisks(ctx, c, v, i) }
+		return i.by(ctx, func(ctx context.Context) error {
+			evidence, err := do(ctx, c, v)
+			if err == nil {
+				i.What += ": " + evidence
+			}
+			return err
+		})
 	}
 }
 
 // healDisks makes disks whole and starts the nodes that do not run. What does not recover is restarted, as an
 // operator would do, and that is told.
-func healDisks(
-	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, i *Injected,
-) error {
-	if err := TellDisks(ctx, c, nodes, disk.Command{Do: disk.Clear}); err != nil {
+func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injected) error {
+	if err := TellDisks(ctx, c, v.nodes, disk.Command{Do: disk.Clear}); err != nil {
 		return err
 	}
-	if err := StartAll(ctx, c, Containers(nodes)); err != nil {
+	if err := StartAll(ctx, c, v.containers...); err != nil {
 		return err
 	}
 	failure := doctor.WaitRecovered(ctx, c, BootTimeout, doctor.NodeWithoutQueues)
@@ -63,12 +38,11 @@ func healDisks(
 		return failure
 	}
 	i.After = fmt.Sprintf("with its disk whole again, the cluster did not recover by itself (%v), so %s "+
-		"was restarted",
-		failure, NameList(nodes))
-	if err := KillRunning(ctx, c, nodes); err != nil {
+		"was restarted", failure, v.name)
+	if err := KillRunning(ctx, c, v.nodes); err != nil {
 		return err
 	}
-	if err := StartAll(ctx, c, Containers(nodes)); err != nil {
+	if err := StartAll(ctx, c, v.containers...); err != nil {
 		return err
 	}
 	return recovered(ctx, c)
@@ -85,7 +59,7 @@ func UseFaultyDisks(ctx context.Context, c *cluster.Cluster) error {
 	return recovered(ctx, c)
 }
 
-// onFaultyDisks returns an Available that asks for a number of nodes, and for simulated disks.
+// onFaultyDisks returns a Requires that asks for a number of nodes, and for simulated disks.
 func onFaultyDisks(nodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
 		if err := atLeast(nodes)(c); err != nil {

@@ -2,56 +2,141 @@ package fault
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"strings"
 
 	"warren/operate/cluster"
 	"warren/topology"
 )
 
-// Victims choose the nodes that a fault is for.
-type Victims func(context.Context, *cluster.Cluster, Target) ([]topology.NodeOutput, error)
-
-// Leader is the node that leads the target queue.
-func Leader(ctx context.Context, c *cluster.Cluster, target Target) ([]topology.NodeOutput, error) {
-	leader, err := c.Leader(ctx, target.VHost, target.Queue)
-	return []topology.NodeOutput{leader}, err
+// victims are those whom a fault hits.
+type victims struct {
+	// name is what people call them, and role why they were chosen, if there is a reason.
+	name, role string
+	containers []string
+	// nodes is empty for what is no node.
+	nodes []topology.NodeOutput
+	// seed is that of the target.
+	seed uint64
 }
 
-// Follower is FirstFollower.
-func Follower(ctx context.Context, c *cluster.Cluster, target Target) ([]topology.NodeOutput, error) {
-	follower, err := FirstFollower(ctx, c, target)
-	return []topology.NodeOutput{follower}, err
+// A selector chooses victims, and an action does something to them. Most faults are one of each.
+type (
+	selector func(context.Context, *cluster.Cluster, Target) (victims, error)
+	action   func(context.Context, *cluster.Cluster, victims) (Injection, error)
+)
+
+// on returns the injector that does something to those whom a selector chooses.
+func on(who selector, do action) Injector {
+	return func(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
+		v, err := who(ctx, c, target)
+		if err != nil {
+			return nil, err
+		}
+		v.seed = target.Seed
+		return do(ctx, c, v)
+	}
 }
 
-// Majority is the leader and as many followers as it takes for the target queue to lose its quorum.
-func Majority(ctx context.Context, c *cluster.Cluster, target Target) ([]topology.NodeOutput, error) {
-	leader, err := c.Leader(ctx, target.VHost, target.Queue)
+func nodeVictims(role string, nodes ...topology.NodeOutput) victims {
+	v := victims{name: NameList(nodes), role: role, nodes: nodes}
+	for _, node := range nodes {
+		v.containers = append(v.containers, node.Container)
+	}
+	return v
+}
+
+// say puts the victims, with their role, in the place of the %s in a sentence.
+func (v victims) say(format string) string {
+	if v.role == "" {
+		return fmt.Sprintf(format, v.name)
+	}
+	return strings.TrimSuffix(fmt.Sprintf(format, v.name+", "+v.role+","), ",")
+}
+
+// leader is the node that leads the target queue.
+func leader(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
+	node, err := c.Leader(ctx, target.VHost, target.Queue)
+	return nodeVictims("which led "+target.Queue, node), err
+}
+
+// replicas returns the leader of the target queue, and after it the followers.
+func replicas(ctx context.Context, c *cluster.Cluster, target Target) ([]topology.NodeOutput, error) {
+	node, err := c.Leader(ctx, target.VHost, target.Queue)
 	if err != nil {
 		return nil, err
 	}
 	followers, err := c.Followers(ctx, target.VHost, target.Queue)
+	return slices.Insert(followers, 0, node), err
+}
+
+// follower is a node that follows in the target queue. If the queue is on one node only, as a classic one is,
+// it is another node.
+func follower(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
+	nodes, err := replicas(ctx, c, target)
 	if err != nil {
-		return nil, err
+		return victims{}, err
+	}
+	others := append(nodes[1:], PeersOf(c, nodes[0])...)
+	if len(others) == 0 {
+		return victims{}, fmt.Errorf("queue %q is on the only node", target.Queue)
+	}
+	return nodeVictims("which does not lead "+target.Queue, others[0]), nil
+}
+
+// majority is the leader and as many followers as it takes for the target queue to lose its quorum.
+func majority(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
+	nodes, err := replicas(ctx, c, target)
+	if err != nil {
+		return victims{}, err
 	}
 	// A queue of n replicas goes on with n/2+1 of them; leave it one fewer.
-	survivors := (len(followers) + 1) / 2
-	return append([]topology.NodeOutput{leader}, followers[:len(followers)-survivors]...), nil
+	return nodeVictims("a majority of the replicas of "+target.Queue, nodes[:len(nodes)-len(nodes)/2]...), nil
 }
 
-// Minority is the leader and as many followers as the target queue can do without.
-func Minority(ctx context.Context, c *cluster.Cluster, target Target) ([]topology.NodeOutput, error) {
-	victims, err := Majority(ctx, c, target)
+// minority is the leader and as many followers as the target queue can do without.
+func minority(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
+	v, err := majority(ctx, c, target)
 	if err != nil {
-		return nil, err
+		return victims{}, err
 	}
-	return victims[:max(1, len(victims)-1)], nil
+	return nodeVictims("", v.nodes[:max(1, len(v.nodes)-1)]...), nil
 }
 
-// These are the nodes given.
-func These(nodes ...topology.NodeOutput) Victims {
-	return func(context.Context, *cluster.Cluster, Target) ([]topology.NodeOutput, error) { return nodes, nil }
+func everyone(_ context.Context, c *cluster.Cluster, _ Target) (victims, error) {
+	return nodeVictims("", c.Nodes()...), nil
 }
 
-// Everyone is all nodes.
-func Everyone(_ context.Context, c *cluster.Cluster, _ Target) ([]topology.NodeOutput, error) {
-	return c.Nodes(), nil
+func drawnNode(_ context.Context, _ *cluster.Cluster, target Target) (victims, error) {
+	return nodeVictims("", target.Node), nil
+}
+
+func loadBalancer(_ context.Context, c *cluster.Cluster, _ Target) (victims, error) {
+	return victims{name: "the load balancer", containers: []string{haproxy(c)}}, nil
+}
+
+// followersHelper is the container that looks after the membership of a follower.
+func followersHelper(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
+	v, err := follower(ctx, c, target)
+	if err != nil {
+		return victims{}, err
+	}
+	return victims{name: "the helper of " + v.name, containers: []string{v.nodes[0].Membership}}, nil
+}
+
+// PeersOf returns the stack's nodes but one.
+func PeersOf(c *cluster.Cluster, node topology.NodeOutput) []topology.NodeOutput {
+	return slices.DeleteFunc(slices.Clone(c.Nodes()), func(n topology.NodeOutput) bool {
+		return n.Name == node.Name
+	})
+}
+
+// NameList lists nodes for people.
+func NameList(nodes []topology.NodeOutput) string {
+	list := make([]string, len(nodes))
+	for i, node := range nodes {
+		list[i] = node.Name
+	}
+	return strings.Join(list, ", ")
 }

@@ -42,10 +42,17 @@ func TestFollowerIsNotTheLeader(t *testing.T) {
 		`{"name": "q", "type": "quorum", "leader": "rabbit@a", "members": ["rabbit@c", "rabbit@a"]}`: "c",
 		classic: "b",
 	} {
-		follower, err := FirstFollower(t.Context(), open(t, queue, "a", "b", "c"), Target{VHost: "/", Queue: "q"})
+		v, err := follower(t.Context(), open(t, queue, "a", "b", "c"), Target{VHost: "/", Queue: "q"})
 		require.NoError(t, err)
-		assert.Equal(t, want, follower.Name, queue)
+		assert.Equal(t, want, v.name, queue)
 	}
-	_, err := FirstFollower(t.Context(), open(t, classic, "a"), Target{VHost: "/", Queue: "q"})
+	_, err := follower(t.Context(), open(t, classic, "a"), Target{VHost: "/", Queue: "q"})
 	assert.EqualError(t, err, `queue "q" is on the only node`)
+}
+
+func TestVictimsAreNamedWithTheirRole(t *testing.T) {
+	v := victims{name: "a", role: "which led q"}
+	assert.Equal(t, "killed a, which led q", v.say("killed %s"))
+	assert.Equal(t, "stopped a, which led q, gracefully", v.say("stopped %s gracefully"))
+	assert.Equal(t, "cut a off", victims{name: "a"}.say("cut %s off"))
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/verify/alert"
+	"warren/verify/checker"
 )
 
 func TestReportsTellHowSoonAnAlertFired(t *testing.T) {
@@ -17,7 +17,7 @@ func TestReportsTellHowSoonAnAlertFired(t *testing.T) {
 	require.NoError(t, Print(&without, run))
 	assert.NotContains(t, without.String(), "ALERT")
 
-	run.Scenarios[0].Alerts = []alert.Outcome{
+	run.Scenarios[0].Alerts = []checker.AlertOutcome{
 		{Fault: "f", Alert: "NoMajority", After: 22 * time.Second, Fired: true, Within: time.Minute},
 		{Fault: "f", Alert: "NodeDown", After: 40 * time.Second, Fired: true},
 	}

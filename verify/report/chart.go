@@ -44,7 +44,7 @@ type Lane struct {
 }
 
 // NewChart boils a history down, with the outages that its verdict found.
-func NewChart(h history.History, v checker.Verdict) *Chart {
+func NewChart(h history.History, v checker.Result) *Chart {
 	end := h.End()
 	c := &Chart{Bucket: bucketFor(end), Traffic: h.Traffic, Faults: h.Faults, Phases: phases(h, end)}
 	n := int(end/c.Bucket) + 1
@@ -67,7 +67,7 @@ func NewChart(h history.History, v checker.Verdict) *Chart {
 	for _, d := range h.Deliveries {
 		c.Delivered[int(d.At/c.Bucket)]++
 	}
-	for _, p := range append([]checker.PathVerdict{v.Overall}, v.Paths...) {
+	for _, p := range append([]checker.PathResult{v.Overall}, v.Paths...) {
 		c.Lanes = append(c.Lanes,
 			Lane{Path: p.Path, Confirms: p.Confirms.Outages, Deliveries: p.Deliveries.Outages})
 	}

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"warren/verify/alert"
 	"warren/verify/checker"
 	"warren/verify/history"
 )
@@ -59,11 +58,11 @@ type Scenario struct {
 	// Recovery is the time from when the last fault was healed until the cluster was fully healthy.
 	Recovery time.Duration `json:"recovery"`
 
-	Verdict checker.Verdict `json:"verdict"`
+	Verdict checker.Result `json:"verdict"`
 	// Alerts are those that fired, or should have; none if the stack has no Prometheus.
-	Alerts []alert.Outcome `json:"alerts,omitempty"`
-	Events []history.Event `json:"events,omitempty"`
-	Chart  *Chart          `json:"chart,omitempty"`
+	Alerts []checker.AlertOutcome `json:"alerts,omitempty"`
+	Events []history.Event        `json:"events,omitempty"`
+	Chart  *Chart                 `json:"chart,omitempty"`
 	// HistoryFile is the saved history, relative to the report.
 	HistoryFile string `json:"historyFile,omitempty"`
 	Logs        []Log  `json:"logs,omitempty"`
@@ -195,7 +194,7 @@ func (r Run) Paths() []string {
 }
 
 // path returns the verdict on one path of a scenario; "" is all paths together.
-func (s Scenario) path(name string) (checker.PathVerdict, bool) {
+func (s Scenario) path(name string) (checker.PathResult, bool) {
 	if name == "" {
 		return s.Verdict.Overall, s.Verdict.Attempted > 0
 	}
@@ -204,7 +203,7 @@ func (s Scenario) path(name string) (checker.PathVerdict, bool) {
 			return p, p.Attempted > 0
 		}
 	}
-	return checker.PathVerdict{}, false
+	return checker.PathResult{}, false
 }
 
 // pathName is a path as a reader sees it.

@@ -155,7 +155,7 @@ func TestJSONTellsTheSame(t *testing.T) {
 		Scenarios []struct {
 			Name    string
 			Status  Status
-			Verdict checker.Verdict
+			Verdict checker.Result
 			Chart   Chart
 		}
 	}
@@ -232,7 +232,7 @@ func TestEmptyRunIsNotPassed(t *testing.T) {
 }
 
 func TestChartOfEmptyHistoryIsDrawn(t *testing.T) {
-	c := NewChart(history.History{}, checker.Verdict{})
+	c := NewChart(history.History{}, checker.Result{})
 	assert.Contains(t, string(c.SVG()), "<svg")
 	assert.NotContains(t, string(c.SVG()), "NaN")
 }

@@ -35,10 +35,10 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 	"pathname": pathName,
 	"style":    CSS,
 	"confirmPause": func(s Scenario, path string) cell {
-		return s.cell(path, func(p checker.PathVerdict) checker.Availability { return p.Confirms })
+		return s.cell(path, func(p checker.PathResult) checker.Availability { return p.Confirms })
 	},
 	"deliveryPause": func(s Scenario, path string) cell {
-		return s.cell(path, func(p checker.PathVerdict) checker.Availability { return p.Deliveries })
+		return s.cell(path, func(p checker.PathResult) checker.Availability { return p.Deliveries })
 	},
 	"p99": func(s Scenario) string {
 		p, _ := s.path(history.LoadBalancer)
@@ -63,7 +63,7 @@ type cell struct {
 }
 
 // cell is the longest pause of a path.
-func (s Scenario) cell(path string, of func(checker.PathVerdict) checker.Availability) cell {
+func (s Scenario) cell(path string, of func(checker.PathResult) checker.Availability) cell {
 	p, ok := s.path(path)
 	if !ok {
 		return cell{Text: "–", Class: "none"}

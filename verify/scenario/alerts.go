@@ -1,13 +1,15 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"warren/internal/wait"
-	"warren/verify/alert"
+	"warren/operate/prometheus"
+	"warren/topology/monitoring"
 	"warren/verify/checker"
 	"warren/verify/history"
 	"warren/verify/report"
@@ -15,6 +17,42 @@ import (
 
 // alertsTimeout bounds the question for the alerts of a scenario.
 const alertsTimeout = time.Minute
+
+// AlertStep is the time between two evaluations of Prometheus' rules.
+const AlertStep = 5 * time.Second
+
+// AlertSource returns the alerts that fired between two instants, with times that count from the first.
+type AlertSource func(ctx context.Context, from, to time.Time) ([]checker.FiredAlert, error)
+
+// AlertsFrom returns the source that asks a Prometheus for the alerts of a stack.
+func AlertsFrom(client *prometheus.Client, stack string) AlertSource {
+	query := fmt.Sprintf(`count by (alertname) (ALERTS{alertstate="firing",%s=%q})`,
+		monitoring.LabelStack, stack)
+	return func(ctx context.Context, from, to time.Time) ([]checker.FiredAlert, error) {
+		series, err := client.Range(ctx, query, from, to, AlertStep)
+		return firedAlerts(series, from), err
+	}
+}
+
+// firedAlerts turns series into alerts. A gap between two points that is longer than two steps ends an alert.
+func firedAlerts(series []prometheus.Series, started time.Time) []checker.FiredAlert {
+	var fired []checker.FiredAlert
+	for _, s := range series {
+		var last *checker.FiredAlert
+		for _, p := range s.Points {
+			at := p.Time.Sub(started)
+			if last == nil || at-last.Span.To > 2*AlertStep {
+				fired = append(fired, checker.FiredAlert{
+					Alert: s.Labels["alertname"], Span: history.Span{From: at, To: at},
+				})
+				last = &fired[len(fired)-1]
+			}
+			last.Span.To = at
+		}
+	}
+	slices.SortStableFunc(fired, func(a, b checker.FiredAlert) int { return cmp.Compare(a.Span.From, b.Span.From) })
+	return fired
+}
 
 // hold waits for as long as a fault stays: as long as its step says, and if its alerts must fire, until they
 // have or are overdue. Without Prometheus none can.
@@ -24,14 +62,14 @@ func (r Runner) hold(ctx context.Context, step Step, unwatched bool) error {
 	if err != nil || !r.MustAlert || unwatched {
 		return err
 	}
-	expectation := alert.Table[step.Fault.Name].On(r.Speed)
+	expectation := step.Fault.Alerts.On(r.Speed)
 	for time.Since(injected) < expectation.Hold() {
-		if err := wait.Sleep(ctx, alert.Step); err != nil {
+		if err := wait.Sleep(ctx, AlertStep); err != nil {
 			return err
 		}
-		series, err := r.Alerts(ctx, injected, time.Now())
-		if err == nil && expectation.Met(alert.Read(series, injected)) {
-			return wait.Sleep(ctx, 2*alert.Step) // so that they are seen when the run is judged
+		fired, err := r.Alerts(ctx, injected, time.Now())
+		if err == nil && expectation.Met(fired) {
+			return wait.Sleep(ctx, 2*AlertStep) // so that they are seen when the run is judged
 		}
 	}
 	return nil
@@ -41,12 +79,12 @@ func (r Runner) hold(ctx context.Context, step Step, unwatched bool) error {
 // either.
 func (r Runner) coolDown(s Scenario) time.Duration {
 	owesAlerts := slices.ContainsFunc(s.Steps, func(step Step) bool {
-		return len(alert.Table[step.Fault.Name].Must) > 0
+		return len(step.Fault.Alerts.Must) > 0
 	})
 	if !r.MustAlert || owesAlerts || s.Plan != nil || s.measures {
 		return r.Limits.CoolDown
 	}
-	return max(r.Limits.CoolDown, alert.Late)
+	return max(r.Limits.CoolDown, checker.AlertsLate)
 }
 
 // judgeAlerts adds to a result which alerts fired when. What fired and should not have is a broken promise
@@ -58,18 +96,21 @@ func (r Runner) judgeAlerts(ctx context.Context, s Scenario, h history.History, 
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), alertsTimeout)
 	defer cancel()
-	series, err := r.Alerts(ctx, h.Started, h.Started.Add(h.End()))
+	fired, err := r.Alerts(ctx, h.Started, h.Started.Add(h.End()))
 	if err != nil {
 		result.Verdict.Violations = append(result.Verdict.Violations, checker.Violation{
 			Kind: checker.Inconclusive, Text: fmt.Sprintf("Which alerts fired is not known: %v.", err),
 		})
 		return
 	}
-	expected := alert.Table
-	if !r.MustAlert {
-		expected = alert.Lenient(expected)
+	expected := map[string]checker.AlertExpectation{}
+	for _, step := range s.Steps {
+		expected[step.Fault.Name] = step.Fault.Alerts
+		if !r.MustAlert { // it was healed before they were due
+			expected[step.Fault.Name] = step.Fault.Alerts.Lenient()
+		}
 	}
-	outcomes, violations := alert.Judge(h, alert.Read(series, h.Started), expected)
+	outcomes, violations := checker.CheckAlerts(h, fired, expected)
 	result.Alerts = outcomes
 	if s.Plan == nil {
 		result.Verdict.Violations = append(result.Verdict.Violations, violations...)

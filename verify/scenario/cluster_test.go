@@ -111,7 +111,7 @@ func TestWorkloads(t *testing.T) {
 			rig := onCluster(c).Using(w)
 			rig.Traffic.Rate = 20
 			limits := patient()
-			limits.Patience = 30 * time.Second
+			limits.Drain = 30 * time.Second
 			result, h := playOn(t, rig, Single(killed[0], 0), limits)
 			v := result.Verdict
 			t.Logf("%d confirmed, %d lost, %d refused, %d recovered, %d delivered %d times; no confirm for %s, no "+
@@ -154,13 +154,13 @@ func diskLost() fault.Fault {
 		Name: "message-store-lost",
 		Description: "The node of the queue is killed and its message store deleted; then the node is " +
 			"started again.",
-		Available: func(*cluster.Cluster) error { return nil },
+		Requires: func(*cluster.Cluster) error { return nil },
 		Inject: func(ctx context.Context, c *cluster.Cluster, target fault.Target) (fault.Injection, error) {
 			node, err := c.Leader(ctx, target.VHost, target.Queue)
 			if err != nil {
 				return nil, err
 			}
-			return livetest.LoseMessageStore(ctx, c, node)
+			return livetest.LoseMessageStore(ctx, c, fault.Target{Node: node})
 		},
 	}
 }
@@ -170,7 +170,7 @@ func TestClassicQueueWhoseDiskIsLostLosesMessages(t *testing.T) {
 	rig := onCluster(c)
 	rig.Queue = traffic.Queue{Type: "classic", Node: c.Nodes()[1].NodeName}
 	limits := patient()
-	limits.Patience = 5 * time.Second
+	limits.Drain = 5 * time.Second
 	result, _ := playOn(t, rig, Single(diskLost(), 5*time.Second), limits)
 
 	require.Empty(t, result.Error)
@@ -183,7 +183,7 @@ func TestProducerWithoutConfirmsLosesMessages(t *testing.T) {
 	rig.Traffic.Unconfirmed = true
 	rig.Traffic.Rate = 250 // the more is under way, the more is lost
 	limits := patient()
-	limits.Patience = 5 * time.Second
+	limits.Drain = 5 * time.Second
 	killed, err := Select(fault.All(), []string{"all-nodes-killed"})
 	require.NoError(t, err)
 	killed[0].Expect = checker.Expectation{} // "sent" is no confirm, and goes on without a quorum
@@ -208,7 +208,7 @@ func requireLost(t *testing.T, result report.Scenario) {
 
 func TestFaultWithoutEffectIsAnErrorOnTheCluster(t *testing.T) {
 	c := livetest.Open(t)
-	toothless := fault.Fault{Name: "toothless", Available: func(*cluster.Cluster) error { return nil },
+	toothless := fault.Fault{Name: "toothless", Requires: func(*cluster.Cluster) error { return nil },
 		Inject: func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
 			return nil, errors.New("rabbit1 still reaches rabbit2")
 		}}

@@ -12,16 +12,15 @@ import (
 	"warren/topology"
 	"warren/verify/fault"
 	"warren/verify/history"
-	"warren/verify/schedule"
 )
 
 // Plan is a plan of faults that overlap, and how each of them is injected.
 type Plan struct {
-	schedule.Plan
+	Schedule
 	// Most is how many nodes may be impaired at once; 0 leaves that to the plan.
 	Most int
-	// Find returns how the fault of a name is injected; nil stands for fault.FindOverlapping.
-	Find func(name string) (fault.Overlapping, error)
+	// Find returns how the fault of a name is injected; nil stands for fault.Find.
+	Find func(name string) (fault.Fault, error)
 	// Again is the command that plays the plan again, but for the workload; empty if there is none.
 	Again string
 }
@@ -32,7 +31,7 @@ func Overlapping(
 	ctx context.Context, rig ClusterRig, most int, length time.Duration, seed uint64,
 ) (Scenario, error) {
 	c := rig.Cluster
-	kinds, err := possibleKinds(ctx, c)
+	faults, err := possibleOverlapping(ctx, c)
 	if err != nil {
 		return Scenario{}, err
 	}
@@ -43,7 +42,7 @@ func Overlapping(
 	if most < 0 || most > len(nodes) {
 		return Scenario{}, fmt.Errorf("at most %d nodes impaired at once: the stack has %d", most, len(nodes))
 	}
-	plan := schedule.Draw(kinds, nodes, most, length, seed)
+	plan := drawSchedule(faults, nodes, most, length, seed)
 	if len(plan) == 0 {
 		return Scenario{}, fmt.Errorf("%s is too short for a fault", length)
 	}
@@ -54,16 +53,16 @@ func Overlapping(
 	return s, nil
 }
 
-// possibleKinds are those of the faults that a cluster can have. An engine that does not answer is asked
+// possibleOverlapping are those of the faults that a cluster can have. An engine that does not answer is asked
 // again: without what it has not told of, the same seed would give another plan.
-func possibleKinds(ctx context.Context, c *cluster.Cluster) (kinds []schedule.Kind, err error) {
-	const patience = time.Minute
-	for _, f := range fault.AllOverlapping() {
-		err := wait.Within(ctx, patience, time.Second, "an answer of the engine",
+func possibleOverlapping(ctx context.Context, c *cluster.Cluster) (possible []fault.Fault, err error) {
+	const timeout = time.Minute
+	for _, f := range fault.Overlapping() {
+		err := wait.Within(ctx, timeout, time.Second, "an answer of the engine",
 			func(context.Context) error {
 				err := f.Available(c)
 				if err == nil {
-					kinds = append(kinds, f.Kind)
+					possible = append(possible, f)
 				}
 				if errors.Is(err, fault.ErrUnknown) {
 					return err
@@ -71,18 +70,18 @@ func possibleKinds(ctx context.Context, c *cluster.Cluster) (kinds []schedule.Ki
 				return nil
 			})
 		if err != nil {
-			return nil, fmt.Errorf("whether the cluster can have %s: %w", f.Fault, err)
+			return nil, fmt.Errorf("whether the cluster can have %s: %w", f.Name, err)
 		}
 	}
-	return kinds, nil
+	return possible, nil
 }
 
 // Planned is the scenario of a plan.
-func Planned(name string, plan schedule.Plan) Scenario {
+func Planned(name string, plan Schedule) Scenario {
 	return Scenario{
 		Name:        name,
 		Description: fmt.Sprintf("%d faults that overlap: %s.", len(plan), plan),
-		Plan:        &Plan{Plan: plan},
+		Plan:        &Plan{Schedule: plan},
 	}
 }
 
@@ -95,7 +94,7 @@ func (p *play) overlap(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	for _, entry := range p.scenario.Plan.Plan {
+	for _, entry := range p.scenario.Plan.Schedule {
 		o.running.Go(func() {
 			if err := o.entry(ctx, entry); err != nil {
 				o.mu.Lock()
@@ -137,8 +136,8 @@ type overlap struct {
 
 // entry plays one fault of the plan. One that does not take effect is told, and no failure: another fault may
 // be in its way, such as a node that is down.
-func (o *overlap) entry(ctx context.Context, entry schedule.Entry) (err error) {
-	find := fault.FindOverlapping
+func (o *overlap) entry(ctx context.Context, entry Entry) (err error) {
+	find := fault.Find
 	if o.scenario.Plan.Find != nil {
 		find = o.scenario.Plan.Find
 	}
@@ -175,7 +174,7 @@ func (o *overlap) entry(ctx context.Context, entry schedule.Entry) (err error) {
 	inject, cancel := context.WithTimeout(ctx, o.Limits.Inject)
 	defer cancel()
 	window := o.recorder.FaultBegins(name)
-	injection, err := f.Inject(inject, o.Cluster, node)
+	injection, err := f.Inject(inject, o.Cluster, fault.Target{Node: node})
 	if errors.Is(err, fault.ErrNotHealed) {
 		return fmt.Errorf("inject %s: %w", name, err)
 	}
@@ -211,7 +210,7 @@ func (o *overlap) entry(ctx context.Context, entry schedule.Entry) (err error) {
 const impaired = "a node's turn"
 
 // uses are what a fault uses for itself. All faults reserve in this order, so that none waits for ever.
-func (o *overlap) uses(entry schedule.Entry, f fault.Overlapping) []string {
+func (o *overlap) uses(entry Entry, f fault.Fault) []string {
 	var uses []string
 	if entry.Node != "" {
 		uses = append(uses, entry.Node)
@@ -219,8 +218,8 @@ func (o *overlap) uses(entry schedule.Entry, f fault.Overlapping) []string {
 			uses = append(uses, impaired)
 		}
 	}
-	if f.Group != "" {
-		uses = append(uses, f.Group)
+	if f.Overlap.Group != "" {
+		uses = append(uses, f.Overlap.Group)
 	}
 	return uses
 }

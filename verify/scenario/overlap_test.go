@@ -22,18 +22,17 @@ import (
 	"warren/topology/stackconfig"
 	"warren/verify/fault"
 	"warren/verify/report"
-	"warren/verify/schedule"
 	"warren/verify/traffic"
 )
 
 // planned is a scenario of two faults that overlap, each injected as the test wants.
 func planned(injections map[string]func() (fault.Injection, error)) Scenario {
-	s := Planned("overlap", schedule.Plan{
+	s := Planned("overlap", Schedule{
 		{Fault: "first", From: 0, To: 60 * time.Millisecond},
 		{Fault: "second", From: 20 * time.Millisecond, To: 40 * time.Millisecond},
 	})
-	s.Plan.Find = func(name string) (fault.Overlapping, error) {
-		return fault.Overlapping{Inject: func(context.Context, *cluster.Cluster, topology.NodeOutput) (
+	s.Plan.Find = func(name string) (fault.Fault, error) {
+		return fault.Fault{Inject: func(context.Context, *cluster.Cluster, fault.Target) (
 			fault.Injection, error) {
 			return injections[name]()
 		}}, nil
@@ -255,14 +254,14 @@ func TestFaultsOfAGroupWaitForEachOther(t *testing.T) {
 			defer mu.Unlock()
 			log = append(log, text)
 		}
-		s := Planned("overlap", schedule.Plan{
+		s := Planned("overlap", Schedule{
 			{Fault: "first", From: 0, To: 20 * time.Millisecond},
 			{Fault: "second", From: 30 * time.Millisecond, To: 60 * time.Millisecond},
 		})
-		s.Plan.Find = func(name string) (fault.Overlapping, error) {
-			return fault.Overlapping{
-				Kind: schedule.Kind{Group: "network"},
-				Inject: func(context.Context, *cluster.Cluster, topology.NodeOutput) (fault.Injection, error) {
+		s.Plan.Find = func(name string) (fault.Fault, error) {
+			return fault.Fault{
+				Overlap: fault.Overlap{Group: "network"},
+				Inject: func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
 					note("injected " + name)
 					return slowInjection{note, name}, nil
 				},
@@ -313,15 +312,15 @@ func TestNodeIsImpairedUntilItServes(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	for most, served := range map[int]bool{1: true, 2: false} {
-		s := Planned("overlap", schedule.Plan{
+		s := Planned("overlap", Schedule{
 			{Fault: "killed", Node: "rabbit1", From: 0, To: 20 * time.Millisecond},
 			{Fault: "killed", Node: "rabbit2", From: 40 * time.Millisecond, To: 60 * time.Millisecond},
 		})
 		s.Plan.Most = most
-		s.Plan.Find = func(string) (fault.Overlapping, error) {
-			return fault.Overlapping{Inject: func(_ context.Context, _ *cluster.Cluster, at topology.NodeOutput) (
+		s.Plan.Find = func(string) (fault.Fault, error) {
+			return fault.Fault{Inject: func(_ context.Context, _ *cluster.Cluster, at fault.Target) (
 				fault.Injection, error) {
-				if at.Name == "rabbit1" {
+				if at.Node.Name == "rabbit1" {
 					first.serves.Store(false)
 					time.AfterFunc(time.Second, func() { first.serves.Store(true) }) // it is healed long before
 				} else {

@@ -289,8 +289,8 @@ func CommandFault(inject, heal string, warnings io.Writer) fault.Fault {
 	}
 	f := fault.Fault{
 		Name: "command", Description: "A command breaks the cluster, and another heals it.",
-		Expect:    checker.Expectation{},
-		Available: func(*cluster.Cluster) error { return nil },
+		Expect:   checker.Expectation{},
+		Requires: func(*cluster.Cluster) error { return nil },
 		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (fault.Injection, error) {
 			return &fault.Injected{What: "ran the command that breaks the cluster", Undo: heals}, breaks(ctx)
 		},

@@ -10,7 +10,6 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/prometheus"
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
@@ -33,10 +32,10 @@ type Limits struct {
 	Clear time.Duration
 	// Settle bounds how long producers wait for the outcome of what they published, once they have stopped.
 	Settle time.Duration
-	// Patience is how long a drain waits for the next message before it gives up on those that are missing.
+	// Drain is how long a drain waits for the next message before it gives up on those that are missing.
 	// RabbitMQ holds what it has sent to a consumer until it notices that the connection is dead, which takes it
 	// several heartbeats. Dead letters get longer.
-	Patience time.Duration
+	Drain time.Duration
 }
 
 // DefaultLimits suit a cluster on one machine.
@@ -50,7 +49,7 @@ func DefaultLimits() Limits {
 		Heal:     15 * time.Minute,
 		Clear:    5 * time.Minute,
 		Settle:   40 * time.Second,
-		Patience: 2 * time.Minute,
+		Drain:    2 * time.Minute,
 	}
 }
 
@@ -73,8 +72,8 @@ type Runner struct {
 	Speed history.Speed
 	// Progress is called with every step and, while traffic runs, of its counts. It may be nil.
 	Progress func(Progress)
-	// Alerts is what alert.From returns. It is nil if the stack has no Prometheus.
-	Alerts func(ctx context.Context, from, to time.Time) ([]prometheus.Series, error)
+	// Alerts is nil if the stack has no Prometheus.
+	Alerts AlertSource
 	// MustAlert holds faults until their alerts fire or are overdue, and fails a scenario in which one did not
 	// fire.
 	MustAlert bool
@@ -344,14 +343,14 @@ func (p *play) finish(ctx context.Context, flow RunningTraffic, recovered bool) 
 	if err := wait.AtMost(ctx, p.Limits.Settle, flow.StopProducers); err != nil {
 		return fmt.Errorf("stop producers: %w", err)
 	}
-	missing, err := flow.Drain(ctx, p.Limits.Patience)
+	missing, err := flow.Drain(ctx, p.Limits.Drain)
 	if err != nil {
 		return err
 	}
 	if missing > 0 {
 		p.recorder.Event(history.Note, "drain", fmt.Sprintf(
 			"given up: %d confirmed messages were not delivered, and nothing has arrived for %s or longer", missing,
-			p.Limits.Patience))
+			p.Limits.Drain))
 	}
 	if missing == 0 || recovered {
 		p.recorder.Drained()

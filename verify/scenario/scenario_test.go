@@ -17,7 +17,6 @@ import (
 	"go.uber.org/goleak"
 
 	"warren/operate/cluster"
-	"warren/verify/alert"
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
@@ -136,7 +135,7 @@ func (i *fakeInjection) Heal(context.Context) error { i.healed++; return i.err }
 func available(*cluster.Cluster) error { return nil }
 
 func fakeFault(name string, injection *fakeInjection, err error) fault.Fault {
-	return fault.Fault{Name: name, Description: "Breaks it.", Available: available,
+	return fault.Fault{Name: name, Description: "Breaks it.", Requires: available,
 		Inject: func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
 			if err != nil {
 				return nil, err
@@ -276,12 +275,14 @@ func TestNothingIsLostInAClusterThatDoesNotRecover(t *testing.T) {
 // An alert that nothing explains may fire minutes after a fault that owes none.
 func TestQuietFaultsAreWatchedForLateAlerts(t *testing.T) {
 	runner := quick(&fakeRig{})
-	after := func(fault string) time.Duration {
-		return runner.coolDown(Single(fakeFault(fault, nil, nil), hold))
+	after := func(name string) time.Duration {
+		f, err := fault.Find(name)
+		require.NoError(t, err)
+		return runner.coolDown(Single(f, hold))
 	}
 	assert.Equal(t, runner.Limits.CoolDown, after("rolling-restart"), "alerts are not judged so strictly")
 	runner.MustAlert = true
-	assert.Equal(t, alert.Late, after("rolling-restart"))
+	assert.Equal(t, checker.AlertsLate, after("rolling-restart"))
 	assert.Equal(t, runner.Limits.CoolDown, after("leader-killed"))
 }
 
@@ -320,7 +321,7 @@ func TestPanicHealsFirst(t *testing.T) {
 
 func TestUnavailableFaultIsSkipped(t *testing.T) {
 	f := fakeFault("ram", &fakeInjection{}, nil)
-	f.Available = func(*cluster.Cluster) error { return errors.New("series 4.3 has no RAM nodes") }
+	f.Requires = func(*cluster.Cluster) error { return errors.New("series 4.3 has no RAM nodes") }
 	rig := &fakeRig{}
 	result, _ := quick(rig).Play(t.Context(), Single(f, hold))
 	assert.Equal(t, report.Skipped, result.Status())
@@ -362,7 +363,7 @@ func someFaults() []fault.Fault {
 
 func TestSuiteKeepsAReportAndHistories(t *testing.T) {
 	unavailable := fakeFault("ram", nil, nil)
-	unavailable.Available = func(*cluster.Cluster) error { return errors.New("none here") }
+	unavailable.Requires = func(*cluster.Cluster) error { return errors.New("none here") }
 	rig, dir := &fakeRig{}, t.TempDir()
 	var done []string
 	suite := Suite{Runner: quick(rig), Dir: dir, Run: report.Run{Stack: "dev", Started: time.Now()},

@@ -6,13 +6,15 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
+	"warren/verify/fault"
 	"warren/verify/report"
 	"warren/verify/traffic"
 )
 
-// MERGED: package soak plays plans of overlapping faults, one after the other, for as long as somebody likes, and
+// A soak plays plans of overlapping faults, one after the other, for as long as somebody likes, and
 // watches that the memory of nodes and clients does not grow.
 
 // SoakConfig says how to soak a cluster.
@@ -114,4 +116,48 @@ func rounds(
 			}
 		}
 	}
+}
+
+const (
+	// calmFrom is how long a soak must be to end with calm rounds.
+	calmFrom = 30 * time.Minute
+	// Calm rounds take the last 1/calmShare of the soak, but at least calmLeast.
+	calmLeast = 15 * time.Minute
+	calmShare = 4
+	// calmEnough is how long calm rounds must last before every container's memory can be judged, with two
+	// minutes for one that was just restarted.
+	calmEnough = enough + 2*time.Minute
+)
+
+// calm tells whether the round that begins so long after the soak is a calm one: a restart frees memory, and
+// hides that it grows.
+func (cfg SoakConfig) calm(after time.Duration) bool {
+	return cfg.For >= calmFrom && after >= cfg.For-max(cfg.For/calmShare, calmLeast)
+}
+
+// calmPrefix is what the names of calm rounds begin with.
+const calmPrefix = "calm-"
+
+// calmTime is how long calm rounds have taken together.
+func calmTime(rounds []report.Scenario) time.Duration {
+	isCalm := func(s report.Scenario) bool { return strings.HasPrefix(s.Name, calmPrefix) }
+	first := slices.IndexFunc(rounds, isCalm)
+	if first < 0 {
+		return 0
+	}
+	last := rounds[len(rounds)-1]
+	return last.Started.Add(last.Took).Sub(rounds[first].Started)
+}
+
+// calmed is a plan in which no fault restarts a container.
+func calmed(s Scenario) Scenario {
+	plan, most := s.Plan.Schedule, s.Plan.Most
+	for i, entry := range plan {
+		if f, _ := fault.Find(entry.Fault); f.Overlap.Gentler != "" {
+			plan[i].Fault = f.Overlap.Gentler
+		}
+	}
+	s = Planned(calmPrefix+strings.TrimPrefix(s.Name, "overlap-"), plan)
+	s.Plan.Most = most
+	return s
 }

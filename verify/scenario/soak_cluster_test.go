@@ -18,7 +18,6 @@ import (
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/report"
-	"warren/verify/schedule"
 	"warren/verify/traffic"
 )
 
@@ -27,9 +26,9 @@ import (
 func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 	c := livetest.Open(t)
 	victim, other := c.Nodes()[1], c.Nodes()[2]
-	plan := func(guilty string) schedule.Plan {
+	plan := func(guilty string) Schedule {
 		const s = time.Second
-		return schedule.Plan{
+		return Schedule{
 			{Fault: guilty, Node: victim.Name, From: 0, To: 3 * s},
 			{Fault: "packets-duplicated", From: s, To: 4 * s},
 			{Fault: "node-starved", Node: other.Name, From: s, To: 4 * s},
@@ -57,7 +56,7 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 			bug.seed(&rig)
 			require.NoError(t, rig.Sweep(t.Context()))
 			limits := DefaultLimits()
-			limits.WarmUp, limits.CoolDown, limits.Patience = time.Second, time.Second, 5*time.Second
+			limits.WarmUp, limits.CoolDown, limits.Drain = time.Second, time.Second, 5*time.Second
 			planned := Planned("seeded", plan(bug.guilty))
 			planned.Plan.Find = findOrSwap
 			dir := t.TempDir()
@@ -130,10 +129,10 @@ func TestRoundsLoseNothing(t *testing.T) {
 	assert.Empty(t, run.Problems)
 }
 
-// findOrSwap is fault.FindOverlapping that knows one more: the node comes back with another message store.
-func findOrSwap(name string) (fault.Overlapping, error) {
+// findOrSwap is fault.Find that knows one more: the node comes back with another message store.
+func findOrSwap(name string) (fault.Fault, error) {
 	if name != "volume-swapped" {
-		return fault.FindOverlapping(name)
+		return fault.Find(name)
 	}
-	return fault.Overlapping{Inject: livetest.LoseMessageStore}, nil
+	return fault.Fault{Inject: livetest.LoseMessageStore}, nil
 }

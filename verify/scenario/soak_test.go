@@ -10,7 +10,6 @@ import (
 	"warren/verify/fault"
 	"warren/verify/history"
 	"warren/verify/report"
-	"warren/verify/schedule"
 	"warren/verify/traffic"
 )
 
@@ -101,7 +100,7 @@ func TestLongSoaksEndCalmly(t *testing.T) {
 	} {
 		cfg := SoakConfig{For: length, Workloads: traffic.Workloads()[:1]}
 		name := func(after time.Duration) string {
-			killing := schedule.Plan{{Fault: "node-killed", Node: "rabbit1"}}
+			killing := Schedule{{Fault: "node-killed", Node: "rabbit1"}}
 			return cfg.round(Planned("overlap-0", killing), 0, after).Name
 		}
 		assert.Equal(t, "overlap-0-quorum", name(from-time.Second), length)
@@ -125,31 +124,31 @@ func TestCalmRoundsAreTimed(t *testing.T) {
 
 // A calm round is that of its seed, with faults that leave containers running.
 func TestCalmRoundsRestartNothing(t *testing.T) {
-	plan := func(faults ...string) (p schedule.Plan) {
+	plan := func(faults ...string) (p Schedule) {
 		for i, f := range faults {
-			p = append(p, schedule.Entry{Fault: f, From: time.Duration(i), To: time.Minute})
+			p = append(p, Entry{Fault: f, From: time.Duration(i), To: time.Minute})
 		}
 		return p
 	}
 	var all []string
-	for _, f := range fault.AllOverlapping() {
-		all = append(all, f.Fault)
+	for _, f := range fault.Overlapping() {
+		all = append(all, f.Name)
 	}
 	stormy := Planned("overlap-9", plan(all...))
 	stormy.Plan.Most = 2
 	calm := calmed(stormy)
 	assert.Equal(t, "calm-9", calm.Name)
 	assert.Equal(t, 2, calm.Plan.Most)
-	require.Len(t, calm.Plan.Plan, len(all))
-	for i, entry := range calm.Plan.Plan {
+	require.Len(t, calm.Plan.Schedule, len(all))
+	for i, entry := range calm.Plan.Schedule {
 		assert.NotRegexp(t, "killed|out-of-memory", entry.Fault)
 		assert.NotContains(t, calm.Description, "killed")
-		before, err := fault.FindOverlapping(all[i])
+		before, err := fault.Find(all[i])
 		require.NoError(t, err)
-		after, err := fault.FindOverlapping(entry.Fault)
+		after, err := fault.Find(entry.Fault)
 		require.NoError(t, err)
-		assert.Equal(t, before.OnNode, after.OnNode, entry.Fault)
-		assert.Equal(t, before.Group, after.Group, entry.Fault)
+		assert.Equal(t, before.Overlap.OnNode, after.Overlap.OnNode, entry.Fault)
+		assert.Equal(t, before.Overlap.Group, after.Overlap.Group, entry.Fault)
 		assert.Equal(t, time.Duration(i), entry.From)
 	}
 }

@@ -12,7 +12,6 @@ import (
 
 	"warren/verify/checker"
 	"warren/verify/report"
-	"warren/verify/schedule"
 )
 
 // historyFolder is where the histories are, in the folder of the report.
@@ -129,7 +128,7 @@ func (s Suite) shrink(ctx context.Context, failed Scenario, how report.Scenario)
 	if len(ways) == 0 {
 		return "the plan was not shrunk, because it broke no promise"
 	}
-	smallest, err := schedule.Shrink(failed.Plan.Plan, func(part schedule.Plan) (bool, error) {
+	smallest, err := shrinkSchedule(failed.Plan.Schedule, func(part Schedule) (bool, error) {
 		tries++
 		again := Planned(fmt.Sprintf("%s-part-%d", failed.Name, tries), part)
 		again.Plan.Most, again.Plan.Find, again.Rig = failed.Plan.Most, failed.Plan.Find, failed.Rig
@@ -149,7 +148,7 @@ func (s Suite) shrink(ctx context.Context, failed Scenario, how report.Scenario)
 		same := func(way string) bool { return slices.Contains(ways, way) }
 		return slices.ContainsFunc(waysToFail(result), same), nil
 	})
-	text := fmt.Sprintf("%d of %d faults still fail (%d tries): %s", len(smallest), len(failed.Plan.Plan), tries,
+	text := fmt.Sprintf("%d of %d faults still fail (%d tries): %s", len(smallest), len(failed.Plan.Schedule), tries,
 		smallest)
 	if err != nil {
 		text += fmt.Sprintf(" (not shrunk to the end: %v)", err)

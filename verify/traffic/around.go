@@ -16,8 +16,8 @@ type Around struct {
 	Name string
 	// Before and After are for how long traffic flows undisturbed, so that a gap at either end shows.
 	Before, After time.Duration
-	// Patience bounds the start of the clients and the stop of the producers.
-	Patience time.Duration
+	// Timeout bounds the start of the clients and the stop of the producers.
+	Timeout time.Duration
 	// Drain is how long no message may arrive while messages are missing.
 	Drain time.Duration
 }
@@ -31,7 +31,7 @@ func (a Around) Do(ctx context.Context, do func() error) (h history.History, mis
 		return h, 0, err
 	}
 	defer func() { err = errors.Join(err, flow.Close(context.WithoutCancel(ctx))) }()
-	if err := wait.AtMost(ctx, a.Patience, flow.Ready); err != nil {
+	if err := wait.AtMost(ctx, a.Timeout, flow.Ready); err != nil {
 		return h, 0, err
 	}
 	recorder.TrafficStarts()
@@ -45,7 +45,7 @@ func (a Around) Do(ctx context.Context, do func() error) (h history.History, mis
 		return h, 0, err
 	}
 	recorder.TrafficStops()
-	if err := wait.AtMost(ctx, a.Patience, flow.StopProducers); err != nil {
+	if err := wait.AtMost(ctx, a.Timeout, flow.StopProducers); err != nil {
 		return h, 0, err
 	}
 	if missing, err = flow.Drain(ctx, a.Drain); err != nil {

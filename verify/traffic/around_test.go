@@ -13,7 +13,7 @@ func TestNothingIsDoneWithoutTraffic(t *testing.T) {
 		Config: Config{
 			Queue: "q", Paths: []Path{{Name: "nowhere", Endpoints: []string{"amqp://127.0.0.1:1/"}}}, Rate: 1,
 		},
-		Patience: 50 * time.Millisecond,
+		Timeout: 50 * time.Millisecond,
 	}
 	_, _, err := around.Do(t.Context(), func() error { t.Error("it was done"); return nil })
 	assert.ErrorContains(t, err, `traffic does not flow over ["nowhere"]`)

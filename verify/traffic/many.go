@@ -25,7 +25,7 @@ func ManyQueues(n int) Workload {
 	return Workload{
 		Name: "many-queues",
 		Description: fmt.Sprintf("Plain amqp091-go clients spread the messages over %d quorum queues, and "+
-			"connect again after %s without a confirm.", n, checker.PlainPatience),
+			"connect again after %s without a confirm.", n, checker.PlainConfirmTimeout),
 		Queue: Queue{Type: topology.QuorumQueue, Count: n},
 	}
 }
@@ -98,7 +98,7 @@ func (t *Traffic) publishPaced(ctx context.Context, b *bare, path Path, q *paced
 		q.sent++
 		id := fmt.Sprintf("%s/%06d", q.queue, q.sent)
 		done := t.recorder.Attempt(q.queue, path.Name, id).Done
-		late := time.AfterFunc(checker.PlainPatience, b.vanish) // which also ends a publish that blocks
+		late := time.AfterFunc(checker.PlainConfirmTimeout, b.vanish) // which also ends a publish that blocks
 		confirmation, err := b.PublishWithDeferredConfirm("", q.queue, false, false, amqp.Publishing{
 			MessageId: id, DeliveryMode: amqp.Persistent, Body: body(id, t.config.Size)})
 		acked := err == nil && confirmation.Wait()

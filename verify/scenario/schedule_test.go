@@ -1,4 +1,4 @@
-package schedule
+package scenario
 
 import (
 	"errors"
@@ -9,26 +9,32 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"warren/verify/fault"
 )
 
-var kinds = []Kind{
-	{Fault: "node-killed", OnNode: true, Shortest: 2 * time.Second, Longest: 20 * time.Second},
-	{Fault: "node-cut", OnNode: true, Group: "network", Shortest: 5 * time.Second, Longest: 20 * time.Second},
-	{Fault: "packet-loss", Group: "network", Shortest: 5 * time.Second, Longest: 20 * time.Second},
-	{Fault: "balancer-killed", Group: "balancer", Shortest: time.Second, Longest: 9 * time.Second},
+var drawable = []fault.Fault{
+	{Name: "node-killed", Overlap: fault.Overlap{
+		OnNode: true, Shortest: 2 * time.Second, Longest: 20 * time.Second}},
+	{Name: "node-cut", Overlap: fault.Overlap{
+		OnNode: true, Group: "network", Shortest: 5 * time.Second, Longest: 20 * time.Second}},
+	{Name: "packet-loss", Overlap: fault.Overlap{
+		Group: "network", Shortest: 5 * time.Second, Longest: 20 * time.Second}},
+	{Name: "balancer-killed", Overlap: fault.Overlap{
+		Group: "balancer", Shortest: time.Second, Longest: 9 * time.Second}},
 }
 
-// drawn are the arguments of a draw.
-type drawn struct {
+// drawArgs are the arguments of a draw.
+type drawArgs struct {
 	nodes  []string
 	most   int
 	length time.Duration
 	seed   uint64
 }
 
-func draw(t *rapid.T) drawn {
+func genDrawArgs(t *rapid.T) drawArgs {
 	all := []string{"rabbit1", "rabbit2", "rabbit3", "rabbit4", "rabbit5"}
-	return drawn{
+	return drawArgs{
 		nodes:  all[:rapid.IntRange(1, 5).Draw(t, "nodes")],
 		most:   rapid.IntRange(0, 3).Draw(t, "most"),
 		length: time.Duration(rapid.IntRange(1, 3600).Draw(t, "seconds")) * time.Second,
@@ -38,22 +44,26 @@ func draw(t *rapid.T) drawn {
 
 func TestSameSeedSamePlan(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := draw(t)
-		assert.Equal(t, Draw(kinds, d.nodes, d.most, d.length, d.seed),
-			Draw(kinds, d.nodes, d.most, d.length, d.seed))
+		d := genDrawArgs(t)
+		assert.Equal(t, drawSchedule(drawable, d.nodes, d.most, d.length, d.seed),
+			drawSchedule(drawable, d.nodes, d.most, d.length, d.seed))
 	})
 }
 
 func TestPlansKeepTheirBounds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := draw(t)
-		plan := Draw(kinds, d.nodes, d.most, d.length, d.seed)
-		assert.Empty(t, broken(plan, d))
+		d := genDrawArgs(t)
+		plan := drawSchedule(drawable, d.nodes, d.most, d.length, d.seed)
+		assert.Empty(t, brokenBounds(plan, d))
 	})
 }
 
-// broken tells which bounds a plan breaks.
-func broken(plan Plan, d drawn) []string {
+// brokenBounds tells which bounds a plan breaks.
+func brokenBounds(plan Schedule, d drawArgs) []string {
+	overlaps := map[string]fault.Overlap{}
+	for _, f := range drawable {
+		overlaps[f.Name] = f.Overlap
+	}
 	var problems []string
 	add := func(is bool, problem string) {
 		if is && !slices.Contains(problems, problem) {
@@ -61,18 +71,18 @@ func broken(plan Plan, d drawn) []string {
 		}
 	}
 	for i, e := range plan {
-		kind := kinds[slices.IndexFunc(kinds, func(k Kind) bool { return k.Fault == e.Fault })]
+		kind := overlaps[e.Fault]
 		add(e.To-e.From < kind.Shortest || e.To-e.From > kind.Longest, "a fault is too short or too long")
 		add(e.To > d.length, "a fault ends after the plan")
 		add(i > 0 && e.From < plan[i-1].From, "the order is not that of time")
 		add(kind.OnNode != (e.Node != ""), "a fault has a node that should not, or none")
 		impaired := map[string]bool{}
 		for j, o := range plan {
-			if o.Node != "" && o.From <= e.From && e.From < o.To+recovery {
+			if o.Node != "" && o.From <= e.From && e.From < o.To+recoveryTime {
 				add(j != i && o.Node == e.Node, "a node has two faults at once")
 				impaired[o.Node] = true
 			}
-			other := kinds[slices.IndexFunc(kinds, func(k Kind) bool { return k.Fault == o.Fault })]
+			other := overlaps[o.Fault]
 			add(j != i && kind.Group != "" && kind.Group == other.Group && o.From <= e.From && e.From < o.To,
 				"two faults of a group at once")
 		}
@@ -82,12 +92,12 @@ func broken(plan Plan, d drawn) []string {
 }
 
 func TestBrokenBoundsAreFound(t *testing.T) {
-	d := drawn{most: 1, length: time.Minute}
+	d := drawArgs{most: 1, length: time.Minute}
 	at := func(fault, node string, from, to int) Entry {
 		return Entry{Fault: fault, Node: node, From: time.Duration(from) * time.Second,
 			To: time.Duration(to) * time.Second}
 	}
-	for want, plan := range map[string]Plan{
+	for want, plan := range map[string]Schedule{
 		"a fault is too short or too long": {at("node-killed", "rabbit1", 1, 40)},
 		"a fault ends after the plan":      {at("node-killed", "rabbit1", 50, 65)},
 		"the order is not that of time": {at("balancer-killed", "", 9, 12),
@@ -100,12 +110,12 @@ func TestBrokenBoundsAreFound(t *testing.T) {
 			at("node-killed", "rabbit2", 5, 9)},
 		"a fault has a node that should not, or none": {at("packet-loss", "rabbit1", 1, 9)},
 	} {
-		assert.Equal(t, []string{want}, broken(plan, d), "%s", plan)
+		assert.Equal(t, []string{want}, brokenBounds(plan, d), "%s", plan)
 	}
 }
 
 func TestPlansOverlap(t *testing.T) {
-	plan := Draw(kinds, []string{"rabbit1", "rabbit2", "rabbit3"}, 2, 10*time.Minute, 7)
+	plan := drawSchedule(drawable, []string{"rabbit1", "rabbit2", "rabbit3"}, 2, 10*time.Minute, 7)
 	require.Greater(t, len(plan), 20)
 	overlaps := 0
 	for i, e := range plan {
@@ -121,9 +131,9 @@ func TestPlansOverlap(t *testing.T) {
 // A failure that needs some of the faults is shrunk to these.
 func TestShrinkFindsTheCause(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := draw(t)
+		d := genDrawArgs(t)
 		d.most, d.length = 2, max(d.length, 2*time.Minute)
-		plan := Draw(kinds, d.nodes, d.most, d.length, d.seed)
+		plan := drawSchedule(drawable, d.nodes, d.most, d.length, d.seed)
 		if len(plan) == 0 {
 			return
 		}
@@ -134,7 +144,7 @@ func TestShrinkFindsTheCause(t *testing.T) {
 			}
 		}
 		tries := 0
-		fails := func(p Plan) (bool, error) {
+		fails := func(p Schedule) (bool, error) {
 			tries++
 			left := slices.Clone(cause)
 			for _, e := range p {
@@ -144,7 +154,7 @@ func TestShrinkFindsTheCause(t *testing.T) {
 			}
 			return len(left) == 0, nil
 		}
-		smallest, err := Shrink(plan, fails)
+		smallest, err := shrinkSchedule(plan, fails)
 		require.NoError(t, err)
 		assert.Len(t, smallest, max(len(cause), 1), "%s", smallest)
 		failed, _ := fails(smallest)
@@ -155,9 +165,9 @@ func TestShrinkFindsTheCause(t *testing.T) {
 }
 
 func TestShrinkEndsWithTheSmallestSoFar(t *testing.T) {
-	plan := Draw(kinds, []string{"rabbit1", "rabbit2", "rabbit3"}, 1, 10*time.Minute, 7)
+	plan := drawSchedule(drawable, []string{"rabbit1", "rabbit2", "rabbit3"}, 1, 10*time.Minute, 7)
 	tries, interrupted := 0, errors.New("interrupted")
-	smallest, err := Shrink(plan, func(Plan) (bool, error) {
+	smallest, err := shrinkSchedule(plan, func(Schedule) (bool, error) {
 		if tries++; tries > 1 {
 			return false, interrupted
 		}

@@ -1,6 +1,7 @@
 //go:build cluster
 
-package alert_test
+// Package alerts_test plays faults on stacks with monitoring, and judges their alerts.
+package alerts_test
 
 import (
 	"context"
@@ -26,7 +27,6 @@ import (
 	"warren/test/livetest"
 	"warren/topology/monitoring"
 	"warren/topology/stackconfig"
-	"warren/verify/alert"
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/report"
@@ -201,7 +201,7 @@ func play(t *testing.T, c *cluster.Cluster, client *prometheus.Client, f fault.F
 	require.NoError(t, rig.Sweep(t.Context()))
 	result, _ := scenario.Runner{
 		Cluster: c, Rig: rig, Limits: scenario.DefaultLimits(), MustAlert: true,
-		Alerts: alert.From(client, c.Stack()),
+		Alerts: scenario.AlertsFrom(client, c.Stack()),
 	}.Play(t.Context(), scenario.Single(f, 0))
 	t.Logf("%s%s, alerts: %+v", result.Status(), result.Remark(), result.Alerts)
 	return result

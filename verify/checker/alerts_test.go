@@ -1,0 +1,183 @@
+package checker
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"warren/topology"
+	"warren/topology/monitoring"
+	"warren/verify/history"
+)
+
+const sec = time.Second
+
+// alertRun is a history in which a fault takes effect after 10 s and is healed after 100 s.
+func alertRun(name string) history.History {
+	return history.History{
+		Traffic: history.Span{To: 120 * sec},
+		Faults: []history.FaultWindow{{Fault: name, Begun: 9 * sec, Injected: 10 * sec, Healing: 100 * sec,
+			Healed: 101 * sec}},
+	}
+}
+
+func fires(alert string, from, to time.Duration) FiredAlert {
+	return FiredAlert{alert, history.Span{From: from, To: to}}
+}
+
+func violationKinds(violations []Violation) []Kind {
+	var found []Kind
+	for _, v := range violations {
+		found = append(found, v.Kind)
+	}
+	return found
+}
+
+func TestJudge(t *testing.T) {
+	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec, "NodeDown")}
+	for name, tc := range map[string]struct {
+		fault string
+		fired []FiredAlert
+		want  []Kind
+	}{
+		"in time": {"broken", []FiredAlert{fires("NoMajority", 35*sec, 100*sec)}, nil},
+		"in time, with a consequence": {"broken",
+			[]FiredAlert{fires("NoMajority", 35*sec, 100*sec), fires("NodeDown", 90*sec, 99*sec)}, nil},
+		"never": {"broken", nil, []Kind{AlertMissing}},
+		"too late": {"broken", []FiredAlert{fires("NoMajority", 41*sec, 100*sec)},
+			[]Kind{AlertMissing}},
+		"before the fault": {"broken", []FiredAlert{fires("NoMajority", 2*sec, 100*sec)},
+			[]Kind{AlertMissing}},
+		"another one": {"broken", []FiredAlert{fires("NoMajority", 35*sec, 99*sec),
+			fires("DiskAlarm", 50*sec, 60*sec)}, []Kind{FalseAlarm}},
+		"a quiet fault": {"harmless", nil, nil},
+		"a quiet fault with an alert": {"harmless", []FiredAlert{fires("NodeDown", 50*sec, 60*sec)},
+			[]Kind{FalseAlarm}},
+		"an alert after a quiet fault": {"harmless", []FiredAlert{fires("NodeDown", 110*sec, 115*sec)},
+			[]Kind{FalseAlarm}},
+		"somebody fills the disk":     {"harmless", []FiredAlert{fires("DiskFillsUp", 50*sec, 60*sec)}, nil},
+		"a receiver does not answer":  {"harmless", []FiredAlert{fires("NotificationsFail", 50*sec, 60*sec)}, nil},
+		"an alert before a quiet one": {"harmless", []FiredAlert{fires("NodeDown", 1*sec, 60*sec)}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, violations := CheckAlerts(alertRun(tc.fault), tc.fired, expected)
+			assert.Equal(t, tc.want, violationKinds(violations))
+		})
+	}
+}
+
+// TestNothingExcusesAnAlertOfAQuietRun because a rule that is always true fires before anything is done.
+func TestNothingExcusesAnAlertOfAQuietRun(t *testing.T) {
+	h := alertRun(history.Nothing)
+	always := []FiredAlert{fires("NodeDown", 0, 120*sec)}
+	outcomes, violations := CheckAlerts(h, always, nil)
+	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
+	assert.Equal(t, []AlertOutcome{{history.Nothing, "NodeDown", 0, true, 0}}, outcomes)
+	h.Faults = append(alertRun("broken").Faults, h.Faults...)
+	_, violations = CheckAlerts(h, always, map[string]AlertExpectation{"broken": {May: []string{"NodeDown"}}})
+	assert.Empty(t, violations, "it is of the fault before")
+}
+
+func TestOneOfSeveralAlertsWillDo(t *testing.T) {
+	expected := map[string]AlertExpectation{
+		"broken": {Must: []RequiredAlert{{Alert: "NodeDown", Or: []string{"ServerDown"}, Within: 60 * sec}}},
+	}
+	either := []FiredAlert{fires("ServerDown", 40*sec, 99*sec), fires("NodeDown", 90*sec, 99*sec)}
+	assert.True(t, expected["broken"].Met(either[:1]))
+	outcomes, violations := CheckAlerts(alertRun("broken"), either, expected)
+	assert.Empty(t, violations)
+	assert.Equal(t, []AlertOutcome{
+		{"broken", "ServerDown", 30 * sec, true, 60 * sec}, {"broken", "NodeDown", 80 * sec, true, 0},
+	}, outcomes)
+	_, violations = CheckAlerts(alertRun("broken"), nil, expected)
+	assert.Contains(t, violations[0].Text, "NodeDown or ServerDown did not fire")
+}
+
+func TestAPrometheusThatIsTakenAwayOwesNothing(t *testing.T) {
+	h := alertRun("broken")
+	expected := map[string]AlertExpectation{"broken": MustFire("NodeDown", 30*sec)}
+	_, violations := CheckAlerts(h, nil, expected)
+	assert.NotEmpty(t, violations)
+	h.Faults[0].Unwatched = true
+	for _, fired := range [][]FiredAlert{nil, {fires("NodeDown", 90*sec, 99*sec)}} {
+		_, violations = CheckAlerts(h, fired, expected)
+		assert.Empty(t, violations)
+	}
+	_, violations = CheckAlerts(h, []FiredAlert{fires("DiskAlarm", 90*sec, 99*sec)}, expected)
+	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
+}
+
+// On a slow machine alerts may take longer, and some fire because a node needs so long to restart.
+func TestSlowMachinesGetMoreTime(t *testing.T) {
+	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)}
+	h := alertRun("broken")
+	judge := func(restart time.Duration, fired ...FiredAlert) []Kind {
+		h.Speed.Restart = restart
+		_, violations := CheckAlerts(h, fired, expected)
+		return violationKinds(violations)
+	}
+	late, down := fires("NoMajority", 60*sec, 100*sec), fires("NodeDown", 90*sec, 99*sec)
+	assert.Equal(t, []Kind{AlertMissing}, judge(15*sec, late))
+	assert.Empty(t, judge(30*sec, late))
+	assert.Equal(t, []Kind{FalseAlarm}, judge(30*sec, late, down))
+	assert.Empty(t, judge(130*sec, late, down))
+}
+
+func TestAWorkloadExplainsItsOwnAlerts(t *testing.T) {
+	h := alertRun("harmless")
+	fired := []FiredAlert{fires("DeadLetters", 50*sec, 60*sec)}
+	_, violations := CheckAlerts(h, fired, nil)
+	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
+	h.Workload = "dead-letters"
+	_, violations = CheckAlerts(h, fired, nil)
+	assert.Empty(t, violations)
+}
+
+func TestAFaultThatNeverTookEffectOwesNothing(t *testing.T) {
+	h := alertRun("broken")
+	h.Faults[0].Injected = 0
+	outcomes, violations := CheckAlerts(h, nil, map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)})
+	assert.Empty(t, outcomes)
+	assert.Empty(t, violations)
+}
+
+func TestOutcomesTellTheTimeFromTheFault(t *testing.T) {
+	outcomes, _ := CheckAlerts(alertRun("broken"), []FiredAlert{fires("NodeDown", 90*sec, 95*sec), fires("NoMajority", 35*sec, 100*sec)},
+		map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec, "NodeDown")})
+	assert.Equal(t, []AlertOutcome{
+		{"broken", "NoMajority", 25 * sec, true, 30 * sec}, {"broken", "NodeDown", 80 * sec, true, 0},
+	}, outcomes)
+}
+
+func TestAFaultStaysUntilAllItsAlertsFire(t *testing.T) {
+	both := AlertExpectation{
+		Must: []RequiredAlert{{Alert: "NoMajority", Within: 30 * sec}, {Alert: "NodeDown", Within: 60 * sec}},
+		May:  []string{"NoServers"},
+	}
+	assert.Equal(t, 60*sec, both.Hold())
+	assert.False(t, both.Met([]FiredAlert{fires("NoMajority", 0, sec), fires("NoServers", 0, sec)}))
+	assert.True(t, both.Met([]FiredAlert{fires("NodeDown", 0, sec), fires("NoMajority", 0, sec)}))
+	assert.True(t, AlertExpectation{}.Met(nil))
+}
+
+// A typing mistake must not make an exception that holds for nothing.
+func TestExceptionsNameAlertsThatThereAre(t *testing.T) {
+	alerts := map[string]monitoring.Rule{}
+	for _, r := range monitoring.Rules(monitoring.Of(topology.Outputs{Stack: "test"})) {
+		alerts[r.Name] = r
+	}
+	for _, alert := range ofTheMachine {
+		assert.Contains(t, alerts, alert)
+	}
+	for _, alert := range ofSlowRestarts {
+		assert.Equal(t, usualRestart, alerts[alert].For, alert)
+	}
+	for workload, allowed := range ofTheWorkload {
+		_, known := GuaranteeOf(workload)
+		assert.True(t, known, workload)
+		assert.Subset(t, slices.Collect(maps.Keys(alerts)), allowed)
+	}
+}

@@ -1,0 +1,84 @@
+package scenario
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/operate/prometheus"
+	"warren/topology"
+	"warren/topology/monitoring"
+	"warren/verify/checker"
+	"warren/verify/fault"
+	"warren/verify/history"
+)
+
+func fires(alert string, from, to time.Duration) checker.FiredAlert {
+	return checker.FiredAlert{Alert: alert, Span: history.Span{From: from, To: to}}
+}
+
+func TestReadFindsWhereAnAlertBegins(t *testing.T) {
+	const s = time.Second
+	started := time.Unix(1_700_000_000, 0)
+	at := func(seconds ...int) (points []prometheus.Point) {
+		for _, second := range seconds {
+			points = append(points, prometheus.Point{Time: started.Add(time.Duration(second) * s), Value: 1})
+		}
+		return points
+	}
+	fired := firedAlerts([]prometheus.Series{
+		{Labels: map[string]string{"alertname": "NodeDown"}, Points: at(20, 25, 30, 60, 65)},
+		{Labels: map[string]string{"alertname": "NoMajority"}, Points: at(22)},
+	}, started)
+	assert.Equal(t, []checker.FiredAlert{
+		fires("NodeDown", 20*s, 30*s), fires("NoMajority", 22*s, 22*s), fires("NodeDown", 60*s, 65*s),
+	}, fired)
+}
+
+// A disk that fails ends its node or its replicas, and either is told.
+func TestADiskThatFailsEndsItsNodeOrItsReplicas(t *testing.T) {
+	const s = time.Second
+	f, err := fault.Find("sync-fails")
+	require.NoError(t, err)
+	h := history.History{
+		Traffic: history.Span{To: 240 * s},
+		Faults:  []history.FaultWindow{{Fault: f.Name, Begun: 9 * s, Injected: 10 * s, Healing: 220 * s}},
+	}
+	check := func(fired ...checker.FiredAlert) ([]checker.AlertOutcome, []checker.Violation) {
+		return checker.CheckAlerts(h, fired, map[string]checker.AlertExpectation{f.Name: f.Alerts})
+	}
+	down, unused := fires("NodeDown", 140*s, 230*s), fires("ServerDown", 140*s, 230*s)
+	outcomes, violations := check(down)
+	assert.Empty(t, violations)
+	assert.Equal(t, []checker.AlertOutcome{
+		{Fault: f.Name, Alert: "NodeDown", After: 130 * s, Fired: true, Within: checker.AfterRestart},
+	}, outcomes, "once")
+	_, violations = check(unused, fires("ReplicasOffline", 160*s, 230*s))
+	assert.Empty(t, violations)
+	_, violations = check(unused)
+	require.Len(t, violations, 1)
+	assert.Contains(t, violations[0].Text, "ReplicasOffline or NodeDown did not fire")
+	h.Workload = "classic"
+	_, violations = check(unused)
+	assert.Empty(t, violations, "its queue has no replicas")
+}
+
+// A typing mistake must not make an expectation that nothing can fail.
+func TestFaultsNameAlertsThatThereAre(t *testing.T) {
+	alerts := map[string]monitoring.Rule{}
+	for _, r := range monitoring.Rules(monitoring.Of(topology.Outputs{Stack: "test"})) {
+		alerts[r.Name] = r
+	}
+	for _, f := range fault.All() {
+		for _, alert := range f.Alerts.Lenient().May {
+			assert.Contains(t, alerts, alert, f.Name)
+		}
+		for _, m := range f.Alerts.Must {
+			for _, alert := range append([]string{m.Alert}, m.Or...) {
+				assert.Greater(t, m.Within, alerts[alert].For+2*AlertStep, "%s must leave %s time to fire", f.Name, alert)
+			}
+		}
+	}
+}

@@ -3,8 +3,6 @@ package clients
 import (
 	"context"
 	"fmt"
-
-	"warren/clients/internal/connection"
 )
 
 // Client is one connection to a cluster, for any number of producers, consumers and requesters. It connects
@@ -20,10 +18,7 @@ import (
 // other users, or while the broker has blocked it. If it serves nobody, it is closed for all.
 //
 // What a Client does itself, such as DeclareQueue, is tried until ctx ends. Give it a deadline.
-type Client struct {
-	cfg   connectionConfig
-	owner *connection.Owner
-}
+type Client struct{ connector *connector }
 
 // NewClient makes a client for a cluster that is reached at any of the endpoints, AMQP URIs such as
 // "amqp://user:password@host:5672/vhost". They are tried in the given order, and again whenever the
@@ -34,26 +29,17 @@ func NewClient(endpoints []string, opts ...Option) (*Client, error) {
 	for _, opt := range opts {
 		opt.applyConnection(&cfg)
 	}
-	owner, err := cfg.newOwner(endpoints, false)
+	if err := cfg.validate(); err != nil {
+		return nil, fmt.Errorf("new client: %w", err)
+	}
+	connector, err := newConnector(endpoints, cfg, false)
 	if err != nil {
 		return nil, fmt.Errorf("new client: %w", err)
 	}
-	return &Client{cfg, owner}, nil
-}
-
-// newOwner makes an owner of connections; one that is private belongs to one producer or consumer.
-func (c connectionConfig) newOwner(endpoints []string, private bool) (*connection.Owner, error) {
-	if err := c.validate(); err != nil {
-		return nil, err
-	}
-	return connection.New(endpoints, connection.Config{
-		Config:         c.transport(),
-		ConnectTimeout: c.connectTimeout,
-		Reconnect:      c.reconnect,
-	}, private)
+	return &Client{connector}, nil
 }
 
 // Close closes the connection. Producers and consumers that still use it end as if they had been closed,
 // without waiting for what is in flight: close them first. The error is that of ctx if it ends before the
 // connection is closed.
-func (c *Client) Close(ctx context.Context) error { return c.owner.Close(ctx) }
+func (c *Client) Close(ctx context.Context) error { return c.connector.close(ctx) }

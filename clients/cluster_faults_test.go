@@ -15,8 +15,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
-
-	"warren/clients/internal/backoff"
 )
 
 // soak is how long TestMemoryStaysFlat watches.
@@ -226,7 +224,7 @@ func TestMemoryStaysFlat(t *testing.T) {
 		body := make([]byte, 1024)
 		for ctx.Err() == nil {
 			_, _ = p.PublishAsync(ctx, Message{RoutingKey: queue, Body: body}) // may well fail in an outage
-			_ = backoff.Sleep(ctx, 2*time.Millisecond)
+			_ = sleep(ctx, 2*time.Millisecond)
 		}
 	})
 
@@ -235,7 +233,7 @@ func TestMemoryStaysFlat(t *testing.T) {
 	for range rounds {
 		for _, refuses := range []bool{false, true} {
 			proxy.refuse(refuses)
-			require.NoError(t, backoff.Sleep(context.Background(), *soak/rounds/2))
+			require.NoError(t, sleep(context.Background(), *soak/rounds/2))
 		}
 		heap = append(heap, heapInUse())
 	}
@@ -271,7 +269,7 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	})
 	bodies := []string{"a", "b", "c", "d", "e"}
 	publishAll(t, leader, queue, bodies...)
-	require.NoError(t, backoff.Sleep(t.Context(), 3*time.Second)) // for the nodes to write down the new queue
+	require.NoError(t, sleep(t.Context(), 3*time.Second)) // for the nodes to write down the new queue
 
 	e := newEngine(t)
 	for _, node := range outputs.Nodes[1:] {
@@ -284,7 +282,7 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 			return nil
 		})
 	}
-	assert.NoError(t, backoff.Sleep(t.Context(), outage))
+	assert.NoError(t, sleep(t.Context(), outage))
 	for _, node := range outputs.Nodes[1:] {
 		e.start(node.Container)
 	}

@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"warren/clients/internal/consume"
 )
 
 // consumeFrom runs a consumer of a fake broker until stop is called, which returns what Run returned.
@@ -220,7 +218,7 @@ func TestStreamWithoutAMessageGoesOn(t *testing.T) {
 	runInBubble(t, 10*time.Second, func(b *fakeBroker) {
 		began = time.Now()
 		b.onConsume = func(c *fakeChannel) {
-			_, offset, _ := strings.Cut(c.table, consume.StreamOffset)
+			_, offset, _ := strings.Cut(c.table, streamOffsetKey)
 			offsets = append(offsets, offset)
 			if len(offsets) == 1 {
 				time.AfterFunc(5*time.Second, func() { _ = c.Close() })

@@ -9,9 +9,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"warren/clients/internal/connection"
-	"warren/clients/internal/field"
-	"warren/clients/internal/reason"
+	"warren/clients/internal/transport"
 )
 
 // QueueType is what kind of queue RabbitMQ makes.
@@ -75,9 +73,6 @@ type QueueInfo struct {
 	Messages, Consumers int
 }
 
-// ErrNotEquivalent says that what is to be declared exists with other properties.
-var ErrNotEquivalent = reason.ErrNotEquivalent
-
 // DeclareQueue makes a queue, or makes sure that it exists as described. It returns ErrNotEquivalent if it
 // exists with other properties, and ErrQueueInUse if it is another connection's own.
 func (c *Client) DeclareQueue(ctx context.Context, q Queue) (QueueInfo, error) {
@@ -92,11 +87,11 @@ func (c *Client) DeclareQueue(ctx context.Context, q Queue) (QueueInfo, error) {
 		arguments["x-delayed-retry-max"] = q.DelayedRetry.Max.Milliseconds()
 	}
 	maps.Copy(arguments, q.Arguments)
-	table, err := expressible("queue", q.Name, string(kind), arguments)
+	table, err := checkDeclaration("queue", q.Name, string(kind), arguments)
 	if err != nil {
 		return QueueInfo{}, fmt.Errorf("declare queue: %w", err)
 	}
-	return call(ctx, c, "declare queue "+q.Name, func(ch *amqp.Channel) (QueueInfo, error) {
+	return retryCall(ctx, c.connector, "declare queue "+q.Name, func(ch *amqp.Channel) (QueueInfo, error) {
 		declared, err := ch.QueueDeclare(q.Name, !q.Transient, q.AutoDelete, q.Exclusive, false, table)
 		return QueueInfo(declared), err
 	})
@@ -105,10 +100,10 @@ func (c *Client) DeclareQueue(ctx context.Context, q Queue) (QueueInfo, error) {
 // InspectQueue looks at a queue (a passive declaration). It returns ErrQueueNotFound if there is none. What
 // it tells may be out of date on a node that has been cut off.
 func (c *Client) InspectQueue(ctx context.Context, name string) (QueueInfo, error) {
-	if _, err := expressible("queue", name, "", nil); err != nil {
+	if _, err := checkDeclaration("queue", name, "", nil); err != nil {
 		return QueueInfo{}, fmt.Errorf("inspect queue: %w", err)
 	}
-	return call(ctx, c, "inspect queue "+name, func(ch *amqp.Channel) (QueueInfo, error) {
+	return retryCall(ctx, c.connector, "inspect queue "+name, func(ch *amqp.Channel) (QueueInfo, error) {
 		declared, err := ch.QueueDeclarePassive(name, true, false, false, false, nil)
 		return QueueInfo(declared), err
 	})
@@ -116,7 +111,7 @@ func (c *Client) InspectQueue(ctx context.Context, name string) (QueueInfo, erro
 
 // DeleteQueue deletes a queue with all its messages. That it does not exist is no error.
 func (c *Client) DeleteQueue(ctx context.Context, name string) error {
-	if _, err := expressible("queue", name, "", nil); err != nil {
+	if _, err := checkDeclaration("queue", name, "", nil); err != nil {
 		return fmt.Errorf("delete queue: %w", err)
 	}
 	return c.do(ctx, "delete queue "+name, func(ch *amqp.Channel) error {
@@ -132,7 +127,7 @@ func (c *Client) DeclareExchange(ctx context.Context, x Exchange) error {
 	if kind == "" {
 		kind = amqp.ExchangeDirect
 	}
-	table, err := expressible("exchange", x.Name, kind, x.Arguments)
+	table, err := checkDeclaration("exchange", x.Name, kind, x.Arguments)
 	if err != nil {
 		return fmt.Errorf("declare exchange: %w", err)
 	}
@@ -143,7 +138,7 @@ func (c *Client) DeclareExchange(ctx context.Context, x Exchange) error {
 
 // InspectExchange returns ErrExchangeNotFound if there is no such exchange (a passive declaration).
 func (c *Client) InspectExchange(ctx context.Context, name string) error {
-	if _, err := expressible("exchange", name, "", nil); err != nil {
+	if _, err := checkDeclaration("exchange", name, "", nil); err != nil {
 		return fmt.Errorf("inspect exchange: %w", err)
 	}
 	return c.do(ctx, "inspect exchange "+name, func(ch *amqp.Channel) error {
@@ -153,7 +148,7 @@ func (c *Client) InspectExchange(ctx context.Context, name string) error {
 
 // DeleteExchange deletes an exchange with its bindings. That it does not exist is no error.
 func (c *Client) DeleteExchange(ctx context.Context, name string) error {
-	if _, err := expressible("exchange", name, "", nil); err != nil {
+	if _, err := checkDeclaration("exchange", name, "", nil); err != nil {
 		return fmt.Errorf("delete exchange: %w", err)
 	}
 	return c.do(ctx, "delete exchange "+name, func(ch *amqp.Channel) error {
@@ -164,7 +159,7 @@ func (c *Client) DeleteExchange(ctx context.Context, name string) error {
 // Bind makes a binding, or makes sure that it exists. It returns ErrQueueNotFound or ErrExchangeNotFound if
 // one of its ends does not.
 func (c *Client) Bind(ctx context.Context, b Binding) error {
-	table, err := b.expressible()
+	table, err := b.check()
 	if err != nil {
 		return fmt.Errorf("bind queue: %w", err)
 	}
@@ -175,7 +170,7 @@ func (c *Client) Bind(ctx context.Context, b Binding) error {
 
 // Unbind removes a binding. That it does not exist is no error.
 func (c *Client) Unbind(ctx context.Context, b Binding) error {
-	table, err := b.expressible()
+	table, err := b.check()
 	if err != nil {
 		return fmt.Errorf("unbind queue: %w", err)
 	}
@@ -184,39 +179,112 @@ func (c *Client) Unbind(ctx context.Context, b Binding) error {
 	})
 }
 
-// ErrExchangeNotFound says that an exchange does not exist.
-var ErrExchangeNotFound = reason.ErrExchangeNotFound
-
-// expressible finds what AMQP cannot express of a queue or an exchange, which would cost the connection, and
-// makes the arguments ready to be sent.
-func expressible(what, name, kind string, arguments map[string]any) (amqp.Table, error) {
-	table, size, err := field.Table(arguments)
+// checkDeclaration finds what AMQP cannot express of a queue or an exchange, which would cost the connection,
+// and makes the arguments ready to be sent.
+func checkDeclaration(what, name, kind string, arguments map[string]any) (amqp.Table, error) {
+	table, size, err := normalizeTable(arguments)
 	if err == nil && size > maxHeaderFrame/2 { // the other half is for what stands beside them in the frame
 		err = fmt.Errorf("the arguments take %d bytes, at most %d are possible", size, maxHeaderFrame/2)
 	}
 	if name == "" {
 		err = errors.Join(fmt.Errorf("the %s needs a name", what), err)
 	}
-	err = errors.Join(shortString("the name of the "+what, name), shortString("the type", kind), err)
+	err = errors.Join(checkShortString("the name of the "+what, name), checkShortString("the type", kind), err)
 	if err != nil {
 		return nil, fmt.Errorf("%.40q: %w", name, err)
 	}
 	return table, nil
 }
 
-func (b Binding) expressible() (amqp.Table, error) {
-	if err := errors.Join(shortString("the name of the exchange", b.Exchange),
-		shortString("the routing key", b.RoutingKey)); err != nil {
+func (b Binding) check() (amqp.Table, error) {
+	if err := errors.Join(checkShortString("the name of the exchange", b.Exchange),
+		checkShortString("the routing key", b.RoutingKey)); err != nil {
 		return nil, fmt.Errorf("%.40q: %w", b.Queue, err)
 	}
-	return expressible("queue", b.Queue, "", b.Arguments)
+	return checkDeclaration("queue", b.Queue, "", b.Arguments)
 }
 
 func (c *Client) do(ctx context.Context, what string, f func(*amqp.Channel) error) error {
-	_, err := call(ctx, c, what, func(ch *amqp.Channel) (struct{}, error) { return struct{}{}, f(ch) })
+	_, err := retryCall(ctx, c.connector, what, func(ch *amqp.Channel) (struct{}, error) {
+		return struct{}{}, f(ch)
+	})
 	return err
 }
 
-func call[T any](ctx context.Context, c *Client, what string, f func(*amqp.Channel) (T, error)) (T, error) {
-	return connection.Call(ctx, c.owner, c.cfg.logger, what, f)
+// maxBlamed is how many connections a call may cost.
+const maxBlamed = 2
+
+// callTimeout is how long a node may take to answer a call; one that is cut off from the others may never
+// answer. It grows when it is exceeded again and again, for clusters that are slow.
+const callTimeout = 5 * time.Second
+
+// retryCall makes one call over a channel of its own, connecting first if need be. The call must do the same
+// when it is made twice: if it is not answered, or its connection is lost, it is made again, until ctx ends.
+func retryCall[T any](
+	ctx context.Context, c *connector, what string, f func(*amqp.Channel) (T, error),
+) (value T, err error) {
+	state := &stateTracker{log: c.cfg.logger}
+	var lost error // with the last connection, or attempt to make one
+	blamed := 0    // how often the broker has closed a connection over something that was sent
+	overdue := 0   // how often there was no answer in time
+	for {
+		conn, refused, err := c.connect(ctx, state)
+		if err == nil {
+			value, err = callOnce(ctx, c, conn, what, c.scaleTimeout(callTimeout, overdue), f)
+			if err == nil {
+				return value, nil
+			}
+			if ctx.Err() == nil && c.relogin(conn, err) {
+				lost = err
+				continue
+			}
+			over := conn.Ended()
+			if blamesClient(conn.Cause()) {
+				blamed++
+			}
+			late := errors.As(err, new(transport.Timeout))
+			if late {
+				overdue++
+			}
+			// The first time it may have been what another user of the connection had sent.
+			if ctx.Err() == nil && (late || over && blamed < maxBlamed) {
+				lost = err
+				continue
+			}
+			return value, declareError(err)
+		}
+		switch {
+		case ctx.Err() != nil:
+			if lost == nil {
+				lost = c.lastError()
+			}
+			return value, fmt.Errorf("%s: %w", what, withReason(ctx.Err(), lost))
+		case refused:
+			return value, fmt.Errorf("%s: %w", what, err)
+		}
+		lost = err
+	}
+}
+
+func callOnce[T any](
+	ctx context.Context, c *connector, conn *transport.Conn, what string, timeout time.Duration,
+	f func(*amqp.Channel) (T, error),
+) (value T, err error) {
+	release, err := conn.AcquireOpenSlot(ctx)
+	if err != nil {
+		return value, fmt.Errorf("%s: %w", what, err)
+	}
+	ctx, cancel := transport.WithTimeout(ctx, timeout)
+	defer cancel()
+	ch, err := conn.Open(ctx, timeout)
+	release()
+	if err != nil {
+		return value, fmt.Errorf("%s: %w", what, err)
+	}
+	defer func() { c.closeChannel(ctx, ch) }()
+	value, err = transport.Await(ctx, ch, what, func() (T, error) { return f(ch.Channel) })
+	if err == nil {
+		conn.MarkHealthy()
+	}
+	return value, err
 }

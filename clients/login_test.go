@@ -3,11 +3,14 @@ package clients
 import (
 	"context"
 	"errors"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"warren/clients/internal/transport"
 )
 
 // What RabbitMQ says if a user lacks a permission, and if the token has expired.
@@ -153,6 +156,30 @@ func TestRefusedLoginIsRepeatedRarely(t *testing.T) {
 			require.Less(t, asked, 1000, "with the usual pauses there are thousands")
 		})
 	}
+}
+
+// A vault may take longer than an endpoint may be silent. It is asked once, also for an attempt with a hedge.
+func TestSlowCredentials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const timeout, vault = 200 * time.Millisecond, 300 * time.Millisecond
+		network := newMemoryNetwork()
+		silent := network.listen("broker:5672")
+		silent.conns = make(chan net.Conn, 3) // they are accepted, and nobody reads them
+		asked := 0
+		c := newTestClient(t, []string{"amqp://broker:5672/"}, withNetwork(network),
+			WithCredentials(func(context.Context) (username, password string, err error) {
+				asked++
+				time.Sleep(vault)
+				return "user", "password", nil
+			}))
+		began := time.Now()
+		_, hedged, _, err := c.connector.dial(t.Context(), c.connector.endpoints[0], timeout, time.Millisecond)
+		require.ErrorIs(t, err, transport.Timeout(timeout))
+		require.Equal(t, vault+timeout, time.Since(began))
+		require.True(t, hedged)
+		require.Equal(t, 1, asked)
+		require.Len(t, silent.conns, 2)
+	})
 }
 
 // A function for the credentials that takes too long, and does not look at its context, is called once at a

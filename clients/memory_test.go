@@ -15,11 +15,11 @@ import (
 // bubble of testing/synctest passes only when all wait for it. What is written waits in memory, however much
 // it is.
 type memoryNetwork struct {
-	gates     transport.Gates
-	mu        sync.Mutex
-	listeners map[string]*memoryListener
-	refuses   bool
-	rate      int // bytes per second from each client; 0 for no limit
+	dialLimiter transport.DialLimiter
+	mu          sync.Mutex
+	listeners   map[string]*memoryListener
+	refuses     bool
+	rate        int // bytes per second from each client; 0 for no limit
 }
 
 func newMemoryNetwork() *memoryNetwork {
@@ -28,7 +28,7 @@ func newMemoryNetwork() *memoryNetwork {
 
 // withNetwork has a client connect through a network of the test's.
 func withNetwork(n *memoryNetwork) Option {
-	return connectionOption(func(c *connectionConfig) { c.network, c.gates = n.dial, &n.gates })
+	return connectionOption(func(c *connectionConfig) { c.network, c.dialLimiter = n.dial, &n.dialLimiter })
 }
 
 func (n *memoryNetwork) listen(address string) *memoryListener {

@@ -1,15 +1,15 @@
 package clients
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
+	"math/rand/v2"
+	"strconv"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"warren/clients/internal/consume"
-	"warren/clients/internal/field"
-	"warren/clients/internal/flight"
-	"warren/clients/internal/ids"
 	"warren/clients/internal/transport"
 )
 
@@ -66,10 +66,13 @@ type Message struct {
 // maxHeaderFrame is the most bytes that a message's properties may take with RabbitMQ's default frame_max.
 const maxHeaderFrame = 131072 - transport.FrameOverhead
 
+// maxExpiration is the longest expiration that RabbitMQ takes, in milliseconds: ten years.
+const maxExpiration = 315_360_000_000
+
 // complete fills in the defaults.
 func (m *Message) complete(now time.Time) {
 	if m.ID == "" {
-		m.ID = ids.New()
+		m.ID = newUUID()
 	}
 	if m.ContentType == "" {
 		m.ContentType = "application/octet-stream"
@@ -82,24 +85,51 @@ func (m *Message) complete(now time.Time) {
 // prepare finds what cannot be expressed, which the client library or the broker would find only at the cost
 // of the connection, and makes the headers ready to be sent. It returns how many bytes the properties take.
 func (m *Message) prepare() (size int, err error) {
-	publishing := m.publishing()
-	if size, err = flight.Prepare(m.Exchange, m.RoutingKey, &publishing, maxHeaderFrame); err != nil {
+	// The exchange and the routing key are in another frame, and do not count.
+	err = errors.Join(checkShortString("exchange", m.Exchange), checkShortString("routing key", m.RoutingKey))
+	size = 1 + 1 + 8 // delivery mode, priority, timestamp
+	short := func(what, s string) {
+		size += 1 + len(s)
+		err = errors.Join(err, checkShortString(what, s))
+	}
+	short("id", m.ID)
+	short("content type", m.ContentType)
+	short("content encoding", m.ContentEncoding)
+	short("correlation id", m.CorrelationID)
+	short("reply-to", m.ReplyTo)
+	short("type", m.Type)
+	short("user id", m.UserID)
+	short("app id", m.AppID)
+	short("expiration", m.Expiration)
+	if m.Expiration != "" {
+		if ms, bad := strconv.ParseUint(m.Expiration, 10, 64); bad != nil || ms > maxExpiration {
+			err = errors.Join(err, fmt.Errorf(
+				"expiration %q is not a number of milliseconds from 0 to %d", m.Expiration, maxExpiration))
+		}
+	}
+	if len(m.Headers) > 0 {
+		table, n, bad := normalizeTable(m.Headers)
+		if bad != nil {
+			err = errors.Join(err, fmt.Errorf("header %w", bad))
+		}
+		m.Headers = table
+		size += n
+	}
+	if err == nil {
+		err = checkFits(size, maxHeaderFrame)
+	}
+	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrInvalidMessage, err)
 	}
-	m.Headers = publishing.Headers
 	return size, nil
 }
 
-// shortString checks what AMQP carries with a length of one byte.
-func shortString(what, s string) error { return field.ShortString(what, s) }
-
-// outgoing is what of a message is written to the broker.
-func (m *Message) outgoing() flight.Outgoing {
-	return flight.Outgoing{
-		Destination: flight.Destination{Exchange: m.Exchange, RoutingKey: m.RoutingKey},
-		Mandatory:   !m.NotMandatory,
-		Publishing:  m.publishing(),
+// checkFits returns an error if properties of a size are more than a frame takes. A limit of 0 is none.
+func checkFits(size, limit int) error {
+	if limit > 0 && size > limit {
+		return fmt.Errorf("its properties take %d bytes, and must fit into one frame, which takes %d", size, limit)
 	}
+	return nil
 }
 
 func (m *Message) publishing() amqp.Publishing {
@@ -163,6 +193,31 @@ func newDelivery(queue string, d *amqp.Delivery) Delivery {
 		Queue:         queue,
 		ConsumerTag:   d.ConsumerTag,
 		Redelivered:   d.Redelivered,
-		DeliveryCount: consume.DeliveryCount(d),
+		DeliveryCount: deliveryCount(d),
 	}
+}
+
+// deliveryCount is how often delivering a message has failed before, as quorum queues count it.
+func deliveryCount(d *amqp.Delivery) int64 { return headerInt(d.Headers["x-delivery-count"]) }
+
+// newUUID returns a random UUID (RFC 9562, version 4). It needs to be unique, not secret. A package for this
+// would be a second dependency, beside amqp091-go, of every program that uses the clients.
+func newUUID() string {
+	var b [16]byte
+	binary.LittleEndian.PutUint64(b[:8], rand.Uint64())
+	binary.LittleEndian.PutUint64(b[8:], rand.Uint64())
+	b[6] = b[6]&0x0f | 0x40
+	b[8] = b[8]&0x3f | 0x80
+	const digits = "0123456789abcdef"
+	var text [36]byte
+	i := 0
+	for n, octet := range b {
+		if n == 4 || n == 6 || n == 8 || n == 10 {
+			text[i] = '-'
+			i++
+		}
+		text[i], text[i+1] = digits[octet>>4], digits[octet&0x0f]
+		i += 2
+	}
+	return string(text[:])
 }

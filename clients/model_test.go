@@ -15,8 +15,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
-
-	"warren/clients/internal/flight"
 )
 
 // Random schedules of what a broker may do, against a producer, in virtual time. A schedule is a value that
@@ -274,7 +272,7 @@ func (b *modelBroker) answer(c *fakeChannel, tag uint64, method uint32, multiple
 	c.confirm(method, tag, multiple)
 }
 
-// allUnstoredLocked says whether nothing up to a tag is in a queue.
+// allUnstoredLocked reports whether nothing up to a tag is in a queue.
 func (b *modelBroker) allUnstoredLocked(ch *modelChannel, tag uint64) bool {
 	b.ledger.mu.Lock()
 	defer b.ledger.mu.Unlock()
@@ -308,7 +306,7 @@ func (s schedule) run(t *testing.T, opts ...ProducerOption) (problems []string) 
 		}
 		outcomes := s.publish(p, l)
 		synctest.Wait() // for whoever has just made the last outcome known
-		if room := p.engine.Holdings().Places; room != 0 {
+		if room := len(p.window); room != 0 {
 			l.problem("%d places of the window are taken when nothing is in it", room)
 		}
 		checkStats(p.Stats(), len(outcomes), l)
@@ -462,7 +460,7 @@ func mostCopies(latency time.Duration) int {
 	for {
 		copies++
 		most := defaultConfirmTimeout * []time.Duration{1, 2, 5}[min(stalls/3, 2)] // of one to three endpoints
-		grown := float64(flight.LeastConfirmTimeout) * math.Pow(flight.ConfirmTimeoutGrowth, float64(asked))
+		grown := float64(minFirstConfirmTimeout) * math.Pow(firstConfirmGrowth, float64(asked))
 		wait := time.Duration(min(grown, float64(most)))
 		if wait >= latency {
 			return copies

@@ -7,10 +7,9 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"net"
 	"time"
 
-	"warren/clients/internal/backoff"
-	"warren/clients/internal/connection"
 	"warren/clients/internal/transport"
 )
 
@@ -67,11 +66,11 @@ type connectionConfig struct {
 	heartbeat      time.Duration
 	connectTimeout time.Duration
 	hedgeDelay     time.Duration // see transport.Dial
-	reconnect      backoff.Backoff
+	reconnect      backoff
 
 	// Both are nil but in tests.
-	network networkFunc
-	gates   *transport.Gates
+	network     func(ctx context.Context, network, address string) (net.Conn, error)
+	dialLimiter *transport.DialLimiter
 }
 
 func defaultConnectionConfig(name string) connectionConfig {
@@ -81,7 +80,7 @@ func defaultConnectionConfig(name string) connectionConfig {
 		heartbeat:      defaultHeartbeat,
 		connectTimeout: defaultConnectTimeout,
 		hedgeDelay:     transport.DefaultHedgeDelay,
-		reconnect:      backoff.Backoff{Base: 20 * time.Millisecond, Ceiling: 250 * time.Millisecond},
+		reconnect:      backoff{base: 20 * time.Millisecond, ceiling: 250 * time.Millisecond},
 	}
 }
 
@@ -90,8 +89,8 @@ func (c connectionConfig) validate() error {
 		atLeast("heartbeat", c.heartbeat, time.Second),
 		atMost("heartbeat", c.heartbeat, math.MaxUint16*time.Second), // AMQP's field has 16 bits
 		atLeast("connect timeout", c.connectTimeout, time.Millisecond),
-		atLeast("reconnect backoff", c.reconnect.Base, time.Millisecond),
-		atLeast("reconnect backoff ceiling", c.reconnect.Ceiling, c.reconnect.Base),
+		atLeast("reconnect backoff", c.reconnect.base, time.Millisecond),
+		atLeast("reconnect backoff ceiling", c.reconnect.ceiling, c.reconnect.base),
 	)
 }
 
@@ -104,32 +103,6 @@ func (c connectionConfig) sameConnection(client connectionConfig) error {
 			"heartbeat, connect timeout and reconnect backoff to NewClient")
 	}
 	return nil
-}
-
-func (c connectionConfig) transport() transport.Config {
-	var credentials credentialsFunc
-	if c.credentials != nil {
-		credentials = *c.credentials
-	}
-	return transport.Config{
-		Credentials: credentials,
-		Name:        c.name, TLS: c.tls, Heartbeat: c.heartbeat, HedgeDelay: c.hedgeDelay, Network: c.network,
-		Gates: c.gates,
-	}
-}
-
-// states makes a state of a producer's or a consumer's own.
-func (c connectionConfig) states() *connection.States {
-	states := &connection.States{Log: c.logger}
-	if c.stateChange != nil {
-		states.Notify = func(change connection.Change) {
-			c.stateChange(StateChange{
-				From: State(change.From), To: State(change.To),
-				Endpoint: change.Endpoint, Err: change.Err, At: change.At,
-			})
-		}
-	}
-	return states
 }
 
 // WithStateChange calls f at every change of the connection's state, one call at a time and in order. f runs
@@ -183,7 +156,7 @@ func WithConnectTimeout(d time.Duration) Option {
 // first. When all endpoints have refused the login 400 times in a row, the ceiling is at least 5 s.
 func WithReconnectBackoff(base, ceiling time.Duration) Option {
 	return connectionOption(func(c *connectionConfig) {
-		c.reconnect = backoff.Backoff{Base: base, Ceiling: ceiling}
+		c.reconnect = backoff{base: base, ceiling: ceiling}
 	})
 }
 

@@ -1,15 +1,12 @@
 package clients
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
-
-	"warren/clients/internal/backoff"
-	"warren/clients/internal/consume"
-	"warren/clients/internal/field"
 )
 
 // consumerConfig is what the options of a consumer set.
@@ -21,7 +18,7 @@ type consumerConfig struct {
 	shutdownTimeout time.Duration
 	requireQueue    bool
 	probeIdle       time.Duration
-	retry           backoff.Backoff
+	retry           backoff
 	retryByQueue    bool
 	handleHook      HandleHook // nil for none
 
@@ -38,16 +35,16 @@ func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (cons
 		concurrency:      1,
 		shutdownTimeout:  30 * time.Second,
 		probeIdle:        time.Second,
-		retry:            backoff.Backoff{Base: 100 * time.Millisecond, Ceiling: 10 * time.Second},
+		retry:            backoff{base: 100 * time.Millisecond, ceiling: 10 * time.Second},
 		arguments:        make(map[string]any),
 	}
 	for _, opt := range opts {
 		opt.applyConsumer(&c)
 	}
-	_, _, badArguments := field.Table(c.arguments)
-	from, given := c.arguments[consume.StreamOffset]
+	_, _, badArguments := normalizeTable(c.arguments)
+	from, given := c.arguments[streamOffsetKey]
 	if c.stream = given; given && badArguments == nil {
-		badArguments = consume.CheckOffset(from)
+		badArguments = checkOffset(from)
 	}
 	return c, errors.Join(
 		c.validate(),
@@ -57,9 +54,9 @@ func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (cons
 		atLeast("deduplication window", c.dedupWindow, 0),
 		atLeast("shutdown timeout", c.shutdownTimeout, 0),
 		atLeast("probe interval", c.probeIdle, 0),
-		atLeast("retry backoff", c.retry.Base, 0),
-		atLeast("retry backoff ceiling", c.retry.Ceiling, c.retry.Base),
-		atMost("length of the consumer tag", len(c.tag), field.MaxShortString),
+		atLeast("retry backoff", c.retry.base, 0),
+		atLeast("retry backoff ceiling", c.retry.ceiling, c.retry.base),
+		atMost("length of the consumer tag", len(c.tag), maxShortString),
 		badArguments,
 	)
 }
@@ -67,12 +64,12 @@ func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (cons
 // table is the arguments of basic.consume, from the given offset on if the queue is a stream.
 func (c consumerConfig) table(offset any) amqp.Table {
 	if offset == nil {
-		table, _, _ := field.Table(c.arguments) // has been validated
+		table, _, _ := normalizeTable(c.arguments) // has been validated
 		return table
 	}
 	arguments := maps.Clone(c.arguments)
-	arguments[consume.StreamOffset] = offset
-	table, _, _ := field.Table(arguments)
+	arguments[streamOffsetKey] = offset
+	table, _, _ := normalizeTable(arguments)
 	return table
 }
 
@@ -140,7 +137,7 @@ func WithProbe(idle time.Duration) ConsumerOption {
 // some. Default 100 ms and 10 s, with which a message takes more than a minute to reach the delivery limit of
 // 20 that quorum queues have by default.
 func WithRetryBackoff(base, ceiling time.Duration) ConsumerOption {
-	return consumerOption(func(c *consumerConfig) { c.retry = backoff.Backoff{Base: base, Ceiling: ceiling} })
+	return consumerOption(func(c *consumerConfig) { c.retry = backoff{base: base, ceiling: ceiling} })
 }
 
 // WithRetryByQueue leaves the wait before a message is tried again to the queue, and gives it back at once.
@@ -186,5 +183,16 @@ func WithConsumerArgument(name string, value any) ConsumerOption {
 // message whose handler fails is tried again by the same handler, with the pauses of WithRetryBackoff, before
 // any other is.
 func WithStreamOffset(from any) ConsumerOption {
-	return WithConsumerArgument(consume.StreamOffset, from)
+	return WithConsumerArgument(streamOffsetKey, from)
+}
+
+// HandleHook observes the messages that a consumer handles, for metrics and tracing. It is called before the
+// Handler, on the same goroutine. It returns the Handler's context, and a function that is called with the
+// Handler's result.
+type HandleHook func(ctx context.Context, d Delivery) (handling context.Context, done func(err error))
+
+// WithHandleHook has h called for every message that is handled, and not for those that deduplication drops.
+// If it is given twice, only the last one counts.
+func WithHandleHook(h HandleHook) ConsumerOption {
+	return consumerOption(func(c *consumerConfig) { c.handleHook = h })
 }

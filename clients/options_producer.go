@@ -3,14 +3,8 @@ package clients
 import (
 	"context"
 	"errors"
-	"net"
 	"time"
-
-	"warren/clients/internal/backoff"
 )
-
-// networkFunc opens a network connection, as net.Dialer.DialContext does.
-type networkFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
 // producerConfig is what the options of a producer set.
 type producerConfig struct {
@@ -18,11 +12,11 @@ type producerConfig struct {
 	window         int
 	confirmTimeout time.Duration
 	publishTimeout time.Duration
-	nackBackoff    backoff.Backoff
+	nackBackoff    backoff
 	publishHook    PublishHook // nil for none
 
-	locate           Locator // nil for none
-	affinityInterval time.Duration
+	locate           Locator       // nil for none
+	affinityInterval time.Duration // how often locate is asked
 }
 
 func newProducerConfig(connection connectionConfig, opts []ProducerOption) (producerConfig, error) {
@@ -31,8 +25,8 @@ func newProducerConfig(connection connectionConfig, opts []ProducerOption) (prod
 		window:           256,
 		confirmTimeout:   defaultConfirmTimeout,
 		publishTimeout:   30 * time.Second,
-		nackBackoff:      backoff.Backoff{Base: 20 * time.Millisecond, Ceiling: time.Second},
-		affinityInterval: affinityInterval,
+		nackBackoff:      backoff{base: 20 * time.Millisecond, ceiling: time.Second},
+		affinityInterval: 30 * time.Second,
 	}
 	for _, opt := range opts {
 		opt.applyProducer(&c)
@@ -44,6 +38,13 @@ func newProducerConfig(connection connectionConfig, opts []ProducerOption) (prod
 		atLeast("publish timeout", c.publishTimeout, time.Millisecond),
 	)
 }
+
+// maxUnconfirmed is how many messages are on their way at most, however large the window: for each there is
+// room for a return.
+const maxUnconfirmed = 2048
+
+// maxUnconfirmed is how many messages may be on their way.
+func (c *producerConfig) maxUnconfirmed() int { return min(c.window, maxUnconfirmed) }
 
 // WithWindow sets how many messages may be unconfirmed at once. Publishing more waits; this is what keeps
 // memory bounded and slows a caller down to the broker's pace. At most 2,048 of them are written and not
@@ -86,4 +87,19 @@ func WithPublishTimeout(d time.Duration) ProducerOption {
 // names. Warren's do, by the server property "node".
 func WithAffinity(locate Locator) ProducerOption {
 	return producerOption(func(c *producerConfig) { c.locate = locate })
+}
+
+// PublishHook observes the messages of a producer, for metrics and tracing. Publish and PublishAsync call it
+// for every message before it is sent, with the defaults filled in. It may add headers, such as a trace
+// context. It must copy a map that the caller gave before it changes it.
+//
+// The function that it returns, unless that is nil, is called once with the outcome, as Confirmation.Err has
+// it. No lock is held then. The call is on the caller's goroutine if the message was not taken. Otherwise it
+// is on one of the producer's goroutines, one call at a time. A message keeps its place in the window until
+// then, so a slow hook slows down publishing. The hook must not wait for a Publish of the same producer.
+type PublishHook func(ctx context.Context, m *Message) (done func(err error))
+
+// WithPublishHook has h called for every message. If it is given twice, only the last one counts.
+func WithPublishHook(h PublishHook) ProducerOption {
+	return producerOption(func(c *producerConfig) { c.publishHook = h })
 }

@@ -5,12 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"sync"
 	"time"
-
-	"warren/clients/internal/connection"
-	"warren/clients/internal/flight"
-	"warren/clients/internal/publish"
-	"warren/clients/internal/reason"
 )
 
 // Producer publishes messages and says what became of each. It is safe for concurrent use.
@@ -27,7 +23,26 @@ import (
 // from others, use another Producer for these.
 type Producer struct {
 	cfg    producerConfig
-	engine *publish.Producer
+	opener *channelOpener
+
+	ctx     context.Context // ends when the work is to stop
+	stop    context.CancelFunc
+	stopped chan struct{} // closed when run has returned
+	closing chan struct{} // closed when nothing more is accepted
+	work    chan struct{} // has an element when the sender may have something to do
+	hooks   callbackQueue
+	// window is held by every message without an outcome, and by every outcome whose hook has not run yet.
+	window semaphore
+
+	mu        sync.Mutex // guards all that follows; nothing that waits is done while it is held
+	tracker   *confirmTracker
+	closeCtx  context.Context // limits closing the connection at the end
+	current   *session        // nil while there is none
+	successor *session        // to go on with when nothing is owed over the current one; nil if there is none
+	reaper    *time.Timer
+	// Failures that are not logged yet, of messages whose outcome nobody waits for.
+	failures     int
+	firstFailure error
 }
 
 // NewProducer makes a producer with a connection of its own to a cluster that is reached at any of the
@@ -39,19 +54,19 @@ func NewProducer(endpoints []string, opts ...ProducerOption) (*Producer, error) 
 	if err != nil {
 		return nil, fmt.Errorf("new producer: %w", err)
 	}
-	owner, err := cfg.newOwner(endpoints, true)
+	connector, err := newConnector(endpoints, cfg.connectionConfig, true)
 	if err != nil {
 		return nil, fmt.Errorf("new producer: %w", err)
 	}
-	return startProducer(owner, cfg), nil
+	return startProducer(connector, cfg), nil
 }
 
 // NewProducer makes a producer that publishes over the client's connection, on a channel of its own.
 // WithAffinity is an error, and so are options of the connection but for WithLogger and WithStateChange.
 func (c *Client) NewProducer(opts ...ProducerOption) (*Producer, error) {
-	cfg, err := newProducerConfig(c.cfg, opts)
+	cfg, err := newProducerConfig(c.connector.cfg, opts)
 	if err == nil {
-		err = cfg.sameConnection(c.cfg)
+		err = cfg.sameConnection(c.connector.cfg)
 	}
 	if err == nil && cfg.locate != nil {
 		err = errors.New("affinity moves the connection, so that it needs one of its own: " +
@@ -60,28 +75,28 @@ func (c *Client) NewProducer(opts ...ProducerOption) (*Producer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("new producer: %w", err)
 	}
-	return startProducer(c.owner, cfg), nil
+	return startProducer(c.connector, cfg), nil
 }
 
-func startProducer(owner *connection.Owner, cfg producerConfig) *Producer {
-	user := &connection.User{
-		Owner:   owner,
-		States:  cfg.states(),
-		Silence: cfg.confirmTimeout,
-		Pause:   cfg.reconnect,
-		Explain: func(err error) error { return err },
+func startProducer(connector *connector, cfg producerConfig) *Producer {
+	p := &Producer{
+		cfg:     cfg,
+		opener:  newChannelOpener(connector, &cfg.connectionConfig),
+		stopped: make(chan struct{}),
+		closing: make(chan struct{}),
+		work:    make(chan struct{}, 1),
+		window:  make(semaphore, cfg.window),
 	}
-	return &Producer{cfg: cfg, engine: publish.Start(user, publish.Config{
-		Window:         cfg.window,
-		ConnectTimeout: cfg.connectTimeout,
-		ConfirmTimeout: cfg.confirmTimeout,
-		PublishTimeout: cfg.publishTimeout,
-		NackBackoff:    cfg.nackBackoff,
-		Log:            cfg.logger,
-		Locate:         cfg.locate,
-		Interval:       cfg.affinityInterval,
-		Failure:        failure,
-	})}
+	p.opener.silence = cfg.confirmTimeout
+	// A producer's channel exception is about a message, not about a queue.
+	p.opener.classify = func(err error) error { return err }
+	p.tracker = newConfirmTracker(&p.cfg, !connector.private, connector.scaleTimeout, p)
+	p.ctx, p.stop = context.WithCancel(connector.ctx)
+	p.closeCtx = p.ctx
+	p.reaper = time.AfterFunc(time.Hour, p.reap)
+	p.reaper.Stop() // runs only while there is something in the window
+	go p.run()
+	return p
 }
 
 // Publish publishes a message and waits for its outcome: nil when the broker has confirmed it, otherwise a
@@ -98,11 +113,13 @@ func (p *Producer) Publish(ctx context.Context, m Message) error {
 		return err
 	}
 	select {
-	case <-c.entry.Done:
+	case <-c.msg.done:
 	case <-ctx.Done():
-		p.engine.GiveUp(&c.entry, ctx.Err())
+		p.mu.Lock()
+		p.tracker.giveUp(&c.msg, ctx.Err())
+		p.mu.Unlock()
 	}
-	return c.entry.Err
+	return c.msg.err
 }
 
 // PublishAsync publishes a message without waiting for its outcome, which the Confirmation will hold. It
@@ -122,20 +139,20 @@ func (p *Producer) PublishAsync(ctx context.Context, m Message) (*Confirmation, 
 func (p *Producer) publish(ctx context.Context, m Message, awaited bool) (*Confirmation, error) {
 	now := time.Now()
 	m.complete(now)
-	var after func(error)
+	var hook func(error)
 	if p.cfg.publishHook != nil {
-		after = p.survive(p.cfg.publishHook(ctx, &m), m.ID)
+		hook = p.recoverHook(p.cfg.publishHook(ctx, &m), m.ID)
 	}
-	c, err := p.accept(ctx, m, now, after, awaited)
-	if err != nil && after != nil {
-		after(err)
+	c, err := p.accept(ctx, m, now, hook, awaited)
+	if err != nil && hook != nil {
+		hook(err)
 	}
 	return c, err
 }
 
-// survive returns a function that calls done, unless that is nil, and logs a panic. Most calls are on one of
-// the producer's goroutines, where it would end the program.
-func (p *Producer) survive(done func(error), id string) func(error) {
+// recoverHook returns a function that calls done, unless that is nil, and logs a panic. Most calls are on one
+// of the producer's goroutines, where it would end the program.
+func (p *Producer) recoverHook(done func(error), id string) func(error) {
 	if done == nil {
 		return nil
 	}
@@ -149,25 +166,36 @@ func (p *Producer) survive(done func(error), id string) func(error) {
 	}
 }
 
-// accept takes a message into the window.
+// accept takes a message into the window, and waits for a place there until ctx ends. The message has all of
+// its time from then on.
 func (p *Producer) accept(
-	ctx context.Context, m Message, now time.Time, after func(error), awaited bool,
+	ctx context.Context, m Message, now time.Time, hook func(error), awaited bool,
 ) (*Confirmation, error) {
 	size, err := m.prepare()
 	if err != nil {
 		return nil, err
 	}
-	c := &Confirmation{flight.Entry{
-		Outgoing: m.outgoing(), Size: size, Accepted: now, After: after, Awaited: awaited,
-	}}
-	err = p.engine.Accept(ctx, &c.entry)
-	switch {
+	switch err := p.window.acquire(ctx, p.closing); {
 	case errors.Is(err, ErrClosed):
 		return nil, err
 	case err != nil:
-		cause := reason.With(err, p.engine.Trouble())
-		return nil, &PublishError{MessageID: m.ID, Err: ErrUnconfirmed, Cause: cause}
+		return nil, &PublishError{MessageID: m.ID, Err: ErrUnconfirmed, Cause: withReason(err, p.lastError())}
 	}
+	c := &Confirmation{pendingMessage{
+		outgoing: outgoing{destination{m.Exchange, m.RoutingKey}, !m.NotMandatory, m.publishing()},
+		size:     size, accepted: now, deadline: time.Now().Add(p.cfg.publishTimeout),
+		ctx: ctx, hook: hook, awaited: awaited, done: make(chan struct{}),
+	}}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isClosing() {
+		p.window.release()
+		return nil, ErrClosed
+	}
+	if p.tracker.window.length == 0 {
+		p.reaper.Reset(reapInterval)
+	}
+	p.tracker.accept(&c.msg)
 	return c, nil
 }
 
@@ -177,27 +205,138 @@ func (p *Producer) accept(
 // Close does not report again what Publish or a Confirmation has reported before. Calling it again waits for
 // the first call to be done.
 func (p *Producer) Close(ctx context.Context) error {
-	left, cause := p.engine.Close(ctx)
+	p.mu.Lock()
+	if p.isClosing() {
+		p.mu.Unlock()
+		select {
+		case <-p.stopped:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	close(p.closing)
+	p.mu.Unlock()
+
+	cause := p.window.drain(ctx)
+
+	// Closing takes no longer than ctx, and not long without it either: a write may be stuck.
+	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
+	defer cancel()
+	var left []string
+	p.mu.Lock()
+	for m := range p.tracker.window.all() {
+		left = append(left, m.MessageId)
+	}
+	p.tracker.failAll(ErrClosed)
+	p.closeCtx = ctx
+	p.stop()
+	p.mu.Unlock()
+	p.awaitStop(ctx)
 	if len(left) == 0 {
-		return cause
+		return nil
 	}
 	return &UnconfirmedError{MessageIDs: left, Cause: cause}
 }
 
+func (p *Producer) isClosing() bool {
+	select {
+	case <-p.closing:
+		return true
+	default:
+		return false
+	}
+}
+
+// stopTimeout is how long the work may go on after its connection was aborted. The application's log may
+// hang.
+const stopTimeout = time.Second
+
+// awaitStop waits until the work has stopped. When ctx ends it aborts a connection of the producer's own,
+// which ends what still waits for the broker; a shared one ends it later.
+func (p *Producer) awaitStop(ctx context.Context) {
+	select {
+	case <-p.stopped:
+		return
+	case <-ctx.Done():
+	}
+	if !p.opener.connector.private {
+		return
+	}
+	p.mu.Lock()
+	current := p.current
+	p.mu.Unlock()
+	if current != nil {
+		current.Conn.Abort(ErrClosed)
+	}
+	select {
+	case <-p.stopped:
+	case <-time.After(stopTimeout):
+	}
+}
+
 // Stats returns the counts so far.
 func (p *Producer) Stats() ProducerStats {
-	s := p.engine.Stats()
-	return ProducerStats{
-		Accepted:          s.Accepted,
-		Confirmed:         s.Confirmed,
-		Returned:          s.Returned,
-		Nacked:            s.Nacked,
-		ChannelExceptions: s.ChannelExceptions,
-		Unconfirmed:       s.Unconfirmed,
-		InFlight:          s.InFlight,
-		Published:         s.Published,
-		NegativeConfirms:  s.NegativeConfirms,
-		Reconnects:        s.Reconnects,
-		Moves:             s.Moves,
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	stats := p.tracker.stats
+	stats.InFlight = p.tracker.window.length
+	return stats
+}
+
+// lastError is why messages do not flow right now; nil while they do.
+func (p *Producer) lastError() error { return p.opener.state.lastError() }
+
+// retryAfter has a nacked message sent again later.
+func (p *Producer) retryAfter(m *pendingMessage, d time.Duration) *time.Timer {
+	return time.AfterFunc(d, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.tracker.retry(m)
+	})
+}
+
+// settleLocked tells the application.
+func (p *Producer) settleLocked(m *pendingMessage, outcome, cause error) {
+	if outcome != nil {
+		m.err = &PublishError{
+			MessageID: m.MessageId, Attempts: m.attempts, Err: outcome, Cause: cause, Unknown: m.unknown,
+		}
+	}
+	m.latency = time.Since(m.accepted)
+	close(m.done)
+	if m.err != nil && !m.awaited {
+		p.noteFailureLocked(m.err)
+	}
+	hook, err := m.hook, m.err
+	if hook == nil {
+		p.window.release()
+		return
+	}
+	m.hook = nil
+	p.hooks.add(func() {
+		defer p.window.release() // so that a slow hook slows down the callers instead of filling the memory
+		hook(err)
+	}, 0)
+}
+
+// failuresInterval is how long failures are gathered for one record in the log.
+const failuresInterval = time.Second
+
+// noteFailureLocked has a failure logged that the application may never look at.
+func (p *Producer) noteFailureLocked(err error) {
+	if p.failures++; p.failures == 1 {
+		p.firstFailure = err
+		time.AfterFunc(failuresInterval, p.logFailures)
+	}
+}
+
+func (p *Producer) logFailures() {
+	p.mu.Lock()
+	failures, first := p.failures, p.firstFailure
+	p.failures, p.firstFailure = 0, nil
+	p.mu.Unlock()
+	if failures > 0 {
+		p.cfg.logger.Warn("messages not confirmed", "messages", failures, "error", first)
 	}
 }

@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,11 +13,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"warren/clients/internal/connection"
-	"warren/clients/internal/flight"
-	"warren/clients/internal/ids"
-	"warren/clients/internal/publish"
-	"warren/clients/internal/reason"
 	"warren/clients/internal/transport"
 )
 
@@ -35,13 +31,13 @@ var ErrNoReply = errors.New("no reply")
 // the connection is lost in the meantime, there is no reply. Repeat a request only if that does no harm. Work
 // that must be done for certain belongs in a queue, through a Producer.
 type Requester struct {
-	user    *connection.User
+	opener  *channelOpener
 	ctx     context.Context
 	stop    context.CancelFunc
 	stopped chan struct{}
 	writing chan struct{} // holds an element while a request is being written
 
-	silences atomic.Int32 // connections in a row that were left because a confirm was overdue
+	confirmTimeouts atomic.Int32 // connections in a row that were left because a confirm was overdue
 
 	mu       sync.Mutex // guards all that follows; nothing that waits is done while it is held
 	current  *requestChannel
@@ -53,15 +49,15 @@ type Requester struct {
 // requestChannel is a channel for requests and their replies.
 type requestChannel struct {
 	*transport.Channel
-	replies <-chan amqp.Delivery
-	heard   transport.Moment // when the broker last confirmed a request or brought a reply
-	owed    map[string]int   // requests to each exchange that are not confirmed; guarded by Requester.mu
+	replies     <-chan amqp.Delivery
+	lastServed  transport.Timestamp // when the broker last confirmed a request or brought a reply
+	unconfirmed map[string]int      // requests to each exchange that are not confirmed; guarded by Requester.mu
 }
 
 // request is one that awaits its reply.
 type request struct {
 	exchange  string
-	over      *requestChannel
+	channel   *requestChannel
 	reply     chan reply // has room for one
 	confirmed bool       // or nacked; guarded by Requester.mu
 }
@@ -75,19 +71,13 @@ type reply struct {
 // requests, and close it at the end.
 func (c *Client) NewRequester() *Requester {
 	r := &Requester{
-		user: &connection.User{
-			Owner:   c.owner,
-			States:  c.cfg.states(),
-			Silence: defaultConfirmTimeout,
-			Pause:   c.cfg.reconnect,
-			Explain: reason.Channel,
-		},
+		opener:   newChannelOpener(c.connector, &c.connector.cfg),
 		stopped:  make(chan struct{}),
 		writing:  make(chan struct{}, 1),
 		changed:  make(chan struct{}),
 		requests: make(map[string]*request),
 	}
-	r.ctx, r.stop = context.WithCancel(c.owner.Context())
+	r.ctx, r.stop = context.WithCancel(c.connector.ctx)
 	go r.run()
 	return r
 }
@@ -105,7 +95,7 @@ func (c *Client) NewRequester() *Requester {
 func (r *Requester) Request(ctx context.Context, m Message) (Delivery, error) {
 	now := time.Now()
 	m.complete(now)
-	m.CorrelationID, m.ReplyTo = ids.New(), directReplyTo
+	m.CorrelationID, m.ReplyTo = newUUID(), directReplyTo
 	m.Transient, m.NotMandatory = true, false
 	if deadline, limited := ctx.Deadline(); limited && m.Expiration == "" {
 		m.Expiration = strconv.FormatInt(max(deadline.Sub(now).Milliseconds(), 1), 10)
@@ -119,19 +109,21 @@ func (r *Requester) Request(ctx context.Context, m Message) (Delivery, error) {
 		if err != nil {
 			return Delivery{}, fmt.Errorf("request %s: %w", m.ID, err)
 		}
-		answer, err := r.ask(ctx, ch, m, size)
-		if !errors.Is(err, ErrChannelException) || !r.user.Owner.LogInAgain(ch.Conn, err) {
+		answer, err := r.roundTrip(ctx, ch, m, size)
+		if !errors.Is(err, ErrChannelException) || !r.opener.connector.relogin(ch.Conn, err) {
 			return answer, err
 		}
 	}
 }
 
-// ask sends a request, whose properties have a size in bytes, over a channel, and waits for its reply.
-func (r *Requester) ask(ctx context.Context, ch *requestChannel, m Message, size int) (Delivery, error) {
-	if most := ch.Conn.FrameSize() - transport.FrameOverhead; ch.Conn.FrameSize() > 0 && size > most {
-		return Delivery{}, fmt.Errorf("request %s: %w: %w", m.ID, ErrInvalidMessage, flight.TooLarge(size, most))
+// roundTrip sends a request, whose properties have a size in bytes, over a channel, and waits for its reply.
+func (r *Requester) roundTrip(
+	ctx context.Context, ch *requestChannel, m Message, size int,
+) (Delivery, error) {
+	if err := checkFits(size, ch.Conn.MaxProperties()); err != nil {
+		return Delivery{}, fmt.Errorf("request %s: %w: %w", m.ID, ErrInvalidMessage, err)
 	}
-	asked := &request{exchange: m.Exchange, over: ch, reply: make(chan reply, 1)}
+	asked := &request{exchange: m.Exchange, channel: ch, reply: make(chan reply, 1)}
 	r.mu.Lock()
 	r.requests[m.CorrelationID] = asked
 	r.mu.Unlock()
@@ -147,7 +139,7 @@ func (r *Requester) ask(ctx context.Context, ch *requestChannel, m Message, size
 	select {
 	case answer := <-asked.reply:
 		return answer.of(m.ID)
-	case <-ch.Over():
+	case <-ch.Done():
 		end = ch.Cause()
 	case <-ctx.Done():
 		end = ctx.Err()
@@ -175,7 +167,7 @@ func (r *Requester) channel(ctx context.Context) (*requestChannel, error) {
 		ch, changed, refusal := r.current, r.changed, r.refusal
 		r.mu.Unlock()
 		switch {
-		case ch != nil && !ch.IsOver():
+		case ch != nil && !ch.IsDone():
 			return ch, nil
 		case refusal != nil:
 			return nil, refusal
@@ -185,7 +177,7 @@ func (r *Requester) channel(ctx context.Context) (*requestChannel, error) {
 		case <-r.ctx.Done():
 			return nil, ErrClosed
 		case <-ctx.Done():
-			return nil, reason.With(ctx.Err(), r.user.States.Reason())
+			return nil, withReason(ctx.Err(), r.opener.state.lastError())
 		}
 	}
 }
@@ -193,16 +185,16 @@ func (r *Requester) channel(ctx context.Context) (*requestChannel, error) {
 // write writes a request. The write may be stuck, in a connection that the broker has blocked; then it goes
 // on when ctx has ended, and the requests behind it wait.
 func (r *Requester) write(ctx context.Context, asked *request, m Message) error {
-	ch := asked.over
+	ch := asked.channel
 	select {
 	case r.writing <- struct{}{}:
-	case <-ch.Over():
+	case <-ch.Done():
 		return ch.Cause()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	r.mu.Lock()
-	ch.owed[asked.exchange]++
+	ch.unconfirmed[asked.exchange]++
 	r.mu.Unlock()
 	written := make(chan error, 1)
 	go func() {
@@ -219,7 +211,7 @@ func (r *Requester) write(ctx context.Context, asked *request, m Message) error 
 			return r.lost(asked, err)
 		}
 		return nil
-	case <-ch.Over():
+	case <-ch.Done():
 		return r.lost(asked, ch.Cause())
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", ErrNoReply, ctx.Err())
@@ -229,10 +221,10 @@ func (r *Requester) write(ctx context.Context, asked *request, m Message) error 
 // run keeps a channel open, until Close.
 func (r *Requester) run() {
 	defer close(r.stopped)
-	defer r.user.States.Set(connection.Closed, "", nil)
+	defer r.opener.state.set(Closed, "", nil)
 	for r.ctx.Err() == nil {
 		var next *requestChannel
-		_, err := r.user.Connect(r.ctx, func(ctx context.Context, ch *transport.Channel) (err error) {
+		_, err := r.opener.connect(r.ctx, func(ctx context.Context, ch *transport.Channel) (err error) {
 			next, err = r.subscribe(ctx, ch)
 			return err
 		})
@@ -242,18 +234,18 @@ func (r *Requester) run() {
 		}
 		r.receive(next)
 		r.set(nil, nil)
-		closing, cancel := context.WithTimeout(context.Background(), connection.CloseTimeout)
+		closing, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		_ = next.Close(closing)
 		cancel()
 		if r.ctx.Err() == nil {
-			r.user.Lost(next.Channel, true, false)
+			r.opener.lost(next.Channel, true, false)
 		}
 	}
 }
 
 // subscribe has replies, confirms, and requests that no queue is bound for, come over a new channel.
 func (r *Requester) subscribe(ctx context.Context, ch *transport.Channel) (*requestChannel, error) {
-	if err := publish.ConfirmMode(ctx, ch); err != nil {
+	if err := confirmMode(ctx, ch); err != nil {
 		return nil, err
 	}
 	replies, err := transport.Await(ctx, ch, "consume replies", func() (<-chan amqp.Delivery, error) {
@@ -266,10 +258,10 @@ func (r *Requester) subscribe(ctx context.Context, ch *transport.Channel) (*requ
 	ch.Listen(func() {
 		for returned := range returns {
 			err := fmt.Errorf("%w: %d %s", ErrUnroutable, returned.ReplyCode, returned.ReplyText)
-			r.hand(returned.CorrelationId, reply{err: err})
+			r.dispatch(returned.CorrelationId, reply{err: err})
 		}
 	})
-	return &requestChannel{Channel: ch, replies: replies, owed: make(map[string]int)}, nil
+	return &requestChannel{Channel: ch, replies: replies, unconfirmed: make(map[string]int)}, nil
 }
 
 // set makes a channel the current one, or says why there will be none.
@@ -293,12 +285,12 @@ func (r *Requester) receive(ch *requestChannel) {
 				if !ch.IsClosed() {
 					ch.Fail(ErrCancelled)
 				}
-				<-ch.Over()
+				<-ch.Done()
 				return
 			}
-			r.hear(ch)
-			r.hand(d.CorrelationId, reply{delivery: newDelivery(directReplyTo, &d)})
-		case <-ch.Over():
+			r.markServed(ch)
+			r.dispatch(d.CorrelationId, reply{delivery: newDelivery(directReplyTo, &d)})
+		case <-ch.Done():
 			return
 		case <-r.ctx.Done():
 			ch.Fail(ErrClosed) // which those learn who wait for a reply
@@ -307,8 +299,8 @@ func (r *Requester) receive(ch *requestChannel) {
 	}
 }
 
-// hand gives a request its answer, if it still waits for one.
-func (r *Requester) hand(id string, answer reply) {
+// dispatch gives a request its answer, if it still waits for one.
+func (r *Requester) dispatch(id string, answer reply) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if asked := r.requests[id]; asked != nil {
@@ -357,4 +349,65 @@ func Respond(p *Producer, answer func(ctx context.Context, request Delivery) (Me
 		}
 		return err
 	}
+}
+
+// awaitConfirm waits until the broker has confirmed a request, and leaves the connection if it does not. A
+// node that was cut off from the others keeps its connections, and takes requests that no queue gets. Nothing
+// else would show that, because a reply may always take long.
+//
+// If other requests were served meanwhile, or other users of the connection, only the request's queue is in
+// trouble. Then the connection stays.
+func (r *Requester) awaitConfirm(asked *request, answer *amqp.DeferredConfirmation) {
+	ch := asked.channel
+	overdue := false
+	for {
+		timeout := r.opener.connector.scaleTimeout(r.opener.silence, int(r.confirmTimeouts.Load()))
+		var late <-chan time.Time // never while the connection is blocked: the broker reads nothing
+		blocking, changed := ch.Conn.Blocking()
+		if !blocking.Active && !overdue {
+			late = time.After(timeout)
+		}
+		select {
+		case <-changed:
+			continue
+		case <-answer.Done():
+			if answer.Acked() || !ch.IsClosed() { // the library says no when the channel closes
+				r.markServed(ch)
+				r.mu.Lock()
+				ch.unconfirmed[asked.exchange]--
+				asked.confirmed = true
+				r.mu.Unlock()
+			}
+			return
+		case <-ch.Done():
+			return
+		case <-late:
+		}
+		cause := fmt.Errorf("%w: a request was not confirmed %w", ErrConfirmTimeout, transport.Timeout(timeout))
+		if ch.lastServed.Since() >= timeout && ch.Conn.ReportSilence(cause, timeout) {
+			r.confirmTimeouts.Add(1)
+		}
+		overdue = true // it may still come, or end with the channel
+	}
+}
+
+// markServed records that the broker has served a request.
+func (r *Requester) markServed(ch *requestChannel) {
+	r.confirmTimeouts.Store(0)
+	ch.lastServed.Touch()
+	ch.Conn.MarkHealthy()
+}
+
+// lost is the error of a request that gets no reply for the given cause. The broker closes the channel over a
+// request to an exchange that is missing or forbidden, and names the exchange. Nobody got such a request. If
+// others to the exchange are not confirmed, any of them may be the one, and the rest may have been handled.
+func (r *Requester) lost(asked *request, cause error) error {
+	exchange := "exchange '" + cmp.Or(asked.exchange, "amq.default") + "'"
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	alone := !asked.confirmed && asked.channel.unconfirmed[asked.exchange] == 1
+	if alone && blamesMessage(cause) && strings.Contains(brokerReply(cause).Reason, exchange) {
+		return fmt.Errorf("%w: %w", ErrChannelException, cause)
+	}
+	return fmt.Errorf("%w: %w", ErrNoReply, cause)
 }

@@ -11,9 +11,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"warren/clients/internal/backoff"
-	"warren/clients/internal/connection"
 )
 
 // A callback may ask for the counts, while contexts end and no endpoint can be reached.
@@ -129,9 +126,11 @@ func TestMemoryIsBoundedByTheWindow(t *testing.T) {
 					})
 				}
 				publishers.Wait()
-				held := p.engine.Holdings()
-				require.LessOrEqual(t, held.Messages, window)
-				require.LessOrEqual(t, held.Owed, window)
+				p.mu.Lock()
+				messages, owed := p.tracker.window.length, p.tracker.sent.length
+				p.mu.Unlock()
+				require.LessOrEqual(t, messages, window)
+				require.LessOrEqual(t, owed, window)
 			})
 		})
 	}
@@ -171,10 +170,10 @@ func TestReturnsAreNotDropped(t *testing.T) {
 		confirmations = append(confirmations, c)
 	}
 	soon(t, func() bool { return p.Stats().Published == messages })
-	thaw := p.engine.Freeze()
+	p.mu.Lock() // stops all that the producer does
 	close(release)
 	time.Sleep(6 * time.Second) // more than the 5 s after which the library drops a return
-	thaw()
+	p.mu.Unlock()
 	for _, c := range confirmations {
 		require.ErrorIs(t, c.Wait(within(t, 10*time.Second)), ErrUnroutable)
 	}
@@ -388,7 +387,7 @@ func TestDeliveryTimeoutIsNamed(t *testing.T) {
 					}
 				}
 			}, func(ctx context.Context, _ Delivery) error {
-				return backoff.Sleep(ctx, 10*time.Second)
+				return sleep(ctx, 10*time.Second)
 			}, WithStateChange(func(c StateChange) {
 				if c.To == Disconnected {
 					causes <- c.Err
@@ -411,8 +410,8 @@ func TestSearchHoldsFewConnections(t *testing.T) {
 	}
 	var asked atomic.Int32
 	p := newClosedProducer(t, []string{b.uri()}, WithAffinity(at("c", &asked)), lookEvery(time.Hour))
-	keepPublishing(t, p, func() bool { return b.connections() == 1+connection.MostAttempts && b.open() == 1 })
-	require.LessOrEqual(t, most.Load(), int64(1+connection.MostDetours+2),
+	keepPublishing(t, p, func() bool { return b.connections() == 1+maxReachAttempts && b.open() == 1 })
+	require.LessOrEqual(t, most.Load(), int64(1+maxDetours+2),
 		"the one in use, the detours, and one that is just closing or opening")
 }
 

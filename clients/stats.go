@@ -1,5 +1,10 @@
 package clients
 
+import (
+	"errors"
+	"sync/atomic"
+)
+
 // ProducerStats counts what a producer has done. Accepted is the sum of Confirmed, Returned, Nacked,
 // ChannelExceptions, Unconfirmed and InFlight.
 type ProducerStats struct {
@@ -25,6 +30,22 @@ type ProducerStats struct {
 	Moves int64 `json:"moves" help:"Connections left for one to the node that leads the queue."`
 }
 
+// count counts an outcome.
+func (s *ProducerStats) count(outcome error) {
+	switch {
+	case outcome == nil:
+		s.Confirmed++
+	case errors.Is(outcome, ErrUnroutable):
+		s.Returned++
+	case errors.Is(outcome, ErrNacked):
+		s.Nacked++
+	case errors.Is(outcome, ErrChannelException):
+		s.ChannelExceptions++
+	default:
+		s.Unconfirmed++
+	}
+}
+
 // ConsumerStats counts what a consumer has done. Delivered is the sum of Handled, Failed, DeadLettered,
 // Duplicates and what is being handled; of a stream Failed counts each time that a handler has failed, with
 // one delivery.
@@ -45,4 +66,9 @@ type ConsumerStats struct {
 	AcksLost int64 `json:"acksLost" help:"Messages whose acknowledgement was lost with the connection."`
 	// Reconnects counts connections made after one was lost.
 	Reconnects int64 `json:"reconnects" help:"Connections made after one was lost."`
+}
+
+// consumerCounters count what a consumer has done; ConsumerStats tells what they mean.
+type consumerCounters struct {
+	delivered, handled, failed, deadLettered, duplicates, redelivered, acksLost, reconnects atomic.Int64
 }

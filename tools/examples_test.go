@@ -36,6 +36,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
 	"warren/clients"
 	"warren/clients/metrics"
 )

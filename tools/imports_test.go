@@ -63,7 +63,7 @@ func TestViolationsAreFound(t *testing.T) {
 		{path: "topology/stackconfig"},
 		{path: "agent/plan", imports: []string{"agent/reconcile", "topology"}},
 		{path: "infra/component", imports: []string{"operate/doctor", "agent/plan"}},
-		{path: "clients", imports: []string{"internal/wait", "clients/internal/flight"}},
+		{path: "clients", imports: []string{"internal/wait", "clients/internal/transport"}},
 		{path: "attic"},
 	}))
 }

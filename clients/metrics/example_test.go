@@ -5,6 +5,9 @@ import (
 	"log"
 	"net/http"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
 	"warren/clients"
 	"warren/clients/metrics"
 )
@@ -16,7 +19,8 @@ var (
 
 // Show Prometheus what a program publishes and consumes.
 func Example() {
-	var m metrics.Metrics
+	m := metrics.NewCollector()
+	prometheus.MustRegister(m)
 	producer, err := clients.NewProducer(endpoints, clients.WithPublishHook(m.TimeConfirms))
 	if err != nil {
 		log.Fatal(err)
@@ -27,6 +31,6 @@ func Example() {
 	}
 	m.AddProducer("orders", producer)
 	m.AddConsumer("orders", consumer)
-	http.Handle("GET /metrics", &m)
+	http.Handle("GET /metrics", promhttp.Handler())
 	log.Fatal(http.ListenAndServe(":9100", nil))
 }

@@ -2,34 +2,42 @@ package metrics
 
 import (
 	"errors"
+	"net/http"
 	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"warren/clients"
 )
 
-// shown is what Prometheus is answered.
-func shown(m *Metrics) string {
+// scrape is what Prometheus is answered.
+func scrape(t *testing.T, c *Collector) string {
+	t.Helper()
+	registry := prometheus.NewPedanticRegistry()
+	require.NoError(t, registry.Register(c))
 	answer := httptest.NewRecorder()
-	m.ServeHTTP(answer, nil)
+	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).
+		ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	require.Equal(t, http.StatusOK, answer.Code, answer.Body.String())
 	return answer.Body.String()
 }
 
 func TestCountersAreShownByName(t *testing.T) {
-	var m Metrics
+	m := NewCollector()
 	for _, negative := range []int64{2, 3} {
 		m.producers.add("orders", func() clients.ProducerStats {
 			return clients.ProducerStats{NegativeConfirms: negative, InFlight: 1}
 		})
 	}
 	m.consumers.add("a \"b\"\n", func() clients.ConsumerStats { return clients.ConsumerStats{DeadLettered: 7} })
-	text := shown(&m)
+	text := scrape(t, m)
 	assert.Contains(t, text, "# TYPE warren_producer_negative_confirms_total counter\n"+
 		"warren_producer_negative_confirms_total{producer=\"orders\"} 5\n")
 	assert.Contains(t, text, "# TYPE warren_producer_in_flight gauge\n"+
@@ -38,7 +46,10 @@ func TestCountersAreShownByName(t *testing.T) {
 }
 
 func TestEveryMetricHasHelp(t *testing.T) {
-	text := shown(&Metrics{})
+	m := NewCollector()
+	m.producers.add("p", func() clients.ProducerStats { return clients.ProducerStats{} })
+	m.consumers.add("not UTF-8: \xff", func() clients.ConsumerStats { return clients.ConsumerStats{} })
+	text := scrape(t, m)
 	helped := regexp.MustCompile(`(?m)^# HELP (\w+) [A-Z].+\.\n# TYPE (\w+) `).FindAllStringSubmatch(text, -1)
 	assert.Len(t, helped, strings.Count(text, "# TYPE "))
 	for _, names := range helped {
@@ -47,38 +58,37 @@ func TestEveryMetricHasHelp(t *testing.T) {
 }
 
 func TestARealProducerIsShown(t *testing.T) {
-	var m Metrics
+	m := NewCollector()
 	p, err := clients.NewProducer([]string{"amqp://u:p@127.0.0.1:1/"}, clients.WithPublishHook(m.TimeConfirms))
 	require.NoError(t, err)
 	m.AddProducer("orders", p)
 	require.NoError(t, p.Close(t.Context()))
-	assert.Contains(t, shown(&m), `warren_producer_accepted_total{producer="orders"} 0`)
+	assert.Contains(t, scrape(t, m), `warren_producer_accepted_total{producer="orders"} 0`)
 }
 
 func TestHistogramsCountUpToEachBound(t *testing.T) {
-	var h histogram
+	m := NewCollector()
 	for _, took := range []time.Duration{time.Millisecond, 2 * time.Millisecond, time.Second, time.Hour} {
-		h.observe(took)
+		m.handling.Observe(took.Seconds())
 	}
-	var text strings.Builder
-	h.write(&text, "took_seconds", "How long it took.")
+	text := scrape(t, m)
 	for _, line := range []string{
-		`took_seconds_bucket{le="0.001"} 1`, `took_seconds_bucket{le="0.0025"} 2`,
-		`took_seconds_bucket{le="0.5"} 2`, `took_seconds_bucket{le="1"} 3`,
-		`took_seconds_bucket{le="30"} 3`, `took_seconds_bucket{le="+Inf"} 4`,
-		`took_seconds_sum 3601.003`, `took_seconds_count 4`,
+		`bucket{le="0.001"} 1`, `bucket{le="0.0025"} 2`,
+		`bucket{le="0.5"} 2`, `bucket{le="1"} 3`,
+		`bucket{le="30"} 3`, `bucket{le="+Inf"} 4`,
+		`sum 3601.003`, `count 4`,
 	} {
-		assert.Contains(t, text.String(), line+"\n")
+		assert.Contains(t, text, "warren_consumer_handle_seconds_"+line+"\n")
 	}
 }
 
 func TestOnlyConfirmsAreTimed(t *testing.T) {
-	var m Metrics
+	m := NewCollector()
 	m.TimeConfirms(t.Context(), nil)(errors.New("nacked"))
-	assert.Contains(t, shown(&m), "warren_producer_confirm_seconds_count 0\n")
+	assert.Contains(t, scrape(t, m), "warren_producer_confirm_seconds_count 0\n")
 	m.TimeConfirms(t.Context(), nil)(nil)
-	assert.Contains(t, shown(&m), "warren_producer_confirm_seconds_count 1\n")
+	assert.Contains(t, scrape(t, m), "warren_producer_confirm_seconds_count 1\n")
 	_, done := m.TimeHandling(t.Context(), clients.Delivery{})
 	done(errors.New("failed"))
-	assert.Contains(t, shown(&m), "warren_consumer_handle_seconds_count 1\n")
+	assert.Contains(t, scrape(t, m), "warren_consumer_handle_seconds_count 1\n")
 }

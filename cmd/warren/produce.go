@@ -14,6 +14,8 @@ import (
 	"time"
 
 	units "github.com/docker/go-units"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
 	"warren/clients"
@@ -99,21 +101,22 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 		const vhost = "/" // that of the stack's URLs
 		locate = c.Locate(vhost, queue)
 	}
-	var shown metrics.Metrics
-	stopServing, err := serveAt(ctx, p.metrics, &shown)
+	collector, registry := metrics.NewCollector(), prometheus.NewRegistry()
+	registry.MustRegister(collector)
+	stopServing, err := serveAt(ctx, p.metrics, promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	if err != nil {
 		return fmt.Errorf("--metrics: %w", err)
 	}
 	defer stopServing()
 	producer, err := clients.NewProducer(urls, clients.WithWindow(p.window),
-		clients.WithPublishTimeout(p.timeout), clients.WithPublishHook(shown.TimeConfirms),
+		clients.WithPublishTimeout(p.timeout), clients.WithPublishHook(collector.TimeConfirms),
 		clients.WithConnectionName("warren produce"), clients.WithLogger(stateLogger(errOut)),
 		clients.WithAffinity(locate),
 		clients.WithTLSConfig(config))
 	if err != nil {
 		return err
 	}
-	shown.AddProducer("warren produce", producer)
+	collector.AddProducer("warren produce", producer)
 	stopLive := func() {}
 	if !p.json {
 		stopLive = everySecond(out, func() string { return ProducerLine(producer.Stats()) })

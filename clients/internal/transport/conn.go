@@ -32,12 +32,13 @@ type Conn struct {
 	socket    *socket
 	shared    bool // it outlives its users
 	users     atomic.Int32
-	channels  atomic.Int32  // open or being opened
-	limit     *ChannelLimit // how many there may be
-	used      Moment        // when the broker last answered a user
-	proven    atomic.Bool   // whether it ever did what it is for
-	opening   chan struct{} // holds an element for every user that opens a channel
-	over      signal
+	channels  atomic.Int32    // open or being opened
+	limit     *ChannelLimit   // how many there may be
+	used      Timestamp       // when the broker last answered a user
+	healthy   atomic.Bool     // whether it ever did what it is for
+	opening   chan struct{}   // holds an element for every user that opens a channel
+	ctx       context.Context // ends, with the cause, when it is over
+	cancel    context.CancelCauseFunc
 	listeners sync.WaitGroup
 
 	mu       sync.Mutex
@@ -45,7 +46,7 @@ type Conn struct {
 	changed  chan struct{} // closed when blocking changes
 }
 
-// Blocking says whether the broker has stopped reading from a connection because it is short of memory or
+// Blocking reports whether the broker has stopped reading from a connection because it is short of memory or
 // disk space.
 type Blocking struct {
 	Active bool
@@ -56,8 +57,9 @@ func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
 	s.heard.Store(nil)
 	c := &Conn{
 		Endpoint: e, amqp: conn, socket: s, shared: cfg.Shared, limit: cfg.Channels,
-		opening: make(chan struct{}, mostOpening), over: newSignal(), changed: make(chan struct{}),
+		opening: make(chan struct{}, maxOpening), changed: make(chan struct{}),
 	}
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	// The library gives up on a listener that does not receive within 5 s. These do nothing that waits, and
 	// their buffers hold more than a broker says in that time.
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
@@ -67,7 +69,7 @@ func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
 		// of them is stuck. Closing the socket ends that write.
 		reason := closeReason(<-closed)
 		c.limit.learn(reason, int(c.channels.Load()))
-		c.Cut(reason)
+		c.Abort(reason)
 	})
 	c.listeners.Go(func() {
 		for b := range blocked {
@@ -86,7 +88,7 @@ func (c *Conn) setBlocking(b Blocking) {
 	c.changed = make(chan struct{})
 }
 
-// IsBlocked says whether the broker has blocked the connection. Then it reads nothing, and so answers
+// IsBlocked reports whether the broker has blocked the connection. Then it reads nothing, and so answers
 // nothing.
 func (c *Conn) IsBlocked() bool {
 	blocking, _ := c.Blocking()
@@ -115,24 +117,24 @@ func closeReason(err *amqp.Error) error {
 	}
 }
 
-// Use counts one more user of the connection. It returns the function that counts it out again.
-func (c *Conn) Use() (release func()) {
+// addUser counts one more user of the connection. It returns the function that counts it out again.
+func (c *Conn) addUser() (release func()) {
 	c.users.Add(1)
 	return sync.OnceFunc(func() { c.users.Add(-1) })
 }
 
-// mostOpening is how many users of a connection open a channel at once, so that those of many users do not
+// maxOpening is how many users of a connection open a channel at once, so that those of many users do not
 // all come too late.
-const mostOpening = 8
+const maxOpening = 8
 
-// Turn waits until it is a user's turn to open a channel, which ends with release. While the broker has
-// blocked the connection it is nobody's. Turn returns the error of ctx if that ends first, or why the
-// connection is over.
-func (c *Conn) Turn(ctx context.Context) (release func(), err error) {
+// AcquireOpenSlot waits until it is a user's turn to open a channel, which ends with release. While the
+// broker has blocked the connection it is nobody's. It returns the error of ctx if that ends first, or why
+// the connection is over.
+func (c *Conn) AcquireOpenSlot(ctx context.Context) (release func(), err error) {
 	for blocking, changed := c.Blocking(); blocking.Active; blocking, changed = c.Blocking() {
 		select {
 		case <-changed:
-		case <-c.Over():
+		case <-c.Done():
 			return nil, c.Cause()
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -141,69 +143,69 @@ func (c *Conn) Turn(ctx context.Context) (release func(), err error) {
 	select {
 	case c.opening <- struct{}{}:
 		return func() { <-c.opening }, nil
-	case <-c.Over():
+	case <-c.Done():
 		return nil, c.Cause()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-// Prove takes note that the connection has done what it is for.
-func (c *Conn) Prove() {
-	c.proven.Store(true)
+// MarkHealthy records that the connection has done what it is for.
+func (c *Conn) MarkHealthy() {
+	c.healthy.Store(true)
 	c.Touch()
 }
 
-// Proven says whether it ever did.
-func (c *Conn) Proven() bool { return c.proven.Load() }
+// WasHealthy reports whether it ever did.
+func (c *Conn) WasHealthy() bool { return c.healthy.Load() }
 
-// Touch takes note that the broker has answered.
+// Touch records that the broker has answered.
 func (c *Conn) Touch() { c.used.Touch() }
 
-// Doubt is called by a user that has heard nothing for a while. It closes the connection, unless the broker
-// has blocked it, or other users share it and it has served one of them in the meantime. It says whether it
-// did.
-func (c *Conn) Doubt(cause error, silence time.Duration) (cut bool) {
-	if c.users.Load() > 1 && (c.IsBlocked() || c.used.Ago() < silence) {
+// ReportSilence is called by a user that has heard nothing for a while. It closes the connection, unless the
+// broker has blocked it, or other users share it and it has served one of them in the meantime. It reports
+// whether it did.
+func (c *Conn) ReportSilence(cause error, silence time.Duration) (aborted bool) {
+	if c.users.Load() > 1 && (c.IsBlocked() || c.used.Since() < silence) {
 		return false
 	}
-	c.Cut(cause)
+	c.Abort(cause)
 	return true
 }
 
 // giveUp decides what happens to the connection when a call is not waited for any longer. If the caller
 // wished to end the call, that says nothing about a connection that others use. Neither does it if the only
 // user of a shared connection is closed or cancelled: the next one needs it. Otherwise it is in doubt.
-func (c *Conn) giveUp(cause error, silence time.Duration) (cut bool) {
+func (c *Conn) giveUp(cause error, silence time.Duration) (aborted bool) {
 	var timeout Timeout
 	if c.users.Load() > 1 && !errors.As(cause, &timeout) || c.shared && errors.Is(cause, context.Canceled) {
 		return false
 	}
-	return c.Doubt(cause, silence)
+	return c.ReportSilence(cause, silence)
 }
 
-// Over is closed when the connection is over.
-func (c *Conn) Over() <-chan struct{} { return c.over.raised }
+// Done is closed when the connection is over.
+func (c *Conn) Done() <-chan struct{} { return c.ctx.Done() }
 
-// IsOver says whether the connection is over.
-func (c *Conn) IsOver() bool { return c.over.isRaised() }
+// IsDone reports whether the connection is over.
+func (c *Conn) IsDone() bool { return c.ctx.Err() != nil }
 
-// Ended says the same after an error of one of its channels. The library ends these a moment before the
+// Ended is IsDone for use after an error of one of its channels. The library ends these a moment before the
 // connection says why it is over.
 func (c *Conn) Ended() bool {
 	if c.amqp.IsClosed() {
-		<-c.Over()
+		<-c.Done()
 	}
-	return c.IsOver()
+	return c.IsDone()
 }
 
 // Cause is why the connection is over; nil as long as it is not.
-func (c *Conn) Cause() error { return c.over.reason() }
+func (c *Conn) Cause() error { return context.Cause(c.ctx) }
 
-// Cut ends the connection and closes the socket, so that every call that waits for the broker returns. Only
+// Abort ends the connection and closes the socket, so that every call that waits for the broker returns. Only
 // the first cause counts.
-func (c *Conn) Cut(cause error) {
-	c.over.raise(cause)
+func (c *Conn) Abort(cause error) {
+	c.cancel(cause)
 	_ = c.socket.Close()
 }
 
@@ -213,27 +215,27 @@ func (c *Conn) Cut(cause error) {
 // unless the broker has answered.
 func (c *Conn) Close(ctx context.Context) error {
 	err := errors.New("the connection was lost")
-	if !c.IsOver() {
-		ctx, cancel := context.WithTimeoutCause(ctx, closeTimeout, Timeout(closeTimeout))
+	if !c.IsDone() {
+		ctx, cancel := WithTimeout(ctx, closeTimeout)
 		defer cancel()
-		_, err = await(ctx, "close", c.cutBecause, func() (struct{}, error) { return struct{}{}, c.amqp.Close() })
+		_, err = await(ctx, "close", c.abortBecause, func() (struct{}, error) { return struct{}{}, c.amqp.Close() })
 		if err != nil && strings.Contains(err.Error(), net.ErrClosed.Error()) {
-			err = nil // a user that gave up at the same time has cut it, and closed is what it is to be
+			err = nil // a user that gave up at the same time has aborted it, and closed is what it is to be
 		}
 	}
-	c.Cut(amqp.ErrClosed)
+	c.Abort(amqp.ErrClosed)
 	c.wait()
 	return err
 }
 
-// wait waits for what is left of a connection that was cut.
+// wait waits for what is left of a connection that was aborted.
 func (c *Conn) wait() {
 	_ = c.amqp.Close()
 	c.listeners.Wait()
 }
 
-func (c *Conn) cutBecause(cause error) (cut bool) {
-	c.Cut(cause)
+func (c *Conn) abortBecause(cause error) (aborted bool) {
+	c.Abort(cause)
 	return true
 }
 
@@ -244,83 +246,11 @@ func (c *Conn) Property(name string) string {
 	return value
 }
 
-// FrameSize is the largest frame that may be sent, in bytes; 0 for no limit.
-func (c *Conn) FrameSize() int { return c.amqp.Config.FrameSize }
+// MaxProperties is how many bytes the properties of a message may take in one frame; 0 for no limit.
+func (c *Conn) MaxProperties() int { return max(c.amqp.Config.FrameSize-FrameOverhead, 0) }
 
 // Cork has what is sent held back, until Uncork or until there is enough of it to be worth a write.
 func (c *Conn) Cork() { c.socket.cork() }
 
 // Uncork sends what was held back.
 func (c *Conn) Uncork() { c.socket.uncork() }
-
-// signal is raised once, with a cause.
-type signal struct {
-	raised chan struct{}
-	once   *sync.Once
-	cause  error // to be read after raised is closed
-}
-
-func newSignal() signal { return signal{raised: make(chan struct{}), once: new(sync.Once)} }
-
-func (s *signal) raise(cause error) {
-	s.once.Do(func() {
-		s.cause = cause
-		close(s.raised)
-	})
-}
-
-// reason is the cause; nil as long as the signal is not raised.
-func (s *signal) reason() error {
-	if !s.isRaised() {
-		return nil
-	}
-	return s.cause
-}
-
-func (s *signal) isRaised() bool {
-	select {
-	case <-s.raised:
-		return true
-	default:
-		return false
-	}
-}
-
-// Timeout is the cause of a deadline that we set ourselves; unlike context.DeadlineExceeded it says how long.
-type Timeout time.Duration
-
-// Error implements error.
-func (t Timeout) Error() string { return fmt.Sprintf("within %v", time.Duration(t)) }
-
-// Is makes it match context.DeadlineExceeded.
-func (t Timeout) Is(target error) bool { return target == context.DeadlineExceeded }
-
-// await makes a call of the client library, which takes no context. If the call has not returned when ctx
-// ends, giveUp is told why; if it cuts the connection, which makes the call return, await waits for that.
-func await[T any](
-	ctx context.Context, what string, giveUp func(error) (cut bool), call func() (T, error),
-) (T, error) {
-	type result struct {
-		value T
-		err   error
-	}
-	results := make(chan result, 1)
-	go func() {
-		value, err := call()
-		results <- result{value, err}
-	}()
-	select {
-	case r := <-results:
-		if r.err != nil {
-			return r.value, fmt.Errorf("%s: %w", what, r.err)
-		}
-		return r.value, nil
-	case <-ctx.Done():
-		cause := fmt.Errorf("%s: no answer: %w", what, context.Cause(ctx))
-		if giveUp(cause) {
-			<-results
-		}
-		var none T
-		return none, cause
-	}
-}

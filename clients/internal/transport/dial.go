@@ -12,12 +12,9 @@ import (
 
 // Config is what all connections of a client have in common.
 type Config struct {
-	Name string      // shown by the management interface
-	TLS  *tls.Config // for amqps endpoints
-	// Credentials returns the user and the password to log in with; nil stands for those of the endpoint. Dial
-	// calls it once, and waits for it.
-	Credentials func(ctx context.Context) (username, password string, err error)
-	Heartbeat   time.Duration
+	Name      string      // shown by the management interface
+	TLS       *tls.Config // for amqps endpoints
+	Heartbeat time.Duration
 	// Shared says that users of the connection come and go, and that it stays open without any.
 	Shared bool
 	// Timeout is how long an endpoint may say nothing before an attempt to connect is given up; 0 forever.
@@ -29,8 +26,8 @@ type Config struct {
 	Network func(ctx context.Context, network, address string) (net.Conn, error)
 	// Channels is what is known of the broker's limit; nil stands for one of this connection's own.
 	Channels *ChannelLimit
-	// Gates bound the attempts on an endpoint that are under way at once; nil stands for those of the process.
-	Gates *Gates
+	// Limiter bounds the attempts on an endpoint that are under way at once; nil stands for that of the process.
+	Limiter *DialLimiter
 }
 
 // DefaultHedgeDelay is the delay that RFC 8305, section 5, recommends between two attempts to connect.
@@ -44,21 +41,18 @@ const DefaultHedgeDelay = 250 * time.Millisecond
 // lost on its way to a load balancer that is just starting is repeated only after a second, while a new
 // connection succeeds at once. An endpoint that has answered anything, or lets other clients in, is slow
 // rather than starting. A hedge would only add to its load. The first connection that is established is used,
-// and the other is closed. hedged says whether there was a second attempt, and hedgeWon whether that was the
-// one that succeeded.
+// and the other is closed. hedged reports whether there was a second attempt, and hedgeWon whether that was
+// the one that succeeded.
 func Dial(ctx context.Context, e Endpoint, cfg Config) (c *Conn, hedged, hedgeWon bool, err error) {
-	if e, err = e.login(ctx, cfg); err != nil { // before any other time begins
-		return nil, false, false, err
+	limiter := cfg.Limiter
+	if limiter == nil {
+		limiter = &processLimiter
 	}
-	gates := cfg.Gates
-	if gates == nil {
-		gates = &everyone
-	}
-	leave, err := gates.enter(ctx, e.address(), cfg.Timeout)
+	release, err := limiter.acquire(ctx, e.address(), cfg.Timeout)
 	if err != nil {
 		return nil, false, false, fmt.Errorf("no answer to others either: %w", err)
 	}
-	defer func() { leave(c != nil) }()
+	defer func() { release(c != nil) }()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	type outcome struct {
@@ -67,7 +61,7 @@ func Dial(ctx context.Context, e Endpoint, cfg Config) (c *Conn, hedged, hedgeWo
 		hedge bool
 	}
 	outcomes := make(chan outcome)
-	var heard Moment // when something was heard
+	var heard Timestamp // when something was heard
 	start := func(hedge bool) {
 		go func() {
 			conn, err := dialOnce(ctx, e, cfg, &heard)
@@ -84,13 +78,13 @@ func Dial(ctx context.Context, e Endpoint, cfg Config) (c *Conn, hedged, hedgeWo
 	for underWay > 0 {
 		select {
 		case <-hedge:
-			if c == nil && heard.IsNever() && !gates.isBusy(e.address(), began) {
+			if c == nil && heard.IsZero() && !limiter.isBusy(e.address(), began) {
 				hedged = true
 				underWay++
 				start(true)
 			}
 		case <-silence:
-			left := cfg.Timeout - heard.Ago()
+			left := cfg.Timeout - heard.Since()
 			if left <= 0 {
 				cancel(Timeout(cfg.Timeout))
 			}
@@ -104,7 +98,7 @@ func Dial(ctx context.Context, e Endpoint, cfg Config) (c *Conn, hedged, hedgeWo
 				c, hedgeWon = o.conn, o.hedge
 				cancel(nil) // the other
 			default:
-				o.conn.Cut(amqp.ErrClosed)
+				o.conn.Abort(amqp.ErrClosed)
 				o.conn.wait()
 			}
 			hedge = nil
@@ -114,18 +108,6 @@ func Dial(ctx context.Context, e Endpoint, cfg Config) (c *Conn, hedged, hedgeWo
 		err = nil
 	}
 	return c, hedged, hedgeWon, err
-}
-
-// login returns the endpoint with the credentials to use.
-func (e Endpoint) login(ctx context.Context, cfg Config) (Endpoint, error) {
-	if cfg.Credentials == nil {
-		return e, nil
-	}
-	var err error
-	if e.uri.Username, e.uri.Password, err = cfg.Credentials(ctx); err != nil {
-		return e, fmt.Errorf("ask for the credentials: %w", err)
-	}
-	return e, nil
 }
 
 // after is like time.After, but can be stopped. It never comes if d is not positive.
@@ -139,7 +121,7 @@ func after(d time.Duration) (<-chan time.Time, func()) {
 
 // dialOnce makes one attempt. The client library takes no context and would wait forever; here the end of
 // ctx closes the socket, which ends any wait.
-func dialOnce(ctx context.Context, e Endpoint, cfg Config, heard *Moment) (*Conn, error) {
+func dialOnce(ctx context.Context, e Endpoint, cfg Config, heard *Timestamp) (*Conn, error) {
 	if cfg.Channels == nil {
 		cfg.Channels = new(ChannelLimit)
 	}
@@ -170,7 +152,7 @@ func dialOnce(ctx context.Context, e Endpoint, cfg Config, heard *Moment) (*Conn
 	if !stop() {
 		if err == nil {
 			c := newConn(e, conn, s, cfg)
-			c.Cut(amqp.ErrClosed)
+			c.Abort(amqp.ErrClosed)
 			c.wait()
 		}
 		return nil, fmt.Errorf("no answer: %w", context.Cause(ctx))

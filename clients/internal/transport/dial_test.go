@@ -89,27 +89,6 @@ func TestSilentEndpointIsHedgedOnce(t *testing.T) {
 	require.EqualValues(t, 2, front.accepted.Load())
 }
 
-// A vault may take longer than an endpoint may be silent. It is asked once, also for an attempt with a hedge.
-func TestSlowCredentials(t *testing.T) {
-	front := startReluctant(t, "", 1000)
-	endpoints, err := ParseEndpoints([]string{"amqp://" + front.listener.Addr().String() + "/"})
-	require.NoError(t, err)
-	const timeout = 200 * time.Millisecond
-	var asked atomic.Int32
-	_, hedged, _, err := Dial(t.Context(), endpoints[0], Config{
-		Heartbeat: time.Minute, Timeout: timeout, HedgeDelay: time.Millisecond,
-		Credentials: func(context.Context) (username, password string, err error) {
-			asked.Add(1)
-			time.Sleep(timeout * 3 / 2)
-			return "user", "password", nil
-		},
-	})
-	require.ErrorIs(t, err, Timeout(timeout))
-	require.True(t, hedged)
-	require.EqualValues(t, 1, asked.Load())
-	require.EqualValues(t, 2, front.accepted.Load())
-}
-
 // A connection that was refused is the caller's to repeat, with its backoff.
 func TestRefusedConnectIsNotRepeated(t *testing.T) {
 	front := startReluctant(t, "127.0.0.1:1",

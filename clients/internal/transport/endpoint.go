@@ -37,7 +37,7 @@ func ParseEndpoints(uris []string) ([]Endpoint, error) {
 			problems = append(problems, fmt.Errorf("endpoint %d of %d: %w", i+1, len(uris), err))
 			continue
 		}
-		if err := check(parsed); err != nil {
+		if err := checkURI(parsed); err != nil {
 			problems = append(problems, fmt.Errorf("endpoint %d of %d: %w", i+1, len(uris), err))
 			continue
 		}
@@ -46,8 +46,8 @@ func ParseEndpoints(uris []string) ([]Endpoint, error) {
 	return endpoints, errors.Join(problems...)
 }
 
-// check finds what the library takes and no broker can be reached with. Its errors quote nothing either.
-func check(u amqp.URI) error {
+// checkURI finds what the library takes and no broker can be reached with. Its errors quote nothing either.
+func checkURI(u amqp.URI) error {
 	var problems []error
 	if u.Port < 1 || u.Port > math.MaxUint16 {
 		problems = append(problems, errors.New("the port is not in 1 to 65535"))
@@ -63,6 +63,12 @@ func check(u amqp.URI) error {
 	return errors.Join(problems...)
 }
 
+// WithCredentials returns the endpoint with another user and password than those of its URI.
+func (e Endpoint) WithCredentials(username, password string) Endpoint {
+	e.uri.Username, e.uri.Password = username, password
+	return e
+}
+
 // address is where the endpoint listens.
 func (e Endpoint) address() string { return net.JoinHostPort(e.uri.Host, strconv.Itoa(e.uri.Port)) }
 
@@ -70,7 +76,7 @@ func (e Endpoint) address() string { return net.JoinHostPort(e.uri.Host, strconv
 func (e Endpoint) String() string {
 	u := url.URL{
 		Scheme: e.uri.Scheme,
-		Host:   net.JoinHostPort(e.uri.Host, strconv.Itoa(e.uri.Port)),
+		Host:   e.address(),
 		Path:   "/",
 	}
 	if e.uri.Vhost != "/" {
@@ -81,3 +87,47 @@ func (e Endpoint) String() string {
 
 // GoString keeps the password out of %#v too.
 func (e Endpoint) GoString() string { return e.String() }
+
+// authentication returns the ways to authenticate that the URI asks for, by default PLAIN.
+func (e Endpoint) authentication(properties amqp.Table) []amqp.Authentication {
+	var mechanisms []amqp.Authentication
+	for _, name := range e.uri.AuthMechanism {
+		mechanisms = append(mechanisms, withFailureClose{mechanism(name, e.uri), properties})
+	}
+	if mechanisms == nil {
+		mechanisms = append(mechanisms, withFailureClose{e.uri.PlainAuth(), properties})
+	}
+	return mechanisms
+}
+
+// mechanism is the named way to authenticate; nil if there is none of that name.
+func mechanism(name string, u amqp.URI) amqp.Authentication {
+	switch strings.ToUpper(name) {
+	case "PLAIN":
+		return u.PlainAuth()
+	case "AMQPLAIN":
+		return u.AMQPlainAuth()
+	case "EXTERNAL":
+		return &amqp.ExternalAuth{}
+	default:
+		return nil
+	}
+}
+
+// withFailureClose adds the capability authentication_failure_close to the properties that go to the broker
+// with the response. With it, the broker answers a wrong password with 403 ACCESS_REFUSED. Without it, the
+// broker just closes the socket, and a wrong password looks like a node that died during the handshake
+// (amqp091-go reports ErrCredentials for both). The capability is added this late because the library
+// overwrites the ones it is given.
+type withFailureClose struct {
+	amqp.Authentication
+	properties amqp.Table
+}
+
+// Response is called by the library after it has set the capabilities and before it sends them.
+func (a withFailureClose) Response() string {
+	if capabilities, ok := a.properties["capabilities"].(amqp.Table); ok {
+		capabilities["authentication_failure_close"] = true
+	}
+	return a.Authentication.Response()
+}

@@ -22,7 +22,7 @@ const corkSize = 32 << 10
 // far more than the bytes in it, so a socket can be corked while more is to come at once.
 type socket struct {
 	net.Conn
-	heard atomic.Pointer[Moment] // when the peer has sent something; nil when nobody asks any more
+	heard atomic.Pointer[Timestamp] // when the peer has sent something; nil when nobody asks any more
 
 	mu      sync.Mutex
 	blocked bool

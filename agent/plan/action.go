@@ -52,10 +52,10 @@ const (
 	// ChangeNodes creates, replaces or starts the containers of Nodes together, and waits until each is a member
 	// in good order. Of a deployment.
 	ChangeNodes Verb = "change"
-	// CancelReconcile ends the formation of an earlier deployment that has not come to its end: it may still
+	// CancelReconcile ends the reconcile job of an earlier deployment that has not come to its end: it may still
 	// want other nodes than this one, and would make new ones leave. Of a deployment, before anything else.
 	CancelReconcile Verb = "abandon-formation"
-	// ReconcileCluster runs the formation. Of a deployment.
+	// ReconcileCluster runs the reconcile job. Of a deployment.
 	ReconcileCluster Verb = "form"
 	// DeleteNode deletes the container and the volume of Node. Of a deployment.
 	DeleteNode Verb = "delete"
@@ -75,7 +75,7 @@ type Action struct {
 	// MayFound says, of [ChangeNodes], whether the containers may found the cluster. It is known while no node
 	// of the stack is known to have data. Later, containers keep what they were told, and new ones may not.
 	MayFound Maybe[bool]
-	// Needs is the precondition: all of it must hold of a fresh view, see [Action.Unmet].
+	// Needs is the precondition: all of it must hold of a fresh state, see [Action.Unmet].
 	Needs []Condition
 	// BestEffort: if it fails, the actions after it are as right as before.
 	BestEffort bool
@@ -110,7 +110,7 @@ func (a Action) Of(node NodeName) Action {
 	return a
 }
 
-// Condition is a predicate over a view, applied to something. As the reason of a wait it is what is waited
+// Condition is a predicate over a state, applied to something. As the reason of a wait it is what is waited
 // for.
 type Condition struct {
 	Predicate Predicate
@@ -119,5 +119,5 @@ type Condition struct {
 	Queue     QueueID
 }
 
-// Predicate names a property of a view. predicates.go defines each.
+// Predicate names a property of a state. predicates.go defines each.
 type Predicate string

@@ -167,7 +167,7 @@ func TestADrainedNodeIsChangedWhenTheOthersAreBack(t *testing.T) {
 	}})
 }
 
-// Two memberships may remember at the same time what a node has lost. The later one must not write over what
+// Two join jobs may remember at the same time what a node has lost. The later one must not write over what
 // the first one knows and it does not.
 func TestMemoryIsNotOverwritten(t *testing.T) {
 	q0, q1 := quorum("q0", 1, 2, 5), quorum("q1", 1, 2, 3)

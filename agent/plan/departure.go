@@ -7,7 +7,7 @@ import (
 )
 
 // refuseDeparting refuses to let nodes leave if something stands in the way even after all nodes that can
-// come back are back. It tells whether it did.
+// come back are back. It reports whether it did.
 func (p *planner) refuseDeparting() bool {
 	before := len(p.Refusals)
 	leavers := p.Leavers()
@@ -15,7 +15,7 @@ func (p *planner) refuseDeparting() bool {
 		return false
 	}
 	p.refuseMinority(leavers)
-	q := &planner{Evaluator: NewEvaluator(p.brought(true), p.Want), rules: p.rules}
+	q := &planner{Evaluator: NewEvaluator(p.afterRecovery(true), p.Want), rules: p.rules}
 	q.refuseUnsafeLeavers(q.Leavers())
 	p.Refusals = append(p.Refusals, q.Refusals...)
 	return len(p.Refusals) > before
@@ -28,50 +28,50 @@ func (p *planner) refuseMinority(leavers []Node) {
 	oneOfTwo := p.Want.Scope == ScopeReconcile && slices.ContainsFunc(leavers, func(n Node) bool {
 		return p.ClusterServes(n.Name)
 	})
-	if s := NewEvaluator(p.brought(false), p.Want); !oneOfTwo && !s.ClusterServes("") {
-		p.refuse(Refusal{Kind: ClusterMinority, Rule: RuleMajority, Nodes: s.NotRunning()})
+	if e := NewEvaluator(p.afterRecovery(false), p.Want); !oneOfTwo && !e.ClusterServes("") {
+		p.refuse(Refusal{Kind: ClusterMinority, Rule: RuleMajority, Nodes: e.NotRunning()})
 	}
 }
 
-// brought is the view as it will be once nodes have come back: the stack's nodes with data, nodes that may
-// only be waiting for them, and leaving nodes on which only RabbitMQ is stopped.
-func (p *planner) brought(leavers bool) State {
-	v := p.State
+// afterRecovery is the state as it will be once nodes have come back: the stack's nodes with data, nodes that
+// may only be waiting for them, and leaving nodes on which only RabbitMQ is stopped.
+func (p *planner) afterRecovery(leavers bool) State {
+	s := p.State
 	back := map[NodeName]bool{}
-	v.Nodes = slices.Clone(v.Nodes)
-	for i := range v.Nodes {
-		n := &v.Nodes[i]
+	s.Nodes = slices.Clone(s.Nodes)
+	for i := range s.Nodes {
+		n := &s.Nodes[i]
 		if p.Want.Has(n.Name) && n.State != Serving && !n.Data.Is(false) ||
 			n.State == Starting && !n.Data.Is(false) || leavers && n.State == AppStopped {
 			n.State = Serving
 			back[n.Name] = true
 		}
 	}
-	v.Metadata.Group = v.Metadata.Group.With(back)
-	v.Queues = slices.Clone(v.Queues)
-	for i := range v.Queues {
-		q := &v.Queues[i]
-		q.Group = q.With(back)
+	s.Metadata.Group = s.Metadata.Group.withRecovered(back)
+	s.Queues = slices.Clone(s.Queues)
+	for i := range s.Queues {
+		q := &s.Queues[i]
+		q.Group = q.withRecovered(back)
 	}
-	return v
+	return s
 }
 
 // refuseRejoining refuses to restore a node that has lost its data while it is still a voter in a queue
 // without a majority. The queue's other nodes are not in the stack, so nothing would start them first.
 func (p *planner) refuseRejoining() {
-	s := NewEvaluator(p.brought(false), p.Want)
+	e := NewEvaluator(p.afterRecovery(false), p.Want)
 	for _, want := range p.Want.Nodes {
 		n := p.Node(want.Name)
 		if n.Running() || !n.Data.Is(false) {
 			continue
 		}
 		var minority []QueueID
-		for i := range s.Queues {
-			if q := &s.Queues[i]; q.Replicated() && q.Has(n.Name) && q.Leaderless() && !p.HalfDeleted(q) {
+		for i := range e.Queues {
+			if q := &e.Queues[i]; q.Replicated() && q.Has(n.Name) && q.Leaderless() && !p.HalfDeleted(q) {
 				minority = append(minority, q.QueueID)
 			}
 		}
-		others := slices.DeleteFunc(s.Offline(minority), func(other NodeName) bool { return other == n.Name })
+		others := slices.DeleteFunc(e.Offline(minority), func(other NodeName) bool { return other == n.Name })
 		if len(minority) > 0 {
 			p.refuse(Refusal{
 				Kind: QueueMinorityRejoins, Rule: RuleMajority, Nodes: append([]NodeName{n.Name}, others...),

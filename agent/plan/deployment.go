@@ -21,7 +21,7 @@ func (p *planner) deployment() {
 		p.refuseDepartures()
 		p.refuseStrays()
 		p.refuseRejoining()
-		p.refuseChangesWhileAway()
+		p.refuseChangesWhileUnreachable()
 		p.refuseMoves()
 		p.refuseDuplicateNodes()
 		p.roll()
@@ -47,7 +47,7 @@ func (p *planner) destroy() {
 //  3. what is drained, unreachable or may run, one after the other: it may still hold up a majority;
 //  4. what is up, one after the other: nothing is done to it while another member is missing;
 //  5. what is new, one after the other;
-//  6. the formation, and then the nodes that have left.
+//  6. the reconcile job, and then the nodes that have left.
 //
 // A stack in which no node serves or is known to have data is changed together: its nodes found a cluster,
 // unless a new seed would do that without asking a node that may have data.
@@ -73,7 +73,7 @@ func (p *planner) roll() {
 	switch {
 	case len(up)+len(drained) == 0 && !p.AnyData():
 		together := p.changeNodes(all...)
-		together.MayFound = Known(!p.asksTooFew())
+		together.MayFound = Known(!p.mayFoundTwice())
 		p.do(together)
 	case !p.rules.has(RuleOneAtATime):
 		p.changeEach(all)
@@ -95,10 +95,10 @@ func (p *planner) roll() {
 	}
 }
 
-// asksTooFew tells whether a new seed could found a second cluster although there are data. A seed asks only
-// the other seeds before it founds one. But a node that is no seed now may have been one when it was created,
-// and may have founded a cluster then.
-func (p *planner) asksTooFew() bool {
+// mayFoundTwice reports whether a new seed could found a second cluster although there are data. A seed asks
+// only the other seeds before it founds one. But a node that is no seed now may have been one when it was
+// created, and may have founded a cluster then.
+func (p *planner) mayFoundTwice() bool {
 	newSeed, unasked := false, false
 	for _, want := range p.Want.Nodes {
 		n := p.Node(want.Name)
@@ -215,8 +215,8 @@ func (p *planner) refuseSeries(from topology.Series, nodes []NodeName) bool {
 		To: p.Want.Series.String()})
 }
 
-// unsupported refuses to start a node on data that the series can't take over.
-func (p *planner) unsupported(self Node) bool {
+// refuseUnsupportedData refuses to start a node on data that the series can't take over.
+func (p *planner) refuseUnsupportedData(self Node) bool {
 	if p.SeriesFits(self) {
 		return false
 	}
@@ -282,11 +282,10 @@ func (p *planner) refuseTypes() {
 // refuseDepartures refuses a scale-in that would lose something. The stack's nodes that are down are taken
 // for running: they are started before another one leaves.
 func (p *planner) refuseDepartures() {
-	if p.refuseUnasked() || len(p.Members) == 0 {
+	if p.refuseUnknownMembers() || len(p.Members) == 0 {
 		return
 	}
-	if len(p.Leavers()) > 0 && !p.Holds(about(Listed, "")) {
-		p.wait(about(Listed, ""))
+	if len(p.Leavers()) > 0 && p.waitUnless(Listed) {
 		return
 	}
 	p.refuseDeparting()
@@ -298,16 +297,16 @@ func (p *planner) refuseStrays() {
 		if p.Want.Has(n.Name) || !n.Running() || !p.InOtherCluster(n) {
 			continue
 		}
-		if kind := p.attached(n); kind != "" {
+		if kind := p.resetRefusal(n); kind != "" {
 			p.refuse(Refusal{Kind: kind, Rule: RuleOnlyCopy, Nodes: []NodeName{n.Name}})
 		}
 	}
 }
 
-// refuseUnasked refuses to remove nodes of which no cluster says whether they are members, because nobody can
-// say what only these nodes have. A node without data counts too if it has a container: it may found a
-// cluster at any moment. It tells whether it refused.
-func (p *planner) refuseUnasked() bool {
+// refuseUnknownMembers refuses to remove nodes of which no cluster reports whether they are members, because
+// nobody can say what only these nodes have. A node without data counts too if it has a container: it may
+// found a cluster at any moment. It reports whether it refused.
+func (p *planner) refuseUnknownMembers() bool {
 	var nodes []NodeName
 	for _, n := range p.Nodes {
 		_, known := n.Member.Get()
@@ -319,4 +318,34 @@ func (p *planner) refuseUnasked() bool {
 		}
 	}
 	return len(nodes) > 0 && p.refuse(Refusal{Kind: NobodyToAsk, Rule: RuleOnlyCopy, Nodes: nodes})
+}
+
+// refuseChangesWhileUnreachable refuses to change nodes that the cluster can't do without while hosts are
+// unreachable. First those hosts must come back, or be replaced.
+func (p *planner) refuseChangesWhileUnreachable() {
+	if len(p.Want.Unreachable) == 0 {
+		return
+	}
+	var needed []NodeName
+	for _, name := range p.Want.Changes {
+		for _, c := range p.needs(RuleMajority.of(DownOrKeepsMajority, name)) {
+			if !p.Holds(c) {
+				needed = append(needed, name)
+			}
+		}
+	}
+	if len(needed) > 0 {
+		p.refuse(Refusal{Kind: ChangeWhileUnreachable, Rule: RuleMajority, Nodes: needed})
+	}
+}
+
+// refuseMoves refuses to move a node to another host if the node alone has a durable queue. Replicated queues
+// are copied again from their other replicas.
+func (p *planner) refuseMoves() {
+	if len(p.Want.Moves) > 0 && len(p.Members) > 0 && p.waitUnless(Listed) {
+		return
+	}
+	for _, name := range p.Want.Moves {
+		p.refuseQueues(DurableQueuesStay, RuleDurable, name, p.DurableOn(name))
+	}
 }

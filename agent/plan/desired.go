@@ -9,7 +9,7 @@ import (
 // Scope is what is decided about.
 type Scope string
 
-// The scopes. Each has a loop that looks, plans and acts.
+// The scopes. Each has a loop that observes, plans and acts.
 const (
 	// ScopeStart: the node Self has a container and RabbitMQ is about to be started in it. Done with [StartNode]
 	// or [FoundCluster].
@@ -28,7 +28,7 @@ const (
 // Desired is what the operator wishes.
 type Desired struct {
 	Scope Scope `json:"scope"`
-	// Self is the node that a start, a stop or a membership is about.
+	// Self is the node that a start, a stop or a join job is about.
 	Self NodeName `json:"self,omitempty"`
 	// Nodes are the stack's nodes, in its order.
 	Nodes []DesiredNode `json:"nodes"`
@@ -40,20 +40,20 @@ type Desired struct {
 	// HadData says, of a start, that the stack had data when the node's container was created, so that the node
 	// never founds a cluster. See [Action.MayFound].
 	HadData bool `json:"hadData,omitempty"`
-	// Users are, for a formation, the users that the stack's configuration names. Others that Warren created go.
-	// If it is empty, no user goes.
+	// Users are, for a reconcile job, the users that the stack's configuration names. Others that Warren created
+	// go. If it is empty, no user goes.
 	Users []string `json:"users,omitempty"`
-	// Balancers are, for a formation, the load balancers' names and where it reaches them. There are none in a
-	// stack without TLS.
+	// Balancers are, for a reconcile job, the load balancers' names and where it reaches them. There are none in
+	// a stack without TLS.
 	Balancers map[string]string `json:"balancers,omitempty"`
-	// VirtualAddress is, for a formation, where AMQP clients find the address that one of the load balancers'
-	// hosts has at any time; empty if there is none.
+	// VirtualAddress is, for a reconcile job, where AMQP clients find the address that one of the load
+	// balancers' hosts has at any time; empty if there is none.
 	VirtualAddress string `json:"virtualAddress,omitempty"`
 	// OutOfTime says, of a stop, that there is no time left to wait: the engine kills what has not stopped.
 	OutOfTime bool `json:"outOfTime,omitempty"`
 	// Stack is the stack's name, which is in the names of its containers.
 	Stack string `json:"stack,omitempty"`
-	// Address is, for a membership, where other hosts reach the node's host; empty if there is one host.
+	// Address is, for a join job, where other hosts reach the node's host; empty if there is one host.
 	Address string `json:"address,omitempty"`
 
 	// What follows is for a deployment, and Series for a start as well.
@@ -68,7 +68,7 @@ type Desired struct {
 	Owner string `json:"owner,omitempty"`
 	// Unreachable are the nodes on hosts whose engines do not answer.
 	Unreachable []NodeName `json:"away,omitempty"`
-	// Changes are the nodes whose containers would be replaced. It is needed while nodes are away.
+	// Changes are the nodes whose containers would be replaced. It is needed while nodes are unreachable.
 	Changes []NodeName `json:"changes,omitempty"`
 	// Moves are the nodes that go to another host. Their data stay behind and are deleted.
 	Moves []NodeName `json:"moves,omitempty"`
@@ -82,7 +82,7 @@ type DesiredNode struct {
 	Seed bool `json:"seed"`
 }
 
-// Has tells whether a node is one of the stack's.
+// Has reports whether a node is one of the stack's.
 func (d Desired) Has(node NodeName) bool {
 	return slices.ContainsFunc(d.Nodes, func(n DesiredNode) bool { return n.Name == node })
 }

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"slices"
 
 	"warren/topology"
@@ -10,7 +11,7 @@ import (
 // default.
 const DefaultReplicas = 3
 
-// Evaluator is a view with what is desired, as the predicates look at it.
+// Evaluator evaluates predicates over an observed state and what is desired.
 type Evaluator struct {
 	State
 	Want Desired
@@ -19,44 +20,44 @@ type Evaluator struct {
 	byID    map[QueueID]int
 }
 
-// NewEvaluator looks at a view with what is desired.
-func NewEvaluator(v State, d Desired) *Evaluator {
-	s := &Evaluator{State: v, Want: d, Members: make([]*Node, 0, len(v.Nodes))}
-	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.Member.Is(true) {
-			s.Members = append(s.Members, n)
+// NewEvaluator returns an evaluator for a state and what is desired.
+func NewEvaluator(s State, d Desired) *Evaluator {
+	e := &Evaluator{State: s, Want: d, Members: make([]*Node, 0, len(s.Nodes))}
+	for i := range s.Nodes {
+		if n := &s.Nodes[i]; n.Member.Is(true) {
+			e.Members = append(e.Members, n)
 		}
 	}
-	return s
+	return e
 }
 
-// Node is what is known of a node. One that is not in the view is no member, if the members are known.
-func (s *Evaluator) Node(name NodeName) Node {
-	n, seen := s.State.Node(name)
-	if !seen && len(s.Members) > 0 {
+// Node is what is known of a node. One that is not in the state is no member, if the members are known.
+func (e *Evaluator) Node(name NodeName) Node {
+	n, found := e.State.Node(name)
+	if !found && len(e.Members) > 0 {
 		n.Member = Known(false)
 	}
 	return n
 }
 
 // Queue finds a queue.
-func (s *Evaluator) Queue(id QueueID) (Queue, bool) {
-	if s.byID == nil {
-		s.byID = make(map[QueueID]int, len(s.Queues))
-		for i := range s.Queues {
-			s.byID[s.Queues[i].QueueID] = i
+func (e *Evaluator) Queue(id QueueID) (Queue, bool) {
+	if e.byID == nil {
+		e.byID = make(map[QueueID]int, len(e.Queues))
+		for i := range e.Queues {
+			e.byID[e.Queues[i].QueueID] = i
 		}
 	}
-	i, found := s.byID[id]
+	i, found := e.byID[id]
 	if !found {
 		return Queue{}, false
 	}
-	return s.Queues[i], true
+	return e.Queues[i], true
 }
 
 // Leavers are the members that are not the stack's, in the order in which they go: those first that are
 // furthest on their way.
-func (s *Evaluator) Leavers() []Node {
+func (e *Evaluator) Leavers() []Node {
 	order := []NodeState{Down, AppStopped, Maintenance}
 	rank := func(n Node) int {
 		if i := slices.Index(order, n.State); i >= 0 {
@@ -65,8 +66,8 @@ func (s *Evaluator) Leavers() []Node {
 		return len(order)
 	}
 	var leavers []Node
-	for _, n := range s.Members {
-		if !s.Want.Has(n.Name) {
+	for _, n := range e.Members {
+		if !e.Want.Has(n.Name) {
 			leavers = append(leavers, *n)
 		}
 	}
@@ -74,32 +75,32 @@ func (s *Evaluator) Leavers() []Node {
 	return leavers
 }
 
-// InOtherCluster tells whether a node is in another cluster than the others, or in none.
-func (s *Evaluator) InOtherCluster(n Node) bool {
+// InOtherCluster reports whether a node is in another cluster than the others, or in none.
+func (e *Evaluator) InOtherCluster(n Node) bool {
 	id, known := n.ClusterID.Get()
-	return known && s.ClusterID != "" && id != s.ClusterID
+	return known && e.ClusterID != "" && id != e.ClusterID
 }
 
-// MayBeMember tells whether stopping a node may take a member away from the cluster. One that runs in another
-// cluster takes no part in this one, even if this one can't say right now who its members are.
-func (s *Evaluator) MayBeMember(n Node) bool {
-	return !n.Member.Is(false) && (!n.Running() || !s.InOtherCluster(n))
+// MayBeMember reports whether stopping a node may take a member away from the cluster. One that runs in
+// another cluster takes no part in this one, even if this one can't say right now who its members are.
+func (e *Evaluator) MayBeMember(n Node) bool {
+	return !n.Member.Is(false) && (!n.Running() || !e.InOtherCluster(n))
 }
 
 // metadata is the group of the metadata store. Mnesia has none; there, the members stand for one, since a
 // node pauses when it sees no majority of them.
-func (s *Evaluator) metadata() Group {
-	if s.Metadata.Store == Khepri && len(s.Metadata.Group.Replicas) > 0 {
-		return s.Metadata.Group
+func (e *Evaluator) metadata() Group {
+	if e.Metadata.Store == Khepri && len(e.Metadata.Group.Replicas) > 0 {
+		return e.Metadata.Group
 	}
 	var g Group
-	for i := range s.Nodes {
-		n := &s.Nodes[i]
+	for i := range e.Nodes {
+		n := &e.Nodes[i]
 		if n.Member.Is(false) {
 			continue
 		}
 		running := Known(n.Running())
-		if n.State == StateUnknown || n.State == Starting && s.Want.CameUp && n.Name == s.Want.Self {
+		if n.State == StateUnknown || n.State == Starting && e.Want.CameUp && n.Name == e.Want.Self {
 			running = Maybe[bool]{}
 		}
 		g.Replicas = append(g.Replicas,
@@ -108,33 +109,33 @@ func (s *Evaluator) metadata() Group {
 	return g
 }
 
-// Replicated tells whether a queue is a Raft group or like one.
+// Replicated reports whether a queue is a Raft group or like one.
 func (q *Queue) Replicated() bool { return q.Type == Quorum || q.Type == Stream }
 
 // Wanted is how many replicas a queue is to have among the stack's nodes.
-func (s *Evaluator) Wanted(q *Queue) int {
+func (e *Evaluator) Wanted(q *Queue) int {
 	n := q.Wanted
 	if n <= 0 {
 		n = DefaultReplicas
 	}
-	return min(n, len(s.Want.Nodes))
+	return min(n, len(e.Want.Nodes))
 }
 
 // placed is how many replicas a queue has on the stack's nodes.
-func (s *Evaluator) placed(q *Queue) int {
+func (e *Evaluator) placed(q *Queue) int {
 	n := 0
 	for _, r := range q.Replicas {
-		if s.Want.Has(r.Node) {
+		if e.Want.Has(r.Node) {
 			n++
 		}
 	}
 	return n
 }
 
-// LacksReplicas tells whether a queue or a stream is to have more replicas than it has.
-func (s *Evaluator) LacksReplicas() bool {
-	for i := range s.Queues {
-		if q := &s.Queues[i]; q.Replicated() && s.placed(q) < s.Wanted(q) {
+// LacksReplicas reports whether a queue or a stream is to have more replicas than it has.
+func (e *Evaluator) LacksReplicas() bool {
+	for i := range e.Queues {
+		if q := &e.Queues[i]; q.Replicated() && e.placed(q) < e.Wanted(q) {
 			return true
 		}
 	}
@@ -142,42 +143,42 @@ func (s *Evaluator) LacksReplicas() bool {
 }
 
 // ready is how many available voters a queue has on the stack's nodes, one node excepted.
-func (s *Evaluator) ready(q *Queue, except NodeName) int {
+func (e *Evaluator) ready(q *Queue, except NodeName) int {
 	n := 0
 	for _, r := range q.Replicas {
-		if r.Available() && r.Node != except && s.Want.Has(r.Node) {
+		if r.Available() && r.Node != except && e.Want.Has(r.Node) {
 			n++
 		}
 	}
 	return n
 }
 
-// HalfDeleted tells whether a queue is there by name only: all its nodes run, and no replica does. An
+// HalfDeleted reports whether a queue is there by name only: all its nodes run, and no replica does. An
 // interrupted deletion leaves such a queue. Its replicas can't be changed, because nobody leads it.
-func (s *Evaluator) HalfDeleted(q *Queue) bool {
+func (e *Evaluator) HalfDeleted(q *Queue) bool {
 	if !q.Replicated() || q.Leader != "" {
 		return false
 	}
 	for _, r := range q.Replicas {
-		if !r.Online.Is(false) || !s.Node(r.Node).Running() {
+		if !r.Online.Is(false) || !e.Node(r.Node).Running() {
 			return false
 		}
 	}
 	return true
 }
 
-// Leaderless tells whether a queue has no leader and can't elect one.
+// Leaderless reports whether a queue has no leader and can't elect one.
 func (q *Queue) Leaderless() bool { return q.Leader == "" && !q.HasMajority() }
 
-// leaving tells whether a node is about to stop: whoever stops one puts it into maintenance first, so that
+// leaving reports whether a node is about to stop: whoever stops one puts it into maintenance first, so that
 // others see it.
-func (s *Evaluator) leaving(node NodeName) bool { return s.Node(node).State == Maintenance }
+func (e *Evaluator) leaving(node NodeName) bool { return e.Node(node).State == Maintenance }
 
-// keeps tells whether a queue outlives its node and the connection that declared it. An auto-delete queue
-// does, too: it goes with its last consumer, and may never have had one.
-func (q *Queue) keeps() bool { return q.Durable && !q.Exclusive }
+// isDurable reports whether a queue outlives its node and the connection that declared it. An auto-delete
+// queue does, too: it goes with its last consumer, and may never have had one.
+func (q *Queue) isDurable() bool { return q.Durable && !q.Exclusive }
 
-// livesOn tells whether nothing but the replica on a node has what is in a queue that is not replicated.
+// livesOn reports whether nothing but the replica on a node has what is in a queue that is not replicated.
 func (q *Queue) livesOn(node NodeName, stays func(NodeName) bool) bool {
 	if q.Replicated() || !q.Has(node) {
 		return false
@@ -191,8 +192,8 @@ func (q *Queue) livesOn(node NodeName, stays func(NodeName) bool) bool {
 }
 
 // Remembered are the queues of which the cluster remembers that a node has lost its replica.
-func (s *Evaluator) Remembered(node NodeName) []QueueID {
-	for _, l := range s.Lost {
+func (e *Evaluator) Remembered(node NodeName) []QueueID {
+	for _, l := range e.Lost {
 		if l.Node == node {
 			return l.Queues
 		}
@@ -201,27 +202,27 @@ func (s *Evaluator) Remembered(node NodeName) []QueueID {
 }
 
 // ReplicasOn are the replicated queues with a replica on a node.
-func (s *Evaluator) ReplicasOn(node NodeName) []QueueID {
+func (e *Evaluator) ReplicasOn(node NodeName) []QueueID {
 	var ids []QueueID
-	for i := range s.Queues {
-		if q := &s.Queues[i]; q.Replicated() && q.Has(node) {
+	for i := range e.Queues {
+		if q := &e.Queues[i]; q.Replicated() && q.Has(node) {
 			ids = append(ids, q.QueueID)
 		}
 	}
 	return ids
 }
 
-// mayFound tells whether a node may found the cluster. RAM nodes never do, because RabbitMQ makes the node
+// mayFound reports whether a node may found the cluster. RAM nodes never do, because RabbitMQ makes the node
 // that founds a cluster a disc node.
-func (s *Evaluator) mayFound(node NodeName) bool {
-	return slices.ContainsFunc(s.Want.Nodes, func(n DesiredNode) bool {
+func (e *Evaluator) mayFound(node NodeName) bool {
+	return slices.ContainsFunc(e.Want.Nodes, func(n DesiredNode) bool {
 		return n.Name == node && n.Seed && n.Type != topology.RAM
 	})
 }
 
-// Union is what is in a or b, in the order of a.
-func Union(a, b []QueueID) []QueueID {
-	has := SetOf(a)
+// union is what is in a or b, in the order of a.
+func union(a, b []QueueID) []QueueID {
+	has := setOf(a)
 	all := slices.Clone(a)
 	for _, id := range b {
 		if !has[id] {
@@ -232,10 +233,10 @@ func Union(a, b []QueueID) []QueueID {
 }
 
 // Offline are the nodes on which replicas of some queues are not online.
-func (s *Evaluator) Offline(queues []QueueID) []NodeName {
+func (e *Evaluator) Offline(queues []QueueID) []NodeName {
 	var nodes []NodeName
 	for _, id := range queues {
-		q, _ := s.Queue(id)
+		q, _ := e.Queue(id)
 		nodes = append(nodes, q.Offline()...)
 	}
 	slices.Sort(nodes)
@@ -243,9 +244,9 @@ func (s *Evaluator) Offline(queues []QueueID) []NodeName {
 }
 
 // NotRunning are the members on which RabbitMQ does not run.
-func (s *Evaluator) NotRunning() []NodeName {
+func (e *Evaluator) NotRunning() []NodeName {
 	var down []NodeName
-	for _, n := range s.Members {
+	for _, n := range e.Members {
 		if !n.Running() {
 			down = append(down, n.Name)
 		}
@@ -253,14 +254,14 @@ func (s *Evaluator) NotRunning() []NodeName {
 	return down
 }
 
-// AnyData tells whether a node, of the stack or not, is known to have data.
-func (s *Evaluator) AnyData() bool {
-	return slices.ContainsFunc(s.Nodes, func(n Node) bool { return n.Running() || n.Data.Is(true) })
+// AnyData reports whether a node, of the stack or not, is known to have data.
+func (e *Evaluator) AnyData() bool {
+	return slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.Running() || n.Data.Is(true) })
 }
 
 // Answering is a node that serves, for the commands that a refusal advises.
-func (s *Evaluator) Answering() NodeName {
-	for _, n := range s.Nodes {
+func (e *Evaluator) Answering() NodeName {
+	for _, n := range e.Nodes {
 		if n.State == Serving && n.Member.Is(true) {
 			return n.Name
 		}
@@ -269,4 +270,40 @@ func (s *Evaluator) Answering() NodeName {
 }
 
 // Self is the node that the scope is about.
-func (s *Evaluator) Self() Node { return s.Node(s.Want.Self) }
+func (e *Evaluator) Self() Node { return e.Node(e.Want.Self) }
+
+// MainCluster is the ID of the cluster that the stack's nodes belong in, if they are in more than one: rather
+// one with other members than that of a node which is alone; then the one that most running nodes are in;
+// then one with queues; among equals, the one with the first node. It is empty if no node runs as a member of
+// a known cluster.
+func MainCluster(nodes []Node) string {
+	type clusterRank struct{ hasPeers, size, queues int }
+	clusters := map[string]clusterRank{}
+	id := func(n Node) string {
+		if !n.Running() {
+			return ""
+		}
+		return n.ClusterID.Or("")
+	}
+	for _, n := range nodes {
+		s := clusters[id(n)]
+		s.size++
+		if n.Alone.Is(false) {
+			s.hasPeers = 1
+		}
+		if n.OwnQueues.Or(0) > 0 {
+			s.queues = 1
+		}
+		clusters[id(n)] = s
+	}
+	home := ""
+	for _, n := range nodes {
+		a, b := clusters[id(n)], clusters[home]
+		better := cmp.Or(cmp.Compare(a.hasPeers, b.hasPeers), cmp.Compare(a.size, b.size),
+			cmp.Compare(a.queues, b.queues)) > 0
+		if id(n) != "" && (home == "" || better) {
+			home = id(n)
+		}
+	}
+	return home
+}

@@ -33,7 +33,7 @@ func TestSeedsThatMissedEachOtherComeTogether(t *testing.T) {
 	split := 0
 	for seed := range uint64(300) {
 		r := model.Run(missing{rand.New(rand.NewPCG(seed, 0))}, plan.Plan)
-		assert.Empty(t, r.Broken, "%s", r)
+		assert.Empty(t, r.Violation, "%s", r)
 		if strings.Contains(r.String(), "founds cluster2") {
 			split++
 			first, _, _ := strings.Cut(r.String(), "from here on nothing goes wrong")
@@ -43,7 +43,7 @@ func TestSeedsThatMissedEachOtherComeTogether(t *testing.T) {
 	assert.Positive(t, split, "seeds have missed each other")
 }
 
-func TestAMembershipSettlesWithCompany(t *testing.T) {
+func TestAJoinIsFinalWithPeers(t *testing.T) {
 	three := plan.Desired{Nodes: make([]plan.DesiredNode, 3)}
 	one := plan.Desired{Nodes: make([]plan.DesiredNode, 1)}
 	alone, together := plan.Node{Alone: plan.Known(true)}, plan.Node{Alone: plan.Known(false)}

@@ -13,8 +13,8 @@ import (
 	"warren/topology"
 )
 
-// A view may be of anything: nodes that contradict each other, replicas on nodes that nobody knows, and facts
-// of which any may be missing. The model makes only views of clusters that can be.
+// A state may be of anything: nodes that contradict each other, replicas on nodes that nobody knows, and
+// facts of which any may be missing. The model makes only states of clusters that can be.
 
 func maybe[T comparable](t *rapid.T, what string, values ...T) plan.Maybe[T] {
 	if i := rapid.IntRange(-1, len(values)-1).Draw(t, what); i >= 0 {
@@ -41,7 +41,7 @@ func anyGroup(t *rapid.T) plan.Group {
 	return g
 }
 
-func anyView(t *rapid.T) plan.State {
+func anyState(t *rapid.T) plan.State {
 	v := plan.State{
 		ClusterID:   rapid.SampledFrom([]string{"cluster", ""}).Draw(t, "cluster"),
 		QueuesKnown: rapid.Bool().Draw(t, "queues known"), LostKnown: rapid.Bool().Draw(t, "lost known"),
@@ -97,13 +97,14 @@ func anyDesired(t *rapid.T) plan.Desired {
 	return d
 }
 
-// TestAnyViewGetsASoundDecision: whatever is seen, the planner decides without a panic, decides the same when
-// it sees the same, changes nothing of what it was given, and wants only what is right in that very view.
-func TestAnyViewGetsASoundDecision(t *testing.T) {
+// TestAnyStateGetsASoundDecision: whatever is seen, the planner decides without a panic, decides the same
+// when it sees the same, changes nothing of what it was given, and wants only what is right in that very
+// state.
+func TestAnyStateGetsASoundDecision(t *testing.T) {
 	setFlag(t, "rapid.seed", "1")
 	setFlag(t, "rapid.checks", "1000")
 	rapid.Check(t, func(t *rapid.T) {
-		v, d := anyView(t), anyDesired(t)
+		v, d := anyState(t), anyDesired(t)
 		before, err := json.Marshal(v)
 		require.NoError(t, err)
 		decision := plan.Plan(v, d)

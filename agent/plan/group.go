@@ -15,21 +15,21 @@ func (g Group) On(node NodeName) (Replica, bool) {
 	return Replica{}, false
 }
 
-// Has tells whether the group has a replica on a node.
+// Has reports whether the group has a replica on a node.
 func (g Group) Has(node NodeName) bool {
 	_, found := g.On(node)
 	return found
 }
 
-// A count is what is known of the voters of a group. What is unknown of a replica counts against it: it may
-// be a voter, and it is not available.
-type count struct {
+// A voterCount is what is known of the voters of a group. What is unknown of a replica counts against it: it
+// may be a voter, and it is not available.
+type voterCount struct {
 	voters, available int
 }
 
-// Count counts a group without the replicas on some nodes, which are as good as gone but may be voters.
-func (g Group) Count(gone func(NodeName) bool) count {
-	var c count
+// countVoters counts a group without the replicas on some nodes, which are as good as gone but may be voters.
+func (g Group) countVoters(gone func(NodeName) bool) voterCount {
+	var c voterCount
 	for _, r := range g.Replicas {
 		if r.Voter.Is(false) {
 			continue
@@ -42,27 +42,30 @@ func (g Group) Count(gone func(NodeName) bool) count {
 	return c
 }
 
-// hasMajority tells whether what is available is a majority.
-func (c count) hasMajority() bool { return c.available >= majority(c.voters) }
+// noNode is the argument of countVoters that leaves no replica out.
+func noNode(NodeName) bool { return false }
 
-// Complete tells whether every voter is available, so that no better moment can be waited for.
-func (c count) Complete() bool { return c.available == c.voters }
+// hasMajority reports whether what is available is a majority.
+func (c voterCount) hasMajority() bool { return c.available >= majority(c.voters) }
 
-// survivesPause tells whether the group may do without one of its available voters for a while.
-func (c count) survivesPause() bool {
+// complete reports whether every voter is available, so that no better moment can be waited for.
+func (c voterCount) complete() bool { return c.available == c.voters }
+
+// survivesPause reports whether the group may do without one of its available voters for a while.
+func (c voterCount) survivesPause() bool {
 	left := c.available - 1
 	switch {
 	case left > majority(c.voters):
 		return true
 	case left == majority(c.voters):
-		return c.Complete()
+		return c.complete()
 	default:
-		return c.voters <= 2 && c.Complete()
+		return c.voters <= 2 && c.complete()
 	}
 }
 
-// With is the group as it is when the replicas of some nodes are back.
-func (g Group) With(back map[NodeName]bool) Group {
+// withRecovered is the group as it is when the replicas of some nodes are back.
+func (g Group) withRecovered(back map[NodeName]bool) Group {
 	replicas := slices.Clone(g.Replicas)
 	for i := range replicas {
 		if r := &replicas[i]; back[r.Node] && !r.Lost {
@@ -73,8 +76,8 @@ func (g Group) With(back map[NodeName]bool) Group {
 }
 
 // online counts a group by what is online, caught up or not.
-func (g Group) online() count {
-	var c count
+func (g Group) online() voterCount {
+	var c voterCount
 	for _, r := range g.Replicas {
 		if r.Voter.Is(false) {
 			continue

@@ -36,7 +36,7 @@ func TestAResetThatComesLateHarmsNobody(t *testing.T) {
 	resets := 0
 	for seed := range uint64(600) {
 		r := model.Run(late{rand.New(rand.NewPCG(seed, 0))}, plan.Plan)
-		assert.Empty(t, r.Broken, "%s", r)
+		assert.Empty(t, r.Violation, "%s", r)
 		resets += strings.Count(r.String(), "takes effect: reset")
 	}
 	t.Logf("%d resets came late", resets)

@@ -8,8 +8,8 @@ import (
 	"warren/agent/plan"
 )
 
-// A node is changed while a host is away only if the rest has more than a bare majority without it.
-func TestChangesWhileAHostIsAway(t *testing.T) {
+// A node is changed while a host is unreachable only if the rest has more than a bare majority without it.
+func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	away := func(nodes int, changes ...plan.NodeName) plan.Desired {
 		numbers := make([]int, nodes)
 		for i := range numbers {

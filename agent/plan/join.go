@@ -8,9 +8,9 @@ func (p *planner) join() {
 	case self.Stopping:
 		p.wait(about(NotStopping, self.Name))
 	case self.Running() && p.InOtherCluster(self):
-		p.bringHome(self)
-	case (self.Running() || self.State == AppStopped && p.ClusterID != "") && p.letGo(self):
-		p.try(p.restartLetGo(self.Name))
+		p.rejoinMainCluster(self)
+	case (self.Running() || self.State == AppStopped && p.ClusterID != "") && p.wasForgotten(self):
+		p.try(p.restartForgotten(self.Name))
 	case self.State == Maintenance:
 		p.try(p.revive(self.Name))
 	case self.State == AppStopped:
@@ -28,12 +28,12 @@ func (p *planner) join() {
 	case !self.Member.Is(true):
 		p.wait(about(IsMember, self.Name))
 	default:
-		p.restore(self.Name)
-		p.remains()
+		p.restoreReplicas(self.Name)
+		p.removeOrphanedReplicas()
 	}
 }
 
-// JoinIsFinal tells whether a membership that is done may only watch from now on. A node that is alone in its
+// JoinIsFinal reports whether a join job that is done may only watch from now on. A node that is alone in its
 // cluster may have founded it by mistake, because it did not reach the other seeds in time. Until it has
 // company, it may still have to move to the others.
 func JoinIsFinal(self Node, desired Desired) bool {
@@ -61,17 +61,18 @@ func (p *planner) noticeMajorityLost() {
 	}
 }
 
-// letGo tells whether the cluster has removed a node while it was cut off, or while RabbitMQ was stopped on
-// it. Its data are out of date and it can't start with them. That is settled when its container starts again.
-func (p *planner) letGo(self Node) bool {
+// wasForgotten reports whether the cluster has removed a node while it was cut off, or while RabbitMQ was
+// stopped on it. Its data are out of date and it can't start with them. That is settled when its container
+// starts again.
+func (p *planner) wasForgotten(self Node) bool {
 	return self.Member.Is(false) && self.Data.Is(true) && p.Holds(about(DataOfCluster, self.Name))
 }
 
-// bringHome moves a node from a cluster of its own to that of the others. It is drained before it is looked
-// at for the last time, so that nobody gives it a queue between the look and the reset.
-func (p *planner) bringHome(self Node) {
+// rejoinMainCluster moves a node from a cluster of its own to that of the others. It is drained before it is
+// looked at for the last time, so that nobody gives it a queue between the look and the reset.
+func (p *planner) rejoinMainCluster(self Node) {
 	reset := p.resetNode(self.Name)
-	if kind := p.attached(self); kind != "" &&
+	if kind := p.resetRefusal(self); kind != "" &&
 		p.refuse(Refusal{Kind: kind, Rule: RuleOnlyCopy, Nodes: []NodeName{self.Name}}) {
 		if self.State == Maintenance {
 			p.try(p.revive(self.Name))
@@ -85,8 +86,8 @@ func (p *planner) bringHome(self Node) {
 	p.try(reset)
 }
 
-// attached says what keeps a node from being reset.
-func (p *planner) attached(self Node) RefusalKind {
+// resetRefusal says what keeps a node from being reset.
+func (p *planner) resetRefusal(self Node) RefusalKind {
 	if self.Alone.Is(false) {
 		return OtherCluster
 	}
@@ -96,14 +97,13 @@ func (p *planner) attached(self Node) RefusalKind {
 	return ""
 }
 
-// restore gives a node its replicas back: those that only need time, those that the cluster remembers it has
-// lost, and those that the cluster still expects from it.
-func (p *planner) restore(self NodeName) {
-	if !p.Holds(about(Listed, "")) {
-		p.wait(about(Listed, ""))
+// restoreReplicas gives a node its replicas back: those that only need time, those that the cluster remembers
+// it has lost, and those that the cluster still expects from it.
+func (p *planner) restoreReplicas(self NodeName) {
+	if p.waitUnless(Listed) {
 		return
 	}
-	lost := SetOf(p.Remembered(self))
+	lost := setOf(p.Remembered(self))
 	there := map[QueueID]bool{}
 	var gone []*Queue
 	for i := range p.Queues {
@@ -122,17 +122,17 @@ func (p *planner) restore(self NodeName) {
 		case !member:
 			p.try(p.addReplica(q, self))
 		case !r.Available():
-			p.wait(Condition{Predicate: ReplicaCaughtUp, Rule: RuleRemembered, Node: self, Queue: q.QueueID})
+			p.wait(RuleRemembered.ofQueue(ReplicaCaughtUp, self, q.QueueID))
 		}
 	}
 	p.replaceLost(self, gone)
-	p.settle(self, there)
+	p.clearRestored(self, there)
 }
 
-// postponed tells whether a replica can't be restored yet, because other nodes of its queue lack theirs. It
+// postponed reports whether a replica can't be restored yet, because other nodes of its queue lack theirs. It
 // stays remembered, and the restore of the others must not wait for it.
 func (p *planner) postponed(q *Queue, self NodeName) bool {
-	if q.Count(func(NodeName) bool { return false }).Complete() || len(p.Unmet(p.addReplica(q, self))) == 0 {
+	if q.countVoters(noNode).complete() || len(p.Unmet(p.addReplica(q, self))) == 0 {
 		return false
 	}
 	p.notice(Refusal{Kind: ReplicaPostponed, Rule: RuleRemembered, Nodes: []NodeName{self},
@@ -144,7 +144,7 @@ func (p *planner) postponed(q *Queue, self NodeName) bool {
 // them.
 func (p *planner) replaceLost(node NodeName, gone []*Queue) {
 	remembered := p.Remembered(node)
-	if all := Union(remembered, ids(gone)); len(all) > len(remembered) && p.rules.has(RuleRemembered) {
+	if all := union(remembered, queueIDs(gone)); len(all) > len(remembered) && p.rules.has(RuleRemembered) {
 		p.Actions = nil
 		p.try(p.remember(node, all))
 		return
@@ -154,7 +154,7 @@ func (p *planner) replaceLost(node NodeName, gone []*Queue) {
 	}
 }
 
-func ids(queues []*Queue) []QueueID {
+func queueIDs(queues []*Queue) []QueueID {
 	ids := make([]QueueID, len(queues))
 	for i, q := range queues {
 		ids[i] = q.QueueID
@@ -162,11 +162,11 @@ func ids(queues []*Queue) []QueueID {
 	return ids
 }
 
-// settle drops from memory what the node has back, when all that can be restored is. What is in queues that
-// are not healthy stays.
-func (p *planner) settle(self NodeName, there map[QueueID]bool) {
+// clearRestored drops from memory what the node has back, when all that can be restored is. What is in queues
+// that are not healthy stays.
+func (p *planner) clearRestored(self NodeName, there map[QueueID]bool) {
 	remembered := p.Remembered(self)
-	if len(remembered) == 0 || p.rules.has(RuleRemembered) && (len(p.Actions) > 0 || len(p.Waiting) > 0) {
+	if len(remembered) == 0 || p.rules.has(RuleRemembered) && p.busy() {
 		return
 	}
 	var remaining []QueueID
@@ -181,8 +181,8 @@ func (p *planner) settle(self NodeName, there map[QueueID]bool) {
 	}
 }
 
-// unhealthy tells whether nothing can be done about a queue's replicas, and reports that. Nothing else waits
-// for such a queue. An election does not count, because it ends soon.
+// unhealthy reports whether nothing can be done about a queue's replicas, and reports that. Nothing else
+// waits for such a queue. An election does not count, because it ends soon.
 func (p *planner) unhealthy(q *Queue) bool {
 	switch {
 	case q.Electing:

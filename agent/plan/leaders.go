@@ -4,8 +4,8 @@ package plan
 // grouped by the node that gives them up. Without them, a node that comes back would lead nothing, because
 // followers don't call an election while there is a leader. A node that already leads something gets no more,
 // so that leaders stay where an operator has placed them.
-func TakeLeaders(v State, d Desired) map[NodeName][]Action {
-	p := &planner{Evaluator: NewEvaluator(v, d), rules: allRules}
+func TakeLeaders(s State, d Desired) map[NodeName][]Action {
+	p := &planner{Evaluator: NewEvaluator(s, d), rules: allRules}
 	leads := map[NodeName]int{}
 	offers := map[NodeName][]Action{}
 	for i := range p.Queues {
@@ -24,7 +24,7 @@ func TakeLeaders(v State, d Desired) map[NodeName][]Action {
 	}
 	for {
 		var from NodeName
-		for _, n := range v.Nodes {
+		for _, n := range s.Nodes {
 			if len(offers[n.Name]) > len(taken[n.Name]) && leads[n.Name] > leads[from] {
 				from = n.Name
 			}

@@ -15,7 +15,7 @@ func Known[T comparable](value T) Maybe[T] { return Maybe[T]{value: value, known
 // Get returns the fact, and whether it is known.
 func (m Maybe[T]) Get() (value T, known bool) { return m.value, m.known }
 
-// Is tells whether the fact is known and has this value.
+// Is reports whether the fact is known and has this value.
 func (m Maybe[T]) Is(value T) bool { return m.known && m.value == value }
 
 // Or returns the fact, or a default if it is unknown.

@@ -33,11 +33,11 @@ func TestEveryRuleIsNeeded(t *testing.T) {
 			itself := fmt.Sprintf("rule %d: ", rule)
 			for seed := range uint64(mutantSchedules) {
 				mutant := run(seed, plan.PlanWithout(rule))
-				if !strings.HasPrefix(mutant.Broken, itself) {
+				if !strings.HasPrefix(mutant.Violation, itself) {
 					continue
 				}
-				t.Logf("caught by schedule %d: %s", seed, mutant.Broken)
-				assert.Empty(t, run(seed, plan.Plan).Broken, "what is caught is not what the whole planner does, too")
+				t.Logf("caught by schedule %d: %s", seed, mutant.Violation)
+				assert.Empty(t, run(seed, plan.Plan).Violation, "what is caught is not what the whole planner does, too")
 				return
 			}
 			assert.Failf(t, "not caught", "within %d schedules", mutantSchedules)

@@ -4,12 +4,12 @@ import (
 	"slices"
 )
 
-// Plan decides what to do in a view for what is desired.
-func Plan(v State, d Desired) Decision { return planWith(allRules, v, d) }
+// Plan decides what to do in a state for what is desired.
+func Plan(s State, d Desired) Decision { return planWith(allRules, s, d) }
 
 // planWith plans by some of the rules only.
-func planWith(rules ruleSet, v State, d Desired) Decision {
-	p := &planner{Evaluator: NewEvaluator(v, d), rules: rules}
+func planWith(rules ruleSet, s State, d Desired) Decision {
+	p := &planner{Evaluator: NewEvaluator(s, d), rules: rules}
 	switch d.Scope {
 	case ScopeStart:
 		p.start()
@@ -39,12 +39,19 @@ type planner struct {
 	Decision
 }
 
-// need is a condition under a rule; none if the rule is not kept.
-func (p *planner) need(rule Rule, predicate Predicate, node NodeName, queue QueueID) []Condition {
-	if !p.rules.has(rule) {
-		return nil
-	}
-	return []Condition{{Predicate: predicate, Rule: rule, Node: node, Queue: queue}}
+// needs returns those of the conditions whose rules the planner keeps.
+func (p *planner) needs(conditions ...Condition) []Condition {
+	return slices.DeleteFunc(conditions, func(c Condition) bool { return !p.rules.has(c.Rule) })
+}
+
+// of is a condition about a node that serves the rule.
+func (r Rule) of(predicate Predicate, node NodeName) Condition {
+	return Condition{Predicate: predicate, Rule: r, Node: node}
+}
+
+// ofQueue is a condition about a queue and a node that serves the rule.
+func (r Rule) ofQueue(predicate Predicate, node NodeName, queue QueueID) Condition {
+	return Condition{Predicate: predicate, Rule: r, Node: node, Queue: queue}
 }
 
 // about is a condition of the kind that makes an action possible at all, whatever the rules are.
@@ -77,7 +84,7 @@ func (p *planner) byQueue(c Condition) []Condition {
 	}
 	var named []Condition
 	for _, id := range p.ReplicasOn(c.Node) {
-		if of := (Condition{Predicate: each, Rule: c.Rule, Node: c.Node, Queue: id}); !p.Holds(of) {
+		if of := c.Rule.ofQueue(each, c.Node, id); !p.Holds(of) {
 			named = append(named, of)
 		}
 	}
@@ -95,7 +102,20 @@ func (p *planner) wait(conditions ...Condition) {
 	}
 }
 
-// refuse refuses, by a rule that is kept, and tells whether it did.
+// waitUnless waits for a predicate about the cluster that does not hold, and reports whether it does wait.
+func (p *planner) waitUnless(predicate Predicate) bool {
+	c := about(predicate, "")
+	if p.Holds(c) {
+		return false
+	}
+	p.wait(c)
+	return true
+}
+
+// busy reports whether something is to be done or waited for before anything else.
+func (p *planner) busy() bool { return len(p.Actions) > 0 || len(p.Waiting) > 0 }
+
+// refuse refuses, by a rule that is kept, and reports whether it did.
 func (p *planner) refuse(r Refusal) bool {
 	if !p.rules.has(r.Rule) {
 		return false
@@ -113,4 +133,22 @@ func (p *planner) notice(r Refusal) {
 	}) {
 		p.Notices = append(p.Notices, r)
 	}
+}
+
+// Decision is what to do now.
+type Decision struct {
+	// Actions are to be done one after the other. They are none if something is refused in a deployment.
+	Actions []Action
+	// Waiting is what is waited for. It comes by itself, or by what another loop does; when it does not, these
+	// are the reasons to show.
+	Waiting []Condition
+	// Refusals are what is not done because it would break a rule. They need the operator.
+	Refusals []Refusal
+	// Notices are what is wrong and holds up nothing, such as a queue that is half deleted.
+	Notices []Refusal
+}
+
+// Done reports whether all is as desired.
+func (d Decision) Done() bool {
+	return len(d.Actions) == 0 && len(d.Waiting) == 0 && len(d.Refusals) == 0
 }

@@ -111,31 +111,31 @@ const (
 
 // predicates define the predicates. What is unknown makes a predicate false.
 var predicates = map[Predicate]func(*Evaluator, Condition) bool{
-	Serves:          func(s *Evaluator, c Condition) bool { return s.Node(c.Node).State == Serving },
-	Reachable:       func(s *Evaluator, c Condition) bool { return s.Node(c.Node).inService() },
-	Runs:            func(s *Evaluator, c Condition) bool { return s.Node(c.Node).Running() },
-	NotRunning:      func(s *Evaluator, c Condition) bool { return !s.Node(c.Node).Running() },
+	Serves:          func(e *Evaluator, c Condition) bool { return e.Node(c.Node).State == Serving },
+	Reachable:       func(e *Evaluator, c Condition) bool { return e.Node(c.Node).inService() },
+	Runs:            func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Running() },
+	NotRunning:      func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).Running() },
 	Stopped:         stopped,
 	PeersSeeStopped: stopped,
-	Drained:         func(s *Evaluator, c Condition) bool { return s.Node(c.Node).State == Maintenance },
-	NotStopping:     func(s *Evaluator, c Condition) bool { return !s.Node(c.Node).Stopping },
-	DataKnown: func(s *Evaluator, c Condition) bool {
-		_, known := s.Node(c.Node).Data.Get()
+	Drained:         func(e *Evaluator, c Condition) bool { return e.Node(c.Node).State == Maintenance },
+	NotStopping:     func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).Stopping },
+	DataKnown: func(e *Evaluator, c Condition) bool {
+		_, known := e.Node(c.Node).Data.Get()
 		return known
 	},
-	HasNoData:  func(s *Evaluator, c Condition) bool { return s.Node(c.Node).Data.Is(false) },
-	Listed:     func(s *Evaluator, _ Condition) bool { return s.QueuesKnown && s.LostKnown },
-	IsMember:   func(s *Evaluator, c Condition) bool { return s.Node(c.Node).Member.Is(true) },
-	IsNoMember: func(s *Evaluator, c Condition) bool { return s.Node(c.Node).Member.Is(false) },
-	Leaves:     func(s *Evaluator, c Condition) bool { return !s.Want.Has(c.Node) },
+	HasNoData:  func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Data.Is(false) },
+	Listed:     func(e *Evaluator, _ Condition) bool { return e.QueuesKnown && e.LostKnown },
+	IsMember:   func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Member.Is(true) },
+	IsNoMember: func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Member.Is(false) },
+	Leaves:     func(e *Evaluator, c Condition) bool { return !e.Want.Has(c.Node) },
 
-	ClusterServes:        func(s *Evaluator, _ Condition) bool { return s.ClusterServes("") },
+	ClusterServes:        func(e *Evaluator, _ Condition) bool { return e.ClusterServes("") },
 	KeepsMajority:        keepsMajority,
-	ClusterKeepsMajority: func(s *Evaluator, c Condition) bool { return s.ClusterServes(c.Node) },
+	ClusterKeepsMajority: func(e *Evaluator, c Condition) bool { return e.ClusterServes(c.Node) },
 	QueueKeepsMajority:   ofQueue((*Evaluator).queueKeepsMajority),
 	QueuesKeepMajority:   ofQueuesOn((*Evaluator).queueKeepsMajority),
 	QueueCanGrow:         ofQueue(queueCanGrow),
-	NoVoter:              ofQueuesOn(func(s *Evaluator, q *Queue, _ NodeName) bool { return s.HalfDeleted(q) }),
+	NoVoter:              ofQueuesOn(func(e *Evaluator, q *Queue, _ NodeName) bool { return e.HalfDeleted(q) }),
 
 	QueueElected:     ofQueue(func(_ *Evaluator, q *Queue, _ NodeName) bool { return !q.Electing }),
 	NoAlarm:          ofQueue(noAlarm),
@@ -145,51 +145,53 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	QueueKeepsWanted: ofQueue((*Evaluator).queueKeepsWanted),
 	QueuesKeepWanted: ofQueuesOn((*Evaluator).queueKeepsWanted),
 
-	NothingDurable: func(s *Evaluator, c Condition) bool { return s.QueuesKnown && len(s.DurableOn(c.Node)) == 0 },
-	NoReplicas:     ofQueuesOn(func(*Evaluator, *Queue, NodeName) bool { return false }),
-	NothingOwn:     nothingOwn,
-
-	DownOrOthersServe: func(s *Evaluator, c Condition) bool {
-		n := s.Node(c.Node)
-		return !n.inService() && n.State != StateUnknown || !s.MayBeMember(n) || othersServe(s, c)
+	NothingDurable: func(e *Evaluator, c Condition) bool {
+		return e.QueuesKnown && len(e.DurableOn(c.Node)) == 0
 	},
-	DownOrKeepsMajority: func(s *Evaluator, c Condition) bool {
-		n := s.Node(c.Node)
-		return !n.Running() && n.State != StateUnknown || !s.MayBeMember(n) || keepsMajority(s, c)
+	NoReplicas: ofQueuesOn(func(*Evaluator, *Queue, NodeName) bool { return false }),
+	NothingOwn: nothingOwn,
+
+	DownOrOthersServe: func(e *Evaluator, c Condition) bool {
+		n := e.Node(c.Node)
+		return !n.inService() && n.State != StateUnknown || !e.MayBeMember(n) || othersServe(e, c)
+	},
+	DownOrKeepsMajority: func(e *Evaluator, c Condition) bool {
+		n := e.Node(c.Node)
+		return !n.Running() && n.State != StateUnknown || !e.MayBeMember(n) || keepsMajority(e, c)
 	},
 
 	NoDataElsewhere: noDataElsewhere,
 	NoStrayCluster:  noStrayCluster,
-	FoundingAllowed: func(s *Evaluator, _ Condition) bool { return !s.Want.HadData },
+	FoundingAllowed: func(e *Evaluator, _ Condition) bool { return !e.Want.HadData },
 	DataOfCluster:   dataOfCluster,
 
 	ReplicasRemembered: replicasRemembered,
-	ReplicaRemembered: func(s *Evaluator, c Condition) bool {
-		return slices.Contains(s.Remembered(c.Node), c.Queue)
+	ReplicaRemembered: func(e *Evaluator, c Condition) bool {
+		return slices.Contains(e.Remembered(c.Node), c.Queue)
 	},
 
 	OneVersion: oneVersion,
-	SeriesFits: func(s *Evaluator, c Condition) bool { return s.SeriesFits(s.Node(c.Node)) },
+	SeriesFits: func(e *Evaluator, c Condition) bool { return e.SeriesFits(e.Node(c.Node)) },
 	Owned:      owned,
-	LetGo: func(s *Evaluator, c Condition) bool {
-		return s.Want.Destroy || !s.Want.Has(c.Node) && s.Node(c.Node).Member.Is(false)
+	LetGo: func(e *Evaluator, c Condition) bool {
+		return e.Want.Destroy || !e.Want.Has(c.Node) && e.Node(c.Node).Member.Is(false)
 	},
 }
 
-// Holds tells whether a condition holds.
-func (s *Evaluator) Holds(c Condition) bool { return predicates[c.Predicate](s, c) }
+// Holds reports whether a condition holds.
+func (e *Evaluator) Holds(c Condition) bool { return predicates[c.Predicate](e, c) }
 
-// Unmet returns the conditions of the action that do not hold of a view. Ask it of a fresh one right before
-// the act. A view with a fresh look at the action's own node and queue does.
-func (a Action) Unmet(v State, d Desired) []Condition {
-	return NewEvaluator(v, d).Unmet(a)
+// Unmet returns the conditions of the action that do not hold of a state. Ask it of a fresh one right before
+// the act. A state with a fresh look at the action's own node and queue does.
+func (a Action) Unmet(s State, d Desired) []Condition {
+	return NewEvaluator(s, d).Unmet(a)
 }
 
 // Unmet are the conditions of an action that do not hold.
-func (s *Evaluator) Unmet(a Action) []Condition {
+func (e *Evaluator) Unmet(a Action) []Condition {
 	var unmet []Condition
 	for _, c := range a.Needs {
-		if !s.holdsFor(a, c) {
+		if !e.holdsFor(a, c) {
 			unmet = append(unmet, c)
 		}
 	}
@@ -199,21 +201,21 @@ func (s *Evaluator) Unmet(a Action) []Condition {
 // ofQueue makes a predicate of one that is about a queue and a node. It is false of a queue that is not
 // there.
 func ofQueue(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluator, Condition) bool {
-	return func(s *Evaluator, c Condition) bool {
-		q, found := s.Queue(c.Queue)
-		return found && f(s, &q, c.Node)
+	return func(e *Evaluator, c Condition) bool {
+		q, found := e.Queue(c.Queue)
+		return found && f(e, &q, c.Node)
 	}
 }
 
 // ofQueuesOn makes a predicate that is true if all replicated queues with a replica on the node are known and
 // fulfil one.
 func ofQueuesOn(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluator, Condition) bool {
-	return func(s *Evaluator, c Condition) bool {
-		if !s.QueuesKnown {
+	return func(e *Evaluator, c Condition) bool {
+		if !e.QueuesKnown {
 			return false
 		}
-		for i := range s.Queues {
-			if q := &s.Queues[i]; q.Replicated() && q.Has(c.Node) && !f(s, q, c.Node) {
+		for i := range e.Queues {
+			if q := &e.Queues[i]; q.Replicated() && q.Has(c.Node) && !f(e, q, c.Node) {
 				return false
 			}
 		}
@@ -221,17 +223,17 @@ func ofQueuesOn(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluator, Cond
 	}
 }
 
-func stopped(s *Evaluator, c Condition) bool {
-	state := s.Node(c.Node).State
+func stopped(e *Evaluator, c Condition) bool {
+	state := e.Node(c.Node).State
 	return state == AppStopped || state == Down
 }
 
-// ClusterServes tells whether most members run without a node, and the metadata store can be changed without
-// it.
-func (s *Evaluator) ClusterServes(without NodeName) bool {
+// ClusterServes reports whether most members run without a node, and the metadata store can be changed
+// without it.
+func (e *Evaluator) ClusterServes(without NodeName) bool {
 	running, members := 0, 0
-	for i := range s.Nodes {
-		n := &s.Nodes[i]
+	for i := range e.Nodes {
+		n := &e.Nodes[i]
 		if n.Name == without || n.Member.Is(false) { // one that may be a member counts
 			continue
 		}
@@ -240,48 +242,48 @@ func (s *Evaluator) ClusterServes(without NodeName) bool {
 			running++
 		}
 	}
-	if s.ClusterID == "" || running < majority(members) {
+	if e.ClusterID == "" || running < majority(members) {
 		return false
 	}
-	store := s.metadata()
-	if store.Count(func(n NodeName) bool { return n == without }).hasMajority() {
+	store := e.metadata()
+	if store.countVoters(func(n NodeName) bool { return n == without }).hasMajority() {
 		return true
 	}
 	// A leader stays one when its last follower stops, and commits by itself that it is alone: so two become
 	// one.
-	return without != "" && store.Leader != "" && store.Leader != without && s.Node(store.Leader).Running()
+	return without != "" && store.Leader != "" && store.Leader != without && e.Node(store.Leader).Running()
 }
 
-func keepsMajority(s *Evaluator, c Condition) bool {
-	if !s.QueuesKnown {
+func keepsMajority(e *Evaluator, c Condition) bool {
+	if !e.QueuesKnown {
 		return false
 	}
-	groups := []Group{s.metadata()}
-	for i := range s.Queues {
-		if s.Queues[i].Replicated() && !s.isStuck(&s.Queues[i]) {
-			groups = append(groups, s.Queues[i].Group)
+	groups := []Group{e.metadata()}
+	for i := range e.Queues {
+		if e.Queues[i].Replicated() && !e.isStuck(&e.Queues[i]) {
+			groups = append(groups, e.Queues[i].Group)
 		}
 	}
-	return !slices.ContainsFunc(groups, func(g Group) bool { return !s.groupSurvives(g, c.Node) })
+	return !slices.ContainsFunc(groups, func(g Group) bool { return !e.groupSurvives(g, c.Node) })
 }
 
-// isStuck tells whether a queue has no majority although all nodes with its replicas serve. Waiting does not
-// help it, and a restart takes nothing from it.
-func (s *Evaluator) isStuck(q *Queue) bool {
+// isStuck reports whether a queue has no majority although all nodes with its replicas serve. Waiting does
+// not help it, and a restart takes nothing from it.
+func (e *Evaluator) isStuck(q *Queue) bool {
 	return q.Leaderless() && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {
 		_, known := r.Online.Get()
-		return !known || s.Node(r.Node).State != Serving
+		return !known || e.Node(r.Node).State != Serving
 	})
 }
 
-// groupSurvives tells whether a group may do without its replica on a node for a while. What other nodes have
-// that are about to stop does not count.
-func (s *Evaluator) groupSurvives(g Group, node NodeName) bool {
+// groupSurvives reports whether a group may do without its replica on a node for a while. What other nodes
+// have that are about to stop does not count.
+func (e *Evaluator) groupSurvives(g Group, node NodeName) bool {
 	r, found := g.On(node)
 	if !found || r.Online.Is(false) || r.Voter.Is(false) {
 		return true
 	}
-	c := g.Count(func(n NodeName) bool { return n != node && s.leaving(n) })
+	c := g.countVoters(func(n NodeName) bool { return n != node && e.leaving(n) })
 	if !r.Available() {
 		// It has not caught up yet: without it the rest is what it is. It must be enough already.
 		return c.hasMajority()
@@ -289,13 +291,13 @@ func (s *Evaluator) groupSurvives(g Group, node NodeName) bool {
 	return c.survivesPause()
 }
 
-func (s *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {
+func (e *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {
 	r, found := q.On(node)
 	if !found {
 		return true
 	}
 	gone := func(n NodeName) bool { return n == node }
-	now, then := q.Count(func(NodeName) bool { return false }), q.Count(gone)
+	now, then := q.countVoters(noNode), q.countVoters(gone)
 	if !r.Voter.Is(false) {
 		then.voters--
 	}
@@ -303,13 +305,13 @@ func (s *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {
 }
 
 func queueCanGrow(_ *Evaluator, q *Queue, _ NodeName) bool {
-	c := q.Count(func(NodeName) bool { return false })
-	return q.Leader != "" && c.hasMajority() && (c.Complete() || c.available >= majority(c.voters+1))
+	c := q.countVoters(noNode)
+	return q.Leader != "" && c.hasMajority() && (c.complete() || c.available >= majority(c.voters+1))
 }
 
-func noAlarm(s *Evaluator, q *Queue, _ NodeName) bool {
-	return slices.ContainsFunc(s.Want.Nodes, func(n DesiredNode) bool {
-		return !q.Has(n.Name) && len(s.Node(n.Name).Alarms) == 0
+func noAlarm(e *Evaluator, q *Queue, _ NodeName) bool {
+	return slices.ContainsFunc(e.Want.Nodes, func(n DesiredNode) bool {
+		return !q.Has(n.Name) && len(e.Node(n.Name).Alarms) == 0
 	})
 }
 
@@ -324,127 +326,127 @@ func replicaCaughtUp(_ *Evaluator, q *Queue, node NodeName) bool {
 	return found && r.Available()
 }
 
-func replicaUnneeded(s *Evaluator, q *Queue, node NodeName) bool {
+func replicaUnneeded(e *Evaluator, q *Queue, node NodeName) bool {
 	r, found := q.On(node)
-	return found && (r.Lost || !s.Want.Has(node) || s.Node(node).Member.Is(false) || s.Node(node).Data.Is(false))
+	return found && (r.Lost || !e.Want.Has(node) || e.Node(node).Member.Is(false) || e.Node(node).Data.Is(false))
 }
 
-func (s *Evaluator) queueKeepsWanted(q *Queue, node NodeName) bool {
+func (e *Evaluator) queueKeepsWanted(q *Queue, node NodeName) bool {
 	r, found := q.On(node)
-	return !found || !r.Online.Is(true) || s.ready(q, node) >= s.Wanted(q)
+	return !found || !r.Online.Is(true) || e.ready(q, node) >= e.Wanted(q)
 }
 
 // DurableOn are the durable queues that live on a node alone.
-func (s *Evaluator) DurableOn(node NodeName) []QueueID {
+func (e *Evaluator) DurableOn(node NodeName) []QueueID {
 	var ids []QueueID
-	stays := func(n NodeName) bool { return s.Want.Has(n) }
-	for i := range s.Queues {
-		if q := &s.Queues[i]; q.keeps() && q.livesOn(node, stays) {
+	stays := func(n NodeName) bool { return e.Want.Has(n) }
+	for i := range e.Queues {
+		if q := &e.Queues[i]; q.isDurable() && q.livesOn(node, stays) {
 			ids = append(ids, q.QueueID)
 		}
 	}
 	return ids
 }
 
-func nothingOwn(s *Evaluator, c Condition) bool {
-	n := s.Node(c.Node)
+func nothingOwn(e *Evaluator, c Condition) bool {
+	n := e.Node(c.Node)
 	return n.Alone.Is(true) && n.OwnQueues.Is(0)
 }
 
-// othersServe tells whether all members that the stack keeps serve, the node and those on hosts that are away
-// excepted.
-func othersServe(s *Evaluator, c Condition) bool {
-	return !slices.ContainsFunc(s.Want.Nodes, func(n DesiredNode) bool {
-		return n.Name != c.Node && !slices.Contains(s.Want.Unreachable, n.Name) && s.Node(n.Name).missing()
+// othersServe reports whether all members that the stack keeps serve, the node and those on hosts that are
+// unreachable excepted.
+func othersServe(e *Evaluator, c Condition) bool {
+	return !slices.ContainsFunc(e.Want.Nodes, func(n DesiredNode) bool {
+		return n.Name != c.Node && !slices.Contains(e.Want.Unreachable, n.Name) && e.Node(n.Name).missing()
 	})
 }
 
-// missing tells whether a node that is a member, or may be one, does not serve.
+// missing reports whether a node that is a member, or may be one, does not serve.
 func (n Node) missing() bool { return !n.inService() && !n.Member.Is(false) && !n.IsNew() }
 
 // inService reports whether a node serves clients, and its peers can connect to it.
 func (n Node) inService() bool { return n.State == Serving && !n.Unreachable }
 
-// IsNew tells whether a node was never there: the cluster does not know it, and it has no data.
+// IsNew reports whether a node was never there: the cluster does not know it, and it has no data.
 func (n Node) IsNew() bool { return !n.Member.Is(true) && n.Data.Is(false) && !n.Running() }
 
-func noDataElsewhere(s *Evaluator, c Condition) bool {
-	for _, n := range s.Want.Nodes {
-		if n.Seed && n.Name != c.Node && !s.Node(n.Name).Data.Is(false) {
+func noDataElsewhere(e *Evaluator, c Condition) bool {
+	for _, n := range e.Want.Nodes {
+		if n.Seed && n.Name != c.Node && !e.Node(n.Name).Data.Is(false) {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(s.Nodes, func(n Node) bool { return n.Name != c.Node && n.Data.Is(true) })
+	return !slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.Name != c.Node && n.Data.Is(true) })
 }
 
 // noStrayCluster does not ask for the data of nodes that do not answer: those that are yet to be created do
 // not either. Of clusters that run, [MainCluster] has chosen.
-func noStrayCluster(s *Evaluator, _ Condition) bool {
-	return len(s.Members) > 1 || !slices.ContainsFunc(s.Nodes, func(n Node) bool {
-		return !n.Running() && n.Data.Is(true) && n.ClusterID.Or("") != "" && s.InOtherCluster(n)
+func noStrayCluster(e *Evaluator, _ Condition) bool {
+	return len(e.Members) > 1 || !slices.ContainsFunc(e.Nodes, func(n Node) bool {
+		return !n.Running() && n.Data.Is(true) && n.ClusterID.Or("") != "" && e.InOtherCluster(n)
 	})
 }
 
-func dataOfCluster(s *Evaluator, c Condition) bool {
-	id, known := s.Node(c.Node).ClusterID.Get()
-	return known && id != "" && id == s.ClusterID
+func dataOfCluster(e *Evaluator, c Condition) bool {
+	id, known := e.Node(c.Node).ClusterID.Get()
+	return known && id != "" && id == e.ClusterID
 }
 
-func replicasRemembered(s *Evaluator, c Condition) bool {
-	if !s.QueuesKnown || !s.LostKnown {
+func replicasRemembered(e *Evaluator, c Condition) bool {
+	if !e.QueuesKnown || !e.LostKnown {
 		return false
 	}
-	remembered := SetOf(s.Remembered(c.Node))
-	for i := range s.Queues {
-		if q := &s.Queues[i]; q.Replicated() && q.Has(c.Node) && !remembered[q.QueueID] {
+	remembered := setOf(e.Remembered(c.Node))
+	for i := range e.Queues {
+		if q := &e.Queues[i]; q.Replicated() && q.Has(c.Node) && !remembered[q.QueueID] {
 			return false
 		}
 	}
 	return true
 }
 
-// holdsFor tells whether a condition of an action holds. One is about all that the action does not name, so
+// holdsFor reports whether a condition of an action holds. One is about all that the action does not name, so
 // that the condition alone can't tell it.
-func (s *Evaluator) holdsFor(a Action, c Condition) bool {
+func (e *Evaluator) holdsFor(a Action, c Condition) bool {
 	if c.Predicate == NothingForgotten {
-		return s.nothingForgotten(a)
+		return e.nothingForgotten(a)
 	}
-	return s.Holds(c)
+	return e.Holds(c)
 }
 
-// nothingForgotten tells whether a node has back what an action stops to remember of it.
-func (s *Evaluator) nothingForgotten(a Action) bool {
-	if !s.QueuesKnown || !s.LostKnown {
+// nothingForgotten reports whether a node has back what an action stops to remember of it.
+func (e *Evaluator) nothingForgotten(a Action) bool {
+	if !e.QueuesKnown || !e.LostKnown {
 		return false
 	}
-	named := SetOf(a.Queues)
-	for _, id := range s.Remembered(a.Node) {
-		q, found := s.Queue(id)
-		if s.Want.Has(a.Node) && !named[id] && found && !replicaCaughtUp(s, &q, a.Node) {
+	named := setOf(a.Queues)
+	for _, id := range e.Remembered(a.Node) {
+		q, found := e.Queue(id)
+		if e.Want.Has(a.Node) && !named[id] && found && !replicaCaughtUp(e, &q, a.Node) {
 			return false
 		}
 	}
 	return true
 }
 
-func oneVersion(s *Evaluator, _ Condition) bool {
-	for _, n := range s.Members {
+func oneVersion(e *Evaluator, _ Condition) bool {
+	for _, n := range e.Members {
 		version, known := n.Version.Get()
-		if !known || !n.Running() || !s.Members[0].Version.Is(version) {
+		if !known || !n.Running() || !e.Members[0].Version.Is(version) {
 			return false
 		}
 	}
-	return len(s.Members) > 0
+	return len(e.Members) > 0
 }
 
-func owned(s *Evaluator, c Condition) bool {
-	n := s.Node(c.Node)
+func owned(e *Evaluator, c Condition) bool {
+	n := e.Node(c.Node)
 	owner, known := n.Owner.Get()
-	return known && (owner == s.Want.Owner || owner == "") || !known && n.Data.Is(false)
+	return known && (owner == e.Want.Owner || owner == "") || !known && n.Data.Is(false)
 }
 
-// SetOf makes a set of a list.
-func SetOf[T comparable](list []T) map[T]bool {
+// setOf makes a set of a list.
+func setOf[T comparable](list []T) map[T]bool {
 	set := make(map[T]bool, len(list))
 	for _, x := range list {
 		set[x] = true

@@ -42,8 +42,8 @@ func prove(t rapid.TB, planner model.Planner, saw func(model.Result)) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := model.Run(choices{t}, planner)
 		saw(r)
-		if r.Broken != "" {
-			t.Fatalf("%s\n%s", r.Broken, r)
+		if r.Violation != "" {
+			t.Fatalf("%s\n%s", r.Violation, r)
 		}
 	})
 }
@@ -64,9 +64,9 @@ func setFlag(t rapid.TB, name, value string) {
 	}
 }
 
-// TestNoScheduleBreaksARule is the proof: whatever is wished, fails and is interrupted, no rule is broken,
-// and at the end the cluster is as wished or the refusal is right. Rapid shrinks a failure to a short story
-// and prints its seed; `-rapid.seed` runs it again.
+// TestNoScheduleBreaksARule is the proof: whatever is configured, fails and is interrupted, no rule is
+// broken, and at the end the cluster is as configured or the refusal is right. Rapid shrinks a failure to a
+// short trace and prints its seed; `-rapid.seed` runs it again.
 func TestNoScheduleBreaksARule(t *testing.T) {
 	schedules, provers := fewSchedules, 1
 	if text, set := os.LookupEnv(schedulesVariable); set {

@@ -11,27 +11,27 @@ import (
 // to have, and enables what an upgrade brought. It does one thing after the other, each when the one before
 // it is seen to be done.
 func (p *planner) reconcile() {
-	gathered := p.gather()
+	gathered := p.awaitMembers()
 	leavers := p.Leavers()
-	if gathered && len(leavers) > 0 && p.electing() {
+	if gathered && len(leavers) > 0 && p.awaitElections() {
 		return
 	}
 	if gathered && p.refuseDeparting() {
-		p.takeBack(leavers)
+		p.reviveLeavers(leavers)
 		return
 	}
 	for _, step := range []func(){
 		func() { p.waitUnless(Listed) },
-		func() { p.wake(leavers) },
+		func() { p.startStoppedLeavers(leavers) },
 		func() {
 			p.leave(leavers, func(n Node) bool { return n.State == Down })
-			p.remains()
+			p.removeOrphanedReplicas()
 			p.grow()
 		},
 		func() { p.leave(leavers, func(n Node) bool { return n.State != Down }) },
-		p.tidy,
-		p.flags,
-		p.users,
+		p.settleLostReplicas,
+		p.enableStableFlags,
+		p.deleteStaleUsers,
 	} {
 		if p.busy() {
 			return
@@ -40,18 +40,9 @@ func (p *planner) reconcile() {
 	}
 }
 
-// busy tells whether something is to be done or waited for before anything else.
-func (p *planner) busy() bool { return len(p.Actions) > 0 || len(p.Waiting) > 0 }
-
-func (p *planner) waitUnless(predicate Predicate) {
-	if c := about(predicate, ""); !p.Holds(c) {
-		p.wait(c)
-	}
-}
-
-// gather tells whether all nodes of the stack serve as members of one cluster. A node that was about to
-// leave, and that the stack wants back, is put into service again.
-func (p *planner) gather() bool {
+// awaitMembers reports whether all nodes of the stack serve as members of one cluster. A node that was about
+// to leave, and that the stack wants back, is put into service again.
+func (p *planner) awaitMembers() bool {
 	for _, n := range p.Want.Nodes {
 		node := p.Node(n.Name)
 		switch {
@@ -66,9 +57,9 @@ func (p *planner) gather() bool {
 	return !p.busy()
 }
 
-// electing waits for queues that elect a leader, and tells whether there are any. What is seen of them is no
-// reason to refuse anything.
-func (p *planner) electing() bool {
+// awaitElections waits for queues that elect a leader, and reports whether there are any. What is seen of
+// them is no reason to refuse anything.
+func (p *planner) awaitElections() bool {
 	for i := range p.Queues {
 		if q := &p.Queues[i]; q.Electing {
 			p.wait(Condition{Predicate: QueueElected, Queue: q.QueueID})
@@ -77,8 +68,8 @@ func (p *planner) electing() bool {
 	return p.Electing()
 }
 
-// takeBack puts nodes back into service that were about to leave.
-func (p *planner) takeBack(leavers []Node) {
+// reviveLeavers puts nodes back into service that were about to leave.
+func (p *planner) reviveLeavers(leavers []Node) {
 	for _, n := range leavers {
 		switch n.State {
 		case Maintenance:
@@ -89,9 +80,9 @@ func (p *planner) takeBack(leavers []Node) {
 	}
 }
 
-// wake starts RabbitMQ on nodes that are to leave and on which somebody stopped it: their replicas are needed
-// until there are others.
-func (p *planner) wake(leavers []Node) {
+// startStoppedLeavers starts RabbitMQ on nodes that are to leave and on which somebody stopped it: their
+// replicas are needed until there are others.
+func (p *planner) startStoppedLeavers(leavers []Node) {
 	for _, n := range leavers {
 		if n.State == AppStopped && len(p.ReplicasOn(n.Name)) > 0 {
 			p.try(p.startApp(n.Name))
@@ -126,7 +117,7 @@ func (p *planner) grow() {
 		}
 		for _, r := range q.Replicas {
 			if p.Want.Has(r.Node) && !r.Available() {
-				p.wait(p.need(RuleReplicas, ReplicaCaughtUp, r.Node, q.QueueID)...)
+				p.wait(p.needs(RuleReplicas.ofQueue(ReplicaCaughtUp, r.Node, q.QueueID))...)
 			}
 		}
 		if p.placed(q) < p.Wanted(q) {
@@ -187,20 +178,20 @@ func (p *planner) leave(leavers []Node, which func(Node) bool) {
 	}
 }
 
-// removeReplicas removes the replicas on a node, and tells whether there are any.
-func (p *planner) removeReplicas(node NodeName) (any bool) {
+// removeReplicas removes the replicas on a node, and reports whether there are any.
+func (p *planner) removeReplicas(node NodeName) (found bool) {
 	for i := range p.Queues {
 		if q := &p.Queues[i]; q.Replicated() && q.Has(node) {
-			any = true
+			found = true
 			p.try(p.removeReplica(q, node))
 		}
 	}
-	return any
+	return found
 }
 
-// remains removes replicas on nodes that are no longer members, because they only weaken their queues. If the
-// node is in the stack, it gets them back when it is a member again.
-func (p *planner) remains() {
+// removeOrphanedReplicas removes replicas on nodes that are no longer members, because they only weaken their
+// queues. If the node is in the stack, it gets them back when it is a member again.
+func (p *planner) removeOrphanedReplicas() {
 	if p.busy() {
 		return
 	}
@@ -232,28 +223,29 @@ func (p *planner) remains() {
 	}
 }
 
-// tidy restores the replicas that memberships had to postpone. It drops what is remembered of nodes that have
-// left: their queues have got other replicas.
-func (p *planner) tidy() {
+// settleLostReplicas restores the replicas that join jobs had to postpone. It drops what is remembered of
+// nodes that have left: their queues have got other replicas.
+func (p *planner) settleLostReplicas() {
 	for _, l := range p.Lost {
 		switch {
 		case p.Want.Has(l.Node):
-			p.restore(l.Node)
+			p.restoreReplicas(l.Node)
 		case !p.Node(l.Node).Member.Is(true) && len(l.Queues) > 0:
 			p.try(p.remember(l.Node, nil))
 		}
 	}
 }
 
-// flags enables the stable feature flags that a newer version brought, once all members have it.
-func (p *planner) flags() {
-	if slices.ContainsFunc(p.Flags, func(f FeatureFlag) bool { return f.Stable && !f.Enabled }) {
+// enableStableFlags enables the stable feature flags that a newer version brought, once all members have it.
+func (p *planner) enableStableFlags() {
+	if len(p.DisabledFlags()) > 0 {
 		p.try(p.enableFlags())
 	}
 }
 
-// users deletes the users whom an earlier configuration of the stack named, such as a former administrator.
-func (p *planner) users() {
+// deleteStaleUsers deletes the users whom an earlier configuration of the stack named, such as a former
+// administrator.
+func (p *planner) deleteStaleUsers() {
 	if len(p.Want.Users) == 0 {
 		return
 	}

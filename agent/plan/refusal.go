@@ -40,10 +40,10 @@ const (
 	NobodyToAsk RefusalKind = "nobody-to-ask"
 	// LastOfMnesia: one node would be left of a cluster with Mnesia.
 	LastOfMnesia RefusalKind = "last-of-mnesia"
-	// QueueMinorityLeaves: a node that leaves has a replica of a queue whose other replicas are mostly away.
+	// QueueMinorityLeaves: a node that leaves has a replica of a queue whose other replicas are mostly offline.
 	QueueMinorityLeaves RefusalKind = "queue-minority-leaves"
 	// QueueMinorityRejoins: a node that has lost its data is a voter of a queue whose other replicas are mostly
-	// away.
+	// offline.
 	QueueMinorityRejoins RefusalKind = "queue-minority-rejoins"
 	// HalfDeletedLeaves: a node that leaves is named by a queue that is half deleted.
 	HalfDeletedLeaves RefusalKind = "half-deleted-leaves"
@@ -75,7 +75,8 @@ const (
 	UpgradeSkips RefusalKind = "upgrade-skips"
 	// FlagsDisabled: an upgrade wants feature flags that are not enabled.
 	FlagsDisabled RefusalKind = "flags-disabled"
-	// ChangeWhileUnreachable: nodes would be changed that the cluster can't do without while others are away.
+	// ChangeWhileUnreachable: nodes would be changed that the cluster can't do without while others are
+	// unreachable.
 	ChangeWhileUnreachable RefusalKind = "change-while-away"
 	// DurableQueuesStay: durable queues live on a node that goes to another host, and on no other.
 	DurableQueuesStay RefusalKind = "durable-queues-stay"
@@ -88,7 +89,7 @@ const (
 	ForeignData RefusalKind = "foreign-data"
 	// ReplicaPostponed is a notice: a node gets a replica back only when other replicas of the queue are well.
 	ReplicaPostponed RefusalKind = "replica-postponed"
-	// QueueMinority is a notice: most replicas of a queue are away.
+	// QueueMinority is a notice: most replicas of a queue are offline.
 	QueueMinority RefusalKind = "queue-minority"
 )
 
@@ -332,4 +333,34 @@ func (r Refusal) commandOn(node NodeName, args ...string) string {
 		words = []string{"docker", "exec", r.containers(node)[0], "rabbitmqctl"}
 	}
 	return shellquote.Join(append(words, args...)...)
+}
+
+// salvage says what to do with queues that have lost most of their replicas for good.
+func (r Refusal) salvage() string {
+	gone, alone := Refusal{Ask: r.Ask, Stack: r.Stack}, []string(nil)
+	for i, q := range r.Queues {
+		if i >= len(r.Survivors) || r.Survivors[i] == "" {
+			gone.Queues = append(gone.Queues, q)
+			continue
+		}
+		alone = append(alone, r.commandOn(r.Survivors[i], "eval", fmt.Sprintf(
+			"rabbit_quorum_queue:force_shrink_member_to_current_member(%s, %s).", binary(q.VHost), binary(q.Name))))
+	}
+	var steps []string
+	if len(alone) > 0 {
+		steps = append(steps, "let the replica that is left go on alone, without the messages that it had not "+
+			"received yet, and add replicas when the node is back, as `warren doctor` says:"+lines(alone))
+	}
+	if len(gone.Queues) > 0 {
+		steps = append(steps, "delete what can't be saved:"+gone.deletions())
+	}
+	return strings.Join(steps, "\nand ")
+}
+
+// binary writes a name as a binary of Erlang, byte by byte if need be.
+func binary(name string) string {
+	if shellquote.IsWord(name) {
+		return `<<"` + name + `">>`
+	}
+	return "<<" + strings.Trim(strings.ReplaceAll(fmt.Sprintf("%d", []byte(name)), " ", ","), "[]") + ">>"
 }

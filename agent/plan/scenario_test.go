@@ -222,7 +222,7 @@ func TestUsersOfAnEarlierConfigurationGo(t *testing.T) {
 	})
 }
 
-// D6: with its helpers gone, a node took it that the whole stack was going, and stopped undrained.
+// D6: with its jobs gone, a node took it that the whole stack was going, and stopped undrained.
 func TestOnlyAnExplicitDestroyStopsANodeAtOnce(t *testing.T) {
 	stop := of(wanted(plan.ScopeStop, 1, 2, 3), 1)
 	destroy := stop

@@ -16,9 +16,10 @@ func SeriesOf(version string) (topology.Series, bool) {
 	return series, err == nil
 }
 
-// HasQuorumQueueAPI tells whether every running member has the management API for replicas of quorum queues.
-func (v State) HasQuorumQueueAPI() bool {
-	for _, n := range v.Nodes {
+// HasQuorumQueueAPI reports whether every running member has the management API for replicas of quorum
+// queues.
+func (s State) HasQuorumQueueAPI() bool {
+	for _, n := range s.Nodes {
 		series, known := SeriesOf(n.Version.Or(""))
 		if n.Running() && n.Member.Is(true) && (!known || !series.HasQuorumQueueAPI()) {
 			return false
@@ -27,15 +28,15 @@ func (v State) HasQuorumQueueAPI() bool {
 	return true
 }
 
-// SeriesFits tells whether the image can take over a node's data, as far as it is known what wrote them.
-func (s *Evaluator) SeriesFits(n Node) bool {
-	from, known := s.SeriesOf(n)
-	return !known || s.Want.Series == topology.Series{} || n.Data.Is(false) ||
-		from.SupportsUpgradeTo(s.Want.Series)
+// SeriesFits reports whether the image can take over a node's data, as far as it is known what wrote them.
+func (e *Evaluator) SeriesFits(n Node) bool {
+	from, known := e.SeriesOf(n)
+	return !known || e.Want.Series == topology.Series{} || n.Data.Is(false) ||
+		from.SupportsUpgradeTo(e.Want.Series)
 }
 
 // SeriesOf is the series that a node runs, or that wrote its data last.
-func (s *Evaluator) SeriesOf(n Node) (topology.Series, bool) {
+func (e *Evaluator) SeriesOf(n Node) (topology.Series, bool) {
 	version, known := n.Version.Get()
 	if !known {
 		return topology.Series{}, false
@@ -43,12 +44,12 @@ func (s *Evaluator) SeriesOf(n Node) (topology.Series, bool) {
 	return SeriesOf(version)
 }
 
-// OneSeries tells whether all nodes of which it is known run one series: an upgrade that was interrupted goes
-// on, and enables its flags at its end.
-func (s *Evaluator) OneSeries() bool {
+// OneSeries reports whether all nodes of which it is known run one series: an upgrade that was interrupted
+// goes on, and enables its flags at its end.
+func (e *Evaluator) OneSeries() bool {
 	first := topology.Series{}
-	for _, n := range s.Nodes {
-		series, known := s.SeriesOf(n)
+	for _, n := range e.Nodes {
+		series, known := e.SeriesOf(n)
 		switch {
 		case !known:
 		case first == topology.Series{}:
@@ -61,9 +62,9 @@ func (s *Evaluator) OneSeries() bool {
 }
 
 // DisabledFlags are the stable feature flags that are not enabled.
-func (s *Evaluator) DisabledFlags() []string {
+func (e *Evaluator) DisabledFlags() []string {
 	var names []string
-	for _, f := range s.Flags {
+	for _, f := range e.Flags {
 		if f.Stable && !f.Enabled {
 			names = append(names, f.Name)
 		}

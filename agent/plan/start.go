@@ -7,7 +7,7 @@ import (
 // start decides about a node whose container has started and in which RabbitMQ is about to.
 func (p *planner) start() {
 	self := p.Self()
-	if p.unsupported(self) {
+	if p.refuseUnsupportedData(self) {
 		return
 	}
 	data, known := self.Data.Get()
@@ -19,7 +19,7 @@ func (p *planner) start() {
 	case p.ClusterID != "":
 		p.joinEmpty(self)
 	case p.mayFound(self.Name):
-		p.try(p.found(self.Name))
+		p.try(p.foundCluster(self.Name))
 	default:
 		p.wait(about(ClusterServes, ""))
 	}
@@ -27,7 +27,7 @@ func (p *planner) start() {
 
 // startWithData starts a node with its data. The exception is data of a former member of the running cluster,
 // with which the node could not start. Data of any other cluster may be the only copy of something, so the
-// node starts with them, and its membership decides what happens next.
+// node starts with them, and its join job decides what happens next.
 //
 // If the other members see a node of this name run, it waits. They may not have noticed yet that this one has
 // stopped. Or this one is on a host that was replaced while it was off. Two nodes of one name would vote with
@@ -51,7 +51,7 @@ func (p *planner) startWithData(self Node) {
 func (p *planner) joinEmpty(self Node) {
 	lost := p.ReplicasOn(self.Name)
 	remembered := p.Remembered(self.Name)
-	if all := Union(remembered, lost); len(all) > len(remembered) && p.rules.has(RuleRemembered) {
+	if all := union(remembered, lost); len(all) > len(remembered) && p.rules.has(RuleRemembered) {
 		p.try(p.remember(self.Name, all))
 		return
 	}
@@ -65,7 +65,7 @@ func (p *planner) joinEmpty(self Node) {
 			p.try(p.removeLost(&q, self.Name))
 		}
 	}
-	if len(p.Actions) == 0 && len(p.Waiting) == 0 {
+	if !p.busy() {
 		p.try(p.joinAsNew(self.Name))
 	}
 }

@@ -6,9 +6,10 @@ import (
 	"warren/topology"
 )
 
-// State is a cluster as it was seen at one moment, together with the stack's nodes that are not members of it.
+// State is a cluster as it was observed at one moment, together with the stack's nodes that are not members
+// of it.
 //
-// If the stack's nodes are in more than one cluster, the view is of the one that [MainCluster] names.
+// If the stack's nodes are in more than one cluster, the state is of the one that [MainCluster] names.
 type State struct {
 	// ClusterID is the permanent ID of the cluster; empty if no node runs as a member of one.
 	ClusterID string `json:"clusterId"`
@@ -32,34 +33,35 @@ type State struct {
 	LostKnown bool `json:"lostKnown"`
 }
 
-// Node is what is seen of a node. If it is not in the view, it is only its name, and seen is false.
-func (v *State) Node(name NodeName) (node Node, seen bool) {
-	for i := range v.Nodes {
-		if v.Nodes[i].Name == name {
-			return v.Nodes[i], true
+// Node returns what was observed of a node. If it is not in the state, it is only its name, and found is
+// false.
+func (s *State) Node(name NodeName) (node Node, found bool) {
+	for i := range s.Nodes {
+		if s.Nodes[i].Name == name {
+			return s.Nodes[i], true
 		}
 	}
 	return Node{Name: name}, false
 }
 
-// Electing tells whether a queue elects a leader.
-func (v *State) Electing() bool {
-	return slices.ContainsFunc(v.Queues, func(q Queue) bool { return q.Electing })
+// Electing reports whether a queue elects a leader.
+func (s *State) Electing() bool {
+	return slices.ContainsFunc(s.Queues, func(q Queue) bool { return q.Electing })
 }
 
 // Copied adds up how far the replicas are that are being copied, of queues that are waited for. It changes as
 // long as there is progress.
-func (v *State) Copied(waiting []Condition) int64 {
+func (s *State) Copied(waiting []Condition) int64 {
 	awaited := map[QueueID]bool{}
 	for _, c := range waiting {
 		awaited[c.Queue] = true
 	}
 	copied := int64(0)
-	for i := range v.Queues {
-		if !awaited[v.Queues[i].QueueID] {
+	for i := range s.Queues {
+		if !awaited[s.Queues[i].QueueID] {
 			continue
 		}
-		for _, r := range v.Queues[i].Replicas {
+		for _, r := range s.Queues[i].Replicas {
 			if r.Online.Is(true) && r.CaughtUp.Is(false) {
 				copied += r.Stored
 			}
@@ -95,12 +97,12 @@ const (
 type Node struct {
 	Name  NodeName  `json:"name"`
 	State NodeState `json:"state"`
-	// Member tells whether the cluster of the view counts the node among its members, running or not.
+	// Member reports whether the cluster of the state counts the node among its members, running or not.
 	Member Maybe[bool] `json:"member"`
 	// ClusterID is the ID of the cluster that the node is in, or, of a node that does not run, was in last, as
 	// its data say. Known and empty: it is in none, as an empty node.
 	ClusterID Maybe[string] `json:"clusterId"`
-	// Alone tells whether the node, by its own word, is the only member of the cluster it is in.
+	// Alone reports whether the node, by its own word, is the only member of the cluster it is in.
 	Alone Maybe[bool] `json:"alone"`
 	// OwnQueues is how many queues the cluster has that a running node is in, by its own word. It is needed of a
 	// node that is alone.
@@ -109,12 +111,12 @@ type Node struct {
 	Type Maybe[topology.NodeType] `json:"type"`
 	// Version is the RabbitMQ version that the node runs, or that wrote its data last, such as "4.3.6".
 	Version Maybe[string] `json:"version"`
-	// Data tells whether the node's volume holds the data of a node. A volume that does not exist holds none.
+	// Data reports whether the node's volume holds the data of a node. A volume that does not exist holds none.
 	Data Maybe[bool] `json:"data"`
 	// Stopping tells that the node was told to stop: its own agent drains it. Nobody else is to revive it.
 	Stopping bool `json:"stopping"`
 	// Unreachable reports that RabbitMQ runs on the node, and that its distribution port takes no connection
-	// from where it was looked at. It may be a member all the same, by connections that it has opened itself.
+	// from where it was observed. It may be a member all the same, by connections that it has opened itself.
 	// But a peer that restarts can't join it.
 	Unreachable bool `json:"unreachable,omitempty"`
 	// Alarms are the resource alarms that are in effect on the node: "memory", "disk".
@@ -122,12 +124,12 @@ type Node struct {
 
 	// What follows is known to a deployment only.
 
-	// Container tells whether the node has a container, running or not.
+	// Container reports whether the node has a container, running or not.
 	Container Maybe[bool] `json:"container"`
-	// Deployed tells whether the node was part of the stack after its last deployment that succeeded.
+	// Deployed reports whether the node was part of the stack after its last deployment that succeeded.
 	Deployed Maybe[bool] `json:"deployed"`
-	// HadData tells whether the stack had data when the node's container was created. A node without data whose
-	// container was created when there were none has not come up yet.
+	// HadData reports whether the stack had data when the node's container was created. A node without data
+	// whose container was created when there were none has not come up yet.
 	HadData Maybe[bool] `json:"hadData"`
 	// Cookie is the fingerprint of the Erlang cookie that the node's container has.
 	Cookie Maybe[string] `json:"cookie"`
@@ -139,7 +141,7 @@ type Node struct {
 	Owner Maybe[string] `json:"owner"`
 }
 
-// Running tells whether RabbitMQ runs on the node, in service or not.
+// Running reports whether RabbitMQ runs on the node, in service or not.
 func (n Node) Running() bool { return n.State == Serving || n.State == Maintenance }
 
 // Metadata is where a cluster keeps what it knows of itself.
@@ -169,12 +171,12 @@ type Group struct {
 // Replica is one member of a group.
 type Replica struct {
 	Node NodeName `json:"node"`
-	// Online tells whether the replica's process runs and takes part in the group.
+	// Online reports whether the replica's process runs and takes part in the group.
 	Online Maybe[bool] `json:"online"`
 	// Voter is false of a replica that was added and has not been promoted yet: it does not count for any
 	// majority. All replicas of a stream are voters.
 	Voter Maybe[bool] `json:"voter"`
-	// CaughtUp tells whether the replica has everything that was committed when it was looked at, but for what
+	// CaughtUp reports whether the replica has everything that was committed when it was observed, but for what
 	// is on its way.
 	CaughtUp Maybe[bool] `json:"caughtUp"`
 	// Stored is how much of the log the replica has on its disk, as an index or an offset.
@@ -184,7 +186,7 @@ type Replica struct {
 	Lost bool `json:"lost"`
 }
 
-// Available tells whether the replica certainly counts: a majority may be made with it.
+// Available reports whether the replica certainly counts: a majority may be made with it.
 func (r Replica) Available() bool {
 	return r.Online.Is(true) && r.Voter.Is(true) && r.CaughtUp.Is(true)
 }
@@ -217,7 +219,7 @@ type Queue struct {
 	// meanwhile says nothing of how they will be.
 	Electing bool `json:"electing,omitempty"`
 	// Group are the replicas. A classic queue has one, and the mirrors that 3.x may give it, of which CaughtUp
-	// says whether they are synchronised.
+	// reports whether they are synchronised.
 	Group
 }
 

@@ -53,7 +53,7 @@ func (p *planner) stopServing(self Node, at Action) {
 	}
 	for i := range p.Queues {
 		q := &p.Queues[i]
-		if to := p.heir(q, self.Name); q.Leader == self.Name && to != "" {
+		if to := p.leadershipTarget(q, self.Name); q.Leader == self.Name && to != "" {
 			p.do(p.transfer(q, self.Name, to))
 		}
 	}
@@ -69,7 +69,7 @@ func (p *planner) unlessOutOfTime(a Action) Action {
 	return a
 }
 
-// yields tells whether a drained node goes back into service. It does if another drained node has priority,
+// yields reports whether a drained node goes back into service. It does if another drained node has priority,
 // or if the cluster needs it for another reason. The first of several drained nodes stays drained, and waits
 // until the others have yielded.
 func (p *planner) yields(self Node) bool {
@@ -87,8 +87,9 @@ func (p *planner) yields(self Node) bool {
 	return len(NewEvaluator(alone, p.Want).Unmet(p.stopNode(self.Name))) > 0
 }
 
-// heir is the node to which a queue's leadership goes: one with a replica that could lead at once.
-func (p *planner) heir(q *Queue, from NodeName) NodeName {
+// leadershipTarget is the node to which a queue's leadership goes: one with a replica that could lead at
+// once.
+func (p *planner) leadershipTarget(q *Queue, from NodeName) NodeName {
 	if q.Type != Quorum {
 		return ""
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"warren/internal/shellquote"
+	"warren/topology"
 )
 
 // printed is a name in a text: as it is, or quoted if it is more than a word.
@@ -29,20 +30,21 @@ func (c Condition) String() string {
 }
 
 var conditionTexts = map[Predicate]string{
-	Serves:          "{node} serves clients",
-	Reachable:       "other nodes can connect to the distribution port of {node}",
-	Runs:            "RabbitMQ runs on {node}",
-	NotRunning:      "RabbitMQ does not run on {node}",
-	Stopped:         "RabbitMQ does not run on {node}",
-	PeersSeeStopped: "the other nodes see that {node} has stopped. If they never do, another host runs that node",
-	Drained:         "{node} is in maintenance mode",
-	NotStopping:     "{node} is not being stopped",
-	DataKnown:       "it is known whether {node} has data",
-	HasNoData:       "{node} has no data",
-	Listed:          "all queues and the record of lost replicas can be read",
-	IsMember:        "{node} is a member of the cluster",
-	IsNoMember:      "{node} is no member of the cluster",
-	Leaves:          "{node} is none of the stack's nodes",
+	Serves:     "{node} serves clients",
+	Reachable:  "other nodes can connect to the distribution port of {node}",
+	Runs:       "RabbitMQ runs on {node}",
+	NotRunning: "RabbitMQ does not run on {node}",
+	Stopped:    "RabbitMQ does not run on {node}",
+	PeersSeeStopped: "the other nodes see that {node} has stopped. " +
+		"If they never do, another host runs that node",
+	Drained:     "{node} is in maintenance mode",
+	NotStopping: "{node} is not being stopped",
+	DataKnown:   "it is known whether {node} has data",
+	HasNoData:   "{node} has no data",
+	Listed:      "all queues and the record of lost replicas can be read",
+	IsMember:    "{node} is a member of the cluster",
+	IsNoMember:  "{node} is no member of the cluster",
+	Leaves:      "{node} is none of the stack's nodes",
 
 	ClusterServes:        "a cluster runs, with most of its members",
 	KeepsMajority:        "every queue and the metadata store have a majority without {node}",
@@ -136,4 +138,48 @@ func (a Action) String() string {
 	default:
 		return string(a.Verb)
 	}
+}
+
+// String names the queue for a person.
+func (id QueueID) String() string {
+	return fmt.Sprintf("%s in virtual host %s", strconv.Quote(id.Name), strconv.Quote(id.VHost))
+}
+
+// Host is the host name in a node's name, by which containers and volumes are called.
+func (n NodeName) Host() string { return topology.HostOfNode(string(n)) }
+
+// list writes names as one reads them out.
+func list[T any](items []T) string {
+	words := stringsOf(items)
+	if n := len(words); n > 1 {
+		return strings.Join(words[:n-1], ", ") + " and " + words[n-1]
+	}
+	return strings.Join(words, "")
+}
+
+// shown bounds how many queues a text names. A refusal may be about all there are.
+const shown = 10
+
+// queueList writes the names of queues, as many as one wants to read.
+func queueList(queues []QueueID) string {
+	if len(queues) <= shown {
+		return list(queues)
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(stringsOf(queues[:shown]), ", "), len(queues)-shown)
+}
+
+func stringsOf[T any](items []T) []string {
+	words := make([]string, len(items))
+	for i, item := range items {
+		words[i] = fmt.Sprint(item)
+	}
+	return words
+}
+
+// plural chooses a form by a number.
+func plural(n int, one, more string) string {
+	if n == 1 {
+		return one
+	}
+	return more
 }

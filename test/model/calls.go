@@ -9,39 +9,39 @@ import (
 	"warren/topology"
 )
 
-// Call is what an action does to the world, at once and completely.
-func (w *World) Call(a plan.Action, want Wish) error {
-	n := w.Named(a.Node)
-	home := w.Home()
-	if n != nil && n.Container == nil && onContainer[a.Verb] {
+// call is what an action does to the world, at once and completely.
+func (w *world) call(a plan.Action, want stackConfig) error {
+	n := w.node(a.Node)
+	main := w.mainCluster()
+	if n != nil && n.container == nil && onContainer[a.Verb] {
 		return errUnavailable
 	}
 	switch a.Verb {
 	case plan.StartNode, plan.FoundCluster:
-		return w.Launch(n, a.Verb == plan.FoundCluster, want)
+		return w.launch(n, a.Verb == plan.FoundCluster, want)
 	case plan.SetDataAside:
-		n.Volume.Aside = append(n.Volume.Aside, n.Volume.Cluster)
-		n.Wipe()
+		n.volume.aside = append(n.volume.aside, n.volume.cluster)
+		n.wipe()
 	case plan.StopNode:
-		n.Container.Halt()
+		n.container.halt()
 	case plan.RestartNode:
-		n.Container.Halt()
-		n.Container.Returns = true
+		n.container.halt()
+		n.container.restarts = true
 	case plan.DrainNode:
 		return n.ifApp(func() { w.drain(n) })
 	case plan.ReviveNode:
-		return n.ifApp(func() { n.Container.Maintenance = false })
+		return n.ifApp(func() { n.container.maintenance = false })
 	case plan.StartApp:
-		if !n.Container.VM || n.Container.App {
+		if !n.container.vm || n.container.app {
 			return errUnavailable
 		}
-		return w.Launch(n, false, want)
+		return w.launch(n, false, want)
 	case plan.StopApp:
-		return n.ifApp(func() { n.Container.App, n.Container.Maintenance = false, false })
+		return n.ifApp(func() { n.container.app, n.container.maintenance = false, false })
 	case plan.ResetNode:
 		return w.reset(n)
 	default:
-		return w.callCluster(a, n, home)
+		return w.callCluster(a, n, main)
 	}
 	return nil
 }
@@ -54,57 +54,57 @@ var onContainer = map[plan.Verb]bool{
 }
 
 // callCluster does what a running cluster does.
-func (w *World) callCluster(a plan.Action, n *Node, home *Cluster) error {
-	if home == nil || !home.works() && a.Verb != plan.ForgetNode {
+func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
+	if main == nil || !main.works() && a.Verb != plan.ForgetNode {
 		return errUnavailable
 	}
-	q := home.Queue(a.Queue)
+	q := main.queue(a.Queue)
 	switch a.Verb {
 	case plan.RememberReplicas:
-		home.Lost[a.Node] = slices.Clone(a.Queues)
+		main.lost[a.Node] = slices.Clone(a.Queues)
 		if len(a.Queues) == 0 {
-			delete(home.Lost, a.Node)
+			delete(main.lost, a.Node)
 		}
 		return nil
 	case plan.ForgetNode:
-		return w.forget(home, n)
+		return w.forget(main, n)
 	case plan.EnableFlags:
-		for m := range home.Members {
-			if !m.Up() {
+		for m := range main.members {
+			if !m.up() {
 				return errUnavailable
 			}
 		}
-		home.Flags = w.OldestRunning(home)
+		main.flags = w.oldestRunning(main)
 		return nil
 	}
 	if q == nil {
 		return errNotFound
 	}
-	if q.Failing {
+	if q.failing {
 		return errUnavailable
 	}
 	switch a.Verb {
 	case plan.AddReplica:
-		if !home.Has(n) || n.Cluster() != home {
+		if !main.has(n) || n.cluster() != main {
 			return errUnavailable
 		}
 		return q.add(n, !w.promotable)
 	case plan.RemoveReplica:
 		return w.remove(q, n)
 	case plan.TransferLeadership:
-		to := q.On(w.Named(a.Target))
-		if to == nil || !q.CaughtUp(to) {
+		to := q.on(w.node(a.Target))
+		if to == nil || !q.caughtUp(to) {
 			return errUnavailable
 		}
-		q.Leader = to.Node
-		q.Term++
+		q.leader = to.node
+		q.term++
 		return nil
 	}
 	return fmt.Errorf("no such call: %s", a.Verb)
 }
 
-func (n *Node) ifApp(do func()) error {
-	if n.Container == nil || !n.Container.App {
+func (n *node) ifApp(do func()) error {
+	if n.container == nil || !n.container.app {
 		return errUnavailable
 	}
 	do()
@@ -112,178 +112,178 @@ func (n *Node) ifApp(do func()) error {
 }
 
 // drain closes a node's listeners and hands over what it leads.
-func (w *World) drain(n *Node) {
-	n.Container.Maintenance = true
-	cl := n.Volume.Cluster
-	if cl.leader == n && cl.MajorityWithout(nil) {
+func (w *world) drain(n *node) {
+	n.container.maintenance = true
+	cl := n.volume.cluster
+	if cl.leader == n && cl.majorityWithout(nil) {
 		cl.leader = nil
-		w.ElectMetadata(cl)
+		w.electMetadata(cl)
 	}
-	for _, q := range cl.Queues {
-		if q.Leader != n || !q.Works() {
+	for _, q := range cl.queues {
+		if q.leader != n || !q.hasLeader() {
 			continue
 		}
-		for _, r := range q.Available() {
-			if r.Node != n {
-				q.Leader = r.Node
-				q.Term++
+		for _, r := range q.available() {
+			if r.node != n {
+				q.leader = r.node
+				q.term++
 				break
 			}
 		}
 	}
 }
 
-// Halt ends a container's processes.
-func (c *Container) Halt() {
-	c.Up, c.VM, c.Booting, c.App, c.Maintenance, c.discovers = false, false, false, false, false, nil
-	c.Lives++
-	c.Agent = nil
+// halt ends a container's processes.
+func (c *container) halt() {
+	c.up, c.vm, c.booting, c.app, c.maintenance, c.discovers = false, false, false, false, false, nil
+	c.lives++
+	c.agent = nil
 }
 
-// Wipe takes all that is on a node's disk.
-func (n *Node) Wipe() {
-	n.Volume.Data, n.Volume.Cluster, n.Volume.Logs = false, nil, map[*Queue][]Entry{}
+// wipe takes all that is on a node's disk.
+func (n *node) wipe() {
+	n.volume.data, n.volume.cluster, n.volume.logs = false, nil, map[*queue][]entry{}
 }
 
-// Launch starts RabbitMQ; boot decides when it is up. What can't start ends, and its container with it,
+// launch starts RabbitMQ; boot decides when it is up. What can't start ends, and its container with it,
 // unless the Erlang VM ran before.
-func (w *World) Launch(n *Node, founds bool, want Wish) error {
-	c := n.Container
-	if !n.HasData() {
-		if founds && !w.Calm {
-			c.VM, c.Booting, c.discovers = true, true, &want
+func (w *world) launch(n *node, founds bool, want stackConfig) error {
+	c := n.container
+	if !n.hasData() {
+		if founds && !w.faultFree {
+			c.vm, c.booting, c.discovers = true, true, &want
 			return nil
 		}
 		if err := w.joinOrFound(n, founds, want); err != nil {
 			return c.fail(err)
 		}
 	}
-	if !n.Volume.Series.SupportsUpgradeTo(c.Series) {
-		w.Breach(plan.RuleOwner, "%s starts %s on data of %s", n.Name, c.Series, n.Volume.Series)
+	if !n.volume.series.SupportsUpgradeTo(c.series) {
+		w.violatef(plan.RuleOwner, "%s starts %s on data of %s", n.name, c.series, n.volume.series)
 	}
-	if !n.Volume.Cluster.Has(n) {
+	if !n.volume.cluster.has(n) {
 		return c.fail(errors.New("inconsistent cluster")) // it let the node go
 	}
-	c.VM, c.Booting = true, true
-	w.Boot(n)
+	c.vm, c.booting = true, true
+	w.boot(n)
 	return nil
 }
 
-func (c *Container) fail(err error) error {
-	if !c.VM {
-		c.Halt()
+func (c *container) fail(err error) error {
+	if !c.vm {
+		c.halt()
 	}
 	return err
 }
 
 // joinOrFound is peer discovery. A seed that does not reach the others in time founds a cluster of its own.
-func (w *World) joinOrFound(n *Node, founds bool, want Wish) error {
-	home := w.Home()
-	if home != nil && founds && !w.Calm && w.Pick("missed", 12) == 11 {
-		home = nil
-	} else if home == nil && founds {
-		for _, peer := range want.Nodes {
-			if peer != n && peer.Container != nil && peer.Container.Booting && peer.Volume.Cluster != nil &&
-				len(peer.Volume.Cluster.Members) == 1 {
-				home = peer.Volume.Cluster // another seed is about to found it
+func (w *world) joinOrFound(n *node, founds bool, want stackConfig) error {
+	main := w.mainCluster()
+	if main != nil && founds && !w.faultFree && w.pick("missed", 12) == 11 {
+		main = nil
+	} else if main == nil && founds {
+		for _, peer := range want.nodes {
+			if peer != n && peer.container != nil && peer.container.booting && peer.volume.cluster != nil &&
+				len(peer.volume.cluster.members) == 1 {
+				main = peer.volume.cluster // another seed is about to found it
 			}
 		}
 	}
 	switch {
-	case home != nil && !home.Flags.SupportsUpgradeTo(n.Container.Series):
+	case main != nil && !main.flags.SupportsUpgradeTo(n.container.series):
 		return errors.New("incompatible feature flags")
-	case home != nil && (home.Majority(nil) || len(home.Members) == 1):
-		if _, was := home.Members[n]; was {
-			w.Breach(plan.RuleMajority, "%s starts empty as the member that the cluster takes it for", n.Name)
+	case main != nil && (main.majority(nil) || len(main.members) == 1):
+		if _, was := main.members[n]; was {
+			w.violatef(plan.RuleMajority, "%s starts empty as the member that the cluster takes it for", n.name)
 		}
 	case founds:
-		home = &Cluster{
-			ID: fmt.Sprintf("cluster%d", len(w.Clusters)+1), Members: map[*Node]topology.NodeType{},
-			Lost:  map[plan.NodeName][]plan.QueueID{},
-			Flags: n.Container.Series, Mnesia: w.Mnesia,
+		main = &cluster{
+			id: fmt.Sprintf("cluster%d", len(w.clusters)+1), members: map[*node]topology.NodeType{},
+			lost:  map[plan.NodeName][]plan.QueueID{},
+			flags: n.container.series, mnesia: w.mnesia,
 		}
-		w.Clusters = append(w.Clusters, home)
-		w.Tell("%s founds %s", n.Name, home.ID)
+		w.clusters = append(w.clusters, main)
+		w.logf("%s founds %s", n.name, main.id)
 	default:
 		return errUnavailable
 	}
-	n.Volume.Data, n.Volume.Cluster, n.Volume.Series = true, home, n.Container.Series
-	home.Members[n] = n.Container.Want.TypeOf(n)
-	for _, q := range home.Queues {
-		if r := q.On(n); q.Replicated() && r != nil && !q.Half {
-			w.Breach(plan.RuleMajority, "%s starts empty, and votes in %s", n.Name, q.ID.Name)
+	n.volume.data, n.volume.cluster, n.volume.series = true, main, n.container.series
+	main.members[n] = n.container.want.typeOf(n)
+	for _, q := range main.queues {
+		if r := q.on(n); q.replicated() && r != nil && !q.halfDeleted {
+			w.violatef(plan.RuleMajority, "%s starts empty, and votes in %s", n.name, q.id.Name)
 		}
 	}
 	return nil
 }
 
-// Boot completes the start of a node whose cluster has a majority with it.
-func (w *World) Boot(n *Node) {
-	if c := n.Container; c.discovers != nil {
-		if !w.Calm && w.Pick("discovers", 8) > 5 {
+// boot completes the start of a node whose cluster has a majority with it.
+func (w *world) boot(n *node) {
+	if c := n.container; c.discovers != nil {
+		if !w.faultFree && w.pick("discovers", 8) > 5 {
 			return
 		}
-		w.Changes++
+		w.changes++
 		want := *c.discovers
 		c.discovers = nil
 		if err := w.joinOrFound(n, true, want); err != nil {
-			c.Halt()
+			c.halt()
 			return
 		}
 	}
-	cl := n.Volume.Cluster
+	cl := n.volume.cluster
 	launched := 0
-	for m := range cl.Members {
-		if m.Container != nil && (m.Container.App || m.Container.Booting) && !m.Isolated && m.Volume.Cluster == cl {
+	for m := range cl.members {
+		if m.container != nil && (m.container.app || m.container.booting) && !m.isolated && m.volume.cluster == cl {
 			launched++
 		}
 	}
-	if n.Isolated || !IsMajority(launched, len(cl.Members)) {
+	if n.isolated || !isMajority(launched, len(cl.members)) {
 		return
 	}
-	w.Changes++
-	n.Container.Booting, n.Container.App, n.Container.Maintenance = false, true, false
-	n.Volume.Series = n.Container.Series
+	w.changes++
+	n.container.booting, n.container.app, n.container.maintenance = false, true, false
+	n.volume.series = n.container.series
 }
 
 // reset wipes a node whose RabbitMQ is stopped for it, and takes it out of its cluster.
-func (w *World) reset(n *Node) error {
-	if !n.Container.VM {
+func (w *world) reset(n *node) error {
+	if !n.container.vm {
 		return errUnavailable
 	}
-	cl := n.Volume.Cluster
-	if cl != nil && len(cl.Members) > 1 && !cl.Majority(n) {
+	cl := n.volume.cluster
+	if cl != nil && len(cl.members) > 1 && !cl.majority(n) {
 		return errUnavailable
 	}
-	n.Container.App, n.Container.Booting, n.Container.Maintenance = false, false, false
+	n.container.app, n.container.booting, n.container.maintenance = false, false, false
 	if cl != nil {
-		delete(cl.Members, n)
+		delete(cl.members, n)
 	}
-	n.Wipe()
+	n.wipe()
 	return nil
 }
 
 // forget removes a node from the cluster, with its replicas, except those that can't be removed at that
 // moment, and with what lives on it alone.
-func (w *World) forget(cl *Cluster, n *Node) error {
-	if n.Container != nil && (n.Container.App || n.Container.Booting) && !n.Isolated && n.Volume.Cluster == cl ||
-		!cl.Has(n) {
+func (w *world) forget(cl *cluster, n *node) error {
+	if n.container != nil && (n.container.app || n.container.booting) && !n.isolated && n.volume.cluster == cl ||
+		!cl.has(n) {
 		return errUnavailable
 	}
-	if !cl.Majority(n) || !cl.works() && cl.leader == nil {
+	if !cl.majority(n) || !cl.works() && cl.leader == nil {
 		return errUnavailable
 	}
-	delete(cl.Members, n)
-	for _, q := range slices.Clone(cl.Queues) {
+	delete(cl.members, n)
+	for _, q := range slices.Clone(cl.queues) {
 		switch {
-		case q.Replicated():
+		case q.replicated():
 			_ = w.remove(q, n)
-		case q.Replicas[0].Node == n:
-			if len(q.Confirmed) > 0 {
-				w.Breach(plan.RuleDurable, "%s was on %s alone, and %d messages with it", q.ID.Name, n.Name,
-					len(q.Confirmed))
+		case q.replicas[0].node == n:
+			if len(q.confirmed) > 0 {
+				w.violatef(plan.RuleDurable, "%s was on %s alone, and %d messages with it", q.id.Name, n.name,
+					len(q.confirmed))
 			}
-			cl.Queues = slices.DeleteFunc(cl.Queues, func(other *Queue) bool { return other == q })
+			cl.queues = slices.DeleteFunc(cl.queues, func(other *queue) bool { return other == q })
 		}
 	}
 	return nil

@@ -19,8 +19,8 @@ const (
 
 // step does one thing, whichever is chosen. The smaller choices are the duller ones.
 func (w *run) step() {
-	w.Steps++
-	switch w.Pick("step", 12) {
+	w.steps++
+	switch w.pick("step", 12) {
 	case 8, 9:
 		w.clients()
 	case 10:
@@ -37,54 +37,54 @@ func (w *run) step() {
 // progress advances one of the loops.
 func (w *run) progress() {
 	var moves []func()
-	if w.deploying != nil && w.deploying.State == Running && w.deploying.failed == "" {
+	if w.deploying != nil && w.deploying.state == running && w.deploying.failed == "" {
 		moves = append(moves, w.stepDeployment)
 	}
 	for _, l := range w.loops {
-		if l.Acts() {
+		if l.acts() {
 			moves = append(moves, func() { w.advance(l) })
 		}
 	}
-	for _, n := range w.Nodes {
-		switch c := n.Container; {
+	for _, n := range w.nodes {
+		switch c := n.container; {
 		case c == nil:
-		case c.Returns && !c.Up && !c.Ordered:
+		case c.restarts && !c.up && !c.stopRequested:
 			moves = append(moves, func() { w.startAgent(n) })
-		case c.Up && c.Agent != nil && c.Agent.State == Running:
+		case c.up && c.agent != nil && c.agent.state == running:
 			moves = append(moves, func() { w.stepAgent(n) })
 		}
 	}
 	if len(moves) > 0 {
-		moves[w.Pick("loop", len(moves))]()
+		moves[w.pick("loop", len(moves))]()
 	}
 }
 
 // replicate lets the queues do what they do by themselves: one follower catches up, one replica is promoted,
 // a leader is elected where there is none.
 func (w *run) replicate() {
-	for _, c := range w.Clusters {
-		w.ElectMetadata(c)
-		for _, q := range c.Queues {
-			if !q.Replicated() {
+	for _, c := range w.clusters {
+		w.electMetadata(c)
+		for _, q := range c.queues {
+			if !q.replicated() {
 				continue
 			}
-			if !q.Works() {
-				if len(q.Candidates()) > 0 && (w.Calm || w.Pick("elect", 4) < 3) {
-					w.Elect(q)
-				} else if q.Leader != nil && !q.On(q.Leader).Online(q) {
-					w.Changes++
-					q.Leader = nil
+			if !q.hasLeader() {
+				if len(q.candidates()) > 0 && (w.faultFree || w.pick("elect", 4) < 3) {
+					w.elect(q)
+				} else if q.leader != nil && !q.on(q.leader).online(q) {
+					w.changes++
+					q.leader = nil
 				}
 				continue
 			}
-			for _, r := range q.Replicas {
-				if !r.Online(q) || q.CaughtUp(r) && r.Voter {
+			for _, r := range q.replicas {
+				if !r.online(q) || q.caughtUp(r) && r.voter {
 					continue
 				}
-				if w.Calm || w.Pick("lag", 3) < 2 {
-					w.Changes++
-					q.Sync(r)
-					r.Voter = true
+				if w.faultFree || w.pick("lag", 3) < 2 {
+					w.changes++
+					q.sync(r)
+					r.voter = true
 					break
 				}
 			}
@@ -93,128 +93,128 @@ func (w *run) replicate() {
 }
 
 func (w *run) bootAll() {
-	for _, n := range w.Nodes {
-		if n.Container != nil && n.Container.Booting {
-			w.Boot(n)
+	for _, n := range w.nodes {
+		if n.container != nil && n.container.booting {
+			w.boot(n)
 		}
 	}
 }
 
 // clients publish, consume and declare, whenever they like.
 func (w *run) clients() {
-	home := w.Home()
-	if home == nil {
+	main := w.mainCluster()
+	if main == nil {
 		return
 	}
-	if len(home.Queues) < 3 || w.Pick("client", 6) == 5 {
-		w.declare(home)
+	if len(main.queues) < 3 || w.pick("client", 6) == 5 {
+		w.declare(main)
 		return
 	}
-	q := home.Queues[w.Pick("queue", len(home.Queues))]
-	w.Messages++
+	q := main.queues[w.pick("queue", len(main.queues))]
+	w.messages++
 	switch {
-	case q.Replicated():
-		if w.Pick("confirmed", 4) == 3 && q.Works() {
-			leader := q.On(q.Leader)
-			leader.Node.Volume.Logs[q] = append(slices.Clone(leader.Log(q)),
-				Entry{Term: q.Term, Message: w.Messages})
-		} else if q.Append(w.Messages, w.Pick("lagging", 3) == 0) {
-			q.Confirmed = append(q.Confirmed, w.Messages)
+	case q.replicated():
+		if w.pick("confirmed", 4) == 3 && q.hasLeader() {
+			leader := q.on(q.leader)
+			leader.node.volume.logs[q] = append(slices.Clone(leader.log(q)),
+				entry{term: q.term, message: w.messages})
+		} else if q.append(w.messages, w.pick("lagging", 3) == 0) {
+			q.confirmed = append(q.confirmed, w.messages)
 		}
-	case q.Exclusive || !q.Replicas[0].Online(q):
-	case len(q.Stored) > 0 && w.Pick("consume", 3) > 0:
-		q.Stored, q.Confirmed = nil, nil
+	case q.exclusive || !q.replicas[0].online(q):
+	case len(q.stored) > 0 && w.pick("consume", 3) > 0:
+		q.stored, q.confirmed = nil, nil
 	default:
-		q.Stored = append(q.Stored, w.Messages)
-		q.Confirmed = append(q.Confirmed, w.Messages)
+		q.stored = append(q.stored, w.messages)
+		q.confirmed = append(q.confirmed, w.messages)
 	}
 }
 
 // declare declares a queue: a quorum queue, or one that lives on one node.
-func (w *run) declare(home *Cluster) {
-	var places []*Node
-	for _, n := range w.Nodes {
-		if n.Serving() && n.Volume.Cluster == home {
+func (w *run) declare(main *cluster) {
+	var places []*node
+	for _, n := range w.nodes {
+		if n.serving() && n.volume.cluster == main {
 			places = append(places, n)
 		}
 	}
-	if len(home.Queues) >= 5 || len(places) == 0 || !home.Majority(nil) {
+	if len(main.queues) >= 5 || len(places) == 0 || !main.majority(nil) {
 		return
 	}
-	id := plan.QueueID{VHost: oddNames[w.Messages%len(oddNames)], Name: fmt.Sprintf("q%d", w.Messages)}
-	w.Messages++
-	first := w.Pick("place", len(places))
-	q := &Queue{ID: id, Type: plan.Quorum}
-	switch w.Pick("type", 6) {
+	id := plan.QueueID{VHost: oddNames[w.messages%len(oddNames)], Name: fmt.Sprintf("q%d", w.messages)}
+	w.messages++
+	first := w.pick("place", len(places))
+	q := &queue{id: id, kind: plan.Quorum}
+	switch w.pick("type", 6) {
 	case 4:
-		q.Type = plan.Stream
+		q.kind = plan.Stream
 	case 5:
-		q.Type = plan.Classic
-		q.Exclusive = w.Pick("exclusive", 3) == 1
-		q.Replicas = []*Replica{{Node: places[first], Voter: true}}
-		places[first].Volume.Logs[q] = nil
-		home.Queues = append(home.Queues, q)
-		w.Tell("clients: classic queue %s on %s, exclusive %t", id.Name, Short(places[first].Name),
-			q.Exclusive)
+		q.kind = plan.Classic
+		q.exclusive = w.pick("exclusive", 3) == 1
+		q.replicas = []*replica{{node: places[first], voter: true}}
+		places[first].volume.logs[q] = nil
+		main.queues = append(main.queues, q)
+		w.logf("clients: classic queue %s on %s, exclusive %t", id.Name, shortName(places[first].name),
+			q.exclusive)
 		return
 	}
-	q.Wanted = []int{0, 5, 1, 2}[w.Pick("wanted", 4)]
-	for i := range min(q.WantedOr3(), len(places)) {
+	q.wanted = []int{0, 5, 1, 2}[w.pick("wanted", 4)]
+	for i := range min(q.wantedReplicas(), len(places)) {
 		n := places[(first+i)%len(places)]
-		q.Replicas = append(q.Replicas, &Replica{Node: n, Voter: true})
-		n.Volume.Logs[q] = nil
+		q.replicas = append(q.replicas, &replica{node: n, voter: true})
+		n.volume.logs[q] = nil
 	}
-	q.Leader, q.Term = q.Replicas[0].Node, 1
-	home.Queues = append(home.Queues, q)
-	w.Tell("clients: %s %s on %s", q.Type, id.Name, q.Places())
+	q.leader, q.term = q.replicas[0].node, 1
+	main.queues = append(main.queues, q)
+	w.logf("clients: %s %s on %s", q.kind, id.Name, q.places())
 }
 
 // fault breaks something, if that leaves a majority of everything: what Raft does not survive is nobody's
 // fault.
 func (w *run) fault() {
-	n := w.Nodes[w.Pick("victim", len(w.Nodes))]
-	kind := w.Pick("fault", 10)
+	n := w.nodes[w.pick("victim", len(w.nodes))]
+	kind := w.pick("fault", 10)
 	switch {
 	case len(w.hanging) > 0 && kind < 3:
 		h := w.hanging[0]
 		w.hanging = w.hanging[1:]
 		if h.alive() {
-			w.Tell("what hung takes effect: %s%s", h.what, because(h.do()))
+			w.logf("what hung takes effect: %s%s", h.what, errSuffix(h.do()))
 		}
-	case kind == 0 && n.Container != nil && !n.Container.Up && !n.Container.Ordered:
-		w.Tell("the engine starts %s again", Short(n.Name))
+	case kind == 0 && n.container != nil && !n.container.up && !n.container.stopRequested:
+		w.logf("the engine starts %s again", shortName(n.name))
 		w.startAgent(n)
-	case kind == 1 && n.Isolated:
-		n.Isolated = false
-		w.Tell("%s is reachable again", Short(n.Name))
+	case kind == 1 && n.isolated:
+		n.isolated = false
+		w.logf("%s is reachable again", shortName(n.name))
 	case kind == 2 && w.deploying != nil:
-		w.Tell("up is killed")
+		w.logf("up is killed")
 		w.deploying = nil
 	case kind == 3 && len(w.loops) > 0:
-		l := w.loops[w.Pick("loop", len(w.loops))]
-		l.Pending, l.Last = nil, plan.Decision{}
-	case kind == 4 && n.Container != nil && n.Container.Up:
-		w.Tell("%s is killed", Short(n.Name))
-		n.Container.Halt()
-	case kind == 5 && n.Up() && w.isolatedNodes() == 0:
-		n.Isolated = true
-		w.Tell("%s is cut off", Short(n.Name))
-	case kind == 6 && n.Up():
-		w.Tell("operator: stop_app on %s", Short(n.Name))
-		n.Container.App, n.Container.Maintenance = false, false
+		l := w.loops[w.pick("loop", len(w.loops))]
+		l.pending, l.last = nil, plan.Decision{}
+	case kind == 4 && n.container != nil && n.container.up:
+		w.logf("%s is killed", shortName(n.name))
+		n.container.halt()
+	case kind == 5 && n.up() && w.isolatedNodes() == 0:
+		n.isolated = true
+		w.logf("%s is cut off", shortName(n.name))
+	case kind == 6 && n.up():
+		w.logf("operator: stop_app on %s", shortName(n.name))
+		n.container.app, n.container.maintenance = false, false
 	case kind == 7:
 		w.halfDelete()
-	case kind == 8 && n.Container != nil:
+	case kind == 8 && n.container != nil:
 		w.loseServer(n)
-	case kind == 9 && n.Container != nil && n.Container.Up && !n.Container.Ordered:
-		w.Tell("operator: docker stop %s", Short(n.Name))
-		w.order(n, false)
+	case kind == 9 && n.container != nil && n.container.up && !n.container.stopRequested:
+		w.logf("operator: docker stop %s", shortName(n.name))
+		w.stopContainer(n, false)
 	}
 }
 
 func (w *run) isolatedNodes() (count int) {
-	for _, n := range w.Nodes {
-		if n.Isolated {
+	for _, n := range w.nodes {
+		if n.isolated {
 			count++
 		}
 	}
@@ -222,229 +222,230 @@ func (w *run) isolatedNodes() (count int) {
 }
 
 func (w *run) halfDelete() {
-	home := w.Home()
-	if home == nil || len(home.Queues) == 0 {
+	main := w.mainCluster()
+	if main == nil || len(main.queues) == 0 {
 		return
 	}
-	q := home.Queues[w.Pick("queue", len(home.Queues))]
-	if !q.Replicated() || q.Half {
+	q := main.queues[w.pick("queue", len(main.queues))]
+	if !q.replicated() || q.halfDeleted {
 		return
 	}
-	q.Half, q.Leader, q.Confirmed = true, nil, nil
-	for _, r := range q.Replicas {
-		if r.Node.Volume != nil {
-			delete(r.Node.Volume.Logs, q)
+	q.halfDeleted, q.leader, q.confirmed = true, nil, nil
+	for _, r := range q.replicas {
+		if r.node.volume != nil {
+			delete(r.node.volume.logs, q)
 		}
 	}
-	w.Tell("the deletion of %s is interrupted", q.ID.Name)
+	w.logf("the deletion of %s is interrupted", q.id.Name)
 }
 
 // loseServer takes one replica's data away while its node runs.
-func (w *run) loseServer(n *Node) {
-	home := w.Home()
-	if home == nil || n.Volume == nil {
+func (w *run) loseServer(n *node) {
+	main := w.mainCluster()
+	if main == nil || n.volume == nil {
 		return
 	}
-	for _, q := range home.Queues {
-		if r := q.On(n); q.Replicated() && !q.Half && r != nil && r.Stored(q) && w.dispensable(q, n) {
-			delete(n.Volume.Logs, q)
-			w.Tell("%s loses its replica of %s", Short(n.Name), q.ID.Name)
+	for _, q := range main.queues {
+		if r := q.on(n); q.replicated() && !q.halfDeleted && r != nil && r.stored(q) && w.dispensable(q, n) {
+			delete(n.volume.logs, q)
+			w.logf("%s loses its replica of %s", shortName(n.name), q.id.Name)
 			return
 		}
 	}
 }
 
-// dispensable tells whether a queue has all that was confirmed on most of its voters without a node, on
+// dispensable reports whether a queue has all that was confirmed on most of its voters without a node, on
 // others that are well.
-func (w *run) dispensable(q *Queue, n *Node) bool {
-	if r := q.On(n); r == nil || q.Half || !r.Stored(q) {
-		return r == nil || q.Half
+func (w *run) dispensable(q *queue, n *node) bool {
+	if r := q.on(n); r == nil || q.halfDeleted || !r.stored(q) {
+		return r == nil || q.halfDeleted
 	}
-	if !q.Replicated() {
-		return q.Exclusive
+	if !q.replicated() {
+		return q.exclusive
 	}
 	holders := 0
-	for _, r := range q.Voters() {
-		if r.Node == n || !r.Stored(q) {
+	for _, r := range q.voters() {
+		if r.node == n || !r.stored(q) {
 			continue
 		}
 		has := map[int]bool{}
-		for _, e := range r.Log(q) {
-			has[e.Message] = true
+		for _, e := range r.log(q) {
+			has[e.message] = true
 		}
-		if !slices.ContainsFunc(q.Confirmed, func(m int) bool { return !has[m] }) {
+		if !slices.ContainsFunc(q.confirmed, func(m int) bool { return !has[m] }) {
 			holders++
 		}
 	}
-	return IsMajority(holders, len(q.Voters()))
+	return isMajority(holders, len(q.voters()))
 }
 
 // loseData takes a node's container and volume, if everything on it is elsewhere too.
-func (w *run) loseData(n *Node) bool {
-	if n.Volume == nil || len(n.Volume.Aside) > 0 {
+func (w *run) loseData(n *node) bool {
+	if n.volume == nil || len(n.volume.aside) > 0 {
 		return false
 	}
-	if cl := n.Volume.Cluster; cl != nil && n.Volume.Data {
+	if cl := n.volume.cluster; cl != nil && n.volume.data {
 		kept := 0
-		for m := range cl.Members {
-			if m != n && m.HasData() && m.Volume.Cluster == cl {
+		for m := range cl.members {
+			if m != n && m.hasData() && m.volume.cluster == cl {
 				kept++
 			}
 		}
-		if cl.Has(n) && !IsMajority(kept, len(cl.Members)) {
+		if cl.has(n) && !isMajority(kept, len(cl.members)) {
 			return false
 		}
-		for _, q := range cl.Queues {
+		for _, q := range cl.queues {
 			if !w.dispensable(q, n) {
 				return false
 			}
 		}
-		for _, q := range slices.Clone(cl.Queues) {
-			if !q.Replicated() && q.Replicas[0].Node == n {
-				cl.Queues = slices.DeleteFunc(cl.Queues, func(other *Queue) bool { return other == q })
+		for _, q := range slices.Clone(cl.queues) {
+			if !q.replicated() && q.replicas[0].node == n {
+				cl.queues = slices.DeleteFunc(cl.queues, func(other *queue) bool { return other == q })
 			}
 		}
 	}
-	n.Volume, n.Container = nil, nil
+	n.volume, n.container = nil, nil
 	return true
 }
 
-// operator changes a wish, deploys, and does by hand what operators do.
+// operator changes the configuration, deploys, and does by hand what operators do.
 func (w *run) operator() {
-	kind := w.Pick("operator", 15)
-	if w.deploying != nil && w.deploying.State == Running && w.deploying.failed == "" && kind < 11 {
+	kind := w.pick("operator", 15)
+	if w.deploying != nil && w.deploying.state == running && w.deploying.failed == "" && kind < 11 {
 		w.stepDeployment()
 		return
 	}
-	next := w.Wish
-	next.Destroy = false
+	next := w.config
+	next.destroy = false
 	switch kind {
 	case 0, 1, 2:
 	case 3, 4, 5:
-		size := []int{3, 5, 4, 2, 1}[w.Pick("size", 5)]
-		next.Nodes = slices.Clone(w.Nodes[:size])
+		size := []int{3, 5, 4, 2, 1}[w.pick("size", 5)]
+		next.nodes = slices.Clone(w.nodes[:size])
 	case 6:
-		drop := w.Pick("drop", len(next.Nodes))
-		if len(next.Nodes) > 1 {
-			next.Nodes = slices.Delete(slices.Clone(next.Nodes), drop, drop+1)
+		drop := w.pick("drop", len(next.nodes))
+		if len(next.nodes) > 1 {
+			next.nodes = slices.Delete(slices.Clone(next.nodes), drop, drop+1)
 		}
 	case 7:
-		next.Revision++
+		next.revision++
 	case 8:
-		next.Series = w.anotherSeries()
+		next.series = w.anotherSeries()
 	case 9:
-		next.Cookie = []string{"c1", "c2"}[w.Pick("cookie", 2)]
+		next.cookie = []string{"c1", "c2"}[w.pick("cookie", 2)]
 	case 10:
 		next = w.another(next)
 	case 11:
-		n := w.Nodes[w.Pick("node", len(w.Nodes))]
+		n := w.nodes[w.pick("node", len(w.nodes))]
 		if w.loseData(n) {
-			w.Tell("operator: removes container and volume of %s", Short(n.Name))
+			w.logf("operator: removes container and volume of %s", shortName(n.name))
 		}
 		return
 	case 12:
-		w.aloneByHand(w.Nodes[w.Pick("node", len(w.Nodes))])
+		w.resetByHand(w.nodes[w.pick("node", len(w.nodes))])
 		return
 	case 13:
-		if n := w.Nodes[w.Pick("node", len(w.Nodes))]; n.Container != nil {
-			w.Tell("operator: docker rm -f %s", Short(n.Name))
-			n.Container.Halt()
-			n.Container = nil
+		if n := w.nodes[w.pick("node", len(w.nodes))]; n.container != nil {
+			w.logf("operator: docker rm -f %s", shortName(n.name))
+			n.container.halt()
+			n.container = nil
 		}
 		return
 	case 14:
-		n := w.Nodes[w.Pick("node", len(w.Nodes))]
-		if n.Container != nil && !n.Container.Up {
-			w.Tell("operator: docker start %s", Short(n.Name))
+		n := w.nodes[w.pick("node", len(w.nodes))]
+		if n.container != nil && !n.container.up {
+			w.logf("operator: docker start %s", shortName(n.name))
 			w.startAgent(n)
 		}
 		return
 	}
-	w.Wish = next.Valid()
+	w.config = next.valid()
 	w.deploy()
 }
 
 func (w *run) anotherSeries() topology.Series {
-	all := []topology.Series{Older, Newer, {Major: 4, Minor: 5}}
-	if w.Mnesia {
-		all = []topology.Series{OlderMnesia, NewerMnesia, {Major: 3, Minor: 13}}
+	all := []topology.Series{older, newer, {Major: 4, Minor: 5}}
+	if w.mnesia {
+		all = []topology.Series{olderMnesia, newerMnesia, {Major: 3, Minor: 13}}
 	}
-	return all[w.Pick("series", len(all))]
+	return all[w.pick("series", len(all))]
 }
 
-// another is a wish of another kind: another type of a node, or another clone's.
-func (w *run) another(next Wish) Wish {
-	if w.Pick("kind", 2) == 1 || !w.Mnesia {
-		next.Owner = []string{"mine", "other"}[w.Pick("owner", 2)]
-		next.Destroy = next.Owner == "other" && w.Pick("destroy", 2) == 1
+// another is a configuration of another kind: another type of a node, or another clone's.
+func (w *run) another(next stackConfig) stackConfig {
+	if w.pick("kind", 2) == 1 || !w.mnesia {
+		next.owner = []string{"mine", "other"}[w.pick("owner", 2)]
+		next.destroy = next.owner == "other" && w.pick("destroy", 2) == 1
 		return next
 	}
-	n := w.Nodes[w.Pick("node", len(w.Nodes))]
-	if next.Types = maps.Clone(next.Types); next.Types == nil {
-		next.Types = map[*Node]topology.NodeType{}
+	n := w.nodes[w.pick("node", len(w.nodes))]
+	if next.types = maps.Clone(next.types); next.types == nil {
+		next.types = map[*node]topology.NodeType{}
 	}
-	if next.Types[n] == topology.RAM {
-		delete(next.Types, n)
+	if next.types[n] == topology.RAM {
+		delete(next.types, n)
 	} else {
-		next.Types[n] = topology.RAM
+		next.types[n] = topology.RAM
 	}
 	return next
 }
 
-// isScalingIn tells whether a deployment removes members of a cluster. Then Pulumi deletes nodes as they were
-// seen before, and an operator must not make clusters of them.
-func (w *run) isScalingIn(home *Cluster) bool {
-	if w.deploying == nil || w.deploying.State != Running {
+// isScalingIn reports whether a deployment removes members of a cluster. Then Pulumi deletes nodes as they
+// were seen before, and an operator must not make clusters of them.
+func (w *run) isScalingIn(main *cluster) bool {
+	if w.deploying == nil || w.deploying.state != running {
 		return false
 	}
-	for m := range home.Members {
-		if !w.deploying.Want.Has(m) {
+	for m := range main.members {
+		if !w.deploying.want.has(m) {
 			return true
 		}
 	}
 	return false
 }
 
-// aloneByHand resets a node by hand, which then is a cluster of its own.
-func (w *run) aloneByHand(n *Node) {
-	home := w.Home()
-	if home == nil || !n.Up() || n.Volume.Cluster != home || len(home.Members) < 3 || n.Container.Ordered ||
-		w.isScalingIn(home) {
+// resetByHand resets a node by hand, which then is a cluster of its own.
+func (w *run) resetByHand(n *node) {
+	main := w.mainCluster()
+	if main == nil || !n.up() || n.volume.cluster != main || len(main.members) < 3 ||
+		n.container.stopRequested ||
+		w.isScalingIn(main) {
 		return
 	}
-	kept := n.Volume
-	for _, q := range home.Queues {
+	kept := n.volume
+	for _, q := range main.queues {
 		if !w.dispensable(q, n) {
 			return
 		}
 	}
-	if !home.MajorityWithout(n) || len(kept.Aside) > 0 {
+	if !main.majorityWithout(n) || len(kept.aside) > 0 {
 		return
 	}
-	for _, q := range slices.Clone(home.Queues) {
-		if !q.Replicated() && q.Replicas[0].Node == n {
-			home.Queues = slices.DeleteFunc(home.Queues, func(other *Queue) bool { return other == q })
+	for _, q := range slices.Clone(main.queues) {
+		if !q.replicated() && q.replicas[0].node == n {
+			main.queues = slices.DeleteFunc(main.queues, func(other *queue) bool { return other == q })
 		}
 	}
-	for m := range home.Members {
-		if m != n && (m.Volume == nil || !m.HasData()) {
+	for m := range main.members {
+		if m != n && (m.volume == nil || !m.hasData()) {
 			return
 		}
 	}
-	delete(home.Members, n)
-	n.Wipe()
-	own := &Cluster{
-		ID:      fmt.Sprintf("cluster%d", len(w.Clusters)+1),
-		Members: map[*Node]topology.NodeType{n: topology.Disc},
-		Lost:    map[plan.NodeName][]plan.QueueID{}, Flags: n.Container.Series, Mnesia: w.Mnesia,
+	delete(main.members, n)
+	n.wipe()
+	own := &cluster{
+		id:      fmt.Sprintf("cluster%d", len(w.clusters)+1),
+		members: map[*node]topology.NodeType{n: topology.Disc},
+		lost:    map[plan.NodeName][]plan.QueueID{}, flags: n.container.series, mnesia: w.mnesia,
 	}
-	w.Clusters = append(w.Clusters, own)
-	n.Volume.Data, n.Volume.Cluster = true, own
-	w.Tell("operator: resets %s, which is a cluster of its own now", Short(n.Name))
-	if w.Pick("own queue", 3) == 1 {
-		q := &Queue{ID: plan.QueueID{VHost: "/", Name: "own"}, Type: plan.Classic,
-			Replicas: []*Replica{{Node: n, Voter: true}}}
-		n.Volume.Logs[q] = nil
-		own.Queues = append(own.Queues, q)
+	w.clusters = append(w.clusters, own)
+	n.volume.data, n.volume.cluster = true, own
+	w.logf("operator: resets %s, which is a cluster of its own now", shortName(n.name))
+	if w.pick("own queue", 3) == 1 {
+		q := &queue{id: plan.QueueID{VHost: "/", Name: "own"}, kind: plan.Classic,
+			replicas: []*replica{{node: n, voter: true}}}
+		n.volume.logs[q] = nil
+		own.queues = append(own.queues, q)
 	}
 }

@@ -9,106 +9,151 @@ import (
 	"warren/agent/plan"
 )
 
-// patience is after how many steps a node that is to stop is out of time.
-const patience = 25
+// loop observes, plans and acts, one thing at a step. It remembers nothing but the rest of its last decision,
+// and loses that whenever it is killed.
+type loop struct {
+	name    string
+	want    stackConfig
+	desired plan.Desired
+	pending []plan.Action
+	state   loopState
+	// last is the last decision.
+	last plan.Decision
+	// idleAt is what world.changes was when the loop saw last that there is nothing to do.
+	idleAt int
+	// steps counts, for a loop that has only so much time.
+	steps int
+	// unsettled is a join job that is done and watches its node, which may still have to move.
+	unsettled bool
+	// performed is called after each action.
+	performed func(plan.Action)
+}
+
+type loopState int
+
+// How a loop stands.
+const (
+	running loopState = iota
+	done
+	refused
+)
+
+// acts reports whether a loop goes on.
+func (l *loop) acts() bool { return l.state == running || l.unsettled }
+
+// isRefusedDeployment reports whether a deployment was refused, which then does nothing.
+func (l *loop) isRefusedDeployment() bool {
+	return l.desired.Scope == plan.ScopeDeployment && len(l.last.Refusals) > 0
+}
+
+// agentRefusal is why a node's own agent does not start it.
+func (c *container) agentRefusal() []plan.Refusal {
+	if c == nil || c.agent == nil || c.agent.desired.Scope != plan.ScopeStart {
+		return nil
+	}
+	return c.agent.last.Refusals
+}
+
+// stopTimeoutSteps is after how many steps a node that is to stop is out of time.
+const stopTimeoutSteps = 25
 
 var errCutOff = errors.New("cut off")
 
-func (w *run) newLoop(scope plan.Scope, self *Node, want Wish) *Loop {
-	l := &Loop{Name: string(scope), Want: want, Desired: want.Desired(scope, self)}
+func (w *run) newLoop(scope plan.Scope, self *node, want stackConfig) *loop {
+	l := &loop{name: string(scope), want: want, desired: want.desired(scope, self)}
 	if self != nil {
-		l.Name += " of " + Short(self.Name)
+		l.name += " of " + shortName(self.name)
 	}
 	return l
 }
 
 // advance does one step of a loop.
-func (w *run) advance(l *Loop) {
-	if !l.Acts() {
+func (w *run) advance(l *loop) {
+	if !l.acts() {
 		return
 	}
-	l.Steps++
-	if l.Desired.Scope == plan.ScopeStop && l.Steps > patience {
-		l.Desired.OutOfTime = true
+	l.steps++
+	if l.desired.Scope == plan.ScopeStop && l.steps > stopTimeoutSteps {
+		l.desired.OutOfTime = true
 	}
-	if len(l.Pending) == 0 {
+	if len(l.pending) == 0 {
 		w.decide(l)
 		return
 	}
-	a := l.Pending[0]
-	l.Pending = l.Pending[1:]
-	if unmet := a.Unmet(w.Look(l.Want, l.Desired), l.Desired); len(unmet) > 0 {
-		l.Pending = plan.AfterChange(unmet[0], l.Pending)
+	a := l.pending[0]
+	l.pending = l.pending[1:]
+	if unmet := a.Unmet(w.observe(l.want, l.desired), l.desired); len(unmet) > 0 {
+		l.pending = plan.AfterChange(unmet[0], l.pending)
 		return
 	}
-	if l.IsRefusedDeployment() {
-		w.Breach(plan.RuleRefusal, "%s: a deployment that is refused does something: %s", l.Name, a)
+	if l.isRefusedDeployment() {
+		w.violatef(plan.RuleRefusal, "%s: a deployment that is refused does something: %s", l.name, a)
 	}
-	w.judge(a, l)
-	if w.Broken != "" {
+	w.checkAction(a, l)
+	if w.violation != "" {
 		return
 	}
 	err := w.attempt(a, l)
 	if err == nil {
-		w.Done[a.Verb]++
+		w.done[a.Verb]++
 	}
-	w.Tell("%s: %s%s", l.Name, a, because(err))
+	w.logf("%s: %s%s", l.name, a, errSuffix(err))
 	if err != nil {
-		l.Pending = w.remaining(a, l.Pending)
+		l.pending = w.remaining(a, l.pending)
 	}
-	if err == nil && l.Performed != nil {
-		l.Performed(a)
+	if err == nil && l.performed != nil {
+		l.performed(a)
 	}
 }
 
-func because(err error) string {
+func errSuffix(err error) string {
 	if err == nil {
 		return ""
 	}
 	return fmt.Sprintf(" (%v)", err)
 }
 
-// decide looks and plans. In a calm world in which nothing has changed there is nothing new to see.
-func (w *run) decide(l *Loop) {
-	if w.Calm && l.Seen == w.Changes && !l.Desired.OutOfTime {
+// decide observes and plans. In a fault-free world in which nothing has changed there is nothing new to see.
+func (w *run) decide(l *loop) {
+	if w.faultFree && l.idleAt == w.changes && !l.desired.OutOfTime {
 		return
 	}
-	state, unsettled := l.State, l.Unsettled
+	state, unsettled := l.state, l.unsettled
 	defer func() {
-		if len(l.Pending) > 0 || l.State != state || l.Unsettled != unsettled {
-			w.Changes++
+		if len(l.pending) > 0 || l.state != state || l.unsettled != unsettled {
+			w.changes++
 		} else {
-			l.Seen = w.Changes
+			l.idleAt = w.changes
 		}
 	}()
-	view := w.Look(l.Want, l.Desired)
-	if l.Unsettled {
-		w.watch(l, view)
+	observed := w.observe(l.want, l.desired)
+	if l.unsettled {
+		w.watch(l, observed)
 		return
 	}
-	l.Last = w.plan(view, l.Desired)
-	l.Pending = l.Last.Actions
-	if l.Desired.Scope == plan.ScopeDeployment {
-		w.judgeTogether(l.Pending, l.Want)
+	l.last = w.plan(observed, l.desired)
+	l.pending = l.last.Actions
+	if l.desired.Scope == plan.ScopeDeployment {
+		w.checkStartedTogether(l.pending, l.want)
 	}
 	switch {
-	case l.Last.Done():
-		l.State, l.Unsettled = Done, l.Desired.Scope == plan.ScopeJoin
-	case len(l.Last.Actions) == 0 && len(l.Last.Refusals) > 0:
-		l.State = Refused
-		w.Tell("%s refuses: %s", l.Name, kinds(l.Last.Refusals))
+	case l.last.Done():
+		l.state, l.unsettled = done, l.desired.Scope == plan.ScopeJoin
+	case len(l.last.Actions) == 0 && len(l.last.Refusals) > 0:
+		l.state = refused
+		w.logf("%s refuses: %s", l.name, kinds(l.last.Refusals))
 	}
 }
 
-// watch looks at the node of a membership that is done, until it has company. If the node turns out to have
-// founded a cluster of its own, the membership begins again. No deployment waits for it a second time.
-func (w *run) watch(l *Loop, view plan.State) {
-	switch self, _ := view.Node(l.Desired.Self); {
-	case self.Running() && plan.NewEvaluator(view, l.Desired).InOtherCluster(self):
-		l.Unsettled = false
-		w.replaceLoop(w.newLoop(plan.ScopeJoin, w.Named(self.Name), l.Want))
-	case self.State == plan.Serving && plan.JoinIsFinal(self, l.Desired):
-		l.Unsettled = false
+// watch looks at the node of a join job that is done, until it has company. If the node turns out to have
+// founded a cluster of its own, the join job begins again. No deployment waits for it a second time.
+func (w *run) watch(l *loop, observed plan.State) {
+	switch self, _ := observed.Node(l.desired.Self); {
+	case self.Running() && plan.NewEvaluator(observed, l.desired).InOtherCluster(self):
+		l.unsettled = false
+		w.replaceLoop(w.newLoop(plan.ScopeJoin, w.node(self.Name), l.want))
+	case self.State == plan.Serving && plan.JoinIsFinal(self, l.desired):
+		l.unsettled = false
 	}
 }
 
@@ -121,144 +166,143 @@ func kinds(refusals []plan.Refusal) string {
 }
 
 // attempt makes a call, which may go wrong in every way.
-func (w *run) attempt(a plan.Action, l *Loop) error {
-	n := w.Named(a.Node)
+func (w *run) attempt(a plan.Action, l *loop) error {
+	n := w.node(a.Node)
 	outcome := 0
-	if !w.Calm {
-		outcome = max(0, w.Pick("outcome", 12)-8)
+	if !w.faultFree {
+		outcome = max(0, w.pick("outcome", 12)-8)
 	}
 	local := a.Verb == plan.StartNode || a.Verb == plan.FoundCluster || a.Verb == plan.StopNode
 	switch {
 	case outcome == 1 && !local:
 		return errors.New("failed")
 	case outcome == 2 && !local:
-		_ = w.Call(a, l.Want)
+		_ = w.call(a, l.want)
 		return errCutOff
-	case outcome == 3 && !local && n != nil && n.Container != nil:
+	case outcome == 3 && !local && n != nil && n.container != nil:
 		w.hang(a, l, n)
 		return errors.New("hangs")
 	default:
-		return w.Call(a, l.Want)
+		return w.call(a, l.want)
 	}
 }
 
 // hang lets a call take effect later. It never does when the Erlang VM that it is in has ended before, and a
 // reset, for which RabbitMQ is stopped at once, is refused when RabbitMQ runs again.
-func (w *run) hang(a plan.Action, l *Loop, n *Node) {
-	c, life, reset := n.Container, n.Container.Lives, a.Verb == plan.ResetNode
+func (w *run) hang(a plan.Action, l *loop, n *node) {
+	c, life, reset := n.container, n.container.lives, a.Verb == plan.ResetNode
 	if reset {
-		c.App, c.Maintenance = false, false
+		c.app, c.maintenance = false, false
 	}
 	w.hanging = append(w.hanging, hanging{
 		what: a.String(),
 		alive: func() bool {
-			refused := reset && (c.App || c.Booting)
-			return n.Container == c && c.Lives == life && !refused
+			refused := reset && (c.app || c.booting)
+			return n.container == c && c.lives == life && !refused
 		},
-		do: func() error { return w.Call(a, l.Want) },
+		do: func() error { return w.call(a, l.want) },
 	})
 }
 
 // startAgent starts what a container runs first: it decides how RabbitMQ starts.
-func (w *run) startAgent(n *Node) {
-	n.Container.Up, n.Container.Ordered, n.Container.Stopping, n.Container.Maintenance =
+func (w *run) startAgent(n *node) {
+	n.container.up, n.container.stopRequested, n.container.stopping, n.container.maintenance =
 		true, false, false, false
-	n.Container.Returns = false
-	n.Container.Lives++
-	w.Changes++
-	l := w.newLoop(plan.ScopeStart, n, n.Container.Want)
-	l.Desired.HadData = !n.Container.MayFound
-	l.Performed = func(a plan.Action) {
+	n.container.restarts = false
+	n.container.lives++
+	w.changes++
+	l := w.newLoop(plan.ScopeStart, n, n.container.want)
+	l.desired.HadData = !n.container.mayFound
+	l.performed = func(a plan.Action) {
 		if a.Verb == plan.StartNode || a.Verb == plan.FoundCluster {
-			l.State = Done
+			l.state = done
 		}
 	}
-	n.Container.Agent = l
+	n.container.agent = l
 }
 
-// order stops a container: its agent takes the node out of service.
-func (w *run) order(n *Node, destroy bool) {
-	c := n.Container
-	if c.Ordered {
+// stopContainer stops a container: its agent takes the node out of service.
+func (w *run) stopContainer(n *node, destroy bool) {
+	c := n.container
+	if c.stopRequested {
 		return
 	}
-	c.Ordered, c.Stopping = true, true
-	w.Changes++
-	want := c.Want
-	want.Destroy = destroy
+	c.stopRequested, c.stopping = true, true
+	w.changes++
+	want := c.want
+	want.destroy = destroy
 	l := w.newLoop(plan.ScopeStop, n, want)
-	l.Performed = func(a plan.Action) {
+	l.performed = func(a plan.Action) {
 		if a.Verb == plan.StopNode {
-			l.State = Done
+			l.state = done
 		}
 	}
-	c.Agent = l
-	if !c.Up {
-		c.Halt()
+	c.agent = l
+	if !c.up {
+		c.halt()
 	}
 }
 
-// stepAgent advances the agent of a node's container, and starts the container again when it has ended by
-// itself.
-func (w *run) stepAgent(n *Node) {
-	c := n.Container
-	switch {
-	case c == nil:
-	case c.Agent != nil && c.Up:
-		l := c.Agent
-		w.advance(l)
-		if l.Desired.Scope == plan.ScopeStart && l.State == Refused {
-			l.State = Running // it tries again, forever
-		}
+// stepAgent advances the agent of a node's container, if that is up.
+func (w *run) stepAgent(n *node) {
+	c := n.container
+	if c == nil || c.agent == nil || !c.up {
+		return
+	}
+	l := c.agent
+	w.advance(l)
+	if l.desired.Scope == plan.ScopeStart && l.state == refused {
+		l.state = running // it tries again, forever
 	}
 }
 
 // A deployment is a `pulumi up`.
 type deployment struct {
-	*Loop
-	action  *plan.Action
-	touched map[*Node]bool
-	members []*Loop
-	form    *Loop
-	failed  string
+	*loop
+	action    *plan.Action
+	touched   map[*node]bool
+	joins     []*loop
+	reconcile *loop
+	failed    string
 }
 
 func (w *run) deploy() {
-	d := &deployment{Loop: w.newLoop(plan.ScopeDeployment, nil, w.Wish), touched: map[*Node]bool{}}
-	d.Name = "up"
-	if w.Wish.Destroy {
-		d.Name = "destroy"
+	d := &deployment{loop: w.newLoop(plan.ScopeDeployment, nil, w.config), touched: map[*node]bool{}}
+	d.name = "up"
+	if w.config.destroy {
+		d.name = "destroy"
 	}
 	w.deploying = d
-	w.Tell("%s: %s", d.Name, w.Wish)
+	w.logf("%s: %s", d.name, w.config)
 }
 
 // stepDeployment advances the deployment.
 func (w *run) stepDeployment() {
 	d := w.deploying
 	switch {
-	case d == nil || d.failed != "" || d.State != Running:
-	case d.Last.Actions == nil:
-		w.decide(d.Loop)
-		if len(d.Last.Actions) == 0 && d.State == Running {
-			d.Last.Actions = nil // waiting: look again
+	case d == nil || d.failed != "" || d.state != running:
+	case d.last.Actions == nil:
+		w.decide(d.loop)
+		if len(d.last.Actions) == 0 && d.state == running {
+			d.last.Actions = nil // waiting: look again
 		}
 	case d.action != nil:
 		w.stepChange(d)
-	case len(d.Pending) == 0:
-		d.State = Done
-		if w.Satisfied = d.Want; d.Want.Destroy {
-			w.Satisfied = Wish{}
+	case len(d.pending) == 0:
+		d.state = done
+		if w.deployed = d.want; d.want.destroy {
+			w.deployed = stackConfig{}
 		}
-		w.Tell("%s: done", d.Name)
+		w.logf("%s: done", d.name)
 	default:
-		a := d.Pending[0]
-		d.Pending = d.Pending[1:]
+		a := d.pending[0]
+		d.pending = d.pending[1:]
 		d.action = &a
-		d.touched = map[*Node]bool{}
-		d.members, d.form = nil, nil
-		if d.IsRefusedDeployment() {
-			w.Breach(plan.RuleRefusal, "%s is refused (%s) and does something: %s", d.Name, kinds(d.Last.Refusals), a)
+		d.touched = map[*node]bool{}
+		d.joins, d.reconcile = nil, nil
+		if d.isRefusedDeployment() {
+			w.violatef(plan.RuleRefusal, "%s is refused (%s) and does something: %s", d.name, kinds(d.last.Refusals),
+				a)
 		}
 	}
 }
@@ -269,70 +313,70 @@ func (w *run) stepChange(d *deployment) {
 	case plan.ChangeNodes:
 		w.changeNodes(d, a)
 	case plan.CancelReconcile:
-		w.endLoop("formation")
+		w.endLoop(string(plan.ScopeReconcile))
 		d.action = nil
 	case plan.ReconcileCluster:
-		if d.form == nil {
-			d.form = w.newLoop(plan.ScopeReconcile, nil, d.Want)
-			w.replaceLoop(d.form)
+		if d.reconcile == nil {
+			d.reconcile = w.newLoop(plan.ScopeReconcile, nil, d.want)
+			w.replaceLoop(d.reconcile)
 		}
-		switch d.form.State {
-		case Done:
+		switch d.reconcile.state {
+		case done:
 			d.action = nil
-		case Refused:
-			d.State, d.Last.Refusals = Refused, d.form.Last.Refusals
+		case refused:
+			d.state, d.last.Refusals = refused, d.reconcile.last.Refusals
 		}
 	case plan.DeleteNode:
 		w.deleteNode(d, a)
 	}
 }
 
-// changeNodes brings containers to what they are to be, and waits for their memberships.
+// changeNodes brings containers to what they are to be, and waits for their join jobs.
 func (w *run) changeNodes(d *deployment, a plan.Action) {
 	for _, name := range a.Nodes {
-		n := w.Named(name)
+		n := w.node(name)
 		if d.touched[n] {
 			continue
 		}
-		if n.Container != nil && n.Container.Ordered && n.Container.Up {
+		if n.container != nil && n.container.stopRequested && n.container.up {
 			return // it is about to stop
 		}
-		mayFound := a.MayFound.Or(n.Container != nil && n.Container.MayFound && n.Container.Up)
-		if n.Matches(d.Want) && n.Container.MayFound == mayFound {
+		mayFound := a.MayFound.Or(n.container != nil && n.container.mayFound && n.container.up)
+		if n.matches(d.want) && n.container.mayFound == mayFound {
 			w.touched(d, n)
 			continue
 		}
 		if w.fails(d, a.Of(name)) {
 			return
 		}
-		if n.Container != nil && n.Container.Up {
-			w.judgeTouch(n, d.Want)
-			w.Tell("up: stops %s", Short(n.Name))
-			w.order(n, false)
+		if n.container != nil && n.container.up {
+			w.checkReplacement(n, d.want)
+			w.logf("up: stops %s", shortName(n.name))
+			w.stopContainer(n, false)
 			return
 		}
-		w.judgeTouch(n, d.Want)
-		if n.Volume == nil {
-			n.Volume = &Volume{Owner: d.Want.Owner, Logs: map[*Queue][]Entry{}}
+		w.checkReplacement(n, d.want)
+		if n.volume == nil {
+			n.volume = &volume{owner: d.want.owner, logs: map[*queue][]entry{}}
 		}
-		w.Tell("up: starts %s", Short(n.Name))
-		n.Container = &Container{Series: d.Want.Series, Cookie: d.Want.Cookie, Revision: d.Want.Revision,
-			Want: d.Want, MayFound: mayFound}
+		w.logf("up: starts %s", shortName(n.name))
+		n.container = &container{series: d.want.series, cookie: d.want.cookie, revision: d.want.revision,
+			want: d.want, mayFound: mayFound}
 		w.startAgent(n)
 		w.touched(d, n)
 	}
-	for _, m := range d.members {
-		if refusals := w.Named(m.Desired.Self).Container.AgentRefusal(); refusals != nil {
-			d.State, d.Last.Refusals = Refused, refusals
+	for _, m := range d.joins {
+		if refusals := w.node(m.desired.Self).container.agentRefusal(); refusals != nil {
+			d.state, d.last.Refusals = refused, refusals
 			return
 		}
 	}
-	for _, m := range d.members {
-		switch m.State {
-		case Running:
+	for _, m := range d.joins {
+		switch m.state {
+		case running:
 			return
-		case Refused:
-			d.State, d.Last.Refusals = Refused, m.Last.Refusals
+		case refused:
+			d.state, d.last.Refusals = refused, m.last.Refusals
 			return
 		}
 	}
@@ -341,60 +385,60 @@ func (w *run) changeNodes(d *deployment, a plan.Action) {
 
 // fails ends a deployment when the precondition of its action does not hold any more.
 func (w *run) fails(d *deployment, a plan.Action) bool {
-	unmet := a.Unmet(w.Look(d.Want, d.Desired), d.Desired)
+	unmet := a.Unmet(w.observe(d.want, d.desired), d.desired)
 	if len(unmet) == 0 {
 		return false
 	}
 	d.failed = fmt.Sprintf("%s: not unless %v", a, unmet)
-	w.Tell("%s fails: %s", d.Name, d.failed)
+	w.logf("%s fails: %s", d.name, d.failed)
 	return true
 }
 
-// touched starts the membership of a node.
-func (w *run) touched(d *deployment, n *Node) {
+// touched starts the join job of a node.
+func (w *run) touched(d *deployment, n *node) {
 	d.touched[n] = true
-	w.Changes++
-	l := w.newLoop(plan.ScopeJoin, n, d.Want)
-	d.members = append(d.members, l)
+	w.changes++
+	l := w.newLoop(plan.ScopeJoin, n, d.want)
+	d.joins = append(d.joins, l)
 	w.replaceLoop(l)
 }
 
 func (w *run) deleteNode(d *deployment, a plan.Action) {
-	n := w.Named(a.Node)
-	if n.Container != nil && n.Container.Up {
-		if !n.Container.Ordered {
+	n := w.node(a.Node)
+	if n.container != nil && n.container.up {
+		if !n.container.stopRequested {
 			if w.fails(d, a) {
 				return
 			}
-			w.judgeDeletion(n, d.Want)
-			w.order(n, d.Want.Destroy)
+			w.checkDeletion(n, d.want)
+			w.stopContainer(n, d.want.destroy)
 		}
 		return
 	}
 	if w.fails(d, a) {
 		return
 	}
-	w.judgeDeletion(n, d.Want)
-	w.Tell("%s: deletes %s", d.Name, Short(n.Name))
-	w.Destroyed = w.Destroyed || d.Want.Destroy && n.HasData()
-	n.Volume, n.Container = nil, nil
-	w.endLoop(membershipOf(n))
+	w.checkDeletion(n, d.want)
+	w.logf("%s: deletes %s", d.name, shortName(n.name))
+	w.destroyed = w.destroyed || d.want.destroy && n.hasData()
+	n.volume, n.container = nil, nil
+	w.endLoop(joinJobOf(n))
 	d.action = nil
 }
 
-func membershipOf(n *Node) string {
-	return string(plan.ScopeJoin) + " of " + Short(n.Name)
+func joinJobOf(n *node) string {
+	return string(plan.ScopeJoin) + " of " + shortName(n.name)
 }
 
-// endLoop removes a helper.
+// endLoop removes a job.
 func (w *run) endLoop(name string) {
-	w.loops = slices.DeleteFunc(w.loops, func(l *Loop) bool { return l.Name == name })
+	w.loops = slices.DeleteFunc(w.loops, func(l *loop) bool { return l.name == name })
 }
 
-// replaceLoop starts a helper's loop instead of the one of the same name.
-func (w *run) replaceLoop(l *Loop) {
+// replaceLoop starts a job's loop instead of the one of the same name.
+func (w *run) replaceLoop(l *loop) {
 	for i, old := range w.loops {
-		if old.Name == l.Name {
+		if old.name == l.name {
 			w.loops[i] = l
 			return
 		}

@@ -8,49 +8,49 @@ import (
 	"warren/topology"
 )
 
-// Look is what a loop sees of the world: the truth, but for what does not answer.
-func (w *World) Look(want Wish, d plan.Desired) plan.State {
-	v := plan.State{}
-	home := w.Home()
+// observe is what a loop sees of the world: the truth, but for what does not answer.
+func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
+	s := plan.State{}
+	main := w.mainCluster()
 	blind := w.blindness()
-	if self := w.Named(d.Self); self != nil && self.Isolated {
-		return self.lookAlone()
+	if self := w.node(d.Self); self != nil && self.isolated {
+		return self.observeIsolated()
 	}
-	if home != nil {
-		v.ClusterID = home.ID
+	if main != nil {
+		s.ClusterID = main.id
 		if blind != blindCluster {
-			w.lookAtCluster(&v, home)
+			w.observeCluster(&s, main)
 		}
 	}
-	v.Nodes = make([]plan.Node, 0, len(w.Nodes))
-	for _, n := range w.Nodes {
-		if want.Has(n) || home != nil && home.Has(n) || n.Volume != nil && d.Scope == plan.ScopeDeployment {
-			seen := w.lookAtNode(n, home, d)
-			if blind == blindNode && n.Name != d.Self && w.Pick("unseen", 2) == 1 {
-				unseen := plan.Node{Name: n.Name}
+	s.Nodes = make([]plan.Node, 0, len(w.nodes))
+	for _, n := range w.nodes {
+		if want.has(n) || main != nil && main.has(n) || n.volume != nil && d.Scope == plan.ScopeDeployment {
+			seen := w.observeNode(n, main, d)
+			if blind == blindNode && n.name != d.Self && w.pick("unseen", 2) == 1 {
+				unseen := plan.Node{Name: n.name}
 				if d.Scope == plan.ScopeDeployment { // the engine tells this
 					unseen.Owner, unseen.Cookie, unseen.Container, unseen.Version, unseen.HadData =
 						seen.Owner, seen.Cookie, seen.Container, seen.Version, seen.HadData
 				}
 				seen = unseen
 			}
-			v.Nodes = append(v.Nodes, seen)
+			s.Nodes = append(s.Nodes, seen)
 		}
 	}
-	return v
+	return s
 }
 
-// lookAlone is what the agent of a node sees that is cut off: itself.
-func (n *Node) lookAlone() plan.State {
-	seen := plan.Node{Name: n.Name, Data: plan.Known(n.HasData())}
-	if n.HasData() {
-		seen.Version, seen.ClusterID = plan.Known(n.Volume.Series.String()+".1"), plan.Known(n.Volume.Cluster.ID)
+// observeIsolated is what the agent of a node sees that is cut off: itself.
+func (n *node) observeIsolated() plan.State {
+	seen := plan.Node{Name: n.name, Data: plan.Known(n.hasData())}
+	if n.hasData() {
+		seen.Version, seen.ClusterID = plan.Known(n.volume.series.String()+".1"), plan.Known(n.volume.cluster.id)
 	}
-	if n.Container != nil {
-		seen.Stopping = n.Container.Stopping
-		n.Isolated = false
+	if n.container != nil {
+		seen.Stopping = n.container.stopping
+		n.isolated = false
 		seen.State = n.state()
-		n.Isolated = true
+		n.isolated = true
 	}
 	return plan.State{Nodes: []plan.Node{seen}}
 }
@@ -60,153 +60,153 @@ const (
 	blindNode
 )
 
-// blindness is what a look misses.
-func (w *World) blindness() int {
-	if w.Calm {
+// blindness is what an observation misses.
+func (w *world) blindness() int {
+	if w.faultFree {
 		return 0
 	}
-	return max(0, w.Pick("blind", 12)-9)
+	return max(0, w.pick("blind", 12)-9)
 }
 
-func (w *World) lookAtCluster(v *plan.State, home *Cluster) {
-	v.Metadata.Store = plan.Khepri
-	if home.Mnesia {
-		v.Metadata.Store = plan.Mnesia
+func (w *world) observeCluster(s *plan.State, main *cluster) {
+	s.Metadata.Store = plan.Khepri
+	if main.mnesia {
+		s.Metadata.Store = plan.Mnesia
 	} else {
-		if home.leader != nil {
-			v.Metadata.Group.Leader = home.leader.Name
+		if main.leader != nil {
+			s.Metadata.Group.Leader = main.leader.name
 		}
-		v.Metadata.Group.Replicas = make([]plan.Replica, 0, len(w.Nodes))
-		for _, n := range w.Nodes {
-			if home.Has(n) {
-				up := n.Up() && n.Volume.Cluster == home
-				v.Metadata.Group.Replicas = append(v.Metadata.Group.Replicas, plan.Replica{
-					Node: n.Name, Online: plan.Known(up), Voter: plan.Known(true), CaughtUp: plan.Known(up),
+		s.Metadata.Group.Replicas = make([]plan.Replica, 0, len(w.nodes))
+		for _, n := range w.nodes {
+			if main.has(n) {
+				up := n.up() && n.volume.cluster == main
+				s.Metadata.Group.Replicas = append(s.Metadata.Group.Replicas, plan.Replica{
+					Node: n.name, Online: plan.Known(up), Voter: plan.Known(true), CaughtUp: plan.Known(up),
 				})
 			}
 		}
 	}
-	if !home.Readable() {
+	if !main.readable() {
 		return
 	}
-	v.QueuesKnown, v.LostKnown = true, true
-	v.Queues = make([]plan.Queue, 0, len(home.Queues))
-	for _, q := range home.Queues {
-		v.Queues = append(v.Queues, q.seen())
+	s.QueuesKnown, s.LostKnown = true, true
+	s.Queues = make([]plan.Queue, 0, len(main.queues))
+	for _, q := range main.queues {
+		s.Queues = append(s.Queues, q.observe())
 	}
-	for _, n := range w.Nodes {
-		if lost := home.Lost[n.Name]; len(lost) > 0 {
-			v.Lost = append(v.Lost, plan.LostReplicas{Node: n.Name, Queues: slices.Clone(lost)})
+	for _, n := range w.nodes {
+		if lost := main.lost[n.name]; len(lost) > 0 {
+			s.Lost = append(s.Lost, plan.LostReplicas{Node: n.name, Queues: slices.Clone(lost)})
 		}
 	}
-	v.Flags = []plan.FeatureFlag{
-		{Name: "of_this_series", Enabled: home.Flags.Compare(w.OldestRunning(home)) >= 0, Stable: true},
+	s.Flags = []plan.FeatureFlag{
+		{Name: "of_this_series", Enabled: main.flags.Compare(w.oldestRunning(main)) >= 0, Stable: true},
 		{Name: "of_the_future", Enabled: false, Stable: false},
 	}
 }
 
-// OldestRunning is the oldest series that a running member has.
-func (w *World) OldestRunning(c *Cluster) topology.Series {
+// oldestRunning is the oldest series that a running member has.
+func (w *world) oldestRunning(c *cluster) topology.Series {
 	oldest := topology.Series{}
-	for n := range c.Members {
-		if n.Up() && (oldest == topology.Series{} || n.Container.Series.Compare(oldest) < 0) {
-			oldest = n.Container.Series
+	for n := range c.members {
+		if n.up() && (oldest == topology.Series{} || n.container.series.Compare(oldest) < 0) {
+			oldest = n.container.series
 		}
 	}
 	return oldest
 }
 
-func (q *Queue) seen() plan.Queue {
-	seen := plan.Queue{QueueID: q.ID, Type: q.Type, Durable: true, Exclusive: q.Exclusive, Wanted: q.Wanted}
-	seen.Replicas = make([]plan.Replica, 0, len(q.Replicas))
-	works := q.Works()
-	if works && q.Replicated() {
-		seen.Leader = q.Leader.Name
+func (q *queue) observe() plan.Queue {
+	seen := plan.Queue{QueueID: q.id, Type: q.kind, Durable: true, Exclusive: q.exclusive, Wanted: q.wanted}
+	seen.Replicas = make([]plan.Replica, 0, len(q.replicas))
+	works := q.hasLeader()
+	if works && q.replicated() {
+		seen.Leader = q.leader.name
 	}
-	for _, r := range q.Replicas {
-		p := plan.Replica{Node: r.Node.Name, Online: plan.Known(r.Online(q)), Voter: plan.Known(r.Voter)}
+	for _, r := range q.replicas {
+		p := plan.Replica{Node: r.node.name, Online: plan.Known(r.online(q)), Voter: plan.Known(r.voter)}
 		switch {
-		case !q.Replicated():
+		case !q.replicated():
 			p.CaughtUp = p.Online
 		case works:
-			p.CaughtUp = plan.Known(q.CaughtUp(r))
-			p.Lost = r.Node.Up() && !r.Stored(q)
+			p.CaughtUp = plan.Known(q.caughtUp(r))
+			p.Lost = r.node.up() && !r.stored(q)
 		}
 		seen.Replicas = append(seen.Replicas, p)
 	}
 	return seen
 }
 
-func (w *World) lookAtNode(n *Node, home *Cluster, d plan.Desired) plan.Node {
-	seen := plan.Node{Name: n.Name, State: n.state()}
-	if home != nil && home.Readable() {
-		seen.Member = plan.Known(home.Has(n))
-		if home.Has(n) {
-			seen.Type = plan.Known(home.Members[n])
+func (w *world) observeNode(n *node, main *cluster, d plan.Desired) plan.Node {
+	seen := plan.Node{Name: n.name, State: n.state()}
+	if main != nil && main.readable() {
+		seen.Member = plan.Known(main.has(n))
+		if main.has(n) {
+			seen.Type = plan.Known(main.members[n])
 		}
 	}
 	if n.agentUp() {
-		seen.Stopping = n.Container.Stopping
-		seen.Data = plan.Known(n.Volume.Data)
+		seen.Stopping = n.container.stopping
+		seen.Data = plan.Known(n.volume.data)
 		id := ""
-		if n.Volume.Cluster != nil {
-			id = n.Volume.Cluster.ID
+		if n.volume.cluster != nil {
+			id = n.volume.cluster.id
 		}
 		seen.ClusterID = plan.Known(id)
-		if n.Volume.Data {
-			seen.Version = plan.Known(n.Volume.Series.String() + ".1")
+		if n.volume.data {
+			seen.Version = plan.Known(n.volume.series.String() + ".1")
 		}
 	}
-	if c := n.Cluster(); c != nil && n.Up() {
-		seen.Alone = plan.Known(len(c.Members) == 1)
-		seen.OwnQueues = plan.Known(len(c.Queues))
-		seen.Version = plan.Known(n.Container.Series.String() + ".1")
+	if c := n.cluster(); c != nil && n.up() {
+		seen.Alone = plan.Known(len(c.members) == 1)
+		seen.OwnQueues = plan.Known(len(c.queues))
+		seen.Version = plan.Known(n.container.series.String() + ".1")
 	}
 	if d.Scope == plan.ScopeDeployment {
-		seen.Container = plan.Known(n.Container != nil)
-		seen.Deployed = plan.Known(w.Satisfied.Has(n))
-		if n.Container != nil {
-			seen.Cookie = plan.Known(n.Container.Cookie)
-			seen.HadData = plan.Known(!n.Container.MayFound)
-			if n.HasData() {
-				seen.Version = plan.Known(n.Volume.Series.String() + ".1") // a label of the container tells it
+		seen.Container = plan.Known(n.container != nil)
+		seen.Deployed = plan.Known(w.deployed.has(n))
+		if n.container != nil {
+			seen.Cookie = plan.Known(n.container.cookie)
+			seen.HadData = plan.Known(!n.container.mayFound)
+			if n.hasData() {
+				seen.Version = plan.Known(n.volume.series.String() + ".1") // a label of the container tells it
 			}
 		}
-		if n.Volume == nil {
+		if n.volume == nil {
 			seen.Data = plan.Known(false)
 		} else {
-			seen.Owner = plan.Known(n.Volume.Owner)
+			seen.Owner = plan.Known(n.volume.owner)
 		}
 	}
 	return seen
 }
 
-func (n *Node) state() plan.NodeState {
+func (n *node) state() plan.NodeState {
 	switch {
-	case n.Container == nil || !n.Container.VM || n.Isolated:
+	case n.container == nil || !n.container.vm || n.isolated:
 		return plan.Down
-	case n.Container.App && n.Container.Maintenance:
+	case n.container.app && n.container.maintenance:
 		return plan.Maintenance
-	case n.Container.App:
+	case n.container.app:
 		return plan.Serving
-	case n.Container.Booting:
+	case n.container.booting:
 		return plan.Starting
 	default:
 		return plan.AppStopped
 	}
 }
 
-// Desired is a wish as the planner is told it.
-func (x Wish) Desired(scope plan.Scope, self *Node) plan.Desired {
-	d := plan.Desired{Scope: scope, Series: x.Series, Cookie: x.Cookie, Owner: x.Owner, Destroy: x.Destroy}
+// desired is a configuration as the planner is told it.
+func (x stackConfig) desired(scope plan.Scope, self *node) plan.Desired {
+	d := plan.Desired{Scope: scope, Series: x.series, Cookie: x.cookie, Owner: x.owner, Destroy: x.destroy}
 	if self != nil {
-		d.Self = self.Name
+		d.Self = self.name
 	}
-	for i, n := range x.Nodes {
-		d.Nodes = append(d.Nodes, plan.DesiredNode{Name: n.Name, Type: x.TypeOf(n), Seed: i < seeds})
+	for i, n := range x.nodes {
+		d.Nodes = append(d.Nodes, plan.DesiredNode{Name: n.name, Type: x.typeOf(n), Seed: i < seeds})
 	}
 	return d
 }
 
-// TypeOf is the type that a node is to join as.
-func (x Wish) TypeOf(n *Node) topology.NodeType { return cmp.Or(x.Types[n], topology.Disc) }
+// typeOf is the type that a node is to join as.
+func (x stackConfig) typeOf(n *node) topology.NodeType { return cmp.Or(x.types[n], topology.Disc) }

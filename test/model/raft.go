@@ -13,173 +13,174 @@ var (
 	errNotFound    = errors.New("not found")
 )
 
-// Replicated tells whether the queue is a Raft group.
-func (q *Queue) Replicated() bool { return q.Type != plan.Classic }
+// replicated reports whether the queue is a Raft group.
+func (q *queue) replicated() bool { return q.kind != plan.Classic }
 
-// On finds the replica on a node; nil if there is none.
-func (q *Queue) On(n *Node) *Replica {
-	for _, r := range q.Replicas {
-		if r.Node == n {
+// on finds the replica on a node; nil if there is none.
+func (q *queue) on(n *node) *replica {
+	for _, r := range q.replicas {
+		if r.node == n {
 			return r
 		}
 	}
 	return nil
 }
 
-// Stored tells whether the replica's data are on its node.
-func (r *Replica) Stored(q *Queue) bool {
-	if r.Node.Volume == nil {
+// stored reports whether the replica's data are on its node.
+func (r *replica) stored(q *queue) bool {
+	if r.node.volume == nil {
 		return false
 	}
-	_, is := r.Node.Volume.Logs[q]
+	_, is := r.node.volume.logs[q]
 	return is
 }
 
-// Online tells whether the replica takes part in its group.
-func (r *Replica) Online(q *Queue) bool { return r.Node.Up() && r.Stored(q) }
+// online reports whether the replica takes part in its group.
+func (r *replica) online(q *queue) bool { return r.node.up() && r.stored(q) }
 
-// Log is what a replica has on its node's disk.
-func (r *Replica) Log(q *Queue) []Entry {
-	if r.Node.Volume == nil {
+// log is what a replica has on its node's disk.
+func (r *replica) log(q *queue) []entry {
+	if r.node.volume == nil {
 		return nil
 	}
-	return r.Node.Volume.Logs[q]
+	return r.node.volume.logs[q]
 }
 
-// Voters are the replicas that count for a majority.
-func (q *Queue) Voters() (voters []*Replica) {
-	for _, r := range q.Replicas {
-		if r.Voter {
+// voters are the replicas that count for a majority.
+func (q *queue) voters() (voters []*replica) {
+	for _, r := range q.replicas {
+		if r.voter {
 			voters = append(voters, r)
 		}
 	}
 	return voters
 }
 
-func (q *Queue) online(replicas []*Replica) (up []*Replica) {
+func (q *queue) online(replicas []*replica) (up []*replica) {
 	for _, r := range replicas {
-		if r.Online(q) {
+		if r.online(q) {
 			up = append(up, r)
 		}
 	}
 	return up
 }
 
-// Works tells whether the queue has a leader that commits.
-func (q *Queue) Works() bool {
-	if q.Half || q.Leader == nil {
+// hasLeader reports whether the queue has a leader that commits.
+func (q *queue) hasLeader() bool {
+	if q.halfDeleted || q.leader == nil {
 		return false
 	}
-	leader := q.On(q.Leader)
-	return leader != nil && leader.Online(q) && IsMajority(len(q.online(q.Voters())), len(q.Voters()))
+	leader := q.on(q.leader)
+	return leader != nil && leader.online(q) && isMajority(len(q.online(q.voters())), len(q.voters()))
 }
 
-// IsMajority tells whether n are most of so many.
-func IsMajority(n, of int) bool { return 2*n > of }
+// isMajority reports whether n are most of so many.
+func isMajority(n, of int) bool { return 2*n > of }
 
 // upToDate compares logs as an election does.
-func upToDate(a, b []Entry) int {
-	last := func(log []Entry) Entry {
+func upToDate(a, b []entry) int {
+	last := func(log []entry) entry {
 		if len(log) == 0 {
-			return Entry{}
+			return entry{}
 		}
 		return log[len(log)-1]
 	}
-	return cmp.Or(cmp.Compare(last(a).Term, last(b).Term), cmp.Compare(len(a), len(b)))
+	return cmp.Or(cmp.Compare(last(a).term, last(b).term), cmp.Compare(len(a), len(b)))
 }
 
-// CaughtUp tells whether a replica has all that was committed.
-func (q *Queue) CaughtUp(r *Replica) bool {
-	if !q.Works() || !r.Online(q) {
+// caughtUp reports whether a replica has all that was committed.
+func (q *queue) caughtUp(r *replica) bool {
+	if !q.hasLeader() || !r.online(q) {
 		return false
 	}
-	return slices.Equal(r.Log(q), q.On(q.Leader).Log(q))
+	return slices.Equal(r.log(q), q.on(q.leader).log(q))
 }
 
-// Available are the voters that make a majority.
-func (q *Queue) Available() (available []*Replica) {
-	for _, r := range q.Voters() {
-		if q.CaughtUp(r) {
+// available are the voters that make a majority.
+func (q *queue) available() (available []*replica) {
+	for _, r := range q.voters() {
+		if q.caughtUp(r) {
 			available = append(available, r)
 		}
 	}
 	return available
 }
 
-// Candidates are the replicas that could win an election now.
-func (q *Queue) Candidates() (candidates []*Replica) {
-	voters := q.Voters()
+// candidates are the replicas that could win an election now.
+func (q *queue) candidates() (candidates []*replica) {
+	voters := q.voters()
 	up := q.online(voters)
-	if q.Half || !IsMajority(len(up), len(voters)) {
+	if q.halfDeleted || !isMajority(len(up), len(voters)) {
 		return nil
 	}
 	for _, r := range up {
 		votes := 0
 		for _, other := range up {
-			if upToDate(r.Log(q), other.Log(q)) >= 0 {
+			if upToDate(r.log(q), other.log(q)) >= 0 {
 				votes++
 			}
 		}
-		if IsMajority(votes, len(voters)) {
+		if isMajority(votes, len(voters)) {
 			candidates = append(candidates, r)
 		}
 	}
 	return candidates
 }
 
-// Elect makes one of those leader that could be elected.
-func (w *World) Elect(q *Queue) {
-	w.Changes++
-	candidates := q.Candidates()
+// elect makes one of those leader that could be elected.
+func (w *world) elect(q *queue) {
+	w.changes++
+	candidates := q.candidates()
 	if len(candidates) == 0 {
-		q.Leader = nil
+		q.leader = nil
 		return
 	}
-	q.Term++
-	q.Leader = candidates[w.Pick("leader", len(candidates))].Node
-	w.CheckLog(q)
+	q.term++
+	q.leader = candidates[w.pick("leader", len(candidates))].node
+	w.checkLog(q)
 }
 
-// CheckLog finds messages that a leader does not have although they were confirmed.
-func (w *World) CheckLog(q *Queue) {
-	if q.Half || q.Leader == nil {
+// checkLog finds messages that a leader does not have although they were confirmed.
+func (w *world) checkLog(q *queue) {
+	if q.halfDeleted || q.leader == nil {
 		return
 	}
 	has := map[int]bool{}
-	for _, e := range q.On(q.Leader).Log(q) {
-		has[e.Message] = true
+	for _, e := range q.on(q.leader).log(q) {
+		has[e.message] = true
 	}
-	for _, m := range q.Confirmed {
+	for _, m := range q.confirmed {
 		if !has[m] {
-			w.Breach(plan.RuleMajority, "%s has lost message %d, which was confirmed: its leader is %s", q.ID.Name, m,
-				q.Leader.Name)
+			w.violatef(plan.RuleMajority, "%s has lost message %d, which was confirmed: its leader is %s", q.id.Name,
+				m,
+				q.leader.name)
 			return
 		}
 	}
 }
 
-// Sync gives a replica the leader's log.
-func (q *Queue) Sync(r *Replica) { r.Node.Volume.Logs[q] = slices.Clone(q.On(q.Leader).Log(q)) }
+// sync gives a replica the leader's log.
+func (q *queue) sync(r *replica) { r.node.volume.logs[q] = slices.Clone(q.on(q.leader).log(q)) }
 
-// Append writes a message to the leader and to as many followers as it takes, or to all.
-func (q *Queue) Append(message int, all bool) bool {
-	if !q.Works() {
+// append writes a message to the leader and to as many followers as it takes, or to all.
+func (q *queue) append(message int, all bool) bool {
+	if !q.hasLeader() {
 		return false
 	}
-	leader := q.On(q.Leader)
-	leader.Node.Volume.Logs[q] = append(slices.Clone(leader.Log(q)), Entry{q.Term, message})
-	have, need := 1, len(q.Voters())/2+1
-	if !leader.Voter {
+	leader := q.on(q.leader)
+	leader.node.volume.logs[q] = append(slices.Clone(leader.log(q)), entry{q.term, message})
+	have, need := 1, len(q.voters())/2+1
+	if !leader.voter {
 		have = 0
 	}
-	followers := q.online(q.Replicas)
+	followers := q.online(q.replicas)
 	if message%2 == 1 {
 		slices.Reverse(followers)
 	}
 	for _, r := range followers {
-		if r != leader && (all || r.Voter && have < need) {
-			q.Sync(r)
-			if r.Voter {
+		if r != leader && (all || r.voter && have < need) {
+			q.sync(r)
+			if r.voter {
 				have++
 			}
 		}
@@ -188,65 +189,65 @@ func (q *Queue) Append(message int, all bool) bool {
 }
 
 // add adds a replica.
-func (q *Queue) add(n *Node, voter bool) error {
+func (q *queue) add(n *node, voter bool) error {
 	switch {
-	case q.On(n) != nil:
+	case q.on(n) != nil:
 		return nil
-	case !q.Works() || !n.Up():
+	case !q.hasLeader() || !n.up():
 		return errUnavailable
 	}
-	q.Replicas = append(q.Replicas, &Replica{Node: n, Voter: voter})
-	n.Volume.Logs[q] = nil
+	q.replicas = append(q.replicas, &replica{node: n, voter: voter})
+	n.volume.logs[q] = nil
 	return nil
 }
 
 // remove removes a replica. The change is committed by a majority of those that are left.
-func (w *World) remove(q *Queue, n *Node) error {
-	r := q.On(n)
+func (w *world) remove(q *queue, n *node) error {
+	r := q.on(n)
 	switch {
 	case r == nil:
 		return nil
-	case !q.Works():
+	case !q.hasLeader():
 		return errUnavailable
 	}
-	rest := slices.DeleteFunc(slices.Clone(q.Replicas), func(other *Replica) bool { return other == r })
-	var voters, up []*Replica
+	rest := slices.DeleteFunc(slices.Clone(q.replicas), func(other *replica) bool { return other == r })
+	var voters, up []*replica
 	for _, other := range rest {
-		if other.Voter {
+		if other.voter {
 			voters = append(voters, other)
 		}
 	}
-	if up = q.online(voters); !IsMajority(len(up), len(voters)) {
+	if up = q.online(voters); !isMajority(len(up), len(voters)) {
 		return errUnavailable
 	}
 	for i, other := range up {
-		if i <= len(voters)/2 && other.Node != q.Leader {
-			q.Sync(other)
+		if i <= len(voters)/2 && other.node != q.leader {
+			q.sync(other)
 		}
 	}
-	q.Replicas = rest
-	if n.Volume != nil {
-		delete(n.Volume.Logs, q)
+	q.replicas = rest
+	if n.volume != nil {
+		delete(n.volume.logs, q)
 	}
-	if q.Leader == n {
-		w.Elect(q)
+	if q.leader == n {
+		w.elect(q)
 	}
 	return nil
 }
 
-// Places are the nodes with replicas, in words.
-func (q *Queue) Places() string {
+// places are the nodes with replicas, in words.
+func (q *queue) places() string {
 	words := ""
-	for _, r := range q.Replicas {
-		words += " " + Short(r.Node.Name)
+	for _, r := range q.replicas {
+		words += " " + shortName(r.node.name)
 	}
 	return words[1:]
 }
 
-// WantedOr3 is how many replicas the queue is to have.
-func (q *Queue) WantedOr3() int {
-	if q.Wanted > 0 {
-		return q.Wanted
+// wantedReplicas is how many replicas the queue is to have.
+func (q *queue) wantedReplicas() int {
+	if q.wanted > 0 {
+		return q.wanted
 	}
 	return 3
 }

@@ -12,28 +12,28 @@ import (
 
 // Result is what a run showed.
 type Result struct {
-	// Broken says which rule was broken, or what was wrong at the end; empty if nothing was.
-	Broken string
-	// Story is what happened, a line for each event.
-	Story []string
+	// Violation says which rule was broken, or what was wrong at the end; empty if nothing was.
+	Violation string
+	// Trace is what happened, a line for each event.
+	Trace []string
 	// End is how it ended: "done", or the refusals.
 	End string
 	// Actions counts what was done, by verb; nothing is proved of what is never done.
 	Actions map[plan.Verb]int
 }
 
-// String is the story, with what was wrong last.
-func (r Result) String() string { return strings.Join(r.Story, "\n") }
+// String is the trace, with what was wrong last.
+func (r Result) String() string { return strings.Join(r.Trace, "\n") }
 
 // Planner is what is proved.
 type Planner func(plan.State, plan.Desired) plan.Decision
 
 // run is a world in which a planner's loops go on.
 type run struct {
-	*World
+	*world
 	plan      Planner
 	remaining Remaining
-	loops     []*Loop
+	loops     []*loop
 	deploying *deployment
 	hanging   []hanging
 }
@@ -41,144 +41,145 @@ type run struct {
 // hanging is a call whose effect is still to come.
 type hanging struct {
 	what string
-	// alive tells whether it may still take effect.
+	// alive reports whether it may still take effect.
 	alive func() bool
 	do    func() error
 }
 
 // Run runs a planner through one schedule.
 func Run(choose Chooser, planner Planner) Result {
-	w := &run{World: NewWorld(choose), plan: planner, remaining: plan.AfterFailure}
+	w := &run{world: newWorld(choose), plan: planner, remaining: plan.AfterFailure}
 	w.deploy()
-	for w.Steps < scheduleSteps && w.Broken == "" {
+	for w.steps < scheduleSteps && w.violation == "" {
 		w.step()
 	}
-	if w.Broken == "" {
+	if w.violation == "" {
 		w.settle()
 	}
-	return Result{Broken: w.Broken, Story: w.Story, End: w.End, Actions: w.Done}
+	return Result{Violation: w.violation, Trace: w.trace, End: w.end, Actions: w.done}
 }
 
-// settle ends all faults, and deploys until the cluster is as wished, or a right refusal says why it is not.
+// settle ends all faults, and deploys until the cluster is as configured, or a right refusal says why it is
+// not.
 func (w *run) settle() {
-	w.Calm = true
-	w.Tell("from here on nothing goes wrong")
+	w.faultFree = true
+	w.logf("from here on nothing goes wrong")
 	w.heal()
-	w.deploying, w.Wish.Destroy = nil, false
-	w.restAWhile()
+	w.deploying, w.config.destroy = nil, false
+	w.quiesce()
 	var ends []string
 	timedOut := false
 	for range 5 {
 		w.deploy()
-		w.untilStill()
-		if w.Broken != "" {
+		w.awaitDeployment()
+		if w.violation != "" {
 			return
 		}
 		d := w.deploying
-		if d.State == Done {
-			w.restAWhile() // for nodes that still have to move
+		if d.state == done {
+			w.quiesce() // for nodes that still have to move
 			if w.typesDiffer() {
 				ends = append(ends, "another type")
 				continue // which the next deployment refuses
 			}
 			w.checkEnd()
-			w.End = strings.Join(append(ends, "done"), ", then ")
+			w.end = strings.Join(append(ends, "done"), ", then ")
 			return
 		}
-		if d.State != Refused {
-			d.Last.Refusals = d.reasons()
+		if d.state != refused {
+			d.last.Refusals = d.reasons()
 		}
 		switch {
-		case len(d.Last.Refusals) > 0:
+		case len(d.last.Refusals) > 0:
 			timedOut = false
 		case timedOut:
 			w.stuck()
 			return
-		default: // the operator deploys again, which replaces the helpers that have ended
+		default: // the operator deploys again, which replaces the jobs that have ended
 			timedOut = true
 			w.repairQueues()
 			ends = append(ends, "timed out")
 			continue
 		}
-		for _, r := range d.Last.Refusals {
-			if !w.justified(r, d.Want) {
-				w.Breach(0, "unjustified refusal: %s", r.Text())
+		for _, r := range d.last.Refusals {
+			if !w.justified(r, d.want) {
+				w.violatef(0, "unjustified refusal: %s", r.Text())
 				return
 			}
 		}
-		ends = append(ends, kinds(d.Last.Refusals))
-		w.comply(d.Last.Refusals)
+		ends = append(ends, kinds(d.last.Refusals))
+		w.comply(d.last.Refusals)
 	}
-	w.Breach(0, "refused again and again: %s", strings.Join(ends, "; "))
+	w.violatef(0, "refused again and again: %s", strings.Join(ends, "; "))
 }
 
 // heal ends what is wrong, except for what the planner is to put right: nodes that are down, lost replicas,
 // lost data.
 func (w *run) heal() {
 	w.hanging = nil
-	for _, n := range w.Nodes {
-		n.Isolated = false
+	for _, n := range w.nodes {
+		n.isolated = false
 	}
 	w.startLeavers()
-	for _, c := range w.Clusters {
-		c.Queues = slices.DeleteFunc(c.Queues, func(q *Queue) bool { return q.Half })
+	for _, c := range w.clusters {
+		c.queues = slices.DeleteFunc(c.queues, func(q *queue) bool { return q.halfDeleted })
 	}
 }
 
 // startLeavers starts the nodes that are down and not the stack's, as an operator who reads what is missing.
-func (w *run) startLeavers() (any bool) {
-	for _, n := range w.Nodes {
-		if n.Container != nil && !n.Container.Up && !w.Wish.Has(n) {
+func (w *run) startLeavers() (changed bool) {
+	for _, n := range w.nodes {
+		if n.container != nil && !n.container.up && !w.config.has(n) {
 			w.startAgent(n)
-			any = true
+			changed = true
 		}
 	}
-	return any
+	return changed
 }
 
 // repairQueues removes the replicas that are lost, and adds those again whose nodes run, as an operator who
-// reads what is missing. A membership that is done does not do that while its node stays up.
-func (w *run) repairQueues() (any bool) {
-	home := w.Home()
-	if home == nil {
+// reads what is missing. A join job that is done does not do that while its node stays up.
+func (w *run) repairQueues() (changed bool) {
+	main := w.mainCluster()
+	if main == nil {
 		return false
 	}
-	for _, q := range home.Queues {
-		for _, r := range slices.Clone(q.Replicas) {
-			member := home.Has(r.Node)
-			if !q.Replicated() || member && (r.Stored(q) || r.Node.Cluster() != home) {
+	for _, q := range main.queues {
+		for _, r := range slices.Clone(q.replicas) {
+			member := main.has(r.node)
+			if !q.replicated() || member && (r.stored(q) || r.node.cluster() != main) {
 				continue
 			}
-			remove := plan.Action{Verb: plan.RemoveReplica, Node: r.Node.Name, Queue: q.ID}
-			if w.Call(remove, w.Wish) != nil {
+			remove := plan.Action{Verb: plan.RemoveReplica, Node: r.node.name, Queue: q.id}
+			if w.call(remove, w.config) != nil {
 				continue
 			}
-			w.Tell("operator: %s", remove)
+			w.logf("operator: %s", remove)
 			if member {
-				add := plan.Action{Verb: plan.AddReplica, Node: r.Node.Name, Queue: q.ID}
-				w.Tell("operator: %s%s", add, because(w.Call(add, w.Wish)))
+				add := plan.Action{Verb: plan.AddReplica, Node: r.node.name, Queue: q.id}
+				w.logf("operator: %s%s", add, errSuffix(w.call(add, w.config)))
 			}
-			any = true
+			changed = true
 		}
 	}
-	return any
+	return changed
 }
 
 // keepMembers gives the stack all nodes that are members.
 func (w *run) keepMembers() {
-	home := w.Home()
-	w.Wish.Nodes = slices.DeleteFunc(slices.Clone(w.Nodes), func(n *Node) bool {
-		return (home == nil || !home.Has(n)) && !w.Wish.Has(n)
+	main := w.mainCluster()
+	w.config.nodes = slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool {
+		return (main == nil || !main.has(n)) && !w.config.has(n)
 	})
-	w.Wish = w.Wish.Valid()
+	w.config = w.config.valid()
 }
 
-// untilStill lets everything run in turn until the deployment ends.
-func (w *run) untilStill() {
+// awaitDeployment lets everything run in turn until the deployment ends.
+func (w *run) awaitDeployment() {
 	for range settlingSteps {
 		w.stepDeployment()
-		w.rest()
-		if d := w.deploying; w.Broken != "" || d.State != Running {
+		w.stepBackground()
+		if d := w.deploying; w.violation != "" || d.state != running {
 			return
 		} else if d.failed != "" {
 			if !w.startLeavers() && !w.repairQueues() {
@@ -190,27 +191,27 @@ func (w *run) untilStill() {
 	}
 }
 
-// restAWhile advances everything but the deployment until nothing happens any more: what changes nothing in a
-// calm world never will, except that a node that is to stop runs out of time.
-func (w *run) restAWhile() {
+// quiesce advances everything but the deployment until nothing happens any more: what changes nothing in a
+// fault-free world never will, except that a node that is to stop runs out of time.
+func (w *run) quiesce() {
 	for range restingSteps {
-		before := w.Changes
-		w.rest()
-		if w.Broken != "" || w.Changes == before && !slices.ContainsFunc(w.Nodes, (*Node).IsStopping) {
+		before := w.changes
+		w.stepBackground()
+		if w.violation != "" || w.changes == before && !slices.ContainsFunc(w.nodes, (*node).isStopping) {
 			return
 		}
 	}
 }
 
-// rest advances everything but the deployment.
-func (w *run) rest() {
-	w.Steps++
+// stepBackground advances everything but the deployment.
+func (w *run) stepBackground() {
+	w.steps++
 	for _, l := range w.loops {
 		w.advance(l)
 	}
-	for _, n := range w.Nodes {
+	for _, n := range w.nodes {
 		w.stepAgent(n)
-		if n.Container != nil && !n.Container.Up && !n.Container.Ordered {
+		if n.container != nil && !n.container.up && !n.container.stopRequested {
 			w.startAgent(n)
 		}
 	}
@@ -218,12 +219,12 @@ func (w *run) rest() {
 	w.bootAll()
 }
 
-// reasons are the notices that a membership gives whose node does not come up: it has the data of another
+// reasons are the notices that a join job gives whose node does not come up: it has the data of another
 // cluster, or the cluster that it waits for can't start.
 func (d *deployment) reasons() (notices []plan.Refusal) {
-	for _, m := range d.members {
-		for _, r := range m.Last.Notices {
-			if m.State == Running && (r.Kind == plan.ForeignData || r.Kind == plan.FoundingOverData) {
+	for _, m := range d.joins {
+		for _, r := range m.last.Notices {
+			if m.state == running && (r.Kind == plan.ForeignData || r.Kind == plan.FoundingOverData) {
 				notices = append(notices, r)
 			}
 		}
@@ -234,140 +235,142 @@ func (d *deployment) reasons() (notices []plan.Refusal) {
 func (w *run) stuck() {
 	var waits []string
 	loops := slices.Clone(w.loops)
-	loops = append(loops, w.deploying.Loop)
-	for _, n := range w.Nodes {
-		if n.Container != nil && n.Container.Agent != nil {
-			loops = append(loops, n.Container.Agent)
+	loops = append(loops, w.deploying.loop)
+	for _, n := range w.nodes {
+		if n.container != nil && n.container.agent != nil {
+			loops = append(loops, n.container.agent)
 		}
 	}
 	for _, l := range loops {
-		if l.State == Running {
-			waits = append(waits, fmt.Sprintf("%s waits for %v, pending %v, refuses %s", l.Name, l.Last.Waiting,
-				l.Pending, kinds(l.Last.Refusals)))
+		if l.state == running {
+			waits = append(waits, fmt.Sprintf("%s waits for %v, pending %v, refuses %s", l.name, l.last.Waiting,
+				l.pending, kinds(l.last.Refusals)))
 		}
 	}
-	w.Breach(0, "stuck: %s", strings.Join(waits, "; "))
+	w.violatef(0, "stuck: %s", strings.Join(waits, "; "))
 }
 
-// checkEnd: the cluster is as wished, and nothing is lost.
+// checkEnd: the cluster is as configured, and nothing is lost.
 func (w *run) checkEnd() {
-	home := w.Home()
-	if home == nil {
-		w.Breach(0, "no cluster runs at the end")
+	main := w.mainCluster()
+	if main == nil {
+		w.violatef(0, "no cluster runs at the end")
 		return
 	}
-	for _, n := range w.Wish.Nodes {
-		if !n.Serving() || !home.Has(n) || n.Volume.Cluster != home {
-			w.Breach(0, "%s does not serve as a member at the end", n.Name)
+	for _, n := range w.config.nodes {
+		if !n.serving() || !main.has(n) || n.volume.cluster != main {
+			w.violatef(0, "%s does not serve as a member at the end", n.name)
 		}
-		if !n.Matches(w.Wish) {
-			w.Breach(0, "%s is not as wished at the end", n.Name)
+		if !n.matches(w.config) {
+			w.violatef(0, "%s is not as wished at the end", n.name)
 		}
 	}
-	if len(home.Members) != len(w.Wish.Nodes) {
-		w.Breach(0, "%d members at the end, not %d", len(home.Members), len(w.Wish.Nodes))
+	if len(main.members) != len(w.config.nodes) {
+		w.violatef(0, "%d members at the end, not %d", len(main.members), len(w.config.nodes))
 	}
-	for _, q := range home.Queues {
+	for _, q := range main.queues {
 		w.checkQueue(q)
 	}
-	if len(home.Lost) > 0 {
-		w.Breach(plan.RuleRemembered, "replicas are remembered as lost at the end")
+	if len(main.lost) > 0 {
+		w.violatef(plan.RuleRemembered, "replicas are remembered as lost at the end")
 	}
-	if home.Flags != w.Wish.Series {
-		w.Breach(0, "feature flags are not enabled at the end")
+	if main.flags != w.config.series {
+		w.violatef(0, "feature flags are not enabled at the end")
 	}
 }
 
-func (w *run) checkQueue(q *Queue) {
-	if !q.Replicated() {
-		if w.Wish.Has(q.Replicas[0].Node) || q.Exclusive {
+func (w *run) checkQueue(q *queue) {
+	if !q.replicated() {
+		if w.config.has(q.replicas[0].node) || q.exclusive {
 			return
 		}
-		w.Breach(plan.RuleDurable, "%s was on %s", q.ID.Name, q.Replicas[0].Node.Name)
+		w.violatef(plan.RuleDurable, "%s was on %s", q.id.Name, q.replicas[0].node.name)
 		return
 	}
-	if !q.Works() {
-		w.Breach(plan.RuleMajority, "%s has no leader at the end", q.ID.Name)
+	if !q.hasLeader() {
+		w.violatef(plan.RuleMajority, "%s has no leader at the end", q.id.Name)
 		return
 	}
-	w.CheckLog(q)
+	w.checkLog(q)
 	kept := 0
-	for _, r := range q.Available() {
-		if w.Wish.Has(r.Node) {
+	for _, r := range q.available() {
+		if w.config.has(r.node) {
 			kept++
 		}
 	}
-	if want := min(q.WantedOr3(), len(w.Wish.Nodes)); kept < want || len(q.Available()) != len(q.Replicas) {
-		w.Breach(plan.RuleReplicas, "%s has %d of %d replicas at the end, %d caught up", q.ID.Name, kept, want,
-			len(q.Available()))
+	if want := min(q.wantedReplicas(), len(w.config.nodes)); kept < want ||
+		len(q.available()) != len(q.replicas) {
+		w.violatef(plan.RuleReplicas, "%s has %d of %d replicas at the end, %d caught up", q.id.Name, kept, want,
+			len(q.available()))
 	}
 }
 
-// typesDiffer tells whether nodes have other types than wished. While no cluster ran, nobody could tell.
+// typesDiffer reports whether nodes have other types than configured. While no cluster ran, nobody could
+// tell.
 func (w *run) typesDiffer() bool {
-	home := w.Home()
-	return w.Mnesia && home != nil && slices.ContainsFunc(w.Wish.Nodes, func(n *Node) bool {
-		return home.Has(n) && home.Members[n] != w.Wish.TypeOf(n)
+	main := w.mainCluster()
+	return w.mnesia && main != nil && slices.ContainsFunc(w.config.nodes, func(n *node) bool {
+		return main.has(n) && main.members[n] != w.config.typeOf(n)
 	})
 }
 
-// justified tells whether a refusal is right, by the truth.
-func (w *run) justified(r plan.Refusal, want Wish) bool {
-	home := w.Home()
-	var n *Node
+// justified reports whether a refusal is right, by the truth.
+func (w *run) justified(r plan.Refusal, want stackConfig) bool {
+	main := w.mainCluster()
+	var n *node
 	if len(r.Nodes) > 0 {
-		n = w.Named(r.Nodes[0])
+		n = w.node(r.Nodes[0])
 	}
 	switch r.Kind {
 	case plan.DurableQueues, plan.DurableQueuesDown:
-		q := home.Queue(r.Queues[0])
-		return !want.Has(n) && q != nil && !q.Replicated() && !q.Exclusive && q.Replicas[0].Node == n
+		q := main.queue(r.Queues[0])
+		return !want.has(n) && q != nil && !q.replicated() && !q.exclusive && q.replicas[0].node == n
 	case plan.QueueMinorityLeaves, plan.QueueMinorityRejoins:
-		return !home.Queue(r.Queues[0]).Works()
+		return !main.queue(r.Queues[0]).hasLeader()
 	case plan.ClusterMinority:
-		return !home.Majority(nil)
+		return !main.majority(nil)
 	case plan.NobodyToAsk:
-		return (home == nil || !home.Readable()) && (n.Volume != nil || n.Container != nil) && !want.Has(n)
+		return (main == nil || !main.readable()) && (n.volume != nil || n.container != nil) && !want.has(n)
 	case plan.LastOfMnesia:
-		return w.Mnesia && len(want.Nodes) == 1 && (len(home.Members) > 1 || !home.Has(want.Nodes[0]))
+		return w.mnesia && len(want.nodes) == 1 && (len(main.members) > 1 || !main.has(want.nodes[0]))
 	case plan.RAMWithKhepri:
-		return !w.Mnesia
+		return !w.mnesia
 	case plan.TypeChange:
-		return w.Mnesia && n.HasData() && home.Members[n] != want.TypeOf(n)
+		return w.mnesia && n.hasData() && main.members[n] != want.typeOf(n)
 	case plan.CookieChange:
-		return n.Container != nil && n.Container.Cookie != want.Cookie
+		return n.container != nil && n.container.cookie != want.cookie
 	case plan.ForeignStack:
-		return n.Volume != nil && n.Volume.Owner != want.Owner
+		return n.volume != nil && n.volume.owner != want.owner
 	case plan.Downgrade, plan.UpgradeSkips:
-		return n.HasData() && !n.Volume.Series.SupportsUpgradeTo(want.Series)
+		return n.hasData() && !n.volume.series.SupportsUpgradeTo(want.series)
 	case plan.FlagsDisabled:
-		return home.Flags != w.OldestRunning(home)
+		return main.flags != w.oldestRunning(main)
 	case plan.OtherCluster:
-		return n.Cluster() != nil && len(n.Cluster().Members) > 1 && w.split()
+		return n.cluster() != nil && len(n.cluster().members) > 1 && w.split()
 	case plan.OwnQueues:
-		return n.Cluster() != nil && n.Cluster() != home && len(n.Cluster().Queues) > 0
+		return n.cluster() != nil && n.cluster() != main && len(n.cluster().queues) > 0
 	case plan.ForeignData:
-		return home != nil && n.HasData() && n.Volume.Cluster != home
+		return main != nil && n.hasData() && n.volume.cluster != main
 	case plan.NothingKept:
-		return !slices.ContainsFunc(want.Nodes, func(n *Node) bool {
-			return n.HasData() && (home == nil || home.Has(n))
+		return !slices.ContainsFunc(want.nodes, func(n *node) bool {
+			return n.hasData() && (main == nil || main.has(n))
 		})
 	case plan.FoundingOverData:
-		if home != nil { // it may run, but it can't serve
-			return !home.Majority(nil) && n.HasData()
+		if main != nil { // it may run, but it can't serve
+			return !main.majority(nil) && n.hasData()
 		}
-		asked := n.Container != nil && n.Container.Up
-		return !n.Serving() && (n.HasData() || !asked)
+		asked := n.container != nil && n.container.up
+		return !n.serving() && (n.hasData() || !asked)
 	default:
 		return false // half-deleted queues are healed
 	}
 }
 
-// split tells whether nodes run in more than one cluster.
+// split reports whether nodes run in more than one cluster.
 func (w *run) split() bool {
-	running := map[*Cluster]bool{}
-	for _, n := range w.Nodes {
-		if c := n.Cluster(); c != nil {
+	running := map[*cluster]bool{}
+	for _, n := range w.nodes {
+		if c := n.cluster(); c != nil {
 			running[c] = true
 		}
 	}
@@ -376,10 +379,10 @@ func (w *run) split() bool {
 
 // finishDestroy destroys what an interrupted destroy has left.
 func (w *run) finishDestroy() {
-	w.Wish.Destroy = true
+	w.config.destroy = true
 	w.deploy()
-	w.untilStill()
-	w.deploying, w.Wish.Destroy, w.Destroyed = nil, false, false
+	w.awaitDeployment()
+	w.deploying, w.config.destroy, w.destroyed = nil, false, false
 }
 
 // comply is what the operator does about refusals.
@@ -392,33 +395,33 @@ func (w *run) comply(refusals []plan.Refusal) {
 func (w *run) complyWith(r plan.Refusal) {
 	switch r.Kind {
 	case plan.CookieChange:
-		w.Wish.Cookie = w.Named(r.Nodes[0]).Container.Cookie
+		w.config.cookie = w.node(r.Nodes[0]).container.cookie
 	case plan.ForeignStack:
-		w.Wish.Owner, w.Wish.Destroy = r.From, false
+		w.config.owner, w.config.destroy = r.From, false
 	case plan.Downgrade, plan.UpgradeSkips, plan.FlagsDisabled:
-		newest := w.Named(r.Nodes[0]).Volume.Series
-		for _, n := range w.Nodes {
-			if n.HasData() && n.Volume.Series.Compare(newest) > 0 {
-				newest = n.Volume.Series
+		newest := w.node(r.Nodes[0]).volume.series
+		for _, n := range w.nodes {
+			if n.hasData() && n.volume.series.Compare(newest) > 0 {
+				newest = n.volume.series
 			}
 		}
-		w.Wish.Series = newest
+		w.config.series = newest
 	case plan.TypeChange:
-		w.Wish.Types = maps.Clone(w.Wish.Types)
+		w.config.types = maps.Clone(w.config.types)
 		for _, name := range r.Nodes {
-			if w.Wish.Types == nil {
-				w.Wish.Types = map[*Node]topology.NodeType{}
+			if w.config.types == nil {
+				w.config.types = map[*node]topology.NodeType{}
 			}
-			n := w.Named(name)
-			w.Wish.Types[n] = w.Home().Members[n]
+			n := w.node(name)
+			w.config.types[n] = w.mainCluster().members[n]
 		}
 	case plan.OtherCluster:
-		w.keepNeeded(w.Named(r.Nodes[0]))
+		w.keepNeeded(w.node(r.Nodes[0]))
 	case plan.OwnQueues, plan.ForeignData:
-		n := w.Named(r.Nodes[0])
-		n.Volume, n.Container = nil, nil // the operator does not need it
+		n := w.node(r.Nodes[0])
+		n.volume, n.container = nil, nil // the operator does not need it
 	case plan.FoundingOverData, plan.QueueMinorityLeaves, plan.QueueMinorityRejoins, plan.ClusterMinority:
-		if w.Destroyed && (r.Kind == plan.FoundingOverData || r.Kind == plan.QueueMinorityRejoins) {
+		if w.destroyed && (r.Kind == plan.FoundingOverData || r.Kind == plan.QueueMinorityRejoins) {
 			w.finishDestroy() // what it has deleted does not come back
 			return
 		}
@@ -426,42 +429,77 @@ func (w *run) complyWith(r plan.Refusal) {
 			if r.Kind == plan.QueueMinorityRejoins && name == r.Nodes[0] {
 				continue // it has lost its data
 			}
-			switch n := w.Named(name); {
-			case n.Container == nil:
+			switch n := w.node(name); {
+			case n.container == nil:
 				w.keepMembers()
-			case !n.Container.Up:
+			case !n.container.up:
 				w.startAgent(n)
-			case n.Container.VM && !n.Container.App && !n.Container.Booting:
-				_ = w.Launch(n, false, n.Container.Want)
+			case n.container.vm && !n.container.app && !n.container.booting:
+				_ = w.launch(n, false, n.container.want)
 			}
 		}
-		w.restAWhile()
+		w.quiesce()
 	default:
-		home := w.Home()
-		w.Wish.Nodes = nil
-		for _, n := range w.Nodes {
-			if home != nil && home.Has(n) || (home == nil || !home.Readable()) &&
-				(n.Volume != nil || n.Container != nil) {
-				w.Wish.Nodes = append(w.Wish.Nodes, n)
+		main := w.mainCluster()
+		w.config.nodes = nil
+		for _, n := range w.nodes {
+			if main != nil && main.has(n) || (main == nil || !main.readable()) &&
+				(n.volume != nil || n.container != nil) {
+				w.config.nodes = append(w.config.nodes, n)
 			}
 		}
-		w.Wish = w.Wish.Valid()
+		w.config = w.config.valid()
 	}
 }
 
 // keepNeeded is what the operator does about a node that is in another cluster, with others: the cluster with
 // more queues is the one whose data are needed.
-func (w *run) keepNeeded(n *Node) {
-	home, other := w.Home(), n.Cluster()
+func (w *run) keepNeeded(n *node) {
+	main, other := w.mainCluster(), n.cluster()
 	switch {
-	case other == home: // it was the needed one, and the others are gone
-	case home == nil || other == nil || len(other.Queues) <= len(home.Queues):
-		n.Volume, n.Container = nil, nil
+	case other == main: // it was the needed one, and the others are gone
+	case main == nil || other == nil || len(other.queues) <= len(main.queues):
+		n.volume, n.container = nil, nil
 	default:
-		for _, m := range w.Nodes {
-			if m.HasData() && m.Volume.Cluster == home {
-				m.Volume, m.Container = nil, nil
+		for _, m := range w.nodes {
+			if m.hasData() && m.volume.cluster == main {
+				m.volume, m.container = nil, nil
 			}
 		}
 	}
+}
+
+// oddNames are names that RabbitMQ accepts for queues and virtual hosts.
+var oddNames = []string{"..", ".", "/", "%2F", "-q", "a\x00\nb", `"'\`}
+
+// Remaining is what a loop still does of its actions after one of them has failed.
+type Remaining func(failed plan.Action, rest []plan.Action) []plan.Action
+
+// RunWithFailingQueue replaces the volume of a node while every call about the first queue fails. All other
+// queues must get their replicas back.
+func RunWithFailingQueue(choose Chooser, planner Planner, remaining Remaining) Result {
+	w := &run{world: newWorld(choose), plan: planner, remaining: remaining}
+	w.faultFree, w.config.nodes = true, slices.Clone(w.nodes[:3])
+	w.config = w.config.valid()
+	w.deploy()
+	w.awaitDeployment()
+	main := w.mainCluster()
+	for _, name := range oddNames {
+		q := &queue{id: plan.QueueID{VHost: name, Name: name}, kind: plan.Quorum, leader: w.nodes[0], term: 1}
+		for _, n := range w.config.nodes {
+			q.replicas = append(q.replicas, &replica{node: n, voter: true})
+			n.volume.logs[q] = nil
+		}
+		main.queues = append(main.queues, q)
+	}
+	main.queues[0].failing = true
+	w.nodes[1].volume, w.nodes[1].container = nil, nil
+	w.endLoop(joinJobOf(w.nodes[1]))
+	w.changes++
+	w.deploy()
+	w.awaitDeployment()
+	for _, q := range main.queues[1:] {
+		w.checkQueue(q)
+	}
+	return Result{Violation: w.violation, Trace: w.trace, End: w.end, Actions: w.done}
 }

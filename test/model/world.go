@@ -9,345 +9,342 @@ import (
 	"warren/topology"
 )
 
-// MERGED: package world is a cluster in memory: what there truly is, what can be seen of it, and what calls do to it.
-//
-// It is on purpose worse than RabbitMQ: a queue may elect any replica that Raft could elect, and followers
-// lag as long as they may.
-
 // Chooser makes the choices of a schedule. Zero is the dullest one.
 type Chooser interface {
 	// Choose returns a number from 0 to n-1.
 	Choose(what string, n int) int
 }
 
-// Node is a place for a RabbitMQ node: a name, and what there is of it.
-type Node struct {
-	Name      plan.NodeName
-	Volume    *Volume
-	Container *Container
-	// Isolated: cut off from all others.
-	Isolated bool
+// node is a place for a RabbitMQ node: a name, and what there is of it.
+type node struct {
+	name      plan.NodeName
+	volume    *volume
+	container *container
+	// isolated: cut off from all others.
+	isolated bool
 }
 
-// Volume is a node's disk.
-type Volume struct {
-	Owner  string
-	Data   bool
-	Series topology.Series
-	// Cluster is the one that the data are of.
-	Cluster *Cluster
-	// Logs are those of the replicas of quorum queues.
-	Logs map[*Queue][]Entry
-	// Aside is what was set aside.
-	Aside []*Cluster
+// volume is a node's disk.
+type volume struct {
+	owner  string
+	data   bool
+	series topology.Series
+	// cluster is the one that the data are of.
+	cluster *cluster
+	// logs are those of the replicas of quorum queues.
+	logs map[*queue][]entry
+	// aside is what was set aside.
+	aside []*cluster
 }
 
-// Container is a node's container.
-type Container struct {
-	Series   topology.Series
-	Cookie   string
-	Revision int
-	// Up: its processes run. A container that is not up was stopped, or has died and waits for the engine.
-	Up bool
-	// Ordered: it was stopped by order, so that the engine does not start it again.
-	Ordered bool
-	// Returns: it was ended to start again, which the engine sees to.
-	Returns bool
-	// VM: the Erlang VM runs; Booting, App: RabbitMQ boots in it, runs in it.
-	VM, Booting, App bool
+// container is a node's container.
+type container struct {
+	series   topology.Series
+	cookie   string
+	revision int
+	// up: its processes run. A container that is not up was stopped, or has died and waits for the engine.
+	up bool
+	// stopRequested: it was stopped by order, so that the engine does not start it again.
+	stopRequested bool
+	// restarts: it was ended to start again, which the engine sees to.
+	restarts bool
+	// vm: the Erlang VM runs; booting, app: RabbitMQ boots in it, runs in it.
+	vm, booting, app bool
 	// discovers: it boots without data, and has not decided yet whether it joins or founds a cluster.
-	discovers   *Wish
-	Maintenance bool
-	Stopping    bool
-	// Lives counts the VMs there were, so that a call that hangs ends with its own.
-	Lives int
-	Agent *Loop
-	// MayFound: the stack had no data when it was created.
-	MayFound bool
-	// Want is what it was created for.
-	Want Wish
+	discovers   *stackConfig
+	maintenance bool
+	stopping    bool
+	// lives counts the VMs there were, so that a call that hangs ends with its own.
+	lives int
+	agent *loop
+	// mayFound: the stack had no data when it was created.
+	mayFound bool
+	// want is what it was created for.
+	want stackConfig
 }
 
-// Cluster is a cluster's metadata. It can be changed while most members are up.
-type Cluster struct {
-	ID      string
-	Members map[*Node]topology.NodeType
-	Queues  []*Queue
-	Lost    map[plan.NodeName][]plan.QueueID
-	// Flags is the series whose feature flags are enabled.
-	Flags  topology.Series
-	Mnesia bool
+// cluster is a cluster's metadata. It can be changed while most members are up.
+type cluster struct {
+	id      string
+	members map[*node]topology.NodeType
+	queues  []*queue
+	lost    map[plan.NodeName][]plan.QueueID
+	// flags is the series whose feature flags are enabled.
+	flags  topology.Series
+	mnesia bool
 	// leader leads the metadata store. It stays leader while it runs.
-	leader *Node
+	leader *node
 }
 
-// Entry is an entry of a Raft log.
-type Entry struct{ Term, Message int }
+// entry is an entry of a Raft log.
+type entry struct{ term, message int }
 
-// Replica is a member of a queue's group.
-type Replica struct {
-	Node  *Node
-	Voter bool
+// replica is a member of a queue's group.
+type replica struct {
+	node  *node
+	voter bool
 }
 
-// Queue is a queue. One that is not replicated has one replica, and its messages are in Stored.
-type Queue struct {
-	ID        plan.QueueID
-	Type      plan.QueueType
-	Exclusive bool
-	Wanted    int
-	Replicas  []*Replica
-	Leader    *Node
-	Term      int
-	// Half: its deletion was interrupted. What was in it is given up.
-	Half bool
-	// Failing: every call about it fails.
-	Failing bool
-	// Confirmed are the messages whose publishers were told so and that nobody has consumed.
-	Confirmed []int
-	// Stored are the messages of a queue that is not replicated.
-	Stored []int
+// queue is a queue. One that is not replicated has one replica, and its messages are in stored.
+type queue struct {
+	id        plan.QueueID
+	kind      plan.QueueType
+	exclusive bool
+	wanted    int
+	replicas  []*replica
+	leader    *node
+	term      int
+	// halfDeleted: its deletion was interrupted. What was in it is given up.
+	halfDeleted bool
+	// failing: every call about it fails.
+	failing bool
+	// confirmed are the messages whose publishers were told so and that nobody has consumed.
+	confirmed []int
+	// stored are the messages of a queue that is not replicated.
+	stored []int
 }
 
-// Wish is the configuration of the stack.
-type Wish struct {
-	Nodes    []*Node
-	Types    map[*Node]topology.NodeType
-	Series   topology.Series
-	Cookie   string
-	Owner    string
-	Revision int
-	// Destroy: `pulumi destroy` instead of `pulumi up`.
-	Destroy bool
+// stackConfig is the configuration of the stack.
+type stackConfig struct {
+	nodes    []*node
+	types    map[*node]topology.NodeType
+	series   topology.Series
+	cookie   string
+	owner    string
+	revision int
+	// destroy: `pulumi destroy` instead of `pulumi up`.
+	destroy bool
 }
 
-// World is one run of the model.
-type World struct {
+// world is one run of the model.
+type world struct {
 	choose Chooser
-	Story  []string
+	trace  []string
 
-	Nodes    []*Node
-	Clusters []*Cluster
+	nodes    []*node
+	clusters []*cluster
 	// promotable: new replicas do not vote before they have caught up, as from 3.12 on.
 	promotable bool
-	Mnesia     bool
-	Wish       Wish
-	// Satisfied is the last wish that a deployment has fulfilled.
-	Satisfied Wish
-	// Destroyed: a destroy has deleted some of the stack's volumes.
-	Destroyed bool
-	Messages  int
-	Calm      bool // no faults any more
-	// Changes counts what has changed. While it stays the same, a calm world looks the same to everybody.
-	Changes int
-	Steps   int
-	Broken  string
-	// Done counts the actions that were done.
-	Done map[plan.Verb]int
-	End  string
+	mnesia     bool
+	config     stackConfig
+	// deployed is the last configuration that a deployment has fulfilled.
+	deployed stackConfig
+	// destroyed: a destroy has deleted some of the stack's volumes.
+	destroyed bool
+	messages  int
+	faultFree bool // no faults any more
+	// changes counts what has changed. While it stays the same, a fault-free world looks the same to everybody.
+	changes   int
+	steps     int
+	violation string
+	// done counts the actions that were done.
+	done map[plan.Verb]int
+	end  string
 }
 
 // The series between which a stack changes; with Mnesia, in which nodes have types and new replicas vote at
 // once, there are others.
 var (
-	// Older is the series that a stack begins with.
-	Older = topology.Series{Major: 4, Minor: 2}
-	// Newer is the one after it.
-	Newer = topology.Series{Major: 4, Minor: 3}
-	// OlderMnesia is the series that a stack with Mnesia begins with.
-	OlderMnesia = topology.Series{Major: 3, Minor: 10}
-	// NewerMnesia is the one after it.
-	NewerMnesia = topology.Series{Major: 3, Minor: 11}
+	// older is the series that a stack begins with.
+	older = topology.Series{Major: 4, Minor: 2}
+	// newer is the one after it.
+	newer = topology.Series{Major: 4, Minor: 3}
+	// olderMnesia is the series that a stack with Mnesia begins with.
+	olderMnesia = topology.Series{Major: 3, Minor: 10}
+	// newerMnesia is the one after it.
+	newerMnesia = topology.Series{Major: 3, Minor: 11}
 )
 
 const seeds = 3
 
-// NewWorld is a world in which nothing is deployed yet.
-func NewWorld(choose Chooser) *World {
-	w := &World{choose: choose, Done: map[plan.Verb]int{}}
+// newWorld is a world in which nothing is deployed yet.
+func newWorld(choose Chooser) *world {
+	w := &world{choose: choose, done: map[plan.Verb]int{}}
 	for i := range 5 {
-		w.Nodes = append(w.Nodes, &Node{Name: plan.NodeName(topology.NodeName(fmt.Sprintf("rabbit%d", i+1)))})
+		w.nodes = append(w.nodes, &node{name: plan.NodeName(topology.NodeName(fmt.Sprintf("rabbit%d", i+1)))})
 	}
-	w.Mnesia = w.Pick("mnesia", 4) == 3
-	w.promotable = !w.Mnesia
-	series := Older
-	if w.Mnesia {
-		series = OlderMnesia
+	w.mnesia = w.pick("mnesia", 4) == 3
+	w.promotable = !w.mnesia
+	series := older
+	if w.mnesia {
+		series = olderMnesia
 	}
-	size := []int{3, 5, 2, 1}[w.Pick("size", 4)]
-	w.Wish = Wish{Nodes: slices.Clone(w.Nodes[:size]), Types: map[*Node]topology.NodeType{}, Series: series,
-		Cookie: "c1", Owner: "mine"}
+	size := []int{3, 5, 2, 1}[w.pick("size", 4)]
+	w.config = stackConfig{nodes: slices.Clone(w.nodes[:size]), types: map[*node]topology.NodeType{},
+		series: series,
+		cookie: "c1", owner: "mine"}
 	return w
 }
 
-// Pick makes a choice.
-func (w *World) Pick(what string, n int) int { return w.choose.Choose(what, n) }
+// pick makes a choice.
+func (w *world) pick(what string, n int) int { return w.choose.Choose(what, n) }
 
-// Tell adds a line to the story.
-func (w *World) Tell(format string, args ...any) {
-	w.Changes++
-	w.Story = append(w.Story, fmt.Sprintf("%4d ", w.Steps)+fmt.Sprintf(format, args...))
+// logf adds a line to the trace.
+func (w *world) logf(format string, args ...any) {
+	w.changes++
+	w.trace = append(w.trace, fmt.Sprintf("%4d ", w.steps)+fmt.Sprintf(format, args...))
 }
 
-// Breach ends the run: a rule is broken.
-func (w *World) Breach(rule plan.Rule, format string, args ...any) {
-	if w.Broken == "" {
-		w.Broken = fmt.Sprintf("rule %d: ", rule) + fmt.Sprintf(format, args...)
-		w.Tell("BROKEN %s", w.Broken)
+// violatef ends the run: a rule is broken.
+func (w *world) violatef(rule plan.Rule, format string, args ...any) {
+	if w.violation == "" {
+		w.violation = fmt.Sprintf("rule %d: ", rule) + fmt.Sprintf(format, args...)
+		w.logf("BROKEN %s", w.violation)
 	}
 }
 
-// Up tells whether RabbitMQ runs on a node, as the rest of the cluster sees it.
-func (n *Node) Up() bool { return n.Container != nil && n.Container.App && !n.Isolated }
+// up reports whether RabbitMQ runs on a node, as the rest of the cluster sees it.
+func (n *node) up() bool { return n.container != nil && n.container.app && !n.isolated }
 
-// Serving tells whether it is also in service.
-func (n *Node) Serving() bool { return n.Up() && !n.Container.Maintenance }
+// serving reports whether it is also in service.
+func (n *node) serving() bool { return n.up() && !n.container.maintenance }
 
-// agentUp tells whether the node's own agent answers.
-func (n *Node) agentUp() bool { return n.Container != nil && n.Container.Up && !n.Isolated }
+// agentUp reports whether the node's own agent answers.
+func (n *node) agentUp() bool { return n.container != nil && n.container.up && !n.isolated }
 
-// IsStopping tells whether the node's agent was told to stop it and has not done so.
-func (n *Node) IsStopping() bool { return n.Container != nil && n.Container.Up && n.Container.Stopping }
+// isStopping reports whether the node's agent was told to stop it and has not done so.
+func (n *node) isStopping() bool { return n.container != nil && n.container.up && n.container.stopping }
 
-// HasData tells whether the node's disk has data of a cluster.
-func (n *Node) HasData() bool { return n.Volume != nil && n.Volume.Data }
+// hasData reports whether the node's disk has data of a cluster.
+func (n *node) hasData() bool { return n.volume != nil && n.volume.data }
 
-// Cluster is the one that a running node is in.
-func (n *Node) Cluster() *Cluster {
-	if n.Container == nil || !n.Container.App {
+// cluster is the one that a running node is in.
+func (n *node) cluster() *cluster {
+	if n.container == nil || !n.container.app {
 		return nil
 	}
-	return n.Volume.Cluster
+	return n.volume.cluster
 }
 
-// Has tells whether a node is a member.
-func (c *Cluster) Has(n *Node) bool { _, is := c.Members[n]; return is }
+// has reports whether a node is a member.
+func (c *cluster) has(n *node) bool { _, is := c.members[n]; return is }
 
-// Majority tells whether most members run.
-func (c *Cluster) Majority(without *Node) bool {
+// majority reports whether most members run.
+func (c *cluster) majority(without *node) bool {
 	up, members := 0, 0
-	for n := range c.Members {
+	for n := range c.members {
 		if n == without {
 			continue
 		}
 		members++
-		if n.Up() && n.Volume.Cluster == c {
+		if n.up() && n.volume.cluster == c {
 			up++
 		}
 	}
 	return 2*up > members
 }
 
-// works tells whether the metadata can be changed.
-func (c *Cluster) works() bool { return c.Majority(nil) && (c.Mnesia || c.leader != nil) }
+// works reports whether the metadata can be changed.
+func (c *cluster) works() bool { return c.majority(nil) && (c.mnesia || c.leader != nil) }
 
-// Readable tells whether the metadata can be read.
-func (c *Cluster) Readable() bool { return c.Majority(nil) || c.leader != nil }
+// readable reports whether the metadata can be read.
+func (c *cluster) readable() bool { return c.majority(nil) || c.leader != nil }
 
-// ElectMetadata makes a member the leader of the metadata store.
-func (w *World) ElectMetadata(c *Cluster) {
-	if c.leader != nil && c.leader.Up() && c.leader.Volume.Cluster == c && c.Has(c.leader) {
+// electMetadata makes a member the leader of the metadata store.
+func (w *world) electMetadata(c *cluster) {
+	if c.leader != nil && c.leader.up() && c.leader.volume.cluster == c && c.has(c.leader) {
 		return
 	}
-	if c.leader != nil || c.Majority(nil) {
-		w.Changes++
+	if c.leader != nil || c.majority(nil) {
+		w.changes++
 	}
 	c.leader = nil
-	if !c.Majority(nil) {
+	if !c.majority(nil) {
 		return
 	}
-	for _, n := range w.Nodes {
-		if c.Has(n) && n.Up() && n.Volume.Cluster == c && (c.leader == nil || c.leader.Container.Maintenance) {
+	for _, n := range w.nodes {
+		if c.has(n) && n.up() && n.volume.cluster == c && (c.leader == nil || c.leader.container.maintenance) {
 			c.leader = n
 		}
 	}
 }
 
-// Home is the cluster that the planner takes for the stack's.
-func (w *World) Home() *Cluster {
+// mainCluster is the cluster that the planner takes for the stack's.
+func (w *world) mainCluster() *cluster {
 	seen := make([]plan.Node, 0, 5) // stays on the stack
-	for _, n := range w.Nodes {
-		if c := n.Cluster(); c != nil && !n.Isolated {
+	for _, n := range w.nodes {
+		if c := n.cluster(); c != nil && !n.isolated {
 			seen = append(seen, plan.Node{
-				State: n.state(), ClusterID: plan.Known(c.ID), Alone: plan.Known(len(c.Members) == 1),
-				OwnQueues: plan.Known(len(c.Queues)),
+				State: n.state(), ClusterID: plan.Known(c.id), Alone: plan.Known(len(c.members) == 1),
+				OwnQueues: plan.Known(len(c.queues)),
 			})
 		}
 	}
 	id := plan.MainCluster(seen)
-	for _, c := range w.Clusters {
-		if c.ID == id {
+	for _, c := range w.clusters {
+		if c.id == id {
 			return c
 		}
 	}
 	return nil
 }
 
-// Has tells whether a node is wished for.
-func (x Wish) Has(n *Node) bool { return slices.Contains(x.Nodes, n) }
+// has reports whether a node is in the configuration.
+func (x stackConfig) has(n *node) bool { return slices.Contains(x.nodes, n) }
 
-// Named finds a node; nil if there is none.
-func (w *World) Named(name plan.NodeName) *Node {
-	for _, n := range w.Nodes {
-		if n.Name == name {
+// node finds a node; nil if there is none.
+func (w *world) node(name plan.NodeName) *node {
+	for _, n := range w.nodes {
+		if n.name == name {
 			return n
 		}
 	}
 	return nil
 }
 
-// Queue finds a queue; nil if there is none.
-func (c *Cluster) Queue(id plan.QueueID) *Queue {
-	for _, q := range c.Queues {
-		if q.ID == id {
+// queue finds a queue; nil if there is none.
+func (c *cluster) queue(id plan.QueueID) *queue {
+	for _, q := range c.queues {
+		if q.id == id {
 			return q
 		}
 	}
 	return nil
 }
 
-// Matches tells whether a container is as wished, and runs.
-func (n *Node) Matches(want Wish) bool {
-	return n.Container != nil && n.Container.Up && !n.Container.Ordered && n.Container.Series == want.Series &&
-		n.Container.Cookie == want.Cookie && n.Container.Revision == want.Revision &&
-		n.Container.Want.TypeOf(n) == want.TypeOf(n) && slices.Equal(n.Container.Want.seeds(), want.seeds())
+// matches reports whether a container is as configured, and runs.
+func (n *node) matches(want stackConfig) bool {
+	return n.container != nil && n.container.up && !n.container.stopRequested &&
+		n.container.series == want.series &&
+		n.container.cookie == want.cookie && n.container.revision == want.revision &&
+		n.container.want.typeOf(n) == want.typeOf(n) && slices.Equal(n.container.want.seeds(), want.seeds())
 }
 
 // seeds are named in a node's configuration: other ones replace its container.
-func (x Wish) seeds() []*Node { return x.Nodes[:min(seeds, len(x.Nodes))] }
+func (x stackConfig) seeds() []*node { return x.nodes[:min(seeds, len(x.nodes))] }
 
-// String writes a wish in a line.
-func (x Wish) String() string {
+// String writes a configuration in a line.
+func (x stackConfig) String() string {
 	var names []string
-	for _, n := range x.Nodes {
-		name := Short(n.Name)
-		if x.Types[n] == "ram" {
+	for _, n := range x.nodes {
+		name := shortName(n.name)
+		if x.types[n] == "ram" {
 			name += " (ram)"
 		}
 		names = append(names, name)
 	}
-	return fmt.Sprintf("%s; %s, cookie %s, configuration %d, by %s", strings.Join(names, " "), x.Series,
-		x.Cookie, x.Revision, x.Owner)
+	return fmt.Sprintf("%s; %s, cookie %s, configuration %d, by %s", strings.Join(names, " "), x.series,
+		x.cookie, x.revision, x.owner)
 }
 
-// Short is a node's name as stories write it.
-func Short(name plan.NodeName) string { return topology.HostOfNode(string(name)) }
+// shortName is a node's name as traces write it.
+func shortName(name plan.NodeName) string { return topology.HostOfNode(string(name)) }
 
-// Valid is a wish that the configuration's own checks let pass: one seed at least is a disc node.
-func (x Wish) Valid() Wish {
-	if !slices.ContainsFunc(x.seeds(), func(n *Node) bool { return x.Types[n] != topology.RAM }) {
-		x.Types = nil
+// valid is a configuration that the configuration's own checks let pass: one seed at least is a disc node.
+func (x stackConfig) valid() stackConfig {
+	if !slices.ContainsFunc(x.seeds(), func(n *node) bool { return x.types[n] != topology.RAM }) {
+		x.types = nil
 	}
 	return x
 }
 
-// MajorityWithout tells whether most members run when one stops.
-func (c *Cluster) MajorityWithout(stopped *Node) bool {
+// majorityWithout reports whether most members run when one stops.
+func (c *cluster) majorityWithout(stopped *node) bool {
 	up := 0
-	for n := range c.Members {
-		if n != stopped && n.Up() && n.Volume.Cluster == c {
+	for n := range c.members {
+		if n != stopped && n.up() && n.volume.cluster == c {
 			up++
 		}
 	}
-	return IsMajority(up, len(c.Members))
+	return isMajority(up, len(c.members))
 }

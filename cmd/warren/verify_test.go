@@ -133,7 +133,7 @@ func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 // What passes in a run without a fault proves nothing: the restart that measures the machine, and the quiet
 // minutes of --alerts.
 func TestFaultsOfDisksNeedTheirImage(t *testing.T) {
-	var engine enginetest.Fake // it has no image
+	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{"GET /images/": enginetest.Missing}}
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{})
 	for _, alerts := range []bool{false, true} {

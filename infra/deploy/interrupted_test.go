@@ -77,7 +77,9 @@ func (e *fakeEngine) client(t *testing.T) *engine.Client {
 		}
 	}
 	note := func(what string) http.HandlerFunc {
-		return func(_ http.ResponseWriter, r *http.Request) { e.removed = append(e.removed, what+r.PathValue("name")) }
+		return func(_ http.ResponseWriter, r *http.Request) {
+			e.removed = append(e.removed, what+r.PathValue("name"))
+		}
 	}
 	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /containers/json":         list(e.containers),

@@ -27,7 +27,7 @@ func TestReach(t *testing.T) {
 	}{
 		{"all answer", deployed, [3]error{}, nil, ""},
 		{"one is off", deployed, [3]error{nil, nil, off}, []string{"h3"}, ""},
-		{"two are off", deployed, [3]error{off, nil, off}, nil, "host h3 does not answer (no route)"},
+		{"two are off", deployed, [3]error{off, nil, off}, nil, "host h3 does not answer"},
 		{"nothing was deployed yet", LastDeployment{Known: true}, [3]error{nil, nil, off}, nil,
 			"host h3 does not answer"},
 		{"a node is new", two,

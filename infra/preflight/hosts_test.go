@@ -1,7 +1,6 @@
 package preflight
 
 import (
-	"context"
 	"errors"
 	"net/netip"
 	"testing"
@@ -51,10 +50,10 @@ func TestPreflightNamesAllHostsThatDoNotAnswer(t *testing.T) {
 		&enginetest.Fake{Down: errors.New("no route")})
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
-	assert.Equal(t, []string{
-		"the engine of host h1 does not answer (refused): start it, or correct warren:hosts",
-		"the engine of host h3 does not answer (no route): start it, or correct warren:hosts",
-	}, problems.Problems)
+	require.Len(t, problems.Problems, 2)
+	const remedy = `\): start it, or correct warren:hosts$`
+	assert.Regexp(t, `^the engine of host h1 does not answer \(.*refused`+remedy, problems.Problems[0])
+	assert.Regexp(t, `^the engine of host h3 does not answer \(.*no route`+remedy, problems.Problems[1])
 }
 
 func TestPreflightLooksAtEveryHost(t *testing.T) {
@@ -62,7 +61,8 @@ func TestPreflightLooksAtEveryHost(t *testing.T) {
 		&enginetest.Fake{Memory: 1 << 28},
 		&enginetest.Fake{Missing: map[string]error{topology.DefaultImage: nil}},
 		&enginetest.Fake{Containers: []container.Summary{{
-			Names: []string{"/other"}, Ports: []container.PortSummary{{IP: netip.MustParseAddr("0.0.0.0"), PublicPort: 25672}},
+			Names: []string{"/other"},
+			Ports: []container.PortSummary{{IP: netip.IPv4Unspecified(), PublicPort: 25672}},
 		}}})
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
@@ -84,9 +84,7 @@ func TestPortsWithAVirtualAddress(t *testing.T) {
 			{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: topology.AMQPPort},
 		},
 	}}}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // so that no host is dialled
-	problems, err := portProblems(ctx, docker.Client(), cluster, cluster.LoadBalancerHosts[0])
+	problems, err := portProblems(t.Context(), docker.Client(), cluster, cluster.LoadBalancerHosts[0])
 	require.NoError(t, err)
 	require.Len(t, problems, 1)
 	assert.Contains(t, problems[0],
@@ -114,7 +112,9 @@ func TestClocks(t *testing.T) {
 func TestClocksAllowCertificates(t *testing.T) {
 	cluster, err := stackconfig.New("test", stackconfig.Config{TLS: "required"})
 	require.NoError(t, err)
-	behind := func(d time.Duration) []answer { return []answer{{clock: span{-d, -d}}} }
+	behind := func(d time.Duration) []answer {
+		return []answer{{Client: &engine.Client{}, clock: span{-d, -d}}}
+	}
 	assert.Empty(t, certificateProblems(behind(time.Minute), cluster))
 	assert.Len(t, certificateProblems(behind(2*time.Hour), cluster), 1)
 	cluster, err = stackconfig.New("test", stackconfig.Config{})

@@ -57,7 +57,8 @@ func TestPreflightTellsEverythingAtOnce(t *testing.T) {
 		Memory:  1 << 30,
 		Missing: map[string]error{"rabbitmq:4.3": errdefs.ErrNotFound, "warren/haproxy:3.2": nil},
 		Containers: []container.Summary{{
-			Names: []string{"/other"}, Ports: []container.PortSummary{{IP: netip.MustParseAddr("0.0.0.0"), PublicPort: 5673}},
+			Names: []string{"/other"},
+			Ports: []container.PortSummary{{IP: netip.IPv4Unspecified(), PublicPort: 5673}},
 		}},
 	}, stackconfig.Config{Image: "rabbitmq:4.3", MemoryLimit: "1GiB"})
 	var problems *Error

@@ -61,7 +61,7 @@ type Fake struct {
 	VolumeLabels map[string]string
 	// Publishes are the ports that containers are configured to publish, by the container's ID.
 	Publishes map[string][]int
-	// Logs are the logs of containers by name. A container without one does not exist.
+	// Logs are the logs of containers by name. If there are any, a container without one does not exist.
 	Logs map[string]string
 	// States are what inspecting a container finds, one after the other. The last one stays. Without any,
 	// containers with names of Warren's run and are healthy, and there are no others.
@@ -366,7 +366,7 @@ func (f *Fake) inspect(r *http.Request) (any, error) {
 
 func (f *Fake) logs(w http.ResponseWriter, r *http.Request) {
 	log, exists := f.Logs[r.PathValue("name")]
-	if !exists {
+	if !exists && f.Logs != nil {
 		Missing(w, r)
 		return
 	}

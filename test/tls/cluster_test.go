@@ -312,7 +312,8 @@ func startTimes(t *testing.T, s *livestack.Stack) map[string]string {
 	t.Helper()
 	times := map[string]string{}
 	for _, role := range []string{topology.RoleNode, topology.RoleLoadBalancer} {
-		containers, err := s.Docker.Running(t.Context(), engine.Labeled(topology.StackLabel(s.Cluster), topology.RoleLabel(role)))
+		containers, err := s.Docker.Running(t.Context(), engine.Labeled(
+			topology.StackLabel(s.Cluster), topology.RoleLabel(role)))
 		require.NoError(t, err)
 		for _, c := range containers {
 			details, err := s.Docker.Inspect(t.Context(), c.ID)

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"warren/internal/shellquote"
+	"warren/internal/terminal"
 	"warren/topology"
 )
 
@@ -104,7 +104,7 @@ func (r Refusal) Text() string {
 }
 
 // destroy is the command that destroys the stack. Without a name, it would destroy the one that is selected.
-func (r Refusal) destroy() string { return "pulumi destroy --stack " + shellquote.Quote(r.Stack) }
+func (r Refusal) destroy() string { return "pulumi destroy --stack " + terminal.ShellQuote(r.Stack) }
 
 // containers are the names of nodes' containers.
 func (r Refusal) containers(nodes ...NodeName) []string {
@@ -332,7 +332,7 @@ func (r Refusal) commandOn(node NodeName, args ...string) string {
 	if node != "" {
 		words = []string{"docker", "exec", r.containers(node)[0], "rabbitmqctl"}
 	}
-	return shellquote.Join(append(words, args...)...)
+	return terminal.ShellJoin(append(words, args...)...)
 }
 
 // salvage says what to do with queues that have lost most of their replicas for good.
@@ -359,7 +359,7 @@ func (r Refusal) salvage() string {
 
 // binary writes a name as a binary of Erlang, byte by byte if need be.
 func binary(name string) string {
-	if shellquote.IsWord(name) {
+	if terminal.IsShellWord(name) {
 		return `<<"` + name + `">>`
 	}
 	return "<<" + strings.Trim(strings.ReplaceAll(fmt.Sprintf("%d", []byte(name)), " ", ","), "[]") + ">>"

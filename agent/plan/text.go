@@ -5,13 +5,13 @@ import (
 	"strconv"
 	"strings"
 
-	"warren/internal/shellquote"
+	"warren/internal/terminal"
 	"warren/topology"
 )
 
 // printed is a name in a text: as it is, or quoted if it is more than a word.
 func printed(name string) string {
-	if shellquote.IsWord(name) {
+	if terminal.IsShellWord(name) {
 		return name
 	}
 	return strconv.Quote(name)

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/definitions"
-	"warren/internal/shellquote"
+	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -223,7 +223,7 @@ func (e *UnchangeableError) Error() string {
 	other := e.Change.Name + "-2"
 	fmt.Fprintf(&b, "\n  or call it %s in the file, also in its bindings, and move the messages "+
 		"before you declare again:", other)
-	b.WriteString("\n    " + shellquote.Join("warren", "move-queue", e.Change.Name, other,
+	b.WriteString("\n    " + terminal.ShellJoin("warren", "move-queue", e.Change.Name, other,
 		"--vhost", e.Change.VHost, "--stack", e.Stack))
 	return b.String()
 }

@@ -10,7 +10,7 @@ import (
 
 	"warren/definitions"
 	"warren/internal/rabbitmq"
-	"warren/internal/shellquote"
+	"warren/internal/terminal"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -179,7 +179,7 @@ func (s *State) usesOfVHost(
 	var why []string
 	if vhost, _ := s.Actual.Find(id); vhost.Properties[definitions.KeyProtected] == true {
 		why = append(why, "is protected from deletion, until you run `"+
-			shellquote.Join("rabbitmqctl", "disable_vhost_deletion_protection", id.Name)+"`")
+			terminal.ShellJoin("rabbitmqctl", "disable_vhost_deletion_protection", id.Name)+"`")
 	}
 	exclusive, queues, err := s.queuesIn(ctx, id, going)
 	if err != nil {

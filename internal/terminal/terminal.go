@@ -1,5 +1,5 @@
-// Package terminal writes text that comes from elsewhere so that a terminal shows it and nothing else
-// happens: names of queues may hold anything.
+// Package terminal makes text that comes from elsewhere safe for a terminal: to be shown there, or to be
+// pasted into a shell. Names of queues may hold anything.
 package terminal
 
 import (
@@ -40,6 +40,6 @@ func Escape(text string) string {
 	return b.String()
 }
 
-// hidden tells whether a character is not to be written as it is. A byte that is not UTF-8 decodes to the
+// hidden reports whether a character is not to be written as it is. A byte that is not UTF-8 decodes to the
 // replacement character, as does that character itself.
 func hidden(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError }

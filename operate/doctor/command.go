@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"warren/agent/plan"
-	"warren/internal/shellquote"
+	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -15,10 +15,10 @@ func shell(words ...string) string {
 	for _, word := range words {
 		if strings.ContainsRune(word, 0) {
 			return "# no command line can hold a name with a NUL byte: use the management interface for " +
-				shellquote.Quote(word)
+				terminal.ShellQuote(word)
 		}
 	}
-	return shellquote.Join(words...)
+	return terminal.ShellJoin(words...)
 }
 
 // in is a command line that runs a command in a node's container.
@@ -47,7 +47,7 @@ func (e Examination) onHosts(commands []string) []string {
 		}
 		for _, word := range strings.Fields(arguments) {
 			if options := e.EngineOptions[word]; len(options) > 0 {
-				there[i] = before + docker + shellquote.Join(options...) + " " + arguments
+				there[i] = before + docker + terminal.ShellJoin(options...) + " " + arguments
 				break
 			}
 		}

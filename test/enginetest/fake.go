@@ -1,5 +1,5 @@
-// Package enginetest is a fake Docker engine for tests. It speaks the engine's API, so that the real client is
-// tested with the code that uses it.
+// Package enginetest is a fake Docker engine for tests. It speaks the engine's API, so that the real client
+// is tested with the code that uses it.
 package enginetest
 
 import (

@@ -1,5 +1,4 @@
-// Package shellquote quotes names for commands that people paste into a shell.
-package shellquote
+package terminal
 
 import (
 	"fmt"
@@ -9,18 +8,20 @@ import (
 	"unicode/utf8"
 )
 
+// MERGED: package shellquote quotes names for commands that people paste into a shell.
+
 var plainWord = regexp.MustCompile(`^[A-Za-z0-9@%+=:,./_-]+$`)
 
-// IsWord tells whether a name means the same to a shell with quotes and without.
-func IsWord(name string) bool { return plainWord.MatchString(name) }
+// IsShellWord reports whether a name means the same to a shell with quotes and without.
+func IsShellWord(name string) bool { return plainWord.MatchString(name) }
 
-// Quote quotes a name for a command that is pasted into a shell: what comes out is one word, and has no
+// ShellQuote quotes a name for a command that is pasted into a shell: what comes out is one word, and has no
 // control characters in it.
-func Quote(name string) string {
+func ShellQuote(name string) string {
 	switch {
-	case IsWord(name):
+	case IsShellWord(name):
 		return name
-	case printable(name):
+	case isPrintable(name):
 		return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 	}
 	var b strings.Builder
@@ -43,16 +44,16 @@ func Quote(name string) string {
 	return b.String()
 }
 
-// Join is a command line of these words.
-func Join(words ...string) string {
+// ShellJoin returns a command line of these words.
+func ShellJoin(words ...string) string {
 	quoted := make([]string, len(words))
 	for i, word := range words {
-		quoted[i] = Quote(word)
+		quoted[i] = ShellQuote(word)
 	}
 	return strings.Join(quoted, " ")
 }
 
-func printable(name string) bool {
+func isPrintable(name string) bool {
 	return utf8.ValidString(name) && !strings.ContainsFunc(name, func(r rune) bool {
 		return !unicode.IsPrint(r)
 	})

@@ -196,16 +196,16 @@ func (p *parser) queue(e entry) {
 			continue
 		}
 		if ok, why := a.known(p.target.Series); !ok {
-			p.problems.add(at(key), where, named+", which "+why,
+			p.add(at(key), where, named+", which "+why,
 				"remove it; the cluster runs "+p.target.Series.String())
 			continue
 		}
 		if wrong, remedy := a.judge(arguments[key], p.target.Series); wrong != "" {
-			p.problems.add(at(key), where, named+", which "+wrong, remedy)
+			p.add(at(key), where, named+", which "+wrong, remedy)
 			continue
 		}
 		if slices.Contains(queueTypes, kind) && !slices.Contains(a.queues, kind) {
-			p.problems.add(at(key), where, named+", which a "+kind+" queue does not have",
+			p.add(at(key), where, named+", which a "+kind+" queue does not have",
 				"remove it, or write "+topology.QueueTypeArgument+": "+a.queues[0])
 		}
 	}
@@ -227,35 +227,35 @@ func (p *parser) defaultQueueType(vhost string) string {
 func (p *parser) contradictions(e entry, kind string, at func(string) Position) {
 	where, arguments := e.String(), e.Object("arguments")
 	if written := Text(e.written["type"].data); written != "" && written != kind {
-		p.problems.add(e.place("type"), where, fmt.Sprintf("has the type %s and %s: %s", written,
+		p.add(e.place("type"), where, fmt.Sprintf("has the type %s and %s: %s", written,
 			topology.QueueTypeArgument, kind), "keep one of them")
 	}
 	if kind == topology.QuorumQueue || kind == topology.StreamQueue {
 		if durable, _ := e.Properties["durable"].(bool); !durable {
-			p.problems.add(e.place("durable"), where, "is a "+kind+" queue and not durable",
+			p.add(e.place("durable"), where, "is a "+kind+" queue and not durable",
 				"remove `durable: false`, or write "+topology.QueueTypeArgument+": classic")
 		}
 		if autoDelete, _ := e.Properties["auto_delete"].(bool); autoDelete {
-			p.problems.add(e.place("auto_delete"), where, "is a "+kind+" queue that is to be deleted automatically",
+			p.add(e.place("auto_delete"), where, "is a "+kind+" queue that is to be deleted automatically",
 				"remove `auto_delete: true`, or write "+topology.QueueTypeArgument+": classic")
 		}
 	}
 	overflow, exchange := Text(arguments[argOverflow]), arguments[argDeadLetterExchange]
 	if kind == topology.QuorumQueue && overflow == "reject-publish-dlx" {
-		p.problems.add(at(argOverflow), where, "is a quorum queue with x-overflow reject-publish-dlx",
+		p.add(at(argOverflow), where, "is a quorum queue with x-overflow reject-publish-dlx",
 			"write drop-head or reject-publish")
 	}
 	if _, said := arguments[argDeadLetterKey]; said && exchange == nil {
-		p.problems.add(at(argDeadLetterKey), where, "has a dead-letter routing key and no dead-letter exchange",
+		p.add(at(argDeadLetterKey), where, "has a dead-letter routing key and no dead-letter exchange",
 			"add "+argDeadLetterExchange)
 	}
 	if Text(arguments[argDeadLetterStrategy]) == "at-least-once" {
 		if exchange == nil {
-			p.problems.add(at(argDeadLetterStrategy), where,
+			p.add(at(argDeadLetterStrategy), where,
 				"dead-letters at least once and has no dead-letter exchange", "add "+argDeadLetterExchange)
 		}
 		if overflow != "reject-publish" {
-			p.problems.add(at(argDeadLetterStrategy), where,
+			p.add(at(argDeadLetterStrategy), where,
 				"dead-letters at least once, which RabbitMQ does only with x-overflow reject-publish",
 				"add `x-overflow: reject-publish`")
 		}

@@ -17,7 +17,7 @@ func (p *parser) check() {
 	p.dropOwn()
 	for _, e := range p.entries {
 		if len(e.Text("name")) > longestName {
-			p.problems.add(e.place("name"), string(e.Kind), fmt.Sprintf("has a name of %d bytes", len(e.Text("name"))),
+			p.add(e.place("name"), string(e.Kind), fmt.Sprintf("has a name of %d bytes", len(e.Text("name"))),
 				fmt.Sprintf("use at most %d", longestName))
 			continue
 		}
@@ -91,7 +91,7 @@ func (p *parser) vhostThere(e entry) {
 		return
 	}
 	vhosts := append(p.names(VHost, ""), topology.DefaultVirtualHost)
-	p.problems.add(e.place("vhost"), e.String(), "names a virtual host that is not in the files",
+	p.add(e.place("vhost"), e.String(), "names a virtual host that is not in the files",
 		"add it to vhosts"+suggest.DidYouMean(e.VHost, vhosts))
 }
 
@@ -101,7 +101,7 @@ func (p *parser) exchangeThere(at Position, by ID, does, exchange string) {
 		p.has(ID{Kind: Exchange, VHost: by.VHost, Name: exchange}) {
 		return
 	}
-	p.problems.add(at, by.String(), fmt.Sprintf("%s the exchange %q, which is not in the files", does, exchange),
+	p.add(at, by.String(), fmt.Sprintf("%s the exchange %q, which is not in the files", does, exchange),
 		"add it to exchanges"+suggest.DidYouMean(exchange, p.names(Exchange, by.VHost)))
 }
 
@@ -110,13 +110,13 @@ func (p *parser) queueThere(at Position, by ID, does, queue string) {
 	if p.has(ID{Kind: Queue, VHost: by.VHost, Name: queue}) {
 		return
 	}
-	p.problems.add(at, by.String(), fmt.Sprintf("%s the queue %q, which is not in the files", does, queue),
+	p.add(at, by.String(), fmt.Sprintf("%s the queue %q, which is not in the files", does, queue),
 		"add it to queues"+suggest.DidYouMean(queue, p.names(Queue, by.VHost)))
 }
 
 func (p *parser) notReserved(e entry) {
 	if strings.HasPrefix(e.Name, "amq.") {
-		p.problems.add(e.place("name"), e.String(),
+		p.add(e.place("name"), e.String(),
 			"has a name that begins with \"amq.\", which RabbitMQ keeps for itself",
 			"use another name, or leave it out")
 	}
@@ -124,13 +124,13 @@ func (p *parser) notReserved(e entry) {
 
 func (p *parser) vhost(e entry) {
 	if e.Properties[KeyProtected] == true && p.target.Series.Compare(series4) < 0 {
-		p.problems.add(e.place(KeyProtected), e.String(),
+		p.add(e.place(KeyProtected), e.String(),
 			"is protected from deletion, which is known from 4.0.6 on",
 			"remove "+KeyProtected+"; the cluster runs "+p.target.Series.String())
 	}
 	kind := e.Text("default_queue_type")
 	if kind != "" && !slices.Contains(queueTypes, kind) {
-		p.problems.add(e.place("default_queue_type"), e.String(),
+		p.add(e.place("default_queue_type"), e.String(),
 			fmt.Sprintf("has the default_queue_type %q", kind),
 			"write one of "+strings.Join(queueTypes, ", ")+suggest.DidYouMean(kind, queueTypes))
 	}
@@ -139,23 +139,23 @@ func (p *parser) vhost(e entry) {
 func (p *parser) user(e entry) {
 	where := e.String()
 	if _, said := e.written["password"]; said {
-		p.problems.add(e.place("password"), where, "has its password in the file",
+		p.add(e.place("password"), where, "has its password in the file",
 			"remove it: the stack generates one; change a password that was in git")
 	}
 	switch {
 	case e.Name == "guest":
-		p.problems.add(e.place("name"), where, "is RabbitMQ's well-known default user", "use another name")
+		p.add(e.place("name"), where, "is RabbitMQ's well-known default user", "use another name")
 	case slices.Contains(p.target.Reserved, e.Name), e.Name == topology.AgentUsername:
-		p.problems.add(e.place("name"), where, "is a user of the stack's own",
+		p.add(e.place("name"), where, "is a user of the stack's own",
 			"use another name; the stack's configuration has the administrator's name and password")
 	}
 	if hash := e.Text(KeyPasswordHash); hash != "" && !IsHash(hash) {
-		p.problems.add(e.place(KeyPasswordHash), where, "has an invalid password_hash",
+		p.add(e.place(KeyPasswordHash), where, "has an invalid password_hash",
 			"write what `rabbitmqctl hash_password` or an export shows, or leave it out")
 	}
 	if hashing := e.Text(KeyHashing); hashing != "" &&
 		!slices.Contains(Hashings, hashing) {
-		p.problems.add(e.place(KeyHashing), where, fmt.Sprintf("has the hashing_algorithm %q", hashing),
+		p.add(e.place(KeyHashing), where, fmt.Sprintf("has the hashing_algorithm %q", hashing),
 			"write one of "+strings.Join(Hashings, ", ")+suggest.DidYouMean(hashing, Hashings))
 	}
 }
@@ -163,7 +163,7 @@ func (p *parser) user(e entry) {
 func (p *parser) permission(e entry) {
 	user := e.Text("user")
 	if !p.has(ID{Kind: User, Name: user}) {
-		p.problems.add(e.place("user"), e.String(),
+		p.add(e.place("user"), e.String(),
 			fmt.Sprintf("names the user %q, which is not in the files", user),
 			"add it to users"+suggest.DidYouMean(user, p.names(User, "")))
 	}
@@ -176,10 +176,10 @@ func (p *parser) limits(e entry, known ...string) {
 	at := e.place(KeyLimits)
 	for key, limit := range e.Object(KeyLimits) {
 		if !slices.Contains(known, key) {
-			p.problems.add(at, e.String(), fmt.Sprintf("have the unknown limit %q", key),
+			p.add(at, e.String(), fmt.Sprintf("have the unknown limit %q", key),
 				"write one of "+strings.Join(known, ", ")+suggest.DidYouMean(key, known))
 		} else if _, ok := limit.(int64); !ok {
-			p.problems.add(at, e.String(), fmt.Sprintf("have %s as %q", Canonical(limit), key),
+			p.add(at, e.String(), fmt.Sprintf("have %s as %q", Canonical(limit), key),
 				"write a whole number; a negative one is no limit")
 		}
 	}
@@ -209,14 +209,14 @@ func (p *parser) exchange(e entry) {
 			"write one of "+strings.Join(usual, ", "), kind, usual)
 	case kind == "x-modulus-hash" && p.target.Series.Compare(series43) >= 0: // which has it without the plugin
 	case kind == delayedMessage && !p.target.Enables(plugin):
-		p.problems.add(e.place("type"), e.String(),
+		p.add(e.place("type"), e.String(),
 			"has the type "+kind+", whose plugin does not come with RabbitMQ",
 			"bring it by warren:pluginFiles and name it in warren:plugins; or let messages expire in a queue with "+
 				"x-message-ttl and "+argDeadLetterExchange)
 	case plugin != "":
 		p.pluginOn(e.place("type"), e.ID, "has the type "+kind, plugin)
 	case kind == "x-local-random" && p.target.Series.Compare(series4) < 0:
-		p.problems.add(e.place("type"), e.String(), "has the type x-local-random, which is known from 4.0 on",
+		p.add(e.place("type"), e.String(), "has the type x-local-random, which is known from 4.0 on",
 			"use another type; the cluster runs "+p.target.Series.String())
 	}
 	written := e.written["arguments"].object
@@ -229,7 +229,7 @@ func (p *parser) exchange(e entry) {
 		case key == argAlternateExchange:
 			p.exchangeThere(at, e.ID, "has as its alternate", Text(v))
 		case plugin == "" && known:
-			p.problems.add(at, e.String(), "has the argument "+key+", which RabbitMQ does not know",
+			p.add(at, e.String(), "has the argument "+key+", which RabbitMQ does not know",
 				"remove it"+suggest.DidYouMean(key, []string{argAlternateExchange}))
 		}
 	}
@@ -238,7 +238,7 @@ func (p *parser) exchange(e entry) {
 // pluginOn reports that a plugin is needed that is not enabled.
 func (p *parser) pluginOn(at Position, id ID, why, plugin string) {
 	if !p.target.Enables(plugin) {
-		p.problems.add(at, id.String(), why+", for which the plugin "+plugin+" is not enabled",
+		p.add(at, id.String(), why+", for which the plugin "+plugin+" is not enabled",
 			"add it to warren:plugins")
 	}
 }
@@ -255,12 +255,12 @@ func (p *parser) binding(e entry) {
 	case "exchange":
 		p.exchangeThere(e.place("destination"), e.ID, "leads to", destination)
 	default:
-		p.problems.add(e.place("destination_type"), e.String(), fmt.Sprintf("has the destination_type %q", kind),
+		p.add(e.place("destination_type"), e.String(), fmt.Sprintf("has the destination_type %q", kind),
 			"write queue or exchange"+suggest.DidYouMean(kind, []string{"queue", "exchange"}))
 	}
 	if match, said := e.Object("arguments")["x-match"]; said &&
 		!slices.Contains(matches, Text(match)) {
-		p.problems.add(e.place("arguments"), e.String(), "has x-match "+Canonical(match),
+		p.add(e.place("arguments"), e.String(), "has x-match "+Canonical(match),
 			"write one of "+strings.Join(matches, ", ")+suggest.DidYouMean(Text(match), matches))
 	}
 }

@@ -326,9 +326,9 @@ func TestRawExportIsAnApplication(t *testing.T) {
 	text, err := os.ReadFile("testdata/definitions-4.3.json")
 	require.NoError(t, err)
 	_, err = definitions.Parse(diffTarget, definitions.Source{Name: "export.json", Text: text})
-	var mistakes *definitions.Error
+	var mistakes topology.Problems
 	require.ErrorAs(t, err, &mistakes)
-	for _, problem := range mistakes.Problems { // all else is fine
+	for _, problem := range mistakes { // all else is fine
 		assert.Regexp(t, "user guest is RabbitMQ's well-known default user|has a password in its", problem.String())
 	}
 }

@@ -31,9 +31,9 @@ const (
 
 // reader makes values of the nodes of one file.
 type reader struct {
-	file     string
-	problems *problems
-	count    *int
+	*parser
+	file  string
+	count *int
 }
 
 func (r reader) at(node *yaml.Node) Position {
@@ -46,7 +46,7 @@ func (r reader) value(node *yaml.Node, depth int) value {
 	if *r.count++; depth > deepest || *r.count > most {
 		if *r.count <= most { // once is enough
 			*r.count = most
-			r.problems.add(v.at, "the value", "is nested too deep", "write it without aliases within themselves")
+			r.add(v.at, "the value", "is nested too deep", "write it without aliases within themselves")
 		}
 		return v
 	}
@@ -87,7 +87,7 @@ func (r reader) members(object map[string]member, node *yaml.Node, depth int) {
 			continue
 		}
 		if first, twice := object[key.Value]; twice {
-			r.problems.add(r.at(key), "the key "+strconv.Quote(key.Value),
+			r.add(r.at(key), "the key "+strconv.Quote(key.Value),
 				fmt.Sprintf("was written before, in line %d", first.at.Line), "keep one of them")
 			continue
 		}
@@ -115,7 +115,7 @@ func (r reader) scalar(node *yaml.Node) any {
 	}
 	var data any
 	if err := node.Decode(&data); err != nil {
-		r.problems.add(r.at(node), "the value "+strconv.Quote(node.Value), "can't be read", err.Error())
+		r.add(r.at(node), "the value "+strconv.Quote(node.Value), "can't be read", err.Error())
 		return nil
 	}
 	return NormalNumber(data)

@@ -99,7 +99,7 @@ func (p *parser) parameter(e entry) {
 	}
 	value, isObject := e.Properties["value"].(map[string]any)
 	if !isObject {
-		p.problems.add(e.place("value"), where, "has the value "+Canonical(e.Properties["value"]),
+		p.add(e.place("value"), where, "has the value "+Canonical(e.Properties["value"]),
 			"write a map of keys and values")
 		return
 	}
@@ -111,12 +111,12 @@ func (p *parser) parameter(e entry) {
 			at = m.at
 		}
 		if !knownKey {
-			p.problems.add(at, where, fmt.Sprintf("has the unknown key %q", key),
+			p.add(at, where, fmt.Sprintf("has the unknown key %q", key),
 				"remove it"+suggest.DidYouMean(key, slices.Sorted(maps.Keys(c.keys))))
 			continue
 		}
 		if wrong, remedy := argument.judge(value[key], p.target.Series); wrong != "" {
-			p.problems.add(at, where, fmt.Sprintf("has %q, which %s", key, wrong), remedy)
+			p.add(at, where, fmt.Sprintf("has %q, which %s", key, wrong), remedy)
 		}
 		if strings.HasSuffix(key, "uri") {
 			p.uri(at, where, key, value[key])
@@ -136,10 +136,10 @@ func (p *parser) exactlyOne(e entry, value map[string]any, group []string) {
 	}
 	switch {
 	case len(there) == 0:
-		p.problems.add(e.place("value"), e.String(), fmt.Sprintf("has no %q", group[0]),
+		p.add(e.place("value"), e.String(), fmt.Sprintf("has no %q", group[0]),
 			"add "+strings.Join(group, " or "))
 	case len(there) > 1:
-		p.problems.add(e.place("value"), e.String(), "has "+strings.Join(there, " and "), "remove one of them")
+		p.add(e.place("value"), e.String(), "has "+strings.Join(there, " and "), "remove one of them")
 	}
 }
 
@@ -153,10 +153,10 @@ func (p *parser) uri(at Position, where, key string, v any) {
 		u, hasPassword, err := ParseAddress(Text(address))
 		switch {
 		case err != nil || u.Scheme != "amqp" && u.Scheme != "amqps":
-			p.problems.add(at, where, fmt.Sprintf("has a %q that is no AMQP address", key),
+			p.add(at, where, fmt.Sprintf("has a %q that is no AMQP address", key),
 				"write amqp://host/vhost, or amqp:// for this cluster")
 		case hasPassword:
-			p.problems.add(at, where, fmt.Sprintf("has a password in its %q", key),
+			p.add(at, where, fmt.Sprintf("has a password in its %q", key),
 				"write ${NAME} in its place, where NAME is a variable of the environment of `warren declare`")
 		}
 	}
@@ -166,7 +166,7 @@ func (p *parser) uri(at Position, where, key string, v any) {
 func (p *parser) upstreamSet(e entry) {
 	members, isList := e.Properties["value"].([]any)
 	if !isList {
-		p.problems.add(e.place("value"), e.String(), "is no list", "write [{upstream: name}]")
+		p.add(e.place("value"), e.String(), "is no list", "write [{upstream: name}]")
 		return
 	}
 	for _, m := range members {

@@ -2,6 +2,7 @@ package definitions
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -47,15 +48,18 @@ func (t Target) Enables(plugin string) bool {
 	})
 }
 
-// Parse reads an application from files. The error is an *Error with every mistake in all of them.
+// Parse reads an application from files. The error is [topology.Problems], with every mistake in all of them.
 func Parse(target Target, sources ...Source) (*Application, error) {
 	p := &parser{target: target, seen: map[ID]Item{}}
 	for _, source := range sources {
 		p.file(source)
 	}
 	p.check()
-	if err := p.problems.err(); err != nil {
-		return nil, err
+	if len(p.problems) > 0 {
+		slices.SortStableFunc(p.problems, func(a, b topology.Problem) int {
+			return cmp.Or(strings.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line))
+		})
+		return nil, p.problems
 	}
 	return New(maps.Values(p.seen)), nil
 }
@@ -77,11 +81,17 @@ func (e entry) place(key string) Position {
 // parser collects what files say, and what is wrong with it.
 type parser struct {
 	target   Target
-	problems problems
+	problems topology.Problems
 	entries  []entry
 	seen     map[ID]Item
 	// own are users of Warren's own that an export names; nothing of theirs is the application's.
 	own []string
+}
+
+// add reports a problem of a thing, such as "queue orders".
+func (p *parser) add(at Position, thing, wrong, remedy string) {
+	p.problems = append(p.problems,
+		topology.Problem{File: at.File, Line: at.Line, Key: thing, Wrong: wrong, Remedy: remedy})
 }
 
 // file reads one file.
@@ -91,7 +101,7 @@ func (p *parser) file(source Source) {
 	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
 		return // an empty file asks for nothing
 	} else if err != nil {
-		p.problems.add(Position{File: source.Name, Line: lineOf(err)}, "the file",
+		p.add(Position{File: source.Name, Line: lineOf(err)}, "the file",
 			"is neither YAML nor JSON",
 			strings.TrimPrefix(err.Error(), "yaml: "))
 		return
@@ -102,12 +112,12 @@ func (p *parser) file(source Source) {
 		if err != nil {
 			line = lineOf(err)
 		}
-		p.problems.add(Position{File: source.Name, Line: line}, "the file", "has a second document",
+		p.add(Position{File: source.Name, Line: line}, "the file", "has a second document",
 			"remove the line `---` before it")
 	}
-	root := reader{source.Name, &p.problems, new(int)}.value(document.Content[0], 0)
+	root := reader{p, source.Name, new(int)}.value(document.Content[0], 0)
 	if root.object == nil {
-		p.problems.add(root.at, "the file", "is no map", "write sections such as `queues:` with a list each")
+		p.add(root.at, "the file", "is no map", "write sections such as `queues:` with a list each")
 		return
 	}
 	for _, key := range slices.Sorted(maps.Keys(root.object)) {
@@ -117,7 +127,7 @@ func (p *parser) file(source Source) {
 		case i >= 0:
 			p.section(Sections[i], m)
 		case !slices.Contains(ignored, key):
-			p.problems.add(m.at, "the key "+strconv.Quote(key), "is unknown",
+			p.add(m.at, "the key "+strconv.Quote(key), "is unknown",
 				"remove it"+suggest.DidYouMean(key, sectionKeys()))
 		}
 	}
@@ -140,12 +150,12 @@ func (p *parser) section(s Section, m member) {
 		return // `queues:` with nothing below asks for none
 	}
 	if m.list == nil && m.object != nil || m.list == nil && !isList(m.data) {
-		p.problems.add(m.at, "the section "+s.Key, "is no list", "write one entry a line, each with a `-`")
+		p.add(m.at, "the section "+s.Key, "is no list", "write one entry a line, each with a `-`")
 		return
 	}
 	for _, v := range m.list {
 		if v.object == nil {
-			p.problems.add(v.at, "an entry of "+s.Key, "is no map",
+			p.add(v.at, "an entry of "+s.Key, "is no map",
 				"write its keys, such as {"+strings.Join(s.RequiredKeys(), ": ..., ")+": ...}")
 			continue
 		}
@@ -162,19 +172,19 @@ func (p *parser) entry(s Section, v value) {
 		m := v.object[key]
 		f, known := s.Fields[key]
 		if !known {
-			p.problems.add(m.at, where, "has the unknown key "+strconv.Quote(key),
+			p.add(m.at, where, "has the unknown key "+strconv.Quote(key),
 				"remove it"+suggest.DidYouMean(key, s.Keys()))
 			continue
 		}
 		data, ok := f.Read(m.data)
 		if !ok {
-			p.problems.add(m.at, where, fmt.Sprintf("has %s as %q", Canonical(m.data), key),
+			p.add(m.at, where, fmt.Sprintf("has %s as %q", Canonical(m.data), key),
 				"write "+string(f.Form))
 			sound = false
 			continue
 		}
 		if empty, isText := data.(string); isText && empty == "" && f.Required && !f.MayBeEmpty {
-			p.problems.add(m.at, where, fmt.Sprintf("has an empty %q", key), "write "+string(f.Form))
+			p.add(m.at, where, fmt.Sprintf("has an empty %q", key), "write "+string(f.Form))
 			sound = false
 		}
 		if f.Form == FormPattern {
@@ -184,7 +194,7 @@ func (p *parser) entry(s Section, v value) {
 	}
 	for _, key := range s.RequiredKeys() {
 		if _, set := v.object[key]; !set {
-			p.problems.add(v.at, where, fmt.Sprintf("has no %q", key), "write "+string(s.Fields[key].Form))
+			p.add(v.at, where, fmt.Sprintf("has no %q", key), "write "+string(s.Fields[key].Form))
 			sound = false
 		}
 	}
@@ -194,7 +204,7 @@ func (p *parser) entry(s Section, v value) {
 	}
 	s.Complete(e.Properties)
 	for _, item := range s.Normalise(e.Item) {
-		p.add(entry{item, e.written})
+		p.accept(entry{item, e.written})
 	}
 }
 
@@ -207,8 +217,8 @@ func (p *parser) remember(s Section, e entry) {
 	}
 }
 
-// add takes an entry up, unless it is there twice or Warren's own.
-func (p *parser) add(e entry) {
+// accept takes an entry up, unless it is there twice or Warren's own.
+func (p *parser) accept(e entry) {
 	if e.Kind == User && slices.Contains(e.Tags(), topology.ManagedTag) {
 		p.own = append(p.own, e.Name)
 		return
@@ -221,7 +231,7 @@ func (p *parser) add(e entry) {
 		// An export has a virtual host's limits in two places.
 		if e.Kind != VHostLimits ||
 			Canonical(first.Properties) != Canonical(e.Properties) {
-			p.problems.add(e.At, e.String(), "was written before, in "+first.At.String(), "keep one of them")
+			p.add(e.At, e.String(), "was written before, in "+first.At.String(), "keep one of them")
 		}
 		return
 	}
@@ -255,3 +265,16 @@ func sectionKeys() []string {
 }
 
 func isList(data any) bool { _, is := data.([]any); return is }
+
+// unknown reports a name that RabbitMQ does not know. If the cluster has a plugin that does not come with
+// RabbitMQ, the plugin may know it. Then only a name that looks like a known one is reported.
+func (p *parser) unknown(at Position, where, wrong, remedy, name string, known []string) {
+	similar := suggest.DidYouMean(name, known)
+	others := slices.ContainsFunc(p.target.Plugins, func(name string) bool {
+		_, shipped := topology.ShippedPlugins[name]
+		return !shipped
+	})
+	if similar != "" || !others {
+		p.add(at, where, wrong, remedy+similar)
+	}
+}

@@ -220,10 +220,10 @@ func TestMistakesAreToldWithTheirLine(t *testing.T) {
 				of = test.target
 			}
 			_, err := definitions.Parse(of, definitions.Source{Name: "app.yaml", Text: []byte(test.file)})
-			var mistakes *definitions.Error
+			var mistakes topology.Problems
 			require.ErrorAs(t, err, &mistakes)
 			var lines []string
-			for _, problem := range mistakes.Problems {
+			for _, problem := range mistakes {
 				lines = append(lines, problem.String())
 			}
 			require.Len(t, lines, len(test.want), "%s", strings.Join(lines, "\n"))
@@ -269,10 +269,10 @@ func TestMistakesOfAllFilesAreToldAtOnce(t *testing.T) {
 			{"source":"e","vhost":"/","destination":"q","destination_type":"queue","routing_key":"","arguments":{}},
 			{"source":"f","vhost":"/","destination":"q","destination_type":"queue","routing_key":"","arguments":{}}],
 			"queues":[{"name":"q","vhost":"/","durable":true,"auto_delete":false,"arguments":{}}]}`)})
-	var mistakes *definitions.Error
+	var mistakes topology.Problems
 	require.ErrorAs(t, err, &mistakes)
 	text := err.Error()
-	assert.Equal(t, 3, len(mistakes.Problems), text)
+	assert.Equal(t, 3, len(mistakes), text)
 	assert.Contains(t, text, "3 mistakes; nothing was changed")
 	assert.Contains(t, text, "a.yaml:4: queue q has the unknown key")
 	assert.Contains(t, text, `b.json:3: binding f -> queue q in vhost / begins at the exchange "f"`)
@@ -280,7 +280,7 @@ func TestMistakesOfAllFilesAreToldAtOnce(t *testing.T) {
 }
 
 func TestErrorCountsOneMistake(t *testing.T) {
-	err := error(&definitions.Error{Problems: []definitions.Problem{{Where: "queue"}}})
+	err := error(topology.Problems{{File: "app.yaml", Key: "queue"}})
 	assert.Contains(t, err.Error(), "1 mistake;")
-	assert.True(t, errors.As(err, new(*definitions.Error)))
+	assert.True(t, errors.As(err, new(topology.Problems)))
 }

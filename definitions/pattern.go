@@ -30,7 +30,7 @@ func (p *parser) pattern(at Position, where, key, expression string) {
 		return
 	}
 	if what, ours := tellable[mistake.Code]; ours {
-		p.problems.add(at, where, "has the regular expression "+Canonical(expression)+" as "+
+		p.add(at, where, "has the regular expression "+Canonical(expression)+" as "+
 			Canonical(key), what)
 	}
 }

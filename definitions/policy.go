@@ -91,7 +91,7 @@ func (p *parser) policy(e entry) {
 	}
 	properties := e.Object(KeyDefinition)
 	if len(properties) == 0 {
-		p.problems.add(e.place(KeyDefinition), where, "has an empty definition",
+		p.add(e.place(KeyDefinition), where, "has an empty definition",
 			"write what it is to set")
 	}
 	for _, key := range slices.Sorted(maps.Keys(properties)) {
@@ -102,7 +102,7 @@ func (p *parser) policy(e entry) {
 			continue
 		}
 		if ok, why := argument.known(p.target.Series); !ok {
-			p.problems.add(at(key), where, fmt.Sprintf("sets %q, which %s", key, why),
+			p.add(at(key), where, fmt.Sprintf("sets %q, which %s", key, why),
 				"remove it; the cluster runs "+p.target.Series.String())
 			continue
 		}
@@ -110,7 +110,7 @@ func (p *parser) policy(e entry) {
 			p.pluginOn(at(key), e.ID, fmt.Sprintf("sets %q", key), argument.plugin)
 		}
 		if wrong, remedy := argument.judge(properties[key], p.target.Series); wrong != "" {
-			p.problems.add(at(key), where, fmt.Sprintf("sets %q, which %s", key, wrong), remedy)
+			p.add(at(key), where, fmt.Sprintf("sets %q, which %s", key, wrong), remedy)
 		}
 	}
 	p.policyReferences(e, at)
@@ -122,10 +122,10 @@ func (p *parser) applyTo(e entry) {
 	switch {
 	case !known:
 		names := slices.Sorted(maps.Keys(targets))
-		p.problems.add(e.place(KeyApplyTo), e.String(), fmt.Sprintf("applies to %q", applyTo),
+		p.add(e.place(KeyApplyTo), e.String(), fmt.Sprintf("applies to %q", applyTo),
 			"write one of "+strings.Join(names, ", ")+suggest.DidYouMean(applyTo, names))
 	case p.target.Series.Compare(since) < 0:
-		p.problems.add(e.place(KeyApplyTo), e.String(),
+		p.add(e.place(KeyApplyTo), e.String(),
 			fmt.Sprintf("applies to %q, which is known from %s on", applyTo, since),
 			"write queues; the cluster runs "+p.target.Series.String())
 	}
@@ -142,7 +142,7 @@ func (p *parser) policyReferences(e entry, at func(string) Position) {
 	upstream, set := Text(properties["federation-upstream"]), Text(
 		properties["federation-upstream-set"])
 	if upstream != "" && set != "" {
-		p.problems.add(at("federation-upstream-set"), e.String(),
+		p.add(at("federation-upstream-set"), e.String(),
 			"has federation-upstream and federation-upstream-set", "remove one of them")
 	}
 	if upstream != "" {
@@ -163,6 +163,6 @@ func (p *parser) parameterThere(at Position, by ID, component, name string) {
 			names = append(names, rest)
 		}
 	}
-	p.problems.add(at, by.String(), fmt.Sprintf("names the %s %q, which is not in the files", component, name),
+	p.add(at, by.String(), fmt.Sprintf("names the %s %q, which is not in the files", component, name),
 		"add it to parameters"+suggest.DidYouMean(name, names))
 }

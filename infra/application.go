@@ -13,7 +13,6 @@ import (
 	"warren/internal/project"
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/stackconfig"
 )
 
 const userPasswords = "userPasswords"
@@ -34,10 +33,10 @@ func readApplication(project string, cluster *topology.Cluster) (*definitions.Ap
 	for _, file := range cluster.Application {
 		text, err := os.ReadFile(filepath.Join(project, file))
 		if err != nil {
-			return nil, &stackconfig.ValidationError{Problems: []stackconfig.Problem{{
+			return nil, topology.Problems{{
 				Key: "application", Wrong: "names a file that can't be read (" + err.Error() + ")",
 				Remedy: "write the path of a file in the project's folder, or [] for none",
-			}}}
+			}}
 		}
 		sources = append(sources, definitions.Source{Name: file, Text: text})
 	}
@@ -92,9 +91,9 @@ func (s settings) userPasswords(users []string) (map[string]string, error) {
 		return nil, nil
 	}
 	const how = "`pulumi config set --secret --path 'warren:userPasswords[\"NAME\"]'`"
-	var problems []stackconfig.Problem
+	var problems topology.Problems
 	add := func(key, wrong, remedy string) {
-		problems = append(problems, stackconfig.Problem{Key: key, Wrong: wrong, Remedy: remedy})
+		problems = append(problems, topology.Problem{Key: key, Wrong: wrong, Remedy: remedy})
 	}
 	if !slices.Contains(s.encrypted, namespace+userPasswords) {
 		add(userPasswords, "is stored in plain text", "set each with "+how)
@@ -113,7 +112,7 @@ func (s settings) userPasswords(users []string) (map[string]string, error) {
 		}
 	}
 	if len(problems) > 0 {
-		return nil, &stackconfig.ValidationError{Problems: problems}
+		return nil, problems
 	}
 	return passwords, nil
 }

@@ -79,7 +79,7 @@ func TestApplicationsFilesAreRead(t *testing.T) {
 
 	folder, cluster = clusterOf(t, "users: [{name: admin}]")
 	_, err = readApplication(folder, cluster)
-	var mistakes *definitions.Error
+	var mistakes topology.Problems
 	assert.ErrorAs(t, err, &mistakes)
 
 	folder, cluster = clusterOf(t)

@@ -8,13 +8,12 @@ import (
 	"strconv"
 
 	"warren/topology"
-	"warren/topology/stackconfig"
 )
 
 // readPlugins looks at the files with plugins, whose paths begin at the project's folder, and notes their
 // hashes. The error lists every mistake in them.
 func readPlugins(project string, cluster *topology.Cluster) error {
-	var problems []stackconfig.Problem
+	var problems topology.Problems
 	for i, file := range cluster.PluginFiles {
 		path := file.Path
 		if !filepath.IsAbs(path) {
@@ -28,7 +27,7 @@ func readPlugins(project string, cluster *topology.Cluster) error {
 			wrong = err.Error()
 		}
 		if wrong != "" {
-			problems = append(problems, stackconfig.Problem{
+			problems = append(problems, topology.Problem{
 				Key: "pluginFiles", Wrong: "names " + strconv.Quote(file.Path) + ", which " + wrong,
 				Remedy: "give the .ez file of the plugin's release, under the name that it has there",
 			})
@@ -37,7 +36,7 @@ func readPlugins(project string, cluster *topology.Cluster) error {
 		cluster.PluginFiles[i].Hash = hex.EncodeToString(sum[:])
 	}
 	if len(problems) > 0 {
-		return &stackconfig.ValidationError{Problems: problems}
+		return problems
 	}
 	return nil
 }

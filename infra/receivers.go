@@ -15,19 +15,19 @@ func (s settings) receivers(cluster *topology.Cluster) (string, error) {
 	if !set {
 		return "", nil
 	}
-	var problems []stackconfig.Problem
+	var problems topology.Problems
 	add := func(wrong, remedy string) {
-		problems = append(problems, stackconfig.Problem{Key: key, Wrong: wrong, Remedy: remedy})
+		problems = append(problems, topology.Problem{Key: key, Wrong: wrong, Remedy: remedy})
 	}
 	if !slices.Contains(s.encrypted, namespace+key) {
 		add("is stored in plain text", "set it with `pulumi config set --secret warren:"+key+" <receivers.yaml`")
 	}
-	if cluster != nil && cluster.Monitoring == nil {
+	if cluster != nil && !cluster.HasPrometheus() {
 		add("is set, but the stack has no Alertmanager", "set warren:monitoring to true, or remove it")
 	}
 	var own error
 	if len(problems) > 0 {
-		own = &stackconfig.ValidationError{Problems: problems}
+		own = problems
 	}
 	return text, joinMistakes(own, stackconfig.ValidateReceivers(text))
 }

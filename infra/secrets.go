@@ -10,7 +10,7 @@ import (
 // secrets returns the secrets that are configured; the others are empty.
 func (s settings) secrets() (topology.Secrets, error) {
 	var configured topology.Secrets
-	var problems []stackconfig.Problem
+	var problems topology.Problems
 	for _, field := range []struct {
 		name  string
 		value *string
@@ -26,12 +26,12 @@ func (s settings) secrets() (topology.Secrets, error) {
 		}
 		*field.value = value
 		if value == "" {
-			problems = append(problems, stackconfig.Problem{
+			problems = append(problems, topology.Problem{
 				Key: field.name, Wrong: "is empty", Remedy: "set it, or leave the key out to have one generated",
 			})
 		}
 		if !slices.Contains(s.encrypted, key) {
-			problems = append(problems, stackconfig.Problem{
+			problems = append(problems, topology.Problem{
 				Key:    field.name,
 				Wrong:  "is stored in plain text",
 				Remedy: "set it with `pulumi config set --secret " + key + "`",
@@ -39,7 +39,7 @@ func (s settings) secrets() (topology.Secrets, error) {
 		}
 	}
 	if len(problems) > 0 {
-		return topology.Secrets{}, &stackconfig.ValidationError{Problems: problems}
+		return topology.Secrets{}, problems
 	}
 	// What is left out is no mistake.
 	fine := topology.Secrets{AdminPassword: "-", StatsPassword: "-", ErlangCookie: "-"}

@@ -60,18 +60,18 @@ func (s settings) resolve(stack string) (*topology.Cluster, topology.Secrets, er
 
 // joinMistakes makes one list of the mistakes in several errors.
 func joinMistakes(errs ...error) error {
-	var mistakes stackconfig.ValidationError
+	var mistakes topology.Problems
 	var others []error
 	for _, err := range errs {
-		var invalid *stackconfig.ValidationError
+		var invalid topology.Problems
 		if errors.As(err, &invalid) {
-			mistakes.Problems = append(mistakes.Problems, invalid.Problems...)
+			mistakes = append(mistakes, invalid...)
 		} else {
 			others = append(others, err)
 		}
 	}
-	if len(mistakes.Problems) > 0 {
-		others = slices.Insert(others, 0, error(&mistakes))
+	if len(mistakes) > 0 {
+		others = slices.Insert(others, 0, error(mistakes))
 	}
 	return errors.Join(others...)
 }

@@ -10,7 +10,6 @@ import (
 	"warren/infra/component"
 	"warren/topology"
 	"warren/topology/certificate"
-	"warren/topology/stackconfig"
 )
 
 // ownCertificate returns the operator's own certificate, if one is configured. The error lists every mistake
@@ -24,9 +23,9 @@ func (s settings) ownCertificate(cluster *topology.Cluster, now time.Time) (cert
 	if !own.Given() {
 		return own, nil
 	}
-	var problems []stackconfig.Problem
+	var problems topology.Problems
 	if own.Key != "" && !slices.Contains(s.encrypted, namespace+certificate.KeyKey) {
-		problems = append(problems, stackconfig.Problem{
+		problems = append(problems, topology.Problem{
 			Key: certificate.KeyKey, Wrong: "is stored in plain text",
 			Remedy: "have another certificate issued, and set its key with `pulumi config set --secret " +
 				"warren:tlsKey <key.pem`",
@@ -36,24 +35,22 @@ func (s settings) ownCertificate(cluster *topology.Cluster, now time.Time) (cert
 	if cluster != nil {
 		names = cluster.ServerNames()
 		if !cluster.HasTLS() {
-			problems = append(problems, stackconfig.Problem{
+			problems = append(problems, topology.Problem{
 				Key: certificate.CertificateKey, Wrong: "is set, but warren:tls is off",
 				Remedy: "set warren:tls to optional or required, or remove the certificate",
 			})
 		}
 	}
 	if cluster != nil && cluster.NeedsTLSBetweenHosts() && len(own.Authority) > certificate.HAProxyLimit {
-		problems = append(problems, stackconfig.Problem{
+		problems = append(problems, topology.Problem{
 			Key:    certificate.AuthorityKey,
 			Wrong:  fmt.Sprintf("has %d bytes, and HAProxy takes %d", len(own.Authority), certificate.HAProxyLimit),
 			Remedy: "give the certificate of the authority that signed yours, and no others",
 		})
 	}
-	for _, m := range own.Check(names, now) {
-		problems = append(problems, stackconfig.Problem{Key: m.Part, Wrong: m.Wrong, Remedy: m.Remedy})
-	}
+	problems = append(problems, own.Check(names, now)...)
 	if len(problems) > 0 {
-		return own, &stackconfig.ValidationError{Problems: problems}
+		return own, problems
 	}
 	return own, nil
 }
@@ -64,11 +61,11 @@ func clientAuthorityEnded(cluster *topology.Cluster, now time.Time) error {
 	if cluster == nil {
 		return nil
 	}
-	var problems []stackconfig.Problem
+	var problems topology.Problems
 	authorities, _ := certificate.Parse(cluster.TLSClientAuthority) // which was read before
 	for _, a := range authorities {
 		if now.After(a.NotAfter) {
-			problems = append(problems, stackconfig.Problem{
+			problems = append(problems, topology.Problem{
 				Key: "tlsClientCaCertificate", Wrong: fmt.Sprintf("has the certificate of %q, which expired on %s",
 					a.Subject.CommonName, a.NotAfter.UTC().Format(time.DateOnly)),
 				Remedy: "remove that certificate, or replace it by one that is valid",
@@ -76,7 +73,7 @@ func clientAuthorityEnded(cluster *topology.Cluster, now time.Time) error {
 		}
 	}
 	if len(problems) > 0 {
-		return &stackconfig.ValidationError{Problems: problems}
+		return problems
 	}
 	return nil
 }

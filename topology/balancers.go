@@ -83,7 +83,7 @@ type BalancerPort struct {
 // of its metrics, which a Prometheus on another host reads.
 func (b Balancer) Ports() []BalancerPort {
 	var ports []BalancerPort
-	amqp := b.Cluster.clientPort(b.Cluster.LoadBalancer.AMQPPort)
+	amqp := b.Cluster.clientPort(b.Cluster.Ports.LoadBalancerAMQP)
 	for _, p := range b.Cluster.LoadBalancerPorts() {
 		// The formation asks whether somebody answers at the virtual address.
 		asked := b.Cluster.VirtualAddress != "" && p.Outside == amqp
@@ -119,7 +119,7 @@ func (c *Cluster) VirtualAMQP() string {
 	if c.VirtualAddress == "" {
 		return ""
 	}
-	return c.balanced(c.LoadBalancer.AMQPPort)
+	return c.balanced(c.Ports.LoadBalancerAMQP)
 }
 
 // balancedAddress is where clients that know one address only find a load balancer.

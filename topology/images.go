@@ -31,15 +31,15 @@ const (
 
 // Images are the references of the images that the stack's containers have.
 func (c *Cluster) Images() []string {
-	images := []string{c.Image, c.LoadBalancer.Image}
+	images := []string{c.Image, c.HAProxyImage}
 	if c.VirtualAddress != "" {
 		images = append(images, KeepalivedImage)
 	}
-	if m := c.Monitoring; m != nil {
-		images = append(images, m.PrometheusImage, m.AlertmanagerImage)
-		if m.GrafanaImage != "" {
-			images = append(images, m.GrafanaImage)
-		}
+	if c.HasPrometheus() {
+		images = append(images, c.Monitoring.PrometheusImage, c.Monitoring.AlertmanagerImage)
+	}
+	if c.HasGrafana() {
+		images = append(images, c.Monitoring.GrafanaImage)
 	}
 	return images
 }

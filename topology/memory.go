@@ -15,7 +15,7 @@ const (
 // is half full. It would stay there, because blocked publishers don't fill the log (seen with 1 GiB and
 // messages of 64 KiB).
 func (c *Cluster) WALSize() int64 {
-	size := int64(float64(c.MemoryLimit) * c.MemoryHighWatermark / walsInMemory)
+	size := int64(float64(c.MemoryLimit.Bytes()) * c.MemoryHighWatermark / walsInMemory)
 	if size >= DefaultWALSize {
 		return 0
 	}

@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -16,7 +17,7 @@ func TestWALSize(t *testing.T) {
 		{1 << 30, 0.5, 1 << 30 / 10},
 		{8 << 30, 0.6, 0}, // RabbitMQ's own is small enough
 	} {
-		c := Cluster{MemoryLimit: tc.limit, MemoryHighWatermark: tc.watermark}
+		c := Cluster{Config: Config{MemoryLimit: Size(fmt.Sprint(tc.limit)), MemoryHighWatermark: tc.watermark}}
 		require.Equal(t, tc.want, c.WALSize(), "%d bytes, %g", tc.limit, tc.watermark)
 	}
 }

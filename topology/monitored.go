@@ -8,30 +8,19 @@ const AlertmanagerMemory = 128 << 20
 // GrafanaMemory is that of Grafana's.
 const GrafanaMemory = 384 << 20
 
-// Memory is what all containers of the monitoring may take, in bytes.
-func (m *Monitoring) Memory() int64 {
-	memory := m.MemoryLimit + AlertmanagerMemory
-	if m.GrafanaImage != "" {
+// HasPrometheus reports whether the stack has a Prometheus and an Alertmanager of its own.
+func (c *Cluster) HasPrometheus() bool { return c.Monitoring.Enabled && c.Monitoring.Remote == "" }
+
+// HasGrafana reports whether it has a Grafana as well.
+func (c *Cluster) HasGrafana() bool { return c.HasPrometheus() && c.Monitoring.GrafanaImage != "" }
+
+// MonitoringMemory is what all containers of the monitoring may take, in bytes.
+func (c *Cluster) MonitoringMemory() int64 {
+	memory := c.Monitoring.MemoryLimit.Bytes() + AlertmanagerMemory
+	if c.HasGrafana() {
 		memory += GrafanaMemory
 	}
 	return memory
-}
-
-// Monitoring is the Prometheus and the Alertmanager of a stack. The ports are published on the host of the
-// first load balancer.
-type Monitoring struct {
-	PrometheusImage   string
-	AlertmanagerImage string
-	PrometheusPort    int
-	AlertmanagerPort  int
-	// GrafanaImage is empty if the stack has no Grafana of its own.
-	GrafanaImage string
-	GrafanaPort  int
-	// Retention is a duration as Prometheus takes it.
-	Retention string
-	// RetentionSize and MemoryLimit are in bytes.
-	RetentionSize int64
-	MemoryLimit   int64
 }
 
 // MonitoringOutput tells how to reach a stack's Prometheus and Alertmanager. Their user is Outputs.Username,
@@ -78,25 +67,18 @@ func MonitoringVolumeName(container string) string { return container + VolumeSu
 
 // MonitoringOutput tells how to reach the stack's Prometheus; nil if it has none.
 func (c *Cluster) MonitoringOutput() *MonitoringOutput {
-	if c.RemotePrometheus != "" {
-		return &MonitoringOutput{
-			PrometheusURL: c.RemotePrometheus, Remote: true, Queues: c.WatchedQueues, Targets: c.WatchedTargets,
-		}
-	}
-	if c.Monitoring == nil {
+	m := c.Monitoring
+	if !m.Enabled {
 		return nil
 	}
-	out := &MonitoringOutput{
-		Queues:          c.WatchedQueues,
-		Targets:         c.WatchedTargets,
-		PrometheusURL:   c.httpURL(c.hostPort(c.MonitoringHost(), c.Monitoring.PrometheusPort), ""),
-		AlertmanagerURL: c.httpURL(c.hostPort(c.MonitoringHost(), c.Monitoring.AlertmanagerPort), ""),
-		Prometheus:      c.PrometheusContainerName(),
-		Alertmanager:    c.AlertmanagerContainerName(),
+	out := &MonitoringOutput{PrometheusURL: m.Remote, Remote: m.Remote != "", Queues: m.Queues, Targets: m.Targets}
+	at := func(port int) string { return c.httpURL(c.hostPort(c.MonitoringHost(), port), "") }
+	if c.HasPrometheus() {
+		out.Prometheus, out.PrometheusURL = c.PrometheusContainerName(), at(c.Ports.Prometheus)
+		out.Alertmanager, out.AlertmanagerURL = c.AlertmanagerContainerName(), at(c.Ports.Alertmanager)
 	}
-	if c.Monitoring.GrafanaImage != "" {
-		out.GrafanaURL = c.httpURL(c.hostPort(c.MonitoringHost(), c.Monitoring.GrafanaPort), "")
-		out.Grafana = c.GrafanaContainerName()
+	if c.HasGrafana() {
+		out.Grafana, out.GrafanaURL = c.GrafanaContainerName(), at(c.Ports.Grafana)
 	}
 	return out
 }

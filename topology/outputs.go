@@ -164,15 +164,15 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 	}
 	for _, b := range c.Balancers() {
 		out.BalancedAMQPURLs = append(out.BalancedAMQPURLs,
-			c.amqpURL(b.Host, c.clientPort(c.LoadBalancer.AMQPPort), s))
+			c.amqpURL(b.Host, c.clientPort(c.Ports.LoadBalancerAMQP), s))
 		out.ManagementURLs = append(out.ManagementURLs,
-			c.httpURL(c.hostPort(b.Host, c.clientPort(c.LoadBalancer.ManagementPort)), ""))
+			c.httpURL(c.hostPort(b.Host, c.clientPort(c.Ports.LoadBalancerManagement)), ""))
 		balancer := LoadBalancerOutput{
 			Container:      b.ContainerName(),
 			Config:         b.ConfigContainerName(),
-			AMQPPort:       c.clientPort(c.LoadBalancer.AMQPPort),
-			ManagementPort: c.clientPort(c.LoadBalancer.ManagementPort),
-			StatsPort:      c.clientPort(c.LoadBalancer.StatsPort),
+			AMQPPort:       c.clientPort(c.Ports.LoadBalancerAMQP),
+			ManagementPort: c.clientPort(c.Ports.LoadBalancerManagement),
+			StatsPort:      c.clientPort(c.Ports.Stats),
 			Host:           b.Host,
 		}
 		if c.VirtualAddress != "" {
@@ -181,9 +181,9 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 		out.LoadBalancers = append(out.LoadBalancers, balancer)
 	}
 	out.LoadBalancer = out.LoadBalancers[0]
-	out.AMQPURL = c.amqpURLAt(c.balanced(c.LoadBalancer.AMQPPort), s)
-	out.ManagementURL = c.httpURL(c.balanced(c.LoadBalancer.ManagementPort), "")
-	out.StatsURL = c.httpURL(c.balanced(c.LoadBalancer.StatsPort), StatsPath)
+	out.AMQPURL = c.amqpURLAt(c.balanced(c.Ports.LoadBalancerAMQP), s)
+	out.ManagementURL = c.httpURL(c.balanced(c.Ports.LoadBalancerManagement), "")
+	out.StatsURL = c.httpURL(c.balanced(c.Ports.Stats), StatsPath)
 	for _, n := range c.Nodes {
 		out.AMQPURLs = append(out.AMQPURLs, c.amqpURL(n.Host, c.clientPort(n.AMQPPort), s))
 		out.Nodes = append(out.Nodes, NodeOutput{
@@ -233,13 +233,13 @@ func (o Outputs) AsAdministrator() Outputs {
 // UserOutput tells how a user logs in with a password, to work in a virtual host.
 func (c *Cluster) UserOutput(name, password, vhost string) UserOutput {
 	at := func(address string) string { return c.amqpURI(name, password, address, vhost) }
-	out := UserOutput{Password: password, AMQPURL: at(c.balanced(c.LoadBalancer.AMQPPort))}
+	out := UserOutput{Password: password, AMQPURL: at(c.balanced(c.Ports.LoadBalancerAMQP))}
 	for _, n := range c.Nodes {
 		out.AMQPURLs = append(out.AMQPURLs, at(c.hostPort(n.Host, c.clientPort(n.AMQPPort))))
 	}
 	for _, b := range c.Balancers() {
 		out.BalancedAMQPURLs = append(out.BalancedAMQPURLs,
-			at(c.hostPort(b.Host, c.clientPort(c.LoadBalancer.AMQPPort))))
+			at(c.hostPort(b.Host, c.clientPort(c.Ports.LoadBalancerAMQP))))
 	}
 	return out
 }

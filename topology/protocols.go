@@ -1,5 +1,9 @@
 package topology
 
+import (
+	"slices"
+)
+
 // Protocol is one that a plugin serves at ports of its own, on every node. AMQP 1.0 is none: it is served at
 // the port of AMQP 0-9-1.
 type Protocol struct {
@@ -16,6 +20,15 @@ type Protocol struct {
 
 // StreamPlugin serves the protocol of streams.
 const StreamPlugin = "rabbitmq_stream"
+
+// Protocols returns the protocols whose plugins are on.
+func (c *Cluster) Protocols() []Protocol {
+	return slices.DeleteFunc([]Protocol{
+		{"MQTT", "mqtt", "rabbitmq_mqtt", 1883, 8883, c.Ports.MQTT},
+		{"STOMP", "stomp", "rabbitmq_stomp", 61613, 61614, c.Ports.STOMP},
+		{"streams", "stream", StreamPlugin, 5552, 5551, c.Ports.Stream},
+	}, func(p Protocol) bool { return !slices.Contains(c.Plugins, p.Plugin) })
+}
 
 // outsidePort is the port on the host at which a node serves a protocol in plain text.
 func (c *Cluster) outsidePort(n Node, p Protocol) int {
@@ -36,10 +49,10 @@ type Address struct {
 // StreamAddress is where clients reach the streams of a node. Nodes tell them, because a stream's leader is
 // on one node and its replicas are on others. It is nil without the plugin.
 func (c *Cluster) StreamAddress(n Node) *Address {
-	for _, p := range c.Protocols {
+	for _, p := range c.Protocols() {
 		if p.Plugin == StreamPlugin {
 			port := c.outsidePort(n, p)
-			return &Address{c.connectAddress(n.Host), port, port + c.TLSPortOffset}
+			return &Address{c.connectAddress(n.Host), port, port + c.Ports.TLSOffset}
 		}
 	}
 	return nil
@@ -48,7 +61,7 @@ func (c *Cluster) StreamAddress(n Node) *Address {
 // protocolPorts are the ports on the hosts at which clients reach the nodes, by the protocol.
 func (c *Cluster) protocolPorts() map[string][]int {
 	ports := map[string][]int{}
-	for _, p := range c.Protocols {
+	for _, p := range c.Protocols() {
 		for _, n := range c.Nodes {
 			ports[p.Key] = append(ports[p.Key], c.clientPort(c.outsidePort(n, p)))
 		}

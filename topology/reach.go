@@ -16,7 +16,7 @@ type Reach struct {
 
 // ReachFrom is for the agents on a host of a stack with several hosts and TLS.
 func (c *Cluster) ReachFrom(host string) Reach {
-	r := Reach{Near: []string{LoadBalancerHost}, TLSPortOffset: c.TLSPortOffset}
+	r := Reach{Near: []string{LoadBalancerHost}, TLSPortOffset: c.Ports.TLSOffset}
 	if len(c.TLSNames) > 0 {
 		r.ServerName = c.TLSNames[0]
 	}

@@ -43,7 +43,7 @@ func (c *Cluster) ClientPorts(n Node) []PublishedPort {
 		{"AMQP", AMQPPort, AMQPTLSPort, n.AMQPPort},
 		{"management", ManagementPort, ManagementTLSPort, n.ManagementPort},
 	}
-	for _, p := range c.Protocols {
+	for _, p := range c.Protocols() {
 		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, c.outsidePort(n, p)})
 	}
 	return c.published(endpoints)
@@ -52,9 +52,9 @@ func (c *Cluster) ClientPorts(n Node) []PublishedPort {
 // LoadBalancerPorts are the ports of a load balancer that are published.
 func (c *Cluster) LoadBalancerPorts() []PublishedPort {
 	return c.published([]endpoint{
-		{"AMQP", AMQPPort, AMQPTLSPort, c.LoadBalancer.AMQPPort},
-		{"management", ManagementPort, ManagementTLSPort, c.LoadBalancer.ManagementPort},
-		{"statistics", StatsPort, StatsTLSPort, c.LoadBalancer.StatsPort},
+		{"AMQP", AMQPPort, AMQPTLSPort, c.Ports.LoadBalancerAMQP},
+		{"management", ManagementPort, ManagementTLSPort, c.Ports.LoadBalancerManagement},
+		{"statistics", StatsPort, StatsTLSPort, c.Ports.Stats},
 	})
 }
 
@@ -72,7 +72,7 @@ func (c *Cluster) published(endpoints []endpoint) []PublishedPort {
 			ports = append(ports, PublishedPort{e.use, e.plain, e.outside})
 		}
 		if c.HasTLS() {
-			ports = append(ports, PublishedPort{e.use + OverTLS, e.tls, e.outside + c.TLSPortOffset})
+			ports = append(ports, PublishedPort{e.use + OverTLS, e.tls, e.outside + c.Ports.TLSOffset})
 		}
 	}
 	return ports
@@ -82,7 +82,7 @@ func (c *Cluster) published(endpoints []endpoint) []PublishedPort {
 // the one with TLS, if there is one.
 func (c *Cluster) clientPort(plain int) int {
 	if c.HasTLS() {
-		return plain + c.TLSPortOffset
+		return plain + c.Ports.TLSOffset
 	}
 	return plain
 }

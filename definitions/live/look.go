@@ -112,15 +112,15 @@ func (s *State) Export() ([]byte, error) {
 
 // Mistakes are what keeps an export from being declared. RabbitMQ allows more than files may have, such as a
 // dead-letter exchange that does not exist.
-func (s *State) Mistakes(export []byte) ([]definitions.Problem, error) {
+func (s *State) Mistakes(export []byte) (topology.Problems, error) {
 	target, err := s.Target()
 	if err != nil {
 		return nil, err
 	}
 	_, err = definitions.Parse(target, definitions.Source{Name: "export", Text: export})
-	var mistakes *definitions.Error
+	var mistakes topology.Problems
 	if errors.As(err, &mistakes) {
-		return mistakes.Problems, nil
+		return mistakes, nil
 	}
 	return nil, err
 }

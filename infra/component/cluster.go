@@ -249,7 +249,7 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 		})
 	}
 	ready = append(ready, formed)
-	if args.Topology.Monitoring != nil {
+	if args.Topology.HasPrometheus() {
 		c.Monitoring, err = newMonitoring(ctx, name, args, places[args.Topology.MonitoringHost()], after(formed))
 		if err != nil {
 			return err

@@ -165,7 +165,7 @@ func helperArgs(
 		Restart:      pulumi.String("unless-stopped"),
 		StopTimeout:  stopGrace,
 		CpuShares:    helperShares,
-		LogDriver:    pulumi.String(cluster.Logs.Driver),
+		LogDriver:    pulumi.String(cluster.LogDriver),
 		LogOpts:      logOptions(cluster),
 		SecurityOpts: noNewPrivileges,
 		Capabilities: serverCapabilities(),
@@ -179,7 +179,7 @@ func desiredEnvironment(cluster *topology.Cluster, desired plan.Desired, more ..
 	if err != nil {
 		panic("component: " + err.Error()) // a Desired has nothing that JSON has not
 	}
-	if format := cluster.Logs.Format; format != topology.LogText {
+	if format := cluster.LogFormat; format != topology.LogText {
 		// Images set RABBITMQ_LOGS=-, with which RabbitMQ logs text, whatever its configuration says.
 		more = append(more, topology.LogFormatVariable, string(format), "RABBITMQ_LOGS", "")
 	}
@@ -211,7 +211,7 @@ func configurationFile(path, content string) docker.ContainerUploadArgs {
 
 // logOptions are the options of the log driver. They are secret because some drivers take a token among them.
 func logOptions(cluster *topology.Cluster) pulumi.StringMapOutput {
-	options := pulumi.ToStringMap(cluster.Logs.Options).ToStringMapOutput()
+	options := pulumi.ToStringMap(cluster.LogOptions).ToStringMapOutput()
 	return pulumi.ToSecret(options).(pulumi.StringMapOutput)
 }
 

@@ -95,7 +95,7 @@ func (a keptAuthority) issue(
 // certifiedHosts are the host names of those that clients recognise by a certificate.
 func certifiedHosts(cluster *topology.Cluster) []string {
 	hosts := []string{topology.LoadBalancerHost}
-	if m := cluster.Monitoring; m != nil {
+	if m := cluster.Monitoring; cluster.HasPrometheus() {
 		hosts = append(hosts, topology.PrometheusHost, topology.AlertmanagerHost)
 		if m.GrafanaImage != "" {
 			hosts = append(hosts, topology.GrafanaHost)

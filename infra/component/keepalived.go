@@ -42,7 +42,7 @@ func (lb *LoadBalancer) newKeepalived(
 		Restart:      pulumi.String("unless-stopped"),
 		StopSignal:   pulumi.String("SIGTERM"), // on which it releases the address
 		StopTimeout:  stopGrace,
-		LogDriver:    pulumi.String(cluster.Logs.Driver),
+		LogDriver:    pulumi.String(cluster.LogDriver),
 		LogOpts:      logOptions(cluster),
 		SecurityOpts: noNewPrivileges,
 		Labels: containerLabels(cluster.Stack, args.Owner, topology.RoleVirtualAddress,

@@ -50,7 +50,7 @@ func newLoadBalancer(
 	inside := pulumi.Parent(lb)
 	dependsOn := after(args.dependsOn...)
 	cluster, host := args.Topology, args.balancer.Host
-	image, err := args.at.newImage(ctx, name+"-image", cluster.LoadBalancer.Image, topology.RoleLoadBalancer,
+	image, err := args.at.newImage(ctx, name+"-image", cluster.HAProxyImage, topology.RoleLoadBalancer,
 		args.ClusterArgs, inside)
 	if err != nil {
 		return nil, err
@@ -153,7 +153,7 @@ func (lb *LoadBalancer) container(
 		// don't.
 		StopSignal:   pulumi.String("SIGTERM"),
 		StopTimeout:  stopGrace,
-		LogDriver:    pulumi.String(cluster.Logs.Driver),
+		LogDriver:    pulumi.String(cluster.LogDriver),
 		LogOpts:      logOptions(cluster),
 		SecurityOpts: noNewPrivileges,
 		Capabilities: serverCapabilities(),

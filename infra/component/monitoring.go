@@ -49,7 +49,7 @@ func newMonitoring(
 	formed pulumi.ResourceOption,
 ) (*Monitoring, error) {
 	settings := args.Topology.Monitoring
-	if args.Secrets == nil || args.Owner == nil || settings == nil {
+	if args.Secrets == nil || args.Owner == nil || !args.Topology.HasPrometheus() {
 		return nil, errors.New("monitoring needs settings, secrets and an owner")
 	}
 	m := &Monitoring{}
@@ -74,7 +74,7 @@ func newMonitoring(
 		name: name, part: topology.AlertmanagerHost, role: topology.RoleAlertmanager,
 		container: args.Topology.AlertmanagerContainerName(),
 		image:     settings.AlertmanagerImage, memory: topology.AlertmanagerMemory, data: alertmanagerData,
-		inside: topology.AlertmanagerWebPort, outside: settings.AlertmanagerPort,
+		inside: topology.AlertmanagerWebPort, outside: args.Topology.Ports.Alertmanager,
 		command: monitoring.AlertmanagerCommand(args.Topology, alertmanagerData),
 		uploads: append(web(topology.AlertmanagerHost), alertmanagerFile(args.AlertReceivers)),
 	}.declare(ctx, args, at, m, formed)
@@ -84,8 +84,8 @@ func newMonitoring(
 	m.Prometheus, err = watcher{
 		name: name, part: topology.PrometheusHost, role: topology.RolePrometheus,
 		container: args.Topology.PrometheusContainerName(),
-		image:     settings.PrometheusImage, memory: settings.MemoryLimit, data: prometheusData,
-		inside: topology.PrometheusWebPort, outside: settings.PrometheusPort,
+		image:     settings.PrometheusImage, memory: settings.MemoryLimit.Bytes(), data: prometheusData,
+		inside: topology.PrometheusWebPort, outside: args.Topology.Ports.Prometheus,
 		command: monitoring.PrometheusCommand(args.Topology, prometheusData),
 		uploads: append(append(web(topology.PrometheusHost),
 			file(monitoring.PrometheusPath, monitoring.PrometheusConf(stack)),
@@ -101,7 +101,7 @@ func newMonitoring(
 			name: name, part: topology.GrafanaHost, role: topology.RoleGrafana,
 			container: args.Topology.GrafanaContainerName(), user: grafanaUser,
 			image: settings.GrafanaImage, memory: topology.GrafanaMemory, data: grafanaData,
-			inside: topology.GrafanaWebPort, outside: settings.GrafanaPort,
+			inside: topology.GrafanaWebPort, outside: args.Topology.Ports.Grafana,
 			environment: monitoring.GrafanaEnvironment(args.Topology, stack),
 			uploads:     grafanaUploads(args, stack),
 		}.declare(ctx, args, at, m, formed)
@@ -206,7 +206,7 @@ func (w watcher) declare(
 		Restart:          pulumi.String("unless-stopped"),
 		StopSignal:       pulumi.String("SIGTERM"),
 		StopTimeout:      stopGrace,
-		LogDriver:        pulumi.String(cluster.Logs.Driver),
+		LogDriver:        pulumi.String(cluster.LogDriver),
 		LogOpts:          logOptions(cluster),
 		SecurityOpts:     noNewPrivileges,
 		Capabilities:     noCapabilities(),

@@ -156,9 +156,9 @@ func (a nodeArgs) container(ctx *pulumi.Context, cluster *topology.Cluster) *doc
 		Ulimits: docker.ContainerUlimitArray{docker.ContainerUlimitArgs{
 			Name: pulumi.String("nofile"), Soft: pulumi.Int(openFiles), Hard: pulumi.Int(openFiles),
 		}},
-		Memory:       mebibytes(cluster.MemoryLimit),
-		MemorySwap:   mebibytes(cluster.MemoryLimit), // the same: a broker that swaps fails slowly
-		LogDriver:    pulumi.String(cluster.Logs.Driver),
+		Memory:       mebibytes(cluster.MemoryLimit.Bytes()),
+		MemorySwap:   mebibytes(cluster.MemoryLimit.Bytes()), // the same: a broker that swaps fails slowly
+		LogDriver:    pulumi.String(cluster.LogDriver),
 		LogOpts:      logOptions(cluster),
 		SecurityOpts: noNewPrivileges,
 		Capabilities: serverCapabilities(),

@@ -47,7 +47,7 @@ func newTrial(ctx *pulumi.Context, name string, args *ClusterArgs, at *place) (*
 // deployment. A new cluster without settings of the operator's needs none.
 func (a nodeArgs) try(ctx context.Context, program *pulumi.Context) error {
 	c := a.Topology
-	own := len(c.ExtraConf)+len(c.AdvancedConfig)+len(c.Plugins)+len(c.PluginFiles)+len(c.Files) > 0
+	own := len(c.RabbitMQConf)+len(c.AdvancedConfig)+len(c.Plugins)+len(c.PluginFiles)+len(c.Files) > 0
 	if !own && a.group.Action.MayFound.Is(true) || os.Getenv(topology.SkipTrialVariable) == "1" {
 		return nil
 	}

@@ -80,7 +80,7 @@ func TestPortsWithAVirtualAddress(t *testing.T) {
 	require.NoError(t, err)
 	docker := &enginetest.Fake{Containers: []container.Summary{{
 		Names: []string{"/other"}, Ports: []container.PortSummary{
-			{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: uint16(cluster.LoadBalancer.AMQPPort)},
+			{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: uint16(cluster.Ports.LoadBalancerAMQP)},
 			{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: topology.AMQPPort},
 		},
 	}}}

@@ -156,7 +156,7 @@ func (l LastDeployment) RemovesOrMoves(cluster *topology.Cluster) bool {
 
 // HostOf is the host that a node was on.
 func (l LastDeployment) HostOf(n topology.Node) topology.Host {
-	return (&topology.Cluster{Hosts: l.Hosts}).Host(l.NodeHosts[n.Name])
+	return (&topology.Cluster{Config: topology.Config{Hosts: l.Hosts}}).Host(l.NodeHosts[n.Name])
 }
 
 // wasElsewhere tells whether a node was on another host.

@@ -63,7 +63,7 @@ func balancersOn(cluster *topology.Cluster, host string) []topology.Balancer {
 
 // monitoringNames are the names of the containers that watch the stack, if they are on a host.
 func monitoringNames(cluster *topology.Cluster, host string) map[string]string {
-	if cluster.Monitoring == nil || host != cluster.MonitoringHost() {
+	if !cluster.HasPrometheus() || host != cluster.MonitoringHost() {
 		return nil
 	}
 	names := map[string]string{

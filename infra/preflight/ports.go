@@ -54,11 +54,11 @@ func hostPorts(cluster *topology.Cluster, host string) []hostPort {
 	for _, p := range (topology.Balancer{Host: host, Cluster: cluster}).Ports() {
 		ports = append(ports, hostPort{p.Address, p.Outside, "load balancer, " + p.Use, p.ForHosts})
 	}
-	if m := cluster.Monitoring; m != nil && host == cluster.MonitoringHost() {
-		ports = append(ports, hostPort{own, m.PrometheusPort, "Prometheus", false},
-			hostPort{own, m.AlertmanagerPort, "Alertmanager", false})
+	if m := cluster.Monitoring; cluster.HasPrometheus() && host == cluster.MonitoringHost() {
+		ports = append(ports, hostPort{own, cluster.Ports.Prometheus, "Prometheus", false},
+			hostPort{own, cluster.Ports.Alertmanager, "Alertmanager", false})
 		if m.GrafanaImage != "" {
-			ports = append(ports, hostPort{own, m.GrafanaPort, "Grafana", false})
+			ports = append(ports, hostPort{own, cluster.Ports.Grafana, "Grafana", false})
 		}
 	}
 	return ports

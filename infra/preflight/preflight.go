@@ -66,7 +66,7 @@ func Check(
 }
 
 func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []string {
-	perNode := max(cluster.MemoryLimit, idleNodeMemory)
+	perNode := max(cluster.MemoryLimit.Bytes(), idleNodeMemory)
 	nodes, balancer := nodesOn(cluster, host), slices.Contains(cluster.LoadBalancerHosts, host)
 	need, what := int64(nodes)*perNode, fmt.Sprintf("%d nodes of %s", nodes, gibibytes(perNode))
 	if nodes == 1 {
@@ -75,8 +75,8 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 	if balancer {
 		need, what = need+cluster.LoadBalancerMemory(), what+" and the load balancer"
 	}
-	if m := cluster.Monitoring; m != nil && host == cluster.MonitoringHost() {
-		need, what = need+m.Memory(), what+", with the monitoring,"
+	if cluster.HasPrometheus() && host == cluster.MonitoringHost() {
+		need, what = need+cluster.MonitoringMemory(), what+", with the monitoring,"
 	}
 	if info.MemTotal >= need {
 		return nil
@@ -101,14 +101,14 @@ func freeDisk(ctx context.Context, docker *engine.Client, folder, image string) 
 func diskProblems(
 	ctx context.Context, docker *engine.Client, info system.Info, cluster *topology.Cluster, host string,
 ) []string {
-	need := cluster.DiskFreeLimit + int64(nodesOn(cluster, host))*nodeDisk
+	need := cluster.DiskFreeLimit.Bytes() + int64(nodesOn(cluster, host))*nodeDisk
 	free, known := freeDisk(ctx, docker, info.DockerRootDir, cluster.Image)
 	if !known || free >= need {
 		return nil
 	}
 	return []string{fmt.Sprintf("%s has %s of free disk space, but the stack needs %s. Its nodes take no "+
 		"messages with less than warren:diskFreeLimit (%s): free some space, or lower that limit",
-		info.DockerRootDir, gibibytes(free), gibibytes(need), gibibytes(cluster.DiskFreeLimit))}
+		info.DockerRootDir, gibibytes(free), gibibytes(need), gibibytes(cluster.DiskFreeLimit.Bytes()))}
 }
 
 func imageProblems(
@@ -118,12 +118,12 @@ func imageProblems(
 	type configured struct{ key, reference string }
 	images := []configured{{"warren:image", cluster.Image}}
 	if slices.Contains(cluster.LoadBalancerHosts, host) {
-		images = append(images, configured{"warren:haproxyImage", cluster.LoadBalancer.Image})
+		images = append(images, configured{"warren:haproxyImage", cluster.HAProxyImage})
 		if cluster.VirtualAddress != "" {
 			images = append(images, configured{"", topology.KeepalivedImage})
 		}
 	}
-	if m := cluster.Monitoring; m != nil && host == cluster.MonitoringHost() {
+	if m := cluster.Monitoring; cluster.HasPrometheus() && host == cluster.MonitoringHost() {
 		images = append(images, configured{"prometheusImage of warren:monitoring", m.PrometheusImage},
 			configured{"alertmanagerImage of warren:monitoring", m.AlertmanagerImage})
 		if m.GrafanaImage != "" {

@@ -20,9 +20,9 @@ const alertmanagerFile = "alertmanager.yml"
 
 // CheckReceivers finds mistakes in the receivers and the route of an operator that would keep Alertmanager from
 // starting. It asks Alertmanager's own image, because each version accepts other settings. The error is a
-// *stackconfig.ValidationError, and shows none of the values.
+// topology.Problems, and shows none of the values.
 func CheckReceivers(ctx context.Context, docker engine.Group, cluster *topology.Cluster, text string) error {
-	if text == "" || cluster.Monitoring == nil {
+	if text == "" || !cluster.HasPrometheus() {
 		return nil
 	}
 	conf, err := monitoring.AlertmanagerConf(text)
@@ -37,10 +37,10 @@ func CheckReceivers(ctx context.Context, docker engine.Group, cluster *topology.
 	if err != nil || result.ExitCode == 0 {
 		return nil // what could not be tried out is nothing that would fail for certain
 	}
-	return &stackconfig.ValidationError{Problems: []stackconfig.Problem{{
+	return topology.Problems{{
 		Key: stackconfig.ReceiversKey, Wrong: "is refused by Alertmanager (" + refusal(result.Output(), text) + ")",
 		Remedy: "correct it: https://prometheus.io/docs/alerting/latest/configuration",
-	}}}
+	}}
 }
 
 // ofRendered are places in the rendered file, which an operator does not see.

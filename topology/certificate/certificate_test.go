@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/topology"
 )
 
 var (
@@ -165,7 +167,7 @@ func TestOwnCertificates(t *testing.T) {
 		test.change(&changed)
 		var said []string
 		for _, m := range changed.Check(nil, test.at) {
-			said = append(said, m.Part+" "+m.Wrong)
+			said = append(said, m.Key+" "+m.Wrong)
 			assert.NotEmpty(t, m.Remedy, name)
 		}
 		text := strings.Join(said, "\n")
@@ -186,7 +188,7 @@ func TestWeakKeysAreRefused(t *testing.T) {
 		&x509.Certificate{}, key.Public(), key)
 	require.NoError(t, err)
 	weak := Own{Certificate: encode(typeCertificate, der)}.Check(nil, now)
-	assert.True(t, slices.ContainsFunc(weak, func(m Mistake) bool {
+	assert.True(t, slices.ContainsFunc(weak, func(m topology.Problem) bool {
 		return m.Wrong == "has a key of 1024 bits, which HAProxy and clients refuse"
 	}), "%v", weak)
 }

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"warren/topology"
 )
 
 // Own is an operator's own certificate, all in PEM.
@@ -48,20 +50,12 @@ const (
 // KiB at most (tune.bufsize). The same holds for an authority that it recognises nodes by.
 const HAProxyLimit = 15 << 10
 
-// Mistake is something that is wrong with one of the parts. It shows no secret.
-type Mistake struct {
-	// Part is CertificateKey, KeyKey or AuthorityKey.
-	Part string
-	// Wrong says what is wrong, Remedy what to do about it.
-	Wrong, Remedy string
-}
-
 // Check returns everything that would keep clients from using it: parts that are missing or can't be read, a
 // key of another certificate, a chain that does not lead to the authority, dates, and names that it does not
 // have. names are the host names and IP addresses by which clients reach the stack.
-func (o Own) Check(names []string, now time.Time) []Mistake {
-	var mistakes []Mistake
-	add := func(part, wrong, remedy string) { mistakes = append(mistakes, Mistake{part, wrong, remedy}) }
+func (o Own) Check(names []string, now time.Time) topology.Problems {
+	var problems topology.Problems
+	add := problems.Add
 	chain := o.readCertificates(CertificateKey, o.Certificate, add)
 	authorities := o.readCertificates(AuthorityKey, o.Authority, add)
 	key := o.readKey(add)
@@ -85,7 +79,7 @@ func (o Own) Check(names []string, now time.Time) []Mistake {
 		}
 	}
 	if len(chain) == 0 {
-		return mistakes
+		return problems
 	}
 	leaf := chain[0]
 	if key != nil && !samePublicKey(key, leaf) {
@@ -120,7 +114,7 @@ func (o Own) Check(names []string, now time.Time) []Mistake {
 			strings.Join(lacking, ", ")),
 			"have one issued for these names too, or list in warren:tlsNames the names that clients do use")
 	}
-	return mistakes
+	return problems
 }
 
 // leastRSA is how many bits an RSA key must have for OpenSSL's usual security level, 2.

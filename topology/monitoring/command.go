@@ -15,7 +15,7 @@ func PrometheusCommand(c *topology.Cluster, data string) []string {
 		"--web.external-url=" + c.MonitoringOutput().PrometheusURL,
 		"--storage.tsdb.path=" + data,
 		"--storage.tsdb.retention.time=" + c.Monitoring.Retention,
-		fmt.Sprintf("--storage.tsdb.retention.size=%dB", c.Monitoring.RetentionSize),
+		fmt.Sprintf("--storage.tsdb.retention.size=%dB", c.Monitoring.RetentionSize.Bytes()),
 		// A dashboard that asks for too much fails by itself, and not with all of Prometheus.
 		"--query.max-samples=5000000",
 		"--query.timeout=20s",

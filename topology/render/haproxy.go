@@ -82,7 +82,7 @@ func (d haproxyData) ManagementAt(n topology.Node) string {
 		return fmt.Sprintf("%s:%d", d.Address(n), topology.ManagementPort)
 	}
 	return fmt.Sprintf("%s:%d ssl crt %s verify required ca-file %s sni str(%s)", d.Address(n),
-		n.ManagementPort+d.TLSPortOffset, topology.LoadBalancerCertificatePath,
+		n.ManagementPort+d.Ports.TLSOffset, topology.LoadBalancerCertificatePath,
 		topology.LoadBalancerAuthorityPath, d.BackendName(n))
 }
 
@@ -92,7 +92,7 @@ func (d haproxyData) TLSPort(n topology.Node) int {
 	if n.Host == d.host {
 		return topology.AMQPTLSPort
 	}
-	return n.AMQPPort + d.TLSPortOffset
+	return n.AMQPPort + d.Ports.TLSOffset
 }
 
 // CertificatePath is the load balancer's certificate with its key, for what is not passed through.

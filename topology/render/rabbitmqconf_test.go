@@ -48,7 +48,7 @@ func TestOverridableKeysAreRendered(t *testing.T) {
 // renderedKeys are the keys in the rabbitmq.conf of the first node, without the operator's own lines.
 func renderedKeys(c *topology.Cluster) []string {
 	without := *c
-	without.ExtraConf = ""
+	without.RabbitMQConf = ""
 	var keys []string
 	for line := range strings.Lines(render.RabbitMQConf(&without, c.Nodes[0])) {
 		if key, _, found := strings.Cut(line, " = "); found && !strings.HasPrefix(key, "#") {

@@ -5,6 +5,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/topology"
 )
 
 func TestMistakesInAdvancedConfig(t *testing.T) {
@@ -28,10 +30,10 @@ func TestMistakesInAdvancedConfig(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := New("test", Config{AdvancedConfig: map[string]string{test.application: test.terms}})
-			var invalid *ValidationError
+			var invalid topology.Problems
 			require.ErrorAs(t, err, &invalid)
-			require.Len(t, invalid.Problems, 1)
-			assert.Contains(t, invalid.Problems[0].String(), test.says)
+			require.Len(t, invalid, 1)
+			assert.Contains(t, invalid[0].String(), test.says)
 		})
 	}
 }

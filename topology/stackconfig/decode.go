@@ -2,7 +2,6 @@ package stackconfig
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -11,209 +10,135 @@ import (
 
 	"warren/internal/suggest"
 	"warren/topology"
-	"warren/topology/certificate"
 )
 
-// secretKeys are configuration keys that hold secrets: known, but not part of a Config.
-var secretKeys = []string{"adminPassword", "statsPassword", "erlangCookie", "userPasswords", "alertReceivers",
-	certificate.CertificateKey, certificate.KeyKey, certificate.AuthorityKey}
-
-// Parse makes a stack's cluster from its configuration as Pulumi stores it: keys without the namespace,
-// values as text, structured ones as JSON. The keys of secrets are known but not read. The error is a
-// *ValidationError with every mistake: values of the wrong form, unknown keys, and what can't be meant.
-func Parse(stack string, raw map[string]string) (*topology.Cluster, error) {
-	config, problems := decode(raw)
-	misread := map[string]bool{}
-	for _, p := range problems {
-		misread[rootKey(p.Key)] = true
-	}
-	cluster, semantic := build(stack, config)
-	for _, p := range semantic {
-		// A value that could not be read was left at its default: what is wrong with that is not the
-		// operator's mistake.
-		if !misread[rootKey(p.Key)] {
-			problems = append(problems, p)
+// decode reads a configuration as Pulumi stores it. It reports unknown keys and values of the wrong form.
+func decode(raw map[string]string) (topology.Config, topology.Problems) {
+	var config topology.Config
+	var problems topology.Problems
+	fields := map[string]reflect.Value{}
+	for _, s := range allSettings(&config) {
+		if s.key == rootKey(s.key) {
+			fields[s.key] = s.field
 		}
 	}
-	if err := problems.err(); err != nil {
-		return nil, err
-	}
-	return cluster, nil
-}
-
-func decode(raw map[string]string) (Config, problemList) {
-	var config Config
-	var problems problemList
-	fields := fieldsByKey(reflect.ValueOf(&config).Elem())
-	known := slices.Concat(slices.Sorted(maps.Keys(fields)), secretKeys)
 	for _, key := range slices.Sorted(maps.Keys(raw)) {
-		field, isField := fields[key]
-		switch {
-		case isField:
-			decodeValue(&problems, key, raw[key], field)
-		case !slices.Contains(known, key):
-			problems.add(key, "is an unknown key", "remove it"+suggest.DidYouMean(key, known))
+		c := checker{key: key, problems: &problems}
+		switch field, known := fields[key]; {
+		case !known:
+			c.unknownKey(key, fields)
+		case !field.IsValid(): // a secret
+		case field.Kind() == reflect.String: // which is stored without quotes
+			field.SetString(raw[key])
+		default:
+			decodeValue(c, raw[key], field)
 		}
 	}
 	return config, problems
 }
 
-// fieldsByKey returns the fields of a struct by the names in their JSON tags.
-func fieldsByKey(v reflect.Value) map[string]reflect.Value {
-	fields := map[string]reflect.Value{}
-	for i := range v.NumField() {
-		if key, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ","); key != "" && key != "-" {
-			fields[key] = v.Field(i)
-		}
-	}
-	return fields
+func (c checker) unknownKey(name string, fields map[string]reflect.Value) {
+	c.add("is an unknown key", "remove it"+suggest.DidYouMean(name, slices.Sorted(maps.Keys(fields))))
 }
 
-// decodeValue sets one field of a Config from its text.
-func decodeValue(problems *problemList, key, text string, field reflect.Value) {
-	if field.Kind() == reflect.String {
-		field.SetString(text)
-		return
-	}
-	switch field.Interface().(type) {
-	case int:
-		n, err := strconv.Atoi(text)
-		if err != nil {
-			problems.add(key, "is "+quoted(text), "write a whole number")
-			return
+// decodeValue sets a field from JSON. It reads the keys of a map and the entries of a list of maps one by
+// one, so that no mistake hides another.
+func decodeValue(c checker, text string, field reflect.Value) {
+	const zero = "write a positive number, or leave it out for the default" // which is what 0 means in a Config
+	trimmed := strings.TrimSpace(text)
+	switch value := field.Addr().Interface().(type) {
+	case *int:
+		if n, err := strconv.Atoi(text); err != nil {
+			c.invalid(text, "write a whole number")
+		} else if *value = n; n == 0 {
+			c.add("is 0", zero)
 		}
-		if n == 0 {
-			problems.add(key, "is 0", leaveOut)
+	case *float64:
+		if f, err := strconv.ParseFloat(text, 64); err != nil {
+			c.invalid(text, "write a number such as 0.6")
+		} else if *value = f; f == 0 {
+			c.add("is 0", zero)
 		}
-		field.SetInt(int64(n))
-	case float64:
-		f, err := strconv.ParseFloat(text, 64)
-		if err != nil {
-			problems.add(key, "is "+quoted(text), "write a number such as 0.6")
-			return
-		}
-		if f == 0 {
-			problems.add(key, "is 0", leaveOut)
-		}
-		field.SetFloat(f)
-	case map[string]string: // whose values may be secrets
-		if json.Unmarshal([]byte(text), field.Addr().Interface()) != nil {
-			problems.add(key, "is no map of texts", "write a map, with numbers in quotes")
+	case *map[string]string: // whose values may be secrets
+		if json.Unmarshal([]byte(text), value) != nil {
+			c.add("is no map of texts", "write a map, with numbers in quotes")
 			field.SetZero()
 		}
-	case []topology.Host:
-		decodeHosts(problems, key, text, field.Addr().Interface().(*[]topology.Host))
-	case MonitoringConfig:
-		decodeMonitoring(problems, key, text, field.Addr().Interface().(*MonitoringConfig))
-	case FilesConfig:
-		if !strings.HasPrefix(strings.TrimSpace(text), "[") {
-			field.Set(reflect.ValueOf(FilesConfig{text}))
-			return
-		}
-		decodeJSON(problems, key, []byte(text), field)
-	case NodesConfig:
-		decodeNodes(problems, key, text, field.Addr().Interface().(*NodesConfig))
-	default:
-		decodeJSON(problems, key, []byte(text), field)
-	}
-}
-
-// leaveOut is what to do about a number that is 0, which in a Config means the default.
-const leaveOut = "write a positive number, or leave it out for the default"
-
-// decodeNodes reads a count or a list, whose entries are looked at one by one.
-func decodeNodes(problems *problemList, key, text string, nodes *NodesConfig) {
-	if count, err := strconv.Atoi(strings.TrimSpace(text)); err == nil {
-		*nodes = NodesConfig{Count: count, explicit: true}
-		return
-	}
-	var entries []json.RawMessage
-	if err := json.Unmarshal([]byte(text), &entries); err != nil {
-		problems.add(key, "is "+quoted(text),
-			"write a number of nodes, or a list such as [{name: rabbit1}, {name: rabbit2, type: ram}]")
-		return
-	}
-	*nodes = NodesConfig{List: make([]NodeConfig, len(entries)), explicit: true}
-	for i, entry := range entries {
-		decodeJSON(problems, fmt.Sprintf("%s[%d]", key, i), entry, reflect.ValueOf(&nodes.List[i]).Elem())
-	}
-}
-
-// decodeMonitoring reads true, false or settings, which are looked at one by one.
-func decodeMonitoring(problems *problemList, key, text string, monitoring *MonitoringConfig) {
-	if on, err := strconv.ParseBool(strings.TrimSpace(text)); err == nil {
-		*monitoring = MonitoringConfig{Enabled: on}
-		return
-	}
-	if !json.Valid([]byte(text)) || !strings.HasPrefix(strings.TrimSpace(text), "{") {
-		problems.add(key, "is "+quoted(text), "write true, false, or a map such as {retention: 30d}")
-		return
-	}
-	decodeJSON(problems, key, []byte(text), reflect.ValueOf(monitoring).Elem())
-	monitoring.Enabled = true
-}
-
-// decodeHosts reads a list of hosts, which are looked at one by one.
-func decodeHosts(problems *problemList, key, text string, hosts *[]topology.Host) {
-	var entries []json.RawMessage
-	if err := json.Unmarshal([]byte(text), &entries); err != nil {
-		problems.add(key, "is "+quoted(text),
+	case *[]topology.Host:
+		*value = decodeList[topology.Host](c, text,
 			"write a list such as [{name: h1, engine: ssh://root@192.0.2.1, address: 192.0.2.1, zone: a}, ...]")
-		return
-	}
-	*hosts = make([]topology.Host, len(entries))
-	for i, entry := range entries {
-		decodeJSON(problems, fmt.Sprintf("%s[%d]", key, i), entry, reflect.ValueOf(&(*hosts)[i]).Elem())
-	}
-}
-
-// decodeJSON sets a field from JSON; of a struct, each key by itself, so that no mistake hides another.
-func decodeJSON(problems *problemList, key string, data []byte, field reflect.Value) {
-	if field.Kind() != reflect.Struct {
-		if err := json.Unmarshal(data, field.Addr().Interface()); err != nil {
-			problems.add(key, "is "+quoted(string(data)), "write "+form(field.Type()))
-			field.SetZero()
-		} else if field.Kind() == reflect.Int && field.Int() == 0 {
-			problems.add(key, "is 0", leaveOut)
+	case *topology.NodesConfig:
+		if count, err := strconv.Atoi(trimmed); err == nil {
+			*value = topology.NodesConfig{Count: count, List: []topology.Node{}} // 0 is not the default
+			return
 		}
-		return
-	}
-	var values map[string]json.RawMessage
-	if err := json.Unmarshal(data, &values); err != nil {
-		problems.add(key, "is "+quoted(string(data)), "write "+form(field.Type()))
-		return
-	}
-	fields := fieldsByKey(field)
-	known := slices.Sorted(maps.Keys(fields))
-	for _, name := range slices.Sorted(maps.Keys(values)) {
-		inner, ok := fields[name]
-		if !ok {
-			problems.add(key+"."+name, "is an unknown key", "remove it"+suggest.DidYouMean(name, known))
-			continue
+		value.List = decodeList[topology.Node](c, text,
+			"write a number of nodes, or a list such as [{name: rabbit1}, {name: rabbit2, type: ram}]")
+	case *topology.MonitoringConfig:
+		if on, err := strconv.ParseBool(trimmed); err == nil {
+			value.Enabled = on
+		} else if value.Enabled = json.Valid([]byte(text)) && trimmed[0] == '{'; value.Enabled {
+			decodeStruct(c, text, field)
+		} else {
+			c.invalid(text, "write true, false, or a map such as {retention: 30d}")
 		}
-		decodeJSON(problems, key+"."+name, values[name], inner)
-	}
-}
-
-// form names the form of a value in the operator's terms.
-func form(t reflect.Type) string {
-	switch t.Kind() {
-	case reflect.Int:
-		return "a whole number"
-	case reflect.String:
-		return "text"
-	case reflect.Bool, reflect.Pointer:
-		return "true or false"
-	case reflect.Slice:
-		return "a list, such as [rabbitmq_shovel]"
-	case reflect.Map:
-		return "a map, such as {rabbit2: ram}"
 	default:
-		return "a map of " + strings.Join(slices.Sorted(maps.Keys(fieldsByKey(reflect.New(t).Elem()))), ", ")
+		if files, ok := value.(*topology.FilesConfig); ok && !strings.HasPrefix(trimmed, "[") {
+			*files = topology.FilesConfig{text}
+		} else if field.Kind() == reflect.Struct {
+			decodeStruct(c, text, field)
+		} else if json.Unmarshal([]byte(text), value) != nil {
+			c.invalid(text, "write "+forms[field.Kind()])
+			field.SetZero()
+		}
 	}
 }
 
-// rootKey is the top-level key of a key: "nodes" of "nodes[1].name".
+// forms names the kinds of values in the operator's terms.
+var forms = map[reflect.Kind]string{
+	reflect.String:  "text",
+	reflect.Bool:    "true or false",
+	reflect.Pointer: "true or false",
+	reflect.Slice:   "a list, such as [rabbitmq_shovel]",
+	reflect.Map:     "a map, such as {rabbit2: ram}",
+}
+
+func decodeList[T any](c checker, text, remedy string) []T {
+	var entries []json.RawMessage
+	if json.Unmarshal([]byte(text), &entries) != nil {
+		c.invalid(text, remedy)
+		return nil
+	}
+	list := make([]T, len(entries))
+	for i, entry := range entries {
+		decodeValue(c.index(i), string(entry), reflect.ValueOf(&list[i]).Elem())
+	}
+	return list
+}
+
+// decodeStruct sets the fields of a struct, by the names in their JSON tags.
+func decodeStruct(c checker, text string, value reflect.Value) {
+	fields := map[string]reflect.Value{}
+	for field, inner := range value.Fields() {
+		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != "-" {
+			fields[name] = inner
+		}
+	}
+	var written map[string]json.RawMessage
+	if json.Unmarshal([]byte(text), &written) != nil {
+		c.invalid(text, "write a map of "+strings.Join(slices.Sorted(maps.Keys(fields)), ", "))
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(written)) {
+		if field, known := fields[name]; known {
+			decodeValue(c.field(name), string(written[name]), field)
+		} else {
+			c.field(name).unknownKey(name, fields)
+		}
+	}
+}
+
+// rootKey returns the top-level key of a key: "nodes" of "nodes[1].name".
 func rootKey(key string) string {
 	if i := strings.IndexAny(key, ".["); i >= 0 {
 		return key[:i]

@@ -1,7 +1,6 @@
 package stackconfig
 
 import (
-	"encoding/json"
 	"errors"
 	"testing"
 
@@ -29,7 +28,7 @@ func TestDecodeReadsEveryKey(t *testing.T) {
 	require.Empty(t, problems)
 	assert.Equal(t, Config{
 		Nodes: NodesConfig{
-			List: []NodeConfig{{Name: "a", Type: topology.Disc, AMQPPort: 1, ManagementPort: 2}}, explicit: true,
+			List: []NodeConfig{{Name: "a", Type: topology.Disc, AMQPPort: 1, ManagementPort: 2}},
 		},
 		Image: "i", Series: "4.3", HAProxyImage: "h",
 		Ports: PortsConfig{
@@ -51,31 +50,6 @@ func TestDecodeReadsEveryKey(t *testing.T) {
 	}, config)
 }
 
-func TestNodesUnmarshalFromACountOrAList(t *testing.T) {
-	for text, want := range map[string]NodesConfig{
-		`5`:                           {Count: 5, explicit: true},
-		"\n[{\"name\":\"a\"}]":        {List: []NodeConfig{{Name: "a"}}, explicit: true},
-		`[]`:                          {List: []NodeConfig{}, explicit: true},
-		`[{"name":"a"},{"name":"b"}]`: {List: []NodeConfig{{Name: "a"}, {Name: "b"}}, explicit: true},
-	} {
-		var got NodesConfig
-		require.NoError(t, json.Unmarshal([]byte(text), &got))
-		assert.Equal(t, want, got)
-		again, err := json.Marshal(got)
-		require.NoError(t, err)
-		if len(want.List) > 0 || want.Count > 0 {
-			var roundTrip NodesConfig
-			require.NoError(t, json.Unmarshal(again, &roundTrip))
-			assert.Equal(t, want.Count, roundTrip.Count)
-			assert.Equal(t, want.List, roundTrip.List)
-		}
-	}
-	for _, text := range []string{`"three"`, `{}`, `[1]`, `2.5`} {
-		var got NodesConfig
-		assert.Error(t, json.Unmarshal([]byte(text), &got), text)
-	}
-}
-
 // FuzzParse: whatever is written, the answer is a cluster that renders, or problems that say what to do.
 func FuzzParse(f *testing.F) {
 	for _, m := range mistakes {
@@ -91,11 +65,11 @@ func FuzzParse(f *testing.F) {
 			cluster.Outputs(sampleSecrets)
 			return
 		}
-		var invalid *ValidationError
-		if !errors.As(err, &invalid) || len(invalid.Problems) == 0 {
+		var invalid topology.Problems
+		if !errors.As(err, &invalid) || len(invalid) == 0 {
 			t.Fatalf("not a list of problems: %v", err)
 		}
-		for _, p := range invalid.Problems {
+		for _, p := range invalid {
 			if p.Key == "" || p.Wrong == "" || p.Remedy == "" {
 				t.Errorf("a problem that leaves something out: %+v", p)
 			}

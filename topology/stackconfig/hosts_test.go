@@ -159,12 +159,12 @@ func TestEveryMistakeAboutHostsIsNamed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := Parse("dev", m.raw)
-			var invalid *ValidationError
+			var invalid topology.Problems
 			require.ErrorAs(t, err, &invalid)
-			found := slices.IndexFunc(invalid.Problems, func(p Problem) bool { return p.Key == m.key })
+			found := slices.IndexFunc(invalid, func(p topology.Problem) bool { return p.Key == m.key })
 			require.GreaterOrEqual(t, found, 0, "%v", err)
-			assert.Contains(t, invalid.Problems[found].String(), m.says)
-			assert.Len(t, invalid.Problems, 1, "one mistake gives one problem: %v", err)
+			assert.Contains(t, invalid[found].String(), m.says)
+			assert.Len(t, invalid, 1, "one mistake gives one problem: %v", err)
 		})
 	}
 }
@@ -190,9 +190,9 @@ func TestAllMistakesAboutHostsAreReportedAtOnce(t *testing.T) {
 		"nodes": `[{"name":"a","host":"h9"},{"name":"b"},{"name":"c"}]`, "loadBalancers": "3",
 		"ports": `{"amqp":1}`, "bindAddress": "::",
 	})
-	var invalid *ValidationError
+	var invalid topology.Problems
 	require.ErrorAs(t, err, &invalid)
-	assert.Len(t, invalid.Problems, 9, "%v", err)
+	assert.Len(t, invalid, 9, "%v", err)
 }
 
 func TestWarningsAboutHosts(t *testing.T) {
@@ -207,4 +207,37 @@ func TestWarningsAboutHosts(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
 	assert.Contains(t, Warnings(c)[0], "has no TLS")
+}
+
+func TestVirtualAddress(t *testing.T) {
+	hosts := sampleHosts("a", "b", "c")
+	for name, c := range map[string]struct {
+		config Config
+		wrong  string
+	}{
+		"a free address":  {Config{Hosts: hosts, VirtualAddress: "192.0.2.99"}, ""},
+		"no hosts":        {Config{VirtualAddress: "192.0.2.99"}, "there is no warren:hosts"},
+		"no address":      {Config{Hosts: hosts, VirtualAddress: "vip"}, `virtualAddress is "vip"`},
+		"a prefix":        {Config{Hosts: hosts, VirtualAddress: "192.0.2.99/24"}, "write a free IP address"},
+		"loopback":        {Config{Hosts: hosts, VirtualAddress: "127.0.0.1"}, "which hosts can't share"},
+		"a host's":        {Config{Hosts: hosts, VirtualAddress: hosts[1].Address}, "the address of hosts[1]"},
+		"of another kind": {Config{Hosts: hosts, VirtualAddress: "2001:db8::1"}, "write an IPv4 address"},
+		"one load balancer": {Config{Hosts: hosts, LoadBalancers: 1, VirtualAddress: "192.0.2.99"},
+			"1 load balancer"},
+		"three load balancers": {Config{Hosts: hosts, LoadBalancers: 3, VirtualAddress: "192.0.2.99"}, ""},
+	} {
+		cluster, err := New("test", c.config)
+		if c.wrong != "" {
+			assert.ErrorContains(t, err, c.wrong, name)
+			continue
+		}
+		require.NoError(t, err, name)
+		out := cluster.Outputs(sampleSecrets)
+		assert.Contains(t, out.AMQPURL, "@192.0.2.99:5671/", name)
+		assert.Equal(t, "http://192.0.2.99:15671", out.ManagementURL, name)
+		assert.Contains(t, out.BalancedAMQPURLs[0], "@"+hosts[0].Address, name)
+		assert.NotEmpty(t, out.LoadBalancers[1].Keepalived, name)
+		assert.Contains(t, cluster.CertificateNames("haproxy"), "192.0.2.99", name)
+		assert.Contains(t, cluster.Images(), "warren/keepalived:2.3", name)
+	}
 }

@@ -1,6 +1,7 @@
 package stackconfig
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -54,91 +55,94 @@ var derivedSuffixes = []struct{ text, of string }{
 	{topology.MinoritySuffix, "servers in haproxy.cfg"},
 }
 
-func validateNodes(problems *problemList, c Config, cluster *topology.Cluster) {
-	if c.Nodes.Count < 0 || c.Nodes.Count > maxNodes || len(c.Nodes.List) > maxNodes {
-		count := max(c.Nodes.Count, len(c.Nodes.List)) + min(c.Nodes.Count, 0)
-		problems.add("nodes", fmt.Sprintf("gives %d nodes", count),
+func checkNodes(c checker, written topology.NodesConfig) {
+	if written.Count < 0 || written.Count > maxNodes || len(written.List) > maxNodes {
+		c.add(fmt.Sprintf("gives %d nodes", cmp.Or(len(written.List), written.Count)),
 			fmt.Sprintf("use an odd number from %d to %d", minNodes, maxNodes))
-	} else if n := len(cluster.Nodes); n < minNodes {
-		problems.add("nodes",
-			fmt.Sprintf("gives %s, and a cluster of fewer than %d has no majority once a node is gone",
-				plural(n, "node"), minNodes),
-			fmt.Sprintf("use an odd number from %d", minNodes))
+	} else if n := len(c.Nodes); n < minNodes {
+		c.add(fmt.Sprintf("gives %s, and a cluster of fewer than %d has no majority once a node is gone",
+			topology.Plural(n, "node"), minNodes), fmt.Sprintf("use an odd number from %d", minNodes))
 	}
-
-	seen := map[string]int{}
-	for i, n := range cluster.Nodes {
-		key := fmt.Sprintf("nodes[%d]", i)
-		if first, twice := seen[n.Name]; twice {
-			problems.add(key+".name", fmt.Sprintf("is %q, as is that of nodes[%d]", n.Name, first),
-				"give every node its own name")
-		}
-		seen[n.Name] = i
-		validateNodeName(problems, key+".name", n)
-		if n.Type != topology.Disc && n.Type != topology.RAM {
-			problems.add(key+".type", "is "+quoted(n.Type), oneOf([]topology.NodeType{topology.Disc, topology.RAM}))
-		}
+	names := map[string]int{}
+	for i, n := range c.Nodes {
+		node := c.index(i)
+		checkUnique(node.field("name"), names, i, n.Name, "give every node its own name")
+		checkNodeName(node.field("name"), n)
+		oneOf(topology.Disc, topology.RAM)(node.field("type"), n.Type)
 	}
-	validateNodeTypes(problems, c, cluster, seen)
+	pins := map[string]int{}
+	for i, n := range written.List {
+		node := c.index(i)
+		onHostsOnly(topology.AMQPPort)(node.field("amqpPort"), n.AMQPPort)
+		onHostsOnly(topology.ManagementPort)(node.field("managementPort"), n.ManagementPort)
+		checkPin(node.field("host"), n.Host)
+		checkUnique(node.field("host"), pins, i, n.Host, "give every node a host of its own")
+	}
 }
 
-// validateNodeName checks a name, which is a host name and part of other names.
-func validateNodeName(problems *problemList, key string, n topology.Node) {
+// checkUnique reports a value of entry i of a list that an earlier entry has too. It notes values in seen.
+func checkUnique(c checker, seen map[string]int, i int, value, remedy string) {
+	if first, twice := seen[value]; !twice {
+		seen[value] = i
+	} else if value != "" {
+		c.add(fmt.Sprintf("is %q, as is that of %s[%d]", value, rootKey(c.key), first), remedy)
+	}
+}
+
+const nameRemedy = "use lower-case letters, digits and '-', beginning with a letter and ending without '-'"
+
+// checkNodeName checks a name, which is a host name and part of other names.
+func checkNodeName(c checker, n topology.Node) {
 	is := "is " + quoted(n.Name)
 	if !nodePattern.MatchString(n.Name) {
-		problems.add(key, is+", which is no host name",
-			"use lower-case letters, digits and '-', beginning with a letter and ending without '-'")
+		c.add(is+", which is no host name", nameRemedy)
 		return
 	}
 	if host := topology.MembershipHost(n); len(host) > maxHostName {
-		problems.add(key,
-			fmt.Sprintf("has %d letters, and the host name %s would have %d", len(n.Name), host, len(host)),
+		c.add(fmt.Sprintf("has %d letters, and the host name %s would have %d", len(n.Name), host, len(host)),
 			fmt.Sprintf("use at most %d letters", maxHostName-len(host)+len(n.Name)))
 	}
 	if owner, reserved := reservedNames[n.Name]; reserved {
-		problems.add(key, is+", the name of "+owner, "use another name")
+		c.add(is+", the name of "+owner, "use another name")
+	}
+	for _, h := range c.Hosts {
+		if b := (topology.Balancer{Host: h.Name}); n.Name == b.Name() || n.Name == b.KeepalivedName() {
+			c.add(is+", the name of the load balancer on "+h.Name, "use another name")
+		}
 	}
 	for _, suffix := range derivedSuffixes {
 		if strings.HasSuffix(n.Name, suffix.text) {
-			problems.add(key, is+", and Warren names "+suffix.of+" by a node's name and "+suffix.text,
-				"use another ending")
+			c.add(is+", and Warren names "+suffix.of+" by a node's name and "+suffix.text, "use another ending")
 		}
 	}
 }
 
-func validateNodeTypes(problems *problemList, c Config, cluster *topology.Cluster, places map[string]int) {
-	for _, name := range slices.Sorted(maps.Keys(c.NodeTypes)) {
-		place, known := places[name]
-		if !known {
-			problems.add("nodeTypes", "names the unknown node "+quoted(name),
-				"name nodes of this stack"+suggest.DidYouMean(name, slices.Sorted(maps.Keys(places))))
-			continue
-		}
-		if place >= len(c.Nodes.List) {
-			continue
-		}
-		if listed, named := c.Nodes.List[place].Type, c.NodeTypes[name]; listed != "" && listed != named {
-			problems.add("nodeTypes", fmt.Sprintf("says %q of %s, and nodes[%d].type says %q",
-				named, name, place, listed), "say it in one place")
+func checkNodeTypes(c checker, types map[string]topology.NodeType) {
+	var names []string
+	for _, n := range c.Nodes {
+		names = append(names, n.Name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(types)) {
+		if i := slices.Index(names, name); i < 0 {
+			c.add("names the unknown node "+quoted(name), "name nodes of this stack"+suggest.DidYouMean(name, names))
+		} else if listed := c.Nodes[i].Type; types[name] != "" && listed != types[name] {
+			c.add(fmt.Sprintf("says %q of %s, and nodes[%d].type says %q", types[name], name, i, listed),
+				"say it in one place")
 		}
 	}
-	series := cluster.Series
-	if ram := cluster.NodesOfType(topology.RAM); len(ram) > 0 && series != (topology.Series{}) &&
-		!series.HasRAMNodes() {
-		problems.add("nodeTypes",
-			fmt.Sprintf("makes %s a RAM node, and new clusters of RabbitMQ %s have none",
-				strings.Join(ram, ", "), series),
+	if ram := c.NodesOfType(topology.RAM); len(ram) > 0 && !c.Series.HasRAMNodes() {
+		c.add(fmt.Sprintf("makes %s a RAM node, and new clusters of RabbitMQ %s have none",
+			strings.Join(ram, ", "), c.Series),
 			"before an upgrade, list the nodes by name in warren:nodes, with new disc nodes in place of RAM nodes")
 	}
-	seeds, disc := cluster.Seeds(), 0
+	seeds, disc := c.Seeds(), 0
 	for _, n := range seeds {
 		if n.Type != topology.RAM {
 			disc++
 		}
 	}
 	if disc < minDiscNodes && len(seeds) >= minNodes {
-		problems.add("nodeTypes",
-			fmt.Sprintf("leaves %s among the first %d nodes", plural(disc, "disc node"), len(seeds)),
+		c.add(fmt.Sprintf("leaves %s among the first %d nodes", topology.Plural(disc, "disc node"), len(seeds)),
 			fmt.Sprintf("leave at least %d, or list disc nodes first in warren:nodes: only they begin a cluster",
 				minDiscNodes))
 	}

@@ -6,20 +6,22 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"pgregory.net/rapid"
+
+	"warren/topology"
 )
 
 // zoned are hosts h1, h2 and so on, given by their zones.
-func zoned(zones ...string) []placementHost {
-	var hosts []placementHost
+func zoned(zones ...string) []topology.Host {
+	var hosts []topology.Host
 	for i, zone := range zones {
-		hosts = append(hosts, placementHost{"h" + string(rune('1'+i)), zone})
+		hosts = append(hosts, topology.Host{Name: "h" + string(rune('1'+i)), Zone: zone})
 	}
 	return hosts
 }
 
 func TestSpread(t *testing.T) {
 	for name, c := range map[string]struct {
-		hosts []placementHost
+		hosts []topology.Host
 		pins  []string
 		want  []string
 	}{
@@ -56,7 +58,7 @@ func TestSpreadKeepsItsPromises(t *testing.T) {
 		members := map[string]int{}
 		seen := map[string]bool{}
 		for _, place := range places {
-			i := slices.IndexFunc(hosts, func(h placementHost) bool { return h.Name == place })
+			i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == place })
 			assert.GreaterOrEqual(t, i, 0)
 			assert.False(t, seen[place], "two on %s", place)
 			seen[place] = true
@@ -85,8 +87,9 @@ func TestSpreadKeepsItsPromises(t *testing.T) {
 }
 
 func TestAHostAtTheEndOfTheListMovesNothingElse(t *testing.T) {
-	before := spread([]placementHost{{"h1", "a"}, {"h2", "b"}, {"h3", "c"}}, make([]string, 3))
-	after := spread([]placementHost{{"h1", "a"}, {"h3", "c"}, {"h4", "b"}}, make([]string, 3))
+	hosts := zoned("a", "b", "c", "b")
+	before := spread(hosts[:3], make([]string, 3))
+	after := spread(slices.Delete(hosts, 1, 2), make([]string, 3))
 	assert.Equal(t, []string{"h1", "h2", "h3"}, before)
 	assert.Equal(t, []string{"h1", "h4", "h3"}, after)
 }

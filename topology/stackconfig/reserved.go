@@ -1,109 +1,166 @@
 package stackconfig
 
 import (
-	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 )
 
-// reservedKeys are keys of rabbitmq.conf that an operator can't set, because they would move or lock what
-// Warren depends on. A key covers those below it.
-//
-// Keys that Warren renders need no entry here: another value is refused for all but Overridable. What has an
-// entry is explained better, or is not rendered in every cluster. What a node alone can show, such as a
-// setting that locks out Warren's agent, needs none either: the trial finds that.
-var reservedKeys = []struct {
-	keys           []string
+// reservation is something that Warren depends on, and that an operator can't set.
+type reservation struct {
+	// keys set it in rabbitmq.conf; a key covers those below it. terms do so in advanced.config, as
+	// application.key.
+	keys, terms []string
+	// effect says what setting it would do, and remedy what to do instead, if there is something.
 	effect, remedy string
-}{
+}
+
+// reservations are what would move or lock what Warren depends on.
+//
+// Keys that Warren renders into rabbitmq.conf need no entry here: another value is refused for all but
+// OverridableKeys. What has an entry is explained better, or is not rendered in every cluster. What a node
+// alone can show, such as a setting that locks out Warren's agent, needs none either: the trial finds that.
+var reservations = []reservation{
 	{
-		[]string{"cluster_formation"},
-		"decides which nodes form the cluster", "set warren:nodes",
+		keys:   []string{"cluster_formation"},
+		terms:  []string{"rabbit.cluster_formation", "rabbit.cluster_nodes"},
+		effect: "decides which nodes form the cluster",
+		remedy: "set warren:nodes",
 	}, {
-		[]string{"cluster_name"},
-		"changes the name of the cluster, which is the stack's", "",
+		keys:   []string{"cluster_name"},
+		terms:  []string{"rabbit.cluster_name"},
+		effect: "changes the name of the cluster, which is the stack's",
 	}, {
-		[]string{"cluster_partition_handling"},
-		"decides what nodes do after a partition", "set warren:partitionHandling, in series before 4.3",
+		keys:   []string{"cluster_partition_handling"},
+		terms:  []string{"rabbit.cluster_partition_handling"},
+		effect: "decides what nodes do after a partition",
+		remedy: "set warren:partitionHandling, in series before 4.3",
 	}, {
-		[]string{"vm_memory_high_watermark"},
-		"decides when a node blocks publishers", "set warren:memoryHighWatermark",
+		keys:   []string{"vm_memory_high_watermark"},
+		terms:  []string{"rabbit.vm_memory_high_watermark"},
+		effect: "decides when a node blocks publishers",
+		remedy: "set warren:memoryHighWatermark",
 	}, {
-		[]string{"total_memory_available_override_value"},
-		"hides the limit of the node's container", "set warren:memoryLimit",
+		keys:   []string{"total_memory_available_override_value"},
+		terms:  []string{"rabbit.total_memory_available_override_value"},
+		effect: "hides the limit of the node's container",
+		remedy: "set warren:memoryLimit",
 	}, {
-		[]string{"raft.wal_max_size_bytes", "quorum_queue.wal_max_size_bytes"},
-		"decides how much memory the write-ahead log takes, which depends on the memory limit",
-		"raise warren:memoryLimit",
+		keys:   []string{"raft.wal_max_size_bytes", "quorum_queue.wal_max_size_bytes"},
+		terms:  []string{"ra.wal_max_size_bytes", "rabbit.quorum_wal_max_size_bytes"},
+		effect: "decides how much memory the write-ahead log takes, which depends on the memory limit",
+		remedy: "raise warren:memoryLimit",
 	}, {
-		[]string{"disk_free_limit"},
-		"decides when a node blocks publishers", "set warren:diskFreeLimit",
+		keys:   []string{"disk_free_limit"},
+		terms:  []string{"rabbit.disk_free_limit"},
+		effect: "decides when a node blocks publishers",
+		remedy: "set warren:diskFreeLimit",
 	}, {
-		[]string{"heartbeat"},
-		"is the heartbeat that nodes propose", "set warren:heartbeatSeconds",
+		keys:   []string{"heartbeat"},
+		terms:  []string{"rabbit.heartbeat"},
+		effect: "is the heartbeat that nodes propose",
+		remedy: "set warren:heartbeatSeconds",
 	}, {
-		[]string{"connection_max", "max_connections", "ranch_connection_max"},
-		"needs other limits on open files and in HAProxy", "set warren:connectionMax",
+		keys:   []string{"connection_max", "max_connections", "ranch_connection_max"},
+		terms:  []string{"rabbit.connection_max", "rabbit.ranch_connection_max"},
+		effect: "needs other limits on open files and in HAProxy",
+		remedy: "set warren:connectionMax",
 	}, {
-		[]string{"log.console.level", "log.file.level"},
-		"is the level of the log", "set warren:logLevel",
+		keys:   []string{"log.console.level", "log.file.level"},
+		effect: "is the level of the log",
+		remedy: "set warren:logLevel",
 	}, {
-		[]string{"net_ticktime", "raft.adaptive_failure_detector"},
-		"decides how soon nodes notice a failure", "set warren:failureDetection",
+		keys: []string{"net_ticktime", "raft.adaptive_failure_detector"},
+		terms: []string{
+			"kernel.net_ticktime", "kernel.net_setuptime", "kernel.inet_dist_connect_options",
+			"kernel.inet_dist_listen_options", "aten.poll_interval", "aten.scaling_factor",
+		},
+		effect: "decides how soon nodes notice a failure",
+		remedy: "set warren:failureDetection",
 	}, {
-		[]string{"listeners", "tcp_listen_options.port", "tcp_listen_options.fd"},
-		"moves or adds AMQP listeners: HAProxy and clients look for them on port 5672",
-		"set warren:ports for the ports on the host",
+		keys:   []string{"listeners", "tcp_listen_options.port", "tcp_listen_options.fd"},
+		terms:  []string{"rabbit.tcp_listeners", "rabbit.ssl_listeners"},
+		effect: "moves or adds AMQP listeners: HAProxy and clients look for them on port 5672",
+		remedy: "set warren:ports for the ports on the host",
 	}, {
-		[]string{"proxy_protocol"},
-		"keeps out every client that does not speak the PROXY protocol, Warren's included", "",
+		keys:   []string{"proxy_protocol"},
+		terms:  []string{"rabbit.proxy_protocol"},
+		effect: "keeps out every client that does not speak the PROXY protocol, Warren's included",
 	}, {
-		[]string{
+		keys: []string{
 			"management.tcp.port", "management.tcp.ip", "management.ssl.port", "management.ssl.ip",
 			"management.listener", "management.path_prefix",
 		},
-		"moves the management interface: HAProxy checks it and Warren's agent calls it at port 15672",
-		"set warren:ports for the ports on the host",
+		terms: []string{
+			"rabbitmq_management.listener", "rabbitmq_management.tcp_config", "rabbitmq_management.ssl_config",
+			"rabbitmq_management.path_prefix",
+		},
+		effect: "moves the management interface: HAProxy checks it and Warren's agent calls it at port 15672",
+		remedy: "set warren:ports for the ports on the host",
 	}, {
-		[]string{
+		keys: []string{
 			"management.disable_stats", "management_agent.disable_metrics_collector",
 			"deprecated_features.permit.management_metrics_collection",
 		},
-		"takes away the numbers that Warren judges queues and nodes by", "",
+		terms: []string{
+			"rabbitmq_management.disable_management_stats",
+			"rabbitmq_management_agent.disable_metrics_collector",
+		},
+		effect: "takes away the numbers that Warren judges queues and nodes by",
 	}, {
-		[]string{"management.restrictions.quorum_queue_replica_operations"},
-		"keeps Warren's agent from giving queues their replicas", "",
+		keys:   []string{"management.restrictions.quorum_queue_replica_operations"},
+		terms:  []string{"rabbitmq_management.quorum_queue_replica_operations"},
+		effect: "keeps Warren's agent from giving queues their replicas",
 	}, {
-		[]string{"quorum_queue.continuous_membership_reconciliation"},
-		"lets RabbitMQ move replicas while Warren's agent does", "",
+		keys:   []string{"quorum_queue.continuous_membership_reconciliation"},
+		terms:  []string{"rabbit.quorum_membership_reconciliation_enabled"},
+		effect: "lets RabbitMQ move replicas while Warren's agent does",
 	}, {
-		[]string{
+		keys: []string{
 			"prometheus.tcp.port", "prometheus.tcp.ip", "prometheus.ssl.port", "prometheus.ssl.ip",
 			"prometheus.path", "prometheus.return_per_object_metrics",
 		},
-		"moves or changes the metrics, which Warren's agent and Prometheus read", "",
+		terms: []string{
+			"rabbitmq_prometheus.tcp_config", "rabbitmq_prometheus.ssl_config", "rabbitmq_prometheus.path",
+			"rabbitmq_prometheus.return_per_object_metrics",
+		},
+		effect: "moves or changes the metrics, which Warren's agent and Prometheus read",
 	}, {
-		[]string{"load_definitions", "management.load_definitions", "definitions"},
-		"replaces the definitions that Warren's users come from",
-		"import yours into the running cluster, by `rabbitmqctl import_definitions`",
+		keys: []string{"load_definitions", "management.load_definitions", "definitions"},
+		terms: []string{
+			"rabbit.load_definitions", "rabbit.definitions", "rabbitmq_management.load_definitions",
+		},
+		effect: "replaces the definitions that Warren's users come from",
+		remedy: "import yours into the running cluster, by `rabbitmqctl import_definitions`",
 	}, {
-		[]string{
+		keys: []string{
 			"default_user", "default_pass", "default_vhost", "default_permissions", "default_user_tags",
 			"default_users",
 		},
-		"is for users that come without definitions, and Warren's come with them",
-		"set warren:username and warren:adminPassword, or add users to the running cluster",
+		terms:  []string{"rabbit.default_user", "rabbit.default_pass"},
+		effect: "is for users that come without definitions, and Warren's come with them",
+		remedy: "set warren:username and warren:adminPassword, or add users to the running cluster",
 	}, {
-		[]string{"distribution"},
-		"moves the port on which nodes and command line tools reach one another", "",
+		keys: []string{"distribution"},
+		terms: []string{
+			"kernel.inet_dist_listen_min", "kernel.inet_dist_listen_max", "kernel.inet_dist_use_interface",
+		},
+		effect: "moves the port on which nodes and command line tools reach one another",
 	}, {
-		[]string{"raft.data_dir", "stream.data_dir"},
-		"moves data out of the node's volume", "",
+		keys: []string{"raft.data_dir", "stream.data_dir"},
+		terms: []string{
+			"rabbit.data_dir", "ra.data_dir", "ra.wal_data_dir", "osiris.data_dir", "mnesia.dir",
+		},
+		effect: "moves data out of the node's volume",
 	}, {
-		[]string{"prevent_startup_if_node_was_reset"},
-		"keeps a node whose volume was replaced from coming back", "",
+		keys:   []string{"prevent_startup_if_node_was_reset"},
+		terms:  []string{"rabbit.prevent_startup_if_node_was_reset"},
+		effect: "keeps a node whose volume was replaced from coming back",
+	}, {
+		terms: []string{
+			"rabbit.server_properties", "rabbit.ssl_options", "rabbit.loopback_users",
+			"kernel.dist_auto_connect",
+		},
+		effect: "Warren sets itself or depends on",
 	},
 }
 
@@ -117,82 +174,27 @@ var OverridableKeys = []string{
 	"stream.advertised_tls_host", "stream.advertised_tls_port",
 }
 
-// confRefusal is a reason why a line can't be appended to what Warren renders.
-type confRefusal struct {
-	// Wrong says what is wrong, Remedy what to do about it.
-	Wrong, Remedy string
-}
-
-// confRefusals checks the operator's own lines of rabbitmq.conf. rendered are the values that Warren renders
-// itself, by key, and ports the uses of the ports that are taken inside a node's container. What other keys
-// mean is RabbitMQ's to judge.
-func confRefusals(lines string, rendered map[string]string, ports map[int]string) []confRefusal {
-	var refusals []confRefusal
-	settings, mistakes := parseConf(lines)
-	for _, m := range mistakes {
-		line := fmt.Sprintf("has the line %d", m.Line)
-		if m.Key != "" {
-			line += " for " + m.Key
-		}
-		refusals = append(refusals, confRefusal{
-			line + ", which " + m.Problem, "write key = value on one line, or # and a comment",
-		})
-	}
-	firstLine := map[string]int{}
-	for _, s := range settings {
-		place := fmt.Sprintf("sets %s on line %d", s.Key, s.Line)
-		effect, remedy := reserved(s, rendered, ports)
-		if first, twice := firstLine[s.Canonical]; effect != "" {
-			refusals = append(refusals, confRefusal{place + ", which " + effect, remedy})
-		} else if twice {
-			again := fmt.Sprintf("%s and before on line %d", place, first)
-			refusals = append(refusals, confRefusal{again, "leave one of them out"})
-		} else {
-			firstLine[s.Canonical] = s.Line
+// reservedKey finds the reservation for a key of rabbitmq.conf, in its canonical form.
+func reservedKey(key string) (reservation, bool) {
+	covers := func(reserved string) bool { return strings.HasPrefix(key+".", reserved+".") }
+	for _, r := range reservations {
+		if slices.ContainsFunc(r.keys, covers) {
+			return r, true
 		}
 	}
-	return refusals
+	return reservation{}, false
 }
 
-// reserved says what a setting would do to what Warren depends on, and what to do instead; the effect is
-// empty for one that an operator is free to make.
-func reserved(s confSetting, rendered map[string]string, ports map[int]string) (effect, remedy string) {
-	value, isRendered := rendered[s.Canonical]
-	if isRendered && value == s.Value {
-		return "", ""
-	}
-	remedy = "leave it out"
-	for _, r := range reservedKeys {
-		if slices.ContainsFunc(r.keys, func(key string) bool { return covers(key, s.Canonical) }) {
-			if r.remedy != "" {
-				remedy += " and " + r.remedy
-			}
-			return r.effect, remedy
+// reservedTerm finds the reservation for a key of an application in advanced.config.
+func reservedTerm(application, key string) (reservation, bool) {
+	for _, r := range reservations {
+		if slices.Contains(r.terms, application+"."+key) {
+			return r, true
 		}
 	}
-	if isRendered && !slices.Contains(OverridableKeys, s.Canonical) {
-		return "Warren sets itself", remedy
-	}
-	if use, taken := ports[listenerPort(s)]; taken {
-		return "takes the port of " + use, "use another port"
-	}
-	return "", ""
+	return reservation{}, false
 }
 
-// covers reports whether a reserved key stands for another one.
-func covers(reserved, key string) bool { return strings.HasPrefix(key+".", reserved+".") }
-
-var (
-	listenerKey = regexp.MustCompile(`(^|\.)(listeners\.|(tcp|ssl)\.port$)`)
-	endingPort  = regexp.MustCompile(`(^|:)([0-9]+)$`)
-)
-
-// listenerPort is the port that a setting has a plugin listen on; 0 if it is about something else.
-func listenerPort(s confSetting) int {
-	m := endingPort.FindStringSubmatch(s.Value)
-	if m == nil || !listenerKey.MatchString(s.Canonical) {
-		return 0
-	}
-	port, _ := strconv.Atoi(m[2]) // out of range is no port of ours
-	return port
+func (r reservation) advice() string {
+	return strings.TrimSuffix("leave it out and "+r.remedy, " and ")
 }

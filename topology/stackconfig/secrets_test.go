@@ -14,9 +14,9 @@ func TestSecretsAreValidated(t *testing.T) {
 	require.NoError(t, ValidateSecrets(sampleSecrets))
 
 	err := ValidateSecrets(topology.Secrets{AdminPassword: "two\nlines", ErlangCookie: strings.Repeat("x", 256)})
-	var invalid *ValidationError
+	var invalid topology.Problems
 	require.ErrorAs(t, err, &invalid)
-	assert.Len(t, invalid.Problems, 3)
+	assert.Len(t, invalid, 3)
 	assert.NotContains(t, err.Error(), "two", "the error must not tell the secret")
 	assert.ErrorContains(t, err, "warren:adminPassword contains a control character")
 	assert.ErrorContains(t, err, "warren:statsPassword is empty")
@@ -24,4 +24,42 @@ func TestSecretsAreValidated(t *testing.T) {
 
 	spaced := topology.Secrets{AdminPassword: "a", StatsPassword: "b", ErlangCookie: "c d"}
 	assert.ErrorContains(t, ValidateSecrets(spaced), "warren:erlangCookie")
+}
+
+func TestReceivers(t *testing.T) {
+	for name, tc := range map[string]struct {
+		text string
+		want []string // what the error says; none if all is well
+	}{
+		"one": {text: "receivers: [{name: ops, webhook_configs: [{url: 'https://x.example/hunter2'}]}]"},
+		"JSON, as Pulumi stores a map": {
+			text: `{"receivers":[{"name":"ops"},{"name":"night"}],"route":{"receiver":"ops","routes":` +
+				`[{"receiver":"night","matchers":["severity=\"critical\""]}]}}`,
+		},
+		"text":       {"hunter2", []string{"warren:alertReceivers can't be read", "write receivers and a route"}},
+		"nothing":    {"", []string{"has no receivers"}},
+		"wrong type": {"receivers:\n  - name: ops\nroute: hunter2", []string{"can't be read (line 3)"}},
+		"no YAML":    {"receivers: [hunter2", []string{"can't be read"}},
+		"mistakes are told at once": {
+			"templates: ['*.tmpl']\nreceiver: []\nreceivers: [{name: ops}, {name: ops}, {}]\n" +
+				"route: {receiver: opps, routes: [{receiver: nobody}]}",
+			[]string{
+				`has "templates", which is not for you to set`, `"receiver"`, `did you mean "receivers"`,
+				`two receivers called "ops"`, "no name for receiver number 3", `a route to "opps"`,
+				`did you mean "ops"`, `a route to "nobody"`,
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			err := ValidateReceivers(tc.text)
+			if tc.want == nil {
+				require.NoError(t, err)
+				return
+			}
+			for _, text := range tc.want {
+				require.ErrorContains(t, err, text)
+			}
+			assert.NotContains(t, err.Error(), "hunter2", "the URL of a receiver is often a secret")
+		})
+	}
 }

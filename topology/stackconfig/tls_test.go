@@ -39,9 +39,9 @@ func TestMistakesAboutTLS(t *testing.T) {
 			"rabbitmqConf"},
 	} {
 		_, err := New("test", test.config)
-		var invalid *ValidationError
+		var invalid topology.Problems
 		require.ErrorAs(t, err, &invalid, name)
-		assert.Equal(t, test.key, invalid.Problems[0].Key, name)
+		assert.Equal(t, test.key, invalid[0].Key, name)
 	}
 }
 

@@ -55,29 +55,25 @@ func drawConfig(t *rapid.T) raw {
 
 // explicit writes down everything that a cluster was made of, defaults included.
 func explicit(t *rapid.T, c *topology.Cluster) raw {
-	var nodes NodesConfig
-	for _, n := range c.Nodes {
-		nodes.List = append(nodes.List, NodeConfig(n))
-	}
-	text, err := json.Marshal(nodes)
+	text, err := json.Marshal(c.Nodes)
 	require.NoError(t, err)
 	plugins, err := json.Marshal(c.Plugins)
 	require.NoError(t, err)
 	limit := noMemoryLimit
-	if c.MemoryLimit > 0 {
-		limit = strconv.FormatInt(c.MemoryLimit, 10)
+	if c.MemoryLimit.Bytes() > 0 {
+		limit = strconv.FormatInt(c.MemoryLimit.Bytes(), 10)
 	}
 	return raw{
 		"nodes": string(text), "image": c.Image, "series": c.Series.String(),
-		"haproxyImage": c.LoadBalancer.Image,
+		"haproxyImage": c.HAProxyImage,
 		"bindAddress":  c.BindAddress, "partitionHandling": string(c.PartitionHandling),
 		"failureDetection": string(c.FailureDetection), "memoryLimit": limit,
 		"memoryHighWatermark": strconv.FormatFloat(c.MemoryHighWatermark, 'f', -1, 64),
-		"diskFreeLimit":       strconv.FormatInt(c.DiskFreeLimit, 10),
+		"diskFreeLimit":       strconv.FormatInt(c.DiskFreeLimit.Bytes(), 10),
 		"heartbeatSeconds":    strconv.Itoa(c.HeartbeatSeconds),
 		"connectionMax":       strconv.Itoa(c.ConnectionMax),
-		"logLevel":            string(c.LogLevel), "plugins": string(plugins),
-		"rabbitmqConf": c.ExtraConf, "username": c.Username,
+		"logLevel":            c.LogLevel, "plugins": string(plugins),
+		"rabbitmqConf": c.RabbitMQConf, "username": c.Username,
 	}
 }
 
@@ -113,9 +109,9 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 		require.Equal(t, "5672", settingIn(t, conf, "listeners.tcp.default"))
 		require.Equal(t, topology.DefinitionsPath, settingIn(t, conf, "definitions.local.path"))
 
-		memory := c.MemoryHighWatermark * float64(c.MemoryLimit)
+		memory := c.MemoryHighWatermark * float64(c.MemoryLimit.Bytes())
 		share := c.MemoryHighWatermark * float64(len(c.Nodes))
-		require.True(t, memory >= 192<<20 || c.MemoryLimit == 0 && share <= 0.75)
+		require.True(t, memory >= 192<<20 || c.MemoryLimit.Bytes() == 0 && share <= 0.75)
 		require.LessOrEqual(t, c.OpenFiles(), 1<<20)
 		servers := serversOf(c)
 		require.Len(t, slices.Compact(slices.Sorted(slices.Values(servers))), 2*len(c.Nodes))
@@ -127,7 +123,7 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 // overridden counts the rendered keys that the operator's lines set once more.
 func overridden(c *topology.Cluster) int {
 	n := 0
-	settings, _ := parseConf(c.ExtraConf)
+	settings, _ := parseConf(c.RabbitMQConf)
 	for _, s := range settings {
 		repeats := s.Canonical == "heartbeat" // it was accepted, so it has Warren's own value
 		if repeats || slices.Contains(OverridableKeys, s.Canonical) {

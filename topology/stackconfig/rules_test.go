@@ -22,14 +22,14 @@ func TestTheDefaultsAreTheTutorialsCluster(t *testing.T) {
 		{Name: "rabbit2", Type: topology.Disc, AMQPPort: 5673, ManagementPort: 15673},
 		{Name: "rabbit3", Type: topology.Disc, AMQPPort: 5674, ManagementPort: 15674},
 	}, c.Nodes)
-	assert.Equal(t, topology.DefaultHAProxyImage, c.LoadBalancer.Image)
-	assert.Equal(t, 5671, c.LoadBalancer.AMQPPort)
-	assert.Equal(t, 15671, c.LoadBalancer.ManagementPort)
-	assert.Equal(t, 8404, c.LoadBalancer.StatsPort)
+	assert.Equal(t, topology.DefaultHAProxyImage, c.HAProxyImage)
+	assert.Equal(t, 5671, c.Ports.LoadBalancerAMQP)
+	assert.Equal(t, 15671, c.Ports.LoadBalancerManagement)
+	assert.Equal(t, 8404, c.Ports.Stats)
 	assert.Equal(t, "127.0.0.1", c.BindAddress)
 	assert.Equal(t, 0.6, c.MemoryHighWatermark)
-	assert.Equal(t, int64(2_000_000_000), c.DiskFreeLimit)
-	assert.Equal(t, int64(1<<30), c.MemoryLimit)
+	assert.Equal(t, int64(2_000_000_000), c.DiskFreeLimit.Bytes())
+	assert.Equal(t, int64(1<<30), c.MemoryLimit.Bytes())
 	assert.Equal(t, 60, c.HeartbeatSeconds)
 	assert.Equal(t, 5120, c.ConnectionMax)
 	assert.Equal(t, topology.DetectFast, c.FailureDetection)
@@ -309,13 +309,13 @@ func TestEveryMistakeIsNamed(t *testing.T) {
 	for name, m := range mistakes {
 		t.Run(name, func(t *testing.T) {
 			_, err := Parse("dev", m.raw)
-			var invalid *ValidationError
+			var invalid topology.Problems
 			require.ErrorAs(t, err, &invalid)
-			found := slices.IndexFunc(invalid.Problems, func(p Problem) bool { return p.Key == m.key })
+			found := slices.IndexFunc(invalid, func(p topology.Problem) bool { return p.Key == m.key })
 			require.GreaterOrEqual(t, found, 0, "%v", err)
-			assert.Contains(t, invalid.Problems[found].String(), m.says)
-			assert.NotEmpty(t, invalid.Problems[found].Remedy)
-			assert.Len(t, invalid.Problems, 1, "one mistake gives one problem: %v", err)
+			assert.Contains(t, invalid[found].String(), m.says)
+			assert.NotEmpty(t, invalid[found].Remedy)
+			assert.Len(t, invalid, 1, "one mistake gives one problem: %v", err)
 		})
 	}
 }
@@ -328,10 +328,10 @@ func TestAllMistakesAreReportedAtOnce(t *testing.T) {
 		"connectionMax": "c", "memoryHighWatermark": "w", "rabbitmqConf": "r",
 		"nodeTypes": `{"n":"disc"}`, "partitionHandling": "p",
 	})
-	var invalid *ValidationError
+	var invalid topology.Problems
 	require.ErrorAs(t, err, &invalid)
 	keys := map[string]bool{}
-	for _, p := range invalid.Problems {
+	for _, p := range invalid {
 		keys[rootKey(p.Key)] = true
 	}
 	assert.Equal(t, []string{
@@ -349,9 +349,9 @@ func TestMistakesOfOneKeyHideNoOthers(t *testing.T) {
 		"rabbitmqConf": "heartbeat = 1\n?\nlisteners.tcp = none",
 		"plugins":      `["a","b"]`,
 	})
-	var invalid *ValidationError
+	var invalid topology.Problems
 	require.ErrorAs(t, err, &invalid)
-	assert.Len(t, invalid.Problems, 4+3+2, "%v", err)
+	assert.Len(t, invalid, 4+3+2, "%v", err)
 }
 
 func TestStackNames(t *testing.T) {
@@ -392,8 +392,7 @@ func TestFilesThatWouldHaveNoEffectOrBreakWarrenAreRefused(t *testing.T) {
 		"/etc/rabbitmq/ldap-ca.pem": false, "/etc/hosts": true, "/etc/resolv.conf": true,
 		"/etc/rabbitmq/rabbitmq-env.conf": true, "ca.pem": true,
 	} {
-		var problems problemList
-		validateFiles(&problems, map[string]string{file: "content"})
-		assert.Equal(t, refused, len(problems) > 0, file)
+		_, err := New("dev", Config{Files: map[string]string{file: "content"}})
+		assert.Equal(t, refused, err != nil, file)
 	}
 }

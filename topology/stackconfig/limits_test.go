@@ -72,8 +72,8 @@ func TestTheDefaultClusterFitsAMachineOf4GiB(t *testing.T) {
 	require.NoError(t, err)
 	var limits, watermarks float64
 	for range cluster.Nodes {
-		limits += float64(cluster.MemoryLimit)
-		watermarks += float64(cluster.MemoryLimit) * cluster.MemoryHighWatermark
+		limits += float64(cluster.MemoryLimit.Bytes())
+		watermarks += float64(cluster.MemoryLimit.Bytes()) * cluster.MemoryHighWatermark
 	}
 	assert.Less(t, limits, 0.8*(4<<30))
 	assert.Less(t, watermarks, 0.5*(4<<30))
@@ -86,20 +86,101 @@ func TestNodesWithoutALimitShareTheirMachine(t *testing.T) {
 	for nodes := minNodes; nodes <= maxNodes; nodes++ {
 		config := raw{"nodes": strconv.Itoa(nodes), "memoryLimit": "none", "memoryHighWatermark": "0.6"}
 		_, err := Parse("dev", config)
-		var invalid *ValidationError
+		var invalid topology.Problems
 		require.ErrorAs(t, err, &invalid)
-		require.Len(t, invalid.Problems, 1)
+		require.Len(t, invalid, 1)
 		assert.ErrorContains(t, err, fmt.Sprintf("%d nodes may take %d %% of their machine", nodes, 60*nodes))
 
 		remedy := regexp.MustCompile(`write ([0-9.]+) or less`).FindStringSubmatch(err.Error())
 		config["memoryHighWatermark"] = remedy[1]
 		cluster, err := Parse("dev", config)
 		require.NoError(t, err, "the remedy works")
-		assert.Zero(t, cluster.MemoryLimit)
+		assert.Zero(t, cluster.MemoryLimit.Bytes())
 		assert.LessOrEqual(t, cluster.MemoryHighWatermark*float64(nodes), 0.75)
 		assert.NotContains(t, render.RabbitMQConf(cluster, cluster.Nodes[0]),
 			"total_memory_available_override_value")
 	}
 	_, err := Parse("dev", raw{"hosts": hostsWith(func(*topology.Host) {}), "memoryLimit": "none"})
 	assert.NoError(t, err, "each host has one node")
+}
+
+func TestParseSize(t *testing.T) {
+	for text, want := range map[string]int64{
+		"1": 1, "50000000": 50_000_000, "7B": 7,
+		"1k": 1000, "1kB": 1000, "1KB": 1000, "1kiB": 1024, "1Ki": 1024,
+		"2G": 2e9, "2g": 2e9, "2GB": 2e9, "2gb": 2e9, "2GiB": 2 << 30, "2gi": 2 << 30, "512MiB": 512 << 20,
+		"1.5GB": 1_500_000_000, "1.5GiB": 3 << 29, "2T": 2e12, "2TB": 2e12, "2TiB": 2 << 40, "0.5TB": 5e11,
+	} {
+		assert.Equal(t, want, topology.Size(text).Bytes(), text)
+	}
+	for _, text := range []string{
+		"", "GB", "-1GB", "+1GB", "0", "0GB", "0.1", "1 GB", " 1GB", "1GB ", "1XB", "1BG", "1GBB", "infGB",
+		"NaN", "9e99GB", "1e30",
+		"1e9", "0x10", "1_000", "1.GB", ".5GB", "1,5GB", "1.5.5GB", "99999999999TB", "2 gigs", "50%",
+	} {
+		assert.Zero(t, topology.Size(text).Bytes(), "%q", text)
+	}
+}
+
+// Whatever disk free limit is accepted, RabbitMQ gets it in whole bytes: no series knows all units, and where
+// one knows none it goes on with 50 MB and says nothing.
+func TestEveryAcceptedDiskFreeLimitIsRenderedInBytes(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		written := rapid.StringMatching(`[0-9]{1,4}(\.[0-9]{1,3})?([kKMGT](i?[bB])?)?`).Draw(t, "written")
+		cluster, err := Parse("dev", map[string]string{"diskFreeLimit": written})
+		if err != nil {
+			require.ErrorContains(t, err, "warren:diskFreeLimit is "+strconv.Quote(written))
+			return
+		}
+		rendered := settingIn(t, render.RabbitMQConf(cluster, cluster.Nodes[0]), "disk_free_limit.absolute")
+		bytes, err := strconv.ParseInt(rendered, 10, 64)
+		require.NoError(t, err)
+		require.Equal(t, cluster.DiskFreeLimit.Bytes(), bytes)
+		require.GreaterOrEqual(t, bytes, int64(50_000_000))
+	})
+}
+
+// numberIn returns the number after a keyword in a section of haproxy.cfg.
+func numberIn(t require.TestingT, conf, section, keyword string) int {
+	pattern := `(?ms)^` + regexp.QuoteMeta(section) + `$.*?^    ` + regexp.QuoteMeta(keyword) + ` ([0-9]+)$`
+	m := regexp.MustCompile(pattern).FindStringSubmatch(conf)
+	require.NotNil(t, m, "%s has no %s", section, keyword)
+	n, err := strconv.Atoi(m[1])
+	require.NoError(t, err)
+	return n
+}
+
+func TestTheLoadBalancerTakesAllNodesConnections(t *testing.T) {
+	for nodes, want := range map[int]int{3: 3000, 5: 5000, 8: 8000, 15: 8000} {
+		c, err := New("dev", Config{Nodes: NodesConfig{Count: nodes}, ConnectionMax: 1000})
+		require.NoError(t, err)
+		assert.Equal(t, want, numberIn(t, render.HAProxyConf(c.Balancers()[0], sampleSecrets),
+			"listen amqp", "maxconn"))
+	}
+}
+
+// However many connections AMQP clients may have, the management interface and the statistics page keep their
+// places, and neither a node nor HAProxy needs more descriptors than the kernel grants.
+func TestManagementAndStatisticsKeepTheirPlaces(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		c, err := Parse("dev", map[string]string{
+			"nodes":         strconv.Itoa(rapid.IntRange(minNodes, maxNodes).Draw(t, "nodes")),
+			"connectionMax": strconv.Itoa(rapid.IntRange(minConnectionMax, 520_192).Draw(t, "connectionMax")),
+		})
+		require.NoError(t, err)
+		require.LessOrEqual(t, c.OpenFiles(), 1<<20)
+		require.Greater(t, c.OpenFiles(), 2*c.ConnectionMax)
+
+		conf := render.HAProxyConf(c.Balancers()[0], sampleSecrets)
+		descriptors := numberIn(t, conf, "global", "fd-hard-limit")
+		management := numberIn(t, conf, "listen management", "maxconn")
+		statistics := numberIn(t, conf, "listen statistics", "maxconn")
+		require.LessOrEqual(t, descriptors, 1<<20)
+		require.GreaterOrEqual(t, management, 100)
+		require.GreaterOrEqual(t, statistics, 10)
+		all := numberIn(t, conf, "listen amqp", "maxconn") + management + statistics
+		require.GreaterOrEqual(t, descriptors, 2*all+100)
+		memory := int64(32<<20 + all*(9<<10)) // 9 KiB for each, measured
+		require.GreaterOrEqual(t, c.LoadBalancerMemory(), memory)
+	})
 }

@@ -34,7 +34,7 @@ func newBench() *cobra.Command {
 		Short: "Measure throughput, outages and sizes, and compare them with other settings and clients",
 		Long: "Measure throughput, outages and sizes, and compare them with stock settings and other clients.\n" +
 			"throughput, outage and false-alarms need a running stack, whose nodes they kill and cut off.\n" +
-			"Never run it against a cluster in use. For all else it deploys the stack bench, and deletes it again.\n\n" +
+			"Never run it against a cluster in use. It also deploys the stack bench, and deletes it.\n\n" +
 			"Leave the machine alone while it runs, and stop other stacks: whatever else runs is measured as well.\n" +
 			"Every value is saved as soon as it is measured.",
 		Example: "  warren-lab bench --only throughput --repetitions 3\n" +
@@ -71,8 +71,13 @@ func newBench() *cobra.Command {
 }
 
 func (f *benchFlags) validate() error {
-	if f.Repetitions <= 0 || min(f.LoadTime, f.AlarmTime, f.Cut) <= 0 || f.Scale <= 0 || slices.Min(f.Queues) <= 0 {
-		return errors.New("--repetitions, --load-time, --alarm-time, --cut, --scale and --queues must be more than 0")
+	for flag, positive := range map[string]bool{
+		"repetitions": f.Repetitions > 0, "queues": slices.Min(f.Queues) > 0, "scale": f.Scale > 0,
+		"load-time": f.LoadTime > 0, "alarm-time": f.AlarmTime > 0, "cut": f.Cut > 0,
+	} {
+		if !positive {
+			return fmt.Errorf("--%s must be more than 0", flag)
+		}
 	}
 	for _, name := range f.Faults {
 		if !slices.Contains(bench.ManyQueuesFaults, name) {

@@ -22,8 +22,8 @@ func newHosts() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hosts",
 		Short: "Make several hosts out of this machine; needs root",
-		Long: "Make several hosts out of this machine: Docker engines in network namespaces, linked by a bridge,\n" +
-			"each with an address, a storage and an SSH server of its own. Needs root.",
+		Long: "Make several hosts out of this machine: Docker engines in network namespaces, linked by a\n" +
+			"bridge, each with an address, a storage and an SSH server of its own. Needs root.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}

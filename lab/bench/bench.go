@@ -1,6 +1,6 @@
-// Package bench compares Warren with stock settings, with bare amqp091-go and with go-rabbitmq. All sides of a
-// comparison are measured in one run on the same machine, in turns and several times. The result is the median
-// with the spread around it, and whether the comparison's claims hold.
+// Package bench compares Warren with stock settings, with bare amqp091-go and with go-rabbitmq. All sides of
+// a comparison are measured in one run on the same machine, in turns and several times. The result is the
+// median with the spread around it, and whether the comparison's claims hold.
 package bench
 
 import (
@@ -102,7 +102,7 @@ func (b *Bench) compare(ctx context.Context, c Comparison) {
 				skipped[side.Name] = true
 				b.record(Sample{Missing: err.Error()})
 			default:
-				row := result.Row(side.Name)
+				row := result.row(side.Name)
 				row.Errors = append(row.Errors, err.Error())
 				b.logf("  %s FAILED: %v", side.Name, err)
 				b.removeScratch(ctx) // nobody knows what state it is in
@@ -124,7 +124,7 @@ func (b *Bench) result() *Result { return &b.run.Comparisons[len(b.run.Compariso
 // is cut short keeps it.
 func (b *Bench) record(s Sample) {
 	s.Row = cmp.Or(s.Row, b.side)
-	b.result().Add(s)
+	b.result().add(s)
 	b.logf("  %s: %s", s.Row, s.describe(b.result().Metrics))
 	if err := b.save(); err != nil {
 		b.logf("%v", err) // the run ends if it fails again after this comparison
@@ -132,7 +132,7 @@ func (b *Bench) record(s Sample) {
 }
 
 func (b *Bench) save() error {
-	b.result().Conclude()
+	b.result().conclude()
 	b.run.Took = time.Since(b.run.Started)
 	return b.run.write(b.Report)
 }

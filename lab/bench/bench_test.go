@@ -72,13 +72,13 @@ func testBench(t *testing.T, repetitions int) *Bench {
 // saved returns the run that a bench has saved.
 func saved(t *testing.T, b *Bench) (run Run) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(b.Report, JSONFile))
+	text, err := os.ReadFile(filepath.Join(b.Report, jsonFile))
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(text, &run))
 	return run
 }
 
-// fixed is a side that measures the given values in turn and writes down that it was asked.
+// fixed returns a side that measures the given values in turn and writes down that it was asked.
 func fixed(name string, asked *[]string, values ...float64) Side {
 	return Side{Name: name, Measure: func(_ context.Context, b *Bench) error {
 		*asked = append(*asked, name)
@@ -161,9 +161,9 @@ func TestInterruptEndsTheRunAndKeepsWhatWasFound(t *testing.T) {
 
 func TestSampleOfOneRowMissing(t *testing.T) {
 	r := Result{Metrics: []Metric{{"rate", PerSecond}}}
-	r.Add(Sample{Row: "one", Values: map[string]float64{"rate": 1}})
-	r.Add(Sample{Row: "two", Missing: "no TLS"})
-	r.Conclude()
+	r.add(Sample{Row: "one", Values: map[string]float64{"rate": 1}})
+	r.add(Sample{Row: "two", Missing: "no TLS"})
+	r.conclude()
 	require.Len(t, r.Rows, 2)
 	assert.Equal(t, 1.0, r.Rows[0].Ratio)
 	assert.Equal(t, "no TLS", r.Rows[1].Missing)
@@ -172,8 +172,8 @@ func TestSampleOfOneRowMissing(t *testing.T) {
 func TestClaims(t *testing.T) {
 	r := Result{Metrics: []Metric{{"outage", Seconds}, {"alarms", Times}}}
 	for _, v := range []float64{0.2, 0.25, 0.9} {
-		r.Add(Sample{Row: "a", Values: map[string]float64{"outage": v, "alarms": 0}})
-		r.Add(Sample{Row: "b, fast", Values: map[string]float64{"outage": v * 4, "alarms": 0}})
+		r.add(Sample{Row: "a", Values: map[string]float64{"outage": v, "alarms": 0}})
+		r.add(Sample{Row: "b, fast", Values: map[string]float64{"outage": v * 4, "alarms": 0}})
 	}
 	for _, c := range []struct {
 		claim Claim
@@ -204,13 +204,13 @@ func TestClaims(t *testing.T) {
 func TestRowsAreComparedWithThoseOfTheirSize(t *testing.T) {
 	r := Result{Metrics: []Metric{{Name: "pause"}}}
 	add := func(row string, size int, pause float64) {
-		r.Add(Sample{Row: row, Size: size, Values: map[string]float64{"pause": pause}})
+		r.add(Sample{Row: row, Size: size, Values: map[string]float64{"pause": pause}})
 	}
 	add("a, few", 1, 1)
 	add("a, many", 1000, 10)
 	add("b, few", 1, 2)
 	add("b, many", 1000, 30)
-	r.Conclude()
+	r.conclude()
 	var ratios []float64
 	for _, row := range r.Rows {
 		ratios = append(ratios, row.Ratio)

@@ -25,8 +25,9 @@ var raftEvent = regexp.MustCompile(
 
 const raftTime = "2006-01-02 15:04:05.999999-07:00"
 
-// breakdown says how long each part of a client's outage took. It is empty if the nodes' logs show no election.
-func breakdown(h history.History, logs []report.Log, c client, queue string) map[string]float64 {
+// splitOutage says how long each part of a client's outage took. It is empty if the nodes' logs show no
+// election.
+func splitOutage(h history.History, logs []report.Log, c client, queue string) map[string]float64 {
 	if len(h.Faults) == 0 {
 		return nil
 	}
@@ -50,19 +51,19 @@ func breakdown(h history.History, logs []report.Log, c client, queue string) map
 		return nil
 	}
 	parts := map[string]float64{partElection.Name: (elected - noticed).Seconds()}
-	if last, next := around(h, c.path(history.AnyNode), elected); next > 0 {
+	if last, next := confirmsAround(h, c.path(history.AnyNode), elected); next > 0 {
 		parts[partDetection.Name] = max(0, (noticed - last).Seconds())
 		parts[partAnyNode.Name] = (next - elected).Seconds()
 	}
-	if _, next := around(h, c.path(history.LoadBalancer), elected); next > 0 {
+	if _, next := confirmsAround(h, c.path(history.LoadBalancer), elected); next > 0 {
 		parts[partBalanced.Name] = (next - elected).Seconds()
 	}
 	return parts
 }
 
-// around is when the last message was confirmed on a path before a moment, and the first after it; 0 if none
-// was.
-func around(h history.History, path string, moment time.Duration) (last, next time.Duration) {
+// confirmsAround returns when the last message was confirmed on a path before a moment, and the first after
+// it; 0 if none was.
+func confirmsAround(h history.History, path string, moment time.Duration) (last, next time.Duration) {
 	for _, p := range h.Publishes {
 		switch {
 		case p.Path != path || p.Outcome != history.Confirmed:
@@ -75,7 +76,7 @@ func around(h history.History, path string, moment time.Duration) (last, next ti
 	return last, next
 }
 
-// earlier is the earlier of two moments, of which the first may not be known (0).
+// earlier returns the earlier of two moments, of which the first may not be known (0).
 func earlier(a, b time.Duration) time.Duration {
 	if a == 0 || b < a {
 		return b

@@ -55,7 +55,7 @@ func falseAlarms() Comparison {
 type strain struct {
 	name string
 	// apply strains all clusters until ctx ends, and leaves nothing behind.
-	apply func(ctx context.Context, b *Bench, watched []*observer) error
+	apply func(ctx context.Context, b *Bench, watched []*alarmCounter) error
 }
 
 // strains share the time of the run evenly.
@@ -74,7 +74,7 @@ func watchForAlarms(ctx context.Context, b *Bench) error {
 	if err != nil {
 		return err
 	}
-	observers := []*observer{{row: rowWarren, cluster: b.target}, {row: rowStock, cluster: stock}}
+	observers := []*alarmCounter{{row: rowWarren, cluster: b.target}, {row: rowStock, cluster: stock}}
 	for _, o := range observers {
 		defer b.cleanUp(ctx, o.end)
 		if err := o.begin(ctx); err != nil {
@@ -103,8 +103,8 @@ func watchForAlarms(ctx context.Context, b *Bench) error {
 	return nil
 }
 
-// observer watches one cluster.
-type observer struct {
+// alarmCounter watches one cluster.
+type alarmCounter struct {
 	row     string
 	cluster *cluster.Cluster
 
@@ -118,7 +118,7 @@ type observer struct {
 }
 
 // begin starts a steady flow of messages, and takes note of how things are.
-func (o *observer) begin(ctx context.Context) error {
+func (o *alarmCounter) begin(ctx context.Context) error {
 	o.rig = newRig(o.cluster, client{})
 	if err := o.rig.WaitHealthy(ctx); err != nil {
 		return err
@@ -141,11 +141,11 @@ func (o *observer) begin(ctx context.Context) error {
 		return err
 	}
 	o.began = time.Now()
-	o.terms, err = terms(ctx, o.cluster)
+	o.terms, err = raftTerms(ctx, o.cluster)
 	return err
 }
 
-func (o *observer) end(ctx context.Context) error {
+func (o *alarmCounter) end(ctx context.Context) error {
 	if o.clients == nil {
 		return nil
 	}
@@ -153,9 +153,9 @@ func (o *observer) end(ctx context.Context) error {
 }
 
 // count counts what happened since begin.
-func (o *observer) count(ctx context.Context) (map[string]float64, error) {
+func (o *alarmCounter) count(ctx context.Context) (map[string]float64, error) {
 	now := time.Now()
-	terms, err := terms(ctx, o.cluster)
+	terms, err := raftTerms(ctx, o.cluster)
 	if err != nil {
 		return nil, err
 	}
@@ -203,9 +203,9 @@ func countDisconnected(h history.History) int {
 // raftTerm matches the current term of a Raft group in a node's metrics; its labels name the group.
 var raftTerm = regexp.MustCompile(`(?m)^rabbitmq_(?:detailed_)?raft_term(?:_total)?(\{[^}]*\}) ([0-9.e+]+)$`)
 
-// terms are the highest terms that the nodes know of each Raft group: queues and the metadata store. Every
-// election begins a term.
-func terms(ctx context.Context, c *cluster.Cluster) (map[string]float64, error) {
+// raftTerms returns the highest terms that the nodes know of each Raft group: queues and the metadata store.
+// Every election begins a term.
+func raftTerms(ctx context.Context, c *cluster.Cluster) (map[string]float64, error) {
 	found := map[string]float64{}
 	for _, node := range c.Nodes() {
 		// The port of the metrics is not published; bash reads it without starting an Erlang machine.
@@ -229,13 +229,13 @@ func terms(ctx context.Context, c *cluster.Cluster) (map[string]float64, error) 
 }
 
 // overload floods every cluster with messages and also keeps every core busy.
-func overload(ctx context.Context, b *Bench, watched []*observer) error {
-	stop, err := burn(ctx, b)
+func overload(ctx context.Context, b *Bench, watched []*alarmCounter) error {
+	stop, err := burnCPU(ctx, b)
 	if err != nil {
 		return err
 	}
 	defer stop()
-	flood := usual
+	flood := usualLoad
 	flood.Consumers = 1
 	var group errgroup.Group
 	for _, o := range watched {
@@ -248,9 +248,9 @@ func overload(ctx context.Context, b *Bench, watched []*observer) error {
 	return group.Wait()
 }
 
-// burn starts a container that keeps every core busy. If nobody stops it, it ends by itself, and the engine
-// removes it.
-func burn(ctx context.Context, b *Bench) (stop func(), err error) {
+// burnCPU starts a container that keeps every core busy. If nobody stops it, it ends by itself, and the
+// engine removes it.
+func burnCPU(ctx context.Context, b *Bench) (stop func(), err error) {
 	docker := b.target.Docker()
 	const spin = `for i in $(seq "$(nproc)"); do while :; do :; done & done; wait`
 	limit := fmt.Sprintf("%.0f", (b.AlarmTime + time.Minute).Seconds())
@@ -267,7 +267,7 @@ func burn(ctx context.Context, b *Bench) (stop func(), err error) {
 }
 
 // collectGarbage makes every node build and collect a large heap over and over.
-func collectGarbage(ctx context.Context, _ *Bench, watched []*observer) error {
+func collectGarbage(ctx context.Context, _ *Bench, watched []*alarmCounter) error {
 	// Lists of three million numbers take 48 MB, and some more while they are copied by the collector.
 	const pressure = "[begin L = lists:seq(1, 3000000), erlang:garbage_collect(), length(L) end || _ <- " +
 		"lists:seq(1, 10)], [erlang:garbage_collect(P) || P <- processes()], ok."
@@ -289,7 +289,7 @@ func collectGarbage(ctx context.Context, _ *Bench, watched []*observer) error {
 }
 
 // slowDown delays what the nodes of a cluster send to each other.
-func slowDown(ctx context.Context, b *Bench, watched []*observer) error {
+func slowDown(ctx context.Context, b *Bench, watched []*alarmCounter) error {
 	slow, err := fault.Find("slow-network")
 	if err != nil {
 		return err
@@ -313,10 +313,10 @@ func slowDown(ctx context.Context, b *Bench, watched []*observer) error {
 const freezeTime = 2 * time.Second
 
 // freeze freezes one node of each cluster after the other, at the same time in all clusters.
-func freeze(ctx context.Context, _ *Bench, watched []*observer) error {
+func freeze(ctx context.Context, _ *Bench, watched []*alarmCounter) error {
 	const between = 6 * time.Second // lets everything that waits settle
 	for i := 0; ctx.Err() == nil; i++ {
-		err := parallel.Each(watched, func(o *observer) error {
+		err := parallel.Each(watched, func(o *alarmCounter) error {
 			node := o.cluster.Nodes()[i%len(o.cluster.Nodes())]
 			_, err := fault.PauseFor(freezeTime)(ctx, o.cluster, fault.Target{Node: node})
 			return err

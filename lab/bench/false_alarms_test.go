@@ -61,7 +61,7 @@ func TestCoresAreNotBusyForEver(t *testing.T) {
 	})
 	var log strings.Builder
 	b := &Bench{Options: Options{AlarmTime: 10 * time.Minute}, Progress: &log, target: c}
-	stop, err := burn(t.Context(), b)
+	stop, err := burnCPU(t.Context(), b)
 	require.NoError(t, err)
 	stop()
 	assert.Empty(t, log.String())
@@ -90,7 +90,7 @@ func TestInterruptedFreezeLeavesNoNodeFrozen(t *testing.T) {
 			fmt.Fprintf(w, `{"State":{"Status":%q}}`, state)
 		}
 	})
-	require.NoError(t, freeze(ctx, nil, []*observer{{cluster: c}}))
+	require.NoError(t, freeze(ctx, nil, []*alarmCounter{{cluster: c}}))
 	assert.False(t, frozen.Load())
 }
 

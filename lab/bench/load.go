@@ -93,7 +93,8 @@ type loadResult struct {
 	AtLeader bool
 }
 
-// measureLoads runs each load into a queue of its own, and measures it for b.LoadTime. Several loads take turns.
+// measureLoads runs each load into a queue of its own, and measures it for b.LoadTime. Several loads take
+// turns.
 func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...load) ([]loadResult, error) {
 	queues, meters := make([]traffic.Queue, len(loads)), make([]*meter, len(loads))
 	for i, l := range loads {
@@ -153,10 +154,10 @@ func (l load) start(ctx context.Context, group *errgroup.Group, c *cluster.Clust
 	}
 	l.TLS = c.TLS()
 	for range l.Consumers {
-		group.Go(func() error { return l.Client.Consume(ctx, l.Endpoint(c), queue, l, m) })
+		group.Go(func() error { return l.Client.Consume(ctx, l.endpoint(c), queue, l, m) })
 	}
 	for range l.Producers {
-		group.Go(func() error { return l.Client.Produce(ctx, l.Endpoint(c), queue, l, m) })
+		group.Go(func() error { return l.Client.Produce(ctx, l.endpoint(c), queue, l, m) })
 	}
 }
 
@@ -181,8 +182,8 @@ func takeTurns(ctx context.Context, meters []*meter, total time.Duration) {
 	}
 }
 
-// Endpoint is the URI of the load's path.
-func (l load) Endpoint(c *cluster.Cluster) string {
+// endpoint returns the URI of the load's path.
+func (l load) endpoint(c *cluster.Cluster) string {
 	outputs := c.Outputs()
 	switch {
 	case l.Path == throughBalancer:
@@ -193,7 +194,7 @@ func (l load) Endpoint(c *cluster.Cluster) string {
 	return outputs.AMQPURLs[l.Leader]
 }
 
-// body is what every message of the load carries.
+// body returns what every message of the load carries.
 func (l load) body() []byte { return []byte(strings.Repeat("x", l.Size)) }
 
 // meter counts what happens during the turns of a load.
@@ -246,10 +247,11 @@ func (m *meter) values() map[string]float64 {
 	}
 }
 
-// connectionName is what the connections of a load into a queue are called.
+// connectionName returns what the connections of a load into a queue are called.
 func connectionName(queue string) string { return "warren bench " + queue }
 
-// connectedTo is the name of the node that has all connections of a load into a queue; empty if several have.
+// connectedTo returns the name of the node that has all connections of a load into a queue; empty if several
+// have.
 func connectedTo(ctx context.Context, c *cluster.Cluster, queue string) (node string, err error) {
 	err = retry(ctx, func(ctx context.Context) error {
 		nodes := map[string]bool{}

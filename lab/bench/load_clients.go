@@ -82,7 +82,8 @@ type bareClient struct{}
 // closeTimeout is how long a connection may take to close. One that the broker has blocked does not.
 const closeTimeout = 2 * time.Second
 
-// openChannel connects, over TLS if the endpoint says so, and opens a channel. The caller closes the connection.
+// openChannel connects, over TLS if the endpoint says so, and opens a channel. The caller closes the
+// connection.
 func openChannel(endpoint, queue string, secure *tls.Config) (*amqp.Connection, *amqp.Channel, error) {
 	properties := amqp.NewConnectionProperties()
 	properties.SetClientConnectionName(connectionName(queue))

@@ -18,7 +18,7 @@ type Machine struct {
 	Go     string `json:"go"`
 }
 
-// String is the machine in a line.
+// String returns the machine in a line.
 func (m Machine) String() string {
 	return fmt.Sprintf("%d cores (%s), %.0f GiB of memory, %s, %s", m.Cores, m.CPU,
 		float64(m.Memory)/(1<<30), m.OS, m.Go)
@@ -53,7 +53,8 @@ func field(path, key, separator string) string {
 	return ""
 }
 
-// loadAverage is how many processes wanted to run over the last minute; 0 where the system does not tell.
+// loadAverage returns how many processes wanted to run over the last minute; 0 where the system does not
+// tell.
 func loadAverage() float64 {
 	text, err := os.ReadFile("/proc/loadavg")
 	if err != nil {

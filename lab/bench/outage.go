@@ -44,7 +44,7 @@ const (
 func outages() []Comparison {
 	isolated := outage("leader-isolated", "The node that leads the queue is cut off from its peers, and "+
 		"clients still reach it. Those that know all nodes are on a healthy one, unless their row says otherwise.",
-		bounds(4, 4)...)
+		outageClaims(4, 4)...)
 	for _, row := range []string{rowWarren, rowOnIsolated} {
 		isolated.Claims = append(isolated.Claims,
 			Claim{Row: row, Metric: "confirms, any node", Against: rowPeer, AtMost: 1.1},
@@ -59,14 +59,15 @@ func outages() []Comparison {
 		Claim{Row: rowWarren, Metric: afterRestart.Name, AtMost: 0.3},
 		Claim{Row: rowWarren, Metric: deliveredAfterRestart.Name, AtMost: 0.8})
 	killed.Metrics = slices.Concat(killed.Metrics, []Metric{afterRestart, deliveredAfterRestart})
-	crashed := outage("leader-killed", "The node that leads the queue is killed (SIGKILL).", bounds(0.3, 0.6)...)
+	crashed := outage("leader-killed", "The node that leads the queue is killed (SIGKILL).",
+		outageClaims(0.3, 0.6)...)
 	crashed.Claims = append(crashed.Claims,
 		Claim{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 0.5})
 	for _, c := range []*Comparison{&crashed, &isolated} {
 		c.Metrics = slices.Concat(c.Metrics, breakdownMetrics)
 	}
 	rolling := outage("rolling-restart", "Every node is restarted gracefully, one after the other.",
-		bounds(1, 1)...)
+		outageClaims(1, 1)...)
 	rolling.Claims = append(rolling.Claims,
 		Claim{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 1},
 		Claim{Row: rowWarren, Metric: "confirms, load balancer", Against: rowStock, AtMost: 1})
@@ -84,9 +85,9 @@ var (
 	deliveredAfterRestart = Metric{Name: "deliveries, after its restart", Unit: Seconds}
 )
 
-// bounds are the claims on Warren's outages, in seconds: straight to the nodes and through the load balancer;
-// deliveries may take half a second more.
-func bounds(anyNode, balanced float64) []Claim {
+// outageClaims returns the claims on Warren's outages, in seconds: straight to the nodes and through the load
+// balancer; deliveries may take half a second more.
+func outageClaims(anyNode, balanced float64) []Claim {
 	const delivery = 0.5
 	return []Claim{
 		{Row: rowWarren, Metric: "confirms, any node", AtMost: anyNode},
@@ -103,9 +104,11 @@ func outage(name, what string, claims ...Claim) Comparison {
 	if name == "leader-isolated" { // the outage depends on the client's node more than on the client
 		at, onIsolated = onFollower, []outageRow{{rowOnIsolated, client{place: onLeader}}}
 	}
-	side := func(side string, on func(*Bench, context.Context) (*cluster.Cluster, error), rows ...outageRow) Side {
+	warren := append([]outageRow{{rowWarren, client{place: at}}}, onIsolated...)
+	type opener = func(*Bench, context.Context) (*cluster.Cluster, error)
+	side := func(side string, open opener, rows ...outageRow) Side {
 		return Side{Name: side, Measure: func(ctx context.Context, b *Bench) error {
-			c, err := on(b, ctx)
+			c, err := open(b, ctx)
 			if err != nil {
 				return err
 			}
@@ -117,7 +120,7 @@ func outage(name, what string, claims ...Claim) Comparison {
 		Shows:   what + " The longest time without a confirm, and without a delivery.",
 		Metrics: outageMetrics,
 		Sides: []Side{
-			side(sideWarren, (*Bench).underTest, append([]outageRow{{rowWarren, client{place: at}}}, onIsolated...)...),
+			side(sideWarren, (*Bench).underTest, warren...),
 			side("go-rabbitmq", (*Bench).underTest, outageRow{rowPeer, client{peer: true, place: at}}),
 			side(sideStock, (*Bench).control, outageRow{rowStock, client{place: at}}),
 		},
@@ -152,7 +155,7 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 	case "leader-isolated":
 		hold = b.Cut
 	case "load-balancer-killed":
-		f.Inject = rig.watched(f.Inject)
+		f.Inject = rig.watchBalancer(f.Inject)
 	}
 	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: rows[0].client.limits()}
 	result, h := runner.Play(ctx, scenario.Single(f, hold))
@@ -161,7 +164,7 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 	}
 	for _, r := range rows {
 		values := outageValues(result.Verdict, h, r.client, servedAgain(h))
-		maps.Copy(values, breakdown(h, result.Logs, r.client, r.client.queue(rig.target)))
+		maps.Copy(values, splitOutage(h, result.Logs, r.client, r.client.queue(rig.target)))
 		b.record(Sample{Row: r.row, Values: values})
 	}
 	return nil
@@ -181,8 +184,8 @@ func (c client) limits() scenario.Limits {
 	return limits
 }
 
-// outageValues are the values of outageMetrics for one client. Served is when the load balancer let clients
-// through again after its restart; 0 if it was not restarted.
+// outageValues returns the values of outageMetrics for one client. Served is when the load balancer let
+// clients through again after its restart; 0 if it was not restarted.
 func outageValues(
 	v checker.Result, h history.History, c client, served time.Duration,
 ) map[string]float64 {

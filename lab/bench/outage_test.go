@@ -81,10 +81,10 @@ func TestBreakdownTellsWhereTheTimeWent(t *testing.T) {
 			})
 		}
 	}
-	parts := breakdown(h, logs, client{}, "q")
+	parts := splitOutage(h, logs, client{}, "q")
 	assert.InDelta(t, 0.040, parts[partDetection.Name], 1e-6)
 	assert.InDelta(t, 0.150, parts[partElection.Name], 1e-6)
 	assert.InDelta(t, 0.010, parts[partAnyNode.Name], 1e-6)
 	assert.InDelta(t, 0.210, parts[partBalanced.Name], 1e-6)
-	assert.Empty(t, breakdown(h, nil, client{}, "q"))
+	assert.Empty(t, splitOutage(h, nil, client{}, "q"))
 }

@@ -16,7 +16,7 @@ import (
 // The files of the report.
 const (
 	HTMLFile = "bench.html"
-	JSONFile = "bench.json"
+	jsonFile = "bench.json"
 )
 
 //go:embed page.html
@@ -39,7 +39,7 @@ func (r Run) write(dir string) error {
 	err := errors.Join(page.Execute(&html, r), r.PrintJSON(&data))
 	if err == nil {
 		err = errors.Join(report.Replace(filepath.Join(dir, HTMLFile), html.Bytes()),
-			report.Replace(filepath.Join(dir, JSONFile), data.Bytes()))
+			report.Replace(filepath.Join(dir, jsonFile), data.Bytes()))
 	}
 	if err != nil {
 		return fmt.Errorf("save the results: %w", err)
@@ -144,7 +144,7 @@ func (s scale) x(value float64) float64 {
 	return barsLeft + (barsRight-barsLeft)*min(max(share, 0), 1)
 }
 
-// ticks are round values along the scale.
+// ticks returns round values along the scale.
 func (s scale) ticks() []float64 {
 	var ticks []float64
 	if s.logarithmic {

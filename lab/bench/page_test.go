@@ -15,19 +15,19 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// measured is a run with a side that is fine, one that is missing and one that failed.
+// measured returns a run with a side that is fine, one that is missing and one that failed.
 func measured() Run {
 	c := Result{Name: "throughput/x", Shows: "What <it> shows.",
 		Metrics: []Metric{{Name: "confirmed", Unit: PerSecond},
 			{Name: "p99", Unit: Seconds}}, Repetitions: 2, Load: 0.4}
-	c.Add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 12_000, "p99": 0.004}})
-	c.Add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 14_000, "p99": 0.006}})
-	c.Add(Sample{Row: "a & b", Values: map[string]float64{"confirmed": 6_500, "p99": 0.9}})
-	c.Row("peer").Missing = "it has no TLS"
-	c.Row("broken").Errors = []string{"no quorum"}
+	c.add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 12_000, "p99": 0.004}})
+	c.add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 14_000, "p99": 0.006}})
+	c.add(Sample{Row: "a & b", Values: map[string]float64{"confirmed": 6_500, "p99": 0.9}})
+	c.row("peer").Missing = "it has no TLS"
+	c.row("broken").Errors = []string{"no quorum"}
 	c.claims = []Claim{{Row: "Warren", Metric: "confirmed", Against: "a & b", AtLeast: 1.5},
 		{Row: "Warren", Metric: "p99", AtMost: 0.001}}
-	c.Conclude()
+	c.conclude()
 	c.claims = nil // which is not saved
 	return Run{Stack: "dev", Series: "4.3", Machine: Machine{Cores: 2, CPU: "a CPU"},
 		Started: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
@@ -57,7 +57,7 @@ func TestOpinionsStandBesideWhatWasMeasured(t *testing.T) {
 	require.NoError(t, run.Comparisons[0].print(&table))
 	assert.NotContains(t, table.String(), opinions)
 
-	run.Comparisons[0].Add(Sample{Row: "Warren", Opinion: "fast, hardly safe"})
+	run.Comparisons[0].add(Sample{Row: "Warren", Opinion: "fast, hardly safe"})
 	table.Reset()
 	require.NoError(t, run.Comparisons[0].print(&table))
 	assert.Regexp(t, `ratio +`+opinions+`\n`, table.String())
@@ -75,7 +75,7 @@ func TestWriteLeavesAPageAndJSON(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, measured().write(dir))
 
-	body, err := os.ReadFile(filepath.Join(dir, JSONFile))
+	body, err := os.ReadFile(filepath.Join(dir, jsonFile))
 	require.NoError(t, err)
 	var back Run
 	require.NoError(t, json.Unmarshal(body, &back))

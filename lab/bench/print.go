@@ -116,7 +116,7 @@ func printLong(w io.Writer, c Result) error {
 	return table.Flush()
 }
 
-// spread is the least and the most of what was measured.
+// spread returns the least and the most of what was measured.
 func spread(s Summary, unit Unit) string {
 	if len(s.Values) < 2 {
 		return ""

@@ -90,7 +90,7 @@ func (t queueType) measure(ctx context.Context, b *Bench, s *scratchStack) (map[
 			return nil, err
 		}
 	}
-	l := usual
+	l := usualLoad
 	l.Queue = t.workload
 	loaded, err := b.measureLoads(ctx, c, l)
 	if err != nil {
@@ -121,7 +121,7 @@ func (t queueType) measure(ctx context.Context, b *Bench, s *scratchStack) (map[
 	return values, nil
 }
 
-// lostOfStored is how much was lost, in percent, of what waited to be consumed at a moment.
+// lostOfStored returns how much was lost, in percent, of what waited to be consumed at a moment.
 func lostOfStored(h history.History, at time.Time) float64 {
 	h.Publishes = slices.DeleteFunc(slices.Clone(h.Publishes), func(p history.Publish) bool {
 		return p.Path != history.Stored || p.Done > at.Sub(h.Started)

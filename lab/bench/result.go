@@ -55,8 +55,8 @@ func (r Result) HasOpinions() bool {
 	return slices.ContainsFunc(r.Rows, func(row Row) bool { return row.Opinion != "" })
 }
 
-// Row finds a row by its name, and makes it if it is new.
-func (r *Result) Row(name string) *Row {
+// row finds a row by its name, and makes it if it is new.
+func (r *Result) row(name string) *Row {
 	for i := range r.Rows {
 		if r.Rows[i].Name == name {
 			return &r.Rows[i]
@@ -66,17 +66,17 @@ func (r *Result) Row(name string) *Row {
 	return &r.Rows[len(r.Rows)-1]
 }
 
-// Add adds a sample to its row.
-func (r *Result) Add(s Sample) {
-	row := r.Row(s.Row)
+// add adds a sample to its row.
+func (r *Result) add(s Sample) {
+	row := r.row(s.Row)
 	row.Size, row.Missing, row.Opinion = s.Size, s.Missing, s.Opinion
 	for metric, value := range s.Values {
 		row.Values[metric] = summarize(append(row.Values[metric].Values, value))
 	}
 }
 
-// Conclude sorts the rows by size, takes the ratios and judges the claims.
-func (r *Result) Conclude() {
+// conclude sorts the rows by size, takes the ratios and judges the claims.
+func (r *Result) conclude() {
 	main := r.Metrics[0].Name
 	slices.SortStableFunc(r.Rows, func(a, b Row) int { return a.Size - b.Size })
 	var base float64
@@ -95,7 +95,7 @@ func (r *Result) Conclude() {
 	}
 }
 
-// median is the median of a row's metric, if it was measured.
+// median returns the median of a row's metric, if it was measured.
 func (r Result) median(row, metric string) (float64, bool) {
 	for _, candidate := range r.Rows {
 		if candidate.Name == row {
@@ -127,7 +127,7 @@ func (r Run) Failed() bool {
 	return false
 }
 
-// Broken are the claims that do not hold.
+// Broken returns the claims that do not hold.
 func (r Run) Broken() []Judgement {
 	var broken []Judgement
 	for _, c := range r.Comparisons {

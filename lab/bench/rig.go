@@ -68,7 +68,8 @@ func (r *rig) Prepare(ctx context.Context, name string) (fault.Target, error) {
 	r.target = fmt.Sprintf("%s%s-%d", queuePrefix, name, now.Unix())
 	for _, c := range r.clients {
 		q := traffic.Queue{
-			Name: c.queue(r.target), Type: topology.QuorumQueue, Replicas: len(r.Cluster.Nodes()), Node: leader.NodeName,
+			Name: c.queue(r.target), Type: topology.QuorumQueue, Replicas: len(r.Cluster.Nodes()),
+			Node: leader.NodeName,
 		}
 		if err := declareQueues(ctx, r.Cluster, q); err != nil {
 			return fault.Target{}, err
@@ -77,7 +78,7 @@ func (r *rig) Prepare(ctx context.Context, name string) (fault.Target, error) {
 	return fault.Target{VHost: traffic.VHost, Queue: r.clients[0].queue(r.target)}, nil
 }
 
-// discNodes are the nodes that the faults may strike: all but the RAM nodes.
+// discNodes returns the nodes that the faults may strike: all but the RAM nodes.
 func discNodes(c *cluster.Cluster) []topology.NodeOutput {
 	return slices.DeleteFunc(slices.Clone(c.Nodes()), func(n topology.NodeOutput) bool {
 		return n.Type == topology.RAM
@@ -159,8 +160,8 @@ const servesAgain = "lets clients through again"
 // inject is how a fault is injected.
 type inject = func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error)
 
-// watched is an injection after which the load balancer is down, and notes when it is back.
-func (r *rig) watched(do inject) inject {
+// watchBalancer wraps an injection after which the load balancer is down, to note when it is back.
+func (r *rig) watchBalancer(do inject) inject {
 	return func(ctx context.Context, c *cluster.Cluster, target fault.Target) (fault.Injection, error) {
 		injection, err := do(ctx, c, target)
 		if err == nil {
@@ -175,7 +176,7 @@ func (r *rig) watched(do inject) inject {
 	}
 }
 
-// servedAgain is when the load balancer let clients through again; 0 if that was not watched.
+// servedAgain returns when the load balancer let clients through again; 0 if that was not watched.
 func servedAgain(h history.History) time.Duration {
 	for _, e := range h.Events {
 		if e.Text == servesAgain {

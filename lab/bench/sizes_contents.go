@@ -65,7 +65,7 @@ func (b backlog) fill(ctx context.Context, c *cluster.Cluster, logf logFunc) err
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watchdog := time.AfterFunc(stallTimeout, func() {
-		cancel(fmt.Errorf("nothing was confirmed for %s: a memory or disk alarm may block publishers", stallTimeout))
+		cancel(fmt.Errorf("nothing was confirmed for %s: an alarm may block publishers", stallTimeout))
 	})
 	defer watchdog.Stop()
 	progress := rate.Sometimes{Interval: progressInterval}
@@ -99,7 +99,8 @@ func (b backlog) drain(ctx context.Context, c *cluster.Cluster, awaited []bool, 
 		}
 	}
 	progress := rate.Sometimes{Interval: progressInterval}
-	err = onChannel(ctx, c.Outputs().AMQPURLs[slices.Index(c.Nodes(), leader)], func(channel *amqp.Channel) error {
+	endpoint := c.Outputs().AMQPURLs[slices.Index(c.Nodes(), leader)]
+	err = onChannel(ctx, endpoint, func(channel *amqp.Channel) error {
 		if err := channel.Qos(b.window(), 0, false); err != nil {
 			return err
 		}

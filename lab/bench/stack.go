@@ -244,8 +244,8 @@ func waitRecovered(ctx context.Context, c *cluster.Cluster) error {
 	return doctor.WaitRecovered(ctx, c, stallTimeout)
 }
 
-// injectFor lets a fault strike the leader of a queue, heals it after a while, and waits until the cluster has
-// recovered. It returns when the healing began.
+// injectFor lets a fault strike the leader of a queue, heals it after a while, and waits until the cluster
+// has recovered. It returns when the healing began.
 func injectFor(
 	ctx context.Context, c *cluster.Cluster, name, queue string, hold time.Duration,
 ) (healed time.Time, err error) {

@@ -8,8 +8,9 @@ import (
 	"warren/topology"
 )
 
-// usual is the load that the comparisons of throughput vary: 1 KiB messages, straight to the leader's node.
-var usual = load{Client: warrenClient{}, Path: toLeader, Queue: topology.QuorumQueue, Size: 1 << 10,
+// usualLoad is the load that the comparisons of throughput vary: 1 KiB messages, straight to the leader's
+// node.
+var usualLoad = load{Client: warrenClient{}, Path: toLeader, Queue: topology.QuorumQueue, Size: 1 << 10,
 	Window: 256, Producers: 1}
 
 // throughput compares how many messages are confirmed in a second, and how long a confirm takes.
@@ -21,7 +22,7 @@ func throughput() []Comparison {
 				"what the client costs.",
 			Metrics: loadMetrics,
 			Sides: []Side{
-				inTurns("Warren and amqp091-go", loading("Warren", usual), loading("amqp091-go", usual, bare)),
+				interleaved("Warren and amqp091-go", named("Warren", usualLoad), named("amqp091-go", usualLoad, bare)),
 			},
 			Claims: []Claim{
 				{Row: "Warren", Metric: "confirmed", Against: "amqp091-go", AtLeast: 0.95},
@@ -32,13 +33,13 @@ func throughput() []Comparison {
 			Shows: "The same by the way to the queue: straight to its leader's node, to another node, through the " +
 				"load balancer.",
 			Metrics: loadMetrics,
-			Sides: []Side{inTurns("all paths", append(
+			Sides: []Side{interleaved("all paths", append(
 				withBare(
-					loading("leader's node", usual, eachLeader),
-					loading("other node", usual, eachLeader, func(l *load) { l.Path = toOther }),
-					loading("load balancer", usual, eachLeader, func(l *load) { l.Path = throughBalancer }),
+					named("leader's node", usualLoad, eachLeader),
+					named("other node", usualLoad, eachLeader, func(l *load) { l.Path = toOther }),
+					named("load balancer", usualLoad, eachLeader, func(l *load) { l.Path = throughBalancer }),
 				),
-				loading("load balancer, seeking the leader", usual, eachLeader,
+				named("load balancer, seeking the leader", usualLoad, eachLeader,
 					func(l *load) { l.Path, l.Affinity = throughBalancer, true }),
 			)...)},
 			Claims: []Claim{
@@ -51,31 +52,31 @@ func throughput() []Comparison {
 			Name:    "throughput/size",
 			Shows:   "The same by the size of a message.",
 			Metrics: loadMetrics,
-			Sides: besideBare(
-				loading("100 B", usual, func(l *load) { l.Size = 100 }),
-				loading("1 KiB", usual),
-				loading("64 KiB", usual, func(l *load) { l.Size = 64 << 10 }),
+			Sides: sidesWithBare(
+				named("100 B", usualLoad, func(l *load) { l.Size = 100 }),
+				named("1 KiB", usualLoad),
+				named("64 KiB", usualLoad, func(l *load) { l.Size = 64 << 10 }),
 			),
 		},
 		{
 			Name:    "throughput/window",
 			Shows:   "The same by how many messages may be unconfirmed at once: what waiting for every confirm costs.",
 			Metrics: loadMetrics,
-			Sides:   besideBare(windows(1, 16, 64, 256, 1024)...),
+			Sides:   sidesWithBare(windows(1, 16, 64, 256, 1024)...),
 		},
 		{
 			Name:    "throughput/clients",
 			Shows:   "The same by how many producers and consumers work on the queue.",
 			Metrics: append(slices.Clone(loadMetrics), deliveredRate),
-			Sides:   besideBare(fans([2]int{1, 0}, [2]int{1, 1}, [2]int{4, 0}, [2]int{4, 4})...),
+			Sides:   sidesWithBare(fanOuts([2]int{1, 0}, [2]int{1, 1}, [2]int{4, 0}, [2]int{4, 4})...),
 		},
 		{
 			Name:    "throughput/queue",
 			Shows:   "The same by the type of the queue: what three replicas cost.",
 			Metrics: loadMetrics,
-			Sides: besideBare(
-				loading("quorum", usual),
-				loading("classic", usual, func(l *load) { l.Queue = topology.ClassicQueue }),
+			Sides: sidesWithBare(
+				named("quorum", usualLoad),
+				named("classic", usualLoad, func(l *load) { l.Queue = topology.ClassicQueue }),
 			),
 		},
 	}
@@ -87,8 +88,8 @@ type namedLoad struct {
 	load load
 }
 
-// loading is a load with what is different about it.
-func loading(name string, l load, changes ...func(*load)) namedLoad {
+// named returns a load with what is different about it.
+func named(name string, l load, changes ...func(*load)) namedLoad {
 	for _, change := range changes {
 		change(&l)
 	}
@@ -101,40 +102,40 @@ func bare(l *load) { l.Client = bareClient{} }
 // eachLeader has it measured once for each node that may lead the queue.
 func eachLeader(l *load) { l.EachLeader = true }
 
-// withBare are loads, each followed by the same with the bare client library.
+// withBare returns loads, each followed by the same with the bare client library.
 func withBare(loads ...namedLoad) []namedLoad {
 	var all []namedLoad
 	for _, l := range loads {
-		all = append(all, l, loading(l.name+", amqp091-go", l.load, bare))
+		all = append(all, l, named(l.name+", amqp091-go", l.load, bare))
 	}
 	return all
 }
 
-// besideBare are these as sides of a comparison, each measured by itself.
-func besideBare(loads ...namedLoad) []Side {
+// sidesWithBare returns the loads of withBare as sides of a comparison, each measured by itself.
+func sidesWithBare(loads ...namedLoad) []Side {
 	var all []Side
 	for _, l := range withBare(loads...) {
-		all = append(all, inTurns(l.name, l))
+		all = append(all, interleaved(l.name, l))
 	}
 	return all
 }
 
-// windows are the usual load with other windows.
+// windows returns the usual load with other windows.
 func windows(sizes ...int) []namedLoad {
 	var loads []namedLoad
 	for _, size := range sizes {
-		loads = append(loads, loading(fmt.Sprintf("window %d", size), usual, func(l *load) {
+		loads = append(loads, named(fmt.Sprintf("window %d", size), usualLoad, func(l *load) {
 			l.Window = size
 		}))
 	}
 	return loads
 }
 
-// fans are the usual load with numbers of producers and consumers.
-func fans(counts ...[2]int) []namedLoad {
+// fanOuts returns the usual load with numbers of producers and consumers.
+func fanOuts(counts ...[2]int) []namedLoad {
 	var loads []namedLoad
 	for _, n := range counts {
-		loads = append(loads, loading(fmt.Sprintf("%d producing, %d consuming", n[0], n[1]), usual,
+		loads = append(loads, named(fmt.Sprintf("%d producing, %d consuming", n[0], n[1]), usualLoad,
 			func(l *load) { l.Producers, l.Consumers = n[0], n[1] }))
 	}
 	return loads
@@ -146,12 +147,12 @@ func fans(counts ...[2]int) []namedLoad {
 // that reached the leader's node through the load balancer have a row of their own. Producers that seek the
 // leader should all end up there.
 
-// atLeaderRow is the row of the loads through the load balancer that landed on the leader's node.
+// atLeaderRow returns the row of the loads through the load balancer that landed on the leader's node.
 func atLeaderRow(row string) string { return row + ", landed on the leader's node" }
 
-// inTurns is a side that measures loads in short turns, each for its row of a table. The first one says
-// whether they are measured for each leader.
-func inTurns(name string, named ...namedLoad) Side {
+// interleaved returns a side that measures loads in short turns, each for its row of a table. The first one
+// says whether they are measured for each leader.
+func interleaved(name string, named ...namedLoad) Side {
 	measure := func(ctx context.Context, b *Bench) error {
 		c, err := b.underTest(ctx)
 		if err != nil {

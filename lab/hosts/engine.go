@@ -37,27 +37,15 @@ func (h Host) startEngine(ctx context.Context) error {
 	if err := h.configure(config); err != nil {
 		return err
 	}
-	ended, err := h.start("dockerd.log", "dockerd", "--config-file", config,
-		"--exec-root", filepath.Join(h.run(), "exec"), "--pidfile", filepath.Join(h.run(), "docker.pid"),
-		"--containerd-namespace", h.namespace(), "--containerd-plugins-namespace", h.namespace()+"-plugins",
-		"--host", h.Engine)
-	if err != nil {
-		return err
-	}
 	docker, err := engine.Connect(topology.Host{Engine: h.Engine})
 	if err != nil {
 		return err
 	}
 	defer docker.Close()
-	return wait.Within(ctx, startTimeout, pollInterval, "the engine", func(ctx context.Context) error {
-		select {
-		case err := <-ended:
-			return wait.Abort(fmt.Errorf("it ended (%w), as %s tells", err, filepath.Join(h.state(), "dockerd.log")))
-		default:
-			err := docker.Ping(ctx)
-			return err
-		}
-	})
+	return h.startDaemon(ctx, docker.Ping, "dockerd", "--config-file", config,
+		"--exec-root", filepath.Join(h.run(), "exec"), "--pidfile", filepath.Join(h.run(), "docker.pid"),
+		"--containerd-namespace", h.namespace(), "--containerd-plugins-namespace", h.namespace()+"-plugins",
+		"--host", h.Engine)
 }
 
 // configure writes the engine's settings: a few of the machine's own engine, and a folder of its own. A flag
@@ -92,41 +80,44 @@ func (h Host) configure(path string) error {
 	return os.WriteFile(path, text, 0o600)
 }
 
-// group is the control group of all containers of the host.
+// group returns the control group of all containers of the host.
 func (h Host) group() string { return filepath.Join("warren-hosts", h.lab, h.Name) }
 
-// start starts a program in the host's network that outlives this one. The channel receives its end, if
-// that comes first.
-func (h Host) start(log, name string, args ...string) (<-chan error, error) {
-	file, err := os.OpenFile(filepath.Join(h.state(), log), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+// startDaemon starts a program in the host's network that outlives this one, and waits until it is ready.
+func (h Host) startDaemon(
+	ctx context.Context, ready func(context.Context) error, name string, args ...string,
+) error {
+	log := filepath.Join(h.state(), filepath.Base(name)+".log")
+	file, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer file.Close()
-	if err := keepDescriptors(); err != nil {
-		return nil, err
+	if err := closeOnExec(); err != nil {
+		return err
 	}
 	// Without a context: it goes on when this program ends.
 	command := exec.Command("nsenter", append([]string{"--net=" + h.netFile(), name}, args...)...) //nolint:noctx
 	command.Dir, command.Stdout, command.Stderr = "/", file, file
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := command.Start(); err != nil {
-		return nil, err
+		return err
 	}
 	ended := make(chan error, 1)
-	go func() {
-		err := command.Wait()
-		if err == nil {
-			err = errors.New("exit status 0")
+	go func() { ended <- command.Wait() }()
+	return wait.Within(ctx, startTimeout, pollInterval, filepath.Base(name), func(ctx context.Context) error {
+		select {
+		case <-ended:
+			return wait.Abort(fmt.Errorf("it ended (%s), as %s tells", command.ProcessState, log))
+		default:
+			return ready(ctx)
 		}
-		ended <- err
-	}()
-	return ended, nil
+	})
 }
 
-// keepDescriptors keeps the files that this program has inherited away from the programs that it starts.
+// closeOnExec keeps the files that this program has inherited away from the programs that it starts.
 // Otherwise a lock of the caller, for example, would be held as long as the host exists.
-func keepDescriptors() error {
+func closeOnExec() error {
 	open, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		return err

@@ -90,7 +90,7 @@ func newLab(name string, network netip.Prefix, count int) (*Lab, error) {
 	return l, nil
 }
 
-// address is the address with a number in a network of 256.
+// address returns the address with a number in a network of 256.
 func address(network netip.Prefix, number int) netip.Addr {
 	bytes := network.Addr().As4()
 	bytes[3] = byte(number)
@@ -111,7 +111,7 @@ func (h Host) run() string       { return filepath.Join(runRoot, h.lab, h.Name) 
 func (h Host) socket() string    { return filepath.Join(h.run(), "docker.sock") }
 func (h Host) namespace() string { return "wh-" + h.lab + "-" + h.Name }
 
-// link is the machine's end of the host's network cable.
+// link returns the machine's end of the host's network cable.
 func (h Host) link() string { return h.namespace() }
 
 // Host returns the host of that name.

@@ -6,8 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-
-	"warren/internal/wait"
 )
 
 // sshd is where Debian has the SSH server, which insists on being called by its whole path.
@@ -45,7 +43,7 @@ func (l *Lab) makeKeys(ctx context.Context) error {
 	return os.WriteFile(filepath.Join(l.state(), "known-hosts"), known, 0o600)
 }
 
-// SSHOptions are the options of ssh that reach the hosts of a lab: its key, and whom to trust.
+// SSHOptions returns the options of ssh that reach the hosts of a lab: its key, and whom to trust.
 func (l *Lab) SSHOptions() []string {
 	if l.Key == "" {
 		return nil
@@ -83,16 +81,6 @@ MaxSessions 100
 	if err := os.WriteFile(file, []byte(settings), 0o600); err != nil {
 		return err
 	}
-	ended, err := h.start("sshd.log", sshd, "-D", "-e", "-f", file)
-	if err != nil {
-		return err
-	}
-	return wait.Within(ctx, startTimeout, pollInterval, "the SSH server", func(ctx context.Context) error {
-		select {
-		case err := <-ended:
-			return wait.Abort(fmt.Errorf("it ended (%w), as %s tells", err, filepath.Join(h.state(), "sshd.log")))
-		default:
-			return h.Dial(ctx, 22)
-		}
-	})
+	listens := func(ctx context.Context) error { return h.Dial(ctx, 22) }
+	return h.startDaemon(ctx, listens, sshd, "-D", "-e", "-f", file)
 }

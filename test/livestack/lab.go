@@ -13,7 +13,8 @@ import (
 func InstallLab(t *testing.T) {
 	t.Helper()
 	bin := t.TempDir()
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", filepath.Join(bin, "warren-lab"), "warren/lab")
+	program := filepath.Join(bin, "warren-lab")
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", program, "warren/lab")
 	said, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", said)
 	t.Setenv("PATH", bin+string(os.PathListSeparator)+os.Getenv("PATH"))

@@ -68,7 +68,7 @@ func needsVirtualAddress(c *cluster.Cluster) error {
 	return needsLab(c)
 }
 
-// leaderHost is the host of the node that leads the queue.
+// leaderHost returns the host of the node that leads the queue.
 func leaderHost(ctx context.Context, c *cluster.Cluster, target Target) (topology.Host, error) {
 	leader, err := c.Leader(ctx, target.VHost, target.Queue)
 	if err != nil {
@@ -107,7 +107,7 @@ func TakesPrometheus(injection Injection, c *cluster.Cluster) bool {
 	return ok && slices.Contains(t.hosts, prometheusHost(c))
 }
 
-// AwayFromPrometheus is the Erlang name of a node whose host can fail while the stack's own Prometheus
+// AwayFromPrometheus returns the Erlang name of a node whose host can fail while the stack's own Prometheus
 // watches. A node in another zone is preferred. It is empty if Prometheus is on none of the stack's hosts.
 func AwayFromPrometheus(c *cluster.Cluster) (nodeName string) {
 	watcher := prometheusHost(c)
@@ -129,7 +129,7 @@ func AwayFromPrometheus(c *cluster.Cluster) (nodeName string) {
 	return nodeName
 }
 
-// prometheusHost is the host of the stack's own Prometheus; empty if there is none, or only one engine.
+// prometheusHost returns the host of the stack's own Prometheus; empty if there is none, or only one engine.
 func prometheusHost(c *cluster.Cluster) string {
 	if outputs := c.Outputs(); outputs.Monitoring != nil && !outputs.Monitoring.Remote {
 		return outputs.LoadBalancer.Host

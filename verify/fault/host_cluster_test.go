@@ -57,8 +57,8 @@ func TestNetworksOfHosts(t *testing.T) {
 
 	cut, err := isolateHosts(t.Context(), c, "cut zone a off", first)
 	require.NoError(t, err)
-	require.NoError(t, awaitHostsConnected(t.Context(), c, hosts[0], hosts[1], 0), "hosts of one zone see each other")
-	require.NoError(t, awaitHostsSeparated(t.Context(), c, hosts[2], hosts[0]), "in the other direction, too")
+	require.NoError(t, awaitLink(t.Context(), c, hosts[0], hosts[1], 0), "hosts of one zone see each other")
+	require.NoError(t, awaitNoLink(t.Context(), c, hosts[2], hosts[0]), "in the other direction, too")
 	require.NoError(t, cut.Heal(t.Context()))
 
 	usual, answered, err := probeHost(t.Context(), c, hosts[1], hosts[2])
@@ -80,17 +80,17 @@ func TestNetworksOfHosts(t *testing.T) {
 	_, err = isolateHosts(t.Context(), c, "cut zone a off", first)
 	require.NoError(t, err)
 	require.NoError(t, clearHosts(t.Context(), c, hosts))
-	require.NoError(t, awaitHostsConnected(t.Context(), c, hosts[0], hosts[2], 0))
+	require.NoError(t, awaitLink(t.Context(), c, hosts[0], hosts[2], 0))
 
 	t.Log("what has no effect is an error")
 	_, err = isolateHosts(t.Context(), c, "cut nobody off", func(topology.Host) bool { return false })
 	require.ErrorContains(t, err, "there is nothing to cut")
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
-	require.Error(t, awaitHostsSeparated(ctx, c, hosts[0], hosts[1]), "they are not cut off")
+	require.Error(t, awaitNoLink(ctx, c, hosts[0], hosts[1]), "they are not cut off")
 	ctx, cancel = context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
-	require.Error(t, awaitHostsConnected(ctx, c, hosts[0], hosts[1], time.Second), "they are not slow")
+	require.Error(t, awaitLink(ctx, c, hosts[0], hosts[1], time.Second), "they are not slow")
 }
 
 // listenOn starts a container on every host that listens where a node's agent does, and has a node's name.

@@ -30,8 +30,8 @@ func needsOutsider(c *cluster.Cluster) error {
 	return needsHosts(c)
 }
 
-// checkOutsider returns nil unless the machine with some addresses is one of the hosts, and reaches the engines of
-// others over the network: it could not heal a host that is cut off from it.
+// checkOutsider returns nil unless the machine with some addresses is one of the hosts, and reaches the
+// engines of others over the network: it could not heal a host that is cut off from it.
 func checkOutsider(own []net.Addr, hosts []topology.Host) error {
 	overNetwork := slices.ContainsFunc(hosts, func(h topology.Host) bool {
 		return !strings.HasPrefix(h.Engine, "unix://")
@@ -86,18 +86,19 @@ func isolateHosts(
 	}
 	injection, err := Inject(ctx, what, func(ctx context.Context) error {
 		err := parallel.Each(in, func(h topology.Host) error {
-			_, err := shellOn(c, h).run(ctx, hostCutScript, append([]string{hostRuleComment}, hostAddresses(out)...)...)
+			args := append([]string{hostRuleComment}, hostAddresses(out)...)
+			_, err := shellOn(c, h).run(ctx, hostCutScript, args...)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		return eachPair(in, out, func(from, to topology.Host) error { return awaitHostsSeparated(ctx, c, from, to) })
+		return eachPair(in, out, func(from, to topology.Host) error { return awaitNoLink(ctx, c, from, to) })
 	}, func(ctx context.Context) error {
 		if err := clearHosts(ctx, c, in); err != nil {
 			return err
 		}
-		return eachPair(in, out, func(from, to topology.Host) error { return awaitHostsConnected(ctx, c, from, to, 0) })
+		return eachPair(in, out, func(from, to topology.Host) error { return awaitLink(ctx, c, from, to, 0) })
 	})
 	return losingHosts(injection, err, in...)
 }
@@ -113,20 +114,20 @@ func delayHosts(
 			err := parallel.Each(hosts, func(h topology.Host) error {
 				args := append([]string{hostRuleComment, strconv.Itoa(hostQueueNumber), delay.String()},
 					hostAddresses(otherHosts(hosts, h))...)
-				_, err := shellOn(c, h).create(ctx, hostDelayScript, args...)
+				_, err := shellOn(c, h).start(ctx, hostDelayScript, args...)
 				return err
 			})
 			if err != nil {
 				return err
 			}
 			return eachPair(hosts, hosts, func(from, to topology.Host) error {
-				return awaitHostsConnected(ctx, c, from, to, 2*delay)
+				return awaitLink(ctx, c, from, to, 2*delay)
 			})
 		}, func(ctx context.Context) error {
 			if err := clearHosts(ctx, c, hosts); err != nil {
 				return err
 			}
-			return eachPair(hosts, hosts, func(from, to topology.Host) error { return awaitHostsConnected(ctx, c, from, to, 0) })
+			return eachPair(hosts, hosts, func(from, to topology.Host) error { return awaitLink(ctx, c, from, to, 0) })
 		})
 	}
 }
@@ -168,8 +169,8 @@ func eachPair(from, to []topology.Host, do func(from, to topology.Host) error) e
 // hostProbeSeconds is how long a host may take to answer. A slowed one needs a tenth of that.
 const hostProbeSeconds = "1"
 
-// probeHost is how long it takes to connect from one host to the agent on another, which need not listen: a
-// refusal is an answer. It is false if there is none.
+// probeHost returns how long it takes to connect from one host to the agent on another, which need not
+// listen: a refusal is an answer. It reports false if there is none.
 func probeHost(ctx context.Context, c *cluster.Cluster, from, to topology.Host) (time.Duration, bool, error) {
 	printed, err := shellOn(c, from).run(ctx, ProbeScript, to.Address,
 		strconv.Itoa(topology.AgentPort), hostProbeSeconds)
@@ -183,8 +184,8 @@ func probeHost(ctx context.Context, c *cluster.Cluster, from, to topology.Host) 
 	return time.Duration(micros) * time.Microsecond, true, err
 }
 
-// awaitHostsSeparated waits until a host does not reach another.
-func awaitHostsSeparated(ctx context.Context, c *cluster.Cluster, from, to topology.Host) error {
+// awaitNoLink waits until a host does not reach another.
+func awaitNoLink(ctx context.Context, c *cluster.Cluster, from, to topology.Host) error {
 	return Await(ctx, Timeout, func(ctx context.Context) error {
 		took, answered, err := probeHost(ctx, c, from, to)
 		if err == nil && answered {
@@ -194,8 +195,8 @@ func awaitHostsSeparated(ctx context.Context, c *cluster.Cluster, from, to topol
 	})
 }
 
-// awaitHostsConnected waits until a host reaches another, and takes so long for it at least.
-func awaitHostsConnected(ctx context.Context, c *cluster.Cluster, from, to topology.Host, least time.Duration) error {
+// awaitLink waits until a host reaches another, and takes so long for it at least.
+func awaitLink(ctx context.Context, c *cluster.Cluster, from, to topology.Host, least time.Duration) error {
 	return Await(ctx, Timeout, func(ctx context.Context) error {
 		took, answered, err := probeHost(ctx, c, from, to)
 		switch {

@@ -17,7 +17,7 @@ import (
 // hostRuleComment marks the packet filters on hosts.
 const hostRuleComment = "warren-fault"
 
-// hostShell run on a host: containers of the tools image on the host's own network.
+// hostShell runs scripts on a host, in containers of the tools image on the host's own network.
 type hostShell struct {
 	host   topology.Host
 	docker *engine.Client
@@ -28,8 +28,8 @@ func shellOn(c *cluster.Cluster, host topology.Host) hostShell {
 	return hostShell{host, c.DockerOn(host.Name), c.Stack()}
 }
 
-// create starts a container that runs a bash script with arguments on the host's network.
-func (t hostShell) create(ctx context.Context, script string, args ...string) (id string, err error) {
+// start starts a container that runs a bash script with arguments on the host's network.
+func (t hostShell) start(ctx context.Context, script string, args ...string) (id string, err error) {
 	id, err = t.docker.RunDetached(ctx, t.config(script, args), hostNetwork())
 	if err != nil {
 		return "", fmt.Errorf("a container on host %s: %w", t.host.Name, err)
@@ -49,7 +49,7 @@ func (t hostShell) run(ctx context.Context, script string, args ...string) (prin
 	return strings.TrimSpace(ended.Stdout), nil
 }
 
-// config is a container for a bash script with arguments.
+// config returns a container for a bash script with arguments.
 func (t hostShell) config(script string, args []string) *container.Config {
 	return &container.Config{
 		Image:      topology.NetworkToolsImage,
@@ -67,9 +67,10 @@ func hostNetwork() *container.HostConfig {
 	}
 }
 
-// containers are those that faults have started on the host.
+// containers returns those that faults have started on the host.
 func (t hostShell) containers(ctx context.Context) ([]container.Summary, error) {
-	return t.docker.Containers(ctx, engine.Labeled(topology.StackLabel(t.stack), topology.RoleLabel(topology.RoleFault)))
+	return t.docker.Containers(ctx,
+		engine.Labeled(topology.StackLabel(t.stack), topology.RoleLabel(topology.RoleFault)))
 }
 
 // rules runs a script that prints the packet filters which faults have left on the host.

@@ -131,7 +131,7 @@ func TestFiltersOfHostsAreFoundAndCleared(t *testing.T) {
 	assert.Empty(t, run(hostFindScript))
 }
 
-// TestHostScriptsAreWellFormed are well formed.
+// TestHostScriptsAreWellFormed returns well formed.
 func TestHostScriptsAreWellFormed(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	require.NoError(t, err)

@@ -16,31 +16,31 @@ import (
 // alertsTimeout bounds the question for alerts: a Prometheus that is busy must not hold up the status.
 const alertsTimeout = 3 * time.Second
 
-// FiringAlerts are the alerts that fire, if the stack has a Prometheus.
-type FiringAlerts struct {
+// firingAlerts are the alerts that fire, if the stack has a Prometheus.
+type firingAlerts struct {
 	// Firing is nil if the stack has no Prometheus, or if AlertsError says why they are not known.
 	Firing      []prometheus.Alert `json:"alerts,omitempty"`
 	AlertsError string             `json:"alertsError,omitempty"`
 	watched     bool
 }
 
-// FetchAlerts asks for the alerts of a stack that fire.
-func FetchAlerts(ctx context.Context, outputs topology.Outputs) FiringAlerts {
+// fetchAlerts asks for the alerts of a stack that fire.
+func fetchAlerts(ctx context.Context, outputs topology.Outputs) firingAlerts {
 	client, err := prometheus.Of(outputs)
 	if errors.Is(err, prometheus.ErrOff) {
-		return FiringAlerts{}
+		return firingAlerts{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, alertsTimeout)
 	defer cancel()
 	alerts, err := client.Alerts(ctx)
 	if err != nil {
-		return FiringAlerts{AlertsError: err.Error(), watched: true}
+		return firingAlerts{AlertsError: err.Error(), watched: true}
 	}
-	return FiringAlerts{Firing: prometheus.OnlyFiring(alerts), watched: true}
+	return firingAlerts{Firing: prometheus.OnlyFiring(alerts), watched: true}
 }
 
 // Print shows the alerts to people. It shows nothing of a stack without Prometheus.
-func (s FiringAlerts) Print(out io.Writer, now time.Time) error {
+func (s firingAlerts) Print(out io.Writer, now time.Time) error {
 	var text strings.Builder
 	switch {
 	case !s.watched:

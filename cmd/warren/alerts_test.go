@@ -40,7 +40,7 @@ func TestStatusShowsTheAlertsThatFire(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out bytes.Buffer
-			require.NoError(t, FetchAlerts(t.Context(), tc.outputs).Print(&out, now))
+			require.NoError(t, fetchAlerts(t.Context(), tc.outputs).Print(&out, now))
 			if tc.want == "" {
 				assert.Empty(t, out.String())
 				return

@@ -75,10 +75,7 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	if err != nil {
 		return err
 	}
-	stopLive := func() {}
-	if !c.json {
-		stopLive = everySecond(out, func() string { return consumerLine(consumer.Stats()) })
-	}
+	stopLive := c.live(out, func() string { return consumerLine(consumer.Stats()) })
 	start := time.Now()
 	runErr := consumer.Run(ctx)
 	stopLive()

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/internal/httpserver"
+	"warren/operate/cluster"
 	"warren/operate/dashboard"
 	"warren/operate/doctor"
 	"warren/operate/prometheus"
@@ -23,13 +24,8 @@ func newDashboard(opts *options) *cobra.Command {
 			"The stack needs warren:monitoring.\n\n" +
 			"Everybody who reaches the address sees the page without a password.",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			ctx := cmd.Context()
-			c, err := opts.open(ctx)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
 			client, err := prometheus.Of(c.Outputs())
 			if err != nil {
 				return err
@@ -47,7 +43,7 @@ func newDashboard(opts *options) *cobra.Command {
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "The dashboard of stack %s is at http://%s\n", c.Stack(), listener.Addr())
 			return httpserver.Serve(ctx, listener, page.Handler())
-		},
+		}),
 	}
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:8900", "the `ADDRESS` to serve the page at")
 	return cmd

@@ -6,11 +6,13 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/operate/cluster"
 )
 
 // errDrift says that a cluster does not have what the application's files say.
@@ -32,7 +34,9 @@ func newDeclare(opts *options) *cobra.Command {
 			"RabbitMQ can't change\nexchanges and queues: if one differs, nothing is declared, and the differences " +
 			"are shown.\n\nWhat the files do not name is left alone. Only --prune removes things, and only if an " +
 			"earlier version of\nthe files had them.",
-		RunE: func(cmd *cobra.Command, names []string) error { return opts.declare(cmd, flags, names) },
+		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, names []string) error {
+			return opts.declare(cmd, c, flags, names)
+		}),
 	}
 	command.Flags().BoolVar(&flags.check, "check", false,
 		"change nothing; exit with 1 if the cluster differs from the files")
@@ -45,17 +49,12 @@ func newDeclare(opts *options) *cobra.Command {
 	return command
 }
 
-func (o *options) declare(cmd *cobra.Command, flags declareFlags, names []string) error {
-	c, err := o.open(cmd.Context())
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareFlags, names []string) error {
 	if len(names) == 0 {
-		names = ApplicationFiles(c.Outputs())
+		names = applicationFiles(c.Outputs())
 	}
 	if flags.prune {
-		if err := CheckPrune(names, ApplicationFiles(c.Outputs())); err != nil {
+		if err := checkPrune(names, applicationFiles(c.Outputs())); err != nil {
 			return err
 		}
 	}
@@ -79,7 +78,7 @@ func (o *options) declare(cmd *cobra.Command, flags declareFlags, names []string
 
 // desiredBy reads an application for a cluster with that state, and fills in the environment's values.
 func desiredBy(state *live.State, names []string) (*definitions.Application, error) {
-	app, err := ReadApplication(state, names)
+	app, err := readApplication(state, names)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +104,7 @@ func (o *options) check(w io.Writer, plan definitions.Plan) error {
 		}
 	} else {
 		for _, d := range drifts {
-			if err := PrintChange(w, string(d.Verb), d.ID, "", d.Differences); err != nil {
+			if err := printChange(w, string(d.Verb), d.ID, "", d.Differences); err != nil {
 				return err
 			}
 		}
@@ -124,5 +123,53 @@ func (o *options) printResults(w io.Writer, results []live.Result) error {
 	if o.json {
 		return printJSON(w, slices.Concat([]live.Result{}, results))
 	}
-	return PrintDeclared(w, results)
+	return printDeclared(w, results)
+}
+
+// printDeclared shows what became of each thing that was declared. What was there already is only counted.
+func printDeclared(w io.Writer, results []live.Result) error {
+	present := 0
+	for _, r := range results {
+		if r.Done == live.Present {
+			present++
+			continue
+		}
+		if err := printChange(w, string(r.Done), r.ID, r.Reason, r.Differences); err != nil {
+			return err
+		}
+	}
+	if present == 0 {
+		return nil
+	}
+	_, err := fmt.Fprintf(w, "present  %d\n", present)
+	return err
+}
+
+// printMoved shows what was changed for a queue that moved, and what is left to do.
+func printMoved(w io.Writer, moved live.Moved) error {
+	if err := printDeclared(w, moved.Changes); err != nil || len(moved.Left) == 0 {
+		return err
+	}
+	_, err := fmt.Fprintf(w,
+		"\nThe old queue has been empty for a while. What is left to do, in this order:\n  %s\n",
+		strings.Join(moved.Left, "\n  "))
+	return err
+}
+
+// printChange shows one thing that was changed, or should be: word says how, and reason why not.
+func printChange(
+	w io.Writer, word string, id definitions.ID, reason string, differences []definitions.Difference,
+) error {
+	if reason != "" {
+		reason = ": " + reason
+	}
+	if _, err := fmt.Fprintf(w, "%-7s  %s%s\n", word, id, reason); err != nil {
+		return err
+	}
+	for _, d := range differences {
+		if _, err := fmt.Fprintf(w, "         %s: %s, wanted %s\n", d.Property, d.Found, d.Want); err != nil {
+			return err
+		}
+	}
+	return nil
 }

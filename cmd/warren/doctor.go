@@ -30,13 +30,8 @@ func newDoctor(opts *options) *cobra.Command {
 			"is 1 if anything was found, warnings included. If a `warren verify` was killed, --heal\nfirst repairs " +
 			"what it broke: packet filters, paused or stopped containers, limits, cookies.",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			ctx := cmd.Context()
-			c, err := opts.open(ctx)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
 			if heal {
 				if err := repair(ctx, c, cmd.ErrOrStderr()); err != nil {
 					return err
@@ -56,7 +51,7 @@ func newDoctor(opts *options) *cobra.Command {
 				err = errDiagnosed
 			}
 			return err
-		},
+		}),
 	}
 	cmd.Flags().BoolVar(&heal, "heal", false, "first undo what an interrupted warren verify has left")
 	return cmd

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/definitions/live"
+	"warren/operate/cluster"
 )
 
 func newExport(opts *options) *cobra.Command {
@@ -17,12 +18,7 @@ func newExport(opts *options) *cobra.Command {
 			"policies.\n\nMessages and passwords are not in it. Passwords in addresses are written as ${NAME}. " +
 			"Warren's own users\nare left out.",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := opts.open(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer c.Close()
+		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			state, err := live.Look(cmd.Context(), c)
 			if err != nil {
 				return err
@@ -39,6 +35,6 @@ func newExport(opts *options) *cobra.Command {
 				fmt.Fprintln(cmd.ErrOrStderr(), "correct this for `warren restore`:", mistake)
 			}
 			return err
-		},
+		}),
 	}
 }

@@ -20,33 +20,28 @@ func newJudge(opts *options) *cobra.Command {
 		Example: "  warren judge report/history/leader-killed.jsonl.gz",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, files []string) error {
-			return judge(cmd.OutOrStdout(), opts.json, files)
+			return opts.judge(cmd.OutOrStdout(), files)
 		},
 	}
 }
 
 // judge judges saved histories. It fails if one of them shows a broken promise.
-func judge(out io.Writer, asJSON bool, files []string) error {
+func (o *options) judge(out io.Writer, files []string) error {
 	promises := map[string]checker.Expectation{}
 	for _, f := range fault.All() {
 		promises[f.Name] = f.Expect
 	}
 	var run report.Run
-	verdicts := make([]checker.Result, len(files))
+	results := make([]checker.Result, len(files))
 	for i, file := range files {
 		h, err := history.Load(file)
 		if err != nil {
 			return err
 		}
-		verdicts[i] = checker.Check(h, promises)
-		run.Scenarios = append(run.Scenarios, report.Scenario{Name: h.Scenario, Verdict: verdicts[i]})
+		results[i] = checker.Check(h, promises)
+		run.Scenarios = append(run.Scenarios, report.Scenario{Name: h.Scenario, Verdict: results[i]})
 	}
-	var err error
-	if asJSON {
-		err = printJSON(out, verdicts)
-	} else {
-		err = report.Print(out, run)
-	}
+	err := o.print(out, results, func() error { return report.Print(out, run) })
 	if err == nil && run.Status() != report.Passed {
 		err = errPromiseBroken
 	}

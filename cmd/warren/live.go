@@ -8,6 +8,14 @@ import (
 	"time"
 )
 
+// live is everySecond, unless JSON is asked for.
+func (o *options) live(out io.Writer, line func() string) (stop func()) {
+	if o.json {
+		return func() {}
+	}
+	return everySecond(out, line)
+}
+
 // everySecond prints a line every second, and a last one when it is stopped.
 func everySecond(out io.Writer, line func() string) (stop func()) {
 	start := time.Now()

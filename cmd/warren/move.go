@@ -30,9 +30,9 @@ func newMoveQueue(opts *options) *cobra.Command {
 			"No message is lost, but some may arrive twice. You can interrupt the command at any time, and run " +
 			"it again.",
 		Args: cobra.ExactArgs(2),
-		RunE: func(cmd *cobra.Command, names []string) error {
-			return opts.moveQueue(cmd, flags, live.Move{VHost: flags.vhost, From: names[0], To: names[1]})
-		},
+		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, names []string) error {
+			return opts.moveQueue(cmd, c, flags, live.Move{VHost: flags.vhost, From: names[0], To: names[1]})
+		}),
 	}
 	command.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost, "virtual host of both queues")
 	command.Flags().StringVar(&flags.queueType, "type", "", "type of NEW: classic, quorum or stream")
@@ -43,12 +43,7 @@ func newMoveQueue(opts *options) *cobra.Command {
 	return command
 }
 
-func (o *options) moveQueue(cmd *cobra.Command, flags moveFlags, move live.Move) error {
-	c, err := o.open(cmd.Context())
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+func (o *options) moveQueue(cmd *cobra.Command, c *cluster.Cluster, flags moveFlags, move live.Move) error {
 	state, err := live.Look(cmd.Context(), c)
 	if err != nil {
 		return err
@@ -63,7 +58,7 @@ func (o *options) moveQueue(cmd *cobra.Command, flags moveFlags, move live.Move)
 				strings.Join(dropped, ", "))
 		}
 		move.New = &queue
-	} else if move.New, err = MissingQueue(state, move.ID(move.To), ApplicationFiles(c.Outputs())); err != nil {
+	} else if move.New, err = missingQueue(state, move.ID(move.To), applicationFiles(c.Outputs())); err != nil {
 		return err
 	}
 	var waiting atomic.Value
@@ -71,8 +66,6 @@ func (o *options) moveQueue(cmd *cobra.Command, flags moveFlags, move live.Move)
 	stop := everySecond(cmd.ErrOrStderr(), func() string { return waiting.Load().(string) })
 	moved, err := state.Move(cmd.Context(), move, func(what string) { waiting.Store(what) })
 	stop()
-	if o.json {
-		return errors.Join(printJSON(cmd.OutOrStdout(), moved), err)
-	}
-	return errors.Join(PrintMoved(cmd.OutOrStdout(), moved), err)
+	out := cmd.OutOrStdout()
+	return errors.Join(o.print(out, moved, func() error { return printMoved(out, moved) }), err)
 }

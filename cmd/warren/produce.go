@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	units "github.com/docker/go-units"
@@ -21,9 +22,9 @@ import (
 	"warren/clients"
 	"warren/clients/metrics"
 	"warren/internal/httpserver"
-	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
+	"warren/verify/traffic"
 )
 
 // produceFlags is what the flags of `warren produce` say.
@@ -117,23 +118,20 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 		return err
 	}
 	collector.AddProducer("warren produce", producer)
-	stopLive := func() {}
-	if !p.json {
-		stopLive = everySecond(out, func() string { return ProducerLine(producer.Stats()) })
-	}
-	account, publishErr := p.publishAll(ctx, producer, size)
+	stopLive := p.live(out, func() string { return producerLine(producer.Stats()) })
+	summary, publishErr := traffic.Produce(ctx, producer, p.count, p.rate, func(n int) clients.Message {
+		return clients.Message{
+			Exchange: p.exchange, RoutingKey: p.routingKey, ContentType: "application/json",
+			Body: sampleMessage(n, size),
+		}
+	})
 	// Publishing has its own deadline, which all that is in flight meets.
 	closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.timeout+5*time.Second)
 	defer cancel()
 	closeErr := producer.Close(closeCtx)
 	stopLive()
-	account.Complete(p.count, producer.Stats())
-	if p.json {
-		err = printJSON(out, account)
-	} else {
-		err = account.Print(out)
-	}
-	return cmp.Or(publishErr, closeErr, account.Err(), err)
+	err = p.print(out, summary, func() error { return printSummary(out, summary) })
+	return cmp.Or(publishErr, closeErr, summary.Err(), err)
 }
 
 // serveAt answers requests at an address, if there is one, until it is stopped.
@@ -181,43 +179,6 @@ func (p *produceFlags) soleQueue() string {
 	return ""
 }
 
-// publishAll publishes until the count is reached or ctx ends, and waits for the outcomes. Its error is one
-// that every further message would meet.
-func (p *produceFlags) publishAll(
-	ctx context.Context, producer *clients.Producer, size int,
-) (*ProduceSummary, error) {
-	account := NewProduceSummary()
-	inFlight := make(chan *clients.Confirmation, p.window)
-	collected := make(chan struct{})
-	go func() {
-		defer close(collected)
-		for c := range inFlight {
-			<-c.Done()
-			account.Add(c.Err(), c.Latency())
-		}
-	}()
-	var failed error
-	pace := newPace(p.rate)
-	for n := 1; p.count == 0 || n <= p.count; n++ {
-		if pace.wait(ctx) != nil {
-			break
-		}
-		// An interrupt stops publishing; what was begun is brought to its end.
-		c, err := producer.PublishAsync(context.WithoutCancel(ctx), clients.Message{
-			Exchange: p.exchange, RoutingKey: p.routingKey, ContentType: "application/json",
-			Body: sampleMessage(n, size),
-		})
-		if err != nil {
-			failed = err
-			break
-		}
-		inFlight <- c
-	}
-	close(inFlight)
-	<-collected
-	return account, failed
-}
-
 // sampleMessage is the n-th message, as the tutorial's producer sends it, padded to at least size bytes.
 func sampleMessage(n, size int) []byte {
 	message := struct {
@@ -244,32 +205,34 @@ func sampleMessage(n, size int) []byte {
 	return body
 }
 
-// pace spreads messages evenly over time. After a delay it goes on from where it is: it does not hurry to
-// catch up.
-type pace struct {
-	interval time.Duration
-	due      time.Time
+// printSummary shows the account as a sum.
+func printSummary(out io.Writer, s *traffic.Summary) error {
+	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
+	row := func(what string, n int64) { fmt.Fprintf(table, "%s\t%d\t\n", what, n) }
+	fmt.Fprintln(table)
+	row("asked for", s.Asked)
+	row("= confirmed", s.Confirmed)
+	row("+ returned (unroutable)", s.Returned)
+	row("+ nacked (queue full)", s.Nacked)
+	row("+ refused (channel exception)", s.ChannelExceptions)
+	row("+ unconfirmed (outcome unknown)", s.Unconfirmed)
+	row("+ not published", s.NotPublished)
+	if err := table.Flush(); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(out, "\nwritten %d times, %d negative confirms, %d reconnects, "+
+		"%d moves to the leader's node, in %.1f s: %.0f confirmed per second\n"+
+		"confirm latency: median %v, 95%% %v, 99%% %v, slowest %v\n",
+		s.Published, s.NegativeConfirms, s.Reconnects, s.Moves, s.Seconds, float64(s.Confirmed)/s.Seconds,
+		s.Latency.Median.Round(time.Microsecond), s.Latency.P95.Round(time.Microsecond),
+		s.Latency.P99.Round(time.Microsecond), s.Latency.Max.Round(time.Microsecond))
+	return err
 }
 
-func newPace(rate float64) *pace {
-	if rate == 0 {
-		return &pace{}
-	}
-	return &pace{interval: time.Duration(float64(time.Second) / rate), due: time.Now()}
-}
-
-// wait waits until the next message is due, or ctx ends.
-func (p *pace) wait(ctx context.Context) error {
-	if p.interval == 0 {
-		return ctx.Err()
-	}
-	now := time.Now()
-	// Timers are late by up to a millisecond or so, which at high rates has to be made up for.
-	const slack = 100 * time.Millisecond
-	if now.Sub(p.due) > slack {
-		p.due = now
-	}
-	pause := p.due.Sub(now)
-	p.due = p.due.Add(p.interval)
-	return wait.Sleep(ctx, pause)
+// producerLine is the live line.
+func producerLine(s clients.ProducerStats) string {
+	return fmt.Sprintf("asked for %d, confirmed %d, returned %d, channel exceptions %d, unconfirmed %d, "+
+		"in flight %d; repeated %d, negative confirms %d, reconnects %d",
+		s.Accepted, s.Confirmed, s.Returned, s.ChannelExceptions, s.Unconfirmed, s.InFlight,
+		max(0, s.Published-s.Accepted), s.NegativeConfirms, s.Reconnects)
 }

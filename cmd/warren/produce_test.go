@@ -5,10 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"warren/clients"
+	"warren/verify/traffic"
 )
 
 func TestTutorialMessage(t *testing.T) {
@@ -24,26 +27,6 @@ func TestTutorialMessage(t *testing.T) {
 			require.Len(t, body, size)
 		}
 	}
-}
-
-func TestPace(t *testing.T) {
-	ctx, cancel := context.WithCancel(context.Background())
-	p := newPace(1000)
-	start := time.Now()
-	for range 100 {
-		require.NoError(t, p.wait(ctx))
-	}
-	require.GreaterOrEqual(t, time.Since(start), 95*time.Millisecond)
-
-	p.due = time.Now().Add(-time.Minute) // after an outage
-	start = time.Now()
-	for range 50 {
-		require.NoError(t, p.wait(ctx))
-	}
-	require.GreaterOrEqual(t, time.Since(start), 45*time.Millisecond, "it must not hurry to catch up")
-	cancel()
-	require.ErrorIs(t, p.wait(ctx), context.Canceled)
-	require.ErrorIs(t, newPace(0).wait(ctx), context.Canceled)
 }
 
 func TestEndpointFlags(t *testing.T) {
@@ -95,4 +78,11 @@ func TestProduceKnowsItsQueue(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, test.want, p.soleQueue(), test.args)
 	}
+}
+
+func TestSummaryIsShownAsASum(t *testing.T) {
+	var out strings.Builder
+	summary := traffic.Summary{Asked: 110, ProducerStats: clients.ProducerStats{Confirmed: 100}}
+	require.NoError(t, printSummary(&out, &summary))
+	require.Contains(t, out.String(), "= confirmed  100")
 }

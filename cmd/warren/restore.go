@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/definitions/live"
+	"warren/operate/cluster"
 )
 
 func newRestore(opts *options) *cobra.Command {
@@ -19,12 +20,7 @@ func newRestore(opts *options) *cobra.Command {
 			"A user that the stack does not know gets a random password, until you set\none.\n\n" +
 			"If it was interrupted, run it again.",
 		Args: cobra.MinimumNArgs(1),
-		RunE: func(cmd *cobra.Command, files []string) error {
-			c, err := opts.open(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer c.Close()
+		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, files []string) error {
 			state, err := live.Look(cmd.Context(), c)
 			if err != nil {
 				return err
@@ -41,6 +37,6 @@ func newRestore(opts *options) *cobra.Command {
 				Passwords: state.Fallback(live.Passwords(c.Outputs()), desired),
 			})
 			return errors.Join(opts.printResults(cmd.OutOrStdout(), results), err)
-		},
+		}),
 	}
 }

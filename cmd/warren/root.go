@@ -87,6 +87,21 @@ func (o *options) open(ctx context.Context) (*cluster.Cluster, error) {
 	return cluster.Open(outputs)
 }
 
+// clusterFunc is what a command does with a running cluster.
+type clusterFunc = func(cmd *cobra.Command, c *cluster.Cluster, args []string) error
+
+// withCluster returns the RunE of a command that works with the cluster of the stack.
+func (o *options) withCluster(run clusterFunc) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		c, err := o.open(cmd.Context())
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		return run(cmd, c, args)
+	}
+}
+
 // openToBreak is open for commands that inject faults: one at a time may, and none into a protected stack.
 // Call done at the end.
 func (o *options) openToBreak(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
@@ -105,6 +120,14 @@ func (o *options) openToBreak(ctx context.Context) (c *cluster.Cluster, done fun
 		return nil, nil, err
 	}
 	return c, func() { c.Close(); release() }, nil
+}
+
+// print writes a value as JSON if the flags say so, and else has text write it for people.
+func (o *options) print(w io.Writer, value any, text func() error) error {
+	if o.json {
+		return printJSON(w, value)
+	}
+	return text()
 }
 
 // printJSON writes a value for programs.

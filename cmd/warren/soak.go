@@ -13,7 +13,7 @@ import (
 )
 
 func newSoak(opts *options) *cobra.Command {
-	v := &verification{options: opts}
+	v := &verifyFlags{options: opts}
 	var cfg scenario.SoakConfig
 	cmd := &cobra.Command{
 		Use:   "soak",

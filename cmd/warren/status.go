@@ -28,12 +28,7 @@ func newStatus(opts *options) *cobra.Command {
 			"Queues are counted by type. Those with a problem are listed, and all with --queues.\n" +
 			"The exit status is 1 if there is a failure. Warnings do not count.",
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := opts.open(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer c.Close()
+		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			out := cmd.OutOrStdout()
 			shown := display{json: opts.json, queues: queues}
 			if watch {
@@ -48,14 +43,14 @@ func newStatus(opts *options) *cobra.Command {
 					return err
 				}
 			}
-			if err := shown.status(out, status, FetchAlerts(cmd.Context(), c.Outputs())); err != nil {
+			if err := shown.status(out, status, fetchAlerts(cmd.Context(), c.Outputs())); err != nil {
 				return err
 			}
 			if !status.Healthy() {
 				return errUnhealthy
 			}
 			return nil
-		},
+		}),
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh the status until interrupted")
 	cmd.Flags().BoolVar(&queues, "queues", false, "list all queues")
@@ -91,7 +86,7 @@ func watchStatus(
 		}
 		var screen strings.Builder
 		screen.WriteString(clear)
-		if err := shown.status(&screen, status, FetchAlerts(ctx, c.Outputs())); err != nil {
+		if err := shown.status(&screen, status, fetchAlerts(ctx, c.Outputs())); err != nil {
 			return err
 		}
 		if _, err := io.WriteString(out, screen.String()); err != nil {
@@ -112,7 +107,7 @@ type display struct {
 	queues bool
 }
 
-func (d display) status(out io.Writer, status doctor.Status, alerts FiringAlerts) error {
+func (d display) status(out io.Writer, status doctor.Status, alerts firingAlerts) error {
 	if !d.json {
 		if err := PrintStatus(out, status, d.queues); err != nil {
 			return err
@@ -123,6 +118,6 @@ func (d display) status(out io.Writer, status doctor.Status, alerts FiringAlerts
 		doctor.Status
 		Healthy  bool             `json:"healthy"`
 		Problems []doctor.Problem `json:"problems"`
-		FiringAlerts
+		firingAlerts
 	}{status, status.Healthy(), slices.Concat([]doctor.Problem{}, status.Problems()), alerts})
 }

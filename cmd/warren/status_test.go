@@ -26,7 +26,7 @@ func TestStatusForPrograms(t *testing.T) {
 		},
 	}}
 	var out bytes.Buffer
-	require.NoError(t, display{json: true}.status(&out, ailing, FiringAlerts{}))
+	require.NoError(t, display{json: true}.status(&out, ailing, firingAlerts{}))
 	var status struct {
 		Healthy  bool
 		Problems []doctor.Problem

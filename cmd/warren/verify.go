@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,6 +20,7 @@ import (
 	"warren/internal/interrupt"
 	"warren/operate/cluster"
 	"warren/operate/prometheus"
+	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/report"
 	"warren/verify/scenario"
@@ -28,8 +30,8 @@ import (
 // errPromiseBroken is what the command fails with when a scenario failed; the report says what happened.
 var errPromiseBroken = errors.New("verification failed")
 
-// verification is what the flags of the command say.
-type verification struct {
+// verifyFlags is what the flags of the command say.
+type verifyFlags struct {
 	*options
 	faults   []string
 	list     bool
@@ -45,11 +47,11 @@ type verification struct {
 	shrink   bool
 	workload string
 	queues   int
-	elsewhere
+	remoteTarget
 }
 
 func newVerify(opts *options) *cobra.Command {
-	v := &verification{options: opts}
+	v := &verifyFlags{options: opts}
 	cmd := &cobra.Command{
 		Use:   "verify",
 		Short: "Break the cluster on purpose while messages flow, and judge whether any was lost",
@@ -90,7 +92,7 @@ func newVerify(opts *options) *cobra.Command {
 
 // trafficFlags are those of every command that plays faults under traffic, with the workload that it usually
 // has.
-func (v *verification) trafficFlags(cmd *cobra.Command, workload string) {
+func (v *verifyFlags) trafficFlags(cmd *cobra.Command, workload string) {
 	flags := cmd.Flags()
 	flags.StringVar(&v.workload, "workload", workload, "how the queues are used: `NAME` is one of "+
 		strings.Join(traffic.WorkloadNames(), ", "))
@@ -105,7 +107,7 @@ func (v *verification) trafficFlags(cmd *cobra.Command, workload string) {
 }
 
 // checkTraffic says what is wrong with trafficFlags, and returns the workload that they name.
-func (v *verification) checkTraffic() (traffic.Workload, error) {
+func (v *verifyFlags) checkTraffic() (traffic.Workload, error) {
 	if v.rate <= 0 || v.rate > 10_000 {
 		return traffic.Workload{}, fmt.Errorf(
 			"--rate %g: must be more than 0 and at most 10000 messages a second", v.rate)
@@ -125,7 +127,7 @@ func (v *verification) checkTraffic() (traffic.Workload, error) {
 
 // table are the faults that are injected or listed if none is named. A schedule drawn at random has no
 // harmless ones: the longest lasts for ten minutes, whatever --duration says.
-func (v *verification) table() []fault.Fault {
+func (v *verifyFlags) table() []fault.Fault {
 	faults := fault.Usual()
 	switch {
 	case v.storage:
@@ -139,7 +141,7 @@ func (v *verification) table() []fault.Fault {
 	return faults
 }
 
-func (v *verification) run(ctx context.Context, out io.Writer) error {
+func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 	faults := v.table()
 	if len(v.faults) > 0 {
 		var err error
@@ -157,7 +159,7 @@ func (v *verification) run(ctx context.Context, out io.Writer) error {
 	case v.list:
 		return v.printFaults(out, faults)
 	case v.byAddresses():
-		return v.verifyElsewhere(ctx, out, workload)
+		return v.verifyRemote(ctx, out, workload)
 	}
 
 	defer interrupt.Explain(ctx, os.Stderr)()
@@ -188,7 +190,7 @@ func (v *verification) run(ctx context.Context, out io.Writer) error {
 
 // openHealed opens the cluster, and heals what an earlier run left behind when it was killed. Otherwise a
 // host that is still off could not tell which faults the cluster can have.
-func (v *verification) openHealed(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
+func (v *verifyFlags) openHealed(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
 	if c, done, err = v.openToBreak(ctx); err != nil {
 		return nil, nil, err
 	}
@@ -205,7 +207,7 @@ func (v *verification) openHealed(ctx context.Context) (c *cluster.Cluster, done
 }
 
 // finish prints how a run ended. An error with which it ended early is returned with it.
-func (v *verification) finish(ctx context.Context, out io.Writer, run report.Run, err error) error {
+func (v *verifyFlags) finish(ctx context.Context, out io.Writer, run report.Run, err error) error {
 	if err != nil && len(run.Scenarios) == 0 {
 		return err
 	}
@@ -217,7 +219,7 @@ func (v *verification) finish(ctx context.Context, out io.Writer, run report.Run
 }
 
 // scenarios are those that the flags ask for. A fault that was asked for by name must be available.
-func (v *verification) scenarios(
+func (v *verifyFlags) scenarios(
 	ctx context.Context, rig scenario.ClusterRig, faults []fault.Fault,
 ) ([]scenario.Scenario, error) {
 	flips := slices.ContainsFunc(faults, func(f fault.Fault) bool { return f.FaultyDisks }) // bits at random
@@ -247,18 +249,18 @@ func (v *verification) scenarios(
 func newSeed() uint64 { return rand.Uint64N(1_000_000) + 1 }
 
 // rig makes the traffic that the flags ask for.
-func (v *verification) rig(c *cluster.Cluster, workload traffic.Workload) scenario.ClusterRig {
+func (v *verifyFlags) rig(c *cluster.Cluster, workload traffic.Workload) scenario.ClusterRig {
 	return scenario.ClusterRig{Cluster: c, Traffic: traffic.Config{
 		Paths: traffic.Paths(c.Outputs()), Rate: v.rate, Size: v.size}}.Using(workload)
 }
 
 // suite plays scenarios, of which there are so many, and shows how far it is.
-func (v *verification) suite(rig scenario.ClusterRig, total int) (scenario.Suite, error) {
+func (v *verifyFlags) suite(rig scenario.ClusterRig, total int) (scenario.Suite, error) {
 	c := rig.Cluster
 	if err := rig.Traffic.Workload.Available(c.Outputs().RabbitMQSeries); err != nil {
 		return scenario.Suite{}, err
 	}
-	printer := scenario.NewPrinter(os.Stderr, term.IsTerminal(int(os.Stderr.Fd())), total)
+	printer := newProgress(total)
 	runner := scenario.Runner{
 		Cluster: c, Rig: rig, Limits: rig.Limits(), Progress: printer.Show, MustAlert: v.alerts,
 	}
@@ -279,8 +281,13 @@ func (v *verification) suite(rig scenario.ClusterRig, total int) (scenario.Suite
 	}, nil
 }
 
+// newProgress shows how far a run of so many scenarios is.
+func newProgress(total int) *scenario.Printer {
+	return scenario.NewPrinter(os.Stderr, term.IsTerminal(int(os.Stderr.Fd())), total)
+}
+
 // conclude prints the result and says where the report is.
-func (v *verification) conclude(out io.Writer, run report.Run) error {
+func (v *verifyFlags) conclude(out io.Writer, run report.Run) error {
 	var err error
 	if v.json {
 		err = report.PrintJSON(out, run)
@@ -294,14 +301,47 @@ func (v *verification) conclude(out io.Writer, run report.Run) error {
 }
 
 // printFaults lists the faults, and the workloads unless only some faults were asked for.
-func (v *verification) printFaults(out io.Writer, faults []fault.Fault) error {
+func (v *verifyFlags) printFaults(out io.Writer, faults []fault.Fault) error {
 	var workloads []traffic.Workload
 	if len(v.faults) == 0 {
 		workloads = traffic.AllWorkloads()
 	}
-	choices := ChoicesOf(faults, workloads)
-	if v.json {
-		return printJSON(out, choices)
+	choices := choicesOf(faults, workloads)
+	return v.print(out, choices, func() error { return printChoices(out, choices) })
+}
+
+// choice is a fault or a workload of `warren verify`.
+type choice struct {
+	Name        string `json:"name"`
+	Description string `json:"description"`
+	Promise     string `json:"promise"`
+	// Workload says that it is a workload and not a fault.
+	Workload bool `json:"workload,omitempty"`
+}
+
+// choicesOf are faults, and after them workloads, with what is promised.
+func choicesOf(faults []fault.Fault, workloads []traffic.Workload) []choice {
+	choices := make([]choice, len(faults))
+	usual, _ := checker.GuaranteeOf("")
+	for i, f := range faults {
+		choices[i] = choice{Name: f.Name, Description: f.Description, Promise: usual.With(f.Expect)}
 	}
-	return PrintChoices(out, choices)
+	for _, w := range workloads {
+		guarantee, _ := checker.GuaranteeOf(w.Name)
+		choices = append(choices, choice{w.Name, w.String(), guarantee.String(), true})
+	}
+	return choices
+}
+
+// printChoices lists faults and workloads for people.
+func printChoices(out io.Writer, choices []choice) error {
+	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "FAULT\t")
+	for i, c := range choices {
+		if c.Workload && !choices[max(0, i-1)].Workload {
+			fmt.Fprintln(table, "\t\nWORKLOAD\t")
+		}
+		fmt.Fprintf(table, "%s\t%s\n", c.Name, c.Description)
+	}
+	return table.Flush()
 }

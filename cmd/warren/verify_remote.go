@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"warren/internal/interrupt"
 	"warren/operate/stack"
@@ -18,17 +17,17 @@ import (
 	"warren/verify/traffic"
 )
 
-// elsewhere is a cluster of which only the addresses are used, and how it is broken.
-type elsewhere struct {
+// remoteTarget is a cluster of which only the addresses are used, and how it is broken.
+type remoteTarget struct {
 	urls         []string
 	inject, heal string
 	noFaults     bool
 }
 
 // byAddresses tells whether the flags ask for that.
-func (e *elsewhere) byAddresses() bool { return len(e.urls) > 0 || e.inject != "" || e.noFaults }
+func (e *remoteTarget) byAddresses() bool { return len(e.urls) > 0 || e.inject != "" || e.noFaults }
 
-func (e *elsewhere) remoteFlags(cmd *cobra.Command) {
+func (e *remoteTarget) remoteFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringArrayVar(&e.urls, "url", nil, "instead of a stack, verify the cluster that has an AMQP `URL`; "+
 		"may be given many times, one for each node. --outputs keeps passwords off the command line")
@@ -42,8 +41,8 @@ func (e *elsewhere) remoteFlags(cmd *cobra.Command) {
 	}
 }
 
-// verifyElsewhere plays the one scenario that can be played on a cluster that Warren has not made.
-func (v *verification) verifyElsewhere(ctx context.Context, out io.Writer, workload traffic.Workload) error {
+// verifyRemote plays the one scenario that can be played on a cluster that Warren has not made.
+func (v *verifyFlags) verifyRemote(ctx context.Context, out io.Writer, workload traffic.Workload) error {
 	c := scenario.RemoteRig{URIs: v.urls, Rate: v.rate, Size: v.size, Workload: workload}
 	if len(c.URIs) == 0 {
 		var err error
@@ -57,7 +56,7 @@ func (v *verification) verifyElsewhere(ctx context.Context, out io.Writer, workl
 	if err := c.Available(); err != nil {
 		return err
 	}
-	printer := scenario.NewPrinter(os.Stderr, term.IsTerminal(int(os.Stderr.Fd())), 1)
+	printer := newProgress(1)
 	defer interrupt.Explain(ctx, os.Stderr)()
 	run, err := scenario.Suite{
 		Runner: scenario.Runner{Rig: c, Limits: scenario.DefaultLimits(), Progress: printer.Show},

@@ -74,9 +74,9 @@ func TestVerifyRefusesNonsense(t *testing.T) {
 
 // TestARandomScheduleIsNeverQuiet because the quiet ten minutes last longer than most --duration.
 func TestARandomScheduleIsNeverQuiet(t *testing.T) {
-	assert.Contains(t, fault.Names((&verification{alerts: true}).table()), history.Nothing)
-	assert.NotContains(t, fault.Names((&verification{alerts: true, random: 3}).table()), history.Nothing)
-	assert.NotContains(t, fault.Names((&verification{}).table()), history.Nothing)
+	assert.Contains(t, fault.Names((&verifyFlags{alerts: true}).table()), history.Nothing)
+	assert.NotContains(t, fault.Names((&verifyFlags{alerts: true, random: 3}).table()), history.Nothing)
+	assert.NotContains(t, fault.Names((&verifyFlags{}).table()), history.Nothing)
 }
 
 func TestSoakRefusesNonsense(t *testing.T) {
@@ -97,7 +97,7 @@ func TestRandomDrawsWhatTheClusterCanHave(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer c.Close()
-	v := verification{random: 20, seed: 7, overlap: -1}
+	v := verifyFlags{random: 20, seed: 7, overlap: -1}
 	faults, err := scenario.Select(fault.All(), []string{"leader-killed", "majorities-ring", "minority-paused"})
 	require.NoError(t, err)
 	scenarios, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults)
@@ -118,7 +118,7 @@ func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer c.Close()
-	v := verification{faults: []string{"leader-killed", "majorities-ring"}, overlap: -1}
+	v := verifyFlags{faults: []string{"leader-killed", "majorities-ring"}, overlap: -1}
 	faults, err := scenario.Select(fault.All(), v.faults)
 	require.NoError(t, err)
 	_, err = v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults)
@@ -137,7 +137,7 @@ func TestFaultsOfDisksNeedTheirImage(t *testing.T) {
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{})
 	for _, alerts := range []bool{false, true} {
-		v := verification{storage: true, alerts: alerts, overlap: -1}
+		v := verifyFlags{storage: true, alerts: alerts, overlap: -1}
 		_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
 		assert.ErrorContains(t, err, "disk-full: there is no image warren/disktools:3", "alerts: %t", alerts)
 	}
@@ -152,7 +152,7 @@ func TestAnEngineThatDoesNotAnswerLeavesNoFaultOut(t *testing.T) {
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{})
-	v := verification{random: 20, seed: 7, overlap: -1}
+	v := verifyFlags{random: 20, seed: 7, overlap: -1}
 	_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
 	assert.ErrorIs(t, err, fault.ErrUnknown)
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"runtime/debug"
 
 	"github.com/spf13/cobra"
 )
@@ -12,7 +13,7 @@ func newVersion(opts *options) *cobra.Command {
 		Short: "Show which build this is",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			b := ReadBuild()
+			b := readBuild()
 			if opts.json {
 				return printJSON(cmd.OutOrStdout(), b)
 			}
@@ -20,4 +21,38 @@ func newVersion(opts *options) *cobra.Command {
 			return err
 		},
 	}
+}
+
+// build is what the build recorded of itself.
+type build struct {
+	// Revision is the commit, with ", modified" if the sources differed from it; "unknown" without a record.
+	Revision string `json:"revision"`
+	// Go is the version of Go that built the program.
+	Go string `json:"go"`
+}
+
+// readBuild returns what is recorded in the running program.
+func readBuild() build {
+	info, found := debug.ReadBuildInfo()
+	if !found {
+		return build{Revision: "unknown", Go: "unknown"}
+	}
+	return buildOf(info)
+}
+
+func buildOf(info *debug.BuildInfo) build {
+	b := build{Revision: info.Main.Version, Go: info.GoVersion}
+	modified := false
+	for _, setting := range info.Settings {
+		switch setting.Key {
+		case "vcs.revision":
+			b.Revision = setting.Value
+		case "vcs.modified":
+			modified = setting.Value == "true"
+		}
+	}
+	if modified {
+		b.Revision += ", modified"
+	}
+	return b
 }

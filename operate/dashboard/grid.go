@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"time"
 
-	"warren/operate/prometheus"
+	"github.com/prometheus/common/model"
 )
 
 // timespan is what a plot shows: a time in equal steps.
@@ -25,12 +25,12 @@ func grid(now time.Time, length time.Duration) timespan {
 func (t timespan) count() int { return int(t.to.Sub(t.from)/t.step) + 1 }
 
 // align puts points into the places of their steps. What is not there, and what is no number, is nil.
-func (t timespan) align(points []prometheus.Point) []*float64 {
+func (t timespan) align(points []model.SamplePair) []*float64 {
 	values := make([]*float64, t.count())
 	for _, p := range points {
-		i := int((p.Time.Sub(t.from) + t.step/2) / t.step)
-		if i >= 0 && i < len(values) && !math.IsNaN(p.Value) && !math.IsInf(p.Value, 0) {
-			values[i] = &p.Value
+		i := int((p.Timestamp.Time().Sub(t.from) + t.step/2) / t.step)
+		if v := float64(p.Value); i >= 0 && i < len(values) && !math.IsNaN(v) && !math.IsInf(v, 0) {
+			values[i] = &v
 		}
 	}
 	return values
@@ -39,8 +39,8 @@ func (t timespan) align(points []prometheus.Point) []*float64 {
 var labelInLegend = regexp.MustCompile(`\{\{(\w+)\}\}`)
 
 // legend is what a series is called.
-func legend(template string, labels map[string]string) string {
+func legend(template string, labels model.Metric) string {
 	return labelInLegend.ReplaceAllStringFunc(template, func(label string) string {
-		return labels[labelInLegend.FindStringSubmatch(label)[1]]
+		return string(labels[model.LabelName(labelInLegend.FindStringSubmatch(label)[1])])
 	})
 }

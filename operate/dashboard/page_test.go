@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/common/model"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -28,17 +29,17 @@ type waves struct{ alerts []prometheus.Alert }
 
 func (waves) Range(
 	_ context.Context, expr string, from, to time.Time, step time.Duration,
-) ([]prometheus.Series, error) {
-	var series []prometheus.Series
-	for i, node := range []string{"rabbit1", "rabbit2", "rabbit3"} {
-		one := prometheus.Series{Labels: map[string]string{"node": node, "server": node, "balancer": "haproxy"}}
+) (model.Matrix, error) {
+	var series model.Matrix
+	for i, node := range []model.LabelValue{"rabbit1", "rabbit2", "rabbit3"} {
+		one := &model.SampleStream{Metric: model.Metric{"node": node, "server": node, "balancer": "haproxy"}}
 		for at := from; !at.After(to); at = at.Add(step) {
 			ago := to.Sub(at)
 			if i == 1 && ago > 3*time.Minute && ago < 5*time.Minute {
 				continue // the node was away
 			}
 			value := float64(len(expr)) * (3 + float64(i) + math.Sin(float64(at.Unix())/90+float64(i)))
-			one.Points = append(one.Points, prometheus.Point{Time: at, Value: value})
+			one.Values = append(one.Values, model.SamplePair{Timestamp: stamp(at), Value: model.SampleValue(value)})
 		}
 		series = append(series, one)
 		if !strings.Contains(expr, "node") && !strings.HasPrefix(expr, "rabbitmq_") {
@@ -183,12 +184,12 @@ type without struct {
 
 func (w without) Range(
 	ctx context.Context, expr string, from, to time.Time, step time.Duration,
-) ([]prometheus.Series, error) {
+) (model.Matrix, error) {
 	series, err := w.waves.Range(ctx, expr, from, to, step)
 	if slices.ContainsFunc(w.metrics, func(metric string) bool { return strings.Contains(expr, metric) }) {
 		for _, one := range series {
-			for i := range one.Points {
-				one.Points[i].Value = 0
+			for i := range one.Values {
+				one.Values[i].Value = 0
 			}
 		}
 	}

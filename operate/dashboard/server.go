@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/prometheus/common/model"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/singleflight"
 
@@ -26,7 +27,7 @@ var page embed.FS
 
 // Source answers for a Prometheus.
 type Source interface {
-	Range(ctx context.Context, expr string, from, to time.Time, step time.Duration) ([]prometheus.Series, error)
+	Range(ctx context.Context, expr string, from, to time.Time, step time.Duration) (model.Matrix, error)
 	Alerts(ctx context.Context) ([]prometheus.Alert, error)
 }
 
@@ -152,7 +153,7 @@ func (s Server) plot(ctx context.Context, panel monitoring.Panel, span timespan)
 			return plot
 		}
 		for _, one := range series {
-			plot.Series = append(plot.Series, Line{legend(query.Legend, one.Labels), span.align(one.Points)})
+			plot.Series = append(plot.Series, Line{legend(query.Legend, one.Metric), span.align(one.Values)})
 		}
 	}
 	return plot

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/common/model"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -18,20 +19,22 @@ import (
 	"warren/topology/monitoring"
 )
 
+func stamp(t time.Time) model.Time { return model.Time(t.UnixMilli()) }
+
 // fakeSource has one series for every expression, and fails for some.
 type fakeSource struct{ fails string }
 
 func (f fakeSource) Range(
 	_ context.Context, expr string, from, to time.Time, step time.Duration,
-) ([]prometheus.Series, error) {
+) (model.Matrix, error) {
 	if f.fails != "" && strings.Contains(expr, f.fails) {
 		return nil, errors.New("too many samples")
 	}
-	var points []prometheus.Point
+	var points []model.SamplePair
 	for at := from; !at.After(to); at = at.Add(step) {
-		points = append(points, prometheus.Point{Time: at, Value: 1})
+		points = append(points, model.SamplePair{Timestamp: stamp(at), Value: 1})
 	}
-	return []prometheus.Series{{Labels: map[string]string{"node": "rabbit1"}, Points: points}}, nil
+	return model.Matrix{{Metric: model.Metric{"node": "rabbit1"}, Values: points}}, nil
 }
 
 func (fakeSource) Alerts(context.Context) ([]prometheus.Alert, error) {
@@ -130,9 +133,10 @@ func TestARangeHasNoMorePointsThanAScreen(t *testing.T) {
 
 func TestPointsFindTheirPlaces(t *testing.T) {
 	span := grid(time.Unix(1_700_000_000, 0), time.Minute)
-	values := span.align([]prometheus.Point{
-		{Time: span.from, Value: 1}, {Time: span.from.Add(10 * time.Second), Value: math.NaN()},
-		{Time: span.to, Value: 3}, {Time: span.to.Add(time.Hour), Value: 4},
+	values := span.align([]model.SamplePair{
+		{Timestamp: stamp(span.from), Value: 1},
+		{Timestamp: stamp(span.from.Add(10 * time.Second)), Value: model.SampleValue(math.NaN())},
+		{Timestamp: stamp(span.to), Value: 3}, {Timestamp: stamp(span.to.Add(time.Hour)), Value: 4},
 	})
 	require.Len(t, values, 13)
 	assert.InDelta(t, 1, *values[0], 0)

@@ -1,12 +1,18 @@
 package prometheus
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 	"time"
+
+	v1 "github.com/prometheus/client_golang/api/prometheus/v1"
+	"github.com/prometheus/common/model"
 
 	"warren/topology/monitoring"
 )
@@ -38,43 +44,42 @@ func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
 	if err := c.checkRules(ctx); err != nil {
 		return nil, err
 	}
-	var data struct {
-		Alerts []struct {
-			Labels      map[string]string `json:"labels"`
-			Annotations map[string]string `json:"annotations"`
-			State       string            `json:"state"`
-			ActiveAt    time.Time         `json:"activeAt"`
-		} `json:"alerts"`
-	}
-	if err := c.get(ctx, "alerts", nil, &data); err != nil {
-		return nil, err
+	data, err := v1.NewAPI(c.api).Alerts(ctx)
+	if err != nil {
+		return nil, c.wrap(err)
 	}
 	var alerts []Alert
 	for _, a := range data.Alerts {
-		if a.Labels[monitoring.LabelStack] != c.stack {
+		labels, annotations := plain(a.Labels), plain(a.Annotations)
+		if labels[monitoring.LabelStack] != c.stack {
 			continue // it is of something else that the same Prometheus watches
 		}
 		alert := Alert{
-			Name:     a.Labels["alertname"],
-			Severity: monitoring.Severity(a.Labels[monitoring.LabelSeverity]),
-			State:    a.State,
+			Name:     labels["alertname"],
+			Severity: monitoring.Severity(labels[monitoring.LabelSeverity]),
+			State:    string(a.State),
 			Since:    a.ActiveAt,
-			Summary:  a.Annotations[monitoring.AnnotationSummary],
-			Means:    a.Annotations[monitoring.AnnotationMeans],
-			Labels:   a.Labels,
+			Summary:  annotations[monitoring.AnnotationSummary],
+			Means:    annotations[monitoring.AnnotationMeans],
+			Labels:   labels,
 		}
-		if fix := a.Annotations[monitoring.AnnotationFix]; fix != "" {
+		if fix := annotations[monitoring.AnnotationFix]; fix != "" {
 			alert.Fix = strings.Split(fix, "\n")
 		}
 		alerts = append(alerts, alert)
 	}
 	slices.SortStableFunc(alerts, func(a, b Alert) int {
-		if rank(a) != rank(b) {
-			return rank(a) - rank(b)
-		}
-		return strings.Compare(a.Name+a.Summary, b.Name+b.Summary)
+		return cmp.Or(rank(a)-rank(b), strings.Compare(a.Name+a.Summary, b.Name+b.Summary))
 	})
 	return alerts, nil
+}
+
+func plain(labels model.LabelSet) map[string]string {
+	m := make(map[string]string, len(labels))
+	for name, value := range labels {
+		m[string(name)] = string(value)
+	}
+	return m
 }
 
 // checkRules fails if a Prometheus elsewhere does not have the alerts of the stack.
@@ -82,22 +87,30 @@ func (c *Client) checkRules(ctx context.Context) error {
 	if !c.remote {
 		return nil
 	}
-	var data struct {
-		Groups []struct {
-			Name string `json:"name"`
-		} `json:"groups"`
+	// The library can only ask for all rules, of which a shared Prometheus may have thousands.
+	group, address := monitoring.RuleGroup(c.stack), c.api.URL("/api/v1/rules", nil)
+	address.RawQuery = url.Values{"type": {"alert"}, "rule_group[]": {group}}.Encode()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
+	if err != nil {
+		return c.wrap(err)
 	}
-	group := monitoring.RuleGroup(c.stack)
-	if err := c.get(ctx, "rules", url.Values{"type": {"alert"}, "rule_group[]": {group}}, &data); err != nil {
-		return err
+	response, body, err := c.api.Do(ctx, request)
+	if err != nil {
+		return c.wrap(err)
 	}
-	for _, g := range data.Groups { // an older Prometheus answers with all groups
+	var answer struct {
+		Data struct{ Groups []struct{ Name string } }
+	}
+	if response.StatusCode != http.StatusOK || json.Unmarshal(body, &answer) != nil {
+		return c.wrap(fmt.Errorf("no rules in its answer (%s)", response.Status))
+	}
+	for _, g := range answer.Data.Groups { // an older Prometheus answers with all groups
 		if g.Name == group {
 			return nil
 		}
 	}
 	return fmt.Errorf("the Prometheus at %s has no alerts of this stack: run "+
-		"`warren monitoring export --stack %s`, and let it load the files", c.base, c.stack)
+		"`warren monitoring export --stack %s`, and let it load the files", c.address, c.stack)
 }
 
 // rank sorts what fires before what is pending, and what is critical before what is not.

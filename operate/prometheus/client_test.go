@@ -2,12 +2,12 @@ package prometheus
 
 import (
 	"encoding/pem"
-	"math"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 	"time"
 
+	"github.com/prometheus/common/model"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -19,6 +19,7 @@ func serve(t *testing.T, status int, text string) (*Client, *[]http.Request) {
 	t.Helper()
 	var asked []http.Request
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		assert.NoError(t, r.ParseForm())
 		asked = append(asked, *r)
 		w.WriteHeader(status)
 		_, _ = w.Write([]byte(text))
@@ -77,21 +78,14 @@ func TestAlertsThatMatterMostComeFirst(t *testing.T) {
 	assert.Equal(t, "admin:secret", user+":"+password)
 }
 
-func TestQueryReadsVectorsAndScalars(t *testing.T) {
+func TestQueryReadsVectors(t *testing.T) {
 	client, _ := serve(t, 200, `{"status":"success","data":{"resultType":"vector","result":[
-		{"metric":{"node":"rabbit1"},"value":[1700000000.5,"1.5"]},{"metric":{},"value":[1700000000,"NaN"]}]}}`)
-	series, err := client.Query(t.Context(), "up")
+		{"metric":{"node":"rabbit1"},"value":[1700000000.5,"1.5"]}]}}`)
+	vector, err := client.Query(t.Context(), "up")
 	require.NoError(t, err)
-	require.Len(t, series, 2)
-	assert.Equal(t, Series{
-		map[string]string{"node": "rabbit1"}, []Point{{time.UnixMilli(1_700_000_000_500), 1.5}},
-	}, series[0])
-	assert.True(t, math.IsNaN(series[1].Points[0].Value))
-
-	client, _ = serve(t, 200, `{"status":"success","data":{"resultType":"scalar","result":[1700000000,"3"]}}`)
-	series, err = client.Query(t.Context(), "3")
-	require.NoError(t, err)
-	assert.InDelta(t, 3, series[0].Points[0].Value, 0)
+	assert.Equal(t, model.Vector{
+		{Metric: model.Metric{"node": "rabbit1"}, Value: 1.5, Timestamp: 1_700_000_000_500},
+	}, vector)
 }
 
 func TestRangeAsksForATime(t *testing.T) {
@@ -101,8 +95,8 @@ func TestRangeAsksForATime(t *testing.T) {
 	series, err := client.Range(t.Context(), "up", from, from.Add(time.Minute), 5*time.Second)
 	require.NoError(t, err)
 	require.Len(t, series, 1)
-	assert.Len(t, series[0].Points, 2)
-	assert.Equal(t, "end=1700000060.000&query=up&start=1700000000.000&step=5", (*asked)[0].URL.RawQuery)
+	assert.Len(t, series[0].Values, 2)
+	assert.Equal(t, "end=1700000060&query=up&start=1700000000&step=5", (*asked)[0].Form.Encode())
 }
 
 func TestErrorsSayWhatPrometheusSaid(t *testing.T) {
@@ -113,11 +107,15 @@ func TestErrorsSayWhatPrometheusSaid(t *testing.T) {
 
 	client, _ = serve(t, 401, "Unauthorized\n")
 	_, err = client.Alerts(t.Context())
-	assert.ErrorContains(t, err, "401 Unauthorized")
+	assert.ErrorContains(t, err, "401")
 
-	client.base = "http://127.0.0.1:1"
+	client, err = Of(topology.Outputs{
+		StatsPassword: "secret", Monitoring: &topology.MonitoringOutput{PrometheusURL: "http://127.0.0.1:1"},
+	})
+	require.NoError(t, err)
 	_, err = client.Alerts(t.Context())
 	assert.ErrorContains(t, err, "connection refused")
+	assert.NotContains(t, err.Error(), "secret")
 }
 
 // elsewhere is a client of a Prometheus that watches other things as well, and has some groups of alerts.

@@ -226,7 +226,7 @@ func requireWatched(t *testing.T, c *cluster.Cluster, began time.Time) {
 	before, err := client.Range(t.Context(), up, began.Add(-scenario.AlertStep), began, scenario.AlertStep)
 	require.NoError(t, err)
 	require.Len(t, before, 1, "what was read before the deployment")
-	assert.InDelta(t, len(c.Nodes()), before[0].Points[0].Value, 0)
+	assert.InDelta(t, len(c.Nodes()), float64(before[0].Values[0].Value), 0)
 	now := time.Now()
 	fired, err := scenario.AlertsFrom(client, c.Stack())(t.Context(), began, now)
 	require.NoError(t, err)

@@ -74,7 +74,7 @@ func logReadings(t *testing.T, c *cluster.Cluster) {
 		require.NoError(t, err)
 		assert.NotEmpty(t, series, metric)
 		for _, one := range series {
-			t.Logf("%s of %s: %g at most", metric, one.Labels["job"], one.Points[0].Value)
+			t.Logf("%s of %s: %g at most", metric, one.Metric["job"], one.Value)
 		}
 	}
 }

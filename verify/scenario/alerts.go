@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/prometheus/common/model"
+
 	"warren/internal/wait"
 	"warren/operate/prometheus"
 	"warren/topology/monitoring"
@@ -35,15 +37,15 @@ func AlertsFrom(client *prometheus.Client, stack string) AlertSource {
 }
 
 // firedAlerts turns series into alerts. A gap between two points that is longer than two steps ends an alert.
-func firedAlerts(series []prometheus.Series, started time.Time) []checker.FiredAlert {
+func firedAlerts(series model.Matrix, started time.Time) []checker.FiredAlert {
 	var fired []checker.FiredAlert
 	for _, s := range series {
 		var last *checker.FiredAlert
-		for _, p := range s.Points {
-			at := p.Time.Sub(started)
+		for _, p := range s.Values {
+			at := p.Timestamp.Time().Sub(started)
 			if last == nil || at-last.Span.To > 2*AlertStep {
 				fired = append(fired, checker.FiredAlert{
-					Alert: s.Labels["alertname"], Span: history.Span{From: at, To: at},
+					Alert: string(s.Metric[model.AlertNameLabel]), Span: history.Span{From: at, To: at},
 				})
 				last = &fired[len(fired)-1]
 			}

@@ -4,10 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/common/model"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/operate/prometheus"
 	"warren/topology"
 	"warren/topology/monitoring"
 	"warren/verify/checker"
@@ -22,15 +22,15 @@ func fires(alert string, from, to time.Duration) checker.FiredAlert {
 func TestReadFindsWhereAnAlertBegins(t *testing.T) {
 	const s = time.Second
 	started := time.Unix(1_700_000_000, 0)
-	at := func(seconds ...int) (points []prometheus.Point) {
+	at := func(seconds ...int64) (points []model.SamplePair) {
 		for _, second := range seconds {
-			points = append(points, prometheus.Point{Time: started.Add(time.Duration(second) * s), Value: 1})
+			points = append(points, model.SamplePair{Timestamp: model.TimeFromUnix(started.Unix() + second), Value: 1})
 		}
 		return points
 	}
-	fired := firedAlerts([]prometheus.Series{
-		{Labels: map[string]string{"alertname": "NodeDown"}, Points: at(20, 25, 30, 60, 65)},
-		{Labels: map[string]string{"alertname": "NoMajority"}, Points: at(22)},
+	fired := firedAlerts(model.Matrix{
+		{Metric: model.Metric{"alertname": "NodeDown"}, Values: at(20, 25, 30, 60, 65)},
+		{Metric: model.Metric{"alertname": "NoMajority"}, Values: at(22)},
 	}, started)
 	assert.Equal(t, []checker.FiredAlert{
 		fires("NodeDown", 20*s, 30*s), fires("NoMajority", 22*s, 22*s), fires("NodeDown", 60*s, 65*s),

@@ -1,12 +1,16 @@
 package traffic
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"warren/clients"
 	"warren/verify/checker"
@@ -39,29 +43,34 @@ func (t *Traffic) newPublisher(name string, path Path) (publisher, error) {
 	return &confirmed{producer: p, inOrder: promised.Ordered}, nil
 }
 
-// produce publishes at the configured rate. When publishing has to wait, the messages that were due meanwhile
-// are left out, not made up for: the rate is a rate, and a burst after an outage would be another test.
-func (t *Traffic) produce(ctx context.Context, name string, path Path, queue string, p publisher) {
-	interval, burst := time.Duration(float64(time.Second)/t.config.Rate), 1
-	if t.config.Workload.Flood && path.Name != history.Stored {
-		interval, burst = time.Second, int(max(1, t.config.Rate*floodFactor))
+// atRate counts from 1 until ctx ends, so many times a second; with 0 as fast as it is asked. What was due
+// while the caller had to wait is left out, not made up for: the rate is a rate, and a burst after an outage
+// would be another test.
+func atRate(ctx context.Context, perSecond float64) iter.Seq[int] {
+	// Timers are late by a millisecond or more. At high rates that has to be made up for.
+	const slack = 10 * time.Millisecond
+	limit, burst := cmp.Or(rate.Limit(perSecond), rate.Inf), max(1, int(perSecond*slack.Seconds()))
+	limiter := rate.NewLimiter(limit, burst)
+	return func(yield func(int) bool) {
+		for n := 1; limiter.Wait(ctx) == nil && yield(n); n++ {
+		}
 	}
-	due := time.NewTicker(interval)
-	defer due.Stop()
-	prefix := strings.ReplaceAll(path.Name, " ", "-")
-	for n := 1; ; n++ {
-		if n%burst == 0 {
-			select {
-			case <-ctx.Done():
-			case <-due.C:
-			}
+}
+
+// produce publishes at the configured rate.
+func (t *Traffic) produce(ctx context.Context, name string, path Path, queue string, p publisher) {
+	perSecond, burst := t.config.Rate, 1
+	if t.config.Workload.Flood && path.Name != history.Stored {
+		perSecond, burst = 1, int(max(1, t.config.Rate*floodFactor))
+	}
+	prefix, n := strings.ReplaceAll(path.Name, " ", "-"), 0
+	for range atRate(ctx, perSecond) {
+		for i := 0; i < burst && ctx.Err() == nil; i++ {
+			n++
+			m := newMessage(queue, fmt.Sprintf("%s/%06d", prefix, n), t.config.Size)
+			m.Priority = t.config.Workload.priority(n)
+			p.publish(ctx, m, t.recorder.Attempt(name, path.Name, m.ID).Prioritised(m.Priority).Done)
 		}
-		if ctx.Err() != nil {
-			return
-		}
-		m := newMessage(queue, fmt.Sprintf("%s/%06d", prefix, n), t.config.Size)
-		m.Priority = t.config.Workload.priority(n)
-		p.publish(ctx, m, t.recorder.Attempt(name, path.Name, m.ID).Prioritised(m.Priority).Done)
 	}
 }
 
@@ -74,20 +83,26 @@ type confirmed struct {
 	pending sync.WaitGroup
 }
 
-func (c *confirmed) publish(ctx context.Context, m clients.Message, done func(history.Outcome, error)) {
+// begin publishes a message, and calls done when its outcome is known, unless it returns an error.
+func (c *confirmed) begin(ctx context.Context, m clients.Message, done func(*clients.Confirmation)) error {
 	// The message is given its own time to be confirmed: the end of ctx stops publishing, not what is under way.
 	confirmation, err := c.producer.PublishAsync(context.WithoutCancel(ctx), m)
 	if err != nil {
-		done(outcome(err), err)
-		return
+		return err
 	}
 	c.pending.Go(func() {
 		<-confirmation.Done()
-		err := confirmation.Err()
-		done(outcome(err), err)
+		done(confirmation)
 	})
 	if c.inOrder {
 		_ = confirmation.Wait(ctx) // the outcome is told above
+	}
+	return nil
+}
+
+func (c *confirmed) publish(ctx context.Context, m clients.Message, done func(history.Outcome, error)) {
+	if err := c.begin(ctx, m, func(c *clients.Confirmation) { done(outcome(c.Err()), c.Err()) }); err != nil {
+		done(outcome(err), err)
 	}
 }
 

@@ -3,6 +3,7 @@ package traffic
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -32,4 +33,26 @@ func TestProducersWaitForConfirmsWhereOrderIsPromised(t *testing.T) {
 		cancel()
 		require.NoError(t, flow.Close(ended))
 	}
+}
+
+func TestRateIsKeptAndNotMadeUpFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		began := time.Now()
+		var at []time.Duration
+		for n := range atRate(ctx, 100) {
+			at = append(at, time.Since(began).Round(time.Millisecond)/time.Millisecond)
+			switch n {
+			case 3:
+				time.Sleep(time.Second) // an outage
+			case 6:
+				stop()
+			}
+		}
+		assert.Equal(t, []time.Duration{0, 10, 20, 1020, 1030, 1040}, at)
+		for range atRate(ctx, 0) {
+			t.Fatal("it goes on after the end")
+		}
+	})
 }

@@ -1,7 +1,6 @@
-package main
+package traffic
 
 import (
-	"bytes"
 	"testing"
 	"time"
 
@@ -11,12 +10,12 @@ import (
 )
 
 func TestProducerSummaryAddsUp(t *testing.T) {
-	s := NewProduceSummary()
+	s := &Summary{}
 	for i := range 100 {
-		s.Add(nil, time.Duration(i+1)*time.Millisecond)
+		s.add(nil, time.Duration(i+1)*time.Millisecond)
 	}
-	s.Add(clients.ErrNacked, 0)
-	s.Complete(110, clients.ProducerStats{Accepted: 101, Confirmed: 100, Nacked: 1})
+	s.add(clients.ErrNacked, 0)
+	s.complete(110, clients.ProducerStats{Accepted: 101, Confirmed: 100, Nacked: 1})
 	require.EqualValues(t, 9, s.NotPublished)
 	require.Equal(t, s.Asked,
 		s.Confirmed+s.Returned+s.Nacked+s.ChannelExceptions+s.Unconfirmed+s.NotPublished)
@@ -24,14 +23,11 @@ func TestProducerSummaryAddsUp(t *testing.T) {
 	require.Equal(t, 100*time.Millisecond, s.Latency.Max)
 	require.ErrorIs(t, s.Err(), clients.ErrNacked)
 	require.ErrorContains(t, s.Err(), "10 of 110 messages were not confirmed")
-	var out bytes.Buffer
-	require.NoError(t, s.Print(&out))
-	require.Contains(t, out.String(), "= confirmed  100")
 
-	s = NewProduceSummary()
-	s.Complete(2, clients.ProducerStats{Accepted: 1, Confirmed: 1})
+	s = &Summary{}
+	s.complete(2, clients.ProducerStats{Accepted: 1, Confirmed: 1})
 	require.ErrorContains(t, s.Err(), "interrupted: 1 of 2")
-	s = NewProduceSummary()
-	s.Complete(0, clients.ProducerStats{Accepted: 5, Confirmed: 5})
+	s = &Summary{}
+	s.complete(0, clients.ProducerStats{Accepted: 5, Confirmed: 5})
 	require.NoError(t, s.Err(), "without a number asked for, an interrupt is how it ends")
 }

@@ -11,7 +11,7 @@ func TestWhatIsRecorded(t *testing.T) {
 	info := &debug.BuildInfo{GoVersion: "go1.26.8", Settings: []debug.BuildSetting{
 		{Key: "vcs.revision", Value: "0123456"}, {Key: "vcs.modified", Value: "true"},
 	}}
-	assert.Equal(t, Build{Revision: "0123456, modified", Go: "go1.26.8"}, buildOf(info))
+	assert.Equal(t, build{Revision: "0123456, modified", Go: "go1.26.8"}, buildOf(info))
 	info.Settings[1].Value = "false"
 	assert.Equal(t, "0123456", buildOf(info).Revision)
 	info.Settings, info.Main.Version = nil, "v1.2.3"

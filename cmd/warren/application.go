@@ -12,27 +12,21 @@ import (
 	"warren/topology"
 )
 
-// MERGED: package files finds and reads the files of an application.
-
-// ApplicationFiles are the files of a stack's application, found in the project's folder or else the working one.
-func ApplicationFiles(outputs topology.Outputs) []string {
+// applicationFiles are the files of a stack's application, found in the project's folder or else the working one.
+func applicationFiles(outputs topology.Outputs) []string {
 	folder, err := project.Find(".")
 	if err != nil {
 		folder = "."
 	}
-	names := outputs.Application
-	if names == nil { // the stack was brought up by an older version
-		names = []string{topology.DefaultApplicationFile}
-	}
 	var files []string
-	for _, file := range names {
+	for _, file := range outputs.Application {
 		files = append(files, filepath.Join(folder, file))
 	}
 	return files
 }
 
-// CheckPrune refuses to prune with files that are not all of the stack's: what the others declare would go.
-func CheckPrune(files, ofStack []string) error {
+// checkPrune refuses to prune with files that are not all of the stack's: what the others declare would go.
+func checkPrune(files, ofStack []string) error {
 	named := map[string]bool{}
 	for _, file := range files {
 		if path, err := filepath.Abs(file); err == nil {
@@ -48,8 +42,8 @@ func CheckPrune(files, ofStack []string) error {
 	return nil
 }
 
-// ReadApplication reads an application for the cluster whose state it is given.
-func ReadApplication(state *live.State, files []string) (*definitions.Application, error) {
+// readApplication reads an application for the cluster whose state it is given.
+func readApplication(state *live.State, files []string) (*definitions.Application, error) {
 	var sources []definitions.Source
 	for _, file := range files {
 		text, err := readFile(file)
@@ -65,12 +59,12 @@ func ReadApplication(state *live.State, files []string) (*definitions.Applicatio
 	return definitions.Parse(target, sources...)
 }
 
-// MissingQueue is a queue that the files describe and the cluster does not have; nil if there is none.
-func MissingQueue(state *live.State, id definitions.ID, files []string) (*definitions.Item, error) {
+// missingQueue is a queue that the files describe and the cluster does not have; nil if there is none.
+func missingQueue(state *live.State, id definitions.ID, files []string) (*definitions.Item, error) {
 	if _, there := state.Actual.Find(id); there {
 		return nil, nil
 	}
-	app, err := ReadApplication(state, files)
+	app, err := readApplication(state, files)
 	if err != nil {
 		return nil, fmt.Errorf("find out what %s is to be: %w", id, err)
 	}

@@ -20,8 +20,8 @@ func TestPruningNeedsAllFilesOfTheStack(t *testing.T) {
 	here, err := os.Getwd()
 	require.NoError(t, err)
 	ofStack := []string{filepath.Join(here, "app.yaml"), "reports.yaml"}
-	require.ErrorContains(t, CheckPrune([]string{"other.yaml"}, ofStack), "what app.yaml declares")
-	require.ErrorContains(t, CheckPrune([]string{"app.yaml"}, ofStack), "what reports.yaml declares")
-	require.NoError(t, CheckPrune([]string{"./reports.yaml", "other.yaml", "app.yaml"}, ofStack))
-	require.NoError(t, CheckPrune([]string{"other.yaml"}, nil), "the stack declares nothing")
+	require.ErrorContains(t, checkPrune([]string{"other.yaml"}, ofStack), "what app.yaml declares")
+	require.ErrorContains(t, checkPrune([]string{"app.yaml"}, ofStack), "what reports.yaml declares")
+	require.NoError(t, checkPrune([]string{"./reports.yaml", "other.yaml", "app.yaml"}, ofStack))
+	require.NoError(t, checkPrune([]string{"other.yaml"}, nil), "the stack declares nothing")
 }

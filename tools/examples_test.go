@@ -57,8 +57,7 @@ var (
 	tracer interface {
 		Start(context.Context, string) (context.Context, interface{ RecordError(error); End() })
 	}
-	otel    interface{ GetTextMapPropagator() interface{ Inject(context.Context, carrier) } }
-	latency interface{ Observe(float64) }
+	otel interface{ GetTextMapPropagator() interface{ Inject(context.Context, carrier) } }
 )
 
 type carrier map[string]any

@@ -21,7 +21,7 @@ func clusterClient(t *testing.T, endpoints []string) *Client {
 	t.Helper()
 	c, err := NewClient(endpoints)
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = c.Close(testContext(t, patience)) })
+	t.Cleanup(func() { _ = c.Close(testContext(t, testTimeout)) })
 	return c
 }
 
@@ -29,10 +29,10 @@ func clusterClient(t *testing.T, endpoints []string) *Client {
 func declareForTest(t *testing.T, c *Client, q Queue) string {
 	t.Helper()
 	q.Name = fmt.Sprintf("%s-%d", t.Name(), time.Now().UnixNano())
-	_, err := c.DeclareQueue(testContext(t, patience), q)
+	_, err := c.DeclareQueue(testContext(t, testTimeout), q)
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		require.NoError(t, c.DeleteQueue(ctx, q.Name))
 	})
@@ -87,7 +87,7 @@ func TestEveryFieldThroughTheBroker(t *testing.T) {
 
 func TestDeclarations(t *testing.T) {
 	c := clusterClient(t, []string{readOutputs(t).AMQPURL})
-	ctx := testContext(t, patience)
+	ctx := testContext(t, testTimeout)
 	queue := declareForTest(t, c, Queue{Arguments: map[string]any{"x-max-length": 100}})
 	_, err := c.DeclareQueue(ctx, Queue{Name: queue, Arguments: map[string]any{"x-max-length": 100}})
 	require.NoError(t, err, "declaring the same again")
@@ -132,17 +132,17 @@ func TestRequestAndReply(t *testing.T) {
 		return Message{Body: append([]byte("re: "), d.Body...)}, nil
 	}), WithConcurrency(8))
 	r := c.NewRequester()
-	defer func() { require.NoError(t, r.Close(testContext(t, patience))) }()
+	defer func() { require.NoError(t, r.Close(testContext(t, testTimeout))) }()
 	var asking sync.WaitGroup
 	for i := range 100 {
 		asking.Go(func() {
-			d, err := r.Request(testContext(t, patience), Message{RoutingKey: queue, Body: fmt.Append(nil, i)})
+			d, err := r.Request(testContext(t, testTimeout), Message{RoutingKey: queue, Body: fmt.Append(nil, i)})
 			require.NoError(t, err)
 			require.Equal(t, fmt.Sprint("re: ", i), string(d.Body))
 		})
 	}
 	asking.Wait()
-	_, err := r.Request(testContext(t, patience), Message{RoutingKey: "no such queue"})
+	_, err := r.Request(testContext(t, testTimeout), Message{RoutingKey: "no such queue"})
 	require.ErrorIs(t, err, ErrUnroutable)
 	_, err = r.Request(testContext(t, time.Second), Message{RoutingKey: queue, Body: []byte("silence")})
 	require.ErrorIs(t, err, ErrNoReply)
@@ -180,7 +180,7 @@ func TestStream(t *testing.T) {
 	p := newTestProducer(t, []string{outputs.AMQPURL})
 	for i := range messages {
 		m := Message{RoutingKey: queue, Body: fmt.Append(nil, i)}
-		require.NoError(t, p.Publish(testContext(t, patience), m))
+		require.NoError(t, p.Publish(testContext(t, testTimeout), m))
 	}
 	u, err := url.Parse(outputs.AMQPURL)
 	require.NoError(t, err)

@@ -43,7 +43,7 @@ func TestDeletedQueue(t *testing.T) {
 func TestRequiredQueue(t *testing.T) {
 	c, err := NewConsumer([]string{readOutputs(t).AMQPURL}, "no such queue", discard, WithRequiredQueue())
 	require.NoError(t, err)
-	require.ErrorIs(t, c.Run(testContext(t, patience)), ErrQueueNotFound)
+	require.ErrorIs(t, c.Run(testContext(t, testTimeout)), ErrQueueNotFound)
 }
 
 // Poison goes to the dead-letter queue: what always fails after the delivery limit, what is rejected at once.

@@ -26,11 +26,11 @@ func TestExamples(t *testing.T) {
 	prices := queue + "-prices"
 	defer func() {
 		for _, name := range []string{queue, queue + "-dead", prices} {
-			require.NoError(t, c.DeleteQueue(testContext(t, patience), name))
+			require.NoError(t, c.DeleteQueue(testContext(t, testTimeout), name))
 		}
 	}()
 	run := func(program string, args ...string) string {
-		command := exec.CommandContext(testContext(t, patience), filepath.Join(bin, program), args...)
+		command := exec.CommandContext(testContext(t, testTimeout), filepath.Join(bin, program), args...)
 		command.Env = append(os.Environ(), "AMQP_URLS="+strings.Join(outputs.AMQPURLs, ","))
 		var stderr strings.Builder
 		command.Stderr = &stderr
@@ -41,7 +41,7 @@ func TestExamples(t *testing.T) {
 	require.Equal(t, "500 of 500 orders are in the queue\n", run("publish", "-queue", queue, "-count", "500"))
 	require.Regexp(t, `^handled 5\d\d orders\n$`, run("workqueue", "-queue", queue, "-most", "500"))
 	require.Contains(t, run("request", "-queue", prices, "-count", "5"), "article 4 costs 90\n")
-	info, err := c.InspectQueue(testContext(t, patience), queue)
+	info, err := c.InspectQueue(testContext(t, testTimeout), queue)
 	require.NoError(t, err)
 	require.Zero(t, info.Messages)
 }

@@ -57,7 +57,7 @@ func TestNothingLostNothingTwice(t *testing.T) {
 	e.restart(outputs.LoadBalancer.Container)
 	confirmations := published()
 	for i, c := range confirmations {
-		require.NoError(t, c.Wait(testContext(t, patience)), "message %d", i)
+		require.NoError(t, c.Wait(testContext(t, testTimeout)), "message %d", i)
 	}
 
 	consumed := func() int {
@@ -135,7 +135,7 @@ func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 	}
 	p := newTestProducer(t, outputs.AMQPURLs, WithConfirmTimeout(confirmTimeout))
 	for _, name := range names {
-		require.NoError(t, p.Publish(testContext(t, patience), Message{RoutingKey: name}))
+		require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: name}))
 	}
 
 	published := publishSteadily(t, p, interval, 0,
@@ -189,14 +189,14 @@ func TestNoLeakOverManyReconnects(t *testing.T) {
 			if i > 0 {
 				require.Positive(t, proxy.cut())
 			}
-			require.NoError(t, p.Publish(testContext(t, patience), Message{RoutingKey: queue}),
+			require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue}),
 				"after %d reconnects", i)
 			<-received
 			if i == reconnects/10 {
 				goroutines = runtime.NumGoroutine()
 			}
 			// A connection that is being replaced may still be closing.
-			require.Eventually(t, func() bool { return proxy.connections() <= 2 }, patience, time.Millisecond,
+			require.Eventually(t, func() bool { return proxy.connections() <= 2 }, testTimeout, time.Millisecond,
 				"after %d reconnects", i)
 		}
 		require.GreaterOrEqual(t, p.Stats().Reconnects, int64(reconnects))
@@ -241,7 +241,7 @@ func TestMemoryStaysFlat(t *testing.T) {
 	publishers.Wait()
 	// Only then the queue has delivered again what was handled, but not acknowledged, when the outage began.
 	handled := consumer.Stats().Handled
-	require.NoError(t, p.Publish(testContext(t, patience), Message{RoutingKey: queue}))
+	require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue}))
 	eventually(t, func() bool { return consumer.Stats().Handled > handled }, "the consumer should come back")
 	require.NoError(t, stop())
 	t.Logf("%+v; heap at the end of each outage: %v", p.Stats(), heap)

@@ -97,7 +97,7 @@ func TestManyClients(t *testing.T) {
 		for i, p := range producers {
 			all.Go(func() error {
 				began := time.Now()
-				err := p.Publish(testContext(t, patience), Message{RoutingKey: names[i%queues]})
+				err := p.Publish(testContext(t, testTimeout), Message{RoutingKey: names[i%queues]})
 				mu.Lock()
 				defer mu.Unlock()
 				longest = max(longest, time.Since(began))

@@ -33,12 +33,12 @@ func TestFullQueue(t *testing.T) {
 
 	// As soon as there is room, a message that is being tried gets in.
 	nacks := p.Stats().NegativeConfirms
-	c, err := p.PublishAsync(testContext(t, patience), Message{RoutingKey: queue})
+	c, err := p.PublishAsync(testContext(t, testTimeout), Message{RoutingKey: queue})
 	require.NoError(t, err)
 	eventually(t, func() bool { return p.Stats().NegativeConfirms > nacks }, "no nack")
 	_, err = dialBroker(t, uri).QueuePurge(queue, false)
 	require.NoError(t, err)
-	require.NoError(t, c.Wait(testContext(t, patience)))
+	require.NoError(t, c.Wait(testContext(t, testTimeout)))
 }
 
 func TestUnroutable(t *testing.T) {
@@ -46,7 +46,7 @@ func TestUnroutable(t *testing.T) {
 	queue := declareQueue(t, uri, nil)
 	p := newTestProducer(t, []string{uri})
 
-	err := p.Publish(testContext(t, patience), Message{RoutingKey: "no queue has this name"})
+	err := p.Publish(testContext(t, testTimeout), Message{RoutingKey: "no queue has this name"})
 	require.ErrorIs(t, err, ErrUnroutable)
 	require.NotErrorIs(t, err, ErrUnconfirmed)
 
@@ -57,12 +57,12 @@ func TestUnroutable(t *testing.T) {
 		if i%7 == 0 {
 			m.RoutingKey = "no queue has this name"
 		}
-		c, err := p.PublishAsync(testContext(t, patience), m)
+		c, err := p.PublishAsync(testContext(t, testTimeout), m)
 		require.NoError(t, err)
 		confirmations = append(confirmations, c)
 	}
 	for i, c := range confirmations {
-		err := c.Wait(testContext(t, patience))
+		err := c.Wait(testContext(t, testTimeout))
 		if i%7 == 0 {
 			require.ErrorIs(t, err, ErrUnroutable, "message %d", i)
 		} else {
@@ -82,12 +82,12 @@ func TestMissingExchange(t *testing.T) {
 		if i == 20 {
 			m.Exchange = "no such exchange"
 		}
-		c, err := p.PublishAsync(testContext(t, patience), m)
+		c, err := p.PublishAsync(testContext(t, testTimeout), m)
 		require.NoError(t, err)
 		confirmations = append(confirmations, c)
 	}
 	for i, c := range confirmations {
-		err := c.Wait(testContext(t, patience))
+		err := c.Wait(testContext(t, testTimeout))
 		if i == 20 {
 			require.ErrorIs(t, err, ErrChannelException)
 			require.ErrorContains(t, err, "no such exchange")
@@ -102,7 +102,7 @@ func TestMemoryAlarm(t *testing.T) {
 	queue := declareQueue(t, outputs.AMQPURL, nil)
 	var states stateLog
 	p := newTestProducer(t, []string{outputs.AMQPURL}, WithStateChange(states.record))
-	require.NoError(t, p.Publish(testContext(t, patience), Message{RoutingKey: queue}))
+	require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue}))
 
 	e, node := newEngine(t), outputs.Nodes[0].Container
 	watermark := e.exec(node, "rabbitmqctl", "eval", "vm_memory_monitor:get_vm_memory_high_watermark().")
@@ -121,11 +121,11 @@ func TestMemoryAlarm(t *testing.T) {
 	require.ErrorIs(t, err, ErrUnconfirmed)
 	require.ErrorIs(t, err, ErrBlocked, "the error should say what is the matter")
 	require.Equal(t, 1, states.count(Blocked))
-	c, err := p.PublishAsync(testContext(t, patience), Message{RoutingKey: queue})
+	c, err := p.PublishAsync(testContext(t, testTimeout), Message{RoutingKey: queue})
 	require.NoError(t, err)
 
 	set(watermark)
-	require.NoError(t, c.Wait(testContext(t, patience)))
+	require.NoError(t, c.Wait(testContext(t, testTimeout)))
 	require.Zero(t, p.Stats().Reconnects, "an alarm is waited out, not run away from")
 	require.Equal(t, 2, states.count(Connected))
 }
@@ -145,7 +145,7 @@ func TestRefusedConnection(t *testing.T) {
 			var states stateLog
 			bad := changeURI(t, uri, test.change)
 			p := newTestProducer(t, []string{bad}, WithStateChange(states.record))
-			err := p.Publish(testContext(t, patience), Message{RoutingKey: queue})
+			err := p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue})
 			require.ErrorIs(t, err, test.want)
 			var publishError *PublishError
 			require.ErrorAs(t, err, &publishError)
@@ -157,7 +157,7 @@ func TestRefusedConnection(t *testing.T) {
 
 			c, err := NewConsumer([]string{bad}, queue, discard)
 			require.NoError(t, err)
-			err = c.Run(testContext(t, patience))
+			err = c.Run(testContext(t, testTimeout))
 			require.ErrorIs(t, err, test.want)
 			assert.NotContains(t, err.Error(), "S3cret-Wr0ng")
 		})

@@ -27,8 +27,8 @@ import (
 // against.
 const outputsFile = "WARREN_TEST_OUTPUTS"
 
-// patience is how long tests wait for what should happen soon, on a machine that may be busy.
-const patience = 2 * time.Minute
+// testTimeout is how long tests wait for what should happen soon, on a machine that may be busy.
+const testTimeout = 2 * time.Minute
 
 // readOutputs returns the outputs of the stack to test against, with the administrator's endpoints.
 func readOutputs(t testing.TB) topology.Outputs {
@@ -88,7 +88,7 @@ func newTestProducer(t testing.TB, endpoints []string, opts ...ProducerOption) *
 	p, err := NewProducer(endpoints, opts...)
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		require.NoError(t, p.Close(ctx))
 	})
@@ -117,7 +117,7 @@ func publishAll(t testing.TB, endpoint, queue string, bodies ...string) {
 	t.Helper()
 	p := newTestProducer(t, []string{endpoint})
 	for _, body := range bodies {
-		require.NoError(t, p.Publish(testContext(t, patience), Message{RoutingKey: queue, Body: []byte(body)}))
+		require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue, Body: []byte(body)}))
 	}
 }
 
@@ -166,7 +166,7 @@ func (l *stateLog) last(to State) (err error) {
 // eventually waits for a condition.
 func eventually(t testing.TB, condition func() bool, what string) {
 	t.Helper()
-	require.Eventually(t, condition, patience, 20*time.Millisecond, what)
+	require.Eventually(t, condition, testTimeout, 20*time.Millisecond, what)
 }
 
 // testEngine is the Docker engine that the stack's containers run on.
@@ -202,7 +202,7 @@ func (e *testEngine) restart(name string) {
 // exec runs a command in a container and returns its standard output.
 func (e *testEngine) exec(name string, command ...string) string {
 	e.t.Helper()
-	result, err := e.client.Exec(testContext(e.t, patience), name, command...)
+	result, err := e.client.Exec(testContext(e.t, testTimeout), name, command...)
 	require.NoError(e.t, err)
 	require.Zero(e.t, result.ExitCode, "%s: %v: %s", name, command, result.Stderr)
 	return strings.TrimSpace(result.Stdout)

@@ -94,7 +94,7 @@ ssl_cert_login_from = common_name
 loopback_users = none
 `
 	certificate, key := a.issue("server")
-	ctx := testContext(t, patience)
+	ctx := testContext(t, testTimeout)
 	port := network.MustParsePort("5671/tcp")
 	file := func(name string, content []byte) engine.File {
 		return engine.File{Path: "/etc/rabbitmq/" + name, Content: string(content)}
@@ -124,12 +124,12 @@ func TestTLSAndExternalAuthentication(t *testing.T) {
 	c, err := NewClient([]string{"amqps://guest:guest@" + address + "/"}, WithTLSConfig(trusting))
 	require.NoError(t, err)
 	defer c.Close(context.Background())
-	_, err = c.DeclareQueue(testContext(t, patience), Queue{Name: "q"}) // waits until the node has booted
+	_, err = c.DeclareQueue(testContext(t, testTimeout), Queue{Name: "q"}) // waits until the node has booted
 	require.NoError(t, err)
 	p, err := c.NewProducer()
 	require.NoError(t, err)
-	require.NoError(t, p.Publish(testContext(t, patience), Message{RoutingKey: "q", Body: make([]byte, 1<<20)}))
-	require.NoError(t, p.Close(testContext(t, patience)))
+	require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: "q", Body: make([]byte, 1<<20)}))
+	require.NoError(t, p.Close(testContext(t, testTimeout)))
 
 	e.exec(broker, "sh", "-c", "rabbitmqctl await_startup && rabbitmqctl add_user shop unused && "+
 		"rabbitmqctl set_permissions shop '.*' '.*' '.*'")
@@ -140,13 +140,13 @@ func TestTLSAndExternalAuthentication(t *testing.T) {
 	own := trusting.Clone()
 	own.Certificates = []tls.Certificate{pair}
 	shop := newTestProducer(t, []string{external}, WithTLSConfig(own))
-	require.NoError(t, shop.Publish(testContext(t, patience), Message{RoutingKey: "q", UserID: "shop"}),
+	require.NoError(t, shop.Publish(testContext(t, testTimeout), Message{RoutingKey: "q", UserID: "shop"}),
 		"the broker knows the user by the certificate")
-	require.ErrorIs(t, shop.Publish(testContext(t, patience), Message{RoutingKey: "q", UserID: "guest"}),
+	require.ErrorIs(t, shop.Publish(testContext(t, testTimeout), Message{RoutingKey: "q", UserID: "guest"}),
 		ErrChannelException)
 
 	nobody := newTestProducer(t, []string{external}, WithTLSConfig(trusting))
-	require.ErrorIs(t, nobody.Publish(testContext(t, patience), Message{RoutingKey: "q"}), ErrAuthentication)
+	require.ErrorIs(t, nobody.Publish(testContext(t, testTimeout), Message{RoutingKey: "q"}), ErrAuthentication)
 
 	stranger := newTestProducer(t, []string{"amqps://guest:guest@" + address + "/"},
 		WithTLSConfig(&tls.Config{MinVersion: tls.VersionTLS12}))

@@ -3,12 +3,11 @@
 #   make up      from a fresh clone to a running cluster        make down    delete it, with all messages
 #   make test    everything that must pass                      make help    the rest
 #
-# STACK=name takes another stack than dev. MONITORING=1 adds a Prometheus for this deployment, unless
-# Pulumi.<stack>.yaml sets warren:monitoring.
+# STACK=name takes another stack than dev.
 
 # A slip must not hit another stack: settings count only on the command line, and what is unknown is refused
 # before anything is done.
-VARIABLES := STACK MONITORING LOST YES UPGRADE HOURS SEED FORCE
+VARIABLES := STACK LOST YES UPGRADE HOURS SEED FORCE
 GOALS := $(shell sed -n 's/^\.PHONY: //p' $(firstword $(MAKEFILE_LIST)))
 given = $(strip $(foreach name,$2,$(if $(filter $1,$(firstword $(origin $(name)))),$(name))))
 ifneq ($(filter-out $(GOALS),$(MAKECMDGOALS)),)
@@ -26,13 +25,8 @@ STACK ?= dev
 ifneq ($(words $(STACK)),1)
 $(error STACK must be the name of one stack)
 endif
-SETTINGS := $(if $(filter-out 0 false no off,$(MONITORING)),--monitoring)
-# LOST=1 confirms that all containers and volumes of the stack are lost.
-LOSS := $(if $(filter-out 0 false no off,$(LOST)),--lost)
-# YES=1 agrees to a deployment that restarts nodes of a protected stack.
-AGREED := $(if $(filter-out 0 false no off,$(YES)),--yes)
-# UPGRADE=1 deploys the images that have the stack's tags now.
-UPGRADING := $(if $(filter-out 0 false no off,$(UPGRADE)),WARREN_UPGRADE=1)
+# LOST=1, YES=1 and UPGRADE=1 are flags of `warren up`, whose help explains them.
+flag = $(if $(filter-out 0 false no off,$($1)),$2)
 # Images that the cluster tests need: make test, and make test-faults.
 TEST_IMAGES := rabbitmq:3.10 rabbitmq:4.0 rabbitmq:4.3 haproxy:3.2 nettools:2 prometheus:3.5 alertmanager:0.33
 ALL_IMAGES := $(TEST_IMAGES) disktools:3 clocktools:1 keepalived:2.3
@@ -50,14 +44,12 @@ tools: ## get Pulumi: the installed one, the official download, or a build
 	@tools/install
 
 .PHONY: images
-images: ## get the container images of STACK, and copy them to all its hosts
-	@wanted=$$(tools/stack images $(STACK) $(SETTINGS)); [[ -z $$wanted ]] || images/build $$wanted
-	@tools/stack copy-images $(STACK) $(SETTINGS)
+images: bin/warren ## get the container images of STACK, and copy them to all its hosts
+	@bin/warren images --stack $(STACK)
 
 .PHONY: fault-tools
-fault-tools: ## get the images that faults of the network, of disks and of clocks need
-	@images/build nettools:2 disktools:3 clocktools:1
-	@tools/stack copy-fault-tools $(STACK) $(SETTINGS)
+fault-tools: bin/warren ## get the images that faults of the network, of disks and of clocks need
+	@bin/warren images --stack $(STACK) --fault-tools
 
 .PHONY: bin/warren
 bin/warren: ## build the command-line program
@@ -68,14 +60,12 @@ bin/warren-lab: ## build the program with the benchmarks and the simulated hosts
 	@go build -o $@ ./lab
 
 .PHONY: up
-up: tools images bin/warren ## create or update the cluster and its queues
-	@$(UPGRADING) tools/stack up $(STACK) $(SETTINGS) $(LOSS) $(AGREED)
-	@bin/warren declare --stack $(STACK)
-	@bin/warren status --stack $(STACK) || echo "The deployment is complete. Run bin/warren doctor --stack $(STACK) for what else is wrong." >&2
+up: tools bin/warren ## create or update the cluster and its queues
+	@bin/warren up --stack $(STACK) $(call flag,LOST,--lost) $(call flag,YES,--yes) $(call flag,UPGRADE,--upgrade)
 
 .PHONY: down
-down: tools ## delete the cluster with all its messages
-	@tools/stack down $(STACK) $(LOSS)
+down: tools bin/warren ## delete the cluster with all its messages
+	@bin/warren down --stack $(STACK) $(call flag,LOST,--lost)
 
 .PHONY: verify
 verify: fault-tools bin/warren ## break the running cluster in every way, and judge the result; writes report/

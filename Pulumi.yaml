@@ -1,7 +1,11 @@
 name: warren
 description: A highly available RabbitMQ cluster behind HAProxy
-runtime: go
-main: infra/launch
+runtime:
+  name: go
+  options:
+    # The program is kept between commands: to link it takes seconds.
+    buildTarget: ../.warren/bin/infra
+main: infra
 # Older versions lack the error hooks that explain why a node does not start.
 requiredPulumiVersion: ">=3.250.0"
 # There is no `refresh: always`, because a refresh needs every engine. The program itself finds what is missing.

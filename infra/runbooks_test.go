@@ -293,7 +293,7 @@ func importState(r *operator) {
 	r.run("make down STACK=prod")
 	require.Equal(r.t, before, r.NodeIDs())
 
-	r.follow("tools/stack init prod", "pulumi stack import --stack prod --file prod-state.json")
+	r.follow("bin/warren init --stack prod", "pulumi stack import --stack prod --file prod-state.json")
 	r.unchanged()
 }
 

@@ -34,7 +34,7 @@ var mayImport = map[string][]string{
 	"lab":              {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
 	"cmd": {"topology", "definitions", "definitions/live",
 		"agent/plan", "clients", "operate", "verify", "infra"},
-	"tools": {"topology", "operate"},
+	"tools": nil,
 	"test":  {"topology", "agent/plan", "agent", "infra", "operate", "verify", "lab"},
 }
 

@@ -38,7 +38,7 @@ func newProject(t *testing.T) *project {
 			require.NoError(t, os.Symlink(found, filepath.Join(p.tools, command)))
 		}
 	}
-	for _, script := range []string{"build.bash", "checksums", "env", "install"} {
+	for _, script := range []string{"build.bash", "checksums", "install", "language-go/pulumi-language-go"} {
 		p.copy("tools/" + script)
 	}
 	for _, module := range []string{".", "tools/pulumi", "tools/language-go", "tools/docker-provider",

@@ -1,4 +1,4 @@
-// Command warren works with a stack that is up: it shows the cluster's state, declares the application's
+// Command warren deploys a stack and works with it: it shows the cluster's state, declares the application's
 // queues, sends and receives messages, injects faults and judges what became of the messages.
 package main
 

@@ -25,6 +25,12 @@ type options struct {
 
 // commands builds the subcommands; each lives in a file of its own.
 var commands = []func(*options) *cobra.Command{
+	newPreview,
+	newUp,
+	newDown,
+	newInit,
+	newImages,
+	newEnv,
 	newStatus,
 	newProduce,
 	newConsume,

@@ -18,12 +18,12 @@ func TestUpAfterAKilledUp(t *testing.T) {
 	s := livestack.New(t, nil)
 	s.InterruptedUp(1, os.Kill)
 
-	up := s.Command(t.Context(), os.Args[0], "--suppress-outputs")
-	up.Env = append(up.Env, runUp+"="+s.Name)
-	output, err := up.CombinedOutput()
+	output, err := s.Warren("up").CombinedOutput()
 	require.NoErrorf(t, err, "%s", output)
 	assert.Contains(t, string(output), "The last run on stack "+s.Name+" (pid ")
 	assert.Regexp(t, "did not finish creating container warren-"+s.Name+`-\S+: removing it`, string(output))
+
+	assert.Contains(t, string(output), "ha_queue", "the queues are declared")
 
 	out, err := s.Pulumi.Outputs(t.Context())
 	require.NoError(t, err)

@@ -1,292 +1,238 @@
-// Package deploy creates, updates and destroys stacks with Pulumi. Every step can be repeated safely.
+// Package deploy previews, deploys and destroys stacks with Pulumi. Every step can be repeated safely.
 //
-// It repairs what a killed run has left, and keeps the checkout clean. Pulumi writes the salt of a stack's
-// secrets into Pulumi.<stack>.yaml, which is in git. The stack's state has the salt as well, so here Pulumi
-// gets copies of the files to write to.
+// It adds what Pulumi's program can't do by itself: it provides the images, repairs what a killed run has
+// left, and lets the state forget hosts that are lost. What it checks before, it checks by package preflight,
+// as the program does.
 //
-// State is read and changed through Pulumi's Automation API. `pulumi up` and `pulumi destroy` themselves run
-// on the user's terminal, with the user's flags. The Automation API would hide the live display, and kill a
-// run ten seconds after an interrupt, when a container may still be starting.
+// It also keeps the checkout clean. Pulumi writes the salt of a stack's secrets into Pulumi.<stack>.yaml,
+// which is in git. The stack's state has the salt as well, so here Pulumi gets copies of the files to write
+// to.
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
-	"os/exec"
-	"os/signal"
 	"path/filepath"
-	"slices"
+	"strings"
 	"sync"
-	"syscall"
 
-	"github.com/pulumi/pulumi/sdk/v3/go/auto"
-	"github.com/pulumi/pulumi/sdk/v3/go/auto/optrefresh"
+	"warren/internal/project"
 )
+
+// Options say how to work on a stack. The zero value deploys what its file says, on the terminal.
+type Options struct {
+	// Config are settings for this run only, such as "warren:nodes=5".
+	Config []string
+	// Yes agrees to a deployment that restarts nodes of a protected stack, or deletes their data.
+	Yes bool
+	// Lost confirms that all containers and volumes of the stack are lost: Up makes a new cluster, and Down
+	// forgets the stack.
+	Lost bool
+	// Upgrade deploys the images that have the stack's tags now, in place of those that its state has.
+	Upgrade bool
+	// PulumiFlags are further flags of `pulumi preview`, `up` or `destroy`.
+	PulumiFlags []string
+	// Stdout and Stderr get what Pulumi and this package say. They default to those of the process.
+	Stdout, Stderr io.Writer
+}
 
 // Stack is a stack of the project, which may exist or not.
 type Stack struct {
 	name string
+	opts Options
 	// root is the project's folder, copies the one with copies of its Pulumi.yaml and Pulumi.<stack>.yaml.
 	root, copies string
 	backend      string
-	// project works in root, where the program is; scratch works in copies, where Pulumi may write.
-	project, scratch auto.Workspace
-	out, err         io.Writer
+	settings     settings
 }
 
-// Open prepares to work on a stack of the project in the folder root. Where Pulumi keeps state and secrets
-// is told by the environment, as tools/env sets it.
-func Open(ctx context.Context, root, name string) (*Stack, error) {
-	if _, err := exec.LookPath("pulumi"); err != nil {
-		return nil, errors.New("there is no pulumi on PATH: run `make tools`, then `eval \"$(tools/env)\"`")
+// Open prepares to work on a stack of the project in dir or above it. It activates the project's environment
+// for this process, see [project.Activate].
+func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
+	if name == "" || strings.ContainsAny(name, "/ ") {
+		return nil, fmt.Errorf("%q is not the name of a stack", name)
 	}
-	root, err := filepath.Abs(root)
+	if err := checkFlags(opts.PulumiFlags); err != nil {
+		return nil, err
+	}
+	root, err := project.Find(dir)
 	if err != nil {
 		return nil, err
 	}
-	command, err := auto.NewPulumiCommand(nil)
-	if err != nil {
+	if _, err := project.Activate(ctx, root); err != nil {
 		return nil, err
 	}
+	opts.Stdout, opts.Stderr = cmp.Or[io.Writer](opts.Stdout, os.Stdout), cmp.Or[io.Writer](opts.Stderr, os.Stderr)
 	s := &Stack{
-		name: name, root: root, copies: filepath.Join(root, ".warren", "stacks", name),
-		backend: os.Getenv("PULUMI_BACKEND_URL"), out: os.Stdout, err: os.Stderr,
+		name: name, opts: opts, root: root, copies: filepath.Join(root, ".warren", "stacks", name),
+		backend: os.Getenv("PULUMI_BACKEND_URL"),
 	}
-	if s.project, err = auto.NewLocalWorkspace(ctx, auto.WorkDir(s.root), auto.Pulumi(command)); err != nil {
-		return nil, err
-	}
-	s.scratch, err = auto.NewLocalWorkspace(ctx, auto.WorkDir(s.copies), auto.Pulumi(command))
+	s.settings, err = readSettings(root, name, opts.Config)
 	return s, err
 }
 
 // Init makes the stack the selected one, and creates it, empty, unless it exists.
 func (s *Stack) Init(ctx context.Context) error {
-	if err := s.describe(); err != nil {
+	if err := s.prepareFiles(); err != nil {
 		return err
 	}
 	_, err := s.selectOrCreate(ctx)
 	return err
 }
 
-// describe makes sure that the stack is described, and copies that for Pulumi to work with.
-func (s *Stack) describe() error {
-	if err := requireFile(s.root, s.name); err != nil {
+// Preview shows what Up would change, or why it would be refused. It changes nothing, but that it creates the
+// stack, empty, unless it exists.
+func (s *Stack) Preview(ctx context.Context) error {
+	if err := s.prepareFiles(); err != nil {
 		return err
 	}
-	return s.copy()
-}
-
-// selectOrCreate makes the stack, which is described, the selected one, and tells whether it has created it.
-func (s *Stack) selectOrCreate(ctx context.Context) (created bool, err error) {
-	if err := s.project.SelectStack(ctx, s.name); !auto.IsSelectStack404Error(err) {
-		return false, err
+	_, err := s.export(ctx)
+	if errors.Is(err, errNoStack) {
+		_, err = s.pulumi(ctx, s.copies, nil, "stack", "init", s.name)
 	}
-	if err := s.scratch.CreateStack(ctx, s.name); err != nil {
-		return false, err
-	}
-	return true, s.project.SelectStack(ctx, s.name)
-}
-
-// Up creates or updates the stack. Flags are those of `pulumi up` and --lost. Without --yes, a deployment
-// that disrupts a protected stack is shown and asked for first. Pulumi takes the place of this process: Up
-// returns only if something is wrong before that.
-func (s *Stack) Up(ctx context.Context, flags ...string) error {
-	flags, lost, err := confirmLoss(flags)
 	if err != nil {
 		return err
 	}
-	flags, agreed := takeFlag(flags, yesFlag)
-	if err := s.describe(); err != nil {
-		return err
-	}
-	if err := s.refuseContext(flags); err != nil {
+	return s.operate(ctx, "preview")
+}
+
+// Up creates or updates the stack, and makes it the selected one. The images must be there, see
+// [Stack.Images]. A deployment that disrupts a protected stack is shown and asked for first.
+func (s *Stack) Up(ctx context.Context) error {
+	if err := errors.Join(s.prepareFiles(), s.checkContext()); err != nil {
 		return err
 	}
 	if err := s.unlock(ctx); err != nil {
 		return err
 	}
 	// To start Pulumi takes longer than what it does here, so that both questions are asked at once.
-	var state stateFile
+	var st state
 	var unreadable error
-	var looked sync.WaitGroup
-	looked.Go(func() { state, unreadable = s.export(ctx) })
+	var exported sync.WaitGroup
+	exported.Go(func() { st, unreadable = s.export(ctx) })
 	created, err := s.selectOrCreate(ctx)
-	looked.Wait()
+	exported.Wait()
 	if err != nil {
 		return err
 	}
-	ask := false
-	if !created { // of one that is new, no run has left anything
-		if unreadable != nil {
-			return unreadable
-		}
-		if err := s.prepare(ctx, state, lost, flags); err != nil {
-			return err
-		}
-		if !agreed && s.protected(flags) {
-			if ask, err = s.mustAsk(ctx, flags); err != nil {
-				return err
-			}
-		}
+	if created { // so no run has left anything
+		return s.operate(ctx, "up", unasked...)
 	}
-	if !ask {
-		flags = append(flags, unasked...)
+	if unreadable != nil {
+		return unreadable
 	}
-	pulumi, err := exec.LookPath("pulumi")
-	if err != nil {
+	if err := s.checkMachine(ctx, st, "up"); err != nil {
 		return err
 	}
-	if err := errors.Join(context.Cause(ctx), os.Chdir(s.root)); err != nil {
+	if err := s.forgetLostHosts(ctx, st); err != nil {
 		return err
 	}
-	return syscall.Exec(pulumi, append([]string{"pulumi"}, s.operation("up", flags)...), os.Environ())
-}
-
-// prepare makes the state of a stack that exists fit for a deployment.
-func (s *Stack) prepare(ctx context.Context, state stateFile, lost bool, flags []string) error {
-	if err := s.requireHere(ctx, state, "up", lost, flags); err != nil {
+	if err := s.repair(ctx, st); err != nil {
 		return err
 	}
-	state, err := s.forgetLost(ctx, state, flags)
-	if err != nil {
-		return err
-	}
-	return s.repair(ctx, state)
-}
-
-// unasked are the flags with which Pulumi begins at once.
-var unasked = []string{yesFlag, "--skip-preview"}
-
-// Down destroys a stack that is not protected, and removes it from Pulumi, but keeps its configuration. It
-// leaves what is on hosts that do not answer, and says how to remove it. Flags are those of `pulumi destroy`.
-// If that fails, the error is an *ExitError.
-func (s *Stack) Down(ctx context.Context, flags ...string) error {
-	flags, lost, err := confirmLoss(flags)
-	if err != nil {
-		return err
-	}
-	switch err := s.project.SelectStack(ctx, s.name); {
-	case auto.IsSelectStack404Error(err):
-		fmt.Fprintf(s.err, "There is no stack %s in %s.\n", s.name, s.backend)
-		return nil
+	switch ask, err := s.mustAsk(ctx); {
 	case err != nil:
 		return err
+	case ask:
+		return s.operate(ctx, "up")
 	}
-	if err := s.refuseContext(flags); err != nil {
+	return s.operate(ctx, "up", unasked...)
+}
+
+// Down destroys a stack that is not protected, and removes it from Pulumi, but keeps its file. It leaves what
+// is on hosts that do not answer, and says how to remove it.
+func (s *Stack) Down(ctx context.Context) error {
+	_, err := s.pulumi(ctx, s.root, nil, "stack", "select", "--stack", s.name)
+	if errors.Is(err, errNoStack) {
+		s.printf("There is no stack %s in %s.\n", s.name, s.backend)
+		return nil
+	}
+	if err := errors.Join(err, s.checkContext()); err != nil {
 		return err
 	}
-	if err := errors.Join(s.copy(), s.unlock(ctx)); err != nil {
+	if err := errors.Join(s.copyFiles(), s.unlock(ctx)); err != nil {
 		return err
 	}
-	state, err := s.export(ctx)
+	st, err := s.export(ctx)
 	if err != nil {
 		return err
 	}
-	if err := s.requireHere(ctx, state, "down", lost, flags); err != nil {
+	if err := s.checkMachine(ctx, st, "down"); err != nil {
 		return err
 	}
-	if state, err = s.unprotect(ctx, state, flags); err != nil {
+	if st, err = s.unprotect(ctx, st); err != nil {
 		return err
 	}
-	left, err := s.forgetAway(ctx, state)
+	advice, err := s.forgetUnreachableHosts(ctx, st)
 	if err != nil {
 		return err
 	}
-	defer fmt.Fprint(s.err, left) // after all that Pulumi says
-	if err := s.repair(ctx, state); err != nil {
+	defer s.printf("%s", advice) // after all that Pulumi says
+	if err := s.repair(ctx, st); err != nil {
 		return err
 	}
-	if err := s.foreground(ctx, "destroy", append(flags, unasked...)); err != nil {
+	if err := s.operate(ctx, "destroy", unasked...); err != nil {
 		return err
 	}
-	if ctx.Err() != nil { // Pulumi ends an interrupted destroy as if all of it was done
-		return fmt.Errorf("interrupted: stack %s may not be fully destroyed: run the same command again", s.name)
-	}
-	if err := s.scratch.RemoveStack(ctx, s.name); err != nil {
+	if _, err := s.pulumi(ctx, s.copies, nil, "stack", "rm", "--yes", s.name); err != nil {
 		return err
 	}
 	return os.RemoveAll(s.copies)
 }
 
-// ExitError says that a command of Pulumi's failed, and has told why.
-type ExitError struct {
-	verb string
-	// Code is the command's exit status.
-	Code int
-}
-
-func (e *ExitError) Error() string {
-	return fmt.Sprintf("pulumi %s failed with exit status %d", e.verb, e.Code)
-}
-
-// operation is the command line of `pulumi up` or `pulumi destroy`.
-func (s *Stack) operation(verb string, flags []string) []string {
-	options := []string{"--stack", s.name, "--config-file", s.file()}
-	return slices.Concat([]string{verb}, options, flags)
-}
-
-// foreground runs an operation on the terminal, which sends Ctrl-C to Pulumi itself: the first asks it to
-// finish what it has begun, the second to stop at once. So an interrupt must not reach it twice, and only
-// SIGTERM is passed on.
-func (s *Stack) foreground(ctx context.Context, verb string, flags []string) error {
-	command := exec.CommandContext(context.WithoutCancel(ctx), "pulumi", s.operation(verb, flags)...)
-	command.Dir = s.root
-	command.Stdin, command.Stdout, command.Stderr = os.Stdin, s.out, s.err
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	defer signal.Stop(signals)
-	if err := command.Start(); err != nil {
+// selectOrCreate makes the stack the selected one, and reports whether it has created it.
+func (s *Stack) selectOrCreate(ctx context.Context) (created bool, err error) {
+	selectStack := func() error {
+		_, err := s.pulumi(ctx, s.root, nil, "stack", "select", "--stack", s.name)
 		return err
 	}
-	ended := make(chan struct{})
-	defer close(ended)
-	go func() {
-		for {
-			select {
-			case <-ended:
-				return
-			case received := <-signals:
-				if received == syscall.SIGTERM {
-					_ = command.Process.Signal(received) // an error says that it has just ended
-				}
-			}
-		}
-	}()
-	err := command.Wait()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
-		return &ExitError{verb, exit.ExitCode()}
+	if err := selectStack(); !errors.Is(err, errNoStack) {
+		return false, err
+	}
+	if _, err := s.pulumi(ctx, s.copies, nil, "stack", "init", s.name); err != nil {
+		return false, err
+	}
+	return true, selectStack()
+}
+
+// checkFile returns an error if the project has no file for the stack.
+func (s *Stack) checkFile() error {
+	_, err := os.Stat(filepath.Join(s.root, project.StackFile(s.name)))
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("there is no %s: choose one of %s, or write one", project.StackFile(s.name),
+			strings.Join(project.Stacks(s.root), ", "))
 	}
 	return err
 }
 
-// repair removes what a killed run left behind and the next one would stumble over.
-func (s *Stack) repair(ctx context.Context, state stateFile) error {
-	left, err := leftIn(state)
-	if err == nil && left.pending {
-		if state, err = s.whenIdle(ctx, state); err == nil {
-			left, err = leftIn(state)
+// prepareFiles is copyFiles for a stack that must have a file.
+func (s *Stack) prepareFiles() error {
+	if err := s.checkFile(); err != nil {
+		return err
+	}
+	return s.copyFiles()
+}
+
+// copyFiles copies the project's file and the stack's, if there is one, for Pulumi to work with.
+func (s *Stack) copyFiles() error {
+	if err := os.MkdirAll(s.copies, 0o700); err != nil {
+		return err
+	}
+	for _, name := range []string{"Pulumi.yaml", project.StackFile(s.name)} {
+		text, err := os.ReadFile(filepath.Join(s.root, name))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if err := os.WriteFile(filepath.Join(s.copies, name), text, 0o600); err != nil {
+			return err
 		}
 	}
-	if err != nil || !left.pending {
-		return err
-	}
-	away, err := s.removeHalfMade(ctx, left)
-	if err != nil {
-		return err
-	}
-	if len(away) > 0 { // a refresh needs every engine; the program finds what is missing
-		delete(state.Deployment, statePending)
-		return s.replace(ctx, state)
-	}
-	stack, err := auto.SelectStack(ctx, s.name, s.project)
-	if err != nil {
-		return err
-	}
-	_, err = stack.Refresh(ctx, optrefresh.ClearPendingCreates(), optrefresh.ConfigFile(s.file()),
-		optrefresh.ProgressStreams(s.err))
-	return err
+	return nil
 }
+
+func (s *Stack) printf(format string, args ...any) { fmt.Fprintf(s.opts.Stderr, format, args...) }

@@ -17,23 +17,6 @@ import (
 	"warren/internal/wait"
 )
 
-// runUp makes this test's program bring up the stack that it names, of the project in the working directory.
-const runUp = "WARREN_DEPLOY_TEST_UP"
-
-func TestMain(m *testing.M) {
-	name := os.Getenv(runUp)
-	if name == "" {
-		os.Exit(m.Run())
-	}
-	ctx := context.Background()
-	stack, err := Open(ctx, ".", name)
-	if err == nil {
-		err = stack.Up(ctx, os.Args[1:]...)
-	}
-	fmt.Fprintln(os.Stderr, err)
-	os.Exit(1)
-}
-
 // testProject is a project of a test's own, with stand-ins for the programs that are called.
 type testProject struct {
 	t         *testing.T
@@ -49,7 +32,9 @@ func newProject(t *testing.T, state string) *testProject {
 	p.write("Pulumi.staging.yaml", "config: {}\n")
 	p.write("state.json", state)
 	p.write("backend/stacks/dev", "")
+	p.write("images/build", "#!/bin/sh\necho \"$*\"")
 	t.Setenv("PULUMI_BACKEND_URL", "file://"+p.file(".warren/state"))
+	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "")
 	t.Setenv("PATH", p.path+":"+os.Getenv("PATH"))
 	p.pulumi("")
 	return p
@@ -65,14 +50,12 @@ project='` + p.dir + `'
 echo "pulumi $*" >>"$project/calls"
 ` + script + `
 case "$*" in
-version) echo v3.259.0 ;;
 "stack select --stack "*)
 	[ -e "$project/backend/stacks/$4" ] || { echo "error: no stack named '$4' found" >&2; exit 255; }
 	;;
 "stack init "*) touch "$project/backend/stacks/$3"; echo "encryptionsalt: made here" >>"Pulumi.$3.yaml" ;;
 "stack export "*) cat "$project/state.json" ;;
 "stack rm "*) rm "$project/backend/stacks/$4" "Pulumi.$4.yaml" ;;
-"stack history "*) echo "[]" ;;
 "preview "*) echo "{}" ;;
 esac`
 	require.NoError(p.t, os.WriteFile(filepath.Join(p.path, "pulumi"), []byte(script), 0o700))
@@ -83,7 +66,7 @@ func (p *testProject) file(name string) string { return filepath.Join(p.dir, nam
 func (p *testProject) write(name, content string) {
 	p.t.Helper()
 	require.NoError(p.t, os.MkdirAll(filepath.Dir(p.file(name)), 0o700))
-	require.NoError(p.t, os.WriteFile(p.file(name), []byte(content), 0o600))
+	require.NoError(p.t, os.WriteFile(p.file(name), []byte(content), 0o700))
 }
 
 func (p *testProject) read(name string) string {
@@ -101,11 +84,25 @@ func (p *testProject) calls() string {
 // open opens a stack; what it prints goes to the returned buffer.
 func (p *testProject) open(name string) (*Stack, *bytes.Buffer) {
 	p.t.Helper()
-	s, err := Open(p.t.Context(), p.dir, name)
-	require.NoError(p.t, err)
+	return p.openWith(name, Options{})
+}
+
+func (p *testProject) openWith(name string, opts Options) (*Stack, *bytes.Buffer) {
+	p.t.Helper()
 	var printed bytes.Buffer
-	s.out, s.err = &printed, &printed
+	opts.Stdout, opts.Stderr = &printed, &printed
+	s, err := Open(p.t.Context(), p.dir, name, opts)
+	require.NoError(p.t, err)
 	return s, &printed
+}
+
+// state exports the state of a stack.
+func (p *testProject) state(s *Stack) state {
+	p.t.Helper()
+	require.NoError(p.t, s.copyFiles())
+	st, err := s.export(p.t.Context())
+	require.NoError(p.t, err)
+	return st
 }
 
 // await waits until a stand-in has made a file.
@@ -115,21 +112,41 @@ func (p *testProject) await(name string) {
 		func(context.Context) error { _, err := os.Stat(p.file(name)); return err }))
 }
 
-// up runs Up in a process of its own, since Pulumi takes its place.
-func (p *testProject) up(flags ...string) (string, error) {
+// up deploys the stack dev, and returns what that printed, with its error.
+func (p *testProject) up(opts Options) (string, error) {
 	p.t.Helper()
-	command := exec.CommandContext(p.t.Context(), os.Args[0], flags...)
-	command.Dir, command.Env = p.dir, append(os.Environ(), runUp+"=dev")
-	output, err := command.CombinedOutput()
-	return string(output), err
+	s, printed := p.openWith("dev", opts)
+	err := s.Up(p.t.Context())
+	return fmt.Sprint(printed, err), err
 }
 
 const empty = `{"version": 3, "deployment": {"resources": []}}`
 
-func TestOpenNeedsPulumi(t *testing.T) {
+func TestPulumiIsNeeded(t *testing.T) {
+	p := newProject(t, empty)
 	t.Setenv("PATH", t.TempDir())
-	_, err := Open(t.Context(), t.TempDir(), "dev")
+	_, err := p.up(Options{})
 	assert.ErrorContains(t, err, "there is no pulumi on PATH: run `make tools`")
+}
+
+func TestPreviewChangesNothing(t *testing.T) {
+	p := newProject(t, interrupted)
+	p.write(lockOfDev, `{"pid": 1, "hostname": "elsewhere"}`)
+	s, printed := p.openWith("dev", Options{Config: []string{"nodes=5"}})
+	require.NoError(t, s.Preview(t.Context()), printed)
+	assert.Regexp(t, `^pulumi stack export --stack dev\npulumi preview --stack dev .* --config nodes=5\n$`, p.calls())
+}
+
+func TestTheProgramLearnsOfALossAndAnUpgrade(t *testing.T) {
+	p := newProject(t, empty)
+	p.pulumi(`[[ $* != "up "* ]] || echo "lost=$WARREN_LOST upgrade=$WARREN_UPGRADE."`)
+	for opts, want := range map[*Options]string{
+		{}: "lost= upgrade=.", {Lost: true}: "lost=1 upgrade=.", {Upgrade: true}: "lost= upgrade=1.",
+	} {
+		output, err := p.up(*opts)
+		require.NoError(t, err)
+		assert.Contains(t, output, want)
+	}
 }
 
 func TestInitNeedsTheStacksFile(t *testing.T) {
@@ -137,7 +154,7 @@ func TestInitNeedsTheStacksFile(t *testing.T) {
 	s, _ := p.open("prod")
 	require.EqualError(t, s.Init(t.Context()),
 		"there is no Pulumi.prod.yaml: choose one of dev, staging, or write one")
-	assert.Equal(t, "pulumi version\n", p.calls())
+	assert.Empty(t, p.calls())
 }
 
 func TestInitSelectsAStackThatExists(t *testing.T) {
@@ -168,7 +185,7 @@ func TestInitDoesNotTakeAFailureForAMissingStack(t *testing.T) {
 func TestUpGivesPulumiACopyOfTheStacksFile(t *testing.T) {
 	p := newProject(t, empty)
 	p.pulumi(`[[ $* != "up "* ]] || { echo "in $PWD"; exit 3; }`)
-	output, err := p.up("--diff")
+	output, err := p.up(Options{PulumiFlags: []string{"--diff"}})
 	var exit *exec.ExitError
 	require.ErrorAs(t, err, &exit, output)
 	assert.Equal(t, 3, exit.ExitCode(), "the status is Pulumi's")
@@ -183,7 +200,7 @@ func TestUpGivesPulumiACopyOfTheStacksFile(t *testing.T) {
 func TestUpDoesNotStartOnAStackThatIsLocked(t *testing.T) {
 	p := newProject(t, empty)
 	p.write(lockOfDev, `{"pid": 1, "hostname": "elsewhere"}`)
-	output, err := p.up()
+	output, err := p.up(Options{})
 	require.Error(t, err)
 	assert.Contains(t, output, "stack dev is locked by pid 1 on elsewhere")
 	assert.NotContains(t, p.calls(), "pulumi up")
@@ -192,17 +209,17 @@ func TestUpDoesNotStartOnAStackThatIsLocked(t *testing.T) {
 func TestUpRefreshesAfterAKilledRun(t *testing.T) {
 	p := newProject(t, `{"version": 3, "deployment": {"pending_operations": [
 		{"type": "updating", "resource": {"type": "docker:index/container:Container", "inputs": {"name": "x"}}}]}}`)
-	output, err := p.up()
+	output, err := p.up(Options{})
 	require.NoError(t, err, output)
 	assert.Regexp(t,
-		`pulumi refresh --yes --skip-preview --clear-pending-creates .*--config-file=\S+ project/\.warren/`,
+		`pulumi refresh --yes --skip-preview --clear-pending-creates .*--config-file \S+ project/\.warren/`,
 		p.calls())
 	assert.Regexp(t, `(?s)pulumi refresh .*pulumi up `, p.calls())
 }
 
 func TestUpStopsAtAStateItCannotRead(t *testing.T) {
 	p := newProject(t, "nonsense")
-	output, err := p.up()
+	output, err := p.up(Options{})
 	require.Error(t, err)
 	assert.Contains(t, output, "the state of stack dev cannot be read")
 	assert.NotContains(t, p.calls(), "pulumi up")
@@ -210,8 +227,8 @@ func TestUpStopsAtAStateItCannotRead(t *testing.T) {
 
 func TestDownForgetsTheStackAndKeepsItsFile(t *testing.T) {
 	p := newProject(t, empty)
-	s, printed := p.open("dev")
-	require.NoError(t, s.Down(t.Context(), "--diff"), printed)
+	s, printed := p.openWith("dev", Options{PulumiFlags: []string{"--diff"}})
+	require.NoError(t, s.Down(t.Context()), printed)
 	assert.Regexp(t,
 		`pulumi destroy --stack dev --config-file \S+ project/\S+ --diff --yes --skip-preview\n`, p.calls())
 	assert.NoFileExists(t, p.file("backend/stacks/dev"))
@@ -223,9 +240,9 @@ func TestDownKeepsAStackThatIsNotDestroyed(t *testing.T) {
 	p := newProject(t, empty)
 	p.pulumi(`[[ $* != destroy* ]] || exit 4`)
 	s, _ := p.open("dev")
-	var exit *ExitError
+	var exit *exec.ExitError
 	require.ErrorAs(t, s.Down(t.Context()), &exit)
-	assert.Equal(t, 4, exit.Code)
+	assert.Equal(t, 4, exit.ExitCode())
 	assert.FileExists(t, p.file("backend/stacks/dev"))
 }
 
@@ -250,8 +267,8 @@ fi`)
 	p.await("ready")
 	interrupt()
 	p.write("interrupted", "")
-	require.EqualError(t, <-ended,
-		"interrupted: stack dev may not be fully destroyed: run the same command again")
+	require.ErrorContains(t, <-ended,
+		"`pulumi destroy` of stack dev may be incomplete: run the same command again")
 	assert.FileExists(t, p.file("backend/stacks/dev"))
 }
 
@@ -273,7 +290,7 @@ fi`)
 	require.NoError(t, err)
 	require.NoError(t, self.Signal(os.Interrupt))
 	require.NoError(t, self.Signal(syscall.SIGTERM))
-	var exit *ExitError
+	var exit *exec.ExitError
 	require.ErrorAs(t, <-ended, &exit)
 	assert.Equal(t, "terminated\n", p.read("signals"))
 }

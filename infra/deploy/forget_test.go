@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"encoding/json"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -21,8 +20,9 @@ const stateOfThree = `{"version": 3, "deployment": {"manifest": {"magic": "m"}, 
 	{"urn": "urn:pulumi:dev::warren::pulumi:pulumi:Stack::s", "type": "pulumi:pulumi:Stack", "outputs": {
 		"hosts": [{"name": "h1", "engine": "unix:///nosuch1"}, {"name": "h2", "engine": "unix:///nosuch2"},
 			{"name": "h3", "engine": "unix:///nosuch3"}],
-		"nodes": [{"name": "rabbit1", "host": "h1"}, {"name": "rabbit2", "host": "h2"},
-			{"name": "rabbit3", "host": "h3"}]}},
+		"nodes": [{"name": "rabbit1", "nodeName": "rabbit@rabbit1", "host": "h1"},
+			{"name": "rabbit2", "nodeName": "rabbit@rabbit2", "host": "h2"},
+			{"name": "rabbit3", "nodeName": "rabbit@rabbit3", "host": "h3"}]}},
 	{"urn": "urn:pulumi:dev::warren::C$pulumi:providers:docker::engine-h1", "type": "pulumi:providers:docker"},
 	{"urn": "urn:pulumi:dev::warren::C$pulumi:providers:docker::engine-h3", "type": "pulumi:providers:docker"},
 	{"urn": "urn:pulumi:dev::warren::N$c::rabbit1", "id": "1", "number": 12345678901234567890,
@@ -44,10 +44,8 @@ func TestALostHostLeavesTheState(t *testing.T) {
 		"    - {name: h2, engine: \""+engineThat(t, http.StatusOK)+"\", address: 192.0.2.2}\n"+
 		"    - {name: h4, engine: \"unix:///nosuch4\", address: 192.0.2.4}\n")
 	s, said := p.open("dev")
-	require.NoError(t, s.copy())
-	before, err := s.export(t.Context())
-	require.NoError(t, err)
-	_, err = s.forgetLost(t.Context(), before, nil)
+	before := p.state(s)
+	err := s.forgetLostHosts(t.Context(), before)
 	require.NoError(t, err)
 	assert.Contains(t, said.String(),
 		"Host h3 is no longer in warren:hosts and does not answer: removing its 2 resources")
@@ -57,10 +55,7 @@ func TestALostHostLeavesTheState(t *testing.T) {
 	assert.NotContains(t, imported, "pending_operations")
 	assert.Contains(t, imported, "12345678901234567890", "numbers stay as they are")
 	assert.Contains(t, imported, `"magic"`)
-	var state stateFile
-	require.NoError(t, json.Unmarshal([]byte(imported), &state))
-	resources, err := state.Deployment.list(stateResources)
-	require.NoError(t, err)
+	resources := parse(t, imported).resources()
 	require.Len(t, resources, 4)
 	assert.Equal(t, []any{"urn:pulumi:dev::warren::N$c::rabbit1"}, resources[3]["dependencies"])
 }
@@ -75,26 +70,20 @@ esac`)
 	p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n"+
 		"    - {name: h1, engine: \""+engineThat(t, http.StatusOK)+"\"}\n"+
 		"    - {name: h2, engine: \""+engineThat(t, http.StatusOK)+"\"}\n")
-	s, said := p.open("dev")
-	require.NoError(t, s.copy())
-	before, err := s.export(t.Context())
-	require.NoError(t, err)
-	_, err = s.forgetLost(t.Context(), before, []string{"--config", "warren:nodes=3", "--suppress-outputs"})
+	s, said := p.openWith("dev", Options{Config: []string{"warren:nodes=3"}})
+	before := p.state(s)
+	err := s.forgetLostHosts(t.Context(), before)
 	require.ErrorContains(t, err, "the ports of h4 are closed")
 	assert.JSONEq(t, stateOfThree, p.read("state.json"))
 	assert.Empty(t, said.String())
-	assert.Contains(t, p.calls(), "--config warren:nodes=3 ", "with the settings of the deployment")
+	assert.Contains(t, p.calls(), "--config warren:nodes=3\n", "with the settings of the deployment")
 }
 
 // A deployment that did not end leaves the outputs of the one before, and providers of its own hosts.
 func TestHostsOfAnUnfinishedDeploymentAreKnown(t *testing.T) {
 	text := strings.ReplaceAll(stateOfThree, "engine-h3\", \"type\": \"pulumi:providers:docker\"",
 		"engine-h4\", \"type\": \"pulumi:providers:docker\", \"inputs\": {\"host\": \"unix:///nosuch4\"}")
-	var state stateFile
-	require.NoError(t, json.Unmarshal([]byte(text), &state))
-	resources, err := state.Deployment.list(stateResources)
-	require.NoError(t, err)
-	hosts := hostsIn(resources)
+	hosts := parse(t, text).last().Hosts
 	require.Len(t, hosts, 4)
 	assert.Equal(t, topology.Host{Name: "h4", Engine: "unix:///nosuch4"}, hosts[3])
 }
@@ -102,9 +91,7 @@ func TestHostsOfAnUnfinishedDeploymentAreKnown(t *testing.T) {
 func TestAStateThatHasChangedIsNotReplaced(t *testing.T) {
 	p := newProject(t, stateOfThree)
 	s, _ := p.open("dev")
-	require.NoError(t, s.copy())
-	state, err := s.export(t.Context())
-	require.NoError(t, err)
+	state := p.state(s)
 	p.write("state.json", strings.ReplaceAll(stateOfThree, `"magic": "m"`, `"magic": "another run's"`))
 	require.ErrorContains(t, s.replace(t.Context(), state), "another run has changed stack dev")
 	assert.NotContains(t, p.calls(), "stack import")
@@ -119,7 +106,10 @@ func engineThat(t *testing.T, status int) string {
 	listener, err := net.Listen("unix", filepath.Join(folder, "s"))
 	require.NoError(t, err)
 	server := httptest.NewUnstartedServer(http.HandlerFunc(
-		func(answer http.ResponseWriter, _ *http.Request) { answer.WriteHeader(status) }))
+		func(answer http.ResponseWriter, _ *http.Request) {
+			answer.WriteHeader(status)
+			_, _ = answer.Write([]byte("{}"))
+		}))
 	server.Listener = listener
 	server.Start()
 	t.Cleanup(server.Close)
@@ -139,10 +129,8 @@ func TestAHostThatMayBeUpStaysInTheState(t *testing.T) {
 			"engine: \""+c.h1+"\"}\n"+
 			"    - {name: h2, engine: \""+c.h2+"\"}\n")
 		s, _ := p.open("dev")
-		require.NoError(t, s.copy())
-		before, err := s.export(t.Context())
-		require.NoError(t, err)
-		_, err = s.forgetLost(t.Context(), before, nil)
+		before := p.state(s)
+		err := s.forgetLostHosts(t.Context(), before)
 		require.ErrorContains(t, err, c.fails, name)
 		assert.NotContains(t, p.calls(), "stack import", name)
 	}
@@ -161,10 +149,8 @@ func TestHostsThatAreKeptOrMostOfTheStackStayInTheState(t *testing.T) {
 		p := newProject(t, stateOfThree)
 		p.write("Pulumi.dev.yaml", c.file)
 		s, _ := p.open("dev")
-		require.NoError(t, s.copy())
-		before, err := s.export(t.Context())
-		require.NoError(t, err)
-		_, err = s.forgetLost(t.Context(), before, nil)
+		before := p.state(s)
+		err := s.forgetLostHosts(t.Context(), before)
 		if c.fails == "" {
 			require.NoError(t, err, name)
 		} else {

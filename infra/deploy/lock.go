@@ -10,12 +10,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
-
-	"github.com/pulumi/pulumi/sdk/v3/go/common/workspace"
 )
 
 // lock is what Pulumi's backend for files writes into a lock.
@@ -31,11 +28,7 @@ func (s *Stack) unlock(ctx context.Context) error {
 	if !isFile {
 		return nil // whenIdle asks such backends, if there is something to repair
 	}
-	project, err := workspace.LoadProject(filepath.Join(s.root, "Pulumi.yaml"))
-	if err != nil {
-		return err
-	}
-	folder = filepath.Join(folder, ".pulumi", "locks", "organization", project.Name.String(), s.name)
+	folder = filepath.Join(folder, ".pulumi", "locks", "organization", s.settings.project, s.name)
 	host, err := os.Hostname()
 	if err != nil {
 		return err
@@ -59,28 +52,24 @@ func (s *Stack) unlock(ctx context.Context) error {
 // operations in the state are then those of a run that died. Where locks are files, unlock has looked at
 // them. Other backends tell by a refresh, which takes their lock. It refreshes no resource but the stack
 // itself, and keeps the operations.
-func (s *Stack) whenIdle(ctx context.Context, state stateFile) (stateFile, error) {
+func (s *Stack) whenIdle(ctx context.Context, st state) (state, error) {
 	if _, isFile := backendFolder(s.backend); isFile {
-		return state, nil
+		return st, nil
 	}
-	resources, err := state.Deployment.list(stateResources)
-	if err != nil {
-		return state, err
-	}
-	i := slices.IndexFunc(resources, func(r stateResource) bool { return r.text("type") == stackType })
-	if i < 0 {
-		return state, fmt.Errorf("stack %s has unfinished operations but no resources: resolve them with "+
+	stacks := st.ofType(stackType)
+	if len(stacks) == 0 {
+		return nil, fmt.Errorf("stack %s has unfinished operations but no resources: resolve them with "+
 			"`pulumi refresh --stack %[1]s`", s.name)
 	}
-	_, said, _, err := s.scratch.PulumiCommand().Run(ctx, s.copies, nil, nil, nil, nil, "refresh", "--yes",
-		"--skip-preview", "--skip-pending-creates", "--stack", s.name, "--target", resources[i].text("urn"))
+	_, err := s.pulumi(ctx, s.copies, nil, "refresh", "--yes", "--skip-preview", "--skip-pending-creates",
+		"--stack", s.name, "--target", stacks[0].text("urn"))
 	if err != nil {
-		return state, fmt.Errorf("stack %s has unfinished operations, and can't be locked to repair it: %w: %s",
-			s.name, err, said)
+		return nil, fmt.Errorf("stack %s has unfinished operations, and can't be locked to repair it: %w", s.name, err)
 	}
 	return s.export(ctx)
 }
 
+// removeDead removes a lock whose run has died on this host, and returns an error for any other.
 func (s *Stack) removeDead(ctx context.Context, file, host string) error {
 	text, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -99,7 +88,7 @@ func (s *Stack) removeDead(ctx context.Context, file, host string) error {
 			"same command again. If it has died, remove its lock with `pulumi cancel --stack %[1]s`",
 			s.name, held.PID, held.Hostname, held.Timestamp)
 	}
-	fmt.Fprintf(s.err, "The last run on stack %s (pid %d) died: removing its lock.\n", s.name, held.PID)
+	s.printf("The last run on stack %s (pid %d) died: removing its lock.\n", s.name, held.PID)
 	for _, name := range []string{file, file + ".attrs"} {
 		if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -108,7 +97,7 @@ func (s *Stack) removeDead(ctx context.Context, file, host string) error {
 	return nil
 }
 
-// backendFolder is the folder of a backend that keeps state in files.
+// backendFolder returns the folder of a backend that keeps state in files.
 func backendFolder(backend string) (folder string, ok bool) {
 	address, err := url.Parse(backend)
 	if err != nil || address.Scheme != "file" {
@@ -122,7 +111,7 @@ func backendFolder(backend string) (folder string, ok bool) {
 	return folder, true
 }
 
-// isPulumi tells whether a process is there and is Pulumi, as its number may have gone to another since.
+// isPulumi reports whether a process is there and is Pulumi, as its number may have gone to another since.
 // In doubt, it is.
 func isPulumi(ctx context.Context, pid int) bool {
 	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {

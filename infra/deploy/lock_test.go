@@ -99,11 +99,9 @@ func TestOnlyAnIdleStackIsRepaired(t *testing.T) {
 			p := newProject(t, pending)
 			p.pulumi(c.script)
 			s, _ := p.open("dev")
-			require.NoError(t, s.copy())
 			s.backend = "s3://states"
-			before, err := s.export(t.Context())
-			require.NoError(t, err)
-			err = s.repair(t.Context(), before)
+			before := p.state(s)
+			err := s.repair(t.Context(), before)
 			if c.fails != "" {
 				require.ErrorContains(t, err, c.fails)
 			} else {

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
-	"github.com/stretchr/testify/require"
 )
 
 // protectedState is that of a protected stack with a volume.
@@ -20,10 +19,8 @@ func TestOnlyAFileThatSaysSoLetsAStackBeDestroyed(t *testing.T) {
 		p := newProject(t, protectedState)
 		p.write("Pulumi.dev.yaml", file)
 		s, _ := p.open("dev")
-		require.NoError(t, s.copy())
-		state, err := s.export(t.Context())
-		require.NoError(t, err)
-		if _, err = s.unprotect(t.Context(), state, nil); refused {
+		state := p.state(s)
+		if _, err := s.unprotect(t.Context(), state); refused {
 			assert.ErrorContains(t, err, "write `warren:protect: false` into Pulumi.dev.yaml", file)
 			assert.NotContains(t, p.calls(), "unprotect", file)
 		} else {
@@ -34,22 +31,22 @@ func TestOnlyAFileThatSaysSoLetsAStackBeDestroyed(t *testing.T) {
 }
 
 func TestWithoutATerminalNodesOfAProtectedStackRestartOnlyWithYes(t *testing.T) {
-	up := func(op, role string, flags ...string) (output, calls string) {
+	up := func(op, role string, yes bool) (output, calls string) {
 		p := newProject(t, empty)
 		p.write("Pulumi.dev.yaml", "config: {}")
 		p.pulumi(`[[ $* != "preview "* ]] || { echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
 			containerType + `", "inputs": {"name": "c", "labels": [{"label": "warren.role", "value": "` + role +
 			`"}]}}}]}'; exit; }`)
-		output, _ = p.up(flags...)
+		output, _ = p.up(Options{Yes: yes})
 		return output, p.calls()
 	}
 	for _, op := range []string{"replace", "delete"} {
-		output, calls := up(op, "node")
+		output, calls := up(op, "node", false)
 		assert.Contains(t, output, op+" the container c\nNothing was changed.")
 		assert.NotContains(t, calls, "pulumi up")
 	}
-	_, calls := up("replace", "node", "--yes")
+	_, calls := up("replace", "node", true)
 	assert.Contains(t, calls, "pulumi up")
-	_, calls = up("replace", "membership")
+	_, calls = up("replace", "membership", false)
 	assert.Contains(t, calls, "pulumi up", "no client notices that")
 }

@@ -3,8 +3,8 @@ package deploy
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -16,133 +16,85 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// settings are what a stack's file says, by full key such as "warren:image", without what is encrypted.
-type settings map[string]string
+// settings are the few of a stack's settings that count before the program runs. They are read one by one:
+// a stack whose file has mistakes can be destroyed, and the program says what is wrong.
+type settings struct {
+	// project is the name of the Pulumi project.
+	project string
+	// values are what the stack's file says, by full key such as "warren:image", without what is encrypted.
+	values map[string]string
+	// engineHidden reports that docker:host may have a value that is not among these: it is encrypted, in an
+	// environment of Pulumi's, or in the project's file.
+	engineHidden bool
+}
 
-// settingsOf reads the settings as `pulumi up` does that is given flags such as --config key=value.
-func settingsOf(root, stack string, flags ...string) (settings, error) {
-	project, file, err := load(root, stack)
+const engineKey = "docker:host"
+
+// readSettings reads the stack's file, which may be missing, as `pulumi up --config key=value` does.
+func readSettings(root, stack string, overrides []string) (settings, error) {
+	described, err := workspace.LoadProject(filepath.Join(root, "Pulumi.yaml"))
 	if err != nil {
-		return nil, err
+		return settings{}, err
 	}
-	values := settings{}
+	file, err := workspace.LoadProjectStack(nil, described, filepath.Join(root, project.StackFile(stack)))
+	if err != nil {
+		return settings{}, err
+	}
+	_, ofProject := described.Config[engineKey]
+	s := settings{
+		project: described.Name.String(), values: map[string]string{},
+		engineHidden: ofProject || file.Environment != nil || file.Config[config.MustParseKey(engineKey)].Secure(),
+	}
 	for key, value := range file.Config {
 		if value.Secure() {
 			continue
 		}
-		if values[key.String()], err = value.Value(config.NopDecrypter); err != nil {
-			return nil, err
+		if s.values[key.String()], err = value.Value(config.NopDecrypter); err != nil {
+			return settings{}, err
 		}
 	}
-	for _, setting := range configFlags(flags) {
-		key, value, _ := strings.Cut(setting, "=")
+	for _, setting := range overrides {
+		key, value, ok := strings.Cut(setting, "=")
+		if !ok {
+			return settings{}, fmt.Errorf("--config %s: write key=value", key)
+		}
 		if !strings.Contains(key, ":") {
-			key = project.Name.String() + ":" + key
+			key = s.project + ":" + key
 		}
-		values[key] = value
+		s.values[key] = value
 	}
-	for key, alias := range stackconfig.Aliases(project.Name.String(), values) {
-		values[key] = values[alias]
+	for key, alias := range stackconfig.Aliases(s.project, s.values) {
+		s.values[key] = s.values[alias]
 	}
-	return values, nil
+	return s, nil
 }
 
-// load reads the project's file and the stack's, which may be missing.
-func load(root, stack string) (*workspace.Project, *workspace.ProjectStack, error) {
-	described, err := workspace.LoadProject(filepath.Join(root, "Pulumi.yaml"))
-	if err != nil {
-		return nil, nil, err
-	}
-	file, err := workspace.LoadProjectStack(nil, described, filepath.Join(root, project.StackFile(stack)))
-	return described, file, err
+func (s settings) get(name string) string { return s.values[stackconfig.Namespace+name] }
+
+// protected reports whether the stack is protected. Only a file that says so lets it go unprotected.
+func (s settings) protected() bool {
+	protect, err := strconv.ParseBool(s.get("protect"))
+	return err != nil || protect
 }
 
-// hidden tells whether a setting may have a value that settingsOf does not read: the stack's file has it
-// encrypted or names an environment of Pulumi's, or the project's file has it.
-func hidden(root, stack, name string) bool {
-	project, file, err := load(root, stack)
-	if err != nil {
-		return false
+// hosts returns the hosts that the stack is spread over.
+func (s settings) hosts() (hosts []topology.Host, err error) {
+	if err := json.Unmarshal([]byte(cmp.Or(s.get("hosts"), "null")), &hosts); err != nil {
+		return nil, fmt.Errorf("warren:hosts: %w", err)
 	}
-	_, ofProject := project.Config[name]
-	return file.Config[config.MustParseKey(name)].Secure() || file.Environment != nil || ofProject
+	return hosts, nil
 }
 
-// configFlags are the settings among the flags of `pulumi up`: key=value.
-func configFlags(flags []string) []string {
-	var all []string
-	for i, flag := range flags {
-		setting, found := strings.CutPrefix(flag, "--config=")
-		if (flag == "--config" || flag == "-c") && i+1 < len(flags) {
-			setting, found = flags[i+1], true
-		}
-		if found && strings.Contains(setting, "=") {
-			all = append(all, setting)
-		}
-	}
-	return all
-}
-
-// takeFlag takes a flag that Pulumi does not know out of flags, and tells whether it was there.
-func takeFlag(flags []string, own string) (others []string, given bool) {
-	others = slices.DeleteFunc(slices.Clone(flags), func(flag string) bool { return flag == own })
-	return others, len(others) < len(flags)
-}
-
-// monitoringFlag gives a stack a Prometheus for one deployment.
-const monitoringFlag = "--monitoring"
-
-// Flags returns flags of `pulumi up`, given these or --monitoring. That leaves settings alone that turn
-// monitoring on: a flag of Pulumi's replaces them all.
-func Flags(root, stack string, flags []string) ([]string, error) {
-	others, given := takeFlag(flags, monitoringFlag)
-	if !given {
-		return flags, nil
-	}
-	settings, err := settingsOf(root, stack, others...)
-	if err != nil {
-		return nil, err
-	}
-	if on, err := strconv.ParseBool(cmp.Or(settings["warren:monitoring"], "false")); err == nil && !on {
-		others = append(others, "--config", "warren:monitoring=true")
-	}
-	return others, nil // what is wrong with the setting is for the program to tell
-}
-
-// Images returns the images that a stack of the project in root needs and that images/build makes, by the
-// names that it takes: "rabbitmq:4.3". Images of others are theirs to provide. Flags are those of `pulumi
-// up`.
-func Images(root, stack string, flags ...string) ([]string, error) {
-	if err := requireFile(root, stack); err != nil {
-		return nil, err
-	}
-	settings, err := settingsOf(root, stack, flags...)
-	if err != nil {
-		return nil, err
-	}
-	var own []string
-	for _, image := range settings.images() {
-		if name, ok := strings.CutPrefix(image, topology.ImagePrefix); ok {
-			own = append(own, name)
-		}
-	}
-	return own, nil
-}
-
-// images are all images that the stack needs.
+// images returns all images that the stack needs.
 func (s settings) images() []string {
-	images := []string{
-		cmp.Or(s["warren:image"], topology.DefaultImage),
-		cmp.Or(s["warren:haproxyImage"], topology.DefaultHAProxyImage),
+	c := topology.Config{
+		Image:          cmp.Or(s.get("image"), topology.DefaultImage),
+		HAProxyImage:   cmp.Or(s.get("haproxyImage"), topology.DefaultHAProxyImage),
+		VirtualAddress: s.get("virtualAddress"),
 	}
-	if s["warren:virtualAddress"] != "" {
-		images = append(images, topology.KeepalivedImage)
-	}
-	var monitoring stackconfig.MonitoringConfig // what is wrong with it is for the program to tell
-	if json.Unmarshal([]byte(s["warren:monitoring"]), &monitoring) == nil && monitoring.Enabled &&
-		monitoring.Remote == "" {
-		images = append(images, cmp.Or(monitoring.PrometheusImage, topology.DefaultPrometheusImage),
-			cmp.Or(monitoring.AlertmanagerImage, topology.DefaultAlertmanagerImage), monitoring.GrafanaImage)
-	}
-	return slices.DeleteFunc(images, func(image string) bool { return image == "" })
+	m := &c.Monitoring
+	_ = json.Unmarshal([]byte(s.get("monitoring")), m) // the program says what is wrong with it
+	m.PrometheusImage = cmp.Or(m.PrometheusImage, topology.DefaultPrometheusImage)
+	m.AlertmanagerImage = cmp.Or(m.AlertmanagerImage, topology.DefaultAlertmanagerImage)
+	return (&topology.Cluster{Config: c}).Images()
 }

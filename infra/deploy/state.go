@@ -5,58 +5,62 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
+	"warren/infra/preflight"
 	"warren/topology"
 )
 
-// A stack's state as Pulumi exports it. Whatever is not named here stays as it is.
-type (
-	stateFile struct {
-		Version    int             `json:"version"`
-		Deployment stateDeployment `json:"deployment"`
-	}
-	// stateDeployment has all fields of a deployment by their names.
-	stateDeployment map[string]json.RawMessage
-	// stateResource has all fields of a resource by their names.
-	stateResource map[string]any
-)
-
-// The fields of a deployment that are changed here.
+// Types of resources.
 const (
-	stateResources = "resources"
-	statePending   = "pending_operations"
-	// stateManifest has the time of the last change.
-	stateManifest = "manifest"
+	stackType     = "pulumi:pulumi:Stack"
+	stashType     = "pulumi:index:Stash"
+	providerType  = "pulumi:providers:docker"
+	containerType = "docker:index/container:Container"
+	networkType   = "docker:index/network:Network"
+	volumeType    = "docker:index/volume:Volume"
 )
 
-// providerType is the type of the Docker provider of a host, stackType that of the stack itself.
-const (
-	stackType    = "pulumi:pulumi:Stack"
-	providerType = "pulumi:providers:docker"
-)
+// object is an object of JSON. A state is edited in this form, so that fields which a newer Pulumi has
+// written stay as they are. What is missing reads as empty.
+type object map[string]any
 
-// text is a field of a resource that is a text.
-func (r stateResource) text(field string) string {
-	text, _ := r[field].(string)
+func (o object) text(field string) string {
+	text, _ := o[field].(string)
 	return text
 }
 
-// pendingURN is the URN of the resource that a pending operation is about.
-func (r stateResource) pendingURN() string {
-	resource, _ := r["resource"].(map[string]any)
-	return stateResource(resource).text("urn")
+func (o object) object(field string) object {
+	inner, _ := o[field].(map[string]any)
+	return inner
 }
 
-// hostOf is the name of the host that a resource is on; empty if it is on none. A host's provider counts as
-// being there.
-func (r stateResource) hostOf() string {
-	provider := r.text("provider")
+func (o object) list(field string) (objects []object) {
+	list, _ := o[field].([]any)
+	for _, element := range list {
+		inner, _ := element.(map[string]any)
+		objects = append(objects, inner)
+	}
+	return objects
+}
+
+// deleteFunc deletes elements of a list, if there is one.
+func (o object) deleteFunc(field string, del func(any) bool) {
+	if list, ok := o[field].([]any); ok {
+		o[field] = slices.DeleteFunc(list, del)
+	}
+}
+
+// host returns the name of the host that a resource is on; empty if it is on none. A host's provider counts
+// as being there.
+func (o object) host() string {
+	provider := o.text("provider")
 	if i := strings.LastIndex(provider, "::"); i >= 0 {
 		provider = provider[:i] // behind it is the provider's ID
 	}
-	for _, urn := range []string{r.text("urn"), provider} {
+	for _, urn := range []string{o.text("urn"), provider} {
 		if _, name, found := strings.Cut(urn, providerType+"::"+topology.EngineResource("")); found {
 			return name
 		}
@@ -64,113 +68,106 @@ func (r stateResource) hostOf() string {
 	return ""
 }
 
-// list reads a list of a deployment.
-func (d stateDeployment) list(field string) ([]stateResource, error) {
-	if len(d[field]) == 0 {
-		return nil, nil
-	}
-	var list []stateResource
-	decoder := json.NewDecoder(bytes.NewReader(d[field]))
+// state is a stack's state as Pulumi exports it, with its secrets encrypted.
+type state object
+
+// pendingOperations is the field of a deployment with the operations that were begun and not ended.
+const pendingOperations = "pending_operations"
+
+func parseState(text []byte) (st state, err error) {
+	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber() // so that numbers are written as they were
-	return list, decoder.Decode(&list)
+	err = decoder.Decode(&st)
+	return st, err
 }
 
-func (d stateDeployment) setList(field string, list []stateResource) error {
-	text, err := json.Marshal(list)
-	if err == nil {
-		d[field] = text
-	}
-	return err
+func (st state) clone() state {
+	text, _ := json.Marshal(st) // it was JSON
+	clone, _ := parseState(text)
+	return clone
 }
 
-// has tells whether a resource of that URN is among some.
-func has(resources []stateResource, urn string) bool {
-	return slices.ContainsFunc(resources, func(r stateResource) bool { return r.text("urn") == urn })
+func (st state) deployment() object  { return object(st).object("deployment") }
+func (st state) resources() []object { return st.deployment().list("resources") }
+func (st state) pending() []object   { return st.deployment().list(pendingOperations) }
+
+func (st state) ofType(resourceType string) []object {
+	return slices.DeleteFunc(st.resources(), func(r object) bool { return r.text("type") != resourceType })
 }
 
-// hostsIn are the hosts on which a stack may have something: those in its outputs, and those that a
-// deployment began to use which did not end.
-func hostsIn(resources []stateResource) []topology.Host {
-	var hosts []topology.Host
-	text, err := json.Marshal(outputsOf(resources)["hosts"])
-	if err != nil || json.Unmarshal(text, &hosts) != nil {
-		return nil
-	}
-	for _, r := range resources {
-		name := r.hostOf()
-		known := func(h topology.Host) bool { return h.Name == name }
-		if r.text("type") != providerType || name == "" || slices.ContainsFunc(hosts, known) {
-			continue
-		}
-		inputs, _ := r["inputs"].(map[string]any)
-		engine, _ := inputs["host"].(string)
-		certificates, _ := inputs["certPath"].(string)
-		hosts = append(hosts, topology.Host{Name: name, Engine: engine, CertPath: certificates})
-	}
-	return hosts
-}
-
-// outputsOf are the stack's outputs.
-func outputsOf(resources []stateResource) map[string]any {
-	for _, r := range resources {
-		if r.text("type") == stackType {
-			outputs, _ := r["outputs"].(map[string]any)
-			return outputs
-		}
+// outputs returns the stack's outputs.
+func (st state) outputs() object {
+	if stacks := st.ofType(stackType); len(stacks) > 0 {
+		return stacks[0].object("outputs")
 	}
 	return nil
 }
 
-// entries are the elements of an output that is a list of objects.
-func entries(outputs map[string]any, name string) []map[string]any {
-	list, _ := outputs[name].([]any)
-	var all []map[string]any
-	for _, element := range list {
-		if entry, ok := element.(map[string]any); ok {
-			all = append(all, entry)
+// last returns what the state says of the last deployment. It knows more than the outputs, from which the
+// program learns that: the owner and the hosts of a deployment that did not end.
+func (st state) last() preflight.LastDeployment {
+	last := preflight.ParseLastDeployment(st.outputs())
+	for _, stash := range st.ofType(stashType) {
+		if strings.HasSuffix(stash.text("urn"), "::"+topology.OwnerResource) {
+			last.Owner = stash.object("outputs").text("output")
 		}
 	}
-	return all
+	for _, provider := range st.ofType(providerType) {
+		name, inputs := provider.host(), provider.object("inputs")
+		if name != "" && !slices.ContainsFunc(last.Hosts, func(h topology.Host) bool { return h.Name == name }) {
+			last.Hosts = append(last.Hosts,
+				topology.Host{Name: name, Engine: inputs.text("host"), CertPath: inputs.text("certPath")})
+		}
+	}
+	return last
 }
 
-// export reads the stack's state, whose secrets stay encrypted; Workspace.ExportStack would decrypt them. The
-// stack must be unlocked: a run that ends meanwhile leaves nothing of what it had begun.
-func (s *Stack) export(ctx context.Context) (stateFile, error) {
-	var state stateFile
-	text, said, _, err := s.scratch.PulumiCommand().Run(ctx, s.copies, nil, nil, nil, nil,
-		"stack", "export", "--stack", s.name)
-	if err != nil {
-		err = fmt.Errorf("%w: %s", err, said)
-	} else {
-		err = json.Unmarshal([]byte(text), &state)
-	}
-	if err != nil {
-		return stateFile{}, fmt.Errorf("the state of stack %s cannot be read: %w", s.name, err)
-	}
-	return state, nil
+// hasVolumes reports whether the stack has volumes. A killed run may have deleted one, and not have written
+// that down.
+func (st state) hasVolumes() bool {
+	return slices.ContainsFunc(st.ofType(volumeType), func(volume object) bool {
+		return !slices.ContainsFunc(st.pending(), func(p object) bool {
+			return p.text("type") == "deleting" && p.object("resource").text("urn") == volume.text("urn")
+		})
+	})
 }
+
+// export reads the stack's state. The stack must be unlocked: a run that ends meanwhile leaves nothing of
+// what it had begun.
+func (s *Stack) export(ctx context.Context) (st state, err error) {
+	text, err := s.pulumi(ctx, s.copies, nil, "stack", "export", "--stack", s.name)
+	if err == nil {
+		st, err = parseState(text)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the state of stack %s cannot be read: %w", s.name, err)
+	}
+	return st, nil
+}
+
+// manifest is the field of a deployment with the time of its last change.
+const manifest = "manifest"
 
 // replace puts a state in the place of the one that it was made from, and fails if that has changed since:
-// another run would lose what it has created. Pulumi checks that the new one is whole.
-func (s *Stack) replace(ctx context.Context, state stateFile) error {
+// another run would lose what it has created. Pulumi checks that the new one is whole, and drops its pending
+// operations.
+func (s *Stack) replace(ctx context.Context, st state) error {
 	now, err := s.export(ctx)
 	if err != nil {
 		return err
 	}
-	if !bytes.Equal(now.Deployment[stateManifest], state.Deployment[stateManifest]) {
+	if !reflect.DeepEqual(now.deployment()[manifest], st.deployment()[manifest]) {
 		return fmt.Errorf("another run has changed stack %s: wait until it ends, then run the same command again",
 			s.name)
 	}
-	text, err := json.Marshal(state)
+	text, err := json.Marshal(st)
 	if err != nil {
 		return err
 	}
-	_, said, _, err := s.scratch.PulumiCommand().Run(ctx, s.copies, bytes.NewReader(text), nil, nil, nil,
-		"stack", "import", "--stack", s.name)
-	if err != nil {
-		return fmt.Errorf("%w: %s", err, said)
+	if _, err := s.pulumi(ctx, s.copies, bytes.NewReader(text), "stack", "import", "--stack", s.name); err != nil {
+		return err
 	}
 	now, err = s.export(ctx)
-	state.Deployment[stateManifest] = now.Deployment[stateManifest]
+	st.deployment()[manifest] = now.deployment()[manifest]
 	return err
 }

@@ -41,21 +41,25 @@ func Reachable(
 		others, _ := problemsOf(looking, heard, cluster) // if that fails, what is known already is told
 		return nil, nil, &Error{append(unheard, others...)}
 	}
-	if minority(cluster, away) {
+	var nodeHosts []string
+	for _, n := range cluster.Nodes {
+		nodeHosts = append(nodeHosts, n.Host)
+	}
+	if _, majorityLeft := nodesOnHosts(nodeHosts, away); !majorityLeft {
 		return nil, nil, &Error{unheard}
 	}
 	return answering, away, nil
 }
 
-// minority tells whether half of the nodes or fewer are on hosts that answer.
-func minority(cluster *topology.Cluster, away []string) bool {
-	lost := 0
-	for _, n := range cluster.Nodes {
-		if slices.Contains(away, n.Host) {
-			lost++
+// nodesOnHosts counts the nodes on some hosts, given the host of each node. It reports whether the other
+// nodes are a majority.
+func nodesOnHosts(nodeHosts, hosts []string) (n int, majorityLeft bool) {
+	for _, host := range nodeHosts {
+		if slices.Contains(hosts, host) {
+			n++
 		}
 	}
-	return 2*(len(cluster.Nodes)-lost) <= len(cluster.Nodes)
+	return n, 2*n < len(nodeHosts)
 }
 
 // needed says what a deployment is to change that needs all hosts: nodes that come or go change the members

@@ -47,25 +47,26 @@ type listing struct {
 	images     map[string]string
 }
 
-func list(ctx context.Context, docker *engine.Client, cluster *topology.Cluster) (of listing, err error) {
-	ours := engine.OfStack(cluster.Stack)
+// list lists what an engine has of a stack, and which of some images it has.
+func list(ctx context.Context, docker *engine.Client, stack string, images ...string) (of listing, err error) {
+	ours := engine.OfStack(stack)
 	of.containers, err = docker.Containers(ctx, ours)
 	if err != nil {
-		return of, fmt.Errorf("list the containers of stack %s: %w", cluster.Stack, err)
+		return of, fmt.Errorf("list the containers of stack %s: %w", stack, err)
 	}
 	of.containers = slices.DeleteFunc(of.containers, func(c container.Summary) bool {
 		return strings.HasSuffix(nameOf(c), topology.ReplacedSuffix)
 	})
 	volumes, err := docker.Volumes(ctx, ours)
 	if err != nil {
-		return of, fmt.Errorf("list the volumes of stack %s: %w", cluster.Stack, err)
+		return of, fmt.Errorf("list the volumes of stack %s: %w", stack, err)
 	}
 	of.volumes = volumes
 	if of.networks, err = docker.Networks(ctx, ours); err != nil {
-		return of, fmt.Errorf("list the networks of stack %s: %w", cluster.Stack, err)
+		return of, fmt.Errorf("list the networks of stack %s: %w", stack, err)
 	}
 	of.images = map[string]string{}
-	for _, reference := range cluster.Images() {
+	for _, reference := range images {
 		// What can't be looked up is for preflight to tell.
 		if image, err := docker.ImageInspect(ctx, reference); err == nil {
 			of.images[reference] = image.ID

@@ -40,7 +40,7 @@ func ReadLastDeployment(ctx *pulumi.Context) (LastDeployment, error) {
 	if err != nil {
 		return LastDeployment{}, err
 	}
-	return lastIn(outputs), nil
+	return ParseLastDeployment(outputs), nil
 }
 
 // InState reports whether the state of the stack that ctx deploys has a resource.
@@ -88,47 +88,31 @@ func whileHalfWritten(ctx context.Context, read func() error) error {
 	return err
 }
 
-func lastIn(outputs map[string]any) LastDeployment {
-	text := func(value any) string {
-		s, _ := value.(string)
-		return s
+// ParseLastDeployment reads a stack's outputs, which may be those of another program than Warren's.
+func ParseLastDeployment(outputs map[string]any) LastDeployment {
+	var out struct {
+		Network, Owner string
+		Nodes          []struct{ Name, NodeName, Host string }
+		Hosts          []topology.Host
 	}
-	last := LastDeployment{Network: text(outputs["network"]), Owner: text(outputs["owner"])}
-	nodes, _ := outputs["nodes"].([]any)
-	for _, n := range nodes {
-		if node, ok := n.(map[string]any); ok && node["nodeName"] != nil {
-			last.Nodes = append(last.Nodes, text(node["name"]))
-			last.place(text(node["name"]), text(node["host"]))
+	text, _ := json.Marshal(outputs) // they were JSON
+	_ = json.Unmarshal(text, &out)   // an output of another type is skipped
+	last := LastDeployment{Network: out.Network, Owner: out.Owner, Hosts: out.Hosts}
+	for _, n := range out.Nodes {
+		if n.NodeName == "" {
+			continue
+		}
+		last.Nodes = append(last.Nodes, n.Name)
+		if n.Host != "" {
+			if last.NodeHosts == nil {
+				last.NodeHosts = map[string]string{}
+			}
+			last.NodeHosts[n.Name] = n.Host
 		}
 	}
-	last.Hosts = hostsIn(outputs["hosts"])
 	last.Deployed = last.Network != "" && len(last.Nodes) > 0
 	last.Known = last.Deployed
 	return last
-}
-
-// place notes the host of a node.
-func (l *LastDeployment) place(node, host string) {
-	if host == "" {
-		return
-	}
-	if l.NodeHosts == nil {
-		l.NodeHosts = map[string]string{}
-	}
-	l.NodeHosts[node] = host
-}
-
-// hostsIn reads the output with the hosts. An output of another program than Warren's has none.
-func hostsIn(output any) []topology.Host {
-	text, err := json.Marshal(output)
-	if err != nil {
-		return nil
-	}
-	var hosts []topology.Host
-	if json.Unmarshal(text, &hosts) != nil {
-		return nil
-	}
-	return hosts
 }
 
 // RemovedHosts are the hosts of the last deployment that a cluster has no more.
@@ -136,8 +120,13 @@ func (l LastDeployment) RemovedHosts(cluster *topology.Cluster) []topology.Host 
 	if !l.Deployed {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(l.Hosts), func(h topology.Host) bool {
-		return slices.Contains(cluster.HostNames(), h.Name)
+	return without(l.Hosts, cluster.Hosts)
+}
+
+// without returns the hosts whose names none of the others has.
+func without(hosts, others []topology.Host) []topology.Host {
+	return slices.DeleteFunc(slices.Clone(hosts), func(h topology.Host) bool {
+		return slices.ContainsFunc(others, func(other topology.Host) bool { return other.Name == h.Name })
 	})
 }
 

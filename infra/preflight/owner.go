@@ -15,20 +15,22 @@ type resource struct {
 	labels map[string]string
 }
 
-// unrecorded stands for the owner of what has none on record, in a stack whose state made nothing yet.
-const unrecorded = "of an older Warren, or unknown"
+// Foreign reports whether the labels of a resource name another state than the one that owner identifies.
+func Foreign(labels map[string]string, owner string) bool {
+	made := labels[topology.LabelOwner]
+	return made != "" && made != owner
+}
 
-// ownerOf is the owner of a resource that belongs to another state; empty if it belongs to this one. A
-// resource from the time before owners were recorded belongs to the state of the last deployment.
-func (l LastDeployment) ownerOf(t resource, owner string) string {
-	switch made := t.labels[topology.LabelOwner]; {
-	case made == owner, made == "" && (l.Deployed || !l.Known):
-		return ""
-	case made == "":
-		return unrecorded
-	default:
+// ownerOf returns the owner of a resource that belongs to another state; empty if it belongs to this one. A
+// resource without an owner, such as a volume that was restored by hand, belongs to a state that was deployed.
+func (l LastDeployment) ownerOf(r resource, owner string) string {
+	switch made := r.labels[topology.LabelOwner]; {
+	case Foreign(r.labels, owner):
 		return made
+	case made == "" && l.Known && !l.Deployed:
+		return "unknown"
 	}
+	return ""
 }
 
 // owned returns the view with the owner of each node, compared with the state that owner identifies. foreign

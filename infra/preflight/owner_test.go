@@ -77,9 +77,9 @@ func TestARenamedStackIsRefused(t *testing.T) {
 }
 
 func TestWhatTheLastDeploymentLeft(t *testing.T) {
-	assert.Equal(t, LastDeployment{}, lastIn(nil), "a new stack, or a program that exports nothing")
-	assert.Equal(t, LastDeployment{}, lastIn(map[string]any{"amqpUrl": "x"}), "somebody else's program")
-	last := lastIn(map[string]any{
+	assert.Equal(t, LastDeployment{}, ParseLastDeployment(nil), "a new stack, or a program that exports nothing")
+	assert.Equal(t, LastDeployment{}, ParseLastDeployment(map[string]any{"amqpUrl": "x"}), "somebody else's program")
+	last := ParseLastDeployment(map[string]any{
 		"network": "warren-test", "owner": "0123",
 		"nodes": []any{map[string]any{"name": "rabbit1", "nodeName": "rabbit@rabbit1"}},
 	})

@@ -137,12 +137,13 @@ func ownPorts(ctx context.Context, docker *engine.Client, cluster *topology.Clus
 }
 
 // listening are the ports of another host at which something listens. They are tried at the same time: a
-// packet filter may let each attempt wait until it is given up.
+// packet filter may let each attempt wait until it is given up. What is only bound there, or does not answer
+// in time, is found when the container starts.
 func listening(ctx context.Context, address string, ports []hostPort) map[int]bool {
 	var mu sync.Mutex // guards found
 	found := map[int]bool{}
 	_ = parallel.Each(ports, func(port hostPort) error { // a port that does not answer is no failure
-		if answers(ctx, address, port.number) {
+		if accepts(ctx, "tcp", net.JoinHostPort(address, strconv.Itoa(port.number)), answerTimeout) {
 			mu.Lock()
 			defer mu.Unlock()
 			found[port.number] = true
@@ -152,17 +153,13 @@ func listening(ctx context.Context, address string, ports []hostPort) map[int]bo
 	return found
 }
 
-// answers tells whether something listens at a port of another host. What is only bound there, or does not
-// answer in time, is found when the container starts.
-func answers(ctx context.Context, address string, port int) bool {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
-	defer cancel()
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(address, strconv.Itoa(port)))
-	if err != nil {
-		return false
+// accepts reports whether something accepts a connection at an address in time.
+func accepts(ctx context.Context, network, address string, timeout time.Duration) bool {
+	c, err := (&net.Dialer{Timeout: timeout}).DialContext(ctx, network, address)
+	if err == nil {
+		_ = c.Close() // it was only to see whether there is one
 	}
-	_ = c.Close()
-	return true
+	return err == nil
 }
 
 // answerTimeout bounds the wait for a connection to a port that is probably closed.

@@ -111,7 +111,7 @@ func observeFrom(
 	var volumes []volume.Volume
 	engines := map[string]*engine.Client{} // by the IDs of containers
 	for _, host := range docker {
-		of, err := list(ctx, host, cluster)
+		of, err := list(ctx, host, cluster.Stack, cluster.Images()...)
 		if err != nil {
 			return nil, fmt.Errorf("%w%s", err, OnHost(host.Host))
 		}

@@ -35,17 +35,57 @@ func (f *LiveState) CheckEngine(
 	if len(found) > 0 {
 		return nil
 	}
-	elsewhere := "If the Docker provider uses another one, set Engine of ClusterArgs to that, or docker:host"
-	again := topology.LostVariable + "=1 pulumi up"
-	if f.Last.Known { // this is Warren's own program, see LastDeployment
-		elsewhere = "If the cluster runs on another machine, run this there, or set docker:host to its engine"
-		again = fmt.Sprintf("make up STACK=%s LOST=1", cluster.Stack)
-	}
-	problem := fmt.Sprintf("the Docker engine at %s does not have the network that Pulumi made for cluster %s. "+
-		"%s", docker.DaemonHost(), cluster.Stack, elsewhere)
-	if len(f.resources) == 0 && !f.lost {
-		problem += fmt.Sprintf(". If everything of the cluster was deleted, run `%s`, which makes a new cluster "+
-			"without messages", again)
+	problem := fmt.Sprintf("the Docker engine at %s does not have the network that Pulumi made for cluster %s. ",
+		docker.DaemonHost(), cluster.Stack)
+	// Only Warren's own program knows its last deployment.
+	switch nothing := len(f.resources) == 0 && !f.lost; {
+	case f.Last.Known && nothing:
+		return errElsewhere(docker, cluster.Stack, "up")
+	case f.Last.Known:
+		problem += "If the cluster runs on another machine, run this there, or set docker:host to its engine"
+	default:
+		problem += "If the Docker provider uses another one, set Engine of ClusterArgs to that, or docker:host"
+		if nothing {
+			problem += ". If everything of the cluster was deleted, run `" + topology.LostVariable + "=1 pulumi up`, " +
+				"which makes a new cluster without messages"
+		}
 	}
 	return errors.New(problem)
+}
+
+// CheckMachine returns an error if an engine has no container and no volume of a stack whose state, which
+// owner identifies, has volumes. Then the stack most likely runs on another machine. A deployment would make
+// a second, empty cluster here, and the state would forget the first one. What another state made here does not
+// count. It has the same names, by which Pulumi would delete its volumes, so that not even a confirmed loss is
+// a reason to go on. verb is what was to be done: "up" or "down".
+func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb string, lost bool) error {
+	of, err := list(ctx, docker, stack)
+	if err != nil {
+		return err
+	}
+	var found []map[string]string
+	for _, c := range of.containers {
+		found = append(found, c.Labels)
+	}
+	for _, v := range of.volumes {
+		found = append(found, v.Labels)
+	}
+	own := func(labels map[string]string) bool { return owner != "" && labels[topology.LabelOwner] == owner }
+	foreign := func(labels map[string]string) bool { return Foreign(labels, owner) }
+	switch {
+	case slices.ContainsFunc(found, foreign) && !slices.ContainsFunc(found, own):
+		return fmt.Errorf("stack %s on this machine was made from another state, such as that of another clone. "+
+			"Run this where your own stack %[1]s runs. Only if that is lost, run `pulumi stack rm %[1]s --force "+
+			"--preserve-config`, by which Pulumi forgets it", stack)
+	case len(found) == 0 && !lost:
+		return errElsewhere(docker, stack, verb)
+	}
+	return nil
+}
+
+// errElsewhere says that an engine has nothing of a stack of Warren's own program that was deployed.
+func errElsewhere(docker *engine.Client, stack, verb string) error {
+	return fmt.Errorf("nothing of stack %s is on the Docker engine at %s, although Pulumi's state has it. If it "+
+		"runs on another machine, run this there, or set docker:host to its engine. Only if its containers and "+
+		"volumes are all lost, with their messages, run `make %s STACK=%[1]s LOST=1`", stack, docker.DaemonHost(), verb)
 }

@@ -1,4 +1,5 @@
-// Package project finds the folder of the Pulumi project, and the stacks that it describes.
+// Package project finds the folder of the Pulumi project and the stacks that it describes, and says in which
+// environment Pulumi works on them.
 package project
 
 import (
@@ -29,10 +30,10 @@ func Find(dir string) (string, error) {
 
 const filePrefix, fileSuffix = "Pulumi.", ".yaml"
 
-// StackFile is the name of the file with a stack's configuration, which is in the project's folder.
+// StackFile returns the name of the file with a stack's configuration, which is in the project's folder.
 func StackFile(stack string) string { return filePrefix + stack + fileSuffix }
 
-// Stacks are the names of the stacks that have such a file in a folder.
+// Stacks returns the names of the stacks that have such a file in a folder.
 func Stacks(dir string) []string {
 	files, _ := filepath.Glob(filepath.Join(dir, StackFile("*"))) // the pattern is right
 	names := make([]string, len(files))

@@ -1,17 +1,18 @@
 package bench
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"warren/infra/deploy"
 	"warren/internal/project"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -163,7 +164,7 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 	s := &scratchStack{root: root, settings: settings, log: filepath.Join(b.Report, deployLog)}
 	b.scratch = s
 	// A run that was killed may have left the stack.
-	err = s.do(ctx, "init", "down", "images")
+	err = s.do(ctx, (*deploy.Stack).Down, (*deploy.Stack).Images, (*deploy.Stack).Init)
 	if err != nil {
 		return nil, err
 	}
@@ -193,10 +194,10 @@ func (b *Bench) removeScratch(ctx context.Context) {
 	if s.cluster != nil {
 		_ = s.cluster.Close() // it has only idle connections
 	}
-	b.cleanUp(ctx, func(ctx context.Context) error { return s.do(ctx, "down") })
+	b.cleanUp(ctx, func(ctx context.Context) error { return s.do(ctx, (*deploy.Stack).Down) })
 }
 
-func (s *scratchStack) up(ctx context.Context) error { return s.do(ctx, "up") }
+func (s *scratchStack) up(ctx context.Context) error { return s.do(ctx, (*deploy.Stack).Up) }
 
 // roll deploys a change of a setting of all nodes.
 func (s *scratchStack) roll(ctx context.Context) error {
@@ -212,15 +213,16 @@ func (s *scratchStack) config() []string {
 	return append(slices.Clone(s.settings), fmt.Sprintf("warren:heartbeatSeconds=%d", 30+s.rolls))
 }
 
-// do runs verbs of tools/stack.
-func (s *scratchStack) do(ctx context.Context, verbs ...string) error {
-	for _, verb := range verbs {
-		cmd := exec.CommandContext(ctx, filepath.Join(s.root, "tools", "stack"), verb, scratchName)
-		for _, setting := range s.config() {
-			cmd.Args = append(cmd.Args, "--config", setting)
-		}
-		if said, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s", verb, err, said)
+// do works on the stack with its settings, in steps such as [deploy.Stack.Up].
+func (s *scratchStack) do(ctx context.Context, steps ...func(*deploy.Stack, context.Context) error) error {
+	var said bytes.Buffer
+	d, err := deploy.Open(ctx, s.root, scratchName, deploy.Options{Config: s.config(), Stdout: &said, Stderr: &said})
+	if err != nil {
+		return err
+	}
+	for _, step := range steps {
+		if err := step(d, ctx); err != nil {
+			return fmt.Errorf("%w: %s", err, &said)
 		}
 	}
 	return nil

@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"slices"
 	"strings"
 
 	"warren/agent/plan"
@@ -68,14 +67,8 @@ func start(container, state, host string) []string {
 	return []string{logs(container), shell("docker", "start", container)}
 }
 
-// up deploys the stack, and keeps its monitoring. That may have been turned on for one deployment only, and
-// another one would remove it with its data.
-func (c *consultation) up() string {
-	if slices.ContainsFunc(c.Status.Helpers, func(h HelperStatus) bool { return watches(h.Role) }) {
-		return shell("make", "up", "STACK="+c.Stack, "MONITORING=1")
-	}
-	return shell("pulumi", "up", "--stack", c.Stack)
-}
+// up deploys the stack.
+func (c *consultation) up() string { return shell("pulumi", "up", "--stack", c.Stack) }
 
 // again asks the doctor again.
 func (c *consultation) again() string { return shell("warren", "doctor", "--stack", c.Stack) }

@@ -397,15 +397,6 @@ func TestAStoppedLoadBalancerIsNoConsequenceOfACertificate(t *testing.T) {
 	}
 }
 
-// `pulumi up` would remove a monitoring that was turned on for one deployment.
-func TestDeploymentsThatRepairKeepTheMonitoring(t *testing.T) {
-	e := healthy()
-	e.Status.Helpers = append(e.Status.Helpers, HelperStatus{
-		Container: "warren-test-grafana", Role: topology.RoleGrafana, State: "running", Health: "unhealthy"})
-	assert.Contains(t, find(t, Diagnose(e), "helper-unhealthy", "warren-test-grafana").Fix,
-		"make up STACK=test MONITORING=1")
-}
-
 func TestPartitionIsAConsequenceOfAnotherCookie(t *testing.T) {
 	e := healthy()
 	e.Status.Nodes[1].CookieDigest, e.Status.Nodes[1].Running = "another", []string{"rabbit@rabbit2"}

@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 
 	"warren/internal/project"
@@ -40,14 +41,11 @@ func Outputs(ctx context.Context, dir, name string) (topology.Outputs, error) {
 	if err != nil {
 		return topology.Outputs{}, fmt.Errorf("%w, or give the outputs with --outputs", err)
 	}
-	cli, err := findCLI(ctx, folder, name)
+	cmd, err := pulumi(ctx, folder, name,
+		"stack", "output", "--json", "--show-secrets", "--non-interactive", "--color", "never", "--stack", name)
 	if err != nil {
 		return topology.Outputs{}, err
 	}
-	cmd := exec.CommandContext(ctx, cli.path,
-		"stack", "output", "--json", "--show-secrets", "--non-interactive", "--color", "never", "--stack", name)
-	cmd.Dir = folder
-	cmd.Env = cli.env
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	if err := cmd.Run(); err != nil {
@@ -66,6 +64,28 @@ func Outputs(ctx context.Context, dir, name string) (topology.Outputs, error) {
 		outputs.Stack = name
 	}
 	return outputs, nil
+}
+
+// pulumi returns a command of Pulumi's for a stack. It runs in the project's environment, as `warren up` does,
+// unless the user has a Pulumi and the project's own state does not hold the stack.
+func pulumi(ctx context.Context, root, stack string, args ...string) (*exec.Cmd, error) {
+	path, err := exec.LookPath("pulumi")
+	env := os.Environ()
+	if err != nil || project.HasState(ctx, root, stack) {
+		if own, missing := exec.LookPath(filepath.Join(project.Tools(root), "pulumi")); missing == nil {
+			path, err = own, nil
+		}
+		for name, value := range project.Env(ctx, root) {
+			env = append(env, name+"="+value)
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: neither on PATH nor in %s; `make tools` installs one", ErrNoPulumi,
+			project.Tools(root))
+	}
+	cmd := exec.CommandContext(ctx, path, args...)
+	cmd.Dir, cmd.Env = root, env
+	return cmd, nil
 }
 
 // Read decodes outputs as `pulumi stack output --json --show-secrets` prints them. Those of an older

@@ -27,6 +27,7 @@ func newProject(t *testing.T, script string) string {
 	for _, name := range []string{"PULUMI_BACKEND_URL", "PULUMI_CONFIG_PASSPHRASE",
 		"PULUMI_CONFIG_PASSPHRASE_FILE", "PULUMI_HOME"} {
 		t.Setenv(name, "")
+		require.NoError(t, os.Unsetenv(name))
 	}
 	return dir
 }

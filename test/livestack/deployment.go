@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"os/exec"
@@ -34,6 +35,34 @@ type Deployment struct {
 	dir    string
 	config map[string]any
 	env    map[string]string
+}
+
+// Prepare puts the project's toolchain into the environment of this process, and builds the Pulumi program and
+// the command line. Tests of several packages would otherwise write these files at the same time.
+func Prepare(ctx context.Context) error {
+	root, err := project.Find(".")
+	if err != nil {
+		return err
+	}
+	if _, err := project.Activate(ctx, root); err != nil {
+		return err
+	}
+	if err := build(ctx, ".warren/bin/infra", "./infra"); err != nil {
+		return err
+	}
+	return build(ctx, "bin/warren", "./cmd/warren")
+}
+
+// build builds a program of this repository into a file there, unless that is up to date.
+func build(ctx context.Context, file, source string) error {
+	root, err := project.Find(".")
+	if err != nil {
+		return err
+	}
+	if said, err := exec.CommandContext(ctx, "go", "build", "-C", root, "-o", file, source).CombinedOutput(); err != nil {
+		return fmt.Errorf("build %s: %w\n%s", source, err, said)
+	}
+	return nil
 }
 
 // deployWarren makes an empty stack of Warren's own program in an empty folder, with ports of its own.
@@ -95,6 +124,9 @@ func deployAs(ctx context.Context, name, folder, project string, config map[stri
 func checkOut(folder string) error {
 	root, err := project.Find(".")
 	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Join(root, "bin"), 0o755); err != nil { // so that there is a link to it
 		return err
 	}
 	entries, err := os.ReadDir(root)

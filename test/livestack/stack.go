@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -26,7 +27,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/internal/project"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -175,7 +175,7 @@ func (s *Stack) FormationWorks(after time.Duration) <-chan time.Time {
 func (s *Stack) killedUp(moment <-chan time.Time) (killed bool) {
 	s.t.Helper()
 	began := time.Now()
-	up, output := s.start(s.Command(s.t.Context(), s.program(), "up", s.Name, "--suppress-outputs"))
+	up, output := s.start(s.Warren("up", "--deploy-only"))
 	ended := make(chan error, 1)
 	go func() { ended <- up.Wait() }()
 	select {
@@ -188,7 +188,7 @@ func (s *Stack) killedUp(moment <-chan time.Time) (killed bool) {
 	require.NoError(s.t, up.Process.Signal(syscall.SIGSTOP)) // so that it starts nothing that is missed here
 	started := children(up.Process.Pid)
 	require.NoError(s.t, up.Process.Kill())
-	for _, pid := range started { // of the program, before Pulumi takes its place
+	for _, pid := range started {
 		if name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); err == nil && string(name) == "pulumi\n" {
 			_ = syscall.Kill(pid, syscall.SIGKILL) // an error says that it has just ended
 		}
@@ -223,41 +223,35 @@ func children(pid int) (pids []int) {
 func (s *Stack) UpAgain() {
 	s.t.Helper()
 	start := time.Now()
-	said, err := s.Command(s.t.Context(), s.program(), "up", s.Name, "--suppress-outputs").CombinedOutput()
+	said, err := s.Warren("up", "--deploy-only").CombinedOutput()
 	require.NoErrorf(s.t, err, "%s", said)
-	s.t.Logf("tools/stack up: %.1f s", time.Since(start).Seconds())
+	s.t.Logf("warren up: %.1f s", time.Since(start).Seconds())
 }
 
 // Down destroys the stack and forgets it, as `make down` does. It returns what that said.
 func (s *Stack) Down() string {
 	s.t.Helper()
 	start := time.Now()
-	said, err := s.Command(s.t.Context(), s.program(), "down", s.Name).CombinedOutput()
+	said, err := s.Warren("down").CombinedOutput()
 	require.NoErrorf(s.t, err, "%s", said)
-	s.t.Logf("tools/stack down: %.1f s", time.Since(start).Seconds())
+	s.t.Logf("warren down: %.1f s", time.Since(start).Seconds())
 	return string(said)
 }
 
-// Warren is a call of the command line, for the stack.
+// Warren returns a call of the command line, for the stack.
 func (s *Stack) Warren(args ...string) *exec.Cmd {
 	s.t.Helper()
-	return s.Command(s.t.Context(), s.build("./cmd/warren"), append(args, "--stack", s.Name)...)
+	return s.Command(s.t.Context(), s.program(), append(args, "--stack", s.Name)...)
 }
-
-// makeFunction is `make up` and `make down` with the toolchain and the images in place.
-const makeFunction = `make() (
-	export "${@:2}"
-	WARREN_UPGRADE=${UPGRADE:-} tools/stack "$1" "$STACK" ${LOST:+--lost} --suppress-outputs
-	[ "$1" = down ] || bin/warren declare --stack "$STACK"
-)
-`
 
 // Shell runs commands as the docs write them for the stack "prod", until one fails. It returns their output,
 // which the error has too.
 func (s *Stack) Shell(commands ...string) (string, error) {
 	s.t.Helper()
-	script := strings.NewReplacer("prod", s.Name, "tools/stack", s.program(),
-		"bin/warren", s.build("./cmd/warren")).Replace(makeFunction + strings.Join(commands, "\n"))
+	s.program()
+	// The toolchain is in place, and the program is built.
+	script := strings.NewReplacer("prod", s.Name, "make ", "make -o tools -o bin/warren ").
+		Replace(strings.Join(commands, "\n"))
 	ctx, cancel := context.WithTimeout(s.t.Context(), 15*time.Minute) // a roll takes 4 on a busy machine
 	defer cancel()
 	shell := s.Command(ctx, "bash", "-euo", "pipefail", "-c", script)
@@ -278,27 +272,15 @@ func (s *Stack) Gateway() string {
 	return found.Network.IPAM.Config[0].Gateway.String()
 }
 
-// program builds the program behind tools/stack.
+// program returns the file of the command line, which is up to date.
 func (s *Stack) program() string {
 	s.t.Helper()
-	return s.build("./tools/deploy")
+	require.NoError(s.t, buildWarren())
+	return filepath.Join(s.dir, "bin", "warren")
 }
 
-// build builds a program of this repository, once.
-func (s *Stack) build(source string) string {
-	s.t.Helper()
-	root, err := project.Find(".")
-	require.NoError(s.t, err)
-	program := filepath.Join(s.dir, "state", filepath.Base(source))
-	if _, err := os.Stat(program); err == nil {
-		return program
-	}
-	build := exec.CommandContext(s.t.Context(), "go", "build", "-o", program, source)
-	build.Dir = root
-	said, err := build.CombinedOutput()
-	require.NoErrorf(s.t, err, "%s", said)
-	return program
-}
+// buildWarren builds the command line in the repository, once.
+var buildWarren = sync.OnceValue(func() error { return build(context.Background(), "bin/warren", "./cmd/warren") })
 
 // start starts a deployment. What it starts survives its being killed; by the process group it is found when
 // the test ends.

@@ -1,4 +1,4 @@
-// Command clustertests runs the tests that need real clusters: tools/cluster-tests, which runs it, tells how.
+// Command runner runs the tests that need real clusters: tools/cluster-tests, which runs it, tells how.
 package main
 
 import (
@@ -64,6 +64,9 @@ func main() {
 func run(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+	if err := livestack.Prepare(ctx); err != nil {
+		return err
+	}
 	alone, sharing, flags := split(args)
 	var failed error
 	if len(alone) > 0 {

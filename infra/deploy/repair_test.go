@@ -32,24 +32,19 @@ const interrupted = `{"version": 3, "deployment": {
 			"name": "warren-dev-rabbit2"}}}
 	]}}`
 
-func left(t *testing.T, state string) leftovers {
+func parse(t *testing.T, text string) state {
 	t.Helper()
-	var deployment stateFile
-	require.NoError(t, json.Unmarshal([]byte(state), &deployment))
-	left, err := leftIn(deployment)
+	st, err := parseState([]byte(text))
 	require.NoError(t, err)
-	return left
+	return st
 }
 
-func TestLeftovers(t *testing.T) {
-	assert.Equal(t, leftovers{
-		pending:    true,
-		containers: []string{"warren-dev-rabbit1"},
-		networks:   []string{"warren-dev"},
-		known:      map[string]bool{"known": true, "stash": true},
-		owner:      "0123",
-	}, left(t, interrupted))
-	assert.False(t, left(t, empty).pending)
+func TestWhatAKilledRunHasLeft(t *testing.T) {
+	st := parse(t, interrupted)
+	assert.Equal(t, []string{"warren-dev-rabbit1"}, st.creating(containerType))
+	assert.Equal(t, []string{"warren-dev"}, st.creating(networkType))
+	assert.Equal(t, "0123", st.last().Owner)
+	assert.Empty(t, parse(t, empty).pending())
 }
 
 // fakeEngine has a container and a network of each name that is asked for, by ids.
@@ -97,7 +92,7 @@ func TestOnlyWhatTheStateDoesNotKnowIsRemoved(t *testing.T) {
 		containers: map[string]string{"^/?warren-dev-rabbit1$": "orphan", "^/?warren-dev-rabbit2$": "old"},
 		networks:   map[string]string{"^/?warren-dev$": "known"},
 	}
-	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), left(t, interrupted)))
+	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), parse(t, interrupted)))
 	assert.Equal(t, []string{"container orphan"}, docker.removed)
 	assert.Equal(t,
 		"The last run on stack dev did not finish creating container warren-dev-rabbit1: removing it.\n",
@@ -110,7 +105,7 @@ func TestANodeThatServesIsStoppedBeforeItIsRemoved(t *testing.T) {
 	docker := &fakeEngine{
 		containers: map[string]string{"^/?warren-dev-rabbit1$": "c"}, status: "Up 2 minutes (healthy)",
 	}
-	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), left(t, interrupted)))
+	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), parse(t, interrupted)))
 	assert.Equal(t, []string{"stopped c", "container c"}, docker.removed)
 }
 
@@ -123,8 +118,7 @@ func TestWhatAnotherStateMadeIsNotRemoved(t *testing.T) {
 			containers: map[string]string{"^/?warren-dev-rabbit1$": "c"},
 			networks:   map[string]string{"^/?warren-dev$": "n"}, owner: owner,
 		}
-		left := left(t, interrupted)
-		require.NoError(t, s.removeFrom(t.Context(), docker.client(t), left))
+		require.NoError(t, s.removeFrom(t.Context(), docker.client(t), parse(t, interrupted)))
 		assert.Equal(t, removed, docker.removed, owner)
 	}
 }
@@ -132,13 +126,13 @@ func TestWhatAnotherStateMadeIsNotRemoved(t *testing.T) {
 func TestAHalfMadeNetworkIsRemoved(t *testing.T) {
 	s, _ := newProject(t, empty).open("dev")
 	docker := &fakeEngine{networks: map[string]string{"^/?warren-dev$": "orphan"}}
-	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), leftovers{networks: []string{"warren-dev"}}))
+	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), parse(t, interrupted)))
 	assert.Equal(t, []string{"network orphan"}, docker.removed)
 }
 
 func TestNothingIsThereThatWasNotCreatedYet(t *testing.T) {
 	s, _ := newProject(t, empty).open("dev")
 	docker := &fakeEngine{}
-	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), left(t, interrupted)))
+	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), parse(t, interrupted)))
 	assert.Empty(t, docker.removed)
 }

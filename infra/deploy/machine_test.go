@@ -26,7 +26,7 @@ func engineWith(t *testing.T, volumes string) string {
 		switch {
 		case strings.HasSuffix(r.URL.Path, "/volumes"):
 			_, _ = w.Write([]byte(`{"Volumes": [` + volumes + `]}`))
-		case strings.HasSuffix(r.URL.Path, "/containers/json"):
+		case strings.HasSuffix(r.URL.Path, "/containers/json"), strings.HasSuffix(r.URL.Path, "/networks"):
 			_, _ = w.Write([]byte(`[]`))
 		}
 	}))
@@ -40,31 +40,31 @@ func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 	const volume = `{"Name": "warren-dev-rabbit1-data", "Labels": {"warren.owner": "%s"}}`
 	for name, c := range map[string]struct {
 		volumes string
-		flags   []string
+		lost    bool
 		refused string
 	}{
-		"nothing is here":                          {refused: "`make down STACK=dev LOST=1`"},
-		"its volumes are here":                     {volumes: fmt.Sprintf(volume, "0123")},
-		"its volumes are here, from before owners": {volumes: `{"Name": "warren-dev-rabbit1-data"}`},
-		"all is lost":                              {flags: []string{"--lost"}},
+		"nothing is here":                        {refused: "`make down STACK=dev LOST=1`"},
+		"its volumes are here":                   {volumes: fmt.Sprintf(volume, "0123")},
+		"its volumes are here, without an owner": {volumes: `{"Name": "warren-dev-rabbit1-data"}`},
+		"all is lost":                            {lost: true},
 		"another clone's are here": {volumes: fmt.Sprintf(volume, "4567"),
 			refused: "`pulumi stack rm dev --force --preserve-config`"},
-		"another clone's are here, some from before owners": {
+		"another clone's are here, some without an owner": {
 			volumes: `{"Name": "warren-dev-rabbit1-data"},` + fmt.Sprintf(volume, "4567"),
 			refused: "from another state"},
 		"all is lost, and another clone's are here": {volumes: fmt.Sprintf(volume, "4567"),
-			flags: []string{"--lost"}, refused: "from another state"},
+			lost: true, refused: "from another state"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(topology.LostVariable, "")
 			t.Setenv("DOCKER_HOST", engineWith(t, c.volumes))
 			p := newProject(t, stateOfOne)
-			s, printed := p.open("dev")
-			err := s.Down(t.Context(), c.flags...)
+			s, printed := p.openWith("dev", Options{Lost: c.lost})
+			err := s.Down(t.Context())
 			if c.refused != "" {
 				require.ErrorContains(t, err, c.refused)
 				assert.NotContains(t, p.calls(), "pulumi destroy")
-				output, err := p.up(c.flags...)
+				output, err := p.up(Options{Lost: c.lost})
 				require.Error(t, err)
 				assert.Contains(t, output, strings.Replace(c.refused, "make down", "make up", 1))
 				return
@@ -99,8 +99,8 @@ func TestAnEngineWhoseAddressCanNotBeReadIsNotLookedFor(t *testing.T) {
 			t.Setenv("DOCKER_HOST", engineWith(t, ""))
 			p := newProject(t, stateOfOne)
 			p.write("Pulumi.dev.yaml", file)
-			s, _ := p.open("dev")
-			assert.Equal(t, refused, s.Down(t.Context(), "--config", "warren:protect=false") != nil)
+			s, _ := p.openWith("dev", Options{Config: []string{"warren:protect=false"}})
+			assert.Equal(t, refused, s.Down(t.Context()) != nil)
 		})
 	}
 }
@@ -117,7 +117,7 @@ func TestAContextIsRefusedBeforePulumiFollowsIt(t *testing.T) {
 			p.write("Pulumi.dev.yaml", c.file)
 			s, _ := p.open("dev")
 			require.ErrorContains(t, s.Down(t.Context()), c.remedy)
-			output, err := p.up()
+			output, err := p.up(Options{})
 			require.Error(t, err)
 			assert.Contains(t, output, c.remedy)
 			assert.NotRegexp(t, "pulumi (refresh|destroy|up)", p.calls())

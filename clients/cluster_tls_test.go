@@ -128,7 +128,8 @@ func TestTLSAndExternalAuthentication(t *testing.T) {
 	require.NoError(t, err)
 	p, err := c.NewProducer()
 	require.NoError(t, err)
-	require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: "q", Body: make([]byte, 1<<20)}))
+	require.NoError(t, p.Publish(testContext(t, testTimeout),
+		Message{RoutingKey: "q", Body: make([]byte, 1<<20)}))
 	require.NoError(t, p.Close(testContext(t, testTimeout)))
 
 	e.exec(broker, "sh", "-c", "rabbitmqctl await_startup && rabbitmqctl add_user shop unused && "+

@@ -24,19 +24,19 @@ type connector struct {
 	stop      context.CancelFunc
 
 	mu              sync.Mutex
-	conn            *transport.Conn  // nil while there is none
-	dialing         *dialAttempt     // the attempt under way; nil if there is none
-	next            int              // the endpoint to try next
-	failures        int              // attempts since a connection last proved useful
-	authenticated   bool             // whether the broker has ever accepted our credentials and virtual host
-	refusals        int              // attempts in a row that endpoints have refused
-	refusal         error            // the last one; nil once an endpoint has accepted us
-	lastErr         error            // why the last attempt failed; nil if it did not
-	futileHedges    int              // attempts in a row that were hedged, and in vain
-	lastRelogin     time.Time        // when a connection was last left for newer credentials
-	credentialsCall *credentialsCall // the credentials that the application is being asked for; nil if it is not
-	nodes           map[string]string
-	background      sync.WaitGroup // connections being closed
+	conn            *transport.Conn   // nil while there is none
+	dialing         *dialAttempt      // the attempt under way; nil if there is none
+	next            int               // the endpoint to try next
+	failures        int               // attempts since a connection last proved useful
+	authenticated   bool              // whether the broker has ever accepted our credentials and virtual host
+	refusals        int               // attempts in a row that endpoints have refused
+	refusal         error             // the last one; nil once an endpoint has accepted us
+	lastErr         error             // why the last attempt failed; nil if it did not
+	futileHedges    int               // attempts in a row that were hedged, and in vain
+	lastRelogin     time.Time         // when a connection was last left for newer credentials
+	credentialsCall *credentialsCall  // the credentials that the application is being asked for; nil if it is not
+	nodes           map[string]string // the node that each endpoint has led to last
+	background      sync.WaitGroup    // connections being closed
 }
 
 // dialAttempt is one attempt to connect, which every user that needs a connection meanwhile waits for.
@@ -271,7 +271,7 @@ func (c *connector) disconnect(ctx context.Context) error {
 	return conn.Close(ctx)
 }
 
-// adopt makes a connection the client's, and closes the one it had.
+// adopt makes a connection the current one, and closes the one before.
 func (c *connector) adopt(conn *transport.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

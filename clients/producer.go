@@ -183,8 +183,13 @@ func (p *Producer) accept(
 	}
 	c := &Confirmation{pendingMessage{
 		outgoing: outgoing{destination{m.Exchange, m.RoutingKey}, !m.NotMandatory, m.publishing()},
-		size:     size, accepted: now, deadline: time.Now().Add(p.cfg.publishTimeout),
-		ctx: ctx, hook: hook, awaited: awaited, done: make(chan struct{}),
+		size:     size,
+		accepted: now,
+		deadline: time.Now().Add(p.cfg.publishTimeout),
+		ctx:      ctx,
+		hook:     hook,
+		awaited:  awaited,
+		done:     make(chan struct{}),
 	}}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -296,7 +301,7 @@ func (p *Producer) retryAfter(m *pendingMessage, d time.Duration) *time.Timer {
 	})
 }
 
-// settleLocked tells the application.
+// settleLocked tells the application the outcome of a message.
 func (p *Producer) settleLocked(m *pendingMessage, outcome, cause error) {
 	if outcome != nil {
 		m.err = &PublishError{

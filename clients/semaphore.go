@@ -1,8 +1,6 @@
 package clients
 
-import (
-	"context"
-)
+import "context"
 
 // semaphore is a counting semaphore. Its capacity is the number of permits.
 type semaphore chan struct{}

@@ -1,8 +1,6 @@
 package clients
 
-import (
-	"iter"
-)
+import "iter"
 
 // A message without an outcome is on the list of all of them, and on one of the lists of a stage on its way
 // unless it is between two of them. Each kind has links of its own.

@@ -1,8 +1,6 @@
 package clients
 
-import (
-	"time"
-)
+import "time"
 
 // recovery is the step that gets confirms flowing again over the current session.
 type recovery int
@@ -14,14 +12,14 @@ const (
 	reopenChannel
 	// reconnect: another connection may, and several channels over this one have not.
 	reconnect
-	// confirmsOverdue: confirms are overdue.
+	// confirmsOverdue: the broker is silent, so that the connection itself is suspect.
 	confirmsOverdue
 )
 
 // checkOverdue reports whether the oldest confirm, or the first one of a destination, is overdue, and how
 // long it was waited for. An owed confirm counts even if nobody waits for the message any more. A message
 // that is still being written is not owed a confirm yet.
-func (t *confirmTracker) checkOverdue(now time.Time) (v recovery, waited time.Duration) {
+func (t *confirmTracker) checkOverdue(now time.Time) (step recovery, waited time.Duration) {
 	oldest := t.sent.front
 	if !t.open || oldest == nil || oldest.confirm == nil || t.blocked {
 		return keepChannel, 0

@@ -1,12 +1,12 @@
 package bench
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -215,14 +215,18 @@ func (s *scratchStack) config() []string {
 
 // do works on the stack with its settings, in steps such as [deploy.Stack.Up].
 func (s *scratchStack) do(ctx context.Context, steps ...func(*deploy.Stack, context.Context) error) error {
-	var said bytes.Buffer
-	d, err := deploy.Open(ctx, s.root, scratchName, deploy.Options{Config: s.config(), Stdout: &said, Stderr: &said})
+	log, err := os.OpenFile(s.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	d, err := deploy.Open(ctx, s.root, scratchName, deploy.Options{Config: s.config(), Stdout: log, Stderr: log})
 	if err != nil {
 		return err
 	}
 	for _, step := range steps {
 		if err := step(d, ctx); err != nil {
-			return fmt.Errorf("%w: %s", err, &said)
+			return fmt.Errorf("stack %s (see %s): %w", scratchName, s.log, err)
 		}
 	}
 	return nil

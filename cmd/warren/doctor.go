@@ -37,7 +37,7 @@ func newDoctor(opts *options) *cobra.Command {
 					return err
 				}
 			}
-			examination, err := doctor.Examine(ctx, c, fault.DescribeLeftovers)
+			examination, err := doctor.Examine(ctx, c, fault.Leftovers)
 			if err != nil {
 				return err
 			}

@@ -13,7 +13,7 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// Nodes that a killed run has left on simulated disks are killed to take them off, and started again.
+// Nodes that a killed run has left on faulty disks are killed to take them off, and started again.
 func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{

@@ -49,7 +49,7 @@ func newSoak(opts *options) *cobra.Command {
 	flags := cmd.Flags()
 	flags.DurationVar(&cfg.For, "for", time.Hour, "how long to go on")
 	flags.DurationVar(&cfg.Round, "round", 2*time.Minute, "how long each round takes")
-	flags.IntVar(&cfg.Most, "overlap", 1, "how many nodes may be impaired at once")
+	flags.IntVar(&cfg.MaxImpaired, "overlap", 1, "how many nodes may be impaired at once")
 	flags.Uint64Var(&v.seed, "seed", 0, "seed of the first plan (default: a new one, which is printed)")
 	v.trafficFlags(cmd, "")
 	flags.Lookup("workload").Usage += " (default: each round takes the next one)"

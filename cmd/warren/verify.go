@@ -68,7 +68,7 @@ func newVerify(opts *options) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringArrayVar(&v.faults, "fault", nil, "inject only the fault `NAME`; may be given many times")
 	flags.BoolVar(&v.storage, "storage", false,
-		"inject faults of disks instead of the usual ones. All nodes are killed to put them on simulated disks, "+
+		"inject faults of disks instead of the usual ones. All nodes are killed to put them on faulty disks, "+
 			"and once more to take them off")
 	flags.BoolVar(&v.alerts, "alerts", false,
 		"also judge the alerts: hold each fault until its alerts are due, after ten quiet minutes in which "+
@@ -194,7 +194,7 @@ func (v *verifyFlags) openHealed(ctx context.Context) (c *cluster.Cluster, done 
 	if c, done, err = v.openToBreak(ctx); err != nil {
 		return nil, nil, err
 	}
-	if left, _ := fault.DescribeLeftovers(ctx, c); len(left) > 0 { // healing reports what it can't reach
+	if left, _ := fault.Leftovers(ctx, c); len(left) > 0 { // healing reports what it can't reach
 		fmt.Fprintf(os.Stderr, "Healing what an earlier run left behind. That may restart all nodes.\n  %s\n",
 			strings.Join(left, "\n  "))
 	}

@@ -24,7 +24,7 @@ type remoteTarget struct {
 	noFaults     bool
 }
 
-// byAddresses tells whether the flags ask for that.
+// byAddresses reports whether the flags ask for that.
 func (e *remoteTarget) byAddresses() bool { return len(e.urls) > 0 || e.inject != "" || e.noFaults }
 
 func (e *remoteTarget) remoteFlags(cmd *cobra.Command) {

@@ -24,7 +24,7 @@ import (
 
 func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 	c := livetest.Open(t)
-	examination, err := doctor.Examine(t.Context(), c, fault.DescribeLeftovers)
+	examination, err := doctor.Examine(t.Context(), c, fault.Leftovers)
 	require.NoError(t, err)
 	for _, d := range doctor.Diagnose(examination) {
 		// What other tests leave behind: leaders gather on nodes that were not restarted, and on a machine that
@@ -242,7 +242,7 @@ func diagnosed(t *testing.T, c *cluster.Cluster, name string) doctor.Diagnosis {
 	var found doctor.Diagnosis
 	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "the diagnosis",
 		func(ctx context.Context) error {
-			examination, err := doctor.Examine(ctx, c, fault.DescribeLeftovers)
+			examination, err := doctor.Examine(ctx, c, fault.Leftovers)
 			if err != nil {
 				return err
 			}

@@ -93,7 +93,7 @@ func requireDrained(t *testing.T, c *cluster.Cluster, node topology.NodeOutput, 
 
 // diagnoses are what the doctor finds, by name. Leaders gather on the nodes that were not restarted last.
 func diagnoses(ctx context.Context, c *cluster.Cluster) (map[string]string, error) {
-	examination, err := doctor.Examine(ctx, c, fault.DescribeLeftovers)
+	examination, err := doctor.Examine(ctx, c, fault.Leftovers)
 	if err != nil {
 		return nil, err
 	}

@@ -65,7 +65,7 @@ func HealthyWithin(t *testing.T, c *cluster.Cluster, stall time.Duration) {
 // Diagnoses are what the doctor finds now.
 func Diagnoses(t *testing.T, c *cluster.Cluster) []doctor.Diagnosis {
 	t.Helper()
-	examination, err := doctor.Examine(t.Context(), c, fault.DescribeLeftovers)
+	examination, err := doctor.Examine(t.Context(), c, fault.Leftovers)
 	require.NoError(t, err)
 	return doctor.Diagnose(examination)
 }

@@ -104,7 +104,7 @@ func (e AlertExpectation) On(speed history.Speed) AlertExpectation {
 	return e
 }
 
-// Met tells whether all alerts that must fire have fired.
+// Met reports whether all alerts that must fire have fired.
 func (e AlertExpectation) Met(fired []FiredAlert) bool {
 	return !slices.ContainsFunc(e.Must, func(m RequiredAlert) bool {
 		return !slices.ContainsFunc(fired, func(f FiredAlert) bool { return slices.Contains(m.names(), f.Alert) })

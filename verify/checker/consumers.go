@@ -2,6 +2,8 @@ package checker
 
 import (
 	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -38,7 +40,7 @@ func checkSingleActiveConsumer(h history.History) []Violation {
 		"%d messages went to a second consumer while the active one was still connected.", shared.Count)}}
 }
 
-// disturbed tells whether something happened to a consumer within a span: to its connection, or by a fault.
+// disturbed reports whether something happened to a consumer within a span: to its connection, or by a fault.
 func disturbed(h history.History, consumer string, within history.Span) bool {
 	return slices.ContainsFunc(h.Events, func(e history.Event) bool {
 		return e.Kind == history.Client && e.Subject == consumer && e.At >= within.From && e.At <= within.To
@@ -47,7 +49,7 @@ func disturbed(h history.History, consumer string, within history.Span) bool {
 	})
 }
 
-// urgent tells whether a message has a priority.
+// urgent reports whether a message has a priority.
 func urgent(p history.Publish) bool { return p.Priority > 0 }
 
 // checkPrioritiesFirst looks at the messages that were stored and then consumed in one go. As long as some
@@ -143,4 +145,49 @@ func checkRetries(h history.History, after time.Duration) []Violation {
 	}
 	return []Violation{{Kind: RetriedTooSoon, Messages: soon, Text: fmt.Sprintf(
 		"%d of %d messages that had failed were delivered again within less than %s.", soon.Count, retried, after)}}
+}
+
+// mostRepeated is how many messages a consumer may get again for each change of its connection: as many as
+// the broker sends ahead. Traffic's consumers keep their offset in memory.
+const mostRepeated = 32
+
+// checkOffsets finds the consumers of a stream that forgot where they were. All of them get twice what was
+// published twice, so what counts is what one consumer got more often than another.
+func checkOffsets(h history.History) []Violation {
+	times := map[receipt]int{}
+	consumers := map[string]int{} // with the changes of their connections
+	for _, d := range h.Deliveries {
+		if d.Path != history.Stored {
+			times[receipt{d.ID, d.Consumer}]++
+			consumers[d.Consumer] = 0
+		}
+	}
+	for _, e := range h.Events {
+		if _, consumes := consumers[e.Subject]; consumes && e.Kind == history.Client {
+			consumers[e.Subject]++
+		}
+	}
+	again := map[string]Messages{}
+	for _, p := range h.Publishes {
+		fewest := math.MaxInt
+		for consumer := range consumers {
+			fewest = min(fewest, max(1, times[receipt{p.ID, consumer}]))
+		}
+		for consumer := range consumers {
+			if times[receipt{p.ID, consumer}] > fewest {
+				messages := again[consumer]
+				messages.add(p.ID)
+				again[consumer] = messages
+			}
+		}
+	}
+	var violations []Violation
+	for _, consumer := range slices.Sorted(maps.Keys(again)) {
+		if messages := again[consumer]; messages.Count > mostRepeated*consumers[consumer] {
+			violations = append(violations, Violation{Kind: OffsetLost, Messages: messages, Text: fmt.Sprintf(
+				"The %s got %d messages again that it had handled: it did not go on where it was.", consumer,
+				messages.Count)})
+		}
+	}
+	return violations
 }

@@ -87,7 +87,7 @@ type modelCall struct {
 	mayBeIgnored bool
 }
 
-// ignored tells whether an exchange may have been declared in vain. While a client deletes an exchange,
+// ignored reports whether an exchange may have been declared in vain. While a client deletes an exchange,
 // RabbitMQ ignores others that declare it, and answers them as if it had not (rabbit_exchange:declare/7).
 func ignored(h history.History, d history.Declaration) bool {
 	return d.Of == history.Exchange && d.Call == history.Declare && d.Answer == history.Done &&
@@ -115,7 +115,7 @@ var declaredModel = (&porcupine.NondeterministicModel{
 	},
 }).ToModel()
 
-// step tells whether an answer to a call is right, and what the state is after it.
+// step reports whether an answer to a call is right, and what the state is after it.
 func step(is string, call history.Declaration, answer history.Answer) (right bool, becomes string) {
 	switch call.Call {
 	case history.Delete:

@@ -54,7 +54,7 @@ func lostWithoutExcuse(h history.History, g Guarantee, excuses []excuse) (lost M
 	return lost
 }
 
-// fromOneNode tells whether a fault may have taken a message from a queue that is on one node. The message
+// fromOneNode reports whether a fault may have taken a message from a queue that is on one node. The message
 // may have waited there, although later ones were delivered: a broken connection can hold it. The stored
 // messages are in another queue, which may be on another node.
 func (e excuse) fromOneNode(p history.Publish) bool {

@@ -69,7 +69,7 @@ func (e Expectation) grace() time.Duration {
 	return defaultGrace
 }
 
-// Timed tells whether something is promised that depends on how fast the machine is.
+// Timed reports whether something is promised that depends on how fast the machine is.
 func (e Expectation) Timed() bool { return e.NoConfirms || len(e.MaxOutage) > 0 }
 
 // String says in plain words what is promised beyond a Guarantee; nothing if that is all.

@@ -46,7 +46,7 @@ type Guarantee struct {
 	EachQueue bool
 }
 
-// guarantees are what is promised, by workload. The verdicts follow from this table.
+// guarantees are what is promised, by workload. The results follow from this table.
 var guarantees = []Guarantee{
 	{Workload: "quorum"},
 	{Workload: "classic", Unreplicated: true},

@@ -49,7 +49,7 @@ func reloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (Inje
 				failure = nil // it is told once
 				return err
 			}
-			return StartAll(ctx, c, haproxy(c))
+			return startAll(ctx, c, haproxy(c))
 		})
 }
 
@@ -72,14 +72,14 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster) error {
 	if err != nil {
 		return err
 	}
-	err = Await(ctx, Timeout, func(ctx context.Context) error { // it may be starting
+	err = await(ctx, effectTimeout, func(ctx context.Context) error { // it may be starting
 		_, err := c.Run(ctx, haproxy(c), "sh", "-c", reloadScript)
 		return err
 	})
 	if err != nil {
 		return fmt.Errorf("reload the load balancer: %w", err)
 	}
-	return Await(ctx, Timeout, func(ctx context.Context) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		now, err := haproxyProcesses(ctx, c)
 		if err == nil && !slices.ContainsFunc(now, func(id string) bool { return !slices.Contains(before, id) }) {
 			err = fmt.Errorf("HAProxy has no new process (%s)", strings.Join(now, ", "))

@@ -32,10 +32,10 @@ const (
 		" FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_XRESET=1 NO_FAKE_STAT=1 " + clockLineMark
 )
 
-// ClockChange is something that a clock does.
-type ClockChange struct {
-	// What says what is done, with a %s for the node.
-	What    string
+// clockChange is something that a clock does.
+type clockChange struct {
+	// what says what is done, with a %s for the node.
+	what    string
 	setting string // as the library reads it
 	// least is how far the clock must be from the machine's for the change to be in effect. A negative one is
 	// behind.
@@ -44,23 +44,23 @@ type ClockChange struct {
 
 // The changes.
 var (
-	ClockJump = ClockChange{
-		What: "put the clock of %s an hour ahead", setting: "+3600", least: 59 * time.Minute,
+	clockJump = clockChange{
+		what: "put the clock of %s an hour ahead", setting: "+3600", least: 59 * time.Minute,
 	}
-	ClockDrift = ClockChange{
-		What: "made the clock of %s lose six seconds a minute", setting: "+0 x0.9", least: -2 * time.Second,
+	clockDrift = clockChange{
+		what: "made the clock of %s lose six seconds a minute", setting: "+0 x0.9", least: -2 * time.Second,
 	}
 )
 
-func (c ClockChange) change() nodeChange {
+func (c clockChange) change() nodeChange {
 	set := func(ctx context.Context, cl *cluster.Cluster, node topology.NodeOutput) error {
-		return SetClock(ctx, cl, node, c)
+		return setClock(ctx, cl, node, c)
 	}
-	return nodeChange{mark: "clock", what: c.What, do: set, undo: RestoreClock}
+	return nodeChange{mark: "clock", what: c.what, do: set, undo: restoreClock}
 }
 
 // shows returns nil if a clock that is so far ahead of its machine's shows the change.
-func (c ClockChange) shows(ahead time.Duration) error {
+func (c clockChange) shows(ahead time.Duration) error {
 	if c.least > 0 && ahead < c.least || c.least < 0 && ahead > c.least {
 		return fmt.Errorf("the node's clock differs from its machine's by %s, and should by %s or more", ahead,
 			c.least)
@@ -68,11 +68,8 @@ func (c ClockChange) shows(ahead time.Duration) error {
 	return nil
 }
 
-// CanFakeClock returns nil if the clock of a node can be changed, else an error that says why not.
-func CanFakeClock(c *cluster.Cluster) error {
-	if len(c.Outputs().Hosts) > 0 {
-		return errors.New("needs one engine, and the stack runs on several hosts")
-	}
+// needsFakeClock returns nil if the clock of a node can be changed, else an error that says why not.
+func needsFakeClock(c *cluster.Cluster) error {
 	series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries)
 	if err != nil {
 		return err
@@ -80,11 +77,11 @@ func CanFakeClock(c *cluster.Cluster) error {
 	if series.Major < 4 {
 		return fmt.Errorf("needs the C library of an image of RabbitMQ 4.0 or later, and this is %s", series)
 	}
-	return HaveImage(context.Background(), c.Docker(), topology.ClockToolsImage)
+	return haveTools(context.Background(), c, topology.ClockToolsImage)
 }
 
-// SetClock restarts a node with a clock that can be changed, and then changes it.
-func SetClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, to ClockChange) error {
+// setClock restarts a node with a clock that can be changed, and then changes it.
+func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, to clockChange) error {
 	if err := copyLibrary(ctx, c, node); err != nil {
 		return fmt.Errorf("copy the library of clocks to %s: %w", node.Name, err)
 	}
@@ -92,7 +89,7 @@ func SetClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	if _, err := c.Run(ctx, node.Container, "bash", "-euc", prepare, clockSetting, clockPreload, rabbitmqEnv); err != nil {
 		return err
 	}
-	if err := c.Restart(ctx, node.Container, StopGrace); err != nil {
+	if err := c.Restart(ctx, node.Container, stopGrace); err != nil {
 		return err
 	}
 	if err := awaitServing(ctx, c, node); err != nil {
@@ -101,7 +98,7 @@ func SetClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	if _, err := c.Run(ctx, node.Container, "bash", "-euc", `echo "$1" >"$0"`, clockSetting, to.setting); err != nil {
 		return err
 	}
-	return Await(ctx, Timeout, func(ctx context.Context) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		ahead, err := clockOffset(ctx, c, node)
 		if err != nil {
 			return err
@@ -110,17 +107,17 @@ func SetClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	})
 }
 
-// RestoreClock gives a node its machine's clock again, and restarts it if it has another one.
-func RestoreClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+// restoreClock gives a node its machine's clock again, and restarts it if it has another one.
+func restoreClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	const forget = `[[ ! -e $0 ]] || sed -i "/$1\$/d" "$0"`
 	if _, err := c.Run(ctx, node.Container, "bash", "-euc", forget, rabbitmqEnv, clockLineMark); err != nil {
 		return err
 	}
 	if hasRealClock(ctx, c, node) != nil {
-		if err := c.Restart(ctx, node.Container, StopGrace); err != nil {
+		if err := c.Restart(ctx, node.Container, stopGrace); err != nil {
 			return err
 		}
-		err := Await(ctx, BootTimeout, func(ctx context.Context) error {
+		err := await(ctx, bootTimeout, func(ctx context.Context) error {
 			return hasRealClock(ctx, c, node)
 		})
 		if err != nil {
@@ -133,7 +130,7 @@ func RestoreClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 
 // hasRealClock returns nil if a node serves clients, and has its machine's clock.
 func hasRealClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	if err := Serving(ctx, c, node); err != nil {
+	if err := checkServing(ctx, c, node); err != nil {
 		return err
 	}
 	return rabbitmqctl(ctx, c, node, "eval", `false = os:getenv("LD_PRELOAD"), ok.`)
@@ -157,10 +154,8 @@ func clockOffset(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 func copyLibrary(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (err error) {
 	docker := c.Docker()
 	id, err := docker.Create(ctx, &container.Config{
-		Image: topology.ClockToolsImage,
-		Labels: map[string]string{
-			topology.LabelStack: c.Stack(), topology.LabelRole: topology.RoleFault, topology.LabelNode: node.Name,
-		},
+		Image:  topology.ClockToolsImage,
+		Labels: labels(c.Stack(), topology.RoleFault, node.Name),
 	}, nil)
 	if err != nil {
 		return err

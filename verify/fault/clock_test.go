@@ -16,12 +16,12 @@ import (
 )
 
 func TestChangeWithoutEffectIsSeen(t *testing.T) {
-	assert.Error(t, ClockJump.shows(0))
-	assert.Error(t, ClockJump.shows(-time.Hour))
-	assert.NoError(t, ClockJump.shows(time.Hour))
-	assert.Error(t, ClockDrift.shows(0))
-	assert.Error(t, ClockDrift.shows(time.Minute))
-	assert.NoError(t, ClockDrift.shows(-3*time.Second))
+	assert.Error(t, clockJump.shows(0))
+	assert.Error(t, clockJump.shows(-time.Hour))
+	assert.NoError(t, clockJump.shows(time.Hour))
+	assert.Error(t, clockDrift.shows(0))
+	assert.Error(t, clockDrift.shows(time.Minute))
+	assert.NoError(t, clockDrift.shows(-3*time.Second))
 }
 
 // What a run has left that was killed is in the file that the node reads when it starts.
@@ -40,7 +40,7 @@ func TestNodeWithAnotherClockIsRestarted(t *testing.T) {
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{Ports: livestack.FreePorts(t)})
 	node := c.Nodes()[0]
-	require.Error(t, RestoreClock(ctx, c, node), "the test does not wait for it to serve")
+	require.Error(t, restoreClock(ctx, c, node), "the test does not wait for it to serve")
 	require.NotEmpty(t, commands)
 	assert.Contains(t, commands[0], rabbitmqEnv+" "+clockLineMark)
 	requests := strings.Join(engine.Requests(), "\n")

@@ -98,9 +98,9 @@ func TestHealAllHealsWhatNobodyHealed(t *testing.T) {
 	}
 }
 
-// TestLyingDisksAreTakenOff leaves nodes on disks that can be told to lie, as a run that was killed does. One
+// TestFaultyDisksAreTakenOff leaves nodes on faulty disks, as a run that was killed does. One
 // of the disks has lost its process, and so the node all its files.
-func TestLyingDisksAreTakenOff(t *testing.T) {
+func TestFaultyDisksAreTakenOff(t *testing.T) {
 	c := livetest.Open(t)
 	if err := fault.CanMountDisks(t.Context(), c); err != nil {
 		t.Skip(err)
@@ -110,7 +110,7 @@ func TestLyingDisksAreTakenOff(t *testing.T) {
 	require.NoError(t, err)
 	assert.Len(t, left, len(c.Nodes()), "%v", left)
 
-	disks, err := fault.ContainersByRole(t.Context(), c, topology.RoleFaultyDisk)
+	disks, err := fault.ContainersByRole(t.Context(), c, topology.RoleFaultyDisk, "")
 	require.NoError(t, err)
 	require.Len(t, disks, len(c.Nodes()))
 	require.NoError(t, c.Docker().Remove(t.Context(), disks[0].ID))
@@ -165,11 +165,7 @@ func TestKilledRunIsHealed(t *testing.T) {
 
 	left, err := fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	var found []string
-	for _, l := range left {
-		found = append(found, l.String())
-	}
-	assert.Contains(t, strings.Join(found, "\n"), "rabbit1: packet filters")
+	assert.Contains(t, strings.Join(left, "\n"), "rabbit1: packet filters")
 	require.NoError(t, awaitProblem(t.Context(), c))
 
 	require.NoError(t, fault.HealAll(t.Context(), c))

@@ -60,8 +60,8 @@ chown --reference="$0" "$2" && chmod 0400 "$2"`
 	if _, err := c.Run(ctx, node.Container, "mv", "-f", newFile, cookieFile); err != nil {
 		return err
 	}
-	return Await(ctx, Timeout, func(ctx context.Context) error {
-		return unseen(ctx, c, node)
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
+		return checkUnseen(ctx, c, node)
 	})
 }
 
@@ -80,7 +80,7 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 	}
 	restore := func() error {
 		_, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval",
-			useCookie(savedFile)+reconnect(PeersOf(c, node))+"ok.")
+			useCookie(savedFile)+reconnect(peersOf(c, node))+"ok.")
 		return err
 	}
 	failed := restore()
@@ -94,16 +94,16 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 	if err := c.Kill(ctx, node.Container); err != nil {
 		return err
 	}
-	if err := StartAll(ctx, c, node.Container); err != nil {
+	if err := startAll(ctx, c, node.Container); err != nil {
 		return err
 	}
 	return awaitServing(ctx, c, node)
 }
 
-// unseen returns nil if a node's peers answer, and none of those that do sees it running.
-func unseen(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+// checkUnseen returns nil if a node's peers answer, and none of those that do sees it running.
+func checkUnseen(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	answered := false
-	for _, peer := range PeersOf(c, node) {
+	for _, peer := range peersOf(c, node) {
 		_, running, err := doctor.View(ctx, c, peer)
 		if err != nil {
 			continue

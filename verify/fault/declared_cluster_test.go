@@ -74,8 +74,8 @@ func publishOne(t *testing.T, c *cluster.Cluster, queue string) {
 // hasMessage consumes a message. What the management API counts may be older than the crash.
 func hasMessage(t *testing.T, c *cluster.Cluster, queue string) bool {
 	t.Helper()
-	const patience = 20 * time.Second
-	ctx, stop := context.WithTimeout(t.Context(), patience)
+	const timeout = 20 * time.Second
+	ctx, stop := context.WithTimeout(t.Context(), timeout)
 	defer stop()
 	found := false
 	consumer, err := clients.NewConsumer(c.Outputs().AMQPURLs, queue,

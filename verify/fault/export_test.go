@@ -10,13 +10,13 @@ import (
 // CutNothing is a partition whose packet filter lets everything pass.
 func CutNothing(ctx context.Context, c *cluster.Cluster) (Injection, error) {
 	node := c.Nodes()[0]
-	peers, err := LocatePeers(ctx, c, PeersOf(c, node))
+	peers, err := locatePeers(ctx, c, peersOf(c, node))
 	if err != nil {
 		return nil, err
 	}
 	pass := func(peer netip.Addr) []string { return []string{"-s " + peer.String() + " -j ACCEPT"} }
-	return Interfere(ctx, c, "cut nothing", []Filter{{Node: node, Peers: peers, Rule: pass}},
-		ProveCut)
+	return interfere(ctx, c, "cut nothing", []filter{{Node: node, Peers: peers, Rule: pass}},
+		proveCut)
 }
 
 // RaiseNoAlarm waits for a memory alarm that nothing raises.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"warren/operate/cluster"
+	"warren/topology"
 	"warren/verify/checker"
 )
 
@@ -89,7 +90,7 @@ func Usual() []Fault {
 func Storage() []Fault {
 	faults := slices.Clone(storageFaults)
 	for i := range faults {
-		faults[i].FaultyDisks, faults[i].Requires = true, onFaultyDisks(3)
+		faults[i].FaultyDisks, faults[i].Requires = true, needsFaultyDisks(3)
 	}
 	return faults
 }
@@ -123,8 +124,8 @@ func Find(name string) (Fault, error) {
 	return Fault{}, fmt.Errorf("there is no fault %q", name)
 }
 
-// atLeast returns a Requires that asks for a number of nodes.
-func atLeast(nodes int) func(*cluster.Cluster) error {
+// needsNodes returns a Requires that asks for a number of nodes.
+func needsNodes(nodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
 		if len(c.Nodes()) < nodes {
 			return fmt.Errorf("needs %d nodes, but the stack has %d", nodes, len(c.Nodes()))
@@ -137,9 +138,9 @@ func atLeast(nodes int) func(*cluster.Cluster) error {
 // volumes.
 func needsTools(nodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
-		if err := atLeast(nodes)(c); err != nil {
+		if err := needsNodes(nodes)(c); err != nil {
 			return err
 		}
-		return HaveTools(context.Background(), c)
+		return haveTools(context.Background(), c, topology.NetworkToolsImage)
 	}
 }

@@ -111,7 +111,7 @@ var processFaults = []Fault{
 		Description: "The helper of a follower is killed (SIGKILL), and nothing else.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes),
 		Alerts:      checker.MustFire("HelperDown", checker.AfterRestart),
-		Requires:    atLeast(2),
+		Requires:    needsNodes(2),
 		Inject:      on(followersHelper, kill),
 	},
 	{
@@ -149,7 +149,7 @@ var processFaults = []Fault{
 		Description: "A majority of the queue's replicas is killed: without a quorum nothing may be confirmed.",
 		Expect:      expectNoConfirms,
 		Alerts:      majorityGone,
-		Requires:    atLeast(3),
+		Requires:    needsNodes(3),
 		Inject:      on(majority, kill),
 	},
 	{
@@ -164,7 +164,7 @@ var processFaults = []Fault{
 		Description:  "Every node is restarted gracefully, one after the other, each when the last is back.",
 		Expect:       expectWithin(5*time.Second, 10*time.Second),
 		StaysHealthy: true,
-		Requires:     atLeast(3),
+		Requires:     needsNodes(3),
 		Inject:       on(everyone, restart),
 	},
 	Fault{
@@ -176,7 +176,7 @@ var processFaults = []Fault{
 		Alerts: checker.MayFire("QueueWithoutLeader", "ReplicasOffline", "NodesSeparated", "NothingConfirmed",
 			"ElectionsRepeat"),
 		StaysHealthy: true,
-		Requires:     hasRaftChaos,
+		Requires:     needsRaftChaos,
 	}.inside(everyone, raftChaos),
 }
 
@@ -215,7 +215,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(30*time.Second, 45*time.Second),
 		Alerts:      partitioned,
-		Requires:    needsTools(MinimumRing),
+		Requires:    needsTools(minimumRing),
 		Inject:      cutRing,
 	},
 	{
@@ -295,7 +295,7 @@ var membershipFaults = []Fault{
 			"joins again.",
 		Expect:   expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:   dataGone,
-		Requires: atLeast(3),
+		Requires: needsNodes(3),
 	}.inside(follower, nodeReset),
 	Fault{
 		Name:        "volume-lost",
@@ -310,7 +310,7 @@ var membershipFaults = []Fault{
 		Hold:        10 * time.Second,
 		Expect:      expectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
-		Requires:    atLeast(3),
+		Requires:    needsNodes(3),
 	}.inside(follower, cookieChanged),
 }
 
@@ -347,7 +347,7 @@ var overloadFaults = []Fault{
 		Expect:      expectWithin(15*time.Second, 20*time.Second),
 		// Two of five nodes may be the majority of an application's queue with three replicas.
 		Alerts:   nodeDown.Allowing("NodesSeparated", "ServerDown", "QueueWithoutLeader"),
-		Requires: atLeast(5),
+		Requires: needsNodes(5),
 		Inject:   on(minority, pause),
 	},
 	{
@@ -356,7 +356,7 @@ var overloadFaults = []Fault{
 		Hold:        12 * time.Second,
 		Expect:      expectNoConfirms,
 		Alerts:      majorityFrozen,
-		Requires:    atLeast(3),
+		Requires:    needsNodes(3),
 		Inject:      on(majority, pause),
 	},
 	{
@@ -365,7 +365,7 @@ var overloadFaults = []Fault{
 		Hold:        2 * time.Minute,
 		Expect:      expectNoConfirms,
 		Alerts:      majorityFrozen,
-		Requires:    atLeast(3),
+		Requires:    needsNodes(3),
 		Inject:      on(majority, pause),
 	},
 	Fault{
@@ -376,8 +376,8 @@ var overloadFaults = []Fault{
 		// The node's agent tells the alerts its machine's time.
 		Alerts:       checker.MayFire("NodeDown"),
 		StaysHealthy: true,
-		Requires:     CanFakeClock,
-	}.inside(follower, ClockJump.change()),
+		Requires:     needsFakeClock,
+	}.inside(follower, clockJump.change()),
 	Fault{
 		Name: "clock-drifting",
 		Description: "The clock of a follower loses six seconds a minute. The node is restarted before and " +
@@ -386,8 +386,8 @@ var overloadFaults = []Fault{
 		Expect:       checker.Expectation{Spares: checker.QueueNode},
 		Alerts:       checker.MayFire("NodeDown"),
 		StaysHealthy: true,
-		Requires:     CanFakeClock,
-	}.inside(follower, ClockDrift.change()),
+		Requires:     needsFakeClock,
+	}.inside(follower, clockDrift.change()),
 
 	// There is too little of it.
 	{
@@ -411,7 +411,7 @@ var overloadFaults = []Fault{
 		Description: "The leader uses more memory than its container may: the kernel kills it.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).OnceInEffect(), // see docs/outages.md
 		Alerts:      checker.MayFire("NodeDown", "MemoryAlarm"),
-		Requires:    HasMemoryLimit,
+		Requires:    needsMemoryLimit,
 		Inject:      on(leader, runOutOfMemory),
 	},
 
@@ -495,21 +495,21 @@ var storageFaults = []Fault{
 		Description: "The leader's machine loses its power: what the leader had not synced is gone.",
 		Expect:      expectWithin(15*time.Second, 20*time.Second), // some calls lie between the cut and the kill
 		Alerts:      nodeDown,
-		Inject:      on(leader, damageDisks("cut the power of %s", LosePower)),
+		Inject:      on(leader, damageDisks("cut the power of %s", losePower)),
 	},
 	{
 		Name:        "majority-power-lost",
 		Description: "The machines of a majority lose their power at once: what they had not synced is gone.",
 		Expect:      expectUnsyncedLost,
 		Alerts:      majorityGone,
-		Inject:      on(majority, damageDisks("cut the power of %s", LosePower)),
+		Inject:      on(majority, damageDisks("cut the power of %s", losePower)),
 	},
 	{
 		Name:        "all-power-lost",
 		Description: "All machines lose their power at once: what was not synced is gone.",
 		Expect:      expectUnsyncedLost,
 		Alerts:      allGone,
-		Inject:      on(everyone, damageDisks("cut the power of %s", LosePower)),
+		Inject:      on(everyone, damageDisks("cut the power of %s", losePower)),
 	},
 	{
 		Name: "write-torn",
@@ -517,42 +517,42 @@ var storageFaults = []Fault{
 			"the journal.",
 		Expect: expectWithin(15*time.Second, 20*time.Second),
 		Alerts: nodeDown,
-		Inject: on(leader, damageDisks("tore a write of %s", TearWrite)),
+		Inject: on(leader, damageDisks("tore a write of %s", tearWrite)),
 	},
 	{
 		Name:        "all-writes-torn",
 		Description: "All machines lose their power, each in the middle of a write to its journal.",
 		Expect:      expectUnsyncedLost,
 		Alerts:      allGone,
-		Inject:      on(everyone, damageDisks("tore a write of each of %s", TearWrite)),
+		Inject:      on(everyone, damageDisks("tore a write of each of %s", tearWrite)),
 	},
 	{
 		Name:        "journal-bit-flipped",
 		Description: "A follower is killed, a bit in its journal flips, and it starts again.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
-		Inject:      on(follower, damageDisks("flipped a bit in the journal of %s", FlipJournal)),
+		Inject:      on(follower, damageDisks("flipped a bit in the journal of %s", flipJournal)),
 	},
 	{
 		Name:        "segment-bit-flipped",
 		Description: "A follower is killed, a bit in a segment of a queue flips, and it starts again.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
-		Inject:      on(follower, damageDisks("flipped a bit in a segment of %s", FlipSegment)),
+		Inject:      on(follower, damageDisks("flipped a bit in a segment of %s", flipSegment)),
 	},
 	{
 		Name:        "snapshot-bit-flipped",
 		Description: "A follower is killed, a bit in a snapshot of a queue flips, and it starts again.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
-		Inject:      on(follower, damageDisks("flipped a bit in a snapshot of %s", FlipSnapshot)),
+		Inject:      on(follower, damageDisks("flipped a bit in a snapshot of %s", flipSnapshot)),
 	},
 	{
 		Name:        "metadata-bit-flipped",
 		Description: "A follower is killed, a bit in its metadata store flips, and it starts again.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
-		Inject:      on(follower, damageDisks("flipped a bit in the metadata store of %s", FlipMetadata)),
+		Inject:      on(follower, damageDisks("flipped a bit in the metadata store of %s", flipMetadata)),
 	},
 	{
 		Name:        "sync-a-little-slow",
@@ -732,7 +732,7 @@ var drawnNodeFaults = []Fault{
 	{
 		Name:     "node-out-of-memory",
 		Overlap:  Overlap{OnNode: true, Shortest: time.Second, Longest: 2 * time.Second, Gentler: "node-starved"},
-		Requires: HasMemoryLimit,
+		Requires: needsMemoryLimit,
 		Inject:   on(drawnNode, runOutOfMemory),
 	},
 	{

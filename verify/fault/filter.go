@@ -17,19 +17,19 @@ import (
 	"warren/topology"
 )
 
-// Chain is the iptables chain, for IPv4 and IPv6, that holds all that is done to a node's network. So it can
+// chain is the iptables chain, for IPv4 and IPv6, that holds all that is done to a node's network. So it can
 // be found and undone, whoever did it. It comes before every other rule, and applies to established
 // connections too.
-const Chain = "WARREN-FAULT"
+const chain = "WARREN-FAULT"
 
 // clearScript removes the chain and whatever leads into it, and makes sure of that.
 const clearScript = `
 for iptables in iptables ip6tables; do
   for hook in INPUT OUTPUT; do
-    while $iptables -w 5 -D "$hook" -j ` + Chain + ` 2>/dev/null; do :; done
+    while $iptables -w 5 -D "$hook" -j ` + chain + ` 2>/dev/null; do :; done
   done
-  $iptables -w 5 -F ` + Chain + ` 2>/dev/null || continue
-  $iptables -w 5 -X ` + Chain + `
+  $iptables -w 5 -F ` + chain + ` 2>/dev/null || continue
+  $iptables -w 5 -X ` + chain + `
 done
 ` + findScript + `
 [[ -z $found ]] || { echo "rules are left: $found"; exit 1; }
@@ -37,24 +37,24 @@ done
 
 // findScript looks for the chain. A kernel without IPv6 has none there.
 const findScript = `
-found=$( { iptables -w 5 -S; ip6tables -w 5 -S 2>/dev/null || true; } | grep -e ` + Chain + ` || true)
+found=$( { iptables -w 5 -S; ip6tables -w 5 -S 2>/dev/null || true; } | grep -e ` + chain + ` || true)
 `
 
 // applyScript puts the rules of $1 (IPv4) and $2 (IPv6, may be empty) in effect, in the format of
 // iptables-restore.
 const applyScript = clearScript + `
 iptables-restore -w 5 --noflush <<<"$1"
-for hook in INPUT OUTPUT; do iptables -w 5 -I "$hook" -j ` + Chain + `; done
+for hook in INPUT OUTPUT; do iptables -w 5 -I "$hook" -j ` + chain + `; done
 [[ -n $2 ]] || exit 0
 ip6tables-restore -w 5 --noflush <<<"$2"
-for hook in INPUT OUTPUT; do ip6tables -w 5 -I "$hook" -j ` + Chain + `; done
+for hook in INPUT OUTPUT; do ip6tables -w 5 -I "$hook" -j ` + chain + `; done
 `
 
-// ProbeScript connects to port $2 of address $1 for at most $3 seconds and prints after how many microseconds
+// probeScript connects to port $2 of address $1 for at most $3 seconds and prints after how many microseconds
 // it got an answer, or "silent". A refusal is an answer: the packets went both ways. Another failure, such as
 // "No route to host", is none. The time does not include the start of a process, since some faults add only
 // milliseconds.
-const ProbeScript = `
+const probeScript = `
 reply=$(timeout "$3" bash -c '
 start=${EPOCHREALTIME/[.,]/}
 : <>"/dev/tcp/$0/$1" && echo connected
@@ -66,36 +66,36 @@ else
 fi
 `
 
-// FlapScript cuts and heals until it is killed. The filter is in effect when it starts.
-const FlapScript = `
+// flapScript cuts and heals until it is killed. The filter is in effect when it starts.
+const flapScript = `
 while sleep "$3"; do
-  iptables -w 5 -F ` + Chain + `
-  [[ -z $2 ]] || ip6tables -w 5 -F ` + Chain + `
+  iptables -w 5 -F ` + chain + `
+  [[ -z $2 ]] || ip6tables -w 5 -F ` + chain + `
   sleep "$4"
   iptables-restore -w 5 --noflush <<<"$1"
   [[ -z $2 ]] || ip6tables-restore -w 5 --noflush <<<"$2"
 done
 `
 
-// Endpoint is a host that a node talks to.
-type Endpoint struct {
+// endpoint is a host that a node talks to.
+type endpoint struct {
 	Name      string
 	Addresses []netip.Addr
-	// port is one that the host listens on for the node.
+	// Port is one that the host listens on for the node.
 	Port int
 }
 
-// Locate returns where a container is now in the cluster's network. A container that does not run has no
+// locate returns where a container is now in the cluster's network. A container that does not run has no
 // address.
-func Locate(ctx context.Context, c *cluster.Cluster, name, containerName string, port int) (Endpoint, error) {
+func locate(ctx context.Context, c *cluster.Cluster, name, containerName string, port int) (endpoint, error) {
 	inspected, err := c.Inspect(ctx, containerName)
 	if err != nil {
-		return Endpoint{}, err
+		return endpoint{}, err
 	}
-	located := Endpoint{Name: name, Port: port}
+	located := endpoint{Name: name, Port: port}
 	network, attached := inspected.NetworkSettings.Networks[c.Outputs().Network]
 	if !attached {
-		return Endpoint{}, fmt.Errorf("container %s is not in network %s", containerName, c.Outputs().Network)
+		return endpoint{}, fmt.Errorf("container %s is not in network %s", containerName, c.Outputs().Network)
 	}
 	for _, address := range []netip.Addr{network.IPAddress, network.GlobalIPv6Address} {
 		if address.IsValid() {
@@ -105,11 +105,11 @@ func Locate(ctx context.Context, c *cluster.Cluster, name, containerName string,
 	return located, nil
 }
 
-// LocatePeers returns where nodes are; those that do not run are left out.
-func LocatePeers(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) ([]Endpoint, error) {
-	var peers []Endpoint
+// locatePeers returns where nodes are; those that do not run are left out.
+func locatePeers(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) ([]endpoint, error) {
+	var peers []endpoint
 	for _, node := range nodes {
-		peer, err := Locate(ctx, c, node.Name, node.Container, topology.DistributionPort)
+		peer, err := locate(ctx, c, node.Name, node.Container, topology.DistributionPort)
 		if errdefs.IsNotFound(err) {
 			continue
 		}
@@ -123,18 +123,18 @@ func LocatePeers(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeO
 	return peers, nil
 }
 
-// Rule says what becomes of the packets between a node and an address: options of iptables, such as
+// filterRule says what becomes of the packets between a node and an address: options of iptables, such as
 // "-s 172.18.0.3 -j DROP".
-type Rule func(netip.Addr) []string
+type filterRule func(netip.Addr) []string
 
-// DropAll loses all packets in both directions.
-func DropAll(peer netip.Addr) []string {
+// dropAll loses all packets in both directions.
+func dropAll(peer netip.Addr) []string {
 	return []string{fmt.Sprintf("-s %s -j DROP", peer), fmt.Sprintf("-d %s -j DROP", peer)}
 }
 
-// RulesFor renders a rule for peers in the format of iptables-restore, per address family; a family without
+// rulesFor renders a rule for peers in the format of iptables-restore, per address family; a family without
 // peers is empty.
-func RulesFor(apply Rule, peers []Endpoint) (ipv4, ipv6 string) {
+func rulesFor(apply filterRule, peers []endpoint) (ipv4, ipv6 string) {
 	var lines [2][]string
 	for _, peer := range peers {
 		for _, address := range peer.Addresses {
@@ -143,7 +143,7 @@ func RulesFor(apply Rule, peers []Endpoint) (ipv4, ipv6 string) {
 				family = 1
 			}
 			for _, options := range apply(address) {
-				lines[family] = append(lines[family], "-A "+Chain+" "+options)
+				lines[family] = append(lines[family], "-A "+chain+" "+options)
 			}
 		}
 	}
@@ -152,21 +152,21 @@ func RulesFor(apply Rule, peers []Endpoint) (ipv4, ipv6 string) {
 			return ""
 		}
 		// Naming the chain creates it, or empties it.
-		return "*filter\n:" + Chain + " - [0:0]\n" + strings.Join(lines, "\n") + "\nCOMMIT"
+		return "*filter\n:" + chain + " - [0:0]\n" + strings.Join(lines, "\n") + "\nCOMMIT"
 	}
 	return render(lines[0]), render(lines[1])
 }
 
-// Filter is a rule in effect on one node's network.
-type Filter struct {
+// filter is a rule in effect on one node's network.
+type filter struct {
 	Node  topology.NodeOutput
-	Peers []Endpoint
-	Rule  Rule
+	Peers []endpoint
+	Rule  filterRule
 }
 
 // Apply puts the filter in effect through a sidecar.
-func (f Filter) Apply(ctx context.Context, s *Sidecar) error {
-	ipv4, ipv6 := RulesFor(f.Rule, f.Peers)
+func (f filter) Apply(ctx context.Context, s *sidecar) error {
+	ipv4, ipv6 := rulesFor(f.Rule, f.Peers)
 	if ipv4 == "" && ipv6 == "" {
 		return fmt.Errorf("nothing to do to the network of %s: no peer has an address", f.Node.Name)
 	}
@@ -176,59 +176,54 @@ func (f Filter) Apply(ctx context.Context, s *Sidecar) error {
 	return nil
 }
 
-// FindFilters returns the packet filters that faults have put into the network of a node that runs, as text.
-func FindFilters(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
-) (rules string, err error) {
-	if err := HaveTools(ctx, c); errors.Is(err, ErrNoImage) {
-		return "", nil // so nobody can have filtered anything
-	}
-	s, err := OpenSidecar(ctx, c, node)
-	if err != nil {
+// hasNetwork reports whether a node's container has a network, as it does while it runs or is paused.
+func hasNetwork(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (bool, error) {
+	state, err := c.State(ctx, node.Container)
+	return state == container.StateRunning || state == container.StatePaused, err
+}
+
+// onFilters runs a script about the packet filters of a node, unless the node can't have any.
+func onFilters(
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, script string,
+) (output string, err error) {
+	has, err := hasNetwork(ctx, c, node)
+	if err != nil || !has || lacksTools(ctx, c, topology.NetworkToolsImage) {
 		return "", err
 	}
-	defer func() { err = errors.Join(err, s.Close(context.WithoutCancel(ctx))) }()
-	return s.Run(ctx, findScript+`echo "$found"`)
+	err = inSidecar(ctx, c, node, func(s *sidecar) (err error) {
+		output, err = s.Run(ctx, script)
+		return err
+	})
+	return output, err
 }
 
-// ClearFilters removes the sidecars and packet filters of a node. One that does not run has none.
-func ClearFilters(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+// isFiltered reports whether faults have put packet filters into the network of a node.
+func isFiltered(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (bool, error) {
+	rules, err := onFilters(ctx, c, node, findScript+`echo "$found"`)
+	return rules != "", err
+}
+
+// clearFilters removes the sidecars and packet filters of a node. One that does not run has none.
+func clearFilters(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	// The sidecars first: one of them may be about to change the filters.
-	if err := RemoveSidecars(ctx, c, node.Name); err != nil {
+	if err := removeSidecars(ctx, c, node.Name); err != nil {
 		return err
 	}
-	state, err := c.State(ctx, node.Container)
-	if err != nil {
-		return err
+	if _, err := onFilters(ctx, c, node, clearScript); err != nil {
+		return fmt.Errorf("clear packet filters of %s: %w", node.Name, err)
 	}
-	if state != container.StateRunning && state != container.StatePaused {
-		return nil
-	}
-	if err := HaveTools(ctx, c); errors.Is(err, ErrNoImage) {
-		return nil // so nobody can have filtered anything
-	}
-	s, err := OpenSidecar(ctx, c, node)
-	if err != nil {
-		return err
-	}
-	_, err = s.Run(ctx, clearScript)
-	if err != nil {
-		err = fmt.Errorf("clear packet filters of %s: %w", node.Name, err)
-	}
-	return errors.Join(err, s.Close(context.WithoutCancel(ctx)))
+	return nil
 }
 
-// RemoveSidecars removes the containers of role fault that belong to a node, or with no name all there are.
-func RemoveSidecars(ctx context.Context, c *cluster.Cluster, node string) error {
-	sidecars, err := ContainersByRole(ctx, c, topology.RoleFault)
+// removeSidecars removes the containers of role fault that belong to a node, or with no name all there are.
+func removeSidecars(ctx context.Context, c *cluster.Cluster, node string) error {
+	sidecars, err := ContainersByRole(ctx, c, topology.RoleFault, node)
 	if err != nil {
 		return err
 	}
 	for _, found := range sidecars {
-		if node == "" || found.Labels[topology.LabelNode] == node {
-			if err := c.Docker().Remove(ctx, found.ID); err != nil {
-				return err
-			}
+		if err := c.Docker().Remove(ctx, found.ID); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -243,10 +238,10 @@ const connectTimeout = time.Second
 
 // Connect returns how long it took to connect from the sidecar's network to an endpoint, the longest of its
 // addresses.
-func (s *Sidecar) Connect(ctx context.Context, to Endpoint) (time.Duration, error) {
+func (s *sidecar) Connect(ctx context.Context, to endpoint) (time.Duration, error) {
 	var longest time.Duration
 	for _, address := range to.Addresses {
-		output, err := s.Run(ctx, ProbeScript, address.String(), strconv.Itoa(to.Port),
+		output, err := s.Run(ctx, probeScript, address.String(), strconv.Itoa(to.Port),
 			strconv.FormatFloat(connectTimeout.Seconds(), 'f', -1, 64))
 		if err != nil {
 			return 0, fmt.Errorf("connect to %s: %w", to.Name, err)
@@ -264,8 +259,8 @@ func (s *Sidecar) Connect(ctx context.Context, to Endpoint) (time.Duration, erro
 }
 
 // Separated returns nil if none of the endpoints answers.
-func (s *Sidecar) Separated(ctx context.Context, from string, peers []Endpoint) error {
-	return parallel.Each(peers, func(peer Endpoint) error {
+func (s *sidecar) Separated(ctx context.Context, from string, peers []endpoint) error {
+	return parallel.Each(peers, func(peer endpoint) error {
 		took, err := s.Connect(ctx, peer)
 		if errors.Is(err, errSilent) {
 			return nil
@@ -278,13 +273,28 @@ func (s *Sidecar) Separated(ctx context.Context, from string, peers []Endpoint) 
 }
 
 // Connected waits until all the endpoints answer.
-func (s *Sidecar) Connected(ctx context.Context, from string, peers []Endpoint) error {
-	return parallel.Each(peers, func(peer Endpoint) error {
-		return Await(ctx, Timeout, func(ctx context.Context) error {
+func (s *sidecar) Connected(ctx context.Context, from string, peers []endpoint) error {
+	return parallel.Each(peers, func(peer endpoint) error {
+		return await(ctx, effectTimeout, func(ctx context.Context) error {
 			if _, err := s.Connect(ctx, peer); err != nil {
 				return fmt.Errorf("%s does not reach its peer: %w", from, err)
 			}
 			return nil
 		})
 	})
+}
+
+// countScript adds up the packets that matched the rules of the chain that contain $1.
+const countScript = `
+{ iptables -w 5 -vS ` + chain + `; ip6tables -w 5 -vS ` + chain + ` 2>/dev/null || true; } |
+  awk -v want=" $1 " '/^-A/ && index($0 " ", want) { for (i = 1; i < NF; i++) if ($i == "-c") n += $(i + 1) } END { print n + 0 }'
+`
+
+// Count returns how many packets matched the filter's rules that have an option.
+func (s *sidecar) Count(ctx context.Context, option string) (int, error) {
+	output, err := s.Run(ctx, countScript, option)
+	if err != nil {
+		return 0, fmt.Errorf("read packet counters: %w", err)
+	}
+	return strconv.Atoi(output)
 }

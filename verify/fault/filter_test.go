@@ -2,17 +2,20 @@ package fault
 
 import (
 	"net/netip"
+	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"warren/topology"
 )
 
 func TestRulesAreForBothFamilies(t *testing.T) {
-	peer := Endpoint{Name: "rabbit2",
+	peer := endpoint{Name: "rabbit2",
 		Addresses: []netip.Addr{netip.MustParseAddr("172.18.0.3"), netip.MustParseAddr("fd00::3")}}
-	ipv4, ipv6 := RulesFor(DropAll, []Endpoint{peer})
+	ipv4, ipv6 := rulesFor(dropAll, []endpoint{peer})
 	assert.Equal(t, `*filter
 :WARREN-FAULT - [0:0]
 -A WARREN-FAULT -s 172.18.0.3 -j DROP
@@ -26,13 +29,52 @@ COMMIT`, ipv6)
 }
 
 func TestFamilyWithoutPeersHasNoRules(t *testing.T) {
-	peer := Endpoint{Name: "rabbit2", Addresses: []netip.Addr{netip.MustParseAddr("172.18.0.3")}}
-	_, ipv6 := RulesFor(DropAll, []Endpoint{peer})
+	peer := endpoint{Name: "rabbit2", Addresses: []netip.Addr{netip.MustParseAddr("172.18.0.3")}}
+	_, ipv6 := rulesFor(dropAll, []endpoint{peer})
 	assert.Empty(t, ipv6)
 }
 
 func TestFilterWithoutPeersIsAnError(t *testing.T) {
-	err := Filter{Node: topology.NodeOutput{Name: "rabbit1"}, Rule: DropAll}.Apply(t.Context(),
+	err := filter{Node: topology.NodeOutput{Name: "rabbit1"}, Rule: dropAll}.Apply(t.Context(),
 		nil)
 	assert.ErrorContains(t, err, "nothing to do to the network of rabbit1")
+}
+
+// scripts are the shell programs that faults run in containers.
+var scripts = map[string]string{
+	"clearScript": clearScript, "findScript": findScript + `echo "$found"`, "applyScript": applyScript,
+	"probeScript": probeScript, "countScript": countScript, "flapScript": flapScript,
+}
+
+func shellcheck(t *testing.T, script string) (string, error) {
+	t.Helper()
+	path, err := exec.LookPath("shellcheck")
+	if err != nil {
+		t.Skip("shellcheck is not installed")
+	}
+	// SC2016: the inner shell expands what stands between single quotes.
+	cmd := exec.CommandContext(t.Context(), path, "--shell=bash", "--exclude=SC2016", "-")
+	cmd.Stdin = strings.NewReader(script)
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func TestScriptsPassShellcheck(t *testing.T) {
+	for name, script := range scripts {
+		out, err := shellcheck(t, script)
+		assert.NoError(t, err, "%s: %s", name, out)
+	}
+	_, err := shellcheck(t, `rm $1`)
+	assert.Error(t, err, "shellcheck accepts what it must refuse")
+}
+
+// A port at which nobody listens is refused, which is an answer. No connection goes to all hosts at once:
+// that fails immediately, and nobody has answered.
+func TestOnlyAHostCanAnswer(t *testing.T) {
+	for address, want := range map[string]string{"127.0.0.1": `^\d+\n$`, "255.255.255.255": "^silent\n$"} {
+		output, err := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", probeScript, "warren",
+			address, "1", "1").Output()
+		require.NoError(t, err)
+		assert.Regexp(t, want, string(output), address)
+	}
 }

@@ -22,11 +22,11 @@ func needsHosts(c *cluster.Cluster) error {
 		return errors.New("needs several hosts, and the stack runs on one engine")
 	}
 	return parallel.Each(hosts, func(h topology.Host) error {
-		ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+		ctx, cancel := context.WithTimeout(context.Background(), effectTimeout)
 		defer cancel()
-		err := HaveImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
-		if errors.Is(err, ErrNoImage) { // images/build makes it on this machine only
-			err = fmt.Errorf("%w %s: run `make fault-tools STACK=%s`", ErrNoImage, topology.NetworkToolsImage,
+		err := haveImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
+		if errors.Is(err, errNoImage) { // images/build makes it on this machine only
+			err = fmt.Errorf("%w %s: run `make fault-tools STACK=%s`", errNoImage, topology.NetworkToolsImage,
 				c.Stack())
 		}
 		if err != nil {
@@ -101,7 +101,7 @@ func losingHosts(injection Injection, err error, hosts ...topology.Host) (Inject
 	return t, nil
 }
 
-// TakesPrometheus tells whether a fault takes away the host that the stack's own Prometheus is on.
+// TakesPrometheus reports whether a fault takes away the host that the stack's own Prometheus is on.
 func TakesPrometheus(injection Injection, c *cluster.Cluster) bool {
 	t, ok := injection.(hostLoss)
 	return ok && slices.Contains(t.hosts, prometheusHost(c))

@@ -118,7 +118,7 @@ func listenOn(t *testing.T, c *cluster.Cluster) {
 // awaitContainer waits until the container of a host listens. The host answers before.
 func awaitContainer(t *testing.T, h hosts.Host) {
 	t.Helper()
-	require.NoError(t, Await(t.Context(), Timeout, func(ctx context.Context) error {
+	require.NoError(t, await(t.Context(), effectTimeout, func(ctx context.Context) error {
 		return h.Dial(ctx, topology.AgentPort)
 	}))
 }

@@ -172,7 +172,7 @@ const hostProbeSeconds = "1"
 // probeHost returns how long it takes to connect from one host to the agent on another, which need not
 // listen: a refusal is an answer. It reports false if there is none.
 func probeHost(ctx context.Context, c *cluster.Cluster, from, to topology.Host) (time.Duration, bool, error) {
-	printed, err := shellOn(c, from).run(ctx, ProbeScript, to.Address,
+	printed, err := shellOn(c, from).run(ctx, probeScript, to.Address,
 		strconv.Itoa(topology.AgentPort), hostProbeSeconds)
 	if err != nil {
 		return 0, false, err
@@ -186,7 +186,7 @@ func probeHost(ctx context.Context, c *cluster.Cluster, from, to topology.Host) 
 
 // awaitNoLink waits until a host does not reach another.
 func awaitNoLink(ctx context.Context, c *cluster.Cluster, from, to topology.Host) error {
-	return Await(ctx, Timeout, func(ctx context.Context) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		took, answered, err := probeHost(ctx, c, from, to)
 		if err == nil && answered {
 			err = fmt.Errorf("host %s still reaches host %s (in %s)", from.Name, to.Name, took)
@@ -197,7 +197,7 @@ func awaitNoLink(ctx context.Context, c *cluster.Cluster, from, to topology.Host
 
 // awaitLink waits until a host reaches another, and takes so long for it at least.
 func awaitLink(ctx context.Context, c *cluster.Cluster, from, to topology.Host, least time.Duration) error {
-	return Await(ctx, Timeout, func(ctx context.Context) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		took, answered, err := probeHost(ctx, c, from, to)
 		switch {
 		case err != nil:

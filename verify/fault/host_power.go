@@ -80,7 +80,7 @@ func (h labHost) restore(ctx context.Context) error {
 	if err := h.do(ctx, "on"); err != nil {
 		return err
 	}
-	return Await(ctx, Timeout, h.ping)
+	return await(ctx, effectTimeout, h.ping)
 }
 
 // loseHost takes the power of the leader's host.
@@ -132,7 +132,7 @@ func silenceHost(ctx context.Context, host topology.Host, command, what string) 
 		if err := h.do(ctx, command); err != nil {
 			return err
 		}
-		return Await(ctx, Timeout, func(ctx context.Context) error {
+		return await(ctx, effectTimeout, func(ctx context.Context) error {
 			if h.ping(ctx) == nil {
 				return fmt.Errorf("host %s still answers", host.Name)
 			}
@@ -174,7 +174,7 @@ func restartEngineOf(
 		if err := h.do(ctx, "restart-engine"); err != nil {
 			return err
 		}
-		return Await(ctx, Timeout, func(ctx context.Context) error {
+		return await(ctx, effectTimeout, func(ctx context.Context) error {
 			after, err := c.Inspect(ctx, leader.Container)
 			switch {
 			case err != nil:

@@ -53,10 +53,8 @@ func (t hostShell) run(ctx context.Context, script string, args ...string) (prin
 func (t hostShell) config(script string, args []string) *container.Config {
 	return &container.Config{
 		Image:      topology.NetworkToolsImage,
-		Entrypoint: append([]string{"bash", "-euo", "pipefail", "-c", script, "warren"}, args...),
-		Labels: map[string]string{
-			topology.LabelStack: t.stack, topology.LabelRole: topology.RoleFault, topology.LabelNode: t.host.Name,
-		},
+		Entrypoint: bash(script, args...),
+		Labels:     labels(t.stack, topology.RoleFault, t.host.Name),
 	}
 }
 
@@ -75,7 +73,7 @@ func (t hostShell) containers(ctx context.Context) ([]container.Summary, error) 
 
 // rules runs a script that prints the packet filters which faults have left on the host.
 func (t hostShell) rules(ctx context.Context, script string) (string, error) {
-	if err := HaveImage(ctx, t.docker, topology.NetworkToolsImage); errors.Is(err, ErrNoImage) {
+	if err := haveImage(ctx, t.docker, topology.NetworkToolsImage); errors.Is(err, errNoImage) {
 		return "", nil // so nobody can have filtered anything
 	}
 	return t.run(ctx, script, hostRuleComment)

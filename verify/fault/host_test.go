@@ -78,7 +78,7 @@ func TestWhatIsLeftOnHostsIsFound(t *testing.T) {
 		"GET /containers/json": enginetest.Says(`[{"Id": "0123456789abcdef"}]`),
 	}}
 	c := enginetest.Open(t, stackconfig.Config{Hosts: enginetest.Hosts(engine.Start(t))})
-	left, err := DescribeLeftovers(t.Context(), c)
+	left, err := Leftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Equal(t, []string{"host h1: a container 0123456789ab that injects a fault"}, left)
 	require.Error(t, healHosts(t.Context(), c), "two of the hosts are gone")

@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/moby/moby/api/types/container"
-
 	"warren/internal/parallel"
 	"warren/operate/cluster"
 )
@@ -17,7 +15,7 @@ import (
 // impairment is something that happens to the packets between all nodes.
 type impairment struct {
 	what string
-	rule Rule
+	rule filterRule
 	// netfault are the arguments of that program, if the rule hands packets to it. netem would do such things
 	// for a whole interface, clients included, and not every kernel has it.
 	netfault string
@@ -25,7 +23,7 @@ type impairment struct {
 }
 
 // A probe sends packets from a sidecar to a peer. The error says what is missing from their fate.
-type probe func(context.Context, *Sidecar, Endpoint) error
+type probe func(context.Context, *sidecar, endpoint) error
 
 // toNetfault is the target of rules that hand packets to netfault, in the node's sidecar, through a netfilter
 // queue. Without netfault they pass at once.
@@ -40,14 +38,14 @@ func (i impairment) inject(ctx context.Context, c *cluster.Cluster, _ Target) (I
 	if err != nil {
 		return nil, err
 	}
-	return Interfere(ctx, c, i.what, filters, func(ctx context.Context, s *Sidecar, f Filter) error {
+	return interfere(ctx, c, i.what, filters, func(ctx context.Context, s *sidecar, f filter) error {
 		if i.netfault != "" {
 			if err := s.Launch(ctx, "exec netfault "+netfaultQueue+" "+i.netfault); err != nil {
 				return fmt.Errorf("start netfault for %s: %w", f.Node.Name, err)
 			}
 		}
-		return Await(ctx, Timeout, func(ctx context.Context) error {
-			return parallel.Each(f.Peers, func(peer Endpoint) error {
+		return await(ctx, effectTimeout, func(ctx context.Context) error {
+			return parallel.Each(f.Peers, func(peer endpoint) error {
 				if err := i.probe(ctx, s, peer); err != nil {
 					return fmt.Errorf("between %s and %s %w", f.Node.Name, peer.Name, err)
 				}
@@ -58,22 +56,22 @@ func (i impairment) inject(ctx context.Context, c *cluster.Cluster, _ Target) (I
 }
 
 // everyNode returns a filter with the same rule between all nodes that run.
-func everyNode(ctx context.Context, c *cluster.Cluster, apply Rule) ([]Filter, error) {
-	var filters []Filter
+func everyNode(ctx context.Context, c *cluster.Cluster, apply filterRule) ([]filter, error) {
+	var filters []filter
 	for _, node := range c.Nodes() {
-		state, err := c.State(ctx, node.Container)
+		has, err := hasNetwork(ctx, c, node)
 		if err != nil {
 			return nil, err
 		}
-		if state != container.StateRunning && state != container.StatePaused {
-			continue // it has no network
+		if !has {
+			continue
 		}
-		peers, err := LocatePeers(ctx, c, PeersOf(c, node))
+		peers, err := locatePeers(ctx, c, peersOf(c, node))
 		if err != nil {
 			return nil, err
 		}
 		if len(peers) > 0 {
-			filters = append(filters, Filter{Node: node, Peers: peers, Rule: apply})
+			filters = append(filters, filter{Node: node, Peers: peers, Rule: apply})
 		}
 	}
 	if len(filters) == 0 {
@@ -83,7 +81,7 @@ func everyNode(ctx context.Context, c *cluster.Cluster, apply Rule) ([]Filter, e
 }
 
 // randomly is the rule that sends some percent of the packets for a peer to a target of iptables.
-func randomly(percent float64, target string) Rule {
+func randomly(percent float64, target string) filterRule {
 	return func(peer netip.Addr) []string {
 		return []string{fmt.Sprintf("-d %s -m statistic --mode random --probability %.2f -j %s",
 			peer, percent/100, target)}
@@ -96,7 +94,7 @@ func delayPackets(by time.Duration) impairment {
 		what:     fmt.Sprintf("slowed the network between all nodes down to %s there and back", 2*by),
 		rule:     func(peer netip.Addr) []string { return []string{fmt.Sprintf("-d %s -j %s", peer, toNetfault)} },
 		netfault: "delay " + by.String(),
-		probe: func(ctx context.Context, s *Sidecar, peer Endpoint) error {
+		probe: func(ctx context.Context, s *sidecar, peer endpoint) error {
 			took, err := s.Connect(ctx, peer)
 			if err == nil && took < 2*by {
 				err = fmt.Errorf("a connection takes %s, and should take %s", took, 2*by)
@@ -143,7 +141,7 @@ func corruptPackets(percent float64) impairment {
 		what:     fmt.Sprintf("flipped a bit in %g %% of the packets between all nodes", percent),
 		rule:     randomly(percent, toNetfault),
 		netfault: "corrupt",
-		probe: func(ctx context.Context, s *Sidecar, _ Endpoint) error {
+		probe: func(ctx context.Context, s *sidecar, _ endpoint) error {
 			if _, err := s.Run(ctx, damageScript); err != nil {
 				return fmt.Errorf("no damaged packet arrives: %w", err)
 			}
@@ -171,7 +169,7 @@ const burstScript = `for ((i = 0; i < $2; i++)); do printf %1024s "" >"/dev/udp/
 // dropped returns a probe that sends so many packets to a peer, and fails unless the node's filters have lost
 // some.
 func dropped(packets int, unless string) probe {
-	return func(ctx context.Context, s *Sidecar, peer Endpoint) error {
+	return func(ctx context.Context, s *sidecar, peer endpoint) error {
 		if _, err := s.Run(ctx, burstScript, peer.Addresses[0].String(), strconv.Itoa(packets)); err != nil {
 			return err
 		}
@@ -185,7 +183,7 @@ func dropped(packets int, unless string) probe {
 
 // pinged returns a probe that pings a peer, and has a bash condition judge what came back ($replies).
 func pinged(condition, unless string) probe {
-	return func(ctx context.Context, s *Sidecar, peer Endpoint) error {
+	return func(ctx context.Context, s *sidecar, peer endpoint) error {
 		met, err := s.Run(ctx, `replies=$(ping -c 100 -i 0.005 -W 1 "$1" || true)
 if `+condition+`; then echo yes; else echo no; fi`, peer.Addresses[0].String())
 		if err == nil && met != "yes" {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/moby/moby/api/types/container"
@@ -16,28 +15,17 @@ import (
 	"warren/topology"
 )
 
-// Leftover is something that a fault did and nobody undid.
-type Leftover struct {
-	// Where is the node or container it was found in.
-	Where string `json:"where"`
-	// What says what it is.
-	What string `json:"what"`
-}
-
-// String is one line for people.
-func (l Leftover) String() string { return l.Where + ": " + l.What }
-
-// Leftovers returns what HealAll would undo, nodes that do not run excepted: those may have been stopped by
-// an operator.
-func Leftovers(ctx context.Context, c *cluster.Cluster) ([]Leftover, error) {
+// Leftovers returns what HealAll would undo, a line each. Nodes that do not run are left out: those may have
+// been stopped by an operator.
+func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 	var mutex sync.Mutex
-	var found []Leftover
+	var found []string
 	add := func(where, format string, args ...any) {
 		mutex.Lock()
 		defer mutex.Unlock()
-		found = append(found, Leftover{where, fmt.Sprintf(format, args...)})
+		found = append(found, where+": "+fmt.Sprintf(format, args...))
 	}
-	sidecars, err := ContainersByRole(ctx, c, topology.RoleFault)
+	sidecars, err := ContainersByRole(ctx, c, topology.RoleFault, "")
 	if err != nil {
 		return nil, err
 	}
@@ -45,12 +33,12 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]Leftover, error) {
 		where := cmp.Or(sidecar.Labels[topology.LabelNode], "engine")
 		add(where, "a container %.12s that injects a fault", sidecar.ID)
 	}
-	lying, err := NodesOnFaultyDisks(ctx, c)
+	onDisks, err := nodesOnFaultyDisks(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	for _, node := range lying {
-		add(node.Name, "its volume is on the simulated disk of a fault")
+	for _, node := range onDisks {
+		add(node.Name, "its volume is on the faulty disk of a fault")
 	}
 	err = parallel.Each(breakable(c), func(containerName string) error {
 		state, err := c.State(ctx, containerName)
@@ -60,7 +48,7 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]Leftover, error) {
 		if state == container.StatePaused {
 			add(containerName, "the container is paused")
 		}
-		throttled, err := Throttled(ctx, c, containerName)
+		throttled, err := throttled(ctx, c, containerName)
 		if throttled {
 			add(containerName, "the container gets only a part of one processor")
 		}
@@ -74,12 +62,12 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]Leftover, error) {
 		if err != nil || state != container.StateRunning {
 			return err
 		}
-		rules, err := FindFilters(ctx, c, node)
+		filtered, err := isFiltered(ctx, c, node)
 		if err != nil {
 			return err
 		}
-		if rules != "" {
-			add(node.Name, "packet filters in the chain %s", Chain)
+		if filtered {
+			add(node.Name, "packet filters in the chain %s", chain)
 		}
 		left, err := marks(ctx, c, node)
 		for _, mark := range left {
@@ -94,36 +82,26 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]Leftover, error) {
 		}
 		return err
 	}))
-	slices.SortFunc(found, func(a, b Leftover) int { return strings.Compare(a.String(), b.String()) })
+	slices.Sort(found)
 	return found, err
 }
 
-// DescribeLeftovers is Leftovers as text, a line each.
-func DescribeLeftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
-	found, err := Leftovers(ctx, c)
-	lines := make([]string, len(found))
-	for i, leftover := range found {
-		lines[i] = leftover.String()
-	}
-	return lines, err
-}
-
 // HealAll undoes all that faults have done to a cluster, whoever injected them, and returns when that is seen
-// to be done: containers that are paused, throttled or stopped, packet filters, simulated disks, limits,
+// to be done: containers that are paused, throttled or stopped, packet filters, faulty disks, limits,
 // cookies, nodes out of the cluster, memberships that have become unhealthy. Whether the cluster has
-// recovered is for health.WaitHealthy to say.
+// recovered is for doctor.WaitHealthy to say.
 func HealAll(ctx context.Context, c *cluster.Cluster) error {
 	err := errors.Join(
 		healHosts(ctx, c),          // first: what is on a host without power can't be healed
-		RemoveSidecars(ctx, c, ""), // also those of no node
+		removeSidecars(ctx, c, ""), // also those of no node
 		parallel.Each(breakable(c), func(containerName string) error {
-			return errors.Join(Unpause(ctx, c, containerName), Unthrottle(ctx, c, containerName))
+			return errors.Join(unpause(ctx, c, containerName), unthrottle(ctx, c, containerName))
 		}),
-		parallel.Each(c.Nodes(), func(node topology.NodeOutput) error { return ClearFilters(ctx, c, node) }),
+		parallel.Each(c.Nodes(), func(node topology.NodeOutput) error { return clearFilters(ctx, c, node) }),
 	)
-	err = errors.Join(err, UnmountDisks(ctx, c))
+	err = errors.Join(err, unmountDisks(ctx, c))
 	// With the network whole, nodes that wait for each other at boot can find each other, and start together.
-	err = errors.Join(err, StartAll(ctx, c, breakable(c)...))
+	err = errors.Join(err, startAll(ctx, c, breakable(c)...))
 	for _, node := range c.Nodes() {
 		err = errors.Join(err, repairMarked(ctx, c, node))
 	}

@@ -25,7 +25,7 @@ func TestContainersThatAreGoneHaveNothingLeft(t *testing.T) {
 	assert.Empty(t, left)
 }
 
-// A run that was killed while it looked for simulated disks leaves a container that belongs to no node.
+// A run that was killed while it looked for faulty disks leaves a container that belongs to no node.
 func TestWhatBelongsToNoNodeIsHealed(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /containers/json": enginetest.Says(`[{"Id": "probe"}]`),
@@ -34,7 +34,7 @@ func TestWhatBelongsToNoNodeIsHealed(t *testing.T) {
 	c := enginetest.Open(t, stackconfig.Config{})
 	left, err := Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	assert.Equal(t, []Leftover{{Where: "engine", What: "a container probe that injects a fault"}}, left)
+	assert.Equal(t, []string{"engine: a container probe that injects a fault"}, left)
 	require.NoError(t, HealAll(t.Context(), c))
 	assert.Contains(t, engine.Requests(), "DELETE /containers/probe")
 	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Membership+"/start")

@@ -42,7 +42,7 @@ func (f Fault) inside(who selector, change nodeChange) Fault {
 func (n nodeChange) inject(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
 	return Inject(ctx, v.say(n.what),
 		func(ctx context.Context) error {
-			return wait.AtMost(context.WithoutCancel(ctx), Bound(ctx, BootTimeout), func(ctx context.Context) error {
+			return wait.AtMost(context.WithoutCancel(ctx), stretched(ctx, bootTimeout), func(ctx context.Context) error {
 				return parallel.Each(v.nodes, func(node topology.NodeOutput) error {
 					if err := setMark(ctx, c, node, n.mark); err != nil {
 						return err

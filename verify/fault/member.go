@@ -33,7 +33,7 @@ func resetNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput
 			return err
 		}
 	}
-	return Await(ctx, Timeout, func(ctx context.Context) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		in, err := isMember(ctx, c, node)
 		if err == nil && in {
 			err = fmt.Errorf("the peers of %s still count it as a member", node.Name)
@@ -64,7 +64,7 @@ func emptyVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	}) {
 		return fmt.Errorf("container %s has no volume at %s", node.Container, topology.DataPath)
 	}
-	cleaner, err := OpenVolume(ctx, c, node)
+	cleaner, err := openVolume(ctx, c, node)
 	if err != nil {
 		return err
 	}
@@ -85,13 +85,13 @@ func rejoin(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) e
 	}
 	if state == container.StateRunning {
 		err = startApp(ctx, c, node)
-	} else if err = StartAll(ctx, c, node.Container); err == nil {
+	} else if err = startAll(ctx, c, node.Container); err == nil {
 		err = awaitServing(ctx, c, node)
 	}
 	if err != nil {
 		return err
 	}
-	err = Await(ctx, BootTimeout, func(ctx context.Context) error {
+	err = await(ctx, bootTimeout, func(ctx context.Context) error {
 		in, err := isMember(ctx, c, node)
 		if err == nil && !in {
 			err = fmt.Errorf("the peers of %s do not count it as a member", node.Name)
@@ -114,8 +114,8 @@ const replicaTimeout = time.Minute
 // restoreReplicas waits until the node's replicas take part. Those that do not, because the cluster knows
 // them and the node does not, are taken out of their queues; those that queues lack are put back.
 func restoreReplicas(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	peer := PeersOf(c, node)[0]
-	err := Await(ctx, replicaTimeout, func(ctx context.Context) error {
+	peer := peersOf(c, node)[0]
+	err := await(ctx, replicaTimeout, func(ctx context.Context) error {
 		return replicasOnline(ctx, c, peer, node)
 	})
 	if err == nil {
@@ -139,12 +139,12 @@ func restoreReplicas(ctx context.Context, c *cluster.Cluster, node topology.Node
 	}
 	for vhost, names := range lacking(queues, len(c.Nodes())) {
 		_, err := c.Run(ctx, peer.Container, "rabbitmq-queues", "grow", node.NodeName, "all", "--errors-only",
-			"--vhost-pattern", pattern(vhost), "--queue-pattern", pattern(names...))
+			"--vhost-pattern", exactPattern(vhost), "--queue-pattern", exactPattern(names...))
 		if err != nil {
 			return err
 		}
 	}
-	return Await(ctx, BootTimeout, func(ctx context.Context) error {
+	return await(ctx, bootTimeout, func(ctx context.Context) error {
 		return replicasOnline(ctx, c, peer, node)
 	})
 }
@@ -166,7 +166,7 @@ func replicasOnline(ctx context.Context, c *cluster.Cluster, peer, node topology
 	return nil
 }
 
-// offline tells whether a queue counts on a replica on a node, which does not take part.
+// offline reports whether a queue counts on a replica on a node, which does not take part.
 func offline(queue cluster.Queue, node topology.NodeOutput) bool {
 	return slices.Contains(queue.Members, node.NodeName) && !slices.Contains(queue.Online, node.NodeName)
 }
@@ -182,8 +182,8 @@ func lacking(queues []cluster.Queue, nodes int) map[string][]string {
 	return found
 }
 
-// pattern is a regular expression that matches names and nothing else.
-func pattern(names ...string) string {
+// exactPattern is a regular expression that matches names and nothing else.
+func exactPattern(names ...string) string {
 	quoted := make([]string, len(names))
 	for i, name := range names {
 		quoted[i] = regexp.QuoteMeta(name)
@@ -191,10 +191,10 @@ func pattern(names ...string) string {
 	return "^(" + strings.Join(quoted, "|") + ")$"
 }
 
-// isMember tells whether the first other node that answers counts a node as a member.
+// isMember reports whether the first other node that answers counts a node as a member.
 func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (bool, error) {
 	var failures []error
-	for _, peer := range PeersOf(c, node) {
+	for _, peer := range peersOf(c, node) {
 		members, _, err := doctor.View(ctx, c, peer)
 		if err == nil {
 			return slices.Contains(members, node.NodeName), nil
@@ -215,7 +215,7 @@ func pauseMembership(ctx context.Context, c *cluster.Cluster, node topology.Node
 }
 
 func resumeMembership(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	return Unpause(ctx, c, node.Membership)
+	return unpause(ctx, c, node.Membership)
 }
 
 // reviveMembership lets a membership that is unhealthy do its work again. One that has seen its node without

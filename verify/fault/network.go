@@ -2,9 +2,10 @@ package fault
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -16,33 +17,33 @@ import (
 )
 
 // A proof returns when a filter is seen to be in effect, from the sidecar of its node.
-type proof = func(context.Context, *Sidecar, Filter) error
+type proof = func(context.Context, *sidecar, filter) error
 
-// Interfere puts filters in effect, has the caller's proof that they are, and heals them.
+// interfere puts filters in effect, has the caller's proof that they are, and heals them.
 //
 // Only what nodes say to each other is filtered: clients, the load balancer and the management API reach
 // every node as before, unless a filter is for them.
-func Interfere(ctx context.Context, c *cluster.Cluster, what string, filters []Filter,
+func interfere(ctx context.Context, c *cluster.Cluster, what string, filters []filter,
 	prove proof) (Injection, error) {
 	injected := &Injected{What: what}
 	inEffect := false
 	injected.Undo = func(ctx context.Context) error {
 		if inEffect { // it may be healed again
 			inEffect = false
-			if over := overOn(ctx, c, filters); len(over) > 0 {
+			if over := unfilteredNodes(ctx, c, filters); len(over) > 0 {
 				injected.After = fmt.Sprintf("on %s, the fault ended before it was healed, because the node had "+
-					"stopped or restarted", NameList(over))
+					"stopped or restarted", nameList(over))
 			}
 		}
 		// Another fault may end a node at any moment, and start it again. What fails because of that is tried
 		// again, with the nodes that run then.
-		return Await(ctx, networkHealTimeout, func(ctx context.Context) error {
-			if err := parallel.Each(filters, func(f Filter) error {
-				return ClearFilters(ctx, c, f.Node)
+		return await(ctx, networkHealTimeout, func(ctx context.Context) error {
+			if err := parallel.Each(filters, func(f filter) error {
+				return clearFilters(ctx, c, f.Node)
 			}); err != nil {
 				return err
 			}
-			return parallel.Each(filters, func(f Filter) error { return reconnected(ctx, c, f) })
+			return parallel.Each(filters, func(f filter) error { return awaitReconnected(ctx, c, f) })
 		})
 	}
 	return injected.by(ctx, func(ctx context.Context) error {
@@ -53,13 +54,13 @@ func Interfere(ctx context.Context, c *cluster.Cluster, what string, filters []F
 }
 
 // applyFilters puts filters in effect, all together, and returns when that is proved.
-func applyFilters(ctx context.Context, c *cluster.Cluster, filters []Filter,
+func applyFilters(ctx context.Context, c *cluster.Cluster, filters []filter,
 	prove proof) error {
-	sidecars := make([]*Sidecar, len(filters))
+	sidecars := make([]*sidecar, len(filters))
 	var opening errgroup.Group
 	for i, f := range filters {
 		opening.Go(func() (err error) {
-			sidecars[i], err = OpenSidecar(ctx, c, f.Node)
+			sidecars[i], err = openSidecar(ctx, c, f.Node)
 			return err
 		})
 	}
@@ -79,119 +80,101 @@ func applyFilters(ctx context.Context, c *cluster.Cluster, filters []Filter,
 	return group.Wait()
 }
 
-// overOn returns the nodes on which filters are not in effect any more: one that was started again has a new
+// unfilteredNodes returns the nodes on which filters are not in effect any more: one that was started again has a new
 // network. A node that can't be looked at is left out.
-func overOn(ctx context.Context, c *cluster.Cluster, filters []Filter) []topology.NodeOutput {
-	over := make([]bool, len(filters))
-	var looking errgroup.Group
+func unfilteredNodes(ctx context.Context, c *cluster.Cluster, filters []filter) []topology.NodeOutput {
+	nodes := make([]topology.NodeOutput, len(filters))
+	var looking sync.WaitGroup
 	for i, f := range filters {
-		looking.Go(func() error {
-			state, err := c.State(ctx, f.Node.Container)
-			if err != nil {
-				return err
+		looking.Go(func() {
+			if filtered, err := isFiltered(ctx, c, f.Node); err == nil && !filtered {
+				nodes[i] = f.Node
 			}
-			rules := ""
-			if state == container.StateRunning || state == container.StatePaused {
-				rules, err = FindFilters(ctx, c, f.Node)
-			}
-			over[i] = err == nil && rules == ""
-			return err
 		})
 	}
-	_ = looking.Wait()
-	var nodes []topology.NodeOutput
-	for i, f := range filters {
-		if over[i] {
-			nodes = append(nodes, f.Node)
-		}
-	}
-	return nodes
+	looking.Wait()
+	return slices.DeleteFunc(nodes, func(node topology.NodeOutput) bool { return node.Name == "" })
 }
 
 // networkHealTimeout is how long healing may take. One try gives up after half a minute if a node is not reached.
 const networkHealTimeout = 3 * time.Minute
 
-// reconnected makes sure that a node reaches those it was filtered from, as far as they run. They may have
+// awaitReconnected makes sure that a node reaches those it was filtered from, as far as they run. They may have
 // new addresses by now.
-func reconnected(ctx context.Context, c *cluster.Cluster, f Filter) (err error) {
+func awaitReconnected(ctx context.Context, c *cluster.Cluster, f filter) error {
 	state, err := c.State(ctx, f.Node.Container)
 	if err != nil || state != container.StateRunning {
 		return err
 	}
-	var peers []Endpoint
+	var peers []endpoint
 	for _, peer := range f.Peers {
-		containerName := c.Outputs().LoadBalancer.Container
+		containerName := haproxy(c)
 		if node, err := c.Node(peer.Name); err == nil {
 			containerName = node.Container
 		}
 		if state, err := c.State(ctx, containerName); err != nil || state != container.StateRunning {
 			continue
 		}
-		now, err := Locate(ctx, c, peer.Name, containerName, peer.Port)
+		now, err := locate(ctx, c, peer.Name, containerName, peer.Port)
 		if err != nil {
 			return err
 		}
 		peers = append(peers, now)
 	}
-	s, err := OpenSidecar(ctx, c, f.Node)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, s.Close(context.WithoutCancel(ctx))) }()
-	return s.Connected(ctx, f.Node.Name, peers)
+	return inSidecar(ctx, c, f.Node, func(s *sidecar) error { return s.Connected(ctx, f.Node.Name, peers) })
 }
 
-// ProveCut waits until no new connection gets through, which proves a partition.
-func ProveCut(ctx context.Context, s *Sidecar, f Filter) error {
-	return Await(ctx, Timeout, func(ctx context.Context) error {
+// proveCut waits until no new connection gets through, which proves a partition.
+func proveCut(ctx context.Context, s *sidecar, f filter) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		return s.Separated(ctx, f.Node.Name, f.Peers)
 	})
 }
 
 // filterPeers puts a rule in effect between a node and some of its peers.
 func filterPeers(ctx context.Context, c *cluster.Cluster, what string, node topology.NodeOutput,
-	peers []topology.NodeOutput, rule Rule, prove proof) (Injection, error) {
-	located, err := LocatePeers(ctx, c, peers)
+	peers []topology.NodeOutput, rule filterRule, prove proof) (Injection, error) {
+	located, err := locatePeers(ctx, c, peers)
 	if err != nil {
 		return nil, err
 	}
-	return Interfere(ctx, c, what, []Filter{{Node: node, Peers: located, Rule: rule}}, prove)
+	return interfere(ctx, c, what, []filter{{Node: node, Peers: located, Rule: rule}}, prove)
 }
 
 // isolate cuts a node off from all its peers.
 func isolate(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
 	node := v.nodes[0]
-	return filterPeers(ctx, c, v.say("cut %s off from its peers"), node, PeersOf(c, node), DropAll, ProveCut)
+	return filterPeers(ctx, c, v.say("cut %s off from its peers"), node, peersOf(c, node), dropAll, proveCut)
 }
 
 // cutPair cuts the connection between the first two nodes, as the tutorial does; the others see both.
 func cutPair(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
 	nodes := c.Nodes()
 	what := fmt.Sprintf("cut %s and %s off from each other", nodes[0].Name, nodes[1].Name)
-	return filterPeers(ctx, c, what, nodes[0], nodes[1:2], DropAll, ProveCut)
+	return filterPeers(ctx, c, what, nodes[0], nodes[1:2], dropAll, proveCut)
 }
 
 // cutRing leaves every node with a majority, and no two with the same one.
 func cutRing(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
 	nodes := c.Nodes()
-	var filters []Filter
+	var filters []filter
 	for i, unseen := range ring(len(nodes)) {
 		var far []topology.NodeOutput
 		for _, j := range unseen {
 			far = append(far, nodes[j])
 		}
-		peers, err := LocatePeers(ctx, c, far)
+		peers, err := locatePeers(ctx, c, far)
 		if err != nil {
 			return nil, err
 		}
-		filters = append(filters, Filter{Node: nodes[i], Peers: peers, Rule: DropAll})
+		filters = append(filters, filter{Node: nodes[i], Peers: peers, Rule: dropAll})
 	}
-	return Interfere(ctx, c, "left every node with a majority of its own, in a ring of "+NameList(nodes),
-		filters, ProveCut)
+	return interfere(ctx, c, "left every node with a majority of its own, in a ring of "+nameList(nodes),
+		filters, proveCut)
 }
 
-// MinimumRing is the fewest nodes that have a ring of different majorities.
-const MinimumRing = 5
+// minimumRing is the fewest nodes that have a ring of different majorities.
+const minimumRing = 5
 
 // ring returns, for each of n nodes in a ring, those it must not see: it sees as many neighbours on either
 // side as it needs for a majority.
@@ -214,13 +197,13 @@ func loseOneWay(ctx context.Context, c *cluster.Cluster, v victims) (Injection, 
 		return []string{fmt.Sprintf("-d %s -j DROP", peer), fmt.Sprintf("-s %s", peer)}
 	}
 	node := v.nodes[0]
-	return filterPeers(ctx, c, v.say("lost all that %s sent to its peers"), node, PeersOf(c, node), mute,
-		func(ctx context.Context, s *Sidecar, f Filter) error {
-			if err := ProveCut(ctx, s, f); err != nil {
+	return filterPeers(ctx, c, v.say("lost all that %s sent to its peers"), node, peersOf(c, node), mute,
+		func(ctx context.Context, s *sidecar, f filter) error {
+			if err := proveCut(ctx, s, f); err != nil {
 				return err
 			}
 			// What arrives is repeated by peers that wait for an acknowledgement, and attempts to connect.
-			return Await(ctx, Timeout, func(ctx context.Context) error {
+			return await(ctx, effectTimeout, func(ctx context.Context) error {
 				heard, err := s.Count(ctx, "-s")
 				if err == nil && heard == 0 {
 					err = fmt.Errorf("%s hears nothing from its peers, so the loss is not one-way", node.Name)
@@ -232,12 +215,12 @@ func loseOneWay(ctx context.Context, c *cluster.Cluster, v victims) (Injection, 
 
 // cutFromLoadBalancer cuts a node off from the load balancer; its peers and other clients reach it.
 func cutFromLoadBalancer(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
-	balancer, err := Locate(ctx, c, "the load balancer", haproxy(c), topology.AMQPPort)
+	balancer, err := locate(ctx, c, "the load balancer", haproxy(c), topology.AMQPPort)
 	if err != nil {
 		return nil, err
 	}
-	return Interfere(ctx, c, v.say("cut %s off from the load balancer"),
-		[]Filter{{Node: v.nodes[0], Peers: []Endpoint{balancer}, Rule: DropAll}}, ProveCut)
+	return interfere(ctx, c, v.say("cut %s off from the load balancer"),
+		[]filter{{Node: v.nodes[0], Peers: []endpoint{balancer}, Rule: dropAll}}, proveCut)
 }
 
 // A flapping link is cut for so long, then whole for so long, and so on.
@@ -250,20 +233,20 @@ const (
 func flapLink(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
 	node := v.nodes[0]
 	what := v.say("cut %s off from its peers") + fmt.Sprintf(" for %s of every %s", flapCut, flapCut+flapWhole)
-	return filterPeers(ctx, c, what, node, PeersOf(c, node), DropAll,
-		func(ctx context.Context, s *Sidecar, f Filter) error {
-			if err := ProveCut(ctx, s, f); err != nil {
+	return filterPeers(ctx, c, what, node, peersOf(c, node), dropAll,
+		func(ctx context.Context, s *sidecar, f filter) error {
+			if err := proveCut(ctx, s, f); err != nil {
 				return err
 			}
-			ipv4, ipv6 := RulesFor(f.Rule, f.Peers)
-			err := s.Launch(ctx, FlapScript, ipv4, ipv6, fmt.Sprint(flapCut.Seconds()), fmt.Sprint(flapWhole.Seconds()))
+			ipv4, ipv6 := rulesFor(f.Rule, f.Peers)
+			err := s.Launch(ctx, flapScript, ipv4, ipv6, fmt.Sprint(flapCut.Seconds()), fmt.Sprint(flapWhole.Seconds()))
 			if err != nil {
 				return fmt.Errorf("start flapping: %w", err)
 			}
 			if err := s.Connected(ctx, node.Name, f.Peers); err != nil {
 				return err
 			}
-			return ProveCut(ctx, s, f)
+			return proveCut(ctx, s, f)
 		})
 }
 
@@ -274,23 +257,23 @@ timeout 1 getent hosts "$1" || status=$?
 ((status == 124)) || { echo "a name server answers"; exit 1; }
 `
 
-// HideName leaves the other nodes without an answer when they ask for a node's address. So it is where the
+// hideName leaves the other nodes without an answer when they ask for a node's address. So it is where the
 // machine's name servers do not answer: Docker asks them for the names of containers that do not run.
-func HideName(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (Injection, error) {
-	hidden, err := LocatePeers(ctx, c, []topology.NodeOutput{node})
+func hideName(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (Injection, error) {
+	hidden, err := locatePeers(ctx, c, []topology.NodeOutput{node})
 	if err != nil {
 		return nil, err
 	}
 	questions := func(netip.Addr) []string { // they are lost where they arrive; who sends them notices nothing
 		return []string{fmt.Sprintf("-i lo -p udp -m string --algo bm --string %s -j DROP", node.Name)}
 	}
-	var filters []Filter
-	for _, other := range PeersOf(c, node) {
-		filters = append(filters, Filter{Node: other, Peers: hidden, Rule: questions})
+	var filters []filter
+	for _, other := range peersOf(c, node) {
+		filters = append(filters, filter{Node: other, Peers: hidden, Rule: questions})
 	}
-	return Interfere(ctx, c, "hid the address of "+node.Name, filters,
-		func(ctx context.Context, s *Sidecar, _ Filter) error {
-			return Await(ctx, Timeout, func(ctx context.Context) error {
+	return interfere(ctx, c, "hid the address of "+node.Name, filters,
+		func(ctx context.Context, s *sidecar, _ filter) error {
+			return await(ctx, effectTimeout, func(ctx context.Context) error {
 				_, err := s.Run(ctx, silentScript, node.Name)
 				return err
 			})

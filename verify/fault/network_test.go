@@ -39,7 +39,7 @@ func TestNodeThatEndsMeanwhileIsHealed(t *testing.T) {
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{})
 
-	_, err := Interfere(t.Context(), c, "cut it off", []Filter{{Node: c.Nodes()[0]}}, ProveCut)
+	_, err := interfere(t.Context(), c, "cut it off", []filter{{Node: c.Nodes()[0]}}, proveCut)
 	require.ErrorContains(t, err, "cannot join network")
 	assert.NotErrorIs(t, err, ErrNotHealed)
 }
@@ -64,7 +64,7 @@ func TestAFaultThatEndedWithItsNodeIsTold(t *testing.T) {
 				return "100", 0
 			case strings.HasSuffix(script, `echo "$found"`):
 				if filtered.Load() {
-					return "-N " + Chain, 0
+					return "-N " + chain, 0
 				}
 			default: // it sets the filters, or removes them
 				filtered.Store(strings.Contains(script, "iptables-restore"))
@@ -76,10 +76,10 @@ func TestAFaultThatEndedWithItsNodeIsTold(t *testing.T) {
 	c := enginetest.Open(t, stackconfig.Config{})
 	node := c.Nodes()[0]
 	address := netip.MustParseAddr("192.0.2.3")
-	peers := []Endpoint{{Name: "the load balancer", Addresses: []netip.Addr{address}}}
+	peers := []endpoint{{Name: "the load balancer", Addresses: []netip.Addr{address}}}
 	for _, restarted := range []bool{false, true} {
-		injection, err := Interfere(t.Context(), c, "cut it off",
-			[]Filter{{Node: node, Peers: peers, Rule: DropAll}}, ProveCut)
+		injection, err := interfere(t.Context(), c, "cut it off",
+			[]filter{{Node: node, Peers: peers, Rule: dropAll}}, proveCut)
 		require.NoError(t, err)
 		if restarted {
 			filtered.Store(false)

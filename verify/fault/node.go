@@ -20,7 +20,7 @@ func stopApp(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) 
 	if err := rabbitmqctl(ctx, c, node, "stop_app"); err != nil {
 		return err
 	}
-	return Await(ctx, Timeout, func(ctx context.Context) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		if c.Serves(ctx, node) {
 			return fmt.Errorf("%s still serves AMQP clients", node.Name)
 		}
@@ -31,7 +31,7 @@ func stopApp(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) 
 // startApp starts RabbitMQ on a node whose container runs, and waits until it serves. If the container was
 // only just started, its Erlang node may still be on its way up, and start RabbitMQ by itself.
 func startApp(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	err := Await(ctx, BootTimeout, func(ctx context.Context) error {
+	err := await(ctx, bootTimeout, func(ctx context.Context) error {
 		if c.Serves(ctx, node) {
 			return nil
 		}
@@ -45,8 +45,8 @@ func startApp(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 
 // awaitServing waits until a node listens for AMQP clients.
 func awaitServing(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	return Await(ctx, BootTimeout, func(ctx context.Context) error {
-		return Serving(ctx, c, node)
+	return await(ctx, bootTimeout, func(ctx context.Context) error {
+		return checkServing(ctx, c, node)
 	})
 }
 
@@ -76,7 +76,7 @@ func setLimit(resource string, raised bool, args ...string) nodeFunc {
 		if err := rabbitmqctl(ctx, c, node, args...); err != nil {
 			return err
 		}
-		return alarm(ctx, c, node, resource, raised)
+		return awaitAlarm(ctx, c, node, resource, raised)
 	}
 }
 
@@ -85,11 +85,11 @@ func rabbitmqctl(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	return err
 }
 
-// alarm waits until a node's own health check shows an alarm, or shows it no more.
-func alarm(
+// awaitAlarm waits until a node's own health check shows an alarm, or shows it no more.
+func awaitAlarm(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, resource string, want bool,
 ) error {
-	return Await(ctx, Timeout, func(ctx context.Context) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		check, err := c.Management(ctx, node).HealthCheckLocalAlarms()
 		if err != nil {
 			return fmt.Errorf("ask %s for its alarms: %w", node.Name, err)
@@ -140,13 +140,13 @@ func endRaftChaos(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 		`{N, _} <- ra_directory:list_registered(quorum_queues), whereis(N) =:= undefined], %s`+
 		`none = receive {'DOWN', _, _, Who, Why} -> {Who, Why} after %d -> none end, ok.`,
 		watchRaft, (chaosEvery + time.Second).Milliseconds())
-	return Await(ctx, BootTimeout, func(ctx context.Context) error {
+	return await(ctx, bootTimeout, func(ctx context.Context) error {
 		return rabbitmqctl(ctx, c, node, "eval", end)
 	})
 }
 
-// hasRaftChaos is the Requires of the chaos: older nodes do not have it.
-func hasRaftChaos(c *cluster.Cluster) error {
+// needsRaftChaos is the Requires of the chaos: older nodes do not have it.
+func needsRaftChaos(c *cluster.Cluster) error {
 	series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries)
 	if err == nil && !series.HasRaftChaos() {
 		err = fmt.Errorf("needs a RabbitMQ that has rabbit_chaos, as 4.3 does, and this is %s", series)

@@ -22,7 +22,7 @@ func kill(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error)
 			if err := c.Kill(ctx, name); err != nil {
 				return err
 			}
-			return AwaitState(ctx, c, name, container.StateExited)
+			return awaitState(ctx, c, name, container.StateExited)
 		})
 	})
 }
@@ -31,12 +31,12 @@ func kill(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error)
 func untilStarted(
 	ctx context.Context, c *cluster.Cluster, v victims, what string, do func(context.Context) error,
 ) (Injection, error) {
-	return Inject(ctx, what, do, func(ctx context.Context) error { return StartAll(ctx, c, v.containers...) })
+	return Inject(ctx, what, do, func(ctx context.Context) error { return startAll(ctx, c, v.containers...) })
 }
 
 // killWithoutDNS kills a node, and no name server answers the others about it.
 func killWithoutDNS(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
-	hidden, err := HideName(ctx, c, v.nodes[0])
+	hidden, err := hideName(ctx, c, v.nodes[0])
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func restart(ctx context.Context, c *cluster.Cluster, v victims) (Injection, err
 			if err := c.Start(ctx, node.Container); err != nil {
 				return err
 			}
-			if err := recovered(ctx, c); err != nil {
+			if err := awaitRecovered(ctx, c); err != nil {
 				return fmt.Errorf("after the restart of %s: %w", node.Name, err)
 			}
 		}
@@ -75,14 +75,14 @@ func restart(ctx context.Context, c *cluster.Cluster, v victims) (Injection, err
 	})
 }
 
-// recovered waits until the cluster is healthy again.
-func recovered(ctx context.Context, c *cluster.Cluster) error {
-	return doctor.WaitRecovered(ctx, c, BootTimeout)
+// awaitRecovered waits until the cluster is healthy again.
+func awaitRecovered(ctx context.Context, c *cluster.Cluster) error {
+	return doctor.WaitRecovered(ctx, c, bootTimeout)
 }
 
 // stopNode stops a node and makes sure that it went by itself.
 func stopNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	if err := c.Stop(ctx, node.Container, StopGrace); err != nil {
+	if err := c.Stop(ctx, node.Container, stopGrace); err != nil {
 		return err
 	}
 	inspected, err := c.Inspect(ctx, node.Container)
@@ -91,9 +91,9 @@ func stopNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 	}
 	const sigkilled = 128 + 9
 	if inspected.State.ExitCode == sigkilled {
-		return fmt.Errorf("%s did not stop within %s and was killed", node.Name, StopGrace)
+		return fmt.Errorf("%s did not stop within %s and was killed", node.Name, stopGrace)
 	}
-	return AwaitState(ctx, c, node.Container, container.StateExited)
+	return awaitState(ctx, c, node.Container, container.StateExited)
 }
 
 // pause freezes all processes of containers until it is healed: their peers and clients hear nothing, and no
@@ -105,7 +105,7 @@ func pause(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error
 				if err := c.Pause(ctx, name); err != nil {
 					return err
 				}
-				return AwaitState(ctx, c, name, container.StatePaused)
+				return awaitState(ctx, c, name, container.StatePaused)
 			})
 		},
 		func(ctx context.Context) error { return unpauseAll(ctx, c, v.containers) })
@@ -139,11 +139,11 @@ func pauseFor(length time.Duration) action {
 }
 
 func unpauseAll(ctx context.Context, c *cluster.Cluster, containers []string) error {
-	return parallel.Each(containers, func(name string) error { return Unpause(ctx, c, name) })
+	return parallel.Each(containers, func(name string) error { return unpause(ctx, c, name) })
 }
 
-// Unpause unpauses a container that is paused.
-func Unpause(ctx context.Context, c *cluster.Cluster, containerName string) error {
+// unpause unpauses a container that is paused.
+func unpause(ctx context.Context, c *cluster.Cluster, containerName string) error {
 	state, err := c.State(ctx, containerName)
 	if err != nil {
 		return err
@@ -153,5 +153,5 @@ func Unpause(ctx context.Context, c *cluster.Cluster, containerName string) erro
 			return err
 		}
 	}
-	return AwaitOtherState(ctx, c, containerName, container.StatePaused)
+	return awaitOtherState(ctx, c, containerName, container.StatePaused)
 }

@@ -22,9 +22,9 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestDisksLieUnderTraffic plays every fault of disks, or those that WARREN_TEST_FAULTS names. They take
+// TestFaultyDisksUnderTraffic plays every fault of disks, or those that WARREN_TEST_FAULTS names. They take
 // effect only where something is written.
-func TestDisksLieUnderTraffic(t *testing.T) {
+func TestFaultyDisksUnderTraffic(t *testing.T) {
 	c := livetest.Open(t)
 	rig := scenario.ClusterRig{
 		Cluster: c,

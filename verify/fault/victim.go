@@ -40,7 +40,7 @@ func on(who selector, do action) Injector {
 }
 
 func nodeVictims(role string, nodes ...topology.NodeOutput) victims {
-	v := victims{name: NameList(nodes), role: role, nodes: nodes}
+	v := victims{name: nameList(nodes), role: role, nodes: nodes}
 	for _, node := range nodes {
 		v.containers = append(v.containers, node.Container)
 	}
@@ -78,7 +78,7 @@ func follower(ctx context.Context, c *cluster.Cluster, target Target) (victims, 
 	if err != nil {
 		return victims{}, err
 	}
-	others := append(nodes[1:], PeersOf(c, nodes[0])...)
+	others := append(nodes[1:], peersOf(c, nodes[0])...)
 	if len(others) == 0 {
 		return victims{}, fmt.Errorf("queue %q is on the only node", target.Queue)
 	}
@@ -125,15 +125,15 @@ func followersHelper(ctx context.Context, c *cluster.Cluster, target Target) (vi
 	return victims{name: "the helper of " + v.name, containers: []string{v.nodes[0].Membership}}, nil
 }
 
-// PeersOf returns the stack's nodes but one.
-func PeersOf(c *cluster.Cluster, node topology.NodeOutput) []topology.NodeOutput {
+// peersOf returns the stack's nodes but one.
+func peersOf(c *cluster.Cluster, node topology.NodeOutput) []topology.NodeOutput {
 	return slices.DeleteFunc(slices.Clone(c.Nodes()), func(n topology.NodeOutput) bool {
 		return n.Name == node.Name
 	})
 }
 
-// NameList lists nodes for people.
-func NameList(nodes []topology.NodeOutput) string {
+// nameList lists nodes for people.
+func nameList(nodes []topology.NodeOutput) string {
 	list := make([]string, len(nodes))
 	for i, node := range nodes {
 		list[i] = node.Name

@@ -56,9 +56,9 @@ func (h History) records() int {
 	return len(h.Faults) + len(h.Events) + len(h.Publishes) + len(h.Deliveries) + len(h.Declarations)
 }
 
-// Read reads what Write wrote. Records may be in any order; the first line must describe the history. If
+// read reads what Write wrote. Records may be in any order; the first line must describe the history. If
 // records are missing, Read fails: without its last deliveries, a history would show a loss.
-func Read(r io.Reader) (History, error) {
+func read(r io.Reader) (History, error) {
 	var h History
 	written := 0
 	lines := json.NewDecoder(bufio.NewReader(r))
@@ -133,7 +133,7 @@ func Load(path string) (History, error) {
 			return History{}, fmt.Errorf("load history %s: %w", path, err)
 		}
 	}
-	h, err := Read(r)
+	h, err := read(r)
 	if err != nil {
 		return History{}, fmt.Errorf("load history %s: %w", path, err)
 	}

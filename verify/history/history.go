@@ -107,7 +107,7 @@ const (
 	NoFault = "no-fault"
 )
 
-// Harmless tells whether nothing was done to the cluster in the window.
+// Harmless reports whether nothing was done to the cluster in the window.
 func (f FaultWindow) Harmless() bool { return f.Fault == Nothing || f.Fault == NoFault }
 
 // Span is a stretch of time.
@@ -119,7 +119,7 @@ type Span struct {
 // Length is how long the span lasts.
 func (s Span) Length() time.Duration { return s.To - s.From }
 
-// Overlaps tells whether the two spans have a moment in common.
+// Overlaps reports whether the two spans have a moment in common.
 func (s Span) Overlaps(o Span) bool { return s.From < o.To && o.From < s.To }
 
 // The paths that are not a node's own.
@@ -158,7 +158,7 @@ type History struct {
 	Paths []string `json:"paths"`
 	// Traffic is the time during which producers published; availability is judged over it.
 	Traffic Span `json:"traffic"`
-	// Drained tells that consumers ran on after the producers stopped, until nothing more arrived. Without it
+	// Drained reports that consumers ran on after the producers stopped, until nothing more arrived. Without it
 	// a message that was not delivered may just not have been delivered yet.
 	Drained bool `json:"drained"`
 	// Overlapping says that several faults were in the cluster at once.

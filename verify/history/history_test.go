@@ -195,7 +195,7 @@ func TestReadSortsByTime(t *testing.T) {
 	shuffled.Publishes[0], shuffled.Publishes[1] = shuffled.Publishes[1], shuffled.Publishes[0]
 	var b bytes.Buffer
 	require.NoError(t, shuffled.Write(&b))
-	got, err := Read(&b)
+	got, err := read(&b)
 	require.NoError(t, err)
 	assert.Equal(t, sample(), got)
 }
@@ -205,7 +205,7 @@ func TestReadRefusesAHistoryThatWasCutShort(t *testing.T) {
 	require.NoError(t, sample().Write(&b))
 	lines := strings.SplitAfter(strings.TrimSpace(b.String()), "\n")
 	for kept := 1; kept < len(lines); kept++ {
-		_, err := Read(strings.NewReader(strings.Join(lines[:kept], "")))
+		_, err := read(strings.NewReader(strings.Join(lines[:kept], "")))
 		assert.ErrorContains(t, err, "incomplete", "%d lines", kept)
 	}
 }
@@ -219,7 +219,7 @@ func TestReadRefusesWhatIsNotAHistory(t *testing.T) {
 		"broken line":    {`{"history":{}}` + "\n" + `{"publish":`, "record 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := Read(strings.NewReader(c.text))
+			_, err := read(strings.NewReader(c.text))
 			require.Error(t, err)
 			assert.Contains(t, err.Error(), c.says)
 		})

@@ -142,7 +142,7 @@ func (r *Recorder) learn(id string, news fate) {
 	}
 }
 
-// isMissing tells whether a message was confirmed and has not reached everybody whom it is for. The lock must
+// isMissing reports whether a message was confirmed and has not reached everybody whom it is for. The lock must
 // be held.
 func (r *Recorder) isMissing(f fate) bool {
 	if f.stored || r.audience != Everyone {

@@ -92,7 +92,7 @@ func (r Run) Pace() string {
 		"%s. %s", Duration(r.Speed.Restart), Duration(r.Speed.Gap), limits)
 }
 
-// Watched tells whether alerts were recorded in any scenario.
+// Watched reports whether alerts were recorded in any scenario.
 func (r Run) Watched() bool {
 	return slices.ContainsFunc(r.Scenarios, func(s Scenario) bool { return len(s.Alerts) > 0 })
 }

@@ -17,8 +17,8 @@ import (
 // Plan is a plan of faults that overlap, and how each of them is injected.
 type Plan struct {
 	Schedule
-	// Most is how many nodes may be impaired at once; 0 leaves that to the plan.
-	Most int
+	// MaxImpaired is how many nodes may be impaired at once; 0 leaves that to the plan.
+	MaxImpaired int
 	// Find returns how the fault of a name is injected; nil stands for fault.Find.
 	Find func(name string) (fault.Fault, error)
 	// Again is the command that plays the plan again, but for the workload; empty if there is none.
@@ -47,7 +47,7 @@ func Overlapping(
 		return Scenario{}, fmt.Errorf("%s is too short for a fault", length)
 	}
 	s := Planned(fmt.Sprintf("overlap-%d", seed), plan)
-	s.Plan.Most = most
+	s.Plan.MaxImpaired = most
 	s.Plan.Again = fmt.Sprintf("bin/warren verify --stack %s --overlap %d --duration %s --seed %d --rate %g "+
 		"--size %d", c.Stack(), most, length, seed, rig.Traffic.Rate, rig.Traffic.Size)
 	return s, nil
@@ -89,7 +89,7 @@ func Planned(name string, plan Schedule) Scenario {
 func (p *play) overlap(ctx context.Context) error {
 	p.phase("overlap")
 	o := overlap{play: p, began: time.Now(), inUse: map[string]chan struct{}{}}
-	if most := p.scenario.Plan.Most; most > 0 {
+	if most := p.scenario.Plan.MaxImpaired; most > 0 {
 		o.inUse[impaired] = make(chan struct{}, most)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -180,11 +180,11 @@ func (o *overlap) entry(ctx context.Context, entry Entry) (err error) {
 	}
 	if err != nil {
 		window.Healed() // by Inject
-		o.tell(name, "did not take effect: "+err.Error())
+		o.record(name, "did not take effect: "+err.Error())
 		return nil
 	}
 	window.Injected()
-	o.tell(name, injection.String())
+	o.record(name, injection.String())
 	o.mu.Lock()
 	o.effective++
 	o.mu.Unlock()
@@ -196,7 +196,7 @@ func (o *overlap) entry(ctx context.Context, entry Entry) (err error) {
 	defer cancelHeal()
 	err = injection.Heal(heal)
 	if found := aftermath(injection); found != "" {
-		o.tell(name, found)
+		o.record(name, found)
 	}
 	if err != nil {
 		return fmt.Errorf("heal %s: %w", name, err)
@@ -214,7 +214,7 @@ func (o *overlap) uses(entry Entry, f fault.Fault) []string {
 	var uses []string
 	if entry.Node != "" {
 		uses = append(uses, entry.Node)
-		if o.scenario.Plan.Most > 0 {
+		if o.scenario.Plan.MaxImpaired > 0 {
 			uses = append(uses, impaired)
 		}
 	}
@@ -252,8 +252,8 @@ func (o *overlap) reserve(ctx context.Context, what string) (release func(), err
 	}
 }
 
-// tell puts what became of a fault into the history and the report.
-func (o *overlap) tell(name, text string) {
+// record puts what became of a fault into the history and the report.
+func (o *overlap) record(name, text string) {
 	o.recorder.Event(history.Fault, name, text)
 	o.mu.Lock()
 	defer o.mu.Unlock()

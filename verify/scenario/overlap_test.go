@@ -316,7 +316,7 @@ func TestNodeIsImpairedUntilItServes(t *testing.T) {
 			{Fault: "killed", Node: "rabbit1", From: 0, To: 20 * time.Millisecond},
 			{Fault: "killed", Node: "rabbit2", From: 40 * time.Millisecond, To: 60 * time.Millisecond},
 		})
-		s.Plan.Most = most
+		s.Plan.MaxImpaired = most
 		s.Plan.Find = func(string) (fault.Fault, error) {
 			return fault.Fault{Inject: func(_ context.Context, _ *cluster.Cluster, at fault.Target) (
 				fault.Injection, error) {

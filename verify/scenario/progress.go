@@ -15,7 +15,7 @@ import (
 type Progress struct {
 	Scenario, Phase string
 	Elapsed         time.Duration
-	// Changed tells that the phase has just begun.
+	// Changed reports that the phase has just begun.
 	Changed bool
 	Counts  history.Counts
 }
@@ -29,15 +29,15 @@ type progressState struct {
 	phase string
 }
 
-// begin tells that a phase begins.
+// begin reports that a phase begins.
 func (p *play) begin(phase string) {
 	p.current.mu.Lock()
 	p.current.phase = phase
 	p.current.mu.Unlock()
-	p.tell(true)
+	p.reportProgress(true)
 }
 
-func (p *play) tell(changed bool) {
+func (p *play) reportProgress(changed bool) {
 	if p.Progress == nil {
 		return
 	}
@@ -59,7 +59,7 @@ func (p *play) tick() (stop func()) {
 			case <-done:
 				return
 			case <-ticker.C:
-				p.tell(false)
+				p.reportProgress(false)
 			}
 		}
 	})

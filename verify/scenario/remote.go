@@ -21,20 +21,17 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
-	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
 	"warren/verify/report"
 	"warren/verify/traffic"
 )
 
-// MERGED: package remote plays scenarios on clusters that Warren has not made. It knows the addresses at which AMQP
-// clients reach them, and breaks them by commands of the user's.
-
 // remoteStall is how long the same may be wrong with a cluster until it counts as not recovering.
 const remoteStall = 5 * time.Minute
 
-// RemoteRig is a cluster that is known by its addresses.
+// RemoteRig plays scenarios on a cluster that Warren has not made. It knows the addresses at which AMQP
+// clients reach it, and the cluster is broken by commands of the user's: see CommandFault.
 type RemoteRig struct {
 	// URIs are AMQP URIs with credentials, one for each node or load balancer: never print them.
 	URIs []string
@@ -157,7 +154,7 @@ func (c RemoteRig) connect(uri string) (*amqp.Connection, error) {
 
 // UseFaultyDisks implements scenario.Rig. There are none.
 func (RemoteRig) UseFaultyDisks(context.Context) error {
-	return errors.New("the disks of a cluster that Warren has not made cannot be told to lie")
+	return errors.New("the disks of a cluster that Warren has not made cannot be replaced by faulty ones")
 }
 
 // remoteQueue is that of the queue that carries the traffic. It is the same for every run: over AMQP, nobody
@@ -289,8 +286,6 @@ func CommandFault(inject, heal string, warnings io.Writer) fault.Fault {
 	}
 	f := fault.Fault{
 		Name: "command", Description: "A command breaks the cluster, and another heals it.",
-		Expect:   checker.Expectation{},
-		Requires: func(*cluster.Cluster) error { return nil },
 		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (fault.Injection, error) {
 			return &fault.Injected{What: "ran the command that breaks the cluster", Undo: heals}, breaks(ctx)
 		},

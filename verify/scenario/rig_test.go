@@ -1,11 +1,18 @@
 package scenario
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/test/enginetest"
 	"warren/topology"
@@ -39,4 +46,100 @@ func TestAHostThatIsGoneKeepsNoOtherFromBeingHealed(t *testing.T) {
 	require.Error(t, ClusterRig{Cluster: c}.HealAll(t.Context()))
 	require.Equal(t, "h1", c.Nodes()[0].Host)
 	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Container+"/start")
+}
+
+// slowRig takes longer to heal than the same may fail, and leaves the nodes dead if it is cut short.
+type slowRig struct {
+	fakeRig
+	tries int // how many it takes
+}
+
+func (r *slowRig) HealAll(ctx context.Context) error {
+	if err := wait.Sleep(ctx, 3*time.Minute); err != nil {
+		return fmt.Errorf("all nodes are dead: %w", err)
+	}
+	if err := r.fakeRig.HealAll(ctx); err != nil || r.count("heal all") >= r.tries {
+		return err
+	}
+	return errors.New("the engine does not answer")
+}
+
+// On a slow machine, taking nodes off their disks and starting them takes minutes.
+func TestHealingAllIsNotCutShort(t *testing.T) {
+	for tries, healed := range map[int]bool{1: true, 2: true, 10: false} {
+		synctest.Test(t, func(t *testing.T) {
+			rig := &slowRig{tries: tries}
+			err := quick(rig).healAll(t.Context())
+			if healed {
+				assert.NoError(t, err)
+			} else {
+				assert.ErrorContains(t, err, "the engine does not answer")
+			}
+			assert.Equal(t, min(tries, 2), rig.count("heal all"), "it ends if the same fails for a minute")
+		})
+	}
+}
+
+// The engine may still be stopping a node for a run that was killed.
+func TestASuiteStartsIfHealingFailsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		suite := Suite{Runner: quick(&slowRig{tries: 2}), Dir: t.TempDir()}
+		_, err := suite.Play(t.Context(), slices.Values([]Scenario{}))
+		assert.NoError(t, err)
+	})
+}
+
+// interruptedRig is interrupted while it heals for the n-th time.
+type interruptedRig struct {
+	fakeRig
+	n         int
+	interrupt context.CancelFunc
+}
+
+func (r *interruptedRig) HealAll(ctx context.Context) error {
+	if r.count("heal all")+1 == r.n {
+		r.interrupt()
+	}
+	return r.fakeRig.HealAll(ctx)
+}
+
+// To heal what an earlier run or scenario has left, all nodes may be killed and started again.
+func TestInterruptCutsNoHealingShort(t *testing.T) {
+	broken := Single(fakeFault("broken", nil, errors.New("no effect")), hold)
+	next := Single(fakeFault("next", &fakeInjection{}, nil), hold)
+	for n, test := range map[int]struct {
+		says   string
+		played int
+		healed int
+	}{
+		1: {"the run ended before its first scenario: context canceled", 0, 1},
+		3: {"", 1, 4}, // the second time is that of the scenario itself, and the fourth ends the run
+	} {
+		ctx, interrupt := context.WithCancel(t.Context())
+		rig := &interruptedRig{n: n, interrupt: interrupt}
+		run, err := Suite{Runner: quick(rig), Dir: t.TempDir()}.Play(ctx, slices.Values([]Scenario{broken, next}))
+		if test.says == "" {
+			assert.NoError(t, err)
+		} else {
+			assert.EqualError(t, err, test.says)
+		}
+		assert.Len(t, run.Scenarios, test.played)
+		assert.Equal(t, test.healed, rig.count("heal all"))
+	}
+}
+
+// A fault may kill a node several times and then fail, because it could not be measured to be in effect.
+func TestLossUnderAFaultWithoutEffectIsFound(t *testing.T) {
+	for _, unhealthy := range []error{nil, errors.New("rabbit2 is not running")} {
+		rig := &fakeRig{unhealthy: unhealthy, keeps: true}
+		result, _ := quick(rig).Play(t.Context(),
+			Single(fakeFault("bit-flipped", nil, errors.New("nobody has read it")), hold))
+		assert.Contains(t, result.Error, "inject bit-flipped: nobody has read it")
+		if unhealthy == nil {
+			assert.Equal(t, 1, result.Verdict.Lost.Count)
+		} else {
+			assert.Zero(t, result.Verdict.Lost.Count)
+			assert.Contains(t, result.Error, "the cluster did not recover from that: rabbit2 is not running")
+		}
+	}
 }

@@ -83,7 +83,7 @@ type Runner struct {
 type Rig interface {
 	// WaitHealthy waits until nothing is wrong with the cluster; the error says what still is.
 	WaitHealthy(ctx context.Context) error
-	// UseFaultyDisks puts the nodes on disks that can be told to lie, if they are not on such disks yet. HealAll
+	// UseFaultyDisks puts the nodes on faulty disks, if they are not on such disks yet. HealAll
 	// undoes it.
 	UseFaultyDisks(ctx context.Context) error
 	// Prepare creates the queues for a scenario, and Clear deletes them. The target is that which most traffic
@@ -109,9 +109,9 @@ type RunningTraffic interface {
 	// Consumers go on.
 	StopProducers(ctx context.Context) error
 	// Drain waits until every confirmed message was delivered, and returns how many are missing. It gives up,
-	// without an error, when nothing has been delivered for the time of patience. Every delivery starts that
+	// without an error, when nothing has been delivered for the timeout. Every delivery starts that
 	// time again.
-	Drain(ctx context.Context, patience time.Duration) (missing int, err error)
+	Drain(ctx context.Context, timeout time.Duration) (missing int, err error)
 	// Close stops everything that still runs. The error is of clients that had ended by themselves.
 	Close(ctx context.Context) error
 }
@@ -169,7 +169,7 @@ type play struct {
 	recorder *history.Recorder
 	result   *report.Scenario
 	current  progressState
-	// unhealed tells that a fault could not be healed.
+	// unhealed reports that a fault could not be healed.
 	unhealed atomic.Bool
 }
 
@@ -179,7 +179,7 @@ func (p *play) run(ctx context.Context) (err error) {
 	if p.scenario.needsFaultyDisks() {
 		p.phase("disks")
 		if err := wait.AtMost(ctx, p.Limits.Inject, p.Rig.UseFaultyDisks); err != nil {
-			return fmt.Errorf("put the nodes on simulated disks: %w", err)
+			return fmt.Errorf("put the nodes on faulty disks: %w", err)
 		}
 	}
 	p.phase("check")
@@ -257,7 +257,7 @@ func (p *play) step(ctx context.Context, step Step, target fault.Target) error {
 	if err := wait.Sleep(ctx, step.Pause); err != nil {
 		return err
 	}
-	if err := p.inflict(ctx, step, target); err != nil {
+	if err := p.injectAndHeal(ctx, step, target); err != nil {
 		return err
 	}
 	return p.recover(ctx, step.Fault.Name)
@@ -276,8 +276,8 @@ func (p *play) recover(ctx context.Context, from string) error {
 	return nil
 }
 
-// inflict injects one fault, holds it and heals it. It heals on every way out, a panic included.
-func (p *play) inflict(ctx context.Context, step Step, target fault.Target) (err error) {
+// injectAndHeal injects one fault, holds it and heals it. It heals on every way out, a panic included.
+func (p *play) injectAndHeal(ctx context.Context, step Step, target fault.Target) (err error) {
 	name := step.Fault.Name
 	p.phase("inject")
 	window := p.recorder.FaultBegins(name)

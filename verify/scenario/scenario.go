@@ -145,7 +145,7 @@ func Random(faults []fault.Fault, n int, seed uint64, length time.Duration) Scen
 	}
 }
 
-// needsFaultyDisks tells whether one of the faults needs the nodes on disks that can be told to lie.
+// needsFaultyDisks reports whether one of the faults needs the nodes on faulty disks.
 func (s Scenario) needsFaultyDisks() bool {
 	return slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.FaultyDisks })
 }

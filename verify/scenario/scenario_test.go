@@ -71,7 +71,7 @@ func (r *fakeRig) Prepare(_ context.Context, name string) (fault.Target, error) 
 	return fault.Target{VHost: "/", Queue: name}, r.prepare
 }
 func (r *fakeRig) Clear(context.Context, fault.Target) error { r.call("clear"); return nil }
-func (r *fakeRig) UseFaultyDisks(context.Context) error      { r.call("lying disks"); return nil }
+func (r *fakeRig) UseFaultyDisks(context.Context) error      { r.call("faulty disks"); return nil }
 func (r *fakeRig) HealAll(ctx context.Context) error {
 	r.call("heal all")
 	return errors.Join(r.healAll, ctx.Err())
@@ -449,16 +449,16 @@ func TestSuiteHealsAfterAScenarioThatFailed(t *testing.T) {
 	assert.Equal(t, 4, rig.count("heal all"), "also by the one that failed, and before the next")
 }
 
-// TestSuitePutsNodesOnLyingDisksAndTakesThemOff keeps nodes on such disks from one scenario that needs them
+// TestSuitePutsNodesOnFaultyDisksAndTakesThemOff keeps nodes on such disks from one scenario that needs them
 // to the next, and no longer.
-func TestSuitePutsNodesOnLyingDisksAndTakesThemOff(t *testing.T) {
+func TestSuitePutsNodesOnFaultyDisksAndTakesThemOff(t *testing.T) {
 	usual := Single(fakeFault("usual", &fakeInjection{}, nil), hold)
-	lying := Single(fakeFault("lying", &fakeInjection{}, nil), hold)
-	lying.Steps[0].Fault.FaultyDisks = true
+	faulty := Single(fakeFault("faulty", &fakeInjection{}, nil), hold)
+	faulty.Steps[0].Fault.FaultyDisks = true
 	for want, scenarios := range map[string][]Scenario{
-		"heal all, heal all":                                     {usual},
-		"heal all, lying disks, lying disks, heal all":           {lying, lying},
-		"heal all, lying disks, heal all, lying disks, heal all": {lying, usual, lying},
+		"heal all, heal all":                                       {usual},
+		"heal all, faulty disks, faulty disks, heal all":           {faulty, faulty},
+		"heal all, faulty disks, heal all, faulty disks, heal all": {faulty, usual, faulty},
 	} {
 		rig := &fakeRig{}
 		_, err := Suite{Runner: quick(rig), Dir: t.TempDir()}.Play(t.Context(),
@@ -466,7 +466,7 @@ func TestSuitePutsNodesOnLyingDisksAndTakesThemOff(t *testing.T) {
 		require.NoError(t, err)
 		var calls []string
 		for _, call := range rig.calls {
-			if call == "heal all" || call == "lying disks" {
+			if call == "heal all" || call == "faulty disks" {
 				calls = append(calls, call)
 			}
 		}

@@ -43,14 +43,6 @@ func (p Schedule) String() string {
 	return strings.Join(lines, "; ")
 }
 
-// Length is when the last fault ends.
-func (p Schedule) Length() (length time.Duration) {
-	for _, e := range p {
-		length = max(length, e.To)
-	}
-	return length
-}
-
 // recoveryTime is how long a node counts as impaired after it was healed: it boots, and catches up. Who plays a
 // plan waits longer on a slower machine.
 const recoveryTime = 20 * time.Second

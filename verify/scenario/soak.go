@@ -32,15 +32,15 @@ type SoakConfig struct {
 	Round time.Duration
 	// Seed is that of the first plan. Each next plan has the next number.
 	Seed uint64
-	// Most is how many nodes may be impaired at once.
-	Most int
+	// MaxImpaired is how many nodes may be impaired at once.
+	MaxImpaired int
 }
 
 // Soak soaks a cluster. An error means that there is no complete report; how it went is in the run.
 func Soak(ctx context.Context, cfg SoakConfig) (report.Run, error) {
 	cluster := cfg.Rig.Cluster
 	// What cannot be drawn at all is said at once.
-	if _, err := Overlapping(ctx, cfg.Rig, cfg.Most, cfg.Round, cfg.Seed); err != nil {
+	if _, err := Overlapping(ctx, cfg.Rig, cfg.MaxImpaired, cfg.Round, cfg.Seed); err != nil {
 		return report.Run{}, err
 	}
 	suite := cfg.Suite
@@ -58,12 +58,12 @@ func Soak(ctx context.Context, cfg SoakConfig) (report.Run, error) {
 	var began time.Time // the first round
 	var failure error
 	draw := func(seed uint64) (Scenario, bool) {
-		plan, err := Overlapping(ctx, cfg.Rig, cfg.Most, cfg.Round, seed)
+		plan, err := Overlapping(ctx, cfg.Rig, cfg.MaxImpaired, cfg.Round, seed)
 		failure = err
 		return cfg.round(plan, seed, time.Since(began)), err == nil
 	}
 	run, err := suite.Play(ctx, func(yield func(Scenario) bool) {
-		if yield(Measurement()) {
+		if yield(measurement()) {
 			began = time.Now()
 			rounds(began.Add(cfg.For), cfg.Seed, draw)(yield)
 		}
@@ -126,10 +126,10 @@ const (
 	calmShare = 4
 	// calmEnough is how long calm rounds must last before every container's memory can be judged, with two
 	// minutes for one that was just restarted.
-	calmEnough = enough + 2*time.Minute
+	calmEnough = minWatchTime + 2*time.Minute
 )
 
-// calm tells whether the round that begins so long after the soak is a calm one: a restart frees memory, and
+// calm reports whether the round that begins so long after the soak is a calm one: a restart frees memory, and
 // hides that it grows.
 func (cfg SoakConfig) calm(after time.Duration) bool {
 	return cfg.For >= calmFrom && after >= cfg.For-max(cfg.For/calmShare, calmLeast)
@@ -151,13 +151,13 @@ func calmTime(rounds []report.Scenario) time.Duration {
 
 // calmed is a plan in which no fault restarts a container.
 func calmed(s Scenario) Scenario {
-	plan, most := s.Plan.Schedule, s.Plan.Most
+	plan, most := s.Plan.Schedule, s.Plan.MaxImpaired
 	for i, entry := range plan {
 		if f, _ := fault.Find(entry.Fault); f.Overlap.Gentler != "" {
 			plan[i].Fault = f.Overlap.Gentler
 		}
 	}
 	s = Planned(calmPrefix+strings.TrimPrefix(s.Name, "overlap-"), plan)
-	s.Plan.Most = most
+	s.Plan.MaxImpaired = most
 	return s
 }

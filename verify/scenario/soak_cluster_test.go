@@ -97,7 +97,7 @@ func TestRoundsLoseNothing(t *testing.T) {
 	defer end()
 	played := 0
 	run, err := Soak(ctx, SoakConfig{
-		Rig: rig, Workloads: workloads, For: time.Hour, Round: 20 * time.Second, Seed: 7, Most: 1,
+		Rig: rig, Workloads: workloads, For: time.Hour, Round: 20 * time.Second, Seed: 7, MaxImpaired: 1,
 		Suite: Suite{
 			Runner: Runner{Cluster: c, Rig: rig, Limits: DefaultLimits()},
 			Run:    NewRun(rig, 7), Dir: t.TempDir(), Before: rig.Sweep,

@@ -88,7 +88,7 @@ func TestMemoryThatWasNeverJudgedIsTold(t *testing.T) {
 // The kernel may count no memory for containers.
 func TestAnEngineThatTellsNoMemoryIsNoProblem(t *testing.T) {
 	used := []report.Memory{
-		{Of: "rabbit1"}, {Of: "load balancer"}, memory(harness, func(int) int { return 400 })}
+		{Of: "rabbit1"}, {Of: "load balancer"}, memory(harnessName, func(int) int { return 400 })}
 	problems, notes := judgeMemory(used, true)
 	assert.Empty(t, problems)
 	assert.Equal(t, []string{"The engine does not tell how much memory its containers use."}, notes)
@@ -135,10 +135,10 @@ func TestCalmRoundsRestartNothing(t *testing.T) {
 		all = append(all, f.Name)
 	}
 	stormy := Planned("overlap-9", plan(all...))
-	stormy.Plan.Most = 2
+	stormy.Plan.MaxImpaired = 2
 	calm := calmed(stormy)
 	assert.Equal(t, "calm-9", calm.Name)
-	assert.Equal(t, 2, calm.Plan.Most)
+	assert.Equal(t, 2, calm.Plan.MaxImpaired)
 	require.Len(t, calm.Plan.Schedule, len(all))
 	for i, entry := range calm.Plan.Schedule {
 		assert.NotRegexp(t, "killed|out-of-memory", entry.Fault)
@@ -166,7 +166,7 @@ func TestStartsAreCounted(t *testing.T) {
 }
 
 func TestMemoryOfThisProcess(t *testing.T) {
-	bytes, err := resident()
+	bytes, err := residentMemory()
 	require.NoError(t, err)
 	assert.Greater(t, bytes, uint64(1<<20))
 	assert.Less(t, bytes, uint64(1<<34))

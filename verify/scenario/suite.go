@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"warren/verify/checker"
+	"warren/verify/fault"
+	"warren/verify/history"
 	"warren/verify/report"
 )
 
@@ -64,7 +66,7 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 		return run, fmt.Errorf("the run ended before its first scenario: %w", context.Cause(ctx))
 	}
 	defer func() { err = errors.Join(err, s.Runner.healAll(ctx)) }() // also disks and helpers
-	lying := false                                                   // the nodes may be on simulated disks
+	faulty := false                                                  // the nodes may be on faulty disks
 	for scenario := range scenarios {
 		played := len(run.Scenarios)
 		failed := played > 0 && run.Scenarios[played-1].Error != ""
@@ -78,12 +80,12 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 			}
 			return run, fmt.Errorf("the run ended before %s: %w", scenario.Name, context.Cause(ctx))
 		}
-		if lying && !scenario.needsFaultyDisks() {
+		if faulty && !scenario.needsFaultyDisks() {
 			if err := s.Runner.healAll(ctx); err != nil {
 				return run, err
 			}
 		}
-		lying = scenario.needsFaultyDisks()
+		faulty = scenario.needsFaultyDisks()
 		if s.Before != nil {
 			if err := s.Before(ctx); err != nil {
 				return run, err
@@ -119,7 +121,7 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 	return run, nil
 }
 
-// interrupted tells whether somebody wants to end it.
+// interrupted reports whether somebody wants to end it.
 func interrupted(ctx context.Context) bool { return ctx.Err() != nil }
 
 // shrink says which are the fewest faults of a failed plan that still fail in a way in which the plan did.
@@ -131,7 +133,7 @@ func (s Suite) shrink(ctx context.Context, failed Scenario, how report.Scenario)
 	smallest, err := shrinkSchedule(failed.Plan.Schedule, func(part Schedule) (bool, error) {
 		tries++
 		again := Planned(fmt.Sprintf("%s-part-%d", failed.Name, tries), part)
-		again.Plan.Most, again.Plan.Find, again.Rig = failed.Plan.Most, failed.Plan.Find, failed.Rig
+		again.Plan.MaxImpaired, again.Plan.Find, again.Rig = failed.Plan.MaxImpaired, failed.Plan.Find, failed.Rig
 		if err := s.Runner.healAll(ctx); err != nil {
 			return false, err
 		}
@@ -170,4 +172,37 @@ func waysToFail(s report.Scenario) []string {
 		ways = append(ways, s.Error[:strings.IndexAny(s.Error+":", ":\n")])
 	}
 	return ways
+}
+
+// Measured puts Measurement before the first scenario whose limits follow from it. Workloads that nobody is
+// served with while a node is down have no such limits. With many queues, a restart measures their number
+// and not the machine.
+func Measured(scenarios []Scenario, workload string) []Scenario {
+	first := slices.IndexFunc(scenarios, Scenario.timed)
+	if g, _ := checker.GuaranteeOf(workload); first < 0 || g.Unreplicated || g.EachQueue {
+		return scenarios
+	}
+	return slices.Insert(slices.Clone(scenarios), first, measurement())
+}
+
+// measurement is the scenario by which a Suite learns how fast the machine is.
+func measurement() Scenario {
+	s := Single(fault.Restart(), 0)
+	s.measures = true
+	return s
+}
+
+// timed reports whether a scenario depends on the machine's speed. The faults of a plan slow each other down.
+func (s Scenario) timed() bool {
+	return s.Plan != nil ||
+		slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.Expect.Timed() })
+}
+
+// speedOf is how fast the machine was in the history of a scenario that measures it; zero if the node did not
+// come back.
+func speedOf(h history.History) history.Speed {
+	if len(h.Faults) == 0 || h.Faults[0].Injected == 0 {
+		return history.Speed{}
+	}
+	return history.Speed{Restart: h.Faults[0].Injected - h.Faults[0].Begun, Gap: checker.UsualGap(h)}
 }

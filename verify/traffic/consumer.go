@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"warren/clients"
+	"warren/internal/wait"
 	"warren/topology"
 	"warren/verify/history"
 )
@@ -99,4 +103,55 @@ func (t *Traffic) stateChange(name string) func(state string, err error) {
 		}
 		t.recorder.Event(history.Client, name, state)
 	}
+}
+
+// earlyWork is how long a consumer that acknowledges early works on a message. At the usual rate it does not
+// keep up, so that it always has received more than it has worked on.
+const earlyWork = 12 * time.Millisecond
+
+// startEarlyConsumer starts a consumer that has the broker take every message for consumed once it was sent
+// (basic.consume with no-ack), as many an application does. What it has received and not worked on is lost
+// with its connection.
+func (t *Traffic) startEarlyConsumer(path Path, queue string) {
+	name := "consumer " + path.Name
+	t.reconnect(t.consuming, &t.consumers, name, path, func(b *plainConn) error {
+		return b.each(queue, true, func(d amqp.Delivery) bool {
+			time.Sleep(earlyWork)
+			m := clients.Message{ID: d.MessageId, Body: d.Body}
+			t.recorder.Received(history.Delivery{ID: identify(m), Consumer: name, Path: path.Name,
+				Redelivered: d.Redelivered})
+			return true
+		})
+	})
+}
+
+const (
+	// hangingPrefetch is how many messages a consumer takes before it hangs.
+	hangingPrefetch = 10
+	// hangTime is how long it does.
+	hangTime = 2 * time.Second
+)
+
+// startHangingConsumer starts a consumer that takes some messages, does nothing with them for a while, and
+// vanishes; then it comes again. It ends with the producers, so that others get what it had.
+func (t *Traffic) startHangingConsumer(producing context.Context, path Path, queue string) {
+	name := "hanging consumer " + path.Name
+	t.reconnect(producing, &t.producers, name, path, func(b *plainConn) error {
+		defer b.vanish()
+		if err := b.Qos(hangingPrefetch, 0, false); err != nil {
+			return err
+		}
+		taken := 0
+		err := b.each(queue, false, func(d amqp.Delivery) bool {
+			m := clients.Message{ID: d.MessageId, Body: d.Body}
+			t.recorder.Received(history.Delivery{ID: identify(m), Consumer: name, Path: path.Name,
+				Redelivered: d.Redelivered, Unfinished: true})
+			taken++
+			return taken < hangingPrefetch
+		})
+		if err != nil {
+			return err
+		}
+		return wait.Sleep(producing, hangTime)
+	})
 }

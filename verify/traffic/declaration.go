@@ -3,14 +3,20 @@ package traffic
 import (
 	"context"
 	"errors"
+	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	amqp "github.com/rabbitmq/amqp091-go"
+	"golang.org/x/sync/errgroup"
 
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/history"
@@ -18,7 +24,7 @@ import (
 
 // declare makes a call about an exchange or a queue. It returns what the broker said, and the error with
 // which it said so.
-func (b *bare) declare(d history.Declaration) (history.Answer, error) {
+func (b *plainConn) declare(d history.Declaration) (history.Answer, error) {
 	if d.Of == history.Queue {
 		return answerOf(b.declareQueue(d))
 	}
@@ -36,7 +42,7 @@ func (b *bare) declare(d history.Declaration) (history.Answer, error) {
 
 // declareQueue makes a call about a classic queue. It lives on the node that is asked: a node can lag behind
 // what the queue's own node knows.
-func (b *bare) declareQueue(d history.Declaration) (err error) {
+func (b *plainConn) declareQueue(d history.Declaration) (err error) {
 	switch d.Call {
 	case history.Declare:
 		var length int
@@ -123,4 +129,199 @@ func deletePolicy(ctx context.Context, c *cluster.Cluster, name string) error {
 		}
 		return response.Body.Close()
 	})
+}
+
+const (
+	// contenders is how many clients declare and delete the same resources.
+	contenders = 3
+	// mostContests is how many connections over one address get names of their own; later ones declare nothing.
+	mostContests = 10
+	// declareEvery is the pause between two calls of a client.
+	declareEvery = 100 * time.Millisecond
+)
+
+// typesOf are what clients ask for. A queue and a policy have a greatest length.
+var typesOf = map[history.Resource][]string{
+	history.Exchange: {amqp.ExchangeDirect, amqp.ExchangeFanout},
+	history.Queue:    {"1", "2"},
+	history.Policy:   {"1", "2", "3", "4"},
+}
+
+// contest is about an exchange, a queue and a policy that some clients declare and delete. One node must
+// answer all of them: what clients of different nodes see may differ for a while.
+type contest struct {
+	path   Path
+	number int
+}
+
+// contests are all there can be. Over the path to a node it is always the same one. An address may be that of
+// a load balancer, which leads each connection to another node. So each connection begins another contest.
+func (t *Traffic) contests() []contest {
+	over := 1
+	if t.config.Cluster == nil {
+		over = mostContests
+	}
+	var all []contest
+	for _, path := range t.config.Paths {
+		for n := 0; n < over && path.hasOneAddress(); n++ {
+			all = append(all, contest{path, n})
+		}
+	}
+	return all
+}
+
+// name is that of one of the resources, which belong to a queue.
+func (c contest) name(queue string, resource history.Resource) string {
+	name := fmt.Sprintf("%s-%s-%s", queue, resource, c.path.Name)
+	if c.number > 0 {
+		name += fmt.Sprintf("-%d", c.number+1)
+	}
+	return name
+}
+
+// hasOneAddress reports whether the path has an address, and no choice of them.
+func (p Path) hasOneAddress() bool {
+	return len(p.Endpoints) == 1 && !slices.Contains(
+		[]string{history.LoadBalancer, history.VirtualAddress, history.AnyNode}, p.Name)
+}
+
+// startDeclaring starts clients that declare, look for and delete the same resources. They share a
+// connection, and end with the producers.
+func (t *Traffic) startDeclaring(producing context.Context, path Path) {
+	if !path.hasOneAddress() {
+		return
+	}
+	connections := 0
+	t.reconnect(producing, &t.producers, "declaring over "+path.Name, path, func(b *plainConn) error {
+		about := contest{path: path}
+		if t.config.Cluster == nil {
+			about.number = connections
+			connections++
+		}
+		if about.number >= mostContests {
+			<-producing.Done()
+			return nil
+		}
+		var clients errgroup.Group
+		for n := range contenders {
+			name := fmt.Sprintf("declaring over %s, %d", path.Name, n+1)
+			clients.Go(func() error { return t.contend(producing, b.connection, name, about) })
+		}
+		return clients.Wait()
+	})
+}
+
+// contend makes calls over channels of a connection until that ends.
+func (t *Traffic) contend(
+	producing context.Context, connection *amqp.Connection, client string, about contest,
+) error {
+	for {
+		channel, err := connection.Channel()
+		if err == nil {
+			b := &plainConn{Channel: channel, connection: connection}
+			err = t.declare(producing, b, client, about)
+			_ = b.Close() // it may have ended already
+		}
+		if producing.Err() != nil || connection.IsClosed() {
+			return err
+		}
+		_ = wait.Sleep(producing, retryInterval) // the end is seen above
+	}
+}
+
+// declare makes one call after the other until one is not answered.
+func (t *Traffic) declare(producing context.Context, b *plainConn, client string, about contest) error {
+	resources := []history.Resource{history.Exchange, history.Queue}
+	if t.config.Cluster != nil {
+		// A node that has just started lets AMQP clients in before it answers requests. Calls that fail meanwhile
+		// would tell nothing, and each could have taken effect.
+		first := history.Declaration{Name: about.name(t.config.Queue, history.Policy), Call: history.Inspect}
+		err := wait.Until(producing, declareEvery, "the management API", func(ctx context.Context) error {
+			_, _, err := t.declarePolicy(ctx, about.path, first)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		resources = append(resources, history.Policy)
+	}
+	for {
+		if err := wait.Sleep(producing, declareEvery); err != nil {
+			return err
+		}
+		d := randomDeclaration(resources[rand.IntN(len(resources))])
+		d.Client, d.Name = client, about.name(t.config.Queue, d.Of)
+		done := t.recorder.Declare(d)
+		if d.Of == history.Policy {
+			answer, found, err := t.declarePolicy(producing, about.path, d)
+			done(answer, found)
+			if err != nil {
+				return err
+			}
+			continue
+		}
+		answer, err := b.declare(d)
+		done(answer, "")
+		if answer == history.NoAnswer {
+			return err
+		}
+		if err == nil {
+			continue
+		}
+		// The broker has closed the channel to say so.
+		channel, err := b.connection.Channel()
+		if err != nil {
+			return err
+		}
+		b.Channel = channel
+	}
+}
+
+// DeleteDeclared deletes what the clients of a run that was killed have declared, if that run had the same
+// queue and paths.
+func DeleteDeclared(ctx context.Context, config Config) error {
+	return (&Traffic{config: config}).deleteDeclared(ctx)
+}
+
+// deleteDeclared deletes what the clients have declared, over the first endpoint, and the first management
+// API, that does it.
+func (t *Traffic) deleteDeclared(ctx context.Context) error {
+	var failures []error
+	for _, path := range t.config.Paths {
+		b, err := dialPlain(path, path.Endpoints[0], t.config.TLS)
+		if err == nil {
+			for _, about := range t.contests() {
+				_, failure := b.QueueDelete(about.name(t.config.Queue, history.Queue), false, false, false)
+				err = errors.Join(err, failure,
+					b.ExchangeDelete(about.name(t.config.Queue, history.Exchange), false, false))
+			}
+			b.close()
+		}
+		if err == nil {
+			failures = nil
+			break
+		}
+		failures = append(failures, err)
+	}
+	if t.config.Cluster != nil {
+		for _, about := range t.contests() {
+			failures = append(failures,
+				deletePolicy(ctx, t.config.Cluster, about.name(t.config.Queue, history.Policy)))
+		}
+	}
+	if err := errors.Join(failures...); err != nil {
+		return fmt.Errorf("delete what clients have declared: %w", err)
+	}
+	return nil
+}
+
+func randomDeclaration(of history.Resource) history.Declaration {
+	d := history.Declaration{Of: of, Call: history.Inspect}
+	switch rand.IntN(4) {
+	case 0:
+		d.Call = history.Delete
+	case 1, 2:
+		d.Call, d.Type = history.Declare, typesOf[of][rand.IntN(len(typesOf[of]))]
+	}
+	return d
 }

@@ -42,7 +42,7 @@ func (t *Traffic) startMany(producing context.Context, path Path) {
 	}
 	for share := range slices.Chunk(all, (len(all)+manyConnections-1)/manyConnections) {
 		consumer := "consumer " + share[0].queue
-		consume := func(b *bare) error {
+		consume := func(b *plainConn) error {
 			return together(t.consuming, b, share, func(_ context.Context, q *paced) error {
 				return b.each(q.queue, false, func(d amqp.Delivery) bool {
 					m := clients.Message{ID: d.MessageId, Body: d.Body}
@@ -57,7 +57,7 @@ func (t *Traffic) startMany(producing context.Context, path Path) {
 			}
 			t.reconnect(t.consuming, &t.consumers, consumer, path, consume)
 		})
-		t.reconnect(producing, &t.producers, "producer "+share[0].queue, path, func(b *bare) error {
+		t.reconnect(producing, &t.producers, "producer "+share[0].queue, path, func(b *plainConn) error {
 			if err := b.Confirm(false); err != nil {
 				return fmt.Errorf("ask for confirms: %w", err)
 			}
@@ -69,7 +69,7 @@ func (t *Traffic) startMany(producing context.Context, path Path) {
 }
 
 // together works on all queues at once. The first to end ends the connection, and so the others.
-func together(ctx context.Context, b *bare, queues []*paced, work func(context.Context, *paced) error) error {
+func together(ctx context.Context, b *plainConn, queues []*paced, work func(context.Context, *paced) error) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer context.AfterFunc(ctx, b.vanish)()
@@ -93,7 +93,7 @@ var errNoConfirm = errors.New("no confirm")
 
 // publishPaced publishes one message at a time until ctx ends or a confirm does not come. What is not
 // confirmed is followed by another message soon, so that the end of a pause is seen.
-func (t *Traffic) publishPaced(ctx context.Context, b *bare, path Path, q *paced) error {
+func (t *Traffic) publishPaced(ctx context.Context, b *plainConn, path Path, q *paced) error {
 	for next := q.due; wait.Sleep(ctx, time.Until(next)) == nil; {
 		q.sent++
 		id := fmt.Sprintf("%s/%06d", q.queue, q.sent)

@@ -3,6 +3,7 @@
 package traffic
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"warren/clients"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/history"
 )
@@ -176,11 +178,11 @@ func (t *Traffic) StopProducers(ctx context.Context) error {
 const settled = 300 * time.Millisecond
 
 // Drain consumes what is stored, and waits until every confirmed message was delivered and nothing more
-// arrives. It gives up when nothing has arrived for the time of patience, or for longer if the workload needs
+// arrives. It gives up when nothing has arrived for the timeout, or for longer if the workload needs
 // that, or when ctx ends. It returns how many confirmed messages are missing.
-func (t *Traffic) Drain(ctx context.Context, patience time.Duration) (missing int, err error) {
+func (t *Traffic) Drain(ctx context.Context, timeout time.Duration) (missing int, err error) {
 	promised, _ := checker.GuaranteeOf(t.config.Workload.Name) // the checker says if it is not known
-	patience += promised.Late
+	timeout += promised.Late
 	if t.config.Stored.Queue != "" {
 		if err := t.startConsumer(t.config.Stored.path(), t.config.Stored.Queue); err != nil {
 			return t.recorder.Missing(), err
@@ -193,7 +195,7 @@ func (t *Traffic) Drain(ctx context.Context, patience time.Duration) (missing in
 		}
 		missing = t.recorder.Missing()
 		idle := time.Since(last)
-		if missing == 0 && idle >= settled || idle >= patience {
+		if missing == 0 && idle >= settled || idle >= timeout {
 			return missing, nil
 		}
 		if err := wait.Sleep(ctx, 50*time.Millisecond); err != nil {
@@ -215,4 +217,59 @@ func (t *Traffic) failed(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.failures = append(t.failures, err)
+}
+
+// Path is one way to the cluster.
+type Path struct {
+	// Name is as it appears in the history.
+	Name string
+	// Endpoints are AMQP URIs with credentials: never print them.
+	Endpoints []string
+}
+
+// Paths are all ways to a stack's cluster: through the load balancers, by the virtual address if there is
+// one, straight to the nodes with a choice of all of them, and straight to each node without a choice.
+func Paths(outputs topology.Outputs) []Path {
+	paths := []Path{
+		{Name: history.LoadBalancer, Endpoints: outputs.LoadBalancerURLs()},
+		{Name: history.AnyNode, Endpoints: outputs.AMQPURLs},
+	}
+	if outputs.VirtualAddress != "" {
+		paths = append(paths, Path{Name: history.VirtualAddress, Endpoints: []string{outputs.AMQPURL}})
+	}
+	for i, node := range outputs.Nodes {
+		paths = append(paths, Path{Name: node.Name, Endpoints: outputs.AMQPURLs[i : i+1]})
+	}
+	return paths
+}
+
+// Names are the paths' names, in order.
+func Names(paths []Path) []string {
+	names := make([]string, len(paths))
+	for i, p := range paths {
+		names[i] = p.Name
+	}
+	return names
+}
+
+// newMessage is a message whose body follows from its id and size, so that a consumer can tell whether it
+// arrived whole.
+func newMessage(queue, id string, size int) clients.Message {
+	return clients.Message{ID: id, RoutingKey: queue, ContentType: "text/plain", Body: body(id, size)}
+}
+
+// body is the id, the size, and as many dots as make up the size. It is never shorter than the first two.
+func body(id string, size int) []byte {
+	size = max(size, len(id)+len(" 00000000 "))
+	b := fmt.Appendf(nil, "%s %08d ", id, size)
+	return append(b, bytes.Repeat([]byte{'.'}, size-len(b))...)
+}
+
+// identify returns the id under which a delivery goes into the history: the message's, or a description that
+// no publish has if the body is not the one it was sent with.
+func identify(m clients.Message) string {
+	if bytes.Equal(m.Body, body(m.ID, len(m.Body))) {
+		return m.ID
+	}
+	return fmt.Sprintf("%s with another body (%d bytes)", m.ID, len(m.Body))
 }

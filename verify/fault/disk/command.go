@@ -2,7 +2,7 @@ package disk
 
 import "time"
 
-// MERGED: package command has the commands for a simulated disk, and its answers. Both are one line of JSON.
+// A disk takes a Command and answers with a Report. Both are one line of JSON.
 
 // What others see of a disk.
 const (

@@ -187,7 +187,7 @@ func (d *Disk) shown(n *Inode) string {
 	return strings.TrimPrefix(d.path(n), d.backing+"/")
 }
 
-// needed tells whether an inode must be kept even if it has no name.
+// needed reports whether an inode must be kept even if it has no name.
 func (n *Inode) needed() bool { return n.durable > 0 || n.handles > 0 }
 
 // enter makes an entry of a directory, in the books only.

@@ -116,7 +116,7 @@ func (d *Disk) Powered(cancel <-chan struct{}) error {
 	return d.impede(opNames, nil, cancel)
 }
 
-// tears tells whether the next write to a file is to be torn.
+// tears reports whether the next write to a file is to be torn.
 func (d *Disk) tears(n *Inode) bool {
 	return d.impaired.tear != nil && d.impaired.tear.MatchString(d.shown(n))
 }

@@ -10,14 +10,8 @@ import (
 	"slices"
 )
 
-// Lose is the power failure: all that was not synced is gone. It is refused while files are open, since a
+// lose is the power failure: all that was not synced is gone. It is refused while files are open, since a
 // process that lives on would notice.
-func (d *Disk) Lose() (Loss, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.lose()
-}
-
 func (d *Disk) lose() (Loss, error) {
 	var loss Loss
 	if d.report.OpenFiles > 0 {

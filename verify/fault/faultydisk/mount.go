@@ -18,8 +18,6 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// MERGED: package mount mounts a simulated disk as a file system, and takes commands for it.
-
 // maxWrite is the largest write that is passed on in one piece, in bytes.
 const maxWrite = 1 << 20
 
@@ -85,7 +83,7 @@ func (m *Mounted) Wait() { m.server.Wait() }
 // Close unmounts the disk.
 func (m *Mounted) Close() error { return Unmount(m.target, m.namespace) }
 
-// Unmount unmounts the simulated disks at a directory, also those whose process is gone.
+// Unmount unmounts the faulty disks at a directory, also those whose process is gone.
 func Unmount(target, namespace string) error {
 	return inside(namespace, func() error {
 		for {

@@ -16,7 +16,7 @@ type MountEntry struct {
 	Source, Target string
 }
 
-// List returns the simulated disks that are mounted in a namespace.
+// List returns the faulty disks that are mounted in a namespace.
 func List(namespace string) ([]MountEntry, error) {
 	var list []MountEntry
 	err := inside(namespace, func() error {
@@ -27,7 +27,7 @@ func List(namespace string) ([]MountEntry, error) {
 	return list, err
 }
 
-// entries picks the simulated disks out of /proc/self/mountinfo (proc_pid_mountinfo(5)).
+// entries picks the faulty disks out of /proc/self/mountinfo (proc_pid_mountinfo(5)).
 func entries(mountinfo string) []MountEntry {
 	var list []MountEntry
 	for line := range strings.Lines(mountinfo) {

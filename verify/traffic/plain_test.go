@@ -34,7 +34,7 @@ func answering(t *testing.T, after time.Duration) (path Path, connections *atomi
 // A handshake with TLS, or over a long way, takes several round trips.
 func TestSlowHandshakeIsWaitedFor(t *testing.T) {
 	path, _ := answering(t, 1200*time.Millisecond)
-	_, err := openBare(path, path.Endpoints[0], nil)
+	_, err := dialPlain(path, path.Endpoints[0], nil)
 	require.Error(t, err)
 	assert.NotContains(t, err.Error(), "timeout")
 }

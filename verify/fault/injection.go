@@ -4,14 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
 	"warren/internal/engine"
 	"warren/internal/parallel"
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
+	"warren/verify/checker"
+	"warren/verify/history"
 )
 
 // Target is the queue that carries the traffic: "the leader" is its leader.
@@ -28,7 +32,7 @@ type Injection interface {
 	// String says what was done to whom, such as "killed rabbit2, which led ha_queue".
 	String() string
 	// Heal undoes the fault and returns when that is seen to have taken effect; whether the cluster has
-	// recovered is for health.WaitHealthy to say. It may be called again. Give it a context that outlives an
+	// recovered is for doctor.WaitHealthy to say. It may be called again. Give it a context that outlives an
 	// interrupt.
 	Heal(context.Context) error
 }
@@ -64,26 +68,26 @@ var ErrNotHealed = errors.New("it may still be in effect")
 var ErrUnknown = errors.New("the Docker engine did not answer, so it is not known whether the fault is " +
 	"possible")
 
-// Unanswered is err, an error of the engine's. It also matches ErrUnknown, unless it is nil or says that
+// unanswered is err, an error of the engine's. It also matches ErrUnknown, unless it is nil or says that
 // something does not exist, which is an answer.
-func Unanswered(err error) error {
+func unanswered(err error) error {
 	if err == nil || errdefs.IsNotFound(err) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrUnknown, err)
 }
 
-// ErrNoImage says that an engine does not have the image with the tools of a fault.
-var ErrNoImage = errors.New("there is no image")
+// errNoImage says that an engine does not have the image with the tools of a fault.
+var errNoImage = errors.New("there is no image")
 
-// HaveImage returns nil if an engine has one of Warren's images. An error that matches ErrNoImage says how to
+// haveImage returns nil if an engine has one of Warren's images. An error that matches errNoImage says how to
 // build it.
-func HaveImage(ctx context.Context, docker *engine.Client, image string) error {
+func haveImage(ctx context.Context, docker *engine.Client, image string) error {
 	_, err := docker.ImageInspect(ctx, image)
 	if errdefs.IsNotFound(err) {
-		return fmt.Errorf("%w %s: %s", ErrNoImage, image, topology.BuildHint(image))
+		return fmt.Errorf("%w %s: %s", errNoImage, image, topology.BuildHint(image))
 	}
-	return Unanswered(err)
+	return unanswered(err)
 }
 
 // Inject runs do, and heals if it fails. If that fails as well, the error matches ErrNotHealed.
@@ -98,7 +102,7 @@ func (i *Injected) by(ctx context.Context, do func(context.Context) error) (Inje
 		return i, nil
 	}
 	err = fmt.Errorf("inject (%s): %w", i.What, err)
-	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), Bound(ctx, healTimeout))
+	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stretched(ctx, healTimeout))
 	defer cancel()
 	if failure := i.Heal(healCtx); failure != nil {
 		err = errors.Join(err, fmt.Errorf("%w: %w", ErrNotHealed, failure))
@@ -110,19 +114,19 @@ func doNothing(context.Context, *cluster.Cluster, Target) (Injection, error) {
 	return &Injected{What: "did nothing", Undo: func(context.Context) error { return nil }}, nil
 }
 
-// Serving returns nil if a node serves AMQP clients.
-func Serving(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+// checkServing returns nil if a node serves AMQP clients.
+func checkServing(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	if !c.Serves(ctx, node) {
 		return fmt.Errorf("%s does not serve AMQP clients", node.Name)
 	}
 	return nil
 }
 
-// AwaitState waits until a container is in a state.
-func AwaitState(
+// awaitState waits until a container is in a state.
+func awaitState(
 	ctx context.Context, c *cluster.Cluster, containerName string, want container.ContainerState,
 ) error {
-	return Await(ctx, Timeout, func(ctx context.Context) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		state, err := c.State(ctx, containerName)
 		if err == nil && state != want {
 			err = fmt.Errorf("container %s is %s and should be %s", containerName, state, want)
@@ -131,11 +135,11 @@ func AwaitState(
 	})
 }
 
-// AwaitOtherState waits until a container is not in a state.
-func AwaitOtherState(
+// awaitOtherState waits until a container is not in a state.
+func awaitOtherState(
 	ctx context.Context, c *cluster.Cluster, containerName string, unwanted container.ContainerState,
 ) error {
-	return Await(ctx, Timeout, func(ctx context.Context) error {
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		state, err := c.State(ctx, containerName)
 		if err == nil && state == unwanted {
 			err = fmt.Errorf("container %s is still %s", containerName, state)
@@ -144,13 +148,50 @@ func AwaitOtherState(
 	})
 }
 
-// StartAll starts containers that do not run, all at once: nodes that were killed together may wait for each
+// startAll starts containers that do not run, all at once: nodes that were killed together may wait for each
 // other.
-func StartAll(ctx context.Context, c *cluster.Cluster, names ...string) error {
+func startAll(ctx context.Context, c *cluster.Cluster, names ...string) error {
 	return parallel.Each(names, func(name string) error {
 		if err := c.Start(ctx, name); err != nil {
 			return err
 		}
-		return AwaitState(ctx, c, name, container.StateRunning)
+		return awaitState(ctx, c, name, container.StateRunning)
 	})
+}
+
+// Bounds on injecting and healing. They are for a cluster that is slow, not for one that hangs. Bound
+// stretches them on a slow machine.
+const (
+	// effectTimeout is how long a fault may take to be seen. One look may start a command-line tool of RabbitMQ,
+	// which took 48 s on an overloaded machine.
+	effectTimeout = 2 * time.Minute
+	// stopGrace is how long a node may take to drain and stop by itself, as long as its container gives it.
+	stopGrace = 3 * time.Minute
+	// bootTimeout is how long a node may take to come back and serve.
+	bootTimeout = 5 * time.Minute
+	// healTimeout bounds healing what a failed injection had done.
+	healTimeout = 5 * time.Minute
+)
+
+// speedKey is the key of a history.Speed in a context.
+type speedKey struct{}
+
+// OnMachine returns a context for faults on a machine of the given speed. Like a deadline, the speed reaches
+// every wait under that context. Unlike one, it also reaches the healing after an interrupt.
+func OnMachine(ctx context.Context, speed history.Speed) context.Context {
+	return context.WithValue(ctx, speedKey{}, speed)
+}
+
+// stretched is how long something may take on the machine of ctx. If that was not measured, it is the usual time.
+func stretched(ctx context.Context, usual time.Duration) time.Duration {
+	speed, _ := ctx.Value(speedKey{}).(history.Speed)
+	return checker.Limit(usual, speed)
+}
+
+// pollEvery is short, because what is measured begins when a fault takes effect.
+const pollEvery = 100 * time.Millisecond
+
+// await polls until check returns nil. It gives up after the Bound of the usual time.
+func await(ctx context.Context, usual time.Duration, check func(context.Context) error) error {
+	return wait.Within(ctx, stretched(ctx, usual), pollEvery, "the effect", check)
 }

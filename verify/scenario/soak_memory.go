@@ -12,15 +12,14 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/verify/fault"
 	"warren/verify/report"
 )
 
 // sampleEvery is the time between two looks at the memory.
 const sampleEvery = 5 * time.Second
 
-// harness is the name of this process in the report. The clients run in it.
-const harness = "harness"
+// harnessName is the name of this process in the report. The clients run in it.
+const harnessName = "harness"
 
 // memoryWatch looks at the memory of the cluster's containers and of this process until it is stopped.
 type memoryWatch struct {
@@ -40,7 +39,7 @@ func watchMemory(ctx context.Context, c *cluster.Cluster) *memoryWatch {
 	for _, node := range c.Nodes() {
 		w.used = append(w.used, report.Memory{Of: node.Name})
 	}
-	w.used = append(w.used, report.Memory{Of: "load balancer"}, report.Memory{Of: harness})
+	w.used = append(w.used, report.Memory{Of: "load balancer"}, report.Memory{Of: harnessName})
 	w.started = make([]string, len(w.used))
 	w.running.Go(func() {
 		for {
@@ -70,7 +69,7 @@ func (w *memoryWatch) sample(ctx context.Context) {
 		if err != nil {
 			continue
 		}
-		stats, err := fault.ContainerStats(ctx, w.cluster, name)
+		stats, err := w.cluster.DockerOf(name).Stats(ctx, name)
 		if err != nil || stats.MemoryStats.Usage == 0 {
 			continue
 		}
@@ -80,7 +79,7 @@ func (w *memoryWatch) sample(ctx context.Context) {
 		}
 		w.add(i, inspected.State.StartedAt, stats.MemoryStats.Usage-min(cached, stats.MemoryStats.Usage))
 	}
-	if bytes, err := resident(); err == nil {
+	if bytes, err := residentMemory(); err == nil {
 		w.add(len(containers), "", bytes)
 	}
 }
@@ -110,8 +109,8 @@ func (w *memoryWatch) usage() []report.Memory {
 	return used
 }
 
-// resident is how much memory of the machine this process uses.
-func resident() (uint64, error) {
+// residentMemory is how much memory of the machine this process uses.
+func residentMemory() (uint64, error) {
 	const file = "/proc/self/statm"
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -129,21 +128,21 @@ func resident() (uint64, error) {
 }
 
 const (
-	// slack is the growth that is put down to chance.
-	slack = 64 << 20
+	// memorySlack is the growth that is put down to chance.
+	memorySlack = 64 << 20
 	// mostGrowth is how many times what was used at first may be used in the end, on top of slack.
 	mostGrowth = 1.25
-	// enough is how long it takes to tell growth from a busy moment. A node has booted when a quarter of that is
+	// minWatchTime is how long it takes to tell growth from a busy moment. A node has booted when a quarter of that is
 	// over.
-	enough = 8 * time.Minute
-	// fewest is how many samples it takes.
-	fewest = 20
+	minWatchTime = 8 * time.Minute
+	// minSamples is how many samples it takes.
+	minSamples = 20
 )
 
-// canTell tells whether samples show whether memory grows.
-func canTell(samples []report.MemoryUsage) bool {
+// enoughSamples reports whether samples show whether memory grows.
+func enoughSamples(samples []report.MemoryUsage) bool {
 	n := len(samples)
-	return n >= fewest && samples[n-1].At-samples[0].At >= enough
+	return n >= minSamples && samples[n-1].At-samples[0].At >= minWatchTime
 }
 
 // growth says whose memory grew from the second quarter of its time to the last. It compares the least that
@@ -154,12 +153,12 @@ func growth(used []report.Memory) []string {
 	var grown []string
 	for _, m := range used {
 		for _, samples := range byStart(m.Samples) {
-			if !canTell(samples) {
+			if !enoughSamples(samples) {
 				continue
 			}
 			n := len(samples)
-			before, after := least(samples[n/4:n/2]), least(samples[3*n/4:])
-			if float64(after) > mostGrowth*float64(before)+slack {
+			before, after := minUsage(samples[n/4:n/2]), minUsage(samples[3*n/4:])
+			if float64(after) > mostGrowth*float64(before)+memorySlack {
 				grown = append(grown, fmt.Sprintf("The memory of %s grew from %d MiB to %d MiB.", m.Of, before>>20,
 					after>>20))
 			}
@@ -172,7 +171,7 @@ func growth(used []report.Memory) []string {
 func unjudged(used []report.Memory) string {
 	var names []string
 	for _, m := range used {
-		if !slices.ContainsFunc(byStart(m.Samples), canTell) {
+		if !slices.ContainsFunc(byStart(m.Samples), enoughSamples) {
 			names = append(names, m.Of)
 		}
 	}
@@ -180,14 +179,14 @@ func unjudged(used []report.Memory) string {
 		return ""
 	}
 	return fmt.Sprintf("It is not known whether the memory of these grows, because none of them was watched "+
-		"for %s without a restart: %s.", enough, strings.Join(names, ", "))
+		"for %s without a restart: %s.", minWatchTime, strings.Join(names, ", "))
 }
 
 // judgeMemory says what is wrong with the use of memory, and what else there is to say. Somebody whose memory was
 // never judged is a problem only if there was the time for it.
 func judgeMemory(used []report.Memory, hadTime bool) (problems, notes []string) {
-	isUnknown := func(m report.Memory) bool { return m.Of != harness && len(m.Samples) == 0 }
-	if known := slices.DeleteFunc(slices.Clone(used), isUnknown); len(known) == 1 && known[0].Of == harness {
+	isUnknown := func(m report.Memory) bool { return m.Of != harnessName && len(m.Samples) == 0 }
+	if known := slices.DeleteFunc(slices.Clone(used), isUnknown); len(known) == 1 && known[0].Of == harnessName {
 		used = known
 		notes = append(notes, "The engine does not tell how much memory its containers use.")
 	}
@@ -213,7 +212,7 @@ func byStart(samples []report.MemoryUsage) [][]report.MemoryUsage {
 	return starts
 }
 
-func least(samples []report.MemoryUsage) uint64 {
+func minUsage(samples []report.MemoryUsage) uint64 {
 	return slices.MinFunc(samples, func(a, b report.MemoryUsage) int {
 		return int(int64(a.Bytes) - int64(b.Bytes))
 	}).Bytes

@@ -1,4 +1,4 @@
-// Package checker judges the history of a run. It is pure: the same history always gets the same verdict, and
+// Package checker judges the history of a run. It is pure: the same history always gets the same result, and
 // a saved history can be judged again.
 //
 // The vocabulary is Jepsen's: a message is attempted when it is published, acknowledged when the broker
@@ -13,7 +13,7 @@ import (
 	"warren/verify/history"
 )
 
-// maxNamed is how many message ids a verdict names; it counts all of them.
+// maxNamed is how many message ids a result names; it counts all of them.
 const maxNamed = 20
 
 // Messages is a set of messages that deserve a mention.
@@ -110,7 +110,7 @@ type Result struct {
 	Violations []Violation `json:"violations"`
 }
 
-// Passed tells whether every promise was kept.
+// Passed reports whether every promise was kept.
 func (v Result) Passed() bool { return len(v.Violations) == 0 }
 
 // PathResult is how one path served its clients.

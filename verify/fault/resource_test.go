@@ -32,12 +32,12 @@ func TestLimitOfAFaultRemembersTheFormerOne(t *testing.T) {
 			container.Resources{CPUPeriod: 100_000, CPUQuota: 200_000}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, is := former(test.had)
+			_, is := limitBeforeThrottle(test.had)
 			assert.False(t, is, "an operator's limit is none of a fault")
-			now := squeezed(test.had, Tenth)
+			now := throttledLimit(test.had, tenth)
 			assert.Equal(t, test.squeezed, now)
-			assert.Equal(t, now, squeezed(now, Tenth), "a second fault forgets nothing")
-			back, is := former(now)
+			assert.Equal(t, now, throttledLimit(now, tenth), "a second fault forgets nothing")
+			back, is := limitBeforeThrottle(now)
 			assert.True(t, is)
 			assert.Equal(t, test.back, back)
 		})
@@ -46,19 +46,19 @@ func TestLimitOfAFaultRemembersTheFormerOne(t *testing.T) {
 
 func TestLimitsThatCanNotBeGivenBackAreRefused(t *testing.T) {
 	for _, had := range []container.Resources{{NanoCPUs: 125_000_000}, {CPUQuota: 12_500}, {NanoCPUs: 1e12}} {
-		assert.False(t, restorable(had), "%+v", had)
+		assert.False(t, isRestorable(had), "%+v", had)
 	}
 	for _, had := range []container.Resources{
-		{}, {NanoCPUs: 500_000_000}, {CPUQuota: 25_000}, squeezed(container.Resources{}, Tenth),
+		{}, {NanoCPUs: 500_000_000}, {CPUQuota: 25_000}, throttledLimit(container.Resources{}, tenth),
 	} {
-		assert.True(t, restorable(had), "%+v", had)
+		assert.True(t, isRestorable(had), "%+v", had)
 	}
 }
 
 // A run that was killed has left a container throttled. The next one knows nothing but what the engine says.
 func TestContainerGetsItsLimitBack(t *testing.T) {
 	var mu sync.Mutex
-	limits := squeezed(container.Resources{NanoCPUs: 500_000_000}, Tenth)
+	limits := throttledLimit(container.Resources{NanoCPUs: 500_000_000}, tenth)
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /containers/{name}/json": func(w http.ResponseWriter, _ *http.Request) {
 			mu.Lock()
@@ -77,9 +77,9 @@ func TestContainerGetsItsLimitBack(t *testing.T) {
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, stackconfig.Config{})
-	is, err := Throttled(t.Context(), c, "x")
+	is, err := throttled(t.Context(), c, "x")
 	require.NoError(t, err)
 	require.True(t, is)
-	require.NoError(t, Unthrottle(t.Context(), c, "x"))
+	require.NoError(t, unthrottle(t.Context(), c, "x"))
 	assert.Equal(t, int64(500_000_000), limits.NanoCPUs)
 }

@@ -55,7 +55,7 @@ func TestFailureToHealIsReported(t *testing.T) {
 }
 
 func TestAwaitTellsWhatIsNotSo(t *testing.T) {
-	err := Await(t.Context(), 10*time.Millisecond, func(context.Context) error {
+	err := await(t.Context(), 10*time.Millisecond, func(context.Context) error {
 		return errors.New("the link is whole")
 	})
 	assert.EqualError(t, err, "wait for the effect: the link is whole (timed out after 10ms)")
@@ -63,12 +63,12 @@ func TestAwaitTellsWhatIsNotSo(t *testing.T) {
 
 func TestAwaitWaitsLongerOnASlowMachine(t *testing.T) {
 	for restart, want := range map[time.Duration]time.Duration{
-		0: Timeout, 10 * time.Second: Timeout, 45 * time.Second: 3 * Timeout, time.Hour: 10 * Timeout,
+		0: effectTimeout, 10 * time.Second: effectTimeout, 45 * time.Second: 3 * effectTimeout, time.Hour: 10 * effectTimeout,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			healing := context.WithoutCancel(OnMachine(t.Context(), history.Speed{Restart: restart}))
 			began := time.Now()
-			require.Error(t, Await(healing, Timeout, func(context.Context) error { return errors.New("not yet") }))
+			require.Error(t, await(healing, effectTimeout, func(context.Context) error { return errors.New("not yet") }))
 			assert.Equal(t, want, time.Since(began), "where a restart takes %s", restart)
 		})
 	}

@@ -23,16 +23,16 @@ const (
 	retryInterval = 100 * time.Millisecond
 )
 
-// bare is a connection with one channel of a client that does nothing for its application: it tries nothing
+// plainConn is a connection with one channel of a client that does nothing for its application: it tries nothing
 // again, and does not notice that a queue has gone silent.
-type bare struct {
+type plainConn struct {
 	*amqp.Channel
 	connection *amqp.Connection
 	socket     net.Conn
 }
 
-func openBare(path Path, endpoint string, config *tls.Config) (*bare, error) {
-	b := &bare{}
+func dialPlain(path Path, endpoint string, config *tls.Config) (*plainConn, error) {
+	b := &plainConn{}
 	dial := amqp.DefaultDial(ConnectTimeout)
 	connection, err := amqp.DialConfig(endpoint, amqp.Config{
 		Heartbeat:       5 * time.Second,
@@ -55,10 +55,10 @@ func openBare(path Path, endpoint string, config *tls.Config) (*bare, error) {
 }
 
 // close closes the connection, if the broker answers.
-func (b *bare) close() { _ = b.connection.CloseDeadline(time.Now().Add(closeTimeout)) }
+func (b *plainConn) close() { _ = b.connection.CloseDeadline(time.Now().Add(closeTimeout)) }
 
 // vanish ends the connection without a word, as a client does that is killed.
-func (b *bare) vanish() {
+func (b *plainConn) vanish() {
 	_ = b.socket.Close()
 	b.close() // the library's own part
 }
@@ -66,11 +66,11 @@ func (b *bare) vanish() {
 // reconnect works over one endpoint of a path after the other until ctx ends: with the next one when work
 // returns. The connection is closed when ctx ends, which ends whatever waits for an answer.
 func (t *Traffic) reconnect(
-	ctx context.Context, running *sync.WaitGroup, name string, path Path, work func(*bare) error,
+	ctx context.Context, running *sync.WaitGroup, name string, path Path, work func(*plainConn) error,
 ) {
 	state := t.stateChange(name)
 	once := func(endpoint string) error {
-		b, err := openBare(path, endpoint, t.config.TLS)
+		b, err := dialPlain(path, endpoint, t.config.TLS)
 		if err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func (t *Traffic) reconnect(
 var errDisconnected = errors.New("disconnected")
 
 // each calls take with each message of a queue until the connection ends, or take returns false.
-func (b *bare) each(queue string, acknowledged bool, take func(amqp.Delivery) bool) error {
+func (b *plainConn) each(queue string, acknowledged bool, take func(amqp.Delivery) bool) error {
 	broken := b.connection.NotifyClose(make(chan *amqp.Error, 1))
 	deliveries, err := b.Consume(queue, "", acknowledged, false, false, false, nil)
 	if err != nil {

@@ -10,163 +10,195 @@ main: infra
 requiredPulumiVersion: ">=3.250.0"
 # There is no `refresh: always`, because a refresh needs every engine. The program itself finds what is missing.
 
-# The settings with a fixed default. `pulumi config` lists them, and Pulumi checks their types. It demands a default
-# for each, so the others are not here. docs/configuration.md has all.
+# `pulumi config` lists these settings, and Pulumi checks their types. docs/configuration.md has all.
+# Generated from topology/stackconfig/settings.go: go test ./topology/stackconfig -update
 config:
-  nodes: # a number or a list, for which Pulumi has no type
-    description: How many nodes, or a list of nodes with name, type, amqpPort, managementPort and host
+  nodes:
+    description: >-
+      how many, from 3 to 15, best an odd number; or a list of nodes, each with name, type, amqpPort,
+      managementPort, host
     default: 3
   image:
     type: string
-    description: The RabbitMQ image; an official one works as well, such as rabbitmq:4.3-management
-    default: warren/rabbitmq:4.3
+    description: >-
+      the RabbitMQ image; an official one works too, such as rabbitmq:4.3.6-management
+    default: "warren/rabbitmq:4.3"
   haproxyImage:
     type: string
-    description: The load balancer's image; an official one works as well, such as haproxy:3.2
-    default: warren/haproxy:3.2
+    description: >-
+      the load balancer's image; an official one works too, such as haproxy:3.2
+    default: "warren/haproxy:3.2"
   series:
     type: string
-    description: The RabbitMQ series, such as 4.3, if the image's tag does not contain it
+    description: >-
+      the RabbitMQ series, such as "4.3", if the image's tag does not contain it
     default: ""
+  nodeTypes:
+    type: object
+    description: >-
+      the types of nodes by name, such as {rabbit2: ram}, in series before 4.2. A node keeps the type with
+      which it has joined
+    default: {}
+  plugins:
+    type: array
+    items: {type: string}
+    description: >-
+      RabbitMQ plugins, in addition to management and prometheus
+    default: []
+  pluginFiles:
+    type: array
+    items: {type: string}
+    description: >-
+      archives (.ez) with plugins that do not come with RabbitMQ
+    default: []
+  files:
+    type: object
+    description: >-
+      files of yours for the nodes: their content by their path in the container
+    default: {}
+  protect:
+    type: boolean
+    description: >-
+      whether the stack is protected from slips. The stacks that come with Warren are not
+    default: true
+  bindAddress:
+    type: string
+    description: >-
+      the address of this machine at which ports are published
+    default: "127.0.0.1"
   ports:
     type: object
-    description: The first ports on the host; node i has amqp, management, mqtt, stomp and stream plus i
+    description: >-
+      the ports on the host. The second node has the ports after those of the first, and so on
     default:
       amqp: 5672
       management: 15672
+      mqtt: 1883
+      stomp: 61613
+      stream: 5552
       loadBalancerAmqp: 5671
       loadBalancerManagement: 15671
       stats: 8404
       prometheus: 9090
       alertmanager: 9093
       grafana: 3000
-      mqtt: 1883
-      stomp: 61613
-      stream: 5552
       tlsOffset: 100
-  bindAddress:
-    type: string
-    description: The address of the host on which ports are published
-    default: 127.0.0.1
-  nodeTypes:
-    type: object
-    description: "The types of nodes by name, disc or ram, in series that have RAM nodes: {rabbit2: ram}"
-    default: {}
-  failureDetection:
-    type: string
-    description: fast, relaxed for slow networks, or stock for the defaults of RabbitMQ and HAProxy
-    default: fast
-  memoryLimit:
-    type: string
-    description: The memory limit of each node's container, or none
-    default: 1GiB
-  memoryHighWatermark: # a fraction, for which Pulumi has no type
-    description: The share of its memory at which a node blocks publishers
-    default: 0.6
-  diskFreeLimit:
-    type: string
-    description: The free disk space below which a node blocks publishers
-    default: ""
-  heartbeatSeconds:
-    type: integer
-    description: The AMQP heartbeat that nodes propose
-    default: 60
-  connectionMax:
-    type: integer
-    description: The most AMQP connections that a node accepts
-    default: 5120
-  logLevel:
-    type: string
-    description: The level of the nodes' logs
-    default: info
-  logFormat:
-    type: string
-    description: The format of the logs of nodes and agents, text or json
-    default: text
-  logDriver:
-    type: string
-    description: The engine's log driver for all containers
-    default: json-file
-  logOptions:
-    type: object
-    description: Options of logDriver
-    default: {}
-  plugins:
-    type: array
-    items:
-      type: string
-    description: RabbitMQ plugins in addition to management and prometheus
-    default: []
-  pluginFiles:
-    type: array
-    items:
-      type: string
-    description: Archives (.ez) with plugins that do not come with RabbitMQ
-    default: []
-  files:
-    type: object
-    description: Files for the nodes, as their content by their absolute path; each may be a secret
-    default: {}
-  rabbitmqConf:
-    type: string
-    description: Lines that are appended to rabbitmq.conf
-    default: ""
-  advancedConfig:
-    type: object
-    description: >-
-      Settings for advanced.config, as Erlang terms separated by commas, by the application that they are for
-    default: {}
-  username:
-    type: string
-    description: The administrator's name
-    default: admin
   hosts:
     type: array
-    items:
-      type: object
+    items: {type: object}
     description: >-
-      Hosts with Docker engines of their own to spread the stack over, with name, engine, address, zone,
-      certPath and sshOptions; none for one engine
+      the machines to spread the stack over, each with name, engine, address, zone, certPath, sshOptions
     default: []
   virtualAddress:
     type: string
-    description: An IP address that one of the hosts with a load balancer has at any time; needs hosts
-    default: ""
-  monitoring: # true, false or a map, for which Pulumi has no type
     description: >-
-      Whether the stack has a Prometheus and an Alertmanager; a map of their settings turns them on
-    default: false
+      one IP address that moves to another host when its host fails
+    default: ""
   tls:
     type: string
-    description: Whether clients use TLS, namely off, optional or required
+    description: >-
+      optional: clients may use TLS; required: they must
     default: "off"
   tlsNames:
     type: array
-    items:
-      type: string
-    description: Host names and addresses by which clients reach the stack, for its certificates
+    items: {type: string}
+    description: >-
+      the host names and addresses by which clients reach the stack, for its certificates
     default: []
   tlsRenew:
     type: string
-    description: Any text. Change it to renew all certificates
+    description: >-
+      any text. Change it to renew all certificates
     default: ""
   tlsClientCaCertificate:
     type: string
     description: >-
-      The certificate of the authority that signs clients' certificates, in PEM. Clients can then log in without
-      a password
+      the authority that signs your clients' certificates, in PEM. Clients can then log in without a
+      password
     default: ""
   tlsInterNode:
     type: boolean
-    description: Whether nodes talk to each other over TLS; on several hosts they do unless tls is off
+    description: >-
+      whether nodes use TLS among themselves. On several hosts they always do, unless tls is off
     default: false
-  protect:
-    type: boolean
-    description: Whether the stack refuses to be destroyed or broken on purpose, and asks before nodes restart
-    default: true
-  application: # text or a list, for which Pulumi has no type
-    description: The file that describes the application, a list of files, or [] for none
-    default: application/app.yaml
+  memoryLimit:
+    type: string
+    description: >-
+      the memory of each node's container, 320MiB or more. none sets no limit
+    default: "1GiB"
+  memoryHighWatermark:
+    description: >-
+      the share of its memory at which a node raises an alarm. Publishers are then blocked in the whole
+      cluster
+    default: 0.6
+  diskFreeLimit:
+    type: string
+    description: >-
+      the free disk space below which a node raises an alarm, such as 1.5GB or 512MiB
+    default: ""
+  connectionMax:
+    type: integer
+    description: >-
+      the most AMQP connections that a node accepts (not on 3.10). A higher one needs more open files
+    default: 5120
+  failureDetection:
+    type: string
+    description: >-
+      relaxed for slow networks; stock for the defaults of RabbitMQ and HAProxy
+    default: "fast"
+  partitionHandling:
+    type: string
+    description: >-
+      what nodes do after a network partition, in series before 4.3: autoheal, ignore, pause_minority
+    default: ""
+  heartbeatSeconds:
+    type: integer
+    description: >-
+      the AMQP heartbeat that nodes propose to clients
+    default: 60
+  logLevel:
+    type: string
+    description: >-
+      the level of the nodes' logs
+    default: "info"
+  logFormat:
+    type: string
+    description: >-
+      json: nodes and agents log one JSON object per line
+    default: "text"
+  logDriver:
+    type: string
+    description: >-
+      Docker's log driver for all containers, such as local, journald or fluentd
+    default: "json-file"
+  logOptions:
+    type: object
+    description: >-
+      options of the log driver. If you choose another driver, it has none
+    default: {}
+  rabbitmqConf:
+    type: string
+    description: >-
+      lines to append to rabbitmq.conf. If they have a password, set them with --secret
+    default: ""
+  advancedConfig:
+    type: object
+    description: >-
+      settings for advanced.config, as Erlang terms separated by commas, by Erlang application
+    default: {}
+  monitoring:
+    description: >-
+      whether the stack has a Prometheus and an Alertmanager: true, or a map of their settings
+    default: false
+  username:
+    type: string
+    description: >-
+      the administrator's name
+    default: "admin"
+  application:
+    description: >-
+      the file that describes the application, a list of files, or []
+    default: "application/app.yaml"
 
 # What `pulumi new` asks for when a project is started from this repository.
 template:

@@ -8,39 +8,33 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"slices"
+
+	"warren/topology"
 )
 
 // Hashings are the ways in which RabbitMQ hashes passwords, of which the oldest is broken.
-var Hashings = []string{"rabbit_password_hashing_sha256", "rabbit_password_hashing_sha512"}
+var Hashings = []string{topology.PasswordHashing, "rabbit_password_hashing_sha512"}
 
-// SaltLength is the length of the salt in front of a password's hash, as RabbitMQ has it.
-const SaltLength = 4
-
-// Hash hashes a password as RabbitMQ does: base64(salt ‖ SHA-256(salt ‖ password)), with a random salt.
+// Hash hashes a password as RabbitMQ does, with a random salt.
 func Hash(password string) string {
-	salt := make([]byte, SaltLength)
+	salt := make([]byte, topology.SaltLength)
 	_, _ = rand.Read(salt) // never fails
-	return HashWith(salt, password)
-}
-
-// HashWith hashes a password with a salt of SaltLength, by the first of Hashings.
-func HashWith(salt []byte, password string) string {
-	return base64.StdEncoding.EncodeToString(slices.Concat(salt, sum(Hashings[0], salt, password)))
+	return topology.HashPassword(salt, password)
 }
 
 // IsHash tells whether a text has the form of a password's hash: a salt and a digest, in base64.
 func IsHash(text string) bool {
 	decoded, err := base64.StdEncoding.DecodeString(text)
-	return err == nil && slices.Contains([]int{sha256.Size, sha512.Size}, len(decoded)-SaltLength)
+	return err == nil && slices.Contains([]int{sha256.Size, sha512.Size}, len(decoded)-topology.SaltLength)
 }
 
 // Verify tells whether a hash is of a password.
 func Verify(hash, hashing, password string) bool {
 	decoded, err := base64.StdEncoding.DecodeString(hash)
-	if err != nil || len(decoded) <= SaltLength {
+	if err != nil || len(decoded) <= topology.SaltLength {
 		return false
 	}
-	return subtle.ConstantTimeCompare(decoded[SaltLength:], sum(hashing, decoded[:SaltLength], password)) == 1
+	return subtle.ConstantTimeCompare(decoded[topology.SaltLength:], sum(hashing, decoded[:topology.SaltLength], password)) == 1
 }
 
 func sum(hashing string, salt []byte, password string) []byte {

@@ -3,21 +3,15 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
-	"reflect"
-	"slices"
 	"testing"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/common/workspace"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/topology"
 	"warren/topology/stackconfig"
 )
-
-// undeclared are the settings that Pulumi.yaml does not declare: they have no default that fits every series,
-// or every number of hosts.
-var undeclared = []string{"partitionHandling", "loadBalancers"}
 
 // TestPulumiYAMLDeclaresTheSettings with the defaults that they have without it.
 func TestPulumiYAMLDeclaresTheSettings(t *testing.T) {
@@ -29,19 +23,11 @@ func TestPulumiYAMLDeclaresTheSettings(t *testing.T) {
 		defaults[name] = asConfigured(t, declared.Default)
 	}
 
-	var settings []string
-	for field := range reflect.TypeFor[stackconfig.Config]().Fields() {
-		settings = append(settings, field.Tag.Get("json"))
-	}
-	assert.ElementsMatch(t, settings, slices.Concat(slices.Collect(maps.Keys(defaults)), undeclared))
-
 	stated, err := stackconfig.Parse("dev", defaults)
 	require.NoError(t, err)
 	unstated, err := stackconfig.Parse("dev", nil)
 	require.NoError(t, err)
-	assert.Empty(t, stated.Plugins)
-	stated.Plugins = unstated.Plugins // an empty list, and none
-	assert.Equal(t, unstated, stated)
+	assert.Equal(t, printed(unstated), printed(stated))
 	assert.Equal(t, stackconfig.Warnings(unstated), stackconfig.Warnings(stated))
 }
 
@@ -52,6 +38,13 @@ func TestTemplateAsksForSettings(t *testing.T) {
 	for name, asked := range project.Template.Config {
 		assert.Equal(t, fmt.Sprint(project.Config[name].Default), asked.Default, name)
 	}
+}
+
+// printed is a cluster as text, in which an empty list is like none.
+func printed(c *topology.Cluster) string {
+	plain := *c
+	plain.Protect = nil // a pointer; Protected has its value
+	return fmt.Sprintf("%+v", plain)
 }
 
 // asConfigured is a value as Pulumi hands it to a program: text, or JSON.

@@ -21,7 +21,7 @@ import (
 // docs/architecture.md tells why. Only tests may import lab: none of it is linked into the operator's
 // command.
 var mayImport = map[string][]string{
-	"topology":         {"definitions"},
+	"topology":         nil,
 	"definitions":      {"topology"},
 	"definitions/live": {"topology", "definitions", "operate"},
 	"clients":          nil,

@@ -3,6 +3,7 @@ package topology
 import (
 	"crypto/hmac"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"fmt"
 	"maps"
@@ -45,4 +46,17 @@ func StaleUsers(managed []string, tags map[string][]string) []string {
 		}
 	}
 	return stale
+}
+
+const (
+	// PasswordHashing is RabbitMQ's name for what HashPassword does.
+	PasswordHashing = "rabbit_password_hashing_sha256"
+	// SaltLength is the length of the salt in front of a password's hash.
+	SaltLength = 4
+)
+
+// HashPassword hashes a password as RabbitMQ does: base64(salt ‖ SHA-256(salt ‖ password)).
+func HashPassword(salt []byte, password string) string {
+	digest := sha256.Sum256(slices.Concat(salt, []byte(password)))
+	return base64.StdEncoding.EncodeToString(slices.Concat(salt, digest[:]))
 }

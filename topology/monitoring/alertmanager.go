@@ -1,8 +1,9 @@
 package monitoring
 
 import (
-	"fmt"
+	"errors"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -35,35 +36,51 @@ type inhibit struct {
 	Equal  []string `yaml:"equal,omitempty,flow"`
 }
 
-var inhibitions = []inhibit{
-	{
-		Source: []string{`alertname="NoMajority"`},
-		Target: []string{`alertname=~"NodeDown|NothingConfirmed|NoServers|QueueWithoutLeader|QueueDown"`},
-	},
-	{Source: []string{`alertname=~"MemoryAlarm|DiskAlarm"`}, Target: []string{`alertname="NothingConfirmed"`}},
-	{
-		Source: []string{`alertname="NodesSeparated"`}, Target: []string{`alertname="ServerDown"`},
-		Equal: []string{"node"},
-	},
+// inhibitions collects what the alerts inhibit. Alerts that inhibit the same share a rule.
+func inhibitions() []inhibit {
+	sources := slices.DeleteFunc(Rules(Stack{Queues: []string{".*"}}), func(r Rule) bool { return r.Inhibits == nil })
+	slices.SortStableFunc(sources, func(a, b Rule) int { return len(a.InhibitsOn) - len(b.InhibitsOn) })
+	var all []inhibit
+	for len(sources) > 0 {
+		first := sources[0]
+		var names []string
+		sources = slices.DeleteFunc(sources, func(r Rule) bool {
+			same := slices.Equal(r.Inhibits, first.Inhibits) && slices.Equal(r.InhibitsOn, first.InhibitsOn)
+			if same {
+				names = append(names, r.Name)
+			}
+			return same
+		})
+		all = append(all, inhibit{matchers(names), matchers(first.Inhibits), first.InhibitsOn})
+	}
+	return all
+}
+
+// matchers select alerts by their names.
+func matchers(names []string) []string {
+	if len(names) == 1 {
+		return []string{`alertname="` + names[0] + `"`}
+	}
+	return []string{`alertname=~"` + strings.Join(names, "|") + `"`}
 }
 
 // AlertmanagerConf renders the configuration of Alertmanager with the receivers and the route that an
-// operator has written: see receivers.ValidateReceivers. Alerts go to the first receiver unless the route
+// operator has written: see stackconfig.ValidateReceivers. Alerts go to the first receiver unless the route
 // names another. Without any, Alertmanager shows alerts on its page and tells nobody.
 func AlertmanagerConf(receivers string) (string, error) {
 	var file alertmanagerFile
 	if err := yaml.Unmarshal([]byte(receivers), &file); err != nil {
-		return "", fmt.Errorf("the receivers of alerts can't be read") // the error may show a secret
+		return "", errors.New("the receivers of alerts can't be read") // the error may show a secret
 	}
 	if len(file.Receivers) == 0 {
 		file.Receivers = []yaml.Node{node(receiver{"page"})}
 	}
 	var first receiver
 	if err := file.Receivers[0].Decode(&first); err != nil {
-		return "", fmt.Errorf("the first receiver of alerts has no name")
+		return "", errors.New("the first receiver of alerts has no name")
 	}
 	file.Route = withDefaults(file.Route, node(route{first.Name, []string{"alertname"}, "10s", "1m", "4h"}))
-	for _, i := range slices.Backward(inhibitions) {
+	for _, i := range slices.Backward(inhibitions()) {
 		file.InhibitRules = slices.Insert(file.InhibitRules, 0, node(i))
 	}
 	return render(file), nil

@@ -20,7 +20,7 @@ func TestAlertmanagerTellsNobodyByItself(t *testing.T) {
 	_, file := alertmanagerConf(t, "")
 	assert.Equal(t, []any{map[string]any{"name": "page"}}, file["receivers"])
 	assert.Equal(t, "page", file["route"].(map[string]any)["receiver"])
-	assert.Len(t, file["inhibit_rules"], len(inhibitions))
+	assert.Len(t, file["inhibit_rules"], len(inhibitions()))
 }
 
 func TestAlertmanagerTellsWhoIsNamed(t *testing.T) {
@@ -35,7 +35,7 @@ inhibit_rules: [{source_matchers: [a=b], target_matchers: [c=d]}]
 	route := file["route"].(map[string]any)
 	assert.Equal(t, "night", route["receiver"], "the first, without a route")
 	assert.Equal(t, "4h", route["repeat_interval"])
-	assert.Len(t, file["inhibit_rules"], len(inhibitions)+1)
+	assert.Len(t, file["inhibit_rules"], len(inhibitions())+1)
 	assert.Contains(t, text, "send_resolved: yes}", "Alertmanager reads another YAML, in which this is no text")
 
 	_, file = alertmanagerConf(t, receivers+

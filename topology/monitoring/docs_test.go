@@ -1,6 +1,8 @@
 package monitoring
 
 import (
+	"cmp"
+	"flag"
 	"fmt"
 	"net"
 	"os"
@@ -15,12 +17,31 @@ import (
 	"warren/topology/stackconfig"
 )
 
+var update = flag.Bool("update", false, "write the table of alerts into docs/monitoring.md")
+
 func TestDocumentationListsEveryAlert(t *testing.T) {
-	text, err := os.ReadFile("../../docs/monitoring.md")
-	require.NoError(t, err)
-	for _, r := range Rules(testStack(t)) {
-		assert.Contains(t, string(text), fmt.Sprintf("| `%s` | %s |", r.Name, r.Severity))
+	const (
+		path  = "../../docs/monitoring.md"
+		begin = "<!-- Generated: go test ./topology/monitoring -update -->\n"
+		end   = "\n<!-- End of what is generated. -->"
+	)
+	rules := Rules(testStack(t))
+	slices.SortStableFunc(rules, func(a, b Rule) int { return cmp.Compare(a.Severity, b.Severity) })
+	want := "\n| alert | severity | fires when | after |\n|---|---|---|---|\n"
+	for _, r := range rules {
+		after := cmp.Or(strings.NewReplacer("s", " s", "m", " min").Replace(duration(r.For)), "at once")
+		want += fmt.Sprintf("| `%s` | %s | %s | %s |\n", r.Name, r.Severity, r.When, after)
 	}
+	text, err := os.ReadFile(path)
+	require.NoError(t, err)
+	head, rest, begins := strings.Cut(string(text), begin)
+	got, tail, ends := strings.Cut(rest, end)
+	require.True(t, begins && ends, "%s lacks %q or %q", path, begin, end)
+	if *update {
+		require.NoError(t, os.WriteFile(path, []byte(head+begin+want+end+tail), 0o644))
+		return
+	}
+	assert.Equal(t, want, got, "run go test ./topology/monitoring -update")
 }
 
 // TestDocumentationOpensThePortsThatPrometheusReads on several hosts, from anywhere.

@@ -60,7 +60,7 @@ func TestAnotherPrometheusKeepsStacksApart(t *testing.T) {
 	}
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
-	assert.Nil(t, cluster.Monitoring, "the stack has none of its own")
+	assert.False(t, cluster.HasPrometheus(), "the stack has none of its own")
 	s := WatchedBy(cluster.Outputs(topology.Secrets{}))
 	scrapes := ScrapeFile(s, "ca.pem")
 	for _, job := range []string{"rabbitmq", "haproxy", "warren", "rabbitmq-queues"} {

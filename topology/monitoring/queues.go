@@ -42,6 +42,7 @@ func chosenQueueRules(s Stack) []Rule {
 		{
 			// All that a stream keeps counts as ready. It is told from a queue by its reductions, which are always 0.
 			Name: "NobodyConsumes",
+			When: "messages wait in a [chosen queue](#chosen-queues), and nobody consumes them",
 			Expr: queueMetric("consumers") + ` == 0 and ` + queueMetric("messages_ready") + ` > 0 and ` +
 				queueMetric("process_reductions_total") + ` > 0`,
 			For:      lasting,
@@ -52,6 +53,7 @@ func chosenQueueRules(s Stack) []Rule {
 		},
 		{
 			Name:     "QueuesNotRead",
+			When:     "a node runs, and does not tell about chosen queues",
 			Expr:     `up{job="` + jobQueues + `"} == 0 and on (node) up{job="rabbitmq"} == 1`,
 			For:      afterRestart,
 			Severity: Warning,

@@ -20,6 +20,8 @@ const (
 // Prometheus, in which labels of the expression stand for nodes and containers.
 type Rule struct {
 	Name string
+	// When says in words, in Markdown, when it fires. The table in docs/monitoring.md is generated from it.
+	When string
 	// Expr is an expression of PromQL. The alert fires for every series that it returns.
 	Expr string
 	// For is how long a series must be there before the alert fires.
@@ -31,6 +33,9 @@ type Rule struct {
 	Means string
 	// Fix are the commands to run first, in order.
 	Fix []string
+	// Inhibits are the alerts that this one explains: Alertmanager holds them back while it fires. If
+	// InhibitsOn names labels, it does so only for those that have the same values there.
+	Inhibits, InhibitsOn []string
 }
 
 // How long something must last before an alert fires. A roll fires none: it stops one node after the other,

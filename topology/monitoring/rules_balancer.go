@@ -8,6 +8,7 @@ func balancerRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:     "LoadBalancerDown",
+			When:     "a load balancer does not answer",
 			Expr:     `up{job="haproxy"} == 0`,
 			For:      soon,
 			Severity: Critical,
@@ -17,6 +18,7 @@ func balancerRules(s Stack) []Rule {
 		},
 		{
 			Name:     "VirtualAddressDown",
+			When:     "no load balancer answers at the virtual address",
 			Expr:     `warren_virtual_address_answers{job="warren"} == 0`,
 			For:      twoLooks,
 			Severity: Critical,
@@ -28,6 +30,7 @@ func balancerRules(s Stack) []Rule {
 		},
 		{
 			Name:     "NoServers",
+			When:     "a load balancer has no node to send clients to",
 			Expr:     `haproxy_backend_active_servers{job="haproxy",proxy="amqp"} == 0`,
 			For:      soon,
 			Severity: Critical,
@@ -38,6 +41,7 @@ func balancerRules(s Stack) []Rule {
 		},
 		{
 			Name: "ServerDown",
+			When: "a node runs, and a load balancer does not use it",
 			Expr: `max by (balancer, container, node) (label_replace(` +
 				`haproxy_server_status{job="haproxy",proxy="amqp",state="UP",server!~".*-minority"},` +
 				` "node", "$1", "server", "(.*)")) == 0 and on (node) up{job="rabbitmq"} == 1`,

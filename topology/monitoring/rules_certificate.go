@@ -13,6 +13,7 @@ func certificateRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:     "CertificateEnded",
+			When:     "a certificate has ended",
 			Expr:     certificateLeft + ` < 0`,
 			For:      soon,
 			Severity: Critical,
@@ -22,6 +23,7 @@ func certificateRules(s Stack) []Rule {
 		},
 		{
 			Name: "CertificateEnds",
+			When: "a certificate ends within 30 days",
 			Expr: fmt.Sprintf(`0 < (%s < %d)`, certificateLeft, int(certificate.ExpiresSoon.Seconds())),
 			For:  soon, Severity: Warning,
 			Summary: "The certificate of {{ $labels.host }} expires in {{ $value | humanizeDuration }}.",

@@ -22,6 +22,7 @@ func helperRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:     "HelperDown",
+			When:     "a [helper](architecture.md#glossary) does not answer",
 			Expr:     helperDown,
 			For:      afterRestart,
 			Severity: Warning,
@@ -31,6 +32,7 @@ func helperRules(s Stack) []Rule {
 		},
 		{
 			Name:     "HelperUnhealthy",
+			When:     "a helper can't do its work, or its work was undone",
 			Expr:     `warren_agent_phase{job="warren",phase=~"lost|refused"} == 1`,
 			For:      soon,
 			Severity: Warning,
@@ -40,6 +42,7 @@ func helperRules(s Stack) []Rule {
 		},
 		{
 			Name:     "ClockSkew",
+			When:     "the clocks of a host and of Prometheus differ by more than 5 s",
 			Expr:     `abs(` + clock + ` - timestamp(` + clock + `)) > 5`,
 			For:      afterRestart,
 			Severity: Warning,

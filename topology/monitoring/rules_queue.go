@@ -33,6 +33,7 @@ func queueRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:     "NothingConfirmed",
+			When:     "messages are published, but none is confirmed",
 			Expr:     publishedForConfirm + ` > 0 and ` + confirmed + ` == 0`,
 			For:      soon,
 			Severity: Critical,
@@ -43,6 +44,7 @@ func queueRules(s Stack) []Rule {
 		},
 		{
 			Name:     "QueueWithoutLeader",
+			When:     "of a queue's replicas, no majority takes part",
 			Expr:     `warren_queues_without_leader{job="warren"} > 0`,
 			For:      twoLooks,
 			Severity: Critical,
@@ -53,6 +55,7 @@ func queueRules(s Stack) []Rule {
 		{
 			// The loss of a node costs a group one or two elections.
 			Name:     "ElectionsRepeat",
+			When:     "the average queue has held more than five elections in a minute",
 			Expr:     elections("1m") + ` > 5`,
 			For:      twoLooks,
 			Severity: Critical,
@@ -62,6 +65,7 @@ func queueRules(s Stack) []Rule {
 		},
 		{
 			Name:     "QueueDown",
+			When:     "a classic queue does not run",
 			Expr:     `warren_queues_down{job="warren"} > 0`,
 			For:      afterRestart,
 			Severity: Critical,
@@ -71,6 +75,7 @@ func queueRules(s Stack) []Rule {
 		},
 		{
 			Name:     "TooFewReplicas",
+			When:     "a queue has fewer replicas than it was declared with",
 			Expr:     `warren_queues_lacking_replicas{job="warren"} > 0`,
 			For:      afterRestart,
 			Severity: Warning,
@@ -81,6 +86,7 @@ func queueRules(s Stack) []Rule {
 		{
 			// While a node is away, so are its replicas, and NodeDown tells of it.
 			Name: "ReplicasOffline",
+			When: "all nodes run, but replicas of a queue are offline",
 			Expr: fmt.Sprintf(`warren_queues_with_offline_replicas{job="warren"} > 0 and on () %s == %d`,
 				answering, len(s.Nodes)),
 			For:      afterRestart,
@@ -92,6 +98,7 @@ func queueRules(s Stack) []Rule {
 		{
 			// It begins soon after the last consumer has left, and goes on for as long as none comes back.
 			Name: "ConsumersGone",
+			When: "messages wait, and all consumers have left",
 			Expr: consumers + ` == 0 and ` + waiting + ` > 0 and (max_over_time((` + consumers + `)[30m:1m]) > 0` +
 				` or count(ALERTS{alertname="ConsumersGone",` + LabelStack + `="` + s.Name + `"}))`,
 			For:      lasting,
@@ -102,6 +109,7 @@ func queueRules(s Stack) []Rule {
 		},
 		{
 			Name: "UnacknowledgedGrows",
+			When: "over 1,000 messages are unacknowledged, and over 500 more than 10 min before",
 			Expr: unacknowledged + ` > 1000 and ` + unacknowledged +
 				` - sum(rabbitmq_queue_messages_unacked{job="rabbitmq"} offset 10m) > 500`,
 			For:      lasting,
@@ -114,6 +122,7 @@ func queueRules(s Stack) []Rule {
 		{
 			// Messages that expire are left out: queues that only delay messages work that way.
 			Name: "DeadLetters",
+			When: "messages were dead-lettered or dropped in the last 5 min, other than expired",
 			Expr: deadLettered("rejected", "maxlen", "delivery_limit") + ` > 0`,
 			For:  atOnce, Severity: Warning,
 			Summary: "{{ $value | humanize }} messages were dead-lettered or dropped in the last five minutes.",
@@ -124,6 +133,7 @@ func queueRules(s Stack) []Rule {
 		{
 			// Other queues can't move. An exclusive one stays on the node of its client.
 			Name: "LeadersNotSpread",
+			When: "a node leads more quorum queues than five plus twice the average",
 			Expr: quorumLed + ` > 5 + 2 * scalar(avg(` + quorumLed + `))`,
 			For:  lasting, Severity: Warning,
 			Summary: "Node {{ $labels.node }} leads {{ $value }} quorum queues, more than twice its share.",

@@ -139,9 +139,15 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 	for _, r := range Rules(testStack(t)) {
 		assert.False(t, seen[r.Name], "%s is there twice", r.Name)
 		seen[r.Name] = true
+		assert.NotEmpty(t, r.When, r.Name)
 		assert.NotEmpty(t, r.Summary, r.Name)
 		assert.NotEmpty(t, r.Means, r.Name)
 		assert.NotEmpty(t, r.Fix, r.Name)
 		assert.Contains(t, []Severity{Critical, Warning}, r.Severity, r.Name)
+	}
+	for _, r := range Rules(testStack(t)) {
+		for _, name := range r.Inhibits {
+			assert.True(t, seen[name], "%s inhibits %s, which is no alert", r.Name, name)
+		}
 	}
 }

@@ -10,6 +10,7 @@ func watchRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:     "RulesFail",
+			When:     "Prometheus can't evaluate some of the alerts",
 			Expr:     `sum(increase(prometheus_rule_evaluation_failures_total{job="prometheus"}[2m])) > 0`,
 			For:      soon,
 			Severity: Warning,
@@ -19,6 +20,7 @@ func watchRules(s Stack) []Rule {
 		},
 		{
 			Name:     "AlertmanagerDown",
+			When:     "Alertmanager does not answer",
 			Expr:     `up{job="alertmanager"} == 0`,
 			For:      afterRestart,
 			Severity: Warning,
@@ -30,6 +32,7 @@ func watchRules(s Stack) []Rule {
 			// One counts as failed when Alertmanager has tried for a minute, or the receiver has refused it. A
 			// minute later it tries again.
 			Name: "NotificationsFail",
+			When: "a notification failed in the last 10 min",
 			Expr: `sum by (integration) (increase(` +
 				`alertmanager_notifications_failed_total{job="alertmanager"}[10m])) > 0`,
 			For:      atOnce,

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 
-	"warren/definitions"
 	"warren/topology"
 )
 
@@ -42,42 +41,19 @@ type permissionDefinition struct {
 // virtual host "/". A node with definitions to import creates neither guest nor any other default user. They
 // follow from the Erlang cookie, without which there are none.
 func Definitions(s topology.Secrets) (string, error) {
-	return ownUsers(s).render(s)
+	d := withUser(newUser(topology.AgentUsername, s.AgentPassword()))
+	d.VHosts = []vhostDefinition{{Name: topology.DefaultVirtualHost}}
+	return d.render(s)
 }
 
 // Administrator returns what renders the definitions with the administrator. A membership gives them to the
 // running cluster, so that another one restarts no node.
 func Administrator(c *topology.Cluster) func(topology.Secrets) (string, error) {
-	return func(s topology.Secrets) (string, error) { return bootDefinitions{}.with(administrator(c, s)).render(s) }
-}
-
-// DefinitionsWithAdministrator renders Definitions with the administrator, for nodes without memberships.
-func DefinitionsWithAdministrator(c *topology.Cluster, s topology.Secrets) (string, error) {
-	return ownUsers(s).with(administrator(c, s)).render(s)
-}
-
-// ownUsers are the definitions with the user of Warren's own containers.
-func ownUsers(s topology.Secrets) bootDefinitions {
-	return bootDefinitions{
-		Users: []userDefinition{
-			newUser(topology.AgentUsername, s.AgentPassword()),
-		},
-		VHosts:      []vhostDefinition{{Name: topology.DefaultVirtualHost}},
-		Permissions: []permissionDefinition{fullPermission(topology.AgentUsername)},
+	return func(s topology.Secrets) (string, error) {
+		user := newUser(c.Username, s.AdminPassword)
+		user.Tags = append(user.Tags, s.GivenTag(c.Username))
+		return withUser(user).render(s)
 	}
-}
-
-func administrator(c *topology.Cluster, s topology.Secrets) userDefinition {
-	user := newUser(c.Username, s.AdminPassword)
-	user.Tags = append(user.Tags, s.GivenTag(c.Username))
-	return user
-}
-
-// with adds a user with full permissions.
-func (d bootDefinitions) with(user userDefinition) bootDefinitions {
-	d.Users = append(d.Users, user)
-	d.Permissions = append(d.Permissions, fullPermission(user.Name))
-	return d
 }
 
 func (d bootDefinitions) render(s topology.Secrets) (string, error) {
@@ -95,22 +71,22 @@ func newUser(name, password string) userDefinition {
 	return userDefinition{
 		Name:             name,
 		PasswordHash:     passwordHash(name, password),
-		HashingAlgorithm: definitions.Hashings[0],
+		HashingAlgorithm: topology.PasswordHashing,
 		Tags:             []string{administratorTag, topology.ManagedTag},
 	}
 }
 
-func fullPermission(user string) permissionDefinition {
-	return permissionDefinition{
-		User: user, VHost: topology.DefaultVirtualHost, Configure: ".*", Write: ".*", Read: ".*",
-	}
+// withUser returns definitions of one user, who may do everything in the virtual host "/".
+func withUser(user userDefinition) bootDefinitions {
+	return bootDefinitions{Users: []userDefinition{user}, Permissions: []permissionDefinition{
+		{User: user.Name, VHost: topology.DefaultVirtualHost, Configure: ".*", Write: ".*", Read: ".*"},
+	}}
 }
 
-// passwordHash hashes a password as RabbitMQ does: base64(salt ‖ SHA-256(salt ‖ password)) with four bytes
-// of salt. The salt is derived from user and password instead of random, because a file that changes with
-// every rendering would replace the nodes with every deployment.
+// passwordHash hashes a password. The salt is derived from user and password instead of random, because a
+// file that changes with every rendering would replace the nodes with every deployment.
 func passwordHash(username, password string) string {
 	mac := hmac.New(sha256.New, []byte(password))
 	mac.Write([]byte("warren password salt\x00" + username))
-	return definitions.HashWith(mac.Sum(nil)[:definitions.SaltLength], password)
+	return topology.HashPassword(mac.Sum(nil)[:topology.SaltLength], password)
 }

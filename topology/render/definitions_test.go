@@ -49,8 +49,6 @@ func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
 	nodes := read(t, own, err)
 	one, err := render.Administrator(c)(sampleSecrets)
 	administrator := read(t, one, err)
-	all, err := render.DefinitionsWithAdministrator(c, sampleSecrets)
-	assert.Equal(t, append(nodes.Users, administrator.Users...), read(t, all, err).Users)
 
 	require.Len(t, nodes.Users, 1, "neither guest nor anybody else")
 	require.Len(t, administrator.Users, 1)
@@ -68,7 +66,7 @@ func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
 		assert.Equal(t, want.name, user.Name)
 		assert.Equal(t, want.tags, user.Tags)
 		assert.True(t, matches(t, user.PasswordHash, want.password))
-		assert.NotContains(t, all, want.password)
+		assert.NotContains(t, own+one, want.password)
 	}
 	assert.Equal(t, c.ManagedUsers(), names)
 	full := func(user string) []render.PermissionDefinition {

@@ -3,17 +3,9 @@ package render
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"warren/topology"
 )
-
-// metricsPath is where everything that has metrics has them.
-const metricsPath = "/metrics"
-
-// healthPath answers 200 on the load balancer's StatsPort as soon as HAProxy serves. It needs no password and
-// reveals nothing else.
-const healthPath = "/health"
 
 // HAProxyConf renders haproxy.cfg of one of the load balancers. It holds the password of the statistics page.
 func HAProxyConf(b topology.Balancer, s topology.Secrets) string {
@@ -27,7 +19,6 @@ func HAProxyConf(b topology.Balancer, s topology.Secrets) string {
 type haproxyData struct {
 	*topology.Cluster
 	topology.BalancerLimits
-	containerPorts
 	detection
 	secrets topology.Secrets
 	// host is the name of the load balancer's own host.
@@ -95,49 +86,14 @@ func (d haproxyData) TLSPort(n topology.Node) int {
 	return n.AMQPPort + d.Ports.TLSOffset
 }
 
-// CertificatePath is the load balancer's certificate with its key, for what is not passed through.
-func (haproxyData) CertificatePath() string { return topology.LoadBalancerCertificatePath }
-
-// SocketPath is the socket of HAProxy's runtime API.
-func (haproxyData) SocketPath() string { return topology.LoadBalancerSocketPath }
-
-// CipherSuites are those of TLS 1.3.
-func (haproxyData) CipherSuites() string { return strings.Join(cipherSuites, ":") }
-
-// Ciphers are those of TLS 1.2.
-func (haproxyData) Ciphers() string { return strings.Join(ciphers, ":") }
-
 // MinorityServer is the name of the server that stands for a node while no node has a majority.
 func (haproxyData) MinorityServer(n topology.Node) string { return n.Name + topology.MinoritySuffix }
-
-// AlivePath is where a node's agent answers.
-func (haproxyData) AlivePath() string { return topology.AlivePath }
-
-// TakesClientsPath is where keepalived asks.
-func (haproxyData) TakesClientsPath() string { return topology.TakesClientsPath }
-
-// VerdictRequest asks a node's agent for its verdict on the node.
-func (haproxyData) VerdictRequest() string {
-	return `"GET ` + topology.VerdictPath + ` HTTP/1.0\r\n\r\n"`
-}
-
-// StatsPath is where the statistics page is.
-func (haproxyData) StatsPath() string { return topology.StatsPath }
-
-// MetricsPath is where the metrics are.
-func (haproxyData) MetricsPath() string { return metricsPath }
 
 // HelperProxy is the section with the container that gives HAProxy its configuration.
 func (haproxyData) HelperProxy() string { return topology.BalancerHelperProxy }
 
 // HelperHost is the host name of that container.
 func (haproxyData) HelperHost() string { return topology.BalancerConfigHost }
-
-// HealthPath is where HAProxy says that it serves.
-func (haproxyData) HealthPath() string { return healthPath }
-
-// Milliseconds writes a duration as HAProxy takes it.
-func (haproxyData) Milliseconds(d time.Duration) string { return fmt.Sprintf("%dms", d.Milliseconds()) }
 
 // haproxyQuote quotes an argument for haproxy.cfg, where no character is special between single quotes.
 func haproxyQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

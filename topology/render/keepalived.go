@@ -23,9 +23,6 @@ func KeepalivedConf(b topology.Balancer) string {
 // keepalivedData is what the template of keepalived.conf needs.
 type keepalivedData struct{ topology.Balancer }
 
-// CheckPath is the program by which keepalived asks HAProxy.
-func (keepalivedData) CheckPath() string { return KeepalivedCheckPath }
-
 // Interface stands for the interface with the host's address.
 func (keepalivedData) Interface() string { return KeepalivedInterface }
 

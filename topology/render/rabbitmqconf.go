@@ -2,6 +2,7 @@ package render
 
 import (
 	"slices"
+	"strings"
 
 	"warren/topology"
 )
@@ -14,7 +15,6 @@ func RabbitMQConf(c *topology.Cluster, n topology.Node) string {
 // rabbitmqConfData is what the template of rabbitmq.conf needs.
 type rabbitmqConfData struct {
 	*topology.Cluster
-	containerPorts
 	node topology.Node
 }
 
@@ -35,5 +35,15 @@ func (d rabbitmqConfData) HasRAMNodes() bool { return len(d.NodesOfType(topology
 // StreamAddress is where clients reach the node's streams; nil if they can't.
 func (d rabbitmqConfData) StreamAddress() *topology.Address { return d.Cluster.StreamAddress(d.node) }
 
-// DefinitionsPath is where the nodes read their definitions from.
-func (rabbitmqConfData) DefinitionsPath() string { return topology.DefinitionsPath }
+// requiredPlugins are enabled on every node: the management interface, and the metrics HAProxy's checks read.
+var requiredPlugins = []string{"rabbitmq_management", "rabbitmq_prometheus"}
+
+// EnabledPlugins renders the file enabled_plugins, an Erlang list of atoms.
+func EnabledPlugins(c *topology.Cluster) string {
+	plugins := slices.Concat(requiredPlugins, c.Plugins)
+	if c.TLSClientAuthority != "" {
+		plugins = append(plugins, "rabbitmq_auth_mechanism_ssl")
+	}
+	slices.Sort(plugins)
+	return "[" + strings.Join(slices.Compact(plugins), ",") + "].\n"
+}

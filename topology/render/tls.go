@@ -1,6 +1,11 @@
 package render
 
-import "warren/topology"
+import (
+	"encoding/json"
+	"strings"
+
+	"warren/topology"
+)
 
 // TLSListeners are a node's listeners with TLS.
 func (d rabbitmqConfData) TLSListeners() []tlsListener {
@@ -22,24 +27,6 @@ type tlsListener struct {
 	Asks bool
 }
 
-// CertificatePath is the node's certificate with its key.
-func (tlsListener) CertificatePath() string { return topology.CertificatePath }
-
-// AuthorityPath is the certificate of the authority: by which clients' certificates are judged, if it asks
-// for them.
-func (l tlsListener) AuthorityPath() string {
-	if l.Asks {
-		return topology.ClientAuthorityPath
-	}
-	return topology.AuthorityPath
-}
-
-// Versions are the versions of TLS that nodes accept, the newest first.
-func (tlsListener) Versions() []string { return []string{"tlsv1.3", "tlsv1.2"} }
-
-// Ciphers are those of TLS 1.3, and then those of 1.2.
-func (tlsListener) Ciphers() []string { return append(append([]string{}, cipherSuites...), ciphers...) }
-
 // The ciphers are those that RabbitMQ's guide advises (https://www.rabbitmq.com/docs/ssl#cipher-suites): all
 // with forward secrecy and authenticated encryption.
 var (
@@ -52,3 +39,36 @@ var (
 		"ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-RSA-AES128-GCM-SHA256",
 	}
 )
+
+// InterNodeOptions renders how nodes and command-line tools connect to each other over TLS: an Erlang term,
+// as -ssl_dist_optfile takes it. Both sides show a certificate of the stack's own authority. Who connects
+// also expects the host name of the node.
+func InterNodeOptions() string { return render("inter_node_tls.config.tmpl", nil) }
+
+// Reach renders how the agents on a host reach nodes on other hosts.
+func Reach(c *topology.Cluster, host string) string {
+	text, err := json.Marshal(c.ReachFrom(host))
+	if err != nil {
+		panic("render: " + err.Error()) // a Reach has nothing that JSON has not
+	}
+	return string(text) + "\n"
+}
+
+// InterNodeArgs are the flags by which an Erlang virtual machine talks to others over TLS; none if the nodes
+// of a cluster don't.
+func InterNodeArgs(c *topology.Cluster) []string {
+	if !c.TLSInterNode {
+		return nil
+	}
+	return []string{"-proto_dist", "inet_tls", "-ssl_dist_optfile", topology.InterNodeOptionsPath}
+}
+
+// ToolEnvironment is the name and the value of the environment variable by which command-line tools talk to
+// nodes as these do; none if nodes do so in plain text.
+func ToolEnvironment(c *topology.Cluster) []string {
+	arguments := InterNodeArgs(c)
+	if len(arguments) == 0 {
+		return nil
+	}
+	return []string{"RABBITMQ_CTL_ERL_ARGS", strings.Join(arguments, " ")}
+}

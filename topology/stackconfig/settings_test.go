@@ -1,0 +1,134 @@
+package stackconfig
+
+import (
+	"cmp"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/topology"
+)
+
+var update = flag.Bool("update", false, "write the settings into Pulumi.yaml and docs/configuration.md")
+
+func TestEveryFieldOfConfigIsASetting(t *testing.T) {
+	var c topology.Config
+	all := allSettings(&c)
+	for _, of := range []any{&c, &c.Ports, &c.Monitoring} {
+		for field, value := range reflect.ValueOf(of).Elem().Fields() {
+			holds := func(s setting) bool { return s.field.IsValid() && s.field.Addr().Equal(value.Addr()) }
+			assert.True(t, slices.ContainsFunc(all, holds) || field.Tag.Get("json") == "-", field.Name)
+		}
+	}
+}
+
+func TestSettingsAreDocumented(t *testing.T) {
+	var b strings.Builder
+	for _, section := range settings(new(topology.Config)) {
+		fmt.Fprintf(&b, "\n| %s | default | |\n|---|---|---|\n", section.title)
+		for _, s := range section.settings {
+			shown := s.defaultText
+			if shown == "" {
+				shown = fmt.Sprintf("`%v`", writtenDefault(s))
+			}
+			if slices.Contains([]string{"``", "`[]`", "`map[]`"}, shown) {
+				shown = "none"
+			}
+			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", s.key, shown, s.description)
+		}
+	}
+	generated(t, "../../docs/configuration.md", "<!-- Generated: go test ./topology/stackconfig -update -->\n",
+		b.String(), "\n<!-- End of what is generated. -->")
+}
+
+func TestSettingsAreDeclaredToPulumi(t *testing.T) {
+	var b strings.Builder
+	for _, s := range allSettings(new(topology.Config)) {
+		// Pulumi demands a default of what is declared, and 0 can't be written.
+		if s.key != rootKey(s.key) || !s.field.IsValid() || s.fallback.CanInt() && s.fallback.IsZero() {
+			continue
+		}
+		fmt.Fprintf(&b, "  %s:\n", s.key)
+		if kind := pulumiType(s.field.Type()); kind != "" {
+			fmt.Fprintf(&b, "    type: %s\n", kind)
+			if kind == "array" {
+				fmt.Fprintf(&b, "    items: {type: %s}\n", pulumiType(s.field.Type().Elem()))
+			}
+		}
+		description := markup.ReplaceAllString(s.description, "$1")
+		fmt.Fprintf(&b, "    description: >-\n%s", upToALine.ReplaceAllString(description, "      $1\n"))
+		if s.key != "ports" {
+			value, err := json.Marshal(writtenDefault(s))
+			require.NoError(t, err)
+			fmt.Fprintf(&b, "    default: %s\n", value)
+			continue
+		}
+		b.WriteString("    default:\n")
+		for _, port := range allSettings(new(topology.Config)) {
+			if name, found := strings.CutPrefix(port.key, "ports."); found {
+				fmt.Fprintf(&b, "      %s: %v\n", name, port.fallback)
+			}
+		}
+	}
+	generated(t, "../../Pulumi.yaml", "\nconfig:\n", b.String(), "\n# What `pulumi new` asks for")
+}
+
+var (
+	markup    = regexp.MustCompile("`|" + `\[([^]]+)\]\([^)]+\)`)
+	upToALine = regexp.MustCompile(`(.{1,100})(?: |$)`)
+)
+
+// writtenDefault returns the default of a setting as an operator would write it.
+func writtenDefault(s setting) any {
+	switch value := s.fallback.Interface().(type) {
+	case topology.NodesConfig:
+		return value.Count
+	case topology.MonitoringConfig:
+		return value.Enabled
+	case topology.FilesConfig:
+		return value[0]
+	case *bool:
+		return *value
+	}
+	empty := map[reflect.Kind]any{reflect.Map: map[string]any{}, reflect.Slice: []any{}}
+	if value, found := empty[s.fallback.Kind()]; found && s.fallback.IsNil() {
+		return value
+	}
+	return s.fallback.Interface()
+}
+
+// pulumiType returns Pulumi's name for a type. It has none for fractions, nor for what has several forms.
+func pulumiType(t reflect.Type) string {
+	switch reflect.Zero(t).Interface().(type) {
+	case float64, topology.NodesConfig, topology.MonitoringConfig, topology.FilesConfig:
+		return ""
+	}
+	return cmp.Or(map[reflect.Kind]string{
+		reflect.String: "string", reflect.Int: "integer", reflect.Bool: "boolean", reflect.Pointer: "boolean",
+		reflect.Slice: "array",
+	}[t.Kind()], "object")
+}
+
+// generated compares the part of a file between two marks with what it should be, or writes that.
+func generated(t *testing.T, path, begin, want, end string) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	require.NoError(t, err)
+	head, rest, begins := strings.Cut(string(text), begin)
+	got, tail, ends := strings.Cut(rest, end)
+	require.True(t, begins && ends, "%s lacks %q or %q", path, begin, end)
+	if *update {
+		require.NoError(t, os.WriteFile(path, []byte(head+begin+want+end+tail), 0o644))
+		return
+	}
+	assert.Equal(t, want, got, "%s is out of date: run go test ./topology/stackconfig -update", path)
+}

@@ -47,9 +47,9 @@ func TestPreflightPasses(t *testing.T) {
 }
 
 func TestPreflightNoEngine(t *testing.T) {
-	err := check(t, &enginetest.Fake{Down: errors.New("connection refused")}, stackconfig.Config{})
-	assert.ErrorContains(t, err,
-		"no Docker engine answers at tcp://elsewhere:2375 (connection refused): start one, or set DOCKER_HOST")
+	err := check(t, &enginetest.Fake{Down: errors.New("no route")}, stackconfig.Config{})
+	assert.ErrorContains(t, err, "no Docker engine answers at tcp://elsewhere:2375 (")
+	assert.ErrorContains(t, err, "no route): start one, or set DOCKER_HOST")
 }
 
 func TestPreflightTellsEverythingAtOnce(t *testing.T) {

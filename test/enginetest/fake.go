@@ -35,6 +35,9 @@ import (
 // apiVersion is that of Docker 20.10. Clients put it before the paths of all requests but the first.
 const apiVersion = "1.41"
 
+// createdID is the ID of every container that a Fake creates.
+const createdID = "created"
+
 // Fake is a Docker engine with plenty of everything, which writes down what it is asked for. It is remote by
 // default, so that this machine's ports and disk don't matter.
 type Fake struct {
@@ -61,7 +64,7 @@ type Fake struct {
 	VolumeLabels map[string]string
 	// Publishes are the ports that containers are configured to publish, by the container's ID.
 	Publishes map[string][]int
-	// Logs are the logs of containers by name. If there are any, a container without one does not exist.
+	// Logs are the logs of containers by name. Only one that the engine has created exists without a log.
 	Logs map[string]string
 	// States are what inspecting a container finds, one after the other. The last one stays. Without any,
 	// containers with names of Warren's run and are healthy, and there are no others.
@@ -226,7 +229,7 @@ func (f *Fake) routes() *http.ServeMux {
 		"GET /containers/json":          f.json(f.listContainers),
 		"GET /containers/{name}/json":   f.json(f.inspect),
 		"GET /containers/{name}/logs":   f.logs,
-		"POST /containers/create":       Says(`{"Id": "created"}`),
+		"POST /containers/create":       Says(`{"Id": "` + createdID + `"}`),
 		"POST /containers/{name}/start": f.note(&f.Started),
 		"POST /containers/{name}/stop":  f.note(&f.Stopped),
 		"POST /containers/{name}/kill":  f.note(&f.Killed),
@@ -365,8 +368,9 @@ func (f *Fake) inspect(r *http.Request) (any, error) {
 }
 
 func (f *Fake) logs(w http.ResponseWriter, r *http.Request) {
-	log, exists := f.Logs[r.PathValue("name")]
-	if !exists && f.Logs != nil {
+	name := r.PathValue("name")
+	log, exists := f.Logs[name]
+	if !exists && name != createdID {
 		Missing(w, r)
 		return
 	}

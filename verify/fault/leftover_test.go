@@ -15,6 +15,7 @@ import (
 // what is wrong.
 func TestContainersThatAreGoneHaveNothingLeft(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /images/":                enginetest.Missing,
 		"GET /containers/{name}/json": enginetest.Missing,
 	}}
 	engine.Start(t)
@@ -28,6 +29,7 @@ func TestContainersThatAreGoneHaveNothingLeft(t *testing.T) {
 // A run that was killed while it looked for faulty disks leaves a container that belongs to no node.
 func TestWhatBelongsToNoNodeIsHealed(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /images/":         enginetest.Missing,
 		"GET /containers/json": enginetest.Says(`[{"Id": "probe"}]`),
 	}}
 	engine.Start(t)
@@ -42,6 +44,7 @@ func TestWhatBelongsToNoNodeIsHealed(t *testing.T) {
 
 func TestHealingRestartsUnhealthyMemberships(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /images/": enginetest.Missing,
 		"GET /containers/warren-test-rabbit2-membership/json": enginetest.Says(
 			`{"State": {"Status": "running", "Health": {"Status": "unhealthy"}}, "HostConfig": {}}`),
 	}}

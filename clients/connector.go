@@ -34,7 +34,7 @@ type connector struct {
 	lastErr         error             // why the last attempt failed; nil if it did not
 	futileHedges    int               // attempts in a row that were hedged, and in vain
 	lastRelogin     time.Time         // when a connection was last left for newer credentials
-	credentialsCall *credentialsCall  // the credentials that the application is being asked for; nil if it is not
+	credentialsCall *credentialsCall  // nil unless the application is being asked for the credentials
 	nodes           map[string]string // the node that each endpoint has led to last
 	background      sync.WaitGroup    // connections being closed
 }

@@ -12,7 +12,8 @@ import (
 	"warren/topology"
 )
 
-// applicationFiles are the files of a stack's application, found in the project's folder or else the working one.
+// applicationFiles are the files of a stack's application, found in the project's folder or else the working
+// one.
 func applicationFiles(outputs topology.Outputs) []string {
 	folder, err := project.Find(".")
 	if err != nil {

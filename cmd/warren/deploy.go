@@ -132,7 +132,8 @@ func (o *options) stackCommand(
 	return cmd
 }
 
-// checkStackIsMeant refuses every other way to name a stack than --stack: a slip must not hit the default one.
+// checkStackIsMeant refuses every other way to name a stack than --stack: a slip must not hit the default
+// one.
 func (o *options) checkStackIsMeant(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
 		return fmt.Errorf("%s takes no argument %s: a stack is named by --stack", cmd.Name(), args[0])

@@ -158,11 +158,11 @@ func (f *runningClients) Drain(ctx context.Context, timeout time.Duration) (miss
 const servesAgain = "lets clients through again"
 
 // inject is how a fault is injected.
-type inject = func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error)
+type inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error)
 
 // watchBalancer wraps an injection after which the load balancer is down, to note when it is back.
 func (r *rig) watchBalancer(do inject) inject {
-	return func(ctx context.Context, c *cluster.Cluster, target fault.Target) (fault.Injection, error) {
+	return func(ctx context.Context, c *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
 		injection, err := do(ctx, c, target)
 		if err == nil {
 			f := r.running

@@ -122,7 +122,7 @@ func (d *deploying) WaitHealthy(context.Context) error { d.deployment.Wait(); re
 func healedPatiently(name string) (fault.Fault, error) {
 	f, err := fault.Find(name)
 	inject := f.Inject
-	f.Inject = func(ctx context.Context, c *cluster.Cluster, target fault.Target) (fault.Injection, error) {
+	f.Inject = func(ctx context.Context, c *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
 		injection, err := inject(ctx, c, target)
 		if errors.Is(err, fault.ErrNotHealed) {
 			return nil, errors.New(err.Error()) // no failure: the fault has gone with the container
@@ -130,7 +130,7 @@ func healedPatiently(name string) (fault.Fault, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &fault.Injected{What: injection.String(), Undo: func(ctx context.Context) error {
+		return &fault.Injection{What: injection.String(), Undo: func(ctx context.Context) error {
 			return wait.Until(ctx, time.Second, "a container to heal", injection.Heal)
 		}}, nil
 	}

@@ -64,7 +64,7 @@ func restartEngines(l *hosts.Lab, name string, which ...hosts.Host) fault.Fault 
 	return fault.Fault{
 		Name: name, Description: "The Docker engines of hosts are restarted under their containers.",
 		Requires: func(*cluster.Cluster) error { return nil },
-		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (fault.Injection, error) {
+		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (*fault.Injection, error) {
 			return fault.Inject(ctx, name, func(ctx context.Context) error {
 				return parallel.Each(which, func(h hosts.Host) error { return l.RestartEngine(ctx, h) })
 			}, func(context.Context) error { return nil })

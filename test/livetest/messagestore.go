@@ -16,7 +16,7 @@ import (
 // LoseMessageStore kills a node and deletes the messages that it has on disk for classic queues, as if the
 // disk had been replaced. Healing starts the node again.
 func LoseMessageStore(ctx context.Context, c *cluster.Cluster, target fault.Target) (
-	fault.Injection, error) {
+	*fault.Injection, error) {
 	node := target.Node
 	return fault.Inject(ctx, "lost the message store of "+node.Name,
 		func(ctx context.Context) error {

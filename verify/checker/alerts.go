@@ -54,7 +54,8 @@ const (
 	AfterTwoPolls = 90 * time.Second
 	// AfterRestart is for rules that let a node restart, for two minutes: 125 to 133 s were measured.
 	AfterRestart = 170 * time.Second
-	// AfterRestartPolled is for the same rules if the formation must first see it at its next poll of the queues.
+	// AfterRestartPolled is for the same rules if the formation must first see it at its next poll of the
+	// queues.
 	AfterRestartPolled = 200 * time.Second
 )
 
@@ -137,9 +138,9 @@ type AlertOutcome struct {
 	Within time.Duration `json:"within,omitempty"`
 }
 
-// CheckAlerts compares what fired during the faults of a history with what is expected of them, by the fault's
-// name. An alert that fired before a fault began is not the fault's, and a false one if the fault is that
-// nothing is done. What comes after a fault is its doing, until the next one begins.
+// CheckAlerts compares what fired during the faults of a history with what is expected of them, by the
+// fault's name. An alert that fired before a fault began is not the fault's, and a false one if the fault is
+// that nothing is done. What comes after a fault is its doing, until the next one begins.
 func CheckAlerts(
 	h history.History, fired []FiredAlert, expected map[string]AlertExpectation,
 ) ([]AlertOutcome, []Violation) {
@@ -148,6 +149,7 @@ func CheckAlerts(
 	report := func(kind Kind, format string, args ...any) {
 		violations = append(violations, Violation{Kind: kind, Text: fmt.Sprintf(format, args...)})
 	}
+	workload, _ := GuaranteeOf(h.Workload) // Check says if it is not known
 	for i, f := range h.Faults {
 		if f.Injected == 0 {
 			continue // it never took effect, for which the run fails anyway
@@ -165,11 +167,11 @@ func CheckAlerts(
 		if f.Unwatched {
 			expectation = expectation.Lenient()
 		}
-		may := slices.Concat(expectation.May, ofTheWorkload[h.Workload], ofTheMachine)
+		may := slices.Concat(expectation.May, workload.ExplainedAlerts, ofTheMachine)
 		counted := map[string]bool{}
 		for _, must := range expectation.Must {
 			may = append(may, must.names()...)
-			if slices.Contains(notOfTheWorkload[h.Workload], must.Alert) {
+			if slices.Contains(workload.ImpossibleAlerts, must.Alert) {
 				continue
 			}
 			alert, there := must.first(first)
@@ -198,17 +200,6 @@ func CheckAlerts(
 	}
 	return outcomes, violations
 }
-
-// ofTheWorkload are alerts that a workload explains, whatever the fault.
-var ofTheWorkload = map[string][]string{
-	"dead-letters": {"DeadLetters"},                   // its consumers refuse everything
-	"classic":      {"QueueDown", "NothingConfirmed"}, // its queue is down with its node
-	"declarations": {"QueueDown"},                     // so are the queues that its clients contest
-}
-
-// notOfTheWorkload are alerts that a fault may not cause, because the workload has no queue to which that
-// happens.
-var notOfTheWorkload = map[string][]string{"classic": {"QueueWithoutLeader", "ReplicasOffline"}}
 
 // ofTheMachine are alerts that no fault fires, and that may be true of the machine or of what is around it at
 // any time: somebody else fills the disk, or a receiver of alerts does not answer, for example. That they do

@@ -139,13 +139,15 @@ func TestAWorkloadExplainsItsOwnAlerts(t *testing.T) {
 func TestAFaultThatNeverTookEffectOwesNothing(t *testing.T) {
 	h := alertRun("broken")
 	h.Faults[0].Injected = 0
-	outcomes, violations := CheckAlerts(h, nil, map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)})
+	outcomes, violations := CheckAlerts(h, nil,
+		map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)})
 	assert.Empty(t, outcomes)
 	assert.Empty(t, violations)
 }
 
 func TestOutcomesTellTheTimeFromTheFault(t *testing.T) {
-	outcomes, _ := CheckAlerts(alertRun("broken"), []FiredAlert{fires("NodeDown", 90*sec, 95*sec), fires("NoMajority", 35*sec, 100*sec)},
+	outcomes, _ := CheckAlerts(alertRun("broken"),
+		[]FiredAlert{fires("NodeDown", 90*sec, 95*sec), fires("NoMajority", 35*sec, 100*sec)},
 		map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec, "NodeDown")})
 	assert.Equal(t, []AlertOutcome{
 		{"broken", "NoMajority", 25 * sec, true, 30 * sec}, {"broken", "NodeDown", 80 * sec, true, 0},
@@ -175,9 +177,7 @@ func TestExceptionsNameAlertsThatThereAre(t *testing.T) {
 	for _, alert := range ofSlowRestarts {
 		assert.Equal(t, usualRestart, alerts[alert].For, alert)
 	}
-	for workload, allowed := range ofTheWorkload {
-		_, known := GuaranteeOf(workload)
-		assert.True(t, known, workload)
-		assert.Subset(t, slices.Collect(maps.Keys(alerts)), allowed)
+	for _, g := range guarantees {
+		assert.Subset(t, slices.Collect(maps.Keys(alerts)), slices.Concat(g.ExplainedAlerts, g.ImpossibleAlerts))
 	}
 }

@@ -44,20 +44,28 @@ type Guarantee struct {
 	// EachQueue says that there are many queues, whose pauses are judged one by one, and that the cluster
 	// returns to its former rate.
 	EachQueue bool
+	// ExplainedAlerts may fire because of the workload, whatever the fault. ImpossibleAlerts need not fire under
+	// any, because the workload has no queue to which that happens.
+	ExplainedAlerts, ImpossibleAlerts []string
 }
 
 // guarantees are what is promised, by workload. The results follow from this table.
 var guarantees = []Guarantee{
 	{Workload: "quorum"},
-	{Workload: "classic", Unreplicated: true},
+	{
+		Workload: "classic", Unreplicated: true,
+		ExplainedAlerts:  []string{"QueueDown", "NothingConfirmed"}, // its queue is down with its node
+		ImpossibleAlerts: []string{"QueueWithoutLeader", "ReplicasOffline"},
+	},
 	{Workload: "stream", Unsynced: true, Everyone: true, Ordered: true},
-	{Workload: "dead-letters", Late: deadLetterRetried},
+	{Workload: "dead-letters", Late: deadLetterRetried, ExplainedAlerts: []string{"DeadLetters"}},
 	{Workload: "single-active-consumer", Ordered: true, SingleActiveConsumer: true, Late: lostConsumerNoticed},
 	{Workload: "priorities", PrioritiesFirst: true},
 	{Workload: "delayed-retry", RetryAfter: RetryDelay},
 	{Workload: "hanging-consumers"},
 	{Workload: "flood"},
-	{Workload: "declarations", Linearizable: true},
+	// The queues that its clients contest are down with their node.
+	{Workload: "declarations", Linearizable: true, ExplainedAlerts: []string{"QueueDown"}},
 	{Workload: "many-queues", EachQueue: true},
 }
 

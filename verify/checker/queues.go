@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// PlainConfirmTimeout is how long the clients of many queues wait for a confirm before they connect again. A queue
-	// may pause for so much longer than the path.
+	// PlainConfirmTimeout is how long the clients of many queues wait for a confirm before they connect again. A
+	// queue may pause for so much longer than the path.
 	PlainConfirmTimeout = 10 * time.Second
 	// RateWindow is over how long the rates before and after the faults are taken.
 	RateWindow = 10 * time.Second

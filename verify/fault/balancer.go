@@ -20,9 +20,9 @@ func haproxy(c *cluster.Cluster) string { return c.Outputs().LoadBalancer.Contai
 // reloadEvery is the time between two reloads.
 const reloadEvery = 2 * time.Second
 
-// reloadLoadBalancer has HAProxy read its configuration again and again: each time a new process takes the new
-// connections, and the old one goes when its connections have ended, or there are too many old ones.
-func reloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
+// reloadLoadBalancer has HAProxy read its configuration again and again: each time a new process takes the
+// new connections, and the old one goes when its connections have ended, or there are too many old ones.
+func reloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 	// A fault goes on when Inject has returned, and ends when it is healed.
 	looping, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var loop sync.WaitGroup
@@ -88,7 +88,8 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster) error {
 	})
 }
 
-// haproxyProcesses are the IDs of HAProxy's processes. There are others in its container, and new ones all the time.
+// haproxyProcesses are the IDs of HAProxy's processes. There are others in its container, and new ones all
+// the time.
 func haproxyProcesses(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 	top, err := c.DockerOf(haproxy(c)).ContainerTop(ctx, haproxy(c),
 		client.ContainerTopOptions{Arguments: []string{"-eo", "pid,comm"}})

@@ -29,7 +29,8 @@ const (
 	rabbitmqEnv   = "/etc/rabbitmq/rabbitmq-env.conf"
 	clockLineMark = "# warren-clock"
 	clockPreload  = "export LD_PRELOAD=" + clockLibrary + " FAKETIME_TIMESTAMP_FILE=" + clockSetting +
-		" FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_XRESET=1 NO_FAKE_STAT=1 " + clockLineMark
+		" FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_XRESET=1 NO_FAKE_STAT=1 " +
+		clockLineMark
 )
 
 // clockChange is something that a clock does.
@@ -86,7 +87,8 @@ func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 		return fmt.Errorf("copy the library of clocks to %s: %w", node.Name, err)
 	}
 	const prepare = `echo "+0" >"$0"; printf '\n%s\n' "$1" >>"$2"`
-	if _, err := c.Run(ctx, node.Container, "bash", "-euc", prepare, clockSetting, clockPreload, rabbitmqEnv); err != nil {
+	_, err := c.Run(ctx, node.Container, "bash", "-euc", prepare, clockSetting, clockPreload, rabbitmqEnv)
+	if err != nil {
 		return err
 	}
 	if err := c.Restart(ctx, node.Container, stopGrace); err != nil {
@@ -95,7 +97,8 @@ func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	if err := awaitServing(ctx, c, node); err != nil {
 		return err
 	}
-	if _, err := c.Run(ctx, node.Container, "bash", "-euc", `echo "$1" >"$0"`, clockSetting, to.setting); err != nil {
+	_, err = c.Run(ctx, node.Container, "bash", "-euc", `echo "$1" >"$0"`, clockSetting, to.setting)
+	if err != nil {
 		return err
 	}
 	return await(ctx, effectTimeout, func(ctx context.Context) error {

@@ -8,7 +8,7 @@ import (
 )
 
 // CutNothing is a partition whose packet filter lets everything pass.
-func CutNothing(ctx context.Context, c *cluster.Cluster) (Injection, error) {
+func CutNothing(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
 	node := c.Nodes()[0]
 	peers, err := locatePeers(ctx, c, peersOf(c, node))
 	if err != nil {
@@ -20,7 +20,7 @@ func CutNothing(ctx context.Context, c *cluster.Cluster) (Injection, error) {
 }
 
 // RaiseNoAlarm waits for a memory alarm that nothing raises.
-func RaiseNoAlarm(ctx context.Context, c *cluster.Cluster) (Injection, error) {
+func RaiseNoAlarm(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
 	idle := memoryAlarm
 	idle.do = setLimit("memory", true, "eval", "ok.")
 	return idle.inject(ctx, c, nodeVictims("", c.Nodes()[0]))

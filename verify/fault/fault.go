@@ -49,7 +49,7 @@ type Fault struct {
 // Injector breaks a cluster and returns when that is seen to have taken effect. On an error it has healed
 // what it did, as far as that was possible, or it returns an injection as well, which is to be healed. Faults
 // that are an action, such as a rolling restart, happen within it.
-type Injector = func(context.Context, *cluster.Cluster, Target) (Injection, error)
+type Injector = func(context.Context, *cluster.Cluster, Target) (*Injection, error)
 
 // Overlap says how a fault takes part in plans of overlapping faults. Such a fault must not take a node's
 // data.

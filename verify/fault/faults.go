@@ -715,9 +715,11 @@ var hostFaults = []Fault{
 // drawnNodeFaults exist only in plans, which draw the node for them.
 var drawnNodeFaults = []Fault{
 	{
-		Name:    "node-killed",
-		Overlap: Overlap{OnNode: true, Shortest: 2 * time.Second, Longest: 20 * time.Second, Gentler: "node-paused"},
-		Inject:  on(drawnNode, kill),
+		Name: "node-killed",
+		Overlap: Overlap{
+			OnNode: true, Shortest: 2 * time.Second, Longest: 20 * time.Second, Gentler: "node-paused",
+		},
+		Inject: on(drawnNode, kill),
 	},
 	{
 		Name:    "node-paused",

@@ -83,28 +83,9 @@ func leaderHost(ctx context.Context, c *cluster.Cluster, target Target) (topolog
 		leader.Host)
 }
 
-// hostLoss is a fault that takes hosts away from the others.
-type hostLoss struct {
-	Injection
-	hosts []string
-}
-
-// losingHosts adds to what effect.Inject has returned which hosts that takes away.
-func losingHosts(injection Injection, err error, hosts ...topology.Host) (Injection, error) {
-	if err != nil {
-		return nil, err
-	}
-	t := hostLoss{Injection: injection}
-	for _, h := range hosts {
-		t.hosts = append(t.hosts, h.Name)
-	}
-	return t, nil
-}
-
-// TakesPrometheus reports whether a fault takes away the host that the stack's own Prometheus is on.
-func TakesPrometheus(injection Injection, c *cluster.Cluster) bool {
-	t, ok := injection.(hostLoss)
-	return ok && slices.Contains(t.hosts, prometheusHost(c))
+// TakesPrometheus reports whether the fault takes away the host that the stack's own Prometheus is on.
+func (i *Injection) TakesPrometheus(c *cluster.Cluster) bool {
+	return slices.ContainsFunc(i.lostHosts, func(h topology.Host) bool { return h.Name == prometheusHost(c) })
 }
 
 // AwayFromPrometheus returns the Erlang name of a node whose host can fail while the stack's own Prometheus

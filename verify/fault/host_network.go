@@ -49,7 +49,7 @@ func checkOutsider(own []net.Addr, hosts []topology.Host) error {
 }
 
 // isolateHost cuts the leader's host off from all others.
-func isolateHost(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
+func isolateHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func isolateHost(ctx context.Context, c *cluster.Cluster, target Target) (Inject
 }
 
 // isolateZone cuts the hosts of the leader's zone off from those of other zones.
-func isolateZone(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
+func isolateZone(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func isolateZone(ctx context.Context, c *cluster.Cluster, target Target) (Inject
 // isolateHosts cuts some hosts off from the others.
 func isolateHosts(
 	ctx context.Context, c *cluster.Cluster, what string, inside func(topology.Host) bool,
-) (Injection, error) {
+) (*Injection, error) {
 	var in, out []topology.Host
 	for _, h := range c.Outputs().Hosts {
 		if inside(h) {
@@ -100,14 +100,17 @@ func isolateHosts(
 		}
 		return eachPair(in, out, func(from, to topology.Host) error { return awaitLink(ctx, c, from, to, 0) })
 	})
-	return losingHosts(injection, err, in...)
+	if err == nil {
+		injection.lostHosts = in
+	}
+	return injection, err
 }
 
 // delayHosts returns an Inject that makes every packet between hosts take longer.
 func delayHosts(
 	delay time.Duration,
-) func(context.Context, *cluster.Cluster, Target) (Injection, error) {
-	return func(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
+) func(context.Context, *cluster.Cluster, Target) (*Injection, error) {
+	return func(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 		hosts := c.Outputs().Hosts
 		what := fmt.Sprintf("slowed the network between all hosts down to %s there and back", 2*delay)
 		return Inject(ctx, what, func(ctx context.Context) error {

@@ -84,7 +84,7 @@ func (h labHost) restore(ctx context.Context) error {
 }
 
 // loseHost takes the power of the leader's host.
-func loseHost(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
+func loseHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func loseHost(ctx context.Context, c *cluster.Cluster, target Target) (Injection
 }
 
 // loseVirtualAddress takes the power of the host that has the virtual address.
-func loseVirtualAddress(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
+func loseVirtualAddress(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 	outputs := c.Outputs()
 	owner, err := findLabHost(ctx, outputs.VirtualAddress)
 	if err != nil {
@@ -110,7 +110,7 @@ func loseVirtualAddress(ctx context.Context, c *cluster.Cluster, _ Target) (Inje
 }
 
 // unplugHost pulls the network cable of the leader's host.
-func unplugHost(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
+func unplugHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func unplugHost(ctx context.Context, c *cluster.Cluster, target Target) (Injecti
 }
 
 // silenceHost runs a command of the lab after which a host answers nobody.
-func silenceHost(ctx context.Context, host topology.Host, command, what string) (Injection, error) {
+func silenceHost(ctx context.Context, host topology.Host, command, what string) (*Injection, error) {
 	h, err := findLabHost(ctx, host.Address)
 	if err != nil {
 		return nil, err
@@ -139,11 +139,14 @@ func silenceHost(ctx context.Context, host topology.Host, command, what string) 
 			return nil
 		})
 	}, h.restore)
-	return losingHosts(injection, err, host)
+	if err == nil {
+		injection.lostHosts = []topology.Host{host}
+	}
+	return injection, err
 }
 
 // restartEngine restarts the engine of the leader's host.
-func restartEngine(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
+func restartEngine(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
@@ -156,7 +159,7 @@ func restartEngine(ctx context.Context, c *cluster.Cluster, target Target) (Inje
 // restartEngineOf restarts the engine of a host with a node, and waits until the node has been started again.
 func restartEngineOf(
 	ctx context.Context, c *cluster.Cluster, host topology.Host, what string,
-) (Injection, error) {
+) (*Injection, error) {
 	h, err := findLabHost(ctx, host.Address)
 	if err != nil {
 		return nil, err

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/enginetest"
+	"warren/topology"
 	"warren/topology/stackconfig"
 )
 
@@ -39,14 +40,13 @@ func TestAFaultMayTakePrometheus(t *testing.T) {
 	c := enginetest.Open(t, config)
 	first := c.Outputs().LoadBalancer.Host
 	for _, h := range c.Outputs().Hosts {
-		injection, err := losingHosts(&Injected{}, nil, h)
-		require.NoError(t, err)
-		assert.Equal(t, h.Name == first, TakesPrometheus(injection, c), h.Name)
+		injection := &Injection{lostHosts: []topology.Host{h}}
+		assert.Equal(t, h.Name == first, injection.TakesPrometheus(c), h.Name)
 		config.Monitoring.Remote = "http://prometheus.example.com:9090"
-		assert.False(t, TakesPrometheus(injection, enginetest.Open(t, config)), "it is elsewhere")
+		assert.False(t, injection.TakesPrometheus(enginetest.Open(t, config)), "it is elsewhere")
 		config.Monitoring.Remote = ""
 	}
-	assert.False(t, TakesPrometheus(&Injected{}, c), "no host is taken away")
+	assert.False(t, new(Injection).TakesPrometheus(c), "no host is taken away")
 }
 
 func TestANodeAwayFromPrometheus(t *testing.T) {

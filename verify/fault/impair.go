@@ -33,7 +33,7 @@ const (
 )
 
 // inject puts the impairment in effect, and proves it towards each peer of each node.
-func (i impairment) inject(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
+func (i impairment) inject(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 	filters, err := everyNode(ctx, c, i.rule)
 	if err != nil {
 		return nil, err

@@ -28,33 +28,23 @@ type Target struct {
 }
 
 // Injection is a fault that is in effect.
-type Injection interface {
-	// String says what was done to whom, such as "killed rabbit2, which led ha_queue".
-	String() string
-	// Heal undoes the fault and returns when that is seen to have taken effect; whether the cluster has
-	// recovered is for doctor.WaitHealthy to say. It may be called again. Give it a context that outlives an
-	// interrupt.
-	Heal(context.Context) error
-}
-
-// Injected is a fault in effect that a function heals.
-type Injected struct {
-	// What says what was done to whom.
+type Injection struct {
+	// What says what was done to whom, such as "killed rabbit2, which led ha_queue".
 	What string
-	// Undo heals.
+	// Undo is what Heal does.
 	Undo func(context.Context) error
-	// After is what healing has found that a reader of the report must know; empty if nothing.
-	After string
+	// Aftermath is what healing has found that a reader of the report must know; empty if nothing.
+	Aftermath string
+
+	// lostHosts are the hosts that the others no longer reach.
+	lostHosts []topology.Host
 }
 
-// String implements Injection.
-func (i *Injected) String() string { return i.What }
+func (i *Injection) String() string { return i.What }
 
-// Aftermath says, once it was healed, what healing has found; empty if nothing.
-func (i *Injected) Aftermath() string { return i.After }
-
-// Heal implements Injection.
-func (i *Injected) Heal(ctx context.Context) error {
+// Heal undoes the fault and returns when that is seen to have taken effect, which is before the cluster has
+// recovered. It may be called again. Give it a context that outlives an interrupt.
+func (i *Injection) Heal(ctx context.Context) error {
 	if err := i.Undo(ctx); err != nil {
 		return fmt.Errorf("heal (%s): %w", i.What, err)
 	}
@@ -91,12 +81,12 @@ func haveImage(ctx context.Context, docker *engine.Client, image string) error {
 }
 
 // Inject runs do, and heals if it fails. If that fails as well, the error matches ErrNotHealed.
-func Inject(ctx context.Context, what string, do, heal func(context.Context) error) (Injection, error) {
-	return (&Injected{What: what, Undo: heal}).by(ctx, do)
+func Inject(ctx context.Context, what string, do, heal func(context.Context) error) (*Injection, error) {
+	return (&Injection{What: what, Undo: heal}).by(ctx, do)
 }
 
 // by is Inject for those who add to what the injection says.
-func (i *Injected) by(ctx context.Context, do func(context.Context) error) (Injection, error) {
+func (i *Injection) by(ctx context.Context, do func(context.Context) error) (*Injection, error) {
 	err := do(ctx)
 	if err == nil {
 		return i, nil
@@ -110,8 +100,8 @@ func (i *Injected) by(ctx context.Context, do func(context.Context) error) (Inje
 	return nil, err
 }
 
-func doNothing(context.Context, *cluster.Cluster, Target) (Injection, error) {
-	return &Injected{What: "did nothing", Undo: func(context.Context) error { return nil }}, nil
+func doNothing(context.Context, *cluster.Cluster, Target) (*Injection, error) {
+	return &Injection{What: "did nothing", Undo: func(context.Context) error { return nil }}, nil
 }
 
 // checkServing returns nil if a node serves AMQP clients.
@@ -130,19 +120,6 @@ func awaitState(
 		state, err := c.State(ctx, containerName)
 		if err == nil && state != want {
 			err = fmt.Errorf("container %s is %s and should be %s", containerName, state, want)
-		}
-		return err
-	})
-}
-
-// awaitOtherState waits until a container is not in a state.
-func awaitOtherState(
-	ctx context.Context, c *cluster.Cluster, containerName string, unwanted container.ContainerState,
-) error {
-	return await(ctx, effectTimeout, func(ctx context.Context) error {
-		state, err := c.State(ctx, containerName)
-		if err == nil && state == unwanted {
-			err = fmt.Errorf("container %s is still %s", containerName, state)
 		}
 		return err
 	})
@@ -182,7 +159,8 @@ func OnMachine(ctx context.Context, speed history.Speed) context.Context {
 	return context.WithValue(ctx, speedKey{}, speed)
 }
 
-// stretched is how long something may take on the machine of ctx. If that was not measured, it is the usual time.
+// stretched is how long something may take on the machine of ctx. If that was not measured, it is the usual
+// time.
 func stretched(ctx context.Context, usual time.Duration) time.Duration {
 	speed, _ := ctx.Value(speedKey{}).(history.Speed)
 	return checker.Limit(usual, speed)

@@ -63,12 +63,14 @@ func TestAwaitTellsWhatIsNotSo(t *testing.T) {
 
 func TestAwaitWaitsLongerOnASlowMachine(t *testing.T) {
 	for restart, want := range map[time.Duration]time.Duration{
-		0: effectTimeout, 10 * time.Second: effectTimeout, 45 * time.Second: 3 * effectTimeout, time.Hour: 10 * effectTimeout,
+		0: effectTimeout, 10 * time.Second: effectTimeout, 45 * time.Second: 3 * effectTimeout,
+		time.Hour: 10 * effectTimeout,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			healing := context.WithoutCancel(OnMachine(t.Context(), history.Speed{Restart: restart}))
 			began := time.Now()
-			require.Error(t, await(healing, effectTimeout, func(context.Context) error { return errors.New("not yet") }))
+			err := await(healing, effectTimeout, func(context.Context) error { return errors.New("not yet") })
+			require.Error(t, err)
 			assert.Equal(t, want, time.Since(began), "where a restart takes %s", restart)
 		})
 	}

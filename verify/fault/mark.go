@@ -39,10 +39,11 @@ func (f Fault) inside(who selector, change nodeChange) Fault {
 // inject marks nodes and changes them, all at once. An interrupt does not end that: the command would go on
 // in the container, and could take effect after the healing. Whoever holds the fault sees the interrupt, and
 // heals.
-func (n nodeChange) inject(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func (n nodeChange) inject(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	return Inject(ctx, v.say(n.what),
 		func(ctx context.Context) error {
-			return wait.AtMost(context.WithoutCancel(ctx), stretched(ctx, bootTimeout), func(ctx context.Context) error {
+			limit := stretched(ctx, bootTimeout)
+			return wait.AtMost(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {
 				return parallel.Each(v.nodes, func(node topology.NodeOutput) error {
 					if err := setMark(ctx, c, node, n.mark); err != nil {
 						return err

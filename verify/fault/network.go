@@ -24,14 +24,14 @@ type proof = func(context.Context, *sidecar, filter) error
 // Only what nodes say to each other is filtered: clients, the load balancer and the management API reach
 // every node as before, unless a filter is for them.
 func interfere(ctx context.Context, c *cluster.Cluster, what string, filters []filter,
-	prove proof) (Injection, error) {
-	injected := &Injected{What: what}
+	prove proof) (*Injection, error) {
+	injected := &Injection{What: what}
 	inEffect := false
 	injected.Undo = func(ctx context.Context) error {
 		if inEffect { // it may be healed again
 			inEffect = false
 			if over := unfilteredNodes(ctx, c, filters); len(over) > 0 {
-				injected.After = fmt.Sprintf("on %s, the fault ended before it was healed, because the node had "+
+				injected.Aftermath = fmt.Sprintf("on %s, the fault ended before it was healed, because the node had "+
 					"stopped or restarted", nameList(over))
 			}
 		}
@@ -80,8 +80,8 @@ func applyFilters(ctx context.Context, c *cluster.Cluster, filters []filter,
 	return group.Wait()
 }
 
-// unfilteredNodes returns the nodes on which filters are not in effect any more: one that was started again has a new
-// network. A node that can't be looked at is left out.
+// unfilteredNodes returns the nodes on which filters are not in effect any more: one that was started again
+// has a new network. A node that can't be looked at is left out.
 func unfilteredNodes(ctx context.Context, c *cluster.Cluster, filters []filter) []topology.NodeOutput {
 	nodes := make([]topology.NodeOutput, len(filters))
 	var looking sync.WaitGroup
@@ -96,11 +96,12 @@ func unfilteredNodes(ctx context.Context, c *cluster.Cluster, filters []filter) 
 	return slices.DeleteFunc(nodes, func(node topology.NodeOutput) bool { return node.Name == "" })
 }
 
-// networkHealTimeout is how long healing may take. One try gives up after half a minute if a node is not reached.
+// networkHealTimeout is how long healing may take. One try gives up after half a minute if a node is not
+// reached.
 const networkHealTimeout = 3 * time.Minute
 
-// awaitReconnected makes sure that a node reaches those it was filtered from, as far as they run. They may have
-// new addresses by now.
+// awaitReconnected makes sure that a node reaches those it was filtered from, as far as they run. They may
+// have new addresses by now.
 func awaitReconnected(ctx context.Context, c *cluster.Cluster, f filter) error {
 	state, err := c.State(ctx, f.Node.Container)
 	if err != nil || state != container.StateRunning {
@@ -133,7 +134,7 @@ func proveCut(ctx context.Context, s *sidecar, f filter) error {
 
 // filterPeers puts a rule in effect between a node and some of its peers.
 func filterPeers(ctx context.Context, c *cluster.Cluster, what string, node topology.NodeOutput,
-	peers []topology.NodeOutput, rule filterRule, prove proof) (Injection, error) {
+	peers []topology.NodeOutput, rule filterRule, prove proof) (*Injection, error) {
 	located, err := locatePeers(ctx, c, peers)
 	if err != nil {
 		return nil, err
@@ -142,20 +143,20 @@ func filterPeers(ctx context.Context, c *cluster.Cluster, what string, node topo
 }
 
 // isolate cuts a node off from all its peers.
-func isolate(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func isolate(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	node := v.nodes[0]
 	return filterPeers(ctx, c, v.say("cut %s off from its peers"), node, peersOf(c, node), dropAll, proveCut)
 }
 
 // cutPair cuts the connection between the first two nodes, as the tutorial does; the others see both.
-func cutPair(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
+func cutPair(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 	nodes := c.Nodes()
 	what := fmt.Sprintf("cut %s and %s off from each other", nodes[0].Name, nodes[1].Name)
 	return filterPeers(ctx, c, what, nodes[0], nodes[1:2], dropAll, proveCut)
 }
 
 // cutRing leaves every node with a majority, and no two with the same one.
-func cutRing(ctx context.Context, c *cluster.Cluster, _ Target) (Injection, error) {
+func cutRing(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 	nodes := c.Nodes()
 	var filters []filter
 	for i, unseen := range ring(len(nodes)) {
@@ -191,7 +192,7 @@ func ring(n int) [][]int {
 }
 
 // loseOneWay loses all that a node sends to its peers; it still hears them.
-func loseOneWay(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func loseOneWay(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	mute := func(peer netip.Addr) []string {
 		// The rule without a target does nothing but count.
 		return []string{fmt.Sprintf("-d %s -j DROP", peer), fmt.Sprintf("-s %s", peer)}
@@ -214,7 +215,7 @@ func loseOneWay(ctx context.Context, c *cluster.Cluster, v victims) (Injection, 
 }
 
 // cutFromLoadBalancer cuts a node off from the load balancer; its peers and other clients reach it.
-func cutFromLoadBalancer(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func cutFromLoadBalancer(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	balancer, err := locate(ctx, c, "the load balancer", haproxy(c), topology.AMQPPort)
 	if err != nil {
 		return nil, err
@@ -230,7 +231,7 @@ const (
 )
 
 // flapLink cuts a node off from its peers and heals that, again and again.
-func flapLink(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func flapLink(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	node := v.nodes[0]
 	what := v.say("cut %s off from its peers") + fmt.Sprintf(" for %s of every %s", flapCut, flapCut+flapWhole)
 	return filterPeers(ctx, c, what, node, peersOf(c, node), dropAll,
@@ -239,8 +240,8 @@ func flapLink(ctx context.Context, c *cluster.Cluster, v victims) (Injection, er
 				return err
 			}
 			ipv4, ipv6 := rulesFor(f.Rule, f.Peers)
-			err := s.Launch(ctx, flapScript, ipv4, ipv6, fmt.Sprint(flapCut.Seconds()), fmt.Sprint(flapWhole.Seconds()))
-			if err != nil {
+			cut, whole := fmt.Sprint(flapCut.Seconds()), fmt.Sprint(flapWhole.Seconds())
+			if err := s.Launch(ctx, flapScript, ipv4, ipv6, cut, whole); err != nil {
 				return fmt.Errorf("start flapping: %w", err)
 			}
 			if err := s.Connected(ctx, node.Name, f.Peers); err != nil {
@@ -259,7 +260,7 @@ timeout 1 getent hosts "$1" || status=$?
 
 // hideName leaves the other nodes without an answer when they ask for a node's address. So it is where the
 // machine's name servers do not answer: Docker asks them for the names of containers that do not run.
-func hideName(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (Injection, error) {
+func hideName(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (*Injection, error) {
 	hidden, err := locatePeers(ctx, c, []topology.NodeOutput{node})
 	if err != nil {
 		return nil, err

@@ -85,14 +85,14 @@ func TestAFaultThatEndedWithItsNodeIsTold(t *testing.T) {
 			filtered.Store(false)
 		}
 		require.NoError(t, injection.Heal(t.Context()))
-		after := injection.(*Injected).Aftermath()
+		after := injection.Aftermath
 		if restarted {
 			assert.Contains(t, after, "on rabbit1, the fault ended before it was healed")
 		} else {
 			assert.Empty(t, after)
 		}
 		require.NoError(t, injection.Heal(t.Context()))
-		assert.Equal(t, after, injection.(*Injected).Aftermath(), "healing again says nothing new")
+		assert.Equal(t, after, injection.Aftermath, "healing again says nothing new")
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 )
 
 // kill ends containers as a crash or a power loss would.
-func kill(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func kill(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	return untilStarted(ctx, c, v, v.say("killed %s"), func(ctx context.Context) error {
 		return parallel.Each(v.containers, func(name string) error {
 			if err := c.Kill(ctx, name); err != nil {
@@ -30,12 +30,12 @@ func kill(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error)
 // untilStarted injects a fault that ends containers, and is healed by starting them.
 func untilStarted(
 	ctx context.Context, c *cluster.Cluster, v victims, what string, do func(context.Context) error,
-) (Injection, error) {
+) (*Injection, error) {
 	return Inject(ctx, what, do, func(ctx context.Context) error { return startAll(ctx, c, v.containers...) })
 }
 
 // killWithoutDNS kills a node, and no name server answers the others about it.
-func killWithoutDNS(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func killWithoutDNS(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	hidden, err := hideName(ctx, c, v.nodes[0])
 	if err != nil {
 		return nil, err
@@ -44,21 +44,21 @@ func killWithoutDNS(ctx context.Context, c *cluster.Cluster, v victims) (Injecti
 	if err != nil {
 		return nil, errors.Join(err, hidden.Heal(context.WithoutCancel(ctx)))
 	}
-	return &Injected{
+	return &Injection{
 		What: hidden.String() + " and " + killed.String(),
 		Undo: func(ctx context.Context) error { return errors.Join(killed.Heal(ctx), hidden.Heal(ctx)) },
 	}, nil
 }
 
 // stop stops a node gracefully.
-func stop(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func stop(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	return untilStarted(ctx, c, v, v.say("stopped %s gracefully"), func(ctx context.Context) error {
 		return stopNode(ctx, c, v.nodes[0])
 	})
 }
 
 // restart stops and starts nodes one after the other, each when the cluster has recovered from the last.
-func restart(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func restart(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	return untilStarted(ctx, c, v, "restarted "+v.name, func(ctx context.Context) error {
 		for _, node := range v.nodes {
 			if err := stopNode(ctx, c, node); err != nil {
@@ -98,7 +98,7 @@ func stopNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 
 // pause freezes all processes of containers until it is healed: their peers and clients hear nothing, and no
 // connection breaks.
-func pause(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func pause(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	return Inject(ctx, "froze "+v.name,
 		func(ctx context.Context) error {
 			return parallel.Each(v.containers, func(name string) error {
@@ -116,8 +116,8 @@ func PauseFor(length time.Duration) Injector { return on(drawnNode, pauseFor(len
 
 // pauseFor is a pause that is over when it returns, and says how long it really took.
 func pauseFor(length time.Duration) action {
-	return func(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
-		i := &Injected{
+	return func(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
+		i := &Injection{
 			What: "froze " + v.name,
 			Undo: func(ctx context.Context) error { return unpauseAll(ctx, c, v.containers) },
 		}
@@ -142,16 +142,19 @@ func unpauseAll(ctx context.Context, c *cluster.Cluster, containers []string) er
 	return parallel.Each(containers, func(name string) error { return unpause(ctx, c, name) })
 }
 
-// unpause unpauses a container that is paused.
-func unpause(ctx context.Context, c *cluster.Cluster, containerName string) error {
-	state, err := c.State(ctx, containerName)
-	if err != nil {
+// unpause unpauses a container if it is paused.
+func unpause(ctx context.Context, c *cluster.Cluster, name string) error {
+	if state, err := c.State(ctx, name); err != nil || state != container.StatePaused {
 		return err
 	}
-	if state == container.StatePaused {
-		if err := c.Unpause(ctx, containerName); err != nil {
-			return err
-		}
+	if err := c.Unpause(ctx, name); err != nil {
+		return err
 	}
-	return awaitOtherState(ctx, c, containerName, container.StatePaused)
+	return await(ctx, effectTimeout, func(ctx context.Context) error {
+		state, err := c.State(ctx, name)
+		if err == nil && state == container.StatePaused {
+			err = fmt.Errorf("container %s is still %s", name, state)
+		}
+		return err
+	})
 }

@@ -23,14 +23,14 @@ import (
 const tenth = 0.1
 
 // throttle leaves containers a tenth of one processor until it is healed.
-func throttle(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func throttle(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	return ThrottleContainers(ctx, c, "left "+v.name+" a tenth of one processor", v.containers, tenth)
 }
 
 // ThrottleContainers leaves each of some containers a share of one processor until it is healed. It is in
 // effect when the kernel has held each of them back.
 func ThrottleContainers(ctx context.Context, c *cluster.Cluster, what string, names []string, share float64) (
-	Injection, error) {
+	*Injection, error) {
 	return Inject(ctx, what,
 		func(ctx context.Context) error {
 			return parallel.Each(names, func(name string) error { return throttleContainer(ctx, c, name, share) })
@@ -135,7 +135,8 @@ const statsTimeout = 10 * time.Second
 const (
 	// hundredth of one processor, in the billionths that the engine counts.
 	hundredth = 10_000_000
-	// maxHundredths is the largest number of hundredths that is remembered. It is too little for the kernel to notice.
+	// maxHundredths is the largest number of hundredths that is remembered. It is too little for the kernel to
+	// notice.
 	maxHundredths = 9_999
 	// usualPeriod is the engine's default, in microseconds.
 	usualPeriod = 100_000
@@ -144,7 +145,8 @@ const (
 	throttlePeriod = usualPeriod + 1
 )
 
-// throttledLimit is the limit with which a container gets a share of one processor, or what it has if that is less.
+// throttledLimit is the limit with which a container gets a share of one processor, or what it has if that is
+// less.
 func throttledLimit(now container.Resources, share float64) container.Resources {
 	if before, is := limitBeforeThrottle(now); is {
 		now = before
@@ -180,8 +182,8 @@ func hundredths(limit container.Resources) float64 {
 
 func remembered(had float64) int64 { return min(max(1, int64(math.Round(had))), maxHundredths) }
 
-// limitBeforeThrottle is the limit that a container had before it got that of a fault. It returns false if its limit is
-// none of a fault.
+// limitBeforeThrottle is the limit that a container had before it got that of a fault. It returns false if
+// its limit is none of a fault.
 func limitBeforeThrottle(now container.Resources) (before container.Resources, is bool) {
 	if had := now.NanoCPUs % hundredth; had > 0 && had <= maxHundredths {
 		return container.Resources{NanoCPUs: had * hundredth}, true
@@ -204,15 +206,15 @@ const oomTimeout = 2 * time.Minute
 
 // runOutOfMemory lets nodes use more memory than their containers may have, so that the kernel kills them.
 // The engine starts them again.
-func runOutOfMemory(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
+func runOutOfMemory(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	what := v.name + " used more memory than it may, and was killed by the kernel"
 	return untilStarted(ctx, c, v, what, func(ctx context.Context) error {
 		return parallel.Each(v.nodes, func(node topology.NodeOutput) error { return exhaustMemory(ctx, c, node) })
 	})
 }
 
-// needsMemoryLimit returns nil if every node's container has a memory limit: without one it would take the memory of
-// the machine.
+// needsMemoryLimit returns nil if every node's container has a memory limit: without one it would take the
+// memory of the machine.
 func needsMemoryLimit(c *cluster.Cluster) error {
 	for _, node := range c.Nodes() {
 		inspected, err := c.Inspect(context.Background(), node.Container)

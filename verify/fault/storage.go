@@ -22,8 +22,8 @@ import (
 
 // damageDisks breaks the disks of nodes. what says what is done, with a %s for the nodes.
 func damageDisks(what string, do damage) action {
-	return func(ctx context.Context, c *cluster.Cluster, v victims) (Injection, error) {
-		i := &Injected{What: fmt.Sprintf(what, v.name)}
+	return func(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
+		i := &Injection{What: fmt.Sprintf(what, v.name)}
 		i.Undo = func(ctx context.Context) error { return healDisks(ctx, c, v, i) }
 		return i.by(ctx, func(ctx context.Context) error {
 			evidence, err := do(ctx, c, v)
@@ -37,7 +37,7 @@ func damageDisks(what string, do damage) action {
 
 // healDisks makes disks whole and starts the nodes that do not run. What does not recover is restarted, as an
 // operator would do, and that is told.
-func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injected) error {
+func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injection) error {
 	if err := tellDisks(ctx, c, v.nodes, disk.Command{Do: disk.Clear}); err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injected) 
 	if failure == nil || ctx.Err() != nil {
 		return failure
 	}
-	i.After = fmt.Sprintf("with its disk whole again, the cluster did not recover by itself (%v), so %s "+
+	i.Aftermath = fmt.Sprintf("with its disk whole again, the cluster did not recover by itself (%v), so %s "+
 		"was restarted", failure, v.name)
 	if err := killRunning(ctx, c, v.nodes...); err != nil {
 		return err
@@ -125,8 +125,8 @@ func losePower(ctx context.Context, c *cluster.Cluster, v victims) (string, erro
 		maxCuts, v.name)
 }
 
-// cutPower cuts the power of nodes, and tells whether any of them has a file of a kind that is not synced. That
-// stays so, because the disks stand still.
+// cutPower cuts the power of nodes, and tells whether any of them has a file of a kind that is not synced.
+// That stays so, because the disks stand still.
 func cutPower(
 	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, files *regexp.Regexp,
 ) (unsynced bool, err error) {
@@ -218,7 +218,8 @@ func tearWrite(ctx context.Context, c *cluster.Cluster, v victims) (string, erro
 	return killAndLose(ctx, c, v.nodes)
 }
 
-// impairDisk gives the disks of nodes a command that makes them bad, and waits until that has hit an operation.
+// impairDisk gives the disks of nodes a command that makes them bad, and waits until that has hit an
+// operation.
 func impairDisk(cmd disk.Command) damage {
 	return func(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
 		if err := tellDisks(ctx, c, v.nodes, cmd); err != nil {

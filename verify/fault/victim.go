@@ -24,12 +24,12 @@ type victims struct {
 // A selector chooses victims, and an action does something to them. Most faults are one of each.
 type (
 	selector func(context.Context, *cluster.Cluster, Target) (victims, error)
-	action   func(context.Context, *cluster.Cluster, victims) (Injection, error)
+	action   func(context.Context, *cluster.Cluster, victims) (*Injection, error)
 )
 
 // on returns the injector that does something to those whom a selector chooses.
 func on(who selector, do action) Injector {
-	return func(ctx context.Context, c *cluster.Cluster, target Target) (Injection, error) {
+	return func(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 		v, err := who(ctx, c, target)
 		if err != nil {
 			return nil, err

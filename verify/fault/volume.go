@@ -164,8 +164,8 @@ func tellDisk(
 	return r, nil
 }
 
-// unmountDisk takes the volume of a node off its faulty disk, also off one whose process is gone. The node must
-// not run.
+// unmountDisk takes the volume of a node off its faulty disk, also off one whose process is gone. The node
+// must not run.
 func unmountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	if err := checkStopped(ctx, c, node); err != nil {
 		return err
@@ -195,8 +195,8 @@ func unmountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	return nil
 }
 
-// nodesOnFaultyDisks returns the nodes whose volumes are on faulty disks, as far as those are mounted or have a
-// container.
+// nodesOnFaultyDisks returns the nodes whose volumes are on faulty disks, as far as those are mounted or have
+// a container.
 func nodesOnFaultyDisks(ctx context.Context, c *cluster.Cluster) ([]topology.NodeOutput, error) {
 	if lacksTools(ctx, c, topology.DiskToolsImage) {
 		return nil, nil

@@ -142,8 +142,8 @@ func (r *Recorder) learn(id string, news fate) {
 	}
 }
 
-// isMissing reports whether a message was confirmed and has not reached everybody whom it is for. The lock must
-// be held.
+// isMissing reports whether a message was confirmed and has not reached everybody whom it is for. The lock
+// must be held.
 func (r *Recorder) isMissing(f fate) bool {
 	if f.stored || r.audience != Everyone {
 		return f.confirmed && f.receivers == 0

@@ -52,7 +52,9 @@ func firedAlerts(series model.Matrix, started time.Time) []checker.FiredAlert {
 			last.Span.To = at
 		}
 	}
-	slices.SortStableFunc(fired, func(a, b checker.FiredAlert) int { return cmp.Compare(a.Span.From, b.Span.From) })
+	slices.SortStableFunc(fired, func(a, b checker.FiredAlert) int {
+		return cmp.Compare(a.Span.From, b.Span.From)
+	})
 	return fired
 }
 

@@ -155,7 +155,7 @@ func diskLost() fault.Fault {
 		Description: "The node of the queue is killed and its message store deleted; then the node is " +
 			"started again.",
 		Requires: func(*cluster.Cluster) error { return nil },
-		Inject: func(ctx context.Context, c *cluster.Cluster, target fault.Target) (fault.Injection, error) {
+		Inject: func(ctx context.Context, c *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
 			node, err := c.Leader(ctx, target.VHost, target.Queue)
 			if err != nil {
 				return nil, err
@@ -209,7 +209,7 @@ func requireLost(t *testing.T, result report.Scenario) {
 func TestFaultWithoutEffectIsAnErrorOnTheCluster(t *testing.T) {
 	c := livetest.Open(t)
 	toothless := fault.Fault{Name: "toothless", Requires: func(*cluster.Cluster) error { return nil },
-		Inject: func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
+		Inject: func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 			return nil, errors.New("rabbit1 still reaches rabbit2")
 		}}
 	result, _ := playOn(t, onCluster(c), Single(toothless, time.Second), patient())

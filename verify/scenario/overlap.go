@@ -53,8 +53,8 @@ func Overlapping(
 	return s, nil
 }
 
-// possibleOverlapping are those of the faults that a cluster can have. An engine that does not answer is asked
-// again: without what it has not told of, the same seed would give another plan.
+// possibleOverlapping are those of the faults that a cluster can have. An engine that does not answer is
+// asked again: without what it has not told of, the same seed would give another plan.
 func possibleOverlapping(ctx context.Context, c *cluster.Cluster) (possible []fault.Fault, err error) {
 	const timeout = time.Minute
 	for _, f := range fault.Overlapping() {
@@ -184,7 +184,7 @@ func (o *overlap) entry(ctx context.Context, entry Entry) (err error) {
 		return nil
 	}
 	window.Injected()
-	o.record(name, injection.String())
+	o.record(name, injection.What)
 	o.mu.Lock()
 	o.effective++
 	o.mu.Unlock()
@@ -195,8 +195,8 @@ func (o *overlap) entry(ctx context.Context, entry Entry) (err error) {
 	heal, cancelHeal := context.WithTimeout(context.WithoutCancel(ctx), o.Limits.Heal)
 	defer cancelHeal()
 	err = injection.Heal(heal)
-	if found := aftermath(injection); found != "" {
-		o.record(name, found)
+	if injection.Aftermath != "" {
+		o.record(name, injection.Aftermath)
 	}
 	if err != nil {
 		return fmt.Errorf("heal %s: %w", name, err)
@@ -250,12 +250,4 @@ func (o *overlap) reserve(ctx context.Context, what string) (release func(), err
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-}
-
-// record puts what became of a fault into the history and the report.
-func (o *overlap) record(name, text string) {
-	o.recorder.Event(history.Fault, name, text)
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.result.Injected = append(o.result.Injected, name+": "+text)
 }

@@ -26,28 +26,28 @@ import (
 )
 
 // planned is a scenario of two faults that overlap, each injected as the test wants.
-func planned(injections map[string]func() (fault.Injection, error)) Scenario {
+func planned(injections map[string]func() (*fault.Injection, error)) Scenario {
 	s := Planned("overlap", Schedule{
 		{Fault: "first", From: 0, To: 60 * time.Millisecond},
 		{Fault: "second", From: 20 * time.Millisecond, To: 40 * time.Millisecond},
 	})
 	s.Plan.Find = func(name string) (fault.Fault, error) {
 		return fault.Fault{Inject: func(context.Context, *cluster.Cluster, fault.Target) (
-			fault.Injection, error) {
+			*fault.Injection, error) {
 			return injections[name]()
 		}}, nil
 	}
 	return s
 }
 
-func injecting(i *fakeInjection) func() (fault.Injection, error) {
-	return func() (fault.Injection, error) { return i, nil }
+func injecting(i *fakeInjection) func() (*fault.Injection, error) {
+	return func() (*fault.Injection, error) { return i.injection(), nil }
 }
 
 func TestFaultsOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig, first, second := &fakeRig{}, &fakeInjection{}, &fakeInjection{}
-		result, h := quick(rig).Play(t.Context(), planned(map[string]func() (fault.Injection, error){
+		result, h := quick(rig).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
 			"first": injecting(first), "second": injecting(second)}))
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Equal(t, 1, first.healed)
@@ -62,11 +62,11 @@ func TestFaultsOverlap(t *testing.T) {
 
 func TestAFaultThatIsSlowToInjectStaysAsLongAsPlanned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slow := func() (fault.Injection, error) {
+		slow := func() (*fault.Injection, error) {
 			<-time.After(100 * time.Millisecond)
-			return &fakeInjection{}, nil
+			return new(fakeInjection).injection(), nil
 		}
-		_, h := quick(&fakeRig{}).Play(t.Context(), planned(map[string]func() (fault.Injection, error){
+		_, h := quick(&fakeRig{}).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
 			"first": slow, "second": injecting(&fakeInjection{})}))
 		require.Len(t, h.Faults, 2)
 		assert.Equal(t, 60*time.Millisecond, h.Faults[0].Healing-h.Faults[0].Injected)
@@ -74,14 +74,14 @@ func TestAFaultThatIsSlowToInjectStaysAsLongAsPlanned(t *testing.T) {
 }
 
 func TestWhatHealingFindsIsTold(t *testing.T) {
-	ended := &fault.Injected{What: "cut rabbit1 off", After: "it ended before it was healed",
+	ended := &fault.Injection{What: "cut rabbit1 off", Aftermath: "it ended before it was healed",
 		Undo: func(context.Context) error { return nil }}
 	single := fakeFault("first", nil, nil)
-	single.Inject = func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
+	single.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 		return ended, nil
 	}
-	overlapping := planned(map[string]func() (fault.Injection, error){
-		"first": func() (fault.Injection, error) { return ended, nil }, "second": injecting(&fakeInjection{})})
+	overlapping := planned(map[string]func() (*fault.Injection, error){
+		"first": func() (*fault.Injection, error) { return ended, nil }, "second": injecting(&fakeInjection{})})
 	for want, s := range map[string]Scenario{
 		"it ended before it was healed":        Single(single, hold),
 		"first: it ended before it was healed": overlapping,
@@ -93,14 +93,14 @@ func TestWhatHealingFindsIsTold(t *testing.T) {
 }
 
 func TestOverlappingFaultWithoutEffectIsTold(t *testing.T) {
-	failing := func() (fault.Injection, error) { return nil, errors.New("rabbit2 is down") }
+	failing := func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") }
 	first := &fakeInjection{}
-	result, _ := quick(&fakeRig{}).Play(t.Context(), planned(map[string]func() (fault.Injection, error){
+	result, _ := quick(&fakeRig{}).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
 		"first": injecting(first), "second": failing}))
 	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Contains(t, result.Injected, "second: did not take effect: rabbit2 is down")
 
-	result, _ = quick(&fakeRig{}).Play(t.Context(), planned(map[string]func() (fault.Injection, error){
+	result, _ = quick(&fakeRig{}).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
 		"first": failing, "second": failing}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "none of the faults took effect")
@@ -109,9 +109,9 @@ func TestOverlappingFaultWithoutEffectIsTold(t *testing.T) {
 // A fault that has no effect is no failure, but what it may have left is.
 func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 	rig := &fakeRig{}
-	result, h := quick(rig).Play(t.Context(), planned(map[string]func() (fault.Injection, error){
+	result, h := quick(rig).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
 		"first": injecting(&fakeInjection{}),
-		"second": func() (fault.Injection, error) {
+		"second": func() (*fault.Injection, error) {
 			return nil, fmt.Errorf("rabbit2 is down: %w: stuck", fault.ErrNotHealed)
 		}}))
 	assert.Equal(t, report.Failed, result.Status())
@@ -123,10 +123,10 @@ func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 
 func TestOverlappingFaultThatDoesNotHealHealsAll(t *testing.T) {
 	rig, first := &fakeRig{}, &fakeInjection{}
-	result, _ := quick(rig).Play(t.Context(), planned(map[string]func() (fault.Injection, error){
+	result, _ := quick(rig).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
 		"first": injecting(first), "second": injecting(&fakeInjection{err: errors.New("stuck")})}))
 	assert.Equal(t, report.Failed, result.Status())
-	assert.Contains(t, result.Error, "heal second: stuck")
+	assert.Contains(t, result.Error, "heal second: heal (broke it): stuck")
 	assert.Equal(t, 1, first.healed)
 	assert.Equal(t, 1, rig.count("heal all"))
 }
@@ -136,11 +136,11 @@ func TestInterruptHealsOverlappingFaults(t *testing.T) {
 	for _, failure := range []error{nil, errors.New("interrupted while rabbit2 was killed")} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		rig, first := &fakeRig{}, &fakeInjection{}
-		result, _ := quick(rig).Play(ctx, planned(map[string]func() (fault.Injection, error){
+		result, _ := quick(rig).Play(ctx, planned(map[string]func() (*fault.Injection, error){
 			"first": injecting(first),
-			"second": func() (fault.Injection, error) {
+			"second": func() (*fault.Injection, error) {
 				interrupt()
-				return &fakeInjection{}, failure
+				return new(fakeInjection).injection(), failure
 			}}))
 		assert.Equal(t, "interrupted: context canceled", result.Error)
 		assert.Equal(t, 1, first.healed)
@@ -150,9 +150,9 @@ func TestInterruptHealsOverlappingFaults(t *testing.T) {
 
 // A plan that fails because of one of its faults is shrunk to that one.
 func TestSuiteShrinksAPlanThatFails(t *testing.T) {
-	failing := planned(map[string]func() (fault.Injection, error){
-		"first":  func() (fault.Injection, error) { return &fakeInjection{}, nil },
-		"second": func() (fault.Injection, error) { return &fakeInjection{err: errors.New("stuck")}, nil },
+	failing := planned(map[string]func() (*fault.Injection, error){
+		"first":  injecting(&fakeInjection{}),
+		"second": injecting(&fakeInjection{err: errors.New("stuck")}),
 	})
 	for _, shrink := range []bool{false, true} {
 		suite := Suite{Runner: quick(&fakeRig{}), Dir: t.TempDir(), Shrink: shrink}
@@ -170,9 +170,9 @@ func TestSuiteShrinksAPlanThatFails(t *testing.T) {
 
 // A fault that has no effect by itself fails as well, but not as the plan did.
 func TestFaultsWithoutEffectAreNoneThatStillFail(t *testing.T) {
-	failing := planned(map[string]func() (fault.Injection, error){
-		"first":  func() (fault.Injection, error) { return nil, errors.New("rabbit2 is down") },
-		"second": func() (fault.Injection, error) { return &fakeInjection{err: errors.New("stuck")}, nil },
+	failing := planned(map[string]func() (*fault.Injection, error){
+		"first":  func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") },
+		"second": injecting(&fakeInjection{err: errors.New("stuck")}),
 	})
 	run, err := Suite{Runner: quick(&fakeRig{}), Dir: t.TempDir(), Shrink: true}.Play(t.Context(),
 		slices.Values([]Scenario{failing}))
@@ -184,7 +184,7 @@ func TestFaultsWithoutEffectAreNoneThatStillFail(t *testing.T) {
 func TestNoFaultIsBlamedInAClusterThatDoesNotRecover(t *testing.T) {
 	rig := &fakeRig{unhealthy: errors.New("rabbit2 is not running"), keeps: true}
 	run, err := Suite{Runner: quick(rig), Dir: t.TempDir(), Shrink: true}.Play(t.Context(),
-		slices.Values([]Scenario{planned(map[string]func() (fault.Injection, error){
+		slices.Values([]Scenario{planned(map[string]func() (*fault.Injection, error){
 			"first": injecting(&fakeInjection{}), "second": injecting(&fakeInjection{})})}))
 	require.NoError(t, err)
 	assert.Contains(t, run.Scenarios[0].Smallest, "2 of 2 faults still fail (1 tries)")
@@ -221,27 +221,13 @@ func TestReportSaysHowToPlayAPlanAgain(t *testing.T) {
 		Cluster: enginetest.Open(t, stackconfig.Config{}), Traffic: traffic.Config{Rate: 50, Size: 1024}}
 	drawn, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 	require.NoError(t, err)
-	s := planned(map[string]func() (fault.Injection, error){
+	s := planned(map[string]func() (*fault.Injection, error){
 		"first": injecting(&fakeInjection{}), "second": injecting(&fakeInjection{})})
 	s.Plan.Again = drawn.Plan.Again
 	result, _ := quick(&fakeRig{}).Play(t.Context(), s)
 	assert.Contains(t, result.Description, "To play it again, run "+
 		"`bin/warren verify --stack test --overlap 2 --duration 5m0s --seed 9 --rate 50 --size 1024 "+
 		"--workload quorum`.")
-}
-
-// slowInjection takes some time to heal, and tells what it does.
-type slowInjection struct {
-	log  func(string)
-	name string
-}
-
-func (i slowInjection) String() string { return "broke it" }
-
-func (i slowInjection) Heal(context.Context) error {
-	time.Sleep(time.Second)
-	i.log("healed " + i.name)
-	return nil
 }
 
 // Faults that use the same thing do not overlap, also if one takes longer to heal than the plan says.
@@ -261,9 +247,13 @@ func TestFaultsOfAGroupWaitForEachOther(t *testing.T) {
 		s.Plan.Find = func(name string) (fault.Fault, error) {
 			return fault.Fault{
 				Overlap: fault.Overlap{Group: "network"},
-				Inject: func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
+				Inject: func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 					note("injected " + name)
-					return slowInjection{note, name}, nil
+					return &fault.Injection{Undo: func(context.Context) error {
+						time.Sleep(time.Second)
+						note("healed " + name)
+						return nil
+					}}, nil
 				},
 			}, nil
 		}
@@ -319,14 +309,14 @@ func TestNodeIsImpairedUntilItServes(t *testing.T) {
 		s.Plan.MaxImpaired = most
 		s.Plan.Find = func(string) (fault.Fault, error) {
 			return fault.Fault{Inject: func(_ context.Context, _ *cluster.Cluster, at fault.Target) (
-				fault.Injection, error) {
+				*fault.Injection, error) {
 				if at.Node.Name == "rabbit1" {
 					first.serves.Store(false)
 					time.AfterFunc(time.Second, func() { first.serves.Store(true) }) // it is healed long before
 				} else {
 					assert.Equal(t, served, first.serves.Load(), "at most %d", most)
 				}
-				return &fakeInjection{}, nil
+				return new(fakeInjection).injection(), nil
 			}}, nil
 		}
 		runner := quick(&fakeRig{})

@@ -23,27 +23,13 @@ type Progress struct {
 // tickInterval is how often progress is told between the changes of phase.
 const tickInterval = 250 * time.Millisecond
 
-// progressState is the phase that is told.
-type progressState struct {
-	mu    sync.Mutex
-	phase string
-}
-
-// begin reports that a phase begins.
-func (p *play) begin(phase string) {
-	p.current.mu.Lock()
-	p.current.phase = phase
-	p.current.mu.Unlock()
-	p.reportProgress(true)
-}
-
 func (p *play) reportProgress(changed bool) {
 	if p.Progress == nil {
 		return
 	}
-	p.current.mu.Lock()
-	defer p.current.mu.Unlock()
-	p.Progress(Progress{Scenario: p.scenario.Name, Phase: p.current.phase, Elapsed: p.recorder.Now(),
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.Progress(Progress{Scenario: p.scenario.Name, Phase: p.current, Elapsed: p.recorder.Now(),
 		Changed: changed, Counts: p.recorder.Counts()})
 }
 

@@ -286,22 +286,23 @@ func CommandFault(inject, heal string, warnings io.Writer) fault.Fault {
 	}
 	f := fault.Fault{
 		Name: "command", Description: "A command breaks the cluster, and another heals it.",
-		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (fault.Injection, error) {
-			return &fault.Injected{What: "ran the command that breaks the cluster", Undo: heals}, breaks(ctx)
+		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (*fault.Injection, error) {
+			return &fault.Injection{What: "ran the command that breaks the cluster", Undo: heals}, breaks(ctx)
 		},
 	}
 	if inject == "" {
 		f.Name, f.Description = history.NoFault, "Nothing is done to the cluster."
-		f.Inject = func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
-			return &fault.Injected{What: "did nothing", Undo: heals}, nil
+		f.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
+			return &fault.Injection{What: "did nothing", Undo: heals}, nil
 		}
 	}
 	return f
 }
 
-// runShell runs a command of the user's, in a session of its own: Ctrl-C in the terminal is for Warren, which then
-// heals. What the command prints goes into a file: a pipe would stay open for as long as something runs that
-// the command has left in the background. No error or report quotes the command, which may have a password.
+// runShell runs a command of the user's, in a session of its own: Ctrl-C in the terminal is for Warren, which
+// then heals. What the command prints goes into a file: a pipe would stay open for as long as something runs
+// that the command has left in the background. No error or report quotes the command, which may have a
+// password.
 func runShell(ctx context.Context, command string) error {
 	output, err := os.CreateTemp("", "warren-command-")
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -168,9 +169,11 @@ type play struct {
 	scenario Scenario
 	recorder *history.Recorder
 	result   *report.Scenario
-	current  progressState
 	// unhealed reports that a fault could not be healed.
 	unhealed atomic.Bool
+
+	mu      sync.Mutex // guards current, and result.Injected
+	current string     // the phase
 }
 
 // run is the scenario from one healthy moment to the next. The phases are the rows of the plot.
@@ -292,10 +295,9 @@ func (p *play) injectAndHeal(ctx context.Context, step Step, target fault.Target
 		var failure error
 		if injection != nil {
 			failure = wait.AtMost(healing, p.Limits.Heal, injection.Heal)
-		}
-		if found := aftermath(injection); found != "" {
-			p.recorder.Event(history.Fault, name, found)
-			p.result.Injected = append(p.result.Injected, found)
+			if injection.Aftermath != "" {
+				p.record(name, injection.Aftermath)
+			}
 		}
 		if err != nil || failure != nil { // nobody knows what is left of it
 			failure = errors.Join(failure, p.healAll(healing))
@@ -313,10 +315,9 @@ func (p *play) injectAndHeal(ctx context.Context, step Step, target fault.Target
 		return fmt.Errorf("inject %s: %w", name, err)
 	}
 	window.Injected()
-	p.recorder.Event(history.Fault, name, injection.String())
-	p.result.Injected = append(p.result.Injected, injection.String())
+	p.record(name, injection.What)
 
-	unwatched := fault.TakesPrometheus(injection, p.Cluster)
+	unwatched := injection.TakesPrometheus(p.Cluster)
 	if unwatched {
 		window.Unwatched()
 	}
@@ -324,16 +325,19 @@ func (p *play) injectAndHeal(ctx context.Context, step Step, target fault.Target
 	return p.hold(ctx, step, unwatched)
 }
 
+// record puts what became of a fault into the history and the report. In a plan, the report names the fault.
+func (p *play) record(fault, text string) {
+	p.recorder.Event(history.Fault, fault, text)
+	if p.scenario.Plan != nil {
+		text = fault + ": " + text
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.result.Injected = append(p.result.Injected, text)
+}
+
 // healAll is Heal of the runner's cluster.
 func (r Runner) healAll(ctx context.Context) error { return Heal(ctx, r.Rig, r.Limits.Heal) }
-
-// aftermath is what healing an injection has found, such as what it took; empty if nothing.
-func aftermath(healed fault.Injection) string {
-	if i, ok := healed.(interface{ Aftermath() string }); ok {
-		return i.Aftermath()
-	}
-	return ""
-}
 
 // finish stops the producers and collects what is still in the queue. In a cluster that has not recovered,
 // what is missing may be on the disk of a node that is not back: nobody can say that it is lost.
@@ -362,7 +366,10 @@ func (p *play) finish(ctx context.Context, flow RunningTraffic, recovered bool) 
 // phase records that a part of the scenario begins.
 func (p *play) phase(name string) {
 	p.recorder.Event(history.Phase, "", name)
-	p.begin(name)
+	p.mu.Lock()
+	p.current = name
+	p.mu.Unlock()
+	p.reportProgress(true)
 }
 
 func (p *play) waitHealthy(ctx context.Context) error {

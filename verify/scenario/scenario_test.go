@@ -129,18 +129,19 @@ type fakeInjection struct {
 	err    error
 }
 
-func (i *fakeInjection) String() string             { return "broke it" }
-func (i *fakeInjection) Heal(context.Context) error { i.healed++; return i.err }
+func (i *fakeInjection) injection() *fault.Injection {
+	return &fault.Injection{What: "broke it", Undo: func(context.Context) error { i.healed++; return i.err }}
+}
 
 func available(*cluster.Cluster) error { return nil }
 
 func fakeFault(name string, injection *fakeInjection, err error) fault.Fault {
 	return fault.Fault{Name: name, Description: "Breaks it.", Requires: available,
-		Inject: func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
+		Inject: func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 			if err != nil {
 				return nil, err
 			}
-			return injection, nil
+			return injection.injection(), nil
 		}}
 }
 
@@ -196,7 +197,7 @@ func TestFaultThatDoesNotHealFailsTheScenario(t *testing.T) {
 	result, h := runner.Play(t.Context(),
 		Single(fakeFault("broken", &fakeInjection{err: errors.New("cannot")}, nil), hold))
 	assert.Equal(t, report.Failed, result.Status())
-	assert.Contains(t, result.Error, "heal broken: cannot")
+	assert.Contains(t, result.Error, "heal broken: heal (broke it): cannot")
 	assert.Contains(t, result.Error, "still there")
 	assert.Zero(t, h.Faults[0].Healed)
 }
@@ -216,7 +217,7 @@ func TestHealingAllIsTriedAgain(t *testing.T) {
 	stuck := &fakeInjection{err: errors.New("cannot")}
 	for _, s := range []Scenario{
 		Single(fakeFault("broken", stuck, nil), hold),
-		planned(map[string]func() (fault.Injection, error){
+		planned(map[string]func() (*fault.Injection, error){
 			"first": injecting(&fakeInjection{}), "second": injecting(stuck)}),
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -229,27 +230,20 @@ func TestHealingAllIsTriedAgain(t *testing.T) {
 	}
 }
 
-// stuckInjection can't be healed, and takes all the time there is for that.
-type stuckInjection struct{}
-
-func (stuckInjection) String() string { return "broke it" }
-
-func (stuckInjection) Heal(ctx context.Context) error {
-	<-ctx.Done()
-	return errors.New("stuck")
-}
-
 func TestHealingThatTimesOutLeavesTimeToHealAll(t *testing.T) {
 	rig := &fakeRig{}
 	f := fakeFault("broken", nil, nil)
-	f.Inject = func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
-		return stuckInjection{}, nil
+	f.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
+		return &fault.Injection{What: "broke it", Undo: func(ctx context.Context) error {
+			<-ctx.Done() // it takes all the time there is
+			return errors.New("stuck")
+		}}, nil
 	}
 	runner := quick(rig)
 	runner.Limits.Heal = time.Second
 	result, _ := runner.Play(t.Context(), Single(f, hold))
 	assert.Equal(t, 1, rig.count("heal all"))
-	assert.Contains(t, result.Error, "heal broken: stuck")
+	assert.Contains(t, result.Error, "heal broken: heal (broke it): stuck")
 	assert.NotContains(t, result.Error, context.DeadlineExceeded.Error())
 }
 
@@ -291,7 +285,7 @@ func TestInterruptHealsFirst(t *testing.T) {
 	rig, injection := &fakeRig{}, &fakeInjection{}
 	f := fakeFault("broken", injection, nil)
 	inject := f.Inject
-	f.Inject = func(ctx context.Context, c *cluster.Cluster, target fault.Target) (fault.Injection, error) {
+	f.Inject = func(ctx context.Context, c *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
 		defer interrupt()
 		return inject(ctx, c, target)
 	}

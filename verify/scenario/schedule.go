@@ -43,15 +43,15 @@ func (p Schedule) String() string {
 	return strings.Join(lines, "; ")
 }
 
-// recoveryTime is how long a node counts as impaired after it was healed: it boots, and catches up. Who plays a
-// plan waits longer on a slower machine.
+// recoveryTime is how long a node counts as impaired after it was healed: it boots, and catches up. Who plays
+// a plan waits longer on a slower machine.
 const recoveryTime = 20 * time.Second
 
 // Bounds on the time between the beginnings of two faults.
 const shortestGap, longestGap = time.Second, 8 * time.Second
 
-// drawSchedule draws a plan of a length in which at most so many nodes are impaired at once. A node has one fault at
-// a time.
+// drawSchedule draws a plan of a length in which at most so many nodes are impaired at once. A node has one
+// fault at a time.
 func drawSchedule(
 	faults []fault.Fault, nodes []string, most int, length time.Duration, seed uint64,
 ) Schedule {
@@ -111,9 +111,9 @@ func (p Schedule) sooner() Schedule {
 	return moved
 }
 
-// shrinkSchedule looks for the fewest faults of a failing plan that still fail. It plays parts of the plan, each of
-// which leaves some faults out, and goes on with one that fails; it ends when no single fault of what is left
-// can be left out. An error of fails ends it with the smallest plan so far.
+// shrinkSchedule looks for the fewest faults of a failing plan that still fail. It plays parts of the plan,
+// each of which leaves some faults out, and goes on with one that fails; it ends when no single fault of what
+// is left can be left out. An error of fails ends it with the smallest plan so far.
 //
 // A plan that fails only now and then may be given up too early, never too late: what is returned has failed.
 func shrinkSchedule(failing Schedule, fails func(Schedule) (bool, error)) (Schedule, error) {
@@ -136,8 +136,8 @@ func shrinkSchedule(failing Schedule, fails func(Schedule) (bool, error)) (Sched
 	return smallest, nil
 }
 
-// smallerFailing looks for a part of a plan that fails: first one of so many parts by itself, then all but one. It
-// returns nil if none does.
+// smallerFailing looks for a part of a plan that fails: first one of so many parts by itself, then all but
+// one. It returns nil if none does.
 func smallerFailing(plan Schedule, parts int, fails func(Schedule) (bool, error)) (Schedule, error) {
 	var candidates []Schedule
 	var complements []Schedule

@@ -94,8 +94,8 @@ func (cfg SoakConfig) round(plan Scenario, seed uint64, after time.Duration) Sce
 	return plan
 }
 
-// dropDetails leaves out of a report what it shows of rounds that have passed: with it, this process would grow
-// all the time. Their histories are saved.
+// dropDetails leaves out of a report what it shows of rounds that have passed: with it, this process would
+// grow all the time. Their histories are saved.
 func dropDetails(rounds []report.Scenario) {
 	for i := range rounds {
 		if rounds[i].Status() == report.Passed {
@@ -129,8 +129,8 @@ const (
 	calmEnough = minWatchTime + 2*time.Minute
 )
 
-// calm reports whether the round that begins so long after the soak is a calm one: a restart frees memory, and
-// hides that it grows.
+// calm reports whether the round that begins so long after the soak is a calm one: a restart frees memory,
+// and hides that it grows.
 func (cfg SoakConfig) calm(after time.Duration) bool {
 	return cfg.For >= calmFrom && after >= cfg.For-max(cfg.For/calmShare, calmLeast)
 }

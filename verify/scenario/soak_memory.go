@@ -132,8 +132,8 @@ const (
 	memorySlack = 64 << 20
 	// mostGrowth is how many times what was used at first may be used in the end, on top of slack.
 	mostGrowth = 1.25
-	// minWatchTime is how long it takes to tell growth from a busy moment. A node has booted when a quarter of that is
-	// over.
+	// minWatchTime is how long it takes to tell growth from a busy moment. A node has booted when a quarter of
+	// that is over.
 	minWatchTime = 8 * time.Minute
 	// minSamples is how many samples it takes.
 	minSamples = 20
@@ -182,8 +182,8 @@ func unjudged(used []report.Memory) string {
 		"for %s without a restart: %s.", minWatchTime, strings.Join(names, ", "))
 }
 
-// judgeMemory says what is wrong with the use of memory, and what else there is to say. Somebody whose memory was
-// never judged is a problem only if there was the time for it.
+// judgeMemory says what is wrong with the use of memory, and what else there is to say. Somebody whose memory
+// was never judged is a problem only if there was the time for it.
 func judgeMemory(used []report.Memory, hadTime bool) (problems, notes []string) {
 	isUnknown := func(m report.Memory) bool { return m.Of != harnessName && len(m.Samples) == 0 }
 	if known := slices.DeleteFunc(slices.Clone(used), isUnknown); len(known) == 1 && known[0].Of == harnessName {

@@ -150,8 +150,8 @@ func (s Suite) shrink(ctx context.Context, failed Scenario, how report.Scenario)
 		same := func(way string) bool { return slices.Contains(ways, way) }
 		return slices.ContainsFunc(waysToFail(result), same), nil
 	})
-	text := fmt.Sprintf("%d of %d faults still fail (%d tries): %s", len(smallest), len(failed.Plan.Schedule), tries,
-		smallest)
+	text := fmt.Sprintf("%d of %d faults still fail (%d tries): %s", len(smallest), len(failed.Plan.Schedule),
+		tries, smallest)
 	if err != nil {
 		text += fmt.Sprintf(" (not shrunk to the end: %v)", err)
 	}

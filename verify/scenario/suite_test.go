@@ -21,9 +21,9 @@ import (
 func TestFaultsDrawFromTheSeedOfTheRun(t *testing.T) {
 	var seeds []uint64
 	f := fakeFault("a", nil, nil)
-	f.Inject = func(_ context.Context, _ *cluster.Cluster, target fault.Target) (fault.Injection, error) {
+	f.Inject = func(_ context.Context, _ *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
 		seeds = append(seeds, target.Seed)
-		return &fakeInjection{}, nil
+		return new(fakeInjection).injection(), nil
 	}
 	play := func(seed uint64, names ...string) []uint64 {
 		seeds = nil
@@ -73,9 +73,9 @@ func TestLimitsFollowFromTheMeasurement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		scenarios := Measured([]Scenario{limited()}, "quorum")
 		slow := fakeFault("node-restarted", nil, nil)
-		slow.Inject = func(context.Context, *cluster.Cluster, fault.Target) (fault.Injection, error) {
+		slow.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 			time.Sleep(30 * time.Second)
-			return &fakeInjection{}, nil
+			return new(fakeInjection).injection(), nil
 		}
 		scenarios[0].Steps[0].Fault = slow
 		run, err := Suite{Runner: quick(&fakeRig{}), Dir: t.TempDir()}.Play(t.Context(), slices.Values(scenarios))

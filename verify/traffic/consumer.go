@@ -54,6 +54,11 @@ func (t *Traffic) received(name string, path Path, d clients.Delivery, unfinishe
 		Unfinished: unfinished, Failures: d.DeliveryCount})
 }
 
+// deliveryOf is what counts of a delivery to a plain client.
+func deliveryOf(d amqp.Delivery) clients.Delivery {
+	return clients.Delivery{Message: clients.Message{ID: d.MessageId, Body: d.Body}, Redelivered: d.Redelivered}
+}
+
 // consume consumes a queue until consuming ends.
 func (t *Traffic) consume(name string, path Path, queue string, handle clients.Handler) error {
 	options := []clients.ConsumerOption{
@@ -117,9 +122,7 @@ func (t *Traffic) startEarlyConsumer(path Path, queue string) {
 	t.reconnect(t.consuming, &t.consumers, name, path, func(b *plainConn) error {
 		return b.each(queue, true, func(d amqp.Delivery) bool {
 			time.Sleep(earlyWork)
-			m := clients.Message{ID: d.MessageId, Body: d.Body}
-			t.recorder.Received(history.Delivery{ID: identify(m), Consumer: name, Path: path.Name,
-				Redelivered: d.Redelivered})
+			t.received(name, path, deliveryOf(d), false)
 			return true
 		})
 	})
@@ -143,9 +146,7 @@ func (t *Traffic) startHangingConsumer(producing context.Context, path Path, que
 		}
 		taken := 0
 		err := b.each(queue, false, func(d amqp.Delivery) bool {
-			m := clients.Message{ID: d.MessageId, Body: d.Body}
-			t.recorder.Received(history.Delivery{ID: identify(m), Consumer: name, Path: path.Name,
-				Redelivered: d.Redelivered, Unfinished: true})
+			t.received(name, path, deliveryOf(d), true)
 			taken++
 			return taken < hangingPrefetch
 		})

@@ -10,7 +10,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"warren/clients"
 	"warren/internal/wait"
 	"warren/topology"
 	"warren/verify/checker"
@@ -45,8 +44,7 @@ func (t *Traffic) startMany(producing context.Context, path Path) {
 		consume := func(b *plainConn) error {
 			return together(t.consuming, b, share, func(_ context.Context, q *paced) error {
 				return b.each(q.queue, false, func(d amqp.Delivery) bool {
-					m := clients.Message{ID: d.MessageId, Body: d.Body}
-					t.received(consumer, path, clients.Delivery{Message: m, Redelivered: d.Redelivered}, false)
+					t.received(consumer, path, deliveryOf(d), false)
 					return d.Ack(false) == nil
 				})
 			})
@@ -69,7 +67,9 @@ func (t *Traffic) startMany(producing context.Context, path Path) {
 }
 
 // together works on all queues at once. The first to end ends the connection, and so the others.
-func together(ctx context.Context, b *plainConn, queues []*paced, work func(context.Context, *paced) error) error {
+func together(
+	ctx context.Context, b *plainConn, queues []*paced, work func(context.Context, *paced) error,
+) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer context.AfterFunc(ctx, b.vanish)()

@@ -23,8 +23,8 @@ const (
 	retryInterval = 100 * time.Millisecond
 )
 
-// plainConn is a connection with one channel of a client that does nothing for its application: it tries nothing
-// again, and does not notice that a queue has gone silent.
+// plainConn is a connection with one channel of a client that does nothing for its application: it tries
+// nothing again, and does not notice that a queue has gone silent.
 type plainConn struct {
 	*amqp.Channel
 	connection *amqp.Connection

@@ -11,7 +11,7 @@ import (
 // buildAgents builds the agent for each host, by the name of the host, once for each kind of processor.
 // Nothing changes on hosts that are away, so any build does for them.
 func buildAgents(
-	ctx context.Context, docker engine.Group, away []string, project string, build builder,
+	ctx context.Context, docker engine.Group, away []string, build builder,
 ) (map[string]*agentbinary.Binary, error) {
 	agents, built := map[string]*agentbinary.Binary{}, map[string]*agentbinary.Binary{}
 	for _, host := range docker {
@@ -20,7 +20,7 @@ func buildAgents(
 			return nil, fmt.Errorf("ask the engine for its architecture: %w", err)
 		}
 		if built[info.Architecture] == nil {
-			agent, err := build(ctx, project, info.Architecture)
+			agent, err := build(ctx, ".", info.Architecture)
 			if err != nil {
 				return nil, err
 			}

@@ -117,7 +117,7 @@ func (d *deployment) prepare(ctx *pulumi.Context) error {
 	if d.tls, d.authority, err = certificates(ctx, d.cluster, own, now()); err != nil {
 		return err
 	}
-	if d.agents, err = buildAgents(ctx.Context(), d.docker, d.away, ctx.RootDirectory(), d.build); err != nil {
+	if d.agents, err = buildAgents(ctx.Context(), d.docker, d.away, d.build); err != nil {
 		return err
 	}
 	if ctx.DryRun() || len(d.away) > 0 {

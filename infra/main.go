@@ -28,11 +28,11 @@ func main() {
 	}
 }
 
-// connector connects to the engines of a cluster, as engine.ConnectAll does. builder builds the agent in the
-// project's folder for an engine's machine.
+// connector connects to the engines of a cluster, as engine.ConnectAll does. builder builds the agent below
+// a folder for an engine's machine.
 type (
 	connector func(cluster *topology.Cluster, setting func(name string) string) (engine.Group, error)
-	builder   func(ctx context.Context, project, machine string) (agentbinary.Binary, error)
+	builder   func(ctx context.Context, dir, machine string) (agentbinary.Binary, error)
 )
 
 // run executes the program for the stack that Pulumi names in the environment.

@@ -78,7 +78,8 @@ func deployWith(
 		t.Setenv("PULUMI_CONFIG_PASSPHRASE", "correct horse battery staple")
 	}
 	connect := func(*topology.Cluster, func(string) string) (engine.Group, error) { return docker.Group(), nil }
-	build := func(context.Context, string, string) (agentbinary.Binary, error) {
+	build := func(_ context.Context, dir, _ string) (agentbinary.Binary, error) {
+		assert.Equal(t, ".", dir, "the provider looks for the agent there, and not in the project's root")
 		return agentbinary.Binary{Source: "agent", Hash: "hash"}, nil
 	}
 	return run(connect, build, pulumitest.WithRecorder(r),

@@ -23,9 +23,9 @@ import (
 // Package is the agent's.
 const Package = "warren/agent"
 
-// folder is where the agent is built, below the folder of the project. The Docker provider, which reads it,
-// and this program have different working folders, so that a path is needed that is right for both and the
-// same in every clone.
+// folder is where the agent is built, below the working directory of the Pulumi program. Pulumi gives the
+// Docker provider, which reads it, the same one: that of `main` in Pulumi.yaml, which need not be the
+// project's root. The path is in the state, and so must be the same in every clone.
 const folder = ".warren/agent"
 
 // Binary is an agent that was built.

@@ -91,7 +91,7 @@ func (c *Cluster) places(
 		if err != nil {
 			return nil, err
 		}
-		p.agent, err = agentbinary.GivenOrBuilt(ctx.Context(), ctx.RootDirectory(), p.engine, args.Agents[host])
+		p.agent, err = agentbinary.GivenOrBuilt(ctx.Context(), ".", p.engine, args.Agents[host])
 		if err != nil {
 			return nil, err
 		}

@@ -17,7 +17,7 @@ import (
 
 const userPasswords = "userPasswords"
 
-// projectFolder is the project's folder, as Pulumi says. Older versions of its language host do not say it;
+// projectFolder returns the project's folder, as Pulumi says. Older versions of its language host do not;
 // then it is found from the working directory.
 func projectFolder(fromPulumi string) (string, error) {
 	if fromPulumi != "" {
@@ -66,7 +66,7 @@ func (s settings) users(
 	return users, nil
 }
 
-// firstUser is the user whose endpoints are the stack's: of those whose passwords the stack has, and who have
+// firstUser returns the user whose endpoints are the stack's: of those whose passwords the stack has, and who have
 // permissions, the one that the files name first. It is empty if there is none.
 func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
 	users := slices.DeleteFunc(app.Of(definitions.User), func(user definitions.Item) bool {
@@ -86,33 +86,24 @@ func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
 
 // userPasswords reads the passwords that are configured for users. No error shows one.
 func (s settings) userPasswords(users []string) (map[string]string, error) {
-	text, set := s.values[namespace+userPasswords]
+	const remedy = "set each with `pulumi config set --secret --path 'warren:userPasswords[\"NAME\"]'`"
+	var problems topology.Problems
+	text, set := s.secret(userPasswords, &problems, remedy)
 	if !set {
 		return nil, nil
 	}
-	const how = "`pulumi config set --secret --path 'warren:userPasswords[\"NAME\"]'`"
-	var problems topology.Problems
-	add := func(key, wrong, remedy string) {
-		problems = append(problems, topology.Problem{Key: key, Wrong: wrong, Remedy: remedy})
-	}
-	if !slices.Contains(s.encrypted, namespace+userPasswords) {
-		add(userPasswords, "is stored in plain text", "set each with "+how)
-	}
 	var passwords map[string]string
 	if err := json.Unmarshal([]byte(text), &passwords); err != nil {
-		add(userPasswords, "is no map of users to passwords", "set each with "+how)
+		problems.Add(userPasswords, "is no map of users to passwords", remedy)
 	}
 	for _, name := range slices.Sorted(maps.Keys(passwords)) {
 		switch key := fmt.Sprintf("%s.%s", userPasswords, name); {
 		case !slices.Contains(users, name):
-			add(key, "is for a user whose password the stack does not generate",
+			problems.Add(key, "is for a user whose password the stack does not generate",
 				"name it in the application's users, without a password_hash"+suggest.DidYouMean(name, users))
 		case passwords[name] == "":
-			add(key, "is empty", "set it, or remove it to have one generated")
+			problems.Add(key, "is empty", "set it, or remove it to have one generated")
 		}
 	}
-	if len(problems) > 0 {
-		return nil, problems
-	}
-	return passwords, nil
+	return passwords, problems.Err()
 }

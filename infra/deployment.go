@@ -22,13 +22,11 @@ type deployment struct {
 	build    builder
 
 	// What the configuration says.
-	last       preflight.LastDeployment
-	cluster    *topology.Cluster
-	configured topology.Secrets
-	app        *definitions.Application
-	receivers  string
+	configuration
+	app *definitions.Application
 
-	// What is there. The hosts that are away do not answer.
+	// What is there.
+	last   preflight.LastDeployment
 	docker engine.Group
 	away   []string
 	found  *preflight.LiveState
@@ -52,7 +50,7 @@ func (d *deployment) read(ctx *pulumi.Context) (err error) {
 		return err
 	}
 	d.last.Known = true // this program has outputs once it was deployed
-	if d.cluster, d.configured, err = d.settings.resolve(ctx.Stack()); err != nil {
+	if d.configuration, err = d.settings.resolve(ctx.Stack()); err != nil {
 		return err
 	}
 	project, err := projectFolder(ctx.RootDirectory())
@@ -68,8 +66,7 @@ func (d *deployment) read(ctx *pulumi.Context) (err error) {
 			return err
 		}
 	}
-	d.receivers, err = d.settings.receivers(d.cluster)
-	return err
+	return nil
 }
 
 // look asks the engines what is there of the stack.
@@ -109,12 +106,8 @@ func (d *deployment) check(ctx *pulumi.Context) (err error) {
 }
 
 // prepare makes certificates and agents, and ends the formation of an interrupted deployment.
-func (d *deployment) prepare(ctx *pulumi.Context) error {
-	own, err := d.settings.ownCertificate(d.cluster, now())
-	if err != nil {
-		return err
-	}
-	if d.tls, d.authority, err = certificates(ctx, d.cluster, own, now()); err != nil {
+func (d *deployment) prepare(ctx *pulumi.Context) (err error) {
+	if d.tls, d.authority, err = certificates(ctx, d.cluster, d.own, now()); err != nil {
 		return err
 	}
 	if d.agents, err = buildAgents(ctx.Context(), d.docker, d.away, d.build); err != nil {

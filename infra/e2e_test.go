@@ -242,32 +242,16 @@ func requireMembershipLost(t *testing.T, s *livestack.Stack, node string) {
 	})
 }
 
-// fewestUntil counts again and again until the returned function is called, which returns the fewest that
-// there were.
-func fewestUntil(t *testing.T, every time.Duration, count func() int) (fewest func() int) {
-	t.Helper()
-	ctx, stop := context.WithCancel(t.Context())
-	lowest := make(chan int, 1)
-	go func() {
-		low := count()
-		for wait.Sleep(ctx, every) == nil {
-			low = min(low, count())
-		}
-		lowest <- low
-	}()
-	return func() int { stop(); return <-lowest }
-}
-
 // taking counts the ports behind which a node takes clients.
-func taking(ports ...int) func() int {
-	return func() int {
+func taking(ports ...int) func(context.Context) (int, error) {
+	return func(context.Context) (int, error) {
 		n := 0
 		for _, port := range ports {
 			if greet(port) == nil {
 				n++
 			}
 		}
-		return n
+		return n, nil
 	}
 }
 

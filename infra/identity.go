@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
@@ -54,15 +55,11 @@ func await(ctx *pulumi.Context, output pulumi.Output, text *string) error {
 	}
 	value, ok := result.Value.(string)
 	if !ok || !result.Known {
-		return fmt.Errorf("read what the stack's state keeps: it is not known (Pulumi %s or newer is needed)",
-			oldestPulumi)
+		return errors.New("read what the stack's state keeps: it is not known")
 	}
 	*text = value
 	return nil
 }
-
-// oldestPulumi is the oldest version that Pulumi.yaml admits.
-const oldestPulumi = "3.250.0"
 
 // or returns the secrets, and of those that are empty the others.
 func or(s, others topology.Secrets) topology.Secrets {

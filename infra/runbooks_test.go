@@ -26,15 +26,14 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/test/livestack"
+	"warren/test/livetest"
 	"warren/topology"
 )
 
 const (
 	// orders is a quorum queue that wants a replica on every node. It has backlog messages between two steps.
 	orders, backlog = "orders", 100
-	// tlsOffset is the default of ports.tlsOffset.
-	tlsOffset = 100
-	makeUp    = "make up STACK=prod"
+	makeUp          = "make up STACK=prod"
 )
 
 // TestRunbooks follows docs/day-two.md and docs/recovery.md on one stack. Each step begins and ends with a
@@ -107,11 +106,11 @@ func upgradeSeries(r *operator) {
 	c := r.open()
 	var plain []int
 	for _, node := range c.Outputs().Nodes {
-		plain = append(plain, node.AMQPPort-tlsOffset)
+		plain = append(plain, node.AMQPPort-livestack.TLSOffset)
 	}
 	const balancer = "docker inspect --format '{{.State.StartedAt}}' warren-prod-haproxy"
 	started := r.run(balancer)
-	fewest := fewestUntil(r.t, 200*time.Millisecond, taking(plain...))
+	fewest := livetest.Lowest(r.t, taking(plain...))
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
 	assert.Regexp(r.t, `upgrade: from version 4\.\d.* which is version 4\.3`, r.follow(makeUp))
 	assert.GreaterOrEqual(r.t, fewest(), 2, "nodes that take clients at any time")
@@ -130,7 +129,7 @@ func upgradeMovedTag(r *operator) {
 	buildImage(r.t, r.repository+":4.3", "LABEL moved=yes")
 	_, err := r.Pulumi.Refresh(r.t.Context(), optrefresh.SuppressOutputs())
 	require.NoError(r.t, err)
-	assert.Regexp(r.t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`, r.unchanged())
+	assert.Regexp(r.t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`, r.Unchanged())
 
 	assert.Regexp(r.t, `upgrade: from version 4\.3.* which is version 4\.3`, r.follow(makeUp+" UPGRADE=1"))
 	for _, id := range r.NodeIDs() {
@@ -182,7 +181,7 @@ func protect(r *operator) {
 	require.ErrorContains(t, err, "-data is in use and can't be replaced")
 	assert.Equal(t, before, r.NodeIDs())
 	r.Configure(map[string]any{"warren:protect": false})
-	r.unchanged() // no refusal has deleted anything
+	r.Unchanged() // no refusal has deleted anything
 }
 
 func scale(r *operator) {
@@ -294,7 +293,7 @@ func importState(r *operator) {
 	require.Equal(r.t, before, r.NodeIDs())
 
 	r.follow("bin/warren init --stack prod", "pulumi stack import --stack prod --file prod-state.json")
-	r.unchanged()
+	r.Unchanged()
 }
 
 // moveAndRebuild moves the messages as if the state was lost. That ends with the removal of the old cluster,
@@ -374,22 +373,7 @@ func (r *operator) refused(command, reason string) {
 	require.Equal(r.t, before, r.NodeIDs())
 }
 
-// unchanged runs a deployment that must change nothing, and returns its output.
-func (r *operator) unchanged() string {
-	r.t.Helper()
-	result, err := r.Up(r.t.Context())
-	require.NoError(r.t, err)
-	assert.Equal(r.t, []string{"same"}, names(*result.Summary.ResourceChanges))
-	return result.StdOut
-}
-
-func (r *operator) open() *cluster.Cluster {
-	r.t.Helper()
-	c, err := cluster.Open(r.Outputs())
-	require.NoError(r.t, err)
-	r.t.Cleanup(func() { assert.NoError(r.t, c.Close()) })
-	return c
-}
+func (r *operator) open() *cluster.Cluster { return livetest.Connect(r.t, r.Outputs()) }
 
 // healthy waits until the cluster has so many nodes, orders has a replica on each, and `warren status` would
 // list no problem but that of leaders that are not spread.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
@@ -15,49 +14,34 @@ import (
 // ownCertificate returns the operator's own certificate, if one is configured. The error lists every mistake
 // in it. The cluster is nil if its own configuration has mistakes.
 func (s settings) ownCertificate(cluster *topology.Cluster, now time.Time) (certificate.Own, error) {
-	own := certificate.Own{
-		Certificate: s.values[namespace+certificate.CertificateKey],
-		Key:         s.values[namespace+certificate.KeyKey],
-		Authority:   s.values[namespace+certificate.AuthorityKey],
-	}
+	var own certificate.Own
+	var problems topology.Problems
+	own.Certificate, _ = s.get(certificate.CertificateKey)
+	own.Authority, _ = s.get(certificate.AuthorityKey)
+	own.Key, _ = s.secret(certificate.KeyKey, &problems,
+		"have another certificate issued, and set its key with `pulumi config set --secret warren:tlsKey <key.pem`")
 	if !own.Given() {
 		return own, nil
-	}
-	var problems topology.Problems
-	if own.Key != "" && !slices.Contains(s.encrypted, namespace+certificate.KeyKey) {
-		problems = append(problems, topology.Problem{
-			Key: certificate.KeyKey, Wrong: "is stored in plain text",
-			Remedy: "have another certificate issued, and set its key with `pulumi config set --secret " +
-				"warren:tlsKey <key.pem`",
-		})
 	}
 	var names []string
 	if cluster != nil {
 		names = cluster.ServerNames()
 		if !cluster.HasTLS() {
-			problems = append(problems, topology.Problem{
-				Key: certificate.CertificateKey, Wrong: "is set, but warren:tls is off",
-				Remedy: "set warren:tls to optional or required, or remove the certificate",
-			})
+			problems.Add(certificate.CertificateKey, "is set, but warren:tls is off",
+				"set warren:tls to optional or required, or remove the certificate")
+		}
+		if cluster.NeedsTLSBetweenHosts() && len(own.Authority) > certificate.HAProxyLimit {
+			problems.Add(certificate.AuthorityKey,
+				fmt.Sprintf("has %d bytes, and HAProxy takes %d", len(own.Authority), certificate.HAProxyLimit),
+				"give the certificate of the authority that signed yours, and no others")
 		}
 	}
-	if cluster != nil && cluster.NeedsTLSBetweenHosts() && len(own.Authority) > certificate.HAProxyLimit {
-		problems = append(problems, topology.Problem{
-			Key:    certificate.AuthorityKey,
-			Wrong:  fmt.Sprintf("has %d bytes, and HAProxy takes %d", len(own.Authority), certificate.HAProxyLimit),
-			Remedy: "give the certificate of the authority that signed yours, and no others",
-		})
-	}
-	problems = append(problems, own.Check(names, now)...)
-	if len(problems) > 0 {
-		return own, problems
-	}
-	return own, nil
+	return own, append(problems, own.Check(names, now)...).Err()
 }
 
-// clientAuthorityEnded fails if an authority of clients' certificates is not valid any more, so that nodes
+// checkClientAuthority returns an error if an authority of clients' certificates has expired, so that nodes
 // would refuse the clients. The cluster is nil if its own configuration has mistakes.
-func clientAuthorityEnded(cluster *topology.Cluster, now time.Time) error {
+func checkClientAuthority(cluster *topology.Cluster, now time.Time) error {
 	if cluster == nil {
 		return nil
 	}
@@ -65,17 +49,12 @@ func clientAuthorityEnded(cluster *topology.Cluster, now time.Time) error {
 	authorities, _ := certificate.Parse(cluster.TLSClientAuthority) // which was read before
 	for _, a := range authorities {
 		if now.After(a.NotAfter) {
-			problems = append(problems, topology.Problem{
-				Key: "tlsClientCaCertificate", Wrong: fmt.Sprintf("has the certificate of %q, which expired on %s",
-					a.Subject.CommonName, a.NotAfter.UTC().Format(time.DateOnly)),
-				Remedy: "remove that certificate, or replace it by one that is valid",
-			})
+			problems.Add("tlsClientCaCertificate", fmt.Sprintf("has the certificate of %q, which expired on %s",
+				a.Subject.CommonName, a.NotAfter.UTC().Format(time.DateOnly)),
+				"remove that certificate, or replace it by one that is valid")
 		}
 	}
-	if len(problems) > 0 {
-		return problems
-	}
-	return nil
+	return problems.Err()
 }
 
 // plain names the part of a stack that has one cluster.

@@ -91,7 +91,7 @@ func TestMistakesInTheOperatorsCertificate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			values := maps.Clone(config)
 			maps.Copy(values, test.changes)
-			_, _, err := settings{values: values, encrypted: test.encrypted}.resolve("dev")
+			_, err := settings{values: values, encrypted: test.encrypted}.resolve("dev")
 			for _, text := range test.says {
 				assert.ErrorContains(t, err, text)
 			}
@@ -106,7 +106,7 @@ func TestAnAuthorityOfClientsThatHasEndedIsRefused(t *testing.T) {
 	} {
 		pair, err := certificate.NewAuthority("clients", at)
 		require.NoError(t, err)
-		_, _, err = settings{values: map[string]string{
+		_, err = settings{values: map[string]string{
 			"warren:tls": "required", "warren:tlsClientCaCertificate": pair.Chain,
 		}}.resolve("dev")
 		if name == "valid" {

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/definitions/live"
-	"warren/operate/cluster"
 	"warren/test/livestack"
+	"warren/test/livetest"
 )
 
 // TestTutorialsSetupRuns declares the application of stack tutorial on its series. The requests of the
@@ -23,9 +23,7 @@ func TestTutorialsSetupRuns(t *testing.T) {
 		"warren:image": "warren/rabbitmq:3.10", "warren:application": "application/tutorial.yaml",
 		"warren:nodeTypes": map[string]string{"rabbit2": "ram"},
 	})
-	c, err := cluster.Open(stack.MustUp())
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	c := livetest.Connect(t, stack.MustUp())
 	require.Equal(t, []string{"application/tutorial.yaml"}, c.Outputs().Application)
 	file, err := os.ReadFile("../../application/tutorial.yaml")
 	require.NoError(t, err)

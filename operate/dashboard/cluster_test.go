@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/internal/wait"
-	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/operate/prometheus"
 	"warren/test/livestack"
@@ -29,9 +28,7 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	needsChromium(t)
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
 	out := s.MustUp()
-	c, err := cluster.Open(out)
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	c := livetest.Connect(t, out)
 	client, err := prometheus.Of(out)
 	require.NoError(t, err)
 	said, err := s.Warren("declare").CombinedOutput()

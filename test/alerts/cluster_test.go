@@ -41,9 +41,7 @@ const patience = 2 * time.Minute
 func TestSomebodyIsToldAndABrokenRuleIsCaught(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
 	out := s.MustUp()
-	c, err := cluster.Open(out)
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	c := livetest.Connect(t, out)
 	livetest.Healthy(t, c)
 	client, err := prometheus.Of(out)
 	require.NoError(t, err)
@@ -155,9 +153,7 @@ var fiveNodes = []string{"majorities-ring", "minority-paused"}
 // fireAlerts plays faults on a stack of so many nodes, and adds their rows to the table.
 func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Builder) {
 	out := livestack.New(t, map[string]any{"warren:monitoring": true, "warren:nodes": nodes}).MustUp()
-	c, err := cluster.Open(out)
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	c := livetest.Connect(t, out)
 	client, err := prometheus.Of(out)
 	require.NoError(t, err)
 	heal := func(ctx context.Context) { assert.NoError(t, fault.HealAll(ctx, c)) }

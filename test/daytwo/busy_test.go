@@ -25,8 +25,12 @@ func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
 	const queues, under = 20_000, time.Minute
 	s := livestack.New(t, map[string]any{"warren:memoryLimit": "2GiB", "warren:monitoring": true})
 	c := open(t, s.MustUp())
+	names := make([]string, queues)
+	for i := range names {
+		names[i] = fmt.Sprintf("many-%05d", i)
+	}
 	start := time.Now()
-	importQueues(t, c, queues)
+	importQueues(t, c, "classic", names)
 	t.Logf("%d queues were declared in %.0f s", queues, time.Since(start).Seconds())
 	logReadings(t, c)
 	start = time.Now()
@@ -44,16 +48,16 @@ func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
 	s.Destroy()
 }
 
-// importQueues declares classic queues, of which every node gets its share.
-func importQueues(t *testing.T, c *cluster.Cluster, count int) {
+// importQueues declares queues of a type, of which every node gets its share.
+func importQueues(t *testing.T, c *cluster.Cluster, queueType string, names []string) {
 	t.Helper()
 	nodes := c.Nodes()
 	for i, node := range nodes {
 		var queues []rabbithole.QueueInfo
-		for n := i; n < count; n += len(nodes) {
+		for n := i; n < len(names); n += len(nodes) {
 			queues = append(queues, rabbithole.QueueInfo{
-				Name: fmt.Sprintf("many-%05d", n), Vhost: traffic.VHost, Durable: true,
-				Arguments: map[string]any{"x-queue-type": "classic", "x-queue-leader-locator": "client-local"},
+				Name: names[n], Vhost: traffic.VHost, Durable: true,
+				Arguments: map[string]any{"x-queue-type": queueType, "x-queue-leader-locator": "client-local"},
 			})
 		}
 		api := c.Management(t.Context(), node)
@@ -66,7 +70,7 @@ func importQueues(t *testing.T, c *cluster.Cluster, count int) {
 		require.NoError(t, response.Body.Close())
 	}
 	listed, err := c.Management(t.Context(), nodes[0]).PagedListQueuesWithParameters(map[string][]string{
-		"page": {"1"}, "page_size": {"1"}, "name": {"many-"}})
+		"page": {"1"}, "page_size": {"1"}})
 	require.NoError(t, err)
-	require.Equal(t, count, listed.FilteredCount)
+	require.Equal(t, len(names), listed.FilteredCount)
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -53,9 +52,7 @@ const (
 // open opens the cluster of a stack and waits until it is healthy.
 func open(t *testing.T, outputs topology.Outputs) *cluster.Cluster {
 	t.Helper()
-	c, err := cluster.Open(outputs)
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	c := livetest.Connect(t, outputs)
 	healthy(t, c)
 	return c
 }
@@ -252,26 +249,6 @@ func requireReplicas(t *testing.T, c *cluster.Cluster, replicas int, names ...st
 		assert.Empty(t, q.NonVoters, "replicas of %s that do not vote", name)
 		assert.Empty(t, q.Behind, "replicas of %s that have not caught up", name)
 	}
-}
-
-// lowest asks again and again, until the returned function is called, which returns the lowest answer.
-func lowest(t *testing.T, ask func(context.Context) (int, error)) func() int {
-	t.Helper()
-	ctx, stop := context.WithCancel(t.Context())
-	answer := make(chan int, 1)
-	go func() {
-		low := math.MaxInt
-		for {
-			if n, err := ask(ctx); err == nil {
-				low = min(low, n)
-			}
-			if wait.Sleep(ctx, watchInterval) != nil {
-				answer <- low
-				return
-			}
-		}
-	}()
-	return func() int { stop(); return <-answer }
 }
 
 // members counts the members that a queue has, running or not.

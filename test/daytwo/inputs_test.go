@@ -19,6 +19,7 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/test/livestack"
+	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/scenario"
 	"warren/verify/traffic"
@@ -124,7 +125,7 @@ func halfDeletedQueue(t *testing.T, s *three) {
 	}
 	assert.Contains(t, diagnoses(t, s.c)[string(doctor.QueueHalfDeleted)], name)
 	declare(t, s.c, "sound", 3)
-	fewest := lowest(t, members(s.c, "sound"))
+	fewest := livetest.Lowest(t, members(s.c, "sound"))
 	underTraffic(t, s.c, "a queue is half deleted", rollGap, func() {
 		s.roll()
 		s.MustUp()
@@ -330,7 +331,7 @@ func anotherAdministrator(t *testing.T, s *three) {
 
 	started := startTimes(t, s.c)
 	unavailable, rounds := 0, 0
-	watched := lowest(t, func(ctx context.Context) (int, error) {
+	watched := livetest.Lowest(t, func(ctx context.Context) (int, error) {
 		rounds++
 		if whoAmI(ctx, old.LoadBalancer.ManagementPort, "nobody", "") == http.StatusServiceUnavailable {
 			unavailable++

@@ -8,17 +8,14 @@ import (
 	"testing"
 	"time"
 
-	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sync/errgroup"
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/prometheus"
 	"warren/test/livestack"
 	"warren/topology"
-	"warren/verify/traffic"
 )
 
 // manyQueues are, by names of longName letters and more, more than fit into one argument of a command (128
@@ -37,7 +34,7 @@ func TestManyQueues(t *testing.T) {
 		names[i] = fmt.Sprintf("%s-%04d", strings.Repeat("long-name.", longName/10), i)
 	}
 	start := time.Now()
-	declareMany(t, c, names)
+	importQueues(t, c, topology.QuorumQueue, names)
 	t.Logf("%d queues were declared in %.0f s", manyQueues, time.Since(start).Seconds())
 	start = time.Now()
 	_, err := c.Run(t.Context(), c.Outputs().Formation, topology.AgentPath, "look")
@@ -77,26 +74,4 @@ func logReadings(t *testing.T, c *cluster.Cluster) {
 			t.Logf("%s of %s: %g at most", metric, one.Metric["job"], one.Value)
 		}
 	}
-}
-
-// declareMany declares quorum queues of three replicas, several at the same time.
-func declareMany(t *testing.T, c *cluster.Cluster, names []string) {
-	t.Helper()
-	const atOnce = 4
-	group, ctx := errgroup.WithContext(t.Context())
-	group.SetLimit(atOnce)
-	for i, name := range names {
-		group.Go(func() error {
-			api := c.Management(ctx, c.Nodes()[i%len(c.Nodes())])
-			api.SetTimeout(patience) // a busy machine takes its time
-			response, err := api.DeclareQueue(traffic.VHost, name, rabbithole.QueueSettings{
-				Durable: true, Arguments: map[string]any{"x-queue-type": "quorum"},
-			})
-			if err != nil {
-				return err
-			}
-			return response.Body.Close()
-		})
-	}
-	require.NoError(t, group.Wait())
 }

@@ -23,6 +23,7 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/test/livestack"
+	"warren/test/livetest"
 	"warren/topology"
 )
 
@@ -54,14 +55,6 @@ func newLab(t *testing.T, name string, count int) (*hosts.Lab, []topology.Host) 
 		hosts[1].Engine, hosts[1].SSHOptions = l.Hosts[1].SSH, l.SSHOptions()
 	}
 	return l, hosts
-}
-
-func open(t *testing.T, outputs topology.Outputs) *cluster.Cluster {
-	t.Helper()
-	c, err := cluster.Open(outputs)
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = c.Close() })
-	return c
 }
 
 // leftovers lists what hosts have of a stack.
@@ -143,8 +136,8 @@ func TestAStackOnThreeHosts(t *testing.T) {
 	spare := hosts[3]
 	spare.Zone = hosts[2].Zone
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts[:3], "warren:ports": nil})
-	c := open(t, s.MustUp())
-	unchanged(t, s)
+	c := livetest.Connect(t, s.MustUp())
+	s.Unchanged()
 	assert.Equal(t, []string{"h1", "h2", "h3"}, placesOf(c))
 	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)
@@ -168,7 +161,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		assert.Equal(t, cluster.StateUnreachable, status.Nodes[2].State)
 		assert.True(t, status.Nodes[0].AMQP && status.Nodes[1].AMQP)
 
-		unchanged(t, s) // by `pulumi up` as it is
+		s.Unchanged() // by `pulumi up` as it is
 		before := nodesOf(t, c, "h1", "h2")
 		_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**Container::rabbit1"}))
 		require.ErrorContains(t, err, "would be restarted")
@@ -195,8 +188,8 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		_, err := s.Up(t.Context())
 		require.ErrorContains(t, err, "If it is lost, run `make up STACK="+s.Name)
 		s.UpAgain() // as `make up` does
-		unchanged(t, s)
-		c := open(t, s.MustUp())
+		s.Unchanged()
+		c := livetest.Connect(t, s.MustUp())
 		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 		assert.Equal(t, []string{"h1", "h2", "h4"}, placesOf(c))
 		noTraceOf(t, s, c, lost)
@@ -214,7 +207,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 	l, hosts := newLab(t, "attempts", 4)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts[:3], "warren:ports": nil})
-	c := open(t, s.MustUp())
+	c := livetest.Connect(t, s.MustUp())
 	require.NoError(t, confirm(t.Context(), c.Outputs().AMQPURL))
 	hosts[3].Zone = hosts[2].Zone
 	s.Configure(map[string]any{"warren:hosts": []topology.Host{hosts[0], hosts[1], hosts[3]}})
@@ -222,7 +215,7 @@ func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 	const begun = 15 * time.Second
 	require.True(t, s.KilledUp(begun))
 	s.UpAgain()
-	c = open(t, s.MustUp())
+	c = livetest.Connect(t, s.MustUp())
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 	assert.Equal(t, []string{"h1", "h2", "h4"}, placesOf(c))
 	noTraceOf(t, s, c, l.Hosts[2])
@@ -231,16 +224,6 @@ func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 
 // queue is a quorum queue that has a replica on every host.
 const queue = "over-all-hosts"
-
-// unchanged asserts that another `pulumi up` changes nothing.
-func unchanged(t *testing.T, s *livestack.Stack) {
-	t.Helper()
-	again, err := s.Up(t.Context())
-	require.NoError(t, err)
-	for change, n := range *again.Summary.ResourceChanges {
-		assert.Truef(t, change == "same", "another `pulumi up`: %s %d", change, n)
-	}
-}
 
 // noTraceOf asserts that neither the cluster nor Pulumi's state knows anything of a host, and that all queues
 // have their replicas.

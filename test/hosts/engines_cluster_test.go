@@ -18,6 +18,7 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/test/livestack"
+	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/fault"
 )
@@ -31,7 +32,7 @@ const stopGrace = 3 * time.Minute
 func TestEnginesRestart(t *testing.T) {
 	l, hosts := newLab(t, "engines", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil})
-	c := open(t, s.MustUp())
+	c := livetest.Connect(t, s.MustUp())
 	first := c.Nodes()[0]
 	require.Equal(t, first.Host, c.Outputs().FormationHost, "its engine stops the formation, too")
 

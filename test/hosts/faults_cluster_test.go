@@ -16,6 +16,7 @@ import (
 
 	"warren/operate/cluster"
 	"warren/test/livestack"
+	"warren/test/livetest"
 	"warren/topology"
 	"warren/verify/checker"
 	"warren/verify/fault"
@@ -59,7 +60,7 @@ func TestFaultsOfHosts(t *testing.T) {
 		"warren:hosts": hosts, "warren:ports": nil, "warren:virtualAddress": address,
 		"warren:loadBalancers": len(hosts),
 	})
-	c := open(t, s.MustUp())
+	c := livetest.Connect(t, s.MustUp())
 	assert.Contains(t, c.Outputs().AMQPURL, "@"+address+":")
 	require.NoError(t, confirm(t.Context(), c.Outputs().AMQPURL))
 	for _, f := range faults {

@@ -22,14 +22,13 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/test/livestack"
+	"warren/test/livetest"
 	"warren/topology"
 )
 
 const (
 	// answerTimeout is how long a port may take to answer.
 	answerTimeout = 5 * time.Second
-	// tlsOffset is how much higher a port with TLS is than the one in plain text, if it is published.
-	tlsOffset = 100
 )
 
 // TestHostsWithTLSOnly brings up a stack on three hosts whose clients must use TLS, and renews its
@@ -37,8 +36,8 @@ const (
 func TestHostsWithTLSOnly(t *testing.T) {
 	_, hosts := newLab(t, "tls", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil, "warren:tls": "required"})
-	c := open(t, s.MustUp())
-	unchanged(t, s)
+	c := livetest.Connect(t, s.MustUp())
+	s.Unchanged()
 	requireTLS(t, c, false)
 
 	for _, step := range []struct {
@@ -91,7 +90,8 @@ func requireTLS(t *testing.T, c *cluster.Cluster, plain bool) {
 		for _, b := range out.LoadBalancers {
 			if b.Host == host.Name {
 				requireMetrics(t, config, host.Address, topology.BalancerMetricsPort, topology.BalancerMetricsTLSPort)
-				ports = append(ports, b.AMQPPort-tlsOffset, b.ManagementPort-tlsOffset, b.StatsPort-tlsOffset)
+				ports = append(ports, b.AMQPPort-livestack.TLSOffset, b.ManagementPort-livestack.TLSOffset,
+					b.StatsPort-livestack.TLSOffset)
 			}
 		}
 		for _, port := range ports {

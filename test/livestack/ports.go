@@ -29,14 +29,14 @@ func freeRange(ctx context.Context, n int) (int, error) {
 	return 0, fmt.Errorf("no %d consecutive free ports between 30000 and 32000", n)
 }
 
-// tlsOffset is the default of ports.tlsOffset.
-const tlsOffset = 100
+// TLSOffset is the default of ports.tlsOffset: how much higher a port with TLS is than its plain one.
+const TLSOffset = 100
 
 // both are n ports, and those that take their place with TLS.
 func both(first, n int) []int {
 	var ports []int
 	for port := first; port < first+n; port++ {
-		ports = append(ports, port, port+tlsOffset)
+		ports = append(ports, port, port+TLSOffset)
 	}
 	return ports
 }

@@ -302,6 +302,15 @@ func (s *Stack) MustUp() topology.Outputs {
 	return s.decode(result.Outputs)
 }
 
+// Unchanged runs a deployment that must change nothing, and returns its output.
+func (s *Stack) Unchanged() string {
+	s.t.Helper()
+	result, err := s.Up(s.t.Context())
+	require.NoError(s.t, err)
+	assert.Equal(s.t, []string{"same"}, slices.Collect(maps.Keys(*result.Summary.ResourceChanges)))
+	return result.StdOut
+}
+
 // Outputs returns the outputs of the last deployment.
 func (s *Stack) Outputs() topology.Outputs {
 	s.t.Helper()

@@ -1,10 +1,12 @@
 //go:build cluster
 
-// Package livetest gives tests a running cluster that they may break.
+// Package livetest gives tests a running cluster that they may break, and ways to ask it. It is apart from
+// package livestack, which deploys, because it imports the packages whose own tests need that one.
 package livetest
 
 import (
 	"context"
+	"math"
 	"net/http"
 	"os"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/operate/stack"
@@ -37,9 +40,7 @@ func Open(t *testing.T) *cluster.Cluster {
 	}
 	outputs, err := stack.ReadFile(file)
 	require.NoError(t, err)
-	c, err := cluster.Open(outputs)
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	c := Connect(t, outputs)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), Patience)
 		defer cancel()
@@ -48,6 +49,34 @@ func Open(t *testing.T) *cluster.Cluster {
 	})
 	Healthy(t, c)
 	return c
+}
+
+// Connect opens the cluster of a test's own stack for the time of the test.
+func Connect(t *testing.T, outputs topology.Outputs) *cluster.Cluster {
+	t.Helper()
+	c, err := cluster.Open(outputs)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	return c
+}
+
+// Lowest counts again and again until the returned function is called, which returns the lowest number. A
+// count that fails is left out.
+func Lowest(t *testing.T, count func(context.Context) (int, error)) func() int {
+	t.Helper()
+	const interval = 200 * time.Millisecond
+	ctx, stop := context.WithCancel(t.Context())
+	answer := make(chan int, 1)
+	go func() {
+		low := math.MaxInt
+		for ended := false; !ended; ended = wait.Sleep(ctx, interval) != nil {
+			if n, err := count(ctx); err == nil {
+				low = min(low, n)
+			}
+		}
+		answer <- low
+	}()
+	return func() int { stop(); return <-answer }
 }
 
 // Healthy waits until nothing is wrong with the cluster that matters.

@@ -58,9 +58,7 @@ func TestOnlyTLS(t *testing.T) {
 		"warren:tls": "required", "warren:tlsClientCaCertificate": ofClients.Chain, "warren:monitoring": true,
 	})
 	out := s.MustUp().AsAdministrator()
-	c, err := cluster.Open(out)
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	c := livetest.Connect(t, out)
 	livetest.HealthyWithin(t, c, patience)
 
 	t.Log("nothing that is published answers in plain text, and everything over TLS")

@@ -32,9 +32,7 @@ import (
 func TestNodesTalkOverTLS(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:tls": "required", "warren:tlsInterNode": true})
 	out := s.MustUp().AsAdministrator()
-	c, err := cluster.Open(out)
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	c := livetest.Connect(t, out)
 	livetest.HealthyWithin(t, c, patience)
 
 	t.Log("nodes take nobody who has no certificate of the stack's authority")

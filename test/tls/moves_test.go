@@ -28,9 +28,7 @@ func TestARunningStackMovesToTLS(t *testing.T) {
 		"warren:plugins": []string{"rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_stream"},
 	})
 	plain := s.MustUp()
-	before, err := cluster.Open(plain)
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, before.Close()) })
+	before := livetest.Connect(t, plain)
 	livetest.HealthyWithin(t, before, patience)
 	requireProtocols(t, plain, plain)
 
@@ -51,9 +49,7 @@ func TestARunningStackMovesToTLS(t *testing.T) {
 			secure = s.MustUp()
 		})
 		assert.Zero(t, verdict.Lost.Count, step.to)
-		after, err = cluster.Open(secure)
-		require.NoError(t, err)
-		t.Cleanup(func() { assert.NoError(t, after.Close()) })
+		after = livetest.Connect(t, secure)
 		livetest.HealthyWithin(t, after, patience)
 		requireProtocols(t, secure, plain)
 		for name, ports := range plain.ProtocolPorts {

@@ -147,7 +147,7 @@ func look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	observer := observe.New(rabbitmq.New(cookie, rabbitmq.LocalTools{}, nil), peer.NewClient(nil),
+	observer := observe.New(rabbitmq.ForAgent(cookie, rabbitmq.LocalTools{}, nil), peer.NewClient(nil),
 		d.Names())
 	return json.NewEncoder(os.Stdout).Encode(observer.Settled(ctx))
 }

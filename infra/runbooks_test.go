@@ -387,14 +387,14 @@ func (r *operator) healthy(nodes int) *cluster.Cluster {
 			return err
 		}
 		problems := slices.DeleteFunc(status.Problems(), func(p doctor.Problem) bool {
-			return p.Kind == doctor.LeadersNotSpread
+			return p.Kind == "leaders-not-spread"
 		})
 		if len(problems) > 0 {
 			return fmt.Errorf("%v", problems)
 		}
 		for _, queue := range status.Queues {
-			if queue.Name == orders && len(queue.Online) != nodes {
-				return fmt.Errorf("%s is online on %v", orders, queue.Online)
+			if queue.Name == orders && len(queue.Online()) != nodes {
+				return fmt.Errorf("%s is online on %v", orders, queue.Online())
 			}
 		}
 		return nil

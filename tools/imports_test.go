@@ -27,15 +27,17 @@ var mayImport = map[string][]string{
 	"clients":          nil,
 	"internal":         {"topology"},
 	"agent/plan":       {"topology"},
-	"agent":            {"topology", "agent/plan"},
-	"infra":            {"topology", "definitions", "agent/plan", "agent"},
-	"operate":          {"topology", "definitions", "agent/plan", "clients"},
+	"agent/observe":    {"topology", "agent/plan", "agent/peer"},
+	"agent/peer":       {"topology"},
+	"agent":            {"topology", "agent/plan", "agent/observe", "agent/peer"},
+	"infra":            {"topology", "definitions", "agent/plan", "agent/peer", "agent"},
+	"operate":          {"topology", "definitions", "agent/plan", "agent/observe", "clients"},
 	"verify":           {"topology", "agent/plan", "clients", "operate"},
 	"lab":              {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
 	"cmd": {"topology", "definitions", "definitions/live",
 		"agent/plan", "clients", "operate", "verify", "infra"},
 	"tools": nil,
-	"test":  {"topology", "agent/plan", "agent", "infra", "operate", "verify", "lab"},
+	"test":  {"topology", "agent/plan", "agent/peer", "agent", "infra", "operate", "verify", "lab"},
 }
 
 // sourcePackage is what counts of a package, without its tests.
@@ -57,7 +59,8 @@ func TestViolationsAreFound(t *testing.T) {
 		"agent/plan imports agent/reconcile: agent/plan may import only topology",
 		"attic is in no known folder: add it to mayImport",
 		"clients imports internal/wait: clients may import nothing of this module",
-		"infra/component imports operate/doctor: infra may import only topology, definitions, agent/plan, agent",
+		"infra/component imports operate/doctor: infra may import only topology, definitions, agent/plan, " +
+			"agent/peer, agent",
 	}, violations([]sourcePackage{
 		{path: "topology", imports: []string{"topology/stackconfig", "internal/suggest"}},
 		{path: "topology/stackconfig"},
@@ -95,7 +98,7 @@ func violations(packages []sourcePackage) []string {
 
 // folderOf is the folder of mayImport that a package is in.
 func folderOf(path string) string {
-	if path == "agent/plan" || path == "definitions/live" {
+	if path == "agent/plan" || path == "agent/observe" || path == "agent/peer" || path == "definitions/live" {
 		return path
 	}
 	folder, _, _ := strings.Cut(path, "/")

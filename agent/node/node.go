@@ -76,7 +76,7 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 		peers: peer.NewClient(nil), data: data{home: topology.DataPath, node: string(desired.Self)},
 	}
 	a.tools = rabbitmq.LocalTools{Start: a.children.Start, Wait: a.children.Wait}
-	a.rabbit = rabbitmq.New(cookie, a.tools, nil)
+	a.rabbit = rabbitmq.ForAgent(cookie, a.tools, nil)
 	a.board = peer.NewServer(peer.Preparing, a.status)
 	a.agentCheck = newAgentCheckHandler(a.readiness)
 	a.board.AnswerLoadBalancers(a.agentCheck)

@@ -116,11 +116,11 @@ func (w *world) Alarms(context.Context, string) (map[string][]string, error) {
 	return map[string][]string{r2: {"disk"}}, nil
 }
 
-func (w *world) GrantPermissions(context.Context, string) ([]string, error) {
+func (w *world) GrantPermissions(context.Context, string) error {
 	if w.asked++; w.noVHosts {
-		return nil, errSilent
+		return errSilent
 	}
-	return []string{"/"}, nil
+	return nil
 }
 
 func (w *world) Queues(context.Context, string) ([]rabbitmq.Queue, error) {
@@ -134,33 +134,47 @@ func (w *world) Queue(_ context.Context, _ string, name rabbitmq.QueueName) (rab
 			return q, nil
 		}
 	}
-	return rabbitmq.Queue{}, &rabbitmq.StatusError{Status: 404}
+	return rabbitmq.Queue{}, &rabbitmq.StatusError{Code: 404}
 }
 
-func (w *world) QuorumStatus(context.Context, string, rabbitmq.QueueName) ([]rabbitmq.Replica, error) {
+func (w *world) nextStatus() []rabbitmq.Replica {
 	status := w.statuses[0]
 	if len(w.statuses) > 1 {
 		w.statuses = w.statuses[1:]
 	}
-	return status, nil
+	return status
 }
 
 func (w *world) QuorumStatuses(
-	ctx context.Context, node string, queues []rabbitmq.QueueName,
-) (map[rabbitmq.QueueName][]rabbitmq.Replica, error) {
-	statuses := map[rabbitmq.QueueName][]rabbitmq.Replica{}
-	for _, q := range queues {
-		if w.fails != nil {
-			return statuses, w.fails
-		}
-		statuses[q], _ = w.QuorumStatus(ctx, node, q)
+	_ context.Context, _ string, queues []rabbitmq.QueueName,
+) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
+	if w.fails != nil {
+		return nil, w.fails
 	}
-	return statuses, nil
+	groups := map[rabbitmq.QueueName]rabbitmq.Group{}
+	for _, q := range queues {
+		if groups[q] = rabbitmq.GroupOf(w.nextStatus()); groups[q].Lags() {
+			groups[q] = groups[q].Again(w.nextStatus())
+		}
+	}
+	return groups, nil
 }
 
-func (w *world) QuorumGroups(context.Context, string) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
+func (w *world) QuorumGroups(
+	context.Context, string,
+) (map[rabbitmq.QueueName]rabbitmq.Group, map[rabbitmq.QueueName]int, error) {
 	w.commands++
-	return w.groups, nil
+	return w.groups, nil, nil
+}
+
+func (w *world) CountQueues(context.Context, string) (int, error) { return len(w.queues), nil }
+
+func (w *world) Messages(context.Context, string) (map[rabbitmq.QueueName]int, error) {
+	return nil, nil
+}
+
+func (w *world) Consumers(context.Context, string) (map[rabbitmq.QueueName]int, error) {
+	return nil, nil
 }
 
 func (w *world) Raft(_ context.Context, node string) (rabbitmq.RaftGroups, error) {
@@ -579,7 +593,7 @@ func TestAReplicaThatReadsItsLogIsThere(t *testing.T) {
 	}
 	o := w.observer()
 	view := o.Look(t.Context())
-	assert.False(t, plan.NewEvaluator(view, plan.Desired{}).HalfDeleted(&view.Queues[0]))
+	assert.False(t, view.HalfDeleted(&view.Queues[0]))
 	w.now = w.now.Add(2 * lostAfter)
 	assert.False(t, oneQueue(t, o).Replicas[2].Lost)
 }
@@ -588,7 +602,7 @@ func TestAReplicaThatReadsItsLogIsThere(t *testing.T) {
 func TestQueuesThatTheManagementAPICanNotShow(t *testing.T) {
 	w := three()
 	w.stop(r3)
-	w.queues, w.fails = []rabbitmq.Queue{quorum()}, &rabbitmq.StatusError{Status: 500}
+	w.queues, w.fails = []rabbitmq.Queue{quorum()}, &rabbitmq.StatusError{Code: 500}
 	w.groups = map[rabbitmq.QueueName]rabbitmq.Group{{VHost: "/", Name: "q"}: {Committed: 9,
 		Replicas: []rabbitmq.Replica{member(r1, "leader", "voter", 9, 9), member(r2, "follower", "voter", 9, 9)}}}
 	q := oneQueue(t, w.observer())
@@ -684,4 +698,59 @@ func TestANodeThatServesAndTakesNoPeersIsUnreachable(t *testing.T) {
 	v := w.observer().Look(t.Context())
 	assert.False(t, v.Nodes[0].Unreachable)
 	assert.True(t, v.Nodes[2].Unreachable)
+}
+
+// probes are what an operator finds of the nodes.
+func (w *world) probes(t *testing.T) (probes []Probe) {
+	for _, name := range []string{r1, r2, r3} {
+		p := Probe{Name: plan.NodeName(name), VM: w.vms[name], AMQP: w.listens[name]}
+		if id, err := w.Identity(t.Context(), name); err == nil {
+			p.Identity = &id
+			p.Members, _ = w.Nodes(t.Context(), name)
+		}
+		probes = append(probes, p)
+	}
+	return probes
+}
+
+func TestAnOperatorSeesWhatAnAgentSees(t *testing.T) {
+	yes := true
+	for name, change := range map[string]func(*world){
+		"all is well":        func(*world) {},
+		"a node has stopped": func(w *world) { w.stop(r3) },
+		"a node is drained": func(w *world) {
+			w.stop(r3)
+			w.vms[r3], w.members[2].Running, w.members[2].BeingDrained = true, true, &yes
+		},
+		"a node is in a cluster of its own": func(w *world) { w.cluster[r3], w.members = "id-2", w.members[:2] },
+	} {
+		w := three()
+		w.queues = []rabbitmq.Queue{quorum()}
+		w.statuses = [][]rabbitmq.Replica{{member(r1, "leader", "voter", 9, 9), member(r2, "follower", "voter", 9, 9)}}
+		change(w)
+		inside := w.observer().Look(t.Context())
+		w.noVHosts = true // an operator is given no permissions
+		outside, err := FromOutside(t.Context(), w, w.probes(t), Full)
+		require.NoError(t, err, name)
+		assert.Equal(t, inside.Nodes, outside.Nodes, name)
+		assert.Equal(t, inside.Queues, outside.Queues, name)
+		assert.Equal(t, inside.Lost, outside.Lost, name)
+	}
+}
+
+func TestAQuickObservationTakesStreamsFromTheList(t *testing.T) {
+	w := three()
+	stream := quorum()
+	stream.Type, stream.Online = "stream", []string{r1, r2}
+	w.queues = []rabbitmq.Queue{stream}
+	queues, err := Queues(t.Context(), w, r1)
+	require.NoError(t, err)
+	assert.Equal(t, []plan.NodeName{r3}, queues[0].Offline())
+	assert.Zero(t, w.commands)
+
+	t.Log("unless that does not tell who leads them")
+	w.queues[0].Leader = ""
+	_, err = Queues(t.Context(), w, r1)
+	require.NoError(t, err)
+	assert.Equal(t, 1, w.commands)
 }

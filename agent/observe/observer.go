@@ -34,13 +34,16 @@ type RabbitMQ interface {
 	Listens(ctx context.Context, node string, port int) bool
 	Nodes(ctx context.Context, node string) ([]rabbitmq.Node, error)
 	Alarms(ctx context.Context, node string) (map[string][]string, error)
-	GrantPermissions(ctx context.Context, node string) ([]string, error)
+	GrantPermissions(ctx context.Context, node string) error
 	Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error)
 	Queue(ctx context.Context, node string, queue rabbitmq.QueueName) (rabbitmq.Queue, error)
-	QuorumStatus(ctx context.Context, node string, queue rabbitmq.QueueName) ([]rabbitmq.Replica, error)
 	QuorumStatuses(ctx context.Context, node string,
-		queues []rabbitmq.QueueName) (map[rabbitmq.QueueName][]rabbitmq.Replica, error)
-	QuorumGroups(ctx context.Context, node string) (map[rabbitmq.QueueName]rabbitmq.Group, error)
+		queues []rabbitmq.QueueName) (map[rabbitmq.QueueName]rabbitmq.Group, error)
+	QuorumGroups(ctx context.Context,
+		node string) (map[rabbitmq.QueueName]rabbitmq.Group, map[rabbitmq.QueueName]int, error)
+	CountQueues(ctx context.Context, node string) (int, error)
+	Messages(ctx context.Context, node string) (map[rabbitmq.QueueName]int, error)
+	Consumers(ctx context.Context, node string) (map[rabbitmq.QueueName]int, error)
 	Raft(ctx context.Context, node string) (rabbitmq.RaftGroups, error)
 	Streams(ctx context.Context, node string) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error)
 	FeatureFlags(ctx context.Context, node string) ([]rabbitmq.FeatureFlag, error)
@@ -62,6 +65,8 @@ type Observer struct {
 	peers  Peers
 	nodes  []plan.NodeName
 	now    func() time.Time
+	// outside is set if the observer acts for an operator, and not for an agent.
+	outside bool
 
 	mu sync.Mutex
 	// mute is since when a node has answered nothing but its distribution port, askFrom when a tool may ask
@@ -124,20 +129,20 @@ func (o *Observer) Glance(ctx context.Context) plan.State {
 func (o *Observer) glance(
 	ctx context.Context, nodes []plan.NodeName, always bool,
 ) (view plan.State, source plan.NodeName) {
-	views := o.lookAt(ctx, nodes)
-	view.ClusterID = plan.MainCluster(nodesOf(views))
+	all := o.probeAll(ctx, nodes)
+	view.ClusterID = plan.MainCluster(nodesOf(all))
 	var members []rabbitmq.Node
-	serves := func(s *nodeView) bool { return s.listens && s.node.ClusterID.Is(view.ClusterID) }
-	if always || slices.ContainsFunc(views, func(s *nodeView) bool { return !serves(s) }) {
-		source, members = o.source(ctx, view.ClusterID, views)
+	serves := func(s *probed) bool { return s.listens() && s.node.ClusterID.Is(view.ClusterID) }
+	if always || slices.ContainsFunc(all, func(s *probed) bool { return !serves(s) }) {
+		source, members = o.source(ctx, view.ClusterID, all)
 	}
 	for _, m := range members {
 		if name := plan.NodeName(m.Name); !slices.Contains(nodes, name) {
-			views = append(views, o.lookAt(ctx, []plan.NodeName{name})...)
+			all = append(all, o.probeAll(ctx, []plan.NodeName{name})...)
 		}
 	}
-	o.judge(ctx, view.ClusterID, views, members)
-	view.Nodes = nodesOf(views)
+	o.judge(ctx, view.ClusterID, all, members)
+	view.Nodes = nodesOf(all)
 	return view, source
 }
 
@@ -166,18 +171,19 @@ func (o *Observer) Again(ctx context.Context, view plan.State, queue plan.QueueI
 	case err != nil:
 		fresh.Queues[i].Group = plan.Group{} // nothing is known of it
 	default:
-		l := &look{Observer: o, source: string(source), view: &fresh}
+		l := &scan{Observer: o, source: string(source), state: &fresh}
 		if !fresh.HasQuorumQueueAPI() {
 			l.readRaft(ctx)
 		}
-		fresh.Queues[i] = l.group(ctx, []rabbitmq.Queue{info})[0]
+		queues, _ := l.withReplicas(ctx, []rabbitmq.Queue{info}) // the state says what is not known
+		fresh.Queues[i] = queues[0]
 	}
 	return fresh
 }
 
-func nodesOf(views []*nodeView) []plan.Node {
-	nodes := make([]plan.Node, len(views))
-	for i, s := range views {
+func nodesOf(all []*probed) []plan.Node {
+	nodes := make([]plan.Node, len(all))
+	for i, s := range all {
 		nodes[i] = s.node
 	}
 	return nodes
@@ -187,11 +193,11 @@ func nodesOf(views []*nodeView) []plan.Node {
 // one that sees the most. A node that does not listen yet is not asked, because its management API would fail
 // and log an error.
 func (o *Observer) source(
-	ctx context.Context, clusterID string, views []*nodeView,
+	ctx context.Context, clusterID string, all []*probed,
 ) (source plan.NodeName, members []rabbitmq.Node) {
 	most := 0
-	for _, s := range views {
-		if !s.node.ClusterID.Is(clusterID) || !s.runs || !s.listens && !o.silent(s.node.Name) {
+	for _, s := range all {
+		if !s.node.ClusterID.Is(clusterID) || !s.runs() || !s.listens() && !o.silent(s.node.Name) {
 			continue
 		}
 		list, err := o.rabbit.Nodes(ctx, string(s.node.Name))
@@ -230,33 +236,27 @@ func runningMembers(members []rabbitmq.Node) int {
 
 // judge fills in what follows from all nodes together.
 func (o *Observer) judge(
-	ctx context.Context, clusterID string, views []*nodeView, members []rabbitmq.Node,
+	ctx context.Context, clusterID string, all []*probed, members []rabbitmq.Node,
 ) {
-	alone := 0
-	for _, s := range views {
-		if s.node.ClusterID.Is(clusterID) {
-			alone++
-		}
-	}
-	for _, s := range views {
+	for _, s := range all {
 		var member *rabbitmq.Node
 		if members != nil {
 			i := slices.IndexFunc(members, func(m rabbitmq.Node) bool { return m.Name == string(s.node.Name) })
 			s.node.Member = plan.Known(i >= 0)
 			if i >= 0 {
 				member = &members[i]
-				s.node.Type = plan.Known(topology.NodeType(member.Type))
+				s.node.Type = plan.Known(member.Type)
 			}
 		}
 		switch {
-		case !s.runs && o.drainedMute(ctx, s, member), s.runs && o.drained(ctx, s, member):
+		case !s.runs() && o.drainedMute(ctx, s, member), s.runs() && o.drained(ctx, s, member):
 			s.node.State = plan.Maintenance
-		case !s.runs:
+		case !s.runs():
 			s.node.State = o.notRunning(ctx, s, member != nil && member.Running)
 		}
 		if id, known := s.node.ClusterID.Get(); known && id != "" && id != clusterID {
 			o.askOtherCluster(ctx, s)
-		} else if members != nil && member != nil {
+		} else if member != nil {
 			s.node.Alone = plan.Known(len(members) == 1)
 		}
 		o.note(s)
@@ -265,10 +265,10 @@ func (o *Observer) judge(
 
 // askOtherCluster asks a node that is in another cluster about its own queues. A drained node has closed its
 // listeners, so that only a command-line tool can ask it. That is not done to a node that is just starting.
-func (o *Observer) askOtherCluster(ctx context.Context, s *nodeView) {
+func (o *Observer) askOtherCluster(ctx context.Context, s *probed) {
 	name := string(s.node.Name)
-	if !s.listens {
-		if s.vm && (o.silent(s.node.Name) || o.muteForLong(s.node.Name)) {
+	if !s.listens() {
+		if s.VM && (o.silent(s.node.Name) || o.muteForLong(s.node.Name)) {
 			o.judgeMute(ctx, s)
 		}
 		return
@@ -280,17 +280,14 @@ func (o *Observer) askOtherCluster(ctx context.Context, s *nodeView) {
 			s.node.State = plan.Maintenance
 		}
 	}
-	if _, err := o.rabbit.GrantPermissions(ctx, name); err != nil {
-		return
-	}
-	if queues, err := o.rabbit.Queues(ctx, name); err == nil {
+	if queues, err := o.listQueues(ctx, name); err == nil {
 		s.node.OwnQueues = plan.Known(len(queues))
 	}
 }
 
 // judgeMute asks a node that is in another cluster and has closed its listeners, but not at every look. Its
 // answer stays valid, because nobody can add a queue to a drained node.
-func (o *Observer) judgeMute(ctx context.Context, s *nodeView) {
+func (o *Observer) judgeMute(ctx context.Context, s *probed) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	last := o.selfReport[s.node.Name]
@@ -320,11 +317,11 @@ type selfReport struct {
 
 // drained tells whether a running node is in maintenance mode. When that begins, the node still listens for a
 // moment.
-func (o *Observer) drained(ctx context.Context, s *nodeView, member *rabbitmq.Node) bool {
+func (o *Observer) drained(ctx context.Context, s *probed, member *rabbitmq.Node) bool {
 	switch {
 	case member != nil && member.BeingDrained != nil:
 		return *member.BeingDrained
-	case s.listens || !o.silent(s.node.Name):
+	case s.listens() || !o.silent(s.node.Name):
 		return false
 	default: // before 3.11
 		drained, err := o.rabbit.InMaintenance(ctx, string(s.node.Name))
@@ -334,15 +331,15 @@ func (o *Observer) drained(ctx context.Context, s *nodeView, member *rabbitmq.No
 
 // drainedMute tells whether a node that does not answer is in maintenance mode. Such a node closes all its
 // listeners, also that of its metrics. So the other nodes are asked.
-func (o *Observer) drainedMute(ctx context.Context, s *nodeView, member *rabbitmq.Node) bool {
+func (o *Observer) drainedMute(ctx context.Context, s *probed, member *rabbitmq.Node) bool {
 	switch {
-	case !s.vm || member == nil || !member.Running:
+	case !s.VM || member == nil || !member.Running:
 		return false
 	case member.BeingDrained != nil && *member.BeingDrained:
 		return true
 	case !o.muteForLong(s.node.Name):
 		return false
-	case member.BeingDrained != nil && (s.booting || o.rabbit.Listens(ctx, member.Name, topology.AMQPPort)):
+	case member.BeingDrained != nil && (s.booting() || o.rabbit.Listens(ctx, member.Name, topology.AMQPPort)):
 		return false
 	default: // before 3.11, or the drain has failed to mark it
 		drained, err := o.rabbit.InMaintenance(ctx, string(s.node.Name))
@@ -359,11 +356,11 @@ func (o *Observer) muteForLong(node plan.NodeName) bool {
 }
 
 // notRunning is the state of a node that does not say which cluster it is in.
-func (o *Observer) notRunning(ctx context.Context, s *nodeView, counted bool) plan.NodeState {
+func (o *Observer) notRunning(ctx context.Context, s *probed, counted bool) plan.NodeState {
 	name := s.node.Name
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !s.vm {
+	if !s.VM {
 		delete(o.mute, name)
 		if counted {
 			return plan.StateUnknown
@@ -375,10 +372,10 @@ func (o *Observer) notRunning(ctx context.Context, s *nodeView, counted bool) pl
 		o.mute[name], o.state[name] = now, plan.Starting
 		delete(o.askFrom, name)
 	}
-	if counted && !s.booting { // it may serve, and only its metrics do not answer
+	if counted && !s.booting() { // it may serve, and only its metrics do not answer
 		return plan.StateUnknown
 	}
-	if s.booting {
+	if s.booting() {
 		o.state[name] = plan.Starting
 	} else if now.Sub(o.mute[name]) >= bootAfter && !now.Before(o.askFrom[name]) {
 		app, err := o.rabbit.AppState(ctx, string(name))
@@ -397,21 +394,21 @@ func (o *Observer) notRunning(ctx context.Context, s *nodeView, counted bool) pl
 }
 
 // note remembers since when a node has served.
-func (o *Observer) note(s *nodeView) {
+func (o *Observer) note(s *probed) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if s.runs {
+	if s.runs() {
 		delete(o.mute, s.node.Name)
 	}
-	if s.listens || !s.vm {
+	if s.listens() || !s.VM {
 		delete(o.selfReport, s.node.Name)
 	}
-	if _, known := o.closed[s.node.Name]; !s.runs || s.listens {
+	if _, known := o.closed[s.node.Name]; !s.runs() || s.listens() {
 		delete(o.closed, s.node.Name)
 	} else if !known {
 		o.closed[s.node.Name] = o.now()
 	}
-	if s.node.State != plan.Serving || s.withoutQueues {
+	if s.node.State != plan.Serving || s.WithoutQueues() {
 		delete(o.serving, s.node.Name)
 	} else if _, known := o.serving[s.node.Name]; !known {
 		o.serving[s.node.Name] = o.now()

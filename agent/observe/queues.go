@@ -1,70 +1,83 @@
 package observe
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"slices"
-	"strings"
-	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"warren/agent/plan"
 	"warren/internal/rabbitmq"
 )
 
 // readCluster fills in what a running member says of its cluster.
-func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, view *plan.State) {
-	node := string(source)
-	if alarms, err := o.rabbit.Alarms(ctx, node); err == nil {
-		for i, n := range view.Nodes {
-			view.Nodes[i].Alarms = alarms[string(n.Name)]
-		}
-	}
-	if flags, err := o.rabbit.FeatureFlags(ctx, node); err == nil {
+func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, state *plan.State) {
+	l := &scan{Observer: o, source: string(source), state: state}
+	l.readAlarms(ctx)
+	if flags, err := o.rabbit.FeatureFlags(ctx, l.source); err == nil {
 		for _, f := range flags {
-			view.Flags = append(view.Flags, plan.FeatureFlag{
+			state.Flags = append(state.Flags, plan.FeatureFlag{
 				Name: f.Name, Enabled: f.State != "disabled", Stable: f.Stability != "experimental",
 			})
 		}
-		slices.SortFunc(view.Flags, func(a, b plan.FeatureFlag) int { return strings.Compare(a.Name, b.Name) })
+		slices.SortFunc(state.Flags, func(a, b plan.FeatureFlag) int { return cmp.Compare(a.Name, b.Name) })
 	}
-	if users, err := o.rabbit.Users(ctx, node); err == nil {
+	if users, err := o.rabbit.Users(ctx, l.source); err == nil {
 		for _, u := range users {
-			view.Users = append(view.Users, plan.User{Name: u.Name, Tags: u.Tags})
+			state.Users = append(state.Users, plan.User(u))
 		}
 	}
-	if lost, err := o.rabbit.LostReplicas(ctx, node); err == nil {
-		view.LostKnown = true
-		for member, queues := range lost {
-			r := plan.LostReplicas{Node: plan.NodeName(member)}
-			for _, q := range queues {
-				r.Queues = append(r.Queues, plan.QueueID(q))
-			}
-			view.Lost = append(view.Lost, r)
-		}
-		slices.SortFunc(view.Lost, func(a, b plan.LostReplicas) int {
-			return strings.Compare(string(a.Node), string(b.Node))
-		})
-	}
-	l := &look{Observer: o, source: node, view: view}
+	l.readLost(ctx)
 	l.readRaft(ctx)
-	l.metadata(ctx)
-	view.Queues, view.QueuesKnown = l.queues(ctx)
-	o.noteElections(view)
-	o.forgetMissing(view)
+	l.readMetadata(ctx)
+	if listed, err := o.listQueues(ctx, l.source); err == nil {
+		state.Queues, _ = l.withReplicas(ctx, listed) // the state says what is not known
+		state.QueuesKnown = true
+	}
+	o.noteElections(state)
+	o.forgetMissing(state)
 }
 
-// look is one look at a cluster's queues.
-type look struct {
+// scan is one reading of a cluster, by one of its nodes.
+type scan struct {
 	*Observer
 	source string
-	view   *plan.State
-	// raft are the Raft members that run, by node; a node that did not answer is not in it.
+	state  *plan.State
+	// quick is set if no command-line tool is to be started for what a list of queues tells well enough.
+	quick bool
+	// raft are the Raft members that run, by node; a node that did not answer is not in it. It is nil if the
+	// nodes' metrics were not read.
 	raft map[plan.NodeName]rabbitmq.RaftGroups
+	// groups are the members of all quorum queues, if they were asked for beforehand.
+	groups map[rabbitmq.QueueName]rabbitmq.Group
+}
+
+func (l *scan) readAlarms(ctx context.Context) {
+	if alarms, err := l.rabbit.Alarms(ctx, l.source); err == nil {
+		for i, n := range l.state.Nodes {
+			l.state.Nodes[i].Alarms = alarms[string(n.Name)]
+		}
+	}
+}
+
+func (l *scan) readLost(ctx context.Context) {
+	lost, err := l.rabbit.LostReplicas(ctx, l.source)
+	l.state.LostKnown = err == nil
+	for _, member := range slices.Sorted(maps.Keys(lost)) {
+		r := plan.LostReplicas{Node: plan.NodeName(member)}
+		for _, q := range lost[member] {
+			r.Queues = append(r.Queues, plan.QueueID(q))
+		}
+		l.state.Lost = append(l.state.Lost, r)
+	}
 }
 
 // readRaft asks every running member which Raft members run on it.
-func (l *look) readRaft(ctx context.Context) {
+func (l *scan) readRaft(ctx context.Context) {
 	l.raft = map[plan.NodeName]rabbitmq.RaftGroups{}
-	for _, n := range l.view.Nodes {
+	for _, n := range l.state.Nodes {
 		if !n.Running() || !n.Member.Is(true) {
 			continue
 		}
@@ -74,12 +87,12 @@ func (l *look) readRaft(ctx context.Context) {
 	}
 }
 
-// metadata fills in the metadata store. Khepri's members are all members of the cluster, and voters: a node
+// readMetadata fills in the metadata store. Khepri's members are all members of the cluster, and voters: a node
 // that joins has the store before it boots. Which of them leads it is not told.
-func (l *look) metadata(ctx context.Context) {
+func (l *scan) readMetadata(ctx context.Context) {
 	committed := rabbitmq.Index(-1)
 	for _, groups := range l.raft {
-		l.view.Metadata.Store = plan.Mnesia
+		l.state.Metadata.Store = plan.Mnesia
 		if groups.Khepri != nil {
 			committed = max(committed, groups.Khepri.CommitIndex)
 		}
@@ -87,8 +100,8 @@ func (l *look) metadata(ctx context.Context) {
 	if committed < 0 {
 		return
 	}
-	l.view.Metadata.Store = plan.Khepri
-	for _, n := range l.view.Nodes {
+	l.state.Metadata.Store = plan.Khepri
+	for _, n := range l.state.Nodes {
 		if !n.Member.Is(true) {
 			continue
 		}
@@ -101,65 +114,98 @@ func (l *look) metadata(ctx context.Context) {
 		case asked, n.State == plan.Down, n.State == plan.AppStopped:
 			r.Online, r.CaughtUp = plan.Known(false), plan.Known(false)
 		}
-		l.view.Metadata.Group.Replicas = append(l.view.Metadata.Group.Replicas, r)
+		l.state.Metadata.Group.Replicas = append(l.state.Metadata.Group.Replicas, r)
 	}
 }
 
 // khepriCaughtUp looks once more at a node that lagged: it was asked earlier than the one that was ahead.
-func (l *look) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed rabbitmq.Index) bool {
+func (l *scan) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed rabbitmq.Index) bool {
 	groups, err := l.rabbit.Raft(ctx, string(node))
 	return err == nil && groups.Khepri != nil && groups.Khepri.Stored >= committed
 }
 
-// queues lists all queues. It fails if not all virtual hosts could be listed.
-func (l *look) queues(ctx context.Context) (queues []plan.Queue, known bool) {
-	if _, err := l.rabbit.GrantPermissions(ctx, l.source); err != nil {
-		return nil, false
+// listQueues lists the queues of all virtual hosts, or fails.
+func (o *Observer) listQueues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
+	if !o.outside {
+		if err := o.rabbit.GrantPermissions(ctx, node); err != nil {
+			return nil, err
+		}
 	}
-	infos, err := l.rabbit.Queues(ctx, l.source)
-	if err != nil {
-		return nil, false
-	}
-	return l.group(ctx, infos), true
+	return o.rabbit.Queues(ctx, node)
 }
 
-// group finds out about the replicas of queues.
-func (l *look) group(ctx context.Context, infos []rabbitmq.Queue) (queues []plan.Queue) {
+// withReplicas finds out about the replicas of listed queues. The queues are returned with an error, too,
+// which says why some replicas are not known.
+func (l *scan) withReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]plan.Queue, error) {
 	var quorum []rabbitmq.Queue
-	streams := false
-	for _, q := range infos {
+	anyStream, unlistedStream := false, false
+	for _, q := range listed {
 		switch plan.QueueType(q.Type) {
 		case plan.Quorum:
 			quorum = append(quorum, q)
-		case plan.Stream:
-			streams = true
+		case plan.Stream: // older series do not list who leads one
+			anyStream, unlistedStream = true, unlistedStream || q.Leader == ""
 		}
 	}
 	var groups map[rabbitmq.QueueName]rabbitmq.Group
-	var replicas map[rabbitmq.QueueName][]rabbitmq.StreamReplica
-	var asked sync.WaitGroup
-	asked.Go(func() { groups = l.groups(ctx, quorum) })
-	if streams {
-		asked.Go(func() { replicas, _ = l.rabbit.Streams(ctx, l.source) }) // what is not known is in none
+	var streams map[rabbitmq.QueueName][]rabbitmq.StreamReplica
+	var asking errgroup.Group
+	asking.Go(func() (err error) {
+		groups, err = l.quorumGroups(ctx, quorum)
+		return err
+	})
+	if unlistedStream || anyStream && !l.quick {
+		asking.Go(func() (err error) {
+			if streams, err = l.rabbit.Streams(ctx, l.source); !unlistedStream {
+				return nil // the list will do
+			}
+			return err
+		})
 	}
-	asked.Wait()
-	for _, info := range infos {
-		name := info.FullName()
-		q := plan.Queue{
-			QueueID: plan.QueueID(name), Type: plan.QueueType(info.Type), Durable: info.Durable,
-			Exclusive: info.Exclusive, Wanted: info.Asked(),
-		}
+	err := asking.Wait()
+	var queues []plan.Queue
+	for _, info := range listed {
+		q := listedQueue(info)
 		switch q.Type {
 		case plan.Quorum:
-			q.Group = l.quorumGroup(info, groups[name])
+			// For an agent, which acts on it, a list is not good enough.
+			if group, asked := groups[info.FullName()]; asked || !l.outside {
+				q.Group, q.NewTerm = l.quorumGroup(info, group), group.Elects()
+			}
 		case plan.Stream:
-			q.Group = l.streamGroup(info, replicas[name])
-		default:
-			q.Group = classicGroup(info)
+			q.Group = l.streamGroup(info, streams[info.FullName()])
 		}
 		queues = append(queues, q)
 	}
-	return queues
+	return queues, err
+}
+
+// listedQueue returns a queue as far as the management API's list tells.
+func listedQueue(info rabbitmq.Queue) plan.Queue {
+	q := plan.Queue{
+		QueueID: plan.QueueID(info.FullName()), Type: plan.QueueType(info.Type), Status: string(info.State),
+		Durable: info.Durable, Exclusive: info.Exclusive, AutoDelete: info.AutoDelete, Wanted: info.Asked(),
+	}
+	if q.Replicated() {
+		q.Group = listedGroup(info)
+	} else {
+		q.Group = classicGroup(info)
+	}
+	return q
+}
+
+// listedGroup returns the group of a quorum queue or stream as far as the list tells. That counts a replica as
+// online while its node runs, and does not say which ones vote or have caught up.
+func listedGroup(info rabbitmq.Queue) plan.Group {
+	var g plan.Group
+	for _, node := range info.Members {
+		r := plan.Replica{Node: plan.NodeName(node), Online: plan.Known(slices.Contains(info.Online, node))}
+		if node == info.Leader && r.Online.Is(true) {
+			g.Leader = r.Node
+		}
+		g.Replicas = append(g.Replicas, r)
+	}
+	return g
 }
 
 // classicGroup has the process of a classic queue, and its mirrors.
@@ -185,7 +231,10 @@ func classicGroup(info rabbitmq.Queue) plan.Group {
 
 // streamGroup is the group of a stream. All its replicas count for a majority. If they are not known, the
 // list may tell who has one.
-func (l *look) streamGroup(info rabbitmq.Queue, replicas []rabbitmq.StreamReplica) plan.Group {
+func (l *scan) streamGroup(info rabbitmq.Queue, replicas []rabbitmq.StreamReplica) plan.Group {
+	if len(replicas) == 0 && l.outside {
+		return listedGroup(info)
+	}
 	g := plan.Group{}
 	if len(replicas) == 0 {
 		for _, node := range info.Members {
@@ -223,8 +272,8 @@ func withoutLeader(g plan.Group) plan.Group {
 }
 
 // isOff tells whether RabbitMQ certainly does not run on a node.
-func (l *look) isOff(node plan.NodeName) bool {
-	for _, n := range l.view.Nodes {
+func (l *scan) isOff(node plan.NodeName) bool {
+	for _, n := range l.state.Nodes {
 		if n.Name == node {
 			return n.State == plan.Down || n.State == plan.AppStopped
 		}
@@ -234,7 +283,7 @@ func (l *look) isOff(node plan.NodeName) bool {
 
 // isLost notes that a replica is missing or not, and tells whether it has been for so long that its data
 // are gone.
-func (l *look) isLost(queue rabbitmq.QueueName, node plan.NodeName, missing bool) bool {
+func (l *scan) isLost(queue rabbitmq.QueueName, node plan.NodeName, missing bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	id := replicaID{queue, node}

@@ -12,62 +12,55 @@ import (
 // command-line tool, which costs as much as 500 to 1,000 requests about one queue each.
 const manyQueues = 1000
 
-// groups asks the members of quorum queues how far they are. If a member of a queue lags, the queue is asked
-// a second time.
+// quorumGroups asks the members of quorum queues how far they are.
 //
 // Where the cheap way to ask does not help, a command-line tool is used. RabbitMQ 4.0 shows no queue that has
 // a member on a node that is down. Before 3.13, the metrics of members are some seconds old.
-func (l *look) groups(ctx context.Context, queues []rabbitmq.Queue) map[rabbitmq.QueueName]rabbitmq.Group {
-	if len(queues) == 0 {
-		return nil
+func (l *scan) quorumGroups(
+	ctx context.Context, queues []rabbitmq.Queue,
+) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
+	if l.groups != nil || len(queues) == 0 {
+		return l.groups, nil
 	}
 	if len(queues) >= manyQueues {
-		if all, err := l.rabbit.QuorumGroups(ctx, l.source); err == nil {
-			return all
+		if all, _, err := l.rabbit.QuorumGroups(ctx, l.source); err == nil {
+			return all, nil
 		}
 	}
-	ask := l.groupsByMetrics
-	if l.view.HasQuorumQueueAPI() {
-		ask = l.groupsByStatus
+	ask := l.groupsByStatus
+	if l.raft != nil && !l.state.HasQuorumQueueAPI() {
+		ask = l.groupsByMetrics
 	}
 	groups, enough := ask(ctx, queues)
 	if enough {
-		return groups
+		return groups, nil
 	}
-	if all, err := l.rabbit.QuorumGroups(ctx, l.source); err == nil {
-		return all
+	all, _, err := l.rabbit.QuorumGroups(ctx, l.source)
+	if err != nil {
+		return groups, err
 	}
-	return groups
+	return all, nil
 }
 
 // groupsByStatus asks the management API about one queue after the other. It is not enough if the node fails
 // to answer, or if a queue can't be asked about.
-func (l *look) groupsByStatus(
+func (l *scan) groupsByStatus(
 	ctx context.Context, queues []rabbitmq.Queue,
 ) (groups map[rabbitmq.QueueName]rabbitmq.Group, enough bool) {
 	names := make([]rabbitmq.QueueName, len(queues))
 	for i, q := range queues {
 		names[i] = q.FullName()
 	}
-	statuses, err := l.rabbit.QuorumStatuses(ctx, l.source, names)
-	groups = make(map[rabbitmq.QueueName]rabbitmq.Group, len(statuses))
-	for name, members := range statuses {
-		group := rabbitmq.GroupOf(members)
-		if group.Lags() {
-			if again, err := l.rabbit.QuorumStatus(ctx, l.source, name); err == nil {
-				group = group.Again(again)
-			}
-		}
-		groups[name] = group
-	}
-	return groups, err == nil && !slices.ContainsFunc(names, rabbitmq.QueueName.HasNoPath)
+	groups, err := l.rabbit.QuorumStatuses(ctx, l.source, names)
+	complete := len(groups) > 0 && !slices.ContainsFunc(names, rabbitmq.QueueName.HasNoPath)
+	return groups, err == nil && (complete || l.quick)
 }
 
 // groupsByMetrics puts together from the nodes' metrics, and from who leads by the list, what older series do
 // not tell otherwise. All their members are voters from the start. It is not enough if a member seems to lag:
 // members write their metrics every five seconds, each at another time. Nor is it if a member has no metrics:
 // it may be lost, or still read its log.
-func (l *look) groupsByMetrics(
+func (l *scan) groupsByMetrics(
 	_ context.Context, queues []rabbitmq.Queue,
 ) (groups map[rabbitmq.QueueName]rabbitmq.Group, enough bool) {
 	groups, enough = make(map[rabbitmq.QueueName]rabbitmq.Group, len(queues)), true
@@ -97,7 +90,7 @@ func (l *look) groupsByMetrics(
 }
 
 // quorumGroup is the Raft group of a quorum queue.
-func (l *look) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group {
+func (l *scan) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group {
 	g := plan.Group{}
 	name := info.FullName()
 	for _, node := range info.Members {
@@ -113,7 +106,7 @@ func (l *look) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group
 			r.Online, r.CaughtUp = plan.Known(online), plan.Known(online && m.Lacks(group.Committed) == 0)
 			r.Stored = int64(m.Stored())
 			if online {
-				r.Voter = plan.Known(m.Votes())
+				r.Voter, r.Lag = plan.Known(m.Votes()), m.Lacks(group.Committed)
 			}
 			if m.Leads() {
 				g.Leader = r.Node

@@ -1,19 +1,12 @@
 package peer
 
 import (
-	"fmt"
-	"io"
-	"strconv"
+	"net/http"
 	"time"
-)
 
-// Gauge is a value for Prometheus. Those of the same name follow each other.
-type Gauge struct {
-	Name, Help string
-	// Label and LabelValue tell those of the same name apart; Label is empty if there is one only.
-	Label, LabelValue string
-	Value             float64
-}
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+)
 
 // metricsPath is where an agent has its metrics, and metricsType what they are.
 const (
@@ -24,37 +17,41 @@ const (
 // phases are all there are.
 var phases = []Phase{Preparing, Running, Stopping, Working, Done, Lost, Refused}
 
-// gauges are how an agent stands.
-func gauges(status Status, now time.Time) []Gauge {
-	var all []Gauge
+var (
+	phaseDesc = prometheus.NewDesc("warren_agent_phase", "Whether the agent is in a phase.", []string{"phase"}, nil)
+	sinceDesc = prometheus.NewDesc("warren_agent_phase_since_seconds", "When the phase began.", nil, nil)
+	clockDesc = prometheus.NewDesc("warren_agent_time_seconds", "The clock of the agent's machine.", nil, nil)
+)
+
+// metricsHandler answers Prometheus.
+func (b *Server) metricsHandler() http.Handler {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collector{b})
+	// The answer is small, and a compressor would take the agent a megabyte.
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true})
+}
+
+// collector collects the state of an agent, and the metrics that it was given.
+type collector struct{ *Server }
+
+// Describe describes nothing, because which metrics there are depends on what is known.
+func (collector) Describe(chan<- *prometheus.Desc) {}
+
+func (c collector) Collect(to chan<- prometheus.Metric) {
+	c.mu.Lock()
+	status, metrics := c.status, c.metrics
+	c.mu.Unlock()
 	for _, phase := range phases {
 		is := 0.0
 		if status.Phase == phase {
 			is = 1
 		}
-		all = append(all, Gauge{Name: "warren_agent_phase", Help: "Whether the agent is in a phase.",
-			Label: "phase", LabelValue: string(phase), Value: is})
+		to <- prometheus.MustNewConstMetric(phaseDesc, prometheus.GaugeValue, is, string(phase))
 	}
-	seconds := func(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
-	return append(all,
-		Gauge{Name: "warren_agent_phase_since_seconds", Help: "When the phase began.",
-			Value: seconds(status.Since)},
-		Gauge{Name: "warren_agent_time_seconds", Help: "The clock of the agent's machine.", Value: seconds(now)},
-	)
-}
-
-// writeMetrics writes gauges in the text format that Prometheus reads.
-func writeMetrics(w io.Writer, gauges []Gauge) {
-	last := ""
-	for _, g := range gauges {
-		if g.Name != last {
-			fmt.Fprintf(w, "# HELP %s %s\n# TYPE %s gauge\n", g.Name, g.Help, g.Name)
-			last = g.Name
-		}
-		labels := ""
-		if g.Label != "" {
-			labels = fmt.Sprintf("{%s=%q}", g.Label, g.LabelValue)
-		}
-		fmt.Fprintf(w, "%s%s %s\n", g.Name, labels, strconv.FormatFloat(g.Value, 'f', -1, 64))
+	for desc, t := range map[*prometheus.Desc]time.Time{sinceDesc: status.Since, clockDesc: time.Now()} {
+		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(t.UnixMilli())/1000)
+	}
+	for _, m := range metrics {
+		to <- m
 	}
 }

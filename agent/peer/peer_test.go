@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -43,8 +44,11 @@ func TestStatus(t *testing.T) {
 func TestMetricsTellThePhaseAndTheTime(t *testing.T) {
 	b := NewServer(Working, nil)
 	b.Set(Lost, "the node left")
-	b.SetGauges([]Gauge{{"warren_ends", "When it ends.", "host", "rabbit1", 1_700_000_000},
-		{"warren_ends", "When it ends.", "host", "rabbit2", 0.5}})
+	ends := prometheus.NewDesc("warren_ends", "When it ends.", []string{"host"}, nil)
+	b.SetMetrics([]prometheus.Metric{
+		prometheus.MustNewConstMetric(ends, prometheus.GaugeValue, 1_700_000_000, "rabbit1"),
+		prometheus.MustNewConstMetric(ends, prometheus.GaugeValue, 0.5, "rabbit2"),
+	})
 	_, url := serve(t, b)
 	response, err := http.Get(url + "/metrics")
 	require.NoError(t, err)
@@ -53,9 +57,9 @@ func TestMetricsTellThePhaseAndTheTime(t *testing.T) {
 	require.NoError(t, err)
 	assert.Contains(t, string(body), "warren_agent_phase{phase=\"lost\"} 1\n")
 	assert.Contains(t, string(body), "warren_agent_phase{phase=\"done\"} 0\n")
-	assert.Regexp(t, `warren_agent_time_seconds 1\d{9}(\.\d{1,3})?\n`, string(body))
+	assert.Regexp(t, `warren_agent_time_seconds 1\.\d+e\+09\n`, string(body))
 	assert.Contains(t, string(body), "# HELP warren_ends When it ends.\n# TYPE warren_ends gauge\n"+
-		"warren_ends{host=\"rabbit1\"} 1700000000\nwarren_ends{host=\"rabbit2\"} 0.5\n")
+		"warren_ends{host=\"rabbit1\"} 1.7e+09\nwarren_ends{host=\"rabbit2\"} 0.5\n")
 	assert.NotContains(t, string(body), "the node left", "reasons may name queues, and would be a series each")
 }
 

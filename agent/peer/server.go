@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"warren/internal/httpserver"
 	"warren/topology"
 )
@@ -20,7 +22,7 @@ type Server struct {
 	said    map[string]bool // reasons that this phase has had
 	copied  int64
 	result  any
-	gauges  []Gauge
+	metrics []prometheus.Metric
 	changed chan struct{} // closed at something new: another phase, a reason that it did not have, progress
 	told    Phase         // to a health check, the last time
 	node    func() *Node
@@ -82,11 +84,11 @@ func (b *Server) SetResult(result any) {
 	b.result = result
 }
 
-// SetGauges keeps what GET /metrics answers with, next to the state of the agent.
-func (b *Server) SetGauges(gauges []Gauge) {
+// SetMetrics keeps what GET /metrics answers with, next to the state of the agent.
+func (b *Server) SetMetrics(metrics []prometheus.Metric) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.gauges = gauges
+	b.metrics = metrics
 }
 
 // Status is what is put up.
@@ -106,13 +108,7 @@ func (b *Server) Handler() http.Handler {
 		}
 		reply(w, status)
 	})
-	mux.HandleFunc("GET "+metricsPath, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", metricsType)
-		b.mu.Lock()
-		all := append(gauges(b.status, time.Now()), b.gauges...)
-		b.mu.Unlock()
-		writeMetrics(w, all)
-	})
+	mux.Handle("GET "+metricsPath, b.metricsHandler())
 	mux.HandleFunc("GET /result", httpserver.LoopbackOnly(func(w http.ResponseWriter, _ *http.Request) {
 		b.mu.Lock()
 		result := b.result

@@ -112,14 +112,28 @@ func (e *Evaluator) metadata() Group {
 // Replicated reports whether a queue is a Raft group or like one.
 func (q *Queue) Replicated() bool { return q.Type == Quorum || q.Type == Stream }
 
-// Wanted is how many replicas a queue is to have among the stack's nodes.
-func (e *Evaluator) Wanted(q *Queue) int {
-	n := q.Wanted
-	if n <= 0 {
-		n = DefaultReplicas
+// Down reports whether a queue is a classic one that does not run.
+func (q *Queue) Down() bool { return q.Type == Classic && q.Leader == "" }
+
+// GroupSize returns how many replicas a replicated queue asks for.
+func (q *Queue) GroupSize() int {
+	if q.Wanted <= 0 {
+		return DefaultReplicas
 	}
-	return min(n, len(e.Want.Nodes))
+	return q.Wanted
 }
+
+// MissingReplicas returns how many replicas a queue lacks of those that it asks for, as far as a cluster of so
+// many nodes can hold them.
+func (q *Queue) MissingReplicas(nodes int) int {
+	if !q.Replicated() {
+		return 0
+	}
+	return max(0, min(q.GroupSize(), nodes)-len(q.Replicas))
+}
+
+// Wanted returns how many replicas a queue is to have among the stack's nodes.
+func (e *Evaluator) Wanted(q *Queue) int { return min(q.GroupSize(), len(e.Want.Nodes)) }
 
 // placed is how many replicas a queue has on the stack's nodes.
 func (e *Evaluator) placed(q *Queue) int {
@@ -155,12 +169,12 @@ func (e *Evaluator) ready(q *Queue, except NodeName) int {
 
 // HalfDeleted reports whether a queue is there by name only: all its nodes run, and no replica does. An
 // interrupted deletion leaves such a queue. Its replicas can't be changed, because nobody leads it.
-func (e *Evaluator) HalfDeleted(q *Queue) bool {
+func (s *State) HalfDeleted(q *Queue) bool {
 	if !q.Replicated() || q.Leader != "" {
 		return false
 	}
 	for _, r := range q.Replicas {
-		if !r.Online.Is(false) || !e.Node(r.Node).Running() {
+		if node, _ := s.Node(r.Node); !r.Online.Is(false) || !node.Running() {
 			return false
 		}
 	}

@@ -94,21 +94,30 @@ func (g Group) online() voterCount {
 // not to vote yet.
 func (g Group) HasMajority() bool { return g.online().hasMajority() }
 
-// GroupOf is the group that lists of nodes describe.
-func GroupOf(members, online, nonVoters []string) Group {
-	var g Group
-	for _, node := range members {
-		g.Replicas = append(g.Replicas, Replica{Node: NodeName(node),
-			Online: Known(slices.Contains(online, node)), Voter: Known(!slices.Contains(nonVoters, node))})
-	}
-	return g
+// HasLeader reports whether the group has a leader with a majority. One that is left alone still calls itself
+// the leader, but can confirm nothing.
+func (g Group) HasLeader() bool { return g.Leader != "" && g.HasMajority() }
+
+// Members returns the nodes with a replica.
+func (g Group) Members() []NodeName { return g.nodes(func(Replica) bool { return true }) }
+
+// Online returns the nodes whose replicas are known to be online.
+func (g Group) Online() []NodeName { return g.nodes(func(r Replica) bool { return r.Online.Is(true) }) }
+
+// Offline returns the nodes whose replicas are not known to be online.
+func (g Group) Offline() []NodeName {
+	return g.nodes(func(r Replica) bool { return !r.Online.Is(true) })
 }
 
-// Offline are the nodes whose replicas are not known to be online.
-func (g Group) Offline() []NodeName {
+// NonVoters returns the nodes whose replicas are known not to vote yet.
+func (g Group) NonVoters() []NodeName {
+	return g.nodes(func(r Replica) bool { return r.Voter.Is(false) })
+}
+
+func (g Group) nodes(keep func(Replica) bool) []NodeName {
 	var nodes []NodeName
 	for _, r := range g.Replicas {
-		if !r.Online.Is(true) {
+		if keep(r) {
 			nodes = append(nodes, r.Node)
 		}
 	}

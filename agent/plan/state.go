@@ -181,6 +181,8 @@ type Replica struct {
 	CaughtUp Maybe[bool] `json:"caughtUp"`
 	// Stored is how much of the log the replica has on its disk, as an index or an offset.
 	Stored int64 `json:"stored,omitempty"`
+	// Lag is how many committed entries of its log an online replica of a quorum queue lacks.
+	Lag int64 `json:"lag,omitempty"`
 	// Lost tells that the replica is not there although its node serves and has finished to recover its queues:
 	// its data are gone. Slow is not lost, and neither is what could not be asked.
 	Lost bool `json:"lost"`
@@ -210,14 +212,22 @@ type QueueID struct {
 // Queue is a queue or stream.
 type Queue struct {
 	QueueID
-	Type      QueueType `json:"type"`
-	Durable   bool      `json:"durable"`
-	Exclusive bool      `json:"exclusive"`
+	Type       QueueType `json:"type"`
+	Durable    bool      `json:"durable"`
+	Exclusive  bool      `json:"exclusive"`
+	AutoDelete bool      `json:"autoDelete,omitempty"`
+	// Status is the management API's word for what the queue does, for people: "running", "minority", ...
+	Status string `json:"status,omitempty"`
+	// Messages and Consumers are counted for operators only.
+	Messages  Maybe[int] `json:"messages,omitzero"`
+	Consumers Maybe[int] `json:"consumers,omitzero"`
 	// Wanted is the number of replicas that a policy or argument asks for; 0 if none does.
 	Wanted int `json:"wanted"`
 	// Electing tells that the queue has no leader and is about to get one: what is seen of its replicas
 	// meanwhile says nothing of how they will be.
 	Electing bool `json:"electing,omitempty"`
+	// NewTerm reports that a quorum queue began an election while its replicas were asked.
+	NewTerm bool `json:"newTerm,omitempty"`
 	// Group are the replicas. A classic queue has one, and the mirrors that 3.x may give it, of which CaughtUp
 	// reports whether they are synchronised.
 	Group

@@ -3,8 +3,8 @@ package reconcile
 import (
 	"context"
 
+	"warren/agent/observe"
 	"warren/agent/peer"
-	"warren/agent/watch"
 )
 
 // Formation makes the stack's nodes, and no others, members of the cluster. Then it publishes metrics of the
@@ -27,9 +27,9 @@ func (h *Job) Formation(ctx context.Context) {
 	for _, n := range h.desired.Nodes {
 		nodes = append(nodes, string(n.Name))
 	}
-	watched := watch.Exporter{
+	watched := observe.Exporter{
 		RabbitMQ: h.rabbit, Agents: h.peers, Nodes: nodes, Balancers: h.desired.Balancers,
 		VirtualAddress: h.desired.VirtualAddress,
 	}
-	watched.Watch(ctx, h.board.SetGauges)
+	watched.Watch(ctx, h.board.SetMetrics)
 }

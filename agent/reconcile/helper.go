@@ -40,7 +40,7 @@ func NewJob(desired plan.Desired, cookie string, log *slog.Logger) *Job {
 		state: topology.HelperResultPath,
 	}
 	h.tools = rabbitmq.LocalTools{Start: h.children.Start, Wait: h.children.Wait}
-	h.rabbit = rabbitmq.New(cookie, h.tools, nil)
+	h.rabbit = rabbitmq.ForAgent(cookie, h.tools, nil)
 	h.observer = observe.New(h.rabbit, h.peers, desired.Names())
 	return h
 }

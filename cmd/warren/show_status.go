@@ -11,9 +11,7 @@ import (
 
 	"warren/agent/plan"
 	"warren/internal/terminal"
-	"warren/operate/cluster"
 	"warren/operate/doctor"
-	"warren/topology"
 )
 
 const (
@@ -126,7 +124,7 @@ func (t *table) nodes(status doctor.Status) {
 }
 
 // queues counts the queues by their types, and lists those that matter.
-func (t *table) queues(queues []cluster.Queue, problems []doctor.Problem, all bool) {
+func (t *table) queues(queues []plan.Queue, problems []doctor.Problem, all bool) {
 	if len(queues) == 0 {
 		return
 	}
@@ -136,20 +134,21 @@ func (t *table) queues(queues []cluster.Queue, problems []doctor.Problem, all bo
 		// That a queue is of a classic type is no news about that queue.
 		ailing[problem.Queue] = ailing[problem.Queue] || problem.Kind != doctor.NotReplicated
 	}
-	var types []string
-	count, healthy, messages, consumers := map[string]int{}, map[string]int{}, map[string]int{}, map[string]int{}
-	var listed []cluster.Queue
+	var types []plan.QueueType
+	type byType map[plan.QueueType]int
+	count, healthy, messages, consumers := byType{}, byType{}, byType{}, byType{}
+	var listed []plan.Queue
 	for _, queue := range queues {
 		if !slices.Contains(types, queue.Type) {
 			types = append(types, queue.Type)
 		}
 		count[queue.Type]++
-		messages[queue.Type] += max(0, queue.Messages)
-		consumers[queue.Type] += queue.Consumers
-		if !failing[queue.ID()] {
+		messages[queue.Type] += queue.Messages.Or(0)
+		consumers[queue.Type] += queue.Consumers.Or(-1)
+		if !failing[queue.QueueID] {
 			healthy[queue.Type]++
 		}
-		if all || len(queues) <= fewQueues || ailing[queue.ID()] {
+		if all || len(queues) <= fewQueues || ailing[queue.QueueID] {
 			listed = append(listed, queue)
 		}
 	}
@@ -162,7 +161,7 @@ func (t *table) queues(queues []cluster.Queue, problems []doctor.Problem, all bo
 	t.list(listed, all)
 }
 
-func (t *table) list(queues []cluster.Queue, all bool) {
+func (t *table) list(queues []plan.Queue, all bool) {
 	if len(queues) == 0 {
 		return
 	}
@@ -173,13 +172,13 @@ func (t *table) list(queues []cluster.Queue, all bool) {
 	t.row()
 	t.row("QUEUE", "TYPE", "STATE", "LEADER", "ONLINE", "MESSAGES", "CONSUMERS")
 	for _, queue := range queues {
-		name := queue.String()
+		name := doctor.QueueName(queue.QueueID)
 		if !all {
 			name = short(name)
 		}
-		t.row(name, queue.Type, dash(queue.State), dash(topology.HostOfNode(queue.Leader)),
-			fmt.Sprintf("%d of %d", len(queue.Online), len(queue.Members)), known(queue.Messages),
-			known(queue.Consumers))
+		t.row(name, queue.Type, dash(queue.Status), dash(queue.Leader.Host()),
+			fmt.Sprintf("%d of %d", len(queue.Online()), len(queue.Replicas)), known(queue.Messages.Or(-1)),
+			known(queue.Consumers.Or(-1)))
 	}
 	if more > 0 {
 		t.row(fmt.Sprintf("and %d more; --queues lists all", more))

@@ -11,15 +11,28 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/agent/plan"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/topology"
 	"warren/topology/monitoring"
 )
 
+// runningQueue has replicas on some nodes, of which the first leads, and asks for two.
+func runningQueue(name string, queueType plan.QueueType, nodes ...string) plan.Queue {
+	q := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: name}, Type: queueType, Status: "running", Wanted: 2,
+		Group: plan.Group{Leader: plan.NodeName(nodes[0])}, Consumers: plan.Known(0)}
+	for _, node := range nodes {
+		q.Replicas = append(q.Replicas, plan.Replica{Node: plan.NodeName(node), Online: plan.Known(true)})
+	}
+	return q
+}
+
 // ailing is a cluster of two nodes, one of which is down.
 func ailing() doctor.Status {
 	both := []string{"rabbit@rabbit1", "rabbit@rabbit2"}
+	queue := runningQueue("ha_queue", plan.Quorum, both...)
+	queue.Replicas[1].Online, queue.Messages, queue.Consumers = plan.Known(false), plan.Known(12), plan.Known(3)
 	return doctor.Status{
 		Nodes: []doctor.NodeStatus{
 			{
@@ -36,10 +49,7 @@ func ailing() doctor.Status {
 				State: "exited", Error: "container exited",
 			},
 		},
-		Queues: []cluster.Queue{{
-			VHost: "/", Name: "ha_queue", Type: "quorum", State: "running", GroupSize: 2,
-			Leader: both[0], Members: both, Online: both[:1], Messages: 12, Consumers: 3,
-		}},
+		Queues: doctor.Queues{queue},
 		Helpers: []doctor.HelperStatus{
 			{Container: "warren-test-rabbit1-membership", Role: topology.RoleMembership, Node: "rabbit1",
 				State: "running", Health: "healthy"},
@@ -124,28 +134,23 @@ func TestNothingWrongIsSaid(t *testing.T) {
 // crowded is a cluster with many queues, of which some have hostile names and some lack replicas.
 func crowded() doctor.Status {
 	status := ailing()
-	nodes := status.Queues[0].Members
+	nodes := status.Nodes[0].Members
 	status.Nodes[1] = status.Nodes[0]
 	status.Nodes[1].NodeOutput = topology.NodeOutput{Name: "rabbit2", NodeName: nodes[1],
 		Container: "warren-test-rabbit2", Type: topology.Disc}
 	status.Nodes[0].Running, status.Nodes[1].Running = nodes, nodes
 	status.Helpers, status.LoadBalancer.Servers, status.Queues = nil, nil, nil
 	for i := range 1000 {
-		queue := cluster.Queue{
-			VHost: "/", Name: fmt.Sprintf("quorum-%04d", i), Type: "quorum", State: "running", GroupSize: 2,
-			Leader: nodes[i%2], Members: nodes, Online: nodes, Messages: 1,
-		}
+		queue := runningQueue(fmt.Sprintf("quorum-%04d", i), plan.Quorum, nodes[i%2], nodes[1-i%2])
+		queue.Messages = plan.Known(1)
 		if i%10 == 0 {
-			queue.Members, queue.Online, queue.Leader = nodes[:1], nodes[:1], nodes[0]
+			queue.Replicas = queue.Replicas[:1]
 			queue.Name += "\x1b[2J\n$(reboot)"
 		}
 		status.Queues = append(status.Queues, queue)
 	}
 	for i := range 10000 {
-		status.Queues = append(status.Queues, cluster.Queue{
-			VHost: "/", Name: fmt.Sprintf("classic-%05d", i), Type: "classic", State: "running", Members: nodes[:1],
-			Online: nodes[:1],
-		})
+		status.Queues = append(status.Queues, runningQueue(fmt.Sprintf("classic-%05d", i), plan.Classic, nodes[0]))
 	}
 	return status
 }

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/definitions"
+	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
-	"warren/operate/cluster"
 	"warren/topology"
 )
 
@@ -313,7 +313,7 @@ func (r *run) all(ctx context.Context, changes []definitions.Change) error {
 	}
 	return r.each(ctx, changes, func(ctx context.Context, change definitions.Change) error {
 		err := r.state.send(ctx, requests[change.ID]...)
-		var refused *cluster.StatusError
+		var refused *rabbitmq.StatusError
 		if errors.As(err, &refused) {
 			refused.Reason = r.desired.Hide(refused.Reason) // it may quote an address with its password
 		}

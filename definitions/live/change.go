@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"warren/definitions"
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 )
@@ -165,17 +166,17 @@ func (s *State) send(ctx context.Context, requests ...request) error {
 // clearAway deletes a queue without replicas that a failed declaration may have left. The next declaration
 // would take it for complete.
 func (s *State) clearAway(ctx context.Context, id definitions.ID, failure error) error {
-	var refused *cluster.StatusError
+	var refused *rabbitmq.StatusError
 	if errors.As(failure, &refused) && refused.Code < http.StatusInternalServerError {
 		return nil // the queue was never begun, or is somebody else's
 	}
 	ctx = context.WithoutCancel(ctx)
 	queue, err := s.cluster.QueueOn(ctx, s.node, id.VHost, id.Name)
-	var status *cluster.StatusError
+	var status *rabbitmq.StatusError
 	switch {
 	case errors.As(err, &status) && status.Code == http.StatusNotFound:
 		return nil
-	case err == nil && (queue.Type != cluster.Quorum || len(queue.Online) > 0):
+	case err == nil && (queue.Type != cluster.Quorum || len(queue.Online()) > 0):
 		return nil
 	case err == nil:
 		err = ignoreGone(s.send(ctx, request{method: http.MethodDelete, path: pathOf("queues", id.VHost, id.Name)}))
@@ -234,7 +235,7 @@ func (s *State) remove(ctx context.Context, item definitions.Item, going map[def
 
 // ignoreGone takes what is not there any more for removed.
 func ignoreGone(err error) error {
-	var refused *cluster.StatusError
+	var refused *rabbitmq.StatusError
 	if errors.As(err, &refused) && refused.Code == http.StatusNotFound {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"warren/definitions"
+	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -42,7 +43,7 @@ func Look(ctx context.Context, c *cluster.Cluster) (*State, error) {
 	var refusal error
 	state, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (*State, error) {
 		state, err := lookAt(ctx, c, node)
-		var answer *cluster.StatusError
+		var answer *rabbitmq.StatusError
 		if errors.As(err, &answer) && answer.Code == http.StatusUnauthorized {
 			// Another node may accept them: one that has lost its data knows no users.
 			refusal = fmt.Errorf("%s refuses the name or the password of the administrator %s. If somebody has "+

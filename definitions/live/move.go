@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"warren/definitions"
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -104,7 +105,7 @@ func (m *mover) proceed(ctx context.Context) error {
 		return nil
 	}
 	err = m.do(ctx, next)
-	var refused *cluster.StatusError
+	var refused *rabbitmq.StatusError
 	switch {
 	case errors.As(err, &refused) && refused.Method != http.MethodGet &&
 		refused.Code < http.StatusInternalServerError:
@@ -262,7 +263,7 @@ func (s *State) policies(vhost, policy, operatorPolicy string) map[string]any {
 // find gets something that may not be there.
 func (s *State) find(ctx context.Context, path string, into any) (there bool, err error) {
 	err = s.cluster.GetWithin(ctx, s.node, changeTimeout, path, into)
-	var status *cluster.StatusError
+	var status *rabbitmq.StatusError
 	if errors.As(err, &status) && status.Code == http.StatusNotFound {
 		return false, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"os"
+	"time"
 
 	"warren/topology"
 	"warren/topology/certificate"
@@ -41,11 +42,7 @@ func (c *Client) present(
 ) ([]*x509.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	at, _, err := c.locate(host, port)
-	if err != nil {
-		return nil, err
-	}
-	conn, err := c.dial(ctx, "tcp", at)
+	conn, err := c.connect(ctx, host, port)
 	if err != nil {
 		return nil, err
 	}
@@ -74,4 +71,14 @@ func (c *Client) ForgetCertificates(ctx context.Context, node string) error {
 	_, err := c.eval(ctx, node, `ssl:clear_pem_cache(), P = whereis(ssl_pem_cache_dist), `+
 		`P =/= undefined andalso gen_server:call(P, {unconditionally_clear_pem_cache, self()}).`)
 	return err
+}
+
+// Expiry returns when the first certificate of a chain expires; zero if there is none.
+func Expiry(chain []*x509.Certificate) (expiry time.Time) {
+	for _, c := range chain {
+		if expiry.IsZero() || c.NotAfter.Before(expiry) {
+			expiry = c.NotAfter
+		}
+	}
+	return expiry
 }

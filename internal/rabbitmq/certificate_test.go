@@ -36,7 +36,7 @@ func TestTheCertificateThatANodePresents(t *testing.T) {
 			_ = conn.Close()
 		}
 	}()
-	c := rabbitmq.New(cookie, nil, func(ctx context.Context, network, address string) (net.Conn, error) {
+	c := rabbitmq.ForAgent(cookie, nil, func(ctx context.Context, network, address string) (net.Conn, error) {
 		assert.Equal(t, "rabbit1:5671", address)
 		return new(net.Dialer).DialContext(ctx, network, l.Addr().String())
 	})
@@ -85,7 +85,7 @@ func TestTheCertificateForOtherNodes(t *testing.T) {
 			_ = conn.Close()
 		}
 	}()
-	c := rabbitmq.New(cookie, nil, func(ctx context.Context, network, _ string) (net.Conn, error) {
+	c := rabbitmq.ForAgent(cookie, nil, func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, l.Addr().String())
 	})
 	presents := func(text string) (bool, error) {
@@ -132,7 +132,7 @@ func TestNoCertificateOfAnotherAuthorityIsShown(t *testing.T) {
 		}
 		shaken <- err
 	}()
-	c := rabbitmq.New(cookie, nil, func(ctx context.Context, network, _ string) (net.Conn, error) {
+	c := rabbitmq.ForAgent(cookie, nil, func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, l.Addr().String())
 	})
 	file := filepath.Join(t.TempDir(), "certificate.pem")

@@ -7,169 +7,190 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
+	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"golang.org/x/sync/singleflight"
 
 	"warren/topology"
 )
 
-const (
-	// requestTimeout bounds one request to a node that may be frozen.
-	requestTimeout = 30 * time.Second
-	// listTimeout bounds a list of all queues. 10,000 take RabbitMQ 4.3 about a second; the bound is for many
-	// more, and for a machine that is many times slower.
-	listTimeout = 2 * time.Minute
-	// dialTimeout bounds the attempt to connect. Within a stack's network an answer, or a refusal, takes
-	// milliseconds.
-	dialTimeout = 5 * time.Second
-	// bodyLimit is how much of the answer to a failed request is read; an error shows the first shownBytes.
-	bodyLimit, shownBytes = 64 << 10, 400
-)
-
-// ErrUnauthorized is the error of requests that a node refuses because it does not accept the agent's user.
-var ErrUnauthorized = errors.New("the node refuses the agent's user")
-
-// StatusError is an answer other than success.
-type StatusError struct {
-	Node, Request string
-	Status        int
-	Body          string
+// Config says how a client reaches the nodes of a cluster.
+type Config struct {
+	Username, Password string
+	// Locate returns where a port of the container with a host name is reached, and whether over TLS.
+	Locate    func(host string, port int) (address string, overTLS bool, err error)
+	Transport *http.Transport
+	Tools     Tools
+	// Timeout bounds a request to a node that may be frozen, and ListTimeout a list of all queues.
+	Timeout, ListTimeout time.Duration
 }
 
-// Error names the request and the answer. Neither has a secret.
-func (e *StatusError) Error() string {
-	return fmt.Sprintf("%s: %s answered %d: %s", e.Request, e.Node, e.Status,
-		e.Body[:min(len(e.Body), shownBytes)])
-}
-
-// Is tells whether a refused request failed because it had no valid credentials.
-func (e *StatusError) Is(target error) bool {
-	return target == ErrUnauthorized && e.Status == http.StatusUnauthorized
-}
-
-// IsNotFound tells whether something does not exist on the node that was asked.
-func IsNotFound(err error) bool {
-	var status *StatusError
-	return errors.As(err, &status) && status.Status == http.StatusNotFound
-}
-
-// Dialer connects to an address.
-type Dialer func(ctx context.Context, network, address string) (net.Conn, error)
-
-// Client talks to the nodes of a cluster. It is safe for concurrent use.
+// Client talks to the nodes of a cluster, which its methods take by their Erlang names. It is safe for
+// concurrent use.
 type Client struct {
-	password string
-	http     *http.Client
-	dial     Dialer
-	tools    Tools
-	// reachPath and authorityPath are the files that say how to reach nodes on other hosts, and how to recognise
-	// them.
-	reachPath, authorityPath string
-
-	// restoring has the nodes whose agent's user is being restored.
+	config Config
+	// restoring has the nodes on which the agent's user is being restored.
 	restoring singleflight.Group
 }
 
-// New returns a client for the cluster whose Erlang cookie is given. A nil dialer connects to the nodes by
-// their host names. The tools restore the agent's user when a node does not know it.
-func New(cookie string, tools Tools, dial Dialer) *Client {
-	if dial == nil {
-		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
-	}
-	c := &Client{
-		password:  topology.Secrets{ErlangCookie: cookie}.AgentPassword(),
-		dial:      dial,
-		tools:     tools,
-		reachPath: topology.ReachPath, authorityPath: topology.AuthorityPath,
-	}
-	c.http = &http.Client{
-		Transport: &http.Transport{DialContext: dial, DialTLSContext: c.dialTLS, MaxIdleConnsPerHost: concurrency,
-			IdleConnTimeout: time.Minute},
-	}
-	return c
+// New returns a client.
+func New(config Config) *Client { return &Client{config: config} }
+
+// StatusError is an answer of the management API other than success. It has no secret.
+type StatusError struct {
+	// Method and Path are what was asked for, below /api/.
+	Method, Path string
+	// Code is the HTTP status code, Reason what the node says about it.
+	Code   int
+	Reason string
 }
 
-func address(node string, port int) string {
-	return net.JoinHostPort(topology.HostOfNode(node), strconv.Itoa(port))
+func (e *StatusError) Error() string {
+	return fmt.Sprintf("%s /api/%s: %d: %s", e.Method, e.Path, e.Code, e.Reason)
 }
 
-// get asks a node's management API and decodes the answer.
-func (c *Client) get(ctx context.Context, node, path string, answer any) error {
-	return c.do(ctx, http.MethodGet, node, path, nil, answer)
-}
-
-// do makes one request, which may take as long as requestTimeout.
-func (c *Client) do(ctx context.Context, method, node, path string, body, answer any) error {
-	return c.doWithin(ctx, requestTimeout, method, node, path, body, answer)
-}
-
-// doWithin makes one request. If the node does not accept the agent's user, doWithin restores the user and
-// repeats the request once.
-func (c *Client) doWithin(
-	ctx context.Context, limit time.Duration, method, node, path string, body, answer any,
-) error {
-	err := c.try(ctx, limit, method, node, path, body, answer)
-	if !errors.Is(err, ErrUnauthorized) {
-		return err
+// StatusCode returns the HTTP status code of a [StatusError], and 0 for any other error.
+func StatusCode(err error) int {
+	var status *StatusError
+	if errors.As(err, &status) {
+		return status.Code
 	}
-	if restored := c.restoreUser(ctx, node); restored != nil {
-		return errors.Join(err, restored)
-	}
-	return c.try(ctx, limit, method, node, path, body, answer)
+	return 0
 }
 
-func (c *Client) try(
-	ctx context.Context, limit time.Duration, method, node, path string, body, answer any,
-) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	var content io.Reader
+// IsNotFound reports whether something does not exist on the node that was asked.
+func IsNotFound(err error) bool { return StatusCode(err) == http.StatusNotFound }
+
+// IsUnauthorized reports whether a node has refused the client's user.
+func IsUnauthorized(err error) bool { return StatusCode(err) == http.StatusUnauthorized }
+
+// Get decodes what a node answers to GET /api/{path}.
+func (c *Client) Get(ctx context.Context, node, path string, answer any) error {
+	return c.Do(ctx, node, c.config.Timeout, http.MethodGet, path, nil, answer)
+}
+
+// Do makes a request for /api/{path}. A body that is not nil is sent as JSON, and an answer that is not nil
+// is decoded. Another answer than success is a [StatusError].
+func (c *Client) Do(
+	ctx context.Context, node string, timeout time.Duration, method, path string, body, answer any,
+) (err error) {
+	var content []byte
 	if body != nil {
-		text, err := json.Marshal(body)
+		if content, err = json.Marshal(body); err != nil {
+			return requestError(method, path, err)
+		}
+	}
+	return c.authorized(ctx, node, func() error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		response, err := c.roundTrip(ctx, node, method, path, content)
 		if err != nil {
-			return fmt.Errorf("%s %s: %w", method, path, err)
+			return err
 		}
-		content = bytes.NewReader(text)
-	}
-	base, err := c.baseURL(topology.HostOfNode(node), topology.ManagementPort)
-	if err != nil {
-		return err
-	}
-	request, err := http.NewRequestWithContext(ctx, method, base+path, content)
-	if err != nil {
-		return err
-	}
-	request.SetBasicAuth(topology.AgentUsername, c.password)
-	if body != nil {
-		request.Header.Set("Content-Type", "application/json")
-	}
-	response, err := c.http.Do(request)
-	if err != nil {
-		return err
-	}
-	defer response.Body.Close()
-	if response.StatusCode/100 != 2 {
-		text, _ := io.ReadAll(io.LimitReader(response.Body, bodyLimit))
-		return &StatusError{
-			Node: node, Request: method + " " + path, Status: response.StatusCode,
-			Body: strings.TrimSpace(string(text)),
+		defer response.Body.Close()
+		if response.StatusCode/100 != 2 {
+			return statusError(method, path, response)
 		}
-	}
-	if answer == nil {
-		_, err = io.Copy(io.Discard, response.Body)
-		return err
-	}
-	if err := json.NewDecoder(response.Body).Decode(answer); err != nil {
-		return fmt.Errorf("%s %s of %s: %w", method, path, node, err)
-	}
-	return nil
+		if answer != nil {
+			if err := json.NewDecoder(response.Body).Decode(answer); err != nil {
+				return requestError(method, path, err)
+			}
+		}
+		// What is left of the answer would keep the connection from being used again.
+		_, _ = io.Copy(io.Discard, response.Body)
+		return nil
+	})
 }
 
-// segment escapes a name for a path.
-func segment(name string) string { return url.PathEscape(name) }
+// API returns rabbit-hole's client for a node. It knows no contexts; its requests end with ctx all the same.
+func (c *Client) API(ctx context.Context, node string) *rabbithole.Client {
+	api := &rabbithole.Client{Endpoint: "http://" + topology.HostOfNode(node)}
+	api.SetTimeout(c.config.Timeout)
+	api.SetTransport(apiTransport{ctx, c, node})
+	return api
+}
+
+// apiTransport makes rabbit-hole's requests as the client makes its own. It reads each answer in full, so
+// that nobody has to close the responses which rabbit-hole returns.
+type apiTransport struct {
+	ctx    context.Context
+	client *Client
+	node   string
+}
+
+func (t apiTransport) RoundTrip(request *http.Request) (response *http.Response, err error) {
+	// http.Client has put its own deadline into the request's context; keep the earlier end of the two.
+	ctx, cancel := context.WithCancelCause(request.Context())
+	defer cancel(nil)
+	defer context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })()
+	var content []byte
+	if request.Body != nil {
+		defer request.Body.Close()
+		if content, err = io.ReadAll(request.Body); err != nil {
+			return nil, err
+		}
+	}
+	path := strings.TrimPrefix(request.URL.RequestURI(), "/api/")
+	err = t.client.authorized(ctx, t.node, func() error {
+		if response, err = t.client.roundTrip(ctx, t.node, request.Method, path, content); err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		if response.StatusCode == http.StatusUnauthorized { // of which rabbit-hole makes a mere text
+			return statusError(request.Method, path, response)
+		}
+		answer, err := io.ReadAll(response.Body)
+		response.Body = io.NopCloser(bytes.NewReader(answer))
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return response, nil
+}
+
+// roundTrip makes one request of a node's management API. The caller closes the response.
+func (c *Client) roundTrip(ctx context.Context, node, method, path string, body []byte) (*http.Response, error) {
+	request, err := c.newRequest(ctx, node, topology.ManagementPort, method, "/api/"+path, body)
+	if err != nil {
+		return nil, requestError(method, path, err)
+	}
+	request.Header.Set("Content-Type", "application/json")
+	request.SetBasicAuth(c.config.Username, c.config.Password)
+	response, err := c.config.Transport.RoundTrip(request)
+	if err != nil {
+		return nil, requestError(method, path, err)
+	}
+	return response, nil
+}
+
+// newRequest returns a request for a port of a node.
+func (c *Client) newRequest(
+	ctx context.Context, node string, port int, method, path string, body []byte,
+) (*http.Request, error) {
+	address, overTLS, err := c.config.Locate(topology.HostOfNode(node), port)
+	if err != nil {
+		return nil, err
+	}
+	scheme := "http://"
+	if overTLS {
+		scheme = "https://"
+	}
+	return http.NewRequestWithContext(ctx, method, scheme+address+path, bytes.NewReader(body))
+}
+
+func requestError(method, path string, err error) error {
+	path, _, _ = strings.Cut(path, "?")
+	return fmt.Errorf("%s /api/%s: %w", method, path, err)
+}
+
+func statusError(method, path string, response *http.Response) error {
+	const limit = 64 << 10
+	answer := struct{ Reason any }{http.StatusText(response.StatusCode)}
+	_ = json.NewDecoder(io.LimitReader(response.Body, limit)).Decode(&answer) // not every answer is JSON
+	path, _, _ = strings.Cut(path, "?")
+	return &StatusError{method, path, response.StatusCode, fmt.Sprint(answer.Reason)}
+}

@@ -118,7 +118,7 @@ func start(t *testing.T, s *server) (*rabbitmq.Client, *tools) {
 		return new(net.Dialer).DialContext(ctx, network, listening.Listener.Addr().String())
 	}
 	tools := &tools{server: s}
-	return rabbitmq.New(cookie, tools, dial), tools
+	return rabbitmq.ForAgent(cookie, tools, dial), tools
 }
 
 func TestARefusedUserIsRestoredByTheToolsAndTheRequestRepeated(t *testing.T) {
@@ -128,7 +128,7 @@ func TestARefusedUserIsRestoredByTheToolsAndTheRequestRepeated(t *testing.T) {
 			if exists {
 				tools.fail = "add_user"
 			}
-			_, err := client.GlobalParameters(t.Context(), node)
+			_, err := client.LostReplicas(t.Context(), node)
 			require.NoError(t, err)
 			password := topology.Secrets{ErlangCookie: cookie}.AgentPassword()
 			for _, command := range tools.commands {
@@ -144,8 +144,8 @@ func TestAUserThatCanNotBeRestoredIsAnError(t *testing.T) {
 	s := &server{password: "another"}
 	client, tools := start(t, s)
 	tools.fail = "set_user_tags"
-	_, err := client.GlobalParameters(t.Context(), node)
-	require.ErrorIs(t, err, rabbitmq.ErrUnauthorized)
+	_, err := client.LostReplicas(t.Context(), node)
+	require.True(t, rabbitmq.IsUnauthorized(err), err)
 	assert.ErrorContains(t, err, "set_user_tags")
 	assert.NotContains(t, err.Error(), topology.Secrets{ErlangCookie: cookie}.AgentPassword())
 }
@@ -153,9 +153,7 @@ func TestAUserThatCanNotBeRestoredIsAnError(t *testing.T) {
 func TestTheAgentGetsPermissionsInEveryVirtualHost(t *testing.T) {
 	s := &server{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword()}
 	client, _ := start(t, s)
-	vhosts, err := client.GrantPermissions(t.Context(), node)
-	require.NoError(t, err)
-	assert.Equal(t, []string{"/", "a b/c"}, vhosts)
+	require.NoError(t, client.GrantPermissions(t.Context(), node))
 	assert.Equal(t, []string{"/api/permissions/a b/c/warren-agent"}, s.permitted)
 }
 
@@ -212,7 +210,7 @@ rabbitmq_identity_info{rabbitmq_node="rabbit@rabbit1",rabbitmq_cluster_permanent
 func TestRaftOfBothWaysToNameTheMetrics(t *testing.T) {
 	const name = `queue \"q\\1\"\n, x=}{`
 	for _, prefix := range []string{"rabbitmq_detailed_raft_", "rabbitmq_detailed_raft_log_"} {
-		s := &server{metrics: "broken{queue=\"\n" +
+		s := &server{metrics: "broken_index{queue=\"\n" +
 			prefix + `commit_index{vhost="/",queue="` + name + `"} 12.0` + "\n" +
 			prefix + `snapshot_index{queue="` + name + `",vhost="/"} 13.0` + "\n" +
 			prefix + `last_written_index{queue="` + name + `",vhost="/"} 11.0` + "\n" +
@@ -228,7 +226,7 @@ func TestRaftOfBothWaysToNameTheMetrics(t *testing.T) {
 }
 
 func TestKhepriIsReadWithoutAllQueues(t *testing.T) {
-	client, _ := start(t, &server{metrics: "not to be read\n",
+	client, _ := start(t, &server{metrics: "not_to_be_read_index{\n",
 		aggregated: `rabbitmq_raft_commit_index{module="rabbit_khepri",ra_system="coordination"} 54.0` + "\n"})
 	groups, err := client.Raft(t.Context(), node)
 	require.NoError(t, err)
@@ -236,7 +234,7 @@ func TestKhepriIsReadWithoutAllQueues(t *testing.T) {
 }
 
 func TestWhatIsNoMetricIsAnError(t *testing.T) {
-	for _, line := range []string{"word", `m{a="b`, `m{a} 1`, `m{a="b"} x`} {
+	for _, line := range []string{`m_index{a="b`, `m_index{a} 1`, `m_index{a="b"} x`} {
 		client, _ := start(t, &server{metrics: line + "\n"})
 		_, err := client.Raft(t.Context(), node)
 		assert.Errorf(t, err, "%s", line)
@@ -262,7 +260,7 @@ func TestGreetsTellsABrokerFromWhatRefuses(t *testing.T) {
 				}()
 				return ours, nil
 			}
-			client := rabbitmq.New(cookie, &tools{}, dial)
+			client := rabbitmq.ForAgent(cookie, &tools{}, dial)
 			assert.Equal(t, test.greets, client.Greets(t.Context(), node, topology.AMQPPort))
 		})
 	}

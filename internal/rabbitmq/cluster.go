@@ -3,100 +3,127 @@ package rabbitmq
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"net/http"
+
+	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
+	"golang.org/x/sync/errgroup"
+
+	"warren/topology"
 )
 
 // Node is a member of a cluster as a node sees it.
 type Node struct {
-	Name string `json:"name"`
-	// Type is "disc" or "ram".
-	Type    string `json:"type"`
-	Running bool   `json:"running"`
+	Name    string            `json:"name"`
+	Type    topology.NodeType `json:"type"`
+	Running bool              `json:"running"`
 	// BeingDrained is nil before 3.11, which does not tell.
 	BeingDrained *bool `json:"being_drained"`
+
+	// What follows are statistics, which only [Client.Overview] asks for. Sizes are in bytes.
+
+	Partitions     []string `json:"partitions"`
+	MemoryAlarm    bool     `json:"mem_alarm"`
+	MemoryUsed     Reading  `json:"mem_used"`
+	MemoryLimit    Reading  `json:"mem_limit"`
+	DiskAlarm      bool     `json:"disk_free_alarm"`
+	DiskFree       Reading  `json:"disk_free"`
+	DiskFreeLimit  Reading  `json:"disk_free_limit"`
+	UptimeMillis   Reading  `json:"uptime"`
+	Descriptors    Reading  `json:"fd_used"`
+	MaxDescriptors Reading  `json:"fd_total"`
+	Processes      Reading  `json:"proc_used"`
+	MaxProcesses   Reading  `json:"proc_total"`
+}
+
+// Reading is a measurement; 0 until the first one, for which the API gives a string such as "NaN".
+type Reading int64
+
+// UnmarshalJSON reads a number, and ignores anything else.
+func (r *Reading) UnmarshalJSON(data []byte) error {
+	_ = json.Unmarshal(data, (*int64)(r))
+	return nil
 }
 
 // Nodes lists the members of a node's cluster.
 func (c *Client) Nodes(ctx context.Context, node string) ([]Node, error) {
 	var nodes []Node
-	err := c.get(ctx, node, "/api/nodes?disable_stats=true", &nodes)
+	err := c.Get(ctx, node, "nodes?disable_stats=true", &nodes)
 	return nodes, err
+}
+
+// Overview is how a node sees itself and its cluster.
+type Overview struct {
+	Identity
+	ErlangVersion string
+	Members       []Node
+	Flags         []FeatureFlag
+}
+
+// Overview asks a node's management API about the node and its cluster. It is for those who can't reach the
+// node's metrics, or want the statistics of the members. For these a node asks its peers, which takes long
+// while one is frozen.
+func (c *Client) Overview(ctx context.Context, node string) (Overview, error) {
+	var o Overview
+	var group errgroup.Group
+	group.Go(func() error {
+		var versions struct {
+			RabbitMQ string `json:"rabbitmq_version"`
+			Erlang   string `json:"erlang_version"`
+		}
+		err := c.Get(ctx, node, "overview?disable_stats=true&columns=rabbitmq_version,erlang_version", &versions)
+		o.Version, o.ErlangVersion = versions.RabbitMQ, versions.Erlang
+		return err
+	})
+	group.Go(func() error {
+		return c.Get(ctx, node, "nodes?columns=name,type,running,partitions,being_drained,mem_alarm,mem_used,"+
+			"mem_limit,disk_free_alarm,disk_free,disk_free_limit,uptime,fd_used,fd_total,proc_used,proc_total",
+			&o.Members)
+	})
+	group.Go(func() error { return c.Get(ctx, node, "feature-flags", &o.Flags) })
+	group.Go(func() error {
+		parameters, err := c.globalParameters(ctx, node)
+		_ = json.Unmarshal(parameters["internal_cluster_id"], &o.ClusterID) // else it is not known
+		return err
+	})
+	if err := group.Wait(); err != nil {
+		return Overview{}, err
+	}
+	return o, nil
 }
 
 // Alarms returns the resource alarms in effect, by node: "memory", "disk".
 func (c *Client) Alarms(ctx context.Context, node string) (map[string][]string, error) {
-	// The check answers 503 with the alarms in its body.
-	err := c.get(ctx, node, "/api/health/checks/alarms", nil)
-	var status *StatusError
-	if !errors.As(err, &status) || status.Status != http.StatusServiceUnavailable {
-		return nil, err
-	}
-	var body struct {
-		Alarms []struct {
-			Node     string `json:"node"`
-			Resource string `json:"resource"`
-		} `json:"alarms"`
-	}
-	if err := json.Unmarshal([]byte(status.Body), &body); err != nil {
-		return nil, errors.Join(status, err)
-	}
+	check, err := c.API(ctx, node).HealthCheckAlarms()
 	alarms := map[string][]string{}
-	for _, a := range body.Alarms {
+	for _, a := range check.Alarms {
 		alarms[a.Node] = append(alarms[a.Node], a.Resource)
 	}
-	return alarms, nil
+	return alarms, err
 }
 
 // FeatureFlag is a feature flag.
-type FeatureFlag struct {
-	Name string `json:"name"`
-	// State is "enabled", "disabled" or "unavailable".
-	State string `json:"state"`
-	// Stability is "required", "stable" or "experimental".
-	Stability string `json:"stability"`
-}
+type FeatureFlag = rabbithole.FeatureFlag
 
 // FeatureFlags lists the feature flags.
 func (c *Client) FeatureFlags(ctx context.Context, node string) ([]FeatureFlag, error) {
-	var flags []FeatureFlag
-	err := c.get(ctx, node, "/api/feature-flags", &flags)
-	return flags, err
+	return c.API(ctx, node).ListFeatureFlags()
 }
 
 // EnableFeatureFlag enables one feature flag.
 func (c *Client) EnableFeatureFlag(ctx context.Context, node, name string) error {
-	return c.do(ctx, http.MethodPut, node, "/api/feature-flags/"+segment(name)+"/enable",
-		map[string]string{"name": name}, nil)
+	_, err := c.API(ctx, node).EnableFeatureFlag(name)
+	return err
 }
 
-// GlobalParameters returns all global parameters.
-func (c *Client) GlobalParameters(ctx context.Context, node string) (map[string]json.RawMessage, error) {
+// globalParameters returns all global parameters, for the caller to decode.
+func (c *Client) globalParameters(ctx context.Context, node string) (map[string]json.RawMessage, error) {
 	var parameters []struct {
-		Name  string          `json:"name"`
-		Value json.RawMessage `json:"value"`
+		Name  string
+		Value json.RawMessage
 	}
-	if err := c.get(ctx, node, "/api/global-parameters", &parameters); err != nil {
-		return nil, err
-	}
+	err := c.Get(ctx, node, "global-parameters", &parameters)
 	values := make(map[string]json.RawMessage, len(parameters))
 	for _, p := range parameters {
 		values[p.Name] = p.Value
 	}
-	return values, nil
-}
-
-// SetGlobalParameter sets a global parameter.
-func (c *Client) SetGlobalParameter(ctx context.Context, node, name string, value any) error {
-	body := map[string]any{"name": name, "value": value}
-	return c.do(ctx, http.MethodPut, node, "/api/global-parameters/"+segment(name), body, nil)
-}
-
-// ClearGlobalParameter removes a global parameter; it may be gone already.
-func (c *Client) ClearGlobalParameter(ctx context.Context, node, name string) error {
-	err := c.do(ctx, http.MethodDelete, node, "/api/global-parameters/"+segment(name), nil, nil)
-	if IsNotFound(err) {
-		return nil
-	}
-	return err
+	return values, err
 }

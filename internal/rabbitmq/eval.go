@@ -1,18 +1,42 @@
 package rabbitmq
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 )
 
-// AllGroups is an Erlang expression for `rabbitmqctl eval --formatter json`, whose output ParseGroups reads.
-// It asks the replicas of all quorum queues on all running nodes twice. The second answers have the same
-// fields as the status of a single queue. Nodes that do not answer in time are missing.
+// eval evaluates an Erlang expression on a node.
+func (c *Client) eval(ctx context.Context, node, expression string, options ...string) (string, error) {
+	return c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node,
+		Args: slices.Concat([]string{"eval"}, options, []string{expression})})
+}
+
+// evalJSON decodes the value of an Erlang expression. The tool prints the value itself or, as 4.3 does, an
+// object that has it under "value".
+func (c *Client) evalJSON(ctx context.Context, node, expression string, into any) error {
+	output, err := c.eval(ctx, node, expression, "--formatter", "json")
+	if err != nil {
+		return err
+	}
+	value := []byte(output)
+	var wrapped struct{ Value json.RawMessage }
+	if err := json.Unmarshal(value, &wrapped); err == nil && wrapped.Value != nil {
+		value = wrapped.Value
+	}
+	if err := json.Unmarshal(value, into); err != nil {
+		return fmt.Errorf("read what %s eval prints on %s: %w", CTL, node, err)
+	}
+	return nil
+}
+
+// allGroups asks the replicas of all quorum queues on all running nodes twice. The second answers have the
+// same fields as the status of a single queue. Nodes that do not answer in time are missing. Further entries
+// say how many messages the queues of all types have reported last.
 //
 // Since RabbitMQ 3.13, Ra's metrics are up to date. Before, only the process of a replica itself knows its
 // state; what it publishes is up to five seconds old.
-const AllGroups = allGroups + "."
-
 const allGroups = `_ = code:ensure_loaded(ra),
 Queues = [{amqqueue:get_name(Q), element(1, amqqueue:get_pid(Q))} || Q <- rabbit_amqqueue:list(),
     amqqueue:get_type(Q) =:= rabbit_quorum_queue],
@@ -49,59 +73,42 @@ Committed = Highest(commit_index), Terms = Highest(term),
    'Last Written' => maps:get(last_written_index, M, ''), 'Snapshot Index' => maps:get(snapshot_index, M, ''),
    'Commit Index' => maps:get(commit_index, M, ''), 'Term' => maps:get(term, M, ''),
    before => maps:get(Queue, Terms, '')} ||
-    {{resource, VHost, queue, Name} = Queue, Node, M} <- Look()]`
-
-// AllGroupsAndMessages is AllGroups with further entries, which ParseMessages reads: how many messages the
-// queues of all types have reported last. A list with totals by the management API calls the nodes several
-// times for each quorum queue, and this calls each node once.
-const AllGroupsAndMessages = allGroups + ` ++
+    {{resource, VHost, queue, Name} = Queue, Node, M} <- Look()] ++
 [#{vhost => VHost, name => Name, messages => Messages} || Node <- rabbit_nodes:all_running(),
     All <- [rpc:call(Node, ets, tab2list, [queue_coarse_metrics], 10000)], is_list(All),
     {{resource, VHost, queue, Name}, _, _, Messages, _} <- All].`
 
-// ParseMessages reads the numbers of messages that AllGroupsAndMessages prints.
-func ParseMessages(output string) (map[QueueName]int, error) {
-	var list []struct {
+// QuorumGroups returns the members of all quorum queues, and the messages of queues of all types, in any
+// series. Nodes without a replica of a queue are among its members, as ones on which it does not run.
+//
+// It takes a command-line tool, which calls each node once. A list with totals by the management API calls
+// the nodes several times for each quorum queue.
+func (c *Client) QuorumGroups(
+	ctx context.Context, node string,
+) (groups map[QueueName]Group, messages map[QueueName]int, err error) {
+	var entries []struct {
 		QueueName
-		Messages *int `json:"messages"`
-	}
-	if err := ParseValue(output, &list); err != nil {
-		return nil, fmt.Errorf("the messages of all queues: %w", err)
-	}
-	messages := map[QueueName]int{}
-	for _, q := range list {
-		if q.Messages != nil { // a former leader may still have an entry
-			messages[q.QueueName] = max(messages[q.QueueName], *q.Messages)
-		}
-	}
-	return messages, nil
-}
-
-// ParseGroups reads what AllGroups prints. Nodes without a replica of a queue are among its replicas, as ones
-// on which it does not run.
-func ParseGroups(output string) (map[QueueName]Group, error) {
-	var list []struct {
-		QueueName
-		Committed Index `json:"committed"`
-		Before    Index `json:"before"`
 		Replica
+		Committed, Before Index
+		Messages          *int
 	}
-	if err := ParseValue(output, &list); err != nil {
-		return nil, fmt.Errorf("the replicas of all quorum queues: %w", err)
+	if err := c.evalJSON(ctx, node, allGroups, &entries); err != nil {
+		return nil, nil, err
 	}
-	groups := map[QueueName]Group{}
-	for _, r := range list {
-		if r.Node != "" { // else it is for ParseMessages
-			groups[r.QueueName] = Group{append(groups[r.QueueName].Replicas, r.Replica), r.Committed, r.Before}
+	groups, messages = map[QueueName]Group{}, map[QueueName]int{}
+	for _, e := range entries {
+		if e.Messages != nil { // a former leader may still have an entry
+			messages[e.QueueName] = max(messages[e.QueueName], *e.Messages)
+		} else {
+			groups[e.QueueName] = Group{append(groups[e.QueueName].Replicas, e.Replica), e.Committed, e.Before}
 		}
 	}
-	return groups, nil
+	return groups, messages, nil
 }
 
-// AllStreams is the same for streams, and ParseStreams reads its output. The committed offset is from the
-// first answers. So a replica of a busy stream that keeps up is not reported as behind. Neither the
-// management API nor the metrics say how far a replica is, and 3.10 does not even say which nodes have one.
-const AllStreams = `Ask = fun() ->
+// allStreams asks the replicas of all streams twice. The committed offset is from the first answers. So a
+// replica of a busy stream that keeps up is not reported as behind.
+const allStreams = `Ask = fun() ->
     [{Node, All} || Node <- rabbit_nodes:all_running(),
         All <- [rpc:call(Node, osiris_counters, overview, [], 10000)], is_map(All)]
 end,
@@ -132,30 +139,19 @@ type StreamReplica struct {
 	Committed int64 `json:"committed"`
 }
 
-// ParseStreams reads what AllStreams prints.
-func ParseStreams(output string) (map[QueueName][]StreamReplica, error) {
-	var list []struct {
+// Streams returns the replicas of all streams. It takes a command-line tool: neither the management API nor
+// the metrics say how far a replica is, and 3.10 does not even say which nodes have one.
+func (c *Client) Streams(ctx context.Context, node string) (map[QueueName][]StreamReplica, error) {
+	var entries []struct {
 		QueueName
 		StreamReplica
 	}
-	if err := ParseValue(output, &list); err != nil {
-		return nil, fmt.Errorf("the replicas of all streams: %w", err)
+	if err := c.evalJSON(ctx, node, allStreams, &entries); err != nil {
+		return nil, err
 	}
 	streams := map[QueueName][]StreamReplica{}
-	for _, r := range list {
-		streams[r.QueueName] = append(streams[r.QueueName], r.StreamReplica)
+	for _, e := range entries {
+		streams[e.QueueName] = append(streams[e.QueueName], e.StreamReplica)
 	}
 	return streams, nil
-}
-
-// ParseValue reads the value that `rabbitmqctl eval --formatter json` prints: the value itself, or, as 4.3
-// does, an object that has it under "value".
-func ParseValue(output string, into any) error {
-	var wrapped struct {
-		Value json.RawMessage `json:"value"`
-	}
-	if err := json.Unmarshal([]byte(output), &wrapped); err == nil && wrapped.Value != nil {
-		output = string(wrapped.Value)
-	}
-	return json.Unmarshal([]byte(output), into)
 }

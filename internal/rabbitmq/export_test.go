@@ -1,4 +1,6 @@
 package rabbitmq
 
-// ReadFrom makes a client read how nodes are reached, and their authority, from other files.
-func (c *Client) ReadFrom(reach, authority string) { c.reachPath, c.authorityPath = reach, authority }
+// ForAgentWithFiles is ForAgent with other files for how nodes are reached, and for their authority.
+func ForAgentWithFiles(cookie string, tools Tools, dial Dialer, reach, authority string) *Client {
+	return network{dial, reach, authority}.client(cookie, tools)
+}

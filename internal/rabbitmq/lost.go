@@ -24,7 +24,7 @@ func lostName(part int, node string) string { return lostPrefix + strconv.Itoa(p
 
 // LostReplicas returns the queues of which nodes had replicas before their data were lost, by node.
 func (c *Client) LostReplicas(ctx context.Context, node string) (map[string][]QueueName, error) {
-	parameters, err := c.GlobalParameters(ctx, node)
+	parameters, err := c.globalParameters(ctx, node)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (c *Client) LostReplicas(ctx context.Context, node string) (map[string][]Qu
 // SetLostReplicas stores which replicas a member has lost, and replaces what was stored for it before. New
 // entries are written first and old ones deleted last, so that an interruption loses nothing.
 func (c *Client) SetLostReplicas(ctx context.Context, node, member string, queues []QueueName) error {
-	before, err := c.GlobalParameters(ctx, node)
+	before, err := c.globalParameters(ctx, node)
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (c *Client) SetLostReplicas(ctx context.Context, node, member string, queue
 			pairs[i] = [2]string{q.VHost, q.Name}
 		}
 		name := lostName(part, member)
-		if err := c.SetGlobalParameter(ctx, node, name, pairs); err != nil {
+		if _, err := c.API(ctx, node).PutGlobalParameter(name, pairs); err != nil {
 			return err
 		}
 		written[name] = true
@@ -73,7 +73,7 @@ func (c *Client) SetLostReplicas(ctx context.Context, node, member string, queue
 		if !ours || whose != member || written[name] {
 			continue
 		}
-		if err := c.ClearGlobalParameter(ctx, node, name); err != nil {
+		if _, err := c.API(ctx, node).DeleteGlobalParameter(name); err != nil {
 			return err
 		}
 	}

@@ -2,14 +2,15 @@ package rabbitmq
 
 import (
 	"bufio"
+	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"strconv"
 	"strings"
-	"syscall"
+
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
 
 	"warren/topology"
 )
@@ -26,7 +27,7 @@ type Identity struct {
 // Identity returns a node's identity. It fails unless RabbitMQ runs on the node.
 func (c *Client) Identity(ctx context.Context, node string) (Identity, error) {
 	var id Identity
-	err := c.scrape(ctx, node, "/metrics/detailed", func(s sample) {
+	err := c.scrape(ctx, node, "/metrics/detailed", "_info", func(s sample) {
 		switch s.name {
 		case "rabbitmq_identity_info":
 			id.ClusterID = s.labels["rabbitmq_cluster_permanent_id"]
@@ -62,7 +63,7 @@ func (c *Client) Raft(ctx context.Context, node string) (RaftGroups, error) {
 
 func (c *Client) raftAt(ctx context.Context, node, path string) (RaftGroups, error) {
 	groups := RaftGroups{Queues: map[QueueName]RaftGroup{}}
-	err := c.scrape(ctx, node, path, func(s sample) {
+	err := c.scrape(ctx, node, path, "_index", func(s sample) {
 		var set func(*RaftGroup)
 		switch strings.Replace(s.name, "_detailed", "", 1) {
 		case "rabbitmq_raft_commit_index", "rabbitmq_raft_log_commit_index":
@@ -95,115 +96,56 @@ type sample struct {
 	value  float64
 }
 
-// scrape reads metrics of a node.
-func (c *Client) scrape(ctx context.Context, node, path string, each func(sample)) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+// scrape reads those metrics of a node whose names end with a suffix. They need no password.
+func (c *Client) scrape(ctx context.Context, node, path, suffix string, each func(sample)) error {
+	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
 	defer cancel()
-	base, err := c.baseURL(topology.HostOfNode(node), topology.PrometheusPort)
+	request, err := c.newRequest(ctx, node, topology.PrometheusPort, http.MethodGet, path, nil)
 	if err != nil {
 		return err
 	}
-	response, err := c.request(ctx, base+path)
-	if errors.Is(err, syscall.ECONNREFUSED) && strings.HasPrefix(base, "https:") {
-		// An earlier version of Warren has deployed the node, and another has not replaced it yet. Its metrics are
-		// in plain text. They need no password.
-		response, err = c.request(ctx, "http://"+address(node, topology.PrometheusPort)+path)
-	}
+	response, err := c.config.Transport.RoundTrip(request)
 	if err != nil {
-		return err
+		return fmt.Errorf("GET %s of %s: %w", path, node, err)
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return &StatusError{Node: node, Request: "GET " + path, Status: response.StatusCode}
+		return fmt.Errorf("GET %s of %s: %s", path, node, response.Status)
 	}
-	return parseMetrics(response.Body, each)
+	return parseMetrics(response.Body, suffix, each)
 }
 
-// request asks for what needs no password.
-func (c *Client) request(ctx context.Context, url string) (*http.Response, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return nil, err
-	}
-	return c.http.Do(request)
-}
-
-// parseMetrics reads Prometheus' text format. It skips lines that it can't read, unless all are such:
-// the name of one queue must not hide the others.
-func parseMetrics(text io.Reader, each func(sample)) error {
+// parseMetrics reads Prometheus' text format line by line, because the parser keeps all that it has read, and
+// gives up at the first line that it can't read. Such lines are skipped, unless all are such: the name of one
+// queue must not hide the others.
+func parseMetrics(text io.Reader, suffix string, each func(sample)) error {
+	parser := expfmt.NewTextParser(model.LegacyValidation)
 	lines := bufio.NewScanner(text)
 	lines.Buffer(nil, 1<<20)
 	var unreadable error
 	read := false
 	for lines.Scan() {
-		line := lines.Text()
-		if line == "" || line[0] == '#' {
+		line := lines.Bytes()
+		if end := bytes.IndexAny(line, "{ "); end < 0 || !bytes.HasSuffix(line[:end], []byte(suffix)) {
 			continue
 		}
-		s, err := parseSample(line)
+		families, err := parser.TextToMetricFamilies(strings.NewReader(string(line) + "\n"))
 		if err != nil {
 			unreadable = err
 			continue
 		}
-		read = true
-		each(s)
+		for name, family := range families {
+			metric := family.GetMetric()[0]
+			s := sample{name, map[string]string{}, metric.GetUntyped().GetValue()}
+			for _, label := range metric.GetLabel() {
+				s.labels[label.GetName()] = label.GetValue()
+			}
+			read = true
+			each(s)
+		}
 	}
 	if !read && unreadable != nil {
 		return unreadable
 	}
 	return lines.Err()
-}
-
-var errSample = errors.New("not a metric")
-
-func parseSample(line string) (sample, error) {
-	s := sample{labels: map[string]string{}}
-	end := strings.IndexAny(line, "{ ")
-	if end < 0 {
-		return s, fmt.Errorf("%w: %q", errSample, line)
-	}
-	s.name, line = line[:end], line[end:]
-	if line[0] == '{' {
-		var err error
-		if line, err = parseLabels(line[1:], s.labels); err != nil {
-			return s, err
-		}
-	}
-	value, err := strconv.ParseFloat(strings.Fields(line + " ?")[0], 64)
-	if err != nil {
-		return s, fmt.Errorf("%w: %q", errSample, line)
-	}
-	s.value = value
-	return s, nil
-}
-
-// parseLabels reads labels up to the closing brace, and returns what comes after it.
-func parseLabels(text string, labels map[string]string) (rest string, err error) {
-	for {
-		text = strings.TrimLeft(text, ", ")
-		if strings.HasPrefix(text, "}") {
-			return text[1:], nil
-		}
-		name, quoted, found := strings.Cut(text, `="`)
-		if !found {
-			return "", fmt.Errorf("%w: %q", errSample, text)
-		}
-		var value strings.Builder
-		i := 0
-		for ; i < len(quoted) && quoted[i] != '"'; i++ {
-			if quoted[i] == '\\' && i+1 < len(quoted) {
-				i++
-				if quoted[i] == 'n' {
-					value.WriteByte('\n')
-					continue
-				}
-			}
-			value.WriteByte(quoted[i])
-		}
-		if i >= len(quoted) {
-			return "", fmt.Errorf("%w: %q", errSample, text)
-		}
-		labels[name] = value.String()
-		text = quoted[i+1:]
-	}
 }

@@ -58,14 +58,8 @@ const selfReport = `#{members => length(rabbit_nodes:all()), queues => rabbit_am
 // and so can't be asked in another way.
 func (c *Client) SelfReport(ctx context.Context, node string) (SelfReport, error) {
 	var s SelfReport
-	output, err := c.eval(ctx, node, selfReport, "--formatter", "json")
-	if err != nil {
-		return s, err
-	}
-	if err := ParseValue(output, &s); err != nil {
-		return s, fmt.Errorf("read the state of %s: %w", node, err)
-	}
-	return s, nil
+	err := c.evalJSON(ctx, node, selfReport, &s)
+	return s, err
 }
 
 // SetAddress tells a node at which address a host is, whatever its container's hosts file says. The node
@@ -76,28 +70,4 @@ func (c *Client) SetAddress(ctx context.Context, node, host string, address neti
 		`inet_db:add_host({%d,%d,%d,%d}, ["%s"]), inet_db:set_lookup([file, native]).`,
 		ip[0], ip[1], ip[2], ip[3], host))
 	return err
-}
-
-// eval evaluates an Erlang expression on a node.
-func (c *Client) eval(ctx context.Context, node, expression string, options ...string) (string, error) {
-	return c.tools.Run(ctx, Command{Tool: CTL, Node: node,
-		Args: append(append([]string{"eval"}, options...), expression)})
-}
-
-// Streams returns the replicas of all streams. It takes a command-line tool.
-func (c *Client) Streams(ctx context.Context, node string) (map[QueueName][]StreamReplica, error) {
-	output, err := c.eval(ctx, node, AllStreams, "--formatter", "json")
-	if err != nil {
-		return nil, err
-	}
-	return ParseStreams(output)
-}
-
-// QuorumGroups returns the members of all quorum queues in any series. It takes a command-line tool.
-func (c *Client) QuorumGroups(ctx context.Context, node string) (map[QueueName]Group, error) {
-	output, err := c.eval(ctx, node, AllGroups, "--formatter", "json")
-	if err != nil {
-		return nil, err
-	}
-	return ParseGroups(output)
 }

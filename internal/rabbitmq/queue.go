@@ -1,7 +1,11 @@
 package rabbitmq
 
 import (
+	"cmp"
+	"context"
 	"math"
+	"net/http"
+	"net/url"
 	"slices"
 )
 
@@ -18,7 +22,7 @@ func (q QueueName) HasNoPath() bool { return HasNoPath(q.VHost) || HasNoPath(q.N
 // names for steps in the path, however they are written.
 func HasNoPath(name string) bool { return name == "" || name == "." || name == ".." }
 
-// Queue is a queue as the management API lists it without statistics.
+// Queue is a queue as the management API lists it.
 type Queue struct {
 	VHost      string         `json:"vhost"`
 	Name       string         `json:"name"`
@@ -41,6 +45,9 @@ type Queue struct {
 	// messages.
 	Mirrors       []string `json:"slave_nodes"`
 	SyncedMirrors []string `json:"synchronised_slave_nodes"`
+	// Messages and Consumers are statistics, which only [Client.QueueWithStats] asks for.
+	Messages  int `json:"messages"`
+	Consumers int `json:"consumers"`
 }
 
 // FullName is the queue's name with its virtual host.
@@ -74,4 +81,77 @@ func (q Queue) Asked() int {
 		}
 	}
 	return 0
+}
+
+// Queues lists all queues in one answer, without statistics. Pages would be read at different times: when a
+// queue is deleted in between, another one moves to a page that was read already, and is missed. And RabbitMQ
+// sorts all queues for every page, so that 11,000 of them took 27 s by pages of 500 and 2 s at once.
+func (c *Client) Queues(ctx context.Context, node string) ([]Queue, error) {
+	return c.listQueues(ctx, node, "")
+}
+
+func (c *Client) listQueues(ctx context.Context, node, options string) ([]Queue, error) {
+	var queues []Queue
+	err := c.Do(ctx, node, c.config.ListTimeout, http.MethodGet, "queues?disable_stats=true"+options, nil, &queues)
+	return queues, err
+}
+
+// Queue returns one queue, without statistics.
+func (c *Client) Queue(ctx context.Context, node string, name QueueName) (Queue, error) {
+	return c.getQueue(ctx, node, name, "?disable_stats=true")
+}
+
+// QueueWithStats returns one queue with its messages and consumers.
+func (c *Client) QueueWithStats(ctx context.Context, node string, name QueueName) (Queue, error) {
+	// The full answer has the details of every consumer.
+	return c.getQueue(ctx, node, name, "?columns=vhost,name,type,state,durable,auto_delete,exclusive,leader,"+
+		"node,members,online,arguments,effective_policy_definition,messages,consumers")
+}
+
+func (c *Client) getQueue(ctx context.Context, node string, name QueueName, options string) (Queue, error) {
+	if name.HasNoPath() {
+		all, err := c.Queues(ctx, node)
+		if i := slices.IndexFunc(all, func(q Queue) bool { return q.FullName() == name }); i >= 0 {
+			return all[i], err
+		}
+		return Queue{}, cmp.Or[error](err, &StatusError{http.MethodGet, "queues", http.StatusNotFound, "Not Found"})
+	}
+	var queue Queue
+	err := c.Get(ctx, node, "queues/"+name.path()+options, &queue)
+	return queue, err
+}
+
+func (q QueueName) path() string { return url.PathEscape(q.VHost) + "/" + url.PathEscape(q.Name) }
+
+// CountQueues returns how many queues the cluster has, without listing them.
+func (c *Client) CountQueues(ctx context.Context, node string) (int, error) {
+	var overview struct {
+		Totals struct{ Queues int } `json:"object_totals"`
+	}
+	err := c.Get(ctx, node, "overview?disable_stats=true&columns=object_totals", &overview)
+	return overview.Totals.Queues, err
+}
+
+// Messages asks every queue that runs how many messages it has. For many queues, see [Client.QuorumGroups].
+func (c *Client) Messages(ctx context.Context, node string) (map[QueueName]int, error) {
+	queues, err := c.listQueues(ctx, node, "&enable_queue_totals=true&columns=vhost,name,messages")
+	messages := make(map[QueueName]int, len(queues))
+	for _, queue := range queues {
+		messages[queue.FullName()] = queue.Messages
+	}
+	return messages, err
+}
+
+// Consumers counts the consumers of every queue. They are statistics, for which the node asks its peers, and
+// one that is frozen keeps it waiting.
+func (c *Client) Consumers(ctx context.Context, node string) (map[QueueName]int, error) {
+	var consumers []struct{ Queue QueueName }
+	if err := c.Get(ctx, node, "consumers?columns=queue.vhost,queue.name", &consumers); err != nil {
+		return nil, err
+	}
+	count := map[QueueName]int{}
+	for _, consumer := range consumers {
+		count[consumer.Queue]++
+	}
+	return count, nil
 }

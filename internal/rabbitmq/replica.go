@@ -1,8 +1,12 @@
 package rabbitmq
 
 import (
+	"context"
 	"encoding/json"
 	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // Replica is a member of a quorum queue's Raft group as /api/queues/quorum/{vhost}/{name}/status shows it.
@@ -101,3 +105,42 @@ func (g Group) Elects() bool {
 
 // Again is the group by a second answer of its replicas.
 func (g Group) Again(replicas []Replica) Group { return Group{replicas, g.Committed, g.Term} }
+
+// Concurrency is how many requests are made of a node at a time when there are many to make. More gain
+// nothing on two cores, where 1,000 take two seconds.
+const Concurrency = 4
+
+// QuorumStatuses asks about the members of quorum queues, one queue after the other; from 3.13 on. If a
+// member lags, its queue is asked about a second time. A queue is missing in the result if the node does not
+// know it any more, or not the question. If the node fails to answer about one, it will fail for others too,
+// so no more are asked about.
+func (c *Client) QuorumStatuses(ctx context.Context, node string, queues []QueueName) (map[QueueName]Group, error) {
+	groups := make(map[QueueName]Group, len(queues))
+	var mu sync.Mutex
+	asking, ctx := errgroup.WithContext(ctx)
+	asking.SetLimit(Concurrency)
+	for _, queue := range queues {
+		asking.Go(func() error {
+			var first, second []Replica
+			err := c.Get(ctx, node, quorumPath(queue)+"/status", &first)
+			if StatusCode(err)/100 == 4 && !IsUnauthorized(err) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			group := GroupOf(first)
+			if group.Lags() && c.Get(ctx, node, quorumPath(queue)+"/status", &second) == nil {
+				group = group.Again(second)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			groups[queue] = group
+			return nil
+		})
+	}
+	err := asking.Wait()
+	return groups, err
+}
+
+func quorumPath(queue QueueName) string { return "queues/quorum/" + queue.path() }

@@ -19,7 +19,7 @@ type User struct {
 // Users lists the users.
 func (c *Client) Users(ctx context.Context, node string) ([]User, error) {
 	var users []User
-	err := c.get(ctx, node, "/api/users?columns=name,tags", &users)
+	err := c.Get(ctx, node, "users?columns=name,tags", &users)
 	return users, err
 }
 
@@ -31,10 +31,7 @@ func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
 			binary(name), binary(topology.AgentUsername)))
 		return err
 	}
-	err := c.do(ctx, http.MethodDelete, node, "/api/users/"+segment(name), nil, nil)
-	if IsNotFound(err) {
-		return nil
-	}
+	_, err := c.API(ctx, node).DeleteUser(name)
 	return err
 }
 
@@ -57,7 +54,7 @@ func (c *Client) HasUsers(ctx context.Context, node string, given UserDefinition
 
 // ImportUsers gives the cluster users, in place of those of the same names.
 func (c *Client) ImportUsers(ctx context.Context, node string, given UserDefinitions) error {
-	return c.do(ctx, http.MethodPost, node, "/api/definitions", json.RawMessage(given), nil)
+	return c.Do(ctx, node, c.config.Timeout, http.MethodPost, "definitions", json.RawMessage(given), nil)
 }
 
 // allGiven tells whether a cluster with some users has been given those who are wanted.

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/operate/cluster"
+	"warren/internal/rabbitmq"
 	"warren/verify/history"
 )
 
@@ -39,7 +39,11 @@ func TestDrainGoesOnWhileMessagesArrive(t *testing.T) {
 
 // greeting greets the broker at a listener.
 func greeting(l net.Listener) func(context.Context) error {
-	return func(ctx context.Context) error { return cluster.Greet(ctx, l.Addr().String()) }
+	return func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		return rabbitmq.Greet(ctx, new(net.Dialer).DialContext, l.Addr().String())
+	}
 }
 
 // A greeting that hangs, as one does that reaches a load balancer while it starts, does not hold up those

@@ -2,9 +2,14 @@ package cluster
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"warren/internal/rabbitmq"
+	"warren/topology"
 )
 
 // DialAMQP opens an AMQP connection to an endpoint of the stack, with the client's properties or, if they are
@@ -28,4 +33,32 @@ func (c *Cluster) DialAMQP(
 			return conn, conn.SetDeadline(deadline)
 		},
 	})
+}
+
+// greetTimeout is how long a broker may take to answer a greeting.
+const greetTimeout = time.Second
+
+// Greet returns nil if a node takes AMQP clients; see [rabbitmq.Greet].
+func (c *Cluster) Greet(ctx context.Context, node topology.NodeOutput) error {
+	return c.greet(ctx, c.amqpAddress(node))
+}
+
+// GreetBalanced is Greet through the load balancer.
+func (c *Cluster) GreetBalanced(ctx context.Context) error {
+	return c.greet(ctx, c.balancedAMQPAddress())
+}
+
+func (c *Cluster) greet(ctx context.Context, address string) error {
+	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
+	defer cancel()
+	dial := new(net.Dialer).DialContext
+	if c.tls != nil {
+		dial = (&tls.Dialer{Config: c.TLS()}).DialContext
+	}
+	return rabbitmq.Greet(ctx, dial, address)
+}
+
+// Serves reports whether a node takes AMQP clients.
+func (c *Cluster) Serves(ctx context.Context, node topology.NodeOutput) bool {
+	return c.Greet(ctx, node) == nil
 }

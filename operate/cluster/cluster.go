@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"warren/internal/engine"
+	"warren/internal/rabbitmq"
 	"warren/topology"
 )
 
@@ -23,6 +24,7 @@ type Cluster struct {
 	// places are the names of the hosts that containers are on.
 	places map[string]string
 	http   *http.Transport
+	rabbit *rabbitmq.Client
 	// tls is how clients recognise the stack; nil if it has no TLS.
 	tls *tls.Config
 }
@@ -44,7 +46,7 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open Docker client: %w", err)
 	}
-	return &Cluster{
+	c := &Cluster{
 		outputs: outputs,
 		host:    management.Hostname(),
 		engines: engines,
@@ -53,10 +55,13 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 		http: &http.Transport{
 			TLSClientConfig: config,
 			DialContext:     (&net.Dialer{Timeout: 2 * time.Second}).DialContext,
-			// A node may be paused or killed between two requests; an idle connection to it would only mislead.
-			DisableKeepAlives: true,
+			// A node may be paused or killed at any time, and an idle connection to it would only mislead. So a
+			// connection is kept for requests in a row, and no longer.
+			IdleConnTimeout: 100 * time.Millisecond, MaxIdleConnsPerHost: rabbitmq.Concurrency,
 		},
-	}, nil
+	}
+	c.rabbit = c.newRabbitMQ()
+	return c, nil
 }
 
 // Close releases the connections to the Docker engines.

@@ -96,6 +96,7 @@ func (c *Cluster) statistics(
 	if err != nil {
 		return nil, fmt.Errorf("stack output statsUrl: %w", err)
 	}
+	request.Close = true // or the load balancer would count it as a client
 	request.SetBasicAuth(c.outputs.Username, c.outputs.StatsPassword)
 	response, err := c.http.RoundTrip(request)
 	if err != nil {

@@ -4,62 +4,91 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"time"
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 
+	"warren/agent/observe"
+	"warren/internal/rabbitmq"
 	"warren/topology"
 )
 
-// RequestTimeout bounds one request to a management API. A node that has lost its peers answers late, since
-// it asks them first; one that is paused never answers.
-const RequestTimeout = 5 * time.Second
+const (
+	// RequestTimeout bounds one request to a management API. A node that has lost its peers answers late, since
+	// it asks them first; one that is paused never answers.
+	RequestTimeout = 5 * time.Second
+	// listTimeout bounds a list of all queues. RabbitMQ 4.3 took 2 s for 11,000 on two busy cores.
+	listTimeout = 20 * time.Second
+)
 
-// Management returns a client of a node's own management API, whose requests end with ctx.
+// RabbitMQ returns the client of the stack's nodes, which acts as the administrator. It reaches their
+// management API by the published ports, and their command-line tools by the Docker engines.
+func (c *Cluster) RabbitMQ() *rabbitmq.Client { return c.rabbit }
+
+func (c *Cluster) newRabbitMQ() *rabbitmq.Client {
+	return rabbitmq.New(rabbitmq.Config{
+		Username: c.outputs.Username, Password: c.outputs.Password, Locate: c.locate, Transport: c.http,
+		Tools: containerTools{c}, Timeout: RequestTimeout, ListTimeout: listTimeout,
+	})
+}
+
+// locate returns where the management API of a node is published.
+func (c *Cluster) locate(host string, port int) (address string, overTLS bool, err error) {
+	for _, node := range c.outputs.Nodes {
+		if topology.HostOfNode(node.NodeName) == host && port == topology.ManagementPort {
+			return c.address(node.Host, node.ManagementPort), c.tls != nil, nil
+		}
+	}
+	return "", false, fmt.Errorf("the stack publishes no port %d of a node %q", port, host)
+}
+
+// containerTools run RabbitMQ's command-line tools in the container of the node that they talk to. They take
+// no input.
+type containerTools struct{ cluster *Cluster }
+
+func (t containerTools) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
+	node, err := t.cluster.Node(command.Node)
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	return t.cluster.Run(ctx, node.Container, append([]string{command.Tool}, command.Args...)...)
+}
+
+// Management returns rabbit-hole's client of a node's own management API, whose requests end with ctx.
 func (c *Cluster) Management(ctx context.Context, node topology.NodeOutput) *rabbithole.Client {
-	endpoint := c.managementURL(node)
-	// NewTLSClient fails only on an endpoint that is no URL, and Open has seen to that.
-	api, err := rabbithole.NewTLSClient(endpoint, c.outputs.Username, c.outputs.Password,
-		boundTransport{ctx, c.http})
-	if err != nil {
-		panic(fmt.Sprintf("cluster: management endpoint %q: %v", endpoint, err))
-	}
-	api.SetTimeout(RequestTimeout)
-	return api
+	return c.rabbit.API(ctx, node.NodeName)
 }
 
-// boundTransport gives the requests of a client that knows no contexts one.
-type boundTransport struct {
-	ctx  context.Context
-	base http.RoundTripper
+// Get decodes what a node's management API answers to GET /api/{path}. Another answer than success is a
+// [rabbitmq.StatusError].
+func (c *Cluster) Get(ctx context.Context, node topology.NodeOutput, path string, into any) error {
+	return c.rabbit.Get(ctx, node.NodeName, path, into)
 }
 
-func (t boundTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	// http.Client puts its own deadline into the request's context; keep the earlier end of the two.
-	ctx, cancel := context.WithCancelCause(request.Context())
-	stop := context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })
-	response, err := t.base.RoundTrip(request.WithContext(ctx))
-	if err != nil {
-		stop()
-		cancel(nil)
-		return nil, err
-	}
-	response.Body = &boundBody{response.Body, func() { stop(); cancel(nil) }}
-	return response, nil
+// GetWithin is Get for an answer that takes longer than others, such as the definitions of a whole cluster.
+func (c *Cluster) GetWithin(
+	ctx context.Context, node topology.NodeOutput, timeout time.Duration, path string, into any,
+) error {
+	return c.rabbit.Do(ctx, node.NodeName, timeout, http.MethodGet, path, nil, into)
 }
 
-// ErrNoNodeAnswers says that no node's management API could be used.
-var ErrNoNodeAnswers = errors.New("no node answers")
+// Send asks a node's management API for a change. A body that is not nil is sent as JSON.
+func (c *Cluster) Send(
+	ctx context.Context, node topology.NodeOutput, timeout time.Duration, method, path string, body any,
+) error {
+	return c.rabbit.Do(ctx, node.NodeName, timeout, method, path, body, nil)
+}
 
-// FirstAnswer asks nodes in turn until one gives an answer. If none does, the error joins [ErrNoNodeAnswers]
+// FirstAnswer asks nodes in turn until one gives an answer. If none does, the error joins [observe.ErrNoNodeAnswers]
 // and those of all nodes; if ctx ends, it is the cause of that.
 func FirstAnswer[T any](
 	ctx context.Context, nodes []topology.NodeOutput, ask func(topology.NodeOutput) (T, error),
 ) (T, error) {
 	var none T
-	failures := []error{ErrNoNodeAnswers}
+	failures := []error{observe.ErrNoNodeAnswers}
 	for _, node := range nodes {
 		answer, err := ask(node)
 		if err == nil {
@@ -81,13 +110,18 @@ func (c *Cluster) AskAny(ctx context.Context, ask func(*rabbithole.Client) error
 	return err
 }
 
-// boundBody releases a request's context when its body has been read.
-type boundBody struct {
-	io.ReadCloser
-	release func()
-}
-
-func (b *boundBody) Close() error {
-	defer b.release()
-	return b.ReadCloser.Close()
+// Members returns the nodes that one node counts as members of its cluster, and those of them that it sees
+// running, by their Erlang names.
+func (c *Cluster) Members(ctx context.Context, node topology.NodeOutput) (members, running []string, err error) {
+	nodes, err := c.rabbit.Nodes(ctx, node.NodeName)
+	if err != nil {
+		return nil, nil, fmt.Errorf("ask %s for the members of its cluster: %w", node.Name, err)
+	}
+	for _, n := range nodes {
+		members = append(members, n.Name)
+		if n.Running {
+			running = append(running, n.Name)
+		}
+	}
+	return members, running, nil
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"sync"
+	"time"
 
+	"warren/agent/observe"
 	"warren/agent/plan"
+	"warren/internal/rabbitmq"
 	"warren/topology"
 )
 
@@ -19,91 +21,30 @@ const (
 	Stream  = topology.StreamQueue
 )
 
-// Queue is where a queue lives.
-type Queue struct {
-	VHost string `json:"vhost"`
-	Name  string `json:"name"`
-	// Type is [Quorum], [Classic], [Stream], or another that a plugin brings.
-	Type       string `json:"type"`
-	Durable    bool   `json:"durable"`
-	AutoDelete bool   `json:"autoDelete,omitempty"`
-	// State is as the management API tells it: "running", "minority", "down", ...
-	State string `json:"state"`
-	// Leader, Members and Online are Erlang node names. A classic queue has its one node as each of them.
-	Leader  string   `json:"leader"`
-	Members []string `json:"members"`
-	Online  []string `json:"online"`
-	// NonVoters are the members that were added and have not been promoted to voters yet, as a quorum queue
-	// tells itself (4.0 and later).
-	NonVoters []string `json:"nonVoters,omitempty"`
-	// Behind are the members of a quorum queue that lack entries of its log which were committed a look
-	// earlier, and how many they lack.
-	Behind map[string]int64 `json:"behind,omitempty"`
-	// Elects says that a quorum queue began an election between two looks at its replicas.
-	Elects bool `json:"elects,omitempty"`
-	// GroupSize is how many replicas the queue was declared with.
-	GroupSize int `json:"groupSize"`
-
-	// Messages and Consumers may be [Unknown].
-	Messages  int `json:"messages"`
-	Consumers int `json:"consumers"`
-}
-
-// Unknown is the number of messages of a queue that does not run, and the number of consumers when statistics
-// can't be had.
+// Unknown stands for a number of messages that RabbitMQ does not tell.
 const Unknown = -1
 
-// ID names the queue.
-func (q Queue) ID() plan.QueueID { return plan.QueueID{VHost: q.VHost, Name: q.Name} }
-
-// Replicated tells whether the queue has replicas, of which a majority must take part.
-func (q Queue) Replicated() bool { return q.Type == Quorum || q.Type == Stream }
-
-// HasMajority tells whether most of the voters take part. A leader that is left alone still calls itself the
-// leader, but can confirm nothing.
-func (q Queue) HasMajority() bool {
-	return plan.GroupOf(q.Members, q.Online, q.NonVoters).HasMajority()
+// Queues returns the queues of the cluster, exclusive ones left out, as one node knows them, with the
+// replicas as they are themselves.
+func (c *Cluster) Queues(ctx context.Context, node topology.NodeOutput) ([]plan.Queue, error) {
+	return observe.Queues(ctx, c.rabbit, node.NodeName)
 }
 
-// down are the states of a classic queue that does not run.
-var down = []string{"down", "stopped", "crashed", "terminated"}
-
-// Down tells whether the queue is a classic one that does not run.
-func (q Queue) Down() bool { return q.Type == Classic && slices.Contains(down, q.State) }
-
-// queueColumns asks only for the fields of [listed]. The full answer has the details of every consumer.
-const queueColumns = "?columns=vhost,name,type,state,durable,auto_delete,exclusive,leader,node,members,online,arguments,effective_policy_definition,messages,consumers"
-
-func queuePath(vhost, name string) string {
-	return "queues/" + url.PathEscape(vhost) + "/" + url.PathEscape(name)
-}
-
-// Lacks returns how many replicas the queue is missing, compared with its declaration and with what a cluster
-// of so many nodes can hold.
-func (q Queue) Lacks(nodes int) int {
-	return max(0, min(q.GroupSize, nodes)-len(q.Members))
-}
-
-// Queue returns where a queue lives, as the first node knows it that answers.
-func (c *Cluster) Queue(ctx context.Context, vhost, name string) (Queue, error) {
-	queue, err := FirstAnswer(ctx, c.outputs.Nodes, func(node topology.NodeOutput) (Queue, error) {
+// Queue returns RabbitMQ's record of a queue, from the first node that answers. The record keeps the last
+// leader until there is another one. A classic queue has its one node as leader and member.
+func (c *Cluster) Queue(ctx context.Context, vhost, name string) (rabbitmq.Queue, error) {
+	queue, err := FirstAnswer(ctx, c.outputs.Nodes, func(node topology.NodeOutput) (rabbitmq.Queue, error) {
 		return c.getQueue(ctx, node, vhost, name)
 	})
 	if err != nil {
-		return Queue{}, fmt.Errorf("find queue %q in vhost %q: %w", name, vhost, err)
+		return queue, fmt.Errorf("find queue %q in vhost %q: %w", name, vhost, err)
 	}
 	return queue, nil
 }
 
-// QueueOn returns where a queue lives, as one node knows it, with the replicas as they are themselves.
-func (c *Cluster) QueueOn(ctx context.Context, node topology.NodeOutput, vhost, name string) (Queue, error) {
-	queue, err := c.getQueue(ctx, node, vhost, name)
-	if err != nil {
-		return Queue{}, err
-	}
-	queues := []Queue{queue}
-	err = c.askReplicas(ctx, node, queues, nil)
-	return queues[0], err
+// QueueOn returns a queue as one node knows it, with the replicas as they are themselves.
+func (c *Cluster) QueueOn(ctx context.Context, node topology.NodeOutput, vhost, name string) (plan.Queue, error) {
+	return observe.Queue(ctx, c.rabbit, node.NodeName, plan.QueueID{VHost: vhost, Name: name})
 }
 
 // Leader returns the node that leads a queue. It is an error if there is none just now.
@@ -123,7 +64,7 @@ func (c *Cluster) Leader(ctx context.Context, vhost, name string) (topology.Node
 // answers, and may name itself.
 func (c *Cluster) Locate(vhost, name string) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
-		queues := make([]Queue, len(c.outputs.Nodes))
+		queues := make([]rabbitmq.Queue, len(c.outputs.Nodes))
 		failures := make([]error, len(c.outputs.Nodes))
 		var asking sync.WaitGroup
 		for i, node := range c.outputs.Nodes {
@@ -139,7 +80,7 @@ func (c *Cluster) Locate(vhost, name string) func(context.Context) (string, erro
 }
 
 // agreed is the leader that more than half of the accounts name.
-func agreed(accounts []Queue) string {
+func agreed(accounts []rabbitmq.Queue) string {
 	votes := map[string]int{}
 	for _, account := range accounts {
 		votes[account.Leader]++
@@ -150,13 +91,22 @@ func agreed(accounts []Queue) string {
 	return ""
 }
 
-// getQueue asks one node.
-func (c *Cluster) getQueue(ctx context.Context, node topology.NodeOutput, vhost, name string) (Queue, error) {
-	var record listed
-	if err := c.Get(ctx, node, queuePath(vhost, name)+queueColumns, &record); err != nil {
-		return Queue{}, err
+// getQueue asks one node for its record of a queue.
+func (c *Cluster) getQueue(
+	ctx context.Context, node topology.NodeOutput, vhost, name string,
+) (rabbitmq.Queue, error) {
+	q, err := c.rabbit.QueueWithStats(ctx, node.NodeName, rabbitmq.QueueName{VHost: vhost, Name: name})
+	switch {
+	case q.Type == Classic && q.Node != "":
+		if q.Leader, q.Members = q.Node, []string{q.Node}; q.State.Runs() {
+			q.Online = q.Members
+		}
+	case q.Type == Stream && q.Leader == "":
+		q.Leader = q.Node // that is what 3.10 calls it
 	}
-	return record.queue(), nil
+	slices.Sort(q.Members)
+	slices.Sort(q.Online)
+	return q, err
 }
 
 // Followers returns the nodes with a replica of a queue other than its leader's, in the stack's order.
@@ -174,10 +124,34 @@ func (c *Cluster) Followers(ctx context.Context, vhost, name string) ([]topology
 	return followers, nil
 }
 
-// String names the queue; the default vhost goes without saying.
-func (q Queue) String() string {
-	if q.VHost == "/" {
-		return q.Name
+// countTimeout bounds counting the messages for a refusal, which holds without the number.
+const countTimeout = 15 * time.Second
+
+// AtStake says how many messages the cluster has, for somebody who is about to lose them: "its 120 messages".
+func (c *Cluster) AtStake(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	queues, err := FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([]plan.Queue, error) {
+		return c.Queues(ctx, node)
+	})
+	if err != nil {
+		return "its messages (no node tells how many there are)"
 	}
-	return q.VHost + " " + q.Name
+	return atStake(queues)
+}
+
+// atStake counts the messages of queues. One that does not run has messages too, whatever the statistics say.
+func atStake(queues []plan.Queue) string {
+	messages, silent := 0, 0
+	for _, q := range queues {
+		if n, known := q.Messages.Get(); known && q.HasMajority() {
+			messages += n
+		} else {
+			silent++
+		}
+	}
+	if silent > 0 {
+		return fmt.Sprintf("its messages (%d of %d queues can't tell how many they have)", silent, len(queues))
+	}
+	return fmt.Sprintf("its %d messages", messages)
 }

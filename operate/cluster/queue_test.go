@@ -1,18 +1,42 @@
 package cluster
 
 import (
-	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/agent/plan"
+	"warren/internal/rabbitmq"
+	"warren/topology"
 )
 
-func decode(t *testing.T, text string) Queue {
+// answering opens a cluster whose node has one queue, and answers nothing else.
+func answering(t *testing.T, record string) (*Cluster, topology.NodeOutput) {
 	t.Helper()
-	var record listed
-	require.NoError(t, json.Unmarshal([]byte(text), &record))
-	return record.queue()
+	return serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/api/queues///q" {
+			http.NotFound(w, r)
+			return
+		}
+		fmt.Fprint(w, record)
+	})
+}
+
+func decode(t *testing.T, record string) rabbitmq.Queue {
+	t.Helper()
+	c, _ := answering(t, record)
+	queue, err := c.Queue(t.Context(), "/", "q")
+	require.NoError(t, err)
+	return queue
 }
 
 func TestQuorumQueueFromTheManagementAPI(t *testing.T) {
@@ -22,21 +46,23 @@ func TestQuorumQueueFromTheManagementAPI(t *testing.T) {
 		"arguments":{"x-quorum-initial-group-size":5}}`)
 	assert.Equal(t, []string{"rabbit@a", "rabbit@b", "rabbit@c"}, queue.Members)
 	assert.Equal(t, []string{"rabbit@b", "rabbit@c"}, queue.Online)
-	assert.Equal(t, 5, queue.GroupSize)
+	assert.Equal(t, 5, queue.Asked())
 	assert.Equal(t, 7, queue.Messages)
 }
 
 func TestHowManyReplicasAQueueAsksFor(t *testing.T) {
 	for text, want := range map[string]int{
-		`{"type":"quorum"}`: 3,
-		`{"type":"stream"}`: 3,
-		`{"type":"stream","arguments":{"x-initial-cluster-size":2}}`:                                     2,
+		`{"type":"quorum"}`:                     3,
+		`{"type":"stream","leader":"rabbit@a"}`: 3,
+		`{"type":"stream","leader":"rabbit@a","arguments":{"x-initial-cluster-size":2}}`:                 2,
 		`{"type":"quorum","arguments":{"x-quorum-initial-group-size":3,"x-quorum-target-group-size":5}}`: 5,
 		`{"type":"quorum","arguments":{"x-quorum-initial-group-size":3},
 			"effective_policy_definition":{"target-group-size":7}}`: 7,
-		`{"type":"classic","node":"rabbit@a","state":"running"}`: 1,
 	} {
-		assert.Equal(t, want, decode(t, text).GroupSize, text)
+		c, node := answering(t, text)
+		queue, err := c.QueueOn(t.Context(), node, "/", "q")
+		require.NoError(t, err)
+		assert.Equal(t, want, queue.GroupSize(), text)
 	}
 }
 
@@ -54,12 +80,8 @@ func TestStreamIsLedByItsNode(t *testing.T) {
 	assert.Equal(t, []string{"rabbit@a", "rabbit@b"}, queue.Members)
 }
 
-func TestQueueIsNamedWithItsVHostUnlessThatIsTheDefault(t *testing.T) {
-	assert.Equal(t, "q", Queue{VHost: "/", Name: "q"}.String())
-	assert.Equal(t, "orders q", Queue{VHost: "orders", Name: "q"}.String())
-}
-
 func TestAgreed(t *testing.T) {
+	type Queue = rabbitmq.Queue
 	a, b, none := Queue{Leader: "rabbit@a"}, Queue{Leader: "rabbit@b"}, Queue{}
 	for _, test := range []struct {
 		accounts []Queue
@@ -79,9 +101,206 @@ func TestAgreed(t *testing.T) {
 }
 
 func TestAQueueWithoutAMajorityIsNotTakenForEmpty(t *testing.T) {
-	all := []string{"a", "b", "c"}
-	whole := Queue{Type: Quorum, Members: all, Online: all, Messages: 50}
-	alone := Queue{Type: Quorum, Members: all, Online: all[:1]}
+	type Queue = plan.Queue
+	on, off := plan.Replica{Online: plan.Known(true)}, plan.Replica{Online: plan.Known(false)}
+	whole := Queue{Group: plan.Group{Replicas: []plan.Replica{on, on, on}}, Messages: plan.Known(50)}
+	alone := Queue{Group: plan.Group{Replicas: []plan.Replica{on, off, off}}, Messages: plan.Known(0)}
 	assert.Equal(t, "its 100 messages", atStake([]Queue{whole, whole}))
 	assert.Equal(t, "its messages (1 of 2 queues can't tell how many they have)", atStake([]Queue{whole, alone}))
+}
+
+// member is a replica as the API shows one that runs; it has written all of the log up to an index.
+func member(node, state, membership string, written, commit int) string {
+	return fmt.Sprintf(`{"Node Name":"rabbit@%s","Raft State":"%s","Membership":"%s","Last Written":%d,"Commit Index":%d}`,
+		node, state, membership, written, commit)
+}
+
+// absent is one that does not run.
+func absent(node string) string {
+	return fmt.Sprintf(`{"Node Name":"rabbit@%s","Raft State":"noproc","Membership":"","Last Written":"","Commit Index":""}`, node)
+}
+
+type nodes = []plan.NodeName
+
+func TestReplicasSayHowTheyAre(t *testing.T) {
+	type group struct {
+		Leader            plan.NodeName
+		Online, NonVoters nodes
+		Lag               int64
+	}
+	for _, test := range []struct {
+		name     string
+		replicas []string
+		want     group
+	}{
+		{"all well", []string{
+			member("a", "leader", "voter", 9, 9), member("b", "follower", "voter", 9, 8),
+			member("c", "follower", "voter", 9, 9),
+		}, group{Leader: "rabbit@a", Online: nodes{"rabbit@a", "rabbit@b", "rabbit@c"}}},
+		{"one got a snapshot, and nothing since", []string{
+			member("a", "leader", "voter", 9, 9), member("b", "follower", "voter", 9, 9),
+			`{"Node Name":"rabbit@c","Raft State":"follower","Membership":"voter","Last Written":5,"Snapshot Index":9,"Commit Index":9}`,
+		}, group{Leader: "rabbit@a", Online: nodes{"rabbit@a", "rabbit@b", "rabbit@c"}}},
+		{"half deleted", []string{absent("a"), absent("b"), absent("c")}, group{}},
+		{"a node is away", []string{member("a", "leader", "voter", 9, 9), absent("b")},
+			group{Leader: "rabbit@a", Online: nodes{"rabbit@a"}}},
+		{"a new replica", []string{member("a", "leader", "voter", 900, 900),
+			member("b", "follower", "promotable", 100, 90)}, group{
+			Leader: "rabbit@a", Online: nodes{"rabbit@a", "rabbit@b"}, NonVoters: nodes{"rabbit@b"},
+			Lag: 800,
+		}},
+		{"an election", []string{member("a", "candidate", "voter", 9, 9), member("b", "follower", "voter", 9, 9)},
+			group{Online: nodes{"rabbit@a", "rabbit@b"}}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+				if strings.HasSuffix(r.URL.Path, "/status") {
+					fmt.Fprintf(w, "[%s]", strings.Join(test.replicas, ","))
+					return
+				}
+				fmt.Fprint(w, `{"type":"quorum","members":["rabbit@a","rabbit@b","rabbit@c"],"leader":"rabbit@c",
+					"online":["rabbit@c"]}`)
+			})
+			q, err := c.QueueOn(t.Context(), node, "/", "q")
+			require.NoError(t, err)
+			assert.Equal(t, test.want, group{q.Leader, q.Online(), q.NonVoters(), q.Replicas[1].Lag})
+		})
+	}
+}
+
+// serve opens a cluster of one node whose management API is a handler.
+func serve(t *testing.T, handler http.HandlerFunc) (*Cluster, topology.NodeOutput) {
+	t.Helper()
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	at, err := url.Parse(server.URL)
+	require.NoError(t, err)
+	_, port, err := net.SplitHostPort(at.Host)
+	require.NoError(t, err)
+	node := topology.NodeOutput{Name: "a", NodeName: "rabbit@a"}
+	node.ManagementPort, err = strconv.Atoi(port)
+	require.NoError(t, err)
+	c, err := Open(topology.Outputs{ManagementURL: server.URL, Nodes: []topology.NodeOutput{node}})
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, c.Close()) })
+	return c, node
+}
+
+// TestQueuesAreAskedOneByOneOnlyForTheirReplicas lists a queue of each type. The quorum queue is busy: a
+// follower lags when it is asked first, and has by the second time what was committed then.
+func TestQueuesAreAskedOneByOneOnlyForTheirReplicas(t *testing.T) {
+	asked := map[string]int{}
+	var mu sync.Mutex // guards asked
+	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		path := r.URL.EscapedPath()
+		asked[path]++
+		switch path {
+		case "/api/queues":
+			assert.Equal(t, "true", r.URL.Query().Get("disable_stats"))
+			if r.URL.Query().Has("enable_queue_totals") {
+				fmt.Fprint(w, `[{"vhost":"b","name":"q/1","messages":7},{"vhost":"/","name":"c","messages":0}]`)
+				return
+			}
+			fmt.Fprint(w,
+				`[{"vhost":"b","name":"q/1","type":"quorum","leader":"rabbit@a","members":["rabbit@a","rabbit@b"]},
+				{"vhost":"/","name":"c","type":"classic","node":"rabbit@a","state":"running"},
+				{"vhost":"/","name":"mine","type":"classic","exclusive":true},
+				{"vhost":"/","name":"s","type":"stream","leader":"rabbit@a","members":["rabbit@a","rabbit@b"]}]`)
+		case "/api/overview":
+			fmt.Fprint(w, `{"object_totals":{"queues":4}}`)
+		case "/api/consumers":
+			fmt.Fprint(w,
+				`[{"queue":{"vhost":"b","name":"q/1"}},{"queue":{"vhost":"/","name":"s"}},{"queue":{"vhost":"b","name":"q/1"}}]`)
+		case "/api/queues/quorum/b/q%2F1/status":
+			commit := 10 * asked[path]
+			fmt.Fprintf(w, "[%s,%s]", member("a", "leader", "voter", commit, commit),
+				member("b", "follower", "voter", commit-5, 0))
+		default:
+			t.Errorf("asked for %s", path)
+		}
+	})
+	queues, err := c.Queues(t.Context(), node)
+	require.NoError(t, err)
+	require.Len(t, queues, 3)
+	assert.Equal(t, []string{"c", "s", "q/1"}, []string{queues[0].Name, queues[1].Name, queues[2].Name})
+	assert.EqualValues(t, "rabbit@a", queues[1].Leader)
+	assert.Equal(t, nodes{"rabbit@a", "rabbit@b"}, queues[1].Members())
+	assert.Equal(t, plan.Known(1), queues[1].Consumers)
+	assert.Equal(t, nodes{"rabbit@a", "rabbit@b"}, queues[2].Online())
+	assert.Zero(t, queues[2].Replicas[1].Lag)
+	assert.Equal(t, plan.Known(2), queues[2].Consumers)
+	assert.Equal(t, plan.Known(7), queues[2].Messages)
+	assert.Equal(t, 2, asked["/api/queues/quorum/b/q%2F1/status"])
+}
+
+func TestQueueThatIsGoneWhenItIsAskedKeepsWhatTheListSaid(t *testing.T) {
+	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/api/queues":
+			fmt.Fprint(w,
+				`[{"vhost":"/","name":"q","type":"quorum","leader":"rabbit@a","members":["rabbit@a"],"online":["rabbit@a"]}]`)
+		case "/api/consumers":
+			http.Error(w, "{}", http.StatusServiceUnavailable)
+		default:
+			http.Error(w, `{"error":"Object Not Found"}`, http.StatusNotFound)
+		}
+	})
+	queues, err := c.Queues(t.Context(), node)
+	require.NoError(t, err)
+	assert.EqualValues(t, "rabbit@a", queues[0].Leader)
+	assert.Zero(t, queues[0].Consumers) // nobody could be asked
+}
+
+func TestManyQueuesAreNeverAskedOneByOne(t *testing.T) {
+	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		assert.NotContains(t, r.URL.Path, "/status")
+		switch r.URL.Path {
+		case "/api/overview":
+			fmt.Fprint(w, `{"object_totals":{"queues":2000}}`)
+		case "/api/queues":
+			fmt.Fprint(w, `[{"vhost":"/","name":"q","type":"quorum"}]`)
+		default:
+			fmt.Fprint(w, "[]")
+		}
+	})
+	_, err := c.Queues(t.Context(), node)
+	require.ErrorContains(t, err, "rabbitmqctl")
+}
+
+// RabbitMQ 4.3 leaves queues that do not run out of a list with totals: here a classic queue, and a quorum
+// queue and a stream that have lost two of three nodes.
+func TestQueuesThatDoNotRunAreListed(t *testing.T) {
+	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Query().Has("enable_queue_totals"):
+			fmt.Fprint(w, `[{"messages":4,"name":"runs","vhost":"/"}]`)
+		case r.URL.Path == "/api/queues":
+			fmt.Fprint(w, `[
+{"durable":true,"exclusive":false,"name":"classic","node":"rabbit@c","state":"down","type":"classic","vhost":"/"},
+{"durable":true,"exclusive":false,"leader":"rabbit@b","members":["rabbit@a","rabbit@b","rabbit@c"],"name":"quorum",
+ "node":"rabbit@b","online":["rabbit@a"],"state":"minority","type":"quorum","vhost":"/"},
+{"durable":true,"exclusive":false,"name":"runs","node":"rabbit@a","state":"running","type":"classic","vhost":"/"},
+{"durable":true,"exclusive":false,"leader":"rabbit@b","members":["rabbit@a","rabbit@b","rabbit@c"],"name":"stream",
+ "node":"rabbit@b","online":["rabbit@a"],"state":"minority","type":"stream","vhost":"/"}]`)
+		case r.URL.Path == "/api/queues/quorum///quorum/status":
+			fmt.Fprintf(w, `[%s,
+{"Node Name":"rabbit@b","Raft State":"noconnection","Membership":"","Last Written":"","Commit Index":""},
+{"Node Name":"rabbit@c","Raft State":"noconnection","Membership":"","Last Written":"","Commit Index":""}]`,
+				member("a", "pre_vote", "voter", 6, 6))
+		default:
+			fmt.Fprint(w, "[]")
+		}
+	})
+	queues, err := c.Queues(t.Context(), node)
+	require.NoError(t, err)
+	require.Len(t, queues, 4)
+	classic, quorum, runs, stream := queues[0], queues[1], queues[2], queues[3]
+	assert.True(t, classic.Down())
+	assert.Zero(t, classic.Messages)
+	assert.Empty(t, quorum.Leader)
+	assert.Equal(t, nodes{"rabbit@a"}, quorum.Online())
+	assert.Equal(t, plan.Known(4), runs.Messages)
+	assert.Equal(t, nodes{"rabbit@a"}, stream.Online())
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/agent/observe"
 	"warren/operate/cluster"
 	"warren/test/livetest"
 )
@@ -22,16 +23,16 @@ func TestQueuesAskedTogetherSayTheSameAsOneByOne(t *testing.T) {
 	}
 	single, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
-	was := *cluster.ManyQueues
-	*cluster.ManyQueues = 1
-	t.Cleanup(func() { *cluster.ManyQueues = was })
+	was := observe.ManyCounted
+	observe.ManyCounted = 1
+	t.Cleanup(func() { observe.ManyCounted = was })
 	together, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
 	assert.Equal(t, single, together)
 	for _, queue := range together {
 		if queue.Replicated() {
-			assert.Len(t, queue.Online, 3, queue.Name)
-			assert.Contains(t, queue.Online, queue.Leader, queue.Name)
+			assert.Len(t, queue.Online(), 3, queue.Name)
+			assert.Contains(t, queue.Online(), queue.Leader, queue.Name)
 		}
 	}
 }

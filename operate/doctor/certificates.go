@@ -7,8 +7,10 @@ import (
 	"errors"
 	"time"
 
+	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
 	"warren/topology/certificate"
+	"warren/topology/monitoring"
 )
 
 // CertificateStatus is the certificate that a node or a load balancer presents to clients.
@@ -29,18 +31,13 @@ func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateS
 	}
 	var all []CertificateStatus
 	add := func(subject string, presented []*x509.Certificate, err error) {
-		status := CertificateStatus{Subject: subject}
+		status := CertificateStatus{Subject: subject, Ends: rabbitmq.Expiry(presented)}
 		var refused *tls.CertificateVerificationError
 		switch {
 		case errors.As(err, &refused):
 			status.Refused = refused.Err.Error()
 		case err != nil || len(presented) == 0:
 			return
-		}
-		for _, p := range presented {
-			if status.Ends.IsZero() || p.NotAfter.Before(status.Ends) {
-				status.Ends = p.NotAfter
-			}
 		}
 		all = append(all, status)
 	}
@@ -55,16 +52,34 @@ func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateS
 	return all
 }
 
-// checkCertificates finds certificates that clients refuse, or will soon.
-func (s Status) checkCertificates(problems *problemList) {
-	for _, c := range s.Certificates {
-		if c.Refused != "" {
-			problems.add(CertificateRefused, Failure, c.Subject, "clients refuse its certificate: %s", c.Refused)
-			continue
-		}
-		if left := c.Ends.Sub(s.Time); left < certificate.ExpiresSoon {
-			problems.add(CertificateEnds, Warning, c.Subject, "its certificate expires on %s, in %d days",
+// certificateRules find certificates that clients refuse, or will soon.
+var certificateRules = []rule[CertificateStatus]{
+	{
+		kind: "certificate-refused", final: true,
+		check: func(_ *Status, c CertificateStatus) string {
+			return when(c.Refused != "", "clients refuse its certificate: %s", c.Refused)
+		},
+		explain: explainCertificate,
+	},
+	{
+		kind: "certificate-ends", warning: true,
+		check: func(s *Status, c CertificateStatus) string {
+			left := c.Ends.Sub(s.Time)
+			return when(left < certificate.ExpiresSoon,
+				"its certificate expires on %s, in %d days",
 				c.Ends.UTC().Format(time.DateOnly), int(left.Hours()/24))
+		},
+		explain: explainCertificate,
+	},
+}
+
+func explainCertificate(e *Examination, _ CertificateStatus) (string, []string) {
+	return monitoring.RunbookCertificateFails,
+		[]string{
+			"# if warren:tlsCertificate is set:",
+			shell("pulumi", "config", "set", "--secret", "--stack", e.Stack, "warren:tlsCertificate") + " <chain.pem",
+			shell("pulumi", "config", "set", "--secret", "--stack", e.Stack, "warren:tlsKey") + " <key.pem",
+			"# in any case:",
+			e.up(),
 		}
-	}
 }

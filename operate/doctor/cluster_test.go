@@ -29,7 +29,7 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 	for _, d := range doctor.Diagnose(examination) {
 		// What other tests leave behind: leaders gather on nodes that were not restarted, and on a machine that
 		// is too busy a node comes back later than the container that looks after its membership waits.
-		assert.Contains(t, []doctor.Kind{doctor.LeadersNotSpread, doctor.HelperMissing, doctor.HelperUnhealthy},
+		assert.Contains(t, []doctor.Kind{"leaders-not-spread", "helper-missing", "helper-unhealthy"},
 			doctor.Kind(d.Name), d.Found)
 	}
 	require.NotNil(t, examination.Status.Spread)
@@ -124,7 +124,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 			run(t, "rabbitmqctl", "eval", fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`,
 				name, n.NodeName))
 		}
-		diagnosis := diagnosed(t, c, string(doctor.QueueHalfDeleted))
+		diagnosis := diagnosed(t, c, "queue-half-deleted")
 		assert.Contains(t, diagnosis.Found, name)
 		fix(t, diagnosis)
 		livetest.Healthy(t, c)
@@ -133,7 +133,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		const name = "--warren-test-stream"
 		livetest.Queue(t, c, name, map[string]any{"x-queue-type": "stream"})
 		run(t, "rabbitmq-streams", "delete_replica", "--vhost", "/", "--", name, node.NodeName)
-		diagnosis := diagnosed(t, c, string(doctor.TooFewReplicas))
+		diagnosis := diagnosed(t, c, "too-few-replicas")
 		assert.Contains(t, diagnosis.Found, name)
 		fix(t, diagnosis)
 		livetest.Healthy(t, c)
@@ -143,12 +143,12 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		run(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
 		run(t, "rabbitmq-queues", "add_member", "--vhost", "/", "--membership", "non_voter", target.Queue,
 			node.NodeName)
-		assert.Contains(t, diagnosed(t, c, string(doctor.ReplicaNotVoting)).Found, node.Name)
+		assert.Contains(t, diagnosed(t, c, "replica-not-voting").Found, node.Name)
 	})
 	t.Run("helper-down", func(t *testing.T) {
 		helper := c.Outputs().Formation
 		require.NoError(t, c.Pause(t.Context(), helper))
-		fix(t, diagnosed(t, c, string(doctor.HelperDown)))
+		fix(t, diagnosed(t, c, "helper-down"))
 		state, err := c.State(t.Context(), helper)
 		require.NoError(t, err)
 		assert.Equal(t, "running", state)
@@ -156,7 +156,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	t.Run("management-refuses", func(t *testing.T) {
 		outputs := c.Outputs()
 		run(t, "rabbitmqctl", "change_password", outputs.Username, "another")
-		diagnosis := diagnosed(t, c, string(doctor.ManagementRefuses))
+		diagnosis := diagnosed(t, c, "management-refuses")
 		run(t, "rabbitmqctl", "change_password", outputs.Username, outputs.Password)
 		assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), "list_users")
 		livetest.Healthy(t, c)
@@ -182,7 +182,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 			func(ctx context.Context) error {
 				status, err := doctor.Observe(ctx, c)
 				for _, problem := range status.Problems() {
-					if problem.Kind == doctor.LeadersNotSpread {
+					if problem.Kind == "leaders-not-spread" {
 						err = fmt.Errorf("%s", problem)
 					}
 				}
@@ -213,15 +213,15 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 			func(ctx context.Context) error {
 				status, err := doctor.Observe(ctx, c)
 				for _, p := range status.Problems() {
-					if err == nil && p.Severity == doctor.Failure && p.Kind != doctor.TooFewReplicas &&
-						p.Kind != doctor.HelperDown {
+					if err == nil && p.Severity == doctor.Failure && p.Kind != "too-few-replicas" &&
+						p.Kind != "helper-down" {
 						err = fmt.Errorf("%s", p)
 					}
 				}
 				return err
 			}))
 		for _, d := range livetest.Diagnoses(t, c) {
-			if d.Name == string(doctor.TooFewReplicas) {
+			if d.Name == "too-few-replicas" {
 				fix(t, d)
 			}
 		}

@@ -6,7 +6,6 @@ import (
 	"warren/agent/plan"
 	"warren/internal/terminal"
 	"warren/operate/cluster"
-	"warren/topology"
 )
 
 // shell is a command line of bash that runs a command with these words as they are.
@@ -35,7 +34,7 @@ func queueCommand(
 }
 
 // onHosts has commands for Docker ask the engine that has the container.
-func (e Examination) onHosts(commands []string) []string {
+func (e *Examination) onHosts(commands []string) []string {
 	const docker = "docker "
 	there := make([]string, len(commands))
 	for i, command := range commands {
@@ -68,33 +67,33 @@ func start(container, state, host string) []string {
 }
 
 // up deploys the stack.
-func (c *consultation) up() string { return shell("pulumi", "up", "--stack", c.Stack) }
+func (e *Examination) up() string { return shell("pulumi", "up", "--stack", e.Stack) }
 
 // again asks the doctor again.
-func (c *consultation) again() string { return shell("warren", "doctor", "--stack", c.Stack) }
+func (e *Examination) again() string { return shell("warren", "doctor", "--stack", e.Stack) }
 
-// status shows the replicas of a queue.
-func (c *consultation) status(queue plan.QueueID, queueType string) string {
-	if queueType == cluster.Stream {
-		return queueCommand(c.anyNode(), queue, "rabbitmq-streams", "stream_status", nil)
+// replicaStatus shows the replicas of a queue.
+func (e *Examination) replicaStatus(q *plan.Queue) string {
+	if q.Type == plan.Stream {
+		return queueCommand(e.anyNode(), q.QueueID, "rabbitmq-streams", "stream_status", nil)
 	}
-	return queueCommand(c.anyNode(), queue, "rabbitmq-queues", "quorum_status", nil)
+	return queueCommand(e.anyNode(), q.QueueID, "rabbitmq-queues", "quorum_status", nil)
 }
 
 // addReplica adds a replica of a queue on a node.
-func (c *consultation) addReplica(queue plan.QueueID, queueType string, on string) string {
-	if queueType == cluster.Stream {
-		return queueCommand(c.anyNode(), queue, "rabbitmq-streams", "add_replica", nil, on)
+func (e *Examination) addReplica(queue plan.QueueID, queueType plan.QueueType, on string) string {
+	if queueType == plan.Stream {
+		return queueCommand(e.anyNode(), queue, "rabbitmq-streams", "add_replica", nil, on)
 	}
-	return queueCommand(c.anyNode(), queue, "rabbitmq-queues", "add_member", nil, on)
+	return queueCommand(e.anyNode(), queue, "rabbitmq-queues", "add_member", nil, on)
 }
 
 // perform is a command that does an action of the planner, for a cluster that has no agents; empty if there
 // is none.
-func (c *consultation) perform(a plan.Action) string {
+func (e *Examination) perform(a plan.Action) string {
 	node := string(a.Node)
 	remote := func(tool string, words ...string) string {
-		return in(c.peerOf(node), append([]string{tool, "-n", node}, words...)...)
+		return in(e.peerOf(node), append([]string{tool, "-n", node}, words...)...)
 	}
 	switch a.Verb {
 	case plan.DrainNode:
@@ -106,36 +105,26 @@ func (c *consultation) perform(a plan.Action) string {
 	case plan.StartApp:
 		return remote("rabbitmqctl", "start_app")
 	case plan.ForgetNode:
-		return in(c.peerOf(node), "rabbitmqctl", "forget_cluster_node", node)
+		return in(e.peerOf(node), "rabbitmqctl", "forget_cluster_node", node)
 	case plan.AddReplica:
-		return c.addReplica(a.Queue, string(a.QueueType), node)
+		return e.addReplica(a.Queue, a.QueueType, node)
 	case plan.RemoveReplica:
 		if a.QueueType == plan.Stream {
-			return queueCommand(c.peerOf(node), a.Queue, "rabbitmq-streams", "delete_replica", nil, node)
+			return queueCommand(e.peerOf(node), a.Queue, "rabbitmq-streams", "delete_replica", nil, node)
 		}
-		return queueCommand(c.peerOf(node), a.Queue, "rabbitmq-queues", "delete_member", nil, node)
+		return queueCommand(e.peerOf(node), a.Queue, "rabbitmq-queues", "delete_member", nil, node)
 	default:
 		return ""
 	}
 }
 
-// nodeOf returns the node that a problem is about.
-func (c *consultation) nodeOf(p Problem) NodeStatus {
-	for _, node := range c.Status.Nodes {
-		if node.Name == p.Subject {
-			return node
-		}
-	}
-	return NodeStatus{NodeOutput: topology.NodeOutput{Name: p.Subject, Container: p.Subject}}
-}
-
 // anyNode returns a node that answers, if there is one.
-func (c *consultation) anyNode() NodeStatus { return c.peerOf("") }
+func (e *Examination) anyNode() NodeStatus { return e.peerOf("") }
 
 // peerOf returns a node other than the one with an Erlang name that answers, if there is one.
-func (c *consultation) peerOf(nodeName string) NodeStatus {
+func (e *Examination) peerOf(nodeName string) NodeStatus {
 	var peer NodeStatus
-	for _, node := range c.Status.Nodes {
+	for _, node := range e.Status.Nodes {
 		if node.NodeName != nodeName && (peer.Name == "" || node.Answers() && !peer.Answers()) {
 			peer = node
 		}

@@ -62,16 +62,16 @@ var hostile = []string{
 func commandsAbout(vhost, name string) []string {
 	e := healthy()
 	nodes := e.Status.Queues[0].Members
-	half := cluster.Queue{VHost: vhost, Name: name, Type: cluster.Quorum, GroupSize: 3, Members: nodes}
-	short := cluster.Queue{VHost: vhost + "2", Name: name, Type: cluster.Quorum, GroupSize: 3, Leader: nodes[0],
+	half := queue{VHost: vhost, Name: name, Type: cluster.Quorum, GroupSize: 3, Members: nodes}
+	short := queue{VHost: vhost + "2", Name: name, Type: cluster.Quorum, GroupSize: 3, Leader: nodes[0],
 		Members: nodes[:2], Online: nodes[:1]}
 	stream := short
 	stream.Type, stream.VHost = cluster.Stream, vhost+"3"
-	classic := cluster.Queue{VHost: vhost + "4", Name: name, Type: cluster.Classic, State: "running",
+	classic := queue{VHost: vhost + "4", Name: name, Type: cluster.Classic, State: "running",
 		Members: nodes[:1]}
-	e.Status.Queues = []cluster.Queue{half, short, stream, classic}
+	e.Status.Queues = []queue{half, short, stream, classic}
 	var commands []string
-	for _, d := range Diagnose(e) {
+	for _, d := range e.diagnose() {
 		for _, line := range d.Fix {
 			if strings.HasPrefix(line, "docker exec") && strings.Contains(line, " --vhost ") {
 				commands = append(commands, line)

@@ -7,22 +7,20 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
-	"warren/operate/cluster"
 )
 
 // away makes rabbit2 a cluster of its own, with queues of its own.
-func away(e *Examination, own []cluster.Queue) {
+func away(e *exam, own []queue) {
 	n := &e.Status.Nodes[1]
 	n.Members, n.Running, n.ClusterID = []string{"rabbit@rabbit2"}, []string{"rabbit@rabbit2"}, "its own"
-	e.Own["rabbit2"] = own
+	e.Status.own["rabbit2"] = own
 	for _, i := range []int{0, 2} {
 		e.Status.Nodes[i].Running = except(e.Status.Nodes[i].Running, n.NodeName)
 	}
 }
 
 // forget makes the peers of rabbit2 forget it, while it does not know.
-func forget(e *Examination) {
+func forget(e *exam) {
 	for _, i := range []int{0, 2} {
 		e.Status.Nodes[i].Members = []string{"rabbit@rabbit1", "rabbit@rabbit3"}
 		e.Status.Nodes[i].Running = e.Status.Nodes[i].Members
@@ -30,7 +28,7 @@ func forget(e *Examination) {
 }
 
 // stray makes rabbit9, which is none of the stack's nodes, a member of the cluster.
-func stray(e *Examination, runs bool) {
+func stray(e *exam, runs bool) {
 	for i := range e.Status.Nodes {
 		n := &e.Status.Nodes[i]
 		n.Members = append([]string{"rabbit@rabbit9"}, n.Members...)
@@ -41,7 +39,7 @@ func stray(e *Examination, runs bool) {
 }
 
 // byHand makes the cluster one that Pulumi did not deploy.
-func byHand(e *Examination) { e.Status.Helpers = nil }
+func byHand(e *exam) { e.Status.Helpers = nil }
 
 // destructive are commands after which something is gone.
 var destructive = regexp.MustCompile(`\b(reset|force_reset|forget_cluster_node|delete_queue|delete_member|delete_replica|purge_queue|rm|volume)\b`)
@@ -68,7 +66,7 @@ func TestNothingIsDestroyedWithoutAWarning(t *testing.T) {
 			if !deployed {
 				byHand(&e)
 			}
-			for _, d := range Diagnose(e) {
+			for _, d := range e.diagnose() {
 				// Whether a member may go is decided by the planner, and without a loss.
 				if d.Name != "not-in-stack" {
 					assert.True(t, warned(d.Fix), "%s: %q", d.Name, d.Fix)
@@ -82,11 +80,11 @@ func TestNothingIsDestroyedWithoutAWarning(t *testing.T) {
 func TestNodeWithQueuesOfItsOwnIsNeverReset(t *testing.T) {
 	for _, deployed := range []bool{true, false} {
 		e := healthy()
-		away(&e, []cluster.Queue{{VHost: "/", Name: "orders", Type: "quorum", Messages: 7}})
+		away(&e, []queue{{VHost: "/", Name: "orders", Type: "quorum"}})
 		if !deployed {
 			byHand(&e)
 		}
-		d := find(t, Diagnose(e), Inconsistent, "rabbit2")
+		d := find(t, e.diagnose(), Inconsistent, "rabbit2")
 		assert.NotContains(t, strings.Join(d.Fix, "\n"), "reset")
 		assert.Contains(t, d.Means, "Nothing is done to it: rabbit@rabbit2 is a cluster of its own and has queues")
 	}
@@ -101,7 +99,7 @@ func TestNodeThatDoesNotRunIsNeverReset(t *testing.T) {
 		if !deployed {
 			byHand(&e)
 		}
-		d := find(t, Diagnose(e), Inconsistent, "rabbit2")
+		d := find(t, e.diagnose(), Inconsistent, "rabbit2")
 		for _, line := range d.Fix {
 			assert.False(t, destructive.MatchString(line) && !strings.HasPrefix(line, "#"), line)
 		}
@@ -112,8 +110,8 @@ func TestNodeOfUnknownQueuesIsNeverReset(t *testing.T) {
 	e := healthy()
 	byHand(&e)
 	away(&e, nil)
-	delete(e.Own, "rabbit2")
-	d := find(t, Diagnose(e), Inconsistent, "rabbit2")
+	delete(e.Status.own, "rabbit2")
+	d := find(t, e.diagnose(), Inconsistent, "rabbit2")
 	assert.NotContains(t, strings.Join(d.Fix, "\n"), " reset")
 	assert.Contains(t, d.Means, "It may have the only copy of something")
 }
@@ -121,8 +119,8 @@ func TestNodeOfUnknownQueuesIsNeverReset(t *testing.T) {
 func TestEmptyNodeOfAClusterByHandMayBeReset(t *testing.T) {
 	e := healthy()
 	byHand(&e)
-	away(&e, []cluster.Queue{})
-	d := find(t, Diagnose(e), Inconsistent, "rabbit2")
+	away(&e, []queue{})
+	d := find(t, e.diagnose(), Inconsistent, "rabbit2")
 	fix := strings.Join(d.Fix, "\n")
 	assert.Contains(t, fix, "docker exec warren-test-rabbit2 rabbitmqctl reset")
 	assert.Less(t, strings.Index(fix, "this deletes what only rabbit2 has"),
@@ -132,11 +130,11 @@ func TestEmptyNodeOfAClusterByHandMayBeReset(t *testing.T) {
 func TestMemberThatMayNotLeaveIsNotForgotten(t *testing.T) {
 	e := healthy()
 	stray(&e, true)
-	e.Status.Queues = append(e.Status.Queues, cluster.Queue{
+	e.Status.Queues = append(e.Status.Queues, queue{
 		VHost: "/", Name: "$(rm -rf)", Type: "classic", Durable: true, State: "running",
 		Leader: "rabbit@rabbit9", Members: []string{"rabbit@rabbit9"}, Online: []string{"rabbit@rabbit9"},
 	})
-	d := find(t, Diagnose(e), "not-in-stack", "rabbit@rabbit9")
+	d := find(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
 	assert.Contains(t, d.Means, "It is not removed: rabbit@rabbit9 can't leave: it alone has")
 	assert.Contains(t, d.Means, `delete_queue --vhost / --if-empty --if-unused -- '$(rm -rf)'`)
 	assert.NotContains(t, strings.Join(d.Fix, "\n"), "forget_cluster_node")
@@ -145,18 +143,18 @@ func TestMemberThatMayNotLeaveIsNotForgotten(t *testing.T) {
 func TestMemberThatMayLeave(t *testing.T) {
 	e := healthy()
 	stray(&e, true)
-	d := find(t, Diagnose(e), "not-in-stack", "rabbit@rabbit9")
+	d := find(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
 	assert.Contains(t, d.Means, "Next: drain rabbit@rabbit9")
 	assert.Equal(t, []string{"pulumi up --stack test"}, d.Fix)
 
 	byHand(&e)
-	d = find(t, Diagnose(e), "not-in-stack", "rabbit@rabbit9")
+	d = find(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
 	assert.Equal(t, "docker exec warren-test-rabbit1 rabbitmq-upgrade -n rabbit@rabbit9 drain", d.Fix[0])
 
 	e = healthy()
 	byHand(&e)
 	stray(&e, false)
-	d = find(t, Diagnose(e), "not-in-stack", "rabbit@rabbit9")
+	d = find(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
 	assert.Equal(t, "docker exec warren-test-rabbit1 rabbitmqctl forget_cluster_node rabbit@rabbit9", d.Fix[0])
 }
 
@@ -171,7 +169,7 @@ func TestMemberCannotLeaveAMinority(t *testing.T) {
 	}
 	e.Status.Nodes[2].Running = []string{"rabbit@rabbit3"}
 	e.Status.Queues[0].Leader, e.Status.Queues[0].Online = "", []string{"rabbit@rabbit3"}
-	d := find(t, Diagnose(e), "not-in-stack", "rabbit@rabbit9")
+	d := find(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
 	for _, line := range d.Fix {
 		assert.NotContains(t, line, "forget_cluster_node")
 	}
@@ -181,7 +179,7 @@ func TestMemberCannotLeaveAMinority(t *testing.T) {
 func TestMembersAreThoseThatMostNodesName(t *testing.T) {
 	e := healthy()
 	forget(&e)
-	view := viewOf(e)
+	view := e.Status.observed().state
 	assert.True(t, view.Nodes[0].Member.Is(true))
 	assert.True(t, view.Nodes[1].Member.Is(false))
 }
@@ -189,12 +187,11 @@ func TestMembersAreThoseThatMostNodesName(t *testing.T) {
 func TestViewIsOfTheClusterThatMostNodesAreIn(t *testing.T) {
 	e := healthy()
 	away(&e, nil)
-	view := viewOf(e)
+	view := e.Status.observed().state
 	require.Len(t, view.Nodes, 3)
 	assert.Equal(t, "home", view.ClusterID)
 	assert.True(t, view.Nodes[0].Alone.Is(false))
 	assert.True(t, view.Nodes[1].Alone.Is(true))
 	assert.True(t, view.Nodes[1].OwnQueues.Is(0))
 	assert.True(t, view.QueuesKnown)
-	assert.Len(t, view.Metadata.Group.Replicas, 3)
 }

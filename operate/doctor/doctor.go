@@ -7,14 +7,20 @@
 package doctor
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"warren/agent/observe"
+	"warren/operate/cluster"
 )
 
 // Diagnosis is one thing that is wrong.
 type Diagnosis struct {
-	// Name is the kind of the problem, such as "cookie-mismatch". All kinds of package health are diagnoses,
-	// together with the ones named here.
+	// Name is the kind of the problem, such as "cookie-mismatch".
 	Name     string   `json:"name"`
 	Severity Severity `json:"severity"`
 	// Found says what was seen, and where.
@@ -37,30 +43,24 @@ const (
 
 // Diagnose says what is wrong, causes before their consequences.
 func Diagnose(e Examination) []Diagnosis {
-	c := newConsultation(e)
 	var diagnoses []Diagnosis
-	if len(e.Leftovers) > 0 {
+	found := map[Kind]bool{LeftByFault: len(e.Leftovers) > 0}
+	if found[LeftByFault] {
 		diagnoses = append(diagnoses, leftByFault(e))
 	}
 	problems := e.Status.Problems()
-	diagnoses = append(diagnoses, c.inconsistent(problems)...)
-	kinds := map[Kind]bool{}
-	for _, problem := range problems {
-		kinds[problem.Kind] = true
+	diagnoses = append(diagnoses, e.inconsistent(problems)...)
+	for _, p := range problems {
+		found[p.Kind] = true
 	}
-	for _, problem := range problems {
-		if problem.Kind == MembershipDiffers {
+	for _, p := range problems {
+		if p.Kind == membershipDiffers {
 			continue // said in one piece by inconsistent
 		}
-		explain, known := explanations[problem.Kind]
-		if !known {
-			explain = unexplained
-		}
-		means, fix := explain(c, problem)
-		fix = e.onHosts(fix)
+		means, fix := p.explain(&e)
 		diagnoses = append(diagnoses, Diagnosis{
-			Name: string(problem.Kind), Severity: problem.Severity, Found: problem.String(), Means: means, Fix: fix,
-			Consequence: c.explained(kinds, problem),
+			Name: string(p.Kind), Severity: p.Severity, Found: p.String(), Means: means, Fix: e.onHosts(fix),
+			Consequence: slices.ContainsFunc(p.causes, func(cause Kind) bool { return found[cause] }),
 		})
 	}
 	slices.SortStableFunc(diagnoses, func(a, b Diagnosis) int { return rank(a) - rank(b) })
@@ -79,48 +79,6 @@ func rank(d Diagnosis) int {
 	}
 }
 
-// explained tells whether a problem follows from another one.
-func (c *consultation) explained(found map[Kind]bool, problem Problem) bool {
-	leftovers := len(c.Leftovers) > 0
-	has := func(kinds ...Kind) bool {
-		return slices.ContainsFunc(kinds, func(k Kind) bool { return found[k] })
-	}
-	nodeGone := has(NodeMissing, NodeDown, NodePaused, NodeBooting,
-		AppStopped, NodeWithoutQueues,
-		NodeDrained, CookieMismatch, Partition, MembershipDiffers)
-	switch problem.Kind {
-	case ReplicaOffline, QueueNoLeader, QueueDown, ServerWronglyUp:
-		return nodeGone
-	case NothingConfirmed:
-		return has(QueueNoLeader, ElectionsRepeat, MemoryAlarm, DiskAlarm)
-	case ManagementSilent: // it is asked over TLS
-		return nodeGone || has(CertificateRefused)
-	case LoadBalancerDown:
-		return c.runsWithRefusedCertificate(problem.Subject)
-	case QueuesUnknown:
-		return nodeGone || has(ManagementRefuses, CertificateRefused)
-	case Partition:
-		return has(CookieMismatch, MembershipDiffers) || leftovers
-	case SeriesDiffers:
-		return has(VersionMismatch)
-	case ServerDown, NodePaused, HelperDown:
-		return leftovers
-	default:
-		return false
-	}
-}
-
-// runsWithRefusedCertificate tells whether a load balancer runs, and can't be asked because of its
-// certificate.
-func (c *consultation) runsWithRefusedCertificate(container string) bool {
-	runs := slices.ContainsFunc(c.Status.LoadBalancers, func(b LoadBalancerStatus) bool {
-		return b.Container == container && b.State == "running"
-	})
-	return runs && slices.ContainsFunc(c.Status.Certificates, func(s CertificateStatus) bool {
-		return s.Subject == container && s.Refused != ""
-	})
-}
-
 func leftByFault(e Examination) Diagnosis {
 	return Diagnosis{
 		Name: LeftByFault, Severity: Failure,
@@ -129,4 +87,59 @@ func leftByFault(e Examination) Diagnosis {
 			"in progress, ignore this.",
 		Fix: []string{shell("warren", "doctor", "--heal", "--stack", e.Stack)},
 	}
+}
+
+// Examination is what the doctor looks at.
+type Examination struct {
+	Status Status
+	// Leftovers are what injected faults have left behind, a line each.
+	Leftovers []string
+	// Stack is the stack's name, for commands.
+	Stack string
+	// Network is the name of the cluster's network, for commands.
+	Network string
+	// EngineOptions are the options with which the command docker reaches a container, by its name, for
+	// commands. A container that is not in it is on this machine.
+	EngineOptions map[string][]string
+}
+
+// FindLeftovers finds what injected faults have left behind, a line each. Package fault, which doctor can't
+// import, has one.
+type FindLeftovers func(context.Context, *cluster.Cluster) ([]string, error)
+
+// Examine looks at a cluster. What cannot be looked at because of what is wrong is left out.
+func Examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (Examination, error) {
+	e, err := examine(ctx, c, leftovers)
+	if err != nil {
+		return e, fmt.Errorf("examine stack %q: %w", c.Stack(), err)
+	}
+	return e, nil
+}
+
+func examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (Examination, error) {
+	e := Examination{Stack: c.Stack(), Network: c.Outputs().Network, EngineOptions: c.EngineOptions()}
+	var group errgroup.Group
+	group.Go(func() (err error) {
+		e.Status, err = observeStatus(ctx, c, observe.Full, true)
+		return err
+	})
+	group.Go(func() (err error) {
+		e.Leftovers, err = leftovers(ctx, c)
+		return err
+	})
+	if err := group.Wait(); err != nil {
+		return e, err
+	}
+	// Where connections land says something only if a node could be left out.
+	serving := e.Status.nodeNames(func(n NodeStatus) bool { return n.AMQP })
+	if len(serving) > 1 && e.Status.LoadBalancer.Error == "" {
+		spread, err := MeasureSpread(ctx, c)
+		if ctx.Err() != nil {
+			return e, context.Cause(ctx)
+		}
+		if err == nil { // else the load balancer or the cluster has a problem that its status shows
+			e.Status.Spread = spread
+		}
+	}
+	return e, nil
 }

@@ -15,11 +15,10 @@ import (
 )
 
 // healthy is the examination of a cluster of three nodes with nothing wrong.
-func healthy() Examination {
+func healthy() exam {
 	erlang := []string{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"}
-	e := Examination{Stack: "test", Network: "warren-test", Administrator: "admin",
-		Own: map[string][]cluster.Queue{}}
-	e.Status.Series = "4.3"
+	var e exam
+	e.Status.Series, e.Status.Username, e.Status.own = "4.3", "admin", map[string][]queue{}
 	balancer := LoadBalancerStatus{
 		LoadBalancerOutput: topology.LoadBalancerOutput{Container: "warren-test-haproxy"},
 	}
@@ -43,7 +42,7 @@ func healthy() Examination {
 	e.Status.Helpers = append(e.Status.Helpers, HelperStatus{
 		Container: "warren-test-formation", Role: topology.RoleFormation, State: "running", Health: "healthy",
 	})
-	e.Status.Queues = []cluster.Queue{{
+	e.Status.Queues = []queue{{
 		VHost: "/", Name: "ha_queue", Type: "quorum", Durable: true, GroupSize: 3, Leader: erlang[0],
 		Members: erlang, Online: erlang,
 	}}
@@ -51,7 +50,7 @@ func healthy() Examination {
 }
 
 // gone makes rabbit2 a node that does not answer.
-func gone(e *Examination, state string, runtime bool) {
+func gone(e *exam, state string, runtime bool) {
 	const i = 1
 	n := &e.Status.Nodes[i]
 	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, Runtime: runtime, Error: "no answer"}
@@ -75,7 +74,7 @@ func except(names []string, name string) []string {
 }
 
 func TestHealthyClusterGetsNoDiagnosis(t *testing.T) {
-	assert.Empty(t, Diagnose(healthy()))
+	assert.Empty(t, healthy().diagnose())
 }
 
 // diagnosisTest is a diagnosis, and what makes a healthy cluster have it.
@@ -83,198 +82,196 @@ type diagnosisTest struct {
 	name  string
 	found string // part of what was found
 	fix   string // part of the commands
-	spoil func(*Examination)
+	spoil func(*exam)
 }
 
 // diagnosisTests provoke every diagnosis.
 func diagnosisTests() []diagnosisTest {
 	return []diagnosisTest{
-		{"node-missing", "rabbit2", "pulumi up --stack test", func(e *Examination) {
+		{"node-missing", "rabbit2", "pulumi up --stack test", func(e *exam) {
 			gone(e, cluster.StateMissing, false)
 		}},
-		{"node-down", "rabbit2", "docker start warren-test-rabbit2", func(e *Examination) {
+		{"node-down", "rabbit2", "docker start warren-test-rabbit2", func(e *exam) {
 			gone(e, "exited", false)
 		}},
-		{"node-paused", "rabbit2", "docker unpause warren-test-rabbit2", func(e *Examination) {
+		{"node-paused", "rabbit2", "docker unpause warren-test-rabbit2", func(e *exam) {
 			gone(e, "paused", false)
 		}},
-		{"node-not-up", "rabbit2", "docker logs --tail 50 warren-test-rabbit2", func(e *Examination) {
+		{"node-not-up", "rabbit2", "docker logs --tail 50 warren-test-rabbit2", func(e *exam) {
 			gone(e, "running", false)
 		}},
-		{"app-stopped", "rabbit2", "docker restart warren-test-rabbit2", func(e *Examination) {
+		{"app-stopped", "rabbit2", "docker restart warren-test-rabbit2", func(e *exam) {
 			gone(e, "running", true)
 		}},
-		{"amqp-silent", "rabbit2", "rabbitmq-diagnostics listeners", func(e *Examination) {
+		{"amqp-silent", "rabbit2", "rabbitmq-diagnostics listeners", func(e *exam) {
 			e.Status.Nodes[1].AMQP = false
 		}},
-		{"node-drained", "rabbit2", "rabbitmq-upgrade revive", func(e *Examination) {
+		{"node-drained", "rabbit2", "rabbitmq-upgrade revive", func(e *exam) {
 			e.Status.Nodes[1].Drained = true
 		}},
-		{"wrong-type", "rabbit2", "with a new one instead of rabbit2", func(e *Examination) {
+		{"wrong-type", "rabbit2", "with a new one instead of rabbit2", func(e *exam) {
 			e.Status.Nodes[1].Type = topology.RAM
 		}},
 		{"partition", "rabbit2: has no connection to rabbit1, rabbit3", "docker network inspect warren-test",
-			func(e *Examination) {
+			func(e *exam) {
 				e.Status.Nodes[1].Running = []string{"rabbit@rabbit2"}
 			}},
 		{"partition", "recorded a partition from rabbit1", "docker restart warren-test-rabbit2",
-			func(e *Examination) {
+			func(e *exam) {
 				e.Status.Nodes[1].Partitions = []string{"rabbit@rabbit1"}
 			}},
-		{"memory-alarm", "rabbit2", "memory_breakdown", func(e *Examination) {
+		{"memory-alarm", "rabbit2", "memory_breakdown", func(e *exam) {
 			e.Status.Nodes[1].MemoryAlarm = true
 		}},
 		{"disk-alarm", "rabbit2", "docker exec warren-test-rabbit2 df -h /var/lib/rabbitmq",
-			func(e *Examination) { e.Status.Nodes[1].DiskAlarm = true }},
-		{"memory-low", "rabbit2", "warren:memoryLimit", func(e *Examination) {
+			func(e *exam) { e.Status.Nodes[1].DiskAlarm = true }},
+		{"memory-low", "rabbit2", "warren:memoryLimit", func(e *exam) {
 			e.Status.Nodes[1].MemoryUsed, e.Status.Nodes[1].MemoryLimit = 9, 10
 		}},
-		{"disk-low", "rabbit2", "df -h", func(e *Examination) {
+		{"disk-low", "rabbit2", "df -h", func(e *exam) {
 			e.Status.Nodes[1].DiskFree, e.Status.Nodes[1].DiskFreeLimit = 11, 10
 		}},
-		{"descriptors-low", "rabbit2", "warren:connectionMax", func(e *Examination) {
+		{"descriptors-low", "rabbit2", "warren:connectionMax", func(e *exam) {
 			e.Status.Nodes[1].Descriptors = Usage{Used: 9, Limit: 10}
 		}},
-		{"processes-low", "rabbit2", "list_connections", func(e *Examination) {
+		{"processes-low", "rabbit2", "list_connections", func(e *exam) {
 			e.Status.Nodes[1].Processes = Usage{Used: 9, Limit: 10}
 		}},
-		{"connections-low", "rabbit2", "warren:connectionMax", func(e *Examination) {
+		{"connections-low", "rabbit2", "warren:connectionMax", func(e *exam) {
 			e.Status.Nodes[1].Connections, e.Status.ConnectionMax = 9, 10
 		}},
-		{"nothing-confirmed", "get no confirms", "warren status --queues", func(e *Examination) {
+		{"nothing-confirmed", "get no confirms", "warren status --queues", func(e *exam) {
 			e.Status.Publishers = Publishers{Active: 1, Unconfirmed: 1}
 		}},
 		{"cookie-mismatch", "rabbit2", "docker restart warren-test-rabbit2",
-			func(e *Examination) { e.Status.Nodes[1].CookieDigest = "another" }},
+			func(e *exam) { e.Status.Nodes[1].CookieDigest = "another" }},
 		{"cookie-unreadable", "rabbit2", "docker restart warren-test-rabbit2",
-			func(e *Examination) { e.Status.Nodes[1].CookieDigest = "" }},
+			func(e *exam) { e.Status.Nodes[1].CookieDigest = "" }},
 		{"inconsistent-membership", "rabbit2: does not count rabbit1, rabbit3", "pulumi up --stack test",
-			func(e *Examination) {
+			func(e *exam) {
 				away(e, nil)
 			}},
 		{"inconsistent-membership", "rabbit1: does not count rabbit2", "pulumi up --stack test", forget},
 		{"inconsistent-membership", "rabbit1: does not count rabbit2", "docker restart warren-test-rabbit2",
-			func(e *Examination) {
+			func(e *exam) {
 				gone(e, "running", true)
 				forget(e)
 			}},
 		{"not-in-stack", "rabbit@rabbit9: is a member of the cluster according to", "pulumi up --stack test",
-			func(e *Examination) {
+			func(e *exam) {
 				stray(e, true)
 			}},
 		{"management-refuses", "rabbit2", "pulumi stack output password --show-secrets --stack test | " +
 			"docker exec -i warren-test-rabbit2 rabbitmqctl change_password admin",
-			func(e *Examination) {
+			func(e *exam) {
 				gone(e, "running", true)
 				e.Status.Nodes[1].AMQP, e.Status.Nodes[1].Refuses = true, true
 			}},
-		{"node-without-queues", "rabbit2", "docker restart warren-test-rabbit2", func(e *Examination) {
+		{"node-without-queues", "rabbit2", "docker restart warren-test-rabbit2", func(e *exam) {
 			gone(e, "running", true)
 			e.Status.Nodes[1].AMQP, e.Status.Nodes[1].Refuses, e.Status.Nodes[1].WithoutQueues = true, true, true
 		}},
-		{"management-silent", "rabbit2", "rabbitmq-diagnostics check_running", func(e *Examination) {
+		{"management-silent", "rabbit2", "rabbitmq-diagnostics check_running", func(e *exam) {
 			gone(e, "running", true)
 			e.Status.Nodes[1].AMQP = true
 		}},
-		{"version-mismatch", "rabbit2", "pulumi up --stack test", func(e *Examination) {
+		{"version-mismatch", "rabbit2", "pulumi up --stack test", func(e *exam) {
 			e.Status.Nodes[1].Version = "4.2.1"
 		}},
-		{"series-differs", "rabbit2: runs RabbitMQ 4.3.6", "pulumi up --stack test", func(e *Examination) {
+		{"series-differs", "rabbit2: runs RabbitMQ 4.3.6", "pulumi up --stack test", func(e *exam) {
 			e.Status.Series = "4.4"
 		}},
-		{"feature-flag-mismatch", "rabbit2", "rabbitmqctl enable_feature_flag all", func(e *Examination) {
+		{"feature-flag-mismatch", "rabbit2", "rabbitmqctl enable_feature_flag all", func(e *exam) {
 			e.Status.Nodes[1].FeatureFlags = []string{"quorum_queue"}
 		}},
-		{"queues-unknown", "no node answers", "fix the problems of the nodes", func(e *Examination) {
+		{"queues-unknown", "no node answers", "fix the problems of the nodes", func(e *exam) {
 			e.Status.QueuesError = "no node answers"
 		}},
 		{"queue-half-deleted", "ha_queue: is half deleted", "rabbitmqctl delete_queue --vhost / -- ha_queue",
-			func(e *Examination) {
+			func(e *exam) {
 				e.Status.Queues[0].Leader, e.Status.Queues[0].Online = "", nil
 			}},
-		{"queue-down", "legacy: is down", "docker logs --tail 50 warren-test-rabbit1", func(e *Examination) {
+		{"queue-down", "legacy: is down", "docker logs --tail 50 warren-test-rabbit1", func(e *exam) {
 			e.Status.Queues = append(e.Status.Queues,
-				cluster.Queue{VHost: "/", Name: "legacy", Type: "classic", State: "down",
+				queue{VHost: "/", Name: "legacy", Type: "classic", State: "down",
 					Members: []string{"rabbit@rabbit1"}})
 		}},
-		{"replica-not-voting", "rabbit3 do not vote", "quorum_status --vhost / -- ha_queue", func(e *Examination) {
+		{"replica-not-voting", "rabbit3 do not vote", "quorum_status --vhost / -- ha_queue", func(e *exam) {
 			e.Status.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
 		}},
-		{"elections-repeat", "began an election", "docker stats", func(e *Examination) {
+		{"elections-repeat", "began an election", "docker stats", func(e *exam) {
 			e.Status.Queues[0].Elects = true
 			e.Status.Queues = slices.Repeat(e.Status.Queues[:1], 10)
 		}},
-		{"replica-behind", "rabbit3 lacks 1000", "quorum_status --vhost / -- ha_queue", func(e *Examination) {
+		{"replica-behind", "rabbit3 lacks 1000", "quorum_status --vhost / -- ha_queue", func(e *exam) {
 			e.Status.Queues[0].Behind = map[string]int64{"rabbit@rabbit3": 1000}
 		}},
 		{"replica-offline", "events: its replicas on rabbit3", "rabbitmq-streams stream_status --vhost / -- " +
-			"events", func(e *Examination) {
+			"events", func(e *exam) {
 			e.Status.Queues = append(e.Status.Queues, e.Status.Queues[0])
 			e.Status.Queues[1].Type, e.Status.Queues[1].Name, e.Status.Queues[1].Online =
 				"stream", "events", e.Status.Queues[0].Online[:2]
 		}},
 		{"too-few-replicas", "events: has 2 of 3", "rabbitmq-streams add_replica --vhost / -- events " +
-			"rabbit@rabbit3", func(e *Examination) {
+			"rabbit@rabbit3", func(e *exam) {
 			e.Status.Queues = append(e.Status.Queues, e.Status.Queues[0])
 			q := &e.Status.Queues[1]
 			q.Type, q.Name, q.Members, q.Online = "stream", "events", q.Members[:2], q.Online[:2]
 		}},
-		{"helper-missing", "warren-test-rabbit2-membership", "pulumi up --stack test", func(e *Examination) {
+		{"helper-missing", "warren-test-rabbit2-membership", "pulumi up --stack test", func(e *exam) {
 			e.Status.Helpers[1].State = "missing"
 		}},
-		{"helper-down", "warren-test-formation", "pulumi up --stack test", func(e *Examination) {
+		{"helper-down", "warren-test-formation", "pulumi up --stack test", func(e *exam) {
 			e.Status.Helpers[3].State = "exited"
 		}},
-		{"helper-down", "warren-test-formation", "docker unpause warren-test-formation", func(e *Examination) {
+		{"helper-down", "warren-test-formation", "docker unpause warren-test-formation", func(e *exam) {
 			e.Status.Helpers[3].State = "paused"
 		}},
 		{"helper-unhealthy", "warren-test-rabbit1-membership", "logs --tail 50 warren-test-rabbit1-membership",
-			func(e *Examination) { e.Status.Helpers[0].Health = "unhealthy" }},
-		{"certificate-ends", "certificate expires on", "pulumi up --stack test", func(e *Examination) {
+			func(e *exam) { e.Status.Helpers[0].Health = "unhealthy" }},
+		{"certificate-ends", "certificate expires on", "pulumi up --stack test", func(e *exam) {
 			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Ends: e.Status.Time.Add(3600e9)}}
 		}},
-		{"certificate-refused", "clients refuse", "pulumi up --stack test", func(e *Examination) {
+		{"certificate-refused", "clients refuse", "pulumi up --stack test", func(e *exam) {
 			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Refused: "it has expired"}}
 		}},
-		{"outputs-incomplete", "older version", "pulumi up --stack test", func(e *Examination) {
-			e.Status.Helpers, e.Status.OutputsIncomplete = nil, true
-		}},
 		{"queue-without-leader", "ha_queue", "rabbitmq-queues quorum_status --vhost / -- ha_queue",
-			func(e *Examination) { e.Status.Queues[0].Leader = "" }},
-		{"replica-offline", "rabbit3", "docker restart warren-test-rabbit3", func(e *Examination) {
+			func(e *exam) { e.Status.Queues[0].Leader = "" }},
+		{"replica-offline", "rabbit3", "docker restart warren-test-rabbit3", func(e *exam) {
 			e.Status.Queues[0].Online = e.Status.Queues[0].Online[:2]
 		}},
 		{"too-few-replicas", "has 1 of 3 replicas", "add_member --vhost / -- ha_queue rabbit@rabbit3",
-			func(e *Examination) {
+			func(e *exam) {
 				e.Status.Queues[0].Members, e.Status.Queues[0].Online =
 					e.Status.Queues[0].Members[:1], e.Status.Queues[0].Online[:1]
 			}},
 		{"not-replicated", "legacy: a classic queue", "rabbitmqctl delete_queue --vhost / --if-empty --if-unused " +
-			"-- legacy", func(e *Examination) {
+			"-- legacy", func(e *exam) {
 			e.Status.Queues = append(e.Status.Queues,
-				cluster.Queue{VHost: "/", Name: "legacy", Type: "classic", Members: []string{"rabbit@rabbit1"}})
+				queue{VHost: "/", Name: "legacy", Type: "classic", State: "running",
+					Members: []string{"rabbit@rabbit1"}})
 		}},
-		{"leaders-not-spread", "rabbit1", "rabbitmq-queues rebalance quorum", func(e *Examination) {
+		{"leaders-not-spread", "rabbit1", "rabbitmq-queues rebalance quorum", func(e *exam) {
 			e.Status.Queues = append(e.Status.Queues, e.Status.Queues[0], e.Status.Queues[0])
 		}},
-		{"load-balancer-down", "exited", "docker start warren-test-haproxy", func(e *Examination) {
+		{"load-balancer-down", "exited", "docker start warren-test-haproxy", func(e *exam) {
 			e.Status.LoadBalancers[0].Error = "container exited"
 		}},
-		{"server-down", "rabbit2: serves", "docker restart warren-test-haproxy", func(e *Examination) {
+		{"server-down", "rabbit2: serves", "docker restart warren-test-haproxy", func(e *exam) {
 			e.Status.LoadBalancers[0].Servers[1].Status = "DOWN"
 		}},
 		{"server-wrongly-up", "rabbit2: does not serve", "docker restart warren-test-haproxy",
-			func(e *Examination) {
+			func(e *exam) {
 				e.Status.Nodes[1].AMQP = false
 			}},
-		{"server-missing", "rabbit3", "pulumi up --stack test", func(e *Examination) {
+		{"server-missing", "rabbit3", "pulumi up --stack test", func(e *exam) {
 			e.Status.LoadBalancers[0].Servers = e.Status.LoadBalancers[0].Servers[:2]
 		}},
-		{"connections-not-spread", "rabbit2", "docker restart warren-test-haproxy", func(e *Examination) {
+		{"connections-not-spread", "rabbit2", "docker restart warren-test-haproxy", func(e *exam) {
 			e.Status.Spread = &Spread{Opened: 4,
 				Nodes: []NodeSpread{{Node: "rabbit1", Landed: 4}, {Node: "rabbit2"}}}
 		}},
-		{"left-by-fault", "rabbit2: packet filters", "warren doctor --heal --stack test", func(e *Examination) {
+		{"left-by-fault", "rabbit2: packet filters", "warren doctor --heal --stack test", func(e *exam) {
 			e.Leftovers = []string{"rabbit2: packet filters in the chain WARREN-FAULT"}
 		}},
 	}
@@ -285,7 +282,7 @@ func TestDiagnoses(t *testing.T) {
 		t.Run(test.name+" "+test.found, func(t *testing.T) {
 			e := healthy()
 			test.spoil(&e)
-			diagnosis := find(t, Diagnose(e), test.name, test.found)
+			diagnosis := find(t, e.diagnose(), test.name, test.found)
 			assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), test.fix)
 			assert.NotEmpty(t, diagnosis.Means)
 		})
@@ -304,7 +301,7 @@ func TestAHelpersRoleSaysWhatIsMissingWithoutIt(t *testing.T) {
 			e := healthy()
 			e.Status.Helpers = append(e.Status.Helpers,
 				HelperStatus{Container: "warren-test-helper", Role: role, State: state})
-			assert.Contains(t, find(t, Diagnose(e), name, "warren-test-helper").Means, means)
+			assert.Contains(t, find(t, e.diagnose(), name, "warren-test-helper").Means, means)
 		}
 	}
 }
@@ -339,10 +336,10 @@ func TestEachLoadBalancerHasItsOwnProblems(t *testing.T) {
 	second.Container, second.Servers = "warren-test-haproxy-h2", slices.Clone(second.Servers)
 	second.Servers[1].Status = "DOWN"
 	e.Status.LoadBalancers = append(e.Status.LoadBalancers, second)
-	assert.Contains(t, find(t, Diagnose(e), "server-down", "rabbit2").Fix,
+	assert.Contains(t, find(t, e.diagnose(), "server-down", "rabbit2").Fix,
 		"docker restart warren-test-haproxy-h2")
 	e.Status.LoadBalancers[1].Error = "container exited"
-	assert.Contains(t, find(t, Diagnose(e), "load-balancer-down", "haproxy-h2").Fix,
+	assert.Contains(t, find(t, e.diagnose(), "load-balancer-down", "haproxy-h2").Fix,
 		"docker start warren-test-haproxy-h2")
 }
 
@@ -358,27 +355,24 @@ func find(t *testing.T, diagnoses []Diagnosis, name, found string) Diagnosis {
 	return Diagnosis{}
 }
 
-func TestEveryKindOfProblemIsExplainedAndTested(t *testing.T) {
+func TestEveryKindOfProblemIsTested(t *testing.T) {
 	tested := map[string]bool{}
 	for _, test := range diagnosisTests() {
 		tested[test.name] = true
 	}
-	for _, kind := range Kinds() {
-		if kind == MembershipDiffers {
+	for _, kind := range allKinds() {
+		if kind == "membership-differs" {
 			kind = Inconsistent // which it becomes
-		} else {
-			assert.Contains(t, explanations, kind)
 		}
 		assert.True(t, tested[string(kind)], kind)
 	}
-	assert.True(t, tested[LeftByFault])
 }
 
 func TestCausesComeBeforeTheirConsequences(t *testing.T) {
 	e := healthy()
 	gone(&e, "exited", false)
 	e.Status.LoadBalancers[0].Servers[1].Status = "UP"
-	diagnoses := Diagnose(e)
+	diagnoses := e.diagnose()
 	require.Len(t, diagnoses, 3)
 	assert.Equal(t, "node-down", diagnoses[0].Name)
 	assert.False(t, diagnoses[0].Consequence)
@@ -393,14 +387,14 @@ func TestAStoppedLoadBalancerIsNoConsequenceOfACertificate(t *testing.T) {
 		balancer := &e.Status.LoadBalancers[0]
 		balancer.State, balancer.Error = state, "does not answer"
 		e.Status.Certificates = []CertificateStatus{{Subject: balancer.Container, Refused: "it has expired"}}
-		assert.Equal(t, follows, find(t, Diagnose(e), "load-balancer-down", balancer.Container).Consequence, state)
+		assert.Equal(t, follows, find(t, e.diagnose(), "load-balancer-down", balancer.Container).Consequence, state)
 	}
 }
 
 func TestPartitionIsAConsequenceOfAnotherCookie(t *testing.T) {
 	e := healthy()
 	e.Status.Nodes[1].CookieDigest, e.Status.Nodes[1].Running = "another", []string{"rabbit@rabbit2"}
-	diagnoses := Diagnose(e)
+	diagnoses := e.diagnose()
 	assert.Equal(t, "cookie-mismatch", diagnoses[0].Name)
 	assert.True(t, find(t, diagnoses, "partition", "rabbit2").Consequence)
 }
@@ -413,7 +407,7 @@ func TestNodeOfItsOwnClusterIsToldOnce(t *testing.T) {
 		e.Status.Nodes[i].Running = e.Status.Nodes[i].Members
 	}
 	var names []string
-	for _, d := range Diagnose(e) {
+	for _, d := range e.diagnose() {
 		names = append(names, d.Name)
 	}
 	assert.Equal(t, []string{Inconsistent}, names)

@@ -2,12 +2,14 @@ package doctor
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
 
 	"warren/operate/cluster"
 	"warren/topology"
+	"warren/topology/monitoring"
 )
 
 // HelperStatus is the state of a container that looks after the cluster or watches it. Clusters that Pulumi
@@ -51,13 +53,6 @@ func helpersOf(outputs topology.Outputs) []HelperStatus {
 	return helpers
 }
 
-// outputsIncomplete tells whether outputs were written by a version of Warren that did not name the stack
-// and its helpers. Those of a cluster that Warren did not make have another network.
-func outputsIncomplete(outputs topology.Outputs) bool {
-	return outputs.Stack != "" && topology.StackOfNetwork(outputs.Network) == outputs.Stack &&
-		len(helpersOf(outputs)) < len(outputs.Nodes)+2
-}
-
 func observeHelpers(ctx context.Context, c *cluster.Cluster) ([]HelperStatus, error) {
 	helpers := helpersOf(c.Outputs())
 	group, ctx := errgroup.WithContext(ctx)
@@ -78,27 +73,72 @@ func observeHelpers(ctx context.Context, c *cluster.Cluster) ([]HelperStatus, er
 // OK tells whether the helper is at work.
 func (h HelperStatus) OK() bool { return h.State == stateRunning && h.Health != "unhealthy" }
 
-func (s Status) checkHelpers(problems *problemList) {
-	if s.OutputsIncomplete {
-		problems.add(OutputsIncomplete, Warning, "",
-			"the stack's outputs do not name its helpers: they were written by an older version of Warren")
+// helperRules say whether a helper is at work.
+var helperRules = []rule[HelperStatus]{
+	{
+		kind: "helper-missing", final: true,
+		check: func(_ *Status, h HelperStatus) string {
+			return when(h.State == cluster.StateMissing, "%s does not exist", h.describe())
+		},
+		explain: func(e *Examination, h HelperStatus) (string, []string) {
+			return withoutHelper(h.Role), []string{e.up()}
+		},
+	},
+	{
+		kind: "helper-down", final: true,
+		causes: []Kind{LeftByFault},
+		check: func(_ *Status, h HelperStatus) string {
+			return when(h.State != stateRunning, "%s is %s", h.describe(), h.State)
+		},
+		explain: func(e *Examination, h HelperStatus) (string, []string) {
+			means := withoutHelper(h.Role)
+			switch h.State {
+			case "paused":
+				return means, []string{shell("docker", "unpause", h.Container)}
+			case cluster.StateUnreachable:
+				return means, []string{"# start the host that it is on"}
+			}
+			if watches(h.Role) {
+				return means, []string{logs(h.Container), shell("docker", "start", h.Container)}
+			}
+			// Not by hand: one of an interrupted deployment would go on with that.
+			return means, []string{logs(h.Container), e.up()}
+		},
+	},
+	{
+		kind: "helper-unhealthy",
+		check: func(_ *Status, h HelperStatus) string {
+			return when(!h.OK(), "%s runs, but its health check fails%s", h.describe(), because(h.Reason))
+		},
+		explain: func(e *Examination, h HelperStatus) (string, []string) {
+			return monitoring.RunbookHelperUnhealthy, []string{logs(h.Container), e.up()}
+		},
+	},
+}
+
+func (h HelperStatus) describe() string {
+	if h.Node != "" {
+		return descriptions[h.Role] + " of " + h.Node
 	}
-	for _, helper := range s.Helpers {
-		what := descriptions[helper.Role]
-		if helper.Node != "" {
-			what += " of " + helper.Node
-		}
-		switch {
-		case helper.OK():
-		case helper.State == cluster.StateMissing:
-			problems.add(HelperMissing, Failure, helper.Container, "%s does not exist", what)
-		case helper.State != stateRunning:
-			problems.add(HelperDown, Failure, helper.Container, "%s is %s", what, helper.State)
-		default:
-			problems.add(HelperUnhealthy, Failure, helper.Container, "%s runs, but its health check fails%s",
-				what, because(helper.Reason))
-		}
+	return descriptions[h.Role]
+}
+
+// withoutHelper says what it means that a helper of a role is gone.
+func withoutHelper(role string) string {
+	switch {
+	case role == topology.RoleVirtualAddress:
+		return monitoring.RunbookAddressHelperGone
+	case watches(role):
+		return monitoring.RunbookMonitoringGone
+	default:
+		return monitoring.RunbookHelperGone
 	}
+}
+
+// watches tells whether a container is part of the stack's monitoring.
+func watches(role string) bool {
+	return slices.Contains([]string{topology.RolePrometheus, topology.RoleAlertmanager, topology.RoleGrafana},
+		role)
 }
 
 // because appends what a health check has said to a sentence.

@@ -4,16 +4,18 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"warren/agent/observe"
+	"warren/agent/plan"
+	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -24,21 +26,25 @@ const execTimeout = 5 * time.Second
 
 // Observe looks at every node, queue and load-balanced server. Nodes that do not answer are part of the
 // answer, not an error: it fails only when the Docker Engine does or ctx ends.
-func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) { return observe(ctx, c, true) }
+func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) {
+	return observeStatus(ctx, c, observe.Quick, true)
+}
 
-// observe is Observe that may leave out the publishers, whose statistics are costly and some seconds old.
-func observe(ctx context.Context, c *cluster.Cluster, publishers bool) (Status, error) {
+// observeStatus is Observe that may leave out the publishers, whose statistics are costly and some seconds old.
+func observeStatus(
+	ctx context.Context, c *cluster.Cluster, detail observe.Detail, publishers bool,
+) (Status, error) {
 	status := Status{
 		Time: time.Now(), Nodes: make([]NodeStatus, len(c.Nodes())),
-		OutputsIncomplete: outputsIncomplete(c.Outputs()),
-		Series:            c.Outputs().RabbitMQSeries, Username: c.Outputs().Username,
+		Series: c.Outputs().RabbitMQSeries, Username: c.Outputs().Username,
 		ConnectionMax: c.Outputs().ConnectionMax,
 	}
+	probes := make([]observe.Probe, len(c.Nodes()))
 	nonce := rand.Text()
 	group, groupCtx := errgroup.WithContext(ctx)
 	for i, node := range c.Nodes() {
 		group.Go(func() (err error) {
-			status.Nodes[i], err = observeNode(groupCtx, c, node, nonce)
+			status.Nodes[i], probes[i], err = observeNode(groupCtx, c, node, nonce)
 			return err
 		})
 	}
@@ -61,27 +67,17 @@ func observe(ctx context.Context, c *cluster.Cluster, publishers bool) (Status, 
 		return Status{}, fmt.Errorf("observe the cluster: %w", err)
 	}
 	status.LoadBalancer = status.LoadBalancers[0]
-	for i := range status.Nodes {
-		status.Nodes[i].Drained = slices.ContainsFunc(status.Nodes, func(peer NodeStatus) bool {
-			return slices.Contains(peer.drainedPeers, status.Nodes[i].NodeName)
-		})
-		status.Nodes[i].WithoutQueues = status.withoutQueues(status.Nodes[i])
+	var connections map[string]int
+	var asking sync.WaitGroup
+	answering := status.answering()
+	asking.Go(func() { connections, _ = countConnections(ctx, c, answering, "") }) // else there seem to be none
+	if publishers && len(answering) > 0 {
+		asking.Go(func() { status.Publishers = observePublishers(ctx, c, answering[0]) })
 	}
-	// Queues and connections are the same whichever node is asked, as long as the nodes see each other. Ask
-	// the one that sees most of them.
-	asked := slices.Clone(status.Nodes)
-	slices.SortStableFunc(asked, func(a, b NodeStatus) int { return len(b.Running) - len(a.Running) })
-	status.QueuesError = cluster.ErrNoNodeAnswers.Error()
-	for _, node := range asked {
-		if !node.Answers() {
-			continue
-		}
-		if err := observeContents(ctx, c, node.NodeOutput, publishers, &status); err != nil {
-			status.QueuesError = err.Error()
-			continue
-		}
-		status.QueuesError = ""
-		break
+	status.setState(observe.FromOutside(ctx, c.RabbitMQ(), probes, detail))
+	asking.Wait()
+	for i, n := range status.Nodes {
+		status.Nodes[i].Connections = connections[n.NodeName]
 	}
 	if err := ctx.Err(); err != nil {
 		return Status{}, fmt.Errorf("observe the cluster: %w", context.Cause(ctx))
@@ -109,221 +105,183 @@ func observeLoadBalancer(
 	return status, nil
 }
 
+// observeNode probes a node by its Docker engine, and asks its own management API how it sees itself and its
+// peers.
 func observeNode(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string,
-) (NodeStatus, error) {
-	status := NodeStatus{NodeOutput: node}
+) (NodeStatus, observe.Probe, error) {
 	state, err := c.State(ctx, node.Container)
-	if status.State = string(state); err != nil {
-		return status, err
-	}
-	if status.State != stateRunning {
+	status := NodeStatus{NodeOutput: node, State: string(state)}
+	probe := observe.Probe{Name: plan.NodeName(node.NodeName)}
+	if err != nil || status.State != stateRunning {
 		status.Error = "container " + status.State
-		return status, nil
+		return status, probe, err
 	}
-	var group errgroup.Group
-	group.Go(func() error {
-		found, err := probe(ctx, c, node, nonce)
-		if err != nil { // a busy engine says nothing about the node: ask it as a client does
-			serves := c.Serves(ctx, node)
-			found, status.unprobed = probed{runtime: serves, amqp: serves}, true
+	var inside sync.WaitGroup
+	inside.Go(func() {
+		if output, err := runProbe(ctx, c, node, nonce); err == nil {
+			status.CookieDigest = parseProbe(output, &probe)
+			return
 		}
-		status.Runtime, status.AMQP, status.CookieDigest = found.runtime, found.amqp, found.cookieDigest
-		return nil
+		// A busy engine says nothing about the node: ask it as a client does.
+		serves := c.Serves(ctx, node)
+		probe.VM, probe.AMQP, status.unprobed = serves, serves, true
 	})
-	group.Go(func() error { return observeView(ctx, c, node, &status) })
-	if err := group.Wait(); err != nil {
-		status.Error = err.Error()
-		var answer *cluster.StatusError
-		status.Refuses = errors.As(err, &answer) && answer.Code == http.StatusUnauthorized
-	}
-	return status, nil
-}
-
-// probed is what can be seen from inside a node's container without an Erlang virtual machine of one's own.
-type probed struct {
-	runtime, amqp bool
-	cookieDigest  string
-}
-
-// probeScript tries the ports that are its arguments and prints "up" or "down" for each, and then a digest
-// of the Erlang cookie in the file that is its name. The cookie stays in the container, and out of the
-// arguments of commands. The nonce makes the digest one that nobody can look up or compare with another one
-// later.
-const probeScript = `nonce=$1
-for port in "${@:2}"; do
-  (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null && echo up || echo down
-done
-cookie=$(<"$0") && [[ $cookie ]] && printf '%s %s' "$nonce" "$cookie" | sha256sum`
-
-// probe looks into a node's container. A published port accepts connections even when nothing listens
-// behind it, so the listeners are tried from inside; and RabbitMQ logs a warning about clients that leave
-// after the greeting, so they leave before it.
-func probe(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string) (probed, error) {
-	ctx, cancel := context.WithTimeout(ctx, execTimeout)
-	defer cancel()
-	result, err := c.Exec(ctx, node.Container, "bash", "-c", probeScript, topology.DataCookiePath,
-		nonce, strconv.Itoa(topology.DistributionPort), strconv.Itoa(topology.AMQPPort))
+	overview, err := c.RabbitMQ().Overview(ctx, node.NodeName)
+	inside.Wait()
+	status.Runtime, status.AMQP, status.WithoutQueues = probe.VM, probe.AMQP, probe.AMQP && probe.WithoutQueues()
 	if err != nil {
-		return probed{}, err
+		status.Error, status.Refuses = err.Error(), rabbitmq.IsUnauthorized(err)
+		return status, probe, nil
 	}
-	return parseProbe(result.Stdout), nil
+	probe.Identity, probe.Members = &overview.Identity, overview.Members
+	status.setOverview(overview)
+	return status, probe, nil
 }
 
-func parseProbe(output string) probed {
-	lines := strings.SplitN(output, "\n", 3)
-	if len(lines) < 3 {
-		return probed{}
-	}
-	digest, _, _ := strings.Cut(lines[2], " ")
-	return probed{runtime: lines[0] == "up", amqp: lines[1] == "up", cookieDigest: strings.TrimSpace(digest)}
-}
-
-// observeView asks a node's own management API how it sees itself and its peers.
-func observeView(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, status *NodeStatus,
-) error {
-	var overview struct {
-		Version       string `json:"rabbitmq_version"`
-		ErlangVersion string `json:"erlang_version"`
-	}
-	var nodes []struct {
-		Name           string            `json:"name"`
-		Type           topology.NodeType `json:"type"`
-		Running        bool              `json:"running"`
-		Partitions     []string          `json:"partitions"`
-		Drained        bool              `json:"being_drained"`
-		MemoryAlarm    bool              `json:"mem_alarm"`
-		MemoryUsed     int64             `json:"mem_used"`
-		MemoryLimit    int64             `json:"mem_limit"`
-		DiskAlarm      bool              `json:"disk_free_alarm"`
-		DiskFree       reading           `json:"disk_free"`
-		DiskFreeLimit  int64             `json:"disk_free_limit"`
-		Uptime         int64             `json:"uptime"` // milliseconds
-		Descriptors    reading           `json:"fd_used"`
-		MaxDescriptors reading           `json:"fd_total"`
-		Processes      reading           `json:"proc_used"`
-		MaxProcesses   reading           `json:"proc_total"`
-	}
-	var flags []struct {
-		Name  string `json:"name"`
-		State string `json:"state"`
-	}
-	var parameters []struct {
-		Name  string `json:"name"`
-		Value any    `json:"value"`
-	}
-	var group errgroup.Group
-	group.Go(func() error {
-		return c.Get(ctx, node, "overview?disable_stats=true&columns=rabbitmq_version,erlang_version", &overview)
-	})
-	group.Go(func() error {
-		return c.Get(ctx, node,
-			"nodes?columns=name,type,running,partitions,being_drained,mem_alarm,mem_used,mem_limit,"+
-				"disk_free_alarm,disk_free,disk_free_limit,uptime,fd_used,fd_total,proc_used,proc_total", &nodes)
-	})
-	group.Go(func() error { return c.Get(ctx, node, "feature-flags", &flags) })
-	group.Go(func() error { return c.Get(ctx, node, "global-parameters", &parameters) })
-	if err := group.Wait(); err != nil {
-		return err
-	}
-	status.Version, status.ErlangVersion = overview.Version, overview.ErlangVersion
-	for _, flag := range flags {
+// setOverview fills in what the node's management API has said.
+func (n *NodeStatus) setOverview(o rabbitmq.Overview) {
+	n.Version, n.ErlangVersion, n.ClusterID = o.Version, o.ErlangVersion, o.ClusterID
+	for _, flag := range o.Flags {
 		if flag.State == "enabled" {
-			status.FeatureFlags = append(status.FeatureFlags, flag.Name)
+			n.FeatureFlags = append(n.FeatureFlags, flag.Name)
 		}
 	}
-	slices.Sort(status.FeatureFlags)
-	for _, parameter := range parameters {
-		if id, isText := parameter.Value.(string); isText && parameter.Name == "internal_cluster_id" {
-			status.ClusterID = id
+	for _, m := range o.Members {
+		n.Members = append(n.Members, m.Name)
+		if m.Running {
+			n.Running = append(n.Running, m.Name)
 		}
-	}
-	for _, n := range nodes {
-		status.Members = append(status.Members, n.Name)
-		if n.Running {
-			status.Running = append(status.Running, n.Name)
-		}
-		if n.Drained {
-			status.drainedPeers = append(status.drainedPeers, n.Name)
-		}
-		if n.Name != node.NodeName {
+		if m.Name != n.NodeName {
 			continue
 		}
-		status.ActualType, status.Partitions = n.Type, n.Partitions
-		status.MemoryAlarm, status.MemoryUsed, status.MemoryLimit = n.MemoryAlarm, n.MemoryUsed, n.MemoryLimit
-		status.DiskAlarm, status.DiskFree, status.DiskFreeLimit = n.DiskAlarm, int64(n.DiskFree), n.DiskFreeLimit
-		status.Uptime = time.Duration(n.Uptime) * time.Millisecond
-		status.Descriptors = Usage{int64(n.Descriptors), int64(n.MaxDescriptors)}
-		status.Processes = Usage{int64(n.Processes), int64(n.MaxProcesses)}
+		n.ActualType, n.Partitions = m.Type, m.Partitions
+		n.MemoryAlarm, n.MemoryUsed, n.MemoryLimit = m.MemoryAlarm, int64(m.MemoryUsed), int64(m.MemoryLimit)
+		n.DiskAlarm, n.DiskFree, n.DiskFreeLimit = m.DiskAlarm, int64(m.DiskFree), int64(m.DiskFreeLimit)
+		n.Uptime = time.Duration(m.UptimeMillis) * time.Millisecond
+		n.Descriptors = Usage{int64(m.Descriptors), int64(m.MaxDescriptors)}
+		n.Processes = Usage{int64(m.Processes), int64(m.MaxProcesses)}
 	}
-	slices.Sort(status.Members)
-	slices.Sort(status.Running)
-	return nil
+	slices.Sort(n.FeatureFlags)
+	slices.Sort(n.Members)
+	slices.Sort(n.Running)
 }
 
-// reading is a number, or a string such as "NaN" which the API gives until the first measurement.
-type reading int64
-
-func (r *reading) UnmarshalJSON(data []byte) error {
-	var n int64
-	if json.Unmarshal(data, &n) == nil {
-		*r = reading(n)
+// setState fills in what the observer has made of the nodes' probes, which are in the order of the nodes.
+func (s *Status) setState(state plan.State, queuesError error) {
+	s.state, s.Queues = state, state.Queues
+	if queuesError != nil {
+		s.QueuesError = queuesError.Error()
 	}
-	return nil
-}
-
-// observeContents asks one node for the cluster's queues and connections, and counts them per node.
-func observeContents(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, publishers bool, status *Status,
-) error {
-	var connections []struct {
-		Node string `json:"node"`
-	}
-	var queues []cluster.Queue
-	var group errgroup.Group
-	group.Go(func() error { return c.Get(ctx, node, "connections?columns=node", &connections) })
-	if publishers {
-		group.Go(func() error {
-			status.Publishers = observePublishers(ctx, c, node)
-			return nil
-		})
-	}
-	group.Go(func() (err error) {
-		queues, err = c.Queues(ctx, node)
-		return err
-	})
-	if err := group.Wait(); err != nil {
-		return err
-	}
-	status.Queues = queues
-	for i := range status.Nodes {
-		n := &status.Nodes[i]
-		for _, connection := range connections {
-			if connection.Node == n.NodeName {
-				n.Connections++
-			}
-		}
-		for _, queue := range queues {
-			if queue.Leader == n.NodeName {
-				n.Leaders++
-			}
-			if slices.Contains(queue.Members, n.NodeName) {
+	for i := range s.Nodes {
+		n, observed := &s.Nodes[i], &s.state.Nodes[i]
+		observed.Container = plan.Known(n.State != cluster.StateMissing)
+		n.Drained = observed.State == plan.Maintenance
+		for _, q := range s.Queues {
+			home := slices.Contains(homes(&q), observed.Name)
+			if home {
 				n.Replicas++
 			}
+			if q.Leader == observed.Name || home && !q.Replicated() {
+				n.Leaders++
+			}
 		}
 	}
-	return nil
 }
 
-// View returns the nodes that one node counts as members of its cluster, and those of them that it sees
-// running.
-func View(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
-) (members, running []string, err error) {
-	var status NodeStatus
-	if err := observeView(ctx, c, node, &status); err != nil {
-		return nil, nil, fmt.Errorf("ask %s for its view of the cluster: %w", node.Name, err)
+// answering returns the nodes that answer, those first that see most of the others.
+func (s *Status) answering() []topology.NodeOutput {
+	nodes := slices.Clone(s.Nodes)
+	slices.SortStableFunc(nodes, func(a, b NodeStatus) int { return len(b.Running) - len(a.Running) })
+	var answering []topology.NodeOutput
+	for _, n := range nodes {
+		if n.Answers() {
+			answering = append(answering, n.NodeOutput)
+		}
 	}
-	return status.Members, status.Running, nil
+	return answering
+}
+
+// probeScript sees what can be seen inside a node's container without an Erlang virtual machine of its own.
+// It prints a line each: "up" or "down" for two ports, the answer of the agent at a third port if there is
+// one, and a digest of the Erlang cookie in the file that is its name. The cookie stays in the container, and
+// out of the arguments of commands. The nonce makes the digest one that nobody can look up or compare with
+// another one later.
+const probeScript = `nonce=$1
+for port in "$2" "$3"; do
+  (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null && echo up || echo down
+done
+answer=$(exec 2>/dev/null 3<>"/dev/tcp/127.0.0.1/$4" && printf 'GET /status HTTP/1.0\r\n\r\n' >&3 &&
+  read -r -d '' -t 1 text <&3; printf %s "$text")
+printf '%s\n' "${answer##*$'\n'}"
+cookie=$(<"$0") && [[ $cookie ]] && printf '%s %s' "$nonce" "$cookie" | sha256sum`
+
+// runProbe runs probeScript in a node's container. A published port accepts connections even when nothing
+// listens behind it, so the listeners are tried from inside; and RabbitMQ logs a warning about clients that
+// leave after the greeting, so they leave before it.
+func runProbe(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, execTimeout)
+	defer cancel()
+	result, err := c.Exec(ctx, node.Container, "bash", "-c", probeScript, topology.DataCookiePath, nonce,
+		strconv.Itoa(topology.DistributionPort), strconv.Itoa(topology.AMQPPort), strconv.Itoa(topology.AgentPort))
+	return result.Stdout, err
+}
+
+// parseProbe reads what probeScript prints.
+func parseProbe(output string, probe *observe.Probe) (cookieDigest string) {
+	lines := strings.SplitN(output, "\n", 4)
+	if len(lines) < 4 {
+		return ""
+	}
+	probe.VM, probe.AMQP = lines[0] == "up", lines[1] == "up"
+	if json.Unmarshal([]byte(lines[2]), &probe.Agent) != nil {
+		probe.Agent = nil
+	}
+	digest, _, _ := strings.Cut(lines[3], " ")
+	return strings.TrimSpace(digest)
+}
+
+// Publishers counts the channels that publish with confirms just now, and those of them that get none.
+type Publishers struct {
+	Active      int `json:"active"`
+	Unconfirmed int `json:"unconfirmed"`
+}
+
+// channel is a channel as the management API lists it. Its rates are those of the last five seconds, and 0
+// until there are two samples.
+type channel struct {
+	Confirms    bool `json:"confirm"`
+	Outstanding int  `json:"messages_unconfirmed"`
+	// IdleSince is there once nothing has happened in the channel for a second or more.
+	IdleSince any `json:"idle_since"`
+	Stats     struct {
+		Published struct{ Rate float64 } `json:"publish_details"`
+		Confirmed struct{ Rate float64 } `json:"confirm_details"`
+	} `json:"message_stats"`
+}
+
+// observePublishers counts none if the statistics can't be had, as while a node is frozen.
+func observePublishers(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) Publishers {
+	var channels []channel
+	if c.Get(ctx, node, "channels?columns=confirm,messages_unconfirmed,idle_since,"+
+		"message_stats.publish_details,message_stats.confirm_details", &channels) != nil {
+		return Publishers{}
+	}
+	return countPublishers(channels)
+}
+
+func countPublishers(channels []channel) (p Publishers) {
+	for _, c := range channels {
+		// A single message may have been on its way when the sample was taken.
+		published := c.Stats.Published.Rate
+		waits := published >= 1 || c.Outstanding > 0 && (published > 0 || c.IdleSince != nil)
+		switch {
+		case c.Stats.Confirmed.Rate > 0:
+			p.Active++
+		case c.Confirms && waits:
+			p.Active++
+			p.Unconfirmed++
+		}
+	}
+	return p
 }

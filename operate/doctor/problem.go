@@ -7,7 +7,15 @@ import (
 	"warren/agent/plan"
 )
 
-// MERGED: package health finds out what is wrong with a cluster, and can wait until nothing is.
+// Kind says what is wrong, such as "cookie-mismatch".
+type Kind string
+
+// The kinds that code acts on. The others are written in their rules only.
+const (
+	NodeWithoutQueues Kind = "node-without-queues"
+	NotReplicated     Kind = "not-replicated"
+	membershipDiffers Kind = "membership-differs"
+)
 
 // Severity says how much a problem matters.
 type Severity string
@@ -32,6 +40,10 @@ type Problem struct {
 	Container string `json:"container,omitempty"`
 	// Detail says what was seen.
 	Detail string `json:"detail"`
+
+	// explain and causes are those of the rule that has found it.
+	explain func(*Examination) (means string, fix []string)
+	causes  []Kind
 }
 
 // String is one line for people. It may hold what queues are called; see package terminal.
@@ -42,44 +54,104 @@ func (p Problem) String() string {
 	return p.Subject + ": " + p.Detail
 }
 
-// Healthy tells whether nothing is wrong that matters; warnings do not count.
-func (s Status) Healthy() bool { return len(failures(s.Problems())) == 0 }
-
-// Serves tells whether nothing is wrong that matters with the cluster itself. Its helpers do not count:
-// what a fault has left of them comes back with the next deployment only.
-func (s Status) Serves() bool { return len(withoutHelpers(failures(s.Problems()))) == 0 }
-
-func failures(problems []Problem) []Problem {
-	return slices.DeleteFunc(slices.Clone(problems), func(p Problem) bool { return p.Severity != Failure })
+// rule finds one kind of problem with a subject, such as a node, and explains it. A new diagnosis is one more
+// rule in the list for its subject.
+type rule[Subject any] struct {
+	kind Kind
+	// warning is set if the cluster works with the problem.
+	warning bool
+	// final is set if the rules after it in its list have nothing to add once it has found something.
+	final bool
+	// causes are the kinds that it may be a mere consequence of.
+	causes []Kind
+	// check says what was seen; nothing if all is well.
+	check func(*Status, Subject) string
+	// explain says what the problem means, and which commands fix it.
+	explain func(*Examination, Subject) (means string, fix []string)
 }
 
-func withoutHelpers(problems []Problem) []Problem {
-	return slices.DeleteFunc(slices.Clone(problems), func(p Problem) bool { return p.Kind.ofHelper() })
+// when is for a check: it says something if a condition holds.
+func when(condition bool, format string, args ...any) string {
+	if !condition {
+		return ""
+	}
+	return fmt.Sprintf(format, args...)
+}
+
+// apply appends the problems that rules find with a subject, which about names.
+func apply[Subject any](found []Problem, s *Status, rules []rule[Subject], subject Subject, about Problem) []Problem {
+	for _, r := range rules {
+		p := about
+		if p.Detail = r.check(s, subject); p.Detail == "" {
+			continue
+		}
+		p.Kind, p.Severity, p.causes = r.kind, Failure, r.causes
+		if r.warning {
+			p.Severity = Warning
+		}
+		p.explain = func(e *Examination) (string, []string) { return r.explain(e, subject) }
+		if found = append(found, p); r.final {
+			break
+		}
+	}
+	return found
 }
 
 // Problems returns all that is wrong, nodes first.
 func (s Status) Problems() []Problem {
-	var problems problemList
-	for _, node := range s.Nodes {
-		s.checkNode(&problems, node)
+	found := s.clusterProblems()
+	for _, h := range s.Helpers {
+		found = apply(found, &s, helperRules, h, Problem{Subject: h.Container})
 	}
-	s.checkMembers(&problems)
-	s.checkAlike(&problems)
-	s.checkQueues(&problems)
-	s.checkConfirms(&problems)
-	s.checkLimits(&problems)
-	for _, balancer := range s.LoadBalancers {
-		s.checkLoadBalancer(&problems, balancer)
-	}
-	s.checkConnections(&problems)
-	s.checkCertificates(&problems)
-	s.checkHelpers(&problems)
-	return problems
+	return found
 }
 
-type problemList []Problem
+// clusterProblems returns what is wrong with the cluster itself, its helpers left out.
+func (s *Status) clusterProblems() (found []Problem) {
+	for _, n := range s.Nodes {
+		found = apply(found, s, nodeRules, n, Problem{Subject: n.Name})
+	}
+	for _, member := range s.members() {
+		found = apply(found, s, memberRules, member, Problem{Subject: member})
+	}
+	for _, n := range s.Nodes {
+		found = apply(found, s, uniformityRules, n, Problem{Subject: n.Name})
+	}
+	for i := range s.Queues {
+		q, rules := &s.Queues[i], classicRules
+		if q.Replicated() {
+			rules = replicaRules
+		}
+		found = apply(found, s, rules, q, Problem{Subject: QueueName(q.QueueID), Queue: q.QueueID})
+	}
+	found = apply(found, s, clusterRules, struct{}{}, Problem{})
+	for _, n := range s.Nodes {
+		found = apply(found, s, loadRules, n, Problem{Subject: n.Name})
+	}
+	for _, b := range s.LoadBalancers {
+		found = apply(found, s, balancerRules, b, Problem{Subject: b.Container})
+		for _, v := range s.servers(b) {
+			found = apply(found, s, serverRules, v, Problem{Subject: v.node.Name, Container: b.Container})
+		}
+	}
+	if s.Spread != nil {
+		for _, n := range s.Spread.Nodes {
+			found = apply(found, s, spreadRules, n, Problem{Subject: n.Node, Container: s.LoadBalancer.Container})
+		}
+	}
+	for _, c := range s.Certificates {
+		found = apply(found, s, certificateRules, c, Problem{Subject: c.Subject})
+	}
+	return found
+}
 
-func (l *problemList) add(kind Kind, severity Severity, subject, format string, args ...any) {
-	*l = append(*l, Problem{Kind: kind, Severity: severity, Subject: subject,
-		Detail: fmt.Sprintf(format, args...)})
+// Healthy reports whether nothing is wrong that matters; warnings do not count.
+func (s Status) Healthy() bool { return !anyFailure(s.Problems()) }
+
+// Serves reports whether nothing is wrong that matters with the cluster itself. Its helpers do not count:
+// what a fault has left of them comes back with the next deployment only.
+func (s Status) Serves() bool { return !anyFailure(s.clusterProblems()) }
+
+func anyFailure(problems []Problem) bool {
+	return slices.ContainsFunc(problems, func(p Problem) bool { return p.Severity == Failure })
 }

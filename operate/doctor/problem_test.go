@@ -1,9 +1,7 @@
 package doctor
 
 import (
-	"go/ast"
-	"go/parser"
-	"go/token"
+	"encoding/json"
 	"slices"
 	"strconv"
 	"testing"
@@ -12,16 +10,18 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/agent/observe"
+	"warren/agent/plan"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
 
 // healthyStatus is a cluster of three nodes with nothing wrong.
-func healthyStatus() Status {
+func healthyStatus() fixture {
 	names := []string{"rabbit1", "rabbit2", "rabbit3"}
 	erlang := []string{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"}
-	status := Status{Time: time.Unix(0, 0)}
+	status := fixture{Status: Status{Time: time.Unix(0, 0)}}
 	balancer := LoadBalancerStatus{
 		LoadBalancerOutput: topology.LoadBalancerOutput{Container: "warren-test-haproxy"}, State: "running",
 	}
@@ -52,7 +52,7 @@ func healthyStatus() Status {
 		HelperStatus{Container: "warren-test-haproxy-config", Role: topology.RoleLoadBalancerConfig,
 			State: "running", Health: "starting"})
 	status.Series, status.Username = "4.3", "admin"
-	status.Queues = []cluster.Queue{{
+	status.Queues = []queue{{
 		VHost: "/", Name: "ha_queue", Type: "quorum", State: "running", GroupSize: 3,
 		Leader: erlang[0], Members: erlang, Online: erlang,
 	}}
@@ -80,206 +80,199 @@ type problemTest struct {
 	subject  string
 	severity Severity
 	detail   string
-	spoil    func(*Status)
+	spoil    func(*fixture)
 }
 
 // problemTests provoke every kind of problem.
 func problemTests() []problemTest {
-	const node, queue = "rabbit2", "ha_queue"
+	const node, ha = "rabbit2", "ha_queue"
 	return []problemTest{
-		{NodeMissing, node, Failure, "does not exist", func(s *Status) {
+		{"node-missing", node, Failure, "does not exist", func(s *fixture) {
 			unanswered(&s.Nodes[1], cluster.StateMissing, false, false)
 		}},
-		{NodeDown, node, Failure, "is exited", func(s *Status) { unanswered(&s.Nodes[1], "exited", false, false) }},
-		{NodePaused, node, Failure, "is paused", func(s *Status) {
+		{"node-down", node, Failure, "is exited", func(s *fixture) { unanswered(&s.Nodes[1], "exited", false, false) }},
+		{"node-paused", node, Failure, "is paused", func(s *fixture) {
 			unanswered(&s.Nodes[1], "paused", false, false)
 		}},
-		{NodeBooting, node, Failure, "no Erlang node", func(s *Status) {
+		{"node-not-up", node, Failure, "no Erlang node", func(s *fixture) {
 			unanswered(&s.Nodes[1], "running", false, false)
 		}},
-		{AppStopped, node, Failure, "RabbitMQ on it does not", func(s *Status) {
+		{"app-stopped", node, Failure, "RabbitMQ on it does not", func(s *fixture) {
 			unanswered(&s.Nodes[1], "running", true, false)
 		}},
-		{ManagementSilent, node, Failure, "deadline", func(s *Status) {
+		{"management-silent", node, Failure, "deadline", func(s *fixture) {
 			unanswered(&s.Nodes[1], "running", true, true)
 		}},
-		{ManagementRefuses, node, Failure, `refuses user "admin"`,
-			func(s *Status) { unanswered(&s.Nodes[1], "running", true, true); s.Nodes[1].Refuses = true }},
-		{NodeWithoutQueues, node, Failure, "runs without its queues", func(s *Status) {
+		{"management-refuses", node, Failure, `refuses user "admin"`,
+			func(s *fixture) { unanswered(&s.Nodes[1], "running", true, true); s.Nodes[1].Refuses = true }},
+		{NodeWithoutQueues, node, Failure, "runs without its queues", func(s *fixture) {
 			unanswered(&s.Nodes[1], "running", true, true)
-			told := Status{LoadBalancers: []LoadBalancerStatus{{Servers: []cluster.Server{{
-				Name: s.Nodes[1].Name, Status: "DOWN (agent)",
-				Agent: "via agent : down (it runs without its queues: coordination and quorum_queues stopped",
-			}}}}}
-			s.Nodes[1].Refuses, s.Nodes[1].WithoutQueues = true, told.withoutQueues(s.Nodes[1])
+			s.Nodes[1].Refuses, s.Nodes[1].WithoutQueues = true, true
 		}},
-		{AMQPSilent, node, Failure, "does not listen", func(s *Status) { s.Nodes[1].AMQP = false }},
-		{NodeDrained, node, Failure, "maintenance", func(s *Status) { s.Nodes[1].Drained = true }},
-		{NodeDrained, node, Failure, "maintenance", func(s *Status) {
+		{"amqp-silent", node, Failure, "does not listen", func(s *fixture) { s.Nodes[1].AMQP = false }},
+		{"node-drained", node, Failure, "maintenance", func(s *fixture) { s.Nodes[1].Drained = true }},
+		{"node-drained", node, Failure, "maintenance", func(s *fixture) {
 			unanswered(&s.Nodes[1], "running", true, false)
 			s.Nodes[1].Drained = true
 		}},
-		{WrongType, node, Failure, "a disc node and should be a ram node", func(s *Status) {
+		{"wrong-type", node, Failure, "a disc node and should be a ram node", func(s *fixture) {
 			s.Nodes[1].Type = topology.RAM
 		}},
-		{MembershipDiffers, node, Failure, "does not count rabbit1, rabbit3",
-			func(s *Status) {
+		{"membership-differs", node, Failure, "does not count rabbit1, rabbit3",
+			func(s *fixture) {
 				s.Nodes[1].Members = []string{"rabbit@rabbit2"}
 				s.Nodes[1].Running = s.Nodes[1].Members
 			}},
-		{NotInStack, "rabbit@rabbit9", Failure, "is a member of the cluster according to rabbit2", func(s *Status) {
+		{"not-in-stack", "rabbit@rabbit9", Failure, "is a member of the cluster according to rabbit2", func(s *fixture) {
 			s.Nodes[1].Members = append([]string{"rabbit@rabbit9"}, s.Nodes[1].Members...)
 		}},
-		{Partition, node, Failure, "has no connection to rabbit3",
-			func(s *Status) { s.Nodes[1].Running = []string{"rabbit@rabbit1", "rabbit@rabbit2"} }},
-		{Partition, node, Failure, "has recorded a partition from rabbit1",
-			func(s *Status) { s.Nodes[1].Partitions = []string{"rabbit@rabbit1"} }},
-		{MemoryAlarm, node, Failure, "uses 128.0 MiB of memory, the limit is 1.0 GiB", func(s *Status) {
+		{"partition", node, Failure, "has no connection to rabbit3",
+			func(s *fixture) { s.Nodes[1].Running = []string{"rabbit@rabbit1", "rabbit@rabbit2"} }},
+		{"partition", node, Failure, "has recorded a partition from rabbit1",
+			func(s *fixture) { s.Nodes[1].Partitions = []string{"rabbit@rabbit1"} }},
+		{"memory-alarm", node, Failure, "uses 128.0 MiB of memory, the limit is 1.0 GiB", func(s *fixture) {
 			s.Nodes[1].MemoryAlarm = true
 		}},
-		{DiskAlarm, node, Failure, "has 64.0 GiB of free disk space, the minimum is 2.0 GiB", func(s *Status) {
+		{"disk-alarm", node, Failure, "has 64.0 GiB of free disk space, the minimum is 2.0 GiB", func(s *fixture) {
 			s.Nodes[1].DiskAlarm = true
 		}},
-		{MemoryLow, node, Warning, "uses 900.0 MiB of memory, and blocks publishers at 1.0 GiB", func(s *Status) {
+		{"memory-low", node, Warning, "uses 900.0 MiB of memory, and blocks publishers at 1.0 GiB", func(s *fixture) {
 			s.Nodes[1].MemoryUsed = 900 << 20
 		}},
-		{DiskLow, node, Warning, "has 3.0 GiB of free", func(s *Status) { s.Nodes[1].DiskFree = 3 << 30 }},
-		{DescriptorsLow, node, Warning, "80 of at most 100 open files", func(s *Status) {
+		{"disk-low", node, Warning, "has 3.0 GiB of free", func(s *fixture) { s.Nodes[1].DiskFree = 3 << 30 }},
+		{"descriptors-low", node, Warning, "80 of at most 100 open files", func(s *fixture) {
 			s.Nodes[1].Descriptors = Usage{80, 100}
 		}},
-		{ProcessesLow, node, Warning, "80 of at most 100 Erlang processes", func(s *Status) {
+		{"processes-low", node, Warning, "80 of at most 100 Erlang processes", func(s *fixture) {
 			s.Nodes[1].Processes = Usage{80, 100}
 		}},
-		{ConnectionsLow, node, Warning, "80 of at most 100 connections", func(s *Status) {
+		{"connections-low", node, Warning, "80 of at most 100 connections", func(s *fixture) {
 			s.ConnectionMax, s.Nodes[1].Connections = 100, 80
 		}},
-		{ConnectionsLow, "", Warning, "has 180 connections, and accepts 200 while one node", func(s *Status) {
+		{"connections-low", "", Warning, "has 180 connections, and accepts 200 while one node", func(s *fixture) {
 			s.ConnectionMax, s.Nodes[0].Connections, s.Nodes[1].Connections, s.Nodes[2].Connections = 100, 60, 60, 60
 		}},
-		{ConnectionsLow, "warren-test-haproxy", Warning, "80 of at most 100 connections", func(s *Status) {
+		{"connections-low", "warren-test-haproxy", Warning, "80 of at most 100 connections", func(s *fixture) {
 			s.LoadBalancers[0].Connections = Usage{80, 100}
 		}},
-		{NothingConfirmed, "", Failure, "2 of 3 publishing channels get no confirms", func(s *Status) {
+		{"nothing-confirmed", "", Failure, "2 of 3 publishing channels get no confirms", func(s *fixture) {
 			s.Publishers = Publishers{Active: 3, Unconfirmed: 2}
 		}},
-		{CookieMismatch, node, Failure, "not that of the other nodes", func(s *Status) {
+		{"cookie-mismatch", node, Failure, "not that of the other nodes", func(s *fixture) {
 			s.Nodes[1].CookieDigest = "another"
 		}},
-		{CookieUnreadable, node, Failure, "cannot be read", func(s *Status) { s.Nodes[1].CookieDigest = "" }},
-		{VersionMismatch, node, Failure, "is 4.2.0, but other nodes have 4.3.6", func(s *Status) {
+		{"cookie-unreadable", node, Failure, "cannot be read", func(s *fixture) { s.Nodes[1].CookieDigest = "" }},
+		{"version-mismatch", node, Failure, "is 4.2.0, but other nodes have 4.3.6", func(s *fixture) {
 			s.Nodes[1].Version = "4.2.0"
 		}},
-		{VersionMismatch, node, Failure, "Erlang version is 27.0", func(s *Status) {
+		{"version-mismatch", node, Failure, "Erlang version is 27.0", func(s *fixture) {
 			s.Nodes[1].ErlangVersion = "27.0"
 		}},
-		{SeriesDiffers, node, Warning, "runs RabbitMQ 4.3.6, but the stack's outputs say 4.4", func(s *Status) {
+		{"series-differs", node, Warning, "runs RabbitMQ 4.3.6, but the stack's outputs say 4.4", func(s *fixture) {
 			s.Series = "4.4"
 		}},
-		{FeatureFlagMismatch, node, Failure, "lacks the feature flags khepri_db",
-			func(s *Status) { s.Nodes[1].FeatureFlags = []string{"quorum_queue"} }},
-		{FeatureFlagMismatch, node, Failure, "has the feature flags new_flag enabled",
-			func(s *Status) { s.Nodes[1].FeatureFlags = []string{"khepri_db", "new_flag", "quorum_queue"} }},
-		{QueuesUnknown, "", Failure, "no node answers", func(s *Status) {
-			s.Queues, s.QueuesError = nil, cluster.ErrNoNodeAnswers.Error()
+		{"feature-flag-mismatch", node, Failure, "lacks the feature flags khepri_db",
+			func(s *fixture) { s.Nodes[1].FeatureFlags = []string{"quorum_queue"} }},
+		{"feature-flag-mismatch", node, Failure, "has the feature flags new_flag enabled",
+			func(s *fixture) { s.Nodes[1].FeatureFlags = []string{"khepri_db", "new_flag", "quorum_queue"} }},
+		{"queues-unknown", "", Failure, "no node answers", func(s *fixture) {
+			s.Queues, s.QueuesError = nil, observe.ErrNoNodeAnswers.Error()
 		}},
-		{QueueNoLeader, queue, Failure, "has no leader", func(s *Status) { s.Queues[0].Leader = "" }},
-		{QueueNoLeader, queue, Failure, "online: rabbit2, rabbit3", func(s *Status) {
+		{"queue-without-leader", ha, Failure, "has no leader", func(s *fixture) { s.Queues[0].Leader = "" }},
+		{"queue-without-leader", ha, Failure, "online: rabbit2, rabbit3", func(s *fixture) {
 			s.Queues[0].Online = s.Queues[0].Online[1:]
 		}},
-		{QueueNoLeader, queue, Failure, "online: rabbit1)", func(s *Status) {
+		{"queue-without-leader", ha, Failure, "online: rabbit1)", func(s *fixture) {
 			s.Queues[0].Online = s.Queues[0].Online[:1] // the leader is left alone
 		}},
-		{ReplicaOffline, queue, Failure, "replicas on rabbit3", func(s *Status) {
+		{"replica-offline", ha, Failure, "replicas on rabbit3", func(s *fixture) {
 			s.Queues[0].Online = s.Queues[0].Online[:2]
 		}},
-		{TooFewReplicas, queue, Failure, "has 2 of 3 replicas, on rabbit1, rabbit2", func(s *Status) {
+		{"too-few-replicas", ha, Failure, "has 2 of 3 replicas, on rabbit1, rabbit2", func(s *fixture) {
 			s.Queues[0].Members, s.Queues[0].Online = s.Queues[0].Members[:2], s.Queues[0].Online[:2]
 		}},
-		{TooFewReplicas, "events", Failure, "has 1 of 3 replicas", func(s *Status) {
+		{"too-few-replicas", "events", Failure, "has 1 of 3 replicas", func(s *fixture) {
 			s.Queues = append(s.Queues, stream(s.Nodes[:1]))
 		}},
-		{QueueNoLeader, "events", Failure, "online: rabbit1, rabbit2, rabbit3", func(s *Status) {
+		{"queue-without-leader", "events", Failure, "online: rabbit1, rabbit2, rabbit3", func(s *fixture) {
 			s.Queues = append(s.Queues, stream(s.Nodes))
 			s.Queues[1].Leader = ""
 		}},
-		{ReplicaOffline, "events", Failure, "replicas on rabbit3", func(s *Status) {
+		{"replica-offline", "events", Failure, "replicas on rabbit3", func(s *fixture) {
 			s.Queues = append(s.Queues, stream(s.Nodes))
 			s.Queues[1].Online = s.Queues[1].Online[:2]
 		}},
-		{QueueHalfDeleted, queue, Failure, "its nodes run (rabbit1, rabbit2, rabbit3)",
-			func(s *Status) {
+		{"queue-half-deleted", ha, Failure, "its nodes run (rabbit1, rabbit2, rabbit3)",
+			func(s *fixture) {
 				s.Queues[0].Leader, s.Queues[0].Online = "", nil
 			}},
-		{ElectionsRepeat, "", Failure, "10 of 11 quorum queues began an election", func(s *Status) {
+		{"elections-repeat", "", Failure, "10 of 11 quorum queues began an election", func(s *fixture) {
 			for i := range 10 {
 				electing := s.Queues[0]
-				electing.Elects, electing.Leader = true, electing.Members[i%3]
+				electing.Name, electing.Elects, electing.Leader = strconv.Itoa(i), true, electing.Members[i%3]
 				s.Queues = append(s.Queues, electing)
 			}
 		}},
-		{ReplicaNotVoting, queue, Warning, "replicas on rabbit3 do not vote", func(s *Status) {
+		{"replica-not-voting", ha, Warning, "replicas on rabbit3 do not vote", func(s *fixture) {
 			s.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
 		}},
-		{ReplicaBehind, queue, Warning, "rabbit2 lacks 7, rabbit3 lacks 1000 of the log's entries",
-			func(s *Status) {
+		{"replica-behind", ha, Warning, "rabbit2 lacks 7, rabbit3 lacks 1000 of the log's entries",
+			func(s *fixture) {
 				s.Queues[0].Behind = map[string]int64{"rabbit@rabbit3": 1000, "rabbit@rabbit2": 7}
 			}},
-		{QueueDown, "legacy", Failure, "is crashed; it lives on rabbit3 alone", func(s *Status) {
-			s.Queues = append(s.Queues, cluster.Queue{
+		{"queue-down", "legacy", Failure, "is crashed; it lives on rabbit3 alone", func(s *fixture) {
+			s.Queues = append(s.Queues, queue{
 				VHost: "/", Name: "legacy", Type: "classic", State: "crashed", Members: []string{"rabbit@rabbit3"},
 			})
 		}},
-		{NotReplicated, "orders legacy", Warning, "lives on rabbit3 alone", func(s *Status) {
-			s.Queues = append(s.Queues, cluster.Queue{VHost: "orders", Name: "legacy", Type: "classic",
+		{NotReplicated, "orders legacy", Warning, "lives on rabbit3 alone", func(s *fixture) {
+			s.Queues = append(s.Queues, queue{VHost: "orders", Name: "legacy", Type: "classic", State: "running",
 				Members: []string{"rabbit@rabbit3"}})
 		}},
-		{LeadersNotSpread, "rabbit1", Warning, "leads 3 of 3 quorum queues; an even share is 1",
-			func(s *Status) { s.Queues = append(s.Queues, s.Queues[0], s.Queues[0]) }},
-		{LoadBalancerDown, "warren-test-haproxy", Failure, "container exited",
-			func(s *Status) { s.LoadBalancers[0].Servers, s.LoadBalancers[0].Error = nil, "container exited" }},
-		{ServerDown, node, Failure, "amqp lists it as DOWN (L4CON)",
-			func(s *Status) {
+		{"leaders-not-spread", "rabbit1", Warning, "leads 3 of 3 quorum queues; an even share is 1",
+			func(s *fixture) { s.Queues = append(s.Queues, s.Queues[0], s.Queues[0]) }},
+		{"load-balancer-down", "warren-test-haproxy", Failure, "container exited",
+			func(s *fixture) { s.LoadBalancers[0].Servers, s.LoadBalancers[0].Error = nil, "container exited" }},
+		{"server-down", node, Failure, "amqp lists it as DOWN (L4CON)",
+			func(s *fixture) {
 				server := &s.LoadBalancers[0].Servers[2]
 				server.Status, server.Check = "DOWN", "L4CON"
 			}},
-		{ServerWronglyUp, node, Failure, "amqp lists it as UP", func(s *Status) { s.Nodes[1].AMQP = false }},
-		{ServerMissing, node, Failure, "amqp does not know it",
-			func(s *Status) {
+		{"server-wrongly-up", node, Failure, "amqp lists it as UP", func(s *fixture) { s.Nodes[1].AMQP = false }},
+		{"server-missing", node, Failure, "amqp does not know it",
+			func(s *fixture) {
 				s.LoadBalancers[0].Servers = slices.Delete(s.LoadBalancers[0].Servers, 2, 3)
 			}},
-		{HelperMissing, "warren-test-rabbit2-membership", Failure, "the membership of rabbit2 does not exist",
-			func(s *Status) { s.Helpers[1].State = cluster.StateMissing }},
-		{HelperDown, "warren-test-formation", Failure, "which adds and removes cluster members, is exited",
-			func(s *Status) { s.Helpers[3].State = "exited" }},
-		{HelperUnhealthy, "warren-test-haproxy-config", Failure,
+		{"helper-missing", "warren-test-rabbit2-membership", Failure, "the membership of rabbit2 does not exist",
+			func(s *fixture) { s.Helpers[1].State = cluster.StateMissing }},
+		{"helper-down", "warren-test-formation", Failure, "which adds and removes cluster members, is exited",
+			func(s *fixture) { s.Helpers[3].State = "exited" }},
+		{"helper-unhealthy", "warren-test-haproxy-config", Failure,
 			"the container that gives HAProxy its configuration runs, but its health check fails",
-			func(s *Status) { s.Helpers[4].Health = "unhealthy" }},
-		{HelperUnhealthy, "warren-test-rabbit1-membership", Failure,
+			func(s *fixture) { s.Helpers[4].Health = "unhealthy" }},
+		{"helper-unhealthy", "warren-test-rabbit1-membership", Failure,
 			"fails: agent: lost: rabbit@rabbit1 was removed from its cluster",
-			func(s *Status) {
+			func(s *fixture) {
 				s.Helpers[0].Health, s.Helpers[0].Reason = "unhealthy", "agent: lost:\n rabbit@rabbit1 was removed "+
 					"from its cluster"
 			}},
-		{HelperDown, "warren-test-alertmanager", Failure, "Alertmanager, which tells people of alerts, is exited",
-			func(s *Status) {
+		{"helper-down", "warren-test-alertmanager", Failure, "Alertmanager, which tells people of alerts, is exited",
+			func(s *fixture) {
 				s.Helpers = append(s.Helpers, HelperStatus{Container: "warren-test-alertmanager",
 					Role: topology.RoleAlertmanager, State: "exited"})
 			}},
-		{CertificateRefused, "rabbit1", Failure, "unknown authority", func(s *Status) {
+		{"certificate-refused", "rabbit1", Failure, "unknown authority", func(s *fixture) {
 			s.Certificates = []CertificateStatus{{Subject: "rabbit1",
 				Refused: "x509: certificate signed by unknown authority"}}
 		}},
-		{CertificateEnds, "rabbit1", Warning, "in 29 days", func(s *Status) {
+		{"certificate-ends", "rabbit1", Warning, "in 29 days", func(s *fixture) {
 			s.Certificates = []CertificateStatus{
 				{Subject: "rabbit1", Ends: s.Time.Add(29*24*time.Hour + time.Minute)},
 				{Subject: "rabbit2", Ends: s.Time.Add(31 * 24 * time.Hour)},
 			}
 		}},
-		{OutputsIncomplete, "", Warning, "older version", func(s *Status) {
-			s.Helpers, s.OutputsIncomplete = nil, true
-		}},
-		{ConnectionsNotSpread, node, Failure, "none of 6 connections, but 3 to rabbit1, 3 to rabbit3",
-			func(s *Status) {
+		{"connections-not-spread", node, Failure, "none of 6 connections, but 3 to rabbit1, 3 to rabbit3",
+			func(s *fixture) {
 				s.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 0, 0}, {"rabbit3", 0, 3}}}
 			}},
 	}
@@ -305,8 +298,8 @@ func TestProblems(t *testing.T) {
 }
 
 // stream is a stream with a replica on each of some nodes.
-func stream(nodes []NodeStatus) cluster.Queue {
-	queue := cluster.Queue{VHost: "/", Name: "events", Type: cluster.Stream, State: "running", GroupSize: 3}
+func stream(nodes []NodeStatus) queue {
+	queue := queue{VHost: "/", Name: "events", Type: cluster.Stream, State: "running", GroupSize: 3}
 	for _, node := range nodes {
 		queue.Members = append(queue.Members, node.NodeName)
 	}
@@ -314,26 +307,40 @@ func stream(nodes []NodeStatus) cluster.Queue {
 	return queue
 }
 
-func TestEveryKindIsListedAndProvoked(t *testing.T) {
-	file, err := parser.ParseFile(token.NewFileSet(), "kind.go", nil, 0)
+// kindsOf returns the kinds of some rules, and their causes.
+func kindsOf[Subject any](lists ...[]rule[Subject]) (kinds []Kind) {
+	for _, r := range slices.Concat(lists...) {
+		kinds = append(append(kinds, r.kind), r.causes...)
+	}
+	return kinds
+}
+
+// allKinds are the kinds that rules name, also as a cause: one that is misspelled there is provoked by no test.
+func allKinds() []Kind {
+	return slices.Concat(kindsOf(nodeRules, uniformityRules, loadRules), kindsOf(memberRules),
+		kindsOf(classicRules, replicaRules), kindsOf(clusterRules), kindsOf(balancerRules), kindsOf(serverRules),
+		kindsOf(spreadRules), kindsOf(certificateRules), kindsOf(helperRules))
+}
+
+func TestQueuesInJSON(t *testing.T) {
+	status := healthyStatus()
+	q := &status.Queues[0]
+	q.Online, q.NonVoters, q.Behind = q.Online[:2], q.Online[1:2], map[string]int64{"rabbit@rabbit2": 7}
+	status.Queues = append(status.Queues,
+		queue{VHost: "/", Name: "legacy", Type: "classic", State: "down", Members: []string{"rabbit@rabbit3"}})
+	text, err := json.Marshal(status.observed().Queues)
 	require.NoError(t, err)
-	var declared []Kind
-	ast.Inspect(file, func(n ast.Node) bool {
-		if spec, isValue := n.(*ast.ValueSpec); isValue {
-			value, err := strconv.Unquote(spec.Values[0].(*ast.BasicLit).Value)
-			require.NoError(t, err)
-			declared = append(declared, Kind(value))
-		}
-		return true
-	})
-	assert.ElementsMatch(t, declared, Kinds())
-	provoked := map[Kind]bool{}
-	for _, test := range problemTests() {
-		provoked[test.kind] = true
-	}
-	for _, kind := range declared {
-		assert.True(t, provoked[kind], kind)
-	}
+	assert.JSONEq(t, `[
+		{"vhost":"/","name":"ha_queue","type":"quorum","durable":false,"state":"running","leader":"rabbit@rabbit1",
+		 "members":["rabbit@rabbit1","rabbit@rabbit2","rabbit@rabbit3"],"online":["rabbit@rabbit1","rabbit@rabbit2"],
+		 "nonVoters":["rabbit@rabbit2"],"behind":{"rabbit@rabbit2":7},"groupSize":3,"messages":-1,"consumers":-1},
+		{"vhost":"/","name":"legacy","type":"classic","durable":false,"state":"down","leader":"rabbit@rabbit3",
+		 "members":["rabbit@rabbit3"],"online":null,"groupSize":1,"messages":-1,"consumers":-1}]`, string(text))
+}
+
+func TestQueueIsNamedWithItsVHostUnlessThatIsTheDefault(t *testing.T) {
+	assert.Equal(t, "q", QueueName(plan.QueueID{VHost: "/", Name: "q"}))
+	assert.Equal(t, "orders q", QueueName(plan.QueueID{VHost: "orders", Name: "q"}))
 }
 
 // TestHealthWithoutHelpers: a cluster without helpers is not healthy, and serves.
@@ -366,7 +373,6 @@ func TestHelpersAreThoseThatTheOutputsName(t *testing.T) {
 		"warren-test-formation", "warren-test-haproxy-config",
 	}
 	assert.Equal(t, plain, names(outputs))
-	assert.False(t, outputsIncomplete(outputs))
 	watched := outputsOf(stackconfig.MonitoringConfig{Enabled: true, GrafanaImage: "grafana/grafana:12.2.0"})
 	assert.Equal(t, append(slices.Clone(plain),
 		"warren-test-prometheus", "warren-test-alertmanager", "warren-test-grafana"), names(watched))
@@ -375,20 +381,15 @@ func TestHelpersAreThoseThatTheOutputsName(t *testing.T) {
 	})
 	assert.Equal(t, plain, names(elsewhere), "nothing of it is the stack's")
 
-	older := outputs
-	older.Formation = ""
-	assert.True(t, outputsIncomplete(older))
-
 	foreign := topology.Outputs{Nodes: outputs.Nodes, Network: "by-hand"}
 	foreign.Nodes = nil
 	assert.Empty(t, helpersOf(foreign))
-	assert.False(t, outputsIncomplete(foreign))
 }
 
 // TestQueueOfTwoNames: the subject of two queues may be the same, and is not what tells them apart.
 func TestQueueOfTwoNames(t *testing.T) {
 	status := healthyStatus()
-	status.Queues = []cluster.Queue{
+	status.Queues = []queue{
 		{VHost: "a", Name: "b c", Type: "classic", State: "down"},
 		{VHost: "a b", Name: "c", Type: "classic", State: "down"},
 	}
@@ -406,7 +407,7 @@ func TestQueueWhoseNodeIsDownIsNotHalfDeleted(t *testing.T) {
 	}
 	status.Queues[0].Leader, status.Queues[0].Online = "", nil
 	for _, problem := range status.Problems() {
-		assert.NotEqual(t, QueueHalfDeleted, problem.Kind, problem)
+		assert.NotEqual(t, "queue-half-deleted", problem.Kind, problem)
 	}
 }
 
@@ -425,7 +426,7 @@ func TestNodeThatIsDownIsNotCalledPartitioned(t *testing.T) {
 		status.Nodes[i].Running = []string{"rabbit@rabbit1", "rabbit@rabbit3"}
 	}
 	for _, problem := range status.Problems() {
-		assert.NotEqual(t, Partition, problem.Kind, problem)
+		assert.NotEqual(t, "partition", problem.Kind, problem)
 	}
 }
 
@@ -434,7 +435,7 @@ func TestMinorityNodeMayBeKeptFromClients(t *testing.T) {
 	status.Nodes[1].Running = []string{"rabbit@rabbit2"}
 	status.LoadBalancers[0].Servers[2].Status = "DOWN"
 	for _, problem := range status.Problems() {
-		assert.NotEqual(t, ServerDown, problem.Kind, problem)
+		assert.NotEqual(t, "server-down", problem.Kind, problem)
 	}
 }
 
@@ -453,7 +454,7 @@ func TestQueueMayHaveFewerReplicasThanNodes(t *testing.T) {
 
 func TestUnhealthyErrorTellsFailuresOnly(t *testing.T) {
 	err := &UnhealthyError{[]Problem{
-		{Kind: NodeDown, Severity: Failure, Subject: "rabbit2", Detail: "container is exited"},
+		{Kind: "node-down", Severity: Failure, Subject: "rabbit2", Detail: "container is exited"},
 		{Kind: NotReplicated, Severity: Warning, Subject: "legacy", Detail: "a classic queue"},
 	}}
 	assert.EqualError(t, err, "the cluster is not healthy: rabbit2: container is exited")
@@ -467,11 +468,12 @@ func TestBytes(t *testing.T) {
 }
 
 func TestLeadersMayBeUnevenByAShare(t *testing.T) {
-	s := Status{Nodes: make([]NodeStatus, 3)}
-	s.Nodes[0].NodeName = "first"
 	for led, warnings := range map[int]int{672: 0, 802: 0, 803: 1} {
-		var problems problemList
-		s.checkSpread(&problems, 2002, map[string]int{"first": led})
-		assert.Len(t, problems, warnings, led)
+		s := Status{Nodes: make([]NodeStatus, 3), Queues: slices.Repeat(Queues{{Type: plan.Quorum}}, 2002)}
+		for i := range led {
+			s.Queues[i].Leader = "first"
+		}
+		s.Nodes[0].NodeName = "first"
+		assert.Len(t, apply(nil, &s, loadRules, s.Nodes[0], Problem{}), warnings, led)
 	}
 }

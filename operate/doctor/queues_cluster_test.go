@@ -34,7 +34,7 @@ func TestWhatDoesNotRunIsSeen(t *testing.T) {
 	for _, node := range dead {
 		require.NoError(t, c.Kill(t.Context(), node.Container))
 	}
-	missing := map[string]doctor.Kind{quorum: doctor.QueueNoLeader, classic.Name: doctor.QueueDown}
+	missing := map[string]doctor.Kind{quorum: "queue-without-leader", classic.Name: "queue-down"}
 	require.NoError(t, wait.Progress(t.Context(), livetest.Patience, time.Second, "the queues to be seen",
 		func(ctx context.Context) error {
 			status, err := doctor.Observe(ctx, c)

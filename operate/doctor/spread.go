@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -66,7 +65,7 @@ func measureSpread(ctx context.Context, c *cluster.Cluster) (*Spread, error) {
 	}
 	var landed map[string]int
 	err = wait.Until(ctx, observeEvery, "every connection to be listed", func(ctx context.Context) (err error) {
-		landed, err = connectionsNamed(ctx, c, name)
+		landed, err = countConnections(ctx, c, c.Nodes(), name)
 		found := 0
 		for _, n := range landed {
 			found += n
@@ -100,20 +99,23 @@ func sessions(servers []cluster.Server, name string) (open int, up bool) {
 	return open, up
 }
 
-// connectionsNamed counts the connections of a name per node (Erlang name).
-func connectionsNamed(ctx context.Context, c *cluster.Cluster, name string) (map[string]int, error) {
+// countConnections counts the connections of a name, or all if it is empty, per node (Erlang name). It asks
+// the first of some nodes that answers.
+func countConnections(
+	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, name string,
+) (map[string]int, error) {
 	type connection struct {
 		Node string `json:"node"`
-		Name string `json:"user_provided_name"`
+		Name any    `json:"user_provided_name"` // whatever a client has sent
 	}
-	connections, err := cluster.FirstAnswer(ctx, c.Nodes(),
+	connections, err := cluster.FirstAnswer(ctx, nodes,
 		func(node topology.NodeOutput) (connections []connection, err error) {
 			err = c.Get(ctx, node, "connections?columns=node,user_provided_name", &connections)
 			return connections, err
 		})
 	count := map[string]int{}
 	for _, connection := range connections {
-		if connection.Name == name {
+		if name == "" || connection.Name == name {
 			count[connection.Node]++
 		}
 	}
@@ -130,28 +132,4 @@ func dial(ctx context.Context, c *cluster.Cluster, name string) (*amqp.Connectio
 		return nil, fmt.Errorf("open an AMQP connection: %w", err)
 	}
 	return connection, nil
-}
-
-// checkConnections finds nodes that the load balancer leaves out although it marks them as up. Such a node
-// got none of the new connections, while another node with as many sessions before did.
-func (s Status) checkConnections(problems *problemList) {
-	if s.Spread == nil {
-		return
-	}
-	for _, node := range s.Spread.Nodes {
-		if node.Landed > 0 {
-			continue
-		}
-		var preferred []string
-		for _, other := range s.Spread.Nodes {
-			if other.Landed > 0 && other.Before >= node.Before {
-				preferred = append(preferred, fmt.Sprintf("%d to %s", other.Landed, other.Node))
-			}
-		}
-		if len(preferred) > 0 {
-			problems.ofServer(ConnectionsNotSpread, s.LoadBalancer, node.Node,
-				"the load balancer gave it none of %d connections, but %s", s.Spread.Opened,
-				strings.Join(preferred, ", "))
-		}
-	}
 }

@@ -1,9 +1,11 @@
 package doctor
 
 import (
+	"encoding/json"
 	"slices"
 	"time"
 
+	"warren/agent/plan"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -15,8 +17,8 @@ type Status struct {
 	Nodes []NodeStatus `json:"nodes"`
 	// Queues are the cluster's, exclusive ones left out, sorted by vhost and name. QueuesError says why they
 	// are not known.
-	Queues      []cluster.Queue `json:"queues"`
-	QueuesError string          `json:"queuesError,omitempty"`
+	Queues      Queues `json:"queues"`
+	QueuesError string `json:"queuesError,omitempty"`
 	// Publishers are those of all queues.
 	Publishers Publishers `json:"publishers"`
 	// ConnectionMax is how many connections a node accepts; 0 if that is not known.
@@ -29,14 +31,15 @@ type Status struct {
 	Helpers []HelperStatus `json:"helpers"`
 	// Certificates are those that nodes and load balancers present; none without TLS.
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
-	// OutputsIncomplete tells that the stack's outputs do not name its helpers, as an older version wrote them.
-	OutputsIncomplete bool `json:"outputsIncomplete,omitempty"`
 	// Series is the RabbitMQ series, and Username the administrator, that the stack's outputs name.
 	Series   string `json:"series"`
 	Username string `json:"-"`
 
 	// Spread is where connections through the load balancer land, if that was tried.
 	Spread *Spread `json:"spread,omitempty"`
+
+	// state is the cluster as the observer has it, and the planner takes it.
+	state plan.State
 }
 
 // NodeStatus is the state of one node.
@@ -69,8 +72,6 @@ type NodeStatus struct {
 	Running []string `json:"running,omitempty"`
 	// Partitions are the nodes that this node has recorded a partition from (series before 4.3).
 	Partitions []string `json:"partitions,omitempty"`
-	// drainedPeers are the nodes that this node sees in maintenance mode.
-	drainedPeers []string
 	// FeatureFlags are those enabled.
 	FeatureFlags []string `json:"-"`
 	// CookieDigest is a digest of the Erlang cookie, for comparison within this one status. It is empty if the
@@ -103,6 +104,9 @@ type NodeStatus struct {
 // Answers tells whether the node's management API answered.
 func (n NodeStatus) Answers() bool { return n.Error == "" }
 
+// silent reports whether it gave no answer at all, not even a refusal.
+func (n NodeStatus) silent() bool { return !n.Answers() && !n.Refuses }
+
 // Sees tells whether the node sees another one running.
 func (n NodeStatus) Sees(other NodeStatus) bool { return slices.Contains(n.Running, other.NodeName) }
 
@@ -120,3 +124,94 @@ type LoadBalancerStatus struct {
 
 // stateRunning is the state of a container that runs.
 const stateRunning = "running"
+
+// Describe says in a word or two how a node is, and whether it serves clients as it should.
+func (n NodeStatus) Describe() (state string, serves bool) {
+	switch {
+	case n.State != stateRunning:
+		return n.State, false
+	case n.WithoutQueues:
+		return "without queues", false
+	case n.Drained:
+		return "drained", false
+	case n.MemoryAlarm:
+		return "memory alarm", false
+	case n.DiskAlarm:
+		return "disk alarm", false
+	case n.Answers() && n.AMQP:
+		return "serving", true
+	case n.Answers():
+		return "takes no clients", false
+	case n.Refuses:
+		return "refuses login", false
+	case n.AMQP:
+		return "does not answer", false
+	case n.Runtime:
+		return "app down", false
+	}
+	return "starting", false
+}
+
+// Queues are queues of the cluster's state.
+type Queues []plan.Queue
+
+// MarshalJSON writes the queues as `warren status --json` has them: with lists of nodes, and with -1 for a
+// number that is not known.
+func (queues Queues) MarshalJSON() ([]byte, error) {
+	type row struct {
+		plan.QueueID
+		Type       plan.QueueType          `json:"type"`
+		Durable    bool                    `json:"durable"`
+		AutoDelete bool                    `json:"autoDelete,omitempty"`
+		State      string                  `json:"state"`
+		Leader     plan.NodeName           `json:"leader"`
+		Members    []plan.NodeName         `json:"members"`
+		Online     []plan.NodeName         `json:"online"`
+		NonVoters  []plan.NodeName         `json:"nonVoters,omitempty"`
+		Behind     map[plan.NodeName]int64 `json:"behind,omitempty"`
+		Elects     bool                    `json:"elects,omitempty"`
+		GroupSize  int                     `json:"groupSize"`
+		Messages   int                     `json:"messages"`
+		Consumers  int                     `json:"consumers"`
+	}
+	var rows []row
+	for i := range queues {
+		q := &queues[i]
+		r := row{
+			QueueID: q.QueueID, Type: q.Type, Durable: q.Durable, AutoDelete: q.AutoDelete, State: q.Status,
+			Leader: q.Leader, Members: homes(q), Online: q.Online(), NonVoters: q.NonVoters(), Elects: q.NewTerm,
+			Behind: map[plan.NodeName]int64{}, GroupSize: q.GroupSize(),
+			Messages: q.Messages.Or(-1), Consumers: q.Consumers.Or(-1),
+		}
+		for _, replica := range q.Replicas {
+			if replica.Lag > 0 {
+				r.Behind[replica.Node] = replica.Lag
+			}
+		}
+		if !q.Replicated() { // its one node is its leader, also while it is down
+			r.GroupSize, r.Online = len(r.Members), r.Online[:min(len(r.Online), 1)]
+			if len(r.Members) > 0 {
+				r.Leader = r.Members[0]
+			}
+		}
+		rows = append(rows, r)
+	}
+	return json.Marshal(rows)
+}
+
+// homes returns the nodes that a queue lives on. Mirrors of a classic queue do not count.
+func homes(q *plan.Queue) []plan.NodeName {
+	members := q.Members()
+	if !q.Replicated() && len(members) > 1 {
+		return members[:1]
+	}
+	return members
+}
+
+// QueueName names a queue for people; the default vhost goes without saying.
+func QueueName(id plan.QueueID) string {
+	if id.VHost == "/" {
+		return id.Name
+	}
+	return id.VHost + " " + id.Name
+}

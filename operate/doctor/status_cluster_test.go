@@ -48,9 +48,9 @@ func TestObservationIsComplete(t *testing.T) {
 	for _, queue := range status.Queues {
 		if queue.Name == target.Queue {
 			found = true
-			assert.Len(t, queue.Members, 3)
-			assert.Len(t, queue.Online, 3)
-			assert.Contains(t, queue.Online, queue.Leader)
+			assert.Len(t, queue.Members(), 3)
+			assert.Len(t, queue.Online(), 3)
+			assert.Contains(t, queue.Online(), queue.Leader)
 		}
 	}
 	assert.True(t, found, "queue %s among %v", target.Queue, status.Queues)

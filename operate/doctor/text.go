@@ -10,26 +10,20 @@ import (
 )
 
 // join lists node names for people: the "rabbit@" that all share is noise.
-func join(names []string) string {
+func join[T ~string](names []T) string {
 	if len(names) == 0 {
 		return "none"
 	}
 	short := make([]string, len(names))
 	for i, name := range names {
-		short[i] = topology.HostOfNode(name)
+		short[i] = topology.HostOfNode(string(name))
 	}
 	return strings.Join(short, ", ")
 }
 
 // without returns the elements of a that b lacks.
 func without(a, b []string) []string {
-	var rest []string
-	for _, element := range a {
-		if element != "" && !slices.Contains(b, element) {
-			rest = append(rest, element)
-		}
-	}
-	return rest
+	return slices.DeleteFunc(slices.Clone(a), func(element string) bool { return slices.Contains(b, element) })
 }
 
 // Bytes is an amount of memory or disk for people, in binary units.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"warren/agent/observe"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 )
@@ -51,14 +52,14 @@ func checkHealth(c *cluster.Cluster, hopeless ...Kind) func(context.Context) err
 	return func(ctx context.Context) error {
 		_ = wait.Sleep(ctx, rest) // the end of ctx is seen below
 		began := time.Now()
-		status, err := observe(ctx, c, false)
+		status, err := observeStatus(ctx, c, observe.Quick, false)
 		if queues = max(queues, len(status.Queues)); queues >= many {
 			rest = 2 * time.Since(began)
 		}
 		if err != nil || status.Serves() {
 			return err
 		}
-		return unhealthy(withoutHelpers(status.Problems()), hopeless)
+		return unhealthy(status.clusterProblems(), hopeless)
 	}
 }
 

@@ -12,11 +12,11 @@ import (
 )
 
 func TestAHopelessProblemEndsTheWaitAtOnce(t *testing.T) {
-	for kind, want := range map[Kind]time.Duration{NodeBooting: time.Minute, NodeWithoutQueues: 0} {
+	for kind, want := range map[Kind]time.Duration{"node-not-up": time.Minute, NodeWithoutQueues: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			err := wait.Progress(t.Context(), time.Minute, observeEvery, healthyCluster, func(context.Context) error {
-				return unhealthy([]Problem{{Kind: NodeDown}, {Kind: kind}}, []Kind{NodeWithoutQueues})
+				return unhealthy([]Problem{{Kind: "node-down"}, {Kind: kind}}, []Kind{NodeWithoutQueues})
 			})
 			assert.ErrorAs(t, err, new(*UnhealthyError))
 			assert.Equal(t, want, time.Since(began), kind)

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/agent/plan"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
@@ -201,7 +202,7 @@ func changes(result auto.UpResult) map[string]int {
 // requireNoTrace requires that nothing remembers nodes that left.
 func requireNoTrace(t *testing.T, s *livestack.Stack, c *cluster.Cluster, hosts ...string) {
 	t.Helper()
-	members, running, err := doctor.View(t.Context(), c, c.Nodes()[0])
+	members, running, err := c.Members(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
 	assert.Len(t, members, len(c.Nodes()), "members")
 	assert.Len(t, running, len(c.Nodes()), "running members")
@@ -241,13 +242,15 @@ func requireReplicas(t *testing.T, c *cluster.Cluster, replicas int, names ...st
 	queues, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
 	for _, name := range names {
-		i := slices.IndexFunc(queues, func(q cluster.Queue) bool { return q.Name == name })
+		i := slices.IndexFunc(queues, func(q plan.Queue) bool { return q.Name == name })
 		require.GreaterOrEqual(t, i, 0, name)
 		q := queues[i]
-		assert.Len(t, q.Members, replicas, "replicas of %s", name)
-		assert.Equal(t, q.Members, q.Online, "replicas of %s that are online", name)
-		assert.Empty(t, q.NonVoters, "replicas of %s that do not vote", name)
-		assert.Empty(t, q.Behind, "replicas of %s that have not caught up", name)
+		assert.Len(t, q.Replicas, replicas, "replicas of %s", name)
+		assert.Empty(t, q.Offline(), "replicas of %s that are offline", name)
+		assert.Empty(t, q.NonVoters(), "replicas of %s that do not vote", name)
+		for _, r := range q.Replicas {
+			assert.Zero(t, r.Lag, "what the replica of %s on %s lacks", name, r.Node)
+		}
 	}
 }
 

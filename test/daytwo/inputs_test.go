@@ -17,7 +17,6 @@ import (
 
 	"warren/internal/wait"
 	"warren/operate/cluster"
-	"warren/operate/doctor"
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
@@ -123,7 +122,7 @@ func halfDeletedQueue(t *testing.T, s *three) {
 		s.Run(node.Name, "rabbitmqctl", "eval",
 			fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`, name, node.NodeName))
 	}
-	assert.Contains(t, diagnoses(t, s.c)[string(doctor.QueueHalfDeleted)], name)
+	assert.Contains(t, diagnoses(t, s.c)["queue-half-deleted"], name)
 	declare(t, s.c, "sound", 3)
 	fewest := livetest.Lowest(t, members(s.c, "sound"))
 	underTraffic(t, s.c, "a queue is half deleted", rollGap, func() {
@@ -150,7 +149,7 @@ func helpersGone(t *testing.T, s *three) {
 	first := outputs.Nodes[0].Container
 	underTraffic(t, s.c, "the helpers are gone", rollGap, func() {
 		require.NoError(t, s.c.Stop(t.Context(), outputs.LoadBalancer.Container, time.Minute))
-		missing := diagnoses(t, s.c)[string(doctor.HelperMissing)]
+		missing := diagnoses(t, s.c)["helper-missing"]
 		for _, name := range helpers {
 			assert.Contains(t, missing, name)
 		}
@@ -163,7 +162,7 @@ func helpersGone(t *testing.T, s *three) {
 		s.MustUp()
 	})
 	healthy(t, s.c)
-	assert.NotContains(t, diagnoses(t, s.c), string(doctor.HelperMissing))
+	assert.NotContains(t, diagnoses(t, s.c), "helper-missing")
 }
 
 // replacedInTurn replaces two of three nodes, with their volumes, one as soon as the other is said to be
@@ -291,7 +290,7 @@ func leadersAfterRoll(t *testing.T, s *three) {
 	all, err := s.c.Queues(t.Context(), s.c.Nodes()[0])
 	require.NoError(t, err)
 	for _, q := range all {
-		leads[q.Leader]++
+		leads[string(q.Leader)]++
 	}
 	t.Log("queues that each node leads:", leads)
 	for _, n := range s.c.Nodes() {
@@ -321,7 +320,7 @@ func anotherAdministrator(t *testing.T, s *three) {
 	requireAdministrator(t, old, map[string]int{"by-hand": http.StatusOK, old.Password: http.StatusUnauthorized})
 
 	t.Log("the doctor's advice gives it the stack's password again")
-	for _, line := range adviceFor(t, s.c, doctor.ManagementRefuses) {
+	for _, line := range adviceFor(t, s.c, "management-refuses") {
 		if strings.Contains(line, "change_password") {
 			said, err := s.Command(t.Context(), "sh", "-c", line).CombinedOutput()
 			require.NoError(t, err, "%s: %s", line, said)

@@ -144,8 +144,8 @@ func place(t *testing.T, s *livestack.Stack, c *cluster.Cluster, queue string, n
 				func(ctx context.Context) error {
 					queues, err := c.Queues(ctx, c.Nodes()[0])
 					for _, q := range queues {
-						if err == nil && q.Name == queue && len(q.NonVoters)+len(q.Members)-len(q.Online) > 0 {
-							err = fmt.Errorf("%v do not vote", q.NonVoters)
+						if err == nil && q.Name == queue && len(q.NonVoters())+len(q.Offline()) > 0 {
+							err = fmt.Errorf("%v do not vote", q.NonVoters())
 						}
 					}
 					return err

@@ -50,7 +50,7 @@ func TestEnginesRestart(t *testing.T) {
 		assert.Contains(t, strings.Join(failures(status), "\n"), helper)
 		found, err := diagnoses(t.Context(), c)
 		require.NoError(t, err)
-		assert.Contains(t, found[string(doctor.HelperMissing)], helper)
+		assert.Contains(t, found["helper-missing"], helper)
 	}
 	stopAndStart(t, c, c.Nodes()[2])
 	s.MustUp()
@@ -100,7 +100,7 @@ func diagnoses(ctx context.Context, c *cluster.Cluster) (map[string]string, erro
 	}
 	found := map[string]string{}
 	for _, d := range doctor.Diagnose(examination) {
-		if d.Name != string(doctor.LeadersNotSpread) {
+		if d.Name != "leaders-not-spread" {
 			found[d.Name] += d.Found + "\n"
 		}
 	}

@@ -71,7 +71,7 @@ func New(t *testing.T, image string, nodes int) *Cluster {
 		Secrets: topology.Secrets{AdminPassword: "admin", StatsPassword: "stats",
 			ErlangCookie: "RIG" + hex.EncodeToString(token)},
 	}
-	r.Rabbit = rabbitmq.New(r.Secrets.ErlangCookie, r, r.dial)
+	r.Rabbit = rabbitmq.ForAgent(r.Secrets.ErlangCookie, r, r.dial)
 	r.Peers = peer.NewClient(r.dial)
 	r.docker("network", "create", prefix)
 	t.Cleanup(r.remove)

@@ -37,6 +37,6 @@ func TestABusyEngineMakesNoNodeLookBroken(t *testing.T) {
 	require.NoError(t, err)
 	assert.True(t, status.Nodes[0].AMQP, "it greets clients")
 	for _, p := range status.Problems() {
-		assert.NotEqual(t, doctor.CookieUnreadable, p.Kind)
+		assert.NotEqual(t, "cookie-unreadable", p.Kind)
 	}
 }

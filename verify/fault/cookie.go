@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"warren/operate/cluster"
-	"warren/operate/doctor"
 	"warren/topology"
 )
 
@@ -104,7 +103,7 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 func checkUnseen(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	answered := false
 	for _, peer := range peersOf(c, node) {
-		_, running, err := doctor.View(ctx, c, peer)
+		_, running, err := c.Members(ctx, peer)
 		if err != nil {
 			continue
 		}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
+	"warren/agent/plan"
 	"warren/operate/cluster"
-	"warren/operate/doctor"
 	"warren/topology"
 )
 
@@ -128,7 +128,7 @@ func restoreReplicas(ctx context.Context, c *cluster.Cluster, node topology.Node
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(queues, func(q cluster.Queue) bool { return offline(q, node) }) {
+	if slices.ContainsFunc(queues, func(q plan.Queue) bool { return offline(q, node) }) {
 		if _, err := c.Run(ctx, peer.Container, "rabbitmq-queues", "shrink", node.NodeName,
 			"--errors-only"); err != nil {
 			return err
@@ -157,7 +157,7 @@ func replicasOnline(ctx context.Context, c *cluster.Cluster, peer, node topology
 	}
 	for _, queue := range queues {
 		if offline(queue, node) {
-			return fmt.Errorf("the replica of %s on %s does not take part", queue, node.Name)
+			return fmt.Errorf("the replica of %s on %s does not take part", queue.QueueID, node.Name)
 		}
 	}
 	for vhost, names := range lacking(queues, len(c.Nodes())) {
@@ -167,15 +167,15 @@ func replicasOnline(ctx context.Context, c *cluster.Cluster, peer, node topology
 }
 
 // offline reports whether a queue counts on a replica on a node, which does not take part.
-func offline(queue cluster.Queue, node topology.NodeOutput) bool {
-	return slices.Contains(queue.Members, node.NodeName) && !slices.Contains(queue.Online, node.NodeName)
+func offline(queue plan.Queue, node topology.NodeOutput) bool {
+	return slices.Contains(queue.Offline(), plan.NodeName(node.NodeName))
 }
 
 // lacking returns the quorum queues that have fewer replicas than they should, by vhost.
-func lacking(queues []cluster.Queue, nodes int) map[string][]string {
+func lacking(queues []plan.Queue, nodes int) map[string][]string {
 	found := map[string][]string{}
 	for _, queue := range queues {
-		if queue.Type == topology.QuorumQueue && queue.Lacks(nodes) > 0 {
+		if queue.Type == topology.QuorumQueue && queue.MissingReplicas(nodes) > 0 {
 			found[queue.VHost] = append(found[queue.VHost], queue.Name)
 		}
 	}
@@ -195,7 +195,7 @@ func exactPattern(names ...string) string {
 func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (bool, error) {
 	var failures []error
 	for _, peer := range peersOf(c, node) {
-		members, _, err := doctor.View(ctx, c, peer)
+		members, _, err := c.Members(ctx, peer)
 		if err == nil {
 			return slices.Contains(members, node.NodeName), nil
 		}

@@ -16,6 +16,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"golang.org/x/sync/errgroup"
 
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -101,14 +102,14 @@ func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declar
 			"pattern": "^$", "apply-to": "queues", "definition": map[string]int{maxLength: length}}) // for no queue
 	case history.Delete:
 		err = c.Send(ctx, node, cluster.RequestTimeout, http.MethodDelete, resource, nil)
-		var refused *cluster.StatusError
+		var refused *rabbitmq.StatusError
 		if errors.As(err, &refused) && refused.Code == http.StatusNotFound {
 			err = nil
 		}
 	default:
 		var policy struct{ Definition map[string]int }
 		err = c.Get(ctx, node, resource, &policy)
-		var refused *cluster.StatusError
+		var refused *rabbitmq.StatusError
 		if errors.As(err, &refused) && refused.Code == http.StatusNotFound {
 			return history.NotFound, "", nil
 		}

@@ -1,4 +1,4 @@
-package cluster
+package rabbitmq
 
 import (
 	"net"
@@ -22,14 +22,14 @@ func TestGreet(t *testing.T) {
 			_ = conn.Close()
 		}
 	}()
-	address := listener.Addr().String()
+	address, dial := listener.Addr().String(), new(net.Dialer).DialContext
 
 	answers <- "\x01\x00\x00"
-	require.NoError(t, Greet(t.Context(), address))
+	require.NoError(t, Greet(t.Context(), dial, address))
 	answers <- protocolHeader // how a server declines the version
-	require.ErrorContains(t, Greet(t.Context(), address), "does not speak AMQP")
+	require.ErrorContains(t, Greet(t.Context(), dial, address), "does not speak AMQP")
 	answers <- "" // a published port with nobody behind it
-	require.ErrorContains(t, Greet(t.Context(), address), "does not answer an AMQP client")
+	require.ErrorContains(t, Greet(t.Context(), dial, address), "does not answer an AMQP client")
 	require.NoError(t, listener.Close())
-	require.ErrorContains(t, Greet(t.Context(), address), "refused")
+	require.ErrorContains(t, Greet(t.Context(), dial, address), "refused")
 }

@@ -9,7 +9,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
@@ -31,9 +30,8 @@ const far = "rabbit@rabbit2"
 type abroad struct {
 	*rabbitmq.Client
 	server *server
-	// asked are the addresses to which the client has connected, and refuse the port that takes no connections.
+	// asked are the addresses to which the client has connected.
 	asked  []string
-	refuse string
 	folder string
 }
 
@@ -63,20 +61,17 @@ func newAbroad(
 	secure.StartTLS()
 	t.Cleanup(plain.Close)
 	t.Cleanup(secure.Close)
-	a.Client = rabbitmq.New(cookie, &tools{server: a.server},
+	a.Client = rabbitmq.ForAgentWithFiles(cookie, &tools{server: a.server},
 		func(ctx context.Context, network, address string) (net.Conn, error) {
 			a.asked = append(a.asked, address)
 			_, port, _ := net.SplitHostPort(address)
 			to := plain
 			switch port {
-			case a.refuse:
-				return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 			case "15772", "5772", "15691":
 				to = secure
 			}
 			return new(net.Dialer).DialContext(ctx, network, to.Listener.Addr().String())
-		})
-	a.ReadFrom(filepath.Join(a.folder, "reach.json"), filepath.Join(a.folder, "ca.pem"))
+		}, filepath.Join(a.folder, "reach.json"), filepath.Join(a.folder, "ca.pem"))
 	a.write(t, "reach.json", render.Reach(cluster, cluster.Nodes[0].Host))
 	a.write(t, "ca.pem", authority.Certificate)
 	return a
@@ -115,20 +110,6 @@ func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{"rabbit1:15672", "rabbit1:5672", "rabbit2:25672", "rabbit1:15692"}, a.asked,
 		"those of the own host")
-}
-
-// While a new version of Warren rolls the nodes, those that are still to come have no metrics over TLS.
-func TestMetricsOfANodeThatAnEarlierVersionDeployed(t *testing.T) {
-	a := newAbroad(t, stackconfig.Config{}, authority(t), "127.0.0.1")
-	a.refuse = "15691"
-	_, err := a.Raft(t.Context(), far)
-	require.NoError(t, err)
-	assert.Equal(t, []string{"rabbit2:15691", "rabbit2:15692"}, a.asked[:2])
-
-	a = newAbroad(t, stackconfig.Config{}, authority(t), "192.0.2.77")
-	_, err = a.Raft(t.Context(), far)
-	require.ErrorContains(t, err, "not 127.0.0.1")
-	assert.Equal(t, []string{"rabbit2:15691"}, a.asked, "one that is somebody else is not asked in plain text")
 }
 
 // Nothing is said to who may be somebody else, in TLS or in plain text.

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+
+	"warren/internal/rabbitmq"
 )
 
 // Questions and changes are refused in the same way.
@@ -18,8 +20,11 @@ func TestRefusalsSayWhatWasAskedAndWhy(t *testing.T) {
 	})
 	var answer any
 	err := c.Get(t.Context(), node, "queues?columns=name", &answer)
-	assert.Equal(t, &StatusError{"GET", "queues", 401, "Login failed"}, err)
+	assert.Equal(t, &rabbitmq.StatusError{Method: "GET", Path: "queues", Code: 401, Reason: "Login failed"}, err)
 	assert.EqualError(t, err, "GET /api/queues: 401: Login failed")
 	err = c.Send(t.Context(), node, RequestTimeout, http.MethodDelete, "users/u", nil)
-	assert.Equal(t, &StatusError{"DELETE", "users/u", 503, "Service Unavailable"}, err)
+	assert.Equal(t, &rabbitmq.StatusError{Method: "DELETE", Path: "users/u", Code: 503,
+		Reason: "Service Unavailable"}, err)
+	_, err = c.Management(t.Context(), node).ListUsers()
+	assert.True(t, rabbitmq.IsUnauthorized(err), "by rabbit-hole, too")
 }

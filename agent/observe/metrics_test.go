@@ -1,57 +1,59 @@
-package watch
+package observe
 
 import (
 	"context"
 	"crypto/x509"
-	"errors"
+	"net"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"warren/agent/peer"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 )
 
-const r1, r2, r3 = "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"
+var allNodes = []string{r1, r2, r3}
 
-var three = []string{r1, r2, r3}
-
-func quorum(leader string, online ...string) rabbitmq.Queue {
-	return rabbitmq.Queue{Type: "quorum", Leader: leader, Members: three, Online: online}
+func listedQuorum(leader string, online ...string) rabbitmq.Queue {
+	return rabbitmq.Queue{Type: "quorum", Leader: leader, Members: allNodes, Online: online}
 }
 
 func TestWhatIsWrongWithAQueue(t *testing.T) {
-	few := quorum(r1, r1)
+	few := listedQuorum(r1, r1)
 	few.Members = []string{r1}
 	asked := few
 	asked.Arguments = map[string]any{"x-quorum-initial-group-size": 1.0}
-	stream := quorum(r1, r1, r2)
+	stream := listedQuorum(r1, r1, r2)
 	stream.Type = "stream"
 	for name, tc := range map[string]struct {
 		queue rabbitmq.Queue
 		nodes int
-		want  queues
+		want  tally
 	}{
-		"nothing":                      {quorum(r1, r1, r2, r3), 3, queues{}},
-		"a replica is offline":         {quorum(r1, r1, r2), 3, queues{replicasOffline: 1}},
-		"of a stream":                  {stream, 3, queues{replicasOffline: 1}},
-		"no majority":                  {quorum(r1, r1), 3, queues{withoutLeader: 1}},
-		"the leader is gone":           {quorum(r1, r2, r3), 3, queues{withoutLeader: 1}},
-		"nobody takes part":            {quorum("", []string{}...), 3, queues{withoutLeader: 1}},
-		"one replica of three":         {few, 3, queues{lackReplicas: 1}},
-		"one replica, as was asked":    {asked, 3, queues{}},
-		"one replica of a single node": {few, 1, queues{}},
-		"a classic queue runs":         {rabbitmq.Queue{Type: "classic", State: "running"}, 3, queues{}},
-		"a classic queue is down":      {rabbitmq.Queue{Type: "classic", State: "down"}, 3, queues{down: 1}},
+		"nothing":                      {listedQuorum(r1, r1, r2, r3), 3, tally{}},
+		"a replica is offline":         {listedQuorum(r1, r1, r2), 3, tally{replicasOffline: 1}},
+		"of a stream":                  {stream, 3, tally{replicasOffline: 1}},
+		"no majority":                  {listedQuorum(r1, r1), 3, tally{withoutLeader: 1}},
+		"the leader is gone":           {listedQuorum(r1, r2, r3), 3, tally{withoutLeader: 1}},
+		"nobody takes part":            {listedQuorum("", []string{}...), 3, tally{withoutLeader: 1}},
+		"one replica of three":         {few, 3, tally{lackReplicas: 1}},
+		"one replica, as was asked":    {asked, 3, tally{}},
+		"one replica of a single node": {few, 1, tally{}},
+		"a classic queue runs":         {rabbitmq.Queue{Type: "classic", Node: r1, State: "running"}, 3, tally{}},
+		"a classic queue is down":      {rabbitmq.Queue{Type: "classic", State: "down"}, 3, tally{down: 1}},
 		"somebody's own": {rabbitmq.Queue{Type: "classic", State: "down", Exclusive: true}, 3,
-			queues{}},
-		"a type of a plugin": {rabbitmq.Queue{Type: "rabbit_mqtt_qos0_queue"}, 3, queues{}},
+			tally{}},
+		"a type of a plugin": {rabbitmq.Queue{Type: "rabbit_mqtt_qos0_queue"}, 3, tally{}},
 	} {
-		t.Run(name, func(t *testing.T) { assert.Equal(t, tc.want, of(tc.queue, tc.nodes)) })
+		var got tally
+		got.add(tc.queue, tc.nodes)
+		assert.Equal(t, tc.want, got, name)
 	}
 }
 
@@ -67,8 +69,6 @@ type fake struct {
 	slow  time.Duration
 	asked []string
 }
-
-var errAway = errors.New("away")
 
 func (f *fake) Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
 	f.asked = append(f.asked, node)
@@ -94,15 +94,15 @@ func (f *fake) Status(ctx context.Context, host string) (peer.Status, error) {
 	}}, nil
 }
 
-func (f *fake) GrantPermissions(ctx context.Context, node string) ([]string, error) {
+func (f *fake) GrantPermissions(ctx context.Context, node string) error {
 	if slices.Contains(f.frozen, node) {
 		<-ctx.Done()
-		return nil, ctx.Err()
+		return ctx.Err()
 	}
 	if _, there := f.queues[node]; !there {
-		return nil, errAway
+		return errSilent
 	}
-	return []string{"/"}, nil
+	return nil
 }
 
 func (f *fake) Certificates(_ context.Context, host string, port int) ([]*x509.Certificate, error) {
@@ -112,18 +112,18 @@ func (f *fake) Certificates(_ context.Context, host string, port int) ([]*x509.C
 	if presented := f.certificates[host]; presented != nil && port > 0 {
 		return presented, nil
 	}
-	return nil, errAway
+	return nil, errSilent
 }
 
 var (
-	good = []rabbitmq.Queue{quorum(r1, r1, r2, r3)}
-	bad  = []rabbitmq.Queue{quorum(r1, r1)}
+	good = []rabbitmq.Queue{listedQuorum(r1, r1, r2, r3)}
+	bad  = []rabbitmq.Queue{listedQuorum(r1, r1)}
 	now  = time.Unix(1_700_000_000, 0)
 )
 
 // watched is the cluster with its three nodes and two load balancers, one of them on another host.
 func (f *fake) watched() Exporter {
-	return Exporter{RabbitMQ: f, Agents: f, Nodes: three, Balancers: map[string]string{
+	return Exporter{RabbitMQ: f, Agents: f, Nodes: allNodes, Balancers: map[string]string{
 		"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2",
 	}}
 }
@@ -131,10 +131,30 @@ func (f *fake) watched() Exporter {
 // seen are the gauges of one look, by name and label.
 func seen(t *testing.T, f *fake) map[string]float64 {
 	t.Helper()
-	gauges, _ := f.watched().look(t.Context(), now, answerTimeout)
+	metrics, _ := f.watched().poll(t.Context(), now, answerTimeout)
+	return values(t, metrics)
+}
+
+// values are those of gauges, by name and label.
+func values(t *testing.T, metrics []prometheus.Metric) map[string]float64 {
+	t.Helper()
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
+		for _, m := range metrics {
+			to <- m
+		}
+	}))
+	families, err := registry.Gather()
+	require.NoError(t, err)
 	all := map[string]float64{}
-	for _, g := range gauges {
-		all[g.Name+g.LabelValue] = g.Value
+	for _, family := range families {
+		for _, m := range family.GetMetric() {
+			name := family.GetName()
+			for _, label := range m.GetLabel() {
+				name += label.GetValue()
+			}
+			all[name] = m.GetGauge().GetValue()
+		}
 	}
 	return all
 }
@@ -165,16 +185,16 @@ func TestAReplicaMayEndWhileItsNodeRuns(t *testing.T) {
 	f.withoutQueues = []string{r1, r3}
 	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0)
 	assert.Equal(t, []string{r1, r2}, f.asked, "a node without queues refuses every user")
-	assert.Equal(t, three, good[0].Online, "what was listed stays as it is")
+	assert.Equal(t, allNodes, good[0].Online, "what was listed stays as it is")
 }
 
 // TestANodeMayLeadWhileItBoots because its replicas start before its plugins. RabbitMQ lists them as offline.
 func TestANodeMayLeadWhileItBoots(t *testing.T) {
-	f := &fake{queues: map[string][]rabbitmq.Queue{r1: {quorum(r3, r1, r2)}}}
+	f := &fake{queues: map[string][]rabbitmq.Queue{r1: {listedQuorum(r3, r1, r2)}}}
 	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0, "rabbit3 is down")
 	f.booting = []string{r3}
 	assert.Zero(t, seen(t, f)["warren_queues_without_leader"])
-	f.queues[r1] = []rabbitmq.Queue{quorum(r3, r1)}
+	f.queues[r1] = []rabbitmq.Queue{listedQuorum(r3, r1)}
 	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0, "nobody can have elected it")
 }
 
@@ -188,9 +208,9 @@ func TestAFrozenNodeHoldsUpOneLookOnly(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			gauges, seen := f.watched().look(t.Context(), now, answerTimeout)
+			gauges, seen := f.watched().poll(t.Context(), now, answerTimeout)
 			assert.NotEmpty(t, gauges, "%s: another one answers", name)
-			assert.Less(t, time.Since(start)+pause(seen, sight{}), 30*time.Second, name)
+			assert.Less(t, time.Since(start)+pause(seen, census{}), 30*time.Second, name)
 		})
 	}
 }
@@ -199,10 +219,10 @@ func TestAFrozenNodeHoldsUpOneLookOnly(t *testing.T) {
 func TestASlowListDelaysTheNextLookLessWhileANodeIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fake{queues: map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}, slow: 4 * time.Second}
-		_, seen := f.watched().look(t.Context(), now, answerTimeout)
-		assert.Equal(t, longestPause, pause(seen, sight{}))
+		_, seen := f.watched().poll(t.Context(), now, answerTimeout)
+		assert.Equal(t, maxPause, pause(seen, census{}))
 		f.frozen = []string{r3}
-		_, seen = f.watched().look(t.Context(), now, answerTimeout)
+		_, seen = f.watched().poll(t.Context(), now, answerTimeout)
 		assert.Equal(t, 20*time.Second, pause(seen, seen))
 	})
 }
@@ -213,8 +233,8 @@ func TestSlowListsGetMoreTime(t *testing.T) {
 		ctx, end := context.WithTimeout(t.Context(), time.Hour)
 		defer end()
 		f := &fake{queues: map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}, slow: 30 * time.Second}
-		f.watched().Watch(ctx, func(gauges []peer.Gauge) {
-			if slices.ContainsFunc(gauges, func(g peer.Gauge) bool { return g.Name == "warren_queues_down" }) {
+		f.watched().Watch(ctx, func(gauges []prometheus.Metric) {
+			if _, listed := values(t, gauges)["warren_queues_down"]; listed {
 				end()
 			}
 		})
@@ -224,7 +244,7 @@ func TestSlowListsGetMoreTime(t *testing.T) {
 
 func TestOnlyQuorumQueuesHaveLeadersToSpread(t *testing.T) {
 	own := rabbitmq.Queue{Type: "classic", State: "running", Leader: r1, Exclusive: true}
-	all := seen(t, &fake{queues: map[string][]rabbitmq.Queue{r1: {own, own, quorum(r1, three...)}}})
+	all := seen(t, &fake{queues: map[string][]rabbitmq.Queue{r1: {own, own, listedQuorum(r1, allNodes...)}}})
 	assert.InDelta(t, 1, all["warren_quorum_queues_ledrabbit1"], 0)
 	assert.Contains(t, all, "warren_quorum_queues_ledrabbit2", "one that leads none has its share as well")
 }
@@ -248,13 +268,13 @@ func TestTheCertificateThatEndsFirstCounts(t *testing.T) {
 func TestWithoutTLSNobodyIsAskedForACertificate(t *testing.T) {
 	f := &fake{certificates: map[string][]*x509.Certificate{"rabbit2": {{NotAfter: now}}}}
 	c := f.watched()
-	assert.NotEmpty(t, c.lookAtCertificates(t.Context()))
+	assert.NotEmpty(t, c.certificates(t.Context()))
 	c.Balancers = nil
-	assert.Empty(t, c.lookAtCertificates(t.Context()))
+	assert.Empty(t, c.certificates(t.Context()))
 }
 
 func TestManyQueuesAreLookedAtLessOften(t *testing.T) {
-	after := func(took time.Duration) time.Duration { return pause(sight{took: took}, sight{}) }
+	after := func(took time.Duration) time.Duration { return pause(census{took: took}, census{}) }
 	assert.Equal(t, 15*time.Second, after(100*time.Millisecond))
 	assert.Equal(t, 100*time.Second, after(2*time.Second))
 	assert.Equal(t, 3*time.Minute, after(9*time.Second), "what goes wrong is noticed")
@@ -263,18 +283,38 @@ func TestManyQueuesAreLookedAtLessOften(t *testing.T) {
 // TestWhatIsNewlyWrongIsSoonLookedAtAgain because one look alone must not fire an alert, which waits for 30
 // s.
 func TestWhatIsNewlyWrongIsSoonLookedAtAgain(t *testing.T) {
-	wrong := sight{took: 9 * time.Second, wrong: queues{withoutLeader: 1}}
-	assert.Equal(t, 15*time.Second, pause(wrong, sight{}))
+	wrong := census{took: 9 * time.Second, wrong: tally{withoutLeader: 1}}
+	assert.Equal(t, 15*time.Second, pause(wrong, census{}))
 	assert.Equal(t, 45*time.Second, pause(wrong, wrong))
-	assert.Equal(t, 15*time.Second, pause(wrong, sight{wrong: queues{lackReplicas: 1}}))
+	assert.Equal(t, 15*time.Second, pause(wrong, census{wrong: tally{lackReplicas: 1}}))
 }
 
 func TestWatchPutsUpWhatItSees(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	f := &fake{queues: map[string][]rabbitmq.Queue{r1: good}}
-	f.watched().Watch(ctx, func(gauges []peer.Gauge) {
+	f.watched().Watch(ctx, func(gauges []prometheus.Metric) {
 		assert.NotEmpty(t, gauges)
 		cancel()
 	})
 	assert.Len(t, f.asked, 1)
+}
+
+func TestTheVirtualAddressIsTried(t *testing.T) {
+	balancer, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	c := Exporter{VirtualAddress: balancer.Addr().String()}
+	assert.True(t, c.addressAnswers(t.Context()))
+	require.NoError(t, balancer.Close())
+	assert.False(t, c.addressAnswers(t.Context()))
+}
+
+// TestAnAddressThatNeverAnsweredIsUnknown because a firewall may be in the way of this container only.
+func TestAnAddressThatNeverAnsweredIsUnknown(t *testing.T) {
+	for name, address := range map[string]string{"there is none": "", "it refuses": "127.0.0.1:1"} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			Exporter{VirtualAddress: address}.watchAddress(ctx, func(prometheus.Metric) { t.Error(name) })
+		})
+	}
 }

@@ -1,0 +1,155 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"warren/agent/observe"
+	"warren/agent/plan"
+	"warren/internal/rabbitmq"
+)
+
+// fixture is a cluster as a test describes it. The observer reads its queues as it reads those of a real one.
+type fixture struct {
+	Status
+	Queues []queue
+	// own are the queues of nodes that are in a cluster of their own; one that is not in it can't list them.
+	own map[string][]queue
+}
+
+// queue is a queue of a fixture.
+type queue struct {
+	VHost, Name, Type, State, Leader string
+	Members, Online, NonVoters       []string
+	Behind                           map[string]int64
+	Durable, Elects                  bool
+	GroupSize                        int
+}
+
+// observed returns the status of the cluster.
+func (f fixture) observed() Status {
+	s := f.Status
+	s.Nodes = slices.Clone(s.Nodes)
+	var probes []observe.Probe
+	for _, n := range s.Nodes {
+		p := observe.Probe{Name: plan.NodeName(n.NodeName), VM: n.Runtime, AMQP: n.AMQP}
+		if n.Answers() {
+			p.Identity = &rabbitmq.Identity{ClusterID: n.ClusterID, Version: n.Version}
+			p.Members, _ = broker{fixture: f}.Nodes(context.Background(), n.NodeName)
+		}
+		probes = append(probes, p)
+	}
+	s.setState(observe.FromOutside(context.Background(), broker{fixture: f}, probes, observe.Full))
+	return s
+}
+
+func (f fixture) Problems() []Problem { return f.observed().Problems() }
+func (f fixture) Healthy() bool       { return f.observed().Healthy() }
+func (f fixture) Serves() bool        { return f.observed().Serves() }
+
+// exam is an examination of a fixture.
+type exam struct {
+	Status    fixture
+	Leftovers []string
+}
+
+func (p exam) diagnose() []Diagnosis {
+	return Diagnose(Examination{
+		Status: p.Status.observed(), Leftovers: p.Leftovers, Stack: "test", Network: "warren-test",
+	})
+}
+
+// broker answers for the nodes of a fixture.
+type broker struct {
+	observe.RabbitMQ
+	fixture fixture
+}
+
+func (b broker) node(name string) NodeStatus {
+	for _, n := range b.fixture.Nodes {
+		if n.NodeName == name {
+			return n
+		}
+	}
+	return NodeStatus{}
+}
+
+func (b broker) Nodes(_ context.Context, node string) (members []rabbitmq.Node, _ error) {
+	for _, name := range b.node(node).Members {
+		drained := b.node(name).Drained
+		members = append(members, rabbitmq.Node{Name: name, Type: "disc", BeingDrained: &drained,
+			Running: slices.Contains(b.node(node).Running, name)})
+	}
+	return members, nil
+}
+
+func (b broker) Queues(_ context.Context, node string) (listed []rabbitmq.Queue, _ error) {
+	queues, tells := b.fixture.Queues, true
+	if b.node(node).ClusterID == "its own" {
+		queues, tells = b.fixture.own[b.node(node).Name]
+	}
+	if !tells || b.fixture.QueuesError != "" {
+		return nil, errors.New(b.fixture.QueuesError)
+	}
+	for _, q := range queues {
+		l := rabbitmq.Queue{VHost: q.VHost, Name: q.Name, Type: q.Type, State: rabbitmq.State(q.State),
+			Durable: q.Durable, Leader: q.Leader, Members: q.Members, Online: q.Online,
+			Policy: map[string]any{"target-group-size": float64(q.GroupSize)}}
+		if len(q.Members) > 0 {
+			l.Node = q.Members[0]
+		}
+		listed = append(listed, l)
+	}
+	return listed, nil
+}
+
+func (b broker) QuorumStatuses(
+	ctx context.Context, node string, _ []rabbitmq.QueueName,
+) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
+	groups, _, err := b.QuorumGroups(ctx, node)
+	return groups, err
+}
+
+func (b broker) QuorumGroups(
+	context.Context, string,
+) (map[rabbitmq.QueueName]rabbitmq.Group, map[rabbitmq.QueueName]int, error) {
+	const committed = 5000
+	groups := map[rabbitmq.QueueName]rabbitmq.Group{}
+	for _, q := range b.fixture.Queues {
+		group := rabbitmq.Group{Committed: committed, Term: 1}
+		for _, node := range q.Members {
+			r := rabbitmq.Replica{Node: node, State: "follower", Membership: "voter",
+				LastWritten: rabbitmq.Index(committed - q.Behind[node])}
+			switch {
+			case !slices.Contains(q.Online, node):
+				r.State = "noproc"
+			case node == q.Leader:
+				r.State = "leader"
+			case slices.Contains(q.NonVoters, node):
+				r.Membership = "promotable"
+			}
+			if q.Elects {
+				r.Term = 2
+			}
+			group.Replicas = append(group.Replicas, r)
+		}
+		groups[rabbitmq.QueueName{VHost: q.VHost, Name: q.Name}] = group
+	}
+	return groups, nil, nil
+}
+
+// What follows tells nothing.
+
+type counts = map[rabbitmq.QueueName]int
+
+func (broker) Streams(context.Context, string) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error) {
+	return nil, nil
+}
+func (broker) LostReplicas(context.Context, string) (map[string][]rabbitmq.QueueName, error) {
+	return nil, nil
+}
+func (broker) Alarms(context.Context, string) (map[string][]string, error) { return nil, nil }
+func (broker) CountQueues(context.Context, string) (int, error)            { return 0, nil }
+func (broker) Messages(context.Context, string) (counts, error)            { return nil, nil }
+func (broker) Consumers(context.Context, string) (counts, error)           { return nil, nil }

@@ -80,14 +80,10 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	runErr := consumer.Run(ctx)
 	stopLive()
 	stats, elapsed := consumer.Stats(), time.Since(start).Seconds()
-	if c.json {
-		err = printJSON(out, struct {
-			clients.ConsumerStats
-			Seconds float64 `json:"seconds"`
-		}{stats, elapsed})
-	} else {
-		err = printConsumption(out, stats, elapsed)
-	}
+	err = c.print(out, struct {
+		clients.ConsumerStats
+		Seconds float64 `json:"seconds"`
+	}{stats, elapsed}, func() error { return printConsumption(out, stats, elapsed) })
 	return cmp.Or(runErr, err)
 }
 

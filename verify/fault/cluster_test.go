@@ -125,12 +125,12 @@ func TestFaultyDisksAreTakenOff(t *testing.T) {
 	assert.Empty(t, left)
 }
 
-// helper is set in a process that injects a fault and waits to be killed.
-const helper = "WARREN_TEST_INJECT"
+// injectVariable is set in a process that injects a fault and waits to be killed.
+const injectVariable = "WARREN_TEST_INJECT"
 
 // TestInject is no test: it is what the process does that TestKilledRunIsHealed kills.
 func TestInject(t *testing.T) {
-	name, set := os.LookupEnv(helper)
+	name, set := os.LookupEnv(injectVariable)
 	if !set {
 		t.Skip("only for TestKilledRunIsHealed")
 	}
@@ -144,14 +144,14 @@ func TestInject(t *testing.T) {
 }
 
 func TestKilledRunIsHealed(t *testing.T) {
-	if _, set := os.LookupEnv(helper); set {
+	if _, set := os.LookupEnv(injectVariable); set {
 		t.Skip("this is the process to be killed")
 	}
 	c := livetest.Open(t)
 	livetest.QuorumQueue(t, c)
 
 	run := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestInject$")
-	run.Env = append(os.Environ(), helper+"=pair-cut")
+	run.Env = append(os.Environ(), injectVariable+"=pair-cut")
 	run.Stderr = os.Stderr
 	output, err := run.StdoutPipe()
 	require.NoError(t, err)

@@ -65,7 +65,7 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 	if interrupted(ctx) {
 		return run, fmt.Errorf("the run ended before its first scenario: %w", context.Cause(ctx))
 	}
-	defer func() { err = errors.Join(err, s.Runner.healAll(ctx)) }() // also disks and helpers
+	defer func() { err = errors.Join(err, s.Runner.healAll(ctx)) }() // also disks and sidecars
 	faulty := false                                                  // the nodes may be on faulty disks
 	for scenario := range scenarios {
 		played := len(run.Scenarios)

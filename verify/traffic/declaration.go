@@ -102,15 +102,13 @@ func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declar
 			"pattern": "^$", "apply-to": "queues", "definition": map[string]int{maxLength: length}}) // for no queue
 	case history.Delete:
 		err = c.Send(ctx, node, cluster.RequestTimeout, http.MethodDelete, resource, nil)
-		var refused *rabbitmq.StatusError
-		if errors.As(err, &refused) && refused.Code == http.StatusNotFound {
+		if rabbitmq.IsNotFound(err) {
 			err = nil
 		}
 	default:
 		var policy struct{ Definition map[string]int }
 		err = c.Get(ctx, node, resource, &policy)
-		var refused *rabbitmq.StatusError
-		if errors.As(err, &refused) && refused.Code == http.StatusNotFound {
+		if rabbitmq.IsNotFound(err) {
 			return history.NotFound, "", nil
 		}
 		found = strconv.Itoa(policy.Definition[maxLength])
@@ -124,11 +122,7 @@ func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declar
 // deletePolicy deletes a policy, over the first management API that does it. That there is none is no error.
 func deletePolicy(ctx context.Context, c *cluster.Cluster, name string) error {
 	return c.AskAny(ctx, func(api *rabbithole.Client) error {
-		response, err := api.DeletePolicy(VHost, name)
-		if err != nil {
-			return err
-		}
-		return response.Body.Close()
+		return closeBody(api.DeletePolicy(VHost, name))
 	})
 }
 

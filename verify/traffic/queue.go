@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -92,12 +94,8 @@ func (q Queue) Declare(ctx context.Context, c *cluster.Cluster) error {
 		arguments[q.locator(series)] = "client-local"
 	}
 	declare := func(api *rabbithole.Client) error {
-		response, err := api.DeclareQueue(VHost, q.Name,
-			rabbithole.QueueSettings{Durable: true, Arguments: arguments})
-		if err != nil {
-			return err
-		}
-		return response.Body.Close()
+		return closeBody(api.DeclareQueue(VHost, q.Name,
+			rabbithole.QueueSettings{Durable: true, Arguments: arguments}))
 	}
 	if err := q.ask(ctx, c, declare); err != nil {
 		return fmt.Errorf("declare queue %q: %w", q.Name, err)
@@ -147,11 +145,7 @@ func (q Queue) ask(ctx context.Context, c *cluster.Cluster, question func(*rabbi
 // there, and no replica runs. rabbitmqctl can.
 func (q Queue) Delete(ctx context.Context, c *cluster.Cluster) error {
 	byAPI := c.AskAny(ctx, func(api *rabbithole.Client) error {
-		response, err := api.DeleteQueue(VHost, q.Name) // which takes "not found" for success
-		if err != nil {
-			return err
-		}
-		return response.Body.Close()
+		return closeBody(api.DeleteQueue(VHost, q.Name)) // which takes "not found" for success
 	})
 	if byAPI == nil {
 		return nil
@@ -183,53 +177,38 @@ func (q Queue) deleteByTool(ctx context.Context, c *cluster.Cluster) error {
 // Sweep deletes every queue, exchange and policy whose name begins with prefix: those of runs that could not
 // do it themselves. A queue that nobody deletes would keep the cluster from ever being healthy.
 func Sweep(ctx context.Context, c *cluster.Cluster, prefix string) error {
-	var queues, exchanges, policies []string
-	err := c.AskAny(ctx, func(api *rabbithole.Client) error {
-		allQueues, err := api.ListQueuesIn(VHost)
-		if err != nil {
-			return err
-		}
-		allExchanges, err := api.ListExchangesIn(VHost)
-		if err != nil {
-			return err
-		}
-		allPolicies, err := api.ListPoliciesIn(VHost)
-		if err != nil {
-			return err
-		}
-		queues = namesWith(prefix, allQueues, func(q rabbithole.QueueInfo) string { return q.Name })
-		exchanges = namesWith(prefix, allExchanges, func(x rabbithole.ExchangeInfo) string { return x.Name })
-		policies = namesWith(prefix, allPolicies, func(p rabbithole.Policy) string { return p.Name })
-		return nil
-	})
-	for _, name := range queues {
-		err = errors.Join(err, Queue{Name: name}.Delete(ctx, c))
-	}
-	for _, name := range exchanges {
-		err = errors.Join(err, c.AskAny(ctx, func(api *rabbithole.Client) error {
-			response, err := api.DeleteExchange(VHost, name)
-			if err != nil {
-				return err
+	sweep := func(kind string, remove func(name string) error) error {
+		type named []struct{ Name string }
+		all, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (all named, err error) {
+			err = c.Get(ctx, node, kind+"/"+url.PathEscape(VHost), &all)
+			return all, err
+		})
+		for _, one := range all {
+			if strings.HasPrefix(one.Name, prefix) {
+				err = errors.Join(err, remove(one.Name))
 			}
-			return response.Body.Close()
-		}))
+		}
+		return err
 	}
-	for _, name := range policies {
-		err = errors.Join(err, deletePolicy(ctx, c, name))
-	}
+	err := errors.Join(
+		sweep("queues", func(name string) error { return Queue{Name: name}.Delete(ctx, c) }),
+		sweep("exchanges", func(name string) error {
+			return c.AskAny(ctx, func(api *rabbithole.Client) error {
+				return closeBody(api.DeleteExchange(VHost, name))
+			})
+		}),
+		sweep("policies", func(name string) error { return deletePolicy(ctx, c, name) }),
+	)
 	if err != nil {
 		return fmt.Errorf("delete what earlier runs left: %w", err)
 	}
 	return nil
 }
 
-// namesWith are the names that begin with prefix.
-func namesWith[T any](prefix string, all []T, name func(T) string) []string {
-	var names []string
-	for _, one := range all {
-		if strings.HasPrefix(name(one), prefix) {
-			names = append(names, name(one))
-		}
+// closeBody ends a call of rabbit-hole that only changes something.
+func closeBody(response *http.Response, err error) error {
+	if err != nil {
+		return err
 	}
-	return names
+	return response.Body.Close()
 }

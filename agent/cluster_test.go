@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/agent/observe"
-	"warren/agent/peer"
 	"warren/agent/plan"
 	"warren/internal/rabbitmq"
 	"warren/test/testcluster"
@@ -30,13 +29,13 @@ func TestAgentRunsACluster(t *testing.T) {
 			start := time.Now()
 			r.StartNodes()
 			for _, n := range r.Cluster.Nodes {
-				r.StartHelper(n.Name+"-membership", r.Desired(plan.ScopeJoin, n.Name))
+				r.StartJob(n.Name+"-join", r.Desired(plan.ScopeJoin, n.Name))
 			}
-			r.StartHelper("formation", r.Desired(plan.ScopeReconcile, ""))
 			for _, n := range r.Cluster.Nodes {
-				r.AwaitPhase(n.Name+"-membership", peer.Done)
+				r.AwaitJob(n.Name + "-join")
 			}
-			r.AwaitPhase("formation", peer.Done)
+			r.StartJob("reconcile", r.Desired(plan.ScopeReconcile, ""))
+			r.AwaitJob("reconcile")
 			t.Logf("from nothing: %.1f s", time.Since(start).Seconds())
 
 			observer := observe.New(r.Rabbit, r.Peers, r.Names())
@@ -54,8 +53,7 @@ func TestAgentRunsACluster(t *testing.T) {
 				assert.Truef(t, decision.Done(), "%s: %+v", scope, decision)
 			}
 
-			t.Log("a node that is stopped drains, also if the formation was stopped before, and starts again")
-			r.Docker("stop", r.Container("formation"))
+			t.Log("a node that is stopped drains, and starts again")
 			start = time.Now()
 			r.Docker("stop", r.Container("rabbit1"))
 			t.Logf("stopped: %.1f s", time.Since(start).Seconds())
@@ -69,17 +67,9 @@ func TestAgentRunsACluster(t *testing.T) {
 				return nil
 			})
 
-			t.Log("all go at once when the formation has announced the destroy, and the memberships are gone")
-			r.Docker("start", r.Container("formation"))
-			r.AwaitPhase("formation", peer.Done)
+			t.Log("all go at once when all are told to stop")
 			start = time.Now()
-			r.Docker("stop", r.Container("formation"))
-			for _, n := range r.Cluster.Nodes {
-				r.Docker("stop", r.Container(n.Name+"-membership"))
-			}
-			r.Docker("stop", r.Container("rabbit3"))
-			r.Docker("stop", r.Container("rabbit2"))
-			r.Docker("stop", r.Container("rabbit1"))
+			r.Docker("stop", r.Container("rabbit1"), r.Container("rabbit2"), r.Container("rabbit3"))
 			t.Logf("all stopped: %.1f s", time.Since(start).Seconds())
 			assert.Contains(t, r.Docker("logs", r.Container("rabbit1")), "all nodes stop")
 

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/peer"
 	"warren/agent/plan"
 	"warren/test/testcluster"
 	"warren/topology"
@@ -33,10 +32,10 @@ func TestAFirstBootThatWasCutShort(t *testing.T) {
 			}
 			r.StartNodes()
 			for _, n := range r.Cluster.Nodes {
-				r.StartHelper(n.Name+"-membership", r.Desired(plan.ScopeJoin, n.Name))
+				r.StartJob(n.Name+"-join", r.Desired(plan.ScopeJoin, n.Name))
 			}
 			for _, n := range r.Cluster.Nodes {
-				r.AwaitPhase(n.Name+"-membership", peer.Done)
+				r.AwaitJob(n.Name + "-join")
 			}
 			var crashes int
 			_, err := fmt.Sscan(r.Docker("inspect", "--format", "{{.RestartCount}}", r.Container("rabbit1")), &crashes)

@@ -1,6 +1,5 @@
-// Command agent runs in the containers of a stack: it starts, watches and stops a node, looks after its
-// membership, and after the formation of the cluster. It is one static binary without dependencies, and
-// works in every image that has RabbitMQ.
+// Command agent runs in the containers of a stack: it starts, watches and stops a node, and does the jobs of a
+// deployment. It is one static binary without dependencies, and works in every image that has RabbitMQ.
 package main
 
 import (
@@ -11,13 +10,10 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"net"
-	"net/http"
 	"os"
 	"os/signal"
 	"strings"
 	"syscall"
-	"time"
 
 	"warren/agent/node"
 	"warren/agent/observe"
@@ -25,7 +21,6 @@ import (
 	"warren/agent/plan"
 	"warren/agent/reconcile"
 	"warren/internal/rabbitmq"
-	"warren/internal/wait"
 	"warren/topology"
 	"warren/topology/certificate"
 )
@@ -33,10 +28,7 @@ import (
 const usage = `usage: agent COMMAND
 
   run           does what the desired scope says, in environment variable ` + topology.DesiredVariable + `: runs a node,
-                or looks after a membership or the formation
-  wait          succeeds when what the agent in this container is to bring about is there, and fails when it is lost
-                or refused; for the container's health check
-  result        prints what the agent in this container has come to, as JSON
+                a join job or the reconcile job
   look          prints what the cluster looks like, as JSON
   trial         boots the node once, alone, and succeeds if it has what was asked for
   certificate   gives HAProxy, which runs in another container, the certificate in the volume that both share
@@ -48,8 +40,7 @@ func main() {
 		os.Exit(2)
 	}
 	commands := map[string]func(context.Context) error{
-		"run": run, "wait": waitFor, "result": result, "look": look,
-		"certificate": giveCertificate, "trial": trial,
+		"run": run, "look": look, "certificate": giveCertificate, "trial": trial,
 	}
 	command, known := commands[os.Args[1]]
 	if !known {
@@ -93,18 +84,13 @@ func run(ctx context.Context) error {
 		return err
 	}
 	log := slog.New(logHandler(os.Stdout))
-	told := make(chan os.Signal, 1)
-	signal.Notify(told, syscall.SIGTERM, syscall.SIGINT)
+	stopped, release := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+	defer release()
 	switch d.Scope {
 	case plan.ScopeStart:
-		stop := make(chan struct{})
-		go func() { <-told; close(stop) }()
-		return node.New(d, cookie, log).Run(ctx, stop)
+		return node.New(d, cookie, log).Run(ctx, stopped.Done())
 	case plan.ScopeJoin, plan.ScopeReconcile:
-		ctx, cancel := context.WithCancel(ctx)
-		go func() { <-told; cancel() }()
-		help(ctx, reconcile.NewJob(d, cookie, log), d.Scope, log)
-		return nil
+		return reconcile.RunJob(stopped, d, cookie, log)
 	default:
 		return fmt.Errorf("%s: no agent has the scope %q", topology.DesiredVariable, d.Scope)
 	}
@@ -116,20 +102,6 @@ func logHandler(w io.Writer) slog.Handler {
 		return slog.NewJSONHandler(w, nil)
 	}
 	return slog.NewTextHandler(w, nil)
-}
-
-func help(ctx context.Context, h *reconcile.Job, scope plan.Scope, log *slog.Logger) {
-	go h.Reap()
-	go func() {
-		if err := h.Serve(ctx); err != nil {
-			log.Error("can't answer other agents", "error", err)
-		}
-	}()
-	if scope == plan.ScopeReconcile {
-		h.Formation(ctx)
-		return
-	}
-	h.Membership(ctx)
 }
 
 func readCookie() (string, error) {
@@ -182,51 +154,4 @@ func giveCertificate(ctx context.Context) error {
 	}
 	return reconcile.SetHAProxyFile(ctx, topology.LoadBalancerSocketPath, reconcile.Authority,
 		topology.LoadBalancerAuthorityPath, certificate.Pair{Chain: string(text)}.PEM())
-}
-
-// ask asks the agent in this container.
-func ask(ctx context.Context, path string) ([]byte, error) {
-	d, _ := desired() // without one there is no agent, and nothing answers
-	url := fmt.Sprintf("http://127.0.0.1:%d%s", reconcile.Port(d.Scope), path)
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return nil, err
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	if err == nil && response.StatusCode != http.StatusOK {
-		err = errors.New(strings.TrimSpace(string(text)))
-	}
-	return text, err
-}
-
-// waitFor is the container's health check. The first call returns when the work is done. Each later call
-// returns when the result is lost, or after a long time. The engine ends a call that takes too long.
-func waitFor(ctx context.Context) error {
-	const tryEvery = 200 * time.Millisecond
-	for {
-		_, err := ask(ctx, "/health")
-		var dialing *net.OpError
-		if !errors.As(err, &dialing) || dialing.Op != "dial" {
-			return err
-		}
-		// The agent has only started, and does not listen yet.
-		if err := wait.Sleep(ctx, tryEvery); err != nil {
-			return err
-		}
-	}
-}
-
-// result prints what the agent in this container has achieved.
-func result(ctx context.Context) error {
-	text, err := ask(ctx, "/result")
-	if err != nil {
-		return err
-	}
-	_, err = os.Stdout.Write(text)
-	return err
 }

@@ -105,7 +105,7 @@ func (d *deployment) check(ctx *pulumi.Context) (err error) {
 	return err
 }
 
-// prepare makes certificates and agents, and ends the formation of an interrupted deployment.
+// prepare makes certificates and agents, and ends the reconcile job of an interrupted deployment.
 func (d *deployment) prepare(ctx *pulumi.Context) (err error) {
 	if d.tls, d.authority, err = certificates(ctx, d.cluster, d.own, now()); err != nil {
 		return err
@@ -116,7 +116,7 @@ func (d *deployment) prepare(ctx *pulumi.Context) (err error) {
 	if ctx.DryRun() || len(d.away) > 0 {
 		return nil
 	}
-	return d.found.AbandonFormation(ctx.Context(), d.docker, d.cluster)
+	return d.found.AbandonFormation(ctx.Context(), d.docker)
 }
 
 // declare declares the cluster's resources.
@@ -145,7 +145,7 @@ func (d *deployment) declare(ctx *pulumi.Context) (err error) {
 
 // export sets the stack's outputs. They follow from the configuration alone, so that they say where things
 // are also when the deployment fails halfway. If nodes or hosts leave, or nodes move, they wait for the
-// formation. It may still refuse that, and then the old outputs are right. They also tell the next deployment
+// reconcile job. It may still refuse that, and then the old outputs are right. They also tell the next deployment
 // where things are that this one has not got to.
 func (d *deployment) export(ctx *pulumi.Context) error {
 	all := d.cluster.Outputs(d.identity.secrets)

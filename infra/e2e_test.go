@@ -16,13 +16,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/test/livestack"
 	"warren/topology"
@@ -56,6 +56,11 @@ func TestLifeOfACluster(t *testing.T) {
 	requireNoSecrets(t, s, out.Password, out.StatsPassword)
 	s.Run("rabbit3", "rabbitmqctl", "eval", "true = lists:member(our_plugin, rabbit_plugins:active()).")
 
+	t.Log("the jobs have ended")
+	running, err := s.Docker.Running(t.Context(), engine.OfStack(s.Cluster))
+	require.NoError(t, err)
+	assert.Len(t, running, 4, "three nodes and HAProxy")
+
 	t.Log("a second deployment changes nothing")
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
@@ -84,9 +89,6 @@ func TestLifeOfACluster(t *testing.T) {
 	t.Log("a node that was reset by hand joins its cluster again")
 	s.Run("rabbit2", "rabbitmqctl", "stop_app")
 	s.Run("rabbit2", "rabbitmqctl", "reset")
-	// The membership looks every few seconds. It would not notice the reset of a node that starts again at
-	// once.
-	requireMembershipLost(t, s, "rabbit2")
 	s.Run("rabbit2", "rabbitmqctl", "start_app")
 	s.MustUp()
 	requireRunning(t, out)
@@ -188,8 +190,7 @@ func requireServersUp(t *testing.T, out topology.Outputs) {
 		servers := 0
 		for _, row := range rows {
 			proxy, server, state := row[0], row[1], row[17]
-			if server == "FRONTEND" || server == "BACKEND" || strings.HasPrefix(proxy, "#") ||
-				proxy == topology.BalancerHelperProxy {
+			if server == "FRONTEND" || server == "BACKEND" || strings.HasPrefix(proxy, "#") {
 				continue
 			}
 			if servers++; state != "UP" {
@@ -228,18 +229,6 @@ func requireNoSecrets(t *testing.T, s *livestack.Stack, secrets ...string) {
 		}
 		assert.NotContains(t, strings.ToLower(string(inspected.Raw)), "erlang_cookie", name)
 	}
-}
-
-// requireMembershipLost waits until the membership of a node has noticed that the node left.
-func requireMembershipLost(t *testing.T, s *livestack.Stack, node string) {
-	t.Helper()
-	eventually(t, "the membership of "+node+" to be lost", func(ctx context.Context) error {
-		membership, err := s.Docker.Inspect(ctx, "warren-"+s.Name+"-"+node+"-membership")
-		if err == nil && membership.State.Health.Status != container.Unhealthy {
-			err = fmt.Errorf("the membership of %s is %s", node, membership.State.Health.Status)
-		}
-		return err
-	})
 }
 
 // taking counts the ports behind which a node takes clients.

@@ -24,7 +24,7 @@ import (
 	"warren/topology"
 )
 
-// TestHostileCallersAndNames floods the agents' ports, and replaces a volume under queues with odd names.
+// TestHostileCallersAndNames floods an agent's port, and replaces a volume under queues with odd names.
 func TestHostileCallersAndNames(t *testing.T) {
 	s := livestack.New(t, nil)
 	out := s.MustUp()
@@ -37,19 +37,14 @@ func TestHostileCallersAndNames(t *testing.T) {
 	node := out.Nodes[1].Container
 	downs := func() int { return strings.Count(docker("logs", out.LoadBalancer.Container), " is DOWN") }
 	before := downs()
-	for name, port := range map[string]int{node: topology.AgentPort, node + "-membership": topology.AgentPort,
-		"warren-" + s.Cluster + "-formation": topology.FormationPort} {
-		ip := docker("inspect", "-f", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", name)
-		address := net.JoinHostPort(ip, strconv.Itoa(port))
-		status, _ := get(t.Context(), "http://"+address+"/health", "", "")
-		assert.Equal(t, 403, status)
-		flood(t.Context(), address, false)
-		flood(t.Context(), address, true)
-		peak, err := strconv.Atoi(strings.Fields(docker("exec", name, "grep", "VmHWM", "/proc/1/status"))[1])
-		require.NoError(t, err)
-		t.Logf("the agent of %s had at most %d KiB", name, peak)
-		assert.Less(t, peak, 64<<10)
-	}
+	ip := docker("inspect", "-f", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", node)
+	address := net.JoinHostPort(ip, strconv.Itoa(topology.AgentPort))
+	flood(t.Context(), address, false)
+	flood(t.Context(), address, true)
+	peak, err := strconv.Atoi(strings.Fields(docker("exec", node, "grep", "VmHWM", "/proc/1/status"))[1])
+	require.NoError(t, err)
+	t.Logf("the agent had at most %d KiB", peak)
+	assert.Less(t, peak, 64<<10)
 	assert.Equal(t, before, downs(), "servers that HAProxy took for down")
 
 	queues := 0
@@ -74,7 +69,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 		}
 		require.NoError(t, conn.Close())
 	}
-	docker("rm", "-f", node, node+"-membership")
+	docker("rm", "-f", node)
 	docker("volume", "rm", node+"-data")
 	start := time.Now()
 	s.UpAgain()

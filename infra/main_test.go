@@ -46,7 +46,7 @@ func TestOutputs(t *testing.T) {
 	assert.ElementsMatch(t, []string{
 		"stack", "amqpUrl", "balancedAmqpUrls", "amqpUrls", "managementUrl",
 		"managementUrls", "statsUrl", "username", "password", "statsPassword", "network", "nodes",
-		"loadBalancer", "loadBalancers", "formation",
+		"loadBalancer", "loadBalancers", "reconcileJob",
 		"rabbitmqSeries", "connectionMax", "owner", "protected",
 		"application", "users",
 	}, names(outputs))

@@ -49,8 +49,8 @@ func TestMonitoring(t *testing.T) {
 
 	t.Log("every target is read")
 	prometheus.eventually("all targets are up", func() error {
-		if up := prometheus.query(`sum(up)`); up != "16" {
-			return fmt.Errorf("of nodes, their queues, HAProxy, Prometheus, Alertmanager and seven agents, %s are up",
+		if up := prometheus.query(`sum(up)`); up != "12" {
+			return fmt.Errorf("of nodes, their queues, HAProxy, Prometheus, Alertmanager and three agents, %s are up",
 				up)
 		}
 		return nil
@@ -77,21 +77,23 @@ func TestMonitoring(t *testing.T) {
 	t.Log("warren logs merges what all have logged")
 	requireLogs(t, s, out)
 
-	t.Log("HAProxy knows when the container is gone that gives it its configuration")
-	require.NoError(t, s.Docker.Stop(t.Context(), out.LoadBalancer.Config))
-	prometheus.eventually("HelperDown waits to fire", func() error {
-		if alerts := prometheus.alerts("pending", "firing"); !slices.Contains(alerts, "HelperDown") {
-			return fmt.Errorf("alerts: %v", alerts)
-		}
-		return nil
-	})
-	require.NoError(t, s.Docker.Start(t.Context(), out.LoadBalancer.Config))
+	t.Log("one agent exports the metrics of the cluster, and the next one when its node is dead")
+	exportedBy := func(agent string) {
+		prometheus.eventually(agent+" alone exports", func() error {
+			all := prometheus.query(`count(warren_queues_down)`)
+			if own := prometheus.query(`count(warren_queues_down{agent="` + agent + `"})`); all != "1" || own != "1" {
+				return fmt.Errorf("%q agents do, and %q is it", all, own)
+			}
+			return nil
+		})
+	}
+	exportedBy("rabbit1")
+	require.NoError(t, s.Docker.Kill(t.Context(), out.Nodes[0].Container, "KILL"))
+	exportedBy("rabbit2")
 
 	t.Log("without a majority the alert fires, and Alertmanager has it")
 	start := time.Now()
-	for _, node := range out.Nodes[:2] {
-		require.NoError(t, s.Docker.Kill(t.Context(), node.Container, "KILL"))
-	}
+	require.NoError(t, s.Docker.Kill(t.Context(), out.Nodes[1].Container, "KILL"))
 	prometheus.eventually("NoMajority fires", func() error {
 		if firing := prometheus.alerts("firing"); !slices.Contains(firing, "NoMajority") {
 			return fmt.Errorf("firing: %v", firing)

@@ -97,7 +97,7 @@ func TestRunbooks(t *testing.T) {
 	}
 
 	t.Log("it is destroyed although containers are gone")
-	r.Remove("rabbit1", "rabbit2-membership", "formation", "haproxy-config")
+	r.Remove("rabbit1", "rabbit2-join", "reconcile", "haproxy-config")
 	r.Destroy()
 	r.NothingLeft()
 }
@@ -159,7 +159,7 @@ func correctFailedRoll(r *operator) {
 }
 
 func replaceContainers(r *operator) {
-	r.Remove("rabbit2", "rabbit3-membership", "formation", "haproxy")
+	r.Remove("rabbit2", "rabbit3-join", "reconcile", "haproxy")
 	r.MustUp()
 }
 

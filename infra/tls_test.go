@@ -43,7 +43,7 @@ func TestAStackWithTLS(t *testing.T) {
 			require.NoError(t, err)
 			containers := r.Of(pulumitest.Container)
 			assert.Len(t, r.Of(pulumitest.Volume), 7, "data and certificate of each node, and the load balancer's")
-			for _, container := range []string{"rabbit1-membership", "haproxy-config"} {
+			for _, container := range []string{"rabbit1-join", "haproxy-config"} {
 				assert.Contains(t, containers, container)
 			}
 		})
@@ -132,8 +132,8 @@ func TestNodesThatTalkOverTLS(t *testing.T) {
 			containers := r.Of(pulumitest.Container)
 			for container, files := range map[string]map[string]string{
 				"rabbit1":   {topology.InterNodeOptionsPath: "0444"},
-				"formation": {topology.UploadedInterNodePath: "0400", topology.InterNodeOptionsPath: "0444"},
-				"rabbit1-membership": {topology.UploadedInterNodePath: "0400", topology.InterNodeOptionsPath: "0444",
+				"reconcile": {topology.UploadedInterNodePath: "0400", topology.InterNodeOptionsPath: "0444"},
+				"rabbit1-join": {topology.UploadedInterNodePath: "0400", topology.InterNodeOptionsPath: "0444",
 					topology.UploadedInterNodeAuthorityPath: "0444"},
 			} {
 				uploaded := containers[container].Permissions()
@@ -144,7 +144,7 @@ func TestNodesThatTalkOverTLS(t *testing.T) {
 					"RABBITMQ_CTL_ERL_ARGS=-proto_dist inet_tls", container)
 			}
 			assert.Equal(t, topology.DistributionTLS, containers["rabbit1"].Labels()[topology.LabelDistribution])
-			certificate, authority := uploadedTo(t, containers["rabbit2-membership"])
+			certificate, authority := uploadedTo(t, containers["rabbit2-join"])
 			assert.NotEqual(t, own[keyOf("tlsCaCertificate")], authority)
 			pair, err := tls.X509KeyPair([]byte(certificate), []byte(certificate))
 			require.NoError(t, err)

@@ -85,7 +85,7 @@ func (b Balancer) Ports() []BalancerPort {
 	var ports []BalancerPort
 	amqp := b.Cluster.clientPort(b.Cluster.Ports.LoadBalancerAMQP)
 	for _, p := range b.Cluster.LoadBalancerPorts() {
-		// The formation asks whether somebody answers at the virtual address.
+		// A node's agent asks whether somebody answers at the virtual address.
 		asked := b.Cluster.VirtualAddress != "" && p.Outside == amqp
 		ports = append(ports, BalancerPort{p, b.PublishAddress(), asked})
 	}

@@ -58,7 +58,7 @@ func (c *Cluster) Host(name string) Host {
 	return c.Hosts[i]
 }
 
-// FormationHostName is the name of the host that the formation runs on: that of the first node.
+// FormationHostName is the name of the host that the reconcile job runs on: that of the first node.
 func (c *Cluster) FormationHostName() string { return c.Nodes[0].Host }
 
 // PublishAddress is the address that ports are published on at a host.
@@ -70,14 +70,10 @@ func (c *Cluster) PublishAddress(host string) string {
 // with the addresses of these.
 func (c *Cluster) ForeignNames(host string) map[string]string {
 	names := map[string]string{}
-	foreign := func(name, place string) {
-		if place != host {
-			names[name] = c.Host(place).Address
+	for _, n := range c.Nodes {
+		if n.Host != host {
+			names[n.Name] = c.Host(n.Host).Address
 		}
 	}
-	for _, n := range c.Nodes {
-		foreign(n.Name, n.Host)
-	}
-	foreign(FormationHost, c.FormationHostName())
 	return names
 }

@@ -15,11 +15,11 @@ const (
 	LabelCookie = "warren.cookie"
 	// LabelInputs has a digest of each file and option that a container was made from.
 	LabelInputs = "warren.inputs"
-	// LabelNodeContainer is the ID of the container whose node a membership watches.
+	// LabelNodeContainer is the ID of the container whose node a join job is for.
 	LabelNodeContainer = "warren.node-container"
 	// LabelGeneration tells the containers of one purpose apart. A deployment counts it up to replace a
-	// container that is otherwise as it should be: one that was stopped, or a helper that has lost what it
-	// watches over.
+	// container that is otherwise as it should be: one that was stopped, or a job that has work to do
+	// again.
 	LabelGeneration = "warren.generation"
 	// LabelOwner identifies the deployment state that created a container, a volume or a network. Another clone
 	// of the project, and a new state after a lost one, have another one.
@@ -43,8 +43,8 @@ const (
 // The values of LabelRole.
 const (
 	RoleNode               = "node"
-	RoleMembership         = "membership"
-	RoleFormation          = "formation"
+	RoleMembership         = "join"
+	RoleFormation          = "reconcile"
 	RoleLoadBalancer       = "load-balancer"
 	RoleLoadBalancerConfig = "load-balancer-config"
 	RoleVirtualAddress     = "virtual-address"

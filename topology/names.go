@@ -7,7 +7,7 @@ const (
 	// LoadBalancerHost is the host name of the load balancer.
 	LoadBalancerHost = "haproxy"
 	// FormationHost is the host name of the container that makes the cluster consist of the stack's nodes.
-	FormationHost = "formation"
+	FormationHost = "reconcile"
 	// BalancerConfigHost is the host name of the container that gives HAProxy its configuration.
 	BalancerConfigHost = LoadBalancerHost + ConfigSuffix
 	// TrialHost names the container in which a node's settings boot once, before a node gets them.
@@ -32,7 +32,7 @@ func HostOfNode(nodeName string) string { return nodeName[strings.Index(nodeName
 
 // What is appended to the name of a node or of the load balancer to name what belongs to it.
 const (
-	MembershipSuffix = "-membership"
+	MembershipSuffix = "-join"
 	VolumeSuffix     = "-data"
 	// MinoritySuffix names the servers in haproxy.cfg that serve while no node has a majority.
 	MinoritySuffix = "-minority"
@@ -70,16 +70,9 @@ const (
 	// RabbitMQ's own range has 500, and Docker runs a process for each port that it publishes.
 	FirstStreamPort = 6000
 	LastStreamPort  = 6015
-	// AgentPort is where the agent in a container reports its state, within the stack's network.
+	// AgentPort is where the agent of a node reports its state, within the stack's network.
 	AgentPort = 15700
-	// FormationPort is where the formation's agent does. It may be on a host with a node, whose agent has
-	// the other port.
-	FormationPort = 15701
 )
-
-// BalancerHelperProxy is the section of haproxy.cfg whose only server is up while the container that gives
-// HAProxy its configuration runs. No client gets there.
-const BalancerHelperProxy = "helper"
 
 // MetricsPorts are where nodes and load balancers have the metrics that others read: over TLS, if a stack has
 // it.
@@ -92,14 +85,6 @@ func MetricsPorts(tls bool) (node, balancer int) {
 
 // StatsPath is where the load balancer shows its statistics, at its StatsPort.
 const StatsPath = "/stats"
-
-// AgentPortOf is the port of the agent in the container with a host name.
-func AgentPortOf(host string) int {
-	if host == FormationHost {
-		return FormationPort
-	}
-	return AgentPort
-}
 
 // Every name carries the stack's, so that any number of stacks live on one engine.
 

@@ -37,7 +37,7 @@ type Outputs struct {
 	// Nodes are the cluster's nodes.
 	Nodes []NodeOutput `json:"nodes"`
 	// Formation is the name of the container that makes the cluster consist of the stack's nodes.
-	Formation string `json:"formation"`
+	Formation string `json:"reconcileJob"`
 	// LoadBalancer is the HAProxy in front of them, the first if there are several.
 	LoadBalancer LoadBalancerOutput `json:"loadBalancer"`
 	// LoadBalancers are all load balancers. To read them, use AllLoadBalancers.
@@ -49,8 +49,8 @@ type Outputs struct {
 	Hosts []Host `json:"hosts,omitempty"`
 	// Engine is the address of the engine that the stack runs on, if docker:host names one.
 	Engine string `json:"engine,omitempty"`
-	// FormationHost is the name of the host with the formation's container; empty without hosts.
-	FormationHost string `json:"formationHost,omitempty"`
+	// FormationHost is the name of the host with the reconcile job; empty without hosts.
+	FormationHost string `json:"reconcileJobHost,omitempty"`
 	// RabbitMQSeries is the series all nodes run, such as "4.3".
 	RabbitMQSeries string `json:"rabbitmqSeries"`
 	// ConnectionMax is how many AMQP connections a node accepts.
@@ -114,7 +114,7 @@ type NodeOutput struct {
 	// Container is the name of the Docker container.
 	Container string `json:"container"`
 	// Membership is the name of the container that makes the node a member of its cluster.
-	Membership string `json:"membership"`
+	Membership string `json:"joinJob"`
 	// Type is "disc" or "ram".
 	Type NodeType `json:"type"`
 	// AMQPPort and ManagementPort are the ports published on the host.

@@ -22,13 +22,13 @@ func TestOutputsHaveTheContractsKeys(t *testing.T) {
 	var keys map[string]any
 	require.NoError(t, json.Unmarshal(text, &keys))
 	assert.Equal(t, []string{
-		"amqpUrl", "amqpUrls", "application", "balancedAmqpUrls", "connectionMax", "formation", "loadBalancer",
+		"amqpUrl", "amqpUrls", "application", "balancedAmqpUrls", "connectionMax", "loadBalancer",
 		"loadBalancers", "managementUrl", "managementUrls", "network", "nodes", "owner", "password", "protected",
-		"rabbitmqSeries", "stack", "statsPassword", "statsUrl", "username", "users",
+		"rabbitmqSeries", "reconcileJob", "stack", "statsPassword", "statsUrl", "username", "users",
 	}, slices.Sorted(maps.Keys(keys)))
 	assert.Equal(t, map[string]any{
 		"name": "rabbit2", "nodeName": "rabbit@rabbit2", "container": "warren-dev-rabbit2", "type": "disc",
-		"amqpPort": 5673.0, "managementPort": 15673.0, "membership": "warren-dev-rabbit2-membership",
+		"amqpPort": 5673.0, "managementPort": 15673.0, "joinJob": "warren-dev-rabbit2-join",
 	}, keys["nodes"].([]any)[1])
 	assert.Equal(t, map[string]any{
 		"container": "warren-dev-haproxy", "config": "warren-dev-haproxy-config",
@@ -36,7 +36,7 @@ func TestOutputsHaveTheContractsKeys(t *testing.T) {
 	}, keys["loadBalancer"])
 	assert.Equal(t, []any{keys["loadBalancer"]}, keys["loadBalancers"])
 	assert.Equal(t, "dev", keys["stack"])
-	assert.Equal(t, "warren-dev-formation", keys["formation"])
+	assert.Equal(t, "warren-dev-reconcile", keys["reconcileJob"])
 	assert.Equal(t, "warren-dev", keys["network"])
 	assert.Equal(t, "http://127.0.0.1:15671", keys["managementUrl"])
 	assert.Equal(t, []any{"http://127.0.0.1:15671"}, keys["managementUrls"])
@@ -96,7 +96,7 @@ func TestNamesCarryTheStack(t *testing.T) {
 	assert.Equal(t, "warren-dev", c.NetworkName())
 	assert.Equal(t, "warren-dev-rabbit1", c.ContainerName(n))
 	assert.Equal(t, "warren-dev-rabbit1-data", c.VolumeName(n))
-	assert.Equal(t, "warren-dev-rabbit1-membership", c.MembershipContainerName(n))
+	assert.Equal(t, "warren-dev-rabbit1-join", c.MembershipContainerName(n))
 	assert.Equal(t, "warren-dev-haproxy", c.Balancers()[0].ContainerName())
 	assert.Equal(t, "rabbit@rabbit1", n.NodeName())
 }

@@ -6,8 +6,6 @@ const (
 	DataPath = "/var/lib/rabbitmq"
 	// DataCookiePath is the Erlang cookie that RabbitMQ and its command-line tools read.
 	DataCookiePath = DataPath + "/.erlang.cookie"
-	// HelperResultPath is where a helper keeps its result over a restart. Without the file, it works again.
-	HelperResultPath = DataPath + "/warren-helper.json"
 
 	// RabbitMQConfFolder is the folder of a node's configuration files.
 	RabbitMQConfFolder = "/etc/rabbitmq"
@@ -25,7 +23,7 @@ const (
 	// UploadedDefinitionsPath is the file with the definitions as it was uploaded. Only root can read it.
 	UploadedDefinitionsPath = UploadPath + "/definitions.json"
 	// UploadedCertificatePath and UploadedAuthorityPath are the certificate of a node, with its key, and that of
-	// the authority, as they were uploaded to the membership.
+	// the authority, as they were uploaded to the join job.
 	UploadedCertificatePath = UploadPath + "/certificate.pem"
 	UploadedAuthorityPath   = UploadPath + "/ca.pem"
 	// UploadedClientAuthorityPath is the certificate of the authority of clients' certificates.
@@ -48,10 +46,12 @@ const (
 
 	// RunPath holds what a program in a container tells others in the same container.
 	RunPath = "/run/warren"
+	// JobStatusPath is where a job says what it waits for, and what it refuses.
+	JobStatusPath = RunPath + "/job.json"
 	// DefinitionsPath is where a node reads its definitions from.
 	DefinitionsPath = RunPath + "/definitions.json"
 
-	// TLSPath is where the volume is mounted over which a node gets its certificate from its membership. It is
+	// TLSPath is where the volume is mounted over which a node gets its certificate from its join job. It is
 	// there only if the stack has TLS.
 	TLSPath = "/var/lib/warren-tls"
 	// CertificatePath is the node's certificate with its key, AuthorityPath that of the authority.
@@ -94,10 +94,6 @@ const (
 	// VerdictPath answers a line for HAProxy's agent check: whether the node takes clients.
 	VerdictPath = "/verdict"
 )
-
-// MembershipMetricsPath is where the agent of a node, at AgentPort, has the metrics of the node's membership.
-// Other hosts do not reach that itself.
-const MembershipMetricsPath = "/membership/metrics"
 
 // RunsWithoutQueues is what a node's agent tells the load balancers when the node's Raft systems have ended.
 const RunsWithoutQueues = "runs without its queues"

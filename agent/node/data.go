@@ -119,8 +119,8 @@ func (d data) restartFirstBoot() (string, error) {
 
 // dropEmptyFlags removes the file with the enabled feature flags if it is empty, and tells whether it did. A
 // node that is killed while it writes that file never boots again. Without the file it boots with its data,
-// and with the flags that its series requires. The other nodes tell it the rest, or the formation enables
-// them.
+// and with the flags that its series requires. The other nodes tell it the rest, or the reconcile job
+// enables them.
 //
 // That would be wrong in series where a flag decides whether the data are Mnesia's or Khepri's: the node
 // might found another cluster. Then the file stays, and the node down.

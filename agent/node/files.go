@@ -53,7 +53,7 @@ func PrepareFiles() error {
 		return err
 	}
 	err = install(topology.UploadedDefinitionsPath, topology.DefinitionsPath, owner)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the formation has none
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the reconcile job has none
 		return err
 	}
 	for path, source := range map[string]string{
@@ -68,11 +68,11 @@ func PrepareFiles() error {
 	return prepareCertificate(owner)
 }
 
-// prepareCertificate hands a node's certificate over in the volume that the node and its membership share, if
-// there is one. The membership has the certificate, because its container can be replaced while the node
+// prepareCertificate hands a node's certificate over in the volume that the node and its join job share, if
+// there is one. The job has the certificate, because its container can be replaced while the node
 // runs.
 func prepareCertificate(owner account) error {
-	if _, err := os.Stat(topology.UploadedInterNodePath); err == nil { // the formation shares no volume
+	if _, err := os.Stat(topology.UploadedInterNodePath); err == nil { // the reconcile job shares no volume
 		if err := os.MkdirAll(topology.TLSPath, 0o700); err != nil {
 			return err
 		}
@@ -107,7 +107,7 @@ func prepareCertificate(owner account) error {
 	return nil
 }
 
-// withdraw removes what an earlier membership handed over and this one does not. A node has nothing to hand
+// withdraw removes what an earlier join job handed over and this one does not. A node has nothing to hand
 // over, and leaves all as it is.
 func withdraw(file string) error {
 	_, err := os.Stat(topology.UploadedCertificatePath)

@@ -50,7 +50,7 @@ func TestTheVerdictFollowsThePulses(t *testing.T) {
 
 func TestANodeThatStopsWaitsForTheLoadBalancersToKnow(t *testing.T) {
 	a := New(plan.Desired{Self: "rabbit@rabbit1"}, "COOKIE", slog.New(slog.DiscardHandler))
-	server := httptest.NewServer(a.board.Handler())
+	server := httptest.NewServer(a.handler())
 	defer server.Close()
 	ask := func() {
 		conn, err := net.Dial("tcp", server.Listener.Addr().String())

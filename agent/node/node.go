@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"sync"
@@ -19,6 +21,7 @@ import (
 	"warren/agent/peer"
 	"warren/agent/plan"
 	"warren/agent/reconcile"
+	"warren/internal/httpserver"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"
@@ -77,11 +80,8 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 	}
 	a.tools = rabbitmq.LocalTools{Start: a.children.Start, Wait: a.children.Wait}
 	a.rabbit = rabbitmq.ForAgent(cookie, a.tools, nil)
-	a.board = peer.NewServer(peer.Preparing, a.status)
+	a.board = peer.NewServer(a.status)
 	a.agentCheck = newAgentCheckHandler(a.readiness)
-	a.board.AnswerLoadBalancers(a.agentCheck)
-	self := topology.Node{Name: desired.Self.Host()}
-	a.board.ShowMembership(a.peers.MetricsOf(topology.MembershipHost(self)))
 	return a
 }
 
@@ -117,6 +117,7 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 	go a.listen(ctx)
 	go a.askQuietNode(ctx)
 	go a.serve(ctx)
+	go a.exportClusterMetrics(ctx)
 	if err := a.start(ctx, stop); err != nil {
 		return err
 	}
@@ -145,12 +146,25 @@ func (a *Agent) restartFirstBoot() {
 	}
 }
 
-// serve answers other agents and load balancers until ctx ends. These take a node out whose agent does not
-// answer.
+// handler answers other agents, Prometheus and load balancers.
+func (a *Agent) handler() http.Handler {
+	mux := a.board.Handler()
+	mux.Handle("GET "+topology.VerdictPath, a.agentCheck)
+	mux.HandleFunc("GET "+topology.AlivePath, func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusNoContent)
+	})
+	return mux
+}
+
+// serve answers at the agent's port until ctx ends. Load balancers take a node out whose agent does not answer.
 func (a *Agent) serve(ctx context.Context) {
 	const rest = time.Second
 	for ctx.Err() == nil {
-		if err := a.board.Serve(ctx, topology.AgentPort); err != nil {
+		listener, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprintf(":%d", topology.AgentPort))
+		if err == nil {
+			err = httpserver.Serve(ctx, listener, a.handler())
+		}
+		if err != nil {
 			a.log.Error("can't answer other agents", "error", err)
 		}
 		_ = wait.Sleep(ctx, rest) // the loop sees that ctx has ended
@@ -184,9 +198,9 @@ func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 	return nil
 }
 
-// awaitCertificate waits until the membership has handed over the certificates that the node's configuration
-// names, if the stack has TLS: RabbitMQ does not start without them. Once it is there it stays, whatever
-// becomes of the membership. It returns false if ctx ends before.
+// awaitCertificate waits until the join job has handed over the certificates that the node's configuration
+// names, if the stack has TLS: RabbitMQ does not start without them. They stay in their volume when the job
+// has ended. It returns false if ctx ends before.
 func (a *Agent) awaitCertificate(ctx context.Context) bool {
 	const tryEvery = 200 * time.Millisecond
 	if _, err := os.Stat(topology.TLSPath); err != nil {
@@ -198,7 +212,7 @@ func (a *Agent) awaitCertificate(ctx context.Context) bool {
 			a.board.Set(peer.Preparing, "")
 			return true
 		}
-		a.board.Set(peer.Preparing, fmt.Sprintf("%s waits for the certificates that its membership has: "+
+		a.board.Set(peer.Preparing, fmt.Sprintf("%s waits for the certificates that its join job has: "+
 			"%s is not there", a.desired.Self, missing))
 		if wait.Sleep(ctx, tryEvery) != nil {
 			return false

@@ -10,8 +10,6 @@ import (
 	"strconv"
 	"time"
 
-	"golang.org/x/sync/singleflight"
-
 	"warren/topology"
 )
 
@@ -35,7 +33,7 @@ func NewClient(dial func(ctx context.Context, network, address string) (net.Conn
 }
 
 func url(host, path string) string {
-	return "http://" + net.JoinHostPort(host, strconv.Itoa(topology.AgentPortOf(host))) + path
+	return "http://" + net.JoinHostPort(host, strconv.Itoa(topology.AgentPort)) + path
 }
 
 // Status asks the agent on a host how it stands.
@@ -47,31 +45,6 @@ func (c *Client) Status(ctx context.Context, host string) (Status, error) {
 	}
 	defer answer.Close()
 	return status, json.NewDecoder(answer).Decode(&status)
-}
-
-// MetricsOf answers with the metrics of the agent on a host, for those who do not reach that host.
-// Callers share one request at a time.
-func (c *Client) MetricsOf(host string) http.Handler {
-	var asking singleflight.Group
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case <-r.Context().Done():
-		case result := <-asking.DoChan(host, func() (any, error) {
-			answer, err := c.get(context.WithoutCancel(r.Context()), host, metricsPath)
-			if err != nil {
-				return nil, err
-			}
-			defer answer.Close()
-			return io.ReadAll(answer)
-		}):
-			if result.Err != nil {
-				http.Error(w, result.Err.Error(), http.StatusBadGateway)
-				return
-			}
-			w.Header().Set("Content-Type", metricsType)
-			_, _ = w.Write(result.Val.([]byte)) // the caller has left
-		}
-	})
 }
 
 // get asks the agent on a host. The caller closes the answer.

@@ -15,7 +15,7 @@ const (
 )
 
 // phases are all there are.
-var phases = []Phase{Preparing, Running, Stopping, Working, Done, Lost, Refused}
+var phases = []Phase{Preparing, Running, Stopping}
 
 var (
 	phaseDesc = prometheus.NewDesc("warren_agent_phase", "Whether the agent is in a phase.", []string{"phase"}, nil)

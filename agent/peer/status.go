@@ -1,6 +1,5 @@
-// Package peer lets the agents of a stack report their state to each other and to the engine's health check.
-// Each agent answers on topology.AgentPort, and the formation on topology.FormationPort. An answer takes the
-// same short time whatever the node holds, and has no secret.
+// Package peer lets the agents of a stack's nodes report their state, to each other and to jobs. Each answers
+// on topology.AgentPort. An answer takes the same short time whatever the node holds, and has no secret.
 package peer
 
 import "time"
@@ -8,8 +7,7 @@ import "time"
 // Phase is how far an agent is with its task.
 type Phase string
 
-// The phases of the agent that runs a node, and of those that look after a membership and after the
-// formation.
+// The phases.
 const (
 	// Preparing: the agent settles what has to be settled before RabbitMQ starts.
 	Preparing Phase = "preparing"
@@ -17,15 +15,6 @@ const (
 	Running Phase = "running"
 	// Stopping: the node was told to stop.
 	Stopping Phase = "stopping"
-
-	// Working: what the agent is to bring about is not there yet.
-	Working Phase = "working"
-	// Done: it is there, and the agent watches it.
-	Done Phase = "done"
-	// Lost: it was there, and is no more.
-	Lost Phase = "lost"
-	// Refused: it can't be done without breaking a rule. The result says why.
-	Refused Phase = "refused"
 )
 
 // Status is what an agent says.
@@ -33,9 +22,9 @@ type Status struct {
 	Phase Phase `json:"phase"`
 	// Since is when the phase began.
 	Since time.Time `json:"since"`
-	// Reason says what is waited for, or why something is lost.
+	// Reason says what is waited for.
 	Reason string `json:"reason,omitempty"`
-	// Node is there in the answer of a node's agent.
+	// Node is what the agent knows of its node.
 	Node *Node `json:"node,omitempty"`
 }
 

@@ -17,9 +17,9 @@ const (
 	// ScopeStop: the node Self was told to stop. Done with [StopNode].
 	ScopeStop Scope = "stop"
 	// ScopeJoin: the node Self is to be a member in good order.
-	ScopeJoin Scope = "membership"
+	ScopeJoin Scope = "join"
 	// ScopeReconcile: the cluster is to consist of the stack's nodes, and its queues are to have their replicas.
-	ScopeReconcile Scope = "formation"
+	ScopeReconcile Scope = "reconcile"
 	// ScopeDeployment: the stack's containers and volumes are about to be changed. Its actions are the order of
 	// a roll, in which the Pulumi program lets its containers depend on each other.
 	ScopeDeployment Scope = "deployment"
@@ -43,10 +43,10 @@ type Desired struct {
 	// Users are, for a reconcile job, the users that the stack's configuration names. Others that Warren created
 	// go. If it is empty, no user goes.
 	Users []string `json:"users,omitempty"`
-	// Balancers are, for a reconcile job, the load balancers' names and where it reaches them. There are none in
-	// a stack without TLS.
+	// Balancers are, for a node's metrics, the load balancers' names and where it reaches them. There are none
+	// in a stack without TLS.
 	Balancers map[string]string `json:"balancers,omitempty"`
-	// VirtualAddress is, for a reconcile job, where AMQP clients find the address that one of the load
+	// VirtualAddress is, for a node's metrics, where AMQP clients find the address that one of the load
 	// balancers' hosts has at any time; empty if there is none.
 	VirtualAddress string `json:"virtualAddress,omitempty"`
 	// OutOfTime says, of a stop, that there is no time left to wait: the engine kills what has not stopped.

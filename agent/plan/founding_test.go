@@ -43,15 +43,6 @@ func TestSeedsThatMissedEachOtherComeTogether(t *testing.T) {
 	assert.Positive(t, split, "seeds have missed each other")
 }
 
-func TestAJoinIsFinalWithPeers(t *testing.T) {
-	three := plan.Desired{Nodes: make([]plan.DesiredNode, 3)}
-	one := plan.Desired{Nodes: make([]plan.DesiredNode, 1)}
-	alone, together := plan.Node{Alone: plan.Known(true)}, plan.Node{Alone: plan.Known(false)}
-	assert.False(t, plan.JoinIsFinal(alone, three))
-	assert.True(t, plan.JoinIsFinal(together, three))
-	assert.True(t, plan.JoinIsFinal(alone, one), "there is nobody to come")
-}
-
 // A first deployment was interrupted when a node had founded a cluster. While that node was down, another
 // one was put before it in the stack, so that it was no seed any more. The new seed did not ask it, and could
 // found a second cluster.

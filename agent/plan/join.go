@@ -33,13 +33,6 @@ func (p *planner) join() {
 	}
 }
 
-// JoinIsFinal reports whether a join job that is done may only watch from now on. A node that is alone in its
-// cluster may have founded it by mistake, because it did not reach the other seeds in time. Until it has
-// company, it may still have to move to the others.
-func JoinIsFinal(self Node, desired Desired) bool {
-	return len(desired.Nodes) == 1 || !self.Alone.Is(true)
-}
-
 // noticeMajorityLost gives notice of nodes with data that do not serve while at least as many have none: they
 // may wait for members whose data are gone.
 func (p *planner) noticeMajorityLost() {

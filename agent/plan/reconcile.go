@@ -41,11 +41,17 @@ func (p *planner) reconcile() {
 }
 
 // awaitMembers reports whether all nodes of the stack serve as members of one cluster. A node that was about
-// to leave, and that the stack wants back, is put into service again.
+// to leave, and that the stack wants back, is put into service again. A seed that did not reach the others in
+// time has founded a cluster of its own. Its join job may have ended before there was another one, so it is
+// moved here.
 func (p *planner) awaitMembers() bool {
 	for _, n := range p.Want.Nodes {
 		node := p.Node(n.Name)
 		switch {
+		case node.Running() && p.InOtherCluster(node) && !node.Stopping:
+			p.rejoinMainCluster(node)
+		case node.State == AppStopped && node.Member.Is(false) && p.ClusterID != "" && !node.Stopping:
+			p.try(p.restartStopped(n.Name)) // its reset was cut short
 		case node.State == Maintenance && node.Member.Is(true) && !node.Stopping:
 			p.try(p.revive(n.Name))
 		case node.State != Serving:

@@ -9,8 +9,6 @@ import (
 	"unsafe"
 )
 
-// This file waits for the processes of a container whose first process is the agent.
-
 // Children are the processes that this one has started and waits for. As the first process of a container
 // it also inherits those whose parents have ended, such as Erlang's port mapper, and must wait for these
 // too, or they stay as zombies.

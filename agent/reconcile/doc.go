@@ -1,5 +1,4 @@
+// Package reconcile brings a cluster to the state that is desired. A [Loop] observes the cluster, asks the
+// planner, and lets an [Executor] carry out its actions. The agent of a node runs one when the node starts and
+// when it stops. A deployment runs the others as jobs: see [RunJob].
 package reconcile
-
-// This file carries out the planner's actions. Each is one call: over HTTP where RabbitMQ has an endpoint,
-// otherwise by a command-line tool. Every call can be repeated after an interruption. A call that succeeds
-// proves nothing, so the caller looks at the cluster again.

@@ -9,8 +9,6 @@ import (
 	"time"
 )
 
-// This file talks to a running HAProxy over its runtime API (management guide, section 9.3).
-
 // answerTimeout bounds one command. HAProxy answers at once, unless its machine is very busy.
 const answerTimeout = 10 * time.Second
 
@@ -22,8 +20,9 @@ const (
 	Authority = "ca-file"
 )
 
-// SetHAProxyFile replaces a Certificate or an Authority of the HAProxy that listens on a socket. New connections use it;
-// open ones stay as they are. The error never shows the text.
+// SetHAProxyFile replaces a Certificate or an Authority of a running HAProxy, by its runtime
+// API (management guide, section 9.3). New connections use it; open ones stay as they are. The error
+// never shows the text.
 func SetHAProxyFile(ctx context.Context, socket, kind, file, text string) error {
 	if strings.Contains(text, "\n\n") {
 		return fmt.Errorf("%s has an empty line, at which HAProxy would stop to read", file)

@@ -1,4 +1,3 @@
-// Package loop is how every agent works: look, decide, act, look again.
 package reconcile
 
 import (

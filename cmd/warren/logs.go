@@ -19,8 +19,8 @@ func newLogs(opts *options) *cobra.Command {
 	var since time.Duration
 	cmd := &cobra.Command{
 		Use:   "logs",
-		Short: "Show what nodes, helpers and load balancers have logged, merged by time",
-		Long: "Show what nodes, helpers, load balancers and the monitoring have logged, merged by time.\n\n" +
+		Short: "Show what nodes, jobs and load balancers have logged, merged by time",
+		Long: "Show what nodes, jobs, load balancers and the monitoring have logged, merged by time.\n\n" +
 			"The engine keeps the last 30 MB of each container. A container that was replaced has no older lines.",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -51,7 +51,7 @@ func newLogs(opts *options) *cobra.Command {
 		},
 	}
 	cmd.Flags().DurationVar(&since, "since", 10*time.Minute, "how far to look back")
-	cmd.Flags().StringVar(&node, "node", "", "only the node of that `NAME`, and its helper")
+	cmd.Flags().StringVar(&node, "node", "", "only the node of that `NAME`, and its join job")
 	return cmd
 }
 

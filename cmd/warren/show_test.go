@@ -51,9 +51,9 @@ func ailing() doctor.Status {
 		},
 		Queues: doctor.Queues{queue},
 		Helpers: []doctor.HelperStatus{
-			{Container: "warren-test-rabbit1-membership", Role: topology.RoleMembership, Node: "rabbit1",
+			{Container: "warren-test-prometheus", Role: topology.RolePrometheus,
 				State: "running", Health: "healthy"},
-			{Container: "warren-test-formation", Role: topology.RoleFormation, State: cluster.StateMissing},
+			{Container: "warren-test-grafana", Role: topology.RoleGrafana, State: cluster.StateMissing},
 		},
 		LoadBalancer: doctor.LoadBalancerStatus{State: "running", Servers: []cluster.Server{
 			{Proxy: "amqp", Mode: "tcp", Name: "rabbit1", Status: "UP"},
@@ -88,7 +88,7 @@ Helpers: 1 of 2 at work.
 FAILURE  rabbit2: container warren-test-rabbit2 is exited
 FAILURE  ha_queue: has no leader with a majority (replicas on rabbit1, rabbit2; online: rabbit1)
 FAILURE  ha_queue: its replicas on rabbit2 are offline
-FAILURE  warren-test-formation: the formation, which adds and removes cluster members, does not exist
+FAILURE  warren-test-grafana: Grafana does not exist
 
 `+"`warren doctor` says what this means and what to do.\n", out.String())
 }
@@ -115,8 +115,8 @@ func TestDiagnosesAreShownWithTheirConsequences(t *testing.T) {
          docker start warren-test-rabbit2
 
 FAILURE helper-missing
-  Found  warren-test-formation: the formation, which adds and removes cluster members, does not exist
-  Means  `+monitoring.RunbookHelperGone+`
+  Found  warren-test-grafana: Grafana does not exist
+  Means  `+monitoring.RunbookMonitoringGone+`
   Fix    pulumi up --stack test
 
 These should disappear once the problems above are fixed:

@@ -1,8 +1,6 @@
-package component_test
+package component
 
 import (
-	"context"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,7 +12,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/component"
 	"warren/topology"
 )
 
@@ -23,7 +20,7 @@ func TestScriptsPassShellcheck(t *testing.T) {
 		t.Skip("shellcheck is not installed")
 	}
 	for name, script := range map[string]string{
-		"serve-haproxy": component.ServerScript, "offer-haproxy": component.ConfigScript,
+		"serve-haproxy": ServerScript, "offer-haproxy": ConfigScript,
 	} {
 		t.Run(name, func(t *testing.T) {
 			cmd := exec.Command("shellcheck", "--shell=sh", "-")
@@ -67,11 +64,10 @@ func newSite(t *testing.T) site {
 func (s site) start(script string) *exec.Cmd {
 	s.t.Helper()
 	for from, to := range map[string]string{
-		component.VolumePath: "var", topology.HAProxyConfFolder: "conf", "/run/warren-seen.cfg": "run/seen.cfg",
-		topology.RunPath + "\n": "run\n", topology.UploadPath: "etc", component.ProbedPath: "run/probed",
+		VolumePath: "var", topology.HAProxyConfFolder: "conf", "/run/warren-seen.cfg": "run/seen.cfg",
+		topology.UploadPath: "etc",
 	} {
-		lineEnd := strings.Repeat("\n", strings.Count(to, "\n"))
-		script = strings.ReplaceAll(script, from, filepath.Join(s.folder, strings.TrimSpace(to))+lineEnd)
+		script = strings.ReplaceAll(script, from, filepath.Join(s.folder, to))
 	}
 	cmd := exec.Command("sh", "-c", script)
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Join(s.folder, "bin")+":"+os.Getenv("PATH"))
@@ -84,35 +80,13 @@ func (s site) start(script string) *exec.Cmd {
 	return cmd
 }
 
-// offer offers a configuration, and leaves when that has been taken or refused.
+// offer runs the job with a configuration, and returns its failure.
 func (s site) offer(conf string) error {
 	s.t.Helper()
 	require.NoError(s.t, os.WriteFile(filepath.Join(s.folder, "etc/haproxy.cfg"), []byte(conf), 0o600))
-	taken, refused := filepath.Join(s.folder, "run/taken"), filepath.Join(s.folder, "run/refused")
-	_ = os.Remove(taken)
-	_ = os.Remove(refused)
-	cmd := s.start(component.ConfigScript)
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
-	defer cancel()
-	for {
-		select {
-		case err := <-ended:
-			return fmt.Errorf("ended without a word: %w", err)
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(10 * time.Millisecond):
-		}
-		if _, err := os.Stat(refused); err == nil {
-			require.NoError(s.t, cmd.Process.Signal(syscall.SIGTERM))
-			return fmt.Errorf("refused: %w", <-ended)
-		}
-		if _, err := os.Stat(taken); err == nil {
-			require.NoError(s.t, cmd.Process.Signal(syscall.SIGTERM))
-			return <-ended
-		}
-	}
+	cmd := s.start(ConfigScript)
+	defer time.AfterFunc(10*time.Second, func() { _ = cmd.Process.Kill() }).Stop()
+	return cmd.Wait()
 }
 
 func (s site) notes() string {
@@ -128,14 +102,14 @@ func (s site) requireNotes(want string) {
 
 func TestHAProxyTakesOverWhatIsOffered(t *testing.T) {
 	s := newSite(t)
-	serving := s.start(component.ServerScript)
+	serving := s.start(ServerScript)
 	require.NoError(t, s.offer("one"), "HAProxy waits for its first configuration")
 	s.requireNotes("run one\n")
 	require.NoError(t, s.offer("two"))
 	s.requireNotes("run one\nreload two\n")
 	require.NoError(t, s.offer("two"), "what is in force already")
-	require.ErrorContains(t, s.offer("broken"), "refused")
-	require.ErrorContains(t, s.offer("broken"), "refused", "once more")
+	require.ErrorContains(t, s.offer("broken"), "exit status 1")
+	require.ErrorContains(t, s.offer("broken"), "exit status 1", "once more")
 	require.NoError(t, s.offer("two"), "back to what is in force")
 	s.requireNotes("run one\nreload two\n")
 	require.NoError(t, s.offer("three"), "after a refusal")
@@ -148,13 +122,13 @@ func TestHAProxyTakesOverWhatIsOffered(t *testing.T) {
 
 func TestHAProxyStartsAgainWithWhatIsOffered(t *testing.T) {
 	s := newSite(t)
-	first := s.start(component.ServerScript)
+	first := s.start(ServerScript)
 	require.NoError(t, s.offer("one"))
 	s.requireNotes("run one\n")
 	require.NoError(t, syscall.Kill(-first.Process.Pid, syscall.SIGKILL))
 	_ = first.Wait()
 	require.NoError(t, os.WriteFile(filepath.Join(s.folder, "var/haproxy.cfg"), []byte("two"), 0o600))
-	s.start(component.ServerScript)
+	s.start(ServerScript)
 	s.requireNotes("run one\nrun two\n")
 }
 
@@ -162,20 +136,15 @@ func TestHAProxyStartsAgainWithWhatIsOffered(t *testing.T) {
 func TestHAProxyStartsWithoutAnOffer(t *testing.T) {
 	s := newSite(t)
 	require.NoError(t, os.WriteFile(filepath.Join(s.folder, "conf/haproxy.cfg"), []byte("copied"), 0o600))
-	s.start(component.ServerScript)
+	s.start(ServerScript)
 	s.requireNotes("run copied\n")
 }
 
 func TestScriptsAndGoKnowTheSamePaths(t *testing.T) {
-	for _, script := range []string{component.ServerScript, component.ConfigScript} {
-		assert.Contains(t, script, "readonly offered="+component.VolumePath+"/haproxy.cfg")
+	for _, script := range []string{ServerScript, ConfigScript} {
+		assert.Contains(t, script, "readonly offered="+VolumePath+"/haproxy.cfg")
 	}
-	assert.Contains(t, component.ConfigScript, "readonly mine="+component.HAProxyConfPath+"\n")
-	assert.Contains(t, component.ConfigScript, "readonly probed="+component.ProbedPath+" ")
-	for _, file := range []string{component.TakenPath, component.RefusedPath} {
-		assert.Contains(t, component.ConfigScript, "readonly run="+filepath.Dir(file)+"\n")
-		assert.Contains(t, component.ConfigScript, `"$run/`+filepath.Base(file)+`"`)
-	}
+	assert.Contains(t, ConfigScript, "readonly mine="+HAProxyConfPath+"\n")
 }
 
 // HAProxy gets a certificate before the configuration that names it, and takes another one without a reload.
@@ -188,7 +157,7 @@ func TestCertificates(t *testing.T) {
 	give := func(text string) {
 		require.NoError(t, os.WriteFile(filepath.Join(s.folder, "etc/certificate.pem"), []byte(text), 0o600))
 	}
-	s.start(component.ServerScript)
+	s.start(ServerScript)
 	give("first")
 	authority, trusted := filepath.Join(s.folder, "etc/ca.pem"), filepath.Join(s.folder, "var/ca.pem")
 	require.NoError(t, os.WriteFile(authority, []byte("root"), 0o600))

@@ -20,8 +20,8 @@ import (
 // does.
 func TestWhatAChangeTouches(t *testing.T) {
 	const (
-		nodes       = "rabbit1 rabbit2 rabbit3 trial"
-		memberships = "rabbit1-membership rabbit2-membership rabbit3-membership"
+		nodes = "rabbit1 rabbit2 rabbit3 trial"
+		joins = "rabbit1-join rabbit2-join rabbit3-join"
 	)
 	for _, tc := range []struct {
 		name          string
@@ -39,10 +39,10 @@ func TestWhatAChangeTouches(t *testing.T) {
 			stackconfig.Config{Files: map[string]string{"/etc/ca.pem": "new"}}, nodes},
 		{"an option of the log driver", stackconfig.Config{},
 			stackconfig.Config{LogOptions: map[string]string{"max-size": "1m"}},
-			"formation haproxy haproxy-config " + nodes + " " + memberships},
+			"reconcile haproxy haproxy-config " + nodes + " " + joins},
 		{"the protection", stackconfig.Config{}, stackconfig.Config{Protect: new(false)}, ""},
 		{"nodes that are added", stackconfig.Config{}, stackconfig.Config{Nodes: stackconfig.NodesConfig{Count: 5}},
-			"formation haproxy-config " + memberships},
+			"reconcile haproxy-config " + joins},
 		{"a port of the load balancer", stackconfig.Config{},
 			stackconfig.Config{Ports: stackconfig.PortsConfig{Stats: 9999}}, "haproxy"},
 		{"how failures are detected", stackconfig.Config{},
@@ -51,7 +51,7 @@ func TestWhatAChangeTouches(t *testing.T) {
 		{"a node's type", stackconfig.Config{Image: "rabbitmq:3.10"},
 			stackconfig.Config{Image: "rabbitmq:3.10",
 				NodeTypes: map[string]topology.NodeType{"rabbit2": topology.RAM}},
-			"formation rabbit2 rabbit2-membership"},
+			"reconcile rabbit2 rabbit2-join"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			old := declare(t, &enginetest.Fake{}, tc.before).Of(pulumitest.Container)

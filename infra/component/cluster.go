@@ -29,12 +29,12 @@ type Cluster struct {
 	LoadBalancer *LoadBalancer
 	// LoadBalancers are all load balancers.
 	LoadBalancers []*LoadBalancer
-	// Formation is healthy once the cluster consists of these nodes and no others.
-	Formation *docker.Container
+	// ReconcileJob has made the cluster consist of these nodes and no others.
+	ReconcileJob *docker.Container
 	// Monitoring watches the cluster; nil if the topology has none.
 	Monitoring *Monitoring
 
-	// Formed has a value once the cluster is complete. It is the ID of the formation's container.
+	// Formed has a value once the cluster is complete. It is the ID of the reconcile job's container.
 	Formed pulumi.StringOutput
 
 	// AMQPURL is the load-balanced endpoint for clients outside the network, with the administrator's
@@ -204,7 +204,7 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 	if err != nil {
 		return err
 	}
-	places, err := c.places(ctx, args, name)
+	places, err := c.declareHosts(ctx, args, name)
 	if err != nil {
 		return err
 	}
@@ -213,19 +213,19 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 	if err != nil {
 		return err
 	}
-	// Nodes that start together do so beside the formation and the load balancer, which wait by themselves.
-	var nodes []pulumi.ResourceArrayOutput
+	joined := after(ready...)
+	// Nodes that start together do so beside the load balancer, which waits for them by itself.
+	var before []pulumi.ResourceArrayOutput
 	for _, n := range c.Nodes {
-		nodes = append(nodes, created(n.Container))
+		before = append(before, created(n.Container))
 	}
 	if len(order) > 1 {
-		nodes = append(nodes, ready...)
+		before = append(before, ready...)
 	}
-	before := slices.Clip(nodes)
 	for _, balancer := range args.Topology.Balancers() {
 		at := places[balancer.Host]
 		lb, err := newLoadBalancer(ctx, name(balancer.Name()),
-			loadBalancerArgs{ClusterArgs: args, balancer: balancer, at: at, dependsOn: before}, at.component...)
+			loadBalancerArgs{dockerHost: at, balancer: balancer, dependsOn: before}, at.component...)
 		if err != nil {
 			return err
 		}
@@ -234,23 +234,23 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 		ready = append(ready, lb.ready...)
 	}
 	c.LoadBalancer = c.LoadBalancers[0]
-	at, away := places[args.Topology.FormationHostName()], len(args.Found.Unreachable) > 0
-	// Another formation would wait for nodes that are away.
-	c.Formation, err = newFormation(ctx, name(topology.FormationHost), args, at,
-		append(ignoreChangesIf(away, slices.Clip(at.resource)), after(nodes...))...)
+	at, partial := places[args.Topology.FormationHostName()], len(args.Found.Unreachable) > 0
+	// Another reconcile job would wait for nodes that are unreachable.
+	c.ReconcileJob, err = at.newReconcileJob(ctx, name(topology.FormationHost),
+		append(ignoreChangesIf(partial, slices.Clip(at.resource)), joined)...)
 	if err != nil {
 		return err
 	}
-	formed := created(c.Formation)
-	if !away {
-		formed = at.await(ctx, c.Formation, Goal{
-			Container: args.Topology.FormationContainerName(), Job: true,
-			Failure: "The cluster's members do not match the stack's nodes.",
+	formed := created(c.ReconcileJob)
+	if !partial {
+		formed = at.await(ctx, c.ReconcileJob, goal{
+			container: args.Topology.FormationContainerName(), job: true,
+			failure: "The cluster's members do not match the stack's nodes.",
 		})
 	}
 	ready = append(ready, formed)
 	if args.Topology.HasPrometheus() {
-		c.Monitoring, err = newMonitoring(ctx, name, args, places[args.Topology.MonitoringHost()], after(formed))
+		c.Monitoring, err = newMonitoring(ctx, name, places[args.Topology.MonitoringHost()], after(formed))
 		if err != nil {
 			return err
 		}
@@ -264,7 +264,7 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 	if err != nil {
 		return err
 	}
-	c.Formed = pulumi.All(last.ID(), c.Formation.ID()).ApplyT(func(ids []any) string {
+	c.Formed = pulumi.All(last.ID(), c.ReconcileJob.ID()).ApplyT(func(ids []any) string {
 		return string(ids[1].(pulumi.ID))
 	}).(pulumi.StringOutput)
 	return nil
@@ -272,23 +272,23 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 
 // declareNodes declares the nodes in the planner's order, and returns what is fulfilled when all are members.
 //
-//	together:  node 1 ─ join 1      node 2 ─ join 2      node 3 ─ join 3      formation
+//	together:  node 1 ─ join 1      node 2 ─ join 2      node 3 ─ join 3  ─▶ reconcile
 //
-//	rolling:   node 1 ─ join 1 ─▶ node 2 ─ join 2 ─▶ node 3 ─ join 3 ─▶ formation
+//	rolling:   node 1 ─ join 1 ─▶ node 2 ─ join 2 ─▶ node 3 ─ join 3 ─▶ reconcile
 //
 // Whatever happens to a group waits until all nodes of the one before are members again, and does not happen
 // if that fails. A cluster that serves is changed node by node. Nodes that are not there, or are down, may
 // need each other to start, so they are a group.
 func (c *Cluster) declareNodes(
 	ctx *pulumi.Context, args *ClusterArgs, name func(part string) string, order []preflight.Group,
-	places map[string]*place,
+	places map[string]*dockerHost,
 ) (all []pulumi.ResourceArrayOutput, err error) {
 	var turn []pulumi.ResourceArrayOutput
 	for _, group := range order {
 		var ready []pulumi.ResourceArrayOutput
 		for _, n := range group.Nodes {
 			node, err := newNode(ctx, name(n.Name), nodeArgs{
-				ClusterArgs: args, node: n, at: places[n.Host], group: group, turn: turn,
+				dockerHost: places[n.Host], node: n, group: group, turn: turn,
 				hadData: args.Found.HadData(args.Topology, n, group),
 			}, places[n.Host].component...)
 			if err != nil {

@@ -33,9 +33,9 @@ func TestResources(t *testing.T) {
 	}, names(r.Of(pulumitest.Volume)))
 	assert.ElementsMatch(t, []string{
 		"rabbit1", "rabbit2", "rabbit3", "rabbit4", "rabbit5",
-		"rabbit1-membership", "rabbit2-membership", "rabbit3-membership",
-		"rabbit4-membership", "rabbit5-membership",
-		"haproxy", "haproxy-config", "formation", "trial",
+		"rabbit1-join", "rabbit2-join", "rabbit3-join",
+		"rabbit4-join", "rabbit5-join",
+		"haproxy", "haproxy-config", "reconcile", "trial",
 	}, names(r.Of(pulumitest.Container)))
 }
 
@@ -53,7 +53,7 @@ func TestComponents(t *testing.T) {
 	assert.Equal(t, "test", parents["warren:index:Node rabbit1"])
 	assert.Equal(t, "rabbit1", parents[pulumitest.Volume+" rabbit1-data"])
 	assert.Equal(t, "rabbit1", parents[pulumitest.Container+" rabbit1"])
-	assert.Equal(t, "rabbit1", parents[pulumitest.Container+" rabbit1-membership"])
+	assert.Equal(t, "rabbit1", parents[pulumitest.Container+" rabbit1-join"])
 	assert.Equal(t, "haproxy", parents[pulumitest.Container+" haproxy"])
 	assert.Equal(t, "haproxy", parents[pulumitest.Container+" haproxy-config"])
 	assert.Equal(t, "test", parents[pulumitest.Container+" formation"])
@@ -78,7 +78,7 @@ func TestNodesStartTogetherWhereNothingServes(t *testing.T) {
 
 	for _, d := range r.Of(pulumitest.Container) {
 		for _, other := range d.DependsOn {
-			assert.Falsef(t, strings.HasSuffix(other, "-membership"), "%s waits for %s", d.Name, other)
+			assert.Falsef(t, strings.HasSuffix(other, "-join") && d.Name != "reconcile", "%s waits for %s", d.Name, other)
 		}
 	}
 }
@@ -87,23 +87,22 @@ func TestNodesOfAServingClusterAreChangedOneByOne(t *testing.T) {
 	r := declare(t, serving(), stackconfig.Config{})
 
 	nodes := r.Of(pulumitest.Container)
-	assert.NotContains(t, nodes["rabbit1"].DependsOn, "rabbit3-membership")
-	assert.Contains(t, nodes["rabbit2"].DependsOn, "rabbit1-membership")
-	assert.Contains(t, nodes["rabbit3"].DependsOn, "rabbit2-membership")
+	assert.NotContains(t, nodes["rabbit1"].DependsOn, "rabbit3-join")
+	assert.Contains(t, nodes["rabbit2"].DependsOn, "rabbit1-join")
+	assert.Contains(t, nodes["rabbit3"].DependsOn, "rabbit2-join")
 	for i := 1; i <= 3; i++ {
-		assert.Contains(t, nodes[fmt.Sprintf("rabbit%d-membership", i)].DependsOn, fmt.Sprintf("rabbit%d", i))
+		assert.Contains(t, nodes[fmt.Sprintf("rabbit%d-join", i)].DependsOn, fmt.Sprintf("rabbit%d", i))
 	}
-	assert.Contains(t, nodes["formation"].DependsOn, "rabbit3-membership", "which comes after all others")
+	assert.Contains(t, nodes["reconcile"].DependsOn, "rabbit3-join", "which comes after all others")
 	assert.NotContains(t, strings.Join(nodes["haproxy"].Uses, " "), "rabbit",
 		"the load balancer must not be replaced because of a node")
 }
 
-func TestFormationAndLoadBalancerAreDestroyedBeforeNodes(t *testing.T) {
+func TestTheReconcileJobAndTheLoadBalancerComeAfterTheNodes(t *testing.T) {
 	for _, docker := range []*enginetest.Fake{{}, serving()} {
 		containers := declare(t, docker, stackconfig.Config{}).Of(pulumitest.Container)
-		for _, name := range []string{topology.FormationHost, topology.LoadBalancerHost} {
-			assert.Subset(t, containers[name].DependsOn, []string{"rabbit1", "rabbit2", "rabbit3"})
-		}
+		assert.Subset(t, containers["haproxy"].DependsOn, []string{"rabbit1", "rabbit2", "rabbit3"})
+		assert.Subset(t, containers["reconcile"].DependsOn, []string{"rabbit1-join", "rabbit2-join", "rabbit3-join"})
 	}
 }
 
@@ -111,9 +110,9 @@ func TestFormationAndLoadBalancerAreDestroyedBeforeNodes(t *testing.T) {
 func TestVolumesWaitForTheirTurn(t *testing.T) {
 	volumes := declare(t, serving(),
 		stackconfig.Config{Nodes: stackconfig.NodesConfig{Count: 5}}).Of(pulumitest.Volume)
-	assert.Contains(t, volumes["rabbit3-data"].DependsOn, "rabbit2-membership")
-	assert.Contains(t, volumes["rabbit4-data"].DependsOn, "rabbit3-membership")
-	assert.Contains(t, volumes["rabbit5-data"].DependsOn, "rabbit4-membership")
+	assert.Contains(t, volumes["rabbit3-data"].DependsOn, "rabbit2-join")
+	assert.Contains(t, volumes["rabbit4-data"].DependsOn, "rabbit3-join")
+	assert.Contains(t, volumes["rabbit5-data"].DependsOn, "rabbit4-join")
 }
 
 func TestEverythingSaysWhoMadeIt(t *testing.T) {
@@ -210,7 +209,7 @@ func TestNothingShowsASecret(t *testing.T) {
 		}
 	}
 	assert.Equal(t, 4+3+1+1+2*4, uploaded,
-		"cookies of nodes and trial, of memberships and of the formation, haproxy.cfg, and nodes' settings")
+		"cookies of nodes and trial, of jobs, haproxy.cfg, and nodes' settings")
 }
 
 func TestUploads(t *testing.T) {
@@ -228,11 +227,11 @@ func TestUploads(t *testing.T) {
 		"/etc/warren/erlang.cookie":    "0400",
 		"/etc/warren/definitions.json": "0400",
 		"/etc/warren/agent":            "0555",
-	}, r.Of(pulumitest.Container)["rabbit1-membership"].Permissions())
+	}, r.Of(pulumitest.Container)["rabbit1-join"].Permissions())
 	assert.Equal(t, map[string]string{
 		"/etc/warren/erlang.cookie": "0400",
 		"/etc/warren/agent":         "0555",
-	}, r.Of(pulumitest.Container)["formation"].Permissions())
+	}, r.Of(pulumitest.Container)["reconcile"].Permissions())
 	assert.Equal(t, map[string]string{
 		"/etc/warren/serve-haproxy": "0555",
 	}, r.Of(pulumitest.Container)["haproxy"].Permissions())
@@ -241,7 +240,7 @@ func TestUploads(t *testing.T) {
 		"/etc/warren/offer-haproxy": "0555",
 	}, r.Of(pulumitest.Container)["haproxy-config"].Permissions())
 
-	for _, name := range []string{"rabbit1", "rabbit1-membership", "formation"} {
+	for _, name := range []string{"rabbit1", "rabbit1-join", "reconcile"} {
 		for _, upload := range pulumitest.Array(r.Of(pulumitest.Container)[name].Inputs["uploads"]) {
 			if u := upload.ObjectValue(); u["file"].StringValue() == topology.AgentPath {
 				assert.Equal(t, testAgent.Source, u["source"].StringValue())
@@ -267,20 +266,19 @@ func TestPortsAreBound(t *testing.T) {
 	}, published)
 }
 
-func TestJoinsAreRepeated(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
-
-	join := r.Of(pulumitest.Container)["rabbit2-membership"]
-	assert.Equal(t, "unless-stopped", join.Inputs["restart"].StringValue(),
-		"it outlives a restart of the engine")
-	assert.Equal(t, "rabbit2-id", join.Labels()[topology.LabelNodeContainer],
-		"a new node container is a new membership")
-	assert.Equal(t, topology.RoleMembership, join.Labels()[topology.LabelRole])
+// A job that ran again with its engine would undo what an operator has done by hand.
+func TestOnlyADeploymentRunsJobs(t *testing.T) {
+	containers := declare(t, &enginetest.Fake{}, stackconfig.Config{}).Of(pulumitest.Container)
+	for _, job := range []string{"rabbit2-join", "reconcile", "haproxy-config"} {
+		assert.False(t, containers[job].Inputs.HasValue("restart"), job)
+	}
+	assert.Equal(t, "rabbit2-id", containers["rabbit2-join"].Labels()[topology.LabelNodeContainer],
+		"it runs again for a new container of its node")
 }
 
 // Pulumi deletes the nodes that leave only if the program succeeds, also with --continue-on-error.
 func TestAJobThatFailsFailsTheProgram(t *testing.T) {
-	docker := &enginetest.Fake{States: []enginetest.State{{Exited: true}}}
+	docker := &enginetest.Fake{States: []enginetest.State{{Exited: true, ExitCode: 1}}}
 	r := &pulumitest.Recorder{}
 	err := pulumi.RunErr(func(ctx *pulumi.Context) error {
 		_, err := NewCluster(ctx, "c", &ClusterArgs{Engine: docker.Group(), Agents: testAgents})
@@ -321,15 +319,6 @@ func TestNodesRestartWithTheEngine(t *testing.T) {
 	}
 }
 
-func TestTheFormationStays(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
-
-	formation := r.Of(pulumitest.Container)["formation"]
-	assert.Equal(t, "unless-stopped", formation.Inputs["restart"].StringValue(),
-		"it outlives a restart of the engine")
-	assert.Equal(t, topology.RoleFormation, formation.Labels()[topology.LabelRole])
-}
-
 // desiredOf is what the agent in a container of a stack is told.
 func desiredOf(t *testing.T, container string, config stackconfig.Config) (desired plan.Desired) {
 	t.Helper()
@@ -353,11 +342,11 @@ func TestARAMNodeKnowsItsType(t *testing.T) {
 	assert.Equal(t, topology.RAM, desired.Nodes[1].Type)
 }
 
-// TestTheFormationKnowsWhoHasCertificates and tells Prometheus when they end.
-func TestTheFormationKnowsWhoHasCertificates(t *testing.T) {
+// TestAgentsKnowWhoHasCertificates and tell Prometheus when they end.
+func TestAgentsKnowWhoHasCertificates(t *testing.T) {
 	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2"},
-		desiredOf(t, "formation", stackconfig.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).Balancers)
-	assert.Empty(t, desiredOf(t, "formation", stackconfig.Config{}).Balancers, "nobody has any")
+		desiredOf(t, "rabbit1", stackconfig.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).Balancers)
+	assert.Empty(t, desiredOf(t, "rabbit1", stackconfig.Config{}).Balancers, "nobody has any")
 }
 
 func TestNodesSayWhichSeriesTheyRun(t *testing.T) {

@@ -2,6 +2,8 @@ package component
 
 import (
 	"encoding/json"
+	"fmt"
+	"iter"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -13,49 +15,48 @@ import (
 	"warren/agent/plan"
 	"warren/infra/agentbinary"
 	"warren/topology"
-	"warren/topology/render"
 )
 
 // What all containers have in common.
 
 var (
-	// helperShares is the CPU weight of a container that looks after a node; a node's is Docker's default,
-	// 1024. The command-line tools in it, each an Erlang VM, run when a node comes back and all nodes are
-	// busy. The low weight slows them down rather than the other nodes' confirms.
-	helperShares = pulumi.Int(256)
+	// lowShares is the CPU weight of jobs and of the monitoring; a node's is Docker's default, 1024. The
+	// command-line tools of a job, each an Erlang VM, run when a node comes back and all nodes are busy. The low
+	// weight slows them down rather than the other nodes' confirms.
+	lowShares = pulumi.Int(256)
 	// stopGrace is how long a container may take to stop if its program ends at once when it is told to. Most
 	// of it is for a busy machine.
 	stopGrace = seconds(20 * time.Second)
-	// noNewPrivileges keeps a process that has dropped root's rights from getting them back.
-	noNewPrivileges = pulumi.ToStringArray([]string{"no-new-privileges:true"})
 )
 
-// labels say which stack and which part of it something is and who made it, with further pairs of key and
-// value.
-func labels(stack string, owner pulumi.StringInput, role string, further []string) (pairs []label) {
-	pairs = []label{
-		{pulumi.String(topology.LabelStack), pulumi.String(stack)},
-		{pulumi.String(topology.LabelOwner), owner},
-		{pulumi.String(topology.LabelRole), pulumi.String(role)},
+// labels are the labels of a container, a volume or a network.
+type labels map[string]pulumi.StringInput
+
+// labelled returns the labels that say which stack something belongs to and who made it, with its role, its
+// generation and others, sorted by key. An empty role or generation is left out. Whatever is lost, and each job
+// that has work to do, gets another generation, for which Pulumi creates it again.
+func (at *dockerHost) labelled(role, generation string, others labels) iter.Seq2[pulumi.String, pulumi.StringInput] {
+	all := labels{topology.LabelStack: pulumi.String(at.Topology.Stack), topology.LabelOwner: at.Owner}
+	if role != "" {
+		all[topology.LabelRole] = pulumi.String(role)
 	}
-	for i := 0; i < len(further); i += 2 {
-		pairs = append(pairs, label{pulumi.String(further[i]), pulumi.String(further[i+1])})
+	if generation != "" {
+		all[topology.LabelGeneration] = pulumi.String(generation)
 	}
-	return pairs
+	maps.Copy(all, others)
+	return func(yield func(pulumi.String, pulumi.StringInput) bool) {
+		for _, key := range slices.Sorted(maps.Keys(all)) {
+			if !yield(pulumi.String(key), all[key]) {
+				return
+			}
+		}
+	}
 }
 
-type label struct {
-	key   pulumi.String
-	value pulumi.StringInput
-}
-
-// containerLabels are the labels of a container.
-func containerLabels(
-	stack string, owner pulumi.StringInput, role string, further ...string,
-) docker.ContainerLabelArray {
-	var array docker.ContainerLabelArray
-	for _, pair := range labels(stack, owner, role, further) {
-		array = append(array, docker.ContainerLabelArgs{Label: pair.key, Value: pair.value})
+// containerLabels is labelled for a container.
+func (at *dockerHost) containerLabels(role, generation string, others labels) (array docker.ContainerLabelArray) {
+	for key, value := range at.labelled(role, generation, others) {
+		array = append(array, docker.ContainerLabelArgs{Label: key, Value: value})
 	}
 	return array
 }
@@ -119,10 +120,6 @@ func sourceFile(path, permissions, source, hash string) docker.ContainerUploadAr
 	}
 }
 
-// longestWork bounds what a helper does in one deployment, such as copying the data of many queues. A helper
-// that comes no further says so much sooner.
-const longestWork = 24 * time.Hour
-
 // pluginFiles are the plugins that do not come with RabbitMQ, wherever it may look for them.
 func pluginFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 	var files docker.ContainerUploadArray
@@ -141,35 +138,6 @@ func ownFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 		files = append(files, configurationFile(path, cluster.Files[path]))
 	}
 	return files
-}
-
-// helperArgs are what the containers that look after a cluster have in common.
-func helperArgs(
-	cluster *topology.Cluster, desired plan.Desired, agent agentbinary.Binary, secrets *SecretsArgs,
-	name, host string, image, network pulumi.StringInput,
-) *docker.ContainerArgs {
-	return &docker.ContainerArgs{
-		Name:        pulumi.String(name),
-		Image:       image,
-		Hostname:    pulumi.String(host),
-		User:        pulumi.String("root"), // the agent drops to user rabbitmq once that user can read the files
-		Entrypoints: pulumi.ToStringArray([]string{topology.AgentPath, "run"}),
-		Envs:        desiredEnvironment(cluster, desired, render.ToolEnvironment(cluster)...),
-		Uploads: append(interNodeOptions(cluster),
-			secretFile(topology.CookiePath, secrets.cookie()),
-			agentFile(agent),
-		),
-		NetworksAdvanced: attach(network, host),
-		// A check ends by itself: when the work is done, or when the agent comes no further.
-		Healthcheck:  healthcheck(time.Second, longestWork, 1, topology.AgentPath, "wait"),
-		Restart:      pulumi.String("unless-stopped"),
-		StopTimeout:  stopGrace,
-		CpuShares:    helperShares,
-		LogDriver:    pulumi.String(cluster.LogDriver),
-		LogOpts:      logOptions(cluster),
-		SecurityOpts: noNewPrivileges,
-		Capabilities: serverCapabilities(),
-	}
 }
 
 // desiredEnvironment tells an agent what is desired, and how to log.
@@ -209,12 +177,6 @@ func configurationFile(path, content string) docker.ContainerUploadArgs {
 	return serverFile(path, pulumi.ToSecret(pulumi.String(content).ToStringOutput()).(pulumi.StringOutput))
 }
 
-// logOptions are the options of the log driver. They are secret because some drivers take a token among them.
-func logOptions(cluster *topology.Cluster) pulumi.StringMapOutput {
-	options := pulumi.ToStringMap(cluster.LogOptions).ToStringMapOutput()
-	return pulumi.ToSecret(options).(pulumi.StringMapOutput)
-}
-
 // duration writes d as the Docker provider reads it back, so that a refresh finds no difference.
 func duration(d time.Duration) pulumi.String { return pulumi.String(d.String()) }
 
@@ -236,4 +198,49 @@ func environment(pairs ...string) pulumi.StringArray {
 		env = append(env, pulumi.String(pairs[i]+"="+pairs[i+1]))
 	}
 	return env
+}
+
+// serverCapabilities are the Linux capabilities of a container whose first process begins as root: it gives
+// files to the user that the server runs as and becomes that user, as rabbitmqctl does when root runs it.
+// CAP_KILL lets HAProxy's master, and an operator who enters the container as root, end a process.
+func serverCapabilities() docker.ContainerCapabilitiesArgs {
+	return only("CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_KILL", "CAP_SETGID", "CAP_SETUID")
+}
+
+// keepalivedCapabilities are those of keepalived, which runs as root. It changes addresses of interfaces, and
+// sends packets of a protocol of its own. It sets the groups of each check that it starts, and ends one that
+// hangs.
+func keepalivedCapabilities() docker.ContainerCapabilitiesArgs {
+	return only("CAP_KILL", "CAP_NET_ADMIN", "CAP_NET_BROADCAST", "CAP_NET_RAW", "CAP_SETGID", "CAP_SETUID")
+}
+
+// noCapabilities are those of what runs as nobody.
+func noCapabilities() docker.ContainerCapabilitiesArgs {
+	return docker.ContainerCapabilitiesArgs{Drops: pulumi.ToStringArray([]string{"ALL"})}
+}
+
+// only are some capabilities, and none of those that Docker gives every container.
+func only(names ...string) docker.ContainerCapabilitiesArgs {
+	capabilities := noCapabilities()
+	capabilities.Adds = pulumi.ToStringArray(names)
+	return capabilities
+}
+
+// listening is a health check: some process in the container listens on a port. It works in images that have
+// neither bash nor curl, opens no connection that would be logged, and starts nothing but grep.
+func listening(port int) *docker.ContainerHealthcheckArgs {
+	socket := fmt.Sprintf(":%04X [0-9A-F]*:0000 0A", port) // 0A is the state LISTEN
+	return healthcheck(5*time.Second, 5*time.Second, 3, "grep", "-qs", socket, "/proc/net/tcp", "/proc/net/tcp6")
+}
+
+// healthcheck is a health check that runs a command without a shell.
+func healthcheck(
+	interval, timeout time.Duration, retries int, command ...string,
+) *docker.ContainerHealthcheckArgs {
+	return &docker.ContainerHealthcheckArgs{
+		Tests:    pulumi.ToStringArray(append([]string{"CMD"}, command...)),
+		Interval: duration(interval),
+		Timeout:  duration(timeout),
+		Retries:  pulumi.Int(retries),
+	}
 }

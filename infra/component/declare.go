@@ -29,7 +29,7 @@ var ErrReported = errors.New("the deployment failed for the reason above")
 // calls before, which may refuse, and removes the old container. A hook on the deletion would do the same,
 // but with one in the state, `pulumi destroy` refuses to run. before may be nil, and is also called in a
 // preview.
-func (at *place) newContainer(
+func (at *dockerHost) newContainer(
 	ctx *pulumi.Context, name string, args *docker.ContainerArgs, before func() error,
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
@@ -46,7 +46,7 @@ func (at *place) newContainer(
 }
 
 // newStoppedContainer is newContainer without the start.
-func (at *place) newStoppedContainer(
+func (at *dockerHost) newStoppedContainer(
 	ctx *pulumi.Context, name string, args *docker.ContainerArgs, before func() error,
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
@@ -59,7 +59,7 @@ func (at *place) newStoppedContainer(
 		if ctx.DryRun() {
 			return nil
 		}
-		return removeContainer(ctx.Context(), at.engine, string(args.Name.(pulumi.String)), at.stack, at.owner)
+		return removeContainer(ctx.Context(), at.engine, string(args.Name.(pulumi.String)), at.Topology.Stack, at.owner)
 	})
 	if err != nil {
 		return nil, err
@@ -67,6 +67,11 @@ func (at *place) newStoppedContainer(
 	// With these, the provider only creates the container, and later removes it if it is still there. It does
 	// not try to stop one that it has attached to, and attaching to one that was not started ends at once.
 	args.Start, args.Attach, args.MustRun = pulumi.Bool(false), pulumi.Bool(true), pulumi.Bool(false)
+	args.LogDriver = pulumi.String(at.Topology.LogDriver)
+	// Some drivers take a token among their options.
+	args.LogOpts = pulumi.ToSecret(pulumi.ToStringMap(at.Topology.LogOptions).ToStringMapOutput()).(pulumi.StringMapOutput)
+	// A process that has dropped root's rights must not get them back.
+	args.SecurityOpts = pulumi.ToStringArray([]string{"no-new-privileges:true"})
 	ignored, digests := at.digests(args)
 	args.Labels = append(args.Labels.(docker.ContainerLabelArray),
 		docker.ContainerLabelArgs{Label: pulumi.String(topology.LabelInputs), Value: digests})
@@ -110,7 +115,7 @@ var compared = []string{
 // digests returns all other properties, whose changes the provider is to ignore, and a label with a digest of
 // each and of each file: "ports=1a2b3c4d ...". So a container is replaced if what Warren asks for changes,
 // and never because the engine adds to it. The label shows nothing of the secrets.
-func (at *place) digests(args *docker.ContainerArgs) (ignored []string, label pulumi.StringOutput) {
+func (at *dockerHost) digests(args *docker.ContainerArgs) (ignored []string, label pulumi.StringOutput) {
 	inputs := pulumi.Map{"network": at.network.ID()}
 	for field := range args.ElementType().Fields() {
 		key := field.Tag.Get("pulumi")
@@ -122,7 +127,7 @@ func (at *place) digests(args *docker.ContainerArgs) (ignored []string, label pu
 			inputs[key] = input
 		}
 	}
-	return ignored, pulumi.Unsecret(pulumi.All(inputs, at.cookie).ApplyT(func(all []any) (string, error) {
+	return ignored, pulumi.Unsecret(pulumi.All(inputs, at.Secrets.cookie()).ApplyT(func(all []any) (string, error) {
 		return digestsOf(all[0].(map[string]any), all[1].(string))
 	})).(pulumi.StringOutput)
 }
@@ -159,20 +164,16 @@ var unsetField = regexp.MustCompile(`(,?"\w+":null)|,("\w+":)`)
 
 // await returns the container as a dependency that is fulfilled when it has reached a goal. If it does not,
 // the deployment fails, and all other waits end. A preview waits for nothing.
-func (at *place) await(
-	ctx *pulumi.Context, c *docker.Container, goal Goal,
-) pulumi.ResourceArrayOutput {
-	if ctx.DryRun() || at.away {
+func (at *dockerHost) await(ctx *pulumi.Context, c *docker.Container, g goal) pulumi.ResourceArrayOutput {
+	if ctx.DryRun() || at.unreachable {
 		return created(c)
 	}
 	return c.ID().ApplyT(func(pulumi.ID) ([]pulumi.Resource, error) {
 		show := func(text string) { _ = ctx.Log.Info(text, &pulumi.LogArgs{Resource: c, Ephemeral: true}) }
-		if goal.Subject != "" {
-			// It was stopped for its subject's replacement, and `pulumi up --target` does not make it again. If it
-			// does not start, Await says so.
-			_ = at.engine.Start(at.waiting, goal.Container)
+		if g.rerun != nil && g.rerun() {
+			_ = at.engine.Start(at.waiting, g.container) // if it does not start, awaitGoal says so
 		}
-		err := awaitGoal(at.waiting, at.engine, goal, func(waits string) { show("waiting: " + waits) })
+		err := awaitGoal(at.waiting, at.engine, g, func(waits string) { show("waiting: " + waits) })
 		if err == nil {
 			return []pulumi.Resource{c}, nil
 		}
@@ -181,7 +182,7 @@ func (at *place) await(
 }
 
 // fail reports the first failure of a deployment, and ends its waits.
-func (at *place) fail(ctx *pulumi.Context, of pulumi.Resource, err error) error {
+func (at *dockerHost) fail(ctx *pulumi.Context, of pulumi.Resource, err error) error {
 	if at.waiting.Err() != nil {
 		return ErrReported
 	}

@@ -25,7 +25,7 @@ func TestFailureNamesTheNodeAndShowsItsLog(t *testing.T) {
 	assert.Contains(t, message, "rabbit2 did not become a running member")
 	assert.Contains(t, message, "    bad_key is not a setting\n    stopped\n")
 	assert.Contains(t, message, "run `pulumi up` again")
-	assert.Contains(t, message, "The container warren-test-rabbit2-membership is gone",
+	assert.Contains(t, message, "The container warren-test-rabbit2-join is gone",
 		"a membership that ended is removed with its log")
 }
 
@@ -54,11 +54,11 @@ func TestFailureWithoutALog(t *testing.T) {
 	message := failure(t.Context(), (&enginetest.Fake{
 		Logs: map[string]string{"warren-test-rabbit1": ""},
 		Answers: map[string]http.HandlerFunc{
-			"GET /containers/warren-test-rabbit1-membership/logs": enginetest.Fails(http.StatusBadGateway, "broken"),
+			"GET /containers/warren-test-rabbit1-join/logs": enginetest.Fails(http.StatusBadGateway, "broken"),
 		},
-	}).Client(), "", "warren-test-rabbit1", "warren-test-rabbit1-membership")
+	}).Client(), "", "warren-test-rabbit1", "warren-test-rabbit1-join")
 	assert.Contains(t, message, "The log of warren-test-rabbit1 is empty")
-	assert.Contains(t, message, "The log of warren-test-rabbit1-membership can't be read")
+	assert.Contains(t, message, "The log of warren-test-rabbit1-join can't be read")
 }
 
 func TestATermThatSpansLinesKeepsItsReason(t *testing.T) {

@@ -18,13 +18,13 @@ import (
 //
 // The state keeps the ID that the reference had when it was first deployed. A tag that has moved since then,
 // perhaps for another stack, is reported, and is followed only if topology.UpgradeVariable says so.
-func (at *place) newImage(
-	ctx *pulumi.Context, name, reference, role string, args *ClusterArgs, opts ...pulumi.ResourceOption,
+func (at *dockerHost) newImage(
+	ctx *pulumi.Context, name, reference, role string, opts ...pulumi.ResourceOption,
 ) (pulumi.StringInput, error) {
 	opts = slices.Clip(opts)
 	remote := &docker.RemoteImageArgs{Name: pulumi.String(reference), KeepLocally: pulumi.Bool(true)}
 	renew := pulumi.IgnoreChanges([]string{"triggers"})
-	if renewal := args.Found.ImageRenewal(at.host, reference); renewal != "" {
+	if renewal := at.Found.ImageRenewal(at.host, reference); renewal != "" {
 		remote.Triggers, renew = pulumi.StringMap{"renewed": pulumi.String(renewal)}, pulumi.Composite()
 	}
 	image, err := docker.NewRemoteImage(ctx, name, remote, append(opts, renew)...)
@@ -32,7 +32,7 @@ func (at *place) newImage(
 		return nil, err
 	}
 	var tagged pulumi.StringInput = image.ImageId
-	if id := args.Found.Image(at.host, reference); id != "" {
+	if id := at.Found.Image(at.host, reference); id != "" {
 		tagged = pulumi.String(id)
 	}
 	follow := pulumi.IgnoreChanges([]string{"input"})
@@ -46,10 +46,10 @@ func (at *place) newImage(
 	}
 	return pulumi.All(pin.Output, tagged).ApplyT(func(ids []any) (string, error) {
 		pinned, _ := ids[0].(string)
-		if at.away {
+		if at.unreachable {
 			return pinned, nil
 		}
-		news, err := at.compareImages(ctx.Context(), args, reference, role, pinned, ids[1].(string))
+		news, err := at.compareImages(ctx.Context(), reference, role, pinned, ids[1].(string))
 		if err != nil {
 			return "", at.fail(ctx, image, err)
 		}
@@ -62,10 +62,10 @@ func (at *place) newImage(
 
 // compareImages says how the image that is deployed, pinned, differs from the one that has its tag, or from
 // the one that containers of its role have. It fails if the image is gone.
-func (at *place) compareImages(
-	ctx context.Context, args *ClusterArgs, reference, role, pinned, tagged string,
+func (at *dockerHost) compareImages(
+	ctx context.Context, reference, role, pinned, tagged string,
 ) (string, error) {
-	upgrade := fmt.Sprintf("`make up STACK=%s UPGRADE=1`, or `%s=1 pulumi up`", at.stack,
+	upgrade := fmt.Sprintf("`make up STACK=%s UPGRADE=1`, or `%s=1 pulumi up`", at.Topology.Stack,
 		topology.UpgradeVariable)
 	if pinned != tagged {
 		now := at.engine.DescribeImage(ctx, tagged)
@@ -77,11 +77,11 @@ func (at *place) compareImages(
 		return fmt.Sprintf("%s%s is now %s. The stack stays at %s. To upgrade, run %s", reference,
 			preflight.OnHost(at.host), now, at.engine.DescribeImage(ctx, pinned), upgrade), nil
 	}
-	host, running := args.Found.ImageOf(role, at.host)
+	host, running := at.Found.ImageOf(role, at.host)
 	if running == "" || running == pinned {
 		return "", nil
 	}
 	return fmt.Sprintf("upgrade%s: from %s to %s, which is %s", preflight.OnHost(at.host),
-		args.Engine.On(host).DescribeImage(ctx, running), reference,
+		at.Engine.On(host).DescribeImage(ctx, running), reference,
 		at.engine.DescribeImage(ctx, pinned)), nil
 }

@@ -1,4 +1,4 @@
-package component_test
+package component
 
 import (
 	"net/http"
@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/component"
 	"warren/topology"
 )
 
@@ -22,7 +21,7 @@ func TestWhatKeepalivedAsksHAProxy(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	require.NoError(t, err)
 	script := filepath.Join(t.TempDir(), "check")
-	require.NoError(t, os.WriteFile(script, []byte(component.CheckScript), 0o600))
+	require.NoError(t, os.WriteFile(script, []byte(CheckScript), 0o600))
 	status := http.StatusOK
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		assert.Equal(t, topology.TakesClientsPath, r.URL.Path)

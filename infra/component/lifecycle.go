@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -18,7 +19,7 @@ import (
 	"warren/topology"
 )
 
-// This file stops containers that are replaced, and waits for those that were made. Pulumi's Docker
+// Warren stops the containers that are replaced, and waits for those that were made. Pulumi's Docker
 // provider creates and removes them, and is given nothing else to do. In the version that Pulumi downloads,
 // it can't stop a container that is gone, waits for 20 minutes at most, and can't tell why it waited in vain.
 
@@ -68,20 +69,21 @@ func removeContainer(ctx context.Context, docker *engine.Client, name, stack, ow
 	return docker.Remove(ctx, old.ID)
 }
 
-// Goal is what a container is waited for.
-type Goal struct {
-	// Container becomes healthy when the goal is reached. Failure is the sentence that says that it was not.
-	Container, Failure string
-	// Job reports that the container's health check lasts as long as the work makes progress, so that its first
-	// result counts. Otherwise the container is a server, which may be unhealthy for a while.
-	Job bool
-	// Subject is the container that a job works on, if there is one. The wait ends if that keeps crashing.
-	Subject string
+// goal is what a container is waited for: a job is to exit with status 0, and a server to become healthy.
+type goal struct {
+	// container is its name, and failure the sentence that says that the goal was not reached.
+	container, failure string
+	// job reports that it is a job, which ends by itself when it makes no progress.
+	job bool
+	// subject is the container that a job works on, if there is one. The wait ends if that keeps crashing.
+	subject string
+	// rerun reports that a job has to run although Pulumi may not have replaced it. It may be nil.
+	rerun func() bool
 }
 
 // awaitGoal waits until a goal is reached, and calls report from time to time with what a job waits for. Its
 // error has the reasons, from the job or from the logs.
-func awaitGoal(ctx context.Context, docker *engine.Client, goal Goal, report func(waits string)) error {
+func awaitGoal(ctx context.Context, docker *engine.Client, g goal, report func(waits string)) error {
 	began, reported, restarts := time.Now(), time.Now(), map[string]int{}
 	crashes := func(c container.InspectResponse) bool {
 		if _, known := restarts[c.ID]; !known {
@@ -90,24 +92,26 @@ func awaitGoal(ctx context.Context, docker *engine.Client, goal Goal, report fun
 		return c.RestartCount-restarts[c.ID] >= crashLimit
 	}
 	for {
-		c, err := docker.Inspect(ctx, goal.Container)
-		if err != nil && !cerrdefs.IsNotFound(err) {
-			return fmt.Errorf("wait for %s: %w", goal.Container, err)
-		}
-		failed := err != nil || !c.State.Running || crashes(c) || !goal.Job && time.Since(began) > serverTimeout
-		if !failed && health(c) == container.Healthy {
+		switch c, err := docker.Inspect(ctx, g.container); {
+		case cerrdefs.IsNotFound(err):
+			return g.explain(ctx, docker)
+		case err != nil:
+			return fmt.Errorf("wait for %s: %w", g.container, err)
+		case g.job && c.State.Status == container.StateExited && c.State.ExitCode == 0:
+			return nil
+		case !c.State.Running || crashes(c) || !g.job && time.Since(began) > serverTimeout:
+			return g.explain(ctx, docker)
+		case !g.job && c.State.Health != nil && c.State.Health.Status == container.Healthy:
 			return nil
 		}
-		if !failed && goal.Subject != "" {
-			subject, err := docker.Inspect(ctx, goal.Subject)
-			failed = err == nil && crashes(subject)
+		if g.subject != "" {
+			if subject, err := docker.Inspect(ctx, g.subject); err == nil && crashes(subject) {
+				return g.explain(ctx, docker)
+			}
 		}
-		if failed || goal.Job && health(c) == container.Unhealthy {
-			return explain(ctx, docker, goal)
-		}
-		if goal.Job && time.Since(reported) > reportEvery {
-			if reason := resultOf(ctx, docker, goal.Container).Reason; reason != "" {
-				report(reason)
+		if g.job && time.Since(reported) > reportEvery {
+			if waits := jobStatus(ctx, docker, g.container).Waiting; waits != "" {
+				report(waits)
 			}
 			reported = time.Now()
 		}
@@ -117,37 +121,30 @@ func awaitGoal(ctx context.Context, docker *engine.Client, goal Goal, report fun
 	}
 }
 
-func health(c container.InspectResponse) container.HealthStatus {
-	if c.State.Health == nil {
-		return container.Starting
-	}
-	return c.State.Health.Status
-}
-
-// explain says why a goal was not reached.
-func explain(ctx context.Context, docker *engine.Client, goal Goal) error {
-	result, text := resultOf(ctx, docker, goal.Container), goal.Failure
-	for _, refusal := range result.Refusals {
+// explain says why the goal was not reached.
+func (g goal) explain(ctx context.Context, docker *engine.Client) error {
+	status, text := jobStatus(ctx, docker, g.container), g.failure
+	for _, refusal := range status.Refusals {
 		text += "\n" + refusal.Text()
 	}
-	if len(result.Refusals) > 0 {
+	if len(status.Refusals) > 0 {
 		return errors.New(text + "\nThen run `pulumi up` again; it resumes from here.")
 	}
-	if result.Reason != "" {
-		text += "\nIt waits until " + result.Reason + "."
+	if status.Waiting != "" {
+		text += "\nIt waits until " + status.Waiting + "."
 	}
-	return errors.New(failure(ctx, docker, text, strings.Fields(goal.Container+" "+goal.Subject)...))
+	return errors.New(failure(ctx, docker, text, strings.Fields(g.container+" "+g.subject)...))
 }
 
-// resultOf asks the agent in a container how far it is. Without an answer, the result is empty.
-func resultOf(ctx context.Context, docker *engine.Client, name string) (result reconcile.Result) {
+// jobStatus reads how far the job in a container is. The status is empty if it has not said.
+func jobStatus(ctx context.Context, docker *engine.Client, name string) (status reconcile.JobStatus) {
 	ctx, cancel := context.WithTimeout(ctx, reportEvery)
 	defer cancel()
-	ended, err := docker.Exec(ctx, name, topology.AgentPath, "result")
-	if err != nil || ended.ExitCode != 0 || json.Unmarshal([]byte(ended.Stdout), &result) != nil {
-		return reconcile.Result{}
+	text, err := docker.ReadFile(ctx, name, topology.JobStatusPath)
+	if err != nil || json.Unmarshal(text, &status) != nil {
+		return reconcile.JobStatus{}
 	}
-	return result
+	return status
 }
 
 // runToEnd starts a container that ends by itself, and waits for that. If it fails, the error is the end of its
@@ -171,4 +168,78 @@ func runToEnd(ctx context.Context, docker *engine.Client, name string) error {
 			return err
 		}
 	}
+}
+
+const (
+	// logTailLines is how much of a log is read. It is more than a node writes between two crashes.
+	logTailLines = 200
+	// A message has the first errorLines errors of that. What led to the failure may not be called an
+	// error, so the message also has the last endLines lines.
+	errorLines, endLines = 8, 8
+	// lineLength is how many characters of a line are shown. Erlang can write a whole state into one line.
+	lineLength = 240
+)
+
+// failure formats a failure with the ends of the logs of the containers involved.
+func failure(ctx context.Context, docker *engine.Client, what string, containers ...string) string {
+	return what + "\n" + logEnds(ctx, docker, containers...) +
+		"Fix the cause and run `pulumi up` again; it resumes from here."
+}
+
+// logEnds are the ends of containers' logs.
+func logEnds(ctx context.Context, docker *engine.Client, containers ...string) string {
+	var b strings.Builder
+	for _, name := range containers {
+		log, err := docker.Logs(ctx, name, logTailLines)
+		switch {
+		case cerrdefs.IsNotFound(err):
+			fmt.Fprintf(&b, "The container %s is gone, and its log with it.\n", name)
+		case err != nil:
+			fmt.Fprintf(&b, "The log of %s can't be read: %v\n", name, err)
+		case log == "":
+			fmt.Fprintf(&b, "The log of %s is empty.\n", name)
+		default:
+			lines := strings.Join(relevantLines(log), "\n    ")
+			fmt.Fprintf(&b, "From the end of the log of %s:\n    %s\n", name, lines)
+		}
+	}
+	return b.String()
+}
+
+var (
+	// logPrefix is the time and the process around the level of a line in RabbitMQ's log.
+	logPrefix = regexp.MustCompile(`^\S+ \S+ (\[\w+\]) <[\d.]+>`)
+	// noise are lines without words, and the details of Erlang's reports of a crash.
+	noise = regexp.MustCompile(`^(\[\w+\])?([ =]*$| {5})`)
+)
+
+// relevantLines picks the lines of a log that say what went wrong: the first errors, because later ones are
+// often only their consequences, and the end.
+func relevantLines(log string) []string {
+	var lines, picked []string
+	for line := range strings.Lines(log) {
+		line = logPrefix.ReplaceAllString(strings.TrimRight(line, " \r\n"), "$1")
+		if noise.MatchString(line) {
+			// Erlang breaks a long term after a comma, and the reason is often at its end.
+			last := len(lines) - 1
+			if last < 0 || !strings.HasSuffix(lines[last], ",") {
+				continue
+			}
+			line, lines = lines[last]+" "+strings.TrimSpace(strings.TrimPrefix(line, "[error]")), lines[:last]
+		}
+		if runes := []rune(line); len(runes) > lineLength {
+			line = string(runes[:lineLength]) + "…"
+		}
+		lines = append(lines, line)
+	}
+	end := max(0, len(lines)-endLines)
+	for _, line := range lines[:end] {
+		if strings.Contains(line, "[error]") && len(picked) < errorLines {
+			picked = append(picked, line)
+		}
+	}
+	if len(picked) > 0 {
+		picked = append(picked, "…")
+	}
+	return append(picked, lines[end:]...)
 }

@@ -40,35 +40,37 @@ func TestRemove(t *testing.T) {
 }
 
 func TestAwait(t *testing.T) {
-	refused, err := json.Marshal(reconcile.Result{Refusals: []plan.Refusal{{
+	refused, err := json.Marshal(reconcile.JobStatus{Refusals: []plan.Refusal{{
 		Kind: plan.DurableQueues, Rule: plan.RuleDurable, Nodes: []plan.NodeName{"rabbit@rabbit5"},
 		Queues: []plan.QueueID{{VHost: "/", Name: "orders"}},
 	}}})
 	require.NoError(t, err)
-	starting, healthy := enginetest.State{}, enginetest.State{Health: container.Healthy}
+	type states = []enginetest.State
+	running, healthy := enginetest.State{}, enginetest.State{Health: container.Healthy}
 	unhealthy := enginetest.State{Health: container.Unhealthy}
-	job, server := Goal{Container: "c", Failure: "Failed.", Job: true}, Goal{Container: "c", Failure: "Failed."}
-	join := Goal{Container: "c", Failure: "Failed.", Job: true, Subject: "node"}
+	done, failed := enginetest.State{Exited: true}, enginetest.State{Exited: true, ExitCode: 1}
+	job, server := goal{container: "c", failure: "Failed.", job: true}, goal{container: "c", failure: "Failed."}
+	join := goal{container: "c", failure: "Failed.", job: true, subject: "node"}
 	for name, c := range map[string]struct {
-		goal   Goal
-		states []enginetest.State
-		result []byte
-		fails  string
+		goal          goal
+		states        states
+		status, fails string
 	}{
-		"a job succeeds":           {job, []enginetest.State{starting, healthy}, nil, ""},
-		"a job refuses":            {job, []enginetest.State{starting, unhealthy}, refused, "orders"},
-		"a job is gone":            {job, nil, nil, "The container c is gone"},
-		"a job was stopped":        {job, []enginetest.State{{Exited: true}}, nil, "Failed."},
-		"a job keeps crashing":     {job, []enginetest.State{{Restarts: 7}, {Restarts: 10}}, nil, "Failed."},
-		"a job has crashed before": {job, []enginetest.State{{Restarts: 7}, {Restarts: 9}, healthy}, nil, ""},
-		"its node keeps crashing": {join, []enginetest.State{starting, starting, starting, {Restarts: 3}}, nil,
-			"node"},
-		"a server is slow":         {server, []enginetest.State{unhealthy, unhealthy, healthy}, nil, ""},
-		"a server stays unhealthy": {server, []enginetest.State{unhealthy}, nil, "Failed."},
+		"a job succeeds":              {job, states{running, done}, "", ""},
+		"a job refuses":               {job, states{running, failed}, string(refused), "orders"},
+		"a job makes no progress":     {job, states{failed}, `{"waiting": "x serves"}`, "It waits until x serves."},
+		"a job is gone":               {job, nil, "", "The container c is gone"},
+		"a job was killed":            {job, states{{Exited: true, ExitCode: 137}}, "", "Failed."},
+		"its node keeps crashing":     {join, states{running, running, running, {Restarts: 3}}, "", "node"},
+		"a server keeps crashing":     {server, states{{Restarts: 7}, {Restarts: 10}, healthy}, "", "Failed."},
+		"a server has crashed before": {server, states{{Restarts: 7}, {Restarts: 9}, healthy}, "", ""},
+		"a server has ended":          {server, states{done}, "", "Failed."},
+		"a server is slow":            {server, states{unhealthy, unhealthy, healthy}, "", ""},
+		"a server stays unhealthy":    {server, states{unhealthy}, "", "Failed."},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				docker := &enginetest.Fake{States: c.states, Run: enginetest.Prints(string(c.result))}
+				docker := &enginetest.Fake{States: c.states, Files: map[string]string{topology.JobStatusPath: c.status}}
 				if err := awaitGoal(t.Context(), docker.Client(), c.goal, func(string) {}); c.fails == "" {
 					assert.NoError(t, err)
 				} else {
@@ -82,11 +84,12 @@ func TestAwait(t *testing.T) {
 // A large replica takes longer to copy than the 20 minutes that the provider waits.
 func TestAJobMayTakeLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		states := append(make([]enginetest.State, 30*time.Minute/interval),
-			enginetest.State{Health: container.Healthy})
-		docker := &enginetest.Fake{States: states, Run: enginetest.Prints(`{"reason": "orders has caught up"}`)}
+		docker := &enginetest.Fake{
+			States: append(make([]enginetest.State, 30*time.Minute/interval), enginetest.State{Exited: true}),
+			Files:  map[string]string{topology.JobStatusPath: `{"waiting": "orders has caught up"}`},
+		}
 		var waits string
-		require.NoError(t, awaitGoal(t.Context(), docker.Client(), Goal{Container: "job", Job: true},
+		require.NoError(t, awaitGoal(t.Context(), docker.Client(), goal{container: "job", job: true},
 			func(text string) { waits = text }))
 		assert.Equal(t, "orders has caught up", waits)
 	})

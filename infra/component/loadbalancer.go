@@ -1,6 +1,10 @@
 package component
 
 import (
+	_ "embed"
+	"slices"
+	"time"
+
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
@@ -18,8 +22,8 @@ type LoadBalancer struct {
 	Volume *docker.Volume
 	// Container runs HAProxy.
 	Container *docker.Container
-	// Configuration is healthy while HAProxy runs with the cluster's configuration.
-	Configuration *docker.Container
+	// ConfigJob has given HAProxy the cluster's configuration.
+	ConfigJob *docker.Container
 	// Keepalived gives its host the virtual address; nil if the topology has none.
 	Keepalived *docker.Container
 
@@ -29,10 +33,8 @@ type LoadBalancer struct {
 
 // loadBalancerArgs say what is special about a load balancer. The rest is the same for the whole cluster.
 type loadBalancerArgs struct {
-	*ClusterArgs
+	*dockerHost
 	balancer topology.Balancer
-	// at is where the load balancer runs.
-	at *place
 	// dependsOn is what has to be there before the load balancer, and is deleted after it. Unlike the resource
 	// option, it applies to what is in the component.
 	dependsOn []pulumi.ResourceArrayOutput
@@ -49,30 +51,28 @@ func newLoadBalancer(
 	}
 	inside := pulumi.Parent(lb)
 	dependsOn := after(args.dependsOn...)
-	cluster, host := args.Topology, args.balancer.Host
-	image, err := args.at.newImage(ctx, name+"-image", cluster.HAProxyImage, topology.RoleLoadBalancer,
-		args.ClusterArgs, inside)
+	cluster := args.Topology
+	image, err := args.newImage(ctx, name+"-image", cluster.HAProxyImage, topology.RoleLoadBalancer, inside)
 	if err != nil {
 		return nil, err
 	}
 	config := name + "-config"
-	lb.Volume, err = newVolume(ctx, config, args.balancer.VolumeName(), host, cluster.Stack, args.Owner,
-		args.Found, topology.RoleLoadBalancer, nil, inside)
+	lb.Volume, err = args.newVolume(ctx, config, args.balancer.VolumeName(), topology.RoleLoadBalancer, nil, inside)
 	if err != nil {
 		return nil, err
 	}
 	if lb.Container, err = lb.newContainer(ctx, name, args, image, inside, dependsOn); err != nil {
 		return nil, err
 	}
-	if lb.Configuration, err = lb.newConfiguration(ctx, config, args, image, inside, dependsOn); err != nil {
+	if lb.ConfigJob, err = lb.newConfigJob(ctx, config, args, image, inside, dependsOn); err != nil {
 		return nil, err
 	}
 	haproxy := args.balancer.ContainerName()
 	lb.ready = []pulumi.ResourceArrayOutput{
-		args.at.await(ctx, lb.Container, Goal{Container: haproxy, Failure: "HAProxy did not start."}),
-		args.at.await(ctx, lb.Configuration, Goal{
-			Container: args.balancer.ConfigContainerName(), Job: true, Subject: haproxy,
-			Failure: "The load balancer did not take its configuration.",
+		args.await(ctx, lb.Container, goal{container: haproxy, failure: "HAProxy did not start."}),
+		args.await(ctx, lb.ConfigJob, goal{
+			container: args.balancer.ConfigContainerName(), job: true, subject: haproxy,
+			failure: "The load balancer did not take its configuration.",
 		}),
 	}
 	lb.Keepalived, err = lb.newKeepalived(ctx, name+"-"+topology.KeepalivedHost, args, inside)
@@ -80,8 +80,8 @@ func newLoadBalancer(
 		return nil, err
 	}
 	if lb.Keepalived != nil {
-		lb.ready = append(lb.ready, args.at.await(ctx, lb.Keepalived, Goal{
-			Container: args.balancer.KeepalivedContainerName(), Failure: "keepalived did not start.",
+		lb.ready = append(lb.ready, args.await(ctx, lb.Keepalived, goal{
+			container: args.balancer.KeepalivedContainerName(), failure: "keepalived did not start.",
 		}))
 	}
 	return lb, ctx.RegisterResourceOutputs(lb, pulumi.Map{"container": lb.Container.Name})
@@ -93,22 +93,23 @@ func (lb *LoadBalancer) newContainer(
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	cluster := args.Topology
-	container := lb.container(args, image, topology.RoleLoadBalancer, args.balancer.ContainerName())
+	container := lb.container(args, image, topology.RoleLoadBalancer, args.balancer.ContainerName(),
+		args.Found.Generation(args.balancer.Host, args.balancer.ContainerName()))
+	container.Restart = pulumi.String("unless-stopped")
 	container.Hostname = pulumi.String(topology.LoadBalancerHost)
 	container.Entrypoints = pulumi.ToStringArray([]string{"sh", ServerScriptPath})
 	container.Uploads = docker.ContainerUploadArray{script(ServerScriptPath, ServerScript)}
 	container.Ports = balancerPorts(args.balancer)
-	container.NetworksAdvanced = attach(args.at.network.Name, topology.LoadBalancerHost)
+	container.NetworksAdvanced = attach(args.network.Name, topology.LoadBalancerHost)
 	container.Healthcheck = listening(statsPort(cluster))
 	container.Memory = mebibytes(cluster.LoadBalancerMemory())
 	container.MemorySwap = mebibytes(cluster.LoadBalancerMemory())
-	return args.at.newContainer(ctx, name, container, nil, opts...)
+	return args.newContainer(ctx, name, container, nil, opts...)
 }
 
-// newConfiguration declares that HAProxy runs with the cluster's configuration. A container sees to that. It
-// offers the configuration to HAProxy, and becomes healthy once HAProxy has accepted it. If HAProxy later
-// runs with another one, it offers the configuration again. It also does so after a restart of the engine.
-func (lb *LoadBalancer) newConfiguration(
+// newConfigJob declares the job that puts the cluster's configuration into the volume, and succeeds once HAProxy
+// runs with it. HAProxy finds it there again whenever it starts.
+func (lb *LoadBalancer) newConfigJob(
 	ctx *pulumi.Context, name string, args loadBalancerArgs, image pulumi.StringInput,
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
@@ -121,26 +122,24 @@ func (lb *LoadBalancer) newConfiguration(
 		script(ConfigScriptPath, ConfigScript),
 	}
 	if cluster.HasTLS() {
-		uploads = append(uploads, agentFile(*args.at.agent),
+		uploads = append(uploads, agentFile(*args.agent),
 			secretFile(CertificatePath, args.TLS.certificateOf(topology.LoadBalancerHost)))
 	}
 	if cluster.NeedsTLSBetweenHosts() {
 		uploads = append(uploads, publicFile(AuthorityPath, args.TLS.Authority))
 	}
-	container := lb.container(args, image, topology.RoleLoadBalancerConfig, args.balancer.ConfigContainerName())
+	container := lb.container(args, image, topology.RoleLoadBalancerConfig, args.balancer.ConfigContainerName(),
+		args.Found.ConfigJobGeneration(args.balancer))
 	container.Entrypoints = pulumi.ToStringArray([]string{"sh", ConfigScriptPath})
 	container.Uploads = uploads
-	// HAProxy looks for its name.
-	container.NetworksAdvanced = attach(args.at.network.Name, topology.BalancerConfigHost)
-	container.Healthcheck = untilFile(ProbedPath, TakenPath, RefusedPath)
-	return args.at.newContainer(ctx, name, container, nil, opts...)
+	container.NetworkMode = pulumi.String("none")
+	return args.newContainer(ctx, name, container, nil, opts...)
 }
 
 // container has what the load balancer's containers have in common.
 func (lb *LoadBalancer) container(
-	args loadBalancerArgs, image pulumi.StringInput, role, name string,
+	args loadBalancerArgs, image pulumi.StringInput, role, name, generation string,
 ) *docker.ContainerArgs {
-	cluster := args.Topology
 	return &docker.ContainerArgs{
 		Name:  pulumi.String(name),
 		Image: image,
@@ -148,17 +147,12 @@ func (lb *LoadBalancer) container(
 		// drop to user haproxy.
 		User:    pulumi.String("root"),
 		Volumes: lb.volumes(),
-		Restart: pulumi.String("unless-stopped"),
 		// The official image sends SIGUSR1 to stop. HAProxy then waits for clients to leave, and AMQP clients
 		// don't.
 		StopSignal:   pulumi.String("SIGTERM"),
 		StopTimeout:  stopGrace,
-		LogDriver:    pulumi.String(cluster.LogDriver),
-		LogOpts:      logOptions(cluster),
-		SecurityOpts: noNewPrivileges,
 		Capabilities: serverCapabilities(),
-		Labels: containerLabels(cluster.Stack, args.Owner, role,
-			topology.LabelGeneration, args.Found.Generation(args.balancer.Host, name)),
+		Labels:       args.containerLabels(role, generation, nil),
 	}
 }
 
@@ -188,3 +182,91 @@ func (lb *LoadBalancer) volumes() docker.ContainerVolumeArray {
 		ContainerPath: pulumi.String(VolumePath),
 	}}
 }
+
+// newKeepalived declares that the host of a load balancer takes part in the virtual address: nil without one.
+// The container is on the host's own network, whose addresses it changes.
+func (lb *LoadBalancer) newKeepalived(
+	ctx *pulumi.Context, name string, args loadBalancerArgs, opts ...pulumi.ResourceOption,
+) (*docker.Container, error) {
+	cluster, at := args.Topology, args.balancer
+	if cluster.VirtualAddress == "" {
+		return nil, nil
+	}
+	image, err := args.newImage(ctx, name+"-image", topology.KeepalivedImage, topology.RoleVirtualAddress, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return args.newContainer(ctx, name, &docker.ContainerArgs{
+		Name:  pulumi.String(at.KeepalivedContainerName()),
+		Image: image,
+		Entrypoints: pulumi.ToStringArray([]string{
+			"bash", KeepalivedScriptPath, cluster.Host(at.Host).Address, cluster.VirtualAddress,
+		}),
+		User: pulumi.String("root"),
+		Uploads: docker.ContainerUploadArray{
+			script(KeepalivedScriptPath, KeepalivedScript),
+			script(render.KeepalivedCheckPath, CheckScript),
+			file(KeepalivedConfPath, render.KeepalivedConf(at)),
+		},
+		NetworkMode:  pulumi.String("host"),
+		Capabilities: keepalivedCapabilities(),
+		Healthcheck:  healthcheck(5*time.Second, 5*time.Second, 3, "test", "-s", KeepalivedPIDPath),
+		Restart:      pulumi.String("unless-stopped"),
+		StopSignal:   pulumi.String("SIGTERM"), // on which it releases the address
+		StopTimeout:  stopGrace,
+		Labels: args.containerLabels(topology.RoleVirtualAddress,
+			args.Found.Generation(at.Host, at.KeepalivedContainerName()), nil),
+	}, nil, append(slices.Clip(opts), after(lb.ready...))...)
+}
+
+// Scripts in the containers.
+const (
+	// ServerScriptPath is where the container of HAProxy has ServerScript.
+	ServerScriptPath = topology.UploadPath + "/serve-haproxy"
+	// ConfigScriptPath is where the container with the configuration has ConfigScript.
+	ConfigScriptPath = topology.UploadPath + "/offer-haproxy"
+	// KeepalivedScriptPath is where the container of keepalived has KeepalivedScript.
+	KeepalivedScriptPath = topology.UploadPath + "/serve-keepalived"
+)
+
+// What the scripts read.
+const (
+	// VolumePath is where the container of HAProxy and that with the configuration mount the volume that
+	// connects them.
+	VolumePath = topology.LoadBalancerPath
+	// HAProxyConfPath is where ConfigScript expects haproxy.cfg.
+	HAProxyConfPath = topology.UploadPath + "/haproxy.cfg"
+	// CertificatePath is where ConfigScript expects HAProxy's certificate, if the stack has TLS. Then it has the
+	// agent as well.
+	CertificatePath = topology.UploadPath + "/certificate.pem"
+	// AuthorityPath is where ConfigScript expects the certificate of the authority of nodes on other hosts, if
+	// HAProxy reaches these over TLS.
+	AuthorityPath = topology.UploadPath + "/ca.pem"
+	// KeepalivedConfPath is where KeepalivedScript expects keepalived.conf.
+	KeepalivedConfPath = topology.UploadPath + "/keepalived.conf"
+)
+
+// What health checks look for.
+const (
+	// KeepalivedPIDPath exists in the container of keepalived while that runs.
+	KeepalivedPIDPath = "/run/warren-vrrp.pid"
+)
+
+var (
+	// ServerScript runs HAProxy, and reloads it when there is a new configuration in the volume.
+	//
+	//go:embed serve-haproxy.sh
+	ServerScript string
+	// ConfigScript puts a configuration into the volume and tells whether HAProxy accepts it.
+	//
+	//go:embed offer-haproxy.sh
+	ConfigScript string
+	// KeepalivedScript runs keepalived on the interface with an address.
+	//
+	//go:embed serve-keepalived.sh
+	KeepalivedScript string
+	// CheckScript asks HAProxy whether its host may have the virtual address.
+	//
+	//go:embed check-haproxy.sh
+	CheckScript string
+)

@@ -2,7 +2,6 @@ package component
 
 import (
 	"cmp"
-	"errors"
 	"maps"
 	"slices"
 
@@ -42,69 +41,65 @@ const (
 // grafanaData is where Grafana keeps what people have made of its dashboards.
 const grafanaData = "/var/lib/grafana"
 
-// newMonitoring declares what watches the cluster. It comes after the formation, so that no alert fires while
-// the stack is being created or destroyed.
+// newMonitoring declares what watches the cluster. It comes after the reconcile job, so that no alert fires
+// while the stack is being created or destroyed.
 func newMonitoring(
-	ctx *pulumi.Context, name func(part string) string, args *ClusterArgs, at *place,
-	formed pulumi.ResourceOption,
+	ctx *pulumi.Context, name func(part string) string, at *dockerHost, formed pulumi.ResourceOption,
 ) (*Monitoring, error) {
-	settings := args.Topology.Monitoring
-	if args.Secrets == nil || args.Owner == nil || !args.Topology.HasPrometheus() {
-		return nil, errors.New("monitoring needs settings, secrets and an owner")
-	}
+	settings := at.Topology.Monitoring
 	m := &Monitoring{}
 	if err := ctx.RegisterComponentResource(MonitoringType, name("monitoring"), m, at.component...); err != nil {
 		return nil, err
 	}
-	stack := monitoring.Of(args.Topology.Outputs(topology.Secrets{}))
+	stack := monitoring.Of(at.Topology.Outputs(topology.Secrets{}))
 	// web are the files that both have for their pages.
 	web := func(host string) docker.ContainerUploadArray {
 		files := docker.ContainerUploadArray{
-			serverFile(monitoring.WebPath, args.Secrets.render(func(s topology.Secrets) (string, error) {
+			serverFile(monitoring.WebPath, at.Secrets.render(func(s topology.Secrets) (string, error) {
 				return monitoring.WebConf(stack, s), nil
 			})),
 		}
 		if stack.TLS {
-			files = append(files, serverFile(monitoring.CertificatePath, args.TLS.certificateOf(host)))
+			files = append(files, serverFile(monitoring.CertificatePath, at.TLS.certificateOf(host)))
 		}
 		return files
 	}
 	var err error
 	m.Alertmanager, err = watcher{
 		name: name, part: topology.AlertmanagerHost, role: topology.RoleAlertmanager,
-		container: args.Topology.AlertmanagerContainerName(),
+		container: at.Topology.AlertmanagerContainerName(),
 		image:     settings.AlertmanagerImage, memory: topology.AlertmanagerMemory, data: alertmanagerData,
-		inside: topology.AlertmanagerWebPort, outside: args.Topology.Ports.Alertmanager,
-		command: monitoring.AlertmanagerCommand(args.Topology, alertmanagerData),
-		uploads: append(web(topology.AlertmanagerHost), alertmanagerFile(args.AlertReceivers)),
-	}.declare(ctx, args, at, m, formed)
+		inside: topology.AlertmanagerWebPort, outside: at.Topology.Ports.Alertmanager,
+		command: monitoring.AlertmanagerCommand(at.Topology, alertmanagerData),
+		uploads: append(web(topology.AlertmanagerHost), alertmanagerFile(at.AlertReceivers)),
+	}.declare(ctx, at, m, formed)
 	if err != nil {
 		return nil, err
 	}
 	m.Prometheus, err = watcher{
 		name: name, part: topology.PrometheusHost, role: topology.RolePrometheus,
-		container: args.Topology.PrometheusContainerName(),
+		container: at.Topology.PrometheusContainerName(),
 		image:     settings.PrometheusImage, memory: settings.MemoryLimit.Bytes(), data: prometheusData,
-		inside: topology.PrometheusWebPort, outside: args.Topology.Ports.Prometheus,
-		command: monitoring.PrometheusCommand(args.Topology, prometheusData),
+		inside: topology.PrometheusWebPort, outside: at.Topology.Ports.Prometheus,
+		command: monitoring.PrometheusCommand(at.Topology, prometheusData),
 		uploads: append(append(web(topology.PrometheusHost),
 			file(monitoring.PrometheusPath, monitoring.PrometheusConf(stack)),
 			file(monitoring.RulesPath, monitoring.RuleFile(stack.Name, monitoring.Rules(stack))),
-			passwordFile(args),
-		), authorityFile(args)...),
-	}.declare(ctx, args, at, m, formed)
+			passwordFile(at),
+		), authorityFile(at)...),
+	}.declare(ctx, at, m, formed)
 	if err != nil {
 		return nil, err
 	}
 	if settings.GrafanaImage != "" {
 		m.Grafana, err = watcher{
 			name: name, part: topology.GrafanaHost, role: topology.RoleGrafana,
-			container: args.Topology.GrafanaContainerName(), user: grafanaUser,
+			container: at.Topology.GrafanaContainerName(), user: grafanaUser,
 			image: settings.GrafanaImage, memory: topology.GrafanaMemory, data: grafanaData,
-			inside: topology.GrafanaWebPort, outside: args.Topology.Ports.Grafana,
-			environment: monitoring.GrafanaEnvironment(args.Topology, stack),
-			uploads:     grafanaUploads(args, stack),
-		}.declare(ctx, args, at, m, formed)
+			inside: topology.GrafanaWebPort, outside: at.Topology.Ports.Grafana,
+			environment: monitoring.GrafanaEnvironment(at.Topology, stack),
+			uploads:     grafanaUploads(at, stack),
+		}.declare(ctx, at, m, formed)
 		if err != nil {
 			return nil, err
 		}
@@ -124,11 +119,11 @@ func alertmanagerFile(receivers pulumi.StringInput) docker.ContainerUploadArgs {
 }
 
 // grafanaUploads are the files of Grafana.
-func grafanaUploads(args *ClusterArgs, stack monitoring.Stack) docker.ContainerUploadArray {
-	uploads := append(docker.ContainerUploadArray{passwordFile(args)}, authorityFile(args)...)
+func grafanaUploads(at *dockerHost, stack monitoring.Stack) docker.ContainerUploadArray {
+	uploads := append(docker.ContainerUploadArray{passwordFile(at)}, authorityFile(at)...)
 	if stack.TLS {
 		uploads = append(uploads,
-			serverFile(monitoring.CertificatePath, args.TLS.certificateOf(topology.GrafanaHost)))
+			serverFile(monitoring.CertificatePath, at.TLS.certificateOf(topology.GrafanaHost)))
 	}
 	files := monitoring.GrafanaFiles(stack)
 	for _, path := range slices.Sorted(maps.Keys(files)) {
@@ -138,18 +133,18 @@ func grafanaUploads(args *ClusterArgs, stack monitoring.Stack) docker.ContainerU
 }
 
 // passwordFile is the password of all pages.
-func passwordFile(args *ClusterArgs) docker.ContainerUploadArgs {
-	return serverFile(monitoring.PasswordPath, args.Secrets.render(func(s topology.Secrets) (string, error) {
+func passwordFile(at *dockerHost) docker.ContainerUploadArgs {
+	return serverFile(monitoring.PasswordPath, at.Secrets.render(func(s topology.Secrets) (string, error) {
 		return s.StatsPassword, nil
 	}))
 }
 
 // authorityFile is the certificate by which Prometheus recognises what it reads, if the stack has TLS.
-func authorityFile(args *ClusterArgs) docker.ContainerUploadArray {
-	if !args.Topology.HasTLS() {
+func authorityFile(at *dockerHost) docker.ContainerUploadArray {
+	if !at.Topology.HasTLS() {
 		return nil
 	}
-	return docker.ContainerUploadArray{publicFile(monitoring.AuthorityPath, args.TLS.Authority)}
+	return docker.ContainerUploadArray{publicFile(monitoring.AuthorityPath, at.TLS.Authority)}
 }
 
 // watcher is what Prometheus, Alertmanager and Grafana differ in.
@@ -170,16 +165,15 @@ type watcher struct {
 
 // declare declares its image, its volume and its container.
 func (w watcher) declare(
-	ctx *pulumi.Context, args *ClusterArgs, at *place, m *Monitoring, formed pulumi.ResourceOption,
+	ctx *pulumi.Context, at *dockerHost, m *Monitoring, formed pulumi.ResourceOption,
 ) (*docker.Container, error) {
-	cluster, inside := args.Topology, pulumi.Parent(m)
-	image, err := at.newImage(ctx, w.name(w.part+"-image"), w.image, w.role, args, inside)
+	cluster, inside := at.Topology, pulumi.Parent(m)
+	image, err := at.newImage(ctx, w.name(w.part+"-image"), w.image, w.role, inside)
 	if err != nil {
 		return nil, err
 	}
-	volume, err := newVolume(ctx, w.name(w.part+topology.VolumeSuffix),
-		topology.MonitoringVolumeName(w.container), cluster.MonitoringHost(), cluster.Stack, args.Owner,
-		args.Found, w.role, nil, inside)
+	volume, err := at.newVolume(ctx, w.name(w.part+topology.VolumeSuffix),
+		topology.MonitoringVolumeName(w.container), w.role, nil, inside)
 	if err != nil {
 		return nil, err
 	}
@@ -202,21 +196,18 @@ func (w watcher) declare(
 		Healthcheck:      listening(w.inside),
 		Memory:           mebibytes(w.memory),
 		MemorySwap:       mebibytes(w.memory),
-		CpuShares:        helperShares,
+		CpuShares:        lowShares,
 		Restart:          pulumi.String("unless-stopped"),
 		StopSignal:       pulumi.String("SIGTERM"),
 		StopTimeout:      stopGrace,
-		LogDriver:        pulumi.String(cluster.LogDriver),
-		LogOpts:          logOptions(cluster),
-		SecurityOpts:     noNewPrivileges,
 		Capabilities:     noCapabilities(),
-		Labels: containerLabels(cluster.Stack, args.Owner, w.role,
-			topology.LabelGeneration, args.Found.Generation(cluster.MonitoringHost(), w.container)),
+		Labels: at.containerLabels(w.role,
+			at.Found.Generation(cluster.MonitoringHost(), w.container), nil),
 	}, nil, inside, formed)
 	if err != nil {
 		return nil, err
 	}
 	m.ready = append(m.ready,
-		at.await(ctx, container, Goal{Container: w.container, Failure: w.part + " did not start."}))
+		at.await(ctx, container, goal{container: w.container, failure: w.part + " did not start."}))
 	return container, nil
 }

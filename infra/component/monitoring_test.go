@@ -30,7 +30,7 @@ func TestMonitoringWatchesACompleteCluster(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, monitored)
 	for _, name := range []string{"prometheus", "alertmanager"} {
 		c := r.Of(pulumitest.Container)[name]
-		assert.Contains(t, c.DependsOn, "formation", "%s comes last and goes first", name)
+		assert.Contains(t, c.DependsOn, "reconcile", "%s comes last and goes first", name)
 		assert.Equal(t, "monitoring", c.Parent)
 		assert.Equal(t, "warren-test-"+name, c.Inputs["name"].StringValue())
 		assert.Equal(t, "65534:65534", c.Inputs["user"].StringValue(), "not root")
@@ -50,7 +50,7 @@ func TestGrafanaIsThereIfItHasAnImage(t *testing.T) {
 	c := declare(t, &enginetest.Fake{}, config).Of(pulumitest.Container)["grafana"]
 	assert.Equal(t, "warren-test-grafana", c.Inputs["name"].StringValue())
 	assert.Empty(t, pulumitest.Array(c.Inputs["entrypoints"]), "that of the image")
-	assert.Contains(t, c.DependsOn, "formation")
+	assert.Contains(t, c.DependsOn, "reconcile")
 	assert.NotContains(t, fmt.Sprint(pulumitest.Plain(c.Inputs["envs"])), "stats'")
 	for _, upload := range pulumitest.Array(c.Inputs["uploads"]) {
 		content := upload.ObjectValue()["content"]

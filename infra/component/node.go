@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -20,7 +21,7 @@ import (
 	"warren/topology/render"
 )
 
-// Node is one node of a cluster: the volume with its data, the container that runs it, and its membership.
+// Node is one node of a cluster: the volume with its data, the container that runs it, and its join job.
 type Node struct {
 	pulumi.ResourceState
 
@@ -30,8 +31,8 @@ type Node struct {
 	Container *docker.Container
 	// TLSVolume is how the node gets its certificate; nil without TLS.
 	TLSVolume *docker.Volume
-	// Membership is healthy while the node is a running member of the cluster.
-	Membership *docker.Container
+	// JoinJob has made the node a running member of the cluster.
+	JoinJob *docker.Container
 
 	// ready is fulfilled when the node is a member, with its replicas.
 	ready pulumi.ResourceArrayOutput
@@ -39,10 +40,8 @@ type Node struct {
 
 // nodeArgs say what is special about a node. The rest is the same for the whole cluster.
 type nodeArgs struct {
-	*ClusterArgs
+	*dockerHost
 	node topology.Node
-	// at is where the node runs.
-	at *place
 	// group is the node's in the planner's order. turn is what has to be done before anything happens to the
 	// node. Unlike the resource option, it applies to what is in the component.
 	group preflight.Group
@@ -59,11 +58,15 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 		return nil, err
 	}
 	inside := pulumi.Parent(n)
-	takeOut := sync.OnceValue(func() error { return args.takeOut(ctx.Context(), ctx) })
-	turn := append(slices.Clip(args.turn), created(args.at.trial))
+	var replaced atomic.Bool
+	takeOut := sync.OnceValue(func() error {
+		replaced.Store(true)
+		return args.takeOut(ctx.Context(), ctx)
+	})
+	turn := append(slices.Clip(args.turn), created(args.trial))
 	if args.Found.Moves(args.Topology, args.node) {
 		// Pulumi deletes the old volume first, and so the old container, before it calls a hook.
-		before := []any{args.at.trial.ID()}
+		before := []any{args.trial.ID()}
 		for _, t := range turn {
 			before = append(before, t)
 		}
@@ -75,7 +78,9 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	var err error
 	// Volumes wait for their turn as well. A node with a volume counts as a member, and the container is
 	// replaced together with its volume.
-	if n.Volume, err = newDataVolume(ctx, name+topology.VolumeSuffix, args, inside, dependsOn); err != nil {
+	n.Volume, err = args.newVolume(ctx, name+topology.VolumeSuffix, args.Topology.VolumeName(args.node),
+		topology.RoleNode, labels{topology.LabelNode: pulumi.String(args.node.Name)}, inside, dependsOn)
+	if err != nil {
 		return nil, err
 	}
 	if n.TLSVolume, err = newTLSVolume(ctx, name+"-tls", args, inside, dependsOn); err != nil {
@@ -84,13 +89,14 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	if n.Container, err = newNodeContainer(ctx, name, args, n, takeOut, inside, dependsOn); err != nil {
 		return nil, err
 	}
-	if n.Membership, err = newMembership(ctx, name, args, n, inside); err != nil {
+	if n.JoinJob, err = newJoinJob(ctx, name+topology.MembershipSuffix, args, n, inside); err != nil {
 		return nil, err
 	}
-	n.ready = args.at.await(ctx, n.Membership, Goal{
-		Container: args.Topology.MembershipContainerName(args.node), Job: true,
-		Subject: args.Topology.ContainerName(args.node),
-		Failure: args.node.Name + " did not become a running member of the cluster.",
+	n.ready = args.await(ctx, n.JoinJob, goal{
+		container: args.Topology.MembershipContainerName(args.node), job: true,
+		subject: args.Topology.ContainerName(args.node),
+		failure: args.node.Name + " did not become a running member of the cluster.",
+		rerun:   replaced.Load, // `pulumi up --target` replaces the node without its job
 	})
 	return n, ctx.RegisterResourceOutputs(n, pulumi.Map{
 		"nodeName":  pulumi.String(args.node.NodeName()),
@@ -101,7 +107,7 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 // takeOut is what happens before a node gets another container: the new settings are tried, the planner
 // allows it, and the node hands over and stops. A preview only asks the planner.
 func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
-	cluster, old := a.Topology, a.at.engine
+	cluster, old := a.Topology, a.engine
 	if err := a.Found.CheckReplace(cluster, a.node); err != nil || program.DryRun() {
 		return err
 	}
@@ -121,25 +127,18 @@ func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
 			return err
 		}
 	}
-	membership := cluster.MembershipContainerName(a.node) // which must not act on the node meanwhile
-	if _, err := stopContainer(ctx, old, membership, a.at.stack, a.at.owner); err != nil {
+	job := cluster.MembershipContainerName(a.node) // which must not act on the node meanwhile
+	if _, err := stopContainer(ctx, old, job, a.Topology.Stack, a.owner); err != nil {
 		return err
 	}
-	return removeContainer(ctx, old, cluster.ContainerName(a.node), a.at.stack, a.at.owner)
-}
-
-func newDataVolume(
-	ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.ResourceOption,
-) (*docker.Volume, error) {
-	return newVolume(ctx, name, args.Topology.VolumeName(args.node), args.node.Host, args.Topology.Stack,
-		args.Owner, args.Found, topology.RoleNode, []string{topology.LabelNode, args.node.Name}, opts...)
+	return removeContainer(ctx, old, cluster.ContainerName(a.node), a.Topology.Stack, a.owner)
 }
 
 // container has what the container of the node in a cluster has in common with its trial.
 func (a nodeArgs) container(ctx *pulumi.Context, cluster *topology.Cluster) *docker.ContainerArgs {
 	openFiles := a.openFiles(ctx.Context(), a.node)
 	return &docker.ContainerArgs{
-		Image:    a.at.image,
+		Image:    a.image,
 		Hostname: pulumi.String(a.node.Name),
 		User:     pulumi.String("root"), // the agent drops to user rabbitmq once that user can read the files
 		Envs: desiredEnvironment(cluster, startOf(cluster, a.node, a.hadData),
@@ -151,16 +150,13 @@ func (a nodeArgs) container(ctx *pulumi.Context, cluster *topology.Cluster) *doc
 			file(topology.EnabledPluginsPath, render.EnabledPlugins(cluster)),
 			secretFile(topology.CookiePath, a.Secrets.cookie()),
 			secretFile(topology.UploadedDefinitionsPath, a.Secrets.render(render.Definitions)),
-			agentFile(*a.at.agent),
+			agentFile(*a.agent),
 		),
 		Ulimits: docker.ContainerUlimitArray{docker.ContainerUlimitArgs{
 			Name: pulumi.String("nofile"), Soft: pulumi.Int(openFiles), Hard: pulumi.Int(openFiles),
 		}},
 		Memory:       mebibytes(cluster.MemoryLimit.Bytes()),
 		MemorySwap:   mebibytes(cluster.MemoryLimit.Bytes()), // the same: a broker that swaps fails slowly
-		LogDriver:    pulumi.String(cluster.LogDriver),
-		LogOpts:      logOptions(cluster),
-		SecurityOpts: noNewPrivileges,
 		Capabilities: serverCapabilities(),
 	}
 }
@@ -179,34 +175,38 @@ func newNodeContainer(
 	}}, tlsMount(n.TLSVolume)...)
 	c.Ports = append(publishAll(cluster, args.node.Host, cluster.ClientPorts(args.node)),
 		publishToHosts(cluster, args.node.Host)...)
-	c.NetworksAdvanced = attach(args.at.network.Name, args.node.Name)
+	c.NetworksAdvanced = attach(args.network.Name, args.node.Name)
 	c.Hosts = foreignNames(cluster, args.node.Host)
 	c.Healthcheck = &docker.ContainerHealthcheckArgs{
 		Tests: pulumi.ToStringArray([]string{"CMD", "bash", "-c", acceptsAMQP}),
-		// A check makes the engine start a process, and nothing waits for this one: the membership notices
-		// changes first.
+		// A check makes the engine start a process, and nothing waits for this one: the join job and the
+		// load balancers notice changes first.
 		Interval:    duration(10 * time.Second),
 		Timeout:     duration(5 * time.Second),
 		StartPeriod: duration(time.Minute),
 		Retries:     pulumi.Int(3),
 	}
 	c.Restart, c.StopTimeout = pulumi.String("unless-stopped"), seconds(node.StopTimeout)
-	c.Labels = append(containerLabels(cluster.Stack, args.Owner, topology.RoleNode, topology.LabelNode,
-		args.node.Name, topology.LabelSeries, cluster.Series.String(),
-		topology.LabelGeneration, args.Found.Generation(args.node.Host, cluster.ContainerName(args.node)),
-		topology.LabelHadData, strconv.FormatBool(args.hadData),
-		topology.LabelDistribution, cluster.Distribution(),
-		topology.LabelOpenFiles, strconv.Itoa(args.openFiles(ctx.Context(), args.node))),
-		docker.ContainerLabelArgs{
-			Label: pulumi.String(topology.LabelCookie), Value: args.Secrets.fingerprint(cluster.Stack),
+	c.Labels = args.containerLabels(topology.RoleNode,
+		args.Found.Generation(args.node.Host, cluster.ContainerName(args.node)), labels{
+			topology.LabelNode:         pulumi.String(args.node.Name),
+			topology.LabelSeries:       pulumi.String(cluster.Series.String()),
+			topology.LabelHadData:      pulumi.String(strconv.FormatBool(args.hadData)),
+			topology.LabelDistribution: pulumi.String(cluster.Distribution()),
+			topology.LabelOpenFiles:    pulumi.String(strconv.Itoa(args.openFiles(ctx.Context(), args.node))),
+			topology.LabelCookie:       args.Secrets.fingerprint(cluster.Stack),
 		})
-	return args.at.newContainer(ctx, name, c, takeOut, opts...)
+	return args.newContainer(ctx, name, c, takeOut, opts...)
 }
 
 // startOf is what a node's agent has to know. Nodes that come or go behind the seeds change nothing of it.
 func startOf(cluster *topology.Cluster, node topology.Node, hadData bool) plan.Desired {
 	desired := plan.Desired{
 		Scope: plan.ScopeStart, Self: plan.NodeName(node.NodeName()), Series: cluster.Series, HadData: hadData,
+	}
+	desired.VirtualAddress = cluster.VirtualAMQP()
+	if cluster.HasTLS() {
+		desired.Balancers = cluster.BalancersFrom(node.Host)
 	}
 	for _, n := range nodesFor(cluster, node) {
 		if n.Seed || n.Name == desired.Self {

@@ -16,15 +16,15 @@ import (
 // newTrial declares the trial of a host: a container like that of its first node, but alone, without a
 // network and without data. It is nil if the host has no node. Pulumi replaces it whenever that node's
 // settings change, and it is not started before a node is about to be.
-func newTrial(ctx *pulumi.Context, name string, args *ClusterArgs, at *place) (*docker.Container, error) {
-	i := slices.IndexFunc(args.Topology.Nodes, func(n topology.Node) bool { return n.Host == at.host })
+func (at *dockerHost) newTrial(ctx *pulumi.Context, name string) (*docker.Container, error) {
+	i := slices.IndexFunc(at.Topology.Nodes, func(n topology.Node) bool { return n.Host == at.host })
 	if i < 0 {
 		return nil, nil
 	}
-	alone, node := *args.Topology, args.Topology.Nodes[i]
+	alone, node := *at.Topology, at.Topology.Nodes[i]
 	node.Type = topology.Disc
 	alone.Nodes = []topology.Node{node}
-	container := nodeArgs{ClusterArgs: args, node: node, at: at}.container(ctx, &alone)
+	container := nodeArgs{dockerHost: at, node: node}.container(ctx, &alone)
 	container.Name = pulumi.String(alone.TrialContainerName())
 	container.Entrypoints = pulumi.ToStringArray([]string{topology.AgentPath, "trial"})
 	container.NetworkMode = pulumi.String("none")
@@ -35,11 +35,11 @@ func newTrial(ctx *pulumi.Context, name string, args *ClusterArgs, at *place) (*
 	if alone.HasTLS() {
 		tmpfs[topology.TLSPath] = pulumi.String("rw")
 		container.Uploads = append(container.Uploads.(docker.ContainerUploadArray),
-			args.TLS.tlsFiles(&alone, node)...)
+			at.TLS.tlsFiles(&alone, node)...)
 	}
 	container.Tmpfs = tmpfs
-	container.Labels = containerLabels(alone.Stack, args.Owner, topology.RoleTrial,
-		topology.LabelGeneration, args.Found.TrialGeneration(args.Topology, at.host))
+	container.Labels = at.containerLabels(topology.RoleTrial,
+		at.Found.TrialGeneration(at.Topology, at.host), nil)
 	return at.newStoppedContainer(ctx, name, container, nil, at.resource...)
 }
 
@@ -51,18 +51,18 @@ func (a nodeArgs) try(ctx context.Context, program *pulumi.Context) error {
 	if !own && a.group.Action.MayFound.Is(true) || os.Getenv(topology.SkipTrialVariable) == "1" {
 		return nil
 	}
-	a.at.tried.Do(func() {
-		trial, err := a.at.engine.Inspect(ctx, c.TrialContainerName())
-		if err == nil && !a.Found.HasRun(c, a.at.host, trial.ID) {
+	a.tried.Do(func() {
+		trial, err := a.engine.Inspect(ctx, c.TrialContainerName())
+		if err == nil && !a.Found.HasRun(c, a.host, trial.ID) {
 			_ = program.Log.Info("booting the new settings once, before any node gets them",
-				&pulumi.LogArgs{Resource: a.at.trial, Ephemeral: true})
-			err = runToEnd(ctx, a.at.engine, c.TrialContainerName())
+				&pulumi.LogArgs{Resource: a.trial, Ephemeral: true})
+			err = runToEnd(ctx, a.engine, c.TrialContainerName())
 		}
 		if err != nil {
-			a.at.trialErr = a.at.fail(program, a.at.trial, fmt.Errorf("no node was changed, because one does not "+
+			a.trialErr = a.fail(program, a.trial, fmt.Errorf("no node was changed, because one does not "+
 				"work with these settings.\n%s\nCorrect them, and deploy again. If a node needs the network to boot "+
 				"with them, set %s=1", stackconfig.Blame(c, err.Error()), topology.SkipTrialVariable))
 		}
 	})
-	return a.at.trialErr
+	return a.trialErr
 }

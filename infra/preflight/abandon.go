@@ -3,6 +3,7 @@ package preflight
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	cerrdefs "github.com/containerd/errdefs"
 
@@ -10,17 +11,20 @@ import (
 	"warren/topology"
 )
 
-// AbandonFormation ends the formation of an earlier deployment that was interrupted. Otherwise it might
-// remove nodes that this deployment adds. A formation that has done its work only watches, and is left alone.
-func (f *LiveState) AbandonFormation(ctx context.Context, docker engine.Group, cluster *topology.Cluster) error {
-	c := f.Containers[Place{cluster.FormationHostName(), cluster.FormationContainerName()}]
-	if !c.Working {
-		return nil
-	}
-	err := docker.On(cluster.FormationHostName()).Kill(ctx, c.ID, "KILL")
-	if err != nil && !cerrdefs.IsNotFound(err) && !cerrdefs.IsConflict(err) {
-		// a conflict: it does not run any more
-		return fmt.Errorf("end the formation of an earlier deployment: %w", err)
+// AbandonFormation kills the reconcile job of an earlier deployment that was interrupted. Otherwise it might
+// remove nodes that this deployment adds.
+//
+// It also kills the resident containers that stacks once had instead of jobs, and that Pulumi deletes only at the
+// end. They would act beside the jobs, and one that is stopped tells the nodes that the stack is being destroyed.
+func (f *LiveState) AbandonFormation(ctx context.Context, docker engine.Group) error {
+	for at, c := range f.Containers {
+		if !c.Running || !slices.Contains([]string{topology.RoleFormation, "formation", "membership"}, c.Role) {
+			continue
+		}
+		err := docker.On(at.Host).Kill(ctx, c.ID, "KILL")
+		if err != nil && !cerrdefs.IsNotFound(err) && !cerrdefs.IsConflict(err) { // it does not run any more
+			return fmt.Errorf("end %s of an earlier deployment: %w", at.Name, err)
+		}
 	}
 	return nil
 }

@@ -12,73 +12,74 @@ import (
 	"warren/topology"
 )
 
-// A formation that an interrupted deployment left at work may want other nodes than this one. One that has
-// come to its end is left alone.
-func TestAFormationAtWorkIsAbandonedAndReplaced(t *testing.T) {
-	for status, test := range map[string]struct {
-		killed     []string
-		generation string
+// A reconcile job that an interrupted deployment left at work may want other nodes than this one.
+func TestJobsAtWorkThatMayDoHarmAreKilled(t *testing.T) {
+	docker := &enginetest.Fake{}
+	for _, c := range []struct {
+		role  string
+		state container.ContainerState
 	}{
-		"Up 2 minutes (health: starting)": {[]string{"formation-id"}, "4"},
-		"Up 2 minutes (healthy)":          {nil, "3"},
-		"Up 2 minutes (unhealthy)":        {[]string{"formation-id"}, "4"}, // it goes on, though it got no further
+		{topology.RoleFormation, container.StateRunning}, {topology.RoleFormation, container.StateExited},
+		{topology.RoleMembership, container.StateRunning}, {"formation", container.StateRunning},
 	} {
-		cluster := three(t)
-		docker := &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 		docker.Containers = append(docker.Containers, container.Summary{
-			ID: "formation-id", Names: []string{"/" + cluster.FormationContainerName()},
-			State: container.StateRunning, Status: status,
-			Labels: map[string]string{
-				topology.LabelStack: enginetest.Stack, topology.LabelRole: topology.RoleFormation,
-				topology.LabelGeneration: "3",
-			},
+			ID: c.role + "-" + string(c.state), State: c.state,
+			Labels: map[string]string{topology.LabelStack: enginetest.Stack, topology.LabelRole: c.role},
 		})
-		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
-		require.NoError(t, err)
-		require.NoError(t, found.AbandonFormation(t.Context(), docker.Group(), cluster))
-		assert.Equal(t, test.killed, docker.Killed, status)
-		assert.Equal(t, test.generation, found.FormationGeneration(cluster), status)
 	}
-}
-
-// A queue was declared while nodes were missing, or one node was left and went on alone.
-func TestQueuesThatLackReplicasNeedANewFormation(t *testing.T) {
-	cluster := three(t)
-	found := &LiveState{Containers: map[Place]Container{
-		{"", cluster.FormationContainerName()}: {ID: "formation-id", Generation: "3"},
-	}}
-	replicas := []plan.Replica{{Node: "rabbit@rabbit1"}, {Node: "rabbit@rabbit2"}, {Node: "rabbit@rabbit3"}}
-	for _, test := range []struct {
-		queue      plan.Queue
-		generation string
-	}{
-		{plan.Queue{Type: plan.Quorum, Group: plan.Group{Replicas: replicas}}, "3"},
-		{plan.Queue{Type: plan.Quorum, Group: plan.Group{Replicas: replicas[:1]}}, "4"},
-		{plan.Queue{Type: plan.Stream, Wanted: 5, Group: plan.Group{Replicas: replicas}}, "3"}, // of three nodes
-		{plan.Queue{Type: plan.Quorum, Wanted: 1, Group: plan.Group{Replicas: replicas[:1]}}, "3"},
-		{plan.Queue{Type: plan.Classic, Group: plan.Group{Replicas: replicas[:1]}}, "3"},
-	} {
-		found.View.Queues = []plan.Queue{test.queue}
-		assert.Equal(t, test.generation, found.FormationGeneration(cluster), "%+v", test.queue)
-	}
-}
-
-// A scale-in was interrupted before the containers of the nodes that left were deleted. They have started
-// once more and joined. The formation has to let them go again, before Pulumi deletes them.
-func TestMembersThatAreNotWantedNeedANewFormation(t *testing.T) {
-	cluster := three(t)
-	docker := &enginetest.Fake{Volumes: 3, Containers: append(enginetest.Nodes("healthy", "healthy", "healthy"),
-		container.Summary{
-			ID: "formation-id", Names: []string{"/" + cluster.FormationContainerName()},
-			State: container.StateRunning, Status: "Up 2 minutes (healthy)",
-			Labels: map[string]string{
-				topology.LabelStack: enginetest.Stack, topology.LabelRole: topology.RoleFormation,
-				topology.LabelGeneration: "3",
-			},
-		})}
-	found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
+	found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
 	require.NoError(t, err)
-	require.Equal(t, "3", found.FormationGeneration(cluster))
-	found.View.Nodes = append(found.View.Nodes, plan.Node{Name: "rabbit@rabbit4", Member: plan.Known(true)})
-	assert.Equal(t, "4", found.FormationGeneration(cluster))
+	require.NoError(t, found.AbandonFormation(t.Context(), docker.Group()))
+	assert.ElementsMatch(t, []string{"reconcile-running", "formation-running"}, docker.Killed)
+}
+
+func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
+	cluster := three(t)
+	join, reconcile := Place{"", cluster.MembershipContainerName(cluster.Nodes[0])},
+		Place{"", cluster.FormationContainerName()}
+	healthy := func() *LiveState {
+		done := Container{ID: "id", Generation: "3", Succeeded: true}
+		f := &LiveState{
+			Containers: map[Place]Container{join: done, reconcile: done}, Last: LastDeployment{Known: true},
+			inventory: inventory{networks: map[Place]bool{{"", cluster.NetworkName()}: true}, fresh: "99"},
+			View:      plan.State{ClusterID: "c", QueuesKnown: true, LostKnown: true},
+		}
+		yes := plan.Known(true)
+		queue := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: "q"}, Type: plan.Quorum}
+		for _, n := range Nodes(cluster.Nodes) {
+			f.View.Nodes = append(f.View.Nodes, plan.Node{
+				Name: n.Name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("c"),
+			})
+			queue.Leader = n.Name
+			queue.Replicas = append(queue.Replicas, plan.Replica{Node: n.Name, Online: yes, Voter: yes, CaughtUp: yes})
+		}
+		f.View.Queues = []plan.Queue{queue}
+		return f
+	}
+	for name, test := range map[string]struct {
+		change          func(*LiveState)
+		join, reconcile string
+	}{
+		"nothing to do":    {func(*LiveState) {}, "3", "3"},
+		"a replica lags":   {func(f *LiveState) { f.View.Queues[0].Replicas[0].CaughtUp = plan.Known(false) }, "3", "3"},
+		"a job has failed": {func(f *LiveState) { f.Containers[join] = Container{ID: "id", Generation: "3"} }, "4", "3"},
+		"a job was pruned": {func(f *LiveState) { delete(f.Containers, reconcile) }, "3", "99"},
+		"the node is down": {func(f *LiveState) { f.View.Nodes[0].State = plan.Down }, "4", "4"},
+		"the node is in a cluster of its own": {func(f *LiveState) {
+			f.View.Nodes[0].ClusterID, f.View.Nodes[0].Member = plan.Known("own"), plan.Known(false)
+		}, "4", "4"},
+		// It was declared while nodes were missing, or one node was left and went on alone.
+		"a queue lacks replicas": {func(f *LiveState) {
+			f.View.Queues[0].Replicas = f.View.Queues[0].Replicas[2:]
+		}, "3", "4"},
+		// A scale-in was interrupted before the node's container was deleted, and it has joined once more.
+		"a member is not wanted": {func(f *LiveState) {
+			f.View.Nodes = append(f.View.Nodes, plan.Node{Name: "rabbit@rabbit4", Member: plan.Known(true)})
+		}, "3", "4"},
+	} {
+		f := healthy()
+		test.change(f)
+		assert.Equal(t, test.join, f.MembershipGeneration(cluster, cluster.Nodes[0]), name)
+		assert.Equal(t, test.reconcile, f.FormationGeneration(cluster), name)
+	}
 }

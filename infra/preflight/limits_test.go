@@ -90,7 +90,7 @@ func TestNamesThatOthersHaveAreRefused(t *testing.T) {
 	labels := map[string]string{topology.LabelStack: "test-x"}
 	docker := &enginetest.Fake{Containers: []container.Summary{
 		{Names: []string{"/warren-test-x-rabbit1"}, Labels: labels},
-		{Names: []string{"/warren-test-x-rabbit1-membership"}, Labels: labels},
+		{Names: []string{"/warren-test-x-rabbit1-join"}, Labels: labels},
 		{Names: []string{"/warren-test-haproxy"}},
 		{Names: []string{"/warren-test-x-rabbit2"},
 			Labels: map[string]string{topology.LabelStack: enginetest.Stack}},
@@ -105,7 +105,7 @@ func TestNamesThatOthersHaveAreRefused(t *testing.T) {
 	for _, says := range []string{
 		"the container warren-test-x-rabbit1 belongs to stack test-x, but node x-rabbit1 of stack test needs " +
 			"that name",
-		"the container warren-test-x-rabbit1-membership belongs to stack test-x, but the membership of node",
+		"the container warren-test-x-rabbit1-join belongs to stack test-x, but the join job of node",
 		"the container warren-test-haproxy is not Warren's, but the load balancer",
 	} {
 		assert.ErrorContains(t, err, says)

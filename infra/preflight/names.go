@@ -15,7 +15,7 @@ import (
 func containerNames(cluster *topology.Cluster, host string) map[string]string {
 	names := map[string]string{}
 	if host == cluster.FormationHostName() {
-		names[cluster.FormationContainerName()] = "the formation"
+		names[cluster.FormationContainerName()] = "the reconcile job"
 	}
 	for _, b := range balancersOn(cluster, host) {
 		names[b.ContainerName()] = "the load balancer"
@@ -29,7 +29,7 @@ func containerNames(cluster *topology.Cluster, host string) map[string]string {
 		if n.Host == host {
 			names[cluster.TrialContainerName()] = "the trial"
 			names[cluster.ContainerName(n)] = "node " + n.Name
-			names[cluster.MembershipContainerName(n)] = "the membership of node " + n.Name
+			names[cluster.MembershipContainerName(n)] = "the join job of node " + n.Name
 		}
 	}
 	return names

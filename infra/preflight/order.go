@@ -91,19 +91,41 @@ func problems(decision plan.Decision) []string {
 	return texts
 }
 
-// FormationGeneration is the generation of the formation. It grows to replace a formation that was abandoned.
-// It also grows if queues lack replicas, or if the formation has let nodes go that are members again, because
-// they were restarted before their containers were deleted.
+// FormationGeneration is the generation of the reconcile job: see jobGeneration.
 func (f *LiveState) FormationGeneration(cluster *topology.Cluster) string {
-	at := Place{cluster.FormationHostName(), cluster.FormationContainerName()}
-	c := f.Containers[at]
-	leaves := slices.ContainsFunc(f.View.Nodes, func(v plan.Node) bool {
-		return v.Member.Is(true) && !slices.ContainsFunc(cluster.Nodes, func(n topology.Node) bool {
-			return n.NodeName() == string(v.Name)
-		})
+	return f.jobGeneration(Place{cluster.FormationHostName(), cluster.FormationContainerName()},
+		f.hasWork(plan.Desired{Scope: plan.ScopeReconcile, Nodes: Nodes(cluster.Nodes), Users: cluster.ManagedUsers()}))
+}
+
+// MembershipGeneration is the generation of a node's join job: see jobGeneration.
+func (f *LiveState) MembershipGeneration(cluster *topology.Cluster, n topology.Node) string {
+	return f.jobGeneration(Place{n.Host, cluster.MembershipContainerName(n)},
+		f.hasWork(plan.Desired{Scope: plan.ScopeJoin, Self: plan.NodeName(n.NodeName()), Nodes: Nodes(cluster.Nodes)}))
+}
+
+// ConfigJobGeneration is the generation of the job that configures a load balancer: see jobGeneration.
+func (f *LiveState) ConfigJobGeneration(b topology.Balancer) string {
+	return f.jobGeneration(Place{b.Host, b.ConfigContainerName()}, false)
+}
+
+// hasWork reports whether the planner has something to do, to wait for or to refuse in a scope. An election
+// and a replica that lags do not count: a busy cluster has these at any time.
+func (f *LiveState) hasWork(desired plan.Desired) bool {
+	decision := plan.Plan(f.View, desired)
+	decision.Waiting = slices.DeleteFunc(decision.Waiting, func(c plan.Condition) bool {
+		return c.Predicate == plan.QueueElected || c.Predicate == plan.ReplicaCaughtUp
 	})
-	lacks := plan.NewEvaluator(f.View, plan.Desired{Nodes: Nodes(cluster.Nodes)}).LacksReplicas()
-	return f.generation(at, c.Lost || c.Working || leaves || lacks)
+	return !decision.Done()
+}
+
+// jobGeneration is the generation of a job. It grows, so that Pulumi replaces the job and it runs again, if
+// there is work for it or its last run did not succeed: it failed, was killed, still runs, or was pruned.
+func (f *LiveState) jobGeneration(at Place, work bool) string {
+	c := f.Containers[at]
+	if c.ID == "" && len(f.networks) > 0 && !f.IsUnreachable(at.Host) {
+		return f.fresh // even an interrupted first deployment may have left it in the state
+	}
+	return f.generation(at, work || !c.Succeeded)
 }
 
 // Generation is the generation of the container of that name on a host. One that is lost gets another, by
@@ -127,14 +149,6 @@ func (f *LiveState) HasRun(cluster *topology.Cluster, host, id string) bool {
 		ran = ran || c.Role == topology.RoleNode && c.Created >= trial.Created && !c.Lost
 	}
 	return ran && trial.ID == id
-}
-
-// MembershipGeneration is the generation of a node's membership. It grows if the node does not serve, or if
-// its membership is lost. The new membership makes the node a member again, and waits for that.
-func (f *LiveState) MembershipGeneration(cluster *topology.Cluster, n topology.Node) string {
-	at := Place{n.Host, cluster.MembershipContainerName(n)}
-	i := slices.IndexFunc(f.View.Nodes, func(v plan.Node) bool { return string(v.Name) == n.NodeName() })
-	return f.generation(at, f.Containers[at].Lost || i >= 0 && f.View.Nodes[i].State != plan.Serving)
 }
 
 // generation is the next generation of a container, or the one that it has. One that is not there may be

@@ -45,9 +45,6 @@ func hostPorts(cluster *topology.Cluster, host string) []hostPort {
 			}
 		}
 	}
-	if host != "" && cluster.FormationHostName() == host {
-		ports = append(ports, hostPort{own, topology.FormationPort, "formation", true})
-	}
 	if !slices.Contains(cluster.LoadBalancerHosts, host) {
 		return ports
 	}

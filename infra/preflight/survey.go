@@ -48,11 +48,11 @@ type Container struct {
 	ID string
 	// Generation is the value of its label LabelGeneration.
 	Generation string
-	// Lost tells that it does not do its work any more and will not by itself: it was stopped or taken off
-	// its network, or is a helper whose health check has failed.
+	// Running reports that it runs, is paused or is being restarted.
+	Running bool
+	// Lost reports that it does not do its work any more and will not by itself: it was stopped or taken off
+	// its network, or is a sidecar whose health check has failed.
 	Lost bool
-	// Working tells that it is a helper that has not brought its work about yet.
-	Working bool
 	// HadData tells that the stack had data when the container of a node was created.
 	HadData bool
 	// OpenFiles is the limit on open files that a node's container was given; 0 if that is not known.
@@ -139,7 +139,7 @@ func nameOf(c container.Summary) string {
 
 func containerOf(c container.Summary) Container {
 	role := c.Labels[topology.LabelRole]
-	helper := role != topology.RoleNode && role != topology.RoleLoadBalancer
+	sidecar := role != topology.RoleNode && role != topology.RoleLoadBalancer
 	starts := c.State == container.StateRunning || c.State == container.StateRestarting ||
 		c.State == container.StatePaused
 	openFiles, _ := strconv.Atoi(c.Labels[topology.LabelOpenFiles]) // none is 0
@@ -153,8 +153,7 @@ func containerOf(c container.Summary) Container {
 		OpenFiles: openFiles, ID: c.ID, Generation: c.Labels[topology.LabelGeneration],
 		HadData: c.Labels[topology.LabelHadData] == "true",
 		Role:    role, Image: c.ImageID, Created: c.Created, Succeeded: succeeded(c), Volumes: volumes,
-		Lost:    !starts || disconnected || helper && failed,
-		Working: helper && starts && !strings.Contains(c.Status, "(healthy)"),
+		Running: starts, Lost: !starts || disconnected || sidecar && failed,
 	}
 }
 
@@ -222,20 +221,16 @@ func misses(view plan.State, in container.Summary) bool {
 	return !known || n.State == plan.Down || n.State == plan.StateUnknown
 }
 
-// withAgent are the running containers that have an agent: those of one node first, and the helpers before
-// the nodes, which are busy.
+// withAgent are the running containers of nodes, with that of one node first.
 func withAgent(containers []container.Summary, first string) []container.Summary {
-	roles := []string{topology.RoleFormation, topology.RoleMembership, topology.RoleNode}
 	var own, others []container.Summary
-	for _, role := range roles {
-		for _, c := range containers {
-			switch {
-			case c.State != container.StateRunning || c.Labels[topology.LabelRole] != role:
-			case first != "" && c.Labels[topology.LabelNode] == first:
-				own = append(own, c)
-			default:
-				others = append(others, c)
-			}
+	for _, c := range containers {
+		switch {
+		case c.State != container.StateRunning || c.Labels[topology.LabelRole] != topology.RoleNode:
+		case c.Labels[topology.LabelNode] == first:
+			own = append(own, c)
+		default:
+			others = append(others, c)
 		}
 	}
 	return append(own, others...)

@@ -150,24 +150,6 @@ func TestNewNodesAreNotAskedFor(t *testing.T) {
 	assert.Greater(t, looks(), 1, "another agent may reach the node that runs")
 }
 
-func TestMembershipsGetAnotherGenerationWhenTheirNodeWasDownOrTheyAreLost(t *testing.T) {
-	cluster := three(t)
-	node := cluster.Nodes[0]
-	membership := cluster.MembershipContainerName(node)
-	found := &LiveState{
-		View:       plan.State{Nodes: []plan.Node{{Name: "rabbit@rabbit1", State: plan.Serving}}},
-		Containers: map[Place]Container{{"", membership}: {ID: "id", Generation: "4"}},
-		Last:       LastDeployment{Known: true},
-	}
-	assert.Equal(t, "4", found.MembershipGeneration(cluster, node))
-	found.View.Nodes[0].State = plan.Down
-	assert.Equal(t, "5", found.MembershipGeneration(cluster, node))
-	found.View.Nodes[0].State = plan.Serving
-	found.Containers[Place{"", membership}] = Container{ID: "id", Generation: "4", Lost: true}
-	assert.Equal(t, "5", found.MembershipGeneration(cluster, node))
-	assert.Equal(t, "1", found.MembershipGeneration(cluster, cluster.Nodes[1]), "there is none yet")
-}
-
 func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
 	cluster := three(t)
 	for status, want := range map[string]string{

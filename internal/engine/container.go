@@ -96,6 +96,20 @@ func (c *Client) Discard(ctx context.Context, name string) error {
 // File is a file for a container. Everybody there may read it.
 type File struct{ Path, Content string }
 
+// ReadFile returns a file of a container, which need not run.
+func (c *Client) ReadFile(ctx context.Context, name, path string) ([]byte, error) {
+	copied, err := c.CopyFromContainer(ctx, name, client.CopyFromContainerOptions{SourcePath: path})
+	if err != nil {
+		return nil, err
+	}
+	defer copied.Content.Close()
+	archive := tar.NewReader(copied.Content)
+	if _, err := archive.Next(); err != nil {
+		return nil, err
+	}
+	return io.ReadAll(archive)
+}
+
 // CopyTo puts files into a container, which need not run.
 func (c *Client) CopyTo(ctx context.Context, name string, files ...File) error {
 	if len(files) == 0 {

@@ -49,17 +49,6 @@ func withoutBody(next http.Handler) http.Handler {
 	})
 }
 
-// LoopbackOnly refuses callers from other machines and containers.
-func LoopbackOnly(next http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		if !host(r.RemoteAddr).IsLoopback() {
-			http.Error(w, "only for callers on the loopback interface", http.StatusForbidden)
-			return
-		}
-		next(w, r)
-	}
-}
-
 func host(address string) netip.Addr {
 	parsed, _ := netip.ParseAddrPort(address) // all that have no address count as one stranger
 	return parsed.Addr().Unmap()
@@ -94,7 +83,6 @@ func (l *listener) Accept() (net.Conn, error) {
 // add returns the connection that has to go for c, if any: the oldest of the address that has the most.
 // If that is c's own address and all its connections are young, it is c. Closing a connection unread costs
 // least, and so a health check does not wait long in the kernel's queue behind a flood.
-// Loopback may always have half, since a container's health check waits there for an hour.
 func (l *listener) add(c *conn) *conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -102,17 +90,11 @@ func (l *listener) add(c *conn) *conn {
 	if l.open = append(l.open, c); len(l.open) <= maxConnections {
 		return nil
 	}
-	weight := func(from netip.Addr) int {
-		if n := l.count[from]; !from.IsLoopback() || n > maxConnections/2 {
-			return n
-		}
-		return 0
-	}
 	most := 0
 	for from := range l.count {
-		most = max(most, weight(from))
+		most = max(most, l.count[from])
 	}
-	oldest := l.open[slices.IndexFunc(l.open, func(c *conn) bool { return weight(c.from) == most })]
+	oldest := l.open[slices.IndexFunc(l.open, func(c *conn) bool { return l.count[c.from] == most })]
 	if oldest.from == c.from && c.since.Sub(oldest.since) < young {
 		return c
 	}

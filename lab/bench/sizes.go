@@ -169,11 +169,9 @@ func (b *Bench) measureStatus(ctx context.Context, count int) error {
 		}
 		b.record(Sample{Row: rowStatus, Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()}})
 	}
-	agents, most := []string{c.Outputs().Formation}, 0.0
+	most := 0.0
 	for _, node := range c.Nodes() {
-		agents = append(agents, node.Container, node.Membership)
-	}
-	for _, name := range agents { // the agent is the first process of each
+		name := node.Container // whose first process is the agent
 		var kib float64
 		line, err := c.Run(ctx, name, "grep", "VmHWM", "/proc/1/status")
 		if err == nil {

@@ -154,7 +154,7 @@ func parseServers(r io.Reader) ([]Server, error) {
 		if err != nil {
 			return nil, fmt.Errorf("CSV: %w", err)
 		}
-		if record[column["type"]] != typeServer || record[column["pxname"]] == topology.BalancerHelperProxy {
+		if record[column["type"]] != typeServer {
 			continue
 		}
 		server := Server{

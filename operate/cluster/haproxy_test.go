@@ -17,7 +17,6 @@ amqp,rabbit2,0,4,DOWN 1/2,L4CON,2,tcp,Connection refused,,
 amqp,rabbit3,0,1,DOWN (agent),L7OK,2,tcp,,via agent : down (no majority),
 amqp,rabbit1-minority,0,0,no check,,2,tcp,,,
 amqp,BACKEND,3,9,UP,,1,tcp,,,
-helper,config,0,0,no check,,2,tcp,,,
 management,rabbit1,0,2,UP 1/2,* L7OK,2,http,,,
 `
 

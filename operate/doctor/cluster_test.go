@@ -27,10 +27,8 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 	examination, err := doctor.Examine(t.Context(), c, fault.Leftovers)
 	require.NoError(t, err)
 	for _, d := range doctor.Diagnose(examination) {
-		// What other tests leave behind: leaders gather on nodes that were not restarted, and on a machine that
-		// is too busy a node comes back later than the container that looks after its membership waits.
-		assert.Contains(t, []doctor.Kind{"leaders-not-spread", "helper-missing", "helper-unhealthy"},
-			doctor.Kind(d.Name), d.Found)
+		// What other tests leave behind: leaders gather on nodes that were not restarted.
+		assert.Equal(t, "leaders-not-spread", d.Name, d.Found)
 	}
 	require.NotNil(t, examination.Status.Spread)
 	for _, node := range examination.Status.Spread.Nodes {
@@ -145,14 +143,6 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 			node.NodeName)
 		assert.Contains(t, diagnosed(t, c, "replica-not-voting").Found, node.Name)
 	})
-	t.Run("helper-down", func(t *testing.T) {
-		helper := c.Outputs().Formation
-		require.NoError(t, c.Pause(t.Context(), helper))
-		fix(t, diagnosed(t, c, "helper-down"))
-		state, err := c.State(t.Context(), helper)
-		require.NoError(t, err)
-		assert.Equal(t, "running", state)
-	})
 	t.Run("management-refuses", func(t *testing.T) {
 		outputs := c.Outputs()
 		run(t, "rabbitmqctl", "change_password", outputs.Username, "another")
@@ -194,11 +184,6 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		followers, err := c.Followers(t.Context(), target.VHost, target.Queue)
 		require.NoError(t, err)
 		follower, peer := followers[0], followers[1]
-		// The container that watches over its membership is held: it would fix this, or end.
-		join := follower.Membership
-		if state, err := c.State(t.Context(), join); assert.NoError(t, err) && state == "running" {
-			require.NoError(t, c.Pause(t.Context(), join))
-		}
 		_, err = c.Run(t.Context(), follower.Container, "rabbitmqctl", "stop_app")
 		require.NoError(t, err)
 		_, err = c.Run(t.Context(), peer.Container, "rabbitmqctl", "forget_cluster_node", follower.NodeName)
@@ -213,8 +198,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 			func(ctx context.Context) error {
 				status, err := doctor.Observe(ctx, c)
 				for _, p := range status.Problems() {
-					if err == nil && p.Severity == doctor.Failure && p.Kind != "too-few-replicas" &&
-						p.Kind != "helper-down" {
+					if err == nil && p.Severity == doctor.Failure && p.Kind != "too-few-replicas" {
 						err = fmt.Errorf("%s", p)
 					}
 				}

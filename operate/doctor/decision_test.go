@@ -39,7 +39,7 @@ func stray(e *exam, runs bool) {
 }
 
 // byHand makes the cluster one that Pulumi did not deploy.
-func byHand(e *exam) { e.Status.Helpers = nil }
+func byHand(e *exam) { e.Status.Deployed = false }
 
 // destructive are commands after which something is gone.
 var destructive = regexp.MustCompile(`\b(reset|force_reset|forget_cluster_node|delete_queue|delete_member|delete_replica|purge_queue|rm|volume)\b`)

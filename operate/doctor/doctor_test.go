@@ -31,16 +31,13 @@ func healthy() exam {
 			Members: erlang, Running: erlang, CookieDigest: "a digest", ClusterID: "home", Version: "4.3.6",
 			FeatureFlags: []string{"khepri_db"},
 		})
-		e.Status.Helpers = append(e.Status.Helpers, HelperStatus{
-			Container: "warren-test-" + name + "-membership", Role: topology.RoleMembership, Node: name,
-			State: "running", Health: "healthy",
-		})
 		balancer.Servers = append(balancer.Servers,
 			cluster.Server{Proxy: "amqp", Mode: "tcp", Name: name, Status: "UP"})
 	}
 	e.Status.LoadBalancer, e.Status.LoadBalancers = balancer, []LoadBalancerStatus{balancer}
+	e.Status.Deployed = true
 	e.Status.Helpers = append(e.Status.Helpers, HelperStatus{
-		Container: "warren-test-formation", Role: topology.RoleFormation, State: "running", Health: "healthy",
+		Container: "warren-test-keepalived", Role: topology.RoleVirtualAddress, State: "running", Health: "healthy",
 	})
 	e.Status.Queues = []queue{{
 		VHost: "/", Name: "ha_queue", Type: "quorum", Durable: true, GroupSize: 3, Leader: erlang[0],
@@ -218,16 +215,16 @@ func diagnosisTests() []diagnosisTest {
 			q := &e.Status.Queues[1]
 			q.Type, q.Name, q.Members, q.Online = "stream", "events", q.Members[:2], q.Online[:2]
 		}},
-		{"helper-missing", "warren-test-rabbit2-membership", "pulumi up --stack test", func(e *exam) {
-			e.Status.Helpers[1].State = "missing"
+		{"helper-missing", "warren-test-keepalived", "pulumi up --stack test", func(e *exam) {
+			e.Status.Helpers[0].State = "missing"
 		}},
-		{"helper-down", "warren-test-formation", "pulumi up --stack test", func(e *exam) {
-			e.Status.Helpers[3].State = "exited"
+		{"helper-down", "warren-test-keepalived", "pulumi up --stack test", func(e *exam) {
+			e.Status.Helpers[0].State = "exited"
 		}},
-		{"helper-down", "warren-test-formation", "docker unpause warren-test-formation", func(e *exam) {
-			e.Status.Helpers[3].State = "paused"
+		{"helper-down", "warren-test-keepalived", "docker unpause warren-test-keepalived", func(e *exam) {
+			e.Status.Helpers[0].State = "paused"
 		}},
-		{"helper-unhealthy", "warren-test-rabbit1-membership", "logs --tail 50 warren-test-rabbit1-membership",
+		{"helper-unhealthy", "warren-test-keepalived", "logs --tail 50 warren-test-keepalived",
 			func(e *exam) { e.Status.Helpers[0].Health = "unhealthy" }},
 		{"certificate-ends", "certificate expires on", "pulumi up --stack test", func(e *exam) {
 			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Ends: e.Status.Time.Add(3600e9)}}
@@ -292,7 +289,6 @@ func TestDiagnoses(t *testing.T) {
 // TestAHelpersRoleSaysWhatIsMissingWithoutIt for each kind of helper.
 func TestAHelpersRoleSaysWhatIsMissingWithoutIt(t *testing.T) {
 	for role, means := range map[string]string{
-		topology.RoleFormation:      "no alert tells of queues",
 		topology.RoleVirtualAddress: "The address does not move",
 		topology.RolePrometheus:     "no alert fires", topology.RoleAlertmanager: "nobody is told",
 		topology.RoleGrafana: "only its pages are missing",

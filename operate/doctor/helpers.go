@@ -12,14 +12,12 @@ import (
 	"warren/topology/monitoring"
 )
 
-// HelperStatus is the state of a container that looks after the cluster or watches it. Clusters that Pulumi
-// did not make have none.
+// HelperStatus is the state of a container that runs beside nodes and load balancers: keepalived, or one of
+// the monitoring.
 type HelperStatus struct {
 	Container string `json:"container"`
 	// Role is a value of topology.LabelRole.
 	Role string `json:"role"`
-	// Node is the host name of the node whose membership it looks after, if it does.
-	Node string `json:"node,omitempty"`
 	// State is the container's, such as "running", "exited" or "missing".
 	State string `json:"state"`
 	// Health is what the container's health check has found: "healthy", "unhealthy", "starting", or empty if
@@ -32,23 +30,18 @@ type HelperStatus struct {
 // helpersOf are the helpers that outputs name.
 func helpersOf(outputs topology.Outputs) []HelperStatus {
 	var helpers []HelperStatus
-	add := func(container, role, node string) {
+	add := func(container, role string) {
 		if container != "" {
-			helpers = append(helpers, HelperStatus{Container: container, Role: role, Node: node})
+			helpers = append(helpers, HelperStatus{Container: container, Role: role})
 		}
 	}
-	for _, node := range outputs.Nodes {
-		add(node.Membership, topology.RoleMembership, node.Name)
-	}
-	add(outputs.Formation, topology.RoleFormation, "")
 	for _, balancer := range outputs.AllLoadBalancers() {
-		add(balancer.Config, topology.RoleLoadBalancerConfig, "")
-		add(balancer.Keepalived, topology.RoleVirtualAddress, "")
+		add(balancer.Keepalived, topology.RoleVirtualAddress)
 	}
 	if monitoring := outputs.Monitoring; monitoring != nil {
-		add(monitoring.Prometheus, topology.RolePrometheus, "")
-		add(monitoring.Alertmanager, topology.RoleAlertmanager, "")
-		add(monitoring.Grafana, topology.RoleGrafana, "")
+		add(monitoring.Prometheus, topology.RolePrometheus)
+		add(monitoring.Alertmanager, topology.RoleAlertmanager)
+		add(monitoring.Grafana, topology.RoleGrafana)
 	}
 	return helpers
 }
@@ -78,7 +71,7 @@ var helperRules = []rule[HelperStatus]{
 	{
 		kind: "helper-missing", final: true,
 		check: func(_ *Status, h HelperStatus) string {
-			return when(h.State == cluster.StateMissing, "%s does not exist", h.describe())
+			return when(h.State == cluster.StateMissing, "%s does not exist", descriptions[h.Role])
 		},
 		explain: func(e *Examination, h HelperStatus) (string, []string) {
 			return withoutHelper(h.Role), []string{e.up()}
@@ -88,7 +81,7 @@ var helperRules = []rule[HelperStatus]{
 		kind: "helper-down", final: true,
 		causes: []Kind{LeftByFault},
 		check: func(_ *Status, h HelperStatus) string {
-			return when(h.State != stateRunning, "%s is %s", h.describe(), h.State)
+			return when(h.State != stateRunning, "%s is %s", descriptions[h.Role], h.State)
 		},
 		explain: func(e *Examination, h HelperStatus) (string, []string) {
 			means := withoutHelper(h.Role)
@@ -101,14 +94,13 @@ var helperRules = []rule[HelperStatus]{
 			if watches(h.Role) {
 				return means, []string{logs(h.Container), shell("docker", "start", h.Container)}
 			}
-			// Not by hand: one of an interrupted deployment would go on with that.
 			return means, []string{logs(h.Container), e.up()}
 		},
 	},
 	{
 		kind: "helper-unhealthy",
 		check: func(_ *Status, h HelperStatus) string {
-			return when(!h.OK(), "%s runs, but its health check fails%s", h.describe(), because(h.Reason))
+			return when(!h.OK(), "%s runs, but its health check fails%s", descriptions[h.Role], because(h.Reason))
 		},
 		explain: func(e *Examination, h HelperStatus) (string, []string) {
 			return monitoring.RunbookHelperUnhealthy, []string{logs(h.Container), e.up()}
@@ -116,23 +108,12 @@ var helperRules = []rule[HelperStatus]{
 	},
 }
 
-func (h HelperStatus) describe() string {
-	if h.Node != "" {
-		return descriptions[h.Role] + " of " + h.Node
-	}
-	return descriptions[h.Role]
-}
-
 // withoutHelper says what it means that a helper of a role is gone.
 func withoutHelper(role string) string {
-	switch {
-	case role == topology.RoleVirtualAddress:
+	if role == topology.RoleVirtualAddress {
 		return monitoring.RunbookAddressHelperGone
-	case watches(role):
-		return monitoring.RunbookMonitoringGone
-	default:
-		return monitoring.RunbookHelperGone
 	}
+	return monitoring.RunbookMonitoringGone
 }
 
 // watches tells whether a container is part of the stack's monitoring.
@@ -155,11 +136,8 @@ func because(said string) string {
 
 // descriptions of the helpers, by their roles.
 var descriptions = map[string]string{
-	topology.RoleMembership:         "the membership",
-	topology.RoleFormation:          "the formation, which adds and removes cluster members,",
-	topology.RoleLoadBalancerConfig: "the container that gives HAProxy its configuration",
-	topology.RoleVirtualAddress:     "keepalived, which takes over the virtual address,",
-	topology.RolePrometheus:         "Prometheus, which finds what to alert about,",
-	topology.RoleAlertmanager:       "Alertmanager, which tells people of alerts,",
-	topology.RoleGrafana:            "Grafana",
+	topology.RoleVirtualAddress: "keepalived, which takes over the virtual address,",
+	topology.RolePrometheus:     "Prometheus, which finds what to alert about,",
+	topology.RoleAlertmanager:   "Alertmanager, which tells people of alerts,",
+	topology.RoleGrafana:        "Grafana",
 }

@@ -225,7 +225,7 @@ func (e *Examination) notInStack(member string) (string, []string) {
 }
 
 // deployed reports whether the cluster is one that Pulumi deployed, so that `pulumi up` brings it into order.
-func (e *Examination) deployed() bool { return len(e.Status.Helpers) > 0 }
+func (e *Examination) deployed() bool { return e.Status.Deployed }
 
 // decide asks the planner.
 func (e *Examination) decide(scope plan.Scope, self string) plan.Decision {

@@ -41,16 +41,9 @@ func healthyStatus() fixture {
 		}
 	}
 	status.LoadBalancer, status.LoadBalancers = balancer, []LoadBalancerStatus{balancer}
-	for _, name := range names {
-		status.Helpers = append(status.Helpers, HelperStatus{
-			Container: "warren-test-" + name + "-membership", Role: topology.RoleMembership, Node: name,
-			State: "running", Health: "healthy",
-		})
+	status.Helpers = []HelperStatus{
+		{Container: "warren-test-keepalived", Role: topology.RoleVirtualAddress, State: "running", Health: "starting"},
 	}
-	status.Helpers = append(status.Helpers,
-		HelperStatus{Container: "warren-test-formation", Role: topology.RoleFormation, State: "running"},
-		HelperStatus{Container: "warren-test-haproxy-config", Role: topology.RoleLoadBalancerConfig,
-			State: "running", Health: "starting"})
 	status.Series, status.Username = "4.3", "admin"
 	status.Queues = []queue{{
 		VHost: "/", Name: "ha_queue", Type: "quorum", State: "running", GroupSize: 3,
@@ -243,19 +236,10 @@ func problemTests() []problemTest {
 			func(s *fixture) {
 				s.LoadBalancers[0].Servers = slices.Delete(s.LoadBalancers[0].Servers, 2, 3)
 			}},
-		{"helper-missing", "warren-test-rabbit2-membership", Failure, "the membership of rabbit2 does not exist",
-			func(s *fixture) { s.Helpers[1].State = cluster.StateMissing }},
-		{"helper-down", "warren-test-formation", Failure, "which adds and removes cluster members, is exited",
-			func(s *fixture) { s.Helpers[3].State = "exited" }},
-		{"helper-unhealthy", "warren-test-haproxy-config", Failure,
-			"the container that gives HAProxy its configuration runs, but its health check fails",
-			func(s *fixture) { s.Helpers[4].Health = "unhealthy" }},
-		{"helper-unhealthy", "warren-test-rabbit1-membership", Failure,
-			"fails: agent: lost: rabbit@rabbit1 was removed from its cluster",
-			func(s *fixture) {
-				s.Helpers[0].Health, s.Helpers[0].Reason = "unhealthy", "agent: lost:\n rabbit@rabbit1 was removed "+
-					"from its cluster"
-			}},
+		{"helper-missing", "warren-test-keepalived", Failure, "which takes over the virtual address, does not exist",
+			func(s *fixture) { s.Helpers[0].State = cluster.StateMissing }},
+		{"helper-unhealthy", "warren-test-keepalived", Failure, "its health check fails: no such file",
+			func(s *fixture) { s.Helpers[0].Health, s.Helpers[0].Reason = "unhealthy", "no such\n file" }},
 		{"helper-down", "warren-test-alertmanager", Failure, "Alertmanager, which tells people of alerts, is exited",
 			func(s *fixture) {
 				s.Helpers = append(s.Helpers, HelperStatus{Container: "warren-test-alertmanager",
@@ -368,18 +352,14 @@ func TestHelpersAreThoseThatTheOutputsName(t *testing.T) {
 		return names
 	}
 	outputs := outputsOf(stackconfig.MonitoringConfig{})
-	plain := []string{
-		"warren-test-rabbit1-membership", "warren-test-rabbit2-membership", "warren-test-rabbit3-membership",
-		"warren-test-formation", "warren-test-haproxy-config",
-	}
-	assert.Equal(t, plain, names(outputs))
+	assert.Empty(t, names(outputs), "jobs are not meant to run")
 	watched := outputsOf(stackconfig.MonitoringConfig{Enabled: true, GrafanaImage: "grafana/grafana:12.2.0"})
-	assert.Equal(t, append(slices.Clone(plain),
-		"warren-test-prometheus", "warren-test-alertmanager", "warren-test-grafana"), names(watched))
+	assert.Equal(t, []string{"warren-test-prometheus", "warren-test-alertmanager", "warren-test-grafana"},
+		names(watched))
 	elsewhere := outputsOf(stackconfig.MonitoringConfig{
 		Enabled: true, Remote: "http://prometheus.example.com:9090",
 	})
-	assert.Equal(t, plain, names(elsewhere), "nothing of it is the stack's")
+	assert.Empty(t, names(elsewhere), "nothing of it is the stack's")
 
 	foreign := topology.Outputs{Nodes: outputs.Nodes, Network: "by-hand"}
 	foreign.Nodes = nil

@@ -27,7 +27,9 @@ type Status struct {
 	// LoadBalancer is the first load balancer, LoadBalancers are all.
 	LoadBalancer  LoadBalancerStatus   `json:"loadBalancer"`
 	LoadBalancers []LoadBalancerStatus `json:"loadBalancers,omitempty"`
-	// Helpers are the containers that look after the cluster.
+	// Deployed reports that Pulumi has made the cluster.
+	Deployed bool `json:"-"`
+	// Helpers are keepalived and the monitoring, if the stack has them.
 	Helpers []HelperStatus `json:"helpers"`
 	// Certificates are those that nodes and load balancers present; none without TLS.
 	Certificates []CertificateStatus `json:"certificates,omitempty"`

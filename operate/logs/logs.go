@@ -25,7 +25,7 @@ type Line struct {
 	Text      string `json:"text"`
 }
 
-// Containers are the names of a stack's containers: of all, or of one node and its helper.
+// Containers are the names of a stack's containers: of all, or of one node and its join job.
 func Containers(outputs topology.Outputs, node string) ([]string, error) {
 	var names []string
 	add := func(name string) {

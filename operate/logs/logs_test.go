@@ -128,7 +128,7 @@ func TestContainersOfAStack(t *testing.T) {
 
 	one, err := Containers(outputs, "rabbit2")
 	require.NoError(t, err)
-	assert.Equal(t, []string{"warren-test-rabbit2", "warren-test-rabbit2-membership"}, one)
+	assert.Equal(t, []string{"warren-test-rabbit2", "warren-test-rabbit2-join"}, one)
 
 	_, err = Containers(outputs, "rabbit9")
 	assert.ErrorIs(t, err, cluster.ErrUnknownNode)

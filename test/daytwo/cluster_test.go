@@ -52,7 +52,7 @@ func rolls(t *testing.T, image string) {
 	} {
 		underTraffic(t, c, change.name, rollGap, func() {
 			s.Configure(change.config)
-			took := requireUp(t, s, 7) // the trial, nodes and memberships
+			took := requireUp(t, s, 7) // the trial, nodes and join jobs
 			// A claim about time is not for a test to judge; docs/benchmarks.md says what was measured.
 			t.Logf("one node restarts in %.1f s; the roll took %.1f s, %.2f times that", single.Seconds(),
 				took.Seconds(), took.Seconds()/single.Seconds())
@@ -99,7 +99,7 @@ func TestRollWhoseSecondNodeCanNotComeUp(t *testing.T) {
 		assert.True(t, c.Serves(t.Context(), c.Nodes()[2]), "the third node serves")
 
 		s.Configure(map[string]any{"warren:rabbitmqConf": nil})
-		requireUp(t, s, 5) // the trial, rabbit1 and rabbit2 with their memberships
+		requireUp(t, s, 6) // the trial, rabbit1 and rabbit2 with their join jobs, the reconcile job
 	})
 	healthy(t, c)
 	s.Destroy()
@@ -133,7 +133,7 @@ func certificate(t *testing.T) string {
 }
 
 // TestUpgrade takes a stack to another image while messages flow. The one it comes from leaves feature flags
-// disabled that a version brought, as any image does after an upgrade: the formation enables them.
+// disabled that a version brought, as any image does after an upgrade: the reconcile job enables them.
 func TestUpgrade(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:image": imageWithoutFlags(t), "warren:series": "4.3", "warren:monitoring": true,
@@ -150,7 +150,7 @@ func TestUpgrade(t *testing.T) {
 		s.Configure(map[string]any{
 			"warren:image": nil, "warren:series": nil, "warren:monitoring": map[string]any{"retention": "1d"},
 		})
-		requireUp(t, s, 10) // the image, the trial, nodes, memberships, the formation and Prometheus
+		requireUp(t, s, 10) // the image, the trial, nodes, join jobs, the reconcile job and Prometheus
 	})
 	healthy(t, c)
 	requireWatched(t, c, upgraded)
@@ -237,7 +237,7 @@ func scale(t *testing.T, image string) {
 	assert.Equal(t, started, startTimes(t, small), "no node that stayed was restarted")
 	said := follow(t, small.Nodes()[0].Container)
 	s.Destroy()
-	assert.Contains(t, said(), "all nodes stop: stopping without draining",
+	assert.NotContains(t, said(), "drain rabbit@",
 		"nothing is drained when everything goes")
 }
 

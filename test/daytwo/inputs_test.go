@@ -50,7 +50,7 @@ func TestInputsToThreeNodes(t *testing.T) {
 		{"a node is down when a roll begins", nodeDownBeforeRoll},
 		{"all nodes are down", allNodesDown},
 		{"a queue is half deleted", halfDeletedQueue},
-		{"the helpers are gone", helpersGone},
+		{"the jobs are pruned", jobsPruned},
 		{"two nodes are replaced one right after the other", replacedInTurn},
 		{"one of two replicas is lost", oneReplicaLeft},
 		{"two of three nodes are lost", lastNodeLeft},
@@ -64,7 +64,7 @@ func TestInputsToThreeNodes(t *testing.T) {
 	s.Destroy()
 }
 
-// nodeDownBeforeRoll stops a node, whose membership stays healthy, and changes a setting: the node is brought
+// nodeDownBeforeRoll stops a node, whose join job has succeeded, and changes a setting: the node is brought
 // back before another one is touched.
 func nodeDownBeforeRoll(t *testing.T, s *three) {
 	underTraffic(t, s.c, "a node is down", rollGap, func() {
@@ -135,24 +135,20 @@ func halfDeletedQueue(t *testing.T, s *three) {
 	healthy(t, s.c)
 }
 
-// helpersGone removes all helpers, and the load balancer: a node that is told to stop drains all the same,
-// the doctor sees what is missing, and the next deployment brings it back.
-func helpersGone(t *testing.T, s *three) {
+// jobsPruned removes all jobs, and stops the load balancer: a node that is told to stop drains all the same, and
+// the next deployment brings everything back.
+func jobsPruned(t *testing.T, s *three) {
 	outputs := s.c.Outputs()
-	helpers := []string{outputs.Formation, outputs.LoadBalancer.Config}
+	jobs := []string{outputs.Formation, outputs.LoadBalancer.Config}
 	for _, node := range outputs.Nodes {
-		helpers = append(helpers, node.Membership)
+		jobs = append(jobs, node.Membership)
 	}
-	for _, name := range helpers {
+	for _, name := range jobs {
 		require.NoError(t, s.Docker.Remove(t.Context(), name))
 	}
 	first := outputs.Nodes[0].Container
-	underTraffic(t, s.c, "the helpers are gone", rollGap, func() {
+	underTraffic(t, s.c, "the jobs are pruned", rollGap, func() {
 		require.NoError(t, s.c.Stop(t.Context(), outputs.LoadBalancer.Container, time.Minute))
-		missing := diagnoses(t, s.c)["helper-missing"]
-		for _, name := range helpers {
-			assert.Contains(t, missing, name)
-		}
 		told := time.Now()
 		stop(t, s.c, 0)
 		log, err := s.c.Logs(t.Context(), first, told, time.Now())
@@ -162,7 +158,6 @@ func helpersGone(t *testing.T, s *three) {
 		s.MustUp()
 	})
 	healthy(t, s.c)
-	assert.NotContains(t, diagnoses(t, s.c), "helper-missing")
 }
 
 // replacedInTurn replaces two of three nodes, with their volumes, one as soon as the other is said to be
@@ -203,7 +198,7 @@ func lastNodeLeft(t *testing.T, s *three) {
 }
 
 // oneReplicaLeft replaces a node that has one of the two replicas of a queue. That is refused, with the
-// command that keeps the messages. The node comes back then, and the formation adds the replica again.
+// command that keeps the messages. The node comes back then, and the reconcile job adds the replica again.
 func oneReplicaLeft(t *testing.T, s *three) {
 	const name = "pair"
 	declare(t, s.c, name, 2)

@@ -37,7 +37,7 @@ func TestManyQueues(t *testing.T) {
 	importQueues(t, c, topology.QuorumQueue, names)
 	t.Logf("%d queues were declared in %.0f s", manyQueues, time.Since(start).Seconds())
 	start = time.Now()
-	_, err := c.Run(t.Context(), c.Outputs().Formation, topology.AgentPath, "look")
+	_, err := c.Run(t.Context(), c.Nodes()[0].Container, topology.AgentPath, "look")
 	require.NoError(t, err)
 	t.Logf("an agent looks at them in %.1f s", time.Since(start).Seconds())
 	logReadings(t, c)

@@ -3,6 +3,7 @@
 package enginetest
 
 import (
+	"archive/tar"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -66,8 +67,11 @@ type Fake struct {
 	Publishes map[string][]int
 	// Logs are the logs of containers by name. Only one that the engine has created exists without a log.
 	Logs map[string]string
+	// Files are the files that every container has, by path.
+	Files map[string]string
 	// States are what inspecting a container finds, one after the other. The last one stays. Without any,
-	// containers with names of Warren's run and are healthy, and there are no others.
+	// containers with names of Warren's run and are healthy, or are jobs that have succeeded, and
+	// there are no others.
 	States []State
 	// Run says what a command in a container prints, and its exit status. Without it, each succeeds silently.
 	Run func(command []string) (printed string, status int)
@@ -220,23 +224,24 @@ func Frame(stream stdcopy.StdType, text string) string {
 
 func (f *Fake) routes() *http.ServeMux {
 	answers := map[string]http.HandlerFunc{
-		"/":                             Says("{}"),
-		"GET /info":                     f.json(f.info),
-		"GET /images/":                  f.json(f.inspectImage),
-		"GET /distribution/":            f.json(f.inspectDistribution),
-		"GET /volumes":                  f.json(f.listVolumes),
-		"GET /networks":                 f.json(f.listNetworks),
-		"GET /containers/json":          f.json(f.listContainers),
-		"GET /containers/{name}/json":   f.json(f.inspect),
-		"GET /containers/{name}/logs":   f.logs,
-		"POST /containers/create":       Says(`{"Id": "` + createdID + `"}`),
-		"POST /containers/{name}/start": f.note(&f.Started),
-		"POST /containers/{name}/stop":  f.note(&f.Stopped),
-		"POST /containers/{name}/kill":  f.note(&f.Killed),
-		"DELETE /containers/{name}":     f.note(&f.Removed),
-		"POST /containers/{name}/wait":  Says(`{"StatusCode": 0}`),
-		"POST /containers/{name}/exec":  f.createExec,
-		"POST /exec/{id}/start":         f.attachExec,
+		"/":                              Says("{}"),
+		"GET /info":                      f.json(f.info),
+		"GET /images/":                   f.json(f.inspectImage),
+		"GET /distribution/":             f.json(f.inspectDistribution),
+		"GET /volumes":                   f.json(f.listVolumes),
+		"GET /networks":                  f.json(f.listNetworks),
+		"GET /containers/json":           f.json(f.listContainers),
+		"GET /containers/{name}/json":    f.json(f.inspect),
+		"GET /containers/{name}/logs":    f.logs,
+		"GET /containers/{name}/archive": f.archive,
+		"POST /containers/create":        Says(`{"Id": "` + createdID + `"}`),
+		"POST /containers/{name}/start":  f.note(&f.Started),
+		"POST /containers/{name}/stop":   f.note(&f.Stopped),
+		"POST /containers/{name}/kill":   f.note(&f.Killed),
+		"DELETE /containers/{name}":      f.note(&f.Removed),
+		"POST /containers/{name}/wait":   Says(`{"StatusCode": 0}`),
+		"POST /containers/{name}/exec":   f.createExec,
+		"POST /exec/{id}/start":          f.attachExec,
 		"GET /exec/{id}/json": func(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprintf(w, `{"ExitCode": %d}`, f.resultOf(r).ExitCode)
 		},
@@ -351,6 +356,10 @@ func (f *Fake) inspect(r *http.Request) (any, error) {
 		state = next(&f.States)
 	case !strings.HasPrefix(name, "warren-"):
 		return nil, errdefs.ErrNotFound
+	default:
+		state.Exited = slices.ContainsFunc(
+			[]string{topology.MembershipSuffix, topology.ConfigSuffix, topology.FormationHost},
+			func(job string) bool { return strings.HasSuffix(name, job) })
 	}
 	status := container.StateRunning
 	if state.Exited {
@@ -375,6 +384,15 @@ func (f *Fake) logs(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	_, _ = io.WriteString(w, Frame(stdcopy.Stdout, log))
+}
+
+// archive answers with one of Files, as a tar archive.
+func (f *Fake) archive(w http.ResponseWriter, r *http.Request) {
+	content := f.Files[r.FormValue("path")]
+	w.Header().Set("X-Docker-Container-Path-Stat", "e30=") // {} in base64
+	archive := tar.NewWriter(w)
+	_ = archive.WriteHeader(&tar.Header{Name: "file", Size: int64(len(content))}) // the client tells of errors
+	_, _ = io.WriteString(archive, content)
 }
 
 // createExec runs a command in a container. What it printed is asked for later.

@@ -148,7 +148,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		require.NoError(t, confirm(t.Context(), url))
 	}
 	requireStreams(t, outputs)
-	lost := l.Hosts[2] // it has a node, and neither a load balancer nor the formation
+	lost := l.Hosts[2] // it has a node, and neither a load balancer nor the reconcile job
 
 	t.Run("a host is lost and comes back", func(t *testing.T) {
 		require.NoError(t, l.PowerOff(t.Context(), lost))

@@ -5,7 +5,6 @@ package hosts
 import (
 	"context"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -27,14 +26,23 @@ import (
 const stopGrace = 3 * time.Minute
 
 // TestEnginesRestart restarts the Docker engines under a whole stack and its traffic: first one, then all at
-// once. Whatever looks after the cluster is back afterwards, and nodes stop as before. A helper that is
-// missing is told, and changes nothing of how nodes stop.
+// once. Nodes and load balancers are back afterwards, nodes stop as before, and no job has run again. Jobs
+// that are pruned are not missed, and the next deployment runs them.
 func TestEnginesRestart(t *testing.T) {
 	l, hosts := newLab(t, "engines", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil})
 	c := livetest.Connect(t, s.MustUp())
 	first := c.Nodes()[0]
-	require.Equal(t, first.Host, c.Outputs().FormationHost, "its engine stops the formation, too")
+	jobs := []string{c.Outputs().Formation, c.Outputs().LoadBalancer.Config, c.Nodes()[2].Membership}
+	started := func() (times []string) {
+		for _, job := range jobs {
+			inspected, err := c.Inspect(t.Context(), job)
+			require.NoError(t, err)
+			times = append(times, inspected.State.StartedAt)
+		}
+		return times
+	}
+	before := started()
 
 	began := time.Now()
 	judge(t, c, restartEngines(l, "one-engine-restarted", l.Hosts[0]))
@@ -43,15 +51,11 @@ func TestEnginesRestart(t *testing.T) {
 	requireNoDiagnosis(t, c)
 	stopAndStart(t, c, c.Nodes()[1])
 
-	for _, helper := range []string{c.Outputs().Formation, c.Nodes()[2].Membership} {
-		require.NoError(t, c.DockerOf(helper).Remove(t.Context(), helper))
-		status, err := doctor.Observe(t.Context(), c)
-		require.NoError(t, err)
-		assert.Contains(t, strings.Join(failures(status), "\n"), helper)
-		found, err := diagnoses(t.Context(), c)
-		require.NoError(t, err)
-		assert.Contains(t, found["helper-missing"], helper)
+	assert.Equal(t, before, started())
+	for _, job := range jobs {
+		require.NoError(t, c.DockerOf(job).Remove(t.Context(), job))
 	}
+	requireNoDiagnosis(t, c)
 	stopAndStart(t, c, c.Nodes()[2])
 	s.MustUp()
 	requireNoDiagnosis(t, c)

@@ -144,14 +144,14 @@ func (s *Stack) KilledUp(after time.Duration) (killed bool) {
 	return s.killedUp(time.After(after))
 }
 
-// KilledUpAtWork is KilledUp a while after the deployment has started its formation.
+// KilledUpAtWork is KilledUp a while after the deployment has started its reconcile job.
 func (s *Stack) KilledUpAtWork(after time.Duration) (killed bool) {
 	s.t.Helper()
 	return s.killedUp(s.FormationWorks(after))
 }
 
 // FormationWorks returns a channel that is closed a while after the next deployment has started its
-// formation.
+// reconcile job.
 func (s *Stack) FormationWorks(after time.Duration) <-chan time.Time {
 	s.t.Helper()
 	name := (&topology.Cluster{Stack: s.Cluster}).FormationContainerName()

@@ -41,7 +41,7 @@ func (w *run) progress() {
 		moves = append(moves, w.stepDeployment)
 	}
 	for _, l := range w.loops {
-		if l.acts() {
+		if l.state == running {
 			moves = append(moves, func() { w.advance(l) })
 		}
 	}

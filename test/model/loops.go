@@ -23,8 +23,6 @@ type loop struct {
 	idleAt int
 	// steps counts, for a loop that has only so much time.
 	steps int
-	// unsettled is a join job that is done and watches its node, which may still have to move.
-	unsettled bool
 	// performed is called after each action.
 	performed func(plan.Action)
 }
@@ -37,9 +35,6 @@ const (
 	done
 	refused
 )
-
-// acts reports whether a loop goes on.
-func (l *loop) acts() bool { return l.state == running || l.unsettled }
 
 // isRefusedDeployment reports whether a deployment was refused, which then does nothing.
 func (l *loop) isRefusedDeployment() bool {
@@ -69,7 +64,7 @@ func (w *run) newLoop(scope plan.Scope, self *node, want stackConfig) *loop {
 
 // advance does one step of a loop.
 func (w *run) advance(l *loop) {
-	if !l.acts() {
+	if l.state != running {
 		return
 	}
 	l.steps++
@@ -118,19 +113,15 @@ func (w *run) decide(l *loop) {
 	if w.faultFree && l.idleAt == w.changes && !l.desired.OutOfTime {
 		return
 	}
-	state, unsettled := l.state, l.unsettled
+	state := l.state
 	defer func() {
-		if len(l.pending) > 0 || l.state != state || l.unsettled != unsettled {
+		if len(l.pending) > 0 || l.state != state {
 			w.changes++
 		} else {
 			l.idleAt = w.changes
 		}
 	}()
 	observed := w.observe(l.want, l.desired)
-	if l.unsettled {
-		w.watch(l, observed)
-		return
-	}
 	l.last = w.plan(observed, l.desired)
 	l.pending = l.last.Actions
 	if l.desired.Scope == plan.ScopeDeployment {
@@ -138,22 +129,10 @@ func (w *run) decide(l *loop) {
 	}
 	switch {
 	case l.last.Done():
-		l.state, l.unsettled = done, l.desired.Scope == plan.ScopeJoin
+		l.state = done
 	case len(l.last.Actions) == 0 && len(l.last.Refusals) > 0:
 		l.state = refused
 		w.logf("%s refuses: %s", l.name, kinds(l.last.Refusals))
-	}
-}
-
-// watch looks at the node of a join job that is done, until it has company. If the node turns out to have
-// founded a cluster of its own, the join job begins again. No deployment waits for it a second time.
-func (w *run) watch(l *loop, observed plan.State) {
-	switch self, _ := observed.Node(l.desired.Self); {
-	case self.Running() && plan.NewEvaluator(observed, l.desired).InOtherCluster(self):
-		l.unsettled = false
-		w.replaceLoop(w.newLoop(plan.ScopeJoin, w.node(self.Name), l.want))
-	case self.State == plan.Serving && plan.JoinIsFinal(self, l.desired):
-		l.unsettled = false
 	}
 }
 

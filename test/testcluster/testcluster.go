@@ -134,11 +134,10 @@ func (r *Cluster) StartNode(name string) {
 	})
 }
 
-// StartHelper starts a membership or the formation.
-func (r *Cluster) StartHelper(host string, desired plan.Desired) {
+// StartJob starts a join job or the reconcile job.
+func (r *Cluster) StartJob(host string, desired plan.Desired) {
 	r.t.Helper()
-	r.start(host, desired, []string{"--publish", fmt.Sprintf("127.0.0.1::%d", topology.AgentPortOf(host)),
-		"--restart", "unless-stopped"}, nil)
+	r.start(host, desired, nil, nil)
 }
 
 func (r *Cluster) start(host string, desired plan.Desired, args []string, files map[string]string) {
@@ -233,17 +232,10 @@ func (r *Cluster) Await(what string, check func(ctx context.Context) error) {
 	r.t.Logf("%s: after %.1f s", what, time.Since(start).Seconds())
 }
 
-// AwaitPhase waits until an agent is in a phase.
-func (r *Cluster) AwaitPhase(host string, phase peer.Phase) peer.Status {
+// AwaitJob waits until a job has ended, and requires that it has succeeded.
+func (r *Cluster) AwaitJob(host string) {
 	r.t.Helper()
-	var status peer.Status
-	r.Await(fmt.Sprintf("the agent on %s to be %s", host, phase), func(ctx context.Context) (err error) {
-		if status, err = r.Peers.Status(ctx, host); err == nil && status.Phase != phase {
-			err = fmt.Errorf("it is %s: %s", status.Phase, status.Reason)
-		}
-		return err
-	})
-	return status
+	require.Equal(r.t, "0", r.Docker("wait", r.Container(host)), "the exit status of %s", host)
 }
 
 // remove removes everything, and shows logs if the test failed.

@@ -163,12 +163,6 @@ func static(label string, targets []Target) []staticConfig {
 	var configs []staticConfig
 	for _, t := range targets {
 		labels := map[string]string{label: t.Name, "container": t.Container}
-		if t.Role != "" {
-			labels["role"] = t.Role
-		}
-		if t.Path != "" {
-			labels["__metrics_path__"], labels["through"] = t.Path, t.Through
-		}
 		configs = append(configs, staticConfig{Targets: []string{t.Address}, Labels: labels})
 	}
 	return configs

@@ -87,22 +87,17 @@ func TestEveryNodeAndLoadBalancerIsRead(t *testing.T) {
 	}{
 		"one engine": {stackconfig.Config{}, []string{
 			"rabbit1:15692", "rabbit2:15692", "rabbit3:15692", "haproxy:8405",
-			"rabbit1:15700", "rabbit1-membership:15700", "rabbit2:15700", "rabbit2-membership:15700", "rabbit3:15700",
-			"rabbit3-membership:15700", "formation:15701",
+			"rabbit1:15700", "rabbit2:15700", "rabbit3:15700",
 		}},
 		"hosts": {stackconfig.Config{Hosts: threeHosts},
 			[]string{
 				"rabbit1:15692", "192.0.2.2:15692", "192.0.2.3:15692", "haproxy:8405", "192.0.2.2:8405",
-				"rabbit1:15700", "rabbit1-membership:15700",
-				"192.0.2.2:15700", "192.0.2.2:15700/membership/metrics",
-				"192.0.2.3:15700", "192.0.2.3:15700/membership/metrics", "formation:15701",
+				"rabbit1:15700", "192.0.2.2:15700", "192.0.2.3:15700",
 			}},
 		"hosts with TLS": {stackconfig.Config{Hosts: threeHosts, TLS: topology.TLSOptional},
 			[]string{
 				"rabbit1:15691", "192.0.2.2:15691", "192.0.2.3:15691", "haproxy:8406", "192.0.2.2:8406",
-				"rabbit1:15700", "rabbit1-membership:15700",
-				"192.0.2.2:15700", "192.0.2.2:15700/membership/metrics",
-				"192.0.2.3:15700", "192.0.2.3:15700/membership/metrics", "formation:15701",
+				"rabbit1:15700", "192.0.2.2:15700", "192.0.2.3:15700",
 			}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -48,7 +48,7 @@ const (
 	// soon outlasts a reading that failed, and the seconds in which the parts of a cluster see the same
 	// failure one after the other.
 	soon = 3 * scrapeInterval
-	// twoLooks outlasts one look of the formation at the queues, which it takes every 15 s, and which may have
+	// twoLooks outlasts one look of an agent at the queues, which it takes every 15 s, and which may have
 	// seen an election.
 	twoLooks = 30 * time.Second
 	// afterRestart outlasts the restart of a node.
@@ -60,7 +60,7 @@ const (
 // Rules are the alerts of a stack.
 func Rules(s Stack) []Rule {
 	rules := slices.Concat(nodeRules(s), resourceRules(s), queueRules(s), chosenQueueRules(s), balancerRules(s),
-		helperRules(s), certificateRules(s))
+		agentRules(), certificateRules(s))
 	if s.Prefix == "" { // another Prometheus watches itself
 		rules = append(rules, watchRules(s)...)
 	}

@@ -19,7 +19,7 @@ func balancerRules(s Stack) []Rule {
 		{
 			Name:     "VirtualAddressDown",
 			When:     "no load balancer answers at the virtual address",
-			Expr:     `warren_virtual_address_answers{job="warren"} == 0`,
+			Expr:     `max(warren_virtual_address_answers{job="warren"}) == 0`,
 			For:      twoLooks,
 			Severity: Critical,
 			Summary:  "No load balancer answers at the virtual address.",

@@ -7,7 +7,7 @@ import (
 )
 
 // certificateLeft is for how many seconds a certificate is still valid.
-const certificateLeft = `warren_certificate_ends_seconds{job="warren"} - time()`
+const certificateLeft = `min by (host) (warren_certificate_ends_seconds{job="warren"}) - time()`
 
 func certificateRules(s Stack) []Rule {
 	return []Rule{

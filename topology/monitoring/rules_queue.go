@@ -27,7 +27,7 @@ func elections(last string) string {
 }
 
 // quorumLed is how many quorum queues each node leads.
-const quorumLed = `warren_quorum_queues_led{job="warren"}`
+const quorumLed = `max by (node) (warren_quorum_queues_led{job="warren"})`
 
 func queueRules(s Stack) []Rule {
 	return []Rule{
@@ -45,7 +45,7 @@ func queueRules(s Stack) []Rule {
 		{
 			Name:     "QueueWithoutLeader",
 			When:     "of a queue's replicas, no majority takes part",
-			Expr:     `warren_queues_without_leader{job="warren"} > 0`,
+			Expr:     `min(warren_queues_without_leader{job="warren"}) > 0`,
 			For:      twoLooks,
 			Severity: Critical,
 			Summary:  "{{ $value }} queues have no leader.",
@@ -66,7 +66,7 @@ func queueRules(s Stack) []Rule {
 		{
 			Name:     "QueueDown",
 			When:     "a classic queue does not run",
-			Expr:     `warren_queues_down{job="warren"} > 0`,
+			Expr:     `min(warren_queues_down{job="warren"}) > 0`,
 			For:      afterRestart,
 			Severity: Critical,
 			Summary:  "{{ $value }} classic queues do not run.",
@@ -76,7 +76,7 @@ func queueRules(s Stack) []Rule {
 		{
 			Name:     "TooFewReplicas",
 			When:     "a queue has fewer replicas than it was declared with",
-			Expr:     `warren_queues_lacking_replicas{job="warren"} > 0`,
+			Expr:     `max(warren_queues_lacking_replicas{job="warren"}) > 0`,
 			For:      afterRestart,
 			Severity: Warning,
 			Summary:  "{{ $value }} queues have fewer replicas than they were declared with.",
@@ -87,7 +87,7 @@ func queueRules(s Stack) []Rule {
 			// While a node is away, so are its replicas, and NodeDown tells of it.
 			Name: "ReplicasOffline",
 			When: "all nodes run, but replicas of a queue are offline",
-			Expr: fmt.Sprintf(`warren_queues_with_offline_replicas{job="warren"} > 0 and on () %s == %d`,
+			Expr: fmt.Sprintf(`max(warren_queues_with_offline_replicas{job="warren"}) > 0 and on () %s == %d`,
 				answering, len(s.Nodes)),
 			For:      afterRestart,
 			Severity: Warning,

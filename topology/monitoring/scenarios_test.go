@@ -1,7 +1,6 @@
 package monitoring
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"time"
@@ -36,16 +35,14 @@ func of(metric, node, labels string) string {
 		metric, node, node, node, labels)
 }
 
-// ofAgent is a series of an agent.
+// ofAgent is a series of the agent of a node.
 func ofAgent(metric, agent, labels string) string {
-	role := map[string]string{"rabbit1": "node", "formation": "formation"}
-	return fmt.Sprintf(`%s{job="warren",agent="%s",role="%s",container="warren-test-%s"%s}`,
-		metric, agent, cmp.Or(role[agent], "membership"), agent, labels)
+	return fmt.Sprintf(`%s{job="warren",agent="%s",container="warren-test-%s"%s}`, metric, agent, agent, labels)
 }
 
 // certificateOf is when the certificate of a host ends.
 func certificateOf(host string) string {
-	return ofAgent("warren_certificate_ends_seconds", "formation", fmt.Sprintf(`,host="%s"`, host))
+	return ofAgent("warren_certificate_ends_seconds", "rabbit1", fmt.Sprintf(`,host="%s"`, host))
 }
 
 // ofQueue is a series of a chosen queue.
@@ -62,7 +59,7 @@ func queuesRead(node string) string {
 
 // led is how many quorum queues a node leads.
 func led(node string) string {
-	return ofAgent("warren_quorum_queues_led", "formation", fmt.Sprintf(`,node="%s"`, node))
+	return ofAgent("warren_quorum_queues_led", "rabbit1", fmt.Sprintf(`,node="%s"`, node))
 }
 
 // link is whether a node is connected to another.
@@ -81,14 +78,12 @@ const (
 	alertmanagerUp = `up{job="alertmanager",instance="alertmanager:9093"}`
 	notTold        = `alertmanager_notifications_failed_total{job="alertmanager",integration="webhook",reason="other"}`
 	balancerUp     = `up{job="haproxy",instance="haproxy:8405",balancer="haproxy",container="warren-test-haproxy"}`
-	balancerHelper = `haproxy_server_status{job="haproxy",balancer="haproxy",container="warren-test-haproxy",` +
-		`proxy="helper",server="config",state="UP"}`
-	activeServers = `haproxy_backend_active_servers{job="haproxy",balancer="haproxy",` +
+	activeServers  = `haproxy_backend_active_servers{job="haproxy",balancer="haproxy",` +
 		`container="warren-test-haproxy",proxy="amqp"}`
 )
 
 // virtualAddress is whether a load balancer answers there.
-var virtualAddress = ofAgent("warren_virtual_address_answers", "formation", "")
+var virtualAddress = ofAgent("warren_virtual_address_answers", "rabbit1", "")
 
 // always is a value for an hour and twenty minutes.
 func always(value string) string { return value + "x" + fmt.Sprint(for1h+2*for10min) }
@@ -101,14 +96,10 @@ func then(before, after string) string {
 // healthy are the metrics of a stack of three nodes with traffic of 100 messages a second.
 func healthy() map[string]string {
 	series := map[string]string{balancerUp: always("1"), activeServers: always("3"), failures: always("0"),
-		balancerHelper: always("1"), alertmanagerUp: always("1"), notTold: always("0")}
-	for _, agent := range []string{"rabbit1", "rabbit1-membership", "formation"} {
-		series[ofAgent("up", agent, "")] = always("1")
-		series[ofAgent("warren_agent_phase", agent, `,phase="lost"`)] = always("0")
-		series[ofAgent("warren_agent_time_seconds", agent, "")] = always("0+5")
-	}
+		alertmanagerUp: always("1"), notTold: always("0")}
+	series[ofAgent("warren_agent_time_seconds", "rabbit1", "")] = always("0+5")
 	for _, what := range []string{"without_leader", "down", "lacking_replicas", "with_offline_replicas"} {
-		series[ofAgent("warren_queues_"+what, "formation", "")] = always("0")
+		series[ofAgent("warren_queues_"+what, "rabbit1", "")] = always("0")
 	}
 	series[ofQueue("consumers")], series[ofQueue("messages_ready")] = always("1"), always("3")
 	series[ofQueue("process_reductions_total")] = always("1000+100")
@@ -296,7 +287,7 @@ var scenarios = []scenario{
 	},
 	{
 		name:    "a queue has no leader",
-		changes: map[string]string{ofAgent("warren_queues_without_leader", "formation", ""): then("0", "1")},
+		changes: map[string]string{ofAgent("warren_queues_without_leader", "rabbit1", ""): then("0", "1")},
 		firing: map[time.Duration][]string{
 			time.Minute + 25*time.Second: nil, time.Minute + 35*time.Second: {"QueueWithoutLeader"},
 		},
@@ -304,7 +295,7 @@ var scenarios = []scenario{
 	{
 		name: "one look at the queues saw an election",
 		changes: map[string]string{
-			ofAgent("warren_queues_without_leader", "formation", ""): fmt.Sprintf("0x%d 2x3 %s", for1min-1,
+			ofAgent("warren_queues_without_leader", "rabbit1", ""): fmt.Sprintf("0x%d 2x3 %s", for1min-1,
 				always("0")),
 		},
 		firing: map[time.Duration][]string{
@@ -327,21 +318,21 @@ var scenarios = []scenario{
 	},
 	{
 		name:    "a classic queue has crashed",
-		changes: map[string]string{ofAgent("warren_queues_down", "formation", ""): then("0", "1")},
+		changes: map[string]string{ofAgent("warren_queues_down", "rabbit1", ""): then("0", "1")},
 		firing: map[time.Duration][]string{
 			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"QueueDown"},
 		},
 	},
 	{
 		name:    "a queue was declared with too few nodes",
-		changes: map[string]string{ofAgent("warren_queues_lacking_replicas", "formation", ""): then("0", "1")},
+		changes: map[string]string{ofAgent("warren_queues_lacking_replicas", "rabbit1", ""): then("0", "1")},
 		firing: map[time.Duration][]string{
 			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"TooFewReplicas"},
 		},
 	},
 	{
 		name:    "a node runs without its replicas",
-		changes: map[string]string{ofAgent("warren_queues_with_offline_replicas", "formation", ""): then("0", "4")},
+		changes: map[string]string{ofAgent("warren_queues_with_offline_replicas", "rabbit1", ""): then("0", "4")},
 		firing: map[time.Duration][]string{
 			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"ReplicasOffline"},
 		},
@@ -349,7 +340,7 @@ var scenarios = []scenario{
 	{
 		name: "a node is away with its replicas",
 		changes: merge(away(for1h, "rabbit2"), map[string]string{
-			ofAgent("warren_queues_with_offline_replicas", "formation", ""): then("0", "4"),
+			ofAgent("warren_queues_with_offline_replicas", "rabbit1", ""): then("0", "4"),
 		}),
 		firing:  map[time.Duration][]string{4 * time.Minute: {"NodeDown"}},
 		against: []string{"ReplicasOffline"},
@@ -470,49 +461,21 @@ var scenarios = []scenario{
 		against: []string{"LeadersNotSpread"},
 	},
 	{
-		name:    "a helper goes",
-		changes: map[string]string{ofAgent("up", "rabbit1-membership", ""): then("1", "0")},
-		firing: map[time.Duration][]string{
-			2 * time.Minute: nil, 3*time.Minute + 10*time.Second: {"HelperDown"},
-		},
-	},
-	{
-		name:    "the helper that gives the load balancer its configuration goes",
-		changes: map[string]string{balancerHelper: then("1", "0")},
-		firing: map[time.Duration][]string{
-			2 * time.Minute: nil, 3*time.Minute + 10*time.Second: {"HelperDown"},
-		},
-	},
-	{
-		name:    "a helper on another host goes",
-		changes: map[string]string{ofAgent("up", "rabbit2-membership", `,through="rabbit2"`): then("1", "0")},
-		firing: map[time.Duration][]string{
-			2 * time.Minute: nil, 3*time.Minute + 10*time.Second: {"HelperDown"},
-		},
-	},
-	{
-		name: "the node goes through which a helper on another host is read",
+		name: "an agent that is cut off sees no leaders, and one that has taken over sees all",
 		changes: map[string]string{
-			ofAgent("up", "rabbit1", ""):                            then("1", "0"),
-			ofAgent("up", "other-membership", `,through="rabbit1"`): then("1", "0"),
+			ofAgent("warren_queues_without_leader", "rabbit1", ""): then("0", "9"),
+			ofAgent("warren_queues_without_leader", "rabbit2", ""): always("0"),
 		},
 		firing:  map[time.Duration][]string{4 * time.Minute: nil},
-		against: []string{"HelperDown"},
+		against: []string{"QueueWithoutLeader"},
 	},
 	{
-		name:    "the agent of a node goes with its node, of which another alert tells",
-		changes: map[string]string{ofAgent("up", "rabbit1", ""): then("1", "0")},
-		firing:  map[time.Duration][]string{4 * time.Minute: nil},
-		against: []string{"HelperDown"},
-	},
-	{
-		name: "a helper has lost what it watches over",
+		name: "a queue has no leader, and another agent takes over",
 		changes: map[string]string{
-			ofAgent("warren_agent_phase", "rabbit1-membership", `,phase="lost"`): then("0", "1"),
+			ofAgent("warren_queues_without_leader", "rabbit1", ""): fmt.Sprintf("1x%d stale", for1min-1),
+			ofAgent("warren_queues_without_leader", "rabbit2", ""): fmt.Sprintf("_x%d %s", for1min, always("1")),
 		},
-		firing: map[time.Duration][]string{
-			time.Minute + 10*time.Second: nil, time.Minute + 20*time.Second: {"HelperUnhealthy"},
-		},
+		firing: map[time.Duration][]string{time.Minute + 10*time.Second: {"QueueWithoutLeader"}},
 	},
 	{
 		name:    "a clock is ten seconds late",

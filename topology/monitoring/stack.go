@@ -30,7 +30,7 @@ type Stack struct {
 	ServerName string
 	Nodes      []Target
 	Balancers  []Target
-	// Agents are those of nodes and helpers.
+	// Agents are those of the nodes.
 	Agents []Target
 }
 
@@ -42,11 +42,6 @@ type Target struct {
 	Name string
 	// Container is the name of its container.
 	Container string
-	// Role is that of an agent's container, as a value of topology.LabelRole.
-	Role string
-	// Path is where the metrics are, if not where they usually are, and Through the node whose agent has them
-	// there.
-	Path, Through string
 }
 
 // Of is what is watched of a stack by a Prometheus of its own, on the host of the first load balancer.
@@ -106,18 +101,7 @@ func seenFrom(outputs topology.Outputs, here, domain string) Stack {
 		})
 		s.Agents = append(s.Agents, Target{
 			Address: at(n.Host, n.Name, topology.AgentPort), Name: n.Name, Container: n.Container,
-			Role: topology.RoleNode,
 		})
-		helper := topology.MembershipHost(topology.Node{Name: n.Name})
-		membership := Target{
-			Address: onNetwork(helper+domain, topology.AgentPort), Name: helper, Container: n.Membership,
-			Role: topology.RoleMembership,
-		}
-		if len(outputs.Hosts) > 0 && n.Host != here { // only the node, which is on the same host, reaches it
-			membership.Address = s.Agents[len(s.Agents)-1].Address
-			membership.Path, membership.Through = topology.MembershipMetricsPath, n.Name
-		}
-		s.Agents = append(s.Agents, membership)
 	}
 	for _, b := range outputs.AllLoadBalancers() {
 		s.Balancers = append(s.Balancers, Target{
@@ -125,10 +109,6 @@ func seenFrom(outputs topology.Outputs, here, domain string) Stack {
 			Name:    strings.TrimPrefix(b.Container, outputs.Network+"-"), Container: b.Container,
 		})
 	}
-	s.Agents = append(s.Agents, Target{
-		Address: at(outputs.FormationHost, topology.FormationHost, topology.FormationPort),
-		Name:    topology.FormationHost, Container: outputs.Formation, Role: topology.RoleFormation,
-	})
 	return s
 }
 

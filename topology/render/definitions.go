@@ -46,7 +46,7 @@ func Definitions(s topology.Secrets) (string, error) {
 	return d.render(s)
 }
 
-// Administrator returns what renders the definitions with the administrator. A membership gives them to the
+// Administrator returns what renders the definitions with the administrator. A join job gives them to the
 // running cluster, so that another one restarts no node.
 func Administrator(c *topology.Cluster) func(topology.Secrets) (string, error) {
 	return func(s topology.Secrets) (string, error) {

@@ -89,11 +89,5 @@ func (d haproxyData) TLSPort(n topology.Node) int {
 // MinorityServer is the name of the server that stands for a node while no node has a majority.
 func (haproxyData) MinorityServer(n topology.Node) string { return n.Name + topology.MinoritySuffix }
 
-// HelperProxy is the section with the container that gives HAProxy its configuration.
-func (haproxyData) HelperProxy() string { return topology.BalancerHelperProxy }
-
-// HelperHost is the host name of that container.
-func (haproxyData) HelperHost() string { return topology.BalancerConfigHost }
-
 // haproxyQuote quotes an argument for haproxy.cfg, where no character is special between single quotes.
 func haproxyQuote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

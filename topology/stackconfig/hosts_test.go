@@ -34,7 +34,7 @@ func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
 	assert.Equal(t, []string{"h1", "h3"}, c.LoadBalancerHosts)
 	assert.Equal(t, "192.0.2.3", c.PublishAddress("h3"))
 	assert.Equal(t, "h1", c.FormationHostName())
-	assert.Equal(t, map[string]string{"rabbit1": "192.0.2.1", "rabbit3": "192.0.2.4", "formation": "192.0.2.1"},
+	assert.Equal(t, map[string]string{"rabbit1": "192.0.2.1", "rabbit3": "192.0.2.4"},
 		c.ForeignNames("h3"))
 
 	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h3": "192.0.2.3"}, c.BalancersFrom("h1"))

@@ -31,8 +31,8 @@ var nodePattern = regexp.MustCompile(`^[a-z]([a-z0-9-]*[a-z0-9])?$`)
 // reservedNames are the host names that no node can have, with their owners.
 var reservedNames = map[string]string{
 	topology.LoadBalancerHost:   "the load balancer",
-	topology.BalancerConfigHost: "the container that gives HAProxy its configuration",
-	topology.FormationHost:      "the formation",
+	topology.BalancerConfigHost: "the job that gives HAProxy its configuration",
+	topology.FormationHost:      "the reconcile job",
 	topology.TrialHost:          "the trial",
 	topology.PrometheusHost:     "Prometheus",
 	topology.AlertmanagerHost:   "Alertmanager",
@@ -50,7 +50,7 @@ var reservedNames = map[string]string{
 // derivedSuffixes are the endings by which other things are named after a node. A node whose name has one
 // could be taken for what belongs to another node.
 var derivedSuffixes = []struct{ text, of string }{
-	{topology.MembershipSuffix, "memberships"},
+	{topology.MembershipSuffix, "join jobs"},
 	{topology.VolumeSuffix, "volumes"},
 	{topology.MinoritySuffix, "servers in haproxy.cfg"},
 }

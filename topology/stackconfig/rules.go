@@ -246,7 +246,7 @@ func checkPorts(c checker, ports topology.PortsConfig) {
 	nodes := c.Nodes
 	if c.HasHosts() {
 		_, metrics := topology.MetricsPorts(c.HasTLS())
-		reserved = append(c.HostPorts(), topology.AMQPPort, topology.ManagementPort, topology.FormationPort,
+		reserved = append(c.HostPorts(), topology.AMQPPort, topology.ManagementPort,
 			topology.BalancerMetricsPort, metrics)
 		remedy = "use different ports"
 		nodes = []topology.Node{

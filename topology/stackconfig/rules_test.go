@@ -273,21 +273,21 @@ var mistakes = map[string]struct {
 		nodesNamed("haproxy-config"), "nodes[2].name",
 		"gives HAProxy its configuration",
 	},
-	"the formation's name": {nodesNamed("formation"), "nodes[2].name", "the name of the formation"},
+	"the reconcile job's name": {nodesNamed("reconcile"), "nodes[2].name", "the name of the reconcile job"},
 	"the loopback interface": {
 		nodesNamed("localhost"), "nodes[2].name",
 		"the name of the machine itself",
 	},
 	"a name of /etc/hosts": {nodesNamed("ip6-allnodes"), "nodes[2].name", "multicast"},
-	"a membership's name": {
-		nodesNamed("a-membership"), "nodes[2].name",
-		"memberships by a node's name and -membership",
+	"a join job's name": {
+		nodesNamed("a-join"), "nodes[2].name",
+		"join jobs by a node's name and -join",
 	},
 	"a volume's name":         {nodesNamed("x-data"), "nodes[2].name", "volumes by a node's name and -data"},
 	"a server of haproxy.cfg": {nodesNamed("a-minority"), "nodes[2].name", "servers in haproxy.cfg"},
-	"a name too long for a helper": {
+	"a name too long for a job": {
 		nodesNamed(strings.Repeat("x", 59)), "nodes[2].name",
-		"use at most 52 letters",
+		"use at most 58 letters",
 	},
 	"a name that ends with a dash": {nodesNamed("rabbit-"), "nodes[2].name", "no host name"},
 	"unknown log level":            {raw{"logLevel": "warn"}, "logLevel", `did you mean "warning"?`},

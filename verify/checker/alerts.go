@@ -54,8 +54,7 @@ const (
 	AfterTwoPolls = 90 * time.Second
 	// AfterRestart is for rules that let a node restart, for two minutes: 125 to 133 s were measured.
 	AfterRestart = 170 * time.Second
-	// AfterRestartPolled is for the same rules if the formation must first see it at its next poll of the
-	// queues.
+	// AfterRestartPolled is for the same rules if an agent must first see it at its next poll of the queues.
 	AfterRestartPolled = 200 * time.Second
 )
 

@@ -34,7 +34,7 @@ func TestFaultsSpareWhatTheyDoNotTouch(t *testing.T) {
 	for _, f := range All() {
 		var want checker.Spared
 		switch {
-		case strings.Contains(f.Name, "load-balancer"), f.Name == "helper-killed":
+		case strings.Contains(f.Name, "load-balancer"):
 			want = checker.AllNodes
 		case regexp.MustCompile(`^(follower-killed|node-reset|volume-lost|clock-.*|.*-bit-flipped)$`).MatchString(f.Name):
 			want = checker.QueueNode

@@ -60,16 +60,15 @@ var (
 			{Alert: "NodeDown", Or: []string{"ServerDown"}, Within: checker.AfterRestart},
 			{Alert: "ReplicasOffline", Or: []string{"NodeDown"}, Within: checker.AfterRestartPolled},
 		},
-		May: []string{"HelperUnhealthy"},
 	}
 	// The other nodes do without a slow disk, and a node that has started may not have noticed a flipped bit.
 	badDiskUnnoticed = badDisk.Lenient()
 	// The nodes of a host are seen down from the other hosts. While Prometheus itself is on that host, nobody
 	// tells of it.
 	hostGone = nodeDown.Allowing("NodeDown", "NodesSeparated", "NoMajority", "LoadBalancerDown", "NoServers",
-		"VirtualAddressDown", "ServerDown", "HelperDown", "NothingConfirmed", "QueueWithoutLeader")
+		"VirtualAddressDown", "ServerDown", "NothingConfirmed", "QueueWithoutLeader")
 	// The node and its replicas are missing for as long as it takes to come back with nothing.
-	dataGone = checker.MayFire("NodeDown", "HelperUnhealthy", "HelperDown", "TooFewReplicas", "ReplicasOffline")
+	dataGone = checker.MayFire("NodeDown", "TooFewReplicas", "ReplicasOffline")
 )
 
 // The groups of faults that exclude each other in a plan, by what they use.
@@ -105,14 +104,6 @@ var processFaults = []Fault{
 			Group: usesBalancer, Shortest: time.Second, Longest: 10 * time.Second, Gentler: "load-balancer-paused",
 		},
 		Inject: on(loadBalancer, kill),
-	},
-	{
-		Name:        "helper-killed",
-		Description: "The helper of a follower is killed (SIGKILL), and nothing else.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes),
-		Alerts:      checker.MustFire("HelperDown", checker.AfterRestart),
-		Requires:    needsNodes(2),
-		Inject:      on(followersHelper, kill),
 	},
 	{
 		Name:        "leader-killed-without-dns",

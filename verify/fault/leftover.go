@@ -88,8 +88,7 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 
 // HealAll undoes all that faults have done to a cluster, whoever injected them, and returns when that is seen
 // to be done: containers that are paused, throttled or stopped, packet filters, faulty disks, limits,
-// cookies, nodes out of the cluster, memberships that have become unhealthy. Whether the cluster has
-// recovered is for doctor.WaitHealthy to say.
+// cookies, nodes out of the cluster. Whether the cluster has recovered is for doctor.WaitHealthy to say.
 func HealAll(ctx context.Context, c *cluster.Cluster) error {
 	err := errors.Join(
 		healHosts(ctx, c),          // first: what is on a host without power can't be healed
@@ -105,9 +104,6 @@ func HealAll(ctx context.Context, c *cluster.Cluster) error {
 	for _, node := range c.Nodes() {
 		err = errors.Join(err, repairMarked(ctx, c, node))
 	}
-	err = errors.Join(err, parallel.Each(c.Nodes(), func(node topology.NodeOutput) error {
-		return reviveMembership(ctx, c, node)
-	}))
 	if err != nil {
 		return fmt.Errorf("heal what faults have left: %w", err)
 	}
@@ -118,7 +114,7 @@ func HealAll(ctx context.Context, c *cluster.Cluster) error {
 func breakable(c *cluster.Cluster) []string {
 	list := []string{c.Outputs().LoadBalancer.Container}
 	for _, node := range c.Nodes() {
-		list = append(list, node.Container, node.Membership)
+		list = append(list, node.Container)
 	}
 	return list
 }

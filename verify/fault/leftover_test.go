@@ -39,17 +39,5 @@ func TestWhatBelongsToNoNodeIsHealed(t *testing.T) {
 	assert.Equal(t, []string{"engine: a container probe that injects a fault"}, left)
 	require.NoError(t, HealAll(t.Context(), c))
 	assert.Contains(t, engine.Requests(), "DELETE /containers/probe")
-	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Membership+"/start")
-}
-
-func TestHealingRestartsUnhealthyMemberships(t *testing.T) {
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"GET /images/": enginetest.Missing,
-		"GET /containers/warren-test-rabbit2-membership/json": enginetest.Says(
-			`{"State": {"Status": "running", "Health": {"Status": "unhealthy"}}, "HostConfig": {}}`),
-	}}
-	engine.Start(t)
-	require.NoError(t, HealAll(t.Context(), enginetest.Open(t, stackconfig.Config{})))
-	assert.Contains(t, engine.Requests(), "POST /containers/warren-test-rabbit2-membership/stop")
-	assert.NotContains(t, engine.Requests(), "POST /containers/warren-test-rabbit1-membership/stop")
+	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Container+"/start")
 }

@@ -25,9 +25,6 @@ var (
 
 // resetNode makes a node forget everything and leave the cluster.
 func resetNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	if err := pauseMembership(ctx, c, node); err != nil {
-		return err
-	}
 	for _, command := range []string{"stop_app", "reset"} {
 		if err := rabbitmqctl(ctx, c, node, command); err != nil {
 			return err
@@ -44,9 +41,6 @@ func resetNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput
 
 // loseVolume kills a node and empties its volume, as if the disk had been replaced.
 func loseVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	if err := pauseMembership(ctx, c, node); err != nil {
-		return err
-	}
 	if err := c.Kill(ctx, node.Container); err != nil {
 		return err
 	}
@@ -104,7 +98,7 @@ func rejoin(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) e
 	if err := restoreReplicas(ctx, c, node); err != nil {
 		return err
 	}
-	return resumeMembership(ctx, c, node)
+	return runJoinJob(ctx, c, node)
 }
 
 // replicaTimeout is how long replicas may take that come back by themselves, as they do in series 4.3 after a
@@ -204,29 +198,20 @@ func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 	return false, fmt.Errorf("no peer of %s answers: %w", node.Name, errors.Join(failures...))
 }
 
-// pauseMembership freezes the container that watches a node's membership, for the time that a fault takes the
-// node out of the cluster. It would end, and the stack would no longer be as Pulumi left it.
-func pauseMembership(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	state, err := c.State(ctx, node.Membership)
-	if err != nil || state != container.StateRunning {
+// runJoinJob runs the node's join job again, unless it was pruned. After a loss of data, the cluster remembers the
+// node's replicas until that job has seen them back, and the next deployment would have work to do.
+func runJoinJob(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	if state, err := c.State(ctx, node.Membership); err != nil || state != container.StateExited {
 		return err
 	}
-	return c.Pause(ctx, node.Membership)
-}
-
-func resumeMembership(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	return unpause(ctx, c, node.Membership)
-}
-
-// reviveMembership lets a membership that is unhealthy do its work again. One that has seen its node without
-// replicas would stay so until the next deployment. So would one that was paused: Docker counts it as such.
-func reviveMembership(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	condition, err := c.Condition(ctx, node.Membership)
-	if err != nil || condition.Health != container.Unhealthy {
+	if err := c.Start(ctx, node.Membership); err != nil {
 		return err
 	}
-	if _, err := c.Run(ctx, node.Membership, "rm", "-f", topology.HelperResultPath); err != nil {
+	return await(ctx, bootTimeout, func(ctx context.Context) error {
+		state, err := c.State(ctx, node.Membership)
+		if err == nil && state != container.StateExited {
+			err = fmt.Errorf("the join job of %s is %s", node.Name, state)
+		}
 		return err
-	}
-	return c.Restart(ctx, node.Membership, 0)
+	})
 }

@@ -116,15 +116,6 @@ func loadBalancer(_ context.Context, c *cluster.Cluster, _ Target) (victims, err
 	return victims{name: "the load balancer", containers: []string{haproxy(c)}}, nil
 }
 
-// followersHelper is the container that looks after the membership of a follower.
-func followersHelper(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
-	v, err := follower(ctx, c, target)
-	if err != nil {
-		return victims{}, err
-	}
-	return victims{name: "the helper of " + v.name, containers: []string{v.nodes[0].Membership}}, nil
-}
-
 // peersOf returns the stack's nodes but one.
 func peersOf(c *cluster.Cluster, node topology.NodeOutput) []topology.NodeOutput {
 	return slices.DeleteFunc(slices.Clone(c.Nodes()), func(n topology.NodeOutput) bool {

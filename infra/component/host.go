@@ -3,6 +3,7 @@ package component
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -16,20 +17,20 @@ import (
 	"warren/topology"
 )
 
-// place is where containers of a cluster run: one of its hosts, or the only engine. Each has a network of its
+// dockerHost is where containers of a cluster run: one of its hosts, or the only engine. Each has a network of its
 // own, by which those on the same host find each other.
-type place struct {
-	// resource and component are the options for existing resources and components. While the host is away,
-	// they leave them as they are.
+type dockerHost struct {
+	*ClusterArgs
+	// resource and component are the options for existing resources and components. While the host is
+	// unreachable, they leave them as they are.
 	resource, component []pulumi.ResourceOption
 	network             *docker.Network
-	// host is the host's name, and engine its engine. away reports that this does not answer.
-	host   string
-	engine *engine.Client
-	away   bool
-	// stack and owner are the labels by which the state's own containers are known.
-	stack, owner string
-	cookie       pulumi.StringOutput
+	// host is the host's name, and engine its engine. unreachable reports that this does not answer.
+	host        string
+	engine      *engine.Client
+	unreachable bool
+	// owner is the value of Owner, by which the state's own containers are known.
+	owner string
 	*deployment
 	// trial is nil if the host has no node.
 	trial *docker.Container
@@ -48,25 +49,24 @@ type deployment struct {
 	trialErr error
 }
 
-// places declares what the hosts of a cluster have each, by the name of the host.
-func (c *Cluster) places(
+// declareHosts declares what the hosts of a cluster have each, by the name of the host.
+func (c *Cluster) declareHosts(
 	ctx *pulumi.Context, args *ClusterArgs, name func(part string) string,
-) (map[string]*place, error) {
+) (map[string]*dockerHost, error) {
 	who, err := internals.UnsafeAwaitOutput(ctx.Context(), args.Owner.ToStringOutput())
 	if err != nil {
 		return nil, err
 	}
 	owner, _ := who.Value.(string) // empty in a preview that can't know it yet
-	all := map[string]*place{}
+	all := map[string]*dockerHost{}
 	shared := &deployment{}
 	shared.waiting, shared.stopWaiting = context.WithCancel(ctx.Context())
 	for _, host := range args.Topology.HostNames() {
 		opts := ignoreChangesIf(args.Found.IsUnreachable(host), []pulumi.ResourceOption{pulumi.Parent(c)})
-		p := &place{
+		p := &dockerHost{
 			resource: slices.Clone(opts), component: slices.Clone(opts),
-			host: host, engine: args.Engine.On(host), away: args.Found.IsUnreachable(host),
-			stack: args.Topology.Stack, owner: owner, cookie: args.Secrets.cookie(),
-			deployment: shared,
+			host: host, engine: args.Engine.On(host), unreachable: args.Found.IsUnreachable(host),
+			ClusterArgs: args, owner: owner, deployment: shared,
 		}
 		all[host] = p
 		if host != "" {
@@ -78,7 +78,7 @@ func (c *Cluster) places(
 			p.resource = append(p.resource, pulumi.Provider(provider))
 			p.component = append(p.component, pulumi.Providers(provider))
 		}
-		if p.network, err = p.newNetwork(ctx, name(onHost("network", host)), args); err != nil {
+		if p.network, err = p.newNetwork(ctx, name(onHost("network", host))); err != nil {
 			return nil, err
 		}
 		if host == "" {
@@ -87,7 +87,7 @@ func (c *Cluster) places(
 			}
 		}
 		p.image, err = p.newImage(ctx, name(onHost("rabbitmq-image", host)), args.Topology.Image, topology.RoleNode,
-			args, p.resource...)
+			p.resource...)
 		if err != nil {
 			return nil, err
 		}
@@ -95,7 +95,7 @@ func (c *Cluster) places(
 		if err != nil {
 			return nil, err
 		}
-		if p.trial, err = newTrial(ctx, name(onHost(topology.TrialHost, host)), args, p); err != nil {
+		if p.trial, err = p.newTrial(ctx, name(onHost(topology.TrialHost, host))); err != nil {
 			return nil, err
 		}
 	}
@@ -129,7 +129,7 @@ func onHost(part, host string) string {
 func newProvider(
 	ctx *pulumi.Context, name string, host topology.Host, opts ...pulumi.ResourceOption,
 ) (*docker.Provider, error) {
-	// The provider is started for a host that is away, too, and would fail if it looked for the engine then.
+	// The provider is started for an unreachable host, too, and would fail if it looked for the engine then.
 	provider := &docker.ProviderArgs{
 		Host: pulumi.String(host.Engine), DisableDockerDaemonCheck: pulumi.Bool(true),
 	}
@@ -173,3 +173,86 @@ func publishToHosts(cluster *topology.Cluster, host string) docker.ContainerPort
 func Connect(cluster *topology.Cluster, setting func(name string) string) (engine.Group, error) {
 	return engine.ConnectAll(cluster, setting)
 }
+
+// ignoreChanges leaves a resource, and everything in a component, as it is in the state. Pulumi does not ask a
+// provider about a resource that does not change, so that its engine need not answer.
+var ignoreChanges = pulumi.Transformations([]pulumi.ResourceTransformation{
+	func(args *pulumi.ResourceTransformationArgs) *pulumi.ResourceTransformationResult {
+		return &pulumi.ResourceTransformationResult{
+			Props: args.Props, Opts: append(args.Opts, pulumi.IgnoreChanges([]string{"*"})),
+		}
+	},
+})
+
+// ignoreChangesIf adds to the options of a resource that it stays as it is in the state, if its engine is away.
+func ignoreChangesIf(away bool, opts []pulumi.ResourceOption) []pulumi.ResourceOption {
+	if !away {
+		return opts
+	}
+	return append(append([]pulumi.ResourceOption{}, opts...), ignoreChanges)
+}
+
+// newNetwork declares the bridge network of a stack on a host. Its members find each other by host name
+// through the engine's DNS, which only user-defined networks have.
+func (at *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Network, error) {
+	cluster := at.Topology
+	renewal := at.Found.NetworkRenewal(at.host, cluster.NetworkName(), at.owner)
+	keep, err := Irreplaceable(ctx, name, "the network "+cluster.NetworkName(),
+		at.Found.InUse(at.host, cluster.NetworkName()))
+	if err != nil {
+		return nil, err
+	}
+	opts := append(slices.Clip(at.resource), keep)
+	if renewal == "" { // one that is lost has another ID than its successor, and is deleted later
+		opts = append(opts, ignoreLabels)
+	}
+	var array docker.NetworkLabelArray
+	for key, value := range at.labelled("", renewal, nil) {
+		array = append(array, docker.NetworkLabelArgs{Label: key, Value: value})
+	}
+	return docker.NewNetwork(ctx, name, &docker.NetworkArgs{
+		Name:   pulumi.String(cluster.NetworkName()),
+		Driver: pulumi.String("bridge"),
+		Labels: array,
+	}, opts...)
+}
+
+// checkEngine waits until Pulumi has the network of a cluster on one engine, and makes sure that this is the
+// engine that was looked at. Nothing else is declared before.
+func (a *ClusterArgs) checkEngine(ctx *pulumi.Context, network *docker.Network) error {
+	id, err := internals.UnsafeAwaitOutput(ctx.Context(), network.ID())
+	if err != nil {
+		return fmt.Errorf("the network of cluster %s: %w", a.Topology.Stack, err)
+	}
+	if !id.Known { // in a preview that would make it
+		return nil
+	}
+	return a.Found.CheckEngine(ctx.Context(), a.Engine[0], a.Topology, string(id.Value.(pulumi.ID)))
+}
+
+// newVolume declares a volume of the stack.
+func (at *dockerHost) newVolume(
+	ctx *pulumi.Context, resourceName, name, role string, others labels, opts ...pulumi.ResourceOption,
+) (*docker.Volume, error) {
+	renewal := at.Found.VolumeRenewal(at.host, name)
+	keep, err := Irreplaceable(ctx, resourceName, "the volume "+name, at.Found.InUse(at.host, name))
+	if err != nil {
+		return nil, err
+	}
+	// A volume that is lost has the same ID as its successor, its name. So it is deleted first, and with it what
+	// the state knows of the containers that had it.
+	renew := pulumi.DeleteBeforeReplace(true)
+	if renewal == "" {
+		renew = ignoreLabels
+	}
+	var array docker.VolumeLabelArray
+	for key, value := range at.labelled(role, renewal, others) {
+		array = append(array, docker.VolumeLabelArgs{Label: key, Value: value})
+	}
+	return docker.NewVolume(ctx, resourceName, &docker.VolumeArgs{Name: pulumi.String(name), Labels: array},
+		append(slices.Clip(opts), renew, keep)...)
+}
+
+// ignoreLabels is the option of a network or a volume that exists. Docker can't change labels, so a
+// difference would replace the network with everything in it, or the volume with its data.
+var ignoreLabels = pulumi.IgnoreChanges([]string{"labels"})

@@ -38,7 +38,9 @@ type Host interface {
 	SetDataAside(ctx context.Context) error
 }
 
-// Executor carries out actions.
+// Executor carries out the planner's actions. Each is one call: over HTTP where RabbitMQ has an endpoint,
+// otherwise by a command-line tool. Every call can be repeated after an interruption. A call that succeeds
+// proves nothing, so the caller observes the cluster again.
 type Executor struct {
 	RabbitMQ RabbitMQ
 	Tools    rabbitmq.Tools

@@ -35,9 +35,9 @@ func TestEveryHostHasAProvider(t *testing.T) {
 	assert.True(t, providers["engine-h3"].Inputs["sshOpts"].HasValue())
 
 	want := map[string]string{
-		"rabbit1": "h1", "rabbit1-membership": "h1", "rabbit2": "h2", "rabbit2-membership": "h2", "rabbit3": "h3",
-		"rabbit3-membership": "h3",
-		"formation":          "h1", "haproxy-h1": "h1", "haproxy-h1-config": "h1", "haproxy-h2": "h2",
+		"rabbit1": "h1", "rabbit1-join": "h1", "rabbit2": "h2", "rabbit2-join": "h2", "rabbit3": "h3",
+		"rabbit3-join": "h3",
+		"reconcile":    "h1", "haproxy-h1": "h1", "haproxy-h1-config": "h1", "haproxy-h2": "h2",
 		"haproxy-h2-config": "h2", "trial-h1": "h1", "trial-h2": "h2", "trial-h3": "h3",
 	}
 	containers := r.Of(pulumitest.Container)
@@ -73,8 +73,8 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 		published[float64(port)] = "192.0.2.2"
 	}
 	assert.Equal(t, published, ports("rabbit2"))
-	assert.Equal(t, map[float64]string{15701: "192.0.2.1"}, ports("formation"))
-	assert.Empty(t, ports("rabbit2-membership"), "nobody asks it")
+	assert.Equal(t, map[float64]string{15701: "192.0.2.1"}, ports("reconcile"))
+	assert.Empty(t, ports("rabbit2-join"), "nobody asks it")
 
 	hosts := func(name string) map[string]string {
 		found := map[string]string{}
@@ -83,10 +83,10 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 		}
 		return found
 	}
-	elsewhere := map[string]string{"rabbit1": "192.0.2.1", "rabbit3": "192.0.2.3", "formation": "192.0.2.1"}
+	elsewhere := map[string]string{"rabbit1": "192.0.2.1", "rabbit3": "192.0.2.3", "reconcile": "192.0.2.1"}
 	assert.Equal(t, elsewhere, hosts("rabbit2"))
-	assert.Equal(t, elsewhere, hosts("rabbit2-membership"))
-	assert.Equal(t, map[string]string{"rabbit2": "192.0.2.2", "rabbit3": "192.0.2.3"}, hosts("formation"))
+	assert.Equal(t, elsewhere, hosts("rabbit2-join"))
+	assert.Equal(t, map[string]string{"rabbit2": "192.0.2.2", "rabbit3": "192.0.2.3"}, hosts("reconcile"))
 }
 
 // Those who ask nodes on other hosts know how. The nodes' own containers don't, so that another authority
@@ -94,7 +94,7 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
 	containers := declare(t, &enginetest.Fake{},
 		stackconfig.Config{Hosts: threeHosts(), TLS: topology.TLSRequired}).Of(pulumitest.Container)
-	for _, name := range []string{"rabbit2-membership", "formation"} {
+	for _, name := range []string{"rabbit2-join", "reconcile"} {
 		files := containers[name].Permissions()
 		assert.Equal(t, "0444", files[topology.UploadedReachPath], name)
 		assert.Equal(t, "0444", files[topology.UploadedAuthorityPath], name)
@@ -108,7 +108,7 @@ func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
 				p.ObjectValue()["internal"].NumberValue(), "nobody outside gets at plain text")
 		}
 	}
-	for _, upload := range pulumitest.Array(containers["rabbit2-membership"].Inputs["uploads"]) {
+	for _, upload := range pulumitest.Array(containers["rabbit2-join"].Inputs["uploads"]) {
 		if fields := upload.ObjectValue(); fields["file"].StringValue() == topology.UploadedReachPath {
 			assert.JSONEq(t, `{"near": ["haproxy", "rabbit2"], "tlsPortOffset": 100}`, fields["content"].StringValue())
 		}
@@ -191,12 +191,12 @@ func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...pl
 // one that serves may be replaced is decided when Pulumi is about to.
 func TestWhatIsKeptWhileAHostIsAway(t *testing.T) {
 	keepsWhileAway(t, "h3", map[string]bool{
-		"rabbit1": false, "rabbit1-data": false, "rabbit1-membership": false, // serves
-		"rabbit2": false, "rabbit2-data": false, "rabbit2-membership": false, // is down, and its host answers
-		"rabbit3": true, "rabbit3-data": true, "rabbit3-membership": true,
+		"rabbit1": false, "rabbit1-data": false, "rabbit1-join": false, // serves
+		"rabbit2": false, "rabbit2-data": false, "rabbit2-join": false, // is down, and its host answers
+		"rabbit3": true, "rabbit3-data": true, "rabbit3-join": true,
 		"network-h3": true, "rabbitmq-image-h3": true,
 		"network-h1": false, "haproxy-h1": false, "haproxy-h1-config": false, "haproxy-h2": false,
-		"formation": true, "prometheus": false, "alertmanager": false,
+		"reconcile": true, "prometheus": false, "alertmanager": false,
 	}, seen("rabbit@rabbit1", plan.Serving), seen("rabbit@rabbit2", plan.Down), unseen("rabbit@rabbit3"))
 	keepsWhileAway(t, "h1", map[string]bool{
 		"prometheus": true, "prometheus-data": true, "prometheus-image": true, "alertmanager": true,

@@ -1,0 +1,108 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"warren/agent/observe"
+	"warren/agent/peer"
+	"warren/agent/plan"
+	"warren/internal/wait"
+)
+
+// electionInterval is how often an agent checks whether it is the one to export the cluster's metrics.
+const electionInterval = 5 * time.Second
+
+// exportClusterMetrics exports the metrics of the whole cluster while this agent is the first seed whose node
+// is up, until ctx ends. One agent is enough, and listing many queues costs the nodes much. Agents that are cut
+// off from each other may both export; the alerts aggregate over them.
+func (a *Agent) exportClusterMetrics(ctx context.Context) {
+	var watched []plan.NodeName
+	stop := func() {}
+	for wait.Sleep(ctx, electionInterval) == nil {
+		var nodes []plan.NodeName
+		if a.exports(ctx) {
+			var err error
+			if nodes, err = a.members(ctx); err != nil && watched != nil {
+				continue
+			}
+		}
+		if slices.Equal(nodes, watched) {
+			continue
+		}
+		stop()
+		if watched = nodes; nodes == nil {
+			a.board.SetMetrics(nil)
+		} else {
+			stop = a.watch(ctx, nodes)
+		}
+	}
+}
+
+// exports reports whether this agent's node is up, and none of the seeds before it.
+func (a *Agent) exports(ctx context.Context) bool {
+	up := func(name plan.NodeName) bool {
+		status, err := selfAnswered{a}.Status(ctx, name.Host())
+		return err == nil && status.Phase == peer.Running && status.Node != nil && !status.Node.Booting
+	}
+	names := a.desired.Names()
+	first := slices.IndexFunc(names, up)
+	return first >= 0 && names[first] == a.desired.Self
+}
+
+// watch keeps the metrics of a cluster of some nodes up to date, until the returned function is called.
+func (a *Agent) watch(ctx context.Context, nodes []plan.NodeName) (stop func()) {
+	exporter := observe.Exporter{
+		RabbitMQ: a.rabbit, Agents: a.peers,
+		Balancers: a.desired.Balancers, VirtualAddress: a.desired.VirtualAddress,
+	}
+	for _, name := range nodes {
+		exporter.Nodes = append(exporter.Nodes, string(name))
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() { exporter.Watch(ctx, a.board.SetMetrics) })
+	return func() { cancel(); watching.Wait() }
+}
+
+// members returns the sorted names of the stack's nodes. The agent itself knows the seeds, and a node that is up
+// all members. If it can't tell, the others are returned with the error.
+func (a *Agent) members(ctx context.Context) ([]plan.NodeName, error) {
+	names := a.desired.Names()
+	members, err := a.rabbit.Nodes(ctx, string(a.desired.Self))
+	for _, m := range members {
+		names = append(names, plan.NodeName(m.Name))
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
+// allStop reports whether all other nodes have said, since this one was told to stop, that they were told so
+// too, as when a machine shuts down. Then nobody is left to take over, and the node need not drain. Silence
+// proves nothing. It also notes whether another node boots.
+func (a *Agent) allStop(ctx context.Context) bool {
+	members, _ := a.members(ctx) // one that can't tell has nothing to hand over
+	others := slices.DeleteFunc(members, func(name plan.NodeName) bool { return name == a.desired.Self })
+	var asking sync.WaitGroup
+	for _, node := range others {
+		asking.Go(func() {
+			status, err := a.peers.Status(ctx, node.Host())
+			if err != nil {
+				return
+			}
+			if status.Node != nil && status.Node.Booting && time.Since(status.Since) < StopTimeout {
+				a.othersBoot.Store(true) // for good: what has just booted may not have its replicas back
+			}
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			a.stopping[node] = status.Phase == peer.Stopping // one that says otherwise has come back
+		})
+	}
+	asking.Wait()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	serves := func(node plan.NodeName) bool { return !a.stopping[node] }
+	return len(others) > 0 && !slices.ContainsFunc(others, serves)
+}

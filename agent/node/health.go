@@ -22,7 +22,7 @@ type health struct {
 // readiness is what load balancers are told about the node.
 func (a *Agent) readiness() readiness {
 	seen := a.healthState()
-	seen.Stopping = a.board.Status().Phase == peer.Stopping
+	seen.Stopping = a.store.get().Phase == peer.Stopping
 	return readinessOf(seen)
 }
 

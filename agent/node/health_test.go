@@ -43,9 +43,9 @@ func TestTheVerdictFollowsThePulses(t *testing.T) {
 	becomes(stateDrain, `{"tickSeconds":60,"members":3,"present":2,"draining":true,"lost":[]}`)
 	pulse(t, "no pulse") // the agent listens again after that
 	becomes(stateReady, `{"tickSeconds":60,"members":3,"present":2,"draining":false,"lost":[]}`)
-	assert.False(t, a.status().WithoutQueues)
+	assert.False(t, a.status().Node.WithoutQueues)
 	becomes(stateDown, `{"tickSeconds":60,"members":3,"present":3,"draining":false,"lost":["quorum_queues"]}`)
-	assert.True(t, a.status().WithoutQueues, "others are told, too")
+	assert.True(t, a.status().Node.WithoutQueues, "others are told, too")
 }
 
 func TestANodeThatStopsWaitsForTheLoadBalancersToKnow(t *testing.T) {
@@ -61,7 +61,7 @@ func TestANodeThatStopsWaitsForTheLoadBalancersToKnow(t *testing.T) {
 		_, _ = io.ReadAll(conn) // the desk takes note before it closes the connection
 	}
 	ask()
-	a.board.Set(peer.Stopping, "")
+	a.store.set(peer.Stopping, "")
 	known := make(chan struct{})
 	go func() { a.tellLoadBalancers(t.Context()); close(known) }()
 	select {

@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"sync"
@@ -21,7 +19,6 @@ import (
 	"warren/agent/peer"
 	"warren/agent/plan"
 	"warren/agent/reconcile"
-	"warren/internal/httpserver"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"
@@ -50,7 +47,7 @@ type Agent struct {
 	rabbit  *rabbitmq.Client
 	tools   rabbitmq.LocalTools
 	peers   *peer.Client
-	board   *peer.Server
+	store   statusStore
 	data    data
 	log     *slog.Logger
 
@@ -80,19 +77,9 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 	}
 	a.tools = rabbitmq.LocalTools{Start: a.children.Start, Wait: a.children.Wait}
 	a.rabbit = rabbitmq.ForAgent(cookie, a.tools, nil)
-	a.board = peer.NewServer(a.status)
+	a.store.set(peer.Preparing, "")
 	a.agentCheck = newAgentCheckHandler(a.readiness)
 	return a
-}
-
-// status is what other agents are told about the node.
-func (a *Agent) status() *peer.Node {
-	origin := a.data.origin()
-	return &peer.Node{
-		Booting: a.board.Status().Phase == peer.Running && !a.up.Load(),
-		Name:    string(a.desired.Self), Data: a.data.initialized(),
-		ClusterID: origin.ClusterID, Version: origin.Version, WithoutQueues: a.healthState().WithoutQueues(),
-	}
 }
 
 // errNotUp is the error of a run that was stopped before RabbitMQ was up. Another version may have written
@@ -146,31 +133,6 @@ func (a *Agent) restartFirstBoot() {
 	}
 }
 
-// handler answers other agents, Prometheus and load balancers.
-func (a *Agent) handler() http.Handler {
-	mux := a.board.Handler()
-	mux.Handle("GET "+topology.VerdictPath, a.agentCheck)
-	mux.HandleFunc("GET "+topology.AlivePath, func(w http.ResponseWriter, _ *http.Request) {
-		w.WriteHeader(http.StatusNoContent)
-	})
-	return mux
-}
-
-// serve answers at the agent's port until ctx ends. Load balancers take a node out whose agent does not answer.
-func (a *Agent) serve(ctx context.Context) {
-	const rest = time.Second
-	for ctx.Err() == nil {
-		listener, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprintf(":%d", topology.AgentPort))
-		if err == nil {
-			err = httpserver.Serve(ctx, listener, a.handler())
-		}
-		if err != nil {
-			a.log.Error("can't answer other agents", "error", err)
-		}
-		_ = wait.Sleep(ctx, rest) // the loop sees that ctx has ended
-	}
-}
-
 // start settles what has to be settled and starts RabbitMQ, unless stop is closed before.
 func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -209,10 +171,10 @@ func (a *Agent) awaitCertificate(ctx context.Context) bool {
 	for {
 		missing := missingFrom(topology.TLSPath, topology.RabbitMQConfPath, topology.InterNodeOptionsPath)
 		if missing == "" {
-			a.board.Set(peer.Preparing, "")
+			a.store.set(peer.Preparing, "")
 			return true
 		}
-		a.board.Set(peer.Preparing, fmt.Sprintf("%s waits for the certificates that its join job has: "+
+		a.store.set(peer.Preparing, fmt.Sprintf("%s waits for the certificates that its join job has: "+
 			"%s is not there", a.desired.Self, missing))
 		if wait.Sleep(ctx, tryEvery) != nil {
 			return false
@@ -222,7 +184,7 @@ func (a *Agent) awaitCertificate(ctx context.Context) bool {
 
 func (a *Agent) loop(desired func() plan.Desired) *reconcile.Loop {
 	return &reconcile.Loop{
-		Observer: observe.New(a.rabbit, selfAnswered{a}, a.desired.Names()),
+		Observer: observe.New(a.rabbit, localFirst{a}, a.desired.Names()),
 		Actor:    &reconcile.Executor{RabbitMQ: a.rabbit, Tools: a.tools, Host: a},
 		Desired:  desired,
 		Log:      a.log,
@@ -238,21 +200,6 @@ func refusals(decision plan.Decision) string {
 		text += "\n  - " + r.Text()
 	}
 	return text
-}
-
-// selfAnswered answers for the agent's own node without the network. Files of a first boot that was cut short
-// are no data to others, which need not wait for them. The node itself goes on with them.
-type selfAnswered struct{ *Agent }
-
-// Status returns how an agent stands.
-func (s selfAnswered) Status(ctx context.Context, host string) (peer.Status, error) {
-	if host != s.desired.Self.Host() {
-		return s.peers.Status(ctx, host)
-	}
-	status := s.board.Status()
-	status.Node = s.status()
-	status.Node.Data = s.data.exist()
-	return status, nil
 }
 
 // keepNote notes from time to time which cluster the node is in.
@@ -285,7 +232,7 @@ func (a *Agent) Start(context.Context) error {
 		return err
 	}
 	a.server = server
-	a.board.Set(peer.Running, "")
+	a.store.set(peer.Running, "")
 	go func() {
 		a.err = a.children.Wait(server)
 		close(a.ended)
@@ -332,7 +279,7 @@ func (a *Agent) stop(ctx context.Context) {
 	if a.server == nil {
 		return
 	}
-	a.board.Set(peer.Stopping, "")
+	a.store.set(peer.Stopping, "")
 	start := time.Now()
 	var destroy atomic.Bool
 	if a.allStop(ctx) {

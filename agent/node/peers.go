@@ -34,7 +34,7 @@ func (a *Agent) exportClusterMetrics(ctx context.Context) {
 		}
 		stop()
 		if watched = nodes; nodes == nil {
-			a.board.SetMetrics(nil)
+			a.store.setMetrics(nil)
 		} else {
 			stop = a.watch(ctx, nodes)
 		}
@@ -44,7 +44,7 @@ func (a *Agent) exportClusterMetrics(ctx context.Context) {
 // exports reports whether this agent's node is up, and none of the seeds before it.
 func (a *Agent) exports(ctx context.Context) bool {
 	up := func(name plan.NodeName) bool {
-		status, err := selfAnswered{a}.Status(ctx, name.Host())
+		status, err := localFirst{a}.Status(ctx, name.Host())
 		return err == nil && status.Phase == peer.Running && status.Node != nil && !status.Node.Booting
 	}
 	names := a.desired.Names()
@@ -63,7 +63,7 @@ func (a *Agent) watch(ctx context.Context, nodes []plan.NodeName) (stop func()) 
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
-	watching.Go(func() { exporter.Watch(ctx, a.board.SetMetrics) })
+	watching.Go(func() { exporter.Watch(ctx, a.store.setMetrics) })
 	return func() { cancel(); watching.Wait() }
 }
 

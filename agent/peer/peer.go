@@ -2,7 +2,20 @@
 // on topology.AgentPort. An answer takes the same short time whatever the node holds, and has no secret.
 package peer
 
-import "time"
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+
+	"warren/topology"
+)
+
+// StatusPath is where an agent has its [Status], as JSON.
+const StatusPath = "/status"
 
 // Phase is how far an agent is with its task.
 type Phase string
@@ -42,4 +55,42 @@ type Node struct {
 	// WithoutQueues tells that RabbitMQ runs, and that its replicas of queues have ended. Only a restart of the
 	// node brings them back.
 	WithoutQueues bool `json:"withoutQueues,omitempty"`
+}
+
+// timeout bounds a question to a peer. It answers from memory.
+const timeout = 3 * time.Second
+
+// Client asks other agents.
+type Client struct {
+	http *http.Client
+}
+
+// NewClient returns a client for the agents of a cluster. A nil dial connects to them by their host names.
+func NewClient(dial func(ctx context.Context, network, address string) (net.Conn, error)) *Client {
+	if dial == nil {
+		dial = (&net.Dialer{Timeout: timeout}).DialContext
+	}
+	return &Client{http: &http.Client{
+		Timeout:   timeout,
+		Transport: &http.Transport{DialContext: dial, IdleConnTimeout: time.Minute},
+	}}
+}
+
+// Status returns the status of the agent on a host.
+func (c *Client) Status(ctx context.Context, host string) (status Status, err error) {
+	url := "http://" + net.JoinHostPort(host, strconv.Itoa(topology.AgentPort)) + StatusPath
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return status, err
+	}
+	response, err := c.http.Do(request)
+	if err != nil {
+		return status, err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return status, fmt.Errorf("the agent on %s answers %s", host, response.Status)
+	}
+	err = json.NewDecoder(response.Body).Decode(&status)
+	return status, err
 }

@@ -1,0 +1,88 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/agent/peer"
+	"warren/agent/plan"
+)
+
+// agents returns the agents of some seeds, which reach each other.
+func agents(t *testing.T, names ...plan.NodeName) (all []*Agent, servers []*httptest.Server) {
+	t.Helper()
+	var seeds []plan.DesiredNode
+	addresses := map[string]string{}
+	peers := peer.NewClient(func(ctx context.Context, network, address string) (net.Conn, error) {
+		host, _, _ := net.SplitHostPort(address)
+		return new(net.Dialer).DialContext(ctx, network, addresses[host])
+	})
+	for _, name := range names {
+		seeds = append(seeds, plan.DesiredNode{Name: name, Seed: true})
+	}
+	for _, name := range names {
+		a := New(plan.Desired{Self: name, Nodes: seeds}, "COOKIE", slog.New(slog.DiscardHandler))
+		server := httptest.NewServer(a.handler())
+		t.Cleanup(server.Close)
+		a.peers, addresses[name.Host()] = peers, server.Listener.Addr().String()
+		all, servers = append(all, a), append(servers, server)
+	}
+	return all, servers
+}
+
+func TestStatus(t *testing.T) {
+	all, _ := agents(t, "rabbit@rabbit1")
+	all[0].store.set(peer.Stopping, "told to")
+	status, err := all[0].peers.Status(t.Context(), "rabbit1")
+	require.NoError(t, err)
+	assert.Equal(t, peer.Stopping, status.Phase)
+	assert.Equal(t, "told to", status.Reason)
+	assert.Equal(t, "rabbit@rabbit1", status.Node.Name)
+}
+
+func TestMetricsTellThePhaseAndTheTime(t *testing.T) {
+	all, _ := agents(t, "rabbit@rabbit1")
+	all[0].store.set(peer.Stopping, "told to")
+	ends := prometheus.NewDesc("warren_ends", "When it ends.", []string{"host"}, nil)
+	all[0].store.setMetrics([]prometheus.Metric{
+		prometheus.MustNewConstMetric(ends, prometheus.GaugeValue, 0.5, "rabbit2"),
+	})
+	body := assert.HTTPBody(all[0].handler().ServeHTTP, http.MethodGet, "/metrics", nil)
+	assert.Contains(t, body, `warren_agent_phase{phase="stopping"} 1`)
+	assert.Contains(t, body, `warren_agent_phase{phase="running"} 0`)
+	assert.Regexp(t, `warren_agent_time_seconds 1\.\d+e\+09\n`, body)
+	assert.Contains(t, body, `warren_ends{host="rabbit2"} 0.5`)
+	assert.NotContains(t, body, "told to", "reasons would be a series each")
+}
+
+func TestTheFirstSeedThatIsUpExportsTheMetricsOfTheCluster(t *testing.T) {
+	all, servers := agents(t, "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3")
+	exporters := func(of []*Agent) (names []string) {
+		for _, a := range of {
+			if a.exports(t.Context()) {
+				names = append(names, a.desired.Self.Host())
+			}
+		}
+		return names
+	}
+	for _, a := range all {
+		a.store.set(peer.Running, "")
+	}
+	assert.Empty(t, exporters(all), "all boot")
+	for _, a := range all {
+		a.up.Store(true)
+	}
+	assert.Equal(t, []string{"rabbit1"}, exporters(all))
+	all[0].store.set(peer.Stopping, "")
+	assert.Equal(t, []string{"rabbit2"}, exporters(all))
+	servers[1].Close()
+	assert.Equal(t, []string{"rabbit3"}, exporters(all[2:]), "rabbit2 is dead")
+}

@@ -116,7 +116,7 @@ func (d *deployment) prepare(ctx *pulumi.Context) (err error) {
 	if ctx.DryRun() || len(d.away) > 0 {
 		return nil
 	}
-	return d.found.AbandonFormation(ctx.Context(), d.docker)
+	return d.found.CancelReconcile(ctx.Context(), d.docker)
 }
 
 // declare declares the cluster's resources.

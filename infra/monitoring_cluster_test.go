@@ -231,7 +231,7 @@ func requireLogs(t *testing.T, s *livestack.Stack, out topology.Outputs) {
 		last = line.Time
 		isJSON[line.Container] = isJSON[line.Container] || line.Text != "" && json.Valid([]byte(line.Text))
 	}
-	for _, name := range []string{out.Nodes[0].Container, out.Nodes[0].Membership, out.Formation} {
+	for _, name := range []string{out.Nodes[0].Container, out.Nodes[0].JoinJob, out.ReconcileJob} {
 		assert.True(t, isJSON[name], "%s logs JSON", name)
 	}
 	assert.Contains(t, isJSON, out.LoadBalancer.Container)

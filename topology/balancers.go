@@ -41,8 +41,8 @@ func (b Balancer) Name() string { return strings.TrimSuffix(LoadBalancerHost+"-"
 // ContainerName is the name of the container that runs HAProxy.
 func (b Balancer) ContainerName() string { return b.Cluster.NetworkName() + "-" + b.Name() }
 
-// ConfigContainerName is the name of the container that gives HAProxy its configuration.
-func (b Balancer) ConfigContainerName() string { return b.ContainerName() + ConfigSuffix }
+// ConfigJobName is the name of the container that gives HAProxy its configuration.
+func (b Balancer) ConfigJobName() string { return b.ContainerName() + ConfigSuffix }
 
 // VolumeName is the name of the volume over which HAProxy gets its configuration.
 func (b Balancer) VolumeName() string { return b.ContainerName() + ConfigSuffix }

@@ -58,8 +58,8 @@ func (c *Cluster) Host(name string) Host {
 	return c.Hosts[i]
 }
 
-// FormationHostName is the name of the host that the reconcile job runs on: that of the first node.
-func (c *Cluster) FormationHostName() string { return c.Nodes[0].Host }
+// ReconcileJobHostName is the name of the host that the reconcile job runs on: that of the first node.
+func (c *Cluster) ReconcileJobHostName() string { return c.Nodes[0].Host }
 
 // PublishAddress is the address that ports are published on at a host.
 func (c *Cluster) PublishAddress(host string) string {

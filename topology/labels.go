@@ -43,8 +43,8 @@ const (
 // The values of LabelRole.
 const (
 	RoleNode               = "node"
-	RoleMembership         = "join"
-	RoleFormation          = "reconcile"
+	RoleJoinJob            = "join"
+	RoleReconcileJob       = "reconcile"
 	RoleLoadBalancer       = "load-balancer"
 	RoleLoadBalancerConfig = "load-balancer-config"
 	RoleVirtualAddress     = "virtual-address"

@@ -6,8 +6,8 @@ import "strings"
 const (
 	// LoadBalancerHost is the host name of the load balancer.
 	LoadBalancerHost = "haproxy"
-	// FormationHost is the host name of the container that makes the cluster consist of the stack's nodes.
-	FormationHost = "reconcile"
+	// ReconcileJobHost is the host name of the container that makes the cluster consist of the stack's nodes.
+	ReconcileJobHost = "reconcile"
 	// BalancerConfigHost is the host name of the container that gives HAProxy its configuration.
 	BalancerConfigHost = LoadBalancerHost + ConfigSuffix
 	// TrialHost names the container in which a node's settings boot once, before a node gets them.
@@ -32,8 +32,8 @@ func HostOfNode(nodeName string) string { return nodeName[strings.Index(nodeName
 
 // What is appended to the name of a node or of the load balancer to name what belongs to it.
 const (
-	MembershipSuffix = "-join"
-	VolumeSuffix     = "-data"
+	JoinJobSuffix = "-join"
+	VolumeSuffix  = "-data"
 	// MinoritySuffix names the servers in haproxy.cfg that serve while no node has a majority.
 	MinoritySuffix = "-minority"
 	ConfigSuffix   = "-config"
@@ -112,12 +112,12 @@ func (c *Cluster) VolumeName(n Node) string { return c.ContainerName(n) + Volume
 // TLSVolumeName is the name of the volume over which node n gets its certificate.
 func (c *Cluster) TLSVolumeName(n Node) string { return c.ContainerName(n) + TLSSuffix }
 
-// MembershipHost is the host name of the container that makes node n a member of its cluster.
-func MembershipHost(n Node) string { return n.Name + MembershipSuffix }
+// JoinJobHost is the host name of the container that makes node n a member of its cluster.
+func JoinJobHost(n Node) string { return n.Name + JoinJobSuffix }
 
-// MembershipContainerName is the name of the container that makes node n a member of its cluster.
-func (c *Cluster) MembershipContainerName(n Node) string {
-	return c.ContainerName(n) + MembershipSuffix
+// JoinJobName is the name of the container that makes node n a member of its cluster.
+func (c *Cluster) JoinJobName(n Node) string {
+	return c.ContainerName(n) + JoinJobSuffix
 }
 
 // TrialContainerName is the name that the trial has on each host with a node.
@@ -126,5 +126,5 @@ func (c *Cluster) TrialContainerName() string { return c.NetworkName() + "-" + T
 // ReplacedSuffix ends the name of a stopped container that has a successor, until Pulumi deletes it.
 const ReplacedSuffix = ".replaced"
 
-// FormationContainerName is the name of the container that makes the cluster consist of the stack's nodes.
-func (c *Cluster) FormationContainerName() string { return c.NetworkName() + "-" + FormationHost }
+// ReconcileJobName is the name of the container that makes the cluster consist of the stack's nodes.
+func (c *Cluster) ReconcileJobName() string { return c.NetworkName() + "-" + ReconcileJobHost }

@@ -36,8 +36,8 @@ type Outputs struct {
 	Network string `json:"network"`
 	// Nodes are the cluster's nodes.
 	Nodes []NodeOutput `json:"nodes"`
-	// Formation is the name of the container that makes the cluster consist of the stack's nodes.
-	Formation string `json:"reconcileJob"`
+	// ReconcileJob is the name of the container that makes the cluster consist of the stack's nodes.
+	ReconcileJob string `json:"reconcileJob"`
 	// LoadBalancer is the HAProxy in front of them, the first if there are several.
 	LoadBalancer LoadBalancerOutput `json:"loadBalancer"`
 	// LoadBalancers are all load balancers. To read them, use AllLoadBalancers.
@@ -49,8 +49,8 @@ type Outputs struct {
 	Hosts []Host `json:"hosts,omitempty"`
 	// Engine is the address of the engine that the stack runs on, if docker:host names one.
 	Engine string `json:"engine,omitempty"`
-	// FormationHost is the name of the host with the reconcile job; empty without hosts.
-	FormationHost string `json:"reconcileJobHost,omitempty"`
+	// ReconcileJobHost is the name of the host with the reconcile job; empty without hosts.
+	ReconcileJobHost string `json:"reconcileJobHost,omitempty"`
 	// RabbitMQSeries is the series all nodes run, such as "4.3".
 	RabbitMQSeries string `json:"rabbitmqSeries"`
 	// ConnectionMax is how many AMQP connections a node accepts.
@@ -113,8 +113,8 @@ type NodeOutput struct {
 	NodeName string `json:"nodeName"`
 	// Container is the name of the Docker container.
 	Container string `json:"container"`
-	// Membership is the name of the container that makes the node a member of its cluster.
-	Membership string `json:"joinJob"`
+	// JoinJob is the name of the container that makes the node a member of its cluster.
+	JoinJob string `json:"joinJob"`
 	// Type is "disc" or "ram".
 	Type NodeType `json:"type"`
 	// AMQPPort and ManagementPort are the ports published on the host.
@@ -142,22 +142,22 @@ type LoadBalancerOutput struct {
 // credentials. Owner, Users and CACertificate are left empty.
 func (c *Cluster) Outputs(s Secrets) Outputs {
 	out := Outputs{
-		Stack:          c.Stack,
-		Protected:      c.Protected,
-		Username:       c.Username,
-		Password:       s.AdminPassword,
-		StatsPassword:  s.StatsPassword,
-		Network:        c.NetworkName(),
-		Formation:      c.FormationContainerName(),
-		FormationHost:  c.FormationHostName(),
-		Hosts:          c.Hosts,
-		VirtualAddress: c.VirtualAddress,
-		RabbitMQSeries: c.Series.String(),
-		ConnectionMax:  c.ConnectionMax,
-		Application:    append([]string{}, c.Application...),
-		Monitoring:     c.MonitoringOutput(),
-		Users:          map[string]UserOutput{},
-		ProtocolPorts:  c.protocolPorts(),
+		Stack:            c.Stack,
+		Protected:        c.Protected,
+		Username:         c.Username,
+		Password:         s.AdminPassword,
+		StatsPassword:    s.StatsPassword,
+		Network:          c.NetworkName(),
+		ReconcileJob:     c.ReconcileJobName(),
+		ReconcileJobHost: c.ReconcileJobHostName(),
+		Hosts:            c.Hosts,
+		VirtualAddress:   c.VirtualAddress,
+		RabbitMQSeries:   c.Series.String(),
+		ConnectionMax:    c.ConnectionMax,
+		Application:      append([]string{}, c.Application...),
+		Monitoring:       c.MonitoringOutput(),
+		Users:            map[string]UserOutput{},
+		ProtocolPorts:    c.protocolPorts(),
 	}
 	if c.HasTLS() && len(c.TLSNames) > 0 {
 		out.TLSServerName = c.TLSNames[0]
@@ -169,7 +169,7 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 			c.httpURL(c.hostPort(b.Host, c.clientPort(c.Ports.LoadBalancerManagement)), ""))
 		balancer := LoadBalancerOutput{
 			Container:      b.ContainerName(),
-			Config:         b.ConfigContainerName(),
+			Config:         b.ConfigJobName(),
 			AMQPPort:       c.clientPort(c.Ports.LoadBalancerAMQP),
 			ManagementPort: c.clientPort(c.Ports.LoadBalancerManagement),
 			StatsPort:      c.clientPort(c.Ports.Stats),
@@ -190,7 +190,7 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 			Name:           n.Name,
 			NodeName:       n.NodeName(),
 			Container:      c.ContainerName(n),
-			Membership:     c.MembershipContainerName(n),
+			JoinJob:        c.JoinJobName(n),
 			Type:           n.Type,
 			AMQPPort:       c.clientPort(n.AMQPPort),
 			ManagementPort: c.clientPort(n.ManagementPort),

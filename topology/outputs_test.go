@@ -96,7 +96,7 @@ func TestNamesCarryTheStack(t *testing.T) {
 	assert.Equal(t, "warren-dev", c.NetworkName())
 	assert.Equal(t, "warren-dev-rabbit1", c.ContainerName(n))
 	assert.Equal(t, "warren-dev-rabbit1-data", c.VolumeName(n))
-	assert.Equal(t, "warren-dev-rabbit1-join", c.MembershipContainerName(n))
+	assert.Equal(t, "warren-dev-rabbit1-join", c.JoinJobName(n))
 	assert.Equal(t, "warren-dev-haproxy", c.Balancers()[0].ContainerName())
 	assert.Equal(t, "rabbit@rabbit1", n.NodeName())
 }

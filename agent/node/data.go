@@ -22,8 +22,8 @@ type data struct {
 // folder is where RabbitMQ keeps the node's data.
 func (d data) folder() string { return filepath.Join(d.home, "mnesia", d.node) }
 
-// record is the file that says which cluster the data are of, for the time when nobody can be asked.
-func (d data) record() string { return filepath.Join(d.home, "warren-node.json") }
+// identityFile is the file that says which cluster the data are of, for the time when nobody can be asked.
+func (d data) identityFile() string { return filepath.Join(d.home, "warren-node.json") }
 
 // serial is the file in which RabbitMQ counts its boots.
 func (d data) serial() string { return filepath.Join(d.folder(), "rabbit_serial") }
@@ -39,7 +39,7 @@ func (d data) exist() bool {
 // the boot step guid_generator in RabbitMQ's rabbit.erl. That file is not enough: until the next boot, it is
 // missing after a move from Mnesia to Khepri. But then the node has been up.
 func (d data) initialized() bool {
-	return d.exist() && (!missing(d.serial()) || !missing(d.record()))
+	return d.exist() && (!missing(d.serial()) || !missing(d.identityFile()))
 }
 
 // wereReset tells whether the files are what `rabbitmqctl reset` has left of a node that was up. A reset
@@ -68,15 +68,15 @@ type origin struct {
 // origin returns what was noted of the data; nothing if there are none, or nothing was noted.
 func (d data) origin() origin {
 	var o origin
-	text, err := os.ReadFile(d.record())
+	text, err := os.ReadFile(d.identityFile())
 	if err != nil || json.Unmarshal(text, &o) != nil || !d.exist() {
 		return origin{}
 	}
 	return o
 }
 
-// note notes the cluster that the running node is in, if that is not noted yet.
-func (d data) note(id rabbitmq.Identity) error {
+// recordIdentity notes the cluster that the running node is in, if that is not noted yet.
+func (d data) recordIdentity(id rabbitmq.Identity) error {
 	o := origin{ClusterID: id.ClusterID, Version: id.Version}
 	if d.origin() == o {
 		return nil
@@ -85,11 +85,11 @@ func (d data) note(id rabbitmq.Identity) error {
 	if err != nil {
 		return err
 	}
-	temporary := d.record() + ".new"
+	temporary := d.identityFile() + ".new"
 	if err := os.WriteFile(temporary, text, 0o600); err != nil {
 		return err
 	}
-	return os.Rename(temporary, d.record())
+	return os.Rename(temporary, d.identityFile())
 }
 
 // setAside moves the data to a place where RabbitMQ does not look for them, and returns that place.
@@ -153,7 +153,7 @@ func (d data) moveTo(aside string) (moved bool, err error) {
 			return moved, err
 		}
 	}
-	if err := os.Remove(d.record()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(d.identityFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return moved, err
 	}
 	return moved, nil

@@ -42,20 +42,20 @@ func TestWhatCanNotBeReadCountsAsData(t *testing.T) {
 func TestTheOriginOfDataIsNoted(t *testing.T) {
 	d := emptyVolume(t)
 	id := rabbitmq.Identity{ClusterID: "id-1", Version: "4.3.6"}
-	require.NoError(t, d.note(id))
+	require.NoError(t, d.recordIdentity(id))
 	assert.Empty(t, d.origin(), "without data it says nothing")
 	fill(t, d)
 	assert.Equal(t, origin{ClusterID: "id-1", Version: "4.3.6"}, d.origin())
-	require.NoError(t, d.note(rabbitmq.Identity{ClusterID: "id-2", Version: "4.3.6"}))
+	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-2", Version: "4.3.6"}))
 	assert.Equal(t, "id-2", d.origin().ClusterID)
-	require.NoError(t, os.WriteFile(d.record(), []byte("{"), 0o600))
+	require.NoError(t, os.WriteFile(d.identityFile(), []byte("{"), 0o600))
 	assert.Empty(t, d.origin(), "what can't be read is unknown")
 }
 
 func TestDataAreSetAsideWithTheirFlags(t *testing.T) {
 	d := emptyVolume(t)
 	fill(t, d)
-	require.NoError(t, d.note(rabbitmq.Identity{ClusterID: "id-1", Version: "4.3.6"}))
+	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-1", Version: "4.3.6"}))
 	require.NoError(t, os.WriteFile(d.folder()+"-feature_flags", nil, 0o600))
 	aside, err := d.setAside(time.Unix(0, 0))
 	require.NoError(t, err)
@@ -97,7 +97,7 @@ func TestAFirstBootThatFailedStartsFromNothing(t *testing.T) {
 	assert.True(t, d.exist())
 
 	// 4.0 to 4.2 delete that file when they move to Khepri.
-	require.NoError(t, d.note(rabbitmq.Identity{ClusterID: "id-1", Version: "4.2.9"}))
+	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-1", Version: "4.2.9"}))
 	require.NoError(t, os.Remove(filepath.Join(d.folder(), "rabbit_serial")))
 	left, err = d.restartFirstBoot()
 	require.NoError(t, err)
@@ -123,7 +123,7 @@ func TestWhatAResetHasLeftIsRecognised(t *testing.T) {
 		for _, file := range test.files {
 			require.NoError(t, os.WriteFile(filepath.Join(d.folder(), file), nil, 0o600))
 		}
-		require.NoError(t, d.note(rabbitmq.Identity{Version: test.version}))
+		require.NoError(t, d.recordIdentity(rabbitmq.Identity{Version: test.version}))
 		assert.Equal(t, test.reset, d.wereReset(), name)
 	}
 }
@@ -156,7 +156,7 @@ func TestFlagsThatTellTheDatabaseStay(t *testing.T) {
 	}
 	fill(t, d)
 	assert.True(t, drops(2), "a first boot has no data")
-	require.NoError(t, d.note(rabbitmq.Identity{ClusterID: "id-1", Version: "4.2.9"}))
+	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-1", Version: "4.2.9"}))
 	assert.False(t, drops(2), "they may be Khepri's")
 	assert.True(t, drops(3), "they are")
 }

@@ -72,9 +72,9 @@ func (a *Agent) listenUntilItFails(ctx context.Context) error {
 	}
 }
 
-// askQuietNode tries to connect to a node that has stopped sending pulses, until ctx ends. Silence alone does
+// probeSilentNode tries to connect to a node that has stopped sending pulses, until ctx ends. Silence alone does
 // not count against a node.
-func (a *Agent) askQuietNode(ctx context.Context) {
+func (a *Agent) probeSilentNode(ctx context.Context) {
 	const interval = time.Second
 	for wait.Sleep(ctx, interval) == nil {
 		now := time.Now()
@@ -93,9 +93,9 @@ func (a *Agent) askQuietNode(ctx context.Context) {
 	}
 }
 
-// tellLoadBalancers waits until the load balancers know that the node stops, and send it no new clients. They
+// awaitLoadBalancers waits until the load balancers know that the node stops, and send it no new clients. They
 // ask several times a second. The wait has a limit, because a load balancer may be gone.
-func (a *Agent) tellLoadBalancers(ctx context.Context) {
+func (a *Agent) awaitLoadBalancers(ctx context.Context) {
 	const (
 		limit    = 3 * time.Second
 		interval = 20 * time.Millisecond

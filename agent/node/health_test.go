@@ -63,7 +63,7 @@ func TestANodeThatStopsWaitsForTheLoadBalancersToKnow(t *testing.T) {
 	ask()
 	a.store.set(peer.Stopping, "")
 	known := make(chan struct{})
-	go func() { a.tellLoadBalancers(t.Context()); close(known) }()
+	go func() { a.awaitLoadBalancers(t.Context()); close(known) }()
 	select {
 	case <-known:
 		t.Fatal("nobody has asked since")

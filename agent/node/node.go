@@ -37,8 +37,8 @@ const (
 	// shutdownTime is what is left of StopTimeout for RabbitMQ to shut down, however long a look at a cluster
 	// with many queues takes, or a drain.
 	shutdownTime = time.Minute
-	// noteInterval is between two notes of the cluster that the node is in.
-	noteInterval = 5 * time.Second
+	// identityInterval is between two notes of the cluster that the node is in.
+	identityInterval = 5 * time.Second
 )
 
 // Agent runs one node.
@@ -51,10 +51,10 @@ type Agent struct {
 	data    data
 	log     *slog.Logger
 
-	children reconcile.Children
-	server   *exec.Cmd
-	ended    chan struct{}
-	err      error
+	reaper reconcile.Reaper
+	server *exec.Cmd
+	ended  chan struct{}
+	err    error
 
 	health     health
 	agentCheck *agentCheckHandler
@@ -75,7 +75,7 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 		desired: desired, log: log, ended: make(chan struct{}), stopping: map[plan.NodeName]bool{},
 		peers: peer.NewClient(nil), data: data{home: topology.DataPath, node: string(desired.Self)},
 	}
-	a.tools = rabbitmq.LocalTools{Start: a.children.Start, Wait: a.children.Wait}
+	a.tools = rabbitmq.LocalTools{Start: a.reaper.Start, Wait: a.reaper.Wait}
 	a.rabbit = rabbitmq.ForAgent(cookie, a.tools, nil)
 	a.store.set(peer.Preparing, "")
 	a.agentCheck = newAgentCheckHandler(a.readiness)
@@ -100,9 +100,9 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 			return err
 		}
 	}
-	go a.children.Reap()
+	go a.reaper.Reap()
 	go a.listen(ctx)
-	go a.askQuietNode(ctx)
+	go a.probeSilentNode(ctx)
 	go a.serve(ctx)
 	go a.exportClusterMetrics(ctx)
 	if err := a.start(ctx, stop); err != nil {
@@ -156,7 +156,7 @@ func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 	if a.server == nil {
 		return fmt.Errorf("%s does not start: %s", desired.Self, refusals(decision))
 	}
-	go a.keepNote(ctx)
+	go a.recordIdentity(ctx)
 	return nil
 }
 
@@ -202,16 +202,16 @@ func refusals(decision plan.Decision) string {
 	return text
 }
 
-// keepNote notes from time to time which cluster the node is in.
-func (a *Agent) keepNote(ctx context.Context) {
+// recordIdentity notes from time to time which cluster the node is in.
+func (a *Agent) recordIdentity(ctx context.Context) {
 	ctx = context.WithoutCancel(ctx)
-	for wait.Sleep(ctx, noteInterval) == nil {
+	for wait.Sleep(ctx, identityInterval) == nil {
 		id, err := a.rabbit.Identity(ctx, string(a.desired.Self))
 		if err != nil {
 			continue
 		}
 		a.up.Store(true)
-		if err := a.data.note(id); err != nil {
+		if err := a.data.recordIdentity(id); err != nil {
 			a.log.Warn("can't note which cluster the node is in", "error", err)
 		}
 	}
@@ -228,13 +228,13 @@ func (a *Agent) Start(context.Context) error {
 	server := exec.CommandContext(context.Background(), "rabbitmq-server")
 	server.Env = append(os.Environ(), pluginsEnvironment("/")...)
 	server.Stdout, server.Stderr = os.Stdout, os.Stderr
-	if err := a.children.Start(server); err != nil {
+	if err := a.reaper.Start(server); err != nil {
 		return err
 	}
 	a.server = server
 	a.store.set(peer.Running, "")
 	go func() {
-		a.err = a.children.Wait(server)
+		a.err = a.reaper.Wait(server)
 		close(a.ended)
 	}()
 	return nil
@@ -307,7 +307,7 @@ func (a *Agent) stop(ctx context.Context) {
 		a.stopServer(ctx, start)
 		return
 	}
-	a.tellLoadBalancers(ctx)
+	a.awaitLoadBalancers(ctx)
 	deciding, cancel := context.WithDeadline(ctx, start.Add(StopTimeout-shutdownTime))
 	defer cancel()
 	_, err := a.loop(desired).Run(deciding, plan.StopNode)

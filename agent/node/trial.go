@@ -53,7 +53,7 @@ timer:sleep(infinity).
 // ends, lacks a plugin that was asked for, or does not do what Warren and its clients need. RabbitMQ is left
 // running, and ends with the container.
 func (a *Agent) Trial(ctx context.Context, cookie string) error {
-	go a.children.Reap()
+	go a.reaper.Reap()
 	arguments := fmt.Sprintf("-eval ok=file:eval(%q) %s", scriptPath, os.Getenv(topology.ErlangArgsVariable))
 	if err := errors.Join(
 		os.RemoveAll(missingPath), // of an earlier run of this container

@@ -9,16 +9,16 @@ import (
 	"unsafe"
 )
 
-// Children are the processes that this one has started and waits for. As the first process of a container
+// Reaper are the processes that this one has started and waits for. As the first process of a container
 // it also inherits those whose parents have ended, such as Erlang's port mapper, and must wait for these
 // too, or they stay as zombies.
-type Children struct {
+type Reaper struct {
 	mu    sync.RWMutex
 	known map[int]bool
 }
 
 // Start starts a command that somebody waits for.
-func (c *Children) Start(cmd *exec.Cmd) error {
+func (c *Reaper) Start(cmd *exec.Cmd) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := cmd.Start(); err != nil {
@@ -32,7 +32,7 @@ func (c *Children) Start(cmd *exec.Cmd) error {
 }
 
 // Wait waits for a command that was started.
-func (c *Children) Wait(cmd *exec.Cmd) error {
+func (c *Reaper) Wait(cmd *exec.Cmd) error {
 	err := cmd.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -41,7 +41,7 @@ func (c *Children) Wait(cmd *exec.Cmd) error {
 }
 
 // Reap waits for inherited processes, whenever one ends. It never returns.
-func (c *Children) Reap() {
+func (c *Reaper) Reap() {
 	ended := make(chan os.Signal, 1)
 	signal.Notify(ended, syscall.SIGCHLD)
 	for range ended {
@@ -51,7 +51,7 @@ func (c *Children) Reap() {
 }
 
 // reapOne waits for one inherited process that has ended, if there is one.
-func (c *Children) reapOne() bool {
+func (c *Reaper) reapOne() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	pid := ended()

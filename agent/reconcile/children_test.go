@@ -10,7 +10,7 @@ import (
 )
 
 func TestAProcessThatSomebodyWaitsForIsNotReaped(t *testing.T) {
-	var c Children
+	var c Reaper
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", "exit 3")
 	require.NoError(t, c.Start(cmd))
 	require.Eventually(t, func() bool { return ended() == cmd.Process.Pid }, 10*time.Second, time.Millisecond)
@@ -22,7 +22,7 @@ func TestAProcessThatSomebodyWaitsForIsNotReaped(t *testing.T) {
 }
 
 func TestAnInheritedProcessIsReaped(t *testing.T) {
-	var c Children
+	var c Reaper
 	cmd := exec.CommandContext(t.Context(), "true")
 	require.NoError(t, cmd.Start()) // nobody is known to wait for it
 	require.Eventually(t, func() bool { return ended() == cmd.Process.Pid }, 10*time.Second, time.Millisecond)

@@ -82,7 +82,7 @@ func (a *Executor) do(ctx context.Context, action plan.Action, view plan.State) 
 		// The virtual machine ends as well. Otherwise a reset that hangs in it could take effect later.
 		return a.sequence(ctx, node, []string{"stop_app"}, []string{"reset"}, []string{"stop"})
 	}
-	asked, err := other(view, action.Node)
+	asked, err := memberToAsk(view, action.Node)
 	if err != nil {
 		return err
 	}
@@ -133,9 +133,9 @@ func (a *Executor) sequence(ctx context.Context, node string, commands ...[]stri
 	return nil
 }
 
-// other is a member to send a command to. It prefers members other than the action's own node, and then those
+// memberToAsk is a member to send a command to. It prefers members other than the action's own node, and then those
 // that serve.
-func other(view plan.State, node plan.NodeName) (string, error) {
+func memberToAsk(view plan.State, node plan.NodeName) (string, error) {
 	best, rank := "", 0
 	for _, n := range view.Nodes {
 		r := 0

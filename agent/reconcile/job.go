@@ -48,7 +48,7 @@ type job struct {
 // returns nil when all is as desired, and an error if something is refused or makes no progress. A job keeps
 // nothing between two runs, so it can be killed and run again at any time.
 func RunJob(ctx context.Context, desired plan.Desired, cookie string, log *slog.Logger) error {
-	var children Children
+	var children Reaper
 	go children.Reap()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -73,18 +73,18 @@ func RunJob(ctx context.Context, desired plan.Desired, cookie string, log *slog.
 func (j *job) converge(ctx context.Context) (plan.State, error) {
 	l := &Loop{
 		Observer: j.observer, Actor: j.executor, Log: j.log,
-		Desired: func() plan.Desired { return j.desired },
-		Doing:   func(action plan.Action) { j.progress.step(action.String()) },
+		Desired:  func() plan.Desired { return j.desired },
+		OnAction: func(action plan.Action) { j.progress.step(action.String()) },
 	}
-	l.Decided = func(d plan.Decision) {
-		j.report(JobStatus{Waiting: Waits(d.Waiting), Refusals: d.Refusals})
-		j.progress.copied(l.Seen.Copied(d.Waiting))
+	l.OnDecision = func(d plan.Decision) {
+		j.report(JobStatus{Waiting: describeWaits(d.Waiting), Refusals: d.Refusals})
+		j.progress.copied(l.State.Copied(d.Waiting))
 	}
 	decision, err := l.Run(ctx)
 	if err == nil && len(decision.Refusals) > 0 {
 		err = errRefused
 	}
-	return l.Seen, err
+	return l.State, err
 }
 
 // report replaces the job's status in one step.

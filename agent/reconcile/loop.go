@@ -14,9 +14,9 @@ const (
 	// shortestPause is the time between two looks while there is nothing to do but wait, and after an action
 	// that failed.
 	shortestPause = 500 * time.Millisecond
-	// pauseForLook limits how much of the time is spent on looking: the longer a look takes, the longer the
+	// observeShare limits how much of the time is spent on looking: the longer a look takes, the longer the
 	// pause after it, up to longestPause.
-	pauseForLook = 2
+	observeShare = 2
 	// waitShare and longestPause make the pause grow while the same thing is waited for. Otherwise many agents
 	// that wait for the same node would slow it down.
 	waitShare    = 20
@@ -26,7 +26,7 @@ const (
 // pause is how long to wait between two looks, by how long a look takes and how long the same has been waited
 // for.
 func pause(looked, waited time.Duration) time.Duration {
-	return max(shortestPause, min(max(pauseForLook*looked, waited/waitShare), longestPause))
+	return max(shortestPause, min(max(observeShare*looked, waited/waitShare), longestPause))
 }
 
 // Observer looks at the cluster.
@@ -48,14 +48,14 @@ type Loop struct {
 	Actor    Actor
 	// Desired is asked before every decision: it may change with time.
 	Desired func() plan.Desired
-	// Decided, if not nil, is called with every decision.
-	Decided func(plan.Decision)
-	// Doing, if not nil, is called with every action before it is done.
-	Doing func(plan.Action)
-	Log   *slog.Logger
+	// OnDecision, if not nil, is called with every decision.
+	OnDecision func(plan.Decision)
+	// OnAction, if not nil, is called with every action before it is done.
+	OnAction func(plan.Action)
+	Log      *slog.Logger
 
-	// Seen is what the last decision was about.
-	Seen plan.State
+	// State is what the last decision was about.
+	State plan.State
 
 	// reported is the last decision that was logged, and since when it has been the same.
 	reported string
@@ -70,16 +70,16 @@ func (l *Loop) Run(ctx context.Context, last ...plan.Verb) (plan.Decision, error
 	for {
 		start := time.Now()
 		view, decision := l.decide(ctx)
-		l.Seen = view
+		l.State = view
 		looked := time.Since(start)
 		if err := context.Cause(ctx); err != nil {
 			return plan.Decision{}, err
 		}
-		l.tell(decision)
+		l.logDecision(decision)
 		if decision.Done() || len(decision.Actions) == 0 && len(decision.Waiting) == 0 {
 			return decision, nil
 		}
-		progress, finished := l.carryOut(ctx, decision.Actions, view, last)
+		progress, finished := l.execute(ctx, decision.Actions, view, last)
 		if finished {
 			return decision, nil
 		}
@@ -105,22 +105,22 @@ func (l *Loop) decide(ctx context.Context) (plan.State, plan.Decision) {
 		return view, decision
 	}
 	if len(decision.Actions) == 0 && len(decision.Refusals) == 0 && len(decision.Waiting) > 0 &&
-		!slices.ContainsFunc(decision.Waiting, func(c plan.Condition) bool { return !aboutNodes[c.Predicate] }) {
+		!slices.ContainsFunc(decision.Waiting, func(c plan.Condition) bool { return !nodePredicates[c.Predicate] }) {
 		return view, decision
 	}
 	view = l.Observer.Look(ctx)
 	return view, plan.Plan(view, l.Desired())
 }
 
-// aboutNodes are the conditions for which a glance at the nodes is enough.
-var aboutNodes = map[plan.Predicate]bool{plan.Serves: true, plan.ClusterServes: true, plan.NotStopping: true,
+// nodePredicates are the conditions for which a glance at the nodes is enough.
+var nodePredicates = map[plan.Predicate]bool{plan.Serves: true, plan.ClusterServes: true, plan.NotStopping: true,
 	plan.DataKnown: true, plan.PeersSeeStopped: true}
 
-// carryOut does actions in order, each after a fresh look at what it needs. After one that is not right any
+// execute does actions in order, each after a fresh look at what it needs. After one that is not right any
 // more or that fails, it goes on only with other queues. Progress tells whether to look again at once: there
 // were actions and all were done, or things have changed, though not twice in a row. Finished tells that one
 // of the last verbs was done.
-func (l *Loop) carryOut(
+func (l *Loop) execute(
 	ctx context.Context, actions []plan.Action, view plan.State, last []plan.Verb,
 ) (progress, finished bool) {
 	if len(actions) == 0 {
@@ -148,8 +148,8 @@ func (l *Loop) carryOut(
 		}
 		l.changed = false
 		l.Log.Info(action.String())
-		if l.Doing != nil {
-			l.Doing(action)
+		if l.OnAction != nil {
+			l.OnAction(action)
 		}
 		if err := l.Actor.Do(ctx, action, view); err != nil {
 			l.Log.Warn("action failed", "action", action.String(), "error", err)
@@ -192,14 +192,14 @@ func (l *Loop) transfer(ctx context.Context, actions []plan.Action, view plan.St
 	}
 }
 
-// tell logs what is waited for and what is refused, when that changes.
-func (l *Loop) tell(decision plan.Decision) {
-	if l.Decided != nil {
-		l.Decided(decision)
+// logDecision logs what is waited for and what is refused, when that changes.
+func (l *Loop) logDecision(decision plan.Decision) {
+	if l.OnDecision != nil {
+		l.OnDecision(decision)
 	}
 	text := ""
 	if len(decision.Waiting) > 0 && len(decision.Actions) == 0 {
-		text = "waiting: " + Waits(decision.Waiting)
+		text = "waiting: " + describeWaits(decision.Waiting)
 	}
 	for _, refusal := range decision.Refusals {
 		text += "\nrefused: " + refusal.Text()
@@ -215,8 +215,8 @@ func (l *Loop) tell(decision plan.Decision) {
 	}
 }
 
-// Waits says what is waited for.
-func Waits(conditions []plan.Condition) string {
+// describeWaits says what is waited for.
+func describeWaits(conditions []plan.Condition) string {
 	const shown = 3
 	text := ""
 	for i, c := range conditions {

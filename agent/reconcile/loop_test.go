@@ -133,7 +133,7 @@ func TestWaitingForNodesTakesAGlanceOnly(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	l := w.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1})
 	told := 0
-	l.Decided = func(d plan.Decision) {
+	l.OnDecision = func(d plan.Decision) {
 		assert.NotEmpty(t, d.Waiting)
 		if told++; told == 2 {
 			cancel()
@@ -154,7 +154,7 @@ func TestWaitingLeavesPauses(t *testing.T) {
 		defer cancel()
 		const most = 21 // every half second
 		l := w.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1})
-		l.Decided = func(plan.Decision) {
+		l.OnDecision = func(plan.Decision) {
 			if w.glances > most {
 				cancel()
 			}

@@ -234,9 +234,9 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 		ready = append(ready, lb.ready...)
 	}
 	c.LoadBalancer = c.LoadBalancers[0]
-	at, partial := places[args.Topology.FormationHostName()], len(args.Found.Unreachable) > 0
+	at, partial := places[args.Topology.ReconcileJobHostName()], len(args.Found.Unreachable) > 0
 	// Another reconcile job would wait for nodes that are unreachable.
-	c.ReconcileJob, err = at.newReconcileJob(ctx, name(topology.FormationHost),
+	c.ReconcileJob, err = at.newReconcileJob(ctx, name(topology.ReconcileJobHost),
 		append(ignoreChangesIf(partial, slices.Clip(at.resource)), joined)...)
 	if err != nil {
 		return err
@@ -244,7 +244,7 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 	formed := created(c.ReconcileJob)
 	if !partial {
 		formed = at.await(ctx, c.ReconcileJob, goal{
-			container: args.Topology.FormationContainerName(), job: true,
+			container: args.Topology.ReconcileJobName(), job: true,
 			failure: "The cluster's members do not match the stack's nodes.",
 		})
 	}

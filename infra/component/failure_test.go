@@ -21,7 +21,7 @@ func TestFailureNamesTheNodeAndShowsItsLog(t *testing.T) {
 	}}
 
 	message := failure(t.Context(), docker.Client(), "rabbit2 did not become a running member",
-		cluster.ContainerName(cluster.Nodes[1]), cluster.MembershipContainerName(cluster.Nodes[1]))
+		cluster.ContainerName(cluster.Nodes[1]), cluster.JoinJobName(cluster.Nodes[1]))
 	assert.Contains(t, message, "rabbit2 did not become a running member")
 	assert.Contains(t, message, "    bad_key is not a setting\n    stopped\n")
 	assert.Contains(t, message, "run `pulumi up` again")

@@ -31,10 +31,10 @@ func newJoinJob(
 	if n.TLSVolume != nil {
 		files = append(files, args.TLS.tlsFiles(cluster, args.node)...)
 	}
-	job := args.agentJob(cluster.MembershipContainerName(args.node),
-		topology.MembershipHost(args.node), desired, files)
+	job := args.agentJob(cluster.JoinJobName(args.node),
+		topology.JoinJobHost(args.node), desired, files)
 	job.Volumes = tlsMount(n.TLSVolume)
-	job.Labels = args.containerLabels(topology.RoleMembership, args.Found.MembershipGeneration(cluster, args.node),
+	job.Labels = args.containerLabels(topology.RoleJoinJob, args.Found.JoinJobGeneration(cluster, args.node),
 		labels{topology.LabelNode: pulumi.String(args.node.Name), topology.LabelNodeContainer: n.Container.ID()})
 	return args.newContainer(ctx, name, job, nil, opts...)
 }
@@ -51,10 +51,10 @@ func (at *dockerHost) newReconcileJob(
 	desired := plan.Desired{
 		Scope: plan.ScopeReconcile, Nodes: preflight.Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
 	}
-	job := at.agentJob(cluster.FormationContainerName(), topology.FormationHost, desired,
+	job := at.agentJob(cluster.ReconcileJobName(), topology.ReconcileJobHost, desired,
 		at.TLS.reconcileFiles(cluster))
-	job.Labels = at.containerLabels(topology.RoleFormation,
-		at.Found.FormationGeneration(cluster), nil)
+	job.Labels = at.containerLabels(topology.RoleReconcileJob,
+		at.Found.ReconcileJobGeneration(cluster), nil)
 	// One that may be on another host must not work beside its successor, and has nothing to hand over.
 	return at.newContainer(ctx, name, job, nil, append(opts, pulumi.DeleteBeforeReplace(true))...)
 }

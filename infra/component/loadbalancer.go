@@ -71,7 +71,7 @@ func newLoadBalancer(
 	lb.ready = []pulumi.ResourceArrayOutput{
 		args.await(ctx, lb.Container, goal{container: haproxy, failure: "HAProxy did not start."}),
 		args.await(ctx, lb.ConfigJob, goal{
-			container: args.balancer.ConfigContainerName(), job: true, subject: haproxy,
+			container: args.balancer.ConfigJobName(), job: true, subject: haproxy,
 			failure: "The load balancer did not take its configuration.",
 		}),
 	}
@@ -128,7 +128,7 @@ func (lb *LoadBalancer) newConfigJob(
 	if cluster.NeedsTLSBetweenHosts() {
 		uploads = append(uploads, publicFile(AuthorityPath, args.TLS.Authority))
 	}
-	container := lb.container(args, image, topology.RoleLoadBalancerConfig, args.balancer.ConfigContainerName(),
+	container := lb.container(args, image, topology.RoleLoadBalancerConfig, args.balancer.ConfigJobName(),
 		args.Found.ConfigJobGeneration(args.balancer))
 	container.Entrypoints = pulumi.ToStringArray([]string{"sh", ConfigScriptPath})
 	container.Uploads = uploads

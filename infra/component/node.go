@@ -89,11 +89,11 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	if n.Container, err = newNodeContainer(ctx, name, args, n, takeOut, inside, dependsOn); err != nil {
 		return nil, err
 	}
-	if n.JoinJob, err = newJoinJob(ctx, name+topology.MembershipSuffix, args, n, inside); err != nil {
+	if n.JoinJob, err = newJoinJob(ctx, name+topology.JoinJobSuffix, args, n, inside); err != nil {
 		return nil, err
 	}
 	n.ready = args.await(ctx, n.JoinJob, goal{
-		container: args.Topology.MembershipContainerName(args.node), job: true,
+		container: args.Topology.JoinJobName(args.node), job: true,
 		subject: args.Topology.ContainerName(args.node),
 		failure: args.node.Name + " did not become a running member of the cluster.",
 		rerun:   replaced.Load, // `pulumi up --target` replaces the node without its job
@@ -127,7 +127,7 @@ func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
 			return err
 		}
 	}
-	job := cluster.MembershipContainerName(a.node) // which must not act on the node meanwhile
+	job := cluster.JoinJobName(a.node) // which must not act on the node meanwhile
 	if _, err := stopContainer(ctx, old, job, a.Topology.Stack, a.owner); err != nil {
 		return err
 	}

@@ -83,7 +83,7 @@ func newTLSVolume(
 	if !args.Topology.HasTLS() {
 		return nil, nil
 	}
-	return args.newVolume(ctx, name, args.Topology.TLSVolumeName(args.node), topology.RoleMembership, nil, opts...)
+	return args.newVolume(ctx, name, args.Topology.TLSVolumeName(args.node), topology.RoleJoinJob, nil, opts...)
 }
 
 // tlsMount mounts that volume.
@@ -114,12 +114,12 @@ func (a *TLSArgs) tlsFiles(cluster *topology.Cluster, node topology.Node) docker
 
 // reconcileFiles are the files by which the reconcile job recognises nodes, and reaches those on other hosts.
 func (a *TLSArgs) reconcileFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
-	files := a.interNodeFiles(topology.FormationHost)
+	files := a.interNodeFiles(topology.ReconcileJobHost)
 	if a == nil || !cluster.HasHosts() {
 		return files
 	}
 	return append(files, publicFile(topology.UploadedAuthorityPath, a.Authority),
-		file(topology.UploadedReachPath, render.Reach(cluster, cluster.FormationHostName())))
+		file(topology.UploadedReachPath, render.Reach(cluster, cluster.ReconcileJobHostName())))
 }
 
 // interNodeFiles are the files with which those at a host name talk to nodes as nodes do; none if nodes do so
@@ -253,7 +253,7 @@ func certifiedPeers(cluster *topology.Cluster) []string {
 	if !cluster.TLSInterNode {
 		return nil
 	}
-	hosts := []string{topology.FormationHost}
+	hosts := []string{topology.ReconcileJobHost}
 	for _, n := range cluster.Nodes {
 		hosts = append(hosts, n.Name)
 	}

@@ -19,8 +19,8 @@ func TestJobsAtWorkThatMayDoHarmAreKilled(t *testing.T) {
 		role  string
 		state container.ContainerState
 	}{
-		{topology.RoleFormation, container.StateRunning}, {topology.RoleFormation, container.StateExited},
-		{topology.RoleMembership, container.StateRunning}, {"formation", container.StateRunning},
+		{topology.RoleReconcileJob, container.StateRunning}, {topology.RoleReconcileJob, container.StateExited},
+		{topology.RoleJoinJob, container.StateRunning}, {"formation", container.StateRunning},
 	} {
 		docker.Containers = append(docker.Containers, container.Summary{
 			ID: c.role + "-" + string(c.state), State: c.state,
@@ -29,14 +29,14 @@ func TestJobsAtWorkThatMayDoHarmAreKilled(t *testing.T) {
 	}
 	found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
 	require.NoError(t, err)
-	require.NoError(t, found.AbandonFormation(t.Context(), docker.Group()))
+	require.NoError(t, found.CancelReconcile(t.Context(), docker.Group()))
 	assert.ElementsMatch(t, []string{"reconcile-running", "formation-running"}, docker.Killed)
 }
 
 func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	cluster := three(t)
-	join, reconcile := Place{"", cluster.MembershipContainerName(cluster.Nodes[0])},
-		Place{"", cluster.FormationContainerName()}
+	join, reconcile := Place{"", cluster.JoinJobName(cluster.Nodes[0])},
+		Place{"", cluster.ReconcileJobName()}
 	healthy := func() *LiveState {
 		done := Container{ID: "id", Generation: "3", Succeeded: true}
 		f := &LiveState{
@@ -79,7 +79,7 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	} {
 		f := healthy()
 		test.change(f)
-		assert.Equal(t, test.join, f.MembershipGeneration(cluster, cluster.Nodes[0]), name)
-		assert.Equal(t, test.reconcile, f.FormationGeneration(cluster), name)
+		assert.Equal(t, test.join, f.JoinJobGeneration(cluster, cluster.Nodes[0]), name)
+		assert.Equal(t, test.reconcile, f.ReconcileJobGeneration(cluster), name)
 	}
 }

@@ -14,12 +14,12 @@ import (
 // containerNames are the names of the stack's containers on a host, each with what it is.
 func containerNames(cluster *topology.Cluster, host string) map[string]string {
 	names := map[string]string{}
-	if host == cluster.FormationHostName() {
-		names[cluster.FormationContainerName()] = "the reconcile job"
+	if host == cluster.ReconcileJobHostName() {
+		names[cluster.ReconcileJobName()] = "the reconcile job"
 	}
 	for _, b := range balancersOn(cluster, host) {
 		names[b.ContainerName()] = "the load balancer"
-		names[b.ConfigContainerName()] = "the load balancer's configuration"
+		names[b.ConfigJobName()] = "the load balancer's configuration"
 		if cluster.VirtualAddress != "" {
 			names[b.KeepalivedContainerName()] = "keepalived"
 		}
@@ -29,7 +29,7 @@ func containerNames(cluster *topology.Cluster, host string) map[string]string {
 		if n.Host == host {
 			names[cluster.TrialContainerName()] = "the trial"
 			names[cluster.ContainerName(n)] = "node " + n.Name
-			names[cluster.MembershipContainerName(n)] = "the join job of node " + n.Name
+			names[cluster.JoinJobName(n)] = "the join job of node " + n.Name
 		}
 	}
 	return names

@@ -91,21 +91,21 @@ func problems(decision plan.Decision) []string {
 	return texts
 }
 
-// FormationGeneration is the generation of the reconcile job: see jobGeneration.
-func (f *LiveState) FormationGeneration(cluster *topology.Cluster) string {
-	return f.jobGeneration(Place{cluster.FormationHostName(), cluster.FormationContainerName()},
+// ReconcileJobGeneration is the generation of the reconcile job: see jobGeneration.
+func (f *LiveState) ReconcileJobGeneration(cluster *topology.Cluster) string {
+	return f.jobGeneration(Place{cluster.ReconcileJobHostName(), cluster.ReconcileJobName()},
 		f.hasWork(plan.Desired{Scope: plan.ScopeReconcile, Nodes: Nodes(cluster.Nodes), Users: cluster.ManagedUsers()}))
 }
 
-// MembershipGeneration is the generation of a node's join job: see jobGeneration.
-func (f *LiveState) MembershipGeneration(cluster *topology.Cluster, n topology.Node) string {
-	return f.jobGeneration(Place{n.Host, cluster.MembershipContainerName(n)},
+// JoinJobGeneration is the generation of a node's join job: see jobGeneration.
+func (f *LiveState) JoinJobGeneration(cluster *topology.Cluster, n topology.Node) string {
+	return f.jobGeneration(Place{n.Host, cluster.JoinJobName(n)},
 		f.hasWork(plan.Desired{Scope: plan.ScopeJoin, Self: plan.NodeName(n.NodeName()), Nodes: Nodes(cluster.Nodes)}))
 }
 
 // ConfigJobGeneration is the generation of the job that configures a load balancer: see jobGeneration.
 func (f *LiveState) ConfigJobGeneration(b topology.Balancer) string {
-	return f.jobGeneration(Place{b.Host, b.ConfigContainerName()}, false)
+	return f.jobGeneration(Place{b.Host, b.ConfigJobName()}, false)
 }
 
 // hasWork reports whether the planner has something to do, to wait for or to refuse in a scope. An election

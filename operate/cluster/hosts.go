@@ -24,9 +24,9 @@ func places(outputs topology.Outputs) map[string]string {
 			places[name] = host
 		}
 	}
-	add(outputs.FormationHost, outputs.Formation)
+	add(outputs.ReconcileJobHost, outputs.ReconcileJob)
 	for _, n := range outputs.Nodes {
-		add(n.Host, n.Container, n.Membership)
+		add(n.Host, n.Container, n.JoinJob)
 	}
 	for _, b := range outputs.AllLoadBalancers() {
 		add(b.Host, b.Container, b.Config, b.Keepalived)

@@ -60,7 +60,7 @@ func observeStatus(
 		return nil
 	})
 	group.Go(func() (err error) {
-		status.Deployed = c.Outputs().Formation != ""
+		status.Deployed = c.Outputs().ReconcileJob != ""
 		status.Helpers, err = observeHelpers(groupCtx, c)
 		return err
 	})

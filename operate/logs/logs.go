@@ -36,7 +36,7 @@ func Containers(outputs topology.Outputs, node string) ([]string, error) {
 	for _, n := range outputs.Nodes {
 		if node == "" || node == n.Name {
 			add(n.Container)
-			add(n.Membership)
+			add(n.JoinJob)
 		}
 	}
 	switch {
@@ -45,7 +45,7 @@ func Containers(outputs topology.Outputs, node string) ([]string, error) {
 	case node != "":
 		return names, nil
 	}
-	add(outputs.Formation)
+	add(outputs.ReconcileJob)
 	for _, balancer := range outputs.AllLoadBalancers() {
 		add(balancer.Container)
 		add(balancer.Config)

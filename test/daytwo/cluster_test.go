@@ -140,7 +140,7 @@ func TestUpgrade(t *testing.T) {
 	})
 	began := time.Now()
 	c := open(t, s.MustUp())
-	log, err := c.Logs(t.Context(), (&topology.Cluster{Stack: s.Name}).FormationContainerName(),
+	log, err := c.Logs(t.Context(), (&topology.Cluster{Stack: s.Name}).ReconcileJobName(),
 		began, time.Now())
 	require.NoError(t, err)
 	require.Contains(t, log, "enable the stable feature flags", "the image enables none by itself")

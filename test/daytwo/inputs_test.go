@@ -139,9 +139,9 @@ func halfDeletedQueue(t *testing.T, s *three) {
 // the next deployment brings everything back.
 func jobsPruned(t *testing.T, s *three) {
 	outputs := s.c.Outputs()
-	jobs := []string{outputs.Formation, outputs.LoadBalancer.Config}
+	jobs := []string{outputs.ReconcileJob, outputs.LoadBalancer.Config}
 	for _, node := range outputs.Nodes {
-		jobs = append(jobs, node.Membership)
+		jobs = append(jobs, node.JoinJob)
 	}
 	for _, name := range jobs {
 		require.NoError(t, s.Docker.Remove(t.Context(), name))

@@ -62,7 +62,7 @@ func classicKeptEmpty(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 func classicComesLate(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 	queue := traffic.Queue{Name: "comes-late", Type: "classic", Node: "rabbit@rabbit5"}
 	declared := make(chan error, 1)
-	works := s.FormationWorks(0)
+	works := s.ReconcileJobRuns(0)
 	go func() {
 		<-works
 		declared <- queue.Declare(t.Context(), c)

@@ -358,7 +358,7 @@ func (f *Fake) inspect(r *http.Request) (any, error) {
 		return nil, errdefs.ErrNotFound
 	default:
 		state.Exited = slices.ContainsFunc(
-			[]string{topology.MembershipSuffix, topology.ConfigSuffix, topology.FormationHost},
+			[]string{topology.JoinJobSuffix, topology.ConfigSuffix, topology.ReconcileJobHost},
 			func(job string) bool { return strings.HasSuffix(name, job) })
 	}
 	status := container.StateRunning

@@ -147,14 +147,14 @@ func (s *Stack) KilledUp(after time.Duration) (killed bool) {
 // KilledUpAtWork is KilledUp a while after the deployment has started its reconcile job.
 func (s *Stack) KilledUpAtWork(after time.Duration) (killed bool) {
 	s.t.Helper()
-	return s.killedUp(s.FormationWorks(after))
+	return s.killedUp(s.ReconcileJobRuns(after))
 }
 
-// FormationWorks returns a channel that is closed a while after the next deployment has started its
+// ReconcileJobRuns returns a channel that is closed a while after the next deployment has started its
 // reconcile job.
-func (s *Stack) FormationWorks(after time.Duration) <-chan time.Time {
+func (s *Stack) ReconcileJobRuns(after time.Duration) <-chan time.Time {
 	s.t.Helper()
-	name := (&topology.Cluster{Stack: s.Cluster}).FormationContainerName()
+	name := (&topology.Cluster{Stack: s.Cluster}).ReconcileJobName()
 	before, err := s.Docker.Inspect(s.t.Context(), name)
 	require.NoError(s.t, err)
 	moment := make(chan time.Time)

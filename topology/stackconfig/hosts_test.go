@@ -33,14 +33,14 @@ func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
 	}, c.Nodes)
 	assert.Equal(t, []string{"h1", "h3"}, c.LoadBalancerHosts)
 	assert.Equal(t, "192.0.2.3", c.PublishAddress("h3"))
-	assert.Equal(t, "h1", c.FormationHostName())
+	assert.Equal(t, "h1", c.ReconcileJobHostName())
 	assert.Equal(t, map[string]string{"rabbit1": "192.0.2.1", "rabbit3": "192.0.2.4"},
 		c.ForeignNames("h3"))
 
 	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h3": "192.0.2.3"}, c.BalancersFrom("h1"))
 	b := c.Balancers()[1]
 	assert.Equal(t, "warren-dev-haproxy-h3", b.ContainerName())
-	assert.Equal(t, "warren-dev-haproxy-h3-config", b.ConfigContainerName())
+	assert.Equal(t, "warren-dev-haproxy-h3-config", b.ConfigJobName())
 	assert.Contains(t, render.HAProxyConf(b, sampleSecrets), "server rabbit1 192.0.2.1:5672 check")
 	assert.Contains(t, render.HAProxyConf(b, sampleSecrets), "server rabbit2 rabbit2:5672 check",
 		"on its own host by name")

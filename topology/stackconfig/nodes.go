@@ -32,7 +32,7 @@ var nodePattern = regexp.MustCompile(`^[a-z]([a-z0-9-]*[a-z0-9])?$`)
 var reservedNames = map[string]string{
 	topology.LoadBalancerHost:   "the load balancer",
 	topology.BalancerConfigHost: "the job that gives HAProxy its configuration",
-	topology.FormationHost:      "the reconcile job",
+	topology.ReconcileJobHost:   "the reconcile job",
 	topology.TrialHost:          "the trial",
 	topology.PrometheusHost:     "Prometheus",
 	topology.AlertmanagerHost:   "Alertmanager",
@@ -50,7 +50,7 @@ var reservedNames = map[string]string{
 // derivedSuffixes are the endings by which other things are named after a node. A node whose name has one
 // could be taken for what belongs to another node.
 var derivedSuffixes = []struct{ text, of string }{
-	{topology.MembershipSuffix, "join jobs"},
+	{topology.JoinJobSuffix, "join jobs"},
 	{topology.VolumeSuffix, "volumes"},
 	{topology.MinoritySuffix, "servers in haproxy.cfg"},
 }
@@ -98,7 +98,7 @@ func checkNodeName(c checker, n topology.Node) {
 		c.add(is+", which is no host name", nameRemedy)
 		return
 	}
-	if host := topology.MembershipHost(n); len(host) > maxHostName {
+	if host := topology.JoinJobHost(n); len(host) > maxHostName {
 		c.add(fmt.Sprintf("has %d letters, and the host name %s would have %d", len(n.Name), host, len(host)),
 			fmt.Sprintf("use at most %d letters", maxHostName-len(host)+len(n.Name)))
 	}

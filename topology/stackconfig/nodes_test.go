@@ -28,15 +28,15 @@ func TestAcceptedNamesCollideNowhere(t *testing.T) {
 		if err != nil {
 			return
 		}
-		hosts := []string{topology.LoadBalancerHost, topology.FormationHost, "localhost"}
+		hosts := []string{topology.LoadBalancerHost, topology.ReconcileJobHost, "localhost"}
 		balancer := c.Balancers()[0]
 		containers := []string{
-			balancer.ContainerName(), balancer.ConfigContainerName(), c.FormationContainerName(),
+			balancer.ContainerName(), balancer.ConfigJobName(), c.ReconcileJobName(),
 		}
 		volumes := []string{balancer.VolumeName()}
 		for _, n := range c.Nodes {
-			hosts = append(hosts, n.Name, topology.MembershipHost(n))
-			containers = append(containers, c.ContainerName(n), c.MembershipContainerName(n))
+			hosts = append(hosts, n.Name, topology.JoinJobHost(n))
+			containers = append(containers, c.ContainerName(n), c.JoinJobName(n))
 			volumes = append(volumes, c.VolumeName(n))
 		}
 		for _, names := range [][]string{hosts, containers, volumes, serversOf(c)} {

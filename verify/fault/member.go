@@ -201,14 +201,14 @@ func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 // runJoinJob runs the node's join job again, unless it was pruned. After a loss of data, the cluster remembers the
 // node's replicas until that job has seen them back, and the next deployment would have work to do.
 func runJoinJob(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	if state, err := c.State(ctx, node.Membership); err != nil || state != container.StateExited {
+	if state, err := c.State(ctx, node.JoinJob); err != nil || state != container.StateExited {
 		return err
 	}
-	if err := c.Start(ctx, node.Membership); err != nil {
+	if err := c.Start(ctx, node.JoinJob); err != nil {
 		return err
 	}
 	return await(ctx, bootTimeout, func(ctx context.Context) error {
-		state, err := c.State(ctx, node.Membership)
+		state, err := c.State(ctx, node.JoinJob)
 		if err == nil && state != container.StateExited {
 			err = fmt.Errorf("the join job of %s is %s", node.Name, state)
 		}

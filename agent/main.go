@@ -1,5 +1,5 @@
-// Command agent runs in the containers of a stack: it starts, watches and stops a node, and does the jobs of a
-// deployment. It is one static binary without dependencies, and works in every image that has RabbitMQ.
+// Command agent runs in the containers of a stack: it starts, watches and stops a node, and does the jobs of
+// a deployment. It is one static binary without dependencies, and works in every image that has RabbitMQ.
 package main
 
 import (

@@ -163,9 +163,9 @@ func TestNodesThatTalkOverTLS(t *testing.T) {
 }
 
 // uploadedTo are the certificate with its key that a node shows to others, and that of the authority.
-func uploadedTo(t *testing.T, membership pulumitest.Resource) (certificate, authority string) {
+func uploadedTo(t *testing.T, job pulumitest.Resource) (certificate, authority string) {
 	t.Helper()
-	for _, upload := range pulumitest.Array(membership.Inputs["uploads"]) {
+	for _, upload := range pulumitest.Array(job.Inputs["uploads"]) {
 		fields := upload.ObjectValue()
 		switch fields["file"].StringValue() {
 		case topology.UploadedInterNodePath:

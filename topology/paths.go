@@ -69,8 +69,6 @@ const (
 
 	// HAProxyConfFolder is the folder of HAProxy's configuration.
 	HAProxyConfFolder = "/usr/local/etc/haproxy"
-	// HAProxyConfPath is where HAProxy reads its configuration from.
-	HAProxyConfPath = HAProxyConfFolder + "/haproxy.cfg"
 
 	// LoadBalancerPath is where the volume is mounted that connects HAProxy with the container that has its
 	// configuration.

@@ -28,21 +28,21 @@ func (d data) identityFile() string { return filepath.Join(d.home, "warren-node.
 // serial is the file in which RabbitMQ counts its boots.
 func (d data) serial() string { return filepath.Join(d.folder(), "rabbit_serial") }
 
-// exist tells whether the volume holds files of a node. What can't be read counts as such.
+// exist reports whether the volume holds files of a node. What can't be read counts as such.
 func (d data) exist() bool {
 	entries, err := os.ReadDir(d.folder())
 	return len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
-// initialized tells whether the files may hold something. They do once RabbitMQ has written the number that it
-// gives each of its boots: that is after it has joined or founded a cluster, and before it takes clients. See
-// the boot step guid_generator in RabbitMQ's rabbit.erl. That file is not enough: until the next boot, it is
-// missing after a move from Mnesia to Khepri. But then the node has been up.
+// initialized reports whether the files may hold something. They do once RabbitMQ has written the number that
+// it gives each of its boots: that is after it has joined or founded a cluster, and before it takes clients.
+// See the boot step guid_generator in RabbitMQ's rabbit.erl. That file is not enough: until the next boot, it
+// is missing after a move from Mnesia to Khepri. But then the node has been up.
 func (d data) initialized() bool {
 	return d.exist() && (!missing(d.serial()) || !missing(d.identityFile()))
 }
 
-// wereReset tells whether the files are what `rabbitmqctl reset` has left of a node that was up. A reset
+// wereReset reports whether the files are what `rabbitmqctl reset` has left of a node that was up. A reset
 // deletes the number of the boots, but so does a move from Mnesia to Khepri. In series that can move, the
 // message stores must be gone too, as they are after a reset with Mnesia.
 func (d data) wereReset() bool {
@@ -53,7 +53,7 @@ func (d data) wereReset() bool {
 	return !series.CanMoveToKhepri() || missing(filepath.Join(d.folder(), "msg_stores"))
 }
 
-// missing tells whether a file is certainly not there.
+// missing reports whether a file is certainly not there.
 func missing(file string) bool {
 	_, err := os.Stat(file)
 	return errors.Is(err, fs.ErrNotExist)

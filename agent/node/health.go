@@ -72,8 +72,8 @@ func (a *Agent) listenUntilItFails(ctx context.Context) error {
 	}
 }
 
-// probeSilentNode tries to connect to a node that has stopped sending pulses, until ctx ends. Silence alone does
-// not count against a node.
+// probeSilentNode tries to connect to a node that has stopped sending pulses, until ctx ends. Silence alone
+// does not count against a node.
 func (a *Agent) probeSilentNode(ctx context.Context) {
 	const interval = time.Second
 	for wait.Sleep(ctx, interval) == nil {
@@ -93,8 +93,8 @@ func (a *Agent) probeSilentNode(ctx context.Context) {
 	}
 }
 
-// awaitLoadBalancers waits until the load balancers know that the node stops, and send it no new clients. They
-// ask several times a second. The wait has a limit, because a load balancer may be gone.
+// awaitLoadBalancers waits until the load balancers know that the node stops, and send it no new clients.
+// They ask several times a second. The wait has a limit, because a load balancer may be gone.
 func (a *Agent) awaitLoadBalancers(ctx context.Context) {
 	const (
 		limit    = 3 * time.Second

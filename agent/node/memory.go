@@ -30,7 +30,7 @@ func lasting(from *time.Time, so bool, at time.Time) time.Duration {
 	return at.Sub(*from)
 }
 
-// Quiet tells whether the node has been silent for so long that it should be asked whether it answers a
+// Quiet reports whether the node has been silent for so long that it should be asked whether it answers a
 // client: more than half of what is tolerated.
 func (m *pulseTracker) Quiet(now time.Time) bool {
 	return m.seen.Pulse != nil && now.Sub(m.last) > m.seen.Pulse.timeout()/2

@@ -58,14 +58,14 @@ type Agent struct {
 
 	health     health
 	agentCheck *agentCheckHandler
-	// up tells that RabbitMQ has come up since it was started.
+	// up reports that RabbitMQ has come up since it was started.
 	up atomic.Bool
 
 	mu sync.Mutex
 	// stopping are the other nodes that have said, since this one was told to stop, that they were told so
 	// too.
 	stopping map[plan.NodeName]bool
-	// othersBoot tells whether another node boots, as far as is known since this one was told to stop.
+	// othersBoot reports whether another node boots, as far as is known since this one was told to stop.
 	othersBoot atomic.Bool
 }
 

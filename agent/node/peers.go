@@ -16,8 +16,8 @@ import (
 const electionInterval = 5 * time.Second
 
 // exportClusterMetrics exports the metrics of the whole cluster while this agent is the first seed whose node
-// is up, until ctx ends. One agent is enough, and listing many queues costs the nodes much. Agents that are cut
-// off from each other may both export; the alerts aggregate over them.
+// is up, until ctx ends. One agent is enough, and listing many queues costs the nodes much. Agents that are
+// cut off from each other may both export; the alerts aggregate over them.
 func (a *Agent) exportClusterMetrics(ctx context.Context) {
 	var watched []plan.NodeName
 	stop := func() {}
@@ -67,8 +67,8 @@ func (a *Agent) watch(ctx context.Context, nodes []plan.NodeName) (stop func()) 
 	return func() { cancel(); watching.Wait() }
 }
 
-// members returns the sorted names of the stack's nodes. The agent itself knows the seeds, and a node that is up
-// all members. If it can't tell, the others are returned with the error.
+// members returns the sorted names of the stack's nodes. The agent itself knows the seeds, and a node that is
+// up all members. If it can't tell, the others are returned with the error.
 func (a *Agent) members(ctx context.Context) ([]plan.NodeName, error) {
 	names := a.desired.Names()
 	members, err := a.rabbit.Nodes(ctx, string(a.desired.Self))

@@ -9,8 +9,9 @@ import (
 	"warren/topology"
 )
 
-// This file tells load balancers whether a node takes clients. The agent works out the verdict in
-// advance from what it has seen of the node. So an answer is quick even if the node is busy or holds much.
+// This file tells load balancers whether a node takes clients. The agent works out whether a node takes
+// clients in advance from what it has seen of the node. So an answer is quick even if the node is busy or
+// holds much.
 
 // readinessState says what a node can do for clients.
 type readinessState string
@@ -40,23 +41,23 @@ type pulseReport struct {
 	// of them it is connected to, itself included.
 	Members int `json:"members"`
 	Present int `json:"present"`
-	// Draining tells whether the node is in maintenance mode.
+	// Draining reports whether the node is in maintenance mode.
 	Draining bool `json:"draining"`
 	// Lost are the Raft systems that RabbitMQ had started and that are gone.
 	Lost []string `json:"lost"`
 }
 
-// minority tells whether a node is connected to half of the members or fewer.
+// minority reports whether a node is connected to half of the members or fewer.
 func (p pulseReport) minority() bool { return p.Members > 0 && 2*p.Present <= p.Members }
 
 // healthState is what an agent has seen of its node.
 type healthState struct {
-	// Stopping tells whether the node was told to stop.
+	// Stopping reports whether the node was told to stop.
 	Stopping bool
 	// Pulse is the last one, Silence how long ago it came. There is none until RabbitMQ has started.
 	Pulse   *pulseReport
 	Silence time.Duration
-	// Mute tells that the node did not answer a client either during the silence.
+	// Mute reports that the node did not answer a client either during the silence.
 	Mute bool
 	// Minority and Lost are for how long every pulse has reported the same problem.
 	Minority, Lost time.Duration
@@ -77,11 +78,11 @@ func (p pulseReport) timeout() time.Duration {
 	return time.Duration(p.TickSeconds) * time.Second * 5 / 4
 }
 
-// WithoutQueues tells whether the node runs without its queues.
+// WithoutQueues reports whether the node runs without its queues.
 func (s healthState) WithoutQueues() bool { return s.Lost >= lostLasts }
 
-// readinessOf works out the verdict. Only known facts count against a node, because it is worse to take out a good
-// node than to leave a bad one in.
+// readinessOf works out whether a node takes clients. Only known facts count against a node, because it is
+// worse to take out a good node than to leave a bad one in.
 func readinessOf(s healthState) readiness {
 	switch {
 	case s.Stopping:

@@ -11,7 +11,8 @@ import (
 
 // healthy is what an agent has seen of a node that is well.
 func healthy() healthState {
-	return healthState{Pulse: &pulseReport{TickSeconds: 4, Members: 3, Present: 3}, Silence: 100 * time.Millisecond}
+	return healthState{Pulse: &pulseReport{TickSeconds: 4, Members: 3, Present: 3},
+		Silence: 100 * time.Millisecond}
 }
 
 // Each rule has the input at which it says no, and the nearest one at which it does not.
@@ -25,7 +26,8 @@ func TestJudge(t *testing.T) {
 		{"all is well", func(*healthState) {}, stateReady, ""},
 		{"nothing is known yet", func(s *healthState) { *s = healthState{} }, stateReady, ""},
 		{"it stops", func(s *healthState) { s.Stopping = true }, stateDrain, "told to stop"},
-		{"it stops, and never had a pulse", func(s *healthState) { *s = healthState{Stopping: true} }, stateDrain, "told to stop"},
+		{"it stops, and never had a pulse", func(s *healthState) { *s = healthState{Stopping: true} },
+			stateDrain, "told to stop"},
 
 		{"silent for longer than its peers tolerate", func(s *healthState) {
 			s.Silence, s.Mute = 5001*time.Millisecond, true
@@ -40,7 +42,8 @@ func TestJudge(t *testing.T) {
 			s.Pulse.Present, s.Minority = 1, time.Second
 		}, stateDown, "1 of 3 members"},
 		{"for one pulse only", func(s *healthState) { s.Pulse.Present = 1 }, stateReady, ""},
-		{"the members are not known", func(s *healthState) { s.Pulse.Members, s.Pulse.Present = 0, 0 }, stateReady, ""},
+		{"the members are not known", func(s *healthState) { s.Pulse.Members, s.Pulse.Present = 0, 0 },
+			stateReady, ""},
 
 		{"its queues are gone", func(s *healthState) {
 			s.Pulse.Lost, s.Lost = []string{"quorum_queues", "coordination"}, 3*time.Second

@@ -89,9 +89,9 @@ func (a *Agent) status() peer.Status {
 	return status
 }
 
-// localFirst asks the agents of the stack, and answers for the agent's own node without the network. Files of a
-// first boot that was cut short are no data to others, which need not wait for them. The node itself goes on
-// with them.
+// localFirst asks the agents of the stack, and answers for the agent's own node without the network. Files of
+// a first boot that was cut short are no data to others, which need not wait for them. The node itself goes
+// on with them.
 type localFirst struct{ *Agent }
 
 // Status returns the status of the agent on a host.

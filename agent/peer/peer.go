@@ -44,16 +44,16 @@ type Status struct {
 // Node is what the agent of a node knows of it.
 type Node struct {
 	Name string `json:"name"`
-	// Data tells whether the node's volume holds the data of a node.
+	// Data reports whether the node's volume holds the data of a node.
 	Data bool `json:"data"`
 	// ClusterID and Version are the cluster that the data are of, and the RabbitMQ version that wrote them
 	// last; empty if there are none.
 	ClusterID string `json:"clusterId,omitempty"`
 	Version   string `json:"version,omitempty"`
-	// Booting tells that RabbitMQ was started and has not come up since.
+	// Booting reports that RabbitMQ was started and has not come up since.
 	Booting bool `json:"booting,omitempty"`
-	// WithoutQueues tells that RabbitMQ runs, and that its replicas of queues have ended. Only a restart of the
-	// node brings them back.
+	// WithoutQueues reports that RabbitMQ runs, and that its replicas of queues have ended. Only a restart of
+	// the node brings them back.
 	WithoutQueues bool `json:"withoutQueues,omitempty"`
 }
 

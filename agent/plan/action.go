@@ -54,7 +54,7 @@ const (
 	ChangeNodes Verb = "change"
 	// CancelReconcile ends the reconcile job of an earlier deployment that has not come to its end: it may still
 	// want other nodes than this one, and would make new ones leave. Of a deployment, before anything else.
-	CancelReconcile Verb = "abandon-formation"
+	CancelReconcile Verb = "cancel-reconcile"
 	// ReconcileCluster runs the reconcile job. Of a deployment.
 	ReconcileCluster Verb = "form"
 	// DeleteNode deletes the container and the volume of Node. Of a deployment.

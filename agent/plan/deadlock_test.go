@@ -20,19 +20,19 @@ func TestANodeThatWasLetGoStartsAnew(t *testing.T) {
 		v.Queues[0].Replicas = v.Queues[0].Replicas[:2]
 		return v
 	}
-	membership := of(wanted(plan.ScopeJoin, 1, 2, 3), 3)
+	join := of(wanted(plan.ScopeJoin, 1, 2, 3), 3)
 	check(t, []scenario{
-		{name: "it runs", view: letGo(plan.Serving), desired: membership, actions: []string{"restart 3"}},
-		{name: "it is drained", view: letGo(plan.Maintenance), desired: membership, actions: []string{"restart 3"}},
-		{name: "RabbitMQ is stopped on it", view: letGo(plan.AppStopped), desired: membership,
+		{name: "it runs", view: letGo(plan.Serving), desired: join, actions: []string{"restart 3"}},
+		{name: "it is drained", view: letGo(plan.Maintenance), desired: join, actions: []string{"restart 3"}},
+		{name: "RabbitMQ is stopped on it", view: letGo(plan.AppStopped), desired: join,
 			actions: []string{"restart 3"}},
 		{name: "its data are set aside", view: letGo(plan.Down), desired: of(wanted(plan.ScopeStart, 1, 2, 3), 3),
 			actions: []string{"set-data-aside 3"}},
 	})
-	d := plan.Plan(*letGo(plan.Serving), membership)
+	d := plan.Plan(*letGo(plan.Serving), join)
 	require.Len(t, d.Actions, 1)
-	assert.NotEmpty(t, d.Actions[0].Unmet(*serving(3), membership), "a member is not restarted for that")
-	assert.NotEmpty(t, d.Actions[0].Unmet(*in(letGo(plan.Serving), plan.Down, 1), membership),
+	assert.NotEmpty(t, d.Actions[0].Unmet(*serving(3), join), "a member is not restarted for that")
+	assert.NotEmpty(t, d.Actions[0].Unmet(*in(letGo(plan.Serving), plan.Down, 1), join),
 		"nor without a cluster to join")
 }
 
@@ -48,7 +48,7 @@ func TestAVolumeThatCannotBeReadMayHoldData(t *testing.T) {
 	three := wanted(plan.ScopeDeployment, 1, 2, 3)
 	check(t, []scenario{{
 		name: "what has data, or may have some, starts first", view: v, desired: three,
-		actions: []string{"abandon-formation", "change 1 2", "change 3", "form"},
+		actions: []string{"cancel-reconcile", "change 1 2", "change 3", "form"},
 	}})
 	nodeOf(v, 1).Data = plan.Known(false)
 	check(t, []scenario{{
@@ -65,7 +65,7 @@ func TestAnInterruptedFirstDeploymentGoesOn(t *testing.T) {
 	}
 	check(t, []scenario{{
 		name: "of five nodes two were never created", view: v, desired: wanted(plan.ScopeDeployment, 1, 2, 3, 4, 5),
-		actions: []string{"abandon-formation", "change 1 2 3", "change 4", "change 5", "form"},
+		actions: []string{"cancel-reconcile", "change 1 2 3", "change 4", "change 5", "form"},
 	}})
 	waits := emptied(stopped(serving(2)), 1)
 	nodeOf(waits, 1).Container, nodeOf(waits, 2).State = plan.Known(true), plan.Starting
@@ -84,7 +84,7 @@ func TestALeaverThatIsStartingCounts(t *testing.T) {
 	check(t, []scenario{{
 		name: "the stack's node comes back, and then it", view: v(plan.Starting),
 		desired: wanted(plan.ScopeDeployment, 1, 2, 3),
-		actions: []string{"abandon-formation", "change 1", "change 3", "change 2", "form", "delete 4"},
+		actions: []string{"cancel-reconcile", "change 1", "change 3", "change 2", "form", "delete 4"},
 	}, {
 		name: "a leaver that is down does not", view: v(plan.Down), desired: wanted(plan.ScopeDeployment, 1, 2, 3),
 		refused: []plan.RefusalKind{plan.ClusterMinority},
@@ -101,7 +101,7 @@ func TestANodeDoesNotRejoinWithoutAMajority(t *testing.T) {
 	}, {
 		name: "it is one of the stack's and comes first",
 		view: in(v(), plan.AppStopped, 5), desired: wanted(plan.ScopeDeployment, 1, 2, 3, 4, 5),
-		actions: []string{"abandon-formation", "change 5", "change 1", "change 2", "change 3", "change 4", "form"},
+		actions: []string{"cancel-reconcile", "change 5", "change 1", "change 2", "change 3", "change 4", "form"},
 	}})
 	d := plan.Plan(*in(v(), plan.AppStopped, 5), wanted(plan.ScopeDeployment, 1, 2, 3, 4))
 	require.Len(t, d.Refusals, 1)
@@ -146,7 +146,7 @@ func TestANodeOfAnotherClusterKeepsNothingRunning(t *testing.T) {
 	for _, state := range []plan.NodeState{plan.Serving, plan.Maintenance} {
 		other.State = state
 		d := plan.Plan(*v, three)
-		require.Equal(t, []string{"abandon-formation", "change 2 3 4", "change 1", "form"}, verbs(d), state)
+		require.Equal(t, []string{"cancel-reconcile", "change 2 3 4", "change 1", "form"}, verbs(d), state)
 		assert.Empty(t, d.Actions[1].Of(rabbit(2)).Unmet(*v, three), state)
 		assert.NotEmpty(t, d.Actions[2].Unmet(*v, three), "the last node of the cluster that runs")
 	}
@@ -159,11 +159,11 @@ func TestADrainedNodeIsChangedWhenTheOthersAreBack(t *testing.T) {
 		name:    "one of two is drained, the other is down",
 		view:    in(in(serving(2), plan.Maintenance, 1), plan.Down, 2),
 		desired: wanted(plan.ScopeDeployment, 1, 2),
-		actions: []string{"abandon-formation", "change 2", "change 1", "form"},
+		actions: []string{"cancel-reconcile", "change 2", "change 1", "form"},
 	}, {
 		name: "all others serve", view: in(serving(3), plan.Maintenance, 3),
 		desired: wanted(plan.ScopeDeployment, 1, 2, 3),
-		actions: []string{"abandon-formation", "change 3", "change 1", "change 2", "form"},
+		actions: []string{"cancel-reconcile", "change 3", "change 1", "change 2", "form"},
 	}})
 }
 
@@ -195,7 +195,7 @@ func TestADeploymentOfWhichNoNodeCameUpIsRepeated(t *testing.T) {
 	}
 	check(t, []scenario{{
 		name: "none had data", view: v, desired: three,
-		actions: []string{"abandon-formation", "change 1 2 3", "form"},
+		actions: []string{"cancel-reconcile", "change 1 2 3", "form"},
 	}})
 	for _, number := range []int{1, 2} {
 		nodeOf(v, number).HadData = plan.Known(true)
@@ -210,18 +210,18 @@ func TestADeploymentOfWhichNoNodeCameUpIsRepeated(t *testing.T) {
 // voted when the others came up. Another one joined there, and a reset that had hung took it out again, and
 // with it one of the two replicas of a queue.
 func TestAStoppedNodeStartsWithItsContainer(t *testing.T) {
-	membership := of(wanted(plan.ScopeJoin, 1, 2, 3), 3)
+	join := of(wanted(plan.ScopeJoin, 1, 2, 3), 3)
 	empty := func(v *plan.State) *plan.State {
 		in(emptied(v, 3), plan.AppStopped, 3)
 		return v
 	}
 	check(t, []scenario{
-		{name: "a cluster runs", view: empty(serving(3)), desired: membership, actions: []string{"restart 3"}},
-		{name: "none runs", view: empty(stopped(serving(3))), desired: membership, actions: []string{"restart 3"}},
-		{name: "it has data", view: in(serving(3), plan.AppStopped, 3), desired: membership,
+		{name: "a cluster runs", view: empty(serving(3)), desired: join, actions: []string{"restart 3"}},
+		{name: "none runs", view: empty(stopped(serving(3))), desired: join, actions: []string{"restart 3"}},
+		{name: "it has data", view: in(serving(3), plan.AppStopped, 3), desired: join,
 			actions: []string{"restart 3"}},
 	})
-	d := plan.Plan(*empty(serving(3)), membership)
+	d := plan.Plan(*empty(serving(3)), join)
 	require.Len(t, d.Actions, 1)
-	assert.NotEmpty(t, d.Actions[0].Unmet(*serving(3), membership), "not when it runs by then")
+	assert.NotEmpty(t, d.Actions[0].Unmet(*serving(3), join), "not when it runs by then")
 }

@@ -146,16 +146,6 @@ func (e *Evaluator) placed(q *Queue) int {
 	return n
 }
 
-// LacksReplicas reports whether a queue or a stream is to have more replicas than it has.
-func (e *Evaluator) LacksReplicas() bool {
-	for i := range e.Queues {
-		if q := &e.Queues[i]; q.Replicated() && e.placed(q) < e.Wanted(q) {
-			return true
-		}
-	}
-	return false
-}
-
 // ready is how many available voters a queue has on the stack's nodes, one node excepted.
 func (e *Evaluator) ready(q *Queue, except NodeName) int {
 	n := 0

@@ -57,7 +57,7 @@ func TestANewSeedDoesNotFoundBesideAFormerOne(t *testing.T) {
 		}
 		nodeOf(v, 4).Data = former
 		d := plan.Plan(*v, wanted(plan.ScopeDeployment, 1, 2, 3, 4))
-		assert.Equal(t, []string{"abandon-formation", "change 1 2 3 4", "form"}, verbs(d))
+		assert.Equal(t, []string{"cancel-reconcile", "change 1 2 3 4", "form"}, verbs(d))
 		return d.Actions[1].MayFound.Is(true)
 	}
 	silent, empty := plan.Maybe[bool]{}, plan.Known(false)

@@ -29,7 +29,7 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 		{name: "six of seven are left, and a queue has two of three",
 			view: in(serving(7, quorum("orders", 1, 2, 7)), plan.Down, 7), desired: away(7, first), refused: refused},
 		{name: "nothing changes", view: in(serving(3), plan.Down, 3), desired: away(3), actions: []string{
-			"abandon-formation", "change 3", "change 1", "change 2", "form",
+			"cancel-reconcile", "change 3", "change 1", "change 2", "form",
 		}},
 	})
 	d := plan.Plan(*in(serving(7), plan.Down, 7), away(7, first))
@@ -48,9 +48,9 @@ func TestANodeDoesNotMoveWithADurableClassicQueue(t *testing.T) {
 		{name: "it alone has a queue", view: serving(3, classic("invoices", 2)), desired: moves,
 			refused: []plan.RefusalKind{plan.DurableQueuesStay}},
 		{name: "another node has it", view: serving(3, classic("invoices", 1)), desired: moves,
-			actions: []string{"abandon-formation", "change 1", "change 2", "change 3", "form"}},
+			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"}},
 		{name: "its replicas are elsewhere, too", view: serving(3, quorum("orders", 1, 2, 3)), desired: moves,
-			actions: []string{"abandon-formation", "change 1", "change 2", "change 3", "form"}},
+			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"}},
 	})
 	assert.NotEmpty(t, plan.Plan(*unlisted, moves).Waiting)
 }
@@ -89,7 +89,7 @@ func TestARollStopsAtANodeThatCannotBeReached(t *testing.T) {
 		{name: "it is not back", view: view, desired: of(wanted(plan.ScopeJoin, 1, 2, 3), 2),
 			waiting: []string{"other nodes can connect to the distribution port of rabbit@rabbit2"}},
 		{name: "it goes first", view: view, desired: deployment,
-			actions: []string{"abandon-formation", "change 2", "change 1", "change 3", "form"}},
+			actions: []string{"cancel-reconcile", "change 2", "change 1", "change 3", "form"}},
 	})
 	actions := plan.Plan(*view, deployment).Actions
 	assert.Empty(t, actions[1].Unmet(*view, deployment), "it may be replaced")

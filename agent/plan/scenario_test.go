@@ -106,7 +106,7 @@ func TestNoVoterLeavesBeforeAnotherVotes(t *testing.T) {
 			actions: []string{"remove-replica 4 orders"},
 		},
 		{
-			name: "a membership is not done before its replicas vote", view: serving(3, replaced),
+			name: "a join job is not done before its replicas vote", view: serving(3, replaced),
 			desired: of(wanted(plan.ScopeJoin, 1, 2, 3), 2),
 			waiting: []string{`the replica of "orders" in virtual host "/" on rabbit@rabbit2 has caught up and votes`},
 		},
@@ -119,20 +119,20 @@ func TestARollBringsBackWhatIsDownFirst(t *testing.T) {
 	check(t, []scenario{
 		{
 			name: "one is down", view: in(serving(3), plan.Down, 2), desired: three,
-			actions: []string{"abandon-formation", "change 2", "change 1", "change 3", "form"},
+			actions: []string{"cancel-reconcile", "change 2", "change 1", "change 3", "form"},
 		},
 		{
 			name: "one runs and does not serve", view: in(serving(3), plan.Maintenance, 3), desired: three,
-			actions: []string{"abandon-formation", "change 3", "change 1", "change 2", "form"},
+			actions: []string{"cancel-reconcile", "change 3", "change 1", "change 2", "form"},
 		},
 		{
 			name: "all are down: they start together", view: stopped(serving(3)), desired: three,
-			actions: []string{"abandon-formation", "change 1 2 3", "form"},
+			actions: []string{"cancel-reconcile", "change 1 2 3", "form"},
 		},
 		{
 			name: "two are down: they start together, and the third is changed last",
 			view: in(serving(3), plan.Down, 1, 2), desired: three,
-			actions: []string{"abandon-formation", "change 1 2", "change 3", "form"},
+			actions: []string{"cancel-reconcile", "change 1 2", "change 3", "form"},
 		},
 	})
 
@@ -164,26 +164,26 @@ func TestAHalfDeletedQueueConcernsNobodyElse(t *testing.T) {
 	lost.Queues[0].Replicas[1] = plan.Replica{Node: rabbit(2), Online: plan.Known(false),
 		Voter: plan.Known(true), Lost: true}
 	noticed := []plan.RefusalKind{plan.HalfDeleted}
-	membership := of(wanted(plan.ScopeJoin, 1, 2, 3), 2)
+	join := of(wanted(plan.ScopeJoin, 1, 2, 3), 2)
 	check(t, []scenario{
-		{name: "a membership is done", view: view(), desired: membership, noticed: noticed},
-		{name: "the formation is done", view: view(), desired: wanted(plan.ScopeReconcile, 1, 2, 3),
+		{name: "a join job is done", view: view(), desired: join, noticed: noticed},
+		{name: "the reconcile job is done", view: view(), desired: wanted(plan.ScopeReconcile, 1, 2, 3),
 			noticed: noticed},
 		{
 			name: "a node stops as usual", view: view(), desired: of(wanted(plan.ScopeStop, 1, 2, 3), 3),
 			actions: []string{"drain 3", "stop 3"},
 		},
 		{
-			name: "a lost replica is remembered, and only that", view: lost, desired: membership, noticed: noticed,
+			name: "a lost replica is remembered, and only that", view: lost, desired: join, noticed: noticed,
 			actions: []string{"remember-replicas 2"},
 		},
 	})
 	lost.Lost = []plan.LostReplicas{{Node: rabbit(2), Queues: []plan.QueueID{id("orders")}}}
 	check(t, []scenario{{
-		name: "then that one is removed", view: lost, desired: membership, noticed: noticed,
+		name: "then that one is removed", view: lost, desired: join, noticed: noticed,
 		actions: []string{"remove-replica 2 orders"},
 	}})
-	d := plan.Plan(*view(), membership)
+	d := plan.Plan(*view(), join)
 	assert.Contains(t, d.Notices[0].Text(), `docker exec warren-dev-rabbit1 rabbitmqctl delete_queue --vhost / -- sick`)
 
 	leaves := serving(4, halfDeleted("sick", 2, 3, 4))
@@ -205,8 +205,8 @@ func TestUsersOfAnEarlierConfigurationGo(t *testing.T) {
 		}
 		return v
 	}
-	formation := wanted(plan.ScopeReconcile, 1, 2, 3)
-	named := formation
+	reconcile := wanted(plan.ScopeReconcile, 1, 2, 3)
+	named := reconcile
 	named.Users = []string{"boss", "warren-agent"}
 	d := plan.Plan(*view(), named)
 	require.Len(t, d.Actions, 1)
@@ -214,7 +214,7 @@ func TestUsersOfAnEarlierConfigurationGo(t *testing.T) {
 	assert.Equal(t, "admin", d.Actions[0].User)
 	assert.Empty(t, d.Actions[0].Unmet(*view(), named))
 	check(t, []scenario{
-		{name: "nobody says who is named", view: view(), desired: formation},
+		{name: "nobody says who is named", view: view(), desired: reconcile},
 		{
 			name: "a node that is down may yet import them", view: in(view(), plan.Down, 3), desired: named,
 			waiting: []string{"rabbit@rabbit3 serves clients"},
@@ -293,7 +293,7 @@ func TestACookieDoesNotRoll(t *testing.T) {
 		{name: "refused", view: serving(3), desired: d, refused: []plan.RefusalKind{plan.CookieChange}},
 		{
 			name: "without containers they start together", view: stopped(without), desired: d,
-			actions: []string{"abandon-formation", "change 1 2 3", "form"},
+			actions: []string{"cancel-reconcile", "change 1 2 3", "form"},
 		},
 	})
 	text := plan.Plan(*serving(3), d).Refusals[0].Text()
@@ -333,15 +333,15 @@ func TestTheDistributionDoesNotRoll(t *testing.T) {
 		{name: "refused", view: plain(serving(3)), desired: d, refused: refused},
 		{
 			name: "nodes that are stopped start together", view: stopped(plain(serving(3))), desired: d,
-			actions: []string{"abandon-formation", "change 1 2 3", "form"},
+			actions: []string{"cancel-reconcile", "change 1 2 3", "form"},
 		},
 		{
 			name: "it is as it was", view: talk(serving(3), topology.DistributionTLS, 1, 2, 3), desired: d,
-			actions: []string{"abandon-formation", "change 1", "change 2", "change 3", "form"},
+			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"},
 		},
 		{
 			name: "a node that is alone", view: talk(serving(1), topology.DistributionPlain, 1), desired: alone,
-			actions: []string{"abandon-formation", "change 1", "form"},
+			actions: []string{"cancel-reconcile", "change 1", "form"},
 		},
 	})
 	text := plan.Plan(*plain(serving(3)), d).Refusals[0].Text()
@@ -475,7 +475,7 @@ func TestWhatWasLostIsRememberedUntilItIsBack(t *testing.T) {
 			actions: []string{"remember-replicas 2"},
 		},
 		{
-			name:    "the formation restores what the membership has postponed",
+			name:    "the reconcile job restores what the join job has postponed",
 			view:    remember(serving(5, quorum("orders", 1, 3, 4), halfDeleted("half", 1, 3, 4)), "half"),
 			desired: wanted(plan.ScopeReconcile, 1, 2, 3, 4, 5), actions: []string{"add-replica 2 orders"},
 			noticed: []plan.RefusalKind{plan.HalfDeleted},
@@ -546,23 +546,23 @@ func TestElectionsAreWaitedFor(t *testing.T) {
 	events.Type = plan.Stream
 	electing := events
 	electing.Electing = true
-	formation := wanted(plan.ScopeReconcile, 1, 2, 3)
+	reconcile := wanted(plan.ScopeReconcile, 1, 2, 3)
 	check(t, []scenario{
 		{
-			name: "while it elects", view: in(serving(5, electing), plan.Down, 5), desired: formation,
+			name: "while it elects", view: in(serving(5, electing), plan.Down, 5), desired: reconcile,
 			waiting: []string{`"events" in virtual host "/" has elected a leader`},
 		},
 		{
 			name: "a node that is drained already", view: in(serving(4, electing), plan.Maintenance, 4),
-			desired: formation, waiting: []string{`"events" in virtual host "/" has elected a leader`},
+			desired: reconcile, waiting: []string{`"events" in virtual host "/" has elected a leader`},
 		},
 		{
-			name: "a membership waits as well", view: serving(3, electing),
+			name: "a join job waits as well", view: serving(3, electing),
 			desired: of(wanted(plan.ScopeJoin, 1, 2, 3), 1),
 			waiting: []string{`"events" in virtual host "/" has elected a leader`},
 		},
 		{
-			name: "when it has elected none for long", view: serving(4, events), desired: formation,
+			name: "when it has elected none for long", view: serving(4, events), desired: reconcile,
 			refused: []plan.RefusalKind{plan.HalfDeletedLeaves},
 		},
 	})
@@ -598,7 +598,7 @@ func TestWhatADeploymentRefuses(t *testing.T) {
 		{name: "by a second clone", view: serving(3), desired: clone,
 			refused: []plan.RefusalKind{plan.ForeignStack}},
 		{name: "not when the owner is not known yet", view: serving(3), desired: unsaid, actions: []string{
-			"abandon-formation", "change 1", "change 2", "change 3", "form",
+			"cancel-reconcile", "change 1", "change 2", "change 3", "form",
 		}},
 		{name: "and its destroy", view: serving(3), desired: destroy,
 			refused: []plan.RefusalKind{plan.ForeignStack}},

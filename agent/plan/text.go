@@ -130,7 +130,7 @@ func (a Action) String() string {
 	case ChangeNodes:
 		return "change " + list(a.Nodes) + plural(len(a.Nodes), "", " together")
 	case CancelReconcile:
-		return "end the formation of an earlier deployment"
+		return "end the reconcile job of an earlier deployment"
 	case ReconcileCluster:
 		return "add and remove cluster members to match the stack"
 	case DeleteNode:

@@ -133,8 +133,8 @@ func (a *Executor) sequence(ctx context.Context, node string, commands ...[]stri
 	return nil
 }
 
-// memberToAsk is a member to send a command to. It prefers members other than the action's own node, and then those
-// that serve.
+// memberToAsk is a member to send a command to. It prefers members other than the action's own node, and then
+// those that serve.
 func memberToAsk(view plan.State, node plan.NodeName) (string, error) {
 	best, rank := "", 0
 	for _, n := range view.Nodes {
@@ -160,7 +160,9 @@ func memberToAsk(view plan.State, node plan.NodeName) (string, error) {
 
 // changeReplica adds or removes a replica. Before 3.13 the management API has no endpoint for that, and for
 // streams and some names none at all.
-func (a *Executor) changeReplica(ctx context.Context, action plan.Action, view plan.State, asked string) error {
+func (a *Executor) changeReplica(
+	ctx context.Context, action plan.Action, view plan.State, asked string,
+) error {
 	node, add := string(action.Node), action.Verb == plan.AddReplica
 	queue := rabbitmq.QueueName(action.Queue)
 	switch {

@@ -60,7 +60,9 @@ func (c *calls) TransferLeadership(_ context.Context, node string, transfers []r
 	return c.note("transfer %s %d", node, len(transfers))
 }
 
-func (c *calls) ChangeReplica(_ context.Context, node string, q rabbitmq.QueueName, on string, add bool) error {
+func (c *calls) ChangeReplica(
+	_ context.Context, node string, q rabbitmq.QueueName, on string, add bool,
+) error {
 	return c.note("eval %s %s %s %t", node, q.Name, on, add)
 }
 

@@ -60,7 +60,7 @@ type Loop struct {
 	// reported is the last decision that was logged, and since when it has been the same.
 	reported string
 	since    time.Time
-	// changed tells that the last action was not done because things had changed.
+	// changed reports that the last action was not done because things had changed.
 	changed bool
 }
 
@@ -105,16 +105,22 @@ func (l *Loop) decide(ctx context.Context) (plan.State, plan.Decision) {
 		return view, decision
 	}
 	if len(decision.Actions) == 0 && len(decision.Refusals) == 0 && len(decision.Waiting) > 0 &&
-		!slices.ContainsFunc(decision.Waiting, func(c plan.Condition) bool { return !nodePredicates[c.Predicate] }) {
+		!slices.ContainsFunc(decision.Waiting, needsQueues) {
 		return view, decision
 	}
 	view = l.Observer.Look(ctx)
 	return view, plan.Plan(view, l.Desired())
 }
 
-// nodePredicates are the conditions for which a glance at the nodes is enough.
-var nodePredicates = map[plan.Predicate]bool{plan.Serves: true, plan.ClusterServes: true, plan.NotStopping: true,
-	plan.DataKnown: true, plan.PeersSeeStopped: true}
+// needsQueues reports whether a condition takes more than the state of the nodes.
+func needsQueues(c plan.Condition) bool {
+	switch c.Predicate {
+	case plan.Serves, plan.ClusterServes, plan.NotStopping, plan.DataKnown, plan.PeersSeeStopped:
+		return false
+	default:
+		return true
+	}
+}
 
 // execute does actions in order, each after a fresh look at what it needs. After one that is not right any
 // more or that fails, it goes on only with other queues. Progress tells whether to look again at once: there

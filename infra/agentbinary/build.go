@@ -45,7 +45,9 @@ var architectures = map[string]string{
 }
 
 // GivenOrBuilt returns the agent for an engine, built in the project's folder, if none is given.
-func GivenOrBuilt(ctx context.Context, project string, docker *engine.Client, given *Binary) (*Binary, error) {
+func GivenOrBuilt(
+	ctx context.Context, project string, docker *engine.Client, given *Binary,
+) (*Binary, error) {
 	if given != nil {
 		return given, nil
 	}

@@ -39,7 +39,8 @@ func TestClustersKeepTheirNames(t *testing.T) {
 		cluster, err := stackconfig.New(name, stackconfig.Config{})
 		require.NoError(t, err)
 		return pulumi.RunErr(func(ctx *pulumi.Context) error {
-			_, err := NewCluster(ctx, "orders", &ClusterArgs{Topology: cluster, Engine: docker.Group(), Agents: testAgents})
+			_, err := NewCluster(ctx, "orders",
+				&ClusterArgs{Topology: cluster, Engine: docker.Group(), Agents: testAgents})
 			return err
 		}, pulumitest.WithRecorder(&pulumitest.Recorder{Kept: map[string]any{"orders-owner": "this state"}}))
 	}
@@ -55,7 +56,8 @@ func TestAMissingContainerIsMadeAgainWithoutOutputs(t *testing.T) {
 	docker := serving()
 	docker.Containers = docker.Containers[:2]
 	containers := run(t, func(ctx *pulumi.Context) error {
-		_, err := NewCluster(ctx, "orders", &ClusterArgs{Topology: cluster, Engine: docker.Group(), Agents: testAgents})
+		_, err := NewCluster(ctx, "orders",
+			&ClusterArgs{Topology: cluster, Engine: docker.Group(), Agents: testAgents})
 		return err
 	}).Of(pulumitest.Container)
 	assert.Equal(t, "1", containers["orders-rabbit2"].Labels()[topology.LabelGeneration])
@@ -82,7 +84,8 @@ func TestNothingIsDeclaredOnAnEngineThatWasNotLookedAt(t *testing.T) {
 	deploy := func(docker *enginetest.Fake) error {
 		r := &pulumitest.Recorder{Outputs: map[string]any{"amqpUrl": "amqp://shop"}}
 		err := pulumi.RunErr(func(ctx *pulumi.Context) error {
-			_, err := NewCluster(ctx, "orders", &ClusterArgs{Topology: cluster, Engine: docker.Group(), Agents: testAgents})
+			_, err := NewCluster(ctx, "orders",
+				&ClusterArgs{Topology: cluster, Engine: docker.Group(), Agents: testAgents})
 			return err
 		}, pulumitest.WithRecorder(r))
 		assert.Empty(t, r.Of(pulumitest.Volume))
@@ -124,7 +127,7 @@ func TestCertificatesAreRequired(t *testing.T) {
 	assert.ErrorContains(t, declare(&TLSArgs{}),
 		"TLSArgs needs Authority, and Certificates of haproxy, rabbit1, rabbit2, rabbit3")
 	assert.ErrorContains(t, declare(own),
-		"TLSArgs needs InterNodeAuthority, and InterNode of formation, rabbit1, rabbit2, rabbit3")
+		"TLSArgs needs InterNodeAuthority, and InterNode of reconcile, rabbit1, rabbit2, rabbit3")
 }
 
 // A secret may be the output of another resource, so that it is known only during the deployment.

@@ -162,7 +162,8 @@ func (a *ClusterArgs) withDefaults(ctx *pulumi.Context, name string) (*ClusterAr
 		if err != nil {
 			return nil, err
 		}
-		if resolved.Found, err = preflight.Observe(ctx.Context(), resolved.Engine, resolved.Topology, last); err != nil {
+		resolved.Found, err = preflight.Observe(ctx.Context(), resolved.Engine, resolved.Topology, last)
+		if err != nil {
 			return nil, err
 		}
 	}

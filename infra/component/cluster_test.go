@@ -56,7 +56,7 @@ func TestComponents(t *testing.T) {
 	assert.Equal(t, "rabbit1", parents[pulumitest.Container+" rabbit1-join"])
 	assert.Equal(t, "haproxy", parents[pulumitest.Container+" haproxy"])
 	assert.Equal(t, "haproxy", parents[pulumitest.Container+" haproxy-config"])
-	assert.Equal(t, "test", parents[pulumitest.Container+" formation"])
+	assert.Equal(t, "test", parents[pulumitest.Container+" reconcile"])
 }
 
 func TestPhysicalNamesCarryTheStack(t *testing.T) {
@@ -78,7 +78,8 @@ func TestNodesStartTogetherWhereNothingServes(t *testing.T) {
 
 	for _, d := range r.Of(pulumitest.Container) {
 		for _, other := range d.DependsOn {
-			assert.Falsef(t, strings.HasSuffix(other, "-join") && d.Name != "reconcile", "%s waits for %s", d.Name, other)
+			assert.Falsef(t, strings.HasSuffix(other, "-join") && d.Name != "reconcile",
+				"%s waits for %s", d.Name, other)
 		}
 	}
 }
@@ -102,7 +103,8 @@ func TestTheReconcileJobAndTheLoadBalancerComeAfterTheNodes(t *testing.T) {
 	for _, docker := range []*enginetest.Fake{{}, serving()} {
 		containers := declare(t, docker, stackconfig.Config{}).Of(pulumitest.Container)
 		assert.Subset(t, containers["haproxy"].DependsOn, []string{"rabbit1", "rabbit2", "rabbit3"})
-		assert.Subset(t, containers["reconcile"].DependsOn, []string{"rabbit1-join", "rabbit2-join", "rabbit3-join"})
+		assert.Subset(t, containers["reconcile"].DependsOn,
+			[]string{"rabbit1-join", "rabbit2-join", "rabbit3-join"})
 	}
 }
 
@@ -132,7 +134,8 @@ func TestSecretsAndOwnerAreKeptInTheState(t *testing.T) {
 	}}
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "another than at first")
 	require.NoError(t, pulumi.RunErr(func(ctx *pulumi.Context) error {
-		_, err := NewCluster(ctx, enginetest.Stack, &ClusterArgs{Engine: (&enginetest.Fake{}).Group(), Agents: testAgents})
+		_, err := NewCluster(ctx, enginetest.Stack,
+			&ClusterArgs{Engine: (&enginetest.Fake{}).Group(), Agents: testAgents})
 		return err
 	}, pulumitest.WithRecorder(r)))
 	node := r.Of(pulumitest.Container)["test-rabbit1"]
@@ -184,11 +187,12 @@ func TestNothingShowsASecret(t *testing.T) {
 	require.NoError(t, err)
 	r := run(t, func(ctx *pulumi.Context) error {
 		_, err := NewCluster(ctx, enginetest.Stack,
-			&ClusterArgs{Topology: cluster, Engine: (&enginetest.Fake{}).Group(), Agents: testAgents, Secrets: &SecretsArgs{
-				AdminPassword: pulumi.String("s3cret-admin"),
-				StatsPassword: pulumi.String("s3cret-stats"),
-				ErlangCookie:  pulumi.String("s3cretcookie"),
-			}})
+			&ClusterArgs{Topology: cluster, Engine: (&enginetest.Fake{}).Group(), Agents: testAgents,
+				Secrets: &SecretsArgs{
+					AdminPassword: pulumi.String("s3cret-admin"),
+					StatsPassword: pulumi.String("s3cret-stats"),
+					ErlangCookie:  pulumi.String("s3cretcookie"),
+				}})
 		return err
 	})
 

@@ -33,9 +33,11 @@ var (
 type labels map[string]pulumi.StringInput
 
 // labelled returns the labels that say which stack something belongs to and who made it, with its role, its
-// generation and others, sorted by key. An empty role or generation is left out. Whatever is lost, and each job
-// that has work to do, gets another generation, for which Pulumi creates it again.
-func (at *dockerHost) labelled(role, generation string, others labels) iter.Seq2[pulumi.String, pulumi.StringInput] {
+// generation and others, sorted by key. An empty role or generation is left out. Whatever is lost, and each
+// job that has work to do, gets another generation, for which Pulumi creates it again.
+func (at *dockerHost) labelled(
+	role, generation string, others labels,
+) iter.Seq2[pulumi.String, pulumi.StringInput] {
 	all := labels{topology.LabelStack: pulumi.String(at.Topology.Stack), topology.LabelOwner: at.Owner}
 	if role != "" {
 		all[topology.LabelRole] = pulumi.String(role)
@@ -54,7 +56,8 @@ func (at *dockerHost) labelled(role, generation string, others labels) iter.Seq2
 }
 
 // containerLabels is labelled for a container.
-func (at *dockerHost) containerLabels(role, generation string, others labels) (array docker.ContainerLabelArray) {
+func (at *dockerHost) containerLabels(role, generation string, others labels) docker.ContainerLabelArray {
+	var array docker.ContainerLabelArray
 	for key, value := range at.labelled(role, generation, others) {
 		array = append(array, docker.ContainerLabelArgs{Label: key, Value: value})
 	}

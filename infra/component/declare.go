@@ -59,7 +59,8 @@ func (at *dockerHost) newStoppedContainer(
 		if ctx.DryRun() {
 			return nil
 		}
-		return removeContainer(ctx.Context(), at.engine, string(args.Name.(pulumi.String)), at.Topology.Stack, at.owner)
+		old := string(args.Name.(pulumi.String))
+		return removeContainer(ctx.Context(), at.engine, old, at.Topology.Stack, at.owner)
 	})
 	if err != nil {
 		return nil, err
@@ -69,7 +70,8 @@ func (at *dockerHost) newStoppedContainer(
 	args.Start, args.Attach, args.MustRun = pulumi.Bool(false), pulumi.Bool(true), pulumi.Bool(false)
 	args.LogDriver = pulumi.String(at.Topology.LogDriver)
 	// Some drivers take a token among their options.
-	args.LogOpts = pulumi.ToSecret(pulumi.ToStringMap(at.Topology.LogOptions).ToStringMapOutput()).(pulumi.StringMapOutput)
+	options := pulumi.ToStringMap(at.Topology.LogOptions).ToStringMapOutput()
+	args.LogOpts = pulumi.ToSecret(options).(pulumi.StringMapOutput)
 	// A process that has dropped root's rights must not get them back.
 	args.SecurityOpts = pulumi.ToStringArray([]string{"no-new-privileges:true"})
 	ignored, digests := at.digests(args)
@@ -127,7 +129,8 @@ func (at *dockerHost) digests(args *docker.ContainerArgs) (ignored []string, lab
 			inputs[key] = input
 		}
 	}
-	return ignored, pulumi.Unsecret(pulumi.All(inputs, at.Secrets.cookie()).ApplyT(func(all []any) (string, error) {
+	keyed := pulumi.All(inputs, at.Secrets.cookie())
+	return ignored, pulumi.Unsecret(keyed.ApplyT(func(all []any) (string, error) {
 		return digestsOf(all[0].(map[string]any), all[1].(string))
 	})).(pulumi.StringOutput)
 }

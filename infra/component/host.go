@@ -17,8 +17,8 @@ import (
 	"warren/topology"
 )
 
-// dockerHost is where containers of a cluster run: one of its hosts, or the only engine. Each has a network of its
-// own, by which those on the same host find each other.
+// dockerHost is where containers of a cluster run: one of its hosts, or the only engine. Each has a network
+// of its own, by which those on the same host find each other.
 type dockerHost struct {
 	*ClusterArgs
 	// resource and component are the options for existing resources and components. While the host is
@@ -174,8 +174,8 @@ func Connect(cluster *topology.Cluster, setting func(name string) string) (engin
 	return engine.ConnectAll(cluster, setting)
 }
 
-// ignoreChanges leaves a resource, and everything in a component, as it is in the state. Pulumi does not ask a
-// provider about a resource that does not change, so that its engine need not answer.
+// ignoreChanges leaves a resource, and everything in a component, as it is in the state. Pulumi does not ask
+// a provider about a resource that does not change, so that its engine need not answer.
 var ignoreChanges = pulumi.Transformations([]pulumi.ResourceTransformation{
 	func(args *pulumi.ResourceTransformationArgs) *pulumi.ResourceTransformationResult {
 		return &pulumi.ResourceTransformationResult{
@@ -184,7 +184,8 @@ var ignoreChanges = pulumi.Transformations([]pulumi.ResourceTransformation{
 	},
 })
 
-// ignoreChangesIf adds to the options of a resource that it stays as it is in the state, if its engine is away.
+// ignoreChangesIf adds to the options of a resource that it stays as it is in the state, if its engine is
+// unreachable.
 func ignoreChangesIf(away bool, opts []pulumi.ResourceOption) []pulumi.ResourceOption {
 	if !away {
 		return opts

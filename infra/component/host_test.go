@@ -73,7 +73,7 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 		published[float64(port)] = "192.0.2.2"
 	}
 	assert.Equal(t, published, ports("rabbit2"))
-	assert.Equal(t, map[float64]string{15701: "192.0.2.1"}, ports("reconcile"))
+	assert.Empty(t, ports("reconcile"))
 	assert.Empty(t, ports("rabbit2-join"), "nobody asks it")
 
 	hosts := func(name string) map[string]string {
@@ -83,7 +83,7 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 		}
 		return found
 	}
-	elsewhere := map[string]string{"rabbit1": "192.0.2.1", "rabbit3": "192.0.2.3", "reconcile": "192.0.2.1"}
+	elsewhere := map[string]string{"rabbit1": "192.0.2.1", "rabbit3": "192.0.2.3"}
 	assert.Equal(t, elsewhere, hosts("rabbit2"))
 	assert.Equal(t, elsewhere, hosts("rabbit2-join"))
 	assert.Equal(t, map[string]string{"rabbit2": "192.0.2.2", "rabbit3": "192.0.2.3"}, hosts("reconcile"))
@@ -163,7 +163,8 @@ func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...pl
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	found := &preflight.LiveState{
-		View: plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes}, Unreachable: []string{host},
+		View:        plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes},
+		Unreachable: []string{host},
 	}
 	r := run(t, func(ctx *pulumi.Context) error {
 		_, err := NewCluster(ctx, enginetest.Stack, &ClusterArgs{

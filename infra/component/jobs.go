@@ -10,13 +10,14 @@ import (
 	"warren/topology/render"
 )
 
-// A job is a container that does its work and exits, and the exited container is the resource. It has no restart
-// policy, so only a deployment runs it, and what an operator does by hand stays until then. It runs again when
-// Pulumi replaces it: because its inputs have changed, or because preflight has given it another generation.
+// A job is a container that does its work and exits, and the exited container is the resource. It has no
+// restart policy, so only a deployment runs it, and what an operator does by hand stays until then. It runs
+// again when Pulumi replaces it: because its inputs have changed, or because preflight has given it another
+// generation.
 
-// newJoinJob declares the job that makes a node a member of its cluster, with its replicas online. It also hands
-// over the node's certificates and the administrator, which so change without a restart of the node. Its label
-// runs it again for each new container of the node.
+// newJoinJob declares the job that makes a node a member of its cluster, with its replicas online. It also
+// hands over the node's certificates and the administrator, which so change without a restart of the node.
+// Its label runs it again for each new container of the node.
 func newJoinJob(
 	ctx *pulumi.Context, name string, args nodeArgs, n *Node, opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
@@ -39,11 +40,13 @@ func newJoinJob(
 	return args.newContainer(ctx, name, job, nil, opts...)
 }
 
-// newReconcileJob declares the job that makes the cluster consist of the stack's nodes, once these have joined.
-// It gives queues and streams their replicas, removes other nodes from the cluster, and enables the feature flags
-// that an upgrade brought. If a node can't leave without a loss, it says why and changes nothing.
+// newReconcileJob declares the job that makes the cluster consist of the stack's nodes, once these have
+// joined. It gives queues and streams their replicas, removes other nodes from the cluster, and enables the
+// feature flags that an upgrade brought. If a node can't leave without a loss, it says why and changes
+// nothing.
 //
-// Pulumi deletes the containers of nodes that are no longer in the stack after everything else, so after this job.
+// Pulumi deletes the containers of nodes that are no longer in the stack after everything else, so after this
+// job.
 func (at *dockerHost) newReconcileJob(
 	ctx *pulumi.Context, name string, opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {

@@ -32,8 +32,8 @@ const (
 	serverTimeout = 3 * time.Minute
 )
 
-// stopContainer stops the container of a name, if there is one, within the time that it was made with. It returns the
-// container, or nil. One that another stack or state has made is an error.
+// stopContainer stops the container of a name, if there is one, within the time that it was made with. It
+// returns the container, or nil. One that another stack or state has made is an error.
 func stopContainer(
 	ctx context.Context, docker *engine.Client, name, stack, owner string,
 ) (*container.InspectResponse, error) {
@@ -54,7 +54,8 @@ func stopContainer(
 	return &old, nil
 }
 
-// removeContainer frees a name for a new container: it stops the one that has it, as Stop does, and removes it.
+// removeContainer frees a name for a new container: it stops the one that has it, as stopContainer does, and
+// removes it.
 func removeContainer(ctx context.Context, docker *engine.Client, name, stack, owner string) error {
 	old, err := stopContainer(ctx, docker, name, stack, owner)
 	if old == nil {
@@ -147,8 +148,8 @@ func jobStatus(ctx context.Context, docker *engine.Client, name string) (status 
 	return status
 }
 
-// runToEnd starts a container that ends by itself, and waits for that. If it fails, the error is the end of its
-// log.
+// runToEnd starts a container that ends by itself, and waits for that. If it fails, the error is the end of
+// its log.
 func runToEnd(ctx context.Context, docker *engine.Client, name string) error {
 	if err := docker.Start(ctx, name); err != nil {
 		return fmt.Errorf("the engine does not start the container: %w", err)

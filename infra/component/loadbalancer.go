@@ -57,7 +57,8 @@ func newLoadBalancer(
 		return nil, err
 	}
 	config := name + "-config"
-	lb.Volume, err = args.newVolume(ctx, config, args.balancer.VolumeName(), topology.RoleLoadBalancer, nil, inside)
+	lb.Volume, err = args.newVolume(ctx, config, args.balancer.VolumeName(), topology.RoleLoadBalancer,
+		nil, inside)
 	if err != nil {
 		return nil, err
 	}
@@ -107,8 +108,8 @@ func (lb *LoadBalancer) newContainer(
 	return args.newContainer(ctx, name, container, nil, opts...)
 }
 
-// newConfigJob declares the job that puts the cluster's configuration into the volume, and succeeds once HAProxy
-// runs with it. HAProxy finds it there again whenever it starts.
+// newConfigJob declares the job that puts the cluster's configuration into the volume, and succeeds once
+// HAProxy runs with it. HAProxy finds it there again whenever it starts.
 func (lb *LoadBalancer) newConfigJob(
 	ctx *pulumi.Context, name string, args loadBalancerArgs, image pulumi.StringInput,
 	opts ...pulumi.ResourceOption,
@@ -192,7 +193,8 @@ func (lb *LoadBalancer) newKeepalived(
 	if cluster.VirtualAddress == "" {
 		return nil, nil
 	}
-	image, err := args.newImage(ctx, name+"-image", topology.KeepalivedImage, topology.RoleVirtualAddress, opts...)
+	image, err := args.newImage(ctx, name+"-image", topology.KeepalivedImage, topology.RoleVirtualAddress,
+		opts...)
 	if err != nil {
 		return nil, err
 	}

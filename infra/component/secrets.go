@@ -23,7 +23,7 @@ type SecretsArgs struct {
 	ErlangCookie pulumi.StringInput `pulumi:"erlangCookie"`
 }
 
-// complete tells whether no secret is left out.
+// complete reports whether no secret is left out.
 func (s *SecretsArgs) complete() bool {
 	return s != nil && s.AdminPassword != nil && s.StatsPassword != nil && s.ErlangCookie != nil
 }

@@ -23,8 +23,8 @@ type TLSArgs struct {
 	// certificate, and those between it and the authority's.
 	Certificates map[string]pulumi.StringInput
 	// InterNode are those by which nodes and command-line tools recognise each other, by host name: of the nodes
-	// and of the reconcile job. InterNodeAuthority is that of their authority. They are needed if the topology has
-	// TLS between nodes.
+	// and of the reconcile job. InterNodeAuthority is that of their authority. They are needed if the topology
+	// has TLS between nodes.
 	InterNode          map[string]pulumi.StringInput
 	InterNodeAuthority pulumi.StringInput
 }
@@ -162,8 +162,8 @@ const (
 // keptAuthority is a certificate authority that the state keeps.
 type keptAuthority struct{ kept pulumi.StringMapOutput }
 
-// keepAuthority declares that the stack's state keeps an authority. Only the first deployment uses the new one that is
-// made here.
+// keepAuthority declares that the stack's state keeps an authority. Only the first deployment uses the new
+// one that is made here.
 func keepAuthority(
 	ctx *pulumi.Context, name string, cluster *topology.Cluster, now time.Time, opts ...pulumi.ResourceOption,
 ) (keptAuthority, error) {
@@ -247,8 +247,8 @@ func certifiedHosts(cluster *topology.Cluster) []string {
 	return hosts
 }
 
-// certifiedPeers are the host names of those that nodes recognise by a certificate; none if nodes talk to each other
-// in plain text.
+// certifiedPeers are the host names of those that nodes recognise by a certificate; none if nodes talk to
+// each other in plain text.
 func certifiedPeers(cluster *topology.Cluster) []string {
 	if !cluster.TLSInterNode {
 		return nil

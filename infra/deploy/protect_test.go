@@ -47,6 +47,6 @@ func TestWithoutATerminalNodesOfAProtectedStackRestartOnlyWithYes(t *testing.T) 
 	}
 	_, calls := up("replace", "node", true)
 	assert.Contains(t, calls, "pulumi up")
-	_, calls = up("replace", "membership", false)
+	_, calls = up("replace", "join", false)
 	assert.Contains(t, calls, "pulumi up", "no client notices that")
 }

@@ -51,7 +51,8 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 				Name: n.Name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("c"),
 			})
 			queue.Leader = n.Name
-			queue.Replicas = append(queue.Replicas, plan.Replica{Node: n.Name, Online: yes, Voter: yes, CaughtUp: yes})
+			queue.Replicas = append(queue.Replicas,
+				plan.Replica{Node: n.Name, Online: yes, Voter: yes, CaughtUp: yes})
 		}
 		f.View.Queues = []plan.Queue{queue}
 		return f
@@ -60,9 +61,13 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 		change          func(*LiveState)
 		join, reconcile string
 	}{
-		"nothing to do":    {func(*LiveState) {}, "3", "3"},
-		"a replica lags":   {func(f *LiveState) { f.View.Queues[0].Replicas[0].CaughtUp = plan.Known(false) }, "3", "3"},
-		"a job has failed": {func(f *LiveState) { f.Containers[join] = Container{ID: "id", Generation: "3"} }, "4", "3"},
+		"nothing to do": {func(*LiveState) {}, "3", "3"},
+		"a replica lags": {func(f *LiveState) {
+			f.View.Queues[0].Replicas[0].CaughtUp = plan.Known(false)
+		}, "3", "3"},
+		"a job has failed": {func(f *LiveState) {
+			f.Containers[join] = Container{ID: "id", Generation: "3"}
+		}, "4", "3"},
 		"a job was pruned": {func(f *LiveState) { delete(f.Containers, reconcile) }, "3", "99"},
 		"the node is down": {func(f *LiveState) { f.View.Nodes[0].State = plan.Down }, "4", "4"},
 		"the node is in a cluster of its own": {func(f *LiveState) {

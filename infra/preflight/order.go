@@ -94,13 +94,17 @@ func problems(decision plan.Decision) []string {
 // ReconcileJobGeneration is the generation of the reconcile job: see jobGeneration.
 func (f *LiveState) ReconcileJobGeneration(cluster *topology.Cluster) string {
 	return f.jobGeneration(Place{cluster.ReconcileJobHostName(), cluster.ReconcileJobName()},
-		f.hasWork(plan.Desired{Scope: plan.ScopeReconcile, Nodes: Nodes(cluster.Nodes), Users: cluster.ManagedUsers()}))
+		f.hasWork(plan.Desired{
+			Scope: plan.ScopeReconcile, Nodes: Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
+		}))
 }
 
 // JoinJobGeneration is the generation of a node's join job: see jobGeneration.
 func (f *LiveState) JoinJobGeneration(cluster *topology.Cluster, n topology.Node) string {
 	return f.jobGeneration(Place{n.Host, cluster.JoinJobName(n)},
-		f.hasWork(plan.Desired{Scope: plan.ScopeJoin, Self: plan.NodeName(n.NodeName()), Nodes: Nodes(cluster.Nodes)}))
+		f.hasWork(plan.Desired{
+			Scope: plan.ScopeJoin, Self: plan.NodeName(n.NodeName()), Nodes: Nodes(cluster.Nodes),
+		}))
 }
 
 // ConfigJobGeneration is the generation of the job that configures a load balancer: see jobGeneration.

@@ -80,16 +80,16 @@ func TestPortsForHosts(t *testing.T) {
 	portsOf := func(host string) string {
 		return portList(slices.Sorted(slices.Values(portsForHosts(cluster, host))))
 	}
-	assert.Equal(t, "4369, 5672, 6000 to 6015, 8405, 15672, 15692, 15700 to 15701, 25672", portsOf("h1"))
+	assert.Equal(t, "4369, 5672, 6000 to 6015, 8405, 15672, 15692, 15700, 25672", portsOf("h1"))
 	assert.Equal(t, "4369, 5672, 6000 to 6015, 15672, 15692, 15700, 25672", portsOf("h3"),
-		"without load balancer and formation")
+		"without load balancer")
 	config.TLS = topology.TLSRequired
 	cluster, err = stackconfig.New("test", config)
 	require.NoError(t, err)
-	assert.Equal(t, "4369, 5772, 6000 to 6015, 8406, 15691, 15700 to 15701, 15772, 25672", portsOf("h1"))
+	assert.Equal(t, "4369, 5772, 6000 to 6015, 8406, 15691, 15700, 15772, 25672", portsOf("h1"))
 	config.VirtualAddress = "192.0.2.99"
 	cluster, err = stackconfig.New("test", config)
 	require.NoError(t, err)
-	assert.Equal(t, "4369, 5771 to 5772, 6000 to 6015, 8406, 15691, 15700 to 15701, 15772, 25672", portsOf("h1"),
-		"the formation connects to the virtual address")
+	assert.Equal(t, "4369, 5771 to 5772, 6000 to 6015, 8406, 15691, 15700, 15772, 25672", portsOf("h1"),
+		"a node's agent connects to the virtual address")
 }

@@ -135,8 +135,8 @@ func halfDeletedQueue(t *testing.T, s *three) {
 	healthy(t, s.c)
 }
 
-// jobsPruned removes all jobs, and stops the load balancer: a node that is told to stop drains all the same, and
-// the next deployment brings everything back.
+// jobsPruned removes all jobs, and stops the load balancer: a node that is told to stop drains all the same,
+// and the next deployment brings everything back.
 func jobsPruned(t *testing.T, s *three) {
 	outputs := s.c.Outputs()
 	jobs := []string{outputs.ReconcileJob, outputs.LoadBalancer.Config}

@@ -58,7 +58,8 @@ func classicKeptEmpty(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 }
 
 // classicComesLate declares a durable classic queue on a node that leaves, once the deployment has been
-// admitted and the reconcile job is at work. It looks again before the point of no return, and the node stays.
+// admitted and the reconcile job is at work. It looks again before the point of no return, and the node
+// stays.
 func classicComesLate(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 	queue := traffic.Queue{Name: "comes-late", Type: "classic", Node: "rabbit@rabbit5"}
 	declared := make(chan error, 1)

@@ -3,8 +3,9 @@ package monitoring
 // jobAgents is what the readings of agents are called.
 const jobAgents = "warren"
 
-// One agent exports the metrics of the whole cluster. Another one takes over when its node goes, and agents that
-// are cut off from each other both export. So alerts aggregate them, such that the agent that sees most counts.
+// One agent exports the metrics of the whole cluster. Another one takes over when its node goes, and agents
+// that are cut off from each other both export. So alerts aggregate them, such that the agent that sees most
+// counts.
 
 // clock is the clock of an agent's machine.
 const clock = `warren_agent_time_seconds{job="warren"}`

@@ -86,7 +86,7 @@ func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 			node, err := docker.bootNode(t, image, cluster, readAll(t, dir))
 			require.NoError(t, err)
 
-			// A membership gives the running node its administrator this way.
+			// A join job gives the running node its administrator this way.
 			own := sampleSecrets.AgentPassword()
 			administrator, err := os.ReadFile(filepath.Join(dir, "administrator.json"))
 			require.NoError(t, err)

@@ -14,9 +14,9 @@ import (
 // Whatever names are accepted, no two things in a stack have the same name, and every host name is one.
 func TestAcceptedNamesCollideNowhere(t *testing.T) {
 	name := rapid.OneOf(
-		rapid.StringMatching(`(a|b)(-(membership|minority))?`), // often enough a name and what follows from it
+		rapid.StringMatching(`(a|b)(-(join|minority))?`), // often enough a name and what follows from it
 		rapid.StringMatching(`[a-z]([a-z0-9-]{0,4}[a-z0-9])?`),
-		rapid.StringMatching(`(a|haproxy|formation|localhost)(-(membership|data|minority|config))?`),
+		rapid.StringMatching(`(a|haproxy|reconcile|localhost)(-(join|data|minority|config))?`),
 		rapid.StringMatching(`[a-z]{50,64}`),
 	)
 	rapid.Check(t, func(t *rapid.T) {

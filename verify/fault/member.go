@@ -198,8 +198,9 @@ func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 	return false, fmt.Errorf("no peer of %s answers: %w", node.Name, errors.Join(failures...))
 }
 
-// runJoinJob runs the node's join job again, unless it was pruned. After a loss of data, the cluster remembers the
-// node's replicas until that job has seen them back, and the next deployment would have work to do.
+// runJoinJob runs the node's join job again, unless it was pruned. After a loss of data, the cluster
+// remembers the node's replicas until that job has seen them back, and the next deployment would have work to
+// do.
 func runJoinJob(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	if state, err := c.State(ctx, node.JoinJob); err != nil || state != container.StateExited {
 		return err

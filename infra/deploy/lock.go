@@ -117,9 +117,10 @@ func isPulumi(ctx context.Context, pid int) bool {
 	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 		return false
 	}
-	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
-	if err != nil { // a system without /proc
-		name, err = exec.CommandContext(ctx, "ps", "-p", strconv.Itoa(pid), "-o", "comm=").Output()
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // "123 (pulumi) S ..."
+	if err != nil {                                             // a system without /proc
+		stat, err = exec.CommandContext(ctx, "ps", "-p", strconv.Itoa(pid), "-o", "comm=").Output()
 	}
-	return err != nil || strings.Contains(string(name), "pulumi")
+	// One that was killed together with its parent stays a zombie where nothing reaps it, as in many containers.
+	return err != nil || strings.Contains(string(stat), "pulumi") && !strings.Contains(string(stat), ") Z ")
 }

@@ -5,7 +5,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -42,8 +44,12 @@ func process(t *testing.T, name string) int {
 func TestUnlockRemovesALockWhoseProcessIsGone(t *testing.T) {
 	host, err := os.Hostname()
 	require.NoError(t, err)
+	zombie := process(t, "pulumi")
+	require.NoError(t, syscall.Kill(zombie, syscall.SIGKILL))
+	require.Eventually(t, func() bool { return !isPulumi(t.Context(), zombie) }, time.Minute, time.Millisecond)
 	for name, pid := range map[string]int{
 		"no such process":                        1 << 30,
+		"nobody has reaped it":                   zombie,
 		"its number has gone to another program": process(t, "editor"),
 	} {
 		t.Run(name, func(t *testing.T) {

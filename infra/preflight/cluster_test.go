@@ -37,9 +37,9 @@ func TestPortsBetweenHosts(t *testing.T) {
 	require.NoError(t, err)
 	docker, err := engine.ConnectAll(cluster, func(string) string { return "" })
 	require.NoError(t, err)
-	answers, err := askAll(t.Context(), docker)
-	require.NoError(t, err)
-	assert.Empty(t, reachProblems(t.Context(), answers, cluster))
+	answers, _, unanswered := inspectHosts(t.Context(), docker)
+	require.Empty(t, unanswered)
+	assert.Empty(t, firewallProblems(t.Context(), answers, cluster))
 
 	filter := exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/wh-ports-h2", "iptables", "-w",
 		"-t", "raw", "-I", "PREROUTING", "-s", l.Hosts[0].Address.String(), "-p", "tcp", "--dport", "25672",
@@ -48,7 +48,7 @@ func TestPortsBetweenHosts(t *testing.T) {
 	require.NoErrorf(t, err, "%s", said)
 	assert.Equal(t, []string{"host h2 can't be reached at " + hosts[1].Address +
 		" from host h1, port 25672: open these ports between the hosts"},
-		reachProblems(t.Context(), answers, cluster))
+		firewallProblems(t.Context(), answers, cluster))
 	left, err := docker[0].Containers(t.Context(), nil)
 	require.NoError(t, err)
 	assert.Empty(t, left, "nothing of the trial")

@@ -1,12 +1,10 @@
 package preflight
 
 import (
+	"context"
 	"errors"
-	"net/netip"
 	"testing"
-	"time"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -16,108 +14,121 @@ import (
 	"warren/topology/stackconfig"
 )
 
-func hosts() []topology.Host {
-	return []topology.Host{
-		{Name: "h1", Engine: "ssh://a", Address: "192.0.2.1"},
-		{Name: "h2", Engine: "ssh://b", Address: "192.0.2.2"},
-		{Name: "h3", Engine: "ssh://c", Address: "192.0.2.3"},
+// A deployment goes on without a host if that leaves most nodes and is not what is to change.
+func TestReach(t *testing.T) {
+	nodes := []string{"rabbit1", "rabbit2", "rabbit3"}
+	deployed := LastDeployment{Known: true, Deployed: true, Nodes: nodes}
+	two := LastDeployment{Known: true, Deployed: true, Nodes: nodes[:2]}
+	off := errors.New("no route")
+	for _, c := range []struct {
+		name  string
+		last  LastDeployment
+		down  [3]error
+		away  []string
+		fails string
+	}{
+		{"all answer", deployed, [3]error{}, nil, ""},
+		{"one is off", deployed, [3]error{nil, nil, off}, []string{"h3"}, ""},
+		{"two are off", deployed, [3]error{off, nil, off}, nil, "host h3 does not answer"},
+		{"nothing was deployed yet", LastDeployment{Known: true}, [3]error{nil, nil, off}, nil,
+			"host h3 does not answer"},
+		{"a node is new", two,
+			[3]error{nil, nil, off}, nil, "nodes can't be added or removed while host h3 does not answer"},
+		{"a node is new and all answer", two, [3]error{}, nil, ""},
+	} {
+		cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts()})
+		require.NoError(t, err)
+		var members engine.Group
+		for i, h := range cluster.Hosts {
+			members = append(members, (&enginetest.Fake{Down: c.down[i]}).On(h.Name))
+		}
+		reached, away, err := Reachable(t.Context(), members, cluster, c.last)
+		if c.fails != "" {
+			assert.ErrorContains(t, err, c.fails, c.name)
+			continue
+		}
+		require.NoError(t, err, c.name)
+		assert.Equal(t, c.away, away, c.name)
+		assert.Len(t, reached, 3-len(away), c.name)
 	}
 }
 
-// checkHosts runs the preflight for a stack on three hosts.
-func checkHosts(t *testing.T, fakes ...*enginetest.Fake) error {
-	t.Helper()
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts()})
+// Whoever prepares machines for a first deployment is told all at once.
+func TestAFirstDeploymentNamesTheProblemsOfTheOtherHostsToo(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts(), MemoryLimit: "4TiB"})
 	require.NoError(t, err)
 	var members engine.Group
 	for i, h := range cluster.Hosts {
-		members = append(members, fakes[i].On(h.Name))
+		fake := &enginetest.Fake{}
+		if i == 2 {
+			fake.Down = errors.New("no route")
+		}
+		members = append(members, fake.On(h.Name))
 	}
-	group := members
-	found, err := look(t, group, cluster)
-	if err != nil {
-		return err
-	}
-	return Check(t.Context(), group, cluster, found, Desired(cluster, "COOKIE", "owner"))
+	_, _, err = Reachable(t.Context(), members, cluster, LastDeployment{Known: true})
+	require.ErrorContains(t, err, "host h3 does not answer")
+	assert.ErrorContains(t, err, "host h1: ")
+	assert.ErrorContains(t, err, "warren:memoryLimit")
 }
 
-func TestPreflightOfHostsPasses(t *testing.T) {
-	assert.NoError(t, checkHosts(t, &enginetest.Fake{}, &enginetest.Fake{}, &enginetest.Fake{}))
-}
-
-func TestPreflightNamesAllHostsThatDoNotAnswer(t *testing.T) {
-	err := checkHosts(t, &enginetest.Fake{Down: errors.New("refused")}, &enginetest.Fake{},
-		&enginetest.Fake{Down: errors.New("no route")})
-	var problems *Error
-	require.ErrorAs(t, err, &problems)
-	require.Len(t, problems.Problems, 2)
-	const remedy = `\): start it, or correct warren:hosts$`
-	assert.Regexp(t, `^the engine of host h1 does not answer \(.*refused`+remedy, problems.Problems[0])
-	assert.Regexp(t, `^the engine of host h3 does not answer \(.*no route`+remedy, problems.Problems[1])
-}
-
-func TestPreflightLooksAtEveryHost(t *testing.T) {
-	err := checkHosts(t,
-		&enginetest.Fake{Memory: 1 << 28},
-		&enginetest.Fake{Missing: map[string]error{topology.DefaultImage: nil}},
-		&enginetest.Fake{Containers: []container.Summary{{
-			Names: []string{"/other"},
-			Ports: []container.PortSummary{{IP: netip.IPv4Unspecified(), PublicPort: 25672}},
-		}}})
-	var problems *Error
-	require.ErrorAs(t, err, &problems)
-	require.Len(t, problems.Problems, 3)
-	assert.Contains(t, problems.Problems[0], "host h1: a node of 1.0 GiB and the load balancer take 1.5 GiB")
-	assert.Contains(t, problems.Problems[1], "host h2: the image warren/rabbitmq:4.3 is not there")
-	assert.Contains(t, problems.Problems[2],
-		"host h3: port 25672 (rabbit3, for its peers) belongs to the container other: stop it, or give the host")
-}
-
-// With a virtual address, load balancers publish on all addresses of their hosts, and nodes do not.
-func TestPortsWithAVirtualAddress(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack,
-		stackconfig.Config{Hosts: hosts(), VirtualAddress: "192.0.2.99"})
-	require.NoError(t, err)
-	docker := &enginetest.Fake{Containers: []container.Summary{{
-		Names: []string{"/other"}, Ports: []container.PortSummary{
-			{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: uint16(cluster.Ports.LoadBalancerAMQP)},
-			{IP: netip.MustParseAddr("127.0.0.1"), PublicPort: topology.AMQPPort},
+func TestHostsThatAreGone(t *testing.T) {
+	host := func(name, engine string) topology.Host { return topology.Host{Name: name, Engine: engine} }
+	now := hosts() // h1 at ssh://a, h2 at ssh://b, h3 at ssh://c
+	for name, c := range map[string]struct {
+		was   []topology.Host
+		ids   map[string]string
+		fails string
+	}{
+		"nothing has changed": {was: now},
+		"one has left and answers": {
+			was: append(hosts(), host("h4", "ssh://d")), ids: map[string]string{"ssh://d": "4"},
 		},
-	}}}
-	problems, err := portProblems(t.Context(), docker.Client(), cluster, cluster.LoadBalancerHosts[0])
-	require.NoError(t, err)
-	require.Len(t, problems, 1)
-	assert.Contains(t, problems[0],
-		"(load balancer, AMQP) belongs to the container other: stop it, or choose other warren:ports")
-}
-
-func TestClocks(t *testing.T) {
-	asked := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
-	at := func(name string, ahead, took time.Duration) answer {
-		return answer{Client: &engine.Client{Host: name},
-			clock: clockOf(asked.Add(ahead).Format(time.RFC3339Nano), asked, asked.Add(took))}
+		"one has left and is lost": {
+			was: append(hosts(), host("h4", "ssh://d")), fails: "host h4 is not in warren:hosts any more",
+		},
+		"one has another name": {
+			was: []topology.Host{{Name: "node-a", Engine: "ssh://a", Address: now[0].Address}},
+			ids: map[string]string{"ssh://a": "1", "ssh://b": "2"}, fails: "host node-a is now called h1",
+		},
+		"one has left that was made from the same template": {
+			was: append(hosts(), host("h4", "ssh://d")), ids: map[string]string{"ssh://a": "1", "ssh://d": "1"},
+		},
+		"two have changed places": {
+			was: []topology.Host{
+				{Name: "h1", Engine: now[0].Engine, Address: now[0].Address},
+				{Name: "h2", Engine: now[2].Engine, Address: now[2].Address},
+				{Name: "h3", Engine: now[1].Engine, Address: now[1].Address},
+			},
+			ids:   map[string]string{"ssh://a": "1", "ssh://b": "1", "ssh://c": "1"},
+			fails: "now has the engine or the address that host",
+		},
+		"one has moved": {
+			was: []topology.Host{host("h1", "tcp://a:1")}, ids: map[string]string{"tcp://a:1": "1", "ssh://a": "1"},
+		},
+		"one has been replaced under its name, and is lost": {
+			was: []topology.Host{host("h1", "tcp://a:1")}, ids: map[string]string{"ssh://a": "1"},
+		},
+		"one has been replaced under its name, and answers": {
+			was: []topology.Host{host("h1", "tcp://a:1")}, ids: map[string]string{"tcp://a:1": "0", "ssh://a": "1"},
+			fails: "Give the new host another name",
+		},
+	} {
+		cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: now})
+		require.NoError(t, err)
+		identify := func(_ context.Context, h topology.Host) (string, error) {
+			if id, answers := c.ids[h.Engine]; answers {
+				return id, nil
+			}
+			return "", errors.New("no route")
+		}
+		err = CheckHostChanges(t.Context(), cluster, LastDeployment{Deployed: true, Hosts: c.was}, identify)
+		if c.fails == "" {
+			assert.NoError(t, err, name)
+			continue
+		}
+		var problems *Error
+		require.ErrorAs(t, err, &problems, name)
+		require.NotEmpty(t, problems.Problems, name)
+		assert.Contains(t, problems.Problems[0], c.fails, name)
 	}
-	assert.Empty(t, clockProblems([]answer{at("h1", 0, 0), at("h2", time.Second, 0)}))
-	assert.Equal(t, []string{"the clock of host h2 is at least 1.5s ahead of that of host h1: " +
-		"let both follow a time server, such as with chrony"},
-		clockProblems([]answer{at("h1", 0, 0), at("h2", 1500*time.Millisecond, 0)}))
-	assert.Len(t, clockProblems([]answer{at("h1", -2*time.Second, 0), at("h2", 0, 0), at("h3", 0, 0)}), 2)
-	assert.Empty(t, clockProblems([]answer{at("h1", 0, 0), at("h2", 5*time.Second, 5*time.Second)}),
-		"the answer took that long")
-	assert.Empty(t, clockProblems([]answer{at("h1", time.Hour, 0)}), "one host agrees with itself")
-	assert.Equal(t, span{}, clockOf("", asked, asked))
-}
-
-// A certificate is valid from an hour before it is issued. An engine that lives earlier refuses it.
-func TestClocksAllowCertificates(t *testing.T) {
-	cluster, err := stackconfig.New("test", stackconfig.Config{TLS: "required"})
-	require.NoError(t, err)
-	behind := func(d time.Duration) []answer {
-		return []answer{{Client: &engine.Client{}, clock: span{-d, -d}}}
-	}
-	assert.Empty(t, certificateProblems(behind(time.Minute), cluster))
-	assert.Len(t, certificateProblems(behind(2*time.Hour), cluster), 1)
-	cluster, err = stackconfig.New("test", stackconfig.Config{})
-	require.NoError(t, err)
-	assert.Empty(t, certificateProblems(behind(2*time.Hour), cluster), "without TLS")
 }

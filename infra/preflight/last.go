@@ -17,16 +17,15 @@ import (
 
 // LastDeployment is what the stack's own state says of its last deployment.
 type LastDeployment struct {
-	// Known tells that the state could tell. It can't in a program with other outputs than Warren's, or none.
+	// Known reports that the state could tell. It can't in a program with other outputs than Warren's, or none.
 	Known bool
-	// Deployed tells that there was a deployment since the stack was created or destroyed.
+	// Deployed reports that there was a deployment since the stack was created or destroyed.
 	Deployed bool
 	// Network is the name that the cluster's network had, in which the stack's name is.
 	Network string
-	// Owner is what the state identifies itself by; empty before the first deployment, and if that was made
-	// before states did so.
+	// Owner is what the state identifies itself by; empty before the first deployment.
 	Owner string
-	// Nodes are the names of the nodes, Places the names of their hosts.
+	// Nodes are the names of the nodes, NodeHosts the names of their hosts.
 	Nodes     []string
 	NodeHosts map[string]string
 	// Hosts are the hosts that the stack was spread over.
@@ -137,7 +136,7 @@ func (l LastDeployment) RemovedNodes(cluster *topology.Cluster) []string {
 	})
 }
 
-// RemovesOrMoves tells whether a cluster lacks a node or a host of the last deployment, or has a node elsewhere.
+// RemovesOrMoves reports whether a cluster lacks a node or a host of the last deployment, or has a node elsewhere.
 func (l LastDeployment) RemovesOrMoves(cluster *topology.Cluster) bool {
 	return len(l.RemovedNodes(cluster)) > 0 || len(l.RemovedHosts(cluster)) > 0 ||
 		slices.ContainsFunc(cluster.Nodes, l.wasElsewhere)
@@ -148,28 +147,16 @@ func (l LastDeployment) HostOf(n topology.Node) topology.Host {
 	return (&topology.Cluster{Config: topology.Config{Hosts: l.Hosts}}).Host(l.NodeHosts[n.Name])
 }
 
-// wasElsewhere tells whether a node was on another host.
+// wasElsewhere reports whether a node was on another host.
 func (l LastDeployment) wasElsewhere(n topology.Node) bool {
 	was := l.NodeHosts[n.Name]
 	return was != "" && was != n.Host
 }
 
-// deployed tells whether a node was part of the stack.
+// deployed reports whether a node was part of the stack.
 func (l LastDeployment) deployed(node string) plan.Maybe[bool] {
 	if !l.Known {
 		return plan.Maybe[bool]{}
 	}
 	return plan.Known(slices.Contains(l.Nodes, node))
-}
-
-// renamed says that the stack had another name when it was deployed; empty if it had not. Everything on the
-// engines has the old name, and Pulumi would replace it to give it the new one. That would delete the
-// volumes.
-func (l LastDeployment) renamed(cluster *topology.Cluster) string {
-	if !l.Deployed || l.Network == cluster.NetworkName() {
-		return ""
-	}
-	was := topology.StackOfNetwork(l.Network)
-	return anotherName("stack", was, cluster.Stack) + fmt.Sprintf(", by `pulumi stack rename %s`, or deploy a "+
-		"new stack beside it and move the messages", was)
 }

@@ -22,8 +22,8 @@ type Group struct {
 // together, each when the group before it is complete. It fails if the planner refuses the deployment.
 // Refusals because of secrets or the owner are left to preflight, since these may not be known here yet.
 func (f *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
-	if refused := f.checkNodeMoves(cluster); refused != "" {
-		return nil, errors.New(refused)
+	if err := f.checkNodeMoves(cluster); err != nil {
+		return nil, err
 	}
 	decision, err := f.plan(cluster)
 	if err != nil {
@@ -66,8 +66,8 @@ func (f *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (p
 // Problems are what the planner refuses of a deployment, what it would have to know, and what was made from
 // another state.
 func (f *LiveState) Problems(cluster *topology.Cluster, desired plan.Desired) []string {
-	if refused := cmp.Or(f.Last.renamed(cluster), f.checkNodeMoves(cluster)); refused != "" {
-		return []string{refused}
+	if err := cmp.Or(f.Last.checkName(cluster), f.checkNodeMoves(cluster)); err != nil {
+		return []string{err.Error()}
 	}
 	f.hosts(cluster, &desired)
 	view, foreign := f.owned(desired.Owner)

@@ -1,11 +1,16 @@
 package preflight
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/client"
+
 	"warren/agent/plan"
+	"warren/internal/engine"
 	"warren/topology"
 )
 
@@ -67,4 +72,117 @@ func foreignProblem(things []string) string {
 		"backend, or a state that was lost. Nothing of it is touched. Deploy from there, import its state, "+
 		"remove it by hand if nobody needs it, or choose another name for this stack",
 		strings.Join(things, ", the "))
+}
+
+// has reports whether an engine has something that was made from the state which owner identifies. Another
+// cluster of the same name does not count.
+func (f *LiveState) has(owner string) bool {
+	return owner != "" && slices.ContainsFunc(f.resources, func(r resource) bool {
+		return f.Last.ownerOf(r, owner) == ""
+	})
+}
+
+// CheckEngine returns an error if Pulumi works on another engine than docker, which Look has asked. It is for
+// clusters on one engine. networkID is the ID of the cluster's network in Pulumi's state.
+//
+// On a wrong engine, Look finds nothing. Pulumi replaces what is not found, and would delete all data on the
+// right engine.
+func (f *LiveState) CheckEngine(
+	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, networkID string,
+) error {
+	found, err := docker.Networks(ctx, client.Filters{}.Add("id", networkID))
+	if err != nil {
+		return fmt.Errorf("look for the network of cluster %s: %w", cluster.Stack, err)
+	}
+	if len(found) > 0 {
+		return nil
+	}
+	problem := fmt.Sprintf("the Docker engine at %s does not have the network that Pulumi made for cluster %s. ",
+		docker.DaemonHost(), cluster.Stack)
+	// Only Warren's own program knows its last deployment.
+	switch nothing := len(f.resources) == 0 && !f.lost; {
+	case f.Last.Known && nothing:
+		return errElsewhere(docker, cluster.Stack, "up")
+	case f.Last.Known:
+		problem += "If the cluster runs on another machine, run this there, or set docker:host to its engine"
+	default:
+		problem += "If the Docker provider uses another one, set Engine of ClusterArgs to that, or docker:host"
+		if nothing {
+			problem += ". If everything of the cluster was deleted, run `" + topology.LostVariable + "=1 pulumi up`, " +
+				"which makes a new cluster without messages"
+		}
+	}
+	return errors.New(problem)
+}
+
+// CheckMachine returns an error if an engine has no container and no volume of a stack whose state, which
+// owner identifies, has volumes. Then the stack most likely runs on another machine. A deployment would make
+// a second, empty cluster here, and the state would forget the first one. What another state made here does not
+// count. It has the same names, by which Pulumi would delete its volumes, so that not even a confirmed loss is
+// a reason to go on. verb is what was to be done: "up" or "down".
+func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb string, lost bool) error {
+	of, err := list(ctx, docker, stack)
+	if err != nil {
+		return err
+	}
+	var found []map[string]string
+	for _, c := range of.containers {
+		found = append(found, c.Labels)
+	}
+	for _, v := range of.volumes {
+		found = append(found, v.Labels)
+	}
+	own := func(labels map[string]string) bool { return owner != "" && labels[topology.LabelOwner] == owner }
+	foreign := func(labels map[string]string) bool { return Foreign(labels, owner) }
+	switch {
+	case slices.ContainsFunc(found, foreign) && !slices.ContainsFunc(found, own):
+		return fmt.Errorf("stack %s on this machine was made from another state, such as that of another clone. "+
+			"Run this where your own stack %[1]s runs. Only if that is lost, run `pulumi stack rm %[1]s --force "+
+			"--preserve-config`, by which Pulumi forgets it", stack)
+	case len(found) == 0 && !lost:
+		return errElsewhere(docker, stack, verb)
+	}
+	return nil
+}
+
+// errElsewhere says that an engine has nothing of a stack of Warren's own program that was deployed.
+func errElsewhere(docker *engine.Client, stack, verb string) error {
+	return fmt.Errorf("nothing of stack %s is on the Docker engine at %s, although Pulumi's state has it. If it "+
+		"runs on another machine, run this there, or set docker:host to its engine. Only if its containers and "+
+		"volumes are all lost, with their messages, run `make %s STACK=%[1]s LOST=1`", stack, docker.DaemonHost(), verb)
+}
+
+// CheckName returns an error if the cluster of a state, which its owner identifies, has data on the engine
+// under another name. The name is in those of the volumes. So Pulumi would make new ones, and delete the old
+// ones with all messages.
+func CheckName(ctx context.Context, docker engine.Group, cluster *topology.Cluster, owner string) error {
+	for _, host := range docker {
+		volumes, err := host.Volumes(ctx, engine.Labeled(topology.LabelOwner+"="+owner))
+		if err != nil {
+			return fmt.Errorf("list the volumes of cluster %s%s: %w", cluster.Stack, OnHost(host.Host), err)
+		}
+		for _, v := range volumes {
+			if was := v.Labels[topology.LabelStack]; was != cluster.Stack {
+				return errRenamed("cluster", was, cluster.Stack)
+			}
+		}
+	}
+	return nil
+}
+
+// checkName is CheckName by the last deployment's outputs, for a stack that was renamed.
+func (l LastDeployment) checkName(cluster *topology.Cluster) error {
+	if !l.Deployed || l.Network == cluster.NetworkName() {
+		return nil
+	}
+	was := topology.StackOfNetwork(l.Network)
+	return fmt.Errorf("%w, by `pulumi stack rename %s`, or deploy a new stack beside it and move the messages",
+		errRenamed("stack", was, cluster.Stack), was)
+}
+
+// errRenamed says what another name would do to a cluster or a stack.
+func errRenamed(what, was, now string) error {
+	return fmt.Errorf("this %s was deployed under the name %s, which is in the names of its containers and "+
+		"volumes. As %s it would get new ones, and the old ones would be deleted with all messages: give it its "+
+		"name back", what, was, now)
 }

@@ -12,10 +12,10 @@ import (
 	"warren/topology"
 )
 
-// reachProblems finds ports that hosts need of each other and can't reach. It tests them only while a host
+// firewallProblems finds ports that hosts need of each other and can't reach. It tests them only while a host
 // has nothing of the stack yet, because running nodes reach each other. If the test itself fails, that is no
 // problem to report.
-func reachProblems(ctx context.Context, answers []answer, cluster *topology.Cluster) []string {
+func firewallProblems(ctx context.Context, answers []machine, cluster *topology.Cluster) []string {
 	var hosts []engine.HostPorts
 	isNew := false
 	for _, a := range answers {

@@ -31,9 +31,9 @@ func (f *LiveState) Moves(cluster *topology.Cluster, n topology.Node) bool {
 	return f.Last.wasElsewhere(n) && (before || !there)
 }
 
-// checkNodeMoves says which nodes would move to hosts where other nodes of the stack are; empty if none would. Their
-// data would be deleted, and they could not start there.
-func (f *LiveState) checkNodeMoves(cluster *topology.Cluster) string {
+// checkNodeMoves returns an error if nodes would move to hosts where other nodes of the stack are. Their data
+// would be deleted, and they could not start there.
+func (f *LiveState) checkNodeMoves(cluster *topology.Cluster) error {
 	var moves []string
 	for _, n := range cluster.Nodes {
 		for _, other := range f.Last.Nodes {
@@ -44,14 +44,14 @@ func (f *LiveState) checkNodeMoves(cluster *topology.Cluster) string {
 		}
 	}
 	if len(moves) == 0 {
-		return ""
+		return nil
 	}
-	return fmt.Sprintf("the order of warren:hosts would move %s. Keep the hosts at their places in the list, "+
+	return fmt.Errorf("the order of warren:hosts would move %s. Keep the hosts at their places in the list, "+
 		"and write a new host in place of the one that it replaces. Or say with `host` in warren:nodes where "+
 		"each node is", strings.Join(moves, "; "))
 }
 
-// node is what was seen of a node; the zero value if nothing was.
+// node returns what was observed of a node; the zero value if nothing was.
 func (f *LiveState) node(n topology.Node) plan.Node {
 	i := slices.IndexFunc(f.View.Nodes, func(v plan.Node) bool { return string(v.Name) == n.NodeName() })
 	if i < 0 {
@@ -60,5 +60,5 @@ func (f *LiveState) node(n topology.Node) plan.Node {
 	return f.View.Nodes[i]
 }
 
-// IsUnreachable tells whether the engine of a host does not answer.
+// IsUnreachable reports whether the engine of a host does not answer.
 func (f *LiveState) IsUnreachable(host string) bool { return slices.Contains(f.Unreachable, host) }

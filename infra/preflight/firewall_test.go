@@ -62,7 +62,7 @@ func TestPortsOfARunningStackAtWhichNothingListens(t *testing.T) {
 		return container.PortSummary{IP: netip.MustParseAddr(address), PublicPort: topology.FirstStreamPort}
 	}
 	problems := func(fresh *enginetest.Fake) []string {
-		return reachProblems(t.Context(), []answer{
+		return firewallProblems(t.Context(), []machine{
 			{Client: tries("192.0.2.2:6000", streams("192.0.2.1")).On("h1")},
 			{Client: tries("192.0.2.1:6000", streams("192.0.2.2")).On("h2")},
 			{Client: fresh.On("h3")},

@@ -101,7 +101,7 @@ func TestHostsKeepTheirPlaces(t *testing.T) {
 		last.NodeHosts = c.places
 		found := &LiveState{Last: last}
 		if c.says == "" {
-			assert.Empty(t, found.checkNodeMoves(cluster), name)
+			assert.NoError(t, found.checkNodeMoves(cluster), name)
 			continue
 		}
 		problems := found.Problems(cluster, Desired(cluster, "", ""))

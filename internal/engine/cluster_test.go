@@ -138,7 +138,8 @@ func byTLS(t *testing.T, engine *Client) topology.Host {
 	pair, err := authority.Issue(subject, "", time.Now())
 	require.NoError(t, err)
 	folder := t.TempDir()
-	for name, text := range map[string]string{"ca.pem": root.Chain, "cert.pem": pair.Chain, "key.pem": pair.Key} {
+	files := map[string]string{"ca.pem": root.Chain, "cert.pem": pair.Chain, "key.pem": pair.Key}
+	for name, text := range files {
 		require.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600))
 	}
 	own, err := tls.X509KeyPair([]byte(pair.Chain), []byte(pair.Key))

@@ -93,9 +93,6 @@ func (c *Client) Discard(ctx context.Context, name string) error {
 	return c.Remove(ctx, name)
 }
 
-// File is a file for a container. Everybody there may read it.
-type File struct{ Path, Content string }
-
 // ReadFile returns a file of a container, which need not run.
 func (c *Client) ReadFile(ctx context.Context, name, path string) ([]byte, error) {
 	copied, err := c.CopyFromContainer(ctx, name, client.CopyFromContainerOptions{SourcePath: path})
@@ -109,6 +106,9 @@ func (c *Client) ReadFile(ctx context.Context, name, path string) ([]byte, error
 	}
 	return io.ReadAll(archive)
 }
+
+// File is a file for a container. Everybody there may read it.
+type File struct{ Path, Content string }
 
 // CopyTo puts files into a container, which need not run.
 func (c *Client) CopyTo(ctx context.Context, name string, files ...File) error {

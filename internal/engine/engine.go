@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -64,8 +63,7 @@ func newClient(host topology.Host) (*client.Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		opts = append(opts, client.WithHTTPClient(&http.Client{Transport: &http.Transport{}}),
-			client.WithHost(ssh.Host), client.WithDialContext(ssh.Dialer))
+		opts = append(opts, client.WithHost(ssh.Host), client.WithDialContext(ssh.Dialer))
 	case host.Name == "":
 		opts = append(opts, client.FromEnv, client.WithHost(host.Engine))
 	default:

@@ -17,9 +17,8 @@ import (
 	"warren/internal/parallel"
 )
 
-// Much that matters for a deployment an engine does not tell. Throw-away containers find it out.
-
-// Probe runs a command in a throw-away container of an image, with files in it and without a network.
+// Probe runs a command in a throw-away container of an image, with files in it and without a network. That
+// finds out what an engine does not tell.
 func (c *Client) Probe(ctx context.Context, image string, command []string, files ...File) (Result, error) {
 	return c.Run(ctx, &container.Config{Image: image, Entrypoint: command},
 		&container.HostConfig{NetworkMode: network.NetworkNone}, files...)

@@ -429,6 +429,7 @@ func (f *Fake) attachExec(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer conn.Close()
-	_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"+
-		Frame(stdcopy.Stdout, f.resultOf(r).Stdout))
+	_, _ = io.WriteString(conn,
+		"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"+
+			Frame(stdcopy.Stdout, f.resultOf(r).Stdout))
 }

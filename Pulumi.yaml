@@ -20,18 +20,15 @@ config:
     default: 3
   image:
     type: string
-    description: >-
-      the RabbitMQ image; an official one works too, such as rabbitmq:4.3.6-management
+    description: the RabbitMQ image; an official one works too, such as rabbitmq:4.3.6-management
     default: "warren/rabbitmq:4.3"
   haproxyImage:
     type: string
-    description: >-
-      the load balancer's image; an official one works too, such as haproxy:3.2
+    description: the load balancer's image; an official one works too, such as haproxy:3.2
     default: "warren/haproxy:3.2"
   series:
     type: string
-    description: >-
-      the RabbitMQ series, such as "4.3", if the image's tag does not contain it
+    description: the RabbitMQ series, such as "4.3", if the image's tag does not contain it
     default: ""
   nodeTypes:
     type: object
@@ -42,14 +39,12 @@ config:
   plugins:
     type: array
     items: {type: string}
-    description: >-
-      RabbitMQ plugins, in addition to management and prometheus
+    description: RabbitMQ plugins, in addition to management and prometheus
     default: []
   pluginFiles:
     type: array
     items: {type: string}
-    description: >-
-      archives (.ez) with plugins that do not come with RabbitMQ
+    description: archives (.ez) with plugins that do not come with RabbitMQ
     default: []
   files:
     type: object
@@ -58,18 +53,15 @@ config:
     default: {}
   protect:
     type: boolean
-    description: >-
-      whether the stack is protected from slips. The stacks that come with Warren are not
+    description: whether the stack is protected from slips. The stacks that come with Warren are not
     default: true
   bindAddress:
     type: string
-    description: >-
-      the address of this machine at which ports are published
+    description: the address of this machine at which ports are published
     default: "127.0.0.1"
   ports:
     type: object
-    description: >-
-      the ports on the host. The second node has the ports after those of the first, and so on
+    description: the ports on the host. The second node has the ports after those of the first, and so on
     default:
       amqp: 5672
       management: 15672
@@ -91,8 +83,7 @@ config:
     default: []
   virtualAddress:
     type: string
-    description: >-
-      one IP address that moves to another host when its host fails
+    description: one IP address that moves to another host when its host fails
     default: ""
   tls:
     type: string
@@ -102,13 +93,11 @@ config:
   tlsNames:
     type: array
     items: {type: string}
-    description: >-
-      the host names and addresses by which clients reach the stack, for its certificates
+    description: the host names and addresses by which clients reach the stack, for its certificates
     default: []
   tlsRenew:
     type: string
-    description: >-
-      any text. Change it to renew all certificates
+    description: any text. Change it to renew all certificates
     default: ""
   tlsClientCaCertificate:
     type: string
@@ -118,13 +107,11 @@ config:
     default: ""
   tlsInterNode:
     type: boolean
-    description: >-
-      whether nodes use TLS among themselves. On several hosts they always do, unless tls is off
+    description: whether nodes use TLS among themselves. On several hosts they always do, unless tls is off
     default: false
   memoryLimit:
     type: string
-    description: >-
-      the memory of each node's container, 320MiB or more. none sets no limit
+    description: the memory of each node's container, 320MiB or more. none sets no limit
     default: "1GiB"
   memoryHighWatermark:
     description: >-
@@ -133,8 +120,7 @@ config:
     default: 0.6
   diskFreeLimit:
     type: string
-    description: >-
-      the free disk space below which a node raises an alarm, such as 1.5GB or 512MiB
+    description: the free disk space below which a node raises an alarm, such as 1.5GB or 512MiB
     default: ""
   connectionMax:
     type: integer
@@ -143,8 +129,7 @@ config:
     default: 5120
   failureDetection:
     type: string
-    description: >-
-      relaxed for slow networks; stock for the defaults of RabbitMQ and HAProxy
+    description: relaxed for slow networks; stock for the defaults of RabbitMQ and HAProxy
     default: "fast"
   partitionHandling:
     type: string
@@ -153,13 +138,11 @@ config:
     default: ""
   heartbeatSeconds:
     type: integer
-    description: >-
-      the AMQP heartbeat that nodes propose to clients
+    description: the AMQP heartbeat that nodes propose to clients
     default: 60
   logLevel:
     type: string
-    description: >-
-      the level of the nodes' logs
+    description: the level of the nodes' logs
     default: "info"
   logFormat:
     type: string
@@ -168,23 +151,19 @@ config:
     default: "text"
   logDriver:
     type: string
-    description: >-
-      Docker's log driver for all containers, such as local, journald or fluentd
+    description: Docker's log driver for all containers, such as local, journald or fluentd
     default: "json-file"
   logOptions:
     type: object
-    description: >-
-      options of the log driver. If you choose another driver, it has none
+    description: options of the log driver. If you choose another driver, it has none
     default: {}
   rabbitmqConf:
     type: string
-    description: >-
-      lines to append to rabbitmq.conf. If they have a password, set them with --secret
+    description: lines to append to rabbitmq.conf. If they have a password, set them with --secret
     default: ""
   advancedConfig:
     type: object
-    description: >-
-      settings for advanced.config, as Erlang terms separated by commas, by Erlang application
+    description: settings for advanced.config, as Erlang terms separated by commas, by Erlang application
     default: {}
   monitoring:
     description: >-
@@ -192,12 +171,10 @@ config:
     default: false
   username:
     type: string
-    description: >-
-      the administrator's name
+    description: the administrator's name
     default: "admin"
   application:
-    description: >-
-      the file that describes the application, a list of files, or []
+    description: the file that describes the application, a list of files, or []
     default: "application/app.yaml"
 
 # What `pulumi new` asks for when a project is started from this repository.

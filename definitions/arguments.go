@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -45,70 +46,71 @@ var (
 	series43 = topology.Series{Major: 4, Minor: 3}
 )
 
-var queueTypes = []string{topology.ClassicQueue, topology.QuorumQueue, topology.StreamQueue}
+// Sets of types of queues.
+var (
+	queueTypes       = []string{topology.ClassicQueue, topology.QuorumQueue, topology.StreamQueue}
+	classicAndQuorum = []string{topology.ClassicQueue, topology.QuorumQueue}
+	classicOnly      = []string{topology.ClassicQueue}
+	quorumOnly       = []string{topology.QuorumQueue}
+	streamOnly       = []string{topology.StreamQueue}
+)
 
 // queueArguments are the arguments of queues, as the servers' own modules list them
 // (rabbit_classic_queue, rabbit_quorum_queue, rabbit_stream_queue: capabilities/0).
 var queueArguments = map[string]argument{
 	topology.QueueTypeArgument: {form: FormText, values: queueTypes, queues: queueTypes},
-	"x-expires": {form: FormNumber, least: 1,
-		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	"x-message-ttl": {form: FormNumber,
-		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	"x-max-length": {form: FormNumber,
-		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	"x-max-length-bytes": {form: FormNumber, queues: queueTypes},
+	"x-expires":                {form: FormNumber, least: 1, queues: classicAndQuorum},
+	"x-message-ttl":            {form: FormNumber, queues: classicAndQuorum},
+	"x-max-length":             {form: FormNumber, queues: classicAndQuorum},
+	"x-max-length-bytes":       {form: FormNumber, queues: queueTypes},
 	argOverflow: {form: FormText,
 		values: []string{"drop-head", "reject-publish", "reject-publish-dlx"},
-		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	argDeadLetterExchange: {form: FormText,
-		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
-	argDeadLetterKey: {form: FormText,
-		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
+		queues: classicAndQuorum},
+	argDeadLetterExchange: {form: FormText, queues: classicAndQuorum},
+	argDeadLetterKey:      {form: FormText, queues: classicAndQuorum},
 	argDeadLetterStrategy: {form: FormText, values: []string{"at-most-once", "at-least-once"},
-		queues: []string{topology.QuorumQueue}},
-	"x-single-active-consumer": {form: FormFlag,
-		queues: []string{topology.ClassicQueue, topology.QuorumQueue}},
+		queues: quorumOnly},
+	"x-single-active-consumer": {form: FormFlag, queues: classicAndQuorum},
 	"x-max-priority": {form: FormNumber, least: 1, most: 255,
-		queues: []string{topology.ClassicQueue}},
+		queues: classicOnly},
 	"x-queue-mode": {form: FormText, values: []string{"default", "lazy"},
-		queues: []string{topology.ClassicQueue}},
+		queues: classicOnly},
 	"x-queue-version": {form: FormNumber, least: 1, most: 2,
-		queues: []string{topology.ClassicQueue}},
+		queues: classicOnly},
 	"x-queue-master-locator": {form: FormText,
 		values: []string{"min-masters", "client-local", "random"},
-		queues: []string{topology.ClassicQueue}},
+		queues: classicOnly},
 	"x-queue-leader-locator": {form: FormText, queues: queueTypes,
 		values: []string{"client-local", "balanced", "random", "least-leaders"}},
 	"x-quorum-initial-group-size": {form: FormNumber, least: 1,
-		queues: []string{topology.QuorumQueue}},
+		queues: quorumOnly},
 	"x-quorum-target-group-size": {form: FormNumber, least: 1,
-		queues: []string{topology.QuorumQueue},
+		queues: quorumOnly,
 		since:  topology.Series{Major: 3, Minor: 13}},
 	// Since 4.0, -1 means no limit. Before, it discards every message that comes back.
 	"x-delivery-limit": {form: FormNumber, least: -1, positive: true,
-		queues: []string{topology.QuorumQueue}},
+		queues: quorumOnly},
 	// These two do nothing since 4.0, but every series takes them: a queue that has them keeps them for good.
-	"x-max-in-memory-length": {form: FormNumber, queues: []string{topology.QuorumQueue}},
-	"x-max-in-memory-bytes":  {form: FormNumber, queues: []string{topology.QuorumQueue}},
+	"x-max-in-memory-length": {form: FormNumber, queues: quorumOnly},
+	"x-max-in-memory-bytes":  {form: FormNumber, queues: quorumOnly},
 	"x-consumer-timeout": {form: FormNumber, least: 1,
-		queues: []string{topology.ClassicQueue, topology.QuorumQueue},
+		queues: classicAndQuorum,
 		since:  topology.Series{Major: 3, Minor: 12}},
-	"x-consumer-disconnected-timeout": {form: FormNumber, queues: []string{topology.QuorumQueue},
+	"x-consumer-disconnected-timeout": {form: FormNumber, queues: quorumOnly,
 		since: series43},
-	"x-delayed-retry-type": {form: FormText, queues: []string{topology.QuorumQueue},
+	"x-delayed-retry-type": {form: FormText, queues: quorumOnly,
 		since: series43},
-	"x-delayed-retry-min": {form: FormNumber, queues: []string{topology.QuorumQueue},
+	"x-delayed-retry-min": {form: FormNumber, queues: quorumOnly,
 		since: series43},
-	"x-delayed-retry-max": {form: FormNumber, queues: []string{topology.QuorumQueue},
+	"x-delayed-retry-max": {form: FormNumber, queues: quorumOnly,
 		since: series43},
-	"x-max-age": {form: FormText, queues: []string{topology.StreamQueue},
+	"x-max-age": {form: FormText, queues: streamOnly,
 		pattern: agePattern, example: anAge},
 	"x-stream-max-segment-size-bytes": {form: FormNumber, least: 1,
-		queues: []string{topology.StreamQueue}},
-	"x-initial-cluster-size": {form: FormNumber, least: 1, queues: []string{topology.StreamQueue}},
+		queues: streamOnly},
+	"x-initial-cluster-size": {form: FormNumber, least: 1, queues: streamOnly},
 	"x-stream-filter-size-bytes": {form: FormNumber, least: 16, most: 255,
-		queues: []string{topology.StreamQueue},
+		queues: streamOnly,
 		since:  topology.Series{Major: 3, Minor: 13}},
 }
 
@@ -176,17 +178,8 @@ func (a argument) judgeNumber(n int64, series topology.Series) (wrong, remedy st
 func (p *parser) queue(e entry) {
 	where := e.String()
 	arguments := e.Object("arguments")
-	written := e.written["arguments"].object
-	at := func(key string) Position {
-		if m, ok := written[key]; ok {
-			return m.at
-		}
-		return e.At
-	}
-	kind := e.QueueType()
-	if kind == "" {
-		kind = p.defaultQueueType(e.VHost)
-	}
+	at := e.placesIn("arguments")
+	kind := cmp.Or(e.QueueType(), p.seen[ID{Kind: VHost, Name: e.VHost}].Text("default_queue_type")) // or none
 	for _, key := range slices.Sorted(maps.Keys(arguments)) {
 		a, known := queueArguments[key]
 		named := "has the argument " + key
@@ -211,16 +204,6 @@ func (p *parser) queue(e entry) {
 	}
 	p.contradictions(e, kind, at)
 	p.deadLetters(e, at)
-}
-
-// defaultQueueType is the type of queues that don't say theirs; "" if files don't tell.
-func (p *parser) defaultQueueType(vhost string) string {
-	if item, ok := p.seen[ID{Kind: VHost, Name: vhost}]; ok {
-		if kind := item.Text("default_queue_type"); kind != "" {
-			return kind
-		}
-	}
-	return ""
 }
 
 // contradictions reports arguments that exclude each other.
@@ -269,9 +252,9 @@ func (p *parser) deadLetters(e entry, at func(string) Position) {
 	switch {
 	case !said:
 	case exchange != "":
-		p.exchangeThere(at(argDeadLetterExchange), e.ID, "dead-letters to", exchange)
+		p.refersTo(Exchange, at(argDeadLetterExchange), e.ID, "dead-letters to", exchange)
 	case Text(arguments[argDeadLetterKey]) != "":
 		// The default exchange routes to the queue of that name.
-		p.queueThere(at(argDeadLetterKey), e.ID, "dead-letters to", Text(arguments[argDeadLetterKey]))
+		p.refersTo(Queue, at(argDeadLetterKey), e.ID, "dead-letters to", Text(arguments[argDeadLetterKey]))
 	}
 }

@@ -1,7 +1,9 @@
 package definitions
 
 import (
+	"errors"
 	"fmt"
+	"regexp/syntax"
 	"slices"
 	"strings"
 
@@ -95,23 +97,13 @@ func (p *parser) vhostThere(e entry) {
 		"add it to vhosts"+suggest.DidYouMean(e.VHost, vhosts))
 }
 
-// exchangeThere reports that an exchange which something refers to is not in the files.
-func (p *parser) exchangeThere(at Position, by ID, does, exchange string) {
-	if Predeclared(exchange) ||
-		p.has(ID{Kind: Exchange, VHost: by.VHost, Name: exchange}) {
+// refersTo reports an exchange or a queue that something refers to, if it is not in the files.
+func (p *parser) refersTo(kind Kind, at Position, by ID, does, name string) {
+	if kind == Exchange && Predeclared(name) || p.has(ID{Kind: kind, VHost: by.VHost, Name: name}) {
 		return
 	}
-	p.add(at, by.String(), fmt.Sprintf("%s the exchange %q, which is not in the files", does, exchange),
-		"add it to exchanges"+suggest.DidYouMean(exchange, p.names(Exchange, by.VHost)))
-}
-
-// queueThere reports that a queue which something refers to is not in the files.
-func (p *parser) queueThere(at Position, by ID, does, queue string) {
-	if p.has(ID{Kind: Queue, VHost: by.VHost, Name: queue}) {
-		return
-	}
-	p.add(at, by.String(), fmt.Sprintf("%s the queue %q, which is not in the files", does, queue),
-		"add it to queues"+suggest.DidYouMean(queue, p.names(Queue, by.VHost)))
+	p.add(at, by.String(), fmt.Sprintf("%s the %s %q, which is not in the files", does, kind, name),
+		"add it to "+sectionOf(kind).Key+suggest.DidYouMean(name, p.names(kind, by.VHost)))
 }
 
 func (p *parser) notReserved(e entry) {
@@ -132,7 +124,7 @@ func (p *parser) vhost(e entry) {
 	if kind != "" && !slices.Contains(queueTypes, kind) {
 		p.add(e.place("default_queue_type"), e.String(),
 			fmt.Sprintf("has the default_queue_type %q", kind),
-			"write one of "+strings.Join(queueTypes, ", ")+suggest.DidYouMean(kind, queueTypes))
+			writeOneOf(queueTypes, kind))
 	}
 }
 
@@ -156,7 +148,7 @@ func (p *parser) user(e entry) {
 	if hashing := e.Text(KeyHashing); hashing != "" &&
 		!slices.Contains(Hashings, hashing) {
 		p.add(e.place(KeyHashing), where, fmt.Sprintf("has the hashing_algorithm %q", hashing),
-			"write one of "+strings.Join(Hashings, ", ")+suggest.DidYouMean(hashing, Hashings))
+			writeOneOf(Hashings, hashing))
 	}
 }
 
@@ -168,7 +160,7 @@ func (p *parser) permission(e entry) {
 			"add it to users"+suggest.DidYouMean(user, p.names(User, "")))
 	}
 	if exchange := e.Text("exchange"); e.Kind == TopicPermission && exchange != "" {
-		p.exchangeThere(e.place("exchange"), e.ID, "names", exchange)
+		p.refersTo(Exchange, e.place("exchange"), e.ID, "names", exchange)
 	}
 }
 
@@ -177,7 +169,7 @@ func (p *parser) limits(e entry, known ...string) {
 	for key, limit := range e.Object(KeyLimits) {
 		if !slices.Contains(known, key) {
 			p.add(at, e.String(), fmt.Sprintf("have the unknown limit %q", key),
-				"write one of "+strings.Join(known, ", ")+suggest.DidYouMean(key, known))
+				writeOneOf(known, key))
 		} else if _, ok := limit.(int64); !ok {
 			p.add(at, e.String(), fmt.Sprintf("have %s as %q", Canonical(limit), key),
 				"write a whole number; a negative one is no limit")
@@ -219,15 +211,10 @@ func (p *parser) exchange(e entry) {
 		p.add(e.place("type"), e.String(), "has the type x-local-random, which is known from 4.0 on",
 			"use another type; the cluster runs "+p.target.Series.String())
 	}
-	written := e.written["arguments"].object
 	for key, v := range e.Object("arguments") {
-		at := e.At
-		if m, ok := written[key]; ok {
-			at = m.at
-		}
-		switch {
+		switch at := e.placesIn("arguments")(key); {
 		case key == argAlternateExchange:
-			p.exchangeThere(at, e.ID, "has as its alternate", Text(v))
+			p.refersTo(Exchange, at, e.ID, "has as its alternate", Text(v))
 		case plugin == "" && known:
 			p.add(at, e.String(), "has the argument "+key+", which RabbitMQ does not know",
 				"remove it"+suggest.DidYouMean(key, []string{argAlternateExchange}))
@@ -247,20 +234,50 @@ func (p *parser) pluginOn(at Position, id ID, why, plugin string) {
 var matches = []string{"all", "any", "all-with-x", "any-with-x"}
 
 func (p *parser) binding(e entry) {
-	p.exchangeThere(e.place("source"), e.ID, "begins at", e.Text("source"))
-	destination := e.Text("destination")
-	switch kind := e.Text("destination_type"); kind {
-	case "queue":
-		p.queueThere(e.place("destination"), e.ID, "leads to", destination)
-	case "exchange":
-		p.exchangeThere(e.place("destination"), e.ID, "leads to", destination)
-	default:
+	p.refersTo(Exchange, e.place("source"), e.ID, "begins at", e.Text("source"))
+	if kind := e.Text("destination_type"); kind == "queue" || kind == "exchange" {
+		p.refersTo(Kind(kind), e.place("destination"), e.ID, "leads to", e.Text("destination"))
+	} else {
 		p.add(e.place("destination_type"), e.String(), fmt.Sprintf("has the destination_type %q", kind),
 			"write queue or exchange"+suggest.DidYouMean(kind, []string{"queue", "exchange"}))
 	}
 	if match, said := e.Object("arguments")["x-match"]; said &&
 		!slices.Contains(matches, Text(match)) {
 		p.add(e.place("arguments"), e.String(), "has x-match "+Canonical(match),
-			"write one of "+strings.Join(matches, ", ")+suggest.DidYouMean(Text(match), matches))
+			writeOneOf(matches, Text(match)))
+	}
+}
+
+// writeOneOf is the remedy for a word that is none of those there are.
+func writeOneOf(words []string, written string) string {
+	return "write one of " + strings.Join(words, ", ") + suggest.DidYouMean(written, words)
+}
+
+// perlOnly are the groups that RabbitMQ's regular expressions (PCRE) know and Go's don't. For a check of the
+// rest of an expression an ordinary group stands for each.
+var perlOnly = strings.NewReplacer("(?!", "(?:", "(?=", "(?:", "(?<!", "(?:", "(?<=", "(?:", "(?>", "(?:",
+	"(?|", "(?:")
+
+// tellable are the mistakes that are mistakes in PCRE as well. What else Go does not understand may be right.
+var tellable = map[syntax.ErrorCode]string{
+	syntax.ErrMissingParen:          "a parenthesis is not closed",
+	syntax.ErrUnexpectedParen:       "a parenthesis is closed that was not opened",
+	syntax.ErrMissingBracket:        "a bracket is not closed",
+	syntax.ErrInvalidCharRange:      "a range of characters runs backwards",
+	syntax.ErrTrailingBackslash:     "it ends with a backslash",
+	syntax.ErrMissingRepeatArgument: "there is nothing to repeat before *, + or ?",
+	syntax.ErrInvalidRepeatSize:     "a number of repetitions is wrong",
+}
+
+// pattern reports a regular expression that RabbitMQ would refuse.
+func (p *parser) pattern(at Position, where, key, expression string) {
+	_, err := syntax.Parse(perlOnly.Replace(expression), syntax.Perl)
+	var mistake *syntax.Error
+	if !errors.As(err, &mistake) {
+		return
+	}
+	if what, ours := tellable[mistake.Code]; ours {
+		p.add(at, where, "has the regular expression "+Canonical(expression)+" as "+
+			Canonical(key), what)
 	}
 }

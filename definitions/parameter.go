@@ -103,13 +103,9 @@ func (p *parser) parameter(e entry) {
 			"write a map of keys and values")
 		return
 	}
-	written := e.written["value"].object
 	for _, key := range slices.Sorted(maps.Keys(value)) {
 		argument, knownKey := c.keys[key]
-		at := e.At
-		if m, ok := written[key]; ok {
-			at = m.at
-		}
+		at := e.placesIn("value")(key)
 		if !knownKey {
 			p.add(at, where, fmt.Sprintf("has the unknown key %q", key),
 				"remove it"+suggest.DidYouMean(key, slices.Sorted(maps.Keys(c.keys))))

@@ -78,6 +78,11 @@ func (e entry) place(key string) Position {
 	return e.At
 }
 
+// placesIn returns where the keys of the map under a key of the entry are written.
+func (e entry) placesIn(outer string) func(key string) Position {
+	return entry{Item{At: e.place(outer)}, e.written[outer].object}.place
+}
+
 // parser collects what files say, and what is wrong with it.
 type parser struct {
 	target   Target
@@ -149,7 +154,7 @@ func (p *parser) section(s Section, m member) {
 	if m.data == nil {
 		return // `queues:` with nothing below asks for none
 	}
-	if m.list == nil && m.object != nil || m.list == nil && !isList(m.data) {
+	if _, isList := m.data.([]any); !isList {
 		p.add(m.at, "the section "+s.Key, "is no list", "write one entry a line, each with a `-`")
 		return
 	}
@@ -263,8 +268,6 @@ func sectionKeys() []string {
 	}
 	return keys
 }
-
-func isList(data any) bool { _, is := data.([]any); return is }
 
 // unknown reports a name that RabbitMQ does not know. If the cluster has a plugin that does not come with
 // RabbitMQ, the plugin may know it. Then only a name that looks like a known one is reported.

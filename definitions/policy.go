@@ -77,13 +77,7 @@ var targets = map[string]topology.Series{
 
 func (p *parser) policy(e entry) {
 	where := e.String()
-	written := e.written[KeyDefinition].object
-	at := func(key string) Position {
-		if m, ok := written[key]; ok {
-			return m.at
-		}
-		return e.place(KeyDefinition)
-	}
+	at := e.placesIn(KeyDefinition)
 	p.applyTo(e)
 	known := slices.Sorted(maps.Keys(policyKeys))
 	if e.Kind == OperatorPolicy {
@@ -123,7 +117,7 @@ func (p *parser) applyTo(e entry) {
 	case !known:
 		names := slices.Sorted(maps.Keys(targets))
 		p.add(e.place(KeyApplyTo), e.String(), fmt.Sprintf("applies to %q", applyTo),
-			"write one of "+strings.Join(names, ", ")+suggest.DidYouMean(applyTo, names))
+			writeOneOf(names, applyTo))
 	case p.target.Series.Compare(since) < 0:
 		p.add(e.place(KeyApplyTo), e.String(),
 			fmt.Sprintf("applies to %q, which is known from %s on", applyTo, since),
@@ -136,7 +130,7 @@ func (p *parser) policyReferences(e entry, at func(string) Position) {
 	properties := e.Object(KeyDefinition)
 	for _, key := range []string{"dead-letter-exchange", "alternate-exchange"} {
 		if exchange := Text(properties[key]); exchange != "" {
-			p.exchangeThere(at(key), e.ID, "has as its "+key, exchange)
+			p.refersTo(Exchange, at(key), e.ID, "has as its "+key, exchange)
 		}
 	}
 	upstream, set := Text(properties["federation-upstream"]), Text(

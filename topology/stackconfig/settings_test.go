@@ -65,7 +65,10 @@ func TestSettingsAreDeclaredToPulumi(t *testing.T) {
 			}
 		}
 		description := markup.ReplaceAllString(s.description, "$1")
-		fmt.Fprintf(&b, "    description: >-\n%s", upToALine.ReplaceAllString(description, "      $1\n"))
+		if len(description) > 90 || strings.Contains(description, ": ") {
+			description = ">-" + upToALine.ReplaceAllString(description, "\n      $1")
+		}
+		fmt.Fprintf(&b, "    description: %s\n", description)
 		if s.key != "ports" {
 			value, err := json.Marshal(writtenDefault(s))
 			require.NoError(t, err)

@@ -17,6 +17,7 @@ import (
 func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /images/": enginetest.Missing,
 		"GET /containers/json": func(w http.ResponseWriter, r *http.Request) {
 			interrupt()
 			enginetest.Says("[]")(w, r)

@@ -34,7 +34,7 @@ func TestStatusForPrograms(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal(out.Bytes(), &status))
 	assert.False(t, status.Healthy)
-	assert.Equal(t, "node-down", status.Problems[0].Kind)
+	assert.EqualValues(t, "node-down", status.Problems[0].Kind)
 	assert.Equal(t, "exited", status.Nodes[1].State)
 	assert.NotContains(t, out.String(), "do not show this")
 }

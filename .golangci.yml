@@ -7,6 +7,7 @@ linters:
     - copyloopvar
     - errorlint
     - gocritic
+    - lll
     - misspell
     - nilerr
     - noctx
@@ -16,6 +17,9 @@ linters:
     - unparam
     - usestdlibvars
   settings:
+    lll:
+      line-length: 110
+      tab-width: 1
     revive:
       rules:
         - name: exported
@@ -29,6 +33,9 @@ linters:
       # A test ends with its process; what it starts and opens needs no context to end sooner.
       - path: _test\.go
         linters: [noctx]
+      # What can't be broken: a very long word, such as an address, and a raw string that begins in the line.
+      - source: '\S{80}|^\s*("[^"]*"|[^"/])*`'
+        linters: [lll]
 formatters:
   enable: [gofmt, goimports, gci]
   settings:

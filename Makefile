@@ -91,10 +91,9 @@ examples: ## check the examples
 	done
 
 .PHONY: lint
-lint: ## run gofmt, vet and golangci-lint, and check the length of lines
+lint: ## run gofmt, vet and golangci-lint
 	@tools/install lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go') | tee /dev/stderr)" || { echo "gofmt: the files above are not formatted; run gofmt -w on them" >&2; exit 1; }
-	@go run ./tools/columns $$(git ls-files '*.go' '*.md')
 	@go vet -tags cluster ./...
 	@.warren/tools/golangci-lint run ./...
 

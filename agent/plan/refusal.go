@@ -210,6 +210,7 @@ var texts = map[RefusalKind]func(Refusal) string{
 		if r.To == topology.DistributionTLS {
 			how = "over TLS"
 		}
+		//nolint:lll // the text is shown as it is written
 		return fmt.Sprintf(`%s would talk to other nodes %s. Nodes with TLS can't talk to nodes without it, so
 the nodes can't be changed one after the other. Either
 - undo the change of warren:tls, warren:tlsInterNode or warren:hosts; or
@@ -218,6 +219,7 @@ the nodes can't be changed one after the other. Either
 	},
 	CookieChange: func(r Refusal) string {
 		containers := r.containers(r.Nodes...)
+		//nolint:lll // the text is shown as it is written
 		return fmt.Sprintf(`%s would get another Erlang cookie. Nodes with different cookies can't talk to each other, so the nodes can't
 change one after the other. Either
 - keep the nodes' cookie:

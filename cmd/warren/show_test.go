@@ -74,6 +74,7 @@ func TestStatusIsOneTable(t *testing.T) {
 	var out bytes.Buffer
 	require.NoError(t, PrintStatus(&out, ailing(), false))
 	assert.Equal(t,
+		//nolint:lll // the output is compared as it is
 		`NODE     TYPE  STATE    VERSION  UPTIME  MEMORY                  DISK FREE  CONNECTIONS  LEADERS  REPLICAS  IN HAPROXY
 rabbit1  disc  serving  4.3.6    3m32s   130.0 MiB of 614.0 MiB  68.0 GiB   4            1        1         UP
 rabbit2  disc  exited   -        -       -                       -          -            -        -         DOWN
@@ -108,6 +109,7 @@ func TestDiagnosesAreShownWithTheirConsequences(t *testing.T) {
 	var out bytes.Buffer
 	require.NoError(t, PrintDiagnoses(&out,
 		doctor.Diagnose(doctor.Examination{Status: ailing(), Stack: "test"})))
+	//nolint:lll // the output is compared as it is
 	assert.Equal(t, `FAILURE node-down
   Found  rabbit2: container warren-test-rabbit2 is exited
   Means  The node does not run. The others serve as long as they are a majority. Until it is back, the cluster survives fewer failures.

@@ -161,6 +161,8 @@ func TestHostsThatAreKeptOrMostOfTheStackStayInTheState(t *testing.T) {
 }
 
 // lastOfThree has what is on host h3 in place of what stateOfThree has there.
+//
+//nolint:lll // test data
 var lastOfThree = strings.NewReplacer(`{"urn": "urn:pulumi:dev::warren::N$c::rabbit3", "id": "3",`, `
 	{"urn": "urn:pulumi:dev::warren::N$c::net", "type": "docker:index/network:Network", "outputs": {"name": "warren-dev"},
 		"provider": "urn:pulumi:dev::warren::C$pulumi:providers:docker::engine-h3::0b"},

@@ -37,6 +37,8 @@ func (c *Client) evalJSON(ctx context.Context, node, expression string, into any
 //
 // Since RabbitMQ 3.13, Ra's metrics are up to date. Before, only the process of a replica itself knows its
 // state; what it publishes is up to five seconds old.
+//
+//nolint:lll // a script
 const allGroups = `_ = code:ensure_loaded(ra),
 Queues = [{amqqueue:get_name(Q), element(1, amqqueue:get_pid(Q))} || Q <- rabbit_amqqueue:list(),
     amqqueue:get_type(Q) =:= rabbit_quorum_queue],
@@ -108,6 +110,8 @@ func (c *Client) QuorumGroups(
 
 // allStreams asks the replicas of all streams twice. The committed offset is from the first answers. So a
 // replica of a busy stream that keeps up is not reported as behind.
+//
+//nolint:lll // a script
 const allStreams = `Ask = fun() ->
     [{Node, All} || Node <- rabbit_nodes:all_running(),
         All <- [rpc:call(Node, osiris_counters, overview, [], 10000)], is_map(All)]

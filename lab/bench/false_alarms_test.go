@@ -95,6 +95,7 @@ func TestInterruptedFreezeLeavesNoNodeFrozen(t *testing.T) {
 }
 
 func TestAlarmsInLogs(t *testing.T) {
+	//nolint:lll // test data
 	node := `2026-11-23T03:04:40Z 2026-11-23 03:04:40.630761+00:00 [info] <0.886.0> rabbit on node rabbit@rabbit2 down
 2026-11-23T03:04:40Z 2026-11-23 03:04:40.796795+00:00 [info] <0.886.0> node rabbit@rabbit2 down: connection_closed
 `

@@ -227,6 +227,8 @@ func (r *failoverRun) roll(ctx context.Context) error {
 
 // spreadLeaders gives each quorum queue the same leader each time, 64 queues at once. `rabbitmq-queues
 // rebalance` moved fewer than two a second among 2,000 active queues.
+//
+//nolint:lll // a script
 const spreadLeaders = `Nodes = lists:sort(rabbit_nodes:all_running()),
 Place = fun(Q, Among) -> erlang:phash2(amqqueue:get_name(Q), Among) end,
 Moves = [{Q, To} || Q <- rabbit_amqqueue:list(), To <- [lists:nth(1 + Place(Q, length(Nodes)), Nodes)],

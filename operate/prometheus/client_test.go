@@ -58,6 +58,7 @@ func TestPrometheusIsAskedOverTLS(t *testing.T) {
 }
 
 func TestAlertsThatMatterMostComeFirst(t *testing.T) {
+	//nolint:lll // test data
 	client, asked := serve(t, 200, `{"status":"success","data":{"alerts":[
 		{"labels":{"alertname":"NodeDown","severity":"warning"},"state":"firing","activeAt":"2026-01-02T03:04:05Z",
 		 "annotations":{"summary":"Node rabbit1 does not answer.","description":"It does not run.","fix":"one\ntwo"}},

@@ -285,6 +285,8 @@ func (s *sidecar) Connected(ctx context.Context, from string, peers []endpoint) 
 }
 
 // countScript adds up the packets that matched the rules of the chain that contain $1.
+//
+//nolint:lll // a script
 const countScript = `
 { iptables -w 5 -vS ` + chain + `; ip6tables -w 5 -vS ` + chain + ` 2>/dev/null || true; } |
   awk -v want=" $1 " '/^-A/ && index($0 " ", want) { for (i = 1; i < NF; i++) if ($i == "-c") n += $(i + 1) } END { print n + 0 }'

@@ -115,7 +115,9 @@ func TestHostsKeepTheirPlaces(t *testing.T) {
 // A node that the stack takes from a host which still answers serves, and has its data.
 func TestANodeThatMovesHasItsData(t *testing.T) {
 	cluster := onThreeHosts(t)
-	docker := &enginetest.Fake{Containers: enginetest.Nodes("healthy", "healthy"), Run: enginetest.Prints(serving(t))}
+	docker := &enginetest.Fake{
+		Containers: enginetest.Nodes("healthy", "healthy"), Run: enginetest.Prints(serving(t)),
+	}
 	found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{Known: true, Deployed: true,
 		Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: map[string]string{"rabbit3": "h9"}})
 	require.NoError(t, err)

@@ -87,7 +87,8 @@ func TestALabelCountsWhereRabbitMQHasRun(t *testing.T) {
 			nodes[i].Status = status
 			nodes[i].Labels[topology.LabelSeries] = "4.0"
 		}
-		found, err := Observe(t.Context(), (&enginetest.Fake{Volumes: 3, Containers: nodes}).Group(), three(t), LastDeployment{})
+		docker := &enginetest.Fake{Volumes: 3, Containers: nodes}
+		found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
 		require.NoError(t, err)
 		_, known := found.View.Nodes[0].Version.Get()
 		assert.Equal(t, counts, known, status)
@@ -163,7 +164,8 @@ func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
 		state, rest, _ := strings.Cut(status, " ")
 		nodes[0].State, nodes[0].Status = container.ContainerState(state), rest
 		nodes[0].Labels[topology.LabelGeneration] = "7"
-		found, err := Observe(t.Context(), (&enginetest.Fake{Volumes: 1, Containers: nodes}).Group(), cluster, LastDeployment{})
+		docker := &enginetest.Fake{Volumes: 1, Containers: nodes}
+		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 		require.NoError(t, err)
 		assert.Equal(t, want, found.Generation("", "warren-test-rabbit1"), status)
 	}

@@ -23,7 +23,7 @@ import (
 var mayImport = map[string][]string{
 	"topology":         nil,
 	"definitions":      {"topology"},
-	"definitions/live": {"topology", "definitions", "operate"},
+	"definitions/live": {"topology", "definitions", "agent/plan", "agent/observe"},
 	"clients":          nil,
 	"internal":         {"topology"},
 	"agent/plan":       {"topology"},

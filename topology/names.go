@@ -1,6 +1,8 @@
 package topology
 
-import "strings"
+import (
+	"strings"
+)
 
 // Host names inside a stack's network that are no node's.
 const (
@@ -128,3 +130,55 @@ const ReplacedSuffix = ".replaced"
 
 // ReconcileJobName is the name of the container that makes the cluster consist of the stack's nodes.
 func (c *Cluster) ReconcileJobName() string { return c.NetworkName() + "-" + ReconcileJobHost }
+
+// OwnerResource names the resource by which a stack's state identifies itself. Programs that work with the
+// state look for it.
+const OwnerResource = "owner"
+
+// ProtectResource names the resource that keeps Pulumi from destroying a protected stack. Pulumi's refusal
+// shows that name and nothing else of Warren's, so it is the name of the setting.
+const ProtectResource = "warren:protect"
+
+// EngineResource names the Docker provider of a host in a stack's state. All such names begin with
+// EngineResource("").
+func EngineResource(host string) string { return "engine-" + host }
+
+// Environment variables.
+const (
+	// LostVariable is one of Pulumi. It is "1" if a new, empty cluster may take the place of one of which
+	// nothing is found.
+	LostVariable = "WARREN_LOST"
+	// UpgradeVariable is one of Pulumi. It is "1" if the images that have the stack's tags now are to be
+	// deployed in place of those that the state has.
+	UpgradeVariable = "WARREN_UPGRADE"
+	// SkipTrialVariable is one of Pulumi. It is "1" if nodes get new settings without a trial.
+	SkipTrialVariable = "WARREN_SKIP_TRIAL"
+	// DesiredVariable tells the agent in a container what is desired, as JSON.
+	DesiredVariable = "WARREN_DESIRED"
+	// ErlangArgsVariable has the arguments that RabbitMQ's script adds to those of a node's virtual machine.
+	ErlangArgsVariable = "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"
+	// LogFormatVariable tells the agent in a container the format of its log, a [LogFormat].
+	LogFormatVariable = "WARREN_LOG_FORMAT"
+)
+
+// The types of queues, and the argument of a declaration that names one.
+const (
+	QueueTypeArgument = "x-queue-type"
+
+	ClassicQueue = "classic"
+	QuorumQueue  = "quorum"
+	StreamQueue  = "stream"
+)
+
+// Names in the applications that come with Warren: application/app.yaml and application/tutorial.yaml.
+const (
+	DefaultExchange   = "ha_exchange"
+	DefaultQueue      = "ha_queue"
+	DefaultRoutingKey = "ha_route"
+
+	// DefaultApplicationFile is the file with the application's topology.
+	DefaultApplicationFile = "application/app.yaml"
+)
+
+// DefaultVirtualHost is the virtual host that every cluster has.
+const DefaultVirtualHost = "/"

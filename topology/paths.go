@@ -92,6 +92,3 @@ const (
 	// VerdictPath answers a line for HAProxy's agent check: whether the node takes clients.
 	VerdictPath = "/verdict"
 )
-
-// RunsWithoutQueues is what a node's agent tells the load balancers when the node's Raft systems have ended.
-const RunsWithoutQueues = "runs without its queues"

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"warren/topology"
 )
 
 // This file tells load balancers whether a node takes clients. The agent works out whether a node takes
@@ -92,7 +90,7 @@ func readinessOf(s healthState) readiness {
 	case s.Silence > s.Pulse.timeout() && s.Mute:
 		return readiness{stateDown, fmt.Sprintf("it has not answered for %s", s.Silence.Round(time.Second))}
 	case s.WithoutQueues():
-		return readiness{stateDown, "it " + topology.RunsWithoutQueues + ": " +
+		return readiness{stateDown, "it runs without its queues: " +
 			strings.Join(slices.Sorted(slices.Values(s.Pulse.Lost)), " and ") +
 			" stopped, and only a restart of the node brings them back"}
 	case s.Minority >= minorityLasts:

@@ -149,7 +149,7 @@ func (s *State) admit(ctx context.Context) error {
 	for _, vhost := range s.Actual.Of(definitions.VHost) {
 		id := definitions.ID{Kind: definitions.Permission, VHost: vhost.Name, Name: administrator}
 		found, _ := s.Actual.Find(id)
-		if maps.Equal(body(found, "configure", "write", "read"), all) {
+		if maps.Equal(body(found), all) {
 			continue
 		}
 		err := s.send(ctx, request{
@@ -165,7 +165,7 @@ func (s *State) admit(ctx context.Context) error {
 func (s *State) permit(ctx context.Context, plan definitions.Plan, options Options) error {
 	var refusals []error
 	for _, change := range plan.Of(definitions.Refuse) {
-		refusals = append(refusals, &UnchangeableError{change, s.cluster.Stack()})
+		refusals = append(refusals, &UnchangeableError{change, s.cluster.Outputs().Stack})
 	}
 	for _, change := range plan.Changes {
 		fresh := change.Verb == definitions.Create || change.Verb == definitions.Restore && options.RestoreUsers
@@ -173,7 +173,7 @@ func (s *State) permit(ctx context.Context, plan definitions.Plan, options Optio
 			continue
 		}
 		if options.Passwords[change.Name] == "" {
-			refusals = append(refusals, errNoPassword(change.Name, s.cluster.Stack()))
+			refusals = append(refusals, errNoPassword(change.Name, s.cluster.Outputs().Stack))
 		}
 	}
 	if options.Prune {
@@ -278,7 +278,7 @@ func (r *run) rememberDone(ctx context.Context) error {
 
 // lacksUser tells whether a change needs a user that somebody deleted and that is not to come back.
 func (r *run) lacksUser(change definitions.Change) bool {
-	user := text(change.Want.Properties["user"])
+	user := change.Want.Text("user")
 	if change.Kind == definitions.UserLimits {
 		user = change.Name
 	}
@@ -422,7 +422,7 @@ func (s *State) remember(
 ) error {
 	for _, user := range s.Actual.Of(definitions.User) {
 		if _, changed := hashes[user.Name]; !changed {
-			hashes[user.Name] = text(user.Properties["password_hash"])
+			hashes[user.Name] = user.Text("password_hash")
 		}
 	}
 	return s.own(ctx, s.Owned.Remember(plan, left, hashes))

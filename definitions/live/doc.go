@@ -1,3 +1,4 @@
-// Package live declares applications in a running cluster: it reads what the cluster has, compares it
-// with the application's files, and changes what differs. Package definitions decides what to do.
+// Package live works with the definitions of a running cluster: it reads and exports them, declares an
+// application, prunes what its files no longer have, and moves a queue's messages to another queue. Package
+// definitions decides what differs.
 package live

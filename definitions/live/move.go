@@ -3,16 +3,17 @@ package live
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"time"
 
 	"warren/definitions"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
-	"warren/operate/cluster"
 	"warren/topology"
 )
 
@@ -42,14 +43,14 @@ func (s *State) Move(ctx context.Context, move Move, tell func(string)) (Moved, 
 	if !target.Enables(shovelPlugin) {
 		return Moved{}, fmt.Errorf("moving messages needs a plugin that is not enabled. Add it in "+
 			"Pulumi.%[1]s.yaml, and run `make up STACK=%[1]s`:\n  warren:plugins: [%[2]s]",
-			s.cluster.Stack(), shovelPlugin)
+			s.cluster.Outputs().Stack, shovelPlugin)
 	}
 	if err := s.admit(ctx); err != nil {
 		return Moved{}, err
 	}
 	m := &mover{
 		move: move, run: &run{state: s, desired: &definitions.Application{}}, series: target.Series, tell: tell,
-		now: time.Now, least: cluster.Unknown,
+		now: time.Now, least: unknown,
 	}
 	return m.finish(ctx, time.Second)
 }
@@ -123,17 +124,17 @@ func (m *mover) refuse(why error) error {
 
 // missing says how far the move is.
 func (m *mover) missing(messages int) error {
-	if messages != cluster.Unknown && (m.least == cluster.Unknown || messages < m.least) {
+	if messages != unknown && (m.least == unknown || messages < m.least) {
 		m.least = messages
 	}
 	switch m.least {
-	case cluster.Unknown:
+	case unknown:
 		return errors.New("it can't count its messages")
 	case 0:
 		return fmt.Errorf("it was empty, but programs that publish to it by its name may send more: let them "+
 			"publish to %s", m.move.To)
 	}
-	return fmt.Errorf("it holds %s", count(m.least, "message"))
+	return fmt.Errorf("it holds %s", topology.Plural(m.least, "message"))
 }
 
 // do makes the changes of a step.
@@ -155,13 +156,14 @@ func (m *mover) do(ctx context.Context, next step) error {
 }
 
 // look asks the node that changes are asked of. If it does not answer, another one takes its place.
-func (m *mover) look(ctx context.Context) (sight, error) {
+func (m *mover) look(ctx context.Context) (seen sight, err error) {
 	state := m.run.state
-	nodes := append([]topology.NodeOutput{state.node}, state.cluster.Nodes()...)
-	return cluster.FirstAnswer(ctx, nodes, func(node topology.NodeOutput) (sight, error) {
-		state.node = node
-		return m.ask(ctx)
+	nodes := append([]topology.NodeOutput{state.node}, state.cluster.Outputs().Nodes...)
+	err = state.onAnyNode(ctx, nodes, func() (err error) {
+		seen, err = m.ask(ctx)
+		return err
 	})
+	return seen, err
 }
 
 func (m *mover) ask(ctx context.Context) (sight, error) {
@@ -174,7 +176,7 @@ func (m *mover) ask(ctx context.Context) (sight, error) {
 	}
 	if !seen.to.there && m.move.New != nil {
 		vhost, _ := state.Actual.Find(definitions.ID{Kind: definitions.VHost, Name: m.move.VHost})
-		seen.to.Type = cmp.Or(m.move.New.QueueType(), vhost.Text("default_queue_type"), cluster.Classic)
+		seen.to.Type = cmp.Or(m.move.New.QueueType(), vhost.Text("default_queue_type"), topology.ClassicQueue)
 		seen.to.Arguments = m.move.New.Object("arguments")
 		seen.to.AutoDelete, _ = m.move.New.Properties["auto_delete"].(bool)
 		seen.to.Durable, _ = m.move.New.Properties["durable"].(bool)
@@ -229,14 +231,14 @@ func (m *mover) remember(seen *sight) {
 
 // sightOf looks at a queue that may not be there.
 func (s *State) sightOf(ctx context.Context, id definitions.ID) (queueSight, error) {
-	queue := queueSight{Messages: cluster.Unknown} // the answer leaves them out where there are no statistics
+	queue := queueSight{Messages: unknown} // the answer leaves them out where there are no statistics
 	path := pathOf("queues", id.VHost, id.Name)
 	var err error
 	if queue.there, err = s.find(ctx, path, &queue); err != nil || !queue.there {
 		return queue, err
 	}
 	if !queue.State.Runs() {
-		queue.Messages = cluster.Unknown
+		queue.Messages = unknown
 	}
 	if len(queue.Policy) == 0 { // 3.10 tells only the names
 		queue.Policy = s.policies(id.VHost, queue.PolicyName, queue.OperatorPolicyName)
@@ -260,12 +262,57 @@ func (s *State) policies(vhost, policy, operatorPolicy string) map[string]any {
 	return all
 }
 
-// find gets something that may not be there.
-func (s *State) find(ctx context.Context, path string, into any) (there bool, err error) {
-	err = s.cluster.GetWithin(ctx, s.node, changeTimeout, path, into)
-	var status *rabbitmq.StatusError
-	if errors.As(err, &status) && status.Code == http.StatusNotFound {
-		return false, nil
+// Successor describes the new queue of a move: one of a type, or of the old queue's type if that is empty. It
+// has the old queue's arguments, except those that arguments replaces, or leaves out with an empty value.
+// dropped are those that it can't have: x-expires, and what queues of the type don't know.
+func (s *State) Successor(
+	move Move, queueType string, arguments map[string]string,
+) (queue definitions.Item, dropped []string, err error) {
+	target, err := s.Target()
+	if err != nil {
+		return definitions.Item{}, nil, err
 	}
-	return err == nil, err
+	old, _ := s.Actual.Find(move.ID(move.From))
+	queueType = cmp.Or(queueType, old.QueueType(), topology.ClassicQueue)
+	inherited := old.Object("arguments")
+	wanted := map[string]any{}
+	for _, name := range slices.Sorted(maps.Keys(inherited)) {
+		_, replaced := arguments[name]
+		switch {
+		case replaced:
+		case queueType == topology.QuorumQueue && inherited[name] == "reject-publish-dlx":
+			wanted[name] = "reject-publish" // the nearest that quorum queues know
+		case name != "x-expires" && definitions.HasArgument(target.Series, queueType, name):
+			wanted[name] = inherited[name]
+		default:
+			dropped = append(dropped, name)
+		}
+	}
+	for name, written := range arguments {
+		if written != "" {
+			wanted[name] = scalar(written)
+		}
+	}
+	limit := "x-delivery-limit"
+	_, decided := arguments[limit]
+	becomesQuorum := queueType == topology.QuorumQueue && old.QueueType() != topology.QuorumQueue
+	if becomesQuorum && target.Series.LimitsDeliveries() && !decided {
+		wanted[limit] = int64(-1) // the old queue discards no message because it comes back often
+	}
+	wanted[topology.QueueTypeArgument] = queueType
+	return definitions.Item{ID: move.ID(move.To), Properties: map[string]any{
+		"name": move.To, "vhost": move.VHost, "durable": true, "auto_delete": false, "arguments": wanted,
+	}}, dropped, nil
+}
+
+// scalar reads a number, true or false; everything else is text.
+func scalar(written string) any {
+	var value any
+	if err := json.Unmarshal([]byte(written), &value); err == nil {
+		switch value.(type) {
+		case float64, bool:
+			return definitions.NormalNumber(value)
+		}
+	}
+	return written
 }

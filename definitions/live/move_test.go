@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/definitions"
-	"warren/operate/cluster"
 	"warren/topology"
 )
 
@@ -54,7 +53,7 @@ func moverOn(t *testing.T, b *broker) *mover {
 	none, now := &definitions.Application{}, time.Now()
 	return &mover{
 		move: toQuorum(t), run: &run{state: b.state(t, none), desired: none},
-		series: topology.NewestSeries, tell: func(string) {}, least: cluster.Unknown,
+		series: topology.NewestSeries, tell: func(string) {}, least: unknown,
 		now: func() time.Time { now = now.Add(founded + time.Second); return now },
 	}
 }
@@ -163,7 +162,7 @@ queues:
   - name: old
     arguments: {x-max-priority: 5, x-max-length: 10, x-message-ttl: 9, x-expires: 9,
       x-overflow: reject-publish-dlx}`))
-	queue, dropped, err := state.Successor(Move{VHost: "/", From: "old", To: "new"}, cluster.Quorum,
+	queue, dropped, err := state.Successor(Move{VHost: "/", From: "old", To: "new"}, topology.QuorumQueue,
 		map[string]string{"x-message-ttl": "", "x-max-length": "20", "x-dead-letter-exchange": "amq.fanout"})
 	require.NoError(t, err)
 	assert.Equal(t, []string{"x-expires", "x-max-priority"}, dropped)
@@ -193,5 +192,5 @@ func TestANewQueueWithoutATypeHasThatOfItsVirtualHost(t *testing.T) {
 	delete(m.move.New.Object("arguments"), topology.QueueTypeArgument)
 	seen, err := m.look(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, cluster.Quorum, seen.to.Type)
+	assert.Equal(t, topology.QuorumQueue, seen.to.Type)
 }

@@ -4,15 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
 
 	"warren/definitions"
 	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
 	"warren/internal/wait"
-	"warren/operate/cluster"
 	"warren/topology"
 )
 
@@ -74,7 +76,7 @@ func (s *State) shovelsFrom(queue definitions.ID, going map[definitions.ID]bool)
 	n := 0
 	for _, parameter := range s.Actual.Of(definitions.Parameter) {
 		value, _ := parameter.Properties["value"].(map[string]any)
-		reads := text(value["src-queue"]) == queue.Name && readsHere(value["src-uri"], queue.VHost)
+		reads := definitions.Text(value["src-queue"]) == queue.Name && readsHere(value["src-uri"], queue.VHost)
 		if going[parameter.ID] && reads {
 			n++
 		}
@@ -90,7 +92,7 @@ func readsHere(uri any, vhost string) bool {
 		addresses = []any{uri}
 	}
 	return !slices.ContainsFunc(addresses, func(address any) bool {
-		u, _, err := definitions.ParseAddress(text(address))
+		u, _, err := definitions.ParseAddress(definitions.Text(address))
 		if err != nil || u.Host != "" {
 			return true
 		}
@@ -113,7 +115,7 @@ func (s *State) usesOfQueue(
 		Messages  int            `json:"messages"`
 		Consumers int            `json:"consumers"`
 	}
-	queue.Messages = cluster.Unknown // the answer leaves them out where there are no statistics
+	queue.Messages = unknown // the answer leaves them out where there are no statistics
 	// Not with ?columns=: a queue without statistics yet would be answered as an empty list, not as an object.
 	there, err := s.find(ctx, pathOf("queues", id.VHost, id.Name), &queue)
 	if err != nil {
@@ -123,7 +125,7 @@ func (s *State) usesOfQueue(
 		return nil, nil
 	}
 	// Without its leader, a replicated queue says that it is empty. RabbitMQ would then delete all its messages.
-	if queue.Type != cluster.Classic && (queue.Messages == cluster.Unknown || !queue.State.Runs()) {
+	if queue.Type != topology.ClassicQueue && (queue.Messages == unknown || !queue.State.Runs()) {
 		return []string{"may hold messages, which RabbitMQ can't count just now: try again in a few seconds, and " +
 			"run `warren doctor` if that does not help"}, nil
 	}
@@ -133,10 +135,10 @@ func (s *State) usesOfQueue(
 	}
 	var why []string
 	if messages = max(messages, queue.Messages); messages > 0 {
-		why = append(why, "holds "+count(messages, "message"))
+		why = append(why, "holds "+topology.Plural(messages, "message"))
 	}
 	if consumers = max(consumers, queue.Consumers) - shovels; consumers > 0 {
-		why = append(why, "has "+count(consumers, "consumer"))
+		why = append(why, "has "+topology.Plural(consumers, "consumer"))
 	}
 	return why, nil
 }
@@ -148,14 +150,14 @@ func (s *State) usesOfExchange(
 ) ([]string, error) {
 	var from []struct{}
 	path := pathOf("exchanges", id.VHost, id.Name, "bindings", "source")
-	if err := s.cluster.GetWithin(ctx, s.node, changeTimeout, path, &from); err != nil {
+	if err := s.get(ctx, path, &from); err != nil {
 		return nil, fmt.Errorf("look into %s: %w", id, err)
 	}
 	others := len(from)
 	for _, binding := range s.Actual.Of(definitions.Binding) {
-		begins := text(binding.Properties["source"]) == id.Name
-		leads := text(binding.Properties["destination_type"]) == "exchange" &&
-			text(binding.Properties["destination"]) == id.Name
+		begins := binding.Text("source") == id.Name
+		leads := binding.Text("destination_type") == "exchange" &&
+			binding.Text("destination") == id.Name
 		switch {
 		case binding.VHost != id.VHost:
 		case begins && going[binding.ID]:
@@ -167,7 +169,7 @@ func (s *State) usesOfExchange(
 	if others <= 0 {
 		return nil, nil
 	}
-	return []string{"has " + count(others, "binding") + " that the files never named"}, nil
+	return []string{"has " + topology.Plural(others, "binding") + " that the files never named"}, nil
 }
 
 // usesOfVHost finds what is in a virtual host and was never in the files. Exchanges that RabbitMQ has named,
@@ -186,7 +188,7 @@ func (s *State) usesOfVHost(
 		return nil, err
 	}
 	if exclusive > 0 {
-		why = append(why, "has "+count(exclusive, "exclusive queue")+" of connected clients")
+		why = append(why, "has "+topology.Plural(exclusive, "exclusive queue")+" of connected clients")
 	}
 	actual := s.Actual.Portable(nil, topology.ManagedTag)
 	for _, kind := range definitions.Kinds {
@@ -203,7 +205,7 @@ func (s *State) usesOfVHost(
 			others = queues
 		}
 		if others > 0 {
-			why = append(why, "has "+count(others, string(kind))+" that the files never named")
+			why = append(why, "has "+topology.Plural(others, string(kind))+" that the files never named")
 		}
 	}
 	return why, nil
@@ -237,17 +239,69 @@ func (s *State) queuesIn(
 func (s *State) stillEmpty(ctx context.Context, vhost definitions.ID) error {
 	exclusive, others, err := s.queuesIn(ctx, vhost, nil)
 	if n := exclusive + others; err == nil && n > 0 {
-		err = &InUseError{vhost, []string{"has " + count(n, "queue") + " that came in the meantime"}}
+		err = &InUseError{vhost, []string{"has " + topology.Plural(n, "queue") + " that came in the meantime"}}
 	}
 	return err
 }
 
-func count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
+// connectTimeout bounds opening a connection to a virtual host.
+const connectTimeout = 30 * time.Second
+
+// queueInspectors look into queues over connections that they keep, one for each virtual host.
+type queueInspectors struct {
+	state       *State
+	connections map[string]*amqp.Connection
+}
+
+// ask asks a queue itself how many messages wait in it and how many consumers it has: statistics are seconds
+// old. What consumers hold without having acknowledged it is not counted.
+func (l *queueInspectors) ask(ctx context.Context, id definitions.ID) (messages, consumers int, err error) {
+	connection, open := l.connections[id.VHost]
+	if !open {
+		if connection, err = l.state.connect(ctx, id.VHost); err != nil {
+			return 0, 0, err
+		}
+		if l.connections == nil {
+			l.connections = map[string]*amqp.Connection{}
+		}
+		l.connections[id.VHost] = connection
 	}
-	if strings.HasSuffix(noun, "y") {
-		return fmt.Sprintf("%d %sies", n, strings.TrimSuffix(noun, "y"))
+	channel, err := connection.Channel()
+	if err != nil {
+		return 0, 0, err
 	}
-	return fmt.Sprintf("%d %ss", n, noun)
+	queue, err := channel.QueueDeclarePassive(id.Name, true, false, false, false, nil)
+	if err != nil {
+		return 0, 0, err // which has closed the channel
+	}
+	return queue.Messages, queue.Consumers, channel.Close()
+}
+
+func (l *queueInspectors) close() {
+	for _, connection := range l.connections {
+		_ = connection.Close() // it was only looked through
+	}
+}
+
+// connect opens an administrator's connection to a virtual host of the node.
+func (s *State) connect(ctx context.Context, vhost string) (*amqp.Connection, error) {
+	endpoint := ""
+	for i, node := range s.cluster.Outputs().Nodes {
+		if outputs := s.cluster.Outputs(); node.Name == s.node.Name && i < len(outputs.AMQPURLs) {
+			endpoint = outputs.AMQPURLs[i]
+		}
+	}
+	u, err := url.Parse(endpoint)
+	if err != nil || u.Host == "" {
+		return nil, errors.New("an AMQP endpoint of the stack is not a URI") // the error would show the password
+	}
+	u.Path, u.RawPath = "/"+vhost, "/"+url.PathEscape(vhost)
+	u.User = url.UserPassword(s.cluster.Outputs().Username, s.cluster.Outputs().Password)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	connection, err := s.cluster.DialAMQP(ctx, u.String(), nil)
+	if err != nil {
+		return nil, fmt.Errorf("open an AMQP connection to vhost %s: %w", vhost, err)
+	}
+	return connection, nil
 }

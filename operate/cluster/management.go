@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
@@ -66,13 +65,6 @@ func (c *Cluster) Management(ctx context.Context, node topology.NodeOutput) *rab
 // [rabbitmq.StatusError].
 func (c *Cluster) Get(ctx context.Context, node topology.NodeOutput, path string, into any) error {
 	return c.rabbit.Get(ctx, node.NodeName, path, into)
-}
-
-// GetWithin is Get for an answer that takes longer than others, such as the definitions of a whole cluster.
-func (c *Cluster) GetWithin(
-	ctx context.Context, node topology.NodeOutput, timeout time.Duration, path string, into any,
-) error {
-	return c.rabbit.Do(ctx, node.NodeName, timeout, http.MethodGet, path, nil, into)
 }
 
 // Send asks a node's management API for a change. A body that is not nil is sent as JSON.

@@ -1,3 +1,6 @@
+// Package monitoring says how a stack is watched: what Prometheus reads, which alerts there are, and what
+// each means. It is pure. The Pulumi program gives its files to the stack's own Prometheus, and `warren
+// monitoring export` writes them for another one.
 package monitoring
 
 import (
@@ -126,3 +129,20 @@ func serverName(outputs topology.Outputs) string {
 func (s Stack) quorum() int { return len(s.Nodes)/2 + 1 }
 
 func onNetwork(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
+
+// Exported are the files for a Prometheus and a Grafana elsewhere, by their names.
+func Exported(outputs topology.Outputs) map[string]string {
+	s := FromAnywhere(outputs)
+	prefix := "warren-" + s.Name + "."
+	files := map[string]string{
+		prefix + "scrape.yml": ScrapeFile(s, prefix+"ca.pem"),
+		prefix + "rules.yml":  RuleFile(s.Name, Rules(s)),
+	}
+	if outputs.CACertificate != "" {
+		files[prefix+"ca.pem"] = outputs.CACertificate
+	}
+	for _, d := range Dashboards(s) {
+		files[prefix+d.Name+".json"] = Grafana(s, d)
+	}
+	return files
+}

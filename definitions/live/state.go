@@ -10,9 +10,11 @@ import (
 	"net/http"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"warren/agent/observe"
 	"warren/definitions"
 	"warren/internal/rabbitmq"
-	"warren/operate/cluster"
 	"warren/topology"
 )
 
@@ -25,6 +27,17 @@ const (
 	changeTimeout = 30 * time.Second
 )
 
+// unknown stands for a number that RabbitMQ does not tell just now.
+const unknown = -1
+
+// Cluster is the way to a running cluster. The handle of package operate/cluster is one.
+type Cluster interface {
+	Outputs() topology.Outputs
+	// RabbitMQ returns a client that logs in as the administrator.
+	RabbitMQ() *rabbitmq.Client
+	DialAMQP(ctx context.Context, endpoint string, properties amqp.Table) (*amqp.Connection, error)
+}
+
 // State is what a cluster has, as one node knows it.
 type State struct {
 	Actual *definitions.Application
@@ -33,82 +46,106 @@ type State struct {
 	// Plugins are those that the node has enabled.
 	Plugins []string
 
-	cluster *cluster.Cluster
+	cluster Cluster
 	node    topology.NodeOutput
 }
 
 // Look asks the first node that answers what the cluster has. All later requests go to the same node, so that
 // its answers fit together.
-func Look(ctx context.Context, c *cluster.Cluster) (*State, error) {
+func Look(ctx context.Context, c Cluster) (*State, error) {
+	s := &State{cluster: c}
 	var refusal error
-	state, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (*State, error) {
-		state, err := lookAt(ctx, c, node)
-		var answer *rabbitmq.StatusError
-		if errors.As(err, &answer) && answer.Code == http.StatusUnauthorized {
+	err := s.onAnyNode(ctx, c.Outputs().Nodes, func() error {
+		err := s.read(ctx)
+		if rabbitmq.IsUnauthorized(err) {
 			// Another node may accept them: one that has lost its data knows no users.
 			refusal = fmt.Errorf("%s refuses the name or the password of the administrator %s. If somebody has "+
 				"changed this user in RabbitMQ, `pulumi up` does not undo that: `warren doctor --stack %s` shows "+
-				"the commands that fix it", node.Name, c.Outputs().Username, c.Stack())
+				"the commands that fix it", s.node.Name, c.Outputs().Username, c.Outputs().Stack)
 		}
-		return state, err
+		return err
 	})
 	switch {
 	case err == nil:
-		return state, nil
+		return s, nil
 	case refusal != nil && ctx.Err() == nil:
 		return nil, refusal
 	}
 	return nil, fmt.Errorf("read what the cluster has: %w", err)
 }
 
-func lookAt(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (*State, error) {
-	var loaded, vhosts, exchanges json.RawMessage
+// onAnyNode makes one node after the other the one that is asked, until try succeeds.
+func (s *State) onAnyNode(ctx context.Context, nodes []topology.NodeOutput, try func() error) error {
+	failures := []error{observe.ErrNoNodeAnswers}
+	for _, s.node = range nodes {
+		err := try()
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		failures = append(failures, fmt.Errorf("%s: %w", s.node.Name, err))
+	}
+	return errors.Join(failures...)
+}
+
+func (s *State) read(ctx context.Context) (err error) {
+	var export, vhosts, exchanges json.RawMessage
 	var nodes []struct {
 		Name    string   `json:"name"`
 		Plugins []string `json:"enabled_plugins"`
 	}
-	for _, question := range []struct {
+	for _, list := range []struct {
 		path string
 		into any
 	}{
-		{"definitions", &loaded},
+		{"definitions", &export},
 		{"vhosts", &vhosts},
 		{"exchanges?disable_stats=true", &exchanges},
 		{"nodes?columns=name,enabled_plugins", &nodes},
 	} {
-		if err := c.GetWithin(ctx, node, listTimeout, question.path, question.into); err != nil {
-			return nil, err
+		err := s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, listTimeout, http.MethodGet, list.path, nil, list.into)
+		if err != nil {
+			return err
 		}
 	}
-	state := &State{cluster: c, node: node}
 	for _, n := range nodes {
-		if n.Name == node.NodeName {
-			state.Plugins = n.Plugins
+		if n.Name == s.node.NodeName {
+			s.Plugins = n.Plugins
 		}
 	}
-	var err error
-	if state.Owned, err = definitions.OwnersValue(loaded); err != nil {
-		return nil, err
+	if s.Owned, err = definitions.OwnersValue(export); err != nil {
+		return err
 	}
-	state.Actual, err = definitions.FromDefinitions(loaded, vhosts, exchanges)
-	return state, err
+	s.Actual, err = definitions.FromDefinitions(export, vhosts, exchanges)
+	return err
+}
+
+func (s *State) get(ctx context.Context, path string, into any) error {
+	return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, changeTimeout, http.MethodGet, path, nil, into)
+}
+
+// find gets something that may not be there.
+func (s *State) find(ctx context.Context, path string, into any) (there bool, err error) {
+	err = s.get(ctx, path, into)
+	return err == nil, ignoreGone(err)
 }
 
 // Target is the cluster as one that an application is written for.
 func (s *State) Target() (definitions.Target, error) {
-	outputs := s.cluster.Outputs()
-	series, err := topology.ParseSeries(outputs.RabbitMQSeries)
-	return definitions.Target{Series: series, Plugins: s.Plugins, Reserved: Reserved(outputs)}, err
+	series, err := topology.ParseSeries(s.cluster.Outputs().RabbitMQSeries)
+	return definitions.Target{Series: series, Plugins: s.Plugins, Reserved: s.reserved()}, err
 }
 
-// Reserved are the users that no application may declare: the administrator and Warren's own.
-func Reserved(outputs topology.Outputs) []string {
-	return []string{outputs.Username, topology.AgentUsername}
+// reserved are the users that no application may declare: the administrator and Warren's own.
+func (s *State) reserved() []string {
+	return []string{s.cluster.Outputs().Username, topology.AgentUsername}
 }
 
 // Export writes what the cluster has as an application's file, without passwords and Warren's own users.
 func (s *State) Export() ([]byte, error) {
-	return definitions.Render(s.Actual.Portable(Reserved(s.cluster.Outputs()), topology.ManagedTag))
+	return definitions.Render(s.Actual.Portable(s.reserved(), topology.ManagedTag))
 }
 
 // Mistakes are what keeps an export from being declared. RabbitMQ allows more than files may have, such as a
@@ -137,7 +174,7 @@ func (s *State) Foreign(own *definitions.Application) []string {
 		same[id] = true
 	}
 	var names []string
-	for _, item := range s.Actual.Portable(Reserved(s.cluster.Outputs()), topology.ManagedTag).Items {
+	for _, item := range s.Actual.Portable(s.reserved(), topology.ManagedTag).Items {
 		if !same[item.ID] {
 			names = append(names, item.String())
 		}

@@ -9,7 +9,6 @@ import (
 
 	"warren/definitions"
 	"warren/internal/rabbitmq"
-	"warren/operate/cluster"
 	"warren/topology"
 )
 
@@ -58,7 +57,7 @@ type queueSight struct {
 	there bool
 	rabbitmq.Queue
 	// Messages and Bytes are what the queue holds, also what its consumers have not acknowledged. Messages may
-	// be [cluster.Unknown].
+	// be unknown.
 	Messages int `json:"messages"`
 	Bytes    int `json:"message_bytes"`
 	// Stats counts what went through the queue.
@@ -112,10 +111,10 @@ func (m Move) next(seen sight) (step, error) {
 		return step{create: []definitions.Item{shovel}}, nil
 	case empty:
 		return m.wait(seen, "%s is empty; waiting to see whether more messages arrive", m.From), nil
-	case seen.from.Messages == cluster.Unknown:
+	case seen.from.Messages == unknown:
 		return m.wait(seen, "RabbitMQ can't count the messages in %s at the moment", m.From), nil
 	}
-	return m.wait(seen, "%s holds %s", m.From, count(seen.from.Messages, "message")), nil
+	return m.wait(seen, "%s holds %s", m.From, topology.Plural(seen.from.Messages, "message")), nil
 }
 
 // wait says what is still missing, and that consumers must hurry if messages expire in the new queue.
@@ -196,7 +195,7 @@ func (m Move) afterwards(seen sight, owned bool) []string {
 // obstacle says why the queue can't be moved, or can't be moved on; empty if it can.
 func (m Move) obstacle(seen sight) string {
 	from, to := seen.from, seen.to
-	refuses := to.Type == cluster.Classic || to.rejects()
+	refuses := to.Type == topology.ClassicQueue || to.rejects()
 	switch {
 	case m.From == m.To:
 		return "the new queue needs another name"
@@ -204,7 +203,7 @@ func (m Move) obstacle(seen sight) string {
 		return "it does not exist"
 	case seen.shovel != "" && seen.shovel != m.To:
 		return fmt.Sprintf("it is already being moved to %s: finish that move first", seen.shovel)
-	case from.Type == cluster.Stream:
+	case from.Type == topology.StreamQueue:
 		return "it is a stream, and reading a stream does not empty it. Send new messages to another stream, " +
 			"read this one to its end, and delete it"
 	case from.Exclusive || from.AutoDelete:
@@ -218,7 +217,7 @@ func (m Move) obstacle(seen sight) string {
 			"with --type", m.ID(m.To))
 	case m.New != nil && m.New.QueueType() != "" && m.New.QueueType() != to.Type:
 		return fmt.Sprintf("%s is there already, as a %s queue: choose another name", m.ID(m.To), to.Type)
-	case seen.series.DropsReturnedMessages() && from.Type == cluster.Quorum && refuses:
+	case seen.series.DropsReturnedMessages() && from.Type == topology.QuorumQueue && refuses:
 		return fmt.Sprintf("%s may refuse messages, and before RabbitMQ 4.3 a quorum queue drops a message that "+
 			"comes back too often. Make the new queue a quorum queue without x-overflow and limits", m.To)
 	}
@@ -236,13 +235,13 @@ func (m Move) vanishes(seen sight) string {
 	case to.has("expires"):
 		return fmt.Sprintf("RabbitMQ deletes %s, with its messages, if nobody consumes from it for a while. "+
 			"Declare it without x-expires, and let no policy set expires", m.To)
-	case to.Type == cluster.Classic && !to.Durable && !to.Exclusive:
+	case to.Type == topology.ClassicQueue && !to.Durable && !to.Exclusive:
 		return fmt.Sprintf("%s is not durable, and is gone with its messages when its node restarts. Choose a "+
 			"durable queue", m.To)
 	case to.AutoDelete || to.Exclusive:
 		return fmt.Sprintf("RabbitMQ deletes %s, with its messages, when its last client leaves. Choose a queue "+
 			"that stays", m.To)
-	case seen.series.LosesClassicQueues() && to.Type == cluster.Classic && seen.age >= founded &&
+	case seen.series.LosesClassicQueues() && to.Type == topology.ClassicQueue && seen.age >= founded &&
 		!to.has("ha-mode"): // the policy is known a moment after the queue
 		return fmt.Sprintf("%s is a classic queue without mirrors. RabbitMQ %s loses messages for it while its "+
 			"node is down. Move to a quorum queue instead", m.To, seen.series)
@@ -294,8 +293,8 @@ func (q queueSight) has(name string) bool {
 
 // rejects tells whether the queue refuses messages when it is full, and drops none.
 func (q queueSight) rejects() bool {
-	argument, policy := text(q.Arguments["x-overflow"]), text(q.Policy["overflow"])
-	if q.Type == cluster.Quorum { // there, policies win
+	argument, policy := definitions.Text(q.Arguments["x-overflow"]), definitions.Text(q.Policy["overflow"])
+	if q.Type == topology.QuorumQueue { // there, policies win
 		return strings.HasPrefix(cmp.Or(policy, argument), "reject")
 	}
 	return strings.HasPrefix(cmp.Or(argument, policy), "reject")

@@ -9,7 +9,6 @@ import (
 
 	"warren/definitions"
 	"warren/internal/rabbitmq"
-	"warren/operate/cluster"
 	"warren/topology"
 )
 
@@ -37,7 +36,7 @@ func TestNextStepOfAMove(t *testing.T) {
 	move := toQuorum(t)
 	shovel := []definitions.Item{move.shovel(topology.NewestSeries)}
 	a, b := bound("old", "a"), bound("old", "b")
-	classic, quorum := cluster.Classic, cluster.Quorum
+	classic, quorum := topology.ClassicQueue, topology.QuorumQueue
 	for name, test := range map[string]struct {
 		seen sight
 		want step
@@ -67,7 +66,7 @@ func TestNextStepOfAMove(t *testing.T) {
 			sight{from: queueOf(classic, 0), to: queueOf(quorum, 5), shovel: "new"},
 			step{wait: "old is empty; waiting to see whether more messages arrive"}},
 		"no leader": {
-			sight{from: queueOf(quorum, cluster.Unknown), to: queueOf(quorum, 5), shovel: "new", quiet: settled},
+			sight{from: queueOf(quorum, unknown), to: queueOf(quorum, 5), shovel: "new", quiet: settled},
 			step{wait: "RabbitMQ can't count the messages in old at the moment"}},
 		"no more come": {
 			sight{from: queueOf(classic, 0), to: queueOf(quorum, 5), shovel: "new", quiet: settled},
@@ -102,15 +101,15 @@ func limited(queue queueSight, argument string, value any) queueSight {
 // TestAMoveBackEndsTheFirstOne because messages would go in a circle.
 func TestAMoveBackEndsTheFirstOne(t *testing.T) {
 	move := toQuorum(t)
-	next, err := move.next(sight{back: true, from: queueOf(cluster.Classic, 5), to: queueOf(cluster.Quorum, 0)})
+	next, err := move.next(sight{back: true, from: queueOf(topology.ClassicQueue, 5), to: queueOf(topology.QuorumQueue, 0)})
 	require.NoError(t, err)
 	assert.Equal(t, step{remove: []definitions.Item{move.reversed().shovel(topology.Series{})}}, next)
 }
 
 func TestANewQueueIsLeftAloneForAMoment(t *testing.T) {
 	seen := sight{
-		series: topology.NewestSeries, from: queueOf(cluster.Classic, 5, bound("old", "a")),
-		to: queueOf(cluster.Quorum, 0), existed: true, age: founded - 1,
+		series: topology.NewestSeries, from: queueOf(topology.ClassicQueue, 5, bound("old", "a")),
+		to: queueOf(topology.QuorumQueue, 0), existed: true, age: founded - 1,
 	}
 	next, err := toQuorum(t).next(seen)
 	require.NoError(t, err)
@@ -130,7 +129,7 @@ func TestANewQueueIsLeftAloneForAMoment(t *testing.T) {
 // Declared again, the new queue would have no bindings.
 func TestANewQueueThatVanishedIsNotDeclaredAgain(t *testing.T) {
 	move := toQuorum(t)
-	seen := sight{series: topology.NewestSeries, from: queueOf(cluster.Classic, 5), existed: true, shovel: "new"}
+	seen := sight{series: topology.NewestSeries, from: queueOf(topology.ClassicQueue, 5), existed: true, shovel: "new"}
 	next, err := move.next(seen)
 	require.NoError(t, err)
 	assert.Equal(t, step{remove: []definitions.Item{move.shovel(topology.NewestSeries)}}, next)
@@ -140,7 +139,7 @@ func TestANewQueueThatVanishedIsNotDeclaredAgain(t *testing.T) {
 }
 
 func TestWhatCannotBeMovedIsRefused(t *testing.T) {
-	classic, quorum := queueOf(cluster.Classic, 5), queueOf(cluster.Quorum, 5)
+	classic, quorum := queueOf(topology.ClassicQueue, 5), queueOf(topology.QuorumQueue, 5)
 	autoDelete, exclusive, policy := classic, classic, quorum
 	autoDelete.AutoDelete, exclusive.Exclusive = true, true
 	policy.Policy = map[string]any{"max-length": 9.0, "overflow": "reject-publish"}
@@ -160,7 +159,7 @@ func TestWhatCannotBeMovedIsRefused(t *testing.T) {
 		why  string
 	}{
 		"missing":         {described, sight{to: quorum}, "queue old in vhost / is not moved: it does not exist"},
-		"stream":          {described, sight{from: queueOf(cluster.Stream, 5), to: quorum}, "it is a stream"},
+		"stream":          {described, sight{from: queueOf(topology.StreamQueue, 5), to: quorum}, "it is a stream"},
 		"deletes itself":  {described, sight{from: autoDelete, to: quorum}, "when its last client leaves"},
 		"of one client":   {described, sight{from: exclusive, to: quorum}, "when its last client leaves"},
 		"goes elsewhere":  {described, sight{from: classic, to: quorum, shovel: "q"}, "already being moved to q"},
@@ -251,15 +250,15 @@ func (f *flow) change(item definitions.Item, there bool) {
 		}
 	case definitions.Parameter:
 		if f.shovel = ""; there {
-			f.shovel = text(item.Object("value")["dest-queue"])
+			f.shovel = definitions.Text(item.Object("value")["dest-queue"])
 		}
 	}
 }
 
 func (f *flow) look(quiet time.Duration) sight {
 	seen := sight{series: topology.NewestSeries, shovel: f.shovel, quiet: quiet, age: founded}
-	seen.from = queueOf(cluster.Classic, len(f.queues["old"]))
-	seen.to = queueOf(cluster.Quorum, len(f.queues["new"]))
+	seen.from = queueOf(topology.ClassicQueue, len(f.queues["old"]))
+	seen.to = queueOf(topology.QuorumQueue, len(f.queues["new"]))
 	seen.to.there = f.queues["new"] != nil
 	seen.existed = seen.to.there
 	for _, binding := range f.bindings {

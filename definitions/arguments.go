@@ -22,7 +22,7 @@ const (
 
 // argument is what is known of an argument, or of a key of a policy.
 type argument struct {
-	form Form
+	form form
 	// least is the least number that is taken; most the largest, or 0.
 	least, most int64
 	// positive says that negative numbers do harm before 4.0.
@@ -58,58 +58,58 @@ var (
 // queueArguments are the arguments of queues, as the servers' own modules list them
 // (rabbit_classic_queue, rabbit_quorum_queue, rabbit_stream_queue: capabilities/0).
 var queueArguments = map[string]argument{
-	topology.QueueTypeArgument: {form: FormText, values: queueTypes, queues: queueTypes},
-	"x-expires":                {form: FormNumber, least: 1, queues: classicAndQuorum},
-	"x-message-ttl":            {form: FormNumber, queues: classicAndQuorum},
-	"x-max-length":             {form: FormNumber, queues: classicAndQuorum},
-	"x-max-length-bytes":       {form: FormNumber, queues: queueTypes},
-	argOverflow: {form: FormText,
+	topology.QueueTypeArgument: {form: formText, values: queueTypes, queues: queueTypes},
+	"x-expires":                {form: formNumber, least: 1, queues: classicAndQuorum},
+	"x-message-ttl":            {form: formNumber, queues: classicAndQuorum},
+	"x-max-length":             {form: formNumber, queues: classicAndQuorum},
+	"x-max-length-bytes":       {form: formNumber, queues: queueTypes},
+	argOverflow: {form: formText,
 		values: []string{"drop-head", "reject-publish", "reject-publish-dlx"},
 		queues: classicAndQuorum},
-	argDeadLetterExchange: {form: FormText, queues: classicAndQuorum},
-	argDeadLetterKey:      {form: FormText, queues: classicAndQuorum},
-	argDeadLetterStrategy: {form: FormText, values: []string{"at-most-once", "at-least-once"},
+	argDeadLetterExchange: {form: formText, queues: classicAndQuorum},
+	argDeadLetterKey:      {form: formText, queues: classicAndQuorum},
+	argDeadLetterStrategy: {form: formText, values: []string{"at-most-once", "at-least-once"},
 		queues: quorumOnly},
-	"x-single-active-consumer": {form: FormFlag, queues: classicAndQuorum},
-	"x-max-priority": {form: FormNumber, least: 1, most: 255,
+	"x-single-active-consumer": {form: formFlag, queues: classicAndQuorum},
+	"x-max-priority": {form: formNumber, least: 1, most: 255,
 		queues: classicOnly},
-	"x-queue-mode": {form: FormText, values: []string{"default", "lazy"},
+	"x-queue-mode": {form: formText, values: []string{"default", "lazy"},
 		queues: classicOnly},
-	"x-queue-version": {form: FormNumber, least: 1, most: 2,
+	"x-queue-version": {form: formNumber, least: 1, most: 2,
 		queues: classicOnly},
-	"x-queue-master-locator": {form: FormText,
+	"x-queue-master-locator": {form: formText,
 		values: []string{"min-masters", "client-local", "random"},
 		queues: classicOnly},
-	"x-queue-leader-locator": {form: FormText, queues: queueTypes,
+	"x-queue-leader-locator": {form: formText, queues: queueTypes,
 		values: []string{"client-local", "balanced", "random", "least-leaders"}},
-	"x-quorum-initial-group-size": {form: FormNumber, least: 1,
+	"x-quorum-initial-group-size": {form: formNumber, least: 1,
 		queues: quorumOnly},
-	"x-quorum-target-group-size": {form: FormNumber, least: 1,
+	"x-quorum-target-group-size": {form: formNumber, least: 1,
 		queues: quorumOnly,
 		since:  topology.Series{Major: 3, Minor: 13}},
 	// Since 4.0, -1 means no limit. Before, it discards every message that comes back.
-	"x-delivery-limit": {form: FormNumber, least: -1, positive: true,
+	"x-delivery-limit": {form: formNumber, least: -1, positive: true,
 		queues: quorumOnly},
 	// These two do nothing since 4.0, but every series takes them: a queue that has them keeps them for good.
-	"x-max-in-memory-length": {form: FormNumber, queues: quorumOnly},
-	"x-max-in-memory-bytes":  {form: FormNumber, queues: quorumOnly},
-	"x-consumer-timeout": {form: FormNumber, least: 1,
+	"x-max-in-memory-length": {form: formNumber, queues: quorumOnly},
+	"x-max-in-memory-bytes":  {form: formNumber, queues: quorumOnly},
+	"x-consumer-timeout": {form: formNumber, least: 1,
 		queues: classicAndQuorum,
 		since:  topology.Series{Major: 3, Minor: 12}},
-	"x-consumer-disconnected-timeout": {form: FormNumber, queues: quorumOnly,
+	"x-consumer-disconnected-timeout": {form: formNumber, queues: quorumOnly,
 		since: series43},
-	"x-delayed-retry-type": {form: FormText, queues: quorumOnly,
+	"x-delayed-retry-type": {form: formText, queues: quorumOnly,
 		since: series43},
-	"x-delayed-retry-min": {form: FormNumber, queues: quorumOnly,
+	"x-delayed-retry-min": {form: formNumber, queues: quorumOnly,
 		since: series43},
-	"x-delayed-retry-max": {form: FormNumber, queues: quorumOnly,
+	"x-delayed-retry-max": {form: formNumber, queues: quorumOnly,
 		since: series43},
-	"x-max-age": {form: FormText, queues: streamOnly,
+	"x-max-age": {form: formText, queues: streamOnly,
 		pattern: agePattern, example: anAge},
-	"x-stream-max-segment-size-bytes": {form: FormNumber, least: 1,
+	"x-stream-max-segment-size-bytes": {form: formNumber, least: 1,
 		queues: streamOnly},
-	"x-initial-cluster-size": {form: FormNumber, least: 1, queues: streamOnly},
-	"x-stream-filter-size-bytes": {form: FormNumber, least: 16, most: 255,
+	"x-initial-cluster-size": {form: formNumber, least: 1, queues: streamOnly},
+	"x-stream-filter-size-bytes": {form: formNumber, least: 16, most: 255,
 		queues: streamOnly,
 		since:  topology.Series{Major: 3, Minor: 13}},
 }
@@ -120,7 +120,7 @@ var agePattern = regexp.MustCompile(`^0*[1-9][0-9]*[YMDhms]$`)
 // anAge is an example, for messages.
 const anAge = "a number and one of the units Y, M, D, h, m and s, such as 7D"
 
-// known tells whether a series knows the argument, and if not, why.
+// known reports whether a series knows the argument, and if not, why.
 func (a argument) known(series topology.Series) (bool, string) {
 	var none topology.Series
 	switch {
@@ -132,20 +132,20 @@ func (a argument) known(series topology.Series) (bool, string) {
 	return true, ""
 }
 
-// HasArgument tells whether queues of a type have an argument in a series.
+// HasArgument reports whether queues of a type have an argument in a series.
 func HasArgument(series topology.Series, queueType, name string) bool {
 	a, named := queueArguments[name]
 	known, _ := a.known(series)
 	return named && known && slices.Contains(a.queues, queueType)
 }
 
-// judge says what is wrong with a value in a series, and what to write; nothing if it is right.
-func (a argument) judge(v any, series topology.Series) (wrong, remedy string) {
-	if _, ok := (Field{Form: a.form}).Read(v); !ok {
+// check says what is wrong with a value in a series, and what to write; nothing if it is right.
+func (a argument) check(v any, series topology.Series) (wrong, remedy string) {
+	if _, ok := (field{Form: a.form}).Read(v); !ok {
 		return "is " + Canonical(v), "write " + string(a.form)
 	}
 	if n, isNumber := v.(int64); isNumber {
-		return a.judgeNumber(n, series)
+		return a.checkNumber(n, series)
 	}
 	if s, isText := v.(string); isText && len(a.values) > 0 && !slices.Contains(a.values, s) {
 		return fmt.Sprintf("is %q", s),
@@ -157,7 +157,7 @@ func (a argument) judge(v any, series topology.Series) (wrong, remedy string) {
 	return "", ""
 }
 
-func (a argument) judgeNumber(n int64, series topology.Series) (wrong, remedy string) {
+func (a argument) checkNumber(n int64, series topology.Series) (wrong, remedy string) {
 	const exact = 1 << 53 // above it, numbers in JSON are rounded on their way to RabbitMQ
 	wrong = fmt.Sprintf("is %d", n)
 	switch {
@@ -193,7 +193,7 @@ func (p *parser) queue(e entry) {
 				"remove it; the cluster runs "+p.target.Series.String())
 			continue
 		}
-		if wrong, remedy := a.judge(arguments[key], p.target.Series); wrong != "" {
+		if wrong, remedy := a.check(arguments[key], p.target.Series); wrong != "" {
 			p.add(at(key), where, named+", which "+wrong, remedy)
 			continue
 		}

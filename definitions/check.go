@@ -11,20 +11,20 @@ import (
 	"warren/topology"
 )
 
-// longestName is how many bytes a name in AMQP 0-9-1 may have.
-const longestName = 255
+// maxNameLength is how many bytes a name in AMQP 0-9-1 may have.
+const maxNameLength = 255
 
 // check reports what is wrong with entries that are well-formed, each by itself and in what they refer to.
 func (p *parser) check() {
 	p.dropOwn()
 	for _, e := range p.entries {
-		if len(e.Text("name")) > longestName {
+		if len(e.Text("name")) > maxNameLength {
 			p.add(e.place("name"), string(e.Kind), fmt.Sprintf("has a name of %d bytes", len(e.Text("name"))),
-				fmt.Sprintf("use at most %d", longestName))
+				fmt.Sprintf("use at most %d", maxNameLength))
 			continue
 		}
 		if e.VHost != "" {
-			p.vhostThere(e)
+			p.refersToVHost(e)
 		}
 		p.checkKind(e)
 	}
@@ -88,7 +88,7 @@ func (p *parser) names(kind Kind, vhost string) []string {
 
 func (p *parser) has(id ID) bool { _, has := p.seen[id]; return has }
 
-func (p *parser) vhostThere(e entry) {
+func (p *parser) refersToVHost(e entry) {
 	if e.VHost == topology.DefaultVirtualHost || p.has(ID{Kind: VHost, Name: e.VHost}) {
 		return
 	}
@@ -141,7 +141,7 @@ func (p *parser) user(e entry) {
 		p.add(e.place("name"), where, "is a user of the stack's own",
 			"use another name; the stack's configuration has the administrator's name and password")
 	}
-	if hash := e.Text(KeyPasswordHash); hash != "" && !IsHash(hash) {
+	if hash := e.Text(KeyPasswordHash); hash != "" && !isHash(hash) {
 		p.add(e.place(KeyPasswordHash), where, "has an invalid password_hash",
 			"write what `rabbitmqctl hash_password` or an export shows, or leave it out")
 	}
@@ -206,7 +206,7 @@ func (p *parser) exchange(e entry) {
 			"bring it by warren:pluginFiles and name it in warren:plugins; or let messages expire in a queue with "+
 				"x-message-ttl and "+argDeadLetterExchange)
 	case plugin != "":
-		p.pluginOn(e.place("type"), e.ID, "has the type "+kind, plugin)
+		p.needsPlugin(e.place("type"), e.ID, "has the type "+kind, plugin)
 	case kind == "x-local-random" && p.target.Series.Compare(series4) < 0:
 		p.add(e.place("type"), e.String(), "has the type x-local-random, which is known from 4.0 on",
 			"use another type; the cluster runs "+p.target.Series.String())
@@ -222,8 +222,8 @@ func (p *parser) exchange(e entry) {
 	}
 }
 
-// pluginOn reports that a plugin is needed that is not enabled.
-func (p *parser) pluginOn(at Position, id ID, why, plugin string) {
+// needsPlugin reports that a plugin is needed that is not enabled.
+func (p *parser) needsPlugin(at Position, id ID, why, plugin string) {
 	if !p.target.Enables(plugin) {
 		p.add(at, id.String(), why+", for which the plugin "+plugin+" is not enabled",
 			"add it to warren:plugins")
@@ -258,8 +258,8 @@ func writeOneOf(words []string, written string) string {
 var perlOnly = strings.NewReplacer("(?!", "(?:", "(?=", "(?:", "(?<!", "(?:", "(?<=", "(?:", "(?>", "(?:",
 	"(?|", "(?:")
 
-// tellable are the mistakes that are mistakes in PCRE as well. What else Go does not understand may be right.
-var tellable = map[syntax.ErrorCode]string{
+// pcreErrors are the mistakes that are mistakes in PCRE as well. What else Go does not understand may be right.
+var pcreErrors = map[syntax.ErrorCode]string{
 	syntax.ErrMissingParen:          "a parenthesis is not closed",
 	syntax.ErrUnexpectedParen:       "a parenthesis is closed that was not opened",
 	syntax.ErrMissingBracket:        "a bracket is not closed",
@@ -276,7 +276,7 @@ func (p *parser) pattern(at Position, where, key, expression string) {
 	if !errors.As(err, &mistake) {
 		return
 	}
-	if what, ours := tellable[mistake.Code]; ours {
+	if what, ours := pcreErrors[mistake.Code]; ours {
 		p.add(at, where, "has the regular expression "+Canonical(expression)+" as "+
 			Canonical(key), what)
 	}

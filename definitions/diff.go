@@ -42,7 +42,7 @@ const (
 // passwordProperty is the property that differs where a user has another password.
 const passwordProperty = "password"
 
-// HasPassword tells whether a user's password is among the differences.
+// HasPassword reports whether a user's password is among the differences.
 func HasPassword(differences []Difference) bool {
 	return slices.ContainsFunc(differences, func(d Difference) bool { return d.Property == passwordProperty })
 }
@@ -82,7 +82,7 @@ func Diff(desired, actual *Application, owned Owned, passwords map[string]string
 		var changes []Change
 		switch {
 		case want.Kind == User:
-			changes = judgeUser(change, want, found, there, owned, passwords)
+			changes = diffUser(change, want, found, there, owned, passwords)
 		case !there:
 			changes = []Change{change(Create)}
 		default:
@@ -109,13 +109,13 @@ func Diff(desired, actual *Application, owned Owned, passwords map[string]string
 	return plan
 }
 
-// immutable tells whether things of a kind can't be changed once they are there.
+// immutable reports whether things of a kind can't be changed once they are there.
 func immutable(kind Kind) bool { return kind == Exchange || kind == Queue }
 
-// judgeUser says what is to be done about a user. What somebody else did since the last declaration, such as
+// diffUser says what is to be done about a user. What somebody else did since the last declaration, such as
 // deleting the user or changing the password, is not undone like another difference: they had a reason. That
 // protects nothing but the password, and no rights that were given by hand as well.
-func judgeUser(
+func diffUser(
 	change func(Verb, ...Difference) Change, want, found Item, there bool, owned Owned,
 	passwords map[string]string,
 ) []Change {
@@ -145,7 +145,7 @@ func judgeUser(
 	return append([]Change{change(Update, unlike...)}, restore...)
 }
 
-// samePassword tells whether a hash that a cluster has is of the password that the user should have.
+// samePassword reports whether a hash that a cluster has is of the password that the user should have.
 func samePassword(want Item, hash, hashing string, passwords map[string]string) bool {
 	if wanted, hashed := want.PasswordHash(); hashed {
 		return wanted == hash
@@ -201,7 +201,7 @@ func show(v any) string {
 		if !strings.HasPrefix(s, "amqp") {
 			return s
 		}
-		return HidePassword(s, "PASSWORD")
+		return hidePassword(s, "PASSWORD")
 	}))
 }
 

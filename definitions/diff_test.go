@@ -80,7 +80,7 @@ func exported(t *testing.T, series string) *definitions.Application {
 	require.NoError(t, err)
 	var export map[string]json.RawMessage
 	require.NoError(t, json.Unmarshal(loaded, &export))
-	app, err := definitions.FromDefinitions(loaded, vhosts, export["exchanges"])
+	app, err := definitions.FromExport(loaded, vhosts, export["exchanges"])
 	require.NoError(t, err)
 	return app
 }
@@ -142,7 +142,7 @@ func TestWhatCannotBeChangedIsRefused(t *testing.T) {
 func TestDifferencesHidePasswords(t *testing.T) {
 	const file = "parameters: [{component: federation-upstream, name: u, value: {uri: 'amqp://u:${P}@h'}}]"
 	with := func(password string) *definitions.Application {
-		app, err := parse(t, file).Fill(func(string) (string, bool) { return password, true })
+		app, err := parse(t, file).ExpandSecrets(func(string) (string, bool) { return password, true })
 		require.NoError(t, err)
 		return app
 	}
@@ -273,11 +273,11 @@ func TestExportsAreRead(t *testing.T) {
 			assert.Contains(t, string(text), "amqp://u:${SH_DEST_PASSWORD}@h")
 			again, err := definitions.Parse(diffTarget, definitions.Source{Name: "again", Text: text})
 			require.NoError(t, err, "%s", text)
-			filled, err := again.Fill(func(name string) (string, bool) { return "pw", name == "SH_DEST_PASSWORD" })
+			filled, err := again.ExpandSecrets(func(name string) (string, bool) { return "pw", name == "SH_DEST_PASSWORD" })
 			require.NoError(t, err)
 			assert.Empty(t, definitions.Diff(filled, actual, nil, nil).Changes, "%s", text)
 			for _, set := range []bool{false, true} {
-				_, err = again.Fill(func(string) (string, bool) { return "", set })
+				_, err = again.ExpandSecrets(func(string) (string, bool) { return "", set })
 				assert.ErrorContains(t, err, "not set or empty: SH_DEST_PASSWORD")
 			}
 		})
@@ -287,7 +287,7 @@ func TestExportsAreRead(t *testing.T) {
 func TestProtectionOfVirtualHosts(t *testing.T) {
 	cluster := func(protected string) *definitions.Application {
 		vhosts := `[{"name": "v", "protected_from_deletion": ` + protected + `}]`
-		actual, err := definitions.FromDefinitions([]byte("{}"), []byte(vhosts), []byte("[]"))
+		actual, err := definitions.FromExport([]byte("{}"), []byte(vhosts), []byte("[]"))
 		require.NoError(t, err)
 		return actual
 	}
@@ -304,7 +304,7 @@ func TestProtectionOfVirtualHosts(t *testing.T) {
 // TestWhatNewerSeriesExportByHalf has an internal exchange, which the definitions lack, and a client's
 // exclusive queue, of which they have the binding.
 func TestWhatNewerSeriesExportByHalf(t *testing.T) {
-	actual, err := definitions.FromDefinitions([]byte(`{"exchanges": [], "queues": [], "bindings": [
+	actual, err := definitions.FromExport([]byte(`{"exchanges": [], "queues": [], "bindings": [
 			{"source": "e", "vhost": "/", "destination": "theirs", "destination_type": "queue"},
 			{"source": "amq.topic", "vhost": "/", "destination": "e", "destination_type": "exchange"}]}`),
 		[]byte(`[{"name": "/"}]`),
@@ -351,7 +351,7 @@ func withoutPlaces(app *definitions.Application) []definitions.Item {
 
 func TestDrawnUsersAndTheirVHost(t *testing.T) {
 	app := parse(t, shop)
-	assert.Equal(t, []string{"orders"}, app.DrawnUsers())
+	assert.Equal(t, []string{"orders"}, app.UsersWithoutHash())
 	assert.Equal(t, "shop", app.VHostOf("orders"))
 	assert.Equal(t, "/", app.VHostOf("nobody"))
 }

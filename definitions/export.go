@@ -12,19 +12,19 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// FromDefinitions reads what a cluster exports at /api/definitions. vhosts and exchanges are its answers at
+// FromExport reads what a cluster exports at /api/definitions. vhosts and exchanges are its answers at
 // /api/vhosts and /api/exchanges: older series leave properties of virtual hosts out of the export, and newer
 // ones internal exchanges.
 //
 // Nothing is checked: what is there may be other than an application could ask for.
-func FromDefinitions(definitions, vhosts, exchanges []byte) (*Application, error) {
+func FromExport(definitions, vhosts, exchanges []byte) (*Application, error) {
 	var export map[string]json.RawMessage
 	if err := json.Unmarshal(definitions, &export); err != nil {
 		return nil, fmt.Errorf("read the cluster's definitions: %w", err)
 	}
 	export["vhosts"], export["exchanges"] = vhosts, exchanges
 	seen := map[ID]Item{}
-	for _, s := range Sections {
+	for _, s := range sections {
 		text, there := export[s.Key]
 		if !there {
 			continue
@@ -34,7 +34,7 @@ func FromDefinitions(definitions, vhosts, exchanges []byte) (*Application, error
 			return nil, fmt.Errorf("read the cluster's %s: %w", s.Key, err)
 		}
 		for _, properties := range entries {
-			for _, item := range s.Normalise(Item{Properties: s.known(properties)}) {
+			for _, item := range s.Normalize(Item{Properties: s.known(properties)}) {
 				if !item.Internal() {
 					seen[item.ID] = item
 				}
@@ -45,7 +45,7 @@ func FromDefinitions(definitions, vhosts, exchanges []byte) (*Application, error
 }
 
 // known returns the properties that the section knows, complete and in the forms in which files have them.
-func (s Section) known(properties map[string]any) map[string]any {
+func (s section) known(properties map[string]any) map[string]any {
 	result := map[string]any{}
 	for key, f := range s.Fields {
 		raw, said := properties[key]
@@ -62,8 +62,8 @@ func (s Section) known(properties map[string]any) map[string]any {
 	return result
 }
 
-// OwnersValue finds what the cluster remembers of earlier declarations in what it exports.
-func OwnersValue(definitions []byte) (Owned, error) {
+// OwnedInExport finds what the cluster remembers of earlier declarations in what it exports.
+func OwnedInExport(definitions []byte) (Owned, error) {
 	var export struct {
 		Parameters []struct {
 			Name  string          `json:"name"`
@@ -94,13 +94,13 @@ var predeclared = []string{
 	"amq.rabbitmq.event",
 }
 
-// Predeclared tells whether an exchange is there without being declared.
+// Predeclared reports whether an exchange is there without being declared.
 func Predeclared(exchange string) bool { return slices.Contains(predeclared, exchange) }
 
 // federationPrefix begins the names of what federation declares for itself.
 const federationPrefix = "federation: "
 
-// generated tells whether RabbitMQ gave a queue or an exchange its name.
+// generated reports whether RabbitMQ gave a queue or an exchange its name.
 func generated(name string) bool {
 	return strings.HasPrefix(name, "amq.") || strings.HasPrefix(name, federationPrefix)
 }
@@ -134,7 +134,7 @@ func (a *Application) Portable(reserved []string, ownTag string) *Application {
 	return &kept
 }
 
-// joins tells whether both ends of a binding are there.
+// joins reports whether both ends of a binding are there.
 func (a *Application) joins(binding Item) bool {
 	there := func(kind Kind, name string) bool {
 		_, declared := a.Find(ID{Kind: kind, VHost: binding.VHost, Name: name})
@@ -151,7 +151,7 @@ func BindingsOf(listed []map[string]any) []Item {
 	var items []Item
 	for _, properties := range listed {
 		if Text(properties["source"]) != "" {
-			items = append(items, section.Normalise(Item{Properties: section.known(properties)})...)
+			items = append(items, section.Normalize(Item{Properties: section.known(properties)})...)
 		}
 	}
 	return items
@@ -164,7 +164,7 @@ func (i Item) LeadingTo(queue string) Item {
 	return Item{ID: sectionOf(Binding).Identify(properties), Properties: properties}
 }
 
-// SameBinding tells whether a binding has a routing key and arguments as the management API shows them.
+// SameBinding reports whether a binding has a routing key and arguments as the management API shows them.
 func SameBinding(binding Item, routingKey string, arguments map[string]any) bool {
 	if arguments == nil {
 		arguments = map[string]any{}
@@ -176,7 +176,7 @@ func SameBinding(binding Item, routingKey string, arguments map[string]any) bool
 // keyOrder is the order of keys in a rendered entry; others follow by name.
 var keyOrder = []string{
 	"user", "component", "name", "source", "vhost", "description", "tags", "type", "destination",
-	"destination_type", "routing_key", "pattern", KeyApplyTo, "priority",
+	"destination_type", "routing_key", "pattern", keyApplyTo, "priority",
 }
 
 // Render writes an application as a file that Parse reads. It has no passwords: users are written without
@@ -185,7 +185,7 @@ var keyOrder = []string{
 func Render(a *Application) ([]byte, error) {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	passwords := variables{}
-	for _, s := range Sections {
+	for _, s := range sections {
 		entries := &yaml.Node{Kind: yaml.SequenceNode}
 		for _, item := range a.Of(s.Kind) {
 			node, err := entryNode(s, item, a, passwords)
@@ -215,7 +215,7 @@ func textNode(s string) *yaml.Node {
 
 // entryNode is the node of one entry.
 func entryNode(
-	s Section, item Item, a *Application, passwords variables,
+	s section, item Item, a *Application, passwords variables,
 ) (*yaml.Node, error) {
 	properties := maps.Clone(item.Properties)
 	switch item.Kind {
@@ -292,7 +292,7 @@ func (v variables) hide(parameter string, value map[string]any) map[string]any {
 func (v variables) hideIn(address, name string) string {
 	u, hasPassword, err := ParseAddress(address)
 	if err != nil || !hasPassword {
-		return HidePassword(address, name)
+		return hidePassword(address, name)
 	}
 	password, _ := u.User.Password()
 	taken := func(name string) bool {
@@ -304,7 +304,7 @@ func (v variables) hideIn(address, name string) string {
 		numbered = fmt.Sprintf("%s_%d", name, n)
 	}
 	v[numbered] = password
-	return HidePassword(address, numbered)
+	return hidePassword(address, numbered)
 }
 
 // variableName makes a name of an environment's variable: capitals, digits and underscores, but no digit

@@ -27,7 +27,7 @@ parameters:
 	read := func(text string, variables map[string]string) *definitions.Application {
 		app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(text)})
 		require.NoError(t, err, "%s", text)
-		filled, err := app.Fill(func(name string) (string, bool) {
+		filled, err := app.ExpandSecrets(func(name string) (string, bool) {
 			password, set := variables[name]
 			return password, set
 		})
@@ -47,7 +47,7 @@ func TestUsersWithoutAPasswordStaySo(t *testing.T) {
 	file := "users: [{name: a, password_hash: ''}, {name: b, password_hash: " + definitions.Hash("b") + "}]"
 	app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(file)})
 	require.NoError(t, err)
-	assert.Empty(t, app.DrawnUsers())
+	assert.Empty(t, app.UsersWithoutHash())
 	text, err := definitions.Render(app)
 	require.NoError(t, err)
 	assert.Equal(t, "users:\n  - name: a\n    password_hash: \"\"\n  - name: b\n", string(text))

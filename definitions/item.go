@@ -137,8 +137,8 @@ func (i Item) PasswordHash() (hash string, written bool) {
 	return hash, written
 }
 
-// DrawnUsers are the names of the users whose password the stack draws: those without a password hash.
-func (a *Application) DrawnUsers() []string {
+// UsersWithoutHash are the names of the users whose password the stack draws: those without a password hash.
+func (a *Application) UsersWithoutHash() []string {
 	var names []string
 	for _, user := range a.Of(User) {
 		if _, hashed := user.PasswordHash(); !hashed {

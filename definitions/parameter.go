@@ -29,59 +29,59 @@ type component struct {
 var (
 	acknowledgements = []string{"on-confirm", "on-publish", "no-ack"}
 	protocols        = []string{"amqp091", "amqp10", "local"}
-	uris             = argument{form: FormAny}
+	uris             = argument{form: formAny}
 )
 
 var components = map[string]component{
 	federationUpstream: {federationPlugin, map[string]argument{
-		"uri": uris, "expires": {form: FormNumber, least: 1},
-		"message-ttl":     {form: FormNumber},
-		"ack-mode":        {form: FormText, values: acknowledgements},
-		"prefetch-count":  {form: FormNumber, least: 1},
-		"reconnect-delay": {form: FormAny}, "trust-user-id": {form: FormFlag},
-		"exchange": {form: FormText},
-		"max-hops": {form: FormNumber, least: 1}, "queue": {form: FormText},
-		"consumer-tag": {form: FormText},
-		"queue-type": {form: FormText,
+		"uri": uris, "expires": {form: formNumber, least: 1},
+		"message-ttl":     {form: formNumber},
+		"ack-mode":        {form: formText, values: acknowledgements},
+		"prefetch-count":  {form: formNumber, least: 1},
+		"reconnect-delay": {form: formAny}, "trust-user-id": {form: formFlag},
+		"exchange": {form: formText},
+		"max-hops": {form: formNumber, least: 1}, "queue": {form: formText},
+		"consumer-tag": {form: formText},
+		"queue-type": {form: formText,
 			values: []string{topology.ClassicQueue, topology.QuorumQueue}},
-		"bind-nowait":           {form: FormFlag},
-		"resource-cleanup-mode": {form: FormText, values: []string{"default", "never"}},
-		"channel-use-mode":      {form: FormText, values: []string{"multiple", "single"}},
-		"ha-policy":             {form: FormText},
+		"bind-nowait":           {form: formFlag},
+		"resource-cleanup-mode": {form: formText, values: []string{"default", "never"}},
+		"channel-use-mode":      {form: formText, values: []string{"multiple", "single"}},
+		"ha-policy":             {form: formText},
 	}, [][]string{{"uri"}}},
 	federationUpstreamSet: {federationPlugin, nil, nil},
 	shovel: {"rabbitmq_shovel", map[string]argument{
 		"src-uri": uris, "dest-uri": uris,
-		"src-protocol":  {form: FormText, values: protocols},
-		"dest-protocol": {form: FormText, values: protocols},
-		"src-queue":     {form: FormText}, "src-exchange": {form: FormText},
-		"src-exchange-key": {form: FormText},
-		"src-queue-args":   {form: FormObject}, "src-address": {form: FormText},
-		"src-consumer-args":  {form: FormObject},
-		"src-prefetch-count": {form: FormNumber, least: 1},
-		"src-delete-after":   {form: FormAny}, "src-predeclared": {form: FormFlag},
-		"dest-queue": {form: FormText}, "dest-exchange": {form: FormText},
-		"dest-exchange-key": {form: FormText},
-		"dest-queue-args":   {form: FormObject}, "dest-address": {form: FormText},
-		"dest-add-forward-headers":    {form: FormFlag},
-		"dest-add-timestamp-header":   {form: FormFlag},
-		"dest-publish-properties":     {form: FormObject},
-		"dest-properties":             {form: FormObject},
-		"dest-application-properties": {form: FormObject},
-		"dest-message-annotations":    {form: FormObject},
-		"dest-predeclared":            {form: FormFlag},
-		"ack-mode":                    {form: FormText, values: acknowledgements},
-		"prefetch-count":              {form: FormNumber, least: 1},
-		"reconnect-delay":             {form: FormAny}, "delete-after": {form: FormAny},
-		"add-forward-headers": {form: FormFlag}, "add-timestamp-header": {form: FormFlag},
-		"publish-properties": {form: FormObject},
+		"src-protocol":  {form: formText, values: protocols},
+		"dest-protocol": {form: formText, values: protocols},
+		"src-queue":     {form: formText}, "src-exchange": {form: formText},
+		"src-exchange-key": {form: formText},
+		"src-queue-args":   {form: formObject}, "src-address": {form: formText},
+		"src-consumer-args":  {form: formObject},
+		"src-prefetch-count": {form: formNumber, least: 1},
+		"src-delete-after":   {form: formAny}, "src-predeclared": {form: formFlag},
+		"dest-queue": {form: formText}, "dest-exchange": {form: formText},
+		"dest-exchange-key": {form: formText},
+		"dest-queue-args":   {form: formObject}, "dest-address": {form: formText},
+		"dest-add-forward-headers":    {form: formFlag},
+		"dest-add-timestamp-header":   {form: formFlag},
+		"dest-publish-properties":     {form: formObject},
+		"dest-properties":             {form: formObject},
+		"dest-application-properties": {form: formObject},
+		"dest-message-annotations":    {form: formObject},
+		"dest-predeclared":            {form: formFlag},
+		"ack-mode":                    {form: formText, values: acknowledgements},
+		"prefetch-count":              {form: formNumber, least: 1},
+		"reconnect-delay":             {form: formAny}, "delete-after": {form: formAny},
+		"add-forward-headers": {form: formFlag}, "add-timestamp-header": {form: formFlag},
+		"publish-properties": {form: formObject},
 	}, [][]string{
 		{"src-uri"}, {"dest-uri"}, {"src-queue", "src-exchange", "src-address"},
 	}},
 }
 
 // builtIn are components that need no plugin and are not looked at any further.
-var builtIn = []string{OperatorPolicyComponent, VHostLimitsComponent}
+var builtIn = []string{operatorPolicyComponent, vHostLimitsComponent}
 
 func (p *parser) parameter(e entry) {
 	where, name := e.String(), e.Text("component")
@@ -92,7 +92,7 @@ func (p *parser) parameter(e entry) {
 			"write one of "+strings.Join(all, ", "), name, all)
 		return
 	}
-	p.pluginOn(e.place("component"), e.ID, "is of the component "+name, c.plugin)
+	p.needsPlugin(e.place("component"), e.ID, "is of the component "+name, c.plugin)
 	if c.keys == nil {
 		p.upstreamSet(e)
 		return
@@ -111,7 +111,7 @@ func (p *parser) parameter(e entry) {
 				"remove it"+suggest.DidYouMean(key, slices.Sorted(maps.Keys(c.keys))))
 			continue
 		}
-		if wrong, remedy := argument.judge(value[key], p.target.Series); wrong != "" {
+		if wrong, remedy := argument.check(value[key], p.target.Series); wrong != "" {
 			p.add(at, where, fmt.Sprintf("has %q, which %s", key, wrong), remedy)
 		}
 		if strings.HasSuffix(key, "uri") {
@@ -167,6 +167,6 @@ func (p *parser) upstreamSet(e entry) {
 	}
 	for _, m := range members {
 		upstream, _ := m.(map[string]any)
-		p.parameterThere(e.place("value"), e.ID, federationUpstream, Text(upstream["upstream"]))
+		p.refersToParameter(e.place("value"), e.ID, federationUpstream, Text(upstream["upstream"]))
 	}
 }

@@ -39,7 +39,7 @@ type Target struct {
 // with the same parameters.
 const federationPlugin = "rabbitmq_federation"
 
-// Enables tells whether the cluster has what a plugin brings.
+// Enables reports whether the cluster has what a plugin brings.
 func (t Target) Enables(plugin string) bool {
 	return slices.ContainsFunc(t.Plugins, func(on string) bool {
 		half := on == "rabbitmq_exchange_federation" || on == "rabbitmq_queue_federation"
@@ -127,10 +127,10 @@ func (p *parser) file(source Source) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(root.object)) {
 		m := root.object[key]
-		i := slices.IndexFunc(Sections, func(s Section) bool { return s.Key == key })
+		i := slices.IndexFunc(sections, func(s section) bool { return s.Key == key })
 		switch {
 		case i >= 0:
-			p.section(Sections[i], m)
+			p.section(sections[i], m)
 		case !slices.Contains(ignored, key):
 			p.add(m.at, "the key "+strconv.Quote(key), "is unknown",
 				"remove it"+suggest.DidYouMean(key, sectionKeys()))
@@ -150,7 +150,7 @@ func lineOf(err error) int {
 }
 
 // section reads the entries of one section.
-func (p *parser) section(s Section, m member) {
+func (p *parser) section(s section, m member) {
 	if m.data == nil {
 		return // `queues:` with nothing below asks for none
 	}
@@ -169,7 +169,7 @@ func (p *parser) section(s Section, m member) {
 }
 
 // entry reads one entry.
-func (p *parser) entry(s Section, v value) {
+func (p *parser) entry(s section, v value) {
 	e := entry{Item: Item{Properties: map[string]any{}, At: v.at}, written: v.object}
 	where := describe(s, v)
 	sound := true
@@ -192,7 +192,7 @@ func (p *parser) entry(s Section, v value) {
 			p.add(m.at, where, fmt.Sprintf("has an empty %q", key), "write "+string(f.Form))
 			sound = false
 		}
-		if f.Form == FormPattern {
+		if f.Form == formPattern {
 			p.pattern(m.at, where, key, Text(data))
 		}
 		e.Properties[key] = data
@@ -208,13 +208,13 @@ func (p *parser) entry(s Section, v value) {
 		return
 	}
 	s.Complete(e.Properties)
-	for _, item := range s.Normalise(e.Item) {
+	for _, item := range s.Normalize(e.Item) {
 		p.accept(entry{item, e.written})
 	}
 }
 
 // remember keeps the names of an entry with mistakes, so that what refers to it is not reported as well.
-func (p *parser) remember(s Section, e entry) {
+func (p *parser) remember(s section, e entry) {
 	s.Complete(e.Properties)
 	id := s.Identify(e.Properties)
 	if _, twice := p.seen[id]; !twice && id.Name != "" {
@@ -245,7 +245,7 @@ func (p *parser) accept(e entry) {
 }
 
 // describe names an entry for messages, as far as its name can be read.
-func describe(s Section, v value) string {
+func describe(s section, v value) string {
 	for _, key := range []string{"name", "user", "source"} {
 		if m, ok := v.object[key]; ok && Text(m.data) != "" {
 			return string(s.Kind) + " " + Text(m.data)
@@ -263,7 +263,7 @@ var ignored = []string{
 // sectionKeys are the keys that a file may have.
 func sectionKeys() []string {
 	var keys []string
-	for _, s := range Sections {
+	for _, s := range sections {
 		keys = append(keys, s.Key)
 	}
 	return keys

@@ -15,51 +15,51 @@ var series3 = topology.Series{Major: 3, Minor: 13}
 
 // policyKeys are the keys of a policy's definition.
 var policyKeys = map[string]argument{
-	"alternate-exchange":      {form: FormText},
-	"consumer-timeout":        {form: FormNumber, least: 1},
-	"dead-letter-exchange":    {form: FormText},
-	"dead-letter-routing-key": {form: FormText},
-	"dead-letter-strategy": {form: FormText,
+	"alternate-exchange":      {form: formText},
+	"consumer-timeout":        {form: formNumber, least: 1},
+	"dead-letter-exchange":    {form: formText},
+	"dead-letter-routing-key": {form: formText},
+	"dead-letter-strategy": {form: formText,
 		values: []string{"at-most-once", "at-least-once"}},
-	"delivery-limit":                {form: FormNumber, least: -1, positive: true},
-	"consumer-disconnected-timeout": {form: FormNumber, since: series43},
-	"delayed-retry-type":            {form: FormText, since: series43},
-	"delayed-retry-min":             {form: FormNumber, since: series43},
-	"delayed-retry-max":             {form: FormNumber, since: series43},
-	"federation-upstream-pattern":   {form: FormPattern},
-	"expires":                       {form: FormNumber, least: 1},
-	"federation-upstream":           {form: FormText},
-	"federation-upstream-set":       {form: FormText},
-	"ha-mode": {form: FormText, values: []string{"all", "exactly", "nodes"},
+	"delivery-limit":                {form: formNumber, least: -1, positive: true},
+	"consumer-disconnected-timeout": {form: formNumber, since: series43},
+	"delayed-retry-type":            {form: formText, since: series43},
+	"delayed-retry-min":             {form: formNumber, since: series43},
+	"delayed-retry-max":             {form: formNumber, since: series43},
+	"federation-upstream-pattern":   {form: formPattern},
+	"expires":                       {form: formNumber, least: 1},
+	"federation-upstream":           {form: formText},
+	"federation-upstream-set":       {form: formText},
+	"ha-mode": {form: formText, values: []string{"all", "exactly", "nodes"},
 		until: series3},
-	"ha-params": {form: FormAny, until: series3},
-	"ha-sync-mode": {form: FormText, values: []string{"automatic", "manual"},
+	"ha-params": {form: formAny, until: series3},
+	"ha-sync-mode": {form: formText, values: []string{"automatic", "manual"},
 		until: series3},
-	"ha-sync-batch-size": {form: FormNumber, least: 1, until: series3},
-	"ha-promote-on-shutdown": {form: FormText, values: []string{"always", "when-synced"},
+	"ha-sync-batch-size": {form: formNumber, least: 1, until: series3},
+	"ha-promote-on-shutdown": {form: formText, values: []string{"always", "when-synced"},
 		until: series3},
-	"ha-promote-on-failure": {form: FormText, values: []string{"always", "when-synced"},
+	"ha-promote-on-failure": {form: formText, values: []string{"always", "when-synced"},
 		until: series3},
-	"initial-cluster-size": {form: FormNumber, least: 1},
-	"max-age":              {form: FormText, pattern: agePattern, example: anAge},
-	"max-in-memory-bytes":  {form: FormNumber},
-	"max-in-memory-length": {form: FormNumber},
-	"max-length":           {form: FormNumber},
-	"max-length-bytes":     {form: FormNumber},
-	"message-ttl":          {form: FormNumber},
-	"overflow": {form: FormText,
+	"initial-cluster-size": {form: formNumber, least: 1},
+	"max-age":              {form: formText, pattern: agePattern, example: anAge},
+	"max-in-memory-bytes":  {form: formNumber},
+	"max-in-memory-length": {form: formNumber},
+	"max-length":           {form: formNumber},
+	"max-length-bytes":     {form: formNumber},
+	"message-ttl":          {form: formNumber},
+	"overflow": {form: formText,
 		values: []string{"drop-head", "reject-publish", "reject-publish-dlx"}},
-	"queue-leader-locator": {form: FormText,
+	"queue-leader-locator": {form: formText,
 		values: []string{"client-local", "balanced", "random", "least-leaders"}},
-	"queue-master-locator": {form: FormText,
+	"queue-master-locator": {form: formText,
 		values: []string{"min-masters", "client-local", "random"}},
-	"queue-mode":                    {form: FormText, values: []string{"default", "lazy"}},
-	"queue-version":                 {form: FormNumber, least: 1, most: 2},
-	"routing-key":                   {form: FormText, plugin: shardingPlugin},
-	"shards-per-node":               {form: FormNumber, plugin: shardingPlugin},
-	"stream-filter-size-bytes":      {form: FormNumber, least: 16, most: 255, since: series3},
-	"stream-max-segment-size-bytes": {form: FormNumber, least: 1},
-	"target-group-size":             {form: FormNumber, least: 1, since: series3},
+	"queue-mode":                    {form: formText, values: []string{"default", "lazy"}},
+	"queue-version":                 {form: formNumber, least: 1, most: 2},
+	"routing-key":                   {form: formText, plugin: shardingPlugin},
+	"shards-per-node":               {form: formNumber, plugin: shardingPlugin},
+	"stream-filter-size-bytes":      {form: formNumber, least: 16, most: 255, since: series3},
+	"stream-max-segment-size-bytes": {form: formNumber, least: 1},
+	"target-group-size":             {form: formNumber, least: 1, since: series3},
 }
 
 // operatorPolicyKeys are those that operators may decide over an application's head.
@@ -77,15 +77,15 @@ var targets = map[string]topology.Series{
 
 func (p *parser) policy(e entry) {
 	where := e.String()
-	at := e.placesIn(KeyDefinition)
+	at := e.placesIn(keyDefinition)
 	p.applyTo(e)
 	known := slices.Sorted(maps.Keys(policyKeys))
 	if e.Kind == OperatorPolicy {
 		known = operatorPolicyKeys
 	}
-	properties := e.Object(KeyDefinition)
+	properties := e.Object(keyDefinition)
 	if len(properties) == 0 {
-		p.add(e.place(KeyDefinition), where, "has an empty definition",
+		p.add(e.place(keyDefinition), where, "has an empty definition",
 			"write what it is to set")
 	}
 	for _, key := range slices.Sorted(maps.Keys(properties)) {
@@ -101,9 +101,9 @@ func (p *parser) policy(e entry) {
 			continue
 		}
 		if argument.plugin != "" {
-			p.pluginOn(at(key), e.ID, fmt.Sprintf("sets %q", key), argument.plugin)
+			p.needsPlugin(at(key), e.ID, fmt.Sprintf("sets %q", key), argument.plugin)
 		}
-		if wrong, remedy := argument.judge(properties[key], p.target.Series); wrong != "" {
+		if wrong, remedy := argument.check(properties[key], p.target.Series); wrong != "" {
 			p.add(at(key), where, fmt.Sprintf("sets %q, which %s", key, wrong), remedy)
 		}
 	}
@@ -111,15 +111,15 @@ func (p *parser) policy(e entry) {
 }
 
 func (p *parser) applyTo(e entry) {
-	applyTo := e.Text(KeyApplyTo)
+	applyTo := e.Text(keyApplyTo)
 	since, known := targets[applyTo]
 	switch {
 	case !known:
 		names := slices.Sorted(maps.Keys(targets))
-		p.add(e.place(KeyApplyTo), e.String(), fmt.Sprintf("applies to %q", applyTo),
+		p.add(e.place(keyApplyTo), e.String(), fmt.Sprintf("applies to %q", applyTo),
 			writeOneOf(names, applyTo))
 	case p.target.Series.Compare(since) < 0:
-		p.add(e.place(KeyApplyTo), e.String(),
+		p.add(e.place(keyApplyTo), e.String(),
 			fmt.Sprintf("applies to %q, which is known from %s on", applyTo, since),
 			"write queues; the cluster runs "+p.target.Series.String())
 	}
@@ -127,7 +127,7 @@ func (p *parser) applyTo(e entry) {
 
 // policyReferences reports names in a policy that don't exist, and keys that exclude each other.
 func (p *parser) policyReferences(e entry, at func(string) Position) {
-	properties := e.Object(KeyDefinition)
+	properties := e.Object(keyDefinition)
 	for _, key := range []string{"dead-letter-exchange", "alternate-exchange"} {
 		if exchange := Text(properties[key]); exchange != "" {
 			p.refersTo(Exchange, at(key), e.ID, "has as its "+key, exchange)
@@ -140,14 +140,14 @@ func (p *parser) policyReferences(e entry, at func(string) Position) {
 			"has federation-upstream and federation-upstream-set", "remove one of them")
 	}
 	if upstream != "" {
-		p.parameterThere(at("federation-upstream"), e.ID, federationUpstream, upstream)
+		p.refersToParameter(at("federation-upstream"), e.ID, federationUpstream, upstream)
 	}
 	if set != "" && set != "all" {
-		p.parameterThere(at("federation-upstream-set"), e.ID, federationUpstreamSet, set)
+		p.refersToParameter(at("federation-upstream-set"), e.ID, federationUpstreamSet, set)
 	}
 }
 
-func (p *parser) parameterThere(at Position, by ID, component, name string) {
+func (p *parser) refersToParameter(at Position, by ID, component, name string) {
 	if p.has(ID{Kind: Parameter, VHost: by.VHost, Name: component + " " + name}) {
 		return
 	}

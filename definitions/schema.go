@@ -9,24 +9,24 @@ import (
 	"warren/topology"
 )
 
-// Form is the form of a value.
-type Form string
+// form is the form of a value.
+type form string
 
 // The forms, in the words of messages.
 const (
-	FormText    Form = "text"
-	FormNumber  Form = "a whole number"
-	FormFlag    Form = "true or false"
-	FormObject  Form = "a map of keys and values"
-	FormWords   Form = "a list of words, or words with commas between them"
-	FormPattern Form = "a regular expression"
-	FormAny     Form = "a value"
+	formText    form = "text"
+	formNumber  form = "a whole number"
+	formFlag    form = "true or false"
+	formObject  form = "a map of keys and values"
+	formWords   form = "a list of words, or words with commas between them"
+	formPattern form = "a regular expression"
+	formAny     form = "a value"
 )
 
-// Field is a key of an entry.
-type Field struct {
+// field is a key of an entry.
+type field struct {
 	// Form is the form of its value.
-	Form Form
+	Form form
 	// Required fields must be written. Others have a default, or, if that is nil, are not compared unless
 	// they are written.
 	Required bool
@@ -35,12 +35,12 @@ type Field struct {
 	MayBeEmpty bool
 }
 
-// Section is a list of entries of one kind.
-type Section struct {
+// section is a list of entries of one kind.
+type section struct {
 	// Key is the key of the section in a file.
 	Key    string
 	Kind   Kind
-	Fields map[string]Field
+	Fields map[string]field
 	// name is what names an entry among others of its kind in its virtual host.
 	name func(properties map[string]any) string
 }
@@ -51,18 +51,18 @@ const (
 	KeyHashing      = "hashing_algorithm"
 	KeyLimits       = "limits"
 	KeyProtected    = "protected_from_deletion"
-	KeyDefinition   = "definition"
-	KeyApplyTo      = "apply-to"
+	keyDefinition   = "definition"
+	keyApplyTo      = "apply-to"
 )
 
 var (
-	vhostField = Field{Form: FormText, Default: topology.DefaultVirtualHost}
-	nameField  = Field{Form: FormText, Required: true}
+	vhostField = field{Form: formText, Default: topology.DefaultVirtualHost}
+	nameField  = field{Form: formText, Required: true}
 	// rightsField may be empty: RabbitMQ then matches nothing.
-	rightsField    = Field{Form: FormPattern, Required: true, MayBeEmpty: true}
-	argumentsField = Field{Form: FormObject, Default: map[string]any{}}
-	durableField   = Field{Form: FormFlag, Default: true}
-	falseField     = Field{Form: FormFlag, Default: false}
+	rightsField    = field{Form: formPattern, Required: true, MayBeEmpty: true}
+	argumentsField = field{Form: formObject, Default: map[string]any{}}
+	durableField   = field{Form: formFlag, Default: true}
+	falseField     = field{Form: formFlag, Default: false}
 )
 
 func byName(properties map[string]any) string { return Text(properties["name"]) }
@@ -74,55 +74,55 @@ func Text(v any) string {
 }
 
 // policyFields are those of policies and operator policies.
-var policyFields = map[string]Field{
+var policyFields = map[string]field{
 	"vhost": vhostField, "name": nameField,
-	"pattern":  {Form: FormPattern, Required: true, MayBeEmpty: true},
-	KeyApplyTo: {Form: FormText, Default: "all"}, KeyDefinition: {Form: FormObject, Required: true},
-	"priority": {Form: FormNumber, Default: int64(0)},
+	"pattern":  {Form: formPattern, Required: true, MayBeEmpty: true},
+	keyApplyTo: {Form: formText, Default: "all"}, keyDefinition: {Form: formObject, Required: true},
+	"priority": {Form: formNumber, Default: int64(0)},
 }
 
-// Sections are the sections of a file.
-var Sections = []Section{
-	{"vhosts", VHost, map[string]Field{
-		"name": nameField, "description": {Form: FormText, MayBeEmpty: true}, "tags": {Form: FormWords},
-		"default_queue_type": {Form: FormText, MayBeEmpty: true}, "metadata": {Form: FormObject},
-		"tracing": {Form: FormFlag}, KeyLimits: {Form: FormAny}, KeyProtected: {Form: FormFlag},
-		"cluster_state": {Form: FormObject},
+// sections are the sections of a file.
+var sections = []section{
+	{"vhosts", VHost, map[string]field{
+		"name": nameField, "description": {Form: formText, MayBeEmpty: true}, "tags": {Form: formWords},
+		"default_queue_type": {Form: formText, MayBeEmpty: true}, "metadata": {Form: formObject},
+		"tracing": {Form: formFlag}, KeyLimits: {Form: formAny}, KeyProtected: {Form: formFlag},
+		"cluster_state": {Form: formObject},
 	}, byName},
-	{"users", User, map[string]Field{
-		"name": nameField, "tags": {Form: FormWords, Default: []any{}},
-		KeyPasswordHash: {Form: FormText, MayBeEmpty: true}, KeyHashing: {Form: FormText},
-		KeyLimits:  {Form: FormObject},
-		"password": {Form: FormText, MayBeEmpty: true},
+	{"users", User, map[string]field{
+		"name": nameField, "tags": {Form: formWords, Default: []any{}},
+		KeyPasswordHash: {Form: formText, MayBeEmpty: true}, KeyHashing: {Form: formText},
+		KeyLimits:  {Form: formObject},
+		"password": {Form: formText, MayBeEmpty: true},
 	}, byName},
-	{"permissions", Permission, map[string]Field{
+	{"permissions", Permission, map[string]field{
 		"user": nameField, "vhost": vhostField, "configure": rightsField, "write": rightsField, "read": rightsField,
 	}, func(p map[string]any) string { return Text(p["user"]) }},
-	{"topic_permissions", TopicPermission, map[string]Field{
-		"user": nameField, "vhost": vhostField, "exchange": {Form: FormText, Required: true, MayBeEmpty: true},
+	{"topic_permissions", TopicPermission, map[string]field{
+		"user": nameField, "vhost": vhostField, "exchange": {Form: formText, Required: true, MayBeEmpty: true},
 		"write": rightsField, "read": rightsField,
 	}, func(p map[string]any) string { return Text(p["user"]) + " on " + Text(p["exchange"]) }},
 	{"policies", Policy, policyFields, byName},
 	{"operator_policies", OperatorPolicy, policyFields, byName},
-	{"parameters", Parameter, map[string]Field{
-		"vhost": vhostField, "component": nameField, "name": nameField, "value": {Form: FormAny, Required: true},
+	{"parameters", Parameter, map[string]field{
+		"vhost": vhostField, "component": nameField, "name": nameField, "value": {Form: formAny, Required: true},
 	}, func(p map[string]any) string { return Text(p["component"]) + " " + Text(p["name"]) }},
-	{"global_parameters", GlobalParameter, map[string]Field{
-		"name": nameField, "value": {Form: FormAny, Required: true},
+	{"global_parameters", GlobalParameter, map[string]field{
+		"name": nameField, "value": {Form: formAny, Required: true},
 	}, byName},
-	{"exchanges", Exchange, map[string]Field{
-		"name": nameField, "vhost": vhostField, "type": {Form: FormText, Required: true}, "durable": durableField,
+	{"exchanges", Exchange, map[string]field{
+		"name": nameField, "vhost": vhostField, "type": {Form: formText, Required: true}, "durable": durableField,
 		"auto_delete": falseField, "internal": falseField, "arguments": argumentsField,
 	}, byName},
-	{"queues", Queue, map[string]Field{
-		"name": nameField, "vhost": vhostField, "type": {Form: FormText}, "durable": durableField,
+	{"queues", Queue, map[string]field{
+		"name": nameField, "vhost": vhostField, "type": {Form: formText}, "durable": durableField,
 		"auto_delete": falseField,
 		"arguments":   argumentsField,
 	}, byName},
-	{"bindings", Binding, map[string]Field{
+	{"bindings", Binding, map[string]field{
 		"source": nameField, "vhost": vhostField, "destination": nameField,
-		"destination_type": {Form: FormText, Default: "queue"},
-		"routing_key":      {Form: FormText, Default: "", MayBeEmpty: true}, "arguments": argumentsField,
+		"destination_type": {Form: formText, Default: "queue"},
+		"routing_key":      {Form: formText, Default: "", MayBeEmpty: true}, "arguments": argumentsField,
 	}, bindingName},
 }
 
@@ -140,7 +140,7 @@ func bindingName(p map[string]any) string {
 }
 
 // Complete gives properties the defaults of their kind.
-func (s Section) Complete(properties map[string]any) {
+func (s section) Complete(properties map[string]any) {
 	for key, f := range s.Fields {
 		if _, set := properties[key]; !set && f.Default != nil {
 			properties[key] = f.Default
@@ -149,10 +149,10 @@ func (s Section) Complete(properties map[string]any) {
 }
 
 // Keys are the keys that an entry may have.
-func (s Section) Keys() []string { return slices.Sorted(maps.Keys(s.Fields)) }
+func (s section) Keys() []string { return slices.Sorted(maps.Keys(s.Fields)) }
 
 // Identify names an entry whose properties are complete.
-func (s Section) Identify(properties map[string]any) ID {
+func (s section) Identify(properties map[string]any) ID {
 	id := ID{Kind: s.Kind, Name: s.name(properties)}
 	if _, inVHost := s.Fields["vhost"]; inVHost {
 		id.VHost = Text(properties["vhost"])
@@ -161,7 +161,7 @@ func (s Section) Identify(properties map[string]any) ID {
 }
 
 // RequiredKeys are the keys that an entry must have.
-func (s Section) RequiredKeys() []string {
+func (s section) RequiredKeys() []string {
 	var keys []string
 	for _, key := range s.Keys() {
 		if s.Fields[key].Required {
@@ -172,24 +172,24 @@ func (s Section) RequiredKeys() []string {
 }
 
 // Read returns a value in its field's form, and whether it has that form.
-func (f Field) Read(value any) (any, bool) {
+func (f field) Read(value any) (any, bool) {
 	switch f.Form {
-	case FormText, FormPattern:
+	case formText, formPattern:
 		s, ok := value.(string)
 		return s, ok
-	case FormNumber:
+	case formNumber:
 		n, ok := value.(int64)
 		return n, ok
-	case FormFlag:
+	case formFlag:
 		b, ok := value.(bool)
 		return b, ok
-	case FormObject:
+	case formObject:
 		if list, isList := value.([]any); isList && len(list) == 0 {
 			return map[string]any{}, true // some series export an empty map as an empty list
 		}
 		_, ok := value.(map[string]any)
 		return value, ok
-	case FormWords:
+	case formWords:
 		return wordList(value)
 	default:
 		return value, value != nil
@@ -218,14 +218,14 @@ func wordList(data any) (any, bool) {
 
 // The components of parameters that have kinds of their own here.
 const (
-	VHostLimitsComponent    = "vhost-limits"
-	OperatorPolicyComponent = "operator_policy"
+	vHostLimitsComponent    = "vhost-limits"
+	operatorPolicyComponent = "operator_policy"
 )
 
 // OwnersParameter is the global parameter in which a cluster remembers what was declared from files.
 const OwnersParameter = "warren_application"
 
-// Internal tells whether a thing is RabbitMQ's own or Warren's, so that no application declares it.
+// Internal reports whether a thing is RabbitMQ's own or Warren's, so that no application declares it.
 func (i Item) Internal() bool {
 	switch i.Kind {
 	case GlobalParameter:
@@ -238,16 +238,16 @@ func (i Item) Internal() bool {
 	}
 }
 
-// Normalise writes one entry in the one way in which everything is compared, whichever of RabbitMQ's ways it
+// Normalize writes one entry in the one way in which everything is compared, whichever of RabbitMQ's ways it
 // was written in. The properties are complete. An entry may say more than one thing, such as a user and its
 // limits.
-func (s Section) Normalise(item Item) []Item {
+func (s section) Normalize(item Item) []Item {
 	p := maps.Clone(item.Properties)
 	item.Properties = p
 	item.ID = s.Identify(p)
 	switch s.Kind {
 	case VHost:
-		return normaliseVHost(item)
+		return normalizeVHost(item)
 	case User:
 		limits, limited := p[KeyLimits].(map[string]any)
 		delete(p, KeyLimits)
@@ -258,7 +258,7 @@ func (s Section) Normalise(item Item) []Item {
 		}
 		return items
 	case Parameter:
-		return normaliseParameter(item)
+		return normalizeParameter(item)
 	case Queue:
 		if kind := Text(p["type"]); kind != "" {
 			arguments := maps.Clone(p["arguments"].(map[string]any))
@@ -272,9 +272,9 @@ func (s Section) Normalise(item Item) []Item {
 	return []Item{item}
 }
 
-// normaliseVHost takes what metadata repeats to where it was before there were any, and splits the limits
+// normalizeVHost takes what metadata repeats to where it was before there were any, and splits the limits
 // off.
-func normaliseVHost(item Item) []Item {
+func normalizeVHost(item Item) []Item {
 	p := item.Properties
 	if metadata, ok := p["metadata"].(map[string]any); ok {
 		for _, key := range []string{"description", "tags", "default_queue_type", KeyProtected} {
@@ -327,16 +327,16 @@ func limitsItem(of Item, kind Kind, limits map[string]any) Item {
 	}
 }
 
-// normaliseParameter finds the kinds that RabbitMQ exports among the parameters.
-func normaliseParameter(item Item) []Item {
+// normalizeParameter finds the kinds that RabbitMQ exports among the parameters.
+func normalizeParameter(item Item) []Item {
 	p := item.Properties
 	inner, isObject := p["value"].(map[string]any)
 	switch component := Text(p["component"]); {
 	case !isObject:
-	case component == VHostLimitsComponent:
+	case component == vHostLimitsComponent:
 		owner := Item{ID: ID{Kind: VHost, Name: item.VHost}, At: item.At}
 		return []Item{limitsItem(owner, VHostLimits, inner)}
-	case component == OperatorPolicyComponent:
+	case component == operatorPolicyComponent:
 		policy := map[string]any{"vhost": item.VHost, "name": p["name"]}
 		maps.Copy(policy, inner)
 		s := sectionOf(OperatorPolicy)
@@ -346,8 +346,8 @@ func normaliseParameter(item Item) []Item {
 	return []Item{item}
 }
 
-func sectionOf(kind Kind) Section {
-	return Sections[slices.IndexFunc(Sections, func(s Section) bool { return s.Kind == kind })]
+func sectionOf(kind Kind) section {
+	return sections[slices.IndexFunc(sections, func(s section) bool { return s.Kind == kind })]
 }
 
 // sortedWords sorts tags, whose order says nothing.

@@ -20,20 +20,20 @@ import (
 // placeholder is what stands for a password in an address: ${NAME}.
 var placeholder = regexp.MustCompile(`\$\{([A-Za-z_][A-Za-z0-9_]*)\}`)
 
-// MissingError says that addresses in the files name variables of the environment that are not set or empty.
-type MissingError struct {
+// missingVariablesError says that addresses in the files name variables of the environment that are not set or empty.
+type missingVariablesError struct {
 	// Names are sorted.
 	Names []string
 }
 
-func (e *MissingError) Error() string {
+func (e *missingVariablesError) Error() string {
 	return fmt.Sprintf("addresses in the application's files name variables that are not set or empty: %s",
 		strings.Join(e.Names, ", "))
 }
 
-// Fill returns the application with the passwords that its parameters' addresses leave to variables. The
-// error is a *MissingError.
-func (a *Application) Fill(lookup func(string) (string, bool)) (*Application, error) {
+// ExpandSecrets returns the application with the passwords that its parameters' addresses leave to variables. The
+// error is a *missingVariablesError.
+func (a *Application) ExpandSecrets(lookup func(string) (string, bool)) (*Application, error) {
 	var missing []string
 	filled := Application{Items: slices.Clone(a.Items), secrets: map[string]string{}}
 	fill := func(s string) string {
@@ -60,14 +60,14 @@ func (a *Application) Fill(lookup func(string) (string, bool)) (*Application, er
 	}
 	if len(missing) > 0 {
 		slices.Sort(missing)
-		return nil, &MissingError{slices.Compact(missing)}
+		return nil, &missingVariablesError{slices.Compact(missing)}
 	}
 	return &filled, nil
 }
 
-// Hide puts the placeholders back into a text that may quote what Fill has put in, such as RabbitMQ's reason
+// Redact puts the placeholders back into a text that may quote what Fill has put in, such as RabbitMQ's reason
 // for refusing a parameter.
-func (a *Application) Hide(text string) string {
+func (a *Application) Redact(text string) string {
 	var pairs []string
 	for _, secret := range slices.SortedFunc(maps.Keys(a.secrets), func(a, b string) int {
 		return len(b) - len(a) // a secret may begin with a shorter one
@@ -99,22 +99,22 @@ func mapText(v any, f func(string) string) any {
 	}
 }
 
-// stand stands for a placeholder, whose braces no address may have.
-const stand = "placeholder"
+// placeholderStandIn stands for a placeholder, whose braces no address may have.
+const placeholderStandIn = "placeholder"
 
-// ParseAddress reads an address in which placeholders may stand for a password, and tells whether it has a
+// ParseAddress reads an address in which placeholders may stand for a password, and reports whether it has a
 // password that is not left to the environment.
 func ParseAddress(address string) (u *url.URL, hasPassword bool, err error) {
-	u, err = url.Parse(placeholder.ReplaceAllString(address, stand))
+	u, err = url.Parse(placeholder.ReplaceAllString(address, placeholderStandIn))
 	if err != nil {
 		return nil, false, err
 	}
 	password, set := u.User.Password()
-	return u, set && password != stand, nil
+	return u, set && password != placeholderStandIn, nil
 }
 
-// HidePassword puts a placeholder for a variable in the place of the password in an address.
-func HidePassword(address, variable string) string {
+// hidePassword puts a placeholder for a variable in the place of the password in an address.
+func hidePassword(address, variable string) string {
 	u, hasPassword, err := ParseAddress(address)
 	switch {
 	case err != nil:
@@ -122,8 +122,8 @@ func HidePassword(address, variable string) string {
 	case !hasPassword:
 		return address
 	}
-	u.User = url.UserPassword(u.User.Username(), stand)
-	return strings.Replace(u.String(), ":"+stand+"@", ":${"+variable+"}@", 1)
+	u.User = url.UserPassword(u.User.Username(), placeholderStandIn)
+	return strings.Replace(u.String(), ":"+placeholderStandIn+"@", ":${"+variable+"}@", 1)
 }
 
 // Hashings are the ways in which RabbitMQ hashes passwords, of which the oldest is broken.
@@ -136,13 +136,13 @@ func Hash(password string) string {
 	return topology.HashPassword(salt, password)
 }
 
-// IsHash tells whether a text has the form of a password's hash: a salt and a digest, in base64.
-func IsHash(text string) bool {
+// isHash reports whether a text has the form of a password's hash: a salt and a digest, in base64.
+func isHash(text string) bool {
 	decoded, err := base64.StdEncoding.DecodeString(text)
 	return err == nil && slices.Contains([]int{sha256.Size, sha512.Size}, len(decoded)-topology.SaltLength)
 }
 
-// Verify tells whether a hash is of a password.
+// Verify reports whether a hash is of a password.
 func Verify(hash, hashing, password string) bool {
 	decoded, err := base64.StdEncoding.DecodeString(hash)
 	if err != nil || len(decoded) <= topology.SaltLength {

@@ -22,11 +22,11 @@ type member struct {
 	value
 }
 
-// deepest is how deep values may be nested, and most how many a file may have. An alias within itself would
+// maxDepth is how deep values may be nested, and maxValues how many a file may have. An alias within itself would
 // go on forever, and aliases of aliases nearly so.
 const (
-	deepest = 64
-	most    = 10_000_000
+	maxDepth  = 64
+	maxValues = 10_000_000
 )
 
 // reader makes values of the nodes of one file.
@@ -43,9 +43,9 @@ func (r reader) at(node *yaml.Node) Position {
 // value reads a node with everything in it.
 func (r reader) value(node *yaml.Node, depth int) value {
 	v := value{at: r.at(node)}
-	if *r.count++; depth > deepest || *r.count > most {
-		if *r.count <= most { // once is enough
-			*r.count = most
+	if *r.count++; depth > maxDepth || *r.count > maxValues {
+		if *r.count <= maxValues { // once is enough
+			*r.count = maxValues
 			r.add(v.at, "the value", "is nested too deep", "write it without aliases within themselves")
 		}
 		return v

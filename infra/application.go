@@ -50,7 +50,7 @@ func readApplication(project string, cluster *topology.Cluster) (*definitions.Ap
 func (s settings) users(
 	cluster *topology.Cluster, secrets topology.Secrets, app *definitions.Application,
 ) (map[string]topology.UserOutput, error) {
-	drawn := app.DrawnUsers()
+	drawn := app.UsersWithoutHash()
 	configured, err := s.userPasswords(drawn)
 	if err != nil {
 		return nil, err

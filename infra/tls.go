@@ -69,7 +69,7 @@ func certificates(
 		return nil, "", nil
 	}
 	if own.Given() {
-		if ends, err := own.Ends(); err == nil && ends.Sub(now) < certificate.ExpiresSoon {
+		if ends, err := own.NotAfter(); err == nil && ends.Sub(now) < certificate.ExpiresSoon {
 			warning := fmt.Sprintf("warren:%s expires on %s: have it renewed", certificate.CertificateKey,
 				ends.Format(time.DateOnly))
 			if err := ctx.Log.Warn(warning, nil); err != nil {

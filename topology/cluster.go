@@ -98,7 +98,7 @@ func (c *Cluster) HostPorts() []int {
 	return ports
 }
 
-// HasHosts tells whether the stack runs on hosts that its configuration names, each with an engine of its
+// HasHosts reports whether the stack runs on hosts that its configuration names, each with an engine of its
 // own. Otherwise it runs on one engine, which the environment names.
 func (c *Cluster) HasHosts() bool { return len(c.Hosts) > 0 }
 

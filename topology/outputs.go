@@ -93,7 +93,7 @@ func (o Outputs) AllLoadBalancers() []LoadBalancerOutput {
 	return o.LoadBalancers
 }
 
-// HasTLS tells whether the URLs and ports are those with TLS.
+// HasTLS reports whether the URLs and ports are those with TLS.
 func (o Outputs) HasTLS() bool { return strings.HasPrefix(o.ManagementURL, "https:") }
 
 // UserOutput is how one of the application's users logs in. The endpoints are those of Outputs.

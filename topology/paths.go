@@ -89,6 +89,6 @@ const (
 	// TakesClientsPath is where a load balancer with a virtual address answers, at BalancerMetricsPort, 200 if
 	// it has a node that serves clients.
 	TakesClientsPath = "/takes-clients"
-	// VerdictPath answers a line for HAProxy's agent check: whether the node takes clients.
-	VerdictPath = "/verdict"
+	// AgentCheckPath answers a line for HAProxy's agent check: whether the node takes clients.
+	AgentCheckPath = "/verdict"
 )

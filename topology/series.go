@@ -62,54 +62,54 @@ func (s Series) atLeast(major, minor int) bool { return s.Compare(Series{major, 
 // SeriesRange is the series from Since, if that is set, to the one before Until, if that is set.
 type SeriesRange struct{ Since, Until Series }
 
-// Includes tells whether a series is in the range.
+// Includes reports whether a series is in the range.
 func (r SeriesRange) Includes(s Series) bool {
 	return s.Compare(r.Since) >= 0 && (r.Until == Series{} || s.Compare(r.Until) < 0)
 }
 
-// NewClustersUseKhepri tells whether a new cluster keeps its metadata in Khepri: the default since 4.2, and
+// NewClustersUseKhepri reports whether a new cluster keeps its metadata in Khepri: the default since 4.2, and
 // the only store since 4.3.
 func (s Series) NewClustersUseKhepri() bool { return s.atLeast(4, 2) }
 
-// HasQuorumQueueAPI tells whether the management API tells about the replicas of quorum queues, and changes
+// HasQuorumQueueAPI reports whether the management API tells about the replicas of quorum queues, and changes
 // them.
 func (s Series) HasQuorumQueueAPI() bool { return s.atLeast(3, 13) }
 
-// HasKhepri tells whether the series can run on Khepri.
+// HasKhepri reports whether the series can run on Khepri.
 func (s Series) HasKhepri() bool { return s.atLeast(3, 13) }
 
-// HasMnesia tells whether the series can still run on Mnesia. A cluster of 4.2 does when it was upgraded from
+// HasMnesia reports whether the series can still run on Mnesia. A cluster of 4.2 does when it was upgraded from
 // an older series.
 func (s Series) HasMnesia() bool { return !s.atLeast(4, 3) }
 
-// CanMoveToKhepri tells whether the series has both stores, so that a feature flag decides between them.
+// CanMoveToKhepri reports whether the series has both stores, so that a feature flag decides between them.
 func (s Series) CanMoveToKhepri() bool { return s.HasMnesia() && s.HasKhepri() }
 
-// HasRAMNodes tells whether a node of a new cluster can be a RAM node. RAM nodes belong to Mnesia; Khepri
+// HasRAMNodes reports whether a node of a new cluster can be a RAM node. RAM nodes belong to Mnesia; Khepri
 // refuses them.
 func (s Series) HasRAMNodes() bool { return !s.NewClustersUseKhepri() }
 
-// HasPartitionHandling tells whether cluster_partition_handling can have an effect. It belongs to Mnesia; 4.3
+// HasPartitionHandling reports whether cluster_partition_handling can have an effect. It belongs to Mnesia; 4.3
 // accepts the key and ignores it.
 func (s Series) HasPartitionHandling() bool { return s.HasMnesia() }
 
-// HasRaftChaos tells whether a node can be told to kill its own Raft processes again and again (its module
+// HasRaftChaos reports whether a node can be told to kill its own Raft processes again and again (its module
 // rabbit_chaos).
 func (s Series) HasRaftChaos() bool { return s.atLeast(4, 3) }
 
-// HasDeprecatedFeatures tells whether rabbitmq.conf knows deprecated_features.permit.*.
+// HasDeprecatedFeatures reports whether rabbitmq.conf knows deprecated_features.permit.*.
 func (s Series) HasDeprecatedFeatures() bool { return s.atLeast(3, 13) }
 
-// PeersFoundTogether tells whether the nodes of a new cluster agree on which of them founds it. Before 3.13
+// PeersFoundTogether reports whether the nodes of a new cluster agree on which of them founds it. Before 3.13
 // (rabbitmq-server, pull request 9797) they did not: the first node tried to join the others until it ran out
 // of retries, and kept them waiting.
 func (s Series) PeersFoundTogether() bool { return s.atLeast(3, 13) }
 
-// HasQueueMasterLocator tells whether classic queues are placed by queue_master_locator. 4.0 deprecated the
+// HasQueueMasterLocator reports whether classic queues are placed by queue_master_locator. 4.0 deprecated the
 // key: queue_leader_locator, which places quorum queues in every series, places all queues there.
 func (s Series) HasQueueMasterLocator() bool { return !s.atLeast(4, 0) }
 
-// RefusesConnections tells whether a node that has as many connections as it may refuses the next one. 3.10
+// RefusesConnections reports whether a node that has as many connections as it may refuses the next one. 3.10
 // lets it hang instead, also those of health checks, which then take the node for dead.
 func (s Series) RefusesConnections() bool { return s.atLeast(3, 11) }
 
@@ -122,21 +122,21 @@ func (s Series) ConnectionLimitKey() string {
 	return "connection_max"
 }
 
-// HasAnonymousLogin tells whether clients can log in without a name, unless anonymous_login_user is none.
+// HasAnonymousLogin reports whether clients can log in without a name, unless anonymous_login_user is none.
 func (s Series) HasAnonymousLogin() bool { return s.atLeast(4, 0) }
 
-// LimitsDeliveries tells whether a quorum queue that is declared without a delivery limit has one.
+// LimitsDeliveries reports whether a quorum queue that is declared without a delivery limit has one.
 func (s Series) LimitsDeliveries() bool { return s.atLeast(4, 0) }
 
-// DropsReturnedMessages tells whether a quorum queue drops a message that consumers have returned too often.
+// DropsReturnedMessages reports whether a quorum queue drops a message that consumers have returned too often.
 // Since 4.3 it counts only deliveries that failed.
 func (s Series) DropsReturnedMessages() bool { return !s.atLeast(4, 3) }
 
-// LosesClassicQueues tells whether the other nodes forget a classic queue without mirrors while its node is
+// LosesClassicQueues reports whether the other nodes forget a classic queue without mirrors while its node is
 // down. They confirm messages for it then, and drop them.
 func (s Series) LosesClassicQueues() bool { return !s.atLeast(4, 0) }
 
-// HasPredeclaredQueues tells whether a shovel can be told to declare no queues.
+// HasPredeclaredQueues reports whether a shovel can be told to declare no queues.
 func (s Series) HasPredeclaredQueues() bool { return s.atLeast(4, 0) }
 
 // directUpgrades lists, for each series, the older series from which its release notes allow an upgrade in
@@ -174,7 +174,7 @@ func (s Series) UpgradePath(target Series) []Series {
 	return best
 }
 
-// SupportsUpgradeTo tells whether RabbitMQ supports a rolling upgrade in place from s to target without a
+// SupportsUpgradeTo reports whether RabbitMQ supports a rolling upgrade in place from s to target without a
 // series in between. An upgrade within a series is supported; a downgrade never is.
 func (s Series) SupportsUpgradeTo(target Series) bool {
 	if s == target {

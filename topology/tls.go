@@ -8,13 +8,13 @@ import (
 	"slices"
 )
 
-// HasTLS tells whether clients can connect over TLS.
+// HasTLS reports whether clients can connect over TLS.
 func (c *Cluster) HasTLS() bool { return c.TLS == TLSOptional || c.TLS == TLSRequired }
 
-// HasPlainText tells whether clients can connect without.
+// HasPlainText reports whether clients can connect without.
 func (c *Cluster) HasPlainText() bool { return c.TLS != TLSRequired }
 
-// NeedsTLSBetweenHosts tells whether clients' ports of nodes take nothing but TLS from other hosts, the load
+// NeedsTLSBetweenHosts reports whether clients' ports of nodes take nothing but TLS from other hosts, the load
 // balancers there included.
 func (c *Cluster) NeedsTLSBetweenHosts() bool { return c.HasHosts() && !c.HasPlainText() }
 

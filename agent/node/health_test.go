@@ -56,7 +56,7 @@ func TestANodeThatStopsWaitsForTheLoadBalancersToKnow(t *testing.T) {
 		conn, err := net.Dial("tcp", server.Listener.Addr().String())
 		require.NoError(t, err)
 		defer conn.Close()
-		_, err = fmt.Fprintf(conn, "GET %s HTTP/1.0\r\n\r\n", topology.VerdictPath)
+		_, err = fmt.Fprintf(conn, "GET %s HTTP/1.0\r\n\r\n", topology.AgentCheckPath)
 		require.NoError(t, err)
 		_, _ = io.ReadAll(conn) // the desk takes note before it closes the connection
 	}

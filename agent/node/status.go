@@ -115,7 +115,7 @@ func (a *Agent) handler() http.Handler {
 	})
 	// The answer is small, and a compressor would take the agent a megabyte.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}))
-	mux.Handle("GET "+topology.VerdictPath, a.agentCheck)
+	mux.Handle("GET "+topology.AgentCheckPath, a.agentCheck)
 	mux.HandleFunc("GET "+topology.AlivePath, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 	})

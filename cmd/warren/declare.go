@@ -58,7 +58,7 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 			return err
 		}
 	}
-	state, err := live.Look(cmd.Context(), c)
+	state, err := live.Read(cmd.Context(), c)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 	results, err := state.Apply(cmd.Context(), desired, live.Options{
 		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers,
 	})
-	return errors.Join(o.printResults(cmd.OutOrStdout(), results), err, live.Unusable(results, passwords))
+	return errors.Join(o.printResults(cmd.OutOrStdout(), results), err, live.CheckPasswords(results, passwords))
 }
 
 // desiredBy reads an application for a cluster with that state, and fills in the environment's values.
@@ -82,7 +82,7 @@ func desiredBy(state *live.State, names []string) (*definitions.Application, err
 	if err != nil {
 		return nil, err
 	}
-	return app.Fill(os.LookupEnv)
+	return app.ExpandSecrets(os.LookupEnv)
 }
 
 // drift is what --check tells programs.

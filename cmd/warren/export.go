@@ -19,7 +19,7 @@ func newExport(opts *options) *cobra.Command {
 			"Warren's own users\nare left out.",
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
-			state, err := live.Look(cmd.Context(), c)
+			state, err := live.Read(cmd.Context(), c)
 			if err != nil {
 				return err
 			}
@@ -30,7 +30,7 @@ func newExport(opts *options) *cobra.Command {
 			if _, err = cmd.OutOrStdout().Write(text); err != nil {
 				return err
 			}
-			mistakes, err := state.Mistakes(text)
+			mistakes, err := state.Problems(text)
 			for _, mistake := range mistakes {
 				fmt.Fprintln(cmd.ErrOrStderr(), "correct this for `warren restore`:", mistake)
 			}

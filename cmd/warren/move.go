@@ -44,7 +44,7 @@ func newMoveQueue(opts *options) *cobra.Command {
 }
 
 func (o *options) moveQueue(cmd *cobra.Command, c *cluster.Cluster, flags moveFlags, move live.Move) error {
-	state, err := live.Look(cmd.Context(), c)
+	state, err := live.Read(cmd.Context(), c)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ func newRestore(opts *options) *cobra.Command {
 			"If it was interrupted, run it again.",
 		Args: cobra.MinimumNArgs(1),
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, files []string) error {
-			state, err := live.Look(cmd.Context(), c)
+			state, err := live.Read(cmd.Context(), c)
 			if err != nil {
 				return err
 			}
@@ -34,7 +34,7 @@ func newRestore(opts *options) *cobra.Command {
 					strings.Join(there, ", "))
 			}
 			results, err := state.Apply(cmd.Context(), desired, live.Options{
-				Passwords: state.Fallback(live.Passwords(c.Outputs()), desired),
+				Passwords: state.WithRandomPasswords(live.Passwords(c.Outputs()), desired),
 			})
 			return errors.Join(opts.printResults(cmd.OutOrStdout(), results), err)
 		}),

@@ -118,7 +118,7 @@ func TestDiagnosesAreShownWithTheirConsequences(t *testing.T) {
 
 FAILURE helper-missing
   Found  warren-test-grafana: Grafana does not exist
-  Means  `+monitoring.RunbookMonitoringGone+`
+  Means  `+monitoring.RunbookMonitoringDown+`
   Fix    pulumi up --stack test
 
 These should disappear once the problems above are fixed:

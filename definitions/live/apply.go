@@ -17,8 +17,8 @@ import (
 	"warren/topology"
 )
 
-// together is how many changes of a kind are made at the same time.
-const together = 8
+// concurrency is how many changes of a kind are made at the same time.
+const concurrency = 8
 
 // Options are what an operator wants done beyond declaring what is missing.
 type Options struct {
@@ -54,8 +54,8 @@ const (
 	Skipped Outcome = "skipped"
 )
 
-// Unusable fails if the stack's outputs show a password that the cluster does not accept.
-func Unusable(results []Result, passwords map[string]string) error {
+// CheckPasswords fails if the stack's outputs show a password that the cluster does not accept.
+func CheckPasswords(results []Result, passwords map[string]string) error {
 	var users []string
 	for _, r := range results {
 		_, shown := passwords[r.Name]
@@ -80,7 +80,7 @@ func (s *State) Apply(
 ) ([]Result, error) {
 	plan := definitions.Diff(desired, s.Actual, s.Owned, options.Passwords)
 	if len(plan.Changes) > 0 {
-		if err := s.admit(ctx); err != nil {
+		if err := s.grantAdministrator(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -105,7 +105,7 @@ func (r *run) apply(ctx context.Context, plan definitions.Plan) (left []definiti
 			return nil, err
 		}
 	}
-	if err := r.state.permit(ctx, plan, r.options); err != nil {
+	if err := r.state.checkPlan(ctx, plan, r.options); err != nil {
 		return nil, err
 	}
 	for _, id := range plan.Present {
@@ -140,10 +140,10 @@ func (r *run) apply(ctx context.Context, plan definitions.Plan) (left []definiti
 
 func isRemoval(change definitions.Change) bool { return change.Verb == definitions.Remove }
 
-// admit gives the administrator the permissions that it lacks in virtual hosts. Without them, RabbitMQ
+// grantAdministrator gives the administrator the permissions that it lacks in virtual hosts. Without them, RabbitMQ
 // refuses all changes there. It gives permissions only to the user who creates a virtual host, and that may
 // have been another administrator.
-func (s *State) admit(ctx context.Context) error {
+func (s *State) grantAdministrator(ctx context.Context) error {
 	administrator := s.cluster.Outputs().Username
 	all := map[string]any{"configure": ".*", "write": ".*", "read": ".*"}
 	for _, vhost := range s.Actual.Of(definitions.VHost) {
@@ -161,8 +161,8 @@ func (s *State) admit(ctx context.Context) error {
 	return nil
 }
 
-// permit refuses a plan that can't be carried out in full.
-func (s *State) permit(ctx context.Context, plan definitions.Plan, options Options) error {
+// checkPlan refuses a plan that can't be carried out in full.
+func (s *State) checkPlan(ctx context.Context, plan definitions.Plan, options Options) error {
 	var refusals []error
 	for _, change := range plan.Of(definitions.Refuse) {
 		refusals = append(refusals, &UnchangeableError{change, s.cluster.Outputs().Stack})
@@ -228,7 +228,7 @@ func (e *UnchangeableError) Error() string {
 	return b.String()
 }
 
-// wasStream tells whether the queue that is there is a stream.
+// wasStream reports whether the queue that is there is a stream.
 func (e *UnchangeableError) wasStream() bool {
 	for _, d := range e.Change.Differences {
 		if d.Property == topology.QueueTypeArgument {
@@ -250,7 +250,7 @@ type run struct {
 	missing []string
 }
 
-// changesPassword tells whether a change gives a user that is there another password.
+// changesPassword reports whether a change gives a user that is there another password.
 func changesPassword(change definitions.Change) bool {
 	return change.Kind == definitions.User && change.Verb == definitions.Update &&
 		definitions.HasPassword(change.Differences)
@@ -273,10 +273,10 @@ func (r *run) rememberDone(ctx context.Context) error {
 			delete(owned, result.ID)
 		}
 	}
-	return r.state.own(ctx, owned)
+	return r.state.saveOwned(ctx, owned)
 }
 
-// lacksUser tells whether a change needs a user that somebody deleted and that is not to come back.
+// lacksUser reports whether a change needs a user that somebody deleted and that is not to come back.
 func (r *run) lacksUser(change definitions.Change) bool {
 	user := change.Want.Text("user")
 	if change.Kind == definitions.UserLimits {
@@ -315,10 +315,10 @@ func (r *run) all(ctx context.Context, changes []definitions.Change) error {
 		err := r.state.send(ctx, requests[change.ID]...)
 		var refused *rabbitmq.StatusError
 		if errors.As(err, &refused) {
-			refused.Reason = r.desired.Hide(refused.Reason) // it may quote an address with its password
+			refused.Reason = r.desired.Redact(refused.Reason) // it may quote an address with its password
 		}
 		if err != nil && change.Kind == definitions.Queue {
-			err = errors.Join(err, r.state.clearAway(ctx, change.ID, err))
+			err = errors.Join(err, r.state.deleteIncomplete(ctx, change.ID, err))
 		}
 		if err != nil {
 			return fmt.Errorf("declare %s: %w", change.ID, err)
@@ -353,7 +353,7 @@ func (r *run) each(
 	ctx context.Context, changes []definitions.Change, do func(context.Context, definitions.Change) error,
 ) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(together)
+	group.SetLimit(concurrency)
 	made := make([]bool, len(changes))
 	for i, change := range changes {
 		group.Go(func() error {
@@ -425,12 +425,12 @@ func (s *State) remember(
 			hashes[user.Name] = user.Text("password_hash")
 		}
 	}
-	return s.own(ctx, s.Owned.Remember(plan, left, hashes))
+	return s.saveOwned(ctx, s.Owned.Remember(plan, left, hashes))
 }
 
-// own writes what is owned into the cluster, if it is not what it remembers. It does so even when ctx has
+// saveOwned writes what is owned into the cluster, if it is not what it remembers. It does so even when ctx has
 // ended, because what was changed until then is owned.
-func (s *State) own(ctx context.Context, owned definitions.Owned) error {
+func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
 	if fmt.Sprint(owned) == fmt.Sprint(s.Owned) {
 		return nil
 	}

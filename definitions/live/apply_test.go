@@ -140,7 +140,7 @@ parameters:
   - component: federation-upstream
     name: north
     value: {uri: 'amqp://u:${NORTH_PASSWORD}@north:99999'}`).
-		Fill(func(string) (string, bool) { return "s3cret word", true })
+		ExpandSecrets(func(string) (string, bool) { return "s3cret word", true })
 	require.NoError(t, err)
 	b := &broker{
 		before: func(*http.Request, string) int { return http.StatusBadRequest },

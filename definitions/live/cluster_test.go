@@ -106,7 +106,7 @@ func enablePlugins(t *testing.T, c *cluster.Cluster) {
 	}
 	require.NoError(t, wait.Within(t.Context(), time.Minute, time.Second, "the plugins",
 		func(ctx context.Context) error {
-			state, err := live.Look(ctx, c)
+			state, err := live.Read(ctx, c)
 			if err == nil && !strings.Contains(strings.Join(state.Plugins, " "), "rabbitmq_shovel") {
 				err = errors.New("the statistics do not show them yet")
 			}
@@ -117,7 +117,7 @@ func enablePlugins(t *testing.T, c *cluster.Cluster) {
 // look asks the cluster what it has, and parses a file for it.
 func look(t *testing.T, c *cluster.Cluster, file string) (*live.State, *definitions.Application) {
 	t.Helper()
-	state, err := live.Look(t.Context(), c)
+	state, err := live.Read(t.Context(), c)
 	require.NoError(t, err)
 	target, err := state.Target()
 	require.NoError(t, err)

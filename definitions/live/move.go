@@ -19,8 +19,8 @@ import (
 
 const (
 	shovelPlugin = "rabbitmq_shovel"
-	// stall is for how long a move goes on without progress.
-	stall = 5 * time.Minute
+	// stallTimeout is for how long a move goes on without progress.
+	stallTimeout = 5 * time.Minute
 )
 
 // Moved is what became of a move.
@@ -45,11 +45,11 @@ func (s *State) Move(ctx context.Context, move Move, tell func(string)) (Moved, 
 			"Pulumi.%[1]s.yaml, and run `make up STACK=%[1]s`:\n  warren:plugins: [%[2]s]",
 			s.cluster.Outputs().Stack, shovelPlugin)
 	}
-	if err := s.admit(ctx); err != nil {
+	if err := s.grantAdministrator(ctx); err != nil {
 		return Moved{}, err
 	}
 	m := &mover{
-		move: move, run: &run{state: s, desired: &definitions.Application{}}, series: target.Series, tell: tell,
+		move: move, run: &run{state: s, desired: &definitions.Application{}}, series: target.Series, report: tell,
 		now: time.Now, least: unknown,
 	}
 	return m.finish(ctx, time.Second)
@@ -60,7 +60,7 @@ type mover struct {
 	move   Move
 	run    *run
 	series topology.Series
-	tell   func(string)
+	report func(string)
 	now    func() time.Time
 
 	// known is from when on the new queue was seen; zero if it was not.
@@ -77,7 +77,7 @@ type mover struct {
 
 // finish brings the move to its end, with a look every interval.
 func (m *mover) finish(ctx context.Context, interval time.Duration) (Moved, error) {
-	err := wait.Progress(ctx, stall, interval, m.move.ID(m.move.From).String()+" to stay empty", m.proceed)
+	err := wait.Progress(ctx, stallTimeout, interval, m.move.ID(m.move.From).String()+" to stay empty", m.proceed)
 	if m.refusal != nil {
 		err = m.refusal
 	} else if err != nil {
@@ -89,7 +89,7 @@ func (m *mover) finish(ctx context.Context, interval time.Duration) (Moved, erro
 
 // proceed looks and does the next step. Its error says what is missing, and changes only with progress.
 func (m *mover) proceed(ctx context.Context) error {
-	seen, err := m.look(ctx)
+	seen, err := m.observe(ctx)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (m *mover) proceed(ctx context.Context) error {
 	case err != nil:
 		return m.refuse(err)
 	case next.wait != "":
-		m.tell(next.wait)
+		m.report(next.wait)
 		return m.missing(seen.from.Messages)
 	case len(next.create)+len(next.remove) == 0:
 		_, owned := m.run.state.Owned[m.move.ID(m.move.From)]
@@ -155,23 +155,23 @@ func (m *mover) do(ctx context.Context, next step) error {
 	return nil
 }
 
-// look asks the node that changes are asked of. If it does not answer, another one takes its place.
-func (m *mover) look(ctx context.Context) (seen sight, err error) {
+// observe asks the node that changes are asked of. If it does not answer, another one takes its place.
+func (m *mover) observe(ctx context.Context) (seen moveState, err error) {
 	state := m.run.state
 	nodes := append([]topology.NodeOutput{state.node}, state.cluster.Outputs().Nodes...)
 	err = state.onAnyNode(ctx, nodes, func() (err error) {
-		seen, err = m.ask(ctx)
+		seen, err = m.observeOnNode(ctx)
 		return err
 	})
 	return seen, err
 }
 
-func (m *mover) ask(ctx context.Context) (sight, error) {
-	state, seen := m.run.state, sight{series: m.series}
-	for name, queue := range map[string]*queueSight{m.move.From: &seen.from, m.move.To: &seen.to} {
+func (m *mover) observeOnNode(ctx context.Context) (moveState, error) {
+	state, seen := m.run.state, moveState{series: m.series}
+	for name, queue := range map[string]*queueState{m.move.From: &seen.from, m.move.To: &seen.to} {
 		var err error
-		if *queue, err = state.sightOf(ctx, m.move.ID(name)); err != nil {
-			return sight{}, err
+		if *queue, err = state.readQueue(ctx, m.move.ID(name)); err != nil {
+			return moveState{}, err
 		}
 	}
 	if !seen.to.there && m.move.New != nil {
@@ -183,19 +183,19 @@ func (m *mover) ask(ctx context.Context) (sight, error) {
 	}
 	var err error
 	if seen.shovel, err = m.leadsTo(ctx, m.move); err != nil {
-		return sight{}, err
+		return moveState{}, err
 	}
 	back, err := m.leadsTo(ctx, m.move.reversed())
 	if err != nil {
-		return sight{}, err
+		return moveState{}, err
 	}
 	seen.back = back == m.move.From
 	if seen.from.Messages == 0 && seen.shovel == "" && !seen.from.Exclusive {
 		// This may be the end, and statistics are seconds old.
-		live := queueInspectors{state: state}
+		live := queueInspector{state: state}
 		defer live.close()
-		if seen.from.Messages, _, err = live.ask(ctx, m.move.ID(m.move.From)); err != nil {
-			return sight{}, err
+		if seen.from.Messages, _, err = live.inspect(ctx, m.move.ID(m.move.From)); err != nil {
+			return moveState{}, err
 		}
 	}
 	m.remember(&seen)
@@ -215,7 +215,7 @@ func (m *mover) leadsTo(ctx context.Context, move Move) (queue string, err error
 }
 
 // remember adds what only several looks together show.
-func (m *mover) remember(seen *sight) {
+func (m *mover) remember(seen *moveState) {
 	now := m.now()
 	if m.known.IsZero() && (seen.to.there || seen.shovel == m.move.To) {
 		m.known = now
@@ -229,9 +229,9 @@ func (m *mover) remember(seen *sight) {
 	seen.quiet = now.Sub(m.since)
 }
 
-// sightOf looks at a queue that may not be there.
-func (s *State) sightOf(ctx context.Context, id definitions.ID) (queueSight, error) {
-	queue := queueSight{Messages: unknown} // the answer leaves them out where there are no statistics
+// readQueue looks at a queue that may not be there.
+func (s *State) readQueue(ctx context.Context, id definitions.ID) (queueState, error) {
+	queue := queueState{Messages: unknown} // the answer leaves them out where there are no statistics
 	path := pathOf("queues", id.VHost, id.Name)
 	var err error
 	if queue.there, err = s.find(ctx, path, &queue); err != nil || !queue.there {

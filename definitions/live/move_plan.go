@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// founded is for how long a new queue is left alone. RabbitMQ can lose the messages of a quorum queue whose
+	// newQueueDelay is for how long a new queue is left alone. RabbitMQ can lose the messages of a quorum queue whose
 	// nodes are killed within about a second after it was declared.
-	founded = 5 * time.Second
-	// settled is for how long no message may have been in the old queue before a move ends. That is several
+	newQueueDelay = 5 * time.Second
+	// quietPeriod is for how long no message may have been in the old queue before a move ends. That is several
 	// times the interval of RabbitMQ's statistics.
-	settled = 20 * time.Second
+	quietPeriod = 20 * time.Second
 )
 
 // Move is a queue whose messages and bindings go over to another one.
@@ -28,19 +28,19 @@ type Move struct {
 	New *definitions.Item
 }
 
-// NotMovedError says that a queue is not moved, and why.
-type NotMovedError struct {
+// notMovedError says that a queue is not moved, and why.
+type notMovedError struct {
 	ID  definitions.ID
 	Why string
 }
 
-func (e *NotMovedError) Error() string { return fmt.Sprintf("%s is not moved: %s", e.ID, e.Why) }
+func (e *notMovedError) Error() string { return fmt.Sprintf("%s is not moved: %s", e.ID, e.Why) }
 
-// sight is what one look at a move saw. The next step follows from it alone, so that a move goes on from
+// moveState is what one look at a move saw. The next step follows from it alone, so that a move goes on from
 // wherever it was interrupted.
-type sight struct {
+type moveState struct {
 	series   topology.Series
-	from, to queueSight
+	from, to queueState
 	// shovel is the queue that the shovel of the move leads to; empty if there is none.
 	shovel string
 	// back says that the shovel of a move in the other direction is still there.
@@ -52,8 +52,8 @@ type sight struct {
 	quiet time.Duration
 }
 
-// queueSight is what a look saw of a queue.
-type queueSight struct {
+// queueState is what a look saw of a queue.
+type queueState struct {
 	there bool
 	rabbitmq.Queue
 	// Messages and Bytes are what the queue holds, also what its consumers have not acknowledged. Messages may
@@ -81,7 +81,7 @@ type step struct {
 //
 // The new queue gets all bindings before the old one loses any. So each message goes to one of them at least,
 // and those that arrive meanwhile go to both.
-func (m Move) next(seen sight) (step, error) {
+func (m Move) next(seen moveState) (step, error) {
 	shovel := m.shovel(seen.series)
 	if seen.back { // messages would go in a circle
 		return step{remove: []definitions.Item{m.reversed().shovel(seen.series)}}, nil
@@ -90,19 +90,19 @@ func (m Move) next(seen sight) (step, error) {
 		if seen.shovel == m.To { // it would declare a queue again that is gone, or overfill one
 			return step{remove: []definitions.Item{shovel}}, nil
 		}
-		return step{}, &NotMovedError{m.ID(m.From), why}
+		return step{}, &notMovedError{m.ID(m.From), why}
 	}
 	if !seen.to.there {
 		return step{create: []definitions.Item{*m.New}}, nil
 	}
-	if seen.age < founded {
+	if seen.age < newQueueDelay {
 		return m.wait(seen, "%s is new: waiting a few seconds before using it", m.To), nil
 	}
 	if len(seen.from.bindings) > 0 {
 		return step{create: m.missing(seen), remove: seen.from.bindings}, nil
 	}
 	empty := seen.from.Messages == 0
-	switch quiet := empty && seen.quiet >= settled; {
+	switch quiet := empty && seen.quiet >= quietPeriod; {
 	case quiet && seen.shovel == "":
 		return step{}, nil
 	case quiet:
@@ -118,7 +118,7 @@ func (m Move) next(seen sight) (step, error) {
 }
 
 // wait says what is still missing, and that consumers must hurry if messages expire in the new queue.
-func (m Move) wait(seen sight, format string, values ...any) step {
+func (m Move) wait(seen moveState, format string, values ...any) step {
 	what := fmt.Sprintf(format, values...)
 	for _, name := range []string{"message-ttl", "max-age"} {
 		if seen.to.has(name) {
@@ -138,7 +138,7 @@ func (m Move) ID(queue string) definitions.ID {
 func (m Move) reversed() Move { return Move{VHost: m.VHost, From: m.To, To: m.From} }
 
 // missing are the bindings that the new queue does not have yet.
-func (m Move) missing(seen sight) []definitions.Item {
+func (m Move) missing(seen moveState) []definitions.Item {
 	there := map[definitions.ID]bool{}
 	for _, binding := range seen.to.bindings {
 		there[binding.ID] = true
@@ -171,7 +171,7 @@ func (m Move) shovel(series topology.Series) definitions.Item {
 
 // afterwards says what is left to do by hand once the old queue stays empty. owned says whether the
 // application's files had it.
-func (m Move) afterwards(seen sight, owned bool) []string {
+func (m Move) afterwards(seen moveState, owned bool) []string {
 	var left []string
 	if policy := seen.from.PolicyName; policy != "" && policy != seen.to.PolicyName {
 		left = append(left, fmt.Sprintf("The policy %s applies to %s, and not to %s. Change its pattern if it "+
@@ -193,7 +193,7 @@ func (m Move) afterwards(seen sight, owned bool) []string {
 }
 
 // obstacle says why the queue can't be moved, or can't be moved on; empty if it can.
-func (m Move) obstacle(seen sight) string {
+func (m Move) obstacle(seen moveState) string {
 	from, to := seen.from, seen.to
 	refuses := to.Type == topology.ClassicQueue || to.rejects()
 	switch {
@@ -224,12 +224,12 @@ func (m Move) obstacle(seen sight) string {
 	if why := m.vanishes(seen); why != "" {
 		return why
 	}
-	return m.room(seen)
+	return m.lacksCapacity(seen)
 }
 
 // vanishes says why the new queue may not stay. RabbitMQ confirms a message that reaches no queue, and the
 // shovel then takes it from the old one.
-func (m Move) vanishes(seen sight) string {
+func (m Move) vanishes(seen moveState) string {
 	to := seen.to
 	switch {
 	case to.has("expires"):
@@ -241,7 +241,7 @@ func (m Move) vanishes(seen sight) string {
 	case to.AutoDelete || to.Exclusive:
 		return fmt.Sprintf("RabbitMQ deletes %s, with its messages, when its last client leaves. Choose a queue "+
 			"that stays", m.To)
-	case seen.series.LosesClassicQueues() && to.Type == topology.ClassicQueue && seen.age >= founded &&
+	case seen.series.LosesClassicQueues() && to.Type == topology.ClassicQueue && seen.age >= newQueueDelay &&
 		!to.has("ha-mode"): // the policy is known a moment after the queue
 		return fmt.Sprintf("%s is a classic queue without mirrors. RabbitMQ %s loses messages for it while its "+
 			"node is down. Move to a quorum queue instead", m.To, seen.series)
@@ -249,9 +249,9 @@ func (m Move) vanishes(seen sight) string {
 	return ""
 }
 
-// room says that the new queue would drop messages when it is full, or has no room for them; empty if it has
+// lacksCapacity says that the new queue would drop messages when it is full, or has no room for them; empty if it has
 // enough.
-func (m Move) room(seen sight) string {
+func (m Move) lacksCapacity(seen moveState) string {
 	for _, bound := range []struct {
 		name       string
 		has, comes int
@@ -277,7 +277,7 @@ func (m Move) room(seen sight) string {
 }
 
 // limit is the lower one of the limits that an argument and a policy set.
-func (q queueSight) limit(name string) (limit int, limited bool) {
+func (q queueState) limit(name string) (limit int, limited bool) {
 	for _, value := range []any{q.Arguments["x-"+name], q.Policy[name]} {
 		if n, isNumber := definitions.NormalNumber(value).(int64); isNumber && (!limited || int(n) < limit) {
 			limit, limited = int(n), true
@@ -286,13 +286,13 @@ func (q queueSight) limit(name string) (limit int, limited bool) {
 	return limit, limited
 }
 
-// has tells whether an argument or a policy sets something.
-func (q queueSight) has(name string) bool {
+// has reports whether an argument or a policy sets something.
+func (q queueState) has(name string) bool {
 	return q.Arguments["x-"+name] != nil || q.Policy[name] != nil
 }
 
-// rejects tells whether the queue refuses messages when it is full, and drops none.
-func (q queueSight) rejects() bool {
+// rejects reports whether the queue refuses messages when it is full, and drops none.
+func (q queueState) rejects() bool {
 	argument, policy := definitions.Text(q.Arguments["x-overflow"]), definitions.Text(q.Policy["overflow"])
 	if q.Type == topology.QuorumQueue { // there, policies win
 		return strings.HasPrefix(cmp.Or(policy, argument), "reject")

@@ -26,8 +26,8 @@ func toQuorum(t *testing.T) Move {
 	return Move{VHost: "/", From: "old", To: "new", New: &queue}
 }
 
-func queueOf(queueType string, messages int, bindings ...definitions.Item) queueSight {
-	return queueSight{
+func queueOf(queueType string, messages int, bindings ...definitions.Item) queueState {
+	return queueState{
 		there: true, Queue: rabbitmq.Queue{Type: queueType, Durable: true}, Messages: messages, bindings: bindings,
 	}
 }
@@ -38,53 +38,53 @@ func TestNextStepOfAMove(t *testing.T) {
 	a, b := bound("old", "a"), bound("old", "b")
 	classic, quorum := topology.ClassicQueue, topology.QuorumQueue
 	for name, test := range map[string]struct {
-		seen sight
+		seen moveState
 		want step
 	}{
 		"new queue is missing": {
-			sight{from: queueOf(classic, 5, a), to: queueSight{Queue: rabbitmq.Queue{Type: quorum}}},
+			moveState{from: queueOf(classic, 5, a), to: queueState{Queue: rabbitmq.Queue{Type: quorum}}},
 			step{create: []definitions.Item{*move.New}}},
 		"nothing is bound yet": {
-			sight{from: queueOf(classic, 5, a, b), to: queueOf(quorum, 0)},
+			moveState{from: queueOf(classic, 5, a, b), to: queueOf(quorum, 0)},
 			step{create: []definitions.Item{bound("new", "a"), bound("new", "b")}, remove: []definitions.Item{a, b}}},
 		"interrupted while binding": {
-			sight{from: queueOf(classic, 5, a, b), to: queueOf(quorum, 0, bound("new", "a"))},
+			moveState{from: queueOf(classic, 5, a, b), to: queueOf(quorum, 0, bound("new", "a"))},
 			step{create: []definitions.Item{bound("new", "b")}, remove: []definitions.Item{a, b}}},
 		"interrupted while unbinding": {
-			sight{from: queueOf(classic, 5, b), to: queueOf(quorum, 0, bound("new", "a"), bound("new", "b"))},
+			moveState{from: queueOf(classic, 5, b), to: queueOf(quorum, 0, bound("new", "a"), bound("new", "b"))},
 			step{remove: []definitions.Item{b}}},
 		"bound again during the move": {
-			sight{from: queueOf(classic, 5, a), to: queueOf(quorum, 0, bound("new", "a")), shovel: "new"},
+			moveState{from: queueOf(classic, 5, a), to: queueOf(quorum, 0, bound("new", "a")), shovel: "new"},
 			step{remove: []definitions.Item{a}}},
-		"no shovel yet": {sight{from: queueOf(classic, 5), to: queueOf(quorum, 0)}, step{create: shovel}},
+		"no shovel yet": {moveState{from: queueOf(classic, 5), to: queueOf(quorum, 0)}, step{create: shovel}},
 		"empty, but not for long": {
-			sight{from: queueOf(classic, 0), to: queueOf(quorum, 0)}, step{create: shovel}},
+			moveState{from: queueOf(classic, 0), to: queueOf(quorum, 0)}, step{create: shovel}},
 		"under way": {
-			sight{from: queueOf(classic, 1), to: queueOf(quorum, 4), shovel: "new"},
+			moveState{from: queueOf(classic, 1), to: queueOf(quorum, 4), shovel: "new"},
 			step{wait: "old holds 1 message"}},
 		"more may come": {
-			sight{from: queueOf(classic, 0), to: queueOf(quorum, 5), shovel: "new"},
+			moveState{from: queueOf(classic, 0), to: queueOf(quorum, 5), shovel: "new"},
 			step{wait: "old is empty; waiting to see whether more messages arrive"}},
 		"no leader": {
-			sight{from: queueOf(quorum, unknown), to: queueOf(quorum, 5), shovel: "new", quiet: settled},
+			moveState{from: queueOf(quorum, unknown), to: queueOf(quorum, 5), shovel: "new", quiet: quietPeriod},
 			step{wait: "RabbitMQ can't count the messages in old at the moment"}},
 		"no more come": {
-			sight{from: queueOf(classic, 0), to: queueOf(quorum, 5), shovel: "new", quiet: settled},
+			moveState{from: queueOf(classic, 0), to: queueOf(quorum, 5), shovel: "new", quiet: quietPeriod},
 			step{remove: shovel}},
 		"a last message came": {
-			sight{from: queueOf(classic, 1), to: queueOf(quorum, 5), quiet: settled}, step{create: shovel}},
-		"done": {sight{from: queueOf(classic, 0), to: queueOf(quorum, 5), quiet: settled}, step{}},
+			moveState{from: queueOf(classic, 1), to: queueOf(quorum, 5), quiet: quietPeriod}, step{create: shovel}},
+		"done": {moveState{from: queueOf(classic, 0), to: queueOf(quorum, 5), quiet: quietPeriod}, step{}},
 		"old queue was deleted during the move": {
-			sight{to: queueOf(quorum, 5), shovel: "new"}, step{remove: shovel}},
+			moveState{to: queueOf(quorum, 5), shovel: "new"}, step{remove: shovel}},
 		"new queue is full": {
-			sight{from: queueOf(classic, 5), to: limited(queueOf(quorum, 9), "x-max-length", 9), shovel: "new"},
+			moveState{from: queueOf(classic, 5), to: limited(queueOf(quorum, 9), "x-max-length", 9), shovel: "new"},
 			step{remove: shovel}},
 		"statistics count a message in both queues": {
-			sight{from: queueOf(classic, 5), to: limited(queueOf(quorum, 5), "x-max-length", 9), shovel: "new"},
+			moveState{from: queueOf(classic, 5), to: limited(queueOf(quorum, 5), "x-max-length", 9), shovel: "new"},
 			step{wait: "old holds 5 messages"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			test.seen.series, test.seen.age = topology.NewestSeries, founded
+			test.seen.series, test.seen.age = topology.NewestSeries, newQueueDelay
 			next, err := move.next(test.seen)
 			require.NoError(t, err)
 			assert.Equal(t, test.want, next)
@@ -93,7 +93,7 @@ func TestNextStepOfAMove(t *testing.T) {
 }
 
 // limited has an argument, and refuses messages when it is full.
-func limited(queue queueSight, argument string, value any) queueSight {
+func limited(queue queueState, argument string, value any) queueState {
 	queue.Arguments = map[string]any{"x-overflow": "reject-publish", argument: value}
 	return queue
 }
@@ -101,15 +101,15 @@ func limited(queue queueSight, argument string, value any) queueSight {
 // TestAMoveBackEndsTheFirstOne because messages would go in a circle.
 func TestAMoveBackEndsTheFirstOne(t *testing.T) {
 	move := toQuorum(t)
-	next, err := move.next(sight{back: true, from: queueOf(topology.ClassicQueue, 5), to: queueOf(topology.QuorumQueue, 0)})
+	next, err := move.next(moveState{back: true, from: queueOf(topology.ClassicQueue, 5), to: queueOf(topology.QuorumQueue, 0)})
 	require.NoError(t, err)
 	assert.Equal(t, step{remove: []definitions.Item{move.reversed().shovel(topology.Series{})}}, next)
 }
 
 func TestANewQueueIsLeftAloneForAMoment(t *testing.T) {
-	seen := sight{
+	seen := moveState{
 		series: topology.NewestSeries, from: queueOf(topology.ClassicQueue, 5, bound("old", "a")),
-		to: queueOf(topology.QuorumQueue, 0), existed: true, age: founded - 1,
+		to: queueOf(topology.QuorumQueue, 0), existed: true, age: newQueueDelay - 1,
 	}
 	next, err := toQuorum(t).next(seen)
 	require.NoError(t, err)
@@ -120,7 +120,7 @@ func TestANewQueueIsLeftAloneForAMoment(t *testing.T) {
 	require.NoError(t, err)
 	assert.Contains(t, next.wait, "Move the consumers to new now: messages expire there")
 
-	seen.age = founded
+	seen.age = newQueueDelay
 	next, err = toQuorum(t).next(seen)
 	require.NoError(t, err)
 	assert.NotEmpty(t, next.create)
@@ -129,7 +129,7 @@ func TestANewQueueIsLeftAloneForAMoment(t *testing.T) {
 // Declared again, the new queue would have no bindings.
 func TestANewQueueThatVanishedIsNotDeclaredAgain(t *testing.T) {
 	move := toQuorum(t)
-	seen := sight{series: topology.NewestSeries, from: queueOf(topology.ClassicQueue, 5), existed: true, shovel: "new"}
+	seen := moveState{series: topology.NewestSeries, from: queueOf(topology.ClassicQueue, 5), existed: true, shovel: "new"}
 	next, err := move.next(seen)
 	require.NoError(t, err)
 	assert.Equal(t, step{remove: []definitions.Item{move.shovel(topology.NewestSeries)}}, next)
@@ -155,33 +155,33 @@ func TestWhatCannotBeMovedIsRefused(t *testing.T) {
 	described, there := toQuorum(t), Move{VHost: "/", From: "old", To: "new"}
 	for name, test := range map[string]struct {
 		move Move
-		seen sight
+		seen moveState
 		why  string
 	}{
-		"missing":         {described, sight{to: quorum}, "queue old in vhost / is not moved: it does not exist"},
-		"stream":          {described, sight{from: queueOf(topology.StreamQueue, 5), to: quorum}, "it is a stream"},
-		"deletes itself":  {described, sight{from: autoDelete, to: quorum}, "when its last client leaves"},
-		"of one client":   {described, sight{from: exclusive, to: quorum}, "when its last client leaves"},
-		"goes elsewhere":  {described, sight{from: classic, to: quorum, shovel: "q"}, "already being moved to q"},
-		"to another type": {described, sight{from: quorum, to: classic}, "is there already, as a classic queue"},
-		"to itself": {Move{VHost: "/", From: "old", To: "old"}, sight{from: classic, to: classic},
+		"missing":         {described, moveState{to: quorum}, "queue old in vhost / is not moved: it does not exist"},
+		"stream":          {described, moveState{from: queueOf(topology.StreamQueue, 5), to: quorum}, "it is a stream"},
+		"deletes itself":  {described, moveState{from: autoDelete, to: quorum}, "when its last client leaves"},
+		"of one client":   {described, moveState{from: exclusive, to: quorum}, "when its last client leaves"},
+		"goes elsewhere":  {described, moveState{from: classic, to: quorum, shovel: "q"}, "already being moved to q"},
+		"to another type": {described, moveState{from: quorum, to: classic}, "is there already, as a classic queue"},
+		"to itself": {Move{VHost: "/", From: "old", To: "old"}, moveState{from: classic, to: classic},
 			"needs another name"},
-		"to nothing": {there, sight{from: classic},
+		"to nothing": {there, moveState{from: classic},
 			"queue new in vhost / does not exist. Either write it"},
-		"no room": {described, sight{from: classic, to: policy},
+		"no room": {described, moveState{from: classic, to: policy},
 			"new has a max-length of 9 and holds 5, and 5 more are to come"},
-		"no room for the bytes": {described, sight{from: bytes, to: limited(quorum, "x-max-length-bytes", 400.0)},
+		"no room for the bytes": {described, moveState{from: bytes, to: limited(quorum, "x-max-length-bytes", 400.0)},
 			"new has a max-length-bytes of 400"},
-		"drops when full": {described, sight{from: classic, to: dropping}, "drops messages when it is full"},
-		"expires":         {described, sight{from: classic, to: expiring}, "if nobody consumes from it"},
-		"expires by argument": {described, sight{from: classic, to: limited(queueSight{Queue: quorum.Queue},
+		"drops when full": {described, moveState{from: classic, to: dropping}, "drops messages when it is full"},
+		"expires":         {described, moveState{from: classic, to: expiring}, "if nobody consumes from it"},
+		"expires by argument": {described, moveState{from: classic, to: limited(queueState{Queue: quorum.Queue},
 			"x-expires", 1000)}, "if nobody consumes from it"},
-		"new one deletes itself":   {described, sight{from: classic, to: leaving}, "Choose a queue that stays"},
-		"new one is of one client": {described, sight{from: classic, to: owned}, "Choose a queue that stays"},
-		"not durable":              {there, sight{from: classic, to: transient}, "Choose a durable queue"},
-		"without mirrors": {there, sight{series: topology.OldestSeries, from: classic, to: classic, age: founded},
+		"new one deletes itself":   {described, moveState{from: classic, to: leaving}, "Choose a queue that stays"},
+		"new one is of one client": {described, moveState{from: classic, to: owned}, "Choose a queue that stays"},
+		"not durable":              {there, moveState{from: classic, to: transient}, "Choose a durable queue"},
+		"without mirrors": {there, moveState{series: topology.OldestSeries, from: classic, to: classic, age: newQueueDelay},
 			"new is a classic queue without mirrors"},
-		"returns are dropped": {described, sight{series: before43, from: quorum,
+		"returns are dropped": {described, moveState{series: before43, from: quorum,
 			to: limited(quorum, "x-overflow", "reject-publish")}, "drops a message that comes back too often"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -190,16 +190,16 @@ func TestWhatCannotBeMovedIsRefused(t *testing.T) {
 			}
 			_, err := test.move.next(test.seen)
 			require.ErrorContains(t, err, test.why)
-			require.ErrorAs(t, err, new(*NotMovedError))
+			require.ErrorAs(t, err, new(*notMovedError))
 		})
 	}
 	rejecting := limited(quorum, "x-overflow", "reject-publish")
-	_, err := described.next(sight{series: before43, from: classic, to: rejecting})
+	_, err := described.next(moveState{series: before43, from: classic, to: rejecting})
 	require.NoError(t, err, "a classic queue keeps what comes back")
 
 	mirrored := classic
 	mirrored.Policy = map[string]any{"ha-mode": "all"}
-	_, err = there.next(sight{series: topology.OldestSeries, from: classic, to: mirrored, age: founded})
+	_, err = there.next(moveState{series: topology.OldestSeries, from: classic, to: mirrored, age: newQueueDelay})
 	require.NoError(t, err)
 }
 
@@ -255,8 +255,8 @@ func (f *flow) change(item definitions.Item, there bool) {
 	}
 }
 
-func (f *flow) look(quiet time.Duration) sight {
-	seen := sight{series: topology.NewestSeries, shovel: f.shovel, quiet: quiet, age: founded}
+func (f *flow) look(quiet time.Duration) moveState {
+	seen := moveState{series: topology.NewestSeries, shovel: f.shovel, quiet: quiet, age: newQueueDelay}
 	seen.from = queueOf(topology.ClassicQueue, len(f.queues["old"]))
 	seen.to = queueOf(topology.QuorumQueue, len(f.queues["new"]))
 	seen.to.there = f.queues["new"] != nil
@@ -293,7 +293,7 @@ func TestInterruptedMovesLoseNothing(t *testing.T) {
 			if quiet++; byName || len(f.queues["old"]) > 0 {
 				quiet = 0
 			}
-			next, err := toQuorum(t).next(f.look(time.Duration(quiet) * settled / 4))
+			next, err := toQuorum(t).next(f.look(time.Duration(quiet) * quietPeriod / 4))
 			require.NoError(t, err)
 			if len(next.create)+len(next.remove) == 0 && next.wait == "" {
 				break

@@ -53,8 +53,8 @@ func moverOn(t *testing.T, b *broker) *mover {
 	none, now := &definitions.Application{}, time.Now()
 	return &mover{
 		move: toQuorum(t), run: &run{state: b.state(t, none), desired: none},
-		series: topology.NewestSeries, tell: func(string) {}, least: unknown,
-		now: func() time.Time { now = now.Add(founded + time.Second); return now },
+		series: topology.NewestSeries, report: func(string) {}, least: unknown,
+		now: func() time.Time { now = now.Add(newQueueDelay + time.Second); return now },
 	}
 }
 
@@ -75,7 +75,7 @@ func TestAMoveBindsTheNewQueueBeforeItUnbindsTheOldOne(t *testing.T) {
 
 // The files may still have the old queue.
 func TestFilesMustNotBindAMovedQueueAgain(t *testing.T) {
-	left := toQuorum(t).afterwards(sight{}, true)
+	left := toQuorum(t).afterwards(moveState{}, true)
 	assert.Equal(t, []string{"Write new instead of old in the application's files, also in bindings. " +
 		"Otherwise `warren declare` binds the old queue again.",
 		"Programs that publish to old by its name must use new, and so must dead-letter routing keys.",
@@ -87,7 +87,7 @@ func TestAnInterruptedMoveSaysHowToGoOn(t *testing.T) {
 	b := movingBroker()
 	m := moverOn(t, b)
 	ctx, cancel := context.WithCancel(t.Context())
-	m.tell = func(what string) {
+	m.report = func(what string) {
 		if what == "old is empty; waiting to see whether more messages arrive" {
 			cancel()
 		}
@@ -190,7 +190,7 @@ func TestANewQueueWithoutATypeHasThatOfItsVirtualHost(t *testing.T) {
 	m := moverOn(t, movingBroker())
 	m.run.state.Actual = parse(t, "vhosts: [{name: /, default_queue_type: quorum}]")
 	delete(m.move.New.Object("arguments"), topology.QueueTypeArgument)
-	seen, err := m.look(t.Context())
+	seen, err := m.observe(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, topology.QuorumQueue, seen.to.Type)
 }

@@ -18,24 +18,24 @@ import (
 	"warren/topology"
 )
 
-// InUseError says that something is not to be removed, and why.
-type InUseError struct {
+// inUseError says that something is not to be removed, and why.
+type inUseError struct {
 	ID definitions.ID
 	// Why has at least one reason.
 	Why []string
 }
 
-func (e *InUseError) Error() string {
+func (e *inUseError) Error() string {
 	return fmt.Sprintf("%s is not removed: it %s", e.ID, strings.Join(e.Why, ", and "))
 }
 
-// uses returns an *InUseError for each thing whose removal would lose messages, take a queue from its
+// uses returns an *inUseError for each thing whose removal would lose messages, take a queue from its
 // consumers, or take along what the files never named. going has all that is removed.
 func (s *State) uses(
 	ctx context.Context, removals []definitions.Change, going map[definitions.ID]bool,
 ) ([]error, error) {
 	var refusals []error
-	live := queueInspectors{state: s}
+	live := queueInspector{state: s}
 	defer live.close()
 	for _, removal := range removals {
 		var why []string
@@ -52,7 +52,7 @@ func (s *State) uses(
 			return nil, err
 		}
 		if len(why) > 0 {
-			refusals = append(refusals, &InUseError{removal.ID, why})
+			refusals = append(refusals, &inUseError{removal.ID, why})
 		}
 	}
 	return refusals, nil
@@ -68,7 +68,7 @@ func (s *State) stillUnused(ctx context.Context, queue definitions.ID, going map
 	if s.shovelsFrom(queue, going) == 0 {
 		return look(ctx)
 	}
-	return wait.Within(ctx, settled, time.Second, "shovels to leave "+queue.String(), look)
+	return wait.Within(ctx, quietPeriod, time.Second, "shovels to leave "+queue.String(), look)
 }
 
 // shovelsFrom counts the shovels that go and consume from a queue. They go before it.
@@ -84,7 +84,7 @@ func (s *State) shovelsFrom(queue definitions.ID, going map[definitions.ID]bool)
 	return n
 }
 
-// readsHere tells whether a shovel certainly reads from a virtual host of its own cluster. It picks any of
+// readsHere reports whether a shovel certainly reads from a virtual host of its own cluster. It picks any of
 // its addresses, and one with a host may be another cluster's.
 func readsHere(uri any, vhost string) bool {
 	addresses, isList := uri.([]any)
@@ -107,7 +107,7 @@ func readsHere(uri any, vhost string) bool {
 // usesOfQueue asks the queue itself, and the statistics, which also count what consumers hold. Consumers of
 // shovels that are removed too are not counted.
 func (s *State) usesOfQueue(
-	ctx context.Context, live *queueInspectors, id definitions.ID, shovels int,
+	ctx context.Context, live *queueInspector, id definitions.ID, shovels int,
 ) ([]string, error) {
 	var queue struct {
 		Type      string         `json:"type"`
@@ -129,7 +129,7 @@ func (s *State) usesOfQueue(
 		return []string{"may hold messages, which RabbitMQ can't count just now: try again in a few seconds, and " +
 			"run `warren doctor` if that does not help"}, nil
 	}
-	messages, consumers, err := live.ask(ctx, id)
+	messages, consumers, err := live.inspect(ctx, id)
 	if err != nil {
 		return nil, fmt.Errorf("look into %s: %w", id, err) // what can't be seen is not taken for empty
 	}
@@ -239,7 +239,7 @@ func (s *State) queuesIn(
 func (s *State) stillEmpty(ctx context.Context, vhost definitions.ID) error {
 	exclusive, others, err := s.queuesIn(ctx, vhost, nil)
 	if n := exclusive + others; err == nil && n > 0 {
-		err = &InUseError{vhost, []string{"has " + topology.Plural(n, "queue") + " that came in the meantime"}}
+		err = &inUseError{vhost, []string{"has " + topology.Plural(n, "queue") + " that came in the meantime"}}
 	}
 	return err
 }
@@ -247,15 +247,15 @@ func (s *State) stillEmpty(ctx context.Context, vhost definitions.ID) error {
 // connectTimeout bounds opening a connection to a virtual host.
 const connectTimeout = 30 * time.Second
 
-// queueInspectors look into queues over connections that they keep, one for each virtual host.
-type queueInspectors struct {
+// queueInspector look into queues over connections that they keep, one for each virtual host.
+type queueInspector struct {
 	state       *State
 	connections map[string]*amqp.Connection
 }
 
-// ask asks a queue itself how many messages wait in it and how many consumers it has: statistics are seconds
+// inspect asks a queue itself how many messages wait in it and how many consumers it has: statistics are seconds
 // old. What consumers hold without having acknowledged it is not counted.
-func (l *queueInspectors) ask(ctx context.Context, id definitions.ID) (messages, consumers int, err error) {
+func (l *queueInspector) inspect(ctx context.Context, id definitions.ID) (messages, consumers int, err error) {
 	connection, open := l.connections[id.VHost]
 	if !open {
 		if connection, err = l.state.connect(ctx, id.VHost); err != nil {
@@ -277,7 +277,7 @@ func (l *queueInspectors) ask(ctx context.Context, id definitions.ID) (messages,
 	return queue.Messages, queue.Consumers, channel.Close()
 }
 
-func (l *queueInspectors) close() {
+func (l *queueInspector) close() {
 	for _, connection := range l.connections {
 		_ = connection.Close() // it was only looked through
 	}

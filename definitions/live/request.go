@@ -175,9 +175,9 @@ func (s *State) send(ctx context.Context, requests ...request) error {
 	return nil
 }
 
-// clearAway deletes a queue without replicas that a failed declaration may have left. The next declaration
+// deleteIncomplete deletes a queue without replicas that a failed declaration may have left. The next declaration
 // would take it for complete.
-func (s *State) clearAway(ctx context.Context, id definitions.ID, failure error) error {
+func (s *State) deleteIncomplete(ctx context.Context, id definitions.ID, failure error) error {
 	if code := rabbitmq.StatusCode(failure); code != 0 && code < http.StatusInternalServerError {
 		return nil // the queue was never begun, or is somebody else's
 	}
@@ -226,11 +226,11 @@ func (s *State) remove(ctx context.Context, item definitions.Item, going map[def
 }
 
 func (s *State) delete(ctx context.Context, path string) error {
-	return ignoreGone(s.send(ctx, request{method: http.MethodDelete, path: path}))
+	return ignoreNotFound(s.send(ctx, request{method: http.MethodDelete, path: path}))
 }
 
-// ignoreGone takes it for no error that something is not there.
-func ignoreGone(err error) error {
+// ignoreNotFound takes it for no error that something is not there.
+func ignoreNotFound(err error) error {
 	if rabbitmq.IsNotFound(err) {
 		return nil
 	}
@@ -261,9 +261,9 @@ func errNoPassword(user, stack string) error {
 	return fmt.Errorf("user %s has no password yet: run `pulumi up --stack %s`, which generates it", user, stack)
 }
 
-// rejecting is how long a classic queue gets to learn that it rejects messages when it is full, before it
+// overflowDelay is how long a classic queue gets to learn that it rejects messages when it is full, before it
 // gets a limit.
-const rejecting = 5 * time.Second
+const overflowDelay = 5 * time.Second
 
 // putPolicy returns the requests that make a policy what it is to be.
 //
@@ -285,11 +285,11 @@ func putPolicy(policy, found definitions.Item, hasClassic bool) []request {
 	}
 	first := maps.Clone(whole)
 	first["definition"] = unlimited
-	requests[0].after = rejecting
+	requests[0].after = overflowDelay
 	return append([]request{{method: http.MethodPut, path: path, body: first}}, requests...)
 }
 
-// hasClassicQueues tells whether a virtual host has classic queues.
+// hasClassicQueues reports whether a virtual host has classic queues.
 func hasClassicQueues(actual *definitions.Application, vhost string) bool {
 	return slices.ContainsFunc(actual.Of(definitions.Queue), func(q definitions.Item) bool {
 		return q.VHost == vhost && (q.QueueType() == "" || q.QueueType() == topology.ClassicQueue)

@@ -85,10 +85,10 @@ func TestLimitsThatAreNotWantedAreDeleted(t *testing.T) {
 func TestFallbackGivesEachNewUserAPassword(t *testing.T) {
 	app := parse(t, "users: [{name: a}, {name: b}, {name: old}]")
 	s := State{Actual: parse(t, "users: [{name: old}]")}
-	all := s.Fallback(map[string]string{"a": "known"}, app)
+	all := s.WithRandomPasswords(map[string]string{"a": "known"}, app)
 	assert.Equal(t, "known", all["a"])
 	assert.GreaterOrEqual(t, len(all["b"]), 20)
-	assert.NotEqual(t, all["b"], s.Fallback(nil, app)["b"])
+	assert.NotEqual(t, all["b"], s.WithRandomPasswords(nil, app)["b"])
 	assert.NotContains(t, all, "old", "its clients would be locked out")
 }
 
@@ -103,7 +103,7 @@ func TestAClassicQueueRejectsBeforeItHasALimit(t *testing.T) {
 	assert.Equal(t, map[string]any{"overflow": "reject-publish", "message-ttl": int64(1)},
 		requests[0].body.(map[string]any)["definition"])
 	assert.Equal(t, full.Object("definition"), requests[1].body.(map[string]any)["definition"])
-	assert.Equal(t, rejecting, requests[1].after)
+	assert.Equal(t, overflowDelay, requests[1].after)
 
 	assert.Len(t, putPolicy(full, definitions.Item{}, false), 1, "quorum queues apply both at once")
 	assert.Len(t, putPolicy(full, policy("{overflow: reject-publish}"), true), 1, "it rejects already")

@@ -50,9 +50,9 @@ type State struct {
 	node    topology.NodeOutput
 }
 
-// Look asks the first node that answers what the cluster has. All later requests go to the same node, so that
+// Read asks the first node that answers what the cluster has. All later requests go to the same node, so that
 // its answers fit together.
-func Look(ctx context.Context, c Cluster) (*State, error) {
+func Read(ctx context.Context, c Cluster) (*State, error) {
 	s := &State{cluster: c}
 	var refusal error
 	err := s.onAnyNode(ctx, c.Outputs().Nodes, func() error {
@@ -115,10 +115,10 @@ func (s *State) read(ctx context.Context) (err error) {
 			s.Plugins = n.Plugins
 		}
 	}
-	if s.Owned, err = definitions.OwnersValue(export); err != nil {
+	if s.Owned, err = definitions.OwnedInExport(export); err != nil {
 		return err
 	}
-	s.Actual, err = definitions.FromDefinitions(export, vhosts, exchanges)
+	s.Actual, err = definitions.FromExport(export, vhosts, exchanges)
 	return err
 }
 
@@ -129,7 +129,7 @@ func (s *State) get(ctx context.Context, path string, into any) error {
 // find gets something that may not be there.
 func (s *State) find(ctx context.Context, path string, into any) (there bool, err error) {
 	err = s.get(ctx, path, into)
-	return err == nil, ignoreGone(err)
+	return err == nil, ignoreNotFound(err)
 }
 
 // Target is the cluster as one that an application is written for.
@@ -148,9 +148,9 @@ func (s *State) Export() ([]byte, error) {
 	return definitions.Render(s.Actual.Portable(s.reserved(), topology.ManagedTag))
 }
 
-// Mistakes are what keeps an export from being declared. RabbitMQ allows more than files may have, such as a
+// Problems are what keeps an export from being declared. RabbitMQ allows more than files may have, such as a
 // dead-letter exchange that does not exist.
-func (s *State) Mistakes(export []byte) (topology.Problems, error) {
+func (s *State) Problems(export []byte) (topology.Problems, error) {
 	target, err := s.Target()
 	if err != nil {
 		return nil, err
@@ -163,8 +163,8 @@ func (s *State) Mistakes(export []byte) (topology.Problems, error) {
 	return nil, err
 }
 
-// most is how many names are listed before the rest is only counted.
-const most = 5
+// maxListed is how many names are listed before the rest is only counted.
+const maxListed = 5
 
 // Foreign names what the cluster has that another application than own could have brought: what own lacks, or
 // describes differently. It is empty for a new cluster, and for one in which a part of own was declared.
@@ -179,8 +179,8 @@ func (s *State) Foreign(own *definitions.Application) []string {
 			names = append(names, item.String())
 		}
 	}
-	if len(names) > most {
-		names = append(names[:most], fmt.Sprintf("and %d more", len(names)-most))
+	if len(names) > maxListed {
+		names = append(names[:maxListed], fmt.Sprintf("and %d more", len(names)-maxListed))
 	}
 	return names
 }
@@ -194,12 +194,12 @@ func Passwords(outputs topology.Outputs) map[string]string {
 	return result
 }
 
-// Fallback returns the passwords, and random ones for the new users that have none. A user that exists keeps
+// WithRandomPasswords returns the passwords, and random ones for the new users that have none. A user that exists keeps
 // the password that it has.
-func (s *State) Fallback(passwords map[string]string, app *definitions.Application) map[string]string {
+func (s *State) WithRandomPasswords(passwords map[string]string, app *definitions.Application) map[string]string {
 	all := map[string]string{}
 	maps.Copy(all, passwords)
-	for _, user := range app.DrawnUsers() {
+	for _, user := range app.UsersWithoutHash() {
 		_, exists := s.Actual.Find(definitions.ID{Kind: definitions.User, Name: user})
 		if all[user] == "" && !exists {
 			all[user] = rand.Text()

@@ -12,17 +12,17 @@ import (
 // `make up` declares the application, and so tells what somebody did to the administrator.
 func TestAnAdministratorThatWasChangedByHandIsTold(t *testing.T) {
 	refusing := &broker{refuses: true}
-	_, err := Look(t.Context(), refusing.state(t, nil).cluster)
+	_, err := Read(t.Context(), refusing.state(t, nil).cluster)
 	assert.ErrorContains(t, err, "rabbit1 refuses the name or the password of the administrator admin")
 
 	accepting := &broker{answers: map[string]string{
 		"definitions": "{}", "vhosts": "[]", "exchanges": "[]", "nodes": "[]",
 	}}
-	state, err := Look(t.Context(), refusing.state(t, nil, accepting).cluster)
+	state, err := Read(t.Context(), refusing.state(t, nil, accepting).cluster)
 	require.NoError(t, err, "only one node refuses it")
 	assert.Equal(t, "rabbit2", state.node.Name)
 
-	_, err = Look(t.Context(), (&broker{}).state(t, nil).cluster)
+	_, err = Read(t.Context(), (&broker{}).state(t, nil).cluster)
 	assert.ErrorContains(t, err, "read what the cluster has", "other failures are not taken for that")
 }
 
@@ -31,13 +31,13 @@ func TestExportsTellWhatCannotBeDeclared(t *testing.T) {
 	s.Actual.Items[0].Properties["arguments"] = map[string]any{"x-dead-letter-exchange": "gone"}
 	export, err := s.Export()
 	require.NoError(t, err)
-	mistakes, err := s.Mistakes(export)
+	mistakes, err := s.Problems(export)
 	require.NoError(t, err)
 	require.Len(t, mistakes, 1, "%s", export)
 	assert.Contains(t, mistakes[0].String(),
 		`queue q in vhost / dead-letters to the exchange "gone", which is not in the files`)
 
-	mistakes, err = s.Mistakes([]byte("queues: [{name: q}]"))
+	mistakes, err = s.Problems([]byte("queues: [{name: q}]"))
 	require.NoError(t, err)
 	assert.Empty(t, mistakes)
 }

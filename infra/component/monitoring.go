@@ -112,7 +112,7 @@ func newMonitoring(
 // alertmanagerFile is the configuration of Alertmanager. It is secret if it says who is told of alerts.
 func alertmanagerFile(receivers pulumi.StringInput) docker.ContainerUploadArgs {
 	if receivers == nil {
-		return file(monitoring.AlertmanagerPath, monitoring.TellsNobody())
+		return file(monitoring.AlertmanagerPath, monitoring.DefaultAlertmanagerConf())
 	}
 	conf := receivers.ToStringOutput().ApplyT(monitoring.AlertmanagerConf)
 	return serverFile(monitoring.AlertmanagerPath, pulumi.ToSecret(conf).(pulumi.StringOutput))

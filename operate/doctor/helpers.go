@@ -111,9 +111,9 @@ var helperRules = []rule[HelperStatus]{
 // withoutHelper says what it means that a helper of a role is gone.
 func withoutHelper(role string) string {
 	if role == topology.RoleVirtualAddress {
-		return monitoring.RunbookAddressHelperGone
+		return monitoring.RunbookKeepalivedDown
 	}
-	return monitoring.RunbookMonitoringGone
+	return monitoring.RunbookMonitoringDown
 }
 
 // watches tells whether a container is part of the stack's monitoring.

@@ -60,7 +60,7 @@ func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
 			State:    string(a.State),
 			Since:    a.ActiveAt,
 			Summary:  annotations[monitoring.AnnotationSummary],
-			Means:    annotations[monitoring.AnnotationMeans],
+			Means:    annotations[monitoring.AnnotationDescription],
 			Labels:   labels,
 		}
 		if fix := annotations[monitoring.AnnotationFix]; fix != "" {

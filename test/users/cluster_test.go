@@ -94,7 +94,7 @@ func appText(t *testing.T) string {
 // declare does what `warren declare` does.
 func declare(t *testing.T, c *cluster.Cluster, text string, options live.Options) {
 	t.Helper()
-	state, err := live.Look(t.Context(), c)
+	state, err := live.Read(t.Context(), c)
 	require.NoError(t, err)
 	target, err := state.Target()
 	require.NoError(t, err)

@@ -24,14 +24,14 @@ type Own struct {
 	Authority string
 }
 
-// Given tells whether any part of it is given.
+// Given reports whether any part of it is given.
 func (o Own) Given() bool { return o != Own{} }
 
 // Pair is the certificate with its key.
 func (o Own) Pair() Pair { return Pair{Chain: o.Certificate, Key: o.Key} }
 
-// Ends returns when the certificate ends.
-func (o Own) Ends() (time.Time, error) {
+// NotAfter returns when the certificate ends.
+func (o Own) NotAfter() (time.Time, error) {
 	certificates, err := Parse(o.Certificate)
 	if err != nil || len(certificates) == 0 {
 		return time.Time{}, errors.New("there is no certificate")
@@ -93,7 +93,7 @@ func (o Own) Check(names []string, now time.Time) topology.Problems {
 	case now.Before(leaf.NotBefore):
 		add(CertificateKey, "is not valid before "+day(leaf.NotBefore), "give one that is valid now")
 	case len(authorities) > 0:
-		if err := leads(chain, authorities, now); err != nil {
+		if err := verifyChain(chain, authorities, now); err != nil {
 			add(CertificateKey, fmt.Sprintf("does not lead to the authority in %s (%v)", AuthorityKey, err),
 				"append the certificates between the two, or give the authority that signed it")
 		}
@@ -183,8 +183,8 @@ func samePublicKey(key crypto.Signer, c *x509.Certificate) bool {
 	return ok && public.Equal(c.PublicKey)
 }
 
-// leads tells what keeps a chain from leading to one of the authorities.
-func leads(chain, authorities []*x509.Certificate, now time.Time) error {
+// verifyChain tells what keeps a chain from leading to one of the authorities.
+func verifyChain(chain, authorities []*x509.Certificate, now time.Time) error {
 	roots, between := x509.NewCertPool(), x509.NewCertPool()
 	for _, c := range authorities {
 		roots.AddCert(c)

@@ -86,8 +86,8 @@ func AlertmanagerConf(receivers string) (string, error) {
 	return render(file), nil
 }
 
-// TellsNobody is AlertmanagerConf without receivers.
-func TellsNobody() string {
+// DefaultAlertmanagerConf is AlertmanagerConf without receivers.
+func DefaultAlertmanagerConf() string {
 	conf, err := AlertmanagerConf("")
 	if err != nil {
 		panic("monitoring: " + err.Error()) // nothing is read

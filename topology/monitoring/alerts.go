@@ -20,14 +20,14 @@ const answering = `count(up{job="` + jobNodes + `"} == 1)`
 func nodeRules(s Stack) []Rule {
 	return []Rule{
 		{
-			Name:     "NodeDown",
-			When:     "a node does not answer",
-			Expr:     `up{job="rabbitmq"} == 0`,
-			For:      afterRestart,
-			Severity: Warning,
-			Summary:  "Node {{ $labels.node }} does not answer.",
-			Means:    RunbookNodeDown,
-			Fix:      []string{s.doctor(), logs, "docker start {{ $labels.container }}"},
+			Name:        "NodeDown",
+			When:        "a node does not answer",
+			Expr:        `up{job="rabbitmq"} == 0`,
+			For:         afterRestart,
+			Severity:    Warning,
+			Summary:     "Node {{ $labels.node }} does not answer.",
+			Description: RunbookNodeDown,
+			Fix:         []string{s.doctor(), logs, "docker start {{ $labels.container }}"},
 		},
 		{
 			Name:     "NoMajority",
@@ -37,7 +37,7 @@ func nodeRules(s Stack) []Rule {
 			Severity: Critical,
 			Summary: fmt.Sprintf("{{ $value }} of %d nodes answer, and the cluster needs %d.",
 				len(s.Nodes), s.quorum()),
-			Means: "Without a majority of its nodes, the cluster confirms nothing, and quorum queues deliver " +
+			Description: "Without a majority of its nodes, the cluster confirms nothing, and quorum queues deliver " +
 				"nothing. What was confirmed is on the nodes' disks, and comes back with them.",
 			Fix:      []string{s.doctor()},
 			Inhibits: []string{"NodeDown", "NothingConfirmed", "NoServers", "QueueWithoutLeader", "QueueDown"},
@@ -49,10 +49,10 @@ func nodeRules(s Stack) []Rule {
 			Expr: `(count by (node, container) (erlang_vm_dist_node_state{job="rabbitmq",peer=~"rabbit@.*"} == 3)` +
 				` or sum by (node, container) (up{job="rabbitmq"} == 1) * 0)` +
 				` < scalar(` + answering + `) - 1`,
-			For:      soon,
-			Severity: Critical,
-			Summary:  "Node {{ $labels.node }} is connected to only {{ $value }} of its running peers.",
-			Means:    RunbookNodesSeparated,
+			For:         soon,
+			Severity:    Critical,
+			Summary:     "Node {{ $labels.node }} is connected to only {{ $value }} of its running peers.",
+			Description: RunbookNodesSeparated,
 			Fix: []string{s.doctor(), "docker exec {{ $labels.container }} rabbitmqctl cluster_status",
 				"docker network inspect " + s.Network},
 			Inhibits:   []string{"ServerDown"},
@@ -64,13 +64,13 @@ func nodeRules(s Stack) []Rule {
 func resourceRules(s Stack) []Rule {
 	return []Rule{
 		{
-			Name:     "MemoryAlarm",
-			When:     "a node uses more memory than it may",
-			Expr:     `rabbitmq_alarms_memory_used_watermark{job="rabbitmq"} == 1`,
-			For:      atOnce,
-			Severity: Critical,
-			Summary:  "Node {{ $labels.node }} has reached its memory high watermark.",
-			Means:    RunbookMemoryAlarm,
+			Name:        "MemoryAlarm",
+			When:        "a node uses more memory than it may",
+			Expr:        `rabbitmq_alarms_memory_used_watermark{job="rabbitmq"} == 1`,
+			For:         atOnce,
+			Severity:    Critical,
+			Summary:     "Node {{ $labels.node }} has reached its memory high watermark.",
+			Description: RunbookMemoryAlarm,
 			Fix: []string{s.doctor(),
 				"docker exec {{ $labels.container }} rabbitmq-diagnostics memory_breakdown --unit mb"},
 			Inhibits: []string{"NothingConfirmed"},
@@ -82,12 +82,12 @@ func resourceRules(s Stack) []Rule {
 			Expr: `rabbitmq_alarms_free_disk_space_watermark{job="rabbitmq"} == 1 or ` +
 				`rabbitmq_disk_space_available_bytes{job="rabbitmq"} < ` +
 				`rabbitmq_disk_space_available_limit_bytes{job="rabbitmq"}`,
-			For:      atOnce,
-			Severity: Critical,
-			Summary:  "Node {{ $labels.node }} has reached its free disk space limit.",
-			Means:    RunbookDiskAlarm,
-			Fix:      []string{s.doctor(), freeDisk},
-			Inhibits: []string{"NothingConfirmed"},
+			For:         atOnce,
+			Severity:    Critical,
+			Summary:     "Node {{ $labels.node }} has reached its free disk space limit.",
+			Description: RunbookDiskAlarm,
+			Fix:         []string{s.doctor(), freeDisk},
+			Inhibits:    []string{"NothingConfirmed"},
 		},
 		{
 			// Half an hour of readings, so that the first minutes after a start foretell nothing. And it must still
@@ -99,7 +99,7 @@ func resourceRules(s Stack) []Rule {
 			For:      lasting,
 			Severity: Warning,
 			Summary:  "The disk of node {{ $labels.node }} will reach its free-space limit within 24 hours.",
-			Means: "If the disk goes on filling up as in the last hour, it will reach its limit within 24 hours. " +
+			Description: "If the disk goes on filling up as in the last hour, it will reach its limit within 24 hours. " +
 				"Then publishers are blocked in the whole cluster.",
 			Fix: []string{freeDisk, s.doctor()},
 		},
@@ -148,50 +148,50 @@ func queueRules(s Stack) []Rule {
 			For:      soon,
 			Severity: Critical,
 			Summary:  "{{ $value | humanize }} messages a second are published, but none is confirmed.",
-			Means: RunbookNothingConfirmed + " If all publishers use transactions (tx.select), nothing is wrong: " +
+			Description: RunbookNothingConfirmed + " If all publishers use transactions (tx.select), nothing is wrong: " +
 				"RabbitMQ counts no confirms then.",
 			Fix: []string{s.doctor(), "warren status --queues --stack " + s.Name},
 		},
 		{
-			Name:     "QueueWithoutLeader",
-			When:     "of a queue's replicas, no majority takes part",
-			Expr:     `min(warren_queues_without_leader{job="warren"}) > 0`,
-			For:      twoLooks,
-			Severity: Critical,
-			Summary:  "{{ $value }} queues have no leader.",
-			Means:    RunbookQueueNoLeader,
-			Fix:      []string{s.doctor()},
+			Name:        "QueueWithoutLeader",
+			When:        "of a queue's replicas, no majority takes part",
+			Expr:        `min(warren_queues_without_leader{job="warren"}) > 0`,
+			For:         twoObservations,
+			Severity:    Critical,
+			Summary:     "{{ $value }} queues have no leader.",
+			Description: RunbookQueueNoLeader,
+			Fix:         []string{s.doctor()},
 		},
 		{
 			// The loss of a node costs a group one or two elections.
-			Name:     "ElectionsRepeat",
-			When:     "the average queue has held more than five elections in a minute",
-			Expr:     elections("1m") + ` > 5`,
-			For:      twoLooks,
-			Severity: Critical,
-			Summary:  "The average queue has held {{ $value | humanize }} elections in the last minute.",
-			Means:    RunbookElectionsRepeat,
-			Fix:      []string{s.doctor()},
+			Name:        "ElectionsRepeat",
+			When:        "the average queue has held more than five elections in a minute",
+			Expr:        elections("1m") + ` > 5`,
+			For:         twoObservations,
+			Severity:    Critical,
+			Summary:     "The average queue has held {{ $value | humanize }} elections in the last minute.",
+			Description: RunbookElectionsRepeat,
+			Fix:         []string{s.doctor()},
 		},
 		{
-			Name:     "QueueDown",
-			When:     "a classic queue does not run",
-			Expr:     `min(warren_queues_down{job="warren"}) > 0`,
-			For:      afterRestart,
-			Severity: Critical,
-			Summary:  "{{ $value }} classic queues do not run.",
-			Means:    RunbookQueueDown,
-			Fix:      []string{s.doctor()},
+			Name:        "QueueDown",
+			When:        "a classic queue does not run",
+			Expr:        `min(warren_queues_down{job="warren"}) > 0`,
+			For:         afterRestart,
+			Severity:    Critical,
+			Summary:     "{{ $value }} classic queues do not run.",
+			Description: RunbookQueueDown,
+			Fix:         []string{s.doctor()},
 		},
 		{
-			Name:     "TooFewReplicas",
-			When:     "a queue has fewer replicas than it was declared with",
-			Expr:     `max(warren_queues_lacking_replicas{job="warren"}) > 0`,
-			For:      afterRestart,
-			Severity: Warning,
-			Summary:  "{{ $value }} queues have fewer replicas than they were declared with.",
-			Means:    RunbookTooFewReplicas,
-			Fix:      []string{s.doctor()},
+			Name:        "TooFewReplicas",
+			When:        "a queue has fewer replicas than it was declared with",
+			Expr:        `max(warren_queues_lacking_replicas{job="warren"}) > 0`,
+			For:         afterRestart,
+			Severity:    Warning,
+			Summary:     "{{ $value }} queues have fewer replicas than they were declared with.",
+			Description: RunbookTooFewReplicas,
+			Fix:         []string{s.doctor()},
 		},
 		{
 			// While a node is away, so are its replicas, and NodeDown tells of it.
@@ -199,11 +199,11 @@ func queueRules(s Stack) []Rule {
 			When: "all nodes run, but replicas of a queue are offline",
 			Expr: fmt.Sprintf(`max(warren_queues_with_offline_replicas{job="warren"}) > 0 and on () %s == %d`,
 				answering, len(s.Nodes)),
-			For:      afterRestart,
-			Severity: Warning,
-			Summary:  "All nodes run, but {{ $value }} queues have offline replicas.",
-			Means:    RunbookReplicaOffline,
-			Fix:      []string{s.doctor()},
+			For:         afterRestart,
+			Severity:    Warning,
+			Summary:     "All nodes run, but {{ $value }} queues have offline replicas.",
+			Description: RunbookReplicaOffline,
+			Fix:         []string{s.doctor()},
 		},
 		{
 			// It begins soon after the last consumer has left, and goes on for as long as none comes back.
@@ -211,11 +211,11 @@ func queueRules(s Stack) []Rule {
 			When: "messages wait, and all consumers have left",
 			Expr: consumers + ` == 0 and ` + waiting + ` > 0 and (max_over_time((` + consumers + `)[30m:1m]) > 0` +
 				` or count(ALERTS{alertname="ConsumersGone",` + LabelStack + `="` + s.Name + `"}))`,
-			For:      lasting,
-			Severity: Warning,
-			Summary:  "Messages wait, and no queue has a consumer any more.",
-			Means:    "All consumers have left. Messages stay in their queues until some come back.",
-			Fix:      []string{"warren status --queues --stack " + s.Name},
+			For:         lasting,
+			Severity:    Warning,
+			Summary:     "Messages wait, and no queue has a consumer any more.",
+			Description: "All consumers have left. Messages stay in their queues until some come back.",
+			Fix:         []string{"warren status --queues --stack " + s.Name},
 		},
 		{
 			Name: "UnacknowledgedGrows",
@@ -225,7 +225,7 @@ func queueRules(s Stack) []Rule {
 			For:      lasting,
 			Severity: Warning,
 			Summary:  "{{ $value | humanize }} messages are delivered but not acknowledged, and the number grows.",
-			Means: "Consumers take messages and do not finish them. The messages stay in memory and on disk, " +
+			Description: "Consumers take messages and do not finish them. The messages stay in memory and on disk, " +
 				"and are delivered once more when their consumers' connections end.",
 			Fix: []string{"warren status --queues --stack " + s.Name},
 		},
@@ -236,7 +236,7 @@ func queueRules(s Stack) []Rule {
 			Expr: deadLettered("rejected", "maxlen", "delivery_limit") + ` > 0`,
 			For:  atOnce, Severity: Warning,
 			Summary: "{{ $value | humanize }} messages were dead-lettered or dropped in the last five minutes.",
-			Means: "Messages were rejected, were delivered too often, or found their queue full. A queue without a " +
+			Description: "Messages were rejected, were delivered too often, or found their queue full. A queue without a " +
 				"dead-letter exchange has dropped them.",
 			Fix: []string{"warren status --queues --stack " + s.Name},
 		},
@@ -246,9 +246,9 @@ func queueRules(s Stack) []Rule {
 			When: "a node leads more quorum queues than five plus twice the average",
 			Expr: quorumLed + ` > 5 + 2 * scalar(avg(` + quorumLed + `))`,
 			For:  lasting, Severity: Warning,
-			Summary: "Node {{ $labels.node }} leads {{ $value }} quorum queues, more than twice its share.",
-			Means:   RunbookLeadersNotSpread,
-			Fix:     []string{"docker exec " + s.Network + "-{{ $labels.node }} rabbitmq-queues rebalance quorum"},
+			Summary:     "Node {{ $labels.node }} leads {{ $value }} quorum queues, more than twice its share.",
+			Description: RunbookLeadersNotSpread,
+			Fix:         []string{"docker exec " + s.Network + "-{{ $labels.node }} rabbitmq-queues rebalance quorum"},
 		},
 	}
 }
@@ -268,23 +268,23 @@ func deadLettered(reasons ...string) string {
 func balancerRules(s Stack) []Rule {
 	return []Rule{
 		{
-			Name:     "LoadBalancerDown",
-			When:     "a load balancer does not answer",
-			Expr:     `up{job="haproxy"} == 0`,
-			For:      soon,
-			Severity: Critical,
-			Summary:  "Load balancer {{ $labels.balancer }} does not answer.",
-			Means:    RunbookLoadBalancerDown,
-			Fix:      []string{s.doctor(), logs, "docker start {{ $labels.container }}"},
+			Name:        "LoadBalancerDown",
+			When:        "a load balancer does not answer",
+			Expr:        `up{job="haproxy"} == 0`,
+			For:         soon,
+			Severity:    Critical,
+			Summary:     "Load balancer {{ $labels.balancer }} does not answer.",
+			Description: RunbookLoadBalancerDown,
+			Fix:         []string{s.doctor(), logs, "docker start {{ $labels.container }}"},
 		},
 		{
 			Name:     "VirtualAddressDown",
 			When:     "no load balancer answers at the virtual address",
 			Expr:     `max(warren_virtual_address_answers{job="warren"}) == 0`,
-			For:      twoLooks,
+			For:      twoObservations,
 			Severity: Critical,
 			Summary:  "No load balancer answers at the virtual address.",
-			Means: "Clients that know only this address can't connect. Either no host has taken it over, or the " +
+			Description: "Clients that know only this address can't connect. Either no host has taken it over, or the " +
 				"load balancer there does not run.",
 			Fix: []string{s.doctor(), "docker ps -a --filter label=" +
 				topology.RoleLabel(topology.RoleVirtualAddress) + "  # on each host with a load balancer"},
@@ -296,7 +296,7 @@ func balancerRules(s Stack) []Rule {
 			For:      soon,
 			Severity: Critical,
 			Summary:  "Load balancer {{ $labels.balancer }} has no node to send clients to.",
-			Means: "No node is part of a majority, as the load balancer's checks see it. Clients are sent to nodes " +
+			Description: "No node is part of a majority, as the load balancer's checks see it. Clients are sent to nodes " +
 				"that may not confirm anything.",
 			Fix: []string{s.doctor(), logs},
 		},
@@ -306,11 +306,11 @@ func balancerRules(s Stack) []Rule {
 			Expr: `max by (balancer, container, node) (label_replace(` +
 				`haproxy_server_status{job="haproxy",proxy="amqp",state="UP",server!~".*-minority"},` +
 				` "node", "$1", "server", "(.*)")) == 0 and on (node) up{job="rabbitmq"} == 1`,
-			For:      afterRestart,
-			Severity: Warning,
-			Summary:  "Load balancer {{ $labels.balancer }} sends no clients to {{ $labels.node }}, which runs.",
-			Means:    RunbookServerDown,
-			Fix:      []string{s.doctor(), logs},
+			For:         afterRestart,
+			Severity:    Warning,
+			Summary:     "Load balancer {{ $labels.balancer }} sends no clients to {{ $labels.node }}, which runs.",
+			Description: RunbookServerDown,
+			Fix:         []string{s.doctor(), logs},
 		},
 	}
 }
@@ -334,7 +334,7 @@ func agentRules() []Rule {
 			For:      afterRestart,
 			Severity: Warning,
 			Summary:  "The clock of {{ $labels.agent }} differs from Prometheus' by {{ $value | humanizeDuration }}.",
-			Means: "Messages expire too early or too late, and logs of several hosts are out of order. " +
+			Description: "Messages expire too early or too late, and logs of several hosts are out of order. " +
 				"Certificates may be rejected.",
 			Fix: []string{"timedatectl  # on the host of {{ $labels.container }}, and on that of Prometheus"},
 		},
@@ -347,23 +347,23 @@ const certificateLeft = `min by (host) (warren_certificate_ends_seconds{job="war
 func certificateRules(s Stack) []Rule {
 	return []Rule{
 		{
-			Name:     "CertificateEnded",
-			When:     "a certificate has ended",
-			Expr:     certificateLeft + ` < 0`,
-			For:      soon,
-			Severity: Critical,
-			Summary:  "The certificate of {{ $labels.host }} has expired.",
-			Means:    RunbookCertificateFails,
-			Fix:      []string{s.doctor(), "pulumi up --stack " + s.Name},
+			Name:        "CertificateEnded",
+			When:        "a certificate has ended",
+			Expr:        certificateLeft + ` < 0`,
+			For:         soon,
+			Severity:    Critical,
+			Summary:     "The certificate of {{ $labels.host }} has expired.",
+			Description: RunbookCertificateFails,
+			Fix:         []string{s.doctor(), "pulumi up --stack " + s.Name},
 		},
 		{
 			Name: "CertificateEnds",
 			When: "a certificate ends within 30 days",
 			Expr: fmt.Sprintf(`0 < (%s < %d)`, certificateLeft, int(certificate.ExpiresSoon.Seconds())),
 			For:  soon, Severity: Warning,
-			Summary: "The certificate of {{ $labels.host }} expires in {{ $value | humanizeDuration }}.",
-			Means:   RunbookCertificateFails,
-			Fix:     []string{s.doctor(), "pulumi up --stack " + s.Name},
+			Summary:     "The certificate of {{ $labels.host }} expires in {{ $value | humanizeDuration }}.",
+			Description: RunbookCertificateFails,
+			Fix:         []string{s.doctor(), "pulumi up --stack " + s.Name},
 		},
 	}
 }
@@ -373,24 +373,24 @@ func watchRules(s Stack) []Rule {
 	alertmanager := s.Network + "-" + topology.AlertmanagerHost
 	return []Rule{
 		{
-			Name:     "RulesFail",
-			When:     "Prometheus can't evaluate some of the alerts",
-			Expr:     `sum(increase(prometheus_rule_evaluation_failures_total{job="prometheus"}[2m])) > 0`,
-			For:      soon,
-			Severity: Warning,
-			Summary:  "Prometheus can't evaluate some of the alerts.",
-			Means:    "An alert that can't be evaluated never fires. The log of Prometheus says which, and why.",
-			Fix:      []string{"docker logs --tail 50 " + s.Network + "-" + topology.PrometheusHost},
+			Name:        "RulesFail",
+			When:        "Prometheus can't evaluate some of the alerts",
+			Expr:        `sum(increase(prometheus_rule_evaluation_failures_total{job="prometheus"}[2m])) > 0`,
+			For:         soon,
+			Severity:    Warning,
+			Summary:     "Prometheus can't evaluate some of the alerts.",
+			Description: "An alert that can't be evaluated never fires. The log of Prometheus says which, and why.",
+			Fix:         []string{"docker logs --tail 50 " + s.Network + "-" + topology.PrometheusHost},
 		},
 		{
-			Name:     "AlertmanagerDown",
-			When:     "Alertmanager does not answer",
-			Expr:     `up{job="alertmanager"} == 0`,
-			For:      afterRestart,
-			Severity: Warning,
-			Summary:  "Alertmanager does not answer.",
-			Means:    RunbookMonitoringGone,
-			Fix:      []string{s.doctor(), "docker logs --tail 50 " + alertmanager, "docker start " + alertmanager},
+			Name:        "AlertmanagerDown",
+			When:        "Alertmanager does not answer",
+			Expr:        `up{job="alertmanager"} == 0`,
+			For:         afterRestart,
+			Severity:    Warning,
+			Summary:     "Alertmanager does not answer.",
+			Description: RunbookMonitoringDown,
+			Fix:         []string{s.doctor(), "docker logs --tail 50 " + alertmanager, "docker start " + alertmanager},
 		},
 		{
 			// One counts as failed when Alertmanager has tried for a minute, or the receiver has refused it. A
@@ -402,7 +402,7 @@ func watchRules(s Stack) []Rule {
 			For:      atOnce,
 			Severity: Warning,
 			Summary:  "Alertmanager could not tell somebody of alerts, by {{ $labels.integration }}.",
-			Means: "Whoever should be told does not know of some alerts. The receiver does not answer, or " +
+			Description: "Whoever should be told does not know of some alerts. The receiver does not answer, or " +
 				"warren:alertReceivers has a wrong address or key. Alertmanager's log says which.",
 			Fix: []string{"docker logs --tail 50 " + alertmanager},
 		},

@@ -90,16 +90,16 @@ func PrometheusConf(s Stack) string {
 		onNetwork(topology.AlertmanagerHost, topology.AlertmanagerWebPort),
 	}}}
 	file.RuleFiles = []string{RulesPath}
-	file.Alerting = &alerting{[]scrapeConfig{s.over(AuthorityPath, scrapeConfig{
+	file.Alerting = &alerting{[]scrapeConfig{s.withTLS(AuthorityPath, scrapeConfig{
 		BasicAuth: own, Targets: alertmanager,
 	})}}
 	file.ScrapeConfigs = append(file.ScrapeConfigs,
-		s.over(AuthorityPath, scrapeConfig{
+		s.withTLS(AuthorityPath, scrapeConfig{
 			Name: "prometheus", BasicAuth: own, Targets: []staticConfig{{Targets: []string{
 				onNetwork("localhost", topology.PrometheusWebPort),
 			}}},
 		}),
-		s.over(AuthorityPath, scrapeConfig{
+		s.withTLS(AuthorityPath, scrapeConfig{
 			Name: "alertmanager", BasicAuth: own, Targets: alertmanager,
 		}),
 	)
@@ -119,8 +119,8 @@ func ScrapeFile(s Stack, authority string) string {
 	}{configs})
 }
 
-// over is a reading, over TLS if the stack has it.
-func (s Stack) over(authority string, c scrapeConfig) scrapeConfig {
+// withTLS is a reading, over TLS if the stack has it.
+func (s Stack) withTLS(authority string, c scrapeConfig) scrapeConfig {
 	if s.TLS {
 		c.Scheme, c.TLS = "https", &tlsConfig{authority, s.ServerName}
 	}
@@ -135,9 +135,9 @@ func scrapes(s Stack, authority string) prometheusFile {
 	file.Global.EvaluationInterval = duration(scrapeInterval)
 	file.Global.ExternalLabels = map[string]string{"stack": s.Name}
 	file.ScrapeConfigs = []scrapeConfig{
-		s.over(authority,
+		s.withTLS(authority,
 			scrapeConfig{Name: jobNodes, SampleLimit: sampleLimit, Targets: static("node", s.Nodes)}),
-		s.over(authority, scrapeConfig{
+		s.withTLS(authority, scrapeConfig{
 			Name: jobBalancers,
 			// without listeners
 			Params:      map[string][]string{"scope": {"global", "frontend", "backend", "server"}},
@@ -146,7 +146,7 @@ func scrapes(s Stack, authority string) prometheusFile {
 		{Name: jobAgents, SampleLimit: sampleLimit, Targets: static("agent", s.Agents)},
 	}
 	if len(s.Queues) > 0 {
-		file.ScrapeConfigs = append(file.ScrapeConfigs, s.over(authority, s.queueScrape()))
+		file.ScrapeConfigs = append(file.ScrapeConfigs, s.withTLS(authority, s.queueScrape()))
 	}
 	if len(s.Applications) > 0 {
 		file.ScrapeConfigs = append(file.ScrapeConfigs, scrapeConfig{

@@ -45,11 +45,11 @@ func chosenQueueRules(s Stack) []Rule {
 			When: "messages wait in a [chosen queue](#chosen-queues), and nobody consumes them",
 			Expr: queueMetric("consumers") + ` == 0 and ` + queueMetric("messages_ready") + ` > 0 and ` +
 				queueMetric("process_reductions_total") + ` > 0`,
-			For:      lasting,
-			Severity: Warning,
-			Summary:  "Messages wait in queue {{ $labels.queue }} of {{ $labels.vhost }}, and nobody consumes them.",
-			Means:    RunbookNobodyConsumes,
-			Fix:      []string{"warren status --queues --stack " + s.Name},
+			For:         lasting,
+			Severity:    Warning,
+			Summary:     "Messages wait in queue {{ $labels.queue }} of {{ $labels.vhost }}, and nobody consumes them.",
+			Description: RunbookNobodyConsumes,
+			Fix:         []string{"warren status --queues --stack " + s.Name},
 		},
 		{
 			Name:     "QueuesNotRead",
@@ -58,7 +58,7 @@ func chosenQueueRules(s Stack) []Rule {
 			For:      afterRestart,
 			Severity: Warning,
 			Summary:  "Node {{ $labels.node }} runs, but does not report the metrics of the chosen queues.",
-			Means: "Nobody is told when these queues have no consumers. RabbitMQ may refuse the regular " +
+			Description: "Nobody is told when these queues have no consumers. RabbitMQ may refuse the regular " +
 				"expressions of warren:monitoring, or the node has too many queues to answer in time. Prometheus' " +
 				"page says which, under Status, Target health.",
 			Fix: []string{"pulumi config get warren:monitoring --stack " + s.Name},

@@ -34,8 +34,8 @@ type Rule struct {
 	Severity Severity
 	// Summary says in one line what was seen.
 	Summary string
-	// Means says what that does to the cluster and its clients.
-	Means string
+	// Description says what that does to the cluster and its clients.
+	Description string
 	// Fix are the commands to run first, in order.
 	Fix []string
 	// Inhibits are the alerts that this one explains: Alertmanager holds them back while it fires. If
@@ -53,9 +53,9 @@ const (
 	// soon outlasts a reading that failed, and the seconds in which the parts of a cluster see the same
 	// failure one after the other.
 	soon = 3 * scrapeInterval
-	// twoLooks outlasts one look of an agent at the queues, which it takes every 15 s, and which may have
+	// twoObservations outlasts one look of an agent at the queues, which it takes every 15 s, and which may have
 	// seen an election.
-	twoLooks = 30 * time.Second
+	twoObservations = 30 * time.Second
 	// afterRestart outlasts the restart of a node.
 	afterRestart = 2 * time.Minute
 	// lasting is for what takes a while to tell from a peak.
@@ -103,9 +103,9 @@ type alertRule struct {
 
 // The annotations of an alert.
 const (
-	AnnotationSummary = "summary"
-	AnnotationMeans   = "description"
-	AnnotationFix     = "fix"
+	AnnotationSummary     = "summary"
+	AnnotationDescription = "description"
+	AnnotationFix         = "fix"
 	// LabelSeverity is the label with an alert's severity, LabelStack that with the name of its stack.
 	LabelSeverity = "severity"
 	LabelStack    = "stack"
@@ -124,7 +124,7 @@ func RuleFile(stack string, rules []Rule) string {
 			For:    duration(r.For),
 			Labels: map[string]string{LabelSeverity: string(r.Severity), LabelStack: stack},
 			Annotations: map[string]string{
-				AnnotationSummary: r.Summary, AnnotationMeans: r.Means, AnnotationFix: strings.Join(r.Fix, "\n"),
+				AnnotationSummary: r.Summary, AnnotationDescription: r.Description, AnnotationFix: strings.Join(r.Fix, "\n"),
 			},
 		})
 	}

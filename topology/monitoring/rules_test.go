@@ -141,7 +141,7 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 		seen[r.Name] = true
 		assert.NotEmpty(t, r.When, r.Name)
 		assert.NotEmpty(t, r.Summary, r.Name)
-		assert.NotEmpty(t, r.Means, r.Name)
+		assert.NotEmpty(t, r.Description, r.Name)
 		assert.NotEmpty(t, r.Fix, r.Name)
 		assert.Contains(t, []Severity{Critical, Warning}, r.Severity, r.Name)
 	}

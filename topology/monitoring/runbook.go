@@ -42,9 +42,9 @@ const (
 	RunbookCertificateFails = "When a certificate has expired or does not fit, clients refuse to connect. Open " +
 		"connections stay open. `pulumi up` renews the stack's own certificates, without a restart. If you gave " +
 		"the stack a certificate of yours, set a new one first."
-	RunbookAddressHelperGone = "A container that lets its host take over the virtual address is missing. The address " +
+	RunbookKeepalivedDown = "A container that lets its host take over the virtual address is missing. The address " +
 		"does not move to this host any more. If no other host has it, its clients have no connection."
-	RunbookMonitoringGone = "Clients are not affected. But without Prometheus no alert fires, and without " +
+	RunbookMonitoringDown = "Clients are not affected. But without Prometheus no alert fires, and without " +
 		"Alertmanager nobody is told of any. Without Grafana, only its pages are missing."
 	RunbookHelperUnhealthy = "One of Warren's helper containers can't do its work. Its log " +
 		"says what is missing. `pulumi up` repairs it, or says why it can't."

@@ -145,8 +145,8 @@ func everyNode(metric, labels, values string) map[string]string {
 	return changes
 }
 
-// away are the changes while nodes are not there, from the first minute on, for some readings.
-func away(readings int, nodes ...string) map[string]string {
+// down are the changes while nodes are not there, from the first minute on, for some readings.
+func down(readings int, nodes ...string) map[string]string {
 	gone := fmt.Sprintf("%sx%d %sx%d %s", "%[1]s", for1min-1, "%[2]s", readings-1, always("%[1]s"))
 	changes := map[string]string{activeServers: fmt.Sprintf(gone, "3", fmt.Sprint(3-len(nodes)))}
 	for _, node := range nodes {
@@ -171,19 +171,19 @@ var scenarios = []scenario{
 	},
 	{
 		name:    "a node restarts",
-		changes: away(for2min-3, "rabbit2"),
+		changes: down(for2min-3, "rabbit2"),
 		firing:  map[time.Duration][]string{2 * time.Minute: nil, 3 * time.Minute: nil, 5 * time.Minute: nil},
 		against: []string{"NodeDown", "ServerDown", "NodesSeparated"},
 	},
 	{
 		name:    "a node goes",
-		changes: away(for1h, "rabbit2"),
+		changes: down(for1h, "rabbit2"),
 		firing:  map[time.Duration][]string{2 * time.Minute: nil, 3*time.Minute + 15*time.Second: {"NodeDown"}},
 		against: []string{"QueuesNotRead"},
 	},
 	{
 		name:    "two nodes go",
-		changes: away(for1h, "rabbit1", "rabbit3"),
+		changes: down(for1h, "rabbit1", "rabbit3"),
 		firing: map[time.Duration][]string{
 			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"NoMajority"},
 			4 * time.Minute: {"NoMajority", "NodeDown"},
@@ -191,7 +191,7 @@ var scenarios = []scenario{
 	},
 	{
 		name:    "all nodes go, and the load balancer sees none",
-		changes: away(for1h, nodeNames...),
+		changes: down(for1h, nodeNames...),
 		firing: map[time.Duration][]string{
 			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"NoMajority", "NoServers"},
 		},
@@ -339,7 +339,7 @@ var scenarios = []scenario{
 	},
 	{
 		name: "a node is away with its replicas",
-		changes: merge(away(for1h, "rabbit2"), map[string]string{
+		changes: merge(down(for1h, "rabbit2"), map[string]string{
 			ofAgent("warren_queues_with_offline_replicas", "rabbit1", ""): then("0", "4"),
 		}),
 		firing:  map[time.Duration][]string{4 * time.Minute: {"NodeDown"}},

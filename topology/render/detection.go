@@ -40,7 +40,7 @@ type detection struct {
 	CheckInterval, CheckTimeout time.Duration
 	Fall, Rise                  int
 	// FastInterval is the time between checks while a server is going up or down, and between two questions
-	// for the verdict of its agent.
+	// of the agent check.
 	FastInterval time.Duration
 	// ConnectTimeout is how long HAProxy waits for a server to accept a connection before it tries another.
 	ConnectTimeout time.Duration

@@ -26,10 +26,10 @@ func (d rabbitmqConfData) Peers() []topology.Node {
 	return append(slices.Clone(d.Seeds()), d.node)
 }
 
-// IsRAMNode tells whether the node joins its cluster as a RAM node.
+// IsRAMNode reports whether the node joins its cluster as a RAM node.
 func (d rabbitmqConfData) IsRAMNode() bool { return d.node.Type == topology.RAM }
 
-// HasRAMNodes tells whether some node of the cluster is a RAM node.
+// HasRAMNodes reports whether some node of the cluster is a RAM node.
 func (d rabbitmqConfData) HasRAMNodes() bool { return len(d.NodesOfType(topology.RAM)) > 0 }
 
 // StreamAddress is where clients reach the node's streams; nil if they can't.

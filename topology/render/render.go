@@ -38,7 +38,7 @@ var (
 		"BalancerSocket":      topology.LoadBalancerSocketPath,
 		"KeepalivedCheck":     KeepalivedCheckPath,
 		"Alive":               topology.AlivePath,
-		"AgentCheck":          topology.VerdictPath,
+		"AgentCheck":          topology.AgentCheckPath,
 		"TakesClients":        topology.TakesClientsPath,
 		"Stats":               topology.StatsPath,
 	}

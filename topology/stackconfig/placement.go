@@ -62,7 +62,7 @@ func spread(hosts []topology.Host, pins []string) []string {
 	return places
 }
 
-// before tells whether a host is to be taken before another one that comes first in the list.
+// before reports whether a host is to be taken before another one that comes first in the list.
 func before(members map[string]int, a, b topology.Host) bool {
 	return cmp.Or(cmp.Compare(members[a.Zone], members[b.Zone]), cmp.Compare(a.Zone, b.Zone)) < 0
 }

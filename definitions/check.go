@@ -258,7 +258,8 @@ func writeOneOf(words []string, written string) string {
 var perlOnly = strings.NewReplacer("(?!", "(?:", "(?=", "(?:", "(?<!", "(?:", "(?<=", "(?:", "(?>", "(?:",
 	"(?|", "(?:")
 
-// pcreErrors are the mistakes that are mistakes in PCRE as well. What else Go does not understand may be right.
+// pcreErrors are the mistakes that are mistakes in PCRE as well. What else Go does not understand may be
+// right.
 var pcreErrors = map[syntax.ErrorCode]string{
 	syntax.ErrMissingParen:          "a parenthesis is not closed",
 	syntax.ErrUnexpectedParen:       "a parenthesis is closed that was not opened",

@@ -273,7 +273,9 @@ func TestExportsAreRead(t *testing.T) {
 			assert.Contains(t, string(text), "amqp://u:${SH_DEST_PASSWORD}@h")
 			again, err := definitions.Parse(diffTarget, definitions.Source{Name: "again", Text: text})
 			require.NoError(t, err, "%s", text)
-			filled, err := again.ExpandSecrets(func(name string) (string, bool) { return "pw", name == "SH_DEST_PASSWORD" })
+			filled, err := again.ExpandSecrets(func(name string) (string, bool) {
+				return "pw", name == "SH_DEST_PASSWORD"
+			})
 			require.NoError(t, err)
 			assert.Empty(t, definitions.Diff(filled, actual, nil, nil).Changes, "%s", text)
 			for _, set := range []bool{false, true} {

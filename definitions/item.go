@@ -101,7 +101,7 @@ func (i Item) QueueType() string {
 // Application is what files or a cluster say. Items are sorted, and there is one for each ID.
 type Application struct {
 	Items []Item
-	// secrets are the values that Fill has put in, with the placeholder that each took the place of.
+	// secrets are the values that ExpandSecrets has put in, with the placeholder that each took the place of.
 	secrets map[string]string
 }
 

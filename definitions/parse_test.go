@@ -263,8 +263,8 @@ func TestWhatAClusterHasIsNotRefused(t *testing.T) {
 // TestMistakesOfAllFilesAreToldAtOnce has mistakes in two files, and names in one that the other gives.
 func TestMistakesOfAllFilesAreToldAtOnce(t *testing.T) {
 	_, err := definitions.Parse(target,
-		definitions.Source{Name: "a.yaml", Text: []byte("exchanges:\n  - {name: e, type: topic}\nqueues:\n  - {name: " +
-			"q, durabel: true}\n")},
+		definitions.Source{Name: "a.yaml", Text: []byte("exchanges:\n  - {name: e, type: topic}\n" +
+			"queues:\n  - {name: q, durabel: true}\n")},
 		definitions.Source{Name: "b.json", Text: []byte(`{"bindings":[
 			{"source":"e","vhost":"/","destination":"q","destination_type":"queue","routing_key":"","arguments":{}},
 			{"source":"f","vhost":"/","destination":"q","destination_type":"queue","routing_key":"","arguments":{}}],

@@ -20,7 +20,8 @@ import (
 // placeholder is what stands for a password in an address: ${NAME}.
 var placeholder = regexp.MustCompile(`\$\{([A-Za-z_][A-Za-z0-9_]*)\}`)
 
-// missingVariablesError says that addresses in the files name variables of the environment that are not set or empty.
+// missingVariablesError says that addresses in the files name variables of the environment that are not set
+// or empty.
 type missingVariablesError struct {
 	// Names are sorted.
 	Names []string
@@ -31,8 +32,8 @@ func (e *missingVariablesError) Error() string {
 		strings.Join(e.Names, ", "))
 }
 
-// ExpandSecrets returns the application with the passwords that its parameters' addresses leave to variables. The
-// error is a *missingVariablesError.
+// ExpandSecrets returns the application with the passwords that its parameters' addresses leave to variables.
+// The error is a *missingVariablesError.
 func (a *Application) ExpandSecrets(lookup func(string) (string, bool)) (*Application, error) {
 	var missing []string
 	filled := Application{Items: slices.Clone(a.Items), secrets: map[string]string{}}
@@ -65,8 +66,8 @@ func (a *Application) ExpandSecrets(lookup func(string) (string, bool)) (*Applic
 	return &filled, nil
 }
 
-// Redact puts the placeholders back into a text that may quote what Fill has put in, such as RabbitMQ's reason
-// for refusing a parameter.
+// Redact puts the placeholders back into a text that may quote what ExpandSecrets has put in, such as
+// RabbitMQ's reason for refusing a parameter.
 func (a *Application) Redact(text string) string {
 	var pairs []string
 	for _, secret := range slices.SortedFunc(maps.Keys(a.secrets), func(a, b string) int {
@@ -148,7 +149,8 @@ func Verify(hash, hashing, password string) bool {
 	if err != nil || len(decoded) <= topology.SaltLength {
 		return false
 	}
-	return subtle.ConstantTimeCompare(decoded[topology.SaltLength:], sum(hashing, decoded[:topology.SaltLength], password)) == 1
+	salt, digest := decoded[:topology.SaltLength], decoded[topology.SaltLength:]
+	return subtle.ConstantTimeCompare(digest, sum(hashing, salt, password)) == 1
 }
 
 func sum(hashing string, salt []byte, password string) []byte {

@@ -22,8 +22,8 @@ type member struct {
 	value
 }
 
-// maxDepth is how deep values may be nested, and maxValues how many a file may have. An alias within itself would
-// go on forever, and aliases of aliases nearly so.
+// maxDepth is how deep values may be nested, and maxValues how many a file may have. An alias within itself
+// would go on forever, and aliases of aliases nearly so.
 const (
 	maxDepth  = 64
 	maxValues = 10_000_000

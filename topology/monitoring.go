@@ -71,7 +71,8 @@ func (c *Cluster) MonitoringOutput() *MonitoringOutput {
 	if !m.Enabled {
 		return nil
 	}
-	out := &MonitoringOutput{PrometheusURL: m.Remote, Remote: m.Remote != "", Queues: m.Queues, Targets: m.Targets}
+	out := &MonitoringOutput{Queues: m.Queues, Targets: m.Targets}
+	out.Remote, out.PrometheusURL = m.Remote != "", m.Remote
 	at := func(port int) string { return c.httpURL(c.hostPort(c.MonitoringHost(), port), "") }
 	if c.HasPrometheus() {
 		out.Prometheus, out.PrometheusURL = c.PrometheusContainerName(), at(c.Ports.Prometheus)

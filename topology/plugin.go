@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// PluginFolders are where an operator's plugins go: the first for images with Debian's package, the second for
-// official images. RabbitMQ ignores the other one.
+// PluginFolders are where an operator's plugins go: the first for images with Debian's package, the second
+// for official images. RabbitMQ ignores the other one.
 var PluginFolders = []string{"/usr/lib/rabbitmq/plugins", "/opt/rabbitmq/plugins"}
 
 // firstYear is the first that an archive can have. A file without a date is from before.
@@ -25,8 +25,8 @@ var (
 	applicationPattern = regexp.MustCompile(`^[^/]+/ebin/([^/]+)\.app$`)
 )
 
-// PluginName is the name of the plugin that a file brings, such as "rabbitmq_x" for "plugins/rabbitmq_x-4.3.0.ez".
-// It is empty if the file is not called like one.
+// PluginName is the name of the plugin that a file brings, such as "rabbitmq_x" for
+// "plugins/rabbitmq_x-4.3.0.ez". It is empty if the file is not called like one.
 func PluginName(file string) string {
 	if found := pluginFilePattern.FindStringSubmatch(path.Base(file)); found != nil {
 		return found[1]
@@ -58,7 +58,8 @@ func CheckPlugin(file string, content []byte) error {
 	return nil
 }
 
-// ShippedPlugins are the plugins that come with RabbitMQ, with the first series that has each, or zero for all.
+// ShippedPlugins are the plugins that come with RabbitMQ, with the first series that has each, or zero for
+// all.
 var ShippedPlugins = map[string]Series{
 	"rabbitmq_amqp1_0":                        {},
 	"rabbitmq_auth_backend_cache":             {},

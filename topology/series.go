@@ -78,8 +78,8 @@ func (s Series) HasQuorumQueueAPI() bool { return s.atLeast(3, 13) }
 // HasKhepri reports whether the series can run on Khepri.
 func (s Series) HasKhepri() bool { return s.atLeast(3, 13) }
 
-// HasMnesia reports whether the series can still run on Mnesia. A cluster of 4.2 does when it was upgraded from
-// an older series.
+// HasMnesia reports whether the series can still run on Mnesia. A cluster of 4.2 does when it was upgraded
+// from an older series.
 func (s Series) HasMnesia() bool { return !s.atLeast(4, 3) }
 
 // CanMoveToKhepri reports whether the series has both stores, so that a feature flag decides between them.
@@ -89,8 +89,8 @@ func (s Series) CanMoveToKhepri() bool { return s.HasMnesia() && s.HasKhepri() }
 // refuses them.
 func (s Series) HasRAMNodes() bool { return !s.NewClustersUseKhepri() }
 
-// HasPartitionHandling reports whether cluster_partition_handling can have an effect. It belongs to Mnesia; 4.3
-// accepts the key and ignores it.
+// HasPartitionHandling reports whether cluster_partition_handling can have an effect. It belongs to Mnesia;
+// 4.3 accepts the key and ignores it.
 func (s Series) HasPartitionHandling() bool { return s.HasMnesia() }
 
 // HasRaftChaos reports whether a node can be told to kill its own Raft processes again and again (its module
@@ -128,8 +128,8 @@ func (s Series) HasAnonymousLogin() bool { return s.atLeast(4, 0) }
 // LimitsDeliveries reports whether a quorum queue that is declared without a delivery limit has one.
 func (s Series) LimitsDeliveries() bool { return s.atLeast(4, 0) }
 
-// DropsReturnedMessages reports whether a quorum queue drops a message that consumers have returned too often.
-// Since 4.3 it counts only deliveries that failed.
+// DropsReturnedMessages reports whether a quorum queue drops a message that consumers have returned too
+// often. Since 4.3 it counts only deliveries that failed.
 func (s Series) DropsReturnedMessages() bool { return !s.atLeast(4, 3) }
 
 // LosesClassicQueues reports whether the other nodes forget a classic queue without mirrors while its node is

@@ -14,8 +14,8 @@ func (c *Cluster) HasTLS() bool { return c.TLS == TLSOptional || c.TLS == TLSReq
 // HasPlainText reports whether clients can connect without.
 func (c *Cluster) HasPlainText() bool { return c.TLS != TLSRequired }
 
-// NeedsTLSBetweenHosts reports whether clients' ports of nodes take nothing but TLS from other hosts, the load
-// balancers there included.
+// NeedsTLSBetweenHosts reports whether clients' ports of nodes take nothing but TLS from other hosts, the
+// load balancers there included.
 func (c *Cluster) NeedsTLSBetweenHosts() bool { return c.HasHosts() && !c.HasPlainText() }
 
 // Distribution is how nodes talk to each other: DistributionTLS or DistributionPlain.

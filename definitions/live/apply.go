@@ -140,9 +140,9 @@ func (r *run) apply(ctx context.Context, plan definitions.Plan) (left []definiti
 
 func isRemoval(change definitions.Change) bool { return change.Verb == definitions.Remove }
 
-// grantAdministrator gives the administrator the permissions that it lacks in virtual hosts. Without them, RabbitMQ
-// refuses all changes there. It gives permissions only to the user who creates a virtual host, and that may
-// have been another administrator.
+// grantAdministrator gives the administrator the permissions that it lacks in virtual hosts. Without them,
+// RabbitMQ refuses all changes there. It gives permissions only to the user who creates a virtual host, and
+// that may have been another administrator.
 func (s *State) grantAdministrator(ctx context.Context) error {
 	administrator := s.cluster.Outputs().Username
 	all := map[string]any{"configure": ".*", "write": ".*", "read": ".*"}
@@ -428,8 +428,8 @@ func (s *State) remember(
 	return s.saveOwned(ctx, s.Owned.Remember(plan, left, hashes))
 }
 
-// saveOwned writes what is owned into the cluster, if it is not what it remembers. It does so even when ctx has
-// ended, because what was changed until then is owned.
+// saveOwned writes what is owned into the cluster, if it is not what it remembers. It does so even when ctx
+// has ended, because what was changed until then is owned.
 func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
 	if fmt.Sprint(owned) == fmt.Sprint(s.Owned) {
 		return nil

@@ -339,7 +339,8 @@ func prune(t *testing.T, c *cluster.Cluster, file string) {
 	state, _ := look(t, c, "")
 	_, there := state.Actual.Find(definitions.ID{Kind: definitions.Queue, VHost: "v0", Name: "theirs"})
 	assert.True(t, there, "what the file never named is not touched")
-	_, there = state.Actual.Find(definitions.ID{Kind: definitions.TopicPermission, VHost: "v0", Name: "u0 on e0"})
+	_, there = state.Actual.Find(
+		definitions.ID{Kind: definitions.TopicPermission, VHost: "v0", Name: "u0 on e0"})
 	assert.True(t, there, "the user's other topic permission stays")
 
 	// A virtual host with something of somebody else's is not removed with it.

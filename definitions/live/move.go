@@ -77,7 +77,8 @@ type mover struct {
 
 // finish brings the move to its end, with a look every interval.
 func (m *mover) finish(ctx context.Context, interval time.Duration) (Moved, error) {
-	err := wait.Progress(ctx, stallTimeout, interval, m.move.ID(m.move.From).String()+" to stay empty", m.proceed)
+	goal := m.move.ID(m.move.From).String() + " to stay empty"
+	err := wait.Progress(ctx, stallTimeout, interval, goal, m.proceed)
 	if m.refusal != nil {
 		err = m.refusal
 	} else if err != nil {

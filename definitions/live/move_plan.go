@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// newQueueDelay is for how long a new queue is left alone. RabbitMQ can lose the messages of a quorum queue whose
-	// nodes are killed within about a second after it was declared.
+	// newQueueDelay is for how long a new queue is left alone. RabbitMQ can lose the messages of a quorum queue
+	// whose nodes are killed within about a second after it was declared.
 	newQueueDelay = 5 * time.Second
 	// quietPeriod is for how long no message may have been in the old queue before a move ends. That is several
 	// times the interval of RabbitMQ's statistics.
@@ -249,8 +249,8 @@ func (m Move) vanishes(seen moveState) string {
 	return ""
 }
 
-// lacksCapacity says that the new queue would drop messages when it is full, or has no room for them; empty if it has
-// enough.
+// lacksCapacity says that the new queue would drop messages when it is full, or has no room for them; empty
+// if it has enough.
 func (m Move) lacksCapacity(seen moveState) string {
 	for _, bound := range []struct {
 		name       string

@@ -101,7 +101,9 @@ func limited(queue queueState, argument string, value any) queueState {
 // TestAMoveBackEndsTheFirstOne because messages would go in a circle.
 func TestAMoveBackEndsTheFirstOne(t *testing.T) {
 	move := toQuorum(t)
-	next, err := move.next(moveState{back: true, from: queueOf(topology.ClassicQueue, 5), to: queueOf(topology.QuorumQueue, 0)})
+	next, err := move.next(moveState{
+		back: true, from: queueOf(topology.ClassicQueue, 5), to: queueOf(topology.QuorumQueue, 0),
+	})
 	require.NoError(t, err)
 	assert.Equal(t, step{remove: []definitions.Item{move.reversed().shovel(topology.Series{})}}, next)
 }
@@ -129,7 +131,9 @@ func TestANewQueueIsLeftAloneForAMoment(t *testing.T) {
 // Declared again, the new queue would have no bindings.
 func TestANewQueueThatVanishedIsNotDeclaredAgain(t *testing.T) {
 	move := toQuorum(t)
-	seen := moveState{series: topology.NewestSeries, from: queueOf(topology.ClassicQueue, 5), existed: true, shovel: "new"}
+	seen := moveState{
+		series: topology.NewestSeries, from: queueOf(topology.ClassicQueue, 5), existed: true, shovel: "new",
+	}
 	next, err := move.next(seen)
 	require.NoError(t, err)
 	assert.Equal(t, step{remove: []definitions.Item{move.shovel(topology.NewestSeries)}}, next)
@@ -199,7 +203,8 @@ func TestWhatCannotBeMovedIsRefused(t *testing.T) {
 
 	mirrored := classic
 	mirrored.Policy = map[string]any{"ha-mode": "all"}
-	_, err = there.next(moveState{series: topology.OldestSeries, from: classic, to: mirrored, age: newQueueDelay})
+	_, err = there.next(
+		moveState{series: topology.OldestSeries, from: classic, to: mirrored, age: newQueueDelay})
 	require.NoError(t, err)
 }
 

@@ -11,7 +11,7 @@ import (
 // of one group may be made at the same time. Things are removed in the opposite order. item returns what a
 // change is about.
 //
-// Kinds follow each other as in definition.Kinds. A shovel would create its queues with properties of its
+// Kinds follow each other as in definitions.Kinds. A shovel would create its queues with properties of its
 // own, so it comes last. A policy for some queues comes before one of a lower priority for more, whose limits
 // would apply to them. A binding to an exchange comes after those that lead on from there: RabbitMQ passes a
 // message to an alternate exchange only if no binding matches.

@@ -253,9 +253,11 @@ type queueInspector struct {
 	connections map[string]*amqp.Connection
 }
 
-// inspect asks a queue itself how many messages wait in it and how many consumers it has: statistics are seconds
-// old. What consumers hold without having acknowledged it is not counted.
-func (l *queueInspector) inspect(ctx context.Context, id definitions.ID) (messages, consumers int, err error) {
+// inspect asks a queue itself how many messages wait in it and how many consumers it has: statistics are
+// seconds old. What consumers hold without having acknowledged it is not counted.
+func (l *queueInspector) inspect(
+	ctx context.Context, id definitions.ID,
+) (messages, consumers int, err error) {
 	connection, open := l.connections[id.VHost]
 	if !open {
 		if connection, err = l.state.connect(ctx, id.VHost); err != nil {

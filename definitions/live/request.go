@@ -175,8 +175,8 @@ func (s *State) send(ctx context.Context, requests ...request) error {
 	return nil
 }
 
-// deleteIncomplete deletes a queue without replicas that a failed declaration may have left. The next declaration
-// would take it for complete.
+// deleteIncomplete deletes a queue without replicas that a failed declaration may have left. The next
+// declaration would take it for complete.
 func (s *State) deleteIncomplete(ctx context.Context, id definitions.ID, failure error) error {
 	if code := rabbitmq.StatusCode(failure); code != 0 && code < http.StatusInternalServerError {
 		return nil // the queue was never begun, or is somebody else's

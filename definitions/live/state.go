@@ -194,9 +194,11 @@ func Passwords(outputs topology.Outputs) map[string]string {
 	return result
 }
 
-// WithRandomPasswords returns the passwords, and random ones for the new users that have none. A user that exists keeps
-// the password that it has.
-func (s *State) WithRandomPasswords(passwords map[string]string, app *definitions.Application) map[string]string {
+// WithRandomPasswords returns the passwords, and random ones for the new users that have none. A user that
+// exists keeps the password that it has.
+func (s *State) WithRandomPasswords(
+	passwords map[string]string, app *definitions.Application,
+) map[string]string {
 	all := map[string]string{}
 	maps.Copy(all, passwords)
 	for _, user := range app.UsersWithoutHash() {

@@ -38,7 +38,8 @@ type inhibit struct {
 
 // inhibitions collects what the alerts inhibit. Alerts that inhibit the same share a rule.
 func inhibitions() []inhibit {
-	sources := slices.DeleteFunc(Rules(Stack{Queues: []string{".*"}}), func(r Rule) bool { return r.Inhibits == nil })
+	every := Rules(Stack{Queues: []string{".*"}}) // those about chosen queues too
+	sources := slices.DeleteFunc(every, func(r Rule) bool { return r.Inhibits == nil })
 	slices.SortStableFunc(sources, func(a, b Rule) int { return len(a.InhibitsOn) - len(b.InhibitsOn) })
 	var all []inhibit
 	for len(sources) > 0 {

@@ -99,8 +99,8 @@ func resourceRules(s Stack) []Rule {
 			For:      lasting,
 			Severity: Warning,
 			Summary:  "The disk of node {{ $labels.node }} will reach its free-space limit within 24 hours.",
-			Description: "If the disk goes on filling up as in the last hour, it will reach its limit within 24 hours. " +
-				"Then publishers are blocked in the whole cluster.",
+			Description: "If the disk goes on filling up as in the last hour, it will reach its limit within 24 " +
+				"hours. Then publishers are blocked in the whole cluster.",
 			Fix: []string{freeDisk, s.doctor()},
 		},
 	}
@@ -148,8 +148,8 @@ func queueRules(s Stack) []Rule {
 			For:      soon,
 			Severity: Critical,
 			Summary:  "{{ $value | humanize }} messages a second are published, but none is confirmed.",
-			Description: RunbookNothingConfirmed + " If all publishers use transactions (tx.select), nothing is wrong: " +
-				"RabbitMQ counts no confirms then.",
+			Description: RunbookNothingConfirmed + " If all publishers use transactions (tx.select), " +
+				"nothing is wrong: RabbitMQ counts no confirms then.",
 			Fix: []string{s.doctor(), "warren status --queues --stack " + s.Name},
 		},
 		{
@@ -236,8 +236,8 @@ func queueRules(s Stack) []Rule {
 			Expr: deadLettered("rejected", "maxlen", "delivery_limit") + ` > 0`,
 			For:  atOnce, Severity: Warning,
 			Summary: "{{ $value | humanize }} messages were dead-lettered or dropped in the last five minutes.",
-			Description: "Messages were rejected, were delivered too often, or found their queue full. A queue without a " +
-				"dead-letter exchange has dropped them.",
+			Description: "Messages were rejected, were delivered too often, or found their queue full. A queue " +
+				"without a dead-letter exchange has dropped them.",
 			Fix: []string{"warren status --queues --stack " + s.Name},
 		},
 		{
@@ -284,8 +284,8 @@ func balancerRules(s Stack) []Rule {
 			For:      twoObservations,
 			Severity: Critical,
 			Summary:  "No load balancer answers at the virtual address.",
-			Description: "Clients that know only this address can't connect. Either no host has taken it over, or the " +
-				"load balancer there does not run.",
+			Description: "Clients that know only this address can't connect. Either no host has taken it over, or " +
+				"the load balancer there does not run.",
 			Fix: []string{s.doctor(), "docker ps -a --filter label=" +
 				topology.RoleLabel(topology.RoleVirtualAddress) + "  # on each host with a load balancer"},
 		},
@@ -296,8 +296,8 @@ func balancerRules(s Stack) []Rule {
 			For:      soon,
 			Severity: Critical,
 			Summary:  "Load balancer {{ $labels.balancer }} has no node to send clients to.",
-			Description: "No node is part of a majority, as the load balancer's checks see it. Clients are sent to nodes " +
-				"that may not confirm anything.",
+			Description: "No node is part of a majority, as the load balancer's checks see it. Clients are sent to " +
+				"nodes that may not confirm anything.",
 			Fix: []string{s.doctor(), logs},
 		},
 		{

@@ -45,9 +45,10 @@ func chosenQueueRules(s Stack) []Rule {
 			When: "messages wait in a [chosen queue](#chosen-queues), and nobody consumes them",
 			Expr: queueMetric("consumers") + ` == 0 and ` + queueMetric("messages_ready") + ` > 0 and ` +
 				queueMetric("process_reductions_total") + ` > 0`,
-			For:         lasting,
-			Severity:    Warning,
-			Summary:     "Messages wait in queue {{ $labels.queue }} of {{ $labels.vhost }}, and nobody consumes them.",
+			For:      lasting,
+			Severity: Warning,
+			Summary: "Messages wait in queue {{ $labels.queue }} of {{ $labels.vhost }}, " +
+				"and nobody consumes them.",
 			Description: RunbookNobodyConsumes,
 			Fix:         []string{"warren status --queues --stack " + s.Name},
 		},

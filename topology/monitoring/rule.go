@@ -124,7 +124,8 @@ func RuleFile(stack string, rules []Rule) string {
 			For:    duration(r.For),
 			Labels: map[string]string{LabelSeverity: string(r.Severity), LabelStack: stack},
 			Annotations: map[string]string{
-				AnnotationSummary: r.Summary, AnnotationDescription: r.Description, AnnotationFix: strings.Join(r.Fix, "\n"),
+				AnnotationSummary: r.Summary, AnnotationDescription: r.Description,
+				AnnotationFix: strings.Join(r.Fix, "\n"),
 			},
 		})
 	}

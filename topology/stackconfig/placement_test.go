@@ -45,7 +45,8 @@ func TestCritical(t *testing.T) {
 	assert.Empty(t, criticalAmong(three, []string{"h1", "h2", "h3"}))
 	two := zoned("a", "a", "b")
 	assert.Equal(t, []string{"a"}, criticalAmong(two, []string{"h1", "h2", "h3"}))
-	assert.Equal(t, []string{"a", "b"}, criticalAmong(zoned("a", "b"), []string{"h1", "h2"}), "half is no majority")
+	assert.Equal(t, []string{"a", "b"}, criticalAmong(zoned("a", "b"), []string{"h1", "h2"}),
+		"half is no majority")
 	assert.Equal(t, []string{""}, criticalAmong(zoned("", ""), []string{"h1", "h2"}))
 }
 

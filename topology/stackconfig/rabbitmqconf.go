@@ -141,9 +141,9 @@ const word = `(?:\\\.|[A-Za-z0-9_-])+`
 // includeLine reads another file in place of the line.
 var includeLine = regexp.MustCompile(`^[ \t]*include[ \t]`)
 
-// parseConf finds the settings in a text of rabbitmq.conf. It looks at the beginning of every line, whatever the
-// lines before contain, so that no setting is missed. A value must end on its line. Since 4.0 RabbitMQ lets a
-// value in quotes continue on the next one, but other series would not start.
+// parseConf finds the settings in a text of rabbitmq.conf. It looks at the beginning of every line, whatever
+// the lines before contain, so that no setting is missed. A value must end on its line. Since 4.0 RabbitMQ
+// lets a value in quotes continue on the next one, but other series would not start.
 func parseConf(text string) (settings []confSetting, problems topology.Problems) {
 	for number, line := range numbered(text) {
 		content := strings.Trim(line, " \t")

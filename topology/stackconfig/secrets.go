@@ -72,8 +72,8 @@ type route struct {
 	Routes   []route `yaml:"routes"`
 }
 
-// ValidateReceivers reports every mistake in who is told of alerts: parts that are not for an operator to write, and
-// receivers that are not there. The text is secret, and no error shows a value of it.
+// ValidateReceivers reports every mistake in who is told of alerts: parts that are not for an operator to
+// write, and receivers that are not there. The text is secret, and no error shows a value of it.
 func ValidateReceivers(text string) error {
 	var problems topology.Problems
 	add := func(wrong, remedy string) { problems.Add(ReceiversKey, wrong, remedy) }

@@ -29,7 +29,8 @@ func checkTLSRenew(c checker, text string) {
 
 func checkTLSInterNode(c checker, on bool) {
 	if on && !c.HasTLS() {
-		c.add("is true, but warren:tls is "+string(c.TLS), "set warren:tls to optional or required, or leave it out")
+		c.add("is true, but warren:tls is "+string(c.TLS),
+			"set warren:tls to optional or required, or leave it out")
 	}
 }
 

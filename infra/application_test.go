@@ -20,13 +20,13 @@ const someHash = "c2FsdAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
 func clusterOf(t *testing.T, texts ...string) (string, *topology.Cluster) {
 	t.Helper()
 	folder := t.TempDir()
-	files := stackconfig.FilesConfig{}
+	files := topology.FilesConfig{}
 	for i, text := range texts {
 		name := string(rune('a'+i)) + ".yaml"
 		require.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600))
 		files = append(files, name)
 	}
-	cluster, err := stackconfig.New("dev", stackconfig.Config{Application: files})
+	cluster, err := stackconfig.New("dev", topology.Config{Application: files})
 	require.NoError(t, err)
 	return folder, cluster
 }
@@ -37,7 +37,7 @@ func TestOwnApplicationsHaveNoMistakes(t *testing.T) {
 		{"application/tutorial.yaml", "warren/rabbitmq:3.10"},
 	} {
 		cluster, err := stackconfig.New("dev",
-			stackconfig.Config{Image: test.image, Application: stackconfig.FilesConfig{test.file}})
+			topology.Config{Image: test.image, Application: topology.FilesConfig{test.file}})
 		require.NoError(t, err)
 		app, err := readApplication("..", cluster)
 		require.NoError(t, err, "%s on %s", test.file, test.image)

@@ -37,7 +37,7 @@ func TestProgramDeclaresNothingThatCanNotBeDeployed(t *testing.T) {
 }
 
 func TestOutputs(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{})
 	require.NoError(t, err)
 	secrets := topology.Secrets{AdminPassword: "s3cret", StatsPassword: "s3cret", ErlangCookie: "s3cret"}
 	outputs, err := stackOutputs(cluster.Outputs(secrets))

@@ -13,6 +13,7 @@ import (
 	"warren/infra/component"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
+	"warren/topology"
 	"warren/topology/stackconfig"
 )
 
@@ -67,7 +68,7 @@ func TestPluginsOfFilesGetToTheNodes(t *testing.T) {
 func TestFilesThatBringNoPlugin(t *testing.T) {
 	text := filepath.Join(t.TempDir(), "text-1.ez")
 	require.NoError(t, os.WriteFile(text, []byte("text"), 0o600))
-	cluster, err := stackconfig.New("dev", stackconfig.Config{
+	cluster, err := stackconfig.New("dev", topology.Config{
 		PluginFiles: []string{"missing-1.ez", text, archived(t, "renamed-1.ez", "our_plugin", "1")},
 	})
 	require.NoError(t, err)

@@ -40,7 +40,7 @@ type Outputs struct {
 	ReconcileJob string `json:"reconcileJob"`
 	// LoadBalancer is the HAProxy in front of them, the first if there are several.
 	LoadBalancer LoadBalancerOutput `json:"loadBalancer"`
-	// LoadBalancers are all load balancers. To read them, use AllLoadBalancers.
+	// LoadBalancers are all load balancers.
 	LoadBalancers []LoadBalancerOutput `json:"loadBalancers"`
 	// VirtualAddress is the address that one of the load balancers' hosts has at any time; empty if there is
 	// none. AMQPURL, ManagementURL and StatsURL are at that address.
@@ -74,23 +74,6 @@ type Outputs struct {
 	Application []string `json:"application"`
 	// Users are the application's users whose password the stack has, by name. Secret.
 	Users map[string]UserOutput `json:"users"`
-}
-
-// LoadBalancerURLs are the endpoints of all load balancers, with credentials. Outputs of an older version of
-// Warren name one.
-func (o Outputs) LoadBalancerURLs() []string {
-	if len(o.BalancedAMQPURLs) == 0 {
-		return []string{o.AMQPURL}
-	}
-	return o.BalancedAMQPURLs
-}
-
-// AllLoadBalancers are the stack's load balancers. Outputs of an older version of Warren name one.
-func (o Outputs) AllLoadBalancers() []LoadBalancerOutput {
-	if len(o.LoadBalancers) == 0 {
-		return []LoadBalancerOutput{o.LoadBalancer}
-	}
-	return o.LoadBalancers
 }
 
 // HasTLS reports whether the URLs and ports are those with TLS.

@@ -15,7 +15,7 @@ import (
 )
 
 func TestOutputsHaveTheContractsKeys(t *testing.T) {
-	c, err := stackconfig.New("dev", stackconfig.Config{})
+	c, err := stackconfig.New("dev", topology.Config{})
 	require.NoError(t, err)
 	text, err := json.Marshal(c.Outputs(sampleSecrets))
 	require.NoError(t, err)
@@ -44,18 +44,9 @@ func TestOutputsHaveTheContractsKeys(t *testing.T) {
 	assert.Equal(t, "4.3", keys["rabbitmqSeries"])
 }
 
-// TestLoadBalancersOfOlderOutputs: a stack that an older version deployed has one too.
-func TestLoadBalancersOfOlderOutputs(t *testing.T) {
-	first, second := topology.LoadBalancerOutput{Container: "a"}, topology.LoadBalancerOutput{Container: "b"}
-	older := topology.Outputs{LoadBalancer: first}
-	assert.Equal(t, []topology.LoadBalancerOutput{first}, older.AllLoadBalancers())
-	both := topology.Outputs{LoadBalancer: first, LoadBalancers: []topology.LoadBalancerOutput{first, second}}
-	assert.Equal(t, both.LoadBalancers, both.AllLoadBalancers())
-}
-
 func TestAMQPURLsMeanWhatTheySay(t *testing.T) {
 	for _, password := range []string{"simple", `p:a@s/s?w#o%r&d ä"'\`, "%2F", "://@"} {
-		c, err := stackconfig.New("dev", stackconfig.Config{})
+		c, err := stackconfig.New("dev", topology.Config{})
 		require.NoError(t, err)
 		out := c.Outputs(topology.Secrets{AdminPassword: password})
 		require.Len(t, out.AMQPURLs, 3)
@@ -83,14 +74,14 @@ func TestURLsLeadToAnAddressThatCanBeConnectedTo(t *testing.T) {
 		"0.0.0.0": "http://127.0.0.1:15671", "::": "http://[::1]:15671", "::1": "http://[::1]:15671",
 		"192.0.2.7": "http://192.0.2.7:15671",
 	} {
-		c, err := stackconfig.New("dev", stackconfig.Config{BindAddress: bind})
+		c, err := stackconfig.New("dev", topology.Config{BindAddress: bind})
 		require.NoError(t, err)
 		assert.Equal(t, want, c.Outputs(sampleSecrets).ManagementURL)
 	}
 }
 
 func TestNamesCarryTheStack(t *testing.T) {
-	c, err := stackconfig.New("dev", stackconfig.Config{})
+	c, err := stackconfig.New("dev", topology.Config{})
 	require.NoError(t, err)
 	n := c.Nodes[0]
 	assert.Equal(t, "warren-dev", c.NetworkName())
@@ -103,7 +94,7 @@ func TestNamesCarryTheStack(t *testing.T) {
 
 // The application's endpoints are for applications. What works on the stack itself is the administrator.
 func TestEndpointsOfUsers(t *testing.T) {
-	c, err := stackconfig.New("dev", stackconfig.Config{TLS: topology.TLSRequired})
+	c, err := stackconfig.New("dev", topology.Config{TLS: topology.TLSRequired})
 	require.NoError(t, err)
 	admin := c.Outputs(topology.Secrets{AdminPassword: "admin's"})
 	admin.Users = map[string]topology.UserOutput{"app": c.UserOutput("app", "p@ss", "shop")}

@@ -14,17 +14,17 @@ func TestPluginsPublishTheirProtocols(t *testing.T) {
 	plugins := []string{"rabbitmq_shovel", "rabbitmq_stream", "rabbitmq_mqtt"}
 	for _, test := range []struct {
 		name         string
-		config       stackconfig.Config
+		config       topology.Config
 		mqtt, stream []int
 		published    int
 	}{
-		{"no plugin", stackconfig.Config{}, nil, nil, 2},
-		{"plain text", stackconfig.Config{Plugins: plugins}, []int{1883, 1884, 1885}, []int{5552, 5553, 5554}, 4},
-		{"optional", stackconfig.Config{Plugins: plugins, TLS: topology.TLSOptional}, []int{1983, 1984, 1985},
+		{"no plugin", topology.Config{}, nil, nil, 2},
+		{"plain text", topology.Config{Plugins: plugins}, []int{1883, 1884, 1885}, []int{5552, 5553, 5554}, 4},
+		{"optional", topology.Config{Plugins: plugins, TLS: topology.TLSOptional}, []int{1983, 1984, 1985},
 			[]int{5652, 5653, 5654}, 8},
-		{"required", stackconfig.Config{Plugins: plugins, TLS: topology.TLSRequired}, []int{1983, 1984, 1985},
+		{"required", topology.Config{Plugins: plugins, TLS: topology.TLSRequired}, []int{1983, 1984, 1985},
 			[]int{5652, 5653, 5654}, 4},
-		{"hosts", stackconfig.Config{Plugins: plugins, Hosts: sampleHosts("a", "b", "c")}, []int{1883, 1883, 1883},
+		{"hosts", topology.Config{Plugins: plugins, Hosts: sampleHosts("a", "b", "c")}, []int{1883, 1883, 1883},
 			[]int{5552, 5552, 5552}, 4},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -19,7 +19,7 @@ var tlsSecrets = topology.Secrets{AdminPassword: "a", StatsPassword: "b", Erlang
 
 func withTLS(t *testing.T, mode topology.TLS) *topology.Cluster {
 	t.Helper()
-	c, err := stackconfig.New("test", stackconfig.Config{TLS: mode})
+	c, err := stackconfig.New("test", topology.Config{TLS: mode})
 	require.NoError(t, err)
 	return c
 }
@@ -36,7 +36,7 @@ func TestPortsWithTLS(t *testing.T) {
 		outside(withTLS(t, topology.TLSOptional)))
 	assert.Equal(t, []int{5773, 15773, 5771, 15771, 8504}, outside(withTLS(t, topology.TLSRequired)))
 	hosts, err := stackconfig.New("test",
-		stackconfig.Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")})
+		topology.Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")})
 	require.NoError(t, err)
 	assert.Equal(t, []int{5772, 15772, 5771, 15771, 8504}, outside(hosts))
 	assert.NotContains(t, hosts.HostPorts(), topology.AMQPPort)
@@ -47,16 +47,16 @@ func TestPortsWithTLS(t *testing.T) {
 // plain text, from the same host.
 func TestMetricsAreOnlyPublishedOnHostsAndOverTLSIfThereIs(t *testing.T) {
 	for name, test := range map[string]struct {
-		config stackconfig.Config
+		config topology.Config
 		node   int
 		want   []string
 	}{
-		"one engine": {config: stackconfig.Config{TLS: topology.TLSRequired}},
-		"hosts": {stackconfig.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99"},
+		"one engine": {config: topology.Config{TLS: topology.TLSRequired}},
+		"hosts": {topology.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99"},
 			topology.PrometheusPort, []string{"192.0.2.1:8405 true"}},
-		"hosts with TLS": {stackconfig.Config{Hosts: sampleHosts("a", "b", "c"), TLS: topology.TLSOptional},
+		"hosts with TLS": {topology.Config{Hosts: sampleHosts("a", "b", "c"), TLS: topology.TLSOptional},
 			topology.PrometheusTLSPort, []string{"192.0.2.1:8406 true"}},
-		"a virtual address with TLS": {stackconfig.Config{Hosts: sampleHosts("a", "b", "c"),
+		"a virtual address with TLS": {topology.Config{Hosts: sampleHosts("a", "b", "c"),
 			TLS: topology.TLSRequired, VirtualAddress: "192.0.2.99"},
 			topology.PrometheusTLSPort, []string{"192.0.2.1:8406 true", "127.0.0.1:8405 false"}},
 	} {
@@ -94,7 +94,7 @@ func TestOutputsWithTLS(t *testing.T) {
 }
 
 func TestNamesOfCertificates(t *testing.T) {
-	c, err := stackconfig.New("test", stackconfig.Config{TLS: topology.TLSRequired, BindAddress: "192.0.2.1",
+	c, err := stackconfig.New("test", topology.Config{TLS: topology.TLSRequired, BindAddress: "192.0.2.1",
 		TLSNames: []string{"mq.example.com"}})
 	require.NoError(t, err)
 	assert.Equal(t, []string{"rabbit1", "haproxy", "localhost", "127.0.0.1", "::1", "192.0.2.1",
@@ -120,7 +120,7 @@ func TestNamesBetweenHosts(t *testing.T) {
 		"a name": {topology.TLSRequired, []string{"192.0.2.9", "mq.example.com"},
 			[]string{"192.0.2.9", "mq.example.com"}},
 	} {
-		c, err := stackconfig.New("test", stackconfig.Config{TLS: test.mode, TLSNames: test.names,
+		c, err := stackconfig.New("test", topology.Config{TLS: test.mode, TLSNames: test.names,
 			Hosts: sampleHosts("a", "b", "c")})
 		require.NoError(t, err, name)
 		assert.Equal(t, test.want, c.ServerNames(), name)

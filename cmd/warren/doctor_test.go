@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/enginetest"
-	"warren/topology/stackconfig"
+	"warren/topology"
 )
 
 // Nodes that a killed run has left on faulty disks are killed to take them off, and started again.
@@ -24,7 +24,7 @@ func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 		},
 	}}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	require.ErrorIs(t, repair(ctx, c, io.Discard), context.Canceled)
 	for _, node := range c.Nodes() {
 		assert.Contains(t, engine.Requests(), "POST /containers/"+node.Container+"/start")

@@ -95,7 +95,7 @@ func (e *endpoints) resolve(ctx context.Context, opts *options) ([]string, *topo
 	if e.direct {
 		return outputs.AMQPURLs, &outputs, nil
 	}
-	return outputs.LoadBalancerURLs(), &outputs, nil
+	return outputs.BalancedAMQPURLs, &outputs, nil
 }
 
 // tlsConfig is how clients recognise what they connect to; nil for the defaults.

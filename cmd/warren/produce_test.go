@@ -42,7 +42,7 @@ func TestEndpointFlags(t *testing.T) {
 	require.Error(t, errors.Unwrap(err))
 
 	const text = `{"username": "admin", "password": "p", "nodes": [{}],
-		"amqpUrl": "amqp://app:a@h/shop", "amqpUrls": ["amqp://app:a@h/shop"]}`
+		"balancedAmqpUrls": ["amqp://app:a@h/shop"], "amqpUrls": ["amqp://app:a@h/shop"]}`
 	require.NoError(t, os.WriteFile(outputs, []byte(text), 0o600))
 	for _, direct := range []bool{false, true} {
 		urls, _, err = (&endpoints{direct: direct}).resolve(context.Background(), opts)

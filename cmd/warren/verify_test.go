@@ -15,7 +15,6 @@ import (
 	"warren/operate/cluster"
 	"warren/test/enginetest"
 	"warren/topology"
-	"warren/topology/stackconfig"
 	"warren/verify/checker"
 	"warren/verify/fault"
 	"warren/verify/history"
@@ -135,7 +134,7 @@ func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 func TestFaultsOfDisksNeedTheirImage(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{"GET /images/": enginetest.Missing}}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	for _, alerts := range []bool{false, true} {
 		v := verifyFlags{storage: true, alerts: alerts, overlap: -1}
 		_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
@@ -151,7 +150,7 @@ func TestAnEngineThatDoesNotAnswerLeavesNoFaultOut(t *testing.T) {
 		},
 	}}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	v := verifyFlags{random: 20, seed: 7, overlap: -1}
 	_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
 	assert.ErrorIs(t, err, fault.ErrUnknown)

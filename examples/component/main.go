@@ -50,7 +50,7 @@ func shop(ctx *pulumi.Context) error {
 // choose.
 func messages(ctx *pulumi.Context) (*component.Cluster, error) {
 	// An example is there to be destroyed. Leave Protect out of a cluster that has messages to lose.
-	settings := stackconfig.Config{MemoryLimit: "512MiB", Protect: new(false)}
+	settings := topology.Config{MemoryLimit: "512MiB", Protect: new(false)}
 	if err := config.New(ctx, "").GetObject("ports", &settings.Ports); err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ func TestTwoClustersInOneProgram(t *testing.T) {
 func TestClustersKeepTheirNames(t *testing.T) {
 	deploy := func(name string) error {
 		docker := &enginetest.Fake{Volumes: 3, VolumeLabels: map[string]string{topology.LabelOwner: "this state"}}
-		cluster, err := stackconfig.New(name, stackconfig.Config{})
+		cluster, err := stackconfig.New(name, topology.Config{})
 		require.NoError(t, err)
 		return pulumi.RunErr(func(ctx *pulumi.Context) error {
 			_, err := NewCluster(ctx, "orders",
@@ -51,7 +51,7 @@ func TestClustersKeepTheirNames(t *testing.T) {
 // A program that exports nothing looks as if it had deployed nothing. Pulumi makes a container again only if
 // it has another generation.
 func TestAMissingContainerIsMadeAgainWithoutOutputs(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{})
 	require.NoError(t, err)
 	docker := serving()
 	docker.Containers = docker.Containers[:2]
@@ -79,7 +79,7 @@ func TestClusterArgsMayBeLeftOut(t *testing.T) {
 // the parent, for example. All volumes would be replaced there. What another cluster has left on the engine
 // that was looked at changes nothing.
 func TestNothingIsDeclaredOnAnEngineThatWasNotLookedAt(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{})
 	require.NoError(t, err)
 	deploy := func(docker *enginetest.Fake) error {
 		r := &pulumitest.Recorder{Outputs: map[string]any{"amqpUrl": "amqp://shop"}}
@@ -114,7 +114,7 @@ func TestAContextOfTheStackIsRefused(t *testing.T) {
 }
 
 func TestCertificatesAreRequired(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{TLS: "required", TLSInterNode: true})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{TLS: "required", TLSInterNode: true})
 	require.NoError(t, err)
 	own := OwnTLS(cluster, certificate.Own{Authority: "authority"})
 	declare := func(tls *TLSArgs) error {

@@ -13,7 +13,6 @@ import (
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"
-	"warren/topology/stackconfig"
 )
 
 // TestWhatAChangeTouches tells which containers have other inputs after a change, and so what a deployment
@@ -25,31 +24,31 @@ func TestWhatAChangeTouches(t *testing.T) {
 	)
 	for _, tc := range []struct {
 		name          string
-		before, after stackconfig.Config
+		before, after topology.Config
 		want          string
 	}{
-		{"a heartbeat", stackconfig.Config{}, stackconfig.Config{HeartbeatSeconds: 30}, nodes},
-		{"a memory limit, which RabbitMQ has to know", stackconfig.Config{},
-			stackconfig.Config{MemoryLimit: "2GiB"}, nodes},
-		{"a line of rabbitmq.conf", stackconfig.Config{},
-			stackconfig.Config{RabbitMQConf: "channel_max = 100"}, nodes},
-		{"a comment in rabbitmq.conf", stackconfig.Config{RabbitMQConf: "channel_max = 100"},
-			stackconfig.Config{RabbitMQConf: "# why\nchannel_max = 100"}, ""},
-		{"a file", stackconfig.Config{Files: map[string]string{"/etc/ca.pem": "old"}},
-			stackconfig.Config{Files: map[string]string{"/etc/ca.pem": "new"}}, nodes},
-		{"an option of the log driver", stackconfig.Config{},
-			stackconfig.Config{LogOptions: map[string]string{"max-size": "1m"}},
+		{"a heartbeat", topology.Config{}, topology.Config{HeartbeatSeconds: 30}, nodes},
+		{"a memory limit, which RabbitMQ has to know", topology.Config{},
+			topology.Config{MemoryLimit: "2GiB"}, nodes},
+		{"a line of rabbitmq.conf", topology.Config{},
+			topology.Config{RabbitMQConf: "channel_max = 100"}, nodes},
+		{"a comment in rabbitmq.conf", topology.Config{RabbitMQConf: "channel_max = 100"},
+			topology.Config{RabbitMQConf: "# why\nchannel_max = 100"}, ""},
+		{"a file", topology.Config{Files: map[string]string{"/etc/ca.pem": "old"}},
+			topology.Config{Files: map[string]string{"/etc/ca.pem": "new"}}, nodes},
+		{"an option of the log driver", topology.Config{},
+			topology.Config{LogOptions: map[string]string{"max-size": "1m"}},
 			"reconcile haproxy haproxy-config " + nodes + " " + joins},
-		{"the protection", stackconfig.Config{}, stackconfig.Config{Protect: new(false)}, ""},
-		{"nodes that are added", stackconfig.Config{}, stackconfig.Config{Nodes: stackconfig.NodesConfig{Count: 5}},
+		{"the protection", topology.Config{}, topology.Config{Protect: new(false)}, ""},
+		{"nodes that are added", topology.Config{}, topology.Config{Nodes: topology.NodesConfig{Count: 5}},
 			"reconcile haproxy-config " + joins},
-		{"a port of the load balancer", stackconfig.Config{},
-			stackconfig.Config{Ports: stackconfig.PortsConfig{Stats: 9999}}, "haproxy"},
-		{"how failures are detected", stackconfig.Config{},
-			stackconfig.Config{FailureDetection: topology.DetectRelaxed},
+		{"a port of the load balancer", topology.Config{},
+			topology.Config{Ports: topology.PortsConfig{Stats: 9999}}, "haproxy"},
+		{"how failures are detected", topology.Config{},
+			topology.Config{FailureDetection: topology.DetectRelaxed},
 			"haproxy-config " + nodes},
-		{"a node's type", stackconfig.Config{Image: "rabbitmq:3.10"},
-			stackconfig.Config{Image: "rabbitmq:3.10",
+		{"a node's type", topology.Config{Image: "rabbitmq:3.10"},
+			topology.Config{Image: "rabbitmq:3.10",
 				NodeTypes: map[string]topology.NodeType{"rabbit2": topology.RAM}},
 			"reconcile rabbit2 rabbit2-join"},
 	} {

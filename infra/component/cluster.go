@@ -139,7 +139,7 @@ func (a *ClusterArgs) withDefaults(ctx *pulumi.Context, name string) (*ClusterAr
 	}
 	if resolved.Topology == nil {
 		unique := fmt.Sprintf("%s-%s-%s", ctx.Project(), ctx.Stack(), name)
-		if resolved.Topology, err = stackconfig.New(unique, stackconfig.Config{}); err != nil {
+		if resolved.Topology, err = stackconfig.New(unique, topology.Config{}); err != nil {
 			return nil, err
 		}
 	}

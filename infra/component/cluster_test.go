@@ -24,7 +24,7 @@ import (
 )
 
 func TestResources(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{Nodes: stackconfig.NodesConfig{Count: 5}})
+	r := declare(t, &enginetest.Fake{}, topology.Config{Nodes: topology.NodesConfig{Count: 5}})
 
 	assert.ElementsMatch(t, []string{"network"}, names(r.Of(pulumitest.Network)))
 	assert.ElementsMatch(t, []string{"rabbitmq-image", "haproxy-image"}, names(r.Of(pulumitest.Image)))
@@ -40,7 +40,7 @@ func TestResources(t *testing.T) {
 }
 
 func TestComponents(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
+	r := declare(t, &enginetest.Fake{}, topology.Config{})
 
 	parents := map[string]string{}
 	for _, d := range r.Resources {
@@ -60,7 +60,7 @@ func TestComponents(t *testing.T) {
 }
 
 func TestPhysicalNamesCarryTheStack(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
+	r := declare(t, &enginetest.Fake{}, topology.Config{})
 
 	for _, typ := range []string{pulumitest.Network, pulumitest.Volume, pulumitest.Container} {
 		for _, d := range r.Of(typ) {
@@ -74,7 +74,7 @@ func TestPhysicalNamesCarryTheStack(t *testing.T) {
 }
 
 func TestNodesStartTogetherWhereNothingServes(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
+	r := declare(t, &enginetest.Fake{}, topology.Config{})
 
 	for _, d := range r.Of(pulumitest.Container) {
 		for _, other := range d.DependsOn {
@@ -85,7 +85,7 @@ func TestNodesStartTogetherWhereNothingServes(t *testing.T) {
 }
 
 func TestNodesOfAServingClusterAreChangedOneByOne(t *testing.T) {
-	r := declare(t, serving(), stackconfig.Config{})
+	r := declare(t, serving(), topology.Config{})
 
 	nodes := r.Of(pulumitest.Container)
 	assert.NotContains(t, nodes["rabbit1"].DependsOn, "rabbit3-join")
@@ -101,7 +101,7 @@ func TestNodesOfAServingClusterAreChangedOneByOne(t *testing.T) {
 
 func TestTheReconcileJobAndTheLoadBalancerComeAfterTheNodes(t *testing.T) {
 	for _, docker := range []*enginetest.Fake{{}, serving()} {
-		containers := declare(t, docker, stackconfig.Config{}).Of(pulumitest.Container)
+		containers := declare(t, docker, topology.Config{}).Of(pulumitest.Container)
 		assert.Subset(t, containers["haproxy"].DependsOn, []string{"rabbit1", "rabbit2", "rabbit3"})
 		assert.Subset(t, containers["reconcile"].DependsOn,
 			[]string{"rabbit1-join", "rabbit2-join", "rabbit3-join"})
@@ -111,14 +111,14 @@ func TestTheReconcileJobAndTheLoadBalancerComeAfterTheNodes(t *testing.T) {
 // A volume that is replaced takes the container along, and a new one makes its node count as a member.
 func TestVolumesWaitForTheirTurn(t *testing.T) {
 	volumes := declare(t, serving(),
-		stackconfig.Config{Nodes: stackconfig.NodesConfig{Count: 5}}).Of(pulumitest.Volume)
+		topology.Config{Nodes: topology.NodesConfig{Count: 5}}).Of(pulumitest.Volume)
 	assert.Contains(t, volumes["rabbit3-data"].DependsOn, "rabbit2-join")
 	assert.Contains(t, volumes["rabbit4-data"].DependsOn, "rabbit3-join")
 	assert.Contains(t, volumes["rabbit5-data"].DependsOn, "rabbit4-join")
 }
 
 func TestEverythingSaysWhoMadeIt(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
+	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	for _, typ := range []string{pulumitest.Network, pulumitest.Volume, pulumitest.Container} {
 		for name, d := range r.Of(typ) {
 			assert.Equalf(t, "0123", d.Labels()[topology.LabelOwner], "%s %s", typ, name)
@@ -152,7 +152,7 @@ func TestStoppedContainersAreReplacedByTheProgramNotByTheProvider(t *testing.T) 
 	for i := range docker.Containers {
 		docker.Containers[i].Labels[topology.LabelGeneration] = "1"
 	}
-	containers := declare(t, docker, stackconfig.Config{}).Of(pulumitest.Container)
+	containers := declare(t, docker, topology.Config{}).Of(pulumitest.Container)
 	for name, c := range containers {
 		assert.Falsef(t, c.Inputs["mustRun"].BoolValue(), name)
 	}
@@ -163,7 +163,7 @@ func TestStoppedContainersAreReplacedByTheProgramNotByTheProvider(t *testing.T) 
 // D8: a node whose container is made while there are data never founds a cluster.
 func TestNodesThatAreMadeBesideDataFoundNoCluster(t *testing.T) {
 	foundsNone := func(docker *enginetest.Fake, count int) (founders []string) {
-		config := stackconfig.Config{Nodes: stackconfig.NodesConfig{Count: count}}
+		config := topology.Config{Nodes: topology.NodesConfig{Count: count}}
 		for name, c := range declare(t, docker, config).Of(pulumitest.Container) {
 			if c.Labels()[topology.LabelRole] == topology.RoleNode && c.Labels()[topology.LabelHadData] == "false" {
 				founders = append(founders, name)
@@ -180,7 +180,7 @@ func TestNodesThatAreMadeBesideDataFoundNoCluster(t *testing.T) {
 }
 
 func TestNothingShowsASecret(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{
 		RabbitMQConf:   "auth_ldap.dn_lookup_bind.password = s3cret-line",
 		AdvancedConfig: map[string]string{"rabbitmq_auth_backend_ldap": `{other_bind, {"cn", "s3cret-term"}}`},
 	})
@@ -217,7 +217,7 @@ func TestNothingShowsASecret(t *testing.T) {
 }
 
 func TestUploads(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
+	r := declare(t, &enginetest.Fake{}, topology.Config{})
 
 	assert.Equal(t, map[string]string{
 		"/etc/rabbitmq/rabbitmq.conf":   "0444",
@@ -255,7 +255,7 @@ func TestUploads(t *testing.T) {
 }
 
 func TestPortsAreBound(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{BindAddress: "192.0.2.7"})
+	r := declare(t, &enginetest.Fake{}, topology.Config{BindAddress: "192.0.2.7"})
 
 	published := map[string][]float64{}
 	for _, d := range r.Of(pulumitest.Container) {
@@ -272,7 +272,7 @@ func TestPortsAreBound(t *testing.T) {
 
 // A job that ran again with its engine would undo what an operator has done by hand.
 func TestOnlyADeploymentRunsJobs(t *testing.T) {
-	containers := declare(t, &enginetest.Fake{}, stackconfig.Config{}).Of(pulumitest.Container)
+	containers := declare(t, &enginetest.Fake{}, topology.Config{}).Of(pulumitest.Container)
 	for _, job := range []string{"rabbit2-join", "reconcile", "haproxy-config"} {
 		assert.False(t, containers[job].Inputs.HasValue("restart"), job)
 	}
@@ -293,7 +293,7 @@ func TestAJobThatFailsFailsTheProgram(t *testing.T) {
 }
 
 func TestTheTrialIsTheNodeWithoutNetworkOrData(t *testing.T) {
-	containers := declare(t, &enginetest.Fake{}, stackconfig.Config{}).Of(pulumitest.Container)
+	containers := declare(t, &enginetest.Fake{}, topology.Config{}).Of(pulumitest.Container)
 	trial, node := containers["trial"], containers["rabbit1"]
 	assert.Contains(t, node.DependsOn, "trial")
 	assert.Equal(t, node.Permissions(), trial.Permissions())
@@ -305,26 +305,26 @@ func TestTheTrialIsTheNodeWithoutNetworkOrData(t *testing.T) {
 }
 
 func TestMemoryLimit(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{MemoryLimit: "512MiB"})
+	r := declare(t, &enginetest.Fake{}, topology.Config{MemoryLimit: "512MiB"})
 	node := r.Of(pulumitest.Container)["rabbit1"].Inputs
 	assert.Equal(t, 512.0, node["memory"].NumberValue())
 	assert.Equal(t, 512.0, node["memorySwap"].NumberValue())
 
-	unlimited := stackconfig.Config{MemoryLimit: "none", MemoryHighWatermark: 0.2}
+	unlimited := topology.Config{MemoryLimit: "none", MemoryHighWatermark: 0.2}
 	node = declare(t, &enginetest.Fake{}, unlimited).Of(pulumitest.Container)["rabbit1"].Inputs
 	assert.False(t, node.HasValue("memory"))
 	assert.False(t, node.HasValue("memorySwap"))
 }
 
 func TestNodesRestartWithTheEngine(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
+	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	for _, name := range []string{"rabbit1", "haproxy"} {
 		assert.Equal(t, "unless-stopped", r.Of(pulumitest.Container)[name].Inputs["restart"].StringValue())
 	}
 }
 
 // desiredOf is what the agent in a container of a stack is told.
-func desiredOf(t *testing.T, container string, config stackconfig.Config) (desired plan.Desired) {
+func desiredOf(t *testing.T, container string, config topology.Config) (desired plan.Desired) {
 	t.Helper()
 	r := declare(t, &enginetest.Fake{}, config)
 	for _, variable := range r.Of(pulumitest.Container)[container].Inputs["envs"].ArrayValue() {
@@ -339,7 +339,7 @@ func desiredOf(t *testing.T, container string, config stackconfig.Config) (desir
 
 // TestARAMNodeKnowsItsType and so founds no cluster, in which it would be a disc node.
 func TestARAMNodeKnowsItsType(t *testing.T) {
-	desired := desiredOf(t, "rabbit2", stackconfig.Config{
+	desired := desiredOf(t, "rabbit2", topology.Config{
 		Image: "rabbitmq:3.10", NodeTypes: map[string]topology.NodeType{"rabbit2": topology.RAM},
 	})
 	require.Len(t, desired.Nodes, 3)
@@ -349,12 +349,12 @@ func TestARAMNodeKnowsItsType(t *testing.T) {
 // TestAgentsKnowWhoHasCertificates and tell Prometheus when they end.
 func TestAgentsKnowWhoHasCertificates(t *testing.T) {
 	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2"},
-		desiredOf(t, "rabbit1", stackconfig.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).Balancers)
-	assert.Empty(t, desiredOf(t, "rabbit1", stackconfig.Config{}).Balancers, "nobody has any")
+		desiredOf(t, "rabbit1", topology.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).Balancers)
+	assert.Empty(t, desiredOf(t, "rabbit1", topology.Config{}).Balancers, "nobody has any")
 }
 
 func TestNodesSayWhichSeriesTheyRun(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
+	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	assert.Equal(t, "4.3", r.Of(pulumitest.Container)["rabbit1"].Labels()[topology.LabelSeries])
 }
 
@@ -379,7 +379,7 @@ func onHosts(cluster *topology.Cluster, docker *enginetest.Fake) engine.Group {
 }
 
 // declare declares the cluster of Warren's own program on an engine, with a configuration.
-func declare(t *testing.T, docker *enginetest.Fake, config stackconfig.Config) *pulumitest.Recorder {
+func declare(t *testing.T, docker *enginetest.Fake, config topology.Config) *pulumitest.Recorder {
 	t.Helper()
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)

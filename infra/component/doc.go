@@ -1,7 +1,7 @@
 // Package component has Warren's Pulumi components: a RabbitMQ cluster with its load balancer on a Docker
 // engine, for use in any Pulumi program.
 //
-//	spec, err := stackconfig.New("shop", stackconfig.Config{}) // the name must be unique on the engine
+//	spec, err := stackconfig.New("shop", topology.Config{}) // the name must be unique on the engine
 //	if err != nil {
 //		return err
 //	}

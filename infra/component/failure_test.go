@@ -10,11 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/enginetest"
+	"warren/topology"
 	"warren/topology/stackconfig"
 )
 
 func TestFailureNamesTheNodeAndShowsItsLog(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{})
 	require.NoError(t, err)
 	docker := &enginetest.Fake{Logs: map[string]string{
 		"warren-test-rabbit2": "bad_key is not a setting\nstopped\n",

@@ -27,7 +27,7 @@ func threeHosts() []topology.Host {
 const provider = "pulumi:providers:docker"
 
 func TestEveryHostHasAProvider(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{Hosts: threeHosts()})
+	r := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts()})
 	providers := r.Of(provider)
 	assert.Len(t, providers, 3)
 	assert.Equal(t, "unix:///run/h1.sock", providers["engine-h1"].Inputs["host"].StringValue())
@@ -55,7 +55,7 @@ func TestEveryHostHasAProvider(t *testing.T) {
 }
 
 func TestContainersAreReachedFromOtherHosts(t *testing.T) {
-	config := stackconfig.Config{Hosts: threeHosts()}
+	config := topology.Config{Hosts: threeHosts()}
 	containers := declare(t, &enginetest.Fake{}, config).Of(pulumitest.Container)
 	ports := func(name string) map[float64]string {
 		found := map[float64]string{}
@@ -93,7 +93,7 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 // restarts no node.
 func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
 	containers := declare(t, &enginetest.Fake{},
-		stackconfig.Config{Hosts: threeHosts(), TLS: topology.TLSRequired}).Of(pulumitest.Container)
+		topology.Config{Hosts: threeHosts(), TLS: topology.TLSRequired}).Of(pulumitest.Container)
 	for _, name := range []string{"rabbit2-join", "reconcile"} {
 		files := containers[name].Permissions()
 		assert.Equal(t, "0444", files[topology.UploadedReachPath], name)
@@ -118,9 +118,9 @@ func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
 // On a single engine, nothing of what the hosts have is found. The second deployment would replace all
 // volumes.
 func TestAnEngineOfNoHostIsRefused(t *testing.T) {
-	several, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: threeHosts()})
+	several, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
 	require.NoError(t, err)
-	one, err := stackconfig.New(enginetest.Stack, stackconfig.Config{})
+	one, err := stackconfig.New(enginetest.Stack, topology.Config{})
 	require.NoError(t, err)
 	for _, args := range []*ClusterArgs{
 		{Topology: several, Engine: (&enginetest.Fake{}).Group(), Agents: testAgents},
@@ -136,7 +136,7 @@ func TestAnEngineOfNoHostIsRefused(t *testing.T) {
 }
 
 func TestOneEngineHasNoHosts(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
+	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	assert.Empty(t, r.Of(provider))
 	for name, d := range r.Of(pulumitest.Container) {
 		assert.NotContains(t, d.Inputs, "hosts", name)
@@ -206,7 +206,7 @@ func TestWhatIsKeptWhileAHostIsAway(t *testing.T) {
 }
 
 func TestHostsOfLoadBalancersShareTheVirtualAddress(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{Hosts: threeHosts(), VirtualAddress: "192.0.2.99"})
+	r := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts(), VirtualAddress: "192.0.2.99"})
 	containers := r.Of(pulumitest.Container)
 	require.Contains(t, containers, "haproxy-h1-keepalived")
 	assert.NotContains(t, containers, "haproxy-h3-keepalived", "it has no load balancer")
@@ -233,7 +233,7 @@ func TestHostsOfLoadBalancersShareTheVirtualAddress(t *testing.T) {
 	assert.Equal(t, "192.0.2.1", pulumitest.Array(containers["rabbit1"].Inputs["ports"])[0].
 		ObjectValue()["ip"].StringValue(), "nodes are where they were")
 
-	without := declare(t, &enginetest.Fake{}, stackconfig.Config{Hosts: threeHosts()})
+	without := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts()})
 	for name := range without.Of(pulumitest.Container) {
 		assert.NotContains(t, name, topology.KeepalivedHost)
 	}

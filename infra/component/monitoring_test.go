@@ -11,13 +11,12 @@ import (
 	"warren/test/pulumitest"
 	"warren/topology"
 	"warren/topology/monitoring"
-	"warren/topology/stackconfig"
 )
 
-var monitored = stackconfig.Config{Monitoring: stackconfig.MonitoringConfig{Enabled: true}}
+var monitored = topology.Config{Monitoring: topology.MonitoringConfig{Enabled: true}}
 
 func TestMonitoringIsOffUnlessAskedFor(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, stackconfig.Config{})
+	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	for _, typ := range []string{pulumitest.Container, pulumitest.Volume, pulumitest.Image} {
 		for name := range r.Of(typ) {
 			assert.NotContains(t, name, "prometheus")
@@ -61,7 +60,7 @@ func TestGrafanaIsThereIfItHasAnImage(t *testing.T) {
 
 // TestNodesDoNotDependOnMonitoring so that a change of an alert replaces no node.
 func TestNodesDoNotDependOnMonitoring(t *testing.T) {
-	without, with := declare(t, serving(), stackconfig.Config{}), declare(t, serving(), monitored)
+	without, with := declare(t, serving(), topology.Config{}), declare(t, serving(), monitored)
 	for name, before := range without.Of(pulumitest.Container) {
 		after := with.Of(pulumitest.Container)[name]
 		assert.Equal(t, pulumitest.Plain(before.Inputs["uploads"]), pulumitest.Plain(after.Inputs["uploads"]), name)

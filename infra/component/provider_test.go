@@ -8,12 +8,11 @@ import (
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"
-	"warren/topology/stackconfig"
 )
 
 // everything has a container of every kind.
-func everything() stackconfig.Config {
-	config := stackconfig.Config{
+func everything() topology.Config {
+	config := topology.Config{
 		Hosts: threeHosts(), VirtualAddress: "192.0.2.99", TLS: topology.TLSOptional,
 		Monitoring: monitored.Monitoring,
 	}

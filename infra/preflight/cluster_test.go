@@ -33,7 +33,7 @@ func TestPortsBetweenHosts(t *testing.T) {
 	for _, h := range l.Hosts {
 		hosts = append(hosts, topology.Host{Name: h.Name, Engine: h.Engine, Address: h.Address.String()})
 	}
-	cluster, err := stackconfig.New("ports", stackconfig.Config{Hosts: hosts})
+	cluster, err := stackconfig.New("ports", topology.Config{Hosts: hosts})
 	require.NoError(t, err)
 	docker, err := engine.ConnectAll(cluster, func(string) string { return "" })
 	require.NoError(t, err)

@@ -47,7 +47,7 @@ func TestPortsThatHostsDoNotReach(t *testing.T) {
 
 // A new host without the image tries nothing. At the ports for streams nothing listens while there are none.
 func TestPortsOfARunningStackAtWhichNothingListens(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts()})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: hosts()})
 	require.NoError(t, err)
 	tries := func(misses string, published ...container.PortSummary) *enginetest.Fake {
 		docker := &enginetest.Fake{Run: enginetest.Prints(misses)}
@@ -74,7 +74,7 @@ func TestPortsOfARunningStackAtWhichNothingListens(t *testing.T) {
 }
 
 func TestPortsForHosts(t *testing.T) {
-	config := stackconfig.Config{Hosts: hosts()}
+	config := topology.Config{Hosts: hosts()}
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
 	portsOf := func(host string) string {

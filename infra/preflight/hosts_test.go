@@ -36,7 +36,7 @@ func TestReach(t *testing.T) {
 			[3]error{nil, nil, off}, nil, "nodes can't be added or removed while host h3 does not answer"},
 		{"a node is new and all answer", two, [3]error{}, nil, ""},
 	} {
-		cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts()})
+		cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: hosts()})
 		require.NoError(t, err)
 		var members engine.Group
 		for i, h := range cluster.Hosts {
@@ -55,7 +55,7 @@ func TestReach(t *testing.T) {
 
 // Whoever prepares machines for a first deployment is told all at once.
 func TestAFirstDeploymentNamesTheProblemsOfTheOtherHostsToo(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts(), MemoryLimit: "4TiB"})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: hosts(), MemoryLimit: "4TiB"})
 	require.NoError(t, err)
 	var members engine.Group
 	for i, h := range cluster.Hosts {
@@ -113,7 +113,7 @@ func TestHostsThatAreGone(t *testing.T) {
 			fails: "Give the new host another name",
 		},
 	} {
-		cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: now})
+		cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: now})
 		require.NoError(t, err)
 		identify := func(_ context.Context, h topology.Host) (string, error) {
 			if id, answers := c.ids[h.Engine]; answers {

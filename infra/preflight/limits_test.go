@@ -59,10 +59,10 @@ func TestConnectionsForWhichTheEngineGrantsTooFewFilesAreRefused(t *testing.T) {
 	docker := newLimited(t, true)
 	docker.granted = 20_000
 	ports := livestack.FreePorts(t)
-	assert.NoError(t, check(t, docker.Fake, stackconfig.Config{Ports: ports}))
+	assert.NoError(t, check(t, docker.Fake, topology.Config{Ports: ports}))
 	assert.Empty(t, docker.created, "the default takes no trial")
 
-	many := func(n int) stackconfig.Config { return stackconfig.Config{ConnectionMax: n, Ports: ports} }
+	many := func(n int) topology.Config { return topology.Config{ConnectionMax: n, Ports: ports} }
 	err := check(t, docker.Fake, many(5905))
 	assert.ErrorContains(t, err, "warren:connectionMax is 5905. A node then needs 20002 open files, "+
 		"and the Docker engine allows 20000: write at most 5904")
@@ -78,12 +78,12 @@ func TestConnectionsForWhichTheEngineGrantsTooFewFilesAreRefused(t *testing.T) {
 func TestTheDiskOfAnEngineElsewhereIsLookedAt(t *testing.T) {
 	docker := newLimited(t, false)
 	docker.disk = "1000 4096\n"
-	assert.ErrorContains(t, check(t, docker.Fake, stackconfig.Config{}), "0.0 GiB of free disk space")
+	assert.ErrorContains(t, check(t, docker.Fake, topology.Config{}), "0.0 GiB of free disk space")
 	docker.disk = "1000000000 4096\n"
-	assert.NoError(t, check(t, docker.Fake, stackconfig.Config{}))
+	assert.NoError(t, check(t, docker.Fake, topology.Config{}))
 	assert.Len(t, docker.Removed, 2, "nothing is left of a trial")
 	docker.disk = "stat: not found\n"
-	assert.NoError(t, check(t, docker.Fake, stackconfig.Config{}), "what can't be tried out is not refused")
+	assert.NoError(t, check(t, docker.Fake, topology.Config{}), "what can't be tried out is not refused")
 }
 
 func TestNamesThatOthersHaveAreRefused(t *testing.T) {
@@ -96,8 +96,8 @@ func TestNamesThatOthersHaveAreRefused(t *testing.T) {
 			Labels: map[string]string{topology.LabelStack: enginetest.Stack}},
 		{Names: []string{"/other"}},
 	}}
-	err := check(t, docker, stackconfig.Config{Nodes: stackconfig.NodesConfig{
-		List: []stackconfig.NodeConfig{{Name: "x-rabbit1"}, {Name: "x-rabbit2"}, {Name: "x-rabbit3"}},
+	err := check(t, docker, topology.Config{Nodes: topology.NodesConfig{
+		List: []topology.Node{{Name: "x-rabbit1"}, {Name: "x-rabbit2"}, {Name: "x-rabbit3"}},
 	}})
 	var problems *Error
 	assert.ErrorAs(t, err, &problems)
@@ -115,7 +115,7 @@ func TestNamesThatOthersHaveAreRefused(t *testing.T) {
 // Each host has names of its own: those of its load balancer and of what gives it the virtual address.
 func TestNamesThatOthersHaveOnAHostAreRefused(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack,
-		stackconfig.Config{Hosts: hosts(), VirtualAddress: "192.0.2.99"})
+		topology.Config{Hosts: hosts(), VirtualAddress: "192.0.2.99"})
 	require.NoError(t, err)
 	docker := &enginetest.Fake{Containers: []container.Summary{
 		{Names: []string{"/warren-test-haproxy-h2"}},

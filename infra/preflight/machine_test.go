@@ -27,7 +27,7 @@ func hosts() []topology.Host {
 // checkHosts runs the preflight for a stack on three hosts.
 func checkHosts(t *testing.T, fakes ...*enginetest.Fake) error {
 	t.Helper()
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: hosts()})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: hosts()})
 	require.NoError(t, err)
 	var members engine.Group
 	for i, h := range cluster.Hosts {
@@ -76,7 +76,7 @@ func TestPreflightLooksAtEveryHost(t *testing.T) {
 // With a virtual address, load balancers publish on all addresses of their hosts, and nodes do not.
 func TestPortsWithAVirtualAddress(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack,
-		stackconfig.Config{Hosts: hosts(), VirtualAddress: "192.0.2.99"})
+		topology.Config{Hosts: hosts(), VirtualAddress: "192.0.2.99"})
 	require.NoError(t, err)
 	docker := &enginetest.Fake{Containers: []container.Summary{{
 		Names: []string{"/other"}, Ports: []container.PortSummary{
@@ -110,14 +110,14 @@ func TestClocks(t *testing.T) {
 
 // A certificate is valid from an hour before it is issued. An engine that lives earlier refuses it.
 func TestClocksAllowCertificates(t *testing.T) {
-	cluster, err := stackconfig.New("test", stackconfig.Config{TLS: "required"})
+	cluster, err := stackconfig.New("test", topology.Config{TLS: "required"})
 	require.NoError(t, err)
 	behind := func(d time.Duration) []machine {
 		return []machine{{Client: &engine.Client{}, clock: span{-d, -d}}}
 	}
 	assert.Empty(t, certificateProblems(behind(time.Minute), cluster))
 	assert.Len(t, certificateProblems(behind(2*time.Hour), cluster), 1)
-	cluster, err = stackconfig.New("test", stackconfig.Config{})
+	cluster, err = stackconfig.New("test", topology.Config{})
 	require.NoError(t, err)
 	assert.Empty(t, certificateProblems(behind(2*time.Hour), cluster), "without TLS")
 }

@@ -17,7 +17,7 @@ import (
 
 func onThreeHosts(t *testing.T) *topology.Cluster {
 	t.Helper()
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Hosts: []topology.Host{
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: []topology.Host{
 		{Name: "h1", Engine: "ssh://a", Address: "192.0.2.1"},
 		{Name: "h2", Engine: "ssh://b", Address: "192.0.2.2"},
 		{Name: "h3", Engine: "ssh://c", Address: "192.0.2.3"},

@@ -31,7 +31,7 @@ func look(t *testing.T, docker engine.Group, cluster *topology.Cluster) (*LiveSt
 }
 
 // check runs the preflight for a stack with a configuration.
-func check(t *testing.T, docker *enginetest.Fake, config stackconfig.Config) error {
+func check(t *testing.T, docker *enginetest.Fake, config topology.Config) error {
 	t.Helper()
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
@@ -43,11 +43,11 @@ func check(t *testing.T, docker *enginetest.Fake, config stackconfig.Config) err
 }
 
 func TestPreflightPasses(t *testing.T) {
-	assert.NoError(t, check(t, &enginetest.Fake{}, stackconfig.Config{}))
+	assert.NoError(t, check(t, &enginetest.Fake{}, topology.Config{}))
 }
 
 func TestPreflightNoEngine(t *testing.T) {
-	err := check(t, &enginetest.Fake{Down: errors.New("no route")}, stackconfig.Config{})
+	err := check(t, &enginetest.Fake{Down: errors.New("no route")}, topology.Config{})
 	assert.ErrorContains(t, err, "no Docker engine answers at tcp://elsewhere:2375 (")
 	assert.ErrorContains(t, err, "no route): start one, or set DOCKER_HOST")
 }
@@ -60,7 +60,7 @@ func TestPreflightTellsEverythingAtOnce(t *testing.T) {
 			Names: []string{"/other"},
 			Ports: []container.PortSummary{{IP: netip.IPv4Unspecified(), PublicPort: 5673}},
 		}},
-	}, stackconfig.Config{Image: "rabbitmq:4.3", MemoryLimit: "1GiB"})
+	}, topology.Config{Image: "rabbitmq:4.3", MemoryLimit: "1GiB"})
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
 	require.Len(t, problems.Problems, 4)
@@ -74,12 +74,12 @@ func TestPreflightTellsEverythingAtOnce(t *testing.T) {
 func TestPreflightLeavesImagesThatNeedCredentialsToTheProvider(t *testing.T) {
 	for _, registry := range []error{nil, errdefs.ErrUnauthenticated, errdefs.ErrPermissionDenied} {
 		docker := &enginetest.Fake{Missing: map[string]error{"example.com/rabbitmq:4.3": registry}}
-		assert.NoError(t, check(t, docker, stackconfig.Config{Image: "example.com/rabbitmq:4.3"}))
+		assert.NoError(t, check(t, docker, topology.Config{Image: "example.com/rabbitmq:4.3"}))
 	}
 }
 
 func TestPreflightDisk(t *testing.T) {
-	config := stackconfig.Config{DiskFreeLimit: "4000TB", Ports: livestack.FreePorts(t)}
+	config := topology.Config{DiskFreeLimit: "4000TB", Ports: livestack.FreePorts(t)}
 	err := check(t, &enginetest.Fake{Local: true, Root: t.TempDir()}, config)
 	assert.ErrorContains(t, err, "warren:diskFreeLimit (3725290.3 GiB)")
 
@@ -94,7 +94,7 @@ func TestPreflightPorts(t *testing.T) {
 	port := taken.Addr().(*net.TCPAddr).Port
 	ports := livestack.FreePorts(t)
 	ports.Stats = port
-	config := stackconfig.Config{Ports: ports}
+	config := topology.Config{Ports: ports}
 	publishing := func(stack string) []container.Summary {
 		return []container.Summary{{
 			Names:  []string{"/c"},
@@ -148,7 +148,7 @@ func TestPreflightRefusesWhatThePlannerRefuses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 			nodes[1].Labels[tc.label] = tc.value
-			err := check(t, &enginetest.Fake{Volumes: 3, Containers: nodes}, stackconfig.Config{})
+			err := check(t, &enginetest.Fake{Volumes: 3, Containers: nodes}, topology.Config{})
 			assert.ErrorContains(t, err, tc.says)
 			assert.ErrorContains(t, err, "rabbit2")
 		})

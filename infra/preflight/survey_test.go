@@ -18,7 +18,7 @@ import (
 
 func three(t *testing.T) *topology.Cluster {
 	t.Helper()
-	cluster, err := stackconfig.New(enginetest.Stack, stackconfig.Config{})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{})
 	require.NoError(t, err)
 	return cluster
 }
@@ -129,7 +129,7 @@ func TestTheClustersOwnWordCounts(t *testing.T) {
 // TestNewNodesAreNotAskedFor: a node that is still to be made is missing in every view, so that more of them
 // show nothing else. Each is a process, and asks all nodes.
 func TestNewNodesAreNotAskedFor(t *testing.T) {
-	five, err := stackconfig.New(enginetest.Stack, stackconfig.Config{Nodes: stackconfig.NodesConfig{Count: 5}})
+	five, err := stackconfig.New(enginetest.Stack, topology.Config{Nodes: topology.NodesConfig{Count: 5}})
 	require.NoError(t, err)
 	view := plan.State{Nodes: []plan.Node{
 		{Name: "rabbit@rabbit1", State: plan.Serving}, {Name: "rabbit@rabbit2", State: plan.Serving},

@@ -30,7 +30,7 @@ import (
 func TestTheEngineIsAskedForOpenFiles(t *testing.T) {
 	docker, err := Connect(topology.Host{})
 	require.NoError(t, err)
-	cluster, err := stackconfig.New("dev", stackconfig.Config{})
+	cluster, err := stackconfig.New("dev", topology.Config{})
 	require.NoError(t, err)
 	before, err := docker.Containers(t.Context(), nil)
 	require.NoError(t, err)

@@ -43,7 +43,7 @@ func TestAddressesThatAreNone(t *testing.T) {
 }
 
 func TestConnectAll(t *testing.T) {
-	cluster, err := stackconfig.New("dev", stackconfig.Config{Hosts: []topology.Host{
+	cluster, err := stackconfig.New("dev", topology.Config{Hosts: []topology.Host{
 		{Name: "h1", Engine: "unix:///run/h1.sock", Address: "192.0.2.1"},
 		{Name: "h2", Engine: "ssh://root@192.0.2.2", Address: "192.0.2.2"},
 		{Name: "h3", Engine: "tcp://192.0.2.3:2375", Address: "192.0.2.3"},
@@ -74,9 +74,9 @@ type settings map[string]string
 func (s settings) get(name string) string { return s[name] }
 
 func TestAContextIsRefused(t *testing.T) {
-	one, err := stackconfig.New("dev", stackconfig.Config{})
+	one, err := stackconfig.New("dev", topology.Config{})
 	require.NoError(t, err)
-	several, err := stackconfig.New("dev", stackconfig.Config{Hosts: []topology.Host{
+	several, err := stackconfig.New("dev", topology.Config{Hosts: []topology.Host{
 		{Name: "h1", Engine: "tcp://192.0.2.1:2375", Address: "192.0.2.1"},
 		{Name: "h2", Engine: "tcp://192.0.2.2:2375", Address: "192.0.2.2"},
 		{Name: "h3", Engine: "tcp://192.0.2.3:2375", Address: "192.0.2.3"},

@@ -36,7 +36,7 @@ type abroad struct {
 }
 
 func newAbroad(
-	t *testing.T, config stackconfig.Config, authority *certificate.Authority, names ...string,
+	t *testing.T, config topology.Config, authority *certificate.Authority, names ...string,
 ) *abroad {
 	t.Helper()
 	config.TLS = topology.TLSOptional
@@ -90,7 +90,7 @@ func authority(t *testing.T) *certificate.Authority {
 }
 
 func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
-	a := newAbroad(t, stackconfig.Config{}, authority(t), "127.0.0.1")
+	a := newAbroad(t, topology.Config{}, authority(t), "127.0.0.1")
 	_, err := a.Users(t.Context(), far)
 	require.NoError(t, err)
 	assert.Equal(t, []string{"GET /api/users"}, a.server.requests)
@@ -115,13 +115,13 @@ func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
 // Nothing is said to who may be somebody else, in TLS or in plain text.
 func TestNodesOnOtherHostsMustProveWhoTheyAre(t *testing.T) {
 	for name, test := range map[string]struct {
-		config stackconfig.Config
+		config topology.Config
 		names  []string
 		change func(*abroad)
 		says   string
 	}{
 		"another address": {names: []string{"192.0.2.77"}, says: "not 127.0.0.1"},
-		"another name": {config: stackconfig.Config{TLSNames: []string{"mq.example.com"}},
+		"another name": {config: topology.Config{TLSNames: []string{"mq.example.com"}},
 			names: []string{"127.0.0.1", "other.example.com"}, says: "not mq.example.com"},
 		"another authority": {names: []string{"127.0.0.1"},
 			change: func(a *abroad) { a.write(t, "ca.pem", authority(t).Certificate) }, says: "unknown authority"},
@@ -146,7 +146,7 @@ func TestNodesOnOtherHostsMustProveWhoTheyAre(t *testing.T) {
 // An agent outlives the authority that it knew first.
 func TestAnotherAuthorityCountsAtOnce(t *testing.T) {
 	own := authority(t)
-	a := newAbroad(t, stackconfig.Config{TLSNames: []string{"mq.example.com"}}, own, "mq.example.com")
+	a := newAbroad(t, topology.Config{TLSNames: []string{"mq.example.com"}}, own, "mq.example.com")
 	a.write(t, "ca.pem", authority(t).Certificate)
 	_, err := a.Users(t.Context(), far)
 	require.ErrorContains(t, err, "unknown authority")

@@ -28,7 +28,7 @@ func places(outputs topology.Outputs) map[string]string {
 	for _, n := range outputs.Nodes {
 		add(n.Host, n.Container, n.JoinJob)
 	}
-	for _, b := range outputs.AllLoadBalancers() {
+	for _, b := range outputs.LoadBalancers {
 		add(b.Host, b.Container, b.Config, b.Keepalived)
 	}
 	if m := outputs.Monitoring; m != nil {
@@ -66,7 +66,7 @@ func (c *Cluster) DockerOf(containerName string) *engine.Client {
 func (c *Cluster) DockerOn(host string) *engine.Client { return c.engines.On(host) }
 
 // LoadBalancers are the stack's load balancers.
-func (c *Cluster) LoadBalancers() []topology.LoadBalancerOutput { return c.outputs.AllLoadBalancers() }
+func (c *Cluster) LoadBalancers() []topology.LoadBalancerOutput { return c.outputs.LoadBalancers }
 
 // address is where a port that is published on a host is reached.
 func (c *Cluster) address(host string, port int) string {

@@ -11,13 +11,13 @@ import (
 )
 
 func TestPlacesOfTheMonitoring(t *testing.T) {
-	described, err := stackconfig.New("test", stackconfig.Config{
+	described, err := stackconfig.New("test", topology.Config{
 		Hosts: []topology.Host{
 			{Name: "h1", Engine: "ssh://a", Address: "192.0.2.1"},
 			{Name: "h2", Engine: "ssh://b", Address: "192.0.2.2"},
 			{Name: "h3", Engine: "ssh://c", Address: "192.0.2.3"},
 		},
-		Monitoring: stackconfig.MonitoringConfig{Enabled: true},
+		Monitoring: topology.MonitoringConfig{Enabled: true},
 	})
 	require.NoError(t, err)
 	on := places(described.Outputs(topology.Secrets{}))

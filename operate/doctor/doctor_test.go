@@ -304,7 +304,7 @@ func TestAHelpersRoleSaysWhatIsMissingWithoutIt(t *testing.T) {
 
 // TestHostsThatAreOff: their engines can't be asked for the logs of nodes that do not answer.
 func TestHostsThatAreOff(t *testing.T) {
-	described, err := stackconfig.New("test", stackconfig.Config{Hosts: []topology.Host{
+	described, err := stackconfig.New("test", topology.Config{Hosts: []topology.Host{
 		{Name: "h1", Engine: "unix:///nosuch1", Address: "192.0.2.1"},
 		{Name: "h2", Engine: "unix:///nosuch2", Address: "192.0.2.2"},
 		{Name: "h3", Engine: "unix:///nosuch3", Address: "192.0.2.3"},

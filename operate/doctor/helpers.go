@@ -35,7 +35,7 @@ func helpersOf(outputs topology.Outputs) []HelperStatus {
 			helpers = append(helpers, HelperStatus{Container: container, Role: role})
 		}
 	}
-	for _, balancer := range outputs.AllLoadBalancers() {
+	for _, balancer := range outputs.LoadBalancers {
 		add(balancer.Keepalived, topology.RoleVirtualAddress)
 	}
 	if monitoring := outputs.Monitoring; monitoring != nil {

@@ -338,8 +338,8 @@ func TestHealthWithoutHelpers(t *testing.T) {
 }
 
 func TestHelpersAreThoseThatTheOutputsName(t *testing.T) {
-	outputsOf := func(monitoring stackconfig.MonitoringConfig) topology.Outputs {
-		c, err := stackconfig.New("test", stackconfig.Config{Monitoring: monitoring})
+	outputsOf := func(monitoring topology.MonitoringConfig) topology.Outputs {
+		c, err := stackconfig.New("test", topology.Config{Monitoring: monitoring})
 		require.NoError(t, err)
 		return c.Outputs(topology.Secrets{})
 	}
@@ -351,12 +351,12 @@ func TestHelpersAreThoseThatTheOutputsName(t *testing.T) {
 		}
 		return names
 	}
-	outputs := outputsOf(stackconfig.MonitoringConfig{})
+	outputs := outputsOf(topology.MonitoringConfig{})
 	assert.Empty(t, names(outputs), "jobs are not meant to run")
-	watched := outputsOf(stackconfig.MonitoringConfig{Enabled: true, GrafanaImage: "grafana/grafana:12.2.0"})
+	watched := outputsOf(topology.MonitoringConfig{Enabled: true, GrafanaImage: "grafana/grafana:12.2.0"})
 	assert.Equal(t, []string{"warren-test-prometheus", "warren-test-alertmanager", "warren-test-grafana"},
 		names(watched))
-	elsewhere := outputsOf(stackconfig.MonitoringConfig{
+	elsewhere := outputsOf(topology.MonitoringConfig{
 		Enabled: true, Remote: "http://prometheus.example.com:9090",
 	})
 	assert.Empty(t, names(elsewhere), "nothing of it is the stack's")

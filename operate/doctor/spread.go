@@ -127,7 +127,7 @@ func countConnections(
 func dial(ctx context.Context, c *cluster.Cluster, name string) (*amqp.Connection, error) {
 	properties := amqp.NewConnectionProperties()
 	properties.SetClientConnectionName(name)
-	connection, err := c.DialAMQP(ctx, c.Outputs().LoadBalancerURLs()[0], properties)
+	connection, err := c.DialAMQP(ctx, c.Outputs().BalancedAMQPURLs[0], properties)
 	if err != nil {
 		return nil, fmt.Errorf("open an AMQP connection: %w", err)
 	}

@@ -46,7 +46,7 @@ func Containers(outputs topology.Outputs, node string) ([]string, error) {
 		return names, nil
 	}
 	add(outputs.ReconcileJob)
-	for _, balancer := range outputs.AllLoadBalancers() {
+	for _, balancer := range outputs.LoadBalancers {
 		add(balancer.Container)
 		add(balancer.Config)
 		add(balancer.Keepalived)

@@ -111,20 +111,14 @@ func TestHostsThatAreOff(t *testing.T) {
 }
 
 func TestContainersOfAStack(t *testing.T) {
-	cluster3, err := stackconfig.New("test", stackconfig.Config{
-		Monitoring: stackconfig.MonitoringConfig{Enabled: true},
+	cluster3, err := stackconfig.New("test", topology.Config{
+		Monitoring: topology.MonitoringConfig{Enabled: true},
 	})
 	require.NoError(t, err)
 	outputs := cluster3.Outputs(topology.Secrets{})
 	all, err := Containers(outputs, "")
 	require.NoError(t, err)
 	assert.Len(t, all, 3+3+1+2+2)
-
-	older := outputs
-	older.LoadBalancers = nil
-	same, err := Containers(older, "")
-	require.NoError(t, err)
-	assert.Equal(t, all, same, "the load balancer has another place in outputs of older versions")
 
 	one, err := Containers(outputs, "rabbit2")
 	require.NoError(t, err)

@@ -37,7 +37,7 @@ func Nodes(health ...string) []container.Summary {
 }
 
 // Open opens a stack. One without hosts is on the engine that was started last.
-func Open(t *testing.T, config stackconfig.Config) *cluster.Cluster {
+func Open(t *testing.T, config topology.Config) *cluster.Cluster {
 	t.Helper()
 	described, err := stackconfig.New(Stack, config)
 	require.NoError(t, err)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"warren/topology/stackconfig"
+	"warren/topology"
 )
 
 // reserved has a UDP socket for each port that freeRange has returned, until the process ends. That keeps the
@@ -69,15 +69,15 @@ func reserve(ctx context.Context, first, n int) bool {
 }
 
 // FreePorts returns ports for a stack of up to five nodes on which nothing listens.
-func FreePorts(t *testing.T) stackconfig.PortsConfig {
+func FreePorts(t *testing.T) topology.PortsConfig {
 	t.Helper()
 	ports, err := freePorts(t.Context())
 	require.NoError(t, err)
 	return ports
 }
 
-func freePorts(ctx context.Context) (stackconfig.PortsConfig, error) {
-	var ports stackconfig.PortsConfig
+func freePorts(ctx context.Context) (topology.PortsConfig, error) {
+	var ports topology.PortsConfig
 	for _, part := range []struct {
 		first *int
 		n     int
@@ -96,7 +96,7 @@ func freePorts(ctx context.Context) (stackconfig.PortsConfig, error) {
 	} {
 		var err error
 		if *part.first, err = freeRange(ctx, part.n); err != nil {
-			return stackconfig.PortsConfig{}, err
+			return topology.PortsConfig{}, err
 		}
 	}
 	return ports, nil

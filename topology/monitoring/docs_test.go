@@ -55,7 +55,7 @@ func TestDocumentationOpensThePortsThatPrometheusReads(t *testing.T) {
 		}
 	}
 	for _, tls := range []topology.TLS{topology.TLSOff, topology.TLSOptional} {
-		cluster, err := stackconfig.New("test", stackconfig.Config{Hosts: threeHosts, TLS: tls})
+		cluster, err := stackconfig.New("test", topology.Config{Hosts: threeHosts, TLS: tls})
 		require.NoError(t, err)
 		s := FromAnywhere(cluster.Outputs(topology.Secrets{}))
 		for _, target := range slices.Concat(s.Nodes, s.Balancers, s.Agents) {

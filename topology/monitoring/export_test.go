@@ -29,7 +29,7 @@ func TestAnotherPrometheusTakesTheFiles(t *testing.T) {
 }
 
 func TestAPrometheusElsewhereReadsHostsAtTheirAddresses(t *testing.T) {
-	cluster, err := stackconfig.New("test", stackconfig.Config{Hosts: threeHosts})
+	cluster, err := stackconfig.New("test", topology.Config{Hosts: threeHosts})
 	require.NoError(t, err)
 	text := ScrapeFile(FromAnywhere(cluster.Outputs(topology.Secrets{})), "ca.pem")
 	assert.Equal(t, 3, strings.Count(text, ":15692"))
@@ -55,7 +55,7 @@ func TestStacksOnOneEngineAreReadEach(t *testing.T) {
 // TestAnotherPrometheusKeepsStacksApart because it may watch several, and has jobs of its own.
 func TestAnotherPrometheusKeepsStacksApart(t *testing.T) {
 	config := monitored
-	config.Monitoring = stackconfig.MonitoringConfig{
+	config.Monitoring = topology.MonitoringConfig{
 		Enabled: true, Remote: "http://prometheus.example.com:9090", Queues: []string{"orders"},
 	}
 	cluster, err := stackconfig.New("test", config)

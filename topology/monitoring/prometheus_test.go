@@ -21,7 +21,7 @@ var testSecrets = topology.Secrets{AdminPassword: "admin's", StatsPassword: "sta
 	ErlangCookie: "COOKIE"}
 
 func TestPromtoolAcceptsTheConfiguration(t *testing.T) {
-	for name, config := range map[string]stackconfig.Config{
+	for name, config := range map[string]topology.Config{
 		"plain text": monitored, "TLS": {TLS: topology.TLSRequired, Monitoring: monitored.Monitoring},
 	} {
 		t.Run(name, func(t *testing.T) { acceptsConfiguration(t, stackOf(t, config)) })
@@ -82,19 +82,19 @@ func TestFilesHaveNoPassword(t *testing.T) {
 
 func TestEveryNodeAndLoadBalancerIsRead(t *testing.T) {
 	for name, tc := range map[string]struct {
-		config stackconfig.Config
+		config topology.Config
 		want   []string
 	}{
-		"one engine": {stackconfig.Config{}, []string{
+		"one engine": {topology.Config{}, []string{
 			"rabbit1:15692", "rabbit2:15692", "rabbit3:15692", "haproxy:8405",
 			"rabbit1:15700", "rabbit2:15700", "rabbit3:15700",
 		}},
-		"hosts": {stackconfig.Config{Hosts: threeHosts},
+		"hosts": {topology.Config{Hosts: threeHosts},
 			[]string{
 				"rabbit1:15692", "192.0.2.2:15692", "192.0.2.3:15692", "haproxy:8405", "192.0.2.2:8405",
 				"rabbit1:15700", "192.0.2.2:15700", "192.0.2.3:15700",
 			}},
-		"hosts with TLS": {stackconfig.Config{Hosts: threeHosts, TLS: topology.TLSOptional},
+		"hosts with TLS": {topology.Config{Hosts: threeHosts, TLS: topology.TLSOptional},
 			[]string{
 				"rabbit1:15691", "192.0.2.2:15691", "192.0.2.3:15691", "haproxy:8406", "192.0.2.2:8406",
 				"rabbit1:15700", "192.0.2.2:15700", "192.0.2.3:15700",

@@ -23,7 +23,7 @@ func testStack(t *testing.T) Stack {
 	return stackOf(t, monitored)
 }
 
-var monitored = stackconfig.Config{Monitoring: stackconfig.MonitoringConfig{
+var monitored = topology.Config{Monitoring: topology.MonitoringConfig{
 	Enabled: true, Queues: []string{"orders", "invoices.*"}, Targets: []string{"orders.example.com:9100"},
 }}
 
@@ -35,7 +35,7 @@ var threeHosts = []topology.Host{
 }
 
 // stackOf is the stack of a configuration.
-func stackOf(t *testing.T, config stackconfig.Config) Stack {
+func stackOf(t *testing.T, config topology.Config) Stack {
 	t.Helper()
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)

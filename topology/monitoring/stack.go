@@ -106,7 +106,7 @@ func seenFrom(outputs topology.Outputs, here, domain string) Stack {
 			Address: at(n.Host, n.Name, topology.AgentPort), Name: n.Name, Container: n.Container,
 		})
 	}
-	for _, b := range outputs.AllLoadBalancers() {
+	for _, b := range outputs.LoadBalancers {
 		s.Balancers = append(s.Balancers, Target{
 			Address: at(b.Host, topology.LoadBalancerHost, balancerPort),
 			Name:    strings.TrimPrefix(b.Container, outputs.Network+"-"), Container: b.Container,

@@ -100,7 +100,7 @@ func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 
 func TestNodesRefuseABrokenFile(t *testing.T) {
 	docker := newDocker(t)
-	cluster, err := stackconfig.New("test", stackconfig.Config{RabbitMQConf: "no_such_key = 1"})
+	cluster, err := stackconfig.New("test", topology.Config{RabbitMQConf: "no_such_key = 1"})
 	require.NoError(t, err)
 	files := readAll(t, filepath.Join("testdata", "series-4.3"))
 	files["rabbitmq.conf"] = []byte(render.RabbitMQConf(cluster, cluster.Nodes[0]))
@@ -115,7 +115,7 @@ func TestNodesReadTheLimitsAsTheyWereMeant(t *testing.T) {
 	for series, image := range imageOfSeries {
 		t.Run(series.String(), func(t *testing.T) {
 			t.Parallel()
-			config := stackconfig.Config{Image: image, MemoryHighWatermark: 1, DiskFreeLimit: "1.5GB"}
+			config := topology.Config{Image: image, MemoryHighWatermark: 1, DiskFreeLimit: "1.5GB"}
 			cluster, err := stackconfig.New("test", config)
 			require.NoError(t, err)
 			node, err := docker.bootNode(t, image, cluster, filesOf(t, cluster))
@@ -137,7 +137,7 @@ func TestNodesMisreadTheLimitsAsTheyAreWritten(t *testing.T) {
 	for series, image := range imageOfSeries {
 		t.Run(series.String(), func(t *testing.T) {
 			t.Parallel()
-			cluster, err := stackconfig.New("test", stackconfig.Config{Image: image, MemoryHighWatermark: 1})
+			cluster, err := stackconfig.New("test", topology.Config{Image: image, MemoryHighWatermark: 1})
 			require.NoError(t, err)
 			for _, written := range []string{"1", "1e-05"} {
 				files := filesOf(t, cluster)

@@ -43,7 +43,7 @@ func read(t *testing.T, text string, err error) (d render.DefinitionsFile) {
 }
 
 func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
-	c, err := stackconfig.New("dev", stackconfig.Config{Username: "operator"})
+	c, err := stackconfig.New("dev", topology.Config{Username: "operator"})
 	require.NoError(t, err)
 	own, err := render.Definitions(sampleSecrets)
 	nodes := read(t, own, err)

@@ -50,7 +50,7 @@ func TestRelaxedDetectionIsSlowerThroughout(t *testing.T) {
 func TestOnlyFastDetectionElectsPromptly(t *testing.T) {
 	for mode, d := range render.Detections {
 		assert.Equal(t, mode == topology.DetectFast, d.PromptElection, mode)
-		cluster, err := stackconfig.New("test", stackconfig.Config{FailureDetection: mode})
+		cluster, err := stackconfig.New("test", topology.Config{FailureDetection: mode})
 		require.NoError(t, err)
 		assert.Equal(t, d.PromptElection, strings.Contains(render.ErlangArgs(cluster), topology.PromptElectionPath),
 			mode)
@@ -59,7 +59,7 @@ func TestOnlyFastDetectionElectsPromptly(t *testing.T) {
 
 // RabbitMQ's scripts take the arguments apart at blanks, and know no quotes.
 func TestErlangArgsHaveNoBlanksInside(t *testing.T) {
-	cluster, err := stackconfig.New("test", stackconfig.Config{})
+	cluster, err := stackconfig.New("test", topology.Config{})
 	require.NoError(t, err)
 	fields := strings.Fields(render.ErlangArgs(cluster))
 	assert.Equal(t, render.Start(topology.NodePulsePath, "15700"), fields[len(fields)-1])

@@ -23,30 +23,30 @@ var update = flag.Bool("update", false, "write the golden files again")
 // variants are the clusters whose rendered files are kept in testdata, a folder each.
 var variants = []struct {
 	name   string
-	config stackconfig.Config
+	config topology.Config
 }{
-	{"series-3.10", stackconfig.Config{Image: "warren/rabbitmq:3.10"}},
-	{"series-3.13", stackconfig.Config{Image: "rabbitmq:3.13-management"}},
-	{"series-4.0", stackconfig.Config{Image: "warren/rabbitmq:4.0"}},
-	{"series-4.3", stackconfig.Config{}},
-	{"tutorial", stackconfig.Config{
+	{"series-3.10", topology.Config{Image: "warren/rabbitmq:3.10"}},
+	{"series-3.13", topology.Config{Image: "rabbitmq:3.13-management"}},
+	{"series-4.0", topology.Config{Image: "warren/rabbitmq:4.0"}},
+	{"series-4.3", topology.Config{}},
+	{"tutorial", topology.Config{
 		Image:             "warren/rabbitmq:3.10",
 		NodeTypes:         map[string]topology.NodeType{"rabbit2": topology.RAM},
 		PartitionHandling: "autoheal",
 	}},
-	{"ram-4.0", stackconfig.Config{
+	{"ram-4.0", topology.Config{
 		Image: "warren/rabbitmq:4.0",
-		Nodes: stackconfig.NodesConfig{List: []stackconfig.NodeConfig{{Name: "a"}, {Name: "b"},
+		Nodes: topology.NodesConfig{List: []topology.Node{{Name: "a"}, {Name: "b"},
 			{Name: "c", Type: topology.RAM}}},
 	}},
-	{"five-nodes", stackconfig.Config{
-		Nodes: stackconfig.NodesConfig{Count: 5},
-		Ports: stackconfig.PortsConfig{
+	{"five-nodes", topology.Config{
+		Nodes: topology.NodesConfig{Count: 5},
+		Ports: topology.PortsConfig{
 			AMQP: 5772, Management: 15772, LoadBalancerAMQP: 5771, LoadBalancerManagement: 15771, Stats: 8504,
 		},
 		Plugins: []string{"rabbitmq_shovel", "rabbitmq_stream"},
 	}},
-	{"limited", stackconfig.Config{
+	{"limited", topology.Config{
 		MemoryLimit:         "768MiB",
 		MemoryHighWatermark: 0.5,
 		DiskFreeLimit:       "512MB",
@@ -61,23 +61,23 @@ var variants = []struct {
 			"kernel": "{shell_history, disabled}", "rabbitmq_shovel": "{note, \"no shovels\"}",
 		},
 	}},
-	{"stock-detection", stackconfig.Config{FailureDetection: topology.DetectStock}},
-	{"tls-required", stackconfig.Config{TLS: topology.TLSRequired, TLSNames: []string{"rabbit.example.com"}}},
-	{"tls-optional", stackconfig.Config{
+	{"stock-detection", topology.Config{FailureDetection: topology.DetectStock}},
+	{"tls-required", topology.Config{TLS: topology.TLSRequired, TLSNames: []string{"rabbit.example.com"}}},
+	{"tls-optional", topology.Config{
 		TLS: topology.TLSOptional, Image: "warren/rabbitmq:3.10",
 		Plugins: []string{"rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_stream"},
 	}},
-	{"tls-clients", stackconfig.Config{TLS: topology.TLSRequired, TLSClientAuthority: clientAuthority}},
-	{"tls-inter-node", stackconfig.Config{TLS: topology.TLSRequired, TLSInterNode: true}},
-	{"tls-inter-node-3.10", stackconfig.Config{
+	{"tls-clients", topology.Config{TLS: topology.TLSRequired, TLSClientAuthority: clientAuthority}},
+	{"tls-inter-node", topology.Config{TLS: topology.TLSRequired, TLSInterNode: true}},
+	{"tls-inter-node-3.10", topology.Config{
 		TLS: topology.TLSOptional, TLSInterNode: true, Image: "warren/rabbitmq:3.10",
 	}},
-	{"tls-hosts", stackconfig.Config{TLS: topology.TLSOptional, Hosts: sampleHosts("a", "b", "c")}},
-	{"tls-required-hosts", stackconfig.Config{
+	{"tls-hosts", topology.Config{TLS: topology.TLSOptional, Hosts: sampleHosts("a", "b", "c")}},
+	{"tls-required-hosts", topology.Config{
 		TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99",
 	}},
-	{"three-hosts", stackconfig.Config{Hosts: sampleHosts("a", "b", "c")}},
-	{"virtual-address", stackconfig.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99"}},
+	{"three-hosts", topology.Config{Hosts: sampleHosts("a", "b", "c")}},
+	{"virtual-address", topology.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99"}},
 }
 
 // clientAuthority is the certificate of an authority, of which no rendered file has anything.
@@ -157,10 +157,10 @@ func TestARAMNodeJoinsAsOne(t *testing.T) {
 func TestRenderingIsStable(t *testing.T) {
 	types := map[string]topology.NodeType{"rabbit1": topology.Disc, "rabbit2": topology.Disc,
 		"rabbit3": topology.Disc}
-	first, err := stackconfig.New("test", stackconfig.Config{NodeTypes: types})
+	first, err := stackconfig.New("test", topology.Config{NodeTypes: types})
 	require.NoError(t, err)
 	for range 10 {
-		again, err := stackconfig.New("test", stackconfig.Config{NodeTypes: maps.Clone(types)})
+		again, err := stackconfig.New("test", topology.Config{NodeTypes: maps.Clone(types)})
 		require.NoError(t, err)
 		assert.Equal(t, rendered(t, first), rendered(t, again), "a rendering that changes replaces nodes")
 	}
@@ -168,7 +168,7 @@ func TestRenderingIsStable(t *testing.T) {
 
 // HAProxy gets no more than what its statistics page needs.
 func TestFilesHaveNoSecretsButTheirOwn(t *testing.T) {
-	cluster, err := stackconfig.New("test", stackconfig.Config{})
+	cluster, err := stackconfig.New("test", topology.Config{})
 	require.NoError(t, err)
 	for name, text := range rendered(t, cluster) {
 		secrets := []string{sampleSecrets.AdminPassword, sampleSecrets.ErlangCookie,

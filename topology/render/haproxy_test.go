@@ -20,7 +20,7 @@ func TestHAProxyQuote(t *testing.T) {
 }
 
 func TestTheStatisticsPageNeedsAPasswordAndAdministersNothing(t *testing.T) {
-	c, err := stackconfig.New("dev", stackconfig.Config{})
+	c, err := stackconfig.New("dev", topology.Config{})
 	require.NoError(t, err)
 	conf := render.HAProxyConf(c.Balancers()[0], topology.Secrets{AdminPassword: "a", StatsPassword: "s"})
 	assert.Contains(t, conf, "stats auth 'admin:s'")
@@ -30,7 +30,7 @@ func TestTheStatisticsPageNeedsAPasswordAndAdministersNothing(t *testing.T) {
 // A check that asks RabbitMQ costs more the more queues there are, and needs a password.
 func TestNoCheckAsksRabbitMQ(t *testing.T) {
 	for _, image := range []string{"rabbitmq:3.10", "rabbitmq:4.3"} {
-		c, err := stackconfig.New("dev", stackconfig.Config{Image: image})
+		c, err := stackconfig.New("dev", topology.Config{Image: image})
 		require.NoError(t, err)
 		conf := render.HAProxyConf(c.Balancers()[0], sampleSecrets)
 		assert.NotContains(t, conf, "/api/")
@@ -43,7 +43,7 @@ func TestNoCheckAsksRabbitMQ(t *testing.T) {
 
 // With TLS, only what keepalived asks on its own host is answered in plain text. That has no metrics.
 func TestMetricsOfHAProxyOverTLS(t *testing.T) {
-	metrics := func(config stackconfig.Config) string {
+	metrics := func(config topology.Config) string {
 		c, err := stackconfig.New("dev", config)
 		require.NoError(t, err)
 		_, text, found := strings.Cut(render.HAProxyConf(c.Balancers()[0], sampleSecrets), "\nlisten metrics\n")
@@ -51,9 +51,9 @@ func TestMetricsOfHAProxyOverTLS(t *testing.T) {
 		return text
 	}
 	const plain = "    bind :8405\n"
-	assert.Contains(t, metrics(stackconfig.Config{}), plain)
-	assert.NotContains(t, metrics(stackconfig.Config{TLS: topology.TLSOptional}), plain)
-	virtual := metrics(stackconfig.Config{
+	assert.Contains(t, metrics(topology.Config{}), plain)
+	assert.NotContains(t, metrics(topology.Config{TLS: topology.TLSOptional}), plain)
+	virtual := metrics(topology.Config{
 		TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99",
 	})
 	assert.Contains(t, virtual, plain)
@@ -62,7 +62,7 @@ func TestMetricsOfHAProxyOverTLS(t *testing.T) {
 
 // A load balancer and nodes on other hosts have nothing but TLS between them where clients must use it.
 func TestHAProxyReachesOtherHostsOverTLS(t *testing.T) {
-	c, err := stackconfig.New("dev", stackconfig.Config{
+	c, err := stackconfig.New("dev", topology.Config{
 		TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c"),
 		TLSNames: []string{"192.0.2.9", "mq.example.com"},
 	})

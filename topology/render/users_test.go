@@ -17,7 +17,7 @@ import (
 func TestAFormerAdministratorIsStale(t *testing.T) {
 	tags := map[string][]string{"somebody": {"administrator"}, "app": {}}
 	for _, username := range []string{"admin", "operator"} { // the first configuration, and the one after it
-		c, err := stackconfig.New("dev", stackconfig.Config{Username: username})
+		c, err := stackconfig.New("dev", topology.Config{Username: username})
 		require.NoError(t, err)
 		text, err := render.Administrator(c)(sampleSecrets)
 		require.NoError(t, err)

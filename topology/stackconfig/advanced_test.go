@@ -29,7 +29,7 @@ func TestMistakesInAdvancedConfig(t *testing.T) {
 		"no comma":      {"rabbit", "{a, 1}\n{b, 2}", "lacks a comma"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := New("test", Config{AdvancedConfig: map[string]string{test.application: test.terms}})
+			_, err := New("test", topology.Config{AdvancedConfig: map[string]string{test.application: test.terms}})
 			var invalid topology.Problems
 			require.ErrorAs(t, err, &invalid)
 			require.Len(t, invalid, 1)
@@ -45,7 +45,7 @@ func TestAdvancedConfig(t *testing.T) {
 			"\n, {a, 'x}'}",
 		"elsewhere": `{backends, [{net_ticktime, 1}]}`,
 	} {
-		_, err := New("test", Config{AdvancedConfig: map[string]string{"rabbit": terms}})
+		_, err := New("test", topology.Config{AdvancedConfig: map[string]string{"rabbit": terms}})
 		assert.NoError(t, err, name)
 	}
 }

@@ -26,12 +26,12 @@ func TestDecodeReadsEveryKey(t *testing.T) {
 		"adminPassword": "not looked at", "statsPassword": "nor this", "erlangCookie": "nor this",
 	})
 	require.Empty(t, problems)
-	assert.Equal(t, Config{
-		Nodes: NodesConfig{
-			List: []NodeConfig{{Name: "a", Type: topology.Disc, AMQPPort: 1, ManagementPort: 2}},
+	assert.Equal(t, topology.Config{
+		Nodes: topology.NodesConfig{
+			List: []topology.Node{{Name: "a", Type: topology.Disc, AMQPPort: 1, ManagementPort: 2}},
 		},
 		Image: "i", Series: "4.3", HAProxyImage: "h",
-		Ports: PortsConfig{
+		Ports: topology.PortsConfig{
 			AMQP: 1, Management: 2, LoadBalancerAMQP: 3, LoadBalancerManagement: 4, Stats: 5, Prometheus: 6,
 			Alertmanager: 7, Grafana: 8, MQTT: 9, STOMP: 10, Stream: 11,
 		},
@@ -40,7 +40,7 @@ func TestDecodeReadsEveryKey(t *testing.T) {
 		DiskFreeLimit: "d", HeartbeatSeconds: 10, ConnectionMax: 20, LogLevel: "l",
 		LogFormat: "json", LogDriver: "d", LogOptions: map[string]string{"tag": "t"},
 		Plugins: []string{"x", "y"}, PluginFiles: []string{"z"}, RabbitMQConf: "r", Username: "u", LoadBalancers: 3,
-		Monitoring: MonitoringConfig{
+		Monitoring: topology.MonitoringConfig{
 			Enabled: true, PrometheusImage: "p", AlertmanagerImage: "a", GrafanaImage: "g",
 			Retention: "1d", RetentionSize: "s",
 			MemoryLimit: "m", Queues: []string{"q"}, Targets: []string{"t"}, Remote: "r",

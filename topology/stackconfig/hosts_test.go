@@ -22,7 +22,7 @@ func hostsWith(change func(h *topology.Host)) string {
 }
 
 func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
-	c, err := New("dev", Config{Hosts: sampleHosts("a", "a", "b", "c")})
+	c, err := New("dev", topology.Config{Hosts: sampleHosts("a", "a", "b", "c")})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
 	assert.Contains(t, Warnings(c)[0], "on several hosts without TLS")
@@ -47,7 +47,7 @@ func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
 }
 
 func TestWithoutHostsThereIsOneEngine(t *testing.T) {
-	c, err := New("dev", Config{})
+	c, err := New("dev", topology.Config{})
 	require.NoError(t, err)
 	assert.False(t, c.HasHosts())
 	assert.Equal(t, []string{""}, c.HostNames())
@@ -59,7 +59,7 @@ func TestWithoutHostsThereIsOneEngine(t *testing.T) {
 }
 
 func TestOutputsOfHosts(t *testing.T) {
-	c, err := New("dev", Config{Hosts: sampleHosts("a", "b", "c")})
+	c, err := New("dev", topology.Config{Hosts: sampleHosts("a", "b", "c")})
 	require.NoError(t, err)
 	out := c.Outputs(topology.Secrets{AdminPassword: "p"})
 	assert.Equal(t, []string{"amqp://admin:p@192.0.2.1:5672/%2F", "amqp://admin:p@192.0.2.2:5672/%2F",
@@ -196,14 +196,14 @@ func TestAllMistakesAboutHostsAreReportedAtOnce(t *testing.T) {
 }
 
 func TestWarningsAboutHosts(t *testing.T) {
-	c, err := New("dev", Config{Hosts: sampleHosts("a", "a", "b"), TLS: topology.TLSRequired})
+	c, err := New("dev", topology.Config{Hosts: sampleHosts("a", "a", "b"), TLS: topology.TLSRequired})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
 	assert.Contains(t, Warnings(c)[0], "the loss of zone a stops the cluster")
 
 	hosts := sampleHosts("", "", "")
 	hosts[0].Engine = "tcp://192.0.2.1:2375"
-	c, err = New("dev", Config{Hosts: hosts, TLS: topology.TLSRequired})
+	c, err = New("dev", topology.Config{Hosts: hosts, TLS: topology.TLSRequired})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
 	assert.Contains(t, Warnings(c)[0], "has no TLS")
@@ -212,19 +212,21 @@ func TestWarningsAboutHosts(t *testing.T) {
 func TestVirtualAddress(t *testing.T) {
 	hosts := sampleHosts("a", "b", "c")
 	for name, c := range map[string]struct {
-		config Config
+		config topology.Config
 		wrong  string
 	}{
-		"a free address":  {Config{Hosts: hosts, VirtualAddress: "192.0.2.99"}, ""},
-		"no hosts":        {Config{VirtualAddress: "192.0.2.99"}, "there is no warren:hosts"},
-		"no address":      {Config{Hosts: hosts, VirtualAddress: "vip"}, `virtualAddress is "vip"`},
-		"a prefix":        {Config{Hosts: hosts, VirtualAddress: "192.0.2.99/24"}, "write a free IP address"},
-		"loopback":        {Config{Hosts: hosts, VirtualAddress: "127.0.0.1"}, "which hosts can't share"},
-		"a host's":        {Config{Hosts: hosts, VirtualAddress: hosts[1].Address}, "the address of hosts[1]"},
-		"of another kind": {Config{Hosts: hosts, VirtualAddress: "2001:db8::1"}, "write an IPv4 address"},
-		"one load balancer": {Config{Hosts: hosts, LoadBalancers: 1, VirtualAddress: "192.0.2.99"},
+		"a free address": {topology.Config{Hosts: hosts, VirtualAddress: "192.0.2.99"}, ""},
+		"no hosts":       {topology.Config{VirtualAddress: "192.0.2.99"}, "there is no warren:hosts"},
+		"no address":     {topology.Config{Hosts: hosts, VirtualAddress: "vip"}, `virtualAddress is "vip"`},
+		"a prefix": {topology.Config{Hosts: hosts, VirtualAddress: "192.0.2.99/24"},
+			"write a free IP address"},
+		"loopback": {topology.Config{Hosts: hosts, VirtualAddress: "127.0.0.1"}, "which hosts can't share"},
+		"a host's": {topology.Config{Hosts: hosts, VirtualAddress: hosts[1].Address},
+			"the address of hosts[1]"},
+		"of another kind": {topology.Config{Hosts: hosts, VirtualAddress: "2001:db8::1"}, "write an IPv4 address"},
+		"one load balancer": {topology.Config{Hosts: hosts, LoadBalancers: 1, VirtualAddress: "192.0.2.99"},
 			"1 load balancer"},
-		"three load balancers": {Config{Hosts: hosts, LoadBalancers: 3, VirtualAddress: "192.0.2.99"}, ""},
+		"three load balancers": {topology.Config{Hosts: hosts, LoadBalancers: 3, VirtualAddress: "192.0.2.99"}, ""},
 	} {
 		cluster, err := New("test", c.config)
 		if c.wrong != "" {

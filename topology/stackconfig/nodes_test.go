@@ -20,9 +20,9 @@ func TestAcceptedNamesCollideNowhere(t *testing.T) {
 		rapid.StringMatching(`[a-z]{50,64}`),
 	)
 	rapid.Check(t, func(t *rapid.T) {
-		var config Config
+		var config topology.Config
 		for _, n := range rapid.SliceOfNDistinct(name, 3, 5, rapid.ID).Draw(t, "names") {
-			config.Nodes.List = append(config.Nodes.List, NodeConfig{Name: n})
+			config.Nodes.List = append(config.Nodes.List, topology.Node{Name: n})
 		}
 		c, err := New("dev", config)
 		if err != nil {

@@ -112,7 +112,7 @@ next:
 // The ports by which streams are replicated are published between hosts. Another range would cut them off.
 func TestStreamsKeepTheirPortsOnSeveralHosts(t *testing.T) {
 	const lines = "stream.replication.port_range.min = 7000"
-	config := Config{RabbitMQConf: lines}
+	config := topology.Config{RabbitMQConf: lines}
 	_, err := New("dev", config)
 	require.NoError(t, err, "on one host nobody else needs them")
 	config.Hosts = sampleHosts("", "", "")
@@ -135,14 +135,14 @@ func TestFilesStayOutOfWarrensOwn(t *testing.T) {
 		"ca.pem", "/etc/rabbitmq/../warren/agent", "/etc", topology.RabbitMQConfPath, topology.DataPath + "/x",
 		"/etc/rabbitmq/conf.d/90.conf",
 	} {
-		_, err := New("dev", Config{Files: map[string]string{file: "s3cret"}})
+		_, err := New("dev", topology.Config{Files: map[string]string{file: "s3cret"}})
 		require.ErrorContains(t, err, "warren:files names", file)
 		assert.NotContains(t, err.Error(), "s3cret")
 	}
 }
 
 func TestWarrensUsersCanNotBeConfinedToLoopback(t *testing.T) {
-	_, err := New("dev", Config{RabbitMQConf: "loopback_users.admin = true"})
+	_, err := New("dev", topology.Config{RabbitMQConf: "loopback_users.admin = true"})
 	assert.ErrorContains(t, err, "sets loopback_users.admin")
 }
 

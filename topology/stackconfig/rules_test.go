@@ -41,7 +41,7 @@ func TestPartitionHandlingIsTheTutorialsWhereItExists(t *testing.T) {
 		"rabbitmq:3.12-management": topology.PartitionAutoheal, "rabbitmq:4.2": topology.PartitionAutoheal,
 		"rabbitmq:4.3": "",
 	} {
-		c, err := New("dev", Config{Image: image})
+		c, err := New("dev", topology.Config{Image: image})
 		require.NoError(t, err)
 		assert.Equal(t, want, c.PartitionHandling, image)
 	}
@@ -356,29 +356,29 @@ func TestMistakesOfOneKeyHideNoOthers(t *testing.T) {
 
 func TestStackNames(t *testing.T) {
 	for _, name := range []string{"dev", "staging-2", "a.b_c", "X"} {
-		_, err := New(name, Config{})
+		_, err := New(name, topology.Config{})
 		assert.NoError(t, err, name)
 	}
 	for _, name := range []string{"", "-dev", "a/b", "a b", "ä"} {
-		_, err := New(name, Config{})
+		_, err := New(name, topology.Config{})
 		assert.ErrorContains(t, err, "warren:stack has the name", name)
 	}
 }
 
 func TestWarnings(t *testing.T) {
 	for name, c := range map[string]struct {
-		config Config
+		config topology.Config
 		says   string
 	}{
-		"even number": {Config{Nodes: NodesConfig{Count: 4}},
+		"even number": {topology.Config{Nodes: topology.NodesConfig{Count: 4}},
 			"gives 4 nodes, which survive no more failures than 3 nodes (1)"},
-		"series nobody has tried": {Config{Image: "rabbitmq:4.9"}, "newer than 4.3"},
-		"strategy without effect": {Config{PartitionHandling: "autoheal"}, "no effect in RabbitMQ 4.3"},
-		"RAM node": {Config{Image: "rabbitmq:3.13",
+		"series nobody has tried": {topology.Config{Image: "rabbitmq:4.9"}, "newer than 4.3"},
+		"strategy without effect": {topology.Config{PartitionHandling: "autoheal"}, "no effect in RabbitMQ 4.3"},
+		"RAM node": {topology.Config{Image: "rabbitmq:3.13",
 			NodeTypes: map[string]topology.NodeType{"rabbit2": topology.RAM}},
 			"rabbit2 is a RAM node"},
-		"watermark near the limit": {Config{MemoryHighWatermark: 0.9}, "may be killed for its memory"},
-		"heartbeat too short":      {Config{HeartbeatSeconds: 1}, "close healthy connections"},
+		"watermark near the limit": {topology.Config{MemoryHighWatermark: 0.9}, "may be killed for its memory"},
+		"heartbeat too short":      {topology.Config{HeartbeatSeconds: 1}, "close healthy connections"},
 	} {
 		cluster, err := New("dev", c.config)
 		require.NoError(t, err, name)
@@ -392,7 +392,7 @@ func TestFilesThatWouldHaveNoEffectOrBreakWarrenAreRefused(t *testing.T) {
 		"/etc/rabbitmq/ldap-ca.pem": false, "/etc/hosts": true, "/etc/resolv.conf": true,
 		"/etc/rabbitmq/rabbitmq-env.conf": true, "ca.pem": true,
 	} {
-		_, err := New("dev", Config{Files: map[string]string{file: "content"}})
+		_, err := New("dev", topology.Config{Files: map[string]string{file: "content"}})
 		assert.Equal(t, refused, err != nil, file)
 	}
 }

@@ -14,16 +14,6 @@ import (
 	"warren/topology"
 )
 
-// What New takes.
-type (
-	Config           = topology.Config
-	NodesConfig      = topology.NodesConfig
-	NodeConfig       = topology.Node
-	PortsConfig      = topology.PortsConfig
-	MonitoringConfig = topology.MonitoringConfig
-	FilesConfig      = topology.FilesConfig
-)
-
 // New makes the cluster that a configuration describes for a stack of that name. The error is
 // [topology.Problems], with every mistake.
 func New(stack string, config topology.Config) (*topology.Cluster, error) {

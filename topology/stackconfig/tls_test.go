@@ -21,21 +21,22 @@ func authority(t *testing.T) string {
 
 func TestMistakesAboutTLS(t *testing.T) {
 	for name, test := range map[string]struct {
-		config Config
+		config topology.Config
 		key    string
 	}{
-		"mode": {Config{TLS: "on"}, "tls"},
-		"names": {Config{TLS: topology.TLSRequired, TLSNames: []string{"good.example.com", "no good"}},
+		"mode": {topology.Config{TLS: "on"}, "tls"},
+		"names": {topology.Config{TLS: topology.TLSRequired, TLSNames: []string{"good.example.com", "no good"}},
 			"tlsNames"},
-		"renewal": {Config{TLSRenew: "a\nb"}, "tlsRenew"},
-		"offset":  {Config{Ports: PortsConfig{TLSOffset: -1}}, "ports.tlsOffset"},
-		"same ports": {Config{TLS: topology.TLSOptional, Ports: PortsConfig{TLSOffset: 1}},
+		"renewal": {topology.Config{TLSRenew: "a\nb"}, "tlsRenew"},
+		"offset":  {topology.Config{Ports: topology.PortsConfig{TLSOffset: -1}}, "ports.tlsOffset"},
+		"same ports": {topology.Config{TLS: topology.TLSOptional, Ports: topology.PortsConfig{TLSOffset: 1}},
 			"ports"},
-		"client authority without TLS": {Config{TLSClientAuthority: authority(t)}, "tlsClientCaCertificate"},
-		"client authority": {Config{TLS: topology.TLSRequired, TLSClientAuthority: "none"},
+		"client authority without TLS": {topology.Config{TLSClientAuthority: authority(t)},
 			"tlsClientCaCertificate"},
-		"nodes only": {Config{TLSInterNode: true}, "tlsInterNode"},
-		"own lines": {Config{TLS: topology.TLSRequired, RabbitMQConf: "ssl_options.verify = verify_peer"},
+		"client authority": {topology.Config{TLS: topology.TLSRequired, TLSClientAuthority: "none"},
+			"tlsClientCaCertificate"},
+		"nodes only": {topology.Config{TLSInterNode: true}, "tlsInterNode"},
+		"own lines": {topology.Config{TLS: topology.TLSRequired, RabbitMQConf: "ssl_options.verify = verify_peer"},
 			"rabbitmqConf"},
 	} {
 		_, err := New("test", test.config)
@@ -47,14 +48,14 @@ func TestMistakesAboutTLS(t *testing.T) {
 
 func TestNodesOnSeveralHostsUseTLS(t *testing.T) {
 	for name, test := range map[string]struct {
-		config Config
+		config topology.Config
 		want   bool
 	}{
-		"off":       {Config{Hosts: sampleHosts("a", "b", "c")}, false},
-		"one host":  {Config{TLS: topology.TLSOptional}, false},
-		"asked for": {Config{TLS: topology.TLSOptional, TLSInterNode: true}, true},
-		"hosts":     {Config{TLS: topology.TLSOptional, Hosts: sampleHosts("a", "b", "c")}, true},
-		"TLS only":  {Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")}, true},
+		"off":       {topology.Config{Hosts: sampleHosts("a", "b", "c")}, false},
+		"one host":  {topology.Config{TLS: topology.TLSOptional}, false},
+		"asked for": {topology.Config{TLS: topology.TLSOptional, TLSInterNode: true}, true},
+		"hosts":     {topology.Config{TLS: topology.TLSOptional, Hosts: sampleHosts("a", "b", "c")}, true},
+		"TLS only":  {topology.Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")}, true},
 	} {
 		cluster, err := New("test", test.config)
 		require.NoError(t, err, name)

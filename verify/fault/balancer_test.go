@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/enginetest"
-	"warren/topology/stackconfig"
+	"warren/topology"
 )
 
 // The script in HAProxy's container starts a process every second, which is no sign of a reload.
@@ -36,7 +36,7 @@ func TestOnlyHAProxysProcessesTellOfAReload(t *testing.T) {
 		},
 	}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	require.NoError(t, reloadHAProxy(t.Context(), c))
 
 	reloads = false

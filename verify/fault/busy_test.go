@@ -11,7 +11,7 @@ import (
 
 	"warren/operate/doctor"
 	"warren/test/enginetest"
-	"warren/topology/stackconfig"
+	"warren/topology"
 )
 
 // An engine that is too busy to run a command in a node says nothing about the node.
@@ -31,7 +31,7 @@ func TestABusyEngineMakesNoNodeLookBroken(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{"POST /containers/{name}/exec": busy}}
 	engine.Start(t)
 	port := listener.Addr().(*net.TCPAddr).Port
-	c := enginetest.Open(t, stackconfig.Config{Ports: stackconfig.PortsConfig{AMQP: port}})
+	c := enginetest.Open(t, topology.Config{Ports: topology.PortsConfig{AMQP: port}})
 
 	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)

@@ -12,7 +12,7 @@ import (
 
 	"warren/test/enginetest"
 	"warren/test/livestack"
-	"warren/topology/stackconfig"
+	"warren/topology"
 )
 
 func TestChangeWithoutEffectIsSeen(t *testing.T) {
@@ -38,7 +38,7 @@ func TestNodeWithAnotherClockIsRestarted(t *testing.T) {
 		},
 	}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{Ports: livestack.FreePorts(t)})
+	c := enginetest.Open(t, topology.Config{Ports: livestack.FreePorts(t)})
 	node := c.Nodes()[0]
 	require.Error(t, restoreClock(ctx, c, node), "the test does not wait for it to serve")
 	require.NotEmpty(t, commands)

@@ -38,7 +38,7 @@ func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 			Name: h.Name, Engine: h.Engine, Address: h.Address.String(), Zone: string(rune('a' + i/2)),
 		})
 	}
-	described, err := stackconfig.New("bare", stackconfig.Config{Hosts: hosts})
+	described, err := stackconfig.New("bare", topology.Config{Hosts: hosts})
 	require.NoError(t, err)
 	c, err := cluster.Open(described.Outputs(topology.Secrets{}))
 	require.NoError(t, err)

@@ -14,7 +14,6 @@ import (
 
 	"warren/test/enginetest"
 	"warren/topology"
-	"warren/topology/stackconfig"
 )
 
 // nowhere is where no engine answers.
@@ -22,8 +21,8 @@ const nowhere = "unix:///nosuch"
 
 // A fault that can't be injected says why.
 func TestFaultsOfHostsSayWhatTheyNeed(t *testing.T) {
-	single := enginetest.Open(t, stackconfig.Config{})
-	spread := enginetest.Open(t, stackconfig.Config{Hosts: enginetest.Hosts(nowhere)})
+	single := enginetest.Open(t, topology.Config{})
+	spread := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(nowhere)})
 	for _, f := range OfHosts() {
 		assert.Error(t, f.Available(single), f.Name)
 		assert.Error(t, f.Available(spread), "%s: the hosts are no lab and do not answer", f.Name)
@@ -34,8 +33,8 @@ func TestFaultsOfHostsSayWhatTheyNeed(t *testing.T) {
 
 // Prometheus is on the host of the first load balancer. It can't tell of what takes that away.
 func TestAFaultMayTakePrometheus(t *testing.T) {
-	config := stackconfig.Config{
-		Hosts: enginetest.Hosts(nowhere), Monitoring: stackconfig.MonitoringConfig{Enabled: true},
+	config := topology.Config{
+		Hosts: enginetest.Hosts(nowhere), Monitoring: topology.MonitoringConfig{Enabled: true},
 	}
 	c := enginetest.Open(t, config)
 	first := c.Outputs().LoadBalancer.Host
@@ -50,21 +49,21 @@ func TestAFaultMayTakePrometheus(t *testing.T) {
 }
 
 func TestANodeAwayFromPrometheus(t *testing.T) {
-	away := func(zones string, monitoring stackconfig.MonitoringConfig) (host string) {
+	away := func(zones string, monitoring topology.MonitoringConfig) (host string) {
 		hosts := enginetest.Hosts(nowhere)
 		for i, zone := range zones {
 			hosts[i].Zone = string(zone)
 		}
-		c := enginetest.Open(t, stackconfig.Config{Hosts: hosts, Monitoring: monitoring})
+		c := enginetest.Open(t, topology.Config{Hosts: hosts, Monitoring: monitoring})
 		node, _ := c.Node(AwayFromPrometheus(c)) // none has no host
 		return node.Host
 	}
-	own := stackconfig.MonitoringConfig{Enabled: true}
+	own := topology.MonitoringConfig{Enabled: true}
 	assert.Equal(t, "h2", away("abc", own))
 	assert.Equal(t, "h3", away("aab", own))
 	assert.Equal(t, "h3", away("aaa", own))
-	assert.Empty(t, away("abc", stackconfig.MonitoringConfig{}))
-	assert.Empty(t, away("abc", stackconfig.MonitoringConfig{Enabled: true, Remote: "http://example.com"}))
+	assert.Empty(t, away("abc", topology.MonitoringConfig{}))
+	assert.Empty(t, away("abc", topology.MonitoringConfig{Enabled: true, Remote: "http://example.com"}))
 }
 
 // A host that refuses connections is there, also if no agent listens on it.
@@ -77,7 +76,7 @@ func TestWhatIsLeftOnHostsIsFound(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /containers/json": enginetest.Says(`[{"Id": "0123456789abcdef"}]`),
 	}}
-	c := enginetest.Open(t, stackconfig.Config{Hosts: enginetest.Hosts(engine.Start(t))})
+	c := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(engine.Start(t))})
 	left, err := Leftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Equal(t, []string{"host h1: a container 0123456789ab that injects a fault"}, left)

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/enginetest"
-	"warren/topology/stackconfig"
+	"warren/topology"
 )
 
 // TestContainersThatAreGoneHaveNothingLeft: the doctor asks for leftovers, and a missing container may be
@@ -19,7 +19,7 @@ func TestContainersThatAreGoneHaveNothingLeft(t *testing.T) {
 		"GET /containers/{name}/json": enginetest.Missing,
 	}}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 
 	left, err := Leftovers(t.Context(), c)
 	require.NoError(t, err)
@@ -33,7 +33,7 @@ func TestWhatBelongsToNoNodeIsHealed(t *testing.T) {
 		"GET /containers/json": enginetest.Says(`[{"Id": "probe"}]`),
 	}}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	left, err := Leftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Equal(t, []string{"engine: a container probe that injects a fault"}, left)

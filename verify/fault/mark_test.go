@@ -12,14 +12,13 @@ import (
 	"warren/operate/cluster"
 	"warren/test/enginetest"
 	"warren/topology"
-	"warren/topology/stackconfig"
 )
 
 // A command that nobody waits for goes on in its container, and could take effect after the healing.
 func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
 	var engine enginetest.Fake
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	ctx, interrupt := context.WithCancel(t.Context())
 	do := func(ctx context.Context, _ *cluster.Cluster, _ topology.NodeOutput) error {
 		interrupt()
@@ -33,7 +32,7 @@ func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
 func TestFilesThatBelongToAMarkAreNone(t *testing.T) {
 	engine := enginetest.Fake{Run: func([]string) (string, int) { return "cookie\ncookie.new\n", 0 }}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	found, err := marks(t.Context(), c, c.Nodes()[0])
 	require.NoError(t, err)
 	assert.Equal(t, []string{markCookie}, found)
@@ -54,7 +53,7 @@ func TestANodeThatNoCookieFitsIsRestarted(t *testing.T) {
 		},
 	}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	node := c.Nodes()[0]
 	require.Error(t, restoreCookie(ctx, c, node), "the test does not wait for it to serve")
 	requests := strings.Join(engine.Requests(), "\n")

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/enginetest"
-	"warren/topology/stackconfig"
+	"warren/topology"
 )
 
 // A node has no packet filters once it has ended, also if that happens while they are removed. No container
@@ -37,7 +37,7 @@ func TestNodeThatEndsMeanwhileIsHealed(t *testing.T) {
 		},
 	}}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 
 	_, err := interfere(t.Context(), c, "cut it off", []filter{{Node: c.Nodes()[0]}}, proveCut)
 	require.ErrorContains(t, err, "cannot join network")
@@ -73,7 +73,7 @@ func TestAFaultThatEndedWithItsNodeIsTold(t *testing.T) {
 		},
 	}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	node := c.Nodes()[0]
 	address := netip.MustParseAddr("192.0.2.3")
 	peers := []endpoint{{Name: "the load balancer", Addresses: []netip.Addr{address}}}

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/enginetest"
-	"warren/topology/stackconfig"
+	"warren/topology"
 )
 
 // The engine does not start a container that was killed and has not ended yet: it still counts as running.
@@ -34,7 +34,7 @@ func TestInterruptedKillIsHealedOnceTheNodeHasEnded(t *testing.T) {
 		"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { started.Store(ended.Load()) },
 	}}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	_, err := kill(ctx, c, nodeVictims("", c.Nodes()[0]))
 	require.ErrorIs(t, err, context.Canceled)
 	assert.True(t, started.Load())
@@ -66,7 +66,7 @@ func TestPauseLastsAsLongAsItSays(t *testing.T) {
 		},
 	}}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	_, err := PauseFor(length)(t.Context(), c, Target{Node: c.Nodes()[0]})
 	require.NoError(t, err)
 	assert.GreaterOrEqual(t, lasted, length)

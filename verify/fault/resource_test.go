@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/enginetest"
-	"warren/topology/stackconfig"
+	"warren/topology"
 )
 
 func TestLimitOfAFaultRemembersTheFormerOne(t *testing.T) {
@@ -76,7 +76,7 @@ func TestContainerGetsItsLimitBack(t *testing.T) {
 		},
 	}}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	is, err := throttled(t.Context(), c, "x")
 	require.NoError(t, err)
 	require.True(t, is)

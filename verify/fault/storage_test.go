@@ -12,7 +12,6 @@ import (
 
 	"warren/test/enginetest"
 	"warren/topology"
-	"warren/topology/stackconfig"
 )
 
 // A power failure that costs no message shows nothing, so it comes while the journal is not synced.
@@ -38,7 +37,7 @@ func TestPowerIsCutWhileTheJournalIsNotSynced(t *testing.T) {
 		},
 	}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	evidence, err := losePower(t.Context(), c, nodeVictims("", c.Nodes()[0]))
 	require.NoError(t, err)
 	assert.Equal(t, wal, atCut)
@@ -79,7 +78,7 @@ func TestPowerIsCutAgainIfTheJournalWasSynced(t *testing.T) {
 				},
 			}
 			engine.Start(t)
-			c := enginetest.Open(t, stackconfig.Config{})
+			c := enginetest.Open(t, topology.Config{})
 			_, err := losePower(t.Context(), c, nodeVictims("", c.Nodes()[0]))
 			want := slices.Repeat([]string{"cut", "clear"}, test.cuts)
 			if test.refused != "" {
@@ -117,7 +116,7 @@ func flipInJournal(t *testing.T, seed uint64, n int) (evidence string, flips []s
 		},
 	}
 	engine.Start(t)
-	c := enginetest.Open(t, stackconfig.Config{})
+	c := enginetest.Open(t, topology.Config{})
 	evidence, err = flipJournal(t.Context(), c, victims{nodes: c.Nodes()[:1], seed: seed})
 	return evidence, flips, err
 }
@@ -160,7 +159,7 @@ func TestFlippedBitMustBeRead(t *testing.T) {
 // On several hosts, the nodes would be killed for nothing: the volumes of most are on engines of others.
 func TestVolumesAreSwappedOnOneEngineOnly(t *testing.T) {
 	var engine enginetest.Fake
-	c := enginetest.Open(t, stackconfig.Config{Hosts: enginetest.Hosts(engine.Start(t))})
+	c := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(engine.Start(t))})
 	require.ErrorContains(t, CanMountDisks(t.Context(), c), "needs one engine")
 	on, err := nodesOnFaultyDisks(t.Context(), c)
 	require.NoError(t, err)

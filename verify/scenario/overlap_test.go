@@ -19,7 +19,6 @@ import (
 	"warren/operate/cluster"
 	"warren/test/enginetest"
 	"warren/topology"
-	"warren/topology/stackconfig"
 	"warren/verify/fault"
 	"warren/verify/report"
 	"warren/verify/traffic"
@@ -206,7 +205,7 @@ func TestSameSeedSamePlanOnABusyEngine(t *testing.T) {
 			},
 		}}
 		engine.Start(t)
-		rig := ClusterRig{Cluster: enginetest.Open(t, stackconfig.Config{})}
+		rig := ClusterRig{Cluster: enginetest.Open(t, topology.Config{})}
 		s, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 		require.NoError(t, err)
 		plans = append(plans, s.Plan.String())
@@ -218,7 +217,7 @@ func TestReportSaysHowToPlayAPlanAgain(t *testing.T) {
 	var engine enginetest.Fake
 	engine.Start(t)
 	rig := ClusterRig{
-		Cluster: enginetest.Open(t, stackconfig.Config{}), Traffic: traffic.Config{Rate: 50, Size: 1024}}
+		Cluster: enginetest.Open(t, topology.Config{}), Traffic: traffic.Config{Rate: 50, Size: 1024}}
 	drawn, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 	require.NoError(t, err)
 	s := planned(map[string]func() (*fault.Injection, error){

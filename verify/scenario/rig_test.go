@@ -16,7 +16,6 @@ import (
 	"warren/operate/cluster"
 	"warren/test/enginetest"
 	"warren/topology"
-	"warren/topology/stackconfig"
 	"warren/verify/traffic"
 )
 
@@ -42,7 +41,7 @@ func TestQuorumQueuesHaveAReplicaOnEachNode(t *testing.T) {
 
 func TestAHostThatIsGoneKeepsNoOtherFromBeingHealed(t *testing.T) {
 	var engine enginetest.Fake
-	c := enginetest.Open(t, stackconfig.Config{Hosts: enginetest.Hosts(engine.Start(t))})
+	c := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(engine.Start(t))})
 	require.Error(t, ClusterRig{Cluster: c}.HealAll(t.Context()))
 	require.Equal(t, "h1", c.Nodes()[0].Host)
 	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Container+"/start")

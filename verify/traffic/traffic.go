@@ -231,7 +231,7 @@ type Path struct {
 // one, straight to the nodes with a choice of all of them, and straight to each node without a choice.
 func Paths(outputs topology.Outputs) []Path {
 	paths := []Path{
-		{Name: history.LoadBalancer, Endpoints: outputs.LoadBalancerURLs()},
+		{Name: history.LoadBalancer, Endpoints: outputs.BalancedAMQPURLs},
 		{Name: history.AnyNode, Endpoints: outputs.AMQPURLs},
 	}
 	if outputs.VirtualAddress != "" {

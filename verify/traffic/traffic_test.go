@@ -18,9 +18,9 @@ import (
 
 func TestPathsAreTheBalancerAnyNodeAndEachNode(t *testing.T) {
 	paths := Paths(topology.Outputs{
-		AMQPURL:  "amqp://lb",
-		AMQPURLs: []string{"amqp://1", "amqp://2"},
-		Nodes:    []topology.NodeOutput{{Name: "rabbit1"}, {Name: "rabbit2"}},
+		BalancedAMQPURLs: []string{"amqp://lb"},
+		AMQPURLs:         []string{"amqp://1", "amqp://2"},
+		Nodes:            []topology.NodeOutput{{Name: "rabbit1"}, {Name: "rabbit2"}},
 	})
 	assert.Equal(t, []Path{
 		{Name: history.LoadBalancer, Endpoints: []string{"amqp://lb"}},

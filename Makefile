@@ -110,4 +110,4 @@ test-faults: ## run the long tests, for hours: every fault, every diagnosis, rol
 	@WARREN_SCHEDULES=100000 go test -count=1 -timeout 60m ./agent/plan/...
 	@WARREN_SCHEDULES=100000 go test -count=1 -timeout 60m -run 'TestSchedules|TestSlowBroker|TestWhatIsReceived|TestMutants' ./clients
 	@tools/cluster-tests --long
-	@WARREN_TEST_FAULTS=all tools/cluster-tests ./verify/alert -run TestFaultsFireTheirAlerts -timeout 10h
+	@WARREN_TEST_FAULTS=all tools/cluster-tests ./test/alerts -run TestFaultsFireTheirAlerts -timeout 10h

@@ -31,12 +31,13 @@ func TestFaultsAreComplete(t *testing.T) {
 
 // What is said to be spared can't be blamed on the fault.
 func TestFaultsSpareWhatTheyDoNotTouch(t *testing.T) {
+	ofFollowers := regexp.MustCompile(`^(follower-killed|node-reset|volume-lost|clock-.*|.*-bit-flipped)$`)
 	for _, f := range All() {
 		var want checker.Spared
 		switch {
 		case strings.Contains(f.Name, "load-balancer"):
 			want = checker.AllNodes
-		case regexp.MustCompile(`^(follower-killed|node-reset|volume-lost|clock-.*|.*-bit-flipped)$`).MatchString(f.Name):
+		case ofFollowers.MatchString(f.Name):
 			want = checker.QueueNode
 		}
 		assert.Equal(t, want, f.Expect.Spares, f.Name)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -131,17 +132,18 @@ func TestTokenExpiresWhileAConsumerIsIdle(t *testing.T) {
 // often after a minute, whether or not the login was accepted before. Until then, the password may be about
 // to change.
 func TestRefusedLoginIsRepeatedRarely(t *testing.T) {
-	for _, accepted := range []int{0, 1} {
+	for _, accepted := range []int32{0, 1} {
 		synctest.Test(t, func(t *testing.T) {
 			network := newMemoryNetwork()
 			b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, _ uint64, _ published) {
 				_ = c.Close()
 			})
 			b.password = "right"
-			asked, soon := 0, 0
+			var asked atomic.Int32
+			var soon int32
 			p := newClosedProducer(t, []string{"amqp://broker:5672/"}, withNetwork(network),
 				WithCredentials(func(context.Context) (username, password string, err error) {
-					if asked++; asked <= accepted {
+					if asked.Add(1) <= accepted {
 						return "user", "right", nil
 					}
 					return "user", "wrong", nil
@@ -149,11 +151,11 @@ func TestRefusedLoginIsRepeatedRarely(t *testing.T) {
 			for began := time.Now(); time.Since(began) < 10*time.Minute; {
 				require.ErrorIs(t, p.Publish(t.Context(), Message{}), ErrAuthentication)
 				if time.Since(began) < 45*time.Second {
-					soon = asked
+					soon = asked.Load()
 				}
 			}
-			require.Greater(t, soon, 100)
-			require.Less(t, asked, 1000, "with the usual pauses there are thousands")
+			require.Greater(t, soon, int32(100))
+			require.Less(t, asked.Load(), int32(1000), "with the usual pauses there are thousands")
 		})
 	}
 }

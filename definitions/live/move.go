@@ -88,7 +88,7 @@ func (m *mover) finish(ctx context.Context, interval time.Duration) (Moved, erro
 	return Moved{append([]Result{}, m.run.results...), m.left}, err
 }
 
-// proceed looks and does the next step. Its error says what is missing, and changes only with progress.
+// proceed looks and does the next step. Its error says what is missing.
 func (m *mover) proceed(ctx context.Context) error {
 	seen, err := m.observe(ctx)
 	if err != nil {
@@ -100,7 +100,8 @@ func (m *mover) proceed(ctx context.Context) error {
 		return m.refuse(err)
 	case next.wait != "":
 		m.report(next.wait)
-		return m.missing(seen.from.Messages)
+		missing := m.missing(seen.from.Messages)
+		return wait.At(m.least, missing)
 	case len(next.create)+len(next.remove) == 0:
 		_, owned := m.run.state.Owned[m.move.ID(m.move.From)]
 		m.left = m.move.afterwards(seen, owned)
@@ -115,7 +116,8 @@ func (m *mover) proceed(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	return errors.New("queues, bindings and shovel are being changed")
+	type changes int // another stage than as many messages
+	return wait.At(changes(len(m.run.results)), errors.New("queues, bindings and shovel are being changed"))
 }
 
 func (m *mover) refuse(why error) error {

@@ -144,7 +144,7 @@ func receive(t *testing.T, c *cluster.Cluster, queue string, ids []string) (agai
 		mutex.Lock()
 		defer mutex.Unlock()
 		if len(missing) > 0 {
-			return fmt.Errorf("%d of %d are missing", len(missing), len(ids))
+			return wait.At(len(missing), fmt.Errorf("%d of %d are missing", len(missing), len(ids)))
 		}
 		return nil
 	})

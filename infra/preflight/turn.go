@@ -43,7 +43,7 @@ func (f *LiveState) AwaitTurn(
 		}
 		cameUp = len(group.Nodes) > 1 && f.node(n).State != plan.Serving && now.node(n).State == plan.Serving
 		if missing = all(action.Unmet(now.View, desired)); missing != "" && !cameUp {
-			return errors.New(missing)
+			return wait.At(missing, errors.New(missing))
 		}
 		return nil
 	})

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"time"
 )
 
@@ -66,32 +65,45 @@ func Within(
 	return AtMost(ctx, limit, func(ctx context.Context) error { return Until(ctx, interval, what, check) })
 }
 
-// noProgress is what differs from one error to the next although nothing gets further: the local port of a
-// connection, and how long something has lasted.
-var noProgress = regexp.MustCompile(`:\d+->|\b(\d+h)?(\d+m)?\d+(\.\d+)?(ms|s)\b`)
-
-// Progress is Until without a fixed limit. It goes on as long as check has new errors, and gives up when
-// there was none for stall. So it suits slow machines as well as fast ones. An error that comes back is no
-// progress: on a busy machine, some look times out again and again.
+// Progress is Until without a fixed limit. It goes on as long as check reaches new stages, see [At], and gives
+// up when there was none for stall. So it suits slow machines as well as fast ones. A stage that comes back is
+// no progress: on a busy machine, some check times out again and again. All errors without a stage count as
+// one.
 func Progress(
 	ctx context.Context, stall, interval time.Duration, what string, check func(context.Context) error,
 ) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	seen := map[string]bool{}
+	reached := map[any]bool{}
 	giveUp := time.AfterFunc(stall, func() { cancel(stalled(stall)) })
 	defer giveUp.Stop()
 	return Until(ctx, interval, what, func(ctx context.Context) error {
 		err := check(ctx)
-		if err != nil && ctx.Err() == nil {
-			if missing := noProgress.ReplaceAllString(err.Error(), ""); !seen[missing] {
-				seen[missing] = true
-				giveUp.Reset(stall)
-			}
+		var at staged
+		errors.As(err, &at)
+		if err != nil && ctx.Err() == nil && !reached[at.stage] {
+			reached[at.stage] = true
+			giveUp.Reset(stall)
 		}
 		return err
 	})
 }
+
+// At marks an error of a check with how far things are, such as the number of messages that are left. It
+// returns nil for nil.
+func At[Stage comparable](stage Stage, err error) error {
+	if err == nil {
+		return nil
+	}
+	return staged{err, stage}
+}
+
+type staged struct {
+	error
+	stage any
+}
+
+func (s staged) Unwrap() error { return s.error }
 
 // stalled matches context.DeadlineExceeded and tells for how long nothing changed.
 type stalled time.Duration

@@ -140,7 +140,8 @@ func TestProgressGoesOnAsLongAsSomethingChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		check, _ := looks(100)
-		require.NoError(t, wait.Progress(t.Context(), 3*time.Second, 2*time.Second, "it", check))
+		require.NoError(t, wait.Progress(t.Context(), 3*time.Second, 2*time.Second, "it",
+			func(ctx context.Context) error { return wait.At(time.Since(start), check(ctx)) }))
 		assert.Equal(t, 198*time.Second, time.Since(start))
 	})
 }
@@ -156,8 +157,8 @@ func TestProgressGivesUpWhenNothingChanges(t *testing.T) {
 	})
 }
 
-// TestProgressIsNotWhatAlwaysDiffers: the local port of each attempt, and how long nothing has come.
-func TestProgressIsNotWhatAlwaysDiffers(t *testing.T) {
+// Texts differ by the local port of each attempt, and by how long nothing has come.
+func TestAnotherTextIsNoProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start, calls := time.Now(), 0
 		err := wait.Progress(t.Context(), 10*time.Second, time.Second, "it", func(context.Context) error {
@@ -176,7 +177,7 @@ func TestProgressIsNotGoingInCircles(t *testing.T) {
 			if calls++; calls > 100 {
 				return nil
 			}
-			return fmt.Errorf("rabbit%d does not answer", calls%3)
+			return wait.At(calls%3, errSight)
 		})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		assert.Equal(t, 12*time.Second, time.Since(start))

@@ -37,7 +37,7 @@ func observeStatus(
 	status := Status{
 		Time: time.Now(), Nodes: make([]NodeStatus, len(c.Nodes())),
 		Series: c.Outputs().RabbitMQSeries, Username: c.Outputs().Username,
-		ConnectionMax: c.Outputs().ConnectionMax,
+		ConnectionMax: c.Outputs().ConnectionMax, Deployed: c.Outputs().ReconcileJob != "",
 	}
 	probes := make([]observe.Probe, len(c.Nodes()))
 	nonce := rand.Text()
@@ -60,7 +60,6 @@ func observeStatus(
 		return nil
 	})
 	group.Go(func() (err error) {
-		status.Deployed = c.Outputs().ReconcileJob != ""
 		status.Helpers, err = observeHelpers(groupCtx, c)
 		return err
 	})

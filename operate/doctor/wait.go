@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -69,5 +70,12 @@ func unhealthy(problems []Problem, hopeless []Kind) error {
 	if slices.ContainsFunc(problems, func(p Problem) bool { return slices.Contains(hopeless, p.Kind) }) {
 		return wait.Abort(err)
 	}
-	return err
+	// The cluster gets further when it has other failures, or fewer of a kind.
+	failures := map[Kind]int{}
+	for _, p := range problems {
+		if p.Severity == Failure {
+			failures[p.Kind]++
+		}
+	}
+	return wait.At(fmt.Sprint(failures), err)
 }

@@ -88,9 +88,7 @@ func pulumi(ctx context.Context, root, stack string, args ...string) (*exec.Cmd,
 	return cmd, nil
 }
 
-// Read decodes outputs as `pulumi stack output --json --show-secrets` prints them. Those of an older
-// version of Warren lack the stack's name, which is then taken from that of the network, and the names of
-// its helpers, of which package health warns.
+// Read decodes outputs as `pulumi stack output --json --show-secrets` prints them.
 func Read(r io.Reader) (topology.Outputs, error) {
 	var outputs topology.Outputs
 	if err := json.NewDecoder(r).Decode(&outputs); err != nil {
@@ -101,9 +99,6 @@ func Read(r io.Reader) (topology.Outputs, error) {
 	}
 	if len(outputs.Nodes) == 0 {
 		return outputs, fmt.Errorf("%w: its outputs have neither nodes nor amqpUrls", ErrNotUp)
-	}
-	if outputs.Stack == "" {
-		outputs.Stack = topology.StackOfNetwork(outputs.Network)
 	}
 	return outputs, nil
 }

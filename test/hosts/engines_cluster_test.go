@@ -118,7 +118,7 @@ func requireNoDiagnosis(t *testing.T, c *cluster.Cluster) {
 		func(ctx context.Context) error {
 			found, err := diagnoses(ctx, c)
 			if err == nil && len(found) > 0 {
-				err = fmt.Errorf("%v", found)
+				err = wait.At(len(found), fmt.Errorf("%v", found))
 			}
 			return err
 		}))

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -137,13 +138,16 @@ func (c RemoteRig) Run() report.Run {
 // WaitHealthy implements scenario.Rig: every address lets clients in.
 func (c RemoteRig) WaitHealthy(ctx context.Context) error {
 	return wait.Progress(ctx, remoteStall, time.Second, "all addresses", func(context.Context) error {
-		return parallel.Each(c.paths()[1:], func(path traffic.Path) error {
+		var open atomic.Int32
+		err := parallel.Each(c.paths()[1:], func(path traffic.Path) error {
 			connection, err := c.connect(path.Endpoints[0])
 			if err != nil {
 				return fmt.Errorf("%s: %w", path.Name, withoutURI(err))
 			}
+			open.Add(1)
 			return connection.Close()
 		})
+		return wait.At(open.Load(), err)
 	})
 }
 

@@ -42,11 +42,6 @@ func (c *Cluster) Queue(ctx context.Context, vhost, name string) (rabbitmq.Queue
 	return queue, nil
 }
 
-// QueueOn returns a queue as one node knows it, with the replicas as they are themselves.
-func (c *Cluster) QueueOn(ctx context.Context, node topology.NodeOutput, vhost, name string) (plan.Queue, error) {
-	return observe.Queue(ctx, c.rabbit, node.NodeName, plan.QueueID{VHost: vhost, Name: name})
-}
-
 // Leader returns the node that leads a queue. It is an error if there is none just now.
 func (c *Cluster) Leader(ctx context.Context, vhost, name string) (topology.NodeOutput, error) {
 	queue, err := c.Queue(ctx, vhost, name)

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/agent/observe"
 	"warren/agent/plan"
 	"warren/internal/rabbitmq"
 	"warren/topology"
@@ -60,7 +61,7 @@ func TestHowManyReplicasAQueueAsksFor(t *testing.T) {
 			"effective_policy_definition":{"target-group-size":7}}`: 7,
 	} {
 		c, node := answering(t, text)
-		queue, err := c.QueueOn(t.Context(), node, "/", "q")
+		queue, err := observe.Queue(t.Context(), c.RabbitMQ(), node.NodeName, plan.QueueID{VHost: "/", Name: "q"})
 		require.NoError(t, err)
 		assert.Equal(t, want, queue.GroupSize(), text)
 	}
@@ -161,7 +162,7 @@ func TestReplicasSayHowTheyAre(t *testing.T) {
 				fmt.Fprint(w, `{"type":"quorum","members":["rabbit@a","rabbit@b","rabbit@c"],"leader":"rabbit@c",
 					"online":["rabbit@c"]}`)
 			})
-			q, err := c.QueueOn(t.Context(), node, "/", "q")
+			q, err := observe.Queue(t.Context(), c.RabbitMQ(), node.NodeName, plan.QueueID{VHost: "/", Name: "q"})
 			require.NoError(t, err)
 			assert.Equal(t, test.want, group{q.Leader, q.Online(), q.NonVoters(), q.Replicas[1].Lag})
 		})

@@ -39,7 +39,7 @@ func TestAgentRunsACluster(t *testing.T) {
 			t.Logf("from nothing: %.1f s", time.Since(start).Seconds())
 
 			observer := observe.New(r.Rabbit, r.Peers, r.Names())
-			view := observer.Look(t.Context())
+			view := observer.Observe(t.Context())
 			require.Len(t, view.Nodes, 3)
 			for _, n := range view.Nodes {
 				assert.Equal(t, plan.Serving, n.State, n.Name)
@@ -61,7 +61,7 @@ func TestAgentRunsACluster(t *testing.T) {
 			assert.Contains(t, log, "drain rabbit@rabbit1")
 			r.Docker("start", r.Container("rabbit1"))
 			r.Await("rabbit1 to serve again", func(ctx context.Context) error {
-				if s := observer.Look(ctx).Nodes[0].State; s != plan.Serving {
+				if s := observer.Observe(ctx).Nodes[0].State; s != plan.Serving {
 					return fmt.Errorf("it is %s", s)
 				}
 				return nil
@@ -78,14 +78,14 @@ func TestAgentRunsACluster(t *testing.T) {
 				r.Docker("start", r.Container(n.Name))
 			}
 			r.Await("all to serve", func(ctx context.Context) error {
-				for _, n := range observer.Look(ctx).Nodes {
+				for _, n := range observer.Observe(ctx).Nodes {
 					if n.State != plan.Serving {
 						return errors.New(string(n.Name) + " is " + string(n.State))
 					}
 				}
 				return nil
 			})
-			text, err := json.Marshal(observer.Look(t.Context()))
+			text, err := json.Marshal(observer.Observe(t.Context()))
 			require.NoError(t, err)
 			t.Logf("%s", text)
 

@@ -121,7 +121,7 @@ func look(ctx context.Context) error {
 	}
 	observer := observe.New(rabbitmq.ForAgent(cookie, rabbitmq.LocalTools{}, nil), peer.NewClient(nil),
 		d.Names())
-	return json.NewEncoder(os.Stdout).Encode(observer.Settled(ctx))
+	return json.NewEncoder(os.Stdout).Encode(observer.ObserveAfterElections(ctx))
 }
 
 // trial boots the node once, and judges it.

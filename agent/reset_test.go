@@ -24,7 +24,7 @@ func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 			observer := observe.New(r.Rabbit, r.Peers, r.Names())
 			awaitCluster := func() (id string) {
 				r.Await("one cluster of three", func(ctx context.Context) error {
-					view := observer.Look(ctx)
+					view := observer.Observe(ctx)
 					id = view.ClusterID
 					for _, n := range view.Nodes {
 						status, err := r.Peers.Status(ctx, n.Name.Host())
@@ -45,7 +45,7 @@ func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 			r.Docker("kill", first, second, third)
 			r.Docker("start", first)
 			r.Await("rabbit1 to say that it has no data", func(ctx context.Context) error {
-				if n := observer.Look(ctx).Nodes[0]; !n.Data.Is(false) {
+				if n := observer.Observe(ctx).Nodes[0]; !n.Data.Is(false) {
 					return fmt.Errorf("it is %s", n.State)
 				}
 				return nil

@@ -15,7 +15,7 @@ import (
 
 	"warren/internal/interrupt"
 	"warren/lab/bench"
-	"warren/operate/stack"
+	"warren/operate/cluster"
 	"warren/topology"
 )
 
@@ -124,9 +124,9 @@ func (f *benchFlags) run(ctx context.Context, stdout, stderr io.Writer) error {
 func (f *benchFlags) readOutputs(ctx context.Context) (topology.Outputs, error) {
 	switch f.outputs {
 	case "":
-		return stack.Outputs(ctx, ".", f.stack)
+		return cluster.StackOutputs(ctx, ".", f.stack)
 	case "-":
-		return stack.Read(os.Stdin)
+		return cluster.DecodeOutputs(os.Stdin)
 	}
-	return stack.ReadFile(f.outputs)
+	return cluster.ReadOutputs(f.outputs)
 }

@@ -34,16 +34,16 @@ func TestAQueueElectsForAWhileOnly(t *testing.T) {
 	w := stopped()
 	o := w.observer()
 	assert.True(t, oneQueue(t, o).Electing)
-	w.now = w.now.Add(electionPatience)
+	w.now = w.now.Add(electionTimeout)
 	assert.False(t, oneQueue(t, o).Electing)
 
 	t.Log("while other elections end, it may be the next")
 	other := w.queues[0]
 	other.Name = "other"
 	w.queues = append(w.queues, other)
-	o.Look(t.Context())
+	o.Observe(t.Context())
 	start(w)
-	v := o.Look(t.Context())
+	v := o.Observe(t.Context())
 	assert.False(t, v.Queues[0].Electing, "it has a leader")
 	assert.True(t, v.Queues[1].Electing)
 }
@@ -71,7 +71,7 @@ func TestWhoLooksOnceWaitsForElections(t *testing.T) {
 		o.now = time.Now
 		time.AfterFunc(3*time.Second, func() { start(w) })
 		began := time.Now()
-		view := o.Settled(t.Context())
+		view := o.ObserveAfterElections(t.Context())
 		assert.EqualValues(t, r1, view.Queues[0].Leader)
 		assert.Equal(t, 3*time.Second, time.Since(began).Truncate(time.Second))
 
@@ -80,7 +80,7 @@ func TestWhoLooksOnceWaitsForElections(t *testing.T) {
 		o = w.observer()
 		o.now = time.Now
 		began = time.Now()
-		assert.Empty(t, o.Settled(t.Context()).Queues[0].Leader)
-		assert.Equal(t, electionPatience, time.Since(began))
+		assert.Empty(t, o.ObserveAfterElections(t.Context()).Queues[0].Leader)
+		assert.Equal(t, electionTimeout, time.Since(began))
 	})
 }

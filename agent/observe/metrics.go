@@ -25,8 +25,8 @@ const (
 	answerTimeout = 10 * time.Second
 	// maxListTimeout bounds a list where all nodes answer and none lists its queues in time.
 	maxListTimeout = 2 * time.Minute
-	// pauseWhenWell bounds the share of time that nodes list their queues, so that those with many are asked less
-	// often. When something is wrong, it matters more to notice how that goes on.
+	// pauseWhenWell bounds the share of time that nodes list their queues, so that those with many are asked
+	// less often. When something is wrong, it matters more to notice how that goes on.
 	pauseWhenWell, pauseWhenWrong = 50, 5
 	// maxPause bounds the pause, however long the lists take.
 	maxPause = 3 * time.Minute
@@ -49,16 +49,18 @@ var (
 )
 
 // newGauge returns a function that makes the samples of a gauge.
-func newGauge(name, help string, labels ...string) func(value int64, labelValues ...string) prometheus.Metric {
+func newGauge(
+	name, help string, labels ...string,
+) func(value int64, labelValues ...string) prometheus.Metric {
 	desc := prometheus.NewDesc(name, help, labels, nil)
 	return func(value int64, labelValues ...string) prometheus.Metric {
 		return prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), labelValues...)
 	}
 }
 
-// Exporter makes the agents' own metrics of a cluster. RabbitMQ's metrics are sums over all queues, and do not
-// say which one has a problem. It runs for as long as the cluster does, so it reads no more than the list of
-// queues.
+// Exporter makes the agents' own metrics of a cluster. RabbitMQ's metrics are sums over all queues, and do
+// not say which one has a problem. It runs for as long as the cluster does, so it reads no more than the list
+// of queues.
 type Exporter struct {
 	// RabbitMQ is what is asked; [rabbitmq.Client] answers.
 	RabbitMQ interface {
@@ -121,7 +123,9 @@ func pause(latest, before census) time.Duration {
 }
 
 // poll reads queues and certificates once.
-func (e Exporter) poll(ctx context.Context, now time.Time, listTimeout time.Duration) ([]prometheus.Metric, census) {
+func (e Exporter) poll(
+	ctx context.Context, now time.Time, listTimeout time.Duration,
+) ([]prometheus.Metric, census) {
 	var metrics []prometheus.Metric
 	var reading sync.WaitGroup
 	reading.Go(func() { metrics = e.certificates(ctx) })
@@ -177,9 +181,9 @@ func (t *tally) add(info rabbitmq.Queue, nodes int) {
 	}
 }
 
-// takeCensus lists the queues, and counts what is wrong with them. If a node sees queues that are unavailable,
-// the others are asked too, and the one that sees fewest counts: a node that is cut off takes the replicas on
-// other nodes for gone.
+// takeCensus lists the queues, and counts what is wrong with them. If a node sees queues that are
+// unavailable, the others are asked too, and the one that sees fewest counts: a node that is cut off takes
+// the replicas on other nodes for gone.
 func (e Exporter) takeCensus(ctx context.Context, listTimeout time.Duration) census {
 	probes, answering := e.probe(ctx)
 	var best census
@@ -216,7 +220,8 @@ func (e Exporter) takeCensus(ctx context.Context, listTimeout time.Duration) cen
 // onlineReplicas corrects a list, which has a replica as online while its node is up. Those on nodes that run
 // without their queues are left out, and a leader on a node that boots is added.
 func onlineReplicas(q rabbitmq.Queue, probes map[string]Probe) []string {
-	q.Online = slices.DeleteFunc(slices.Clone(q.Online), func(n string) bool { return probes[n].WithoutQueues() })
+	q.Online = slices.DeleteFunc(slices.Clone(q.Online),
+		func(n string) bool { return probes[n].WithoutQueues() })
 	// Without a majority, it may be the leader of long ago.
 	if probes[q.Leader].booting() && listedGroup(q).HasMajority() {
 		return append(q.Online, q.Leader)

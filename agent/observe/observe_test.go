@@ -227,7 +227,7 @@ func stateOf3(v plan.State) plan.NodeState {
 
 func TestLookAtAClusterThatServes(t *testing.T) {
 	w := three()
-	v := w.observer().Look(t.Context())
+	v := w.observer().Observe(t.Context())
 	assert.Equal(t, "id-1", v.ClusterID)
 	require.Len(t, v.Nodes, 3)
 	for _, n := range v.Nodes {
@@ -247,7 +247,7 @@ func TestLookAtAClusterThatServes(t *testing.T) {
 
 func TestAGlanceAtNodesThatServeIsNotLogged(t *testing.T) {
 	w := three()
-	v := w.observer().Glance(t.Context())
+	v := w.observer().ObserveNodes(t.Context())
 	assert.Equal(t, plan.Serving, stateOf3(v))
 	assert.Zero(t, w.asked)
 }
@@ -286,7 +286,7 @@ func TestWhatANodeDoes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := three()
 			test.change(w)
-			assert.Equal(t, test.want, stateOf3(w.observer().Look(t.Context())))
+			assert.Equal(t, test.want, stateOf3(w.observer().Observe(t.Context())))
 		})
 	}
 }
@@ -296,14 +296,14 @@ func TestANodeThatSaysNothingForLongIsAsked(t *testing.T) {
 	w.stop(r3)
 	w.vms[r3], w.app = true, rabbitmq.AppStopped
 	o := w.observer()
-	assert.Equal(t, plan.Starting, stateOf3(o.Look(t.Context())))
+	assert.Equal(t, plan.Starting, stateOf3(o.Observe(t.Context())))
 	assert.Zero(t, w.commands)
 	w.now = w.now.Add(bootAfter)
-	assert.Equal(t, plan.AppStopped, stateOf3(o.Look(t.Context())))
-	assert.Equal(t, plan.AppStopped, stateOf3(o.Look(t.Context())))
+	assert.Equal(t, plan.AppStopped, stateOf3(o.Observe(t.Context())))
+	assert.Equal(t, plan.AppStopped, stateOf3(o.Observe(t.Context())))
 	assert.Equal(t, 1, w.commands, "not asked with every look")
 	w.now = w.now.Add(askPause)
-	o.Look(t.Context())
+	o.Observe(t.Context())
 	assert.Equal(t, 2, w.commands)
 }
 
@@ -314,12 +314,12 @@ func TestANodeThatBootsIsNotAsked(t *testing.T) {
 	w.vms[r3], w.app = true, rabbitmq.AppStopped
 	w.agents[r3] = peer.Status{Phase: peer.Running, Node: &peer.Node{Name: r3, Data: true, Booting: true}}
 	o := w.observer()
-	o.Look(t.Context())
+	o.Observe(t.Context())
 	w.now = w.now.Add(time.Minute)
-	assert.Equal(t, plan.Starting, stateOf3(o.Look(t.Context())))
+	assert.Equal(t, plan.Starting, stateOf3(o.Observe(t.Context())))
 	assert.Zero(t, w.commands)
 	w.agents[r3].Node.Booting = false
-	assert.Equal(t, plan.AppStopped, stateOf3(o.Look(t.Context())), "it was up, and somebody has stopped it")
+	assert.Equal(t, plan.AppStopped, stateOf3(o.Observe(t.Context())), "it was up, and somebody has stopped it")
 }
 
 func TestANodeThatAnswersSlowlyIsAskedLessOften(t *testing.T) {
@@ -328,14 +328,14 @@ func TestANodeThatAnswersSlowlyIsAskedLessOften(t *testing.T) {
 	w.stop(r3)
 	w.vms[r3], w.app, w.appTakes = true, rabbitmq.AppBooting, slow
 	o := w.observer()
-	o.Look(t.Context())
+	o.Observe(t.Context())
 	w.now = w.now.Add(bootAfter)
-	o.Look(t.Context())
+	o.Observe(t.Context())
 	w.now = w.now.Add(askShare*slow - time.Second)
-	o.Look(t.Context())
+	o.Observe(t.Context())
 	assert.Equal(t, 1, w.commands, "the pause is as long as the answer is slow")
 	w.now = w.now.Add(time.Second)
-	o.Look(t.Context())
+	o.Observe(t.Context())
 	assert.Equal(t, 2, w.commands)
 }
 
@@ -344,12 +344,12 @@ func TestANodeThatIsDrainedAndNotMarked(t *testing.T) {
 	w := three()
 	delete(w.runs, r3)
 	o := w.observer()
-	o.Look(t.Context())
+	o.Observe(t.Context())
 	w.now = w.now.Add(bootAfter)
-	assert.Equal(t, plan.StateUnknown, stateOf3(o.Look(t.Context())), "only its metrics do not answer")
+	assert.Equal(t, plan.StateUnknown, stateOf3(o.Observe(t.Context())), "only its metrics do not answer")
 	assert.Zero(t, w.commands)
 	w.listens[r3] = false
-	assert.Equal(t, plan.Maintenance, stateOf3(o.Look(t.Context())))
+	assert.Equal(t, plan.Maintenance, stateOf3(o.Observe(t.Context())))
 }
 
 func TestMaintenanceOfANodeThatDoesNotTell(t *testing.T) {
@@ -359,17 +359,17 @@ func TestMaintenanceOfANodeThatDoesNotTell(t *testing.T) {
 	}
 	w.listens[r3] = false
 	o := w.observer()
-	assert.Equal(t, plan.Starting, stateOf3(o.Look(t.Context())), "its listeners may be about to come")
+	assert.Equal(t, plan.Starting, stateOf3(o.Observe(t.Context())), "its listeners may be about to come")
 	w.now = w.now.Add(bootAfter)
-	assert.Equal(t, plan.Maintenance, stateOf3(o.Look(t.Context())))
+	assert.Equal(t, plan.Maintenance, stateOf3(o.Observe(t.Context())))
 
 	t.Log("it has closed all its listeners")
 	w.stop(r3)
 	w.vms[r3], w.members[2].Running = true, true
 	o = w.observer()
-	assert.Equal(t, plan.StateUnknown, stateOf3(o.Look(t.Context())))
+	assert.Equal(t, plan.StateUnknown, stateOf3(o.Observe(t.Context())))
 	w.now = w.now.Add(bootAfter)
-	assert.Equal(t, plan.Maintenance, stateOf3(o.Look(t.Context())))
+	assert.Equal(t, plan.Maintenance, stateOf3(o.Observe(t.Context())))
 }
 
 func TestANodeInAClusterOfItsOwn(t *testing.T) {
@@ -377,7 +377,7 @@ func TestANodeInAClusterOfItsOwn(t *testing.T) {
 	w.cluster[r3] = "id-2"
 	w.members = w.members[:2]
 	w.queues = []rabbitmq.Queue{{VHost: "/", Name: "mine", Type: "classic", Node: r3}}
-	v := w.observer().Look(t.Context())
+	v := w.observer().Observe(t.Context())
 	assert.Equal(t, "id-1", v.ClusterID)
 	away := v.Nodes[2]
 	assert.True(t, away.Member.Is(false))
@@ -394,14 +394,14 @@ func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
 	w.agents[r3] = peer.Status{Node: &peer.Node{Name: r3, Data: true, ClusterID: "id-2"}}
 	w.selfReport = rabbitmq.SelfReport{Members: 1, Queues: 2, Drained: true}
 	o := w.observer()
-	assert.Equal(t, plan.Starting, stateOf3(o.Look(t.Context())))
+	assert.Equal(t, plan.Starting, stateOf3(o.Observe(t.Context())))
 	w.now = w.now.Add(bootAfter)
-	away := o.Look(t.Context()).Nodes[2]
+	away := o.Observe(t.Context()).Nodes[2]
 	assert.Equal(t, plan.Maintenance, away.State)
 	assert.True(t, away.Alone.Is(true))
 	assert.True(t, away.OwnQueues.Is(2))
 	asked := w.commands
-	assert.Equal(t, plan.Maintenance, o.Look(t.Context()).Nodes[2].State)
+	assert.Equal(t, plan.Maintenance, o.Observe(t.Context()).Nodes[2].State)
 	assert.Equal(t, asked, w.commands, "not asked with every look")
 }
 
@@ -410,7 +410,7 @@ func TestAgentsTellWhatIsOnVolumes(t *testing.T) {
 		r1: {Phase: peer.Preparing, Node: &peer.Node{Name: r1}},
 		r2: {Phase: peer.Stopping, Node: &peer.Node{Name: r2, Data: true, ClusterID: "id-1", Version: "4.3.6"}},
 	}, now: time.Unix(0, 0)}
-	v := w.observer().Look(t.Context())
+	v := w.observer().Observe(t.Context())
 	assert.True(t, v.Nodes[0].Data.Is(false))
 	assert.True(t, v.Nodes[0].ClusterID.Is(""), "none")
 	assert.True(t, v.Nodes[1].Data.Is(true))
@@ -424,7 +424,7 @@ func TestAgentsTellWhatIsOnVolumes(t *testing.T) {
 func TestMembersThatAreNotTheStacksAreSeen(t *testing.T) {
 	w := three()
 	w.members = append(w.members, rabbitmq.Node{Name: "rabbit@rabbit4", Type: "disc"})
-	v := w.observer().Look(t.Context())
+	v := w.observer().Observe(t.Context())
 	require.Len(t, v.Nodes, 4)
 	assert.Equal(t, plan.Down, v.Nodes[3].State)
 	assert.True(t, v.Nodes[3].Member.Is(true))
@@ -433,7 +433,7 @@ func TestMembersThatAreNotTheStacksAreSeen(t *testing.T) {
 func TestQueuesThatCanNotAllBeListedAreNotKnown(t *testing.T) {
 	w := three()
 	w.noVHosts = true
-	assert.False(t, w.observer().Look(t.Context()).QueuesKnown)
+	assert.False(t, w.observer().Observe(t.Context()).QueuesKnown)
 }
 
 func member(node, state, membership string, written, committed rabbitmq.Index) rabbitmq.Replica {
@@ -451,7 +451,7 @@ func quorum() rabbitmq.Queue {
 // oneQueue looks at a cluster with one quorum queue.
 func oneQueue(t *testing.T, o *Observer) plan.Queue {
 	t.Helper()
-	v := o.Look(t.Context())
+	v := o.Observe(t.Context())
 	require.Len(t, v.Queues, 1)
 	return v.Queues[0]
 }
@@ -515,11 +515,11 @@ func TestALookWaitsForABusyNodeAndNotForAFrozenOne(t *testing.T) {
 		w := three()
 		o := New(slowThird{w, 4 * frozenAfter}, w, []plan.NodeName{r1, r2, r3})
 		began := time.Now()
-		assert.Equal(t, plan.StateUnknown, stateOf3(o.Glance(t.Context())))
+		assert.Equal(t, plan.StateUnknown, stateOf3(o.ObserveNodes(t.Context())))
 		assert.Equal(t, frozenAfter, time.Since(began))
 
 		w.agents[r3] = peer.Status{}
-		assert.Equal(t, plan.Serving, stateOf3(o.Glance(t.Context())), "its agent answers")
+		assert.Equal(t, plan.Serving, stateOf3(o.ObserveNodes(t.Context())), "its agent answers")
 	})
 }
 
@@ -592,7 +592,7 @@ func TestAReplicaThatReadsItsLogIsThere(t *testing.T) {
 			member(r3, "recover", "voter", 5, 5)},
 	}
 	o := w.observer()
-	view := o.Look(t.Context())
+	view := o.Observe(t.Context())
 	assert.False(t, view.HalfDeleted(&view.Queues[0]))
 	w.now = w.now.Add(2 * lostAfter)
 	assert.False(t, oneQueue(t, o).Replicas[2].Lost)
@@ -667,16 +667,16 @@ func TestAgainLooksAtOneQueueAndTheNodes(t *testing.T) {
 	w.statuses = [][]rabbitmq.Replica{{member(r1, "leader", "voter", 9, 9),
 		member(r2, "follower", "voter", 9, 9), member(r3, "follower", "voter", 9, 9)}}
 	o := w.observer()
-	v := o.Look(t.Context())
+	v := o.Observe(t.Context())
 	w.stop(r3)
 	w.queues[0].Members = []string{r1, r2}
-	fresh := o.Again(t.Context(), v, v.Queues[0].QueueID)
+	fresh := o.Refresh(t.Context(), v, v.Queues[0].QueueID)
 	assert.Len(t, fresh.Queues[0].Replicas, 2)
 	assert.Equal(t, plan.Down, stateOf3(fresh))
 	assert.Len(t, v.Queues[0].Replicas, 3, "the view before is as it was")
 
 	w.queues = nil
-	assert.Empty(t, o.Again(t.Context(), v, v.Queues[0].QueueID).Queues, "it was deleted")
+	assert.Empty(t, o.Refresh(t.Context(), v, v.Queues[0].QueueID).Queues, "it was deleted")
 }
 
 func TestKhepriIsSeenByItsMetrics(t *testing.T) {
@@ -686,7 +686,7 @@ func TestKhepriIsSeenByItsMetrics(t *testing.T) {
 		r2: {Khepri: &rabbitmq.RaftGroup{Stored: 9, CommitIndex: 8}},
 		r3: {Khepri: &rabbitmq.RaftGroup{Stored: 2, CommitIndex: 2}},
 	}
-	m := w.observer().Look(t.Context()).Metadata
+	m := w.observer().Observe(t.Context()).Metadata
 	assert.Equal(t, plan.Khepri, m.Store)
 	assert.True(t, m.Group.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, m.Group.Replicas[2].CaughtUp.Is(false))
@@ -695,7 +695,7 @@ func TestKhepriIsSeenByItsMetrics(t *testing.T) {
 func TestANodeThatServesAndTakesNoPeersIsUnreachable(t *testing.T) {
 	w := three()
 	w.vms[r3] = false
-	v := w.observer().Look(t.Context())
+	v := w.observer().Observe(t.Context())
 	assert.False(t, v.Nodes[0].Unreachable)
 	assert.True(t, v.Nodes[2].Unreachable)
 }
@@ -726,9 +726,10 @@ func TestAnOperatorSeesWhatAnAgentSees(t *testing.T) {
 	} {
 		w := three()
 		w.queues = []rabbitmq.Queue{quorum()}
-		w.statuses = [][]rabbitmq.Replica{{member(r1, "leader", "voter", 9, 9), member(r2, "follower", "voter", 9, 9)}}
+		w.statuses = [][]rabbitmq.Replica{{member(r1, "leader", "voter", 9, 9),
+			member(r2, "follower", "voter", 9, 9)}}
 		change(w)
-		inside := w.observer().Look(t.Context())
+		inside := w.observer().Observe(t.Context())
 		w.noVHosts = true // an operator is given no permissions
 		outside, err := FromOutside(t.Context(), w, w.probes(t), Full)
 		require.NoError(t, err, name)

@@ -101,65 +101,65 @@ func New(r RabbitMQ, peers Peers, nodes []plan.NodeName) *Observer {
 	}
 }
 
-// Look looks at the cluster. What could not be learned is unknown in the view; there is no other error.
-func (o *Observer) Look(ctx context.Context) plan.State {
-	view, source := o.glance(ctx, o.nodes, true)
+// Observe looks at the cluster. What could not be learned is unknown in the state; there is no other error.
+func (o *Observer) Observe(ctx context.Context) plan.State {
+	state, source := o.observeNodes(ctx, o.nodes, true)
 	var probes sync.WaitGroup
-	for i := range view.Nodes {
-		if n := &view.Nodes[i]; n.Running() {
+	for i := range state.Nodes {
+		if n := &state.Nodes[i]; n.Running() {
 			probes.Go(func() { n.Unreachable = !o.rabbit.Listens(ctx, string(n.Name), topology.DistributionPort) })
 		}
 	}
 	probes.Wait()
 	if source != "" {
-		o.readCluster(ctx, source, &view)
+		o.readCluster(ctx, source, &state)
 	}
-	return view
+	return state
 }
 
-// Glance looks at the nodes only: the view has no queues, flags or remembered replicas. It uses the
+// ObserveNodes looks at the nodes only: the state has no queues, flags or remembered replicas. It uses the
 // management API only if some node does not serve, because RabbitMQ logs each request.
-func (o *Observer) Glance(ctx context.Context) plan.State {
-	view, _ := o.glance(ctx, o.nodes, false)
-	return view
+func (o *Observer) ObserveNodes(ctx context.Context) plan.State {
+	state, _ := o.observeNodes(ctx, o.nodes, false)
+	return state
 }
 
-// glance looks at some nodes, and at the other members of their cluster. source is the node that was asked
-// about the cluster. Without always, it is asked only if some node does not serve.
-func (o *Observer) glance(
+// observeNodes looks at some nodes, and at the other members of their cluster. source is the node that was
+// asked about the cluster. Without always, it is asked only if some node does not serve.
+func (o *Observer) observeNodes(
 	ctx context.Context, nodes []plan.NodeName, always bool,
-) (view plan.State, source plan.NodeName) {
+) (state plan.State, source plan.NodeName) {
 	all := o.probeAll(ctx, nodes)
-	view.ClusterID = plan.MainCluster(nodesOf(all))
+	state.ClusterID = plan.MainCluster(nodesOf(all))
 	var members []rabbitmq.Node
-	serves := func(s *probed) bool { return s.listens() && s.node.ClusterID.Is(view.ClusterID) }
-	if always || slices.ContainsFunc(all, func(s *probed) bool { return !serves(s) }) {
-		source, members = o.source(ctx, view.ClusterID, all)
+	serves := func(p *probed) bool { return p.listens() && p.node.ClusterID.Is(state.ClusterID) }
+	if always || slices.ContainsFunc(all, func(p *probed) bool { return !serves(p) }) {
+		source, members = o.source(ctx, state.ClusterID, all)
 	}
 	for _, m := range members {
 		if name := plan.NodeName(m.Name); !slices.Contains(nodes, name) {
 			all = append(all, o.probeAll(ctx, []plan.NodeName{name})...)
 		}
 	}
-	o.judge(ctx, view.ClusterID, all, members)
-	view.Nodes = nodesOf(all)
-	return view, source
+	o.classify(ctx, state.ClusterID, all, members)
+	state.Nodes = nodesOf(all)
+	return state, source
 }
 
-// Again looks once more at the nodes of a view and, if queue names one, at that queue; all else is as it
-// was in the view.
-func (o *Observer) Again(ctx context.Context, view plan.State, queue plan.QueueID) plan.State {
+// Refresh looks once more at the nodes of a state and, if queue names one, at that queue; all else is as it
+// was in the state.
+func (o *Observer) Refresh(ctx context.Context, state plan.State, queue plan.QueueID) plan.State {
 	if queue == (plan.QueueID{}) {
-		return o.Look(ctx)
+		return o.Observe(ctx)
 	}
-	names := make([]plan.NodeName, len(view.Nodes))
-	for i, n := range view.Nodes {
+	names := make([]plan.NodeName, len(state.Nodes))
+	for i, n := range state.Nodes {
 		names[i] = n.Name
 	}
-	glance, source := o.glance(ctx, names, true)
-	fresh := view
-	fresh.ClusterID, fresh.Nodes = glance.ClusterID, glance.Nodes
-	fresh.Queues = slices.Clone(view.Queues)
+	latest, source := o.observeNodes(ctx, names, true)
+	fresh := state
+	fresh.ClusterID, fresh.Nodes = latest.ClusterID, latest.Nodes
+	fresh.Queues = slices.Clone(state.Queues)
 	i := slices.IndexFunc(fresh.Queues, func(q plan.Queue) bool { return q.QueueID == queue })
 	if source == "" || i < 0 {
 		return fresh
@@ -171,11 +171,11 @@ func (o *Observer) Again(ctx context.Context, view plan.State, queue plan.QueueI
 	case err != nil:
 		fresh.Queues[i].Group = plan.Group{} // nothing is known of it
 	default:
-		l := &scan{Observer: o, source: string(source), state: &fresh}
+		s := &scan{Observer: o, source: string(source), state: &fresh}
 		if !fresh.HasQuorumQueueAPI() {
-			l.readRaft(ctx)
+			s.readRaft(ctx)
 		}
-		queues, _ := l.withReplicas(ctx, []rabbitmq.Queue{info}) // the state says what is not known
+		queues, _ := s.readReplicas(ctx, []rabbitmq.Queue{info}) // the state says what is not known
 		fresh.Queues[i] = queues[0]
 	}
 	return fresh
@@ -183,8 +183,8 @@ func (o *Observer) Again(ctx context.Context, view plan.State, queue plan.QueueI
 
 func nodesOf(all []*probed) []plan.Node {
 	nodes := make([]plan.Node, len(all))
-	for i, s := range all {
-		nodes[i] = s.node
+	for i, p := range all {
+		nodes[i] = p.node
 	}
 	return nodes
 }
@@ -196,17 +196,17 @@ func (o *Observer) source(
 	ctx context.Context, clusterID string, all []*probed,
 ) (source plan.NodeName, members []rabbitmq.Node) {
 	most := 0
-	for _, s := range all {
-		if !s.node.ClusterID.Is(clusterID) || !s.runs() || !s.listens() && !o.silent(s.node.Name) {
+	for _, p := range all {
+		if !p.node.ClusterID.Is(clusterID) || !p.runs() || !p.listens() && !o.closedForLong(p.node.Name) {
 			continue
 		}
-		list, err := o.rabbit.Nodes(ctx, string(s.node.Name))
+		list, err := o.rabbit.Nodes(ctx, string(p.node.Name))
 		if err != nil {
 			continue
 		}
 		n := runningMembers(list)
 		if n > most {
-			most, source, members = n, s.node.Name, list
+			most, source, members = n, p.node.Name, list
 		}
 		if 2*n > len(list) {
 			break
@@ -215,9 +215,9 @@ func (o *Observer) source(
 	return source, members
 }
 
-// silent tells whether a node has run for a while without accepting clients, longer than a node needs to
-// start.
-func (o *Observer) silent(node plan.NodeName) bool {
+// closedForLong reports whether a node has run for a while without accepting clients, longer than a node
+// needs to start.
+func (o *Observer) closedForLong(node plan.NodeName) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	since, known := o.closed[node]
@@ -234,72 +234,72 @@ func runningMembers(members []rabbitmq.Node) int {
 	return n
 }
 
-// judge fills in what follows from all nodes together.
-func (o *Observer) judge(
+// classify fills in what follows from all nodes together.
+func (o *Observer) classify(
 	ctx context.Context, clusterID string, all []*probed, members []rabbitmq.Node,
 ) {
-	for _, s := range all {
+	for _, p := range all {
 		var member *rabbitmq.Node
 		if members != nil {
-			i := slices.IndexFunc(members, func(m rabbitmq.Node) bool { return m.Name == string(s.node.Name) })
-			s.node.Member = plan.Known(i >= 0)
+			i := slices.IndexFunc(members, func(m rabbitmq.Node) bool { return m.Name == string(p.node.Name) })
+			p.node.Member = plan.Known(i >= 0)
 			if i >= 0 {
 				member = &members[i]
-				s.node.Type = plan.Known(member.Type)
+				p.node.Type = plan.Known(member.Type)
 			}
 		}
 		switch {
-		case !s.runs() && o.drainedMute(ctx, s, member), s.runs() && o.drained(ctx, s, member):
-			s.node.State = plan.Maintenance
-		case !s.runs():
-			s.node.State = o.notRunning(ctx, s, member != nil && member.Running)
+		case !p.runs() && o.drainedMute(ctx, p, member), p.runs() && o.drained(ctx, p, member):
+			p.node.State = plan.Maintenance
+		case !p.runs():
+			p.node.State = o.notRunning(ctx, p, member != nil && member.Running)
 		}
-		if id, known := s.node.ClusterID.Get(); known && id != "" && id != clusterID {
-			o.askOtherCluster(ctx, s)
+		if id, known := p.node.ClusterID.Get(); known && id != "" && id != clusterID {
+			o.askOtherCluster(ctx, p)
 		} else if member != nil {
-			s.node.Alone = plan.Known(len(members) == 1)
+			p.node.Alone = plan.Known(len(members) == 1)
 		}
-		o.note(s)
+		o.note(p)
 	}
 }
 
 // askOtherCluster asks a node that is in another cluster about its own queues. A drained node has closed its
 // listeners, so that only a command-line tool can ask it. That is not done to a node that is just starting.
-func (o *Observer) askOtherCluster(ctx context.Context, s *probed) {
-	name := string(s.node.Name)
-	if !s.listens() {
-		if s.VM && (o.silent(s.node.Name) || o.muteForLong(s.node.Name)) {
-			o.judgeMute(ctx, s)
+func (o *Observer) askOtherCluster(ctx context.Context, p *probed) {
+	name := string(p.node.Name)
+	if !p.listens() {
+		if p.VM && (o.closedForLong(p.node.Name) || o.muteForLong(p.node.Name)) {
+			o.askSelfReport(ctx, p)
 		}
 		return
 	}
 	if own, err := o.rabbit.Nodes(ctx, name); err == nil {
-		s.node.Alone = plan.Known(len(own) == 1)
+		p.node.Alone = plan.Known(len(own) == 1)
 		i := slices.IndexFunc(own, func(m rabbitmq.Node) bool { return m.Name == name })
-		if i >= 0 && o.drained(ctx, s, &own[i]) {
-			s.node.State = plan.Maintenance
+		if i >= 0 && o.drained(ctx, p, &own[i]) {
+			p.node.State = plan.Maintenance
 		}
 	}
 	if queues, err := o.listQueues(ctx, name); err == nil {
-		s.node.OwnQueues = plan.Known(len(queues))
+		p.node.OwnQueues = plan.Known(len(queues))
 	}
 }
 
-// judgeMute asks a node that is in another cluster and has closed its listeners, but not at every look. Its
-// answer stays valid, because nobody can add a queue to a drained node.
-func (o *Observer) judgeMute(ctx context.Context, s *probed) {
+// askSelfReport asks a node that is in another cluster and has closed its listeners, but not at every look.
+// Its answer stays valid, because nobody can add a queue to a drained node.
+func (o *Observer) askSelfReport(ctx context.Context, p *probed) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	last := o.selfReport[s.node.Name]
+	last := o.selfReport[p.node.Name]
 	if now := o.now(); !now.Before(last.until) {
-		answer, err := o.rabbit.SelfReport(ctx, string(s.node.Name))
+		answer, err := o.rabbit.SelfReport(ctx, string(p.node.Name))
 		answered := o.now()
 		last = selfReport{answer, err == nil, answered.Add(pauseAfter(answered.Sub(now)))}
-		o.selfReport[s.node.Name] = last
+		o.selfReport[p.node.Name] = last
 	}
 	if last.known && last.Drained {
-		s.node.State = plan.Maintenance
-		s.node.Alone, s.node.OwnQueues = plan.Known(last.Members == 1), plan.Known(last.Queues)
+		p.node.State = plan.Maintenance
+		p.node.Alone, p.node.OwnQueues = plan.Known(last.Members == 1), plan.Known(last.Queues)
 	}
 }
 
@@ -315,39 +315,39 @@ type selfReport struct {
 	until time.Time
 }
 
-// drained tells whether a running node is in maintenance mode. When that begins, the node still listens for a
-// moment.
-func (o *Observer) drained(ctx context.Context, s *probed, member *rabbitmq.Node) bool {
+// drained reports whether a running node is in maintenance mode. When that begins, the node still listens for
+// a moment.
+func (o *Observer) drained(ctx context.Context, p *probed, member *rabbitmq.Node) bool {
 	switch {
 	case member != nil && member.BeingDrained != nil:
 		return *member.BeingDrained
-	case s.listens() || !o.silent(s.node.Name):
+	case p.listens() || !o.closedForLong(p.node.Name):
 		return false
 	default: // before 3.11
-		drained, err := o.rabbit.InMaintenance(ctx, string(s.node.Name))
+		drained, err := o.rabbit.InMaintenance(ctx, string(p.node.Name))
 		return err == nil && drained
 	}
 }
 
-// drainedMute tells whether a node that does not answer is in maintenance mode. Such a node closes all its
+// drainedMute reports whether a node that does not answer is in maintenance mode. Such a node closes all its
 // listeners, also that of its metrics. So the other nodes are asked.
-func (o *Observer) drainedMute(ctx context.Context, s *probed, member *rabbitmq.Node) bool {
+func (o *Observer) drainedMute(ctx context.Context, p *probed, member *rabbitmq.Node) bool {
 	switch {
-	case !s.VM || member == nil || !member.Running:
+	case !p.VM || member == nil || !member.Running:
 		return false
 	case member.BeingDrained != nil && *member.BeingDrained:
 		return true
-	case !o.muteForLong(s.node.Name):
+	case !o.muteForLong(p.node.Name):
 		return false
-	case member.BeingDrained != nil && (s.booting() || o.rabbit.Listens(ctx, member.Name, topology.AMQPPort)):
+	case member.BeingDrained != nil && (p.booting() || o.rabbit.Listens(ctx, member.Name, topology.AMQPPort)):
 		return false
 	default: // before 3.11, or the drain has failed to mark it
-		drained, err := o.rabbit.InMaintenance(ctx, string(s.node.Name))
+		drained, err := o.rabbit.InMaintenance(ctx, string(p.node.Name))
 		return err == nil && drained
 	}
 }
 
-// muteForLong tells whether a node has answered nothing but its distribution port for some time.
+// muteForLong reports whether a node has answered nothing but its distribution port for some time.
 func (o *Observer) muteForLong(node plan.NodeName) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -356,11 +356,11 @@ func (o *Observer) muteForLong(node plan.NodeName) bool {
 }
 
 // notRunning is the state of a node that does not say which cluster it is in.
-func (o *Observer) notRunning(ctx context.Context, s *probed, counted bool) plan.NodeState {
-	name := s.node.Name
+func (o *Observer) notRunning(ctx context.Context, p *probed, counted bool) plan.NodeState {
+	name := p.node.Name
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !s.VM {
+	if !p.VM {
 		delete(o.mute, name)
 		if counted {
 			return plan.StateUnknown
@@ -372,10 +372,10 @@ func (o *Observer) notRunning(ctx context.Context, s *probed, counted bool) plan
 		o.mute[name], o.state[name] = now, plan.Starting
 		delete(o.askFrom, name)
 	}
-	if counted && !s.booting() { // it may serve, and only its metrics do not answer
+	if counted && !p.booting() { // it may serve, and only its metrics do not answer
 		return plan.StateUnknown
 	}
-	if s.booting() {
+	if p.booting() {
 		o.state[name] = plan.Starting
 	} else if now.Sub(o.mute[name]) >= bootAfter && !now.Before(o.askFrom[name]) {
 		app, err := o.rabbit.AppState(ctx, string(name))
@@ -394,23 +394,23 @@ func (o *Observer) notRunning(ctx context.Context, s *probed, counted bool) plan
 }
 
 // note remembers since when a node has served.
-func (o *Observer) note(s *probed) {
+func (o *Observer) note(p *probed) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if s.runs() {
-		delete(o.mute, s.node.Name)
+	if p.runs() {
+		delete(o.mute, p.node.Name)
 	}
-	if s.listens() || !s.VM {
-		delete(o.selfReport, s.node.Name)
+	if p.listens() || !p.VM {
+		delete(o.selfReport, p.node.Name)
 	}
-	if _, known := o.closed[s.node.Name]; !s.runs() || s.listens() {
-		delete(o.closed, s.node.Name)
+	if _, known := o.closed[p.node.Name]; !p.runs() || p.listens() {
+		delete(o.closed, p.node.Name)
 	} else if !known {
-		o.closed[s.node.Name] = o.now()
+		o.closed[p.node.Name] = o.now()
 	}
-	if s.node.State != plan.Serving || s.WithoutQueues() {
-		delete(o.serving, s.node.Name)
-	} else if _, known := o.serving[s.node.Name]; !known {
-		o.serving[s.node.Name] = o.now()
+	if p.node.State != plan.Serving || p.WithoutQueues() {
+		delete(o.serving, p.node.Name)
+	} else if _, known := o.serving[p.node.Name]; !known {
+		o.serving[p.node.Name] = o.now()
 	}
 }

@@ -39,8 +39,8 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 
 	// The answers are the same whichever node is asked, as long as the nodes see each other. Ask first the one
 	// that sees most of them.
-	sources := slices.DeleteFunc(slices.Clone(all), func(s *probed) bool {
-		return !s.runs() || state.ClusterID != "" && !s.node.ClusterID.Is(state.ClusterID)
+	sources := slices.DeleteFunc(slices.Clone(all), func(p *probed) bool {
+		return !p.runs() || state.ClusterID != "" && !p.node.ClusterID.Is(state.ClusterID)
 	})
 	slices.SortStableFunc(sources, func(a, b *probed) int {
 		return runningMembers(b.Members) - runningMembers(a.Members)
@@ -59,18 +59,18 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 		}
 		all = append(all, interpret(p))
 	}
-	o.judge(ctx, state.ClusterID, all, members)
+	o.classify(ctx, state.ClusterID, all, members)
 	state.Nodes = nodesOf(all)
 
 	err := ErrNoNodeAnswers
 	for _, source := range sources {
-		l := &scan{Observer: o, source: string(source.Name), state: &state, quick: detail == Quick}
-		if state.Queues, err = l.countedQueues(ctx); err != nil {
+		s := &scan{Observer: o, source: string(source.Name), state: &state, quick: detail == Quick}
+		if state.Queues, err = s.countedQueues(ctx); err != nil {
 			continue
 		}
 		if state.QueuesKnown = true; detail == Full {
-			l.readAlarms(ctx)
-			l.readLost(ctx)
+			s.readAlarms(ctx)
+			s.readLost(ctx)
 		}
 		break
 	}
@@ -88,7 +88,7 @@ func Queue(ctx context.Context, r RabbitMQ, node string, id plan.QueueID) (plan.
 	if err != nil {
 		return plan.Queue{}, err
 	}
-	queues, err := quickScan(r, node).withReplicas(ctx, []rabbitmq.Queue{info})
+	queues, err := quickScan(r, node).readReplicas(ctx, []rabbitmq.Queue{info})
 	return queues[0], err
 }
 
@@ -109,43 +109,43 @@ var ManyCounted = 100
 
 // countedQueues returns all queues but exclusive ones, with their messages and consumers, sorted by virtual
 // host and name. Messages are not known of queues that do not run.
-func (l *scan) countedQueues(ctx context.Context) ([]plan.Queue, error) {
+func (s *scan) countedQueues(ctx context.Context) ([]plan.Queue, error) {
 	var listed []rabbitmq.Queue
 	var messages, consumers map[rabbitmq.QueueName]int
 	var asking errgroup.Group
 	asking.Go(func() (err error) {
-		listed, err = l.listQueues(ctx, l.source)
+		listed, err = s.listQueues(ctx, s.source)
 		return err
 	})
 	asking.Go(func() error {
-		count, err := l.rabbit.CountQueues(ctx, l.source)
+		count, err := s.rabbit.CountQueues(ctx, s.source)
 		if count < ManyCounted && !errors.Is(err, context.DeadlineExceeded) {
-			messages, err = l.rabbit.Messages(ctx, l.source)
+			messages, err = s.rabbit.Messages(ctx, s.source)
 			return err
 		}
 		// If this fails, they are not asked one by one instead: the usual reason is a node that is too busy to
 		// answer, and thousands of requests would keep it so.
-		l.groups, messages, err = l.rabbit.QuorumGroups(ctx, l.source)
+		s.groups, messages, err = s.rabbit.QuorumGroups(ctx, s.source)
 		return err
 	})
 	asking.Go(func() error {
-		consumers, _ = l.rabbit.Consumers(ctx, l.source) // else they are not known
+		consumers, _ = s.rabbit.Consumers(ctx, s.source) // else they are not known
 		return nil
 	})
 	if err := asking.Wait(); err != nil {
-		return nil, fmt.Errorf("list queues on %s: %w", plan.NodeName(l.source).Host(), err)
+		return nil, fmt.Errorf("list queues on %s: %w", plan.NodeName(s.source).Host(), err)
 	}
 	listed = slices.DeleteFunc(listed, func(q rabbitmq.Queue) bool { return q.Exclusive })
 	slices.SortFunc(listed, func(a, b rabbitmq.Queue) int {
 		return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name))
 	})
-	queues, err := l.withReplicas(ctx, listed)
+	queues, err := s.readReplicas(ctx, listed)
 	if err != nil {
 		return nil, err
 	}
 	for i, info := range listed {
 		// A new queue has not reported any messages yet.
-		if n, told := messages[info.FullName()]; told || l.groups != nil && info.State.Runs() {
+		if n, told := messages[info.FullName()]; told || s.groups != nil && info.State.Runs() {
 			queues[i].Messages = plan.Known(n)
 		}
 		if consumers != nil {

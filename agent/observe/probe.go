@@ -110,8 +110,8 @@ func (o *Observer) probe(ctx context.Context, name plan.NodeName) Probe {
 	return p
 }
 
-// identify asks a node which cluster it is in. vm tells whether its Erlang virtual machine runs. Where a node
-// answers late or never, that is found out meanwhile.
+// identify asks a node which cluster it is in. vm reports whether its Erlang virtual machine runs. Where a
+// node answers late or never, that is found out meanwhile.
 func (o *Observer) identify(ctx context.Context, name string) (id rabbitmq.Identity, vm bool, err error) {
 	const late = time.Second
 	// The probe has a limit of its own. If it were cut short, a node that runs would count as down.

@@ -14,9 +14,9 @@ import (
 
 // readCluster fills in what a running member says of its cluster.
 func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, state *plan.State) {
-	l := &scan{Observer: o, source: string(source), state: state}
-	l.readAlarms(ctx)
-	if flags, err := o.rabbit.FeatureFlags(ctx, l.source); err == nil {
+	s := &scan{Observer: o, source: string(source), state: state}
+	s.readAlarms(ctx)
+	if flags, err := o.rabbit.FeatureFlags(ctx, s.source); err == nil {
 		for _, f := range flags {
 			state.Flags = append(state.Flags, plan.FeatureFlag{
 				Name: f.Name, Enabled: f.State != "disabled", Stable: f.Stability != "experimental",
@@ -24,16 +24,16 @@ func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, state 
 		}
 		slices.SortFunc(state.Flags, func(a, b plan.FeatureFlag) int { return cmp.Compare(a.Name, b.Name) })
 	}
-	if users, err := o.rabbit.Users(ctx, l.source); err == nil {
+	if users, err := o.rabbit.Users(ctx, s.source); err == nil {
 		for _, u := range users {
 			state.Users = append(state.Users, plan.User(u))
 		}
 	}
-	l.readLost(ctx)
-	l.readRaft(ctx)
-	l.readMetadata(ctx)
-	if listed, err := o.listQueues(ctx, l.source); err == nil {
-		state.Queues, _ = l.withReplicas(ctx, listed) // the state says what is not known
+	s.readLost(ctx)
+	s.readRaft(ctx)
+	s.readMetadata(ctx)
+	if listed, err := o.listQueues(ctx, s.source); err == nil {
+		state.Queues, _ = s.readReplicas(ctx, listed) // the state says what is not known
 		state.QueuesKnown = true
 	}
 	o.noteElections(state)
@@ -54,45 +54,45 @@ type scan struct {
 	groups map[rabbitmq.QueueName]rabbitmq.Group
 }
 
-func (l *scan) readAlarms(ctx context.Context) {
-	if alarms, err := l.rabbit.Alarms(ctx, l.source); err == nil {
-		for i, n := range l.state.Nodes {
-			l.state.Nodes[i].Alarms = alarms[string(n.Name)]
+func (s *scan) readAlarms(ctx context.Context) {
+	if alarms, err := s.rabbit.Alarms(ctx, s.source); err == nil {
+		for i, n := range s.state.Nodes {
+			s.state.Nodes[i].Alarms = alarms[string(n.Name)]
 		}
 	}
 }
 
-func (l *scan) readLost(ctx context.Context) {
-	lost, err := l.rabbit.LostReplicas(ctx, l.source)
-	l.state.LostKnown = err == nil
+func (s *scan) readLost(ctx context.Context) {
+	lost, err := s.rabbit.LostReplicas(ctx, s.source)
+	s.state.LostKnown = err == nil
 	for _, member := range slices.Sorted(maps.Keys(lost)) {
 		r := plan.LostReplicas{Node: plan.NodeName(member)}
 		for _, q := range lost[member] {
 			r.Queues = append(r.Queues, plan.QueueID(q))
 		}
-		l.state.Lost = append(l.state.Lost, r)
+		s.state.Lost = append(s.state.Lost, r)
 	}
 }
 
 // readRaft asks every running member which Raft members run on it.
-func (l *scan) readRaft(ctx context.Context) {
-	l.raft = map[plan.NodeName]rabbitmq.RaftGroups{}
-	for _, n := range l.state.Nodes {
+func (s *scan) readRaft(ctx context.Context) {
+	s.raft = map[plan.NodeName]rabbitmq.RaftGroups{}
+	for _, n := range s.state.Nodes {
 		if !n.Running() || !n.Member.Is(true) {
 			continue
 		}
-		if groups, err := l.rabbit.Raft(ctx, string(n.Name)); err == nil {
-			l.raft[n.Name] = groups
+		if groups, err := s.rabbit.Raft(ctx, string(n.Name)); err == nil {
+			s.raft[n.Name] = groups
 		}
 	}
 }
 
-// readMetadata fills in the metadata store. Khepri's members are all members of the cluster, and voters: a node
-// that joins has the store before it boots. Which of them leads it is not told.
-func (l *scan) readMetadata(ctx context.Context) {
+// readMetadata fills in the metadata store. Khepri's members are all members of the cluster, and voters: a
+// node that joins has the store before it boots. Which of them leads it is not told.
+func (s *scan) readMetadata(ctx context.Context) {
 	committed := rabbitmq.Index(-1)
-	for _, groups := range l.raft {
-		l.state.Metadata.Store = plan.Mnesia
+	for _, groups := range s.raft {
+		s.state.Metadata.Store = plan.Mnesia
 		if groups.Khepri != nil {
 			committed = max(committed, groups.Khepri.CommitIndex)
 		}
@@ -100,27 +100,27 @@ func (l *scan) readMetadata(ctx context.Context) {
 	if committed < 0 {
 		return
 	}
-	l.state.Metadata.Store = plan.Khepri
-	for _, n := range l.state.Nodes {
+	s.state.Metadata.Store = plan.Khepri
+	for _, n := range s.state.Nodes {
 		if !n.Member.Is(true) {
 			continue
 		}
 		r := plan.Replica{Node: n.Name, Voter: plan.Known(true)}
-		groups, asked := l.raft[n.Name]
+		groups, asked := s.raft[n.Name]
 		switch {
 		case asked && groups.Khepri != nil:
 			r.Online = plan.Known(true)
-			r.CaughtUp = plan.Known(groups.Khepri.Stored >= committed || l.khepriCaughtUp(ctx, n.Name, committed))
+			r.CaughtUp = plan.Known(groups.Khepri.Stored >= committed || s.khepriCaughtUp(ctx, n.Name, committed))
 		case asked, n.State == plan.Down, n.State == plan.AppStopped:
 			r.Online, r.CaughtUp = plan.Known(false), plan.Known(false)
 		}
-		l.state.Metadata.Group.Replicas = append(l.state.Metadata.Group.Replicas, r)
+		s.state.Metadata.Group.Replicas = append(s.state.Metadata.Group.Replicas, r)
 	}
 }
 
 // khepriCaughtUp looks once more at a node that lagged: it was asked earlier than the one that was ahead.
-func (l *scan) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed rabbitmq.Index) bool {
-	groups, err := l.rabbit.Raft(ctx, string(node))
+func (s *scan) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed rabbitmq.Index) bool {
+	groups, err := s.rabbit.Raft(ctx, string(node))
 	return err == nil && groups.Khepri != nil && groups.Khepri.Stored >= committed
 }
 
@@ -134,9 +134,9 @@ func (o *Observer) listQueues(ctx context.Context, node string) ([]rabbitmq.Queu
 	return o.rabbit.Queues(ctx, node)
 }
 
-// withReplicas finds out about the replicas of listed queues. The queues are returned with an error, too,
+// readReplicas finds out about the replicas of listed queues. The queues are returned with an error, too,
 // which says why some replicas are not known.
-func (l *scan) withReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]plan.Queue, error) {
+func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]plan.Queue, error) {
 	var quorum []rabbitmq.Queue
 	anyStream, unlistedStream := false, false
 	for _, q := range listed {
@@ -151,12 +151,12 @@ func (l *scan) withReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 	var streams map[rabbitmq.QueueName][]rabbitmq.StreamReplica
 	var asking errgroup.Group
 	asking.Go(func() (err error) {
-		groups, err = l.quorumGroups(ctx, quorum)
+		groups, err = s.quorumGroups(ctx, quorum)
 		return err
 	})
-	if unlistedStream || anyStream && !l.quick {
+	if unlistedStream || anyStream && !s.quick {
 		asking.Go(func() (err error) {
-			if streams, err = l.rabbit.Streams(ctx, l.source); !unlistedStream {
+			if streams, err = s.rabbit.Streams(ctx, s.source); !unlistedStream {
 				return nil // the list will do
 			}
 			return err
@@ -169,11 +169,11 @@ func (l *scan) withReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 		switch q.Type {
 		case plan.Quorum:
 			// For an agent, which acts on it, a list is not good enough.
-			if group, asked := groups[info.FullName()]; asked || !l.outside {
-				q.Group, q.NewTerm = l.quorumGroup(info, group), group.Elects()
+			if group, asked := groups[info.FullName()]; asked || !s.outside {
+				q.Group, q.NewTerm = s.quorumGroup(info, group), group.Elects()
 			}
 		case plan.Stream:
-			q.Group = l.streamGroup(info, streams[info.FullName()])
+			q.Group = s.streamGroup(info, streams[info.FullName()])
 		}
 		queues = append(queues, q)
 	}
@@ -194,8 +194,8 @@ func listedQueue(info rabbitmq.Queue) plan.Queue {
 	return q
 }
 
-// listedGroup returns the group of a quorum queue or stream as far as the list tells. That counts a replica as
-// online while its node runs, and does not say which ones vote or have caught up.
+// listedGroup returns the group of a quorum queue or stream as far as the list tells. That counts a replica
+// as online while its node runs, and does not say which ones vote or have caught up.
 func listedGroup(info rabbitmq.Queue) plan.Group {
 	var g plan.Group
 	for _, node := range info.Members {
@@ -231,8 +231,8 @@ func classicGroup(info rabbitmq.Queue) plan.Group {
 
 // streamGroup is the group of a stream. All its replicas count for a majority. If they are not known, the
 // list may tell who has one.
-func (l *scan) streamGroup(info rabbitmq.Queue, replicas []rabbitmq.StreamReplica) plan.Group {
-	if len(replicas) == 0 && l.outside {
+func (s *scan) streamGroup(info rabbitmq.Queue, replicas []rabbitmq.StreamReplica) plan.Group {
+	if len(replicas) == 0 && s.outside {
 		return listedGroup(info)
 	}
 	g := plan.Group{}
@@ -250,10 +250,10 @@ func (l *scan) streamGroup(info rabbitmq.Queue, replicas []rabbitmq.StreamReplic
 		switch {
 		case replica.Runs:
 			r.Online, r.CaughtUp = plan.Known(true), plan.Known(replica.Offset >= committed)
-		case replica.Answers || l.isOff(r.Node):
+		case replica.Answers || s.isOff(r.Node):
 			r.Online, r.CaughtUp = plan.Known(false), plan.Known(false)
 		}
-		r.Lost = l.isLost(info.FullName(), r.Node, r.Online.Is(false))
+		r.Lost = s.isLost(info.FullName(), r.Node, r.Online.Is(false))
 		if replica.Runs && replica.Leads {
 			g.Leader = r.Node
 		}
@@ -271,9 +271,9 @@ func withoutLeader(g plan.Group) plan.Group {
 	return g
 }
 
-// isOff tells whether RabbitMQ certainly does not run on a node.
-func (l *scan) isOff(node plan.NodeName) bool {
-	for _, n := range l.state.Nodes {
+// isOff reports whether RabbitMQ certainly does not run on a node.
+func (s *scan) isOff(node plan.NodeName) bool {
+	for _, n := range s.state.Nodes {
 		if n.Name == node {
 			return n.State == plan.Down || n.State == plan.AppStopped
 		}
@@ -281,33 +281,33 @@ func (l *scan) isOff(node plan.NodeName) bool {
 	return false
 }
 
-// isLost notes that a replica is missing or not, and tells whether it has been for so long that its data
+// isLost notes that a replica is missing or not, and reports whether it has been for so long that its data
 // are gone.
-func (l *scan) isLost(queue rabbitmq.QueueName, node plan.NodeName, missing bool) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (s *scan) isLost(queue rabbitmq.QueueName, node plan.NodeName, missing bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	id := replicaID{queue, node}
-	since, serves := l.serving[node]
+	since, serves := s.serving[node]
 	if !missing || !serves {
-		delete(l.missing, id)
+		delete(s.missing, id)
 		return false
 	}
-	if _, known := l.missing[id]; !known {
-		l.missing[id] = l.now()
+	if _, known := s.missing[id]; !known {
+		s.missing[id] = s.now()
 	}
-	if l.missing[id].After(since) {
-		since = l.missing[id]
+	if s.missing[id].After(since) {
+		since = s.missing[id]
 	}
-	return l.now().Sub(since) >= lostAfter
+	return s.now().Sub(since) >= lostAfter
 }
 
 // forgetMissing drops what is remembered of replicas that are no more.
-func (o *Observer) forgetMissing(view *plan.State) {
-	if !view.QueuesKnown {
+func (o *Observer) forgetMissing(state *plan.State) {
+	if !state.QueuesKnown {
 		return
 	}
 	there := map[rabbitmq.QueueName]bool{}
-	for _, q := range view.Queues {
+	for _, q := range state.Queues {
 		there[rabbitmq.QueueName(q.QueueID)] = true
 	}
 	o.mu.Lock()

@@ -16,26 +16,26 @@ const manyQueues = 1000
 //
 // Where the cheap way to ask does not help, a command-line tool is used. RabbitMQ 4.0 shows no queue that has
 // a member on a node that is down. Before 3.13, the metrics of members are some seconds old.
-func (l *scan) quorumGroups(
+func (s *scan) quorumGroups(
 	ctx context.Context, queues []rabbitmq.Queue,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
-	if l.groups != nil || len(queues) == 0 {
-		return l.groups, nil
+	if s.groups != nil || len(queues) == 0 {
+		return s.groups, nil
 	}
 	if len(queues) >= manyQueues {
-		if all, _, err := l.rabbit.QuorumGroups(ctx, l.source); err == nil {
+		if all, _, err := s.rabbit.QuorumGroups(ctx, s.source); err == nil {
 			return all, nil
 		}
 	}
-	ask := l.groupsByStatus
-	if l.raft != nil && !l.state.HasQuorumQueueAPI() {
-		ask = l.groupsByMetrics
+	ask := s.groupsByStatus
+	if s.raft != nil && !s.state.HasQuorumQueueAPI() {
+		ask = s.groupsByMetrics
 	}
 	groups, enough := ask(ctx, queues)
 	if enough {
 		return groups, nil
 	}
-	all, _, err := l.rabbit.QuorumGroups(ctx, l.source)
+	all, _, err := s.rabbit.QuorumGroups(ctx, s.source)
 	if err != nil {
 		return groups, err
 	}
@@ -44,23 +44,23 @@ func (l *scan) quorumGroups(
 
 // groupsByStatus asks the management API about one queue after the other. It is not enough if the node fails
 // to answer, or if a queue can't be asked about.
-func (l *scan) groupsByStatus(
+func (s *scan) groupsByStatus(
 	ctx context.Context, queues []rabbitmq.Queue,
 ) (groups map[rabbitmq.QueueName]rabbitmq.Group, enough bool) {
 	names := make([]rabbitmq.QueueName, len(queues))
 	for i, q := range queues {
 		names[i] = q.FullName()
 	}
-	groups, err := l.rabbit.QuorumStatuses(ctx, l.source, names)
+	groups, err := s.rabbit.QuorumStatuses(ctx, s.source, names)
 	complete := len(groups) > 0 && !slices.ContainsFunc(names, rabbitmq.QueueName.HasNoPath)
-	return groups, err == nil && (complete || l.quick)
+	return groups, err == nil && (complete || s.quick)
 }
 
 // groupsByMetrics puts together from the nodes' metrics, and from who leads by the list, what older series do
 // not tell otherwise. All their members are voters from the start. It is not enough if a member seems to lag:
 // members write their metrics every five seconds, each at another time. Nor is it if a member has no metrics:
 // it may be lost, or still read its log.
-func (l *scan) groupsByMetrics(
+func (s *scan) groupsByMetrics(
 	_ context.Context, queues []rabbitmq.Queue,
 ) (groups map[rabbitmq.QueueName]rabbitmq.Group, enough bool) {
 	groups, enough = make(map[rabbitmq.QueueName]rabbitmq.Group, len(queues)), true
@@ -68,7 +68,7 @@ func (l *scan) groupsByMetrics(
 		name := q.FullName()
 		var members []rabbitmq.Replica
 		for _, node := range q.Members {
-			raft, asked := l.raft[plan.NodeName(node)]
+			raft, asked := s.raft[plan.NodeName(node)]
 			if !asked {
 				continue
 			}
@@ -90,7 +90,7 @@ func (l *scan) groupsByMetrics(
 }
 
 // quorumGroup is the Raft group of a quorum queue.
-func (l *scan) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group {
+func (s *scan) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group {
 	g := plan.Group{}
 	name := info.FullName()
 	for _, node := range info.Members {
@@ -111,10 +111,10 @@ func (l *scan) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group
 			if m.Leads() {
 				g.Leader = r.Node
 			}
-		case l.isOff(r.Node):
+		case s.isOff(r.Node):
 			r.Online, r.CaughtUp = plan.Known(false), plan.Known(false)
 		}
-		r.Lost = l.isLost(name, r.Node, known && !online)
+		r.Lost = s.isLost(name, r.Node, known && !online)
 		g.Replicas = append(g.Replicas, r)
 	}
 	return withoutLeader(g)

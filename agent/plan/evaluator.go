@@ -123,8 +123,8 @@ func (q *Queue) GroupSize() int {
 	return q.Wanted
 }
 
-// MissingReplicas returns how many replicas a queue lacks of those that it asks for, as far as a cluster of so
-// many nodes can hold them.
+// MissingReplicas returns how many replicas a queue lacks of those that it asks for, as far as a cluster of
+// so many nodes can hold them.
 func (q *Queue) MissingReplicas(nodes int) int {
 	if !q.Replicated() {
 		return 0

@@ -68,7 +68,7 @@ func (j *job) announceAddress(ctx context.Context, calls *sync.WaitGroup) {
 		return // all nodes are on one host
 	}
 	self := j.desired.Self.Host()
-	for _, n := range j.observer.Glance(ctx).Nodes {
+	for _, n := range j.observer.ObserveNodes(ctx).Nodes {
 		if n.Name == j.desired.Self || n.State != plan.Serving {
 			continue
 		}

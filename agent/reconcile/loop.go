@@ -31,9 +31,9 @@ func pause(looked, waited time.Duration) time.Duration {
 
 // Observer looks at the cluster.
 type Observer interface {
-	Look(ctx context.Context) plan.State
-	Glance(ctx context.Context) plan.State
-	Again(ctx context.Context, view plan.State, queue plan.QueueID) plan.State
+	Observe(ctx context.Context) plan.State
+	ObserveNodes(ctx context.Context) plan.State
+	Refresh(ctx context.Context, view plan.State, queue plan.QueueID) plan.State
 }
 
 // Actor acts.
@@ -98,7 +98,7 @@ func (l *Loop) Run(ctx context.Context, last ...plan.Verb) (plan.Decision, error
 // decide looks and plans. A glance at the nodes is enough while something about them is waited for, and when
 // the whole stack goes.
 func (l *Loop) decide(ctx context.Context) (plan.State, plan.Decision) {
-	view := l.Observer.Glance(ctx)
+	view := l.Observer.ObserveNodes(ctx)
 	desired := l.Desired()
 	decision := plan.Plan(view, desired)
 	if desired.Destroy { // queues don't matter any more, and nodes that are gone take long to answer
@@ -108,7 +108,7 @@ func (l *Loop) decide(ctx context.Context) (plan.State, plan.Decision) {
 		!slices.ContainsFunc(decision.Waiting, needsQueues) {
 		return view, decision
 	}
-	view = l.Observer.Look(ctx)
+	view = l.Observer.Observe(ctx)
 	return view, plan.Plan(view, l.Desired())
 }
 
@@ -136,7 +136,7 @@ func (l *Loop) execute(
 	for len(actions) > 0 && ctx.Err() == nil {
 		n := transfers(actions)
 		if n > 1 {
-			view = l.Observer.Again(ctx, view, actions[0].Queue)
+			view = l.Observer.Refresh(ctx, view, actions[0].Queue)
 			l.transfer(ctx, actions[:n], view)
 			actions = actions[n:]
 			continue
@@ -144,7 +144,7 @@ func (l *Loop) execute(
 		action := actions[0]
 		actions = actions[1:]
 		if len(action.Needs) > 0 {
-			view = l.Observer.Again(ctx, view, action.Queue)
+			view = l.Observer.Refresh(ctx, view, action.Queue)
 		}
 		if unmet := action.Unmet(view, l.Desired()); len(unmet) > 0 {
 			l.Log.Info("action skipped: the cluster has changed", "action", action.String(),

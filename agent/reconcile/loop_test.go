@@ -50,10 +50,10 @@ func (w *world) node(name plan.NodeName) *plan.Node {
 	return nil
 }
 
-func (w *world) Look(context.Context) plan.State   { w.looks++; return w.copy() }
-func (w *world) Glance(context.Context) plan.State { w.glances++; return w.copy() }
+func (w *world) Observe(context.Context) plan.State      { w.looks++; return w.copy() }
+func (w *world) ObserveNodes(context.Context) plan.State { w.glances++; return w.copy() }
 
-func (w *world) Again(context.Context, plan.State, plan.QueueID) plan.State {
+func (w *world) Refresh(context.Context, plan.State, plan.QueueID) plan.State {
 	if w.between != nil {
 		w.between(&w.view)
 	}

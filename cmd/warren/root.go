@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/operate/cluster"
-	"warren/operate/stack"
 	"warren/topology"
 	"warren/verify/fault"
 )
@@ -76,11 +75,11 @@ func newRoot() *cobra.Command {
 func (o *options) read(ctx context.Context) (topology.Outputs, error) {
 	switch o.outputs {
 	case "":
-		return stack.Outputs(ctx, ".", o.stack)
+		return cluster.StackOutputs(ctx, ".", o.stack)
 	case "-":
-		return stack.Read(os.Stdin)
+		return cluster.DecodeOutputs(os.Stdin)
 	default:
-		return stack.ReadFile(o.outputs)
+		return cluster.ReadOutputs(o.outputs)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/internal/interrupt"
-	"warren/operate/stack"
+	"warren/operate/cluster"
 	"warren/verify/scenario"
 	"warren/verify/traffic"
 )
@@ -72,7 +72,7 @@ func (o *options) addresses(ctx context.Context) ([]string, *tls.Config, error) 
 	outputs, err := o.read(ctx)
 	if err == nil {
 		outputs = outputs.AsAdministrator()
-	} else if !errors.Is(err, stack.ErrOnlyURLs) {
+	} else if !errors.Is(err, cluster.ErrOnlyURLs) {
 		return nil, nil, err
 	}
 	if len(outputs.AMQPURLs) == 0 {

@@ -156,8 +156,9 @@ func (c *Client) createUser(ctx context.Context, node string) error {
 		return nil // another request was refused at the same time, and has restored it
 	}
 	// The password goes to the tool's standard input: an argument would show in the list of processes.
-	_, err := c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{"add_user", topology.AgentUsername},
-		Input: c.config.Password})
+	_, err := c.config.Tools.Run(ctx,
+		Command{Tool: CTL, Node: node, Args: []string{"add_user", topology.AgentUsername},
+			Input: c.config.Password})
 	if err != nil {
 		_, err = c.config.Tools.Run(ctx, Command{
 			Tool: CTL, Node: node, Args: []string{"change_password", topology.AgentUsername}, Input: c.config.Password,

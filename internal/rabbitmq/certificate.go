@@ -13,7 +13,7 @@ import (
 	"warren/topology/certificate"
 )
 
-// Presents tells whether a node uses the certificate in a file for connections to a port. The error is
+// Presents reports whether a node uses the certificate in a file for connections to a port. The error is
 // fs.ErrNotExist if there is no such file.
 //
 // If the port is for other nodes, which must show a certificate too, it shows the same one.

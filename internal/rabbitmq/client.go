@@ -153,7 +153,9 @@ func (t apiTransport) RoundTrip(request *http.Request) (response *http.Response,
 }
 
 // roundTrip makes one request of a node's management API. The caller closes the response.
-func (c *Client) roundTrip(ctx context.Context, node, method, path string, body []byte) (*http.Response, error) {
+func (c *Client) roundTrip(
+	ctx context.Context, node, method, path string, body []byte,
+) (*http.Response, error) {
 	request, err := c.newRequest(ctx, node, topology.ManagementPort, method, "/api/"+path, body)
 	if err != nil {
 		return nil, requestError(method, path, err)

@@ -219,7 +219,8 @@ func TestRaftOfBothWaysToNameTheMetrics(t *testing.T) {
 		groups, err := client.Raft(t.Context(), node)
 		require.NoError(t, err)
 		queue := rabbitmq.QueueName{VHost: "/", Name: "queue \"q\\1\"\n, x=}{"}
-		assert.Equal(t, map[rabbitmq.QueueName]rabbitmq.RaftGroup{queue: {Stored: 13, CommitIndex: 12}}, groups.Queues)
+		assert.Equal(t, map[rabbitmq.QueueName]rabbitmq.RaftGroup{queue: {Stored: 13, CommitIndex: 12}},
+			groups.Queues)
 		require.NotNil(t, groups.Khepri)
 		assert.EqualValues(t, 7, groups.Khepri.CommitIndex)
 	}

@@ -132,9 +132,9 @@ Before = Running(Ask()), Answers = Ask(), Runs = Running(Answers),
 // StreamReplica is a replica of a stream.
 type StreamReplica struct {
 	Node string `json:"node"`
-	// Leads tells whether the replica leads the stream, or led it last.
+	// Leads reports whether the replica leads the stream, or led it last.
 	Leads bool `json:"leads"`
-	// Answers tells whether the node said which replicas run on it, and Runs whether this one does.
+	// Answers reports whether the node said which replicas run on it, and Runs whether this one does.
 	Answers bool `json:"answers"`
 	Runs    bool `json:"runs"`
 	// Offset is that of the last message the replica has, Committed that of the last one it knows to be

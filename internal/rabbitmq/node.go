@@ -34,8 +34,8 @@ func (c *Client) AppState(ctx context.Context, node string) (AppState, error) {
 const inMaintenance = `rabbit_maintenance:is_being_drained_local_read(node()) orelse ` +
 	`[suspended] =:= lists:usort([Status || #{status := Status} <- maps:values(ranch:info())]).`
 
-// InMaintenance tells whether a node is drained. It is for nodes of which the cluster does not say so: before
-// 3.11 it never does.
+// InMaintenance reports whether a node is drained. It is for nodes of which the cluster does not say so:
+// before 3.11 it never does.
 func (c *Client) InMaintenance(ctx context.Context, node string) (bool, error) {
 	output, err := c.eval(ctx, node, inMaintenance)
 	return strings.TrimSpace(output) == "true", err
@@ -46,7 +46,7 @@ type SelfReport struct {
 	// Members is how many members its cluster has, and Queues how many queues.
 	Members int `json:"members"`
 	Queues  int `json:"queues"`
-	// Drained tells whether the node is in maintenance mode.
+	// Drained reports whether the node is in maintenance mode.
 	Drained bool `json:"drained"`
 }
 

@@ -67,7 +67,7 @@ func (s *State) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Runs tells whether a classic queue can be used.
+// Runs reports whether a classic queue can be used.
 func (s State) Runs() bool { return slices.Contains([]State{running, "idle", "flow", "syncing"}, s) }
 
 // Asked is the number of replicas that a policy or argument asks for; 0 if none does.
@@ -92,7 +92,8 @@ func (c *Client) Queues(ctx context.Context, node string) ([]Queue, error) {
 
 func (c *Client) listQueues(ctx context.Context, node, options string) ([]Queue, error) {
 	var queues []Queue
-	err := c.Do(ctx, node, c.config.ListTimeout, http.MethodGet, "queues?disable_stats=true"+options, nil, &queues)
+	err := c.Do(ctx, node, c.config.ListTimeout, http.MethodGet, "queues?disable_stats=true"+options, nil,
+		&queues)
 	return queues, err
 }
 

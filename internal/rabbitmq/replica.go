@@ -37,10 +37,10 @@ func (i *Index) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, (*int64)(i))
 }
 
-// Leads tells whether the replica leads its queue.
+// Leads reports whether the replica leads its queue.
 func (r Replica) Leads() bool { return r.State == "leader" }
 
-// Online tells whether the replica takes part in its group, and whether that is known. It is known if the
+// Online reports whether the replica takes part in its group, and whether that is known. It is known if the
 // replica takes part or does not run. While it reads its log after a start, which may take minutes, it is
 // there and may take part soon. If a node does not answer for another reason, nothing is known either.
 func (r Replica) Online() (online, known bool) {
@@ -55,7 +55,8 @@ func (r Replica) Online() (online, known bool) {
 	}
 }
 
-// Votes tells whether the replica counts for a majority. One that was added does not until it has caught up.
+// Votes reports whether the replica counts for a majority. One that was added does not until it has caught
+// up.
 func (r Replica) Votes() bool { return r.Membership == "voter" }
 
 // Stored is how far the replica has the log on its disk, as entries or in a snapshot. The last entry written
@@ -90,7 +91,7 @@ func GroupOf(replicas []Replica) Group {
 	return g
 }
 
-// Lags tells whether a replica that takes part lacks something.
+// Lags reports whether a replica that takes part lacks something.
 func (g Group) Lags() bool {
 	return slices.ContainsFunc(g.Replicas, func(r Replica) bool {
 		online, _ := r.Online()
@@ -114,7 +115,9 @@ const Concurrency = 4
 // member lags, its queue is asked about a second time. A queue is missing in the result if the node does not
 // know it any more, or not the question. If the node fails to answer about one, it will fail for others too,
 // so no more are asked about.
-func (c *Client) QuorumStatuses(ctx context.Context, node string, queues []QueueName) (map[QueueName]Group, error) {
+func (c *Client) QuorumStatuses(
+	ctx context.Context, node string, queues []QueueName,
+) (map[QueueName]Group, error) {
 	groups := make(map[QueueName]Group, len(queues))
 	var mu sync.Mutex
 	asking, ctx := errgroup.WithContext(ctx)

@@ -39,7 +39,7 @@ func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
 // definitions.
 type UserDefinitions json.RawMessage
 
-// HasUsers tells whether the cluster has got these users: each exists, with all its tags. A later change
+// HasUsers reports whether the cluster has got these users: each exists, with all its tags. A later change
 // by hand, such as another password, leaves the tags in place.
 func (c *Client) HasUsers(ctx context.Context, node string, given UserDefinitions) (bool, error) {
 	var wanted struct {
@@ -57,7 +57,7 @@ func (c *Client) ImportUsers(ctx context.Context, node string, given UserDefinit
 	return c.Do(ctx, node, c.config.Timeout, http.MethodPost, "definitions", json.RawMessage(given), nil)
 }
 
-// allGiven tells whether a cluster with some users has been given those who are wanted.
+// allGiven reports whether a cluster with some users has been given those who are wanted.
 func allGiven(wanted, users []User) bool {
 	return !slices.ContainsFunc(wanted, func(want User) bool {
 		return !slices.ContainsFunc(users, func(user User) bool {

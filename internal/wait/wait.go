@@ -65,10 +65,10 @@ func Within(
 	return AtMost(ctx, limit, func(ctx context.Context) error { return Until(ctx, interval, what, check) })
 }
 
-// Progress is Until without a fixed limit. It goes on as long as check reaches new stages, see [At], and gives
-// up when there was none for stall. So it suits slow machines as well as fast ones. A stage that comes back is
-// no progress: on a busy machine, some check times out again and again. All errors without a stage count as
-// one.
+// Progress is Until without a fixed limit. It goes on as long as check reaches new stages, see [At], and
+// gives up when there was none for stall. So it suits slow machines as well as fast ones. A stage that comes
+// back is no progress: on a busy machine, some check times out again and again. All errors without a stage
+// count as one.
 func Progress(
 	ctx context.Context, stall, interval time.Duration, what string, check func(context.Context) error,
 ) error {

@@ -17,7 +17,6 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
-	"warren/operate/stack"
 	"warren/topology"
 	"warren/verify/fault"
 	"warren/verify/scenario"
@@ -173,7 +172,7 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 		return nil, err
 	}
 	s.startup = time.Since(began)
-	outputs, err := stack.Outputs(ctx, root, scratchName)
+	outputs, err := cluster.StackOutputs(ctx, root, scratchName)
 	if err != nil {
 		return nil, err
 	}

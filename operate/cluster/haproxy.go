@@ -35,7 +35,7 @@ type Server struct {
 	SessionsTotal int `json:"sessionsTotal"`
 }
 
-// Up tells whether the load balancer sends connections to the server.
+// Up reports whether the load balancer sends connections to the server.
 func (s Server) Up() bool { return s.Status == "UP" || strings.HasPrefix(s.Status, "UP ") }
 
 // Why says what the load balancer found out about the server: its agent's word if that is what counts, or the

@@ -74,8 +74,8 @@ func (c *Cluster) Send(
 	return c.rabbit.Do(ctx, node.NodeName, timeout, method, path, body, nil)
 }
 
-// FirstAnswer asks nodes in turn until one gives an answer. If none does, the error joins [observe.ErrNoNodeAnswers]
-// and those of all nodes; if ctx ends, it is the cause of that.
+// FirstAnswer asks nodes in turn until one gives an answer. If none does, the error joins
+// [observe.ErrNoNodeAnswers] and those of all nodes; if ctx ends, it is the cause of that.
 func FirstAnswer[T any](
 	ctx context.Context, nodes []topology.NodeOutput, ask func(topology.NodeOutput) (T, error),
 ) (T, error) {
@@ -104,7 +104,9 @@ func (c *Cluster) AskAny(ctx context.Context, ask func(*rabbithole.Client) error
 
 // Members returns the nodes that one node counts as members of its cluster, and those of them that it sees
 // running, by their Erlang names.
-func (c *Cluster) Members(ctx context.Context, node topology.NodeOutput) (members, running []string, err error) {
+func (c *Cluster) Members(
+	ctx context.Context, node topology.NodeOutput,
+) (members, running []string, err error) {
 	nodes, err := c.rabbit.Nodes(ctx, node.NodeName)
 	if err != nil {
 		return nil, nil, fmt.Errorf("ask %s for the members of its cluster: %w", node.Name, err)

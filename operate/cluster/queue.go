@@ -21,9 +21,6 @@ const (
 	Stream  = topology.StreamQueue
 )
 
-// Unknown stands for a number of messages that RabbitMQ does not tell.
-const Unknown = -1
-
 // Queues returns the queues of the cluster, exclusive ones left out, as one node knows them, with the
 // replicas as they are themselves.
 func (c *Cluster) Queues(ctx context.Context, node topology.NodeOutput) ([]plan.Queue, error) {

@@ -87,7 +87,7 @@ func Draw(status doctor.Status) Picture {
 	return p
 }
 
-// isNode tells whether a node has that name.
+// isNode reports whether a node has that name.
 func isNode(status doctor.Status, name string) bool {
 	return slices.ContainsFunc(status.Nodes, func(n doctor.NodeStatus) bool { return n.Name == name })
 }

@@ -75,7 +75,7 @@ func (s Server) Handler() http.Handler {
 	})
 }
 
-// local tells whether a host of a request is an address, which no other site's name is, or this machine.
+// local reports whether a host of a request is an address, which no other site's name is, or this machine.
 func local(hostPort string) bool {
 	host, _, err := net.SplitHostPort(hostPort)
 	if err != nil {

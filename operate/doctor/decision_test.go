@@ -44,7 +44,7 @@ func byHand(e *exam) { e.Status.Deployed = false }
 // destructive are commands after which something is gone.
 var destructive = regexp.MustCompile(`\b(reset|force_reset|forget_cluster_node|delete_queue|delete_member|delete_replica|purge_queue|rm|volume)\b`)
 
-// warned tells whether a comment right before the first of the destructive commands says what it deletes.
+// warned reports whether a comment right before the first of the destructive commands says what it deletes.
 func warned(fix []string) bool {
 	said := false
 	for _, line := range fix {

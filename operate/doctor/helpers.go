@@ -63,7 +63,7 @@ func observeHelpers(ctx context.Context, c *cluster.Cluster) ([]HelperStatus, er
 	return helpers, group.Wait()
 }
 
-// OK tells whether the helper is at work.
+// OK reports whether the helper is at work.
 func (h HelperStatus) OK() bool { return h.State == stateRunning && h.Health != "unhealthy" }
 
 // helperRules say whether a helper is at work.
@@ -116,7 +116,7 @@ func withoutHelper(role string) string {
 	return monitoring.RunbookMonitoringDown
 }
 
-// watches tells whether a container is part of the stack's monitoring.
+// watches reports whether a container is part of the stack's monitoring.
 func watches(role string) bool {
 	return slices.Contains([]string{topology.RolePrometheus, topology.RoleAlertmanager, topology.RoleGrafana},
 		role)

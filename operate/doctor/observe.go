@@ -30,7 +30,8 @@ func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) {
 	return observeStatus(ctx, c, observe.Quick, true)
 }
 
-// observeStatus is Observe that may leave out the publishers, whose statistics are costly and some seconds old.
+// observeStatus is Observe that may leave out the publishers, whose statistics are costly and some seconds
+// old.
 func observeStatus(
 	ctx context.Context, c *cluster.Cluster, detail observe.Detail, publishers bool,
 ) (Status, error) {
@@ -219,7 +220,9 @@ cookie=$(<"$0") && [[ $cookie ]] && printf '%s %s' "$nonce" "$cookie" | sha256su
 // runProbe runs probeScript in a node's container. A published port accepts connections even when nothing
 // listens behind it, so the listeners are tried from inside; and RabbitMQ logs a warning about clients that
 // leave after the greeting, so they leave before it.
-func runProbe(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string) (string, error) {
+func runProbe(
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string,
+) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, execTimeout)
 	defer cancel()
 	result, err := c.Exec(ctx, node.Container, "bash", "-c", probeScript, topology.DataCookiePath, nonce,

@@ -22,7 +22,8 @@ func TestProbeTellsCookiesApartWithoutShowingThem(t *testing.T) {
 	probe := func(nonce, cookie string) string {
 		file := filepath.Join(t.TempDir(), "cookie")
 		require.NoError(t, os.WriteFile(file, []byte(cookie), 0o600))
-		output, err := exec.CommandContext(t.Context(), "bash", "-c", probeScript, file, nonce, "1", "2", "3").Output()
+		output, err := exec.CommandContext(t.Context(), "bash", "-c", probeScript, file, nonce, "1", "2",
+			"3").Output()
 		if cookie != "" {
 			require.NoError(t, err)
 			assert.NotContains(t, string(output), "SECRET")
@@ -65,7 +66,8 @@ func TestProbeAsksTheAgent(t *testing.T) {
 	_, port, err := net.SplitHostPort(agent.Listener.Addr().String())
 	require.NoError(t, err)
 	// It fails for want of a cookie.
-	output, _ := exec.CommandContext(t.Context(), "bash", "-c", probeScript, os.DevNull, "", port, "2", port).Output()
+	output, _ := exec.CommandContext(t.Context(), "bash", "-c", probeScript, os.DevNull, "", port, "2",
+		port).Output()
 	var found observe.Probe
 	parseProbe(string(output), &found)
 	assert.True(t, found.VM)

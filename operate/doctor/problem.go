@@ -79,7 +79,9 @@ func when(condition bool, format string, args ...any) string {
 }
 
 // apply appends the problems that rules find with a subject, which about names.
-func apply[Subject any](found []Problem, s *Status, rules []rule[Subject], subject Subject, about Problem) []Problem {
+func apply[Subject any](
+	found []Problem, s *Status, rules []rule[Subject], subject Subject, about Problem,
+) []Problem {
 	for _, r := range rules {
 		p := about
 		if p.Detail = r.check(s, subject); p.Detail == "" {

@@ -42,7 +42,8 @@ func healthyStatus() fixture {
 	}
 	status.LoadBalancer, status.LoadBalancers = balancer, []LoadBalancerStatus{balancer}
 	status.Helpers = []HelperStatus{
-		{Container: "warren-test-keepalived", Role: topology.RoleVirtualAddress, State: "running", Health: "starting"},
+		{Container: "warren-test-keepalived", Role: topology.RoleVirtualAddress, State: "running",
+			Health: "starting"},
 	}
 	status.Series, status.Username = "4.3", "admin"
 	status.Queues = []queue{{
@@ -83,7 +84,8 @@ func problemTests() []problemTest {
 		{"node-missing", node, Failure, "does not exist", func(s *fixture) {
 			unanswered(&s.Nodes[1], cluster.StateMissing, false, false)
 		}},
-		{"node-down", node, Failure, "is exited", func(s *fixture) { unanswered(&s.Nodes[1], "exited", false, false) }},
+		{"node-down", node, Failure, "is exited",
+			func(s *fixture) { unanswered(&s.Nodes[1], "exited", false, false) }},
 		{"node-paused", node, Failure, "is paused", func(s *fixture) {
 			unanswered(&s.Nodes[1], "paused", false, false)
 		}},
@@ -116,9 +118,10 @@ func problemTests() []problemTest {
 				s.Nodes[1].Members = []string{"rabbit@rabbit2"}
 				s.Nodes[1].Running = s.Nodes[1].Members
 			}},
-		{"not-in-stack", "rabbit@rabbit9", Failure, "is a member of the cluster according to rabbit2", func(s *fixture) {
-			s.Nodes[1].Members = append([]string{"rabbit@rabbit9"}, s.Nodes[1].Members...)
-		}},
+		{"not-in-stack", "rabbit@rabbit9", Failure, "is a member of the cluster according to rabbit2",
+			func(s *fixture) {
+				s.Nodes[1].Members = append([]string{"rabbit@rabbit9"}, s.Nodes[1].Members...)
+			}},
 		{"partition", node, Failure, "has no connection to rabbit3",
 			func(s *fixture) { s.Nodes[1].Running = []string{"rabbit@rabbit1", "rabbit@rabbit2"} }},
 		{"partition", node, Failure, "has recorded a partition from rabbit1",
@@ -129,9 +132,10 @@ func problemTests() []problemTest {
 		{"disk-alarm", node, Failure, "has 64.0 GiB of free disk space, the minimum is 2.0 GiB", func(s *fixture) {
 			s.Nodes[1].DiskAlarm = true
 		}},
-		{"memory-low", node, Warning, "uses 900.0 MiB of memory, and blocks publishers at 1.0 GiB", func(s *fixture) {
-			s.Nodes[1].MemoryUsed = 900 << 20
-		}},
+		{"memory-low", node, Warning, "uses 900.0 MiB of memory, and blocks publishers at 1.0 GiB",
+			func(s *fixture) {
+				s.Nodes[1].MemoryUsed = 900 << 20
+			}},
 		{"disk-low", node, Warning, "has 3.0 GiB of free", func(s *fixture) { s.Nodes[1].DiskFree = 3 << 30 }},
 		{"descriptors-low", node, Warning, "80 of at most 100 open files", func(s *fixture) {
 			s.Nodes[1].Descriptors = Usage{80, 100}
@@ -236,11 +240,13 @@ func problemTests() []problemTest {
 			func(s *fixture) {
 				s.LoadBalancers[0].Servers = slices.Delete(s.LoadBalancers[0].Servers, 2, 3)
 			}},
-		{"helper-missing", "warren-test-keepalived", Failure, "which takes over the virtual address, does not exist",
+		{"helper-missing", "warren-test-keepalived", Failure,
+			"which takes over the virtual address, does not exist",
 			func(s *fixture) { s.Helpers[0].State = cluster.StateMissing }},
 		{"helper-unhealthy", "warren-test-keepalived", Failure, "its health check fails: no such file",
 			func(s *fixture) { s.Helpers[0].Health, s.Helpers[0].Reason = "unhealthy", "no such\n file" }},
-		{"helper-down", "warren-test-alertmanager", Failure, "Alertmanager, which tells people of alerts, is exited",
+		{"helper-down", "warren-test-alertmanager", Failure,
+			"Alertmanager, which tells people of alerts, is exited",
 			func(s *fixture) {
 				s.Helpers = append(s.Helpers, HelperStatus{Container: "warren-test-alertmanager",
 					Role: topology.RoleAlertmanager, State: "exited"})
@@ -299,7 +305,8 @@ func kindsOf[Subject any](lists ...[]rule[Subject]) (kinds []Kind) {
 	return kinds
 }
 
-// allKinds are the kinds that rules name, also as a cause: one that is misspelled there is provoked by no test.
+// allKinds are the kinds that rules name, also as a cause: one that is misspelled there is provoked by no
+// test.
 func allKinds() []Kind {
 	return slices.Concat(kindsOf(nodeRules, uniformityRules, loadRules), kindsOf(memberRules),
 		kindsOf(classicRules, replicaRules), kindsOf(clusterRules), kindsOf(balancerRules), kindsOf(serverRules),

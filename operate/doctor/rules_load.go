@@ -82,8 +82,8 @@ var loadRules = []rule[NodeStatus]{
 			return n.Processes.warn("Erlang processes")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "A node that can start no more Erlang processes crashes. Every connection, channel and queue takes " +
-					"some. Most likely a client opens channels and does not close them.",
+			return "A node that can start no more Erlang processes crashes. Every connection, channel and queue " +
+					"takes some. Most likely a client opens channels and does not close them.",
 				[]string{in(n, "rabbitmqctl", "list_connections", "user", "peer_host", "channels")}
 		},
 	},
@@ -105,7 +105,8 @@ var clusterRules = []rule[struct{}]{
 			return when(s.QueuesError != "", "the queues are not known: %s", s.QueuesError)
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
-			return "No node could list the queues.", []string{"# fix the problems of the nodes first; then:", e.again()}
+			return "No node could list the queues.",
+				[]string{"# fix the problems of the nodes first; then:", e.again()}
 		},
 	},
 	{
@@ -127,7 +128,8 @@ var clusterRules = []rule[struct{}]{
 		explain: func(e *Examination, _ struct{}) (string, []string) {
 			return monitoring.RunbookElectionsRepeat, []string{
 				"# if a node has just failed or stopped, look again in a minute:", e.again(),
-				"# if it lasts, give the nodes more processors or faster disks, or pause publishers. This shows the load:",
+				"# if it lasts, give the nodes more processors or faster disks, or pause " +
+					"publishers. This shows the load:",
 				shell("docker", "stats", "--no-stream", e.anyNode().Container),
 			}
 		},
@@ -143,7 +145,8 @@ var clusterRules = []rule[struct{}]{
 		explain: func(e *Examination, _ struct{}) (string, []string) {
 			return monitoring.RunbookNothingConfirmed, []string{
 				"# if a node has just failed or stopped, look again in a minute:", e.again(),
-				"# if it lasts, look for a queue that is full:", shell("warren", "status", "--queues", "--stack", e.Stack),
+				"# if it lasts, look for a queue that is full:",
+				shell("warren", "status", "--queues", "--stack", e.Stack),
 				"# or for nodes that are overloaded:", shell("docker", "stats", "--no-stream", e.anyNode().Container),
 			}
 		},

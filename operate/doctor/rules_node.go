@@ -31,8 +31,8 @@ var nodeRules = []rule[NodeStatus]{
 					[]string{"# run this on the machine of the stack. Only if this is the one:",
 						shell("make", "up", "STACK="+e.Stack)}
 			}
-			return "The node's container is missing: somebody removed it, or a deployment did not finish. `pulumi up` " +
-					"makes a new one. If the volume is still there, the node keeps its data.",
+			return "The node's container is missing: somebody removed it, or a deployment did not finish. `pulumi " +
+					"up` makes a new one. If the volume is still there, the node keeps its data.",
 				[]string{e.up()}
 		},
 	},
@@ -43,8 +43,8 @@ var nodeRules = []rule[NodeStatus]{
 			return when(n.State == "paused", "container %s is paused", n.Container)
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "The node's container is paused. Its connections stay open without an answer, so that clients hang " +
-					"until they give up.",
+			return "The node's container is paused. Its connections stay open without an answer, so that clients " +
+					"hang until they give up.",
 				[]string{shell("docker", "unpause", n.Container)}
 		},
 	},
@@ -64,9 +64,10 @@ var nodeRules = []rule[NodeStatus]{
 			return when(n.WithoutQueues, "runs without its queues")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "The node's replicas have stopped, usually because its disk was full or had errors. Their data are " +
-					"still on the disk. The node confirms nothing, and may refuse every user, until it is restarted.",
-				[]string{logs(n.Container), "# when the disk works and has space:", shell("docker", "restart", n.Container)}
+			return "The node's replicas have stopped, usually because its disk was full or had errors. Their data " +
+					"are still on the disk. The node confirms nothing, and may refuse every user, until it is restarted.",
+				[]string{logs(n.Container), "# when the disk works and has space:",
+					shell("docker", "restart", n.Container)}
 		},
 	},
 	{
@@ -85,9 +86,9 @@ var nodeRules = []rule[NodeStatus]{
 			}
 			admin := e.Status.Username
 			password := shell("pulumi", "stack", "output", "password", "--show-secrets", "--stack", e.Stack) + " | "
-			return "The node refuses the administrator's name or password. Clients that use the stack's AMQP URLs are " +
-					"refused too. Either somebody changed the user with rabbitmqctl, or a deployment with a new password " +
-					"was refused or interrupted before it reached the node.",
+			return "The node refuses the administrator's name or password. Clients that use the stack's AMQP URLs " +
+					"are refused too. Either somebody changed the user with rabbitmqctl, or a deployment with a new " +
+					"password was refused or interrupted before it reached the node.",
 				[]string{
 					"# is the user there?",
 					in(n, "rabbitmqctl", "list_users"),
@@ -110,8 +111,8 @@ var nodeRules = []rule[NodeStatus]{
 				"the container runs, but no Erlang node in it accepts connections: it is starting, or cannot start")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "RabbitMQ has not started in this container yet. If it takes longer than two minutes, the log says " +
-					"why.",
+			return "RabbitMQ has not started in this container yet. If it takes longer than two minutes, the log " +
+					"says why.",
 				[]string{logs(n.Container)}
 		},
 	},
@@ -155,8 +156,8 @@ var nodeRules = []rule[NodeStatus]{
 			return when(n.Drained, "is drained for maintenance")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "The node is in maintenance mode: it takes no clients and leads no queues. Somebody drained it, or " +
-					"its restart was interrupted.",
+			return "The node is in maintenance mode: it takes no clients and leads no queues. Somebody drained it, " +
+					"or its restart was interrupted.",
 				[]string{in(n, "rabbitmq-upgrade", "revive")}
 		},
 	},
@@ -167,8 +168,8 @@ var nodeRules = []rule[NodeStatus]{
 				"is a %s node and should be a %s node", n.ActualType, n.Type)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			return "A disc node keeps the cluster's metadata on disk, a RAM node takes it from the disc nodes when it " +
-					"starts. To change the type of a node, RabbitMQ deletes all that it has.",
+			return "A disc node keeps the cluster's metadata on disk, a RAM node takes it from the disc nodes when " +
+					"it starts. To change the type of a node, RabbitMQ deletes all that it has.",
 				[]string{
 					"# set nodeTypes to what the node is. Or list the nodes by name in warren:nodes, with a new one " +
 						"instead of " + n.Name,
@@ -346,8 +347,8 @@ func explainFeatureFlags(_ *Examination, n NodeStatus) (string, []string) {
 		[]string{in(n, "rabbitmqctl", "enable_feature_flag", "all")}
 }
 
-// oddOut returns the value that most nodes have, and reports whether a node is known to have another. Nodes of
-// which it is not known are left out; of several values, that of the node that comes first counts.
+// oddOut returns the value that most nodes have, and reports whether a node is known to have another. Nodes
+// of which it is not known are left out; of several values, that of the node that comes first counts.
 func (s *Status) oddOut(node NodeStatus, value func(NodeStatus) string) (common string, odd bool) {
 	count := map[string]int{}
 	for _, n := range s.Nodes {

@@ -35,12 +35,15 @@ var classicRules = []rule[*plan.Queue]{
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
 			return "A classic queue lives on one node. It is unavailable while that node is down, and lost with its " +
-					"disk. A quorum queue (x-queue-type=quorum) has replicas. The type of an existing queue can't be changed.",
+					"disk. A quorum queue (x-queue-type=quorum) has replicas. The type of an " +
+					"existing queue can't be changed.",
 				[]string{
 					"# stop its clients, then delete the queue and its bindings. This refuses if there are messages or " +
 						"consumers:",
-					queueCommand(e.anyNode(), q.QueueID, "rabbitmqctl", "delete_queue", []string{"--if-empty", "--if-unused"}),
-					"# then let the application declare it as a quorum queue; for the queues of the stack's own application:",
+					queueCommand(e.anyNode(), q.QueueID, "rabbitmqctl", "delete_queue",
+						[]string{"--if-empty", "--if-unused"}),
+					"# then let the application declare it as a quorum queue; for the queues of the " +
+						"stack's own application:",
 					shell("warren", "declare", "--stack", e.Stack),
 				}
 		},
@@ -149,8 +152,8 @@ var replicaRules = []rule[*plan.Queue]{
 					lacks--
 				}
 			}
-			return monitoring.RunbookTooFewReplicas + " The commands add what is missing, and each takes effect once the new " +
-					"replica has caught up.",
+			return monitoring.RunbookTooFewReplicas + " The commands add what is missing, and each takes effect " +
+					"once the new replica has caught up.",
 				fix
 		},
 	},

@@ -50,16 +50,16 @@ type NodeStatus struct {
 
 	// State is the container's: "running", "paused", "exited", "missing", ...
 	State string `json:"state"`
-	// Runtime tells whether the Erlang virtual machine accepts connections from other nodes. It does so while
+	// Runtime reports whether the Erlang virtual machine accepts connections from other nodes. It does so while
 	// the application is stopped, too.
 	Runtime bool `json:"runtime"`
-	// AMQP tells whether the node listens for AMQP clients.
+	// AMQP reports whether the node listens for AMQP clients.
 	AMQP bool `json:"amqp"`
 	// Error says why the node's management API gave no answer; the fields below are then not known.
 	Error string `json:"error,omitempty"`
-	// WithoutQueues tells that RabbitMQ runs, and that the node's agent has seen its replicas end.
+	// WithoutQueues reports that RabbitMQ runs, and that the node's agent has seen its replicas end.
 	WithoutQueues bool `json:"withoutQueues,omitempty"`
-	// Refuses tells that it answered, and refuses the credentials of the stack's outputs.
+	// Refuses reports that it answered, and refuses the credentials of the stack's outputs.
 	Refuses bool `json:"refuses,omitempty"`
 
 	Version       string `json:"version,omitempty"`
@@ -79,11 +79,11 @@ type NodeStatus struct {
 	// CookieDigest is a digest of the Erlang cookie, for comparison within this one status. It is empty if the
 	// cookie cannot be read.
 	CookieDigest string `json:"-"`
-	// unprobed tells that the engine did not run a command in the container in time. Nothing is known of the
+	// unprobed reports that the engine did not run a command in the container in time. Nothing is known of the
 	// cookie then.
 	unprobed bool
 
-	// Drained tells whether the node is in maintenance mode. It then serves nobody, not even its management
+	// Drained reports whether the node is in maintenance mode. It then serves nobody, not even its management
 	// API; its peers know.
 	Drained     bool `json:"drained"`
 	MemoryAlarm bool `json:"memoryAlarm"`
@@ -103,13 +103,13 @@ type NodeStatus struct {
 	Replicas    int `json:"replicas"`
 }
 
-// Answers tells whether the node's management API answered.
+// Answers reports whether the node's management API answered.
 func (n NodeStatus) Answers() bool { return n.Error == "" }
 
 // silent reports whether it gave no answer at all, not even a refusal.
 func (n NodeStatus) silent() bool { return !n.Answers() && !n.Refuses }
 
-// Sees tells whether the node sees another one running.
+// Sees reports whether the node sees another one running.
 func (n NodeStatus) Sees(other NodeStatus) bool { return slices.Contains(n.Running, other.NodeName) }
 
 // LoadBalancerStatus is the state of a load balancer.

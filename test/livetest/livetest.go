@@ -19,7 +19,6 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
-	"warren/operate/stack"
 	"warren/test/livestack"
 	"warren/topology"
 	"warren/verify/fault"
@@ -38,7 +37,7 @@ func Open(t *testing.T) *cluster.Cluster {
 		t.Fatal(livestack.OutputsVariable + " is not set: it must name a file with the outputs of a stack that " +
 			"may be broken, as `pulumi stack output --json --show-secrets` prints them")
 	}
-	outputs, err := stack.ReadFile(file)
+	outputs, err := cluster.ReadOutputs(file)
 	require.NoError(t, err)
 	c := Connect(t, outputs)
 	t.Cleanup(func() {

@@ -53,9 +53,9 @@ const signalVM = `for process in /proc/[0-9]*; do
 	[ "$(cat "$process/comm" 2>/dev/null)" != beam.smp ] || kill -"$1" "${process#/proc/}"
 done`
 
-// TestTheLoadBalancerFollowsTheVerdict does to a node, one after the other, what its agent or HAProxy must
+// TestTheLoadBalancerFollowsReadiness does to a node, one after the other, what its agent or HAProxy must
 // notice.
-func TestTheLoadBalancerFollowsTheVerdict(t *testing.T) {
+func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
 	c := livetest.Open(t)
 	ctx := t.Context()
 	node := c.Nodes()[2]

@@ -1,4 +1,4 @@
-package stack
+package cluster
 
 import (
 	"errors"
@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const outputs = `{"managementUrl": "http://127.0.0.1:15671", "password": "secret",
+const savedOutputs = `{"managementUrl": "http://127.0.0.1:15671", "password": "secret",
  "nodes": [{"name": "rabbit1", "nodeName": "rabbit@rabbit1", "amqpPort": 5672}]}`
 
 // newProject makes a Pulumi project whose own toolchain has a pulumi command that runs a script. PATH has
@@ -35,10 +35,10 @@ func newProject(t *testing.T, script string) string {
 func TestOutputsComeFromPulumi(t *testing.T) {
 	dir := newProject(t,
 		`[ "$*" = "stack output --json --show-secrets --non-interactive --color never --stack dev" ] || exit 9
-echo '`+outputs+`'`)
+echo '`+savedOutputs+`'`)
 	below := filepath.Join(dir, "clients")
 	require.NoError(t, os.Mkdir(below, 0o700))
-	read, err := Outputs(t.Context(), below, "dev")
+	read, err := StackOutputs(t.Context(), below, "dev")
 	require.NoError(t, err)
 	assert.Equal(t, "secret", read.Password)
 	assert.Equal(t, 5672, read.Nodes[0].AMQPPort)
@@ -46,7 +46,7 @@ echo '`+outputs+`'`)
 
 func TestOwnToolchainUsesOwnStateAndPassphrase(t *testing.T) {
 	dir := newProject(t, `echo "$PULUMI_BACKEND_URL $PULUMI_CONFIG_PASSPHRASE_FILE $PULUMI_HOME" >&2; exit 1`)
-	_, err := Outputs(t.Context(), dir, "dev")
+	_, err := StackOutputs(t.Context(), dir, "dev")
 	own := filepath.Join(dir, ".warren")
 	assert.ErrorContains(t, err, "file://"+own+"/state "+own+"/passphrase "+own+"/pulumi")
 }
@@ -55,7 +55,7 @@ func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
 	dir := newProject(t, `echo "$PULUMI_BACKEND_URL ($PULUMI_CONFIG_PASSPHRASE_FILE)" >&2; exit 1`)
 	t.Setenv("PULUMI_BACKEND_URL", "s3://mine")
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "mine as well")
-	_, err := Outputs(t.Context(), dir, "dev")
+	_, err := StackOutputs(t.Context(), dir, "dev")
 	assert.ErrorContains(t, err, "s3://mine ()")
 }
 
@@ -63,13 +63,13 @@ func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
 func TestPulumiOnPathKeepsItsOwnBackend(t *testing.T) {
 	dir := newProject(t, `echo "backend=[$PULUMI_BACKEND_URL]" >&2; exit 1`)
 	t.Setenv("PATH", filepath.Join(dir, ".warren", "tools"))
-	_, err := Outputs(t.Context(), dir, "dev")
+	_, err := StackOutputs(t.Context(), dir, "dev")
 	assert.ErrorContains(t, err, "backend=[]")
 
 	stacks := filepath.Join(dir, ".warren", "state", ".pulumi", "stacks", "warren")
 	require.NoError(t, os.MkdirAll(stacks, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(stacks, "dev.json"), nil, 0o600))
-	_, err = Outputs(t.Context(), dir, "dev")
+	_, err = StackOutputs(t.Context(), dir, "dev")
 	assert.ErrorContains(t, err, "backend=[file://")
 }
 
@@ -87,7 +87,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 		{`echo 'not JSON'`, "decode stack outputs", nil},
 	} {
 		t.Run(test.script, func(t *testing.T) {
-			_, err := Outputs(t.Context(), newProject(t, test.script), "dev")
+			_, err := StackOutputs(t.Context(), newProject(t, test.script), "dev")
 			require.ErrorContains(t, err, test.says)
 			if test.is != nil {
 				assert.ErrorIs(t, err, test.is)
@@ -99,34 +99,34 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 func TestNoPulumiAtAll(t *testing.T) {
 	dir := newProject(t, "")
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, ".warren")))
-	_, err := Outputs(t.Context(), dir, "dev")
+	_, err := StackOutputs(t.Context(), dir, "dev")
 	assert.ErrorIs(t, err, ErrNoPulumi)
 }
 
 func TestNoProject(t *testing.T) {
-	_, err := Outputs(t.Context(), t.TempDir(), "dev")
+	_, err := StackOutputs(t.Context(), t.TempDir(), "dev")
 	assert.ErrorContains(t, err, "no Pulumi.yaml")
 }
 
 func TestReadFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "outputs.json")
-	require.NoError(t, os.WriteFile(path, []byte(outputs), 0o600))
-	read, err := ReadFile(path)
+	require.NoError(t, os.WriteFile(path, []byte(savedOutputs), 0o600))
+	read, err := ReadOutputs(path)
 	require.NoError(t, err)
 	assert.Equal(t, "rabbit1", read.Nodes[0].Name)
 
-	_, err = ReadFile(path + ".missing")
+	_, err = ReadOutputs(path + ".missing")
 	assert.True(t, errors.Is(err, os.ErrNotExist))
 }
 
 func TestOutputsWithoutNodesAreOfAStackThatIsNotUp(t *testing.T) {
-	_, err := Read(strings.NewReader("{}"))
+	_, err := DecodeOutputs(strings.NewReader("{}"))
 	assert.ErrorIs(t, err, ErrNotUp)
 }
 
 func TestOutputsWithoutANameHaveThatOfTheirStack(t *testing.T) {
-	dir := newProject(t, "echo '"+outputs+"'")
-	read, err := Outputs(t.Context(), dir, "dev")
+	dir := newProject(t, "echo '"+savedOutputs+"'")
+	read, err := StackOutputs(t.Context(), dir, "dev")
 	require.NoError(t, err)
 	assert.Equal(t, "dev", read.Stack)
 }

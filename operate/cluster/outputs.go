@@ -1,6 +1,4 @@
-// Package stack reads the outputs of a Pulumi stack: the contract between the program that provisions a
-// cluster and everything that works with it afterwards.
-package stack
+package cluster
 
 import (
 	"bytes"
@@ -32,11 +30,12 @@ var (
 	ErrNoPulumi = errors.New("no pulumi command")
 )
 
-// Outputs returns the outputs of the named stack of the Pulumi project in dir or above it, secrets included.
+// StackOutputs returns the outputs of the named stack of the Pulumi project in dir or above it, secrets
+// included.
 //
 // It runs `pulumi stack output`. The Automation API would run the same command, but only after `pulumi
 // stack select`, which changes the stack that the user's next command works on.
-func Outputs(ctx context.Context, dir, name string) (topology.Outputs, error) {
+func StackOutputs(ctx context.Context, dir, name string) (topology.Outputs, error) {
 	folder, err := project.Find(dir)
 	if err != nil {
 		return topology.Outputs{}, fmt.Errorf("%w, or give the outputs with --outputs", err)
@@ -52,9 +51,9 @@ func Outputs(ctx context.Context, dir, name string) (topology.Outputs, error) {
 		if ctx.Err() != nil {
 			return topology.Outputs{}, fmt.Errorf("read outputs of stack %q: %w", name, ctx.Err())
 		}
-		return topology.Outputs{}, explain(name, err, stderr.String())
+		return topology.Outputs{}, explainPulumi(name, err, stderr.String())
 	}
-	outputs, err := Read(&stdout)
+	outputs, err := DecodeOutputs(&stdout)
 	if err != nil {
 		return topology.Outputs{}, fmt.Errorf("stack %q: %w; bring it up with `make up STACK=%s` or `pulumi up "+
 			"--stack %s`",
@@ -66,8 +65,8 @@ func Outputs(ctx context.Context, dir, name string) (topology.Outputs, error) {
 	return outputs, nil
 }
 
-// pulumi returns a command of Pulumi's for a stack. It runs in the project's environment, as `warren up` does,
-// unless the user has a Pulumi and the project's own state does not hold the stack.
+// pulumi returns a command of Pulumi's for a stack. It runs in the project's environment, as `warren up`
+// does, unless the user has a Pulumi and the project's own state does not hold the stack.
 func pulumi(ctx context.Context, root, stack string, args ...string) (*exec.Cmd, error) {
 	path, err := exec.LookPath("pulumi")
 	env := os.Environ()
@@ -88,8 +87,8 @@ func pulumi(ctx context.Context, root, stack string, args ...string) (*exec.Cmd,
 	return cmd, nil
 }
 
-// Read decodes outputs as `pulumi stack output --json --show-secrets` prints them.
-func Read(r io.Reader) (topology.Outputs, error) {
+// DecodeOutputs decodes outputs as `pulumi stack output --json --show-secrets` prints them.
+func DecodeOutputs(r io.Reader) (topology.Outputs, error) {
 	var outputs topology.Outputs
 	if err := json.NewDecoder(r).Decode(&outputs); err != nil {
 		return outputs, fmt.Errorf("decode stack outputs: %w", err)
@@ -103,22 +102,22 @@ func Read(r io.Reader) (topology.Outputs, error) {
 	return outputs, nil
 }
 
-// ReadFile decodes outputs saved in a file.
-func ReadFile(path string) (topology.Outputs, error) {
+// ReadOutputs decodes outputs saved in a file.
+func ReadOutputs(path string) (topology.Outputs, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return topology.Outputs{}, fmt.Errorf("read stack outputs: %w", err)
 	}
 	defer file.Close()
-	outputs, err := Read(file)
+	outputs, err := DecodeOutputs(file)
 	if err != nil {
 		return outputs, fmt.Errorf("%s: %w", path, err)
 	}
 	return outputs, nil
 }
 
-// explain turns a failure of the CLI into an error that says what to do.
-func explain(name string, err error, stderr string) error {
+// explainPulumi turns a failure of the CLI into an error that says what to do.
+func explainPulumi(name string, err error, stderr string) error {
 	stderr = strings.TrimSpace(stderr)
 	switch {
 	case strings.Contains(stderr, "no stack named"):

@@ -41,11 +41,12 @@ func (a *Agent) exportClusterMetrics(ctx context.Context) {
 	}
 }
 
-// exports reports whether this agent's node is up, and none of the seeds before it.
+// exports reports whether this agent's node is up with its queues, and none of the seeds before it.
 func (a *Agent) exports(ctx context.Context) bool {
 	up := func(name plan.NodeName) bool {
 		status, err := localFirst{a}.Status(ctx, name.Host())
-		return err == nil && status.Phase == peer.Running && status.Node != nil && !status.Node.Booting
+		return err == nil && status.Phase == peer.Running && status.Node != nil &&
+			!status.Node.Booting && !status.Node.WithoutQueues
 	}
 	names := a.desired.Names()
 	first := slices.IndexFunc(names, up)

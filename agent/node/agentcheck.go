@@ -11,28 +11,28 @@ import (
 
 // agentCheckHandler answers the agent checks of HAProxy. It remembers which load balancer got which answer.
 type agentCheckHandler struct {
-	judge func() readiness
+	current func() readiness
 
-	mu     sync.Mutex
-	askers map[string]answer
+	mu        sync.Mutex
+	balancers map[string]lastAnswer
 }
 
-// answer is what a load balancer was told last, and when.
-type answer struct {
+// lastAnswer is what a load balancer was told last, and when.
+type lastAnswer struct {
 	state readinessState
 	at    time.Time
 }
 
-// askerLasts is how long a load balancer counts as present after its last question. That is several times the
-// longest interval between checks, 2 s.
-const askerLasts = 10 * time.Second
+// balancerTimeout is how long a load balancer counts as present after its last question. That is several
+// times the longest interval between checks, 2 s.
+const balancerTimeout = 10 * time.Second
 
-// maxAskers is many more than a stack has load balancers. Anybody may ask.
-const maxAskers = 256
+// maxBalancers is many more than a stack has load balancers. Anybody may ask.
+const maxBalancers = 256
 
-// newAgentCheckHandler returns a desk that answers with what judge returns.
-func newAgentCheckHandler(judge func() readiness) *agentCheckHandler {
-	return &agentCheckHandler{judge: judge, askers: map[string]answer{}}
+// newAgentCheckHandler returns a handler that answers with what current returns.
+func newAgentCheckHandler(current func() readiness) *agentCheckHandler {
+	return &agentCheckHandler{current: current, balancers: map[string]lastAnswer{}}
 }
 
 // words are the answers for HAProxy. Each says whether the node gets new clients ("ready" or "drain") and
@@ -41,7 +41,7 @@ var words = map[readinessState]string{stateReady: "ready up", stateDrain: "drain
 
 // ServeHTTP answers with a single line of plain text, not with HTTP, because that is what HAProxy's agent
 // check reads.
-func (d *agentCheckHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (h *agentCheckHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	hijacker, ok := w.(http.Hijacker)
 	if !ok {
 		http.Error(w, "can't answer without HTTP", http.StatusInternalServerError)
@@ -52,45 +52,47 @@ func (d *agentCheckHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return // the other side has left
 	}
 	defer conn.Close()
-	verdict := d.judge()
-	line := words[verdict.State]
-	if verdict.Reason != "" {
-		line += " #" + verdict.Reason
+	answer := h.current()
+	line := words[answer.State]
+	if answer.Reason != "" {
+		line += " #" + answer.Reason
 	}
 	const patience = time.Second
 	if conn.SetDeadline(time.Now().Add(patience)) != nil {
 		return
 	}
 	if _, err := fmt.Fprintf(conn, "%s\n", line); err == nil {
-		d.note(r.RemoteAddr, verdict.State, time.Now())
+		h.note(r.RemoteAddr, answer.State, time.Now())
 	}
 }
 
-func (d *agentCheckHandler) note(address string, state readinessState, at time.Time) {
+func (h *agentCheckHandler) note(address string, state readinessState, at time.Time) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		host = address
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if _, known := d.askers[host]; !known && len(d.askers) >= maxAskers {
-		maps.DeleteFunc(d.askers, func(_ string, last answer) bool { return at.Sub(last.at) > askerLasts })
-		if len(d.askers) >= maxAskers {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if _, known := h.balancers[host]; !known && len(h.balancers) >= maxBalancers {
+		maps.DeleteFunc(h.balancers, func(_ string, last lastAnswer) bool {
+			return at.Sub(last.at) > balancerTimeout
+		})
+		if len(h.balancers) >= maxBalancers {
 			return
 		}
 	}
-	d.askers[host] = answer{state, at}
+	h.balancers[host] = lastAnswer{state, at}
 }
 
 // Unaware counts the load balancers that have asked recently, and whose last answer was another state.
-func (d *agentCheckHandler) Unaware(state readinessState, now time.Time) int {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (h *agentCheckHandler) Unaware(state readinessState, now time.Time) int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	count := 0
-	for asker, last := range d.askers {
+	for asker, last := range h.balancers {
 		switch {
-		case now.Sub(last.at) > askerLasts:
-			delete(d.askers, asker)
+		case now.Sub(last.at) > balancerTimeout:
+			delete(h.balancers, asker)
 		case last.state != state:
 			count++
 		}

@@ -53,7 +53,7 @@ func TestDeskKnowsWhoHasBeenTold(t *testing.T) {
 	assert.Equal(t, 2, desk.Unaware(stateDrain, now))
 	desk.note("192.0.2.1:4001", stateDrain, now)
 	assert.Equal(t, 1, desk.Unaware(stateDrain, now))
-	assert.Equal(t, 1, desk.Unaware(stateDrain, now.Add(askerLasts)))
-	assert.Zero(t, desk.Unaware(stateDrain, now.Add(askerLasts+time.Millisecond)),
+	assert.Equal(t, 1, desk.Unaware(stateDrain, now.Add(balancerTimeout)))
+	assert.Zero(t, desk.Unaware(stateDrain, now.Add(balancerTimeout+time.Millisecond)),
 		"who asks no more is not waited for")
 }

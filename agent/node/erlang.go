@@ -2,7 +2,7 @@ package node
 
 import _ "embed"
 
-// This file has the Erlang modules that every node loads. The agent puts them in place, and a node
+// Every node loads the Erlang modules below. The agent puts them in place, and a node
 // compiles them at boot for the Erlang version that it runs, as render.ErlangArgs says.
 
 // PromptElection is the source of the module at topology.PromptElectionPath. It lets the followers of a Raft

@@ -28,10 +28,10 @@ func FuzzEveryPulseGivesOneLine(f *testing.F) {
 
 func TestDeskRemembersOnlySoManyAskers(t *testing.T) {
 	desk, now := newAgentCheckHandler(nil), time.Now()
-	for i := range 2 * maxAskers {
+	for i := range 2 * maxBalancers {
 		desk.note(fmt.Sprint(i), stateReady, now)
 	}
-	require.Len(t, desk.askers, maxAskers)
-	desk.note("later", stateReady, now.Add(2*askerLasts))
-	require.Len(t, desk.askers, 1)
+	require.Len(t, desk.balancers, maxBalancers)
+	desk.note("later", stateReady, now.Add(2*balancerTimeout))
+	require.Len(t, desk.balancers, 1)
 }

@@ -26,7 +26,7 @@ func pulse(t *testing.T, text string) {
 	_, _ = conn.Write([]byte(text)) // refused as long as nobody listens
 }
 
-func TestTheVerdictFollowsThePulses(t *testing.T) {
+func TestReadinessFollowsThePulses(t *testing.T) {
 	a := New(plan.Desired{Self: "rabbit@rabbit1"}, "COOKIE", slog.New(slog.DiscardHandler))
 	go a.listen(t.Context())
 	assert.Equal(t, stateReady, a.readiness().State, "nothing is known yet")
@@ -58,7 +58,7 @@ func TestANodeThatStopsWaitsForTheLoadBalancersToKnow(t *testing.T) {
 		defer conn.Close()
 		_, err = fmt.Fprintf(conn, "GET %s HTTP/1.0\r\n\r\n", topology.AgentCheckPath)
 		require.NoError(t, err)
-		_, _ = io.ReadAll(conn) // the desk takes note before it closes the connection
+		_, _ = io.ReadAll(conn) // the handler takes note before it closes the connection
 	}
 	ask()
 	a.store.set(peer.Stopping, "")

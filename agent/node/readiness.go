@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// This file tells load balancers whether a node takes clients. The agent works out whether a node takes
-// clients in advance from what it has seen of the node. So an answer is quick even if the node is busy or
-// holds much.
+// The agent works out whether its node takes clients from the pulses that the node sends. So its answer to a
+// load balancer is quick even if the node is busy or holds much.
 
 // readinessState says what a node can do for clients.
 type readinessState string
@@ -62,12 +61,12 @@ type healthState struct {
 }
 
 const (
-	// minorityLasts is how long a node must be in a minority: two pulses. A single one may only have seen how a
-	// connection was replaced.
-	minorityLasts = 150 * time.Millisecond
-	// lostLasts is how long a Raft system must be gone. A supervisor that starts it again takes
+	// minorityThreshold is how long a node must be in a minority: two pulses. A single one may only have seen
+	// how a connection was replaced.
+	minorityThreshold = 150 * time.Millisecond
+	// lostThreshold is how long a Raft system must be gone. A supervisor that starts it again takes
 	// milliseconds, and some seconds if the journal is long.
-	lostLasts = 3 * time.Second
+	lostThreshold = 3 * time.Second
 )
 
 // timeout is how long a node may be silent. After that its peers have given up on it as well: they take a
@@ -77,7 +76,7 @@ func (p pulseReport) timeout() time.Duration {
 }
 
 // WithoutQueues reports whether the node runs without its queues.
-func (s healthState) WithoutQueues() bool { return s.Lost >= lostLasts }
+func (s healthState) WithoutQueues() bool { return s.Lost >= lostThreshold }
 
 // readinessOf works out whether a node takes clients. Only known facts count against a node, because it is
 // worse to take out a good node than to leave a bad one in.
@@ -93,7 +92,7 @@ func readinessOf(s healthState) readiness {
 		return readiness{stateDown, "it runs without its queues: " +
 			strings.Join(slices.Sorted(slices.Values(s.Pulse.Lost)), " and ") +
 			" stopped, and only a restart of the node brings them back"}
-	case s.Minority >= minorityLasts:
+	case s.Minority >= minorityThreshold:
 		return readiness{stateDown, fmt.Sprintf("it is connected to %d of %d members, itself included, which is "+
 			"no majority",
 			s.Pulse.Present, s.Pulse.Members)}
@@ -102,4 +101,55 @@ func readinessOf(s healthState) readiness {
 	default:
 		return readiness{State: stateReady}
 	}
+}
+
+// pulseTracker gathers what is seen of a node. Its zero value has seen nothing.
+type pulseTracker struct {
+	seen                   healthState
+	last                   time.Time
+	minorityFrom, lostFrom time.Time
+}
+
+// Add takes a pulse that came at a time.
+func (m *pulseTracker) Add(p pulseReport, at time.Time) {
+	m.last = at
+	m.seen.Pulse = &p
+	m.seen.Mute = false
+	m.seen.Minority = lasting(&m.minorityFrom, p.minority(), at)
+	m.seen.Lost = lasting(&m.lostFrom, len(p.Lost) > 0, at)
+}
+
+// lasting is for how long something has been so.
+func lasting(from *time.Time, so bool, at time.Time) time.Duration {
+	switch {
+	case !so:
+		*from = time.Time{}
+		return 0
+	case from.IsZero():
+		*from = at
+	}
+	return at.Sub(*from)
+}
+
+// Quiet reports whether the node has been silent for so long that it should be asked whether it answers a
+// client: more than half of what is tolerated.
+func (m *pulseTracker) Quiet(now time.Time) bool {
+	return m.seen.Pulse != nil && now.Sub(m.last) > m.seen.Pulse.timeout()/2
+}
+
+// Answered takes whether a quiet node answered a client that began to ask at a time. A pulse that has come
+// since says more.
+func (m *pulseTracker) Answered(answered bool, asked time.Time) {
+	if m.last.Before(asked) {
+		m.seen.Mute = !answered
+	}
+}
+
+// snapshot is what was seen until now.
+func (m *pulseTracker) snapshot(now time.Time) healthState {
+	seen := m.seen
+	if seen.Pulse != nil {
+		seen.Silence = now.Sub(m.last)
+	}
+	return seen
 }

@@ -54,3 +54,13 @@ func TestReceiversThatCantBeReadAreNotShown(t *testing.T) {
 		assert.NotContains(t, err.Error(), "hunter2")
 	}
 }
+
+func TestAlertsInhibitWhatTheyExplain(t *testing.T) {
+	assert.Subset(t, inhibitions(), []inhibit{
+		{Source: []string{`alertname=~"MemoryAlarm|DiskAlarm"`}, Target: []string{`alertname="NothingConfirmed"`}},
+		{
+			Source: []string{`alertname="NodesSeparated"`}, Target: []string{`alertname="ServerDown"`},
+			Equal: []string{"node"},
+		},
+	})
+}

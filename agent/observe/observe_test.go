@@ -708,6 +708,9 @@ func (w *world) probes(t *testing.T) (probes []Probe) {
 			p.Identity = &id
 			p.Members, _ = w.Nodes(t.Context(), name)
 		}
+		if status, answers := w.agents[name]; answers {
+			p.Agent = &status
+		}
 		probes = append(probes, p)
 	}
 	return probes
@@ -719,6 +722,7 @@ func TestAnOperatorSeesWhatAnAgentSees(t *testing.T) {
 		"all is well":        func(*world) {},
 		"a node has stopped": func(w *world) { w.stop(r3) },
 		"a node is drained": func(w *world) {
+			w.agents[r3] = peer.Status{Node: &peer.Node{Data: true, ClusterID: "id-1", Version: "4.3.6"}}
 			w.stop(r3)
 			w.vms[r3], w.members[2].Running, w.members[2].BeingDrained = true, true, &yes
 		},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
@@ -37,13 +38,15 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 	}
 	state := plan.State{ClusterID: plan.MainCluster(nodesOf(all))}
 
-	// The answers are the same whichever node is asked, as long as the nodes see each other. Ask first the one
-	// that sees most of them.
+	// The answers are the same whichever node is asked, as long as the nodes see each other. Ask first one whose
+	// members most others agree with, because a node that was forgotten does not know that. Of these, ask first
+	// the one that sees most members running.
 	sources := slices.DeleteFunc(slices.Clone(all), func(p *probed) bool {
 		return !p.runs() || state.ClusterID != "" && !p.node.ClusterID.Is(state.ClusterID)
 	})
 	slices.SortStableFunc(sources, func(a, b *probed) int {
-		return runningMembers(b.Members) - runningMembers(a.Members)
+		return cmp.Or(agreeing(probes, b.Members)-agreeing(probes, a.Members),
+			runningMembers(b.Members)-runningMembers(a.Members))
 	})
 	var members []rabbitmq.Node
 	if len(sources) > 0 {
@@ -75,6 +78,24 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 		break
 	}
 	return state, err
+}
+
+// agreeing counts the nodes that name the same members.
+func agreeing(probes []Probe, members []rabbitmq.Node) int {
+	names := func(nodes []rabbitmq.Node) map[string]bool {
+		set := map[string]bool{}
+		for _, n := range nodes {
+			set[n.Name] = true
+		}
+		return set
+	}
+	n := 0
+	for _, p := range probes {
+		if maps.Equal(names(p.Members), names(members)) {
+			n++
+		}
+	}
+	return n
 }
 
 // Queues returns the queues of a cluster as [FromOutside] does when it is quick, by one node.

@@ -208,7 +208,8 @@ func TestQueuesAreAskedOneByOneOnlyForTheirReplicas(t *testing.T) {
 				`[{"vhost":"b","name":"q/1","type":"quorum","leader":"rabbit@a","members":["rabbit@a","rabbit@b"]},
 				{"vhost":"/","name":"c","type":"classic","node":"rabbit@a","state":"running"},
 				{"vhost":"/","name":"mine","type":"classic","exclusive":true},
-				{"vhost":"/","name":"s","type":"stream","leader":"rabbit@a","members":["rabbit@a","rabbit@b"]}]`)
+				{"vhost":"/","name":"s","type":"stream","leader":"rabbit@a","members":["rabbit@a","rabbit@b"],
+				 "online":["rabbit@a"]}]`)
 		case "/api/overview":
 			fmt.Fprint(w, `{"object_totals":{"queues":4}}`)
 		case "/api/consumers":

@@ -9,9 +9,9 @@ import (
 )
 
 // buildAgents builds the agent for each host, by the name of the host, once for each kind of processor.
-// Nothing changes on hosts that are away, so any build does for them.
+// Nothing changes on hosts that are unreachable, so any build does for them.
 func buildAgents(
-	ctx context.Context, docker engine.Group, away []string, build builder,
+	ctx context.Context, docker engine.Group, unreachable []string, build builder,
 ) (map[string]*agentbinary.Binary, error) {
 	agents, built := map[string]*agentbinary.Binary{}, map[string]*agentbinary.Binary{}
 	for _, host := range docker {
@@ -28,7 +28,7 @@ func buildAgents(
 		}
 		agents[host.Host] = built[info.Architecture]
 	}
-	for _, host := range away {
+	for _, host := range unreachable {
 		agents[host] = agents[docker[0].Host]
 	}
 	return agents, nil

@@ -66,8 +66,8 @@ func (s settings) users(
 	return users, nil
 }
 
-// firstUser returns the user whose endpoints are the stack's: of those whose passwords the stack has, and who have
-// permissions, the one that the files name first. It is empty if there is none.
+// firstUser returns the user whose endpoints are the stack's: of those whose passwords the stack has, and who
+// have permissions, the one that the files name first. It is empty if there is none.
 func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
 	users := slices.DeleteFunc(app.Of(definitions.User), func(user definitions.Item) bool {
 		_, hashed := user.PasswordHash()

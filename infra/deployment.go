@@ -26,10 +26,10 @@ type deployment struct {
 	app *definitions.Application
 
 	// What is there.
-	last   preflight.LastDeployment
-	docker engine.Group
-	away   []string
-	found  *preflight.LiveState
+	last        preflight.LastDeployment
+	docker      engine.Group
+	unreachable []string
+	live        *preflight.LiveState
 
 	// What the stack's state keeps, and what follows from it.
 	identity identity
@@ -69,25 +69,26 @@ func (d *deployment) read(ctx *pulumi.Context) (err error) {
 	return nil
 }
 
-// look asks the engines what is there of the stack.
-func (d *deployment) look(ctx *pulumi.Context) error {
+// observe asks the engines what is there of the stack.
+func (d *deployment) observe(ctx *pulumi.Context) error {
 	docker, err := d.connect(d.cluster, d.settings.docker)
 	if err != nil {
 		return err
 	}
-	if d.docker, d.away, err = preflight.Reachable(ctx.Context(), docker, d.cluster, d.last); err != nil {
+	d.docker, d.unreachable, err = preflight.Reachable(ctx.Context(), docker, d.cluster, d.last)
+	if err != nil {
 		return err
 	}
 	if err := preflight.CheckHostChanges(ctx.Context(), d.cluster, d.last, preflight.EngineID); err != nil {
 		return err
 	}
-	for _, host := range d.away {
+	for _, host := range d.unreachable {
 		if err := ctx.Log.Warn(fmt.Sprintf("host %s does not answer: nothing on it is changed, and no node is "+
 			"added or removed. Run `pulumi up` again when it is back", host), nil); err != nil {
 			return err
 		}
 	}
-	d.found, err = preflight.Observe(ctx.Context(), d.docker, d.cluster, d.last, d.away...)
+	d.live, err = preflight.Observe(ctx.Context(), d.docker, d.cluster, d.last, d.unreachable...)
 	return err
 }
 
@@ -97,7 +98,7 @@ func (d *deployment) check(ctx *pulumi.Context) (err error) {
 		return err
 	}
 	desired := preflight.Desired(d.cluster, d.identity.secrets.ErlangCookie, d.identity.owner)
-	if err := errors.Join(preflight.Check(ctx.Context(), d.docker, d.cluster, d.found, desired),
+	if err := errors.Join(preflight.Check(ctx.Context(), d.docker, d.cluster, d.live, desired),
 		preflight.CheckReceivers(ctx.Context(), d.docker, d.cluster, d.receivers)); err != nil {
 		return err
 	}
@@ -110,13 +111,13 @@ func (d *deployment) prepare(ctx *pulumi.Context) (err error) {
 	if d.tls, d.authority, err = certificates(ctx, d.cluster, d.own, now()); err != nil {
 		return err
 	}
-	if d.agents, err = buildAgents(ctx.Context(), d.docker, d.away, d.build); err != nil {
+	if d.agents, err = buildAgents(ctx.Context(), d.docker, d.unreachable, d.build); err != nil {
 		return err
 	}
-	if ctx.DryRun() || len(d.away) > 0 {
+	if ctx.DryRun() || len(d.unreachable) > 0 {
 		return nil
 	}
-	return d.found.CancelReconcile(ctx.Context(), d.docker)
+	return d.live.CancelReconcile(ctx.Context(), d.docker)
 }
 
 // declare declares the cluster's resources.
@@ -137,7 +138,7 @@ func (d *deployment) declare(ctx *pulumi.Context) (err error) {
 		Owner:          pulumi.String(d.identity.owner),
 		Engine:         d.docker,
 		PlainNames:     true,
-		Found:          d.found,
+		Found:          d.live,
 		Agents:         d.agents,
 	}, pulumi.DependsOn(d.identity.resources))
 	return err
@@ -145,8 +146,8 @@ func (d *deployment) declare(ctx *pulumi.Context) (err error) {
 
 // export sets the stack's outputs. They follow from the configuration alone, so that they say where things
 // are also when the deployment fails halfway. If nodes or hosts leave, or nodes move, they wait for the
-// reconcile job. It may still refuse that, and then the old outputs are right. They also tell the next deployment
-// where things are that this one has not got to.
+// reconcile job. It may still refuse that, and then the old outputs are right. They also tell the next
+// deployment where things are that this one has not got to.
 func (d *deployment) export(ctx *pulumi.Context) error {
 	all := d.cluster.Outputs(d.identity.secrets)
 	all.Owner, all.Users, all.CACertificate = d.identity.owner, d.users, d.authority
@@ -160,9 +161,9 @@ func (d *deployment) export(ctx *pulumi.Context) error {
 	if err != nil {
 		return err
 	}
-	withdraws := d.last.RemovesOrMoves(d.cluster)
+	waits := d.last.RemovesOrMoves(d.cluster)
 	for name, value := range outputs {
-		if withdraws {
+		if waits {
 			value = pulumi.All(value, d.declared.Formed).ApplyT(func(both []any) any { return both[0] })
 		}
 		ctx.Export(name, value)

@@ -30,20 +30,16 @@ func running() *enginetest.Fake {
 	return docker
 }
 
-// outputsBefore are those of a deployment; owner is empty if it was made by an older Warren.
+// outputsBefore returns those of a deployment.
 func outputsBefore(owner string) map[string]any {
-	outputs := map[string]any{
-		"network": "warren-" + enginetest.Stack,
+	return map[string]any{
+		"network": "warren-" + enginetest.Stack, "owner": owner,
 		"nodes": []any{
 			map[string]any{"name": "rabbit1", "nodeName": "rabbit@rabbit1"},
 			map[string]any{"name": "rabbit2", "nodeName": "rabbit@rabbit2"},
 			map[string]any{"name": "rabbit3", "nodeName": "rabbit@rabbit3"},
 		},
 	}
-	if owner != "" {
-		outputs["owner"] = owner
-	}
-	return outputs
 }
 
 // keeps is what a state keeps.

@@ -56,7 +56,7 @@ func run(connect connector, build builder, opts ...pulumi.RunOption) error {
 func provision(ctx *pulumi.Context, settings settings, connect connector, build builder) error {
 	d := &deployment{settings: settings, connect: connect, build: build}
 	for _, step := range []func(*pulumi.Context) error{
-		d.read, d.look, d.check, d.prepare, d.declare, d.export,
+		d.read, d.observe, d.check, d.prepare, d.declare, d.export,
 	} {
 		if err := step(ctx); err != nil {
 			return err

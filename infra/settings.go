@@ -90,7 +90,8 @@ func (s settings) secrets() (topology.Secrets, error) {
 		return value
 	}
 	configured := topology.Secrets{
-		AdminPassword: read("adminPassword"), StatsPassword: read("statsPassword"), ErlangCookie: read("erlangCookie"),
+		AdminPassword: read("adminPassword"), StatsPassword: read("statsPassword"),
+		ErlangCookie: read("erlangCookie"),
 	}
 	// What is left out is no mistake.
 	fine := topology.Secrets{AdminPassword: "-", StatsPassword: "-", ErlangCookie: "-"}
@@ -98,17 +99,19 @@ func (s settings) secrets() (topology.Secrets, error) {
 }
 
 // receivers returns who is told of alerts, as the operator has written it; empty if there is nobody. The
-// error lists every mistake in it that shows without Alertmanager. The cluster is nil if its own configuration
-// has mistakes.
+// error lists every mistake in it that shows without Alertmanager. The cluster is nil if its own
+// configuration has mistakes.
 func (s settings) receivers(cluster *topology.Cluster) (string, error) {
 	const key = stackconfig.ReceiversKey
 	var problems topology.Problems
-	text, set := s.secret(key, &problems, "set it with `pulumi config set --secret warren:"+key+" <receivers.yaml`")
+	text, set := s.secret(key, &problems,
+		"set it with `pulumi config set --secret warren:"+key+" <receivers.yaml`")
 	if !set {
 		return "", nil
 	}
 	if cluster != nil && !cluster.HasPrometheus() {
-		problems.Add(key, "is set, but the stack has no Alertmanager", "set warren:monitoring to true, or remove it")
+		problems.Add(key, "is set, but the stack has no Alertmanager",
+			"set warren:monitoring to true, or remove it")
 	}
 	return text, joinMistakes(problems.Err(), stackconfig.ValidateReceivers(text))
 }
@@ -127,6 +130,6 @@ func joinMistakes(errs ...error) error {
 	return errors.Join(mistakes.Err(), errors.Join(others...))
 }
 
-// docker returns a setting of Pulumi's Docker provider, such as docker:host for "host"; empty when that is left to
-// the environment.
+// docker returns a setting of Pulumi's Docker provider, such as docker:host for "host"; empty when that is
+// left to the environment.
 func (s settings) docker(name string) string { return s.values["docker:"+name] }

@@ -163,7 +163,7 @@ func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...pl
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	found := &preflight.LiveState{
-		View:        plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes},
+		Observed:    plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes},
 		Unreachable: []string{host},
 	}
 	r := run(t, func(ctx *pulumi.Context) error {

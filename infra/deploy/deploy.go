@@ -67,7 +67,8 @@ func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 	if _, err := project.Activate(ctx, root); err != nil {
 		return nil, err
 	}
-	opts.Stdout, opts.Stderr = cmp.Or[io.Writer](opts.Stdout, os.Stdout), cmp.Or[io.Writer](opts.Stderr, os.Stderr)
+	opts.Stdout = cmp.Or[io.Writer](opts.Stdout, os.Stdout)
+	opts.Stderr = cmp.Or[io.Writer](opts.Stderr, os.Stderr)
 	s := &Stack{
 		name: name, opts: opts, root: root, copies: filepath.Join(root, ".warren", "stacks", name),
 		backend: os.Getenv("PULUMI_BACKEND_URL"),

@@ -134,7 +134,8 @@ func TestPreviewChangesNothing(t *testing.T) {
 	p.write(lockOfDev, `{"pid": 1, "hostname": "elsewhere"}`)
 	s, printed := p.openWith("dev", Options{Config: []string{"nodes=5"}})
 	require.NoError(t, s.Preview(t.Context()), printed)
-	assert.Regexp(t, `^pulumi stack export --stack dev\npulumi preview --stack dev .* --config nodes=5\n$`, p.calls())
+	assert.Regexp(t, `^pulumi stack export --stack dev\npulumi preview --stack dev .* --config nodes=5\n$`,
+		p.calls())
 }
 
 func TestTheProgramLearnsOfALossAndAnUpgrade(t *testing.T) {

@@ -24,15 +24,15 @@ func (s *Stack) Images(ctx context.Context) error {
 	if err := s.checkFile(); err != nil {
 		return err
 	}
-	return s.provide(ctx, s.settings.images())
+	return s.provide(ctx, s.settings.images()...)
 }
 
 // FaultTools is Images for the images to inject faults with.
 func (s *Stack) FaultTools(ctx context.Context) error {
-	return s.provide(ctx, []string{topology.NetworkToolsImage, topology.DiskToolsImage, topology.ClockToolsImage})
+	return s.provide(ctx, topology.NetworkToolsImage, topology.DiskToolsImage, topology.ClockToolsImage)
 }
 
-func (s *Stack) provide(ctx context.Context, images []string) error {
+func (s *Stack) provide(ctx context.Context, images ...string) error {
 	var own []string
 	for _, image := range images {
 		if name, ok := strings.CutPrefix(image, topology.ImagePrefix); ok {

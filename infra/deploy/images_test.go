@@ -53,9 +53,10 @@ func TestImagesOfAStackThatIsWatched(t *testing.T) {
 		"with settings": {"config:\n  warren:monitoring:\n    retention: 1d\n", nil, watched},
 		"with an image": {"config:\n  warren:monitoring:\n    prometheusImage: prom/prometheus\n", nil,
 			append(watched[:2:2], watched[3])},
-		"by a flag":      {"", []string{"warren:monitoring=true"}, watched},
-		"not, by a flag": {"config:\n  warren:monitoring: true\n", []string{"warren:monitoring=false"}, watched[:2]},
-		"not":            {"config:\n  warren:monitoring: false\n", nil, watched[:2]},
+		"by a flag": {"", []string{"warren:monitoring=true"}, watched},
+		"not, by a flag": {"config:\n  warren:monitoring: true\n", []string{"warren:monitoring=false"},
+			watched[:2]},
+		"not": {"config:\n  warren:monitoring: false\n", nil, watched[:2]},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, empty)

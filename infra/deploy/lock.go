@@ -64,7 +64,8 @@ func (s *Stack) whenIdle(ctx context.Context, st state) (state, error) {
 	_, err := s.pulumi(ctx, s.copies, nil, "refresh", "--yes", "--skip-preview", "--skip-pending-creates",
 		"--stack", s.name, "--target", stacks[0].text("urn"))
 	if err != nil {
-		return nil, fmt.Errorf("stack %s has unfinished operations, and can't be locked to repair it: %w", s.name, err)
+		return nil, fmt.Errorf("stack %s has unfinished operations, and can't be locked to repair it: %w",
+			s.name, err)
 	}
 	return s.export(ctx)
 }

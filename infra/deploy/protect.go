@@ -38,7 +38,8 @@ func (s *Stack) unprotect(ctx context.Context, st state) (state, error) {
 		return st, nil
 	}
 	urn := resources[i].text("urn")
-	if _, err := s.pulumi(ctx, s.copies, nil, "state", "unprotect", "--yes", "--stack", s.name, urn); err != nil {
+	_, err := s.pulumi(ctx, s.copies, nil, "state", "unprotect", "--yes", "--stack", s.name, urn)
+	if err != nil {
 		return nil, fmt.Errorf("take the protection off stack %s: %w", s.name, err)
 	}
 	return s.export(ctx)
@@ -54,7 +55,8 @@ func (s *Stack) plan(ctx context.Context) (p plan, err error) {
 	if unreadable := json.Unmarshal(output, &p); err == nil {
 		return p, unreadable
 	}
-	return p, fmt.Errorf("stack %s can't be deployed, and nothing was changed:\n%s%w", s.name, p.diagnostics(), err)
+	return p, fmt.Errorf("stack %s can't be deployed, and nothing was changed:\n%s%w",
+		s.name, p.diagnostics(), err)
 }
 
 // diagnostics returns the warnings and errors of the program.
@@ -65,7 +67,8 @@ func (p plan) diagnostics() (text string) {
 	return text
 }
 
-// disruptions returns the steps that take a node or a load balancer from its clients, or delete a node's data.
+// disruptions returns the steps that take a node or a load balancer from its clients, or delete a node's
+// data.
 func (p plan) disruptions() (steps []string) {
 	kinds := map[string]string{containerType: "container", volumeType: "volume"}
 	for _, step := range object(p).list("steps") {

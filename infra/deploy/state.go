@@ -164,7 +164,8 @@ func (s *Stack) replace(ctx context.Context, st state) error {
 	if err != nil {
 		return err
 	}
-	if _, err := s.pulumi(ctx, s.copies, bytes.NewReader(text), "stack", "import", "--stack", s.name); err != nil {
+	_, err = s.pulumi(ctx, s.copies, bytes.NewReader(text), "stack", "import", "--stack", s.name)
+	if err != nil {
 		return err
 	}
 	now, err = s.export(ctx)

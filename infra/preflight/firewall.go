@@ -46,7 +46,7 @@ func firewallProblems(ctx context.Context, answers []machine, cluster *topology.
 	return unreachedPorts(hosts, missed, tried)
 }
 
-// portsForHosts are the ports of a host that the others use.
+// portsForHosts returns the ports of a host that the others use.
 func portsForHosts(cluster *topology.Cluster, host string) []int {
 	var ports []int
 	for _, p := range hostPorts(cluster, host) {

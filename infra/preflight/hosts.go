@@ -56,8 +56,8 @@ func nodesOnHosts(nodeHosts, hosts []string) (n int, majorityLeft bool) {
 	return n, 2*n < len(nodeHosts)
 }
 
-// checkSameNodes returns an error if nodes come or go, which needs all hosts: it changes the members of queues
-// everywhere.
+// checkSameNodes returns an error if nodes come or go, which needs all hosts: it changes the members of
+// queues everywhere.
 func checkSameNodes(cluster *topology.Cluster, last LastDeployment, unreachable []string) error {
 	var names []string
 	for _, n := range cluster.Nodes {
@@ -95,19 +95,19 @@ func Unreachable(ctx context.Context, hosts []topology.Host) (names []string) {
 
 // LostHosts returns the names of the hosts of the last deployment that are not among those that the stack
 // keeps, and are unreachable. Pulumi's state must forget them, see [CheckHostChanges]. It returns an error if
-// that would cost the cluster its data, or if such a host may still be up: its nodes would keep running without
-// anybody knowing.
+// that would cost the cluster its data, or if such a host may still be up: its nodes would keep running
+// without anybody knowing.
 func LostHosts(ctx context.Context, last LastDeployment, kept []topology.Host) ([]string, error) {
 	removed := without(last.Hosts, kept)
 	lost := Unreachable(ctx, removed)
 	if len(lost) == 0 {
 		return nil, nil
 	}
-	return lost, errors.Join(checkMajorityLeft(last, lost), checkSwitchedOff(ctx, removed, lost, kept))
+	return lost, errors.Join(checkMajorityLeft(last, lost), checkSwitchedOff(ctx, removed, kept, lost))
 }
 
-// checkMajorityLeft returns an error if half of the nodes or more were on the lost hosts. Then the cluster has
-// lost its data, and the other nodes would found a new one.
+// checkMajorityLeft returns an error if half of the nodes or more were on the lost hosts. Then the cluster
+// has lost its data, and the other nodes would found a new one.
 func checkMajorityLeft(last LastDeployment, lost []string) error {
 	var nodeHosts []string
 	for _, node := range last.Nodes {
@@ -124,7 +124,7 @@ func checkMajorityLeft(last LastDeployment, lost []string) error {
 }
 
 // checkSwitchedOff returns an error if a lost host may be up, although its engine does not answer here.
-func checkSwitchedOff(ctx context.Context, removed []topology.Host, lost []string, kept []topology.Host) error {
+func checkSwitchedOff(ctx context.Context, removed, kept []topology.Host, lost []string) error {
 	if others := Unreachable(ctx, kept); 2*len(others) >= len(kept) {
 		return fmt.Errorf("host %s is no longer in warren:hosts, and does not answer. Neither does host %s. "+
 			"Check the network between this machine and the hosts, then run the same command again",
@@ -224,8 +224,8 @@ func CheckHostChanges(
 	return nil
 }
 
-// swappedHosts returns the hosts that have the engine or the address which another host had at the last deployment,
-// with the name of that one. Both names are in the stack, so that neither host counts as gone.
+// swappedHosts returns the hosts that have the engine or the address which another host had at the last
+// deployment, with the name of that one. Both names are in the stack, so that neither host counts as gone.
 func swappedHosts(cluster *topology.Cluster, last LastDeployment) (pairs [][2]string) {
 	for _, is := range cluster.Hosts {
 		for _, was := range last.Hosts {
@@ -238,9 +238,9 @@ func swappedHosts(cluster *topology.Cluster, last LastDeployment) (pairs [][2]st
 	return pairs
 }
 
-// newName returns the new name of a host that has left the list under its old one; empty if it is not in the list
-// any more. The engine's ID is not enough to tell, because machines made from the same template have the same
-// ID.
+// newName returns the new name of a host that has left the list under its old one; empty if it is not in the
+// list any more. The engine's ID is not enough to tell, because machines made from the same template have the
+// same ID.
 func newName(
 	ctx context.Context, gone topology.Host, id string, cluster *topology.Cluster, last LastDeployment,
 	identify identifier,

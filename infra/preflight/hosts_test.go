@@ -21,11 +21,11 @@ func TestReach(t *testing.T) {
 	two := LastDeployment{Known: true, Deployed: true, Nodes: nodes[:2]}
 	off := errors.New("no route")
 	for _, c := range []struct {
-		name  string
-		last  LastDeployment
-		down  [3]error
-		away  []string
-		fails string
+		name        string
+		last        LastDeployment
+		down        [3]error
+		unreachable []string
+		fails       string
 	}{
 		{"all answer", deployed, [3]error{}, nil, ""},
 		{"one is off", deployed, [3]error{nil, nil, off}, []string{"h3"}, ""},
@@ -42,14 +42,14 @@ func TestReach(t *testing.T) {
 		for i, h := range cluster.Hosts {
 			members = append(members, (&enginetest.Fake{Down: c.down[i]}).On(h.Name))
 		}
-		reached, away, err := Reachable(t.Context(), members, cluster, c.last)
+		reached, unreachable, err := Reachable(t.Context(), members, cluster, c.last)
 		if c.fails != "" {
 			assert.ErrorContains(t, err, c.fails, c.name)
 			continue
 		}
 		require.NoError(t, err, c.name)
-		assert.Equal(t, c.away, away, c.name)
-		assert.Len(t, reached, 3-len(away), c.name)
+		assert.Equal(t, c.unreachable, unreachable, c.name)
+		assert.Len(t, reached, 3-len(unreachable), c.name)
 	}
 }
 

@@ -48,7 +48,9 @@ type listing struct {
 }
 
 // list lists what an engine has of a stack, and which of some images it has.
-func list(ctx context.Context, docker *engine.Client, stack string, images ...string) (of listing, err error) {
+func list(
+	ctx context.Context, docker *engine.Client, stack string, images ...string,
+) (of listing, err error) {
 	ours := engine.OfStack(stack)
 	of.containers, err = docker.Containers(ctx, ours)
 	if err != nil {
@@ -76,25 +78,25 @@ func list(ctx context.Context, docker *engine.Client, stack string, images ...st
 }
 
 // add adds what the engine of a host has.
-func (f *LiveState) add(host string, of listing) {
+func (s *LiveState) add(host string, of listing) {
 	for _, c := range of.containers {
-		f.Containers[Place{host, nameOf(c)}] = containerOf(c)
-		f.resources = append(f.resources, resource{"container " + nameOf(c), c.Labels})
+		s.Containers[Place{host, nameOf(c)}] = containerOf(c)
+		s.resources = append(s.resources, resource{"container " + nameOf(c), c.Labels})
 	}
 	for _, v := range of.volumes {
-		f.volumes[Place{host, v.Name}] = true
-		f.resources = append(f.resources, resource{"volume " + v.Name, v.Labels})
+		s.volumes[Place{host, v.Name}] = true
+		s.resources = append(s.resources, resource{"volume " + v.Name, v.Labels})
 	}
 	for _, n := range of.networks {
-		f.networks[Place{host, n.Name}] = true
-		f.resources = append(f.resources, resource{"network " + n.Name, n.Labels})
+		s.networks[Place{host, n.Name}] = true
+		s.resources = append(s.resources, resource{"network " + n.Name, n.Labels})
 	}
 	for reference, id := range of.images {
-		f.images[Place{host, reference}] = id
+		s.images[Place{host, reference}] = id
 	}
 }
 
-// OnHost is " on host h1", or empty for the only engine.
+// OnHost returns " on host h1", or empty for the only engine.
 func OnHost(name string) string {
 	if name == "" {
 		return ""
@@ -102,17 +104,17 @@ func OnHost(name string) string {
 	return " on host " + name
 }
 
-// Image is the ID of an image on a host; empty if it is not there.
-func (f *LiveState) Image(host, reference string) string {
-	return f.images[Place{host, reference}]
+// Image returns the ID of an image on a host; empty if it is not there.
+func (s *LiveState) Image(host, reference string) string {
+	return s.images[Place{host, reference}]
 }
 
 // ImageOf returns the ID of the image that a container of a role has, and that container's host: the given
 // one, if it has such a container. The ID is empty if no host has.
-func (f *LiveState) ImageOf(role, host string) (on, id string) {
+func (s *LiveState) ImageOf(role, host string) (on, id string) {
 	byName := func(a, b Place) int { return cmp.Compare(a.Name, b.Name) }
-	for _, at := range slices.SortedFunc(maps.Keys(f.Containers), byName) {
-		if c := f.Containers[at]; c.Role == role && (id == "" || at.Host == host) {
+	for _, at := range slices.SortedFunc(maps.Keys(s.Containers), byName) {
+		if c := s.Containers[at]; c.Role == role && (id == "" || at.Host == host) {
 			on, id = at.Host, c.Image
 		}
 	}
@@ -121,41 +123,41 @@ func (f *LiveState) ImageOf(role, host string) (on, id string) {
 
 // InUse reports whether the last deployment has left a container on a host that needs the network or the
 // volume of a name.
-func (f *LiveState) InUse(host, name string) bool {
-	for at, c := range f.Containers {
-		if at.Host == host && (f.networks[Place{host, name}] || slices.Contains(c.Volumes, name)) {
-			return f.Last.Deployed
+func (s *LiveState) InUse(host, name string) bool {
+	for at, c := range s.Containers {
+		if at.Host == host && (s.networks[Place{host, name}] || slices.Contains(c.Volumes, name)) {
+			return s.Last.Deployed
 		}
 	}
 	return false
 }
 
-// VolumeRenewal is the renewal of a volume: empty if it is there or was never made.
-func (f *LiveState) VolumeRenewal(host, name string) string {
-	return f.renewal(host, f.volumes[Place{host, name}])
+// VolumeRenewal returns the renewal of a volume: empty if it is there or was never made.
+func (s *LiveState) VolumeRenewal(host, name string) string {
+	return s.renewal(host, s.volumes[Place{host, name}])
 }
 
-// NetworkRenewal is the renewal of a network, see VolumeRenewal. If the only engine has nothing of the state
-// that owner identifies, it may be the wrong one. Then the network is not renewed, so that CheckEngine gets
-// the one of the state.
-func (f *LiveState) NetworkRenewal(host, name, owner string) string {
-	if host == "" && !f.has(owner) && !f.lost {
+// NetworkRenewal returns the renewal of a network, see VolumeRenewal. If the only engine has nothing of the
+// state that owner identifies, it may be the wrong one. Then the network is not renewed, so that CheckEngine
+// gets the one of the state.
+func (s *LiveState) NetworkRenewal(host, name, owner string) string {
+	if host == "" && !s.has(owner) && !s.lost {
 		return ""
 	}
-	return f.renewal(host, f.networks[Place{host, name}])
+	return s.renewal(host, s.networks[Place{host, name}])
 }
 
-// ImageRenewal is the renewal of an image, see VolumeRenewal.
-func (f *LiveState) ImageRenewal(host, reference string) string {
-	_, there := f.images[Place{host, reference}]
-	return f.renewal(host, there)
+// ImageRenewal returns the renewal of an image, see VolumeRenewal.
+func (s *LiveState) ImageRenewal(host, reference string) string {
+	_, there := s.images[Place{host, reference}]
+	return s.renewal(host, there)
 }
 
-// renewal is the renewal of something on a host. A first deployment renews nothing: the state knows nothing,
-// or what an interrupted one has made. If that is lost, somebody confirms it.
-func (f *LiveState) renewal(host string, there bool) string {
-	if there || f.IsUnreachable(host) || f.Last.Known && !f.Last.Deployed && !f.lost {
+// renewal returns the renewal of something on a host. A first deployment renews nothing: the state knows
+// nothing, or what an interrupted one has made. If that is lost, somebody confirms it.
+func (s *LiveState) renewal(host string, there bool) string {
+	if there || s.IsUnreachable(host) || s.Last.Known && !s.Last.Deployed && !s.lost {
 		return ""
 	}
-	return f.fresh
+	return s.fresh
 }

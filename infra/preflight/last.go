@@ -32,8 +32,8 @@ type LastDeployment struct {
 	Hosts []topology.Host
 }
 
-// ReadLastDeployment reads the outputs of the last deployment of the stack that ctx deploys. Without outputs, nothing is
-// known: somebody else's program may have deployed a cluster and exported nothing.
+// ReadLastDeployment reads the outputs of the last deployment of the stack that ctx deploys. Without outputs,
+// nothing is known: somebody else's program may have deployed a cluster and exported nothing.
 func ReadLastDeployment(ctx *pulumi.Context) (LastDeployment, error) {
 	outputs, err := readState(ctx, "readStackOutputs", "name")
 	if err != nil {
@@ -114,7 +114,7 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	return last
 }
 
-// RemovedHosts are the hosts of the last deployment that a cluster has no more.
+// RemovedHosts returns the hosts of the last deployment that a cluster has no more.
 func (l LastDeployment) RemovedHosts(cluster *topology.Cluster) []topology.Host {
 	if !l.Deployed {
 		return nil
@@ -129,20 +129,21 @@ func without(hosts, others []topology.Host) []topology.Host {
 	})
 }
 
-// RemovedNodes are the nodes of the last deployment that a cluster has no more.
+// RemovedNodes returns the nodes of the last deployment that a cluster has no more.
 func (l LastDeployment) RemovedNodes(cluster *topology.Cluster) []string {
 	return slices.DeleteFunc(slices.Clone(l.Nodes), func(name string) bool {
 		return slices.ContainsFunc(cluster.Nodes, func(n topology.Node) bool { return n.Name == name })
 	})
 }
 
-// RemovesOrMoves reports whether a cluster lacks a node or a host of the last deployment, or has a node elsewhere.
+// RemovesOrMoves reports whether a cluster lacks a node or a host of the last deployment, or has a node
+// elsewhere.
 func (l LastDeployment) RemovesOrMoves(cluster *topology.Cluster) bool {
 	return len(l.RemovedNodes(cluster)) > 0 || len(l.RemovedHosts(cluster)) > 0 ||
 		slices.ContainsFunc(cluster.Nodes, l.wasElsewhere)
 }
 
-// HostOf is the host that a node was on.
+// HostOf returns the host that a node was on.
 func (l LastDeployment) HostOf(n topology.Node) topology.Host {
 	return (&topology.Cluster{Config: topology.Config{Hosts: l.Hosts}}).Host(l.NodeHosts[n.Name])
 }

@@ -37,7 +37,9 @@ type span struct{ from, to time.Duration }
 
 // inspectHosts asks engines about their machines, all at once. It returns the answers, the names of the hosts
 // that are unreachable, and a problem for each of these.
-func inspectHosts(ctx context.Context, hosts engine.Group) (answers []machine, unreachable, problems []string) {
+func inspectHosts(
+	ctx context.Context, hosts engine.Group,
+) (answers []machine, unreachable, problems []string) {
 	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
 	all, failures := make([]machine, len(hosts)), make([]error, len(hosts))

@@ -11,7 +11,7 @@ import (
 	"warren/topology"
 )
 
-// containerNames are the names of the stack's containers on a host, each with what it is.
+// containerNames returns the names of the stack's containers on a host, each with what it is.
 func containerNames(cluster *topology.Cluster, host string) map[string]string {
 	names := map[string]string{}
 	if host == cluster.ReconcileJobHostName() {
@@ -35,7 +35,7 @@ func containerNames(cluster *topology.Cluster, host string) map[string]string {
 	return names
 }
 
-// volumeNames are the names of the stack's volumes on a host, each with what it is.
+// volumeNames returns the names of the stack's volumes on a host, each with what it is.
 func volumeNames(cluster *topology.Cluster, host string) map[string]string {
 	names := map[string]string{}
 	for _, b := range balancersOn(cluster, host) {
@@ -56,12 +56,12 @@ func volumeNames(cluster *topology.Cluster, host string) map[string]string {
 	return names
 }
 
-// balancersOn are the load balancers of a host: one, or none.
+// balancersOn returns the load balancers of a host: one, or none.
 func balancersOn(cluster *topology.Cluster, host string) []topology.Balancer {
 	return slices.DeleteFunc(cluster.Balancers(), func(b topology.Balancer) bool { return b.Host != host })
 }
 
-// monitoringNames are the names of the containers that watch the stack, if they are on a host.
+// monitoringNames returns the names of the containers that watch the stack, if they are on a host.
 func monitoringNames(cluster *topology.Cluster, host string) map[string]string {
 	if !cluster.HasPrometheus() || host != cluster.MonitoringHost() {
 		return nil

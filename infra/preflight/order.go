@@ -18,14 +18,15 @@ type Group struct {
 	Action plan.Action
 }
 
-// Order is the order in which a deployment changes the nodes of a cluster: groups of nodes that are changed
-// together, each when the group before it is complete. It fails if the planner refuses the deployment.
-// Refusals because of secrets or the owner are left to preflight, since these may not be known here yet.
-func (f *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
-	if err := f.checkNodeMoves(cluster); err != nil {
+// Order returns the order in which a deployment changes the nodes of a cluster: groups of nodes that are
+// changed together, each when the group before it is complete. It fails if the planner refuses the
+// deployment. Refusals because of secrets or the owner are left to preflight, since these may not be known
+// here yet.
+func (s *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
+	if err := s.checkNodeMoves(cluster); err != nil {
 		return nil, err
 	}
-	decision, err := f.plan(cluster)
+	decision, err := s.plan(cluster)
 	if err != nil {
 		return nil, err
 	}
@@ -47,14 +48,14 @@ func (f *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
 }
 
 // plan plans a deployment that is known to replace some nodes, and fails if the planner refuses it.
-func (f *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.Decision, error) {
-	view := f.View
+func (s *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.Decision, error) {
+	view := s.Observed
 	view.Nodes = slices.Clone(view.Nodes)
 	for i := range view.Nodes {
 		view.Nodes[i].Cookie, view.Nodes[i].Owner = plan.Maybe[string]{}, plan.Maybe[string]{}
 	}
 	desired := Desired(cluster, "", "")
-	f.hosts(cluster, &desired)
+	s.addHosts(cluster, &desired)
 	desired.Changes = slices.Concat(changes, desired.Moves)
 	decision := plan.Plan(view, desired)
 	if refused := problems(decision); len(refused) > 0 {
@@ -63,14 +64,14 @@ func (f *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (p
 	return decision, nil
 }
 
-// Problems are what the planner refuses of a deployment, what it would have to know, and what was made from
-// another state.
-func (f *LiveState) Problems(cluster *topology.Cluster, desired plan.Desired) []string {
-	if err := cmp.Or(f.Last.checkName(cluster), f.checkNodeMoves(cluster)); err != nil {
+// Problems returns what the planner refuses of a deployment, what it would have to know, and what was made
+// from another state.
+func (s *LiveState) Problems(cluster *topology.Cluster, desired plan.Desired) []string {
+	if err := cmp.Or(s.Last.checkName(cluster), s.checkNodeMoves(cluster)); err != nil {
 		return []string{err.Error()}
 	}
-	f.hosts(cluster, &desired)
-	view, foreign := f.owned(desired.Owner)
+	s.addHosts(cluster, &desired)
+	view, foreign := s.owned(desired.Owner)
 	texts := problems(plan.Plan(view, desired))
 	if len(foreign) > 0 && len(texts) == 0 {
 		texts = append(texts, foreignProblem(foreign))
@@ -91,101 +92,56 @@ func problems(decision plan.Decision) []string {
 	return texts
 }
 
-// ReconcileJobGeneration is the generation of the reconcile job: see jobGeneration.
-func (f *LiveState) ReconcileJobGeneration(cluster *topology.Cluster) string {
-	return f.jobGeneration(Place{cluster.ReconcileJobHostName(), cluster.ReconcileJobName()},
-		f.hasWork(plan.Desired{
-			Scope: plan.ScopeReconcile, Nodes: Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
-		}))
-}
-
-// JoinJobGeneration is the generation of a node's join job: see jobGeneration.
-func (f *LiveState) JoinJobGeneration(cluster *topology.Cluster, n topology.Node) string {
-	return f.jobGeneration(Place{n.Host, cluster.JoinJobName(n)},
-		f.hasWork(plan.Desired{
-			Scope: plan.ScopeJoin, Self: plan.NodeName(n.NodeName()), Nodes: Nodes(cluster.Nodes),
-		}))
-}
-
-// ConfigJobGeneration is the generation of the job that configures a load balancer: see jobGeneration.
-func (f *LiveState) ConfigJobGeneration(b topology.Balancer) string {
-	return f.jobGeneration(Place{b.Host, b.ConfigJobName()}, false)
-}
-
-// hasWork reports whether the planner has something to do, to wait for or to refuse in a scope. An election
-// and a replica that lags do not count: a busy cluster has these at any time.
-func (f *LiveState) hasWork(desired plan.Desired) bool {
-	decision := plan.Plan(f.View, desired)
-	decision.Waiting = slices.DeleteFunc(decision.Waiting, func(c plan.Condition) bool {
-		return c.Predicate == plan.QueueElected || c.Predicate == plan.ReplicaCaughtUp
-	})
-	return !decision.Done()
-}
-
-// jobGeneration is the generation of a job. It grows, so that Pulumi replaces the job and it runs again, if
-// there is work for it or its last run did not succeed: it failed, was killed, still runs, or was pruned.
-func (f *LiveState) jobGeneration(at Place, work bool) string {
-	c := f.Containers[at]
-	if c.ID == "" && len(f.networks) > 0 && !f.IsUnreachable(at.Host) {
-		return f.fresh // even an interrupted first deployment may have left it in the state
-	}
-	return f.generation(at, work || !c.Succeeded)
-}
-
-// Generation is the generation of the container of that name on a host. One that is lost gets another, by
-// which it is replaced.
-func (f *LiveState) Generation(host, container string) string {
-	at := Place{host, container}
-	return f.generation(at, f.Containers[at].Lost)
-}
-
-// TrialGeneration is the generation of the trial on a host, which is not meant to run.
-func (f *LiveState) TrialGeneration(cluster *topology.Cluster, host string) string {
-	return f.generation(Place{host, cluster.TrialContainerName()}, false)
-}
-
-// HasRun reports whether the settings of the trial on a host, which has that ID now, had run before this
-// deployment: in the trial, or in a node that was made after it.
-func (f *LiveState) HasRun(cluster *topology.Cluster, host, id string) bool {
-	trial := f.Containers[Place{host, cluster.TrialContainerName()}]
-	ran := trial.Succeeded
-	for _, c := range f.Containers {
-		ran = ran || c.Role == topology.RoleNode && c.Created >= trial.Created && !c.Lost
-	}
-	return ran && trial.ID == id
-}
-
-// generation is the next generation of a container, or the one that it has. One that is not there may be
-// known to the state, and gets a generation that the state has not.
-func (f *LiveState) generation(at Place, next bool) string {
-	c := f.Containers[at]
-	if c.ID == "" {
-		return cmp.Or(f.renewal(at.Host, false), "1")
-	}
-	var last int
-	_, _ = fmt.Sscan(c.Generation, &last) // none is 0
-	if last == 0 {
-		return "1"
-	}
-	if next {
-		last++
-	}
-	return fmt.Sprint(last)
-}
-
-// HadData tells whether the container of a node, of a group, is one that must not found a cluster. See
-// [plan.Action.MayFound]. One that was stopped is replaced, and there may be data since it was made.
-func (f *LiveState) HadData(cluster *topology.Cluster, n topology.Node, group Group) bool {
-	c, exists := f.Containers[Place{n.Host, cluster.ContainerName(n)}]
-	return !group.Action.MayFound.Or(exists && !c.HadData && !c.Lost)
-}
-
-// OpenFiles is the limit on open files that the containers of nodes on a host have; 0 if that is not known.
-func (f *LiveState) OpenFiles(cluster *topology.Cluster, host string) int {
+// addHosts adds what a deployment has to do with hosts to what is desired.
+func (s *LiveState) addHosts(cluster *topology.Cluster, desired *plan.Desired) {
 	for _, n := range cluster.Nodes {
-		if has := f.Containers[Place{host, cluster.ContainerName(n)}].OpenFiles; has > 0 {
-			return has
+		name := plan.NodeName(n.NodeName())
+		if s.IsUnreachable(n.Host) {
+			desired.Unreachable = append(desired.Unreachable, name)
+		}
+		if s.Moves(cluster, n) {
+			desired.Moves = append(desired.Moves, name)
 		}
 	}
-	return 0
 }
+
+// Moves reports whether a node goes to another host than it was on. It may have gone there in a deployment
+// that did not end: then it is there, and no more where it was.
+func (s *LiveState) Moves(cluster *topology.Cluster, n topology.Node) bool {
+	name := cluster.ContainerName(n)
+	_, there := s.Containers[Place{n.Host, name}]
+	_, before := s.Containers[Place{s.Last.NodeHosts[n.Name], name}]
+	return s.Last.wasElsewhere(n) && (before || !there)
+}
+
+// checkNodeMoves returns an error if nodes would move to hosts where other nodes of the stack are. Their data
+// would be deleted, and they could not start there.
+func (s *LiveState) checkNodeMoves(cluster *topology.Cluster) error {
+	var moves []string
+	for _, n := range cluster.Nodes {
+		for _, other := range s.Last.Nodes {
+			if s.Moves(cluster, n) && other != n.Name && s.Last.NodeHosts[other] == n.Host {
+				moves = append(moves, fmt.Sprintf("%s from host %s to host %s, where %s is", n.Name,
+					s.Last.NodeHosts[n.Name], n.Host, other))
+			}
+		}
+	}
+	if len(moves) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the order of warren:hosts would move %s. Keep the hosts at their places in the list, "+
+		"and write a new host in place of the one that it replaces. Or say with `host` in warren:nodes where "+
+		"each node is", strings.Join(moves, "; "))
+}
+
+// node returns what was observed of a node; the zero value if nothing was.
+func (s *LiveState) node(n topology.Node) plan.Node {
+	i := slices.IndexFunc(s.Observed.Nodes, func(v plan.Node) bool { return string(v.Name) == n.NodeName() })
+	if i < 0 {
+		return plan.Node{}
+	}
+	return s.Observed.Nodes[i]
+}
+
+// IsUnreachable reports whether the engine of a host does not answer.
+func (s *LiveState) IsUnreachable(host string) bool { return slices.Contains(s.Unreachable, host) }

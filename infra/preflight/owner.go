@@ -27,7 +27,8 @@ func Foreign(labels map[string]string, owner string) bool {
 }
 
 // ownerOf returns the owner of a resource that belongs to another state; empty if it belongs to this one. A
-// resource without an owner, such as a volume that was restored by hand, belongs to a state that was deployed.
+// resource without an owner, such as a volume that was restored by hand, belongs to a state that was
+// deployed.
 func (l LastDeployment) ownerOf(r resource, owner string) string {
 	switch made := r.labels[topology.LabelOwner]; {
 	case Foreign(r.labels, owner):
@@ -40,8 +41,8 @@ func (l LastDeployment) ownerOf(r resource, owner string) string {
 
 // owned returns the view with the owner of each node, compared with the state that owner identifies. foreign
 // are resources of another state that belong to no node.
-func (f *LiveState) owned(owner string) (view plan.State, foreign []string) {
-	view = f.View
+func (s *LiveState) owned(owner string) (view plan.State, foreign []string) {
+	view = s.Observed
 	view.Nodes = slices.Clone(view.Nodes)
 	for i := range view.Nodes {
 		view.Nodes[i].Owner = plan.Known(owner)
@@ -49,8 +50,8 @@ func (f *LiveState) owned(owner string) (view plan.State, foreign []string) {
 	if owner == "" {
 		return view, nil
 	}
-	for _, t := range f.resources {
-		other := f.Last.ownerOf(t, owner)
+	for _, t := range s.resources {
+		other := s.Last.ownerOf(t, owner)
 		if other == "" {
 			continue
 		}
@@ -76,9 +77,9 @@ func foreignProblem(things []string) string {
 
 // has reports whether an engine has something that was made from the state which owner identifies. Another
 // cluster of the same name does not count.
-func (f *LiveState) has(owner string) bool {
-	return owner != "" && slices.ContainsFunc(f.resources, func(r resource) bool {
-		return f.Last.ownerOf(r, owner) == ""
+func (s *LiveState) has(owner string) bool {
+	return owner != "" && slices.ContainsFunc(s.resources, func(r resource) bool {
+		return s.Last.ownerOf(r, owner) == ""
 	})
 }
 
@@ -87,7 +88,7 @@ func (f *LiveState) has(owner string) bool {
 //
 // On a wrong engine, Look finds nothing. Pulumi replaces what is not found, and would delete all data on the
 // right engine.
-func (f *LiveState) CheckEngine(
+func (s *LiveState) CheckEngine(
 	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, networkID string,
 ) error {
 	found, err := docker.Networks(ctx, client.Filters{}.Add("id", networkID))
@@ -100,16 +101,16 @@ func (f *LiveState) CheckEngine(
 	problem := fmt.Sprintf("the Docker engine at %s does not have the network that Pulumi made for cluster %s. ",
 		docker.DaemonHost(), cluster.Stack)
 	// Only Warren's own program knows its last deployment.
-	switch nothing := len(f.resources) == 0 && !f.lost; {
-	case f.Last.Known && nothing:
+	switch nothing := len(s.resources) == 0 && !s.lost; {
+	case s.Last.Known && nothing:
 		return errElsewhere(docker, cluster.Stack, "up")
-	case f.Last.Known:
+	case s.Last.Known:
 		problem += "If the cluster runs on another machine, run this there, or set docker:host to its engine"
 	default:
 		problem += "If the Docker provider uses another one, set Engine of ClusterArgs to that, or docker:host"
 		if nothing {
-			problem += ". If everything of the cluster was deleted, run `" + topology.LostVariable + "=1 pulumi up`, " +
-				"which makes a new cluster without messages"
+			problem += ". If everything of the cluster was deleted, run `" + topology.LostVariable +
+				"=1 pulumi up`, which makes a new cluster without messages"
 		}
 	}
 	return errors.New(problem)
@@ -117,9 +118,9 @@ func (f *LiveState) CheckEngine(
 
 // CheckMachine returns an error if an engine has no container and no volume of a stack whose state, which
 // owner identifies, has volumes. Then the stack most likely runs on another machine. A deployment would make
-// a second, empty cluster here, and the state would forget the first one. What another state made here does not
-// count. It has the same names, by which Pulumi would delete its volumes, so that not even a confirmed loss is
-// a reason to go on. verb is what was to be done: "up" or "down".
+// a second, empty cluster here, and the state would forget the first one. What another state made here does
+// not count. It has the same names, by which Pulumi would delete its volumes, so that not even a confirmed
+// loss is a reason to go on. verb is what was to be done: "up" or "down".
 func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb string, lost bool) error {
 	of, err := list(ctx, docker, stack)
 	if err != nil {
@@ -147,9 +148,10 @@ func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb
 
 // errElsewhere says that an engine has nothing of a stack of Warren's own program that was deployed.
 func errElsewhere(docker *engine.Client, stack, verb string) error {
-	return fmt.Errorf("nothing of stack %s is on the Docker engine at %s, although Pulumi's state has it. If it "+
-		"runs on another machine, run this there, or set docker:host to its engine. Only if its containers and "+
-		"volumes are all lost, with their messages, run `make %s STACK=%[1]s LOST=1`", stack, docker.DaemonHost(), verb)
+	return fmt.Errorf("nothing of stack %s is on the Docker engine at %s, although Pulumi's state has it. "+
+		"If it runs on another machine, run this there, or set docker:host to its engine. Only if its containers "+
+		"and volumes are all lost, with their messages, run `make %s STACK=%[1]s LOST=1`",
+		stack, docker.DaemonHost(), verb)
 }
 
 // CheckName returns an error if the cluster of a state, which its owner identifies, has data on the engine

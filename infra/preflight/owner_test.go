@@ -24,9 +24,9 @@ func TestWhatAnotherStateMadeIsRefused(t *testing.T) {
 	}{
 		"another clone's":                       {begun, other, "rabbit1"},
 		"another clone's, of the same name":     {deployed, other, "rabbit1"},
-		"an older clone's":                      {begun, "", "rabbit1"},
+		"of nobody's, before a deployment":      {begun, "", "rabbit1"},
 		"the stack's own":                       {deployed, mine, ""},
-		"the stack's own, from before owners":   {deployed, "", ""},
+		"the stack's own, restored by hand":     {deployed, "", ""},
 		"the stack's own, of a killed first up": {begun, mine, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -78,7 +78,8 @@ func TestARenamedStackIsRefused(t *testing.T) {
 
 func TestWhatTheLastDeploymentLeft(t *testing.T) {
 	assert.Equal(t, LastDeployment{}, ParseLastDeployment(nil), "a new stack, or a program that exports nothing")
-	assert.Equal(t, LastDeployment{}, ParseLastDeployment(map[string]any{"amqpUrl": "x"}), "somebody else's program")
+	assert.Equal(t, LastDeployment{}, ParseLastDeployment(map[string]any{"amqpUrl": "x"}),
+		"somebody else's program")
 	last := ParseLastDeployment(map[string]any{
 		"network": "warren-test", "owner": "0123",
 		"nodes": []any{map[string]any{"name": "rabbit1", "nodeName": "rabbit@rabbit1"}},

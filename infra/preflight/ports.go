@@ -25,7 +25,7 @@ type hostPort struct {
 	address string
 	number  int
 	use     string
-	// forHosts tells that other hosts of the stack use it.
+	// forHosts reports that other hosts of the stack use it.
 	forHosts bool
 }
 
@@ -110,7 +110,7 @@ func portProblems(
 	return problems, nil
 }
 
-// ownPorts are the ports that the stack's own containers are configured to publish.
+// ownPorts returns the ports that the stack's own containers are configured to publish.
 func ownPorts(ctx context.Context, docker *engine.Client, cluster *topology.Cluster) (map[int]bool, error) {
 	containers, err := docker.Containers(ctx, engine.OfStack(cluster.Stack))
 	if err != nil {
@@ -133,7 +133,7 @@ func ownPorts(ctx context.Context, docker *engine.Client, cluster *topology.Clus
 	return own, nil
 }
 
-// listening are the ports of another host at which something listens. They are tried at the same time: a
+// listening returns the ports of another host at which something listens. They are tried at the same time: a
 // packet filter may let each attempt wait until it is given up. What is only bound there, or does not answer
 // in time, is found when the container starts.
 func listening(ctx context.Context, address string, ports []hostPort) map[int]bool {

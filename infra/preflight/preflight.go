@@ -1,6 +1,6 @@
-// Package preflight observes what is there of a stack before a deployment, and finds what would make that fail
-// halfway or lose data, before anything is touched. The Pulumi program, the component and package deploy all
-// check by it.
+// Package preflight observes what is there of a stack before a deployment, and finds what would make that
+// fail halfway or lose data, before anything is touched. The Pulumi program, the component and package deploy
+// all check by it.
 package preflight
 
 import (

@@ -22,11 +22,11 @@ import (
 // look is the look of a first deployment.
 func look(t *testing.T, docker engine.Group, cluster *topology.Cluster) (*LiveState, error) {
 	t.Helper()
-	reached, away, err := Reachable(t.Context(), docker, cluster, LastDeployment{})
+	reached, unreachable, err := Reachable(t.Context(), docker, cluster, LastDeployment{})
 	if err != nil {
 		return nil, err
 	}
-	require.Empty(t, away)
+	require.Empty(t, unreachable)
 	return Observe(t.Context(), reached, cluster, LastDeployment{})
 }
 

@@ -18,9 +18,9 @@ import (
 // alertmanagerFile is the configuration of Alertmanager in the container in which it is tried out.
 const alertmanagerFile = "alertmanager.yml"
 
-// CheckReceivers finds mistakes in the receivers and the route of an operator that would keep Alertmanager from
-// starting. It asks Alertmanager's own image, because each version accepts other settings. The error is a
-// topology.Problems, and shows none of the values.
+// CheckReceivers finds mistakes in the receivers and the route of an operator that would keep Alertmanager
+// from starting. It asks Alertmanager's own image, because each version accepts other settings. The error is
+// a topology.Problems, and shows none of the values.
 func CheckReceivers(ctx context.Context, docker engine.Group, cluster *topology.Cluster, text string) error {
 	if text == "" || !cluster.HasPrometheus() {
 		return nil

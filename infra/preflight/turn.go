@@ -21,28 +21,28 @@ const (
 )
 
 // CheckReplace returns the planner's refusal to replace the container of a node, by what was found: while a
-// host is away, waiting for the node's turn would be in vain.
-func (f *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) error {
-	_, err := f.plan(cluster, plan.NodeName(n.NodeName()))
+// host is unreachable, waiting for the node's turn would be in vain.
+func (s *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) error {
+	_, err := s.plan(cluster, plan.NodeName(n.NodeName()))
 	return err
 }
 
 // AwaitTurn waits until the cluster can do without a node of a group, right before its container is stopped.
 // A roll takes minutes, and another node or replica may have failed since it began. It fails if the node was
 // down together with others and now serves: they would all be stopped at once.
-func (f *LiveState) AwaitTurn(
+func (s *LiveState) AwaitTurn(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, group Group, n topology.Node,
 ) error {
 	desired := Desired(cluster, "", "")
-	f.hosts(cluster, &desired)
+	s.addHosts(cluster, &desired)
 	action, missing, cameUp := group.Action.Of(plan.NodeName(n.NodeName())), "", false
 	err := wait.Progress(ctx, turnStall, turnInterval, "the turn of "+n.Name, func(ctx context.Context) error {
-		now, err := observeFrom(ctx, docker, cluster, n.Name, f.Last, f.Unreachable)
+		now, err := observeFrom(ctx, docker, cluster, n.Name, s.Last, s.Unreachable)
 		if err != nil {
 			return err
 		}
-		cameUp = len(group.Nodes) > 1 && f.node(n).State != plan.Serving && now.node(n).State == plan.Serving
-		if missing = all(action.Unmet(now.View, desired)); missing != "" && !cameUp {
+		cameUp = len(group.Nodes) > 1 && s.node(n).State != plan.Serving && now.node(n).State == plan.Serving
+		if missing = all(action.Unmet(now.Observed, desired)); missing != "" && !cameUp {
 			return wait.At(missing, errors.New(missing))
 		}
 		return nil

@@ -79,7 +79,7 @@ func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 		err = found.AwaitTurn(t.Context(), docker.Group(), cluster, second, second.Nodes[0])
 		assert.ErrorContains(t, err, "rabbit2 was not restarted: that is not safe until all other members serve")
 		third := order[2]
-		found.View.Nodes[2].State = plan.Down
+		found.Observed.Nodes[2].State = plan.Down
 		assert.NoError(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, third, third.Nodes[0]),
 			"it is changed to bring it back")
 	})

@@ -103,8 +103,8 @@ func createPassphrase(file string) error {
 	return nil
 }
 
-// contextHost returns the engine that `docker context use` has chosen, which Pulumi does not follow by itself.
-// It is empty if the environment chooses one, or nothing does.
+// contextHost returns the engine that `docker context use` has chosen, which Pulumi does not follow by
+// itself. It is empty if the environment chooses one, or nothing does.
 func contextHost(ctx context.Context) string {
 	if os.Getenv("DOCKER_HOST")+os.Getenv("DOCKER_CONTEXT") != "" {
 		return ""

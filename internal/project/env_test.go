@@ -34,7 +34,8 @@ func activate(t *testing.T, root string) map[string]string {
 
 func git(t *testing.T, dir string, args ...string) {
 	t.Helper()
-	output, err := exec.CommandContext(t.Context(), "git", append([]string{"-C", dir}, args...)...).CombinedOutput()
+	args = append([]string{"-C", dir}, args...)
+	output, err := exec.CommandContext(t.Context(), "git", args...).CombinedOutput()
 	require.NoErrorf(t, err, "%s", output)
 }
 

@@ -37,8 +37,8 @@ type Deployment struct {
 	env    map[string]string
 }
 
-// Prepare puts the project's toolchain into the environment of this process, and builds the Pulumi program and
-// the command line. Tests of several packages would otherwise write these files at the same time.
+// Prepare puts the project's toolchain into the environment of this process, and builds the Pulumi program
+// and the command line. Tests of several packages would otherwise write these files at the same time.
 func Prepare(ctx context.Context) error {
 	root, err := project.Find(".")
 	if err != nil {
@@ -59,7 +59,8 @@ func build(ctx context.Context, file, source string) error {
 	if err != nil {
 		return err
 	}
-	if said, err := exec.CommandContext(ctx, "go", "build", "-C", root, "-o", file, source).CombinedOutput(); err != nil {
+	said, err := exec.CommandContext(ctx, "go", "build", "-C", root, "-o", file, source).CombinedOutput()
+	if err != nil {
 		return fmt.Errorf("build %s: %w\n%s", source, err, said)
 	}
 	return nil

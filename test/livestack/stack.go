@@ -280,7 +280,9 @@ func (s *Stack) program() string {
 }
 
 // buildWarren builds the command line in the repository, once.
-var buildWarren = sync.OnceValue(func() error { return build(context.Background(), "bin/warren", "./cmd/warren") })
+var buildWarren = sync.OnceValue(func() error {
+	return build(context.Background(), "bin/warren", "./cmd/warren")
+})
 
 // start starts a deployment. What it starts survives its being killed; by the process group it is found when
 // the test ends.

@@ -42,19 +42,19 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 		f := &LiveState{
 			Containers: map[Place]Container{join: done, reconcile: done}, Last: LastDeployment{Known: true},
 			inventory: inventory{networks: map[Place]bool{{"", cluster.NetworkName()}: true}, fresh: "99"},
-			View:      plan.State{ClusterID: "c", QueuesKnown: true, LostKnown: true},
+			Observed:  plan.State{ClusterID: "c", QueuesKnown: true, LostKnown: true},
 		}
 		yes := plan.Known(true)
 		queue := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: "q"}, Type: plan.Quorum}
 		for _, n := range Nodes(cluster.Nodes) {
-			f.View.Nodes = append(f.View.Nodes, plan.Node{
+			f.Observed.Nodes = append(f.Observed.Nodes, plan.Node{
 				Name: n.Name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("c"),
 			})
 			queue.Leader = n.Name
 			queue.Replicas = append(queue.Replicas,
 				plan.Replica{Node: n.Name, Online: yes, Voter: yes, CaughtUp: yes})
 		}
-		f.View.Queues = []plan.Queue{queue}
+		f.Observed.Queues = []plan.Queue{queue}
 		return f
 	}
 	for name, test := range map[string]struct {
@@ -63,23 +63,23 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	}{
 		"nothing to do": {func(*LiveState) {}, "3", "3"},
 		"a replica lags": {func(f *LiveState) {
-			f.View.Queues[0].Replicas[0].CaughtUp = plan.Known(false)
+			f.Observed.Queues[0].Replicas[0].CaughtUp = plan.Known(false)
 		}, "3", "3"},
 		"a job has failed": {func(f *LiveState) {
 			f.Containers[join] = Container{ID: "id", Generation: "3"}
 		}, "4", "3"},
 		"a job was pruned": {func(f *LiveState) { delete(f.Containers, reconcile) }, "3", "99"},
-		"the node is down": {func(f *LiveState) { f.View.Nodes[0].State = plan.Down }, "4", "4"},
+		"the node is down": {func(f *LiveState) { f.Observed.Nodes[0].State = plan.Down }, "4", "4"},
 		"the node is in a cluster of its own": {func(f *LiveState) {
-			f.View.Nodes[0].ClusterID, f.View.Nodes[0].Member = plan.Known("own"), plan.Known(false)
+			f.Observed.Nodes[0].ClusterID, f.Observed.Nodes[0].Member = plan.Known("own"), plan.Known(false)
 		}, "4", "4"},
 		// It was declared while nodes were missing, or one node was left and went on alone.
 		"a queue lacks replicas": {func(f *LiveState) {
-			f.View.Queues[0].Replicas = f.View.Queues[0].Replicas[2:]
+			f.Observed.Queues[0].Replicas = f.Observed.Queues[0].Replicas[2:]
 		}, "3", "4"},
 		// A scale-in was interrupted before the node's container was deleted, and it has joined once more.
 		"a member is not wanted": {func(f *LiveState) {
-			f.View.Nodes = append(f.View.Nodes, plan.Node{Name: "rabbit@rabbit4", Member: plan.Known(true)})
+			f.Observed.Nodes = append(f.Observed.Nodes, plan.Node{Name: "rabbit@rabbit4", Member: plan.Known(true)})
 		}, "3", "4"},
 	} {
 		f := healthy()

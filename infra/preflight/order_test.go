@@ -49,7 +49,7 @@ func TestWhatIsMissingIsRenewed(t *testing.T) {
 	isNew(found.Generation("h2", cluster.ContainerName(cluster.Nodes[1])))
 	assert.Equal(t, "1", found.Generation("h1", cluster.ContainerName(cluster.Nodes[0])), "it is there")
 	isNew(found.Generation("h2", cluster.ContainerName(cluster.Nodes[0])))
-	assert.Empty(t, found.VolumeRenewal("h3", "none"), "nobody knows what is on a host that is away")
+	assert.Empty(t, found.VolumeRenewal("h3", "none"), "nobody knows what is on a host that is unreachable")
 	assert.Empty(t, found.ImageRenewal("h1", cluster.Image), "it is there")
 
 	found, err = Observe(t.Context(), group, cluster, LastDeployment{Known: true})
@@ -58,7 +58,8 @@ func TestWhatIsMissingIsRenewed(t *testing.T) {
 	assert.Equal(t, "1", found.Generation("h2", "none"))
 }
 
-// A deployment while a host is away knows which nodes it would change, and the planner decides about them.
+// A deployment while a host is unreachable knows which nodes it would change, and the planner decides about
+// them.
 func TestWhatChangesWhileAHostIsAway(t *testing.T) {
 	cluster := onThreeHosts(t)
 	nodes := enginetest.Nodes("healthy", "healthy")

@@ -1,7 +1,6 @@
 package preflight
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -20,23 +19,21 @@ import (
 	"warren/topology"
 )
 
-// MERGED: package survey looks at what is there of a cluster before a deployment: what the engine has, and what the
-// cluster says of itself. The planner decides by that.
-
 // observeTimeout bounds the cluster's own answer. It takes a look at every queue.
 const observeTimeout = 2 * time.Minute
 
-// LiveState is what is there.
+// LiveState is what the engines have of a stack before a deployment, and what its cluster says of itself. The
+// planner decides by that.
 type LiveState struct {
-	// View is the cluster, with the stack's nodes that are not there yet.
-	View plan.State
+	// Observed is the cluster, with the stack's nodes that are not there yet.
+	Observed plan.State
 	// Containers are the stack's containers.
 	Containers map[Place]Container
 	// Last is what the stack's own state says of its last deployment.
 	Last LastDeployment
 	// Unreachable are the hosts whose engines don't answer. What they have is not among what was found.
 	Unreachable []string
-	// lost tells that somebody has confirmed that all of the cluster is lost.
+	// lost reports that somebody has confirmed that all of the cluster is lost.
 	lost bool
 	// resources are the stack's containers, volumes and networks with who made them.
 	resources []resource
@@ -53,7 +50,7 @@ type Container struct {
 	// Lost reports that it does not do its work any more and will not by itself: it was stopped or taken off
 	// its network, or is a sidecar whose health check has failed.
 	Lost bool
-	// HadData tells that the stack had data when the container of a node was created.
+	// HadData reports that the stack had data when the container of a node was created.
 	HadData bool
 	// OpenFiles is the limit on open files that a node's container was given; 0 if that is not known.
 	OpenFiles int
@@ -67,7 +64,8 @@ type Container struct {
 	Volumes []string
 }
 
-// Desired is what a deployment desires. The Erlang cookie and the owner are empty if they are not known yet.
+// Desired returns what a deployment desires. The Erlang cookie and the owner are empty if they are not known
+// yet.
 func Desired(cluster *topology.Cluster, cookie, owner string) plan.Desired {
 	d := plan.Desired{
 		Scope: plan.ScopeDeployment, Stack: cluster.Stack, Nodes: Nodes(cluster.Nodes), Series: cluster.Series,
@@ -79,7 +77,7 @@ func Desired(cluster *topology.Cluster, cookie, owner string) plan.Desired {
 	return d
 }
 
-// Nodes are a cluster's nodes as the planner takes them.
+// Nodes returns a cluster's nodes as the planner takes them.
 func Nodes(nodes []topology.Node) []plan.DesiredNode {
 	desired := make([]plan.DesiredNode, len(nodes))
 	for i, n := range nodes {
@@ -88,24 +86,27 @@ func Nodes(nodes []topology.Node) []plan.DesiredNode {
 	return desired
 }
 
-// Observe looks at what is there of a cluster. It changes nothing.
+// Observe finds out what is there of a cluster. It changes nothing.
 //
-// docker stands for the engines that answer. What is on hosts that are away stays unknown, but for what their
-// peers say.
+// docker stands for the engines that answer. What is on hosts that are unreachable stays unknown, but for
+// what their peers say.
 func Observe(
-	ctx context.Context, docker engine.Group, cluster *topology.Cluster, last LastDeployment, away ...string,
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, last LastDeployment,
+	unreachable ...string,
 ) (*LiveState, error) {
-	return observeFrom(ctx, docker, cluster, "", last, away)
+	return observeFrom(ctx, docker, cluster, "", last, unreachable)
 }
 
-// observeFrom is Look that asks the agents of a node first. They see which peers that node's host can reach.
+// observeFrom is Observe that asks the agents of a node first. They see which peers that node's host can
+// reach.
 func observeFrom(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, node string, last LastDeployment,
-	away []string,
+	unreachable []string,
 ) (*LiveState, error) {
 	found := &LiveState{
-		Containers: map[Place]Container{}, Last: last, Unreachable: away, inventory: newInventory(time.Now()),
-		lost: os.Getenv(topology.LostVariable) == "1",
+		Containers: map[Place]Container{}, Last: last, Unreachable: unreachable,
+		inventory: newInventory(time.Now()),
+		lost:      os.Getenv(topology.LostVariable) == "1",
 	}
 	var containers []container.Summary
 	var volumes []volume.Volume
@@ -121,10 +122,10 @@ func observeFrom(
 			engines[c.ID] = host
 		}
 	}
-	found.View = askAgents(ctx, engines, cluster, containers, node)
-	complete(&found.View, cluster, containers, volumes, away)
-	for i := range found.View.Nodes {
-		n := &found.View.Nodes[i]
+	found.Observed = askAgents(ctx, engines, cluster, containers, node)
+	complete(&found.Observed, cluster, containers, volumes, unreachable)
+	for i := range found.Observed.Nodes {
+		n := &found.Observed.Nodes[i]
 		n.Deployed = last.deployed(n.Name.Host())
 	}
 	return found, nil
@@ -157,9 +158,9 @@ func containerOf(c container.Summary) Container {
 	}
 }
 
-// askAgents asks agents to look at the cluster and at the stack's other nodes. An agent may be cut off from the
-// others, so more are asked until one sees every node whose container runs. If none does, the view with the
-// most running nodes counts. If none answers, nothing is known.
+// askAgents asks agents to look at the cluster and at the stack's other nodes. An agent may be cut off from
+// the others, so more are asked until one sees every node whose container runs. If none does, the view with
+// the most running nodes counts. If none answers, nothing is known.
 func askAgents(
 	ctx context.Context, engines map[string]*engine.Client, cluster *topology.Cluster,
 	containers []container.Summary, first string,
@@ -198,7 +199,7 @@ func askAgents(
 		if running > most {
 			best, most = view, running
 		}
-		// An older agent may not understand newer nodes, or know the address of a node that moved to another host.
+		// An agent may not know the address of a node that moved to another host.
 		// So all are asked until one sees every node whose container runs.
 		if !slices.ContainsFunc(containers, func(c container.Summary) bool { return misses(view, c) }) {
 			break
@@ -207,12 +208,12 @@ func askAgents(
 	return best
 }
 
-// nodeOf is the node that a container belongs to.
+// nodeOf returns the node that a container belongs to.
 func nodeOf(c container.Summary) plan.NodeName {
 	return plan.NodeName(topology.Node{Name: c.Labels[topology.LabelNode]}.NodeName())
 }
 
-// misses tells whether a view lacks the node that runs in a container.
+// misses reports whether a view lacks the node that runs in a container.
 func misses(view plan.State, in container.Summary) bool {
 	if in.Labels[topology.LabelRole] != topology.RoleNode || in.State != container.StateRunning {
 		return false
@@ -221,7 +222,7 @@ func misses(view plan.State, in container.Summary) bool {
 	return !known || n.State == plan.Down || n.State == plan.StateUnknown
 }
 
-// withAgent are the running containers of nodes, with that of one node first.
+// withAgent returns the running containers of nodes, with that of one node first.
 func withAgent(containers []container.Summary, first string) []container.Summary {
 	var own, others []container.Summary
 	for _, c := range containers {
@@ -239,7 +240,7 @@ func withAgent(containers []container.Summary, first string) []container.Summary
 // complete adds what the engine knows to what the cluster says.
 func complete(
 	view *plan.State, cluster *topology.Cluster, containers []container.Summary, volumes []volume.Volume,
-	away []string,
+	unreachable []string,
 ) {
 	names := make([]string, 0, len(cluster.Nodes))
 	for _, n := range cluster.Nodes {
@@ -262,7 +263,7 @@ func complete(
 	for i := range view.Nodes {
 		n := &view.Nodes[i]
 		if slices.ContainsFunc(cluster.Nodes, func(node topology.Node) bool {
-			return node.NodeName() == string(n.Name) && slices.Contains(away, node.Host)
+			return node.NodeName() == string(n.Name) && slices.Contains(unreachable, node.Host)
 		}) {
 			continue // no engine knows of it
 		}
@@ -270,7 +271,7 @@ func complete(
 	}
 }
 
-// completeNode does so for one node. Asked tells that an agent has looked at the cluster.
+// completeNode does so for one node. asked reports that an agent has observed the cluster.
 func completeNode(n *plan.Node, containers []container.Summary, volumes []volume.Volume, asked bool) {
 	host := n.Name.Host()
 	c := slices.IndexFunc(containers, func(c container.Summary) bool {
@@ -284,7 +285,7 @@ func completeNode(n *plan.Node, containers []container.Summary, volumes []volume
 		}
 	case !asked && n.State == plan.StateUnknown &&
 		strings.Contains(containers[c].Status, "(healthy)"):
-		// No agent answers, as in a stack of an older Warren. The engine's own check of the node is left.
+		// No agent answers. The engine's own check of the node is left.
 		n.State = plan.Serving
 	}
 	if c >= 0 {
@@ -293,8 +294,9 @@ func completeNode(n *plan.Node, containers []container.Summary, volumes []volume
 		if cookie := labels[topology.LabelCookie]; cookie != "" {
 			n.Cookie = plan.Known(cookie)
 		}
-		// Containers of an older Warren have no label.
-		n.Distribution = plan.Known(cmp.Or(labels[topology.LabelDistribution], topology.DistributionPlain))
+		if distribution := labels[topology.LabelDistribution]; distribution != "" {
+			n.Distribution = plan.Known(distribution)
+		}
 		if _, known := n.Version.Get(); !known && hasRun(containers[c]) && labels[topology.LabelSeries] != "" {
 			n.Version = plan.Known(labels[topology.LabelSeries])
 		}
@@ -307,7 +309,7 @@ func completeNode(n *plan.Node, containers []container.Summary, volumes []volume
 	}
 }
 
-// hasRun tells whether RabbitMQ has run in a container, as far as can be seen. If so, the container's label
+// hasRun reports whether RabbitMQ has run in a container, as far as can be seen. If so, the container's label
 // tells which version wrote the data. A container that keeps ending may refuse data that another version
 // wrote; its agent knows which, and checks before it starts.
 func hasRun(c container.Summary) bool {

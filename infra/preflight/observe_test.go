@@ -90,7 +90,7 @@ func TestALabelCountsWhereRabbitMQHasRun(t *testing.T) {
 		docker := &enginetest.Fake{Volumes: 3, Containers: nodes}
 		found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
 		require.NoError(t, err)
-		_, known := found.View.Nodes[0].Version.Get()
+		_, known := found.Observed.Nodes[0].Version.Get()
 		assert.Equal(t, counts, known, status)
 	}
 }

@@ -146,8 +146,6 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 		out.TLSServerName = c.TLSNames[0]
 	}
 	for _, b := range c.Balancers() {
-		out.BalancedAMQPURLs = append(out.BalancedAMQPURLs,
-			c.amqpURL(b.Host, c.clientPort(c.Ports.LoadBalancerAMQP), s))
 		out.ManagementURLs = append(out.ManagementURLs,
 			c.httpURL(c.hostPort(b.Host, c.clientPort(c.Ports.LoadBalancerManagement)), ""))
 		balancer := LoadBalancerOutput{
@@ -164,11 +162,11 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 		out.LoadBalancers = append(out.LoadBalancers, balancer)
 	}
 	out.LoadBalancer = out.LoadBalancers[0]
-	out.AMQPURL = c.amqpURLAt(c.balanced(c.Ports.LoadBalancerAMQP), s)
+	admin := c.UserOutput(c.Username, s.AdminPassword, DefaultVirtualHost)
+	out.AMQPURL, out.AMQPURLs, out.BalancedAMQPURLs = admin.AMQPURL, admin.AMQPURLs, admin.BalancedAMQPURLs
 	out.ManagementURL = c.httpURL(c.balanced(c.Ports.LoadBalancerManagement), "")
 	out.StatsURL = c.httpURL(c.balanced(c.Ports.Stats), StatsPath)
 	for _, n := range c.Nodes {
-		out.AMQPURLs = append(out.AMQPURLs, c.amqpURL(n.Host, c.clientPort(n.AMQPPort), s))
 		out.Nodes = append(out.Nodes, NodeOutput{
 			Name:           n.Name,
 			NodeName:       n.NodeName(),
@@ -233,16 +231,7 @@ func (c *Cluster) InternalAMQPURL(s Secrets) string {
 	if c.HasTLS() {
 		port = AMQPTLSPort
 	}
-	return c.amqpURLAt(net.JoinHostPort(LoadBalancerHost, strconv.Itoa(port)), s)
-}
-
-// amqpURL is the endpoint at a port that is published on a host.
-func (c *Cluster) amqpURL(host string, port int, s Secrets) string {
-	return c.amqpURLAt(c.hostPort(host, port), s)
-}
-
-// amqpURLAt is the administrator's URI of the virtual host "/".
-func (c *Cluster) amqpURLAt(address string, s Secrets) string {
+	address := net.JoinHostPort(LoadBalancerHost, strconv.Itoa(port))
 	return c.amqpURI(c.Username, s.AdminPassword, address, DefaultVirtualHost)
 }
 

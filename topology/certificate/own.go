@@ -4,10 +4,8 @@ import (
 	"crypto"
 	"crypto/rsa"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -151,11 +149,7 @@ func (o Own) readKey(add report) crypto.Signer {
 
 // parseKey reads the private key in a PEM text. The error has nothing of the text.
 func parseKey(text string) (crypto.Signer, error) {
-	for rest := []byte(text); ; {
-		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
-			return nil, errors.New("has no private key that can be read")
-		}
+	for _, block := range decode(text) {
 		if strings.Contains(block.Type, "ENCRYPTED") || block.Headers["DEK-Info"] != "" {
 			return nil, errors.New("is encrypted with a passphrase")
 		}
@@ -176,6 +170,7 @@ func parseKey(text string) (crypto.Signer, error) {
 		}
 		return nil, errors.New("has a private key that can't be read")
 	}
+	return nil, errors.New("has no private key that can be read")
 }
 
 func samePublicKey(key crypto.Signer, c *x509.Certificate) bool {
@@ -189,7 +184,7 @@ func verifyChain(chain, authorities []*x509.Certificate, now time.Time) error {
 	for _, c := range authorities {
 		roots.AddCert(c)
 	}
-	for _, c := range slices.Clone(chain[1:]) {
+	for _, c := range chain[1:] {
 		between.AddCert(c)
 	}
 	_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, CurrentTime: now})

@@ -1,5 +1,8 @@
 package monitoring
 
+// Runbook texts say what a problem does to a cluster and its clients. Those here are shared by an alert and
+// the doctor, so that both use the same words.
+
 // Of nodes.
 const (
 	RunbookNodeDown = "The node does not run. The others serve as long as they are a majority. Until it is " +

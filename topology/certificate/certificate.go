@@ -47,15 +47,21 @@ func (p Pair) PEM() string {
 // blocks are the PEM blocks of some types in a text.
 func blocks(text string, wanted func(kind string) bool) string {
 	var b strings.Builder
-	for rest := []byte(text); ; {
-		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
-			return b.String()
-		}
+	for _, block := range decode(text) {
 		if wanted(block.Type) {
 			b.WriteString(encode(block.Type, block.Bytes))
 		}
 	}
+	return b.String()
+}
+
+// decode returns the PEM blocks in a text.
+func decode(text string) []*pem.Block {
+	var all []*pem.Block
+	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+		all = append(all, block)
+	}
+	return all
 }
 
 func encode(kind string, der []byte) string {
@@ -65,11 +71,7 @@ func encode(kind string, der []byte) string {
 // Parse reads the certificates in a PEM text. Blocks of other types are skipped, what is no PEM is ignored.
 func Parse(text string) ([]*x509.Certificate, error) {
 	var certificates []*x509.Certificate
-	for rest := []byte(text); ; {
-		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
-			return certificates, nil
-		}
+	for _, block := range decode(text) {
 		if block.Type != typeCertificate {
 			continue
 		}
@@ -79,4 +81,5 @@ func Parse(text string) ([]*x509.Certificate, error) {
 		}
 		certificates = append(certificates, c)
 	}
+	return certificates, nil
 }

@@ -159,14 +159,14 @@ func memberToAsk(view plan.State, node plan.NodeName) (string, error) {
 }
 
 // changeReplica adds or removes a replica. Before 3.13 the management API has no endpoint for that, and for
-// streams and some names none at all.
+// streams and some names none at all. It also refuses a node that is no member, such as one that was reset.
 func (a *Executor) changeReplica(
 	ctx context.Context, action plan.Action, view plan.State, asked string,
 ) error {
 	node, add := string(action.Node), action.Verb == plan.AddReplica
 	queue := rabbitmq.QueueName(action.Queue)
-	switch {
-	case action.QueueType == plan.Stream, !view.HasQuorumQueueAPI(), queue.HasNoPath():
+	switch on, _ := view.Node(action.Node); {
+	case action.QueueType == plan.Stream, !view.HasQuorumQueueAPI(), queue.HasNoPath(), !on.Member.Is(true):
 		return a.RabbitMQ.ChangeReplica(ctx, asked, queue, node, add)
 	case add:
 		return a.RabbitMQ.AddReplica(ctx, asked, queue, node)

@@ -88,7 +88,8 @@ func TestEveryActionIsOneCall(t *testing.T) {
 	queue := plan.QueueID{VHost: "/", Name: "q"}
 	quorum := plan.Action{Node: rabbit1, Queue: queue, QueueType: plan.Quorum}
 	of := func(verb plan.Verb, a plan.Action) plan.Action { a.Verb = verb; return a }
-	stream, dots := quorum, quorum
+	stream, dots, left := quorum, quorum, quorum
+	left.Node = "rabbit@left"
 	dots.Queue.Name = ".."
 	stream.QueueType = plan.Stream
 	for _, test := range []struct {
@@ -118,6 +119,7 @@ func TestEveryActionIsOneCall(t *testing.T) {
 		{of(plan.RemoveReplica, quorum), "3.10.8", "eval rabbit@rabbit2 q rabbit@rabbit1 false"},
 		{of(plan.AddReplica, stream), "4.3.6", "eval rabbit@rabbit2 q rabbit@rabbit1 true"},
 		{of(plan.RemoveReplica, stream), "4.3.6", "eval rabbit@rabbit2 q rabbit@rabbit1 false"},
+		{of(plan.RemoveReplica, left), "4.3.6", "eval rabbit@rabbit1 q rabbit@left false"},
 		{of(plan.AddReplica, dots), "4.3.6", "eval rabbit@rabbit2 .. rabbit@rabbit1 true"},
 	} {
 		c := &calls{}

@@ -55,8 +55,8 @@ func repairs(scale float64) Comparison {
 }
 
 func (b *Bench) measureRepairs(ctx context.Context, held contents) error {
-	// A new stack, because nodes keep memory that earlier contents needed. Two nodes take all connections.
-	s, err := b.newScratch(ctx, largeNodes, "warren:connectionMax=6000")
+	// A new stack, because nodes keep memory that earlier contents needed.
+	s, err := b.newScratch(ctx, largeNodes)
 	if err != nil {
 		return err
 	}

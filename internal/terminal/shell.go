@@ -8,8 +8,6 @@ import (
 	"unicode/utf8"
 )
 
-// MERGED: package shellquote quotes names for commands that people paste into a shell.
-
 var plainWord = regexp.MustCompile(`^[A-Za-z0-9@%+=:,./_-]+$`)
 
 // IsShellWord reports whether a name means the same to a shell with quotes and without.

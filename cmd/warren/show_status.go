@@ -40,18 +40,18 @@ func PrintStatus(out io.Writer, status doctor.Status, all bool) error {
 		return err
 	}
 	var text strings.Builder
-	if len(status.Helpers) > 0 {
-		fmt.Fprintf(&text, "Helpers: %d of %d at work.\n", working(status.Helpers), len(status.Helpers))
+	if len(status.Sidecars) > 0 {
+		fmt.Fprintf(&text, "Sidecars: %d of %d at work.\n", working(status.Sidecars), len(status.Sidecars))
 	}
 	writeProblems(&text, problems, all)
 	_, err := io.WriteString(out, text.String())
 	return err
 }
 
-func working(helpers []doctor.HelperStatus) int {
+func working(sidecars []doctor.SidecarStatus) int {
 	n := 0
-	for _, helper := range helpers {
-		if helper.OK() {
+	for _, sidecar := range sidecars {
+		if sidecar.OK() {
 			n++
 		}
 	}

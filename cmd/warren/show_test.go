@@ -50,7 +50,7 @@ func ailing() doctor.Status {
 			},
 		},
 		Queues: doctor.Queues{queue},
-		Helpers: []doctor.HelperStatus{
+		Sidecars: []doctor.SidecarStatus{
 			{Container: "warren-test-prometheus", Role: topology.RolePrometheus,
 				State: "running", Health: "healthy"},
 			{Container: "warren-test-grafana", Role: topology.RoleGrafana, State: cluster.StateMissing},
@@ -85,7 +85,7 @@ quorum  1      0        12        3
 QUEUE     TYPE    STATE    LEADER   ONLINE  MESSAGES  CONSUMERS
 ha_queue  quorum  running  rabbit1  1 of 2  12        3
 
-Helpers: 1 of 2 at work.
+Sidecars: 1 of 2 at work.
 FAILURE  rabbit2: container warren-test-rabbit2 is exited
 FAILURE  ha_queue: has no leader with a majority (replicas on rabbit1, rabbit2; online: rabbit1)
 FAILURE  ha_queue: its replicas on rabbit2 are offline
@@ -141,7 +141,7 @@ func crowded() doctor.Status {
 	status.Nodes[1].NodeOutput = topology.NodeOutput{Name: "rabbit2", NodeName: nodes[1],
 		Container: "warren-test-rabbit2", Type: topology.Disc}
 	status.Nodes[0].Running, status.Nodes[1].Running = nodes, nodes
-	status.Helpers, status.LoadBalancer.Servers, status.Queues = nil, nil, nil
+	status.Sidecars, status.LoadBalancer.Servers, status.Queues = nil, nil, nil
 	for i := range 1000 {
 		queue := runningQueue(fmt.Sprintf("quorum-%04d", i), plan.Quorum, nodes[i%2], nodes[1-i%2])
 		queue.Messages = plan.Known(1)

@@ -23,8 +23,8 @@ func newStatus(opts *options) *cobra.Command {
 	var every time.Duration
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show nodes, queues, load balancer and helpers, and what is wrong",
-		Long: "Show nodes, queues, load balancers and helpers, and what is wrong.\n\n" +
+		Short: "Show nodes, queues, load balancer and sidecars, and what is wrong",
+		Long: "Show nodes, queues, load balancers and sidecars, and what is wrong.\n\n" +
 			"Queues are counted by type. Those with a problem are listed, and all with --queues.\n" +
 			"The exit status is 1 if there is a failure. Warnings do not count.",
 		Args: cobra.NoArgs,

@@ -10,7 +10,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/config"
 
 	"warren/infra/component"
-	
+
 	"warren/infra/preflight"
 	"warren/topology"
 	"warren/topology/stackconfig"

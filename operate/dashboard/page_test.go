@@ -78,7 +78,7 @@ var hurt = Server{
 			},
 			Balancers: []Balancer{{Name: "haproxy", State: "running", Good: true,
 				Servers: []string{"rabbit1", "rabbit3"}}},
-			Helpers: 4, AllHelpers: 5, Problems: []string{"rabbit2: its container is exited"},
+			Sidecars: 4, AllSidecars: 5, Problems: []string{"rabbit2: its container is exited"},
 		}, nil
 	},
 }

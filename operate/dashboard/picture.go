@@ -11,9 +11,9 @@ import (
 type Picture struct {
 	Nodes     []Node     `json:"nodes"`
 	Balancers []Balancer `json:"balancers"`
-	// Helpers are how many are at work, of all.
-	Helpers    int `json:"helpers"`
-	AllHelpers int `json:"allHelpers"`
+	// Sidecars are how many are at work, of all.
+	Sidecars    int `json:"helpers"`
+	AllSidecars int `json:"allHelpers"`
 	// Problems are what is wrong, as `warren status` says it.
 	Problems []string `json:"problems"`
 }
@@ -75,10 +75,10 @@ func Draw(status doctor.Status) Picture {
 		}
 		p.Balancers = append(p.Balancers, balancer)
 	}
-	for _, h := range status.Helpers {
-		p.AllHelpers++
+	for _, h := range status.Sidecars {
+		p.AllSidecars++
 		if h.OK() {
-			p.Helpers++
+			p.Sidecars++
 		}
 	}
 	for _, problem := range status.Problems() {

@@ -36,7 +36,7 @@ func healthy() exam {
 	}
 	e.Status.LoadBalancer, e.Status.LoadBalancers = balancer, []LoadBalancerStatus{balancer}
 	e.Status.Deployed = true
-	e.Status.Helpers = append(e.Status.Helpers, HelperStatus{
+	e.Status.Sidecars = append(e.Status.Sidecars, SidecarStatus{
 		Container: "warren-test-keepalived", Role: topology.RoleVirtualAddress, State: "running", Health: "healthy",
 	})
 	e.Status.Queues = []queue{{
@@ -216,16 +216,16 @@ func diagnosisTests() []diagnosisTest {
 			q.Type, q.Name, q.Members, q.Online = "stream", "events", q.Members[:2], q.Online[:2]
 		}},
 		{"helper-missing", "warren-test-keepalived", "pulumi up --stack test", func(e *exam) {
-			e.Status.Helpers[0].State = "missing"
+			e.Status.Sidecars[0].State = "missing"
 		}},
 		{"helper-down", "warren-test-keepalived", "pulumi up --stack test", func(e *exam) {
-			e.Status.Helpers[0].State = "exited"
+			e.Status.Sidecars[0].State = "exited"
 		}},
 		{"helper-down", "warren-test-keepalived", "docker unpause warren-test-keepalived", func(e *exam) {
-			e.Status.Helpers[0].State = "paused"
+			e.Status.Sidecars[0].State = "paused"
 		}},
 		{"helper-unhealthy", "warren-test-keepalived", "logs --tail 50 warren-test-keepalived",
-			func(e *exam) { e.Status.Helpers[0].Health = "unhealthy" }},
+			func(e *exam) { e.Status.Sidecars[0].Health = "unhealthy" }},
 		{"certificate-ends", "certificate expires on", "pulumi up --stack test", func(e *exam) {
 			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Ends: e.Status.Time.Add(3600e9)}}
 		}},
@@ -286,8 +286,8 @@ func TestDiagnoses(t *testing.T) {
 	}
 }
 
-// TestAHelpersRoleSaysWhatIsMissingWithoutIt for each kind of helper.
-func TestAHelpersRoleSaysWhatIsMissingWithoutIt(t *testing.T) {
+// TestASidecarsRoleSaysWhatIsMissingWithoutIt for each kind of sidecar.
+func TestASidecarsRoleSaysWhatIsMissingWithoutIt(t *testing.T) {
 	for role, means := range map[string]string{
 		topology.RoleVirtualAddress: "The address does not move",
 		topology.RolePrometheus:     "no alert fires", topology.RoleAlertmanager: "nobody is told",
@@ -295,9 +295,9 @@ func TestAHelpersRoleSaysWhatIsMissingWithoutIt(t *testing.T) {
 	} {
 		for state, name := range map[string]string{"missing": "helper-missing", "exited": "helper-down"} {
 			e := healthy()
-			e.Status.Helpers = append(e.Status.Helpers,
-				HelperStatus{Container: "warren-test-helper", Role: role, State: state})
-			assert.Contains(t, find(t, e.diagnose(), name, "warren-test-helper").Means, means)
+			e.Status.Sidecars = append(e.Status.Sidecars,
+				SidecarStatus{Container: "warren-test-sidecar", Role: role, State: state})
+			assert.Contains(t, find(t, e.diagnose(), name, "warren-test-sidecar").Means, means)
 		}
 	}
 }

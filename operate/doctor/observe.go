@@ -61,7 +61,7 @@ func observeStatus(
 		return nil
 	})
 	group.Go(func() (err error) {
-		status.Helpers, err = observeHelpers(groupCtx, c)
+		status.Sidecars, err = observeSidecars(groupCtx, c)
 		return err
 	})
 	if err := group.Wait(); err != nil {

@@ -102,13 +102,13 @@ func apply[Subject any](
 // Problems returns all that is wrong, nodes first.
 func (s Status) Problems() []Problem {
 	found := s.clusterProblems()
-	for _, h := range s.Helpers {
-		found = apply(found, &s, helperRules, h, Problem{Subject: h.Container})
+	for _, h := range s.Sidecars {
+		found = apply(found, &s, sidecarRules, h, Problem{Subject: h.Container})
 	}
 	return found
 }
 
-// clusterProblems returns what is wrong with the cluster itself, its helpers left out.
+// clusterProblems returns what is wrong with the cluster itself, its sidecars left out.
 func (s *Status) clusterProblems() (found []Problem) {
 	for _, n := range s.Nodes {
 		found = apply(found, s, nodeRules, n, Problem{Subject: n.Name})
@@ -150,7 +150,7 @@ func (s *Status) clusterProblems() (found []Problem) {
 // Healthy reports whether nothing is wrong that matters; warnings do not count.
 func (s Status) Healthy() bool { return !anyFailure(s.Problems()) }
 
-// Serves reports whether nothing is wrong that matters with the cluster itself. Its helpers do not count:
+// Serves reports whether nothing is wrong that matters with the cluster itself. Its sidecars do not count:
 // what a fault has left of them comes back with the next deployment only.
 func (s Status) Serves() bool { return !anyFailure(s.clusterProblems()) }
 

@@ -41,7 +41,7 @@ func healthyStatus() fixture {
 		}
 	}
 	status.LoadBalancer, status.LoadBalancers = balancer, []LoadBalancerStatus{balancer}
-	status.Helpers = []HelperStatus{
+	status.Sidecars = []SidecarStatus{
 		{Container: "warren-test-keepalived", Role: topology.RoleVirtualAddress, State: "running",
 			Health: "starting"},
 	}
@@ -242,13 +242,13 @@ func problemTests() []problemTest {
 			}},
 		{"helper-missing", "warren-test-keepalived", Failure,
 			"which takes over the virtual address, does not exist",
-			func(s *fixture) { s.Helpers[0].State = cluster.StateMissing }},
+			func(s *fixture) { s.Sidecars[0].State = cluster.StateMissing }},
 		{"helper-unhealthy", "warren-test-keepalived", Failure, "its health check fails: no such file",
-			func(s *fixture) { s.Helpers[0].Health, s.Helpers[0].Reason = "unhealthy", "no such\n file" }},
+			func(s *fixture) { s.Sidecars[0].Health, s.Sidecars[0].Reason = "unhealthy", "no such\n file" }},
 		{"helper-down", "warren-test-alertmanager", Failure,
 			"Alertmanager, which tells people of alerts, is exited",
 			func(s *fixture) {
-				s.Helpers = append(s.Helpers, HelperStatus{Container: "warren-test-alertmanager",
+				s.Sidecars = append(s.Sidecars, SidecarStatus{Container: "warren-test-alertmanager",
 					Role: topology.RoleAlertmanager, State: "exited"})
 			}},
 		{"certificate-refused", "rabbit1", Failure, "unknown authority", func(s *fixture) {
@@ -310,7 +310,7 @@ func kindsOf[Subject any](lists ...[]rule[Subject]) (kinds []Kind) {
 func allKinds() []Kind {
 	return slices.Concat(kindsOf(nodeRules, uniformityRules, loadRules), kindsOf(memberRules),
 		kindsOf(classicRules, replicaRules), kindsOf(clusterRules), kindsOf(balancerRules), kindsOf(serverRules),
-		kindsOf(spreadRules), kindsOf(certificateRules), kindsOf(helperRules))
+		kindsOf(spreadRules), kindsOf(certificateRules), kindsOf(sidecarRules))
 }
 
 func TestQueuesInJSON(t *testing.T) {
@@ -334,17 +334,17 @@ func TestQueueIsNamedWithItsVHostUnlessThatIsTheDefault(t *testing.T) {
 	assert.Equal(t, "orders q", QueueName(plan.QueueID{VHost: "orders", Name: "q"}))
 }
 
-// TestHealthWithoutHelpers: a cluster without helpers is not healthy, and serves.
-func TestHealthWithoutHelpers(t *testing.T) {
+// TestHealthWithoutSidecars: a cluster without sidecars is not healthy, and serves.
+func TestHealthWithoutSidecars(t *testing.T) {
 	status := healthyStatus()
-	status.Helpers[0].State = cluster.StateMissing
+	status.Sidecars[0].State = cluster.StateMissing
 	assert.False(t, status.Healthy())
 	assert.True(t, status.Serves())
 	status.Nodes[0].AMQP = false
 	assert.False(t, status.Serves())
 }
 
-func TestHelpersAreThoseThatTheOutputsName(t *testing.T) {
+func TestSidecarsAreThoseThatTheOutputsName(t *testing.T) {
 	outputsOf := func(monitoring topology.MonitoringConfig) topology.Outputs {
 		c, err := stackconfig.New("test", topology.Config{Monitoring: monitoring})
 		require.NoError(t, err)
@@ -352,9 +352,9 @@ func TestHelpersAreThoseThatTheOutputsName(t *testing.T) {
 	}
 	names := func(outputs topology.Outputs) []string {
 		var names []string
-		for _, helper := range helpersOf(outputs) {
-			assert.NotEmpty(t, descriptions[helper.Role], helper.Role)
-			names = append(names, helper.Container)
+		for _, sidecar := range sidecarsOf(outputs) {
+			assert.NotEmpty(t, descriptions[sidecar.Role], sidecar.Role)
+			names = append(names, sidecar.Container)
 		}
 		return names
 	}
@@ -370,7 +370,7 @@ func TestHelpersAreThoseThatTheOutputsName(t *testing.T) {
 
 	foreign := topology.Outputs{Nodes: outputs.Nodes, Network: "by-hand"}
 	foreign.Nodes = nil
-	assert.Empty(t, helpersOf(foreign))
+	assert.Empty(t, sidecarsOf(foreign))
 }
 
 // TestQueueOfTwoNames: the subject of two queues may be the same, and is not what tells them apart.

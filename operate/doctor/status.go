@@ -29,8 +29,8 @@ type Status struct {
 	LoadBalancers []LoadBalancerStatus `json:"loadBalancers,omitempty"`
 	// Deployed reports that Pulumi has made the cluster.
 	Deployed bool `json:"-"`
-	// Helpers are keepalived and the monitoring, if the stack has them.
-	Helpers []HelperStatus `json:"helpers"`
+	// Sidecars are keepalived and the monitoring, if the stack has them.
+	Sidecars []SidecarStatus `json:"helpers"`
 	// Certificates are those that nodes and load balancers present; none without TLS.
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
 	// Series is the RabbitMQ series, and Username the administrator, that the stack's outputs name.

@@ -50,6 +50,6 @@ const (
 		"address does not move to this host any more. If no other host has it, its clients have no connection."
 	RunbookMonitoringDown = "Clients are not affected. But without Prometheus no alert fires, and without " +
 		"Alertmanager nobody is told of any. Without Grafana, only its pages are missing."
-	RunbookHelperUnhealthy = "One of Warren's helper containers can't do its work. Its log " +
+	RunbookSidecarUnhealthy = "One of Warren's sidecar containers can't do its work. Its log " +
 		"says what is missing. `pulumi up` repairs it, or says why it can't."
 )

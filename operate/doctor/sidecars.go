@@ -12,9 +12,9 @@ import (
 	"warren/topology/monitoring"
 )
 
-// HelperStatus is the state of a container that runs beside nodes and load balancers: keepalived, or one of
+// SidecarStatus is the state of a container that runs beside nodes and load balancers: keepalived, or one of
 // the monitoring.
-type HelperStatus struct {
+type SidecarStatus struct {
 	Container string `json:"container"`
 	// Role is a value of topology.LabelRole.
 	Role string `json:"role"`
@@ -27,12 +27,12 @@ type HelperStatus struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// helpersOf are the helpers that outputs name.
-func helpersOf(outputs topology.Outputs) []HelperStatus {
-	var helpers []HelperStatus
+// sidecarsOf are the sidecars that outputs name.
+func sidecarsOf(outputs topology.Outputs) []SidecarStatus {
+	var sidecars []SidecarStatus
 	add := func(container, role string) {
 		if container != "" {
-			helpers = append(helpers, HelperStatus{Container: container, Role: role})
+			sidecars = append(sidecars, SidecarStatus{Container: container, Role: role})
 		}
 	}
 	for _, balancer := range outputs.LoadBalancers {
@@ -43,48 +43,48 @@ func helpersOf(outputs topology.Outputs) []HelperStatus {
 		add(monitoring.Alertmanager, topology.RoleAlertmanager)
 		add(monitoring.Grafana, topology.RoleGrafana)
 	}
-	return helpers
+	return sidecars
 }
 
-func observeHelpers(ctx context.Context, c *cluster.Cluster) ([]HelperStatus, error) {
-	helpers := helpersOf(c.Outputs())
+func observeSidecars(ctx context.Context, c *cluster.Cluster) ([]SidecarStatus, error) {
+	sidecars := sidecarsOf(c.Outputs())
 	group, ctx := errgroup.WithContext(ctx)
-	for i := range helpers {
-		helper := &helpers[i]
+	for i := range sidecars {
+		sidecar := &sidecars[i]
 		group.Go(func() error {
-			condition, err := c.Condition(ctx, helper.Container)
-			helper.State, helper.Health = string(condition.State), string(condition.Health)
-			if !helper.OK() {
-				helper.Reason = condition.Said
+			condition, err := c.Condition(ctx, sidecar.Container)
+			sidecar.State, sidecar.Health = string(condition.State), string(condition.Health)
+			if !sidecar.OK() {
+				sidecar.Reason = condition.Said
 			}
 			return err
 		})
 	}
-	return helpers, group.Wait()
+	return sidecars, group.Wait()
 }
 
-// OK reports whether the helper is at work.
-func (h HelperStatus) OK() bool { return h.State == stateRunning && h.Health != "unhealthy" }
+// OK reports whether the sidecar is at work.
+func (h SidecarStatus) OK() bool { return h.State == stateRunning && h.Health != "unhealthy" }
 
-// helperRules say whether a helper is at work.
-var helperRules = []rule[HelperStatus]{
+// sidecarRules say whether a sidecar is at work.
+var sidecarRules = []rule[SidecarStatus]{
 	{
 		kind: "helper-missing", final: true,
-		check: func(_ *Status, h HelperStatus) string {
+		check: func(_ *Status, h SidecarStatus) string {
 			return when(h.State == cluster.StateMissing, "%s does not exist", descriptions[h.Role])
 		},
-		explain: func(e *Examination, h HelperStatus) (string, []string) {
-			return withoutHelper(h.Role), []string{e.up()}
+		explain: func(e *Examination, h SidecarStatus) (string, []string) {
+			return withoutSidecar(h.Role), []string{e.up()}
 		},
 	},
 	{
 		kind: "helper-down", final: true,
 		causes: []Kind{LeftByFault},
-		check: func(_ *Status, h HelperStatus) string {
+		check: func(_ *Status, h SidecarStatus) string {
 			return when(h.State != stateRunning, "%s is %s", descriptions[h.Role], h.State)
 		},
-		explain: func(e *Examination, h HelperStatus) (string, []string) {
-			means := withoutHelper(h.Role)
+		explain: func(e *Examination, h SidecarStatus) (string, []string) {
+			means := withoutSidecar(h.Role)
 			switch h.State {
 			case "paused":
 				return means, []string{shell("docker", "unpause", h.Container)}
@@ -99,17 +99,17 @@ var helperRules = []rule[HelperStatus]{
 	},
 	{
 		kind: "helper-unhealthy",
-		check: func(_ *Status, h HelperStatus) string {
+		check: func(_ *Status, h SidecarStatus) string {
 			return when(!h.OK(), "%s runs, but its health check fails%s", descriptions[h.Role], because(h.Reason))
 		},
-		explain: func(e *Examination, h HelperStatus) (string, []string) {
-			return monitoring.RunbookHelperUnhealthy, []string{logs(h.Container), e.up()}
+		explain: func(e *Examination, h SidecarStatus) (string, []string) {
+			return monitoring.RunbookSidecarUnhealthy, []string{logs(h.Container), e.up()}
 		},
 	},
 }
 
-// withoutHelper says what it means that a helper of a role is gone.
-func withoutHelper(role string) string {
+// withoutSidecar says what it means that a sidecar of a role is gone.
+func withoutSidecar(role string) string {
 	if role == topology.RoleVirtualAddress {
 		return monitoring.RunbookKeepalivedDown
 	}
@@ -134,7 +134,7 @@ func because(said string) string {
 	return ": " + strings.Join(strings.Fields(said), " ")
 }
 
-// descriptions of the helpers, by their roles.
+// descriptions of the sidecars, by their roles.
 var descriptions = map[string]string{
 	topology.RoleVirtualAddress: "keepalived, which takes over the virtual address,",
 	topology.RolePrometheus:     "Prometheus, which finds what to alert about,",

@@ -2,7 +2,8 @@
 %% datagram on the loopback interface, whose size does not depend on what the node holds. The agent uses them to
 %% answer the load balancers' checks.
 %%
-%% It also adds the number of Raft's elections to the node's metrics. RabbitMQ has them only queue by queue.
+%% It also adds to the node's metrics what RabbitMQ tells only queue by queue: Raft's elections, and the replicas
+%% that do not run.
 %%
 %% Each node compiles and starts this module when it boots. Nothing depends on it: without reports, the agent
 %% tells the load balancers that the node is fine.
@@ -117,9 +118,19 @@ collect_mf(_Registry, Add) ->
         Add(prometheus_model_helpers:create_mf(warren_raft_groups,
             "Raft groups with a member on this node.", gauge, length(Elections))),
         Add(prometheus_model_helpers:create_mf(warren_raft_elections,
-            "Elections that these members have called since they started.", gauge, lists:sum(Elections)))
+            "Elections that these members have called since they started.", gauge, lists:sum(Elections))),
+        Add(prometheus_model_helpers:create_mf(warren_raft_stopped_replicas,
+            "Replicas of quorum queues that belong on this node and do not run.", gauge, stopped_replicas()))
     end),
     ok.
+
+%% A node in maintenance has stopped its replicas on purpose.
+stopped_replicas() ->
+    case rabbit_maintenance:is_being_drained_local_read(node()) of
+        true -> 0;
+        false -> length([Q || Q <- rabbit_amqqueue:list_local_quorum_queues(),
+                              whereis(element(1, amqqueue:get_pid(Q))) =:= undefined])
+    end.
 
 deregister_cleanup(_Registry) ->
     ok.

@@ -194,10 +194,12 @@ func queueRules(s Stack) []Rule {
 			Fix:         []string{s.doctor()},
 		},
 		{
-			// While a node is away, so are its replicas, and NodeDown tells of it.
+			// While a node is down, so are its replicas, and NodeDown tells of it. RabbitMQ lists a replica as
+			// online while its node runs, so the nodes count those that have stopped.
 			Name: "ReplicasOffline",
 			When: "all nodes run, but replicas of a queue are offline",
-			Expr: fmt.Sprintf(`max(warren_queues_with_offline_replicas{job="warren"}) > 0 and on () %s == %d`,
+			Expr: fmt.Sprintf(`(max(warren_queues_with_offline_replicas{job="warren"}) > 0`+
+				` or max(warren_raft_stopped_replicas{job="rabbitmq"}) > 0) and on () %s == %d`,
 				answering, len(s.Nodes)),
 			For:         afterRestart,
 			Severity:    Warning,

@@ -122,6 +122,7 @@ func healthy() map[string]string {
 		series[of("rabbitmq_queue_messages_ready_bytes", node, "")] = always("500")
 		series[of("rabbitmq_queue_messages_unacked", node, "")] = always("20")
 		series[of("warren_raft_elections", node, "")] = always("700")
+		series[of("warren_raft_stopped_replicas", node, "")] = always("0")
 		series[of("warren_raft_groups", node, "")] = always("2000")
 		series[queuesRead(node)] = always("1")
 		series[led(node)] = always("10")
@@ -338,7 +339,14 @@ var scenarios = []scenario{
 		},
 	},
 	{
-		name: "a node is away with its replicas",
+		name:    "one replica has stopped on a node that runs",
+		changes: map[string]string{of("warren_raft_stopped_replicas", "rabbit2", ""): then("0", "1")},
+		firing: map[time.Duration][]string{
+			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"ReplicasOffline"},
+		},
+	},
+	{
+		name: "a node is down with its replicas",
 		changes: merge(down(for1h, "rabbit2"), map[string]string{
 			ofAgent("warren_queues_with_offline_replicas", "rabbit1", ""): then("0", "4"),
 		}),

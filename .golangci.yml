@@ -33,6 +33,9 @@ linters:
       # A test ends with its process; what it starts and opens needs no context to end sooner.
       - path: _test\.go
         linters: [noctx]
+      # The transport that rabbit-hole is given reads and closes each body.
+      - path: ^internal/rabbitmq/
+        linters: [bodyclose]
       # What can't be broken: a very long word, such as an address, and a raw string that begins in the line.
       - source: '\S{80}|^\s*("[^"]*"|[^"/])*`'
         linters: [lll]

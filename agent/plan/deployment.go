@@ -285,7 +285,7 @@ func (p *planner) refuseDepartures() {
 	if p.refuseUnknownMembers() || len(p.Members) == 0 {
 		return
 	}
-	if len(p.Leavers()) > 0 && p.waitUnless(Listed) {
+	if len(p.Leavers()) > 0 && p.waitUnlessListed() {
 		return
 	}
 	p.refuseDeparting()
@@ -342,7 +342,7 @@ func (p *planner) refuseChangesWhileUnreachable() {
 // refuseMoves refuses to move a node to another host if the node alone has a durable queue. Replicated queues
 // are copied again from their other replicas.
 func (p *planner) refuseMoves() {
-	if len(p.Want.Moves) > 0 && len(p.Members) > 0 && p.waitUnless(Listed) {
+	if len(p.Want.Moves) > 0 && len(p.Members) > 0 && p.waitUnlessListed() {
 		return
 	}
 	for _, name := range p.Want.Moves {

@@ -93,7 +93,7 @@ func (p *planner) resetRefusal(self Node) RefusalKind {
 // restoreReplicas gives a node its replicas back: those that only need time, those that the cluster remembers
 // it has lost, and those that the cluster still expects from it.
 func (p *planner) restoreReplicas(self NodeName) {
-	if p.waitUnless(Listed) {
+	if p.waitUnlessListed() {
 		return
 	}
 	lost := setOf(p.Remembered(self))

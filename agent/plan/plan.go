@@ -102,9 +102,9 @@ func (p *planner) wait(conditions ...Condition) {
 	}
 }
 
-// waitUnless waits for a predicate about the cluster that does not hold, and reports whether it does wait.
-func (p *planner) waitUnless(predicate Predicate) bool {
-	c := about(predicate, "")
+// waitUnlessListed waits until the cluster's queues are listed, and reports whether it does wait.
+func (p *planner) waitUnlessListed() bool {
+	c := about(Listed, "")
 	if p.Holds(c) {
 		return false
 	}

@@ -21,7 +21,7 @@ func (p *planner) reconcile() {
 		return
 	}
 	for _, step := range []func(){
-		func() { p.waitUnless(Listed) },
+		func() { p.waitUnlessListed() },
 		func() { p.startStoppedLeavers(leavers) },
 		func() {
 			p.leave(leavers, func(n Node) bool { return n.State == Down })

@@ -135,7 +135,8 @@ func (t apiTransport) RoundTrip(request *http.Request) (response *http.Response,
 	}
 	path := strings.TrimPrefix(request.URL.RequestURI(), "/api/")
 	err = t.client.authorized(ctx, t.node, func() error {
-		if response, err = t.client.roundTrip(ctx, t.node, request.Method, path, content); err != nil {
+		response, err = t.client.roundTrip(ctx, t.node, request.Method, path, content)
+		if err != nil {
 			return err
 		}
 		defer response.Body.Close()

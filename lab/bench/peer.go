@@ -82,13 +82,13 @@ func (p *peers) supervise(ctx context.Context, path traffic.Path, role string) {
 		if life > 1 {
 			_ = wait.Sleep(ctx, restartAfter)
 		}
-		if err := p.live(ctx, path, role, name, life); err != nil && ctx.Err() == nil {
+		if err := p.live(ctx, path, role, name, life); ctx.Err() == nil {
 			p.recorder.Event(history.Client, name, "ended by itself: "+err.Error())
 		}
 	}
 }
 
-// live runs a client once and records what it says.
+// live runs a client once, records what it says, and returns why it has ended.
 func (p *peers) live(ctx context.Context, path traffic.Path, role, name string, life int) error {
 	args := []string{role, p.queue}
 	if role == produce { // the ids of the messages of each life have a prefix of their own

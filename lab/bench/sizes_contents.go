@@ -206,7 +206,8 @@ func (cs *connections) hold(ctx context.Context, connected func()) error {
 		cs.mu.Unlock()
 		connected()
 		cs.open.Add(1)
-		<-closed
+		for range closed { // until the connection ends, for whatever reason
+		}
 		cs.open.Add(-1)
 		return nil
 	})

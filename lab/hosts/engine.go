@@ -103,8 +103,8 @@ func (h Host) startDaemon(
 	if err := command.Start(); err != nil {
 		return err
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- command.Wait() }()
+	ended := make(chan struct{})
+	go func() { _ = command.Wait(); close(ended) }() // ProcessState says how
 	return wait.Within(ctx, startTimeout, pollInterval, filepath.Base(name), func(ctx context.Context) error {
 		select {
 		case <-ended:

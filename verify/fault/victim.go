@@ -78,7 +78,7 @@ func follower(ctx context.Context, c *cluster.Cluster, target Target) (victims, 
 	if err != nil {
 		return victims{}, err
 	}
-	others := append(nodes[1:], peersOf(c, nodes[0])...)
+	others := slices.Concat(nodes[1:], peersOf(c, nodes[0]))
 	if len(others) == 0 {
 		return victims{}, fmt.Errorf("queue %q is on the only node", target.Queue)
 	}

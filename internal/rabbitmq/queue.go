@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+
+	"warren/topology"
 )
 
 // QueueName names a queue.
@@ -134,11 +136,24 @@ func (c *Client) CountQueues(ctx context.Context, node string) (int, error) {
 }
 
 // Messages asks every queue that runs how many messages it has. For many queues, see [Client.QuorumGroups].
+//
+// Totals have 0 for a stream, so streams are looked up in the statistics. If these can't be had, as while a
+// node is frozen, the streams are missing in the result.
 func (c *Client) Messages(ctx context.Context, node string) (map[QueueName]int, error) {
-	queues, err := c.listQueues(ctx, node, "&enable_queue_totals=true&columns=vhost,name,messages")
+	queues, err := c.listQueues(ctx, node, "&enable_queue_totals=true&columns=vhost,name,type,messages")
 	messages := make(map[QueueName]int, len(queues))
+	answers := true
 	for _, queue := range queues {
-		messages[queue.FullName()] = queue.Messages
+		name := queue.FullName()
+		switch {
+		case queue.Type != topology.StreamQueue:
+			messages[name] = queue.Messages
+		case answers && !name.HasNoPath():
+			stream, err := c.QueueWithStats(ctx, node, name)
+			if answers = err == nil || IsNotFound(err); err == nil {
+				messages[name] = stream.Messages
+			}
+		}
 	}
 	return messages, err
 }

@@ -201,7 +201,8 @@ func TestQueuesAreAskedOneByOneOnlyForTheirReplicas(t *testing.T) {
 		case "/api/queues":
 			assert.Equal(t, "true", r.URL.Query().Get("disable_stats"))
 			if r.URL.Query().Has("enable_queue_totals") {
-				fmt.Fprint(w, `[{"vhost":"b","name":"q/1","messages":7},{"vhost":"/","name":"c","messages":0}]`)
+				fmt.Fprint(w, `[{"vhost":"b","name":"q/1","messages":7},{"vhost":"/","name":"c","messages":0},
+					{"vhost":"/","name":"s","type":"stream","messages":0}]`)
 				return
 			}
 			fmt.Fprint(w,
@@ -212,6 +213,8 @@ func TestQueuesAreAskedOneByOneOnlyForTheirReplicas(t *testing.T) {
 				 "online":["rabbit@a"]}]`)
 		case "/api/overview":
 			fmt.Fprint(w, `{"object_totals":{"queues":4}}`)
+		case "/api/queues/%2F/s":
+			fmt.Fprint(w, `{"messages":3}`)
 		case "/api/consumers":
 			fmt.Fprint(w,
 				`[{"queue":{"vhost":"b","name":"q/1"}},{"queue":{"vhost":"/","name":"s"}},{"queue":{"vhost":"b","name":"q/1"}}]`)
@@ -230,6 +233,7 @@ func TestQueuesAreAskedOneByOneOnlyForTheirReplicas(t *testing.T) {
 	assert.EqualValues(t, "rabbit@a", queues[1].Leader)
 	assert.Equal(t, nodes{"rabbit@a", "rabbit@b"}, queues[1].Members())
 	assert.Equal(t, plan.Known(1), queues[1].Consumers)
+	assert.Equal(t, plan.Known(3), queues[1].Messages, "totals have 0 for a stream")
 	assert.Equal(t, nodes{"rabbit@a", "rabbit@b"}, queues[2].Online())
 	assert.Zero(t, queues[2].Replicas[1].Lag)
 	assert.Equal(t, plan.Known(2), queues[2].Consumers)

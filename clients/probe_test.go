@@ -87,7 +87,7 @@ func TestProbesWaitForAChannel(t *testing.T) {
 func TestAStreamThatGrowsAndBringsNothingIsSubscribedToAgain(t *testing.T) {
 	for name, test := range map[string]struct {
 		messages                   func(since time.Duration) uint32
-		subscriptions, connections int // in five minutes, if only the first one brings something
+		subscriptions, connections int // in four minutes, if only the first one brings something
 	}{
 		"grows":              {func(since time.Duration) uint32 { return 10 + uint32(since/time.Second) }, 4, 1},
 		"is quiet":           {func(time.Duration) uint32 { return 10 }, 1, 1},
@@ -98,7 +98,7 @@ func TestAStreamThatGrowsAndBringsNothingIsSubscribedToAgain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			subscriptions := 0
-			b, _ := runInBubble(t, 5*time.Minute, func(b *fakeBroker) {
+			b, _ := runInBubble(t, 4*time.Minute, func(b *fakeBroker) {
 				began := time.Now()
 				b.messages = func() uint32 { return test.messages(time.Since(began)) }
 				b.onConsume = func(c *fakeChannel) {

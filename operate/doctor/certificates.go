@@ -80,6 +80,6 @@ func explainCertificate(e *Examination, _ CertificateStatus) (string, []string) 
 			shell("pulumi", "config", "set", "--secret", "--stack", e.Stack, "warren:tlsCertificate") + " <chain.pem",
 			shell("pulumi", "config", "set", "--secret", "--stack", e.Stack, "warren:tlsKey") + " <key.pem",
 			"# in any case:",
-			e.up(),
+			e.upCommand(),
 		}
 }

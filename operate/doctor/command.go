@@ -19,8 +19,8 @@ func shell(words ...string) string {
 	return terminal.ShellJoin(words...)
 }
 
-// in is a command line that runs a command in a node's container.
-func in(node NodeStatus, words ...string) string {
+// dockerExec is a command line that runs a command in a node's container.
+func dockerExec(node NodeStatus, words ...string) string {
 	return shell(append([]string{"docker", "exec", node.Container}, words...)...)
 }
 
@@ -30,7 +30,7 @@ func queueCommand(
 	node NodeStatus, queue plan.QueueID, tool, command string, options []string, more ...string,
 ) string {
 	words := append([]string{tool, command, "--vhost", queue.VHost}, options...)
-	return in(node, append(append(words, "--", queue.Name), more...)...)
+	return dockerExec(node, append(append(words, "--", queue.Name), more...)...)
 }
 
 // onHosts has commands for Docker ask the engine that has the container.
@@ -53,8 +53,8 @@ func (e *Examination) onHosts(commands []string) []string {
 	return there
 }
 
-// logs are the last lines that a container wrote.
-func logs(container string) string { return shell("docker", "logs", "--tail", "50", container) }
+// dockerLogs are the last lines that a container wrote.
+func dockerLogs(container string) string { return shell("docker", "logs", "--tail", "50", container) }
 
 // start starts a container, or the host that it is on if that is off.
 func start(container, state, host string) []string {
@@ -63,14 +63,14 @@ func start(container, state, host string) []string {
 			`# if the host is lost for good, replace it: docs/hosts.md, "Replace a host"`,
 			`# if half of the hosts or more are lost: docs/recovery.md, "Half of the nodes or more are lost"`}
 	}
-	return []string{logs(container), shell("docker", "start", container)}
+	return []string{dockerLogs(container), shell("docker", "start", container)}
 }
 
-// up deploys the stack.
-func (e *Examination) up() string { return shell("pulumi", "up", "--stack", e.Stack) }
+// upCommand deploys the stack.
+func (e *Examination) upCommand() string { return shell("pulumi", "up", "--stack", e.Stack) }
 
-// again asks the doctor again.
-func (e *Examination) again() string { return shell("warren", "doctor", "--stack", e.Stack) }
+// doctorCommand asks the doctor again.
+func (e *Examination) doctorCommand() string { return shell("warren", "doctor", "--stack", e.Stack) }
 
 // replicaStatus shows the replicas of a queue.
 func (e *Examination) replicaStatus(q *plan.Queue) string {
@@ -93,7 +93,7 @@ func (e *Examination) addReplica(queue plan.QueueID, queueType plan.QueueType, o
 func (e *Examination) perform(a plan.Action) string {
 	node := string(a.Node)
 	remote := func(tool string, words ...string) string {
-		return in(e.peerOf(node), append([]string{tool, "-n", node}, words...)...)
+		return dockerExec(e.peerOf(node), append([]string{tool, "-n", node}, words...)...)
 	}
 	switch a.Verb {
 	case plan.DrainNode:
@@ -105,7 +105,7 @@ func (e *Examination) perform(a plan.Action) string {
 	case plan.StartApp:
 		return remote("rabbitmqctl", "start_app")
 	case plan.ForgetNode:
-		return in(e.peerOf(node), "rabbitmqctl", "forget_cluster_node", node)
+		return dockerExec(e.peerOf(node), "rabbitmqctl", "forget_cluster_node", node)
 	case plan.AddReplica:
 		return e.addReplica(a.Queue, a.QueueType, node)
 	case plan.RemoveReplica:

@@ -112,9 +112,9 @@ func (e *Examination) settle(node NodeStatus) (means string, fix []string) {
 	if texts := refusals(plan.NodeName(node.NodeName), decision); len(texts) > 0 {
 		return "Nothing is done to it: " + strings.Join(texts, " "), []string{
 			"# compare what is on either side, before you decide:",
-			in(node, "rabbitmqctl", "cluster_status"),
-			in(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
-			"# then do what is said above, and look again:", e.again(),
+			dockerExec(node, "rabbitmqctl", "cluster_status"),
+			dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
+			"# then do what is said above, and look again:", e.doctorCommand(),
 		}
 	}
 	switch {
@@ -123,18 +123,18 @@ func (e *Examination) settle(node NodeStatus) (means string, fix []string) {
 			"# when it starts, it joins as a new member if its former cluster runs and has let it go, and then " +
 				"keeps its old data",
 			"# aside on its volume; otherwise it says why it does not start",
-			shell("docker", "restart", node.Container), logs(node.Container), "# if it does not come back:", e.up(),
-			"# when it is back, look at its replicas:", e.again(),
+			shell("docker", "restart", node.Container), dockerLogs(node.Container), "# if it does not come back:", e.upCommand(),
+			"# when it is back, look at its replicas:", e.doctorCommand(),
 		}
 	case !node.Answers():
 		return "While it does not run, nobody can tell what it has. So no command is shown that would delete it.",
-			[]string{logs(node.Container), in(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status")}
+			[]string{dockerLogs(node.Container), dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status")}
 	case e.deployed():
 		means = "`pulumi up` settles it, and refuses if something would be lost."
 		if next := steps(decision); next != "" {
 			means += " Next: " + next + "."
 		}
-		return means, []string{e.up(), "# its queues may lack its replicas now; look again:", e.again()}
+		return means, []string{e.upCommand(), "# its queues may lack its replicas now; look again:", e.doctorCommand()}
 	case e.holds(plan.NothingOwn, node) && e.holds(plan.ClusterServes, node) && len(decision.Actions) > 0:
 		join := []string{"rabbitmqctl", "join_cluster", e.peerOf(node.NodeName).NodeName}
 		if node.Type == topology.RAM {
@@ -144,15 +144,15 @@ func (e *Examination) settle(node NodeStatus) (means string, fix []string) {
 			"# this deletes what only " + node.Name + " has: the users, virtual hosts, policies and exchanges of " +
 				"its cluster of one.",
 			"# It has no queues and no messages. Export the rest first if it is needed:",
-			in(node, "rabbitmqctl", "export_definitions", "-"),
-			in(node, "rabbitmqctl", "stop_app"),
-			in(node, "rabbitmqctl", "reset"),
-			in(node, join...),
-			in(node, "rabbitmqctl", "start_app"),
+			dockerExec(node, "rabbitmqctl", "export_definitions", "-"),
+			dockerExec(node, "rabbitmqctl", "stop_app"),
+			dockerExec(node, "rabbitmqctl", "reset"),
+			dockerExec(node, join...),
+			dockerExec(node, "rabbitmqctl", "start_app"),
 		}
 	default:
 		return "It may have the only copy of something. So no command is shown that would delete it.", []string{
-			in(node, "rabbitmqctl", "cluster_status"), in(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
+			dockerExec(node, "rabbitmqctl", "cluster_status"), dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
 		}
 	}
 }
@@ -200,7 +200,7 @@ func (e *Examination) notInStack(member string) (string, []string) {
 	formation := e.decide(plan.ScopeReconcile, "")
 	if texts := refusals(node, e.decide(plan.ScopeDeployment, ""), formation); len(texts) > 0 {
 		return origin + "It is not removed: " + strings.Join(texts, " "),
-			[]string{"# do what is said above, or give the stack its node back in warren:nodes; then:", e.up()}
+			[]string{"# do what is said above, or give the stack its node back in warren:nodes; then:", e.upCommand()}
 	}
 	if e.deployed() {
 		means := origin + "At present nothing is on it alone. `pulumi up` removes it step by step, and checks " +
@@ -208,7 +208,7 @@ func (e *Examination) notInStack(member string) (string, []string) {
 		if next := steps(formation); next != "" {
 			means += " Next: " + next + "."
 		}
-		return means, []string{e.up()}
+		return means, []string{e.upCommand()}
 	}
 	var fix []string
 	for _, a := range formation.Actions {
@@ -218,10 +218,10 @@ func (e *Examination) notInStack(member string) (string, []string) {
 	}
 	if len(fix) == 0 {
 		return origin + "It can't leave yet: " +
-			steps(formation) + ".", []string{in(e.anyNode(), "rabbitmqctl", "cluster_status")}
+			steps(formation) + ".", []string{dockerExec(e.anyNode(), "rabbitmqctl", "cluster_status")}
 	}
 	return origin + "It can leave without a loss, step by step.", append(fix, "# look again before the next "+
-		"step:", e.again())
+		"step:", e.doctorCommand())
 }
 
 // deployed reports whether the cluster is one that Pulumi deployed, so that `pulumi up` brings it into order.

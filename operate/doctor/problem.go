@@ -128,7 +128,7 @@ func (s *Status) clusterProblems() (found []Problem) {
 	}
 	found = apply(found, s, clusterRules, struct{}{}, Problem{})
 	for _, n := range s.Nodes {
-		found = apply(found, s, loadRules, n, Problem{Subject: n.Name})
+		found = apply(found, s, nodeWarnings, n, Problem{Subject: n.Name})
 	}
 	for _, b := range s.LoadBalancers {
 		found = apply(found, s, balancerRules, b, Problem{Subject: b.Container})

@@ -77,7 +77,7 @@ type problemTest struct {
 	spoil    func(*fixture)
 }
 
-// problemTests provoke every kind of problem.
+// problemTests pin the severity and the text of problems, where diagnosisTests do not.
 func problemTests() []problemTest {
 	const node, ha = "rabbit2", "ha_queue"
 	return []problemTest{
@@ -308,7 +308,7 @@ func kindsOf[Subject any](lists ...[]rule[Subject]) (kinds []Kind) {
 // allKinds are the kinds that rules name, also as a cause: one that is misspelled there is provoked by no
 // test.
 func allKinds() []Kind {
-	return slices.Concat(kindsOf(nodeRules, uniformityRules, loadRules), kindsOf(memberRules),
+	return slices.Concat(kindsOf(nodeRules, uniformityRules, nodeWarnings), kindsOf(memberRules),
 		kindsOf(classicRules, replicaRules), kindsOf(clusterRules), kindsOf(balancerRules), kindsOf(serverRules),
 		kindsOf(spreadRules), kindsOf(certificateRules), kindsOf(sidecarRules))
 }
@@ -461,6 +461,6 @@ func TestLeadersMayBeUnevenByAShare(t *testing.T) {
 			s.Queues[i].Leader = "first"
 		}
 		s.Nodes[0].NodeName = "first"
-		assert.Len(t, apply(nil, &s, loadRules, s.Nodes[0], Problem{}), warnings, led)
+		assert.Len(t, apply(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), warnings, led)
 	}
 }

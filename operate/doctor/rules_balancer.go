@@ -82,7 +82,7 @@ var serverRules = []rule[server]{
 			return when(!v.listed, "the load balancer's %s does not know it", v.Proxy)
 		},
 		explain: func(e *Examination, _ server) (string, []string) {
-			return "The load balancer does not know all nodes of the cluster.", []string{e.up()}
+			return "The load balancer does not know all nodes of the cluster.", []string{e.upCommand()}
 		},
 	},
 	{
@@ -137,7 +137,7 @@ var spreadRules = []rule[NodeSpread]{
 }
 
 func restartBalancer(container string) []string {
-	return []string{logs(container), "# this closes the connections of all its clients, which connect again:",
+	return []string{dockerLogs(container), "# this closes the connections of all its clients, which connect again:",
 		shell("docker", "restart", container)}
 }
 

@@ -6,8 +6,8 @@ import (
 	"warren/topology/monitoring"
 )
 
-// loadRules warn of what is about to run out on a node.
-var loadRules = []rule[NodeStatus]{
+// nodeWarnings warn of what is about to run out on a node.
+var nodeWarnings = []rule[NodeStatus]{
 	{
 		// A node may lead a fifth and one more than its even share.
 		kind: "leaders-not-spread", warning: true,
@@ -27,7 +27,7 @@ var loadRules = []rule[NodeStatus]{
 		},
 		explain: func(e *Examination, _ NodeStatus) (string, []string) {
 			return monitoring.RunbookLeadersNotSpread,
-				[]string{in(e.anyNode(), "rabbitmq-queues", "rebalance", "quorum")}
+				[]string{dockerExec(e.anyNode(), "rabbitmq-queues", "rebalance", "quorum")}
 		},
 	},
 	{
@@ -41,8 +41,8 @@ var loadRules = []rule[NodeStatus]{
 			return "At its high watermark, a node blocks publishers in the whole cluster. At its container's limit, " +
 					"it is killed. When another node fails, it needs more memory for that one's clients and queues.",
 				[]string{
-					in(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
-					"# consume the queued messages; or raise warren:memoryLimit, and then:", e.up(),
+					dockerExec(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
+					"# consume the queued messages; or raise warren:memoryLimit, and then:", e.upCommand(),
 				}
 		},
 	},
@@ -56,7 +56,7 @@ var loadRules = []rule[NodeStatus]{
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return "At its limit of free disk space, a node blocks publishers in the whole cluster.",
 				[]string{
-					in(n, "df", "-h", topology.DataPath),
+					dockerExec(n, "df", "-h", topology.DataPath),
 					"# free space on that host, but never by `docker system prune` or `docker volume prune`: they can",
 					"# delete a node that is down, with its messages",
 				}
@@ -70,9 +70,9 @@ var loadRules = []rule[NodeStatus]{
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			return "A node that can open no more files accepts no connections, and its queues fail.",
 				[]string{
-					in(n, "rabbitmq-diagnostics", "status"),
+					dockerExec(n, "rabbitmq-diagnostics", "status"),
 					"# close connections or delete queues; or raise warren:connectionMax, which raises the limit, and then:",
-					e.up(),
+					e.upCommand(),
 				}
 		},
 	},
@@ -84,7 +84,7 @@ var loadRules = []rule[NodeStatus]{
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return "A node that can start no more Erlang processes crashes. Every connection, channel and queue " +
 					"takes some. Most likely a client opens channels and does not close them.",
-				[]string{in(n, "rabbitmqctl", "list_connections", "user", "peer_host", "channels")}
+				[]string{dockerExec(n, "rabbitmqctl", "list_connections", "user", "peer_host", "channels")}
 		},
 	},
 	{
@@ -106,7 +106,7 @@ var clusterRules = []rule[struct{}]{
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
 			return "No node could list the queues.",
-				[]string{"# fix the problems of the nodes first; then:", e.again()}
+				[]string{"# fix the problems of the nodes first; then:", e.doctorCommand()}
 		},
 	},
 	{
@@ -127,7 +127,7 @@ var clusterRules = []rule[struct{}]{
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
 			return monitoring.RunbookElectionsRepeat, []string{
-				"# if a node has just failed or stopped, look again in a minute:", e.again(),
+				"# if a node has just failed or stopped, look again in a minute:", e.doctorCommand(),
 				"# if it lasts, give the nodes more processors or faster disks, or pause " +
 					"publishers. This shows the load:",
 				shell("docker", "stats", "--no-stream", e.anyNode().Container),
@@ -144,7 +144,7 @@ var clusterRules = []rule[struct{}]{
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
 			return monitoring.RunbookNothingConfirmed, []string{
-				"# if a node has just failed or stopped, look again in a minute:", e.again(),
+				"# if a node has just failed or stopped, look again in a minute:", e.doctorCommand(),
 				"# if it lasts, look for a queue that is full:",
 				shell("warren", "status", "--queues", "--stack", e.Stack),
 				"# or for nodes that are overloaded:", shell("docker", "stats", "--no-stream", e.anyNode().Container),
@@ -170,9 +170,9 @@ func explainConnectionsLow[T any](e *Examination, _ T) (string, []string) {
 			"node that fails or restarts need room on the others.",
 		[]string{
 			"# look for a client that does not close its connections:",
-			in(e.anyNode(), "rabbitmqctl", "list_connections", "user", "peer_host"),
+			dockerExec(e.anyNode(), "rabbitmqctl", "list_connections", "user", "peer_host"),
 			"# or raise warren:connectionMax. A load balancer also needs two open files for each connection, which",
-			"# its Docker engine must grant. Then:", e.up(),
+			"# its Docker engine must grant. Then:", e.upCommand(),
 		}
 }
 

@@ -33,7 +33,7 @@ var nodeRules = []rule[NodeStatus]{
 			}
 			return "The node's container is missing: somebody removed it, or a deployment did not finish. `pulumi " +
 					"up` makes a new one. If the volume is still there, the node keeps its data.",
-				[]string{e.up()}
+				[]string{e.upCommand()}
 		},
 	},
 	{
@@ -66,7 +66,7 @@ var nodeRules = []rule[NodeStatus]{
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return "The node's replicas have stopped, usually because its disk was full or had errors. Their data " +
 					"are still on the disk. The node confirms nothing, and may refuse every user, until it is restarted.",
-				[]string{logs(n.Container), "# when the disk works and has space:",
+				[]string{dockerLogs(n.Container), "# when the disk works and has space:",
 					shell("docker", "restart", n.Container)}
 		},
 	},
@@ -91,16 +91,16 @@ var nodeRules = []rule[NodeStatus]{
 					"password was refused or interrupted before it reached the node.",
 				[]string{
 					"# is the user there?",
-					in(n, "rabbitmqctl", "list_users"),
+					dockerExec(n, "rabbitmqctl", "list_users"),
 					"# if its password was changed by mistake, give it the stack's again:",
 					password + shell("docker", "exec", "-i", n.Container, "rabbitmqctl", "change_password", admin),
 					"# if its password was changed on purpose, tell the stack (it asks for the password):",
 					shell("pulumi", "config", "set", "--secret", "warren:adminPassword", "--stack", e.Stack),
-					e.up(),
+					e.upCommand(),
 					"# if the user is gone, make it again:",
 					password + shell("docker", "exec", "-i", n.Container, "rabbitmqctl", "add_user", admin),
-					in(n, "rabbitmqctl", "set_user_tags", admin, "administrator", topology.ManagedTag),
-					in(n, "rabbitmqctl", "set_permissions", admin, ".*", ".*", ".*"),
+					dockerExec(n, "rabbitmqctl", "set_user_tags", admin, "administrator", topology.ManagedTag),
+					dockerExec(n, "rabbitmqctl", "set_permissions", admin, ".*", ".*", ".*"),
 				}
 		},
 	},
@@ -113,7 +113,7 @@ var nodeRules = []rule[NodeStatus]{
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return "RabbitMQ has not started in this container yet. If it takes longer than two minutes, the log " +
 					"says why.",
-				[]string{logs(n.Container)}
+				[]string{dockerLogs(n.Container)}
 		},
 	},
 	{
@@ -125,7 +125,7 @@ var nodeRules = []rule[NodeStatus]{
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return "The Erlang VM runs, but RabbitMQ does not. It is still starting, it waits for other nodes, or " +
 					"somebody stopped it with `rabbitmqctl stop_app`.",
-				[]string{logs(n.Container), "# if it does not start by itself:", shell("docker", "restart", n.Container)}
+				[]string{dockerLogs(n.Container), "# if it does not start by itself:", shell("docker", "restart", n.Container)}
 		},
 	},
 	{
@@ -137,7 +137,7 @@ var nodeRules = []rule[NodeStatus]{
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return "The node serves AMQP clients, but its management API does not answer in time. Either it still " +
 					"waits for another node that is gone, or it is overloaded.",
-				[]string{"# look again in a minute; if it lasts:", in(n, "rabbitmq-diagnostics", "check_running")}
+				[]string{"# look again in a minute; if it lasts:", dockerExec(n, "rabbitmq-diagnostics", "check_running")}
 		},
 	},
 	{
@@ -147,7 +147,7 @@ var nodeRules = []rule[NodeStatus]{
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return "RabbitMQ runs, but clients can't connect: its listeners are closed, or the port is not published.",
-				[]string{in(n, "rabbitmq-diagnostics", "listeners"), shell("docker", "port", n.Container)}
+				[]string{dockerExec(n, "rabbitmq-diagnostics", "listeners"), shell("docker", "port", n.Container)}
 		},
 	},
 	{
@@ -158,7 +158,7 @@ var nodeRules = []rule[NodeStatus]{
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return "The node is in maintenance mode: it takes no clients and leads no queues. Somebody drained it, " +
 					"or its restart was interrupted.",
-				[]string{in(n, "rabbitmq-upgrade", "revive")}
+				[]string{dockerExec(n, "rabbitmq-upgrade", "revive")}
 		},
 	},
 	{
@@ -173,7 +173,7 @@ var nodeRules = []rule[NodeStatus]{
 				[]string{
 					"# set nodeTypes to what the node is. Or list the nodes by name in warren:nodes, with a new one " +
 						"instead of " + n.Name,
-					e.up(),
+					e.upCommand(),
 				}
 		},
 	},
@@ -187,9 +187,9 @@ var nodeRules = []rule[NodeStatus]{
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			return monitoring.RunbookMemoryAlarm,
 				[]string{
-					in(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
+					dockerExec(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
 					"# consume the queued messages; or raise the limit:",
-					shell("pulumi", "config", "set", "warren:memoryHighWatermark", "0.7", "--stack", e.Stack), e.up(),
+					shell("pulumi", "config", "set", "warren:memoryHighWatermark", "0.7", "--stack", e.Stack), e.upCommand(),
 				}
 		},
 	},
@@ -203,11 +203,11 @@ var nodeRules = []rule[NodeStatus]{
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return monitoring.RunbookDiskAlarm,
 				[]string{
-					in(n, "df", "-h", topology.DataPath),
+					dockerExec(n, "df", "-h", topology.DataPath),
 					"# free space on that host, but never by `docker system prune` or `docker volume prune`: they can",
 					"# delete a node that is down, with its messages. If publishers can't wait, lower the limit until the",
 					"# node restarts:",
-					in(n, "rabbitmqctl", "set_disk_free_limit", "1GB"),
+					dockerExec(n, "rabbitmqctl", "set_disk_free_limit", "1GB"),
 				}
 		},
 	},
@@ -256,7 +256,7 @@ func explainPartition(e *Examination, n NodeStatus) (string, []string) {
 			}
 	}
 	return monitoring.RunbookNodesSeparated,
-		[]string{shell("docker", "network", "inspect", e.Network), in(n, "rabbitmqctl", "cluster_status")}
+		[]string{shell("docker", "network", "inspect", e.Network), dockerExec(n, "rabbitmqctl", "cluster_status")}
 }
 
 // uniformityRules compare what must be the same on all nodes.
@@ -314,7 +314,7 @@ var uniformityRules = []rule[NodeStatus]{
 			return "The node runs another RabbitMQ series than the stack's outputs say. An upgrade was refused or " +
 					"interrupted, or an image's tag now names another version. `pulumi up` completes the upgrade, or says " +
 					"why it can't.",
-				[]string{e.up()}
+				[]string{e.upCommand()}
 		},
 	},
 	{
@@ -339,12 +339,12 @@ var uniformityRules = []rule[NodeStatus]{
 func explainVersionMismatch(e *Examination, _ NodeStatus) (string, []string) {
 	return "Nodes run different versions of RabbitMQ, which is meant for the time of an upgrade only. An " +
 			"upgrade was interrupted, or an image's tag now names another version. `pulumi up` completes the upgrade.",
-		[]string{e.up()}
+		[]string{e.upCommand()}
 }
 
 func explainFeatureFlags(_ *Examination, n NodeStatus) (string, []string) {
 	return "A node without a feature flag that others have enabled can't stay in the cluster.",
-		[]string{in(n, "rabbitmqctl", "enable_feature_flag", "all")}
+		[]string{dockerExec(n, "rabbitmqctl", "enable_feature_flag", "all")}
 }
 
 // oddOut returns the value that most nodes have, and reports whether a node is known to have another. Nodes

@@ -21,7 +21,7 @@ var classicRules = []rule[*plan.Queue]{
 			fix := []string{"# start its node; if it runs, its log says why the queue does not:"}
 			for _, node := range e.Status.Nodes {
 				if slices.Contains(homes(q), plan.NodeName(node.NodeName)) {
-					fix = append(fix, logs(node.Container))
+					fix = append(fix, dockerLogs(node.Container))
 				}
 			}
 			return monitoring.RunbookQueueDown, fix
@@ -67,7 +67,7 @@ var replicaRules = []rule[*plan.Queue]{
 				[]string{
 					"# if nobody deleted it, do not delete it now: its messages may still be on disk. This log may say",
 					"# why its replicas do not run:",
-					logs(e.anyNode().Container),
+					dockerLogs(e.anyNode().Container),
 					"# if somebody meant to delete it, this finishes the deletion, with all that is left of its messages:",
 					queueCommand(e.anyNode(), q.QueueID, "rabbitmqctl", "delete_queue", nil),
 				}
@@ -98,7 +98,7 @@ var replicaRules = []rule[*plan.Queue]{
 				if slices.Contains(q.Offline(), plan.NodeName(node.NodeName)) && node.Answers() {
 					fix = append(fix, "# if "+node.Name+" has run for minutes without its replica, restart it, "+
 						"and deploy:",
-						shell("docker", "restart", node.Container), e.up())
+						shell("docker", "restart", node.Container), e.upCommand())
 				}
 			}
 			return monitoring.RunbookReplicaOffline, fix

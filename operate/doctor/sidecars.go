@@ -74,7 +74,7 @@ var sidecarRules = []rule[SidecarStatus]{
 			return when(h.State == cluster.StateMissing, "%s does not exist", descriptions[h.Role])
 		},
 		explain: func(e *Examination, h SidecarStatus) (string, []string) {
-			return withoutSidecar(h.Role), []string{e.up()}
+			return withoutSidecar(h.Role), []string{e.upCommand()}
 		},
 	},
 	{
@@ -92,9 +92,9 @@ var sidecarRules = []rule[SidecarStatus]{
 				return means, []string{"# start the host that it is on"}
 			}
 			if watches(h.Role) {
-				return means, []string{logs(h.Container), shell("docker", "start", h.Container)}
+				return means, []string{dockerLogs(h.Container), shell("docker", "start", h.Container)}
 			}
-			return means, []string{logs(h.Container), e.up()}
+			return means, []string{dockerLogs(h.Container), e.upCommand()}
 		},
 	},
 	{
@@ -103,7 +103,7 @@ var sidecarRules = []rule[SidecarStatus]{
 			return when(!h.OK(), "%s runs, but its health check fails%s", descriptions[h.Role], because(h.Reason))
 		},
 		explain: func(e *Examination, h SidecarStatus) (string, []string) {
-			return monitoring.RunbookSidecarUnhealthy, []string{logs(h.Container), e.up()}
+			return monitoring.RunbookSidecarUnhealthy, []string{dockerLogs(h.Container), e.upCommand()}
 		},
 	},
 }

@@ -134,9 +134,9 @@ func needsNodes(nodes int) func(*cluster.Cluster) error {
 	}
 }
 
-// needsTools returns a Requires that asks for a number of nodes, and the tools for their networks and
+// needsNodesAndTools returns a Requires that asks for a number of nodes, and the tools for their networks and
 // volumes.
-func needsTools(nodes int) func(*cluster.Cluster) error {
+func needsNodesAndTools(nodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
 		if err := needsNodes(nodes)(c); err != nil {
 			return err

@@ -111,7 +111,7 @@ var processFaults = []Fault{
 		Hold:        20 * time.Second,
 		Expect:      expectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
-		Requires:    needsTools(3),
+		Requires:    needsNodesAndTools(3),
 		Inject:      on(leader, killWithoutDNS),
 	},
 	{
@@ -179,7 +179,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned.Allowing("NothingConfirmed"),
-		Requires:    needsTools(3),
+		Requires:    needsNodesAndTools(3),
 		Inject:      on(leader, isolate),
 	},
 	{
@@ -188,7 +188,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
-		Requires:    needsTools(3),
+		Requires:    needsNodesAndTools(3),
 		Inject:      on(follower, isolate),
 	},
 	{
@@ -197,7 +197,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
-		Requires:    needsTools(3),
+		Requires:    needsNodesAndTools(3),
 		Inject:      cutPair,
 	},
 	{
@@ -206,7 +206,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(30*time.Second, 45*time.Second),
 		Alerts:      partitioned,
-		Requires:    needsTools(minimumRing),
+		Requires:    needsNodesAndTools(minimumRing),
 		Inject:      cutRing,
 	},
 	{
@@ -215,7 +215,7 @@ var networkFaults = []Fault{
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
-		Requires:    needsTools(3),
+		Requires:    needsNodesAndTools(3),
 		Inject:      on(leader, loseOneWay),
 	},
 	{
@@ -225,7 +225,7 @@ var networkFaults = []Fault{
 		Expect:       expectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes),
 		Alerts:       checker.MustFire("ServerDown", checker.AfterRestart),
 		StaysHealthy: true,
-		Requires:     needsTools(2),
+		Requires:     needsNodesAndTools(2),
 		Inject:       on(leader, cutFromLoadBalancer),
 	},
 	{
@@ -235,7 +235,7 @@ var networkFaults = []Fault{
 		Expect:       expectWithin(10*time.Second, 15*time.Second),
 		StaysHealthy: true,
 		Overlap:      networkOverlap,
-		Requires:     needsTools(2),
+		Requires:     needsNodesAndTools(2),
 		Inject:       delayPackets(100 * time.Millisecond).inject,
 	},
 	{
@@ -246,7 +246,7 @@ var networkFaults = []Fault{
 		Alerts:       mayLookPartitioned,
 		StaysHealthy: true,
 		Overlap:      networkOverlap,
-		Requires:     needsTools(2),
+		Requires:     needsNodesAndTools(2),
 		Inject:       losePackets(10).inject,
 	},
 	{
@@ -255,7 +255,7 @@ var networkFaults = []Fault{
 		Hold:         18 * time.Second,
 		Alerts:       mayLookPartitioned,
 		StaysHealthy: true,
-		Requires:     needsTools(3),
+		Requires:     needsNodesAndTools(3),
 		Inject:       on(leader, flapLink),
 	},
 }
@@ -293,7 +293,7 @@ var membershipFaults = []Fault{
 		Description: "A follower is killed and comes back with an empty volume.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      dataGone,
-		Requires:    needsTools(3),
+		Requires:    needsNodesAndTools(3),
 	}.inside(follower, volumeLost),
 	Fault{
 		Name:        "cookie-changed",
@@ -414,7 +414,7 @@ var overloadFaults = []Fault{
 		Expect:       expectWithin(10*time.Second, 15*time.Second),
 		StaysHealthy: true,
 		Overlap:      networkOverlap,
-		Requires:     needsTools(2),
+		Requires:     needsNodesAndTools(2),
 		Inject:       duplicatePackets(10).inject,
 	},
 	{
@@ -425,7 +425,7 @@ var overloadFaults = []Fault{
 		Alerts:       mayLookPartitioned,
 		StaysHealthy: true,
 		Overlap:      networkOverlap,
-		Requires:     needsTools(2),
+		Requires:     needsNodesAndTools(2),
 		Inject:       reorderPackets(25).inject,
 	},
 	{
@@ -435,7 +435,7 @@ var overloadFaults = []Fault{
 		Expect:       expectWithin(15*time.Second, 20*time.Second),
 		Alerts:       mayLookPartitioned,
 		StaysHealthy: true,
-		Requires:     needsTools(2),
+		Requires:     needsNodesAndTools(2),
 		Inject:       corruptPackets(5).inject,
 	},
 	{
@@ -444,7 +444,7 @@ var overloadFaults = []Fault{
 		Hold:         20 * time.Second,
 		Alerts:       mayLookPartitioned.Allowing("ServerDown", "NothingConfirmed"),
 		StaysHealthy: true,
-		Requires:     needsTools(2),
+		Requires:     needsNodesAndTools(2),
 		Inject:       limitBandwidth(256).inject,
 	},
 
@@ -731,7 +731,7 @@ var drawnNodeFaults = []Fault{
 	{
 		Name:     "node-isolated",
 		Overlap:  Overlap{OnNode: true, Group: usesNetwork, Shortest: 5 * time.Second, Longest: 25 * time.Second},
-		Requires: needsTools(3),
+		Requires: needsNodesAndTools(3),
 		Inject:   on(drawnNode, isolate),
 	},
 }

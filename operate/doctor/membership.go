@@ -123,7 +123,8 @@ func (e *Examination) settle(node NodeStatus) (means string, fix []string) {
 			"# when it starts, it joins as a new member if its former cluster runs and has let it go, and then " +
 				"keeps its old data",
 			"# aside on its volume; otherwise it says why it does not start",
-			shell("docker", "restart", node.Container), dockerLogs(node.Container), "# if it does not come back:", e.upCommand(),
+			shell("docker", "restart", node.Container), dockerLogs(node.Container), "# if it does not come back:",
+			e.upCommand(),
 			"# when it is back, look at its replicas:", e.doctorCommand(),
 		}
 	case !node.Answers():
@@ -134,7 +135,8 @@ func (e *Examination) settle(node NodeStatus) (means string, fix []string) {
 		if next := steps(decision); next != "" {
 			means += " Next: " + next + "."
 		}
-		return means, []string{e.upCommand(), "# its queues may lack its replicas now; look again:", e.doctorCommand()}
+		return means,
+			[]string{e.upCommand(), "# its queues may lack its replicas now; look again:", e.doctorCommand()}
 	case e.holds(plan.NothingOwn, node) && e.holds(plan.ClusterServes, node) && len(decision.Actions) > 0:
 		join := []string{"rabbitmqctl", "join_cluster", e.peerOf(node.NodeName).NodeName}
 		if node.Type == topology.RAM {
@@ -152,7 +154,8 @@ func (e *Examination) settle(node NodeStatus) (means string, fix []string) {
 		}
 	default:
 		return "It may have the only copy of something. So no command is shown that would delete it.", []string{
-			dockerExec(node, "rabbitmqctl", "cluster_status"), dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
+			dockerExec(node, "rabbitmqctl", "cluster_status"),
+			dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
 		}
 	}
 }

@@ -137,7 +137,8 @@ var spreadRules = []rule[NodeSpread]{
 }
 
 func restartBalancer(container string) []string {
-	return []string{dockerLogs(container), "# this closes the connections of all its clients, which connect again:",
+	return []string{dockerLogs(container),
+		"# this closes the connections of all its clients, which connect again:",
 		shell("docker", "restart", container)}
 }
 

@@ -125,7 +125,8 @@ var nodeRules = []rule[NodeStatus]{
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return "The Erlang VM runs, but RabbitMQ does not. It is still starting, it waits for other nodes, or " +
 					"somebody stopped it with `rabbitmqctl stop_app`.",
-				[]string{dockerLogs(n.Container), "# if it does not start by itself:", shell("docker", "restart", n.Container)}
+				[]string{dockerLogs(n.Container), "# if it does not start by itself:",
+					shell("docker", "restart", n.Container)}
 		},
 	},
 	{

@@ -11,6 +11,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/client"
 
 	"warren/agent/reconcile"
 	"warren/internal/engine"
@@ -58,6 +59,12 @@ func stopContainer(
 func removeContainer(ctx context.Context, docker *engine.Client, name, stack, owner string) error {
 	old, err := stopContainer(ctx, docker, name, stack, owner)
 	if old == nil {
+		return err
+	}
+	if old.Config.Labels[topology.LabelInputs] == "" {
+		// An earlier version of Warren has told the provider to stop it, which fails if it is gone.
+		_, err := docker.ContainerRename(ctx, old.ID,
+			client.ContainerRenameOptions{NewName: name + topology.ReplacedSuffix})
 		return err
 	}
 	return docker.Remove(ctx, old.ID)

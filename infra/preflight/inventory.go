@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -13,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"warren/internal/engine"
+	"warren/topology"
 )
 
 // Place names something on the engine of a host. Without hosts, the host's name is empty.
@@ -54,6 +56,9 @@ func list(
 	if err != nil {
 		return of, fmt.Errorf("list the containers of stack %s: %w", stack, err)
 	}
+	of.containers = slices.DeleteFunc(of.containers, func(c container.Summary) bool {
+		return strings.HasSuffix(nameOf(c), topology.ReplacedSuffix)
+	})
 	volumes, err := docker.Volumes(ctx, ours)
 	if err != nil {
 		return of, fmt.Errorf("list the volumes of stack %s: %w", stack, err)

@@ -238,7 +238,7 @@ func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 			for _, node := range c.Nodes() {
 				state, err := c.State(t.Context(), node.Container)
 				require.NoError(t, err)
-				assert.Equal(t, "running", state, node.Name)
+				assert.EqualValues(t, "running", state, node.Name)
 			}
 			livetest.Healthy(t, c)
 		})

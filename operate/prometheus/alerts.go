@@ -94,7 +94,7 @@ func (c *Client) checkRules(ctx context.Context) error {
 	if err != nil {
 		return c.wrap(err)
 	}
-	response, body, err := c.api.Do(ctx, request)
+	response, body, err := c.api.Do(ctx, request) //nolint:bodyclose // Do has read and closed it
 	if err != nil {
 		return c.wrap(err)
 	}

@@ -71,7 +71,9 @@ func TestAwait(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				docker := &enginetest.Fake{States: c.states, Files: map[string]string{topology.JobStatusPath: c.status}}
-				if err := awaitGoal(t.Context(), docker.Client(), c.goal, func(string) {}); c.fails == "" {
+				engine := docker.Client()
+				defer engine.Close() // a connection for a request that was given up would outlive the bubble
+				if err := awaitGoal(t.Context(), engine, c.goal, func(string) {}); c.fails == "" {
 					assert.NoError(t, err)
 				} else {
 					assert.ErrorContains(t, err, c.fails)

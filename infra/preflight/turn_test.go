@@ -67,20 +67,22 @@ func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := three(t)
 		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Run: enginetest.Prints(serving(t))}
-		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
+		engines := docker.Group()
+		defer engines[0].Close() // a connection for a request that was given up would outlive the bubble
+		found, err := Observe(t.Context(), engines, cluster, LastDeployment{})
 		require.NoError(t, err)
 		order, err := found.Order(cluster)
 		require.NoError(t, err)
 		second := order[1]
 		require.Equal(t, "rabbit2", second.Nodes[0].Name)
-		assert.NoError(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, second, second.Nodes[0]))
+		assert.NoError(t, found.AwaitTurn(t.Context(), engines, cluster, second, second.Nodes[0]))
 
 		docker.Run = enginetest.Prints(serving(t, "rabbit@rabbit3"))
-		err = found.AwaitTurn(t.Context(), docker.Group(), cluster, second, second.Nodes[0])
+		err = found.AwaitTurn(t.Context(), engines, cluster, second, second.Nodes[0])
 		assert.ErrorContains(t, err, "rabbit2 was not restarted: that is not safe until all other members serve")
 		third := order[2]
 		found.Observed.Nodes[2].State = plan.Down
-		assert.NoError(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, third, third.Nodes[0]),
+		assert.NoError(t, found.AwaitTurn(t.Context(), engines, cluster, third, third.Nodes[0]),
 			"it is changed to bring it back")
 	})
 }
@@ -91,15 +93,17 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 		cluster := three(t)
 		states := map[plan.NodeName]plan.NodeState{"rabbit@rabbit1": plan.Maintenance}
 		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Run: enginetest.Prints(seen(t, states))}
-		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
+		engines := docker.Group()
+		defer engines[0].Close() // a connection for a request that was given up would outlive the bubble
+		found, err := Observe(t.Context(), engines, cluster, LastDeployment{})
 		require.NoError(t, err)
 		order, err := found.Order(cluster)
 		require.NoError(t, err)
 		require.Equal(t, "rabbit1", order[0].Nodes[0].Name)
-		assert.NoError(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, order[0], order[0].Nodes[0]))
+		assert.NoError(t, found.AwaitTurn(t.Context(), engines, cluster, order[0], order[0].Nodes[0]))
 		states["rabbit@rabbit3"] = plan.Down
 		docker.Run = enginetest.Prints(seen(t, states))
-		assert.ErrorContains(t, found.AwaitTurn(t.Context(), docker.Group(), cluster, order[0], order[0].Nodes[0]),
+		assert.ErrorContains(t, found.AwaitTurn(t.Context(), engines, cluster, order[0], order[0].Nodes[0]),
 			"rabbit1 was not restarted")
 	})
 }

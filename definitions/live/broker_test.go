@@ -29,6 +29,8 @@ type broker struct {
 	answers map[string]string
 	// refuses lets it answer 401 to GET.
 	refuses bool
+	// withoutStatistics is for how many requests by GET it has no statistics of itself.
+	withoutStatistics int32
 	// before is called before a change is answered, if it is set. It returns the status.
 	before func(r *http.Request, change string) int
 	// reason is what refusals say.
@@ -44,8 +46,12 @@ type broker struct {
 func (b *broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := strings.TrimPrefix(r.URL.EscapedPath(), "/api/")
 	if r.Method == http.MethodGet {
-		b.asked.Add(1)
 		answer, there := b.answers[path]
+		if b.asked.Add(1) <= b.withoutStatistics && strings.HasPrefix(path, "nodes/") {
+			if answer = "[]"; strings.Contains(r.URL.Query().Get("columns"), "name") {
+				answer = `{"name": "rabbit@rabbit1"}`
+			}
+		}
 		if b.refuses {
 			w.WriteHeader(http.StatusUnauthorized)
 		} else if !there {

@@ -15,6 +15,7 @@ import (
 	"warren/agent/observe"
 	"warren/definitions"
 	"warren/internal/rabbitmq"
+	"warren/internal/wait"
 	"warren/topology"
 )
 
@@ -92,10 +93,6 @@ func (s *State) onAnyNode(ctx context.Context, nodes []topology.NodeOutput, try 
 
 func (s *State) read(ctx context.Context) (err error) {
 	var export, vhosts, exchanges json.RawMessage
-	var nodes []struct {
-		Name    string   `json:"name"`
-		Plugins []string `json:"enabled_plugins"`
-	}
 	for _, list := range []struct {
 		path string
 		into any
@@ -103,23 +100,39 @@ func (s *State) read(ctx context.Context) (err error) {
 		{"definitions", &export},
 		{"vhosts", &vhosts},
 		{"exchanges?disable_stats=true", &exchanges},
-		{"nodes?columns=name,enabled_plugins", &nodes},
 	} {
 		err := s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, listTimeout, http.MethodGet, list.path, nil, list.into)
 		if err != nil {
 			return err
 		}
 	}
-	for _, n := range nodes {
-		if n.Name == s.node.NodeName {
-			s.Plugins = n.Plugins
-		}
+	if err := s.readPlugins(ctx); err != nil {
+		return err
 	}
 	if s.Owned, err = definitions.OwnedInExport(export); err != nil {
 		return err
 	}
 	s.Actual, err = definitions.FromExport(export, vhosts, exchanges)
 	return err
+}
+
+// readPlugins waits until the node tells its plugins. They are among its statistics, which it collects for
+// the first time five seconds after it has started.
+func (s *State) readPlugins(ctx context.Context) error {
+	return wait.Within(ctx, listTimeout, 250*time.Millisecond, "its statistics", func(ctx context.Context) error {
+		var node struct {
+			Plugins []string `json:"enabled_plugins"`
+		}
+		// With the name, because RabbitMQ writes an object without fields as [].
+		path := pathOf("nodes", s.node.NodeName) + "?columns=name,enabled_plugins"
+		if err := s.get(ctx, path, &node); err != nil {
+			return wait.Abort(err)
+		}
+		if s.Plugins = node.Plugins; s.Plugins == nil {
+			return errors.New("they do not show its plugins")
+		}
+		return nil
+	})
 }
 
 func (s *State) get(ctx context.Context, path string, into any) error {

@@ -16,7 +16,8 @@ func TestAnAdministratorThatWasChangedByHandIsTold(t *testing.T) {
 	assert.ErrorContains(t, err, "rabbit1 refuses the name or the password of the administrator admin")
 
 	accepting := &broker{answers: map[string]string{
-		"definitions": "{}", "vhosts": "[]", "exchanges": "[]", "nodes": "[]",
+		"definitions": "{}", "vhosts": "[]", "exchanges": "[]",
+		"nodes/rabbit@rabbit2": `{"enabled_plugins": []}`,
 	}}
 	state, err := Read(t.Context(), refusing.state(t, nil, accepting).cluster)
 	require.NoError(t, err, "only one node refuses it")
@@ -24,6 +25,20 @@ func TestAnAdministratorThatWasChangedByHandIsTold(t *testing.T) {
 
 	_, err = Read(t.Context(), (&broker{}).state(t, nil).cluster)
 	assert.ErrorContains(t, err, "read what the cluster has", "other failures are not taken for that")
+}
+
+// `make up` declares the application seconds after the nodes have started.
+func TestPluginsThatANodeDoesNotTellYetAreWaitedFor(t *testing.T) {
+	b := &broker{
+		answers: map[string]string{
+			"definitions": "{}", "vhosts": "[]", "exchanges": "[]",
+			"nodes/rabbit@rabbit1": `{"enabled_plugins": ["rabbitmq_shovel"]}`,
+		},
+		withoutStatistics: 5,
+	}
+	state, err := Read(t.Context(), b.state(t, nil).cluster)
+	require.NoError(t, err)
+	assert.Equal(t, []string{"rabbitmq_shovel"}, state.Plugins)
 }
 
 func TestExportsTellWhatCannotBeDeclared(t *testing.T) {

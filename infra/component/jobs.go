@@ -32,10 +32,11 @@ func newJoinJob(
 	if n.TLSVolume != nil {
 		files = append(files, args.TLS.tlsFiles(cluster, args.node)...)
 	}
-	job := args.agentJob(cluster.JoinJobName(args.node),
-		topology.JoinJobHost(args.node), desired, files)
+	container := cluster.JoinJobName(args.node)
+	job := args.agentJob(container, topology.JoinJobHost(args.node), desired, files)
 	job.Volumes = tlsMount(n.TLSVolume)
-	job.Labels = args.containerLabels(topology.RoleJoinJob, args.Found.JoinJobGeneration(cluster, args.node),
+	job.Labels = args.containerLabels(topology.RoleJoinJob,
+		args.Found.AgentJobGeneration(args.node.Host, container, desired),
 		labels{topology.LabelNode: pulumi.String(args.node.Name), topology.LabelNodeContainer: n.Container.ID()})
 	return args.newContainer(ctx, name, job, nil, opts...)
 }
@@ -57,7 +58,7 @@ func (at *dockerHost) newReconcileJob(
 	job := at.agentJob(cluster.ReconcileJobName(), topology.ReconcileJobHost, desired,
 		at.TLS.reconcileFiles(cluster))
 	job.Labels = at.containerLabels(topology.RoleReconcileJob,
-		at.Found.ReconcileJobGeneration(cluster), nil)
+		at.Found.AgentJobGeneration(cluster.ReconcileJobHostName(), cluster.ReconcileJobName(), desired), nil)
 	// One that may be on another host must not work beside its successor, and has nothing to hand over.
 	return at.newContainer(ctx, name, job, nil, append(opts, pulumi.DeleteBeforeReplace(true))...)
 }

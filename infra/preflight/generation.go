@@ -13,20 +13,10 @@ import (
 	"warren/topology"
 )
 
-// ReconcileJobGeneration returns the generation of the reconcile job: see jobGeneration.
-func (s *LiveState) ReconcileJobGeneration(cluster *topology.Cluster) string {
-	return s.jobGeneration(Place{cluster.ReconcileJobHostName(), cluster.ReconcileJobName()},
-		s.hasWork(plan.Desired{
-			Scope: plan.ScopeReconcile, Nodes: Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
-		}))
-}
-
-// JoinJobGeneration returns the generation of a node's join job: see jobGeneration.
-func (s *LiveState) JoinJobGeneration(cluster *topology.Cluster, n topology.Node) string {
-	return s.jobGeneration(Place{n.Host, cluster.JoinJobName(n)},
-		s.hasWork(plan.Desired{
-			Scope: plan.ScopeJoin, Self: plan.NodeName(n.NodeName()), Nodes: Nodes(cluster.Nodes),
-		}))
+// AgentJobGeneration returns the generation of a join or reconcile job, by its host and the name of its
+// container: see jobGeneration.
+func (s *LiveState) AgentJobGeneration(host, container string, desired plan.Desired) string {
+	return s.jobGeneration(Place{host, container}, s.hasWork(desired))
 }
 
 // ConfigJobGeneration returns the generation of the job that configures a load balancer: see jobGeneration.

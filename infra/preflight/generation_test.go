@@ -84,7 +84,10 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	} {
 		f := healthy()
 		test.change(f)
-		assert.Equal(t, test.join, f.JoinJobGeneration(cluster, cluster.Nodes[0]), name)
-		assert.Equal(t, test.reconcile, f.ReconcileJobGeneration(cluster), name)
+		nodes := Nodes(cluster.Nodes)
+		assert.Equal(t, test.join, f.AgentJobGeneration("", join.Name,
+			plan.Desired{Scope: plan.ScopeJoin, Self: nodes[0].Name, Nodes: nodes}), name)
+		assert.Equal(t, test.reconcile, f.AgentJobGeneration("", reconcile.Name,
+			plan.Desired{Scope: plan.ScopeReconcile, Nodes: nodes}), name)
 	}
 }

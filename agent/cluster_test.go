@@ -71,7 +71,11 @@ func TestAgentRunsACluster(t *testing.T) {
 			start = time.Now()
 			r.Docker("stop", r.Container("rabbit1"), r.Container("rabbit2"), r.Container("rabbit3"))
 			t.Logf("all stopped: %.1f s", time.Since(start).Seconds())
-			assert.Contains(t, r.Docker("logs", r.Container("rabbit1")), "all nodes stop")
+			var logs string // only the node that is told last is sure to find the others stopping
+			for _, n := range r.Cluster.Nodes {
+				logs += r.Docker("logs", r.Container(n.Name))
+			}
+			assert.Contains(t, logs, "all nodes stop")
 
 			t.Log("a cluster of which all nodes are stopped starts together")
 			for _, n := range r.Cluster.Nodes {

@@ -202,14 +202,15 @@ func refusals(decision plan.Decision) string {
 	return text
 }
 
-// recordIdentity notes from time to time which cluster the node is in.
+// recordIdentity notes which cluster the node is in: as soon as it is up, and then from time to time.
 func (a *Agent) recordIdentity(ctx context.Context) {
 	ctx = context.WithoutCancel(ctx)
-	for wait.Sleep(ctx, identityInterval) == nil {
+	for pause := time.Second; wait.Sleep(ctx, pause) == nil; {
 		id, err := a.rabbit.Identity(ctx, string(a.desired.Self))
 		if err != nil {
 			continue
 		}
+		pause = identityInterval
 		a.up.Store(true)
 		if err := a.data.recordIdentity(id); err != nil {
 			a.log.Warn("can't note which cluster the node is in", "error", err)

@@ -250,7 +250,7 @@ func downgradeWithoutLabels(t *testing.T, s *three) {
 	require.ErrorContains(t, err, "4.0")
 	state, err := s.c.State(t.Context(), s.c.Nodes()[1].Container)
 	require.NoError(t, err)
-	assert.Equal(t, cluster.StateMissing, state)
+	assert.EqualValues(t, cluster.StateMissing, state)
 	s.Configure(map[string]any{"warren:image": nil})
 	s.MustUp()
 	healthy(t, s.c)

@@ -157,7 +157,9 @@ func readable(t *testing.T, s *livestack.Stack) map[string]string {
 	for _, name := range containers {
 		texts["what the engine says of "+name] = run("inspect", name)
 		texts["the log of "+name] = run("logs", name)
-		texts["the processes of "+name] = run("top", name, "-eo", "pid,args")
+		if strings.TrimSpace(run("inspect", "--format", "{{.State.Running}}", name)) == "true" {
+			texts["the processes of "+name] = run("top", name, "-eo", "pid,args")
+		}
 	}
 	for _, name := range append(volumes, networks...) {
 		texts["what the engine says of "+name] = run("inspect", name)

@@ -38,12 +38,13 @@ func moments(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 0))
 }
 
-// killUps kills a deployment, and the one that is to complete it, and lets the next one do that.
+// killUps kills a deployment and those that are to complete it, until one gets through. Each goes on from
+// where the last was killed, so moments within a third of the usual time hit every part of the work.
 func killUps(t *testing.T, s *livestack.Stack, draw *rand.Rand, usual time.Duration) (killed int) {
 	t.Helper()
-	for range killsInRound {
-		if s.KilledUp(time.Duration(draw.Int64N(int64(usual)))) {
-			killed++
+	for ; killed < killsInRound; killed++ {
+		if !s.KilledUp(time.Duration(draw.Int64N(int64(usual / 3)))) {
+			return killed
 		}
 	}
 	s.UpAgain()

@@ -103,6 +103,9 @@ func judge(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 	assert.Greater(t, result.Verdict.Acknowledged, 500)
 	require.Len(t, result.Verdict.Faults, 1)
 	for _, path := range []string{history.AnyNode, history.LoadBalancer, history.VirtualAddress} {
+		if path == history.VirtualAddress && c.Outputs().VirtualAddress == "" {
+			continue
+		}
 		usual, during := pauses(h, path)
 		until := result.Verdict.Faults[0].Confirms[path]
 		t.Logf("longest time without a confirm, %q: %.2f s with the fault; %.2f s before, %.2f s in all", path,

@@ -136,14 +136,18 @@ func (t *table) queues(queues []plan.Queue, problems []doctor.Problem, all bool)
 	}
 	var types []plan.QueueType
 	type byType map[plan.QueueType]int
-	count, healthy, messages, consumers := byType{}, byType{}, byType{}, byType{}
+	count, healthy, messages, uncounted, consumers := byType{}, byType{}, byType{}, byType{}, byType{}
 	var listed []plan.Queue
 	for _, queue := range queues {
 		if !slices.Contains(types, queue.Type) {
 			types = append(types, queue.Type)
 		}
 		count[queue.Type]++
-		messages[queue.Type] += queue.Messages.Or(0)
+		if n, counted := queue.Messages.Get(); counted {
+			messages[queue.Type] += n
+		} else {
+			uncounted[queue.Type]++
+		}
 		consumers[queue.Type] += queue.Consumers.Or(-1)
 		if !failing[queue.QueueID] {
 			healthy[queue.Type]++
@@ -156,7 +160,13 @@ func (t *table) queues(queues []plan.Queue, problems []doctor.Problem, all bool)
 	t.row()
 	t.row("QUEUES", "COUNT", "HEALTHY", "MESSAGES", "CONSUMERS")
 	for _, kind := range types {
-		t.row(kind, count[kind], healthy[kind], messages[kind], known(consumers[kind]))
+		total := fmt.Sprint(messages[kind])
+		if uncounted[kind] == count[kind] {
+			total = "-"
+		} else if uncounted[kind] > 0 {
+			total += " or more"
+		}
+		t.row(kind, count[kind], healthy[kind], total, known(consumers[kind]))
 	}
 	t.list(listed, all)
 }

@@ -70,6 +70,17 @@ func TestStatusOfANodeThatHasMeasuredNothingYet(t *testing.T) {
 	assert.Regexp(t, `rabbit1 +disc +serving +4\.3\.6 +- +- +- +4 `, out.String())
 }
 
+// In an outage, a total of 0 would read as if the messages were gone.
+func TestMessagesThatAreNotKnownDoNotCountAsNone(t *testing.T) {
+	status := ailing()
+	status.Queues = append(status.Queues, runningQueue("silent", plan.Quorum, "rabbit@rabbit2"),
+		runningQueue("log", plan.Stream, "rabbit@rabbit2"))
+	var out bytes.Buffer
+	require.NoError(t, PrintStatus(&out, status, false))
+	assert.Regexp(t, `(?m)^quorum +2 +\d +12 or more +3$`, out.String())
+	assert.Regexp(t, `(?m)^stream +1 +\d +- +0$`, out.String())
+}
+
 func TestStatusIsOneTable(t *testing.T) {
 	var out bytes.Buffer
 	require.NoError(t, PrintStatus(&out, ailing(), false))
@@ -112,14 +123,14 @@ func TestDiagnosesAreShownWithTheirConsequences(t *testing.T) {
 	//nolint:lll // the output is compared as it is
 	assert.Equal(t, `FAILURE node-down
   Found  rabbit2: container warren-test-rabbit2 is exited
-  Means  The node does not run. The others serve as long as they are a majority. Until it is back, the cluster survives fewer failures.
+  Means  The node does not run, and no majority of the nodes answers. Without one, quorum queues confirm and deliver nothing. Their messages stay on the volumes.
   Fix    docker logs --tail 50 warren-test-rabbit2
          docker start warren-test-rabbit2
 
 FAILURE helper-missing
   Found  warren-test-grafana: Grafana does not exist
   Means  `+monitoring.RunbookMonitoringDown+`
-  Fix    pulumi up --stack test
+  Fix    warren up --stack test
 
 These should disappear once the problems above are fixed:
   queue-without-leader   ha_queue: has no leader with a majority (replicas on rabbit1, rabbit2; online: rabbit1)
@@ -163,7 +174,7 @@ func TestStatusOfManyQueuesIsReadable(t *testing.T) {
 	text := out.String()
 	assert.Less(t, strings.Count(text, "\n"), 60)
 	assert.Regexp(t, `(?m)^quorum +1000 +900 +1000 +0$`, text)
-	assert.Regexp(t, `(?m)^classic +10000 +10000 +0 +0$`, text)
+	assert.Regexp(t, `(?m)^classic +10000 +10000 +- +0$`, text)
 	assert.Contains(t, text, "and 80 more; --queues lists all")
 	assert.Contains(t, text, "FAILURE  and 95 more of this kind (too-few-replicas)")
 	assert.Contains(t, text, "WARNING  and 9995 more of this kind (not-replicated)")

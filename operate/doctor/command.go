@@ -67,7 +67,7 @@ func start(container, state, host string) []string {
 }
 
 // upCommand deploys the stack.
-func (e *Examination) upCommand() string { return shell("pulumi", "up", "--stack", e.Stack) }
+func (e *Examination) upCommand() string { return shell("warren", "up", "--stack", e.Stack) }
 
 // doctorCommand asks the doctor again.
 func (e *Examination) doctorCommand() string { return shell("warren", "doctor", "--stack", e.Stack) }

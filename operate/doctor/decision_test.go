@@ -145,7 +145,7 @@ func TestMemberThatMayLeave(t *testing.T) {
 	stray(&e, true)
 	d := find(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
 	assert.Contains(t, d.Means, "Next: drain rabbit@rabbit9")
-	assert.Equal(t, []string{"pulumi up --stack test"}, d.Fix)
+	assert.Equal(t, []string{"warren up --stack test"}, d.Fix)
 
 	byHand(&e)
 	d = find(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")

@@ -3,7 +3,7 @@
 //
 // Its commands are safe to paste: names are quoted for the shell, and a warning comes before any command that
 // may lose something. If a node would leave its cluster or give up its data, the doctor shows what the
-// planner decides, as `pulumi up` does.
+// planner decides, as `warren up` does.
 package doctor
 
 import (
@@ -83,8 +83,8 @@ func leftByFault(e Examination) Diagnosis {
 	return Diagnosis{
 		Name: LeftByFault, Severity: Failure,
 		Found: strings.Join(e.Leftovers, "; "),
-		Means: "`warren verify` broke something on purpose and was killed before it could repair it. If a run is " +
-			"in progress, ignore this.",
+		Means: "`warren verify` leaves this behind if it is killed before it has repaired a fault. Ignore it if a " +
+			"run is in progress, or if somebody did it on purpose.",
 		Fix: []string{shell("warren", "doctor", "--heal", "--stack", e.Stack)},
 	}
 }

@@ -85,7 +85,7 @@ type diagnosisTest struct {
 // diagnosisTests provoke every diagnosis.
 func diagnosisTests() []diagnosisTest {
 	return []diagnosisTest{
-		{"node-missing", "rabbit2", "pulumi up --stack test", func(e *exam) {
+		{"node-missing", "rabbit2", "warren up --stack test", func(e *exam) {
 			gone(e, cluster.StateMissing, false)
 		}},
 		{"node-down", "rabbit2", "docker start warren-test-rabbit2", func(e *exam) {
@@ -144,17 +144,17 @@ func diagnosisTests() []diagnosisTest {
 			func(e *exam) { e.Status.Nodes[1].CookieDigest = "another" }},
 		{"cookie-unreadable", "rabbit2", "docker restart warren-test-rabbit2",
 			func(e *exam) { e.Status.Nodes[1].CookieDigest = "" }},
-		{"inconsistent-membership", "rabbit2: does not count rabbit1, rabbit3", "pulumi up --stack test",
+		{"inconsistent-membership", "rabbit2: does not count rabbit1, rabbit3", "warren up --stack test",
 			func(e *exam) {
 				away(e, nil)
 			}},
-		{"inconsistent-membership", "rabbit1: does not count rabbit2", "pulumi up --stack test", forget},
+		{"inconsistent-membership", "rabbit1: does not count rabbit2", "warren up --stack test", forget},
 		{"inconsistent-membership", "rabbit1: does not count rabbit2", "docker restart warren-test-rabbit2",
 			func(e *exam) {
 				gone(e, "running", true)
 				forget(e)
 			}},
-		{"not-in-stack", "rabbit@rabbit9: is a member of the cluster according to", "pulumi up --stack test",
+		{"not-in-stack", "rabbit@rabbit9: is a member of the cluster according to", "warren up --stack test",
 			func(e *exam) {
 				stray(e, true)
 			}},
@@ -172,10 +172,10 @@ func diagnosisTests() []diagnosisTest {
 			gone(e, "running", true)
 			e.Status.Nodes[1].AMQP = true
 		}},
-		{"version-mismatch", "rabbit2", "pulumi up --stack test", func(e *exam) {
+		{"version-mismatch", "rabbit2", "warren up --stack test", func(e *exam) {
 			e.Status.Nodes[1].Version = "4.2.1"
 		}},
-		{"series-differs", "rabbit2: runs RabbitMQ 4.3.6", "pulumi up --stack test", func(e *exam) {
+		{"series-differs", "rabbit2: runs RabbitMQ 4.3.6", "warren up --stack test", func(e *exam) {
 			e.Status.Series = "4.4"
 		}},
 		{"feature-flag-mismatch", "rabbit2", "rabbitmqctl enable_feature_flag all", func(e *exam) {
@@ -215,10 +215,10 @@ func diagnosisTests() []diagnosisTest {
 			q := &e.Status.Queues[1]
 			q.Type, q.Name, q.Members, q.Online = "stream", "events", q.Members[:2], q.Online[:2]
 		}},
-		{"helper-missing", "warren-test-keepalived", "pulumi up --stack test", func(e *exam) {
+		{"helper-missing", "warren-test-keepalived", "warren up --stack test", func(e *exam) {
 			e.Status.Sidecars[0].State = "missing"
 		}},
-		{"helper-down", "warren-test-keepalived", "pulumi up --stack test", func(e *exam) {
+		{"helper-down", "warren-test-keepalived", "warren up --stack test", func(e *exam) {
 			e.Status.Sidecars[0].State = "exited"
 		}},
 		{"helper-down", "warren-test-keepalived", "docker unpause warren-test-keepalived", func(e *exam) {
@@ -226,10 +226,10 @@ func diagnosisTests() []diagnosisTest {
 		}},
 		{"helper-unhealthy", "warren-test-keepalived", "logs --tail 50 warren-test-keepalived",
 			func(e *exam) { e.Status.Sidecars[0].Health = "unhealthy" }},
-		{"certificate-ends", "certificate expires on", "pulumi up --stack test", func(e *exam) {
+		{"certificate-ends", "certificate expires on", "warren up --stack test", func(e *exam) {
 			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Ends: e.Status.Time.Add(3600e9)}}
 		}},
-		{"certificate-refused", "clients refuse", "pulumi up --stack test", func(e *exam) {
+		{"certificate-refused", "clients refuse", "warren up --stack test", func(e *exam) {
 			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Refused: "it has expired"}}
 		}},
 		{"queue-without-leader", "ha_queue", "rabbitmq-queues quorum_status --vhost / -- ha_queue",
@@ -252,7 +252,16 @@ func diagnosisTests() []diagnosisTest {
 			e.Status.Queues = append(e.Status.Queues, e.Status.Queues[0], e.Status.Queues[0])
 		}},
 		{"load-balancer-down", "exited", "docker start warren-test-haproxy", func(e *exam) {
-			e.Status.LoadBalancers[0].Error = "container exited"
+			e.Status.LoadBalancers[0].State, e.Status.LoadBalancers[0].Error = "exited", "container exited"
+		}},
+		{"load-balancer-down", "paused", "docker unpause warren-test-haproxy", func(e *exam) {
+			e.Status.LoadBalancers[0].State, e.Status.LoadBalancers[0].Error = "paused", "container paused"
+		}},
+		{"load-balancer-down", "missing", "warren up --stack test", func(e *exam) {
+			e.Status.LoadBalancers[0].State, e.Status.LoadBalancers[0].Error = "missing", "container missing"
+		}},
+		{"load-balancer-down", "401", "warren up --stack test", func(e *exam) {
+			e.Status.LoadBalancers[0].State, e.Status.LoadBalancers[0].Error = "running", "401 Unauthorized"
 		}},
 		{"server-down", "rabbit2: serves", "docker restart warren-test-haproxy", func(e *exam) {
 			e.Status.LoadBalancers[0].Servers[1].Status = "DOWN"
@@ -261,7 +270,7 @@ func diagnosisTests() []diagnosisTest {
 			func(e *exam) {
 				e.Status.Nodes[1].AMQP = false
 			}},
-		{"server-missing", "rabbit3", "pulumi up --stack test", func(e *exam) {
+		{"server-missing", "rabbit3", "warren up --stack test", func(e *exam) {
 			e.Status.LoadBalancers[0].Servers = e.Status.LoadBalancers[0].Servers[:2]
 		}},
 		{"connections-not-spread", "rabbit2", "docker restart warren-test-haproxy", func(e *exam) {
@@ -325,6 +334,14 @@ func TestHostsThatAreOff(t *testing.T) {
 	}
 }
 
+func TestNodesThatAreDownSayWhetherTheOthersServe(t *testing.T) {
+	e := healthy()
+	for i, means := range []string{"The others serve", "no majority", "no majority"} {
+		unanswered(&e.Status.Nodes[i], "exited", false, false)
+		assert.Contains(t, find(t, e.diagnose(), "node-down", "rabbit1").Means, means)
+	}
+}
+
 // TestEachLoadBalancerHasItsOwnProblems: the commands are about the one that has the problem.
 func TestEachLoadBalancerHasItsOwnProblems(t *testing.T) {
 	e := healthy()
@@ -334,7 +351,7 @@ func TestEachLoadBalancerHasItsOwnProblems(t *testing.T) {
 	e.Status.LoadBalancers = append(e.Status.LoadBalancers, second)
 	assert.Contains(t, find(t, e.diagnose(), "server-down", "rabbit2").Fix,
 		"docker restart warren-test-haproxy-h2")
-	e.Status.LoadBalancers[1].Error = "container exited"
+	e.Status.LoadBalancers[1].State, e.Status.LoadBalancers[1].Error = "exited", "container exited"
 	assert.Contains(t, find(t, e.diagnose(), "load-balancer-down", "haproxy-h2").Fix,
 		"docker start warren-test-haproxy-h2")
 }

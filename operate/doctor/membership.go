@@ -131,7 +131,7 @@ func (e *Examination) settle(node NodeStatus) (means string, fix []string) {
 		return "While it does not run, nobody can tell what it has. So no command is shown that would delete it.",
 			[]string{dockerLogs(node.Container), dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status")}
 	case e.deployed():
-		means = "`pulumi up` settles it, and refuses if something would be lost."
+		means = "`warren up` settles it, and refuses if something would be lost."
 		if next := steps(decision); next != "" {
 			means += " Next: " + next + "."
 		}
@@ -206,7 +206,7 @@ func (e *Examination) notInStack(member string) (string, []string) {
 			[]string{"# do what is said above, or give the stack its node back in warren:nodes; then:", e.upCommand()}
 	}
 	if e.deployed() {
-		means := origin + "At present nothing is on it alone. `pulumi up` removes it step by step, and checks " +
+		means := origin + "At present nothing is on it alone. `warren up` removes it step by step, and checks " +
 			"again before each step."
 		if next := steps(formation); next != "" {
 			means += " Next: " + next + "."
@@ -227,7 +227,7 @@ func (e *Examination) notInStack(member string) (string, []string) {
 		"step:", e.doctorCommand())
 }
 
-// deployed reports whether the cluster is one that Pulumi deployed, so that `pulumi up` brings it into order.
+// deployed reports whether the cluster is one that Pulumi deployed, so that `warren up` brings it into order.
 func (e *Examination) deployed() bool { return e.Status.Deployed }
 
 // decide asks the planner.

@@ -40,7 +40,17 @@ var balancerRules = []rule[LoadBalancerStatus]{
 	},
 }
 
-func explainBalancerDown(_ *Examination, b LoadBalancerStatus) (string, []string) {
+func explainBalancerDown(e *Examination, b LoadBalancerStatus) (string, []string) {
+	switch b.State {
+	case stateRunning:
+		return "The load balancer runs, and its statistics can't be read. It may still serve clients, for " +
+				"example with its earlier configuration after a deployment that failed.",
+			[]string{dockerLogs(b.Container), e.upCommand()}
+	case cluster.StateMissing:
+		return monitoring.RunbookLoadBalancerDown, []string{e.upCommand()}
+	case "paused":
+		return monitoring.RunbookLoadBalancerDown, []string{shell("docker", "unpause", b.Container)}
+	}
 	return monitoring.RunbookLoadBalancerDown, start(b.Container, b.State, b.Host)
 }
 

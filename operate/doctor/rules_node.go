@@ -31,7 +31,7 @@ var nodeRules = []rule[NodeStatus]{
 					[]string{"# run this on the machine of the stack. Only if this is the one:",
 						shell("make", "up", "STACK="+e.Stack)}
 			}
-			return "The node's container is missing: somebody removed it, or a deployment did not finish. `pulumi " +
+			return "The node's container is missing: somebody removed it, or a deployment did not finish. `warren " +
 					"up` makes a new one. If the volume is still there, the node keeps its data.",
 				[]string{e.upCommand()}
 		},
@@ -53,8 +53,13 @@ var nodeRules = []rule[NodeStatus]{
 		check: func(_ *Status, n NodeStatus) string {
 			return when(n.State != stateRunning, "container %s is %s", n.Container, n.State)
 		},
-		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return monitoring.RunbookNodeDown, start(n.Container, n.State, n.Host)
+		explain: func(e *Examination, n NodeStatus) (string, []string) {
+			means := monitoring.RunbookNodeDown
+			if 2*len(e.Status.answering()) <= len(e.Status.Nodes) {
+				means = "The node does not run, and no majority of the nodes answers. Without one, quorum queues " +
+					"confirm and deliver nothing. Their messages stay on the volumes."
+			}
+			return means, start(n.Container, n.State, n.Host)
 		},
 	},
 	{
@@ -313,7 +318,7 @@ var uniformityRules = []rule[NodeStatus]{
 		},
 		explain: func(e *Examination, _ NodeStatus) (string, []string) {
 			return "The node runs another RabbitMQ series than the stack's outputs say. An upgrade was refused or " +
-					"interrupted, or an image's tag now names another version. `pulumi up` completes the upgrade, or says " +
+					"interrupted, or an image's tag now names another version. `warren up` completes the upgrade, or says " +
 					"why it can't.",
 				[]string{e.upCommand()}
 		},
@@ -339,7 +344,7 @@ var uniformityRules = []rule[NodeStatus]{
 
 func explainVersionMismatch(e *Examination, _ NodeStatus) (string, []string) {
 	return "Nodes run different versions of RabbitMQ, which is meant for the time of an upgrade only. An " +
-			"upgrade was interrupted, or an image's tag now names another version. `pulumi up` completes the upgrade.",
+			"upgrade was interrupted, or an image's tag now names another version. `warren up` completes the upgrade.",
 		[]string{e.upCommand()}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -127,6 +128,9 @@ func (o *options) stackCommand(
 		if err != nil {
 			return err
 		}
+		defer context.AfterFunc(cmd.Context(), func() {
+			cmd.PrintErrln("\nInterrupted. Ctrl-C and SIGTERM stop Pulumi; a SIGINT to warren alone does not.")
+		})()
 		return work(cmd, s)
 	}
 	return cmd

@@ -90,16 +90,16 @@ func TestAKilledDownGoesOn(t *testing.T) {
 // tells nothing.
 func TestAnEngineWhoseAddressCanNotBeReadIsNotLookedFor(t *testing.T) {
 	for file, refused := range map[string]bool{
-		"config: {docker:host: {secure: v1:abc}}": false,
-		"environment: [prod]":                     false,
-		"config: {warren:nodes: 3}":               true,
+		"config: {warren:protect: false, docker:host: {secure: v1:abc}}": false,
+		"{config: {warren:protect: false}, environment: [prod]}":         false,
+		"config: {warren:protect: false}":                                true,
 	} {
 		t.Run(file, func(t *testing.T) {
 			t.Setenv(topology.LostVariable, "")
 			t.Setenv("DOCKER_HOST", engineWith(t, ""))
 			p := newProject(t, stateOfOne)
 			p.write("Pulumi.dev.yaml", file)
-			s, _ := p.openWith("dev", Options{Config: []string{"warren:protect=false"}})
+			s, _ := p.open("dev")
 			assert.Equal(t, refused, s.Down(t.Context()) != nil)
 		})
 	}

@@ -11,6 +11,14 @@ const protectedState = `{"version": 3, "deployment": {"resources": [
 	{"type": "docker:index/volume:Volume", "urn": "data"},
 	{"type": "pulumi:index:Stash", "urn": "guard", "protect": true}]}}`
 
+func TestAFlagDoesNotLiftTheProtection(t *testing.T) {
+	p := newProject(t, protectedState)
+	for _, setting := range []string{"warren:protect=false", "protect=false"} {
+		_, err := readSettings(p.file("."), "dev", []string{setting})
+		assert.ErrorContains(t, err, "write this setting into Pulumi.dev.yaml")
+	}
+}
+
 func TestOnlyAFileThatSaysSoLetsAStackBeDestroyed(t *testing.T) {
 	for file, refused := range map[string]bool{
 		"config: {}": true, "config: {warren:protect: true}": true, "config: {warren:protect: flase}": true,

@@ -63,8 +63,12 @@ func (s *Stack) operate(ctx context.Context, verb string, flags ...string) error
 	command.Stdin, command.Stdout, command.Stderr = os.Stdin, s.opts.Stdout, s.opts.Stderr
 	err := run(command)
 	if ctx.Err() != nil { // Pulumi ends an interrupted destroy as if all of it was done
-		return fmt.Errorf("%w: `pulumi %s` of stack %s may be incomplete: run the same command again",
-			context.Cause(ctx), verb, s.name)
+		remedy := "run the same command again"
+		if verb == "destroy" {
+			remedy += ", or `warren up` to keep what is left"
+		}
+		return fmt.Errorf("%w: `pulumi %s` of stack %s may be incomplete: %s", context.Cause(ctx), verb, s.name,
+			remedy)
 	}
 	if err != nil {
 		return fmt.Errorf("pulumi %s: %w", verb, err)

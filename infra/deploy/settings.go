@@ -61,6 +61,9 @@ func readSettings(root, stack string, overrides []string) (settings, error) {
 		if !strings.Contains(key, ":") {
 			key = s.project + ":" + key
 		}
+		if strings.HasSuffix(key, ":protect") { // Pulumi's state would keep it beyond this run
+			return settings{}, fmt.Errorf("--config %s: write this setting into %s", setting, project.StackFile(stack))
+		}
 		s.values[key] = value
 	}
 	for key, alias := range stackconfig.Aliases(s.project, s.values) {

@@ -119,7 +119,8 @@ func (s *State) read(ctx context.Context) (err error) {
 // readPlugins waits until the node tells its plugins. They are among its statistics, which it collects for
 // the first time five seconds after it has started.
 func (s *State) readPlugins(ctx context.Context) error {
-	return wait.Within(ctx, listTimeout, 250*time.Millisecond, "its statistics", func(ctx context.Context) error {
+	const interval = 250 * time.Millisecond
+	return wait.Within(ctx, listTimeout, interval, "its statistics", func(ctx context.Context) error {
 		var node struct {
 			Plugins []string `json:"enabled_plugins"`
 		}

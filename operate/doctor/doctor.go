@@ -83,8 +83,8 @@ func leftByFault(e Examination) Diagnosis {
 	return Diagnosis{
 		Name: LeftByFault, Severity: Failure,
 		Found: strings.Join(e.Leftovers, "; "),
-		Means: "`warren verify` leaves this behind if it is killed before it has repaired a fault. Ignore it if a " +
-			"run is in progress, or if somebody did it on purpose.",
+		Means: "`warren verify` leaves this behind if it is killed before it has repaired a fault. Ignore it if " +
+			"a run is in progress, or if somebody did it on purpose.",
 		Fix: []string{shell("warren", "doctor", "--heal", "--stack", e.Stack)},
 	}
 }

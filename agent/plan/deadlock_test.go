@@ -74,6 +74,19 @@ func TestAnInterruptedFirstDeploymentGoesOn(t *testing.T) {
 		desired: of(wanted(plan.ScopeJoin, 1, 2), 2), waiting: []string{"rabbit@rabbit2 serves clients"},
 		noticed: []plan.RefusalKind{plan.FoundingOverData},
 	}})
+	// An interrupted destroy has deleted the other member.
+	runs := emptied(serving(2), 1)
+	nodeOf(runs, 2).Member = plan.Maybe[bool]{}
+	check(t, []scenario{{
+		name: "so is one that runs without them", view: runs,
+		desired: of(wanted(plan.ScopeJoin, 1, 2), 2),
+		waiting: []string{"rabbit@rabbit2 is a member of the cluster"},
+		noticed: []plan.RefusalKind{plan.FoundingOverData},
+	}, {
+		name: "also to a node that waits for it", view: runs,
+		desired: of(wanted(plan.ScopeJoin, 1, 2), 1), waiting: []string{"rabbit@rabbit1 serves clients"},
+		noticed: []plan.RefusalKind{plan.FoundingOverData},
+	}})
 }
 
 // A node that is starting only waits for a majority; that it is to leave afterwards does not matter.

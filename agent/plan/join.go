@@ -26,6 +26,7 @@ func (p *planner) join() {
 	case self.Unreachable:
 		p.wait(about(Reachable, self.Name))
 	case !self.Member.Is(true):
+		p.noticeMajorityLost()
 		p.wait(about(IsMember, self.Name))
 	default:
 		p.restoreReplicas(self.Name)
@@ -33,10 +34,10 @@ func (p *planner) join() {
 	}
 }
 
-// noticeMajorityLost gives notice of nodes with data that do not serve while at least as many have none: they
-// may wait for members whose data are gone.
+// noticeMajorityLost gives notice of nodes with data whose cluster does not serve while at least as many have
+// none: they may wait for members whose data are gone.
 func (p *planner) noticeMajorityLost() {
-	if p.ClusterID != "" {
+	if p.ClusterServes("") {
 		return
 	}
 	var data []NodeName

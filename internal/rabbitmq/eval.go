@@ -31,17 +31,21 @@ func (c *Client) evalJSON(ctx context.Context, node, expression string, into any
 	return nil
 }
 
-// allGroups asks the replicas of all quorum queues on all running nodes twice. The second answers have the
-// same fields as the status of a single queue. Nodes that do not answer in time are missing. Further entries
-// say how many messages the queues of all types have reported last.
+// allGroups asks the replicas of all quorum queues on all running nodes twice. Nodes that do not answer in
+// time are missing. It also says how many messages the queues of all types have reported last.
+//
+// An answer has a column for each of Ra's metrics, in the order of the queues, and the node writes the JSON.
+// Both keep the work out of Erlang's interpreter and the tool's formatter, which need seconds for thousands
+// of queues.
 //
 // Since RabbitMQ 3.13, Ra's metrics are up to date. Before, only the process of a replica itself knows its
 // state; what it publishes is up to five seconds old.
 //
 //nolint:lll // a script
 const allGroups = `_ = code:ensure_loaded(ra),
-Queues = [{amqqueue:get_name(Q), element(1, amqqueue:get_pid(Q))} || Q <- rabbit_amqqueue:list(),
-    amqqueue:get_type(Q) =:= rabbit_quorum_queue],
+{Queues, Servers} = lists:unzip([{amqqueue:get_name(Q), element(1, amqqueue:get_pid(Q))} ||
+    Q <- rabbit_amqqueue:list(), amqqueue:get_type(Q) =:= rabbit_quorum_queue]),
+ForAll = fun(Value) -> lists:duplicate(length(Queues), Value) end,
 Process = fun(Server) ->
     try
         {status, _, _, [_, _, _, _, Status]} = sys:get_status(Server),
@@ -54,56 +58,65 @@ Process = fun(Server) ->
     end
 end,
 Ask = case erlang:function_exported(ra, key_metrics, 1) of
-    true -> fun(Node, Servers) -> rpc:call(Node, lists, map, [fun ra:key_metrics/1, Servers], 10000) end;
-    false -> fun(_, Servers) -> lists:map(Process, Servers) end
+    true -> fun(Node, Members) -> rpc:call(Node, lists, map, [fun ra:key_metrics/1, Members], 10000) end;
+    false -> fun(_, Members) -> lists:map(Process, Members) end
 end,
-Look = fun() ->
-    [{Queue, Node, Metrics} || Node <- rabbit_nodes:all_running(),
-        All <- [Ask(Node, [{Server, Node} || {_, Server} <- Queues])], is_list(All),
-        {{Queue, _}, Metrics} <- lists:zip(Queues, All)]
+Look = fun(Keys) ->
+    [maps:from_list([{node, Node} | [{Key, lists:zipwith3(fun maps:get/3, ForAll(Key), All, ForAll(''))} || Key <- Keys]]) ||
+        Node <- rabbit_nodes:all_running(), All <- [Ask(Node, lists:zip(Servers, ForAll(Node)))], is_list(All)]
 end,
-First = Look(),
-Highest = fun(Key) -> lists:foldl(fun({Queue, _, Metrics}, Known) ->
-    case maps:get(Key, Metrics, '') of
-        N when is_integer(N) -> Known#{Queue => max(N, maps:get(Queue, Known, -1))};
-        _ -> Known
-    end
-end, #{}, First) end,
-Committed = Highest(commit_index), Terms = Highest(term),
-[#{vhost => VHost, name => Name, committed => maps:get(Queue, Committed, ''), 'Node Name' => Node,
-   'Raft State' => maps:get(state, M), 'Membership' => maps:get(membership, M, ''),
-   'Last Written' => maps:get(last_written_index, M, ''), 'Snapshot Index' => maps:get(snapshot_index, M, ''),
-   'Commit Index' => maps:get(commit_index, M, ''), 'Term' => maps:get(term, M, ''),
-   before => maps:get(Queue, Terms, '')} ||
-    {{resource, VHost, queue, Name} = Queue, Node, M} <- Look()] ++
-[#{vhost => VHost, name => Name, messages => Messages} || Node <- rabbit_nodes:all_running(),
+First = Look([commit_index, term]),
+Second = Look([commit_index, term, state, membership, last_written_index, snapshot_index]),
+Counts = [#{vhost => VHost, name => Name, messages => Messages} || Node <- rabbit_nodes:all_running(),
     All <- [rpc:call(Node, ets, tab2list, [queue_coarse_metrics], 10000)], is_list(All),
-    {{resource, VHost, queue, Name}, _, _, Messages, _} <- All].`
+    {{resource, VHost, queue, Name}, _, _, Messages, _} <- All],
+#{json => iolist_to_binary(rabbit_json:encode(#{first => First, second => Second, counts => Counts,
+    queues => [#{vhost => VHost, name => Name} || {resource, VHost, queue, Name} <- Queues]}))}.`
 
 // QuorumGroups returns the members of all quorum queues, and the messages of queues of all types, in any
 // series. Nodes without a replica of a queue are among its members, as ones on which it does not run.
 //
-// It takes a command-line tool, which calls each node once. A list with totals by the management API calls
-// the nodes several times for each quorum queue.
+// It takes a command-line tool, which calls each node three times. A list with totals by the management API
+// calls the nodes several times for each quorum queue.
 func (c *Client) QuorumGroups(
 	ctx context.Context, node string,
 ) (groups map[QueueName]Group, messages map[QueueName]int, err error) {
-	var entries []struct {
-		QueueName
-		Replica
-		Committed, Before Index
-		Messages          *int
-	}
-	if err := c.evalJSON(ctx, node, allGroups, &entries); err != nil {
+	var printed struct{ JSON string }
+	if err := c.evalJSON(ctx, node, allGroups, &printed); err != nil {
 		return nil, nil, err
 	}
-	groups, messages = map[QueueName]Group{}, map[QueueName]int{}
-	for _, e := range entries {
-		if e.Messages != nil { // a former leader may still have an entry
-			messages[e.QueueName] = max(messages[e.QueueName], *e.Messages)
-		} else {
-			groups[e.QueueName] = Group{append(groups[e.QueueName].Replicas, e.Replica), e.Committed, e.Before}
+	var all struct {
+		Queues        []QueueName
+		First, Second []struct {
+			Node              string
+			State, Membership []string
+			Term              []Index
+			Commit            []Index `json:"commit_index"`
+			Written           []Index `json:"last_written_index"`
+			Snapshot          []Index `json:"snapshot_index"`
 		}
+		Counts []struct {
+			QueueName
+			Messages int
+		}
+	}
+	if err := json.Unmarshal([]byte(printed.JSON), &all); err != nil {
+		return nil, nil, fmt.Errorf("read the quorum queues of %s: %w", node, err)
+	}
+	groups, messages = map[QueueName]Group{}, map[QueueName]int{}
+	for i, queue := range all.Queues {
+		var first, second []Replica
+		for _, a := range all.First {
+			first = append(first, Replica{CommitIndex: a.Commit[i], Term: a.Term[i]})
+		}
+		for _, a := range all.Second {
+			second = append(second, Replica{Node: a.Node, State: a.State[i], Membership: a.Membership[i],
+				LastWritten: a.Written[i], SnapshotIndex: a.Snapshot[i], CommitIndex: a.Commit[i], Term: a.Term[i]})
+		}
+		groups[queue] = GroupOf(first).Again(second)
+	}
+	for _, count := range all.Counts { // a former leader may still have an entry
+		messages[count.QueueName] = max(messages[count.QueueName], count.Messages)
 	}
 	return groups, messages, nil
 }

@@ -1,8 +1,7 @@
 package rabbitmq_test
 
 import (
-	"os"
-	"path/filepath"
+	"encoding/json"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -11,30 +10,34 @@ import (
 	"warren/internal/rabbitmq"
 )
 
-// The answers are of three nodes, one of which was killed five seconds before.
-func TestGroupsOfEverySeries(t *testing.T) {
-	answers, err := filepath.Glob("testdata/groups-*.json")
+func TestQuorumGroups(t *testing.T) {
+	output, err := json.Marshal(map[string]string{"json": `{
+		"queues":[{"vhost":"/","name":"a"},{"vhost":"/","name":"b"}],
+		"first":[{"node":"r1","commit_index":[6,2],"term":[1,3]},{"node":"r2","commit_index":[5,""],"term":[1,""]}],
+		"second":[{"node":"r1","commit_index":[8,2],"term":[1,4],"state":["leader","candidate"],
+			"membership":["voter","voter"],"last_written_index":[8,2],"snapshot_index":[-1,"undefined"]},
+			{"node":"r2","commit_index":[6,""],"term":[1,""],"state":["follower","noproc"],
+			"membership":["promotable",""],"last_written_index":[6,""],"snapshot_index":[4,""]}],
+		"counts":[{"vhost":"/","name":"a","messages":7},{"vhost":"/","name":"a","messages":0},
+			{"vhost":"/","name":"classic","messages":0}]}`})
 	require.NoError(t, err)
-	require.Len(t, answers, 3)
-	for _, file := range answers {
-		t.Run(filepath.Base(file), func(t *testing.T) {
-			text, err := os.ReadFile(file)
-			require.NoError(t, err)
-			groups, _, err := printing(t, string(text)).QuorumGroups(t.Context(), node)
-			require.NoError(t, err)
-			group := groups[rabbitmq.QueueName{VHost: "/", Name: "q3"}]
-			assert.EqualValues(t, 6, group.Committed)
-			assert.False(t, group.Lags())
-			leads := map[string]bool{}
-			for _, r := range group.Replicas {
-				leads[r.Node] = r.Leads()
-				assert.True(t, r.Votes(), r.Node)
-			}
-			assert.Equal(t, map[string]bool{"rabbit@r1": true, "rabbit@r2": false}, leads)
-		})
+	groups, messages, err := printing(t, string(output)).QuorumGroups(t.Context(), node)
+	require.NoError(t, err)
+	a, b := rabbitmq.QueueName{VHost: "/", Name: "a"}, rabbitmq.QueueName{VHost: "/", Name: "b"}
+	assert.Equal(t, map[rabbitmq.QueueName]int{a: 7, {VHost: "/", Name: "classic"}: 0}, messages)
+	assert.Equal(t, rabbitmq.Group{Committed: 6, Term: 1, Replicas: []rabbitmq.Replica{
+		{Node: "r1", State: "leader", Membership: "voter", LastWritten: 8, SnapshotIndex: -1, CommitIndex: 8,
+			Term: 1},
+		{Node: "r2", State: "follower", Membership: "promotable", LastWritten: 6, SnapshotIndex: 4, CommitIndex: 6,
+			Term: 1},
+	}}, groups[a])
+	assert.True(t, groups[b].Elects())
+	assert.EqualValues(t, -1, groups[b].Replicas[1].Stored())
+
+	for _, output := range []string{"Error: undefined function", `{"json":"[]"}`} {
+		_, _, err = printing(t, output).QuorumGroups(t.Context(), node)
+		assert.Error(t, err, output)
 	}
-	_, _, err = printing(t, "Error: undefined function").QuorumGroups(t.Context(), node)
-	assert.Error(t, err)
 }
 
 func TestStreams(t *testing.T) {
@@ -64,15 +67,4 @@ func TestValueOfEvalInEitherForm(t *testing.T) {
 func printing(t *testing.T, output string) *rabbitmq.Client {
 	t.Helper()
 	return rabbitmq.New(rabbitmq.Config{Tools: &tools{output: output}})
-}
-
-func TestMessagesBesideGroups(t *testing.T) {
-	const output = `[{"vhost":"/","name":"q","Node Name":"rabbit@rabbit1","Raft State":"leader"},
-		{"vhost":"/","name":"q","messages":7},{"vhost":"/","name":"classic","messages":0}]`
-	q := rabbitmq.QueueName{VHost: "/", Name: "q"}
-	groups, messages, err := printing(t, output).QuorumGroups(t.Context(), node)
-	require.NoError(t, err)
-	assert.Equal(t, map[rabbitmq.QueueName]int{q: 7, {VHost: "/", Name: "classic"}: 0}, messages)
-	assert.Len(t, groups, 1)
-	assert.Len(t, groups[q].Replicas, 1)
 }

@@ -32,7 +32,9 @@ var (
 const (
 	// maxKills is how often a node is killed at each size, unless fewer repetitions are asked for.
 	maxKills = 3
-	// fullMachine is the percentage of busy processors from which a size is too large for the machine.
+	// ordinaryQueues is the size up to which Warren claims a faster failover, however busy the machine is.
+	ordinaryQueues = 2000
+	// fullMachine is the percentage of busy processors from which a larger size is too large for the machine.
 	fullMachine = 90
 )
 
@@ -61,7 +63,7 @@ func manyQueues(o Options) Comparison {
 		switch {
 		case n == 1:
 			atMost(pauseKilled, 0.5)
-		case n <= 2000:
+		case n <= ordinaryQueues:
 			atMost(pauseKilled, 0.6)
 		default:
 			atMost(pauseKilled, 1.1)
@@ -168,7 +170,7 @@ func (r *failoverRun) faults(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if r.record(busyProcessors, busy); busy >= fullMachine {
+	if r.record(busyProcessors, busy); busy >= fullMachine && r.workload.Queue.Count > ordinaryQueues {
 		return errFull
 	}
 	for _, name := range r.bench.Faults {

@@ -82,16 +82,17 @@ func (b backlog) fill(ctx context.Context, c *cluster.Cluster, logf logFunc) err
 }
 
 func (b backlog) countLost(ctx context.Context, c *cluster.Cluster, logf logFunc) (int, error) {
-	return b.drain(ctx, c, slices.Repeat([]bool{true}, b.messages), logf)
-}
-
-// drain consumes until the messages have arrived whose numbers are set in awaited, or no more come. It
-// returns how many have not.
-func (b backlog) drain(ctx context.Context, c *cluster.Cluster, awaited []bool, logf logFunc) (int, error) {
 	leader, err := c.Leader(ctx, traffic.VHost, sizeQueue.Name)
 	if err != nil {
 		return 0, err
 	}
+	endpoint := c.Outputs().AMQPURLs[slices.Index(c.Nodes(), leader)]
+	return b.drain(ctx, endpoint, slices.Repeat([]bool{true}, b.messages), logf)
+}
+
+// drain consumes until the messages have arrived whose numbers are set in awaited, or no more come. It
+// returns how many have not.
+func (b backlog) drain(ctx context.Context, endpoint string, awaited []bool, logf logFunc) (int, error) {
 	missing := 0
 	for _, is := range awaited {
 		if is {
@@ -99,8 +100,7 @@ func (b backlog) drain(ctx context.Context, c *cluster.Cluster, awaited []bool, 
 		}
 	}
 	progress := rate.Sometimes{Interval: progressInterval}
-	endpoint := c.Outputs().AMQPURLs[slices.Index(c.Nodes(), leader)]
-	err = onChannel(ctx, endpoint, func(channel *amqp.Channel) error {
+	err := onChannel(ctx, endpoint, func(channel *amqp.Channel) error {
 		if err := channel.Qos(b.window(), 0, false); err != nil {
 			return err
 		}
@@ -226,7 +226,8 @@ func (cs *connections) countLost(ctx context.Context, c *cluster.Cluster, logf l
 	cs.mu.Lock()
 	awaited := slices.Clone(cs.confirmed)
 	cs.mu.Unlock()
-	return backlog{size: smallMessage}.drain(ctx, c, awaited, logf)
+	// The other nodes have taken over this one's clients, and may have room for no more.
+	return backlog{size: smallMessage}.drain(ctx, c.Outputs().AMQPURLs[replacedNode], awaited, logf)
 }
 
 // classicQueues are so many durable classic queues with one message each, on the nodes in turn.

@@ -7,7 +7,7 @@
 
 # A slip must not hit another stack: settings count only on the command line, and what is unknown is refused
 # before anything is done.
-VARIABLES := STACK LOST YES UPGRADE HOURS SEED FORCE
+VARIABLES := STACK LOST YES UPGRADE HOURS SEED FORCE MODULE
 GOALS := $(shell sed -n 's/^\.PHONY: //p' $(firstword $(MAKEFILE_LIST)))
 given = $(strip $(foreach name,$2,$(if $(filter $1,$(firstword $(origin $(name)))),$(name))))
 ifneq ($(filter-out $(GOALS),$(MAKECMDGOALS)),)
@@ -82,6 +82,7 @@ bench: fault-tools bin/warren-lab ## run the benchmarks; prints tables, writes r
 .PHONY: unit
 unit: ## run the fast tests, without an engine
 	@go test ./...
+	@go -C clients test ./...
 
 .PHONY: examples
 examples: ## check the examples
@@ -95,7 +96,9 @@ lint: ## run gofmt, vet and golangci-lint
 	@tools/install lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go') | tee /dev/stderr)" || { echo "gofmt: the files above are not formatted; run gofmt -w on them" >&2; exit 1; }
 	@go vet -tags cluster ./...
+	@go -C clients vet -tags cluster ./...
 	@.warren/tools/golangci-lint run ./...
+	@cd clients && ../.warren/tools/golangci-lint run ./...
 
 .PHONY: test
 test: unit examples lint ## run everything that must pass: unit tests, linters, tests on real clusters
@@ -108,6 +111,19 @@ test-faults: ## run the long tests, for hours: every fault, every diagnosis, rol
 	@tools/install
 	@images/build $(ALL_IMAGES)
 	@WARREN_SCHEDULES=100000 go test -count=1 -timeout 60m ./agent/plan/...
-	@WARREN_SCHEDULES=100000 go test -count=1 -timeout 60m -run 'TestSchedules|TestSlowBroker|TestWhatIsReceived|TestMutants' ./clients
+	@WARREN_SCHEDULES=100000 go -C clients test -count=1 -timeout 60m -run 'TestSchedules|TestSlowBroker|TestWhatIsReceived|TestMutants'
 	@tools/cluster-tests --long
 	@WARREN_TEST_FAULTS=all tools/cluster-tests ./test/alerts -run TestFaultsFireTheirAlerts -timeout 10h
+
+.PHONY: release
+release: ## build archives, checksums and Debian packages into dist/; publishes nothing
+	@tools/install release
+	@VERSION=$$(sed -n 's/^var Version = "\(.*\)"$$/\1/p' internal/release/release.go | grep .); \
+		COMMIT_DATE=$$(TZ=UTC git log -1 --format=%cd --date=iso-strict-local); \
+		COMMIT_SECONDS=$$(git log -1 --format=%ct); \
+		export VERSION COMMIT_DATE COMMIT_SECONDS; \
+		.warren/tools/goreleaser release --snapshot --clean
+
+.PHONY: module
+module: ## give the Go modules their address: MODULE=example.com/acme/warren
+	@tools/module '$(MODULE)'

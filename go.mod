@@ -21,7 +21,10 @@ require (
 	golang.org/x/sync v0.24.0
 	golang.org/x/sys v0.47.0
 	golang.org/x/term v0.45.0
+	warren/clients v0.1.0
 )
+
+replace warren/clients => ./clients
 
 require (
 	github.com/anishathalye/porcupine v1.3.1

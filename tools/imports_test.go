@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,6 +41,9 @@ var mayImport = map[string][]string{
 	"test":  {"topology", "agent/plan", "agent/peer", "agent", "infra", "operate", "verify", "lab"},
 }
 
+// module is how the paths of the project's packages begin.
+var module = strings.TrimSuffix(reflect.TypeFor[sourcePackage]().PkgPath(), "tools_test")
+
 // sourcePackage is what counts of a package, without its tests.
 type sourcePackage struct {
 	// path is relative to the module.
@@ -51,7 +55,16 @@ type sourcePackage struct {
 func TestImportsRunOneWay(t *testing.T) {
 	packages := readPackages(t, "..")
 	require.Greater(t, len(packages), 30)
+	assert.Contains(t, packages, sourcePackage{path: "clients/metrics", imports: []string{"clients"}})
 	assert.Empty(t, violations(packages))
+}
+
+// Whoever uses the library gets what its go.mod requires, also for its tests.
+func TestClientsRequireNeitherPulumiNorDocker(t *testing.T) {
+	for required := range requirements(t, "../clients/go.mod") {
+		assert.NotRegexp(t, "pulumi|docker|moby", required)
+		assert.NotEqual(t, module, required+"/")
+	}
 }
 
 func TestViolationsAreFound(t *testing.T) {
@@ -140,11 +153,11 @@ func readPackages(t *testing.T, root string) []sourcePackage {
 	return read
 }
 
-// skipped tells whether a folder has no package of this module: it is hidden, has test data, or is a module
-// by itself.
+// skipped tells whether a folder has no package of this module: it is hidden, has test data, or is another
+// module than clients.
 func skipped(path, name string) bool {
 	_, err := os.Stat(filepath.Join(path, "go.mod"))
-	return err == nil || strings.HasPrefix(name, ".") || name == "testdata"
+	return err == nil && path != "../clients" || strings.HasPrefix(name, ".") || name == "testdata"
 }
 
 // read adds a file to the package.
@@ -162,7 +175,7 @@ func (p *sourcePackage) read(path string) error {
 		if err != nil {
 			return err
 		}
-		if inside, ours := strings.CutPrefix(imported, "warren/"); ours && !slices.Contains(p.imports, inside) {
+		if inside, ours := strings.CutPrefix(imported, module); ours && !slices.Contains(p.imports, inside) {
 			p.imports = append(p.imports, inside)
 		}
 	}

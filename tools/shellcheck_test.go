@@ -22,7 +22,7 @@ func shellcheck(t *testing.T, text string, args ...string) (string, error) {
 }
 
 func TestScriptsPassShellcheck(t *testing.T) {
-	output, err := shellcheck(t, "", "tools/cluster-tests", "tools/env", "tools/install",
+	output, err := shellcheck(t, "", "tools/cluster-tests", "tools/env", "tools/install", "tools/module",
 		"tools/language-go/pulumi-language-go", "images/build", ".ci/run")
 	assert.NoError(t, err, output)
 	_, err = shellcheck(t, "rm $1", "--shell=bash", "-")

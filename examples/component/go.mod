@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/pulumi/pulumi-docker/sdk/v4 v4.10.0
 	github.com/pulumi/pulumi/sdk/v3 v3.259.0
-	warren v0.0.0
+	warren v0.1.0
 )
 
 require (
@@ -144,3 +144,5 @@ require (
 )
 
 replace warren => ../..
+
+replace warren/clients => ../../clients

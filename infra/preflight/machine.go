@@ -254,7 +254,7 @@ func freeDisk(ctx context.Context, docker *engine.Client, folder, image string) 
 	if err := syscall.Statfs(folder, &fs); err != nil {
 		return 0, false // the engine is in a virtual machine, as Docker Desktop's is
 	}
-	return int64(fs.Bavail) * fs.Bsize, true
+	return int64(fs.Bavail * uint64(fs.Bsize)), true
 }
 
 func diskProblems(

@@ -27,7 +27,7 @@ var own = []string{
 var usual = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/deploy",
 	"./lab/hosts", "./infra/preflight",
-	"./clients", "./operate/cluster", "./operate/doctor", "./verify/scenario",
+	"./clients", "./test/clients", "./operate/cluster", "./operate/doctor", "./verify/scenario",
 }
 
 // long are the packages that are tested with --long, for hours.
@@ -111,6 +111,9 @@ func split(args []string) (alone, sharing, flags []string) {
 // test runs `go test`. An interrupt is passed on, so that tests remove what they have made.
 func test(ctx context.Context, args []string, env ...string) error {
 	args = slices.Concat([]string{"test", "-tags", "cluster", "-count=1", "-timeout", hang}, args)
+	if i := slices.Index(args, "./clients"); i >= 0 {
+		args[i] = livestack.Module + "/clients" // go finds another module's package only by its import path
+	}
 	command := exec.CommandContext(ctx, "go", args...)
 	// `go test` itself ignores an interrupt while tests run: it is for these, which are in its process group.
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -1,4 +1,6 @@
-package clients
+//go:build cluster
+
+package clients_test
 
 import (
 	"context"
@@ -24,18 +26,12 @@ type proxy struct {
 // startProxy forwards to target until the test ends.
 func startProxy(t testing.TB, target string) *proxy {
 	t.Helper()
-	p := &proxy{listener: listen(t), target: target, open: make(map[net.Conn]struct{})}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	p := &proxy{listener: listener, target: target, open: make(map[net.Conn]struct{})}
 	p.pipes.Go(p.accept)
 	t.Cleanup(p.stop)
 	return p
-}
-
-// listen listens on a free port.
-func listen(t testing.TB) net.Listener {
-	t.Helper()
-	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	return listener
 }
 
 func (p *proxy) address() string { return p.listener.Addr().String() }

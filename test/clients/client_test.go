@@ -1,6 +1,6 @@
 //go:build cluster
 
-package clients
+package clients_test
 
 import (
 	"context"
@@ -13,7 +13,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"pgregory.net/rapid"
+
+	. "warren/clients"
 )
 
 // clusterClient makes a client of the cluster that is closed at the test's end.
@@ -54,35 +55,6 @@ func runConsumer(t *testing.T, c *Client, queue string, h Handler,
 	})
 	t.Cleanup(func() { _ = stop() })
 	return stop
-}
-
-// What is received is what was sent, through a quorum and a classic queue of a real broker.
-func TestEveryFieldThroughTheBroker(t *testing.T) {
-	uri := readOutputs(t).AMQPURL
-	c := clusterClient(t, []string{uri})
-	for _, kind := range []QueueType{Quorum, Classic} {
-		t.Run(string(kind), func(t *testing.T) {
-			queue := declareForTest(t, c, Queue{Type: kind})
-			received := make(chan Delivery, 1)
-			runConsumer(t, c, queue, func(_ context.Context, d Delivery) error {
-				received <- d
-				return nil
-			})
-			p := newTestProducer(t, []string{uri})
-			user, err := url.Parse(uri)
-			require.NoError(t, err)
-			setChecks(t, schedules(t, 200))
-			rapid.Check(t, func(rt *rapid.T) {
-				sent := drawMessage(drawHeaders(3)).Draw(rt, "message")
-				sent.RoutingKey = queue
-				if rapid.Bool().Draw(rt, "with user") {
-					sent.UserID = user.User.Username()
-				}
-				require.NoError(rt, p.Publish(context.Background(), sent))
-				checkArrived(rt, sent, (<-received).Message)
-			})
-		})
-	}
 }
 
 func TestDeclarations(t *testing.T) {

@@ -1,6 +1,6 @@
 //go:build cluster
 
-package clients
+package clients_test
 
 import (
 	"context"
@@ -15,6 +15,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	. "warren/clients"
 )
 
 // soak is how long TestMemoryStaysFlat watches.
@@ -224,7 +226,7 @@ func TestMemoryStaysFlat(t *testing.T) {
 		body := make([]byte, 1024)
 		for ctx.Err() == nil {
 			_, _ = p.PublishAsync(ctx, Message{RoutingKey: queue, Body: body}) // may well fail in an outage
-			_ = sleep(ctx, 2*time.Millisecond)
+			time.Sleep(2 * time.Millisecond)
 		}
 	})
 
@@ -233,7 +235,7 @@ func TestMemoryStaysFlat(t *testing.T) {
 	for range rounds {
 		for _, refuses := range []bool{false, true} {
 			proxy.refuse(refuses)
-			require.NoError(t, sleep(context.Background(), *soak/rounds/2))
+			time.Sleep(*soak / rounds / 2)
 		}
 		heap = append(heap, heapInUse())
 	}
@@ -269,7 +271,7 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	})
 	bodies := []string{"a", "b", "c", "d", "e"}
 	publishAll(t, leader, queue, bodies...)
-	require.NoError(t, sleep(t.Context(), 3*time.Second)) // for the nodes to write down the new queue
+	time.Sleep(3 * time.Second) // for the nodes to write down the new queue
 
 	e := newEngine(t)
 	for _, node := range outputs.Nodes[1:] {
@@ -282,7 +284,7 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 			return nil
 		})
 	}
-	assert.NoError(t, sleep(t.Context(), outage))
+	time.Sleep(outage)
 	for _, node := range outputs.Nodes[1:] {
 		e.start(node.Container)
 	}

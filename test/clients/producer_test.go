@@ -1,6 +1,6 @@
 //go:build cluster
 
-package clients
+package clients_test
 
 import (
 	"errors"
@@ -12,6 +12,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	. "warren/clients"
 )
 
 func TestFullQueue(t *testing.T) {

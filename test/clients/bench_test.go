@@ -1,6 +1,6 @@
 //go:build cluster
 
-package clients
+package clients_test
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
+
+	. "warren/clients"
 )
 
 // benchSeconds is how long each load lasts.

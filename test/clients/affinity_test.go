@@ -1,6 +1,6 @@
 //go:build cluster
 
-package clients
+package clients_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	. "warren/clients"
 	"warren/topology"
 )
 
@@ -21,9 +22,7 @@ func TestAffinityFollowsTheLeader(t *testing.T) {
 	engine := newEngine(t)
 	queue := declareQueue(t, outputs.AMQPURL, nil)
 	locate := leaderOf(outputs, queue)
-	options := []ProducerOption{
-		WithConnectionName(queue), WithAffinity(locate), lookEvery(time.Second),
-	}
+	options := []ProducerOption{WithConnectionName(queue), WithAffinity(locate)}
 	producers := []*Producer{newTestProducer(t, []string{outputs.AMQPURL}, options...)}
 	for i := range outputs.AMQPURLs {
 		endpoints := slices.Concat(outputs.AMQPURLs[i:], outputs.AMQPURLs[:i])
@@ -44,15 +43,15 @@ func TestAffinityFollowsTheLeader(t *testing.T) {
 		})
 	}
 	// gathered waits until the queue is led by another node than before, and has all producers' connections
-	// there.
+	// there. A producer looks for the leader about every 30 s, and may need several looks.
 	gathered := func(before string) (leader string) {
-		eventually(t, func() bool {
+		require.Eventually(t, func() bool {
 			var err error
 			leader, err = locate(ctx)
 			nodes := connectedNodes(outputs, queue)
 			return err == nil && leader != "" && leader != before && len(nodes) == len(producers) &&
 				nodes[0] == leader && nodes[len(nodes)-1] == leader
-		}, "the producers did not gather where the leader is")
+		}, 2*testTimeout, 20*time.Millisecond, "the producers did not gather where the leader is")
 		return leader
 	}
 	leader := gathered("")

@@ -1,6 +1,6 @@
 //go:build cluster
 
-package clients
+package clients_test
 
 import (
 	"context"
@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	. "warren/clients"
 	"warren/internal/engine"
 )
 

@@ -1,6 +1,6 @@
 //go:build cluster
 
-package clients
+package clients_test
 
 import (
 	"os"
@@ -17,8 +17,7 @@ import (
 func TestExamples(t *testing.T) {
 	outputs := readOutputs(t)
 	bin := t.TempDir()
-	build := exec.CommandContext(t.Context(), "go", "-C", filepath.Join("..", "examples", "clients"), "build",
-		"-o", bin, "./...")
+	build := exec.CommandContext(t.Context(), "go", "-C", "../../examples/clients", "build", "-o", bin, "./...")
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, string(output))
 	c := clusterClient(t, outputs.AMQPURLs)

@@ -1,6 +1,6 @@
 //go:build cluster
 
-package clients
+package clients_test
 
 import (
 	"context"
@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	. "warren/clients"
 	"warren/topology"
 )
 

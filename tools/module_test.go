@@ -1,0 +1,47 @@
+package tools_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestModuleGetsAnotherPath(t *testing.T) {
+	// @ is the module's path. It is "burrow" at first, and that word stays wherever it means something else.
+	files := map[string]string{
+		"go.mod":         "module @\n\nrequire @/clients v0.1.0\n\nreplace @/clients => ./clients\n",
+		"clients/go.mod": "module @/clients\n",
+		"clients/a.go":   "package clients\n",
+		"shop/go.mod":    "module shop\n\nrequire (\n\t@ v0.1.0\n\tzoo v1.0.0\n)\n\nreplace @ => ../burrow\n",
+		".golangci.yml":  "sections: [standard, prefix(@)]\n",
+		"README.md":      "`@/clients`\n\nrequire @ v0.1.0\n\n\tburrow up\n",
+		"agent/a.go": `package agent
+
+import _ "@/clients/metrics"
+
+var _ = []string{"@/agent", "burrow", "burrow/", "burrow/rabbitmq:4.3", "burrow/agent:1", "burrow/agents",
+	"burrow:image", ".burrow/agent", "/etc/burrow/agent"}
+`,
+	}
+	p := &project{t: t, dir: t.TempDir()}
+	p.copy("tools/module")
+	for name, text := range files {
+		p.write(name, strings.ReplaceAll(text, "@", "burrow"))
+	}
+	p.write("agent/b.go", "package agent\n\nimport (\n\t_ \"burrow/clients\"\n\t_ \"bytes\"\n)\n")
+	for _, path := range []string{"example.com/acme/burrow", "example.com/acme/burrow/agent", "example.org/b"} {
+		output, err := shell(t, p.dir, "git init -q; tools/module "+path)
+		require.NoError(t, err, output)
+		for name, text := range files {
+			assert.Equal(t, strings.ReplaceAll(text, "@", path), p.read(name))
+		}
+		assert.Contains(t, p.read("agent/b.go"), "\"bytes\"\n\t_ \""+path+"/clients\"", "imports are sorted")
+	}
+	for _, wrong := range []string{"", "https://example.com/a", "example.com/a/", "example.com/a/v2"} {
+		output, err := shell(t, p.dir, "tools/module "+wrong)
+		require.Error(t, err, wrong)
+		assert.Contains(t, output, "no path for a module")
+	}
+}

@@ -1,0 +1,41 @@
+name: test
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+jobs:
+  test:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26", check-latest: true}
+      - run: sudo apt-get update -q && sudo apt-get install -qy python3-pika shellcheck
+      # tools/install takes the machine's Pulumi and its plugin. Without them it would build a stand-in.
+      - id: pinned
+        run: |
+          awk '$1 == "github.com/pulumi/pulumi/sdk/v3" { print "cli=" substr($2, 2) }
+            $1 == "github.com/pulumi/pulumi-docker/sdk/v4" { print "plugin=" substr($2, 2) }' go.mod >>"$GITHUB_OUTPUT"
+      - uses: pulumi/actions@v6
+        with:
+          pulumi-version: ${{ steps.pinned.outputs.cli }}
+      - run: pulumi plugin install resource docker ${{ steps.pinned.outputs.plugin }}
+      - name: Make sure that no stand-in is tested
+        run: make tools && test ! -e .warren/tools/.pulumi-resource-docker
+      # images/build pulls the official images wherever a registry answers.
+      - run: make test
+  govulncheck:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26", check-latest: true}
+      - run: go install golang.org/x/vuln/cmd/govulncheck@latest
+      - run: govulncheck ./...
+      - run: govulncheck -C clients ./...

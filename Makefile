@@ -103,6 +103,7 @@ lint: ## run gofmt, vet and golangci-lint
 .PHONY: test
 test: unit examples lint ## run everything that must pass: unit tests, linters, tests on real clusters
 	@tools/install
+	@tools/install yaml
 	@images/build $(TEST_IMAGES)
 	@tools/cluster-tests
 

@@ -20,11 +20,11 @@ config:
     default: 3
   image:
     type: string
-    description: the RabbitMQ image; an official one works too, such as rabbitmq:4.3.6-management
+    description: the RabbitMQ image
     default: "warren/rabbitmq:4.3"
   haproxyImage:
     type: string
-    description: the load balancer's image; an official one works too, such as haproxy:3.2
+    description: the load balancer's image
     default: "warren/haproxy:3.2"
   series:
     type: string
@@ -53,7 +53,7 @@ config:
     default: {}
   protect:
     type: boolean
-    description: whether the stack is protected from slips. The stacks that come with Warren are not
+    description: whether the stack is protected from slips
     default: true
   bindAddress:
     type: string
@@ -176,23 +176,4 @@ config:
   application:
     description: the file that describes the application, a list of files, or []
     default: "application/app.yaml"
-
-# What `pulumi new` asks for when a project is started from this repository.
-template:
-  displayName: Warren
-  description: A highly available RabbitMQ cluster behind HAProxy, on Docker
-  quickstart: |
-    `make images` builds the images warren/rabbitmq and warren/haproxy; official images work as well.
-  config:
-    nodes:
-      description: How many RabbitMQ nodes
-      default: 3
-    image:
-      description: The RabbitMQ image, such as rabbitmq:4.3-management
-      default: warren/rabbitmq:4.3
-    haproxyImage:
-      description: The HAProxy image, such as haproxy:3.2
-      default: warren/haproxy:3.2
-    memoryLimit:
-      description: The memory limit of each node
-      default: 1GiB
+# End of what is generated.

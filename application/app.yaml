@@ -4,7 +4,7 @@
 # the binding between them. Messages that can't be processed go to a dead-letter queue instead of being dropped
 # or redelivered without end.
 users:
-  # Its password is the stack's: `pulumi stack output users --show-secrets`.
+  # Its password is the stack's: `warren output users`.
   - name: app
 
 permissions:

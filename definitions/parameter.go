@@ -153,7 +153,7 @@ func (p *parser) uri(at Position, where, key string, v any) {
 				"write amqp://host/vhost, or amqp:// for this cluster")
 		case hasPassword:
 			p.add(at, where, fmt.Sprintf("has a password in its %q", key),
-				"write ${NAME} in its place, where NAME is a variable of the environment of `warren declare`")
+				"write ${NAME} in its place, where NAME is a variable of the environment of `warren up`")
 		}
 	}
 }

@@ -391,3 +391,27 @@ func normal(data any) any {
 		return NormalNumber(data)
 	}
 }
+
+// FileSchema returns the JSON Schema of an application's file.
+func FileSchema() *topology.Schema {
+	types := map[form]string{
+		formText: "string", formPattern: "string", formNumber: "integer", formFlag: "boolean", formObject: "object",
+	}
+	file := &topology.Schema{
+		Dialect: topology.SchemaDialect, Type: "object", Properties: map[string]*topology.Schema{}, Others: false,
+	}
+	for _, key := range ignored {
+		file.Properties[key] = &topology.Schema{Description: "in RabbitMQ's exports; ignored"}
+	}
+	for _, s := range sections {
+		entry := &topology.Schema{
+			Type: "object", Properties: map[string]*topology.Schema{}, Others: false, Required: s.RequiredKeys(),
+		}
+		for key, f := range s.Fields {
+			entry.Properties[key] = &topology.Schema{Type: types[f.Form], Description: string(f.Form),
+				Default: f.Default}
+		}
+		file.Properties[s.Key] = &topology.Schema{Type: "array", Items: entry}
+	}
+	return file
+}

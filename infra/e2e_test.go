@@ -9,8 +9,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -25,6 +27,7 @@ import (
 	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/test/livestack"
+	"warren/test/pulumitest"
 	"warren/topology"
 )
 
@@ -38,7 +41,7 @@ const oldConnections = 45 * time.Second
 // TestLifeOfACluster takes a cluster from nothing to nothing left.
 func TestLifeOfACluster(t *testing.T) {
 	s := livestack.New(t, map[string]any{
-		"warren:pluginFiles": []string{archived(t, "our_plugin-1.ez", "our_plugin", "1")},
+		"warren:pluginFiles": []string{pulumitest.PluginArchive(t, "our_plugin-1.ez", "our_plugin", "1")},
 		"warren:plugins":     []string{"our_plugin"},
 	})
 	out := s.MustUp().AsAdministrator()
@@ -119,7 +122,7 @@ func TestWhatCanNotBeDeployed(t *testing.T) {
 				"warren:memoryLimit": "4TiB", "warren:diskFreeLimit": "4000TB",
 				"warren:nodes": []map[string]any{{"name": "a", "amqpPort": port}, {"name": "b"}, {"name": "c"}},
 			},
-			[]string{"localhost:1/rabbitmq:4.3 is neither here nor available", "run `images/build",
+			[]string{"localhost:1/rabbitmq:4.3 is neither here nor available", "run `warren images",
 				"warren:memoryLimit", "warren:diskFreeLimit",
 				"port " + strconv.Itoa(port) + " (a, AMQP) can't be used: another process listens there"},
 		},
@@ -301,3 +304,5 @@ func get(ctx context.Context, url, user, password string) (int, []byte) {
 	}
 	return response.StatusCode, body.Bytes()
 }
+
+func names[V any](m map[string]V) []string { return slices.Collect(maps.Keys(m)) }

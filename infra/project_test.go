@@ -31,15 +31,6 @@ func TestPulumiYAMLDeclaresTheSettings(t *testing.T) {
 	assert.Equal(t, stackconfig.Warnings(unstated), stackconfig.Warnings(stated))
 }
 
-// TestTemplateAsksForSettings with the defaults that they have.
-func TestTemplateAsksForSettings(t *testing.T) {
-	project, err := workspace.LoadProject("../Pulumi.yaml")
-	require.NoError(t, err)
-	for name, asked := range project.Template.Config {
-		assert.Equal(t, fmt.Sprint(project.Config[name].Default), asked.Default, name)
-	}
-}
-
 // printed is a cluster as text, in which an empty list is like none.
 func printed(c *topology.Cluster) string {
 	plain := *c

@@ -33,7 +33,8 @@ import (
 const (
 	// orders is a quorum queue that wants a replica on every node. It has backlog messages between two steps.
 	orders, backlog = "orders", 100
-	makeUp          = "make up STACK=prod"
+	up              = "warren up"
+	check           = "warren declare --check"
 )
 
 // TestRunbooks follows docs/day-two.md and docs/recovery.md on one stack. Each step begins and ends with a
@@ -61,7 +62,7 @@ func TestRunbooks(t *testing.T) {
 	result, err := r.Up(t.Context())
 	require.NoError(t, err)
 	assert.NotContains(t, result.StdOut, "customTimeouts", "no wait is the provider's")
-	r.follow("bin/warren declare --stack prod")
+	r.follow(check) // the deployment has declared the application
 	r.publish(r.healthy(3))
 
 	for _, step := range []struct {
@@ -112,13 +113,13 @@ func upgradeSeries(r *operator) {
 	started := r.run(balancer)
 	fewest := livetest.Lowest(r.t, taking(plain...))
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
-	assert.Regexp(r.t, `upgrade: from version 4\.\d.* which is version 4\.3`, r.follow(makeUp))
+	assert.Regexp(r.t, `upgrade: from version 4\.\d.* which is version 4\.3`, r.follow(up))
 	assert.GreaterOrEqual(r.t, fewest(), 2, "nodes that take clients at any time")
 	assert.Equal(r.t, started, r.run(balancer), "the load balancer keeps running")
 	assert.Equal(r.t, "4.3", r.Outputs().RabbitMQSeries) // that nodes run it is part of being healthy
 
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.2"})
-	r.refused(makeUp, "RabbitMQ can't be downgraded")
+	r.refused(up, "RabbitMQ can't be downgraded")
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
 }
 
@@ -131,7 +132,7 @@ func upgradeMovedTag(r *operator) {
 	require.NoError(r.t, err)
 	assert.Regexp(r.t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`, r.Unchanged())
 
-	assert.Regexp(r.t, `upgrade: from version 4\.3.* which is version 4\.3`, r.follow(makeUp+" UPGRADE=1"))
+	assert.Regexp(r.t, `upgrade: from version 4\.3.* which is version 4\.3`, r.follow(up+" --upgrade"))
 	for _, id := range r.NodeIDs() {
 		assert.NotContains(r.t, before, id)
 	}
@@ -187,17 +188,17 @@ func protect(r *operator) {
 func scale(r *operator) {
 	before := r.NodeIDs()
 	r.Configure(map[string]any{"warren:nodes": 4})
-	r.follow(makeUp)
+	r.follow(up)
 	r.healthy(4)
 	r.Configure(map[string]any{"warren:nodes": 3})
-	r.follow(makeUp)
+	r.follow(up)
 	assert.Equal(r.t, before, r.NodeIDs(), "the others keep running")
 	_, volumes, _ := r.Leftovers(r.t.Context())
 	assert.NotContains(r.t, volumes, "warren-"+r.Name+"-rabbit4-data")
 }
 
 func replaceVolume(r *operator) {
-	r.follow("docker rm -f warren-prod-rabbit2 && docker volume rm warren-prod-rabbit2-data", makeUp)
+	r.follow("docker rm -f warren-prod-rabbit2 && docker volume rm warren-prod-rabbit2-data", up)
 }
 
 func maintain(r *operator) {
@@ -230,7 +231,7 @@ func rotateSecrets(r *operator) {
 	old, open := serials(), r.dial(before, before.Outputs().AMQPURL)
 	r.SetSecret("warren:adminPassword", "second-of-admin")
 	r.SetSecret(`warren:userPasswords["app"]`, "second-of-app")
-	r.follow(`pulumi config set warren:tlsRenew "$(date)" --stack prod`, makeUp)
+	r.follow(`warren pulumi config set warren:tlsRenew "$(date)" --stack prod`, up)
 
 	assert.Equal(t, nodes, r.NodeIDs())
 	_, err := open.Channel()
@@ -254,17 +255,16 @@ func rotateSecrets(r *operator) {
 func rotateCookie(r *operator) {
 	const cookie = "THESECONDCOOKIEOFTHISCLUSTER0123456789"
 	r.SetSecret("warren:erlangCookie", cookie)
-	r.refused(makeUp, "would get another Erlang cookie")
+	r.refused(up, "would get another Erlang cookie")
 	r.run("docker stop warren-prod-rabbit{1,2,3}", "docker rm warren-prod-rabbit{1,2,3}")
-	r.follow(makeUp)
+	r.follow(up)
 	r.Run("rabbit3", "grep", "-q", cookie, topology.DataCookiePath)
 }
 
 func restoreQueue(r *operator) {
-	const check = "bin/warren declare --check --stack prod"
 	r.Run("rabbit1", "rabbitmqctl", "delete_queue", "ha_queue")
 	r.refused(check, "ha_queue")
-	r.follow("bin/warren declare --stack prod", check)
+	r.follow(up, check)
 }
 
 func goOnAlone(r *operator) {
@@ -277,22 +277,22 @@ func goOnAlone(r *operator) {
 		"docker exec warren-prod-rabbit1 rabbitmqctl await_startup",
 		`docker exec warren-prod-rabbit1 rabbitmqctl eval \`,
 		"'rabbit_quorum_queue:force_all_queues_shrink_member_to_current_member().'",
-		makeUp)
+		up)
 }
 
 func importState(r *operator) {
 	before := r.NodeIDs()
-	r.follow("pulumi stack export --stack prod --file prod-state.json",
-		"pulumi stack output --json --show-secrets --stack prod >prod-outputs.json")
+	r.follow("warren pulumi stack export --stack prod --file prod-state.json",
+		"warren output --json >prod-outputs.json")
 	r.run("rm -r state/.pulumi")
 
 	r.t.Log("without the state, the cluster can be looked at, and is neither changed nor deleted")
-	r.run("bin/warren status --outputs prod-outputs.json")
-	r.refused(makeUp, "another state")
-	r.run("make down STACK=prod")
+	r.run("warren status --outputs prod-outputs.json")
+	r.refused(up, "another state")
+	r.run("warren down")
 	require.Equal(r.t, before, r.NodeIDs())
 
-	r.follow("bin/warren init --stack prod", "pulumi stack import --stack prod --file prod-state.json")
+	r.follow("warren init prod", "warren pulumi stack import --stack prod --file prod-state.json")
 	r.Unchanged()
 }
 
@@ -323,16 +323,14 @@ parameters:
 	require.NoError(t, err, "%s", said)
 	next.consume(next.open())
 
-	r.follow("bin/warren export --stack prod >backup.yaml",
+	r.follow("warren export >backup.yaml",
 		"docker ps -aq --filter label=warren.stack=prod | xargs -r docker rm -f",
 		"docker volume ls -q --filter label=warren.stack=prod | xargs -r docker volume rm",
 		"docker network ls -q --filter label=warren.stack=prod | xargs -r docker network rm")
 	r.NothingLeft()
-	r.refused(makeUp, "LOST=1")
-	r.Configure(map[string]any{"warren:application": []string{}})
-	r.follow(makeUp + " LOST=1")
-	r.run("bin/warren restore --stack prod backup.yaml")
-	r.run("bin/warren declare --check --stack prod backup.yaml")
+	r.refused(up, "--lost")
+	r.Configure(map[string]any{"warren:application": "backup.yaml"})
+	r.follow(up+" --lost", check)
 	assert.Equal(t, old.CACertificate, r.Outputs().CACertificate)
 	r.publish(r.healthy(3)) // the queue is back, the messages are not
 }

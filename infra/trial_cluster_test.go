@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/test/livestack"
+	"warren/test/pulumitest"
 	"warren/topology/certificate"
 )
 
@@ -35,7 +36,7 @@ func TestTrials(t *testing.T) {
 		{map[string]any{"warren:logDriver": "no-such-driver"}, "no-such-driver"},
 		{map[string]any{
 			// The quote makes the plugin's description unreadable to Erlang.
-			"warren:pluginFiles": []string{archived(t, "ours-1.ez", "ours", `1"`)},
+			"warren:pluginFiles": []string{pulumitest.PluginArchive(t, "ours-1.ez", "ours", `1"`)},
 			"warren:plugins":     []string{"ours"},
 		}, "erl_scan"}, // RabbitMQ does not name the plugin
 	} {

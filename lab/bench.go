@@ -124,7 +124,7 @@ func (f *benchFlags) run(ctx context.Context, stdout, stderr io.Writer) error {
 func (f *benchFlags) readOutputs(ctx context.Context) (topology.Outputs, error) {
 	switch f.outputs {
 	case "":
-		return cluster.StackOutputs(ctx, ".", f.stack)
+		return cluster.StackOutputs(ctx, ".", f.stack, "")
 	case "-":
 		return cluster.DecodeOutputs(os.Stdin)
 	}

@@ -26,7 +26,7 @@ answers() {
 
 # checksum prints the SHA-256 that is pinned for the name of a file, and fails if there is none.
 checksum() {
-	awk -v name="$1" '$2 == name { print $1; found = 1 } END { exit !found }' "$project/tools/checksums"
+	awk -v name="$1" '$2 == name { print $1; found = 1 } END { exit !found }' "$project/internal/project/pulumi.sha256"
 }
 
 # download URL FILE gives up at once where there is no connection or no checksum, and on a connection that stalls.
@@ -37,7 +37,7 @@ download() {
 		--output "$2" "$1" 2>"$log" || return
 	actual=$(sha256sum "$2" 2>/dev/null || shasum -a 256 "$2")
 	[ "${actual%% *}" = "$pinned" ] ||
-		fail "$1 has the SHA-256 ${actual%% *}, and tools/checksums has $pinned. Nothing of it was run: check the mirror or proxy"
+		fail "$1 has the SHA-256 ${actual%% *}, and internal/project/pulumi.sha256 has $pinned. Nothing of it was run: check the mirror or proxy"
 }
 
 # build NAME TITLE MINUTES FOLDER PACKAGE [FLAG...] builds a package of the module in FOLDER to $work/NAME. An interrupted

@@ -31,10 +31,12 @@ var mayImport = map[string][]string{
 	"agent/observe":    {"topology", "agent/plan", "agent/peer"},
 	"agent/peer":       {"topology"},
 	"agent":            {"topology", "agent/plan", "agent/observe", "agent/peer"},
-	"infra":            {"topology", "definitions", "agent/plan", "agent/peer", "agent"},
-	"operate":          {"topology", "definitions", "agent/plan", "agent/observe", "clients"},
-	"verify":           {"topology", "agent/plan", "clients", "operate"},
-	"lab":              {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
+	"images":           nil,
+	"infra": {"topology", "definitions", "definitions/live", "agent/plan", "agent/peer", "agent",
+		"images"},
+	"operate": {"topology", "definitions", "agent/plan", "agent/observe", "clients"},
+	"verify":  {"topology", "agent/plan", "clients", "operate"},
+	"lab":     {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
 	"cmd": {"topology", "definitions", "definitions/live",
 		"agent/plan", "clients", "operate", "verify", "infra"},
 	"tools": nil,
@@ -72,8 +74,8 @@ func TestViolationsAreFound(t *testing.T) {
 		"agent/plan imports agent/reconcile: agent/plan may import only topology",
 		"attic is in no known folder: add it to mayImport",
 		"clients imports internal/wait: clients may import nothing of this module",
-		"infra/component imports operate/doctor: infra may import only topology, definitions, agent/plan, " +
-			"agent/peer, agent",
+		"infra/component imports operate/doctor: infra may import only topology, definitions, " +
+			"definitions/live, agent/plan, agent/peer, agent, images",
 	}, violations([]sourcePackage{
 		{path: "topology", imports: []string{"topology/stackconfig", "internal/suggest"}},
 		{path: "topology/stackconfig"},

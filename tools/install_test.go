@@ -85,7 +85,7 @@ func TestInstallTakesTheOfficialDownload(t *testing.T) {
 
 	pinned, err := shell(t, release, "sha256sum *.tar.gz")
 	require.NoError(t, err, pinned)
-	p.write("tools/checksums", pinned)
+	p.write("internal/project/pulumi.sha256", pinned)
 	output, err = p.install()
 	require.NoError(t, err, output)
 	assert.Contains(t, output, "Pulumi v3.259.0: downloaded")

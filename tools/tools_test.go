@@ -38,9 +38,10 @@ func newProject(t *testing.T) *project {
 			require.NoError(t, os.Symlink(found, filepath.Join(p.tools, command)))
 		}
 	}
-	for _, script := range []string{"build.bash", "checksums", "install", "language-go/pulumi-language-go"} {
+	for _, script := range []string{"build.bash", "install", "language-go/pulumi-language-go"} {
 		p.copy("tools/" + script)
 	}
+	p.copy("internal/project/pulumi.sha256")
 	for _, module := range []string{".", "tools/pulumi", "tools/language-go", "tools/docker-provider",
 		"tools/golangci-lint"} {
 		p.copy(module + "/go.mod")

@@ -83,7 +83,7 @@ type BalancerPort struct {
 // of its metrics, which a Prometheus on another host reads.
 func (b Balancer) Ports() []BalancerPort {
 	var ports []BalancerPort
-	amqp := b.Cluster.clientPort(b.Cluster.Ports.LoadBalancerAMQP)
+	amqp := b.Cluster.balancedAMQPPort()
 	for _, p := range b.Cluster.LoadBalancerPorts() {
 		// A node's agent asks whether somebody answers at the virtual address.
 		asked := b.Cluster.VirtualAddress != "" && p.Outside == amqp
@@ -119,7 +119,7 @@ func (c *Cluster) VirtualAMQP() string {
 	if c.VirtualAddress == "" {
 		return ""
 	}
-	return c.balanced(c.Ports.LoadBalancerAMQP)
+	return c.balanced(c.balancedAMQPPort())
 }
 
 // balancedAddress is where clients that know one address only find a load balancer.

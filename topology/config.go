@@ -71,18 +71,20 @@ type NodesConfig struct {
 // PortsConfig are ports on the host. Node i, from 0, gets AMQP+i and Management+i, and so on for MQTT, STOMP
 // and Stream, whose plugins must be on.
 type PortsConfig struct {
-	AMQP                   int `json:"amqp,omitempty"`
-	Management             int `json:"management,omitempty"`
-	LoadBalancerAMQP       int `json:"loadBalancerAmqp,omitempty"`
-	LoadBalancerManagement int `json:"loadBalancerManagement,omitempty"`
-	Stats                  int `json:"stats,omitempty"`
-	Prometheus             int `json:"prometheus,omitempty"`
-	Alertmanager           int `json:"alertmanager,omitempty"`
-	Grafana                int `json:"grafana,omitempty"`
-	MQTT                   int `json:"mqtt,omitempty"`
-	STOMP                  int `json:"stomp,omitempty"`
-	Stream                 int `json:"stream,omitempty"`
-	TLSOffset              int `json:"tlsOffset,omitempty"`
+	AMQP                      int `json:"amqp,omitempty"`
+	Management                int `json:"management,omitempty"`
+	LoadBalancerAMQP          int `json:"loadBalancerAmqp,omitempty"`
+	LoadBalancerManagement    int `json:"loadBalancerManagement,omitempty"`
+	LoadBalancerAMQPTLS       int `json:"loadBalancerAmqpTls,omitempty"`
+	LoadBalancerManagementTLS int `json:"loadBalancerManagementTls,omitempty"`
+	Stats                     int `json:"stats,omitempty"`
+	Prometheus                int `json:"prometheus,omitempty"`
+	Alertmanager              int `json:"alertmanager,omitempty"`
+	Grafana                   int `json:"grafana,omitempty"`
+	MQTT                      int `json:"mqtt,omitempty"`
+	STOMP                     int `json:"stomp,omitempty"`
+	Stream                    int `json:"stream,omitempty"`
+	TLSOffset                 int `json:"tlsOffset,omitempty"`
 }
 
 // MonitoringConfig is written as true, as false, or as settings, which turn monitoring on.

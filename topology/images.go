@@ -1,18 +1,19 @@
 package topology
 
-import "strings"
-
-// ImagePrefix begins the references of the images that images/build makes. No registry has them.
+// ImagePrefix begins the references of the images that Warren makes. No registry has them.
 const ImagePrefix = "warren/"
 
-// BuildHint tells how to make one of these images: "run `images/build nettools:2`".
-func BuildHint(image string) string {
-	return "run `images/build " + strings.TrimPrefix(image, ImagePrefix) + "`"
-}
-
-// The images that come with Warren.
+// The official images, by release.
 const (
-	// DefaultImage is the RabbitMQ image of a stack that names none.
+	OfficialImage             = "rabbitmq:4.3.6-management"
+	OfficialHAProxyImage      = "haproxy:3.2.26"
+	OfficialPrometheusImage   = "prom/prometheus:v3.5.3"
+	OfficialAlertmanagerImage = "prom/alertmanager:v0.33.1"
+)
+
+// The images that Warren makes. A clone takes the first four by default.
+const (
+	// DefaultImage is the RabbitMQ image.
 	DefaultImage = ImagePrefix + "rabbitmq:4.3"
 	// DefaultHAProxyImage is the load balancer's.
 	DefaultHAProxyImage = ImagePrefix + "haproxy:3.2"

@@ -96,15 +96,6 @@ const namePrefix = "warren-"
 // NetworkName is the name of the stack's Docker network.
 func (c *Cluster) NetworkName() string { return namePrefix + c.Stack }
 
-// StackOfNetwork is the name of the stack whose Docker network has that name; empty if it is no stack's.
-func StackOfNetwork(network string) string {
-	stack, isStacks := strings.CutPrefix(network, namePrefix)
-	if !isStacks {
-		return ""
-	}
-	return stack
-}
-
 // ContainerName is the name of the container that runs node n.
 func (c *Cluster) ContainerName(n Node) string { return c.NetworkName() + "-" + n.Name }
 
@@ -151,6 +142,8 @@ const (
 	// UpgradeVariable is one of Pulumi. It is "1" if the images that have the stack's tags now are to be
 	// deployed in place of those that the state has.
 	UpgradeVariable = "WARREN_UPGRADE"
+	// PruneVariable, set to 1, has a deployment remove what the application's files no longer have.
+	PruneVariable = "WARREN_PRUNE"
 	// SkipTrialVariable is one of Pulumi. It is "1" if nodes get new settings without a trial.
 	SkipTrialVariable = "WARREN_SKIP_TRIAL"
 	// DesiredVariable tells the agent in a container what is desired, as JSON.

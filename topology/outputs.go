@@ -21,6 +21,8 @@ type Outputs struct {
 	BalancedAMQPURLs []string `json:"balancedAmqpUrls"`
 	// AMQPURLs are the nodes' own endpoints, one per node in the order of Nodes, with credentials. Secret.
 	AMQPURLs []string `json:"amqpUrls"`
+	// InternalAMQPURL is the load-balanced endpoint for containers on Network, with credentials. Secret.
+	InternalAMQPURL string `json:"internalAmqpUrl"`
 	// ManagementURL is the base of the load-balanced management interface, without credentials.
 	ManagementURL string `json:"managementUrl"`
 	// ManagementURLs are those of all load balancers.
@@ -55,6 +57,8 @@ type Outputs struct {
 	RabbitMQSeries string `json:"rabbitmqSeries"`
 	// ConnectionMax is how many AMQP connections a node accepts.
 	ConnectionMax int `json:"connectionMax"`
+	// Version is that of the Warren which has deployed the stack.
+	Version string `json:"warrenVersion"`
 	// Owner identifies the state that the stack was deployed from, as LabelOwner has it.
 	Owner string `json:"owner"`
 	// Protected reports that the stack must not be destroyed, nor broken on purpose: warren:protect.
@@ -72,9 +76,14 @@ type Outputs struct {
 	ProtocolPorts map[string][]int `json:"protocolPorts,omitempty"`
 	// Application are the files with the application's topology, relative to the project's folder.
 	Application []string `json:"application"`
+	// InlineDefinitions reports that the Pulumi program has definitions which are in none of these files.
+	InlineDefinitions bool `json:"inlineDefinitions,omitempty"`
 	// Users are the application's users whose password the stack has, by name. Secret.
 	Users map[string]UserOutput `json:"users"`
 }
+
+// ClusterType is Pulumi's type of the component that is a cluster. The state has its Outputs.
+const ClusterType = "warren:index:Cluster"
 
 // HasTLS reports whether the URLs and ports are those with TLS.
 func (o Outputs) HasTLS() bool { return strings.HasPrefix(o.ManagementURL, "https:") }
@@ -86,6 +95,7 @@ type UserOutput struct {
 	AMQPURLs []string `json:"amqpUrls"`
 	// BalancedAMQPURLs are the endpoints of all load balancers.
 	BalancedAMQPURLs []string `json:"balancedAmqpUrls"`
+	InternalAMQPURL  string   `json:"internalAmqpUrl"`
 }
 
 // NodeOutput tells how to reach one node.
@@ -122,7 +132,7 @@ type LoadBalancerOutput struct {
 }
 
 // Outputs assembles the outputs of a stack that runs cluster c. Endpoints have the administrator's
-// credentials. Owner, Users and CACertificate are left empty.
+// credentials. Version, Owner, Users and CACertificate are left empty.
 func (c *Cluster) Outputs(s Secrets) Outputs {
 	out := Outputs{
 		Stack:            c.Stack,
@@ -147,12 +157,12 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 	}
 	for _, b := range c.Balancers() {
 		out.ManagementURLs = append(out.ManagementURLs,
-			c.httpURL(c.hostPort(b.Host, c.clientPort(c.Ports.LoadBalancerManagement)), ""))
+			c.httpURL(c.hostPort(b.Host, c.balancedManagementPort()), ""))
 		balancer := LoadBalancerOutput{
 			Container:      b.ContainerName(),
 			Config:         b.ConfigJobName(),
-			AMQPPort:       c.clientPort(c.Ports.LoadBalancerAMQP),
-			ManagementPort: c.clientPort(c.Ports.LoadBalancerManagement),
+			AMQPPort:       c.balancedAMQPPort(),
+			ManagementPort: c.balancedManagementPort(),
 			StatsPort:      c.clientPort(c.Ports.Stats),
 			Host:           b.Host,
 		}
@@ -162,10 +172,9 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 		out.LoadBalancers = append(out.LoadBalancers, balancer)
 	}
 	out.LoadBalancer = out.LoadBalancers[0]
-	admin := c.UserOutput(c.Username, s.AdminPassword, DefaultVirtualHost)
-	out.AMQPURL, out.AMQPURLs, out.BalancedAMQPURLs = admin.AMQPURL, admin.AMQPURLs, admin.BalancedAMQPURLs
-	out.ManagementURL = c.httpURL(c.balanced(c.Ports.LoadBalancerManagement), "")
-	out.StatsURL = c.httpURL(c.balanced(c.Ports.Stats), StatsPath)
+	out = out.as(c.UserOutput(c.Username, s.AdminPassword, DefaultVirtualHost))
+	out.ManagementURL = c.httpURL(c.balanced(c.balancedManagementPort()), "")
+	out.StatsURL = c.httpURL(c.balanced(c.clientPort(c.Ports.Stats)), StatsPath)
 	for _, n := range c.Nodes {
 		out.Nodes = append(out.Nodes, NodeOutput{
 			Name:           n.Name,
@@ -182,9 +191,11 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 }
 
 // AsUser returns the outputs with endpoints of one of Users.
-func (o Outputs) AsUser(name string) Outputs {
-	user := o.Users[name]
+func (o Outputs) AsUser(name string) Outputs { return o.as(o.Users[name]) }
+
+func (o Outputs) as(user UserOutput) Outputs {
 	o.AMQPURL, o.AMQPURLs, o.BalancedAMQPURLs = user.AMQPURL, user.AMQPURLs, user.BalancedAMQPURLs
+	o.InternalAMQPURL = user.InternalAMQPURL
 	return o
 }
 
@@ -208,31 +219,27 @@ func (o Outputs) AsAdministrator() Outputs {
 		return administered
 	}
 	o.AMQPURL, o.AMQPURLs, o.BalancedAMQPURLs = administer(o.AMQPURL), all(o.AMQPURLs), all(o.BalancedAMQPURLs)
+	o.InternalAMQPURL = administer(o.InternalAMQPURL)
 	return o
 }
 
 // UserOutput tells how a user logs in with a password, to work in a virtual host.
 func (c *Cluster) UserOutput(name, password, vhost string) UserOutput {
 	at := func(address string) string { return c.amqpURI(name, password, address, vhost) }
-	out := UserOutput{Password: password, AMQPURL: at(c.balanced(c.Ports.LoadBalancerAMQP))}
+	out := UserOutput{Password: password, AMQPURL: at(c.balanced(c.balancedAMQPPort()))}
+	inside := AMQPPort
+	if c.HasTLS() {
+		inside = AMQPTLSPort
+	}
+	out.InternalAMQPURL = at(net.JoinHostPort(LoadBalancerHost, strconv.Itoa(inside)))
 	for _, n := range c.Nodes {
 		out.AMQPURLs = append(out.AMQPURLs, at(c.hostPort(n.Host, c.clientPort(n.AMQPPort))))
 	}
 	for _, b := range c.Balancers() {
 		out.BalancedAMQPURLs = append(out.BalancedAMQPURLs,
-			at(c.hostPort(b.Host, c.clientPort(c.Ports.LoadBalancerAMQP))))
+			at(c.hostPort(b.Host, c.balancedAMQPPort())))
 	}
 	return out
-}
-
-// InternalAMQPURL is the load-balanced endpoint for clients on the stack's own network, with credentials.
-func (c *Cluster) InternalAMQPURL(s Secrets) string {
-	port := AMQPPort
-	if c.HasTLS() {
-		port = AMQPTLSPort
-	}
-	address := net.JoinHostPort(LoadBalancerHost, strconv.Itoa(port))
-	return c.amqpURI(c.Username, s.AdminPassword, address, DefaultVirtualHost)
 }
 
 // amqpURI is the URI of a virtual host. The AMQP URI specification writes "/" as %2F, because a path of "/"
@@ -253,9 +260,9 @@ func (c *Cluster) httpURL(address, path string) string {
 	return u.String()
 }
 
-// balanced is where the load balancers' port is reached that takes plain text unless that is off.
-func (c *Cluster) balanced(plain int) string {
-	return net.JoinHostPort(c.balancedAddress(), strconv.Itoa(c.clientPort(plain)))
+// balanced is where a port of the load balancers is reached.
+func (c *Cluster) balanced(port int) string {
+	return net.JoinHostPort(c.balancedAddress(), strconv.Itoa(port))
 }
 
 // hostPort is where a port published on a host is reached: from the host itself, on the loopback interface

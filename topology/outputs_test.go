@@ -22,9 +22,11 @@ func TestOutputsHaveTheContractsKeys(t *testing.T) {
 	var keys map[string]any
 	require.NoError(t, json.Unmarshal(text, &keys))
 	assert.Equal(t, []string{
-		"amqpUrl", "amqpUrls", "application", "balancedAmqpUrls", "connectionMax", "loadBalancer",
+		"amqpUrl", "amqpUrls", "application", "balancedAmqpUrls", "connectionMax", "internalAmqpUrl",
+		"loadBalancer",
 		"loadBalancers", "managementUrl", "managementUrls", "network", "nodes", "owner", "password", "protected",
 		"rabbitmqSeries", "reconcileJob", "stack", "statsPassword", "statsUrl", "username", "users",
+		"warrenVersion",
 	}, slices.Sorted(maps.Keys(keys)))
 	assert.Equal(t, map[string]any{
 		"name": "rabbit2", "nodeName": "rabbit@rabbit2", "container": "warren-dev-rabbit2", "type": "disc",
@@ -60,7 +62,7 @@ func TestAMQPURLsMeanWhatTheySay(t *testing.T) {
 			assert.Equal(t, port, uri.Port)
 			assert.Equal(t, "/", uri.Vhost)
 		}
-		uri, err := amqp.ParseURI(c.InternalAMQPURL(topology.Secrets{AdminPassword: password}))
+		uri, err := amqp.ParseURI(c.Outputs(topology.Secrets{AdminPassword: password}).InternalAMQPURL)
 		require.NoError(t, err)
 		assert.Equal(t, amqp.URI{
 			Scheme: "amqp", Host: topology.LoadBalancerHost, Port: topology.AMQPPort,

@@ -40,11 +40,12 @@ type PublishedPort struct {
 // ClientPorts are the ports of a node that are published for clients.
 func (c *Cluster) ClientPorts(n Node) []PublishedPort {
 	endpoints := []endpoint{
-		{"AMQP", AMQPPort, AMQPTLSPort, n.AMQPPort},
-		{"management", ManagementPort, ManagementTLSPort, n.ManagementPort},
+		{"AMQP", AMQPPort, AMQPTLSPort, n.AMQPPort, c.clientPort(n.AMQPPort)},
+		{"management", ManagementPort, ManagementTLSPort, n.ManagementPort, c.clientPort(n.ManagementPort)},
 	}
 	for _, p := range c.Protocols() {
-		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, c.outsidePort(n, p)})
+		outside := c.outsidePort(n, p)
+		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, outside, c.clientPort(outside)})
 	}
 	return c.published(endpoints)
 }
@@ -52,17 +53,18 @@ func (c *Cluster) ClientPorts(n Node) []PublishedPort {
 // LoadBalancerPorts are the ports of a load balancer that are published.
 func (c *Cluster) LoadBalancerPorts() []PublishedPort {
 	return c.published([]endpoint{
-		{"AMQP", AMQPPort, AMQPTLSPort, c.Ports.LoadBalancerAMQP},
-		{"management", ManagementPort, ManagementTLSPort, c.Ports.LoadBalancerManagement},
-		{"statistics", StatsPort, StatsTLSPort, c.Ports.Stats},
+		{"AMQP", AMQPPort, AMQPTLSPort, c.Ports.LoadBalancerAMQP, c.balancedAMQPPort()},
+		{"management", ManagementPort, ManagementTLSPort, c.Ports.LoadBalancerManagement,
+			c.balancedManagementPort()},
+		{"statistics", StatsPort, StatsTLSPort, c.Ports.Stats, c.clientPort(c.Ports.Stats)},
 	})
 }
 
-// endpoint is what clients connect to: a port in a container in plain text, one over TLS, and the one on the
-// host in plain text.
+// endpoint is what clients connect to: a port in a container in plain text and one over TLS, and the same two
+// on the host.
 type endpoint struct {
-	use                 string
-	plain, tls, outside int
+	use                             string
+	plain, tls, outside, outsideTLS int
 }
 
 func (c *Cluster) published(endpoints []endpoint) []PublishedPort {
@@ -72,7 +74,7 @@ func (c *Cluster) published(endpoints []endpoint) []PublishedPort {
 			ports = append(ports, PublishedPort{e.use, e.plain, e.outside})
 		}
 		if c.HasTLS() {
-			ports = append(ports, PublishedPort{e.use + OverTLS, e.tls, e.outside + c.Ports.TLSOffset})
+			ports = append(ports, PublishedPort{e.use + OverTLS, e.tls, e.outsideTLS})
 		}
 	}
 	return ports
@@ -85,6 +87,22 @@ func (c *Cluster) clientPort(plain int) int {
 		return plain + c.Ports.TLSOffset
 	}
 	return plain
+}
+
+// balancedAMQPPort is clientPort for AMQP of the load balancers.
+func (c *Cluster) balancedAMQPPort() int {
+	if c.HasTLS() {
+		return c.Ports.LoadBalancerAMQPTLS
+	}
+	return c.Ports.LoadBalancerAMQP
+}
+
+// balancedManagementPort is clientPort for the management interface behind the load balancers.
+func (c *Cluster) balancedManagementPort() int {
+	if c.HasTLS() {
+		return c.Ports.LoadBalancerManagementTLS
+	}
+	return c.Ports.LoadBalancerManagement
 }
 
 // scheme returns a URI scheme, the one with TLS if clients can connect over it.

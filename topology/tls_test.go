@@ -81,7 +81,7 @@ func TestOutputsWithTLS(t *testing.T) {
 	for _, mode := range []topology.TLS{topology.TLSOptional, topology.TLSRequired} {
 		c := withTLS(t, mode)
 		out := c.Outputs(tlsSecrets)
-		for _, url := range append([]string{out.AMQPURL, c.InternalAMQPURL(tlsSecrets)}, out.AMQPURLs...) {
+		for _, url := range append([]string{out.AMQPURL, out.InternalAMQPURL}, out.AMQPURLs...) {
 			assert.True(t, strings.HasPrefix(url, "amqps://"), mode)
 		}
 		assert.Equal(t, "https://127.0.0.1:15771", out.ManagementURL)

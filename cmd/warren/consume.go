@@ -45,7 +45,7 @@ func newConsume(opts *options) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	c.endpoints.register(flags)
-	flags.StringVar(&c.queue, "queue", topology.DefaultQueue, "queue to consume")
+	flags.StringVar(&c.queue, "queue", cmp.Or(initialQueue(), topology.DefaultQueue), "queue to consume")
 	flags.IntVar(&c.count, "count", 0, "end after this many handled messages; 0 for no end")
 	flags.IntVar(&c.prefetch, "prefetch", 32, "how many messages may be unacknowledged at once")
 	flags.IntVar(&c.concurrency, "concurrency", 1, "how many messages are handled at once")

@@ -13,6 +13,7 @@ import (
 	"warren/definitions"
 	"warren/definitions/live"
 	"warren/operate/cluster"
+	"warren/topology"
 )
 
 // errDrift says that a cluster does not have what the application's files say.
@@ -54,6 +55,10 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 		names = applicationFiles(c.Outputs())
 	}
 	if flags.prune {
+		if c.Outputs().InlineDefinitions {
+			return fmt.Errorf("--prune would remove what the Pulumi program defines: run `%s=1 pulumi up` instead",
+				topology.PruneVariable)
+		}
 		if err := checkPrune(names, applicationFiles(c.Outputs())); err != nil {
 			return err
 		}

@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
 	"warren/infra/deploy"
+	"warren/infra/program"
 	"warren/internal/project"
 )
 
@@ -27,36 +30,28 @@ func newPreview(opts *options) *cobra.Command {
 
 func newUp(opts *options) *cobra.Command {
 	var flags deploy.Options
-	var deployOnly bool
 	cmd := opts.stackCommand(&flags, &cobra.Command{
 		Use:   "up [flags] [-- PULUMI_FLAG...]",
 		Short: "Create or update the cluster and its queues",
-		Long: "Create or update the cluster that Pulumi.<stack>.yaml describes: get the images, repair what a " +
-			"killed run\nhas left, run `pulumi up`, declare the application's queues and users, and show the " +
-			"status.\n\nIt can be repeated at any time. A deployment that restarts nodes of a protected stack is " +
-			"shown and asked\nfor first.",
+		Long: "Create or update the cluster that Pulumi.<stack>.yaml describes, with the application's queues " +
+			"and users:\nget the images, repair what a killed run has left, and run `pulumi up`. It can be " +
+			"repeated at any time.\n\nThe deployment of a protected stack is shown and asked for first. Without a " +
+			"terminal, one that restarts\nnodes needs --yes.",
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
-		if deployOnly {
-			return s.Up(cmd.Context())
-		}
 		if err := s.Images(cmd.Context()); err != nil {
 			return err
 		}
 		if err := s.Up(cmd.Context()); err != nil {
 			return err
 		}
-		if err := runNext(cmd, newDeclare(opts)); err != nil {
+		outputs, err := opts.read(cmd.Context())
+		if err != nil {
 			return err
 		}
-		if err := runNext(cmd, newStatus(opts)); err != nil {
-			cmd.PrintErrf("warren: %v\nThe deployment is complete. Run `warren doctor --stack %s` for what else is "+
-				"wrong.\n", err, opts.stack)
-		}
-		return nil
+		return printAddresses(cmd.OutOrStdout(), outputs, opts.stack)
 	})
 	addDeploymentFlags(cmd, &flags)
-	cmd.Flags().BoolVarP(&flags.Yes, "yes", "y", false, "agree to restart nodes of a protected stack")
-	cmd.Flags().BoolVar(&deployOnly, "deploy-only", false, "leave out images, declaration and status")
+	cmd.Flags().BoolVarP(&flags.Yes, "yes", "y", false, "deploy a protected stack without asking")
 	return cmd
 }
 
@@ -64,6 +59,8 @@ func addDeploymentFlags(cmd *cobra.Command, flags *deploy.Options) {
 	cmd.Flags().StringArrayVarP(&flags.Config, "config", "c", nil,
 		"a setting for this run only, as `KEY=VALUE`; the next run without it takes it back")
 	cmd.Flags().BoolVar(&flags.Upgrade, "upgrade", false, "deploy the images that have the stack's tags now")
+	cmd.Flags().BoolVar(&flags.Prune, "prune", false,
+		"remove what the application's files no longer have; refused where messages or consumers are")
 	cmd.Flags().BoolVar(&flags.Lost, "lost", false,
 		"confirm that all containers and volumes of the stack are lost, and make a new cluster")
 }
@@ -88,14 +85,6 @@ func newDown(opts *options) *cobra.Command {
 	cmd.Flags().BoolVar(&flags.Lost, "lost", false,
 		"confirm that all containers and volumes of the stack are lost, and forget it")
 	return cmd
-}
-
-func newInit(opts *options) *cobra.Command {
-	return opts.stackCommand(&deploy.Options{}, &cobra.Command{
-		Use:   "init",
-		Short: "Create the stack in Pulumi, empty, to set secrets or to import a state before it is deployed",
-		Args:  cobra.NoArgs,
-	}, func(cmd *cobra.Command, s *deploy.Stack) error { return s.Init(cmd.Context()) })
 }
 
 func newImages(opts *options) *cobra.Command {
@@ -142,7 +131,7 @@ func (o *options) checkStackIsMeant(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
 		return fmt.Errorf("%s takes no argument %s: a stack is named by --stack", cmd.Name(), args[0])
 	}
-	for _, flag := range []string{"outputs", "json"} {
+	for _, flag := range []string{"outputs", "json", "cluster"} {
 		if cmd.Flags().Changed(flag) {
 			return fmt.Errorf("%s takes no --%s", cmd.Name(), flag)
 		}
@@ -155,26 +144,43 @@ func (o *options) checkStackIsMeant(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// runNext runs another command, with its default flags, as a step of cmd.
-func runNext(cmd, next *cobra.Command) error {
-	next.SetContext(cmd.Context())
-	next.SetOut(cmd.OutOrStdout())
-	next.SetErr(cmd.ErrOrStderr())
-	return next.RunE(next, nil)
+// newLanguagePlugin returns the command by which Pulumi runs the program of a project that init has made.
+func newLanguagePlugin(*options) *cobra.Command {
+	return &cobra.Command{
+		Use: "pulumi-language ENGINE", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return program.ServeLanguage(cmd.Context(), args[0], cmd.OutOrStdout())
+		},
+	}
+}
+
+func newPulumi(*options) *cobra.Command {
+	return &cobra.Command{
+		Use:                "pulumi ARGUMENT...",
+		Short:              "Run one of Pulumi's own commands, with the project's state and passphrase",
+		Example:            "  warren pulumi config set --secret warren:adminPassword --stack prod",
+		DisableFlagParsing: true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if _, _, err := deploy.Activate(cmd.Context(), ".", cmd.ErrOrStderr()); err != nil {
+				return err
+			}
+			pulumi, err := exec.LookPath("pulumi")
+			if err != nil {
+				return project.ErrNoPulumi
+			}
+			return syscall.Exec(pulumi, append([]string{"pulumi"}, args...), os.Environ())
+		},
+	}
 }
 
 func newEnv(*options) *cobra.Command {
 	return &cobra.Command{
 		Use:     "env",
 		Short:   "Print the environment in which Pulumi's own commands work on the project's stacks",
-		Example: `  eval "$(bin/warren env)"`,
+		Example: `  eval "$(warren env)"`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			root, err := project.Find(".")
-			if err != nil {
-				return err
-			}
-			env, err := project.Activate(cmd.Context(), root)
+			_, env, err := deploy.Activate(cmd.Context(), ".", cmd.ErrOrStderr())
 			for _, name := range slices.Sorted(maps.Keys(env)) {
 				fmt.Fprintf(cmd.OutOrStdout(), "export %s='%s'\n", name, strings.ReplaceAll(env[name], "'", `'\''`))
 			}

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 
+	"warren/infra/program"
 	"warren/internal/interrupt"
 )
 
@@ -24,10 +26,16 @@ func main() {
 
 // run keeps os.Exit out of the way of deferred calls.
 func run() int {
+	if filepath.Base(os.Args[0]) == program.ProviderFile {
+		return exitStatus(context.Background(), program.ServeProvider())
+	}
 	ctx, stop := interrupt.Context(context.Background())
 	defer stop()
+	return exitStatus(ctx, newRoot().ExecuteContext(ctx))
+}
 
-	err := newRoot().ExecuteContext(ctx)
+// exitStatus prints an error, if there is one, and returns the status to end with.
+func exitStatus(ctx context.Context, err error) int {
 	if err == nil {
 		return 0
 	}

@@ -56,6 +56,9 @@ func (p *produceFlags) command() *cobra.Command {
 			"--direct\n  warren produce --queue orders --json",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !cmd.Flags().Changed("exchange") && !cmd.Flags().Changed("routing-key") {
+				p.queue = cmp.Or(p.queue, initialQueue())
+			}
 			return p.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}

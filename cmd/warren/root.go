@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/internal/project"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/fault"
@@ -18,18 +19,21 @@ import (
 // options are the flags that all commands share.
 type options struct {
 	stack   string
+	cluster string
 	outputs string
 	json    bool
 }
 
 // commands builds the subcommands; each lives in a file of its own.
 var commands = []func(*options) *cobra.Command{
+	newInit,
 	newPreview,
 	newUp,
 	newDown,
-	newInit,
 	newImages,
+	newPulumi,
 	newEnv,
+	newOutput,
 	newStatus,
 	newProduce,
 	newConsume,
@@ -46,6 +50,7 @@ var commands = []func(*options) *cobra.Command{
 	newSoak,
 	newJudge,
 	newVersion,
+	newLanguagePlugin,
 }
 
 func newRoot() *cobra.Command {
@@ -57,9 +62,13 @@ func newRoot() *cobra.Command {
 	}
 	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
 		cmd.SilenceUsage = true // from here on an error is not a matter of usage
+		if !cmd.Flags().Changed("stack") {
+			opts.stack = defaultStack()
+		}
 	}
 	flags := root.PersistentFlags()
-	flags.StringVarP(&opts.stack, "stack", "s", "dev", "name of the Pulumi stack")
+	flags.StringVarP(&opts.stack, "stack", "s", "", "name of the Pulumi stack (default: the only one, else dev)")
+	flags.StringVar(&opts.cluster, "cluster", "", "name of the component, in a stack of your own with several")
 	flags.StringVar(&opts.outputs, "outputs", "",
 		"read the stack's outputs from `FILE` (- for standard input) instead of from Pulumi")
 	flags.BoolVar(&opts.json, "json", false, "print JSON, for programs")
@@ -71,11 +80,20 @@ func newRoot() *cobra.Command {
 	return root
 }
 
+// defaultStack returns the only stack that has a file in the project, or else dev.
+func defaultStack() string {
+	root, err := project.Find(".")
+	if stacks := project.Stacks(root); err == nil && len(stacks) == 1 {
+		return stacks[0]
+	}
+	return "dev"
+}
+
 // read returns the outputs of the stack the flags name.
 func (o *options) read(ctx context.Context) (topology.Outputs, error) {
 	switch o.outputs {
 	case "":
-		return cluster.StackOutputs(ctx, ".", o.stack)
+		return cluster.StackOutputs(ctx, ".", o.stack, o.cluster)
 	case "-":
 		return cluster.DecodeOutputs(os.Stdin)
 	default:
@@ -117,7 +135,7 @@ func (o *options) openToBreak(ctx context.Context) (c *cluster.Cluster, done fun
 		defer c.Close()
 		return nil, nil, fmt.Errorf("stack %s is protected, and was left alone. This command breaks it on "+
 			"purpose, which hits all clients and puts %s at stake. To allow that, write `warren:protect: false` "+
-			"into Pulumi.%[1]s.yaml, and run `make up STACK=%[1]s`", c.Stack(), c.AtStake(ctx))
+			"into Pulumi.%[1]s.yaml, and run `warren up --stack %[1]s`", c.Stack(), c.AtStake(ctx))
 	}
 	release, err := fault.Claim(ctx, c)
 	if err != nil {

@@ -5,6 +5,8 @@ import (
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
+
+	"warren/internal/release"
 )
 
 func newVersion(opts *options) *cobra.Command {
@@ -14,10 +16,11 @@ func newVersion(opts *options) *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			b := readBuild()
+			b.Version = release.Version
 			if opts.json {
 				return printJSON(cmd.OutOrStdout(), b)
 			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "warren %s (%s)\n", b.Revision, b.Go)
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "warren %s (%s, %s)\n", b.Version, b.Revision, b.Go)
 			return err
 		},
 	}
@@ -25,6 +28,7 @@ func newVersion(opts *options) *cobra.Command {
 
 // build is what the build recorded of itself.
 type build struct {
+	Version string `json:"version"`
 	// Revision is the commit, with ", modified" if the sources differed from it; "unknown" without a record.
 	Revision string `json:"revision"`
 	// Go is the version of Go that built the program.

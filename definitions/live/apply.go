@@ -105,8 +105,11 @@ func (r *run) apply(ctx context.Context, plan definitions.Plan) (left []definiti
 			return nil, err
 		}
 	}
-	if err := r.state.checkPlan(ctx, plan, r.options); err != nil {
-		return nil, err
+	if err := r.state.Check(ctx, plan, r.options); err != nil {
+		if len(passwords) > 0 {
+			return nil, fmt.Errorf("nothing but passwords was changed:\n%w", err)
+		}
+		return nil, fmt.Errorf("nothing was changed:\n%w", err)
 	}
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Done: Present})
@@ -161,8 +164,8 @@ func (s *State) grantAdministrator(ctx context.Context) error {
 	return nil
 }
 
-// checkPlan refuses a plan that can't be carried out in full.
-func (s *State) checkPlan(ctx context.Context, plan definitions.Plan, options Options) error {
+// Check returns the reasons for which a plan can't be carried out in full. It changes nothing.
+func (s *State) Check(ctx context.Context, plan definitions.Plan, options Options) error {
 	var refusals []error
 	for _, change := range plan.Of(definitions.Refuse) {
 		refusals = append(refusals, &UnchangeableError{change, s.cluster.Outputs().Stack})
@@ -186,14 +189,7 @@ func (s *State) checkPlan(ctx context.Context, plan definitions.Plan, options Op
 			refusals = append(refusals, uses...)
 		}
 	}
-	if len(refusals) > 0 {
-		changed := "nothing"
-		if slices.ContainsFunc(plan.Changes, changesPassword) {
-			changed = "nothing but passwords"
-		}
-		return fmt.Errorf("%s was changed:\n%w", changed, errors.Join(refusals...))
-	}
-	return nil
+	return errors.Join(refusals...)
 }
 
 // UnchangeableError says that an exchange or a queue is there with properties that RabbitMQ can't change.

@@ -42,7 +42,7 @@ func (s *State) Move(ctx context.Context, move Move, tell func(string)) (Moved, 
 	}
 	if !target.Enables(shovelPlugin) {
 		return Moved{}, fmt.Errorf("moving messages needs a plugin that is not enabled. Add it in "+
-			"Pulumi.%[1]s.yaml, and run `make up STACK=%[1]s`:\n  warren:plugins: [%[2]s]",
+			"Pulumi.%[1]s.yaml, and run `warren up --stack %[1]s`:\n  warren:plugins: [%[2]s]",
 			s.cluster.Outputs().Stack, shovelPlugin)
 	}
 	if err := s.grantAdministrator(ctx); err != nil {

@@ -179,7 +179,7 @@ func (m Move) afterwards(seen moveState, owned bool) []string {
 	}
 	if owned {
 		left = append(left, fmt.Sprintf("Write %s instead of %s in the application's files, also in bindings. "+
-			"Otherwise `warren declare` binds the old queue again.", m.To, m.From))
+			"Otherwise `warren up` binds the old queue again.", m.To, m.From))
 	}
 	left = append(left,
 		fmt.Sprintf("Programs that publish to %s by its name must use %s, and so must dead-letter routing keys.",
@@ -187,7 +187,7 @@ func (m Move) afterwards(seen moveState, owned bool) []string {
 		fmt.Sprintf("Move the consumers of %s to %s.", m.From, m.To),
 		fmt.Sprintf("If %s has got messages by then, run the same command again.", m.From))
 	if owned {
-		return append(left, fmt.Sprintf("Then run `warren declare --prune`, which deletes %s.", m.From))
+		return append(left, fmt.Sprintf("Then run `warren up --prune`, which deletes %s.", m.From))
 	}
 	return append(left, fmt.Sprintf("Then delete %s in the management interface.", m.From))
 }
@@ -210,7 +210,7 @@ func (m Move) obstacle(seen moveState) string {
 		return "RabbitMQ deletes it, with its messages, when its last client leaves"
 	case !to.there && seen.existed:
 		return fmt.Sprintf("%[1]s is gone, with its bindings and messages, and new messages may reach no queue. "+
-			"Declare %[1]s again and bind it; `warren declare` does that if the application's files have it. Then "+
+			"Declare %[1]s again and bind it; `warren up` does that if the application's files have it. Then "+
 			"run the same command again", m.To)
 	case !to.there && m.New == nil:
 		return fmt.Sprintf("%s does not exist. Either write it in the application's files, or name its type "+

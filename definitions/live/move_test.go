@@ -77,10 +77,10 @@ func TestAMoveBindsTheNewQueueBeforeItUnbindsTheOldOne(t *testing.T) {
 func TestFilesMustNotBindAMovedQueueAgain(t *testing.T) {
 	left := toQuorum(t).afterwards(moveState{}, true)
 	assert.Equal(t, []string{"Write new instead of old in the application's files, also in bindings. " +
-		"Otherwise `warren declare` binds the old queue again.",
+		"Otherwise `warren up` binds the old queue again.",
 		"Programs that publish to old by its name must use new, and so must dead-letter routing keys.",
 		"Move the consumers of old to new.", "If old has got messages by then, run the same command again.",
-		"Then run `warren declare --prune`, which deletes old."}, left)
+		"Then run `warren up --prune`, which deletes old."}, left)
 }
 
 func TestAnInterruptedMoveSaysHowToGoOn(t *testing.T) {

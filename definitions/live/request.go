@@ -258,7 +258,7 @@ func (s *State) removeBinding(ctx context.Context, item definitions.Item) error 
 
 // errNoPassword says that a user's password is not among the stack's outputs.
 func errNoPassword(user, stack string) error {
-	return fmt.Errorf("user %s has no password yet: run `pulumi up --stack %s`, which generates it", user, stack)
+	return fmt.Errorf("user %s has no password yet: run `warren up --stack %s`, which generates it", user, stack)
 }
 
 // overflowDelay is how long a classic queue gets to learn that it rejects messages when it is full, before it

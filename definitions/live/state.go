@@ -53,11 +53,19 @@ type State struct {
 
 // Read asks the first node that answers what the cluster has. All later requests go to the same node, so that
 // its answers fit together.
-func Read(ctx context.Context, c Cluster) (*State, error) {
+func Read(ctx context.Context, c Cluster) (*State, error) { return read(ctx, c, true) }
+
+// ReadDefinitions is [Read] without the plugins, which a node that has just started does not tell.
+func ReadDefinitions(ctx context.Context, c Cluster) (*State, error) { return read(ctx, c, false) }
+
+func read(ctx context.Context, c Cluster, plugins bool) (*State, error) {
 	s := &State{cluster: c}
 	var refusal error
 	err := s.onAnyNode(ctx, c.Outputs().Nodes, func() error {
 		err := s.read(ctx)
+		if err == nil && plugins {
+			err = s.readPlugins(ctx)
+		}
 		if rabbitmq.IsUnauthorized(err) {
 			// Another node may accept them: one that has lost its data knows no users.
 			refusal = fmt.Errorf("%s refuses the name or the password of the administrator %s. If somebody has "+
@@ -105,9 +113,6 @@ func (s *State) read(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-	}
-	if err := s.readPlugins(ctx); err != nil {
-		return err
 	}
 	if s.Owned, err = definitions.OwnedInExport(export); err != nil {
 		return err

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	_ "embed"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
@@ -10,10 +11,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/config"
 
 	"warren/infra/component"
-
-	"warren/infra/preflight"
 	"warren/topology"
-	"warren/topology/stackconfig"
 )
 
 // orders is the program of the shop's service.
@@ -30,13 +28,29 @@ const (
 
 func main() { pulumi.Run(shop) }
 
+// definitions are the shop's user and queue.
+const definitions = `
+users: [{name: shop}]
+permissions: [{user: shop, configure: ^orders$, write: .*, read: ^orders$}]
+queues: [{name: orders, type: quorum}]
+`
+
 // shop declares the shop: the cluster and a service that publishes orders to it.
 func shop(ctx *pulumi.Context) error {
-	cluster, err := messages(ctx)
+	// An example is there to be destroyed. Leave Protect out of a cluster that has messages to lose.
+	settings := topology.Config{MemoryLimit: "512MiB", Protect: new(false)}
+	own := config.New(ctx, "")
+	settings.Image, settings.HAProxyImage = own.Get("image"), own.Get("haproxyImage")
+	if err := own.GetObject("ports", &settings.Ports); err != nil {
+		return err
+	}
+	cluster, err := component.NewCluster(ctx, "messages", &component.ClusterArgs{
+		Name: "shop-" + ctx.Stack(), Settings: settings, Definitions: definitions,
+	})
 	if err != nil {
 		return err
 	}
-	service, err := newOrders(ctx, cluster)
+	service, err := newOrders(ctx, cluster, cmp.Or(settings.Image, topology.OfficialImage))
 	if err != nil {
 		return err
 	}
@@ -46,51 +60,15 @@ func shop(ctx *pulumi.Context) error {
 	return nil
 }
 
-// messages declares the shop's cluster: three nodes with Warren's defaults, on ports that the stack may
-// choose.
-func messages(ctx *pulumi.Context) (*component.Cluster, error) {
-	// An example is there to be destroyed. Leave Protect out of a cluster that has messages to lose.
-	settings := topology.Config{MemoryLimit: "512MiB", Protect: new(false)}
-	if err := config.New(ctx, "").GetObject("ports", &settings.Ports); err != nil {
-		return nil, err
-	}
-	spec, err := stackconfig.New("shop-"+ctx.Stack(), settings)
-	if err != nil {
-		return nil, err
-	}
-	docker, err := component.Connect(spec, config.New(ctx, "docker").Get)
-	if err != nil {
-		return nil, err
-	}
-	// What would make the deployment fail halfway, or lose anything, is reported before anything is touched.
-	// The component keeps the Erlang cookie, and who owns the cluster, in the stack's state.
-	last, err := preflight.ReadLastDeployment(ctx)
-	if err != nil {
-		return nil, err
-	}
-	found, err := preflight.Observe(ctx.Context(), docker, spec, last)
-	if err != nil {
-		return nil, err
-	}
-	const cookie, owner = "", ""
-	if err := preflight.Check(ctx.Context(), docker, spec, found,
-		preflight.Desired(spec, cookie, owner)); err != nil {
-		return nil, err
-	}
-	return component.NewCluster(ctx, "messages", &component.ClusterArgs{
-		Topology: spec, Engine: docker, Found: found,
-	})
-}
-
 // newOrders declares the service. Its container is on the cluster's network and starts once the cluster is
 // formed, because it uses the cluster's URL. `pulumi up` succeeds when the cluster has confirmed the first
 // order.
-func newOrders(ctx *pulumi.Context, cluster *component.Cluster) (*docker.Container, error) {
+func newOrders(ctx *pulumi.Context, cluster *component.Cluster, reference string) (*docker.Container, error) {
 	// The RabbitMQ image has Erlang and RabbitMQ's client. Its plugins are here in the official image, and
 	// there in Debian's package.
 	const libraries = "ERL_LIBS=/opt/rabbitmq/plugins:$(echo /usr/lib/rabbitmq/lib/rabbitmq_server-*/plugins)"
 	image, err := docker.NewRemoteImage(ctx, "orders-image", &docker.RemoteImageArgs{
-		Name:        pulumi.String(topology.DefaultImage),
+		Name:        pulumi.String(reference),
 		KeepLocally: pulumi.Bool(true),
 	})
 	if err != nil {

@@ -8,9 +8,6 @@ main([UrlFile, ConfirmedFile]) ->
     {ok, Parameters} = amqp_uri:parse(binary_to_list(Url)),
     {ok, Connection} = amqp_connection:start(Parameters),
     {ok, Channel} = amqp_connection:open_channel(Connection),
-    Quorum = [{<<"x-queue-type">>, longstr, <<"quorum">>}],
-    Queue = #'queue.declare'{queue = <<"orders">>, durable = true, arguments = Quorum},
-    #'queue.declare_ok'{} = amqp_channel:call(Channel, Queue),
     #'confirm.select_ok'{} = amqp_channel:call(Channel, #'confirm.select'{}),
     publish(Channel, ConfirmedFile).
 

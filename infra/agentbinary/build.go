@@ -1,29 +1,46 @@
 // Package agentbinary provides the agent that runs in the containers of a cluster, for the processor of
-// their engine. It is built from the module that this program is built from.
+// their engine, and the programs in the images of faults. A release has them inside. Any other build of
+// Warren builds them from its own sources.
 package agentbinary
 
 import (
+	"bytes"
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"go/scanner"
 	"go/token"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
+	"reflect"
 	"regexp"
+	"runtime"
+	"runtime/debug"
 	"strconv"
 	"strings"
-
-	"warren/internal/engine"
 )
 
-// Package is the agent's.
-const Package = "warren/agent"
+// module is the path of Warren's module.
+var module = strings.TrimSuffix(reflect.TypeFor[Binary]().PkgPath(), "/infra/agentbinary")
 
-// folder is where the agent is built, below the working directory of the Pulumi program. Pulumi gives the
+// embedded has the programs of a release as "<name>-<architecture>"; nil in any other build.
+var embedded fs.FS
+
+// agent is the agent's package in the module, and hashSuffix ends the name of the file with its hash.
+const agent, hashSuffix = "agent", ".hash"
+
+// FaultTools are the packages of the programs in the images of faults, by the folder of the image.
+var FaultTools = map[string]string{
+	"nettools": "verify/fault/netfault", "disktools": "verify/fault/faultydisk",
+}
+
+// folder is where the agent is put, below the working directory of the Pulumi program. Pulumi gives the
 // Docker provider, which reads it, the same one: that of `main` in Pulumi.yaml, which need not be the
 // project's root. The path is in the state, and so must be the same in every clone.
 const folder = ".warren/agent"
@@ -44,42 +61,83 @@ var architectures = map[string]string{
 	"s390x":   "s390x", "riscv64": "riscv64",
 }
 
-// GivenOrBuilt returns the agent for an engine, built in the project's folder, if none is given.
-func GivenOrBuilt(
-	ctx context.Context, project string, docker *engine.Client, given *Binary,
-) (*Binary, error) {
-	if given != nil {
-		return given, nil
+// Get puts the agent into a folder, unless it is there already. machine is what the engine calls the
+// processor of its machine.
+func Get(ctx context.Context, dir, machine string) (Binary, error) {
+	source := filepath.Join(folder, "linux-"+architectures[machine])
+	file := filepath.Join(dir, source)
+	if err := Write(ctx, agent, machine, file); err != nil {
+		return Binary{}, err
 	}
-	info, err := docker.Info(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("ask the engine for its architecture: %w", err)
+	if embedded != nil {
+		hash, err := fs.ReadFile(embedded, agent+"-"+architectures[machine]+hashSuffix)
+		return Binary{Source: source, Hash: strings.TrimSpace(string(hash))}, err
 	}
-	built, err := Build(ctx, project, info.Architecture)
-	return &built, err
+	hash, err := builderFor(machine).hash(ctx, file)
+	return Binary{Source: source, Hash: hash}, err
 }
 
-// Build builds the agent in the project's folder, unless it is there already. machine is what the engine
-// calls the processor of its machine.
-func Build(ctx context.Context, project, machine string) (Binary, error) {
+// Write writes the program of a package in the module to a file, for an engine's processor.
+func Write(ctx context.Context, program, machine, file string) error {
 	architecture, known := architectures[machine]
 	if !known {
-		return Binary{}, fmt.Errorf("build the agent: Warren does not support the processor of the engine's "+
-			"machine, %q", machine)
+		return fmt.Errorf("the engine's machine has the processor %q, which Warren does not support", machine)
 	}
-	b := builder{project: project, env: []string{"CGO_ENABLED=0", "GOOS=linux", "GOARCH=" + architecture}}
-	source := filepath.Join(folder, "linux-"+architecture)
-	hash, err := b.build(ctx, filepath.Join(project, source))
+	file, err := filepath.Abs(file)
+	if err := errors.Join(err, os.MkdirAll(filepath.Dir(file), 0o755)); err != nil {
+		return err
+	}
+	if embedded == nil {
+		return builderFor(machine).build(ctx, program, "-ldflags=-s -w", "-o", file)
+	}
+	content, err := fs.ReadFile(embedded, path.Base(program)+"-"+architecture)
 	if err != nil {
-		return Binary{}, fmt.Errorf("build the agent: %w", err)
+		return fmt.Errorf("this release of Warren has nothing for the engine's processor, %s: use a clone", machine)
 	}
-	return Binary{Source: source, Hash: hash}, nil
+	if there, _ := os.ReadFile(file); bytes.Equal(there, content) {
+		return nil
+	}
+	fresh := file + "." + rand.Text() // another deployment may be reading the file
+	return errors.Join(os.WriteFile(fresh, content, 0o755), os.Rename(fresh, file))
 }
 
-// builder runs Go in the project's folder, for one processor.
+// Embed builds all programs for some processors into a folder, as a release has them inside.
+func Embed(ctx context.Context, into string, machines ...string) error {
+	if err := os.RemoveAll(into); err != nil {
+		return err
+	}
+	for _, machine := range machines {
+		file := func(program string) string {
+			return filepath.Join(into, path.Base(program)+"-"+architectures[machine])
+		}
+		for _, program := range []string{agent, FaultTools["nettools"], FaultTools["disktools"]} {
+			if err := Write(ctx, program, machine, file(program)); err != nil {
+				return err
+			}
+		}
+		hash, err := builderFor(machine).hash(ctx, file(agent))
+		if err := errors.Join(err, os.WriteFile(file(agent)+hashSuffix, []byte(hash), 0o644)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// builder runs Go in a folder from which it finds the module, for one processor.
 type builder struct {
 	project string
 	env     []string
+}
+
+// builderFor returns a builder in the clone that this program was built from. For somebody else's program, it
+// is in the working directory, whose go.mod says where Warren is.
+func builderFor(machine string) builder {
+	b := builder{env: []string{"CGO_ENABLED=0", "GOOS=linux", "GOARCH=" + architectures[machine]}}
+	_, file, _, _ := runtime.Caller(0)
+	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == module && filepath.IsAbs(file) {
+		b.project = filepath.Dir(file)
+	}
+	return b
 }
 
 func (b builder) run(ctx context.Context, args ...string) ([]byte, error) {
@@ -94,20 +152,22 @@ func (b builder) run(ctx context.Context, args ...string) ([]byte, error) {
 	return output, nil
 }
 
-// build builds the agent into a file, and returns its hash. Go knows best when that is there already.
-func (b builder) build(ctx context.Context, file string) (string, error) {
-	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-		return "", err
+// build builds the program of a package in the module. Go knows best when that is there already.
+func (b builder) build(ctx context.Context, program string, flags ...string) error {
+	args := append(append([]string{"build", "-trimpath", "-buildvcs=false"}, flags...), module+"/"+program)
+	if _, err := b.run(ctx, args...); err != nil {
+		return fmt.Errorf("build %s: %w", path.Base(program), err)
 	}
-	flags := []string{"build", "-trimpath", "-buildvcs=false"}
-	if _, err := b.run(ctx, append(flags, "-ldflags=-s -w", "-o", file, Package)...); err != nil {
-		return "", err
-	}
+	return nil
+}
+
+// hash returns the hash of the agent that was built into a file.
+func (b builder) hash(ctx context.Context, file string) (string, error) {
 	built, err := hashOf(file)
 	if err != nil {
 		return "", err
 	}
-	stamp := file + ".hash"
+	stamp := file + hashSuffix
 	if text, err := os.ReadFile(stamp); err == nil {
 		if hash, current := strings.CutPrefix(string(text), built); current {
 			return hash, nil
@@ -124,8 +184,7 @@ func (b builder) build(ctx context.Context, file string) (string, error) {
 		return "", err
 	}
 	bare := filepath.Join(temporary, "agent")
-	flags = append(flags, "-ldflags=-s -w -buildid=", "-overlay", overlay, "-o", bare, Package)
-	if _, err := b.run(ctx, flags...); err != nil {
+	if err := b.build(ctx, agent, "-ldflags=-s -w -buildid=", "-overlay", overlay, "-o", bare); err != nil {
 		return "", err
 	}
 	hash, err := hashOf(bare)
@@ -140,14 +199,18 @@ func hashOf(file string) (string, error) {
 // overlay writes the agent's sources in this module to a folder, without comments and lines. It returns the
 // file that tells `go build` of them.
 func (b builder) overlay(ctx context.Context, into string) (string, error) {
-	const ownFiles = `{{if and .Module (eq .Module.Path "warren")}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}` +
+	ownFiles := `{{if and .Module (eq .Module.Path "` + module + `")}}` +
+		`{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}` +
 		`{{range .EmbedFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
-	files, err := b.run(ctx, "list", "-deps", "-f", ownFiles, Package)
+	files, err := b.run(ctx, "list", "-deps", "-f", ownFiles, module+"/"+agent)
 	if err != nil {
 		return "", err
 	}
 	replace := map[string]string{}
 	for file := range strings.FieldsFuncSeq(string(files), func(r rune) bool { return r == '\n' }) {
+		if strings.Contains(file, "@v") {
+			continue // Go overlays nothing in its cache of modules, where comments change with versions only
+		}
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return "", err

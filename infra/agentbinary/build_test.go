@@ -12,21 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// project is a folder that links to this project, so that nothing is built in that.
-func project(t *testing.T) string {
-	t.Helper()
-	root, err := filepath.Abs("../..")
-	require.NoError(t, err)
-	dir := t.TempDir()
-	for _, name := range []string{"go.mod", "go.sum", "agent", "internal", "topology"} {
-		require.NoError(t, os.Symlink(filepath.Join(root, name), filepath.Join(dir, name)))
-	}
-	return dir
-}
-
 func TestBuild(t *testing.T) {
-	dir := project(t)
-	binary, err := Build(t.Context(), dir, "x86_64")
+	dir := t.TempDir()
+	binary, err := Get(t.Context(), dir, "x86_64")
 	require.NoError(t, err)
 	assert.Equal(t, ".warren/agent/linux-amd64", binary.Source, "the same in every clone")
 	file := filepath.Join(dir, binary.Source)
@@ -43,13 +31,16 @@ func TestTheHashChangesWithWhatTheAgentDoes(t *testing.T) {
 	hashWith := func(library string) string {
 		dir := t.TempDir()
 		require.NoError(t, os.CopyFS(dir, fstest.MapFS{
-			"go.mod":        {Data: []byte("module warren\n\ngo 1.26\n")},
-			"agent/main.go": {Data: []byte("package main\n\nimport \"warren/text\"\n\nfunc main() { text.Say() }\n")},
+			"go.mod":        {Data: []byte("module " + module + "\n\ngo 1.26\n")},
+			"agent/main.go": {Data: []byte("package main\nimport `" + module + "/text`\nfunc main() { text.Say() }")},
 			"text/text.go":  {Data: []byte("package text\n" + library)},
 		}))
-		binary, err := Build(t.Context(), dir, "x86_64")
+		b, file := builderFor("x86_64"), filepath.Join(dir, "built")
+		b.project = dir
+		require.NoError(t, b.build(t.Context(), agent, "-o", file))
+		hash, err := b.hash(t.Context(), file)
 		require.NoError(t, err)
-		return binary.Hash
+		return hash
 	}
 	const library = "const Advice = `call\nsomebody`\n\nfunc Say() {\n\tprintln(`hello`)\n}\n"
 	hash := hashWith(library)
@@ -59,6 +50,22 @@ func TestTheHashChangesWithWhatTheAgentDoes(t *testing.T) {
 }
 
 func TestAnUnknownProcessor(t *testing.T) {
-	_, err := Build(t.Context(), t.TempDir(), "m68k")
+	_, err := Get(t.Context(), t.TempDir(), "m68k")
 	assert.ErrorContains(t, err, `"m68k"`)
+}
+
+func TestAReleaseNeedsNoGo(t *testing.T) {
+	t.Setenv("PATH", "")
+	embedded = fstest.MapFS{"agent-arm64": {Data: []byte("code")}, "agent-arm64.hash": {Data: []byte("1234")}}
+	t.Cleanup(func() { embedded = nil })
+	dir := t.TempDir()
+	binary, err := Get(t.Context(), dir, "aarch64")
+	require.NoError(t, err)
+	assert.Equal(t, Binary{Source: ".warren/agent/linux-arm64", Hash: "1234"}, binary)
+	written, err := os.ReadFile(filepath.Join(dir, binary.Source))
+	require.NoError(t, err)
+	assert.Equal(t, "code", string(written))
+
+	_, err = Get(t.Context(), dir, "s390x")
+	assert.ErrorContains(t, err, "has nothing for the engine's processor, s390x")
 }

@@ -1,10 +1,9 @@
 package component
 
 import (
-	"context"
-	"fmt"
+	"encoding/json"
+	"errors"
 	"slices"
-	"time"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
@@ -13,7 +12,6 @@ import (
 	"warren/infra/preflight"
 	"warren/internal/engine"
 	"warren/topology"
-	"warren/topology/stackconfig"
 )
 
 // Cluster is a RabbitMQ cluster on a network of its own, with a load balancer in front of it.
@@ -37,180 +35,58 @@ type Cluster struct {
 	// Formed has a value once the cluster is complete. It is the ID of the reconcile job's container.
 	Formed pulumi.StringOutput
 
-	// AMQPURL is the load-balanced endpoint for clients outside the network, with the administrator's
-	// credentials. It is secret. Like the other URLs, it has a value once the cluster is formed, so that
-	// what uses it waits for that.
-	AMQPURL pulumi.StringOutput `pulumi:"amqpUrl"`
+	// AMQPURL is the load-balanced endpoint for clients outside the network. It logs in as the first user of the
+	// application who has permissions, or as the administrator if there is none. It is secret. Like the other
+	// URLs, it has a value once the cluster is complete, so that what uses it waits for that.
+	AMQPURL pulumi.StringOutput
 	// AMQPURLs are the nodes' own endpoints, in the order of the topology. They are secret.
-	AMQPURLs pulumi.StringArrayOutput `pulumi:"amqpUrls"`
+	AMQPURLs pulumi.StringArrayOutput
 	// InternalAMQPURL is the load-balanced endpoint for containers on the cluster's network. It is secret.
-	InternalAMQPURL pulumi.StringOutput `pulumi:"internalAmqpUrl"`
+	InternalAMQPURL pulumi.StringOutput
 	// ManagementURL is the load-balanced management interface, without credentials.
-	ManagementURL pulumi.StringOutput `pulumi:"managementUrl"`
+	ManagementURL pulumi.StringOutput
 	// CACertificate is the certificate of the authority, in PEM, by which clients recognise the cluster; empty
 	// without TLS.
-	CACertificate pulumi.StringOutput `pulumi:"caCertificate"`
+	CACertificate pulumi.StringOutput
+
+	// Outputs are the fields of [topology.Outputs] by their names in JSON, such as "password" and "users". They
+	// do not wait until the cluster is complete: see [Cluster.Output].
+	Outputs pulumi.Map
 }
 
-// ClusterArgs are the arguments of NewCluster. The zero value describes a cluster of three nodes with
-// Warren's defaults.
-type ClusterArgs struct {
-	// Topology describes the cluster: its name, nodes, ports and settings. stackconfig.New makes one. The name
-	// is in the names and labels of everything on the Docker engine, so it must be unique there. The
-	// default is a cluster with Warren's default settings, which is named after the project, the stack and
-	// the component. It has the default ports, so that a second cluster on the same machine needs a topology
-	// with other Ports.
-	Topology *topology.Cluster `pulumi:"topology"`
-	// Secrets are the cluster's secrets. The default is to keep some in the stack's state: see KeepSecrets.
-	Secrets *SecretsArgs `pulumi:"secrets"`
-	// TLS are the certificates, if the topology has TLS. The default is to keep an authority in the stack's
-	// state: see KeepTLS.
-	TLS *TLSArgs
-	// AlertReceivers are who is told of alerts, if the topology has monitoring: receivers and a route as
-	// Alertmanager takes them. They are secret. The default is nobody.
-	AlertReceivers pulumi.StringInput `pulumi:"alertReceivers"`
-	// Owner identifies the stack's state, in the labels of everything that the cluster consists of. The default
-	// is to keep one in the stack's state.
-	Owner pulumi.StringInput `pulumi:"owner"`
-	// Engine is the Docker engine that the cluster runs on. It is asked what is there of the cluster, to decide
-	// what has to be made again and whether a change has to roll, and why a node did not come up. The default is
-	// the engine that docker:host or DOCKER_HOST names. Give it if the cluster gets a Docker provider of another
-	// engine, by its options or from its parent. NewCluster fails if Pulumi works on another engine than this.
-	// For a topology with hosts, it is what Connect returns.
-	Engine engine.Group
-	// PlainNames names the resources in the component "rabbit1" instead of "<component>-rabbit1". A program
-	// with one cluster can do that; with two, the names would clash.
-	PlainNames bool `pulumi:"plainNames"`
-	// Found is what is there of the cluster. The default is to look.
-	Found *preflight.LiveState
-	// Agents are what runs in the containers of each host, by its name. The name is empty for a topology without
-	// hosts. The default is to build them in the project's folder.
-	Agents map[string]*agentbinary.Binary
-
-	// granted is how many open files the engines of hosts grant, as far as they were asked.
-	granted map[string]int
-}
-
-// NewCluster declares a cluster. The cluster is complete when every node is a running member of it. args
-// may be nil.
+// NewCluster declares a cluster with its application. args may be nil.
 //
-// Call preflight.Check first: it reports at once what would make the deployment fail halfway, and refuses
-// an upgrade that RabbitMQ does not support.
+// It looks at what is there first. What would make the deployment fail halfway or lose data is an error, and
+// nothing is changed then.
 func NewCluster(
 	ctx *pulumi.Context, name string, args *ClusterArgs, opts ...pulumi.ResourceOption,
 ) (*Cluster, error) {
-	resolved, err := args.withDefaults(ctx, name)
-	if err != nil {
-		return nil, err
+	d := &deployment{component: name, opts: opts, connect: engine.ConnectAll, agent: agentbinary.Get}
+	if args != nil {
+		d.args = *args
 	}
-	c := &Cluster{}
-	if err := ctx.RegisterComponentResource(ClusterType, name, c, opts...); err != nil {
-		return nil, err
-	}
-	if err := resolved.keep(ctx, resolved.namer(name), pulumi.Parent(c)); err != nil {
-		return nil, err
-	}
-	if resolved.Topology.HasTLS() && resolved.TLS == nil {
-		resolved.TLS, err = KeepTLS(ctx, resolved.namer(name), resolved.Topology, time.Now(), pulumi.Parent(c))
-		if err != nil {
-			return nil, err
-		}
-	}
-	if err := c.declare(ctx, resolved, resolved.namer(name)); err != nil {
-		return nil, err
-	}
-	c.setOutputs(resolved)
-	return c, ctx.RegisterResourceOutputs(c, pulumi.Map{
-		"network":         c.Network.Name,
-		"amqpUrl":         c.AMQPURL,
-		"amqpUrls":        c.AMQPURLs,
-		"internalAmqpUrl": c.InternalAMQPURL,
-		"managementUrl":   c.ManagementURL,
-		"caCertificate":   c.CACertificate,
-	})
+	return d.run(ctx)
 }
 
-// withDefaults returns the arguments with nothing left out.
-func (a *ClusterArgs) withDefaults(ctx *pulumi.Context, name string) (*ClusterArgs, error) {
-	var resolved ClusterArgs
-	var err error
-	if a != nil {
-		resolved = *a
-	}
-	if resolved.Topology == nil {
-		unique := fmt.Sprintf("%s-%s-%s", ctx.Project(), ctx.Stack(), name)
-		if resolved.Topology, err = stackconfig.New(unique, topology.Config{}); err != nil {
-			return nil, err
-		}
-	}
-	if resolved.Topology.HasTLS() && resolved.TLS != nil {
-		if err = resolved.TLS.check(resolved.Topology); err != nil {
-			return nil, err
-		}
-	}
-	if resolved.Engine == nil {
-		provider := func(setting string) string {
-			value, _ := ctx.GetConfig("docker:" + setting)
-			return value
-		}
-		if resolved.Engine, err = Connect(resolved.Topology, provider); err != nil {
-			return nil, err
-		}
-	}
-	if resolved.Found == nil {
-		last, err := preflight.ReadLastDeployment(ctx)
-		if err != nil {
-			return nil, err
-		}
-		resolved.Found, err = preflight.Observe(ctx.Context(), resolved.Engine, resolved.Topology, last)
-		if err != nil {
-			return nil, err
-		}
-	}
-	return &resolved, resolved.checkHosts()
-}
-
-// openFiles is the limit on open files of a node: what is wanted, or as many as the node's container has got
-// already, or fewer if the engine grants no more. What can't be tried out, because the image is not there
-// yet, is wanted: engines that grant less are rare.
-func (a *ClusterArgs) openFiles(ctx context.Context, n topology.Node) int {
-	wanted := a.Topology.WantedOpenFiles()
-	if has := a.Found.OpenFiles(a.Topology, n.Host); has >= a.Topology.OpenFiles() && has <= wanted {
-		return has
-	}
-	if a.granted == nil {
-		a.granted = map[string]int{}
-	}
-	if a.granted[n.Host] == 0 {
-		granted, err := a.Engine.On(n.Host).OpenFiles(ctx, a.Topology.Image, wanted)
-		if err != nil || granted < a.Topology.OpenFiles() {
-			granted = wanted
-		}
-		a.granted[n.Host] = granted
-	}
-	return a.granted[n.Host]
-}
-
-// namer returns how the resources in a component are named.
-func (a *ClusterArgs) namer(component string) func(string) string {
-	if a.PlainNames {
-		return func(part string) string { return part }
-	}
-	return func(part string) string { return component + "-" + part }
+// Output returns one of Outputs, with a value once the cluster is complete.
+func (c *Cluster) Output(name string) pulumi.AnyOutput {
+	first := func(both []any) any { return both[0] }
+	return pulumi.All(c.Outputs[name], c.Formed).ApplyT(first).(pulumi.AnyOutput)
 }
 
 // declare declares what is in the component.
-func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part string) string) error {
-	order, err := args.Found.Order(args.Topology)
+func (d *deployment) declare(ctx *pulumi.Context) error {
+	c := d.cluster
+	order, err := d.Found.Order(d.Topology)
 	if err != nil {
 		return err
 	}
-	places, err := c.declareHosts(ctx, args, name)
+	places, err := d.declareHosts(ctx)
 	if err != nil {
 		return err
 	}
-	c.Network = places[args.Topology.LoadBalancerHosts[0]].network
-	ready, err := c.declareNodes(ctx, args, name, order, places)
+	c.Network = places[d.Topology.LoadBalancerHosts[0]].network
+	ready, err := d.declareNodes(ctx, order, places)
 	if err != nil {
 		return err
 	}
@@ -223,9 +99,9 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 	if len(order) > 1 {
 		before = append(before, ready...)
 	}
-	for _, balancer := range args.Topology.Balancers() {
+	for _, balancer := range d.Topology.Balancers() {
 		at := places[balancer.Host]
-		lb, err := newLoadBalancer(ctx, name(balancer.Name()),
+		lb, err := newLoadBalancer(ctx, d.name(balancer.Name()),
 			loadBalancerArgs{dockerHost: at, balancer: balancer, dependsOn: before}, at.component...)
 		if err != nil {
 			return err
@@ -235,9 +111,9 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 		ready = append(ready, lb.ready...)
 	}
 	c.LoadBalancer = c.LoadBalancers[0]
-	at, partial := places[args.Topology.ReconcileJobHostName()], len(args.Found.Unreachable) > 0
+	at, partial := places[d.Topology.ReconcileJobHostName()], len(d.Found.Unreachable) > 0
 	// Another reconcile job would wait for nodes that are unreachable.
-	c.ReconcileJob, err = at.newReconcileJob(ctx, name(topology.ReconcileJobHost),
+	c.ReconcileJob, err = at.newReconcileJob(ctx, d.name(topology.ReconcileJobHost),
 		append(ignoreChangesIf(partial, slices.Clip(at.resource)), joined)...)
 	if err != nil {
 		return err
@@ -245,13 +121,17 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 	formed := created(c.ReconcileJob)
 	if !partial {
 		formed = at.await(ctx, c.ReconcileJob, goal{
-			container: args.Topology.ReconcileJobName(), job: true,
+			container: d.Topology.ReconcileJobName(), job: true,
 			failure: "The cluster's members do not match the stack's nodes.",
 		})
 	}
-	ready = append(ready, formed)
-	if args.Topology.HasPrometheus() {
-		c.Monitoring, err = newMonitoring(ctx, name, places[args.Topology.MonitoringHost()], after(formed))
+	declared, err := d.declareApplication(ctx, append(ready, formed))
+	if err != nil {
+		return err
+	}
+	ready = append(ready, formed, declared)
+	if d.Topology.HasPrometheus() {
+		c.Monitoring, err = newMonitoring(ctx, places[d.Topology.MonitoringHost()], after(formed))
 		if err != nil {
 			return err
 		}
@@ -259,9 +139,9 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 	}
 	// This depends on all the rest. So Pulumi deletes nothing as long as it is protected, and whatever depends
 	// on the component waits until the cluster is complete.
-	last, err := pulumi.NewStash(ctx, name(topology.ProtectResource),
+	last, err := pulumi.NewStash(ctx, d.name(topology.ProtectResource),
 		&pulumi.StashArgs{Input: pulumi.Bool(true)},
-		pulumi.Parent(c), pulumi.Protect(args.Topology.Protected), after(ready...))
+		pulumi.Parent(c), pulumi.Protect(d.Topology.Protected), after(ready...))
 	if err != nil {
 		return err
 	}
@@ -280,44 +160,59 @@ func (c *Cluster) declare(ctx *pulumi.Context, args *ClusterArgs, name func(part
 // Whatever happens to a group waits until all nodes of the one before are members again, and does not happen
 // if that fails. A cluster that serves is changed node by node. Nodes that are not there, or are down, may
 // need each other to start, so they are a group.
-func (c *Cluster) declareNodes(
-	ctx *pulumi.Context, args *ClusterArgs, name func(part string) string, order []preflight.Group,
-	places map[string]*dockerHost,
+func (d *deployment) declareNodes(
+	ctx *pulumi.Context, order []preflight.Group, places map[string]*dockerHost,
 ) (all []pulumi.ResourceArrayOutput, err error) {
 	var turn []pulumi.ResourceArrayOutput
 	for _, group := range order {
 		var ready []pulumi.ResourceArrayOutput
 		for _, n := range group.Nodes {
-			node, err := newNode(ctx, name(n.Name), nodeArgs{
+			node, err := newNode(ctx, d.name(n.Name), nodeArgs{
 				dockerHost: places[n.Host], node: n, group: group, turn: turn,
-				hadData: args.Found.HadData(args.Topology, n, group),
+				hadData: d.Found.HadData(d.Topology, n, group),
 			}, places[n.Host].component...)
 			if err != nil {
 				return nil, err
 			}
-			c.Nodes, ready = append(c.Nodes, node), append(ready, node.ready)
+			d.cluster.Nodes, ready = append(d.cluster.Nodes, node), append(ready, node.ready)
 		}
 		turn, all = ready, append(all, ready...)
 	}
 	return all, nil
 }
 
-// setOutputs sets the outputs. They follow from the arguments, and have a value once the cluster is formed.
-func (c *Cluster) setOutputs(args *ClusterArgs) {
-	url := func(of func(topology.Secrets) string) pulumi.StringOutput {
-		return args.Secrets.render(func(s topology.Secrets) (string, error) { return of(s), nil }, c.Formed)
+// SecretOutputs are the outputs that hold a secret.
+var SecretOutputs = []string{
+	"amqpUrl", "balancedAmqpUrls", "amqpUrls", "internalAmqpUrl", "password", "statsPassword", "users",
+}
+
+// export sets the outputs, and records them in the state, where the command line and the next deployment read
+// them. They follow from the arguments alone, so that they say where things are also when the deployment
+// fails halfway. If nodes or hosts leave, or nodes move, they wait for the reconcile job. It may still refuse
+// that, and then the old outputs are right.
+func (d *deployment) export(ctx *pulumi.Context) error {
+	c, out := d.cluster, d.outputs
+	if user := firstUser(d.Topology, d.app); user != "" {
+		out = out.AsUser(user)
 	}
-	c.AMQPURL = url(func(s topology.Secrets) string { return args.Topology.Outputs(s).AMQPURL })
-	c.InternalAMQPURL = url(args.Topology.InternalAMQPURL)
-	var nodes pulumi.StringArray
-	for i := range args.Topology.Nodes {
-		nodes = append(nodes, url(func(s topology.Secrets) string { return args.Topology.Outputs(s).AMQPURLs[i] }))
+	values := map[string]any{"caCertificate": ""}
+	text, err := json.Marshal(out)
+	if err := errors.Join(err, json.Unmarshal(text, &values)); err != nil {
+		return err
 	}
-	c.AMQPURLs = nodes.ToStringArrayOutput()
-	management := args.Topology.Outputs(topology.Secrets{}).ManagementURL // it has no credentials
-	c.ManagementURL = c.Formed.ApplyT(func(string) string { return management }).(pulumi.StringOutput)
-	c.CACertificate = pulumi.String("").ToStringOutput()
-	if args.Topology.HasTLS() {
-		c.CACertificate = args.TLS.Authority.ToStringOutput()
+	c.Outputs = pulumi.Map{}
+	for name, value := range values {
+		c.Outputs[name] = pulumi.Any(value)
+		if slices.Contains(SecretOutputs, name) {
+			c.Outputs[name] = pulumi.ToSecret(value)
+		}
+		if d.Found.Last.RemovesOrMoves(d.Topology) {
+			c.Outputs[name] = c.Output(name)
+		}
 	}
+	c.AMQPURL, c.AMQPURLs = c.Output("amqpUrl").AsStringOutput(), c.Output("amqpUrls").AsStringArrayOutput()
+	c.InternalAMQPURL = c.Output("internalAmqpUrl").AsStringOutput()
+	c.ManagementURL = c.Output("managementUrl").AsStringOutput()
+	c.CACertificate = pulumi.String(out.CACertificate).ToStringOutput()
+	return ctx.RegisterResourceOutputs(c, c.Outputs)
 }

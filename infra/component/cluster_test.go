@@ -2,11 +2,13 @@ package component
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
@@ -14,7 +16,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/agent/plan"
-	"warren/infra/agentbinary"
 	"warren/infra/preflight"
 	"warren/internal/engine"
 	"warren/test/enginetest"
@@ -127,24 +128,6 @@ func TestEverythingSaysWhoMadeIt(t *testing.T) {
 	}
 }
 
-func TestSecretsAndOwnerAreKeptInTheState(t *testing.T) {
-	r := &pulumitest.Recorder{Kept: map[string]any{
-		"test-owner":   "0123",
-		"test-secrets": map[string]any{"adminPassword": "a", "statsPassword": "s", "erlangCookie": "KEPT"},
-	}}
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "another than at first")
-	require.NoError(t, pulumi.RunErr(func(ctx *pulumi.Context) error {
-		_, err := NewCluster(ctx, enginetest.Stack,
-			&ClusterArgs{Engine: (&enginetest.Fake{}).Group(), Agents: testAgents})
-		return err
-	}, pulumitest.WithRecorder(r)))
-	node := r.Of(pulumitest.Container)["test-rabbit1"]
-	assert.Equal(t, "0123", node.Labels()[topology.LabelOwner])
-	want := topology.Secrets{ErlangCookie: "KEPT"}.CookieFingerprint("warren-test-test")
-	assert.Equal(t, want, node.Labels()[topology.LabelCookie])
-	assert.True(t, r.Of(pulumitest.Stash)["test-secrets"].Inputs["input"].IsSecret())
-}
-
 // A provider of the 3.x line removes a stopped container that must run, in a preview as well.
 func TestStoppedContainersAreReplacedByTheProgramNotByTheProvider(t *testing.T) {
 	docker := serving()
@@ -180,20 +163,9 @@ func TestNodesThatAreMadeBesideDataFoundNoCluster(t *testing.T) {
 }
 
 func TestNothingShowsASecret(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{
+	r := declare(t, &enginetest.Fake{}, topology.Config{
 		RabbitMQConf:   "auth_ldap.dn_lookup_bind.password = s3cret-line",
 		AdvancedConfig: map[string]string{"rabbitmq_auth_backend_ldap": `{other_bind, {"cn", "s3cret-term"}}`},
-	})
-	require.NoError(t, err)
-	r := run(t, func(ctx *pulumi.Context) error {
-		_, err := NewCluster(ctx, enginetest.Stack,
-			&ClusterArgs{Topology: cluster, Engine: (&enginetest.Fake{}).Group(), Agents: testAgents,
-				Secrets: &SecretsArgs{
-					AdminPassword: pulumi.String("s3cret-admin"),
-					StatsPassword: pulumi.String("s3cret-stats"),
-					ErlangCookie:  pulumi.String("s3cretcookie"),
-				}})
-		return err
 	})
 
 	uploaded := 0
@@ -285,7 +257,7 @@ func TestAJobThatFailsFailsTheProgram(t *testing.T) {
 	docker := &enginetest.Fake{States: []enginetest.State{{Exited: true, ExitCode: 1}}}
 	r := &pulumitest.Recorder{}
 	err := pulumi.RunErr(func(ctx *pulumi.Context) error {
-		_, err := NewCluster(ctx, "c", &ClusterArgs{Engine: docker.Group(), Agents: testAgents})
+		_, err := newCluster(ctx, "c", ClusterArgs{}, docker)
 		return err
 	}, pulumitest.WithRecorder(r))
 	require.ErrorIs(t, err, ErrReported)
@@ -363,12 +335,6 @@ func serving() *enginetest.Fake {
 	return &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 }
 
-// testAgent spares the tests the time to build one, and testAgents are that on every host.
-var (
-	testAgent  = &agentbinary.Binary{Source: "agent", Hash: "hash"}
-	testAgents = map[string]*agentbinary.Binary{"": testAgent, "h1": testAgent, "h2": testAgent, "h3": testAgent}
-)
-
 // onHosts is an engine, or one like it on each host of a cluster.
 func onHosts(cluster *topology.Cluster, docker *enginetest.Fake) engine.Group {
 	var hosts engine.Group
@@ -384,25 +350,29 @@ func declare(t *testing.T, docker *enginetest.Fake, config topology.Config) *pul
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	engines := onHosts(cluster, docker)
-	found, err := preflight.Observe(t.Context(), engines, cluster, preflight.LastDeployment{Known: true})
+	found, err := preflight.Observe(t.Context(), engines, cluster, preflight.LastDeployment{})
 	require.NoError(t, err)
+	return declareFound(t, cluster, engines, found)
+}
+
+// declareFound declares a cluster of which something was found, without the checks.
+func declareFound(
+	t *testing.T, cluster *topology.Cluster, engines engine.Group, found *preflight.LiveState,
+) *pulumitest.Recorder {
+	t.Helper()
+	d := &deployment{
+		component: cluster.Stack, args: ClusterArgs{PlainNames: true}, agent: getTestAgent,
+		Topology: cluster, Engine: engines, Found: found, Owner: "0123",
+		Secrets: topology.Secrets{AdminPassword: "s3cret-a", StatsPassword: "s3cret-s", ErlangCookie: "s3cretc"},
+	}
 	return run(t, func(ctx *pulumi.Context) error {
-		_, err := NewCluster(ctx, cluster.Stack, &ClusterArgs{
-			Topology: cluster, Engine: engines, Found: found, PlainNames: true, Agents: testAgents,
-			Owner: pulumi.String("0123"),
-			Secrets: &SecretsArgs{
-				AdminPassword: pulumi.String("admin's"), StatsPassword: pulumi.String("stats'"),
-				ErlangCookie: pulumi.String("COOKIE"),
-			},
-		})
-		return err
+		return errors.Join(d.register(ctx), d.certify(ctx, time.Now()), d.prepare(ctx), d.declare(ctx))
 	})
 }
 
 // run runs a program and tells what it declared.
 func run(t *testing.T, program pulumi.RunFunc) *pulumitest.Recorder {
 	t.Helper()
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "correct horse battery staple")
 	r := &pulumitest.Recorder{}
 	require.NoError(t, pulumi.RunErr(program, pulumitest.WithRecorder(r)))
 	return r

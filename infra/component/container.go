@@ -13,7 +13,6 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/agent/plan"
-	"warren/infra/agentbinary"
 	"warren/topology"
 )
 
@@ -38,7 +37,9 @@ type labels map[string]pulumi.StringInput
 func (at *dockerHost) labelled(
 	role, generation string, others labels,
 ) iter.Seq2[pulumi.String, pulumi.StringInput] {
-	all := labels{topology.LabelStack: pulumi.String(at.Topology.Stack), topology.LabelOwner: at.Owner}
+	all := labels{
+		topology.LabelStack: pulumi.String(at.Topology.Stack), topology.LabelOwner: pulumi.String(at.Owner),
+	}
 	if role != "" {
 		all[topology.LabelRole] = pulumi.String(role)
 	}
@@ -109,7 +110,8 @@ func script(path, content string) docker.ContainerUploadArgs {
 }
 
 // agentFile is the agent.
-func agentFile(agent agentbinary.Binary) docker.ContainerUploadArgs {
+func (at *dockerHost) agentFile() docker.ContainerUploadArgs {
+	agent := at.Agents[at.host]
 	return sourceFile(topology.AgentPath, "0555", agent.Source, agent.Hash)
 }
 
@@ -138,7 +140,7 @@ func pluginFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 func ownFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 	var files docker.ContainerUploadArray
 	for _, path := range slices.Sorted(maps.Keys(cluster.Files)) {
-		files = append(files, configurationFile(path, cluster.Files[path]))
+		files = append(files, serverFile(path, cluster.Files[path]))
 	}
 	return files
 }
@@ -158,26 +160,21 @@ func desiredEnvironment(cluster *topology.Cluster, desired plan.Desired, more ..
 }
 
 // secretFile is a file that only root can read. `docker inspect` does not show it, and Pulumi's state has
-// it encrypted because the content is a secret output.
-func secretFile(path string, content pulumi.StringOutput) docker.ContainerUploadArgs {
+// it encrypted.
+func secretFile(path, content string) docker.ContainerUploadArgs {
 	return docker.ContainerUploadArgs{
 		File:        pulumi.String(path),
 		Permissions: pulumi.String("0400"),
-		Content:     content.ToStringPtrOutput(),
+		Content:     pulumi.ToSecret(content).(pulumi.StringOutput),
 	}
 }
 
 // serverFile is a secret file that everybody in the container can read, because its server does not run as
-// root.
-func serverFile(path string, content pulumi.StringOutput) docker.ContainerUploadArgs {
+// root. Settings are such files, because an operator's own may have passwords.
+func serverFile(path, content string) docker.ContainerUploadArgs {
 	f := secretFile(path, content)
 	f.Permissions = pulumi.String("0444")
 	return f
-}
-
-// configurationFile is secret because an operator's own settings may have passwords.
-func configurationFile(path, content string) docker.ContainerUploadArgs {
-	return serverFile(path, pulumi.ToSecret(pulumi.String(content).ToStringOutput()).(pulumi.StringOutput))
 }
 
 // duration writes d as the Docker provider reads it back, so that a refresh finds no difference.

@@ -60,7 +60,7 @@ func (at *dockerHost) newStoppedContainer(
 			return nil
 		}
 		old := string(args.Name.(pulumi.String))
-		return removeContainer(ctx.Context(), at.engine, old, at.Topology.Stack, at.owner)
+		return removeContainer(ctx.Context(), at.engine, old, at.Topology.Stack, at.Owner)
 	})
 	if err != nil {
 		return nil, err
@@ -92,9 +92,9 @@ func beforeCreate(
 	return pulumi.ResourceHooks(&pulumi.ResourceHookBinding{BeforeCreate: []*pulumi.ResourceHook{hook}}), err
 }
 
-// Irreplaceable is the option by which Pulumi refuses to create something that exists and is in use, as
+// irreplaceable is the option by which Pulumi refuses to create something that exists and is in use, as
 // `pulumi up --replace` would. what says what that is, such as "the volume x".
-func Irreplaceable(ctx *pulumi.Context, name, what string, inUse bool) (pulumi.ResourceOption, error) {
+func irreplaceable(ctx *pulumi.Context, name, what string, inUse bool) (pulumi.ResourceOption, error) {
 	return beforeCreate(ctx, "keep-"+name, func(pulumi.URN) error {
 		if !inUse {
 			return nil
@@ -129,9 +129,8 @@ func (at *dockerHost) digests(args *docker.ContainerArgs) (ignored []string, lab
 			inputs[key] = input
 		}
 	}
-	keyed := pulumi.All(inputs, at.Secrets.cookie())
-	return ignored, pulumi.Unsecret(keyed.ApplyT(func(all []any) (string, error) {
-		return digestsOf(all[0].(map[string]any), all[1].(string))
+	return ignored, pulumi.Unsecret(inputs.ToMapOutput().ApplyT(func(values map[string]any) (string, error) {
+		return digestsOf(values, at.Secrets.ErlangCookie)
 	})).(pulumi.StringOutput)
 }
 
@@ -185,11 +184,11 @@ func (at *dockerHost) await(ctx *pulumi.Context, c *docker.Container, g goal) pu
 }
 
 // fail reports the first failure of a deployment, and ends its waits.
-func (at *dockerHost) fail(ctx *pulumi.Context, of pulumi.Resource, err error) error {
-	if at.waiting.Err() != nil {
+func (d *deployment) fail(ctx *pulumi.Context, of pulumi.Resource, err error) error {
+	if d.waiting.Err() != nil {
 		return ErrReported
 	}
-	defer at.stopWaiting()
+	defer d.stopWaiting()
 	return errors.Join(ErrReported, ctx.Log.Error(err.Error(), &pulumi.LogArgs{Resource: of}))
 }
 

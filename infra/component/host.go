@@ -1,18 +1,14 @@
 package component
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
-	"warren/infra/agentbinary"
 	"warren/internal/engine"
 	"warren/topology"
 )
@@ -20,7 +16,7 @@ import (
 // dockerHost is where containers of a cluster run: one of its hosts, or the only engine. Each has a network
 // of its own, by which those on the same host find each other.
 type dockerHost struct {
-	*ClusterArgs
+	*deployment
 	// resource and component are the options for existing resources and components. While the host is
 	// unreachable, they leave them as they are.
 	resource, component []pulumi.ResourceOption
@@ -29,92 +25,50 @@ type dockerHost struct {
 	host        string
 	engine      *engine.Client
 	unreachable bool
-	// owner is the value of Owner, by which the state's own containers are known.
-	owner string
-	*deployment
 	// trial is nil if the host has no node.
 	trial *docker.Container
 	// image is the ID of the RabbitMQ image.
 	image pulumi.StringInput
-	agent *agentbinary.Binary
-}
-
-// deployment is what all hosts share while the program runs.
-type deployment struct {
-	// waiting ends when the deployment has failed.
-	waiting     context.Context
-	stopWaiting context.CancelFunc
-	// tried runs the only trial, which ends with trialErr.
-	tried    sync.Once
-	trialErr error
 }
 
 // declareHosts declares what the hosts of a cluster have each, by the name of the host.
-func (c *Cluster) declareHosts(
-	ctx *pulumi.Context, args *ClusterArgs, name func(part string) string,
-) (map[string]*dockerHost, error) {
-	who, err := internals.UnsafeAwaitOutput(ctx.Context(), args.Owner.ToStringOutput())
-	if err != nil {
-		return nil, err
-	}
-	owner, _ := who.Value.(string) // empty in a preview that can't know it yet
-	all := map[string]*dockerHost{}
-	shared := &deployment{}
-	shared.waiting, shared.stopWaiting = context.WithCancel(ctx.Context())
-	for _, host := range args.Topology.HostNames() {
-		opts := ignoreChangesIf(args.Found.IsUnreachable(host), []pulumi.ResourceOption{pulumi.Parent(c)})
+func (d *deployment) declareHosts(ctx *pulumi.Context) (all map[string]*dockerHost, err error) {
+	all = map[string]*dockerHost{}
+	for _, host := range d.Topology.HostNames() {
+		opts := ignoreChangesIf(d.Found.IsUnreachable(host), []pulumi.ResourceOption{pulumi.Parent(d.cluster)})
 		p := &dockerHost{
-			resource: slices.Clone(opts), component: slices.Clone(opts),
-			host: host, engine: args.Engine.On(host), unreachable: args.Found.IsUnreachable(host),
-			ClusterArgs: args, owner: owner, deployment: shared,
+			deployment: d, resource: slices.Clone(opts), component: slices.Clone(opts),
+			host: host, engine: d.Engine.On(host), unreachable: d.Found.IsUnreachable(host),
 		}
 		all[host] = p
 		if host != "" {
-			provider, err := newProvider(ctx, name(topology.EngineResource(host)), args.Topology.Host(host),
-				pulumi.Parent(c))
+			provider, err := newProvider(ctx, d.name(topology.EngineResource(host)), d.Topology.Host(host),
+				pulumi.Parent(d.cluster))
 			if err != nil {
 				return nil, err
 			}
 			p.resource = append(p.resource, pulumi.Provider(provider))
 			p.component = append(p.component, pulumi.Providers(provider))
 		}
-		if p.network, err = p.newNetwork(ctx, name(onHost("network", host))); err != nil {
+		if p.network, err = p.newNetwork(ctx, d.name(onHost("network", host))); err != nil {
 			return nil, err
 		}
 		if host == "" {
-			if err := args.checkEngine(ctx, p.network); err != nil {
+			d.openFiles(ctx.Context(), d.Topology.Nodes[0]) // meanwhile: the provider takes two seconds for a network
+			if err := d.checkEngine(ctx, p.network); err != nil {
 				return nil, err
 			}
 		}
-		p.image, err = p.newImage(ctx, name(onHost("rabbitmq-image", host)), args.Topology.Image, topology.RoleNode,
+		p.image, err = p.newImage(ctx, d.name(onHost("rabbitmq-image", host)), d.Topology.Image, topology.RoleNode,
 			p.resource...)
 		if err != nil {
 			return nil, err
 		}
-		p.agent, err = agentbinary.GivenOrBuilt(ctx.Context(), ".", p.engine, args.Agents[host])
-		if err != nil {
-			return nil, err
-		}
-		if p.trial, err = p.newTrial(ctx, name(onHost(topology.TrialHost, host))); err != nil {
+		if p.trial, err = p.newTrial(ctx, d.name(onHost(topology.TrialHost, host))); err != nil {
 			return nil, err
 		}
 	}
 	return all, nil
-}
-
-// checkHosts returns an error if Engine does not stand for the hosts of the topology. What is there would not
-// be found on its host, and all volumes would be replaced.
-func (a *ClusterArgs) checkHosts() error {
-	known := slices.Clone(a.Found.Unreachable)
-	for _, h := range a.Engine {
-		known = append(known, h.Host)
-	}
-	sorted := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
-	if slices.Equal(sorted(known), sorted(a.Topology.HostNames())) {
-		return nil
-	}
-	return errors.New("the Engine of ClusterArgs does not stand for the hosts of the topology: leave it out, " +
-		"or set it to what component.Connect returns for this topology")
 }
 
 // onHost is the name of a part of the cluster that every host has.
@@ -168,12 +122,6 @@ func publishToHosts(cluster *topology.Cluster, host string) docker.ContainerPort
 	return ports
 }
 
-// Connect returns the Docker engines of a topology, for ClusterArgs and for package preflight. setting
-// returns a setting of the Docker provider, such as docker:host for "host", or empty text.
-func Connect(cluster *topology.Cluster, setting func(name string) string) (engine.Group, error) {
-	return engine.ConnectAll(cluster, setting)
-}
-
 // ignoreChanges leaves a resource, and everything in a component, as it is in the state. Pulumi does not ask
 // a provider about a resource that does not change, so that its engine need not answer.
 var ignoreChanges = pulumi.Transformations([]pulumi.ResourceTransformation{
@@ -197,13 +145,14 @@ func ignoreChangesIf(away bool, opts []pulumi.ResourceOption) []pulumi.ResourceO
 // through the engine's DNS, which only user-defined networks have.
 func (at *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Network, error) {
 	cluster := at.Topology
-	renewal := at.Found.NetworkRenewal(at.host, cluster.NetworkName(), at.owner)
-	keep, err := Irreplaceable(ctx, name, "the network "+cluster.NetworkName(),
+	renewal := at.Found.NetworkRenewal(at.host, cluster.NetworkName(), at.Owner)
+	keep, err := irreplaceable(ctx, name, "the network "+cluster.NetworkName(),
 		at.Found.InUse(at.host, cluster.NetworkName()))
 	if err != nil {
 		return nil, err
 	}
-	opts := append(slices.Clip(at.resource), keep)
+	// What the state keeps is deleted last, so that an interrupted destroy can be resumed.
+	opts := append(slices.Clip(at.resource), keep, pulumi.DependsOn(at.kept))
 	if renewal == "" { // one that is lost has another ID than its successor, and is deleted later
 		opts = append(opts, ignoreLabels)
 	}
@@ -220,15 +169,15 @@ func (at *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Netw
 
 // checkEngine waits until Pulumi has the network of a cluster on one engine, and makes sure that this is the
 // engine that was looked at. Nothing else is declared before.
-func (a *ClusterArgs) checkEngine(ctx *pulumi.Context, network *docker.Network) error {
+func (d *deployment) checkEngine(ctx *pulumi.Context, network *docker.Network) error {
 	id, err := internals.UnsafeAwaitOutput(ctx.Context(), network.ID())
 	if err != nil {
-		return fmt.Errorf("the network of cluster %s: %w", a.Topology.Stack, err)
+		return fmt.Errorf("the network of cluster %s: %w", d.Topology.Stack, err)
 	}
 	if !id.Known { // in a preview that would make it
 		return nil
 	}
-	return a.Found.CheckEngine(ctx.Context(), a.Engine[0], a.Topology, string(id.Value.(pulumi.ID)))
+	return d.Found.CheckEngine(ctx.Context(), d.Engine[0], d.Topology, string(id.Value.(pulumi.ID)))
 }
 
 // newVolume declares a volume of the stack.
@@ -236,7 +185,7 @@ func (at *dockerHost) newVolume(
 	ctx *pulumi.Context, resourceName, name, role string, others labels, opts ...pulumi.ResourceOption,
 ) (*docker.Volume, error) {
 	renewal := at.Found.VolumeRenewal(at.host, name)
-	keep, err := Irreplaceable(ctx, resourceName, "the volume "+name, at.Found.InUse(at.host, name))
+	keep, err := irreplaceable(ctx, resourceName, "the volume "+name, at.Found.InUse(at.host, name))
 	if err != nil {
 		return nil, err
 	}
@@ -251,7 +200,7 @@ func (at *dockerHost) newVolume(
 		array = append(array, docker.VolumeLabelArgs{Label: key, Value: value})
 	}
 	return docker.NewVolume(ctx, resourceName, &docker.VolumeArgs{Name: pulumi.String(name), Labels: array},
-		append(slices.Clip(opts), renew, keep)...)
+		append(slices.Clip(opts), renew, keep, pulumi.DependsOn(at.kept))...)
 }
 
 // ignoreLabels is the option of a network or a volume that exists. Docker can't change labels, so a

@@ -3,7 +3,6 @@ package component
 import (
 	"testing"
 
-	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -115,26 +114,6 @@ func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
 	}
 }
 
-// On a single engine, nothing of what the hosts have is found. The second deployment would replace all
-// volumes.
-func TestAnEngineOfNoHostIsRefused(t *testing.T) {
-	several, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
-	require.NoError(t, err)
-	one, err := stackconfig.New(enginetest.Stack, topology.Config{})
-	require.NoError(t, err)
-	for _, args := range []*ClusterArgs{
-		{Topology: several, Engine: (&enginetest.Fake{}).Group(), Agents: testAgents},
-		{Topology: one, Engine: onHosts(several, &enginetest.Fake{}), Agents: testAgents},
-	} {
-		r := &pulumitest.Recorder{}
-		assert.ErrorContains(t, pulumi.RunErr(func(ctx *pulumi.Context) error {
-			_, err := NewCluster(ctx, "orders", args)
-			return err
-		}, pulumitest.WithRecorder(r)), "what component.Connect returns")
-		assert.Empty(t, r.Of(pulumitest.Network))
-	}
-}
-
 func TestOneEngineHasNoHosts(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	assert.Empty(t, r.Of(provider))
@@ -166,17 +145,7 @@ func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...pl
 		Observed:    plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes},
 		Unreachable: []string{host},
 	}
-	r := run(t, func(ctx *pulumi.Context) error {
-		_, err := NewCluster(ctx, enginetest.Stack, &ClusterArgs{
-			Topology: cluster, Engine: onHosts(cluster, &enginetest.Fake{}), PlainNames: true, Found: found,
-			Agents: testAgents,
-			Owner:  pulumi.String("0123"), Secrets: &SecretsArgs{
-				AdminPassword: pulumi.String("a"), StatsPassword: pulumi.String("s"),
-				ErlangCookie: pulumi.String("COOKIE"),
-			},
-		})
-		return err
-	})
+	r := declareFound(t, cluster, onHosts(cluster, &enginetest.Fake{}), found)
 	kept := map[string]bool{}
 	for _, d := range r.Resources {
 		kept[d.Name] = len(d.IgnoreChanges) > 0 && d.IgnoreChanges[len(d.IgnoreChanges)-1] == "*"

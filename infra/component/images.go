@@ -65,7 +65,7 @@ func (at *dockerHost) newImage(
 func (at *dockerHost) compareImages(
 	ctx context.Context, reference, role, pinned, tagged string,
 ) (string, error) {
-	upgrade := fmt.Sprintf("`make up STACK=%s UPGRADE=1`, or `%s=1 pulumi up`", at.Topology.Stack,
+	upgrade := fmt.Sprintf("`warren up --stack %s --upgrade`, or `%s=1 pulumi up`", at.Topology.Stack,
 		topology.UpgradeVariable)
 	if pinned != tagged {
 		now := at.engine.DescribeImage(ctx, tagged)

@@ -27,7 +27,7 @@ func newJoinJob(
 		Address: cluster.Host(args.node.Host).Address,
 	}
 	files := docker.ContainerUploadArray{
-		secretFile(topology.UploadedDefinitionsPath, args.Secrets.render(render.Administrator(cluster))),
+		secretFile(topology.UploadedDefinitionsPath, args.administrator),
 	}
 	if n.TLSVolume != nil {
 		files = append(files, args.TLS.tlsFiles(cluster, args.node)...)
@@ -76,7 +76,7 @@ func (at *dockerHost) agentJob(
 		Entrypoints: pulumi.ToStringArray([]string{topology.AgentPath, "run"}),
 		Envs:        desiredEnvironment(cluster, desired, render.ToolEnvironment(cluster)...),
 		Uploads: append(append(interNodeOptions(cluster), files...),
-			secretFile(topology.CookiePath, at.Secrets.cookie()), agentFile(*at.agent)),
+			secretFile(topology.CookiePath, at.Secrets.ErlangCookie), at.agentFile()),
 		NetworksAdvanced: attach(at.network.Name, hostname),
 		Hosts:            foreignNames(cluster, at.host),
 		StopTimeout:      stopGrace,

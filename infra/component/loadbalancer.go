@@ -115,19 +115,16 @@ func (lb *LoadBalancer) newConfigJob(
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	cluster := args.Topology
-	configuration := args.Secrets.render(func(s topology.Secrets) (string, error) {
-		return render.HAProxyConf(args.balancer, s), nil
-	})
 	uploads := docker.ContainerUploadArray{
-		secretFile(HAProxyConfPath, configuration),
+		secretFile(HAProxyConfPath, render.HAProxyConf(args.balancer, args.Secrets)),
 		script(ConfigScriptPath, ConfigScript),
 	}
 	if cluster.HasTLS() {
-		uploads = append(uploads, agentFile(*args.agent),
-			secretFile(CertificatePath, args.TLS.certificateOf(topology.LoadBalancerHost)))
+		uploads = append(uploads, args.agentFile(),
+			secretFile(CertificatePath, args.TLS.Servers[topology.LoadBalancerHost]))
 	}
 	if cluster.NeedsTLSBetweenHosts() {
-		uploads = append(uploads, publicFile(AuthorityPath, args.TLS.Authority))
+		uploads = append(uploads, file(AuthorityPath, args.TLS.Authority))
 	}
 	container := lb.container(args, image, topology.RoleLoadBalancerConfig, args.balancer.ConfigJobName(),
 		args.Found.ConfigJobGeneration(args.balancer))

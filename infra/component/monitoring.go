@@ -43,41 +43,35 @@ const grafanaData = "/var/lib/grafana"
 
 // newMonitoring declares what watches the cluster. It comes after the reconcile job, so that no alert fires
 // while the stack is being created or destroyed.
-func newMonitoring(
-	ctx *pulumi.Context, name func(part string) string, at *dockerHost, formed pulumi.ResourceOption,
-) (*Monitoring, error) {
+func newMonitoring(ctx *pulumi.Context, at *dockerHost, formed pulumi.ResourceOption) (*Monitoring, error) {
 	settings := at.Topology.Monitoring
 	m := &Monitoring{}
-	if err := ctx.RegisterComponentResource(MonitoringType, name("monitoring"), m, at.component...); err != nil {
+	err := ctx.RegisterComponentResource(MonitoringType, at.name("monitoring"), m, at.component...)
+	if err != nil {
 		return nil, err
 	}
 	stack := monitoring.Of(at.Topology.Outputs(topology.Secrets{}))
 	// web are the files that both have for their pages.
 	web := func(host string) docker.ContainerUploadArray {
-		files := docker.ContainerUploadArray{
-			serverFile(monitoring.WebPath, at.Secrets.render(func(s topology.Secrets) (string, error) {
-				return monitoring.WebConf(stack, s), nil
-			})),
-		}
+		files := docker.ContainerUploadArray{serverFile(monitoring.WebPath, monitoring.WebConf(stack, at.Secrets))}
 		if stack.TLS {
-			files = append(files, serverFile(monitoring.CertificatePath, at.TLS.certificateOf(host)))
+			files = append(files, serverFile(monitoring.CertificatePath, at.TLS.Servers[host]))
 		}
 		return files
 	}
-	var err error
 	m.Alertmanager, err = watcher{
-		name: name, part: topology.AlertmanagerHost, role: topology.RoleAlertmanager,
+		part: topology.AlertmanagerHost, role: topology.RoleAlertmanager,
 		container: at.Topology.AlertmanagerContainerName(),
 		image:     settings.AlertmanagerImage, memory: topology.AlertmanagerMemory, data: alertmanagerData,
 		inside: topology.AlertmanagerWebPort, outside: at.Topology.Ports.Alertmanager,
 		command: monitoring.AlertmanagerCommand(at.Topology, alertmanagerData),
-		uploads: append(web(topology.AlertmanagerHost), alertmanagerFile(at.AlertReceivers)),
+		uploads: append(web(topology.AlertmanagerHost), alertmanagerFile(at.alertmanagerConf)),
 	}.declare(ctx, at, m, formed)
 	if err != nil {
 		return nil, err
 	}
 	m.Prometheus, err = watcher{
-		name: name, part: topology.PrometheusHost, role: topology.RolePrometheus,
+		part: topology.PrometheusHost, role: topology.RolePrometheus,
 		container: at.Topology.PrometheusContainerName(),
 		image:     settings.PrometheusImage, memory: settings.MemoryLimit.Bytes(), data: prometheusData,
 		inside: topology.PrometheusWebPort, outside: at.Topology.Ports.Prometheus,
@@ -93,7 +87,7 @@ func newMonitoring(
 	}
 	if settings.GrafanaImage != "" {
 		m.Grafana, err = watcher{
-			name: name, part: topology.GrafanaHost, role: topology.RoleGrafana,
+			part: topology.GrafanaHost, role: topology.RoleGrafana,
 			container: at.Topology.GrafanaContainerName(), user: grafanaUser,
 			image: settings.GrafanaImage, memory: topology.GrafanaMemory, data: grafanaData,
 			inside: topology.GrafanaWebPort, outside: at.Topology.Ports.Grafana,
@@ -110,12 +104,11 @@ func newMonitoring(
 }
 
 // alertmanagerFile is the configuration of Alertmanager. It is secret if it says who is told of alerts.
-func alertmanagerFile(receivers pulumi.StringInput) docker.ContainerUploadArgs {
-	if receivers == nil {
+func alertmanagerFile(conf string) docker.ContainerUploadArgs {
+	if conf == "" {
 		return file(monitoring.AlertmanagerPath, monitoring.DefaultAlertmanagerConf())
 	}
-	conf := receivers.ToStringOutput().ApplyT(monitoring.AlertmanagerConf)
-	return serverFile(monitoring.AlertmanagerPath, pulumi.ToSecret(conf).(pulumi.StringOutput))
+	return serverFile(monitoring.AlertmanagerPath, conf)
 }
 
 // grafanaUploads are the files of Grafana.
@@ -123,7 +116,7 @@ func grafanaUploads(at *dockerHost, stack monitoring.Stack) docker.ContainerUplo
 	uploads := append(docker.ContainerUploadArray{passwordFile(at)}, authorityFile(at)...)
 	if stack.TLS {
 		uploads = append(uploads,
-			serverFile(monitoring.CertificatePath, at.TLS.certificateOf(topology.GrafanaHost)))
+			serverFile(monitoring.CertificatePath, at.TLS.Servers[topology.GrafanaHost]))
 	}
 	files := monitoring.GrafanaFiles(stack)
 	for _, path := range slices.Sorted(maps.Keys(files)) {
@@ -134,9 +127,7 @@ func grafanaUploads(at *dockerHost, stack monitoring.Stack) docker.ContainerUplo
 
 // passwordFile is the password of all pages.
 func passwordFile(at *dockerHost) docker.ContainerUploadArgs {
-	return serverFile(monitoring.PasswordPath, at.Secrets.render(func(s topology.Secrets) (string, error) {
-		return s.StatsPassword, nil
-	}))
+	return serverFile(monitoring.PasswordPath, at.Secrets.StatsPassword)
 }
 
 // authorityFile is the certificate by which Prometheus recognises what it reads, if the stack has TLS.
@@ -144,12 +135,11 @@ func authorityFile(at *dockerHost) docker.ContainerUploadArray {
 	if !at.Topology.HasTLS() {
 		return nil
 	}
-	return docker.ContainerUploadArray{publicFile(monitoring.AuthorityPath, at.TLS.Authority)}
+	return docker.ContainerUploadArray{file(monitoring.AuthorityPath, at.TLS.Authority)}
 }
 
 // watcher is what Prometheus, Alertmanager and Grafana differ in.
 type watcher struct {
-	name                         func(part string) string
 	part, role, container, image string
 	// user is who it runs as. Default nobody.
 	user   string
@@ -168,16 +158,16 @@ func (w watcher) declare(
 	ctx *pulumi.Context, at *dockerHost, m *Monitoring, formed pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	cluster, inside := at.Topology, pulumi.Parent(m)
-	image, err := at.newImage(ctx, w.name(w.part+"-image"), w.image, w.role, inside)
+	image, err := at.newImage(ctx, at.name(w.part+"-image"), w.image, w.role, inside)
 	if err != nil {
 		return nil, err
 	}
-	volume, err := at.newVolume(ctx, w.name(w.part+topology.VolumeSuffix),
+	volume, err := at.newVolume(ctx, at.name(w.part+topology.VolumeSuffix),
 		topology.MonitoringVolumeName(w.container), w.role, nil, inside)
 	if err != nil {
 		return nil, err
 	}
-	container, err := at.newContainer(ctx, w.name(w.part), &docker.ContainerArgs{
+	container, err := at.newContainer(ctx, at.name(w.part), &docker.ContainerArgs{
 		Name:        pulumi.String(w.container),
 		Image:       image,
 		Hostname:    pulumi.String(w.part),

@@ -50,10 +50,10 @@ func TestGrafanaIsThereIfItHasAnImage(t *testing.T) {
 	assert.Equal(t, "warren-test-grafana", c.Inputs["name"].StringValue())
 	assert.Empty(t, pulumitest.Array(c.Inputs["entrypoints"]), "that of the image")
 	assert.Contains(t, c.DependsOn, "reconcile")
-	assert.NotContains(t, fmt.Sprint(pulumitest.Plain(c.Inputs["envs"])), "stats'")
+	assert.NotContains(t, fmt.Sprint(pulumitest.Plain(c.Inputs["envs"])), "s3cret-s")
 	for _, upload := range pulumitest.Array(c.Inputs["uploads"]) {
 		content := upload.ObjectValue()["content"]
-		secret := strings.Contains(fmt.Sprint(pulumitest.Plain(content)), "stats'")
+		secret := strings.Contains(fmt.Sprint(pulumitest.Plain(content)), "s3cret-s")
 		assert.Equal(t, secret, content.IsSecret(), upload.ObjectValue()["file"].StringValue())
 	}
 }
@@ -73,13 +73,13 @@ func TestMonitoringShowsNoSecret(t *testing.T) {
 	for _, name := range []string{"prometheus", "alertmanager"} {
 		for key, value := range r.Of(pulumitest.Container)[name].Inputs {
 			if key != "uploads" {
-				assert.NotContains(t, fmt.Sprint(pulumitest.Plain(value)), "stats'", "%s of %s", key, name)
+				assert.NotContains(t, fmt.Sprint(pulumitest.Plain(value)), "s3cret-s", "%s of %s", key, name)
 				continue
 			}
 			for _, upload := range value.ArrayValue() {
 				content := upload.ObjectValue()["content"]
 				text := fmt.Sprint(pulumitest.Plain(content))
-				secret := strings.Contains(text, "stats'") || strings.Contains(text, "$2a$")
+				secret := strings.Contains(text, "s3cret-s") || strings.Contains(text, "$2a$")
 				assert.Equalf(t, secret, content.IsSecret(), "%s of %s", upload.ObjectValue()["file"].StringValue(), name)
 			}
 		}

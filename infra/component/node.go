@@ -128,10 +128,10 @@ func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
 		}
 	}
 	job := cluster.JoinJobName(a.node) // which must not act on the node meanwhile
-	if _, err := stopContainer(ctx, old, job, a.Topology.Stack, a.owner); err != nil {
+	if _, err := stopContainer(ctx, old, job, a.Topology.Stack, a.Owner); err != nil {
 		return err
 	}
-	return removeContainer(ctx, old, cluster.ContainerName(a.node), a.Topology.Stack, a.owner)
+	return removeContainer(ctx, old, cluster.ContainerName(a.node), a.Topology.Stack, a.Owner)
 }
 
 // container has what the container of the node in a cluster has in common with its trial.
@@ -145,12 +145,12 @@ func (a nodeArgs) container(ctx *pulumi.Context, cluster *topology.Cluster) *doc
 			append(render.ToolEnvironment(cluster),
 				topology.ErlangArgsVariable, render.ErlangArgs(cluster))...),
 		Uploads: append(slices.Concat(interNodeOptions(cluster), pluginFiles(cluster), ownFiles(cluster)),
-			configurationFile(topology.RabbitMQConfPath, render.RabbitMQConf(cluster, a.node)),
-			configurationFile(topology.AdvancedConfigPath, render.AdvancedConfig(cluster, a.node)),
+			serverFile(topology.RabbitMQConfPath, render.RabbitMQConf(cluster, a.node)),
+			serverFile(topology.AdvancedConfigPath, render.AdvancedConfig(cluster, a.node)),
 			file(topology.EnabledPluginsPath, render.EnabledPlugins(cluster)),
-			secretFile(topology.CookiePath, a.Secrets.cookie()),
-			secretFile(topology.UploadedDefinitionsPath, a.Secrets.render(render.Definitions)),
-			agentFile(*a.agent),
+			secretFile(topology.CookiePath, a.Secrets.ErlangCookie),
+			secretFile(topology.UploadedDefinitionsPath, a.bootDefinitions),
+			a.agentFile(),
 		),
 		Ulimits: docker.ContainerUlimitArray{docker.ContainerUlimitArgs{
 			Name: pulumi.String("nofile"), Soft: pulumi.Int(openFiles), Hard: pulumi.Int(openFiles),
@@ -194,7 +194,7 @@ func newNodeContainer(
 			topology.LabelHadData:      pulumi.String(strconv.FormatBool(args.hadData)),
 			topology.LabelDistribution: pulumi.String(cluster.Distribution()),
 			topology.LabelOpenFiles:    pulumi.String(strconv.Itoa(args.openFiles(ctx.Context(), args.node))),
-			topology.LabelCookie:       args.Secrets.fingerprint(cluster.Stack),
+			topology.LabelCookie:       pulumi.String(args.Secrets.CookieFingerprint(cluster.Stack)),
 		})
 	return args.newContainer(ctx, name, c, takeOut, opts...)
 }

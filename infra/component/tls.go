@@ -2,8 +2,6 @@ package component
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
@@ -14,64 +12,81 @@ import (
 	"warren/topology/render"
 )
 
-// TLSArgs are the certificates of a cluster whose topology has TLS. The components mark the keys as secret,
-// whatever they are given.
-type TLSArgs struct {
-	// Authority is the certificate of the authority, in PEM, by which clients recognise the cluster.
-	Authority pulumi.StringInput
-	// Certificates are those of nodes, load balancer and monitoring by host name, in PEM: the key, the
-	// certificate, and those between it and the authority's.
-	Certificates map[string]pulumi.StringInput
-	// InterNode are those by which nodes and command-line tools recognise each other, by host name: of the nodes
-	// and of the reconcile job. InterNodeAuthority is that of their authority. They are needed if the topology
-	// has TLS between nodes.
-	InterNode          map[string]pulumi.StringInput
-	InterNodeAuthority pulumi.StringInput
+// certificates are those of a cluster, in PEM. They are empty without TLS.
+type certificates struct {
+	// Authority is the certificate of the authority by which clients recognise the cluster.
+	Authority string
+	// Servers are those of nodes, load balancer and monitoring by host name: the key, the certificate, and those
+	// between it and the authority's.
+	Servers map[string]string
+	// InterNode are those by which nodes and command-line tools recognise each other, by host name, and
+	// InterNodeAuthority that of their authority. They are empty if nodes talk to each other in plain text.
+	InterNode          map[string]string
+	InterNodeAuthority string
 }
 
-// KeepTLS declares that the stack's state keeps a certificate authority, and returns the certificates that it
-// issues for a cluster at a time. name turns the part "ca" into the resource's name.
-func KeepTLS(
-	ctx *pulumi.Context, name func(part string) string, cluster *topology.Cluster, now time.Time,
-	opts ...pulumi.ResourceOption,
-) (*TLSArgs, error) {
-	kept, err := keepAuthority(ctx, name("ca"), cluster, now, opts...)
-	if err != nil {
-		return nil, err
+// certify makes the cluster's certificates at a time. Clients see the operator's own, if there is one. All
+// others are issued by an authority that the state keeps.
+func (d *deployment) certify(ctx *pulumi.Context, now time.Time) error {
+	cluster, own := d.Topology, d.args.Certificate
+	if !cluster.HasTLS() {
+		return nil
 	}
-	return &TLSArgs{
-		Authority: kept.Certificate(), Certificates: kept.ForClients(cluster, now),
-		InterNodeAuthority: kept.Certificate(), InterNode: kept.ForPeers(cluster, now),
-	}, nil
-}
-
-// OwnTLS returns an operator's own certificate, which all nodes and load balancers have.
-func OwnTLS(cluster *topology.Cluster, own certificate.Own) *TLSArgs {
-	args := &TLSArgs{Authority: pulumi.String(own.Authority), Certificates: map[string]pulumi.StringInput{}}
+	d.TLS = certificates{Servers: map[string]string{}, InterNode: map[string]string{}}
+	if !own.Given() || cluster.TLSInterNode {
+		if err := d.issue(ctx, now); err != nil {
+			return err
+		}
+	}
+	if !own.Given() {
+		return nil
+	}
+	d.TLS.Authority = own.Authority
 	for _, host := range certifiedHosts(cluster) {
-		args.Certificates[host] = pulumi.String(own.Pair().PEM())
+		d.TLS.Servers[host] = own.Pair().PEM()
 	}
-	return args
-}
-
-// check says which certificates a cluster with TLS needs, if one is missing.
-func (a *TLSArgs) check(cluster *topology.Cluster) error {
-	lacks := func(certificates map[string]pulumi.StringInput, hosts []string) bool {
-		return slices.ContainsFunc(hosts, func(host string) bool { return certificates[host] == nil })
-	}
-	if hosts := certifiedHosts(cluster); a.Authority == nil || lacks(a.Certificates, hosts) {
-		return fmt.Errorf("TLSArgs needs Authority, and Certificates of %s", strings.Join(hosts, ", "))
-	}
-	hosts := certifiedPeers(cluster)
-	if len(hosts) > 0 && (a.InterNodeAuthority == nil || lacks(a.InterNode, hosts)) {
-		return fmt.Errorf("TLSArgs needs InterNodeAuthority, and InterNode of %s", strings.Join(hosts, ", "))
+	if ends, err := own.NotAfter(); err == nil && ends.Sub(now) < certificate.ExpiresSoon {
+		return ctx.Log.Warn(fmt.Sprintf("warren:%s expires on %s: have it renewed", certificate.CertificateKey,
+			ends.Format(time.DateOnly)), nil)
 	}
 	return nil
 }
 
-// certificateOf is the certificate of a host name with its key; it is empty without TLS.
-func (a *TLSArgs) certificateOf(host string) pulumi.StringOutput {
-	return pulumi.ToSecret(a.Certificates[host].ToStringOutput()).(pulumi.StringOutput)
+// issue has the authority of the state issue all certificates.
+func (d *deployment) issue(ctx *pulumi.Context, now time.Time) error {
+	cluster := d.Topology
+	first, err := certificate.NewAuthority(cluster.Stack, now)
+	if err != nil {
+		return err
+	}
+	kept, err := d.keepSecrets(ctx, "ca", map[string]string{"key": first.Key, "certificate": first.Chain})
+	if err != nil {
+		return err
+	}
+	authority, err := certificate.ReadAuthority(certificate.Pair{Chain: kept["certificate"], Key: kept["key"]})
+	if err != nil {
+		return err
+	}
+	d.TLS.Authority, d.TLS.InterNodeAuthority = kept["certificate"], kept["certificate"]
+	var subjects []certificate.Subject
+	for _, host := range certifiedHosts(cluster) {
+		subjects = append(subjects, certificate.Subject{Name: host, Names: cluster.CertificateNames(host)})
+	}
+	for _, host := range certifiedPeers(cluster) {
+		subjects = append(subjects, certificate.Subject{Name: host, Names: []string{host}, Peer: true})
+	}
+	for _, subject := range subjects {
+		pair, err := authority.Issue(subject, cluster.TLSRenew, now)
+		if err != nil {
+			return err
+		}
+		if subject.Peer {
+			d.TLS.InterNode[subject.Name] = pair.PEM()
+		} else {
+			d.TLS.Servers[subject.Name] = pair.PEM()
+		}
+	}
+	return nil
 }
 
 // newTLSVolume declares the volume over which a node gets its certificate from its join job, which
@@ -98,10 +113,10 @@ func tlsMount(volume *docker.Volume) docker.ContainerVolumeArray {
 }
 
 // tlsFiles are the files that a join job hands over to its node.
-func (a *TLSArgs) tlsFiles(cluster *topology.Cluster, node topology.Node) docker.ContainerUploadArray {
+func (a certificates) tlsFiles(cluster *topology.Cluster, node topology.Node) docker.ContainerUploadArray {
 	files := append(docker.ContainerUploadArray{
-		publicFile(topology.UploadedAuthorityPath, a.Authority),
-		secretFile(topology.UploadedCertificatePath, a.certificateOf(node.Name)),
+		file(topology.UploadedAuthorityPath, a.Authority),
+		secretFile(topology.UploadedCertificatePath, a.Servers[node.Name]),
 	}, a.interNodeFiles(node.Name)...)
 	if cluster.HasHosts() {
 		files = append(files, file(topology.UploadedReachPath, render.Reach(cluster, node.Host)))
@@ -113,34 +128,24 @@ func (a *TLSArgs) tlsFiles(cluster *topology.Cluster, node topology.Node) docker
 }
 
 // reconcileFiles are the files by which the reconcile job recognises nodes, and reaches those on other hosts.
-func (a *TLSArgs) reconcileFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
+func (a certificates) reconcileFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 	files := a.interNodeFiles(topology.ReconcileJobHost)
-	if a == nil || !cluster.HasHosts() {
+	if !cluster.HasTLS() || !cluster.HasHosts() {
 		return files
 	}
-	return append(files, publicFile(topology.UploadedAuthorityPath, a.Authority),
+	return append(files, file(topology.UploadedAuthorityPath, a.Authority),
 		file(topology.UploadedReachPath, render.Reach(cluster, cluster.ReconcileJobHostName())))
 }
 
 // interNodeFiles are the files with which those at a host name talk to nodes as nodes do; none if nodes do so
 // in plain text.
-func (a *TLSArgs) interNodeFiles(host string) docker.ContainerUploadArray {
-	if a == nil || a.InterNode[host] == nil {
+func (a certificates) interNodeFiles(host string) docker.ContainerUploadArray {
+	if a.InterNode[host] == "" {
 		return nil
 	}
 	return docker.ContainerUploadArray{
-		publicFile(topology.UploadedInterNodeAuthorityPath, a.InterNodeAuthority),
-		secretFile(topology.UploadedInterNodePath,
-			pulumi.ToSecret(a.InterNode[host].ToStringOutput()).(pulumi.StringOutput)),
-	}
-}
-
-// publicFile is a file that everybody can read, whose content is known later.
-func publicFile(path string, content pulumi.StringInput) docker.ContainerUploadArgs {
-	return docker.ContainerUploadArgs{
-		File:        pulumi.String(path),
-		Permissions: pulumi.String("0444"),
-		Content:     content.ToStringOutput().ToStringPtrOutput(),
+		file(topology.UploadedInterNodeAuthorityPath, a.InterNodeAuthority),
+		secretFile(topology.UploadedInterNodePath, a.InterNode[host]),
 	}
 }
 
@@ -151,85 +156,6 @@ func interNodeOptions(cluster *topology.Cluster) docker.ContainerUploadArray {
 		return nil
 	}
 	return docker.ContainerUploadArray{file(topology.InterNodeOptionsPath, render.InterNodeOptions())}
-}
-
-// Names of what an authority is kept as.
-const (
-	keptKey         = "key"
-	keptCertificate = "certificate"
-)
-
-// keptAuthority is a certificate authority that the state keeps.
-type keptAuthority struct{ kept pulumi.StringMapOutput }
-
-// keepAuthority declares that the stack's state keeps an authority. Only the first deployment uses the new
-// one that is made here.
-func keepAuthority(
-	ctx *pulumi.Context, name string, cluster *topology.Cluster, now time.Time, opts ...pulumi.ResourceOption,
-) (keptAuthority, error) {
-	first, err := certificate.NewAuthority(cluster.Stack, now)
-	if err != nil {
-		return keptAuthority{}, err
-	}
-	stash, err := pulumi.NewStash(ctx, name, &pulumi.StashArgs{Input: pulumi.ToSecret(pulumi.StringMap{
-		keptKey:         pulumi.String(first.Key),
-		keptCertificate: pulumi.String(first.Chain),
-	}).(pulumi.Input)}, append(opts, pulumi.IgnoreChanges([]string{"input"}))...)
-	if err != nil {
-		return keptAuthority{}, err
-	}
-	return keptAuthority{pulumi.ToSecret(stash.Output.ApplyT(func(value any) (map[string]string, error) {
-		values, _ := value.(map[string]any)
-		kept := map[string]string{}
-		for _, key := range []string{keptKey, keptCertificate} {
-			text, ok := values[key].(string)
-			if !ok {
-				return nil, fmt.Errorf("the stack's state keeps no %s of a certificate authority", key)
-			}
-			kept[key] = text
-		}
-		return kept, nil
-	})).(pulumi.StringMapOutput)}, nil
-}
-
-// Certificate is the authority's own certificate, which is no secret.
-func (a keptAuthority) Certificate() pulumi.StringOutput {
-	return pulumi.Unsecret(a.kept.MapIndex(pulumi.String(keptCertificate))).(pulumi.StringOutput)
-}
-
-// ForClients are the certificates by which clients recognise those who have one, by host name.
-func (a keptAuthority) ForClients(cluster *topology.Cluster, now time.Time) map[string]pulumi.StringInput {
-	issued := map[string]pulumi.StringInput{}
-	for _, host := range certifiedHosts(cluster) {
-		issued[host] = a.issue(cluster, now, certificate.Subject{Name: host, Names: cluster.CertificateNames(host)})
-	}
-	return issued
-}
-
-// ForPeers are the certificates by which nodes and those who talk to them as nodes do recognise each other,
-// by host name; none if nodes talk to each other in plain text.
-func (a keptAuthority) ForPeers(cluster *topology.Cluster, now time.Time) map[string]pulumi.StringInput {
-	issued := map[string]pulumi.StringInput{}
-	for _, host := range certifiedPeers(cluster) {
-		issued[host] = a.issue(cluster, now, certificate.Subject{Name: host, Names: []string{host}, Peer: true})
-	}
-	return issued
-}
-
-// issue is the certificate of a subject with its key, which makes it a secret.
-func (a keptAuthority) issue(
-	cluster *topology.Cluster, now time.Time, subject certificate.Subject,
-) pulumi.StringInput {
-	return pulumi.ToSecret(a.kept.ApplyT(func(values map[string]string) (string, error) {
-		authority, err := certificate.ReadAuthority(certificate.Pair{
-			Chain: values[keptCertificate], Key: values[keptKey],
-		})
-		if err != nil {
-			return "", err
-		}
-		pair, err := authority.Issue(subject, cluster.TLSRenew, now)
-		return pair.PEM(), err
-	})).(pulumi.StringOutput)
 }
 
 // certifiedHosts are the host names of those that clients recognise by a certificate.

@@ -22,19 +22,22 @@ import (
 	"sync"
 
 	"warren/internal/project"
+	"warren/internal/release"
 )
 
 // Options say how to work on a stack. The zero value deploys what its file says, on the terminal.
 type Options struct {
 	// Config are settings for this run only, such as "warren:nodes=5".
 	Config []string
-	// Yes agrees to a deployment that restarts nodes of a protected stack, or deletes their data.
+	// Yes agrees to the deployment of a protected stack, also if it restarts nodes or deletes their data.
 	Yes bool
 	// Lost confirms that all containers and volumes of the stack are lost: Up makes a new cluster, and Down
 	// forgets the stack.
 	Lost bool
 	// Upgrade deploys the images that have the stack's tags now, in place of those that its state has.
 	Upgrade bool
+	// Prune removes what the application's files no longer have, unless it has messages or consumers.
+	Prune bool
 	// PulumiFlags are further flags of `pulumi preview`, `up` or `destroy`.
 	PulumiFlags []string
 	// Stdout and Stderr get what Pulumi and this package say. They default to those of the process.
@@ -51,8 +54,21 @@ type Stack struct {
 	settings     settings
 }
 
-// Open prepares to work on a stack of the project in dir or above it. It activates the project's environment
-// for this process, see [project.Activate].
+// Activate makes Pulumi work on the project in dir or above it, in this process: see [project.Activate]. For
+// a project of [Create], it gets Pulumi first, which it says on progress. It returns the project's folder.
+func Activate(
+	ctx context.Context, dir string, progress io.Writer,
+) (root string, env map[string]string, err error) {
+	if root, err = project.Find(dir); err == nil && project.Read(root).Installed() {
+		err = cmp.Or(project.GetPulumi(ctx, progress), writeSupport(root))
+	}
+	if err == nil {
+		env, err = project.Activate(ctx, root)
+	}
+	return root, env, err
+}
+
+// Open prepares to work on a stack of the project in dir or above it, which it activates.
 func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 	if name == "" || strings.ContainsAny(name, "/ ") {
 		return nil, fmt.Errorf("%q is not the name of a stack", name)
@@ -60,22 +76,27 @@ func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 	if err := checkFlags(opts.PulumiFlags); err != nil {
 		return nil, err
 	}
-	root, err := project.Find(dir)
+	opts.Stdout = cmp.Or[io.Writer](opts.Stdout, os.Stdout)
+	opts.Stderr = cmp.Or[io.Writer](opts.Stderr, os.Stderr)
+	if root, err := project.Find(dir); err == nil {
+		if file := project.Read(root); !file.Installed() && file.Main != "infra" && file.Runtime != nil {
+			return nil, fmt.Errorf("%s has a Pulumi program of your own: deploy and destroy it with pulumi", root)
+		}
+	}
+	root, _, err := Activate(ctx, dir, opts.Stderr)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := project.Activate(ctx, root); err != nil {
-		return nil, err
-	}
-	opts.Stdout = cmp.Or[io.Writer](opts.Stdout, os.Stdout)
-	opts.Stderr = cmp.Or[io.Writer](opts.Stderr, os.Stderr)
 	s := &Stack{
 		name: name, opts: opts, root: root, copies: filepath.Join(root, ".warren", "stacks", name),
-		backend: os.Getenv("PULUMI_BACKEND_URL"),
+		backend: project.Backend(root),
 	}
 	s.settings, err = readSettings(root, name, opts.Config)
 	return s, err
 }
+
+// Backend says where the stack's state is.
+func (s *Stack) Backend() string { return cmp.Or(s.backend, "the backend that Pulumi is logged in to") }
 
 // Init makes the stack the selected one, and creates it, empty, unless it exists.
 func (s *Stack) Init(ctx context.Context) error {
@@ -103,7 +124,8 @@ func (s *Stack) Preview(ctx context.Context) error {
 }
 
 // Up creates or updates the stack, and makes it the selected one. The images must be there, see
-// [Stack.Images]. A deployment that disrupts a protected stack is shown and asked for first.
+// [Stack.Images]. The deployment of a protected stack is shown and asked for first. Where nobody can be
+// asked, one that disrupts it is refused.
 func (s *Stack) Up(ctx context.Context) error {
 	if err := errors.Join(s.prepareFiles(), s.checkContext()); err != nil {
 		return err
@@ -121,26 +143,28 @@ func (s *Stack) Up(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if created { // so no run has left anything
-		return s.operate(ctx, "up", unasked...)
+	if !created { // else no run has left anything
+		if err := cmp.Or(unreadable, release.Check(s.name, st.last().Version)); err != nil {
+			return err
+		}
+		if err := s.checkMachine(ctx, st, "up"); err != nil {
+			return err
+		}
+		if err := s.forgetLostHosts(ctx, st); err != nil {
+			return err
+		}
+		if err := s.repair(ctx, st); err != nil {
+			return err
+		}
 	}
-	if unreadable != nil {
-		return unreadable
-	}
-	if err := s.checkMachine(ctx, st, "up"); err != nil {
-		return err
-	}
-	if err := s.forgetLostHosts(ctx, st); err != nil {
-		return err
-	}
-	if err := s.repair(ctx, st); err != nil {
-		return err
-	}
-	switch ask, err := s.mustAsk(ctx); {
-	case err != nil:
-		return err
-	case ask:
+	switch {
+	case s.opts.Yes || !s.settings.protected():
+	case isTerminal(os.Stdin) && isTerminal(s.opts.Stdout):
 		return s.operate(ctx, "up")
+	case len(st.ofType(containerType)) > 0:
+		if err := s.refuseDisruptions(ctx); err != nil {
+			return err
+		}
 	}
 	return s.operate(ctx, "up", unasked...)
 }
@@ -161,6 +185,9 @@ func (s *Stack) Down(ctx context.Context) error {
 	}
 	st, err := s.export(ctx)
 	if err != nil {
+		return err
+	}
+	if err := release.Check(s.name, st.last().Version); err != nil {
 		return err
 	}
 	if err := s.checkMachine(ctx, st, "down"); err != nil {
@@ -205,8 +232,8 @@ func (s *Stack) selectOrCreate(ctx context.Context) (created bool, err error) {
 func (s *Stack) checkFile() error {
 	_, err := os.Stat(filepath.Join(s.root, project.StackFile(s.name)))
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("there is no %s: choose one of %s, or write one", project.StackFile(s.name),
-			strings.Join(project.Stacks(s.root), ", "))
+		return fmt.Errorf("there is no %s: choose one of %s, or run `warren init %s`", project.StackFile(s.name),
+			strings.Join(project.Stacks(s.root), ", "), s.name)
 	}
 	return err
 }

@@ -27,7 +27,7 @@ type testProject struct {
 func newProject(t *testing.T, state string) *testProject {
 	t.Helper()
 	p := &testProject{t: t, dir: filepath.Join(t.TempDir(), "a project"), path: t.TempDir()}
-	p.write("Pulumi.yaml", "name: warren\nruntime: go\n")
+	p.write("Pulumi.yaml", "name: warren\nruntime: go\nmain: infra\n")
 	p.write("Pulumi.dev.yaml", "config: {warren:protect: false}\n")
 	p.write("Pulumi.staging.yaml", "config: {}\n")
 	p.write("state.json", state)
@@ -126,7 +126,7 @@ func TestPulumiIsNeeded(t *testing.T) {
 	p := newProject(t, empty)
 	t.Setenv("PATH", t.TempDir())
 	_, err := p.up(Options{})
-	assert.ErrorContains(t, err, "there is no pulumi on PATH: run `make tools`")
+	assert.ErrorContains(t, err, "there is no pulumi on PATH")
 }
 
 func TestPreviewChangesNothing(t *testing.T) {
@@ -134,7 +134,7 @@ func TestPreviewChangesNothing(t *testing.T) {
 	p.write(lockOfDev, `{"pid": 1, "hostname": "elsewhere"}`)
 	s, printed := p.openWith("dev", Options{Config: []string{"nodes=5"}})
 	require.NoError(t, s.Preview(t.Context()), printed)
-	assert.Regexp(t, `^pulumi stack export --stack dev\npulumi preview --stack dev .* --config nodes=5\n$`,
+	assert.Regexp(t, `^pulumi stack export --stack dev\npulumi preview --stack dev .* --config nodes=5 --suppress-outputs\n$`,
 		p.calls())
 }
 
@@ -154,7 +154,7 @@ func TestInitNeedsTheStacksFile(t *testing.T) {
 	p := newProject(t, empty)
 	s, _ := p.open("prod")
 	require.EqualError(t, s.Init(t.Context()),
-		"there is no Pulumi.prod.yaml: choose one of dev, staging, or write one")
+		"there is no Pulumi.prod.yaml: choose one of dev, staging, or run `warren init prod`")
 	assert.Empty(t, p.calls())
 }
 
@@ -193,7 +193,7 @@ func TestUpGivesPulumiACopyOfTheStacksFile(t *testing.T) {
 	assert.Contains(t, output, "in "+p.dir)
 	copied := p.file(".warren/stacks/dev/Pulumi.dev.yaml")
 	assert.Contains(t, p.calls(),
-		"pulumi up --stack dev --config-file "+copied+" --diff --yes --skip-preview\n")
+		"pulumi up --stack dev --config-file "+copied+" --diff --yes --skip-preview --suppress-outputs\n")
 	assert.FileExists(t, copied)
 	assert.NotContains(t, p.calls(), "refresh", "no run was killed")
 }
@@ -231,7 +231,7 @@ func TestDownForgetsTheStackAndKeepsItsFile(t *testing.T) {
 	s, printed := p.openWith("dev", Options{PulumiFlags: []string{"--diff"}})
 	require.NoError(t, s.Down(t.Context()), printed)
 	assert.Regexp(t,
-		`pulumi destroy --stack dev --config-file \S+ project/\S+ --diff --yes --skip-preview\n`, p.calls())
+		`pulumi destroy --stack dev --config-file \S+ project/\S+ --diff --yes --skip-preview --suppress-outputs\n`, p.calls())
 	assert.NoFileExists(t, p.file("backend/stacks/dev"))
 	assert.Equal(t, "config: {warren:protect: false}\n", p.read("Pulumi.dev.yaml"))
 	assert.NoDirExists(t, p.file(".warren/stacks/dev"))

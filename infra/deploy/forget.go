@@ -96,13 +96,15 @@ func (s *Stack) forget(ctx context.Context, st state, hosts []string) (forgotten
 			properties.deleteFunc(name, isForgotten)
 		}
 	}
-	st.outputs().deleteFunc("hosts", func(h any) bool {
-		host, _ := h.(map[string]any)
-		return slices.Contains(hosts, object(host).text("name"))
-	})
-	for _, node := range st.outputs().list("nodes") {
-		if slices.Contains(hosts, node.text("host")) {
-			delete(node, "host") // it goes nowhere from there: its data are lost
+	for _, outputs := range st.outputs() {
+		outputs.deleteFunc("hosts", func(h any) bool {
+			host, _ := h.(map[string]any)
+			return slices.Contains(hosts, object(host).text("name"))
+		})
+		for _, node := range outputs.list("nodes") {
+			if slices.Contains(hosts, node.text("host")) {
+				delete(node, "host") // it goes nowhere from there: its data are lost
+			}
 		}
 	}
 	if err := s.replace(ctx, st); err != nil {

@@ -1,16 +1,22 @@
 package deploy
 
 import (
+	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/test/enginetest"
 )
 
 // built returns the images of the stack dev that images/build is asked for.
 func (p *testProject) built(config ...string) []string {
 	p.t.Helper()
+	(&enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /images/": enginetest.Fails(http.StatusNotFound, "no such image"),
+	}}).Start(p.t)
 	s, printed := p.openWith("dev", Options{Config: config})
 	require.NoError(p.t, s.Images(p.t.Context()))
 	return strings.Fields(printed.String())
@@ -78,7 +84,14 @@ func TestImagesOfAFileThatIsBroken(t *testing.T) {
 	assert.Error(t, err)
 }
 
+func TestNoDockerIsSaidFirst(t *testing.T) {
+	t.Setenv("DOCKER_HOST", "unix:///nosuch.sock")
+	s, _ := newProject(t, empty).open("dev")
+	assert.ErrorContains(t, s.Images(t.Context()), "no Docker engine answers at unix:///nosuch.sock")
+}
+
 func TestAHostThatIsOffHoldsUpNoImages(t *testing.T) {
+	(&enginetest.Fake{}).Start(t)
 	p := newProject(t, empty)
 	p.write("Pulumi.dev.yaml", `config: {warren:hosts: [{name: h1, engine: "unix:///nosuch.sock"}]}`)
 	s, printed := p.open("dev")

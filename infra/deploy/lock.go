@@ -6,13 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
+
+	"warren/internal/project"
 )
 
 // lock is what Pulumi's backend for files writes into a lock.
@@ -24,7 +25,7 @@ type lock struct {
 
 // unlock removes the locks of runs that died, which Pulumi never does by itself. Any other lock is an error.
 func (s *Stack) unlock(ctx context.Context) error {
-	folder, isFile := backendFolder(s.backend)
+	folder, isFile := project.BackendFolder(s.backend)
 	if !isFile {
 		return nil // whenIdle asks such backends, if there is something to repair
 	}
@@ -53,13 +54,13 @@ func (s *Stack) unlock(ctx context.Context) error {
 // them. Other backends tell by a refresh, which takes their lock. It refreshes no resource but the stack
 // itself, and keeps the operations.
 func (s *Stack) whenIdle(ctx context.Context, st state) (state, error) {
-	if _, isFile := backendFolder(s.backend); isFile {
+	if _, isFile := project.BackendFolder(s.backend); isFile {
 		return st, nil
 	}
 	stacks := st.ofType(stackType)
 	if len(stacks) == 0 {
 		return nil, fmt.Errorf("stack %s has unfinished operations but no resources: resolve them with "+
-			"`pulumi refresh --stack %[1]s`", s.name)
+			"`warren pulumi refresh --stack %[1]s`", s.name)
 	}
 	_, err := s.pulumi(ctx, s.copies, nil, "refresh", "--yes", "--skip-preview", "--skip-pending-creates",
 		"--stack", s.name, "--target", stacks[0].text("urn"))
@@ -82,11 +83,11 @@ func (s *Stack) removeDead(ctx context.Context, file, host string) error {
 	var held lock
 	if err := json.Unmarshal(text, &held); err != nil || held.PID == 0 {
 		return fmt.Errorf("stack %s is locked, or a damaged lock was left behind (%s): if no deployment "+
-			"runs, remove the lock with `pulumi cancel --stack %[1]s`", s.name, file)
+			"runs, remove the lock with `warren pulumi cancel --stack %[1]s`", s.name, file)
 	}
 	if held.Hostname != host || isPulumi(ctx, held.PID) {
 		return fmt.Errorf("stack %s is locked by pid %d on %s, since %s: wait until that run ends, then run the "+
-			"same command again. If it has died, remove its lock with `pulumi cancel --stack %[1]s`",
+			"same command again. If it has died, remove its lock with `warren pulumi cancel --stack %[1]s`",
 			s.name, held.PID, held.Hostname, held.Timestamp)
 	}
 	s.printf("The last run on stack %s (pid %d) died: removing its lock.\n", s.name, held.PID)
@@ -96,20 +97,6 @@ func (s *Stack) removeDead(ctx context.Context, file, host string) error {
 		}
 	}
 	return nil
-}
-
-// backendFolder returns the folder of a backend that keeps state in files.
-func backendFolder(backend string) (folder string, ok bool) {
-	address, err := url.Parse(backend)
-	if err != nil || address.Scheme != "file" {
-		return "", false
-	}
-	folder = filepath.FromSlash(address.Host + address.Path) // file://~ and file://./state have a host
-	if rest, ok := strings.CutPrefix(folder, "~"); ok {
-		home, err := os.UserHomeDir()
-		return home + rest, err == nil
-	}
-	return folder, true
 }
 
 // isPulumi reports whether a process is there and is Pulumi, as its number may have gone to another since.

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/internal/project"
 )
 
 // lockOfDev is a lock on the stack dev, where Pulumi's backend for files has it.
@@ -76,9 +78,10 @@ func TestUnlockRespectsALockThatMayBeHeld(t *testing.T) {
 			func(p *testProject) { p.lock(process(t, "pulumi"), host) },
 			", since 2026-01-02T03:04:05Z: wait until that run ends",
 		},
-		"by another host":     {func(p *testProject) { p.lock(1<<30, "elsewhere") }, " on elsewhere, since"},
-		"in a form not known": {func(p *testProject) { p.write(lockOfDev, "{}") }, "`pulumi cancel --stack dev`"},
-		"in no form at all":   {func(p *testProject) { p.write(lockOfDev, "") }, lockOfDev},
+		"by another host": {func(p *testProject) { p.lock(1<<30, "elsewhere") }, " on elsewhere, since"},
+		"in a form not known": {func(p *testProject) { p.write(lockOfDev, "{}") },
+			"`warren pulumi cancel --stack dev`"},
+		"in no form at all": {func(p *testProject) { p.write(lockOfDev, "") }, lockOfDev},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, empty)
@@ -141,7 +144,7 @@ func TestFoldersOfBackends(t *testing.T) {
 		"https://api.pulumi.com":            "",
 		"":                                  "",
 	} {
-		folder, ok := backendFolder(backend)
+		folder, ok := project.BackendFolder(backend)
 		assert.Equal(t, want != "", ok, backend)
 		if ok {
 			assert.Equal(t, want, filepath.Clean(folder), backend)

@@ -43,12 +43,12 @@ func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 		lost    bool
 		refused string
 	}{
-		"nothing is here":                        {refused: "`make down STACK=dev LOST=1`"},
+		"nothing is here":                        {refused: "`warren down --stack dev --lost`"},
 		"its volumes are here":                   {volumes: fmt.Sprintf(volume, "0123")},
 		"its volumes are here, without an owner": {volumes: `{"Name": "warren-dev-rabbit1-data"}`},
 		"all is lost":                            {lost: true},
 		"another clone's are here": {volumes: fmt.Sprintf(volume, "4567"),
-			refused: "`pulumi stack rm dev --force --preserve-config`"},
+			refused: "`warren pulumi stack rm dev --force --preserve-config`"},
 		"another clone's are here, some without an owner": {
 			volumes: `{"Name": "warren-dev-rabbit1-data"},` + fmt.Sprintf(volume, "4567"),
 			refused: "from another state"},
@@ -66,7 +66,7 @@ func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 				assert.NotContains(t, p.calls(), "pulumi destroy")
 				output, err := p.up(Options{Lost: c.lost})
 				require.Error(t, err)
-				assert.Contains(t, output, strings.Replace(c.refused, "make down", "make up", 1))
+				assert.Contains(t, output, strings.Replace(c.refused, "warren down", "warren up", 1))
 				return
 			}
 			require.NoError(t, err, printed)

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -55,8 +56,8 @@ func (s *Stack) plan(ctx context.Context) (p plan, err error) {
 	if unreadable := json.Unmarshal(output, &p); err == nil {
 		return p, unreadable
 	}
-	return p, fmt.Errorf("stack %s can't be deployed, and nothing was changed:\n%s%w",
-		s.name, p.diagnostics(), err)
+	return p, fmt.Errorf("stack %s can't be deployed, and nothing was changed:\n%s", s.name,
+		cmp.Or(strings.TrimSpace(p.diagnostics()), err.Error()))
 }
 
 // diagnostics returns the warnings and errors of the program.
@@ -86,25 +87,16 @@ func (p plan) disruptions() (steps []string) {
 	return steps
 }
 
-// mustAsk reports whether somebody has to agree to the deployment, because it disrupts a protected stack.
-// Where nobody can be asked, it refuses that deployment.
-func (s *Stack) mustAsk(ctx context.Context) (bool, error) {
-	if s.opts.Yes || !s.settings.protected() {
-		return false, nil
-	}
+// refuseDisruptions returns an error if the deployment disrupts the stack, to which nobody has agreed.
+func (s *Stack) refuseDisruptions(ctx context.Context) error {
 	p, err := s.plan(ctx)
 	steps := p.disruptions()
 	if err != nil || len(steps) == 0 {
-		return false, err
+		return err
 	}
-	what := fmt.Sprintf("stack %s is protected (warren:protect), and this deployment would\n  %s\n", s.name,
-		strings.Join(steps, "\n  "))
-	if !isTerminal(os.Stdin) || !isTerminal(s.opts.Stdout) {
-		return false, fmt.Errorf("%s%sNothing was changed. Run this in a terminal, or agree by `make up STACK=%s "+
-			"YES=1` or --yes", what, p.diagnostics(), s.name)
-	}
-	s.printf("The %s", what)
-	return true, nil
+	return fmt.Errorf("stack %s is protected (warren:protect), and this deployment would\n  %s\n%sNothing was "+
+		"changed. Run this in a terminal, or agree by `warren up --stack %[1]s --yes`", s.name,
+		strings.Join(steps, "\n  "), p.diagnostics())
 }
 
 func isTerminal(w io.Writer) bool {

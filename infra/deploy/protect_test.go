@@ -40,7 +40,7 @@ func TestOnlyAFileThatSaysSoLetsAStackBeDestroyed(t *testing.T) {
 
 func TestWithoutATerminalNodesOfAProtectedStackRestartOnlyWithYes(t *testing.T) {
 	up := func(op, role string, yes bool) (output, calls string) {
-		p := newProject(t, empty)
+		p := newProject(t, `{"deployment": {"resources": [{"type": "`+containerType+`"}]}}`)
 		p.write("Pulumi.dev.yaml", "config: {}")
 		p.pulumi(`[[ $* != "preview "* ]] || { echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
 			containerType + `", "inputs": {"name": "c", "labels": [{"label": "warren.role", "value": "` + role +

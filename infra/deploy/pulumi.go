@@ -59,6 +59,7 @@ func (s *Stack) flags() []string {
 
 // operate runs `pulumi preview`, `up` or `destroy` for the user to see.
 func (s *Stack) operate(ctx context.Context, verb string, flags ...string) error {
+	flags = append(slices.Clip(flags), "--suppress-outputs") // they are a screenful
 	command := s.command(ctx, s.root, slices.Concat([]string{verb}, s.flags(), flags))
 	command.Stdin, command.Stdout, command.Stderr = os.Stdin, s.opts.Stdout, s.opts.Stderr
 	err := run(command)
@@ -99,11 +100,13 @@ func (s *Stack) command(ctx context.Context, dir string, args []string) *exec.Cm
 	command := exec.CommandContext(ctx, "pulumi", args...)
 	command.Dir = dir
 	command.Env = command.Environ()
-	if s.opts.Lost {
-		command.Env = append(command.Env, topology.LostVariable+"=1")
-	}
-	if s.opts.Upgrade {
-		command.Env = append(command.Env, topology.UpgradeVariable+"=1")
+	for name, set := range map[string]bool{
+		topology.LostVariable: s.opts.Lost, topology.UpgradeVariable: s.opts.Upgrade,
+		topology.PruneVariable: s.opts.Prune,
+	} {
+		if set {
+			command.Env = append(command.Env, name+"=1")
+		}
 	}
 	command.Cancel = func() error {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -122,7 +125,7 @@ func run(command *exec.Cmd) error {
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
 	if err := command.Start(); errors.Is(err, exec.ErrNotFound) {
-		return errors.New("there is no pulumi on PATH: run `make tools`")
+		return project.ErrNoPulumi
 	} else if err != nil {
 		return err
 	}

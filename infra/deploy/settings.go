@@ -21,6 +21,8 @@ import (
 type settings struct {
 	// project is the name of the Pulumi project.
 	project string
+	// installed reports that `warren init` has made it.
+	installed bool
 	// values are what the stack's file says, by full key such as "warren:image", without what is encrypted.
 	values map[string]string
 	// engineHidden reports that docker:host may have a value that is not among these: it is encrypted, in an
@@ -43,6 +45,7 @@ func readSettings(root, stack string, overrides []string) (settings, error) {
 	_, ofProject := described.Config[engineKey]
 	s := settings{
 		project: described.Name.String(), values: map[string]string{},
+		installed:    described.Runtime.Name() == project.Runtime,
 		engineHidden: ofProject || file.Environment != nil || file.Config[config.MustParseKey(engineKey)].Secure(),
 	}
 	for key, value := range file.Config {
@@ -66,8 +69,8 @@ func readSettings(root, stack string, overrides []string) (settings, error) {
 		}
 		s.values[key] = value
 	}
-	for key, alias := range stackconfig.Aliases(s.project, s.values) {
-		s.values[key] = s.values[alias]
+	for name, key := range stackconfig.Keys(s.project, s.values) {
+		s.values[stackconfig.Namespace+name] = s.values[key]
 	}
 	return s, nil
 }
@@ -91,12 +94,15 @@ func (s settings) hosts() (hosts []topology.Host, err error) {
 // images returns all images that the stack needs.
 func (s settings) images() []string {
 	c := topology.Config{
-		Image:          cmp.Or(s.get("image"), topology.DefaultImage),
-		HAProxyImage:   cmp.Or(s.get("haproxyImage"), topology.DefaultHAProxyImage),
-		VirtualAddress: s.get("virtualAddress"),
+		Image: s.get("image"), HAProxyImage: s.get("haproxyImage"), VirtualAddress: s.get("virtualAddress"),
 	}
 	m := &c.Monitoring
 	_ = json.Unmarshal([]byte(s.get("monitoring")), m) // the program says what is wrong with it
+	if s.installed {
+		c = stackconfig.ForProduction(c)
+	}
+	c.Image = cmp.Or(c.Image, topology.DefaultImage)
+	c.HAProxyImage = cmp.Or(c.HAProxyImage, topology.DefaultHAProxyImage)
 	m.PrometheusImage = cmp.Or(m.PrometheusImage, topology.DefaultPrometheusImage)
 	m.AlertmanagerImage = cmp.Or(m.AlertmanagerImage, topology.DefaultAlertmanagerImage)
 	return (&topology.Cluster{Config: c}).Images()

@@ -20,7 +20,7 @@ func TestHostsOfAStack(t *testing.T) {
 
 func TestAProjectOfAnotherNameHasItsOwnNamespace(t *testing.T) {
 	p := newProject(t, empty)
-	p.write("Pulumi.yaml", "name: shop\nruntime: go\n")
+	p.write("Pulumi.yaml", "name: shop\nruntime: go\nmain: infra\n")
 	p.write("Pulumi.dev.yaml", "config:\n  shop:image: of-the-shop\n")
 	for _, config := range [][]string{nil, {"haproxyImage=given"}, {"shop:haproxyImage=given"}} {
 		s, _ := p.openWith("dev", Options{Config: config})

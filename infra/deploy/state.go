@@ -95,18 +95,22 @@ func (st state) ofType(resourceType string) []object {
 	return slices.DeleteFunc(st.resources(), func(r object) bool { return r.text("type") != resourceType })
 }
 
-// outputs returns the stack's outputs.
-func (st state) outputs() object {
-	if stacks := st.ofType(stackType); len(stacks) > 0 {
-		return stacks[0].object("outputs")
+// outputs returns the cluster's outputs: those of the stack, and the same of its component.
+func (st state) outputs() (all []object) {
+	for _, r := range append(st.ofType(stackType), st.ofType(topology.ClusterType)...) {
+		if outputs := r.object("outputs"); outputs["nodes"] != nil {
+			all = append(all, outputs)
+		}
 	}
-	return nil
+	return all
 }
 
 // last returns what the state says of the last deployment. It knows more than the outputs, from which the
 // program learns that: the owner and the hosts of a deployment that did not end.
-func (st state) last() preflight.LastDeployment {
-	last := preflight.ParseLastDeployment(st.outputs())
+func (st state) last() (last preflight.LastDeployment) {
+	for _, outputs := range st.outputs() {
+		last = preflight.ParseLastDeployment(outputs)
+	}
 	for _, stash := range st.ofType(stashType) {
 		if strings.HasSuffix(stash.text("urn"), "::"+topology.OwnerResource) {
 			last.Owner = stash.object("outputs").text("output")

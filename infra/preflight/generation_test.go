@@ -40,7 +40,7 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	healthy := func() *LiveState {
 		done := Container{ID: "id", Generation: "3", Succeeded: true}
 		f := &LiveState{
-			Containers: map[Place]Container{join: done, reconcile: done}, Last: LastDeployment{Known: true},
+			Containers: map[Place]Container{join: done, reconcile: done}, Last: LastDeployment{},
 			inventory: inventory{networks: map[Place]bool{{"", cluster.NetworkName()}: true}, fresh: "99"},
 			Observed:  plan.State{ClusterID: "c", QueuesKnown: true, LostKnown: true},
 		}

@@ -190,8 +190,8 @@ func CheckHostChanges(
 			id, err := identify(ctx, h)
 			if err != nil {
 				problem("host %s is not in warren:hosts any more, and its engine does not answer (%v), so that Pulumi "+
-					"can't delete what the stack has there: start the host. If it is lost, run `make up STACK=%s`, which "+
-					"removes it from Pulumi's state first", h.Name, err, cluster.Stack)
+					"can't delete what the stack has there: start the host. If it is lost, run `warren up --stack %s`, "+
+					"which removes it from Pulumi's state first", h.Name, err, cluster.Stack)
 			} else if name := newName(ctx, h, id, cluster, last, identify); name != "" {
 				problem("host %s is now called %s in warren:hosts. Pulumi would fail to create resources that the "+
 					"host already has: change its name back to %[1]s", h.Name, name)

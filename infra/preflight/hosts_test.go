@@ -17,8 +17,8 @@ import (
 // A deployment goes on without a host if that leaves most nodes and is not what is to change.
 func TestReach(t *testing.T) {
 	nodes := []string{"rabbit1", "rabbit2", "rabbit3"}
-	deployed := LastDeployment{Known: true, Deployed: true, Nodes: nodes}
-	two := LastDeployment{Known: true, Deployed: true, Nodes: nodes[:2]}
+	deployed := LastDeployment{Deployed: true, Nodes: nodes}
+	two := LastDeployment{Deployed: true, Nodes: nodes[:2]}
 	off := errors.New("no route")
 	for _, c := range []struct {
 		name        string
@@ -30,7 +30,7 @@ func TestReach(t *testing.T) {
 		{"all answer", deployed, [3]error{}, nil, ""},
 		{"one is off", deployed, [3]error{nil, nil, off}, []string{"h3"}, ""},
 		{"two are off", deployed, [3]error{off, nil, off}, nil, "host h3 does not answer"},
-		{"nothing was deployed yet", LastDeployment{Known: true}, [3]error{nil, nil, off}, nil,
+		{"nothing was deployed yet", LastDeployment{}, [3]error{nil, nil, off}, nil,
 			"host h3 does not answer"},
 		{"a node is new", two,
 			[3]error{nil, nil, off}, nil, "nodes can't be added or removed while host h3 does not answer"},
@@ -65,7 +65,7 @@ func TestAFirstDeploymentNamesTheProblemsOfTheOtherHostsToo(t *testing.T) {
 		}
 		members = append(members, fake.On(h.Name))
 	}
-	_, _, err = Reachable(t.Context(), members, cluster, LastDeployment{Known: true})
+	_, _, err = Reachable(t.Context(), members, cluster, LastDeployment{})
 	require.ErrorContains(t, err, "host h3 does not answer")
 	assert.ErrorContains(t, err, "host h1: ")
 	assert.ErrorContains(t, err, "warren:memoryLimit")

@@ -156,7 +156,7 @@ func (s *LiveState) ImageRenewal(host, reference string) string {
 // renewal returns the renewal of something on a host. A first deployment renews nothing: the state knows
 // nothing, or what an interrupted one has made. If that is lost, somebody confirms it.
 func (s *LiveState) renewal(host string, there bool) string {
-	if there || s.IsUnreachable(host) || s.Last.Known && !s.Last.Deployed && !s.lost {
+	if there || s.IsUnreachable(host) || !s.Last.Deployed && !s.lost {
 		return ""
 	}
 	return s.fresh

@@ -10,19 +10,16 @@ import (
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/agent/plan"
 	"warren/internal/wait"
 	"warren/topology"
 )
 
 // LastDeployment is what the stack's own state says of its last deployment.
 type LastDeployment struct {
-	// Known reports that the state could tell. It can't in a program with other outputs than Warren's, or none.
-	Known bool
 	// Deployed reports that there was a deployment since the stack was created or destroyed.
 	Deployed bool
-	// Network is the name that the cluster's network had, in which the stack's name is.
-	Network string
+	// Version is that of the Warren which has made it.
+	Version string
 	// Owner is what the state identifies itself by; empty before the first deployment.
 	Owner string
 	// Nodes are the names of the nodes, NodeHosts the names of their hosts.
@@ -32,33 +29,37 @@ type LastDeployment struct {
 	Hosts []topology.Host
 }
 
-// ReadLastDeployment reads the outputs of the last deployment of the stack that ctx deploys. Without outputs,
-// nothing is known: somebody else's program may have deployed a cluster and exported nothing.
-func ReadLastDeployment(ctx *pulumi.Context) (LastDeployment, error) {
-	outputs, err := readState(ctx, "readStackOutputs", "name")
-	if err != nil {
-		return LastDeployment{}, err
+// ReadLastDeployment reads what the state of the stack that ctx deploys says of the cluster of a name.
+func ReadLastDeployment(ctx *pulumi.Context, cluster string) (last LastDeployment, err error) {
+	resources, err := readState(ctx)
+	for _, r := range resources {
+		resource, _ := r.(map[string]any)
+		outputs, _ := resource["outputs"].(map[string]any)
+		// Stacks of before the first release have these outputs in the stack's own resource only.
+		if outputs["stack"] == cluster && (resource["type"] == topology.ClusterType || !last.Deployed) {
+			last = ParseLastDeployment(outputs)
+		}
 	}
-	return ParseLastDeployment(outputs), nil
+	return last, err
 }
 
 // InState reports whether the state of the stack that ctx deploys has a resource.
 func InState(ctx *pulumi.Context, urn pulumi.URN) (bool, error) {
-	resources, err := readState(ctx, "readStackResourceOutputs", "stackName")
+	resources, err := readState(ctx)
 	_, exists := resources[string(urn)]
 	return exists, err
 }
 
-// readState calls one of Pulumi's own functions that read a stack's state. parameter is what it calls the
-// stack's name.
-func readState(ctx *pulumi.Context, function, parameter string) (map[string]any, error) {
+// readState returns the type and the outputs of each resource in the stack's state, by URN.
+func readState(ctx *pulumi.Context) (map[string]any, error) {
 	var result struct {
 		Outputs map[string]any `pulumi:"outputs"`
 	}
 	stack := fmt.Sprintf("%s/%s/%s", ctx.Organization(), ctx.Project(), ctx.Stack())
 	// The outputs have secrets among them. None of those is used.
 	err := whileHalfWritten(ctx.Context(), func() error {
-		_, err := ctx.InvokePackageRaw("pulumi:pulumi:"+function, map[string]any{parameter: stack}, &result, "")
+		_, err := ctx.InvokePackageRaw("pulumi:pulumi:readStackResourceOutputs", map[string]any{"stackName": stack},
+			&result, "")
 		return err
 	})
 	if err != nil {
@@ -87,16 +88,16 @@ func whileHalfWritten(ctx context.Context, read func() error) error {
 	return err
 }
 
-// ParseLastDeployment reads a stack's outputs, which may be those of another program than Warren's.
+// ParseLastDeployment reads a cluster's outputs.
 func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	var out struct {
-		Network, Owner string
-		Nodes          []struct{ Name, NodeName, Host string }
-		Hosts          []topology.Host
+		Owner, WarrenVersion string
+		Nodes                []struct{ Name, NodeName, Host string }
+		Hosts                []topology.Host
 	}
 	text, _ := json.Marshal(outputs) // they were JSON
 	_ = json.Unmarshal(text, &out)   // an output of another type is skipped
-	last := LastDeployment{Network: out.Network, Owner: out.Owner, Hosts: out.Hosts}
+	last := LastDeployment{Version: out.WarrenVersion, Owner: out.Owner, Hosts: out.Hosts}
 	for _, n := range out.Nodes {
 		if n.NodeName == "" {
 			continue
@@ -109,8 +110,7 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 			last.NodeHosts[n.Name] = n.Host
 		}
 	}
-	last.Deployed = last.Network != "" && len(last.Nodes) > 0
-	last.Known = last.Deployed
+	last.Deployed = len(last.Nodes) > 0
 	return last
 }
 
@@ -152,12 +152,4 @@ func (l LastDeployment) HostOf(n topology.Node) topology.Host {
 func (l LastDeployment) wasElsewhere(n topology.Node) bool {
 	was := l.NodeHosts[n.Name]
 	return was != "" && was != n.Host
-}
-
-// deployed reports whether a node was part of the stack.
-func (l LastDeployment) deployed(node string) plan.Maybe[bool] {
-	if !l.Known {
-		return plan.Maybe[bool]{}
-	}
-	return plan.Known(slices.Contains(l.Nodes, node))
 }

@@ -56,15 +56,16 @@ func inspectHosts(
 		if failures[i] == nil {
 			answers = append(answers, all[i])
 		} else {
-			unreachable, problems = append(unreachable, h.Host), append(problems, unreachableProblem(h, failures[i]))
+			unreachable, problems = append(unreachable, h.Host), append(problems, UnreachableProblem(h, failures[i]))
 		}
 	}
 	return answers, unreachable, problems
 }
 
-func unreachableProblem(h *engine.Client, err error) string {
+// UnreachableProblem says that an engine does not answer, and what to do.
+func UnreachableProblem(h *engine.Client, err error) string {
 	if h.Host == "" {
-		return fmt.Sprintf("no Docker engine answers at %s (%v): start one, or set DOCKER_HOST to where one is",
+		return fmt.Sprintf("no Docker engine answers at %s (%v): install or start one, or set DOCKER_HOST",
 			h.DaemonHost(), err)
 	}
 	return fmt.Sprintf("the engine of host %s does not answer (%v): start it, or correct warren:hosts",
@@ -298,12 +299,8 @@ func imageProblems(
 			problems = append(problems, fmt.Sprintf("the image %s can't be looked up: %v", image.reference, err))
 			continue
 		case strings.HasPrefix(image.reference, topology.ImagePrefix):
-			problem := fmt.Sprintf("the image %s is not there: %s in Warren's folder", image.reference,
-				topology.BuildHint(image.reference))
-			if cluster.HasHosts() { // to which it copies the images
-				problem = fmt.Sprintf("the image %s is not there: run `make images STACK=%s`", image.reference,
-					cluster.Stack)
-			}
+			problem := fmt.Sprintf("the image %s is not there: run `warren images --stack %s`", image.reference,
+				cluster.Stack)
 			if image.key != "" {
 				problem += ", or set " + image.key + " to another image"
 			}

@@ -126,7 +126,7 @@ func observeFrom(
 	complete(&found.Observed, cluster, containers, volumes, unreachable)
 	for i := range found.Observed.Nodes {
 		n := &found.Observed.Nodes[i]
-		n.Deployed = last.deployed(n.Name.Host())
+		n.Deployed = plan.Known(slices.Contains(last.Nodes, n.Name.Host()))
 	}
 	return found, nil
 }

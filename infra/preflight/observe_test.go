@@ -99,7 +99,8 @@ func TestEmptyNodesDoNotWinOverTheOnlyCopy(t *testing.T) {
 	nodes := enginetest.Nodes("", "", "")[:1]
 	nodes[0].State, nodes[0].Status = container.StateExited, "Exited (0) 1 minute ago"
 	docker := &enginetest.Fake{Volumes: 1, Containers: nodes}
-	found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
+	last := LastDeployment{Deployed: true, Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}}
+	found, err := Observe(t.Context(), docker.Group(), three(t), last)
 	require.NoError(t, err)
 	_, err = found.Order(three(t))
 	assert.ErrorContains(t, err, "rabbit1")

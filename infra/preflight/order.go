@@ -1,7 +1,6 @@
 package preflight
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -67,7 +66,7 @@ func (s *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (p
 // Problems returns what the planner refuses of a deployment, what it would have to know, and what was made
 // from another state.
 func (s *LiveState) Problems(cluster *topology.Cluster, desired plan.Desired) []string {
-	if err := cmp.Or(s.Last.checkName(cluster), s.checkNodeMoves(cluster)); err != nil {
+	if err := s.checkNodeMoves(cluster); err != nil {
 		return []string{err.Error()}
 	}
 	s.addHosts(cluster, &desired)

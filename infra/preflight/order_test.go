@@ -34,7 +34,7 @@ func TestWhatIsMissingIsRenewed(t *testing.T) {
 		(&enginetest.Fake{Containers: nodes[:1]}).On("h1"),
 		(&enginetest.Fake{Containers: nodes[2:]}).On("h2"),
 	}
-	deployed := LastDeployment{Known: true, Deployed: true}
+	deployed := LastDeployment{Deployed: true}
 	found, err := Observe(t.Context(), group, cluster, deployed, "h3")
 	require.NoError(t, err)
 	before := time.Now().Add(-time.Minute).Unix()
@@ -52,7 +52,7 @@ func TestWhatIsMissingIsRenewed(t *testing.T) {
 	assert.Empty(t, found.VolumeRenewal("h3", "none"), "nobody knows what is on a host that is unreachable")
 	assert.Empty(t, found.ImageRenewal("h1", cluster.Image), "it is there")
 
-	found, err = Observe(t.Context(), group, cluster, LastDeployment{Known: true})
+	found, err = Observe(t.Context(), group, cluster, LastDeployment{})
 	require.NoError(t, err)
 	assert.Empty(t, found.VolumeRenewal("h1", "none"))
 	assert.Equal(t, "1", found.Generation("h2", "none"))
@@ -69,7 +69,7 @@ func TestWhatChangesWhileAHostIsAway(t *testing.T) {
 				Run: enginetest.Prints(serving(t, "rabbit@rabbit3"))}).On("h1"),
 			(&enginetest.Fake{Containers: onH2}).On("h2"),
 		}
-		found, err := Observe(t.Context(), group, cluster, LastDeployment{Known: true, Deployed: true,
+		found, err := Observe(t.Context(), group, cluster, LastDeployment{Deployed: true,
 			Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: places}, "h3")
 		require.NoError(t, err)
 		return found
@@ -87,7 +87,7 @@ func TestWhatChangesWhileAHostIsAway(t *testing.T) {
 // A node that goes where another one is can't start there, and its data would be deleted for that.
 func TestHostsKeepTheirPlaces(t *testing.T) {
 	cluster := onThreeHosts(t)
-	last := LastDeployment{Known: true, Deployed: true, Network: cluster.NetworkName(),
+	last := LastDeployment{Deployed: true,
 		Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}}
 	for name, c := range map[string]struct {
 		places map[string]string
@@ -119,7 +119,7 @@ func TestANodeThatMovesHasItsData(t *testing.T) {
 	docker := &enginetest.Fake{
 		Containers: enginetest.Nodes("healthy", "healthy"), Run: enginetest.Prints(serving(t)),
 	}
-	found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{Known: true, Deployed: true,
+	found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{Deployed: true,
 		Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: map[string]string{"rabbit3": "h9"}})
 	require.NoError(t, err)
 	moved := found.node(cluster.Nodes[2])

@@ -2,7 +2,6 @@ package preflight
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,7 +32,7 @@ func (l LastDeployment) ownerOf(r resource, owner string) string {
 	switch made := r.labels[topology.LabelOwner]; {
 	case Foreign(r.labels, owner):
 		return made
-	case made == "" && l.Known && !l.Deployed:
+	case made == "" && !l.Deployed:
 		return "unknown"
 	}
 	return ""
@@ -98,23 +97,15 @@ func (s *LiveState) CheckEngine(
 	if len(found) > 0 {
 		return nil
 	}
-	problem := fmt.Sprintf("the Docker engine at %s does not have the network that Pulumi made for cluster %s. ",
-		docker.DaemonHost(), cluster.Stack)
-	// Only Warren's own program knows its last deployment.
-	switch nothing := len(s.resources) == 0 && !s.lost; {
-	case s.Last.Known && nothing:
+	if len(s.resources) == 0 && !s.lost {
 		return errElsewhere(docker, cluster.Stack, "up")
-	case s.Last.Known:
-		problem += "If the cluster runs on another machine, run this there, or set docker:host to its engine"
-	default:
-		problem += "If the Docker provider uses another one, set Engine of ClusterArgs to that, or docker:host"
-		if nothing {
-			problem += ". If everything of the cluster was deleted, run `" + topology.LostVariable +
-				"=1 pulumi up`, which makes a new cluster without messages"
-		}
 	}
-	return errors.New(problem)
+	return fmt.Errorf("the Docker engine at %s does not have the network that Pulumi made for cluster %s. %s",
+		docker.DaemonHost(), cluster.Stack, elsewhere)
 }
+
+const elsewhere = "If it runs on another machine, run this there, or name its engine: by docker:host, or " +
+	"by the component's argument engine if that has a Docker provider of its own"
 
 // CheckMachine returns an error if an engine has no container and no volume of a stack whose state, which
 // owner identifies, has volumes. Then the stack most likely runs on another machine. A deployment would make
@@ -138,20 +129,19 @@ func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb
 	switch {
 	case slices.ContainsFunc(found, foreign) && !slices.ContainsFunc(found, own):
 		return fmt.Errorf("stack %s on this machine was made from another state, such as that of another clone. "+
-			"Run this where your own stack %[1]s runs. Only if that is lost, run `pulumi stack rm %[1]s --force "+
-			"--preserve-config`, by which Pulumi forgets it", stack)
+			"Run this where your own stack %[1]s runs. Only if that is lost, run `warren pulumi stack rm %[1]s "+
+			"--force --preserve-config`, by which Pulumi forgets it", stack)
 	case len(found) == 0 && !lost:
 		return errElsewhere(docker, stack, verb)
 	}
 	return nil
 }
 
-// errElsewhere says that an engine has nothing of a stack of Warren's own program that was deployed.
+// errElsewhere says that an engine has nothing of a stack that was deployed.
 func errElsewhere(docker *engine.Client, stack, verb string) error {
-	return fmt.Errorf("nothing of stack %s is on the Docker engine at %s, although Pulumi's state has it. "+
-		"If it runs on another machine, run this there, or set docker:host to its engine. Only if its containers "+
-		"and volumes are all lost, with their messages, run `make %s STACK=%[1]s LOST=1`",
-		stack, docker.DaemonHost(), verb)
+	return fmt.Errorf("nothing of stack %s is on the Docker engine at %s, although Pulumi's state has it. %s. "+
+		"Only if its containers and volumes are all lost, with their messages, run `warren %s --stack %[1]s "+
+		"--lost`, or Pulumi with %[5]s=1", stack, docker.DaemonHost(), elsewhere, verb, topology.LostVariable)
 }
 
 // CheckName returns an error if the cluster of a state, which its owner identifies, has data on the engine
@@ -165,26 +155,12 @@ func CheckName(ctx context.Context, docker engine.Group, cluster *topology.Clust
 		}
 		for _, v := range volumes {
 			if was := v.Labels[topology.LabelStack]; was != cluster.Stack {
-				return errRenamed("cluster", was, cluster.Stack)
+				return fmt.Errorf("this cluster was deployed under the name %s, which is in the names of its "+
+					"containers and volumes. As %s it would get new ones, and the old ones would be deleted with all "+
+					"messages: give it its name back, by `warren pulumi stack rename` if the stack was renamed", was,
+					cluster.Stack)
 			}
 		}
 	}
 	return nil
-}
-
-// checkName is CheckName by the last deployment's outputs, for a stack that was renamed.
-func (l LastDeployment) checkName(cluster *topology.Cluster) error {
-	if !l.Deployed || l.Network == cluster.NetworkName() {
-		return nil
-	}
-	was := topology.StackOfNetwork(l.Network)
-	return fmt.Errorf("%w, by `pulumi stack rename %s`, or deploy a new stack beside it and move the messages",
-		errRenamed("stack", was, cluster.Stack), was)
-}
-
-// errRenamed says what another name would do to a cluster or a stack.
-func errRenamed(what, was, now string) error {
-	return fmt.Errorf("this %s was deployed under the name %s, which is in the names of its containers and "+
-		"volumes. As %s it would get new ones, and the old ones would be deleted with all messages: give it its "+
-		"name back", what, was, now)
 }

@@ -14,9 +14,9 @@ import (
 // D16: what another state made is not touched.
 func TestWhatAnotherStateMadeIsRefused(t *testing.T) {
 	const mine, other = "0123", "4567"
-	deployed := LastDeployment{Known: true, Deployed: true, Network: "warren-test", Owner: mine,
+	deployed := LastDeployment{Deployed: true, Owner: mine,
 		Nodes: []string{"rabbit1"}}
-	begun := LastDeployment{Known: true}
+	begun := LastDeployment{}
 	for name, tc := range map[string]struct {
 		last    LastDeployment
 		owner   string // on the volumes and containers
@@ -57,7 +57,7 @@ func TestANetworkOfAnotherStateIsRefused(t *testing.T) {
 	docker := &enginetest.Fake{Networks: []network.Network{{
 		Name: "warren-test", Labels: map[string]string{topology.LabelStack: "test", topology.LabelOwner: "4567"},
 	}}}
-	found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{Known: true})
+	found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
 	require.NoError(t, err)
 	problems := found.Problems(three(t), Desired(three(t), "", "0123"))
 	require.Len(t, problems, 1)
@@ -66,37 +66,23 @@ func TestANetworkOfAnotherStateIsRefused(t *testing.T) {
 	assert.Empty(t, found.Problems(three(t), Desired(three(t), "", "")), "not known yet")
 }
 
-// Pulumi would replace everything that gets another name, the volumes included.
-func TestARenamedStackIsRefused(t *testing.T) {
-	last := LastDeployment{Known: true, Deployed: true, Network: "warren-old", Nodes: []string{"rabbit1"}}
-	found, err := Observe(t.Context(), (&enginetest.Fake{}).Group(), three(t), last)
-	require.NoError(t, err)
-	problems := found.Problems(three(t), Desired(three(t), "", "0123"))
-	require.Len(t, problems, 1)
-	assert.Contains(t, problems[0], "`pulumi stack rename old`")
-}
-
 func TestWhatTheLastDeploymentLeft(t *testing.T) {
 	assert.Equal(t, LastDeployment{}, ParseLastDeployment(nil), "a new stack, or a program that exports nothing")
 	assert.Equal(t, LastDeployment{}, ParseLastDeployment(map[string]any{"amqpUrl": "x"}),
 		"somebody else's program")
 	last := ParseLastDeployment(map[string]any{
-		"network": "warren-test", "owner": "0123",
+		"warrenVersion": "0.1.0", "owner": "0123",
 		"nodes": []any{map[string]any{"name": "rabbit1", "nodeName": "rabbit@rabbit1"}},
 	})
 	assert.Equal(t, LastDeployment{
-		Known: true, Deployed: true, Network: "warren-test", Owner: "0123", Nodes: []string{"rabbit1"},
+		Deployed: true, Version: "0.1.0", Owner: "0123", Nodes: []string{"rabbit1"},
 	}, last)
-	assert.True(t, last.deployed("rabbit1").Is(true))
-	assert.True(t, last.deployed("rabbit2").Is(false))
-	_, known := LastDeployment{}.deployed("rabbit1").Get()
-	assert.False(t, known)
 }
 
 func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
-	const lost = "run `make up STACK=test LOST=1`"
+	const lost = "run `warren up --stack test --lost`"
 	cluster := three(t)
-	last := LastDeployment{Known: true, Deployed: true, Network: cluster.NetworkName()}
+	last := LastDeployment{Deployed: true}
 	check := func(docker *enginetest.Fake) error {
 		found, err := Observe(t.Context(), docker.Group(), cluster, last)
 		require.NoError(t, err)
@@ -117,7 +103,7 @@ func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 // Another cluster of the same name shows nothing.
 func TestTheNetworkIsRenewedWhereTheClusterIs(t *testing.T) {
 	cluster := three(t)
-	last := LastDeployment{Known: true, Deployed: true}
+	last := LastDeployment{Deployed: true}
 	renewal := func(docker *enginetest.Fake) string {
 		found, err := Observe(t.Context(), docker.Group(), cluster, last)
 		require.NoError(t, err)
@@ -137,12 +123,12 @@ func TestTheNetworkIsRenewedWhereTheClusterIs(t *testing.T) {
 func TestALossAfterAnInterruptedFirstDeploymentCanBeConfirmed(t *testing.T) {
 	cluster, docker := three(t), &enginetest.Fake{Unused: true}
 	look := func() *LiveState {
-		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{Known: true})
+		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 		require.NoError(t, err)
 		return found
 	}
 	require.ErrorContains(t, look().CheckEngine(t.Context(), docker.Client(), cluster, "id"),
-		"run `make up STACK=test LOST=1`")
+		"run `warren up --stack test --lost`")
 	t.Setenv(topology.LostVariable, "1")
 	assert.NotEmpty(t, look().NetworkRenewal("", cluster.NetworkName(), "0123"))
 }

@@ -1,6 +1,5 @@
 // Package preflight observes what is there of a stack before a deployment, and finds what would make that
-// fail halfway or lose data, before anything is touched. The Pulumi program, the component and package deploy
-// all check by it.
+// fail halfway or lose data, before anything is touched. The component and package deploy both check by it.
 package preflight
 
 import (

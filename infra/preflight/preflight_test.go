@@ -39,7 +39,7 @@ func check(t *testing.T, docker *enginetest.Fake, config topology.Config) error 
 	if err != nil {
 		return err
 	}
-	return Check(t.Context(), docker.Group(), cluster, found, Desired(cluster, "COOKIE", "owner"))
+	return Check(t.Context(), docker.Group(), cluster, found, Desired(cluster, "COOKIE", ""))
 }
 
 func TestPreflightPasses(t *testing.T) {
@@ -49,7 +49,7 @@ func TestPreflightPasses(t *testing.T) {
 func TestPreflightNoEngine(t *testing.T) {
 	err := check(t, &enginetest.Fake{Down: errors.New("no route")}, topology.Config{})
 	assert.ErrorContains(t, err, "no Docker engine answers at tcp://elsewhere:2375 (")
-	assert.ErrorContains(t, err, "no route): start one, or set DOCKER_HOST")
+	assert.ErrorContains(t, err, "no route): install or start one, or set DOCKER_HOST")
 }
 
 func TestPreflightTellsEverythingAtOnce(t *testing.T) {
@@ -67,7 +67,7 @@ func TestPreflightTellsEverythingAtOnce(t *testing.T) {
 	assert.ErrorContains(t, err, "3 nodes of 1.0 GiB and the load balancer take 3.5 GiB of memory, "+
 		"but the machine has only 1.0 GiB")
 	assert.ErrorContains(t, err, "the image rabbitmq:4.3 is neither here nor available from its registry")
-	assert.ErrorContains(t, err, "the image warren/haproxy:3.2 is not there: run `images/build haproxy:3.2`")
+	assert.ErrorContains(t, err, "the image warren/haproxy:3.2 is not there: run `warren images --stack test`")
 	assert.ErrorContains(t, err, "port 5673 (rabbit2, AMQP) belongs to the container other")
 }
 

@@ -1,11 +1,13 @@
 package project
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,12 +17,45 @@ import (
 
 const passphraseFile = "PULUMI_CONFIG_PASSPHRASE_FILE"
 
-// Tools returns the folder into which tools/install puts the project's own Pulumi.
-func Tools(root string) string { return filepath.Join(root, ".warren", "tools") }
+// ProgramVariable names the file of the command warren, for the language plugin in a project's folder.
+const ProgramVariable = "WARREN_PROGRAM"
 
-// Env returns what Pulumi needs beyond the environment of this process, by the names of the variables: the
-// project's own toolchain, and its own state and passphrase unless the environment names others. It creates
-// nothing.
+// Home returns the folder of what an installed Warren keeps for its user: states, passphrase and downloads.
+func Home() string {
+	user, _ := os.UserHomeDir() // without one, it is in the working directory
+	return filepath.Join(user, ".warren")
+}
+
+// Tools returns the folder of Warren's own Pulumi: that of tools/install in a clone, else the download.
+func Tools(root string) string {
+	if Read(root).Installed() {
+		return downloadFolder()
+	}
+	return filepath.Join(root, ".warren", "tools")
+}
+
+// Backend returns where the state of a project's stacks is, in the environment of [Activate]. It is empty if
+// that is where Pulumi is logged in.
+func Backend(root string) string {
+	return cmp.Or(os.Getenv("PULUMI_BACKEND_URL"), Read(root).Backend.URL)
+}
+
+// BackendFolder returns the folder of a backend that keeps state in files.
+func BackendFolder(backend string) (folder string, ok bool) {
+	address, err := url.Parse(backend)
+	if err != nil || address.Scheme != "file" {
+		return "", false
+	}
+	folder = filepath.FromSlash(address.Host + address.Path) // file://~ and file://./state have a host
+	if rest, ok := strings.CutPrefix(folder, "~"); ok {
+		user, err := os.UserHomeDir()
+		return user + rest, err == nil
+	}
+	return folder, true
+}
+
+// Env returns what Pulumi needs beyond the environment of this process, by the names of the variables:
+// Warren's own toolchain, and its own state and passphrase unless others are named. It creates nothing.
 func Env(ctx context.Context, root string) map[string]string {
 	env := map[string]string{
 		// The salt of a stack's secrets is taken from its state, so that Pulumi never writes it into
@@ -28,17 +63,24 @@ func Env(ctx context.Context, root string) map[string]string {
 		"PULUMI_FALLBACK_TO_STATE_SECRETS_MANAGER": "true",
 		"PULUMI_SKIP_UPDATE_CHECK":                 "true",
 	}
-	if path := os.Getenv("PATH"); !slices.Contains(filepath.SplitList(path), Tools(root)) {
-		env["PATH"] = Tools(root) + ":" + filepath.Join(root, "bin") + ":" + path
-	}
-	// Our own Pulumi, or our own build of its Docker plugin, keeps its plugins in the project.
-	home := filepath.Join(root, ".warren", "pulumi")
-	if exists(filepath.Join(Tools(root), "pulumi")) || exists(filepath.Join(home, "plugins")) {
-		env["PULUMI_HOME"] = home
-	}
-	data := dataFolder(ctx, root)
-	if os.Getenv("PULUMI_BACKEND_URL") == "" {
-		env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(data, "state")
+	path, data := os.Getenv("PATH"), dataFolder(ctx, root)
+	if Read(root).Installed() {
+		env[ProgramVariable], _ = os.Executable() // if it is empty, the one on PATH is taken
+		if _, err := exec.LookPath("pulumi"); err != nil {
+			env["PATH"] = path + ":" + Tools(root)
+		}
+	} else {
+		if !slices.Contains(filepath.SplitList(path), Tools(root)) {
+			env["PATH"] = Tools(root) + ":" + filepath.Join(root, "bin") + ":" + path
+		}
+		// Our own Pulumi, or our own build of its Docker plugin, keeps its plugins in the project.
+		plugins := filepath.Join(root, ".warren", "pulumi")
+		if exists(filepath.Join(Tools(root), "pulumi")) || exists(filepath.Join(plugins, "plugins")) {
+			env["PULUMI_HOME"] = plugins
+		}
+		if Backend(root) == "" {
+			env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(data, "state")
+		}
 	}
 	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); !set && os.Getenv(passphraseFile) == "" {
 		env[passphraseFile] = filepath.Join(data, "passphrase")
@@ -50,7 +92,14 @@ func Env(ctx context.Context, root string) map[string]string {
 // creates the project's state and passphrase.
 func Activate(ctx context.Context, root string) (map[string]string, error) {
 	env := Env(ctx, root)
-	if err := os.MkdirAll(filepath.Join(dataFolder(ctx, root), "state"), 0o700); err != nil {
+	data := dataFolder(ctx, root)
+	// Pulumi makes no folder for a state. Only one of Warren's own is made: another may be a disk that is
+	// missing.
+	state, _ := BackendFolder(cmp.Or(env["PULUMI_BACKEND_URL"], Backend(root)))
+	if !strings.HasPrefix(state, data) {
+		state = data
+	}
+	if err := os.MkdirAll(state, 0o700); err != nil {
 		return nil, err
 	}
 	if file, own := env[passphraseFile]; own && !exists(file) {
@@ -69,16 +118,23 @@ func Activate(ctx context.Context, root string) (map[string]string, error) {
 	return env, nil
 }
 
-// HasState reports whether the project's own state holds a stack.
-func HasState(ctx context.Context, root, stack string) bool {
+// Manages reports whether a stack is one that Warren deploys in the environment of [Env], and not one of
+// somebody's own Pulumi program.
+func Manages(ctx context.Context, root, stack string) bool {
+	if Read(root).Installed() {
+		return true
+	}
 	stacks := filepath.Join(dataFolder(ctx, root), "state", ".pulumi", "stacks")
 	matches, err := filepath.Glob(filepath.Join(stacks, "*", stack+".json*"))
 	return err == nil && len(matches) > 0
 }
 
-// dataFolder returns the folder of the project's own state and passphrase. It is in git's own folder, where
-// `git clean` does not delete them. A project that was deployed before it was in git keeps them in .warren.
+// dataFolder returns the folder of Warren's own state and passphrase, where `git clean` does not delete them.
+// Those of a clone are in git's own folder, or in .warren if it was deployed before it was in git.
 func dataFolder(ctx context.Context, root string) string {
+	if Read(root).Installed() {
+		return Home()
+	}
 	output, err := exec.CommandContext(ctx, "git", "-C", root, "rev-parse", "--path-format=absolute",
 		"--git-common-dir", "--show-prefix").Output()
 	git, prefix, _ := strings.Cut(strings.TrimSpace(string(output)), "\n")

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"go.yaml.in/yaml/v3"
 )
 
 // Find returns the folder with Pulumi.yaml: dir or one above it.
@@ -23,10 +25,33 @@ func Find(dir string) (string, error) {
 			return "", fmt.Errorf("find Pulumi.yaml: %w", err)
 		}
 		if at == filepath.Dir(at) {
-			return "", fmt.Errorf("no Pulumi.yaml in %s or above: run in the project's folder", dir)
+			return "", fmt.Errorf("no Pulumi.yaml in %s or above: run this in the project's folder, or make one with "+
+				"`warren init`", dir)
 		}
 	}
 }
+
+// Runtime is the runtime of a project whose program is in the command warren.
+const Runtime = "warren"
+
+// File is what Warren needs of a project's Pulumi.yaml.
+type File struct {
+	// Main is the folder of the program, which is infra in a clone.
+	Main string
+	// Runtime is a name, or a map with a name and options.
+	Runtime any
+	Backend struct{ URL string }
+}
+
+// Read reads the Pulumi.yaml in a folder. What is wrong with it is for Pulumi to say.
+func Read(root string) (file File) {
+	text, _ := os.ReadFile(filepath.Join(root, "Pulumi.yaml"))
+	_ = yaml.Unmarshal(text, &file)
+	return file
+}
+
+// Installed reports whether `warren init` has made the project, so that it needs no clone.
+func (f File) Installed() bool { return f.Runtime == Runtime }
 
 const filePrefix, fileSuffix = "Pulumi.", ".yaml"
 

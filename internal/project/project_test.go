@@ -16,7 +16,7 @@ func TestProjectsFolderIsFound(t *testing.T) {
 	below := filepath.Join(dir, "a", "b")
 	require.NoError(t, os.MkdirAll(below, 0o755))
 	_, err := project.Find(below)
-	assert.ErrorContains(t, err, "no Pulumi.yaml in "+below+" or above: run in the project's folder")
+	assert.ErrorContains(t, err, "no Pulumi.yaml in "+below+" or above: run this in the project's folder")
 
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "Pulumi.yaml"), nil, 0o600))
 	for _, at := range []string{dir, below} {

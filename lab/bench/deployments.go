@@ -12,23 +12,6 @@ import (
 	"warren/verify/traffic"
 )
 
-// startup measures how long it takes from nothing to a healthy cluster, with toolchain and images present.
-func startup() Comparison {
-	measure := func(ctx context.Context, b *Bench) error {
-		s, err := b.newScratch(ctx)
-		if err == nil {
-			b.record(Sample{Values: map[string]float64{"time": s.startup.Seconds()}})
-		}
-		return err
-	}
-	return Comparison{
-		Name:    "startup",
-		Shows:   "The deployment of three nodes, from nothing to a healthy cluster.",
-		Metrics: []Metric{{Name: "time", Unit: Seconds}},
-		Sides:   []Side{{Name: sideWarren, Measure: measure}},
-	}
-}
-
 // The rows of the deployments.
 const (
 	rowNothingToDo = "pulumi up, nothing to do"

@@ -63,7 +63,7 @@ func (b *Bench) prepareTarget(ctx context.Context) (err error) {
 			scratchName)
 	case c.Outputs().Protected:
 		return fmt.Errorf("stack %s is protected, and was left alone: the benchmarks would break it. To allow "+
-			"that, write `warren:protect: false` into Pulumi.%[1]s.yaml, and run `make up STACK=%[1]s`", c.Stack())
+			"that, write `warren:protect: false` into Pulumi.%[1]s.yaml, and run `warren up --stack %[1]s`", c.Stack())
 	}
 	if b.release, err = fault.Claim(ctx, c); err != nil {
 		return err
@@ -141,7 +141,6 @@ type scratchStack struct {
 	log      string // the file that gets the output of deployments
 
 	cluster *cluster.Cluster
-	startup time.Duration // how long the first deployment took
 }
 
 // scratchWith returns the scratch stack with settings. It is deployed from nothing, unless it runs with them.
@@ -167,12 +166,10 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 	if err != nil {
 		return nil, err
 	}
-	began := time.Now()
 	if err := s.up(ctx); err != nil {
 		return nil, err
 	}
-	s.startup = time.Since(began)
-	outputs, err := cluster.StackOutputs(ctx, root, scratchName)
+	outputs, err := cluster.StackOutputs(ctx, root, scratchName, "")
 	if err != nil {
 		return nil, err
 	}

@@ -2,17 +2,21 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"warren/internal/project"
+	"warren/internal/release"
 	"warren/topology"
 )
 
@@ -26,52 +30,84 @@ var (
 	// returned with the error.
 	ErrOnlyURLs = errors.New("it has amqpUrls and no nodes: only `warren verify` with --no-faults or " +
 		"--inject works with that")
-	// ErrNoPulumi says that there is no Pulumi CLI, neither on PATH nor in the project's own toolchain.
-	ErrNoPulumi = errors.New("no pulumi command")
 )
 
-// StackOutputs returns the outputs of the named stack of the Pulumi project in dir or above it, secrets
-// included.
+// StackOutputs returns the outputs of the cluster in a stack of the Pulumi project in dir or above it,
+// secrets included. If the stack's program does not export them, they are those of its component. name
+// chooses one of several components, and may be empty.
 //
 // It runs `pulumi stack output`. The Automation API would run the same command, but only after `pulumi
 // stack select`, which changes the stack that the user's next command works on.
-func StackOutputs(ctx context.Context, dir, name string) (topology.Outputs, error) {
-	folder, err := project.Find(dir)
+func StackOutputs(ctx context.Context, dir, stack, name string) (outputs topology.Outputs, err error) {
+	root, err := project.Find(dir)
 	if err != nil {
-		return topology.Outputs{}, fmt.Errorf("%w, or give the outputs with --outputs", err)
+		return outputs, err
 	}
-	cmd, err := pulumi(ctx, folder, name,
-		"stack", "output", "--json", "--show-secrets", "--non-interactive", "--color", "never", "--stack", name)
+	text, err := pulumi(ctx, root, stack, "output", "--json")
 	if err != nil {
-		return topology.Outputs{}, err
+		return outputs, err
 	}
-	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := cmd.Run(); err != nil {
-		if ctx.Err() != nil {
-			return topology.Outputs{}, fmt.Errorf("read outputs of stack %q: %w", name, ctx.Err())
+	if outputs, err = DecodeOutputs(bytes.NewReader(text)); err != nil || name != "" {
+		if text, err = pulumi(ctx, root, stack, "export"); err != nil {
+			return outputs, err
 		}
-		return topology.Outputs{}, explainPulumi(name, err, stderr.String())
+		outputs, err = componentOutputs(text, name)
 	}
-	outputs, err := DecodeOutputs(&stdout)
-	if err != nil {
-		return topology.Outputs{}, fmt.Errorf("stack %q: %w; bring it up with `make up STACK=%s` or `pulumi up "+
-			"--stack %s`",
-			name, err, name, name)
+	if errors.Is(err, ErrNotUp) {
+		return outputs, fmt.Errorf("stack %q: %w; bring it up with `warren up --stack %[1]s` or `pulumi up`", stack,
+			err)
 	}
-	if outputs.Stack == "" {
-		outputs.Stack = name
-	}
-	return outputs, nil
+	outputs.Stack = cmp.Or(outputs.Stack, stack)
+	return outputs, cmp.Or(err, release.Check(stack, outputs.Version))
 }
 
-// pulumi returns a command of Pulumi's for a stack. It runs in the project's environment, as `warren up`
-// does, unless the user has a Pulumi and the project's own state does not hold the stack.
-func pulumi(ctx context.Context, root, stack string, args ...string) (*exec.Cmd, error) {
+// componentOutputs returns the outputs of a cluster in a state, which `pulumi stack export --show-secrets`
+// has printed. name is that of the component, or empty for the only one.
+func componentOutputs(state []byte, name string) (outputs topology.Outputs, err error) {
+	var exported struct {
+		Deployment struct {
+			Resources []struct {
+				URN, Type string
+				Outputs   map[string]json.RawMessage
+			}
+		}
+	}
+	if err := json.Unmarshal(state, &exported); err != nil {
+		return outputs, fmt.Errorf("decode the stack's state: %w", err)
+	}
+	clusters := map[string]map[string]json.RawMessage{}
+	for _, r := range exported.Deployment.Resources {
+		if r.Type == topology.ClusterType && r.Outputs["nodes"] != nil {
+			clusters[r.URN[strings.LastIndex(r.URN, "::")+2:]] = r.Outputs
+		}
+	}
+	names := slices.Sorted(maps.Keys(clusters))
+	switch {
+	case len(names) == 0:
+		return outputs, fmt.Errorf("%w: it has no cluster", ErrNotUp)
+	case len(names) == 1 && name == "":
+		name = names[0]
+	case clusters[name] == nil:
+		return outputs, fmt.Errorf("choose one of the stack's clusters by --cluster: %s", strings.Join(names, ", "))
+	}
+	for key, value := range clusters[name] {
+		var secret struct{ Plaintext string }
+		if json.Unmarshal(value, &secret) == nil && secret.Plaintext != "" {
+			clusters[name][key] = json.RawMessage(secret.Plaintext)
+		}
+	}
+	text, err := json.Marshal(clusters[name])
+	return outputs, errors.Join(err, json.Unmarshal(text, &outputs))
+}
+
+// pulumi returns what a subcommand of `pulumi stack` prints of a stack. It runs in Warren's environment, as
+// `warren up` does, unless the user has a Pulumi and the stack is of a program of their own.
+func pulumi(ctx context.Context, root, stack string, args ...string) ([]byte, error) {
 	path, err := exec.LookPath("pulumi")
 	env := os.Environ()
-	if err != nil || project.HasState(ctx, root, stack) {
-		if own, missing := exec.LookPath(filepath.Join(project.Tools(root), "pulumi")); missing == nil {
+	if err != nil || project.Manages(ctx, root, stack) {
+		own, missing := exec.LookPath(filepath.Join(project.Tools(root), "pulumi"))
+		if missing == nil && (err != nil || !project.Read(root).Installed()) {
 			path, err = own, nil
 		}
 		for name, value := range project.Env(ctx, root) {
@@ -79,12 +115,20 @@ func pulumi(ctx context.Context, root, stack string, args ...string) (*exec.Cmd,
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: neither on PATH nor in %s; `make tools` installs one", ErrNoPulumi,
-			project.Tools(root))
+		return nil, project.ErrNoPulumi
 	}
-	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Dir, cmd.Env = root, env
-	return cmd, nil
+	cmd := exec.CommandContext(ctx, path, slices.Concat([]string{"stack"}, args,
+		[]string{"--show-secrets", "--non-interactive", "--color", "never", "--stack", stack})...)
+	var stderr strings.Builder
+	cmd.Dir, cmd.Env, cmd.Stderr = root, env, &stderr
+	text, err := cmd.Output()
+	switch {
+	case ctx.Err() != nil:
+		return nil, fmt.Errorf("read outputs of stack %q: %w", stack, ctx.Err())
+	case err != nil:
+		return nil, explainPulumi(stack, err, stderr.String())
+	}
+	return text, nil
 }
 
 // DecodeOutputs decodes outputs as `pulumi stack output --json --show-secrets` prints them.
@@ -121,11 +165,11 @@ func explainPulumi(name string, err error, stderr string) error {
 	stderr = strings.TrimSpace(stderr)
 	switch {
 	case strings.Contains(stderr, "no stack named"):
-		return fmt.Errorf("%w: %q. If it runs already, go to the clone that has its state, or set "+
-			"PULUMI_BACKEND_URL. To make a new cluster, run `make up STACK=%s`", ErrNoStack, name, name)
+		return fmt.Errorf("%w: %q. If it runs already, go to the folder that has its state, or set "+
+			"PULUMI_BACKEND_URL. To make a new cluster, run `warren up --stack %s`", ErrNoStack, name, name)
 	case strings.Contains(stderr, "incorrect passphrase"), strings.Contains(stderr, "passphrase must be set"):
-		return fmt.Errorf("stack %q: its secrets cannot be read: set PULUMI_CONFIG_PASSPHRASE_FILE or "+
-			"PULUMI_CONFIG_PASSPHRASE as when it was brought up: %s", name, stderr)
+		return fmt.Errorf("stack %q: incorrect passphrase, or none: set PULUMI_CONFIG_PASSPHRASE_FILE or "+
+			"PULUMI_CONFIG_PASSPHRASE as when it was brought up", name)
 	case stderr == "":
 		return fmt.Errorf("read outputs of stack %q: %w", name, err)
 	default:

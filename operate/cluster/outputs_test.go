@@ -9,6 +9,9 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/internal/project"
+	"warren/topology"
 )
 
 const savedOutputs = `{"managementUrl": "http://127.0.0.1:15671", "password": "secret",
@@ -38,7 +41,7 @@ func TestOutputsComeFromPulumi(t *testing.T) {
 echo '`+savedOutputs+`'`)
 	below := filepath.Join(dir, "clients")
 	require.NoError(t, os.Mkdir(below, 0o700))
-	read, err := StackOutputs(t.Context(), below, "dev")
+	read, err := StackOutputs(t.Context(), below, "dev", "")
 	require.NoError(t, err)
 	assert.Equal(t, "secret", read.Password)
 	assert.Equal(t, 5672, read.Nodes[0].AMQPPort)
@@ -46,7 +49,7 @@ echo '`+savedOutputs+`'`)
 
 func TestOwnToolchainUsesOwnStateAndPassphrase(t *testing.T) {
 	dir := newProject(t, `echo "$PULUMI_BACKEND_URL $PULUMI_CONFIG_PASSPHRASE_FILE $PULUMI_HOME" >&2; exit 1`)
-	_, err := StackOutputs(t.Context(), dir, "dev")
+	_, err := StackOutputs(t.Context(), dir, "dev", "")
 	own := filepath.Join(dir, ".warren")
 	assert.ErrorContains(t, err, "file://"+own+"/state "+own+"/passphrase "+own+"/pulumi")
 }
@@ -55,7 +58,7 @@ func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
 	dir := newProject(t, `echo "$PULUMI_BACKEND_URL ($PULUMI_CONFIG_PASSPHRASE_FILE)" >&2; exit 1`)
 	t.Setenv("PULUMI_BACKEND_URL", "s3://mine")
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "mine as well")
-	_, err := StackOutputs(t.Context(), dir, "dev")
+	_, err := StackOutputs(t.Context(), dir, "dev", "")
 	assert.ErrorContains(t, err, "s3://mine ()")
 }
 
@@ -63,13 +66,13 @@ func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
 func TestPulumiOnPathKeepsItsOwnBackend(t *testing.T) {
 	dir := newProject(t, `echo "backend=[$PULUMI_BACKEND_URL]" >&2; exit 1`)
 	t.Setenv("PATH", filepath.Join(dir, ".warren", "tools"))
-	_, err := StackOutputs(t.Context(), dir, "dev")
+	_, err := StackOutputs(t.Context(), dir, "dev", "")
 	assert.ErrorContains(t, err, "backend=[]")
 
 	stacks := filepath.Join(dir, ".warren", "state", ".pulumi", "stacks", "warren")
 	require.NoError(t, os.MkdirAll(stacks, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(stacks, "dev.json"), nil, 0o600))
-	_, err = StackOutputs(t.Context(), dir, "dev")
+	_, err = StackOutputs(t.Context(), dir, "dev", "")
 	assert.ErrorContains(t, err, "backend=[file://")
 }
 
@@ -78,16 +81,16 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 		script, says string
 		is           error
 	}{
-		{`echo "error: no stack named 'dev' found" >&2; exit 255`, "make up STACK=dev", ErrNoStack},
-		{`echo '{}'`, "make up STACK=dev", ErrNotUp},
+		{`echo "error: no stack named 'dev' found" >&2; exit 255`, "warren up --stack dev", ErrNoStack},
+		{`echo '{}'`, "warren up --stack dev", ErrNotUp},
 		{`echo "error: passphrase must be set with PULUMI_CONFIG_PASSPHRASE" >&2; exit 255`,
 			"set PULUMI_CONFIG_PASSPHRASE_FILE", nil},
 		{`echo "error: something else" >&2; exit 255`, "something else", nil},
 		{`exit 7`, "exit status 7", nil},
-		{`echo 'not JSON'`, "decode stack outputs", nil},
+		{`echo 'not JSON'`, "decode the stack's state", nil},
 	} {
 		t.Run(test.script, func(t *testing.T) {
-			_, err := StackOutputs(t.Context(), newProject(t, test.script), "dev")
+			_, err := StackOutputs(t.Context(), newProject(t, test.script), "dev", "")
 			require.ErrorContains(t, err, test.says)
 			if test.is != nil {
 				assert.ErrorIs(t, err, test.is)
@@ -99,12 +102,12 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 func TestNoPulumiAtAll(t *testing.T) {
 	dir := newProject(t, "")
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, ".warren")))
-	_, err := StackOutputs(t.Context(), dir, "dev")
-	assert.ErrorIs(t, err, ErrNoPulumi)
+	_, err := StackOutputs(t.Context(), dir, "dev", "")
+	assert.ErrorIs(t, err, project.ErrNoPulumi)
 }
 
 func TestNoProject(t *testing.T) {
-	_, err := StackOutputs(t.Context(), t.TempDir(), "dev")
+	_, err := StackOutputs(t.Context(), t.TempDir(), "dev", "")
 	assert.ErrorContains(t, err, "no Pulumi.yaml")
 }
 
@@ -126,7 +129,36 @@ func TestOutputsWithoutNodesAreOfAStackThatIsNotUp(t *testing.T) {
 
 func TestOutputsWithoutANameHaveThatOfTheirStack(t *testing.T) {
 	dir := newProject(t, "echo '"+savedOutputs+"'")
-	read, err := StackOutputs(t.Context(), dir, "dev")
+	read, err := StackOutputs(t.Context(), dir, "dev", "")
 	require.NoError(t, err)
 	assert.Equal(t, "dev", read.Stack)
+}
+
+// Somebody's own program need not export anything.
+func TestOutputsOfAComponent(t *testing.T) {
+	component := func(name, version string) string {
+		return `{"urn": "urn:pulumi:dev::shop::warren:index:Cluster::` + name + `", "type": "warren:index:Cluster",
+			"outputs": {"stack": "shop-` + name + `", "nodes": [{"name": "rabbit1"}],
+				"warrenVersion": "` + version + `",
+			"password": {"4dabf18193072939515e22adb298388d": "secret", "plaintext": "\"s3cret\""}}}`
+	}
+	read := func(name string, components ...string) (topology.Outputs, error) {
+		state := `{"deployment": {"resources": [` + strings.Join(components, ",") + `]}}`
+		dir := newProject(t, `[ "$2" = export ] && printf %s '`+state+`' || echo '{"amqpUrls": ["amqp://a"]}'`)
+		return StackOutputs(t.Context(), dir, "dev", name)
+	}
+	outputs, err := read("", component("orders", ""))
+	require.NoError(t, err)
+	assert.Equal(t, "shop-orders", outputs.Stack)
+	assert.Equal(t, "s3cret", outputs.Password)
+
+	both := []string{component("orders", ""), component("mail", "")}
+	_, err = read("", both...)
+	require.ErrorContains(t, err, "by --cluster: mail, orders")
+	outputs, err = read("mail", both...)
+	require.NoError(t, err)
+	assert.Equal(t, "shop-mail", outputs.Stack)
+
+	_, err = read("", component("orders", "99.0.0"))
+	assert.ErrorContains(t, err, "install 99.0.0 or later")
 }

@@ -84,8 +84,11 @@ func deployWarren(ctx context.Context, folder string, config map[string]any) (*D
 
 // deploy makes an empty stack of a project of this repository in an empty folder.
 func deploy(ctx context.Context, folder, project string, config map[string]any) (*Deployment, error) {
-	return deployAs(ctx, "e2e-"+randomHex(3), folder, project, config)
+	return deployAs(ctx, NewName(), folder, project, config)
 }
+
+// NewName returns a name for a stack that no other has.
+func NewName() string { return "e2e-" + randomHex(3) }
 
 // deployAs is deploy for a stack of that name.
 func deployAs(ctx context.Context, name, folder, project string, config map[string]any) (*Deployment, error) {

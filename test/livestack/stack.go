@@ -53,7 +53,10 @@ func New(t *testing.T, config map[string]any) *Stack {
 func NewExample(t *testing.T, folder, project string) *Stack {
 	t.Helper()
 	d, err := deploy(t.Context(), t.TempDir(), filepath.Join("examples", folder),
-		map[string]any{project + ":ports": FreePorts(t)})
+		map[string]any{
+			project + ":ports": FreePorts(t),
+			project + ":image": topology.DefaultImage, project + ":haproxyImage": topology.DefaultHAProxyImage,
+		})
 	require.NoError(t, err)
 	d.Cluster = project + "-" + d.Name
 	return newStack(t, d)
@@ -175,7 +178,7 @@ func (s *Stack) ReconcileJobRuns(after time.Duration) <-chan time.Time {
 func (s *Stack) killedUp(moment <-chan time.Time) (killed bool) {
 	s.t.Helper()
 	began := time.Now()
-	up, output := s.start(s.Warren("up", "--deploy-only"))
+	up, output := s.start(s.Warren("up"))
 	ended := make(chan error, 1)
 	go func() { ended <- up.Wait() }()
 	select {
@@ -223,7 +226,7 @@ func children(pid int) (pids []int) {
 func (s *Stack) UpAgain() {
 	s.t.Helper()
 	start := time.Now()
-	said, err := s.Warren("up", "--deploy-only").CombinedOutput()
+	said, err := s.Warren("up").CombinedOutput()
 	require.NoErrorf(s.t, err, "%s", said)
 	s.t.Logf("warren up: %.1f s", time.Since(start).Seconds())
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/test/enginetest"
+	"warren/topology"
 )
 
 // The types of the Docker provider's resources.
@@ -95,12 +96,13 @@ func (r *Recorder) NewResource(args pulumi.MockResourceArgs) (string, resource.P
 	return args.Name + "-id", outputs, nil
 }
 
-// Call is called by Pulumi's SDK. The only function that a program calls reads the stack's outputs.
+// Call is called by Pulumi's SDK. The only function that a program calls reads the stack's state.
 func (r *Recorder) Call(args pulumi.MockCallArgs) (resource.PropertyMap, error) {
-	if args.Token != "pulumi:pulumi:readStackOutputs" {
+	if args.Token != "pulumi:pulumi:readStackResourceOutputs" {
 		return nil, errors.New("the program calls " + args.Token)
 	}
-	return resource.NewPropertyMapFromMap(map[string]any{"outputs": r.Outputs}), nil
+	cluster := map[string]any{"type": topology.ClusterType, "outputs": r.Outputs}
+	return resource.NewPropertyMapFromMap(map[string]any{"outputs": map[string]any{"urn": cluster}}), nil
 }
 
 // Of returns the resources of a type by their names.

@@ -20,13 +20,13 @@ var own = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/preflight",
 	"./internal/engine", "./lab/hosts", "./agent",
 	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
-	"./test/alerts", "./test/hosts", "./test/tls", "./test/users",
+	"./test/alerts", "./test/hosts", "./test/tls", "./test/users", "./test/install",
 }
 
 // usual are the packages that are tested unless some are named.
 var usual = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/deploy",
-	"./lab/hosts", "./infra/preflight",
+	"./lab/hosts", "./infra/preflight", "./test/install",
 	"./clients", "./test/clients", "./operate/cluster", "./operate/doctor", "./verify/scenario",
 }
 

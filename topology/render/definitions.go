@@ -46,14 +46,12 @@ func Definitions(s topology.Secrets) (string, error) {
 	return d.render(s)
 }
 
-// Administrator returns what renders the definitions with the administrator. A join job gives them to the
+// Administrator renders the definitions with the administrator. A join job gives them to the
 // running cluster, so that another one restarts no node.
-func Administrator(c *topology.Cluster) func(topology.Secrets) (string, error) {
-	return func(s topology.Secrets) (string, error) {
-		user := newUser(c.Username, s.AdminPassword)
-		user.Tags = append(user.Tags, s.GivenTag(c.Username))
-		return withUser(user).render(s)
-	}
+func Administrator(c *topology.Cluster, s topology.Secrets) (string, error) {
+	user := newUser(c.Username, s.AdminPassword)
+	user.Tags = append(user.Tags, s.GivenTag(c.Username))
+	return withUser(user).render(s)
 }
 
 func (d bootDefinitions) render(s topology.Secrets) (string, error) {

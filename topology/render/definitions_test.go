@@ -47,7 +47,7 @@ func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
 	require.NoError(t, err)
 	own, err := render.Definitions(sampleSecrets)
 	nodes := read(t, own, err)
-	one, err := render.Administrator(c)(sampleSecrets)
+	one, err := render.Administrator(c, sampleSecrets)
 	administrator := read(t, one, err)
 
 	require.Len(t, nodes.Users, 1, "neither guest nor anybody else")

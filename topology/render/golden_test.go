@@ -99,7 +99,7 @@ func rendered(t *testing.T, c *topology.Cluster) map[string]string {
 	t.Helper()
 	definitions, err := render.Definitions(sampleSecrets)
 	require.NoError(t, err)
-	administrator, err := render.Administrator(c)(sampleSecrets)
+	administrator, err := render.Administrator(c, sampleSecrets)
 	require.NoError(t, err)
 	files := map[string]string{
 		"rabbitmq.conf":    render.RabbitMQConf(c, c.Nodes[0]),

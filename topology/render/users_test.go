@@ -19,7 +19,7 @@ func TestAFormerAdministratorIsStale(t *testing.T) {
 	for _, username := range []string{"admin", "operator"} { // the first configuration, and the one after it
 		c, err := stackconfig.New("dev", topology.Config{Username: username})
 		require.NoError(t, err)
-		text, err := render.Administrator(c)(sampleSecrets)
+		text, err := render.Administrator(c, sampleSecrets)
 		require.NoError(t, err)
 		var d render.DefinitionsFile
 		require.NoError(t, json.Unmarshal([]byte(text), &d))

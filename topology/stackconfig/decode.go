@@ -12,8 +12,9 @@ import (
 	"warren/topology"
 )
 
-// decode reads a configuration as Pulumi stores it. It reports unknown keys and values of the wrong form.
-func decode(raw map[string]string) (topology.Config, topology.Problems) {
+// Decode reads a configuration as Pulumi stores it: keys without the namespace, values as text, structured
+// ones as JSON. It reports unknown keys and values of the wrong form. Secrets are known but not read.
+func Decode(raw map[string]string) (topology.Config, topology.Problems) {
 	var config topology.Config
 	var problems topology.Problems
 	fields := map[string]reflect.Value{}

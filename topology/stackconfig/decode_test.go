@@ -12,7 +12,7 @@ import (
 )
 
 func TestDecodeReadsEveryKey(t *testing.T) {
-	config, problems := decode(map[string]string{
+	config, problems := Decode(map[string]string{
 		"nodes": `[{"name":"a","type":"disc","amqpPort":1,"managementPort":2}]`,
 		"image": "i", "series": "4.3", "haproxyImage": "h",
 		"ports":       `{"amqp":1,"management":2,"loadBalancerAmqp":3,"loadBalancerManagement":4,"stats":5,"prometheus":6,"alertmanager":7,"grafana":8,"mqtt":9,"stomp":10,"stream":11}`,

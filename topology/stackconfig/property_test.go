@@ -135,7 +135,7 @@ func overridden(c *topology.Cluster) int {
 
 // filesFor renders all files of a cluster.
 func filesFor(t *rapid.T, c *topology.Cluster) map[string]string {
-	definitions, err := render.Administrator(c)(sampleSecrets)
+	definitions, err := render.Administrator(c, sampleSecrets)
 	require.NoError(t, err)
 	files := map[string]string{
 		"enabled_plugins": render.EnabledPlugins(c), "erlang-args": render.ErlangArgs(c),

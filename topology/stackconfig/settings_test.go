@@ -77,18 +77,15 @@ func TestSettingsAreDeclaredToPulumi(t *testing.T) {
 		}
 		b.WriteString("    default:\n")
 		for _, port := range allSettings(new(topology.Config)) {
-			if name, found := strings.CutPrefix(port.key, "ports."); found {
+			if name, found := strings.CutPrefix(port.key, "ports."); found && !port.fallback.IsZero() {
 				fmt.Fprintf(&b, "      %s: %v\n", name, port.fallback)
 			}
 		}
 	}
-	generated(t, "../../Pulumi.yaml", "\nconfig:\n", b.String(), "\n# What `pulumi new` asks for")
+	generated(t, "../../Pulumi.yaml", "\nconfig:\n", b.String(), "# End of what is generated.")
 }
 
-var (
-	markup    = regexp.MustCompile("`|" + `\[([^]]+)\]\([^)]+\)`)
-	upToALine = regexp.MustCompile(`(.{1,100})(?: |$)`)
-)
+var upToALine = regexp.MustCompile(`(.{1,100})(?: |$)`)
 
 // writtenDefault returns the default of a setting as an operator would write it.
 func writtenDefault(s setting) any {

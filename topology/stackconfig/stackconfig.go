@@ -15,19 +15,8 @@ import (
 )
 
 // New makes the cluster that a configuration describes for a stack of that name. The error is
-// [topology.Problems], with every mistake.
-func New(stack string, config topology.Config) (*topology.Cluster, error) {
-	cluster, problems := build(stack, config)
-	if len(problems) > 0 {
-		return nil, problems
-	}
-	return cluster, nil
-}
-
-// Parse is like New, for a configuration as Pulumi stores it: keys without the namespace, values as text,
-// structured ones as JSON. The keys of secrets are known but not read.
-func Parse(stack string, raw map[string]string) (*topology.Cluster, error) {
-	config, problems := decode(raw)
+// [topology.Problems], with every mistake. These begin with those that [Decode] has found, if any are given.
+func New(stack string, config topology.Config, problems ...topology.Problem) (*topology.Cluster, error) {
 	misread := map[string]bool{}
 	for _, p := range problems {
 		misread[rootKey(p.Key)] = true
@@ -41,9 +30,44 @@ func Parse(stack string, raw map[string]string) (*topology.Cluster, error) {
 		}
 	}
 	if len(problems) > 0 {
-		return nil, problems
+		return nil, topology.Problems(problems)
 	}
 	return cluster, nil
+}
+
+// Parse is [Decode] and [New].
+func Parse(stack string, raw map[string]string) (*topology.Cluster, error) {
+	config, problems := Decode(raw)
+	return New(stack, config, problems...)
+}
+
+// ForProduction gives a configuration the defaults of an installed Warren, where these are not those of a
+// clone: official images, RabbitMQ's conventional ports at the load balancer, and no application.
+func ForProduction(c topology.Config) topology.Config {
+	c.Image = cmp.Or(c.Image, topology.OfficialImage)
+	c.HAProxyImage = cmp.Or(c.HAProxyImage, topology.OfficialHAProxyImage)
+	m, p := &c.Monitoring, &c.Ports
+	m.PrometheusImage = cmp.Or(m.PrometheusImage, topology.OfficialPrometheusImage)
+	m.AlertmanagerImage = cmp.Or(m.AlertmanagerImage, topology.OfficialAlertmanagerImage)
+	if c.Application == nil {
+		c.Application = topology.FilesConfig{}
+	}
+	// A load balancer that is moved takes its port with TLS along.
+	if p.LoadBalancerAMQP == 0 {
+		p.LoadBalancerAMQPTLS = cmp.Or(p.LoadBalancerAMQPTLS, topology.AMQPTLSPort)
+	}
+	if p.LoadBalancerManagement == 0 {
+		p.LoadBalancerManagementTLS = cmp.Or(p.LoadBalancerManagementTLS, topology.ManagementTLSPort)
+	}
+	if len(c.Hosts) > 0 { // the conventional ports in plain text are those by which nodes reach each other
+		p.LoadBalancerAMQP = cmp.Or(p.LoadBalancerAMQP, 5670)
+		p.LoadBalancerManagement = cmp.Or(p.LoadBalancerManagement, 15670)
+		return c
+	}
+	p.AMQP, p.Management = cmp.Or(p.AMQP, topology.AMQPPort+1), cmp.Or(p.Management, topology.ManagementPort+1)
+	p.LoadBalancerAMQP = cmp.Or(p.LoadBalancerAMQP, topology.AMQPPort)
+	p.LoadBalancerManagement = cmp.Or(p.LoadBalancerManagement, topology.ManagementPort)
+	return c
 }
 
 // build fills in the defaults and applies the rules. The cluster is usable only if there are no problems.
@@ -103,6 +127,10 @@ func derive(c *topology.Cluster) {
 	}
 	disk := max(leastDiskFreeLimit, int64(diskPerMemory*float64(c.MemoryLimit.Bytes())))
 	c.DiskFreeLimit = cmp.Or(c.DiskFreeLimit, topology.Size(strconv.FormatInt(disk, 10)))
+
+	p := &c.Ports
+	p.LoadBalancerAMQPTLS = cmp.Or(p.LoadBalancerAMQPTLS, p.LoadBalancerAMQP+p.TLSOffset)
+	p.LoadBalancerManagementTLS = cmp.Or(p.LoadBalancerManagementTLS, p.LoadBalancerManagement+p.TLSOffset)
 
 	c.LoadBalancers = cmp.Or(c.LoadBalancers, min(defaultLoadBalancers, len(c.HostNames())))
 	c.Nodes = nodesOf(c.Config)
@@ -178,16 +206,16 @@ func Warnings(c *topology.Cluster) []string {
 // Namespace is that of a stack's configuration: `pulumi config set warren:nodes 5`.
 const Namespace = "warren:"
 
-// Aliases returns the keys that Warren reads and that a project has under its own name, with that name. A
-// project that was started by `pulumi new` is not called warren, and Pulumi puts settings into its namespace
-// by itself: `pulumi config set nodes 5`. A key that is set in Warren's namespace has no alias.
-func Aliases(project string, configuration map[string]string) map[string]string {
-	aliases := map[string]string{}
-	for key := range configuration {
-		name, own := strings.CutPrefix(key, project+":")
-		if _, set := configuration[Namespace+name]; own && !set {
-			aliases[Namespace+name] = key
+// Keys returns the full keys of Warren's settings in a project's configuration, by their names. They are in
+// Warren's namespace, or else in the project's, where `pulumi config set nodes 5` puts them.
+func Keys(project string, configuration map[string]string) map[string]string {
+	keys := map[string]string{}
+	for _, namespace := range []string{project + ":", Namespace} {
+		for key := range configuration {
+			if name, found := strings.CutPrefix(key, namespace); found {
+				keys[name] = key
+			}
 		}
 	}
-	return aliases
+	return keys
 }

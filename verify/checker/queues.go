@@ -68,16 +68,19 @@ func checkRecovery(h history.History) []Violation {
 	if len(h.Faults) == 0 {
 		return nil
 	}
-	rate := func(until time.Duration) float64 {
+	rate := func(until, window time.Duration) float64 {
 		n := 0
 		for _, p := range h.Publishes {
-			if p.Outcome == history.Confirmed && p.Done > until-RateWindow && p.Done <= until {
+			if p.Outcome == history.Confirmed && p.Done > until-window && p.Done <= until {
 				n++
 			}
 		}
-		return float64(n) / RateWindow.Seconds()
+		return float64(n) / window.Seconds()
 	}
-	before, after := rate(h.Faults[0].Begun), rate(h.Traffic.To)
+	// Clients that catch up after a slow start exceed their rate for a while, but not on average.
+	begun := h.Faults[0].Begun
+	before := min(rate(begun, RateWindow), rate(begun, max(RateWindow, begun-h.Traffic.From)))
+	after := rate(h.Traffic.To, RateWindow)
 	if after >= formerRate*before {
 		return nil
 	}

@@ -54,3 +54,11 @@ func TestEachOfManyQueuesIsJudged(t *testing.T) {
 		assert.Equal(t, test.pause, v.Faults[0].QueuePause, name)
 	}
 }
+
+func TestCatchingUpIsNotTheFormerRate(t *testing.T) {
+	h := manyQueues(func(int, int) bool { return true })
+	for i := range h.Publishes[:50] { // those of the first five seconds
+		h.Publishes[i].Done = 6 * time.Second
+	}
+	assert.Empty(t, checkRecovery(h))
+}

@@ -25,8 +25,9 @@ func needsHosts(c *cluster.Cluster) error {
 		ctx, cancel := context.WithTimeout(context.Background(), effectTimeout)
 		defer cancel()
 		err := haveImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
-		if errors.Is(err, errNoImage) { // images/build makes it on this machine only
-			err = fmt.Errorf("%w %s: run `make fault-tools STACK=%s`", errNoImage, topology.NetworkToolsImage,
+		if errors.Is(err, errNoImage) { // it may be on this machine only
+			err = fmt.Errorf("%w %s: run `warren images --fault-tools --stack %s`", errNoImage,
+				topology.NetworkToolsImage,
 				c.Stack())
 		}
 		if err != nil {

@@ -75,7 +75,7 @@ var errNoImage = errors.New("there is no image")
 func haveImage(ctx context.Context, docker *engine.Client, image string) error {
 	_, err := docker.ImageInspect(ctx, image)
 	if errdefs.IsNotFound(err) {
-		return fmt.Errorf("%w %s: %s", errNoImage, image, topology.BuildHint(image))
+		return fmt.Errorf("%w %s: run `warren images --fault-tools`", errNoImage, image)
 	}
 	return unanswered(err)
 }

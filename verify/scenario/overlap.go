@@ -48,7 +48,7 @@ func Overlapping(
 	}
 	s := Planned(fmt.Sprintf("overlap-%d", seed), plan)
 	s.Plan.MaxImpaired = most
-	s.Plan.Again = fmt.Sprintf("bin/warren verify --stack %s --overlap %d --duration %s --seed %d --rate %g "+
+	s.Plan.Again = fmt.Sprintf("warren verify --stack %s --overlap %d --duration %s --seed %d --rate %g "+
 		"--size %d", c.Stack(), most, length, seed, rig.Traffic.Rate, rig.Traffic.Size)
 	return s, nil
 }

@@ -225,7 +225,7 @@ func TestReportSaysHowToPlayAPlanAgain(t *testing.T) {
 	s.Plan.Again = drawn.Plan.Again
 	result, _ := quick(&fakeRig{}).Play(t.Context(), s)
 	assert.Contains(t, result.Description, "To play it again, run "+
-		"`bin/warren verify --stack test --overlap 2 --duration 5m0s --seed 9 --rate 50 --size 1024 "+
+		"`warren verify --stack test --overlap 2 --duration 5m0s --seed 9 --rate 50 --size 1024 "+
 		"--workload quorum`.")
 }
 

@@ -55,10 +55,13 @@ func (d *Disk) stat(n *Inode) (stat syscall.Stat_t, err error) {
 	err = syscall.Lstat(d.path(n), &stat)
 	stat.Ino = n.ID
 	if n.dir == nil {
-		stat.Nlink = uint64(len(n.names))
+		setInt(&stat.Nlink, len(n.names))
 	}
 	return stat, err
 }
+
+// setInt sets a field whose size depends on the processor.
+func setInt[T uint16 | uint32 | uint64](field *T, value int) { *field = T(value) }
 
 // Mkdir creates a directory.
 func (d *Disk) Mkdir(dir *Inode, entry string, mode uint32, owner Owner) (*Inode, error) {

@@ -1,6 +1,7 @@
-package main
+package component
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -39,7 +40,7 @@ func TestOwnApplicationsHaveNoMistakes(t *testing.T) {
 		cluster, err := stackconfig.New("dev",
 			topology.Config{Image: test.image, Application: topology.FilesConfig{test.file}})
 		require.NoError(t, err)
-		app, err := readApplication("..", cluster)
+		app, err := readApplication("../..", cluster, "")
 		require.NoError(t, err, "%s on %s", test.file, test.image)
 		// `warren produce` and `warren consume` work with it unless they are told otherwise.
 		bound := map[string]any{"routing_key": topology.DefaultRoutingKey, "destination": topology.DefaultQueue}
@@ -54,36 +55,24 @@ func TestOwnApplicationsHaveNoMistakes(t *testing.T) {
 	}
 }
 
-func TestProjectsFolderIsFound(t *testing.T) {
-	folder, err := projectFolder("/somewhere")
-	require.NoError(t, err)
-	assert.Equal(t, "/somewhere", folder)
-	found, err := projectFolder("")
-	require.NoError(t, err)
-	assert.FileExists(t, filepath.Join(found, topology.DefaultApplicationFile))
-	t.Chdir(t.TempDir())
-	_, err = projectFolder("")
-	assert.ErrorContains(t, err, "Pulumi.yaml")
-}
-
 func TestApplicationsFilesAreRead(t *testing.T) {
 	folder, cluster := clusterOf(t, "users: [{name: orders}]",
 		"permissions: [{user: orders, configure: a, write: a, read: a}]")
-	app, err := readApplication(folder, cluster)
+	app, err := readApplication(folder, cluster, "")
 	require.NoError(t, err)
 	assert.Len(t, app.Items, 2)
 
 	cluster.Application = append(cluster.Application, "none.yaml")
-	_, err = readApplication(folder, cluster)
+	_, err = readApplication(folder, cluster, "")
 	assert.ErrorContains(t, err, "warren:application names a file that can't be read")
 
 	folder, cluster = clusterOf(t, "users: [{name: admin}]")
-	_, err = readApplication(folder, cluster)
+	_, err = readApplication(folder, cluster, "")
 	var mistakes topology.Problems
 	assert.ErrorAs(t, err, &mistakes)
 
 	folder, cluster = clusterOf(t)
-	app, err = readApplication(folder, cluster)
+	app, err = readApplication(folder, cluster, "")
 	require.NoError(t, err)
 	assert.Empty(t, app.Items)
 }
@@ -114,7 +103,7 @@ func TestTheStacksEndpointsAreForTheFirstUser(t *testing.T) {
 		"nobody named": {nil, ""},
 	} {
 		folder, cluster := clusterOf(t, test.files...)
-		app, err := readApplication(folder, cluster)
+		app, err := readApplication(folder, cluster, "")
 		require.NoError(t, err)
 		assert.Equal(t, test.want, firstUser(cluster, app), name)
 	}
@@ -125,13 +114,10 @@ func TestUsersHavePasswords(t *testing.T) {
 vhosts: [{name: shop}]
 users: [{name: orders}, {name: mail}, {name: hashed, password_hash: `+someHash+`}]
 permissions: [{user: orders, vhost: shop, configure: a, write: a, read: a}]`)
-	app, err := readApplication(folder, cluster)
+	app, err := readApplication(folder, cluster, "")
 	require.NoError(t, err)
 	secrets := topology.Secrets{ErlangCookie: "cookie"}
-	s := settings{values: map[string]string{"warren:userPasswords": `{"mail":"p@ss"}`},
-		encrypted: []string{"warren:userPasswords"}}
-	users, err := s.users(cluster, secrets, app)
-	require.NoError(t, err)
+	users := logins(cluster, secrets, app, map[string]string{"mail": "p@ss"})
 	require.Len(t, users, 2)
 	assert.Equal(t, "amqp://mail:p%40ss@127.0.0.1:5671/%2F", users["mail"].AMQPURL)
 	assert.Len(t, users["orders"].Password, 32)
@@ -145,17 +131,33 @@ permissions: [{user: orders, vhost: shop, configure: a, write: a, read: a}]`)
 		want      string
 	}{
 		"plain text": {`{"mail":"s3cret"}`, nil, "warren:userPasswords is stored in plain text"},
-		"no map":     {`s3cret`, s.encrypted, "warren:userPasswords is no map"},
-		"unknown user": {`{"mial":"s3cret"}`, s.encrypted,
+		"no map":     {`s3cret`, []string{userPasswords}, "warren:userPasswords is no map"},
+		"unknown user": {`{"mial":"s3cret"}`, []string{userPasswords},
 			`warren:userPasswords.mial is for a user whose password the stack does not generate`},
-		"hashed": {`{"hashed":"s3cret"}`, s.encrypted, `warren:userPasswords.hashed is for a user`},
-		"empty":  {`{"mail":""}`, s.encrypted, "warren:userPasswords.mail is empty"},
+		"hashed": {`{"hashed":"s3cret"}`, []string{userPasswords}, `warren:userPasswords.hashed is for a user`},
+		"empty":  {`{"mail":""}`, []string{userPasswords}, "warren:userPasswords.mail is empty"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := settings{values: map[string]string{"warren:userPasswords": test.text},
-				encrypted: test.encrypted}.users(cluster, secrets, app)
+			args := parse(map[string]string{userPasswords: test.text}, test.encrypted...)
+			err := joinMistakes(args.misread.Err(), checkPasswords(args.UserPasswords, app))
 			assert.ErrorContains(t, err, test.want)
 			assert.NotContains(t, err.Error(), "s3cret")
 		})
 	}
+}
+
+func TestChangesAreDescribedByName(t *testing.T) {
+	read := func(text string) *definitions.Application {
+		folder, cluster := clusterOf(t)
+		app, err := readApplication(folder, cluster, text)
+		require.NoError(t, err)
+		return app
+	}
+	const policy = "\npolicies: [{name: p, pattern: a, definition: {max-length: %d}}]"
+	actual := read("queues: [{name: old}]" + fmt.Sprintf(policy, 1))
+	owned := definitions.Owned{actual.Of(definitions.Queue)[0].ID: ""}
+	plan := definitions.Diff(read("queues: [{name: new}]"+fmt.Sprintf(policy, 2)), actual, owned, nil)
+	assert.Equal(t, []string{
+		"~ policy p in vhost /\n    max-length: 1 => 2", "+ queue new in vhost /", "- queue old in vhost /",
+	}, describe(plan.Changes))
 }

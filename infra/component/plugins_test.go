@@ -1,49 +1,26 @@
-package main
+package component
 
 import (
-	"archive/zip"
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/component"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
 
-// archived writes an archive with a plugin and returns its path.
-func archived(t *testing.T, name, plugin, version string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), name)
-	file, err := os.Create(path)
-	require.NoError(t, err)
-	archive := zip.NewWriter(file)
-	entry, err := archive.CreateHeader(&zip.FileHeader{
-		Name:     plugin + "-" + version + "/ebin/" + plugin + ".app",
-		Modified: time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC),
-	})
-	require.NoError(t, err)
-	_, err = entry.Write([]byte("{application," + plugin + ",[{vsn,\"" + version + "\"},{modules,[]}," +
-		"{registered,[]},{applications,[kernel,stdlib,rabbit]}]}."))
-	require.NoError(t, err)
-	require.NoError(t, archive.Close())
-	require.NoError(t, file.Close())
-	return path
-}
-
 // A plugin gets to all nodes, and is not in Pulumi's state.
 func TestPluginsOfFilesGetToTheNodes(t *testing.T) {
 	hashes := map[string]bool{}
 	for _, version := range []string{"1.0", "1.1", "1.1"} {
-		file := archived(t, "our_plugin-1.ez", "our_plugin", version)
+		file := pulumitest.PluginArchive(t, "our_plugin-1.ez", "our_plugin", version)
 		r, err := deploy(t, &enginetest.Fake{}, map[string]string{
-			keyOf("pluginFiles"): `["` + file + `"]`, keyOf("plugins"): `["our_plugin"]`,
+			"pluginFiles": `["` + file + `"]`, "plugins": `["our_plugin"]`,
 		})
 		require.NoError(t, err)
 		for _, node := range []string{"rabbit1", "rabbit2", "rabbit3"} {
@@ -69,7 +46,7 @@ func TestFilesThatBringNoPlugin(t *testing.T) {
 	text := filepath.Join(t.TempDir(), "text-1.ez")
 	require.NoError(t, os.WriteFile(text, []byte("text"), 0o600))
 	cluster, err := stackconfig.New("dev", topology.Config{
-		PluginFiles: []string{"missing-1.ez", text, archived(t, "renamed-1.ez", "our_plugin", "1")},
+		PluginFiles: []string{"missing-1.ez", text, pulumitest.PluginArchive(t, "renamed-1.ez", "our_plugin", "1")},
 	})
 	require.NoError(t, err)
 	err = readPlugins("..", cluster)
@@ -78,6 +55,6 @@ func TestFilesThatBringNoPlugin(t *testing.T) {
 	} {
 		assert.ErrorContains(t, err, says)
 	}
-	_, err = deploy(t, &enginetest.Fake{}, map[string]string{keyOf("pluginFiles"): `["missing-1.ez"]`})
-	assert.ErrorIs(t, err, component.ErrReported)
+	_, err = deploy(t, &enginetest.Fake{}, map[string]string{"pluginFiles": `["missing-1.ez"]`})
+	assert.ErrorContains(t, err, "missing-1.ez")
 }

@@ -1,4 +1,4 @@
-package main
+package component
 
 import (
 	"crypto/tls"
@@ -28,18 +28,18 @@ func ownCertificate(t *testing.T, at time.Time) map[string]string {
 	own, err := authority.Issue(certificate.Subject{Name: "mq", Names: []string{"127.0.0.1"}}, "", at)
 	require.NoError(t, err)
 	return map[string]string{
-		"warren:tls": "required", keyOf(certificate.CertificateKey): own.Chain, keyOf(certificate.KeyKey): own.Key,
-		keyOf(certificate.AuthorityKey): authority.Certificate,
+		"tls": "required", certificate.CertificateKey: own.Chain, certificate.KeyKey: own.Key,
+		certificate.AuthorityKey: authority.Certificate,
 	}
 }
 
 func TestAStackWithTLS(t *testing.T) {
 	for name, config := range map[string]map[string]string{
-		"authority of its own":       {"warren:tls": "required"},
+		"authority of its own":       {"tls": "required"},
 		"the operator's certificate": ownCertificate(t, time.Now()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, err := deploy(t, &enginetest.Fake{}, config, keyOf(certificate.KeyKey))
+			r, err := deploy(t, &enginetest.Fake{}, config, certificate.KeyKey)
 			require.NoError(t, err)
 			containers := r.Of(pulumitest.Container)
 			assert.Len(t, r.Of(pulumitest.Volume), 7, "data and certificate of each node, and the load balancer's")
@@ -58,40 +58,40 @@ func TestMistakesInTheOperatorsCertificate(t *testing.T) {
 		says      []string
 	}{
 		"plain text": {nil, nil, []string{"warren:tlsKey is stored in plain text"}},
-		"TLS is off": {map[string]string{"warren:tls": "off"}, []string{keyOf(certificate.KeyKey)},
+		"TLS is off": {map[string]string{"tls": "off"}, []string{certificate.KeyKey},
 			[]string{"warren:tls is off"}},
 		"all at once": {
-			map[string]string{keyOf(certificate.AuthorityKey): "", "warren:tlsNames": `["mq.example.com"]`,
-				"warren:nodes": "none"}, nil,
+			map[string]string{certificate.AuthorityKey: "", "tlsNames": `["mq.example.com"]`,
+				"nodes": "none"}, nil,
 			[]string{"tlsKey is stored in plain text", "tlsCaCertificate is missing", "warren:nodes"},
 		},
 		"a key that everybody could read": {
-			map[string]string{keyOf(certificate.AuthorityKey): config[keyOf(certificate.AuthorityKey)] +
-				config[keyOf(certificate.KeyKey)]}, []string{keyOf(certificate.KeyKey)},
+			map[string]string{certificate.AuthorityKey: config[certificate.AuthorityKey] +
+				config[certificate.KeyKey]}, []string{certificate.KeyKey},
 			[]string{"tlsCaCertificate has a private key, which everybody could read there"},
 		},
 		"more than HAProxy takes": {
-			map[string]string{keyOf(certificate.CertificateKey): strings.Repeat(
-				config[keyOf(certificate.CertificateKey)], 40)}, []string{keyOf(certificate.KeyKey)},
+			map[string]string{certificate.CertificateKey: strings.Repeat(
+				config[certificate.CertificateKey], 40)}, []string{certificate.KeyKey},
 			[]string{"tlsCertificate is too long"},
 		},
 		"names": {
-			map[string]string{"warren:tlsNames": `["mq.example.com"]`}, []string{keyOf(certificate.KeyKey)},
+			map[string]string{"tlsNames": `["mq.example.com"]`}, []string{certificate.KeyKey},
 			[]string{"tlsCertificate is not for mq.example.com"},
 		},
 		"names between hosts": {
-			map[string]string{"warren:tlsNames": `["127.0.0.1"]`, "warren:hosts": `[
+			map[string]string{"tlsNames": `["127.0.0.1"]`, "hosts": `[
 				{"name": "h1", "address": "192.0.2.1", "engine": "ssh://root@192.0.2.1"},
 				{"name": "h2", "address": "192.0.2.2", "engine": "ssh://root@192.0.2.2"},
 				{"name": "h3", "address": "192.0.2.3", "engine": "ssh://root@192.0.2.3"}]`},
-			[]string{keyOf(certificate.KeyKey)},
+			[]string{certificate.KeyKey},
 			[]string{"tlsCertificate is not for rabbit1, rabbit2, rabbit3, by which clients reach the stack"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			values := maps.Clone(config)
 			maps.Copy(values, test.changes)
-			_, err := settings{values: values, encrypted: test.encrypted}.resolve("dev")
+			_, err := parse(values, test.encrypted...).resolve(time.Now())
 			for _, text := range test.says {
 				assert.ErrorContains(t, err, text)
 			}
@@ -106,9 +106,9 @@ func TestAnAuthorityOfClientsThatHasEndedIsRefused(t *testing.T) {
 	} {
 		pair, err := certificate.NewAuthority("clients", at)
 		require.NoError(t, err)
-		_, err = settings{values: map[string]string{
-			"warren:tls": "required", "warren:tlsClientCaCertificate": pair.Chain,
-		}}.resolve("dev")
+		_, err = parse(map[string]string{
+			"tls": "required", "tlsClientCaCertificate": pair.Chain,
+		}).resolve(time.Now())
 		if name == "valid" {
 			assert.NoError(t, err)
 		} else {
@@ -122,12 +122,12 @@ func TestAnAuthorityOfClientsThatHasEndedIsRefused(t *testing.T) {
 func TestNodesThatTalkOverTLS(t *testing.T) {
 	own := ownCertificate(t, time.Now())
 	for name, config := range map[string]map[string]string{
-		"authority of its own": {"warren:tls": "required"}, "the operator's certificate": own,
+		"authority of its own": {"tls": "required"}, "the operator's certificate": own,
 	} {
 		t.Run(name, func(t *testing.T) {
 			values := maps.Clone(config)
-			values["warren:tlsInterNode"] = "true"
-			r, err := deploy(t, &enginetest.Fake{}, values, keyOf(certificate.KeyKey))
+			values["tlsInterNode"] = "true"
+			r, err := deploy(t, &enginetest.Fake{}, values, certificate.KeyKey)
 			require.NoError(t, err)
 			containers := r.Of(pulumitest.Container)
 			for container, files := range map[string]map[string]string{
@@ -145,7 +145,7 @@ func TestNodesThatTalkOverTLS(t *testing.T) {
 			}
 			assert.Equal(t, topology.DistributionTLS, containers["rabbit1"].Labels()[topology.LabelDistribution])
 			certificate, authority := uploadedTo(t, containers["rabbit2-join"])
-			assert.NotEqual(t, own[keyOf("tlsCaCertificate")], authority)
+			assert.NotEqual(t, own["tlsCaCertificate"], authority)
 			pair, err := tls.X509KeyPair([]byte(certificate), []byte(certificate))
 			require.NoError(t, err)
 			leaf, err := x509.ParseCertificate(pair.Certificate[0])

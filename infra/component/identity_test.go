@@ -1,4 +1,4 @@
-package main
+package component
 
 import (
 	"testing"
@@ -6,13 +6,10 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/infra/component"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"
 )
-
-const passphrase = "correct horse battery staple"
 
 // running is an engine with a cluster that was made with the cookie COOKIE, by the owner 0123.
 func running() *enginetest.Fake {
@@ -31,9 +28,9 @@ func running() *enginetest.Fake {
 }
 
 // outputsBefore returns those of a deployment.
-func outputsBefore(owner string) map[string]any {
+func outputsBefore() map[string]any {
 	return map[string]any{
-		"network": "warren-" + enginetest.Stack, "owner": owner,
+		"stack": enginetest.Stack, "owner": "0123",
 		"nodes": []any{
 			map[string]any{"name": "rabbit1", "nodeName": "rabbit@rabbit1"},
 			map[string]any{"name": "rabbit2", "nodeName": "rabbit@rabbit2"},
@@ -62,18 +59,21 @@ func cookies(r *pulumitest.Recorder) []any {
 	return found
 }
 
-// D7: the cookie does not follow a new passphrase.
-func TestANewPassphraseChangesNothing(t *testing.T) {
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "a new one")
-	r := &pulumitest.Recorder{Outputs: outputsBefore("0123"), Kept: keeps()}
+func TestSecretsAndOwnerAreThoseOfTheState(t *testing.T) {
+	r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
 	require.NoError(t, deployWith(t, r, running(), nil))
 	assert.Equal(t, []any{"COOKIE", "COOKIE", "COOKIE"}, cookies(r))
 	assert.Equal(t, "0123", r.Of(pulumitest.Container)["rabbit1"].Labels()[topology.LabelOwner])
+	assert.True(t, r.Of(pulumitest.Stash)["secrets"].Inputs["input"].IsSecret())
+	for _, first := range []pulumitest.Resource{
+		r.Of(pulumitest.Network)["network"], r.Of(pulumitest.Volume)["haproxy-config"],
+	} {
+		assert.Subset(t, first.DependsOn, []string{"owner", "secrets"}, "they are deleted last")
+	}
 }
 
 // Whoever guesses a passphrase must not get the cookie without the state.
 func TestTheSecretsOfANewStackAreRandom(t *testing.T) {
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
 	one, err := deploy(t, &enginetest.Fake{}, nil)
 	require.NoError(t, err)
 	other, err := deploy(t, &enginetest.Fake{}, nil)
@@ -82,44 +82,39 @@ func TestTheSecretsOfANewStackAreRandom(t *testing.T) {
 }
 
 func TestAConfiguredCookieThatIsAnotherIsRefused(t *testing.T) {
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
-	r := &pulumitest.Recorder{Outputs: outputsBefore("0123"), Kept: keeps()}
-	err := deployWith(t, r, running(), map[string]string{keyOf("erlangCookie"): "NEW"},
-		keyOf("erlangCookie"))
-	require.ErrorIs(t, err, component.ErrReported)
+	r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
+	err := deployWith(t, r, running(), map[string]string{"erlangCookie": "NEW"},
+		"erlangCookie")
+	require.ErrorContains(t, err, "cookie")
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
 // D16: another clone has a state of its own, and perhaps the same passphrase.
 func TestAnotherCloneIsRefused(t *testing.T) {
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
 	r := &pulumitest.Recorder{}
-	require.ErrorIs(t, deployWith(t, r, running(), nil), component.ErrReported)
+	require.ErrorContains(t, deployWith(t, r, running(), nil), "another")
 	assert.Empty(t, r.Of(pulumitest.Container))
 	assert.Empty(t, r.Of(pulumitest.Volume))
 }
 
 // A state without outputs has made nothing. What has no owner on record is an older clone's.
 func TestAnOlderCloneIsRefused(t *testing.T) {
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
 	docker := &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 	r := &pulumitest.Recorder{}
-	require.ErrorIs(t, deployWith(t, r, docker, nil), component.ErrReported)
+	require.ErrorContains(t, deployWith(t, r, docker, nil), "another")
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
 // The machine is another one, or everything was deleted.
 func TestAStackOfWhichNothingIsFoundIsRefused(t *testing.T) {
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", passphrase)
-	r := &pulumitest.Recorder{Outputs: outputsBefore("0123"), Kept: keeps()}
-	require.ErrorIs(t, deployWith(t, r, &enginetest.Fake{Unused: true}, nil), component.ErrReported)
+	r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
+	require.ErrorContains(t, deployWith(t, r, &enginetest.Fake{Unused: true}, nil), "nothing of stack test")
 	assert.Empty(t, r.Of(pulumitest.Volume))
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
 // A deployment that was killed has kept an identity, and no outputs.
 func TestAKilledFirstDeploymentIsResumed(t *testing.T) {
-	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "")
 	docker := running()
 	docker.Containers = docker.Containers[:1]
 	r := &pulumitest.Recorder{Kept: keeps()}

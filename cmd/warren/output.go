@@ -1,0 +1,82 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"warren/topology"
+)
+
+func newOutput(opts *options) *cobra.Command {
+	return &cobra.Command{
+		Use:   "output [NAME]",
+		Short: "Show where things are, or print one of the stack's outputs with its secrets",
+		Example: "  warren output\n  warren output amqpUrl\n  warren output password\n" +
+			"  warren output --json >outputs.json   # all of them, with all passwords",
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			outputs, err := opts.read(cmd.Context())
+			if err != nil {
+				return err
+			}
+			out := cmd.OutOrStdout()
+			if len(args) == 0 {
+				return opts.print(out, outputs, func() error { return printAddresses(out, outputs, opts.stack) })
+			}
+			var all map[string]any
+			text, err := json.Marshal(outputs)
+			if err := errors.Join(err, json.Unmarshal(text, &all)); err != nil {
+				return err
+			}
+			value, exists := all[args[0]]
+			if !exists {
+				return fmt.Errorf("stack %s has no output %s. It has %s", opts.stack, args[0],
+					strings.Join(slices.Sorted(maps.Keys(all)), ", "))
+			}
+			if text, isText := value.(string); isText && !opts.json {
+				_, err = fmt.Fprintln(out, text)
+				return err
+			}
+			return printJSON(out, value)
+		},
+	}
+}
+
+// printAddresses shows where the things of a stack are, and which commands print their passwords.
+func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
+	table := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+	row := func(what, address, login, output string) {
+		if u, err := url.Parse(address); err == nil && address != "" {
+			fmt.Fprintf(table, "%s\t%s\t%s`warren output %s%s`\n", what, u.Redacted(), login, output, stackFlag(stack))
+		}
+	}
+	admin := o.Username + ", password: "
+	row("AMQP", o.AMQPURL, "with its password: ", "amqpUrl")
+	for _, address := range o.BalancedAMQPURLs {
+		if address != o.AMQPURL {
+			row("", address, "all of them: ", "balancedAmqpUrls")
+		}
+	}
+	row("management", o.ManagementURL, admin, "password")
+	row("HAProxy", o.StatsURL, admin, "statsPassword")
+	if m := o.Monitoring; m != nil && !m.Remote {
+		row("Prometheus", m.PrometheusURL, admin, "statsPassword")
+		row("Alertmanager", m.AlertmanagerURL, admin, "statsPassword")
+		row("Grafana", m.GrafanaURL, admin, "statsPassword")
+	}
+	if err := table.Flush(); err != nil || o.CACertificate == "" {
+		return err
+	}
+	_, err := fmt.Fprintf(out, "Clients must trust the certificate that `warren ca%s` prints.\n",
+		stackFlag(stack))
+	return err
+}

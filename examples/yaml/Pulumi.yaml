@@ -1,0 +1,25 @@
+name: mail
+description: A RabbitMQ cluster of Warren's, from Pulumi YAML
+runtime: yaml
+
+config:
+  image: {default: "rabbitmq:4.3.6-management"}
+  haproxyImage: {default: "haproxy:3.2.26"}
+  ports: {type: object, default: {}}
+
+resources:
+  messages:
+    type: warren:Cluster
+    properties:
+      protect: false # leave this out of a cluster that has messages to lose
+      memoryLimit: 512MiB
+      image: ${image}
+      haproxyImage: ${haproxyImage}
+      ports: ${ports}
+      definitions:
+        users: [{name: mail}]
+        permissions: [{user: mail, configure: ^outbox$, write: .*, read: ^outbox$}]
+        queues: [{name: outbox, type: quorum}]
+
+outputs:
+  amqpUrl: ${messages.amqpUrl}

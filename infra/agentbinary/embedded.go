@@ -1,0 +1,13 @@
+//go:build release
+
+package agentbinary
+
+import (
+	"embed"
+	"io/fs"
+)
+
+//go:embed programs
+var programs embed.FS
+
+func init() { embedded, _ = fs.Sub(programs, "programs") } // the name is valid

@@ -1,0 +1,137 @@
+package component
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/infra/agentbinary"
+	"warren/internal/engine"
+	"warren/test/enginetest"
+	"warren/test/pulumitest"
+	"warren/topology"
+)
+
+func TestSettingsDeclareTheirCluster(t *testing.T) {
+	r, err := deploy(t, &enginetest.Fake{}, map[string]string{"nodes": "5"})
+	require.NoError(t, err)
+	assert.Equal(t, []string{enginetest.Stack}, names(r.Of(topology.ClusterType)))
+	assert.ElementsMatch(t, []string{"rabbit1", "rabbit2", "rabbit3", "rabbit4", "rabbit5"},
+		names(r.Of(NodeType)))
+}
+
+func TestTheChecksAreInside(t *testing.T) {
+	r := &pulumitest.Recorder{}
+	err := pulumi.RunErr(func(ctx *pulumi.Context) error {
+		_, err := newCluster(ctx, "orders", ClusterArgs{}, &enginetest.Fake{Memory: 1})
+		return err
+	}, pulumitest.WithRecorder(r))
+	require.ErrorContains(t, err, "the machine has only")
+	assert.Empty(t, r.Of(pulumitest.Network))
+}
+
+func TestMistakesAreReportedAtOnce(t *testing.T) {
+	r, err := deploy(t, &enginetest.Fake{},
+		map[string]string{"nodes": "zero", "imgae": "rabbitmq:4.3", "adminPassword": "plain"})
+	for _, mistake := range []string{"3 mistakes", "warren:nodes", "warren:imgae", "warren:adminPassword"} {
+		assert.ErrorContains(t, err, mistake)
+	}
+	assert.Empty(t, r.Resources, "nothing is made of a configuration with mistakes")
+}
+
+func TestMistakesInSecrets(t *testing.T) {
+	for value, says := range map[string]string{"": "is empty", "a b": "contains a character"} {
+		_, err := deploy(t, &enginetest.Fake{}, map[string]string{"erlangCookie": value}, "erlangCookie")
+		assert.ErrorContains(t, err, "warren:erlangCookie "+says)
+	}
+	_, err := deploy(t, &enginetest.Fake{}, map[string]string{"statsPassword": "s3cret"})
+	assert.ErrorContains(t, err, "pulumi config set --secret warren:statsPassword")
+}
+
+func TestANewerStackIsRefused(t *testing.T) {
+	r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
+	r.Outputs["warrenVersion"] = "99.0.0"
+	require.ErrorContains(t, deployWith(t, r, running(), nil), "install 99.0.0 or later")
+	assert.Empty(t, r.Resources)
+}
+
+func TestOutputs(t *testing.T) {
+	args := ClusterArgs{
+		Secrets:       topology.Secrets{AdminPassword: "s3cret", StatsPassword: "s3cret"},
+		Definitions:   "users: [{name: orders}]" + may("orders"),
+		UserPasswords: map[string]string{"orders": "s3cret"},
+	}
+	run(t, func(ctx *pulumi.Context) error {
+		c, err := newCluster(ctx, "orders", args, &enginetest.Fake{})
+		require.NoError(t, err)
+		for name, output := range c.Outputs {
+			pulumi.ToOutput(output).ApplyT(func(value any) error {
+				assert.Equal(t, strings.Contains(fmt.Sprint(value), "s3cret"), slices.Contains(SecretOutputs, name), name)
+				return nil
+			})
+			assert.Equal(t, slices.Contains(SecretOutputs, name), pulumi.IsSecret(c.Output(name)), name)
+		}
+		assert.Subset(t, names(c.Outputs), []string{
+			"amqpUrl", "amqpUrls", "managementUrl", "statsUrl", "username", "password", "users", "nodes",
+			"caCertificate", "warrenVersion",
+		})
+		pulumi.All(c.AMQPURL, c.AMQPURLs, c.InternalAMQPURL, c.ManagementURL).ApplyT(func(values []any) error {
+			at := func(address string) string { return "amqp://orders:s3cret@" + address + "/%2F" }
+			assert.Equal(t, []any{
+				at("127.0.0.1:5672"), []string{at("127.0.0.1:5673"), at("127.0.0.1:5674"), at("127.0.0.1:5675")},
+				at("haproxy:5672"), "http://127.0.0.1:15672",
+			}, values)
+			return nil
+		})
+		return nil
+	})
+}
+
+// newCluster is NewCluster on an engine, or on one like it on each host.
+func newCluster(
+	ctx *pulumi.Context, name string, args ClusterArgs, docker *enginetest.Fake,
+) (*Cluster, error) {
+	connect := func(cluster *topology.Cluster, _ func(string) string) (engine.Group, error) {
+		return onHosts(cluster, docker), nil
+	}
+	return (&deployment{component: name, args: args, connect: connect, agent: getTestAgent}).run(ctx)
+}
+
+// testAgent spares the tests the time to build one.
+var testAgent = agentbinary.Binary{Source: "agent", Hash: "hash"}
+
+func getTestAgent(context.Context, string, string) (agentbinary.Binary, error) { return testAgent, nil }
+
+// parse returns the arguments of a clone's stack with settings, of which some are encrypted.
+func parse(settings map[string]string, encrypted ...string) *ClusterArgs {
+	args := ParseArgs(settings, func(key string) bool { return slices.Contains(encrypted, key) })
+	args.Name, args.PlainNames, args.Development = enginetest.Stack, true, true
+	return args
+}
+
+// deploy deploys a clone's stack on an engine.
+func deploy(
+	t *testing.T, docker *enginetest.Fake, settings map[string]string, encrypted ...string,
+) (*pulumitest.Recorder, error) {
+	t.Helper()
+	r := &pulumitest.Recorder{}
+	return r, deployWith(t, r, docker, settings, encrypted...)
+}
+
+// deployWith is deploy with a recorder that knows what was deployed before.
+func deployWith(
+	t *testing.T, r *pulumitest.Recorder, docker *enginetest.Fake, settings map[string]string,
+	encrypted ...string,
+) error {
+	t.Helper()
+	return pulumi.RunErr(func(ctx *pulumi.Context) error {
+		_, err := newCluster(ctx, enginetest.Stack, *parse(settings, encrypted...), docker)
+		return err
+	}, pulumitest.WithRecorder(r))
+}

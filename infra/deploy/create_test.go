@@ -1,0 +1,152 @@
+package deploy
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/santhosh-tekuri/jsonschema/v5"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+
+	"warren/definitions"
+	"warren/internal/project"
+	"warren/topology"
+	"warren/topology/stackconfig"
+)
+
+// emptyFolder is one of a user who has Pulumi. Its name is no text in YAML.
+func emptyFolder(t *testing.T) string {
+	t.Helper()
+	bin, dir := t.TempDir(), filepath.Join(t.TempDir(), "007")
+	require.NoError(t, os.WriteFile(filepath.Join(bin, "pulumi"), []byte("#!/bin/sh\n"), 0o700))
+	require.NoError(t, os.Mkdir(dir, 0o700))
+	t.Setenv("PATH", bin)
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("PULUMI_BACKEND_URL", "")
+	return dir
+}
+
+// created returns the cluster of the stack that Create writes.
+func created(t *testing.T, dir, stack string, choices Choices) *topology.Cluster {
+	t.Helper()
+	_, err := Create(t.Context(), dir, stack, choices, io.Discard)
+	require.NoError(t, err)
+	s, err := readSettings(dir, stack, nil)
+	require.NoError(t, err)
+	raw := map[string]string{}
+	for name, key := range stackconfig.Keys(s.project, s.values) {
+		raw[name] = s.values[key]
+	}
+	config, problems := stackconfig.Decode(raw)
+	cluster, err := stackconfig.New(stack, stackconfig.ForProduction(config), problems...)
+	require.NoError(t, err)
+	return cluster
+}
+
+func TestANewProjectHasTheDefaultsOfProduction(t *testing.T) {
+	dir := emptyFolder(t)
+	c := created(t, dir, "prod", Choices{})
+	assert.True(t, c.Protected)
+	assert.Equal(t, []string{topology.OfficialImage, topology.OfficialHAProxyImage}, c.Images())
+	assert.Equal(t, "amqp://admin:@127.0.0.1:5672/%2F", c.Outputs(topology.Secrets{}).AMQPURL)
+	assert.Contains(t, project.Backend(dir), "file://"+project.Home()+"/007-")
+	text, err := os.ReadFile(filepath.Join(dir, c.Application[0]))
+	require.NoError(t, err)
+	app, err := definitions.Parse(definitions.Target{Series: c.Series}, definitions.Source{Text: text})
+	require.NoError(t, err)
+	assert.Equal(t, topology.QuorumQueue, app.Of(definitions.VHost)[0].Text("default_queue_type"))
+
+	backend := project.Backend(dir)
+	c = created(t, dir, "secure", Choices{TLS: topology.TLSOptional, Monitoring: true})
+	assert.Equal(t, backend, project.Backend(dir), "a second stack changes no other file")
+	assert.Equal(t, "https://127.0.0.1:15671", c.Outputs(topology.Secrets{}).ManagementURL)
+	assert.Contains(t, c.Images(), topology.OfficialPrometheusImage)
+
+	c = created(t, dir, "spread", Choices{Hosts: []string{
+		"root@192.0.2.1", "tcp://192.0.2.2:2375", "unix:///run/engine=192.0.2.3",
+	}})
+	assert.Equal(t, topology.Host{Name: "h1", Engine: "ssh://root@192.0.2.1", Address: "192.0.2.1"}, c.Hosts[0])
+	assert.Equal(t, "amqps://admin:@192.0.2.1:5671/%2F", c.Outputs(topology.Secrets{}).AMQPURL)
+}
+
+func TestWhatIsRefusedWritesNothing(t *testing.T) {
+	for says, test := range map[string]struct {
+		stack   string
+		choices Choices
+		prepare func(t *testing.T, dir string)
+	}{
+		"warren:tls":        {stack: "prod", choices: Choices{TLS: "yes"}},
+		"warren:nodes":      {stack: "prod", choices: Choices{Hosts: []string{"192.0.2.1"}}},
+		"unix:///a=ADDRESS": {stack: "prod", choices: Choices{Hosts: []string{"unix:///a"}}},
+		"warren:stack":      {stack: "../prod"},
+		"it has notes.txt": {stack: "prod", prepare: func(t *testing.T, dir string) {
+			touch(t, dir, "notes.txt")
+		}},
+		"it has Pulumi.yaml": {stack: "prod", prepare: func(t *testing.T, dir string) {
+			touch(t, dir, "Pulumi.yaml")
+		}},
+		"there is no pulumi": {stack: "prod", prepare: func(t *testing.T, _ string) {
+			t.Setenv("PATH", "")
+			t.Setenv("PULUMI_RELEASES", "http://127.0.0.1:1")
+		}},
+	} {
+		t.Run(says, func(t *testing.T) {
+			dir := emptyFolder(t)
+			if test.prepare != nil {
+				test.prepare(t, dir)
+			}
+			_, err := Create(t.Context(), dir, test.stack, test.choices, io.Discard)
+			require.ErrorContains(t, err, says)
+			assert.NoFileExists(t, filepath.Join(dir, "app.yaml"))
+			assert.NoDirExists(t, project.Home())
+		})
+	}
+}
+
+func touch(t *testing.T, dir, name string) {
+	require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+}
+
+func TestSchemasFitTheFiles(t *testing.T) {
+	dir := emptyFolder(t)
+	created(t, dir, "prod", Choices{Hosts: []string{"192.0.2.1", "192.0.2.2", "192.0.2.3"}})
+	require.NoError(t, writeSupport(dir))
+	validate := func(schema string, text []byte) error {
+		var value any
+		require.NoError(t, yaml.Unmarshal(text, &value))
+		asJSON, err := json.Marshal(value)
+		require.NoError(t, err)
+		require.NoError(t, json.Unmarshal(asJSON, &value))
+		return jsonschema.MustCompile(filepath.Join(dir, ".warren", schema)).Validate(value)
+	}
+	for schema, files := range map[string][]string{
+		"stack.schema.json": {dir + "/Pulumi.prod.yaml", "../../Pulumi.staging.yaml", "../../Pulumi.tutorial.yaml"},
+		"app.schema.json":   {dir + "/app.yaml", "../../application/app.yaml"},
+	} {
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			require.NoError(t, err)
+			assert.NoError(t, validate(schema, text), file)
+			misspelt := strings.NewReplacer("warren:nodes", "warren:node", "pattern", "patern").Replace(string(text))
+			assert.Error(t, validate(schema, []byte(misspelt)), file)
+			assert.Equal(t, strings.HasPrefix(file, dir), bytes.Contains(text, []byte("$schema=.warren/"+schema)))
+		}
+	}
+	assert.NoError(t, validate("stack.schema.json",
+		[]byte(`config: {"warren:nodes": "3", "warren:rabbitmqConf": {secure: x}, "docker:host": a}`)))
+}
+
+func TestSomebodysOwnProgramIsLeftToPulumi(t *testing.T) {
+	dir := emptyFolder(t)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "Pulumi.yaml"), []byte("name: shop\nruntime: go\n"),
+		0o600))
+	_, err := Open(t.Context(), dir, "dev", Options{})
+	require.ErrorContains(t, err, "a Pulumi program of your own")
+	assert.NoDirExists(t, filepath.Join(dir, ".warren"))
+}

@@ -1,0 +1,29 @@
+# yaml-language-server: $schema=.warren/app.schema.json
+# Users, queues and policies, in the format of RabbitMQ's definitions. `warren up` declares them.
+vhosts:
+  - name: /
+    default_queue_type: quorum # also for the queues that your programs declare
+
+users:
+  - name: app # its password is generated, and is in the output amqpUrl
+
+permissions:
+  - {user: app, configure: .*, write: .*, read: .*}
+
+queues:
+  - name: orders
+  - name: dead-letters
+
+policies:
+  # A message that fails 20 times goes to dead-letters. Without this, RabbitMQ would drop it.
+  - name: orders
+    pattern: ^orders$
+    definition:
+      dead-letter-exchange: ""
+      dead-letter-routing-key: dead-letters
+      dead-letter-strategy: at-least-once
+      overflow: reject-publish
+  # Looking at a dead letter counts as a failure, too.
+  - name: dead-letters
+    pattern: ^dead-letters$
+    definition: {delivery-limit: 1000000}

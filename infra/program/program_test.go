@@ -1,0 +1,46 @@
+package program
+
+import (
+	"testing"
+
+	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/test/pulumitest"
+)
+
+func TestSettingsOfAProjectWithAnotherName(t *testing.T) {
+	args := argsOf(&pulumi.RunInfo{
+		Project: "shop",
+		Config: map[string]string{
+			"shop:nodes": "3", "shop:logLevel": "debug", "shop:adminPassword": "secret", "warren:nodes": "5",
+			"aws:region": "ignored",
+		},
+		ConfigSecretKeys: []string{"shop:adminPassword"},
+	})
+	assert.Equal(t, 5, args.Settings.Nodes.Count, "Warren's own namespace wins")
+	assert.Equal(t, "debug", args.Settings.LogLevel)
+	assert.Equal(t, "secret", args.Secrets.AdminPassword)
+}
+
+func TestInputsOfThePackage(t *testing.T) {
+	require.NoError(t, pulumi.RunErr(func(ctx *pulumi.Context) error {
+		args, err := argsOfInputs(ctx, pulumi.Map{
+			"name": pulumi.String("mail"), "nodes": pulumi.Float64(5),
+			"ports":         pulumi.Map{"amqp": pulumi.Float64(6000)},
+			"definitions":   pulumi.Map{"queues": pulumi.Array{pulumi.Map{"name": pulumi.String("outbox")}}},
+			"userPasswords": pulumi.ToSecret(pulumi.StringMap{"mail": pulumi.String("s3cret")}),
+		})
+		require.NoError(t, err)
+		assert.Equal(t, "mail", args.Name)
+		assert.Equal(t, 5, args.Settings.Nodes.Count)
+		assert.Equal(t, 6000, args.Settings.Ports.AMQP)
+		assert.JSONEq(t, `{"queues": [{"name": "outbox"}]}`, args.Definitions)
+		assert.Equal(t, map[string]string{"mail": "s3cret"}, args.UserPasswords)
+
+		_, err = argsOfInputs(ctx, pulumi.Map{"image": pulumi.UnsafeUnknownOutput(nil)})
+		assert.ErrorContains(t, err, "input image is not known")
+		return nil
+	}, pulumitest.WithRecorder(&pulumitest.Recorder{})))
+}

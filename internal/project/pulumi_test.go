@@ -1,0 +1,54 @@
+package project
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestPulumiIsDownloadedOnceIfItsChecksumIsKnown(t *testing.T) {
+	var archive bytes.Buffer
+	zipped := gzip.NewWriter(&archive)
+	files := tar.NewWriter(zipped)
+	for _, name := range []string{"pulumi/pulumi-watch", "pulumi/pulumi"} {
+		require.NoError(t, files.WriteHeader(&tar.Header{Name: name, Size: int64(len(name))}))
+		_, err := io.WriteString(files, name)
+		require.NoError(t, err)
+	}
+	require.NoError(t, files.Close())
+	require.NoError(t, zipped.Close())
+	var asked []string
+	mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		asked = append(asked, path.Base(r.URL.Path))
+		_, _ = w.Write(archive.Bytes())
+	}))
+	defer mirror.Close()
+	t.Setenv("PULUMI_RELEASES", mirror.URL)
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("PATH", "")
+
+	require.ErrorContains(t, GetPulumi(t.Context(), io.Discard), "has the unknown SHA-256")
+	assert.NoDirExists(t, Home())
+	assert.Contains(t, checksums, asked[0], "the archive for this machine is pinned")
+
+	defer func(pinned string) { checksums = pinned }(checksums)
+	checksums = fmt.Sprintf("%x  %s\n", sha256.Sum256(archive.Bytes()), asked[0])
+	require.NoError(t, GetPulumi(t.Context(), io.Discard))
+	require.NoError(t, GetPulumi(t.Context(), io.Discard))
+	assert.Len(t, asked, 2)
+	content, err := os.ReadFile(filepath.Join(downloadFolder(), "pulumi"))
+	require.NoError(t, err)
+	assert.Equal(t, "pulumi/pulumi", string(content))
+}

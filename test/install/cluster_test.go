@@ -1,0 +1,266 @@
+//go:build cluster
+
+package install
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/engine"
+	"warren/internal/release"
+	"warren/internal/wait"
+	"warren/test/livestack"
+	"warren/topology"
+)
+
+func TestAFolderOfOnesOwn(t *testing.T) {
+	u := newUser(t)
+	ports := livestack.FreePorts(t)
+	file := "Pulumi." + u.stack + ".yaml"
+	u.run("warren", "init", u.stack, "--image", topology.DefaultImage, "--haproxy-image",
+		topology.DefaultHAProxyImage)
+	u.edit(file, "  warren:nodes: 3", "  warren:nodes: 3\n  warren:ports: "+asJSON(t, ports))
+	u.env = append(u.env, "PULUMI_CONFIG_PASSPHRASE_FILE="+filepath.Join(u.home, ".warren", "passphrase"))
+
+	t.Log("after plain `pulumi up`, the address works, and the queues of the file are there")
+	u.run("pulumi", "up", "--yes", "--skip-preview")
+	u.publish("orders")
+	assert.Contains(t, u.run("warren", "status"), "Nothing is wrong")
+	u.run("pulumi", "up", "--yes", "--skip-preview", "--expect-no-changes")
+	nodes := u.containers()
+
+	t.Log("the preview names what is new, and a new password is in force at the end")
+	u.edit("app.yaml", "  - name: orders\n  - name: dead", "  - name: orders\n  - name: mail\n  - name: dead")
+	u.run("warren", "pulumi", "config", "set", "--secret", "--path", "warren:userPasswords.app", "s3cret")
+	preview := u.run("pulumi", "preview")
+	assert.Contains(t, preview, "+ queue mail in vhost /")
+	assert.Contains(t, preview, "~ user app")
+	assert.NotContains(t, u.run("warren", "up"), "s3cret")
+	assert.Contains(t, u.run("warren", "output", "amqpUrl"), "app:s3cret@")
+	u.publish("mail")
+
+	t.Log("what RabbitMQ can't change is refused first, and a queue with messages is not removed")
+	u.edit("app.yaml", "- name: mail", "- {name: mail, arguments: {x-max-length: 1}}")
+	u.fails("x-max-length is -, the file says 1", "pulumi", "preview")
+	u.edit("app.yaml", "  - {name: mail, arguments: {x-max-length: 1}}\n", "")
+	assert.Contains(t, u.run("warren", "up"), "- queue mail in vhost /")
+	u.fails("holds 1 message", "warren", "up", "--prune")
+	u.run("warren", "consume", "--queue", "mail", "--count", "1")
+	u.eventually("warren", "up", "--prune")
+	assert.NotContains(t, u.run("warren", "export"), "mail")
+
+	t.Log("a misspelt key, no Docker and a wrong passphrase change nothing")
+	before := u.files()
+	u.with("DOCKER_HOST=unix:///no/engine").fails("no Docker engine answers", "warren", "up")
+	u.with("PULUMI_CONFIG_PASSPHRASE=wrong").fails("incorrect passphrase", "warren", "up")
+	assert.Equal(t, before, u.files())
+	u.edit(file, "warren:monitoring", "warren:monitorring")
+	u.fails(`did you mean "monitoring"`, "warren", "up")
+	u.edit(file, "warren:monitorring", "warren:monitoring")
+
+	t.Log("a newer command line replaces no container, and the older one refuses its stack")
+	u.run("warren", "pulumi", "config", "set", "warren:protect", "false")
+	newer := build(t, t.TempDir(), "-ldflags=-X warren/internal/release.Version=99.0.0")
+	u.run(newer, "up")
+	assert.Equal(t, nodes, u.containers())
+	for _, command := range [][]string{{"warren", "up"}, {"warren", "down"}, {"pulumi", "preview"}} {
+		u.fails("deployed by Warren 99.0.0, and this is "+release.Version, command...)
+	}
+	u.run(newer, "down")
+	assert.Empty(t, u.containers())
+}
+
+func TestAProgramInYAML(t *testing.T) {
+	u := newUser(t)
+	require.NoError(t, os.CopyFS(u.dir, os.DirFS("../../examples/yaml")))
+	config := map[string]any{"config": map[string]any{
+		"mail:image": topology.DefaultImage, "mail:haproxyImage": topology.DefaultHAProxyImage,
+		"mail:ports": livestack.FreePorts(t),
+	}}
+	require.NoError(t, os.WriteFile(filepath.Join(u.dir, "Pulumi."+u.stack+".yaml"), []byte(asJSON(t, config)),
+		0o600))
+	u.cluster = "mail-" + u.stack + "-messages"
+	u.env = append(u.env, "PULUMI_BACKEND_URL=file://"+u.home, "PULUMI_CONFIG_PASSPHRASE=secret")
+
+	u.run("pulumi", "plugin", "install", "resource", "warren", release.Version, "--file",
+		filepath.Join(u.bin, "warren"))
+	u.run("pulumi", "stack", "init", u.stack)
+	assert.Contains(t, u.run("pulumi", "up", "--yes"), "+ queue outbox in vhost /")
+	u.publish("outbox")
+	assert.Contains(t, u.run("warren", "status"), "Nothing is wrong")
+	u.run("pulumi", "preview", "--expect-no-changes")
+	u.run("pulumi", "destroy", "--yes", "--skip-preview")
+	assert.Empty(t, u.containers())
+}
+
+// user has an empty folder and a home. Only Warren, Pulumi and Docker are on their PATH.
+type user struct {
+	t              *testing.T
+	dir, home, bin string
+	stack, cluster string
+	env            []string
+	docker         *engine.Client
+}
+
+func newUser(t *testing.T) *user {
+	u := &user{t: t, dir: t.TempDir(), home: t.TempDir(), bin: t.TempDir(), stack: livestack.NewName()}
+	u.cluster = u.stack
+	build(t, u.bin)
+	for _, name := range []string{"pulumi", "pulumi-language-yaml", "docker"} {
+		path, err := exec.LookPath(name)
+		require.NoError(t, err, "run `tools/install yaml`")
+		require.NoError(t, os.Symlink(path, filepath.Join(u.bin, name)))
+	}
+	// The Docker plugin, which Pulumi would download.
+	plugins, err := filepath.Glob(filepath.Join(pulumiHome(t), "plugins", "resource-docker-*",
+		"pulumi-resource-docker"))
+	require.NoError(t, err)
+	for _, plugin := range plugins {
+		folder := filepath.Join(u.home, ".pulumi", "plugins", filepath.Base(filepath.Dir(plugin)))
+		require.NoError(t, os.MkdirAll(folder, 0o700))
+		require.NoError(t, os.Symlink(plugin, filepath.Join(folder, filepath.Base(plugin))))
+	}
+	u.env = []string{
+		"PATH=" + u.bin, "HOME=" + u.home, "PULUMI_HOME=" + filepath.Join(u.home, ".pulumi"),
+		"PULUMI_SKIP_UPDATE_CHECK=true", "DOCKER_HOST=" + os.Getenv("DOCKER_HOST"),
+	}
+	u.docker, err = engine.Connect(topology.Host{})
+	require.NoError(t, err)
+	livestack.CleanUp(t, func() { assert.NoError(t, u.docker.RemoveStack(context.Background(), u.cluster)) })
+	return u
+}
+
+func pulumiHome(t *testing.T) string {
+	home, err := os.UserHomeDir()
+	require.NoError(t, err)
+	return cmp.Or(os.Getenv("PULUMI_HOME"), filepath.Join(home, ".pulumi"))
+}
+
+// embed builds the programs that a release has inside, once.
+var embed = sync.OnceValues(func() ([]byte, error) {
+	return exec.Command("go", "run", "-C", "../..", "./infra/agentbinary/embed", runtime.GOARCH).CombinedOutput()
+})
+
+// build builds warren into a folder as a release is built, and returns its file.
+func build(t *testing.T, folder string, flags ...string) string {
+	said, err := embed()
+	require.NoError(t, err, "%s", said)
+	file := filepath.Join(folder, "warren")
+	args := slices.Concat([]string{"build", "-C", "../..", "-tags", "release", "-o", file}, flags)
+	said, err = exec.Command("go", append(args, "./cmd/warren")...).CombinedOutput()
+	require.NoError(t, err, "%s", said)
+	return file
+}
+
+// with returns the user with another variable in the environment.
+func (u user) with(variable string) *user {
+	u.env = append(slices.Clip(u.env), variable)
+	return &u
+}
+
+func (u *user) try(command ...string) (string, error) {
+	program := command[0]
+	if !filepath.IsAbs(program) {
+		program = filepath.Join(u.bin, program)
+	}
+	cmd := exec.CommandContext(u.t.Context(), program, command[1:]...)
+	cmd.Dir, cmd.Env = u.dir, u.env
+	said, err := cmd.CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%q: %w\n%s", command, err, said)
+	}
+	return string(said), err
+}
+
+func (u *user) run(command ...string) string {
+	u.t.Helper()
+	said, err := u.try(command...)
+	require.NoError(u.t, err)
+	return said
+}
+
+// eventually runs a command until it succeeds: RabbitMQ's statistics are seconds old.
+func (u *user) eventually(command ...string) {
+	u.t.Helper()
+	require.NoError(u.t, wait.Within(u.t.Context(), 3*time.Minute, time.Second, "the command",
+		func(context.Context) error {
+			_, err := u.try(command...)
+			return err
+		}))
+}
+
+func (u *user) fails(says string, command ...string) {
+	u.t.Helper()
+	said, err := u.try(command...)
+	require.Error(u.t, err, said)
+	assert.Contains(u.t, said, says)
+}
+
+func (u *user) edit(name, old, replacement string) {
+	u.t.Helper()
+	text, err := os.ReadFile(filepath.Join(u.dir, name))
+	require.NoError(u.t, err)
+	require.Contains(u.t, string(text), old)
+	edited := strings.Replace(string(text), old, replacement, 1)
+	require.NoError(u.t, os.WriteFile(filepath.Join(u.dir, name), []byte(edited), 0o600))
+}
+
+// publish has a client in Python publish a message to a queue at the stack's address, with a confirm.
+func (u *user) publish(queue string) {
+	u.t.Helper()
+	const program = `import os, sys, pika
+channel = pika.BlockingConnection(pika.URLParameters(os.environ["URL"])).channel()
+channel.confirm_delivery()
+channel.basic_publish("", sys.argv[1], "hello", mandatory=True)`
+	url := strings.TrimSpace(u.run("pulumi", "stack", "output", "amqpUrl", "--show-secrets"))
+	u.with("URL="+url).run("/usr/bin/python3", "-c", program, queue)
+}
+
+// containers returns the IDs of the cluster's containers.
+func (u *user) containers() (ids []string) {
+	u.t.Helper()
+	all, err := u.docker.Containers(u.t.Context(), engine.OfStack(u.cluster))
+	require.NoError(u.t, err)
+	for _, c := range all {
+		ids = append(ids, c.ID)
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// files returns the stack's files and states, by path.
+func (u *user) files() map[string]string {
+	u.t.Helper()
+	contents := map[string]string{}
+	for _, pattern := range []string{u.dir + "/*.yaml", u.home + "/.warren/*/.pulumi/stacks/*/*.json"} {
+		paths, err := filepath.Glob(pattern)
+		require.NoError(u.t, err)
+		require.NotEmpty(u.t, paths, pattern)
+		for _, path := range paths {
+			text, err := os.ReadFile(path)
+			require.NoError(u.t, err)
+			contents[path] = string(text)
+		}
+	}
+	return contents
+}
+
+func asJSON(t *testing.T, value any) string {
+	text, err := json.Marshal(value)
+	require.NoError(t, err)
+	return string(text)
+}

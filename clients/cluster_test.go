@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"sync"
 	"testing"
 	"time"
 
@@ -42,9 +43,9 @@ func TestEveryFieldThroughTheBroker(t *testing.T) {
 				return nil
 			})
 			require.NoError(t, err)
-			ran := make(chan error, 1)
-			go func() { ran <- consumer.Run(t.Context()) }()
-			t.Cleanup(func() { <-ran })
+			var running sync.WaitGroup
+			running.Go(func() { _ = consumer.Run(t.Context()) }) // it ends with the test
+			t.Cleanup(running.Wait)
 			p := newClosedProducer(t, []string{uri.String()})
 			setChecks(t, schedules(t, 200))
 			rapid.Check(t, func(rt *rapid.T) {

@@ -147,9 +147,10 @@ func (o *options) checkStackIsMeant(cmd *cobra.Command, args []string) error {
 // newLanguagePlugin returns the command by which Pulumi runs the program of a project that init has made.
 func newLanguagePlugin(*options) *cobra.Command {
 	return &cobra.Command{
-		Use: "pulumi-language ENGINE", Hidden: true, Args: cobra.ExactArgs(1),
+		Use: "pulumi-language [FLAG...] ENGINE", Hidden: true, Args: cobra.MinimumNArgs(1),
+		DisableFlagParsing: true, // they are for logs and traces
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return program.ServeLanguage(cmd.Context(), args[0], cmd.OutOrStdout())
+			return program.ServeLanguage(cmd.Context(), args[len(args)-1], cmd.OutOrStdout())
 		},
 	}
 }

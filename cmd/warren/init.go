@@ -127,10 +127,13 @@ func ask(
 	if len(c.Hosts) > 0 {
 		question = "TLS? [Y/n]"
 	}
-	if text := answer("tls", question); yes(text) {
+	switch text := strings.ToLower(answer("tls", question)); {
+	case yes(text):
 		c.TLS = topology.TLSRequired
-	} else if text != "" {
+	case strings.HasPrefix(text, "n"):
 		c.TLS = topology.TLSOff
+	case text != "": // such as optional; Create refuses what is none of the ways
+		c.TLS = topology.TLS(text)
 	}
 	c.Monitoring = yes(answer("monitoring", "Prometheus and Alertmanager? [y/N]")) || c.Monitoring
 	return err

@@ -18,6 +18,7 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"warren/agent/plan"
 	"warren/definitions"
 	"warren/definitions/live"
 	"warren/infra/preflight"
@@ -100,41 +101,44 @@ func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
 	}).Name
 }
 
-// declarationOptions are those with which a deployment declares the application.
-func (d *deployment) declarationOptions() live.Options {
-	return live.Options{Passwords: live.Passwords(d.outputs), Prune: os.Getenv(topology.PruneVariable) == "1"}
-}
-
 // planApplication finds what is to change of the application's definitions, and refuses what can't be done. A
 // cluster that does not answer is no reason to refuse, nor is a missing variable: this deployment may be a
 // repair.
 func (d *deployment) planApplication(ctx *pulumi.Context) error {
 	warn := func(text string) error { return ctx.Log.Warn(text, &pulumi.LogArgs{Resource: d.cluster}) }
+	passwords := live.Passwords(d.outputs)
 	desired, err := d.app.ExpandSecrets(os.LookupEnv)
-	if err != nil && d.Found.Last.Deployed {
-		return warn(err.Error() + ". Without them, the deployment fails at its last step, which declares the " +
-			"application")
-	} else if err != nil {
+	if !d.Found.Last.Deployed || ctx.RunningWithMocks() {
+		if err == nil {
+			d.changes = describe(definitions.Diff(desired, &definitions.Application{}, nil, passwords).Changes)
+		}
 		return err
 	}
-	options := d.declarationOptions()
-	if !d.Found.Last.Deployed || ctx.RunningWithMocks() {
-		d.changes = describe(definitions.Diff(desired, &definitions.Application{}, nil, options.Passwords).Changes)
-		return nil
+	if len(d.app.Items) > 0 {
+		d.changes = []string{"? whatever the cluster lacks of the application"}
+	}
+	if err != nil {
+		return warn(err.Error() + ". Without them, the deployment fails at its last step")
 	}
 	// The administrator's password may be one that this deployment sets.
-	state, err := live.ReadDefinitions(ctx.Context(), d.login(topology.AgentUsername, d.Secrets.AgentPassword()))
+	agent := d.login(topology.AgentUsername, d.Secrets.AgentPassword())
+	agent.nodes = slices.DeleteFunc(slices.Clone(agent.nodes), func(n topology.NodeOutput) bool {
+		seen, _ := d.Found.Observed.Node(plan.NodeName(n.NodeName))
+		return seen.State != plan.Serving // one that is frozen would take a minute to ask
+	})
+	state, err := live.ReadDefinitions(ctx.Context(), agent)
 	if err != nil {
-		return warn("no node says which users and queues the cluster has. What is missing is declared at the end")
+		return warn("no node says which users and queues the cluster has. What is missing is declared at the " +
+			"end, and nothing is removed")
 	}
-	plan := definitions.Diff(desired, state.Actual, state.Owned, options.Passwords)
-	unchangeable := definitions.Plan{Changes: plan.Of(definitions.Refuse)}
-	if err := state.Check(ctx.Context(), unchangeable, options); err != nil {
+	diff := definitions.Diff(desired, state.Actual, state.Owned, passwords)
+	unchangeable := definitions.Plan{Changes: diff.Of(definitions.Refuse)}
+	if err := state.Check(ctx.Context(), unchangeable, live.Options{}); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
-	d.changes = describe(plan.Of(definitions.Create, definitions.Update))
-	removals := describe(plan.Of(definitions.Remove))
-	if options.Prune || len(removals) == 0 {
+	d.changes = describe(diff.Of(definitions.Create, definitions.Update, definitions.Restore))
+	removals := describe(diff.Of(definitions.Remove))
+	if d.prune = os.Getenv(topology.PruneVariable) == "1"; d.prune || len(removals) == 0 {
 		d.changes = append(d.changes, removals...)
 		return nil
 	}
@@ -146,49 +150,49 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 // describe returns a line for each change: "+ queue orders in vhost /".
 func describe(changes []definitions.Change) (lines []string) {
 	signs := map[definitions.Verb]string{
-		definitions.Create: "+", definitions.Update: "~", definitions.Remove: "-",
+		definitions.Create: "+", definitions.Update: "~", definitions.Remove: "-", definitions.Restore: "!",
 	}
 	for _, change := range changes {
 		line := signs[change.Verb] + " " + change.String()
 		for _, d := range change.Differences {
 			line += fmt.Sprintf("\n    %s: %s => %s", d.Property, d.Found, d.Want)
 		}
+		if change.Verb == definitions.Restore {
+			line += "\n    somebody has changed that by hand: `warren declare --restore-users` undoes it"
+		}
 		lines = append(lines, line)
 	}
 	return lines
 }
 
-// declareApplication declares the resource that stands for the application, which changes whenever something
-// of that does. It returns what is fulfilled when the cluster is ready, serves at its load balancers, and has
-// the application's definitions.
-func (d *deployment) declareApplication(
-	ctx *pulumi.Context, ready []pulumi.ResourceArrayOutput,
-) (declared pulumi.ResourceArrayOutput, err error) {
-	opts := []pulumi.ResourceOption{pulumi.Parent(d.cluster), after(ready...)}
-	if len(d.changes) == 0 {
-		opts = append(opts, pulumi.IgnoreChanges([]string{"input"}))
-	}
-	count := topology.Plural(len(d.changes), "change")
-	summary := pulumi.String(count + " at " + time.Now().Format(time.RFC3339))
-	stash, err := pulumi.NewStash(ctx, d.name("application"), &pulumi.StashArgs{Input: summary}, opts...)
-	if err != nil {
-		return declared, err
-	}
-	show := func() error {
-		if len(d.changes) == 0 {
-			return nil
-		}
-		return ctx.Log.Info(count+":\n"+strings.Join(d.changes, "\n"), &pulumi.LogArgs{Resource: stash})
-	}
-	if ctx.DryRun() || ctx.RunningWithMocks() {
-		return created(stash), show()
-	}
-	return stash.URN().ApplyT(func(pulumi.URN) ([]pulumi.Resource, error) {
+// declareApplication declares the resource that stands for the application. It changes whenever something of
+// the application does, and a hook declares that first. So a failure leaves it to the next deployment, and
+// --target leaves it out.
+func (d *deployment) declareApplication(ctx *pulumi.Context, last pulumi.Resource) (*pulumi.Stash, error) {
+	name, count := d.name("application"), topology.Plural(len(d.changes), "change")
+	apply, err := ctx.RegisterResourceHook("declare-"+name, func(*pulumi.ResourceHookArgs) error {
 		if err := d.applyApplication(d.waiting); err != nil {
-			return nil, d.fail(ctx, stash, err)
+			return d.fail(ctx, d.cluster, err)
 		}
-		return []pulumi.Resource{stash}, cmp.Or(show(), d.awaitLoadBalancers(ctx))
-	}).(pulumi.ResourceArrayOutput), nil
+		return nil
+	}, nil)
+	if err != nil {
+		return nil, err
+	}
+	hooks := []*pulumi.ResourceHook{apply}
+	option := pulumi.ResourceHooks(&pulumi.ResourceHookBinding{BeforeCreate: hooks, BeforeUpdate: hooks})
+	if len(d.changes) == 0 {
+		option = pulumi.IgnoreChanges([]string{"input"})
+	}
+	summary := pulumi.String(count + " at " + time.Now().Format(time.RFC3339))
+	stash, err := pulumi.NewStash(ctx, name, &pulumi.StashArgs{Input: summary}, option, pulumi.Parent(d.cluster),
+		after(created(last)))
+	if err == nil && len(d.changes) > 0 {
+		stash.URN().ApplyT(func(pulumi.URN) (bool, error) {
+			return true, ctx.Log.Info(count+":\n"+strings.Join(d.changes, "\n"), &pulumi.LogArgs{Resource: stash})
+		})
+	}
+	return stash, err
 }
 
 // applyApplication declares what the cluster lacks of the application.
@@ -201,44 +205,55 @@ func (d *deployment) applyApplication(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	options := d.declarationOptions()
+	options := live.Options{Passwords: live.Passwords(d.outputs), Prune: d.prune}
 	results, err := state.Apply(ctx, desired, options)
 	return cmp.Or(err, live.CheckPasswords(results, options.Passwords))
 }
 
-// awaitLoadBalancers waits until AMQP clients get through the load balancers, which notice a little late that
-// a node serves. It tries from the node on the same host.
-func (d *deployment) awaitLoadBalancers(ctx *pulumi.Context) error {
+// served returns a dependency that is fulfilled after some others, when AMQP clients get through the load
+// balancers. These notice a little late that a node serves.
+func (d *deployment) served(
+	ctx *pulumi.Context, ready []pulumi.ResourceArrayOutput,
+) pulumi.ResourceArrayOutput {
+	if ctx.DryRun() || ctx.RunningWithMocks() {
+		return created()
+	}
+	var all []any
+	for _, r := range ready {
+		all = append(all, r)
+	}
+	return pulumi.All(all...).ApplyT(func([]any) ([]pulumi.Resource, error) {
+		for _, host := range d.Topology.LoadBalancerHosts {
+			if err := d.awaitLoadBalancer(host); err != nil {
+				return nil, d.fail(ctx, d.cluster, err)
+			}
+		}
+		return nil, nil
+	}).(pulumi.ResourceArrayOutput)
+}
+
+// awaitLoadBalancer waits until a broker answers through the load balancer of a host. It tries from a node
+// there, if there is one.
+func (d *deployment) awaitLoadBalancer(host string) error {
+	i := slices.IndexFunc(d.Topology.Nodes, func(n topology.Node) bool { return n.Host == host })
 	config, err := d.outputs.TLSConfig()
-	if err != nil {
+	if err != nil || i < 0 || d.Found.IsUnreachable(host) {
 		return err
 	}
-	for _, n := range d.Topology.Nodes {
-		if !slices.Contains(d.Topology.LoadBalancerHosts, n.Host) || d.Found.IsUnreachable(n.Host) {
-			continue
+	dial := func(ctx context.Context, _, name string) (net.Conn, error) {
+		if d.Topology.HasPlainText() {
+			return d.dial(ctx, d.Topology.Nodes[i], name, topology.AMQPPort)
 		}
-		dial := func(ctx context.Context, _, host string) (net.Conn, error) {
-			if d.Topology.HasPlainText() {
-				return d.dial(ctx, n, host, topology.AMQPPort)
-			}
-			conn, err := d.dial(ctx, n, host, topology.AMQPTLSPort)
-			config.ServerName = d.Topology.ServerNames()[0]
-			return tls.Client(conn, config), err
-		}
-		err := wait.Within(d.waiting, serverTimeout, interval, "the load balancer"+preflight.OnHost(n.Host),
-			func(ctx context.Context) error {
-				ctx, cancel := context.WithTimeout(ctx, reportEvery)
-				defer cancel()
-				return rabbitmq.Greet(ctx, dial, topology.LoadBalancerHost)
-			})
-		if err != nil {
-			return d.fail(ctx, d.cluster, err)
-		}
-		if !d.Topology.HasHosts() {
-			break
-		}
+		conn, err := d.dial(ctx, d.Topology.Nodes[i], name, topology.AMQPTLSPort)
+		config.ServerName = d.Topology.ServerNames()[0]
+		return tls.Client(conn, config), err
 	}
-	return nil
+	return wait.Within(d.waiting, serverTimeout, interval, "the load balancer"+preflight.OnHost(host),
+		func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, reportEvery)
+			defer cancel()
+			return rabbitmq.Greet(ctx, dial, topology.LoadBalancerHost)
+		})
 }
 
 // dial connects to a port of a host name, from the container of a node.
@@ -252,11 +267,13 @@ func (d *deployment) dial(ctx context.Context, from topology.Node, host string, 
 type login struct {
 	*deployment
 	user, password string
-	client         *rabbitmq.Client
+	// nodes are those to ask.
+	nodes  []topology.NodeOutput
+	client *rabbitmq.Client
 }
 
 func (d *deployment) login(user, password string) login {
-	l := login{deployment: d, user: user, password: password}
+	l := login{deployment: d, user: user, password: password, nodes: d.outputs.Nodes}
 	l.client = rabbitmq.New(rabbitmq.Config{
 		Username: user, Password: password, Timeout: reportEvery, ListTimeout: time.Minute,
 		Locate: func(host string, _ int) (string, bool, error) { return host, false, nil },
@@ -282,7 +299,7 @@ func (l login) dialNode(ctx context.Context, name string, port int) (net.Conn, e
 // Outputs are the cluster's, with the nodes' names as their addresses.
 func (l login) Outputs() topology.Outputs {
 	out := l.outputs
-	out.Username, out.Password, out.AMQPURLs = l.user, l.password, nil
+	out.Username, out.Password, out.Nodes, out.AMQPURLs = l.user, l.password, l.nodes, nil
 	for _, n := range out.Nodes {
 		out.AMQPURLs = append(out.AMQPURLs, "amqp://"+n.Name)
 	}

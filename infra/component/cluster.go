@@ -69,9 +69,11 @@ func NewCluster(
 }
 
 // Output returns one of Outputs, with a value once the cluster is complete.
-func (c *Cluster) Output(name string) pulumi.AnyOutput {
-	first := func(both []any) any { return both[0] }
-	return pulumi.All(c.Outputs[name], c.Formed).ApplyT(first).(pulumi.AnyOutput)
+func (c *Cluster) Output(name string) pulumi.AnyOutput { return once(c.Formed, c.Outputs[name]) }
+
+// once returns a value when another one is known.
+func once(known, value pulumi.Input) pulumi.AnyOutput {
+	return pulumi.All(value, known).ApplyT(func(both []any) any { return both[0] }).(pulumi.AnyOutput)
 }
 
 // declare declares what is in the component.
@@ -125,11 +127,7 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 			failure: "The cluster's members do not match the stack's nodes.",
 		})
 	}
-	declared, err := d.declareApplication(ctx, append(ready, formed))
-	if err != nil {
-		return err
-	}
-	ready = append(ready, formed, declared)
+	ready = append(ready, formed, d.served(ctx, ready))
 	if d.Topology.HasPrometheus() {
 		c.Monitoring, err = newMonitoring(ctx, places[d.Topology.MonitoringHost()], after(formed))
 		if err != nil {
@@ -139,13 +137,19 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	}
 	// This depends on all the rest. So Pulumi deletes nothing as long as it is protected, and whatever depends
 	// on the component waits until the cluster is complete.
-	last, err := pulumi.NewStash(ctx, d.name(topology.ProtectResource),
+	protect, err := pulumi.NewStash(ctx, d.name(topology.ProtectResource),
 		&pulumi.StashArgs{Input: pulumi.Bool(true)},
 		pulumi.Parent(c), pulumi.Protect(d.Topology.Protected), after(ready...))
 	if err != nil {
 		return err
 	}
-	c.Formed = pulumi.All(last.ID(), c.ReconcileJob.ID()).ApplyT(func(ids []any) string {
+	d.reconciled = protect.ID()
+	// A cluster is protected also if its application can't be declared.
+	application, err := d.declareApplication(ctx, protect)
+	if err != nil {
+		return err
+	}
+	c.Formed = pulumi.All(application.ID(), c.ReconcileJob.ID()).ApplyT(func(ids []any) string {
 		return string(ids[1].(pulumi.ID))
 	}).(pulumi.StringOutput)
 	return nil
@@ -207,7 +211,7 @@ func (d *deployment) export(ctx *pulumi.Context) error {
 			c.Outputs[name] = pulumi.ToSecret(value)
 		}
 		if d.Found.Last.RemovesOrMoves(d.Topology) {
-			c.Outputs[name] = c.Output(name)
+			c.Outputs[name] = once(d.reconciled, c.Outputs[name])
 		}
 	}
 	c.AMQPURL, c.AMQPURLs = c.Output("amqpUrl").AsStringOutput(), c.Output("amqpUrls").AsStringArrayOutput()

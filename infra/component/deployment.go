@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -50,6 +51,8 @@ type deployment struct {
 	TLS     certificates
 	kept    []pulumi.Resource
 	outputs topology.Outputs
+	// irreplaceable is the option that refuses to replace these resources, and the component with its outputs.
+	irreplaceable pulumi.ResourceOption
 
 	// What the containers get. Agents are by the name of the host.
 	Agents                                           map[string]agentbinary.Binary
@@ -57,6 +60,10 @@ type deployment struct {
 
 	// changes are those of the application's definitions, for people.
 	changes []string
+	// prune reports that removals are among them.
+	prune bool
+	// reconciled has a value when the cluster consists of its nodes, and serves.
+	reconciled pulumi.IDOutput
 	// granted is how many open files the engines of hosts grant, as far as they were asked.
 	granted map[string]int
 
@@ -81,10 +88,22 @@ func (d *deployment) run(ctx *pulumi.Context) (*Cluster, error) {
 }
 
 // register declares the component itself.
-func (d *deployment) register(ctx *pulumi.Context) error {
+func (d *deployment) register(ctx *pulumi.Context) (err error) {
+	// The outputs can't tell whether there was a deployment: a first one that was killed has left none.
+	d.irreplaceable, err = beforeCreate(ctx, "keep-"+d.name("secrets"), func(urn pulumi.URN) error {
+		kept, err := preflight.InState(ctx, urn)
+		if kept {
+			return errIrreplaceable("the stack's identity")
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
 	d.cluster, d.granted = &Cluster{}, map[string]int{}
 	d.waiting, d.stopWaiting = context.WithCancel(ctx.Context())
-	return ctx.RegisterComponentResource(topology.ClusterType, d.component, d.cluster, d.opts...)
+	return ctx.RegisterComponentResource(topology.ClusterType, d.component, d.cluster,
+		append(slices.Clip(d.opts), d.irreplaceable)...)
 }
 
 // name returns that of the resource which is a part of the cluster.

@@ -7,7 +7,6 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi/internals"
 
-	"warren/infra/preflight"
 	"warren/topology"
 )
 
@@ -15,25 +14,14 @@ import (
 // stack's state keeps them from then on: another passphrase, folder or configuration does not change them.
 // Secrets among the arguments take the place of those in the state.
 func (d *deployment) identify(ctx *pulumi.Context) error {
-	// The outputs can't tell whether there was a deployment: a first one that was killed has left none.
-	once, err := beforeCreate(ctx, "keep-"+d.name("secrets"), func(urn pulumi.URN) error {
-		kept, err := preflight.InState(ctx, urn)
-		if kept {
-			return errIrreplaceable("the stack's identity")
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
 	// rand.Text has 128 bits, in letters and digits, which need no quoting in any file or address.
-	owner, err := d.keep(ctx, topology.OwnerResource, pulumi.String(rand.Text()), once)
+	owner, err := d.keep(ctx, topology.OwnerResource, pulumi.String(rand.Text()), d.irreplaceable)
 	if err != nil {
 		return err
 	}
 	secrets, err := d.keepSecrets(ctx, "secrets", map[string]string{
 		"adminPassword": rand.Text(), "statsPassword": rand.Text(), "erlangCookie": rand.Text(),
-	}, once)
+	}, d.irreplaceable)
 	d.Owner, _ = owner.(string)
 	d.Secrets = or(d.args.Secrets, topology.Secrets{
 		AdminPassword: secrets["adminPassword"], StatsPassword: secrets["statsPassword"],

@@ -113,7 +113,8 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 	unique := name + "-" + strings.ToLower(rand.Text()[:6])
 	own := url.URL{Scheme: "file", Path: filepath.Join(project.Home(), unique)}
 	values := map[string]any{
-		"Project": name, "Backend": cmp.Or(c.Backend, os.Getenv("PULUMI_BACKEND_URL"), own.String()),
+		"Project": name, "Backend": withoutPassword(cmp.Or(c.Backend, os.Getenv("PULUMI_BACKEND_URL"),
+			own.String())),
 		"Image": cluster.Image, "HAProxyImage": cluster.HAProxyImage, "Nodes": len(cluster.Nodes),
 		"Hosts": cluster.Hosts, "TLS": string(cluster.TLS), "Monitoring": c.Monitoring,
 	}
@@ -135,6 +136,16 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 		files[file] = text.Bytes()
 	}
 	return files, nil
+}
+
+// withoutPassword returns the URL of a backend as it may be shown and committed.
+func withoutPassword(backend string) string {
+	u, err := url.Parse(backend)
+	if err != nil || u.User == nil {
+		return backend
+	}
+	u.User = url.User(u.User.Username())
+	return u.String()
 }
 
 // parseHost reads "ENGINE" or "ENGINE=ADDRESS". An engine without a scheme is reached by SSH.

@@ -75,6 +75,13 @@ func TestANewProjectHasTheDefaultsOfProduction(t *testing.T) {
 	assert.Equal(t, "amqps://admin:@192.0.2.1:5671/%2F", c.Outputs(topology.Secrets{}).AMQPURL)
 }
 
+func TestTheBackendsPasswordIsNotWritten(t *testing.T) {
+	dir := emptyFolder(t)
+	t.Setenv("PULUMI_BACKEND_URL", "postgres://me:s3cret@db/states")
+	created(t, dir, "prod", Choices{})
+	assert.Equal(t, "postgres://me@db/states", project.Read(dir).Backend.URL)
+}
+
 func TestWhatIsRefusedWritesNothing(t *testing.T) {
 	for says, test := range map[string]struct {
 		stack   string

@@ -96,7 +96,9 @@ func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 }
 
 // Backend says where the stack's state is.
-func (s *Stack) Backend() string { return cmp.Or(s.backend, "the backend that Pulumi is logged in to") }
+func (s *Stack) Backend() string {
+	return cmp.Or(withoutPassword(s.backend), "the backend that Pulumi is logged in to")
+}
 
 // Init makes the stack the selected one, and creates it, empty, unless it exists.
 func (s *Stack) Init(ctx context.Context) error {

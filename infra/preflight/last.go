@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -30,42 +32,72 @@ type LastDeployment struct {
 }
 
 // ReadLastDeployment reads what the state of the stack that ctx deploys says of the cluster of a name.
-func ReadLastDeployment(ctx *pulumi.Context, cluster string) (last LastDeployment, err error) {
-	resources, err := readState(ctx)
-	for _, r := range resources {
-		resource, _ := r.(map[string]any)
-		outputs, _ := resource["outputs"].(map[string]any)
-		// Stacks of before the first release have these outputs in the stack's own resource only.
-		if outputs["stack"] == cluster && (resource["type"] == topology.ClusterType || !last.Deployed) {
-			last = ParseLastDeployment(outputs)
+func ReadLastDeployment(ctx *pulumi.Context, cluster string) (LastDeployment, error) {
+	types, err := readTypes(ctx)
+	if err != nil {
+		return LastDeployment{}, err
+	}
+	// Stacks of before the first release have these outputs in the stack's own resource only.
+	for _, wanted := range []string{topology.ClusterType, "pulumi:pulumi:Stack"} {
+		for urn, r := range types {
+			if r.Type != wanted {
+				continue
+			}
+			outputs, err := readOutputs(ctx, urn)
+			if err != nil || outputs["stack"] == cluster {
+				return ParseLastDeployment(outputs), err
+			}
 		}
 	}
-	return last, err
+	return LastDeployment{}, nil
 }
 
 // InState reports whether the state of the stack that ctx deploys has a resource.
 func InState(ctx *pulumi.Context, urn pulumi.URN) (bool, error) {
-	resources, err := readState(ctx)
-	_, exists := resources[string(urn)]
+	types, err := readTypes(ctx)
+	_, exists := types[string(urn)]
 	return exists, err
 }
 
-// readState returns the type and the outputs of each resource in the stack's state, by URN.
-func readState(ctx *pulumi.Context) (map[string]any, error) {
+type typed struct {
+	Type string `pulumi:"type"`
+}
+
+// readTypes returns the type of each resource in the stack's state, by URN.
+func readTypes(ctx *pulumi.Context) (map[string]typed, error) {
 	var result struct {
-		Outputs map[string]any `pulumi:"outputs"`
+		Resources map[string]typed `pulumi:"outputs"`
 	}
-	stack := fmt.Sprintf("%s/%s/%s", ctx.Organization(), ctx.Project(), ctx.Stack())
+	err := readState(ctx, &result)
+	return result.Resources, err
+}
+
+// readOutputs returns the outputs of one resource in the stack's state. Those of the others are not decoded:
+// they may refer to resources which the program has not declared yet, and the SDK would ask for these.
+func readOutputs(ctx *pulumi.Context, urn string) (map[string]any, error) {
+	t := reflect.TypeFor[map[string]any]()
+	for _, key := range []string{"outputs", urn, "outputs"} {
+		t = reflect.StructOf([]reflect.StructField{
+			{Name: "Inner", Type: t, Tag: reflect.StructTag("pulumi:" + strconv.Quote(key))},
+		})
+	}
+	result := reflect.New(t)
+	err := readState(ctx, result.Interface())
+	return result.Elem().FieldByIndex([]int{0, 0, 0}).Interface().(map[string]any), err
+}
+
+// readState calls Pulumi's own function that reads the resources in the stack's state.
+func readState(ctx *pulumi.Context, result any) error {
+	args := map[string]any{"stackName": fmt.Sprintf("%s/%s/%s", ctx.Organization(), ctx.Project(), ctx.Stack())}
 	// The outputs have secrets among them. None of those is used.
 	err := whileHalfWritten(ctx.Context(), func() error {
-		_, err := ctx.InvokePackageRaw("pulumi:pulumi:readStackResourceOutputs", map[string]any{"stackName": stack},
-			&result, "")
+		_, err := ctx.InvokePackageRaw("pulumi:pulumi:readStackResourceOutputs", args, result, "")
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("read what the stack's last deployment left: %w", err)
+		return fmt.Errorf("read what the stack's last deployment left: %w", err)
 	}
-	return result.Outputs, nil
+	return nil
 }
 
 // stateWrite bounds the wait for a state that Pulumi is writing: many times what that takes on a slow disk.

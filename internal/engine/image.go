@@ -12,6 +12,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
+
+	"warren/topology"
 )
 
 // versionScript prints the version of the server in an image.
@@ -36,7 +38,7 @@ func (c *Client) DescribeImage(ctx context.Context, id string) string {
 
 // CopyImages brings images to another engine, which can't pull them. It returns the names of those that it
 // has copied, because the other had none or an older one, and of those of which the other has kept a newer
-// one. It fails if an image is for another processor than the other engine's.
+// one. It fails if one of Warren's own is for another processor than the other engine's.
 func (c *Client) CopyImages(
 	ctx context.Context, to *Client, names ...string,
 ) (copied, kept []string, err error) {
@@ -55,6 +57,7 @@ func (c *Client) CopyImages(
 		case err == nil && there.ID == own.ID:
 		case err == nil && created(there).After(created(own)):
 			kept = append(kept, name)
+		case own.Architecture != target.Arch && !strings.HasPrefix(name, topology.ImagePrefix): // the host pulls it
 		case own.Architecture != target.Arch:
 			return nil, nil, fmt.Errorf("image %s is for %s, and the host is %s: make the image on a machine like it",
 				name, own.Architecture, target.Arch)

@@ -19,7 +19,7 @@ func image(id, day, processor string) http.HandlerFunc {
 }
 
 func TestCopyImages(t *testing.T) {
-	here, a := image("here", "10", "amd64"), []string{"a"}
+	here, a := image("here", "10", "amd64"), []string{"warren/a"}
 	for name, c := range map[string]struct {
 		here, there  http.HandlerFunc
 		answer       string
@@ -31,25 +31,25 @@ func TestCopyImages(t *testing.T) {
 		"it is older there": {here: here, there: image("b", "09", "amd64"), copied: a},
 		"it is newer there": {here: here, there: image("b", "11", "amd64"), kept: a},
 		"it is for another processor": {here: image("a", "10", "arm64"), there: enginetest.Missing,
-			fails: "image a is for arm64, and the host is amd64"},
+			fails: "image warren/a is for arm64, and the host is amd64"},
 		"the engine can't take it all": {here: here, there: enginetest.Missing,
 			answer: `{"stream":"x"}{"error":"no space left"}`, fails: "no space left"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var saved []string
 			from := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-				"GET /images/a/json": c.here,
-				"GET /images/get":    func(_ http.ResponseWriter, r *http.Request) { saved = r.URL.Query()["names"] },
+				"GET /images/warren/a/json": c.here,
+				"GET /images/get":           func(_ http.ResponseWriter, r *http.Request) { saved = r.URL.Query()["names"] },
 			}}
 			to := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-				"GET /version":       enginetest.Says(`{"Arch": "amd64"}`),
-				"GET /images/a/json": c.there,
+				"GET /version":              enginetest.Says(`{"Arch": "amd64"}`),
+				"GET /images/warren/a/json": c.there,
 				"POST /images/load": func(w http.ResponseWriter, r *http.Request) {
 					_, _ = io.Copy(io.Discard, r.Body)
 					enginetest.Says(c.answer)(w, r)
 				},
 			}}
-			copied, kept, err := from.Client().CopyImages(t.Context(), to.Client(), "a")
+			copied, kept, err := from.Client().CopyImages(t.Context(), to.Client(), "warren/a")
 			if c.fails != "" {
 				require.ErrorContains(t, err, c.fails)
 				return
@@ -58,6 +58,16 @@ func TestCopyImages(t *testing.T) {
 			assert.Equal(t, [][]string{c.copied, c.copied, c.kept}, [][]string{saved, copied, kept})
 		})
 	}
+}
+
+func TestAHostWithAnotherProcessorPullsAnOfficialImageItself(t *testing.T) {
+	from := enginetest.Fake{Answers: map[string]http.HandlerFunc{"GET /images/": image("a", "10", "arm64")}}
+	to := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /version": enginetest.Says(`{"Arch": "amd64"}`), "GET /images/": enginetest.Missing,
+	}}
+	copied, _, err := from.Client().CopyImages(t.Context(), to.Client(), "rabbitmq:4.3")
+	require.NoError(t, err)
+	assert.Empty(t, copied)
 }
 
 func TestAnImageThatIsNotHere(t *testing.T) {

@@ -82,6 +82,9 @@ func Env(ctx context.Context, root string) map[string]string {
 			env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(data, "state")
 		}
 	}
+	if folder, isFile := BackendFolder(Backend(root)); isFile && !filepath.IsAbs(folder) {
+		env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(root, folder) // Pulumi is run in other folders too
+	}
 	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); !set && os.Getenv(passphraseFile) == "" {
 		env[passphraseFile] = filepath.Join(data, "passphrase")
 	}
@@ -93,10 +96,10 @@ func Env(ctx context.Context, root string) map[string]string {
 func Activate(ctx context.Context, root string) (map[string]string, error) {
 	env := Env(ctx, root)
 	data := dataFolder(ctx, root)
-	// Pulumi makes no folder for a state. Only one of Warren's own is made: another may be a disk that is
-	// missing.
+	// Pulumi makes no folder for a state. One in Warren's folder or the project's is made here. Another may be
+	// on a disk that is missing.
 	state, _ := BackendFolder(cmp.Or(env["PULUMI_BACKEND_URL"], Backend(root)))
-	if !strings.HasPrefix(state, data) {
+	if !strings.HasPrefix(state, data) && !strings.HasPrefix(state, root) {
 		state = data
 	}
 	if err := os.MkdirAll(state, 0o700); err != nil {

@@ -186,7 +186,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		hosts = []topology.Host{hosts[0], hosts[1], spare}
 		s.Configure(map[string]any{"warren:hosts": hosts})
 		_, err := s.Up(t.Context())
-		require.ErrorContains(t, err, "If it is lost, run `make up STACK="+s.Name)
+		require.ErrorContains(t, err, "If it is lost, run `warren up --stack "+s.Name)
 		s.UpAgain() // as `make up` does
 		s.Unchanged()
 		c := livetest.Connect(t, s.MustUp())

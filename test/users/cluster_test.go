@@ -4,7 +4,6 @@ package users
 
 import (
 	"context"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -47,7 +46,6 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	assert.True(t, strings.HasPrefix(out.AMQPURL, "amqps://app:s3cret-one@"), "the application's endpoint")
 	c := livetest.Connect(t, out)
 	livetest.HealthyWithin(t, c, patience)
-	declare(t, c, appText(t), live.Options{})
 
 	flow := start(t, out)
 	require.NoError(t, wait.Sleep(t.Context(), around))
@@ -56,9 +54,7 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	t.Log("while Pulumi finds nothing to do:", flow.gap())
 	s.SetSecret(passwords+".app", secrets["the second password"])
 	changed := s.MustUp()
-	t.Log("while Pulumi calculates the outputs, which touches nothing:", flow.gap())
 	renewed := livetest.Connect(t, changed)
-	declare(t, renewed, appText(t), live.Options{})
 	require.NoError(t, wait.Sleep(t.Context(), around))
 	t.Log("while the cluster gets the new password:", flow.gap())
 	flow.stop(t)
@@ -81,14 +77,6 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	assert.ErrorIs(t, logIn(t, changed.AMQPURL, changed), amqp.ErrCredentials)
 	s.Destroy()
 	s.NothingLeft()
-}
-
-// appText is the application that comes with Warren.
-func appText(t *testing.T) string {
-	t.Helper()
-	text, err := os.ReadFile("../../" + topology.DefaultApplicationFile)
-	require.NoError(t, err)
-	return string(text)
 }
 
 // declare does what `warren declare` does.

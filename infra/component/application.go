@@ -114,8 +114,8 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 		}
 		return err
 	}
-	if len(d.app.Items) > 0 {
-		d.changes = []string{"? whatever the cluster lacks of the application"}
+	for _, item := range d.app.Items { // until the cluster says more
+		d.changes = append(d.changes, "? "+item.String())
 	}
 	if err != nil {
 		return warn(err.Error() + ". Without them, the deployment fails at its last step")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/moby/moby/client"
 	"github.com/pulumi/pulumi/sdk/v3/go/auto"
+	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/internal/engine"
 	"warren/internal/project"
@@ -118,6 +119,8 @@ func deployAs(ctx context.Context, name, folder, project string, config map[stri
 		"PULUMI_CONFIG_PASSPHRASE_FILE":            "",
 		"PULUMI_FALLBACK_TO_STATE_SECRETS_MANAGER": "true",
 		"PULUMI_SKIP_UPDATE_CHECK":                 "true",
+		// An old language host does not tell it, and from the program's folder, a link, this one is not found.
+		pulumi.EnvPulumiRootDirectory: d.dir,
 	}
 	d.Pulumi, err = auto.NewStackLocalSource(ctx, d.Name, d.dir, auto.EnvVars(d.env))
 	return d, err

@@ -1,8 +1,10 @@
 package component
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
@@ -196,8 +198,15 @@ var SecretOutputs = []string{
 // that, and then the old outputs are right.
 func (d *deployment) export(ctx *pulumi.Context) error {
 	c, out := d.cluster, d.outputs
-	if user := firstUser(d.Topology, d.app); user != "" {
+	user := firstUser(d.Topology, d.app)
+	if user != "" {
 		out = out.AsUser(user)
+	}
+	if was, is := d.Found.Last.AMQPUser, cmp.Or(user, out.Username); was != "" && was != is {
+		if err := ctx.Log.Warn(fmt.Sprintf("the output amqpUrl changes from user %s to user %s. It is that of the "+
+			"first user in the application's files", was, is), &pulumi.LogArgs{Resource: c}); err != nil {
+			return err
+		}
 	}
 	values := map[string]any{"caCertificate": ""}
 	text, err := json.Marshal(out)

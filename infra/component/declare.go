@@ -21,7 +21,7 @@ import (
 // How a container is declared, replaced and waited for.
 
 // ErrReported is the error of a deployment whose cause is in Pulumi's log already.
-var ErrReported = errors.New("the deployment failed for the reason above")
+var ErrReported = errors.New("the deployment failed: another of its errors says why")
 
 // newContainer declares a container on a host, and starts it.
 //

@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,7 +62,8 @@ func (s *Stack) flags() []string {
 func (s *Stack) operate(ctx context.Context, verb string, flags ...string) error {
 	flags = append(slices.Clip(flags), "--suppress-outputs") // they are a screenful
 	command := s.command(ctx, s.root, slices.Concat([]string{verb}, s.flags(), flags))
-	command.Stdin, command.Stdout, command.Stderr = os.Stdin, s.opts.Stdout, s.opts.Stderr
+	var said strings.Builder
+	command.Stdin, command.Stdout, command.Stderr = os.Stdin, s.opts.Stdout, io.MultiWriter(s.opts.Stderr, &said)
 	err := run(command)
 	if ctx.Err() != nil { // Pulumi ends an interrupted destroy as if all of it was done
 		remedy := "run the same command again"
@@ -72,7 +74,7 @@ func (s *Stack) operate(ctx context.Context, verb string, flags ...string) error
 			remedy)
 	}
 	if err != nil {
-		return fmt.Errorf("pulumi %s: %w", verb, err)
+		return cmp.Or(project.PassphraseError(s.name, said.String()), fmt.Errorf("pulumi %s: %w", verb, err))
 	}
 	return nil
 }
@@ -90,7 +92,7 @@ func (s *Stack) pulumi(ctx context.Context, dir string, stdin io.Reader, args ..
 	case strings.Contains(said, "no stack named"):
 		err = errNoStack
 	case said != "":
-		err = fmt.Errorf("pulumi %s: %w: %s", args[0], err, said)
+		err = cmp.Or(project.PassphraseError(s.name, said), fmt.Errorf("pulumi %s: %w: %s", args[0], err, said))
 	}
 	return stdout.Bytes(), err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/url"
 	"reflect"
 	"slices"
 	"strconv"
@@ -29,6 +30,8 @@ type LastDeployment struct {
 	NodeHosts map[string]string
 	// Hosts are the hosts that the stack was spread over.
 	Hosts []topology.Host
+	// AMQPUser is the user of the output amqpUrl.
+	AMQPUser string
 }
 
 // ReadLastDeployment reads what the state of the stack that ctx deploys says of the cluster of a name.
@@ -89,7 +92,7 @@ func readOutputs(ctx *pulumi.Context, urn string) (map[string]any, error) {
 // readState calls Pulumi's own function that reads the resources in the stack's state.
 func readState(ctx *pulumi.Context, result any) error {
 	args := map[string]any{"stackName": fmt.Sprintf("%s/%s/%s", ctx.Organization(), ctx.Project(), ctx.Stack())}
-	// The outputs have secrets among them. None of those is used.
+	// The outputs have secrets among them. None of those is kept.
 	err := whileHalfWritten(ctx.Context(), func() error {
 		_, err := ctx.InvokePackageRaw("pulumi:pulumi:readStackResourceOutputs", args, result, "")
 		return err
@@ -124,12 +127,16 @@ func whileHalfWritten(ctx context.Context, read func() error) error {
 func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	var out struct {
 		Owner, WarrenVersion string
+		AMQPURL              string
 		Nodes                []struct{ Name, NodeName, Host string }
 		Hosts                []topology.Host
 	}
 	text, _ := json.Marshal(outputs) // they were JSON
 	_ = json.Unmarshal(text, &out)   // an output of another type is skipped
 	last := LastDeployment{Version: out.WarrenVersion, Owner: out.Owner, Hosts: out.Hosts}
+	if u, err := url.Parse(out.AMQPURL); err == nil {
+		last.AMQPUser = u.User.Username()
+	}
 	for _, n := range out.Nodes {
 		if n.NodeName == "" {
 			continue

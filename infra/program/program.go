@@ -7,6 +7,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
@@ -46,6 +47,13 @@ func argsOf(info *pulumi.RunInfo) *component.ClusterArgs {
 	keys, settings := stackconfig.Keys(info.Project, info.Config), map[string]string{}
 	for name, key := range keys {
 		settings[name] = info.Config[key]
+	}
+	// The program has no providers but these, so that any other namespace is a misspelt one.
+	for key, value := range info.Config {
+		namespace, _, _ := strings.Cut(key, ":")
+		if !slices.Contains([]string{"warren", info.Project, "docker", "pulumi"}, namespace) {
+			settings[key] = value
+		}
 	}
 	return component.ParseArgs(settings, func(name string) bool {
 		return slices.Contains(info.ConfigSecretKeys, keys[name])

@@ -15,7 +15,7 @@ func TestSettingsOfAProjectWithAnotherName(t *testing.T) {
 		Project: "shop",
 		Config: map[string]string{
 			"shop:nodes": "3", "shop:logLevel": "debug", "shop:adminPassword": "secret", "warren:nodes": "5",
-			"aws:region": "ignored",
+			"docker:host": "ssh://h1",
 		},
 		ConfigSecretKeys: []string{"shop:adminPassword"},
 	})

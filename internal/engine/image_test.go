@@ -39,7 +39,9 @@ func TestCopyImages(t *testing.T) {
 			var saved []string
 			from := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 				"GET /images/warren/a/json": c.here,
-				"GET /images/get":           func(_ http.ResponseWriter, r *http.Request) { saved = r.URL.Query()["names"] },
+				"GET /images/get": func(_ http.ResponseWriter, r *http.Request) {
+					saved = r.URL.Query()["names"]
+				},
 			}}
 			to := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 				"GET /version":              enginetest.Says(`{"Arch": "amd64"}`),

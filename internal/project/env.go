@@ -148,6 +148,16 @@ func dataFolder(ctx context.Context, root string) string {
 	return inGit
 }
 
+// PassphraseError says what to do if what Pulumi has said of a stack is about its passphrase, and is nil
+// otherwise.
+func PassphraseError(stack, said string) error {
+	if !strings.Contains(said, "incorrect passphrase") && !strings.Contains(said, "passphrase must be set") {
+		return nil
+	}
+	return fmt.Errorf("stack %q: incorrect passphrase, or none: set %s or PULUMI_CONFIG_PASSPHRASE as when it "+
+		"was brought up", stack, passphraseFile)
+}
+
 // createPassphrase writes a random passphrase. The link, unlike a rename, never replaces one that a
 // concurrent run has just made.
 func createPassphrase(file string) error {

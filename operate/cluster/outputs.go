@@ -167,12 +167,10 @@ func explainPulumi(name string, err error, stderr string) error {
 	case strings.Contains(stderr, "no stack named"):
 		return fmt.Errorf("%w: %q. If it runs already, go to the folder that has its state, or set "+
 			"PULUMI_BACKEND_URL. To make a new cluster, run `warren up --stack %s`", ErrNoStack, name, name)
-	case strings.Contains(stderr, "incorrect passphrase"), strings.Contains(stderr, "passphrase must be set"):
-		return fmt.Errorf("stack %q: incorrect passphrase, or none: set PULUMI_CONFIG_PASSPHRASE_FILE or "+
-			"PULUMI_CONFIG_PASSPHRASE as when it was brought up", name)
 	case stderr == "":
 		return fmt.Errorf("read outputs of stack %q: %w", name, err)
 	default:
-		return fmt.Errorf("read outputs of stack %q: %w: %s", name, err, stderr)
+		return cmp.Or(project.PassphraseError(name, stderr),
+			fmt.Errorf("read outputs of stack %q: %w: %s", name, err, stderr))
 	}
 }

@@ -53,6 +53,12 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 	assert.Contains(t, u.run("warren", "output", "amqpUrl"), "app:s3cret@")
 	u.publish("mail")
 
+	u.edit("app.yaml", "{user: app,", "{user: other,")
+	u.edit("app.yaml", "- name: app ", "- name: other\n  - name: app ")
+	assert.Contains(t, u.run("pulumi", "preview"), "amqpUrl changes from user app to user other")
+	u.edit("app.yaml", "{user: other,", "{user: app,")
+	u.edit("app.yaml", "- name: other\n  ", "")
+
 	t.Log("what RabbitMQ can't change is refused first, and a queue with messages is not removed")
 	u.edit("app.yaml", "- name: mail", "- {name: mail, arguments: {x-max-length: 1}}")
 	u.fails("x-max-length is -, the file says 1", "pulumi", "preview")
@@ -66,11 +72,13 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 	t.Log("a misspelt key, no Docker and a wrong passphrase change nothing")
 	before := u.files()
 	u.with("DOCKER_HOST=unix:///no/engine").fails("no Docker engine answers", "warren", "up")
-	u.with("PULUMI_CONFIG_PASSPHRASE=wrong").fails("incorrect passphrase", "warren", "up")
+	u.with("PULUMI_CONFIG_PASSPHRASE=wrong").fails("incorrect passphrase, or none: set", "warren", "up")
 	assert.Equal(t, before, u.files())
 	u.edit(file, "warren:monitoring", "warren:monitorring")
 	u.fails(`did you mean "monitoring"`, "warren", "up")
-	u.edit(file, "warren:monitorring", "warren:monitoring")
+	u.edit(file, "warren:monitorring", "waren:monitoring")
+	u.fails(`warren:monitoring is written as "waren:monitoring"`, "warren", "up")
+	u.edit(file, "waren:monitoring", "warren:monitoring")
 
 	t.Log("a newer command line replaces no container, and the older one refuses its stack")
 	u.run("warren", "pulumi", "config", "set", "warren:protect", "false")

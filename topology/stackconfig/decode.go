@@ -26,6 +26,9 @@ func Decode(raw map[string]string) (topology.Config, topology.Problems) {
 	for _, key := range slices.Sorted(maps.Keys(raw)) {
 		c := checker{key: key, problems: &problems}
 		switch field, known := fields[key]; {
+		case strings.Contains(key, ":"):
+			_, name, _ := strings.Cut(key, ":")
+			problems.Add(name, "is written as "+strconv.Quote(key), "begin the key with "+strconv.Quote(Namespace))
 		case !known:
 			c.unknownKey(key, fields)
 		case !field.IsValid(): // a secret

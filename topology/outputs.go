@@ -85,6 +85,10 @@ type Outputs struct {
 // ClusterType is Pulumi's type of the component that is a cluster. The state has its Outputs.
 const ClusterType = "warren:index:Cluster"
 
+// AddressesVariable may name a file, into which the Pulumi program writes its outputs without their secrets.
+// To ask Pulumi for them would take a sixth of a deployment that has nothing to do.
+const AddressesVariable = "WARREN_ADDRESSES"
+
 // HasTLS reports whether the URLs and ports are those with TLS.
 func (o Outputs) HasTLS() bool { return strings.HasPrefix(o.ManagementURL, "https:") }
 
@@ -190,6 +194,12 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 	return out
 }
 
+// Redacted returns the outputs without their secrets.
+func (o Outputs) Redacted() Outputs {
+	o.Password, o.StatsPassword, o.Users = "", "", nil
+	return o.withEndpoints(func(u *url.URL) { u.User = url.UserPassword(u.User.Username(), "xxxxx") })
+}
+
 // AsUser returns the outputs with endpoints of one of Users.
 func (o Outputs) AsUser(name string) Outputs { return o.as(o.Users[name]) }
 
@@ -202,24 +212,31 @@ func (o Outputs) as(user UserOutput) Outputs {
 // AsAdministrator returns the outputs with endpoints of the administrator, who may do everything in the
 // virtual host "/".
 func (o Outputs) AsAdministrator() Outputs {
-	administer := func(endpoint string) string {
+	return o.withEndpoints(func(u *url.URL) {
+		u.User = url.UserPassword(o.Username, o.Password)
+		u.Path, u.RawPath = "/"+DefaultVirtualHost, "/"+url.PathEscape(DefaultVirtualHost)
+	})
+}
+
+// withEndpoints returns the outputs with a change to each AMQP endpoint.
+func (o Outputs) withEndpoints(change func(*url.URL)) Outputs {
+	one := func(endpoint string) string {
 		u, err := url.Parse(endpoint)
 		if err != nil || endpoint == "" {
 			return endpoint // whoever connects to it says so
 		}
-		u.User = url.UserPassword(o.Username, o.Password)
-		u.Path, u.RawPath = "/"+DefaultVirtualHost, "/"+url.PathEscape(DefaultVirtualHost)
+		change(u)
 		return u.String()
 	}
 	all := func(endpoints []string) []string {
-		var administered []string
+		var changed []string
 		for _, endpoint := range endpoints {
-			administered = append(administered, administer(endpoint))
+			changed = append(changed, one(endpoint))
 		}
-		return administered
+		return changed
 	}
-	o.AMQPURL, o.AMQPURLs, o.BalancedAMQPURLs = administer(o.AMQPURL), all(o.AMQPURLs), all(o.BalancedAMQPURLs)
-	o.InternalAMQPURL = administer(o.InternalAMQPURL)
+	o.AMQPURL, o.AMQPURLs, o.BalancedAMQPURLs = one(o.AMQPURL), all(o.AMQPURLs), all(o.BalancedAMQPURLs)
+	o.InternalAMQPURL = one(o.InternalAMQPURL)
 	return o
 }
 

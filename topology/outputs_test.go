@@ -109,3 +109,14 @@ func TestEndpointsOfUsers(t *testing.T) {
 	assert.Equal(t, admin, admin.AsAdministrator())
 	assert.Empty(t, topology.Outputs{}.AsAdministrator().AMQPURL)
 }
+
+func TestRedactedOutputsHaveNoSecret(t *testing.T) {
+	c, err := stackconfig.New("dev", topology.Config{Monitoring: topology.MonitoringConfig{Enabled: true}})
+	require.NoError(t, err)
+	out := c.Outputs(topology.Secrets{AdminPassword: "s3cret", StatsPassword: "s3cret"})
+	out.Users["app"] = c.UserOutput("app", "s3cret", "/")
+	text, err := json.Marshal(out.AsUser("app").Redacted())
+	require.NoError(t, err)
+	assert.NotContains(t, string(text), "s3cret")
+	assert.Contains(t, string(text), "amqp://app:xxxxx@127.0.0.1:5671/%2F")
+}

@@ -44,7 +44,7 @@ func newUp(opts *options) *cobra.Command {
 		if err := s.Up(cmd.Context()); err != nil {
 			return err
 		}
-		outputs, err := opts.read(cmd.Context())
+		outputs, err := s.Addresses()
 		if err != nil {
 			return err
 		}

@@ -20,6 +20,8 @@ import (
 type Cluster struct {
 	pulumi.ResourceState
 
+	// Addresses are the outputs without their secrets, as they are once the deployment has succeeded.
+	Addresses topology.Outputs
 	// Network is the cluster's network. Containers that are attached to it can use InternalAMQPURL. Of a
 	// cluster on several hosts, it is that of the first load balancer's host.
 	Network *docker.Network
@@ -208,6 +210,7 @@ func (d *deployment) export(ctx *pulumi.Context) error {
 			return err
 		}
 	}
+	c.Addresses = out.Redacted()
 	values := map[string]any{"caCertificate": ""}
 	text, err := json.Marshal(out)
 	if err := errors.Join(err, json.Unmarshal(text, &values)); err != nil {

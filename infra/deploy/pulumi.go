@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -47,6 +48,18 @@ func checkFlags(flags []string) error {
 // target returns the flags that give an operation the stack and the copy of its file.
 func (s *Stack) target() []string {
 	return []string{"--stack", s.name, "--config-file", filepath.Join(s.copies, project.StackFile(s.name))}
+}
+
+func (s *Stack) addressesFile() string { return filepath.Join(s.copies, "addresses.json") }
+
+// Addresses returns the outputs after [Stack.Up] has succeeded, without their secrets.
+func (s *Stack) Addresses() (outputs topology.Outputs, err error) {
+	text, err := os.ReadFile(s.addressesFile())
+	if err != nil {
+		return outputs, err
+	}
+	err = json.Unmarshal(text, &outputs)
+	return outputs, err
 }
 
 // flags returns the flags of `pulumi preview`, `up` and `destroy`.
@@ -101,7 +114,7 @@ func (s *Stack) pulumi(ctx context.Context, dir string, stdin io.Reader, args ..
 func (s *Stack) command(ctx context.Context, dir string, args []string) *exec.Cmd {
 	command := exec.CommandContext(ctx, "pulumi", args...)
 	command.Dir = dir
-	command.Env = command.Environ()
+	command.Env = append(command.Environ(), topology.AddressesVariable+"="+s.addressesFile())
 	for name, set := range map[string]bool{
 		topology.LostVariable: s.opts.Lost, topology.UpgradeVariable: s.opts.Upgrade,
 		topology.PruneVariable: s.opts.Prune,

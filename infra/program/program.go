@@ -4,14 +4,17 @@
 package program
 
 import (
+	"encoding/json"
 	"errors"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/infra/component"
+	"warren/topology"
 	"warren/topology/stackconfig"
 )
 
@@ -37,6 +40,10 @@ func Run(defaults Defaults, opts ...pulumi.RunOption) error {
 		}
 		for _, name := range slices.Sorted(maps.Keys(cluster.Outputs)) {
 			ctx.Export(name, cluster.Outputs[name])
+		}
+		if file := os.Getenv(topology.AddressesVariable); file != "" {
+			text, err := json.Marshal(cluster.Addresses)
+			return errors.Join(err, os.WriteFile(file, text, 0o600))
 		}
 		return nil
 	}, append(opts, capture)...)

@@ -65,11 +65,13 @@ config:
     default:
       amqp: 5672
       management: 15672
+      loadBalancerAmqp: 5671
+      loadBalancerManagement: 15671
       mqtt: 1883
       stomp: 61613
       stream: 5552
-      loadBalancerAmqp: 5671
-      loadBalancerManagement: 15671
+      webMqtt: 8083
+      webStomp: 61633
       stats: 8404
       prometheus: 9090
       alertmanager: 9093

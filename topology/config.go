@@ -68,8 +68,8 @@ type NodesConfig struct {
 	List  []Node
 }
 
-// PortsConfig are ports on the host. Node i, from 0, gets AMQP+i and Management+i, and so on for MQTT, STOMP
-// and Stream, whose plugins must be on.
+// PortsConfig are ports on the host. Node i, from 0, gets AMQP+i and Management+i. The ports of plugins,
+// from MQTT on, are the load balancer's, and the nodes get those after them.
 type PortsConfig struct {
 	AMQP                      int `json:"amqp,omitempty"`
 	Management                int `json:"management,omitempty"`
@@ -84,6 +84,8 @@ type PortsConfig struct {
 	MQTT                      int `json:"mqtt,omitempty"`
 	STOMP                     int `json:"stomp,omitempty"`
 	Stream                    int `json:"stream,omitempty"`
+	WebMQTT                   int `json:"webMqtt,omitempty"`
+	WebSTOMP                  int `json:"webStomp,omitempty"`
 	TLSOffset                 int `json:"tlsOffset,omitempty"`
 }
 

@@ -71,8 +71,8 @@ type Outputs struct {
 	// TLSServerName is the name that clients expect of certificates when they connect by address; empty if that
 	// is the address.
 	TLSServerName string `json:"tlsServerName,omitempty"`
-	// ProtocolPorts are the ports on the hosts at which the nodes serve "mqtt", "stomp" and "stream", as far as
-	// their plugins are on, in the order of Nodes.
+	// ProtocolPorts are the ports on the hosts at which the nodes serve "mqtt", "stomp", "stream", "web_mqtt"
+	// and "web_stomp", as far as their plugins run, in the order of Nodes.
 	ProtocolPorts map[string][]int `json:"protocolPorts,omitempty"`
 	// Application are the files with the application's topology, relative to the project's folder.
 	Application []string `json:"application"`
@@ -129,6 +129,8 @@ type LoadBalancerOutput struct {
 	AMQPPort       int    `json:"amqpPort"`
 	ManagementPort int    `json:"managementPort"`
 	StatsPort      int    `json:"statsPort"`
+	// ProtocolPorts are those of the plugins' protocols, by the keys of [Outputs.ProtocolPorts].
+	ProtocolPorts map[string]int `json:"protocolPorts,omitempty"`
 	// Host is the name of the host that it is on; empty if the stack runs on one engine.
 	Host string `json:"host,omitempty"`
 	// Keepalived is the name of the container that gives the host the virtual address; empty without one.
@@ -169,6 +171,12 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 			ManagementPort: c.balancedManagementPort(),
 			StatsPort:      c.clientPort(c.Ports.Stats),
 			Host:           b.Host,
+		}
+		for _, p := range c.Protocols() {
+			if balancer.ProtocolPorts == nil {
+				balancer.ProtocolPorts = map[string]int{}
+			}
+			balancer.ProtocolPorts[p.Key] = c.clientPort(p.Outside)
 		}
 		if c.VirtualAddress != "" {
 			balancer.Keepalived = b.KeepalivedContainerName()

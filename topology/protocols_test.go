@@ -11,7 +11,7 @@ import (
 )
 
 func TestPluginsPublishTheirProtocols(t *testing.T) {
-	plugins := []string{"rabbitmq_shovel", "rabbitmq_stream", "rabbitmq_mqtt"}
+	plugins := []string{"rabbitmq_shovel", "rabbitmq_stream_management", "rabbitmq_mqtt"}
 	for _, test := range []struct {
 		name         string
 		config       topology.Config
@@ -19,13 +19,13 @@ func TestPluginsPublishTheirProtocols(t *testing.T) {
 		published    int
 	}{
 		{"no plugin", topology.Config{}, nil, nil, 2},
-		{"plain text", topology.Config{Plugins: plugins}, []int{1883, 1884, 1885}, []int{5552, 5553, 5554}, 4},
-		{"optional", topology.Config{Plugins: plugins, TLS: topology.TLSOptional}, []int{1983, 1984, 1985},
-			[]int{5652, 5653, 5654}, 8},
-		{"required", topology.Config{Plugins: plugins, TLS: topology.TLSRequired}, []int{1983, 1984, 1985},
-			[]int{5652, 5653, 5654}, 4},
-		{"hosts", topology.Config{Plugins: plugins, Hosts: sampleHosts("a", "b", "c")}, []int{1883, 1883, 1883},
-			[]int{5552, 5552, 5552}, 4},
+		{"plain text", topology.Config{Plugins: plugins}, []int{1884, 1885, 1886}, []int{5553, 5554, 5555}, 4},
+		{"optional", topology.Config{Plugins: plugins, TLS: topology.TLSOptional}, []int{1984, 1985, 1986},
+			[]int{5653, 5654, 5655}, 8},
+		{"required", topology.Config{Plugins: plugins, TLS: topology.TLSRequired}, []int{1984, 1985, 1986},
+			[]int{5653, 5654, 5655}, 4},
+		{"hosts", topology.Config{Plugins: plugins, Hosts: sampleHosts("a", "b", "c")}, []int{1884, 1884, 1884},
+			[]int{5553, 5553, 5553}, 4},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c, err := stackconfig.New("dev", test.config)
@@ -35,6 +35,9 @@ func TestPluginsPublishTheirProtocols(t *testing.T) {
 			assert.Equal(t, test.stream, ports["stream"])
 			assert.NotContains(t, ports, "stomp")
 			assert.Len(t, c.ClientPorts(c.Nodes[1]), test.published)
+			if test.mqtt != nil {
+				assert.Equal(t, test.mqtt[0]-1, c.Outputs(sampleSecrets).LoadBalancer.ProtocolPorts["mqtt"])
+			}
 		})
 	}
 }

@@ -139,6 +139,16 @@ func (s Series) LosesClassicQueues() bool { return !s.atLeast(4, 0) }
 // HasPredeclaredQueues reports whether a shovel can be told to declare no queues.
 func (s Series) HasPredeclaredQueues() bool { return s.atLeast(4, 0) }
 
+// RelaxesRedeclaration reports whether programs can be allowed to declare a quorum queue as a classic one.
+func (s Series) RelaxesRedeclaration() bool { return s.atLeast(3, 12) }
+
+// HasMirroredQueues reports whether a policy can give classic queues mirrors.
+func (s Series) HasMirroredQueues() bool { return !s.atLeast(4, 0) }
+
+// DeniesDeprecatedFeatures reports whether global prefetch, queue-master-locator and version 1 of classic
+// queues are gone by default.
+func (s Series) DeniesDeprecatedFeatures() bool { return s.atLeast(4, 3) }
+
 // directUpgrades lists, for each series, the older series from which its release notes allow an upgrade in
 // place. A series that is not listed takes upgrades from its direct predecessor only.
 var directUpgrades = map[Series][]Series{

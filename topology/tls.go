@@ -44,7 +44,7 @@ func (c *Cluster) ClientPorts(n Node) []PublishedPort {
 		{"management", ManagementPort, ManagementTLSPort, n.ManagementPort, c.clientPort(n.ManagementPort)},
 	}
 	for _, p := range c.Protocols() {
-		outside := c.outsidePort(n, p)
+		outside := c.OutsidePort(n, p)
 		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, outside, c.clientPort(outside)})
 	}
 	return c.published(endpoints)
@@ -52,12 +52,16 @@ func (c *Cluster) ClientPorts(n Node) []PublishedPort {
 
 // LoadBalancerPorts are the ports of a load balancer that are published.
 func (c *Cluster) LoadBalancerPorts() []PublishedPort {
-	return c.published([]endpoint{
+	endpoints := []endpoint{
 		{"AMQP", AMQPPort, AMQPTLSPort, c.Ports.LoadBalancerAMQP, c.balancedAMQPPort()},
 		{"management", ManagementPort, ManagementTLSPort, c.Ports.LoadBalancerManagement,
 			c.balancedManagementPort()},
 		{"statistics", StatsPort, StatsTLSPort, c.Ports.Stats, c.clientPort(c.Ports.Stats)},
-	})
+	}
+	for _, p := range c.Protocols() {
+		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, p.Outside, c.clientPort(p.Outside)})
+	}
+	return c.published(endpoints)
 }
 
 // endpoint is what clients connect to: a port in a container in plain text and one over TLS, and the same two

@@ -185,6 +185,7 @@ func listedQueue(info rabbitmq.Queue) plan.Queue {
 	q := plan.Queue{
 		QueueID: plan.QueueID(info.FullName()), Type: plan.QueueType(info.Type), Status: string(info.State),
 		Durable: info.Durable, Exclusive: info.Exclusive, AutoDelete: info.AutoDelete, Wanted: info.Asked(),
+		Expires: info.Arguments["x-expires"] != nil || info.Policy["expires"] != nil,
 	}
 	if q.Replicated() {
 		q.Group = listedGroup(info)

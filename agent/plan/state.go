@@ -216,6 +216,8 @@ type Queue struct {
 	Durable    bool      `json:"durable"`
 	Exclusive  bool      `json:"exclusive"`
 	AutoDelete bool      `json:"autoDelete,omitempty"`
+	// Expires reports that RabbitMQ deletes the queue when it was not used for a while.
+	Expires bool `json:"expires,omitempty"`
 	// Status is the management API's word for what the queue does, for people: "running", "minority", ...
 	Status string `json:"status,omitempty"`
 	// Messages and Consumers are counted for operators only.

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 
@@ -64,6 +66,12 @@ func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
 	for _, address := range o.BalancedAMQPURLs {
 		if address != o.AMQPURL {
 			row("", address, "all of them: ", "balancedAmqpUrls")
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(o.LoadBalancer.ProtocolPorts)) {
+		if u, err := url.Parse(o.ManagementURL); err == nil {
+			address := net.JoinHostPort(u.Hostname(), strconv.Itoa(o.LoadBalancer.ProtocolPorts[key]))
+			fmt.Fprintf(table, "%s\t%s\tpasswords: `warren output users%s`\n", key, address, stackFlag(stack))
 		}
 	}
 	row("management", o.ManagementURL, admin, "password")

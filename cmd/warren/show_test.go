@@ -21,7 +21,7 @@ import (
 // runningQueue has replicas on some nodes, of which the first leads, and asks for two.
 func runningQueue(name string, queueType plan.QueueType, nodes ...string) plan.Queue {
 	q := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: name}, Type: queueType, Status: "running", Wanted: 2,
-		Group: plan.Group{Leader: plan.NodeName(nodes[0])}, Consumers: plan.Known(0)}
+		Group: plan.Group{Leader: plan.NodeName(nodes[0])}, Consumers: plan.Known(0), Durable: true}
 	for _, node := range nodes {
 		q.Replicas = append(q.Replicas, plan.Replica{Node: plan.NodeName(node), Online: plan.Known(true)})
 	}

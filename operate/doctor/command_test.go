@@ -67,7 +67,7 @@ func commandsAbout(vhost, name string) []string {
 		Members: nodes[:2], Online: nodes[:1]}
 	stream := short
 	stream.Type, stream.VHost = cluster.Stream, vhost+"3"
-	classic := queue{VHost: vhost + "4", Name: name, Type: cluster.Classic, State: "running",
+	classic := queue{VHost: vhost + "4", Name: name, Type: cluster.Classic, State: "running", Durable: true,
 		Members: nodes[:1]}
 	e.Status.Queues = []queue{half, short, stream, classic}
 	var commands []string

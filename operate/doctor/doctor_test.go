@@ -246,6 +246,7 @@ func diagnosisTests() []diagnosisTest {
 			"-- legacy", func(e *exam) {
 			e.Status.Queues = append(e.Status.Queues,
 				queue{VHost: "/", Name: "legacy", Type: "classic", State: "running",
+					Durable: true,
 					Members: []string{"rabbit@rabbit1"}})
 		}},
 		{"leaders-not-spread", "rabbit1", "rabbitmq-queues rebalance quorum", func(e *exam) {

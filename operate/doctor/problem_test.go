@@ -224,6 +224,7 @@ func problemTests() []problemTest {
 		}},
 		{NotReplicated, "orders legacy", Warning, "lives on rabbit3 alone", func(s *fixture) {
 			s.Queues = append(s.Queues, queue{VHost: "orders", Name: "legacy", Type: "classic", State: "running",
+				Durable: true,
 				Members: []string{"rabbit@rabbit3"}})
 		}},
 		{"leaders-not-spread", "rabbit1", Warning, "leads 3 of 3 quorum queues; an even share is 1",
@@ -462,5 +463,15 @@ func TestLeadersMayBeUnevenByAShare(t *testing.T) {
 		}
 		s.Nodes[0].NodeName = "first"
 		assert.Len(t, apply(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), warnings, led)
+	}
+}
+
+// Celery's and OpenStack's queues for replies and broadcasts can't be quorum queues, and need not be.
+func TestQueuesThatAreTransientOnPurposeAreNoProblem(t *testing.T) {
+	i := slices.IndexFunc(classicRules, func(r rule[*plan.Queue]) bool { return r.kind == NotReplicated })
+	status := &Status{Nodes: make([]NodeStatus, 3)}
+	for _, q := range []plan.Queue{{}, {Durable: true, AutoDelete: true}, {Durable: true, Expires: true}} {
+		q.Type = plan.Classic
+		assert.Empty(t, classicRules[i].check(status, &q), "%+v", q)
 	}
 }

@@ -30,7 +30,8 @@ var classicRules = []rule[*plan.Queue]{
 	{
 		kind: NotReplicated, warning: true,
 		check: func(s *Status, q *plan.Queue) string {
-			return when(q.Type == plan.Classic && len(s.Nodes) > 1,
+			lasts := q.Durable && !q.AutoDelete && !q.Expires // programs declare the others again, as reply queues
+			return when(q.Type == plan.Classic && lasts && len(s.Nodes) > 1,
 				"a classic queue, which lives on %s alone", join(homes(q)))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {

@@ -90,9 +90,11 @@ func freePorts(ctx context.Context) (topology.PortsConfig, error) {
 		{&ports.Prometheus, 1},
 		{&ports.Alertmanager, 1},
 		{&ports.Grafana, 1},
-		{&ports.MQTT, 5},
-		{&ports.STOMP, 5},
-		{&ports.Stream, 5},
+		{&ports.MQTT, 6},
+		{&ports.STOMP, 6},
+		{&ports.Stream, 6},
+		{&ports.WebMQTT, 6},
+		{&ports.WebSTOMP, 6},
 	} {
 		var err error
 		if *part.first, err = freeRange(ctx, part.n); err != nil {

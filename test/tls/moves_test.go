@@ -74,8 +74,8 @@ func greetings(out topology.Outputs) map[string]string {
 	}
 }
 
-// requireProtocols requires that every node answers clients of MQTT, STOMP and streams at the ports of the
-// outputs.
+// requireProtocols requires that every node and the load balancer answer clients of MQTT, STOMP and streams
+// at the ports of the outputs.
 func requireProtocols(t *testing.T, out, first topology.Outputs) {
 	t.Helper()
 	require.Len(t, out.ProtocolPorts, 3)
@@ -87,7 +87,7 @@ func requireProtocols(t *testing.T, out, first topology.Outputs) {
 		"mqtt": "\x20\x02\x00\x00", "stomp": "CONNECTED", "stream": "\x80\x11",
 	} {
 		require.Len(t, out.ProtocolPorts[name], len(first.Nodes), name)
-		for _, port := range out.ProtocolPorts[name] {
+		for _, port := range append(out.ProtocolPorts[name], out.LoadBalancer.ProtocolPorts[name]) {
 			said, err := answer(t, config, port, greetings(out)[name])
 			assert.NoError(t, err, "%s at %d", name, port)
 			assert.Truef(t, strings.Contains(said, says), "%s at %d: %q", name, port, said)

@@ -86,6 +86,44 @@ func (d haproxyData) TLSPort(n topology.Node) int {
 	return n.AMQPPort + d.Ports.TLSOffset
 }
 
+// relay is a port whose connections go to the nodes that take AMQP clients.
+type relay struct {
+	Title, Name, Balance string
+	Port                 int
+	// At returns the port at which the load balancer reaches a node.
+	At func(topology.Node) int
+}
+
+// Relays are the ports for clients beside the first one of AMQP.
+func (d haproxyData) Relays() (relays []relay) {
+	const passed = " over TLS, which is the nodes' own: it is passed through."
+	if d.HasTLS() && d.HasPlainText() {
+		relays = append(relays, relay{"The same" + passed, "amqps", "leastconn", topology.AMQPTLSPort, d.TLSPort})
+	}
+	for _, p := range d.Protocols() {
+		balance := "leastconn"
+		if p.Key == topology.StreamProtocol { // its clients connect again until they reach a certain node
+			balance = "roundrobin"
+		}
+		add := func(title, name string, port, offset int) {
+			relays = append(relays, relay{"The same for " + p.Name + title, name, balance, port,
+				func(n topology.Node) int {
+					if n.Host == d.host {
+						return port
+					}
+					return d.OutsidePort(n, p) + offset
+				}})
+		}
+		if d.HasPlainText() {
+			add(".", p.Key, p.Port, 0)
+		}
+		if d.HasTLS() {
+			add(passed, p.Key+"_tls", p.TLSPort, d.Ports.TLSOffset)
+		}
+	}
+	return relays
+}
+
 // MinorityServer is the name of the server that stands for a node while no node has a majority.
 func (haproxyData) MinorityServer(n topology.Node) string { return n.Name + topology.MinoritySuffix }
 

@@ -132,8 +132,8 @@ var mistakes = map[string]struct {
 		"port 7002 to management of rabbit1 and to AMQP of rabbit3",
 	},
 	"MQTT on STOMP's port": {
-		raw{"plugins": `["rabbitmq_mqtt","rabbitmq_stomp"]`, "ports": `{"mqtt":7000,"stomp":7002}`}, "ports",
-		"port 7002 to STOMP of rabbit1 and to MQTT of rabbit3",
+		raw{"plugins": `["rabbitmq_mqtt","rabbitmq_stomp"]`, "ports": `{"mqtt":7000,"stomp":7003}`}, "ports",
+		"port 7003 to MQTT of rabbit3 and to STOMP of the load balancer",
 	},
 	"port as text": {raw{"ports": `{"amqp":"high"}`}, "ports.amqp", "whole number"},
 	"unknown port": {raw{"ports": `{"managemnt":1}`}, "ports.managemnt",

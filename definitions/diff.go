@@ -69,6 +69,14 @@ func (p Plan) Of(verbs ...Verb) []Change {
 	})
 }
 
+// Wanted returns the items that are to be created or updated.
+func (p Plan) Wanted() (items []Item) {
+	for _, change := range p.Of(Create, Update) {
+		items = append(items, change.Want)
+	}
+	return items
+}
+
 // Diff compares what is desired with what a cluster has. owned is what the cluster remembers of earlier
 // declarations, and passwords has those of the users without a password hash. What neither the files nor
 // owned name does not count.
@@ -197,12 +205,7 @@ func show(v any) string {
 	if v == nil {
 		return "-"
 	}
-	return Canonical(mapText(v, func(s string) string {
-		if !strings.HasPrefix(s, "amqp") {
-			return s
-		}
-		return hidePassword(s, "PASSWORD")
-	}))
+	return Canonical(WithoutPasswords(v, "PASSWORD"))
 }
 
 // Summary counts the changes in words: "2 to create, 1 to update".

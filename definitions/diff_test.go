@@ -331,7 +331,7 @@ func TestRawExportIsAnApplication(t *testing.T) {
 	var mistakes topology.Problems
 	require.ErrorAs(t, err, &mistakes)
 	for _, problem := range mistakes { // all else is fine
-		assert.Regexp(t, "user guest is RabbitMQ's well-known default user|has a password in its", problem.String())
+		assert.Regexp(t, "has a password in an address", problem.String())
 	}
 }
 

@@ -3,6 +3,7 @@
 //
 // An application is written in the vocabulary of RabbitMQ's own definitions, in YAML or as RabbitMQ exports
 // it in JSON. [Parse] reads such files and reports every mistake in them at once, with its line. [FromExport]
-// reads what a cluster has, [Diff] compares the two, and [Render] writes a file. All this is pure; package
-// definitions/live asks clusters and changes them.
+// reads what a cluster has, [Diff] compares the two, and [Render] writes a file. [Import] makes the
+// definitions of another cluster fit. All this is pure; package definitions/live asks clusters and changes
+// them.
 package definitions

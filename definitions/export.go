@@ -30,7 +30,9 @@ func FromExport(definitions, vhosts, exchanges []byte) (*Application, error) {
 			continue
 		}
 		var entries []map[string]any
-		if err := json.Unmarshal(text, &entries); err != nil {
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		decoder.UseNumber() // a float64 would round a large limit
+		if err := decoder.Decode(&entries); err != nil {
 			return nil, fmt.Errorf("read the cluster's %s: %w", s.Key, err)
 		}
 		for _, properties := range entries {
@@ -105,10 +107,11 @@ func generated(name string) bool {
 	return strings.HasPrefix(name, "amq.") || strings.HasPrefix(name, federationPrefix)
 }
 
-// Portable returns an application without what can't be declared elsewhere: the users in reserved and others
-// with one of the tags, with all that is theirs, and queues and exchanges with names that RabbitMQ gave them.
-// Bindings go with their ends. The definitions of newer series have those to exclusive queues, but not the
-// queues.
+// Portable returns an application without password hashes, and without what can't be declared elsewhere: the
+// users in reserved and others with one of the tags, with all that is theirs, the links of a migration, and
+// queues and exchanges with names that RabbitMQ gave them. Bindings go with their ends. The definitions of
+// newer series have those to exclusive queues, but not the queues. An empty hash stays: it says that a user
+// has no password.
 func (a *Application) Portable(reserved []string, ownTag string) *Application {
 	foreign := map[string]bool{}
 	for _, user := range a.Of(User) {
@@ -127,7 +130,14 @@ func (a *Application) Portable(reserved []string, ownTag string) *Application {
 		case Binding:
 			leave = !kept.joins(item)
 		}
-		if !leave {
+		if hash, _ := item.PasswordHash(); item.Kind == User {
+			item.Properties = maps.Clone(item.Properties)
+			delete(item.Properties, KeyHashing)
+			if hash != "" {
+				delete(item.Properties, KeyPasswordHash)
+			}
+		}
+		if !leave && !item.OfMigration() {
 			kept.Items = append(kept.Items, item)
 		}
 	}
@@ -179,9 +189,8 @@ var keyOrder = []string{
 	"destination_type", "routing_key", "pattern", keyApplyTo, "priority",
 }
 
-// Render writes an application as a file that Parse reads. It has no passwords: users are written without
-// their hashes, and passwords in addresses as ${NAME}. What has its default value is left out. An empty hash
-// stays: it says that a user has no password.
+// Render writes an application as a file that Parse reads. Passwords in addresses are written as ${NAME}.
+// What has its default value is left out.
 func Render(a *Application) ([]byte, error) {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	passwords := variables{}
@@ -220,10 +229,6 @@ func entryNode(
 	properties := maps.Clone(item.Properties)
 	switch item.Kind {
 	case User:
-		if hash, _ := item.PasswordHash(); hash != "" {
-			delete(properties, KeyPasswordHash)
-		}
-		delete(properties, KeyHashing)
 		addLimits(properties, a, UserLimits, item.Name)
 	case VHost:
 		addLimits(properties, a, VHostLimits, item.Name)

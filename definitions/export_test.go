@@ -48,7 +48,7 @@ func TestUsersWithoutAPasswordStaySo(t *testing.T) {
 	app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(file)})
 	require.NoError(t, err)
 	assert.Empty(t, app.UsersWithoutHash())
-	text, err := definitions.Render(app)
+	text, err := definitions.Render(app.Portable(nil, "own"))
 	require.NoError(t, err)
 	assert.Equal(t, "users:\n  - name: a\n    password_hash: \"\"\n  - name: b\n", string(text))
 }

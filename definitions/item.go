@@ -33,10 +33,9 @@ const (
 
 // Kinds are all kinds in the order in which they are declared. They are deleted in the opposite order.
 //
-// RabbitMQ refuses a topic permission on an exchange that is not there. Permissions follow, so that nobody
-// has them before the topic permissions that limit them. An upstream must be there before the policy that
-// uses it, and a policy before the queues that need its dead-letter exchange. A policy may say that queues
-// reject messages when they reach the limit of an operator policy.
+// Nobody has permissions before the topic permissions that limit them. An upstream must be there before the
+// policy that uses it, and a policy before the queues that need its dead-letter exchange. A policy may say
+// that queues reject messages when they reach the limit of an operator policy.
 var Kinds = []Kind{
 	VHost, User, VHostLimits, UserLimits, GlobalParameter,
 	Exchange, TopicPermission, Permission, Parameter, Policy, OperatorPolicy, Queue, Binding,

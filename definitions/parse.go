@@ -2,7 +2,7 @@ package definitions
 
 import (
 	"bytes"
-	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -27,9 +27,9 @@ type Source struct {
 
 // Target is the cluster that an application is written for.
 type Target struct {
-	// Series decides which arguments and policies there are.
+	// Series decides what an import leaves out, and what is warned of.
 	Series topology.Series
-	// Plugins are those that are enabled, without which some parameters and exchange types are unknown.
+	// Plugins are those that are enabled.
 	Plugins []string
 	// Reserved are the users that an application can't have: the administrator and Warren's own.
 	Reserved []string
@@ -38,6 +38,10 @@ type Target struct {
 // federationPlugin brings federation of exchanges and of queues. Since 4.2 each is also a plugin by itself,
 // with the same parameters.
 const federationPlugin = "rabbitmq_federation"
+
+func (t Target) reserves(user string) bool {
+	return slices.Contains(t.Reserved, user) || user == topology.AgentUsername
+}
 
 // Enables reports whether the cluster has what a plugin brings.
 func (t Target) Enables(plugin string) bool {
@@ -48,18 +52,20 @@ func (t Target) Enables(plugin string) bool {
 	})
 }
 
-// Parse reads an application from files. The error is [topology.Problems], with every mistake in all of them.
+// Parse reads an application from files. The error is [topology.Problems], with every mistake in their form
+// and in the names that they use. Which arguments and policies there are, it leaves to RabbitMQ.
 func Parse(target Target, sources ...Source) (*Application, error) {
 	p := &parser{target: target, seen: map[ID]Item{}}
 	for _, source := range sources {
-		p.file(source)
+		p.sections(p.document(source))
 	}
 	p.check()
+	return p.result()
+}
+
+func (p *parser) result() (*Application, error) {
 	if len(p.problems) > 0 {
-		slices.SortStableFunc(p.problems, func(a, b topology.Problem) int {
-			return cmp.Or(strings.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line))
-		})
-		return nil, p.problems
+		return nil, p.problems.Sorted()
 	}
 	return New(maps.Values(p.seen)), nil
 }
@@ -78,11 +84,6 @@ func (e entry) place(key string) Position {
 	return e.At
 }
 
-// placesIn returns where the keys of the map under a key of the entry are written.
-func (e entry) placesIn(outer string) func(key string) Position {
-	return entry{Item{At: e.place(outer)}, e.written[outer].object}.place
-}
-
 // parser collects what files say, and what is wrong with it.
 type parser struct {
 	target   Target
@@ -91,6 +92,18 @@ type parser struct {
 	seen     map[ID]Item
 	// own are users of Warren's own that an export names; nothing of theirs is the application's.
 	own []string
+	// lenient is set for exports: what RabbitMQ's own import overlooks gets a note, and is no mistake.
+	lenient bool
+	notes   []Note
+}
+
+// tolerate reports a problem of which an export only gets a note.
+func (p *parser) tolerate(at Position, thing, wrong, remedy, instead string) {
+	if p.lenient {
+		p.notes = append(p.notes, Note{thing, wrong + ": " + instead})
+		return
+	}
+	p.add(at, thing, wrong, remedy)
 }
 
 // add reports a problem of a thing, such as "queue orders".
@@ -99,17 +112,21 @@ func (p *parser) add(at Position, thing, wrong, remedy string) {
 		topology.Problem{File: at.File, Line: at.Line, Key: thing, Wrong: wrong, Remedy: remedy})
 }
 
-// file reads one file.
-func (p *parser) file(source Source) {
+// document reads one file. It has no keys if the file is empty or can't be read.
+func (p *parser) document(source Source) (root value) {
+	text := bytes.TrimPrefix(source.Text, []byte("\ufeff"))
+	if json.Valid(text) { // not all JSON is YAML
+		return p.root(source, jsonNode(text))
+	}
 	var document, more yaml.Node
-	decoder := yaml.NewDecoder(bytes.NewReader(source.Text))
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
-		return // an empty file asks for nothing
+		return root // an empty file asks for nothing
 	} else if err != nil {
 		p.add(Position{File: source.Name, Line: lineOf(err)}, "the file",
 			"is neither YAML nor JSON",
 			strings.TrimPrefix(err.Error(), "yaml: "))
-		return
+		return root
 	}
 	// What follows would be ignored, and --prune would remove it.
 	if err := decoder.Decode(&more); !errors.Is(err, io.EOF) {
@@ -120,11 +137,19 @@ func (p *parser) file(source Source) {
 		p.add(Position{File: source.Name, Line: line}, "the file", "has a second document",
 			"remove the line `---` before it")
 	}
-	root := reader{p, source.Name, new(int)}.value(document.Content[0], 0)
+	return p.root(source, document.Content[0])
+}
+
+func (p *parser) root(source Source, node *yaml.Node) value {
+	root := reader{p, source.Name, new(int)}.value(node, 0)
 	if root.object == nil {
 		p.add(root.at, "the file", "is no map", "write sections such as `queues:` with a list each")
-		return
 	}
+	return root
+}
+
+// sections reads the sections of a file.
+func (p *parser) sections(root value) {
 	for _, key := range slices.Sorted(maps.Keys(root.object)) {
 		m := root.object[key]
 		i := slices.IndexFunc(sections, func(s section) bool { return s.Key == key })
@@ -132,8 +157,8 @@ func (p *parser) file(source Source) {
 		case i >= 0:
 			p.section(sections[i], m)
 		case !slices.Contains(ignored, key):
-			p.add(m.at, "the key "+strconv.Quote(key), "is unknown",
-				"remove it"+suggest.DidYouMean(key, sectionKeys()))
+			p.tolerate(m.at, "the key "+strconv.Quote(key), "is unknown",
+				"remove it"+suggest.DidYouMean(key, sectionKeys()), leftOut)
 		}
 	}
 }
@@ -154,7 +179,7 @@ func (p *parser) section(s section, m member) {
 	if m.data == nil {
 		return // `queues:` with nothing below asks for none
 	}
-	if _, isList := m.data.([]any); !isList {
+	if _, isList := m.data.([]any); !isList && Canonical(m.data) != "{}" {
 		p.add(m.at, "the section "+s.Key, "is no list", "write one entry a line, each with a `-`")
 		return
 	}
@@ -177,11 +202,17 @@ func (p *parser) entry(s section, v value) {
 		m := v.object[key]
 		f, known := s.Fields[key]
 		if !known {
-			p.add(m.at, where, "has the unknown key "+strconv.Quote(key),
-				"remove it"+suggest.DidYouMean(key, s.Keys()))
+			p.tolerate(m.at, where, "has the unknown key "+strconv.Quote(key),
+				"remove it"+suggest.DidYouMean(key, s.Keys()), "the key is left out")
+			continue
+		}
+		if m.data == nil && !f.Required && p.lenient {
 			continue
 		}
 		data, ok := f.Read(m.data)
+		if !ok && p.lenient {
+			data, ok = f.Read(f.coerce(m.data))
+		}
 		if !ok {
 			p.add(m.at, where, fmt.Sprintf("has %s as %q", Canonical(m.data), key),
 				"write "+string(f.Form))
@@ -189,11 +220,8 @@ func (p *parser) entry(s section, v value) {
 			continue
 		}
 		if empty, isText := data.(string); isText && empty == "" && f.Required && !f.MayBeEmpty {
-			p.add(m.at, where, fmt.Sprintf("has an empty %q", key), "write "+string(f.Form))
+			p.tolerate(m.at, where, fmt.Sprintf("has an empty %q", key), "write "+string(f.Form), leftOut)
 			sound = false
-		}
-		if f.Form == formPattern {
-			p.pattern(m.at, where, key, Text(data))
 		}
 		e.Properties[key] = data
 	}
@@ -217,26 +245,30 @@ func (p *parser) entry(s section, v value) {
 func (p *parser) remember(s section, e entry) {
 	s.Complete(e.Properties)
 	id := s.Identify(e.Properties)
-	if _, twice := p.seen[id]; !twice && id.Name != "" {
+	if _, twice := p.seen[id]; !twice && id.Name != "" && !p.lenient {
 		p.seen[id] = Item{ID: id, Properties: e.Properties, At: e.At}
 	}
 }
 
 // accept takes an entry up, unless it is there twice or Warren's own.
 func (p *parser) accept(e entry) {
-	if e.Kind == User && slices.Contains(e.Tags(), topology.ManagedTag) {
+	if e.Kind == User && slices.Contains(e.Tags(), topology.ManagedTag) && !p.lenient {
 		p.own = append(p.own, e.Name)
 		return
 	}
 	// An export has these, and nobody can declare them.
 	if e.Internal() {
+		if p.lenient && e.Kind == GlobalParameter {
+			p.notes = append(p.notes, Note{e.String(), "belongs to the old cluster: " + leftOut})
+		}
 		return
 	}
 	if first, twice := p.seen[e.ID]; twice {
 		// An export has a virtual host's limits in two places.
 		if e.Kind != VHostLimits ||
 			Canonical(first.Properties) != Canonical(e.Properties) {
-			p.add(e.At, e.String(), "was written before, in "+first.At.String(), "keep one of them")
+			p.tolerate(e.At, e.String(), "was written before, in "+first.At.String(), "keep one of them",
+				"the first one is kept")
 		}
 		return
 	}
@@ -267,17 +299,4 @@ func sectionKeys() []string {
 		keys = append(keys, s.Key)
 	}
 	return keys
-}
-
-// unknown reports a name that RabbitMQ does not know. If the cluster has a plugin that does not come with
-// RabbitMQ, the plugin may know it. Then only a name that looks like a known one is reported.
-func (p *parser) unknown(at Position, where, wrong, remedy, name string, known []string) {
-	similar := suggest.DidYouMean(name, known)
-	others := slices.ContainsFunc(p.target.Plugins, func(name string) bool {
-		_, shipped := topology.ShippedPlugins[name]
-		return !shipped
-	})
-	if similar != "" || !others {
-		p.add(at, where, wrong, remedy+similar)
-	}
 }

@@ -1,9 +1,12 @@
 package definitions
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"warren/topology"
@@ -196,6 +199,32 @@ func (f field) Read(value any) (any, bool) {
 	}
 }
 
+// coerce returns what an export means by a value in another form, such as "true" for true.
+func (f field) coerce(value any) any {
+	switch text, isText := value.(string); {
+	case isText && (f.Form == formFlag || f.Form == formNumber):
+		return Scalar(text)
+	case value == nil || text == "" && isText:
+		return map[form]any{formObject: map[string]any{}, formPattern: ""}[f.Form]
+	}
+	if n, isNumber := value.(int64); isNumber {
+		return strconv.FormatInt(n, 10)
+	}
+	return value
+}
+
+// Scalar reads a number, true or false; everything else is text.
+func Scalar(written string) any {
+	var value any
+	if err := json.Unmarshal([]byte(written), &value); err == nil {
+		switch value.(type) {
+		case float64, bool:
+			return NormalNumber(value)
+		}
+	}
+	return written
+}
+
 // wordList reads tags, which older series export as text with commas.
 func wordList(data any) (any, bool) {
 	if s, ok := data.(string); ok {
@@ -225,12 +254,27 @@ const (
 // OwnersParameter is the global parameter in which a cluster remembers what was declared from files.
 const OwnersParameter = "warren_application"
 
+// MigrationName begins the names of the users, policies and parameters that a migration makes for itself.
+const MigrationName = "warren-migration"
+
+// OfMigration reports whether a migration has made a thing for itself.
+func (i Item) OfMigration() bool {
+	name := i.Text("name")
+	if i.Kind == Permission {
+		name = i.Name
+	}
+	own := []Kind{User, Permission, Policy, Parameter, GlobalParameter}
+	return slices.Contains(own, i.Kind) && migrationNames.MatchString(name)
+}
+
+var migrationNames = regexp.MustCompile("^" + MigrationName + `(-back|-\d+)?( |$)`)
+
 // Internal reports whether a thing is RabbitMQ's own or Warren's, so that no application declares it.
 func (i Item) Internal() bool {
 	switch i.Kind {
 	case GlobalParameter:
 		return i.Name == "cluster_name" || i.Name == "cluster_tags" || i.Name == OwnersParameter ||
-			strings.HasPrefix(i.Name, "internal_")
+			i.Name == "imported_definition_hash_value" || strings.HasPrefix(i.Name, "internal_")
 	case Exchange:
 		return i.Name == "" || Predeclared(i.Name)
 	default:
@@ -292,8 +336,8 @@ func normalizeVHost(item Item) []Item {
 	if kind := Text(p["default_queue_type"]); kind == "" || kind == "undefined" {
 		delete(p, "default_queue_type")
 	}
-	if p["tags"] != nil {
-		p["tags"] = sortedWords(p["tags"])
+	if tags, ok := wordList(p["tags"]); ok {
+		p["tags"] = sortedWords(tags)
 	}
 	limits := limitMap(p[KeyLimits])
 	delete(p, KeyLimits)
@@ -339,11 +383,23 @@ func normalizeParameter(item Item) []Item {
 	case component == operatorPolicyComponent:
 		policy := map[string]any{"vhost": item.VHost, "name": p["name"]}
 		maps.Copy(policy, inner)
-		s := sectionOf(OperatorPolicy)
-		s.Complete(policy)
-		return []Item{{ID: s.Identify(policy), Properties: policy, At: item.At}}
+		operator := NewItem(OperatorPolicy, policy)
+		operator.At = item.At
+		return []Item{operator}
 	}
 	return []Item{item}
+}
+
+// AsExport returns definitions, as RabbitMQ imports them, that have nothing but the item.
+func (i Item) AsExport() map[string]any {
+	return map[string]any{sectionOf(i.Kind).Key: []any{i.Properties}}
+}
+
+// NewItem returns an item with some properties, and the defaults of the others.
+func NewItem(kind Kind, properties map[string]any) Item {
+	s := sectionOf(kind)
+	s.Complete(properties)
+	return Item{ID: s.Identify(properties), Properties: properties}
 }
 
 func sectionOf(kind Kind) section {
@@ -360,6 +416,12 @@ func sortedWords(tags any) []any {
 // NormalNumber makes an int64 of every number that is whole.
 func NormalNumber(data any) any {
 	switch n := data.(type) {
+	case json.Number:
+		if whole, err := n.Int64(); err == nil {
+			return whole
+		}
+		fraction, _ := n.Float64() // it is a number
+		return NormalNumber(fraction)
 	case int:
 		return int64(n)
 	case uint64:

@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"crypto/md5"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/sha512"
@@ -118,8 +119,8 @@ func ParseAddress(address string) (u *url.URL, hasPassword bool, err error) {
 func hidePassword(address, variable string) string {
 	u, hasPassword, err := ParseAddress(address)
 	switch {
-	case err != nil:
-		return "" // whatever it is, it may have a password
+	case err != nil && strings.Contains(address, "@"): // whatever it is, it may have a password
+		return "amqp://user:${" + variable + "}" + address[strings.LastIndex(address, "@"):]
 	case !hasPassword:
 		return address
 	}
@@ -127,8 +128,25 @@ func hidePassword(address, variable string) string {
 	return strings.Replace(u.String(), ":"+placeholderStandIn+"@", ":${"+variable+"}@", 1)
 }
 
-// Hashings are the ways in which RabbitMQ hashes passwords, of which the oldest is broken.
-var Hashings = []string{topology.PasswordHashing, "rabbit_password_hashing_sha512"}
+// WithoutPasswords returns a value with ${variable} in the place of the passwords in its addresses.
+func WithoutPasswords(value any, variable string) any {
+	return mapText(value, func(s string) string {
+		if !strings.HasPrefix(s, "amqp") {
+			return s
+		}
+		return hidePassword(s, variable)
+	})
+}
+
+// hasPassword reports whether an address in the item has a password that is not left to the environment.
+func (i Item) hasPassword() bool {
+	return Canonical(WithoutPasswords(i.Properties, "")) != Canonical(i.Properties)
+}
+
+// Hashings are the ways in which RabbitMQ hashes passwords, of which the last is broken.
+var Hashings = []string{
+	topology.PasswordHashing, "rabbit_password_hashing_sha512", "rabbit_password_hashing_md5",
+}
 
 // Hash hashes a password as RabbitMQ does, with a random salt.
 func Hash(password string) string {
@@ -137,10 +155,15 @@ func Hash(password string) string {
 	return topology.HashPassword(salt, password)
 }
 
-// isHash reports whether a text has the form of a password's hash: a salt and a digest, in base64.
-func isHash(text string) bool {
-	decoded, err := base64.StdEncoding.DecodeString(text)
-	return err == nil && slices.Contains([]int{sha256.Size, sha512.Size}, len(decoded)-topology.SaltLength)
+// hashingOf returns the one of Hashings that makes hashes of this form: a salt and a digest, in base64. It is
+// empty if none does.
+func hashingOf(hash string) string {
+	decoded, err := base64.StdEncoding.DecodeString(hash)
+	i := slices.Index([]int{sha256.Size, sha512.Size, md5.Size}, len(decoded)-topology.SaltLength)
+	if err != nil || i < 0 {
+		return ""
+	}
+	return Hashings[i]
 }
 
 // Verify reports whether a hash is of a password.
@@ -155,8 +178,12 @@ func Verify(hash, hashing, password string) bool {
 
 func sum(hashing string, salt []byte, password string) []byte {
 	salted := slices.Concat(salt, []byte(password))
-	if hashing == Hashings[1] {
+	switch hashing {
+	case Hashings[1]:
 		digest := sha512.Sum512(salted)
+		return digest[:]
+	case Hashings[2]:
+		digest := md5.Sum(salted)
 		return digest[:]
 	}
 	digest := sha256.Sum256(salted)

@@ -1,6 +1,8 @@
 package definitions
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"strconv"
 
@@ -87,8 +89,8 @@ func (r reader) members(object map[string]member, node *yaml.Node, depth int) {
 			continue
 		}
 		if first, twice := object[key.Value]; twice {
-			r.add(r.at(key), "the key "+strconv.Quote(key.Value),
-				fmt.Sprintf("was written before, in line %d", first.at.Line), "keep one of them")
+			r.tolerate(r.at(key), "the key "+strconv.Quote(key.Value),
+				fmt.Sprintf("was written before, in line %d", first.at.Line), "keep one of them", "the first one is kept")
 			continue
 		}
 		object[key.Value] = member{at: r.at(key), value: r.value(content, depth+1)}
@@ -119,4 +121,32 @@ func (r reader) scalar(node *yaml.Node) any {
 		return nil
 	}
 	return NormalNumber(data)
+}
+
+// jsonNode reads valid JSON into the nodes that YAML has, with their lines.
+func jsonNode(text []byte) *yaml.Node {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	line, counted := 1, int64(0)
+	var next func() *yaml.Node
+	next = func() *yaml.Node {
+		token, _ := decoder.Token() // the text is valid
+		line += bytes.Count(text[counted:decoder.InputOffset()], []byte("\n"))
+		counted = decoder.InputOffset()
+		node := &yaml.Node{Kind: yaml.ScalarNode, Line: line, Value: fmt.Sprint(token)}
+		switch token := token.(type) {
+		case nil:
+			node.Tag = "!!null"
+		case string:
+			node.Tag = "!!str"
+		case json.Delim:
+			node.Kind = map[json.Delim]yaml.Kind{'{': yaml.MappingNode, '[': yaml.SequenceNode}[token]
+			for decoder.More() {
+				node.Content = append(node.Content, next())
+			}
+			_, _ = decoder.Token() // its end
+		}
+		return node
+	}
+	return next()
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/test/livestack"
@@ -301,26 +302,27 @@ func importState(r *operator) {
 func moveAndRebuild(r *operator) {
 	t, old := r.t, r.Outputs()
 	next := &operator{t: t, Stack: livestack.New(t, map[string]any{
-		"warren:plugins": []string{"rabbitmq_shovel"},
+		"warren:plugins":     []string{"rabbitmq_federation_management", "rabbitmq_shovel_management"},
+		"warren:application": []string{},
 	})}
 	next.MustUp()
-	file := filepath.Join(t.TempDir(), "move.yaml")
-	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, `
-queues: [{name: orders, type: quorum}]
-parameters:
-  - component: shovel
-    name: move-orders
-    value:
-      src-uri: 'amqps://%s:${OLD_PASSWORD}@%s:%d/%%2F?verify=verify_none'
-      src-queue: orders
-      dest-uri: 'amqp:///%%2F'
-      dest-queue: orders
-      ack-mode: on-confirm
-`, old.Username, r.Gateway(), old.LoadBalancer.AMQPPort), 0o600))
-	declare := next.Warren("declare", file)
-	declare.Env = append(declare.Env, "OLD_PASSWORD="+old.Password)
-	said, err := declare.CombinedOutput()
-	require.NoError(t, err, "%s", said)
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	require.NoError(t, os.WriteFile(ca, []byte(old.CACertificate), 0o600))
+	for _, step := range []string{"start", "finish"} {
+		run := func(context.Context) error {
+			migrate := next.Warren("migrate", step, "--ca", ca,
+				"--from", strings.Replace(old.ManagementURL, "://", "://"+old.Username+"@", 1),
+				"--amqp", fmt.Sprintf("amqps://%s:%d?server_name_indication=localhost", r.Gateway(),
+					old.LoadBalancer.AMQPPort))
+			migrate.Env = append(migrate.Env, "WARREN_FROM_PASSWORD="+old.Password)
+			said, err := migrate.CombinedOutput()
+			if err != nil {
+				err = fmt.Errorf("%w: %s", err, said)
+			}
+			return err
+		}
+		require.NoError(t, wait.Within(t.Context(), livetest.Patience, time.Second, step, run))
+	}
 	next.consume(next.open())
 
 	r.follow("warren export >backup.yaml",

@@ -48,6 +48,10 @@ const (
 	RunPath = "/run/warren"
 	// JobStatusPath is where a job says what it waits for, and what it refuses.
 	JobStatusPath = RunPath + "/job.json"
+	// TrialRequestsPath has the requests that a trial is to make of its node, if any, and TrialAnswersPath the
+	// node's reason for refusing each.
+	TrialRequestsPath = UploadPath + "/requests.json"
+	TrialAnswersPath  = RunPath + "/answers.json"
 	// DefinitionsPath is where a node reads its definitions from.
 	DefinitionsPath = RunPath + "/definitions.json"
 

@@ -1,7 +1,9 @@
 package topology
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -21,7 +23,7 @@ type Problem struct {
 func (p Problem) String() string {
 	place := "warren:"
 	if p.File != "" {
-		place = fmt.Sprintf("%s:%d: ", p.File, p.Line)
+		place = strings.TrimSuffix(fmt.Sprintf("%s:%d", p.File, p.Line), ":0") + ": "
 	}
 	return fmt.Sprintf("%s%s %s: %s", place, p.Key, p.Wrong, p.Remedy)
 }
@@ -32,6 +34,14 @@ type Problems []Problem
 // Add adds a mistake in a setting.
 func (l *Problems) Add(key, wrong, remedy string) {
 	*l = append(*l, Problem{Key: key, Wrong: wrong, Remedy: remedy})
+}
+
+// Sorted sorts the list by files and lines, and returns it.
+func (l Problems) Sorted() Problems {
+	slices.SortStableFunc(l, func(a, b Problem) int {
+		return cmp.Or(strings.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line))
+	})
+	return l
 }
 
 // Err returns the list as an error, or nil if it is empty.

@@ -1,14 +1,18 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -97,7 +101,33 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 	if err := declareQueue(ctx, topology.Secrets{ErlangCookie: cookie}.AgentPassword()); err != nil {
 		problems = append(problems, fmt.Errorf("a client can't log in and declare a quorum queue: %w", err))
 	}
-	return errors.Join(problems...)
+	if len(problems) > 0 {
+		return errors.Join(problems...)
+	}
+	return a.answer(context.WithoutCancel(ctx), self)
+}
+
+// answer makes the requests that were left for the trial, and writes down why the node has refused each.
+func (a *Agent) answer(ctx context.Context, node string) error {
+	var requests []rabbitmq.Request
+	text, err := os.ReadFile(topology.TrialRequestsPath)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := errors.Join(err, json.Unmarshal(text, &requests)); err != nil {
+		return err
+	}
+	answers := make([]string, len(requests))
+	for i, r := range requests {
+		err := a.rabbit.Do(ctx, node, time.Minute, r.Method, r.Path, r.Body, nil)
+		if refused, ok := errors.AsType[*rabbitmq.StatusError](err); ok {
+			answers[i] = cmp.Or(refused.Reason, refused.Error())
+		} else if err != nil {
+			return err
+		}
+	}
+	text, err = json.Marshal(answers)
+	return errors.Join(err, os.WriteFile(topology.TrialAnswersPath, text, 0o600))
 }
 
 // declareQueue logs in to the node in this container, and declares a quorum queue.
@@ -115,7 +145,7 @@ func declareQueue(ctx context.Context, password string) error {
 	if err != nil {
 		return err
 	}
-	_, err = channel.QueueDeclare("trial", true, false, false, false,
+	_, err = channel.QueueDeclare("warren-trial-quorum", true, false, false, false,
 		amqp.Table{topology.QueueTypeArgument: topology.QuorumQueue})
 	return err
 }

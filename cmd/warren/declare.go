@@ -72,13 +72,28 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 		return err
 	}
 	passwords := live.Passwords(c.Outputs())
+	plan := definitions.Diff(desired, state.Actual, state.Owned, passwords)
 	if flags.check {
-		return o.check(cmd.OutOrStdout(), definitions.Diff(desired, state.Actual, state.Owned, passwords))
+		return o.check(cmd.OutOrStdout(), plan)
+	}
+	target, err := state.Target()
+	if err != nil {
+		return err
+	}
+	for _, warning := range desired.Warnings(target.Series, plan.Wanted()) {
+		cmd.PrintErrln("warning:", warning)
 	}
 	results, err := state.Apply(cmd.Context(), desired, live.Options{
-		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers,
+		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers, Trial: trialOf(cmd, c),
 	})
 	return errors.Join(o.printResults(cmd.OutOrStdout(), results), err, live.CheckPasswords(results, passwords))
+}
+
+// trialOf returns the throw-away node of a stack.
+func trialOf(cmd *cobra.Command, c *cluster.Cluster) live.Trial {
+	return live.Trial{Engines: c.Engines(), Stack: c.Stack(), Begins: func() {
+		cmd.PrintErrln("Trying the definitions on a throw-away node.")
+	}}
 }
 
 // desiredBy reads an application for a cluster with that state, and fills in the environment's values.

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"fmt"
-
 	"github.com/spf13/cobra"
 
 	"warren/definitions/live"
@@ -27,13 +25,7 @@ func newExport(opts *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if _, err = cmd.OutOrStdout().Write(text); err != nil {
-				return err
-			}
-			mistakes, err := state.Problems(text)
-			for _, mistake := range mistakes {
-				fmt.Fprintln(cmd.ErrOrStderr(), "correct this for `warren restore`:", mistake)
-			}
+			_, err = cmd.OutOrStdout().Write(text)
 			return err
 		}),
 	}

@@ -34,7 +34,7 @@ func newRestore(opts *options) *cobra.Command {
 					strings.Join(there, ", "))
 			}
 			results, err := state.Apply(cmd.Context(), desired, live.Options{
-				Passwords: state.WithRandomPasswords(live.Passwords(c.Outputs()), desired),
+				Passwords: state.WithRandomPasswords(live.Passwords(c.Outputs()), desired), Trial: trialOf(cmd, c),
 			})
 			return errors.Join(opts.printResults(cmd.OutOrStdout(), results), err)
 		}),

@@ -39,6 +39,8 @@ var commands = []func(*options) *cobra.Command{
 	newConsume,
 	newDeclare,
 	newMoveQueue,
+	newImport,
+	newMigrate,
 	newExport,
 	newRestore,
 	newDoctor,

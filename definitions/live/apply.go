@@ -28,6 +28,8 @@ type Options struct {
 	Prune bool
 	// RestoreUsers gives users back what somebody else took or changed.
 	RestoreUsers bool
+	// Trial judges what is new or changed, before the cluster gets any of it.
+	Trial Trial
 }
 
 // Result is what became of one thing.
@@ -110,6 +112,9 @@ func (r *run) apply(ctx context.Context, plan definitions.Plan) (left []definiti
 			return nil, fmt.Errorf("nothing but passwords was changed:\n%w", err)
 		}
 		return nil, fmt.Errorf("nothing was changed:\n%w", err)
+	}
+	if err := r.options.Trial.Judge(ctx, plan.Wanted(), r.desired); err != nil {
+		return nil, err
 	}
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Done: Present})
@@ -317,6 +322,9 @@ func (r *run) all(ctx context.Context, changes []definitions.Change) error {
 			err = errors.Join(err, r.state.deleteIncomplete(ctx, change.ID, err))
 		}
 		if err != nil {
+			if at := change.Want.At; at.Line > 0 {
+				return fmt.Errorf("declare %s (%s): %w", change.ID, at, err)
+			}
 			return fmt.Errorf("declare %s: %w", change.ID, err)
 		}
 		return nil
@@ -350,6 +358,12 @@ func (r *run) each(
 ) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrency)
+	// RabbitMQ matches all queues anew for each policy. Several at once took 30 s with 1,000 queues, and left
+	// some of them without their federation links.
+	policies := []definitions.Kind{definitions.Policy, definitions.OperatorPolicy}
+	if len(changes) > 0 && slices.Contains(policies, changes[0].Kind) {
+		group.SetLimit(1)
+	}
 	made := make([]bool, len(changes))
 	for i, change := range changes {
 		group.Go(func() error {

@@ -3,12 +3,12 @@ package live
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"warren/definitions"
@@ -41,9 +41,7 @@ func (s *State) Move(ctx context.Context, move Move, tell func(string)) (Moved, 
 		return Moved{}, err
 	}
 	if !target.Enables(shovelPlugin) {
-		return Moved{}, fmt.Errorf("moving messages needs a plugin that is not enabled. Add it in "+
-			"Pulumi.%[1]s.yaml, and run `warren up --stack %[1]s`:\n  warren:plugins: [%[2]s]",
-			s.cluster.Outputs().Stack, shovelPlugin)
+		return Moved{}, s.errPlugins("moving messages", shovelPlugin)
 	}
 	if err := s.grantAdministrator(ctx); err != nil {
 		return Moved{}, err
@@ -53,6 +51,13 @@ func (s *State) Move(ctx context.Context, move Move, tell func(string)) (Moved, 
 		now: time.Now, least: unknown,
 	}
 	return m.finish(ctx, time.Second)
+}
+
+// errPlugins says that some work needs plugins which the cluster lacks.
+func (s *State) errPlugins(work string, plugins ...string) error {
+	return fmt.Errorf("%s needs plugins that are not enabled. Add them in Pulumi.%[2]s.yaml, and run "+
+		"`warren up --stack %[2]s`:\n  warren:plugins: [%s]", work, s.cluster.Outputs().Stack,
+		strings.Join(plugins, ", "))
 }
 
 // mover is a move under way.
@@ -285,7 +290,7 @@ func (s *State) Successor(
 		case replaced:
 		case queueType == topology.QuorumQueue && inherited[name] == "reject-publish-dlx":
 			wanted[name] = "reject-publish" // the nearest that quorum queues know
-		case name != "x-expires" && definitions.HasArgument(target.Series, queueType, name):
+		case name != "x-expires" && !definitions.OfOtherQueues(queueType, name):
 			wanted[name] = inherited[name]
 		default:
 			dropped = append(dropped, name)
@@ -293,7 +298,7 @@ func (s *State) Successor(
 	}
 	for name, written := range arguments {
 		if written != "" {
-			wanted[name] = scalar(written)
+			wanted[name] = definitions.Scalar(written)
 		}
 	}
 	limit := "x-delivery-limit"
@@ -306,16 +311,4 @@ func (s *State) Successor(
 	return definitions.Item{ID: move.ID(move.To), Properties: map[string]any{
 		"name": move.To, "vhost": move.VHost, "durable": true, "auto_delete": false, "arguments": wanted,
 	}}, dropped, nil
-}
-
-// scalar reads a number, true or false; everything else is text.
-func scalar(written string) any {
-	var value any
-	if err := json.Unmarshal([]byte(written), &value); err == nil {
-		switch value.(type) {
-		case float64, bool:
-			return definitions.NormalNumber(value)
-		}
-	}
-	return written
 }

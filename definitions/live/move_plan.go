@@ -62,13 +62,19 @@ type queueState struct {
 	Bytes    int `json:"message_bytes"`
 	// Stats counts what went through the queue.
 	Stats struct {
-		Delivered int `json:"deliver_get"`
+		Delivered int  `json:"deliver_get"`
+		Published rate `json:"publish_details"`
 	} `json:"message_stats"`
+	// Growth is that of Messages.
+	Growth rate `json:"messages_details"`
 	// PolicyName and OperatorPolicyName are the policies that apply to the queue; empty if none does.
 	PolicyName         string `json:"policy"`
 	OperatorPolicyName string `json:"operator_policy"`
 	bindings           []definitions.Item
 }
+
+// rate is by how much a number has grown in a second.
+type rate struct{ Rate float64 }
 
 // step is what to do next: first create, then remove, or else wait. A step with nothing of these is the end.
 type step struct {
@@ -152,21 +158,27 @@ func (m Move) missing(seen moveState) []definitions.Item {
 	return missing
 }
 
-// shovel is the shovel that moves the messages. It takes one from the old queue when the new one has
-// confirmed it.
+// shovel is the shovel that moves the messages.
 func (m Move) shovel(series topology.Series) definitions.Item {
-	here := "amqp:///" + url.PathEscape(m.VHost)
+	return shovel(m.VHost, "warren-move-"+m.From, here(m.VHost), m.From, here(m.VHost), m.To, series)
+}
+
+// here is the address by which a shovel reaches a virtual host of its own cluster.
+func here(vhost string) string { return "amqp:///" + url.PathEscape(vhost) }
+
+// shovel returns a shovel from a queue at some addresses to another. It takes a message from the first when
+// the second has confirmed it.
+func shovel(
+	vhost, name string, fromURI any, from string, toURI any, to string, series topology.Series,
+) definitions.Item {
 	value := map[string]any{
-		"src-uri": here, "src-queue": m.From, "dest-uri": here, "dest-queue": m.To, "ack-mode": "on-confirm",
+		"src-uri": fromURI, "src-queue": from, "dest-uri": toURI, "dest-queue": to, "ack-mode": "on-confirm",
 	}
 	if series.HasPredeclaredQueues() { // else it would declare a queue again that somebody deletes
 		value["src-predeclared"], value["dest-predeclared"] = true, true
 	}
-	name := "warren-move-" + m.From
-	return definitions.Item{
-		ID:         definitions.ID{Kind: definitions.Parameter, VHost: m.VHost, Name: "shovel " + name},
-		Properties: map[string]any{"component": "shovel", "vhost": m.VHost, "name": name, "value": value},
-	}
+	return definitions.NewItem(definitions.Parameter,
+		map[string]any{"component": "shovel", "vhost": vhost, "name": name, "value": value})
 }
 
 // afterwards says what is left to do by hand once the old queue stays empty. owned says whether the

@@ -34,8 +34,7 @@ func inOrder(
 		case i.Kind == definitions.Parameter && i.Text("component") == "shovel":
 			place[0] = len(definitions.Kinds)
 		case i.Kind == definitions.Policy || i.Kind == definitions.OperatorPolicy:
-			priority, _ := definitions.NormalNumber(i.Properties["priority"]).(int64)
-			place[1] = -int(priority)
+			place[1] = -int(i.Priority())
 		case to != "":
 			place[1] = 1 + ahead[to]
 		}

@@ -97,7 +97,6 @@ func itemPath(item definitions.Item) string {
 var bodyKeys = map[definitions.Kind][]string{
 	definitions.VHost:           {"description", "default_queue_type", "tags"},
 	definitions.Permission:      {"configure", "write", "read"},
-	definitions.TopicPermission: {"exchange", "write", "read"},
 	definitions.GlobalParameter: {"name", "value"},
 	definitions.Parameter:       {"value"},
 	definitions.Policy:          {"pattern", "definition", "apply-to", "priority"},
@@ -113,6 +112,10 @@ func put(item definitions.Item, actual *definitions.Application, hash, hashing s
 	found, _ := actual.Find(item.ID)
 	method, settings := http.MethodPut, body(item)
 	var more []request
+	// Only an import takes names that can't be part of a path, and a topic permission whose exchange is gone.
+	if item.Kind == definitions.TopicPermission || hasNoPath(item) {
+		return []request{{method: http.MethodPost, path: "definitions", body: item.AsExport()}}
+	}
 	switch item.Kind {
 	case definitions.VHostLimits, definitions.UserLimits:
 		return limits(item, found)
@@ -137,6 +140,13 @@ func put(item definitions.Item, actual *definitions.Application, hash, hashing s
 		method = http.MethodPost
 	}
 	return append([]request{{method: method, path: itemPath(item), body: settings}}, more...)
+}
+
+// hasNoPath reports whether the path of an exchange, a queue or a binding would name something else.
+func hasNoPath(item definitions.Item) bool {
+	routes := slices.Index(definitions.Kinds, item.Kind) >= slices.Index(definitions.Kinds, definitions.Queue)
+	return (routes || item.Kind == definitions.Exchange) &&
+		slices.ContainsFunc(strings.Split(itemPath(item), "/"), rabbitmq.HasNoPath)
 }
 
 // limits sets the limits that are wanted and deletes the others.

@@ -37,7 +37,7 @@ func TestEveryKindHasItsRequest(t *testing.T) {
 		{"users: [{name: u}]\npermissions: [{user: u, configure: a, write: b, read: c}]", definitions.Permission,
 			[]string{"PUT permissions/%2F/u"}},
 		{"users: [{name: u}]\ntopic_permissions: [{user: u, exchange: amq.topic, write: b, read: c}]",
-			definitions.TopicPermission, []string{"PUT topic-permissions/%2F/u"}},
+			definitions.TopicPermission, []string{"POST definitions"}},
 		{"exchanges: [{name: 'e e', type: topic}]", definitions.Exchange, []string{"PUT exchanges/%2F/e%20e"}},
 		{"queues: [{name: 'q?'}]", definitions.Queue, []string{"PUT queues/%2F/q%3F"}},
 		{"queues: [{name: q}]\nbindings: [{source: amq.topic, destination: q}]", definitions.Binding,

@@ -167,21 +167,6 @@ func (s *State) Export() ([]byte, error) {
 	return definitions.Render(s.Actual.Portable(s.reserved(), topology.ManagedTag))
 }
 
-// Problems are what keeps an export from being declared. RabbitMQ allows more than files may have, such as a
-// dead-letter exchange that does not exist.
-func (s *State) Problems(export []byte) (topology.Problems, error) {
-	target, err := s.Target()
-	if err != nil {
-		return nil, err
-	}
-	_, err = definitions.Parse(target, definitions.Source{Name: "export", Text: export})
-	var mistakes topology.Problems
-	if errors.As(err, &mistakes) {
-		return mistakes, nil
-	}
-	return nil, err
-}
-
 // maxListed is how many names are listed before the rest is only counted.
 const maxListed = 5
 

@@ -41,20 +41,18 @@ func TestPluginsThatANodeDoesNotTellYetAreWaitedFor(t *testing.T) {
 	assert.Equal(t, []string{"rabbitmq_shovel"}, state.Plugins)
 }
 
-func TestExportsTellWhatCannotBeDeclared(t *testing.T) {
-	s := (&broker{}).state(t, &definitions.Application{Items: parse(t, "queues: [{name: q}]").Items})
-	s.Actual.Items[0].Properties["arguments"] = map[string]any{"x-dead-letter-exchange": "gone"}
-	export, err := s.Export()
+func TestWhatIsExportedCanBeDeclared(t *testing.T) {
+	actual := parse(t, `
+users: [{name: guest}, {name: warren-migration}]
+topic_permissions: [{user: guest, exchange: gone, read: a, write: a}]
+queues: [{name: .., arguments: {x-ha-policy: all, x-dead-letter-exchange: gone}}]`)
+	export, err := (&broker{}).state(t, actual).Export()
 	require.NoError(t, err)
-	mistakes, err := s.Problems(export)
+	b := &broker{}
+	_, err = b.state(t, &definitions.Application{}).Apply(t.Context(), parse(t, string(export)),
+		Options{Passwords: map[string]string{"guest": "generated"}})
 	require.NoError(t, err)
-	require.Len(t, mistakes, 1, "%s", export)
-	assert.Contains(t, mistakes[0].String(),
-		`queue q in vhost / dead-letters to the exchange "gone", which is not in the files`)
-
-	mistakes, err = s.Problems([]byte("queues: [{name: q}]"))
-	require.NoError(t, err)
-	assert.Empty(t, mistakes)
+	assert.Equal(t, []string{"PUT users/guest", "POST definitions", "POST definitions"}, b.changes[:3])
 }
 
 func TestWhatARestoreHasCreatedIsNotForeign(t *testing.T) {

@@ -105,14 +105,20 @@ func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
 // cluster that does not answer is no reason to refuse, nor is a missing variable: this deployment may be a
 // repair.
 func (d *deployment) planApplication(ctx *pulumi.Context) error {
-	warn := func(text string) error { return ctx.Log.Warn(text, &pulumi.LogArgs{Resource: d.cluster}) }
+	warn := func(lines ...string) error {
+		if len(lines) == 0 {
+			return nil
+		}
+		return ctx.Log.Warn(strings.Join(lines, "\n"), &pulumi.LogArgs{Resource: d.cluster})
+	}
 	passwords := live.Passwords(d.outputs)
 	desired, err := d.app.ExpandSecrets(os.LookupEnv)
 	if !d.Found.Last.Deployed || ctx.RunningWithMocks() {
-		if err == nil {
-			d.changes = describe(definitions.Diff(desired, &definitions.Application{}, nil, passwords).Changes)
+		if err != nil {
+			return err
 		}
-		return err
+		d.changes = describe(definitions.Diff(desired, &definitions.Application{}, nil, passwords).Changes)
+		return warn(desired.Warnings(d.Topology.Series, desired.Items)...)
 	}
 	for _, item := range d.app.Items { // until the cluster says more
 		d.changes = append(d.changes, "? "+item.String())
@@ -136,6 +142,11 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 	if err := state.Check(ctx.Context(), unchangeable, live.Options{}); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
+	d.untried, d.known = diff.Wanted(), []*definitions.Application{desired, state.Actual}
+	if err := cmp.Or(warn(desired.Warnings(d.Topology.Series, d.untried)...),
+		d.checkUpgrade(ctx.Context(), state)); err != nil {
+		return err
+	}
 	d.changes = describe(diff.Of(definitions.Create, definitions.Update, definitions.Restore))
 	removals := describe(diff.Of(definitions.Remove))
 	if d.prune = os.Getenv(topology.PruneVariable) == "1"; d.prune || len(removals) == 0 {
@@ -145,6 +156,37 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 	return warn(fmt.Sprintf("the application no longer has what follows, and the cluster keeps it. "+
 		"`warren up --prune`, or Pulumi with %s=1, removes it unless it has messages or consumers:\n%s",
 		topology.PruneVariable, strings.Join(removals, "\n")))
+}
+
+// checkUpgrade refuses another series that is known to deny what the cluster uses. The trial finds the rest,
+// before the first node is changed.
+func (d *deployment) checkUpgrade(ctx context.Context, state *live.State) error {
+	series := d.Topology.Series
+	was, err := topology.ParseSeries(d.Found.Last.Series)
+	if err != nil || was.Compare(series) >= 0 || os.Getenv(topology.SkipTrialVariable) == "1" {
+		return nil //nolint:nilerr // no earlier series is known
+	}
+	var reasons []string
+	for _, problem := range state.Actual.Denied(series) {
+		reasons = append(reasons, problem.String())
+	}
+	if series.DeniesDeprecatedFeatures() && !was.DeniesDeprecatedFeatures() {
+		prefetching, _ := state.GlobalPrefetch(ctx) // statistics may be off
+		for _, client := range prefetching {
+			reasons = append(reasons, client+" with a global prefetch, which would apply to each consumer instead")
+		}
+	}
+	if len(reasons) > 0 {
+		return fmt.Errorf("the cluster uses what RabbitMQ %s denies, and nothing was changed:\n  %s\nChange that "+
+			"first, or move to a new stack by `warren migrate`. To upgrade anyway, set %s=1", series,
+			strings.Join(reasons, "\n  "), topology.SkipTrialVariable)
+	}
+	for _, item := range state.Actual.Portable(d.Topology.ManagedUsers(), topology.ManagedTag).Items {
+		if !slices.ContainsFunc(d.untried, func(other definitions.Item) bool { return other.ID == item.ID }) {
+			d.untried = append(d.untried, item)
+		}
+	}
+	return nil
 }
 
 // describe returns a line for each change: "+ queue orders in vhost /".
@@ -206,6 +248,9 @@ func (d *deployment) applyApplication(ctx context.Context) error {
 		return err
 	}
 	options := live.Options{Passwords: live.Passwords(d.outputs), Prune: d.prune}
+	if d.Found.Last.Deployed { // a new cluster is a throw-away one itself
+		options.Trial = live.Trial{Engines: d.Engine, Stack: d.Topology.Stack}
+	}
 	results, err := state.Apply(ctx, desired, options)
 	return cmp.Or(err, live.CheckPasswords(results, options.Passwords))
 }

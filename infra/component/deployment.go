@@ -60,6 +60,9 @@ type deployment struct {
 
 	// changes are those of the application's definitions, for people.
 	changes []string
+	// untried are the definitions that the trial judges before a node is changed. They refer to known ones.
+	untried []definitions.Item
+	known   []*definitions.Application
 	// prune reports that removals are among them.
 	prune bool
 	// reconciled has a value when the cluster consists of its nodes, and serves.

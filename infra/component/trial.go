@@ -9,6 +9,8 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
+	"warren/definitions/live"
+	"warren/internal/engine"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -43,8 +45,8 @@ func (at *dockerHost) newTrial(ctx *pulumi.Context, name string) (*docker.Contai
 	return at.newStoppedContainer(ctx, name, container, nil, at.resource...)
 }
 
-// try runs the trial of the node's host, unless its settings have run before. One trial is enough for a
-// deployment. A new cluster without settings of the operator's needs none.
+// try runs the trial of the node's host, unless its settings have run before, and lets it judge the
+// definitions. Once is enough for a deployment. A new cluster without settings of the operator's needs none.
 func (a nodeArgs) try(ctx context.Context, program *pulumi.Context) error {
 	c := a.Topology
 	own := len(c.RabbitMQConf)+len(c.AdvancedConfig)+len(c.Plugins)+len(c.PluginFiles)+len(c.Files) > 0
@@ -62,6 +64,11 @@ func (a nodeArgs) try(ctx context.Context, program *pulumi.Context) error {
 			a.trialErr = a.fail(program, a.trial, fmt.Errorf("no node was changed, because one does not "+
 				"work with these settings.\n%s\nCorrect them, and deploy again. If a node needs the network to boot "+
 				"with them, set %s=1", stackconfig.Blame(c, err.Error()), topology.SkipTrialVariable))
+			return
+		}
+		judge := live.Trial{Engines: engine.Group{a.engine}, Stack: c.Stack}
+		if err := judge.Judge(ctx, a.untried, a.known...); err != nil {
+			a.trialErr = a.fail(program, a.trial, err)
 		}
 	})
 	return a.trialErr

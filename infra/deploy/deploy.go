@@ -109,6 +109,13 @@ func (s *Stack) Init(ctx context.Context) error {
 	return err
 }
 
+// SetSecret writes an encrypted setting into the stack's file. path is such as `warren:userPasswords["app"]`.
+func (s *Stack) SetSecret(ctx context.Context, path, value string) error {
+	_, err := s.pulumi(ctx, s.root, strings.NewReader(value), "config", "set", "--secret", "--path", path,
+		"--stack", s.name)
+	return err
+}
+
 // Preview shows what Up would change, or why it would be refused. It changes nothing, but that it creates the
 // stack, empty, unless it exists.
 func (s *Stack) Preview(ctx context.Context) error {

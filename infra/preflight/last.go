@@ -30,6 +30,8 @@ type LastDeployment struct {
 	NodeHosts map[string]string
 	// Hosts are the hosts that the stack was spread over.
 	Hosts []topology.Host
+	// Series is that of RabbitMQ.
+	Series string
 	// AMQPUser is the user of the output amqpUrl.
 	AMQPUser string
 }
@@ -126,14 +128,16 @@ func whileHalfWritten(ctx context.Context, read func() error) error {
 // ParseLastDeployment reads a cluster's outputs.
 func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	var out struct {
-		Owner, WarrenVersion string
-		AMQPURL              string
-		Nodes                []struct{ Name, NodeName, Host string }
-		Hosts                []topology.Host
+		Owner, WarrenVersion    string
+		AMQPURL, RabbitMQSeries string
+		Nodes                   []struct{ Name, NodeName, Host string }
+		Hosts                   []topology.Host
 	}
 	text, _ := json.Marshal(outputs) // they were JSON
 	_ = json.Unmarshal(text, &out)   // an output of another type is skipped
-	last := LastDeployment{Version: out.WarrenVersion, Owner: out.Owner, Hosts: out.Hosts}
+	last := LastDeployment{
+		Version: out.WarrenVersion, Owner: out.Owner, Hosts: out.Hosts, Series: out.RabbitMQSeries,
+	}
 	if u, err := url.Parse(out.AMQPURL); err == nil {
 		last.AMQPUser = u.User.Username()
 	}

@@ -67,6 +67,12 @@ func IsNotFound(err error) bool { return StatusCode(err) == http.StatusNotFound 
 // IsUnauthorized reports whether a node has refused the client's user.
 func IsUnauthorized(err error) bool { return StatusCode(err) == http.StatusUnauthorized }
 
+// Request is a call of the management API that is made elsewhere, with a path below /api/.
+type Request struct {
+	Method, Path string
+	Body         json.RawMessage
+}
+
 // Get decodes what a node answers to GET /api/{path}.
 func (c *Client) Get(ctx context.Context, node, path string, answer any) error {
 	return c.Do(ctx, node, c.config.Timeout, http.MethodGet, path, nil, answer)

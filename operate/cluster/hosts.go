@@ -62,6 +62,9 @@ func (c *Cluster) DockerOf(containerName string) *engine.Client {
 	return c.engines.On(c.places[containerName])
 }
 
+// Engines returns the clients of all the stack's Docker engines.
+func (c *Cluster) Engines() engine.Group { return c.engines }
+
 // DockerOn returns the client of the Docker engine of a host.
 func (c *Cluster) DockerOn(host string) *engine.Client { return c.engines.On(host) }
 

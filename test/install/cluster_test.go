@@ -59,6 +59,23 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 	u.edit("app.yaml", "{user: other,", "{user: app,")
 	u.edit("app.yaml", "- name: other\n  ", "")
 
+	t.Log("RabbitMQ judges an export that was imported, and nothing is declared if it refuses some of it")
+	require.NoError(t, os.WriteFile(filepath.Join(u.dir, "export.json"), []byte(`{
+		"users": [{"name": "old", "password": "plain", "tags": ""}],
+		"exchanges": [{"name": "fine", "vhost": "\/", "type": "topic"}],
+		"policies": [{"name": "p", "pattern": "(", "definition": {"ha-mode": "all", "expires": 5}}],
+		"queues": [{"name": "odd", "arguments": {"x-expires": 0}}]}`), 0o600))
+	u.fails("imported.yaml was written, but needs corrections", "warren", "import", "export.json")
+	u.edit(file, "warren:application: app.yaml", "warren:application: [app.yaml, imported.yaml]")
+	said, err := u.try("warren", "up")
+	require.Error(t, err)
+	assert.Regexp(t, `imported.yaml:\d+: policy p in vhost / is refused by RabbitMQ`, said)
+	assert.Regexp(t, `imported.yaml:\d+: queue odd in vhost / is refused by RabbitMQ.*x-expires`, said)
+	assert.NotContains(t, u.run("warren", "export"), "fine")
+	assert.Contains(t, u.run("warren", "output", "users"), "old:plain@")
+	u.edit(file, "[app.yaml, imported.yaml]", "app.yaml")
+	u.run("warren", "pulumi", "config", "rm", "--path", "warren:userPasswords.old")
+
 	t.Log("what RabbitMQ can't change is refused first, and a queue with messages is not removed")
 	u.edit("app.yaml", "- name: mail", "- {name: mail, arguments: {x-max-length: 1}}")
 	u.fails("x-max-length is -, the file says 1", "pulumi", "preview")

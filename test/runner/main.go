@@ -20,7 +20,7 @@ var own = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/preflight",
 	"./internal/engine", "./lab/hosts", "./agent",
 	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
-	"./test/alerts", "./test/hosts", "./test/tls", "./test/users", "./test/install",
+	"./test/alerts", "./test/hosts", "./test/tls", "./test/users", "./test/install", "./test/migrate",
 }
 
 // usual are the packages that are tested unless some are named.
@@ -34,7 +34,7 @@ var usual = []string{
 var long = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./internal/engine",
 	"./test/hosts", "./test/daytwo", "./test/alerts", "./test/tls",
-	"./test/users", "./verify/fault", "./verify/scenario",
+	"./test/users", "./test/migrate", "./verify/fault", "./verify/scenario",
 	"./definitions/live", "./operate/doctor", "./operate/dashboard",
 }
 

@@ -1,0 +1,42 @@
+package live
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/definitions"
+)
+
+func TestATrialGetsLittleAndBlamesTheCause(t *testing.T) {
+	app, err := parse(t, `
+vhosts: [{name: v}, {name: unused}]
+exchanges: [{name: e, vhost: v, type: x-random}]
+queues:
+  - {name: a, vhost: v, arguments: {x-expires: 0}}
+  - {name: b, vhost: v, arguments: {x-expires: 0}}
+bindings: [{source: e, vhost: v, destination: a}]
+parameters: [{component: federation-upstream, name: u, value: {uri: 'amqp://u:${P}@h'}}]`).
+		ExpandSecrets(func(string) (string, bool) { return "s3cret", true })
+	require.NoError(t, err)
+	probes := probesFor(app.Items[2:], []*definitions.Application{app})
+	var paths, answers []string
+	for _, p := range probes {
+		paths = append(paths, p.Path)
+		answers = append(answers, map[string]string{
+			"exchanges/v/e": "unknown\n type", "queues/v/a": "invalid arg for queue 'a'",
+			"bindings/v/e/e/q/warren-trial": "no exchange",
+		}[p.Path])
+		assert.NotContains(t, string(p.Body), "s3cret")
+	}
+	assert.Equal(t, []string{
+		"vhosts/v", "exchanges/v/e", "parameters/federation-upstream/%2F/u", "queues/v/a", "queues/v/warren-trial",
+		"bindings/v/e/e/q/warren-trial",
+	}, paths)
+	assert.EqualError(t, complaints(probes, answers), `the application has 3 mistakes; nothing was changed:
+  app.yaml:3: exchange e in vhost v is refused by RabbitMQ: unknown type (it needs rabbitmq_random_exchange in `+
+		`warren:plugins)
+  app.yaml:5: queue a in vhost v is refused by RabbitMQ: invalid arg for queue 'a'
+  app.yaml:6: queue b in vhost v is refused by RabbitMQ: invalid arg for queue 'b'`)
+}

@@ -15,6 +15,8 @@ type Note struct {
 	// Thing is such as "queue orders in vhost /". Text continues the sentence.
 	Thing string `json:"thing"`
 	Text  string `json:"text"`
+	// Care reports that programs may stop working, or messages be dropped, unless somebody acts.
+	Care bool `json:"care,omitempty"`
 }
 
 func (n Note) String() string { return n.Thing + " " + n.Text }
@@ -96,7 +98,13 @@ type importer struct {
 }
 
 func (m *importer) note(item Item, format string, args ...any) {
-	m.Notes = append(m.Notes, Note{item.String(), fmt.Sprintf(format, args...)})
+	m.Notes = append(m.Notes, Note{Thing: item.String(), Text: fmt.Sprintf(format, args...)})
+}
+
+// warn is note for what needs care.
+func (m *importer) warn(item Item, format string, args ...any) {
+	m.note(item, format, args...)
+	m.Notes[len(m.Notes)-1].Care = true
 }
 
 // leave notes why an item is left out, and returns false.
@@ -118,7 +126,7 @@ func (m *importer) keep(item Item) {
 		unlike := differences(item, found)
 		if item.Kind == User && (len(unlike) > 0 || m.Passwords[item.Name] != "") {
 			delete(m.Passwords, item.Name)
-			m.note(item, "is in the stack already, and keeps the password and the tags that it has there")
+			m.warn(item, "is in the stack already, and keeps the password and the tags that it has there")
 			return
 		}
 		for _, d := range unlike {
@@ -133,12 +141,12 @@ func (m *importer) keep(item Item) {
 	// A file has limits in the entry of their owner.
 	owner := ID{Kind: map[Kind]Kind{VHostLimits: VHost, UserLimits: User}[item.Kind], Name: item.Name}
 	if _, exists := m.existing.Find(owner); exists {
-		m.note(item, "are left out, because the stack has that %s already: write %s into its entry", owner.Kind,
+		m.warn(item, "are left out, because the stack has that %s already: write %s into its entry", owner.Kind,
 			Canonical(item.Object(KeyLimits)))
 		return
 	}
 	if item.Kind == Parameter {
-		m.note(item,
+		m.warn(item,
 			"works as soon as it is declared, beside the old cluster's: leave it out until its clients move")
 	}
 	missing := NewItem(VHost, map[string]any{"name": vhost})
@@ -194,11 +202,11 @@ func (m *importer) user(user *Item) bool {
 		m.note(*user, "is Warren's own in the old cluster: %s, with its permissions", leftOut)
 		return false
 	case name == "guest" && (password == name || Verify(hash, hashingOf(hash), name)):
-		m.note(*user, "has the password that everybody knows: %s, with its permissions. Its programs need "+
+		m.warn(*user, "has the password that everybody knows: %s, with its permissions. Its programs need "+
 			"another user", leftOut)
 		return false
 	case m.target.reserves(name):
-		m.note(*user, "has the name of the stack's administrator: it becomes %s-imported", name)
+		m.warn(*user, "has the name of the stack's administrator: it becomes %s-imported", name)
 		p["name"], user.Name = name+"-imported", name+"-imported"
 	}
 	m.users[name] = user.Name
@@ -211,7 +219,7 @@ func (m *importer) user(user *Item) bool {
 		m.note(*user, "has its password in plain text: that becomes a secret of the stack")
 	case hash != "":
 		delete(p, KeyPasswordHash)
-		m.note(*user, "has a password_hash that is no hash: the stack generates a password")
+		m.warn(*user, "has a password_hash that is no hash: the stack generates a password")
 	case !hashed:
 		m.note(*user, "has no password: the stack generates one")
 	}
@@ -286,7 +294,7 @@ func (m *importer) queue(queue Item) {
 		case OfOtherQueues(queueType, name):
 			m.note(queue, "loses %s, which a %s queue does not have", name, queueType)
 		case denied(m.target.Series, name, arguments[name]):
-			m.note(queue, "loses %s, which RabbitMQ %s refuses. Its programs must not declare that either", name,
+			m.warn(queue, "loses %s, which RabbitMQ %s refuses. Its programs must not declare that either", name,
 				m.target.Series)
 		default:
 			continue
@@ -298,7 +306,7 @@ func (m *importer) queue(queue Item) {
 	}
 	now := m.remaining.of(queue.ID, queueType)
 	if now.Name != "" && now.Name != before.Name && !now.OfMigration() {
-		m.note(queue, "gets the policy %s, which it did not have: %s", now.Name,
+		m.warn(queue, "gets the policy %s, which it did not have: %s", now.Name,
 			Canonical(now.Object(keyDefinition)))
 	}
 }
@@ -319,7 +327,8 @@ func (m *importer) replicate(queue, policy Item, expected bool) (queueType strin
 		return topology.ClassicQueue
 	}
 	if expected {
-		more = ". Programs that declare it must say x-queue-type: classic"
+		more = ". Programs that declare it are refused, unless they say x-queue-type: classic or you set the " +
+			"vhost's default_queue_type to classic"
 	}
 	switch {
 	case queue.Properties["durable"] != true:
@@ -333,6 +342,7 @@ func (m *importer) replicate(queue, policy Item, expected bool) (queueType strin
 	}
 	if whyNot != "" {
 		m.note(queue, "%s, but %s: it stays classic, without replicas%s", why, whyNot, more)
+		m.Notes[len(m.Notes)-1].Care = more != ""
 		return topology.ClassicQueue
 	}
 	// RabbitMQ compares this argument only with programs that ask for a quorum queue.

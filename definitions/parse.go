@@ -100,7 +100,7 @@ type parser struct {
 // tolerate reports a problem of which an export only gets a note.
 func (p *parser) tolerate(at Position, thing, wrong, remedy, instead string) {
 	if p.lenient {
-		p.notes = append(p.notes, Note{thing, wrong + ": " + instead})
+		p.notes = append(p.notes, Note{Thing: thing, Text: wrong + ": " + instead})
 		return
 	}
 	p.add(at, thing, wrong, remedy)
@@ -259,7 +259,7 @@ func (p *parser) accept(e entry) {
 	// An export has these, and nobody can declare them.
 	if e.Internal() {
 		if p.lenient && e.Kind == GlobalParameter {
-			p.notes = append(p.notes, Note{e.String(), "belongs to the old cluster: " + leftOut})
+			p.notes = append(p.notes, Note{Thing: e.String(), Text: "belongs to the old cluster: " + leftOut})
 		}
 		return
 	}

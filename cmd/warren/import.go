@@ -106,7 +106,7 @@ func (o *options) importDefinitions(
 	}
 	out := cmd.OutOrStdout()
 	if err := o.print(out, imported, func() error {
-		printNotes(out, "What was changed", imported.Notes)
+		printNotes(out, imported.Notes)
 		return printImported(out, imported, flags.to, definitions.Variables(text), c.Outputs())
 	}); err != nil {
 		return err
@@ -146,8 +146,15 @@ func (o *options) setPasswords(cmd *cobra.Command, passwords map[string]string) 
 	return nil
 }
 
-// printNotes shows some notes under a heading, if there are any. Many with the same text take one line.
-func printNotes(w io.Writer, heading string, notes []definitions.Note) {
+// printNotes shows notes, and last those that need care.
+func printNotes(w io.Writer, notes []definitions.Note) {
+	printSomeNotes(w, "What changes on the way", false, notes)
+	printSomeNotes(w, "What needs your care", true, notes)
+}
+
+// printSomeNotes shows the notes of one kind, if there are any. Many with the same text take one line.
+func printSomeNotes(w io.Writer, heading string, care bool, notes []definitions.Note) {
+	notes = slices.DeleteFunc(slices.Clone(notes), func(n definitions.Note) bool { return n.Care != care })
 	if len(notes) == 0 {
 		return
 	}

@@ -211,8 +211,7 @@ func newMigrate(opts *options) *cobra.Command {
 }
 
 func printPlan(w io.Writer, plan live.MigrationPlan) error {
-	printNotes(w, "What changes on the way", plan.Notes)
-	printNotes(w, "What needs your care", plan.Warnings)
+	printNotes(w, plan.Notes)
 	_, err := fmt.Fprintf(w, "The old cluster has %s with %s to move, and %s.\nNew to the stack: %s.\n",
 		topology.Plural(len(plan.Status.Queues), "queue"), topology.Plural(plan.Status.Messages, "message"),
 		topology.Plural(len(plan.Status.Clients), "client"), countKinds(plan.Declares))
@@ -232,9 +231,9 @@ func printMigration(w io.Writer, status live.MigrationStatus) error {
 		"LINK\tTO DO\n")
 	messages := func(u live.QueueUsage) string { return strings.Replace(strconv.Itoa(u.Messages), "-1", "?", 1) }
 	for _, q := range rows[:min(len(rows), most)] {
-		fmt.Fprintf(table, "%s\t%s\t%s → %s\t%d → %d\t%.0f → %.0f\t%s\t%s\n", q.VHost, q.Name, messages(q.Old),
-			messages(q.New), q.Old.Consumers, q.New.Consumers, q.Old.Incoming, q.New.Incoming, cmp.Or(q.Link, "-"),
-			cmp.Or(q.ToDo, "-"))
+		fmt.Fprintf(table, "%.30s\t%.60s\t%s → %s\t%d → %d\t%.0f → %.0f\t%s\t%s\n", q.VHost, q.Name,
+			messages(q.Old), messages(q.New), q.Old.Consumers, q.New.Consumers, q.Old.Incoming, q.New.Incoming,
+			cmp.Or(q.Link, "-"), cmp.Or(q.ToDo, "-"))
 	}
 	if err := table.Flush(); err != nil {
 		return err

@@ -53,15 +53,18 @@ const (
 // linkPlugins run the links, and tell how they are.
 var linkPlugins = []string{"rabbitmq_federation_management", "rabbitmq_shovel_management"}
 
-// MigrationPlan is what a migration would do.
+// MigrationPlan is what a migration would do. Its notes also say what can't be moved, and what clients use
+// that the stack does not have.
 type MigrationPlan struct {
 	definitions.Imported
 	// Declares counts what the stack lacks, by kind.
 	Declares map[definitions.Kind]int `json:"declares"`
-	// Warnings are what can't be moved, and what clients use that the stack does not have.
-	Warnings []definitions.Note `json:"warnings"`
 	// Status is what the old cluster has.
 	Status MigrationStatus `json:"status"`
+}
+
+func (p *MigrationPlan) warn(thing any, text string) {
+	p.Notes = append(p.Notes, definitions.Note{Thing: fmt.Sprint(thing), Text: text, Care: true})
 }
 
 // Plan changes nothing. Its error says what keeps the migration from starting; the plan is valid unless its
@@ -75,8 +78,8 @@ func (m *Migration) Plan(ctx context.Context) (plan MigrationPlan, err error) {
 	plan = planMigration(m.Old.Actual, m.New.Actual, target, seen)
 	prefetching, err := m.Old.GlobalPrefetch(ctx)
 	for _, client := range prefetching {
-		plan.Warnings = append(plan.Warnings, definitions.Note{Thing: client, Text: "with a global prefetch, which " +
-			"RabbitMQ 4.3 applies to each consumer instead. Before 4.3, quorum queues refuse such consumers"})
+		plan.warn(client, "with a global prefetch, which RabbitMQ 4.3 applies to each consumer instead. Before "+
+			"4.3, quorum queues refuse such consumers")
 	}
 	missing := slices.DeleteFunc(slices.Concat(linkPlugins, plan.Plugins), func(plugin string) bool {
 		return target.Enables(plugin) || plugin == "rabbitmq_federation"
@@ -123,9 +126,7 @@ func conflicts(old, existing *definitions.Application, status MigrationStatus) (
 func planMigration(
 	old, existing *definitions.Application, target definitions.Target, seen migrationState,
 ) (plan MigrationPlan) {
-	warn := func(thing fmt.Stringer, text string) {
-		plan.Warnings = append(plan.Warnings, definitions.Note{Thing: thing.String(), Text: text})
-	}
+	warn := plan.warn
 	ofClients := map[definitions.ID]bool{}
 	for _, id := range sortedIDs(seen.old.queues) {
 		if queue := seen.old.queues[id]; queue.immovable() != "" {
@@ -152,7 +153,9 @@ func planMigration(
 		}
 		return ofClients[item.ID]
 	})
-	plan.Imported = definitions.Import(&definitions.Application{Items: moving}, target, existing)
+	imported := definitions.Import(&definitions.Application{Items: moving}, target, existing)
+	imported.Notes = append(imported.Notes, plan.Notes...)
+	plan.Imported = imported
 	plan.Declares, plan.Status = map[definitions.Kind]int{}, seen.status()
 	for i, item := range plan.Items {
 		plan.Items[i].At.File = "the old cluster"
@@ -165,8 +168,7 @@ func planMigration(
 	}
 	all := definitions.New(slices.Values(slices.Concat(existing.Items, plan.Items)))
 	for _, problem := range all.Regrets(target.Series, plan.Items) {
-		plan.Warnings = append(plan.Warnings,
-			definitions.Note{Thing: problem.Key, Text: problem.Wrong + ": " + problem.Remedy})
+		warn(problem.Key, problem.Wrong+": "+problem.Remedy)
 	}
 	for _, id := range all.DeadLettersByRoutingKey() {
 		if _, moves := seen.old.queues[id]; moves {

@@ -121,7 +121,7 @@ policies: [{name: p, pattern: e, definition: {federation-upstream-set: all}}]`)
 	assert.Len(t, conflicts(old, old, seen.status()), 2)
 	plan := planMigration(old, parse(t, ""), definitions.Target{Series: topology.NewestSeries}, seen)
 	assert.Empty(t, plan.Of(definitions.Policy))
-	assert.Contains(t, fmt.Sprint(plan.Warnings), "dead-letters by a message's routing key")
+	assert.Contains(t, fmt.Sprint(plan.Notes), "dead-letters by a message's routing key")
 	assert.Contains(t, fmt.Sprint(plan.Status.Obstacles()), "binding amq.topic -> queue q in vhost / is not")
 }
 
@@ -136,5 +136,5 @@ parameters: [{component: shovel, name: s, value: {}}]`)
 			from.AutoDelete, seen.old.clients = true, []Client{{User: "u", Protocol: "Web MQTT 3.1.1"}}
 		}))
 	assert.Equal(t, map[definitions.Kind]int{definitions.Exchange: 1}, plan.Declares)
-	assert.Regexp(t, "one client.*delayed messages.*shovel s.*add rabbitmq_web_mqtt", fmt.Sprint(plan.Warnings))
+	assert.Regexp(t, "one client.*delayed messages.*shovel s.*add rabbitmq_web_mqtt", fmt.Sprint(plan.Notes))
 }

@@ -45,6 +45,9 @@ func (t Trial) Judge(ctx context.Context, items []definitions.Item, known ...*de
 		requests = append(requests, p.Request)
 	}
 	answers, err := t.ask(ctx, requests)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
 	if err != nil {
 		return fmt.Errorf("try the definitions on a throw-away node: %w\nRun `warren up --stack %s` to repair that "+
 			"node, or set %s=1 to go on without it", err, t.Stack, topology.SkipTrialVariable)

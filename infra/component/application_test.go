@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/definitions"
+	"warren/definitions/live"
+	"warren/infra/preflight"
 	"warren/topology"
 	"warren/topology/stackconfig"
 )
@@ -160,4 +162,22 @@ func TestChangesAreDescribedByName(t *testing.T) {
 	assert.Equal(t, []string{
 		"~ policy p in vhost /\n    max-length: 1 => 2", "+ queue new in vhost /", "- queue old in vhost /",
 	}, describe(plan.Changes))
+}
+
+func TestAnUpgradeIsRefusedForWhatTheNewSeriesDenies(t *testing.T) {
+	for policy, refused := range map[string]bool{"{ha-mode: all}": true, "{expires: 5}": false} {
+		actual, err := definitions.Parse(definitions.Target{},
+			definitions.Source{Text: []byte("policies: [{name: p, pattern: a, definition: " + policy + "}]")})
+		require.NoError(t, err)
+		d := &deployment{
+			Topology: &topology.Cluster{Series: topology.Series{Major: 4}},
+			Found:    &preflight.LiveState{Last: preflight.LastDeployment{Series: "3.13"}},
+		}
+		if err := d.checkUpgrade(t.Context(), &live.State{Actual: actual}); refused {
+			assert.ErrorContains(t, err, "policy p in vhost / has ha-mode, which RabbitMQ 4.0 refuses")
+		} else {
+			assert.NoError(t, err)
+			assert.Len(t, d.untried, 1, "the trial judges what the cluster has")
+		}
+	}
 }

@@ -55,7 +55,7 @@ func TestRunbooks(t *testing.T) {
 		`RUN sed -i 's/{vsn, *"4.3/{vsn, "4.2/' $(find /usr/lib/rabbitmq /opt -name rabbit.app)`)
 	r := &operator{t: t, repository: repository, Stack: livestack.New(t, map[string]any{
 		"warren:image": repository + ":4.2", "warren:tls": "optional",
-		"warren:bindAddress": "0.0.0.0", // for the shovel of another stack
+		"warren:bindAddress": "0.0.0.0", // for the links of another stack
 	})}
 
 	t.Log("a first deployment that was interrupted is completed by the next")
@@ -183,7 +183,12 @@ func protect(r *operator) {
 	require.ErrorContains(t, err, "-data is in use and can't be replaced")
 	assert.Equal(t, before, r.NodeIDs())
 	r.Configure(map[string]any{"warren:protect": false})
-	r.Unchanged() // no refusal has deleted anything
+	// No refusal has deleted anything, but for the entry in the state that stands for the application.
+	result, err := r.Up(t.Context())
+	require.NoError(t, err)
+	changes := *result.Summary.ResourceChanges
+	assert.Equal(t, map[string]int{"create": 1, "same": changes["same"]}, changes)
+	assert.Regexp(t, "Stash application created", result.StdOut)
 }
 
 func scale(r *operator) {

@@ -195,8 +195,7 @@ func staysOut(t *testing.T, c *cluster.Cluster, user, password, vhost string) {
 func TestLargeApplication(t *testing.T) {
 	c := livetest.Open(t)
 	enablePlugins(t, c)
-	before, _ := look(t, c, "")
-	require.Empty(t, before.Foreign(&definitions.Application{}), "the cluster is not empty")
+	pruneAll(t, c) // the deployment has declared the stack's application
 	t.Cleanup(func() { emptyAll(c) })
 	file := large()
 
@@ -359,14 +358,7 @@ func exportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 	for _, secret := range append([]string{"password", "hash", c.Outputs().Username}, "pass-3") {
 		assert.NotContains(t, string(exported), secret)
 	}
-	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "an empty cluster",
-		func(context.Context) error {
-			_, err := apply(t, c, "users: []", live.Options{Prune: true})
-			return err
-		}))
-	empty, _ := look(t, c, "")
-	require.Empty(t, empty.Foreign(&definitions.Application{}))
-	assert.Empty(t, empty.Owned)
+	pruneAll(t, c)
 
 	_, err = apply(t, c, string(exported), live.Options{})
 	require.NoError(t, err)
@@ -376,6 +368,18 @@ func exportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 	require.NoError(t, err)
 	assert.Equal(t, string(exported), string(text))
 	assert.Len(t, plan(t, c, file).Changes, 0)
+}
+
+// pruneAll removes all that files have declared, which must leave an empty cluster.
+func pruneAll(t *testing.T, c *cluster.Cluster) {
+	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "an empty cluster",
+		func(context.Context) error {
+			_, err := apply(t, c, "users: []", live.Options{Prune: true})
+			return err
+		}))
+	empty, _ := look(t, c, "")
+	require.Empty(t, empty.Foreign(&definitions.Application{}))
+	assert.Empty(t, empty.Owned)
 }
 
 // emptyAll removes what the test declared, whatever state it is in.

@@ -29,7 +29,7 @@ func TestTutorialsSetupRuns(t *testing.T) {
 	require.NoError(t, err)
 	count, err := apply(t, c, string(file), live.Options{})
 	require.NoError(t, err)
-	assert.Equal(t, 3, count[live.Created])
+	assert.Equal(t, map[live.Outcome]int{live.Present: 3}, count, "the deployment has declared it")
 
 	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareQueue("/", "ha_queue", rabbithole.QueueSettings{Durable: true, Arguments: map[string]any{

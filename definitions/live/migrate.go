@@ -349,7 +349,14 @@ func (m *Migration) Abort(ctx context.Context) (kept []error, err error) {
 		}
 	}
 	m.Tell("removing " + topology.Plural(len(removals), "definition"))
-	if kept, err = m.New.uses(ctx, removals, idsOf(removals)); err == nil && len(kept) == 0 {
+	// For some seconds, the statistics still count the shovels as consumers.
+	for unlinked := time.Now(); err == nil; err = wait.Sleep(ctx, lookInterval) {
+		kept, err = m.New.uses(ctx, removals, idsOf(removals))
+		if err != nil || len(kept) == 0 || time.Since(unlinked) > quietPeriod {
+			break
+		}
+	}
+	if err == nil && len(kept) == 0 {
 		err = (&run{state: m.New}).removeAll(ctx, removals)
 	}
 	if err != nil {

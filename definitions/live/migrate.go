@@ -578,7 +578,8 @@ func (m *Migration) observe(ctx context.Context) (seen migrationState, err error
 	seen.links = map[definitions.ID]link{}
 	add := func(vhost, queue, kind, state, reason string) {
 		id := Move{VHost: vhost}.ID(queue)
-		trouble := strings.Join(strings.Fields(strings.ReplaceAll(cmp.Or(reason, state), m.password(), "xxxxx")), " ")
+		reason = strings.ReplaceAll(cmp.Or(reason, state), m.password(), "xxxxx")
+		trouble := strings.Join(strings.Fields(reason), " ")
 		if slices.Contains([]string{"running", "flow", "blocked"}, state) {
 			trouble = ""
 		}

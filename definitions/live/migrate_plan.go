@@ -99,8 +99,8 @@ func (q queueState) overflowsWith(other queueState) bool {
 // queuesPerPolicy is how many names go into one pattern. RabbitMQ compiles it for each queue.
 const queuesPerPolicy = 50
 
-// forward returns the parameters and policies that link the old queues to the new ones. actual is what the new
-// cluster has, and uris returns the old cluster's addresses for a virtual host.
+// forward returns the parameters and policies that link the old queues to the new ones. actual is what the
+// new cluster has, and uris returns the old cluster's addresses for a virtual host.
 //
 // Only one policy applies to a queue. So a federated queue gets a copy of its own with the upstream added,
 // whose name ends with that of the original.
@@ -142,9 +142,9 @@ func (s migrationState) forward(
 		definition["federation-upstream"] = definitions.MigrationName
 		for i, chunk := range slices.Collect(slices.Chunk(names, queuesPerPolicy)) {
 			items = append(items, definitions.NewItem(definitions.Policy, map[string]any{
-				"vhost": id.VHost, "name": strings.TrimSpace(fmt.Sprint(definitions.MigrationName, "-", i+1, " ", id.Name)),
+				"name":    strings.TrimSpace(fmt.Sprint(definitions.MigrationName, "-", i+1, " ", id.Name)),
 				"pattern": "^(?:" + strings.Join(chunk, "|") + ")$", "apply-to": "queues", "priority": priority,
-				"definition": definition,
+				"definition": definition, "vhost": id.VHost,
 			}))
 		}
 	}
@@ -161,7 +161,9 @@ func shovelName(queue definitions.ID) string { return forwardPrefix + queue.Name
 
 // back returns the shovels that bring the messages of the new queues back. An old queue gets none while it
 // lacks room, or is down: before 4.0, RabbitMQ would confirm its messages and drop them.
-func (s migrationState) back(series topology.Series, uris func(vhost string) []any) (items []definitions.Item) {
+func (s migrationState) back(
+	series topology.Series, uris func(vhost string) []any,
+) (items []definitions.Item) {
 	for _, id := range s.movable() {
 		from, to := s.new.queues[id], s.old.queues[id]
 		if (s.links[id].kind == "shovel back" || from.Messages != 0 && !to.overflowsWith(from)) && to.State.Runs() {

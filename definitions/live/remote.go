@@ -52,7 +52,8 @@ func (r Remote) Read(ctx context.Context) (*State, error) {
 	s := &State{cluster: c}
 	var user struct{ Tags any } // a list, or text with commas
 	err := s.onAnyNode(ctx, c.outputs.Nodes, func() error { return s.get(ctx, "whoami", &user) })
-	tags := strings.FieldsFunc(fmt.Sprint(user.Tags), func(c rune) bool { return strings.ContainsRune("[], ", c) })
+	tags := strings.FieldsFunc(fmt.Sprint(user.Tags),
+		func(c rune) bool { return strings.ContainsRune("[], ", c) })
 	var refused *rabbitmq.StatusError
 	switch {
 	case errors.As(err, &refused) && strings.Contains(refused.Reason, "management user"),

@@ -49,8 +49,8 @@ func (t Trial) Judge(ctx context.Context, items []definitions.Item, known ...*de
 		return context.Cause(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("try the definitions on a throw-away node: %w\nRun `warren up --stack %s` to repair that "+
-			"node, or set %s=1 to go on without it", err, t.Stack, topology.SkipTrialVariable)
+		return fmt.Errorf("try the definitions on a throw-away node: %w\nRun `warren up --stack %s` to repair "+
+			"that node, or set %s=1 to go on without it", err, t.Stack, topology.SkipTrialVariable)
 	}
 	return complaints(probes, answers).Err()
 }
@@ -130,7 +130,8 @@ func needs(item definitions.Item) []definitions.ID {
 		ids = append(ids, definitions.ID{Kind: definitions.Exchange, VHost: item.VHost, Name: item.Text(key)})
 	}
 	// RabbitMQ checks that a shovel may use the virtual hosts of its own cluster.
-	for _, match := range localAddress.FindAllStringSubmatch(definitions.Canonical(item.Properties["value"]), -1) {
+	value := definitions.Canonical(item.Properties["value"])
+	for _, match := range localAddress.FindAllStringSubmatch(value, -1) {
 		name, _ := url.PathUnescape(match[1]) // else it is empty
 		ids = append(ids, definitions.ID{Kind: definitions.VHost, Name: name})
 	}

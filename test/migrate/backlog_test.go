@@ -18,8 +18,8 @@ import (
 	"warren/test/livetest"
 )
 
-// measureBacklog prints how fast a migration moves a backlog, beside a shovel with RabbitMQ's defaults between
-// the same queues. They take turns. It is a benchmark, which judges nothing and needs a quiet machine.
+// measureBacklog prints how fast a migration moves a backlog, beside a shovel with RabbitMQ's defaults
+// between the same queues. They take turns. As a benchmark, it judges nothing and needs a quiet machine.
 func measureBacklog(p pair) {
 	if os.Getenv("WARREN_BENCH") == "" {
 		p.t.Skip("a benchmark: set WARREN_BENCH=1")

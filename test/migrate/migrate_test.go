@@ -89,7 +89,8 @@ func newPair(t *testing.T) pair {
 	p.old, p.new = livetest.Connect(t, from), livetest.Connect(t, p.stack.MustUp())
 	p.env = []string{"WARREN_FROM_PASSWORD=" + from.Password}
 	for _, node := range from.Nodes {
-		p.flags = append(p.flags, "--from", fmt.Sprintf("http://%s@127.0.0.1:%d", from.Username, node.ManagementPort),
+		p.flags = append(p.flags,
+			"--from", fmt.Sprintf("http://%s@127.0.0.1:%d", from.Username, node.ManagementPort),
 			"--amqp", "amqp://"+net.JoinHostPort(p.stack.Gateway(), strconv.Itoa(node.AMQPPort)))
 	}
 	return p
@@ -309,7 +310,8 @@ func leaveOut(p pair) {
 	programs.fill(dead, 100)
 	programs.consumers.Store(p.new)
 	programs.producers.Store(p.new)
-	p.await("all else", func(s live.MigrationStatus) bool { return len(s.Obstacles()) == 1 && s.Messages == 100 })
+	p.await("all else",
+		func(s live.MigrationStatus) bool { return len(s.Obstacles()) == 1 && s.Messages == 100 })
 	p.refused("queue dead in vhost a holds 100 messages: it has no link", "finish")
 	p.migrate("finish", "--force")
 	result := programs.judge(10*time.Second, dead)

@@ -119,7 +119,6 @@ func (r *run) apply(ctx context.Context, plan definitions.Plan) (left []definiti
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Done: Present})
 	}
-	wanted := func(change definitions.Change) definitions.Item { return change.Want }
 	for _, group := range inOrder(slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval), wanted) {
 		var now []definitions.Change
 		for _, change := range group {
@@ -145,6 +144,16 @@ func (r *run) apply(ctx context.Context, plan definitions.Plan) (left []definiti
 	}
 	return left, r.removeAll(ctx, removals)
 }
+
+// creations returns the changes that declare some items.
+func creations(items []definitions.Item) (changes []definitions.Change) {
+	for _, item := range items {
+		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
+	}
+	return changes
+}
+
+func wanted(change definitions.Change) definitions.Item { return change.Want }
 
 func isRemoval(change definitions.Change) bool { return change.Verb == definitions.Remove }
 

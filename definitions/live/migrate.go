@@ -416,12 +416,8 @@ func (m *Migration) link(ctx context.Context, items []definitions.Item) error {
 
 // declare creates or changes some items, without making them the application's.
 func (s *State) declare(ctx context.Context, items []definitions.Item) error {
-	var changes []definitions.Change
-	for _, item := range items {
-		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
-	}
 	r := &run{state: s, desired: &definitions.Application{}, hashes: map[string]string{}}
-	for _, group := range inOrder(changes, func(c definitions.Change) definitions.Item { return c.Want }) {
+	for _, group := range inOrder(creations(items), wanted) {
 		if err := r.all(ctx, group); err != nil {
 			return err
 		}

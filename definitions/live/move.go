@@ -147,11 +147,7 @@ func (m *mover) missing(messages int) error {
 
 // do makes the changes of a step.
 func (m *mover) do(ctx context.Context, next step) error {
-	var changes []definitions.Change
-	for _, item := range next.create {
-		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
-	}
-	if err := m.run.all(ctx, changes); err != nil {
+	if err := m.run.all(ctx, creations(next.create)); err != nil {
 		return err
 	}
 	for _, item := range next.remove {

@@ -9,7 +9,7 @@
 %% This module goes by the members' answers instead, so it slows down with the nodes. Every node works out the
 %% same order of a group's members. The first calls an election at once. The others call one in turn, if all
 %% have answered several times and nothing has changed. A node calls only for its own member, only when it has
-%% lost the leader itself, and for few groups at a time. Votes and timers remain Raft's own.
+%% lost the leader itself, and for few groups at a time. Votes remain Raft's own.
 %%
 %% Each node compiles and starts this module when it boots. Without it, failover takes as long as Raft's timers.
 -module(prompt_election).
@@ -56,6 +56,7 @@ orphans(Gone) ->
         lists:keymember(Gone, 2, Members),
         lists:keymember(node(), 2, Members)
     ]),
+    _ = [defer({Group, node()}, Gone) || {_, Group, _} <- Orphans],
     case [Group || {0, Group, _} <- Orphans] of
         [] ->
             ok;
@@ -64,6 +65,12 @@ orphans(Gone) ->
                 [Gone, length(First)], #{domain => [rabbitmq]})
     end,
     Orphans.
+
+%% defer gives a follower Raft's long timer in place of the short one, as if only the failure detector suspected its
+%% leader. Short timers would begin all elections at once, and a busy node would not vote before they are repeated.
+defer(Member, Gone) ->
+    Member ! {node_event, Gone, up},
+    Member ! {node_event, Gone, down}.
 
 %% rank is how many members have their turn before that of this node. It differs between groups, so that no node
 %% gets all leaders.

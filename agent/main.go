@@ -31,6 +31,7 @@ const usage = `usage: agent COMMAND
                 a join job or the reconcile job
   look          prints what the cluster looks like, as JSON
   trial         boots the node once, alone, and succeeds if it has what was asked for
+  pause         keeps RabbitMQ stopped while input comes, for a backup
   certificate   gives HAProxy, which runs in another container, the certificate in the volume that both share
 `
 
@@ -41,6 +42,7 @@ func main() {
 	}
 	commands := map[string]func(context.Context) error{
 		"run": run, "look": look, "certificate": giveCertificate, "trial": trial,
+		"pause": func(ctx context.Context) error { return node.Pause(ctx, os.Stdin, os.Stdout) },
 	}
 	command, known := commands[os.Args[1]]
 	if !known {

@@ -268,22 +268,19 @@ func rotateCookie(r *operator) {
 }
 
 func restoreQueue(r *operator) {
+	r.follow("warren backup prod.warren --key backup.key", "warren backup --check prod.warren --key backup.key")
 	r.Run("rabbit1", "rabbitmqctl", "delete_queue", "ha_queue")
+	r.Run("rabbit1", "rabbitmqctl", "delete_queue", orders)
 	r.refused(check, "ha_queue")
-	r.follow(up, check)
+	r.refused("warren restore prod.warren --key backup.key", "has data")
+	r.follow("warren restore prod.warren --key backup.key --queue orders", up, check)
+	assert.Contains(r.t, r.follow("warren dead-letters list"), "no such dead letters")
 }
 
 func goOnAlone(r *operator) {
+	r.refused("warren recover --key backup.key --yes", "a majority of the nodes has its data")
 	r.run("docker rm -f warren-prod-rabbit{2,3}", "docker volume rm warren-prod-rabbit{2,3}-data")
-	r.follow(
-		"docker stop warren-prod-rabbit1",
-		"docker cp warren-prod-rabbit1:/var/lib/rabbitmq rabbit1-data",
-		"docker start warren-prod-rabbit1",
-		"until docker exec warren-prod-rabbit1 rabbitmqctl force_standalone_khepri_boot; do sleep 5; done",
-		"docker exec warren-prod-rabbit1 rabbitmqctl await_startup",
-		`docker exec warren-prod-rabbit1 rabbitmqctl eval \`,
-		"'rabbit_quorum_queue:force_all_queues_shrink_member_to_current_member().'",
-		up)
+	r.run("warren recover --key backup.key --yes")
 }
 
 func importState(r *operator) {

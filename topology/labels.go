@@ -53,6 +53,9 @@ const (
 	RoleGrafana            = "grafana"
 	// RoleTrial is that of the container in which a node's settings boot once, before a node gets them.
 	RoleTrial = "trial"
+	// RoleBackup is that of a container in which a node's data are read, or booted in isolation. It ends with
+	// the command that has started it, and belongs to no stack.
+	RoleBackup = "backup"
 	// RoleFault is that of a container which a fault injection has started.
 	RoleFault = "fault"
 	// RoleFaultyDisk is that of the container with the disk that a node's volume has been put on for a fault.

@@ -173,5 +173,8 @@ const (
 	DefaultApplicationFile = "application/app.yaml"
 )
 
+// BackupParameter is the global parameter in which a cluster remembers its last backup.
+const BackupParameter = "warren_backup"
+
 // DefaultVirtualHost is the virtual host that every cluster has.
 const DefaultVirtualHost = "/"

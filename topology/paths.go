@@ -6,6 +6,10 @@ const (
 	DataPath = "/var/lib/rabbitmq"
 	// DataCookiePath is the Erlang cookie that RabbitMQ and its command-line tools read.
 	DataCookiePath = DataPath + "/.erlang.cookie"
+	// IdentityFile is the file in that volume which says which cluster the data are of.
+	IdentityFile = "warren-node.json"
+	// RestoringPath is there while a restore fills the volume. The node does not start with it.
+	RestoringPath = DataPath + "/warren-restoring"
 
 	// RabbitMQConfFolder is the folder of a node's configuration files.
 	RabbitMQConfFolder = "/etc/rabbitmq"
@@ -52,6 +56,8 @@ const (
 	// node's reason for refusing each.
 	TrialRequestsPath = UploadPath + "/requests.json"
 	TrialAnswersPath  = RunPath + "/answers.json"
+	// PauseSocketPath is where a backup asks the agent to stop RabbitMQ for a while.
+	PauseSocketPath = RunPath + "/pause.sock"
 	// DefinitionsPath is where a node reads its definitions from.
 	DefinitionsPath = RunPath + "/definitions.json"
 

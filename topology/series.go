@@ -93,6 +93,10 @@ func (s Series) HasRAMNodes() bool { return !s.NewClustersUseKhepri() }
 // 4.3 accepts the key and ignores it.
 func (s Series) HasPartitionHandling() bool { return s.HasMnesia() }
 
+// HasBackups reports whether Warren can back up and restore the messages of a series. It needs Khepri, and
+// functions of RabbitMQ that are no public interface, so it takes the series that it was tested with.
+func (s Series) HasBackups() bool { return s.atLeast(4, 3) }
+
 // HasRaftChaos reports whether a node can be told to kill its own Raft processes again and again (its module
 // rabbit_chaos).
 func (s Series) HasRaftChaos() bool { return s.atLeast(4, 3) }

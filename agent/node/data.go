@@ -23,7 +23,7 @@ type data struct {
 func (d data) folder() string { return filepath.Join(d.home, "mnesia", d.node) }
 
 // identityFile is the file that says which cluster the data are of, for the time when nobody can be asked.
-func (d data) identityFile() string { return filepath.Join(d.home, "warren-node.json") }
+func (d data) identityFile() string { return filepath.Join(d.home, topology.IdentityFile) }
 
 // serial is the file in which RabbitMQ counts its boots.
 func (d data) serial() string { return filepath.Join(d.folder(), "rabbit_serial") }

@@ -86,13 +86,20 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 // the data, so the container must not look as if the node had run with them.
 var errNotUp = errors.New("stopped before RabbitMQ was up")
 
+// errRestoring is the error of a run on a volume that a restore has not finished.
+var errRestoring = errors.New("a restore of this node's data is not finished: run `warren restore` again")
+
 // errEnded is the error of a run in which RabbitMQ ended by itself. That is a failure whatever the exit
 // status is: 3.10 reports success when it could not boot.
 var errEnded = errors.New("RabbitMQ ended by itself")
 
-// Run runs the node until stop is closed, and then stops it. An error means that RabbitMQ did not come up, or
-// ended by itself. The engine starts the container again then, unless it was told to stop it.
+// Run runs the node until stop is closed or a backup asks for a pause, and then stops it. An error means that
+// RabbitMQ did not come up, or ended by itself. The engine starts the container again, unless it was told to
+// stop it.
 func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
+	if !missing(topology.RestoringPath) {
+		return errRestoring
+	}
 	// What a reset has left is no data. With them, RabbitMQ might found a second cluster, or vote with empty
 	// replicas.
 	if a.data.wereReset() {
@@ -114,6 +121,11 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 		if !a.up.Load() {
 			return errNotUp
 		}
+		return nil
+	case backup := <-a.pauseRequests(ctx):
+		a.log.Info("stopping for a backup")
+		a.stop(ctx)
+		hold(backup, pauseTimeout, stop)
 		return nil
 	case <-a.ended:
 		if !a.up.Load() {

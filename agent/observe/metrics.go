@@ -44,6 +44,9 @@ var (
 	queuesLed       = newGauge("warren_quorum_queues_led", "Quorum queues that a node leads.", "node")
 	certificateEnds = newGauge("warren_certificate_ends_seconds",
 		"When the certificate of a host ends, or one between it and the authority's.", "host")
+	backupBegan = newGauge("warren_backup_last_success_seconds", "When the last complete backup began.")
+	backupDue   = newGauge("warren_backup_due_seconds", "When the next backup is overdue.")
+
 	virtualAddressAnswers = newGauge("warren_virtual_address_answers",
 		"Whether a load balancer takes clients at the virtual address.")
 )
@@ -67,6 +70,7 @@ type Exporter struct {
 		GrantPermissions(ctx context.Context, node string) error
 		Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error)
 		Certificates(ctx context.Context, host string, port int) ([]*x509.Certificate, error)
+		LastBackup(ctx context.Context, node string) (rabbitmq.Backup, error)
 	}
 	Agents Peers
 	// Nodes are the nodes' Erlang names.
@@ -138,14 +142,31 @@ func (e Exporter) poll(
 		for _, node := range e.Nodes {
 			metrics = append(metrics, queuesLed(c.led[node], topology.HostOfNode(node)))
 		}
+		metrics = append(metrics, e.backup(ctx, c.source)...)
 	}
 	return metrics, c
+}
+
+// backup asks a node for the last backup. There are no metrics before the first one.
+func (e Exporter) backup(ctx context.Context, node string) (metrics []prometheus.Metric) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	last, _ := e.RabbitMQ.LastBackup(ctx, node) // unknown is not zero
+	if !last.Began.IsZero() {
+		metrics = append(metrics, backupBegan(last.Began.Unix()))
+	}
+	if !last.Due.IsZero() {
+		metrics = append(metrics, backupDue(last.Due.Unix()))
+	}
+	return metrics
 }
 
 // census is what one poll has found of the queues.
 type census struct {
 	known bool
-	wrong tally
+	// source is the node whose list counts.
+	source string
+	wrong  tally
 	// led counts the quorum queues by the node that leads them.
 	led map[string]int64
 	// silent reports that a node does not answer.
@@ -208,7 +229,7 @@ func (e Exporter) takeCensus(ctx context.Context, listTimeout time.Duration) cen
 			wrong.add(q, len(e.Nodes))
 		}
 		if !best.known || wrong.unavailable() < best.wrong.unavailable() {
-			best.known, best.wrong, best.led = true, wrong, led
+			best.known, best.source, best.wrong, best.led = true, node, wrong, led
 		}
 		if best.wrong.unavailable() == 0 {
 			break

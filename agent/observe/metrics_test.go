@@ -59,6 +59,7 @@ func TestWhatIsWrongWithAQueue(t *testing.T) {
 
 // fake is a cluster whose nodes see different things.
 type fake struct {
+	backup       rabbitmq.Backup
 	queues       map[string][]rabbitmq.Queue
 	certificates map[string][]*x509.Certificate
 	// frozen nodes take requests and do not answer. One that freezes does so when it is to list its queues.
@@ -104,6 +105,8 @@ func (f *fake) GrantPermissions(ctx context.Context, node string) error {
 	}
 	return nil
 }
+
+func (f *fake) LastBackup(context.Context, string) (rabbitmq.Backup, error) { return f.backup, nil }
 
 func (f *fake) Certificates(_ context.Context, host string, port int) ([]*x509.Certificate, error) {
 	if slices.Contains(f.frozen, "rabbit@"+host) {

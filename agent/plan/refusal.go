@@ -186,10 +186,10 @@ var texts = map[RefusalKind]func(Refusal) string{
 	},
 	FoundingOverData: func(r Refusal) string {
 		return fmt.Sprintf("Only %s %s data, and %s not serve. Without %s, the other nodes would found a new, "+
-			"empty cluster. Bring the missing volumes back. If they are lost for good, save what is left, start %s "+
-			"by hand and let it go on alone, as docs/recovery.md says. Then run `pulumi up`.",
+			"empty cluster. Bring the missing volumes back. If they are lost for good, run `warren recover "+
+			"--stack %s`.",
 			list(r.Nodes), plural(len(r.Nodes), "has", "have"), plural(len(r.Nodes), "does", "do"),
-			plural(len(r.Nodes), "it", "them"), list(r.Nodes))
+			plural(len(r.Nodes), "it", "them"), r.Stack)
 	},
 	NothingKept: func(r Refusal) string {
 		return fmt.Sprintf("The stack would keep none of the nodes that have its data: %s. Keep at least one of "+

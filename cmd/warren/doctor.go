@@ -10,10 +10,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/agent/plan"
 	"warren/internal/interrupt"
+	"warren/internal/rabbitmq"
+	"warren/internal/terminal"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
+	"warren/operate/shovel"
+	"warren/topology"
 	"warren/verify/fault"
 	"warren/verify/scenario"
 )
@@ -46,6 +51,7 @@ func newDoctor(opts *options) *cobra.Command {
 				err = printJSON(cmd.OutOrStdout(), slices.Concat([]doctor.Diagnosis{}, diagnoses))
 			} else {
 				err = PrintDiagnoses(cmd.OutOrStdout(), diagnoses)
+				noteDeadLetters(ctx, cmd.OutOrStdout(), c, examination.Status.Queues)
 			}
 			if err == nil && len(diagnoses) > 0 {
 				err = errDiagnosed
@@ -55,6 +61,20 @@ func newDoctor(opts *options) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&heal, "heal", false, "first undo what an interrupted warren verify has left")
 	return cmd
+}
+
+// noteDeadLetters says which dead-letter queues have messages. That is no fault of the cluster.
+func noteDeadLetters(ctx context.Context, out io.Writer, c *cluster.Cluster, queues doctor.Queues) {
+	if !slices.ContainsFunc(queues, func(q plan.Queue) bool { return q.Messages.Or(0) > 0 }) {
+		return
+	}
+	found, _ := shovel.FindDeadLetters(ctx, c) // the diagnoses say why not
+	for _, q := range queues {
+		if n := q.Messages.Or(0); n > 0 && slices.Contains(found, rabbitmq.QueueName(q.QueueID)) {
+			fmt.Fprintf(out, "%s has %s: `warren dead-letters list%s` says why they died.\n",
+				terminal.Escape(doctor.QueueName(q.QueueID)), topology.Plural(n, "dead letter"), stackFlag(c.Stack()))
+		}
+	}
 }
 
 // repair undoes what a `warren verify` that was killed has left, and waits until the cluster has recovered.

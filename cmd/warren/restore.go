@@ -1,42 +1,221 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"warren/agent/plan"
 	"warren/definitions/live"
+	"warren/infra/deploy"
+	"warren/internal/engine"
+	"warren/operate/backup"
 	"warren/operate/cluster"
+	"warren/topology"
 )
 
+type restoreFlags struct {
+	archiveFlags
+	hosts, queues []string
+	vhost         string
+	lost          bool
+}
+
 func newRestore(opts *options) *cobra.Command {
-	return &cobra.Command{
+	var flags restoreFlags
+	cmd := &cobra.Command{
 		Use:   "restore FILE...",
-		Short: "Create what export has written, in an empty cluster",
-		Long: "Create what `warren export` has written, in an empty cluster. If the cluster has queues or users " +
-			"of its own,\nnothing is changed. Use `warren declare FILE` there.\n\nUsers get the stack's passwords. " +
-			"A user that the stack does not know gets a random password, until you set\none.\n\n" +
-			"If it was interrupted, run it again.",
-		Args: cobra.MinimumNArgs(1),
-		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, files []string) error {
-			state, err := live.Read(cmd.Context(), c)
-			if err != nil {
-				return err
+		Short: "Make a stack again from a backup, or put back queues or definitions",
+		Long: "Make a stack again from an archive of `warren backup`, with its messages and passwords. FILE may be " +
+			"- for a\npipe. Run it in an empty folder or in the project's, whose files are kept. It refuses if the " +
+			"stack has\ndata. If it was interrupted, run it again.\n\nWith --queue, the messages of some queues " +
+			"are added to the running cluster instead. A queue that is\nmissing is declared, with its bindings." +
+			"\n\nFiles of `warren export` are declared in a running cluster that has no queues or users of its own. " +
+			"Users\nget the stack's passwords, or else random ones.",
+		Example: "  warren restore prod.warren --key backup.key\n  warren restore prod.warren --queue orders",
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, files []string) error {
+			if len(files) > 1 || len(flags.queues) == 0 && !isArchive(files[0]) {
+				return opts.withCluster(opts.restoreDefinitions)(cmd, files)
 			}
-			desired, err := desiredBy(state, files)
-			if err != nil {
-				return err
-			}
-			if there := state.Foreign(desired); len(there) > 0 {
-				return fmt.Errorf("the cluster is not empty: it has %s; use `warren declare` to add to it",
-					strings.Join(there, ", "))
-			}
-			results, err := state.Apply(cmd.Context(), desired, live.Options{
-				Passwords: state.WithRandomPasswords(live.Passwords(c.Outputs()), desired), Trial: trialOf(cmd, c),
+			return flags.read(cmd, files[0], func(a *backup.Archive) error {
+				if len(flags.queues) > 0 {
+					return opts.restoreQueues(cmd, a, flags)
+				}
+				if cmd.Flags().Changed("stack") && opts.stack != a.Stack {
+					return fmt.Errorf("the archive is of stack %s, and is restored under that name", a.Stack)
+				}
+				written, err := deploy.Unpack(cmd.Context(), ".", a.Stack, a.StackFiles(), flags.hosts)
+				if len(written) > 0 {
+					cmd.PrintErrf("Wrote %s.\n", strings.Join(written, ", "))
+				}
+				if err != nil {
+					return err
+				}
+				return opts.restoreStack(cmd, a, flags.lost, false)
 			})
-			return errors.Join(opts.printResults(cmd.OutOrStdout(), results), err)
+		},
+	}
+	flags.register(cmd)
+	cmd.Flags().StringArrayVar(&flags.hosts, "host", nil,
+		"another `HOST` for each of the stack's, in their order, as for init")
+	cmd.Flags().BoolVar(&flags.lost, "lost", false, "confirm that the cluster in Pulumi's state is lost")
+	cmd.Flags().StringArrayVar(&flags.queues, "queue", nil,
+		"add the messages of the queue `NAME` to the running cluster; may be given many times")
+	cmd.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost, "virtual host of the queues")
+	cmd.Flags().StringVar(&flags.image, "image", "", "RabbitMQ's image for --queue (default: the nodes')")
+	return cmd
+}
+
+func isArchive(name string) bool {
+	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() {
+		return name == "-" || err == nil // a pipe can't be read twice
+	}
+	file, err := os.Open(name)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	beginning, _ := io.ReadAll(io.LimitReader(file, 4096)) // whoever reads it says what is wrong
+	return backup.IsArchive(beginning)
+}
+
+func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, lost, replace bool) error {
+	progress := cmd.ErrOrStderr()
+	s, err := deploy.Open(cmd.Context(), ".", a.Stack, deploy.Options{Lost: lost, Stdout: progress, Stderr: progress})
+	if err != nil {
+		return err
+	}
+	var report backup.Report
+	err = s.Restore(cmd.Context(), deploy.Restoration{
+		ID: a.ID, Saved: a.StackFiles(), Fits: a.Fits, Replace: replace,
+		Fill: func(ctx context.Context, c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error {
+			report, err = a.Restore(ctx, c, on, newVolume, progress)
+			return err
+		},
+	})
+	if err != nil {
+		return err
+	}
+	if outputs, err := s.Addresses(); err == nil {
+		_ = printAddresses(progress, outputs, a.Stack) // it is only progress
+	}
+	if report.Manifest.ID == "" { // an earlier run has counted
+		return nil
+	}
+	return o.printReport(cmd.OutOrStdout(), report)
+}
+
+func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
+	c, err := o.open(cmd.Context())
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	var ids []plan.QueueID
+	for _, name := range flags.queues {
+		ids = append(ids, plan.QueueID{VHost: flags.vhost, Name: name})
+	}
+	report, err := a.RestoreQueues(cmd.Context(), c, ids, flags.image, func() error {
+		state, err := live.ReadDefinitions(cmd.Context(), c)
+		if err != nil {
+			return err
+		}
+		created, err := state.RestoreQueues(cmd.Context(), a.Definitions(), flags.vhost, flags.queues)
+		for _, id := range created {
+			cmd.PrintErrf("Declared %s.\n", id)
+		}
+		return err
+	}, cmd.ErrOrStderr())
+	if err != nil {
+		return err
+	}
+	return o.printReport(cmd.OutOrStdout(), report)
+}
+
+func (o *options) restoreDefinitions(cmd *cobra.Command, c *cluster.Cluster, files []string) error {
+	state, err := live.Read(cmd.Context(), c)
+	if err != nil {
+		return err
+	}
+	desired, err := desiredBy(state, files)
+	if err != nil {
+		return err
+	}
+	if there := state.Foreign(desired); len(there) > 0 {
+		return fmt.Errorf("the cluster is not empty: it has %s; use `warren declare` to add to it",
+			strings.Join(there, ", "))
+	}
+	results, err := state.Apply(cmd.Context(), desired, live.Options{
+		Passwords: state.WithRandomPasswords(live.Passwords(c.Outputs()), desired), Trial: trialOf(cmd, c),
+	})
+	return errors.Join(o.printResults(cmd.OutOrStdout(), results), err)
+}
+
+func newRecover(opts *options) *cobra.Command {
+	var flags archiveFlags
+	cmd := &cobra.Command{
+		Use:   "recover [FILE]",
+		Short: "Rebuild a cluster of which half of the nodes or more are lost for good",
+		Long: "Rebuild a cluster of which half of the nodes or more are lost for good. The nodes that are left are " +
+			"stopped\nand saved in the archive FILE. For each queue, the replica that has most is chosen. You see " +
+			"what may be\nlost, and are asked. Then the stack is restored from the archive.\n\nOn several hosts, " +
+			"first write new machines into warren:hosts, under the names of the lost ones.",
+		Args: cobra.MaximumNArgs(1),
+		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, args []string) error {
+			name := append(args, c.Stack()+time.Now().UTC().Format("-20060102T150405.warren"))[0]
+			if _, err := os.Stat(name); err == nil || name == "-" {
+				return fmt.Errorf("%s exists or is no file: name a new one", name)
+			}
+			return opts.recover(cmd, c, name, flags)
 		}),
 	}
+	flags.register(cmd)
+	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask")
+	return cmd
+}
+
+func (o *options) recover(cmd *cobra.Command, c *cluster.Cluster, name string, flags archiveFlags) (err error) {
+	if o.outputs != "" {
+		return errors.New("recover deploys, so it needs the project and takes no --outputs")
+	}
+	s, err := deploy.Open(cmd.Context(), ".", o.stack, deploy.Options{Stderr: cmd.ErrOrStderr()})
+	if err != nil {
+		return err
+	}
+	how := o.archiveOptions(cmd, flags.yes)
+	if how.Recipients, err = flags.recipients(cmd); errors.Join(err, s.CheckRestored()) != nil {
+		return errors.Join(err, s.CheckRestored())
+	}
+	resume := func() error { return nil }
+	err = writeComplete(name, func(to io.Writer) error {
+		_, resume, err = backup.Salvage(cmd.Context(), c, to, how)
+		return err
+	})
+	if err == nil {
+		err = flags.read(cmd, name, func(a *backup.Archive) error {
+			m, err := a.Verify() // it is about to be the only copy
+			if err != nil {
+				return err
+			}
+			cmd.PrintErrf("What is left is saved in %s.\n", name)
+			printManifest(cmd.ErrOrStderr(), m)
+			return how.Confirm("Next, the stack's containers and volumes are replaced by the archive. The lost " +
+				"nodes must never run again.")
+		})
+	}
+	if err != nil {
+		return errors.Join(err, resume())
+	}
+	err = flags.read(cmd, name, func(a *backup.Archive) error { return o.restoreStack(cmd, a, true, true) })
+	if s.CheckRestored() != nil {
+		err = fmt.Errorf("%w\nNothing more is lost. To go on, run `warren restore %s`", err, name)
+	}
+	return err
 }

@@ -2,6 +2,7 @@ package live
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -461,4 +462,39 @@ func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
 	}
 	s.Owned = owned
 	return nil
+}
+
+// RestoreQueues declares those of some queues that the cluster lacks as an export of its definitions has
+// them, with their bindings. It also declares their virtual host and the exchanges of these bindings, if they
+// are missing. It returns what it has declared, which does not become the application's.
+func (s *State) RestoreQueues(
+	ctx context.Context, export []byte, vhost string, names []string,
+) (declared []definitions.ID, err error) {
+	var lists struct{ VHosts, Exchanges json.RawMessage }
+	if err := json.Unmarshal(export, &lists); err != nil {
+		return nil, err
+	}
+	saved, err := definitions.FromExport(export, lists.VHosts, lists.Exchanges)
+	if err != nil {
+		return nil, err
+	}
+	missing := map[definitions.ID]definitions.Item{}
+	add := func(id definitions.ID) {
+		_, there := s.Actual.Find(id)
+		if item, known := saved.Find(id); known && !there && missing[id].Kind == "" {
+			missing[id], declared = item, append(declared, id)
+		}
+	}
+	add(definitions.ID{Kind: definitions.VHost, Name: vhost})
+	for _, name := range names {
+		add(definitions.ID{Kind: definitions.Queue, VHost: vhost, Name: name})
+	}
+	for _, b := range saved.Of(definitions.Binding) {
+		to := definitions.ID{Kind: definitions.Kind(b.Text("destination_type")), VHost: b.VHost, Name: b.Text("destination")}
+		if _, restored := missing[to]; restored && to.Kind == definitions.Queue {
+			add(definitions.ID{Kind: definitions.Exchange, VHost: vhost, Name: b.Text("source")})
+			add(b.ID)
+		}
+	}
+	return declared, s.declare(ctx, definitions.New(maps.Values(missing)).Items)
 }

@@ -78,10 +78,8 @@ func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 	}
 	opts.Stdout = cmp.Or[io.Writer](opts.Stdout, os.Stdout)
 	opts.Stderr = cmp.Or[io.Writer](opts.Stderr, os.Stderr)
-	if root, err := project.Find(dir); err == nil {
-		if file := project.Read(root); !file.Installed() && file.Main != "infra" && file.Runtime != nil {
-			return nil, fmt.Errorf("%s has a Pulumi program of your own: deploy and destroy it with pulumi", root)
-		}
+	if root, err := project.Find(dir); err == nil && project.Read(root).Foreign() {
+		return nil, fmt.Errorf("%s has a Pulumi program of your own: deploy and destroy it with pulumi", root)
 	}
 	root, _, err := Activate(ctx, dir, opts.Stderr)
 	if err != nil {
@@ -135,8 +133,13 @@ func (s *Stack) Preview(ctx context.Context) error {
 // Up creates or updates the stack, and makes it the selected one. The images must be there, see
 // [Stack.Images]. The deployment of a protected stack is shown and asked for first. Where nobody can be
 // asked, one that disrupts it is refused.
-func (s *Stack) Up(ctx context.Context) error {
-	if err := errors.Join(s.prepareFiles(), s.checkContext()); err != nil {
+func (s *Stack) Up(ctx context.Context) (err error) {
+	defer func() {
+		if err == nil {
+			_ = os.Remove(s.restoreNote()) // there is none, unless this completes a restore
+		}
+	}()
+	if err := errors.Join(s.prepareFiles(), s.checkContext(), s.CheckRestored()); err != nil {
 		return err
 	}
 	if err := s.unlock(ctx); err != nil {

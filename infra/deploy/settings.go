@@ -77,6 +77,16 @@ func readSettings(root, stack string, overrides []string) (settings, error) {
 
 func (s settings) get(name string) string { return s.values[stackconfig.Namespace+name] }
 
+// own returns Warren's settings by their names. Those that are only read from their encrypted form are
+// missing.
+func (s settings) own() map[string]string {
+	own := map[string]string{}
+	for name, key := range stackconfig.Keys(s.project, s.values) {
+		own[name] = s.values[key]
+	}
+	return own
+}
+
 // protected reports whether the stack is protected. Only a file that says so lets it go unprotected.
 func (s settings) protected() bool {
 	protect, err := strconv.ParseBool(s.get("protect"))

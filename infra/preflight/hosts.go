@@ -119,8 +119,8 @@ func checkMajorityLeft(last LastDeployment, lost []string) error {
 	}
 	return fmt.Errorf("host %s does not answer and is no longer in warren:hosts. %d of %d nodes were there, so "+
 		"that the others have no majority. Start one of these hosts again. Do not destroy the stack: the other "+
-		"nodes may have the only copy of messages. If the hosts are lost for good, follow \"Half of the nodes or "+
-		"more are lost\" in docs/recovery.md", strings.Join(lost, " and host "), n, len(nodeHosts))
+		"nodes may have the only copy of messages. If the hosts are lost for good, run `warren recover`",
+		strings.Join(lost, " and host "), n, len(nodeHosts))
 }
 
 // checkSwitchedOff returns an error if a lost host may be up, although its engine does not answer here.

@@ -248,3 +248,29 @@ func (c *Client) Logs(ctx context.Context, name string, lines int) (string, erro
 	err := c.CopyLogs(ctx, name, options, &log, &log)
 	return strings.TrimSpace(log.String()), err
 }
+
+// RunTethered starts a container that does nothing, for commands and copies. It is tethered to this process:
+// when release is called or the process ends, also by SIGKILL, the engine removes it with its anonymous
+// volumes. It sets the entry point and the standard input of config.
+func (c *Client) RunTethered(
+	ctx context.Context, config *container.Config, host *container.HostConfig,
+) (id string, release func() error, err error) {
+	config.Entrypoint, config.Cmd = []string{"cat"}, nil
+	config.OpenStdin, config.StdinOnce, config.AttachStdin, host.AutoRemove = true, true, true, true
+	if id, err = c.Create(context.WithoutCancel(ctx), config, host); err != nil {
+		return "", nil, err
+	}
+	var input io.Closer = io.NopCloser(nil)
+	release = func() error {
+		defer input.Close()
+		return c.Discard(ctx, id)
+	}
+	attached, err := c.ContainerAttach(ctx, id, client.ContainerAttachOptions{Stream: true, Stdin: true})
+	if err == nil {
+		input, err = attached.Conn, c.Start(ctx, id)
+	}
+	if err != nil {
+		return "", nil, errors.Join(err, release())
+	}
+	return id, release, nil
+}

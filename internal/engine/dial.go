@@ -20,9 +20,14 @@ func (c *Client) Dial(ctx context.Context, container, address string) (net.Conn,
 	if err != nil {
 		return nil, err
 	}
-	created, err := c.ExecCreate(ctx, container, client.ExecCreateOptions{
-		Cmd: []string{"bash", "-c", relay, host, port}, AttachStdin: true, AttachStdout: true,
-	})
+	return c.Pipe(ctx, container, "bash", "-c", relay, host, port)
+}
+
+// Pipe runs a command in a container, and returns a connection to its standard input and output. Its input
+// ends when the connection is closed, or this process ends.
+func (c *Client) Pipe(ctx context.Context, container string, command ...string) (net.Conn, error) {
+	created, err := c.ExecCreate(ctx, container,
+		client.ExecCreateOptions{Cmd: command, AttachStdin: true, AttachStdout: true})
 	if err != nil {
 		return nil, err
 	}

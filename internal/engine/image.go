@@ -29,11 +29,31 @@ func (c *Client) DescribeImage(ctx context.Context, id string) string {
 	if image, err := c.ImageInspect(ctx, id); err == nil && image.Created != "" {
 		text += fmt.Sprintf(" of %.10s", image.Created)
 	}
-	result, _ := c.Probe(ctx, id, []string{"sh", "-c", versionScript})
-	if version := versionNumber.FindString(result.Output()); version != "" {
+	if version := c.ImageVersion(ctx, id); version != "" {
 		return fmt.Sprintf("version %s (%s)", version, text)
 	}
 	return "the image " + text
+}
+
+// ImageVersion returns the version of the server in an image, such as "4.3.6"; empty if it does not tell.
+func (c *Client) ImageVersion(ctx context.Context, image string) string {
+	result, _ := c.Probe(ctx, image, []string{"sh", "-c", versionScript})
+	return versionNumber.FindString(result.Output())
+}
+
+// Pull gets an image from a registry that needs no login, unless the engine has it.
+func (c *Client) Pull(ctx context.Context, image string) error {
+	if _, err := c.ImageInspect(ctx, image); !cerrdefs.IsNotFound(err) {
+		return err
+	}
+	pulling, err := c.ImagePull(ctx, image, client.ImagePullOptions{})
+	if err == nil {
+		err = pulling.Wait(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("the engine at %s lacks the image %s, and can't pull it: %w", c.DaemonHost(), image, err)
+	}
+	return nil
 }
 
 // CopyImages brings images to another engine, which can't pull them. It returns the names of those that it

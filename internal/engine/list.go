@@ -81,3 +81,9 @@ func (c *Client) RemoveStack(ctx context.Context, stack string) error {
 	}
 	return nil
 }
+
+// HasVolume reports whether the engine has a volume of a name.
+func (c *Client) HasVolume(ctx context.Context, name string) (bool, error) {
+	found, err := c.Volumes(ctx, client.Filters{}.Add("name", "^"+name+"$"))
+	return len(found) > 0, err
+}

@@ -36,6 +36,7 @@ const Runtime = "warren"
 
 // File is what Warren needs of a project's Pulumi.yaml.
 type File struct {
+	Name string
 	// Main is the folder of the program, which is infra in a clone.
 	Main string
 	// Runtime is a name, or a map with a name and options.
@@ -52,6 +53,9 @@ func Read(root string) (file File) {
 
 // Installed reports whether `warren init` has made the project, so that it needs no clone.
 func (f File) Installed() bool { return f.Runtime == Runtime }
+
+// Foreign reports whether the project has a program of the user's own, which Warren does not deploy.
+func (f File) Foreign() bool { return !f.Installed() && f.Main != "infra" && f.Runtime != nil }
 
 const filePrefix, fileSuffix = "Pulumi.", ".yaml"
 

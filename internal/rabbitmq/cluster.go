@@ -6,6 +6,7 @@ import (
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"golang.org/x/sync/errgroup"
+	"time"
 
 	"warren/topology"
 )
@@ -126,4 +127,26 @@ func (c *Client) globalParameters(ctx context.Context, node string) (map[string]
 		values[p.Name] = p.Value
 	}
 	return values, err
+}
+
+// Backup is what a cluster remembers of its last complete backup.
+type Backup struct {
+	Began time.Time `json:"began"`
+	// Due is when the next one is overdue; zero if never.
+	Due time.Time `json:"due,omitzero"`
+}
+
+// LastBackup returns the last backup; the zero value if there was none.
+func (c *Client) LastBackup(ctx context.Context, node string) (last Backup, err error) {
+	var parameter struct{ Value Backup }
+	if err := c.Get(ctx, node, "global-parameters/"+topology.BackupParameter, &parameter); !IsNotFound(err) {
+		return parameter.Value, err
+	}
+	return Backup{}, nil
+}
+
+// SetLastBackup stores what LastBackup returns.
+func (c *Client) SetLastBackup(ctx context.Context, node string, last Backup) error {
+	_, err := c.API(ctx, node).PutGlobalParameter(topology.BackupParameter, last)
+	return err
 }

@@ -37,6 +37,8 @@ type Queue struct {
 	Arguments  map[string]any `json:"arguments"`
 	// Policy is what the policies in effect say; 3.10 does not tell.
 	Policy map[string]any `json:"effective_policy_definition"`
+	// OperatorPolicy is the name of the one in effect, if any.
+	OperatorPolicy string `json:"operator_policy"`
 	// Leader is the node that leads a quorum queue or stream, or led it last.
 	Leader string `json:"leader"`
 	// Members are the nodes with a replica of a quorum queue or stream; Online those of them that run. 3.10
@@ -47,9 +49,10 @@ type Queue struct {
 	// messages.
 	Mirrors       []string `json:"slave_nodes"`
 	SyncedMirrors []string `json:"synchronised_slave_nodes"`
-	// Messages and Consumers are statistics, which only [Client.QueueWithStats] asks for.
-	Messages  int `json:"messages"`
-	Consumers int `json:"consumers"`
+	// Messages, Unacknowledged and Consumers are statistics, which only [Client.QueueWithStats] asks for.
+	Unacknowledged int `json:"messages_unacknowledged"`
+	Messages       int `json:"messages"`
+	Consumers      int `json:"consumers"`
 }
 
 // FullName is the queue's name with its virtual host.
@@ -108,7 +111,8 @@ func (c *Client) Queue(ctx context.Context, node string, name QueueName) (Queue,
 func (c *Client) QueueWithStats(ctx context.Context, node string, name QueueName) (Queue, error) {
 	// The full answer has the details of every consumer.
 	return c.getQueue(ctx, node, name, "?columns=vhost,name,type,state,durable,auto_delete,exclusive,leader,"+
-		"node,members,online,arguments,effective_policy_definition,messages,consumers")
+		"node,members,online,arguments,effective_policy_definition,operator_policy,messages,"+
+		"messages_unacknowledged,consumers")
 }
 
 func (c *Client) getQueue(ctx context.Context, node string, name QueueName, options string) (Queue, error) {

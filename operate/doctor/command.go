@@ -61,7 +61,7 @@ func start(container, state, host string) []string {
 	if state == cluster.StateUnreachable {
 		return []string{"# start host " + host + ", or its Docker engine if the host runs",
 			`# if the host is lost for good, replace it: docs/hosts.md, "Replace a host"`,
-			`# if half of the hosts or more are lost: docs/recovery.md, "Half of the nodes or more are lost"`}
+			"# if half of the hosts or more are lost for good: warren recover"}
 	}
 	return []string{dockerLogs(container), shell("docker", "start", container)}
 }

@@ -176,8 +176,7 @@ func replacedInTurn(t *testing.T, s *three) {
 	require.NoError(t, traffic.Queue{Name: "full"}.Delete(t.Context(), s.c))
 }
 
-// lastNodeLeft loses two of three nodes with their volumes. The way in docs/recovery.md lets the third one
-// go on alone, and the next deployment gives the queues their replicas again.
+// lastNodeLeft loses two of three nodes with their volumes. The cluster is rebuilt from the third.
 func lastNodeLeft(t *testing.T, s *three) {
 	declare(t, s.c, "saved", 3)
 	publish(t, s.c, "saved")
@@ -185,13 +184,8 @@ func lastNodeLeft(t *testing.T, s *three) {
 	for _, node := range s.c.Nodes()[1:] {
 		removeNode(t, s.c, node)
 	}
-	for _, command := range []string{
-		"force_standalone_khepri_boot", "await_startup",
-		"eval rabbit_quorum_queue:force_all_queues_shrink_member_to_current_member().",
-	} {
-		s.Run("rabbit1", append([]string{"rabbitmqctl"}, strings.Fields(command)...)...)
-	}
-	s.MustUp()
+	said, err := s.Warren("recover", "--yes", "--key", "backup.key").CombinedOutput()
+	require.NoError(t, err, "%s", said)
 	healthy(t, s.c)
 	requireReplicas(t, s.c, 3, "saved")
 	requireMessages(t, s.c, "saved", 1)

@@ -34,7 +34,7 @@ var usual = []string{
 var long = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./internal/engine",
 	"./test/hosts", "./test/daytwo", "./test/alerts", "./test/tls",
-	"./test/users", "./test/migrate", "./verify/fault", "./verify/scenario",
+	"./test/users", "./test/migrate", "./test/install", "./verify/fault", "./verify/scenario",
 	"./definitions/live", "./operate/doctor", "./operate/dashboard",
 }
 
@@ -44,7 +44,7 @@ const onlyLong = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNot
 	"TestALookAtAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
 	"TestClusterIsBrokenByACommand|TestAWrongPasswordIsReported|TestAMissingPermissionIsReported|" +
 	"TestQueuesOfAKilledRunAreDeleted|TestSeededBugsAreFoundAndShrunk|TestRoundsLoseNothing|" +
-	"TestFaultsAreDiagnosed|TestMishapsAreDiagnosedAndFixed|" +
+	"TestFaultsAreDiagnosed|TestMishapsAreDiagnosedAndFixed|TestBackups.*|" +
 	"TestNodesMisreadTheLimitsAsTheyAreWritten|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
 
 // hang is when `go test` gives up a package, and prints what its goroutines wait for. It is several times

@@ -240,7 +240,7 @@ func queueRules(s Stack) []Rule {
 			Summary: "{{ $value | humanize }} messages were dead-lettered or dropped in the last five minutes.",
 			Description: "Messages were rejected, were delivered too often, or found their queue full. A queue " +
 				"without a dead-letter exchange has dropped them.",
-			Fix: []string{"warren status --queues --stack " + s.Name},
+			Fix: []string{"warren dead-letters list --stack " + s.Name},
 		},
 		{
 			// Other queues can't move. An exclusive one stays on the node of its client.
@@ -327,7 +327,7 @@ const jobAgents = "warren"
 // clock is the clock of an agent's machine.
 const clock = `warren_agent_time_seconds{job="warren"}`
 
-func agentRules() []Rule {
+func agentRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:     "ClockSkew",
@@ -339,6 +339,18 @@ func agentRules() []Rule {
 			Description: "Messages expire too early or too late, and logs of several hosts are out of order. " +
 				"Certificates may be rejected.",
 			Fix: []string{"timedatectl  # on the host of {{ $labels.container }}, and on that of Prometheus"},
+		},
+		{
+			Name: "BackupOverdue",
+			When: "the last complete [backup](recovery.md#back-up) is older than its `--alert-after`",
+			Expr: `time() - max(warren_backup_last_success_seconds{job="warren"})` +
+				` and time() > max(warren_backup_due_seconds{job="warren"})`,
+			For:      afterRestart,
+			Severity: Warning,
+			Summary:  "The last complete backup is {{ $value | humanizeDuration }} old.",
+			Description: "What was published since can't be restored. If backups run by a timer, its log says " +
+				"why they fail.",
+			Fix: []string{"warren backup " + s.Name + ".warren --stack " + s.Name},
 		},
 	}
 }

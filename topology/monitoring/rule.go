@@ -65,7 +65,7 @@ const (
 // Rules are the alerts of a stack.
 func Rules(s Stack) []Rule {
 	rules := slices.Concat(nodeRules(s), resourceRules(s), queueRules(s), chosenQueueRules(s), balancerRules(s),
-		agentRules(), certificateRules(s))
+		agentRules(s), certificateRules(s))
 	if s.Prefix == "" { // another Prometheus watches itself
 		rules = append(rules, watchRules(s)...)
 	}

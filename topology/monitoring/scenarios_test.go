@@ -497,6 +497,20 @@ var scenarios = []scenario{
 		against: []string{"ClockSkew"},
 	},
 	{
+		name: "no backup follows the last one",
+		changes: map[string]string{
+			ofAgent("warren_backup_last_success_seconds", "rabbit1", ""): always("0"),
+			ofAgent("warren_backup_due_seconds", "rabbit1", ""):          always("120"),
+		},
+		firing: map[time.Duration][]string{3 * time.Minute: nil, 5 * time.Minute: {"BackupOverdue"}},
+	},
+	{
+		name:    "a backup was taken once, without a deadline for the next",
+		changes: map[string]string{ofAgent("warren_backup_last_success_seconds", "rabbit1", ""): always("0")},
+		firing:  map[time.Duration][]string{5 * time.Minute: nil},
+		against: []string{"BackupOverdue"},
+	},
+	{
 		name:    "a rule can't be evaluated",
 		changes: map[string]string{failures: fmt.Sprintf("0x%d 0+1x%d", for1min-1, for1h)},
 		firing: map[time.Duration][]string{

@@ -23,7 +23,7 @@ policies:
       dead-letter-routing-key: dead-letters
       dead-letter-strategy: at-least-once
       overflow: reject-publish
-  # Looking at a dead letter counts as a failure, too.
+  # A dead letter brings its failures along. With the usual limit, one more would drop it.
   - name: dead-letters
     pattern: ^dead-letters$
     definition: {delivery-limit: 1000000}

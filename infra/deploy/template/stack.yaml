@@ -3,7 +3,7 @@ config:
   # While this is on, `warren up` asks first, and `warren down` and `warren verify` are refused.
   warren:protect: true
 
-  # To upgrade RabbitMQ, change its image. There is no way back.
+  # To upgrade RabbitMQ, change its image. The only way back is a backup.
   warren:image: {{quote .Image}}
   warren:haproxyImage: {{quote .HAProxyImage}}
   warren:nodes: {{.Nodes}}

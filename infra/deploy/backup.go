@@ -1,0 +1,452 @@
+package deploy
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/client"
+	"go.yaml.in/yaml/v3"
+
+	"warren/infra/preflight"
+	"warren/internal/engine"
+	"warren/internal/project"
+	"warren/topology"
+	"warren/topology/stackconfig"
+)
+
+// What a backup has of a stack. Secrets are in plain text, because the archive is encrypted, and the
+// passphrase may be lost with the machine.
+const (
+	// savedProject is the folder with the project's files.
+	savedProject = "project/"
+	// savedState is Pulumi's state, and savedSecrets the secret settings by their paths.
+	savedState, savedSecrets = "state.json", "secrets.json"
+)
+
+// Save returns what [Unpack] and [Stack.Restore] need to make the stack again, by relative paths, and says
+// what that lacks.
+func (s *Stack) Save(ctx context.Context) (files map[string][]byte, lacks []string, err error) {
+	files = map[string][]byte{}
+	config, _ := stackconfig.Decode(s.settings.own()) // the program says what is wrong with it
+	names := slices.Concat([]string{"Pulumi.yaml", project.StackFile(s.name), ".gitignore"}, config.PluginFiles)
+	if files[savedState], err = s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack",
+		s.name); err != nil {
+		return nil, nil, fmt.Errorf("the state of stack %s cannot be read: %w", s.name, err)
+	}
+	st, err := parseState(files[savedState])
+	for _, outputs := range st.outputs() {
+		application, _ := outputs["application"].([]any)
+		for _, name := range application {
+			names = append(names, fmt.Sprint(name))
+		}
+	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		text, unread := os.ReadFile(filepath.Join(s.root, name))
+		if unread == nil && filepath.IsLocal(name) {
+			files[savedProject+filepath.ToSlash(filepath.Clean(name))] = text
+		} else if name != ".gitignore" {
+			lacks = append(lacks, fmt.Sprintf("The file %s, which is not in the project's folder.", name))
+		}
+	}
+	if len(config.Hosts) > 0 {
+		lacks = append(lacks, "The keys by which you reach the hosts.")
+	}
+	secrets, unread := s.secrets(ctx, files[savedProject+project.StackFile(s.name)])
+	files[savedSecrets], _ = json.Marshal(secrets) // they are text
+	return files, lacks, errors.Join(err, unread)
+}
+
+// secrets returns the values that are encrypted in the text of the stack's file, by their paths.
+func (s *Stack) secrets(ctx context.Context, file []byte) (map[string]string, error) {
+	found, paths := map[string]string{}, securePaths(file)
+	if len(paths) == 0 {
+		return found, nil
+	}
+	var values map[string]struct{ Value, ObjectValue any }
+	text, err := s.pulumi(ctx, s.root, nil, "config", "--show-secrets", "--json", "--stack", s.name)
+	if err == nil {
+		err = json.Unmarshal(text, &values)
+	}
+	for _, path := range paths {
+		key := path[0].(string)
+		if !strings.Contains(key, ":") {
+			key = s.settings.project + ":" + key
+		}
+		value := values[key].Value
+		if len(path) > 1 {
+			value = values[key].ObjectValue
+		}
+		for _, step := range path[1:] {
+			if list, ok := value.([]any); ok {
+				value = list[step.(int)]
+			} else if inner, ok := value.(map[string]any); ok {
+				value = inner[step.(string)]
+			}
+		}
+		found[pathText(path)] = fmt.Sprint(value)
+	}
+	return found, err
+}
+
+// securePaths returns the keys and indexes that lead to the encrypted values in the text of a stack's file.
+func securePaths(file []byte) (paths [][]any) {
+	var walk func(value any, path []any)
+	walk = func(value any, path []any) {
+		switch value := value.(type) {
+		case map[string]any:
+			if _, secure := value["secure"].(string); secure && len(value) == 1 {
+				paths = append(paths, slices.Clone(path))
+			}
+			for _, key := range slices.Sorted(maps.Keys(value)) {
+				walk(value[key], append(path, key))
+			}
+		case []any:
+			for i, element := range value {
+				walk(element, append(path, i))
+			}
+		}
+	}
+	var parsed struct{ Config map[string]any }
+	_ = yaml.Unmarshal(file, &parsed) // Pulumi says what is wrong with it
+	walk(parsed.Config, nil)
+	return paths
+}
+
+// pathText writes a path as `pulumi config set --path` takes it.
+func pathText(path []any) string {
+	text := fmt.Sprint(path[0])
+	for _, step := range path[1:] {
+		if key, ok := step.(string); ok {
+			step = strconv.Quote(key)
+		}
+		text += fmt.Sprintf("[%v]", step)
+	}
+	return text
+}
+
+// Unpack writes those of the files of [Stack.Save] that are missing into the project in dir or above it, or
+// else into dir. It returns their names. hosts, which are as in [Choices], take the places of the stack's.
+func Unpack(ctx context.Context, dir, stack string, saved map[string][]byte, hosts []string) ([]string, error) {
+	if saved[savedState] == nil {
+		return nil, errors.New("the archive has no stack, only definitions and messages: deploy a cluster, and " +
+			"restore its queues by --queue")
+	}
+	const projectFile = savedProject + "Pulumi.yaml"
+	var was project.File
+	if err := yaml.Unmarshal(saved[projectFile], &was); err != nil {
+		return nil, err
+	}
+	root, err := project.Find(dir)
+	switch {
+	case err != nil && !was.Installed():
+		return nil, errors.New("the stack was deployed from a clone of Warren: run this in one")
+	case err != nil:
+		root = dir
+	case project.Read(root).Name != was.Name:
+		return nil, fmt.Errorf("the archive is of the project %s, and %s has another: run this in an empty folder",
+			was.Name, root)
+	}
+	files := maps.Clone(saved)
+	// The state was in the home of a user, which may be another one now.
+	if folder, ok := project.BackendFolder(was.Backend.URL); ok && filepath.Base(filepath.Dir(folder)) == ".warren" {
+		files[projectFile] = bytes.ReplaceAll(files[projectFile], []byte(filepath.Dir(folder)), []byte(project.Home()))
+	}
+	if name := project.StackFile(stack); len(hosts) > 0 {
+		if files[savedProject+name], err = withHosts(ctx, files[savedProject+name], hosts); err != nil {
+			return nil, err
+		}
+		there, err := os.ReadFile(filepath.Join(root, name))
+		if err == nil && !reflect.DeepEqual(hostsIn(there), hostsIn(files[savedProject+name])) {
+			return nil, fmt.Errorf("%s is there, with other hosts: write the new ones into it, or remove it", name)
+		}
+	}
+	var written []string
+	for _, path := range slices.Sorted(maps.Keys(files)) {
+		name, ok := strings.CutPrefix(path, savedProject)
+		file := filepath.Join(root, name)
+		if _, err := os.Stat(file); !ok || err == nil {
+			continue
+		}
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), writeWhole(file, files[path])); err != nil {
+			return written, err
+		}
+		written = append(written, name)
+	}
+	return written, nil
+}
+
+// writeWhole writes a file in one step.
+func writeWhole(file string, content []byte) error {
+	return cmp.Or(os.WriteFile(file+".new", content, 0o644), os.Rename(file+".new", file))
+}
+
+func hostsIn(file []byte) any {
+	var parsed struct{ Config map[string]any }
+	_ = yaml.Unmarshal(file, &parsed) // then it has none
+	return parsed.Config[stackconfig.Namespace+"hosts"]
+}
+
+// withHosts returns the text of a stack's file with other engines and addresses for its hosts.
+func withHosts(ctx context.Context, file []byte, hosts []string) ([]byte, error) {
+	field := func(mapping *yaml.Node, key string) *yaml.Node {
+		for i := 0; i+1 < len(mapping.Content); i += 2 {
+			if mapping.Content[i].Value == key {
+				return mapping.Content[i+1]
+			}
+		}
+		return &yaml.Node{}
+	}
+	var document yaml.Node
+	if err := yaml.Unmarshal(file, &document); err != nil || len(document.Content) == 0 {
+		return nil, fmt.Errorf("the archive's file of the stack can't be read: %w", err)
+	}
+	list := field(field(document.Content[0], "config"), stackconfig.Namespace+"hosts").Content
+	if len(list) != len(hosts) {
+		return nil, fmt.Errorf("the stack had %s, and --host names %d", topology.Plural(len(list), "host"), len(hosts))
+	}
+	for i, written := range hosts {
+		host, err := parseHost(ctx, written)
+		if err != nil {
+			return nil, err
+		}
+		field(list[i], "engine").Value, field(list[i], "address").Value = host.Engine, host.Address
+	}
+	var text bytes.Buffer
+	encoder := yaml.NewEncoder(&text)
+	encoder.SetIndent(2)
+	err := encoder.Encode(&document)
+	return text.Bytes(), err
+}
+
+// Restoration is an archive that a stack is made from.
+type Restoration struct {
+	// ID tells the archive from others, and Saved are its files of [Stack.Save].
+	ID    string
+	Saved map[string][]byte
+	// Fits returns an error if the archive does not fit the cluster that the stack's file describes.
+	Fits func(context.Context, *topology.Cluster, engine.Group) error
+	// Fill fills volumes of the cluster's nodes, each of which it has newVolume create.
+	Fill func(ctx context.Context, c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error
+	// Replace allows to delete what the engines have of the stack.
+	Replace bool
+}
+
+// A restore that is not finished leaves a note. While that is empty, the engines have nothing of the stack
+// that is worth keeping. Once the volumes are complete, it has the ID of the archive.
+func (s *Stack) restoreNote() string { return filepath.Join(s.copies, "restore") }
+
+// CheckRestored returns an error while a restore has not filled the stack's volumes.
+func (s *Stack) CheckRestored() error {
+	if note, err := os.ReadFile(s.restoreNote()); err != nil || len(note) > 0 {
+		return nil
+	}
+	return fmt.Errorf("a restore of stack %s is not finished: run `warren restore` again, with the archive. To "+
+		"give it up, remove %s", s.name, s.restoreNote())
+}
+
+// Restore makes the stack from an archive, and deploys it. It refuses if its engines have data of the stack.
+// If it fails or is killed, the next call goes on.
+func (s *Stack) Restore(ctx context.Context, r Restoration) error {
+	if err := errors.Join(s.prepareFiles(), s.checkContext(), s.Images(ctx)); err != nil {
+		return err
+	}
+	if note, _ := os.ReadFile(s.restoreNote()); string(note) != r.ID {
+		if err := s.restoreData(ctx, r); err != nil {
+			return err
+		}
+	}
+	s.opts.Yes = true
+	if err := s.Up(ctx); err != nil {
+		return fmt.Errorf("%w\nThe data are restored, and the cluster is not complete: run `warren up --stack %s`",
+			err, s.name)
+	}
+	return nil
+}
+
+// restoreData fills the volumes, and replaces the state by one that knows nothing of them.
+func (s *Stack) restoreData(ctx context.Context, r Restoration) error {
+	config, problems := stackconfig.Decode(s.settings.own())
+	if s.settings.installed {
+		config = stackconfig.ForProduction(config)
+	}
+	c, err := stackconfig.New(s.name, config, problems...)
+	if err != nil {
+		return err
+	}
+	engines, err := engine.ConnectAll(c, func(name string) string { return s.settings.values["docker:"+name] })
+	if err != nil {
+		return err
+	}
+	defer engines.Close()
+	if away := preflight.Unreachable(ctx, c.Hosts); len(away) > 0 {
+		return fmt.Errorf("host %s does not answer. If it is lost, write another machine under its name into "+
+			"warren:hosts of %s", strings.Join(away, " and host "), project.StackFile(s.name))
+	}
+	saved, err := parseState(r.Saved[savedState])
+	secrets, unknown := s.savedSecrets(r.Saved)
+	resumes := s.CheckRestored() != nil
+	if err = errors.Join(err, unknown); err == nil && !r.Replace && !resumes {
+		err = s.checkEmpty(ctx, engines)
+	}
+	if err == nil {
+		err = r.Fits(ctx, c, engines)
+	}
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(writeWhole(s.restoreNote(), nil), s.clear(ctx, engines)); err != nil {
+		return err
+	}
+	err = r.Fill(ctx, c, engines, func(n topology.Node) error {
+		_, err := engines.On(n.Host).VolumeCreate(ctx, client.VolumeCreateOptions{
+			Name: c.VolumeName(n), Labels: map[string]string{
+				topology.LabelStack: s.name, topology.LabelOwner: saved.last().Owner,
+				topology.LabelRole: topology.RoleNode, topology.LabelNode: n.Name,
+			},
+		})
+		return err
+	})
+	if err != nil {
+		left := s.clear(context.WithoutCancel(ctx), engines)
+		if left == nil && !r.Replace && !resumes {
+			left = os.Remove(s.restoreNote())
+		}
+		return errors.Join(err, left)
+	}
+	if err := s.importIdentity(ctx, saved, secrets); err != nil {
+		return err
+	}
+	return writeWhole(s.restoreNote(), []byte(r.ID))
+}
+
+// savedSecrets returns the archive's values of the settings that are encrypted in the stack's file.
+func (s *Stack) savedSecrets(saved map[string][]byte) (map[string]string, error) {
+	var all map[string]string
+	file, err := os.ReadFile(filepath.Join(s.root, project.StackFile(s.name)))
+	problems, needed := []error{err, json.Unmarshal(saved[savedSecrets], &all)}, map[string]string{}
+	for _, path := range securePaths(file) {
+		value, known := all[pathText(path)]
+		if needed[pathText(path)] = value; !known {
+			problems = append(problems, fmt.Errorf("%s has the secret %s, which the archive lacks: remove it, and "+
+				"set it again after the restore", project.StackFile(s.name), pathText(path)))
+		}
+	}
+	return needed, errors.Join(problems...)
+}
+
+// checkEmpty returns an error if the stack has data on some engines, or may have some elsewhere.
+func (s *Stack) checkEmpty(ctx context.Context, engines engine.Group) error {
+	st, err := s.export(ctx)
+	if err != nil && !errors.Is(err, errNoStack) {
+		return err
+	}
+	former := st.last().Hosts
+	away := preflight.Unreachable(ctx, former)
+	others, err := engine.ConnectHosts(slices.DeleteFunc(former,
+		func(h topology.Host) bool { return slices.Contains(away, h.Name) })...)
+	if err != nil {
+		return err
+	}
+	defer others.Close()
+	for _, docker := range slices.Concat(engines, others) {
+		volumes, err := docker.Volumes(ctx, engine.OfStack(s.name))
+		if err != nil {
+			return errors.New(preflight.UnreachableProblem(docker, err))
+		}
+		if len(volumes) > 0 {
+			return fmt.Errorf("stack %s has data on the engine at %s, and nothing was changed. To put messages back "+
+				"into it, name their queues by --queue. To replace it, delete it first by `warren down`", s.name,
+				docker.DaemonHost())
+		}
+	}
+	if st.hasVolumes() && !s.opts.Lost {
+		return fmt.Errorf("the state in %s says that stack %s is deployed, perhaps on another machine. If that "+
+			"cluster is lost, add --lost", s.Backend(), s.name)
+	}
+	return nil
+}
+
+// clear removes all that engines have of the stack, also the containers of a killed restore.
+func (s *Stack) clear(ctx context.Context, engines engine.Group) (err error) {
+	for _, docker := range engines {
+		volumes, unlisted := docker.Volumes(ctx, engine.OfStack(s.name))
+		for _, v := range volumes {
+			users, _ := docker.Containers(ctx, engine.Labeled(topology.RoleLabel(topology.RoleBackup)).Add("volume", v.Name))
+			for _, user := range users {
+				_ = docker.Remove(ctx, user.ID) // else the volume can't be removed
+			}
+		}
+		err = errors.Join(err, unlisted, docker.RemoveStack(ctx, s.name))
+	}
+	return err
+}
+
+// importIdentity gives the stack a new state, under this machine's passphrase, with what can't be made again
+// of a saved one. It encrypts secret settings anew.
+func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[string]string) error {
+	file := filepath.Join(s.root, project.StackFile(s.name))
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	lines := slices.DeleteFunc(slices.Collect(strings.Lines(string(text))), func(line string) bool {
+		key, _, _ := strings.Cut(line, ":")
+		return key == "encryptionsalt" || key == "encryptedkey" || key == "secretsprovider"
+	})
+	if err := errors.Join(writeWhole(file, []byte(strings.Join(lines, ""))), s.copyFiles(), s.unlock(ctx)); err != nil {
+		return err
+	}
+	_, err = s.pulumi(ctx, s.copies, nil, "stack", "rm", "--force", "--yes", "--preserve-config", "--stack", s.name)
+	if err != nil && !errors.Is(err, errNoStack) {
+		return err
+	}
+	if err := s.Init(ctx); err != nil {
+		return err
+	}
+	st, err := s.export(ctx)
+	if err != nil {
+		return err
+	}
+	st.deployment()["resources"] = saved.identity()
+	if err := s.replace(ctx, st); err != nil {
+		return err
+	}
+	for _, path := range slices.Sorted(maps.Keys(secrets)) {
+		if err := s.SetSecret(ctx, path, secrets[path]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// identity returns the resources that keep a stack's owner, secrets and certificate authority, with their
+// parents and their provider. They are as an interrupted first deployment leaves them.
+func (st state) identity() (kept []any) {
+	for _, r := range st.clone().resources() {
+		urn := r.text("urn")
+		switch name := urn[strings.LastIndex(urn, "::")+2:]; r.text("type") {
+		case stackType, topology.ClusterType:
+			delete(r, "outputs")
+		case "pulumi:providers:pulumi":
+		case stashType:
+			if name != topology.OwnerResource && name != "secrets" && name != "ca" {
+				continue
+			}
+		default:
+			continue
+		}
+		kept = append(kept, map[string]any(r))
+	}
+	return kept
+}

@@ -1,0 +1,379 @@
+package backup
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/mount"
+	"golang.org/x/sync/errgroup"
+
+	"warren/agent/plan"
+	"warren/internal/rabbitmq"
+	"warren/internal/release"
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+const (
+	// stall is how long nothing may change while the cluster can't do without a node.
+	stall = 2 * time.Minute
+	// returnTimeout bounds the return of a node, as long as a join job waits for one.
+	returnTimeout = 15 * time.Minute
+)
+
+// Options say how an archive is made.
+type Options struct {
+	// Recipients can read it.
+	Recipients []age.Recipient
+	// Stack returns the stack's files and state, by relative paths, and what these lack.
+	Stack func(context.Context) (files map[string][]byte, lacks []string, err error)
+	// Confirm gets what the operator has to agree to. Its error ends the work.
+	Confirm func(question string) error
+	// Progress gets a line for each step.
+	Progress io.Writer
+}
+
+// draft is an archive that is being written.
+type draft struct {
+	Manifest
+	// files are those before the volumes.
+	files map[string][]byte
+	*writer
+}
+
+func checkSeries(c *cluster.Cluster) error {
+	if series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries); err != nil || !series.HasBackups() {
+		return fmt.Errorf("stack %s runs RabbitMQ %s, and Warren saves messages from 4.3 on. `warren export` saves "+
+			"its definitions, and `warren migrate` moves its messages to a newer stack", c.Stack(),
+			c.Outputs().RabbitMQSeries)
+	}
+	return nil
+}
+
+// newDraft gathers what comes before the volumes, but for the definitions. It asks the container of a node,
+// which need not run.
+func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, o Options) (*draft, error) {
+	d := &draft{Manifest: Manifest{Header: Header{
+		Format: format, ID: rand.Text(), Stack: c.Stack(), Began: time.Now().UTC(), Warren: release.Version,
+	}}}
+	docker := c.DockerOn(node.Host)
+	var stack map[string][]byte
+	var group errgroup.Group
+	group.Go(func() (err error) {
+		stack, d.Lacks, err = o.Stack(ctx)
+		return err
+	})
+	group.Go(func() error {
+		found, err := docker.Inspect(ctx, node.Container)
+		if err != nil {
+			return err
+		}
+		image, err := docker.ImageInspect(ctx, found.Image)
+		d.ImageID, d.Memory = found.Image, found.HostConfig.Memory
+		d.Image = cmp.Or(slices.Concat(image.RepoTags, image.RepoDigests, []string{found.Image})...)
+		if err == nil {
+			d.files, err = bootFiles(ctx, docker, node.Container)
+		}
+		return err
+	})
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	for name, content := range stack {
+		d.files[stackFolder+name] = content
+	}
+	return d, nil
+}
+
+// copyFrom adds the volume of a node on which RabbitMQ does not run. alive is called as long as that goes on.
+func (d *draft) copyFrom(ctx context.Context, volume *sandbox, progress io.Writer, alive func()) error {
+	m := newMeter(progress, "Copying "+volume.node)
+	return volume.read(ctx, func(folder string, content io.Reader) error {
+		return d.addVolume(volume.node, folder, io.TeeReader(content, writerFunc(func(p []byte) (int, error) {
+			alive()
+			return m.Write(p)
+		})))
+	})
+}
+
+// openVolume starts a container that reads the volume of a node.
+func openVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, image string) (*sandbox, error) {
+	return newSandbox(ctx, c.DockerOn(node.Host), image, 0, node.Name,
+		mount.Mount{Source: node.Container + topology.VolumeSuffix, ReadOnly: true})
+}
+
+// Save writes an archive of a cluster that serves. It has every message that was confirmed before Save was
+// called and not acknowledged when it returned, but for those that the manifest names as lacking. Each node
+// that is needed restarts, and is back when Save succeeds. It also comes back if this process is killed.
+func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Manifest, error) {
+	if err := checkSeries(c); err != nil {
+		return Manifest{}, err
+	}
+	var d *draft
+	var state plan.State
+	var definitions json.RawMessage
+	var group errgroup.Group
+	group.Go(func() (err error) {
+		d, err = cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (*draft, error) {
+			return newDraft(ctx, c, node, o)
+		})
+		return err
+	})
+	group.Go(func() (err error) {
+		state, err = cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (plan.State, error) {
+			err := c.RabbitMQ().Do(ctx, node.NodeName, time.Minute, http.MethodGet, "definitions", nil, &definitions)
+			if err != nil {
+				return plan.State{}, err
+			}
+			return look(ctx, c, node)
+		})
+		return err
+	})
+	if err := group.Wait(); err != nil {
+		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
+	}
+	p := plan.Backup(state)
+	if err := d.plan(state, p, o); err != nil {
+		return Manifest{}, err
+	}
+	d.files[definitionsFile] = definitions
+	var err error
+	d.writer, err = newWriter(to, o.Recipients, d.Header, d.files)
+	for i := 0; err == nil && i < len(d.Nodes); i++ {
+		if i > 0 {
+			state = plan.State{} // it is old
+		}
+		err = d.saveNode(ctx, c, d.Nodes[i], state, p, o.Progress)
+	}
+	if err == nil {
+		slices.SortFunc(d.Queues, func(a, b Queue) int { return compareIDs(a.QueueID, b.QueueID) })
+		err = d.finish(&d.Manifest)
+	}
+	return d.Manifest, err
+}
+
+func compareIDs(a, b plan.QueueID) int {
+	return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name))
+}
+
+// plan takes the planner's nodes, and has the operator agree to what that costs.
+func (d *draft) plan(state plan.State, p plan.BackupPlan, o Options) error {
+	if len(p.Nodes) == 0 {
+		return errors.New("no node serves: run `warren doctor`")
+	}
+	for _, name := range p.Nodes {
+		node, _ := state.Node(name)
+		d.Nodes, d.Base, d.RabbitMQ = append(d.Nodes, name.Host()), name.Host(), node.Version.Or("")
+	}
+	if len(p.Down) > 0 {
+		d.Lacks = append(d.Lacks, "The messages of queues that did not run: "+names(p.Down, len(p.Down))+".")
+	}
+	var transient []plan.QueueID
+	for _, q := range state.Queues {
+		if !q.Durable && !q.Exclusive {
+			transient = append(transient, q.QueueID)
+		}
+	}
+	if len(transient) > 0 {
+		d.Lacks = append(d.Lacks, "Queues that are not durable: "+names(transient, shown)+".")
+	}
+	if slices.ContainsFunc(state.Queues, func(q plan.Queue) bool { return q.Type == plan.Classic && q.Durable }) {
+		d.Lacks = append(d.Lacks, "Transient messages of classic queues, which no restart keeps.")
+	}
+	fmt.Fprintf(o.Progress, "The backup restarts %s.\n", strings.Join(d.Nodes, ", then "))
+	if len(p.Interrupted) == 0 {
+		return nil
+	}
+	return o.Confirm(fmt.Sprintf("These queues are unavailable while their node is copied: %s.\nAs in every "+
+		"restart, classic queues lose their transient messages.", names(p.Interrupted, shown)))
+}
+
+// shown is how many queues a message names before it only counts them.
+const shown = 20
+
+func names(ids []plan.QueueID, most int) string {
+	var texts []string
+	for _, id := range ids[:min(most, len(ids))] {
+		texts = append(texts, fmt.Sprintf("%q in %s", id.Name, id.VHost))
+	}
+	if len(ids) > most {
+		texts = append(texts, fmt.Sprintf("and %d more", len(ids)-most))
+	}
+	return strings.Join(texts, ", ")
+}
+
+func desired(c *cluster.Cluster) (d plan.Desired) {
+	for _, n := range c.Nodes() {
+		d.Nodes = append(d.Nodes, plan.DesiredNode{Name: plan.NodeName(n.NodeName), Type: n.Type})
+	}
+	return d
+}
+
+// look has the agent of a node observe the cluster.
+func look(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (state plan.State, err error) {
+	nodes, err := json.Marshal(desired(c))
+	if err != nil {
+		return state, err
+	}
+	printed, err := asRabbitMQ(ctx, c.DockerOn(node.Host), node.Container,
+		"env", topology.DesiredVariable+"="+string(nodes), topology.AgentPath, "look")
+	if err == nil {
+		err = json.Unmarshal([]byte(printed), &state)
+	}
+	if err == nil && !state.QueuesKnown {
+		err = errors.New("it can't list the queues")
+	}
+	return state, err
+}
+
+// saveNode waits for the turn of a node, copies it, and waits until it is back.
+func (d *draft) saveNode(
+	ctx context.Context, c *cluster.Cluster, name string, state plan.State, p plan.BackupPlan, progress io.Writer,
+) (err error) {
+	node, err := c.Node(name)
+	if err != nil {
+		return err
+	}
+	docker := c.DockerOn(node.Host)
+	before, err := docker.Inspect(ctx, node.Container)
+	if err != nil {
+		return err
+	}
+	volume, err := openVolume(ctx, c, node, before.Image)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, volume.close()) }()
+	if err := d.awaitTurn(ctx, c, node, state, p); err != nil {
+		return fmt.Errorf("%s was not stopped: %w. `warren doctor` says what is wrong", name, err)
+	}
+	fmt.Fprintf(progress, "Stopping %s.\n", name)
+	pause, err := docker.Pipe(ctx, before.ID, topology.AgentPath, "pause")
+	if err != nil {
+		return err
+	}
+	defer pause.Close()
+	defer context.AfterFunc(ctx, func() { _ = pause.Close() })()
+	if _, err := bufio.NewReader(pause).ReadByte(); err != nil {
+		return cmp.Or(context.Cause(ctx), fmt.Errorf("%s does not pause: another backup runs, or `warren up` "+
+			"has not deployed this version yet", name))
+	}
+	var told time.Time
+	err = d.copyFrom(ctx, volume, progress, func() {
+		if time.Since(told) > time.Second {
+			_, _ = pause.Write([]byte{'\n'}) // if the pause has ended, that is seen below
+			told = time.Now()
+		}
+	})
+	after, gone := docker.Inspect(ctx, before.ID)
+	if err == nil && (gone != nil || !after.State.Running || after.State.StartedAt != before.State.StartedAt) {
+		err = fmt.Errorf("%s did not stay stopped while it was copied: it was restarted, or nothing was read "+
+			"from the archive for minutes", name)
+	}
+	_ = pause.Close() // never fails
+	fmt.Fprintf(progress, "Starting %s.\n", name)
+	return cmp.Or(err, awaitReturn(ctx, c, node))
+}
+
+// awaitTurn waits until the cluster can do without a node, and the node has all that the queues of which it
+// is the home had confirmed. It adds these to the manifest. state may be empty.
+func (d *draft) awaitTurn(
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, state plan.State, p plan.BackupPlan,
+) error {
+	self := plan.NodeName(node.NodeName)
+	return wait.Progress(ctx, stall, time.Second, "its turn", func(ctx context.Context) (err error) {
+		defer func() { state = plan.State{} }()
+		if !state.QueuesKnown {
+			if state, err = look(ctx, c, node); err != nil {
+				return err
+			}
+		}
+		if unmet := plan.PauseNode(self).Unmet(state, desired(c)); len(unmet) > 0 {
+			return wait.At(unmet[0], fmt.Errorf("that is not safe until %s", unmet[0]))
+		}
+		found, err := call(ctx, c.DockerOn(node.Host), node.Container, "survey")
+		if err != nil {
+			return err
+		}
+		var queues []Queue
+		missing := maps.Clone(p.Homes)
+		maps.DeleteFunc(missing, func(_ plan.QueueID, home plan.NodeName) bool { return home != self })
+		for _, r := range found.Queues {
+			if r.Node = node.NodeName; missing[r.QueueID] == self && !r.Behind {
+				queues = append(queues, r.Queue)
+				delete(missing, r.QueueID)
+			}
+		}
+		var behind []plan.QueueID
+		for _, q := range state.Queues { // so not those that were deleted since the plan
+			if missing[q.QueueID] == self {
+				behind = append(behind, q.QueueID)
+			}
+		}
+		if len(behind) > 0 {
+			return wait.At(len(behind), fmt.Errorf("it lacks messages of %s", names(behind, shown)))
+		}
+		d.Queues = append(d.Queues, queues...)
+		return nil
+	})
+}
+
+// awaitReturn waits until a node serves again. Then it starts its join job, as a roll does, by which the node
+// gets its leaders back.
+func awaitReturn(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	docker := c.DockerOn(node.Host)
+	err := wait.Within(ctx, returnTimeout, 100*time.Millisecond, node.Name+" to serve again",
+		func(ctx context.Context) error { return c.Greet(ctx, node) })
+	if err != nil {
+		return err
+	}
+	if err := docker.Start(ctx, node.JoinJob); err != nil && !cerrdefs.IsNotFound(err) { // or pruned
+		return err
+	}
+	return nil
+}
+
+// Record tells a cluster of a complete backup, for its metrics. If alertAfter is not 0, an alert fires when
+// there was no other for so long.
+func Record(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter time.Duration) error {
+	last := rabbitmq.Backup{Began: m.Began}
+	if alertAfter > 0 {
+		last.Due = m.Began.Add(alertAfter)
+	}
+	_, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (struct{}, error) {
+		return struct{}{}, c.RabbitMQ().SetLastBackup(ctx, node.NodeName, last)
+	})
+	return err
+}
+
+type writerFunc func([]byte) (int, error)
+
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
+
+// newMeter says what begins, and returns a writer that says every few seconds how much it has got.
+func newMeter(progress io.Writer, what string) io.Writer {
+	fmt.Fprintln(progress, what+".")
+	total, told := 0, time.Now()
+	return writerFunc(func(p []byte) (int, error) {
+		if total += len(p); time.Since(told) > 5*time.Second {
+			fmt.Fprintf(progress, "%s: %s\n", what, units.HumanSizeWithPrecision(float64(total), 3))
+			told = time.Now()
+		}
+		return len(p), nil
+	})
+}

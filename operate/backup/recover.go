@@ -1,0 +1,200 @@
+package backup
+
+import (
+	"archive/tar"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/mount"
+
+	"warren/agent/plan"
+	"warren/internal/parallel"
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// Salvage writes an archive of a cluster that has lost half of its nodes or more. Each queue has the replica
+// in it that has most, and the manifest says what may be lost. The nodes that are left are stopped, and stay
+// so. resume starts those that ran; it is never nil.
+func Salvage(
+	ctx context.Context, c *cluster.Cluster, to io.Writer, o Options,
+) (m Manifest, resume func() error, err error) {
+	var left, running []topology.NodeOutput
+	resume = func() error {
+		return parallel.Each(running, func(n topology.NodeOutput) error {
+			return c.Start(context.WithoutCancel(ctx), n.Container)
+		})
+	}
+	if err := checkSeries(c); err != nil {
+		return m, resume, err
+	}
+	if left, running, err = survivors(ctx, c); err != nil {
+		running = nil
+		return m, resume, err
+	}
+	d, err := newDraft(ctx, c, left[0], o)
+	if err != nil {
+		return m, resume, err
+	}
+	d.RabbitMQ = c.DockerOn(left[0].Host).ImageVersion(ctx, d.ImageID)
+	fmt.Fprintln(o.Progress, "Stopping the nodes that are left.")
+	err = parallel.Each(running, func(n topology.NodeOutput) error { return c.DockerOn(n.Host).Stop(ctx, n.Container) })
+	if err == nil {
+		err = d.salvage(ctx, c, left, to, o)
+	}
+	return d.Manifest, resume, err
+}
+
+// survivors returns the nodes that have data, if these are no majority, and those of them that run.
+func survivors(ctx context.Context, c *cluster.Cluster) (left, running []topology.NodeOutput, err error) {
+	var found []string
+	for _, node := range c.Nodes() {
+		state, err := c.State(ctx, node.Container)
+		if err != nil {
+			return nil, nil, err
+		}
+		if state == cluster.StateUnreachable {
+			continue
+		}
+		docker, volume := c.DockerOn(node.Host), node.Container+topology.VolumeSuffix
+		if state == cluster.StateMissing {
+			if has, err := docker.HasVolume(ctx, volume); has || err != nil {
+				return nil, nil, cmp.Or(err, fmt.Errorf("%s has a volume and no container. Run `warren up`, which "+
+					"makes one, or remove the volume %s if its data are lost", node.Name, volume))
+			}
+			continue
+		}
+		_, err = docker.ReadFile(ctx, node.Container, path.Join(topology.DataPath, topology.IdentityFile))
+		if cerrdefs.IsNotFound(err) {
+			continue // it has never come up with this volume
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		if left, found = append(left, node), append(found, node.Name); state != "exited" {
+			running = append(running, node)
+		}
+	}
+	switch {
+	case len(left) == 0:
+		err = errors.New("no node has data: restore a backup by `warren restore`")
+	case 2*len(left) > len(c.Nodes()):
+		err = fmt.Errorf("a majority of the nodes has its data: %s. Nothing was changed: `warren up` starts "+
+			"them, and replaces the others", strings.Join(found, ", "))
+	}
+	return left, running, err
+}
+
+// salvage asks a copy of each node what it has, and then writes the archive.
+func (d *draft) salvage(
+	ctx context.Context, c *cluster.Cluster, left []topology.NodeOutput, to io.Writer, o Options,
+) (err error) {
+	var volumes sandboxes
+	defer volumes.close(&err)
+	surveys, definitions := map[string]survey{}, map[string][]byte{}
+	for _, node := range left {
+		found, err := c.Inspect(ctx, node.Container)
+		if err != nil {
+			return err
+		}
+		volume, err := openVolume(ctx, c, node, found.Image)
+		if err != nil {
+			return err
+		}
+		volumes, d.Nodes = append(volumes, volume), append(d.Nodes, node.Name)
+		if surveys[node.Name], definitions[node.Name], err = d.examine(ctx, volume, found.Image, o); err != nil {
+			return err
+		}
+	}
+	var lacks []string
+	d.Base, d.Queues, lacks = choose(surveys)
+	d.Lacks, d.files[definitionsFile] = append(lacks, d.Lacks...), definitions[d.Base]
+	d.writer, err = newWriter(to, o.Recipients, d.Header, d.files)
+	for i := 0; err == nil && i < len(volumes); i++ {
+		err = d.copyFrom(ctx, volumes[i], o.Progress, func() {})
+	}
+	if err != nil {
+		return err
+	}
+	return d.finish(&d.Manifest)
+}
+
+// examine boots a copy of a volume, and returns its queues and definitions.
+func (d *draft) examine(
+	ctx context.Context, volume *sandbox, image string, o Options,
+) (found survey, definitions []byte, err error) {
+	s, err := newSandbox(ctx, volume.docker, image, d.Memory, volume.node, mount.Mount{})
+	if err != nil {
+		return found, nil, err
+	}
+	defer func() { err = errors.Join(err, s.close()) }()
+	meter := newMeter(o.Progress, "Booting a copy of "+s.node+" in isolation")
+	err = s.fill(ctx, func(to io.Writer) error {
+		out := tar.NewWriter(io.MultiWriter(to, meter))
+		add := func(h *tar.Header, content io.Reader) error {
+			err := out.WriteHeader(h)
+			if err == nil {
+				_, err = io.Copy(out, content)
+			}
+			return err
+		}
+		err := volume.read(ctx, func(folder string, content io.Reader) error { return copyTar(content, folder, add) })
+		return cmp.Or(err, out.Close())
+	})
+	if err == nil {
+		found, err = s.boot(ctx, d.files, alone(s.node))
+	}
+	if err != nil {
+		return found, nil, err
+	}
+	exported, err := asRabbitMQ(ctx, s.docker, s.id, "rabbitmqctl", "--quiet", "export_definitions", "-")
+	return found, []byte(exported), err
+}
+
+func (p Position) compare(other Position) int {
+	return cmp.Or(cmp.Compare(p.Term, other.Term), cmp.Compare(p.Index, other.Index))
+}
+
+// choose picks, of what some nodes have, the latest metadata and the latest replica of each queue, by Raft's
+// own rule. It says what may be lost.
+func choose(surveys map[string]survey) (base string, queues []Queue, lacks []string) {
+	nodes := slices.Sorted(maps.Keys(surveys))
+	base = slices.MaxFunc(nodes, func(a, b string) int { return surveys[a].Metadata.compare(surveys[b].Metadata) })
+	replicas := map[plan.QueueID][]Queue{}
+	for _, node := range nodes {
+		for _, r := range surveys[node].Queues {
+			if r.Held {
+				replicas[r.QueueID] = append(replicas[r.QueueID], r.Queue)
+			}
+		}
+	}
+	known := slices.SortedFunc(slices.Values(surveys[base].Queues),
+		func(a, b replica) int { return compareIDs(a.QueueID, b.QueueID) })
+	var lost, uncertain []plan.QueueID
+	for _, q := range known {
+		left := slices.DeleteFunc(replicas[q.QueueID], func(r Queue) bool { return !slices.Contains(q.Members, r.Node) })
+		if len(left) == 0 {
+			lost = append(lost, q.QueueID)
+			continue
+		}
+		queues = append(queues, slices.MaxFunc(left, func(a, b Queue) int { return a.compare(b.Position) }))
+		if gone := len(q.Members) - len(left); 2*gone > len(q.Members) { // they could confirm by themselves
+			uncertain = append(uncertain, q.QueueID)
+		}
+	}
+	if len(lost) > 0 {
+		lacks = append(lacks, "All messages of queues without a replica that is left: "+names(lost, len(lost))+".")
+	}
+	if len(uncertain) > 0 {
+		lacks = append(lacks, "Messages that only the lost nodes had, if any, of "+names(uncertain, len(uncertain))+".")
+	}
+	return base, queues, append(lacks, "Queues, users and policies that only the lost nodes knew of, if any.")
+}

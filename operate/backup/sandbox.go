@@ -1,0 +1,299 @@
+package backup
+
+import (
+	"context"
+	_ "embed"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/client"
+
+	"warren/internal/engine"
+	"warren/topology"
+)
+
+//go:embed warren_replicas.erl
+var replicasModule string
+
+const modulePath, planPath = "/tmp/warren_replicas.erl", "/tmp/warren-plan.json"
+
+// survey is what a node says of its queues.
+type survey struct {
+	// Metadata is where Khepri's log ended. Only a sandbox tells.
+	Metadata Position
+	Queues   []replica
+}
+
+// replica is a queue as one node has it.
+type replica struct {
+	Queue
+	// Behind reports that a node which serves lacks messages that were confirmed, or can't tell.
+	Behind bool
+	// Held reports that a sandbox has the queue's only replica now. Members are the nodes that had one.
+	Held    bool
+	Members []string
+}
+
+// asRabbitMQ runs a command as RabbitMQ's user, and returns its output. It must succeed.
+func asRabbitMQ(ctx context.Context, docker *engine.Client, id string, command ...string) (string, error) {
+	result, err := docker.ExecWith(ctx, id, client.ExecCreateOptions{
+		Cmd: command, User: "rabbitmq", Env: []string{"HOME=" + topology.DataPath}, WorkingDir: "/",
+	})
+	if err == nil && result.ExitCode != 0 {
+		err = fmt.Errorf("exit status %d: %.2000s", result.ExitCode, result.Output())
+	}
+	return result.Stdout, err
+}
+
+// call calls a function of warren_replicas.erl on the node in a container.
+func call(ctx context.Context, docker *engine.Client, id, function string) (answer survey, err error) {
+	if err := docker.CopyTo(ctx, id, engine.File{Path: modulePath, Content: replicasModule}); err != nil {
+		return answer, err
+	}
+	printed, err := asRabbitMQ(ctx, docker, id, "rabbitmqctl", "eval", fmt.Sprintf(
+		`{ok, M, B} = compile:file(%q, [binary]), code:purge(M), code:load_binary(M, "", B), M:run(%s).`,
+		modulePath, function))
+	if err != nil {
+		return answer, err
+	}
+	line, _, _ := strings.Cut(printed, "\n")
+	err = json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(line))).Decode(&answer)
+	return answer, err
+}
+
+// sandbox is a container without a network that has the data of a node. It ends with this process.
+type sandbox struct {
+	docker *engine.Client
+	id     string
+	// node is the node's name, such as "rabbit1".
+	node  string
+	close func() error
+	// ended gets what RabbitMQ has ended with.
+	ended chan error
+}
+
+// newSandbox starts a container with a node's volume or, if that has no source, with an empty one of its own.
+func newSandbox(
+	ctx context.Context, docker *engine.Client, image string, memory int64, node string, volume mount.Mount,
+) (*sandbox, error) {
+	// A process that is killed between the creation of one and its start leaves it behind.
+	old, _ := docker.Containers(ctx, engine.Labeled(topology.RoleLabel(topology.RoleBackup)))
+	for _, c := range old {
+		if c.State == container.StateCreated && time.Since(time.Unix(c.Created, 0)) > time.Minute {
+			_ = docker.Remove(ctx, c.ID) // or the next time
+		}
+	}
+	volume.Type, volume.Target = mount.TypeVolume, topology.DataPath
+	host := &container.HostConfig{
+		NetworkMode: network.NetworkNone, ExtraHosts: []string{node + ":127.0.0.1"}, Mounts: []mount.Mount{volume},
+	}
+	host.Memory, host.MemorySwap, host.CPUShares = memory, memory, 256 // a node has 1,024
+	id, release, err := docker.RunTethered(ctx, &container.Config{
+		Image: image, Hostname: node, User: "root", Labels: map[string]string{topology.LabelRole: topology.RoleBackup},
+	}, host)
+	if err != nil {
+		return nil, fmt.Errorf("start a container for the data of %s: %w", node, err)
+	}
+	return &sandbox{docker: docker, id: id, node: node, close: release, ended: make(chan error, 1)}, nil
+}
+
+// sandboxes are some that are closed together.
+type sandboxes []*sandbox
+
+func (all *sandboxes) close(err *error) {
+	for _, s := range *all {
+		*err = errors.Join(*err, s.close())
+	}
+}
+
+// dataOf returns the paths in a node's volume that are its data. The volume may have old ones beside them.
+func dataOf(node string) []string {
+	folder := "mnesia/" + topology.NodeName(node)
+	return []string{topology.IdentityFile, folder + "-feature_flags", folder}
+}
+
+// read passes on each part of the node's data as a tar file, with the folder in the volume that it is of.
+func (s *sandbox) read(ctx context.Context, use func(folder string, content io.Reader) error) error {
+	for _, name := range dataOf(s.node) {
+		copied, err := s.docker.CopyFromContainer(ctx, s.id,
+			client.CopyFromContainerOptions{SourcePath: path.Join(topology.DataPath, name)})
+		if err == nil {
+			err = errors.Join(use(path.Dir(name), copied.Content), copied.Content.Close())
+		}
+		if err != nil {
+			return fmt.Errorf("copy the data of %s: %w", s.node, err)
+		}
+	}
+	return nil
+}
+
+// fill puts the tar file that a function writes into the volume.
+func (s *sandbox) fill(ctx context.Context, write func(io.Writer) error) error {
+	reader, writer := io.Pipe()
+	stored := make(chan error, 1)
+	go func() {
+		_, err := s.docker.CopyToContainer(ctx, s.id,
+			client.CopyToContainerOptions{DestinationPath: topology.DataPath, Content: reader})
+		stored <- errors.Join(err, reader.Close())
+	}()
+	unwritten := write(writer)
+	_ = writer.CloseWithError(unwritten) // never fails
+	switch err := <-stored; {
+	case unwritten != nil && !errors.Is(unwritten, io.ErrClosedPipe):
+		return unwritten
+	case err != nil:
+		return fmt.Errorf("write the data of %s on the engine at %s: %w", s.node, s.docker.DaemonHost(), err)
+	}
+	return nil
+}
+
+var (
+	// storageSetting matches the lines of rabbitmq.conf that say how data are kept. The others need files or
+	// servers that a sandbox lacks.
+	storageSetting = regexp.MustCompile(`(?m)^(deprecated_features|raft|quorum_queue|classic_queue|` +
+		`total_memory|vm_memory|max_message_size|default_queue_type).*\n`)
+	// link matches the plugins that move messages by themselves. A copy is to keep its own.
+	link = regexp.MustCompile(`shovel|federation`)
+)
+
+// bootFiles returns the files of a node's container that a sandbox needs, by their paths in an archive.
+func bootFiles(ctx context.Context, docker *engine.Client, id string) (map[string][]byte, error) {
+	settings, err := docker.ReadFile(ctx, id, topology.RabbitMQConfPath)
+	enabled, unread := docker.ReadFile(ctx, id, topology.EnabledPluginsPath)
+	changes, undiffed := docker.ContainerDiff(ctx, id, client.ContainerDiffOptions{})
+	if err := errors.Join(err, unread, undiffed); err != nil {
+		return nil, fmt.Errorf("read the settings of %s: %w", id, err)
+	}
+	plugins := slices.DeleteFunc(strings.Split(strings.Trim(string(enabled), "[].\n"), ","), link.MatchString)
+	files := map[string][]byte{
+		path.Join(rabbitmqFolder, topology.EnabledPluginsPath): fmt.Appendf(nil, "[%s].\n", strings.Join(plugins, ",")),
+		path.Join(rabbitmqFolder, topology.RabbitMQConfPath): slices.Concat(append(storageSetting.FindAll(settings, -1),
+			[]byte("log.console = true\nlog.console.level = error\nlog.file = false\n"))...),
+	}
+	for _, change := range changes.Changes { // warren:pluginFiles
+		if slices.Contains(topology.PluginFolders, path.Dir(change.Path)) && path.Ext(change.Path) == ".ez" {
+			if files[path.Join(rabbitmqFolder, change.Path)], err = docker.ReadFile(ctx, id, change.Path); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return files, nil
+}
+
+// assignment says which node is to have what. Nodes have their Erlang names.
+type assignment struct {
+	// Base keeps its metadata, and Others become members of its cluster.
+	Base   string   `json:"base"`
+	Others []string `json:"others"`
+	// Homes are the replicas that count. The base keeps the queues that have none.
+	Homes []Queue `json:"homes"`
+}
+
+// alone returns the assignment by which a node keeps all that it has.
+func alone(node string) assignment { return assignment{Base: topology.NodeName(node)} }
+
+// The scripts of a sandbox. Nothing can connect to it, so that its cookie need not be secret.
+const (
+	prepareScript = `cd ` + topology.DataPath + ` && rm -f .erlang.cookie && printf isolated >.erlang.cookie &&
+chmod 400 .erlang.cookie && chown -R rabbitmq: .`
+	serverScript = `ulimit -Sn 65536 2>/dev/null || ulimit -Sn hard; exec rabbitmq-server`
+	awaitScript  = `until (: </dev/tcp/127.0.0.1/25672) 2>/dev/null; do sleep 0.2; done`
+)
+
+// boot boots RabbitMQ with some files of an archive, and lets it go on alone.
+func (s *sandbox) boot(ctx context.Context, files map[string][]byte, a assignment) (found survey, err error) {
+	a.Others, a.Homes = append([]string{}, a.Others...), append([]Queue{}, a.Homes...) // not null
+	text, err := json.Marshal(a)
+	uploads := []engine.File{{Path: planPath, Content: string(text)}}
+	for name, content := range below(rabbitmqFolder, files) {
+		uploads = append(uploads, engine.File{Path: name, Content: string(content)})
+	}
+	if err := errors.Join(err, s.docker.CopyTo(ctx, s.id, uploads...), s.shell(ctx, prepareScript)); err != nil {
+		return found, err
+	}
+	booting, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		said, err := asRabbitMQ(ctx, s.docker, s.id, "bash", "-c", serverScript)
+		cancel(fmt.Errorf("RabbitMQ has ended: %.2000s", said))
+		s.ended <- err
+	}()
+	if err = s.shell(booting, awaitScript); err == nil {
+		found, err = call(booting, s.docker, s.id, "isolate")
+	}
+	if err != nil {
+		return found, fmt.Errorf("the data of %s do not boot: %w", s.node, errors.Join(err, context.Cause(booting)))
+	}
+	for i := range found.Queues {
+		found.Queues[i].Node = topology.NodeName(s.node)
+	}
+	return found, nil
+}
+
+// seal stops RabbitMQ, and leaves a volume with which the node can start in the restored cluster.
+func (s *sandbox) seal(ctx context.Context) error {
+	_, err := call(ctx, s.docker, s.id, "seal")
+	if err == nil {
+		_, err = asRabbitMQ(ctx, s.docker, s.id, "rabbitmqctl", "eval", "init:stop().")
+	}
+	if err == nil {
+		err = <-s.ended
+	}
+	if err != nil {
+		return fmt.Errorf("prepare %s for the cluster: %w", s.node, err)
+	}
+	return s.shell(ctx, "sync -f "+topology.DataPath+" && rm "+topology.RestoringPath)
+}
+
+// shell runs a script as root.
+func (s *sandbox) shell(ctx context.Context, script string) error {
+	result, err := s.docker.Exec(ctx, s.id, "bash", "-c", script)
+	if err == nil && result.ExitCode != 0 {
+		err = errors.New(result.Output())
+	}
+	return err
+}
+
+// checkImage gets an image, and returns an error unless it can boot the data of an archive.
+func (h Header) checkImage(ctx context.Context, docker *engine.Client, image string) error {
+	if err := docker.Pull(ctx, image); err != nil {
+		return err
+	}
+	return h.checkVersion(image, docker.ImageVersion(ctx, image))
+}
+
+func (h Header) checkVersion(image, version string) error {
+	numbers := func(version string) (all [3]int) {
+		for i, field := range strings.SplitN(version, ".", len(all)) {
+			all[i], _ = strconv.Atoi(field) // else it is 0
+		}
+		return all
+	}
+	has, needs := numbers(version), numbers(h.RabbitMQ)
+	if has[0] == needs[0] && has[1] == needs[1] && has[2] >= needs[2] {
+		return nil
+	}
+	return fmt.Errorf("the archive was written by RabbitMQ %s, and the image %s has %q. It needs that version "+
+		"or a later one of its series, such as the image %s had", h.RabbitMQ, image, version, h.Image)
+}
+
+// ownImage returns the image that the nodes had, or else the one that has its name now.
+func (h Header) ownImage(ctx context.Context, docker *engine.Client) string {
+	if _, err := docker.ImageInspect(ctx, h.ImageID); cerrdefs.IsNotFound(err) {
+		return h.Image
+	}
+	return h.ImageID
+}

@@ -24,6 +24,8 @@ const (
 	// LabelOwner identifies the deployment state that created a container, a volume or a network. Another clone
 	// of the project, and a new state after a lost one, have another one.
 	LabelOwner = "warren.owner"
+	// LabelArchive is the ID of the archive that a restore has created a volume for.
+	LabelArchive = "warren.archive"
 	// LabelOpenFiles is the limit on open files of a node's container.
 	LabelOpenFiles = "warren.open-files"
 	// LabelDistribution tells how the node in a container talks to other nodes: DistributionTLS or

@@ -132,10 +132,15 @@ type letterGroup struct {
 	Oldest   time.Time `json:"oldest,omitzero"`
 }
 
-// countLetters returns the groups of the chosen letters in a queue.
-func countLetters(cmd *cobra.Command, q shovel.DeadLetters, chosen shovel.Selection) ([]letterGroup, int, error) {
-	groups := map[[2]string]letterGroup{}
+// countLetters returns the groups of the chosen letters in a queue, and a selection of just these letters.
+func countLetters(
+	cmd *cobra.Command, q shovel.DeadLetters, chosen shovel.Selection,
+) ([]letterGroup, shovel.Selection, error) {
+	groups, seen := map[[2]string]letterGroup{}, map[shovel.Digest]bool{}
 	outcome, err := q.Look(cmd.Context(), chosen, func(l shovel.Letter) {
+		if cmd.Name() == "drop" { // they take memory
+			seen[l.Digest()] = true
+		}
 		key := [2]string{l.Queue, l.Reason}
 		g := cmp.Or(groups[key], letterGroup{QueueName: q.Queue, From: l.Queue, Reason: l.Reason, Oldest: l.Died})
 		switch age := time.Since(l.Died); {
@@ -153,7 +158,7 @@ func countLetters(cmd *cobra.Command, q shovel.DeadLetters, chosen shovel.Select
 	})
 	return slices.SortedFunc(maps.Values(groups), func(a, b letterGroup) int {
 		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.Reason, b.Reason))
-	}), outcome.Done, err
+	}), shovel.Selection{Among: seen, Count: outcome.Done}, err
 }
 
 func printGroups(out io.Writer, groups []letterGroup) error {
@@ -254,8 +259,8 @@ func (o *options) printOutcome(cmd *cobra.Command, verb string, outcome shovel.O
 func (o *options) dropLetters(
 	cmd *cobra.Command, q shovel.DeadLetters, chosen shovel.Selection, save string, yes bool,
 ) error {
-	groups, count, err := countLetters(cmd, q, chosen)
-	if err != nil || count == 0 {
+	groups, chosen, err := countLetters(cmd, q, chosen)
+	if err != nil || chosen.Count == 0 {
 		return cmp.Or(err, o.printOutcome(cmd, "Dropped", shovel.Outcome{}))
 	}
 	err = printGroups(cmd.ErrOrStderr(), groups)
@@ -267,7 +272,6 @@ func (o *options) dropLetters(
 		return err
 	}
 	defer file.Close()
-	chosen.Count = count // not those that have died since
 	outcome, err := q.Drop(cmd.Context(), chosen, func(letters []shovel.Letter) (err error) {
 		if save == "" {
 			return nil

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +59,7 @@ func newRestore(opts *options) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return opts.restoreStack(cmd, a, flags.lost, false)
+				return opts.restoreStack(cmd, a, flags.lost, nil)
 			})
 		},
 	}
@@ -86,30 +87,28 @@ func isArchive(name string) bool {
 	return backup.IsArchive(beginning)
 }
 
-func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, lost, replace bool) error {
-	progress := cmd.ErrOrStderr()
-	s, err := deploy.Open(cmd.Context(), ".", a.Stack, deploy.Options{Lost: lost, Stdout: progress, Stderr: progress})
+// restoreStack restores a stack whose files are there. replace are the nodes whose volumes may be deleted.
+func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, lost bool, replace []string) error {
+	ctx, progress := cmd.Context(), cmd.ErrOrStderr()
+	s, err := deploy.Open(ctx, ".", a.Stack, deploy.Options{Lost: lost, Stdout: progress, Stderr: progress})
 	if err != nil {
 		return err
 	}
-	var report backup.Report
-	err = s.Restore(cmd.Context(), deploy.Restoration{
-		ID: a.ID, Saved: a.StackFiles(), Fits: a.Fits, Replace: replace,
+	var incomplete error // what there is of the queues is deployed all the same
+	err = s.Restore(ctx, deploy.Restoration{
+		ID: a.ID, Nodes: a.Nodes, Saved: a.StackFiles(), Fits: a.Fits, Replace: replace,
 		Fill: func(ctx context.Context, c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error {
-			report, err = a.Restore(ctx, c, on, newVolume, progress)
+			report, err := a.Restore(ctx, c, on, newVolume, progress)
+			if err == nil {
+				incomplete = o.printReport(cmd.OutOrStdout(), report)
+			}
 			return err
 		},
 	})
-	if err != nil {
-		return err
+	if outputs, unread := s.Addresses(); err == nil && unread == nil {
+		err = printAddresses(progress, outputs, a.Stack)
 	}
-	if outputs, err := s.Addresses(); err == nil {
-		_ = printAddresses(progress, outputs, a.Stack) // it is only progress
-	}
-	if report.Manifest.ID == "" { // an earlier run has counted
-		return nil
-	}
-	return o.printReport(cmd.OutOrStdout(), report)
+	return errors.Join(err, incomplete)
 }
 
 func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
@@ -181,41 +180,47 @@ func newRecover(opts *options) *cobra.Command {
 	return cmd
 }
 
-func (o *options) recover(cmd *cobra.Command, c *cluster.Cluster, name string, flags archiveFlags) (err error) {
+func (o *options) recover(cmd *cobra.Command, c *cluster.Cluster, name string, flags archiveFlags) error {
 	if o.outputs != "" {
 		return errors.New("recover deploys, so it needs the project and takes no --outputs")
 	}
-	s, err := deploy.Open(cmd.Context(), ".", o.stack, deploy.Options{Stderr: cmd.ErrOrStderr()})
-	if err != nil {
-		return err
-	}
-	how := o.archiveOptions(cmd, flags.yes)
-	if how.Recipients, err = flags.recipients(cmd); errors.Join(err, s.CheckRestored()) != nil {
-		return errors.Join(err, s.CheckRestored())
-	}
-	resume := func() error { return nil }
-	err = writeComplete(name, func(to io.Writer) error {
-		_, resume, err = backup.Salvage(cmd.Context(), c, to, how)
-		return err
-	})
+	ctx, how := cmd.Context(), o.archiveOptions(cmd, flags.yes)
+	s, err := deploy.Open(ctx, ".", o.stack, deploy.Options{Stderr: cmd.ErrOrStderr()})
 	if err == nil {
-		err = flags.read(cmd, name, func(a *backup.Archive) error {
-			m, err := a.Verify() // it is about to be the only copy
-			if err != nil {
-				return err
-			}
-			cmd.PrintErrf("What is left is saved in %s.\n", name)
-			printManifest(cmd.ErrOrStderr(), m)
-			return how.Confirm("Next, the stack's containers and volumes are replaced by the archive. The lost " +
-				"nodes must never run again.")
-		})
+		err = s.CheckRestored()
 	}
 	if err != nil {
-		return errors.Join(err, resume())
+		return err
 	}
-	err = flags.read(cmd, name, func(a *backup.Archive) error { return o.restoreStack(cmd, a, true, true) })
-	if s.CheckRestored() != nil {
-		err = fmt.Errorf("%w\nNothing more is lost. To go on, run `warren restore %s`", err, name)
+	remains, err := backup.FindRemains(ctx, c)
+	if err := cmp.Or(err, s.CheckHosts(ctx)); err != nil {
+		return err
 	}
-	return err
+	if how.Recipients, err = flags.recipients(cmd); err != nil {
+		return err
+	}
+	ask := func(a *backup.Archive) error {
+		m, err := a.Verify() // it is about to be the only copy
+		if err != nil {
+			return err
+		}
+		cmd.PrintErrf("What is left is saved in %s.\n", name)
+		printManifest(cmd.ErrOrStderr(), m)
+		return how.Confirm(fmt.Sprintf("These nodes count as lost, and must never run again: %s.\nNext, the "+
+			"stack's containers and volumes are replaced by the archive.", strings.Join(remains.Lost, ", ")))
+	}
+	err = writeComplete(name, func(to io.Writer) error { return remains.Save(ctx, to, how) })
+	if err == nil {
+		err = flags.read(cmd, name, ask)
+	}
+	if err == nil {
+		err = flags.read(cmd, name, func(a *backup.Archive) error { return o.restoreStack(cmd, a, true, remains.Seen) })
+	}
+	switch {
+	case err == nil:
+		return nil
+	case s.CheckRestored() != nil:
+		return fmt.Errorf("%w\nNothing more is lost. To go on, run `warren restore %s`", err, name)
+	}
+	return errors.Join(err, remains.Resume(ctx))
 }

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/moby/moby/client"
 	"go.yaml.in/yaml/v3"
@@ -188,7 +189,10 @@ func Unpack(ctx context.Context, dir, stack string, saved map[string][]byte, hos
 
 // writeWhole writes a file in one step.
 func writeWhole(file string, content []byte) error {
-	return cmp.Or(os.WriteFile(file+".new", content, 0o644), os.Rename(file+".new", file))
+	if err := os.WriteFile(file+".new", content, 0o644); err != nil {
+		return errors.Join(err, os.RemoveAll(file+".new"))
+	}
+	return os.Rename(file+".new", file)
 }
 
 func hostsIn(file []byte) any {
@@ -231,40 +235,76 @@ func withHosts(ctx context.Context, file []byte, hosts []string) ([]byte, error)
 
 // Restoration is an archive that a stack is made from.
 type Restoration struct {
-	// ID tells the archive from others, and Saved are its files of [Stack.Save].
+	// ID tells the archive from others. Nodes are those whose data it has, and Saved its files of [Stack.Save].
 	ID    string
+	Nodes []string
 	Saved map[string][]byte
 	// Fits returns an error if the archive does not fit the cluster that the stack's file describes.
 	Fits func(context.Context, *topology.Cluster, engine.Group) error
 	// Fill fills volumes of the cluster's nodes, each of which it has newVolume create.
 	Fill func(ctx context.Context, c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error
-	// Replace allows to delete what the engines have of the stack.
-	Replace bool
+	// Replace are the nodes whose volumes may be deleted.
+	Replace []string
 }
 
-// A restore that is not finished leaves a note. While that is empty, the engines have nothing of the stack
-// that is worth keeping. Once the volumes are complete, it has the ID of the archive.
-func (s *Stack) restoreNote() string { return filepath.Join(s.copies, "restore") }
+// restoreNote is what a restore leaves in the project until its cluster is deployed.
+type restoreNote struct {
+	// Replace is that of the restore, while it deletes these volumes.
+	Replace []string `json:"replace,omitempty"`
+	// Filled is the ID of the archive, once the volumes are complete.
+	Filled string `json:"filled,omitempty"`
+}
+
+func (s *Stack) noteFile() string { return filepath.Join(s.copies, "restore.json") }
+
+func (s *Stack) readNote() (note restoreNote, found bool) {
+	text, err := os.ReadFile(s.noteFile())
+	return note, err == nil && json.Unmarshal(text, &note) == nil
+}
+
+func (s *Stack) writeNote(note restoreNote) error {
+	text, _ := json.Marshal(note) // it is text
+	return writeWhole(s.noteFile(), text)
+}
 
 // CheckRestored returns an error while a restore has not filled the stack's volumes.
 func (s *Stack) CheckRestored() error {
-	if note, err := os.ReadFile(s.restoreNote()); err != nil || len(note) > 0 {
+	if note, found := s.readNote(); !found || note.Filled != "" {
 		return nil
 	}
 	return fmt.Errorf("a restore of stack %s is not finished: run `warren restore` again, with the archive. To "+
-		"give it up, remove %s", s.name, s.restoreNote())
+		"give it up, remove %s", s.name, s.noteFile())
+}
+
+// CheckHosts returns an error unless all hosts in the stack's file answer.
+func (s *Stack) CheckHosts(ctx context.Context) error {
+	_, away, err := s.reachableHosts(ctx)
+	if len(away) > 0 {
+		return fmt.Errorf("host %s does not answer. If it is lost, write another machine under its name into "+
+			"warren:hosts of %s", strings.Join(away, " and host "), project.StackFile(s.name))
+	}
+	return err
 }
 
 // Restore makes the stack from an archive, and deploys it. It refuses if its engines have data of the stack.
 // If it fails or is killed, the next call goes on.
 func (s *Stack) Restore(ctx context.Context, r Restoration) error {
-	if err := errors.Join(s.prepareFiles(), s.checkContext(), s.Images(ctx)); err != nil {
+	if err := errors.Join(s.prepareFiles(), s.checkContext(), s.CheckHosts(ctx)); err != nil {
 		return err
 	}
-	if note, _ := os.ReadFile(s.restoreNote()); string(note) != r.ID {
-		if err := s.restoreData(ctx, r); err != nil {
-			return err
-		}
+	folder, err := os.Open(s.copies)
+	if err != nil {
+		return err
+	}
+	defer folder.Close()
+	if errors.Is(syscall.Flock(int(folder.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK) {
+		return fmt.Errorf("another restore of stack %s runs", s.name)
+	}
+	if err := s.Images(ctx); err != nil {
+		return err
+	}
+	if err := s.restoreData(ctx, r); err != nil {
+		return err
 	}
 	s.opts.Yes = true
 	if err := s.Up(ctx); err != nil {
@@ -274,7 +314,8 @@ func (s *Stack) Restore(ctx context.Context, r Restoration) error {
 	return nil
 }
 
-// restoreData fills the volumes, and replaces the state by one that knows nothing of them.
+// restoreData fills the volumes, and replaces the state by one that knows nothing of them. It does nothing if
+// an earlier call has.
 func (s *Stack) restoreData(ctx context.Context, r Restoration) error {
 	config, problems := stackconfig.Decode(s.settings.own())
 	if s.settings.installed {
@@ -289,45 +330,77 @@ func (s *Stack) restoreData(ctx context.Context, r Restoration) error {
 		return err
 	}
 	defer engines.Close()
-	if away := preflight.Unreachable(ctx, c.Hosts); len(away) > 0 {
-		return fmt.Errorf("host %s does not answer. If it is lost, write another machine under its name into "+
-			"warren:hosts of %s", strings.Join(away, " and host "), project.StackFile(s.name))
-	}
-	saved, err := parseState(r.Saved[savedState])
-	secrets, unknown := s.savedSecrets(r.Saved)
-	resumes := s.CheckRestored() != nil
-	if err = errors.Join(err, unknown); err == nil && !r.Replace && !resumes {
-		err = s.checkEmpty(ctx, engines)
-	}
-	if err == nil {
-		err = r.Fits(ctx, c, engines)
-	}
+	volumes, err := s.nodeVolumes(ctx, engines)
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(writeWhole(s.restoreNote(), nil), s.clear(ctx, engines)); err != nil {
-		return err
+	note, resumes := s.readNote()
+	if note.Filled == r.ID && !slices.ContainsFunc(r.Nodes, func(node string) bool {
+		return !slices.ContainsFunc(volumes, func(v nodeVolume) bool { return v.node == node && v.archive == r.ID })
+	}) {
+		return nil
+	}
+	note = restoreNote{Replace: append(note.Replace, r.Replace...)}
+	saved, err := parseState(r.Saved[savedState])
+	secrets, unknown := s.savedSecrets(r.Saved)
+	for _, step := range []func() error{
+		func() error { return errors.Join(err, unknown) },
+		func() error { return s.checkEmpty(ctx, volumes, note.Replace, resumes) },
+		func() error { return r.Fits(ctx, c, engines) },
+		func() error { return s.writeNote(note) },
+		func() error { return s.clear(ctx, engines) },
+		func() error { return s.writeNote(restoreNote{}) },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
 	}
 	err = r.Fill(ctx, c, engines, func(n topology.Node) error {
 		_, err := engines.On(n.Host).VolumeCreate(ctx, client.VolumeCreateOptions{
 			Name: c.VolumeName(n), Labels: map[string]string{
 				topology.LabelStack: s.name, topology.LabelOwner: saved.last().Owner,
-				topology.LabelRole: topology.RoleNode, topology.LabelNode: n.Name,
+				topology.LabelRole: topology.RoleNode, topology.LabelNode: n.Name, topology.LabelArchive: r.ID,
 			},
 		})
 		return err
 	})
 	if err != nil {
 		left := s.clear(context.WithoutCancel(ctx), engines)
-		if left == nil && !r.Replace && !resumes {
-			left = os.Remove(s.restoreNote())
+		if left == nil && len(r.Replace) == 0 && !resumes { // then all is as it was
+			left = os.Remove(s.noteFile())
 		}
 		return errors.Join(err, left)
 	}
 	if err := s.importIdentity(ctx, saved, secrets); err != nil {
 		return err
 	}
-	return writeWhole(s.restoreNote(), []byte(r.ID))
+	return s.writeNote(restoreNote{Filled: r.ID})
+}
+
+// nodeVolume is the volume of a node on the engine at an address.
+type nodeVolume struct {
+	node, engine string
+	// archive is the ID of the one that a restore has created it for, if one has.
+	archive string
+	// deployed reports that the engine has containers of nodes.
+	deployed bool
+}
+
+func (s *Stack) nodeVolumes(ctx context.Context, engines engine.Group) (found []nodeVolume, err error) {
+	nodes := engine.Labeled(topology.StackLabel(s.name), topology.RoleLabel(topology.RoleNode))
+	for _, docker := range engines {
+		volumes, err := docker.Volumes(ctx, nodes)
+		containers, unlisted := docker.Containers(ctx, nodes)
+		if err := cmp.Or(err, unlisted); err != nil {
+			return nil, errors.New(preflight.UnreachableProblem(docker, err))
+		}
+		for _, v := range volumes {
+			found = append(found, nodeVolume{
+				v.Labels[topology.LabelNode], docker.DaemonHost(), v.Labels[topology.LabelArchive], len(containers) > 0,
+			})
+		}
+	}
+	return found, nil
 }
 
 // savedSecrets returns the archive's values of the settings that are encrypted in the stack's file.
@@ -345,8 +418,25 @@ func (s *Stack) savedSecrets(saved map[string][]byte) (map[string]string, error)
 	return needed, errors.Join(problems...)
 }
 
-// checkEmpty returns an error if the stack has data on some engines, or may have some elsewhere.
-func (s *Stack) checkEmpty(ctx context.Context, engines engine.Group) error {
+// checkVolumes returns an error if one of some volumes has data to keep. Those of the nodes in replace have
+// none, nor those that a restore which is resumed has not finished.
+func (s *Stack) checkVolumes(volumes []nodeVolume, replace []string, resumes bool) error {
+	for _, v := range volumes {
+		switch {
+		case slices.Contains(replace, v.node), resumes && v.archive != "" && !v.deployed:
+		case len(replace) > 0:
+			return fmt.Errorf("%s was taken for lost, and has data on the engine at %s. Nothing was changed: see "+
+				"whether the cluster serves again", v.node, v.engine)
+		default:
+			return fmt.Errorf("stack %s has data on the engine at %s, and nothing was changed. To put messages back "+
+				"into it, name their queues by --queue. To replace it, delete it first by `warren down`", s.name, v.engine)
+		}
+	}
+	return nil
+}
+
+// checkEmpty is checkVolumes that also asks the state, by which the stack may have data elsewhere.
+func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []string, resumes bool) error {
 	st, err := s.export(ctx)
 	if err != nil && !errors.Is(err, errNoStack) {
 		return err
@@ -359,18 +449,11 @@ func (s *Stack) checkEmpty(ctx context.Context, engines engine.Group) error {
 		return err
 	}
 	defer others.Close()
-	for _, docker := range slices.Concat(engines, others) {
-		volumes, err := docker.Volumes(ctx, engine.OfStack(s.name))
-		if err != nil {
-			return errors.New(preflight.UnreachableProblem(docker, err))
-		}
-		if len(volumes) > 0 {
-			return fmt.Errorf("stack %s has data on the engine at %s, and nothing was changed. To put messages back "+
-				"into it, name their queues by --queue. To replace it, delete it first by `warren down`", s.name,
-				docker.DaemonHost())
-		}
+	elsewhere, err := s.nodeVolumes(ctx, others)
+	if err := cmp.Or(err, s.checkVolumes(append(volumes, elsewhere...), replace, resumes)); err != nil {
+		return err
 	}
-	if st.hasVolumes() && !s.opts.Lost {
+	if st.hasVolumes() && !s.opts.Lost && !resumes {
 		return fmt.Errorf("the state in %s says that stack %s is deployed, perhaps on another machine. If that "+
 			"cluster is lost, add --lost", s.Backend(), s.name)
 	}

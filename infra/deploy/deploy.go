@@ -136,7 +136,7 @@ func (s *Stack) Preview(ctx context.Context) error {
 func (s *Stack) Up(ctx context.Context) (err error) {
 	defer func() {
 		if err == nil {
-			_ = os.Remove(s.restoreNote()) // there is none, unless this completes a restore
+			_ = os.Remove(s.noteFile()) // there is none, unless this completes a restore
 		}
 	}()
 	if err := errors.Join(s.prepareFiles(), s.checkContext(), s.CheckRestored()); err != nil {

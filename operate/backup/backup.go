@@ -126,6 +126,7 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 	}
 	var d *draft
 	var state plan.State
+	var looked time.Time
 	var definitions json.RawMessage
 	var group errgroup.Group
 	group.Go(func() (err error) {
@@ -142,6 +143,7 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 			}
 			return look(ctx, c, node)
 		})
+		looked = time.Now()
 		return err
 	})
 	if err := group.Wait(); err != nil {
@@ -155,8 +157,8 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 	var err error
 	d.writer, err = newWriter(to, o.Recipients, d.Header, d.files)
 	for i := 0; err == nil && i < len(d.Nodes); i++ {
-		if i > 0 {
-			state = plan.State{} // it is old
+		if i > 0 || time.Since(looked) > 2*time.Second {
+			state = plan.State{} // it is too old to stop a node by
 		}
 		err = d.saveNode(ctx, c, d.Nodes[i], state, p, o.Progress)
 	}

@@ -10,87 +10,106 @@ import (
 	"maps"
 	"path"
 	"slices"
-	"strings"
 
 	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 
 	"warren/agent/plan"
+	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/operate/cluster"
 	"warren/topology"
 )
 
-// Salvage writes an archive of a cluster that has lost half of its nodes or more. Each queue has the replica
-// in it that has most, and the manifest says what may be lost. The nodes that are left are stopped, and stay
-// so. resume starts those that ran; it is never nil.
-func Salvage(
-	ctx context.Context, c *cluster.Cluster, to io.Writer, o Options,
-) (m Manifest, resume func() error, err error) {
-	var left, running []topology.NodeOutput
-	resume = func() error {
-		return parallel.Each(running, func(n topology.NodeOutput) error {
-			return c.Start(context.WithoutCancel(ctx), n.Container)
-		})
-	}
-	if err := checkSeries(c); err != nil {
-		return m, resume, err
-	}
-	if left, running, err = survivors(ctx, c); err != nil {
-		running = nil
-		return m, resume, err
-	}
-	d, err := newDraft(ctx, c, left[0], o)
-	if err != nil {
-		return m, resume, err
-	}
-	d.RabbitMQ = c.DockerOn(left[0].Host).ImageVersion(ctx, d.ImageID)
-	fmt.Fprintln(o.Progress, "Stopping the nodes that are left.")
-	err = parallel.Each(running, func(n topology.NodeOutput) error { return c.DockerOn(n.Host).Stop(ctx, n.Container) })
-	if err == nil {
-		err = d.salvage(ctx, c, left, to, o)
-	}
-	return d.Manifest, resume, err
+// Remains are what is left of a cluster that has lost half of its nodes or more.
+type Remains struct {
+	cluster *cluster.Cluster
+	// left have data, and running are those of them that run.
+	left, running []topology.NodeOutput
+	// Lost are the names of the other nodes. Seen are those of all nodes whose engines answer.
+	Lost, Seen []string
 }
 
-// survivors returns the nodes that have data, if these are no majority, and those of them that run.
-func survivors(ctx context.Context, c *cluster.Cluster) (left, running []topology.NodeOutput, err error) {
-	var found []string
+// FindRemains finds the nodes that have data. It fails unless there are some, and no majority.
+func FindRemains(ctx context.Context, c *cluster.Cluster) (*Remains, error) {
+	if err := checkSeries(c); err != nil {
+		return nil, err
+	}
+	r := &Remains{cluster: c}
 	for _, node := range c.Nodes() {
 		state, err := c.State(ctx, node.Container)
-		if err != nil {
-			return nil, nil, err
+		has := false
+		if err == nil && state != cluster.StateUnreachable {
+			r.Seen = append(r.Seen, node.Name)
+			has, err = hasData(ctx, c.DockerOn(node.Host), node, state != cluster.StateMissing)
 		}
-		if state == cluster.StateUnreachable {
-			continue
-		}
-		docker, volume := c.DockerOn(node.Host), node.Container+topology.VolumeSuffix
-		if state == cluster.StateMissing {
-			if has, err := docker.HasVolume(ctx, volume); has || err != nil {
-				return nil, nil, cmp.Or(err, fmt.Errorf("%s has a volume and no container. Run `warren up`, which "+
-					"makes one, or remove the volume %s if its data are lost", node.Name, volume))
-			}
-			continue
-		}
-		_, err = docker.ReadFile(ctx, node.Container, path.Join(topology.DataPath, topology.IdentityFile))
-		if cerrdefs.IsNotFound(err) {
-			continue // it has never come up with this volume
-		}
-		if err != nil {
-			return nil, nil, err
-		}
-		if left, found = append(left, node), append(found, node.Name); state != "exited" {
-			running = append(running, node)
+		switch {
+		case err != nil:
+			return nil, err
+		case !has:
+			r.Lost = append(r.Lost, node.Name)
+		case state != container.StateExited:
+			r.running = append(r.running, node)
+			fallthrough
+		default:
+			r.left = append(r.left, node)
 		}
 	}
 	switch {
-	case len(left) == 0:
-		err = errors.New("no node has data: restore a backup by `warren restore`")
-	case 2*len(left) > len(c.Nodes()):
-		err = fmt.Errorf("a majority of the nodes has its data: %s. Nothing was changed: `warren up` starts "+
-			"them, and replaces the others", strings.Join(found, ", "))
+	case len(r.left) == 0:
+		return nil, errors.New("no node has data: restore a backup by `warren restore`")
+	case len(r.left) > len(r.Lost):
+		return nil, errors.New("a majority of the nodes has its data, and nothing was changed: `warren up` " +
+			"starts them, and replaces the others")
 	}
-	return left, running, err
+	return r, nil
+}
+
+// hasData reports whether a node has ever come up with its volume.
+func hasData(ctx context.Context, docker *engine.Client, node topology.NodeOutput, exists bool) (bool, error) {
+	if exists {
+		_, err := docker.ReadFile(ctx, node.Container, path.Join(topology.DataPath, topology.IdentityFile))
+		if cerrdefs.IsNotFound(err) {
+			return false, nil
+		}
+		return true, err
+	}
+	volume := node.Container + topology.VolumeSuffix
+	has, err := docker.HasVolume(ctx, volume)
+	if has {
+		err = fmt.Errorf("%s has a volume and no container. Run `warren up`, which makes one, or remove the "+
+			"volume %s if its data are lost", node.Name, volume)
+	}
+	return false, err
+}
+
+// Save stops the nodes that are left, and writes an archive of them. Each queue has the replica in it that
+// has most, and the manifest says what may be lost.
+func (r *Remains) Save(ctx context.Context, to io.Writer, o Options) error {
+	c := r.cluster
+	d, err := newDraft(ctx, c, r.left[0], o)
+	if err != nil {
+		return err
+	}
+	d.RabbitMQ = c.DockerOn(r.left[0].Host).ImageVersion(ctx, d.ImageID)
+	fmt.Fprintln(o.Progress, "Stopping the nodes that are left.")
+	if err := parallel.Each(r.running, func(n topology.NodeOutput) error {
+		return c.DockerOn(n.Host).Stop(context.WithoutCancel(ctx), n.Container) // the engine would go on
+	}); err != nil {
+		return err
+	}
+	return d.salvage(ctx, c, r.left, to, o)
+}
+
+// Resume starts the nodes that Save has stopped, as far as they are still there.
+func (r *Remains) Resume(ctx context.Context) error {
+	return parallel.Each(r.running, func(n topology.NodeOutput) error {
+		if err := r.cluster.Start(context.WithoutCancel(ctx), n.Container); !cerrdefs.IsNotFound(err) {
+			return err
+		}
+		return nil
+	})
 }
 
 // salvage asks a copy of each node what it has, and then writes the archive.

@@ -82,6 +82,8 @@ func (r Report) Err() error {
 	return fmt.Errorf("the archive does not give back all that its manifest says of %s", names(wrong, shown))
 }
 
+const missingMessages = "messages are missing, unless they have expired since"
+
 // compare counts the queues of a manifest against the replicas that were found.
 func compare(m Manifest, found []replica) Report {
 	held := map[plan.QueueID]Queue{}
@@ -100,7 +102,7 @@ func compare(m Manifest, found []replica) Report {
 		case got.Index < want.Index:
 			c.Problem = fmt.Sprintf("its replica is behind: the log ends at %d, not at %d", got.Index, want.Index)
 		case got.Messages < want.Messages && !want.Draining:
-			c.Problem = "messages are missing, unless they have expired since"
+			c.Problem = missingMessages
 		}
 		report.Counts = append(report.Counts, c)
 	}
@@ -267,6 +269,9 @@ func (a *Archive) RestoreQueues(
 			fmt.Fprintf(progress, "Publishing %s to %s.\n", topology.Plural(count.Restored, "message"), count.Name)
 			if count.Restored, err = s.publish(ctx, c, count, progress); err != nil {
 				return report, fmt.Errorf("%s got %s: %w", count.Name, topology.Plural(count.Restored, "message"), err)
+			}
+			if count.Restored < count.Messages && !count.Draining && count.Type != plan.Stream {
+				count.Problem = cmp.Or(count.Problem, missingMessages)
 			}
 			report.Counts = append(report.Counts, count)
 		}

@@ -3,6 +3,7 @@ package shovel
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -43,6 +44,16 @@ func letterOf(d amqp.Delivery) Letter {
 	return l
 }
 
+// Digest is the same only for letters that are alike in all.
+type Digest [sha256.Size]byte
+
+// Digest returns that of the letter.
+func (l Letter) Digest() Digest {
+	body := sha256.Sum256(l.Message.Body)
+	l.Message.Body = body[:]
+	return sha256.Sum256(fmt.Append(nil, l))
+}
+
 // Selection chooses dead letters. Those are chosen that match all fields which are set.
 type Selection struct {
 	// Queue is the one that they died in.
@@ -51,7 +62,9 @@ type Selection struct {
 	IDs []string
 	// Before and After bound when they died.
 	Before, After time.Time
-	// Count is how many are chosen at most, from the head of the queue.
+	// Among are digests of letters.
+	Among map[Digest]bool
+	// Count is how many are chosen at most, from the head of the queue. Looks change the order of a queue.
 	Count int
 }
 
@@ -59,7 +72,7 @@ func (s Selection) matches(l Letter) bool {
 	return cmp.Or(s.Queue, l.Queue) == l.Queue && cmp.Or(s.Reason, l.Reason) == l.Reason &&
 		(len(s.IDs) == 0 || slices.Contains(s.IDs, l.Message.MessageId)) &&
 		(s.Before.IsZero() || !l.Died.IsZero() && l.Died.Before(s.Before)) &&
-		(s.After.IsZero() || l.Died.After(s.After))
+		(s.After.IsZero() || l.Died.After(s.After)) && (s.Among == nil || s.Among[l.Digest()])
 }
 
 // DeadLetters is a dead-letter queue.
@@ -97,8 +110,10 @@ func (q DeadLetters) Look(ctx context.Context, s Selection, see func(Letter)) (O
 // Resend moves each chosen letter to the queue that it died in. It goes through the default exchange, because
 // its own would give it to other queues as well.
 func (q DeadLetters) Resend(ctx context.Context, s Selection) (Outcome, error) {
+	to := destination{cluster: q.Cluster, vhost: q.Queue.VHost, limits: map[string]int{},
+		route: func(d amqp.Delivery) (string, string) { return letterOf(d).Queue, letterOf(d).Queue }}
 	return q.visit(ctx, s, true, func(session *session, batch []amqp.Delivery) ([]bool, error) {
-		return session.publish("", batch, func(d amqp.Delivery) string { return letterOf(d).Queue })
+		return to.publish(ctx, session, batch)
 	})
 }
 
@@ -191,6 +206,8 @@ func needsLift(q rabbitmq.Queue, series topology.Series) (bool, error) {
 	switch {
 	case q.Type == topology.StreamQueue:
 		return false, fmt.Errorf("%s is a stream, from which no message can be removed", q.Name)
+	case q.AutoDelete:
+		return false, fmt.Errorf("%s was left alone: it deletes itself when its last consumer leaves", q.Name)
 	case q.Type != topology.QuorumQueue, !low && !lifted && (len(limits) > 0 || !series.LimitsDeliveries()):
 		return false, nil
 	case !low && !series.DropsReturnedMessages() && (lifted || q.OperatorPolicy == ""):
@@ -251,7 +268,7 @@ func (v *visit) pass(ctx context.Context, s *session) (err error) {
 	v.outcome.Left = map[string]int{}
 	most, tell := cmp.Or(v.selection.Count, math.MaxInt), every(v.Progress)
 	for taken := 0; taken < waiting && v.outcome.Done < most && ctx.Err() == nil; {
-		batch, err := s.take(v.Queue.Name, waiting-taken, nil)
+		batch, err := s.take(v.Queue.Name, waiting-taken)
 		if err != nil {
 			return err
 		}
@@ -324,7 +341,6 @@ func FindDeadLetters(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueN
 // deadLetterQueues returns the queues in which dead letters stay: those that other queues send them to, and
 // that do not pass them on after a delay.
 func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) (found []rabbitmq.QueueName) {
-	setting := func(q rabbitmq.Queue, name string) any { return cmp.Or(q.Arguments["x-"+name], q.Policy[name]) }
 	type route struct{ vhost, exchange, key any } // the key is nil if letters keep their own
 	routes := map[route]bool{}
 	for _, q := range queues {

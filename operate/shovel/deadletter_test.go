@@ -26,6 +26,7 @@ func TestALetterGoesOnlyWhereItLastDied(t *testing.T) {
 	assert.True(t, Selection{Queue: "work", Reason: "rejected", IDs: []string{"6", "7"}, Before: later}.matches(l))
 	for _, s := range []Selection{
 		{Queue: "retry"}, {Reason: "expired"}, {IDs: []string{"6"}}, {Before: died}, {After: later},
+		{Among: map[Digest]bool{Letter{}.Digest(): true}},
 	} {
 		assert.False(t, s.matches(l), "%+v", s)
 	}
@@ -43,6 +44,7 @@ func TestNoQueueIsLookedAtThatWouldDropMessages(t *testing.T) {
 		"before there was one":     {"3.10", leave, rabbitmq.Queue{}},
 		"none":                     {"4.0", leave, rabbitmq.Queue{Arguments: settings{"x-delivery-limit": -1.0}}},
 		"a high one":               {"4.3", leave, rabbitmq.Queue{Policy: settings{"delivery-limit": 1e6}}},
+		"it deletes itself":        {"3.10", refuse, rabbitmq.Queue{AutoDelete: true}},
 		"a low one":                {"4.3", refuse, rabbitmq.Queue{Policy: settings{"delivery-limit": 20.0}}},
 		"an operator's own policy": {"4.3", refuse, rabbitmq.Queue{OperatorPolicy: "limits"}},
 		"another command's": {"4.3", lift,
@@ -71,4 +73,10 @@ func TestDeadLetterQueuesAreFound(t *testing.T) {
 		bindings = append(bindings, binding{Source: "dlx", Destination: name, Type: "queue", Key: "any"})
 	}
 	assert.Equal(t, []rabbitmq.QueueName{{Name: "dead"}, {Name: "parked"}}, deadLetterQueues(queues, bindings))
+}
+
+func TestAFullQueueMustNotDropItsOwnMessages(t *testing.T) {
+	limited := settings{"x-max-length": 5.0}
+	assert.Equal(t, 5, dropLimit(rabbitmq.Queue{Arguments: limited}))
+	assert.Greater(t, dropLimit(rabbitmq.Queue{Arguments: limited, Policy: settings{"overflow": "reject-publish"}}), 5)
 }

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"net/http"
 	"net/url"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -107,26 +109,17 @@ func (s *session) ready(queue string) (int, error) {
 
 // take takes a batch of at most so many messages from a queue, and does not acknowledge them. Each batch has
 // a consumer of its own, so that any number of messages can be held.
-func (s *session) take(queue string, most int, arguments amqp.Table) (batch []amqp.Delivery, err error) {
+func (s *session) take(queue string, most int) (batch []amqp.Delivery, err error) {
 	s.watchdog.Reset(patience)
 	most, tag := min(most, s.size), fmt.Sprint("warren-", time.Now().UnixNano())
 	if err := s.Qos(most, 0, false); err != nil {
 		return nil, err
 	}
-	deliveries, err := s.Consume(queue, tag, false, false, false, false, arguments)
+	deliveries, err := s.Consume(queue, tag, false, false, false, false, nil)
 	if err != nil {
 		return nil, err
 	}
-	for waiting := true; waiting && len(batch) < most; {
-		select {
-		case d, open := <-deliveries:
-			if waiting = open; open {
-				batch = append(batch, d)
-			}
-		case <-time.After(idle):
-			waiting = false
-		}
-	}
+	batch = receive(deliveries, most, idle)
 	if err := s.Cancel(tag, false); err != nil {
 		return nil, err
 	}
@@ -141,20 +134,82 @@ func (s *session) take(queue string, most int, arguments amqp.Table) (batch []am
 	return batch, nil
 }
 
+// receive receives so many messages, or fewer if the next one takes longer than some time.
+func receive(deliveries <-chan amqp.Delivery, most int, timeout time.Duration) (batch []amqp.Delivery) {
+	for len(batch) < most {
+		select {
+		case d, open := <-deliveries:
+			if !open {
+				return batch
+			}
+			batch = append(batch, d)
+		case <-time.After(timeout):
+			return batch
+		}
+	}
+	return batch
+}
+
+// destination is the queues of a virtual host, to which an exchange leads.
+type destination struct {
+	cluster         *cluster.Cluster
+	vhost, exchange string
+	// route returns the queue of a message, and the routing key that leads there.
+	route func(amqp.Delivery) (queue, key string)
+	// limits are those of dropLimit, by queue.
+	limits map[string]int
+}
+
+// setting returns what a queue's arguments or else its policies say.
+func setting(q rabbitmq.Queue, name string) any {
+	return cmp.Or(q.Arguments["x-"+name], q.Policy[name])
+}
+
+// dropLimit returns from how many messages on a queue drops its oldest for a new one, and confirms that.
+func dropLimit(q rabbitmq.Queue) int {
+	limit, limited := setting(q, "max-length").(float64)
+	if !limited || cmp.Or[any](setting(q, "overflow"), "drop-head") != "drop-head" {
+		return math.MaxInt
+	}
+	return int(limit)
+}
+
+// room returns how many messages a queue takes without dropping others.
+func (to *destination) room(ctx context.Context, s *session, queue string) (int, error) {
+	if _, known := to.limits[queue]; !known {
+		q, err := to.cluster.Queue(ctx, to.vhost, queue)
+		if err != nil && !rabbitmq.IsNotFound(err) {
+			return 0, err
+		}
+		to.limits[queue] = dropLimit(q)
+	}
+	if to.limits[queue] == math.MaxInt {
+		return math.MaxInt, nil
+	}
+	ready, err := s.ready(queue)
+	return to.limits[queue] - ready, err
+}
+
 // publish publishes messages again, with their properties, and waits for the confirms. It reports for each
-// whether a queue has taken it. key returns the routing key of a message.
-func (s *session) publish(
-	exchange string, batch []amqp.Delivery, key func(amqp.Delivery) string,
-) (taken []bool, err error) {
+// whether its queue has taken it.
+func (to *destination) publish(ctx context.Context, s *session, batch []amqp.Delivery) (taken []bool, err error) {
 	s.watchdog.Reset(patience)
-	confirms := make([]*amqp.DeferredConfirmation, len(batch))
+	confirms, room := make([]*amqp.DeferredConfirmation, len(batch)), map[string]int{}
 	for i, d := range batch {
-		if confirms[i], err = s.PublishWithDeferredConfirm(exchange, key(d), true, false, again(d)); err != nil {
+		queue, key := to.route(d)
+		if _, known := room[queue]; !known {
+			room[queue], err = to.room(ctx, s, queue)
+		}
+		if room[queue]--; err == nil && room[queue] >= 0 {
+			confirms[i], err = s.PublishWithDeferredConfirm(to.exchange, key, true, false, again(d))
+		}
+		if err != nil {
+			clear(to.limits) // a queue may be gone
 			return nil, err
 		}
 	}
 	for _, confirm := range confirms {
-		taken = append(taken, confirm.Wait())
+		taken = append(taken, confirm != nil && confirm.Wait())
 	}
 	if s.IsClosed() {
 		return nil, amqp.ErrClosed
@@ -164,7 +219,8 @@ func (s *session) publish(
 		unroutable[(<-s.returns).RoutingKey] = true
 	}
 	for i, d := range batch {
-		taken[i] = taken[i] && !unroutable[key(d)]
+		_, key := to.route(d)
+		taken[i] = taken[i] && !unroutable[key]
 	}
 	return taken, nil
 }
@@ -184,23 +240,29 @@ func again(d amqp.Delivery) amqp.Publishing {
 	}
 }
 
-// retry works with a new session again and again, until work succeeds or makes no progress. done counts what
-// it has achieved.
+// retry works with a new session again and again, until work succeeds or achieves nothing for a while. done
+// counts what it has achieved.
 func retry(ctx context.Context, dial Dial, what string, done *int, work func(*session) error) error {
-	return wait.Progress(ctx, stall, time.Second, what, func(ctx context.Context) error {
+	before, since := *done, time.Now()
+	return wait.Until(ctx, time.Second, what, func(ctx context.Context) error {
 		s, err := open(ctx, dial)
-		if err != nil {
-			return err
-		}
-		defer s.close()
-		closed := s.NotifyClose(make(chan *amqp.Error, 1))
-		if err = work(s); err != nil && len(closed) > 0 {
-			// RabbitMQ has closed the channel for a reason that would come again.
-			if why := <-closed; why != nil && (why.Code == amqp.PreconditionFailed || why.Code == amqp.AccessRefused) {
-				return wait.Abort(why)
+		if err == nil {
+			defer s.close()
+			closed := s.NotifyClose(make(chan *amqp.Error, 1))
+			if err = work(s); err != nil && len(closed) > 0 {
+				// RabbitMQ has closed the channel for a reason that would come again.
+				if why := <-closed; why != nil && (why.Code == amqp.PreconditionFailed || why.Code == amqp.AccessRefused) {
+					return wait.Abort(why)
+				}
 			}
 		}
-		return wait.At(*done, err)
+		if *done > before {
+			before, since = *done, time.Now()
+		}
+		if err != nil && time.Since(since) > stall {
+			return wait.Abort(err)
+		}
+		return err
 	})
 }
 
@@ -208,7 +270,7 @@ func retry(ctx context.Context, dial Dial, what string, done *int, work func(*se
 type Source struct {
 	VHost, Queue string
 	Stream       bool
-	// Messages is how many it has. Of a stream, it is the most that it may have.
+	// Messages is how many it has at most. Some may expire, and not every offset of a stream is a message.
 	Messages int
 }
 
@@ -220,49 +282,49 @@ func Copy(ctx context.Context, from Dial, c *cluster.Cluster, q Source, progress
 		return 0, err
 	}
 	defer source.close()
-	exchange := fmt.Sprintf("warren-restore-%.8x", sha256.Sum256([]byte(q.Queue)))
+	const prefetch, timeout = 200, 10 * time.Second // a queue that is silent for so long has no more
 	var arguments amqp.Table
 	if q.Stream {
 		arguments = amqp.Table{"x-stream-offset": "first"}
 	}
-	var batch []amqp.Delivery // taken, and not confirmed yet
+	err = source.Qos(prefetch, 0, false)
+	deliveries, refused := source.Consume(q.Queue, "", false, false, false, false, arguments)
+	if source.watchdog.Stop(); cmp.Or(err, refused) != nil {
+		return 0, cmp.Or(err, refused)
+	}
+	exchange := fmt.Sprintf("warren-restore-%.8x", sha256.Sum256([]byte(q.Queue)))
+	to := destination{cluster: c, vhost: q.VHost, exchange: exchange, limits: map[string]int{},
+		route: func(d amqp.Delivery) (string, string) { return q.Queue, d.RoutingKey }}
+	var batch []amqp.Delivery // received, and not confirmed yet
 	tell := every(progress)
 	err = retry(ctx, administrator(c, q.VHost), "the messages to be confirmed", &moved, func(s *session) error {
-		source.watchdog.Stop() // it is only needed while it is asked
 		err := errors.Join(s.ExchangeDeclare(exchange, amqp.ExchangeFanout, true, true, false, false, nil),
 			s.QueueBind(q.Queue, "", exchange, false, nil))
 		for ; err == nil && moved < q.Messages; err = context.Cause(ctx) {
 			if len(batch) == 0 {
-				if batch, err = source.take(q.Queue, q.Messages-moved, arguments); err != nil {
-					return wait.Abort(err)
-				}
-				if source.watchdog.Stop(); len(batch) == 0 {
-					if q.Stream {
-						break // some offsets are not those of messages
-					}
-					if ready, err := source.ready(q.Queue); ready == 0 && err == nil {
-						break // some have expired
-					}
-					return errors.New("the copy delivers none")
-				}
-				if offset, ok := batch[len(batch)-1].Headers["x-stream-offset"].(int64); ok && q.Stream {
-					arguments["x-stream-offset"] = offset + 1
-				}
+				batch = receive(deliveries, min(prefetch, q.Messages-moved), timeout)
 			}
-			taken, err := s.publish(exchange, batch, func(d amqp.Delivery) string { return d.RoutingKey })
+			if source.IsClosed() {
+				return wait.Abort(errors.New("the copy has closed its connection"))
+			}
+			if len(batch) == 0 {
+				break
+			}
+			taken, err := to.publish(ctx, s, batch)
 			if err != nil {
 				return err
 			}
 			var refused []amqp.Delivery
 			for i, d := range batch {
-				if !taken[i] {
-					refused = append(refused, d)
-				} else if moved++; !q.Stream {
+				if taken[i] {
+					moved++
 					_ = d.Ack(false) // the next batch finds out if that fails
+				} else {
+					refused = append(refused, d)
 				}
 			}
 			if batch = refused; len(refused) > 0 {
-				return errors.New("the queue refuses messages: it is full, or has no majority")
+				return errors.New("the queue takes no more: it is full, or has no majority")
 			}
 			tell("Published %d of %d.", moved, q.Messages)
 		}

@@ -490,10 +490,13 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		saved, err := os.ReadFile(filepath.Join(s.dir, "dropped"))
 		require.NoError(s.t, err)
 		assert.Equal(s.t, 7, bytes.Count(saved, []byte("\n")))
+		s.ctl("set_policy", "short", "^poison$", `{"max-length": 3}`)
+		resend := []string{"warren", "dead-letters", "resend", "--queue", "poisoned", "--all"}
+		s.fails("20 stay in poisoned", resend...)
+		assert.Equal(s.t, 3, s.ready("poison"))
 		s.ctl("delete_queue", "poison")
-		s.fails(`23 stay in poisoned: the queue "poison" is gone`, "warren", "dead-letters", "resend", "--queue",
-			"poisoned", "--all")
-		assert.Equal(s.t, 23, s.ready("poisoned"))
+		s.fails(`20 stay in poisoned: the queue "poison" is gone`, resend...)
+		assert.Equal(s.t, 20, s.ready("poisoned"))
 	})
 	s.step("a resend is killed twice, and a node once", func() {
 		const count = 100_000

@@ -46,6 +46,17 @@ func (c *Client) LostReplicas(ctx context.Context, node string) (map[string][]Qu
 	return lost, nil
 }
 
+// LostParameters returns the values of the global parameters, by their names, which say that a member has
+// lost some replicas.
+func LostParameters(member string, queues []QueueName) map[string][][2]string {
+	parameters := map[string][][2]string{}
+	for i, q := range queues {
+		name := lostName(i/lostPart, member)
+		parameters[name] = append(parameters[name], [2]string{q.VHost, q.Name})
+	}
+	return parameters
+}
+
 // SetLostReplicas stores which replicas a member has lost, and replaces what was stored for it before. New
 // entries are written first and old ones deleted last, so that an interruption loses nothing.
 func (c *Client) SetLostReplicas(ctx context.Context, node, member string, queues []QueueName) error {
@@ -53,24 +64,16 @@ func (c *Client) SetLostReplicas(ctx context.Context, node, member string, queue
 	if err != nil {
 		return err
 	}
-	written := map[string]bool{}
-	part := 0
-	for chunk := range slices.Chunk(queues, lostPart) {
-		pairs := make([][2]string, len(chunk))
-		for i, q := range chunk {
-			pairs[i] = [2]string{q.VHost, q.Name}
-		}
-		name := lostName(part, member)
-		if _, err := c.API(ctx, node).PutGlobalParameter(name, pairs); err != nil {
+	written := LostParameters(member, queues)
+	for name, value := range written {
+		if _, err := c.API(ctx, node).PutGlobalParameter(name, value); err != nil {
 			return err
 		}
-		written[name] = true
-		part++
 	}
 	for name := range before {
 		rest, ours := strings.CutPrefix(name, lostPrefix)
 		_, whose, _ := strings.Cut(rest, ".")
-		if !ours || whose != member || written[name] {
+		if !ours || whose != member || written[name] != nil {
 			continue
 		}
 		if _, err := c.API(ctx, node).DeleteGlobalParameter(name); err != nil {

@@ -152,7 +152,7 @@ func (a *Archive) Restore(
 		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
 		has, err := s.boot(ctx, a.files, m.assignment(all))
 		if err == nil {
-			err = s.seal(ctx)
+			err = s.seal(ctx, m.assignment(all), has.Queues)
 		}
 		if err != nil {
 			return report, err

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -21,7 +22,9 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 
+	"warren/agent/plan"
 	"warren/internal/engine"
+	"warren/internal/rabbitmq"
 	"warren/topology"
 )
 
@@ -42,8 +45,10 @@ type replica struct {
 	Queue
 	// Behind reports that a node which serves lacks messages that were confirmed, or can't tell.
 	Behind bool
-	// Held reports that a sandbox has the queue's only replica now. Members are the nodes that had one.
+	// Held reports that a sandbox has the queue's only replica now, and Home is the node that has it. Members
+	// are the nodes that had one.
 	Held    bool
+	Home    string
 	Members []string
 }
 
@@ -200,6 +205,14 @@ type assignment struct {
 	Others []string `json:"others"`
 	// Homes are the replicas that count. The base keeps the queues that have none.
 	Homes []Queue `json:"homes"`
+	// Parameters are global ones that the base sets when it is sealed.
+	Parameters map[string][][2]string `json:"parameters"`
+}
+
+func (a assignment) file() engine.File {
+	a.Others, a.Homes = append([]string{}, a.Others...), append([]Queue{}, a.Homes...) // not null
+	text, _ := json.Marshal(a)                                                         // it has nothing that JSON lacks
+	return engine.File{Path: planPath, Content: string(text)}
 }
 
 // alone returns the assignment by which a node keeps all that it has.
@@ -215,13 +228,11 @@ chmod 400 .erlang.cookie && chown -R rabbitmq: .`
 
 // boot boots RabbitMQ with some files of an archive, and lets it go on alone.
 func (s *sandbox) boot(ctx context.Context, files map[string][]byte, a assignment) (found survey, err error) {
-	a.Others, a.Homes = append([]string{}, a.Others...), append([]Queue{}, a.Homes...) // not null
-	text, err := json.Marshal(a)
-	uploads := []engine.File{{Path: planPath, Content: string(text)}}
+	uploads := []engine.File{a.file()}
 	for name, content := range below(rabbitmqFolder, files) {
 		uploads = append(uploads, engine.File{Path: name, Content: string(content)})
 	}
-	if err := errors.Join(err, s.docker.CopyTo(ctx, s.id, uploads...), s.shell(ctx, prepareScript)); err != nil {
+	if err := errors.Join(s.docker.CopyTo(ctx, s.id, uploads...), s.shell(ctx, prepareScript)); err != nil {
 		return found, err
 	}
 	booting, cancel := context.WithCancelCause(ctx)
@@ -243,9 +254,25 @@ func (s *sandbox) boot(ctx context.Context, files map[string][]byte, a assignmen
 	return found, nil
 }
 
-// seal stops RabbitMQ, and leaves a volume with which the node can start in the restored cluster.
-func (s *sandbox) seal(ctx context.Context) error {
-	_, err := call(ctx, s.docker, s.id, "seal")
+// seal stops RabbitMQ, and leaves a volume with which the node can start in the restored cluster. That
+// remembers the other replicas of the queues that were found as lost, so that their nodes get them back.
+func (s *sandbox) seal(ctx context.Context, a assignment, found []replica) error {
+	lost := map[string][]rabbitmq.QueueName{}
+	for _, q := range found {
+		for _, member := range q.Members {
+			if member != q.Home && q.Type != plan.Classic {
+				lost[member] = append(lost[member], rabbitmq.QueueName(q.QueueID))
+			}
+		}
+	}
+	a.Parameters = map[string][][2]string{}
+	for member, queues := range lost {
+		maps.Copy(a.Parameters, rabbitmq.LostParameters(member, queues))
+	}
+	err := s.docker.CopyTo(ctx, s.id, a.file())
+	if err == nil {
+		_, err = call(ctx, s.docker, s.id, "seal")
+	}
 	if err == nil {
 		_, err = asRabbitMQ(ctx, s.docker, s.id, "rabbitmqctl", "eval", "init:stop().")
 	}

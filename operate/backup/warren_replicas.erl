@@ -9,7 +9,7 @@
 
 -export([run/1, survey/0, isolate/0, seal/0]).
 
-%% What the restore has decided: the base, the other nodes, and the homes of queues.
+%% What the restore has decided: see assignment in sandbox.go.
 -define(PLAN, "/tmp/warren-plan.json").
 -define(KHEPRI, {rabbitmq_metadata, node()}).
 -define(COORDINATOR, {rabbit_stream_coordinator, node()}).
@@ -124,7 +124,7 @@ isolate() ->
     _ = ra:force_delete_server(coordination, ?COORDINATOR),
     Settle = fun(Q) ->
         Type = type(Q),
-        Described = (name(Q))#{members => members(Q)},
+        Described = (name(Q))#{members => members(Q), home => HomeOf(Q)},
         case HomeOf(Q) =:= node() andalso held(Q) of
             true ->
                 Position = position(Type, Q),
@@ -205,13 +205,14 @@ update(Q, Change) ->
 %% seal prepares an isolated copy for the other copies, and stops RabbitMQ. The new members of Khepri can't vote
 %% before they have the base's log, so that they never elect one of their own.
 seal() ->
-    #{<<"base">> := BaseName, <<"others">> := Others} = plan(),
+    #{<<"base">> := BaseName, <<"others">> := Others, <<"parameters">> := Parameters} = plan(),
     Member = fun(Node) ->
         #{id => {rabbitmq_metadata, binary_to_atom(Node)}, membership => promotable,
           uid => <<"RESTORED", (binary:encode_hex(erlang:md5(Node)))/binary>>}
     end,
     case atom_to_binary(node()) of
         BaseName ->
+            [ok = rabbit_runtime_parameters:set_global(Name, Value, <<"warren">>) || Name := Value <- Parameters],
             Add = fun(Node) -> fun() -> element(1, ra:add_member(?KHEPRI, Member(Node))) =:= ok end end,
             [true = until(Add(Node), in(?CATCH_UP)) || Node <- Others],
             ok = rabbit:stop();

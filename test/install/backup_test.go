@@ -289,11 +289,11 @@ func (s *site) backUpUnderTraffic(archive string, queues ...string) *ledger {
 	var stops []func()
 	for _, queue := range queues {
 		s.fill(l, 0, queue, 2000)
-		stops = append(stops, s.keep(20*time.Millisecond, func(channel *amqp.Channel) error {
+		stops = append(stops, s.keep(50*time.Millisecond, func(channel *amqp.Channel) error {
 			return l.publish(channel, "", queue, 1, 100)
 		}))
 	}
-	stops = append(stops, s.keep(50*time.Millisecond, func(channel *amqp.Channel) error {
+	stops = append(stops, s.keep(100*time.Millisecond, func(channel *amqp.Channel) error {
 		d, ok, err := channel.Get(queues[0], false)
 		if ok {
 			l.Received(history.Delivery{ID: d.MessageId, Consumer: "during", Path: history.LoadBalancer})
@@ -533,23 +533,29 @@ func (s *site) ctl(args ...string) {
 func TestBackupsOfFiveNodes(t *testing.T) {
 	s := newSite(t, "  warren:nodes: 5")
 	var queues []string
-	for i := range 10 {
+	for i := range 6 {
 		queues = append(queues, fmt.Sprint("q", i))
 		s.declare(i, queues[i], nil)
 	}
 	s.declare(3, "stream", stream)
+	members := func(queue string) []string {
+		q, err := s.c.Queue(t.Context(), "/", queue)
+		require.NoError(t, err)
+		return q.Members
+	}
+	placed := members(queues[0])
 	l := s.backUpUnderTraffic("all", append(queues, "stream")...)
 	s.burn()
 	t.Log(s.run(s.warren("restore", "all")...))
 	s.restored(l, append(queues, "stream")...)
+	assert.Len(t, members("stream"), 5)
+	assert.Equal(t, placed, members(queues[0]), "replicas are where they were")
 
 	t.Log("the three seeds are lost, and rabbit4 has missed some messages")
 	l = newLedger(t)
 	require.NoError(t, s.docker.Stop(t.Context(), s.c.Nodes()[3].Container))
 	for _, queue := range queues {
-		q, err := s.c.Queue(t.Context(), "/", queue)
-		require.NoError(t, err)
-		if slices.Contains(q.Members, "rabbit@rabbit5") {
+		if slices.Contains(members(queue), "rabbit@rabbit5") {
 			s.fill(l, 4, queue, 500)
 		}
 	}

@@ -179,7 +179,9 @@ func newBackup(opts *options) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if check {
-				return flags.read(cmd, args[0], func(a *backup.Archive) error { return opts.rehearse(cmd, a, flags.image) })
+				return flags.read(cmd, args[0], func(a *backup.Archive) error {
+					return opts.rehearse(cmd, a, flags.image)
+				})
 			}
 			if args[0] == "-" && isTerminal(cmd.OutOrStdout()) {
 				return errors.New("an archive is not written to a terminal: name a file, or add a pipe")

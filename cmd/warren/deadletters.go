@@ -46,8 +46,9 @@ func newDeadLetters(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dead-letters",
 		Short: "Look at dead letters, send them back to their queues, or delete them",
-		Long: "Look at dead letters, send them back to the queues that they died in, or delete them. Looking uses " +
-			"up no\ndelivery limit. A command that is killed loses no message, but may resend some twice.",
+		Long: "Look at dead letters, send them back to the queues that they died in, or delete them. Looking " +
+			"uses\nup no delivery limit. A command that is killed loses no message, but may resend some " +
+			"twice.",
 		Example: "  warren dead-letters list\n  warren dead-letters resend --from orders --reason rejected",
 	}
 	cmd.AddCommand(
@@ -102,14 +103,16 @@ func (o *options) letterCommand(name, short string, run letterFunc) *cobra.Comma
 		}),
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.queue.Name, "queue", "", "`NAME` of the dead-letter queue (default: those that are found)")
+	flags.StringVar(&f.queue.Name, "queue", "", "`NAME` of the dead-letter queue (default: those found)")
 	flags.StringVar(&f.queue.VHost, "vhost", topology.DefaultVirtualHost, "its virtual host")
 	flags.StringVar(&f.selection.Queue, "from", "", "only those that died in `QUEUE`")
-	flags.StringVar(&f.selection.Reason, "reason", "", "only those with a `REASON`: "+strings.Join(reasons, ", "))
+	flags.StringVar(&f.selection.Reason, "reason", "",
+		"only those with a `REASON`: "+strings.Join(reasons, ", "))
 	flags.StringArrayVar(&f.selection.IDs, "id", nil, "only the message with an `ID`; may be given many times")
 	flags.DurationVar(&f.olderThan, "older-than", 0, "only those that died longer ago")
 	flags.DurationVar(&f.newerThan, "newer-than", 0, "only those that died more recently")
-	flags.IntVar(&f.selection.Count, "count", map[string]int{"show": 10}[name], "only the first so many; 0 for all")
+	flags.IntVar(&f.selection.Count, "count", map[string]int{"show": 10}[name],
+		"only the first so many; 0 for all")
 	if removes {
 		flags.BoolVar(&f.all, "all", false, "all of them")
 	}
@@ -176,12 +179,15 @@ func printGroups(out io.Writer, groups []letterGroup) error {
 		for _, text := range []string{g.VHost, g.Name, g.From, g.Reason} {
 			fmt.Fprint(table, terminal.Escape(cmp.Or(text, "-")), "\t")
 		}
-		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%s\n", g.LastHour+g.LastDay+g.Older, g.LastHour, g.LastDay, g.Older, oldest)
+		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%s\n", g.LastHour+g.LastDay+g.Older, g.LastHour, g.LastDay, g.Older,
+			oldest)
 	}
 	return table.Flush()
 }
 
-func (o *options) listLetters(cmd *cobra.Command, queues []shovel.DeadLetters, chosen shovel.Selection) error {
+func (o *options) listLetters(
+	cmd *cobra.Command, queues []shovel.DeadLetters, chosen shovel.Selection,
+) error {
 	all, problems := []letterGroup{}, error(nil)
 	for _, q := range queues {
 		groups, _, err := countLetters(cmd, q, chosen)
@@ -192,11 +198,13 @@ func (o *options) listLetters(cmd *cobra.Command, queues []shovel.DeadLetters, c
 	if problems != nil && len(all) == 0 {
 		return problems
 	}
-	return errors.Join(o.print(cmd.OutOrStdout(), all, func() error { return printGroups(cmd.OutOrStdout(), all) }),
-		problems)
+	out := cmd.OutOrStdout()
+	return errors.Join(o.print(out, all, func() error { return printGroups(out, all) }), problems)
 }
 
-func (o *options) showLetters(cmd *cobra.Command, queues []shovel.DeadLetters, chosen shovel.Selection) error {
+func (o *options) showLetters(
+	cmd *cobra.Command, queues []shovel.DeadLetters, chosen shovel.Selection,
+) error {
 	// They are printed when the queue has them back: a pager would hold them, and a closed pipe end the command.
 	letters, out := []shovel.Letter{}, cmd.OutOrStdout()
 	_, err := queues[0].Look(cmd.Context(), chosen, func(l shovel.Letter) { letters = append(letters, l) })
@@ -237,7 +245,9 @@ func printLetter(out io.Writer, l shovel.Letter) {
 	line("")
 }
 
-func (o *options) resendLetters(cmd *cobra.Command, queues []shovel.DeadLetters, chosen shovel.Selection) error {
+func (o *options) resendLetters(
+	cmd *cobra.Command, queues []shovel.DeadLetters, chosen shovel.Selection,
+) error {
 	outcome, err := queues[0].Resend(cmd.Context(), chosen)
 	for _, queue := range slices.Sorted(maps.Keys(outcome.Left)) {
 		why := fmt.Sprintf("the queue %q is gone, is full, or does not run", queue)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -33,12 +32,12 @@ func newRestore(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore FILE...",
 		Short: "Make a stack again from a backup, or put back queues or definitions",
-		Long: "Make a stack again from an archive of `warren backup`, with its messages and passwords. FILE may be " +
-			"- for a\npipe. Run it in an empty folder or in the project's, whose files are kept. It refuses if the " +
-			"stack has\ndata. If it was interrupted, run it again.\n\nWith --queue, the messages of some queues " +
-			"are added to the running cluster instead. A queue that is\nmissing is declared, with its bindings." +
-			"\n\nFiles of `warren export` are declared in a running cluster that has no queues or users of its own. " +
-			"Users\nget the stack's passwords, or else random ones.",
+		Long: "Make a stack again from an archive of `warren backup`, with its messages and passwords. FILE " +
+			"may be\n- for a pipe. Run it in an empty folder or in the project's, whose files are kept. It " +
+			"refuses if the\nstack has data. If it was interrupted, run it again.\n\nWith --queue, the " +
+			"messages of some queues are added to the running cluster instead. A queue that is\nmissing is " +
+			"declared, with its bindings.\n\nFiles of `warren export` are declared in a running cluster " +
+			"that has no queues or users of its own.\nUsers get the stack's passwords, or else random ones.",
 		Example: "  warren restore prod.warren --key backup.key\n  warren restore prod.warren --queue orders",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, files []string) error {
@@ -97,7 +96,7 @@ func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, lost bool,
 	var incomplete error // what there is of the queues is deployed all the same
 	err = s.Restore(ctx, deploy.Restoration{
 		ID: a.ID, Nodes: a.Nodes, Saved: a.StackFiles(), Fits: a.Fits, Replace: replace,
-		Fill: func(ctx context.Context, c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error {
+		Fill: func(c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error {
 			report, err := a.Restore(ctx, c, on, newVolume, progress)
 			if err == nil {
 				incomplete = o.printReport(cmd.OutOrStdout(), report)
@@ -162,10 +161,11 @@ func newRecover(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover [FILE]",
 		Short: "Rebuild a cluster of which half of the nodes or more are lost for good",
-		Long: "Rebuild a cluster of which half of the nodes or more are lost for good. The nodes that are left are " +
-			"stopped\nand saved in the archive FILE. For each queue, the replica that has most is chosen. You see " +
-			"what may be\nlost, and are asked. Then the stack is restored from the archive.\n\nOn several hosts, " +
-			"first write new machines into warren:hosts, under the names of the lost ones.",
+		Long: "Rebuild a cluster of which half of the nodes or more are lost for good. The nodes that are " +
+			"left are\nstopped and saved in the archive FILE. For each queue, the replica that has most is " +
+			"chosen. You see\nwhat may be lost, and are asked. Then the stack is restored from the " +
+			"archive.\n\nOn several hosts, first write new machines into warren:hosts, under the names of " +
+			"the lost ones.",
 		Args: cobra.MaximumNArgs(1),
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, args []string) error {
 			name := append(args, c.Stack()+time.Now().UTC().Format("-20060102T150405.warren"))[0]
@@ -214,7 +214,9 @@ func (o *options) recover(cmd *cobra.Command, c *cluster.Cluster, name string, f
 		err = flags.read(cmd, name, ask)
 	}
 	if err == nil {
-		err = flags.read(cmd, name, func(a *backup.Archive) error { return o.restoreStack(cmd, a, true, remains.Seen) })
+		err = flags.read(cmd, name, func(a *backup.Archive) error {
+			return o.restoreStack(cmd, a, true, remains.Seen)
+		})
 	}
 	switch {
 	case err == nil:

@@ -490,8 +490,8 @@ func (s *State) RestoreQueues(
 		add(definitions.ID{Kind: definitions.Queue, VHost: vhost, Name: name})
 	}
 	for _, b := range saved.Of(definitions.Binding) {
-		to := definitions.ID{Kind: definitions.Kind(b.Text("destination_type")), VHost: b.VHost, Name: b.Text("destination")}
-		if _, restored := missing[to]; restored && to.Kind == definitions.Queue {
+		to := definitions.ID{Kind: definitions.Queue, VHost: b.VHost, Name: b.Text("destination")}
+		if _, restored := missing[to]; restored && b.Text("destination_type") == "queue" {
 			add(definitions.ID{Kind: definitions.Exchange, VHost: vhost, Name: b.Text("source")})
 			add(b.ID)
 		}

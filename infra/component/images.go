@@ -83,7 +83,8 @@ func (at *dockerHost) compareImages(
 	}
 	text := fmt.Sprintf("upgrade%s: from %s to %s, which is %s", preflight.OnHost(at.host),
 		at.Engine.On(host).DescribeImage(ctx, running), reference, at.engine.DescribeImage(ctx, pinned))
-	if series, _ := topology.ParseSeries(at.Found.Last.Series); role == topology.RoleNode && series.HasBackups() {
+	series, _ := topology.ParseSeries(at.Found.Last.Series)
+	if role == topology.RoleNode && series.HasBackups() {
 		text += fmt.Sprintf(". The only way back is a backup from before. To take one, answer no, and run "+
 			"`warren backup before-upgrade.warren --stack %s`", at.Topology.Stack)
 	}

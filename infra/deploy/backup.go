@@ -138,7 +138,9 @@ func pathText(path []any) string {
 
 // Unpack writes those of the files of [Stack.Save] that are missing into the project in dir or above it, or
 // else into dir. It returns their names. hosts, which are as in [Choices], take the places of the stack's.
-func Unpack(ctx context.Context, dir, stack string, saved map[string][]byte, hosts []string) ([]string, error) {
+func Unpack(
+	ctx context.Context, dir, stack string, saved map[string][]byte, hosts []string,
+) ([]string, error) {
 	if saved[savedState] == nil {
 		return nil, errors.New("the archive has no stack, only definitions and messages: deploy a cluster, and " +
 			"restore its queues by --queue")
@@ -160,8 +162,9 @@ func Unpack(ctx context.Context, dir, stack string, saved map[string][]byte, hos
 	}
 	files := maps.Clone(saved)
 	// The state was in the home of a user, which may be another one now.
-	if folder, ok := project.BackendFolder(was.Backend.URL); ok && filepath.Base(filepath.Dir(folder)) == ".warren" {
-		files[projectFile] = bytes.ReplaceAll(files[projectFile], []byte(filepath.Dir(folder)), []byte(project.Home()))
+	folder, _ := project.BackendFolder(was.Backend.URL)
+	if home := filepath.Dir(folder); filepath.Base(home) == filepath.Base(project.Home()) {
+		files[projectFile] = bytes.ReplaceAll(files[projectFile], []byte(home), []byte(project.Home()))
 	}
 	if name := project.StackFile(stack); len(hosts) > 0 {
 		if files[savedProject+name], err = withHosts(ctx, files[savedProject+name], hosts); err != nil {
@@ -217,7 +220,8 @@ func withHosts(ctx context.Context, file []byte, hosts []string) ([]byte, error)
 	}
 	list := field(field(document.Content[0], "config"), stackconfig.Namespace+"hosts").Content
 	if len(list) != len(hosts) {
-		return nil, fmt.Errorf("the stack had %s, and --host names %d", topology.Plural(len(list), "host"), len(hosts))
+		return nil, fmt.Errorf("the stack had %s, and --host names %d", topology.Plural(len(list), "host"),
+			len(hosts))
 	}
 	for i, written := range hosts {
 		host, err := parseHost(ctx, written)
@@ -242,7 +246,7 @@ type Restoration struct {
 	// Fits returns an error if the archive does not fit the cluster that the stack's file describes.
 	Fits func(context.Context, *topology.Cluster, engine.Group) error
 	// Fill fills volumes of the cluster's nodes, each of which it has newVolume create.
-	Fill func(ctx context.Context, c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error
+	Fill func(c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error
 	// Replace are the nodes whose volumes may be deleted.
 	Replace []string
 }
@@ -355,7 +359,7 @@ func (s *Stack) restoreData(ctx context.Context, r Restoration) error {
 			return err
 		}
 	}
-	err = r.Fill(ctx, c, engines, func(n topology.Node) error {
+	err = r.Fill(c, engines, func(n topology.Node) error {
 		_, err := engines.On(n.Host).VolumeCreate(ctx, client.VolumeCreateOptions{
 			Name: c.VolumeName(n), Labels: map[string]string{
 				topology.LabelStack: s.name, topology.LabelOwner: saved.last().Owner,
@@ -429,7 +433,8 @@ func (s *Stack) checkVolumes(volumes []nodeVolume, replace []string, resumes boo
 				"whether the cluster serves again", v.node, v.engine)
 		default:
 			return fmt.Errorf("stack %s has data on the engine at %s, and nothing was changed. To put messages back "+
-				"into it, name their queues by --queue. To replace it, delete it first by `warren down`", s.name, v.engine)
+				"into it, name their queues by --queue. To replace it, delete it first by `warren down`", s.name,
+				v.engine)
 		}
 	}
 	return nil
@@ -465,7 +470,8 @@ func (s *Stack) clear(ctx context.Context, engines engine.Group) (err error) {
 	for _, docker := range engines {
 		volumes, unlisted := docker.Volumes(ctx, engine.OfStack(s.name))
 		for _, v := range volumes {
-			users, _ := docker.Containers(ctx, engine.Labeled(topology.RoleLabel(topology.RoleBackup)).Add("volume", v.Name))
+			sandboxes := engine.Labeled(topology.RoleLabel(topology.RoleBackup))
+			users, _ := docker.Containers(ctx, sandboxes.Add("volume", v.Name))
 			for _, user := range users {
 				_ = docker.Remove(ctx, user.ID) // else the volume can't be removed
 			}
@@ -487,10 +493,12 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 		key, _, _ := strings.Cut(line, ":")
 		return key == "encryptionsalt" || key == "encryptedkey" || key == "secretsprovider"
 	})
-	if err := errors.Join(writeWhole(file, []byte(strings.Join(lines, ""))), s.copyFiles(), s.unlock(ctx)); err != nil {
+	text = []byte(strings.Join(lines, ""))
+	if err := errors.Join(writeWhole(file, text), s.copyFiles(), s.unlock(ctx)); err != nil {
 		return err
 	}
-	_, err = s.pulumi(ctx, s.copies, nil, "stack", "rm", "--force", "--yes", "--preserve-config", "--stack", s.name)
+	_, err = s.pulumi(ctx, s.copies, nil, "stack", "rm", "--force", "--yes", "--preserve-config", "--stack",
+		s.name)
 	if err != nil && !errors.Is(err, errNoStack) {
 		return err
 	}

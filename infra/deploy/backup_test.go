@@ -62,12 +62,13 @@ func TestARestoreDeletesOnlyWhatItMay(t *testing.T) {
 		replace         []string
 		resumes, delete bool
 	}{
-		"a cluster's":                  {volume: nodeVolume{node: "a"}, resumes: true},
-		"that of a killed restore":     {volume: nodeVolume{node: "a", archive: "x"}, resumes: true, delete: true},
-		"that of an earlier restore":   {volume: nodeVolume{node: "a", archive: "x"}},
-		"a restored cluster elsewhere": {volume: nodeVolume{node: "a", archive: "x", deployed: true}, resumes: true},
-		"one that was saved":           {volume: nodeVolume{node: "a"}, replace: []string{"a"}, delete: true},
-		"one that has come back":       {volume: nodeVolume{node: "b"}, replace: []string{"a"}},
+		"a cluster's":                {volume: nodeVolume{node: "a"}, resumes: true},
+		"that of a killed restore":   {volume: nodeVolume{node: "a", archive: "x"}, resumes: true, delete: true},
+		"that of an earlier restore": {volume: nodeVolume{node: "a", archive: "x"}},
+		"a restored cluster elsewhere": {volume: nodeVolume{node: "a", archive: "x", deployed: true},
+			resumes: true},
+		"one that was saved":     {volume: nodeVolume{node: "a"}, replace: []string{"a"}, delete: true},
+		"one that has come back": {volume: nodeVolume{node: "b"}, replace: []string{"a"}},
 	} {
 		err := new(Stack).checkVolumes([]nodeVolume{test.volume}, test.replace, test.resumes)
 		assert.Equal(t, test.delete, err == nil, name)

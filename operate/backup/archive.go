@@ -267,9 +267,9 @@ func Open(from io.Reader, identities ...age.Identity) (*Archive, error) {
 		files: map[string][]byte{}, plain: plain, tar: tar.NewReader(plain),
 		checksums: checksums{sums: map[string]uint32{}},
 	}
-	for err = a.next(); err == nil && !a.atEnd() && !strings.HasPrefix(a.entry.Name, nodesFolder); err = a.next() {
-		if a.files[a.entry.Name], err = io.ReadAll(a); err != nil {
-			break
+	for err = a.next(); err == nil && !a.atEnd() && !strings.HasPrefix(a.entry.Name, nodesFolder); {
+		if a.files[a.entry.Name], err = io.ReadAll(a); err == nil {
+			err = a.next()
 		}
 	}
 	if err != nil {

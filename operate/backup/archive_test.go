@@ -22,10 +22,12 @@ func archiveOf(t *testing.T, key *age.X25519Identity, content []byte, change fun
 	require.NoError(t, packer.WriteHeader(&tar.Header{Name: "1.segment", Size: int64(len(content))}))
 	_, err := packer.Write(content)
 	require.NoError(t, err)
-	require.NoError(t, packer.WriteHeader(&tar.Header{Name: "2", Typeflag: tar.TypeSymlink, Linkname: "1.segment"}))
+	require.NoError(t, packer.WriteHeader(&tar.Header{Name: "2", Typeflag: tar.TypeSymlink,
+		Linkname: "1.segment"}))
 	require.NoError(t, packer.Close())
 	m := Manifest{Header: Header{Format: format, Nodes: []string{"rabbit1"}}}
-	w, err := newWriter(&archive, []age.Recipient{key.Recipient()}, m.Header, map[string][]byte{"stack/a": {'a'}})
+	w, err := newWriter(&archive, []age.Recipient{key.Recipient()}, m.Header,
+		map[string][]byte{"stack/a": {'a'}})
 	require.NoError(t, err)
 	require.NoError(t, w.addVolume("rabbit1", "mnesia", &volume))
 	change(w)
@@ -94,7 +96,8 @@ func TestAnImageMustBeOfTheSeriesAndNoOlder(t *testing.T) {
 
 func queueOn(name, node string, term, index int64, messages int) Queue {
 	return Queue{
-		QueueID: plan.QueueID{VHost: "/", Name: name}, Node: node, Position: Position{term, index}, Messages: messages,
+		QueueID: plan.QueueID{VHost: "/", Name: name}, Node: node, Position: Position{term, index},
+		Messages: messages,
 	}
 }
 
@@ -124,11 +127,13 @@ func TestEachQueueGetsTheReplicaThatHasMost(t *testing.T) {
 	held := func(q Queue, members ...string) replica { return replica{Queue: q, Held: true, Members: members} }
 	base, queues, lacks := choose(map[string]survey{
 		"a": {Metadata: Position{3, 90}, Queues: []replica{
-			held(queueOn("longer", "a", 2, 50, 0), "a", "b", "c"), held(queueOn("newer", "a", 2, 99, 0), "a", "b", "c"),
+			held(queueOn("longer", "a", 2, 50, 0), "a", "b", "c"),
+			held(queueOn("newer", "a", 2, 99, 0), "a", "b", "c"),
 			held(queueOn("alone", "a", 1, 5, 0), "a", "c", "d"), held(queueOn("moved", "a", 1, 5, 0), "a", "c", "d"),
 		}},
 		"b": {Metadata: Position{4, 80}, Queues: []replica{
-			held(queueOn("longer", "b", 2, 40, 0), "a", "b", "c"), held(queueOn("newer", "b", 3, 60, 0), "a", "b", "c"),
+			held(queueOn("longer", "b", 2, 40, 0), "a", "b", "c"),
+			held(queueOn("newer", "b", 3, 60, 0), "a", "b", "c"),
 			{Queue: queueOn("alone", "b", 0, 0, 0), Members: []string{"a", "c", "d"}},
 			{Queue: queueOn("moved", "b", 0, 0, 0), Members: []string{"c", "d", "e"}},
 		}},

@@ -58,8 +58,8 @@ type draft struct {
 
 func checkSeries(c *cluster.Cluster) error {
 	if series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries); err != nil || !series.HasBackups() {
-		return fmt.Errorf("stack %s runs RabbitMQ %s, and Warren saves messages from 4.3 on. `warren export` saves "+
-			"its definitions, and `warren migrate` moves its messages to a newer stack", c.Stack(),
+		return fmt.Errorf("stack %s runs RabbitMQ %s, and Warren saves messages from 4.3 on. `warren export` "+
+			"saves its definitions, and `warren migrate` moves its messages to a newer stack", c.Stack(),
 			c.Outputs().RabbitMQSeries)
 	}
 	return nil
@@ -112,7 +112,9 @@ func (d *draft) copyFrom(ctx context.Context, volume *sandbox, progress io.Write
 }
 
 // openVolume starts a container that reads the volume of a node.
-func openVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, image string) (*sandbox, error) {
+func openVolume(
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, image string,
+) (*sandbox, error) {
 	return newSandbox(ctx, c.DockerOn(node.Host), image, 0, node.Name,
 		mount.Mount{Source: node.Container + topology.VolumeSuffix, ReadOnly: true})
 }
@@ -194,7 +196,8 @@ func (d *draft) plan(state plan.State, p plan.BackupPlan, o Options) error {
 	if len(transient) > 0 {
 		d.Lacks = append(d.Lacks, "Queues that are not durable: "+names(transient, shown)+".")
 	}
-	if slices.ContainsFunc(state.Queues, func(q plan.Queue) bool { return q.Type == plan.Classic && q.Durable }) {
+	classic := func(q plan.Queue) bool { return q.Type == plan.Classic && q.Durable }
+	if slices.ContainsFunc(state.Queues, classic) {
 		d.Lacks = append(d.Lacks, "Transient messages of classic queues, which no restart keeps.")
 	}
 	fmt.Fprintf(o.Progress, "The backup restarts %s.\n", strings.Join(d.Nodes, ", then "))
@@ -245,7 +248,8 @@ func look(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (st
 
 // saveNode waits for the turn of a node, copies it, and waits until it is back.
 func (d *draft) saveNode(
-	ctx context.Context, c *cluster.Cluster, name string, state plan.State, p plan.BackupPlan, progress io.Writer,
+	ctx context.Context, c *cluster.Cluster, name string, state plan.State, p plan.BackupPlan,
+	progress io.Writer,
 ) (err error) {
 	node, err := c.Node(name)
 	if err != nil {

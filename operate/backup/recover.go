@@ -67,7 +67,9 @@ func FindRemains(ctx context.Context, c *cluster.Cluster) (*Remains, error) {
 }
 
 // hasData reports whether a node has ever come up with its volume.
-func hasData(ctx context.Context, docker *engine.Client, node topology.NodeOutput, exists bool) (bool, error) {
+func hasData(
+	ctx context.Context, docker *engine.Client, node topology.NodeOutput, exists bool,
+) (bool, error) {
 	if exists {
 		_, err := docker.ReadFile(ctx, node.Container, path.Join(topology.DataPath, topology.IdentityFile))
 		if cerrdefs.IsNotFound(err) {
@@ -165,7 +167,9 @@ func (d *draft) examine(
 			}
 			return err
 		}
-		err := volume.read(ctx, func(folder string, content io.Reader) error { return copyTar(content, folder, add) })
+		err := volume.read(ctx, func(folder string, content io.Reader) error {
+			return copyTar(content, folder, add)
+		})
 		return cmp.Or(err, out.Close())
 	})
 	if err == nil {
@@ -186,7 +190,9 @@ func (p Position) compare(other Position) int {
 // own rule. It says what may be lost.
 func choose(surveys map[string]survey) (base string, queues []Queue, lacks []string) {
 	nodes := slices.Sorted(maps.Keys(surveys))
-	base = slices.MaxFunc(nodes, func(a, b string) int { return surveys[a].Metadata.compare(surveys[b].Metadata) })
+	base = slices.MaxFunc(nodes, func(a, b string) int {
+		return surveys[a].Metadata.compare(surveys[b].Metadata)
+	})
 	replicas := map[plan.QueueID][]Queue{}
 	for _, node := range nodes {
 		for _, r := range surveys[node].Queues {
@@ -199,7 +205,9 @@ func choose(surveys map[string]survey) (base string, queues []Queue, lacks []str
 		func(a, b replica) int { return compareIDs(a.QueueID, b.QueueID) })
 	var lost, uncertain []plan.QueueID
 	for _, q := range known {
-		left := slices.DeleteFunc(replicas[q.QueueID], func(r Queue) bool { return !slices.Contains(q.Members, r.Node) })
+		left := slices.DeleteFunc(replicas[q.QueueID], func(r Queue) bool {
+			return !slices.Contains(q.Members, r.Node)
+		})
 		if len(left) == 0 {
 			lost = append(lost, q.QueueID)
 			continue
@@ -213,7 +221,8 @@ func choose(surveys map[string]survey) (base string, queues []Queue, lacks []str
 		lacks = append(lacks, "All messages of queues without a replica that is left: "+names(lost, len(lost))+".")
 	}
 	if len(uncertain) > 0 {
-		lacks = append(lacks, "Messages that only the lost nodes had, if any, of "+names(uncertain, len(uncertain))+".")
+		lacks = append(lacks,
+			"Messages that only the lost nodes had, if any, of "+names(uncertain, len(uncertain))+".")
 	}
 	return base, queues, append(lacks, "Queues, users and policies that only the lost nodes knew of, if any.")
 }

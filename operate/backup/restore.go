@@ -293,7 +293,8 @@ func (s *sandbox) publish(ctx context.Context, c *cluster.Cluster, q Count, prog
 			return nil, err
 		}
 		return amqp.Open(conn, amqp.Config{
-			Vhost: q.VHost, Locale: "en_US", SASL: []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: user}},
+			Vhost: q.VHost, Locale: "en_US",
+			SASL: []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: user}},
 		})
 	}
 	return shovel.Copy(ctx, source, c, shovel.Source{

@@ -107,7 +107,8 @@ func newSandbox(
 	}
 	host.Memory, host.MemorySwap, host.CPUShares = memory, memory, 256 // a node has 1,024
 	id, release, err := docker.RunTethered(ctx, &container.Config{
-		Image: image, Hostname: node, User: "root", Labels: map[string]string{topology.LabelRole: topology.RoleBackup},
+		Image: image, Hostname: node, User: "root",
+		Labels: map[string]string{topology.LabelRole: topology.RoleBackup},
 	}, host)
 	if err != nil {
 		return nil, fmt.Errorf("start a container for the data of %s: %w", node, err)
@@ -183,14 +184,13 @@ func bootFiles(ctx context.Context, docker *engine.Client, id string) (map[strin
 		return nil, fmt.Errorf("read the settings of %s: %w", id, err)
 	}
 	plugins := slices.DeleteFunc(strings.Split(strings.Trim(string(enabled), "[].\n"), ","), link.MatchString)
-	files := map[string][]byte{
-		path.Join(rabbitmqFolder, topology.EnabledPluginsPath): fmt.Appendf(nil, "[%s].\n", strings.Join(plugins, ",")),
-		path.Join(rabbitmqFolder, topology.RabbitMQConfPath): slices.Concat(append(storageSetting.FindAll(settings, -1),
-			[]byte("log.console = true\nlog.console.level = error\nlog.file = false\n"))...),
-	}
+	files, folder := map[string][]byte{}, strings.TrimSuffix(rabbitmqFolder, "/")
+	files[folder+topology.EnabledPluginsPath] = fmt.Appendf(nil, "[%s].\n", strings.Join(plugins, ","))
+	files[folder+topology.RabbitMQConfPath] = append(slices.Concat(storageSetting.FindAll(settings, -1)...),
+		"log.console = true\nlog.console.level = error\nlog.file = false\n"...)
 	for _, change := range changes.Changes { // warren:pluginFiles
 		if slices.Contains(topology.PluginFolders, path.Dir(change.Path)) && path.Ext(change.Path) == ".ez" {
-			if files[path.Join(rabbitmqFolder, change.Path)], err = docker.ReadFile(ctx, id, change.Path); err != nil {
+			if files[folder+change.Path], err = docker.ReadFile(ctx, id, change.Path); err != nil {
 				return nil, err
 			}
 		}
@@ -211,7 +211,8 @@ type assignment struct {
 
 func (a assignment) file() engine.File {
 	a.Others, a.Homes = append([]string{}, a.Others...), append([]Queue{}, a.Homes...) // not null
-	text, _ := json.Marshal(a)                                                         // it has nothing that JSON lacks
+
+	text, _ := json.Marshal(a) // it has nothing that JSON lacks
 	return engine.File{Path: planPath, Content: string(text)}
 }
 

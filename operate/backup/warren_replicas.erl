@@ -97,7 +97,8 @@ contents(classic, Q) ->
 
 expires(Q) ->
     Has = fun(Key) ->
-        lists:keymember(<<"x-", Key/binary>>, 1, amqqueue:get_arguments(Q)) orelse rabbit_policy:get(Key, Q) =/= undefined
+        lists:keymember(<<"x-", Key/binary>>, 1, amqqueue:get_arguments(Q)) orelse
+            rabbit_policy:get(Key, Q) =/= undefined
     end,
     lists:any(Has, [<<"message-ttl">>, <<"expires">>, <<"max-age">>, <<"max-length-bytes">>]).
 

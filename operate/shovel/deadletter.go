@@ -136,7 +136,9 @@ type handler func(*session, []amqp.Delivery) (done []bool, err error)
 
 // visit goes through the queue once. If remove is set, it acknowledges what is done with, and begins again
 // when it loses its connection.
-func (q DeadLetters) visit(ctx context.Context, s Selection, remove bool, handle handler) (o Outcome, err error) {
+func (q DeadLetters) visit(
+	ctx context.Context, s Selection, remove bool, handle handler,
+) (o Outcome, err error) {
 	info, err := q.Cluster.Queue(ctx, q.Queue.VHost, q.Queue.Name)
 	if err != nil {
 		return o, err
@@ -179,7 +181,9 @@ func (q DeadLetters) visit(ctx context.Context, s Selection, remove bool, handle
 // Statistics are seconds old. If the queue has consumers, what is unacknowledged may be theirs.
 func (q DeadLetters) returned(ctx context.Context, broken time.Time) error {
 	info, err := q.Cluster.Queue(ctx, q.Queue.VHost, q.Queue.Name)
-	if since := time.Since(broken); err == nil && (since < 11*time.Second || info.Unacknowledged > 0 && since < stall/2) {
+	const twoReports = 11 * time.Second
+	since := time.Since(broken)
+	if err == nil && (since < twoReports || info.Unacknowledged > 0 && since < stall/2) {
 		return errors.New("the messages of a lost connection are not back in the queue")
 	}
 	return err
@@ -213,8 +217,8 @@ func needsLift(q rabbitmq.Queue, series topology.Series) (bool, error) {
 	case !low && !series.DropsReturnedMessages() && (lifted || q.OperatorPolicy == ""):
 		return true, nil
 	}
-	return false, fmt.Errorf("%s was left alone: its delivery limit would drop messages that are looked at. Give "+
-		"it a policy with `delivery-limit: %d`, and no lower x-delivery-limit", q.Name, highLimit)
+	return false, fmt.Errorf("%s was left alone: its delivery limit would drop messages that are looked at. "+
+		"Give it a policy with `delivery-limit: %d`, and no lower x-delivery-limit", q.Name, highLimit)
 }
 
 // liftLimit gives the queue a high delivery limit by an operator policy, which leaves its own policy in
@@ -351,7 +355,8 @@ func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) (found []rabb
 	targets := map[rabbitmq.QueueName]bool{}
 	for r := range routes {
 		for _, b := range bindings {
-			matches := r.key == b.Key || b.Source != "" && (r.key == nil || b.Key == "" || strings.ContainsAny(b.Key, "#*"))
+			matches := r.key == b.Key || b.Source != "" &&
+				(r.key == nil || b.Key == "" || strings.ContainsAny(b.Key, "#*"))
 			if r.vhost == b.VHost && r.exchange == b.Source && b.Type == "queue" && matches {
 				targets[rabbitmq.QueueName{VHost: b.VHost, Name: b.Destination}] = true
 			}

@@ -15,7 +15,8 @@ type settings = map[string]any
 
 func TestALetterGoesOnlyWhereItLastDied(t *testing.T) {
 	died := time.Unix(1000, 0)
-	deaths := []any{amqp.Table{"queue": "work", "reason": "rejected", "time": died}, amqp.Table{"queue": "retry"}}
+	deaths := []any{amqp.Table{"queue": "work", "reason": "rejected", "time": died},
+		amqp.Table{"queue": "retry"}}
 	l := letterOf(amqp.Delivery{MessageId: "7", UserId: "app", Headers: amqp.Table{
 		"x-death": deaths, "CC": []any{"other"}, "x-delivery-count": 21, "own": 1,
 	}})
@@ -23,7 +24,8 @@ func TestALetterGoesOnlyWhereItLastDied(t *testing.T) {
 		MessageId: "7", UserId: "app", Headers: amqp.Table{"x-death": deaths, "own": 1},
 	}}, l)
 	later := died.Add(time.Second)
-	assert.True(t, Selection{Queue: "work", Reason: "rejected", IDs: []string{"6", "7"}, Before: later}.matches(l))
+	assert.True(t, Selection{Queue: "work", Reason: "rejected", IDs: []string{"6", "7"},
+		Before: later}.matches(l))
 	for _, s := range []Selection{
 		{Queue: "retry"}, {Reason: "expired"}, {IDs: []string{"6"}}, {Before: died}, {After: later},
 		{Among: map[Digest]bool{Letter{}.Digest(): true}},
@@ -78,5 +80,6 @@ func TestDeadLetterQueuesAreFound(t *testing.T) {
 func TestAFullQueueMustNotDropItsOwnMessages(t *testing.T) {
 	limited := settings{"x-max-length": 5.0}
 	assert.Equal(t, 5, dropLimit(rabbitmq.Queue{Arguments: limited}))
-	assert.Greater(t, dropLimit(rabbitmq.Queue{Arguments: limited, Policy: settings{"overflow": "reject-publish"}}), 5)
+	assert.Greater(t, dropLimit(rabbitmq.Queue{Arguments: limited,
+		Policy: settings{"overflow": "reject-publish"}}), 5)
 }

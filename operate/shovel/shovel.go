@@ -192,7 +192,9 @@ func (to *destination) room(ctx context.Context, s *session, queue string) (int,
 
 // publish publishes messages again, with their properties, and waits for the confirms. It reports for each
 // whether its queue has taken it.
-func (to *destination) publish(ctx context.Context, s *session, batch []amqp.Delivery) (taken []bool, err error) {
+func (to *destination) publish(
+	ctx context.Context, s *session, batch []amqp.Delivery,
+) (taken []bool, err error) {
 	s.watchdog.Reset(patience)
 	confirms, room := make([]*amqp.DeferredConfirmation, len(batch)), map[string]int{}
 	for i, d := range batch {
@@ -251,7 +253,8 @@ func retry(ctx context.Context, dial Dial, what string, done *int, work func(*se
 			closed := s.NotifyClose(make(chan *amqp.Error, 1))
 			if err = work(s); err != nil && len(closed) > 0 {
 				// RabbitMQ has closed the channel for a reason that would come again.
-				if why := <-closed; why != nil && (why.Code == amqp.PreconditionFailed || why.Code == amqp.AccessRefused) {
+				why := <-closed
+				if why != nil && (why.Code == amqp.PreconditionFailed || why.Code == amqp.AccessRefused) {
 					return wait.Abort(why)
 				}
 			}
@@ -276,7 +279,9 @@ type Source struct {
 
 // Copy moves the messages of a queue of another broker into the queue of the same name in a cluster, and into
 // no other. They keep their routing keys. It returns how many were confirmed.
-func Copy(ctx context.Context, from Dial, c *cluster.Cluster, q Source, progress io.Writer) (moved int, err error) {
+func Copy(
+	ctx context.Context, from Dial, c *cluster.Cluster, q Source, progress io.Writer,
+) (moved int, err error) {
 	source, err := open(ctx, from)
 	if err != nil {
 		return 0, err

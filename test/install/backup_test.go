@@ -278,7 +278,8 @@ func (s *site) judge(l *ledger, see func(amqp.Delivery), queues ...string) check
 	}
 	l.Drained()
 	result := checker.Check(l.History(), nil)
-	s.t.Logf("%d promised, %d lost, %d duplicated", result.Acknowledged, result.Lost.Count, result.Duplicated.Count)
+	s.t.Logf("%d promised, %d lost, %d duplicated", result.Acknowledged, result.Lost.Count,
+		result.Duplicated.Count)
 	require.Positive(s.t, result.Acknowledged)
 	return result
 }
@@ -315,7 +316,8 @@ func (s *site) restored(l *ledger, queues ...string) {
 	before := s.c.Outputs()
 	s.connect()
 	after := s.c.Outputs()
-	assert.True(s.t, before.Password == after.Password && after.Users["app"].Password == "s3cret", "the passwords")
+	assert.True(s.t, before.Password == after.Password && after.Users["app"].Password == "s3cret",
+		"the passwords")
 	assert.Equal(s.t, before.CACertificate, after.CACertificate)
 	s.whole() // a queue that lacks a replica is a failure
 	assert.Zero(s.t, s.judge(l, nil, queues...).Lost.Count)
@@ -417,7 +419,8 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		require.NoError(s.t, s.docker.Stop(s.t.Context(), s.c.Nodes()[2].Container))
 		s.fill(l, 0, "orders", 100)
 		s.lose(0, 1)
-		s.fails(`only the lost nodes had, if any, of "dead-letters" in /, "orders"`, s.warren("recover", "asked")...)
+		s.fails(`only the lost nodes had, if any, of "dead-letters" in /, "orders"`,
+			s.warren("recover", "asked")...)
 		s.t.Log(s.run(s.warren("recover", "left", "--yes")...))
 		s.whole()
 		assert.Equal(s.t, 100, s.judge(l, nil, "orders").Lost.Count, "the checker finds a replica that was behind")
@@ -451,7 +454,9 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		assert.Zero(s.t, s.ready("orders"))
 		assert.Contains(s.t, s.run("warren", "export"), "mail.#")
 		keys := map[string]int{}
-		assert.Zero(s.t, s.judge(l, func(d amqp.Delivery) { keys[d.RoutingKey+d.UserId]++ }, "mail", "stream").Lost.Count)
+		assert.Zero(s.t, s.judge(l, func(d amqp.Delivery) {
+			keys[d.RoutingKey+d.UserId]++
+		}, "mail", "stream").Lost.Count)
 		assert.Equal(s.t, map[string]int{"mail.outapp": 10_000, "streamapp": 1000}, keys)
 	})
 	// die fills a queue through an exchange that another queue is bound to later, and has all messages fail.
@@ -484,7 +489,8 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		assert.NotContains(s.t, s.run("warren", "export"), "warren-dead-letters")
 		said, _ := s.try("warren", "doctor") // whatever else it finds
 		assert.Contains(s.t, said, "poisoned has 30 dead letters: `warren dead-letters list`")
-		drop := []string{"warren", "dead-letters", "drop", "--queue", "poisoned", "--count", "7", "--save", "dropped"}
+		drop := []string{"warren", "dead-letters", "drop", "--queue", "poisoned", "--count", "7", "--save",
+			"dropped"}
 		s.fails("agree by --yes", drop...)
 		s.run(append(drop, "--yes")...)
 		saved, err := os.ReadFile(filepath.Join(s.dir, "dropped"))
@@ -520,7 +526,9 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		require.NoError(s.t, s.c.Start(s.t.Context(), node))
 		s.whole()
 		assert.Zero(s.t, s.ready("failed")+s.ready("orders"))
-		assert.Zero(s.t, s.judge(l, func(d amqp.Delivery) { require.Equal(s.t, "app", d.UserId) }, "jobs").Lost.Count)
+		assert.Zero(s.t, s.judge(l, func(d amqp.Delivery) {
+			require.Equal(s.t, "app", d.UserId)
+		}, "jobs").Lost.Count)
 	})
 }
 
@@ -603,7 +611,8 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 	var windows [][2]time.Time
 	h, missing, err := traffic.Around{
 		Config: traffic.Config{
-			Queue: workload.Queue.Name, Workload: workload, Paths: traffic.Paths(s.c.Outputs())[:1], Rate: 120, Size: 256,
+			Queue: workload.Queue.Name, Workload: workload, Paths: traffic.Paths(s.c.Outputs())[:1], Rate: 120,
+			Size: 256,
 		},
 		Name: "backup", Before: checker.RateWindow, Timeout: livetest.Patience, Drain: time.Minute,
 	}.Do(t.Context(), func() error {
@@ -661,7 +670,8 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 				found.Mounts[0].Source, filepath.Join(s.vault, "large.tar.zst")).Run())
 		}))
 	}
-	t.Logf("2 GB: backup %v, restart %v, tar | zstd %v; (backup - restart) / tar %.2f, backup / (tar + restart) %.2f",
+	t.Logf("2 GB: backup %v, restart %v, tar | zstd %v; (backup - restart) / tar %.2f, backup / (tar + "+
+		"restart) %.2f",
 		backups, restarts, tars, (median(backups)-median(restarts))/median(tars),
 		median(backups)/(median(tars)+median(restarts)))
 	t.Log(s.run(s.warren("backup", "large", "--check")...))

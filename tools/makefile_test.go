@@ -51,7 +51,9 @@ func TestMakePassesItsSettingsOn(t *testing.T) {
 }
 
 func TestGitIgnoresWhatTheDocumentationHasPeopleWrite(t *testing.T) {
-	files := []string{"prod-outputs.json", "prod-state.json", "key.pem", "receivers.yaml", "rabbit1-data/x"}
+	files := []string{
+		"prod-outputs.json", "prod-state.json", "key.pem", "receivers.yaml", "prod.warren", "backup.key",
+	}
 	ignore, err := filepath.Abs("../.gitignore")
 	require.NoError(t, err)
 	output, err := shell(t, t.TempDir(),

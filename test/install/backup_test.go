@@ -49,12 +49,15 @@ type site struct {
 	top *testing.T
 }
 
-func newSite(t *testing.T, settings string, init ...string) *site {
+func newSite(t *testing.T, nodes int, init ...string) *site {
 	s := &site{user: newUser(t), vault: t.TempDir(), top: t}
 	s.run(slices.Concat([]string{"warren", "init", s.stack, "--image", topology.DefaultImage, "--haproxy-image",
 		topology.DefaultHAProxyImage}, init)...)
 	s.edit(s.file(), "  warren:protect: true", "  warren:protect: false")
-	s.edit(s.file(), "  warren:nodes: 3", settings+"\n  warren:ports: "+asJSON(t, livestack.FreePorts(t)))
+	if len(init) == 0 { // hosts have ports of their own
+		s.edit(s.file(), "  warren:nodes: 3", fmt.Sprintf("  warren:nodes: %d\n  warren:ports: %s", nodes,
+			asJSON(t, livestack.FreePorts(t))))
+	}
 	s.run("warren", "pulumi", "config", "set", "--secret", "--path", "warren:userPasswords.app", "s3cret")
 	s.run("warren", "up")
 	s.connect()
@@ -92,35 +95,44 @@ func (s *site) burn() {
 		os.RemoveAll(filepath.Join(s.home, ".warren"))))
 }
 
-// killed starts a command, and kills it with all that it has started when a condition holds. It reports
-// whether the command still ran.
-func (s *site) killed(now func() bool, command ...string) bool {
+// killed starts a command, and kills it with all that it has started when a condition holds, which gets what
+// it has said. It reports whether the command still ran.
+func (s *site) killed(now func(said string) bool, command ...string) bool {
+	log, err := os.CreateTemp(s.t.TempDir(), "")
+	require.NoError(s.t, err)
+	defer log.Close()
+	said := func() string {
+		text, _ := os.ReadFile(log.Name()) // it is there
+		return strings.TrimSpace(string(text))
+	}
 	cmd := exec.Command(filepath.Join(s.bin, command[0]), command[1:]...)
-	var said bytes.Buffer
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = s.dir, s.env, &said, &said
-	cmd.SysProcAttr, cmd.WaitDelay = &syscall.SysProcAttr{Setpgid: true}, time.Second
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = s.dir, s.env, log, log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	require.NoError(s.t, cmd.Start())
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	for !now() {
+	for !now(said()) {
 		select {
 		case err := <-ended:
-			require.NoError(s.t, err, "%s", &said)
+			require.NoError(s.t, err, said())
 			return false
-		case <-time.After(20 * time.Millisecond):
+		case <-time.After(10 * time.Millisecond):
 		}
 	}
 	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it may just have ended
-	err := <-ended
-	lines := strings.Split(strings.TrimSpace(said.String()), "\n")
-	s.t.Logf("%s was killed after: %s", command[1], lines[len(lines)-1])
-	return err != nil
+	s.t.Logf("%s was killed after: %s", command[1], said()[strings.LastIndex(said(), "\n")+1:])
+	return <-ended != nil
 }
 
-// within returns a condition that holds from a random moment in a span on.
-func within(from, to time.Duration) func() bool {
-	at := time.Now().Add(from + mathrand.N(to-from))
-	return func() bool { return time.Now().After(at) }
+// after returns a condition that holds from a random moment on, at most so long after something was said.
+func after(text string, most time.Duration) func(string) bool {
+	var at time.Time
+	return func(said string) bool {
+		if at.IsZero() && strings.Contains(said, text) {
+			at = time.Now().Add(mathrand.N(most))
+		}
+		return !at.IsZero() && time.Now().After(at)
+	}
 }
 
 // whole waits until the doctor finds nothing but classic queues, and no sandbox is left.
@@ -315,10 +327,10 @@ func (s *site) backUpUnderTraffic(archive string, queues ...string) *ledger {
 func (s *site) restored(l *ledger, queues ...string) {
 	before := s.c.Outputs()
 	s.connect()
-	after := s.c.Outputs()
-	assert.True(s.t, before.Password == after.Password && after.Users["app"].Password == "s3cret",
+	now := s.c.Outputs()
+	assert.True(s.t, before.Password == now.Password && now.Users["app"].Password == "s3cret",
 		"the passwords")
-	assert.Equal(s.t, before.CACertificate, after.CACertificate)
+	assert.Equal(s.t, before.CACertificate, now.CACertificate)
 	s.whole() // a queue that lacks a replica is a failure
 	assert.Zero(s.t, s.judge(l, nil, queues...).Lost.Count)
 }
@@ -333,14 +345,11 @@ func (s *site) lose(nodes ...int) {
 }
 
 func TestBackupsOnOneEngine(t *testing.T) {
-	s := newSite(t, "  warren:nodes: 3")
+	s := newSite(t, 3)
 	s.declare(0, "stream", stream)
 	var l *ledger
-	var took time.Duration
 	s.step("under traffic, one node is enough", func() {
-		began := time.Now()
 		l = s.backUpUnderTraffic("first", "orders", "stream")
-		took = time.Since(began)
 		var report backup.Report
 		said := s.run(s.warren("backup", "first", "--check", "--json")...)
 		require.NoError(s.t, json.Unmarshal([]byte(said[strings.Index(said, "{"):]), &report))
@@ -349,11 +358,12 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		s.t.Logf("a restore is to take %.0f s", report.Estimate)
 	})
 	s.step("a backup is killed, or its disk is full", func() {
-		for i := range time.Duration(5) {
-			if s.killed(within(took*i/6, took*(i+1)/6), s.warren("backup", "killed")...) {
-				assert.NoFileExists(s.t, filepath.Join(s.vault, "killed"))
-			}
-			_ = os.Remove(filepath.Join(s.vault, "killed")) // if it was faster
+		for _, moment := range []func(string) bool{
+			after("", time.Second), after("The backup restarts", time.Second), after("Stopping", 3*time.Second),
+			after("Copying", time.Millisecond), after("Starting", time.Second),
+		} {
+			require.True(s.t, s.killed(moment, s.warren("backup", "killed")...))
+			assert.NoFileExists(s.t, filepath.Join(s.vault, "killed"))
 			s.whole()
 		}
 		s.fails("no space left on device", "warren", "backup", "/dev/full", "--key", filepath.Join(s.vault, "key"))
@@ -390,8 +400,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 	s.step("a restore", func() {
 		began := time.Now()
 		s.t.Log(s.run(s.warren("restore", "first")...))
-		took = time.Since(began)
-		s.t.Logf("it took %.0f s", took.Seconds())
+		s.t.Logf("it took %.0f s", time.Since(began).Seconds())
 		s.restored(l, "orders", "stream")
 	})
 	queues := []string{"orders", "stream2", "classic0", "classic1", "classic2"}
@@ -405,12 +414,14 @@ func TestBackupsOnOneEngine(t *testing.T) {
 	})
 	s.burn()
 	s.step("a restore is killed", func() {
-		for i, runs := time.Duration(0), true; i < 5 && runs; i++ {
-			runs = s.killed(within(took*i/4, took*(i+1)/4), s.warren("restore", "second")...)
-			if i == 4 && runs {
-				s.run(s.warren("restore", "second")...)
-			}
+		for _, moment := range []func(string) bool{
+			after("Unpacking", 300*time.Millisecond), after("Booting rabbit2", 8*time.Second),
+			after("The archive has", time.Second), after("Updating", 10*time.Second),
+			after("Updating", 20*time.Second),
+		} {
+			require.True(s.t, s.killed(moment, s.warren("restore", "second")...))
 		}
+		s.run(s.warren("restore", "second")...)
 		s.restored(l, queues...)
 	})
 	s.step("two of three are lost, and the third was behind", func() {
@@ -430,7 +441,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 }
 
 func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
-	s := newSite(t, "  warren:nodes: 3")
+	s := newSite(t, 3)
 	s.step("a deleted queue", func() {
 		l := newLedger(s.t)
 		s.declare(0, "mail", nil)
@@ -512,10 +523,10 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		s.t.Log(s.run("warren", "dead-letters", "list"), time.Since(began))
 		resend := []string{"warren", "dead-letters", "resend", "--queue", "failed", "--from", "jobs"}
 		for _, done := range []int{count / 5, 2 * count / 5} {
-			require.True(s.t, s.killed(func() bool { return s.ready("jobs") > done }, resend...))
+			require.True(s.t, s.killed(func(string) bool { return s.ready("jobs") > done }, resend...))
 		}
 		node, alive := s.c.Nodes()[0].Container, true // that of its connection
-		s.killed(func() bool {
+		s.killed(func(string) bool {
 			if alive && s.ready("jobs") > 3*count/5 {
 				require.NoError(s.t, s.c.Kill(s.t.Context(), node))
 				alive = false
@@ -539,7 +550,7 @@ func (s *site) ctl(args ...string) {
 }
 
 func TestBackupsOfFiveNodes(t *testing.T) {
-	s := newSite(t, "  warren:nodes: 5")
+	s := newSite(t, 5)
 	var queues []string
 	for i := range 6 {
 		queues = append(queues, fmt.Sprint("q", i))
@@ -585,7 +596,7 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 	for _, h := range lab.Hosts {
 		flags = append(flags, "--host", h.Engine+"="+h.Address.String())
 	}
-	s := newSite(t, "  warren:nodes: 3", flags[:6]...) // with TLS
+	s := newSite(t, 3, flags[:6]...) // with TLS
 	queues := []string{"orders", "stream", "classic1", "classic2"}
 	s.declare(0, "stream", stream)
 	s.declare(1, "classic1", classic)
@@ -603,7 +614,7 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 	if os.Getenv("WARREN_BENCH") == "" {
 		t.Skip("a benchmark: set WARREN_BENCH=1")
 	}
-	s := newSite(t, "  warren:nodes: 3")
+	s := newSite(t, 3)
 	workload := traffic.ManyQueues(6)
 	for _, q := range workload.Queue.Family() {
 		s.declare(0, q.Name, nil)

@@ -44,7 +44,9 @@ const onlyLong = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNot
 	"TestALookAtAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
 	"TestClusterIsBrokenByACommand|TestAWrongPasswordIsReported|TestAMissingPermissionIsReported|" +
 	"TestQueuesOfAKilledRunAreDeleted|TestSeededBugsAreFoundAndShrunk|TestRoundsLoseNothing|" +
-	"TestFaultsAreDiagnosed|TestMishapsAreDiagnosedAndFixed|TestBackups.*|" +
+	"TestFaultsAreDiagnosed|TestMishapsAreDiagnosedAndFixed|" +
+	"TestBackupsOnOneEngine|TestBackupsOfQueuesAndDeadLetters|TestBackupsOfFiveNodes|" +
+	"TestBackupsMoveToOtherHosts|TestBackupsBesideRollAndTar|" +
 	"TestNodesMisreadTheLimitsAsTheyAreWritten|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
 
 // hang is when `go test` gives up a package, and prints what its goroutines wait for. It is several times

@@ -245,13 +245,14 @@ func (o *options) save(
 	if err != nil {
 		return fmt.Errorf("no archive was made: %w", err)
 	}
-	if err := backup.Record(cmd.Context(), c, m, alertAfter); err != nil {
-		cmd.PrintErrln("The cluster was not told of this backup, so its metric stays old:", err)
-	}
-	return o.print(out, m, func() error {
+	err = o.print(out, m, func() error {
 		printManifest(out, m)
 		return nil
 	})
+	if unconcluded := backup.Conclude(cmd.Context(), c, m, alertAfter); unconcluded != nil {
+		return fmt.Errorf("the archive is complete, but: %w", unconcluded)
+	}
+	return err
 }
 
 func printManifest(out io.Writer, m backup.Manifest) {

@@ -17,7 +17,9 @@ package backup
 
 import (
 	"archive/tar"
+	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -150,15 +152,16 @@ const bufferSize = 1 << 20
 // writer writes an archive.
 type writer struct {
 	tar *tar.Writer
-	// layers are the writers below it.
-	layers []io.Closer
+	// flushes end the writers below it.
+	flushes []func() error
 	checksums
 	buffer []byte
 }
 
 // newWriter begins an archive with its header and its small files.
 func newWriter(to io.Writer, recipients []age.Recipient, h Header, files map[string][]byte) (*writer, error) {
-	encrypted, err := age.Encrypt(to, recipients...)
+	buffered := bufio.NewWriterSize(to, bufferSize)
+	encrypted, err := age.Encrypt(buffered, recipients...)
 	if err != nil {
 		return nil, err
 	}
@@ -168,14 +171,15 @@ func newWriter(to io.Writer, recipients []age.Recipient, h Header, files map[str
 		return nil, err
 	}
 	w := &writer{
-		tar: tar.NewWriter(compressed), layers: []io.Closer{compressed, encrypted},
-		checksums: checksums{sums: map[string]uint32{}}, buffer: make([]byte, bufferSize),
+		tar: tar.NewWriter(compressed), checksums: checksums{sums: map[string]uint32{}},
+		flushes: []func() error{compressed.Close, encrypted.Close, buffered.Flush},
+		buffer:  make([]byte, bufferSize),
 	}
 	err = w.addJSON(headerFile, h)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		err = errors.Join(err, w.addFile(name, files[name]))
 	}
-	return w, err
+	return w, cmp.Or(err, compressed.Flush(), buffered.Flush()) // a full disk shows before a node is stopped
 }
 
 func (w *writer) add(h *tar.Header, content io.Reader) error {
@@ -229,10 +233,11 @@ func ignoreEOF(err error) error {
 // finish adds the manifest, which it completes. An archive without it can't be read to its end.
 func (w *writer) finish(m *Manifest) error {
 	m.Ended, m.Bytes, m.Checksums = time.Now().UTC(), w.bytes, maps.Clone(w.sums)
-	if err := errors.Join(w.addJSON(manifestFile, m), w.tar.Close()); err != nil {
-		return err
+	err := cmp.Or(w.addJSON(manifestFile, m), w.tar.Close())
+	for i := 0; err == nil && i < len(w.flushes); i++ {
+		err = w.flushes[i]()
 	}
-	return errors.Join(w.layers[0].Close(), w.layers[1].Close())
+	return err
 }
 
 // ErrDamaged says that an archive is not as it was written.

@@ -87,7 +87,7 @@ func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 		d.ImageID, d.Memory = found.Image, found.HostConfig.Memory
 		d.Image = cmp.Or(slices.Concat(image.RepoTags, image.RepoDigests, []string{found.Image})...)
 		if err == nil {
-			d.files, err = bootFiles(ctx, docker, node.Container)
+			d.files, err = bootFiles(ctx, docker, found)
 		}
 		return err
 	})
@@ -121,7 +121,7 @@ func openVolume(
 
 // Save writes an archive of a cluster that serves. It has every message that was confirmed before Save was
 // called and not acknowledged when it returned, but for those that the manifest names as lacking. Each node
-// that is needed restarts, and is back when Save succeeds. It also comes back if this process is killed.
+// that is needed restarts, also if this process is killed. [Conclude] waits for the last one.
 func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Manifest, error) {
 	if err := checkSeries(c); err != nil {
 		return Manifest{}, err
@@ -162,7 +162,9 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 		if i > 0 || time.Since(looked) > 2*time.Second {
 			state = plan.State{} // it is too old to stop a node by
 		}
-		err = d.saveNode(ctx, c, d.Nodes[i], state, p, o.Progress)
+		if err = d.saveNode(ctx, c, d.Nodes[i], state, p, o.Progress); err == nil && d.Nodes[i] != d.Base {
+			err = awaitReturn(ctx, c, d.Nodes[i])
+		}
 	}
 	if err == nil {
 		slices.SortFunc(d.Queues, func(a, b Queue) int { return compareIDs(a.QueueID, b.QueueID) })
@@ -246,7 +248,7 @@ func look(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (st
 	return state, err
 }
 
-// saveNode waits for the turn of a node, copies it, and waits until it is back.
+// saveNode waits for the turn of a node, and copies it.
 func (d *draft) saveNode(
 	ctx context.Context, c *cluster.Cluster, name string, state plan.State, p plan.BackupPlan,
 	progress io.Writer,
@@ -260,12 +262,13 @@ func (d *draft) saveNode(
 	if err != nil {
 		return err
 	}
+	var turn errgroup.Group
+	turn.Go(func() error { return d.awaitTurn(ctx, c, node, state, p) })
 	volume, err := openVolume(ctx, c, node, before.Image)
-	if err != nil {
-		return err
+	if err == nil {
+		defer func() { err = errors.Join(err, volume.close()) }()
 	}
-	defer func() { err = errors.Join(err, volume.close()) }()
-	if err := d.awaitTurn(ctx, c, node, state, p); err != nil {
+	if err := cmp.Or(err, turn.Wait()); err != nil {
 		return fmt.Errorf("%s was not stopped: %w. `warren doctor` says what is wrong", name, err)
 	}
 	fmt.Fprintf(progress, "Stopping %s.\n", name)
@@ -291,9 +294,8 @@ func (d *draft) saveNode(
 		err = fmt.Errorf("%s did not stay stopped while it was copied: it was restarted, or nothing was read "+
 			"from the archive for minutes", name)
 	}
-	_ = pause.Close() // never fails
 	fmt.Fprintf(progress, "Starting %s.\n", name)
-	return cmp.Or(err, awaitReturn(ctx, c, node))
+	return err
 }
 
 // awaitTurn waits until the cluster can do without a node, and the node has all that the queues of which it
@@ -341,22 +343,27 @@ func (d *draft) awaitTurn(
 
 // awaitReturn waits until a node serves again. Then it starts its join job, as a roll does, by which the node
 // gets its leaders back.
-func awaitReturn(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	docker := c.DockerOn(node.Host)
-	err := wait.Within(ctx, returnTimeout, 100*time.Millisecond, node.Name+" to serve again",
-		func(ctx context.Context) error { return c.Greet(ctx, node) })
+func awaitReturn(ctx context.Context, c *cluster.Cluster, name string) error {
+	node, err := c.Node(name)
+	if err == nil {
+		err = wait.Within(ctx, returnTimeout, 100*time.Millisecond, name+" to serve again",
+			func(ctx context.Context) error { return c.Greet(ctx, node) })
+	}
 	if err != nil {
 		return err
 	}
-	if err := docker.Start(ctx, node.JoinJob); err != nil && !cerrdefs.IsNotFound(err) { // or pruned
+	if err := c.Start(ctx, node.JoinJob); err != nil && !cerrdefs.IsNotFound(err) { // or pruned
 		return err
 	}
 	return nil
 }
 
-// Record tells a cluster of a complete backup, for its metrics. If alertAfter is not 0, an alert fires when
-// there was no other for so long.
-func Record(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter time.Duration) error {
+// Conclude waits until the last node of a complete backup is back, and tells the cluster of the backup, for
+// its metrics. If alertAfter is not 0, an alert fires when there was no other for so long.
+func Conclude(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter time.Duration) error {
+	if err := awaitReturn(ctx, c, m.Base); err != nil {
+		return err
+	}
 	last := rabbitmq.Backup{Began: m.Began}
 	if alertAfter > 0 {
 		last.Due = m.Began.Add(alertAfter)

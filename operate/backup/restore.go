@@ -220,9 +220,9 @@ func (a *Archive) Check(
 
 // estimate says how long a restore takes, by how long its rehearsal has unpacked and booted. The deployment
 // that follows takes some boots of one node. Then each queue gets its other replicas, which copies all data
-// twice more, and more slowly.
+// twice more.
 func estimate(m Manifest, unpacking, booting time.Duration) time.Duration {
-	const boots, copies, perQueue = 7, 4, 400 * time.Millisecond
+	const boots, copies, perQueue = 4, 2, 400 * time.Millisecond
 	took := (1+copies)*unpacking + booting + boots*booting/time.Duration(len(m.Nodes))
 	for _, q := range m.Queues {
 		if q.Type != plan.Classic {

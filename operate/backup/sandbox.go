@@ -176,21 +176,22 @@ var (
 )
 
 // bootFiles returns the files of a node's container that a sandbox needs, by their paths in an archive.
-func bootFiles(ctx context.Context, docker *engine.Client, id string) (map[string][]byte, error) {
-	settings, err := docker.ReadFile(ctx, id, topology.RabbitMQConfPath)
-	enabled, unread := docker.ReadFile(ctx, id, topology.EnabledPluginsPath)
-	changes, undiffed := docker.ContainerDiff(ctx, id, client.ContainerDiffOptions{})
-	if err := errors.Join(err, unread, undiffed); err != nil {
-		return nil, fmt.Errorf("read the settings of %s: %w", id, err)
+func bootFiles(
+	ctx context.Context, docker *engine.Client, node container.InspectResponse,
+) (map[string][]byte, error) {
+	settings, err := docker.ReadFile(ctx, node.ID, topology.RabbitMQConfPath)
+	enabled, unread := docker.ReadFile(ctx, node.ID, topology.EnabledPluginsPath)
+	if err := errors.Join(err, unread); err != nil {
+		return nil, fmt.Errorf("read the settings of %s: %w", node.Config.Hostname, err)
 	}
 	plugins := slices.DeleteFunc(strings.Split(strings.Trim(string(enabled), "[].\n"), ","), link.MatchString)
 	files, folder := map[string][]byte{}, strings.TrimSuffix(rabbitmqFolder, "/")
 	files[folder+topology.EnabledPluginsPath] = fmt.Appendf(nil, "[%s].\n", strings.Join(plugins, ","))
 	files[folder+topology.RabbitMQConfPath] = append(slices.Concat(storageSetting.FindAll(settings, -1)...),
 		"log.console = true\nlog.console.level = error\nlog.file = false\n"...)
-	for _, change := range changes.Changes { // warren:pluginFiles
-		if slices.Contains(topology.PluginFolders, path.Dir(change.Path)) && path.Ext(change.Path) == ".ez" {
-			if files[folder+change.Path], err = docker.ReadFile(ctx, id, change.Path); err != nil {
+	for input := range strings.FieldsSeq(node.Config.Labels[topology.LabelInputs]) {
+		if name, _, _ := strings.Cut(input, "="); slices.Contains(topology.PluginFolders, path.Dir(name)) {
+			if files[folder+name], err = docker.ReadFile(ctx, node.ID, name); err != nil {
 				return nil, err
 			}
 		}

@@ -616,9 +616,12 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 	}
 	s := newSite(t, 3)
 	workload := traffic.ManyQueues(6)
+	workload.Queue.Name = "load"
 	for _, q := range workload.Queue.Family() {
 		s.declare(0, q.Name, nil)
 	}
+	// Each follows each as often, because where clients are connected depends on what was done before.
+	sides := []int{1, 1, 0, 0, 1, 0, 0, 1, 1, 0}
 	var windows [][2]time.Time
 	h, missing, err := traffic.Around{
 		Config: traffic.Config{
@@ -627,9 +630,9 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 		},
 		Name: "backup", Before: checker.RateWindow, Timeout: livetest.Patience, Drain: time.Minute,
 	}.Do(t.Context(), func() error {
-		for i := range 6 {
+		for i, side := range sides {
 			command := s.warren("backup", "small")
-			if i%2 == 1 {
+			if side == 1 {
 				command = []string{"warren", "up", "--config", fmt.Sprint("warren:rabbitmqConf=channel_max = ", 100+i)}
 			}
 			began := time.Now()
@@ -643,7 +646,7 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 	var pauses [2][]time.Duration
 	for i, w := range windows {
 		span := history.Span{From: w[0].Sub(h.Started), To: w[1].Sub(h.Started)}
-		pauses[i%2] = append(pauses[i%2], checker.LongestPause(h, span).Round(time.Millisecond))
+		pauses[sides[i]] = append(pauses[sides[i]], checker.LongestPause(h, span).Round(time.Millisecond))
 	}
 	t.Logf("longest pauses: backup %v, roll %v, ratio of the medians %.2f; %d lost", pauses[0], pauses[1],
 		median(pauses[0])/median(pauses[1]), missing)
@@ -661,13 +664,18 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 		do()
 		return time.Since(began).Round(100 * time.Millisecond)
 	}
-	var backups, tars, restarts []time.Duration
+	var saves, backups, tars, restarts []time.Duration
 	for range 3 {
 		backups = append(backups, timed(func() {
 			command := s.warren("backup", "large")
 			cmd := exec.Command(filepath.Join(s.bin, "warren"), command[1:]...)
 			cmd.Dir, cmd.Env = s.dir, s.env
-			require.NoError(t, cmd.Run())
+			out, err := cmd.StdoutPipe()
+			began := time.Now()
+			require.NoError(t, errors.Join(err, cmd.Start()))
+			_, err = out.Read(make([]byte, 4096)) // it says that the archive is complete
+			saves = append(saves, time.Since(began).Round(100*time.Millisecond))
+			require.NoError(t, errors.Join(err, cmd.Wait()))
 			t.Logf("the largest process had %d MiB", cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss>>10)
 		}))
 		restarts = append(restarts, timed(func() {
@@ -681,10 +689,10 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 				found.Mounts[0].Source, filepath.Join(s.vault, "large.tar.zst")).Run())
 		}))
 	}
-	t.Logf("2 GB: backup %v, restart %v, tar | zstd %v; (backup - restart) / tar %.2f, backup / (tar + "+
-		"restart) %.2f",
-		backups, restarts, tars, (median(backups)-median(restarts))/median(tars),
-		median(backups)/(median(tars)+median(restarts)))
+	t.Logf("2 GB: saved %v, with the node back %v, restart %v, tar | zstd %v", saves, backups, restarts, tars)
+	allowed := 1.5*median(tars) + median(restarts)
+	t.Logf("ratios to 1.5 times tar plus a restart: saved %.2f, with the node back %.2f", median(saves)/allowed,
+		median(backups)/allowed)
 	t.Log(s.run(s.warren("backup", "large", "--check")...))
 	s.burn()
 	began := time.Now()

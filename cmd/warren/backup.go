@@ -286,8 +286,10 @@ func (o *options) printReport(out io.Writer, r backup.Report) error {
 		fmt.Fprintln(table, "VHOST\tQUEUE\tTYPE\tMANIFEST\tRESTORED\t")
 		for _, c := range r.Counts {
 			note := c.Problem
-			if note == "" && c.Restored != c.Messages {
-				note = "it was in use"
+			if note == "" && c.Restored > c.Messages {
+				note = "more came during the backup"
+			} else if note == "" && c.Restored < c.Messages {
+				note = "some were consumed, or have expired"
 			}
 			if c.Problem != "" || c.Messages+c.Restored > 0 && rows < most {
 				rows++

@@ -69,6 +69,9 @@ func (o *options) letterCommand(name, short string, run letterFunc) *cobra.Comma
 				notNegative("newer-than", f.newerThan)); err != nil {
 				return err
 			}
+			if reason := f.selection.Reason; reason != "" && !slices.Contains(reasons, reason) {
+				return fmt.Errorf("--reason %s: must be one of %s", reason, strings.Join(reasons, ", "))
+			}
 			if f.olderThan > 0 {
 				f.selection.Before = time.Now().Add(-f.olderThan)
 			}

@@ -152,8 +152,9 @@ const bufferSize = 1 << 20
 // writer writes an archive.
 type writer struct {
 	tar *tar.Writer
-	// flushes end the writers below it.
-	flushes []func() error
+	// flush writes what is buffered, but for a chunk of age. closers end the writers below tar.
+	flush   func() error
+	closers []func() error
 	checksums
 	buffer []byte
 }
@@ -172,14 +173,15 @@ func newWriter(to io.Writer, recipients []age.Recipient, h Header, files map[str
 	}
 	w := &writer{
 		tar: tar.NewWriter(compressed), checksums: checksums{sums: map[string]uint32{}},
-		flushes: []func() error{compressed.Close, encrypted.Close, buffered.Flush},
+		closers: []func() error{compressed.Close, encrypted.Close, buffered.Flush},
 		buffer:  make([]byte, bufferSize),
 	}
 	err = w.addJSON(headerFile, h)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		err = errors.Join(err, w.addFile(name, files[name]))
 	}
-	return w, cmp.Or(err, compressed.Flush(), buffered.Flush()) // a full disk shows before a node is stopped
+	w.flush = func() error { return cmp.Or(compressed.Flush(), buffered.Flush()) }
+	return w, err
 }
 
 func (w *writer) add(h *tar.Header, content io.Reader) error {
@@ -201,23 +203,28 @@ func (w *writer) addJSON(name string, value any) error {
 	return errors.Join(err, w.addFile(name, text))
 }
 
-// addVolume adds a tar file of what is in a folder of a node's volume.
-func (w *writer) addVolume(node, folder string, from io.Reader) error {
-	return copyTar(from, path.Join(nodesFolder, node, folder), w.add)
+// addToVolume adds an entry of a node's volume.
+func (w *writer) addToVolume(node string, h *tar.Header, content io.Reader) error {
+	return w.add(moved(h, nodesFolder+node), content)
+}
+
+// moved returns an entry with its name in a folder.
+func moved(h *tar.Header, folder string) *tar.Header {
+	h.Name, h.Format = path.Join(folder, h.Name), tar.FormatPAX
+	if h.Typeflag == tar.TypeLink {
+		h.Linkname = path.Join(folder, h.Linkname)
+	}
+	return h
 }
 
 // copyTar passes on the entries of a tar file, with their names in a folder.
-func copyTar(from io.Reader, folder string, add func(*tar.Header, io.Reader) error) error {
+func copyTar(from io.Reader, folder string, add addFunc) error {
 	for entries := tar.NewReader(from); ; {
 		h, err := entries.Next()
 		if err != nil {
 			return ignoreEOF(err)
 		}
-		h.Name, h.Format = path.Join(folder, h.Name), tar.FormatPAX
-		if h.Typeflag == tar.TypeLink {
-			h.Linkname = path.Join(folder, h.Linkname)
-		}
-		if err := add(h, entries); err != nil {
+		if err := add(moved(h, folder), entries); err != nil {
 			return err
 		}
 	}
@@ -234,8 +241,8 @@ func ignoreEOF(err error) error {
 func (w *writer) finish(m *Manifest) error {
 	m.Ended, m.Bytes, m.Checksums = time.Now().UTC(), w.bytes, maps.Clone(w.sums)
 	err := cmp.Or(w.addJSON(manifestFile, m), w.tar.Close())
-	for i := 0; err == nil && i < len(w.flushes); i++ {
-		err = w.flushes[i]()
+	for i := 0; err == nil && i < len(w.closers); i++ {
+		err = w.closers[i]()
 	}
 	return err
 }

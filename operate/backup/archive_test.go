@@ -4,7 +4,9 @@ import (
 	"archive/tar"
 	"bytes"
 	"crypto/rand"
+	"errors"
 	"io"
+	"os"
 	"slices"
 	"testing"
 
@@ -17,19 +19,17 @@ import (
 
 // archiveOf returns an archive of one volume, which has a file and a symbolic link to it.
 func archiveOf(t *testing.T, key *age.X25519Identity, content []byte, change func(*writer)) []byte {
-	var volume, archive bytes.Buffer
-	packer := tar.NewWriter(&volume)
-	require.NoError(t, packer.WriteHeader(&tar.Header{Name: "1.segment", Size: int64(len(content))}))
-	_, err := packer.Write(content)
-	require.NoError(t, err)
-	require.NoError(t, packer.WriteHeader(&tar.Header{Name: "2", Typeflag: tar.TypeSymlink,
-		Linkname: "1.segment"}))
-	require.NoError(t, packer.Close())
+	var archive bytes.Buffer
+	volume := t.TempDir()
+	require.NoError(t, errors.Join(os.Mkdir(volume+"/mnesia", 0o700),
+		os.WriteFile(volume+"/mnesia/1.segment", content, 0o600), os.Symlink("1.segment", volume+"/mnesia/2")))
 	m := Manifest{Header: Header{Format: format, Nodes: []string{"rabbit1"}}}
 	w, err := newWriter(&archive, []age.Recipient{key.Recipient()}, m.Header,
 		map[string][]byte{"stack/a": {'a'}})
 	require.NoError(t, err)
-	require.NoError(t, w.addVolume("rabbit1", "mnesia", &volume))
+	require.NoError(t, readLocal(t.Context(), volume, "mnesia", func(h *tar.Header, content io.Reader) error {
+		return w.addToVolume("rabbit1", h, content)
+	}))
 	change(w)
 	require.NoError(t, w.finish(&m))
 	return archive.Bytes()
@@ -54,7 +54,7 @@ func TestAnArchiveGivesBackItsFilesAndLinks(t *testing.T) {
 		entries = append(entries, h.Name+": "+h.Linkname+string(content))
 		return err
 	}))
-	assert.Equal(t, []string{"mnesia/1.segment: messages", "mnesia/2: 1.segment"}, entries)
+	assert.Equal(t, []string{"mnesia: ", "mnesia/1.segment: messages", "mnesia/2: 1.segment"}, entries)
 	_, err = a.Verify()
 	assert.NoError(t, err)
 }
@@ -117,9 +117,13 @@ func TestARehearsalFindsWhatIsMissing(t *testing.T) {
 		"behind":         {draining, replica{Queue: queueOn("q", "a", 1, 9, 5), Held: true}, "behind"},
 		"not there":      {want, replica{Queue: want}, "it is missing"},
 	} {
-		report := compare(Manifest{Queues: []Queue{test.want}}, []replica{test.found})
+		report := compare(Manifest{Queues: []Queue{test.want}}, survey{Queues: []replica{test.found}})
 		assert.Contains(t, report.Counts[0].Problem, test.problem, name)
 		assert.Equal(t, test.problem == "", report.Err() == nil, name)
+	}
+	for expired, enough := range []bool{false, false, true} {
+		found := survey{Expired: expired, Queues: []replica{{Queue: queueOn("q", "a", 1, 10, 3), Held: true}}}
+		assert.Equal(t, enough, compare(Manifest{Queues: []Queue{want}}, found).Err() == nil, "%d expired", expired)
 	}
 }
 

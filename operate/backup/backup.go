@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"archive/tar"
 	"bufio"
 	"cmp"
 	"context"
@@ -103,8 +104,8 @@ func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 // copyFrom adds the volume of a node on which RabbitMQ does not run. alive is called as long as that goes on.
 func (d *draft) copyFrom(ctx context.Context, volume *sandbox, progress io.Writer, alive func()) error {
 	m := newMeter(progress, "Copying "+volume.node)
-	return volume.read(ctx, func(folder string, content io.Reader) error {
-		return d.addVolume(volume.node, folder, io.TeeReader(content, writerFunc(func(p []byte) (int, error) {
+	return volume.read(ctx, func(h *tar.Header, content io.Reader) error {
+		return d.addToVolume(volume.node, h, io.TeeReader(content, writerFunc(func(p []byte) (int, error) {
 			alive()
 			return m.Write(p)
 		})))
@@ -270,6 +271,9 @@ func (d *draft) saveNode(
 	}
 	if err := cmp.Or(err, turn.Wait()); err != nil {
 		return fmt.Errorf("%s was not stopped: %w. `warren doctor` says what is wrong", name, err)
+	}
+	if err := d.flush(); err != nil { // no node is stopped for a full disk or a closed pipe
+		return err
 	}
 	fmt.Fprintf(progress, "Stopping %s.\n", name)
 	pause, err := docker.Pipe(ctx, before.ID, topology.AgentPath, "pause")

@@ -167,10 +167,7 @@ func (d *draft) examine(
 			}
 			return err
 		}
-		err := volume.read(ctx, func(folder string, content io.Reader) error {
-			return copyTar(content, folder, add)
-		})
-		return cmp.Or(err, out.Close())
+		return cmp.Or(volume.read(ctx, add), out.Close())
 	})
 	if err == nil {
 		found, err = s.boot(ctx, d.files, alone(s.node))

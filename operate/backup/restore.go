@@ -82,14 +82,18 @@ func (r Report) Err() error {
 	return fmt.Errorf("the archive does not give back all that its manifest says of %s", names(wrong, shown))
 }
 
-const missingMessages = "messages are missing, unless they have expired since"
+const missingMessages = "messages are missing"
 
-// compare counts the queues of a manifest against the replicas that were found.
-func compare(m Manifest, found []replica) Report {
-	held := map[plan.QueueID]Queue{}
-	for _, r := range found {
-		if r.Held {
-			held[r.QueueID] = r.Queue
+// compare counts the queues of a manifest against the replicas that sandboxes have found. Messages with a TTL
+// of their own can't be told beforehand, so as many may be missing as have expired.
+func compare(m Manifest, found ...survey) Report {
+	held, expired := map[plan.QueueID]Queue{}, 0
+	for _, s := range found {
+		expired += s.Expired
+		for _, r := range s.Queues {
+			if r.Held {
+				held[r.QueueID] = r.Queue
+			}
 		}
 	}
 	report := Report{Manifest: m}
@@ -101,7 +105,10 @@ func compare(m Manifest, found []replica) Report {
 			c.Problem = "it is missing, unless it expires or was deleted during the backup"
 		case got.Index < want.Index:
 			c.Problem = fmt.Sprintf("its replica is behind: the log ends at %d, not at %d", got.Index, want.Index)
-		case got.Messages < want.Messages && !want.Draining:
+		case got.Messages >= want.Messages || want.Draining:
+		case want.Messages-got.Messages <= expired:
+			expired -= want.Messages - got.Messages
+		default:
 			c.Problem = missingMessages
 		}
 		report.Counts = append(report.Counts, c)
@@ -147,7 +154,7 @@ func (a *Archive) Restore(
 		}
 		all = append(all, seed)
 	}
-	var found []replica
+	var found []survey
 	for _, s := range all {
 		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
 		has, err := s.boot(ctx, a.files, m.assignment(all))
@@ -157,9 +164,9 @@ func (a *Archive) Restore(
 		if err != nil {
 			return report, err
 		}
-		found = append(found, has.Queues...)
+		found = append(found, has)
 	}
-	return compare(m, found), nil
+	return compare(m, found...), nil
 }
 
 // Fits returns an error unless [Archive.Restore] can restore into a cluster. It gets the cluster's image.
@@ -204,16 +211,16 @@ func (a *Archive) Check(
 		return report, err
 	}
 	unpacked := time.Now()
-	var found []replica
+	var found []survey
 	for _, s := range all {
 		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
 		has, err := s.boot(ctx, a.files, m.assignment(all))
 		if err := errors.Join(err, s.close()); err != nil { // one at a time, for the memory
 			return report, err
 		}
-		found = append(found, has.Queues...)
+		found = append(found, has)
 	}
-	report = compare(m, found)
+	report = compare(m, found...)
 	report.Estimate = estimate(m, unpacked.Sub(began), time.Since(unpacked)).Seconds()
 	return report, nil
 }
@@ -245,7 +252,7 @@ func (a *Archive) RestoreQueues(
 		return report, err
 	}
 	chosen := map[string][]Queue{} // by node
-	for _, id := range ids {
+	for _, id := range slices.Compact(slices.SortedFunc(slices.Values(ids), compareIDs)) {
 		i := slices.IndexFunc(report.Manifest.Queues, func(q Queue) bool { return q.QueueID == id })
 		if i < 0 {
 			return report, fmt.Errorf("the archive has no messages of %s", names([]plan.QueueID{id}, 1))
@@ -265,13 +272,15 @@ func (a *Archive) RestoreQueues(
 		if err != nil {
 			return report, err
 		}
-		for _, count := range compare(Manifest{Queues: chosen[s.node]}, found.Queues).Counts {
-			fmt.Fprintf(progress, "Publishing %s to %s.\n", topology.Plural(count.Restored, "message"), count.Name)
+		for _, count := range compare(Manifest{Queues: chosen[s.node]}, found).Counts {
+			had := count.Restored
+			fmt.Fprintf(progress, "Publishing %s to %q.\n", topology.Plural(had, "message"), count.Name)
 			if count.Restored, err = s.publish(ctx, c, count, progress); err != nil {
-				return report, fmt.Errorf("%s got %s: %w", count.Name, topology.Plural(count.Restored, "message"), err)
+				return report, fmt.Errorf("the queues before it are complete, and %q got %s: %w", count.Name,
+					topology.Plural(count.Restored, "message"), err)
 			}
-			if count.Restored < count.Messages && !count.Draining && count.Type != plan.Stream {
-				count.Problem = cmp.Or(count.Problem, missingMessages)
+			if count.Restored < had && !count.Draining && count.Type != plan.Stream {
+				count.Problem = cmp.Or(count.Problem, missingMessages+", unless they have just expired")
 			}
 			report.Counts = append(report.Counts, count)
 		}
@@ -281,10 +290,13 @@ func (a *Archive) RestoreQueues(
 
 // publish publishes the messages of a queue to a running cluster, and returns how many that has confirmed.
 func (s *sandbox) publish(ctx context.Context, c *cluster.Cluster, q Count, progress io.Writer) (int, error) {
+	if q.Restored == 0 {
+		return 0, nil
+	}
 	const user = "warren-restore" // nothing else can connect to a sandbox
 	_, err := asRabbitMQ(ctx, s.docker, s.id, "bash", "-c",
 		`rabbitmqctl add_user "$0" "$0"; rabbitmqctl set_permissions --vhost="$1" "$0" '' '' '.*'`, user, q.VHost)
-	if err != nil || q.Restored == 0 {
+	if err != nil {
 		return 0, err
 	}
 	source := func(ctx context.Context) (*amqp.Connection, error) {

@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"archive/tar"
+	"cmp"
 	"context"
 	_ "embed"
 	"encoding/base64"
@@ -8,8 +10,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
+	"os"
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -38,6 +43,8 @@ type survey struct {
 	// Metadata is where Khepri's log ended. Only a sandbox tells.
 	Metadata Position
 	Queues   []replica
+	// Expired is how many messages a sandbox has found expired.
+	Expired int
 }
 
 // replica is a queue as one node has it.
@@ -131,19 +138,73 @@ func dataOf(node string) []string {
 	return []string{topology.IdentityFile, folder + "-feature_flags", folder}
 }
 
-// read passes on each part of the node's data as a tar file, with the folder in the volume that it is of.
-func (s *sandbox) read(ctx context.Context, use func(folder string, content io.Reader) error) error {
+// addFunc takes an entry of a tar file.
+type addFunc func(h *tar.Header, content io.Reader) error
+
+// read passes on the files of the node's data, by their paths in the volume.
+func (s *sandbox) read(ctx context.Context, add addFunc) (err error) {
+	local := s.localFolder(ctx)
 	for _, name := range dataOf(s.node) {
-		copied, err := s.docker.CopyFromContainer(ctx, s.id,
-			client.CopyFromContainerOptions{SourcePath: path.Join(topology.DataPath, name)})
-		if err == nil {
-			err = errors.Join(use(path.Dir(name), copied.Content), copied.Content.Close())
+		if local != "" {
+			err = readLocal(ctx, local, name, add)
+		} else if copied, unread := s.docker.CopyFromContainer(ctx, s.id,
+			client.CopyFromContainerOptions{SourcePath: path.Join(topology.DataPath, name)}); unread != nil {
+			err = unread
+		} else {
+			err = errors.Join(copyTar(copied.Content, path.Dir(name), add), copied.Content.Close())
 		}
 		if err != nil {
 			return fmt.Errorf("copy the data of %s: %w", s.node, err)
 		}
 	}
 	return nil
+}
+
+// localFolder returns the folder of the volume, if this process can read it. That is twice as fast as the
+// engine's API, and the node is away for so much less.
+func (s *sandbox) localFolder(ctx context.Context) string {
+	found, err := s.docker.Inspect(ctx, s.id)
+	if err != nil || !s.docker.IsLocal() || os.Geteuid() != 0 {
+		return ""
+	}
+	for _, m := range found.Mounts {
+		// The socket may lead to another machine, which has the same paths. Then the container is not here.
+		_, here := os.Stat(found.HostnamePath)
+		_, mounted := os.Stat(filepath.Join(m.Source, topology.IdentityFile))
+		if m.Destination == topology.DataPath && here == nil && mounted == nil {
+			return m.Source
+		}
+	}
+	return ""
+}
+
+// readLocal passes on a file or a folder in another folder.
+func readLocal(ctx context.Context, folder, name string, add addFunc) error {
+	root, err := os.OpenRoot(folder) // so that no link of the node's leads out of it
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return fs.WalkDir(root.FS(), name, func(name string, _ fs.DirEntry, err error) error {
+		info, unknown := root.Lstat(name)
+		if err := cmp.Or(err, unknown, context.Cause(ctx)); err != nil {
+			return err
+		}
+		link, _ := root.Readlink(name) // empty unless it is one
+		h, err := tar.FileInfoHeader(info, link)
+		if err != nil {
+			return err
+		}
+		if h.Name = name; !info.Mode().IsRegular() {
+			return add(h, strings.NewReader(""))
+		}
+		file, err := root.Open(name)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		return add(h, file)
+	})
 }
 
 // fill puts the tar file that a function writes into the volume.

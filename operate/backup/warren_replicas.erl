@@ -138,7 +138,9 @@ isolate() ->
     end,
     Queues = queues(),
     _ = [sync_coordinator() || lists:member(stream, [type(Q) || Q <- Queues])],
-    #{metadata => Metadata, queues => each(Settle, Queues)}.
+    Settled = each(Settle, Queues),
+    Expired = [N || #{messages_dead_lettered_expired_total := N} <- maps:values(rabbit_global_counters:overview())],
+    #{metadata => Metadata, queues => Settled, expired => lists:sum(Expired)}.
 
 %% keep makes the local replica of a queue its only one.
 keep(quorum, Q) ->

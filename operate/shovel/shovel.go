@@ -329,7 +329,9 @@ func Copy(
 				}
 			}
 			if batch = refused; len(refused) > 0 {
-				return errors.New("the queue takes no more: it is full, or has no majority")
+				const why = "the queue takes no more: it is full, or has no majority"
+				tell("Waiting up to %s, because %s.", stall, why)
+				return errors.New(why)
 			}
 			tell("Published %d of %d.", moved, q.Messages)
 		}

@@ -451,7 +451,19 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 			require.NoError(s.t, l.publish(channel, "amq.topic", "mail.out", 10_000, 100))
 		})
 		s.fill(l, 0, "stream", 1000)
-		s.run(s.warren("backup", "all")...)
+		s.declare(0, "brief", nil)
+		s.declare(0, "brief-classic", classic)
+		expires := time.Now().Add(30 * time.Second)
+		s.use(0, func(channel *amqp.Channel) {
+			for _, queue := range []string{"brief", "brief-classic"} {
+				m := amqp.Publishing{Expiration: "30000", DeliveryMode: amqp.Persistent}
+				confirm, err := channel.PublishWithDeferredConfirm("", queue, false, false, m)
+				require.True(s.t, err == nil && confirm.Wait())
+			}
+		})
+		s.run(s.warren("backup", "all", "--yes")...)
+		time.Sleep(time.Until(expires))
+		s.t.Log(s.run(s.warren("backup", "all", "--check")...)) // what has expired is not missed
 		s.use(0, func(channel *amqp.Channel) {
 			for _, queue := range []string{"mail", "stream"} {
 				_, err := channel.QueueDelete(queue, false, false, false)
@@ -460,7 +472,7 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 			require.NoError(s.t, channel.QueueBind("orders", "#", "amq.topic", false, nil))
 		})
 		s.fails(`no messages of "male"`, s.warren("restore", "all", "--queue", "male")...)
-		s.t.Log(s.run(s.warren("restore", "all", "--queue", "mail", "--queue", "stream")...))
+		s.t.Log(s.run(s.warren("restore", "all", "--queue", "mail", "--queue", "stream", "--queue", "mail")...))
 		assert.Equal(s.t, 10_000, s.ready("mail"))
 		assert.Zero(s.t, s.ready("orders"))
 		assert.Contains(s.t, s.run("warren", "export"), "mail.#")

@@ -123,6 +123,8 @@ isolate() ->
     end,
     %% The old coordinator waits for members that never come back. A new one is told of each stream.
     _ = ra:force_delete_server(coordination, ?COORDINATOR),
+    %% It adds one node with each tick, by default 30 s. Until then, that node has no streams for consumers.
+    ok = application:set_env(rabbit, stream_tick_interval, 3000),
     Settle = fun(Q) ->
         Type = type(Q),
         Described = (name(Q))#{members => members(Q), home => HomeOf(Q)},

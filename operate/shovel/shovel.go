@@ -177,7 +177,10 @@ func dropLimit(q rabbitmq.Queue) int {
 // room returns how many messages a queue takes without dropping others.
 func (to *destination) room(ctx context.Context, s *session, queue string) (int, error) {
 	if _, known := to.limits[queue]; !known {
-		q, err := to.cluster.Queue(ctx, to.vhost, queue)
+		// Without statistics, whose policy is seconds old.
+		q, err := cluster.FirstAnswer(ctx, to.cluster.Nodes(), func(n topology.NodeOutput) (rabbitmq.Queue, error) {
+			return to.cluster.RabbitMQ().Queue(ctx, n.NodeName, rabbitmq.QueueName{VHost: to.vhost, Name: queue})
+		})
 		if err != nil && !rabbitmq.IsNotFound(err) {
 			return 0, err
 		}

@@ -52,7 +52,7 @@ func (f *archiveFlags) identities() ([]age.Identity, error) {
 	defer file.Close()
 	identities, err := age.ParseIdentities(file)
 	if err != nil { // which may quote a line
-		return nil, fmt.Errorf("%s is no key of age, which has a line AGE-SECRET-KEY-1...", f.keyFile())
+		return nil, fmt.Errorf("%s is no key of age: it lacks a line that begins with AGE-SECRET-KEY-1", f.keyFile())
 	}
 	return identities, nil
 }
@@ -216,7 +216,7 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 	return backup.Options{
 		Progress: cmd.ErrOrStderr(), Confirm: func(text string) error { return confirm(cmd, yes, text) },
 		Stack: func(ctx context.Context) (map[string][]byte, []string, error) {
-			if root, err := project.Find("."); err != nil || o.outputs != "" || project.Read(root).Foreign() {
+			if root, _ := project.Find("."); o.outputs != "" || project.Read(root).Foreign() {
 				return nil, []string{"The stack's files and Pulumi's state. Only `restore --queue` works with it."}, nil
 			}
 			s, err := deploy.Open(ctx, ".", o.stack, deploy.Options{Stderr: cmd.ErrOrStderr()})

@@ -3,10 +3,10 @@ package rabbitmq
 import (
 	"context"
 	"encoding/json"
+	"time"
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"golang.org/x/sync/errgroup"
-	"time"
 
 	"warren/topology"
 )

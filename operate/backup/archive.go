@@ -311,7 +311,7 @@ func (a *Archive) next() (err error) {
 // Read reads the current entry.
 func (a *Archive) Read(p []byte) (int, error) {
 	n, err := a.tar.Read(p)
-	_, _ = a.checksums.Write(p[:n]) // never fails
+	_, _ = a.Write(p[:n]) // to the checksums, which never fails
 	if ignoreEOF(err) != nil {
 		err = fmt.Errorf("%w: %w", ErrDamaged, err)
 	}

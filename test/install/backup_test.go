@@ -351,8 +351,8 @@ func TestBackupsOnOneEngine(t *testing.T) {
 	s.step("under traffic, one node is enough", func() {
 		l = s.backUpUnderTraffic("first", "orders", "stream")
 		var report backup.Report
-		said := s.run(s.warren("backup", "first", "--check", "--json")...)
-		require.NoError(s.t, json.Unmarshal([]byte(said[strings.Index(said, "{"):]), &report))
+		_, said, _ := strings.Cut(s.run(s.warren("backup", "first", "--check", "--json")...), "{")
+		require.NoError(s.t, json.Unmarshal([]byte("{"+said), &report))
 		assert.Len(s.t, report.Manifest.Nodes, 1)
 		assert.Len(s.t, report.Counts, 3)
 		s.t.Logf("a restore is to take %.0f s", report.Estimate)

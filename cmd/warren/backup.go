@@ -52,7 +52,7 @@ func (f *archiveFlags) identities() ([]age.Identity, error) {
 	defer file.Close()
 	identities, err := age.ParseIdentities(file)
 	if err != nil { // which may quote a line
-		return nil, fmt.Errorf("%s is no key of age: it lacks a line that begins with AGE-SECRET-KEY-1", f.keyFile())
+		return nil, fmt.Errorf("%s is no key of age: no line begins with AGE-SECRET-KEY-1", f.keyFile())
 	}
 	return identities, nil
 }

@@ -160,8 +160,8 @@ func (s *sandbox) read(ctx context.Context, add addFunc) (err error) {
 	return nil
 }
 
-// localFolder returns the folder of the volume, if this process can read it. That is twice as fast as the
-// engine's API, and the node is away for so much less.
+// localFolder returns the folder of the volume, if this process can read it. That takes a third less
+// time than the engine's API, and the node is away meanwhile.
 func (s *sandbox) localFolder(ctx context.Context) string {
 	found, err := s.docker.Inspect(ctx, s.id)
 	if err != nil || !s.docker.IsLocal() || os.Geteuid() != 0 {

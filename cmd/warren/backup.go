@@ -18,7 +18,6 @@ import (
 	"filippo.io/age"
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"warren/infra/deploy"
 	"warren/internal/engine"
@@ -138,7 +137,7 @@ func confirm(cmd *cobra.Command, yes bool, text string) error {
 	if yes {
 		return nil
 	}
-	if !isTerminal(cmd.InOrStdin()) {
+	if !terminal.Is(cmd.InOrStdin()) {
 		return errors.New("nothing was changed: run this in a terminal, or agree by --yes")
 	}
 	cmd.PrintErr("Go on? [y/N] ")
@@ -156,11 +155,6 @@ func confirm(cmd *cobra.Command, yes bool, text string) error {
 	case <-cmd.Context().Done():
 		return context.Cause(cmd.Context())
 	}
-}
-
-func isTerminal(stream any) bool {
-	file, ok := stream.(*os.File)
-	return ok && term.IsTerminal(int(file.Fd()))
 }
 
 func newBackup(opts *options) *cobra.Command {
@@ -183,7 +177,7 @@ func newBackup(opts *options) *cobra.Command {
 					return opts.rehearse(cmd, a, flags.image)
 				})
 			}
-			if args[0] == "-" && isTerminal(cmd.OutOrStdout()) {
+			if args[0] == "-" && terminal.Is(cmd.OutOrStdout()) {
 				return errors.New("an archive is not written to a terminal: name a file, or add a pipe")
 			}
 			return opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) (err error) {

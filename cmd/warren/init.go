@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/term"
 
 	"warren/infra/deploy"
 	"warren/internal/project"
+	"warren/internal/terminal"
 	"warren/topology"
 )
 
@@ -57,7 +57,7 @@ func newInit(opts *options) *cobra.Command {
 				}
 			} else {
 				err := deploy.CheckFolder(".")
-				if err == nil && !unasked && term.IsTerminal(int(os.Stdin.Fd())) {
+				if err == nil && !unasked && terminal.Is(os.Stdin) {
 					err = ask(ctx, cmd.InOrStdin(), out, &choices, flags.Changed)
 				}
 				if err == nil {

@@ -22,6 +22,7 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -76,7 +77,7 @@ func (f oldCluster) open(cmd *cobra.Command) (old *live.State, authority string,
 	}
 	remote.Username, remote.Password = remote.URLs[0].User.Username(), os.Getenv(passwordVariable)
 	if remote.Password == "" {
-		if !term.IsTerminal(int(os.Stdin.Fd())) {
+		if !terminal.Is(os.Stdin) {
 			return nil, "", fmt.Errorf("set %s to the password of %s", passwordVariable, remote.Username)
 		}
 		cmd.PrintErrf("Password of %s at %s: ", remote.Username, remote.URLs[0].Host)

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
+	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 )
@@ -70,8 +70,7 @@ func watchStatus(
 		return err
 	}
 	clear := ""
-	if file, isFile := out.(interface{ Fd() uintptr }); isFile && !shown.json &&
-		term.IsTerminal(int(file.Fd())) {
+	if !shown.json && terminal.Is(out) {
 		clear = "\x1b[H\x1b[2J" // cursor home, erase display
 	}
 	ticker := time.NewTicker(every)

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"warren/internal/interrupt"
+	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/operate/prometheus"
 	"warren/verify/checker"
@@ -283,7 +283,7 @@ func (v *verifyFlags) suite(rig scenario.ClusterRig, total int) (scenario.Suite,
 
 // newProgress shows how far a run of so many scenarios is.
 func newProgress(total int) *scenario.Printer {
-	return scenario.NewPrinter(os.Stderr, term.IsTerminal(int(os.Stderr.Fd())), total)
+	return scenario.NewPrinter(os.Stderr, terminal.Is(os.Stderr), total)
 }
 
 // conclude prints the result and says where the report is.

@@ -23,6 +23,7 @@ import (
 
 	"warren/internal/project"
 	"warren/internal/release"
+	"warren/internal/terminal"
 )
 
 // Options say how to work on a stack. The zero value deploys what its file says, on the terminal.
@@ -171,7 +172,7 @@ func (s *Stack) Up(ctx context.Context) (err error) {
 	}
 	switch {
 	case s.opts.Yes || !s.settings.protected():
-	case isTerminal(os.Stdin) && isTerminal(s.opts.Stdout):
+	case terminal.Is(os.Stdin) && terminal.Is(s.opts.Stdout):
 		return s.operate(ctx, "up")
 	case len(st.ofType(containerType)) > 0:
 		if err := s.refuseDisruptions(ctx); err != nil {

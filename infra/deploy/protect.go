@@ -5,12 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
-	"os"
 	"slices"
 	"strings"
-
-	"golang.org/x/term"
 
 	"warren/topology"
 )
@@ -97,9 +93,4 @@ func (s *Stack) refuseDisruptions(ctx context.Context) error {
 	return fmt.Errorf("stack %s is protected (warren:protect), and this deployment would\n  %s\n%sNothing was "+
 		"changed. Run this in a terminal, or agree by `warren up --stack %[1]s --yes`", s.name,
 		strings.Join(steps, "\n  "), p.diagnostics())
-}
-
-func isTerminal(w io.Writer) bool {
-	file, ok := w.(*os.File)
-	return ok && term.IsTerminal(int(file.Fd()))
 }

@@ -7,7 +7,15 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"golang.org/x/term"
 )
+
+// Is reports whether a reader or a writer is a terminal.
+func Is(stream any) bool {
+	file, ok := stream.(interface{ Fd() uintptr })
+	return ok && term.IsTerminal(int(file.Fd()))
+}
 
 // Escape replaces what is not printable by Go's escape sequences: control characters, line breaks,
 // characters that change the direction of text, bytes that are not UTF-8. All else stays as it is, blanks

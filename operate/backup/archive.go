@@ -20,6 +20,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -159,9 +160,29 @@ type writer struct {
 	buffer []byte
 }
 
-// newWriter begins an archive with its header and its small files.
-func newWriter(to io.Writer, recipients []age.Recipient, h Header, files map[string][]byte) (*writer, error) {
+// writeBehind returns a writer whose writes are passed on while the next ones are made, until ctx ends. An
+// empty write waits for those before it. Writing a file takes as long as compressing and encrypting it.
+func writeBehind(ctx context.Context, to io.Writer) io.Writer {
+	out, in := io.Pipe()
+	context.AfterFunc(ctx, func() { _ = out.CloseWithError(context.Cause(ctx)) })
+	go func() {
+		_, err := io.CopyBuffer(writerFunc(to.Write), out, make([]byte, bufferSize)) // a file has a smaller one
+		_ = out.CloseWithError(err)
+	}()
+	return in
+}
+
+// newWriter begins an archive with its header and its small files. It can be used until ctx ends.
+func newWriter(
+	ctx context.Context, to io.Writer, recipients []age.Recipient, h Header, files map[string][]byte,
+) (*writer, error) {
+	to = writeBehind(ctx, to)
 	buffered := bufio.NewWriterSize(to, bufferSize)
+	drain := func() error {
+		err := buffered.Flush()
+		_, unwritten := to.Write(nil)
+		return cmp.Or(err, unwritten)
+	}
 	encrypted, err := age.Encrypt(buffered, recipients...)
 	if err != nil {
 		return nil, err
@@ -173,14 +194,14 @@ func newWriter(to io.Writer, recipients []age.Recipient, h Header, files map[str
 	}
 	w := &writer{
 		tar: tar.NewWriter(compressed), checksums: checksums{sums: map[string]uint32{}},
-		closers: []func() error{compressed.Close, encrypted.Close, buffered.Flush},
+		closers: []func() error{compressed.Close, encrypted.Close, drain},
 		buffer:  make([]byte, bufferSize),
 	}
 	err = w.addJSON(headerFile, h)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		err = errors.Join(err, w.addFile(name, files[name]))
 	}
-	w.flush = func() error { return cmp.Or(compressed.Flush(), buffered.Flush()) }
+	w.flush = func() error { return cmp.Or(compressed.Flush(), drain()) }
 	return w, err
 }
 

@@ -24,7 +24,7 @@ func archiveOf(t *testing.T, key *age.X25519Identity, content []byte, change fun
 	require.NoError(t, errors.Join(os.Mkdir(volume+"/mnesia", 0o700),
 		os.WriteFile(volume+"/mnesia/1.segment", content, 0o600), os.Symlink("1.segment", volume+"/mnesia/2")))
 	m := Manifest{Header: Header{Format: format, Nodes: []string{"rabbit1"}}}
-	w, err := newWriter(&archive, []age.Recipient{key.Recipient()}, m.Header,
+	w, err := newWriter(t.Context(), &archive, []age.Recipient{key.Recipient()}, m.Header,
 		map[string][]byte{"stack/a": {'a'}})
 	require.NoError(t, err)
 	require.NoError(t, readLocal(t.Context(), volume, "mnesia", func(h *tar.Header, content io.Reader) error {

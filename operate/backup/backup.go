@@ -158,7 +158,7 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 	}
 	d.files[definitionsFile] = definitions
 	var err error
-	d.writer, err = newWriter(to, o.Recipients, d.Header, d.files)
+	d.writer, err = newWriter(ctx, to, o.Recipients, d.Header, d.files)
 	for i := 0; err == nil && i < len(d.Nodes); i++ {
 		if i > 0 || time.Since(looked) > 2*time.Second {
 			state = plan.State{} // it is too old to stop a node by

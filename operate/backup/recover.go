@@ -138,7 +138,7 @@ func (d *draft) salvage(
 	var lacks []string
 	d.Base, d.Queues, lacks = choose(surveys)
 	d.Lacks, d.files[definitionsFile] = append(lacks, d.Lacks...), definitions[d.Base]
-	d.writer, err = newWriter(to, o.Recipients, d.Header, d.files)
+	d.writer, err = newWriter(ctx, to, o.Recipients, d.Header, d.files)
 	for i := 0; err == nil && i < len(volumes); i++ {
 		err = d.copyFrom(ctx, volumes[i], o.Progress, func() {})
 	}

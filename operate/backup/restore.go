@@ -154,15 +154,24 @@ func (a *Archive) Restore(
 		}
 		all = append(all, seed)
 	}
+	return a.bootEach(ctx, all, m, progress, func(s *sandbox, has survey) error {
+		return s.seal(ctx, m.assignment(all), has.Queues)
+	})
+}
+
+// bootEach boots one sandbox after the other, for the memory, and counts their queues. end has to end each.
+func (a *Archive) bootEach(
+	ctx context.Context, all sandboxes, m Manifest, progress io.Writer, end func(*sandbox, survey) error,
+) (Report, error) {
 	var found []survey
 	for _, s := range all {
 		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
 		has, err := s.boot(ctx, a.files, m.assignment(all))
 		if err == nil {
-			err = s.seal(ctx, m.assignment(all), has.Queues)
+			err = end(s, has)
 		}
 		if err != nil {
-			return report, err
+			return Report{}, err
 		}
 		found = append(found, has)
 	}
@@ -211,18 +220,9 @@ func (a *Archive) Check(
 		return report, err
 	}
 	unpacked := time.Now()
-	var found []survey
-	for _, s := range all {
-		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
-		has, err := s.boot(ctx, a.files, m.assignment(all))
-		if err := errors.Join(err, s.close()); err != nil { // one at a time, for the memory
-			return report, err
-		}
-		found = append(found, has)
-	}
-	report = compare(m, found...)
+	report, err = a.bootEach(ctx, all, m, progress, func(s *sandbox, _ survey) error { return s.close() })
 	report.Estimate = estimate(m, unpacked.Sub(began), time.Since(unpacked)).Seconds()
-	return report, nil
+	return report, err
 }
 
 // estimate says how long a restore takes, by how long its rehearsal has unpacked and booted. The deployment

@@ -287,6 +287,8 @@ const (
 chmod 400 .erlang.cookie && chown -R rabbitmq: .`
 	serverScript = `ulimit -Sn 65536 2>/dev/null || ulimit -Sn hard; exec rabbitmq-server`
 	awaitScript  = `until (: </dev/tcp/127.0.0.1/25672) 2>/dev/null; do sleep 0.2; done`
+	// fullScript ends when less than 16 MiB are free.
+	fullScript = `while (($(stat -f -c '%a * %S >> 24' ` + topology.DataPath + `))); do sleep 0.5; done`
 )
 
 // boot boots RabbitMQ with some files of an archive, and lets it go on alone.
@@ -305,11 +307,16 @@ func (s *sandbox) boot(ctx context.Context, files map[string][]byte, a assignmen
 		cancel(fmt.Errorf("RabbitMQ has ended: %.2000s", said))
 		s.ended <- err
 	}()
+	go func() { // RabbitMQ would end or hang without saying why
+		if s.shell(booting, fullScript) == nil {
+			cancel(fmt.Errorf("no space left on the disk of the engine at %s", s.docker.DaemonHost()))
+		}
+	}()
 	if err = s.shell(booting, awaitScript); err == nil {
 		found, err = call(booting, s.docker, s.id, "isolate")
 	}
 	if err != nil {
-		return found, fmt.Errorf("the data of %s do not boot: %w", s.node, errors.Join(err, context.Cause(booting)))
+		return found, fmt.Errorf("the data of %s do not boot: %w", s.node, cmp.Or(context.Cause(booting), err))
 	}
 	for i := range found.Queues {
 		found.Queues[i].Node = topology.NodeName(s.node)

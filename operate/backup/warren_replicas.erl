@@ -28,7 +28,7 @@ survey() ->
     Marks = each(fun(Q) -> {Q, attempt(fun() -> committed(type(Q), Q) end)} end, [Q || Q <- queues(), held(Q)]),
     Deadline = erlang:monotonic_time(millisecond) + ?CATCH_UP,
     Describe = fun({Q, Mark}) ->
-        Has = fun() -> is_integer(Mark) andalso attempt(fun() -> stored(type(Q), Q) >= Mark end) =:= true end,
+        Has = fun() -> Mark =/= failed andalso attempt(fun() -> has(type(Q), Q, Mark) end) =:= true end,
         Behind = not until(Has, Deadline),
         case attempt(fun() -> maps:merge(position(type(Q), Q), contents(type(Q), Q)) end) of
             #{} = Replica -> maps:merge(name(Q), Replica#{behind => Behind});
@@ -37,11 +37,11 @@ survey() ->
     end,
     #{queues => each(Describe, Marks)}.
 
-%% committed is at least the position of the last confirmed message, and stored what the local replica has of it.
+%% committed is at least the position of the last confirmed message.
 committed(quorum, Q) ->
     Metrics = [attempt(fun() -> ra:key_metrics({server(Q), Node}, ?CATCH_UP) end) || Node <- members(Q)],
     true = lists:member(leader, [State || #{state := State} <- Metrics]),
-    lists:max([Index || #{commit_index := Index} <- Metrics]);
+    {lists:max([Term || #{term := Term} <- Metrics]), lists:max([Index || #{commit_index := Index} <- Metrics])};
 committed(stream, Q) ->
     Key = {osiris_writer, amqqueue:get_name(Q)},
     #{offset := Last} = erpc:call(amqqueue:qnode(Q), osiris_counters, counters, [Key, [offset]], ?CATCH_UP),
@@ -49,14 +49,17 @@ committed(stream, Q) ->
 committed(classic, _) ->
     0.
 
-stored(quorum, Q) ->
-    #{commit_index := Committed, last_written_index := Written} = ra:key_metrics({server(Q), node()}),
-    min(Committed, Written);
-stored(stream, Q) ->
+%% has tells whether the local replica has written all up to a position. A follower of an idle queue may never hear
+%% that its last entry is committed. If that is of the current term, its log is the leader's all the same.
+has(quorum, Q, {Term, Index}) ->
+    {ok, #{commit_index := Committed, log := #{last_written_index_term := {Written, WrittenTerm}}}, _} =
+        ra:member_overview({server(Q), node()}, ?CATCH_UP),
+    Written >= Index andalso (Committed >= Index orelse WrittenTerm >= Term);
+has(stream, Q, Offset) ->
     #{offset := Last} = stream_counters(Q),
-    Last;
-stored(classic, _) ->
-    0.
+    Last >= Offset;
+has(classic, _, _) ->
+    true.
 
 stream_counters(Q) ->
     All = [osiris_counters:counters({Role, amqqueue:get_name(Q)}, [offset]) || Role <- [osiris_writer, osiris_replica]],

@@ -615,6 +615,23 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 	s.declare(2, "classic2", classic)
 	l := s.backUpUnderTraffic("all", queues...)
 	s.burn()
+
+	t.Log("the disk of a new host is full")
+	docker, err := engine.Connect(topology.Host{Engine: lab.Hosts[3].Engine})
+	require.NoError(t, err)
+	defer docker.Close()
+	info, err := docker.Info(t.Context())
+	require.NoError(t, err)
+	disk := filepath.Join(info.DockerRootDir, "volumes", s.c.Nodes()[0].Container+topology.VolumeSuffix)
+	for _, size := range []string{"size=64k", "size=16m"} { // while it unpacks, and when it boots
+		require.NoError(t, errors.Join(os.MkdirAll(disk, 0o700), syscall.Mount("", disk, "tmpfs", 0, size)))
+		said, err := s.try(s.warren("restore", "all", flags[6:]...)...)
+		require.NoError(t, syscall.Unmount(disk, syscall.MNT_DETACH))
+		assert.Error(t, err)
+		assert.Contains(t, said, "no space left")
+		t.Log(said)
+	}
+
 	t.Log(s.run(s.warren("restore", "all", flags[6:]...)...))
 	s.restored(l, queues...)
 	assert.Equal(t, lab.Hosts[3].Engine, s.c.Outputs().Hosts[0].Engine)

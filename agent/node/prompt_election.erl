@@ -16,8 +16,9 @@
 
 -export([start/0]).
 
-%% How many groups a node attends to at a time.
--define(AT_ONCE, 32).
+%% How many groups a node attends to at a time. One process writes the votes of all groups to the disk, in batches.
+%% This keeps it busy. With more, candidates give up before their votes are written.
+-define(AT_ONCE, 128).
 %% How many looks a turn lasts, and the milliseconds between two. A look is a round trip to every member, through
 %% the mailbox in which its votes wait. An election that can be won makes progress within two.
 -define(TURN, 4).

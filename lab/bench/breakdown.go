@@ -19,9 +19,10 @@ var (
 
 var breakdownMetrics = []Metric{partDetection, partElection, partAnyNode, partBalanced}
 
-// raftEvent matches what a node logs of a queue's Raft group: when, of which queue, what.
+// raftEvent matches when a node logs that another is gone, or that it has won an election, with its queue.
 var raftEvent = regexp.MustCompile(
-	`(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+[+-]\d\d:\d\d) \[\w+\] <[^>]*> queue '([^']*)' in vhost '[^']*': (Leader monitor down|.* -> leader in term)`)
+	`(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+[+-]\d\d:\d\d) \[\w+\] <[^>]*> ` +
+		`(?:node \S+ down: |queue '([^']*)' in vhost '[^']*': .* -> leader in term)`)
 
 const raftTime = "2006-01-02 15:04:05.999999-07:00"
 
@@ -37,12 +38,11 @@ func splitOutage(h history.History, logs []report.Log, c client, queue string) m
 		for _, match := range raftEvent.FindAllStringSubmatch(log.Text, -1) {
 			instant, err := time.Parse(raftTime, match[1])
 			at := instant.Sub(h.Started)
-			if err != nil || match[2] != queue || at < begun {
-				continue
-			}
-			if match[3] == "Leader monitor down" {
+			switch {
+			case err != nil || at < begun:
+			case match[2] == "":
 				noticed = earlier(noticed, at)
-			} else {
+			case match[2] == queue:
 				elected = earlier(elected, at)
 			}
 		}

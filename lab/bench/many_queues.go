@@ -5,9 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 
 	"warren/internal/wait"
@@ -24,7 +23,7 @@ var (
 	pauseIsolated  = Metric{Name: "node isolated", Unit: Seconds}
 	pauseFrozen    = Metric{Name: "node frozen", Unit: Seconds}
 	pauseRolling   = Metric{Name: "roll", Unit: Seconds}
-	votesPerLeader = Metric{Name: "votes per 100 leaders lost", Unit: Times}
+	termsPerLeader = Metric{Name: "terms per 100 leaders lost", Unit: Times}
 	busyProcessors = Metric{Name: "processors busy without a fault", Unit: Percent}
 	lostMessages   = Metric{Name: "lost", Unit: Messages}
 )
@@ -51,7 +50,7 @@ func manyQueues(o Options) Comparison {
 		Shows: "The longest time for which any queue confirmed nothing, while all queues are active. A node is " +
 			"killed up to three times at each size. The other faults come once, and not with a single queue.",
 		Metrics: []Metric{pauseKilled, pauseReturning, pauseIsolated, pauseFrozen, pauseRolling,
-			votesPerLeader, busyProcessors, lostMessages},
+			termsPerLeader, busyProcessors, lostMessages},
 		Sides: []Side{{Name: sideWarren, Measure: warren.measure}, {Name: sideStock, Measure: stock.measure}},
 		Once:  true,
 	}
@@ -73,7 +72,8 @@ func manyQueues(o Options) Comparison {
 				atMost(m, 1.1)
 			}
 		}
-		c.Claims = append(c.Claims, Claim{Row: warren.row(n), Metric: votesPerLeader.Name, AtMost: 500},
+		// A term has two votes at most, beside the candidate's own. So this is five votes for each leader.
+		c.Claims = append(c.Claims, Claim{Row: warren.row(n), Metric: termsPerLeader.Name, AtMost: 250},
 			Claim{Row: warren.row(n), Metric: lostMessages.Name})
 	}
 	return c
@@ -196,20 +196,29 @@ func (r *failoverRun) faults(ctx context.Context) error {
 // kill kills a node several times. Its loss and its return have a window each.
 func (r *failoverRun) kill(ctx context.Context) error {
 	for range min(maxKills, r.bench.Repetitions) {
+		before, err := r.spread(ctx)
+		if err != nil {
+			return err
+		}
 		down, back, err := r.inject(ctx, "leader-killed")
 		if err != nil {
 			return err
 		}
 		r.windows = append(r.windows, window{pauseKilled, down, back}, window{pauseReturning, back, time.Now()})
-		if err := r.votes(ctx, down, back); err != nil {
+		after, err := r.terms(ctx, "")
+		if err != nil {
 			return err
 		}
+		r.record(termsPerLeader, 100*(after-before)/max(1, float64(r.workload.Queue.Count)/3))
 	}
 	return nil
 }
 
 // disconnect plays a fault in which a node lives on. Its loss and its return have one window.
 func (r *failoverRun) disconnect(ctx context.Context, name string, metric Metric) error {
+	if _, err := r.spread(ctx); err != nil {
+		return err
+	}
 	down, _, err := r.inject(ctx, name)
 	if err == nil {
 		r.windows = append(r.windows, window{metric, down, time.Now()})
@@ -237,49 +246,34 @@ Moves = [{Q, To} || Q <- rabbit_amqqueue:list(), To <- [lists:nth(1 + Place(Q, l
     element(2, amqqueue:get_pid(Q)) =/= To],
 Move = fun(I) -> [catch rabbit_quorum_queue:transfer_leadership(Q, To) || {Q, To} <- Moves, Place(Q, 64) =:= I] end,
 Workers = [spawn_monitor(fun() -> Move(I) end) || I <- lists:seq(0, 63)],
-[receive {'DOWN', Ref, _, _, _} -> ok end || {_, Ref} <- Workers], ok.`
+[receive {'DOWN', Ref, _, _, _} -> ok end || {_, Ref} <- Workers], `
 
-// inject spreads the leaders evenly, and plays a fault on the leader of the first queue. It returns when the
-// fault and the healing began.
+// spread spreads the leaders evenly, and returns the terms after that.
+func (r *failoverRun) spread(ctx context.Context) (float64, error) {
+	if r.workload.Queue.Count == 1 {
+		return r.terms(ctx, "")
+	}
+	terms, err := r.terms(ctx, spreadLeaders)
+	_ = wait.Sleep(ctx, checker.RateWindow/2) // for the pauses that this causes to end
+	return terms, err
+}
+
+// terms has a node evaluate some expressions, and then add up the Raft terms of the workload's queues.
+func (r *failoverRun) terms(ctx context.Context, first string) (float64, error) {
+	c := r.stack.cluster
+	sum, err := c.Run(ctx, c.Nodes()[0].Container, "rabbitmqctl", "eval", first+fmt.Sprintf(
+		`lists:sum([Term || {{Group, _}, #{term := Term}} <- maps:to_list(ra_counters:overview()),
+		string:find(atom_to_list(Group), %q) =/= nomatch]).`, r.workload.Queue.Name))
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseFloat(sum, 64)
+}
+
+// inject plays a fault on the leader of the first queue. It returns when the fault and the healing began.
 func (r *failoverRun) inject(ctx context.Context, name string) (injected, healed time.Time, err error) {
 	r.bench.logf("  %s: %s", r.row, name)
-	c := r.stack.cluster
-	if r.workload.Queue.Count > 1 {
-		if _, err := c.Run(ctx, c.Nodes()[0].Container, "rabbitmqctl", "eval", spreadLeaders); err != nil {
-			return injected, healed, err
-		}
-		_ = wait.Sleep(ctx, checker.RateWindow/2) // for the pauses that this causes to end
-	}
 	injected = time.Now()
-	healed, err = injectFor(ctx, c, name, r.workload.Queue.Name, r.bench.Cut)
+	healed, err = injectFor(ctx, r.stack.cluster, name, r.workload.Queue.Name, r.bench.Cut)
 	return injected, healed, err
-}
-
-// votes records how many votes the elections between two instants took.
-func (r *failoverRun) votes(ctx context.Context, from, to time.Time) error {
-	var logs string
-	for _, node := range r.stack.cluster.Nodes() {
-		text, err := r.stack.cluster.Logs(ctx, node.Container, from, to)
-		if err != nil {
-			return err
-		}
-		logs += text
-	}
-	if votes, leaders := countVotes(logs); leaders > 0 {
-		r.record(votesPerLeader, 100*float64(votes)/float64(leaders))
-	}
-	return nil
-}
-
-// leaderLost is what a follower logs when its leader's node is gone, with the name of the Raft group.
-var leaderLost = regexp.MustCompile(`> (.*): Leader monitor down with noconnection`)
-
-// countVotes counts the votes that were granted in the nodes' logs, and the leaders that were lost with a
-// node.
-func countVotes(logs string) (votes, leaders int) {
-	groups := map[string]bool{}
-	for _, match := range leaderLost.FindAllStringSubmatch(logs, -1) {
-		groups[match[1]] = true
-	}
-	return strings.Count(logs, ": granting vote for "), len(groups)
 }

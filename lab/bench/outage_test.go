@@ -67,10 +67,9 @@ func TestBreakdownTellsWhereTheTimeWent(t *testing.T) {
 	}
 	logs := []report.Log{{Container: "rabbit1",
 		Text: at(100, "queue 'q' in vhost '/': candidate -> leader in term: 1 machine version: 8") +
-			at(1050, "queue 'q' in vhost '/': Leader monitor down with noconnection, setting election timeout") +
-			at(1020, "queue 'other' in vhost '/': Leader monitor down with noconnection, setting election timeout")},
-		{Container: "rabbit3", Text: at(1040, "queue 'q' in vhost '/': Leader monitor down with noconnection, "+
-			"setting election timeout") +
+			at(1050, "node rabbit@rabbit2 down: connection_closed") +
+			at(1060, "queue 'other' in vhost '/': candidate -> leader in term: 2")},
+		{Container: "rabbit3", Text: at(1040, "node rabbit@rabbit2 down: connection_closed") +
 			at(1190, "queue 'q' in vhost '/': candidate -> leader in term: 2 machine version: 8, last applied 64")}}
 	h := history.History{Started: started, Faults: []history.FaultWindow{{Begun: 990 * ms}}}
 	for path, moments := range map[string][]int{history.AnyNode: {980, 1000, 1200, 1220},

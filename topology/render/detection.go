@@ -33,6 +33,9 @@ type detection struct {
 	// PromptElection makes followers call elections in turn as soon as their leader's node is gone. Without
 	// it each waits for a random time of 0.1 to 0.6 s, and for 5 s more if nobody wins.
 	PromptElection bool
+	// QuietRaft keeps Ra's lines of level info out of the log, so that an election leaves one line, by its
+	// winner. A member waits until its line is written, and the others took a third of a failover's time.
+	QuietRaft bool
 
 	// CheckInterval is the time between HAProxy's checks of a server that is settled, CheckTimeout the
 	// longest that a check may take. A server goes down after Fall failures in a row and up after Rise
@@ -59,6 +62,7 @@ var detections = map[topology.FailureDetection]detection{
 		// A node counts as gone when its sockets have closed or one of the two timeouts above has passed,
 		// which no hiccup causes. On a slower network the random wait gives the node time to come back.
 		PromptElection: true,
+		QuietRaft:      true,
 		// A dead server refuses the next check and two more within half a second, so that it is down within
 		// about a second. Each check is a connection to the node and a question to its agent, which answers
 		// from memory.

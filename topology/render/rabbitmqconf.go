@@ -9,12 +9,13 @@ import (
 
 // RabbitMQConf renders rabbitmq.conf of a node. It holds no secret.
 func RabbitMQConf(c *topology.Cluster, n topology.Node) string {
-	return render("rabbitmq.conf.tmpl", rabbitmqConfData{Cluster: c, node: n})
+	return render("rabbitmq.conf.tmpl", rabbitmqConfData{Cluster: c, detection: detectionOf(c), node: n})
 }
 
 // rabbitmqConfData is what the template of rabbitmq.conf needs.
 type rabbitmqConfData struct {
 	*topology.Cluster
+	detection
 	node topology.Node
 }
 

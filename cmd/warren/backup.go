@@ -184,6 +184,9 @@ func newBackup(opts *options) *cobra.Command {
 				o := opts.archiveOptions(cmd, flags.yes)
 				if len(publicKeys) > 0 {
 					o.Recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(publicKeys, "\n")))
+					if err != nil { // without the value, which may be a private key
+						err = errors.New("--recipient takes a public key of age, which begins with age1")
+					}
 				} else {
 					o.Recipients, err = flags.recipients(cmd)
 				}
@@ -211,7 +214,7 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 		Progress: cmd.ErrOrStderr(), Confirm: func(text string) error { return confirm(cmd, yes, text) },
 		Stack: func(ctx context.Context) (map[string][]byte, []string, error) {
 			if root, _ := project.Find("."); o.outputs != "" || project.Read(root).Foreign() {
-				return nil, []string{"The stack's files and Pulumi's state. Only `restore --queue` works with it."}, nil
+				return nil, []string{"The stack's files and Pulumi's state. Only single queues can be restored."}, nil
 			}
 			s, err := deploy.Open(ctx, ".", o.stack, deploy.Options{Stderr: cmd.ErrOrStderr()})
 			if err != nil {

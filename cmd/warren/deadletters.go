@@ -131,7 +131,8 @@ type letterGroup struct {
 	rabbitmq.QueueName
 	From   string `json:"from"`
 	Reason string `json:"reason"`
-	// The others died less than an hour ago, less than a day ago, and before or never.
+	// Of these, some died less than an hour ago, less than a day ago, or before. The others name no death.
+	Messages int       `json:"messages"`
 	LastHour int       `json:"lastHour"`
 	LastDay  int       `json:"lastDay"`
 	Older    int       `json:"older"`
@@ -149,7 +150,9 @@ func countLetters(
 		}
 		key := [2]string{l.Queue, l.Reason}
 		g := cmp.Or(groups[key], letterGroup{QueueName: q.Queue, From: l.Queue, Reason: l.Reason, Oldest: l.Died})
+		g.Messages++
 		switch age := time.Since(l.Died); {
+		case l.Died.IsZero():
 		case age < time.Hour:
 			g.LastHour++
 		case age < 24*time.Hour:
@@ -182,8 +185,7 @@ func printGroups(out io.Writer, groups []letterGroup) error {
 		for _, text := range []string{g.VHost, g.Name, g.From, g.Reason} {
 			fmt.Fprint(table, terminal.Escape(cmp.Or(text, "-")), "\t")
 		}
-		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%s\n", g.LastHour+g.LastDay+g.Older, g.LastHour, g.LastDay, g.Older,
-			oldest)
+		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%s\n", g.Messages, g.LastHour, g.LastDay, g.Older, oldest)
 	}
 	return table.Flush()
 }

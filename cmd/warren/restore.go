@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -58,7 +57,9 @@ func newRestore(opts *options) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return opts.restoreStack(cmd, a, flags.lost, nil)
+				return withReserved(cmd, a.Stack, flags.lost, func(s *deploy.Stack) error {
+					return opts.restoreStack(cmd, s, a, nil)
+				})
 			})
 		},
 	}
@@ -86,15 +87,29 @@ func isArchive(name string) bool {
 	return backup.IsArchive(beginning)
 }
 
-// restoreStack restores a stack whose files are there. replace are the nodes whose volumes may be deleted.
-func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, lost bool, replace []string) error {
-	ctx, progress := cmd.Context(), cmd.ErrOrStderr()
-	s, err := deploy.Open(ctx, ".", a.Stack, deploy.Options{Lost: lost, Stdout: progress, Stderr: progress})
+// withReserved opens a stack whose files are there, and keeps other restores from it while it is used.
+func withReserved(cmd *cobra.Command, stack string, lost bool, use func(*deploy.Stack) error) error {
+	progress := cmd.ErrOrStderr()
+	s, err := deploy.Open(cmd.Context(), ".", stack,
+		deploy.Options{Lost: lost, Stdout: progress, Stderr: progress})
 	if err != nil {
 		return err
 	}
+	reserved, err := s.Reserve(cmd.Context())
+	if err != nil {
+		return err
+	}
+	defer reserved.Close()
+	return use(s)
+}
+
+// restoreStack restores a reserved stack. replace are the nodes whose volumes may be deleted.
+func (o *options) restoreStack(
+	cmd *cobra.Command, s *deploy.Stack, a *backup.Archive, replace []string,
+) error {
+	ctx, progress := cmd.Context(), cmd.ErrOrStderr()
 	var incomplete error // what there is of the queues is deployed all the same
-	err = s.Restore(ctx, deploy.Restoration{
+	err := s.Restore(ctx, deploy.Restoration{
 		ID: a.ID, Nodes: a.Nodes, Saved: a.StackFiles(), Fits: a.Fits, Replace: replace,
 		Fill: func(c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error {
 			report, err := a.Restore(ctx, c, on, newVolume, progress)
@@ -167,33 +182,35 @@ func newRecover(opts *options) *cobra.Command {
 			"archive.\n\nOn several hosts, first write new machines into warren:hosts, under the names of " +
 			"the lost ones.",
 		Args: cobra.MaximumNArgs(1),
-		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, args []string) error {
-			name := append(args, c.Stack()+time.Now().UTC().Format("-20060102T150405.warren"))[0]
-			if _, err := os.Stat(name); err == nil || name == "-" {
-				return fmt.Errorf("%s exists or is no file: name a new one", name)
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if opts.outputs != "" {
+				return errors.New("recover deploys, so it needs the project and takes no --outputs")
 			}
-			return opts.recover(cmd, c, name, flags)
-		}),
+			return withReserved(cmd, opts.stack, true, func(s *deploy.Stack) error {
+				if err := s.CheckRestored(); err != nil {
+					return err
+				}
+				return opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, args []string) error {
+					name := append(args, c.Stack()+time.Now().UTC().Format("-20060102T150405.warren"))[0]
+					return opts.recover(cmd, s, c, name, flags)
+				})(cmd, args)
+			})
+		},
 	}
 	flags.register(cmd)
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask")
 	return cmd
 }
 
-func (o *options) recover(cmd *cobra.Command, c *cluster.Cluster, name string, flags archiveFlags) error {
-	if o.outputs != "" {
-		return errors.New("recover deploys, so it needs the project and takes no --outputs")
+func (o *options) recover(
+	cmd *cobra.Command, s *deploy.Stack, c *cluster.Cluster, name string, flags archiveFlags,
+) error {
+	if _, err := os.Stat(name); err == nil || name == "-" {
+		return fmt.Errorf("%s exists or is no file: name a new one", name)
 	}
 	ctx, how := cmd.Context(), o.archiveOptions(cmd, flags.yes)
-	s, err := deploy.Open(ctx, ".", o.stack, deploy.Options{Stderr: cmd.ErrOrStderr()})
-	if err == nil {
-		err = s.CheckRestored()
-	}
-	if err != nil {
-		return err
-	}
 	remains, err := backup.FindRemains(ctx, c)
-	if err := cmp.Or(err, s.CheckHosts(ctx)); err != nil {
+	if err != nil {
 		return err
 	}
 	if how.Recipients, err = flags.recipients(cmd); err != nil {
@@ -207,7 +224,8 @@ func (o *options) recover(cmd *cobra.Command, c *cluster.Cluster, name string, f
 		cmd.PrintErrf("What is left is saved in %s.\n", name)
 		printManifest(cmd.ErrOrStderr(), m)
 		return how.Confirm(fmt.Sprintf("These nodes count as lost, and must never run again: %s.\nNext, the "+
-			"stack's containers and volumes are replaced by the archive.", strings.Join(remains.Lost, ", ")))
+			"stack's containers and volumes are replaced by the archive.\nIf that is interrupted, go on by "+
+			"`warren restore %s`.", strings.Join(remains.Lost, ", "), name))
 	}
 	err = writeComplete(name, func(to io.Writer) error { return remains.Save(ctx, to, how) })
 	if err == nil {
@@ -215,7 +233,7 @@ func (o *options) recover(cmd *cobra.Command, c *cluster.Cluster, name string, f
 	}
 	if err == nil {
 		err = flags.read(cmd, name, func(a *backup.Archive) error {
-			return o.restoreStack(cmd, a, true, remains.Seen)
+			return o.restoreStack(cmd, s, a, remains.Seen)
 		})
 	}
 	switch {
@@ -224,5 +242,6 @@ func (o *options) recover(cmd *cobra.Command, c *cluster.Cluster, name string, f
 	case s.CheckRestored() != nil:
 		return fmt.Errorf("%w\nNothing more is lost. To go on, run `warren restore %s`", err, name)
 	}
+	cmd.PrintErrln("Starting the nodes that were stopped.")
 	return errors.Join(err, remains.Resume(ctx))
 }

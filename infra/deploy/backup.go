@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -271,17 +272,17 @@ func (s *Stack) writeNote(note restoreNote) error {
 	return writeWhole(s.noteFile(), text)
 }
 
-// CheckRestored returns an error while a restore has not filled the stack's volumes.
+// CheckRestored returns an error while a restore has not deployed the stack.
 func (s *Stack) CheckRestored() error {
-	if note, found := s.readNote(); !found || note.Filled != "" {
+	if _, found := s.readNote(); !found {
 		return nil
 	}
 	return fmt.Errorf("a restore of stack %s is not finished: run `warren restore` again, with the archive. To "+
 		"give it up, remove %s", s.name, s.noteFile())
 }
 
-// CheckHosts returns an error unless all hosts in the stack's file answer.
-func (s *Stack) CheckHosts(ctx context.Context) error {
+// checkHosts returns an error unless all hosts in the stack's file answer.
+func (s *Stack) checkHosts(ctx context.Context) error {
 	_, away, err := s.reachableHosts(ctx)
 	if len(away) > 0 {
 		return fmt.Errorf("host %s does not answer. If it is lost, write another machine under its name into "+
@@ -290,20 +291,22 @@ func (s *Stack) CheckHosts(ctx context.Context) error {
 	return err
 }
 
-// Restore makes the stack from an archive, and deploys it. It refuses if its engines have data of the stack.
-// If it fails or is killed, the next call goes on.
-func (s *Stack) Restore(ctx context.Context, r Restoration) error {
-	if err := errors.Join(s.prepareFiles(), s.checkContext(), s.CheckHosts(ctx)); err != nil {
-		return err
+// Reserve keeps other restores from the stack until the result is closed. It fails if one runs, or a
+// deployment, or if a host does not answer.
+func (s *Stack) Reserve(ctx context.Context) (io.Closer, error) {
+	if err := errors.Join(s.prepareFiles(), s.checkContext(), s.checkHosts(ctx), s.unlock(ctx)); err != nil {
+		return nil, err
 	}
 	folder, err := os.Open(s.copies)
-	if err != nil {
-		return err
+	if err == nil && syscall.Flock(int(folder.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == syscall.EWOULDBLOCK {
+		err = errors.Join(fmt.Errorf("another restore or recovery of stack %s runs", s.name), folder.Close())
 	}
-	defer folder.Close()
-	if errors.Is(syscall.Flock(int(folder.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK) {
-		return fmt.Errorf("another restore of stack %s runs", s.name)
-	}
+	return folder, err
+}
+
+// Restore makes a reserved stack from an archive, and deploys it. It refuses if its engines have data of the
+// stack. If it fails or is killed, the next call goes on.
+func (s *Stack) Restore(ctx context.Context, r Restoration) error {
 	if err := s.Images(ctx); err != nil {
 		return err
 	}

@@ -140,7 +140,10 @@ func (s *Stack) Up(ctx context.Context) (err error) {
 			_ = os.Remove(s.noteFile()) // there is none, unless this completes a restore
 		}
 	}()
-	if err := errors.Join(s.prepareFiles(), s.checkContext(), s.CheckRestored()); err != nil {
+	if note, found := s.readNote(); found && note.Filled == "" {
+		return s.CheckRestored()
+	}
+	if err := errors.Join(s.prepareFiles(), s.checkContext()); err != nil {
 		return err
 	}
 	if err := s.unlock(ctx); err != nil {

@@ -95,7 +95,7 @@ func (r *Remains) Save(ctx context.Context, to io.Writer, o Options) error {
 		return err
 	}
 	d.RabbitMQ = c.DockerOn(r.left[0].Host).ImageVersion(ctx, d.ImageID)
-	fmt.Fprintln(o.Progress, "Stopping the nodes that are left.")
+	fmt.Fprintln(o.Progress, "Stopping the nodes that are left. Without a majority that takes up to 3 minutes.")
 	if err := parallel.Each(r.running, func(n topology.NodeOutput) error {
 		return c.DockerOn(n.Host).Stop(context.WithoutCancel(ctx), n.Container) // the engine would go on
 	}); err != nil {

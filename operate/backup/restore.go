@@ -221,7 +221,9 @@ func (a *Archive) Check(
 	}
 	unpacked := time.Now()
 	report, err = a.bootEach(ctx, all, m, progress, func(s *sandbox, _ survey) error { return s.close() })
-	report.Estimate = estimate(m, unpacked.Sub(began), time.Since(unpacked)).Seconds()
+	if len(a.StackFiles()) > 0 { // else there is no whole restore
+		report.Estimate = estimate(m, unpacked.Sub(began), time.Since(unpacked)).Seconds()
+	}
 	return report, err
 }
 

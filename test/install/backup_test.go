@@ -363,7 +363,9 @@ func TestBackupsOnOneEngine(t *testing.T) {
 			after("Copying", time.Millisecond), after("Starting", time.Second),
 		} {
 			require.True(s.t, s.killed(moment, s.warren("backup", "killed")...))
-			assert.NoFileExists(s.t, filepath.Join(s.vault, "killed"))
+			if _, err := os.Stat(filepath.Join(s.vault, "killed")); err == nil { // only after the last step
+				s.run(s.warren("backup", "killed", "--check")...)
+			}
 			s.whole()
 		}
 		s.fails("no space left on device", "warren", "backup", "/dev/full", "--key", filepath.Join(s.vault, "key"))
@@ -432,7 +434,15 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		s.lose(0, 1)
 		s.fails(`only the lost nodes had, if any, of "dead-letters" in /, "orders"`,
 			s.warren("recover", "asked")...)
-		s.t.Log(s.run(s.warren("recover", "left", "--yes")...))
+		require.True(s.t, s.killed(func(said string) bool {
+			if !strings.Contains(said, "Updating") {
+				return false
+			}
+			s.fails("stack "+s.stack, s.warren("recover", "beside", "--yes")...)
+			return true
+		}, s.warren("recover", "left", "--yes")...))
+		s.fails("is not finished", s.warren("recover", "again", "--yes")...)
+		s.t.Log(s.run(s.warren("restore", "left")...))
 		s.whole()
 		assert.Equal(s.t, 100, s.judge(l, nil, "orders").Lost.Count, "the checker finds a replica that was behind")
 		s.fill(l, 0, "classic0", 1) // it is there again, empty
@@ -617,12 +627,12 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 	s.burn()
 
 	t.Log("the disk of a new host is full")
-	docker, err := engine.Connect(topology.Host{Engine: lab.Hosts[3].Engine})
+	docker, err := engine.Connect(topology.Host{Engine: lab.Hosts[4].Engine})
 	require.NoError(t, err)
 	defer docker.Close()
 	info, err := docker.Info(t.Context())
 	require.NoError(t, err)
-	disk := filepath.Join(info.DockerRootDir, "volumes", s.c.Nodes()[0].Container+topology.VolumeSuffix)
+	disk := filepath.Join(info.DockerRootDir, "volumes", s.c.Nodes()[1].Container+topology.VolumeSuffix)
 	for _, size := range []string{"size=64k", "size=16m"} { // while it unpacks, and when it boots
 		require.NoError(t, errors.Join(os.MkdirAll(disk, 0o700), syscall.Mount("", disk, "tmpfs", 0, size)))
 		said, err := s.try(s.warren("restore", "all", flags[6:]...)...)

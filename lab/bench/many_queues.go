@@ -145,7 +145,7 @@ func (r *failoverRun) play(ctx context.Context) error {
 			Queue: queue.Name, Workload: r.workload, Paths: traffic.Paths(r.stack.cluster.Outputs())[:1],
 			Rate: max(100, float64(queue.Count)/5), Size: 256,
 		},
-		Name: r.row, Before: checker.RateWindow, Timeout: stallTimeout, Drain: stallTimeout,
+		Name: r.row, Before: checker.RateWindow, Timeout: stallTimeout, Drain: drainTimeout,
 	}.Do(context.WithoutCancel(ctx), func() error {
 		if failure = r.faults(ctx); len(r.windows) == 0 {
 			return failure

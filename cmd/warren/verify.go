@@ -97,7 +97,12 @@ func (v *verifyFlags) trafficFlags(cmd *cobra.Command, workload string) {
 	flags.StringVar(&v.workload, "workload", workload, "how the queues are used: `NAME` is one of "+
 		strings.Join(traffic.WorkloadNames(), ", "))
 	complete(cmd, "workload", completeWorkloads)
-	flags.Float64Var(&v.rate, "rate", 100, "messages published per second and path")
+	flags.Float64Var(&v.rate, "rate", 100, "messages published per second and path; at least a fifth of --queues")
+	cmd.PreRun = func(*cobra.Command, []string) {
+		if !flags.Changed("rate") {
+			v.rate = max(v.rate, traffic.MinRate(v.queues))
+		}
+	}
 	flags.IntVar(&v.queues, "queues", 0, fmt.Sprintf(
 		"how many queues share the rate in the workload many-queues (default %d)", traffic.DefaultQueues))
 	flags.IntVar(&v.size, "size", 256, "size of a message in bytes")
@@ -116,13 +121,17 @@ func (v *verifyFlags) checkTraffic() (traffic.Workload, error) {
 		return traffic.Workload{}, err
 	}
 	workload, err := traffic.FindWorkload(cmp.Or(v.workload, traffic.Usual().Name))
-	switch {
-	case err != nil || v.queues == 0:
+	queues := cmp.Or(v.queues, workload.Queue.Count)
+	switch least := traffic.MinRate(queues); {
+	case err != nil || queues == 0:
 		return workload, err
 	case workload.Queue.Count == 0:
 		return workload, errors.New("--queues needs --workload many-queues")
+	case v.rate < least:
+		return workload, fmt.Errorf("--rate %g is too low to see a pause in each of %d queues: "+
+			"use at least --rate %g, or fewer --queues", v.rate, queues, least)
 	}
-	return traffic.ManyQueues(v.queues), nil
+	return traffic.ManyQueues(queues), nil
 }
 
 // table are the faults that are injected or listed if none is named. A schedule drawn at random has no

@@ -71,6 +71,18 @@ func TestVerifyRefusesNonsense(t *testing.T) {
 	}
 }
 
+// A queue that gets no message during a fault would pass unseen.
+func TestEachOfManyQueuesIsActive(t *testing.T) {
+	verify := func(args ...string) error {
+		_, err := execute(t, append([]string{"verify", "--list", "--workload", "many-queues"}, args...)...)
+		return err
+	}
+	assert.NoError(t, verify("--queues", "5000"), "the default rate grows")
+	assert.NoError(t, verify("--queues", "5000", "--rate", "1000"))
+	assert.ErrorContains(t, verify("--queues", "5000", "--rate", "100"), "at least --rate 1000")
+	assert.ErrorContains(t, verify("--rate", "1"), "at least --rate 20")
+}
+
 // TestARandomScheduleIsNeverQuiet because the quiet ten minutes last longer than most --duration.
 func TestARandomScheduleIsNeverQuiet(t *testing.T) {
 	assert.Contains(t, fault.Names((&verifyFlags{alerts: true}).table()), history.Nothing)

@@ -143,7 +143,7 @@ func (r *failoverRun) play(ctx context.Context) error {
 		// Each queue gets a message every five seconds, and few queues get more.
 		Config: traffic.Config{
 			Queue: queue.Name, Workload: r.workload, Paths: traffic.Paths(r.stack.cluster.Outputs())[:1],
-			Rate: max(100, float64(queue.Count)/5), Size: 256,
+			Rate: max(100, traffic.MinRate(queue.Count)), Size: 256,
 		},
 		Name: r.row, Before: checker.RateWindow, Timeout: stallTimeout, Drain: drainTimeout,
 	}.Do(context.WithoutCancel(ctx), func() error {

@@ -50,6 +50,9 @@ func Overlapping(
 	s.Plan.MaxImpaired = most
 	s.Plan.Again = fmt.Sprintf("warren verify --stack %s --overlap %d --duration %s --seed %d --rate %g "+
 		"--size %d", c.Stack(), most, length, seed, rig.Traffic.Rate, rig.Traffic.Size)
+	if rig.Queue.Count > 0 {
+		s.Plan.Again += fmt.Sprintf(" --queues %d", rig.Queue.Count)
+	}
 	return s, nil
 }
 

@@ -227,6 +227,11 @@ func TestReportSaysHowToPlayAPlanAgain(t *testing.T) {
 	assert.Contains(t, result.Description, "To play it again, run "+
 		"`warren verify --stack test --overlap 2 --duration 5m0s --seed 9 --rate 50 --size 1024 "+
 		"--workload quorum`.")
+
+	rig.Queue.Count = 250
+	drawn, err = Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
+	require.NoError(t, err)
+	assert.Contains(t, drawn.Plan.Again, "--queues 250")
 }
 
 // Faults that use the same thing do not overlap, also if one takes longer to heal than the plan says.

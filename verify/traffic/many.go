@@ -29,6 +29,10 @@ func ManyQueues(n int) Workload {
 	}
 }
 
+// MinRate is the number of messages a second that keeps n queues active: each gets one every five seconds. A
+// queue that gets none while a fault lasts shows no pause, however long it is down.
+func MinRate(n int) float64 { return float64(n) / 5 }
+
 // startMany starts the clients of ManyQueues. The queues of the first connection are consumed all the time.
 // The others keep their messages until the producers stop, so that the cluster has something to lose.
 func (t *Traffic) startMany(producing context.Context, path Path) {

@@ -96,7 +96,7 @@ func plot(c Result, m Metric) template.HTML {
 		for _, value := range s.Values {
 			fmt.Fprintf(&b, `<circle class="dot" cx="%.1f" cy="%.1f" r="2.4"/>`, scale.x(value), middle)
 		}
-		fmt.Fprintf(&b, `<text class="value" x="%.1f" y="%.1f">%s</text>`, scale.x(s.Max)+8, middle+4,
+		fmt.Fprintf(&b, `<text class="value" x="%.1f" y="%.1f">median %s</text>`, scale.x(s.Max)+8, middle+4,
 			template.HTMLEscapeString(format(s.Median, m.Unit)))
 	}
 	b.WriteString(`</svg>`)

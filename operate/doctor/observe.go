@@ -250,24 +250,31 @@ type Publishers struct {
 	Unconfirmed int `json:"unconfirmed"`
 }
 
-// channel is a channel as the management API lists it. Its rates are those of the last five seconds, and 0
-// until there are two samples.
+// channel is a channel as the management API lists it.
 type channel struct {
 	Confirms    bool `json:"confirm"`
 	Outstanding int  `json:"messages_unconfirmed"`
 	// IdleSince is there once nothing has happened in the channel for a second or more.
-	IdleSince any `json:"idle_since"`
-	Stats     struct {
-		Published struct{ Rate float64 } `json:"publish_details"`
-		Confirmed struct{ Rate float64 } `json:"confirm_details"`
+	IdleSince  any  `json:"idle_since"`
+	Reductions rate `json:"reductions_details"`
+	Stats      struct {
+		Publish, Confirm int64
+		Published        rate `json:"publish_details"`
+		Confirmed        rate `json:"confirm_details"`
 	} `json:"message_stats"`
+}
+
+// rate is per second: over the last five seconds, and on average over the last ten.
+type rate struct {
+	Rate    float64
+	Average float64 `json:"avg_rate"`
 }
 
 // observePublishers counts none if the statistics can't be had, as while a node is frozen.
 func observePublishers(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) Publishers {
 	var channels []channel
-	if c.Get(ctx, node, "channels?columns=confirm,messages_unconfirmed,idle_since,"+
-		"message_stats.publish_details,message_stats.confirm_details", &channels) != nil {
+	if c.Get(ctx, node, "channels?msg_rates_age=10&msg_rates_incr=5&"+
+		"columns=confirm,messages_unconfirmed,idle_since,reductions_details,message_stats", &channels) != nil {
 		return Publishers{}
 	}
 	return countPublishers(channels)
@@ -278,10 +285,15 @@ func countPublishers(channels []channel) (p Publishers) {
 		// A single message may have been on its way when the sample was taken.
 		published := c.Stats.Published.Rate
 		waits := published >= 1 || c.Outstanding > 0 && (published > 0 || c.IdleSince != nil)
+		// A channel that hangs in a call to a queue reports nothing any more, so only its totals are right. These
+		// alone prove nothing, because they also differ by every message that was ever rejected.
+		hangs := c.IdleSince == nil && c.Reductions.Rate == 0
+		stalled := c.Stats.Publish > c.Stats.Confirm && c.Stats.Confirmed.Average == 0 &&
+			(hangs || c.Outstanding > 0)
 		switch {
 		case c.Stats.Confirmed.Rate > 0:
 			p.Active++
-		case c.Confirms && waits:
+		case c.Confirms && (waits || stalled):
 			p.Active++
 			p.Unconfirmed++
 		}

@@ -43,7 +43,14 @@ func TestProbeTellsCookiesApartWithoutShowingThem(t *testing.T) {
 
 func TestWhichPublishersGetNoConfirms(t *testing.T) {
 	const publishes = `"message_stats":{"publish_details":{"rate":20}`
+	const owed = `{"confirm":true,"message_stats":{"publish":1058,"confirm":930`
 	for listed, want := range map[string]Publishers{
+		owed + `}}`: {1, 1}, // it hangs
+		owed + `},"messages_unconfirmed":9,"reductions_details":{"rate":7}}`: {1, 1}, // in flow control
+		owed + `},"idle_since":"10:00"}`:                                     {},     // some were rejected
+		owed + `},"reductions_details":{"rate":7}}`:                          {},     // and it consumes
+		owed + `,"confirm_details":{"avg_rate":0.1}}}`:                       {},     // or is slow
+
 		`{"confirm":true,` + publishes + `,"confirm_details":{"rate":19}}}`: {1, 0},
 		`{"confirm":true,` + publishes + `}}`:                               {1, 1}, // its queue rejects
 		`{"confirm":true,"messages_unconfirmed":1,"idle_since":"10:00"}`:    {1, 1}, // it waits

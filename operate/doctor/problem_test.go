@@ -431,6 +431,8 @@ func TestNodeWithMoreSessionsMayGetNoConnections(t *testing.T) {
 	status := healthyStatus()
 	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 9, 0}, {"rabbit3", 0, 3}}}
 	assert.Empty(t, status.Problems())
+	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 5, 0}, {"rabbit2", 5, 1}, {"rabbit3", 0, 5}}}
+	assert.Empty(t, status.Problems(), "the last one could go to any node")
 }
 
 func TestQueueMayHaveFewerReplicasThanNodes(t *testing.T) {
@@ -463,6 +465,10 @@ func TestLeadersMayBeUnevenByAShare(t *testing.T) {
 		}
 		s.Nodes[0].NodeName = "first"
 		assert.Len(t, apply(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), warnings, led)
+		for _, gone := range []NodeStatus{{Error: "container exited"}, {Drained: true}} {
+			s.Nodes[2] = gone
+			assert.Empty(t, apply(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), "two nodes share all leaders")
+		}
 	}
 }
 

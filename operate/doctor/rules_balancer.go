@@ -131,7 +131,8 @@ var spreadRules = []rule[NodeSpread]{
 		check: func(s *Status, n NodeSpread) string {
 			var preferred []string
 			for _, other := range s.Spread.Nodes {
-				if other.Landed > 0 && other.Before >= n.Before {
+				// Among nodes with equally few connections, HAProxy may choose any.
+				if other.Landed > 0 && other.Before+other.Landed-1 > n.Before {
 					preferred = append(preferred, fmt.Sprintf("%d to %s", other.Landed, other.Node))
 				}
 			}

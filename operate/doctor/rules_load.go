@@ -9,7 +9,7 @@ import (
 // nodeWarnings warn of what is about to run out on a node.
 var nodeWarnings = []rule[NodeStatus]{
 	{
-		// A node may lead a fifth and one more than its even share.
+		// A node may lead a fifth and one more than its even share, which is larger while others are down.
 		kind: "leaders-not-spread", warning: true,
 		check: func(s *Status, n NodeStatus) string {
 			queues, led := 0, 0
@@ -21,7 +21,8 @@ var nodeWarnings = []rule[NodeStatus]{
 					}
 				}
 			}
-			share := (queues + len(s.Nodes) - 1) / len(s.Nodes)
+			serving := max(1, len(s.nodeNames(func(n NodeStatus) bool { return !n.silent() && !n.Drained })))
+			share := (queues + serving - 1) / serving
 			return when(led > share+share/5+1,
 				"leads %d of %d quorum queues; an even share is %d", led, queues, share)
 		},

@@ -42,7 +42,9 @@ func newDoctor(opts *options) *cobra.Command {
 					return err
 				}
 			}
+			answered := explainDelay(cmd.ErrOrStderr())
 			examination, err := doctor.Examine(ctx, c, fault.Leftovers)
+			answered()
 			if err != nil {
 				return err
 			}

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -34,7 +35,9 @@ func newStatus(opts *options) *cobra.Command {
 			if watch {
 				return watchStatus(cmd.Context(), out, c, every, shown)
 			}
+			answered := explainDelay(cmd.ErrOrStderr())
 			status, err := doctor.Observe(cmd.Context(), c)
+			answered()
 			if err != nil {
 				return err
 			}
@@ -59,6 +62,15 @@ func newStatus(opts *options) *cobra.Command {
 	cmd.MarkFlagsMutuallyExclusive("watch", "spread")
 	cmd.Flags().DurationVar(&every, "every", 2*time.Second, "time between two refreshes, with --watch")
 	return cmd
+}
+
+// explainDelay tells a person at a terminal why nothing is shown yet, unless stop is called soon.
+func explainDelay(out io.Writer) (stop func() bool) {
+	return time.AfterFunc(cluster.RequestTimeout, func() {
+		if terminal.Is(out) {
+			fmt.Fprintln(out, "Waiting for the nodes to answer. If they are busy, this can take a minute.")
+		}
+	}).Stop
 }
 
 // watchStatus shows the status until ctx ends. A terminal is cleared before each; JSON is one document

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -97,7 +98,7 @@ func (v *verifyFlags) trafficFlags(cmd *cobra.Command, workload string) {
 	flags.StringVar(&v.workload, "workload", workload, "how the queues are used: `NAME` is one of "+
 		strings.Join(traffic.WorkloadNames(), ", "))
 	complete(cmd, "workload", completeWorkloads)
-	flags.Float64Var(&v.rate, "rate", 100, "messages published per second and path; at least a fifth of --queues")
+	flags.Float64Var(&v.rate, "rate", 100, "messages per second and path; at least a fifth of --queues")
 	cmd.PreRun = func(*cobra.Command, []string) {
 		if !flags.Changed("rate") {
 			v.rate = max(v.rate, traffic.MinRate(v.queues))
@@ -113,7 +114,7 @@ func (v *verifyFlags) trafficFlags(cmd *cobra.Command, workload string) {
 
 // checkTraffic says what is wrong with trafficFlags, and returns the workload that they name.
 func (v *verifyFlags) checkTraffic() (traffic.Workload, error) {
-	if v.rate <= 0 || v.rate > 10_000 {
+	if math.IsNaN(v.rate) || v.rate <= 0 || v.rate > 10_000 {
 		return traffic.Workload{}, fmt.Errorf(
 			"--rate %g: must be more than 0 and at most 10000 messages a second", v.rate)
 	}

@@ -93,6 +93,7 @@ func TestARandomScheduleIsNeverQuiet(t *testing.T) {
 func TestSoakRefusesNonsense(t *testing.T) {
 	for says, args := range map[string][]string{
 		"--rate 0":                      {"--rate", "0"},
+		"--rate NaN":                    {"--rate", "NaN"},
 		"--size -1":                     {"--size", "-1"},
 		`there is no workload "streem"`: {"--workload", "streem"},
 	} {

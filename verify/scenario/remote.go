@@ -87,7 +87,8 @@ func withoutURI(err error) error {
 // Available returns nil if the cluster knows the user and has what the workload uses, as far as it tells.
 func (c RemoteRig) Available() error {
 	if c.Workload.Queue.Count > 0 {
-		return fmt.Errorf("workload %s needs a stack of Warren's: choose another one", c.Workload.Name)
+		return fmt.Errorf("workload %s needs a stack of Warren's and its faults: choose another workload, or "+
+			"leave out --url and --no-faults", c.Workload.Name)
 	}
 	for _, path := range c.paths()[1:] {
 		connection, err := c.connect(path.Endpoints[0])

@@ -190,14 +190,14 @@ func (p *play) run(ctx context.Context) (err error) {
 		return fmt.Errorf("the cluster was not healthy before the fault: %w", err)
 	}
 	target, err := p.Rig.Prepare(ctx, p.scenario.Name)
-	if err != nil {
-		return fmt.Errorf("prepare the queue: %w", err)
-	}
-	defer func() {
+	defer func() { // also of queues that were prepared only in part
 		clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.Limits.Clear)
 		defer cancel()
 		err = errors.Join(err, p.Rig.Clear(clean, target))
 	}()
+	if err != nil {
+		return fmt.Errorf("prepare the queue: %w", err)
+	}
 
 	p.phase("connect")
 	flow, err := p.Rig.Start(target, p.recorder)

@@ -181,6 +181,13 @@ func TestScenarioPlaysThroughItsPhases(t *testing.T) {
 	assert.Positive(t, result.Verdict.Acknowledged)
 }
 
+func TestQueuesAreDeletedIfOnlySomeWereDeclared(t *testing.T) {
+	rig := &fakeRig{prepare: context.Canceled}
+	result, _ := quick(rig).Play(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
+	assert.Equal(t, report.Failed, result.Status())
+	assert.Equal(t, []string{"healthy", "prepare", "clear"}, rig.calls)
+}
+
 func TestFaultThatDoesNotTakeEffectFailsTheScenario(t *testing.T) {
 	rig := &fakeRig{}
 	result, _ := quick(rig).Play(t.Context(),

@@ -136,6 +136,10 @@ func (s Series) LimitsDeliveries() bool { return s.atLeast(4, 0) }
 // often. Since 4.3 it counts only deliveries that failed.
 func (s Series) DropsReturnedMessages() bool { return !s.atLeast(4, 3) }
 
+// WaitsForDisconnectedConsumers reports whether a quorum queue keeps the messages of a consumer whose node is
+// gone, for consumer_disconnected_timeout.
+func (s Series) WaitsForDisconnectedConsumers() bool { return s.atLeast(4, 3) }
+
 // LosesClassicQueues reports whether the other nodes forget a classic queue without mirrors while its node is
 // down. They confirm messages for it then, and drop them.
 func (s Series) LosesClassicQueues() bool { return !s.atLeast(4, 0) }

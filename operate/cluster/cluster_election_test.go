@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -42,6 +43,56 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 		})
 	}
 	assert.Empty(t, killLeader(t, c, dead, queues))
+}
+
+// A node dies while its consumers have messages. Other consumers must get them before the node is back. The
+// control is a queue that waits nearly as long as RabbitMQ 4.3 does by itself: it must not be the first.
+func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
+	c := livetest.Open(t)
+	open := func(node int) *amqp.Channel {
+		connection, err := amqp.Dial(c.Outputs().AsAdministrator().AMQPURLs[node])
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = connection.CloseDeadline(time.Now().Add(time.Second)) })
+		channel, err := connection.Channel()
+		require.NoError(t, err)
+		return channel
+	}
+	delivered := make(chan string, 10)
+	consume := func(channel *amqp.Channel, queue string) {
+		deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)
+		require.NoError(t, err)
+		go func() {
+			for range deliveries {
+				delivered <- queue
+			}
+		}()
+	}
+	next := func() string {
+		select {
+		case queue := <-delivered:
+			return queue
+		case <-time.After(2 * time.Minute):
+			return "no delivery"
+		}
+	}
+	surviving, dying := open(0), open(2)
+	for queue, arguments := range map[string]map[string]any{
+		"warren-test-competing": {},
+		"warren-test-single":    {"x-single-active-consumer": true},
+		"warren-test-control":   {"x-consumer-disconnected-timeout": 45_000},
+	} {
+		arguments[topology.QueueTypeArgument] = topology.QuorumQueue
+		livetest.Queue(t, c, queue, arguments)
+		consume(dying, queue)
+		require.NoError(t, dying.Publish("", queue, false, false, amqp.Publishing{}))
+		require.Equal(t, queue, next())
+		consume(surviving, queue)
+	}
+
+	require.NoError(t, c.Kill(t.Context(), c.Nodes()[2].Container))
+	assert.ElementsMatch(t, []string{"warren-test-competing", "warren-test-single"}, []string{next(), next()})
+	require.NoError(t, c.Start(t.Context(), c.Nodes()[2].Container))
+	livetest.Healthy(t, c)
 }
 
 // called is what a node logs when its followers call elections, with the number of groups.

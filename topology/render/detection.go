@@ -30,6 +30,10 @@ type detection struct {
 	// calls a node that was cut off, such as the leader that the metadata still name, waits this long for the
 	// error. 0 leaves Erlang's 7 s.
 	NetSetupTime time.Duration
+	// ConsumerDisconnectedTimeout is how long a quorum queue waits for a consumer whose node is gone. Until then
+	// nobody gets the messages that it had, and no single active consumer takes its place. 0 leaves RabbitMQ
+	// 4.3's 60 s. Older series do not wait.
+	ConsumerDisconnectedTimeout time.Duration
 	// PromptElection makes followers call elections in turn as soon as their leader's node is gone. Without
 	// it each waits for a random time of 0.1 to 0.6 s, and for 5 s more if nobody wins.
 	PromptElection bool
@@ -59,6 +63,9 @@ var detections = map[topology.FailureDetection]detection{
 		NetTickTime: 5 * time.Second,
 		// Connecting takes milliseconds on a LAN, and less than a second where a round trip takes 200 ms.
 		NetSetupTime: time.Second,
+		// By then HAProxy has closed the connections to a node that is cut off or frozen, so its consumers do not
+		// come back. One that connects to the node itself may see its messages go to another consumer, too.
+		ConsumerDisconnectedTimeout: 5 * time.Second,
 		// A node counts as gone when its sockets have closed or one of the two timeouts above has passed,
 		// which no hiccup causes. On a slower network the random wait gives the node time to come back.
 		PromptElection: true,
@@ -88,6 +95,8 @@ var detections = map[topology.FailureDetection]detection{
 		Fall:           3,
 		Rise:           2,
 		ConnectTimeout: 5 * time.Second,
+
+		ConsumerDisconnectedTimeout: 20 * time.Second,
 	},
 	topology.DetectStock: {
 		// HAProxy's own defaults, and the tutorial's timeout for connections.

@@ -184,7 +184,8 @@ const (
 	DetectFast FailureDetection = "fast"
 	// DetectRelaxed gives a slow or lossy network four times as long.
 	DetectRelaxed FailureDetection = "relaxed"
-	// DetectStock leaves Erlang, RabbitMQ and HAProxy at their defaults.
+	// DetectStock leaves Erlang, RabbitMQ and HAProxy at their defaults, and the leaders of a node that stops
+	// to RabbitMQ's drain.
 	DetectStock FailureDetection = "stock"
 )
 

@@ -37,6 +37,9 @@ type Desired struct {
 	Destroy bool `json:"destroy,omitempty"`
 	// CameUp says, of a stop, that RabbitMQ has come up in the container.
 	CameUp bool `json:"cameUp,omitempty"`
+	// DrainOnly says, of a stop, that leaders are not transferred first. RabbitMQ's drain stops them, and their
+	// followers elect others.
+	DrainOnly bool `json:"drainOnly,omitempty"`
 	// HadData says, of a start, that the stack had data when the node's container was created, so that the node
 	// never founds a cluster. See [Action.MayFound].
 	HadData bool `json:"hadData,omitempty"`

@@ -227,6 +227,8 @@ func TestOnlyAnExplicitDestroyStopsANodeAtOnce(t *testing.T) {
 	stop := of(wanted(plan.ScopeStop, 1, 2, 3), 1)
 	destroy := stop
 	destroy.Destroy = true
+	drainOnly := stop
+	drainOnly.DrainOnly = true
 	late := stop
 	late.OutOfTime = true
 	up, lateAndUp := stop, late
@@ -237,6 +239,7 @@ func TestOnlyAnExplicitDestroyStopsANodeAtOnce(t *testing.T) {
 			name: "hands over, drains, stops", view: serving(3, queue()), desired: stop,
 			actions: []string{"transfer-leadership 1 orders", "drain 1", "stop 1"},
 		},
+		{name: "stock", view: serving(3, queue()), desired: drainOnly, actions: []string{"drain 1", "stop 1"}},
 		{name: "destroy", view: serving(3, queue()), desired: destroy, actions: []string{"stop 1"}},
 		{name: "it boots", view: in(serving(3, queue()), plan.Starting, 1), desired: stop,
 			actions: []string{"stop 1"}},

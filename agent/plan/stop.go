@@ -90,7 +90,7 @@ func (p *planner) yields(self Node) bool {
 // leadershipTarget is the node to which a queue's leadership goes: one with a replica that could lead at
 // once.
 func (p *planner) leadershipTarget(q *Queue, from NodeName) NodeName {
-	if q.Type != Quorum {
+	if q.Type != Quorum || p.Want.DrainOnly {
 		return ""
 	}
 	for _, r := range q.Replicas {

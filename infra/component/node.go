@@ -203,6 +203,7 @@ func newNodeContainer(
 func startOf(cluster *topology.Cluster, node topology.Node, hadData bool) plan.Desired {
 	desired := plan.Desired{
 		Scope: plan.ScopeStart, Self: plan.NodeName(node.NodeName()), Series: cluster.Series, HadData: hadData,
+		DrainOnly: cluster.FailureDetection == topology.DetectStock,
 	}
 	desired.VirtualAddress = cluster.VirtualAMQP()
 	if cluster.HasTLS() {

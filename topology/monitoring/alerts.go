@@ -120,6 +120,7 @@ const freeDisk = "docker exec {{ $labels.container }} df -h " + topology.DataPat
 const (
 	publishedForConfirm = `sum(rate(rabbitmq_global_messages_received_confirm_total{job="rabbitmq"}[20s]))`
 	confirmed           = `sum(rate(rabbitmq_global_messages_confirmed_total{job="rabbitmq"}[20s]))`
+	unconfirmed         = `sum(rabbitmq_channel_messages_unconfirmed{job="rabbitmq"})`
 	ready               = `sum(rabbitmq_queue_messages_ready{job="rabbitmq"})`
 	unacknowledged      = `sum(rabbitmq_queue_messages_unacked{job="rabbitmq"})`
 	consumers           = `sum(rabbitmq_global_consumers{job="rabbitmq"})`
@@ -142,12 +143,13 @@ const quorumLed = `max by (node) (warren_quorum_queues_led{job="warren"})`
 func queueRules(s Stack) []Rule {
 	return []Rule{
 		{
+			// Publishers that wait for their confirms, or are held by flow control, publish nothing more.
 			Name:     "NothingConfirmed",
 			When:     "messages are published, but none is confirmed",
-			Expr:     publishedForConfirm + ` > 0 and ` + confirmed + ` == 0`,
+			Expr:     `(` + publishedForConfirm + ` > 0 or ` + unconfirmed + ` > 0) and ` + confirmed + ` == 0`,
 			For:      soon,
 			Severity: Critical,
-			Summary:  "{{ $value | humanize }} messages a second are published, but none is confirmed.",
+			Summary:  "Messages were published, but none is confirmed.",
 			Description: RunbookNothingConfirmed + " If all publishers use transactions (tx.select), " +
 				"nothing is wrong: RabbitMQ counts no confirms then.",
 			Fix: []string{s.doctor(), "warren status --queues --stack " + s.Name},

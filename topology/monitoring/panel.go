@@ -82,7 +82,7 @@ func overviewPanels() []Panel {
 		{
 			Title: "Messages in queues", Unit: Count,
 			Help:    "What grows here is not consumed fast enough. Streams keep what was consumed.",
-			Queries: []Query{{ready, "ready"}, {unacknowledged, "unacknowledged"}},
+			Queries: []Query{{ready, "ready"}, {unacknowledged, "unacknowledged"}, {unconfirmed, "unconfirmed"}},
 		},
 		{
 			Title: "Nodes that answer", Help: "A majority must be there for anything to be confirmed.", Unit: Count,

@@ -121,6 +121,7 @@ func healthy() map[string]string {
 		series[of("rabbitmq_queue_messages_ready", node, "")] = always("5")
 		series[of("rabbitmq_queue_messages_ready_bytes", node, "")] = always("500")
 		series[of("rabbitmq_queue_messages_unacked", node, "")] = always("20")
+		series[of("rabbitmq_channel_messages_unconfirmed", node, "")] = always("0")
 		series[of("warren_raft_elections", node, "")] = always("700")
 		series[of("warren_raft_stopped_replicas", node, "")] = always("0")
 		series[of("warren_raft_groups", node, "")] = always("2000")
@@ -276,6 +277,15 @@ var scenarios = []scenario{
 		firing: map[time.Duration][]string{
 			time.Minute + 20*time.Second: nil, time.Minute + 45*time.Second: {"NothingConfirmed"},
 		},
+	},
+	{
+		name: "publishers wait for confirms, and publish nothing meanwhile",
+		changes: merge(
+			everyNode("rabbitmq_global_messages_confirmed_total", `,protocol="amqp091"`, always("500")),
+			everyNode("rabbitmq_global_messages_received_confirm_total", `,protocol="amqp091"`, always("501")),
+			everyNode("rabbitmq_channel_messages_unconfirmed", "", always("1")),
+		),
+		firing: map[time.Duration][]string{time.Minute: {"NothingConfirmed"}},
 	},
 	{
 		name: "nothing is published",

@@ -274,7 +274,9 @@ type rate struct {
 func observePublishers(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) Publishers {
 	var channels []channel
 	if c.Get(ctx, node, "channels?msg_rates_age=10&msg_rates_incr=5&"+
-		"columns=confirm,messages_unconfirmed,idle_since,reductions_details,message_stats", &channels) != nil {
+		"columns=confirm,messages_unconfirmed,idle_since,reductions_details.rate,message_stats.publish,"+
+		"message_stats.confirm,message_stats.publish_details.rate,message_stats.confirm_details.rate,"+
+		"message_stats.confirm_details.avg_rate", &channels) != nil {
 		return Publishers{}
 	}
 	return countPublishers(channels)

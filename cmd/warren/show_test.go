@@ -186,6 +186,14 @@ func TestStatusOfManyQueuesIsReadable(t *testing.T) {
 	assert.NotContains(t, out.String(), "of this kind")
 }
 
+func TestQueuesWithoutALeaderAreListedFirst(t *testing.T) {
+	status := crowded()
+	status.Queues[999].Leader = ""
+	var out bytes.Buffer
+	require.NoError(t, PrintStatus(&out, status, false))
+	assert.Regexp(t, `(?m)^QUEUE .*\nquorum-0999 `, out.String())
+}
+
 func TestLongNamesAreCutUnlessAllIsAskedFor(t *testing.T) {
 	status, long := ailing(), strings.Repeat("東", 255)
 	status.Queues[0].Name = long

@@ -38,8 +38,9 @@ func (c *Client) evalJSON(ctx context.Context, node, expression string, into any
 // Both keep the work out of Erlang's interpreter and the tool's formatter, which need seconds for thousands
 // of queues.
 //
-// Since RabbitMQ 3.13, Ra's metrics are up to date. Before, only the process of a replica itself knows its
-// state; what it publishes is up to five seconds old.
+// Since RabbitMQ 3.13, Ra's metrics are up to date, and can be read on a node that still boots, which may
+// lead queues already. Before, only the process of a replica itself knows its state, and does not answer
+// while it recovers; what it publishes is up to five seconds old.
 //
 //nolint:lll // a script
 const allGroups = `_ = code:ensure_loaded(ra),
@@ -57,17 +58,17 @@ Process = fun(Server) ->
         _:_ -> #{state => unknown}
     end
 end,
-Ask = case erlang:function_exported(ra, key_metrics, 1) of
-    true -> fun(Node, Members) -> rpc:call(Node, lists, map, [fun ra:key_metrics/1, Members], 10000) end;
-    false -> fun(_, Members) -> lists:map(Process, Members) end
+{Nodes, Ask} = case erlang:function_exported(ra, key_metrics, 1) of
+    true -> {[node() | nodes()], fun(Node, Members) -> rpc:call(Node, lists, map, [fun ra:key_metrics/1, Members], 10000) end};
+    false -> {rabbit_nodes:all_running(), fun(_, Members) -> lists:map(Process, Members) end}
 end,
 Look = fun(Keys) ->
     [maps:from_list([{node, Node} | [{Key, lists:zipwith3(fun maps:get/3, ForAll(Key), All, ForAll(''))} || Key <- Keys]]) ||
-        Node <- rabbit_nodes:all_running(), All <- [Ask(Node, lists:zip(Servers, ForAll(Node)))], is_list(All)]
+        Node <- Nodes, All <- [Ask(Node, lists:zip(Servers, ForAll(Node)))], is_list(All)]
 end,
 First = Look([commit_index, term]),
 Second = Look([commit_index, term, state, membership, last_written_index, snapshot_index]),
-Counts = [#{vhost => VHost, name => Name, messages => Messages} || Node <- rabbit_nodes:all_running(),
+Counts = [#{vhost => VHost, name => Name, messages => Messages} || Node <- Nodes,
     All <- [rpc:call(Node, ets, tab2list, [queue_coarse_metrics], 10000)], is_list(All),
     {{resource, VHost, queue, Name}, _, _, Messages, _} <- All],
 #{json => iolist_to_binary(rabbit_json:encode(#{first => First, second => Second, counts => Counts,

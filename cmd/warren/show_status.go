@@ -178,8 +178,9 @@ func (t *table) list(queues []plan.Queue, all bool) {
 	more := 0
 	if !all && len(queues) > shownQueues {
 		// With a node down, all queues lack a replica. Those that serve nobody come first.
-		leaderless := slices.DeleteFunc(slices.Clone(queues), func(q plan.Queue) bool { return q.HasLeader() })
-		queues = append(leaderless, slices.DeleteFunc(queues, func(q plan.Queue) bool { return !q.HasLeader() })...)
+		queues = slices.Concat(
+			slices.DeleteFunc(slices.Clone(queues), func(q plan.Queue) bool { return q.HasLeader() }),
+			slices.DeleteFunc(slices.Clone(queues), func(q plan.Queue) bool { return !q.HasLeader() }))
 		queues, more = queues[:shownQueues], len(queues)-shownQueues
 	}
 	t.row()

@@ -43,6 +43,8 @@ const (
 	InterNodeOptionsPath = UploadPath + "/inter_node_tls.config"
 	// PromptElectionPath is the Erlang module that lets followers call an election promptly.
 	PromptElectionPath = UploadPath + "/prompt_election.erl"
+	// QuorumTicksPath is the Erlang module that lets many quorum queues tick less often.
+	QuorumTicksPath = UploadPath + "/quorum_ticks.erl"
 	// NodePulsePath is the Erlang module by which a node reports its state to its agent.
 	NodePulsePath = UploadPath + "/node_pulse.erl"
 	// PeerAddressesPath is the Erlang module that keeps the addresses of the other nodes.

@@ -11,6 +11,12 @@ import _ "embed"
 //go:embed prompt_election.erl
 var PromptElection string
 
+// QuorumTicks is the source of the module at topology.QuorumTicksPath. It lets quorum queues tick less often
+// on a node that has many of them.
+//
+//go:embed quorum_ticks.erl
+var QuorumTicks string
+
 // NodePulse is the source of the module at topology.NodePulsePath. It reports the node's state to the node's
 // agent several times a second, at AgentPort by UDP.
 //

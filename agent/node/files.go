@@ -58,6 +58,7 @@ func PrepareFiles() error {
 	}
 	for path, source := range map[string]string{
 		topology.PromptElectionPath: PromptElection,
+		topology.QuorumTicksPath:    QuorumTicks,
 		topology.NodePulsePath:      NodePulse,
 		topology.PeerAddressesPath:  PeerAddresses,
 	} {

@@ -45,6 +45,9 @@ func ErlangArgs(c *topology.Cluster) string {
 			args = append(args, "-kernel", parameter, options)
 		}
 	}
+	if d.TickStep > 0 {
+		args = append(args, "-eval", start(topology.QuorumTicksPath, strconv.Itoa(d.TickStep)))
+	}
 	if d.PromptElection {
 		args = append(args, "-eval", start(topology.PromptElectionPath, ""))
 	}

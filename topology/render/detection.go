@@ -37,6 +37,9 @@ type detection struct {
 	// PromptElection makes followers call elections in turn as soon as their leader's node is gone. Without
 	// it each waits for a random time of 0.1 to 0.6 s, and for 5 s more if nobody wins.
 	PromptElection bool
+	// TickStep is for how many replicas on a node its quorum queues tick five seconds less often, down to every
+	// 15 s. That leaves the processors to elections, and makes the queues' statistics as much older. 0 leaves 5 s.
+	TickStep int
 	// QuietRaft keeps Ra's lines of level info out of the log, so that an election leaves one line, by its
 	// winner. A member waits until its line is written, and the others took a third of a failover's time.
 	QuietRaft bool
@@ -70,6 +73,8 @@ var detections = map[topology.FailureDetection]detection{
 		// which no hiccup causes. On a slower network the random wait gives the node time to come back.
 		PromptElection: true,
 		QuietRaft:      true,
+		// Up to 2,250 queues, the cluster's leaders then tick at most 150 times a second.
+		TickStep: 750,
 		// A dead server refuses the next check and two more within half a second, so that it is down within
 		// about a second. Each check is a connection to the node and a question to its agent, which answers
 		// from memory.

@@ -131,8 +131,8 @@ func TestNodesReadTheLimitsAsTheyWereMeant(t *testing.T) {
 	}
 }
 
-// The module quorum_ticks knows where each series' Ra keeps the interval. A replica's own log tells for when it
-// sets its timer: with a step of one, a single queue is many.
+// The module quorum_ticks knows where each series' Ra keeps the interval. A replica's own log tells
+// for when it sets its timer. With a step of one, a single queue is many.
 func TestManyQueuesTickLessOften(t *testing.T) {
 	const timers = `Declare = fun(Name) ->
     {new, Q} = rabbit_amqqueue:declare(rabbit_misc:r(<<"/">>, queue, Name), true, false,

@@ -37,8 +37,8 @@ type detection struct {
 	// PromptElection makes followers call elections in turn as soon as their leader's node is gone. Without
 	// it each waits for a random time of 0.1 to 0.6 s, and for 5 s more if nobody wins.
 	PromptElection bool
-	// TickStep is for how many replicas on a node its quorum queues tick five seconds less often, down to every
-	// 15 s. That leaves the processors to elections, and makes the queues' statistics as much older. 0 leaves 5 s.
+	// TickStep is the number of replicas on a node that adds 5 s to the interval of its quorum queues' ticks, up
+	// to 15 s. That leaves the processors to elections, but the queues' statistics are older. 0 leaves 5 s.
 	TickStep int
 	// QuietRaft keeps Ra's lines of level info out of the log, so that an election leaves one line, by its
 	// winner. A member waits until its line is written, and the others took a third of a failover's time.

@@ -34,7 +34,7 @@ var mayImport = map[string][]string{
 	"images":           nil,
 	"infra": {"topology", "definitions", "definitions/live", "agent/plan", "agent/peer", "agent",
 		"images"},
-	"operate": {"topology", "definitions", "agent/plan", "agent/observe", "clients"},
+	"operate": {"topology", "definitions", "definitions/live", "agent/plan", "agent/observe", "clients"},
 	"verify":  {"topology", "agent/plan", "clients", "operate"},
 	"lab":     {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
 	"cmd": {"topology", "definitions", "definitions/live",

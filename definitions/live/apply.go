@@ -83,7 +83,7 @@ func (s *State) Apply(
 ) ([]Result, error) {
 	plan := definitions.Diff(desired, s.Actual, s.Owned, options.Passwords)
 	if len(plan.Changes) > 0 {
-		if err := s.grantAdministrator(ctx); err != nil {
+		if err := s.GrantAdministrator(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -158,10 +158,10 @@ func wanted(change definitions.Change) definitions.Item { return change.Want }
 
 func isRemoval(change definitions.Change) bool { return change.Verb == definitions.Remove }
 
-// grantAdministrator gives the administrator the permissions that it lacks in virtual hosts. Without them,
+// GrantAdministrator gives the administrator the permissions that it lacks in virtual hosts. Without them,
 // RabbitMQ refuses all changes there. It gives permissions only to the user who creates a virtual host, and
 // that may have been another administrator.
-func (s *State) grantAdministrator(ctx context.Context) error {
+func (s *State) GrantAdministrator(ctx context.Context) error {
 	administrator := s.cluster.Outputs().Username
 	all := map[string]any{"configure": ".*", "write": ".*", "read": ".*"}
 	for _, vhost := range s.Actual.Of(definitions.VHost) {
@@ -496,5 +496,5 @@ func (s *State) RestoreQueues(
 			add(b.ID)
 		}
 	}
-	return declared, s.declare(ctx, definitions.New(maps.Values(missing)).Items)
+	return declared, s.Declare(ctx, definitions.New(maps.Values(missing)).Items)
 }

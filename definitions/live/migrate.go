@@ -207,7 +207,7 @@ func (m *Migration) Start(ctx context.Context) (MigrationPlan, error) {
 	m.Tell("declaring " + topology.Plural(len(plan.Items), "definition"))
 	// The record comes first, so that an abort knows of everything.
 	for _, items := range [][]definitions.Item{{record}, plan.Items} {
-		if err := m.New.declare(ctx, items); err != nil {
+		if err := m.New.Declare(ctx, items); err != nil {
 			return plan, err
 		}
 	}
@@ -224,7 +224,7 @@ func (m *Migration) Start(ctx context.Context) (MigrationPlan, error) {
 				return wait.At(uncounted, errors.New("the new queues are starting"))
 			}
 			m.Tell("linking " + topology.Plural(len(queues), "queue"))
-			if err := m.New.read(ctx); err != nil {
+			if err := m.New.Refresh(ctx); err != nil {
 				return err
 			}
 			if err := m.link(ctx, seen.forward(m.New.Actual, m.target().Series, m.uris)); err != nil {
@@ -388,14 +388,14 @@ func (m *Migration) until(
 // record returns what Start has declared, and whether it has run.
 func (m *Migration) record(ctx context.Context) (created definitions.Owned, started bool, err error) {
 	record := struct{ Value definitions.Owned }{definitions.Owned{}}
-	started, err = m.New.find(ctx, pathOf("global-parameters", definitions.MigrationName), &record)
+	started, err = m.New.Find(ctx, pathOf("global-parameters", definitions.MigrationName), &record)
 	return record.Value, started, err
 }
 
 // link makes some items the migration's only parameters and policies. Links go before others come, or
 // messages would go in a circle.
 func (m *Migration) link(ctx context.Context, items []definitions.Item) error {
-	if err := m.New.read(ctx); err != nil {
+	if err := m.New.Refresh(ctx); err != nil {
 		return err
 	}
 	links := definitions.Owned{}
@@ -408,19 +408,8 @@ func (m *Migration) link(ctx context.Context, items []definitions.Item) error {
 	if err := (&run{state: m.New}).removeAll(ctx, plan.Of(definitions.Remove)); err != nil {
 		return err
 	}
-	if err := cmp.Or(m.New.declare(ctx, plan.Wanted()), m.New.read(ctx)); err != nil {
+	if err := cmp.Or(m.New.Declare(ctx, plan.Wanted()), m.New.Refresh(ctx)); err != nil {
 		return errors.New(strings.ReplaceAll(err.Error(), m.password(), "xxxxx")) // RabbitMQ may quote an address
-	}
-	return nil
-}
-
-// declare creates or changes some items, without making them the application's.
-func (s *State) declare(ctx context.Context, items []definitions.Item) error {
-	r := &run{state: s, desired: &definitions.Application{}, hashes: map[string]string{}}
-	for _, group := range inOrder(creations(items), wanted) {
-		if err := r.all(ctx, group); err != nil {
-			return err
-		}
 	}
 	return nil
 }
@@ -467,7 +456,7 @@ func (m *Migration) admit(ctx context.Context) error {
 			"user": definitions.MigrationName, "vhost": vhost.Name, "configure": ".*", "write": ".*", "read": ".*",
 		}))
 	}
-	if err := m.Old.declare(ctx, items); err != nil {
+	if err := m.Old.Declare(ctx, items); err != nil {
 		return fmt.Errorf("in the old cluster: %w", err)
 	}
 	for _, node := range m.New.cluster.Outputs().Nodes {
@@ -479,7 +468,7 @@ func (m *Migration) admit(ctx context.Context) error {
 			return fmt.Errorf("give %s the old cluster's certificate authority: %w", node.Name, err)
 		}
 	}
-	return m.New.grantAdministrator(ctx)
+	return m.New.GrantAdministrator(ctx)
 }
 
 // cleanUp removes all that the migration has made for itself, its record last.
@@ -504,7 +493,7 @@ func (m *Migration) cleanUp(ctx context.Context) error {
 func (m *Migration) checkOther(ctx context.Context) error {
 	var ids [2]struct{ Value string }
 	for i, s := range []*State{m.Old, m.New} {
-		if _, err := s.find(ctx, "global-parameters/internal_cluster_id", &ids[i]); err != nil {
+		if _, err := s.Find(ctx, "global-parameters/internal_cluster_id", &ids[i]); err != nil {
 			return err
 		}
 	}
@@ -566,7 +555,7 @@ func (m *Migration) observe(ctx context.Context) (seen migrationState, err error
 	var shovels []struct{ VHost, Name, State, Reason string }
 	for path, into := range map[string]any{"federation-links": &federated, "shovels": &shovels} {
 		var status *rabbitmq.StatusError
-		if err := m.New.list(ctx, path, into); err != nil &&
+		if err := m.New.List(ctx, path, into); err != nil &&
 			(!errors.As(err, &status) || status.Code >= http.StatusInternalServerError) { // else its plugin is off
 			return seen, fmt.Errorf("look at the links: %w", err)
 		}
@@ -613,7 +602,7 @@ func (s *State) usage(ctx context.Context) (seen side, err error) {
 		"consumers?columns=queue,consumer_tag,arguments":    &consumers,
 		"connections?columns=user,vhost,peer_host,protocol": &connections,
 	} {
-		if err := s.list(ctx, path, into); err != nil {
+		if err := s.List(ctx, path, into); err != nil {
 			return seen, err
 		}
 	}
@@ -645,21 +634,13 @@ func (s *State) usage(ctx context.Context) (seen side, err error) {
 	return seen, nil
 }
 
-// list gets a list from the node that was asked last, or else from any other.
-func (s *State) list(ctx context.Context, path string, into any) error {
-	nodes := slices.Compact(append([]topology.NodeOutput{s.node}, s.cluster.Outputs().Nodes...))
-	return s.onAnyNode(ctx, nodes, func() error {
-		return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, listTimeout, http.MethodGet, path, nil, into)
-	})
-}
-
 // GlobalPrefetch returns a line for each user whose channels share their prefetch among their consumers.
 func (s *State) GlobalPrefetch(ctx context.Context) (lines []string, err error) {
 	var channels []struct {
 		User, VHost string
 		Prefetch    int `json:"global_prefetch_count"`
 	}
-	err = s.list(ctx, "channels?columns=user,vhost,global_prefetch_count", &channels)
+	err = s.List(ctx, "channels?columns=user,vhost,global_prefetch_count", &channels)
 	count := map[string]int{}
 	for _, c := range channels {
 		if c.Prefetch > 0 {

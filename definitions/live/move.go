@@ -43,7 +43,7 @@ func (s *State) Move(ctx context.Context, move Move, tell func(string)) (Moved, 
 	if !target.Enables(shovelPlugin) {
 		return Moved{}, s.errPlugins("moving messages", shovelPlugin)
 	}
-	if err := s.grantAdministrator(ctx); err != nil {
+	if err := s.GrantAdministrator(ctx); err != nil {
 		return Moved{}, err
 	}
 	m := &mover{
@@ -214,7 +214,7 @@ func (m *mover) leadsTo(ctx context.Context, move Move) (queue string, err error
 		} `json:"value"`
 	}
 	path := pathOf("parameters", "shovel", move.VHost, move.shovel(m.series).Text("name"))
-	_, err = m.run.state.find(ctx, path, &shovel)
+	_, err = m.run.state.Find(ctx, path, &shovel)
 	return shovel.Value.To, err
 }
 
@@ -238,7 +238,7 @@ func (s *State) readQueue(ctx context.Context, id definitions.ID) (queueState, e
 	queue := queueState{Messages: unknown} // the answer leaves them out where there are no statistics
 	path := pathOf("queues", id.VHost, id.Name)
 	var err error
-	if queue.there, err = s.find(ctx, path, &queue); err != nil || !queue.there {
+	if queue.there, err = s.Find(ctx, path, &queue); err != nil || !queue.there {
 		return queue, err
 	}
 	if !queue.State.Runs() {
@@ -248,7 +248,7 @@ func (s *State) readQueue(ctx context.Context, id definitions.ID) (queueState, e
 		queue.Policy = s.policies(id.VHost, queue.PolicyName, queue.OperatorPolicyName)
 	}
 	var bindings []map[string]any
-	_, err = s.find(ctx, path+"/bindings", &bindings)
+	_, err = s.Find(ctx, path+"/bindings", &bindings)
 	queue.bindings = definitions.BindingsOf(bindings)
 	return queue, err
 }

@@ -117,7 +117,7 @@ func (s *State) usesOfQueue(
 	}
 	queue.Messages = unknown // the answer leaves them out where there are no statistics
 	// Not with ?columns=: a queue without statistics yet would be answered as an empty list, not as an object.
-	there, err := s.find(ctx, pathOf("queues", id.VHost, id.Name), &queue)
+	there, err := s.Find(ctx, pathOf("queues", id.VHost, id.Name), &queue)
 	if err != nil {
 		return nil, fmt.Errorf("look into %s: %w", id, err)
 	}
@@ -150,7 +150,7 @@ func (s *State) usesOfExchange(
 ) ([]string, error) {
 	var from []struct{}
 	path := pathOf("exchanges", id.VHost, id.Name, "bindings", "source")
-	if err := s.get(ctx, path, &from); err != nil {
+	if err := s.Get(ctx, path, &from); err != nil {
 		return nil, fmt.Errorf("look into %s: %w", id, err)
 	}
 	others := len(from)
@@ -220,7 +220,7 @@ func (s *State) queuesIn(
 		Name      string `json:"name"`
 		Exclusive bool   `json:"exclusive"`
 	}
-	if _, err := s.find(ctx, pathOf("queues", vhost.Name)+"?disable_stats=true", &queues); err != nil {
+	if _, err := s.Find(ctx, pathOf("queues", vhost.Name)+"?disable_stats=true", &queues); err != nil {
 		return 0, 0, fmt.Errorf("look into %s: %w", vhost, err)
 	}
 	for _, queue := range queues {

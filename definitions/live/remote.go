@@ -51,7 +51,7 @@ func (r Remote) Read(ctx context.Context) (*State, error) {
 	})
 	s := &State{cluster: c}
 	var user struct{ Tags any } // a list, or text with commas
-	err := s.onAnyNode(ctx, c.outputs.Nodes, func() error { return s.get(ctx, "whoami", &user) })
+	err := s.onAnyNode(ctx, c.outputs.Nodes, func() error { return s.Get(ctx, "whoami", &user) })
 	tags := strings.FieldsFunc(fmt.Sprint(user.Tags),
 		func(c rune) bool { return strings.ContainsRune("[], ", c) })
 	var refused *rabbitmq.StatusError
@@ -66,7 +66,7 @@ func (r Remote) Read(ctx context.Context) (*State, error) {
 		return nil, fmt.Errorf("no management interface answers at the address of --from. Check its scheme and "+
 			"port, and with TLS --ca:\n%w", err)
 	}
-	if err := s.read(ctx); err != nil {
+	if err := s.Refresh(ctx); err != nil {
 		return nil, fmt.Errorf("read what the old cluster has: %w", err)
 	}
 	return s, nil

@@ -255,7 +255,7 @@ func (s *State) removeBinding(ctx context.Context, item definitions.Item) error 
 		Key        string         `json:"properties_key"`
 	}
 	path := itemPath(item)
-	if err := s.get(ctx, path, &there); err != nil {
+	if err := s.Get(ctx, path, &there); err != nil {
 		return err
 	}
 	for _, binding := range there {

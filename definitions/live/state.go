@@ -62,7 +62,7 @@ func read(ctx context.Context, c Cluster, plugins bool) (*State, error) {
 	s := &State{cluster: c}
 	var refusal error
 	err := s.onAnyNode(ctx, c.Outputs().Nodes, func() error {
-		err := s.read(ctx)
+		err := s.Refresh(ctx)
 		if err == nil && plugins {
 			err = s.readPlugins(ctx)
 		}
@@ -99,7 +99,8 @@ func (s *State) onAnyNode(ctx context.Context, nodes []topology.NodeOutput, try 
 	return errors.Join(failures...)
 }
 
-func (s *State) read(ctx context.Context) (err error) {
+// Refresh reads the definitions again, which updates Actual and Owned.
+func (s *State) Refresh(ctx context.Context) (err error) {
 	var export, vhosts, exchanges json.RawMessage
 	for _, list := range []struct {
 		path string
@@ -131,7 +132,7 @@ func (s *State) readPlugins(ctx context.Context) error {
 		}
 		// With the name, because RabbitMQ writes an object without fields as [].
 		path := pathOf("nodes", s.node.NodeName) + "?columns=name,enabled_plugins"
-		if err := s.get(ctx, path, &node); err != nil {
+		if err := s.Get(ctx, path, &node); err != nil {
 			return wait.Abort(err)
 		}
 		if s.Plugins = node.Plugins; s.Plugins == nil {
@@ -139,16 +140,6 @@ func (s *State) readPlugins(ctx context.Context) error {
 		}
 		return nil
 	})
-}
-
-func (s *State) get(ctx context.Context, path string, into any) error {
-	return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, changeTimeout, http.MethodGet, path, nil, into)
-}
-
-// find gets something that may not be there.
-func (s *State) find(ctx context.Context, path string, into any) (there bool, err error) {
-	err = s.get(ctx, path, into)
-	return err == nil, ignoreNotFound(err)
 }
 
 // Target is the cluster as one that an application is written for.

@@ -1,0 +1,87 @@
+package live
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	"warren/definitions"
+	"warren/topology"
+)
+
+// This file contains what other packages need in order to work with a cluster's definitions directly, outside
+// of an application's files.
+
+// Path joins names to a path of the management API, relative to /api/. It escapes each name.
+func Path(names ...string) string { return pathOf(names...) }
+
+// Outputs returns the outputs of the stack. For a [Remote], they contain only the user and the addresses.
+func (s *State) Outputs() topology.Outputs { return s.cluster.Outputs() }
+
+// Node returns the node that requests are sent to.
+func (s *State) Node() topology.NodeOutput { return s.node }
+
+// Get reads a path of the management API and decodes the response.
+func (s *State) Get(ctx context.Context, path string, into any) error {
+	return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, changeTimeout, http.MethodGet, path, nil, into)
+}
+
+// Find is like [State.Get] for something that may not exist. It reports whether it was found.
+func (s *State) Find(ctx context.Context, path string, into any) (found bool, err error) {
+	err = s.Get(ctx, path, into)
+	return err == nil, ignoreNotFound(err)
+}
+
+// List is like [State.Get] for a response that may be long. If the current node does not answer, it tries the
+// other nodes, and later requests go to the one that answered.
+func (s *State) List(ctx context.Context, path string, into any) error {
+	nodes := slices.Compact(append([]topology.NodeOutput{s.node}, s.cluster.Outputs().Nodes...))
+	return s.onAnyNode(ctx, nodes, func() error {
+		return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, listTimeout, http.MethodGet, path, nil, into)
+	})
+}
+
+// Post sends a body to a path of the management API and decodes the response, unless into is nil.
+func (s *State) Post(ctx context.Context, path string, body, into any) error {
+	return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, changeTimeout, http.MethodPost, path, body, into)
+}
+
+// Delete deletes a path of the management API without any check. It is not an error if nothing is there.
+func (s *State) Delete(ctx context.Context, path string) error { return s.delete(ctx, path) }
+
+// Declare creates or changes items in a safe order. They do not become part of the application, so pruning
+// leaves them alone. It does not update Actual.
+func (s *State) Declare(ctx context.Context, items []definitions.Item) error {
+	r := &run{state: s, desired: &definitions.Application{}, hashes: map[string]string{}}
+	for _, group := range inOrder(creations(items), wanted) {
+		if err := r.all(ctx, group); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Remove deletes definitions in the opposite of the order in which they are declared. It skips those that are
+// not in Actual, so call [State.Refresh] first if they were declared since. It fails rather than delete a
+// queue that has messages or consumers, or an exchange that still has bindings. It does not update Actual.
+func (s *State) Remove(ctx context.Context, ids []definitions.ID) error {
+	return (&run{state: s}).removeAll(ctx, s.removals(ids))
+}
+
+// InUse returns one error for each definition whose removal would lose messages, take a queue away from its
+// consumers, or also delete something that is not in ids.
+func (s *State) InUse(ctx context.Context, ids []definitions.ID) ([]error, error) {
+	removals := s.removals(ids)
+	return s.uses(ctx, removals, idsOf(removals))
+}
+
+// removals returns the changes that remove those of ids that exist.
+func (s *State) removals(ids []definitions.ID) []definitions.Change {
+	var changes []definitions.Change
+	for _, id := range ids {
+		if _, exists := s.Actual.Find(id); exists {
+			changes = append(changes, definitions.Change{ID: id, Verb: definitions.Remove})
+		}
+	}
+	return changes
+}

@@ -1,0 +1,160 @@
+package messages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/docker/go-units"
+
+	"warren/internal/engine"
+	"warren/internal/rabbitmq"
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// Broker is a cluster, or a single node, whose queues a [Transfer] can use. It connects when it is first
+// used, and again after an error. It is not safe for concurrent use.
+type Broker struct {
+	// cluster is nil for a single node.
+	cluster *cluster.Cluster
+	connect func(context.Context) (*session, error)
+	session *session
+}
+
+// OnCluster returns the broker of a running stack. It works through one node at a time, and turns to the
+// next node after an error.
+func OnCluster(c *cluster.Cluster) *Broker {
+	nodes := c.Nodes()
+	connect := func(ctx context.Context) (*session, error) {
+		return cluster.FirstAnswer(ctx, nodes, func(node topology.NodeOutput) (*session, error) {
+			nodes = slices.Concat(nodes[1:], nodes[:1])
+			return openSession(ctx, c.DockerOn(node.Host), node.Container)
+		})
+	}
+	return &Broker{cluster: c, connect: connect}
+}
+
+// InContainer returns the broker of the single node that runs in a container, such as a copy from a backup.
+func InContainer(docker *engine.Client, id string) *Broker {
+	return &Broker{connect: func(ctx context.Context) (*session, error) { return openSession(ctx, docker, id) }}
+}
+
+// Close closes the connection, if there is one. The broker can be used again afterwards.
+func (b *Broker) Close() error {
+	if b.session == nil {
+		return nil
+	}
+	conn := b.session.conn
+	b.session = nil
+	return conn.Close()
+}
+
+// call makes a request. An error closes the connection, so that the node gives back all held messages.
+func (b *Broker) call(
+	ctx context.Context, op string, fields request, blobs [][]byte, response any,
+) ([][]byte, error) {
+	if b.session == nil {
+		s, err := b.connect(ctx)
+		if err != nil {
+			return nil, err
+		}
+		b.session = s
+	}
+	received, err := b.session.call(ctx, op, fields, blobs, response)
+	if err != nil {
+		return nil, errors.Join(err, b.Close())
+	}
+	return received, nil
+}
+
+// ErrNoQueue is the error for a queue that does not exist.
+var ErrNoQueue = errors.New("does not exist")
+
+// Describe asks a queue for its contents and for the settings that are in effect. The error matches
+// [ErrNoQueue] if the queue does not exist. A queue that is not running is an error too, and never looks
+// empty.
+func (b *Broker) Describe(ctx context.Context, name rabbitmq.QueueName) (Queue, error) {
+	var response struct{ Queue *queueFields }
+	if _, err := b.call(ctx, "describe", request{"queue": name}, nil, &response); err != nil {
+		return Queue{}, fmt.Errorf("query %s: %w", describeName(name), err)
+	}
+	if response.Queue == nil {
+		return Queue{}, fmt.Errorf("%s %w", describeName(name), ErrNoQueue)
+	}
+	return response.Queue.toQueue(name), nil
+}
+
+// ErrAlarm is the error for a memory alarm or a disk alarm.
+var ErrAlarm = errors.New("RabbitMQ accepts no messages during a resource alarm")
+
+// CheckResources returns an error if the broker has a resource alarm, or if storing so many more bytes of
+// messages on every node would cause a disk alarm.
+func (b *Broker) CheckResources(ctx context.Context, bytes int64) error {
+	if err := b.checkAlarms(ctx); err != nil {
+		return err
+	}
+	var response struct{ Disks []disk }
+	if _, err := b.call(ctx, "disks", nil, nil, &response); err != nil {
+		return err
+	}
+	var problems []error
+	for _, d := range response.Disks {
+		problems = append(problems, d.checkRoom(bytes*int64(b.nodesSharingDisk(d.Node))))
+	}
+	return errors.Join(problems...)
+}
+
+func (b *Broker) checkAlarms(ctx context.Context) error {
+	var response struct {
+		Alarms []struct{ Resource, Node string }
+	}
+	if _, err := b.call(ctx, "alarms", nil, nil, &response); err != nil {
+		return err
+	}
+	if len(response.Alarms) == 0 {
+		return nil
+	}
+	alarm := response.Alarms[0]
+	return fmt.Errorf("%w, and %s has a %s alarm. Run `warren doctor` to see how to clear it", ErrAlarm,
+		topology.HostOfNode(alarm.Node), alarm.Resource)
+}
+
+// nodesSharingDisk counts the nodes on the same host as a node, including that node. Each of them can store
+// its own replica of a message.
+func (b *Broker) nodesSharingDisk(nodeName string) int {
+	if b.cluster == nil {
+		return 1
+	}
+	node, err := b.cluster.Node(nodeName)
+	if err != nil {
+		return 1 // It is not one of the stack's nodes.
+	}
+	count := 0
+	for _, other := range b.cluster.Nodes() {
+		if other.Host == node.Host {
+			count++
+		}
+	}
+	return count
+}
+
+// disk is the disk of a node. Free is the free space in bytes, and Limit is the free space below which the
+// node raises an alarm. They are nil if the node does not know them.
+type disk struct {
+	Node        string
+	Free, Limit *int64
+}
+
+func (d disk) checkRoom(bytes int64) error {
+	name := topology.HostOfNode(d.Node)
+	if d.Free == nil || d.Limit == nil {
+		return fmt.Errorf("%s can't tell how much disk space is free. Run `warren doctor`", name)
+	}
+	if available := *d.Free - *d.Limit; available < bytes {
+		return fmt.Errorf("the messages need %s on the disk of %s, which has %s left before its disk alarm. "+
+			"Free some space first", units.BytesSize(float64(bytes)), name, units.BytesSize(float64(max(available, 0))))
+	}
+	return nil
+}

@@ -1,0 +1,115 @@
+package messages
+
+import (
+	"time"
+
+	"warren/internal/rabbitmq"
+)
+
+// Decision says what a [Transfer] does with a message. The functions below return decisions.
+type Decision struct {
+	action action
+	// queue is the destination or, for the action expire, the queue in which the message expires.
+	queue rabbitmq.QueueName
+	edit  edit
+	// reason says why the message is kept.
+	reason string
+}
+
+type action int
+
+const (
+	keep action = iota
+	move
+	// sendBack moves a message if its destination really dead-letters it into the source queue.
+	sendBack
+	// expire dead-letters a message as its queue would, or discards it if it has nowhere to go.
+	expire
+	remove
+)
+
+// edit contains the changes that warren_transfer.erl makes to a message before it delivers or routes it.
+type edit struct {
+	// ForgetFailures removes the delivery count and the history of deaths.
+	ForgetFailures bool     `json:"forgetFailures,omitempty"`
+	RoutingKeys    [][]byte `json:"routingKeys,omitempty"`
+	// TTL is the message's new time to live, in milliseconds.
+	TTL *int64 `json:"ttl,omitempty"`
+	// ArrivesNow records that the message's time to live starts again.
+	ArrivesNow bool `json:"arrivesNow,omitempty"`
+	// DeadLetter changes the message as a queue does when it dead-letters it.
+	DeadLetter *deadLetter `json:"deadLetter,omitempty"`
+}
+
+type deadLetter struct {
+	Queue  rabbitmq.QueueName `json:"queue"`
+	Reason string             `json:"reason"`
+}
+
+// Keep leaves a message in its queue. [Result.Kept] counts it under the reason, unless the reason is empty.
+func Keep(reason string) Decision { return Decision{action: keep, reason: reason} }
+
+// Remove deletes a message.
+func Remove() Decision { return Decision{action: remove} }
+
+// MoveTo moves a message into a queue without any change. The message also keeps the time at which it arrived
+// in its original queue, so that [Resume] can later put it back there.
+func MoveTo(queue rabbitmq.QueueName) Decision { return Decision{action: move, queue: queue} }
+
+// maxLateness is how much later than planned a message can be dead-lettered because it was moved.
+const maxLateness = time.Hour
+
+// Resume lets a message go on as if it had been in a queue ever since it arrived in its original queue.
+//
+// If the message has expired by now, it is dead-lettered as the queue would have done it, but with confirms.
+// It is discarded if the queue has no dead-letter exchange, or if that exchange routes it nowhere. Otherwise
+// the message is moved into the queue, as by [Continue].
+func Resume(q Queue, m Message, now time.Time) Decision {
+	deadline, expires := q.Deadline(m)
+	if expires && !deadline.After(now) {
+		dying := edit{DeadLetter: &deadLetter{Queue: q.QueueName, Reason: "expired"}}
+		return Decision{action: expire, queue: q.QueueName, edit: dying}
+	}
+	return Continue(q, q.QueueName, m, now)
+}
+
+// Continue moves a message from a queue into another queue that takes its place.
+//
+// A queue starts the TTL of every message that it receives, and the only way to shorten that TTL is the
+// message's expiration property, which consumers see. So the message is normally left unchanged, and expires
+// later than it would have. Only if that would delay its dead-lettering by more than an hour does it get its
+// remaining time as its expiration.
+func Continue(from Queue, to rabbitmq.QueueName, m Message, now time.Time) Decision {
+	d := Decision{action: move, queue: to, edit: edit{ArrivesNow: true}}
+	deadline, expires := from.Deadline(m)
+	if expires && from.DeadLetterExchange != nil && now.Sub(m.Arrived) > maxLateness {
+		d.edit.TTL = new(max(deadline.Sub(now).Milliseconds(), 0))
+	}
+	return d
+}
+
+// SendTo moves a message that has failed into a queue for a new attempt. The message starts without failed
+// deliveries and without a history of deaths. If routingKeys is not empty, it replaces the message's keys.
+func SendTo(queue rabbitmq.QueueName, routingKeys []string) Decision {
+	d := Decision{action: move, queue: queue, edit: edit{ForgetFailures: true, ArrivesNow: true}}
+	for _, key := range routingKeys {
+		d.edit.RoutingKeys = append(d.edit.RoutingKeys, []byte(key))
+	}
+	return d
+}
+
+// SendBack is [SendTo] for the queue in which a message has died, and restores the routing keys and the TTL
+// that the message had there. Because a publisher can forge a death, the transfer first asks RabbitMQ whether
+// that queue would dead-letter this message into the source queue, and keeps the message otherwise.
+func SendBack(vhost string, death Death) Decision {
+	d := SendTo(rabbitmq.QueueName{VHost: vhost, Name: death.Queue}, death.RoutingKeys)
+	d.action = sendBack
+	if death.TTL != nil {
+		d.edit.TTL = new(death.TTL.Milliseconds())
+	}
+	d.reason = death.Reason
+	return d
+}
+
+// DeathReasons are the reasons for which RabbitMQ dead-letters a message.
+var DeathReasons = []string{"rejected", "expired", "maxlen", "delivery_limit"}

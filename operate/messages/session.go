@@ -1,0 +1,172 @@
+package messages
+
+import (
+	"bufio"
+	"context"
+	_ "embed"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/client"
+
+	"warren/internal/engine"
+	"warren/topology"
+)
+
+//go:embed warren_transfer.erl
+var transferModule string
+
+const (
+	modulePath = "/tmp/warren_transfer.erl"
+	// startScript compiles the module, and loads it unless the node already has this version. Loading it again
+	// could end the session of another command.
+	startScript = `{ok, M, Code} = compile:file("` + modulePath + `", [binary]), {ok, {M, Sum}} = beam_lib:md5(Code),
+		erlang:module_loaded(M) andalso M:module_info(md5) =:= Sum orelse
+			begin code:soft_purge(M), {module, M} = code:load_binary(M, "", Code) end,
+		true = rabbit:is_running(), M:listen().`
+
+	// callTimeout bounds one request. The module gives up on a queue after 30 seconds.
+	callTimeout = 90 * time.Second
+	// cancelGrace is how long a request can go on after its context has ended. If a put and its acknowledgement
+	// are allowed to finish, Ctrl-C causes no duplicates.
+	cancelGrace = 10 * time.Second
+	// maxFrame is more than the largest message that RabbitMQ can be configured to accept, 512 MiB.
+	maxFrame = 600 << 20
+	// maxBlobs is the number of blobs in the largest response: two for each message of a batch.
+	maxBlobs = 2 * maxBatch
+)
+
+// session is a connection to the module warren_transfer on one node. When it ends, the node gives back the
+// messages that the session has taken and not acknowledged.
+type session struct {
+	conn   net.Conn
+	reader *bufio.Reader
+	writer *bufio.Writer
+}
+
+// openSession loads the module into the node in a container, and connects to it.
+func openSession(ctx context.Context, docker *engine.Client, container string) (*session, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if err := docker.CopyTo(ctx, container, engine.File{Path: modulePath, Content: transferModule}); err != nil {
+		return nil, err
+	}
+	result, err := docker.ExecWith(ctx, container, client.ExecCreateOptions{
+		Cmd:  []string{"rabbitmqctl", "eval", startScript},
+		User: "rabbitmq", Env: []string{"HOME=" + topology.DataPath}, WorkingDir: "/",
+	})
+	if err != nil {
+		return nil, err
+	}
+	words := strings.Fields(result.Stdout)
+	if result.ExitCode != 0 || len(words) < 2 {
+		return nil, fmt.Errorf("RabbitMQ is not running, or does not accept Warren's module: %.300s",
+			result.Output())
+	}
+	port, token := words[0], words[1]
+	conn, err := docker.Dial(context.WithoutCancel(ctx), container, net.JoinHostPort("127.0.0.1", port))
+	if err != nil {
+		return nil, err
+	}
+	s := newSession(conn)
+	if err := s.writeFrame([]byte(token)); err != nil { // It is sent together with the first request.
+		return nil, errors.Join(err, conn.Close())
+	}
+	return s, nil
+}
+
+func newSession(conn net.Conn) *session {
+	const bufferSize = 256 << 10
+	return &session{
+		conn: conn, reader: bufio.NewReaderSize(conn, bufferSize), writer: bufio.NewWriterSize(conn, bufferSize),
+	}
+}
+
+// request contains the fields of a request, other than its operation and its blobs.
+type request map[string]any
+
+// call sends a request, decodes the response into a value unless that is nil, and returns the response's
+// blobs. After an error, the session can't be used any more.
+func (s *session) call(
+	ctx context.Context, op string, fields request, blobs [][]byte, response any,
+) ([][]byte, error) {
+	if err := s.conn.SetDeadline(time.Now().Add(callTimeout)); err != nil {
+		return nil, err
+	}
+	stop := context.AfterFunc(ctx, func() { _ = s.conn.SetDeadline(time.Now().Add(cancelGrace)) })
+	defer stop()
+	if err := s.send(op, fields, blobs); err != nil {
+		return nil, fmt.Errorf("the connection to the node was lost: %w", err)
+	}
+	text, err := s.readFrame()
+	if err != nil {
+		return nil, fmt.Errorf("the connection to the node was lost: %w", err)
+	}
+	var header struct {
+		Error string
+		Blobs int
+	}
+	if err := json.Unmarshal(text, &header); err != nil {
+		return nil, err
+	}
+	if header.Error != "" {
+		return nil, fmt.Errorf("RabbitMQ could not carry out the request %q: %s", op, header.Error)
+	}
+	if header.Blobs < 0 || header.Blobs > maxBlobs {
+		return nil, fmt.Errorf("the node announces %d blobs", header.Blobs)
+	}
+	received := make([][]byte, header.Blobs)
+	for i := range received {
+		if received[i], err = s.readFrame(); err != nil {
+			return nil, fmt.Errorf("the connection to the node was lost: %w", err)
+		}
+	}
+	if response == nil {
+		return received, nil
+	}
+	return received, json.Unmarshal(text, response)
+}
+
+func (s *session) send(op string, fields request, blobs [][]byte) error {
+	if fields == nil {
+		fields = request{}
+	}
+	fields["op"], fields["blobs"] = op, len(blobs)
+	text, err := json.Marshal(fields)
+	if err != nil {
+		return err
+	}
+	for _, frame := range append([][]byte{text}, blobs...) {
+		if err := s.writeFrame(frame); err != nil {
+			return err
+		}
+	}
+	return s.writer.Flush()
+}
+
+func (s *session) writeFrame(frame []byte) error {
+	if err := binary.Write(s.writer, binary.BigEndian, uint32(len(frame))); err != nil {
+		return err
+	}
+	_, err := s.writer.Write(frame)
+	return err
+}
+
+func (s *session) readFrame() ([]byte, error) {
+	var size uint32
+	if err := binary.Read(s.reader, binary.BigEndian, &size); err != nil {
+		return nil, err
+	}
+	if size > maxFrame {
+		return nil, fmt.Errorf("the node announces a frame of %d bytes", size)
+	}
+	frame := make([]byte, size)
+	_, err := io.ReadFull(s.reader, frame)
+	return frame, err
+}

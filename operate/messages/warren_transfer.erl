@@ -1,0 +1,519 @@
+%% warren_transfer takes messages from queues and puts messages into queues, on behalf of package messages.
+%%
+%% It uses rabbit_queue_type, the interface through which RabbitMQ's own protocols and its local shovel reach
+%% queues of every type. Messages therefore stay in the form in which RabbitMQ stores them, whichever protocol
+%% they were published with. The module makes no decisions: it answers the requests of one TCP connection.
+%%
+%% A request or a response is a frame of JSON, followed by as many binary frames as its field "blobs" says.
+%% Every frame begins with its length in four bytes. Strings that need not be UTF-8 are in base64.
+%%
+%% RabbitMQ stores a message as a message container (module mc) from 3.13 on, and as a basic_message before.
+-module(warren_transfer).
+
+-export([listen/0]).
+
+%% Milliseconds to wait for the client to connect, and for its next request.
+-define(ACCEPT_TIMEOUT, 60000).
+-define(REQUEST_TIMEOUT, 600000).
+%% Milliseconds to wait for a confirm or another answer of a queue.
+-define(QUEUE_TIMEOUT, 30000).
+%% Milliseconds to wait for the next delivery. Other consumers can have received the remaining messages.
+-define(DELIVERY_TIMEOUT, 3000).
+%% A response ends with the message that brings it to this many bytes.
+-define(RESPONSE_BYTES, 16777216).
+-define(USER, <<"warren">>).
+
+-record(basic_message, {exchange_name, routing_keys, content, id, is_persistent}).
+
+-record(session, {
+    %% The state of rabbit_queue_type.
+    queues,
+    %% The messages that were taken and are not settled, as Id => {QueueName, ConsumerTag, MessageId}.
+    held = #{},
+    %% The held messages that the client has not received yet, newest first, as {Id, Message}.
+    received = [],
+    %% The publishes of the current request, as SequenceNumber => pending | confirmed | rejected.
+    publishes = #{},
+    %% The offset of the next message, for each stream that was read.
+    offsets = #{}
+}).
+
+%% listen starts a process that serves one connection, and prints the port and the token for that connection.
+listen() ->
+    {ok, Listener} = gen_tcp:listen(0, [binary, {ip, {127, 0, 0, 1}}, {packet, 4}, {active, false}, {nodelay, true}]),
+    {ok, Port} = inet:port(Listener),
+    Token = binary:encode_hex(crypto:strong_rand_bytes(16)),
+    Server = spawn(fun() -> accept(Listener, Token) end),
+    group_leader(whereis(init), Server),
+    ok = gen_tcp:controlling_process(Listener, Server),
+    io:format("~b ~s~n", [Port, Token]).
+
+accept(Listener, Token) ->
+    case gen_tcp:accept(Listener, ?ACCEPT_TIMEOUT) of
+        {ok, Socket} ->
+            ok = gen_tcp:close(Listener),
+            {ok, Token} = gen_tcp:recv(Socket, 0, ?ACCEPT_TIMEOUT),
+            serve(Socket, #session{queues = rabbit_queue_type:init()});
+        {error, _} ->
+            ok
+    end.
+
+%% serve answers requests. When the client is gone or a request fails, it gives back the messages that it holds,
+%% because RabbitMQ would count the exit of this process as a failed delivery.
+serve(Socket, Session) ->
+    try
+        {ok, Text} = gen_tcp:recv(Socket, 0, ?REQUEST_TIMEOUT),
+        #{<<"op">> := Op, <<"blobs">> := Count} = Request = rabbit_json:decode(Text),
+        Blobs = [read_blob(Socket) || _ <- lists:seq(1, Count)],
+        handle(Op, Request, Blobs, Session)
+    of
+        {Response, ResponseBlobs, Next} ->
+            respond(Socket, Response, ResponseBlobs),
+            serve(Socket, Next)
+    catch
+        _:Reason ->
+            Cause = unicode:characters_to_binary(io_lib:format("~0tP", [Reason, 12])),
+            respond(Socket, #{error => Cause}, []),
+            try give_back(Session) catch _:_ -> ok end
+    end.
+
+read_blob(Socket) ->
+    {ok, Blob} = gen_tcp:recv(Socket, 0, ?REQUEST_TIMEOUT),
+    Blob.
+
+respond(Socket, Response, Blobs) ->
+    Frames = [rabbit_json:encode(Response#{blobs => length(Blobs)}) | Blobs],
+    lists:foreach(fun(Frame) -> gen_tcp:send(Socket, Frame) end, Frames).
+
+handle(<<"describe">>, #{<<"queue">> := Name}, [], Session) ->
+    case rabbit_amqqueue:lookup(queue_name(Name)) of
+        {ok, Queue} -> {#{queue => maps:merge(settings(Queue), contents(type(Queue), Queue))}, [], Session};
+        {error, not_found} -> {#{}, [], Session}
+    end;
+handle(<<"alarms">>, _, [], Session) ->
+    Alarms = [#{resource => Resource, node => Node} || {{resource_limit, Resource, Node}, _} <- rabbit_alarm:get_alarms()],
+    {#{alarms => Alarms}, [], Session};
+handle(<<"disks">>, _, [], Session) ->
+    Ask = fun(Node, Function) -> integer_or_null(rpc:call(Node, rabbit_disk_monitor, Function, [], ?QUEUE_TIMEOUT)) end,
+    Disks = [
+        #{node => Node, free => Ask(Node, get_disk_free), limit => Ask(Node, get_disk_free_limit)}
+     || Node <- rabbit_nodes:all_running()
+    ],
+    {#{disks => Disks}, [], Session};
+handle(<<"take">>, #{<<"queue">> := Name, <<"count">> := Count, <<"details">> := Details}, [], Session) ->
+    Queue = lookup(Name),
+    Filled =
+        case Session#session.received of
+            [] -> take(type(Queue), Queue, Count, Session);
+            _ -> Session
+        end,
+    {Batch, Rest} = split_batch(lists:reverse(Filled#session.received), Count, ?RESPONSE_BYTES, []),
+    Described = [describe_message(Id, Message, Details) || {Id, Message} <- Batch],
+    Blobs = lists:append([MessageBlobs || {_, MessageBlobs} <- Described]),
+    {#{messages => [Fields || {Fields, _} <- Described]}, Blobs, Filled#session{received = lists:reverse(Rest)}};
+handle(<<"acknowledge">>, #{<<"ids">> := Ids}, [], Session) ->
+    {#{}, [], settle(complete, Ids, Session)};
+handle(<<"give_back">>, _, [], Session) ->
+    {#{}, [], (give_back(Session))#session{offsets = #{}}};
+handle(<<"route">>, #{<<"edits">> := Edits}, Blobs, Session) ->
+    Routes = [route(edit(decode(Blob), Edit), Edit) || {Edit, Blob} <- lists:zip(Edits, Blobs)],
+    {#{routes => Routes}, [], Session};
+handle(<<"put">>, #{<<"publishes">> := Publishes}, Blobs, Session) ->
+    Numbered = [{erlang:unique_integer([positive, monotonic]), Item} || Item <- lists:zip(Publishes, Blobs)],
+    Pending = maps:from_list([{Number, pending} || {Number, _} <- Numbered]),
+    Published = lists:foldl(fun publish/2, Session#session{publishes = Pending}, Numbered),
+    IsAnswered = fun(#session{publishes = Now}) -> not lists:member(pending, maps:values(Now)) end,
+    {_, Answered} = await(IsAnswered, ?QUEUE_TIMEOUT, Published),
+    {#{outcomes => [maps:get(Number, Answered#session.publishes) || {Number, _} <- Numbered]}, [], Answered}.
+
+%%% Queues
+
+queue_name(#{<<"vhost">> := VHost, <<"name">> := Name}) -> rabbit_misc:r(VHost, queue, Name).
+
+lookup(Name) ->
+    {ok, Queue} = rabbit_amqqueue:lookup(queue_name(Name)),
+    Queue.
+
+type(Queue) ->
+    case amqqueue:get_type(Queue) of
+        rabbit_quorum_queue -> quorum;
+        rabbit_stream_queue -> stream;
+        rabbit_classic_queue -> classic
+    end.
+
+%% settings returns what a queue's arguments, policy and operator policy set together. In classic and quorum
+%% queues alike, the lowest limit applies, and an argument names the dead-letter exchange before a policy does.
+settings(Queue) ->
+    Lowest = fun(Name) -> integer_or_null(rabbit_queue_type_util:args_policy_lookup(Name, fun min/2, Queue)) end,
+    #{
+        type => type(Queue),
+        durable => amqqueue:is_durable(Queue),
+        autoDelete => amqqueue:is_auto_delete(Queue),
+        exclusive => rabbit_amqqueue:is_exclusive(Queue),
+        maxLength => Lowest(<<"max-length">>),
+        maxBytes => Lowest(<<"max-length-bytes">>),
+        messageTTL => Lowest(<<"message-ttl">>),
+        expires => Lowest(<<"expires">>),
+        deadLetterExchange => dead_letter_setting(<<"dead-letter-exchange">>, Queue),
+        deadLetterRoutingKey => dead_letter_setting(<<"dead-letter-routing-key">>, Queue)
+    }.
+
+dead_letter_setting(Name, Queue) ->
+    case rabbit_queue_type_util:args_policy_lookup(Name, fun(_Policy, Argument) -> Argument end, Queue) of
+        undefined -> null;
+        Value -> Value
+    end.
+
+%% contents asks the queue itself what it contains.
+contents(classic, Queue) ->
+    Info = rabbit_amqqueue:info(Queue, [messages_ready, messages_unacknowledged, message_bytes, consumers]),
+    #{messages_ready := Ready, messages_unacknowledged := Held, message_bytes := Bytes, consumers := Consumers} =
+        maps:from_list(Info),
+    is_integer(Ready) orelse error(queue_is_not_running),
+    #{ready => Ready, unacknowledged => Held, bytes => Bytes, consumers => Consumers};
+contents(quorum, Queue) ->
+    #{
+        num_messages := Total, num_ready_messages := Ready, num_consumers := Consumers,
+        enqueue_message_bytes := ReadyBytes, checkout_message_bytes := HeldBytes,
+        config := #{delivery_limit := Limit}
+    } = quorum_overview(Queue),
+    #{
+        ready => Ready, unacknowledged => Total - Ready, bytes => ReadyBytes + HeldBytes, consumers => Consumers,
+        deliveryLimit => integer_or_null(Limit)
+    };
+contents(stream, Queue) ->
+    Call = fun(Module, Function, Arguments) ->
+        erpc:call(amqqueue:qnode(Queue), Module, Function, Arguments, ?QUEUE_TIMEOUT)
+    end,
+    Directory = Call(osiris_log, directory, [maps:get(name, amqqueue:get_type_state(Queue))]),
+    Segments = Call(filelib, wildcard, ["*.segment", Directory]),
+    Offsets =
+        case Call(osiris_log, overview, [Directory]) of
+            {{First, Last}, _} -> Last - First + 1;
+            _ -> 0
+        end,
+    #{ready => Offsets, bytes => lists:sum([Call(filelib, file_size, [filename:join(Directory, S)]) || S <- Segments])}.
+
+quorum_overview(Queue) ->
+    {ok, _, Leader} = ra:members(amqqueue:get_pid(Queue), ?QUEUE_TIMEOUT),
+    case erlang:function_exported(ra, member_overview, 2) of
+        true ->
+            {ok, #{machine := Overview}, _} = ra:member_overview(Leader, ?QUEUE_TIMEOUT),
+            Overview;
+        false ->
+            {ok, {_, Overview}, _} = ra:local_query(Leader, fun rabbit_fifo:overview/1, ?QUEUE_TIMEOUT),
+            Overview
+    end.
+
+integer_or_null(Value) when is_integer(Value), Value >= 0 -> Value;
+integer_or_null(_) -> null.
+
+%%% Taking messages
+
+%% take receives up to Count messages. A classic queue is polled, so that it never has a consumer whose
+%% departure could delete it. Polling a quorum queue would cost a disk write for each message, so it gets a
+%% consumer for each batch, and so does a stream.
+take(classic, Queue, Count, Session) ->
+    poll(Queue, Count, ?RESPONSE_BYTES, Session);
+take(Type, Queue, Count, #session{queues = Queues, offsets = Offsets} = Session) ->
+    Tag = <<"warren-", (integer_to_binary(erlang:unique_integer([positive])))/binary>>,
+    Arguments =
+        case {Type, maps:find(amqqueue:get_name(Queue), Offsets)} of
+            {quorum, _} -> [];
+            {stream, {ok, Offset}} -> [{<<"x-stream-offset">>, long, Offset}];
+            {stream, error} -> [{<<"x-stream-offset">>, longstr, <<"first">>}]
+        end,
+    Consumer = #{
+        consumer_tag => Tag, channel_pid => self(), args => Arguments, no_ack => false, exclusive_consume => false,
+        mode => {simple_prefetch, Count}, prefetch_count => Count, limiter_pid => none, limiter_active => false,
+        ok_msg => undefined, acting_user => ?USER
+    },
+    Consuming = apply_result(rabbit_queue_type:consume(Queue, Consumer, Queues), Session),
+    IsFull = fun(#session{received = Received}) -> length(Received) >= Count end,
+    {_, Filled} = await(IsFull, ?DELIVERY_TIMEOUT, Consuming),
+    apply_result(cancel(Queue, Tag, Filled#session.queues), Filled).
+
+poll(_, Count, Bytes, Session) when Count =:= 0; Bytes =< 0 ->
+    Session;
+poll(Queue, Count, Bytes, #session{queues = Queues} = Session) ->
+    case rabbit_queue_type:dequeue(Queue, false, none, ?USER, Queues) of
+        {ok, _, {_, _, _, _, Message} = Delivery, Next} ->
+            Holding = hold(amqqueue:get_name(Queue), ?USER, Delivery, Session#session{queues = Next}),
+            poll(Queue, Count - 1, Bytes - element(2, sizes(Message)), Holding);
+        {empty, Next} ->
+            Session#session{queues = Next}
+    end.
+
+cancel(Queue, Tag, Queues) ->
+    case erlang:function_exported(rabbit_queue_type, cancel, 3) of
+        true -> rabbit_queue_type:cancel(Queue, #{consumer_tag => Tag, user => ?USER}, Queues);
+        false -> rabbit_queue_type:cancel(Queue, Tag, undefined, ?USER, Queues)
+    end.
+
+hold(Name, Tag, {_, _, MessageId, _, Message}, #session{held = Held, received = Received, offsets = Offsets} = Session) ->
+    Id = erlang:unique_integer([positive, monotonic]),
+    Session#session{
+        held = Held#{Id => {Name, Tag, MessageId}},
+        received = [{Id, Message} | Received],
+        %% The ID of a stream's message is its offset.
+        offsets = Offsets#{Name => MessageId + 1}
+    }.
+
+split_batch([{_, Message} = First | Rest], Count, Bytes, Batch) when Count > 0, Bytes > 0 ->
+    split_batch(Rest, Count - 1, Bytes - element(2, sizes(Message)), [First | Batch]);
+split_batch(Rest, _, _, Batch) ->
+    {lists:reverse(Batch), Rest}.
+
+%% settle acknowledges held messages (complete), or returns them to their queues (requeue).
+settle(Outcome, Ids, #session{held = Held} = Session) ->
+    Group = fun(Id, Groups) ->
+        {Name, Tag, MessageId} = maps:get(Id, Held),
+        maps:update_with({Name, Tag}, fun(Others) -> [MessageId | Others] end, [MessageId], Groups)
+    end,
+    Settle = fun({{Name, Tag}, MessageIds}, Now) ->
+        apply_result(rabbit_queue_type:settle(Name, Outcome, Tag, MessageIds, Now#session.queues), Now)
+    end,
+    Groups = maps:to_list(lists:foldr(Group, #{}, lists:sort(Ids))),
+    %% Consumer tags end with a growing number, so this is the order in which the batches were taken.
+    Ordered = lists:sort(fun({{_, A}, _}, {{_, B}, _}) -> {byte_size(A), A} =< {byte_size(B), B} end, Groups),
+    lists:foldl(Settle, Session#session{held = maps:without(Ids, Held)}, Ordered).
+
+%% give_back returns all held messages, and waits until quorum queues have applied that and all acknowledgements.
+give_back(#session{held = Held} = Session) ->
+    Returned = settle(requeue, maps:keys(Held), Session#session{received = []}),
+    case await(fun(#session{queues = Queues}) -> pending_commands(Queues) =:= 0 end, ?QUEUE_TIMEOUT, Returned) of
+        {done, #session{received = []} = Applied} -> Applied;
+        {done, Late} -> give_back(Late);
+        {timeout, _} -> error(queue_does_not_answer)
+    end.
+
+pending_commands(Queues) ->
+    Add = fun(_, Queue, Sum) -> Sum + maps:get(pending_raft_commands, rabbit_queue_type:state_info(Queue), 0) end,
+    rabbit_queue_type:fold_state(Add, 0, Queues).
+
+%%% Events of queues
+
+%% await handles the events of queues until a condition holds, or until no event has arrived for a while.
+await(Condition, Timeout, #session{queues = Queues} = Session) ->
+    case Condition(Session) of
+        true ->
+            {done, Session};
+        false ->
+            receive
+                {'$gen_cast', {queue_event, Name, Event}} ->
+                    await(Condition, Timeout, apply_event(rabbit_queue_type:handle_event(Name, Event, Queues), Session));
+                _Other ->
+                    await(Condition, Timeout, Session)
+            after Timeout ->
+                {timeout, Session}
+            end
+    end.
+
+%% apply_event ignores the deletion of a queue. Publishes to that queue stay pending, and so count as failed.
+apply_event({ok, _, _} = Result, Session) -> apply_result(Result, Session);
+apply_event(_, Session) -> Session.
+
+apply_result({ok, Queues}, Session) -> Session#session{queues = Queues};
+apply_result({ok, Queues, Actions}, Session) -> lists:foldl(fun apply_action/2, Session#session{queues = Queues}, Actions);
+apply_result(Failure, _) -> error(Failure).
+
+apply_action({deliver, Tag, _, Deliveries}, Session) ->
+    lists:foldl(fun(Delivery, Now) -> hold(source_name(Delivery), Tag, Delivery, Now) end, Session, Deliveries);
+apply_action({settled, _, Numbers}, Session) -> answer(confirmed, Numbers, Session);
+apply_action({rejected, _, Numbers}, Session) -> answer(rejected, Numbers, Session);
+apply_action({rejected, _, _Reason, Numbers}, Session) -> answer(rejected, Numbers, Session);
+apply_action(_, Session) -> Session.
+
+source_name({Name, _, _, _, _}) -> Name.
+
+answer(Outcome, Numbers, #session{publishes = Publishes} = Session) ->
+    Answers = maps:from_list([{Number, Outcome} || Number <- Numbers, maps:is_key(Number, Publishes)]),
+    Session#session{publishes = maps:merge(Publishes, Answers)}.
+
+%%% Putting messages
+
+%% publish delivers a message directly to one queue, so that no exchange can route it anywhere else.
+publish({Number, {#{<<"queue">> := Name, <<"edit">> := Edit}, Blob}}, #session{queues = Queues} = Session) ->
+    case rabbit_amqqueue:lookup(queue_name(Name)) of
+        {ok, Queue} ->
+            Message = edit(decode(Blob), Edit),
+            Result =
+                case erlang:function_exported(rabbit_queue_type, deliver, 4) of
+                    true -> rabbit_queue_type:deliver([Queue], Message, #{correlation => Number}, Queues);
+                    false -> rabbit_queue_type:deliver([Queue], rabbit_basic:delivery(false, true, Message, Number), Queues)
+                end,
+            apply_result(Result, Session);
+        {error, not_found} ->
+            answer(rejected, [Number], Session)
+    end.
+
+%% decode accepts only messages. A blob can come from an archive, and RabbitMQ calls the module that it names.
+decode(Blob) ->
+    case binary_to_term(Blob) of
+        #basic_message{} = Message -> Message;
+        {mc, Module, _, #{}} = Message when Module =:= mc_amqpl; Module =:= mc_amqp; Module =:= mc_mqtt -> Message
+    end.
+
+%% route returns the names of the queues that receive a message which an edit has dead-lettered.
+route(Message, #{<<"deadLetter">> := #{<<"queue">> := #{<<"vhost">> := VHost} = Name}}) ->
+    Found =
+        case dead_letter_setting(<<"dead-letter-exchange">>, lookup(Name)) of
+            null -> none;
+            ExchangeName -> rabbit_exchange:lookup(rabbit_misc:r(VHost, exchange, ExchangeName))
+        end,
+    Routed =
+        case {Found, erlang:function_exported(rabbit_queue_type, deliver, 4)} of
+            {{ok, Exchange}, true} -> rabbit_exchange:route(Exchange, Message);
+            {{ok, Exchange}, false} -> rabbit_exchange:route(Exchange, rabbit_basic:delivery(false, false, Message, undefined));
+            _ -> []
+        end,
+    [Target || {resource, _, queue, Target} = Resource <- Routed, rabbit_amqqueue:lookup(Resource) =/= {error, not_found}].
+
+%% edit makes the changes that the type edit in decision.go describes.
+edit(Message, Edit) ->
+    Steps = [
+        {<<"forgetFailures">>, fun(_, Now) -> forget_failures(Now) end},
+        {<<"routingKeys">>, fun(Keys, Now) -> set_routing_keys([base64:decode(Key) || Key <- Keys], Now) end},
+        {<<"ttl">>, fun set_ttl/2},
+        {<<"arrivesNow">>, fun(_, Now) -> set_annotation(rts, os:system_time(millisecond), Now) end},
+        {<<"deadLetter">>, fun dead_letter/2}
+    ],
+    Apply = fun({Key, Step}, Now) ->
+        case Edit of
+            #{Key := Value} -> Step(Value, Now);
+            _ -> Now
+        end
+    end,
+    lists:foldl(Apply, remove_annotations([<<"x-stream-offset">>], Message), Steps).
+
+%% forget_failures removes the delivery count, which a quorum queue would take over, and the history of deaths,
+%% from which RabbitMQ could conclude that the message is in a dead-letter cycle and drop it.
+forget_failures(#basic_message{} = Message) ->
+    update_properties(Message, fun(#{headers := Headers} = Properties) ->
+        Properties#{headers => [Header || {Name, _, _} = Header <- Headers, not lists:member(Name, failure_headers())]}
+    end);
+forget_failures(Message) ->
+    remove_annotations([deaths, delivery_count, acquired_count | failure_headers()], Message).
+
+failure_headers() ->
+    [<<"x-death">>, <<"x-delivery-count">>, <<"x-acquired-count">>] ++
+        [<<"x-", Which/binary, "-death-", What/binary>>
+         || Which <- [<<"first">>, <<"last">>], What <- [<<"queue">>, <<"reason">>, <<"exchange">>]].
+
+%% dead_letter changes a message as a queue does when it dead-letters the message.
+dead_letter(#{<<"queue">> := #{<<"name">> := QueueName} = Name, <<"reason">> := Reason}, Message) ->
+    Queue = lookup(Name),
+    Dead =
+        case Message of
+            #basic_message{} -> Message;
+            _ -> mc:set_ttl(undefined, mc:record_death(binary_to_existing_atom(Reason), QueueName, Message))
+        end,
+    Routed =
+        case dead_letter_setting(<<"dead-letter-routing-key">>, Queue) of
+            null -> Dead;
+            Key -> set_routing_keys([Key], Dead)
+        end,
+    case dead_letter_setting(<<"dead-letter-exchange">>, Queue) of
+        null -> Routed;
+        Exchange -> set_annotation(x, Exchange, Routed)
+    end.
+
+set_routing_keys(Keys, #basic_message{} = Message) -> Message#basic_message{routing_keys = Keys};
+set_routing_keys(Keys, Message) -> mc:set_annotation(rk, Keys, Message).
+
+set_ttl(TTL, #basic_message{} = Message) ->
+    update_properties(Message, fun(Properties) -> Properties#{expiration => integer_to_binary(TTL)} end);
+set_ttl(TTL, Message) ->
+    mc:set_ttl(TTL, Message).
+
+set_annotation(_, _, #basic_message{} = Message) -> Message;
+set_annotation(Key, Value, Message) -> mc:set_annotation(Key, Value, Message).
+
+remove_annotations(Keys, #basic_message{} = Message) when is_list(Keys) -> Message;
+remove_annotations(Keys, Message) -> lists:foldl(fun(Key, Now) -> element(2, mc:take_annotation(Key, Now)) end, Message, Keys).
+
+update_properties(#basic_message{content = Content} = Message, Update) ->
+    {Properties, Body} = properties_and_body(Content),
+    Message#basic_message{content = rabbit_basic:build_content(rabbit_basic:properties(maps:to_list(Update(Properties))), Body)}.
+
+%%% Describing messages
+
+%% describe_message returns the fields of a message for the client, and its blobs: the message itself and, if
+%% details are wanted, its body.
+describe_message(Id, Message, Details) ->
+    {MetadataSize, BodySize} = sizes(Message),
+    Fields = maps:merge(annotations(Message), #{id => Id, size => BodySize, metadataSize => MetadataSize}),
+    case Details of
+        false ->
+            {Fields, [term_to_binary(Message)]};
+        true ->
+            {#{headers := Headers} = Properties, Body} = properties_and_body(amqp091_content(Message)),
+            Shown = maps:map(fun(_, Value) -> json_value(Value) end, maps:remove(headers, Properties)),
+            {Fields#{properties => Shown#{headers => json_field(table, Headers)}, death => last_death(Headers)},
+             [term_to_binary(Message), Body]}
+    end.
+
+sizes(#basic_message{content = Content}) -> {0, rabbit_basic:msg_size(Content)};
+sizes(Message) -> mc:size(Message).
+
+annotations(#basic_message{routing_keys = Keys}) ->
+    #{protocol => mc_amqpl, routingKeys => [base64:encode(Key) || Key <- Keys]};
+annotations({mc, Protocol, _, _} = Message) ->
+    %% A dead-lettered message has arrived in its queue when it died.
+    Deaths =
+        case mc:get_annotation(deaths, Message) of
+            List when is_list(List) -> [Time || {_, {death, _, _, _, #{last_time := Time}}} <- List];
+            _ -> []
+        end,
+    Times = [Time || Time <- [mc:get_annotation(rts, Message) | Deaths], is_integer(Time)],
+    #{
+        protocol => Protocol,
+        routingKeys => [base64:encode(Key) || Key <- mc:routing_keys(Message)],
+        ttl => integer_or_null(mc:ttl(Message)),
+        arrived => lists:max([0 | Times])
+    }.
+
+amqp091_content(#basic_message{content = Content}) -> Content;
+amqp091_content(Message) -> mc:protocol_state(mc:convert(mc_amqpl, Message)).
+
+%% properties_and_body returns those properties of AMQP 0-9-1 that are set, and always the headers.
+properties_and_body(Content) ->
+    {Record, Body} = rabbit_basic:from_content(Content),
+    Names = [content_type, content_encoding, headers, delivery_mode, priority, correlation_id, reply_to, expiration,
+             message_id, timestamp, type, user_id, app_id, cluster_id],
+    Set = [{Name, Value} || {Name, Value} <- lists:zip(Names, tl(tuple_to_list(Record))), Value =/= undefined],
+    {maps:merge(#{headers => []}, maps:from_list(Set)), Body}.
+
+%% last_death reads the first entry of the header x-death. A publisher can have put anything there.
+last_death(Headers) ->
+    try
+        {array, [{table, Death} | _]} = rabbit_misc:table_lookup(Headers, <<"x-death">>),
+        Get = fun(Key, Type, Default) ->
+            case rabbit_misc:table_lookup(Death, Key) of
+                {Type, Value} -> Value;
+                _ -> Default
+            end
+        end,
+        #{
+            queue => base64:encode(Get(<<"queue">>, longstr, missing)),
+            reason => base64:encode(Get(<<"reason">>, longstr, <<>>)),
+            time => min(Get(<<"time">>, timestamp, 0), 1 bsl 36),
+            routingKeys => [base64:encode(Key) || {longstr, Key} <- Get(<<"routing-keys">>, array, [])],
+            expiration => base64:encode(Get(<<"original-expiration">>, longstr, <<>>))
+        }
+    catch
+        _:_ -> null
+    end.
+
+json_field(table, Fields) -> maps:from_list([{json_value(Name), json_field(Type, Value)} || {Name, Type, Value} <- Fields]);
+json_field(array, Elements) -> [json_field(Type, Value) || {Type, Value} <- Elements];
+json_field(_, Value) -> json_value(Value).
+
+json_value(Value) when is_binary(Value) ->
+    case unicode:characters_to_binary(Value) of
+        Value -> Value;
+        _ -> <<"base64:", (base64:encode(Value))/binary>>
+    end;
+json_value(Value) when is_number(Value); is_boolean(Value) -> Value;
+json_value(undefined) -> null;
+json_value(Value) -> iolist_to_binary(io_lib:format("~w", [Value])).

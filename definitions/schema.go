@@ -274,8 +274,8 @@ func (i Item) Internal() bool {
 	switch i.Kind {
 	case GlobalParameter:
 		return i.Name == "cluster_name" || i.Name == "cluster_tags" || i.Name == OwnersParameter ||
-			i.Name == topology.BackupParameter || i.Name == "imported_definition_hash_value" ||
-			strings.HasPrefix(i.Name, "internal_")
+			i.Name == topology.BackupParameter || i.Name == topology.BackupKeyParameter ||
+			i.Name == "imported_definition_hash_value" || strings.HasPrefix(i.Name, "internal_")
 	case Exchange:
 		return i.Name == "" || Predeclared(i.Name)
 	default:

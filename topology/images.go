@@ -1,5 +1,7 @@
 package topology
 
+import "regexp"
+
 // ImagePrefix begins the references of the images that Warren makes. No registry has them.
 const ImagePrefix = "warren/"
 
@@ -29,6 +31,22 @@ const (
 	// ClockToolsImage has what gives a node another clock.
 	ClockToolsImage = ImagePrefix + "clocktools:1"
 )
+
+// dockerHub matches the optional name of Docker's default registry at the start of a reference.
+const dockerHub = `^((index\.|registry-1\.)?docker\.io/)?`
+
+var (
+	ownImage      = regexp.MustCompile(dockerHub + ImagePrefix)
+	officialImage = regexp.MustCompile(dockerHub +
+		`((library/)?(rabbitmq|haproxy)|prom/(prometheus|alertmanager)|grafana/grafana)` +
+		`(:\w[\w.-]*)?(@sha256:[0-9a-f]{64})?$`)
+)
+
+// IsOwnImage reports whether a reference names one of the images that Warren builds.
+func IsOwnImage(reference string) bool { return ownImage.MatchString(reference) }
+
+// IsOfficialImage reports whether a reference names an official image of a program that Warren deploys.
+func IsOfficialImage(reference string) bool { return officialImage.MatchString(reference) }
 
 // Images are the references of the images that the stack's containers have.
 func (c *Cluster) Images() []string {

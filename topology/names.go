@@ -176,5 +176,8 @@ const (
 // BackupParameter is the global parameter in which a cluster remembers its last backup.
 const BackupParameter = "warren_backup"
 
+// BackupKeyParameter is the global parameter in which a cluster remembers the key of its backups.
+const BackupKeyParameter = "warren_backup_key"
+
 // DefaultVirtualHost is the virtual host that every cluster has.
 const DefaultVirtualHost = "/"

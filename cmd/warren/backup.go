@@ -7,15 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"text/tabwriter"
 	"time"
 
-	"filippo.io/age"
 	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
@@ -30,8 +27,9 @@ import (
 
 // archiveFlags are those of the commands that write or read an archive.
 type archiveFlags struct {
-	key, image string
-	yes        bool
+	key, image     string
+	recipients     []string
+	yes, changeKey bool
 }
 
 func (f *archiveFlags) register(cmd *cobra.Command) {
@@ -39,49 +37,7 @@ func (f *archiveFlags) register(cmd *cobra.Command) {
 		"(default ~/.warren/backup.key)")
 }
 
-func (f *archiveFlags) keyFile() string {
-	return cmp.Or(f.key, filepath.Join(project.Home(), "backup.key"))
-}
-
-func (f *archiveFlags) identities() ([]age.Identity, error) {
-	file, err := os.Open(f.keyFile())
-	if err != nil {
-		return nil, fmt.Errorf("%w: name the file with the archive's key by --key", err)
-	}
-	defer file.Close()
-	identities, err := age.ParseIdentities(file)
-	if err != nil { // which may quote a line
-		return nil, fmt.Errorf("%s is no key of age: no line begins with AGE-SECRET-KEY-1", f.keyFile())
-	}
-	return identities, nil
-}
-
-// recipients returns those of the key, which it creates unless it exists.
-func (f *archiveFlags) recipients(cmd *cobra.Command) (recipients []age.Recipient, err error) {
-	if _, err := os.Stat(f.keyFile()); errors.Is(err, fs.ErrNotExist) {
-		key, err := age.GenerateX25519Identity()
-		if err := errors.Join(err, os.MkdirAll(filepath.Dir(f.keyFile()), 0o700)); err != nil {
-			return nil, err
-		}
-		if err := writeComplete(f.keyFile(), func(to io.Writer) error {
-			_, err := fmt.Fprintf(to, "# public key: %s\n%s\n", key.Recipient(), key)
-			return err
-		}); err != nil {
-			return nil, err
-		}
-		cmd.PrintErrf("Created the key %s. Copy it to another place: without it, no archive can be read.\n",
-			f.keyFile())
-	}
-	identities, err := f.identities()
-	for _, identity := range identities {
-		if key, ok := identity.(*age.X25519Identity); ok {
-			recipients = append(recipients, key.Recipient())
-		}
-	}
-	return recipients, err
-}
-
-// read opens an archive in a file, or on standard input for "-".
+// read verifies the archive in a file, or on standard input for "-", and then passes it to use.
 func (f *archiveFlags) read(cmd *cobra.Command, name string, use func(*backup.Archive) error) error {
 	identities, err := f.identities()
 	if err != nil {
@@ -96,10 +52,12 @@ func (f *archiveFlags) read(cmd *cobra.Command, name string, use func(*backup.Ar
 		defer file.Close()
 		from = file
 	}
-	archive, err := backup.Open(from, identities...)
+	cmd.PrintErrln("Verifying the archive.")
+	archive, err := backup.Open(cmd.Context(), from, identities...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
+	defer archive.Close()
 	return use(archive)
 }
 
@@ -157,58 +115,86 @@ func confirm(cmd *cobra.Command, yes bool, text string) error {
 	}
 }
 
+type backupFlags struct {
+	archiveFlags
+	check, partial bool
+	alertAfter     time.Duration
+}
+
 func newBackup(opts *options) *cobra.Command {
-	var flags archiveFlags
-	var check bool
-	var publicKeys []string
-	var alertAfter time.Duration
+	var flags backupFlags
 	cmd := &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Save the messages, the definitions and the stack in an encrypted archive",
-		Long: "Save the messages, the definitions and the stack in an encrypted archive, while the cluster " +
-			"serves. FILE may\nbe - for a pipe. The archive has every message that was confirmed before the " +
-			"backup began, and not\nacknowledged when it ended.\n\nAt least one node restarts, as in a roll. If " +
-			"that makes a queue unavailable, you are asked first.\n\nWith --check, FILE is restored in isolation " +
-			"on this machine's engine, and its queues are counted. That\nneeds no stack, and leaves nothing.",
+		Long: "Save the messages, the definitions and the stack in an encrypted archive, while the cluster is " +
+			"running.\nFILE may be - for a pipe. The archive contains every message that was confirmed before the " +
+			"backup began\nand was not acknowledged when it ended. If a durable queue cannot be saved, the backup " +
+			"fails.\n\nThe first backup creates the key, and the stack remembers its public half. Later backups do " +
+			"not need\nthe key file.\n\nAt least one node restarts. If that affects a queue, you are asked first." +
+			"\n\nWith --check, FILE is restored in isolation on this machine's engine, and its messages are " +
+			"counted. That\nneeds no stack, and leaves nothing behind.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if check {
-				return flags.read(cmd, args[0], func(a *backup.Archive) error {
-					return opts.rehearse(cmd, a, flags.image)
-				})
+			if flags.check {
+				return flags.read(cmd, args[0], func(a *backup.Archive) error { return opts.checkArchive(cmd, a, flags) })
 			}
 			if args[0] == "-" && terminal.Is(cmd.OutOrStdout()) {
-				return errors.New("an archive is not written to a terminal: name a file, or add a pipe")
+				return errors.New("an archive cannot be written to a terminal: name a file, or add a pipe")
 			}
-			return opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) (err error) {
-				o := opts.archiveOptions(cmd, flags.yes)
-				if len(publicKeys) > 0 {
-					o.Recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(publicKeys, "\n")))
-					if err != nil { // without the value, which may be a private key
-						err = errors.New("--recipient takes a public key of age, which begins with age1")
-					}
-				} else {
-					o.Recipients, err = flags.recipients(cmd)
-				}
-				if err != nil {
-					return err
-				}
-				return opts.save(cmd, c, args[0], o, alertAfter)
+			return opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
+				return opts.save(cmd, c, args[0], flags)
 			})(cmd, args)
 		},
 	}
 	flags.register(cmd)
-	cmd.Flags().StringArrayVar(&publicKeys, "recipient", nil,
-		"encrypt for a `PUBLIC-KEY` of age instead of --key; may be given many times")
-	cmd.Flags().DurationVar(&alertAfter, "alert-after", 26*time.Hour,
-		"fire an alert if there is no newer backup after so long; 0 for never")
-	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask before queues become unavailable")
-	cmd.Flags().BoolVar(&check, "check", false, "rehearse the restore of FILE")
-	cmd.Flags().StringVar(&flags.image, "image", "", "RabbitMQ's image for --check (default: the nodes')")
+	cmd.Flags().StringArrayVar(&flags.recipients, "recipient", nil,
+		"encrypt to a `PUBLIC-KEY` of age instead of --key; can be repeated")
+	cmd.Flags().BoolVar(&flags.changeKey, "change-key", false,
+		"replace the stack's backup key with that of --key or --recipient")
+	cmd.Flags().BoolVar(&flags.partial, "partial", false, "accept an archive that is missing durable queues")
+	cmd.Flags().DurationVar(&flags.alertAfter, "alert-after", 26*time.Hour,
+		"fire an alert if there is no newer backup after this time; 0 for never")
+	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask before a restart affects queues")
+	cmd.Flags().BoolVar(&flags.check, "check", false, "rehearse the restore of FILE")
+	cmd.Flags().StringVar(&flags.image, "image", "", "the RabbitMQ image for --check (default: the nodes')")
 	return cmd
 }
 
-// archiveOptions returns how an archive of the stack is made, but for its recipients.
+// checkArchive rehearses a restore, and fails for a partial backup unless that is accepted.
+func (o *options) checkArchive(cmd *cobra.Command, a *backup.Archive, flags backupFlags) error {
+	describeArchive(cmd.ErrOrStderr(), a)
+	if err := o.rehearse(cmd, a, flags.image); err != nil {
+		return err
+	}
+	if err := a.CheckComplete(); err != nil && !flags.partial {
+		return fmt.Errorf("%w. To accept that, add --partial", err)
+	}
+	return nil
+}
+
+// describeArchive prints where an archive comes from, and what it would run.
+func describeArchive(out io.Writer, a *backup.Archive) {
+	signature := "signed"
+	if !a.Signed {
+		signature = "not signed, so anyone with the public key could have made it"
+	}
+	fmt.Fprintf(out, "The archive is intact, and %s.\n", signature)
+	printField(out, "Stack", a.Stack+", saved "+a.Began.Format(timeLayout))
+	printField(out, "Data", fmt.Sprintf("%s from %s, written by the image %s",
+		units.HumanSizeWithPrecision(float64(a.Bytes), 3), strings.Join(a.Nodes, ", "), a.Image))
+	printField(out, "Plugins", a.Plugins()...)
+}
+
+const timeLayout = "2006-01-02 15:04:05 MST"
+
+// printField prints a labeled line with values from an archive, unless there are none.
+func printField(out io.Writer, label string, values ...string) {
+	if len(values) > 0 {
+		fmt.Fprintf(out, "  %-8s %s\n", label+":", terminal.Escape(strings.Join(values, ", ")))
+	}
+}
+
+// archiveOptions returns how an archive of the stack is made, except for its key.
 func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 	return backup.Options{
 		Progress: cmd.ErrOrStderr(), Confirm: func(text string) error { return confirm(cmd, yes, text) },
@@ -225,40 +211,48 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 	}
 }
 
-func (o *options) save(
-	cmd *cobra.Command, c *cluster.Cluster, name string, how backup.Options, alertAfter time.Duration,
-) (err error) {
+func (o *options) save(cmd *cobra.Command, c *cluster.Cluster, name string, flags backupFlags) error {
+	how := o.archiveOptions(cmd, flags.yes)
+	how.Partial = flags.partial
+	how.Key = func(current backup.Key) (backup.Key, error) {
+		return flags.backupKey(cmd.ErrOrStderr(), current, name)
+	}
 	var m backup.Manifest
-	write := func(to io.Writer) error {
+	write := func(to io.Writer) (err error) {
 		m, err = backup.Save(cmd.Context(), c, to, how)
 		return err
 	}
+	var err error
 	out := cmd.OutOrStdout()
 	if name == "-" {
-		err, out = write(out), cmd.ErrOrStderr()
+		err = write(out)
+		out = cmd.ErrOrStderr()
 	} else {
 		err = writeComplete(name, write)
 	}
 	if err != nil {
 		return fmt.Errorf("no archive was made: %w", err)
 	}
-	err = o.print(out, m, func() error {
+	printErr := o.print(out, m, func() error {
 		printManifest(out, m)
 		return nil
 	})
-	if unconcluded := backup.Conclude(cmd.Context(), c, m, alertAfter); unconcluded != nil {
-		return fmt.Errorf("the archive is complete, but: %w", unconcluded)
+	if err := backup.Conclude(cmd.Context(), c, m, flags.alertAfter); err != nil {
+		return fmt.Errorf("the archive is complete, but: %w", err)
 	}
-	return err
+	return printErr
 }
 
 func printManifest(out io.Writer, m backup.Manifest) {
 	fmt.Fprintf(out, "The archive has %s in %s of stack %s, as of %s: %s from %s.\n",
 		topology.Plural(m.Messages(), "message"), topology.Plural(len(m.Queues), "queue"), m.Stack,
-		m.Began.Format("2006-01-02 15:04:05 MST"), units.HumanSizeWithPrecision(float64(m.Bytes), 3),
+		m.Began.Format(timeLayout), units.HumanSizeWithPrecision(float64(m.Bytes), 3),
 		strings.Join(m.Nodes, ", "))
 	if len(m.Lacks) > 0 {
-		fmt.Fprintf(out, "It lacks:\n  %s\n", strings.Join(m.Lacks, "\n  "))
+		fmt.Fprintln(out, "It does not include:")
+	}
+	for _, omission := range m.Lacks {
+		fmt.Fprintf(out, "  %s\n", terminal.Escape(omission))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"warren/definitions/live"
 	"warren/infra/deploy"
 	"warren/internal/engine"
+	"warren/internal/terminal"
 	"warren/operate/backup"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -23,7 +24,7 @@ type restoreFlags struct {
 	archiveFlags
 	hosts, queues []string
 	vhost         string
-	lost          bool
+	lost, trust   bool
 }
 
 func newRestore(opts *options) *cobra.Command {
@@ -44,17 +45,14 @@ func newRestore(opts *options) *cobra.Command {
 				return opts.withCluster(opts.restoreDefinitions)(cmd, files)
 			}
 			return flags.read(cmd, files[0], func(a *backup.Archive) error {
+				describeArchive(cmd.ErrOrStderr(), a)
 				if len(flags.queues) > 0 {
 					return opts.restoreQueues(cmd, a, flags)
 				}
 				if cmd.Flags().Changed("stack") && opts.stack != a.Stack {
 					return fmt.Errorf("the archive is of stack %s, and is restored under that name", a.Stack)
 				}
-				written, err := deploy.Unpack(cmd.Context(), ".", a.Stack, a.StackFiles(), flags.hosts)
-				if len(written) > 0 {
-					cmd.PrintErrf("Wrote %s.\n", strings.Join(written, ", "))
-				}
-				if err != nil {
+				if err := unpackProject(cmd, a, flags); err != nil {
 					return err
 				}
 				return withReserved(cmd, a.Stack, flags.lost, func(s *deploy.Stack) error {
@@ -67,11 +65,44 @@ func newRestore(opts *options) *cobra.Command {
 	cmd.Flags().StringArrayVar(&flags.hosts, "host", nil,
 		"another `HOST` for each of the stack's, in their order, as for init")
 	cmd.Flags().BoolVar(&flags.lost, "lost", false, "confirm that the cluster in Pulumi's state is lost")
+	cmd.Flags().BoolVar(&flags.trust, "trust", false,
+		"accept the hosts, images and plugins of an archive that is not signed")
 	cmd.Flags().StringArrayVar(&flags.queues, "queue", nil,
 		"add the messages of the queue `NAME` to the running cluster; may be given many times")
 	cmd.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost, "virtual host of the queues")
 	cmd.Flags().StringVar(&flags.image, "image", "", "RabbitMQ's image for --queue (default: the nodes')")
 	return cmd
+}
+
+// unpackProject shows what an archive adds to the project, and writes the files that are missing.
+func unpackProject(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
+	unpacking, err := deploy.PlanUnpack(cmd.Context(), ".", a.Stack, a.StackFiles(), flags.hosts)
+	if err != nil {
+		return err
+	}
+	var engines []string
+	for _, host := range unpacking.Hosts {
+		engines = append(engines, host.Engine)
+	}
+	printField(cmd.ErrOrStderr(), "Images", unpacking.Images...)
+	printField(cmd.ErrOrStderr(), "Hosts", engines...)
+	printField(cmd.ErrOrStderr(), "Files", unpacking.Files...)
+	if len(unpacking.Risks) > 0 && !a.Signed && !flags.trust {
+		question := "The archive is not signed, and needs your trust:\n  " + strings.Join(unpacking.Risks, "\n  ")
+		if !terminal.Is(cmd.InOrStdin()) {
+			return fmt.Errorf("nothing was changed. %s\nIf you know where it comes from, add --trust", question)
+		}
+		if err := confirm(cmd, false, question); err != nil {
+			return err
+		}
+	}
+	if err := unpacking.Write(); err != nil {
+		return err
+	}
+	if len(unpacking.Files) > 0 {
+		cmd.PrintErrf("Wrote %s.\n", strings.Join(unpacking.Files, ", "))
+	}
+	return nil
 }
 
 func isArchive(name string) bool {
@@ -213,26 +244,22 @@ func (o *options) recover(
 	if err != nil {
 		return err
 	}
-	if how.Recipients, err = flags.recipients(cmd); err != nil {
-		return err
+	how.Key = func(current backup.Key) (backup.Key, error) {
+		return flags.recoveryKey(cmd.ErrOrStderr(), current, name)
 	}
 	ask := func(a *backup.Archive) error {
-		m, err := a.Verify() // it is about to be the only copy
-		if err != nil {
-			return err
-		}
 		cmd.PrintErrf("What is left is saved in %s.\n", name)
-		printManifest(cmd.ErrOrStderr(), m)
+		printManifest(cmd.ErrOrStderr(), a.Manifest)
 		return how.Confirm(fmt.Sprintf("These nodes count as lost, and must never run again: %s.\nNext, the "+
 			"stack's containers and volumes are replaced by the archive.\nIf that is interrupted, go on by "+
-			"`warren restore %s`.", strings.Join(remains.Lost, ", "), name))
+			"`warren restore %s --key %s`.", strings.Join(remains.Lost, ", "), name, flags.keyFile()))
 	}
 	err = writeComplete(name, func(to io.Writer) error { return remains.Save(ctx, to, how) })
 	if err == nil {
-		err = flags.read(cmd, name, ask)
-	}
-	if err == nil {
 		err = flags.read(cmd, name, func(a *backup.Archive) error {
+			if err := ask(a); err != nil {
+				return err
+			}
 			return o.restoreStack(cmd, s, a, remains.Seen)
 		})
 	}
@@ -240,7 +267,8 @@ func (o *options) recover(
 	case err == nil:
 		return nil
 	case s.CheckRestored() != nil:
-		return fmt.Errorf("%w\nNothing more is lost. To go on, run `warren restore %s`", err, name)
+		return fmt.Errorf("%w\nNothing more is lost. To go on, run `warren restore %s --key %s`", err, name,
+			flags.keyFile())
 	}
 	cmd.PrintErrln("Starting the nodes that were stopped.")
 	return errors.Join(err, remains.Resume(ctx))

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -11,13 +10,13 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 
 	"github.com/moby/moby/client"
+	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
 	"go.yaml.in/yaml/v3"
 
 	"warren/infra/preflight"
@@ -36,7 +35,7 @@ const (
 	savedState, savedSecrets = "state.json", "secrets.json"
 )
 
-// Save returns what [Unpack] and [Stack.Restore] need to make the stack again, by relative paths, and says
+// Save returns what [PlanUnpack] and [Stack.Restore] need to make the stack again, by relative paths, and says
 // what that lacks.
 func (s *Stack) Save(ctx context.Context) (files map[string][]byte, lacks []string, err error) {
 	files = map[string][]byte{}
@@ -47,26 +46,44 @@ func (s *Stack) Save(ctx context.Context) (files map[string][]byte, lacks []stri
 		return nil, nil, fmt.Errorf("the state of stack %s cannot be read: %w", s.name, err)
 	}
 	st, err := parseState(files[savedState])
-	for _, outputs := range st.outputs() {
-		application, _ := outputs["application"].([]any)
-		for _, name := range application {
-			names = append(names, fmt.Sprint(name))
-		}
+	if err != nil {
+		return nil, nil, err
 	}
+	names = append(names, st.applicationFiles()...)
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		text, unread := os.ReadFile(filepath.Join(s.root, name))
-		if unread == nil && filepath.IsLocal(name) {
-			files[savedProject+filepath.ToSlash(filepath.Clean(name))] = text
+		name = filepath.ToSlash(filepath.Clean(name))
+		if !isRestorable(name, s.name) {
+			lacks = append(lacks, fmt.Sprintf("The file %s, because a restore only writes %s.", name, restorableFiles))
+			continue
+		}
+		text, readErr := os.ReadFile(filepath.Join(s.root, name))
+		if readErr == nil {
+			files[savedProject+name] = text
 		} else if name != ".gitignore" {
-			lacks = append(lacks, fmt.Sprintf("The file %s, which is not in the project's folder.", name))
+			lacks = append(lacks, fmt.Sprintf("The file %s, which cannot be read.", name))
 		}
 	}
 	if len(config.Hosts) > 0 {
 		lacks = append(lacks, "The keys by which you reach the hosts.")
 	}
-	secrets, unread := s.secrets(ctx, files[savedProject+project.StackFile(s.name)])
-	files[savedSecrets], _ = json.Marshal(secrets) // they are text
-	return files, lacks, errors.Join(err, unread)
+	secrets, err := s.secrets(ctx, files[savedProject+project.StackFile(s.name)])
+	if err != nil {
+		return nil, nil, err
+	}
+	files[savedSecrets], err = json.Marshal(secrets)
+	return files, lacks, err
+}
+
+// applicationFiles returns the paths of the application's files that the stack was last deployed with.
+func (st state) applicationFiles() []string {
+	var names []string
+	for _, outputs := range st.outputs() {
+		application, _ := outputs["application"].([]any)
+		for _, name := range application {
+			names = append(names, filepath.ToSlash(filepath.Clean(fmt.Sprint(name))))
+		}
+	}
+	return names
 }
 
 // secrets returns the values that are encrypted in the text of the stack's file, by their paths.
@@ -137,105 +154,12 @@ func pathText(path []any) string {
 	return text
 }
 
-// Unpack writes those of the files of [Stack.Save] that are missing into the project in dir or above it, or
-// else into dir. It returns their names. hosts, which are as in [Choices], take the places of the stack's.
-func Unpack(
-	ctx context.Context, dir, stack string, saved map[string][]byte, hosts []string,
-) ([]string, error) {
-	if saved[savedState] == nil {
-		return nil, errors.New("the archive has no stack, only definitions and messages: deploy a cluster, and " +
-			"restore its queues by --queue")
-	}
-	const projectFile = savedProject + "Pulumi.yaml"
-	var was project.File
-	if err := yaml.Unmarshal(saved[projectFile], &was); err != nil {
-		return nil, err
-	}
-	root, err := project.Find(dir)
-	switch {
-	case err != nil && !was.Installed():
-		return nil, errors.New("the stack was deployed from a clone of Warren: run this in one")
-	case err != nil:
-		root = dir
-	case project.Read(root).Name != was.Name:
-		return nil, fmt.Errorf("the archive is of the project %s, and %s has another: run this in an empty folder",
-			was.Name, root)
-	}
-	files := maps.Clone(saved)
-	// The state was in the home of a user, which may be another one now.
-	folder, _ := project.BackendFolder(was.Backend.URL)
-	if home := filepath.Dir(folder); filepath.Base(home) == filepath.Base(project.Home()) {
-		files[projectFile] = bytes.ReplaceAll(files[projectFile], []byte(home), []byte(project.Home()))
-	}
-	if name := project.StackFile(stack); len(hosts) > 0 {
-		if files[savedProject+name], err = withHosts(ctx, files[savedProject+name], hosts); err != nil {
-			return nil, err
-		}
-		there, err := os.ReadFile(filepath.Join(root, name))
-		if err == nil && !reflect.DeepEqual(hostsIn(there), hostsIn(files[savedProject+name])) {
-			return nil, fmt.Errorf("%s is there, with other hosts: write the new ones into it, or remove it", name)
-		}
-	}
-	var written []string
-	for _, path := range slices.Sorted(maps.Keys(files)) {
-		name, ok := strings.CutPrefix(path, savedProject)
-		file := filepath.Join(root, name)
-		if _, err := os.Stat(file); !ok || err == nil {
-			continue
-		}
-		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), writeWhole(file, files[path])); err != nil {
-			return written, err
-		}
-		written = append(written, name)
-	}
-	return written, nil
-}
-
 // writeWhole writes a file in one step.
 func writeWhole(file string, content []byte) error {
 	if err := os.WriteFile(file+".new", content, 0o644); err != nil {
 		return errors.Join(err, os.RemoveAll(file+".new"))
 	}
 	return os.Rename(file+".new", file)
-}
-
-func hostsIn(file []byte) any {
-	var parsed struct{ Config map[string]any }
-	_ = yaml.Unmarshal(file, &parsed) // then it has none
-	return parsed.Config[stackconfig.Namespace+"hosts"]
-}
-
-// withHosts returns the text of a stack's file with other engines and addresses for its hosts.
-func withHosts(ctx context.Context, file []byte, hosts []string) ([]byte, error) {
-	field := func(mapping *yaml.Node, key string) *yaml.Node {
-		for i := 0; i+1 < len(mapping.Content); i += 2 {
-			if mapping.Content[i].Value == key {
-				return mapping.Content[i+1]
-			}
-		}
-		return &yaml.Node{}
-	}
-	var document yaml.Node
-	if err := yaml.Unmarshal(file, &document); err != nil || len(document.Content) == 0 {
-		return nil, fmt.Errorf("the archive's file of the stack can't be read: %w", err)
-	}
-	list := field(field(document.Content[0], "config"), stackconfig.Namespace+"hosts").Content
-	if len(list) != len(hosts) {
-		return nil, fmt.Errorf("the stack had %s, and --host names %d", topology.Plural(len(list), "host"),
-			len(hosts))
-	}
-	for i, written := range hosts {
-		host, err := parseHost(ctx, written)
-		if err != nil {
-			return nil, err
-		}
-		field(list[i], "engine").Value, field(list[i], "address").Value = host.Engine, host.Address
-	}
-	var text bytes.Buffer
-	encoder := yaml.NewEncoder(&text)
-	encoder.SetIndent(2)
-	err := encoder.Encode(&document)
-	return text.Bytes(), err
 }
 
 // Restoration is an archive that a stack is made from.
@@ -528,11 +452,17 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 // parents and their provider. They are as an interrupted first deployment leaves them.
 func (st state) identity() (kept []any) {
 	for _, r := range st.clone().resources() {
-		urn := r.text("urn")
-		switch name := urn[strings.LastIndex(urn, "::")+2:]; r.text("type") {
+		urn := resource.URN(r.text("urn"))
+		// Pulumi downloads and runs plugins according to a provider's URN and inputs, so neither is taken on trust.
+		if !urn.IsValid() || string(urn.Type()) != r.text("type") {
+			continue
+		}
+		switch name := urn.Name(); r.text("type") {
 		case stackType, topology.ClusterType:
 			delete(r, "outputs")
 		case "pulumi:providers:pulumi":
+			delete(r, "inputs")
+			delete(r, "outputs")
 		case stashType:
 			if name != topology.OwnerResource && name != "secrets" && name != "ca" {
 				continue

@@ -1,8 +1,6 @@
 package deploy
 
 import (
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -21,39 +19,16 @@ func TestSecretsAreFoundByTheirPaths(t *testing.T) {
 	assert.Equal(t, []string{"warren:adminPassword", `warren:userPasswords["a.b"]`, "warren:x[1]"}, paths)
 }
 
-func TestUnpackWritesWhatIsMissingForThisMachine(t *testing.T) {
-	dir, home := t.TempDir(), t.TempDir()
-	t.Setenv("HOME", home)
-	saved := map[string][]byte{
-		savedState:            []byte("{}"),
-		"project/Pulumi.yaml": []byte("name: q\nruntime: warren\nbackend: {url: 'file:///gone/.warren/q-1'}\n"),
-		"project/app.yaml":    []byte("old"),
-		"project/Pulumi.prod.yaml": []byte("config:\n  # hosts\n  warren:hosts:\n" +
-			"    - {name: h1, engine: 'ssh://192.0.2.1', address: 192.0.2.1}\n"),
-	}
-	read := func(name string) string {
-		text, err := os.ReadFile(filepath.Join(dir, name))
-		require.NoError(t, err)
-		return string(text)
-	}
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "app.yaml"), []byte("mine"), 0o600))
-	_, err := Unpack(t.Context(), dir, "prod", saved, []string{"192.0.2.7", "192.0.2.8"})
-	require.ErrorContains(t, err, "had 1 host, and --host names 2")
-	for _, want := range [][]string{{"Pulumi.prod.yaml", "Pulumi.yaml"}, nil} {
-		written, err := Unpack(t.Context(), dir, "prod", saved, []string{"192.0.2.7"})
-		require.NoError(t, err)
-		assert.Equal(t, want, written)
-	}
-	assert.Equal(t, "mine", read("app.yaml"))
-	assert.Contains(t, read("Pulumi.yaml"), "file://"+home+"/.warren/q-1")
-	assert.Contains(t, read("Pulumi.prod.yaml"), "# hosts")
-	assert.NotContains(t, read("Pulumi.prod.yaml"), "192.0.2.1")
-
-	_, err = Unpack(t.Context(), dir, "prod", saved, []string{"192.0.2.9"})
-	assert.ErrorContains(t, err, "with other hosts")
-	saved["project/Pulumi.yaml"] = []byte("name: other\nruntime: warren\n")
-	_, err = Unpack(t.Context(), dir, "prod", saved, nil)
-	assert.ErrorContains(t, err, "has another")
+func TestARestoredStateCannotNameAPlugin(t *testing.T) {
+	st, err := parseState([]byte(`{"deployment": {"resources": [
+		{"type": "pulumi:index:Stash", "urn": "urn:pulumi:prod::q::pulumi:providers:evil::owner"},
+		{"type": "pulumi:pulumi:Stack", "urn": ""},
+		{"type": "pulumi:providers:pulumi", "urn": "urn:pulumi:prod::q::pulumi:providers:pulumi::default",
+			"inputs": {"pluginDownloadURL": "https://example.com"}}]}}`))
+	require.NoError(t, err)
+	assert.Equal(t, []any{map[string]any{
+		"type": "pulumi:providers:pulumi", "urn": "urn:pulumi:prod::q::pulumi:providers:pulumi::default",
+	}}, st.identity())
 }
 
 func TestARestoreDeletesOnlyWhatItMay(t *testing.T) {

@@ -41,10 +41,15 @@ func (c *Client) ImageVersion(ctx context.Context, image string) string {
 	return versionNumber.FindString(result.Output())
 }
 
-// Pull gets an image from a registry that needs no login, unless the engine has it.
+// Pull gets an image from a registry that needs no login, unless the engine has it. Warren's own images are
+// never pulled, because their names belong to somebody else in a public registry.
 func (c *Client) Pull(ctx context.Context, image string) error {
 	if _, err := c.ImageInspect(ctx, image); !cerrdefs.IsNotFound(err) {
 		return err
+	}
+	if topology.IsOwnImage(image) {
+		return fmt.Errorf("the engine at %s does not have the image %s. Warren builds that image with `warren "+
+			"images`, and never pulls it", c.DaemonHost(), image)
 	}
 	pulling, err := c.ImagePull(ctx, image, client.ImagePullOptions{})
 	if err == nil {

@@ -77,3 +77,10 @@ func TestAnImageThatIsNotHere(t *testing.T) {
 	_, _, err := fake.Client().CopyImages(t.Context(), fake.Client(), "a")
 	assert.ErrorIs(t, err, cerrdefs.ErrNotFound)
 }
+
+func TestWarrensOwnImagesAreNeverPulled(t *testing.T) {
+	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /images/warren/rabbitmq:4.3/json": enginetest.Missing,
+	}}
+	assert.ErrorContains(t, fake.Client().Pull(t.Context(), "warren/rabbitmq:4.3"), "never pulls it")
+}

@@ -145,6 +145,12 @@ func (c *Client) LastBackup(ctx context.Context, node string) (last Backup, err 
 	return Backup{}, nil
 }
 
+// SetBackupKey stores the key that the cluster's backups are encrypted to. It is read from the definitions.
+func (c *Client) SetBackupKey(ctx context.Context, node, key string) error {
+	_, err := c.API(ctx, node).PutGlobalParameter(topology.BackupKeyParameter, key)
+	return err
+}
+
 // SetLastBackup stores what LastBackup returns.
 func (c *Client) SetLastBackup(ctx context.Context, node string, last Backup) error {
 	_, err := c.API(ctx, node).PutGlobalParameter(topology.BackupParameter, last)

@@ -1,25 +1,28 @@
-// Package backup saves a running cluster with its messages in an archive, and gets them back.
+// Package backup saves a running cluster with its messages in an archive, and restores it.
 //
-// The files of a stopped node are a copy of its replicas. So a backup stops as few nodes as have all queues,
-// one at a time, and copies their volumes. To use such a copy, it is booted in isolation and made to go on
-// without the other nodes: warren_replicas.erl says how. A restore, its rehearsal, the restore of one queue
-// and the recovery from the loss of a majority all begin like that.
+// The files of a stopped node are a consistent copy of its replicas. A backup therefore chooses the fewest
+// nodes that together hold every queue, stops them one at a time, and copies their volumes. To use such a
+// copy, it is booted in isolation and made to continue without the other nodes, as warren_replicas.erl
+// describes. A restore, its rehearsal, the restore of one queue and the recovery from the loss of a majority
+// all begin that way.
 //
-// An archive is a tar file, compressed by zstd and encrypted by age. It is written and read in one pass:
+// An archive is a tar file, compressed with zstd and encrypted with age. Its entries are, in this order:
 //
-//	header.json       what a reader must know first
+//	header.json       the format, the stack and the nodes
 //	definitions.json  users with their password hashes, queues, bindings, policies
 //	rabbitmq/         the files of a node's container that it needs to boot alone
 //	stack/            the stack's files and Pulumi's state
 //	nodes/NAME/       the volumes
-//	manifest.json     the queues, what is lacking, and checksums
+//	manifest.json     the queues, what was left out, checksums and signatures
+//
+// Anyone who knows the public key can make an archive, so an archive is untrusted input. [Open] reads all of
+// it before anything is used, and layout.go lists what it may contain.
 package backup
 
 import (
 	"archive/tar"
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -28,7 +31,6 @@ import (
 	"io"
 	"maps"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -48,10 +50,10 @@ const (
 	rabbitmqFolder, stackFolder, nodesFolder  = "rabbitmq/", "stack/", "nodes/"
 )
 
-// Header says what an archive is.
+// Header identifies an archive.
 type Header struct {
 	Format int `json:"format"`
-	// ID tells the archive from all others.
+	// ID is unique to the archive.
 	ID    string    `json:"id"`
 	Stack string    `json:"stack"`
 	Began time.Time `json:"began"`
@@ -67,18 +69,22 @@ type Header struct {
 	Nodes []string `json:"nodes"`
 }
 
-// Manifest says what an archive has.
+// Manifest describes the contents of an archive.
 type Manifest struct {
 	Header
 	Ended time.Time `json:"ended"`
 	// Base is the node whose metadata count.
 	Base   string  `json:"base"`
 	Queues []Queue `json:"queues"`
-	// Lacks says for people what is not in the archive, a sentence each.
+	// Missing are the durable queues whose messages are not in the archive. They make it a partial backup.
+	Missing []plan.QueueID `json:"missing,omitempty"`
+	// Lacks describes everything that is not in the archive, in one sentence for each omission.
 	Lacks []string `json:"lacks"`
 	// Bytes is the size of all files, and Checksums has the CRC-32C of each file or volume.
 	Bytes     int64             `json:"bytes"`
 	Checksums map[string]uint32 `json:"checksums"`
+	// Signatures authenticate the files before the volumes. See [Archive.Signed].
+	Signatures []string `json:"signatures,omitempty"`
 }
 
 // Queue is one replica of a durable queue.
@@ -107,6 +113,14 @@ func (m Manifest) Messages() (n int) {
 		n += q.Messages
 	}
 	return n
+}
+
+// CheckComplete returns an error if the archive is a partial backup.
+func (m Manifest) CheckComplete() error {
+	if len(m.Missing) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the archive is a partial backup, without the messages of %s", names(m.Missing, shown))
 }
 
 // IsArchive reports whether a file with some beginning is meant as an archive, and not as text.
@@ -157,7 +171,10 @@ type writer struct {
 	flush   func() error
 	closers []func() error
 	checksums
-	buffer []byte
+	// layout applies the reader's rules, so that a backup fails instead of writing an unreadable archive.
+	layout     layout
+	signatures []string
+	buffer     []byte
 }
 
 // writeBehind returns a writer whose writes are passed on while the next ones are made, until ctx ends. An
@@ -173,15 +190,26 @@ func writeBehind(ctx context.Context, to io.Writer) io.Writer {
 }
 
 // newWriter begins an archive with its header and its small files. It can be used until ctx ends.
-func newWriter(
-	ctx context.Context, to io.Writer, recipients []age.Recipient, h Header, files map[string][]byte,
-) (*writer, error) {
+func newWriter(ctx context.Context, to io.Writer, key Key, h Header, files map[string][]byte) (*writer, error) {
+	if err := h.validate(); err != nil {
+		return nil, err
+	}
+	recipients, err := key.recipients()
+	if err != nil {
+		return nil, err
+	}
+	header, err := json.MarshalIndent(h, "", " ")
+	if err != nil {
+		return nil, err
+	}
 	to = writeBehind(ctx, to)
 	buffered := bufio.NewWriterSize(to, bufferSize)
 	drain := func() error {
-		err := buffered.Flush()
-		_, unwritten := to.Write(nil)
-		return cmp.Or(err, unwritten)
+		if err := buffered.Flush(); err != nil {
+			return err
+		}
+		_, err := to.Write(nil)
+		return err
 	}
 	encrypted, err := age.Encrypt(buffered, recipients...)
 	if err != nil {
@@ -192,20 +220,34 @@ func newWriter(
 	if err != nil {
 		return nil, err
 	}
+	signed := map[string][]byte{headerFile: header}
+	maps.Copy(signed, files)
 	w := &writer{
 		tar: tar.NewWriter(compressed), checksums: checksums{sums: map[string]uint32{}},
 		closers: []func() error{compressed.Close, encrypted.Close, drain},
-		buffer:  make([]byte, bufferSize),
+		layout:  layout{nodes: h.Nodes}, signatures: key.sign(signed), buffer: make([]byte, bufferSize),
 	}
-	err = w.addJSON(headerFile, h)
+	w.flush = func() error {
+		if err := compressed.Flush(); err != nil {
+			return err
+		}
+		return drain()
+	}
+	if err := w.addFile(headerFile, header); err != nil {
+		return nil, err
+	}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		err = errors.Join(err, w.addFile(name, files[name]))
+		if err := w.addFile(name, files[name]); err != nil {
+			return nil, err
+		}
 	}
-	w.flush = func() error { return cmp.Or(compressed.Flush(), drain()) }
-	return w, err
+	return w, nil
 }
 
 func (w *writer) add(h *tar.Header, content io.Reader) error {
+	if err := w.layout.admit(h); err != nil {
+		return err
+	}
 	w.begin(h)
 	if err := w.tar.WriteHeader(h); err != nil {
 		return err
@@ -215,13 +257,13 @@ func (w *writer) add(h *tar.Header, content io.Reader) error {
 }
 
 func (w *writer) addFile(name string, content []byte) error {
-	header := &tar.Header{Name: name, Mode: 0o600, Size: int64(len(content)), ModTime: time.Now()}
+	if err := checkJSONSize(name, content); err != nil {
+		return err
+	}
+	header := &tar.Header{
+		Typeflag: tar.TypeReg, Name: name, Mode: 0o600, Size: int64(len(content)), ModTime: time.Now(),
+	}
 	return w.add(header, bytes.NewReader(content))
-}
-
-func (w *writer) addJSON(name string, value any) error {
-	text, err := json.MarshalIndent(value, "", " ")
-	return errors.Join(err, w.addFile(name, text))
 }
 
 // addToVolume adds an entry of a node's volume.
@@ -258,142 +300,23 @@ func ignoreEOF(err error) error {
 	return err
 }
 
-// finish adds the manifest, which it completes. An archive without it can't be read to its end.
+// finish completes the manifest and adds it. An archive without a manifest is refused as damaged.
 func (w *writer) finish(m *Manifest) error {
-	m.Ended, m.Bytes, m.Checksums = time.Now().UTC(), w.bytes, maps.Clone(w.sums)
-	err := cmp.Or(w.addJSON(manifestFile, m), w.tar.Close())
-	for i := 0; err == nil && i < len(w.closers); i++ {
-		err = w.closers[i]()
-	}
-	return err
-}
-
-// ErrDamaged says that an archive is not as it was written.
-var ErrDamaged = errors.New("the archive is cut short or damaged")
-
-// Archive is an archive of which the beginning has been read. The rest can be read once.
-type Archive struct {
-	Header
-	// files are those before the volumes.
-	files map[string][]byte
-	plain io.Reader
-	tar   *tar.Reader
-	// entry is the one that is read next.
-	entry *tar.Header
-	checksums
-}
-
-// Open reads an archive up to the volumes.
-func Open(from io.Reader, identities ...age.Identity) (*Archive, error) {
-	decrypted, err := age.Decrypt(from, identities...)
-	if _, other := errors.AsType[*age.NoIdentityMatchError](err); other {
-		return nil, errors.New("the archive was made for another key, or its first lines are damaged")
-	}
+	m.Ended, m.Bytes, m.Checksums, m.Signatures = time.Now().UTC(), w.bytes, maps.Clone(w.sums), w.signatures
+	text, err := json.MarshalIndent(m, "", " ")
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
+		return err
 	}
-	plain, err := zstd.NewReader(decrypted, zstd.WithDecoderConcurrency(1)) // so that it has no goroutines
-	if err != nil {
-		return nil, err
+	if err := w.addFile(manifestFile, text); err != nil {
+		return err
 	}
-	a := &Archive{
-		files: map[string][]byte{}, plain: plain, tar: tar.NewReader(plain),
-		checksums: checksums{sums: map[string]uint32{}},
+	if err := w.tar.Close(); err != nil {
+		return err
 	}
-	for err = a.next(); err == nil && !a.atEnd() && !strings.HasPrefix(a.entry.Name, nodesFolder); {
-		if a.files[a.entry.Name], err = io.ReadAll(a); err == nil {
-			err = a.next()
+	for _, closeWriter := range w.closers {
+		if err := closeWriter(); err != nil {
+			return err
 		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	if json.Unmarshal(a.files[headerFile], &a.Header) != nil || a.Format != format {
-		return nil, fmt.Errorf("this version of Warren can't read the archive: use %s or later", a.Warren)
-	}
-	return a, nil
-}
-
-func (a *Archive) atEnd() bool { return a.entry.Name == manifestFile }
-
-func (a *Archive) next() (err error) {
-	if a.entry, err = a.tar.Next(); err == nil && !filepath.IsLocal(a.entry.Name) {
-		err = fmt.Errorf("it has a file %q", a.entry.Name)
-	}
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
-	}
-	if !a.atEnd() {
-		a.begin(a.entry)
 	}
 	return nil
-}
-
-// Read reads the current entry.
-func (a *Archive) Read(p []byte) (int, error) {
-	n, err := a.tar.Read(p)
-	_, _ = a.Write(p[:n]) // to the checksums, which never fails
-	if ignoreEOF(err) != nil {
-		err = fmt.Errorf("%w: %w", ErrDamaged, err)
-	}
-	return n, err
-}
-
-// Definitions returns the cluster's definitions, as RabbitMQ exports them.
-func (a *Archive) Definitions() []byte { return a.files[definitionsFile] }
-
-// StackFiles returns what was given as [Options.Stack].
-func (a *Archive) StackFiles() map[string][]byte { return below(stackFolder, a.files) }
-
-// below returns the files in a folder, by their paths there.
-func below(folder string, files map[string][]byte) map[string][]byte {
-	found := map[string][]byte{}
-	for name, content := range files {
-		if inside, ok := strings.CutPrefix(name, folder); ok {
-			found[inside] = content
-		}
-	}
-	return found
-}
-
-// copyVolume writes the volume of a node as a tar file. Volumes are read in the order of Nodes.
-func (a *Archive) copyVolume(node string, to io.Writer) error {
-	out, buffer, folder := tar.NewWriter(to), make([]byte, bufferSize), nodesFolder+node+"/"
-	for strings.HasPrefix(a.entry.Name, folder) {
-		h := *a.entry
-		h.Name, h.Linkname = strings.TrimPrefix(h.Name, folder), strings.TrimPrefix(h.Linkname, folder)
-		if err := out.WriteHeader(&h); err != nil {
-			return err
-		}
-		if _, err := io.CopyBuffer(out, a, buffer); err != nil {
-			return err
-		}
-		if err := a.next(); err != nil {
-			return err
-		}
-	}
-	return out.Close()
-}
-
-// Verify reads the rest of the archive, and returns its manifest if all of it is as it was written.
-func (a *Archive) Verify() (m Manifest, err error) {
-	for err == nil && !a.atEnd() {
-		if _, err = io.Copy(io.Discard, a); err == nil {
-			err = a.next()
-		}
-	}
-	if err != nil {
-		return m, err
-	}
-	err = json.NewDecoder(a.tar).Decode(&m)
-	if err == nil {
-		_, err = io.Copy(io.Discard, a.plain) // age tells at the end whether something is cut off
-	}
-	if err == nil && !maps.Equal(m.Checksums, a.sums) {
-		err = errors.New("its checksums differ from its manifest")
-	}
-	if err != nil {
-		return m, fmt.Errorf("%w: %w", ErrDamaged, err)
-	}
-	return m, nil
 }

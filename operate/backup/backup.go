@@ -11,12 +11,10 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"filippo.io/age"
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/mount"
@@ -25,6 +23,7 @@ import (
 	"warren/agent/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/release"
+	"warren/internal/terminal"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
@@ -39,13 +38,16 @@ const (
 
 // Options say how an archive is made.
 type Options struct {
-	// Recipients can read it.
-	Recipients []age.Recipient
-	// Stack returns the stack's files and state, by relative paths, and what these lack.
-	Stack func(context.Context) (files map[string][]byte, lacks []string, err error)
-	// Confirm gets what the operator has to agree to. Its error ends the work.
+	// Key returns the key to encrypt the archive to. It receives the stack's current key, which is empty before
+	// the first backup.
+	Key func(current Key) (Key, error)
+	// Partial allows a backup that is missing durable queues.
+	Partial bool
+	// Stack returns the stack's files and state by relative path, and describes what they leave out.
+	Stack func(context.Context) (files map[string][]byte, omissions []string, err error)
+	// Confirm asks the operator a question. An error cancels the backup.
 	Confirm func(question string) error
-	// Progress gets a line for each step.
+	// Progress receives a line for each step.
 	Progress io.Writer
 }
 
@@ -120,17 +122,15 @@ func openVolume(
 		mount.Mount{Source: node.Container + topology.VolumeSuffix, ReadOnly: true})
 }
 
-// Save writes an archive of a cluster that serves. It has every message that was confirmed before Save was
-// called and not acknowledged when it returned, but for those that the manifest names as lacking. Each node
-// that is needed restarts, also if this process is killed. [Conclude] waits for the last one.
+// Save writes an archive of a running cluster. The archive contains every message that was confirmed before
+// Save was called and was not acknowledged when it returned, except for the omissions in the manifest. Each
+// node that is copied restarts, even if this process is killed. [Conclude] waits for the last one.
 func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Manifest, error) {
 	if err := checkSeries(c); err != nil {
 		return Manifest{}, err
 	}
 	var d *draft
-	var state plan.State
-	var looked time.Time
-	var definitions json.RawMessage
+	var seen snapshot
 	var group errgroup.Group
 	group.Go(func() (err error) {
 		d, err = cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (*draft, error) {
@@ -139,76 +139,55 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 		return err
 	})
 	group.Go(func() (err error) {
-		state, err = cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (plan.State, error) {
-			err := c.RabbitMQ().Do(ctx, node.NodeName, time.Minute, http.MethodGet, "definitions", nil, &definitions)
-			if err != nil {
-				return plan.State{}, err
-			}
-			return look(ctx, c, node)
+		seen, err = cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (snapshot, error) {
+			return takeSnapshot(ctx, c, node)
 		})
-		looked = time.Now()
 		return err
 	})
 	if err := group.Wait(); err != nil {
 		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
 	}
-	p := plan.Backup(state)
-	if err := d.plan(state, p, o); err != nil {
+	p := plan.Backup(seen.state)
+	if err := d.plan(seen, p, o); err != nil {
 		return Manifest{}, err
 	}
-	d.files[definitionsFile] = definitions
-	var err error
-	d.writer, err = newWriter(ctx, to, o.Recipients, d.Header, d.files)
-	for i := 0; err == nil && i < len(d.Nodes); i++ {
-		if i > 0 || time.Since(looked) > 2*time.Second {
-			state = plan.State{} // it is too old to stop a node by
+	key, err := o.chooseKey(seen.rawDefinitions)
+	if err != nil {
+		return Manifest{}, err
+	}
+	d.files[definitionsFile] = seen.rawDefinitions
+	d.writer, err = newWriter(ctx, to, key, d.Header, d.files)
+	if err != nil {
+		return Manifest{}, err
+	}
+	// The key is recorded before a node is copied, so that a cluster restored from this archive knows it too.
+	if err := c.RabbitMQ().SetBackupKey(ctx, seen.node, key.encode()); err != nil {
+		return Manifest{}, fmt.Errorf("record the backup key in the cluster: %w", err)
+	}
+	for i, name := range d.Nodes {
+		state := seen.state
+		if i > 0 || time.Since(seen.time) > 2*time.Second {
+			state = plan.State{} // It is too old to decide whether a node may stop.
 		}
-		if err = d.saveNode(ctx, c, d.Nodes[i], state, p, o.Progress); err == nil && d.Nodes[i] != d.Base {
-			err = awaitReturn(ctx, c, d.Nodes[i])
+		if err := d.saveNode(ctx, c, name, state, p, o.Progress); err != nil {
+			return Manifest{}, err
+		}
+		if name == d.Base {
+			continue
+		}
+		if err := awaitReturn(ctx, c, name); err != nil {
+			return Manifest{}, err
 		}
 	}
-	if err == nil {
-		slices.SortFunc(d.Queues, func(a, b Queue) int { return compareIDs(a.QueueID, b.QueueID) })
-		err = d.finish(&d.Manifest)
+	slices.SortFunc(d.Queues, func(a, b Queue) int { return compareIDs(a.QueueID, b.QueueID) })
+	if err := d.finish(&d.Manifest); err != nil {
+		return Manifest{}, err
 	}
-	return d.Manifest, err
+	return d.Manifest, nil
 }
 
 func compareIDs(a, b plan.QueueID) int {
 	return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name))
-}
-
-// plan takes the planner's nodes, and has the operator agree to what that costs.
-func (d *draft) plan(state plan.State, p plan.BackupPlan, o Options) error {
-	if len(p.Nodes) == 0 {
-		return errors.New("no node serves: run `warren doctor`")
-	}
-	for _, name := range p.Nodes {
-		node, _ := state.Node(name)
-		d.Nodes, d.Base, d.RabbitMQ = append(d.Nodes, name.Host()), name.Host(), node.Version.Or("")
-	}
-	if len(p.Down) > 0 {
-		d.Lacks = append(d.Lacks, "The messages of queues that did not run: "+names(p.Down, len(p.Down))+".")
-	}
-	var transient []plan.QueueID
-	for _, q := range state.Queues {
-		if !q.Durable && !q.Exclusive {
-			transient = append(transient, q.QueueID)
-		}
-	}
-	if len(transient) > 0 {
-		d.Lacks = append(d.Lacks, "Queues that are not durable: "+names(transient, shown)+".")
-	}
-	classic := func(q plan.Queue) bool { return q.Type == plan.Classic && q.Durable }
-	if slices.ContainsFunc(state.Queues, classic) {
-		d.Lacks = append(d.Lacks, "Transient messages of classic queues, which no restart keeps.")
-	}
-	fmt.Fprintf(o.Progress, "The backup restarts %s.\n", strings.Join(d.Nodes, ", then "))
-	if len(p.Interrupted) == 0 {
-		return nil
-	}
-	return o.Confirm(fmt.Sprintf("These queues are unavailable while their node is copied: %s.\nAs in every "+
-		"restart, classic queues lose their transient messages.", names(p.Interrupted, shown)))
 }
 
 // shown is how many queues a message names before it only counts them.
@@ -217,7 +196,7 @@ const shown = 20
 func names(ids []plan.QueueID, most int) string {
 	var texts []string
 	for _, id := range ids[:min(most, len(ids))] {
-		texts = append(texts, fmt.Sprintf("%q in %s", id.Name, id.VHost))
+		texts = append(texts, fmt.Sprintf("%q in %s", id.Name, terminal.Escape(id.VHost)))
 	}
 	if len(ids) > most {
 		texts = append(texts, fmt.Sprintf("and %d more", len(ids)-most))

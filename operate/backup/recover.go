@@ -138,7 +138,11 @@ func (d *draft) salvage(
 	var lacks []string
 	d.Base, d.Queues, lacks = choose(surveys)
 	d.Lacks, d.files[definitionsFile] = append(lacks, d.Lacks...), definitions[d.Base]
-	d.writer, err = newWriter(ctx, to, o.Recipients, d.Header, d.files)
+	key, err := o.chooseKey(definitions[d.Base])
+	if err != nil {
+		return err
+	}
+	d.writer, err = newWriter(ctx, to, key, d.Header, d.files)
 	for i := 0; err == nil && i < len(volumes); i++ {
 		err = d.copyFrom(ctx, volumes[i], o.Progress, func() {})
 	}

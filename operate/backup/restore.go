@@ -21,7 +21,7 @@ import (
 	"warren/topology"
 )
 
-// unpack reads the volumes into sandboxes, which open makes for each node, and verifies the archive.
+// unpack reads the volumes into sandboxes, which open makes for each node.
 func (a *Archive) unpack(
 	ctx context.Context, all *sandboxes, progress io.Writer, open func(node string) (*sandbox, error),
 ) (Manifest, error) {
@@ -37,7 +37,7 @@ func (a *Archive) unpack(
 			return Manifest{}, err
 		}
 	}
-	return a.Verify()
+	return a.Manifest, nil
 }
 
 // assignment returns that of a restore on some nodes.
@@ -122,6 +122,9 @@ func (a *Archive) Restore(
 	ctx context.Context, c *topology.Cluster, engines engine.Group, newVolume func(topology.Node) error,
 	progress io.Writer,
 ) (report Report, err error) {
+	if err := a.checkClusterDiskSpace(ctx, c, engines); err != nil {
+		return report, err
+	}
 	nodes := map[string]topology.Node{}
 	for _, n := range c.Nodes {
 		nodes[n.Name] = n
@@ -198,9 +201,12 @@ func (h Header) Fits(ctx context.Context, c *topology.Cluster, engines engine.Gr
 func (a *Archive) unpackBeside(
 	ctx context.Context, all *sandboxes, docker *engine.Client, image string, progress io.Writer,
 ) (Manifest, error) {
-	image = cmp.Or(image, a.ownImage(ctx, docker))
-	if err := a.checkImage(ctx, docker, image); err != nil {
-		return Manifest{}, fmt.Errorf("%w. Name one by --image", err)
+	image, err := a.sandboxImage(ctx, docker, image)
+	if err != nil {
+		return Manifest{}, err
+	}
+	if err := a.checkDiskSpace(ctx, docker, image, a.Nodes); err != nil {
+		return Manifest{}, err
 	}
 	return a.unpack(ctx, all, progress, func(node string) (*sandbox, error) {
 		return newSandbox(ctx, docker, image, a.Memory, node, mount.Mount{})

@@ -17,11 +17,9 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
@@ -362,35 +360,4 @@ func (s *sandbox) shell(ctx context.Context, script string) error {
 		err = errors.New(result.Output())
 	}
 	return err
-}
-
-// checkImage gets an image, and returns an error unless it can boot the data of an archive.
-func (h Header) checkImage(ctx context.Context, docker *engine.Client, image string) error {
-	if err := docker.Pull(ctx, image); err != nil {
-		return err
-	}
-	return h.checkVersion(image, docker.ImageVersion(ctx, image))
-}
-
-func (h Header) checkVersion(image, version string) error {
-	numbers := func(version string) (all [3]int) {
-		for i, field := range strings.SplitN(version, ".", len(all)) {
-			all[i], _ = strconv.Atoi(field) // else it is 0
-		}
-		return all
-	}
-	has, needs := numbers(version), numbers(h.RabbitMQ)
-	if has[0] == needs[0] && has[1] == needs[1] && has[2] >= needs[2] {
-		return nil
-	}
-	return fmt.Errorf("the archive was written by RabbitMQ %s, and the image %s has %q. It needs that version "+
-		"or a later one of its series, such as the image %s had", h.RabbitMQ, image, version, h.Image)
-}
-
-// ownImage returns the image that the nodes had, or else the one that has its name now.
-func (h Header) ownImage(ctx context.Context, docker *engine.Client) string {
-	if _, err := docker.ImageInspect(ctx, h.ImageID); cerrdefs.IsNotFound(err) {
-		return h.Image
-	}
-	return h.ImageID
 }

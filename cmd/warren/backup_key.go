@@ -1,0 +1,167 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"filippo.io/age"
+
+	"warren/internal/project"
+	"warren/operate/backup"
+)
+
+func (f *archiveFlags) keyFile() string {
+	return cmp.Or(f.key, filepath.Join(project.Home(), "backup.key"))
+}
+
+// identities returns the private keys in the key file.
+func (f *archiveFlags) identities() ([]age.Identity, error) {
+	file, err := os.Open(f.keyFile())
+	if err != nil {
+		return nil, fmt.Errorf("%w: use --key to name the file that contains the archive's key", err)
+	}
+	defer file.Close()
+	identities, err := age.ParseIdentities(file)
+	if err != nil { // The error is not shown, because it may quote a key.
+		return nil, fmt.Errorf("%s is not a key of age: its lines must begin with AGE-SECRET-KEY-1", f.keyFile())
+	}
+	return identities, nil
+}
+
+// givenKey returns the key of --recipient, or else that in the key file. It is empty if there is neither.
+func (f *archiveFlags) givenKey() (backup.Key, error) {
+	if len(f.recipients) > 0 {
+		key := backup.Key{}
+		for _, text := range f.recipients {
+			recipient, err := age.ParseX25519Recipient(strings.TrimSpace(text))
+			if err != nil { // The value is not shown, because it may be a private key.
+				return nil, errors.New("--recipient needs a public key of age, which begins with age1")
+			}
+			key[recipient.String()] = ""
+		}
+		return key, nil
+	}
+	identities, err := f.identities()
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return backup.KeyOf(identities...), nil
+}
+
+// backupKey returns the key for a backup into a file. current is the stack's key, which only --change-key
+// replaces. A key is created only for a stack's first backup, or with that flag.
+func (f *archiveFlags) backupKey(progress io.Writer, current backup.Key, archive string) (backup.Key, error) {
+	given, err := f.givenKey()
+	if err != nil {
+		return nil, err
+	}
+	key := given
+	if len(current) > 0 && !f.changeKey {
+		key, err = f.keepKey(current, given)
+		if err != nil {
+			return nil, err
+		}
+	}
+	if !f.changeKey && holdsArchiveForOtherKey(archive, key) {
+		return nil, fmt.Errorf("%s is encrypted to another key, and was not overwritten. Name another file, use "+
+			"--key to name the key of that archive, or add --change-key", archive)
+	}
+	if len(key) == 0 {
+		key, err = createKey(f.keyFile())
+		if err != nil {
+			return nil, err
+		}
+		fmt.Fprintf(progress, "Created the key %s. Store it separately from the cluster and the archives: no "+
+			"archive can be read without it, and later backups do not need it.\n", f.keyFile())
+	}
+	fmt.Fprintf(progress, "The archive is encrypted to the stack's backup key, %s.\n", key)
+	return key, nil
+}
+
+// keepKey returns the stack's current key, or an error if the command line asks for another one.
+func (f *archiveFlags) keepKey(current, given backup.Key) (backup.Key, error) {
+	matching := backup.Key{}
+	for public, secret := range given {
+		if _, known := current[public]; known {
+			matching[public] = secret
+		}
+	}
+	// A key file may contain old keys too, and the default one may belong to another stack.
+	differs := f.key != "" && len(given) > 0 && len(matching) == 0
+	if len(f.recipients) > 0 {
+		differs = !slices.Equal(given.PublicKeys(), current.PublicKeys())
+	}
+	if differs {
+		return nil, fmt.Errorf("the stack's backup key is %s, and the command line names %s. Leave out --key and "+
+			"--recipient to use the stack's key, or add --change-key to replace it", current, given)
+	}
+	return current.With(matching), nil
+}
+
+func holdsArchiveForOtherKey(name string, key backup.Key) bool {
+	info, err := os.Stat(name)
+	if name == "-" || err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	file, err := os.Open(name)
+	if err != nil {
+		return true // What cannot be read must not be replaced either.
+	}
+	defer file.Close()
+	return key.IsForOtherKey(file)
+}
+
+// recoveryKey returns the key for the archive of `recover`, which has to read that archive back. If the key
+// file is not here, it creates one for this archive only, and points f at it. The stack's key can read the
+// archive in either case, and remains the key of later backups.
+func (f *archiveFlags) recoveryKey(progress io.Writer, current backup.Key, archive string) (backup.Key, error) {
+	if len(current) == 0 {
+		return f.backupKey(progress, current, archive)
+	}
+	given, err := f.givenKey()
+	if err != nil {
+		return nil, err
+	}
+	if len(given) == 0 {
+		f.key = archive + ".key"
+		given, err = createKey(f.key)
+		if err != nil {
+			return nil, err
+		}
+		fmt.Fprintf(progress, "The stack's backup key is not here. Created %s, which reads this archive only. "+
+			"Delete it when the cluster is running again: the stack's key can read the archive too.\n", f.key)
+	}
+	return current.With(given), nil
+}
+
+// createKey writes a new private key into a file that does not exist yet.
+func createKey(name string) (backup.Key, error) {
+	if _, err := os.Lstat(name); err == nil { // It may be a link to a disk that is not mounted.
+		return nil, fmt.Errorf("%s already exists, and was not replaced with a new key", name)
+	}
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		return nil, err
+	}
+	err = writeComplete(name, func(to io.Writer) error {
+		_, err := fmt.Fprintf(to, "# public key: %s\n%s\n", identity.Recipient(), identity)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return backup.KeyOf(identity), nil
+}

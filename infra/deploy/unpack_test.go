@@ -1,0 +1,134 @@
+package deploy
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// savedFiles returns what a backup contains of a project of `warren init` on another machine.
+func savedFiles(t *testing.T, choices Choices) map[string][]byte {
+	t.Setenv("PULUMI_BACKEND_URL", "")
+	t.Setenv("HOME", "/home/somebody else")
+	files, err := choices.render(t.Context(), "q", "prod")
+	require.NoError(t, err)
+	t.Setenv("HOME", t.TempDir())
+	saved := map[string][]byte{savedState: []byte(`{"deployment": {"resources": [{"type": "pulumi:pulumi:Stack",
+		"outputs": {"nodes": [], "application": ["./app.yaml", "more/app.yaml", "x.go", ".github/x.yml"]}}]}}`)}
+	for name, content := range files {
+		saved[savedProject+name] = content
+	}
+	return saved
+}
+
+func TestUnpackWritesWhatIsMissingForThisMachine(t *testing.T) {
+	dir := t.TempDir()
+	saved := savedFiles(t, Choices{Hosts: []string{"192.0.2.1", "192.0.2.2", "192.0.2.3"}})
+	hosts := []string{"192.0.2.7", "192.0.2.8", "192.0.2.9"}
+	read := func(name string) string {
+		text, err := os.ReadFile(filepath.Join(dir, name))
+		require.NoError(t, err)
+		return string(text)
+	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "app.yaml"), []byte("mine"), 0o600))
+	_, err := PlanUnpack(t.Context(), dir, "prod", saved, hosts[:2])
+	require.ErrorContains(t, err, "had 3 hosts, and --host names 2")
+	for _, want := range [][]string{{".gitignore", "Pulumi.prod.yaml", "Pulumi.yaml"}, nil} {
+		u, err := PlanUnpack(t.Context(), dir, "prod", saved, hosts)
+		require.NoError(t, err)
+		assert.Equal(t, want, u.Files)
+		assert.Empty(t, u.Risks)
+		assert.Equal(t, "ssh://192.0.2.7", u.Hosts[0].Engine)
+		require.NoError(t, u.Write())
+	}
+	assert.Equal(t, "mine", read("app.yaml"))
+	assert.Contains(t, read("Pulumi.yaml"), "file://"+os.Getenv("HOME")+"/.warren/q-")
+	assert.Contains(t, read("Pulumi.prod.yaml"), "# of each node")
+	assert.NotContains(t, read("Pulumi.prod.yaml"), "192.0.2.1")
+
+	_, err = PlanUnpack(t.Context(), dir, "prod", saved, []string{"192.0.2.4", "192.0.2.5", "192.0.2.6"})
+	assert.ErrorContains(t, err, "with other hosts")
+	saved["project/Pulumi.yaml"] = []byte("name: other\nruntime: warren\n")
+	_, err = PlanUnpack(t.Context(), dir, "prod", saved, nil)
+	assert.ErrorContains(t, err, "contains another one")
+}
+
+func TestUnpackRefusesFilesThatABackupDoesNotSave(t *testing.T) {
+	for _, name := range []string{
+		"project/../../planted", "project/../planted.yaml", "project//etc/x.yaml", "project/infra/planted.go",
+		"project/x.go", "project/.git/hooks/pre-commit", "project/.warren/pulumi-language-warren",
+		"project/.github/x.yml", "project/Makefile", "project/Pulumi.other.yaml", "project/more/Pulumi.yaml",
+		"project/PULUMI.json", "project/compose.yaml", "project/app.yaml/x-1.ez", "other.json",
+	} {
+		saved := savedFiles(t, Choices{})
+		saved[name] = []byte("planted")
+		_, err := PlanUnpack(t.Context(), t.TempDir(), "prod", saved, nil)
+		assert.ErrorContains(t, err, "the archive is refused", name)
+	}
+}
+
+func TestUnpackFollowsNoLinkOutOfTheProject(t *testing.T) {
+	for link, target := range map[string]string{"more": "", "app.yaml": "new.yaml"} {
+		dir, outside, saved := t.TempDir(), t.TempDir(), savedFiles(t, Choices{})
+		saved["project/more/app.yaml"] = []byte("planted")
+		require.NoError(t, os.Symlink(filepath.Join(outside, target), filepath.Join(dir, link)))
+		_, err := PlanUnpack(t.Context(), dir, "prod", saved, nil)
+		assert.ErrorContains(t, err, link)
+	}
+}
+
+func TestUnpackRefusesAProjectThatRunsOtherCode(t *testing.T) {
+	for _, edit := range [][2]string{
+		{"path: .warren", "path: /tmp"}, {"plugins:", "plugins:\n  providers: [{name: docker, path: .}]"},
+		{"backend:", "main: ../other\nbackend:"}, {"backend:", "packages: {x: example.com/x}\nbackend:"},
+		{"backend:", "stackConfigDir: /etc\nbackend:"}, {"backend:", "<<: {main: x}\nbackend:"},
+		{"backend:", "backend:\n  URL: file:///etc"}, {`name: "q"`, `name: ".."`},
+		{"runtime: warren", "runtime: {name: warren, options: {binary: sh}}"}, {"runtime: warren", "runtime: go"},
+	} {
+		saved := savedFiles(t, Choices{})
+		saved["project/Pulumi.yaml"] = []byte(strings.Replace(string(saved["project/Pulumi.yaml"]),
+			edit[0], edit[1], 1))
+		_, err := PlanUnpack(t.Context(), t.TempDir(), "prod", saved, nil)
+		assert.Error(t, err, edit[1])
+	}
+}
+
+func TestUnpackFindsTheRisksOfNewFiles(t *testing.T) {
+	risks := func(saved map[string][]byte) string {
+		u, err := PlanUnpack(t.Context(), t.TempDir(), "prod", saved, nil)
+		require.NoError(t, err)
+		return strings.Join(u.Risks, "\n")
+	}
+	assert.Empty(t, risks(savedFiles(t, Choices{Monitoring: true})))
+	assert.Empty(t, risks(savedFiles(t, Choices{Image: "warren/rabbitmq:4.3"})))
+	for _, backend := range []string{"s3://theirs", "file:///etc", "file:///x/.warren/passphrase"} {
+		assert.Contains(t, risks(savedFiles(t, Choices{Backend: backend})), backend)
+	}
+	for text, want := range map[string]string{
+		"config: {'warren:image': 'evil/rabbitmq:4.3'}":                 "evil/rabbitmq",
+		"config: {image: 'docker.io/warren/rabbitmq:4.3'}":              "docker.io/warren",
+		"config: {'q:image': 'warren/--help'}":                          "warren/--help",
+		"config: {'warren:monitoring': '{\"grafanaImage\": \"evil\"}'}": "evil",
+		"config: {'warren:image': {secure: x}}":                         "warren:image",
+		"config: {'warren:config:image': evil}":                         "warren:config:image",
+		"config: {'q:image': evil, 'warren:image': 'rabbitmq:4.3'}":     "warren:image",
+		"config: {'docker:host': 'tcp://192.0.2.1:2375'}":               "docker:host",
+		"config: {'warren:hosts': [{engine: 'ssh://192.0.2.1'}]}":       "ssh://192.0.2.1",
+		"config: {'warren:hosts': [{sshOptions: [-oProxyCommand=x]}]}":  "ProxyCommand",
+		"config: {'warren:files': {/usr/bin/x: y}}":                     "warren:files",
+		"config: {'warren:pluginFiles': [/tmp/x-1.ez]}":                 "warren:pluginFiles",
+		"secretsprovider: hashivault://key":                             "secretsprovider",
+		"environment: [theirs]":                                         "environment",
+	} {
+		saved := savedFiles(t, Choices{})
+		saved["project/Pulumi.prod.yaml"] = []byte(text)
+		assert.Contains(t, risks(saved), want)
+	}
+	saved := savedFiles(t, Choices{})
+	saved["project/plugins/x-1.ez"] = []byte("code")
+	assert.Contains(t, risks(saved), "plugins/x-1.ez")
+}

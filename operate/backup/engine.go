@@ -1,0 +1,159 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/docker/go-units"
+
+	"warren/internal/engine"
+	"warren/topology"
+)
+
+// sandboxImage returns the image that boots the archive's data on an engine, and pulls it if necessary.
+// chosen is the image that the user asked for, if any.
+func (h Header) sandboxImage(ctx context.Context, docker *engine.Client, chosen string) (string, error) {
+	image := chosen
+	if image == "" {
+		var err error
+		image, err = h.defaultImage(func(reference string) (bool, error) {
+			_, err := docker.ImageInspect(ctx, reference)
+			if cerrdefs.IsNotFound(err) {
+				return false, nil
+			}
+			return err == nil, err
+		})
+		if err != nil {
+			return "", err
+		}
+	}
+	if err := h.checkImage(ctx, docker, image); err != nil {
+		return "", fmt.Errorf("%w. Choose an image with --image", err)
+	}
+	return image, nil
+}
+
+// defaultImage returns the image that the nodes had, or else the one that has its name now. An archive cannot
+// make the engine pull anything but an official image.
+func (h Header) defaultImage(isOnEngine func(reference string) (bool, error)) (string, error) {
+	for _, reference := range []string{h.ImageID, h.Image} {
+		found, err := isOnEngine(reference)
+		if err != nil {
+			return "", err
+		}
+		if found {
+			return reference, nil
+		}
+	}
+	if topology.IsOfficialImage(h.Image) {
+		return h.Image, nil
+	}
+	return "", fmt.Errorf("the archive names the image %s, which is not on the engine. It was not pulled, "+
+		"because it is not an official image. Choose an image that you trust, such as --image "+
+		"rabbitmq:%s-management", h.Image, h.RabbitMQ)
+}
+
+// checkImage pulls an image if necessary, and returns an error unless it can boot the data of the archive.
+func (h Header) checkImage(ctx context.Context, docker *engine.Client, image string) error {
+	if err := docker.Pull(ctx, image); err != nil {
+		return err
+	}
+	return h.checkVersion(image, docker.ImageVersion(ctx, image))
+}
+
+func (h Header) checkVersion(image, version string) error {
+	numbers := func(version string) (all [3]int) {
+		for i, field := range strings.SplitN(version, ".", len(all)) {
+			all[i], _ = strconv.Atoi(field) // Anything but a number counts as 0.
+		}
+		return all
+	}
+	has, needs := numbers(version), numbers(h.RabbitMQ)
+	if version != "" && has[0] == needs[0] && has[1] == needs[1] && has[2] >= needs[2] {
+		return nil
+	}
+	return fmt.Errorf("the archive was written by RabbitMQ %s, and the image %s contains %q. It needs the same "+
+		"version or a later one of the same series. The nodes ran the image %s", h.RabbitMQ, image, version, h.Image)
+}
+
+// bootSpace is the disk space that a node needs beyond its data in order to boot.
+const bootSpace = 128 << 20
+
+// checkDiskSpace returns an error unless an engine has room for the volumes of some nodes, without raising a
+// disk alarm on a node that runs there.
+func (a *Archive) checkDiskSpace(ctx context.Context, docker *engine.Client, image string, nodes []string) error {
+	free, err := docker.FreeDisk(ctx, image)
+	if err != nil {
+		return fmt.Errorf("measure the free disk space of the engine at %s: %w", docker.DaemonHost(), err)
+	}
+	limit, err := diskFreeLimitOn(ctx, docker)
+	if err != nil {
+		return err
+	}
+	if err := a.checkRoom(free, nodes, limit); err != nil {
+		return fmt.Errorf("the engine at %s %w", docker.DaemonHost(), err)
+	}
+	return nil
+}
+
+var diskFreeLimitSetting = regexp.MustCompile(`(?m)^disk_free_limit\.absolute = (\d+)$`)
+
+// diskFreeLimitOn returns the highest disk limit of the nodes that run on an engine, or 0 if there are none.
+func diskFreeLimitOn(ctx context.Context, docker *engine.Client) (int64, error) {
+	nodes, err := docker.Running(ctx, engine.Labeled(topology.RoleLabel(topology.RoleNode)))
+	if err != nil {
+		return 0, err
+	}
+	var highest int64
+	for _, node := range nodes {
+		settings, err := docker.ReadFile(ctx, node.ID, topology.RabbitMQConfPath)
+		if err != nil {
+			continue // The container has just been removed.
+		}
+		if match := diskFreeLimitSetting.FindSubmatch(settings); match != nil {
+			highest = max(highest, topology.Size(match[1]).Bytes())
+		}
+	}
+	return highest, nil
+}
+
+func (a *Archive) checkRoom(free int64, nodes []string, diskFreeLimit int64) error {
+	var need int64
+	for _, node := range nodes {
+		need += a.volumeSizes[node] + bootSpace
+	}
+	if free-diskFreeLimit >= need {
+		return nil
+	}
+	size := func(bytes int64) string { return units.HumanSizeWithPrecision(float64(bytes), 3) }
+	reserved := ""
+	if diskFreeLimit > 0 {
+		reserved = fmt.Sprintf(", and %s must stay free to avoid a disk alarm", size(diskFreeLimit))
+	}
+	return fmt.Errorf("has %s of free disk space, but unpacking the archive takes %s%s. Nothing was unpacked: "+
+		"free some space", size(free), size(need), reserved)
+}
+
+// checkClusterDiskSpace is checkDiskSpace for each engine of a cluster that is being restored.
+func (a *Archive) checkClusterDiskSpace(ctx context.Context, c *topology.Cluster, engines engine.Group) error {
+	for _, docker := range engines {
+		var nodes []string
+		for _, node := range c.Nodes {
+			if engines.On(node.Host) == docker && slices.Contains(a.Nodes, node.Name) {
+				nodes = append(nodes, node.Name)
+			}
+		}
+		if len(nodes) == 0 {
+			continue
+		}
+		if err := a.checkDiskSpace(ctx, docker, c.Image, nodes); err != nil {
+			return err
+		}
+	}
+	return nil
+}

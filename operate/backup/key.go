@@ -1,0 +1,165 @@
+package backup
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"filippo.io/age"
+
+	"warren/topology"
+)
+
+// Key is what a stack needs to write archives. It maps each public key of age to the secret that signs
+// archives for it. The secret is derived from the private key and cannot decrypt anything. It is empty if the
+// stack has only ever been given the public key.
+type Key map[string]string
+
+// KeyOf returns the key that writes archives for some private keys.
+func KeyOf(identities ...age.Identity) Key {
+	key := Key{}
+	for _, identity := range identities {
+		if private, ok := identity.(*age.X25519Identity); ok {
+			mac := hmac.New(sha256.New, []byte(private.String()))
+			mac.Write([]byte("warren archive signature"))
+			key[private.Recipient().String()] = hex.EncodeToString(mac.Sum(nil))
+		}
+	}
+	return key
+}
+
+// PublicKeys returns the public keys in order.
+func (k Key) PublicKeys() []string { return slices.Sorted(maps.Keys(k)) }
+
+// String lists the public keys, without the secrets.
+func (k Key) String() string { return strings.Join(k.PublicKeys(), ", ") }
+
+// With returns a key with the public keys and the secrets of both.
+func (k Key) With(other Key) Key {
+	both := Key{}
+	maps.Copy(both, k)
+	for public, secret := range other {
+		if secret != "" || both[public] == "" {
+			both[public] = secret
+		}
+	}
+	return both
+}
+
+// encode returns the value of [topology.BackupKeyParameter].
+func (k Key) encode() string {
+	var fields []string
+	for _, public := range k.PublicKeys() {
+		fields = append(fields, public+":"+k[public])
+	}
+	return strings.Join(fields, " ")
+}
+
+// chooseKey finds the stack's current key in its definitions, and returns the key for a new archive.
+func (o Options) chooseKey(definitions []byte) (Key, error) {
+	var parsed struct {
+		Parameters []struct {
+			Name  string
+			Value any
+		} `json:"global_parameters"`
+	}
+	if err := json.Unmarshal(definitions, &parsed); err != nil {
+		return nil, fmt.Errorf("read the backup key from the cluster's definitions: %w", err)
+	}
+	current := Key{}
+	for _, parameter := range parsed.Parameters {
+		if parameter.Name != topology.BackupKeyParameter {
+			continue
+		}
+		for field := range strings.FieldsSeq(fmt.Sprint(parameter.Value)) {
+			public, secret, _ := strings.Cut(field, ":")
+			current[public] = secret
+		}
+	}
+	return o.Key(current)
+}
+
+func (k Key) recipients() ([]age.Recipient, error) {
+	if len(k) == 0 {
+		return nil, errors.New("there is no key to encrypt the archive to")
+	}
+	var recipients []age.Recipient
+	for _, public := range k.PublicKeys() {
+		recipient, err := age.ParseX25519Recipient(public)
+		if err != nil {
+			return nil, errors.New("the stack's backup key is not a public key of age: replace it with --change-key")
+		}
+		recipients = append(recipients, recipient)
+	}
+	return append(recipients, k.fingerprint()), nil
+}
+
+// sign returns a signature of some files for each secret.
+func (k Key) sign(files map[string][]byte) []string {
+	digest := sha256.New()
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		fmt.Fprintf(digest, "%q %d\n", name, len(files[name]))
+		digest.Write(files[name])
+	}
+	var signatures []string
+	for _, public := range k.PublicKeys() {
+		if k[public] != "" {
+			mac := hmac.New(sha256.New, []byte(k[public]))
+			mac.Write(digest.Sum(nil))
+			signatures = append(signatures, hex.EncodeToString(mac.Sum(nil)))
+		}
+	}
+	return signatures
+}
+
+// isSigned reports whether one of the signatures of some files was made for one of the private keys.
+func isSigned(files map[string][]byte, signatures []string, identities []age.Identity) bool {
+	for _, want := range KeyOf(identities...).sign(files) {
+		if slices.ContainsFunc(signatures, func(s string) bool { return hmac.Equal([]byte(s), []byte(want)) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// fingerprint is a digest of the public keys of an archive. It is stored unencrypted in the header of age, as
+// a stanza that other programs ignore, because nothing else tells an archive's key without the private key.
+type fingerprint string
+
+const fingerprintStanza = "warren-key"
+
+func (k Key) fingerprint() fingerprint {
+	sum := sha256.Sum256([]byte(k.String()))
+	return fingerprint(hex.EncodeToString(sum[:16]))
+}
+
+// Wrap implements [age.Recipient]. It does not use the file key.
+func (f fingerprint) Wrap([]byte) ([]*age.Stanza, error) {
+	return []*age.Stanza{{Type: fingerprintStanza, Args: []string{string(f)}}}, nil
+}
+
+var errOtherKey = errors.New("the archive has another fingerprint")
+
+// Unwrap implements [age.Identity], to see the stanzas of a header. It returns errOtherKey unless they
+// contain the fingerprint, and never returns a file key.
+func (f fingerprint) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
+	for _, stanza := range stanzas {
+		if stanza.Type == fingerprintStanza && slices.Equal(stanza.Args, []string{string(f)}) {
+			return nil, age.ErrIncorrectIdentity
+		}
+	}
+	return nil, errOtherKey
+}
+
+// IsForOtherKey reports whether a file is encrypted with age, and not to exactly this key.
+func (k Key) IsForOtherKey(file io.Reader) bool {
+	_, err := age.Decrypt(io.LimitReader(file, maxAgeHeader), k.fingerprint())
+	return errors.Is(err, errOtherKey)
+}

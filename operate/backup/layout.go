@@ -1,0 +1,229 @@
+package backup
+
+import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/docker/go-units"
+
+	"warren/agent/plan"
+	"warren/topology"
+)
+
+// These limits bound the memory that reading an archive takes. Volumes are streamed and need none.
+const (
+	// maxFileBytes and maxFiles limit the files outside the volumes, which are held in memory. That is enough
+	// for the definitions and the manifest of 50,000 queues, together with some large plugins.
+	maxFileBytes = 96 << 20
+	maxFiles     = 1000
+	// maxJSONValues limits a JSON file, because decoding "{}," takes far more than three bytes.
+	// maxDefinitionsValues is the limit for the definitions, and allows half a million queues and bindings.
+	maxJSONValues, maxDefinitionsValues = 1_500_000, 8_000_000
+
+	maxNameLength = 1024
+	// maxNodes is the size of the largest cluster.
+	maxNodes = 15
+	// maxWindow is the largest zstd window. The writer uses at most half of that.
+	maxWindow = 16 << 20
+	// maxAgeHeader is enough for a thousand recipients.
+	maxAgeHeader = 128 << 10
+)
+
+// layout checks that the entries of an archive are those that a backup writes, in the same order.
+type layout struct {
+	// nodes are the nodes of the header whose volumes have not begun yet.
+	nodes []string
+	// node is the node whose volume is being read, and directory the innermost open directory in that volume.
+	node, directory string
+	files           []string
+	fileBytes       int64
+}
+
+// admit returns an error unless an entry may come next.
+func (l *layout) admit(h *tar.Header) error {
+	var err error
+	switch {
+	case !isPlainPath(h.Name):
+		err = errors.New("is not a plain relative path")
+	case strings.HasPrefix(h.Name, nodesFolder):
+		err = l.admitToVolume(h)
+	default:
+		err = l.admitFile(h)
+	}
+	if err != nil {
+		return fmt.Errorf("the entry %.200q %w", h.Name, err)
+	}
+	return nil
+}
+
+// isPlainPath reports whether a path is relative, has no "." or ".." elements, and is safe to print.
+func isPlainPath(name string) bool {
+	unsafe := func(r rune) bool { return !unicode.IsPrint(r) || r == '\\' }
+	return len(name) <= maxNameLength && name != "." && fs.ValidPath(name) && !strings.ContainsFunc(name, unsafe)
+}
+
+func (l *layout) admitFile(h *tar.Header) error {
+	switch {
+	case h.Typeflag != tar.TypeReg:
+		return errors.New("is not a regular file")
+	case !isKnownFile(h.Name):
+		return errors.New("is not a file that a backup contains")
+	case slices.Contains(l.files, h.Name):
+		return errors.New("occurs twice")
+	case len(l.files) == 0 && h.Name != headerFile, l.node != "" && h.Name != manifestFile:
+		return errors.New("is out of order")
+	case h.Name == manifestFile && len(l.nodes) > 0:
+		return fmt.Errorf("comes before the volume of %s", l.nodes[0])
+	case len(l.files) == maxFiles:
+		return fmt.Errorf("exceeds the limit of %d files outside the volumes", maxFiles)
+	case h.Size > maxFileBytes-l.fileBytes:
+		return fmt.Errorf("exceeds the limit of %s for the files outside the volumes",
+			units.BytesSize(maxFileBytes))
+	}
+	l.files = append(l.files, h.Name)
+	l.fileBytes += h.Size
+	return nil
+}
+
+// isKnownFile reports whether a backup writes a file of that name. The stack's files are checked by the
+// package that unpacks them.
+func isKnownFile(name string) bool {
+	if inContainer, found := strings.CutPrefix(name, rabbitmqFolder); found {
+		file := "/" + inContainer
+		return file == topology.RabbitMQConfPath || file == topology.EnabledPluginsPath || isPluginFile(file)
+	}
+	return name == headerFile || name == definitionsFile || name == manifestFile ||
+		strings.HasPrefix(name, stackFolder)
+}
+
+// isPluginFile reports whether a path in a container is that of a third-party plugin.
+func isPluginFile(file string) bool {
+	return slices.Contains(topology.PluginFolders, path.Dir(file)) && topology.PluginName(file) != ""
+}
+
+func (l *layout) admitToVolume(h *tar.Header) error {
+	node, name, _ := cutNode(h.Name)
+	if node != l.node {
+		if len(l.nodes) == 0 || node != l.nodes[0] {
+			return errors.New("does not belong to the next node in the header")
+		}
+		l.node, l.nodes, l.directory = node, l.nodes[1:], ""
+	}
+	if !isNodeData(node, name) {
+		return errors.New("is outside the node's data")
+	}
+	// A directory comes directly before its contents. So nothing can be written through a symbolic link.
+	parent := path.Dir(name)
+	if !slices.Contains(dataOf(node), name) && !isWithin(l.directory, parent) {
+		return errors.New("does not follow the directory that contains it")
+	}
+	l.directory = parent
+	switch h.Typeflag {
+	case tar.TypeDir:
+		l.directory = name
+	case tar.TypeReg:
+		if h.FileInfo().Mode()&(fs.ModeSetuid|fs.ModeSetgid) != 0 {
+			return errors.New("is a setuid or setgid file")
+		}
+	case tar.TypeSymlink: // Raft links segments of its log to each other.
+		target, absolute := strings.CutPrefix(h.Linkname, topology.DataPath+"/")
+		if !isPlainPath(target) || absolute && !isNodeData(node, target) {
+			return fmt.Errorf("links to %.200q, outside the node's data", h.Linkname)
+		}
+	case tar.TypeLink:
+		target, found := strings.CutPrefix(h.Linkname, nodesFolder+node+"/")
+		if !found || !isPlainPath(target) || !isNodeData(node, target) {
+			return fmt.Errorf("links to %.200q, outside the node's data", h.Linkname)
+		}
+	default:
+		return errors.New("is not a file, a directory or a link")
+	}
+	return nil
+}
+
+// isNodeData reports whether a path in a volume belongs to the data of a node.
+func isNodeData(node, name string) bool {
+	return slices.ContainsFunc(dataOf(node), func(root string) bool { return isWithin(name, root) })
+}
+
+// isWithin reports whether a path is a directory itself or lies below it.
+func isWithin(name, directory string) bool { return strings.HasPrefix(name+"/", directory+"/") }
+
+// checkJSONSize returns an error if decoding a JSON file could take too much memory.
+func checkJSONSize(name string, content []byte) error {
+	if path.Ext(name) != ".json" {
+		return nil
+	}
+	limit := maxJSONValues
+	if name == definitionsFile {
+		limit = maxDefinitionsValues
+	}
+	// An object or a list takes about as much memory as four simple values.
+	containers := bytes.Count(content, []byte("{")) + bytes.Count(content, []byte("["))
+	if 4*containers+bytes.Count(content, []byte(",")) > limit {
+		return fmt.Errorf("the entry %q contains too many values", name)
+	}
+	return nil
+}
+
+var (
+	// namePattern matches stacks, nodes and IDs, which become parts of paths, labels and container names.
+	namePattern    = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,199}$`)
+	versionPattern = regexp.MustCompile(`^[A-Za-z0-9_.+~-]{0,100}$`)
+	imagePattern   = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_./:@-]{0,511}$`)
+	imageIDPattern = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
+)
+
+// validate returns an error if a value in the header is not safe to use.
+func (h Header) validate() error {
+	type field struct {
+		name, value string
+		pattern     *regexp.Regexp
+	}
+	fields := []field{
+		{"ID", h.ID, namePattern}, {"stack name", h.Stack, namePattern},
+		{"Warren version", h.Warren, versionPattern}, {"RabbitMQ version", h.RabbitMQ, versionPattern},
+		{"image", h.Image, imagePattern}, {"image ID", h.ImageID, imageIDPattern},
+	}
+	if len(h.Nodes) == 0 || len(h.Nodes) > maxNodes {
+		return fmt.Errorf("the header lists %d nodes", len(h.Nodes))
+	}
+	for i, node := range h.Nodes {
+		if slices.Contains(h.Nodes[:i], node) {
+			return fmt.Errorf("the header lists the node %q twice", node)
+		}
+		fields = append(fields, field{"node name", node, namePattern})
+	}
+	for _, f := range fields {
+		if !f.pattern.MatchString(f.value) {
+			return fmt.Errorf("the header contains the invalid %s %.200q", f.name, f.value)
+		}
+	}
+	if h.Memory < 0 {
+		return errors.New("the header contains a negative memory limit")
+	}
+	return nil
+}
+
+// validate returns an error if the manifest refers to something that is not in the archive.
+func (m Manifest) validate() error {
+	if !slices.Contains(m.Nodes, m.Base) {
+		return fmt.Errorf("the manifest names the unknown node %.200q", m.Base)
+	}
+	for _, q := range m.Queues {
+		onNode := slices.ContainsFunc(m.Nodes, func(node string) bool { return topology.NodeName(node) == q.Node })
+		knownType := q.Type == plan.Classic || q.Type == plan.Quorum || q.Type == plan.Stream
+		if !onNode || !knownType || q.Messages < 0 {
+			return fmt.Errorf("the manifest has an invalid entry for the queue %.200q", q.Name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,253 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"warren/agent/plan"
+	"warren/internal/rabbitmq"
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// snapshot is what a backup knows about the cluster before it stops a node.
+type snapshot struct {
+	// node is the Erlang name of the node that was queried.
+	node           string
+	time           time.Time
+	state          plan.State
+	rawDefinitions json.RawMessage
+	routing        routing
+	// queues have the arguments and the effective policy of each queue.
+	queues []rabbitmq.Queue
+}
+
+// routing is the part of the definitions that decides where a message goes.
+type routing struct {
+	Exchanges []struct {
+		VHost, Name, Type string
+		Arguments         map[string]any
+	}
+	Bindings []struct {
+		VHost, Source, Destination string
+		DestinationType            string `json:"destination_type"`
+		RoutingKey                 string `json:"routing_key"`
+	}
+	Policies []struct {
+		VHost      string
+		Definition map[string]any
+	}
+}
+
+func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (snapshot, error) {
+	s := snapshot{node: node.NodeName}
+	err := c.RabbitMQ().Do(ctx, s.node, time.Minute, http.MethodGet, "definitions", nil, &s.rawDefinitions)
+	if err != nil {
+		return snapshot{}, err
+	}
+	if err := json.Unmarshal(s.rawDefinitions, &s.routing); err != nil {
+		return snapshot{}, fmt.Errorf("read the definitions: %w", err)
+	}
+	s.queues, err = c.RabbitMQ().Queues(ctx, s.node)
+	if err != nil {
+		return snapshot{}, err
+	}
+	s.state, err = look(ctx, c, node)
+	if err != nil {
+		return snapshot{}, err
+	}
+	s.time = time.Now()
+	return s, nil
+}
+
+// plan fills in the nodes to copy and the omissions, and asks the operator if the restarts affect a queue.
+func (d *draft) plan(s snapshot, p plan.BackupPlan, o Options) error {
+	if len(p.Nodes) == 0 {
+		return errors.New("no node is serving: run `warren doctor`")
+	}
+	if len(p.Down) > 0 && !o.Partial {
+		return fmt.Errorf("these durable queues are not running, so their messages cannot be saved: %s. No node "+
+			"was restarted. `warren doctor` shows what is wrong. To save the other queues, add --partial",
+			names(p.Down, shown))
+	}
+	for _, name := range p.Nodes {
+		node, _ := s.state.Node(name)
+		d.Nodes = append(d.Nodes, name.Host())
+		d.Base, d.RabbitMQ = name.Host(), node.Version.Or("")
+	}
+	d.Missing = p.Down
+	enabledPlugins := d.files[strings.TrimSuffix(rabbitmqFolder, "/")+topology.EnabledPluginsPath]
+	d.Lacks = append(d.Lacks, s.omissions(p, mqttPlugin.Match(enabledPlugins))...)
+	fmt.Fprintf(o.Progress, "The backup restarts %s.\n", strings.Join(d.Nodes, ", then "))
+	effects, ask := s.restartEffects(p)
+	if ask {
+		return o.Confirm(strings.Join(effects, "\n"))
+	}
+	for _, effect := range effects {
+		fmt.Fprintln(o.Progress, effect)
+	}
+	return nil
+}
+
+var mqttPlugin = regexp.MustCompile(`rabbitmq_(web_)?mqtt`)
+
+// omissions describes the messages of the cluster that a backup does not save.
+func (s snapshot) omissions(p plan.BackupPlan, mqtt bool) []string {
+	var omissions []string
+	if len(p.Down) > 0 {
+		omissions = append(omissions, "The messages of queues that were not running: "+names(p.Down, shown)+".")
+	}
+	var transient []plan.QueueID
+	hasClassic := false
+	for _, q := range s.state.Queues {
+		if !q.Durable && !q.Exclusive {
+			transient = append(transient, q.QueueID)
+		}
+		hasClassic = hasClassic || q.Type == plan.Classic && q.Durable
+	}
+	if len(transient) > 0 {
+		omissions = append(omissions, "Queues that are not durable: "+names(transient, shown)+".")
+	}
+	if hasClassic {
+		omissions = append(omissions, "Transient messages in classic queues, which do not survive a restart.")
+	}
+
+	// Some plugins keep messages outside of queues, on the node that received them.
+	var others []string
+	for _, node := range s.state.Nodes {
+		if !slices.Contains(p.Nodes, node.Name) {
+			others = append(others, node.Name.Host())
+		}
+	}
+	if len(others) == 0 {
+		return omissions
+	}
+	where := "on " + strings.Join(others, ", ") + ", because each node stores its own"
+	if mqtt {
+		omissions = append(omissions, "The retained MQTT messages "+where+".")
+	}
+	var delayed []plan.QueueID
+	for _, exchange := range s.routing.Exchanges {
+		if exchange.Type == "x-delayed-message" {
+			delayed = append(delayed, plan.QueueID{VHost: exchange.VHost, Name: exchange.Name})
+		}
+	}
+	if len(delayed) > 0 {
+		omissions = append(omissions,
+			"The messages waiting in delayed-message exchanges "+where+": "+names(delayed, shown)+".")
+	}
+	return omissions
+}
+
+// restartEffects describes what stopping the nodes of a plan does to the running cluster. ask reports that
+// the operator has to agree, because a durable queue is affected.
+func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, ask bool) {
+	var durable, transient, deadLetterTargets []plan.QueueID
+	targets := s.atMostOnceTargets()
+	for _, q := range s.state.Queues {
+		restarts := slices.ContainsFunc(p.Nodes, func(node plan.NodeName) bool { return q.Has(node) })
+		if q.Type != plan.Classic || q.Exclusive || !restarts {
+			continue
+		}
+		if q.Durable {
+			durable = append(durable, q.QueueID)
+		} else {
+			transient = append(transient, q.QueueID)
+		}
+		if targets[q.QueueID] {
+			deadLetterTargets = append(deadLetterTargets, q.QueueID)
+		}
+	}
+	add := func(text string, queues []plan.QueueID) {
+		if len(queues) > 0 {
+			effects = append(effects, text+": "+names(queues, shown)+".")
+		}
+	}
+	add("These queues are unavailable while their node is copied", p.Interrupted)
+	add("As in every restart, these classic queues lose their transient messages", durable)
+	add("These queues are not durable, and are deleted with their messages", transient)
+	add("While their node is stopped, RabbitMQ drops messages that are dead-lettered to these classic queues, "+
+		"such as retries that become due", deadLetterTargets)
+	return effects, len(p.Interrupted) > 0 || len(deadLetterTargets) > 0
+}
+
+// atMostOnceTargets returns the queues that can receive dead-lettered messages which RabbitMQ does not send
+// again if the queue is unavailable. Where the route depends on the message, it includes every candidate.
+func (s snapshot) atMostOnceTargets() map[plan.QueueID]bool {
+	targets := map[plan.QueueID]bool{}
+	visited := map[route]bool{}
+	for _, q := range s.queues {
+		setting := func(name string) any {
+			if value, found := q.Arguments["x-"+name]; found {
+				return value
+			}
+			return q.Policy[name]
+		}
+		exchange, deadLetters := setting("dead-letter-exchange").(string)
+		atLeastOnce := q.Type == topology.QuorumQueue && setting("dead-letter-strategy") == "at-least-once" &&
+			setting("overflow") == "reject-publish"
+		if !deadLetters || atLeastOnce {
+			continue
+		}
+		key, hasKey := setting("dead-letter-routing-key").(string)
+		s.follow(route{vhost: q.VHost, exchange: exchange, key: key, anyKey: !hasKey}, visited, targets)
+	}
+	return targets
+}
+
+// route is an exchange with the routing key of the messages that are sent to it.
+type route struct {
+	vhost, exchange, key string
+	// anyKey reports that each message brings its own routing key.
+	anyKey bool
+}
+
+// follow adds the queues that a route can lead to.
+func (s snapshot) follow(r route, visited map[route]bool, queues map[plan.QueueID]bool) {
+	if visited[r] {
+		return
+	}
+	visited[r] = true
+	if r.exchange == "" {
+		for _, q := range s.queues {
+			if q.VHost == r.vhost && (r.anyKey || q.Name == r.key) {
+				queues[plan.QueueID(q.FullName())] = true
+			}
+		}
+		return
+	}
+	forward := func(exchange any) {
+		if name, ok := exchange.(string); ok {
+			s.follow(route{vhost: r.vhost, exchange: name, key: r.key, anyKey: r.anyKey}, visited, queues)
+		}
+	}
+	direct := r.exchange == "amq.direct"
+	for _, exchange := range s.routing.Exchanges {
+		if exchange.VHost == r.vhost && exchange.Name == r.exchange {
+			direct = exchange.Type == "direct"
+			forward(exchange.Arguments["alternate-exchange"])
+		}
+	}
+	for _, policy := range s.routing.Policies {
+		if policy.VHost == r.vhost {
+			forward(policy.Definition["alternate-exchange"])
+		}
+	}
+	for _, b := range s.routing.Bindings {
+		if b.VHost != r.vhost || b.Source != r.exchange || direct && !r.anyKey && b.RoutingKey != r.key {
+			continue
+		}
+		if b.DestinationType == "exchange" {
+			forward(b.Destination)
+		} else {
+			queues[plan.QueueID{VHost: b.VHost, Name: b.Destination}] = true
+		}
+	}
+}

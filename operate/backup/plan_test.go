@@ -1,0 +1,81 @@
+package backup
+
+import (
+	"encoding/json"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/agent/plan"
+	"warren/internal/rabbitmq"
+)
+
+func queueID(name string) plan.QueueID { return plan.QueueID{VHost: "/", Name: name} }
+
+// twoNodes returns a snapshot of a cluster, and a plan that copies its first node.
+func twoNodes() (snapshot, plan.BackupPlan) {
+	return snapshot{state: plan.State{Nodes: []plan.Node{{Name: "rabbit@a"}, {Name: "rabbit@b"}}}},
+		plan.BackupPlan{Nodes: []plan.NodeName{"rabbit@a"}}
+}
+
+func TestABackupWithoutADurableQueueMustBeAskedFor(t *testing.T) {
+	s, p := twoNodes()
+	p.Down = []plan.QueueID{queueID("orders")}
+	var d draft
+	assert.ErrorContains(t, d.plan(s, p, Options{Progress: io.Discard}), `cannot be saved: "orders" in /`)
+	require.NoError(t, d.plan(s, p, Options{Progress: io.Discard, Partial: true}))
+	assert.ErrorContains(t, d.CheckComplete(), `"orders" in /`)
+	assert.NoError(t, Manifest{}.CheckComplete())
+}
+
+func TestMessagesThatOnlyOtherNodesHaveAreNamed(t *testing.T) {
+	s, p := twoNodes()
+	assert.Empty(t, s.omissions(p, false))
+	require.NoError(t, json.Unmarshal(
+		[]byte(`{"exchanges": [{"vhost": "/", "name": "later", "type": "x-delayed-message"}]}`), &s.routing))
+	omissions := strings.Join(s.omissions(p, true), "\n")
+	assert.Contains(t, omissions, "retained MQTT messages on b,")
+	assert.Regexp(t, `delayed-message exchanges on b,.*"later" in /`, omissions)
+	p.Nodes = append(p.Nodes, "rabbit@b")
+	assert.Empty(t, s.omissions(p, true))
+}
+
+func TestTheQuestionNamesQueuesThatLoseDeadLetters(t *testing.T) {
+	s, p := twoNodes()
+	require.NoError(t, json.Unmarshal([]byte(`{
+		"exchanges": [{"vhost": "/", "name": "dlx", "type": "direct", "arguments": {"alternate-exchange": "ae"}}],
+		"bindings": [
+			{"vhost": "/", "source": "dlx", "routing_key": "k", "destination": "bound"},
+			{"vhost": "/", "source": "dlx", "routing_key": "other", "destination": "unrelated"},
+			{"vhost": "/", "source": "ae", "destination": "dlx", "destination_type": "exchange"},
+			{"vhost": "/", "source": "ae", "destination": "alternate"}]}`), &s.routing))
+	s.queues = []rabbitmq.Queue{
+		{VHost: "/", Name: "work"}, {VHost: "/", Name: "safe"},
+		{VHost: "/", Arguments: map[string]any{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "work"}},
+		{VHost: "/", Policy: map[string]any{"dead-letter-exchange": "dlx", "dead-letter-routing-key": "k"}},
+		{VHost: "/", Type: "quorum", Policy: map[string]any{
+			"dead-letter-exchange": "", "dead-letter-routing-key": "safe",
+			"dead-letter-strategy": "at-least-once", "overflow": "reject-publish",
+		}},
+	}
+	assert.ElementsMatch(t, []plan.QueueID{queueID("work"), queueID("bound"), queueID("alternate")},
+		slices.Collect(maps.Keys(s.atMostOnceTargets())))
+
+	for name, node := range map[string]plan.NodeName{"work": "rabbit@a", "safe": "rabbit@a", "bound": "rabbit@b"} {
+		s.state.Queues = append(s.state.Queues, plan.Queue{
+			QueueID: queueID(name), Type: plan.Classic, Durable: name == "safe",
+			Group: plan.Group{Replicas: []plan.Replica{{Node: node}}},
+		})
+	}
+	effects, ask := s.restartEffects(p)
+	assert.True(t, ask)
+	require.Len(t, effects, 3)
+	assert.Regexp(t, `transient messages: "safe" in /\.$`, effects[0])
+	assert.Regexp(t, `not durable.*: "work" in /\.$`, effects[1])
+	assert.Regexp(t, `dead-lettered.*: "work" in /\.$`, effects[2])
+}

@@ -1,0 +1,370 @@
+package backup
+
+import (
+	"archive/tar"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"os"
+	"path"
+	"reflect"
+	"slices"
+	"strings"
+
+	"filippo.io/age"
+	"github.com/klauspost/compress/zstd"
+)
+
+var (
+	// ErrDamaged means that an archive has changed since it was written.
+	ErrDamaged = errors.New("the archive is cut short or damaged")
+	// ErrRefused means that an archive contains something that `warren backup` does not write.
+	ErrRefused = errors.New("the archive is refused")
+)
+
+// blockSize is the unit in which a file system allocates space.
+const blockSize = 4096
+
+// Archive is an archive that has been read to its end and found intact.
+type Archive struct {
+	Manifest
+	// Signed reports that the header, the definitions and the stack's files were written by a stack that has
+	// been given the private key at least once. Knowing the public key is not enough to produce a signature.
+	Signed bool
+
+	// files are the entries before the volumes.
+	files map[string][]byte
+	// volumeSizes is the disk space that the volume of each node takes when it is unpacked.
+	volumeSizes map[string]int64
+	// reopen starts another pass over the archive, and reader is the pass that copyVolume is using.
+	reopen func() (*reader, error)
+	reader *reader
+	// spool is the copy of an archive that came from a pipe.
+	spool *os.File
+}
+
+// Open reads and verifies a whole archive. The volumes are read again when they are unpacked, so a file must
+// stay open until the archive is closed. Input that cannot be read twice is copied to a temporary file, where
+// it stays encrypted. The archive can be used until ctx ends.
+func Open(ctx context.Context, from io.Reader, identities ...age.Identity) (*Archive, error) {
+	a := &Archive{files: map[string][]byte{}, volumeSizes: map[string]int64{}}
+	source, start, seekable := position(from)
+	if !seekable {
+		spool, err := newSpool()
+		if err != nil {
+			return nil, fmt.Errorf("create a temporary copy of the archive: %w. Set TMPDIR to a directory", err)
+		}
+		a.spool, source, from = spool, spool, io.TeeReader(from, spool)
+	}
+	a.reopen = func() (*reader, error) {
+		return newReader(ctx, io.NewSectionReader(source, start, math.MaxInt64-start), identities)
+	}
+	if err := a.verify(ctx, from, identities); err != nil {
+		return nil, errors.Join(err, a.Close())
+	}
+	return a, nil
+}
+
+// position returns the current offset of input that can be read again.
+func position(from io.Reader) (source io.ReaderAt, offset int64, seekable bool) {
+	file, ok := from.(interface {
+		io.ReaderAt
+		io.Seeker
+	})
+	if !ok {
+		return nil, 0, false
+	}
+	offset, err := file.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return nil, 0, false
+	}
+	return file, offset, true
+}
+
+// newSpool creates a private file without a name, which disappears even if the process is killed. It avoids
+// /tmp, which is often in memory.
+func newSpool() (*os.File, error) {
+	file, err := os.CreateTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "warren-archive-")
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(file.Name()); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// Close releases the temporary copy of the archive, if there is one.
+func (a *Archive) Close() error {
+	if a.spool == nil {
+		return nil
+	}
+	return a.spool.Close()
+}
+
+// verify is the first pass. It keeps the small files and the manifest, and measures the volumes.
+func (a *Archive) verify(ctx context.Context, from io.Reader, identities []age.Identity) error {
+	r, err := newReader(ctx, from, identities)
+	if err != nil {
+		return err
+	}
+	a.files[headerFile] = r.headerText
+	for r.entry.Name != manifestFile {
+		if node, _, inVolume := cutNode(r.entry.Name); inVolume {
+			a.volumeSizes[node] += (r.entry.Size/blockSize + 1) * blockSize
+		} else {
+			a.files[r.entry.Name], err = r.readFile()
+			if err != nil {
+				return err
+			}
+		}
+		if err := r.next(); err != nil {
+			return err
+		}
+	}
+	a.Manifest, err = r.readManifest()
+	if err != nil {
+		return err
+	}
+	a.Signed = isSigned(a.files, a.Signatures, identities)
+	return nil
+}
+
+// Definitions returns the cluster's definitions, as RabbitMQ exports them.
+func (a *Archive) Definitions() []byte { return a.files[definitionsFile] }
+
+// StackFiles returns the files that [Options.Stack] provided.
+func (a *Archive) StackFiles() map[string][]byte { return below(stackFolder, a.files) }
+
+// Plugins returns the file names of the third-party plugins that the archive's nodes boot with.
+func (a *Archive) Plugins() []string {
+	var plugins []string
+	for name := range below(rabbitmqFolder, a.files) {
+		if isPluginFile("/" + name) {
+			plugins = append(plugins, path.Base(name))
+		}
+	}
+	slices.Sort(plugins)
+	return slices.Compact(plugins)
+}
+
+// below returns the files in a directory, by their paths within it.
+func below(directory string, files map[string][]byte) map[string][]byte {
+	found := map[string][]byte{}
+	for name, content := range files {
+		if inside, ok := strings.CutPrefix(name, directory); ok {
+			found[inside] = content
+		}
+	}
+	return found
+}
+
+// copyVolume writes the volume of a node as a tar file. It is fastest in the order of Nodes.
+func (a *Archive) copyVolume(node string, to io.Writer) error {
+	if a.reader == nil || a.reader.layout.node != node && !slices.Contains(a.reader.layout.nodes, node) {
+		r, err := a.reopen()
+		if err != nil {
+			return err
+		}
+		a.reader = r
+	}
+	r, directory := a.reader, nodesFolder+node+"/"
+	a.reader = nil // After an error, the next call starts again.
+	for r.entry.Name != manifestFile && !strings.HasPrefix(r.entry.Name, directory) {
+		if err := r.next(); err != nil {
+			return err
+		}
+	}
+	out, buffer := tar.NewWriter(to), make([]byte, bufferSize)
+	for strings.HasPrefix(r.entry.Name, directory) {
+		// A new header drops whatever else tar can carry, such as extended attributes with capabilities.
+		h := &tar.Header{
+			Typeflag: r.entry.Typeflag, Name: strings.TrimPrefix(r.entry.Name, directory), Size: r.entry.Size,
+			Mode: r.entry.Mode & 0o777, ModTime: r.entry.ModTime, Format: tar.FormatPAX,
+		}
+		switch h.Typeflag {
+		case tar.TypeSymlink:
+			h.Linkname = r.entry.Linkname
+		case tar.TypeLink:
+			h.Linkname = strings.TrimPrefix(r.entry.Linkname, directory)
+		}
+		if err := out.WriteHeader(h); err != nil {
+			return err
+		}
+		if _, err := io.CopyBuffer(out, r, buffer); err != nil {
+			return err
+		}
+		if err := r.next(); err != nil {
+			return err
+		}
+	}
+	sum, found := r.sums[nodesFolder+node]
+	if !found || sum != a.Checksums[nodesFolder+node] {
+		return fmt.Errorf("%w: the volume of %s has changed since it was verified", ErrDamaged, node)
+	}
+	if r.entry.Name != manifestFile {
+		a.reader = r
+	}
+	return out.Close()
+}
+
+// reader is one pass over an archive. It returns only entries that the layout admits.
+type reader struct {
+	ctx   context.Context
+	input *input
+	plain io.Reader
+	tar   *tar.Reader
+	// entry is the entry whose content Read returns.
+	entry      *tar.Header
+	header     Header
+	headerText []byte
+	layout     layout
+	checksums
+}
+
+// input remembers an error of the file or pipe, so that it is not mistaken for damage to the archive.
+type input struct {
+	io.LimitedReader
+	err error
+}
+
+func (in *input) Read(p []byte) (int, error) {
+	n, err := in.LimitedReader.Read(p)
+	if ignoreEOF(err) != nil {
+		in.err = err
+	}
+	return n, err
+}
+
+// newReader reads the header of an archive, and moves on to the entry after it.
+func newReader(ctx context.Context, from io.Reader, identities []age.Identity) (*reader, error) {
+	r := &reader{
+		ctx: ctx, input: &input{LimitedReader: io.LimitedReader{R: from, N: maxAgeHeader}},
+		checksums: checksums{sums: map[string]uint32{}},
+	}
+	decrypted, err := age.Decrypt(r.input, identities...)
+	if _, otherKey := errors.AsType[*age.NoIdentityMatchError](err); otherKey {
+		return nil, errors.New("the archive was made for another key, or its first lines are damaged")
+	}
+	if err != nil {
+		return nil, r.explain(err)
+	}
+	r.input.N = math.MaxInt64
+	// Without concurrency, the decoder starts no goroutines and need not be closed.
+	r.plain, err = zstd.NewReader(decrypted, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow),
+		zstd.WithDecoderMaxMemory(maxWindow))
+	if err != nil {
+		return nil, err
+	}
+	r.tar = tar.NewReader(r.plain)
+	if err := r.next(); err != nil {
+		return nil, err
+	}
+	r.headerText, err = r.readFile()
+	if err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(r.headerText, &r.header)
+	if err != nil || r.header.Format != format {
+		return nil, fmt.Errorf("this version of Warren cannot read the archive, which was written by version %.40q",
+			r.header.Warren)
+	}
+	if err := r.header.validate(); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	r.layout.nodes = r.header.Nodes
+	if err := r.next(); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// explain returns the error to report when decrypting, decompressing or parsing has failed.
+func (r *reader) explain(err error) error {
+	if r.input.err != nil {
+		return r.input.err
+	}
+	return fmt.Errorf("%w: %.200q", ErrDamaged, err.Error()) // The error may quote the archive.
+}
+
+// next skips the rest of the current entry, and moves on to the next one.
+func (r *reader) next() error {
+	if _, err := io.Copy(io.Discard, r); err != nil {
+		return err
+	}
+	entry, err := r.tar.Next()
+	if err != nil {
+		return r.explain(err)
+	}
+	if entry.Typeflag != tar.TypeReg {
+		entry.Size = 0 // tar ignores the size of other entries.
+	}
+	if err := r.layout.admit(entry); err != nil {
+		return fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	r.entry = entry
+	r.begin(entry)
+	return nil
+}
+
+// Read reads the content of the current entry.
+func (r *reader) Read(p []byte) (int, error) {
+	if r.ctx.Err() != nil {
+		return 0, context.Cause(r.ctx)
+	}
+	n, err := r.tar.Read(p)
+	if n > 0 {
+		_, _ = r.Write(p[:n]) // This updates the checksums, and never fails.
+	}
+	if ignoreEOF(err) != nil {
+		return n, r.explain(err)
+	}
+	return n, err
+}
+
+// readFile returns the content of the current entry, whose size the layout has limited.
+func (r *reader) readFile() ([]byte, error) {
+	content := make([]byte, r.entry.Size)
+	if _, err := io.ReadFull(r, content); err != nil {
+		return nil, err
+	}
+	if err := checkJSONSize(r.entry.Name, content); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	return content, nil
+}
+
+// readManifest reads the last entry, and compares it with what came before.
+func (r *reader) readManifest() (Manifest, error) {
+	size := r.bytes
+	text, err := r.readFile()
+	if err != nil {
+		return Manifest{}, err
+	}
+	delete(r.sums, manifestFile)
+	// Only the end of the tar file may follow. Reading it makes age check that nothing was cut off.
+	const maxPadding = 32 << 10
+	rest, err := io.ReadAll(io.LimitReader(r.plain, maxPadding))
+	if err != nil {
+		return Manifest{}, r.explain(err)
+	}
+	if len(rest) == maxPadding || slices.ContainsFunc(rest, func(b byte) bool { return b != 0 }) {
+		return Manifest{}, fmt.Errorf("%w: there are data after the manifest", ErrRefused)
+	}
+	var m Manifest
+	if err := json.Unmarshal(text, &m); err != nil {
+		return Manifest{}, r.explain(err)
+	}
+	if !maps.Equal(m.Checksums, r.sums) || m.Bytes != size || !reflect.DeepEqual(m.Header, r.header) {
+		return Manifest{}, fmt.Errorf("%w: its checksums or its header differ from its manifest", ErrDamaged)
+	}
+	if err := m.validate(); err != nil {
+		return Manifest{}, fmt.Errorf("%w: %w", ErrRefused, err)
+	}
+	return m, nil
+}

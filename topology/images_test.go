@@ -1,0 +1,21 @@
+package topology
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestImagesAreRecognizedByTheirReferences(t *testing.T) {
+	for _, image := range []string{
+		OfficialImage, OfficialHAProxyImage, OfficialPrometheusImage, OfficialAlertmanagerImage,
+	} {
+		assert.True(t, IsOfficialImage(image), image)
+		assert.False(t, IsOwnImage(image), image)
+	}
+	for _, image := range []string{DefaultImage, "docker.io/" + DefaultImage} {
+		assert.True(t, IsOwnImage(image), image)
+		assert.False(t, IsOfficialImage(image), image)
+	}
+	assert.False(t, IsOwnImage("example.com/"+DefaultImage))
+}

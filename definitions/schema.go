@@ -254,20 +254,27 @@ const (
 // OwnersParameter is the global parameter in which a cluster remembers what was declared from files.
 const OwnersParameter = "warren_application"
 
-// MigrationName begins the names of the users, policies and parameters that a migration makes for itself.
-const MigrationName = "warren-migration"
+// MigrationName is the prefix of the names of everything that a migration creates for itself, and
+// MigrationPattern matches these names.
+const (
+	MigrationName    = "warren-migration"
+	MigrationPattern = "^" + MigrationName + "(-back|-unrouted)?( |$)"
+)
 
-// OfMigration reports whether a migration has made a thing for itself.
+var migrationNames = regexp.MustCompile(MigrationPattern)
+
+// OfMigration reports whether a migration has created the item for itself.
 func (i Item) OfMigration() bool {
-	name := i.Text("name")
-	if i.Kind == Permission {
-		name = i.Name
+	switch i.Kind {
+	case User, Permission, GlobalParameter, Policy, OperatorPolicy, Exchange, Queue:
+		return migrationNames.MatchString(i.Name)
+	case Parameter:
+		return migrationNames.MatchString(i.Text("name"))
+	case Binding:
+		return migrationNames.MatchString(i.Text("source"))
 	}
-	own := []Kind{User, Permission, Policy, Parameter, GlobalParameter}
-	return slices.Contains(own, i.Kind) && migrationNames.MatchString(name)
+	return false
 }
-
-var migrationNames = regexp.MustCompile("^" + MigrationName + `(-back|-\d+)?( |$)`)
 
 // Internal reports whether a thing is RabbitMQ's own or Warren's, so that no application declares it.
 func (i Item) Internal() bool {

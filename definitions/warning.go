@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/dlclark/regexp2"
@@ -160,22 +159,6 @@ func (a *Application) Regrets(series topology.Series, items []Item) (problems to
 		}
 	}
 	return problems.Sorted()
-}
-
-// DeadLettersByRoutingKey returns the queues whose dead letters go where their own routing keys lead.
-func (a *Application) DeadLettersByRoutingKey() (queues []ID) {
-	all := policiesOf(a.Of(Policy))
-	for _, queue := range a.Of(Queue) {
-		policy := all.of(queue.ID, cmp.Or(queue.QueueType(), topology.ClassicQueue))
-		name := Text(setting(queue, policy, "dead-letter-exchange"))
-		exchange, _ := a.Find(ID{Kind: Exchange, VHost: queue.VHost, Name: name})
-		byKey := name != "" && !slices.Contains([]string{"fanout", "headers"},
-			cmp.Or(exchange.Text("type"), strings.TrimPrefix(name, "amq.")))
-		if byKey && setting(queue, policy, "dead-letter-routing-key") == nil {
-			queues = append(queues, queue.ID)
-		}
-	}
-	return queues
 }
 
 // Problem returns a problem of the item, at the place where it is written.

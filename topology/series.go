@@ -147,6 +147,21 @@ func (s Series) LosesClassicQueues() bool { return !s.atLeast(4, 0) }
 // HasPredeclaredQueues reports whether a shovel can be told to declare no queues.
 func (s Series) HasPredeclaredQueues() bool { return s.atLeast(4, 0) }
 
+// HasQuorumQueues reports whether the series has quorum queues.
+func (s Series) HasQuorumQueues() bool { return s.atLeast(3, 8) }
+
+// StoresNativeMessages reports whether queues store AMQP 1.0 and MQTT messages in their own format. Older
+// series convert every message to AMQP 0-9-1 when it is published.
+func (s Series) StoresNativeMessages() bool { return s.atLeast(3, 13) }
+
+// DefaultMaxMessageSize returns the default of max_message_size in bytes.
+func (s Series) DefaultMaxMessageSize() int64 {
+	if s.atLeast(4, 0) {
+		return 16 << 20
+	}
+	return 128 << 20
+}
+
 // RelaxesRedeclaration reports whether programs can be allowed to declare a quorum queue as a classic one.
 func (s Series) RelaxesRedeclaration() bool { return s.atLeast(3, 12) }
 

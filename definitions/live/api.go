@@ -2,6 +2,8 @@ package live
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 
@@ -84,4 +86,23 @@ func (s *State) removals(ids []definitions.ID) []definitions.Change {
 		}
 	}
 	return changes
+}
+
+// GlobalPrefetch returns a line for each user whose channels share their prefetch among their consumers.
+func (s *State) GlobalPrefetch(ctx context.Context) (lines []string, err error) {
+	var channels []struct {
+		User, VHost string
+		Prefetch    int `json:"global_prefetch_count"`
+	}
+	err = s.List(ctx, "channels?columns=user,vhost,global_prefetch_count", &channels)
+	count := map[string]int{}
+	for _, c := range channels {
+		if c.Prefetch > 0 {
+			count[fmt.Sprintf("user %s in vhost %s", c.User, c.VHost)]++
+		}
+	}
+	for _, user := range slices.Sorted(maps.Keys(count)) {
+		lines = append(lines, user+" has "+topology.Plural(count[user], "channel"))
+	}
+	return lines, err
 }

@@ -62,6 +62,14 @@ func (c *Client) SelfReport(ctx context.Context, node string) (SelfReport, error
 	return s, err
 }
 
+// MaxMessageSize returns the size in bytes of the largest message body that a node accepts.
+func (c *Client) MaxMessageSize(ctx context.Context, node string) (int64, error) {
+	var limit struct{ Bytes int64 }
+	err := c.evalJSON(ctx, node, `{ok, Size} = application:get_env(rabbit, max_message_size), #{bytes => Size}.`,
+		&limit)
+	return limit.Bytes, err
+}
+
 // SetAddress tells a node at which address a host is, whatever its container's hosts file says. The node
 // remembers it until it restarts.
 func (c *Client) SetAddress(ctx context.Context, node, host string, address netip.Addr) error {

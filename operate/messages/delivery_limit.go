@@ -102,6 +102,9 @@ func needsHigherLimit(q Queue, definition rabbitmq.Queue, series topology.Series
 		errDeliveryLimit, raisedLimit)
 }
 
+// IsTemporaryPolicy reports whether an operator policy is one with which a transfer raises a delivery limit.
+func IsTemporaryPolicy(name string) bool { return strings.HasPrefix(name, policyPrefix) }
+
 func policyName(created time.Time) string {
 	return policyPrefix + created.UTC().Format("20060102T150405.000000")
 }

@@ -34,7 +34,7 @@ func measureBacklog(p pair) {
 		start, end func()
 		rates      []float64
 	}{
-		{name: "warren migrate", start: func() { _ = p.command("start").Run() },
+		{name: "warren migrate", start: func() { _ = p.command("start", "--move-all").Run() },
 			end: func() { p.migrate("finish", "--force") }},
 		{name: "a bare shovel", end: func() { p.send(p.new, http.MethodDelete, bare, nil) }, start: func() {
 			from := fmt.Sprintf("amqp://%s:%s@%s/a", user, password, p.flags[3][len("amqp://"):])

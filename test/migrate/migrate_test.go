@@ -29,6 +29,7 @@ import (
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/operate/migrate"
 	"warren/test/livestack"
 	"warren/test/livetest"
 	"warren/topology"
@@ -37,7 +38,7 @@ import (
 // The user of the old cluster's programs.
 const user, password = "shop", "s3cret"
 
-var linkPlugins = []string{"rabbitmq_federation_management", "rabbitmq_shovel_management"}
+var linkPlugins = []string{"rabbitmq_shovel_management"}
 
 // The queues of the old cluster.
 var (
@@ -57,6 +58,9 @@ func TestMigrations(t *testing.T) {
 		{"undisturbed", func(p pair) { p.moveAll(func(args ...string) { p.migrate(args...) }, func() {}) }},
 		{"command killed", func(p pair) { p.moveAll(p.killed, func() {}) }},
 		{"nodes killed", func(p pair) { p.moveAll(func(args ...string) { p.migrate(args...) }, p.killNodes) }},
+		{"queues left alone", leaveAlone},
+		{"a deleted destination", deleteDestination},
+		{"a disk alarm", raiseAlarm},
 		{"abort", abort},
 		{"a queue left out", leaveOut},
 		{"mistakes", mistakes},
@@ -144,14 +148,14 @@ func (p pair) traffic(messages int) *programs {
 	programs.use(mirrored, amqp.Table{"x-queue-mode": "lazy"})
 	programs.use(classic, nil)
 	programs.use(quorum, amqp.Table{topology.QueueTypeArgument: topology.QuorumQueue})
-	p.await("the programs", func(s live.MigrationStatus) bool {
-		return count(s, func(q live.QueueStatus) bool { return q.Old.Consumers > 0 && q.Old.Incoming > 0 }) == 3
+	p.await("the programs", func(s migrate.Status) bool {
+		return count(s, func(q migrate.QueueStatus) bool { return q.Old.Consumers > 0 && q.Old.Incoming > 0 }) == 3
 	})
 	return programs
 }
 
-func count(s live.MigrationStatus, counts func(live.QueueStatus) bool) int {
-	return len(slices.DeleteFunc(slices.Clone(s.Queues), func(q live.QueueStatus) bool { return !counts(q) }))
+func count(s migrate.Status, counts func(migrate.QueueStatus) bool) int {
+	return len(slices.DeleteFunc(slices.Clone(s.Queues), func(q migrate.QueueStatus) bool { return !counts(q) }))
 }
 
 func (p pair) command(args ...string) *exec.Cmd {
@@ -198,12 +202,41 @@ func (p pair) killed(args ...string) {
 	p.migrate(args...)
 }
 
+// follow runs `start --follow` in the background. The function that it returns waits until that has exited.
+func (p pair) follow(args ...string) (awaitExit func()) {
+	p.t.Helper()
+	command := p.command(append([]string{"start", "--follow"}, args...)...)
+	var output strings.Builder
+	command.Stdout, command.Stderr = &output, &output
+	require.NoError(p.t, command.Start())
+	exited := make(chan struct{})
+	var exitErr error
+	go func() {
+		exitErr = command.Wait()
+		close(exited)
+	}()
+	p.t.Cleanup(func() {
+		_ = command.Process.Kill() // It has usually exited by now.
+		<-exited
+		p.t.Logf("warren migrate start --follow\n%.6000s", &output)
+	})
+	return func() {
+		p.t.Helper()
+		select {
+		case <-exited:
+			require.NoError(p.t, exitErr)
+		case <-time.After(livetest.Patience):
+			require.Fail(p.t, "start --follow has not exited")
+		}
+	}
+}
+
 // await waits until the status is as it should be, for as long as messages move.
-func (p pair) await(goal string, reached func(live.MigrationStatus) bool) {
+func (p pair) await(goal string, reached func(migrate.Status) bool) {
 	p.t.Helper()
 	require.NoError(p.t, wait.Progress(p.t.Context(), livetest.Patience, 2*time.Second, goal,
 		func(context.Context) error {
-			var status live.MigrationStatus
+			var status migrate.Status
 			text, err := p.command("status", "--json").Output()
 			if err := errors.Join(err, json.Unmarshal(text, &status)); err != nil || reached(status) {
 				return err
@@ -214,8 +247,8 @@ func (p pair) await(goal string, reached func(live.MigrationStatus) bool) {
 
 func (p pair) awaitConsumers(n int) {
 	p.t.Helper()
-	p.await("the consumers to get the old cluster's messages", func(s live.MigrationStatus) bool {
-		return count(s, func(q live.QueueStatus) bool {
+	p.await("the consumers to get the old cluster's messages", func(s migrate.Status) bool {
+		return count(s, func(q migrate.QueueStatus) bool {
 			return q.Old.Consumers == 0 && q.New.Consumers > 0 && q.New.Incoming > 0
 		}) == n
 	})
@@ -223,7 +256,7 @@ func (p pair) awaitConsumers(n int) {
 
 func (p pair) awaitEnd() {
 	p.t.Helper()
-	p.await("the old cluster to be unused", func(s live.MigrationStatus) bool { return len(s.Obstacles()) == 0 })
+	p.await("the old cluster to be unused", func(s migrate.Status) bool { return len(s.Obstacles()) == 0 })
 }
 
 // definitions returns what a cluster has, as text.
@@ -244,11 +277,14 @@ func (p pair) moveAll(run func(args ...string), disturb func()) {
 	require.Equal(p.t, empty, p.definitions(p.new))
 	run("start")
 	programs.consumers.Store(p.new)
+	run("start", "--move", backlog.Name)
 	disturb()
+	awaitExit := p.follow()
 	p.awaitConsumers(3)
 	p.refused("move its producers", "finish")
 	programs.producers.Store(p.new)
 	p.awaitEnd()
+	awaitExit()
 	run("finish")
 	assert.Empty(p.t, programs.judge(time.Minute, dead, backlog).Violations)
 	assert.Equal(p.t, old, p.definitions(p.old))
@@ -282,18 +318,20 @@ func abort(p pair) {
 	old, empty := p.definitions(p.old), p.definitions(p.new)
 	p.refused("the stack has no migration", "abort")
 	p.migrate("start")
+	awaitExit := p.follow()
 	programs.consumers.Store(p.new)
 	p.awaitConsumers(3)
 	programs.producers.Store(p.new)
 	p.awaitEnd()
+	awaitExit()
 	p.refused("user shop from", "abort")
 	programs.consumers.Store(p.old) // so that messages stay in the stack
-	p.await("the consumers", func(s live.MigrationStatus) bool {
-		return count(s, func(q live.QueueStatus) bool { return q.Old.Consumers > 0 && q.New.Messages > 0 }) == 3
+	p.await("the consumers", func(s migrate.Status) bool {
+		return count(s, func(q migrate.QueueStatus) bool { return q.Old.Consumers > 0 && q.New.Messages > 0 }) == 3
 	})
 	programs.producers.Store(p.old)
-	p.await("the producers", func(s live.MigrationStatus) bool {
-		return count(s, func(q live.QueueStatus) bool { return q.Old.Incoming > 0 && q.New.Incoming == 0 }) == 3
+	p.await("the producers", func(s migrate.Status) bool {
+		return count(s, func(q migrate.QueueStatus) bool { return q.Old.Incoming > 0 && q.New.Incoming == 0 }) == 3
 	})
 	p.killed("abort")
 	assert.Empty(p.t, programs.judge(time.Minute, dead, backlog).Violations)
@@ -301,19 +339,20 @@ func abort(p pair) {
 	assert.Equal(p.t, empty, p.definitions(p.new))
 }
 
+// leaveOut shows that finish notices a queue without a link, and that the checker notices lost messages.
 func leaveOut(p pair) {
 	programs := newPrograms(p.t, p.old)
-	programs.use(quorum, amqp.Table{topology.QueueTypeArgument: topology.QuorumQueue})
 	p.declare(dead, 0)
 	p.migrate("start")
 	p.send(p.new, http.MethodDelete, "parameters/shovel/a/"+definitions.MigrationName+"%20dead", nil)
 	programs.fill(dead, 100)
+	p.await("the messages to be counted",
+		func(s migrate.Status) bool { return len(s.Obstacles()) == 1 && s.Messages == 100 })
+	p.refused("queue dead in vhost a holds 100 messages: it is ready to be linked", "finish")
+	said, err := p.command("finish", "--force").CombinedOutput()
+	require.NoError(p.t, err, "%s", said)
+	assert.Contains(p.t, string(said), "Left behind:\n  queue dead in vhost a holds 100 messages")
 	programs.consumers.Store(p.new)
-	programs.producers.Store(p.new)
-	p.await("all else",
-		func(s live.MigrationStatus) bool { return len(s.Obstacles()) == 1 && s.Messages == 100 })
-	p.refused("queue dead in vhost a holds 100 messages: it has no link", "finish")
-	p.migrate("finish", "--force")
 	result := programs.judge(10*time.Second, dead)
 	assert.Equal(p.t, 100, result.Lost.Count)
 	assert.NotEmpty(p.t, result.Violations)
@@ -376,16 +415,18 @@ func movePython(p pair) {
 		return func() { celery(); pika() }
 	}
 	consumers, producers := start(p.old, "consumer"), start(p.old, "producer")
-	p.await("the programs", func(s live.MigrationStatus) bool {
-		return count(s, func(q live.QueueStatus) bool { return q.Old.Consumers > 0 && q.Old.Incoming > 0 }) == 2
+	p.await("the programs", func(s migrate.Status) bool {
+		return count(s, func(q migrate.QueueStatus) bool { return q.Old.Consumers > 0 && q.Old.Incoming > 0 }) == 2
 	})
 	p.migrate("start")
+	awaitExit := p.follow()
 	consumers()
 	consumers = start(p.new, "consumer")
 	p.awaitConsumers(2)
 	producers()
 	producers = start(p.new, "producer")
 	p.awaitEnd()
+	awaitExit()
 	p.migrate("finish")
 	producers()
 	lines := func(name string) []string {
@@ -409,7 +450,7 @@ func movePython(p pair) {
 	consumers()
 }
 
-// linkMany links queues of which half have a consumer.
+// linkMany moves many queues. Half of them have a consumer at first, and are linked when it has left.
 func linkMany(p pair) {
 	const queues = 1000
 	programs := newPrograms(p.t, p.old)
@@ -429,17 +470,17 @@ func linkMany(p pair) {
 		}
 	}
 	began := time.Now()
-	memory := p.migrate("start", "--json").SysUsage().(*syscall.Rusage).Maxrss >> 10
+	memory := p.migrate("start", "--json", "--move-all").SysUsage().(*syscall.Rusage).Maxrss >> 10
 	p.t.Logf("start took %s and %d MiB", time.Since(began), memory)
 	assert.Less(p.t, memory, int64(200))
-	p.await("the links", func(s live.MigrationStatus) bool {
-		return count(s, func(q live.QueueStatus) bool { return q.Link == "federation" }) == queues/2 &&
-			count(s, func(q live.QueueStatus) bool { return q.Link == "shovel" }) == queues/2
+	p.await("the links", func(s migrate.Status) bool {
+		return count(s, func(q migrate.QueueStatus) bool { return q.Link == migrate.LinkForward }) == queues/2
 	})
 	require.NoError(p.t, connection.Close())
-	p.migrate("start", "--json")
-	p.await("the messages", func(s live.MigrationStatus) bool {
-		return count(s, func(q live.QueueStatus) bool { return q.New.Messages > 0 && q.ToDo == "" }) == queues
+	memory = p.migrate("start", "--json", "--follow").SysUsage().(*syscall.Rusage).Maxrss >> 10
+	assert.Less(p.t, memory, int64(200))
+	p.await("the messages", func(s migrate.Status) bool {
+		return count(s, func(q migrate.QueueStatus) bool { return q.New.Messages > 0 && q.ToDo == "" }) == queues
 	})
 	p.migrate("finish")
 }

@@ -1,0 +1,231 @@
+package migrate
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math"
+	"net/url"
+	"slices"
+	"strings"
+
+	"warren/definitions"
+	"warren/definitions/live"
+	"warren/topology"
+)
+
+// A link is a shovel in the stack. It acknowledges a message to the source queue once the destination has
+// confirmed it:
+//
+//	source queue ─▶ shovel ─▶ fanout exchange ─▶ destination queue
+//	                                 └─ if that queue is gone ─▶ catch-all exchange ─▶ catch-all queue
+//
+// A shovel that publishes straight to a queue replaces each routing key with the queue's name, and so does
+// queue federation. Publishing to a fanout exchange that is bound only to the destination keeps the key.
+//
+// RabbitMQ confirms and drops a message that it cannot route. The catch-all queue, one for each virtual host,
+// receives such messages when the destination was deleted, has expired or, before 4.0, is on a node that is
+// down.
+
+const (
+	// The name of a link's shovel and exchange is one of these prefixes, followed by the name of its queue.
+	forwardPrefix = definitions.MigrationName + " "
+	backPrefix    = definitions.MigrationName + "-back "
+	// catchAllName is the name of the catch-all exchange and queue.
+	catchAllName = definitions.MigrationName + "-unrouted"
+	// purposeArgument is the consumer argument that distinguishes a link from an application's consumer.
+	purposeArgument = "x-purpose"
+
+	// maxPrefetch is the default prefetch of a shovel. prefetchBytes is roughly how much one link may hold.
+	maxPrefetch   = 1000
+	prefetchBytes = 64 << 20
+)
+
+// link is the state of a queue's shovel.
+type link struct {
+	// back is set for a link from the stack to the old cluster, which abort creates.
+	back     bool
+	prefetch int64
+	// problem says why the shovel is not running. It is empty if it is.
+	problem string
+}
+
+// linkName returns the name of a link's shovel and exchange. RabbitMQ limits names to 255 bytes and removes
+// line breaks from them, so unusual queue names are replaced with a hash.
+func linkName(prefix, queue string) string {
+	const maxLength = 255
+	if len(prefix+queue) > maxLength || strings.ContainsAny(queue, "\r\n") {
+		return fmt.Sprintf("%s%x", prefix, sha256.Sum256([]byte(queue)))
+	}
+	return prefix + queue
+}
+
+// stackURI returns the address with which a shovel connects to a virtual host of its own cluster.
+func stackURI(vhost string) []any { return []any{"amqp:///" + url.PathEscape(vhost)} }
+
+// shovel returns the shovel that takes messages out of a queue. Without an exchange, it publishes each message
+// to the exchange that the message was published to before.
+func (s snapshot) shovel(name string, from queue, fromURIs, toURIs []any, exchange string) definitions.Item {
+	prefetch := s.links[from.id()].prefetch // Changing it would restart the shovel.
+	if prefetch == 0 {
+		prefetch = max(1, min(maxPrefetch, prefetchBytes/max(1, from.averageSize())))
+	}
+	value := map[string]any{
+		"src-uri": fromURIs, "src-queue": from.Name, "dest-uri": toURIs, "ack-mode": "on-confirm",
+		"src-prefetch-count": prefetch,
+		// With a low priority, the link gives way to an application's consumer that comes back.
+		"src-consumer-args": map[string]any{"x-priority": int64(-1), purposeArgument: definitions.MigrationName},
+	}
+	if exchange != "" {
+		value["dest-exchange"] = exchange
+	}
+	if s.stack.series.HasPredeclaredQueues() { // Otherwise the shovel would declare a deleted queue again.
+		value["src-predeclared"] = true
+	}
+	return definitions.NewItem(definitions.Parameter,
+		map[string]any{"component": "shovel", "vhost": from.VHost, "name": name, "value": value})
+}
+
+// routes returns the exchanges, bindings and catch-all queues that links to some queues need in the
+// destination cluster.
+func routes(destination side, prefix string, queues []queue) []definitions.Item {
+	var items []definitions.Item
+	hasCatchAll := map[string]bool{}
+	for _, q := range queues {
+		arguments := map[string]any{"alternate-exchange": catchAllName}
+		items = append(items, fanoutTo(q.VHost, linkName(prefix, q.Name), q.Name, arguments)...)
+		if !hasCatchAll[q.VHost] {
+			hasCatchAll[q.VHost] = true
+			items = append(items, catchAll(destination, q.VHost)...)
+		}
+	}
+	return items
+}
+
+// fanoutTo returns a fanout exchange and its binding to a queue.
+func fanoutTo(vhost, exchange, queue string, arguments map[string]any) []definitions.Item {
+	return []definitions.Item{
+		definitions.NewItem(definitions.Exchange, map[string]any{
+			"vhost": vhost, "name": exchange, "type": "fanout", "durable": true, "arguments": arguments,
+		}),
+		definitions.NewItem(definitions.Binding, map[string]any{
+			"vhost": vhost, "source": exchange, "destination": queue, "destination_type": "queue",
+		}),
+	}
+}
+
+// catchAll returns the catch-all exchange and queue of a virtual host.
+//
+// Only the policy with the highest priority applies to a queue or an exchange. If the virtual host has
+// policies, the result includes a harmless one that keeps their TTLs, limits and federation away.
+func catchAll(destination side, vhost string) []definitions.Item {
+	arguments := map[string]any{topology.QueueTypeArgument: topology.ClassicQueue}
+	if destination.series.HasQuorumQueues() {
+		arguments[topology.QueueTypeArgument] = topology.QuorumQueue
+	}
+	if destination.series.LimitsDeliveries() {
+		arguments["x-delivery-limit"] = int64(-1)
+	}
+	items := append(fanoutTo(vhost, catchAllName, catchAllName, map[string]any{}),
+		definitions.NewItem(definitions.Queue,
+			map[string]any{"vhost": vhost, "name": catchAllName, "durable": true, "arguments": arguments}))
+	for kind, applyTo := range map[definitions.Kind]string{
+		definitions.Policy: "all", definitions.OperatorPolicy: "queues",
+	} {
+		var priorities []int64
+		for _, policy := range destination.definitions.Of(kind) {
+			if policy.VHost == vhost && !policy.OfMigration() {
+				priorities = append(priorities, policy.Priority())
+			}
+		}
+		if len(priorities) > 0 {
+			items = append(items, definitions.NewItem(kind, map[string]any{
+				"vhost": vhost, "name": definitions.MigrationName, "pattern": definitions.MigrationPattern,
+				"apply-to": applyTo, "priority": slices.Max(priorities) + 1,
+				"definition": map[string]any{"max-length": int64(math.MaxInt32)},
+			}))
+		}
+	}
+	return items
+}
+
+// ownShovels returns the shovels that a migration has created.
+func ownShovels(all *definitions.Application) []definitions.Item {
+	return slices.DeleteFunc(all.Of(definitions.Parameter), func(item definitions.Item) bool {
+		return !item.OfMigration() || item.Text("component") != "shovel"
+	})
+}
+
+// setLinks makes the given shovels the only ones of the migration. Before it adds any, it removes the others,
+// so that messages never go in a circle, and declares the routes in the destination.
+func (m *Migration) setLinks(
+	ctx context.Context, shovels []definitions.Item, destination *live.State, routes []definitions.Item,
+) error {
+	existing := definitions.Owned{}
+	for _, shovel := range ownShovels(m.New.Actual) {
+		existing[shovel.ID] = ""
+	}
+	changes := definitions.Diff(definitions.New(slices.Values(shovels)), m.New.Actual, existing, nil)
+	var obsolete []definitions.ID
+	for _, change := range changes.Of(definitions.Remove) {
+		obsolete = append(obsolete, change.ID)
+	}
+	if err := m.New.Remove(ctx, obsolete); err != nil {
+		return err
+	}
+	missing := definitions.Diff(definitions.New(slices.Values(routes)), destination.Actual, nil, nil).Wanted()
+	if err := destination.Declare(ctx, missing); err != nil {
+		return err
+	}
+	if err := m.New.Declare(ctx, changes.Wanted()); err != nil {
+		return errors.New(m.redact(err.Error())) // RabbitMQ may quote an address with its password.
+	}
+	return nil
+}
+
+// removeShovels removes all shovels of the migration.
+func (m *Migration) removeShovels(ctx context.Context) error {
+	if err := m.New.Refresh(ctx); err != nil {
+		return err
+	}
+	return m.setLinks(ctx, nil, m.New, nil)
+}
+
+// removeRoutes removes the exchanges, bindings, catch-all queues and policies of the links from one cluster.
+// No shovel may be using them. In a virtual host whose catch-all queue holds messages it removes nothing, and
+// it returns these virtual hosts.
+func removeRoutes(ctx context.Context, state *live.State) (kept []string, err error) {
+	if err := state.Refresh(ctx); err != nil {
+		return nil, err
+	}
+	for _, q := range state.Actual.Of(definitions.Queue) {
+		if q.Name != catchAllName {
+			continue
+		}
+		messages, err := peek(ctx, state, q.ID, 1) // The statistics may be seconds old.
+		if err != nil {
+			return nil, fmt.Errorf("check that %s is empty: %w", q.ID, err)
+		}
+		if len(messages) > 0 {
+			kept = append(kept, q.VHost)
+			continue
+		}
+		if err := state.Delete(ctx, live.Path("queues", q.VHost, q.Name)); err != nil {
+			return nil, fmt.Errorf("remove %s: %w", q.ID, err)
+		}
+	}
+	if err := state.Refresh(ctx); err != nil { // The bindings of the deleted queues are gone.
+		return nil, err
+	}
+	kinds := []definitions.Kind{
+		definitions.Exchange, definitions.Binding, definitions.Policy, definitions.OperatorPolicy,
+	}
+	var ids []definitions.ID
+	for _, item := range state.Actual.Items {
+		if item.OfMigration() && slices.Contains(kinds, item.Kind) && !slices.Contains(kept, item.VHost) {
+			ids = append(ids, item.ID)
+		}
+	}
+	return kept, state.Remove(ctx, ids)
+}

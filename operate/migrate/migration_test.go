@@ -1,0 +1,217 @@
+package migrate
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/definitions"
+	"warren/internal/rabbitmq"
+	"warren/topology"
+)
+
+var testID = queueID("/", "q")
+
+func parse(t *testing.T, text string) *definitions.Application {
+	t.Helper()
+	app, _, err := definitions.ParseExport(definitions.Source{Name: "test", Text: []byte(text)}, "")
+	require.NoError(t, err)
+	return app
+}
+
+// testSnapshot returns a migration of one queue, which has the given number of messages in each cluster.
+func testSnapshot(t *testing.T, old, stack int) snapshot {
+	makeSide := func(series topology.Series, messages int) side {
+		return side{
+			definitions: parse(t, `{vhosts: [{name: /}], queues: [{name: q}]}`), series: series,
+			queues: map[definitions.ID]queue{testID: testQueue(series, messages)}, catchAll: map[string]queue{},
+		}
+	}
+	return snapshot{
+		old: makeSide(oldSeries, old), stack: makeSide(topology.NewestSeries, stack),
+		target: definitions.Target{Series: topology.NewestSeries}, links: map[definitions.ID]link{},
+		record: record{MaxMessageSize: 16 << 20},
+	}
+}
+
+// add adds a queue with one message.
+func (s side) add(name string, change func(*queue)) {
+	q := testQueue(s.series, 1)
+	q.Name = name
+	change(&q)
+	s.queues[q.id()] = q
+}
+
+func TestObstaclesToFinishing(t *testing.T) {
+	assert.Empty(t, makeStatus(testSnapshot(t, 0, 5), Options{}).Obstacles())
+	for expected, change := range map[string]func(*snapshot){
+		"holds 1 message: it is ready to be linked": func(s *snapshot) { s.old.add("q", func(*queue) {}) },
+		"cannot count": func(s *snapshot) { s.old.add("q", func(q *queue) { q.Messages = unknown }) },
+		"move its producers": func(s *snapshot) {
+			s.old.add("q", func(q *queue) { q.Messages, q.Stats.Publishes.Rate = 0, 1 })
+			s.links[testID] = link{}
+		},
+		"its link is not running: refused": func(s *snapshot) {
+			s.old.add("q", func(*queue) {})
+			s.links[testID] = link{problem: "refused"}
+		},
+		"blocked, because n has a disk alarm": func(s *snapshot) {
+			s.old.add("q", func(*queue) {})
+			s.links[testID], s.stack.nodes = link{}, []rabbitmq.Node{{Name: "n", DiskAlarm: true}}
+		},
+		"migrate abort":         func(s *snapshot) { s.links[testID] = link{back: true} },
+		"--leave log":           func(s *snapshot) { s.old.add("log", func(q *queue) { q.Type = topology.StreamQueue }) },
+		"--leave mine":          func(s *snapshot) { s.old.add("mine", func(q *queue) { q.Exclusive = true }) },
+		"--leave later":         func(s *snapshot) { s.old.definitions = parse(t, `exchanges: [{name: later, type: x-delayed-message}]`) },
+		"exchange e in vhost /": func(s *snapshot) { s.old.definitions = parse(t, `exchanges: [{name: e, type: topic}]`) },
+		"dead-letters resend":   func(s *snapshot) { s.stack.catchAll["/"] = testQueue(oldSeries, 1) },
+		"has 1 connection":      func(s *snapshot) { s.old.clients = []Client{{User: "u"}} },
+	} {
+		seen := testSnapshot(t, 0, 0)
+		change(&seen)
+		assert.Contains(t, fmt.Sprint(makeStatus(seen, Options{}).Obstacles()), expected)
+	}
+}
+
+func TestLeaveNamesWhatStays(t *testing.T) {
+	seen := testSnapshot(t, 3, 0)
+	seen.old.add("log", func(q *queue) { q.Type = topology.StreamQueue })
+	rest, left := makeStatus(seen, Options{}).without([]string{"log"})
+	assert.Regexp(t, `^\[queue q [^\n]*\]$`, fmt.Sprint(rest.Obstacles()))
+	assert.Len(t, rest.Obstacles(), 1)
+	assert.Regexp(t, "queue log .* holds 1 message", fmt.Sprint(left))
+}
+
+func TestAnExpiredQueueIsNotMissing(t *testing.T) {
+	seen := testSnapshot(t, 0, 0)
+	seen.old.definitions = parse(t, `{queues: [{name: tmp}], bindings: [{source: amq.topic, destination: tmp}]}`)
+	assert.Len(t, missingDefinitions(seen), 2)
+	seen.old.add("tmp", func(q *queue) { q.Arguments["x-expires"] = 9.0 })
+	assert.Empty(t, missingDefinitions(seen))
+}
+
+func TestPlan(t *testing.T) {
+	seen := testSnapshot(t, 1, 0)
+	seen.old.definitions = parse(t, `
+exchanges: [{name: ring, type: x-consistent-hash}, {name: warren-migration-back q, type: fanout}]
+queues: [{name: mine, auto_delete: true}]
+bindings: [{source: ring, destination: mine}]
+policies: [{name: p, pattern: e, definition: {federation-upstream-set: all}}]
+parameters: [{component: shovel, name: s, value: {}}]`)
+	seen.old.add("mine", func(q *queue) { q.AutoDelete = true })
+	seen.old.add("q", func(q *queue) { q.Bytes = 1 << 30 })
+	seen.old.clients = []Client{{User: "u", Protocol: "Web MQTT 3.1.1"}}
+	plan := makePlan(seen, Options{})
+	assert.Equal(t, map[definitions.Kind]int{definitions.Exchange: 1}, plan.Declares)
+	assert.Regexp(t, "shovel s.*single client.*max_message_size.*RPC server.*add rabbitmq_web_mqtt",
+		fmt.Sprint(plan.Notes))
+	assert.ErrorContains(t, (&Migration{}).checkChanges(plan), "exchange ring")
+	assert.NoError(t, (&Migration{Options: Options{AcceptChanges: true}}).checkChanges(plan))
+	assert.ErrorContains(t, (&Migration{Options: Options{Move: []string{"q", "typo"}}}).checkNames(plan), "typo")
+
+	seen.record.Accepted = plan.Changes
+	assert.Empty(t, changes(seen))
+	seen.old.series = topology.Series{Major: 3, Minor: 13}
+	assert.Contains(t, fmt.Sprint(changes(seen)), "AMQP 1.0")
+}
+
+func TestVHostLimits(t *testing.T) {
+	seen := testSnapshot(t, 1, 0)
+	assert.Empty(t, exceededVHostLimits(seen, nil))
+	seen.old.definitions = parse(t, `vhosts: [{name: /, limits: {max-connections: 0, max-queues: 1}}]`)
+	assert.Len(t, exceededVHostLimits(seen, seen.old.definitions.Of(definitions.VHostLimits)), 3)
+}
+
+func TestALinkKeepsRoutingKeysAndDropsNothing(t *testing.T) {
+	seen := testSnapshot(t, 1, 0)
+	seen.stack.definitions = parse(t, `policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
+	from := testQueue(oldSeries, 2)
+	from.Name, from.Bytes = strings.Repeat("n", 255), 16<<20
+	name := linkName(forwardPrefix, from.Name)
+	assert.LessOrEqual(t, len(name), 255)
+
+	shovel := seen.shovel(name, from, nil, nil, name)
+	assert.NotContains(t, shovel.Object("value"), "dest-queue")
+	assert.NotContains(t, shovel.Object("value"), "dest-exchange-key")
+	assert.EqualValues(t, 8, shovel.Object("value")["src-prefetch-count"])
+
+	items := append(routes(seen.stack, forwardPrefix, []queue{from}), shovel)
+	for _, item := range items {
+		assert.True(t, item.OfMigration(), item.String())
+	}
+	all := definitions.New(slices.Values(items))
+	exchange, _ := all.Find(definitions.ID{Kind: definitions.Exchange, VHost: "/", Name: name})
+	assert.Equal(t, catchAllName, exchange.Object("arguments")["alternate-exchange"])
+	require.Len(t, all.Of(definitions.Policy), 1)
+	assert.EqualValues(t, 8, all.Of(definitions.Policy)[0].Priority())
+}
+
+func TestSummarize(t *testing.T) {
+	old := testSnapshot(t, 1, 0).old
+	old.add("replies", func(q *queue) { q.Exclusive = true })
+	for properties, isRPC := range map[string]bool{
+		`[]`: false, `{"reply_to": "q"}`: false, `{"reply_to": "no such queue"}`: false,
+		`{"reply_to": "replies"}`: true, `{"reply_to": "amq.rabbitmq.reply-to.g1h2"}`: true,
+	} {
+		got := summarize(old, testID, []sampledMessage{{Size: 7, Properties: json.RawMessage(properties)}})
+		assert.Equal(t, isRPC, got.ReplyTo != "", properties)
+		assert.EqualValues(t, 7, got.Largest)
+	}
+	assert.False(t, summarize(old, testID, nil).Taken)
+}
+
+func TestReadableShovelErrors(t *testing.T) {
+	const tooLarge = "PRECONDITION_FAILED - message size 17825792 is larger than configured max size 16777216"
+	for term, text := range map[string]string{
+		`<<"` + tooLarge + `">>`: tooLarge,
+		"{{shutdown,{server_initiated_close,406,\n <<\"" + tooLarge + "\">>}},{gen_server,call}}": tooLarge,
+		`"failed to connect to source"`: "failed to connect to source",
+		`{missing_queue,<<"q">>}`:       "{missing_queue,q}",
+	} {
+		assert.Equal(t, text, readable(term))
+	}
+	assert.EqualValues(t, 17825792, link{problem: tooLarge}.refusedSize())
+}
+
+func TestAbortAccountsForEveryQueue(t *testing.T) {
+	seen := testSnapshot(t, 0, 0)
+	seen.stack.add("delay", makeDelayQueue)
+	seen.stack.add("new", func(*queue) {})
+	seen.stack.add("own", func(*queue) {})
+	seen.stack.add("elsewhere", func(q *queue) { q.VHost = "other" })
+	queues := sortReturns(seen, definitions.Owned{queueID("/", "own"): ""})
+	assert.Len(t, queues.linkable, 1)
+	_, waitingFor := undrained(seen, queues)
+	assert.Contains(t, waitingFor, "queue delay")
+	require.Len(t, abortChanges(seen, queues), 1)
+	assert.Contains(t, abortChanges(seen, queues)[0], "queue new")
+}
+
+func TestNothingGoesBackToAQueueThatWouldLoseIt(t *testing.T) {
+	seen := testSnapshot(t, 1, 1)
+	from := seen.stack.queues[testID]
+	assert.True(t, seen.shouldLinkBack(from))
+	assert.Empty(t, abortObstacles(seen, sortReturns(seen, nil)))
+
+	seen.old.add("q", func(q *queue) { q.Messages = unknown })
+	assert.False(t, seen.shouldLinkBack(from))
+
+	seen.old.add("q", func(q *queue) { q.Policy["max-length"] = 1.0 })
+	seen.old.nodes = []rabbitmq.Node{{Name: "n", DiskFree: 150, DiskFreeLimit: 100}}
+	assert.False(t, seen.shouldLinkBack(from))
+	assert.Regexp(t, "do not fit.*room for 50 bytes", fmt.Sprint(abortObstacles(seen, sortReturns(seen, nil))))
+}
+
+func TestCaughtMessagesWaitForTheirQueue(t *testing.T) {
+	old := testSnapshot(t, 0, 0).old
+	caught := testQueue(oldSeries, 1)
+	old.definitions = definitions.New(slices.Values(routes(old, backPrefix, old.sortedQueues())))
+	assert.True(t, old.canReroute(caught))
+	old.add("q", func(q *queue) { q.Messages = unknown })
+	assert.False(t, old.canReroute(caught))
+}

@@ -1,0 +1,288 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+
+	"warren/definitions"
+	"warren/definitions/live"
+	"warren/internal/rabbitmq"
+	"warren/topology"
+)
+
+// snapshot is one observation of a migration. All decisions follow from it and from the options.
+type snapshot struct {
+	old, stack side
+	// target describes what the stack supports.
+	target definitions.Target
+	links  map[definitions.ID]link
+	record record
+	// samples indexes record.Samples by queue.
+	samples map[definitions.ID]sample
+}
+
+// side is one observation of one cluster.
+type side struct {
+	definitions *definitions.Application
+	series      topology.Series
+	// queues does not include the catch-all queues, which catchAll holds by virtual host.
+	queues   map[definitions.ID]queue
+	catchAll map[string]queue
+	clients  []Client
+	nodes    []rabbitmq.Node
+}
+
+// Client is a connection of an application.
+type Client struct {
+	User     string `json:"user"`
+	VHost    string `json:"vhost"`
+	Host     string `json:"peer_host"`
+	Protocol string `json:"protocol"`
+}
+
+func (c Client) String() string {
+	return fmt.Sprintf("user %s from %s in vhost %s", c.User, cmp.Or(c.Host, "the cluster itself"), c.VHost)
+}
+
+// DescribeClients returns one line for each user, host and virtual host, such as "user app from 192.0.2.1 in
+// vhost / has 2 connections".
+func DescribeClients(clients []Client) []string {
+	connections := map[string]int{}
+	for _, client := range clients {
+		connections[client.String()]++
+	}
+	var lines []string
+	for _, client := range slices.Sorted(maps.Keys(connections)) {
+		lines = append(lines, client+" has "+topology.Plural(connections[client], "connection"))
+	}
+	return lines
+}
+
+// sortedQueues returns the queues, ordered by virtual host and name.
+func (s side) sortedQueues() []queue {
+	return slices.SortedFunc(maps.Values(s.queues), func(a, b queue) int {
+		return cmp.Or(strings.Compare(a.VHost, b.VHost), strings.Compare(a.Name, b.Name))
+	})
+}
+
+func (s side) hasClientsIn(vhost string) bool {
+	return slices.ContainsFunc(s.clients, func(c Client) bool { return c.VHost == vhost })
+}
+
+// alarms returns one line for each resource alarm. An alarm on any node blocks publishers on all nodes.
+func (s side) alarms() []string {
+	var lines []string
+	for _, node := range s.nodes {
+		if node.MemoryAlarm {
+			lines = append(lines, node.Name+" has a memory alarm")
+		}
+		if node.DiskAlarm {
+			lines = append(lines, node.Name+" has a disk alarm")
+		}
+	}
+	return lines
+}
+
+// observe reads the definitions and statistics of both clusters, and the state of the links.
+func (m *Migration) observe(ctx context.Context) (snapshot, error) {
+	var seen snapshot
+	var err error
+	seen.old, err = observeSide(ctx, m.Old)
+	if err != nil {
+		return snapshot{}, fmt.Errorf("query the old cluster: %w", err)
+	}
+	seen.stack, err = observeSide(ctx, m.New)
+	if err != nil {
+		return snapshot{}, fmt.Errorf("query the stack: %w", err)
+	}
+	seen.target, err = m.New.Target()
+	if err != nil {
+		return snapshot{}, err
+	}
+	seen.links, err = m.observeLinks(ctx)
+	if err != nil {
+		return snapshot{}, fmt.Errorf("query the stack's shovels: %w", err)
+	}
+	current, err := m.readRecord(ctx)
+	if err != nil {
+		return snapshot{}, err
+	}
+	seen.setRecord(current)
+	return seen, nil
+}
+
+// setRecord adds what the record knows to the snapshot.
+func (s *snapshot) setRecord(r record) {
+	s.record = r
+	s.samples = map[definitions.ID]sample{}
+	for _, sampled := range r.Samples {
+		s.samples[sampled.Queue] = sampled
+		if q, exists := s.old.queues[sampled.Queue]; exists {
+			q.ownGets = sampled.Gets
+			s.old.queues[sampled.Queue] = q
+		}
+	}
+}
+
+func observeSide(ctx context.Context, state *live.State) (side, error) {
+	// This comes first, because List moves on to another node if the current one is down.
+	var overview struct {
+		Version string `json:"rabbitmq_version"`
+	}
+	if err := state.List(ctx, "overview?columns=rabbitmq_version", &overview); err != nil {
+		return side{}, err
+	}
+	series, known := topology.SeriesOfTag(overview.Version)
+	if !known {
+		return side{}, fmt.Errorf("cannot read its RabbitMQ version %q", overview.Version)
+	}
+	if err := state.Refresh(ctx); err != nil {
+		return side{}, err
+	}
+	seen := side{definitions: state.Actual, series: series}
+	err := state.List(ctx, "nodes?columns=name,mem_alarm,disk_free_alarm,disk_free,disk_free_limit", &seen.nodes)
+	if err != nil {
+		return side{}, err
+	}
+	if err := seen.readQueues(ctx, state); err != nil {
+		return side{}, err
+	}
+	if err := seen.readConsumers(ctx, state); err != nil {
+		return side{}, err
+	}
+	if err := seen.readClients(ctx, state); err != nil {
+		return side{}, err
+	}
+	return seen, nil
+}
+
+func (s *side) readQueues(ctx context.Context, state *live.State) error {
+	queues, err := list(ctx, state, "queues?columns="+queueColumns, queue{Messages: unknown})
+	if err != nil {
+		return err
+	}
+	s.queues, s.catchAll = map[definitions.ID]queue{}, map[string]queue{}
+	for _, q := range queues {
+		q.exists, q.series = true, s.series
+		if !q.State.Runs() {
+			q.Messages = unknown
+		}
+		if q.Name == catchAllName {
+			s.catchAll[q.VHost] = q
+		} else {
+			s.queues[q.id()] = q
+		}
+	}
+	return nil
+}
+
+func (s *side) readConsumers(ctx context.Context, state *live.State) error {
+	type consumer struct {
+		Queue     rabbitmq.QueueName
+		Arguments map[string]any
+	}
+	consumers, err := list(ctx, state, "consumers?columns=queue,arguments", consumer{})
+	if err != nil {
+		return err
+	}
+	for _, c := range consumers {
+		q, exists := s.queues[queueID(c.Queue.VHost, c.Queue.Name)]
+		if exists && c.Arguments[purposeArgument] != definitions.MigrationName {
+			q.consumers++
+			s.queues[q.id()] = q
+		}
+	}
+	return nil
+}
+
+// readClients lists the connections, except those of the links and of Warren's agents.
+func (s *side) readClients(ctx context.Context, state *live.State) error {
+	clients, err := list(ctx, state, "connections?columns=user,vhost,peer_host,protocol", Client{})
+	if err != nil {
+		return err
+	}
+	s.clients = slices.DeleteFunc(clients, func(c Client) bool {
+		return c.User == definitions.MigrationName || c.User == topology.AgentUsername
+	})
+	return nil
+}
+
+// list reads a list from the management API. Each element starts as a copy of initial. A field of the wrong
+// type keeps its initial value, because RabbitMQ writes empty objects as [] and some missing values as words.
+func list[T any](ctx context.Context, state *live.State, path string, initial T) ([]T, error) {
+	var texts []json.RawMessage
+	if err := state.List(ctx, path, &texts); err != nil {
+		return nil, err
+	}
+	elements := make([]T, len(texts))
+	for i, text := range texts {
+		elements[i] = initial
+		err := json.Unmarshal(text, &elements[i])
+		if _, wrongType := errors.AsType[*json.UnmarshalTypeError](err); err != nil && !wrongType {
+			return nil, err
+		}
+	}
+	return elements, nil
+}
+
+// observeLinks combines the shovels in the stack's definitions with their state.
+func (m *Migration) observeLinks(ctx context.Context) (map[definitions.ID]link, error) {
+	shovels := ownShovels(m.New.Actual)
+	links := map[definitions.ID]link{}
+	if len(shovels) == 0 {
+		return links, nil
+	}
+	var states []struct{ VHost, Name, State, Reason string }
+	err := m.New.List(ctx, "shovels", &states)
+	pluginIsOff := rabbitmq.StatusCode(err) >= http.StatusBadRequest &&
+		rabbitmq.StatusCode(err) < http.StatusInternalServerError
+	if err != nil && !pluginIsOff {
+		return nil, err
+	}
+	problems := map[[2]string]string{}
+	for _, s := range states {
+		key := [2]string{s.VHost, s.Name}
+		problem, listed := problems[key]
+		switch {
+		case slices.Contains([]string{"running", "flow", "blocked"}, s.State):
+			problems[key] = ""
+		case !listed || problem != "": // A node keeps listing a shovel that now runs on another node.
+			problems[key] = readable(m.redact(cmp.Or(s.Reason, s.State)))
+		}
+	}
+	for _, shovel := range shovels {
+		name, value := shovel.Text("name"), shovel.Object("value")
+		l := link{back: strings.HasPrefix(name, backPrefix), problem: "it has not started yet"}
+		l.prefetch, _ = definitions.NormalNumber(value["src-prefetch-count"]).(int64)
+		if problem, listed := problems[[2]string{shovel.VHost, name}]; listed {
+			l.problem = problem
+		}
+		links[queueID(shovel.VHost, definitions.Text(value["src-queue"]))] = l
+	}
+	return links, nil
+}
+
+// erlangText matches a quoted string in an Erlang term.
+var erlangText = regexp.MustCompile(`"((?:[^"\\]|\\.)*)"`)
+
+// readable extracts the text from the Erlang term that RabbitMQ gives as the reason for a shovel's failure.
+func readable(reason string) string {
+	longest := ""
+	for _, match := range erlangText.FindAllStringSubmatch(reason, -1) {
+		if len(match[1]) > len(longest) {
+			longest = match[1]
+		}
+	}
+	if !strings.Contains(longest, " ") { // It is only a name, so the explanation is in the rest of the term.
+		longest = strings.NewReplacer(`<<"`, "", `">>`, "", `"/utf8>>`, "").Replace(reason)
+	}
+	return strings.Join(strings.Fields(longest), " ")
+}

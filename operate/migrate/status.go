@@ -1,0 +1,226 @@
+package migrate
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"warren/definitions"
+	"warren/internal/terminal"
+	"warren/topology"
+)
+
+// The values of [QueueStatus.Link].
+const (
+	LinkForward = "shovel"
+	LinkBack    = "shovel back"
+)
+
+// Status says how far a migration has come. It is based on statistics, which are a few seconds old.
+type Status struct {
+	// Queues lists the old cluster's queues whose messages can be moved.
+	Queues []QueueStatus `json:"queues"`
+	// Immovable lists the old cluster's queues and exchanges that hold messages which cannot be moved.
+	Immovable []Immovable `json:"immovable"`
+	// Clients lists the connections to the old cluster.
+	Clients []Client `json:"clients"`
+	// Missing lists the old cluster's definitions that the stack does not have.
+	Missing []definitions.ID `json:"missing"`
+	// Unrouted has one line for each catch-all queue that holds messages.
+	Unrouted []string `json:"unrouted"`
+	// Alarms lists the resource alarms that block the links.
+	Alarms []string `json:"alarms"`
+	// Messages counts the messages in Queues in the old cluster, and Rate is by how many they shrink per second.
+	Messages int     `json:"messages"`
+	Rate     float64 `json:"rate"`
+}
+
+// QueueStatus says how far one queue has moved.
+type QueueStatus struct {
+	VHost string     `json:"vhost"`
+	Name  string     `json:"name"`
+	Old   QueueUsage `json:"old"`
+	New   QueueUsage `json:"new"`
+	// Link is [LinkForward] or [LinkBack], or empty if the queue is not linked.
+	Link string `json:"link,omitempty"`
+	// ToDo says what has to happen next. It is empty if the old queue is empty and unused.
+	ToDo string `json:"toDo,omitempty"`
+}
+
+// String describes the queue and what has to happen next.
+func (q QueueStatus) String() string {
+	if q.Old.Messages > 0 {
+		return holds(queue{VHost: q.VHost, Name: q.Name, Messages: q.Old.Messages}) + ": " + q.ToDo
+	}
+	return queueID(q.VHost, q.Name).String() + ": " + q.ToDo
+}
+
+// QueueUsage says how a queue is used in one cluster.
+type QueueUsage struct {
+	// Messages is -1 if RabbitMQ cannot count them.
+	Messages int `json:"messages"`
+	// Consumers counts the consumers of applications, but not those of links.
+	Consumers int `json:"consumers"`
+	// Incoming is the number of messages that arrive per second, from producers and over the link.
+	Incoming float64 `json:"incoming"`
+}
+
+// Immovable is a queue or an exchange whose messages stay in the old cluster.
+type Immovable struct {
+	definitions.ID
+	// Description names it, and says what it holds and why that cannot be moved.
+	Description string `json:"description"`
+}
+
+func (i Immovable) String() string {
+	return i.Description + ". To finish without them, use `" + terminal.ShellJoin("--leave", i.Name) + "`"
+}
+
+// Status changes nothing.
+func (m *Migration) Status(ctx context.Context) (Status, error) {
+	seen, err := m.observe(ctx)
+	if err != nil {
+		return Status{}, err
+	}
+	return makeStatus(seen, m.Options), nil
+}
+
+func makeStatus(seen snapshot, options Options) Status {
+	status := Status{
+		Queues: []QueueStatus{}, Immovable: []Immovable{}, Clients: append([]Client{}, seen.old.clients...),
+		Missing: missingDefinitions(seen), Unrouted: unrouted(seen), Alarms: append([]string{}, seen.alarms()...),
+	}
+	for _, from := range seen.old.sortedQueues() {
+		if from.immovable() == "" {
+			status.Queues = append(status.Queues, queueStatus(seen, from, options))
+			status.Messages += max(from.Messages, 0)
+			status.Rate -= from.Growth.Rate
+		} else if from.Messages != 0 {
+			status.Immovable = append(status.Immovable,
+				Immovable{from.id(), holds(from) + ", and " + from.immovable()})
+		}
+	}
+	for _, exchange := range seen.old.definitions.Of(definitions.Exchange) {
+		if exchange.Text("type") == delayedExchange {
+			status.Immovable = append(status.Immovable, Immovable{exchange.ID,
+				exchange.String() + " delays messages, which cannot be moved or counted"})
+		}
+	}
+	return status
+}
+
+// alarms returns the resource alarms of the cluster that the links publish to.
+func (s snapshot) alarms() []string {
+	if s.record.Aborting {
+		return s.old.alarms()
+	}
+	return s.stack.alarms()
+}
+
+// AlarmError returns an error that names the alarms, or nil if there are none.
+func (s Status) AlarmError() error { return refuseAlarms(s.Alarms) }
+
+func refuseAlarms(alarms []string) error {
+	return refuse("a resource alarm blocks the links. No message is lost, but none can move until you free "+
+		"memory or disk space", alarms...)
+}
+
+func queueStatus(seen snapshot, from queue, options Options) QueueStatus {
+	usage := func(q queue) QueueUsage { return QueueUsage{q.Messages, q.consumers, q.Stats.Publishes.Rate} }
+	status := QueueStatus{
+		VHost: from.VHost, Name: from.Name, Old: usage(from), New: usage(seen.stack.queues[from.id()]),
+		ToDo: toDo(seen, from, options),
+	}
+	if l, linked := seen.links[from.id()]; linked {
+		status.Link = LinkForward
+		if l.back {
+			status.Link = LinkBack
+		}
+	}
+	return status
+}
+
+// toDo says what has to happen next for an old queue. It is empty if nothing has to.
+func toDo(seen snapshot, from queue, options Options) string {
+	l, linked := seen.links[from.id()]
+	next := decide(seen.situation(from, options))
+	switch {
+	case l.back:
+		return "its messages are going back: run `warren migrate abort` until it ends"
+	case from.isIdle():
+		return ""
+	case next.reason != "" && linked && !next.link:
+		return next.reason + " (`warren migrate start` removes its link until then)"
+	case next.reason != "":
+		return next.reason
+	case !linked:
+		return "it is ready to be linked: " + runStart
+	case l.refusedSize() > 0:
+		return "its link stops at a message that is too large (" + l.problem + "): raise max_message_size in " +
+			"warren:rabbitmqConf"
+	case l.problem != "":
+		return "its link is not running: " + l.problem
+	case len(seen.alarms()) > 0:
+		return "its link is blocked, because " + seen.alarms()[0]
+	case from.isPublishedTo():
+		return "move its producers"
+	}
+	return "wait for its messages to move"
+}
+
+// missingDefinitions returns the old definitions that the stack does not have, except those that RabbitMQ
+// deletes when nobody uses them.
+func missingDefinitions(seen snapshot) []definitions.ID {
+	missing := []definitions.ID{}
+	for _, item := range importDefinitions(seen).Items {
+		source, _ := seen.old.definitions.Find(
+			definitions.ID{Kind: definitions.Exchange, VHost: item.VHost, Name: item.Text("source")})
+		temporary := item.Properties["auto_delete"] == true || source.Properties["auto_delete"] == true ||
+			seen.old.queues[queueOf(item)].has("expires")
+		if !temporary {
+			missing = append(missing, item.ID)
+		}
+	}
+	return missing
+}
+
+// unrouted returns one line for each of the stack's catch-all queues that holds messages.
+func unrouted(seen snapshot) []string {
+	lines := []string{}
+	for _, vhost := range slices.Sorted(maps.Keys(seen.stack.catchAll)) {
+		if q := seen.stack.catchAll[vhost]; q.Messages > 0 {
+			lines = append(lines, describeUnrouted(vhost, topology.Plural(q.Messages, "message")))
+		}
+	}
+	return lines
+}
+
+func describeUnrouted(vhost, messages string) string {
+	return fmt.Sprintf("the stack's %s holds %s whose queue was missing. Put them back with `%s`",
+		queueID(vhost, catchAllName), messages, terminal.ShellJoin("warren", "dead-letters", "resend",
+			"--vhost", vhost, "--queue", catchAllName, "--to", "QUEUE", "--all"))
+}
+
+// Pending returns one line for each thing that still has to move.
+func (s Status) Pending() []string {
+	var lines []string
+	for _, q := range s.Queues {
+		if q.ToDo != "" {
+			lines = append(lines, q.String())
+		}
+	}
+	for _, id := range s.Missing {
+		lines = append(lines, id.String()+" is not in the stack: "+runStart)
+	}
+	return append(lines, DescribeClients(s.Clients)...)
+}
+
+// Obstacles returns one line for each reason why the migration cannot be finished yet.
+func (s Status) Obstacles() []string {
+	lines := slices.Clone(s.Unrouted)
+	for _, immovable := range s.Immovable {
+		lines = append(lines, immovable.String())
+	}
+	return append(lines, s.Pending()...)
+}

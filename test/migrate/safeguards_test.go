@@ -1,0 +1,176 @@
+//go:build cluster
+
+package migrate
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/definitions"
+	"warren/internal/rabbitmq"
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/operate/migrate"
+	"warren/test/livetest"
+)
+
+// channel opens a channel of the application's user, with publisher confirms.
+func (p pair) channel(c *cluster.Cluster, vhost string) (channel *amqp.Channel, disconnect func()) {
+	connection, err := amqp.Dial(endpoint(c, vhost))
+	require.NoError(p.t, err)
+	disconnect = func() { _ = connection.Close() }
+	p.t.Cleanup(disconnect)
+	channel, err = connection.Channel()
+	require.NoError(p.t, err)
+	require.NoError(p.t, channel.Confirm(false))
+	return channel, disconnect
+}
+
+// put declares a durable queue and publishes messages to it.
+func (p pair) put(channel *amqp.Channel, queue string, arguments amqp.Table, messages ...amqp.Publishing) {
+	_, err := channel.QueueDeclare(queue, true, false, false, false, arguments)
+	require.NoError(p.t, err)
+	for _, message := range messages {
+		confirmation, err := channel.PublishWithDeferredConfirm("", queue, false, false, message)
+		require.NoError(p.t, err)
+		require.True(p.t, confirmation.Wait())
+	}
+}
+
+// awaitMessages waits until a queue holds a number of messages.
+func (p pair) awaitMessages(c *cluster.Cluster, queue rabbitmq.QueueName, count int) {
+	p.t.Helper()
+	require.NoError(p.t, wait.Within(p.t.Context(), livetest.Patience, time.Second, "the messages of "+queue.Name,
+		func(ctx context.Context) error {
+			found, err := c.RabbitMQ().QueueWithStats(ctx, c.Nodes()[0].NodeName, queue)
+			if err == nil && found.Messages != count {
+				err = fmt.Errorf("it holds %d instead of %d", found.Messages, count)
+			}
+			return err
+		}))
+}
+
+// awaitToDo waits until the next steps of some queues contain some texts.
+func (p pair) awaitToDo(texts map[string]string) {
+	p.t.Helper()
+	p.await(fmt.Sprint(texts), func(s migrate.Status) bool {
+		return count(s, func(q migrate.QueueStatus) bool {
+			text, expected := texts[q.Name]
+			return expected && q.Link == "" && strings.Contains(q.ToDo, text)
+		}) == len(texts)
+	})
+}
+
+// leaveAlone checks the rules that depend on what a real cluster reports.
+func leaveAlone(p pair) {
+	small, large := amqp.Publishing{Body: []byte("x")}, amqp.Publishing{Body: make([]byte, 17<<20)}
+	longName := strings.Repeat("n", 255)
+	old, disconnectOld := p.channel(p.old, "b")
+	p.put(old, "rpc", nil, amqp.Publishing{ReplyTo: "amq.gen-caller"})
+	p.put(old, "delay", amqp.Table{"x-message-ttl": 3_600_000, "x-dead-letter-exchange": ""}, small)
+	p.put(old, "large", nil, small, small, large)
+	p.put(old, "stream", amqp.Table{"x-queue-type": "stream"}, small)
+	p.put(old, longName, nil, small)
+	p.put(old, "polled", nil, small, small)
+	_, _, err := old.Get("polled", true)
+	require.NoError(p.t, err)
+	p.migrate("start")
+
+	stack, disconnectStack := p.channel(p.new, "b")
+	_, err = stack.Consume("rpc", "", false, false, false, false, nil)
+	require.NoError(p.t, err)
+	p.migrate("start", "--move", "large")
+	p.awaitToDo(map[string]string{
+		"rpc": "carries RPC requests", "delay": "delay queue", "large": "larger than the stack's limit",
+		"polled": "polled with basic.get", longName: "nobody consumes from it",
+	})
+
+	_, err = old.QueueDelete("large", false, false, false)
+	require.NoError(p.t, err)
+	disconnectOld()
+	disconnectStack()
+	p.migrate("start") // The sample of the queue rpc must not count as polling.
+	p.awaitToDo(map[string]string{"delay": "delay queue", "polled": "polled with basic.get"})
+	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: "rpc"}, 1)
+	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: longName}, 1)
+
+	p.migrate("start", "--follow", "--move", "polled", "--move", "delay")
+	p.refused("--leave stream", "finish")
+	p.migrate("finish", "--leave", "stream")
+}
+
+// deleteDestination deletes a linked queue in each cluster, and checks that no message is dropped.
+func deleteDestination(p pair) {
+	const catchAll = definitions.MigrationName + "-unrouted"
+	p.send(p.old, http.MethodPut, "policies/b/short",
+		map[string]any{"pattern": "^warren", "definition": map[string]any{"message-ttl": 1}})
+	queue := rabbitmq.QueueName{VHost: "b", Name: "q"}
+	p.declare(queue, 0)
+	before := p.definitions(p.old)
+	p.migrate("start")
+	p.send(p.new, http.MethodDelete, "queues/b/q", nil)
+	programs := newPrograms(p.t, p.old)
+	programs.fill(queue, 10)
+	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: catchAll}, 10)
+	p.refused("--queue "+catchAll, "finish")
+	p.refused("--queue "+catchAll, "abort")
+
+	p.migrate("start")
+	said, err := p.stack.Warren("dead-letters", "resend", "--vhost", "b", "--queue", catchAll, "--to", queue.Name,
+		"--all").CombinedOutput()
+	require.NoError(p.t, err, "%s", said)
+	p.awaitMessages(p.new, queue, 10)
+
+	stack, disconnect := p.channel(p.new, "b")
+	p.put(stack, "new", nil, amqp.Publishing{})
+	disconnect()
+	p.refused("queue new in vhost b holds 1 message that would stay in the stack", "abort")
+	p.send(p.new, http.MethodDelete, "queues/b/new", nil)
+	p.migrate("abort")
+	assert.Empty(p.t, programs.judge(time.Minute, queue).Violations)
+	assert.Equal(p.t, before, p.definitions(p.old))
+}
+
+// raiseAlarm checks that a disk alarm is reported instead of waited for.
+func raiseAlarm(p pair) {
+	setLimit := func(c *cluster.Cluster, limit string) {
+		_, err := c.Run(context.Background(), c.Nodes()[0].Container, "rabbitmqctl", "set_disk_free_limit", limit)
+		require.NoError(p.t, err)
+	}
+	awaitAlarms := func(c *cluster.Cluster, expected bool) {
+		require.NoError(p.t, wait.Within(context.Background(), livetest.Patience, time.Second, "the alarm",
+			func(ctx context.Context) error {
+				var nodes []rabbitmq.Node
+				err := c.Get(ctx, c.Nodes()[0], "nodes?columns=name,disk_free_alarm", &nodes)
+				if err == nil && slices.ContainsFunc(nodes, func(n rabbitmq.Node) bool { return n.DiskAlarm }) != expected {
+					err = fmt.Errorf("it is not %t", expected)
+				}
+				return err
+			}))
+	}
+	during := func(c *cluster.Cluster, do func()) {
+		setLimit(c, "1000000GB")
+		defer awaitAlarms(c, false)
+		defer setLimit(c, "50MB")
+		awaitAlarms(c, true)
+		do()
+	}
+	p.declare(dead, 0)
+	empty := p.definitions(p.new)
+	during(p.new, func() {
+		p.refused("alarm", "start")
+		p.refused("has a disk alarm", "status")
+	})
+	assert.Equal(p.t, empty, p.definitions(p.new))
+	p.migrate("start")
+	during(p.old, func() { p.refused("has a disk alarm", "abort") })
+	p.migrate("abort")
+}

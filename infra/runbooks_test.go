@@ -304,18 +304,19 @@ func importState(r *operator) {
 func moveAndRebuild(r *operator) {
 	t, old := r.t, r.Outputs()
 	next := &operator{t: t, Stack: livestack.New(t, map[string]any{
-		"warren:plugins":     []string{"rabbitmq_federation_management", "rabbitmq_shovel_management"},
+		"warren:plugins":     []string{"rabbitmq_shovel_management"},
 		"warren:application": []string{},
 	})}
 	next.MustUp()
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	require.NoError(t, os.WriteFile(ca, []byte(old.CACertificate), 0o600))
-	for _, step := range []string{"start", "finish"} {
+	for _, step := range [][]string{{"start", "--accept-changes", "--move-all"}, {"finish"}} {
 		run := func(context.Context) error {
-			migrate := next.Warren("migrate", step, "--ca", ca,
+			migrate := next.Warren("migrate", "--ca", ca,
 				"--from", strings.Replace(old.ManagementURL, "://", "://"+old.Username+"@", 1),
 				"--amqp", fmt.Sprintf("amqps://%s:%d?server_name_indication=localhost", r.Gateway(),
 					old.LoadBalancer.AMQPPort))
+			migrate.Args = append(migrate.Args, step...)
 			migrate.Env = append(migrate.Env, "WARREN_FROM_PASSWORD="+old.Password)
 			said, err := migrate.CombinedOutput()
 			if err != nil {
@@ -323,7 +324,7 @@ func moveAndRebuild(r *operator) {
 			}
 			return err
 		}
-		require.NoError(t, wait.Within(t.Context(), livetest.Patience, time.Second, step, run))
+		require.NoError(t, wait.Within(t.Context(), livetest.Patience, time.Second, step[0], run))
 	}
 	next.consume(next.open())
 

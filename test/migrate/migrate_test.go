@@ -184,7 +184,11 @@ func (p pair) refused(reason string, args ...string) {
 
 // killed kills a step at five random moments, and then runs it to its end.
 func (p pair) killed(args ...string) {
-	for kills, takes := 0, 25*time.Second; kills < 5; {
+	takes := 25 * time.Second
+	if args[0] == "abort" { // It examines the messages before it moves them.
+		takes = time.Minute
+	}
+	for kills := 0; kills < 5; {
 		command, began, after := p.command(args...), time.Now(), takes/4+rand.N(takes*3/4)
 		require.NoError(p.t, command.Start())
 		timer := time.AfterFunc(after, func() { _ = command.Process.Kill() })
@@ -276,10 +280,11 @@ func (p pair) moveAll(run func(args ...string), disturb func()) {
 	p.migrate("plan")
 	require.Equal(p.t, empty, p.definitions(p.new))
 	run("start")
+	awaitExit := p.follow()
 	programs.consumers.Store(p.new)
+	p.awaitConsumers(3)
 	run("start", "--move", backlog.Name)
 	disturb()
-	awaitExit := p.follow()
 	p.awaitConsumers(3)
 	p.refused("move its producers", "finish")
 	programs.producers.Store(p.new)

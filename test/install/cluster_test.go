@@ -3,17 +3,14 @@
 package install
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -99,7 +96,7 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 
 	t.Log("a newer command line replaces no container, and the older one refuses its stack")
 	u.run("warren", "pulumi", "config", "set", "warren:protect", "false")
-	newer := build(t, t.TempDir(), "-ldflags=-X warren/internal/release.Version=99.0.0")
+	newer := livestack.BuildRelease(t, t.TempDir(), "-ldflags=-X warren/internal/release.Version=99.0.0")
 	u.run(newer, "up")
 	assert.Equal(t, nodes, u.containers())
 	for _, command := range [][]string{{"warren", "up"}, {"warren", "down"}, {"pulumi", "preview"}} {
@@ -111,6 +108,9 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 
 func TestAProgramInYAML(t *testing.T) {
 	u := newUser(t)
+	language, err := exec.LookPath("pulumi-language-yaml")
+	require.NoError(t, err, "run `tools/install yaml`")
+	require.NoError(t, os.Symlink(language, filepath.Join(u.bin, "pulumi-language-yaml")))
 	require.NoError(t, os.CopyFS(u.dir, os.DirFS("../../examples/yaml")))
 	config := map[string]any{"config": map[string]any{
 		"mail:image": topology.DefaultImage, "mail:haproxyImage": topology.DefaultHAProxyImage,
@@ -142,53 +142,14 @@ type user struct {
 }
 
 func newUser(t *testing.T) *user {
-	u := &user{t: t, dir: t.TempDir(), home: t.TempDir(), bin: t.TempDir(), stack: livestack.NewName()}
+	w := livestack.NewWorkstation(t)
+	u := &user{t: t, dir: w.Dir, home: w.Home, bin: w.Bin, env: w.Env, stack: livestack.NewName()}
 	u.cluster = u.stack
-	build(t, u.bin)
-	for _, name := range []string{"pulumi", "pulumi-language-yaml", "docker"} {
-		path, err := exec.LookPath(name)
-		require.NoError(t, err, "run `tools/install yaml`")
-		require.NoError(t, os.Symlink(path, filepath.Join(u.bin, name)))
-	}
-	// The Docker plugin, which Pulumi would download.
-	plugins, err := filepath.Glob(filepath.Join(pulumiHome(t), "plugins", "resource-docker-*",
-		"pulumi-resource-docker"))
-	require.NoError(t, err)
-	for _, plugin := range plugins {
-		folder := filepath.Join(u.home, ".pulumi", "plugins", filepath.Base(filepath.Dir(plugin)))
-		require.NoError(t, os.MkdirAll(folder, 0o700))
-		require.NoError(t, os.Symlink(plugin, filepath.Join(folder, filepath.Base(plugin))))
-	}
-	u.env = []string{
-		"PATH=" + u.bin, "HOME=" + u.home, "PULUMI_HOME=" + filepath.Join(u.home, ".pulumi"),
-		"PULUMI_SKIP_UPDATE_CHECK=true", "DOCKER_HOST=" + os.Getenv("DOCKER_HOST"),
-	}
+	var err error
 	u.docker, err = engine.Connect(topology.Host{})
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { assert.NoError(t, u.docker.RemoveStack(context.Background(), u.cluster)) })
 	return u
-}
-
-func pulumiHome(t *testing.T) string {
-	home, err := os.UserHomeDir()
-	require.NoError(t, err)
-	return cmp.Or(os.Getenv("PULUMI_HOME"), filepath.Join(home, ".pulumi"))
-}
-
-// embed builds the programs that a release has inside, once.
-var embed = sync.OnceValues(func() ([]byte, error) {
-	return exec.Command("go", "run", "-C", "../..", "./infra/agentbinary/embed", runtime.GOARCH).CombinedOutput()
-})
-
-// build builds warren into a folder as a release is built, and returns its file.
-func build(t *testing.T, folder string, flags ...string) string {
-	said, err := embed()
-	require.NoError(t, err, "%s", said)
-	file := filepath.Join(folder, "warren")
-	args := slices.Concat([]string{"build", "-C", "../..", "-tags", "release", "-o", file}, flags)
-	said, err = exec.Command("go", append(args, "./cmd/warren")...).CombinedOutput()
-	require.NoError(t, err, "%s", said)
-	return file
 }
 
 // with returns the user with another variable in the environment.

@@ -1,0 +1,90 @@
+//go:build cluster
+
+package livestack
+
+import (
+	"cmp"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/project"
+)
+
+// Workstation is the machine of someone who has installed a release of Warren. It has an empty working
+// directory and an empty home directory, and only Warren, Pulumi and Docker are on its PATH.
+type Workstation struct {
+	// Dir is the working directory, Home the home directory, and Bin the only directory on the PATH.
+	Dir, Home, Bin string
+	// Env is the complete environment for commands.
+	Env []string
+}
+
+// NewWorkstation builds Warren as a release, and installs it in temporary directories.
+func NewWorkstation(t *testing.T) Workstation {
+	t.Helper()
+	w := Workstation{Dir: t.TempDir(), Home: t.TempDir(), Bin: t.TempDir()}
+	BuildRelease(t, w.Bin)
+	for _, name := range []string{"pulumi", "docker"} {
+		path, err := exec.LookPath(name)
+		require.NoError(t, err)
+		require.NoError(t, os.Symlink(path, filepath.Join(w.Bin, name)))
+	}
+
+	// Pulumi would download the Docker plugin. Link the one that this machine already has.
+	home, err := os.UserHomeDir()
+	require.NoError(t, err)
+	pulumiHome := cmp.Or(os.Getenv("PULUMI_HOME"), filepath.Join(home, ".pulumi"))
+	plugins, err := filepath.Glob(filepath.Join(pulumiHome, "plugins", "resource-docker-*",
+		"pulumi-resource-docker"))
+	require.NoError(t, err)
+	for _, plugin := range plugins {
+		dir := filepath.Join(w.Home, ".pulumi", "plugins", filepath.Base(filepath.Dir(plugin)))
+		require.NoError(t, os.MkdirAll(dir, 0o700))
+		require.NoError(t, os.Symlink(plugin, filepath.Join(dir, filepath.Base(plugin))))
+	}
+
+	w.Env = []string{
+		"PATH=" + w.Bin, "HOME=" + w.Home, "PULUMI_HOME=" + filepath.Join(w.Home, ".pulumi"),
+		"PULUMI_SKIP_UPDATE_CHECK=true", "DOCKER_HOST=" + os.Getenv("DOCKER_HOST"),
+	}
+	return w
+}
+
+// programsEmbedded reports whether this process has built the programs that a release embeds. The lock in
+// BuildRelease protects it.
+var programsEmbedded bool
+
+// BuildRelease builds warren into a directory the way a release is built, and returns the path of the binary.
+// The flags are passed to `go build`.
+func BuildRelease(t *testing.T, dir string, flags ...string) string {
+	t.Helper()
+	root, err := project.Find(".")
+	require.NoError(t, err)
+
+	// The embedded programs are written into the repository, which the tests of several packages share.
+	lock, err := os.Open(filepath.Join(root, "infra", "agentbinary"))
+	require.NoError(t, err)
+	defer lock.Close()
+	require.NoError(t, syscall.Flock(int(lock.Fd()), syscall.LOCK_EX))
+
+	runGo := func(args ...string) {
+		command := exec.CommandContext(t.Context(), "go", args...)
+		command.Dir = root
+		output, err := command.CombinedOutput()
+		require.NoError(t, err, "%s", output)
+	}
+	if !programsEmbedded {
+		runGo("run", "./infra/agentbinary/embed", runtime.GOARCH)
+		programsEmbedded = true
+	}
+	file := filepath.Join(dir, "warren")
+	runGo(slices.Concat([]string{"build", "-tags", "release", "-o", file}, flags, []string{"./cmd/warren"})...)
+	return file
+}

@@ -283,6 +283,9 @@ func (m *importer) queue(queue Item) {
 	if queueType == "" || queueType == "undefined" {
 		queueType = topology.ClassicQueue
 	}
+	if m.remaining == nil { // policies come before queues
+		m.remaining = policiesOf(slices.Concat(m.existing.Of(Policy), New(maps.Values(m.kept)).Of(Policy)))
+	}
 	before := m.policies.of(queue.ID, queueType)
 	if queueType == topology.ClassicQueue {
 		deliberate := queue.QueueType() == topology.ClassicQueue && was == topology.QuorumQueue
@@ -300,9 +303,6 @@ func (m *importer) queue(queue Item) {
 			continue
 		}
 		delete(arguments, name)
-	}
-	if m.remaining == nil { // policies come before queues
-		m.remaining = policiesOf(slices.Concat(m.existing.Of(Policy), New(maps.Values(m.kept)).Of(Policy)))
 	}
 	now := m.remaining.of(queue.ID, queueType)
 	if now.Name != "" && now.Name != before.Name && !now.OfMigration() {
@@ -339,6 +339,12 @@ func (m *importer) replicate(queue, policy Item, expected bool) (queueType strin
 		whyNot = "has x-max-priority"
 	case setting(queue, policy, "overflow") == "reject-publish-dlx":
 		whyNot = "overflows by reject-publish-dlx"
+	case m.expires(queue, policy):
+		whyNot = "expires, and redeclaring a quorum queue would not renew its expiry"
+		if expected {
+			more += ". Similar queues that they declare later become quorum queues, and can expire with delayed " +
+				"messages in them"
+		}
 	}
 	if whyNot != "" {
 		m.note(queue, "%s, but %s: it stays classic, without replicas%s", why, whyNot, more)
@@ -352,6 +358,15 @@ func (m *importer) replicate(queue, policy Item, expected bool) (queueType strin
 	}
 	m.note(queue, "%s: it becomes a quorum queue%s", why, more)
 	return topology.QuorumQueue
+}
+
+// expires reports whether a classic queue has an expiry, or would get one from a policy as a quorum queue.
+func (m *importer) expires(queue, policy Item) bool {
+	candidates := []Item{
+		policy, m.remaining.of(queue.ID, topology.QuorumQueue),
+		m.operatorPolicies.of(queue.ID, topology.ClassicQueue), m.operatorPolicies.of(queue.ID, topology.QuorumQueue),
+	}
+	return slices.ContainsFunc(candidates, func(p Item) bool { return setting(queue, p, "expires") != nil })
 }
 
 // denied reports whether a series refuses an argument of a queue or a key of a policy that older ones took.

@@ -25,8 +25,8 @@ func TestImport(t *testing.T) {
 		want, note string
 	}{
 		"mirrored queue": {
-			export: mirror + `, "queues": [{"name": "q", "arguments": {"x-queue-mode": "lazy", "x-expires": 9}}]`,
-			want:   "queues: [{name: q, type: quorum, arguments: {x-expires: 9, x-delivery-limit: -1}}]",
+			export: mirror + `, "queues": [{"name": "q", "arguments": {"x-queue-mode": "lazy", "x-max-length": 9}}]`,
+			want:   "queues: [{name: q, type: quorum, arguments: {x-max-length: 9, x-delivery-limit: -1}}]",
 			note:   "is mirrored by the policy ha: it becomes a quorum queue"},
 		"mirrored queues that can't": {
 			export: mirror + `, "queues": [{"name": "a", "durable": false}, {"name": "b", "auto_delete": true},
@@ -36,6 +36,16 @@ func TestImport(t *testing.T) {
   {name: c, type: classic, arguments: {x-max-priority: 9}},
   {name: d, type: classic, arguments: {x-overflow: reject-publish-dlx}}]`,
 			note: "but has x-max-priority: it stays classic"},
+		"a mirrored queue that expires": {
+			export: mirror + `, "queues": [{"name": "q", "arguments": {"x-expires": 9}}]`,
+			want:   "queues: [{name: q, type: classic, arguments: {x-expires: 9}}]",
+			note:   "would not renew its expiry: it stays classic"},
+		"a queue that expires by a policy, where the stack's default is quorum": {
+			export: `"queues": [{"name": "q"}],
+				"policies": [{"name": "p", "pattern": "q", "definition": {"expires": 9}}]`,
+			existing: "vhosts: [{name: /, default_queue_type: quorum}]",
+			want:     "queues: [{name: q, type: classic}]\npolicies: [{name: p, pattern: q, definition: {expires: 9}}]",
+			note:     "can expire with delayed messages"},
 		"a policy without mirrors wins": {
 			export: `"queues": [{"name": "q"}], "policies": [{"name": "ha", "pattern": "", "definition": {"ha-mode": "all"}},
 				{"name": "p", "pattern": "q", "priority": "1", "definition": {"expires": 9, "queue-mode": "lazy"}}]`,

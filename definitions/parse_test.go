@@ -129,6 +129,10 @@ func TestWarnings(t *testing.T) {
 		{"exchanges: [{name: e, type: topic, arguments: {alternate-exchange: f}}]", `alternate exchange "f"`},
 		{"queues: [{name: q, arguments: {x-dead-letter-exchange: '', x-dead-letter-routing-key: d}}]", `queue "d"`},
 		{"users: [name: u]\ntopic_permissions: [{user: u, exchange: e, read: a, write: a}]", "names an exchange"},
+		{"queues: [{name: q, type: quorum, arguments: {x-expires: 9, x-message-ttl: 3}}]", "does not renew"},
+		{"vhosts: [{name: /, default_queue_type: quorum}]\nqueues: [{name: q, arguments: {x-message-ttl: 3}}]\n" +
+			"policies: [{name: p, pattern: q, definition: {expires: 9}}]", "remove the vhost's default_queue_type"},
+		{"queues: [{name: q, arguments: {x-expires: 9, x-message-ttl: 3}}]", ""},
 		{"queues: [{name: q, arguments: {x-tenant-of-ours: 5}}]", ""},
 		{"queues: [{name: q, type: quorum}]\n" +
 			`policies: [{name: p, pattern: '^(?!amq\.)', definition: {delivery-limit: -1}}]`, ""},

@@ -187,6 +187,13 @@ func (a *Application) drops(
 	_, hasQueue := a.Find(ID{Kind: Queue, VHost: queue.VHost, Name: key})
 	limit, limited := get("delivery-limit").(int64)
 	switch quorum := queueType == topology.QuorumQueue; {
+	case quorum && get("expires") != nil && (deadLetters || get("message-ttl") != nil):
+		remedy = "make it a classic queue, or remove the expiry"
+		if a.defaultQueueType(queue.VHost) == topology.QuorumQueue {
+			remedy += ". If your applications declare such queues, remove the vhost's default_queue_type"
+		}
+		return "can expire with delayed messages in it, because redeclaring a quorum queue does not renew its " +
+			"expiry", remedy
 	case deadLetters && !a.hasExchange(queue.VHost, exchange):
 		return fmt.Sprintf("dead-letters to the exchange %q, which is not in the files", exchange),
 			"add it, or RabbitMQ drops those messages"

@@ -182,10 +182,11 @@ func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 
 // listedQueue returns a queue as far as the management API's list tells.
 func listedQueue(info rabbitmq.Queue) plan.Queue {
+	has := func(setting string) bool { return info.Arguments["x-"+setting] != nil || info.Policy[setting] != nil }
 	q := plan.Queue{
 		QueueID: plan.QueueID(info.FullName()), Type: plan.QueueType(info.Type), Status: string(info.State),
 		Durable: info.Durable, Exclusive: info.Exclusive, AutoDelete: info.AutoDelete, Wanted: info.Asked(),
-		Expires: info.Arguments["x-expires"] != nil || info.Policy["expires"] != nil,
+		Expires: has("expires"), Delays: has("message-ttl") || has("dead-letter-exchange"),
 	}
 	if q.Replicated() {
 		q.Group = listedGroup(info)

@@ -218,6 +218,8 @@ type Queue struct {
 	AutoDelete bool      `json:"autoDelete,omitempty"`
 	// Expires reports that RabbitMQ deletes the queue when it was not used for a while.
 	Expires bool `json:"expires,omitempty"`
+	// Delays reports that the queue has a message TTL or a dead-letter exchange, as a delay queue does.
+	Delays bool `json:"delays,omitempty"`
 	// Status is the management API's word for what the queue does, for people: "running", "minority", ...
 	Status string `json:"status,omitempty"`
 	// Messages and Consumers are counted for operators only.

@@ -60,7 +60,10 @@ func TestANewProjectHasTheDefaultsOfProduction(t *testing.T) {
 	require.NoError(t, err)
 	app, err := definitions.Parse(definitions.Target{Series: c.Series}, definitions.Source{Text: text})
 	require.NoError(t, err)
-	assert.Equal(t, topology.QuorumQueue, app.Of(definitions.VHost)[0].Text("default_queue_type"))
+	assert.Empty(t, app.Of(definitions.VHost), "a default type of quorum would lose the delayed jobs of frameworks")
+	for _, queue := range app.Of(definitions.Queue) {
+		assert.Equal(t, topology.QuorumQueue, queue.QueueType(), queue.Name)
+	}
 
 	backend := project.Backend(dir)
 	c = created(t, dir, "secure", Choices{TLS: topology.TLSOptional, Monitoring: true})

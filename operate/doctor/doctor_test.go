@@ -188,6 +188,9 @@ func diagnosisTests() []diagnosisTest {
 			func(e *exam) {
 				e.Status.Queues[0].Leader, e.Status.Queues[0].Online = "", nil
 			}},
+		{"delay-queue-expires", "ha_queue: is a quorum queue that can expire", "default_queue_type", func(e *exam) {
+			e.Status.Queues[0].Policy = map[string]any{"expires": 13000, "message-ttl": 3000}
+		}},
 		{"queue-down", "legacy: is down", "docker logs --tail 50 warren-test-rabbit1", func(e *exam) {
 			e.Status.Queues = append(e.Status.Queues,
 				queue{VHost: "/", Name: "legacy", Type: "classic", State: "down",

@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	"warren/agent/observe"
@@ -25,6 +26,7 @@ type queue struct {
 	Behind                           map[string]int64
 	Durable, Elects                  bool
 	GroupSize                        int
+	Policy                           map[string]any
 }
 
 // observed returns the status of the cluster.
@@ -96,6 +98,7 @@ func (b broker) Queues(_ context.Context, node string) (listed []rabbitmq.Queue,
 		l := rabbitmq.Queue{VHost: q.VHost, Name: q.Name, Type: q.Type, State: rabbitmq.State(q.State),
 			Durable: q.Durable, Leader: q.Leader, Members: q.Members, Online: q.Online,
 			Policy: map[string]any{"target-group-size": float64(q.GroupSize)}}
+		maps.Copy(l.Policy, q.Policy)
 		if len(q.Members) > 0 {
 			l.Node = q.Members[0]
 		}

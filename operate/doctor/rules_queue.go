@@ -158,4 +158,20 @@ var replicaRules = []rule[*plan.Queue]{
 				fix
 		},
 	},
+	{
+		kind: "delay-queue-expires", warning: true,
+		check: func(_ *Status, q *plan.Queue) string {
+			return when(q.Type == plan.Quorum && q.Expires && q.Delays,
+				"is a quorum queue that can expire with delayed messages in it")
+		},
+		explain: func(e *Examination, _ *plan.Queue) (string, []string) {
+			return "Frameworks such as Symfony Messenger and Laravel declare a delay queue with x-expires before " +
+					"each publish. That renews the expiry of a classic queue, but not that of a quorum queue. RabbitMQ " +
+					"then deletes the queue with the messages that are waiting in it, and does not dead-letter them.",
+				[]string{
+					"# let the application declare the queue as classic, or without an expiry. If the virtual host has",
+					"# default_queue_type: quorum, set that to classic in the application's file, and then:", e.upCommand(),
+				}
+		},
+	},
 }

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	mathrand "math/rand/v2"
 	"net/netip"
 	"os"
@@ -22,7 +23,6 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -179,9 +179,12 @@ func (s *site) use(node int, work func(*amqp.Channel)) {
 	work(channel)
 }
 
+// declare declares a durable queue, which is a quorum queue unless its arguments name another type.
 func (s *site) declare(node int, name string, arguments amqp.Table) {
 	s.use(node, func(channel *amqp.Channel) {
-		_, err := channel.QueueDeclare(name, true, false, false, false, arguments)
+		withType := amqp.Table{"x-queue-type": "quorum"}
+		maps.Copy(withType, arguments)
+		_, err := channel.QueueDeclare(name, true, false, false, false, withType)
 		require.NoError(s.t, err)
 	})
 }
@@ -389,9 +392,10 @@ func TestBackupsOnOneEngine(t *testing.T) {
 			s.fails("cut short or damaged", s.warren("restore", name)...)
 		}
 		other := filepath.Join(s.t.TempDir(), "other")
-		key, err := age.GenerateX25519Identity()
-		require.NoError(s.t, errors.Join(err, os.WriteFile(other, []byte(key.String()), 0o600)))
+		writeKey(s.t, other)
 		s.fails("another key", s.warren("restore", "first", "--key", other)...)
+		assert.NoFileExists(s.t, filepath.Join(s.dir, s.file()), "nothing is written for a bad archive")
+		require.True(s.t, s.killed(after("Wrote", time.Millisecond), s.warren("restore", "first")...))
 		s.edit(s.file(), topology.DefaultImage, "warren/rabbitmq:4.0")
 		s.fails("was written by RabbitMQ 4.3", s.warren("restore", "first")...)
 		volumes, err := s.docker.Volumes(s.t.Context(), engine.OfStack(s.stack))
@@ -404,6 +408,9 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		s.t.Log(s.run(s.warren("restore", "first")...))
 		s.t.Logf("it took %.0f s", time.Since(began).Seconds())
 		s.restored(l, "orders", "stream")
+		other := filepath.Join(s.t.TempDir(), "other")
+		writeKey(s.t, other)
+		s.fails("add --change-key", "warren", "backup", "other.warren", "--key", other) // the key was restored too
 	})
 	queues := []string{"orders", "stream2", "classic0", "classic1", "classic2"}
 	s.step("classic queues need their nodes", func() {

@@ -40,8 +40,14 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 	u.run("pulumi", "up", "--yes", "--skip-preview", "--expect-no-changes")
 	nodes := u.containers()
 
+	t.Log("delayed jobs arrive as they do with stock RabbitMQ")
+	u.checkDelayedJobs()
+
+	t.Log("the stack keeps its backup key, and a backup that would miss a queue fails")
+	u.checkBackups()
+
 	t.Log("the preview names what is new, and a new password is in force at the end")
-	u.edit("app.yaml", "  - name: orders\n  - name: dead", "  - name: orders\n  - name: mail\n  - name: dead")
+	u.edit("app.yaml", "  - {name: dead", "  - {name: mail, type: quorum}\n  - {name: dead")
 	u.run("warren", "pulumi", "config", "set", "--secret", "--path", "warren:userPasswords.app", "s3cret")
 	preview := u.run("pulumi", "preview")
 	assert.Contains(t, preview, "+ queue mail in vhost /")
@@ -74,9 +80,9 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 	u.run("warren", "pulumi", "config", "rm", "--path", "warren:userPasswords.old")
 
 	t.Log("what RabbitMQ can't change is refused first, and a queue with messages is not removed")
-	u.edit("app.yaml", "- name: mail", "- {name: mail, arguments: {x-max-length: 1}}")
+	u.edit("app.yaml", "- {name: mail, type: quorum}", "- {name: mail, type: quorum, arguments: {x-max-length: 1}}")
 	u.fails("x-max-length is -, the file says 1", "pulumi", "preview")
-	u.edit("app.yaml", "  - {name: mail, arguments: {x-max-length: 1}}\n", "")
+	u.edit("app.yaml", "  - {name: mail, type: quorum, arguments: {x-max-length: 1}}\n", "")
 	assert.Contains(t, u.run("warren", "up"), "- queue mail in vhost /")
 	u.fails("holds 1 message", "warren", "up", "--prune")
 	u.run("warren", "consume", "--queue", "mail", "--count", "1")

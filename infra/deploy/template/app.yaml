@@ -1,18 +1,16 @@
 # yaml-language-server: $schema=.warren/app.schema.json
 # Users, queues and policies, in the format of RabbitMQ's definitions. `warren up` declares them.
-vhosts:
-  - name: /
-    default_queue_type: quorum # also for the queues that your programs declare
-
 users:
   - name: app # its password is generated, and is in the output amqpUrl
 
 permissions:
   - {user: app, configure: .*, write: .*, read: .*}
 
+# Quorum queues are replicated. A queue without a type is classic and lives on one node, as in stock RabbitMQ.
+# That includes the queues that your applications declare, unless they set x-queue-type.
 queues:
-  - name: orders
-  - name: dead-letters
+  - {name: orders, type: quorum}
+  - {name: dead-letters, type: quorum}
 
 policies:
   # A message that fails 20 times goes to dead-letters. Without this, RabbitMQ would drop it.

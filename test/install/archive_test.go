@@ -1,0 +1,142 @@
+//go:build cluster
+
+package install
+
+import (
+	"archive/tar"
+	"bytes"
+	"encoding/json"
+	"hash/crc32"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"filippo.io/age"
+	"github.com/klauspost/compress/zstd"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/operate/backup"
+)
+
+func writeKey(t *testing.T, name string) *age.X25519Identity {
+	key, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(name, []byte(key.String()), 0o600))
+	return key
+}
+
+// checkBackups backs up a running stack of `warren init`, which has no classic queues.
+func (u *user) checkBackups() {
+	vault := u.t.TempDir()
+	archive, key, moved := filepath.Join(vault, "archive"), filepath.Join(vault, "key"), filepath.Join(vault, "moved")
+	ctl := func(args ...string) string {
+		return u.run(append([]string{"docker", "exec", "-u", "rabbitmq", "-e", "HOME=/var/lib/rabbitmq",
+			"warren-" + u.stack + "-rabbit2", "rabbitmqctl"}, args...)...)
+	}
+	// state is what a backup that fails must not change.
+	state := func() []string {
+		content, err := os.ReadFile(archive)
+		require.NoError(u.t, err)
+		return []string{
+			string(content), ctl("eval", "rabbit_runtime_parameters:value_global(warren_backup)."),
+		}
+	}
+	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key), "Created the key")
+	require.NoError(u.t, os.Rename(key, moved))
+	assert.NotContains(u.t, u.run("warren", "export"), "age1")
+	before := state()
+	other := filepath.Join(vault, "other")
+	writeKey(u.t, other)
+	u.fails("add --change-key", "warren", "backup", archive, "--key", other)
+
+	replicas := func(function string) {
+		ctl("eval", `[ok = ra:`+function+`(quorum_queues, {'%2F_orders', N}) || N <- [node() | nodes()],
+			lists:prefix("rabbit@", atom_to_list(N))].`)
+	}
+	replicas("stop_server")
+	said, err := u.try("warren", "backup", archive, "--key", key)
+	assert.Error(u.t, err)
+	assert.Contains(u.t, said, `cannot be saved: "orders" in /`)
+	assert.NotContains(u.t, said, "Stopping")
+	assert.True(u.t, slices.Equal(before, state()), "the archive and the metric are as they were")
+
+	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key, "--partial"), `"orders" in /`)
+	assert.NoFileExists(u.t, key)
+	assert.NotEqual(u.t, before[1], state()[1])
+	said, err = u.try("warren", "backup", "--check", archive, "--key", moved)
+	assert.Error(u.t, err)
+	assert.Contains(u.t, said, "is intact, and signed")
+	assert.Contains(u.t, said, `partial backup, without the messages of "orders"`)
+	replicas("restart_server")
+	u.eventually("warren", "status")
+}
+
+// forge writes an archive that is intact, and needs only the public key.
+func forge(t *testing.T, name string, to age.Recipient, h backup.Header, files map[string]string) {
+	var plain bytes.Buffer
+	out := tar.NewWriter(&plain)
+	m := backup.Manifest{Header: h, Base: "rabbit1", Checksums: map[string]uint32{}}
+	add := func(name, part string, content []byte) {
+		require.NoError(t, out.WriteHeader(&tar.Header{Name: name, Size: int64(len(content))}))
+		_, err := out.Write(content)
+		require.NoError(t, err)
+		m.Checksums[part] = crc32.Checksum(append([]byte(name), content...), crc32.MakeTable(crc32.Castagnoli))
+		m.Bytes += int64(len(content))
+	}
+	add("header.json", "header.json", []byte(asJSON(t, h)))
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		add(name, name, []byte(files[name]))
+	}
+	add("nodes/rabbit1/warren-node.json", "nodes/rabbit1", nil)
+	manifest, err := json.Marshal(m)
+	require.NoError(t, err)
+	add("manifest.json", "", manifest)
+	require.NoError(t, out.Close())
+
+	var archive bytes.Buffer
+	encrypted, err := age.Encrypt(&archive, to)
+	require.NoError(t, err)
+	_, err = encrypted.Write(zstd.EncodeTo(nil, plain.Bytes()))
+	require.NoError(t, err)
+	require.NoError(t, encrypted.Close())
+	require.NoError(t, os.WriteFile(name, archive.Bytes(), 0o600))
+}
+
+func TestForgedArchivesChangeNothing(t *testing.T) {
+	u := newUser(t)
+	outside, vault := u.dir, t.TempDir()
+	u.dir = filepath.Join(outside, "a", "b")
+	require.NoError(t, os.MkdirAll(u.dir, 0o700))
+	archive, key := filepath.Join(vault, "archive"), filepath.Join(vault, "key")
+	recipient := writeKey(t, key).Recipient()
+	header := backup.Header{
+		Format: 1, ID: "forged", Stack: u.stack, RabbitMQ: "4.3.6", Image: "warren/rabbitmq:4.3.99",
+		ImageID: "sha256:" + strings.Repeat("0", 64), Nodes: []string{"rabbit1"},
+	}
+	stackFile := "stack/project/Pulumi." + u.stack + ".yaml"
+	for want, planted := range map[string][2]string{
+		"is not a plain relative path": {"stack/project/../../planted", "x"},
+		"a restore only writes":        {"stack/project/infra/planted.go", "package main"},
+		`sets "main" differently`:      {"stack/project/Pulumi.yaml", "name: b\nruntime: warren\nmain: /tmp"},
+		"add --trust":                  {stackFile, "config: {'warren:image': 'example.com/rabbitmq:4.3'}"},
+	} {
+		files := map[string]string{
+			"stack/state.json": "{}", "stack/project/Pulumi.yaml": "name: b\nruntime: warren", stackFile: "config: {}",
+		}
+		files[planted[0]] = planted[1]
+		forge(t, archive, recipient, header, files)
+		u.fails(want, "warren", "restore", archive, "--key", key)
+	}
+	for _, directory := range []string{u.dir, filepath.Join(u.home, ".warren")} {
+		written, _ := os.ReadDir(directory) // It need not exist.
+		assert.Empty(t, written, directory)
+	}
+	assert.NoFileExists(t, filepath.Join(outside, "planted"))
+
+	u.fails("It was not pulled", "warren", "backup", "--check", archive, "--key", key)
+	u.fails("never pulls it", "warren", "backup", "--check", archive, "--key", key, "--image", header.Image)
+}

@@ -1,0 +1,64 @@
+//go:build cluster
+
+package install
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/wait"
+)
+
+// checkDelayedJobs schedules jobs as Symfony Messenger and Laravel do: they declare an expiring delay queue
+// without a type before each publish. A quorum queue would expire meanwhile, with the jobs in it.
+func (u *user) checkDelayedJobs() {
+	const jobs = 60
+	connection, err := amqp.Dial(strings.TrimSpace(u.run("warren", "output", "amqpUrl")))
+	require.NoError(u.t, err)
+	defer connection.Close()
+	channel, err := connection.Channel()
+	require.NoError(u.t, err)
+	require.NoError(u.t, channel.Confirm(false))
+	declare := func(name string, arguments amqp.Table) amqp.Queue {
+		queue, err := channel.QueueDeclare(name, true, false, false, false, arguments)
+		require.NoError(u.t, err)
+		return queue
+	}
+	delay := amqp.Table{
+		"x-message-ttl": 3000, "x-expires": 13000, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "jobs",
+	}
+	declare("jobs", nil)
+	pace := time.NewTicker(500 * time.Millisecond)
+	defer pace.Stop()
+	for range jobs {
+		declare("delay", delay)
+		confirm, err := channel.PublishWithDeferredConfirm("", "delay", false, false,
+			amqp.Publishing{DeliveryMode: amqp.Persistent})
+		require.NoError(u.t, err)
+		require.True(u.t, confirm.Wait())
+		<-pace.C
+	}
+	require.NoError(u.t, wait.Within(u.t.Context(), time.Minute, 200*time.Millisecond, "the delayed jobs",
+		func(context.Context) error {
+			if arrived := declare("jobs", nil).Messages; arrived != jobs {
+				return fmt.Errorf("%d of %d have arrived", arrived, jobs)
+			}
+			return nil
+		}))
+
+	delay["x-queue-type"], delay["x-expires"] = "quorum", 600_000
+	declare("unsafe", delay)
+	diagnosis, _ := u.try("warren", "doctor") // Its exit status depends on what else it finds.
+	assert.Contains(u.t, diagnosis, "unsafe: is a quorum queue that can expire with delayed messages")
+	u.fails(`such as retries that become due: "jobs" in /.`, "warren", "backup", "asked.warren")
+	for _, queue := range []string{"unsafe", "delay", "jobs"} {
+		_, err := channel.QueueDelete(queue, false, false, false)
+		require.NoError(u.t, err)
+	}
+}

@@ -241,7 +241,7 @@ var (
 	reviewedSettings = []string{"image", "haproxyImage", "monitoring", "hosts"}
 )
 
-// reviewStack finds the images and hosts of the stack, and the risks of its file if that is a new one.
+// reviewStack finds the images and hosts of the stack, and the risks of what the archive sets in its file.
 func (u *Unpacking) reviewStack(
 	ctx context.Context, p project.File, name string, archived []byte, hosts []string,
 ) error {
@@ -256,7 +256,7 @@ func (u *Unpacking) reviewStack(
 			return fmt.Errorf("%s already exists, with other hosts: write the new ones into it, or remove it", name)
 		}
 	}
-	s, risks, err := parseStackFile(p, text)
+	s, risks, err := parseStackFile(p, text, isNew)
 	if err != nil {
 		return fmt.Errorf("%s is invalid: %q", name, err.Error())
 	}
@@ -265,10 +265,10 @@ func (u *Unpacking) reviewStack(
 	if err != nil {
 		return fmt.Errorf("%s is invalid: %w", name, err)
 	}
+	u.Risks = append(u.Risks, risks...)
 	if !isNew {
 		return nil
 	}
-	u.Risks = append(u.Risks, risks...)
 	for _, image := range u.Images {
 		if !topology.IsOfficialImage(image) && !builtImage.MatchString(image) {
 			u.addRisk("It runs the image %q, which is not an official one.", image)
@@ -295,8 +295,9 @@ func (u *Unpacking) reviewStack(
 	return nil
 }
 
-// parseStackFile reads the text of a stack's file, and describes its risks other than images and hosts.
-func parseStackFile(p project.File, text []byte) (s settings, risks []string, err error) {
+// parseStackFile reads the text of a stack's file, and describes its risks other than images and hosts. In
+// a file that is not new, only the encrypted values come from the archive.
+func parseStackFile(p project.File, text []byte, isNew bool) (s settings, risks []string, err error) {
 	var file struct {
 		Config map[string]any
 		Other  map[string]any `yaml:",inline"`
@@ -305,7 +306,8 @@ func parseStackFile(p project.File, text []byte) (s settings, risks []string, er
 		return s, nil, err
 	}
 	for _, key := range slices.Sorted(maps.Keys(file.Other)) {
-		if key != "encryptionsalt" && (key != "secretsprovider" || file.Other[key] != "passphrase") {
+		usual := key == "encryptionsalt" || key == "secretsprovider" && file.Other[key] == "passphrase"
+		if isNew && !usual {
 			risks = append(risks, fmt.Sprintf("It sets %q in the stack's file.", key))
 		}
 	}
@@ -327,7 +329,8 @@ func parseStackFile(p project.File, text []byte) (s settings, risks []string, er
 			(namespace+":" == stackconfig.Namespace || namespace == p.Name)
 		_, repeated := s.values[stackconfig.Namespace+name]
 		hidden := encrypted[key] && slices.Contains(reviewedSettings, name)
-		if !own || repeated || hidden || slices.Contains(riskySettings, name) {
+		risky := !own || repeated || hidden || slices.Contains(riskySettings, name)
+		if risky && (isNew || encrypted[key]) {
 			risks = append(risks, fmt.Sprintf("It sets %q in the stack's file.", key))
 		}
 		if !own || encrypted[key] {

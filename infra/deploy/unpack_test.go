@@ -128,6 +128,13 @@ func TestUnpackFindsTheRisksOfNewFiles(t *testing.T) {
 		saved["project/Pulumi.prod.yaml"] = []byte(text)
 		assert.Contains(t, risks(saved), want)
 	}
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "Pulumi.prod.yaml"),
+		[]byte("config: {'warren:image': mine, 'warren:logDriver': local, 'docker:host': {secure: x}}"), 0o600))
+	u, err := PlanUnpack(t.Context(), dir, "prod", savedFiles(t, Choices{}), nil)
+	require.NoError(t, err)
+	assert.Equal(t, []string{`It sets "docker:host" in the stack's file.`}, u.Risks, "secrets come from the archive")
+
 	saved := savedFiles(t, Choices{})
 	saved["project/plugins/x-1.ez"] = []byte("code")
 	assert.Contains(t, risks(saved), "plugins/x-1.ez")

@@ -54,7 +54,7 @@ func (u *user) checkBackups() {
 	u.fails("add --change-key", "warren", "backup", archive, "--key", other)
 
 	replicas := func(function string) {
-		ctl("eval", `[ok = ra:`+function+`(quorum_queues, {'%2F_orders', N}) || N <- [node() | nodes()],
+		ctl("eval", `[ra:`+function+`(quorum_queues, {'%2F_orders', N}) || N <- [node() | nodes()],
 			lists:prefix("rabbit@", atom_to_list(N))].`)
 	}
 	replicas("stop_server")

@@ -16,8 +16,8 @@ import (
 	"warren/internal/terminal"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/operate/deadletters"
 	"warren/operate/doctor"
-	"warren/operate/shovel"
 	"warren/topology"
 	"warren/verify/fault"
 	"warren/verify/scenario"
@@ -70,7 +70,7 @@ func noteDeadLetters(ctx context.Context, out io.Writer, c *cluster.Cluster, que
 	if !slices.ContainsFunc(queues, func(q plan.Queue) bool { return q.Messages.Or(0) > 0 }) {
 		return
 	}
-	found, _ := shovel.FindDeadLetters(ctx, c) // the diagnoses say why not
+	found, _ := deadletters.Find(ctx, c) // the diagnoses say why not
 	for _, q := range queues {
 		if n := q.Messages.Or(0); n > 0 && slices.Contains(found, rabbitmq.QueueName(q.QueueID)) {
 			fmt.Fprintf(out, "%s has %s: `warren dead-letters list%s` says why they died.\n",

@@ -66,7 +66,13 @@ func startNode(t *testing.T, image string) *node {
 	t.Cleanup(func() { assert.NoError(t, errors.Join(release(), docker.Close())) })
 	n := &node{t: t, docker: docker, id: id, broker: InContainer(docker, id)}
 	n.hasContainers = image != "warren/rabbitmq:3.10"
-	go n.run("rabbitmq-server") //nolint:errcheck // It ends when the container is removed.
+	go func() { _ = n.run("bash", "-c", "rabbitmq-server >/tmp/log 2>&1") }() // It ends with the container.
+	t.Cleanup(func() {
+		if t.Failed() {
+			result, err := docker.Exec(context.Background(), id, "grep", "-m60", `\[error\]`, "/tmp/log")
+			t.Logf("the node's errors (%v):\n%s", err, result.Stdout)
+		}
+	})
 	var connection *amqp.Connection
 	require.NoError(t, wait.Within(t.Context(), 5*time.Minute, 500*time.Millisecond, "the node",
 		func(ctx context.Context) error {

@@ -29,10 +29,11 @@ const (
 )
 
 // edit contains the changes that warren_transfer.erl makes to a message before it delivers or routes it.
+// In addition, every message starts with a delivery count of zero.
 type edit struct {
-	// ForgetFailures removes the delivery count and the history of deaths.
-	ForgetFailures bool     `json:"forgetFailures,omitempty"`
-	RoutingKeys    [][]byte `json:"routingKeys,omitempty"`
+	// ForgetDeaths removes the history of deaths.
+	ForgetDeaths bool     `json:"forgetDeaths,omitempty"`
+	RoutingKeys  [][]byte `json:"routingKeys,omitempty"`
 	// TTL is the message's new time to live, in milliseconds.
 	TTL *int64 `json:"ttl,omitempty"`
 	// ArrivesNow records that the message's time to live starts again.
@@ -88,10 +89,10 @@ func Continue(from Queue, to rabbitmq.QueueName, m Message, now time.Time) Decis
 	return d
 }
 
-// SendTo moves a message that has failed into a queue for a new attempt. The message starts without failed
-// deliveries and without a history of deaths. If routingKeys is not empty, it replaces the message's keys.
+// SendTo moves a message that has failed into a queue for a new attempt. The message starts without a history
+// of deaths. If routingKeys is not empty, it replaces the message's keys.
 func SendTo(queue rabbitmq.QueueName, routingKeys []string) Decision {
-	d := Decision{action: move, queue: queue, edit: edit{ForgetFailures: true, ArrivesNow: true}}
+	d := Decision{action: move, queue: queue, edit: edit{ForgetDeaths: true, ArrivesNow: true}}
 	for _, key := range routingKeys {
 		d.edit.RoutingKeys = append(d.edit.RoutingKeys, []byte(key))
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"warren/internal/engine"
+	"warren/internal/wait"
 	"warren/topology"
 )
 
@@ -110,10 +111,16 @@ func (s *session) call(
 	}
 	var header struct {
 		Error string
-		Blobs int
+		// Unsupported says that the module has called a function which this version of RabbitMQ does not have.
+		Unsupported bool
+		Blobs       int
 	}
 	if err := json.Unmarshal(text, &header); err != nil {
 		return nil, err
+	}
+	if header.Unsupported {
+		return nil, wait.Abort(fmt.Errorf("this version of RabbitMQ is missing a function that Warren needs: %s",
+			header.Error))
 	}
 	if header.Error != "" {
 		return nil, fmt.Errorf("RabbitMQ could not carry out the request %q: %s", op, header.Error)

@@ -135,8 +135,8 @@ func (r *run) all(ctx context.Context, retry bool) (err error) {
 	if r.session != nil && r.session != r.From.session {
 		return err // The messages come back later, so the delivery limit has to stay high.
 	}
-	if giveBackErr := r.giveBack(context.WithoutCancel(ctx)); giveBackErr != nil {
-		return errors.Join(err, giveBackErr)
+	if finishErr := r.finish(context.WithoutCancel(ctx)); finishErr != nil {
+		return errors.Join(err, finishErr)
 	}
 	return errors.Join(err, restoreLimit())
 }
@@ -256,12 +256,15 @@ func (r *run) checkExhausted(ctx context.Context) error {
 	return nil
 }
 
-// giveBack returns the messages that were kept, and waits until the source has applied all acknowledgements.
-func (r *run) giveBack(ctx context.Context) error {
+// finish returns the messages that were kept, and waits until the source has applied all acknowledgements.
+func (r *run) finish(ctx context.Context) error {
+	if r.To != r.From && r.To.session != nil {
+		_, _ = r.To.call(ctx, "finish", nil, nil, nil) // If it fails, the connection is closed, which does as well.
+	}
 	if r.session == nil {
 		return nil
 	}
-	if _, err := r.From.call(ctx, "give_back", nil, nil, nil); err != nil {
+	if _, err := r.From.call(ctx, "finish", nil, nil, nil); err != nil {
 		return fmt.Errorf("return the remaining messages to %s: %w", r.source, err)
 	}
 	return nil

@@ -28,14 +28,16 @@
 -record(session, {
     %% The state of rabbit_queue_type.
     queues,
+    %% The name of the queue that messages are taken from.
+    source,
     %% The messages that were taken and are not settled, as Id => {QueueName, ConsumerTag, MessageId}.
     held = #{},
     %% The held messages that the client has not received yet, newest first, as {Id, Message}.
     received = [],
     %% The publishes of the current request, as SequenceNumber => pending | confirmed | rejected.
     publishes = #{},
-    %% The offset of the next message, for each stream that was read.
-    offsets = #{}
+    %% The offset of the next message, if the source is a stream.
+    offset = {longstr, <<"first">>}
 }).
 
 %% listen starts a process that serves one connection, and prints the port and the token for that connection.
@@ -53,10 +55,16 @@ accept(Listener, Token) ->
         {ok, Socket} ->
             ok = gen_tcp:close(Listener),
             {ok, Token} = gen_tcp:recv(Socket, 0, ?ACCEPT_TIMEOUT),
-            serve(Socket, #session{queues = rabbit_queue_type:init()});
+            serve_in_new_process(Socket);
         {error, _} ->
             ok
     end.
+
+%% Every transfer gets a new process, because the state of a queue's client goes stale when the queue is declared
+%% again. The state can't be reset within a process: a quorum queue would take new publishes for duplicates.
+serve_in_new_process(Socket) ->
+    Server = spawn(fun() -> serve(Socket, #session{queues = rabbit_queue_type:init()}) end),
+    ok = gen_tcp:controlling_process(Socket, Server).
 
 %% serve answers requests. When the client is gone or a request fails, it gives back the messages that it holds,
 %% because RabbitMQ would count the exit of this process as a failed delivery.
@@ -67,13 +75,18 @@ serve(Socket, Session) ->
         Blobs = [read_blob(Socket) || _ <- lists:seq(1, Count)],
         handle(Op, Request, Blobs, Session)
     of
+        finished ->
+            respond(Socket, #{}, []),
+            serve_in_new_process(Socket);
         {Response, ResponseBlobs, Next} ->
             respond(Socket, Response, ResponseBlobs),
             serve(Socket, Next)
     catch
-        _:Reason ->
-            Cause = unicode:characters_to_binary(io_lib:format("~0tP", [Reason, 12])),
-            respond(Socket, #{error => Cause}, []),
+        _:Reason:Stack ->
+            %% Arguments are left out of the stack, and the depth is limited, because they can contain messages.
+            Where = [{Module, Function} || {Module, Function, _, _} <- lists:sublist(Stack, 2)],
+            Cause = unicode:characters_to_binary(io_lib:format("~0tP in ~w", [Reason, 6, Where])),
+            respond(Socket, #{error => Cause, unsupported => Reason =:= undef}, []),
             try give_back(Session) catch _:_ -> ok end
     end.
 
@@ -104,7 +117,7 @@ handle(<<"take">>, #{<<"queue">> := Name, <<"count">> := Count, <<"details">> :=
     Queue = lookup(Name),
     Filled =
         case Session#session.received of
-            [] -> take(type(Queue), Queue, Count, Session);
+            [] -> take(type(Queue), Queue, Count, Session#session{source = amqqueue:get_name(Queue)});
             _ -> Session
         end,
     {Batch, Rest} = split_batch(lists:reverse(Filled#session.received), Count, ?RESPONSE_BYTES, []),
@@ -113,8 +126,9 @@ handle(<<"take">>, #{<<"queue">> := Name, <<"count">> := Count, <<"details">> :=
     {#{messages => [Fields || {Fields, _} <- Described]}, Blobs, Filled#session{received = lists:reverse(Rest)}};
 handle(<<"acknowledge">>, #{<<"ids">> := Ids}, [], Session) ->
     {#{}, [], settle(complete, Ids, Session)};
-handle(<<"give_back">>, _, [], Session) ->
-    {#{}, [], (give_back(Session))#session{offsets = #{}}};
+handle(<<"finish">>, _, [], Session) ->
+    rabbit_queue_type:close((give_back(Session))#session.queues),
+    finished;
 handle(<<"route">>, #{<<"edits">> := Edits}, Blobs, Session) ->
     Routes = [route(edit(decode(Blob), Edit), Edit) || {Edit, Blob} <- lists:zip(Edits, Blobs)],
     {#{routes => Routes}, [], Session};
@@ -215,14 +229,9 @@ integer_or_null(_) -> null.
 %% consumer for each batch, and so does a stream.
 take(classic, Queue, Count, Session) ->
     poll(Queue, Count, ?RESPONSE_BYTES, Session);
-take(Type, Queue, Count, #session{queues = Queues, offsets = Offsets} = Session) ->
+take(Type, Queue, Count, #session{queues = Queues, offset = {OffsetType, Offset}} = Session) ->
     Tag = <<"warren-", (integer_to_binary(erlang:unique_integer([positive])))/binary>>,
-    Arguments =
-        case {Type, maps:find(amqqueue:get_name(Queue), Offsets)} of
-            {quorum, _} -> [];
-            {stream, {ok, Offset}} -> [{<<"x-stream-offset">>, long, Offset}];
-            {stream, error} -> [{<<"x-stream-offset">>, longstr, <<"first">>}]
-        end,
+    Arguments = [{<<"x-stream-offset">>, OffsetType, Offset} || Type =:= stream],
     Consumer = #{
         consumer_tag => Tag, channel_pid => self(), args => Arguments, no_ack => false, exclusive_consume => false,
         mode => {simple_prefetch, Count}, prefetch_count => Count, limiter_pid => none, limiter_active => false,
@@ -238,7 +247,7 @@ poll(_, Count, Bytes, Session) when Count =:= 0; Bytes =< 0 ->
 poll(Queue, Count, Bytes, #session{queues = Queues} = Session) ->
     case rabbit_queue_type:dequeue(Queue, false, none, ?USER, Queues) of
         {ok, _, {_, _, _, _, Message} = Delivery, Next} ->
-            Holding = hold(amqqueue:get_name(Queue), ?USER, Delivery, Session#session{queues = Next}),
+            Holding = hold(?USER, Delivery, Session#session{queues = Next}),
             poll(Queue, Count - 1, Bytes - element(2, sizes(Message)), Holding);
         {empty, Next} ->
             Session#session{queues = Next}
@@ -250,13 +259,13 @@ cancel(Queue, Tag, Queues) ->
         false -> rabbit_queue_type:cancel(Queue, Tag, undefined, ?USER, Queues)
     end.
 
-hold(Name, Tag, {_, _, MessageId, _, Message}, #session{held = Held, received = Received, offsets = Offsets} = Session) ->
+hold(Tag, {_, _, MessageId, _, Message}, #session{source = Name, held = Held, received = Received} = Session) ->
     Id = erlang:unique_integer([positive, monotonic]),
     Session#session{
         held = Held#{Id => {Name, Tag, MessageId}},
         received = [{Id, Message} | Received],
         %% The ID of a stream's message is its offset.
-        offsets = Offsets#{Name => MessageId + 1}
+        offset = {long, MessageId + 1}
     }.
 
 split_batch([{_, Message} = First | Rest], Count, Bytes, Batch) when Count > 0, Bytes > 0 ->
@@ -318,13 +327,11 @@ apply_result({ok, Queues, Actions}, Session) -> lists:foldl(fun apply_action/2, 
 apply_result(Failure, _) -> error(Failure).
 
 apply_action({deliver, Tag, _, Deliveries}, Session) ->
-    lists:foldl(fun(Delivery, Now) -> hold(source_name(Delivery), Tag, Delivery, Now) end, Session, Deliveries);
+    lists:foldl(fun(Delivery, Now) -> hold(Tag, Delivery, Now) end, Session, Deliveries);
 apply_action({settled, _, Numbers}, Session) -> answer(confirmed, Numbers, Session);
 apply_action({rejected, _, Numbers}, Session) -> answer(rejected, Numbers, Session);
 apply_action({rejected, _, _Reason, Numbers}, Session) -> answer(rejected, Numbers, Session);
 apply_action(_, Session) -> Session.
-
-source_name({Name, _, _, _, _}) -> Name.
 
 answer(Outcome, Numbers, #session{publishes = Publishes} = Session) ->
     Answers = maps:from_list([{Number, Outcome} || Number <- Numbers, maps:is_key(Number, Publishes)]),
@@ -350,8 +357,11 @@ publish({Number, {#{<<"queue">> := Name, <<"edit">> := Edit}, Blob}}, #session{q
 %% decode accepts only messages. A blob can come from an archive, and RabbitMQ calls the module that it names.
 decode(Blob) ->
     case binary_to_term(Blob) of
-        #basic_message{} = Message -> Message;
-        {mc, Module, _, #{}} = Message when Module =:= mc_amqpl; Module =:= mc_amqp; Module =:= mc_mqtt -> Message
+        #basic_message{content = Content} = Message ->
+            %% A quorum queue only finds the expiration in properties that are decoded.
+            Message#basic_message{content = rabbit_binary_parser:ensure_content_decoded(Content)};
+        {mc, Module, _, #{}} = Message when Module =:= mc_amqpl; Module =:= mc_amqp; Module =:= mc_mqtt ->
+            Message
     end.
 
 %% route returns the names of the queues that receive a message which an edit has dead-lettered.
@@ -372,7 +382,7 @@ route(Message, #{<<"deadLetter">> := #{<<"queue">> := #{<<"vhost">> := VHost} = 
 %% edit makes the changes that the type edit in decision.go describes.
 edit(Message, Edit) ->
     Steps = [
-        {<<"forgetFailures">>, fun(_, Now) -> forget_failures(Now) end},
+        {<<"forgetDeaths">>, fun(_, Now) -> forget_deaths(Now) end},
         {<<"routingKeys">>, fun(Keys, Now) -> set_routing_keys([base64:decode(Key) || Key <- Keys], Now) end},
         {<<"ttl">>, fun set_ttl/2},
         {<<"arrivesNow">>, fun(_, Now) -> set_annotation(rts, os:system_time(millisecond), Now) end},
@@ -384,21 +394,32 @@ edit(Message, Edit) ->
             _ -> Now
         end
     end,
-    lists:foldl(Apply, remove_annotations([<<"x-stream-offset">>], Message), Steps).
+    lists:foldl(Apply, forget_deliveries(Message), Steps).
 
-%% forget_failures removes the delivery count, which a quorum queue would take over, and the history of deaths,
-%% from which RabbitMQ could conclude that the message is in a dead-letter cycle and drop it.
-forget_failures(#basic_message{} = Message) ->
-    update_properties(Message, fun(#{headers := Headers} = Properties) ->
-        Properties#{headers => [Header || {Name, _, _} = Header <- Headers, not lists:member(Name, failure_headers())]}
+%% forget_deliveries removes what the source has added for the delivery. A quorum queue would take the delivery
+%% count over, so that a message could arrive there already over the delivery limit.
+forget_deliveries(Message) ->
+    forget([delivery_count, acquired_count, <<"x-delivery-count">>, <<"x-acquired-count">>, <<"x-stream-offset">>], Message).
+
+%% forget_deaths removes the history of deaths, from which RabbitMQ could conclude that the message is in a
+%% dead-letter cycle, and drop it.
+forget_deaths(Message) ->
+    Headers = [
+        <<"x-", Which/binary, "-death-", What/binary>>
+     || Which <- [<<"first">>, <<"last">>], What <- [<<"queue">>, <<"reason">>, <<"exchange">>]
+    ],
+    forget([deaths, <<"x-death">> | Headers], Message).
+
+%% forget removes annotations of a message container. A basic_message has them as headers.
+forget(Keys, #basic_message{} = Message) ->
+    update_properties(Message, fun
+        (#{headers := Headers} = Properties) ->
+            Properties#{headers => [Header || {Name, _, _} = Header <- Headers, not lists:member(Name, Keys)]};
+        (Properties) ->
+            Properties
     end);
-forget_failures(Message) ->
-    remove_annotations([deaths, delivery_count, acquired_count | failure_headers()], Message).
-
-failure_headers() ->
-    [<<"x-death">>, <<"x-delivery-count">>, <<"x-acquired-count">>] ++
-        [<<"x-", Which/binary, "-death-", What/binary>>
-         || Which <- [<<"first">>, <<"last">>], What <- [<<"queue">>, <<"reason">>, <<"exchange">>]].
+forget(Keys, Message) ->
+    lists:foldl(fun(Key, Now) -> element(2, mc:take_annotation(Key, Now)) end, Message, Keys).
 
 %% dead_letter changes a message as a queue does when it dead-letters the message.
 dead_letter(#{<<"queue">> := #{<<"name">> := QueueName} = Name, <<"reason">> := Reason}, Message) ->
@@ -406,7 +427,7 @@ dead_letter(#{<<"queue">> := #{<<"name">> := QueueName} = Name, <<"reason">> := 
     Dead =
         case Message of
             #basic_message{} -> Message;
-            _ -> mc:set_ttl(undefined, mc:record_death(binary_to_existing_atom(Reason), QueueName, Message))
+            _ -> mc:set_ttl(undefined, record_death(binary_to_existing_atom(Reason), QueueName, Message))
         end,
     Routed =
         case dead_letter_setting(<<"dead-letter-routing-key">>, Queue) of
@@ -416,6 +437,12 @@ dead_letter(#{<<"queue">> := #{<<"name">> := QueueName} = Name, <<"reason">> := 
     case dead_letter_setting(<<"dead-letter-exchange">>, Queue) of
         null -> Routed;
         Exchange -> set_annotation(x, Exchange, Routed)
+    end.
+
+record_death(Reason, QueueName, Message) ->
+    case erlang:function_exported(mc, record_death, 3) of
+        true -> mc:record_death(Reason, QueueName, Message);
+        false -> mc:record_death(Reason, QueueName, Message, #{})
     end.
 
 set_routing_keys(Keys, #basic_message{} = Message) -> Message#basic_message{routing_keys = Keys};
@@ -428,9 +455,6 @@ set_ttl(TTL, Message) ->
 
 set_annotation(_, _, #basic_message{} = Message) -> Message;
 set_annotation(Key, Value, Message) -> mc:set_annotation(Key, Value, Message).
-
-remove_annotations(Keys, #basic_message{} = Message) when is_list(Keys) -> Message;
-remove_annotations(Keys, Message) -> lists:foldl(fun(Key, Now) -> element(2, mc:take_annotation(Key, Now)) end, Message, Keys).
 
 update_properties(#basic_message{content = Content} = Message, Update) ->
     {Properties, Body} = properties_and_body(Content),
@@ -447,7 +471,8 @@ describe_message(Id, Message, Details) ->
         false ->
             {Fields, [term_to_binary(Message)]};
         true ->
-            {#{headers := Headers} = Properties, Body} = properties_and_body(amqp091_content(Message)),
+            {Properties, Body} = properties_and_body(amqp091_content(Message)),
+            Headers = maps:get(headers, Properties, []),
             Shown = maps:map(fun(_, Value) -> json_value(Value) end, maps:remove(headers, Properties)),
             {Fields#{properties => Shown#{headers => json_field(table, Headers)}, death => last_death(Headers)},
              [term_to_binary(Message), Body]}
@@ -476,13 +501,13 @@ annotations({mc, Protocol, _, _} = Message) ->
 amqp091_content(#basic_message{content = Content}) -> Content;
 amqp091_content(Message) -> mc:protocol_state(mc:convert(mc_amqpl, Message)).
 
-%% properties_and_body returns those properties of AMQP 0-9-1 that are set, and always the headers.
+%% properties_and_body returns those properties of AMQP 0-9-1 that are set.
 properties_and_body(Content) ->
     {Record, Body} = rabbit_basic:from_content(Content),
     Names = [content_type, content_encoding, headers, delivery_mode, priority, correlation_id, reply_to, expiration,
              message_id, timestamp, type, user_id, app_id, cluster_id],
     Set = [{Name, Value} || {Name, Value} <- lists:zip(Names, tl(tuple_to_list(Record))), Value =/= undefined],
-    {maps:merge(#{headers => []}, maps:from_list(Set)), Body}.
+    {maps:from_list(Set), Body}.
 
 %% last_death reads the first entry of the header x-death. A publisher can have put anything there.
 last_death(Headers) ->

@@ -1,0 +1,172 @@
+// Package deadletters finds dead-letter queues, and lists, resends or deletes the messages in them.
+package deadletters
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"warren/internal/rabbitmq"
+	"warren/operate/messages"
+	"warren/topology"
+)
+
+// Selection chooses messages. A message is chosen if it matches all fields that are set.
+type Selection struct {
+	// Queue is the queue that dead-lettered the message last, and Reason is why it did so.
+	Queue, Reason string
+	// IDs are message IDs.
+	IDs []string
+	// Before and After bound the time at which the message was dead-lettered.
+	Before, After time.Time
+	// Among are the digests of the messages.
+	Among map[Digest]bool
+	// Count is the largest number of messages that are chosen, starting at the head of the queue.
+	Count int
+}
+
+func (s Selection) matches(m messages.Message) bool {
+	death := DeathOf(m)
+	switch {
+	case s.Queue != "" && s.Queue != death.Queue:
+		return false
+	case s.Reason != "" && s.Reason != death.Reason:
+		return false
+	case len(s.IDs) > 0 && !slices.Contains(s.IDs, m.ID()):
+		return false
+	case !s.Before.IsZero() && (death.Time.IsZero() || !death.Time.Before(s.Before)):
+		return false
+	case !s.After.IsZero() && !death.Time.After(s.After):
+		return false
+	}
+	return s.Among == nil || s.Among[DigestOf(m)]
+}
+
+// DeathOf returns the last death of a message. It is empty if the message was published to the dead-letter
+// queue directly.
+func DeathOf(m messages.Message) messages.Death {
+	if m.Death == nil {
+		return messages.Death{}
+	}
+	return *m.Death
+}
+
+// Digest identifies a message by its content.
+type Digest [sha256.Size]byte
+
+// DigestOf returns the digest of a message's routing keys, properties and body. It leaves out the headers that
+// count deliveries, because looking at a message changes them.
+func DigestOf(m messages.Message) Digest {
+	properties := maps.Clone(m.Properties)
+	if headers, ok := properties["headers"].(map[string]any); ok {
+		headers = maps.Clone(headers)
+		delete(headers, "x-delivery-count")
+		delete(headers, "x-acquired-count")
+		properties["headers"] = headers
+	}
+	return sha256.Sum256(fmt.Appendf(nil, "%q %v %x", m.RoutingKeys, properties, sha256.Sum256(m.Body)))
+}
+
+// Queue is a dead-letter queue, or any other queue in which failed messages are collected.
+type Queue struct {
+	Broker *messages.Broker
+	Name   rabbitmq.QueueName
+	// Progress receives a sentence every few seconds. It can be nil.
+	Progress func(string)
+}
+
+// Look calls a function with each chosen message. All messages stay in the queue, but their order can change.
+func (q Queue) Look(ctx context.Context, s Selection, see func(messages.Message)) error {
+	if err := q.check(ctx); err != nil {
+		return err
+	}
+	seen := 0
+	return messages.Scan(ctx, q.Broker, q.Name, q.Progress, func(m messages.Message) bool {
+		if s.matches(m) {
+			see(m)
+			seen++
+		}
+		return s.Count == 0 || seen < s.Count
+	})
+}
+
+// Resend moves each chosen message back to the queue that dead-lettered it, and to no other queue. The message
+// gets back the routing key and the TTL that it had there.
+func (q Queue) Resend(ctx context.Context, s Selection) (messages.Result, error) {
+	if err := q.Broker.CheckResources(ctx, 0); err != nil {
+		return messages.Result{}, err
+	}
+	return q.transfer(ctx, s, nil, func(m messages.Message) messages.Decision {
+		if m.Death == nil {
+			return messages.Keep("they have no header x-death that names a queue")
+		}
+		return messages.SendBack(q.Name.VHost, *m.Death)
+	})
+}
+
+// ResendTo moves each chosen message to a queue in the same virtual host, wherever the message has failed.
+func (q Queue) ResendTo(ctx context.Context, s Selection, queue string) (messages.Result, error) {
+	to := rabbitmq.QueueName{VHost: q.Name.VHost, Name: queue}
+	if to == q.Name {
+		return messages.Result{}, fmt.Errorf("the messages are already in %q: name another queue with --to", queue)
+	}
+	if _, err := q.Broker.Describe(ctx, to); err != nil {
+		return messages.Result{}, err
+	}
+	if err := q.Broker.CheckResources(ctx, 0); err != nil {
+		return messages.Result{}, err
+	}
+	return q.transfer(ctx, s, nil, func(m messages.Message) messages.Decision {
+		return messages.SendTo(to, originalRoutingKeys(m))
+	})
+}
+
+// originalRoutingKeys returns the routing keys that a message had when it failed, or nil if it does not say.
+// Spring AMQP's RepublishMessageRecoverer records the key in a header of its own, and any x-death of such a
+// message is from an earlier retry.
+func originalRoutingKeys(m messages.Message) []string {
+	if key, ok := m.Header("x-original-routingKey").(string); ok {
+		return []string{key}
+	}
+	return DeathOf(m).RoutingKeys
+}
+
+// Drop deletes the chosen messages in batches. It deletes a batch only after save has succeeded with it.
+func (q Queue) Drop(
+	ctx context.Context, s Selection, save func([]messages.Message) error,
+) (messages.Result, error) {
+	return q.transfer(ctx, s, save, func(messages.Message) messages.Decision { return messages.Remove() })
+}
+
+func (q Queue) transfer(
+	ctx context.Context, s Selection, save func([]messages.Message) error,
+	decide func(messages.Message) messages.Decision,
+) (messages.Result, error) {
+	if err := q.check(ctx); err != nil {
+		return messages.Result{}, err
+	}
+	return messages.Transfer{
+		From: q.Broker, Queue: q.Name, To: q.Broker,
+		Details: true, Limit: s.Count, BeforeRemove: save, Progress: q.Progress,
+		Decide: func(m messages.Message) messages.Decision {
+			if !s.matches(m) {
+				return messages.Keep("")
+			}
+			return decide(m)
+		},
+	}.Run(ctx)
+}
+
+func (q Queue) check(ctx context.Context) error {
+	found, err := q.Broker.Describe(ctx, q.Name)
+	if err != nil {
+		return err
+	}
+	if found.Type == topology.StreamQueue {
+		return fmt.Errorf("%s is a stream, from which no message can be removed", found)
+	}
+	return nil
+}

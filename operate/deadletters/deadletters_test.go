@@ -1,0 +1,65 @@
+package deadletters
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"warren/internal/rabbitmq"
+	"warren/operate/messages"
+)
+
+type settings = map[string]any
+
+func TestSelectionsMatchEveryFieldThatIsSet(t *testing.T) {
+	died := time.Unix(1000, 0)
+	later := died.Add(time.Second)
+	m := messages.Message{
+		Properties: settings{"message_id": "7"},
+		Death:      &messages.Death{Queue: "work", Reason: "rejected", Time: died},
+	}
+	assert.True(t, Selection{Queue: "work", Reason: "rejected", IDs: []string{"6", "7"}, Before: later}.matches(m))
+	for _, s := range []Selection{
+		{Queue: "retry"}, {Reason: "expired"}, {IDs: []string{"6"}}, {Before: died}, {After: later},
+		{Among: map[Digest]bool{DigestOf(messages.Message{}): true}},
+	} {
+		assert.False(t, s.matches(m), "%+v", s)
+	}
+	assert.False(t, Selection{Before: later}.matches(messages.Message{}), "its age is not known")
+}
+
+func TestLookingDoesNotChangeADigest(t *testing.T) {
+	with := func(headers settings) Digest {
+		return DigestOf(messages.Message{Properties: settings{"headers": headers}})
+	}
+	assert.Equal(t, with(settings{"own": 1}), with(settings{"own": 1, "x-acquired-count": 2}))
+	assert.NotEqual(t, with(settings{"own": 1}), with(settings{"own": 2}))
+}
+
+func TestOriginalRoutingKeys(t *testing.T) {
+	m := messages.Message{RoutingKeys: []string{"error"}}
+	assert.Empty(t, originalRoutingKeys(m))
+	m.Death = &messages.Death{RoutingKeys: []string{"retry"}}
+	assert.Equal(t, []string{"retry"}, originalRoutingKeys(m))
+	m.Properties = settings{"headers": settings{"x-original-routingKey": "user.created"}}
+	assert.Equal(t, []string{"user.created"}, originalRoutingKeys(m))
+}
+
+func TestDeadLetterQueuesAreFound(t *testing.T) {
+	queues := []rabbitmq.Queue{
+		{Name: "orders", Policy: settings{"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}},
+		{Name: "jobs", Arguments: settings{"x-dead-letter-exchange": "dlx"}},
+		{Name: "retry", Arguments: settings{"x-message-ttl": 5.0, "x-dead-letter-exchange": "nowhere"}},
+		{Name: "dead"}, {Name: "parked"}, {Name: "other"},
+	}
+	var bindings []binding
+	for _, q := range queues {
+		bindings = append(bindings, binding{Destination: q.Name, DestinationType: "queue", RoutingKey: q.Name})
+	}
+	for _, name := range []string{"parked", "retry"} {
+		bindings = append(bindings,
+			binding{Source: "dlx", Destination: name, DestinationType: "queue", RoutingKey: "any"})
+	}
+	assert.Equal(t, []rabbitmq.QueueName{{Name: "dead"}, {Name: "parked"}}, deadLetterQueues(queues, bindings))
+}

@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -162,17 +161,6 @@ func printDeclared(w io.Writer, results []live.Result) error {
 		return nil
 	}
 	_, err := fmt.Fprintf(w, "present  %d\n", present)
-	return err
-}
-
-// printMoved shows what was changed for a queue that moved, and what is left to do.
-func printMoved(w io.Writer, moved live.Moved) error {
-	if err := printDeclared(w, moved.Changes); err != nil || len(moved.Left) == 0 {
-		return err
-	}
-	_, err := fmt.Fprintf(w,
-		"\nThe old queue has been empty for a while. What is left to do, in this order:\n  %s\n",
-		strings.Join(moved.Left, "\n  "))
 	return err
 }
 

@@ -191,3 +191,16 @@ func TestPasswordsChangeWhateverIsRefused(t *testing.T) {
 	assert.True(t, definitions.Verify(hash, hashing, "new"), "RabbitMQ may be set to hash in another way")
 	assert.NotEmpty(t, state.Owned[id])
 }
+
+// TestWhatCannotChangeShowsTheWay has a queue of another type than the file says.
+func TestWhatCannotChangeShowsTheWay(t *testing.T) {
+	refusal := func(there string) string {
+		const file = "vhosts: [{name: shop}]\nqueues: [{name: orders, vhost: shop, type: "
+		plan := definitions.Diff(parse(t, file+"quorum}]"), parse(t, file+there+"}]"), nil, nil)
+		return (&UnchangeableError{plan.Of(definitions.Refuse)[0], "prod"}).Error()
+	}
+	assert.Contains(t, refusal("classic"), "or call it orders-2 in the file, also in its bindings, and move "+
+		"the messages before you declare again:\n    warren move-queue orders orders-2 --vhost shop --stack prod")
+	assert.Contains(t, refusal("stream"), "declare a stream with another name")
+	assert.NotContains(t, refusal("stream"), "move-queue")
+}

@@ -58,6 +58,9 @@ func (s *State) uses(
 	return refusals, nil
 }
 
+// statisticsDelay is how long RabbitMQ's statistics can still show a consumer that has left.
+const statisticsDelay = 20 * time.Second
+
 // stillUnused looks into a queue again right before it is deleted. Much may have happened since the first
 // look. The shovels that went before the queue may need a moment to leave it.
 func (s *State) stillUnused(ctx context.Context, queue definitions.ID, going map[definitions.ID]bool) error {
@@ -68,7 +71,7 @@ func (s *State) stillUnused(ctx context.Context, queue definitions.ID, going map
 	if s.shovelsFrom(queue, going) == 0 {
 		return look(ctx)
 	}
-	return wait.Within(ctx, quietPeriod, time.Second, "shovels to leave "+queue.String(), look)
+	return wait.Within(ctx, statisticsDelay, time.Second, "shovels to leave "+queue.String(), look)
 }
 
 // shovelsFrom counts the shovels that go and consume from a queue. They go before it.

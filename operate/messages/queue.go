@@ -27,6 +27,8 @@ type Queue struct {
 
 	// MaxLength and MaxBytes are the length limits. For a stream, MaxBytes is the retention limit.
 	MaxLength, MaxBytes *int64
+	// Overflow is what the queue does when it is full: "drop-head", "reject-publish" or "reject-publish-dlx".
+	Overflow string
 	// DeliveryLimit is the limit of a quorum queue, including RabbitMQ's default.
 	DeliveryLimit *int64
 	// MessageTTL is how long messages stay in the queue, and Expires is how long the queue can be unused before

@@ -206,9 +206,6 @@ func (r *run) beginPass(ctx context.Context) error {
 // take takes the next batch. It leaves no message pending if the pass is complete.
 func (r *run) take(ctx context.Context) error {
 	count := min(r.batchSize, r.total-r.taken)
-	if r.Drains && r.Limit > 0 {
-		count = min(count, r.Limit-r.result.left())
-	}
 	if count <= 0 {
 		return nil
 	}

@@ -166,11 +166,21 @@ settings(Queue) ->
         exclusive => rabbit_amqqueue:is_exclusive(Queue),
         maxLength => Lowest(<<"max-length">>),
         maxBytes => Lowest(<<"max-length-bytes">>),
+        overflow => overflow(type(Queue), Queue),
         messageTTL => Lowest(<<"message-ttl">>),
         expires => Lowest(<<"expires">>),
         deadLetterExchange => dead_letter_setting(<<"dead-letter-exchange">>, Queue),
         deadLetterRoutingKey => dead_letter_setting(<<"dead-letter-routing-key">>, Queue)
     }.
+
+%% The overflow mode of a classic queue is its argument's, but that of a quorum queue is its policy's.
+overflow(Type, Queue) ->
+    Resolve = fun(Policy, Argument) -> case Type of quorum -> Policy; _ -> Argument end end,
+    case rabbit_queue_type_util:args_policy_lookup(<<"overflow">>, Resolve, Queue) of
+        undefined -> <<"drop-head">>;
+        <<"reject-publish-dlx">> when Type =:= quorum -> <<"drop-head">>;
+        Mode -> Mode
+    end.
 
 dead_letter_setting(Name, Queue) ->
     case rabbit_queue_type_util:args_policy_lookup(Name, fun(_Policy, Argument) -> Argument end, Queue) of

@@ -18,7 +18,7 @@ import (
 // own are the packages whose tests bring up clusters of their own. All others share one.
 var own = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/preflight",
-	"./internal/engine", "./lab/hosts", "./agent",
+	"./internal/engine", "./lab/hosts", "./agent", "./operate/messages",
 	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
 	"./test/alerts", "./test/hosts", "./test/tls", "./test/users", "./test/install", "./test/migrate",
 }
@@ -28,6 +28,7 @@ var usual = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/deploy",
 	"./lab/hosts", "./infra/preflight", "./test/install",
 	"./clients", "./test/clients", "./operate/cluster", "./operate/doctor", "./verify/scenario",
+	"./operate/messages", "./operate/movequeue",
 }
 
 // long are the packages that are tested with --long, for hours.

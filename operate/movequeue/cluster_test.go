@@ -1,6 +1,6 @@
 //go:build cluster
 
-package live_test
+package movequeue_test
 
 import (
 	"context"
@@ -16,10 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/clients"
-	"warren/definitions"
 	"warren/definitions/live"
 	"warren/internal/wait"
 	"warren/operate/cluster"
+	"warren/operate/movequeue"
 	"warren/test/livetest"
 	"warren/topology"
 )
@@ -38,22 +38,19 @@ func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 	var through, byName []string
 	flowing.Go(func() { through = publish(ctx, t, producer, "amq.topic", "moving.on", 0) })
 
-	state, _ := look(t, c, "")
 	interrupted, interrupt := context.WithCancel(t.Context())
-	_, err := state.Move(interrupted, move, func(string) { interrupt() })
+	move.Progress = func(string) { interrupt() }
+	_, err := move.Run(interrupted, c, readState(t, c))
 	require.ErrorIs(t, err, context.Canceled)
+	require.ErrorContains(t, err, "Run the same command again")
 	flowing.Go(func() { byName = publish(t.Context(), t, producer, "", move.From, 500) })
 
-	state, _ = look(t, c, "")
-	moved, err := state.Move(t.Context(), move, func(what string) { t.Log(what) })
+	move.Progress = func(line string) { t.Log(line) }
+	result, err := move.Run(t.Context(), c, readState(t, c))
 	require.NoError(t, err)
-	assert.Contains(t, moved.Left, "Move the consumers of moving-old to moving-new.")
+	assert.Contains(t, result.NextSteps, "Point the consumers of moving-old at moving-new.")
 	stop()
 	flowing.Wait()
-	state, _ = look(t, c, "")
-	for _, parameter := range state.Actual.Of(definitions.Parameter) {
-		assert.NotEqual(t, "shovel warren-move-moving-old", parameter.Name)
-	}
 
 	t.Logf("%d messages came through the exchange during the move", len(through))
 	again := receive(t, c, move.To, slices.Concat(confirmed, through, byName))
@@ -61,20 +58,18 @@ func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 }
 
 // moving declares a classic queue with a binding. Its new queue is not there yet.
-func moving(t *testing.T, c *cluster.Cluster) live.Move {
+func moving(t *testing.T, c *cluster.Cluster) movequeue.Move {
 	t.Helper()
-	enablePlugins(t, c)
-	move := live.Move{VHost: "/", From: "moving-old", To: "moving-new"}
+	move := movequeue.Move{VHost: "/", From: "moving-old", To: "moving-new"}
 	livetest.Queue(t, c, move.From, map[string]any{
 		topology.QueueTypeArgument: topology.ClassicQueue, "x-max-priority": 5, "x-max-length": 10_000_000,
 		"x-overflow": "reject-publish"})
-	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+	require.NoError(t, livetest.Ask(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareBinding("/", rabbithole.BindingInfo{Source: "amq.topic", Destination: move.From,
 			DestinationType: "queue", RoutingKey: "moving.#"})
-	})
-	state, _ := look(t, c, "")
-	queue, dropped, err := state.Successor(move, topology.QuorumQueue, nil)
-	require.NoError(t, err)
+	}))
+	old, _ := readState(t, c).Actual.Find(move.ID(move.From))
+	queue, dropped := movequeue.Successor(old, move.To, topology.QuorumQueue, nil, topology.NewestSeries)
 	assert.Equal(t, []string{"x-max-priority"}, dropped)
 	move.New = &queue
 	t.Cleanup(func() {
@@ -82,6 +77,13 @@ func moving(t *testing.T, c *cluster.Cluster) live.Move {
 			func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteQueue("/", move.To) })
 	})
 	return move
+}
+
+func readState(t *testing.T, c *cluster.Cluster) *live.State {
+	t.Helper()
+	state, err := live.Read(t.Context(), c)
+	require.NoError(t, err)
+	return state
 }
 
 func producerFor(t *testing.T, c *cluster.Cluster) *clients.Producer {

@@ -1,0 +1,105 @@
+package movequeue
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"warren/definitions"
+	"warren/operate/messages"
+	"warren/topology"
+)
+
+// checkSource returns an error if the messages of a queue can't be moved to any other queue.
+func checkSource(from messages.Queue) error {
+	if from.Type == topology.StreamQueue {
+		return errors.New("it is a stream, and reading a stream does not empty it. Publish new messages to " +
+			"another stream, read this one to its end, and delete it")
+	}
+	if from.Exclusive || from.AutoDelete {
+		return errors.New("RabbitMQ deletes it, with its messages, when its last client leaves")
+	}
+	return nil
+}
+
+// check returns all reasons against moving the messages of one queue to another.
+func (m Move) check(from, to messages.Queue, actual *definitions.Application) error {
+	problems := []error{checkDestination(to), checkRoom(from, to)}
+	if m.New != nil && m.New.QueueType() != "" && m.New.QueueType() != to.Type {
+		problems = append(problems, fmt.Errorf("%s already exists as a %s queue. Choose another name", to, to.Type))
+	}
+	if changes := m.changes(from, to, actual); len(changes) > 0 && !m.AcceptChanges {
+		problems = append(problems, fmt.Errorf("messages would be treated differently than before:\n  %s\n"+
+			"Correct the arguments of %s or the patterns of your policies, or pass --accept-changes",
+			strings.Join(changes, "\n  "), m.To))
+	}
+	return errors.Join(problems...)
+}
+
+// checkDestination returns an error if RabbitMQ could delete a queue together with the moved messages.
+func checkDestination(to messages.Queue) error {
+	switch {
+	case to.Expires != nil:
+		return fmt.Errorf("RabbitMQ deletes %s, with its messages, if it has no consumer for %s. Declare it "+
+			"without x-expires, and let no policy set expires", to, *to.Expires)
+	case to.AutoDelete || to.Exclusive:
+		return fmt.Errorf("RabbitMQ deletes %s, with its messages, when its last client leaves. Choose a queue "+
+			"that is neither exclusive nor auto-delete", to)
+	case !to.Durable:
+		return fmt.Errorf("%s is not durable, and loses its messages when its node restarts. Choose a durable "+
+			"queue", to)
+	}
+	return nil
+}
+
+func checkRoom(from, to messages.Queue) error {
+	if err := to.CheckRoom(from.Ready, from.Bytes); err != nil {
+		return fmt.Errorf("%w. Raise the limit, or let consumers make room first", err)
+	}
+	return nil
+}
+
+// changes returns a sentence for each way in which messages would fare differently after the move, apart from
+// those that the operator has requested.
+func (m Move) changes(from, to messages.Queue, actual *definitions.Application) []string {
+	var changes []string
+	compare := func(setting, before, after string) {
+		if before != after && !slices.Contains(m.Requested, "x-"+setting) {
+			changes = append(changes, fmt.Sprintf("%s is %s for %s, but %s for %s.", setting, before, m.From, after,
+				m.To))
+		}
+	}
+	compare("dead-letter-exchange", describe("%q", from.DeadLetterExchange), describe("%q", to.DeadLetterExchange))
+	compare("dead-letter-routing-key", describe("%q", from.DeadLetterRoutingKey),
+		describe("%q", to.DeadLetterRoutingKey))
+	compare("message-ttl", describe("%s", from.MessageTTL), describe("%s", to.MessageTTL))
+	compare("delivery-limit", describe("%d", from.DeliveryLimit), describe("%d", to.DeliveryLimit))
+	if from.MaxLength != nil || from.MaxBytes != nil || to.MaxLength != nil || to.MaxBytes != nil {
+		compare("overflow", from.Overflow, to.Overflow)
+	}
+	if to.Type == topology.StreamQueue {
+		changes = append(changes, m.To+" is a stream, which converts messages to AMQP 1.0 and drops headers that "+
+			"contain tables or arrays.")
+	}
+	for _, binding := range bindingsOf(actual, m.ID(m.From)) {
+		id := definitions.ID{Kind: definitions.Exchange, VHost: m.VHost, Name: binding.Text("source")}
+		exchange, _ := actual.Find(id)
+		if exchangeType := exchange.Text("type"); !slices.Contains(statelessExchangeTypes, exchangeType) {
+			changes = append(changes, fmt.Sprintf("The exchange %s has the type %s, whose routing can change, or "+
+				"repeat old messages, when a binding is replaced.", id.Name, exchangeType))
+		}
+	}
+	return slices.Compact(changes)
+}
+
+// statelessExchangeTypes are the types of exchanges that route by their bindings alone. The empty type stands
+// for the exchanges that RabbitMQ declares itself, which the definitions leave out.
+var statelessExchangeTypes = []string{"", "direct", "fanout", "topic", "headers"}
+
+func describe[T any](format string, setting *T) string {
+	if setting == nil {
+		return "not set"
+	}
+	return fmt.Sprintf(format, *setting)
+}

@@ -1,0 +1,93 @@
+package movequeue
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"warren/definitions"
+	"warren/internal/rabbitmq"
+	"warren/operate/messages"
+	"warren/topology"
+)
+
+func queueNamed(name string) messages.Queue {
+	return messages.Queue{
+		QueueName: rabbitmq.QueueName{VHost: "/", Name: name}, Type: topology.QuorumQueue, Durable: true,
+		Overflow: "drop-head",
+	}
+}
+
+func TestSourcesThatCannotBeMoved(t *testing.T) {
+	assert.NoError(t, checkSource(queueNamed("old")))
+	assert.ErrorContains(t, checkSource(messages.Queue{Type: topology.StreamQueue}), "it is a stream")
+	assert.ErrorContains(t, checkSource(messages.Queue{AutoDelete: true}), "when its last client leaves")
+}
+
+func TestMovesThatWouldLoseOrChangeMessagesAreRefused(t *testing.T) {
+	type queue = messages.Queue
+	for _, test := range []struct {
+		change func(from, to *queue)
+		says   string
+		// acceptable says that --accept-changes allows the move.
+		acceptable bool
+	}{
+		{func(_, to *queue) { to.Expires = new(time.Minute) }, "no consumer for 1m0s", false},
+		{func(_, to *queue) { to.AutoDelete = true }, "when its last client leaves", false},
+		{func(_, to *queue) { to.Durable = false }, "is not durable", false},
+		{func(from, to *queue) { from.Ready, to.Ready, to.MaxLength = 3, 3, new(int64(5)) }, "3 more do not fit", false},
+		{func(from, to *queue) { from.Ready, from.Bytes, to.MaxBytes = 1, 9, new(int64(5)) }, "max-length-bytes", false},
+		{func(from, _ *queue) { from.DeadLetterExchange = new("") }, `is "" for old, but not set for new`, true},
+		{func(_, to *queue) { to.DeadLetterRoutingKey = new("key") }, "dead-letter-routing-key is not set", true},
+		{func(_, to *queue) { to.MessageTTL = new(time.Second) }, "message-ttl is not set for old, but 1s", true},
+		{func(_, to *queue) { to.DeliveryLimit = new(int64(20)) }, "delivery-limit is not set", true},
+		{func(from, _ *queue) { from.MaxLength, from.Overflow = new(int64(5)), "reject-publish" }, "overflow", true},
+		{func(_, to *queue) { to.Type = topology.StreamQueue }, "new is a stream", true},
+	} {
+		from, to := queueNamed("old"), queueNamed("new")
+		move, none := Move{VHost: "/", From: "old", To: "new"}, &definitions.Application{}
+		assert.NoError(t, move.check(from, to, none))
+		test.change(&from, &to)
+		assert.ErrorContains(t, move.check(from, to, none), test.says)
+		move.AcceptChanges = true
+		assert.Equal(t, test.acceptable, move.check(from, to, none) == nil, test.says)
+	}
+}
+
+func TestARequestedChangeNeedsNoAcceptance(t *testing.T) {
+	to := queueNamed("new")
+	to.MessageTTL = new(time.Second)
+	move := Move{VHost: "/", From: "old", To: "new", Requested: []string{"x-message-ttl"}}
+	assert.NoError(t, move.check(queueNamed("old"), to, &definitions.Application{}))
+}
+
+func TestBindingsOfStatefulExchangesAreAChange(t *testing.T) {
+	check := func(exchangeType string) error {
+		actual := definitions.New(slices.Values([]definitions.Item{
+			definitions.NewItem(definitions.Exchange, map[string]any{"vhost": "/", "name": "e", "type": exchangeType}),
+			definitions.NewItem(definitions.Binding, map[string]any{
+				"vhost": "/", "source": "e", "destination": "old", "destination_type": "queue", "routing_key": "1",
+			}),
+		}))
+		return Move{VHost: "/", From: "old", To: "new"}.check(queueNamed("old"), queueNamed("new"), actual)
+	}
+	assert.NoError(t, check("topic"))
+	assert.ErrorContains(t, check("x-consistent-hash"), "The exchange e has the type x-consistent-hash")
+}
+
+func TestSuccessorsInheritArguments(t *testing.T) {
+	old := definitions.NewItem(definitions.Queue, map[string]any{"vhost": "/", "name": "old",
+		"arguments": map[string]any{
+			"x-max-priority": 5, "x-max-length": 10, "x-message-ttl": 9, "x-expires": 9,
+			"x-overflow": "reject-publish-dlx",
+		}})
+	overrides := map[string]string{"x-message-ttl": "", "x-max-length": "20", "x-dead-letter-exchange": "amq.fanout"}
+	queue, dropped := Successor(old, "new", topology.QuorumQueue, overrides, topology.NewestSeries)
+	assert.Equal(t, []string{"x-expires", "x-max-priority"}, dropped)
+	assert.Equal(t, map[string]any{
+		"x-queue-type": "quorum", "x-max-length": int64(20), "x-overflow": "reject-publish",
+		"x-dead-letter-exchange": "amq.fanout", "x-delivery-limit": int64(-1),
+	}, queue.Object("arguments"))
+}

@@ -1,0 +1,305 @@
+// Package movequeue moves the messages and the bindings of a queue to another queue in the same cluster, while
+// applications keep publishing. That is the way to change what RabbitMQ can't change: the type and the
+// arguments of a queue.
+package movequeue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"time"
+
+	"warren/definitions"
+	"warren/definitions/live"
+	"warren/internal/rabbitmq"
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/operate/messages"
+	"warren/topology"
+)
+
+const (
+	// newQueueDelay is how long a new queue is left unused. RabbitMQ can lose the messages of a quorum queue
+	// whose nodes are killed within about a second after it was declared.
+	newQueueDelay = 5 * time.Second
+	// quietPeriod is how long the old queue has to stay empty before a move ends.
+	quietPeriod = 5 * time.Second
+	// stallTimeout is how long a move waits for messages that it can't take.
+	stallTimeout = 5 * time.Minute
+)
+
+// Move describes the move of a queue.
+type Move struct {
+	VHost, From, To string
+	// New is the definition of the new queue. It is nil if that queue has to exist already.
+	New *definitions.Item
+	// Requested names the arguments that the operator has set or removed explicitly, such as "x-message-ttl".
+	// A change of those needs no further acceptance.
+	Requested []string
+	// AcceptChanges allows a move after which messages are treated differently than before.
+	AcceptChanges bool
+	// Progress receives a sentence whenever there is news. It must not be nil.
+	Progress func(string)
+}
+
+// Result is what a move has done.
+type Result struct {
+	// Changes are the definitions that were created and removed, in this order.
+	Changes []live.Result `json:"changes"`
+	// Messages counts the messages that were moved.
+	Messages int `json:"messages"`
+	// NextSteps are what the operator has to do after a move that has succeeded.
+	NextSteps []string `json:"nextSteps,omitempty"`
+}
+
+// Run declares the new queue if it is missing, gives it the old queue's bindings, removes the old queue's
+// bindings, and then moves messages until the old queue stays empty. It does not delete the old queue.
+//
+// Every step follows from the state of the cluster. So a move can be interrupted at any time without losing a
+// message, and the next run continues it. The result is valid even if there is an error.
+func (m Move) Run(ctx context.Context, c *cluster.Cluster, state *live.State) (Result, error) {
+	r := &run{Move: m, state: state, broker: messages.OnCluster(c), result: Result{Changes: []live.Result{}}}
+	defer r.broker.Close()
+	if err := r.prepare(ctx); err != nil {
+		return r.result, fmt.Errorf("%s was not moved:\n%w", m.ID(m.From), err)
+	}
+	if err := r.moveBindings(ctx); err != nil {
+		return r.result, resumable(err)
+	}
+	if err := r.moveMessages(ctx); err != nil {
+		return r.result, resumable(err)
+	}
+	_, inFiles := state.Owned[m.ID(m.From)]
+	r.result.NextSteps = m.nextSteps(inFiles)
+	return r.result, nil
+}
+
+func resumable(err error) error {
+	return fmt.Errorf("%w\nThe remaining messages are still in the old queue. Run the same command again to "+
+		"finish the move", err)
+}
+
+// ID returns the ID of a queue in the virtual host of the move.
+func (m Move) ID(queue string) definitions.ID {
+	return definitions.ID{Kind: definitions.Queue, VHost: m.VHost, Name: queue}
+}
+
+func (m Move) name(queue string) rabbitmq.QueueName {
+	return rabbitmq.QueueName{VHost: m.VHost, Name: queue}
+}
+
+// run is a move in progress.
+type run struct {
+	Move
+	state  *live.State
+	broker *messages.Broker
+	result Result
+}
+
+// prepare finds every reason against the move before any binding or message is touched. Only RabbitMQ knows
+// which policies apply to the new queue, so that queue is declared for the check, and is removed again if the
+// move is refused.
+func (r *run) prepare(ctx context.Context) error {
+	if r.From == r.To {
+		return errors.New("the new queue needs a different name")
+	}
+	from, err := r.broker.Describe(ctx, r.name(r.From))
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(checkSource(from), r.broker.CheckResources(ctx, from.Bytes)); err != nil {
+		return err
+	}
+	declared, err := r.declare(ctx)
+	if err != nil {
+		return err
+	}
+	to, err := r.broker.Describe(ctx, r.name(r.To))
+	if err != nil {
+		return err
+	}
+	refusal := r.check(from, to, r.state.Actual)
+	if refusal != nil && declared {
+		r.result.Changes = r.result.Changes[:0]
+		return errors.Join(refusal, r.removeNewQueue(ctx))
+	}
+	if refusal != nil {
+		return refusal
+	}
+	// An interrupted run can have declared the queue a moment ago, too.
+	return wait.Sleep(ctx, newQueueDelay)
+}
+
+// declare declares the new queue unless it exists, and reports whether it has done so.
+func (r *run) declare(ctx context.Context) (bool, error) {
+	if err := r.state.GrantAdministrator(ctx); err != nil {
+		return false, err
+	}
+	if _, exists := r.state.Actual.Find(r.ID(r.To)); exists {
+		return false, nil
+	}
+	if r.New == nil {
+		return false, fmt.Errorf("%s does not exist. Either add it to the application's files, or name its type "+
+			"with --type", r.ID(r.To))
+	}
+	if err := r.state.Declare(ctx, []definitions.Item{*r.New}); err != nil {
+		return false, err
+	}
+	r.result.Changes = append(r.result.Changes, live.Result{ID: r.New.ID, Done: live.Created})
+	return true, r.state.Refresh(ctx)
+}
+
+// removeNewQueue deletes the queue that this run has declared, unless somebody has started to use it.
+func (r *run) removeNewQueue(ctx context.Context) error {
+	to, err := r.broker.Describe(ctx, r.name(r.To))
+	if err != nil || to.Messages()+to.Consumers > 0 {
+		return err
+	}
+	return r.state.Delete(ctx, "queues/"+url.PathEscape(r.VHost)+"/"+url.PathEscape(r.To))
+}
+
+// moveBindings gives the new queue all bindings before the old queue loses any. So every message reaches at
+// least one of the queues, and those that are published in between reach both.
+func (r *run) moveBindings(ctx context.Context) error {
+	if err := r.state.Refresh(ctx); err != nil {
+		return err
+	}
+	var missing []definitions.Item
+	var old []definitions.ID
+	for _, binding := range bindingsOf(r.state.Actual, r.ID(r.From)) {
+		old = append(old, binding.ID)
+		moved := binding.LeadingTo(r.To)
+		if _, exists := r.state.Actual.Find(moved.ID); !exists {
+			missing = append(missing, moved)
+		}
+	}
+	if err := r.state.Declare(ctx, missing); err != nil {
+		return err
+	}
+	for _, binding := range missing {
+		r.result.Changes = append(r.result.Changes, live.Result{ID: binding.ID, Done: live.Created})
+	}
+	if err := r.state.Remove(ctx, old); err != nil {
+		return err
+	}
+	for _, id := range old {
+		r.result.Changes = append(r.result.Changes, live.Result{ID: id, Done: live.Removed})
+	}
+	return nil
+}
+
+func bindingsOf(actual *definitions.Application, queue definitions.ID) []definitions.Item {
+	var found []definitions.Item
+	for _, b := range actual.Of(definitions.Binding) {
+		if b.VHost == queue.VHost && b.Text("destination_type") == "queue" && b.Text("destination") == queue.Name {
+			found = append(found, b)
+		}
+	}
+	return found
+}
+
+// moveMessages moves messages until the old queue has been empty for the quiet period.
+func (r *run) moveMessages(ctx context.Context) error {
+	var deadline time.Time
+	for {
+		from, done, err := r.awaitMessages(ctx)
+		if err != nil || done {
+			return err
+		}
+		if !deadline.IsZero() && time.Now().After(deadline) {
+			return fmt.Errorf("messages keep arriving in %s. Change the publishers and the dead-letter routing keys "+
+				"that use its name to %s", r.From, r.To)
+		}
+		if err := r.transfer(ctx, from); err != nil {
+			return err
+		}
+		if deadline.IsZero() { // The backlog has been moved, however long that took.
+			deadline = time.Now().Add(stallTimeout)
+		}
+	}
+}
+
+// awaitMessages waits until the old queue has messages that are ready, or until it has been empty for the
+// quiet period. done is true in the second case.
+func (r *run) awaitMessages(ctx context.Context) (from messages.Queue, done bool, err error) {
+	emptySince, reported := time.Now(), ""
+	look := func(ctx context.Context) (err error) {
+		from, err = r.broker.Describe(ctx, r.name(r.From))
+		switch {
+		case errors.Is(err, messages.ErrNoQueue):
+			return wait.Abort(err)
+		case err != nil:
+			emptySince = time.Now()
+			return err
+		case from.Ready > 0:
+			return nil
+		case from.Unacknowledged > 0:
+			emptySince = time.Now()
+			return wait.At(from.Unacknowledged, fmt.Errorf("it has %s that consumers have not acknowledged, or that "+
+				"wait for a delayed retry", topology.Plural(from.Unacknowledged, "message")))
+		case time.Since(emptySince) < quietPeriod:
+			return errors.New("it is empty, but more messages could arrive")
+		}
+		done = true
+		return nil
+	}
+	err = wait.Progress(ctx, stallTimeout, time.Second, r.From+" to stay empty", func(ctx context.Context) error {
+		err := look(ctx)
+		if err != nil && err.Error() != reported {
+			reported = err.Error()
+			r.Progress(fmt.Sprintf("Waiting for %s: %v.", r.From, err))
+		}
+		return err
+	})
+	return from, done, err
+}
+
+// transfer moves the messages that are ready in the old queue. It only starts if all of them fit, because
+// putting messages back into a quorum queue can count against their delivery limit.
+func (r *run) transfer(ctx context.Context, from messages.Queue) error {
+	to, err := r.broker.Describe(ctx, r.name(r.To))
+	if errors.Is(err, messages.ErrNoQueue) {
+		return fmt.Errorf("%s was deleted together with its bindings, so new messages can reach no queue. Declare "+
+			"and bind it again at once; `warren up` does that if it is in the application's files", r.ID(r.To))
+	}
+	if err != nil {
+		return err
+	}
+	if err := checkRoom(from, to); err != nil {
+		return err
+	}
+	result, err := messages.Transfer{
+		From: r.broker, Queue: from.QueueName, To: r.broker, Drains: true, Progress: r.Progress,
+		Decide: func(m messages.Message) messages.Decision {
+			return messages.Continue(from, to.QueueName, m, time.Now())
+		},
+	}.Run(ctx)
+	r.result.Messages += result.Moved
+	if err != nil {
+		return err
+	}
+	for reason := range result.Kept {
+		return fmt.Errorf("not all messages could be moved: %s", reason)
+	}
+	return nil
+}
+
+// nextSteps says what the operator has to do once the old queue stays empty. inFiles says whether that queue
+// is in the application's files.
+func (m Move) nextSteps(inFiles bool) []string {
+	var steps []string
+	if inFiles {
+		steps = append(steps, fmt.Sprintf("Replace %s with %s in the application's files, including the bindings. "+
+			"Otherwise `warren up` binds the old queue again.", m.From, m.To))
+	}
+	steps = append(steps,
+		fmt.Sprintf("Change the publishers and the dead-letter routing keys that use the name %s to %s.", m.From,
+			m.To),
+		fmt.Sprintf("Point the consumers of %s at %s.", m.From, m.To),
+		fmt.Sprintf("If %s has received messages by then, run the same command again.", m.From))
+	if inFiles {
+		return append(steps, fmt.Sprintf("Run `warren up --prune`, which deletes %s.", m.From))
+	}
+	return append(steps, fmt.Sprintf("Delete %s in the management UI.", m.From))
+}

@@ -273,10 +273,14 @@ hold(Tag, {_, _, MessageId, _, Message}, #session{source = Name, held = Held, re
     Id = erlang:unique_integer([positive, monotonic]),
     Session#session{
         held = Held#{Id => {Name, Tag, MessageId}},
-        received = [{Id, Message} | Received],
+        received = [{Id, stored_form(Message)} | Received],
         %% The ID of a stream's message is its offset.
         offset = {long, MessageId + 1}
     }.
+
+%% A stream delivers its messages in a decoded form, whose size RabbitMQ cannot tell.
+stored_form({mc, mc_amqp, _, _} = Message) -> mc:prepare(store, Message);
+stored_form(Message) -> Message.
 
 split_batch([{_, Message} = First | Rest], Count, Bytes, Batch) when Count > 0, Bytes > 0 ->
     split_batch(Rest, Count - 1, Bytes - element(2, sizes(Message)), [First | Batch]);

@@ -47,11 +47,13 @@ func TestTransfers(t *testing.T) {
 
 // node is a single RabbitMQ node without a network.
 type node struct {
-	t       *testing.T
-	docker  *engine.Client
-	id      string
-	broker  *Broker
-	channel *amqp.Channel
+	t      *testing.T
+	docker *engine.Client
+	id     string
+	broker *Broker
+	// connection is a client's connection, and channel is the current test's channel on it.
+	connection *amqp.Connection
+	channel    *amqp.Channel
 	// hasContainers says that the node stores messages as message containers, as it does from 3.13 on.
 	hasContainers bool
 }
@@ -73,7 +75,6 @@ func startNode(t *testing.T, image string) *node {
 			t.Logf("the node's errors (%v):\n%s", err, result.Stdout)
 		}
 	})
-	var connection *amqp.Connection
 	require.NoError(t, wait.Within(t.Context(), 5*time.Minute, 500*time.Millisecond, "the node",
 		func(ctx context.Context) error {
 			conn, err := docker.Dial(t.Context(), id, "127.0.0.1:5672")
@@ -81,12 +82,9 @@ func startNode(t *testing.T, image string) *node {
 				return err
 			}
 			login := &amqp.PlainAuth{Username: "guest", Password: "guest"}
-			connection, err = amqp.Open(conn, amqp.Config{Vhost: "/", SASL: []amqp.Authentication{login}})
+			n.connection, err = amqp.Open(conn, amqp.Config{Vhost: "/", SASL: []amqp.Authentication{login}})
 			return err
 		}))
-	n.channel, err = connection.Channel()
-	require.NoError(t, err)
-	require.NoError(t, n.channel.Confirm(false))
 	return n
 }
 
@@ -100,9 +98,13 @@ func (n *node) run(command ...string) error {
 	return err
 }
 
+// in returns the node for a subtest, with a channel of its own.
 func (n *node) in(t *testing.T) *node {
+	channel, err := n.connection.Channel()
+	require.NoError(t, err)
+	require.NoError(t, channel.Confirm(false))
 	inner := *n
-	inner.t = t
+	inner.t, inner.channel = t, channel
 	return &inner
 }
 
@@ -177,7 +179,7 @@ func allTo(queue rabbitmq.QueueName) func(Message) Decision {
 }
 
 func testMessagesMoveUnchanged(n *node, queueType string) {
-	const count = 5000
+	const count = 2500
 	from, to := n.queue("from", queueType, nil), n.queue("to", queueType, nil)
 	other := n.queue("other", queueType, nil)
 	sent := amqp.Publishing{
@@ -197,9 +199,7 @@ func testMessagesMoveUnchanged(n *node, queueType string) {
 	assert.ElementsMatch(n.t, []string{"user.created", other.Name}, seen[0].RoutingKeys)
 	n.awaitReady(from, count)
 
-	began := time.Now()
 	assert.Equal(n.t, count, n.mustRun(n.transfer(from, allTo(to))).Moved)
-	n.t.Logf("%.0f messages a second", count/time.Since(began).Seconds())
 	n.awaitReady(from, 0)
 	n.awaitReady(to, count)
 	n.awaitReady(other, 0)

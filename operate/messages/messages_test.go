@@ -1,0 +1,118 @@
+package messages
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/rabbitmq"
+	"warren/topology"
+)
+
+var now = time.Unix(1_000_000, 0)
+
+func arrived(ago time.Duration) Message { return Message{Arrived: now.Add(-ago)} }
+
+func TestTheShorterTTLDecides(t *testing.T) {
+	m, q := arrived(0), Queue{}
+	_, expires := q.Deadline(m)
+	assert.False(t, expires)
+	for _, ttls := range [][2]*time.Duration{
+		{new(time.Second), nil}, {nil, new(time.Second)},
+		{new(time.Second), new(time.Hour)}, {new(time.Hour), new(time.Second)},
+	} {
+		m.TTL, q.MessageTTL = ttls[0], ttls[1]
+		deadline, _ := q.Deadline(m)
+		assert.Equal(t, now.Add(time.Second), deadline)
+	}
+	_, expires = q.Deadline(Message{})
+	assert.False(t, expires, "a message of unknown age is never taken for expired")
+}
+
+func TestResume(t *testing.T) {
+	retry := Queue{MessageTTL: new(3 * time.Hour), DeadLetterExchange: new("")}
+	assert.Equal(t, Decision{action: move, edit: edit{ArrivesNow: true}}, Resume(retry, arrived(time.Minute), now))
+	assert.Equal(t, time.Hour.Milliseconds(), *Resume(retry, arrived(2*time.Hour), now).edit.TTL,
+		"starting the TTL again would make the message two hours late")
+	assert.Equal(t, expire, Resume(retry, arrived(3*time.Hour), now).action)
+
+	retry.DeadLetterExchange = nil
+	assert.Nil(t, Resume(retry, arrived(2*time.Hour), now).edit.TTL, "nobody waits for this expiry")
+}
+
+func TestRoomIsReservedForEveryTargetOrForNone(t *testing.T) {
+	a, b := rabbitmq.QueueName{VHost: "/", Name: "a"}, rabbitmq.QueueName{VHost: "/", Name: "b"}
+	queues := queueSet{
+		a: {QueueName: a, Ready: 1, Unacknowledged: 1, MaxLength: new(int64(3))},
+		b: {QueueName: b, Type: topology.ClassicQueue, MaxBytes: new(int64(20))},
+	}
+	to := func(targets ...rabbitmq.QueueName) *item {
+		return &item{Message: Message{Size: 10, metadataSize: 5}, Decision: MoveTo(targets[0]), targets: targets}
+	}
+	batch := []*item{to(a, b), to(b, a), to(b), to(b)}
+	reserveRoom(batch, queues)
+	result := Result{Kept: map[string]int{}}
+	for _, it := range batch {
+		result.count(it)
+	}
+	assert.Equal(t, Result{Moved: 2, Kept: map[string]int{
+		`queue "a" in vhost / is full`: 1, `queue "b" in vhost / is full`: 1,
+	}}, result)
+}
+
+func TestADiskOfUnknownSizeHasNoRoom(t *testing.T) {
+	known := disk{Node: "rabbit@rabbit1", Free: new(int64(100)), Limit: new(int64(60))}
+	assert.NoError(t, known.checkRoom(40))
+	assert.ErrorContains(t, known.checkRoom(41), "rabbit1, which has 40B left")
+	assert.ErrorContains(t, disk{Node: "rabbit@rabbit1"}.checkRoom(0), "can't tell")
+}
+
+func TestWhenADeliveryLimitIsRaised(t *testing.T) {
+	const leave, raise, refuse = "leave", "raise", "refuse"
+	type settings = map[string]any
+	for name, test := range map[string]struct {
+		series     string
+		limit      int64
+		definition rabbitmq.Queue
+		want       string
+	}{
+		"the default":              {"4.3", 20, rabbitmq.Queue{}, raise},
+		"where returns count":      {"4.0", 20, rabbitmq.Queue{}, refuse},
+		"a high limit":             {"4.0", 1e6, rabbitmq.Queue{Policy: settings{"delivery-limit": 1e6}}, leave},
+		"a low policy":             {"4.3", 5, rabbitmq.Queue{Policy: settings{"delivery-limit": 5}}, refuse},
+		"a low argument":           {"4.3", 5, rabbitmq.Queue{Arguments: settings{"x-delivery-limit": 5}}, refuse},
+		"an operator's own policy": {"4.3", 20, rabbitmq.Queue{OperatorPolicy: "limits"}, refuse},
+		"another command's policy": {"4.3", 1e6, rabbitmq.Queue{OperatorPolicy: policyName(now)}, raise},
+	} {
+		series, err := topology.ParseSeries(test.series)
+		require.NoError(t, err)
+		raises, err := needsHigherLimit(Queue{DeliveryLimit: &test.limit}, test.definition, series)
+		assert.Equal(t, test.want == raise, raises, name)
+		assert.Equal(t, test.want == refuse, err != nil, name)
+	}
+}
+
+// The node of a backup runs on data from an archive, so its responses are untrusted.
+func TestResponsesCannotExhaustMemory(t *testing.T) {
+	frame := func(size uint32, content string) []byte {
+		return append(binary.BigEndian.AppendUint32(nil, size), content...)
+	}
+	manyBlobs := `{"blobs":1000000000}`
+	for says, response := range map[string][]byte{
+		"a frame of":                 frame(1<<31, ""),
+		"announces 1000000000 blobs": frame(uint32(len(manyBlobs)), manyBlobs),
+	} {
+		near, far := net.Pipe()
+		go func() { _, _ = io.Copy(io.Discard, far) }()
+		go func() { _, _ = io.Copy(far, bytes.NewReader(response)) }()
+		_, err := newSession(near).call(t.Context(), "take", nil, nil, nil)
+		assert.ErrorContains(t, err, says)
+		assert.NoError(t, near.Close())
+	}
+}

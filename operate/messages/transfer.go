@@ -144,7 +144,9 @@ func (r *run) all(ctx context.Context, retry bool) (err error) {
 // attempt runs one step, and reports at once why it has to be repeated.
 func (r *run) attempt(ctx context.Context) error {
 	err := r.step(ctx)
-	if errors.Is(err, ErrNoQueue) {
+	// A new connection would read a stream from its beginning again.
+	lostPosition := err != nil && r.source.Type == topology.StreamQueue && r.session != r.From.session
+	if lostPosition || errors.Is(err, ErrNoQueue) {
 		return wait.Abort(err)
 	}
 	if err != nil && ctx.Err() == nil {
@@ -185,9 +187,6 @@ func (r *run) step(ctx context.Context) error {
 // beginPass starts at the head of the queue: for the first time, or again on a new connection.
 func (r *run) beginPass(ctx context.Context) error {
 	if r.session != nil {
-		if r.source.Type == topology.StreamQueue {
-			return wait.Abort(fmt.Errorf("the connection was lost while %s was being read", r.source))
-		}
 		r.session, r.pending, r.lost = nil, nil, time.Now()
 	}
 	now, err := r.From.Describe(ctx, r.Queue)

@@ -10,7 +10,6 @@ import (
 	"os"
 	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"github.com/docker/go-units"
@@ -267,36 +266,4 @@ func (o *options) rehearse(cmd *cobra.Command, a *backup.Archive, image string) 
 		return err
 	}
 	return o.printReport(cmd.OutOrStdout(), report)
-}
-
-// printReport shows the queues that have messages or a problem, and returns an error if one has a problem.
-func (o *options) printReport(out io.Writer, r backup.Report) error {
-	return cmp.Or(o.print(out, r, func() error {
-		const most = 50
-		table, rows := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0), 0
-		fmt.Fprintln(table, "VHOST\tQUEUE\tTYPE\tMANIFEST\tRESTORED\t")
-		for _, c := range r.Counts {
-			note := c.Problem
-			if note == "" && c.Restored > c.Messages {
-				note = "more came during the backup"
-			} else if note == "" && c.Restored < c.Messages {
-				note = "some were consumed, or have expired"
-			}
-			if c.Problem != "" || c.Messages+c.Restored > 0 && rows < most {
-				rows++
-				fmt.Fprintf(table, "%s\t%s\t%s\t%d\t%d\t%s\n", terminal.Escape(c.VHost), terminal.Escape(c.Name), c.Type,
-					c.Messages, c.Restored, note)
-			}
-		}
-		err := table.Flush()
-		if rows < len(r.Counts) {
-			fmt.Fprintf(out, "and %d more, with nothing missing\n", len(r.Counts)-rows)
-		}
-		printManifest(out, r.Manifest)
-		if r.Estimate > 0 {
-			fmt.Fprintf(out, "A restore on this engine takes about %s.\n",
-				(time.Duration(r.Estimate) * time.Second).Round(10*time.Second))
-		}
-		return err
-	}), r.Err())
 }

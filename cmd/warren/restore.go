@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -31,13 +32,16 @@ func newRestore(opts *options) *cobra.Command {
 	var flags restoreFlags
 	cmd := &cobra.Command{
 		Use:   "restore FILE...",
-		Short: "Make a stack again from a backup, or put back queues or definitions",
-		Long: "Make a stack again from an archive of `warren backup`, with its messages and passwords. FILE " +
-			"may be\n- for a pipe. Run it in an empty folder or in the project's, whose files are kept. It " +
-			"refuses if the\nstack has data. If it was interrupted, run it again.\n\nWith --queue, the " +
-			"messages of some queues are added to the running cluster instead. A queue that is\nmissing is " +
-			"declared, with its bindings.\n\nFiles of `warren export` are declared in a running cluster " +
-			"that has no queues or users of its own.\nUsers get the stack's passwords, or else random ones.",
+		Short: "Restore a stack, individual queues or definitions from a backup",
+		Long: "Restore a stack, with its messages and passwords, from an archive of `warren backup`. FILE " +
+			"may be -\nfor a pipe. Run this in an empty directory or in the project's directory, whose files " +
+			"are kept. It\nrefuses if the stack has data. If it was interrupted, run it again.\n\nWith " +
+			"--queue, the messages of some queues are added to the running cluster instead. A missing " +
+			"queue\nis declared, with its bindings.\n\nMessages that have expired since the backup are " +
+			"dead-lettered as their queue would have done. The\nreport accounts for every message, and the " +
+			"exit status is not 0 if it cannot.\n\nFiles of `warren export` are declared in a running " +
+			"cluster that has no queues or users of its own.\nUsers get the stack's passwords, or else " +
+			"random ones.",
 		Example: "  warren restore prod.warren --key backup.key\n  warren restore prod.warren --queue orders",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, files []string) error {
@@ -134,26 +138,58 @@ func withReserved(cmd *cobra.Command, stack string, lost bool, use func(*deploy.
 	return use(s)
 }
 
-// restoreStack restores a reserved stack. replace are the nodes whose volumes may be deleted.
+// restoreStack restores a reserved stack in three steps: it fills the volumes, deploys the cluster, and puts
+// back the messages that were set aside. replace are the nodes whose volumes may be deleted.
 func (o *options) restoreStack(
 	cmd *cobra.Command, s *deploy.Stack, a *backup.Archive, replace []string,
 ) error {
 	ctx, progress := cmd.Context(), cmd.ErrOrStderr()
-	var incomplete error // what there is of the queues is deployed all the same
-	err := s.Restore(ctx, deploy.Restoration{
-		ID: a.ID, Nodes: a.Nodes, Saved: a.StackFiles(), Fits: a.Fits, Replace: replace,
-		Fill: func(c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error {
-			report, err := a.Restore(ctx, c, on, newVolume, progress)
-			if err == nil {
-				incomplete = o.printReport(cmd.OutOrStdout(), report)
-			}
-			return err
-		},
-	})
-	if outputs, unread := s.Addresses(); err == nil && unread == nil {
-		err = printAddresses(progress, outputs, a.Stack)
+	fill := func(c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) (deploy.Filled, error) {
+		restoration, err := a.Restore(ctx, c, on, newVolume, progress)
+		if err != nil {
+			return deploy.Filled{}, err
+		}
+		state, err := json.Marshal(restoration)
+		return deploy.Filled{DeployBy: restoration.DeployBy(), Progress: state}, err
 	}
-	return errors.Join(err, incomplete)
+	state, err := s.Restore(ctx, deploy.Restoration{
+		ID: a.ID, Nodes: a.Nodes, Saved: a.StackFiles(), Fits: a.Fits, Fill: fill, Replace: replace,
+	})
+	if err != nil {
+		return err
+	}
+	var restoration backup.Restoration
+	if err := json.Unmarshal(state, &restoration); err != nil {
+		return fmt.Errorf("read the progress of the restore: %w", err)
+	}
+	outputs, err := cluster.StackOutputs(ctx, ".", a.Stack, o.cluster)
+	if err != nil {
+		return err
+	}
+	c, err := cluster.Open(outputs)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	report, err := restoration.Release(ctx, c, func() error {
+		state, err := json.Marshal(restoration)
+		if err != nil {
+			return err
+		}
+		return s.SaveRestoreProgress(state)
+	}, progress)
+	if err != nil {
+		return fmt.Errorf("%w\nNo message is lost. Fix the cause, and run `warren restore` again", err)
+	}
+	reportErr := o.printReport(cmd.OutOrStdout(), report)
+	if !restoration.Finished() {
+		return fmt.Errorf("%w\nThe cluster is running. Make room for the waiting messages, and run "+
+			"`warren restore` again", reportErr)
+	}
+	if err := s.FinishRestore(); err != nil {
+		return err
+	}
+	return errors.Join(printAddresses(progress, outputs, a.Stack), reportErr)
 }
 
 func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {

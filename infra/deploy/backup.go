@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/moby/moby/client"
 	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
@@ -38,6 +39,9 @@ const (
 // Save returns what [PlanUnpack] and [Stack.Restore] need to make the stack again, by relative paths, and says
 // what that lacks.
 func (s *Stack) Save(ctx context.Context) (files map[string][]byte, lacks []string, err error) {
+	if err := s.CheckRestored(); err != nil { // Some messages may not be in their queues yet.
+		return nil, nil, err
+	}
 	files = map[string][]byte{}
 	config, _ := stackconfig.Decode(s.settings.own()) // the program says what is wrong with it
 	names := slices.Concat([]string{"Pulumi.yaml", project.StackFile(s.name), ".gitignore"}, config.PluginFiles)
@@ -170,18 +174,40 @@ type Restoration struct {
 	Saved map[string][]byte
 	// Fits returns an error if the archive does not fit the cluster that the stack's file describes.
 	Fits func(context.Context, *topology.Cluster, engine.Group) error
-	// Fill fills volumes of the cluster's nodes, each of which it has newVolume create.
-	Fill func(c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) error
+	// Fill fills the volumes of the cluster's nodes, which it creates with newVolume.
+	Fill func(c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) (Filled, error)
 	// Replace are the nodes whose volumes may be deleted.
 	Replace []string
 }
 
-// restoreNote is what a restore leaves in the project until its cluster is deployed.
+// Filled describes volumes that a restore has filled.
+type Filled struct {
+	// DeployBy is the time after which the volumes are filled again, unless a node has been deployed on them.
+	DeployBy time.Time `json:"deployBy"`
+	// Progress is what the restore needs to know after the deployment, as JSON.
+	Progress json.RawMessage `json:"progress,omitempty"`
+}
+
+// restoreNote is a file in the project that exists until a restore is finished.
 type restoreNote struct {
-	// Replace is that of the restore, while it deletes these volumes.
+	// Replace lists the nodes whose volumes the restore is deleting.
 	Replace []string `json:"replace,omitempty"`
-	// Filled is the ID of the archive, once the volumes are complete.
-	Filled string `json:"filled,omitempty"`
+	// Archive is the ID of the archive. It is set, together with Filled, once the volumes are complete.
+	Archive string `json:"archive,omitempty"`
+	Filled
+}
+
+// canDeploy reports whether an earlier run has filled the volumes from the same archive, and they are usable.
+func (note restoreNote) canDeploy(r Restoration, volumes []nodeVolume, now time.Time) bool {
+	if note.Archive != r.ID {
+		return false
+	}
+	for _, node := range r.Nodes {
+		if !slices.ContainsFunc(volumes, func(v nodeVolume) bool { return v.node == node && v.archive == r.ID }) {
+			return false
+		}
+	}
+	return now.Before(note.DeployBy) || slices.ContainsFunc(volumes, func(v nodeVolume) bool { return v.deployed })
 }
 
 func (s *Stack) noteFile() string { return filepath.Join(s.copies, "restore.json") }
@@ -192,11 +218,27 @@ func (s *Stack) readNote() (note restoreNote, found bool) {
 }
 
 func (s *Stack) writeNote(note restoreNote) error {
-	text, _ := json.Marshal(note) // it is text
+	text, err := json.Marshal(note)
+	if err != nil {
+		return err
+	}
 	return writeWhole(s.noteFile(), text)
 }
 
-// CheckRestored returns an error while a restore has not deployed the stack.
+// SaveRestoreProgress replaces what [Stack.Restore] returns when it is called again.
+func (s *Stack) SaveRestoreProgress(progress json.RawMessage) error {
+	note, found := s.readNote()
+	if !found {
+		return fmt.Errorf("%s was removed during the restore", s.noteFile())
+	}
+	note.Progress = progress
+	return s.writeNote(note)
+}
+
+// FinishRestore records that a restore is finished, so that the stack can be deployed and backed up again.
+func (s *Stack) FinishRestore() error { return os.Remove(s.noteFile()) }
+
+// CheckRestored returns an error while a restore of the stack is not finished.
 func (s *Stack) CheckRestored() error {
 	if _, found := s.readNote(); !found {
 		return nil
@@ -228,25 +270,27 @@ func (s *Stack) Reserve(ctx context.Context) (io.Closer, error) {
 	return folder, err
 }
 
-// Restore makes a reserved stack from an archive, and deploys it. It refuses if its engines have data of the
-// stack. If it fails or is killed, the next call goes on.
-func (s *Stack) Restore(ctx context.Context, r Restoration) error {
+// Restore recreates a reserved stack from an archive, deploys it, and returns [Filled.Progress]. It refuses if
+// the engines have data of the stack. Until [Stack.FinishRestore] is called, another call continues where
+// this one stopped.
+func (s *Stack) Restore(ctx context.Context, r Restoration) (json.RawMessage, error) {
 	if err := s.Images(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	if err := s.restoreData(ctx, r); err != nil {
-		return err
+		return nil, err
 	}
 	s.opts.Yes = true
-	if err := s.Up(ctx); err != nil {
-		return fmt.Errorf("%w\nThe data are restored, and the cluster is not complete: run `warren up --stack %s`",
-			err, s.name)
+	if err := s.up(ctx); err != nil {
+		return nil, fmt.Errorf("%w\nThe data are restored, but the cluster is not complete. Fix the cause, and "+
+			"run `warren restore` again", err)
 	}
-	return nil
+	note, _ := s.readNote() // restoreData has written it.
+	return note.Progress, nil
 }
 
-// restoreData fills the volumes, and replaces the state by one that knows nothing of them. It does nothing if
-// an earlier call has.
+// restoreData fills the volumes, and replaces the state with one that does not contain them. It does nothing
+// if an earlier call has done that.
 func (s *Stack) restoreData(ctx context.Context, r Restoration) error {
 	config, problems := stackconfig.Decode(s.settings.own())
 	if s.settings.installed {
@@ -266,27 +310,34 @@ func (s *Stack) restoreData(ctx context.Context, r Restoration) error {
 		return err
 	}
 	note, resumes := s.readNote()
-	if note.Filled == r.ID && !slices.ContainsFunc(r.Nodes, func(node string) bool {
-		return !slices.ContainsFunc(volumes, func(v nodeVolume) bool { return v.node == node && v.archive == r.ID })
-	}) {
+	if note.canDeploy(r, volumes, time.Now()) {
 		return nil
 	}
 	note = restoreNote{Replace: append(note.Replace, r.Replace...)}
 	saved, err := parseState(r.Saved[savedState])
-	secrets, unknown := s.savedSecrets(r.Saved)
-	for _, step := range []func() error{
-		func() error { return errors.Join(err, unknown) },
-		func() error { return s.checkEmpty(ctx, volumes, note.Replace, resumes) },
-		func() error { return r.Fits(ctx, c, engines) },
-		func() error { return s.writeNote(note) },
-		func() error { return s.clear(ctx, engines) },
-		func() error { return s.writeNote(restoreNote{}) },
-	} {
-		if err := step(); err != nil {
-			return err
-		}
+	if err != nil {
+		return err
 	}
-	err = r.Fill(c, engines, func(n topology.Node) error {
+	secrets, err := s.savedSecrets(r.Saved)
+	if err != nil {
+		return err
+	}
+	if err := s.checkEmpty(ctx, volumes, note.Replace, resumes); err != nil {
+		return err
+	}
+	if err := r.Fits(ctx, c, engines); err != nil {
+		return err
+	}
+	if err := s.writeNote(note); err != nil {
+		return err
+	}
+	if err := s.clear(ctx, engines); err != nil {
+		return err
+	}
+	if err := s.writeNote(restoreNote{}); err != nil {
+		return err
+	}
+	filled, err := r.Fill(c, engines, func(n topology.Node) error {
 		_, err := engines.On(n.Host).VolumeCreate(ctx, client.VolumeCreateOptions{
 			Name: c.VolumeName(n), Labels: map[string]string{
 				topology.LabelStack: s.name, topology.LabelOwner: saved.last().Owner,
@@ -296,22 +347,22 @@ func (s *Stack) restoreData(ctx context.Context, r Restoration) error {
 		return err
 	})
 	if err != nil {
-		left := s.clear(context.WithoutCancel(ctx), engines)
-		if left == nil && len(r.Replace) == 0 && !resumes { // then all is as it was
-			left = os.Remove(s.noteFile())
+		clearErr := s.clear(context.WithoutCancel(ctx), engines)
+		if clearErr == nil && len(r.Replace) == 0 && !resumes { // Then everything is as it was before.
+			clearErr = os.Remove(s.noteFile())
 		}
-		return errors.Join(err, left)
+		return errors.Join(err, clearErr)
 	}
 	if err := s.importIdentity(ctx, saved, secrets); err != nil {
 		return err
 	}
-	return s.writeNote(restoreNote{Filled: r.ID})
+	return s.writeNote(restoreNote{Archive: r.ID, Filled: filled})
 }
 
 // nodeVolume is the volume of a node on the engine at an address.
 type nodeVolume struct {
 	node, engine string
-	// archive is the ID of the one that a restore has created it for, if one has.
+	// archive is the ID of the archive that the volume was restored from. It is empty otherwise.
 	archive string
 	// deployed reports that the engine has containers of nodes.
 	deployed bool

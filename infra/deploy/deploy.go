@@ -134,15 +134,15 @@ func (s *Stack) Preview(ctx context.Context) error {
 // Up creates or updates the stack, and makes it the selected one. The images must be there, see
 // [Stack.Images]. The deployment of a protected stack is shown and asked for first. Where nobody can be
 // asked, one that disrupts it is refused.
-func (s *Stack) Up(ctx context.Context) (err error) {
-	defer func() {
-		if err == nil {
-			_ = os.Remove(s.noteFile()) // there is none, unless this completes a restore
-		}
-	}()
-	if note, found := s.readNote(); found && note.Filled == "" {
-		return s.CheckRestored()
+func (s *Stack) Up(ctx context.Context) error {
+	if err := s.CheckRestored(); err != nil {
+		return err
 	}
+	return s.up(ctx)
+}
+
+// up is [Stack.Up] for a restore, which may deploy the stack before it is finished.
+func (s *Stack) up(ctx context.Context) (err error) {
 	if err := errors.Join(s.prepareFiles(), s.checkContext()); err != nil {
 		return err
 	}

@@ -95,8 +95,8 @@ type Queue struct {
 	Node string `json:"node"`
 	// Messages counts those that are ready or unacknowledged, seconds before the node stopped.
 	Messages int `json:"messages"`
-	// Draining reports that it may have fewer later, because it has consumers or its messages expire.
-	Draining bool `json:"draining,omitempty"`
+	// CountedAt is the index of the last log entry of a quorum queue that Messages includes.
+	CountedAt int64 `json:"countedAt,omitempty"`
 	Position
 }
 

@@ -23,32 +23,6 @@ func queueOn(name, node string, term, index int64, messages int) Queue {
 	}
 }
 
-func TestARehearsalFindsWhatIsMissing(t *testing.T) {
-	want := queueOn("q", "a", 1, 10, 5)
-	draining := want
-	draining.Draining = true
-	for name, test := range map[string]struct {
-		want    Queue
-		found   replica
-		problem string
-	}{
-		"the same":       {want, replica{Queue: want, Held: true}, ""},
-		"more came":      {want, replica{Queue: queueOn("q", "a", 1, 12, 7), Held: true}, ""},
-		"some were used": {draining, replica{Queue: queueOn("q", "a", 1, 12, 1), Held: true}, ""},
-		"some are gone":  {want, replica{Queue: queueOn("q", "a", 1, 10, 4), Held: true}, "messages are missing"},
-		"behind":         {draining, replica{Queue: queueOn("q", "a", 1, 9, 5), Held: true}, "behind"},
-		"not there":      {want, replica{Queue: want}, "it is missing"},
-	} {
-		report := compare(Manifest{Queues: []Queue{test.want}}, survey{Queues: []replica{test.found}})
-		assert.Contains(t, report.Counts[0].Problem, test.problem, name)
-		assert.Equal(t, test.problem == "", report.Err() == nil, name)
-	}
-	for expired, enough := range []bool{false, false, true} {
-		found := survey{Expired: expired, Queues: []replica{{Queue: queueOn("q", "a", 1, 10, 3), Held: true}}}
-		assert.Equal(t, enough, compare(Manifest{Queues: []Queue{want}}, found).Err() == nil, "%d expired", expired)
-	}
-}
-
 func TestEachQueueGetsTheReplicaThatHasMost(t *testing.T) {
 	held := func(q Queue, members ...string) replica { return replica{Queue: q, Held: true, Members: members} }
 	base, queues, lacks := choose(map[string]survey{

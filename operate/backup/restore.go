@@ -1,27 +1,27 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"slices"
-	"strconv"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/mount"
-	amqp "github.com/rabbitmq/amqp091-go"
 
 	"warren/agent/plan"
 	"warren/internal/engine"
-	"warren/operate/cluster"
-	"warren/operate/shovel"
+	"warren/internal/rabbitmq"
+	"warren/operate/messages"
 	"warren/topology"
 )
 
-// unpack reads the volumes into sandboxes, which open makes for each node.
+// deploymentTime is the least time that a restore allows for its cluster to become complete.
+const deploymentTime = time.Hour
+
+// unpack reads the volumes into sandboxes, which open creates for each node.
 func (a *Archive) unpack(
 	ctx context.Context, all *sandboxes, progress io.Writer, open func(node string) (*sandbox, error),
 ) (Manifest, error) {
@@ -40,9 +40,9 @@ func (a *Archive) unpack(
 	return a.Manifest, nil
 }
 
-// assignment returns that of a restore on some nodes.
-func (m Manifest) assignment(all sandboxes) assignment {
-	a := assignment{Base: topology.NodeName(m.Base), Homes: m.Queues}
+// assignment returns the assignment for a restore of some nodes.
+func (m Manifest) assignment(all sandboxes, horizon time.Time) assignment {
+	a := assignment{Base: topology.NodeName(m.Base), Homes: m.Queues, Horizon: horizon.UnixMilli()}
 	for _, s := range all {
 		if s.node != m.Base {
 			a.Others = append(a.Others, topology.NodeName(s.node))
@@ -51,79 +51,15 @@ func (m Manifest) assignment(all sandboxes) assignment {
 	return a
 }
 
-// Count is a queue of a manifest with what a restore has found of it.
-type Count struct {
-	Queue
-	// Restored is how many messages it has.
-	Restored int `json:"restored"`
-	// Problem says what is wrong; empty if nothing is.
-	Problem string `json:"problem,omitempty"`
-}
-
-// Report is the result of a restore or of its rehearsal.
-type Report struct {
-	Manifest Manifest `json:"manifest"`
-	Counts   []Count  `json:"counts"`
-	// Estimate is how long a whole restore takes on this engine, in seconds. Only a rehearsal has it.
-	Estimate float64 `json:"estimateSeconds,omitempty"`
-}
-
-// Err returns an error if a queue is not as the manifest says.
-func (r Report) Err() error {
-	var wrong []plan.QueueID
-	for _, c := range r.Counts {
-		if c.Problem != "" {
-			wrong = append(wrong, c.QueueID)
-		}
-	}
-	if len(wrong) == 0 {
-		return nil
-	}
-	return fmt.Errorf("the archive does not give back all that its manifest says of %s", names(wrong, shown))
-}
-
-const missingMessages = "messages are missing"
-
-// compare counts the queues of a manifest against the replicas that sandboxes have found. Messages with a TTL
-// of their own can't be told beforehand, so as many may be missing as have expired.
-func compare(m Manifest, found ...survey) Report {
-	held, expired := map[plan.QueueID]Queue{}, 0
-	for _, s := range found {
-		expired += s.Expired
-		for _, r := range s.Queues {
-			if r.Held {
-				held[r.QueueID] = r.Queue
-			}
-		}
-	}
-	report := Report{Manifest: m}
-	for _, want := range m.Queues {
-		got, there := held[want.QueueID]
-		c := Count{Queue: want, Restored: got.Messages}
-		switch {
-		case !there:
-			c.Problem = "it is missing, unless it expires or was deleted during the backup"
-		case got.Index < want.Index:
-			c.Problem = fmt.Sprintf("its replica is behind: the log ends at %d, not at %d", got.Index, want.Index)
-		case got.Messages >= want.Messages || want.Draining:
-		case want.Messages-got.Messages <= expired:
-			expired -= want.Messages - got.Messages
-		default:
-			c.Problem = missingMessages
-		}
-		report.Counts = append(report.Counts, c)
-	}
-	return report
-}
-
-// Restore fills the volumes of a cluster that is not deployed yet, so that its first deployment makes the
-// archive's cluster again. newVolume creates the empty volume of a node. Nodes that get none join later.
+// Restore fills the volumes of a cluster that is not deployed yet, so that its first deployment recreates the
+// archive's cluster. newVolume creates the empty volume of a node. Nodes that get none join later. After the
+// deployment, [Restoration.Release] completes the restore.
 func (a *Archive) Restore(
 	ctx context.Context, c *topology.Cluster, engines engine.Group, newVolume func(topology.Node) error,
 	progress io.Writer,
-) (report Report, err error) {
+) (r *Restoration, err error) {
 	if err := a.checkClusterDiskSpace(ctx, c, engines); err != nil {
-		return report, err
+		return nil, err
 	}
 	nodes := map[string]topology.Node{}
 	for _, n := range c.Nodes {
@@ -138,47 +74,122 @@ func (a *Archive) Restore(
 		}
 		s, err := newSandbox(ctx, engines.On(node.Host), c.Image, c.MemoryLimit.Bytes(), name,
 			mount.Mount{Source: c.VolumeName(node)})
-		if err == nil {
-			if err = s.shell(ctx, "touch "+topology.RestoringPath); err != nil {
-				err = errors.Join(err, s.close())
-			}
+		if err != nil {
+			return nil, err
 		}
-		return s, err
+		if err := s.shell(ctx, "touch "+topology.RestoringPath); err != nil {
+			return nil, errors.Join(err, s.close())
+		}
+		return s, nil
 	}
+	began := time.Now()
 	m, err := a.unpack(ctx, &all, progress, open)
 	if err != nil {
-		return report, err
+		return nil, err
 	}
-	// Empty nodes find a cluster through its seeds, and found another one if none of these has data.
+	// Empty nodes find a cluster through its seeds, and form a new one if none of the seeds has data.
 	if !slices.ContainsFunc(c.Seeds(), func(n topology.Node) bool { return slices.Contains(a.Nodes, n.Name) }) {
 		seed, err := open(c.Seeds()[0].Name)
 		if err != nil {
-			return report, err
+			return nil, err
 		}
 		all = append(all, seed)
 	}
-	return a.bootEach(ctx, all, m, progress, func(s *sandbox, has survey) error {
-		return s.seal(ctx, m.assignment(all), has.Queues)
-	})
+	// The steps that follow read and copy all data several times, so large archives get more time.
+	const unpackings = 20
+	r = &Restoration{
+		Report: Report{Manifest: m}, Horizon: time.Now().Add(deploymentTime + unpackings*time.Since(began)),
+		VHost: "warren-restore-" + strings.ToLower(a.ID),
+	}
+	assigned := m.assignment(all, r.Horizon)
+	// The nodes boot one at a time to save memory. The base is last, because only its metadata survive, and
+	// they must include the holding queues of the other nodes.
+	i := slices.IndexFunc(all, func(s *sandbox) bool { return s.node == m.Base })
+	var holdingQueues []string
+	for _, s := range slices.Concat(all[:i], all[i+1:], all[i:i+1]) {
+		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
+		found, err := s.boot(ctx, a.files, assigned)
+		if err != nil {
+			return nil, err
+		}
+		r.Report.addNode(s.node, found)
+		records, err := r.hold(ctx, s, found.Queues, progress)
+		if err != nil {
+			return nil, fmt.Errorf("set aside the expiring messages of %s: %w", s.node, err)
+		}
+		left, err := s.seal(ctx, assigned, found.Queues, holdingQueues)
+		if err != nil {
+			return nil, fmt.Errorf("prepare %s for the cluster: %w", s.node, err)
+		}
+		holdingQueues = append(holdingQueues, records...)
+		r.recordSealed(found.Queues, left, s.node == m.Base)
+	}
+	return r, nil
 }
 
-// bootEach boots one sandbox after the other, for the memory, and counts their queues. end has to end each.
-func (a *Archive) bootEach(
-	ctx context.Context, all sandboxes, m Manifest, progress io.Writer, end func(*sandbox, survey) error,
-) (Report, error) {
-	var found []survey
-	for _, s := range all {
-		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
-		has, err := s.boot(ctx, a.files, m.assignment(all))
-		if err == nil {
-			err = end(s, has)
+// hold moves the messages of the queues that need it into holding queues on the same node, and returns the
+// records of these. It moves all messages of such a queue, so that they keep their order.
+func (r *Restoration) hold(
+	ctx context.Context, s *sandbox, queues []replica, progress io.Writer,
+) ([]string, error) {
+	var holds []hold
+	var bytes int64
+	for _, q := range queues {
+		if q.needsHolding() {
+			holding := rabbitmq.QueueName{VHost: r.VHost, Name: fmt.Sprint("held-", len(r.Holds)+len(holds)+1)}
+			holds = append(holds, hold{QueueID: q.QueueID, Holding: holding})
+			bytes += q.Bytes
 		}
-		if err != nil {
-			return Report{}, err
-		}
-		found = append(found, has)
 	}
-	return compare(m, found...), nil
+	if len(holds) == 0 {
+		return nil, nil
+	}
+	broker := messages.InContainer(s.docker, s.id)
+	defer broker.Close()
+	if err := broker.CheckResources(ctx, bytes); err != nil {
+		return nil, err
+	}
+	var records []string
+	if err := callWith(ctx, s.docker, s.id, "prepare_transfers", holds, &records); err != nil {
+		return nil, err
+	}
+	for _, h := range holds {
+		fmt.Fprintf(progress, "Setting aside the messages of %q until the cluster is complete.\n", h.Name)
+		result, err := messages.Transfer{
+			From: broker, Queue: rabbitmq.QueueName(h.QueueID), To: broker,
+			Decide:   func(messages.Message) messages.Decision { return messages.MoveTo(h.Holding) },
+			Progress: func(line string) { fmt.Fprintln(progress, line) },
+		}.Run(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if len(result.Kept) > 0 {
+			return nil, fmt.Errorf("some messages of %q cannot be moved: %s", h.Name, reasons(result.Kept))
+		}
+		r.Report.count(h.QueueID).Waiting = result.Moved
+	}
+	r.Holds = append(r.Holds, holds...)
+	return records, nil
+}
+
+// recordSealed records what a sandbox has left in its queues. found is what they contained when it booted.
+func (r *Restoration) recordSealed(found, left []replica, isBase bool) {
+	for _, q := range left {
+		count := r.Report.count(q.QueueID)
+		count.Restored, count.Discarded = q.Messages, q.Truncated
+	}
+	for _, q := range found {
+		if q.Declaration != "" && isBase {
+			r.Declarations = append(r.Declarations, q.Declaration)
+		}
+		if q.Expiring && !q.needsHolding() {
+			r.Expiring = append(r.Expiring, q.QueueID)
+		}
+		if q.PendingDeadLetters > 0 {
+			r.Report.count(q.QueueID).note("%d of the restored messages are dead letters, which RabbitMQ delivers "+
+				"as soon as their target accepts them", q.PendingDeadLetters)
+		}
+	}
 }
 
 // Fits returns an error unless [Archive.Restore] can restore into a cluster. It gets the cluster's image.
@@ -213,8 +224,9 @@ func (a *Archive) unpackBeside(
 	})
 }
 
-// Check rehearses a restore on an engine, beside whatever runs there, and leaves nothing. An empty image is
-// the one that the nodes had.
+// Check rehearses a restore on an engine without affecting what runs there, and leaves nothing behind. It
+// reports the saved messages, none of which expires in a rehearsal. An empty image means the one that the nodes
+// had.
 func (a *Archive) Check(
 	ctx context.Context, docker *engine.Client, image string, progress io.Writer,
 ) (report Report, err error) {
@@ -226,16 +238,37 @@ func (a *Archive) Check(
 		return report, err
 	}
 	unpacked := time.Now()
-	report, err = a.bootEach(ctx, all, m, progress, func(s *sandbox, _ survey) error { return s.close() })
-	if len(a.StackFiles()) > 0 { // else there is no whole restore
+	report.Manifest = m
+	for _, s := range all {
+		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
+		found, err := s.boot(ctx, a.files, m.assignment(all, time.Now()))
+		if err != nil {
+			return report, err
+		}
+		report.addNode(s.node, found)
+		for _, q := range found.Queues {
+			if !q.Held {
+				continue
+			}
+			count := report.count(q.QueueID)
+			count.Restored = q.Messages
+			if q.Due {
+				count.note("contains expired messages, which a restore dead-letters or discards as the queue would")
+			}
+		}
+		if err := s.close(); err != nil {
+			return report, err
+		}
+	}
+	if len(a.StackFiles()) > 0 { // Otherwise only single queues can be restored.
 		report.Estimate = estimate(m, unpacked.Sub(began), time.Since(unpacked)).Seconds()
 	}
-	return report, err
+	return report, nil
 }
 
-// estimate says how long a restore takes, by how long its rehearsal has unpacked and booted. The deployment
-// that follows takes some boots of one node. Then each queue gets its other replicas, which copies all data
-// twice more.
+// estimate returns how long a restore takes, given how long its rehearsal took to unpack and to boot. The
+// deployment that follows takes as long as a few boots of one node. Then each queue gets its other replicas,
+// which copies all data twice more.
 func estimate(m Manifest, unpacking, booting time.Duration) time.Duration {
 	const boots, copies, perQueue = 4, 2, 400 * time.Millisecond
 	took := (1+copies)*unpacking + booting + boots*booting/time.Duration(len(m.Nodes))
@@ -245,79 +278,4 @@ func estimate(m Manifest, unpacking, booting time.Duration) time.Duration {
 		}
 	}
 	return took
-}
-
-// RestoreQueues adds the messages of some queues to those of the same names in a running cluster, which
-// declare makes sure of. It needs a sandbox on one of the cluster's engines. An empty image is the one that
-// the nodes had.
-func (a *Archive) RestoreQueues(
-	ctx context.Context, c *cluster.Cluster, ids []plan.QueueID, image string, declare func() error,
-	progress io.Writer,
-) (report Report, err error) {
-	var all sandboxes
-	defer all.close(&err)
-	if report.Manifest, err = a.unpackBeside(ctx, &all, c.Docker(), image, progress); err != nil {
-		return report, err
-	}
-	chosen := map[string][]Queue{} // by node
-	for _, id := range slices.Compact(slices.SortedFunc(slices.Values(ids), compareIDs)) {
-		i := slices.IndexFunc(report.Manifest.Queues, func(q Queue) bool { return q.QueueID == id })
-		if i < 0 {
-			return report, fmt.Errorf("the archive has no messages of %s", names([]plan.QueueID{id}, 1))
-		}
-		q := report.Manifest.Queues[i]
-		chosen[topology.HostOfNode(q.Node)] = append(chosen[topology.HostOfNode(q.Node)], q)
-	}
-	if err := declare(); err != nil {
-		return report, err
-	}
-	for _, s := range all {
-		if len(chosen[s.node]) == 0 {
-			continue
-		}
-		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
-		found, err := s.boot(ctx, a.files, alone(s.node))
-		if err != nil {
-			return report, err
-		}
-		for _, count := range compare(Manifest{Queues: chosen[s.node]}, found).Counts {
-			had := count.Restored
-			fmt.Fprintf(progress, "Publishing %s to %q.\n", topology.Plural(had, "message"), count.Name)
-			if count.Restored, err = s.publish(ctx, c, count, progress); err != nil {
-				return report, fmt.Errorf("the queues before it are complete, and %q got %s: %w", count.Name,
-					topology.Plural(count.Restored, "message"), err)
-			}
-			if count.Restored < had && !count.Draining && count.Type != plan.Stream {
-				count.Problem = cmp.Or(count.Problem, missingMessages+", unless they have just expired")
-			}
-			report.Counts = append(report.Counts, count)
-		}
-	}
-	return report, nil
-}
-
-// publish publishes the messages of a queue to a running cluster, and returns how many that has confirmed.
-func (s *sandbox) publish(ctx context.Context, c *cluster.Cluster, q Count, progress io.Writer) (int, error) {
-	if q.Restored == 0 {
-		return 0, nil
-	}
-	const user = "warren-restore" // nothing else can connect to a sandbox
-	_, err := asRabbitMQ(ctx, s.docker, s.id, "bash", "-c",
-		`rabbitmqctl add_user "$0" "$0"; rabbitmqctl set_permissions --vhost="$1" "$0" '' '' '.*'`, user, q.VHost)
-	if err != nil {
-		return 0, err
-	}
-	source := func(ctx context.Context) (*amqp.Connection, error) {
-		conn, err := s.docker.Dial(ctx, s.id, net.JoinHostPort("127.0.0.1", strconv.Itoa(topology.AMQPPort)))
-		if err != nil {
-			return nil, err
-		}
-		return amqp.Open(conn, amqp.Config{
-			Vhost: q.VHost, Locale: "en_US",
-			SASL: []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: user}},
-		})
-	}
-	return shovel.Copy(ctx, source, c, shovel.Source{
-		VHost: q.VHost, Queue: q.Name, Stream: q.Type == plan.Stream, Messages: q.Restored,
-	}, progress)
 }

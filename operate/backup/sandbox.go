@@ -31,30 +31,63 @@ import (
 	"warren/topology"
 )
 
-//go:embed warren_replicas.erl
-var replicasModule string
+var (
+	//go:embed warren_replicas.erl
+	replicasModule string
+	//go:embed warren_sandbox.erl
+	sandboxModule string
+)
 
-const modulePath, planPath = "/tmp/warren_replicas.erl", "/tmp/warren-plan.json"
+const (
+	replicasModulePath = "/tmp/warren_replicas.erl"
+	sandboxModulePath  = "/tmp/warren_sandbox.erl"
+	requestPath        = "/tmp/warren-request.json"
+)
 
-// survey is what a node says of its queues.
+// survey is what a node reports about its queues.
 type survey struct {
-	// Metadata is where Khepri's log ended. Only a sandbox tells.
+	Queues []replica
+	// Metadata is where Khepri's log ended, and Dropped counts the messages that a delivery limit removed
+	// during the boot. Only a sandbox reports these.
 	Metadata Position
-	Queues   []replica
-	// Expired is how many messages a sandbox has found expired.
-	Expired int
+	Dropped  int
 }
 
 // replica is a queue as one node has it.
 type replica struct {
 	Queue
-	// Behind reports that a node which serves lacks messages that were confirmed, or can't tell.
+	// Behind reports that a running node is missing confirmed messages, or cannot tell.
 	Behind bool
-	// Held reports that a sandbox has the queue's only replica now, and Home is the node that has it. Members
-	// are the nodes that had one.
+
+	// Only a sandbox reports the other fields.
+
+	// Home is the node with the queue's only replica, and Held reports that it is this node. Members are the
+	// nodes that had a replica.
 	Held    bool
 	Home    string
 	Members []string
+	// Bytes is the size of the messages.
+	Bytes int64
+	// Due reports that a message would expire before the horizon, and Expiring that one would at some time.
+	Due, Expiring bool
+	// Overflowing reports that a length limit would drop messages.
+	Overflowing bool
+	// Declaration is set for a classic queue that would itself expire before the horizon.
+	Declaration string
+	// PendingDeadLetters are the messages that wait for at-least-once dead-lettering. Messages includes them.
+	PendingDeadLetters int
+	// CountAtShutdown is the number of messages that a classic queue recorded when it was shut down cleanly.
+	CountAtShutdown *int
+	// HasRetention reports that a stream removes old messages, and Truncated how many it did when sealed.
+	HasRetention bool
+	Truncated    int
+	// TrackingEntries are the offsets of a stream that are not messages. Messages includes them.
+	TrackingEntries int
+}
+
+// needsHolding reports whether the queue would lose messages while the restored cluster starts.
+func (q replica) needsHolding() bool {
+	return q.Held && q.Messages > 0 && (q.Due || q.Overflowing || q.Declaration != "")
 }
 
 // asRabbitMQ runs a command as RabbitMQ's user, and returns its output. It must succeed.
@@ -68,21 +101,37 @@ func asRabbitMQ(ctx context.Context, docker *engine.Client, id string, command .
 	return result.Stdout, err
 }
 
-// call calls a function of warren_replicas.erl on the node in a container.
-func call(ctx context.Context, docker *engine.Client, id, function string) (answer survey, err error) {
-	if err := docker.CopyTo(ctx, id, engine.File{Path: modulePath, Content: replicasModule}); err != nil {
-		return answer, err
+// call calls a function of warren_replicas.erl that needs no request, on the node in a container.
+func call(ctx context.Context, docker *engine.Client, id, function string) (survey, error) {
+	var answer survey
+	err := callWith(ctx, docker, id, function, nil, &answer)
+	return answer, err
+}
+
+// callWith calls a function of warren_replicas.erl on the node in a container. The request and the answer
+// are passed as JSON.
+func callWith(ctx context.Context, docker *engine.Client, id, function string, request, answer any) error {
+	text, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	err = docker.CopyTo(ctx, id, engine.File{Path: replicasModulePath, Content: replicasModule},
+		engine.File{Path: requestPath, Content: string(text)})
+	if err != nil {
+		return err
 	}
 	printed, err := asRabbitMQ(ctx, docker, id, "rabbitmqctl", "eval", fmt.Sprintf(
 		`{ok, M, B} = compile:file(%q, [binary]), code:purge(M), code:load_binary(M, "", B), M:run(%s).`,
-		modulePath, function))
+		replicasModulePath, function))
 	if err != nil {
-		return answer, err
+		return err
 	}
 	line, _, _ := strings.Cut(printed, "\n")
-	err = json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(line))).Decode(&answer)
-	return answer, err
+	return json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(line))).Decode(answer)
 }
+
+// list returns a slice that is written as a JSON array even if it is empty.
+func list[T any](items []T) []T { return append([]T{}, items...) }
 
 // sandbox is a container without a network that has the data of a node. It ends with this process.
 type sandbox struct {
@@ -258,44 +307,40 @@ func bootFiles(
 	return files, nil
 }
 
-// assignment says which node is to have what. Nodes have their Erlang names.
+// assignment says which node keeps what. Nodes have their Erlang names.
 type assignment struct {
 	// Base keeps its metadata, and Others become members of its cluster.
 	Base   string   `json:"base"`
 	Others []string `json:"others"`
-	// Homes are the replicas that count. The base keeps the queues that have none.
+	// Homes are the replicas that are kept. The base keeps the queues that are not listed.
 	Homes []Queue `json:"homes"`
-	// Parameters are global ones that the base sets when it is sealed.
-	Parameters map[string][][2]string `json:"parameters"`
+	// Horizon is the time by which the restored cluster will be complete, in milliseconds since 1970.
+	Horizon int64 `json:"horizon"`
 }
-
-func (a assignment) file() engine.File {
-	a.Others, a.Homes = append([]string{}, a.Others...), append([]Queue{}, a.Homes...) // not null
-
-	text, _ := json.Marshal(a) // it has nothing that JSON lacks
-	return engine.File{Path: planPath, Content: string(text)}
-}
-
-// alone returns the assignment by which a node keeps all that it has.
-func alone(node string) assignment { return assignment{Base: topology.NodeName(node)} }
 
 // The scripts of a sandbox. Nothing can connect to it, so that its cookie need not be secret.
 const (
 	prepareScript = `cd ` + topology.DataPath + ` && rm -f .erlang.cookie && printf isolated >.erlang.cookie &&
 chmod 400 .erlang.cookie && chown -R rabbitmq: .`
-	serverScript = `ulimit -Sn 65536 2>/dev/null || ulimit -Sn hard; exec rabbitmq-server`
-	awaitScript  = `until (: </dev/tcp/127.0.0.1/25672) 2>/dev/null; do sleep 0.2; done`
+	serverScript = `ulimit -Sn 65536 2>/dev/null || ulimit -Sn hard
+mkdir /tmp/ebin && erlc -o /tmp/ebin ` + sandboxModulePath + ` 2>&1 &&
+RABBITMQ_BOOT_MODULE=warren_sandbox exec rabbitmq-server -pa /tmp/ebin`
+	awaitScript = `until (: </dev/tcp/127.0.0.1/25672) 2>/dev/null; do sleep 0.2; done`
 	// fullScript ends when less than 16 MiB are free.
 	fullScript = `while (($(stat -f -c '%a * %S >> 24' ` + topology.DataPath + `))); do sleep 0.5; done`
 )
 
-// boot boots RabbitMQ with some files of an archive, and lets it go on alone.
+// boot starts RabbitMQ with the settings from an archive, and lets it continue without the other nodes. No
+// message expires there: see warren_sandbox.erl.
 func (s *sandbox) boot(ctx context.Context, files map[string][]byte, a assignment) (found survey, err error) {
-	uploads := []engine.File{a.file()}
+	uploads := []engine.File{{Path: sandboxModulePath, Content: sandboxModule}}
 	for name, content := range below(rabbitmqFolder, files) {
 		uploads = append(uploads, engine.File{Path: name, Content: string(content)})
 	}
-	if err := errors.Join(s.docker.CopyTo(ctx, s.id, uploads...), s.shell(ctx, prepareScript)); err != nil {
+	if err := s.docker.CopyTo(ctx, s.id, uploads...); err != nil {
+		return found, err
+	}
+	if err := s.shell(ctx, prepareScript); err != nil {
 		return found, err
 	}
 	booting, cancel := context.WithCancelCause(ctx)
@@ -310,8 +355,10 @@ func (s *sandbox) boot(ctx context.Context, files map[string][]byte, a assignmen
 			cancel(fmt.Errorf("no space left on the disk of the engine at %s", s.docker.DaemonHost()))
 		}
 	}()
-	if err = s.shell(booting, awaitScript); err == nil {
-		found, err = call(booting, s.docker, s.id, "isolate")
+	err = s.shell(booting, awaitScript)
+	if err == nil {
+		a.Homes = list(a.Homes)
+		err = callWith(booting, s.docker, s.id, "isolate", a, &found)
 	}
 	if err != nil {
 		return found, fmt.Errorf("the data of %s do not boot: %w", s.node, cmp.Or(context.Cause(booting), err))
@@ -322,35 +369,47 @@ func (s *sandbox) boot(ctx context.Context, files map[string][]byte, a assignmen
 	return found, nil
 }
 
-// seal stops RabbitMQ, and leaves a volume with which the node can start in the restored cluster. That
-// remembers the other replicas of the queues that were found as lost, so that their nodes get them back.
-func (s *sandbox) seal(ctx context.Context, a assignment, found []replica) error {
+// seal stops RabbitMQ, and leaves a volume with which the node can start in the restored cluster. It returns
+// what is left in the queues. holdingQueues are the records of those on the other nodes.
+//
+// The cluster remembers the other replicas of each queue as lost, so that their nodes get them back.
+func (s *sandbox) seal(
+	ctx context.Context, a assignment, found []replica, holdingQueues []string,
+) ([]replica, error) {
 	lost := map[string][]rabbitmq.QueueName{}
+	var held, remove []plan.QueueID
 	for _, q := range found {
+		if q.Held {
+			held = append(held, q.QueueID)
+		}
+		if q.Declaration != "" {
+			remove = append(remove, q.QueueID)
+		}
 		for _, member := range q.Members {
 			if member != q.Home && q.Type != plan.Classic {
 				lost[member] = append(lost[member], rabbitmq.QueueName(q.QueueID))
 			}
 		}
 	}
-	a.Parameters = map[string][][2]string{}
+	parameters := map[string][][2]string{}
 	for member, queues := range lost {
-		maps.Copy(a.Parameters, rabbitmq.LostParameters(member, queues))
+		maps.Copy(parameters, rabbitmq.LostParameters(member, queues))
 	}
-	err := s.docker.CopyTo(ctx, s.id, a.file())
-	if err == nil {
-		_, err = call(ctx, s.docker, s.id, "seal")
-	}
-	if err == nil {
-		_, err = asRabbitMQ(ctx, s.docker, s.id, "rabbitmqctl", "eval", "init:stop().")
-	}
-	if err == nil {
-		err = <-s.ended
-	}
+	var left survey
+	err := callWith(ctx, s.docker, s.id, "seal", map[string]any{
+		"base": a.Base, "others": list(a.Others), "horizon": a.Horizon, "parameters": parameters,
+		"queues": list(held), "remove": list(remove), "holdingQueues": list(holdingQueues),
+	}, &left)
 	if err != nil {
-		return fmt.Errorf("prepare %s for the cluster: %w", s.node, err)
+		return nil, err
 	}
-	return s.shell(ctx, "sync -f "+topology.DataPath+" && rm "+topology.RestoringPath)
+	if _, err := asRabbitMQ(ctx, s.docker, s.id, "rabbitmqctl", "eval", "init:stop()."); err != nil {
+		return nil, err
+	}
+	if err := <-s.ended; err != nil {
+		return nil, err
+	}
+	return left.Queues, s.shell(ctx, "sync -f "+topology.DataPath+" && rm "+topology.RestoringPath)
 }
 
 // shell runs a script as root.

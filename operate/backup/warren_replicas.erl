@@ -1,16 +1,20 @@
-%% warren_replicas does the part of a backup and of a restore that only a node can do. It is loaded on demand.
+%% warren_replicas does the parts of a backup and of a restore that must run inside a node. It is loaded on demand.
 %%
-%% A restore begins with copies of one or more nodes, from different moments, and without the other nodes. Raft
-%% can't go on from there: a majority may be missing, and two copies may have different members. So each copy is
-%% booted alone, without a network. Each queue has one home, a node whose replica becomes its only one. One node,
-%% the base, keeps its metadata. Every other one becomes a new member of the base's Khepri, with an empty log, and
-%% keeps its queues. Together they then boot as a cluster whose queues lack replicas, which a deployment adds.
+%% A restore starts with copies of one or more nodes, taken at different times, and without the other nodes. Raft
+%% cannot continue from there: a majority may be missing, and two copies may list different members. So each copy is
+%% booted in a sandbox without a network, by warren_sandbox. Each queue has one home, the node whose replica becomes its
+%% only one. One node, the base, keeps its metadata. Every other node becomes a new member of the base's Khepri cluster
+%% with an empty log, and keeps its queues. Together they then boot as a cluster whose queues are missing replicas,
+%% which the deployment adds.
 -module(warren_replicas).
 
--export([run/1, survey/0, isolate/0, seal/0]).
+-export([run/1, survey/0, isolate/0, prepare_transfers/0, seal/0, keep_queues_alive/0, dead_letter_targets/0]).
 
-%% What the restore has decided: see assignment in sandbox.go.
--define(PLAN, "/tmp/warren-plan.json").
+%% The arguments of the function that is called, as JSON: see callWith in sandbox.go.
+-define(REQUEST, "/tmp/warren-request.json").
+-define(USER, <<"warren">>).
+%% A time after every message's expiry, in milliseconds since 1970: the year 2100.
+-define(FAR_FUTURE, 4102444800000).
 -define(KHEPRI, {rabbitmq_metadata, node()}).
 -define(COORDINATOR, {rabbit_stream_coordinator, node()}).
 %% Milliseconds for a replica to read its log, and to catch up with its leader.
@@ -80,38 +84,92 @@ log_end(Server) ->
     {ok, #{log := #{last_term := Term, last_index := Index}}, _} = ra:member_overview(Server, ?RECOVERY),
     #{term => Term, index => Index}.
 
-%% contents counts the messages that outlive a restart. They are draining if they may be fewer a moment later.
+%% contents counts the messages that survive a restart. For a quorum queue, it also returns the index of the last log
+%% entry that the count includes.
 contents(quorum, Q) ->
-    Query = fun(F) ->
-        {ok, {_, Answer}, _} = ra:local_query({server(Q), node()}, {rabbit_fifo, F, []}, ?CATCH_UP),
-        Answer
-    end,
-    #{messages => Query(query_messages_total), draining => Query(query_consumer_count) > 0 orelse expires(Q)};
+    {ok, {{Index, _}, Messages}, _} =
+        ra:local_query({server(Q), node()}, {rabbit_fifo, query_messages_total, []}, ?CATCH_UP),
+    #{messages => Messages, countedAt => Index};
 contents(stream, Q) ->
     case osiris_log:overview(stream_folder(Q)) of
-        {{First, Last}, _} -> #{messages => Last - First + 1, draining => expires(Q)};
+        {{First, Last}, _} -> #{messages => Last - First + 1};
         _ -> #{messages => 0}
     end;
 contents(classic, Q) ->
-    #{messages_persistent := Messages, consumers := Consumers} =
-        maps:from_list(rabbit_amqqueue:info(Q, [messages_persistent, consumers])),
+    [{messages_persistent, Messages}] = rabbit_amqqueue:info(Q, [messages_persistent]),
     true = is_integer(Messages),
-    #{messages => Messages, draining => Consumers > 0 orelse expires(Q)}.
+    #{messages => Messages}.
 
-expires(Q) ->
-    Has = fun(Key) ->
-        lists:keymember(<<"x-", Key/binary>>, 1, amqqueue:get_arguments(Q)) orelse
-            rabbit_policy:get(Key, Q) =/= undefined
+%% outlook describes what would remove messages from a queue once it leaves the sandbox: see replica in sandbox.go.
+outlook(quorum, Q, Horizon) ->
+    %% The state machine is a pure function, so it can be asked what it would do at a later time.
+    Ask = fun(State) ->
+        Live = fun(S) ->
+            #{num_ready_messages := Ready, num_delayed_messages := Delayed} = rabbit_fifo:overview(S),
+            Ready + Delayed
+        end,
+        ExpiresBy = fun(Time) ->
+            Meta = #{system_time => Time, index => 0, term => 0, machine_version => rabbit_fifo:version()},
+            Live(element(1, rabbit_fifo:apply(Meta, {timeout, expire_msgs}, State))) < Live(State)
+        end,
+        {rabbit_fifo:overview(State), ExpiresBy(Horizon), ExpiresBy(?FAR_FUTURE)}
     end,
-    lists:any(Has, [<<"message-ttl">>, <<"expires">>, <<"max-age">>, <<"max-length-bytes">>]).
+    {ok, {_, {Overview, Due, Expiring}}, _} = ra:local_query({server(Q), node()}, Ask, ?RECOVERY),
+    #{num_messages := Messages, enqueue_message_bytes := Bytes, config := #{overflow_strategy := Overflow},
+      num_discarded := Waiting, num_discard_checked_out := Sent} = Overview,
+    #{due => Due, expiring => Expiring, pendingDeadLetters => Waiting + Sent, bytes => Bytes,
+      overflowing => Overflow =:= drop_head andalso exceeds_limit(Q, Messages, Bytes)};
+outlook(classic, Q, Horizon) ->
+    [{messages, Messages}, {message_bytes, Bytes}] = rabbit_amqqueue:info(Q, [messages, message_bytes]),
+    Expiry = warren_sandbox:next_expiry(amqqueue:get_pid(Q)),
+    Overflow = rabbit_queue_type_util:args_policy_lookup(<<"overflow">>, fun(_, Argument) -> Argument end, Q),
+    #{due => Expiry =< Horizon, expiring => Expiry =/= infinity, bytes => Bytes,
+      overflowing => lists:member(Overflow, [undefined, <<"drop-head">>]) andalso exceeds_limit(Q, Messages, Bytes),
+      countAtShutdown => warren_sandbox:count_at_shutdown(amqqueue:get_name(Q))};
+outlook(stream, Q, _) ->
+    Bytes = filelib:fold_files(stream_folder(Q), "", false, fun(File, Sum) -> Sum + filelib:file_size(File) end, 0),
+    #{hasRetention => retention(Q) =/= [], bytes => Bytes, trackingEntries => tracking_entries(Q)}.
 
-%% isolate lets a copy go on alone, and describes its queues. Positions are those that the copy had.
+%% tracking_entries counts the offsets of a stream at which a consumer's offset is stored instead of a message. Each
+%% record of an index file describes a chunk and ends with its type, which is 0 for messages.
+tracking_entries(Q) ->
+    Count = fun(File, Sum) ->
+        {ok, <<"OSII", _Version:32, Records/binary>>} = file:read_file(File),
+        Sum + length([Type || <<_:28/binary, Type>> <= Records, Type =/= 0])
+    end,
+    filelib:fold_files(stream_folder(Q), "[.]index$", false, Count, 0).
+
+%% Unacknowledged messages do not count towards a limit, so a queue can exceed it when they return. A limit that is
+%% not set is an atom, which is greater than every number.
+exceeds_limit(Q, Messages, Bytes) ->
+    Messages > limit(<<"max-length">>, Q) orelse Bytes > limit(<<"max-length-bytes">>, Q).
+
+limit(Key, Q) -> rabbit_queue_type_util:args_policy_lookup(Key, fun min/2, Q).
+
+retention(Q) -> maps:get(retention, rabbit_stream_queue:update_stream_conf(Q, #{})).
+
+%% declaration returns what keep_queues_alive needs to declare a classic queue again, if the queue would expire
+%% before the horizon. Its timer starts when the node boots, and nothing can renew it until the node has booted.
+declaration(classic, Q, Horizon) ->
+    case limit(<<"expires">>, Q) < Horizon - os:system_time(millisecond) of
+        true ->
+            Bindings = [B || B <- rabbit_binding:list_for_destination(amqqueue:get_name(Q)), not is_default(B)],
+            Exchanges = [X || B <- Bindings, {ok, X} <- [rabbit_exchange:lookup(source(B))]],
+            encode({Q, Exchanges, Bindings});
+        false ->
+            <<>>
+    end;
+declaration(_, _, _) ->
+    <<>>.
+
+%% isolate lets a copy continue without the other nodes, and describes its queues. The positions are those that the
+%% copy had before.
 isolate() ->
     true = until(fun() -> is_map(attempt(fun() -> log_end(?KHEPRI) end)) end, infinity),
     Metadata = log_end(?KHEPRI),
     shrink(?KHEPRI),
     true = until(fun rabbit:is_booted/0, infinity),
-    #{<<"base">> := Base, <<"homes">> := Listed} = plan(),
+    #{<<"base">> := Base, <<"homes">> := Listed, <<"horizon">> := Horizon} = request(),
     Homes = maps:from_list([
         {rabbit_misc:r(VHost, queue, Name), binary_to_atom(Home)}
      || #{<<"vhost">> := VHost, <<"name">> := Name, <<"node">> := Home} <- Listed
@@ -130,12 +188,14 @@ isolate() ->
     ok = application:set_env(rabbit, stream_tick_interval, 3000),
     Settle = fun(Q) ->
         Type = type(Q),
-        Described = (name(Q))#{members => members(Q), home => HomeOf(Q)},
+        Described = (name(Q))#{members => members(Q), home => HomeOf(Q),
+                             declaration => declaration(Type, Q, Horizon)},
         case HomeOf(Q) =:= node() andalso held(Q) of
             true ->
                 Position = position(Type, Q),
                 keep(Type, Q),
-                maps:merge(Described#{held => true}, maps:merge(Position, contents(Type, Q)));
+                lists:foldl(fun maps:merge/2, Described#{held => true},
+                            [Position, contents(Type, Q), outlook(Type, Q, Horizon)]);
             false ->
                 give_up(Type, Q, HomeOf(Q)),
                 Described
@@ -144,21 +204,38 @@ isolate() ->
     Queues = queues(),
     _ = [sync_coordinator() || lists:member(stream, [type(Q) || Q <- Queues])],
     Settled = each(Settle, Queues),
-    Expired = [N || #{messages_dead_lettered_expired_total := N} <- maps:values(rabbit_global_counters:overview())],
-    #{metadata => Metadata, queues => Settled, expired => lists:sum(Expired)}.
+    %% A consumer of a node that was not stopped cleanly fails before keep/2 has lifted the delivery limit.
+    Dropped = [
+        N
+     || Labels := #{messages_dead_lettered_delivery_limit_total := N} <- rabbit_global_counters:overview(),
+        lists:member({dead_letter_strategy, disabled}, if is_map(Labels) -> maps:to_list(Labels); true -> Labels end)
+    ],
+    #{metadata => Metadata, queues => Settled, dropped => lists:sum(Dropped)}.
 
 %% keep makes the local replica of a queue its only one.
 keep(quorum, Q) ->
     Server = {server(Q), node()},
     shrink(Server),
-    %% What consumers on other nodes had goes back into the queue. The answer comes when the whole log is applied.
-    {ok, _, _} = ra:process_command(Server, rabbit_fifo:make_purge_nodes(members(Q) -- [node()]), ?RECOVERY),
-    record(Q, node());
+    record(Q, node()),
+    %% This lifts the limits, which warren_sandbox hides. The answer comes when the whole log is applied.
+    command(Q, rabbit_fifo:make_garbage_collection()),
+    apply_settings(Q),
+    %% Messages that consumers on other nodes held go back into the queue.
+    command(Q, rabbit_fifo:make_purge_nodes(members(Q) -- [node()])),
+    DeadLetters = warren_sandbox:take_dead_letters(amqqueue:get_name(Q)),
+    lists:foreach(fun(Message) -> command(Q, rabbit_fifo:make_enqueue(undefined, undefined, Message)) end, DeadLetters);
 keep(stream, Q) ->
     coordinate(Q, node()),
     true = until(fun() -> attempt(fun() -> stream_counters(Q) end) =/= failed end, in(?RECOVERY));
 keep(classic, _) ->
     ok.
+
+command(Q, Command) ->
+    {ok, _, _} = ra:process_command({server(Q), node()}, Command, ?RECOVERY),
+    ok.
+
+apply_settings(Q) ->
+    ok = rabbit_quorum_queue:policy_changed(amqqueue:set_pid(Q, {server(Q), node()})).
 
 %% give_up deletes the local replica of a queue, if there is one, and records the queue's home. If that is this
 %% node, the queue is empty from the next boot on.
@@ -210,17 +287,76 @@ update(Q, Change) ->
     _ = rabbit_amqqueue:update(amqqueue:get_name(Q), Change),
     ok.
 
-%% seal prepares an isolated copy for the other copies, and stops RabbitMQ. The new members of Khepri can't vote
-%% before they have the base's log, so that they never elect one of their own.
+%% prepare_transfers makes the messages of some queues ready that wait for a delayed retry. For each queue that names a
+%% holding queue, it declares that queue on this node. It returns the records of the holding queues, for the base.
+prepare_transfers() ->
+    Prepare = fun(Transfer) ->
+        Q = lookup(Transfer),
+        _ = [command(Q, rabbit_fifo:make_delayed({retry, all})) || type(Q) =:= quorum],
+        [encode(declare_holding_queue(resource(Holding))) || #{<<"holding">> := Holding} <- [Transfer]]
+    end,
+    lists:flatmap(Prepare, request()).
+
+%% A holding queue is a quorum queue, because that also keeps transient messages. It is in a virtual host of its own,
+%% where no policy or limit applies. Its clock stands in the far future, so a message's own TTL does not run out there.
+declare_holding_queue({resource, VHost, queue, _} = Name) ->
+    ensure_vhost(VHost),
+    Arguments = [{<<"x-queue-type">>, longstr, <<"quorum">>}, {<<"x-delivery-limit">>, long, -1},
+                 {<<"x-quorum-initial-group-size">>, long, 1},
+                 {<<"x-queue-leader-locator">>, longstr, <<"client-local">>}],
+    {new, Q} = rabbit_amqqueue:declare(Name, true, false, Arguments, none, ?USER),
+    warren_sandbox:set_clock(whereis(server(Q)), ?FAR_FUTURE),
+    {ok, Stored} = rabbit_amqqueue:lookup(Name),
+    Stored.
+
+ensure_vhost(VHost) ->
+    _ = [ok = rabbit_vhost:add(VHost, ?USER) || not rabbit_vhost:exists(VHost)],
+    ok.
+
+%% seal prepares an isolated copy to join the other copies, and stops RabbitMQ. It returns what is left in the queues.
 seal() ->
-    #{<<"base">> := BaseName, <<"others">> := Others, <<"parameters">> := Parameters} = plan(),
+    #{<<"base">> := Base, <<"horizon">> := Horizon, <<"queues">> := Local, <<"holdingQueues">> := Holding,
+      <<"remove">> := Remove} = Request = request(),
+    warren_sandbox:enforce_limits(),
+    Left = each(fun(Name) -> Q = lookup(Name), maps:merge(name(Q), seal_queue(type(Q), Q, Horizon)) end, Local),
+    case atom_to_binary(node()) of
+        Base ->
+            lists:foreach(fun add_holding_queue/1, Holding),
+            [ok = rabbit_amqqueue:internal_delete(lookup(Name), ?USER) || Name <- Remove];
+        _ ->
+            []
+    end,
+    seal_metadata(Request),
+    #{queues => Left}.
+
+seal_queue(quorum, Q, Horizon) ->
+    apply_settings(Q),
+    %% No message that is left expires by the horizon. The queue counts as used then, so it does not expire either.
+    warren_sandbox:set_clock(whereis(server(Q)), Horizon),
+    renew(quorum, Q),
+    contents(quorum, Q);
+seal_queue(stream, Q, _) ->
+    #{messages := Before} = contents(stream, Q),
+    _ = osiris_log:evaluate_retention(stream_folder(Q), retention(Q)),
+    #{messages := After} = contents(stream, Q),
+    #{messages => After, truncated => Before - After};
+seal_queue(classic, Q, _) ->
+    contents(classic, Q).
+
+add_holding_queue(Record) ->
+    Q = decode(Record),
+    ensure_vhost(amqqueue:get_vhost(Q)),
+    ok = rabbit_db_queue:set(Q).
+
+%% The new members of Khepri cannot vote before they have the base's log, so they never elect a leader of their own.
+seal_metadata(#{<<"base">> := BaseName, <<"others">> := Others, <<"parameters">> := Parameters}) ->
     Member = fun(Node) ->
         #{id => {rabbitmq_metadata, binary_to_atom(Node)}, membership => promotable,
           uid => <<"RESTORED", (binary:encode_hex(erlang:md5(Node)))/binary>>}
     end,
     case atom_to_binary(node()) of
         BaseName ->
-            [ok = rabbit_runtime_parameters:set_global(Name, Value, <<"warren">>) || Name := Value <- Parameters],
+            [ok = rabbit_runtime_parameters:set_global(Name, Value, ?USER) || Name := Value <- Parameters],
             Add = fun(Node) -> fun() -> element(1, ra:add_member(?KHEPRI, Member(Node))) =:= ok end end,
             [true = until(Add(Node), in(?CATCH_UP)) || Node <- Others],
             ok = rabbit:stop();
@@ -243,16 +379,113 @@ seal() ->
             })),
             {ok, {_, true}, _} = ra:local_query(?KHEPRI, fun has_tree/1, ?CATCH_UP),
             ok = ra_system:stop(coordination)
-    end,
-    #{}.
+    end.
 
 has_tree(State) ->
     {ok, Found} = khepri_tree:find_matching_nodes(khepri_machine:get_tree(State), [rabbitmq], #{}),
     map_size(Found) > 0.
 
-plan() ->
-    {ok, Text} = file:read_file(?PLAN),
+%% keep_queues_alive runs in a cluster. It declares the queues that seal has removed. Then it keeps these and some other
+%% queues from expiring for as long as a file exists. A message's TTL starts again when it is put back, so the time
+%% after which its queue expires must start again too.
+keep_queues_alive() ->
+    #{<<"declarations">> := Declarations, <<"queues">> := Names, <<"file">> := File} = request(),
+    lists:foreach(fun(Declaration) -> keep_alive(redeclare(decode(Declaration)), File) end, Declarations),
+    _ = [keep_alive(Q, File) || Name <- Names, {ok, Q} <- [rabbit_amqqueue:lookup(resource(Name))]],
+    #{}.
+
+redeclare({Old, Exchanges, Bindings}) ->
+    Name = amqqueue:get_name(Old),
+    Arguments = rabbit_misc:set_table_value(amqqueue:get_arguments(Old), <<"x-queue-type">>, longstr, <<"classic">>),
+    {Outcome, Q} = rabbit_amqqueue:declare(Name, true, amqqueue:is_auto_delete(Old), Arguments, none, ?USER,
+                                           {ignore_location, amqqueue:qnode(Old)}),
+    true = lists:member(Outcome, [new, existing]),
+    %% An auto-delete exchange was deleted with its last binding.
+    _ = [{ok, _} = rabbit_exchange:declare(element(2, X), element(3, X), element(4, X), element(5, X), element(6, X),
+                                           element(7, X), ?USER) || X <- Exchanges],
+    _ = [ok = rabbit_binding:add(Binding, ?USER) || Binding <- Bindings],
+    Q.
+
+keep_alive(Q, File) ->
+    Loop = fun Loop(Interval) ->
+        Wanted = filelib:is_file(File),
+        attempt(fun() -> renew(type(Q), Q) end),
+        Wanted andalso timer:sleep(Interval) =:= ok andalso Loop(Interval)
+    end,
+    case limit(<<"expires">>, Q) of
+        undefined -> ok;
+        Expires -> spawn(fun() -> Loop(min(max(Expires div 4, 50), 2000)) end)
+    end.
+
+%% renew makes a queue count as used. Declaring a quorum queue does not do that, but losing contact with a client does.
+renew(quorum, Q) ->
+    {ok, _, _} = ra:process_command(amqqueue:get_pid(Q), {down, self(), noconnection}, ?CATCH_UP),
+    ok;
+renew(classic, Q) ->
+    {ok, _, _} = rabbit_amqqueue:stat(Q),
+    ok.
+
+%% dead_letter_targets returns, for each of some queues, the names of the queues that its dead letters can reach.
+dead_letter_targets() ->
+    [lists:usort(dead_letter_targets(lookup(Name))) || Name <- request()].
+
+dead_letter_targets(Q) ->
+    {resource, VHost, queue, _} = Name = amqqueue:get_name(Q),
+    Setting = fun(Key) -> rabbit_queue_type_util:args_policy_lookup(Key, fun(_, Argument) -> Argument end, Q) end,
+    Exchange = rabbit_misc:r(VHost, exchange, Setting(<<"dead-letter-exchange">>)),
+    Reached =
+        case {Exchange, Setting(<<"dead-letter-routing-key">>)} of
+            {{resource, _, _, Undefined}, _} when not is_binary(Undefined) ->
+                [];
+            {{resource, _, _, <<>>}, undefined} ->
+                %% The messages keep the routing keys with which they arrived.
+                [rabbit_misc:r(VHost, queue, key(B)) || B <- rabbit_binding:list_for_destination(Name)];
+            {{resource, _, _, <<>>}, Key} ->
+                [rabbit_misc:r(VHost, queue, Key)];
+            {_, Key} ->
+                reachable([Exchange], Key, [])
+        end,
+    [N || {resource, _, queue, N} = Target <- Reached, Target =/= Name, rabbit_amqqueue:exists(Target)].
+
+%% reachable follows the bindings of some exchanges. If the routing key is known, it leaves out the bindings of direct
+%% exchanges that have another key.
+reachable([], _, Seen) ->
+    Seen;
+reachable([Name | Rest], Key, Seen) ->
+    case {lists:member(Name, Seen), Name} of
+        {true, _} ->
+            reachable(Rest, Key, Seen);
+        {false, {resource, _, queue, _}} ->
+            reachable(Rest, Key, [Name | Seen]);
+        {false, _} ->
+            AnyKey = Key =:= undefined orelse attempt(fun() -> exchange_type(Name) end) =/= direct,
+            Next = [destination(B) || B <- rabbit_binding:list_for_source(Name), AnyKey orelse key(B) =:= Key],
+            reachable(Next ++ Rest, Key, [Name | Seen])
+    end.
+
+exchange_type(Name) ->
+    {ok, X} = rabbit_exchange:lookup(Name),
+    element(3, X).
+
+%% The fields of a binding. RabbitMQ's header files are not part of every image.
+source(Binding) -> element(2, Binding).
+key(Binding) -> element(3, Binding).
+destination(Binding) -> element(4, Binding).
+is_default(Binding) -> element(4, source(Binding)) =:= <<>>.
+
+request() ->
+    {ok, Text} = file:read_file(?REQUEST),
     rabbit_json:decode(Text).
+
+encode(Term) -> base64:encode(term_to_binary(Term)).
+
+decode(Text) -> binary_to_term(base64:decode(Text)).
+
+resource(#{<<"vhost">> := VHost, <<"name">> := Name}) -> rabbit_misc:r(VHost, queue, Name).
+
+lookup(Name) ->
+    {ok, Q} = rabbit_amqqueue:lookup(resource(Name)),
+    Q.
 
 queues() -> [Q || Q <- rabbit_amqqueue:list(), amqqueue:is_durable(Q), not rabbit_amqqueue:is_exclusive(Q)].
 

@@ -47,7 +47,7 @@ const onlyLong = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNot
 	"TestQueuesOfAKilledRunAreDeleted|TestSeededBugsAreFoundAndShrunk|TestRoundsLoseNothing|" +
 	"TestFaultsAreDiagnosed|TestMishapsAreDiagnosedAndFixed|" +
 	"TestBackupsOnOneEngine|TestBackupsOfQueuesAndDeadLetters|TestBackupsOfFiveNodes|" +
-	"TestBackupsMoveToOtherHosts|TestBackupsBesideRollAndTar|" +
+	"TestBackupsMoveToOtherHosts|TestBackupsBesideRollAndTar|TestARestoreAccountsForEveryMessage|" +
 	"TestNodesMisreadTheLimitsAsTheyAreWritten|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
 
 // hang is when `go test` gives up a package, and prints what its goroutines wait for. It is several times

@@ -1,0 +1,88 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"warren/internal/terminal"
+	"warren/operate/backup"
+	"warren/topology"
+)
+
+// printReport prints the result of a restore, and returns an error unless every message is accounted for.
+func (o *options) printReport(out io.Writer, r backup.Report) error {
+	err := o.print(out, r, func() error {
+		if err := printCounts(out, r.Counts); err != nil {
+			return err
+		}
+		printManifest(out, r.Manifest)
+		if r.Estimate > 0 {
+			fmt.Fprintf(out, "A restore on this engine takes about %s.\n",
+				(time.Duration(r.Estimate) * time.Second).Round(10*time.Second))
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return r.Err()
+}
+
+// printCounts prints a table of the queues that have messages, followed by what there is to say about them.
+// Of the queues that were simply restored in full, it lists only the first ones.
+func printCounts(out io.Writer, counts []backup.Count) error {
+	const maxRows = 50
+	var rows, remarks []string
+	empty, omitted := 0, 0
+	for _, c := range counts {
+		plain := c.Restored == c.Saved && len(c.Notes)+len(c.Problems) == 0
+		if plain && c.Saved == 0 {
+			empty++
+			continue
+		}
+		if plain && len(rows) >= maxRows {
+			omitted++
+			continue
+		}
+		var targets []string
+		for _, queue := range slices.Sorted(maps.Keys(c.DeadLetteredTo)) {
+			targets = append(targets, fmt.Sprintf("%d to %s", c.DeadLetteredTo[queue], terminal.Escape(queue)))
+		}
+		deadLettered := fmt.Sprint(c.DeadLettered)
+		if len(targets) > 0 {
+			deadLettered += " (" + strings.Join(targets, ", ") + ")"
+		}
+		rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%d\t%d\t%s\t%d", terminal.Escape(c.VHost),
+			terminal.Escape(c.Name), terminal.Escape(string(c.Type)), c.Saved, c.Restored, deadLettered, c.Discarded))
+		for _, note := range c.Notes {
+			remarks = append(remarks, fmt.Sprintf("Note on %q in %s: %s.", c.Name, c.VHost, note))
+		}
+		for _, problem := range c.Problems {
+			remarks = append(remarks, fmt.Sprintf("Problem with %q in %s: %s.", c.Name, c.VHost, problem))
+		}
+	}
+	if len(rows) > 0 {
+		table := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
+		fmt.Fprintln(table, "VHOST\tQUEUE\tTYPE\tSAVED\tRESTORED\tDEAD-LETTERED\tDISCARDED")
+		fmt.Fprintln(table, strings.Join(rows, "\n"))
+		if err := table.Flush(); err != nil {
+			return err
+		}
+	}
+	if omitted > 0 {
+		fmt.Fprintf(out, "Restored in full and not listed: %s. --json lists all.\n",
+			topology.Plural(omitted, "queue"))
+	}
+	if empty > 0 {
+		fmt.Fprintf(out, "Saved without messages: %s.\n", topology.Plural(empty, "queue"))
+	}
+	for _, remark := range remarks {
+		fmt.Fprintln(out, terminal.Escape(remark))
+	}
+	return nil
+}

@@ -1,0 +1,35 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/agent/plan"
+	"warren/operate/backup"
+)
+
+func TestAReportHasNoTableWithoutRows(t *testing.T) {
+	var out strings.Builder
+	require.NoError(t, printCounts(&out, make([]backup.Count, 2)))
+	assert.Equal(t, "Saved without messages: 2 queues.\n", out.String())
+}
+
+func TestAReportShowsEveryQueueThatWasNotSimplyRestored(t *testing.T) {
+	var counts []backup.Count
+	for range 60 {
+		counts = append(counts, backup.Count{Saved: 1, Restored: 1})
+	}
+	counts = append(counts, backup.Count{
+		Queue: backup.Queue{QueueID: plan.QueueID{VHost: "/", Name: "retry"}, Type: plan.Classic},
+		Saved: 10, Restored: 1, DeadLettered: 5, DeadLetteredTo: map[string]int{"work": 5}, Discarded: 3,
+		Problems: []string{"1 is missing"},
+	})
+	var out strings.Builder
+	require.Error(t, (&options{}).printReport(&out, backup.Report{Counts: counts}))
+	assert.Regexp(t, `/ +retry +classic +10 +1 +5 \(5 to work\) +3\n`, out.String())
+	assert.Contains(t, out.String(), "not listed: 10 queues")
+	assert.Contains(t, out.String(), `Problem with "retry" in /: 1 is missing.`)
+}

@@ -1,0 +1,134 @@
+package backup
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/agent/plan"
+	"warren/operate/messages"
+)
+
+// saved returns a queue on the node rabbit1 whose messages were counted at the end of its log.
+func saved(kind plan.QueueType, index int64, count int) Queue {
+	q := queueOn("q", "rabbit@rabbit1", 1, index, count)
+	q.Type, q.CountedAt = kind, index
+	return q
+}
+
+func TestFewerMessagesThanInTheManifestNeedEvidence(t *testing.T) {
+	quorum, classic, stream := saved(plan.Quorum, 10, 5), saved(plan.Classic, 0, 5), saved(plan.Stream, 10, 5)
+	for name, test := range map[string]struct {
+		listed        Queue
+		found         replica
+		note, problem string
+	}{
+		"the same":      {quorum, replica{Queue: quorum}, "", ""},
+		"more arrived":  {quorum, replica{Queue: saved(plan.Quorum, 12, 7)}, "", ""},
+		"later entries": {quorum, replica{Queue: saved(plan.Quorum, 12, 1)}, "up to index 12 removed 4", ""},
+		"no entries":    {quorum, replica{Queue: saved(plan.Quorum, 10, 4)}, "", "1 of them are missing"},
+		"behind":        {quorum, replica{Queue: saved(plan.Quorum, 9, 5)}, "", "behind"},
+		"clean shutdown": {
+			classic, replica{Queue: saved(plan.Classic, 0, 3), CountAtShutdown: new(3)}, "exactly 3 were left", "",
+		},
+		"fewer than at shutdown": {
+			classic, replica{Queue: saved(plan.Classic, 0, 6), CountAtShutdown: new(7)}, "", "it had 7 messages",
+		},
+		"no clean shutdown": {classic, replica{Queue: saved(plan.Classic, 0, 3)}, "", "2 of them are missing"},
+		"retention": {
+			stream, replica{Queue: saved(plan.Stream, 10, 2), HasRetention: true}, "first offset to 8", "",
+		},
+		"no retention": {stream, replica{Queue: saved(plan.Stream, 12, 2)}, "", "3 of them are missing"},
+	} {
+		test.found.Held = true
+		report := Report{Manifest: Manifest{Queues: []Queue{test.listed}}}
+		report.addNode("rabbit1", survey{Queues: []replica{test.found}})
+		require.Len(t, report.Counts, 1, name)
+		count := report.Counts[0]
+		assert.Equal(t, test.found.Messages, count.Saved, name)
+		assert.Contains(t, strings.Join(count.Notes, ""), test.note, name)
+		assert.Contains(t, strings.Join(count.Problems, ""), test.problem, name)
+		assert.Equal(t, test.problem == "", report.Err() == nil, name)
+	}
+}
+
+func TestAMissingQueueOrADroppedMessageFailsTheReport(t *testing.T) {
+	q := saved(plan.Quorum, 10, 5)
+	report := Report{Manifest: Manifest{Queues: []Queue{q}}}
+	report.addNode("rabbit1", survey{Queues: []replica{{Queue: q}}})
+	assert.ErrorContains(t, report.Err(), `"q" in /`)
+
+	report = Report{}
+	report.addNode("rabbit1", survey{Dropped: 2})
+	assert.ErrorContains(t, report.Err(), "dropped 2 messages")
+}
+
+func TestAQueueThatWasDeclaredDuringTheBackupIsCounted(t *testing.T) {
+	var report Report
+	report.addNode("rabbit1", survey{Queues: []replica{{Queue: saved(plan.Quorum, 10, 5), Held: true}}})
+	require.Len(t, report.Counts, 1)
+	assert.Equal(t, 5, report.Counts[0].Saved)
+}
+
+func TestEverySavedMessageMustBeAccountedFor(t *testing.T) {
+	for name, test := range map[string]struct {
+		count   Count
+		problem string
+	}{
+		"restored":        {Count{Restored: 10}, ""},
+		"all outcomes":    {Count{Restored: 1, DeadLettered: 2, Discarded: 3, Earlier: 4}, ""},
+		"a duplicate":     {Count{Restored: 11}, ""},
+		"one is missing":  {Count{Restored: 4, DeadLettered: 5}, "1 of the saved messages did not arrive"},
+		"some still wait": {Count{Restored: 4, Waiting: 6}, "6 are still waiting in the virtual host v: it is full"},
+	} {
+		test.count.Queue, test.count.Saved = saved(plan.Quorum, 1, 10), 10
+		r := Restoration{Report: Report{Counts: []Count{test.count}}, VHost: "v"}
+		report := r.conclude(map[plan.QueueID]string{test.count.QueueID: "it is full"})
+		assert.Contains(t, strings.Join(report.Counts[0].Problems, ""), test.problem, name)
+		assert.Equal(t, test.problem == "", report.Err() == nil, name)
+		assert.Empty(t, r.Report.Counts[0].Problems, "%s: the next run starts without this run's problems", name)
+	}
+}
+
+func TestADeploymentAfterTheHorizonFailsTheQueuesThatExpire(t *testing.T) {
+	q := replica{Queue: saved(plan.Quorum, 1, 10), Held: true, Expiring: true}
+	r := Restoration{Horizon: time.Now()}
+	r.Report.addNode("rabbit1", survey{Queues: []replica{q}})
+	r.recordSealed([]replica{q}, []replica{q}, true)
+	r.Deployed = r.Horizon.Add(-time.Second)
+	assert.NoError(t, r.conclude(nil).Err())
+	r.Deployed = r.Horizon.Add(time.Second)
+	assert.Error(t, r.conclude(nil).Err())
+}
+
+func TestARestorationContinuesFromItsJSON(t *testing.T) {
+	q := saved(plan.Classic, 0, 10)
+	r := Restoration{
+		Report: Report{Counts: []Count{{Queue: q, Saved: 10, Waiting: 10}}}, Holds: []hold{{QueueID: q.QueueID}},
+	}
+	result := messages.Result{Moved: 1, DeadLettered: 3, DeadLetteredTo: map[string]int{"work": 3}, Discarded: 1}
+	r.Report.count(q.QueueID).add(result)
+	text, err := json.Marshal(r)
+	require.NoError(t, err)
+
+	var next Restoration
+	require.NoError(t, json.Unmarshal(text, &next))
+	assert.False(t, next.Finished())
+	next.Report.count(q.QueueID).add(result)
+	assert.Equal(t, []Count{{
+		Queue: q, Saved: 10, Restored: 2, DeadLettered: 6, DeadLetteredTo: map[string]int{"work": 6}, Discarded: 2,
+	}}, next.conclude(nil).Counts)
+}
+
+func TestDueMessagesMustReachTheirFormerTargets(t *testing.T) {
+	q := source{deadLetterExchange: new("retry"), deadLetterTargets: []string{"audit", "work"}}
+	assert.NoError(t, q.checkTargets(new("retry"), []string{"audit", "new", "work"}))
+	assert.NoError(t, q.checkTargets(new("other"), []string{"new"}))
+	assert.ErrorContains(t, q.checkTargets(new("retry"), []string{"audit"}), `no longer reach "work"`)
+	assert.Error(t, q.checkTargets(new("other"), nil))
+	assert.Error(t, q.checkTargets(nil, nil))
+}

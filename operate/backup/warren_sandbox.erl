@@ -1,0 +1,154 @@
+%% warren_sandbox boots RabbitMQ on a copy of a node's data so that no message leaves its queue by itself.
+%%
+%% A node that boots normally expires messages at once. It dead-letters them at most once, into queues that have no
+%% leader yet or are on another node, so they are lost. It also deletes unused queues and enforces length limits and
+%% stream retention. None of that can be configured. So before RabbitMQ boots, this module loads a few of its modules
+%% with some of their calls redirected to the functions of the same names below. No file is changed, and the nodes of
+%% a cluster never load this module.
+-module(warren_sandbox).
+
+-export([boot/0, set_clock/2, enforce_limits/0, next_expiry/1, count_at_shutdown/1, take_dead_letters/1]).
+%% The redirected calls.
+-export([system_time/1, time_offset/1, send_after/3, args_policy_lookup/3, publish/5, lookup/1, read/2,
+         evaluate_retention/2]).
+
+-define(REDIRECTED, [
+    {rabbit_amqqueue_process, [{os, system_time, 1}, {rabbit_misc, send_after, 3},
+                               {rabbit_queue_type_util, args_policy_lookup, 3}]},
+    {rabbit_classic_queue_index_v2, [{rabbit_recovery_terms, read, 2}]},
+    {rabbit_quorum_queue, [{rabbit_queue_type_util, args_policy_lookup, 3}, {rabbit_dead_letter, publish, 5}]},
+    {rabbit_fifo_dlx_worker, [{rabbit_exchange, lookup, 1}]},
+    {ra_server, [{erlang, system_time, 1}]},
+    {ra_server_proc, [{erlang, system_time, 1}, {erlang, time_offset, 1}]},
+    {osiris_retention, [{osiris_log, evaluate_retention, 2}]}
+]).
+-define(CENTURY_SECONDS, (100 * 365 * 86400)).
+
+%% boot is called instead of rabbit:boot/0.
+boot() ->
+    Self = self(),
+    spawn(fun() ->
+        ets:new(?MODULE, [named_table, public, ordered_set]),
+        Self ! table_created,
+        timer:sleep(infinity)
+    end),
+    receive table_created -> ok end,
+    try
+        [redirect(Module, Calls) || {Module, Calls} <- ?REDIRECTED]
+    catch
+        _:Reason ->
+            io:format("Warren cannot keep messages from expiring in this version of RabbitMQ: ~0p~n", [Reason]),
+            halt(1)
+    end,
+    rabbit:boot().
+
+%% redirect loads a module with an import table in which the given calls go to this module.
+redirect(Module, Calls) ->
+    {Module, Beam, File} = code:get_object_code(Module),
+    {ok, Module, Chunks} = beam_lib:all_chunks(Beam),
+    {ok, {Module, [{indexed_imports, Imports}]}} = beam_lib:chunks(Beam, [indexed_imports]),
+    Missing = Calls -- [{M, F, A} || {_, M, F, A} <- Imports],
+    Missing =:= [] orelse error({Module, does_not_call, Missing}),
+    #{"AtU8" := Atoms, "ImpT" := <<Count:32, Entries/binary>>} = maps:from_list(Chunks),
+    {Atom, NewAtoms} = append_atom(Atoms, atom_to_binary(?MODULE)),
+    Chosen = [Index || {Index, M, F, A} <- Imports, lists:member({M, F, A}, Calls)],
+    NewEntries = [
+        case lists:member(Index, Chosen) of
+            true -> <<Atom:32, Function/binary>>;
+            false -> Entry
+        end
+     || {Index, <<_:32, Function/binary>> = Entry} <- lists:enumerate([E || <<E:12/binary>> <= Entries])
+    ],
+    Changed = #{"AtU8" => NewAtoms, "ImpT" => iolist_to_binary([<<Count:32>>, NewEntries])},
+    {ok, NewBeam} = beam_lib:build_module([{Name, maps:get(Name, Changed, Data)} || {Name, Data} <- Chunks]),
+    {module, Module} = code:load_binary(Module, File, NewBeam).
+
+%% append_atom adds an atom of less than 16 bytes to an atom table, and returns its index. Since OTP 28 the number of
+%% atoms is negative, and their lengths are tagged.
+append_atom(<<Count:32/signed, Atoms/binary>>, Name) when Count < 0 ->
+    {1 - Count, <<(Count - 1):32/signed, Atoms/binary, (byte_size(Name)):4, 0:4, Name/binary>>};
+append_atom(<<Count:32, Atoms/binary>>, Name) ->
+    {Count + 1, <<(Count + 1):32, Atoms/binary, (byte_size(Name)), Name/binary>>}.
+
+%% set_clock sets the time at which the clock of a queue's process stands, in milliseconds since 1970.
+set_clock(Pid, Time) ->
+    true = ets:insert(?MODULE, {{clock, Pid}, Time}).
+
+%% enforce_limits lets queues see their real settings again, the next time that they read them.
+enforce_limits() ->
+    true = ets:insert(?MODULE, {enforce_limits, true}).
+
+%% next_expiry returns when the first message of a classic queue expires, or infinity.
+next_expiry(Pid) ->
+    ets:lookup_element(?MODULE, {next_expiry, Pid}, 2, infinity).
+
+%% count_at_shutdown returns how many persistent messages a classic queue had when its node was stopped. It returns
+%% null if the queue was not shut down cleanly.
+count_at_shutdown(Name) ->
+    Directory = filename:basename(rabbit_classic_queue_index_v2:queue_dir("", Name)),
+    ets:lookup_element(?MODULE, {count_at_shutdown, iolist_to_binary(Directory)}, 2, null).
+
+%% take_dead_letters returns the messages that a quorum queue has tried to dead-letter, and forgets them.
+take_dead_letters(Name) ->
+    Key = {dead_letter, Name, '_'},
+    Messages = ets:select(?MODULE, [{{Key, '$1'}, [], ['$1']}]),
+    true = ets:match_delete(?MODULE, {Key, '_'}),
+    Messages.
+
+%% The clock of every queue stands still, by default at the start of 1970.
+system_time(Unit) ->
+    case is_queue() of
+        true -> erlang:convert_time_unit(ets:lookup_element(?MODULE, {clock, self()}, 2, 0), millisecond, Unit);
+        false -> erlang:system_time(Unit)
+    end.
+
+%% Ra sets timers for the real time at which a message expires. These would fire again and again.
+time_offset(Unit) ->
+    case is_queue() of
+        true -> erlang:time_offset(Unit) - erlang:convert_time_unit(?CENTURY_SECONDS, second, Unit);
+        false -> erlang:time_offset(Unit)
+    end.
+
+is_queue() ->
+    Self = self(),
+    Self =/= whereis(rabbitmq_metadata) andalso Self =/= whereis(rabbit_stream_coordinator).
+
+%% A classic queue sets a timer for the expiry of its first message. As its clock stands at 0, the delay is that time.
+send_after(Delay, Pid, {drop_expired, _} = Message) ->
+    true = ets:insert(?MODULE, {{next_expiry, Pid}, Delay}),
+    rabbit_misc:send_after(Delay, Pid, Message);
+send_after(Delay, Pid, Message) ->
+    rabbit_misc:send_after(Delay, Pid, Message).
+
+%% Queues do not see the settings that would remove messages, or the queue itself.
+args_policy_lookup(Key, Resolve, Q) ->
+    case {ets:member(?MODULE, enforce_limits), Key} of
+        {false, <<"expires">>} -> undefined;
+        {false, <<"max-length">>} -> undefined;
+        {false, <<"max-length-bytes">>} -> undefined;
+        {false, <<"delivery-limit">>} -> -1;
+        _ -> rabbit_queue_type_util:args_policy_lookup(Key, Resolve, Q)
+    end.
+
+%% A quorum queue can still dead-letter while it applies the end of its log. These messages are put back later.
+publish(Message, _Reason, _Exchange, _RoutingKey, Name) ->
+    true = ets:insert(?MODULE, {{dead_letter, Name, erlang:unique_integer([monotonic])}, Message}),
+    ok.
+
+%% With at-least-once dead-lettering, a queue keeps its dead letters as long as it does not find the exchange.
+lookup(_Exchange) ->
+    {error, not_found}.
+
+read(VHost, Directory) ->
+    Result = rabbit_recovery_terms:read(VHost, Directory),
+    case Result of
+        {ok, Terms} when is_list(Terms) ->
+            Count = proplists:get_value(persistent_count, Terms, null),
+            true = ets:insert(?MODULE, {{count_at_shutdown, iolist_to_binary(Directory)}, Count});
+        _ ->
+            true
+    end,
+    Result.
+
+evaluate_retention(Directory, _Rules) ->
+    osiris_log:evaluate_retention(Directory, []).

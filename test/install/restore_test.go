@@ -1,0 +1,156 @@
+//go:build cluster
+
+package install
+
+import (
+	"encoding/json"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/operate/backup"
+)
+
+// outcome is what a report says happened to the messages of a queue.
+type outcome struct{ saved, restored, deadLettered, discarded int }
+
+// outcomes runs a command that prints a report, and returns the queues that have messages.
+func (s *site) outcomes(command ...string) map[string]outcome {
+	printed := s.run(append(command, "--json")...)
+	var report backup.Report
+	require.NoError(s.t, json.NewDecoder(strings.NewReader(printed[strings.Index(printed, "{\n"):])).Decode(&report))
+	found := map[string]outcome{}
+	for _, c := range report.Counts {
+		if c.Saved > 0 {
+			found[c.Name] = outcome{c.Saved, c.Restored + c.Earlier, c.DeadLettered, c.Discarded}
+		}
+	}
+	return found
+}
+
+// send publishes copies of a message to a queue, and waits for the confirms.
+func (s *site) send(queue string, count int, m amqp.Publishing) {
+	s.use(0, func(channel *amqp.Channel) {
+		var confirms []*amqp.DeferredConfirmation
+		for range count {
+			confirm, err := channel.PublishWithDeferredConfirm("", queue, false, false, m)
+			require.NoError(s.t, err)
+			confirms = append(confirms, confirm)
+		}
+		for _, confirm := range confirms {
+			require.True(s.t, confirm.Wait())
+		}
+	})
+}
+
+// take receives messages through a node and leaves them unacknowledged until the result is called.
+func (s *site) take(node int, queue string, count int) (release func()) {
+	channel, release, err := s.channel(node)
+	require.NoError(s.t, err)
+	for range count {
+		_, found, err := channel.Get(queue, false)
+		require.NoError(s.t, err)
+		require.True(s.t, found)
+	}
+	return release
+}
+
+func TestARestoreAccountsForEveryMessage(t *testing.T) {
+	const ttl = 150 * time.Second // The backup must be complete before that.
+	s := newSite(t, 3)
+	with := func(base amqp.Table, more amqp.Table) amqp.Table {
+		merged := maps.Clone(base)
+		maps.Copy(merged, more)
+		return merged
+	}
+	to := func(target string) amqp.Table {
+		return amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": target}
+	}
+	retry := with(to("work"), amqp.Table{"x-message-ttl": ttl.Milliseconds()})
+	persistent := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("x")}
+	expiring := amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "150000"}
+
+	s.declare(0, "work", nil)
+	s.declare(2, "classic-work", classic)
+	for i, name := range []string{"retry0", "retry1", "retry2"} {
+		s.declare(i, name, with(classic, retry))
+	}
+	s.declare(0, "quorum-retry", to("classic-work"))
+	s.declare(1, "no-target", classic)
+	s.declare(0, "later", with(to("work"), amqp.Table{"x-message-ttl": (50 * time.Minute).Milliseconds()}))
+	s.declare(0, "tomorrow", amqp.Table{"x-message-ttl": (24 * time.Hour).Milliseconds()})
+	s.declare(0, "delayed", amqp.Table{"x-delayed-retry-type": "all", "x-delayed-retry-min": 600_000})
+	lease := with(retry, amqp.Table{"x-expires": (ttl + 10*time.Second).Milliseconds()})
+	s.declare(1, "classic-lease", with(classic, lease))
+	s.declare(0, "quorum-lease", lease)
+	s.declare(0, "limited", amqp.Table{"x-max-length": 1000})
+	s.declare(0, "stream", stream)
+	s.use(0, func(channel *amqp.Channel) {
+		require.NoError(t, channel.QueueBind("classic-lease", "lease", "amq.direct", false, nil))
+	})
+	for _, name := range []string{
+		"retry0", "retry1", "retry2", "later", "tomorrow", "delayed", "classic-lease", "quorum-lease", "limited",
+		"stream",
+	} {
+		s.send(name, 20, persistent)
+	}
+	s.send("quorum-retry", 20, expiring)
+	s.send("no-target", 20, expiring)
+	s.send("quorum-retry", 5, amqp.Publishing{}) // A quorum queue keeps transient messages too.
+	due := time.Now().Add(ttl)
+	release := s.take(1, "delayed", 10)
+	s.run(s.warren("backup", "all", "--yes")...)
+	release()
+	want := map[string]outcome{
+		"retry0": {20, 0, 20, 0}, "retry1": {20, 0, 20, 0}, "retry2": {20, 0, 20, 0},
+		"classic-lease": {20, 0, 20, 0}, "quorum-lease": {20, 0, 20, 0}, "quorum-retry": {25, 5, 20, 0},
+		"no-target": {20, 0, 0, 20}, "later": {20, 20, 0, 0}, "tomorrow": {20, 20, 0, 0},
+		"delayed": {20, 20, 0, 0}, "limited": {20, 20, 0, 0}, "stream": {20, 20, 0, 0},
+	}
+
+	s.step("a queue without room is refused", func() {
+		s.use(0, func(channel *amqp.Channel) {
+			_, err := channel.QueuePurge("limited", false)
+			require.NoError(s.t, err)
+		})
+		s.ctl("set_policy", "short", "^limited$", `{"max-length": 5}`)
+		s.send("limited", 5, persistent)
+		s.fails("20 more do not fit", s.warren("restore", "all", "--queue", "limited", "--queue", "tomorrow")...)
+		assert.Equal(s.t, 5, s.ready("limited"))
+		assert.Equal(s.t, 20, s.ready("tomorrow"))
+	})
+	time.Sleep(time.Until(due)) // The messages expire by the clock.
+	s.step("single queues", func() {
+		s.ctl("delete_queue", "work")
+		s.ctl("delete_queue", "delayed")
+		s.fails(`would no longer reach "work"`, s.warren("restore", "all", "--queue", "retry1")...)
+		got := s.outcomes(s.warren("restore", "all", "--queue", "retry1", "--queue", "work", "--queue", "delayed",
+			"--queue", "stream")...)
+		assert.Equal(s.t,
+			map[string]outcome{"retry1": want["retry1"], "delayed": want["delayed"], "stream": want["stream"]}, got)
+		assert.Equal(s.t, 20, s.ready("work"))
+		assert.Equal(s.t, 20, s.ready("delayed"))
+	})
+	s.burn()
+	s.step("the whole stack", func() {
+		require.True(s.t, s.killed(after("Updating", time.Second), s.warren("restore", "all")...))
+		s.fails("is not finished", "warren", "up")
+		assert.Equal(s.t, want, s.outcomes(s.warren("restore", "all")...))
+		s.connect()
+		for queue, count := range map[string]int{
+			"work": 100, "classic-work": 20, "quorum-retry": 5, "later": 20, "tomorrow": 20, "classic-lease": 0,
+			"quorum-lease": 0,
+		} {
+			assert.Equal(s.t, count, s.ready(queue), queue)
+		}
+		exported := s.run("warren", "export")
+		assert.NotContains(s.t, exported, "warren-restore")
+		assert.Regexp(s.t, `\blease\b[^-]`, strings.ReplaceAll(exported, "-lease", ""), "the binding")
+		s.whole()
+	})
+}

@@ -190,7 +190,9 @@ func writeBehind(ctx context.Context, to io.Writer) io.Writer {
 }
 
 // newWriter begins an archive with its header and its small files. It can be used until ctx ends.
-func newWriter(ctx context.Context, to io.Writer, key Key, h Header, files map[string][]byte) (*writer, error) {
+func newWriter(
+	ctx context.Context, to io.Writer, key Key, h Header, files map[string][]byte,
+) (*writer, error) {
 	if err := h.validate(); err != nil {
 		return nil, err
 	}

@@ -78,7 +78,8 @@ func (h Header) checkVersion(image, version string) error {
 		return nil
 	}
 	return fmt.Errorf("the archive was written by RabbitMQ %s, and the image %s contains %q. It needs the same "+
-		"version or a later one of the same series. The nodes ran the image %s", h.RabbitMQ, image, version, h.Image)
+		"version or a later one of the same series. The nodes ran the image %s",
+		h.RabbitMQ, image, version, h.Image)
 }
 
 // bootSpace is the disk space that a node needs beyond its data in order to boot.
@@ -86,7 +87,9 @@ const bootSpace = 128 << 20
 
 // checkDiskSpace returns an error unless an engine has room for the volumes of some nodes, without raising a
 // disk alarm on a node that runs there.
-func (a *Archive) checkDiskSpace(ctx context.Context, docker *engine.Client, image string, nodes []string) error {
+func (a *Archive) checkDiskSpace(
+	ctx context.Context, docker *engine.Client, image string, nodes []string,
+) error {
 	free, err := docker.FreeDisk(ctx, image)
 	if err != nil {
 		return fmt.Errorf("measure the free disk space of the engine at %s: %w", docker.DaemonHost(), err)
@@ -140,7 +143,9 @@ func (a *Archive) checkRoom(free int64, nodes []string, diskFreeLimit int64) err
 }
 
 // checkClusterDiskSpace is checkDiskSpace for each engine of a cluster that is being restored.
-func (a *Archive) checkClusterDiskSpace(ctx context.Context, c *topology.Cluster, engines engine.Group) error {
+func (a *Archive) checkClusterDiskSpace(
+	ctx context.Context, c *topology.Cluster, engines engine.Group,
+) error {
 	for _, docker := range engines {
 		var nodes []string
 		for _, node := range c.Nodes {

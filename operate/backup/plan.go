@@ -152,7 +152,7 @@ func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, ask bool)
 	var durable, transient, deadLetterTargets []plan.QueueID
 	targets := s.atMostOnceTargets()
 	for _, q := range s.state.Queues {
-		restarts := slices.ContainsFunc(p.Nodes, func(node plan.NodeName) bool { return q.Has(node) })
+		restarts := slices.ContainsFunc(p.Nodes, q.Has)
 		if q.Type != plan.Classic || q.Exclusive || !restarts {
 			continue
 		}

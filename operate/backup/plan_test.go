@@ -66,7 +66,8 @@ func TestTheQuestionNamesQueuesThatLoseDeadLetters(t *testing.T) {
 	assert.ElementsMatch(t, []plan.QueueID{queueID("work"), queueID("bound"), queueID("alternate")},
 		slices.Collect(maps.Keys(s.atMostOnceTargets())))
 
-	for name, node := range map[string]plan.NodeName{"work": "rabbit@a", "safe": "rabbit@a", "bound": "rabbit@b"} {
+	homes := map[string]plan.NodeName{"work": "rabbit@a", "safe": "rabbit@a", "bound": "rabbit@b"}
+	for name, node := range homes {
 		s.state.Queues = append(s.state.Queues, plan.Queue{
 			QueueID: queueID(name), Type: plan.Classic, Durable: name == "safe",
 			Group: plan.Group{Replicas: []plan.Replica{{Node: node}}},
@@ -78,4 +79,10 @@ func TestTheQuestionNamesQueuesThatLoseDeadLetters(t *testing.T) {
 	assert.Regexp(t, `transient messages: "safe" in /\.$`, effects[0])
 	assert.Regexp(t, `not durable.*: "work" in /\.$`, effects[1])
 	assert.Regexp(t, `dead-lettered.*: "work" in /\.$`, effects[2])
+}
+
+func TestARecoveryRecordsTheQueuesThatItCannotSave(t *testing.T) {
+	saved, lost := Queue{QueueID: queueID("saved")}, Queue{QueueID: queueID("lost")}
+	known := survey{Queues: []replica{{Queue: saved}, {Queue: lost}}}
+	assert.Equal(t, []plan.QueueID{lost.QueueID}, missingQueues(known, []Queue{saved}))
 }

@@ -135,7 +135,8 @@ func TestAnArchiveGivesBackItsFilesAndLinks(t *testing.T) {
 	identity, temporary := newIdentity(t), t.TempDir()
 	archive := writeArchive(t, KeyOf(identity), []byte("messages"), "a", "b", "c")
 	t.Setenv("TMPDIR", temporary)
-	for name, from := range map[string]io.Reader{"file": bytes.NewReader(archive), "pipe": bytes.NewBuffer(archive)} {
+	inputs := map[string]io.Reader{"file": bytes.NewReader(archive), "pipe": bytes.NewBuffer(archive)}
+	for name, from := range inputs {
 		a, err := Open(t.Context(), from, identity)
 		require.NoError(t, err, name)
 		assert.Equal(t, map[string][]byte{"a": {'a'}}, a.StackFiles())

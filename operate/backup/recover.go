@@ -138,6 +138,7 @@ func (d *draft) salvage(
 	var lacks []string
 	d.Base, d.Queues, lacks = choose(surveys)
 	d.Lacks, d.files[definitionsFile] = append(lacks, d.Lacks...), definitions[d.Base]
+	d.Missing = missingQueues(surveys[d.Base], d.Queues)
 	key, err := o.chooseKey(definitions[d.Base])
 	if err != nil {
 		return err
@@ -150,6 +151,22 @@ func (d *draft) salvage(
 		return err
 	}
 	return d.finish(&d.Manifest)
+}
+
+// missingQueues returns the queues that a node knows of and that are not among the saved ones.
+func missingQueues(known survey, saved []Queue) []plan.QueueID {
+	isSaved := map[plan.QueueID]bool{}
+	for _, q := range saved {
+		isSaved[q.QueueID] = true
+	}
+	var missing []plan.QueueID
+	for _, q := range known.Queues {
+		if !isSaved[q.QueueID] {
+			missing = append(missing, q.QueueID)
+		}
+	}
+	slices.SortFunc(missing, compareIDs)
+	return missing
 }
 
 // examine boots a copy of a volume, and returns its queues and definitions.

@@ -32,7 +32,8 @@ func writeKey(t *testing.T, name string) *age.X25519Identity {
 // checkBackups backs up a running stack of `warren init`, which has no classic queues.
 func (u *user) checkBackups() {
 	vault := u.t.TempDir()
-	archive, key, moved := filepath.Join(vault, "archive"), filepath.Join(vault, "key"), filepath.Join(vault, "moved")
+	archive := filepath.Join(vault, "archive")
+	key, moved := filepath.Join(vault, "key"), filepath.Join(vault, "moved")
 	ctl := func(args ...string) string {
 		return u.run(append([]string{"docker", "exec", "-u", "rabbitmq", "-e", "HOME=/var/lib/rabbitmq",
 			"warren-" + u.stack + "-rabbit2", "rabbitmqctl"}, args...)...)

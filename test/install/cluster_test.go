@@ -80,7 +80,7 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 	u.run("warren", "pulumi", "config", "rm", "--path", "warren:userPasswords.old")
 
 	t.Log("what RabbitMQ can't change is refused first, and a queue with messages is not removed")
-	u.edit("app.yaml", "- {name: mail, type: quorum}", "- {name: mail, type: quorum, arguments: {x-max-length: 1}}")
+	u.edit("app.yaml", "mail, type: quorum}", "mail, type: quorum, arguments: {x-max-length: 1}}")
 	u.fails("x-max-length is -, the file says 1", "pulumi", "preview")
 	u.edit("app.yaml", "  - {name: mail, type: quorum, arguments: {x-max-length: 1}}\n", "")
 	assert.Contains(t, u.run("warren", "up"), "- queue mail in vhost /")

@@ -492,16 +492,9 @@ describe_message(Id, Message, Details) ->
              [term_to_binary(Message), Body]}
     end.
 
-%% sizes returns the sizes of a message's metadata and of its body. RabbitMQ does not measure a message that was
-%% read from a stream, so all of that message counts as its body.
-sizes(#basic_message{content = Content}) ->
-    {0, rabbit_basic:msg_size(Content)};
-sizes(Message) ->
-    try
-        mc:size(Message)
-    catch
-        error:function_clause -> {0, iolist_size(mc:protocol_state(Message))}
-    end.
+%% sizes returns the sizes of a message's metadata and of its body.
+sizes(#basic_message{content = Content}) -> {0, rabbit_basic:msg_size(Content)};
+sizes(Message) -> mc:size(Message).
 
 annotations(#basic_message{routing_keys = Keys}) ->
     #{protocol => mc_amqpl, routingKeys => [base64:encode(Key) || Key <- Keys]};

@@ -113,7 +113,11 @@ func (q Queue) ResendTo(ctx context.Context, s Selection, queue string) (message
 	if to == q.Name {
 		return messages.Result{}, fmt.Errorf("the messages are already in %q: name another queue with --to", queue)
 	}
-	if _, err := q.Broker.Describe(ctx, to); err != nil {
+	destination, err := q.Broker.Describe(ctx, to)
+	if err != nil {
+		return messages.Result{}, err
+	}
+	if err := checkDestination(destination); err != nil {
 		return messages.Result{}, err
 	}
 	if err := q.Broker.CheckResources(ctx, 0); err != nil {
@@ -124,14 +128,29 @@ func (q Queue) ResendTo(ctx context.Context, s Selection, queue string) (message
 	})
 }
 
+// checkDestination returns an error if a queue would alter the messages, or could vanish with them.
+func checkDestination(to messages.Queue) error {
+	if to.Type == topology.StreamQueue {
+		return fmt.Errorf("%s is a stream, which would drop headers that contain tables or arrays. Choose a "+
+			"classic queue or a quorum queue", to)
+	}
+	if err := to.CheckPermanent(); err != nil && to.Consumers == 0 {
+		return fmt.Errorf("%w. Start its consumers first, or choose another queue", err)
+	}
+	return nil
+}
+
 // originalRoutingKeys returns the routing keys that a message had when it failed, or nil if it does not say.
-// Spring AMQP's RepublishMessageRecoverer records the key in a header of its own, and any x-death of such a
-// message is from an earlier retry.
+// Spring AMQP's RepublishMessageRecoverer records the key in a header of its own. The x-death of a message that
+// was republished is from an earlier retry, and says nothing about its last failure.
 func originalRoutingKeys(m messages.Message) []string {
 	if key, ok := m.Header("x-original-routingKey").(string); ok {
 		return []string{key}
 	}
-	return DeathOf(m).RoutingKeys
+	if m.Death == nil || m.Death.Republished {
+		return nil
+	}
+	return m.Death.RoutingKeys
 }
 
 // Drop deletes the chosen messages in batches. It deletes a batch only after save has succeeded with it.

@@ -42,8 +42,17 @@ func TestOriginalRoutingKeys(t *testing.T) {
 	assert.Empty(t, originalRoutingKeys(m))
 	m.Death = &messages.Death{RoutingKeys: []string{"retry"}}
 	assert.Equal(t, []string{"retry"}, originalRoutingKeys(m))
+	m.Death.Republished = true
+	assert.Empty(t, originalRoutingKeys(m))
 	m.Properties = settings{"headers": settings{"x-original-routingKey": "user.created"}}
 	assert.Equal(t, []string{"user.created"}, originalRoutingKeys(m))
+}
+
+func TestMessagesAreNotSentWhereTheyWouldChangeOrVanish(t *testing.T) {
+	assert.NoError(t, checkDestination(messages.Queue{Durable: true}))
+	assert.NoError(t, checkDestination(messages.Queue{Durable: true, AutoDelete: true, Consumers: 1}))
+	assert.ErrorContains(t, checkDestination(messages.Queue{Durable: true, AutoDelete: true}), "last client")
+	assert.ErrorContains(t, checkDestination(messages.Queue{Durable: true, Type: "stream"}), "is a stream")
 }
 
 func TestDeadLetterQueuesAreFound(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
+	"warren/topology"
 )
 
 // item is a message of a batch, with the decision about it.
@@ -16,6 +17,8 @@ type item struct {
 	Decision
 	// targets are the queues that have to confirm the message before it leaves the source.
 	targets []rabbitmq.QueueName
+	// unconfirmed says that a target has neither confirmed nor rejected the message.
+	unconfirmed bool
 }
 
 func (it *item) keep(format string, args ...any) {
@@ -23,7 +26,7 @@ func (it *item) keep(format string, args ...any) {
 }
 
 // carryOut decides about the pending messages, puts them into their destinations, and then acknowledges them
-// in the source. After an error, the whole batch is still pending.
+// in the source. After an error, the messages that are not done are still pending.
 func (r *run) carryOut(ctx context.Context) error {
 	batch := r.decide()
 	queues, err := r.describeDestinations(ctx, batch)
@@ -37,7 +40,15 @@ func (r *run) carryOut(ctx context.Context) error {
 	if err := r.put(ctx, batch); err != nil {
 		return err
 	}
-	return r.acknowledge(ctx, batch)
+	if err := r.acknowledge(ctx, batch); err != nil {
+		return err
+	}
+	if len(r.pending) > 0 {
+		// A new connection finds the current leaders of the queues.
+		return errors.Join(fmt.Errorf("the destination has not confirmed %s",
+			topology.Plural(len(r.pending), "message")), r.To.Close())
+	}
+	return nil
 }
 
 func (r *run) decide() []*item {
@@ -90,6 +101,8 @@ func (r *run) describeDestinations(ctx context.Context, batch []*item) (queueSet
 		switch {
 		case queues[it.queue] == nil:
 			it.keep("%s does not exist", describeName(it.queue))
+		case queues[it.queue].Type == "other":
+			it.keep("%s is the special queue of a plugin", describeName(it.queue))
 		case it.action != expire:
 			it.targets = []rabbitmq.QueueName{it.queue}
 		}
@@ -180,7 +193,7 @@ func (r *run) put(ctx context.Context, batch []*item) error {
 	if len(publishes) == 0 {
 		return nil
 	}
-	if err := r.To.checkAlarms(ctx); err != nil {
+	if err := r.To.checkAlarms(ctx, "memory", "disk"); err != nil {
 		if errors.Is(err, ErrAlarm) && r.result.left() == 0 {
 			return wait.Abort(err) // Nothing has been changed yet.
 		}
@@ -199,8 +212,7 @@ func (r *run) put(ctx context.Context, batch []*item) error {
 		case "rejected":
 			p.item.keep("%s has rejected them", describeName(p.Queue))
 		default:
-			// A new connection finds the queue's current leader.
-			return errors.Join(fmt.Errorf("%s has not confirmed the messages", describeName(p.Queue)), r.To.Close())
+			p.item.unconfirmed = true
 		}
 	}
 	return nil
@@ -212,7 +224,7 @@ func (r *run) acknowledge(ctx context.Context, batch []*item) error {
 	ids := []int64{}
 	var removed []Message
 	for _, it := range batch {
-		if it.action != keep {
+		if it.action != keep && !it.unconfirmed {
 			ids = append(ids, it.id)
 		}
 		if it.action == remove {
@@ -229,7 +241,11 @@ func (r *run) acknowledge(ctx context.Context, batch []*item) error {
 	}
 	r.pending = nil
 	for _, it := range batch {
-		r.result.count(it)
+		if it.unconfirmed {
+			r.pending = append(r.pending, it.Message)
+		} else {
+			r.result.count(it)
+		}
 	}
 	return nil
 }

@@ -76,9 +76,15 @@ var ErrNoQueue = errors.New("does not exist")
 // [ErrNoQueue] if the queue does not exist. A queue that is not running is an error too, and never looks
 // empty.
 func (b *Broker) Describe(ctx context.Context, name rabbitmq.QueueName) (Queue, error) {
-	var response struct{ Queue *queueFields }
+	var response struct {
+		Queue       *queueFields
+		Unavailable bool
+	}
 	if _, err := b.call(ctx, "describe", request{"queue": name}, nil, &response); err != nil {
 		return Queue{}, fmt.Errorf("query %s: %w", describeName(name), err)
+	}
+	if response.Unavailable {
+		return Queue{}, fmt.Errorf("%s is not running, or has no leader", describeName(name))
 	}
 	if response.Queue == nil {
 		return Queue{}, fmt.Errorf("%s %w", describeName(name), ErrNoQueue)
@@ -92,7 +98,7 @@ var ErrAlarm = errors.New("RabbitMQ accepts no messages during a resource alarm"
 // CheckResources returns an error if the broker has a resource alarm, or if storing so many more bytes of
 // messages on every node would cause a disk alarm.
 func (b *Broker) CheckResources(ctx context.Context, bytes int64) error {
-	if err := b.checkAlarms(ctx); err != nil {
+	if err := b.checkAlarms(ctx, "memory", "disk"); err != nil {
 		return err
 	}
 	var response struct{ Disks []disk }
@@ -106,19 +112,21 @@ func (b *Broker) CheckResources(ctx context.Context, bytes int64) error {
 	return errors.Join(problems...)
 }
 
-func (b *Broker) checkAlarms(ctx context.Context) error {
+// checkAlarms returns an error if there is an alarm for one of some resources.
+func (b *Broker) checkAlarms(ctx context.Context, resources ...string) error {
 	var response struct {
 		Alarms []struct{ Resource, Node string }
 	}
 	if _, err := b.call(ctx, "alarms", nil, nil, &response); err != nil {
 		return err
 	}
-	if len(response.Alarms) == 0 {
-		return nil
+	for _, alarm := range response.Alarms {
+		if slices.Contains(resources, alarm.Resource) {
+			return fmt.Errorf("%w, and %s has a %s alarm. Run `warren doctor` to see how to clear it", ErrAlarm,
+				topology.HostOfNode(alarm.Node), alarm.Resource)
+		}
 	}
-	alarm := response.Alarms[0]
-	return fmt.Errorf("%w, and %s has a %s alarm. Run `warren doctor` to see how to clear it", ErrAlarm,
-		topology.HostOfNode(alarm.Node), alarm.Resource)
+	return nil
 }
 
 // nodesSharingDisk counts the nodes on the same host as a node, including that node. Each of them can store

@@ -39,6 +39,7 @@ func TestTransfers(t *testing.T) {
 					t.Run(queueType+"/"+name, func(t *testing.T) { test(n.in(t), queueType) })
 				}
 			}
+			t.Run("messages at the delivery limit", func(t *testing.T) { testMessagesAtTheLimitSurvive(n.in(t)) })
 			t.Run("streams", func(t *testing.T) { testStreams(n.in(t)) })
 			t.Run("alarms", func(t *testing.T) { testAlarms(n.in(t)) })
 		})
@@ -277,6 +278,23 @@ func testALostConnectionLosesNothing(n *node, queueType string) {
 	assert.Equal(n.t, 200, result.Moved)
 	n.awaitReady(from, 0)
 	n.awaitReady(to, 200)
+}
+
+// A dead-lettered message brings its failed deliveries along, and RabbitMQ drops it when it is returned to a
+// queue whose limit it has reached.
+func testMessagesAtTheLimitSurvive(n *node) {
+	dead := n.queue("dead", topology.QuorumQueue, amqp.Table{"x-delivery-limit": 0})
+	work := n.queue("work", topology.QuorumQueue,
+		amqp.Table{"x-delivery-limit": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.Name})
+	n.publish(work, 3, amqp.Publishing{})
+	for range 3 {
+		require.NoError(n.t, n.get(work).Reject(true))
+	}
+	n.awaitReady(dead, 3)
+	for range 2 {
+		n.mustRun(n.transfer(dead, func(Message) Decision { return Keep("") }))
+		n.awaitReady(dead, 3)
+	}
 }
 
 func testExpiredMessages(n *node, queueType string) {

@@ -57,43 +57,49 @@ func Remove() Decision { return Decision{action: remove} }
 // in its original queue, so that [Resume] can later put it back there.
 func MoveTo(queue rabbitmq.QueueName) Decision { return Decision{action: move, queue: queue} }
 
-// maxLateness is how much later than planned a message can be dead-lettered because it was moved.
-const maxLateness = time.Hour
+// Enqueue moves a message into a queue without any change, as if it were published there now. If the message or
+// the queue has a TTL, it starts again.
+func Enqueue(queue rabbitmq.QueueName) Decision {
+	return Decision{action: move, queue: queue, edit: edit{ArrivesNow: true}}
+}
+
+// MaxLateness is how much later than planned a message may be dead-lettered because its TTL has started again.
+const MaxLateness = time.Hour
 
 // Resume lets a message go on as if it had been in a queue ever since it arrived in its original queue.
 //
 // If the message has expired by now, it is dead-lettered as the queue would have done it, but with confirms.
-// It is discarded if the queue has no dead-letter exchange, or if that exchange routes it nowhere. Otherwise
-// the message is moved into the queue, as by [Continue].
+// It is discarded if the queue has no dead-letter exchange, or if that exchange routes it nowhere.
+//
+// Otherwise it is moved into the queue. A queue starts the TTL of every message that it receives, and the only
+// way to shorten that TTL is the message's expiration property, which consumers see. So the message is normally
+// left unchanged, and expires later than it would have. Only if that would delay its dead-lettering by more
+// than [MaxLateness] does it get its remaining time as its expiration.
 func Resume(q Queue, m Message, now time.Time) Decision {
 	deadline, expires := q.Deadline(m)
 	if expires && !deadline.After(now) {
 		dying := edit{DeadLetter: &deadLetter{Queue: q.QueueName, Reason: "expired"}}
 		return Decision{action: expire, queue: q.QueueName, edit: dying}
 	}
-	return Continue(q, q.QueueName, m, now)
-}
-
-// Continue moves a message from a queue into another queue that takes its place.
-//
-// A queue starts the TTL of every message that it receives, and the only way to shorten that TTL is the
-// message's expiration property, which consumers see. So the message is normally left unchanged, and expires
-// later than it would have. Only if that would delay its dead-lettering by more than an hour does it get its
-// remaining time as its expiration.
-func Continue(from Queue, to rabbitmq.QueueName, m Message, now time.Time) Decision {
-	d := Decision{action: move, queue: to, edit: edit{ArrivesNow: true}}
-	deadline, expires := from.Deadline(m)
-	if expires && from.DeadLetterExchange != nil && now.Sub(m.Arrived) > maxLateness {
-		d.edit.TTL = new(max(deadline.Sub(now).Milliseconds(), 0))
+	d := Enqueue(q.QueueName)
+	if expires && q.DeadLetterExchange != nil && now.Sub(m.Arrived) > MaxLateness {
+		d.edit.TTL = new(deadline.Sub(now).Milliseconds())
 	}
 	return d
 }
 
+// maxRoutingKey is the length of the longest routing key that AMQP 0-9-1 can carry, in bytes.
+const maxRoutingKey = 255
+
 // SendTo moves a message that has failed into a queue for a new attempt. The message starts without a history
 // of deaths. If routingKeys is not empty, it replaces the message's keys.
 func SendTo(queue rabbitmq.QueueName, routingKeys []string) Decision {
-	d := Decision{action: move, queue: queue, edit: edit{ForgetDeaths: true, ArrivesNow: true}}
+	d := Enqueue(queue)
+	d.edit.ForgetDeaths = true
 	for _, key := range routingKeys {
+		if len(key) > maxRoutingKey { // It comes from a header, and would close the connection of every consumer.
+			return Keep("their headers name a routing key that is longer than 255 bytes")
+		}
 		d.edit.RoutingKeys = append(d.edit.RoutingKeys, []byte(key))
 	}
 	return d
@@ -104,6 +110,9 @@ func SendTo(queue rabbitmq.QueueName, routingKeys []string) Decision {
 // that queue would dead-letter this message into the source queue, and keeps the message otherwise.
 func SendBack(vhost string, death Death) Decision {
 	d := SendTo(rabbitmq.QueueName{VHost: vhost, Name: death.Queue}, death.RoutingKeys)
+	if d.action == keep {
+		return d
+	}
 	d.action = sendBack
 	if death.TTL != nil {
 		d.edit.TTL = new(death.TTL.Milliseconds())

@@ -58,6 +58,9 @@ type Death struct {
 	// RoutingKeys and TTL are what the message had in that queue.
 	RoutingKeys []string       `json:"routingKeys"`
 	TTL         *time.Duration `json:"-"`
+	// Republished says that a client or a shovel has published the message since this death, or has forged the
+	// death. Before 3.13, RabbitMQ can't tell, and it is false.
+	Republished bool `json:"republished,omitempty"`
 }
 
 // Header returns the value of a header, or nil.
@@ -81,6 +84,7 @@ type messageFields struct {
 	Size, MetadataSize int
 	Arrived            int64
 	TTL                *int64
+	HasDied            bool
 	Properties         exactJSON
 	Death              *struct {
 		Queue, Reason, Expiration []byte
@@ -103,6 +107,7 @@ func (f messageFields) toMessage(stored []byte) Message {
 	}
 	m.Death = &Death{
 		Queue: string(f.Death.Queue), Reason: string(f.Death.Reason), RoutingKeys: toStrings(f.Death.RoutingKeys),
+		Republished: !f.HasDied,
 	}
 	if f.Death.Time > 0 {
 		m.Death.Time = time.Unix(f.Death.Time, 0)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -44,6 +45,11 @@ func TestResume(t *testing.T) {
 
 	retry.DeadLetterExchange = nil
 	assert.Nil(t, Resume(retry, arrived(2*time.Hour), now).edit.TTL, "nobody waits for this expiry")
+}
+
+func TestAForgedRoutingKeyThatNoConsumerCouldReceiveIsRefused(t *testing.T) {
+	assert.Equal(t, sendBack, SendBack("/", Death{RoutingKeys: []string{strings.Repeat("k", 255)}}).action)
+	assert.Equal(t, keep, SendBack("/", Death{RoutingKeys: []string{strings.Repeat("k", 256)}}).action)
 }
 
 func TestRoomIsReservedForEveryTargetOrForNone(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 // operator policy put into effect together. A setting is nil if it is not set.
 type Queue struct {
 	rabbitmq.QueueName
-	// Type is "classic", "quorum" or "stream".
+	// Type is "classic", "quorum", "stream" or, for the special queues of plugins, "other".
 	Type                           string
 	Durable, AutoDelete, Exclusive bool
 
@@ -36,6 +36,10 @@ type Queue struct {
 	MessageTTL, Expires *time.Duration
 	// DeadLetterExchange is empty for the default exchange.
 	DeadLetterExchange, DeadLetterRoutingKey *string
+	// DeadLettersAtLeastOnce says that a quorum queue keeps a dead-lettered message until it is confirmed.
+	DeadLettersAtLeastOnce bool
+	// DelayedRetry describes how a quorum queue delays returned messages. It is empty if it does not.
+	DelayedRetry string
 }
 
 // queueFields is a queue as warren_transfer.erl describes it, with durations in milliseconds.
@@ -80,6 +84,20 @@ func (q Queue) CheckRoom(messages int, bytes int64) error {
 	if q.MaxBytes != nil && q.Bytes+bytes > *q.MaxBytes {
 		return fmt.Errorf("%s is limited to %d bytes (max-length-bytes) and contains %d, so %d more do not fit",
 			q, *q.MaxBytes, q.Bytes, bytes)
+	}
+	return nil
+}
+
+// CheckPermanent returns an error if RabbitMQ could delete the queue by itself, together with its messages.
+func (q Queue) CheckPermanent() error {
+	switch {
+	case q.Expires != nil:
+		return fmt.Errorf("RabbitMQ deletes %s, with its messages, if it has no consumer for %s (x-expires, or "+
+			"expires in a policy)", q, *q.Expires)
+	case q.AutoDelete || q.Exclusive:
+		return fmt.Errorf("RabbitMQ deletes %s, with its messages, when its last client leaves", q)
+	case !q.Durable:
+		return fmt.Errorf("%s is not durable, and loses its messages when its node restarts", q)
 	}
 	return nil
 }

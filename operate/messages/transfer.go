@@ -20,6 +20,8 @@ const (
 	// returnTimeout is how long a transfer waits for the messages that it held when its node failed. By default,
 	// a quorum queue takes them back after a minute.
 	returnTimeout = 90 * time.Second
+	// maxRestarts is how often a transfer starts again at the head of the queue without removing a message.
+	maxRestarts = 3
 	// progressInterval is the time between two reports of progress.
 	progressInterval = 3 * time.Second
 )
@@ -111,9 +113,11 @@ type run struct {
 	// pending are messages that were taken, and for which no decision has been carried out yet.
 	pending []Message
 	// lost is the last time at which a connection was lost while it held messages.
-	lost     time.Time
-	reported time.Time
-	finished bool
+	lost time.Time
+	// restarts counts the lost connections since the number of messages that have left was leftAtRestart.
+	restarts, leftAtRestart int
+	reported                time.Time
+	finished                bool
 }
 
 // all runs the transfer from the first batch to the last. If retry is false, the first error ends it.
@@ -187,6 +191,13 @@ func (r *run) step(ctx context.Context) error {
 // beginPass starts at the head of the queue: for the first time, or again on a new connection.
 func (r *run) beginPass(ctx context.Context) error {
 	if r.session != nil {
+		if r.result.left() > r.leftAtRestart {
+			r.restarts, r.leftAtRestart = 0, r.result.left()
+		}
+		r.restarts++
+		if r.restarts > maxRestarts {
+			return wait.Abort(errors.New("the transfer keeps failing at the same place. Run `warren doctor`"))
+		}
 		r.session, r.pending, r.lost = nil, nil, time.Now()
 	}
 	now, err := r.From.Describe(ctx, r.Queue)
@@ -207,6 +218,14 @@ func (r *run) take(ctx context.Context) error {
 	count := min(r.batchSize, r.total-r.taken)
 	if count <= 0 {
 		return nil
+	}
+	// The messages that are kept take up memory in their queue until the transfer ends.
+	if held := r.taken - r.result.left(); held > maxBatch {
+		if err := r.From.checkAlarms(ctx, "memory"); errors.Is(err, ErrAlarm) {
+			return wait.Abort(fmt.Errorf("stopped after reading %d messages, to free their memory: %w", r.taken, err))
+		} else if err != nil {
+			return err
+		}
 	}
 	var response struct{ Messages []messageFields }
 	fields := request{"queue": r.Queue, "count": count, "details": r.Details}

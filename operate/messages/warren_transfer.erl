@@ -28,10 +28,13 @@
 -record(session, {
     %% The state of rabbit_queue_type.
     queues,
-    %% The name of the queue that messages are taken from.
+    %% The name of the queue that messages are taken from, and its delivery limit.
     source,
+    delivery_limit = null,
     %% The messages that were taken and are not settled, as Id => {QueueName, ConsumerTag, MessageId}.
     held = #{},
+    %% The held messages that the source could drop if they were returned, as Id => Message.
+    at_limit = #{},
     %% The held messages that the client has not received yet, newest first, as {Id, Message}.
     received = [],
     %% The publishes of the current request, as SequenceNumber => pending | confirmed | rejected.
@@ -100,8 +103,14 @@ respond(Socket, Response, Blobs) ->
 
 handle(<<"describe">>, #{<<"queue">> := Name}, [], Session) ->
     case rabbit_amqqueue:lookup(queue_name(Name)) of
-        {ok, Queue} -> {#{queue => maps:merge(settings(Queue), contents(type(Queue), Queue))}, [], Session};
-        {error, not_found} -> {#{}, [], Session}
+        {ok, Queue} ->
+            try
+                {#{queue => maps:merge(settings(Queue), contents(type(Queue), Queue))}, [], Session}
+            catch
+                _:Reason when Reason =/= undef -> {#{unavailable => true}, [], Session}
+            end;
+        {error, not_found} ->
+            {#{}, [], Session}
     end;
 handle(<<"alarms">>, _, [], Session) ->
     Alarms = [#{resource => Resource, node => Node} || {{resource_limit, Resource, Node}, _} <- rabbit_alarm:get_alarms()],
@@ -133,12 +142,12 @@ handle(<<"route">>, #{<<"edits">> := Edits}, Blobs, Session) ->
     Routes = [route(edit(decode(Blob), Edit), Edit) || {Edit, Blob} <- lists:zip(Edits, Blobs)],
     {#{routes => Routes}, [], Session};
 handle(<<"put">>, #{<<"publishes">> := Publishes}, Blobs, Session) ->
-    Numbered = [{erlang:unique_integer([positive, monotonic]), Item} || Item <- lists:zip(Publishes, Blobs)],
-    Pending = maps:from_list([{Number, pending} || {Number, _} <- Numbered]),
-    Published = lists:foldl(fun publish/2, Session#session{publishes = Pending}, Numbered),
-    IsAnswered = fun(#session{publishes = Now}) -> not lists:member(pending, maps:values(Now)) end,
-    {_, Answered} = await(IsAnswered, ?QUEUE_TIMEOUT, Published),
-    {#{outcomes => [maps:get(Number, Answered#session.publishes) || {Number, _} <- Numbered]}, [], Answered}.
+    Messages = [
+        {queue_name(Name), edit(decode(Blob), Edit)}
+     || {#{<<"queue">> := Name, <<"edit">> := Edit}, Blob} <- lists:zip(Publishes, Blobs)
+    ],
+    {Outcomes, Next} = put_messages(Messages, Session),
+    {#{outcomes => Outcomes}, [], Next}.
 
 %%% Queues
 
@@ -152,7 +161,8 @@ type(Queue) ->
     case amqqueue:get_type(Queue) of
         rabbit_quorum_queue -> quorum;
         rabbit_stream_queue -> stream;
-        rabbit_classic_queue -> classic
+        rabbit_classic_queue -> classic;
+        _ -> other
     end.
 
 %% settings returns what a queue's arguments, policy and operator policy set together. In classic and quorum
@@ -199,12 +209,20 @@ contents(quorum, Queue) ->
     #{
         num_messages := Total, num_ready_messages := Ready, num_consumers := Consumers,
         enqueue_message_bytes := ReadyBytes, checkout_message_bytes := HeldBytes,
-        config := #{delivery_limit := Limit}
+        config := #{delivery_limit := Limit} = Config
     } = quorum_overview(Queue),
     #{
         ready => Ready, unacknowledged => Total - Ready, bytes => ReadyBytes + HeldBytes, consumers => Consumers,
-        deliveryLimit => integer_or_null(Limit)
+        deliveryLimit => integer_or_null(Limit),
+        deadLettersAtLeastOnce => maps:get(dead_letter_handler, Config, undefined) =:= at_least_once,
+        delayedRetry =>
+            case maps:get(delayed_retry, Config, disabled) of
+                disabled -> <<>>;
+                {Type, Min, Max} -> iolist_to_binary(io_lib:format("~s, ~b to ~b ms", [Type, Min, Max]))
+            end
     };
+contents(other, _) ->
+    #{};
 contents(stream, Queue) ->
     Call = fun(Module, Function, Arguments) ->
         erpc:call(amqqueue:qnode(Queue), Module, Function, Arguments, ?QUEUE_TIMEOUT)
@@ -247,7 +265,8 @@ take(Type, Queue, Count, #session{queues = Queues, offset = {OffsetType, Offset}
         mode => {simple_prefetch, Count}, prefetch_count => Count, limiter_pid => none, limiter_active => false,
         ok_msg => undefined, acting_user => ?USER
     },
-    Consuming = apply_result(rabbit_queue_type:consume(Queue, Consumer, Queues), Session),
+    Limit = case Type of quorum -> maps:get(deliveryLimit, contents(quorum, Queue)); stream -> null end,
+    Consuming = apply_result(rabbit_queue_type:consume(Queue, Consumer, Queues), Session#session{delivery_limit = Limit}),
     IsFull = fun(#session{received = Received}) -> length(Received) >= Count end,
     {_, Filled} = await(IsFull, ?DELIVERY_TIMEOUT, Consuming),
     apply_result(cancel(Queue, Tag, Filled#session.queues), Filled).
@@ -273,6 +292,15 @@ hold(Tag, {_, _, MessageId, _, Message}, #session{source = Name, held = Held, re
     Id = erlang:unique_integer([positive, monotonic]),
     Session#session{
         held = Held#{Id => {Name, Tag, MessageId}},
+        at_limit =
+            case Session of
+                #session{delivery_limit = null, at_limit = AtLimit} -> AtLimit;
+                #session{delivery_limit = Limit, at_limit = AtLimit} ->
+                    case delivery_count(Message) >= Limit of
+                        true -> AtLimit#{Id => Message};
+                        false -> AtLimit
+                    end
+            end,
         received = [{Id, stored_form(Message)} | Received],
         %% The ID of a stream's message is its offset.
         offset = {long, MessageId + 1}
@@ -281,6 +309,16 @@ hold(Tag, {_, _, MessageId, _, Message}, #session{source = Name, held = Held, re
 %% A stream delivers its messages in a decoded form, whose size RabbitMQ cannot tell.
 stored_form({mc, mc_amqp, _, _} = Message) -> mc:prepare(store, Message);
 stored_form(Message) -> Message.
+
+delivery_count(#basic_message{content = Content}) ->
+    {Properties, _} = properties_and_body(Content),
+    case rabbit_misc:table_lookup(maps:get(headers, Properties, []), <<"x-delivery-count">>) of
+        {_, Count} when is_integer(Count) -> Count;
+        _ -> 0
+    end;
+delivery_count(Message) ->
+    Counts = [mc:get_annotation(Key, Message) || Key <- [delivery_count, <<"x-delivery-count">>]],
+    lists:max([0 | [Count || Count <- Counts, is_integer(Count)]]).
 
 split_batch([{_, Message} = First | Rest], Count, Bytes, Batch) when Count > 0, Bytes > 0 ->
     split_batch(Rest, Count - 1, Bytes - element(2, sizes(Message)), [First | Batch]);
@@ -299,11 +337,16 @@ settle(Outcome, Ids, #session{held = Held} = Session) ->
     Groups = maps:to_list(lists:foldr(Group, #{}, lists:sort(Ids))),
     %% Consumer tags end with a growing number, so this is the order in which the batches were taken.
     Ordered = lists:sort(fun({{_, A}, _}, {{_, B}, _}) -> {byte_size(A), A} =< {byte_size(B), B} end, Groups),
-    lists:foldl(Settle, Session#session{held = maps:without(Ids, Held)}, Ordered).
+    Remaining = Session#session{held = maps:without(Ids, Held), at_limit = maps:without(Ids, Session#session.at_limit)},
+    lists:foldl(Settle, Remaining, Ordered).
 
 %% give_back returns all held messages, and waits until quorum queues have applied that and all acknowledgements.
-give_back(#session{held = Held} = Session) ->
-    Returned = settle(requeue, maps:keys(Held), Session#session{received = []}),
+%% A message that has reached the delivery limit would be dropped, so it is replaced with a copy instead.
+give_back(#session{source = Source, at_limit = AtLimit} = Session) ->
+    {Ids, Messages} = lists:unzip(lists:sort(maps:to_list(AtLimit))),
+    {Outcomes, Copied} = put_messages([{Source, edit(Message, #{})} || Message <- Messages], Session),
+    Replaced = settle(complete, [Id || {Id, confirmed} <- lists:zip(Ids, Outcomes)], Copied),
+    Returned = settle(requeue, maps:keys(Replaced#session.held), Replaced#session{received = []}),
     case await(fun(#session{queues = Queues}) -> pending_commands(Queues) =:= 0 end, ?QUEUE_TIMEOUT, Returned) of
         {done, #session{received = []} = Applied} -> Applied;
         {done, Late} -> give_back(Late);
@@ -353,11 +396,19 @@ answer(Outcome, Numbers, #session{publishes = Publishes} = Session) ->
 
 %%% Putting messages
 
+%% put_messages publishes a list of {QueueName, Message}, and returns confirmed, rejected or pending for each.
+put_messages(Messages, Session) ->
+    Numbered = [{erlang:unique_integer([positive, monotonic]), Item} || Item <- Messages],
+    Pending = maps:from_list([{Number, pending} || {Number, _} <- Numbered]),
+    Published = lists:foldl(fun publish/2, Session#session{publishes = Pending}, Numbered),
+    IsAnswered = fun(#session{publishes = Now}) -> not lists:member(pending, maps:values(Now)) end,
+    {_, Answered} = await(IsAnswered, ?QUEUE_TIMEOUT, Published),
+    {[maps:get(Number, Answered#session.publishes) || {Number, _} <- Numbered], Answered}.
+
 %% publish delivers a message directly to one queue, so that no exchange can route it anywhere else.
-publish({Number, {#{<<"queue">> := Name, <<"edit">> := Edit}, Blob}}, #session{queues = Queues} = Session) ->
-    case rabbit_amqqueue:lookup(queue_name(Name)) of
+publish({Number, {Name, Message}}, #session{queues = Queues} = Session) ->
+    case rabbit_amqqueue:lookup(Name) of
         {ok, Queue} ->
-            Message = edit(decode(Blob), Edit),
             Result =
                 case erlang:function_exported(rabbit_queue_type, deliver, 4) of
                     true -> rabbit_queue_type:deliver([Queue], Message, #{correlation => Number}, Queues);
@@ -497,7 +548,7 @@ sizes(#basic_message{content = Content}) -> {0, rabbit_basic:msg_size(Content)};
 sizes(Message) -> mc:size(Message).
 
 annotations(#basic_message{routing_keys = Keys}) ->
-    #{protocol => mc_amqpl, routingKeys => [base64:encode(Key) || Key <- Keys]};
+    #{protocol => mc_amqpl, hasDied => true, routingKeys => [base64:encode(Key) || Key <- Keys]};
 annotations({mc, Protocol, _, _} = Message) ->
     %% A dead-lettered message has arrived in its queue when it died.
     Deaths =
@@ -508,6 +559,7 @@ annotations({mc, Protocol, _, _} = Message) ->
     Times = [Time || Time <- [mc:get_annotation(rts, Message) | Deaths], is_integer(Time)],
     #{
         protocol => Protocol,
+        hasDied => mc:get_annotation(deaths, Message) =/= undefined,
         routingKeys => [base64:encode(Key) || Key <- mc:routing_keys(Message)],
         ttl => integer_or_null(mc:ttl(Message)),
         arrived => lists:max([0 | Times])

@@ -1,6 +1,7 @@
 package movequeue
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -25,7 +26,10 @@ func checkSource(from messages.Queue) error {
 
 // check returns all reasons against moving the messages of one queue to another.
 func (m Move) check(from, to messages.Queue, actual *definitions.Application) error {
-	problems := []error{checkDestination(to), checkRoom(from, to)}
+	problems := []error{checkRoom(from, to)}
+	if err := to.CheckPermanent(); err != nil {
+		problems = append(problems, fmt.Errorf("%w. Choose a queue that stays", err))
+	}
 	if m.New != nil && m.New.QueueType() != "" && m.New.QueueType() != to.Type {
 		problems = append(problems, fmt.Errorf("%s already exists as a %s queue. Choose another name", to, to.Type))
 	}
@@ -35,22 +39,6 @@ func (m Move) check(from, to messages.Queue, actual *definitions.Application) er
 			strings.Join(changes, "\n  "), m.To))
 	}
 	return errors.Join(problems...)
-}
-
-// checkDestination returns an error if RabbitMQ could delete a queue together with the moved messages.
-func checkDestination(to messages.Queue) error {
-	switch {
-	case to.Expires != nil:
-		return fmt.Errorf("RabbitMQ deletes %s, with its messages, if it has no consumer for %s. Declare it "+
-			"without x-expires, and let no policy set expires", to, *to.Expires)
-	case to.AutoDelete || to.Exclusive:
-		return fmt.Errorf("RabbitMQ deletes %s, with its messages, when its last client leaves. Choose a queue "+
-			"that is neither exclusive nor auto-delete", to)
-	case !to.Durable:
-		return fmt.Errorf("%s is not durable, and loses its messages when its node restarts. Choose a durable "+
-			"queue", to)
-	}
-	return nil
 }
 
 func checkRoom(from, to messages.Queue) error {
@@ -75,8 +63,15 @@ func (m Move) changes(from, to messages.Queue, actual *definitions.Application) 
 		describe("%q", to.DeadLetterRoutingKey))
 	compare("message-ttl", describe("%s", from.MessageTTL), describe("%s", to.MessageTTL))
 	compare("delivery-limit", describe("%d", from.DeliveryLimit), describe("%d", to.DeliveryLimit))
+	compare("dead-letter-strategy", deadLetterStrategy(from), deadLetterStrategy(to))
+	compare("delayed-retry-type", cmp.Or(from.DelayedRetry, "not set"), cmp.Or(to.DelayedRetry, "not set"))
 	if from.MaxLength != nil || from.MaxBytes != nil || to.MaxLength != nil || to.MaxBytes != nil {
 		compare("overflow", from.Overflow, to.Overflow)
+	}
+	if ttl := to.MessageTTL; ttl != nil && *ttl > messages.MaxLateness && to.DeadLetterExchange != nil &&
+		from.MessageTTL != nil && from.Messages() > 0 {
+		changes = append(changes, fmt.Sprintf("The TTL of the moved messages starts again, so they are "+
+			"dead-lettered up to %s later than planned.", *ttl))
 	}
 	if to.Type == topology.StreamQueue {
 		changes = append(changes, m.To+" is a stream, which converts messages to AMQP 1.0 and drops headers that "+
@@ -96,6 +91,13 @@ func (m Move) changes(from, to messages.Queue, actual *definitions.Application) 
 // statelessExchangeTypes are the types of exchanges that route by their bindings alone. The empty type stands
 // for the exchanges that RabbitMQ declares itself, which the definitions leave out.
 var statelessExchangeTypes = []string{"", "direct", "fanout", "topic", "headers"}
+
+func deadLetterStrategy(q messages.Queue) string {
+	if q.DeadLettersAtLeastOnce {
+		return "at-least-once"
+	}
+	return "at-most-once"
+}
 
 func describe[T any](format string, setting *T) string {
 	if setting == nil {

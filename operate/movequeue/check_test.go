@@ -44,6 +44,12 @@ func TestMovesThatWouldLoseOrChangeMessagesAreRefused(t *testing.T) {
 		{func(_, to *queue) { to.MessageTTL = new(time.Second) }, "message-ttl is not set for old, but 1s", true},
 		{func(_, to *queue) { to.DeliveryLimit = new(int64(20)) }, "delivery-limit is not set", true},
 		{func(from, _ *queue) { from.MaxLength, from.Overflow = new(int64(5)), "reject-publish" }, "overflow", true},
+		{func(from, _ *queue) { from.DeadLettersAtLeastOnce = true }, "is at-least-once for old", true},
+		{func(from, _ *queue) { from.DelayedRetry = "all, 1 to 2 ms" }, "delayed-retry-type is all", true},
+		{func(from, to *queue) {
+			from.Ready, from.MessageTTL, from.DeadLetterExchange = 1, new(24*time.Hour), new("")
+			to.MessageTTL, to.DeadLetterExchange = from.MessageTTL, from.DeadLetterExchange
+		}, "up to 24h0m0s later", true},
 		{func(_, to *queue) { to.Type = topology.StreamQueue }, "new is a stream", true},
 	} {
 		from, to := queueNamed("old"), queueNamed("new")

@@ -271,9 +271,7 @@ func (r *run) transfer(ctx context.Context, from messages.Queue) error {
 	}
 	result, err := messages.Transfer{
 		From: r.broker, Queue: from.QueueName, To: r.broker, Drains: true, Progress: r.Progress,
-		Decide: func(m messages.Message) messages.Decision {
-			return messages.Continue(from, to.QueueName, m, time.Now())
-		},
+		Decide: func(messages.Message) messages.Decision { return messages.Enqueue(to.QueueName) },
 	}.Run(ctx)
 	r.result.Messages += result.Moved
 	if err != nil {

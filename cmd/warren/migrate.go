@@ -291,8 +291,8 @@ func (c *migrateCommand) abort(cmd *cobra.Command, m *migrate.Migration) error {
 		return err
 	}
 	printLines(cmd.ErrOrStderr(), "Left in the stack:", left)
-	cmd.PrintErrln("The migration is aborted. The messages of the queues that both clusters have are in the old " +
-		"cluster.")
+	cmd.PrintErrln("The migration is aborted. The messages of the queues that both clusters have are in " +
+		"the old cluster.")
 	return nil
 }
 

@@ -17,9 +17,9 @@ import (
 	"warren/topology"
 )
 
-// Abort moves the messages of the stack's queues back to the old cluster. It then removes the definitions that
-// start has declared, and everything that the migration has created for itself. It refuses while applications
-// of the old cluster use the stack. It returns one line for each thing that stays in the stack.
+// Abort moves the messages of the stack's queues back to the old cluster. It then removes the definitions
+// that start has declared, and everything that the migration has created for itself. It refuses while
+// applications of the old cluster use the stack. It returns one line for each thing that stays in the stack.
 func (m *Migration) Abort(ctx context.Context) (left []string, err error) {
 	if err := m.checkAbort(ctx); err != nil {
 		return nil, err
@@ -257,8 +257,8 @@ func (m *Migration) drain(ctx context.Context) (snapshot, error) {
 	return last, err
 }
 
-// undrained counts the messages that have not gone back yet, and describes one queue that abort is waiting for.
-// The description is empty if there is none.
+// undrained counts the messages that have not gone back yet, and describes one queue that abort is waiting
+// for. The description is empty if there is none.
 func undrained(seen snapshot, queues returns) (remaining int, waitingFor string) {
 	for _, vhost := range slices.Sorted(maps.Keys(seen.old.catchAll)) {
 		if q := seen.old.catchAll[vhost]; q.Messages != 0 {
@@ -336,8 +336,8 @@ func (s side) canReroute(catchAll queue) bool {
 	return usable == exchanges
 }
 
-// removeDefinitions removes what start has declared, unless the stack's own files have it too. If any of it is
-// still in use, it removes nothing. It returns one line for each thing that stays.
+// removeDefinitions removes what start has declared, unless the stack's own files have it too. If any of it
+// is still in use, it removes nothing. It returns one line for each thing that stays.
 func (m *Migration) removeDefinitions(ctx context.Context, seen snapshot) (left []string, err error) {
 	stranded := sortReturns(seen, m.New.Owned).stranded
 	for _, q := range stranded {

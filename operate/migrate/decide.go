@@ -79,8 +79,8 @@ func decide(s situation) decision {
 	case blocker(from, to) != "":
 		return decision{reason: blocker(from, to)}
 	case s.hasOversizeMessage():
-		return decision{reason: fmt.Sprintf("it holds a message that is larger than the stack's limit of %d bytes: "+
-			"raise max_message_size in warren:rabbitmqConf", s.maxMessageSize)}
+		return decision{reason: fmt.Sprintf("it holds a message that is larger than the stack's limit of %d "+
+			"bytes: raise max_message_size in warren:rabbitmqConf", s.maxMessageSize)}
 	case s.linked:
 		return decision{link: true}
 	}
@@ -144,8 +144,8 @@ func (s situation) hasOversizeMessage() bool {
 	return s.mayHaveOversizeMessage() && max(s.from.averageSize(), s.sample.Largest) > s.maxMessageSize
 }
 
-// blocker says why a link between two queues would lose messages, in either direction. It is empty if it would
-// not.
+// blocker says why a link between two queues would lose messages, in either direction. It is empty if it
+// would not.
 func blocker(from, to queue) string {
 	if limit := to.exceededLimit(from); limit != "" {
 		return "its messages do not fit into the destination, which has a " + limit + ": raise that limit, or " +

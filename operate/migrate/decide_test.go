@@ -46,72 +46,78 @@ func TestDecide(t *testing.T) {
 	series := func(major, minor int) change {
 		return func(s *situation) { s.from.series = topology.Series{Major: major, Minor: minor} }
 	}
-	const link = "" // the reason of a queue that is linked
-	for name, test := range map[string]struct {
-		changes []change
-		reason  string
-	}{
-		"no clients":              {nil, link},
-		"no clients, empty":       {[]change{empty}, link},
-		"old consumers":           {[]change{linked, requested, consumed, func(s *situation) { s.from.consumers = 1 }}, "move its consumers"},
-		"clients, not consumed":   {[]change{inUse}, "nobody consumes from it in the stack"},
-		"clients, requested":      {[]change{inUse, requested}, link},
-		"clients, already linked": {[]change{inUse, linked}, link},
-
-		"polled earlier":            {[]change{wasPolled}, "has been polled"},
-		"polled only by the sample": {[]change{wasPolled, func(s *situation) { s.from.ownGets = 3 }}, link},
-		"polled in the stack":       {[]change{wasPolled, func(s *situation) { s.to.Stats.GetEmpty = 1 }}, link},
-		"polled now":                {[]change{requested, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 }}, "poll it"},
-		"sampled just now":          {[]change{linked, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 }}, link},
-		"a poller comes back":       {[]change{linked, wasPolled, func(s *situation) { s.from.Stats.GetEmptyRate.Rate = 1 }}, "poll it"},
-
-		"delay queue":            {[]change{delays}, "delay queue"},
-		"delay queue, requested": {[]change{delays, requested}, link},
-		"work queue with a TTL":  {[]change{delays, consumed}, link},
-
-		"not sampled yet":        {[]change{inUse, consumed}, "have not been checked"},
-		"nothing to sample":      {[]change{inUse, consumed, empty}, "--follow"},
-		"no RPC":                 {[]change{inUse, consumed, sampled}, link},
-		"RPC":                    {[]change{inUse, consumed, rpc}, "RPC requests, and replies to amq.rabbitmq.reply-to"},
-		"RPC, callers gone":      {[]change{consumed, rpc}, link},
-		"sample refused":         {[]change{inUse, consumed, sampled, func(s *situation) { s.sample.Failure = "401" }}, "(401)"},
-		"delivery limit":         {[]change{inUse, consumed, limited}, "cannot be checked"},
-		"default delivery limit": {[]change{inUse, consumed, quorum, series(4, 0)}, "cannot be checked"},
-		"requeues do not count":  {[]change{inUse, consumed, limited, series(4, 3), sampled}, link},
-
-		"exactly fits":           {[]change{func(s *situation) { s.to.Policy["max-length"] = 10.0 }}, link},
-		"policy below argument":  {[]change{linked, requested, rejecting, func(s *situation) { s.to.Policy["max-length"] = 9.0 }}, "max-length of 9"},
-		"too many bytes":         {[]change{func(s *situation) { s.to.Bytes, s.to.Policy["max-length-bytes"] = 1, 1000.0 }}, "max-length-bytes"},
-		"rejecting":              {[]change{rejecting, published}, link},
-		"rejecting, limit":       {[]change{requested, rejecting, limited, published}, "would use up"},
-		"rejecting, limit, idle": {[]change{rejecting, limited}, link},
-
-		"shorter TTL":    {[]change{func(s *situation) { s.to.Policy["message-ttl"] = 5.0 }}, "shorter message TTL"},
-		"no DLX":         {[]change{func(s *situation) { s.from.Policy["dead-letter-exchange"] = "" }}, "does not dead-letter"},
-		"another key":    {[]change{delays, consumed, func(s *situation) { s.to.Policy["dead-letter-routing-key"] = "k" }}, "does not dead-letter"},
-		"no priorities":  {[]change{func(s *situation) { s.from.Arguments["x-max-priority"] = 5.0 }}, "priorities"},
-		"expires":        {[]change{func(s *situation) { s.to.Policy["expires"] = 5.0 }}, "would expire"},
-		"expires, used":  {[]change{consumed, func(s *situation) { s.to.Policy["expires"] = 5.0 }}, link},
-		"not declared":   {[]change{linked, func(s *situation) { s.to = queue{} }}, "not in the stack"},
-		"now a stream":   {[]change{requested, func(s *situation) { s.to.Type = topology.StreamQueue }}, "is a stream"},
-		"auto-delete":    {[]change{requested, func(s *situation) { s.from.AutoDelete = true }}, "single client"},
-		"old queue down": {[]change{func(s *situation) { s.from.Messages = unknown }}, "cannot count"},
-		"new queue down": {[]change{linked, limited, func(s *situation) { s.to.Messages = unknown }}, "cannot count"},
-
-		"sizes not checked":       {[]change{requested, big}, "have not been checked"},
-		"sizes checked":           {[]change{big, sampled}, link},
-		"one message too large":   {[]change{linked, big, func(s *situation) { s.sample.Largest = 17 << 20 }}, "max_message_size"},
-		"too large on average":    {[]change{requested, func(s *situation) { s.from.Bytes = 170 << 20 }}, "max_message_size"},
-		"may be too large, limit": {[]change{big, limited}, "max_message_size = 134217728"},
-	} {
-		s := situation{from: testQueue(oldSeries, 10), to: testQueue(topology.NewestSeries, 0), maxMessageSize: 16 << 20}
-		for _, apply := range test.changes {
-			apply(&s)
-		}
-		got := decide(s)
-		assert.Equal(t, test.reason == link, got.link, "%s: %+v", name, got)
-		assert.Contains(t, got.reason, test.reason, name)
+	oldSetting := func(name string, value any) change {
+		return func(s *situation) { s.from.Policy[name] = value }
 	}
+	newSetting := func(name string, value any) change {
+		return func(s *situation) { s.to.Policy[name] = value }
+	}
+	const link = "" // A queue that is linked has no reason.
+	check := func(name, reason string, changes ...change) {
+		t.Run(name, func(t *testing.T) {
+			s := situation{from: testQueue(oldSeries, 10), to: testQueue(topology.NewestSeries, 0)}
+			s.maxMessageSize = 16 << 20
+			for _, apply := range changes {
+				apply(&s)
+			}
+			got := decide(s)
+			assert.Equal(t, reason == link, got.link, "%+v", got)
+			assert.Contains(t, got.reason, reason)
+		})
+	}
+
+	check("no clients", link)
+	check("no clients, empty", link, empty)
+	check("old consumers", "move its consumers", linked, requested, func(s *situation) { s.from.consumers = 1 })
+	check("clients, not consumed", "nobody consumes from it in the stack", inUse)
+	check("clients, requested", link, inUse, requested)
+	check("clients, already linked", link, inUse, linked)
+
+	check("polled earlier", "has been polled", wasPolled)
+	check("polled only by the sample", link, wasPolled, func(s *situation) { s.from.ownGets = 3 })
+	check("polled in the stack", link, wasPolled, func(s *situation) { s.to.Stats.GetEmpty = 1 })
+	check("polled now", "poll it", requested, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 })
+	check("sampled just now", link, linked, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 })
+	check("polled again", "poll it", linked, wasPolled, func(s *situation) { s.from.Stats.GetEmptyRate.Rate = 1 })
+
+	check("delay queue", "delay queue", delays)
+	check("delay queue, requested", link, delays, requested)
+	check("work queue with a TTL", link, delays, consumed)
+
+	check("not sampled yet", "have not been checked", inUse, consumed)
+	check("nothing to sample", "--follow", inUse, consumed, empty)
+	check("no RPC", link, inUse, consumed, sampled)
+	check("RPC", "RPC requests, and replies to amq.rabbitmq.reply-to", inUse, consumed, rpc)
+	check("RPC, callers gone", link, consumed, rpc)
+	check("sample refused", "(401)", inUse, consumed, sampled, func(s *situation) { s.sample.Failure = "401" })
+	check("delivery limit", "cannot be checked", inUse, consumed, limited)
+	check("default delivery limit", "cannot be checked", inUse, consumed, quorum, series(4, 0))
+	check("requeues do not count", link, inUse, consumed, limited, series(4, 3), sampled)
+
+	check("exactly fits", link, newSetting("max-length", 10))
+	check("policy below argument", "max-length of 9", linked, requested, rejecting, newSetting("max-length", 9))
+	check("too many bytes", "max-length-bytes", newSetting("max-length-bytes", 999))
+	check("rejecting", link, rejecting, published)
+	check("rejecting, delivery limit", "would use up", requested, rejecting, limited, published)
+	check("rejecting, delivery limit, no producers", link, rejecting, limited)
+
+	check("shorter TTL", "shorter message TTL", newSetting("message-ttl", 5))
+	check("no DLX", "does not dead-letter", oldSetting("dead-letter-exchange", ""))
+	check("another key", "does not dead-letter", delays, consumed, newSetting("dead-letter-routing-key", "k"))
+	check("no priorities", "priorities", oldSetting("max-priority", 5))
+	check("expires", "would expire", newSetting("expires", 5))
+	check("expires, consumed", link, consumed, newSetting("expires", 5))
+	check("not declared", "not in the stack", linked, func(s *situation) { s.to = queue{} })
+	check("now a stream", "is a stream", requested, func(s *situation) { s.to.Type = topology.StreamQueue })
+	check("auto-delete", "single client", requested, func(s *situation) { s.from.AutoDelete = true })
+	check("old queue down", "cannot count", func(s *situation) { s.from.Messages = unknown })
+	check("new queue down", "cannot count", linked, limited, func(s *situation) { s.to.Messages = unknown })
+
+	check("sizes not checked", "have not been checked", requested, big)
+	check("sizes checked", link, big, sampled)
+	check("one too large", "max_message_size", linked, big, func(s *situation) { s.sample.Largest = 17 << 20 })
+	check("too large on average", "max_message_size", requested, func(s *situation) { s.from.Bytes = 170 << 20 })
+	check("may be too large, delivery limit", "max_message_size = 134217728", big, limited)
 }
 
 func TestALinkSurvivesANodeThatIsDown(t *testing.T) {

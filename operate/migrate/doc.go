@@ -1,5 +1,5 @@
-// Package migrate moves the definitions and messages of another running cluster, the old cluster, into a stack
-// while messages keep flowing. It implements `warren migrate`.
+// Package migrate moves the definitions and messages of another running cluster, the old cluster, into a
+// stack while messages keep flowing. It implements `warren migrate`.
 //
 // The old cluster is reached only through its management API and AMQP, so messages are moved by shovels that
 // run in the stack. A queue that has such a shovel is linked. links.go describes what a link consists of, and

@@ -43,8 +43,8 @@ func (m *Migration) awaitUnused(ctx context.Context) (left []string, err error) 
 	err = m.until(ctx, linkTimeout, "the old cluster to stay unused", func(seen snapshot) error {
 		var status Status
 		status, left = makeStatus(seen, m.Options).without(m.Leave)
-		if err := refuse("the old cluster is still in use, and nothing was changed", status.Obstacles()...); err != nil {
-			return err
+		if obstacles := status.Obstacles(); len(obstacles) > 0 {
+			return refuse("the old cluster is still in use, and nothing was changed", obstacles...)
 		}
 		if time.Since(began) < quietPeriod {
 			return errors.New("the old cluster is unused; waiting to see whether it stays so")

@@ -64,8 +64,8 @@ func linkName(prefix, queue string) string {
 // stackURI returns the address with which a shovel connects to a virtual host of its own cluster.
 func stackURI(vhost string) []any { return []any{"amqp:///" + url.PathEscape(vhost)} }
 
-// shovel returns the shovel that takes messages out of a queue. Without an exchange, it publishes each message
-// to the exchange that the message was published to before.
+// shovel returns the shovel that takes messages out of a queue. Without an exchange, it publishes each
+// message to the exchange that the message was published to before.
 func (s snapshot) shovel(name string, from queue, fromURIs, toURIs []any, exchange string) definitions.Item {
 	prefetch := s.links[from.id()].prefetch // Changing it would restart the shovel.
 	if prefetch == 0 {

@@ -108,7 +108,9 @@ func (m *Migration) updateRecord(ctx context.Context, change func(*record)) erro
 
 // until observes both clusters repeatedly until step returns nil. An error from step says what it is waiting
 // for, unless it is a refusal, which ends the wait. It gives up when nothing has progressed for stall.
-func (m *Migration) until(ctx context.Context, stall time.Duration, goal string, step func(snapshot) error) error {
+func (m *Migration) until(
+	ctx context.Context, stall time.Duration, goal string, step func(snapshot) error,
+) error {
 	err := wait.Progress(ctx, stall, pollInterval, goal, m.poll(step))
 	if refusal, refused := errors.AsType[*refusalError](err); refused {
 		return refusal

@@ -64,13 +64,19 @@ func TestObstaclesToFinishing(t *testing.T) {
 			s.old.add("q", func(*queue) {})
 			s.links[testID], s.stack.nodes = link{}, []rabbitmq.Node{{Name: "n", DiskAlarm: true}}
 		},
-		"migrate abort":         func(s *snapshot) { s.links[testID] = link{back: true} },
-		"--leave log":           func(s *snapshot) { s.old.add("log", func(q *queue) { q.Type = topology.StreamQueue }) },
-		"--leave mine":          func(s *snapshot) { s.old.add("mine", func(q *queue) { q.Exclusive = true }) },
-		"--leave later":         func(s *snapshot) { s.old.definitions = parse(t, `exchanges: [{name: later, type: x-delayed-message}]`) },
-		"exchange e in vhost /": func(s *snapshot) { s.old.definitions = parse(t, `exchanges: [{name: e, type: topic}]`) },
-		"dead-letters resend":   func(s *snapshot) { s.stack.catchAll["/"] = testQueue(oldSeries, 1) },
-		"has 1 connection":      func(s *snapshot) { s.old.clients = []Client{{User: "u"}} },
+		"migrate abort": func(s *snapshot) { s.links[testID] = link{back: true} },
+		"--leave log": func(s *snapshot) {
+			s.old.add("log", func(q *queue) { q.Type = topology.StreamQueue })
+		},
+		"--leave mine": func(s *snapshot) { s.old.add("mine", func(q *queue) { q.Exclusive = true }) },
+		"--leave later": func(s *snapshot) {
+			s.old.definitions = parse(t, `exchanges: [{name: later, type: x-delayed-message}]`)
+		},
+		"exchange e in vhost /": func(s *snapshot) {
+			s.old.definitions = parse(t, `exchanges: [{name: e, type: topic}]`)
+		},
+		"dead-letters resend": func(s *snapshot) { s.stack.catchAll["/"] = testQueue(oldSeries, 1) },
+		"has 1 connection":    func(s *snapshot) { s.old.clients = []Client{{User: "u"}} },
 	} {
 		seen := testSnapshot(t, 0, 0)
 		change(&seen)
@@ -129,7 +135,8 @@ func TestVHostLimits(t *testing.T) {
 
 func TestALinkKeepsRoutingKeysAndDropsNothing(t *testing.T) {
 	seen := testSnapshot(t, 1, 0)
-	seen.stack.definitions = parse(t, `policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
+	seen.stack.definitions = parse(t, `
+policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
 	from := testQueue(oldSeries, 2)
 	from.Name, from.Bytes = strings.Repeat("n", 255), 16<<20
 	name := linkName(forwardPrefix, from.Name)

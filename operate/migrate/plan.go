@@ -45,8 +45,8 @@ func (p *Plan) warn(thing any, text string) {
 	p.Notes = append(p.Notes, definitions.Note{Thing: fmt.Sprint(thing), Text: text, Care: true})
 }
 
-// Plan changes nothing. Its error says why the migration cannot start. Even then, the plan is valid unless its
-// Application is nil.
+// Plan changes nothing. Its error says why the migration cannot start. Even then, the plan is valid unless
+// its Application is nil.
 func (m *Migration) Plan(ctx context.Context) (Plan, error) {
 	seen, err := m.observe(ctx)
 	if err != nil {
@@ -196,11 +196,13 @@ func changes(seen snapshot) []string {
 		}
 	}
 	if seen.old.series.StoresNativeMessages() && len(seen.old.queues) > 0 {
-		lines = append(lines, "messages that were published with AMQP 1.0, MQTT 5 or a stream client are converted "+
-			"to AMQP 0-9-1, and lose the properties that it does not have. Warren cannot see whether the old "+
-			"cluster holds any")
+		lines = append(lines, "messages that were published with AMQP 1.0, MQTT 5 or a stream client are "+
+			"converted to AMQP 0-9-1, and lose the properties that it does not have. Warren cannot see whether "+
+			"the old cluster holds any")
 	}
-	return slices.DeleteFunc(lines, func(line string) bool { return slices.Contains(seen.record.Accepted, line) })
+	return slices.DeleteFunc(lines, func(line string) bool {
+		return slices.Contains(seen.record.Accepted, line)
+	})
 }
 
 // importDefinitions converts the old cluster's definitions that the stack does not have yet.

@@ -152,8 +152,8 @@ func (l link) refusedSize() int64 {
 	return size
 }
 
-// recordRefusedSizes records the messages that the stack has refused as too large. Their links would otherwise
-// fail and restart forever.
+// recordRefusedSizes records the messages that the stack has refused as too large. Their links would
+// otherwise fail and restart forever.
 func (m *Migration) recordRefusedSizes(ctx context.Context, seen *snapshot) error {
 	for id, l := range seen.links {
 		if l.back || l.refusedSize() <= seen.samples[id].Largest {

@@ -211,8 +211,8 @@ func (m *Migration) reconcile(ctx context.Context, seen snapshot) error {
 	return m.setLinks(ctx, shovels, m.New, routes(seen.stack, forwardPrefix, linked))
 }
 
-// Follow continues after [Migration.Start]. It declares new definitions, and links and unlinks queues as their
-// consumers move, until nothing is left to move or ctx ends. It reports failures and tries again.
+// Follow continues after [Migration.Start]. It declares new definitions, and links and unlinks queues as
+// their consumers move, until nothing is left to move or ctx ends. It reports failures and tries again.
 func (m *Migration) Follow(ctx context.Context) error {
 	reported := map[definitions.ID]string{}
 	err := wait.Until(ctx, pollInterval, "the old cluster to be unused", m.poll(func(seen snapshot) error {
@@ -247,7 +247,8 @@ func (m *Migration) Follow(ctx context.Context) error {
 	return err
 }
 
-// needsDeclarations reports whether a queue that is in use cannot be linked because the stack does not have it.
+// needsDeclarations reports whether a queue that is in use cannot be linked because the stack does not have
+// it.
 func (m *Migration) needsDeclarations(seen snapshot) bool {
 	for _, from := range seen.old.queues {
 		if !from.isIdle() && decide(seen.situation(from, m.Options)).needsDeclaration {

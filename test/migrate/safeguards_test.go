@@ -48,7 +48,7 @@ func (p pair) put(channel *amqp.Channel, queue string, arguments amqp.Table, mes
 // awaitMessages waits until a queue holds a number of messages.
 func (p pair) awaitMessages(c *cluster.Cluster, queue rabbitmq.QueueName, count int) {
 	p.t.Helper()
-	require.NoError(p.t, wait.Within(p.t.Context(), livetest.Patience, time.Second, "the messages of "+queue.Name,
+	require.NoError(p.t, wait.Within(p.t.Context(), livetest.Patience, time.Second, "queue "+queue.Name,
 		func(ctx context.Context) error {
 			found, err := c.RabbitMQ().QueueWithStats(ctx, c.Nodes()[0].NodeName, queue)
 			if err == nil && found.Messages != count {
@@ -124,8 +124,8 @@ func deleteDestination(p pair) {
 	p.refused("--queue "+catchAll, "abort")
 
 	p.migrate("start")
-	said, err := p.stack.Warren("dead-letters", "resend", "--vhost", "b", "--queue", catchAll, "--to", queue.Name,
-		"--all").CombinedOutput()
+	said, err := p.stack.Warren("dead-letters", "resend", "--vhost", "b", "--queue", catchAll,
+		"--to", queue.Name, "--all").CombinedOutput()
 	require.NoError(p.t, err, "%s", said)
 	p.awaitMessages(p.new, queue, 10)
 
@@ -150,7 +150,8 @@ func raiseAlarm(p pair) {
 			func(ctx context.Context) error {
 				var nodes []rabbitmq.Node
 				err := c.Get(ctx, c.Nodes()[0], "nodes?columns=name,disk_free_alarm", &nodes)
-				if err == nil && slices.ContainsFunc(nodes, func(n rabbitmq.Node) bool { return n.DiskAlarm }) != expected {
+				raised := slices.ContainsFunc(nodes, func(n rabbitmq.Node) bool { return n.DiskAlarm })
+				if err == nil && raised != expected {
 					err = fmt.Errorf("it is not %t", expected)
 				}
 				return err

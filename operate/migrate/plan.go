@@ -210,8 +210,11 @@ func importDefinitions(seen snapshot) definitions.Imported {
 	var notes Plan
 	var items []definitions.Item
 	for _, item := range seen.old.definitions.Items {
+		// The definitions are read before the queues are listed, so a temporary queue may be in only one of them.
+		defined, _ := seen.old.definitions.Find(queueOf(item))
+		temporary := defined.Properties["auto_delete"] == true || seen.old.queues[queueOf(item)].belongsToClient()
 		switch {
-		case item.OfMigration(), seen.old.queues[queueOf(item)].belongsToClient():
+		case item.OfMigration(), temporary:
 			continue
 		case item.Kind == definitions.Parameter:
 			notes.warn(item.ID, "is not declared, because it would run in both clusters. Move it like a client: "+

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"warren/definitions"
@@ -275,7 +276,8 @@ func (m *Migration) reportChanges(status Status, reported map[definitions.ID]str
 	var lines []string
 	for _, q := range status.Queues {
 		id := queueID(q.VHost, q.Name)
-		if q.ToDo != "" && q.ToDo != reported[id] {
+		automatic := strings.HasSuffix(q.ToDo, runStart) // Follow does that by itself.
+		if q.ToDo != "" && q.ToDo != reported[id] && !automatic {
 			lines = append(lines, q.String())
 			reported[id] = q.ToDo
 		}

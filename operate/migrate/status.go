@@ -98,7 +98,7 @@ func makeStatus(seen snapshot, options Options) Status {
 			status.Rate -= from.Growth.Rate
 		} else if from.Messages != 0 {
 			status.Immovable = append(status.Immovable,
-				Immovable{from.id(), holds(from) + ", and " + from.immovable()})
+				Immovable{from.id(), holds(from) + ". It " + from.immovable()})
 		}
 	}
 	for _, exchange := range seen.old.definitions.Of(definitions.Exchange) {

@@ -79,6 +79,7 @@ func leaveAlone(p pair) {
 	p.put(old, "large", nil, small, small, large)
 	p.put(old, "stream", amqp.Table{"x-queue-type": "stream"}, small)
 	p.put(old, longName, nil, small)
+	p.put(old, "late", nil)
 	p.put(old, "polled", nil, small, small)
 	_, _, err := old.Get("polled", true)
 	require.NoError(p.t, err)
@@ -87,22 +88,28 @@ func leaveAlone(p pair) {
 	stack, disconnectStack := p.channel(p.new, "b")
 	_, err = stack.Consume("rpc", "", false, false, false, false, nil)
 	require.NoError(p.t, err)
-	p.migrate("start", "--move", "large")
+	awaitExit := p.follow("--move", "large", "--move", "late")
+	p.await("the link of the empty queue", func(s migrate.Status) bool {
+		return count(s, func(q migrate.QueueStatus) bool { return q.Link != "" }) == 1
+	})
+	p.put(old, "late", nil, large, small, small) // Only the failure of its link reveals this message.
 	p.awaitToDo(map[string]string{
 		"rpc": "carries RPC requests", "delay": "delay queue", "large": "larger than the stack's limit",
-		"polled": "polled with basic.get", longName: "nobody consumes from it",
+		"late": "larger than the stack's limit", "polled": "polled with basic.get", longName: "nobody consumes",
 	})
 
-	_, err = old.QueueDelete("large", false, false, false)
-	require.NoError(p.t, err)
+	for _, queue := range []string{"large", "late"} {
+		_, err = old.QueueDelete(queue, false, false, false)
+		require.NoError(p.t, err)
+	}
+	disconnectStack() // The queue rpc is left without consumers, and its sample must not count as polling.
 	disconnectOld()
-	disconnectStack()
-	p.migrate("start") // The sample of the queue rpc must not count as polling.
-	p.awaitToDo(map[string]string{"delay": "delay queue", "polled": "polled with basic.get"})
 	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: "rpc"}, 1)
 	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: longName}, 1)
+	p.awaitToDo(map[string]string{"delay": "delay queue", "polled": "polled with basic.get"})
 
-	p.migrate("start", "--follow", "--move", "polled", "--move", "delay")
+	p.migrate("start", "--move", "polled", "--move", "delay")
+	awaitExit()
 	p.refused("--leave stream", "finish")
 	p.migrate("finish", "--leave", "stream")
 }
@@ -134,7 +141,26 @@ func deleteDestination(p pair) {
 	disconnect()
 	p.refused("queue new in vhost b holds 1 message that would stay in the stack", "abort")
 	p.send(p.new, http.MethodDelete, "queues/b/new", nil)
-	p.migrate("abort")
+
+	// While abort runs, the link loses its way to the old queue.
+	const exchange = definitions.MigrationName + "-back q"
+	abort := p.command("abort")
+	abort.Stdout, abort.Stderr = p.t.Output(), p.t.Output()
+	require.NoError(p.t, abort.Start())
+	p.awaitMessages(p.old, queue, 10)
+	old, _ := p.channel(p.old, "b")
+	require.NoError(p.t, old.QueueUnbind(queue.Name, "", exchange, nil))
+	require.NoError(p.t, old.Publish(exchange, "key", false, false, amqp.Publishing{}))
+	require.NoError(p.t, abort.Wait())
+	p.awaitMessages(p.old, queue, 11)
+	for range 10 {
+		_, _, err = old.Get(queue.Name, false)
+		require.NoError(p.t, err)
+	}
+	caught, _, err := old.Get(queue.Name, true)
+	require.NoError(p.t, err)
+	assert.Equal(p.t, "key", caught.RoutingKey)
+	require.NoError(p.t, old.Close()) // This requeues the other messages.
 	assert.Empty(p.t, programs.judge(time.Minute, queue).Violations)
 	assert.Equal(p.t, before, p.definitions(p.old))
 }

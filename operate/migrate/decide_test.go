@@ -78,7 +78,7 @@ func TestDecide(t *testing.T) {
 	check("polled in the stack", link, wasPolled, func(s *situation) { s.to.Stats.GetEmpty = 1 })
 	check("polled now", "poll it", requested, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 })
 	check("sampled just now", link, linked, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 })
-	check("polled again", "poll it", linked, wasPolled, func(s *situation) { s.from.Stats.GetEmptyRate.Rate = 1 })
+	check("poller back", "poll it", linked, wasPolled, func(s *situation) { s.from.Stats.GetEmptyRate.Rate = 1 })
 
 	check("delay queue", "delay queue", delays)
 	check("delay queue, requested", link, delays, requested)

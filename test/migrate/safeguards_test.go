@@ -22,9 +22,9 @@ import (
 	"warren/test/livetest"
 )
 
-// channel opens a channel of the application's user, with publisher confirms.
-func (p pair) channel(c *cluster.Cluster, vhost string) (channel *amqp.Channel, disconnect func()) {
-	connection, err := amqp.Dial(endpoint(c, vhost))
+// channel opens a channel of the application's user in the virtual host b, with publisher confirms.
+func (p pair) channel(c *cluster.Cluster) (channel *amqp.Channel, disconnect func()) {
+	connection, err := amqp.Dial(endpoint(c, "b"))
 	require.NoError(p.t, err)
 	disconnect = func() { _ = connection.Close() }
 	p.t.Cleanup(disconnect)
@@ -73,7 +73,7 @@ func (p pair) awaitToDo(texts map[string]string) {
 func leaveAlone(p pair) {
 	small, large := amqp.Publishing{Body: []byte("x")}, amqp.Publishing{Body: make([]byte, 17<<20)}
 	longName := strings.Repeat("n", 255)
-	old, disconnectOld := p.channel(p.old, "b")
+	old, disconnectOld := p.channel(p.old)
 	p.put(old, "rpc", nil, amqp.Publishing{ReplyTo: "amq.gen-caller"})
 	p.put(old, "delay", amqp.Table{"x-message-ttl": 3_600_000, "x-dead-letter-exchange": ""}, small)
 	p.put(old, "large", nil, small, small, large)
@@ -85,7 +85,7 @@ func leaveAlone(p pair) {
 	require.NoError(p.t, err)
 	p.migrate("start")
 
-	stack, disconnectStack := p.channel(p.new, "b")
+	stack, disconnectStack := p.channel(p.new)
 	_, err = stack.Consume("rpc", "", false, false, false, false, nil)
 	require.NoError(p.t, err)
 	awaitExit := p.follow("--move", "large", "--move", "late")
@@ -136,7 +136,7 @@ func deleteDestination(p pair) {
 	require.NoError(p.t, err, "%s", said)
 	p.awaitMessages(p.new, queue, 10)
 
-	stack, disconnect := p.channel(p.new, "b")
+	stack, disconnect := p.channel(p.new)
 	p.put(stack, "new", nil, amqp.Publishing{})
 	disconnect()
 	p.refused("queue new in vhost b holds 1 message that would stay in the stack", "abort")
@@ -148,7 +148,7 @@ func deleteDestination(p pair) {
 	abort.Stdout, abort.Stderr = p.t.Output(), p.t.Output()
 	require.NoError(p.t, abort.Start())
 	p.awaitMessages(p.old, queue, 10)
-	old, _ := p.channel(p.old, "b")
+	old, _ := p.channel(p.old)
 	require.NoError(p.t, old.QueueUnbind(queue.Name, "", exchange, nil))
 	require.NoError(p.t, old.Publish(exchange, "key", false, false, amqp.Publishing{}))
 	require.NoError(p.t, abort.Wait())

@@ -281,8 +281,10 @@ func (i Item) Internal() bool {
 	switch i.Kind {
 	case GlobalParameter:
 		return i.Name == "cluster_name" || i.Name == "cluster_tags" || i.Name == OwnersParameter ||
-			i.Name == topology.BackupParameter || i.Name == topology.BackupKeyParameter ||
+			i.Name == topology.BackupParameter ||
 			i.Name == "imported_definition_hash_value" || strings.HasPrefix(i.Name, "internal_")
+	case User:
+		return i.Name == topology.BackupKeyUsername
 	case Exchange:
 		return i.Name == "" || Predeclared(i.Name)
 	default:

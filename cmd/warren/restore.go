@@ -70,12 +70,24 @@ func newRestore(opts *options) *cobra.Command {
 		"another `HOST` for each of the stack's, in their order, as for init")
 	cmd.Flags().BoolVar(&flags.lost, "lost", false, "confirm that the cluster in Pulumi's state is lost")
 	cmd.Flags().BoolVar(&flags.trust, "trust", false,
-		"accept the hosts, images and plugins of an archive that is not signed")
+		"accept the settings, plugins and messages of an archive that is not signed")
 	cmd.Flags().StringArrayVar(&flags.queues, "queue", nil,
 		"add the messages of the queue `NAME` to the running cluster; may be given many times")
 	cmd.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost, "virtual host of the queues")
 	cmd.Flags().StringVar(&flags.image, "image", "", "RabbitMQ's image for --queue (default: the nodes')")
 	return cmd
+}
+
+// askForTrust returns an error unless the operator accepts some risks of an archive.
+func (f restoreFlags) askForTrust(cmd *cobra.Command, risks ...string) error {
+	if f.trust {
+		return nil
+	}
+	question := "The archive needs your trust:\n  " + strings.Join(risks, "\n  ")
+	if !terminal.Is(cmd.InOrStdin()) {
+		return fmt.Errorf("nothing was changed. %s\nIf you know where it comes from, add --trust", question)
+	}
+	return confirm(cmd, false, question)
 }
 
 // unpackProject shows what an archive adds to the project, and writes the files that are missing.
@@ -91,12 +103,8 @@ func unpackProject(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) er
 	printField(cmd.ErrOrStderr(), "Images", unpacking.Images...)
 	printField(cmd.ErrOrStderr(), "Hosts", engines...)
 	printField(cmd.ErrOrStderr(), "Files", unpacking.Files...)
-	if len(unpacking.Risks) > 0 && !a.Signed && !flags.trust {
-		question := "The archive is not signed, and needs your trust:\n  " + strings.Join(unpacking.Risks, "\n  ")
-		if !terminal.Is(cmd.InOrStdin()) {
-			return fmt.Errorf("nothing was changed. %s\nIf you know where it comes from, add --trust", question)
-		}
-		if err := confirm(cmd, false, question); err != nil {
+	if len(unpacking.Risks) > 0 && !a.Signed || unpacking.RunsCommands {
+		if err := flags.askForTrust(cmd, unpacking.Risks...); err != nil {
 			return err
 		}
 	}
@@ -193,6 +201,12 @@ func (o *options) restoreStack(
 }
 
 func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
+	if !a.Signed {
+		risk := "It is not signed, and its queues and messages would be added to the running cluster."
+		if err := flags.askForTrust(cmd, risk); err != nil {
+			return err
+		}
+	}
 	c, err := o.open(cmd.Context())
 	if err != nil {
 		return err

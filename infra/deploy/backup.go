@@ -467,11 +467,10 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 	if err != nil {
 		return err
 	}
-	lines := slices.DeleteFunc(slices.Collect(strings.Lines(string(text))), func(line string) bool {
-		key, _, _ := strings.Cut(line, ":")
-		return key == "encryptionsalt" || key == "encryptedkey" || key == "secretsprovider"
-	})
-	text = []byte(strings.Join(lines, ""))
+	text, err = withoutSecretsProvider(text)
+	if err != nil {
+		return fmt.Errorf("%s is invalid: %w", project.StackFile(s.name), err)
+	}
 	if err := errors.Join(writeWhole(file, text), s.copyFiles(), s.unlock(ctx)); err != nil {
 		return err
 	}

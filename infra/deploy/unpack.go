@@ -43,6 +43,9 @@ type Unpacking struct {
 	// Risks describes the settings in the new files that run third-party code, or reach beyond this machine's
 	// Docker engine. They must not be applied unless the archive is known to be genuine.
 	Risks []string
+	// RunsCommands says that one of the risks is a command on this machine. Not even a signature excuses that,
+	// because every administrator of the cluster can sign an archive.
+	RunsCommands bool
 
 	contents map[string][]byte
 }
@@ -256,6 +259,9 @@ func (u *Unpacking) reviewStack(
 			return fmt.Errorf("%s already exists, with other hosts: write the new ones into it, or remove it", name)
 		}
 	}
+	if _, err := withoutSecretsProvider(text); err != nil {
+		return fmt.Errorf("%s is invalid: %q", name, err.Error())
+	}
 	s, risks, err := parseStackFile(p, text, isNew)
 	if err != nil {
 		return fmt.Errorf("%s is invalid: %q", name, err.Error())
@@ -286,6 +292,7 @@ func (u *Unpacking) reviewStack(
 			u.addRisk("It deploys to the engine at %q.", host.Engine)
 		}
 		if len(host.SSHOptions) > 0 {
+			u.RunsCommands = true
 			u.addRisk("It runs ssh with the options %q, which can run commands on this machine.", host.SSHOptions)
 		}
 		if host.CertPath != "" {
@@ -293,6 +300,31 @@ func (u *Unpacking) reviewStack(
 		}
 	}
 	return nil
+}
+
+// withoutSecretsProvider removes the lines from a stack's file that say how its secrets were encrypted. It fails
+// if that changes anything else: the rest of a value that spans several lines would turn into settings that
+// nobody has reviewed.
+func withoutSecretsProvider(text []byte) ([]byte, error) {
+	keys := []string{"encryptionsalt", "encryptedkey", "secretsprovider"}
+	var shortened []byte
+	for line := range bytes.Lines(text) {
+		key, _, _ := bytes.Cut(line, []byte(":"))
+		if !slices.Contains(keys, string(key)) {
+			shortened = append(shortened, line...)
+		}
+	}
+	before, after := map[string]any{}, map[string]any{}
+	if err := yaml.Unmarshal(text, &before); err != nil {
+		return nil, err
+	}
+	for _, key := range keys {
+		delete(before, key)
+	}
+	if err := yaml.Unmarshal(shortened, &after); err != nil || !reflect.DeepEqual(before, after) {
+		return nil, fmt.Errorf("each of %s must be on a single line of its own", strings.Join(keys, ", "))
+	}
+	return shortened, nil
 }
 
 // parseStackFile reads the text of a stack's file, and describes its risks other than images and hosts. In

@@ -97,6 +97,14 @@ func TestUnpackRefusesAProjectThatRunsOtherCode(t *testing.T) {
 	}
 }
 
+func TestUnpackRefusesSettingsThatAreHiddenInTheSalt(t *testing.T) {
+	saved := savedFiles(t, Choices{})
+	saved["project/Pulumi.prod.yaml"] = []byte("config:\n  warren:nodes: 3\nencryptionsalt: |\n" +
+		"  warren:hosts: [{sshOptions: [-oProxyCommand=x]}]\n")
+	_, err := PlanUnpack(t.Context(), t.TempDir(), "prod", saved, nil)
+	assert.ErrorContains(t, err, "must be on a single line")
+}
+
 func TestUnpackFindsTheRisksOfNewFiles(t *testing.T) {
 	risks := func(saved map[string][]byte) string {
 		u, err := PlanUnpack(t.Context(), t.TempDir(), "prod", saved, nil)

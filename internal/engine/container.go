@@ -217,12 +217,19 @@ func (c *Client) ExecWith(
 	stop := context.AfterFunc(ctx, attached.Close)
 	defer stop()
 	var stdout, stderr strings.Builder
-	if _, err := stdcopy.StdCopy(&stdout, &stderr, attached.Reader); err != nil {
+	output := &io.LimitedReader{R: attached.Reader, N: maxExecOutput}
+	if _, err := stdcopy.StdCopy(&stdout, &stderr, output); err != nil {
 		return Result{}, cmp.Or(context.Cause(ctx), err)
+	}
+	if output.N == 0 {
+		return Result{}, fmt.Errorf("a command in %s has printed more than %d MiB", name, maxExecOutput>>20)
 	}
 	ended, err := c.ExecInspect(ctx, created.ID, client.ExecInspectOptions{})
 	return Result{ended.ExitCode, stdout.String(), stderr.String()}, err
 }
+
+// maxExecOutput bounds the output of a command, because a container can run code from an untrusted archive.
+const maxExecOutput = 256 << 20
 
 // CopyLogs copies both streams of a container that has no terminal, as far as the options select.
 func (c *Client) CopyLogs(

@@ -146,8 +146,9 @@ func (c *Client) LastBackup(ctx context.Context, node string) (last Backup, err 
 }
 
 // SetBackupKey stores the key that the cluster's backups are encrypted to. It is read from the definitions.
-func (c *Client) SetBackupKey(ctx context.Context, node, key string) error {
-	_, err := c.API(ctx, node).PutGlobalParameter(topology.BackupKeyParameter, key)
+func (c *Client) SetBackupKey(ctx context.Context, node string, tags []string) error {
+	_, err := c.API(ctx, node).PutUserWithoutPassword(topology.BackupKeyUsername,
+		rabbithole.UserSettings{Tags: tags})
 	return err
 }
 

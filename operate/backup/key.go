@@ -53,33 +53,33 @@ func (k Key) With(other Key) Key {
 	return both
 }
 
-// encode returns the value of [topology.BackupKeyParameter].
-func (k Key) encode() string {
-	var fields []string
+// encode returns the tags of the user [topology.BackupKeyUsername].
+func (k Key) encode() []string {
+	var tags []string
 	for _, public := range k.PublicKeys() {
-		fields = append(fields, public+":"+k[public])
+		tags = append(tags, public+":"+k[public])
 	}
-	return strings.Join(fields, " ")
+	return tags
 }
 
 // chooseKey finds the stack's current key in its definitions, and returns the key for a new archive.
 func (o Options) chooseKey(definitions []byte) (Key, error) {
 	var parsed struct {
-		Parameters []struct {
-			Name  string
-			Value any
-		} `json:"global_parameters"`
+		Users []struct {
+			Name string
+			Tags []string
+		}
 	}
 	if err := json.Unmarshal(definitions, &parsed); err != nil {
 		return nil, fmt.Errorf("read the backup key from the cluster's definitions: %w", err)
 	}
 	current := Key{}
-	for _, parameter := range parsed.Parameters {
-		if parameter.Name != topology.BackupKeyParameter {
+	for _, user := range parsed.Users {
+		if user.Name != topology.BackupKeyUsername {
 			continue
 		}
-		for field := range strings.FieldsSeq(fmt.Sprint(parameter.Value)) {
-			public, secret, _ := strings.Cut(field, ":")
+		for _, tag := range user.Tags {
+			public, secret, _ := strings.Cut(tag, ":")
 			current[public] = secret
 		}
 	}

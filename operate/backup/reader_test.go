@@ -399,8 +399,8 @@ func TestTheStackRemembersItsKey(t *testing.T) {
 	key := KeyOf(newIdentity(t)).With(Key{newIdentity(t).Recipient().String(): ""})
 	o := Options{Key: func(current Key) (Key, error) { return current, nil }}
 	found, err := o.chooseKey(fmt.Appendf(nil,
-		`{"global_parameters": [{"name": "other", "value": {}}, {"name": "warren_backup_key", "value": %q}]}`,
-		key.encode()))
+		`{"users": [{"name": "other", "tags": ["management"]}, {"name": "warren-backup-key", "tags": [%q, %q]}]}`,
+		key.encode()[0], key.encode()[1]))
 	require.NoError(t, err)
 	assert.Equal(t, key, found)
 }

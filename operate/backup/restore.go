@@ -21,6 +21,9 @@ import (
 // deploymentTime is the least time that a restore allows for its cluster to become complete.
 const deploymentTime = time.Hour
 
+// untrustedMemory is the most memory that a sandbox gets for an archive that is not signed, in bytes.
+const untrustedMemory = 8 << 30
+
 // unpack reads the volumes into sandboxes, which open creates for each node.
 func (a *Archive) unpack(
 	ctx context.Context, all *sandboxes, progress io.Writer, open func(node string) (*sandbox, error),
@@ -219,8 +222,12 @@ func (a *Archive) unpackBeside(
 	if err := a.checkDiskSpace(ctx, docker, image, a.Nodes); err != nil {
 		return Manifest{}, err
 	}
+	memory := a.Memory
+	if !a.Signed && (memory == 0 || memory > untrustedMemory) {
+		memory = untrustedMemory
+	}
 	return a.unpack(ctx, all, progress, func(node string) (*sandbox, error) {
-		return newSandbox(ctx, docker, image, a.Memory, node, mount.Mount{})
+		return newSandbox(ctx, docker, image, memory, node, mount.Mount{})
 	})
 }
 

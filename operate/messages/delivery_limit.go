@@ -21,8 +21,10 @@ import (
 // the failures of its former queue along. It can be over the limit already, and is then dropped when it is
 // returned. So a queue with the default limit gets a higher limit for the duration of a transfer.
 const (
-	// raisedLimit is the temporary limit. A limit of safeLimit or more is left as it is.
-	raisedLimit, safeLimit = 1_000_000, 1000
+	// SafeDeliveryLimit is the lowest limit that no message is expected to reach.
+	SafeDeliveryLimit = 1000
+	// raisedLimit is the temporary limit.
+	raisedLimit = 1_000_000
 	// policyPrefix begins the name of the operator policy that raises a limit. Its time of creation follows.
 	policyPrefix = "warren-delivery-limit-"
 	// policyLifetime is the age from which such a policy is taken for the leftover of a killed command.
@@ -78,7 +80,7 @@ func (b *Broker) awaitRaisedLimit(ctx context.Context, name rabbitmq.QueueName) 
 		if err != nil {
 			return err
 		}
-		if q.DeliveryLimit != nil && *q.DeliveryLimit < safeLimit {
+		if q.DeliveryLimit != nil && *q.DeliveryLimit < SafeDeliveryLimit {
 			return fmt.Errorf("the limit is still %d", *q.DeliveryLimit)
 		}
 		return nil
@@ -90,7 +92,7 @@ func (b *Broker) awaitRaisedLimit(ctx context.Context, name rabbitmq.QueueName) 
 func needsHigherLimit(q Queue, definition rabbitmq.Queue, series topology.Series) (bool, error) {
 	// The policy of another command is no protection, because that command can end at any time.
 	raisedByOther := strings.HasPrefix(definition.OperatorPolicy, policyPrefix)
-	if *q.DeliveryLimit >= safeLimit {
+	if *q.DeliveryLimit >= SafeDeliveryLimit {
 		return raisedByOther, nil
 	}
 	isDefault := definition.Arguments["x-delivery-limit"] == nil && definition.Policy["delivery-limit"] == nil

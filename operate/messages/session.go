@@ -37,8 +37,9 @@ const (
 	// cancelGrace is how long a request can go on after its context has ended. If a put and its acknowledgement
 	// are allowed to finish, Ctrl-C causes no duplicates.
 	cancelGrace = 10 * time.Second
-	// maxFrame is more than the largest message that RabbitMQ can be configured to accept, 512 MiB.
-	maxFrame = 600 << 20
+	// maxResponse bounds the bytes of a response. RabbitMQ can be configured to accept messages of 512 MiB, and
+	// a response can contain the body twice.
+	maxResponse = 1100 << 20
 	// maxBlobs is the number of blobs in the largest response: two for each message of a batch.
 	maxBlobs = 2 * maxBatch
 )
@@ -49,6 +50,8 @@ type session struct {
 	conn   net.Conn
 	reader *bufio.Reader
 	writer *bufio.Writer
+	// allowance is how many more bytes the current response can have.
+	allowance int64
 }
 
 // openSession loads the module into the node in a container, and connects to it.
@@ -105,6 +108,7 @@ func (s *session) call(
 	if err := s.send(op, fields, blobs); err != nil {
 		return nil, fmt.Errorf("the connection to the node was lost: %w", err)
 	}
+	s.allowance = maxResponse
 	text, err := s.readFrame()
 	if err != nil {
 		return nil, fmt.Errorf("the connection to the node was lost: %w", err)
@@ -170,7 +174,8 @@ func (s *session) readFrame() ([]byte, error) {
 	if err := binary.Read(s.reader, binary.BigEndian, &size); err != nil {
 		return nil, err
 	}
-	if size > maxFrame {
+	s.allowance -= int64(size)
+	if s.allowance < 0 {
 		return nil, fmt.Errorf("the node announces a frame of %d bytes", size)
 	}
 	frame := make([]byte, size)

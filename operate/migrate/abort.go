@@ -52,8 +52,8 @@ func (m *Migration) Abort(ctx context.Context) (left []string, err error) {
 type returns struct {
 	// linkable queues can be linked to the old queue of the same name.
 	linkable []queue
-	// expiring queues are delay queues that exist only in the stack. Abort waits until they have dead-lettered
-	// their messages.
+	// expiring queues are delay queues that the old cluster does not have, or would delete before their
+	// messages are due. Abort waits until they have dead-lettered their messages.
 	expiring []queue
 	// stranded queues hold messages that have no way back.
 	stranded []queue
@@ -67,6 +67,10 @@ func sortReturns(seen snapshot, owned definitions.Owned) returns {
 		_, ownedByStack := owned[from.id()]
 		_, sharedVHost := seen.old.definitions.Find(definitions.ID{Kind: definitions.VHost, Name: from.VHost})
 		switch {
+		case from.isDelayQueue() && to.expiresUnused():
+			if from.Messages != 0 {
+				r.expiring = append(r.expiring, from)
+			}
 		case to.exists && from.immovable() == "" && to.immovable() == "":
 			r.linkable = append(r.linkable, from)
 		case from.Messages == 0, !to.exists && (ownedByStack || !sharedVHost):
@@ -192,7 +196,12 @@ func abortChanges(seen snapshot, queues returns) []string {
 		lines = append(lines, holds(from)+" that would stay in the stack: "+reason)
 	}
 	for _, from := range queues.linkable {
-		if worse := difference(from, seen.old.queues[from.id()]); worse != "" && from.Messages != 0 {
+		to := seen.old.queues[from.id()]
+		worse := difference(from, to)
+		if to.expiresUnused() {
+			worse = "has no consumers, so it would expire with these messages"
+		}
+		if worse != "" && from.Messages != 0 {
 			lines = append(lines, holds(from)+", and the old cluster's queue "+worse)
 		}
 	}
@@ -268,8 +277,8 @@ func undrained(seen snapshot, queues returns) (remaining int, waitingFor string)
 	}
 	for _, q := range queues.expiring {
 		remaining += max(q.Messages, 0)
-		waitingFor = holds(q) + " and exists only in the stack: waiting for them to expire. To move them " +
-			"instead, declare the same queue in the old cluster"
+		waitingFor = holds(q) + " in the stack, and the old cluster has no lasting queue for them: " +
+			"waiting for them to expire"
 	}
 	for _, from := range queues.linkable {
 		if from.Messages == 0 && !from.isPublishedTo() {

@@ -68,13 +68,16 @@ func decide(s situation) decision {
 		// Moving its messages would restart their TTL. Here they expire on time, and are dead-lettered to a
 		// queue that has a link of its own.
 		return decision{reason: "it is a delay queue: wait for its messages to expire in the old cluster" + orMove}
+	case from.isDelayQueue() && !consumedInStack && (from.has("expires") || to.has("expires")):
+		// Their TTL would start again, but not the time after which the stack deletes the queue.
+		return decision{reason: "it is a delay queue that expires: wait for its messages to expire in the old cluster"}
 	case !to.exists:
 		return decision{needsDeclaration: true, reason: "it is not in the stack: " + runStart}
 	case to.immovable() != "":
 		return decision{reason: "the stack's queue of this name " + to.immovable()}
 	case to.Messages == unknown:
 		// A queue that is down may reject messages, which the link then gives back again and again.
-		return decision{link: s.linked && !from.countsRequeues(),
+		return decision{link: s.linked && !from.dropsRequeued(),
 			reason: "the stack cannot count the messages in its queue: run `warren doctor` if that lasts"}
 	case blocker(from, to) != "":
 		return decision{reason: blocker(from, to)}
@@ -151,7 +154,7 @@ func blocker(from, to queue) string {
 		return "its messages do not fit into the destination, which has a " + limit + ": raise that limit, or " +
 			"consume some messages"
 	}
-	if to.rejectsWhenFull() && from.countsRequeues() && from.isPublishedTo() {
+	if to.rejectsWhenFull() && from.dropsRequeued() && from.isPublishedTo() {
 		return "the destination rejects messages when it is full, which would use up this queue's delivery " +
 			"limit: move its producers"
 	}

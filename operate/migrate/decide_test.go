@@ -82,6 +82,7 @@ func TestDecide(t *testing.T) {
 
 	check("delay queue", "delay queue", delays)
 	check("delay queue, requested", link, delays, requested)
+	check("delay queue that expires", "delay queue that expires", delays, requested, newSetting("expires", 19.0))
 	check("work queue with a TTL", link, delays, consumed)
 
 	check("not sampled yet", "have not been checked", inUse, consumed)
@@ -92,7 +93,9 @@ func TestDecide(t *testing.T) {
 	check("sample refused", "(401)", inUse, consumed, sampled, func(s *situation) { s.sample.Failure = "401" })
 	check("delivery limit", "cannot be checked", inUse, consumed, limited)
 	check("default delivery limit", "cannot be checked", inUse, consumed, quorum, series(4, 0))
-	check("requeues do not count", link, inUse, consumed, limited, series(4, 3), sampled)
+	check("dead letters can be over the limit", "cannot be checked", inUse, consumed, limited, series(4, 3))
+	check("requeues do not count", link, inUse, consumed, quorum, series(4, 3), sampled,
+		oldSetting("delivery-limit", 1e6))
 
 	check("exactly fits", link, newSetting("max-length", 10))
 	check("policy below argument", "max-length of 9", linked, requested, rejecting, newSetting("max-length", 9))

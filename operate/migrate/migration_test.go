@@ -214,6 +214,17 @@ func TestNothingGoesBackToAQueueThatWouldLoseIt(t *testing.T) {
 	assert.Regexp(t, "do not fit.*room for 50 bytes", fmt.Sprint(abortObstacles(seen, sortReturns(seen, nil))))
 }
 
+func TestNothingGoesBackToAQueueThatExpires(t *testing.T) {
+	seen := testSnapshot(t, 0, 1)
+	seen.old.add("q", func(q *queue) { q.Arguments["x-expires"] = 19.0 })
+	assert.Contains(t, fmt.Sprint(abortChanges(seen, sortReturns(seen, nil))), "would expire with these messages")
+
+	seen.stack.add("q", makeDelayQueue)
+	queues := sortReturns(seen, nil)
+	assert.Empty(t, queues.linkable)
+	assert.Len(t, queues.expiring, 1)
+}
+
 func TestCaughtMessagesWaitForTheirQueue(t *testing.T) {
 	old := testSnapshot(t, 0, 0).old
 	caught := testQueue(oldSeries, 1)

@@ -7,6 +7,7 @@ import (
 
 	"warren/definitions"
 	"warren/internal/rabbitmq"
+	"warren/operate/messages"
 	"warren/topology"
 )
 
@@ -145,8 +146,17 @@ func (q queue) hasDeliveryLimit() bool {
 	return limited || !q.has("delivery-limit") && q.series.LimitsDeliveries()
 }
 
-// countsRequeues reports whether giving a message back with basic.nack uses up the queue's delivery limit.
-func (q queue) countsRequeues() bool { return q.hasDeliveryLimit() && q.series.DropsReturnedMessages() }
+// dropsRequeued reports whether giving a message back with basic.nack can make the queue drop it. Before 4.3,
+// that counts as a delivery. From 4.3 on it does not, but a dead-lettered message brings its failed deliveries
+// along, so it can be over a low limit already.
+func (q queue) dropsRequeued() bool {
+	limit, isExplicit := q.limit("delivery-limit")
+	isHigh := isExplicit && limit >= messages.SafeDeliveryLimit
+	return q.hasDeliveryLimit() && (q.series.DropsReturnedMessages() || !isHigh)
+}
+
+// expiresUnused reports whether RabbitMQ is going to delete the queue. Publishing does not prevent that.
+func (q queue) expiresUnused() bool { return q.has("expires") && q.consumers == 0 && !q.isPolled() }
 
 // exceededLimit names the length limit that the queue would exceed if it got all messages of another queue.
 // It is empty if they fit.

@@ -152,7 +152,9 @@ func (o *options) restoreStack(
 	cmd *cobra.Command, s *deploy.Stack, a *backup.Archive, replace []string,
 ) error {
 	ctx, progress := cmd.Context(), cmd.ErrOrStderr()
-	fill := func(c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error) (deploy.Filled, error) {
+	fill := func(
+		c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error,
+	) (deploy.Filled, error) {
 		restoration, err := a.Restore(ctx, c, on, newVolume, progress)
 		if err != nil {
 			return deploy.Filled{}, err
@@ -256,12 +258,12 @@ func newRecover(opts *options) *cobra.Command {
 	var flags archiveFlags
 	cmd := &cobra.Command{
 		Use:   "recover [FILE]",
-		Short: "Rebuild a cluster of which half of the nodes or more are lost for good",
-		Long: "Rebuild a cluster of which half of the nodes or more are lost for good. The nodes that are " +
-			"left are\nstopped and saved in the archive FILE. For each queue, the replica that has most is " +
-			"chosen. You see\nwhat may be lost, and are asked. Then the stack is restored from the " +
-			"archive.\n\nOn several hosts, first write new machines into warren:hosts, under the names of " +
-			"the lost ones.",
+		Short: "Rebuild a cluster that has permanently lost half of its nodes or more",
+		Long: "Rebuild a cluster that has permanently lost half of its nodes or more. The surviving nodes " +
+			"are stopped\nand saved in the archive FILE, using the most up-to-date replica of each queue. " +
+			"The command reports what\nmay be lost, and asks for confirmation. Then it restores the stack " +
+			"from the archive.\n\nOn several hosts, first enter new machines in warren:hosts, under the " +
+			"names of the lost ones.",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if opts.outputs != "" {
@@ -290,7 +292,7 @@ func (o *options) recover(
 		return fmt.Errorf("%s exists or is no file: name a new one", name)
 	}
 	ctx, how := cmd.Context(), o.archiveOptions(cmd, flags.yes)
-	remains, err := backup.FindRemains(ctx, c)
+	survivors, err := backup.FindSurvivors(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -301,25 +303,25 @@ func (o *options) recover(
 		cmd.PrintErrf("What is left is saved in %s.\n", name)
 		printManifest(cmd.ErrOrStderr(), a.Manifest)
 		return how.Confirm(fmt.Sprintf("These nodes count as lost, and must never run again: %s.\nNext, the "+
-			"stack's containers and volumes are replaced by the archive.\nIf that is interrupted, go on by "+
-			"`warren restore %s --key %s`.", strings.Join(remains.Lost, ", "), name, flags.keyFile()))
+			"stack's containers and volumes are replaced by the archive.\nIf that is interrupted, continue with "+
+			"`warren restore %s --key %s`.", strings.Join(survivors.Lost, ", "), name, flags.keyFile()))
 	}
-	err = writeComplete(name, func(to io.Writer) error { return remains.Save(ctx, to, how) })
+	err = writeComplete(name, func(to io.Writer) error { return survivors.Save(ctx, to, how) })
 	if err == nil {
 		err = flags.read(cmd, name, func(a *backup.Archive) error {
 			if err := ask(a); err != nil {
 				return err
 			}
-			return o.restoreStack(cmd, s, a, remains.Seen)
+			return o.restoreStack(cmd, s, a, survivors.Seen)
 		})
 	}
 	switch {
-	case err == nil:
-		return nil
+	case err == nil || errors.Is(err, backup.ErrUnaccounted) && s.CheckRestored() == nil:
+		return err // The new cluster has replaced the stopped nodes.
 	case s.CheckRestored() != nil:
-		return fmt.Errorf("%w\nNothing more is lost. To go on, run `warren restore %s --key %s`", err, name,
+		return fmt.Errorf("%w\nNothing more is lost. To continue, run `warren restore %s --key %s`", err, name,
 			flags.keyFile())
 	}
 	cmd.PrintErrln("Starting the nodes that were stopped.")
-	return errors.Join(err, remains.Resume(ctx))
+	return errors.Join(err, survivors.Resume(ctx))
 }

@@ -36,8 +36,8 @@ const (
 	savedState, savedSecrets = "state.json", "secrets.json"
 )
 
-// Save returns what [PlanUnpack] and [Stack.Restore] need to make the stack again, by relative paths, and says
-// what that lacks.
+// Save returns what [PlanUnpack] and [Stack.Restore] need to make the stack again, by relative paths, and
+// says what that lacks.
 func (s *Stack) Save(ctx context.Context) (files map[string][]byte, lacks []string, err error) {
 	if err := s.CheckRestored(); err != nil { // Some messages may not be in their queues yet.
 		return nil, nil, err
@@ -207,7 +207,8 @@ func (note restoreNote) canDeploy(r Restoration, volumes []nodeVolume, now time.
 			return false
 		}
 	}
-	return now.Before(note.DeployBy) || slices.ContainsFunc(volumes, func(v nodeVolume) bool { return v.deployed })
+	deployed := slices.ContainsFunc(volumes, func(v nodeVolume) bool { return v.deployed })
+	return deployed || now.Before(note.DeployBy)
 }
 
 func (s *Stack) noteFile() string { return filepath.Join(s.copies, "restore.json") }
@@ -270,8 +271,8 @@ func (s *Stack) Reserve(ctx context.Context) (io.Closer, error) {
 	return folder, err
 }
 
-// Restore recreates a reserved stack from an archive, deploys it, and returns [Filled.Progress]. It refuses if
-// the engines have data of the stack. Until [Stack.FinishRestore] is called, another call continues where
+// Restore recreates a reserved stack from an archive, deploys it, and returns [Filled.Progress]. It refuses
+// if the engines have data of the stack. Until [Stack.FinishRestore] is called, another call continues where
 // this one stopped.
 func (s *Stack) Restore(ctx context.Context, r Restoration) (json.RawMessage, error) {
 	if err := s.Images(ctx); err != nil {

@@ -74,7 +74,8 @@ func (a *Archive) RestoreQueues(
 		return report, err
 	}
 	defer alive.Close()
-	if err := errors.Join(checkRoom(ctx, live, sources), checkDeadLetterTargets(ctx, c, live, sources)); err != nil {
+	err = errors.Join(checkRoom(ctx, live, sources), checkDeadLetterTargets(ctx, c, live, sources))
+	if err != nil {
 		return report, fmt.Errorf("no message was restored: %w", err)
 	}
 	// Queues with due messages come last, because their dead letters belong behind the targets' own messages.
@@ -237,7 +238,7 @@ func (q source) restore(ctx context.Context, live *messages.Broker, count *Count
 	count.Saved -= q.TrackingEntries
 	count.add(result)
 	if err != nil {
-		return fmt.Errorf("the restore of %q stopped after %d of %s, and any queue listed before it is complete: %w",
+		return fmt.Errorf("the restore of %q stopped after %d of %s, and the queues before it were restored: %w",
 			q.Name, count.Restored+count.DeadLettered+count.Discarded, topology.Plural(count.Saved, "message"), err)
 	}
 	for _, n := range result.Kept {

@@ -22,21 +22,21 @@ import (
 	"warren/topology"
 )
 
-// Remains are what is left of a cluster that has lost half of its nodes or more.
-type Remains struct {
+// Survivors are the remaining nodes of a cluster that has lost half of its nodes or more.
+type Survivors struct {
 	cluster *cluster.Cluster
-	// left have data, and running are those of them that run.
+	// left are the nodes that have data, and running are those of them that are running.
 	left, running []topology.NodeOutput
-	// Lost are the names of the other nodes. Seen are those of all nodes whose engines answer.
+	// Lost are the names of the other nodes. Seen are the names of all nodes whose engines answer.
 	Lost, Seen []string
 }
 
-// FindRemains finds the nodes that have data. It fails unless there are some, and no majority.
-func FindRemains(ctx context.Context, c *cluster.Cluster) (*Remains, error) {
+// FindSurvivors finds the nodes that have data. It fails if there are none, or if they are a majority.
+func FindSurvivors(ctx context.Context, c *cluster.Cluster) (*Survivors, error) {
 	if err := checkSeries(c); err != nil {
 		return nil, err
 	}
-	r := &Remains{cluster: c}
+	r := &Survivors{cluster: c}
 	for _, node := range c.Nodes() {
 		state, err := c.State(ctx, node.Container)
 		has := false
@@ -58,7 +58,7 @@ func FindRemains(ctx context.Context, c *cluster.Cluster) (*Remains, error) {
 	}
 	switch {
 	case len(r.left) == 0:
-		return nil, errors.New("no node has data: restore a backup by `warren restore`")
+		return nil, errors.New("no node has data: restore a backup with `warren restore`")
 	case len(r.left) > len(r.Lost):
 		return nil, errors.New("a majority of the nodes has its data, and nothing was changed: `warren up` " +
 			"starts them, and replaces the others")
@@ -86,9 +86,9 @@ func hasData(
 	return false, err
 }
 
-// Save stops the nodes that are left, and writes an archive of them. Each queue has the replica in it that
-// has most, and the manifest says what may be lost.
-func (r *Remains) Save(ctx context.Context, to io.Writer, o Options) error {
+// Save stops the surviving nodes, and writes an archive of them. The archive uses the most up-to-date replica
+// of each queue, and its manifest says what may be lost.
+func (r *Survivors) Save(ctx context.Context, to io.Writer, o Options) error {
 	c := r.cluster
 	d, err := newDraft(ctx, c, r.left[0], o)
 	if err != nil {
@@ -104,8 +104,8 @@ func (r *Remains) Save(ctx context.Context, to io.Writer, o Options) error {
 	return d.salvage(ctx, c, r.left, to, o)
 }
 
-// Resume starts the nodes that Save has stopped, as far as they are still there.
-func (r *Remains) Resume(ctx context.Context) error {
+// Resume starts the nodes that Save has stopped, if they still exist.
+func (r *Survivors) Resume(ctx context.Context) error {
 	return parallel.Each(r.running, func(n topology.NodeOutput) error {
 		if err := r.cluster.Start(context.WithoutCancel(ctx), n.Container); !cerrdefs.IsNotFound(err) {
 			return err
@@ -114,7 +114,7 @@ func (r *Remains) Resume(ctx context.Context) error {
 	})
 }
 
-// salvage asks a copy of each node what it has, and then writes the archive.
+// salvage examines a copy of each node, and then writes the archive from the unchanged volumes.
 func (d *draft) salvage(
 	ctx context.Context, c *cluster.Cluster, left []topology.NodeOutput, to io.Writer, o Options,
 ) (err error) {
@@ -131,7 +131,8 @@ func (d *draft) salvage(
 			return err
 		}
 		volumes, d.Nodes = append(volumes, volume), append(d.Nodes, node.Name)
-		if surveys[node.Name], definitions[node.Name], err = d.examine(ctx, volume, found.Image, o); err != nil {
+		surveys[node.Name], definitions[node.Name], err = d.examine(ctx, volume, found.Image, o)
+		if err != nil {
 			return err
 		}
 	}
@@ -144,11 +145,13 @@ func (d *draft) salvage(
 		return err
 	}
 	d.writer, err = newWriter(ctx, to, key, d.Header, d.files)
-	for i := 0; err == nil && i < len(volumes); i++ {
-		err = d.copyFrom(ctx, volumes[i], o.Progress, func() {})
-	}
 	if err != nil {
 		return err
+	}
+	for _, volume := range volumes {
+		if err := d.copyFrom(ctx, volume, o.Progress, func() {}); err != nil {
+			return err
+		}
 	}
 	return d.finish(&d.Manifest)
 }
@@ -182,17 +185,21 @@ func (d *draft) examine(
 	err = s.fill(ctx, func(to io.Writer) error {
 		out := tar.NewWriter(io.MultiWriter(to, meter))
 		add := func(h *tar.Header, content io.Reader) error {
-			err := out.WriteHeader(h)
-			if err == nil {
-				_, err = io.Copy(out, content)
+			if err := out.WriteHeader(h); err != nil {
+				return err
 			}
+			_, err := io.Copy(out, content)
 			return err
 		}
-		return cmp.Or(volume.read(ctx, add), out.Close())
+		if err := volume.read(ctx, add); err != nil {
+			return err
+		}
+		return out.Close()
 	})
-	if err == nil {
-		found, err = s.boot(ctx, d.files, alone(s.node))
+	if err != nil {
+		return found, nil, err
 	}
+	found, err = s.boot(ctx, d.files, alone(s.node))
 	if err != nil {
 		return found, nil, err
 	}
@@ -204,8 +211,8 @@ func (p Position) compare(other Position) int {
 	return cmp.Or(cmp.Compare(p.Term, other.Term), cmp.Compare(p.Index, other.Index))
 }
 
-// choose picks, of what some nodes have, the latest metadata and the latest replica of each queue, by Raft's
-// own rule. It says what may be lost.
+// choose picks the most up-to-date metadata and the most up-to-date replica of each queue, by Raft's own
+// rule. It also returns sentences that say what may be lost.
 func choose(surveys map[string]survey) (base string, queues []Queue, lacks []string) {
 	nodes := slices.Sorted(maps.Keys(surveys))
 	base = slices.MaxFunc(nodes, func(a, b string) int {

@@ -23,9 +23,9 @@ import (
 // Restoration is the state of a whole restore after [Archive.Restore] has filled the volumes. It can be
 // stored as JSON, so that a restore that is killed can continue.
 //
-// The nodes of a cluster boot one by one, and RabbitMQ loses a dead letter whose target is not running yet. So
-// a queue from which messages could expire before the cluster is complete starts empty. Its messages wait in a
-// holding queue, where nothing expires, until [Restoration.Release] puts them back.
+// The nodes of a cluster boot one by one, and RabbitMQ loses a dead letter whose target is not running yet.
+// So a queue from which messages could expire before the cluster is complete starts empty. Its messages wait
+// in a holding queue, where nothing expires, until [Restoration.Release] puts them back.
 type Restoration struct {
 	Report Report `json:"report"`
 	// Horizon is the time until which no message expires from the queues that were not emptied. Expiring

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -46,6 +47,9 @@ type Count struct {
 	Problems []string `json:"problems,omitempty"`
 }
 
+// ErrUnaccounted matches the error of a report that shows a problem.
+var ErrUnaccounted = errors.New("not every message was restored or accounted for")
+
 // Err returns an error unless every message is accounted for.
 func (r Report) Err() error {
 	var wrong []plan.QueueID
@@ -61,7 +65,7 @@ func (r Report) Err() error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return fmt.Errorf("not every message was restored or accounted for: %s", strings.Join(problems, "; "))
+	return fmt.Errorf("%w: %s", ErrUnaccounted, strings.Join(problems, "; "))
 }
 
 // count returns the count of a queue that is in the report.

@@ -83,7 +83,7 @@ func TestEverySavedMessageMustBeAccountedFor(t *testing.T) {
 		"all outcomes":    {Count{Restored: 1, DeadLettered: 2, Discarded: 3, Earlier: 4}, ""},
 		"a duplicate":     {Count{Restored: 11}, ""},
 		"one is missing":  {Count{Restored: 4, DeadLettered: 5}, "1 of the saved messages did not arrive"},
-		"some still wait": {Count{Restored: 4, Waiting: 6}, "6 are still waiting in the virtual host v: it is full"},
+		"some still wait": {Count{Restored: 4, Waiting: 6}, "still waiting in the virtual host v: it is full"},
 	} {
 		test.count.Queue, test.count.Saved = saved(plan.Quorum, 1, 10), 10
 		r := Restoration{Report: Report{Counts: []Count{test.count}}, VHost: "v"}

@@ -232,8 +232,8 @@ func (a *Archive) unpackBeside(
 }
 
 // Check rehearses a restore on an engine without affecting what runs there, and leaves nothing behind. It
-// reports the saved messages, none of which expires in a rehearsal. An empty image means the one that the nodes
-// had.
+// reports the saved messages, none of which expires in a rehearsal. An empty image means the one that the
+// nodes had.
 func (a *Archive) Check(
 	ctx context.Context, docker *engine.Client, image string, progress io.Writer,
 ) (report Report, err error) {

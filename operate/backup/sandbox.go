@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"maps"
@@ -108,6 +109,18 @@ func call(ctx context.Context, docker *engine.Client, id, function string) (surv
 	return answer, err
 }
 
+// callExpression loads warren_replicas.erl and calls one of its functions. It does not load the same version
+// again, because that takes seconds and would kill the processes that an earlier call has started.
+const callExpression = `case persistent_term:get(warren_replicas, none) of
+	%[1]d -> ok;
+	_ ->
+		{ok, M, B} = compile:file(%[2]q, [binary]),
+		code:purge(M),
+		{module, M} = code:load_binary(M, "", B),
+		persistent_term:put(M, %[1]d)
+end,
+warren_replicas:run(%[3]s).`
+
 // callWith calls a function of warren_replicas.erl on the node in a container. The request and the answer
 // are passed as JSON.
 func callWith(ctx context.Context, docker *engine.Client, id, function string, request, answer any) error {
@@ -120,9 +133,9 @@ func callWith(ctx context.Context, docker *engine.Client, id, function string, r
 	if err != nil {
 		return err
 	}
-	printed, err := asRabbitMQ(ctx, docker, id, "rabbitmqctl", "eval", fmt.Sprintf(
-		`{ok, M, B} = compile:file(%q, [binary]), code:purge(M), code:load_binary(M, "", B), M:run(%s).`,
-		replicasModulePath, function))
+	version := crc32.ChecksumIEEE([]byte(replicasModule))
+	printed, err := asRabbitMQ(ctx, docker, id, "rabbitmqctl", "eval",
+		fmt.Sprintf(callExpression, version, replicasModulePath, function))
 	if err != nil {
 		return err
 	}
@@ -133,14 +146,15 @@ func callWith(ctx context.Context, docker *engine.Client, id, function string, r
 // list returns a slice that is written as a JSON array even if it is empty.
 func list[T any](items []T) []T { return append([]T{}, items...) }
 
-// sandbox is a container without a network that has the data of a node. It ends with this process.
+// sandbox is a container without a network that contains a node's data. It is removed when this process
+// exits.
 type sandbox struct {
 	docker *engine.Client
 	id     string
 	// node is the node's name, such as "rabbit1".
 	node  string
 	close func() error
-	// ended gets what RabbitMQ has ended with.
+	// ended receives the result of RabbitMQ's process when that exits.
 	ended chan error
 }
 
@@ -170,7 +184,7 @@ func newSandbox(
 	return &sandbox{docker: docker, id: id, node: node, close: release, ended: make(chan error, 1)}, nil
 }
 
-// sandboxes are some that are closed together.
+// sandboxes is a group of sandboxes that are closed together.
 type sandboxes []*sandbox
 
 func (all *sandboxes) close(err *error) {
@@ -188,17 +202,15 @@ func dataOf(node string) []string {
 // addFunc takes an entry of a tar file.
 type addFunc func(h *tar.Header, content io.Reader) error
 
-// read passes on the files of the node's data, by their paths in the volume.
-func (s *sandbox) read(ctx context.Context, add addFunc) (err error) {
-	local := s.localFolder(ctx)
+// read calls add for each file of the node's data, with its path in the volume.
+func (s *sandbox) read(ctx context.Context, add addFunc) error {
+	local := s.localDirectory(ctx)
 	for _, name := range dataOf(s.node) {
+		var err error
 		if local != "" {
 			err = readLocal(ctx, local, name, add)
-		} else if copied, unread := s.docker.CopyFromContainer(ctx, s.id,
-			client.CopyFromContainerOptions{SourcePath: path.Join(topology.DataPath, name)}); unread != nil {
-			err = unread
 		} else {
-			err = errors.Join(copyTar(copied.Content, path.Dir(name), add), copied.Content.Close())
+			err = s.readFromEngine(ctx, name, add)
 		}
 		if err != nil {
 			return fmt.Errorf("copy the data of %s: %w", s.node, err)
@@ -207,18 +219,31 @@ func (s *sandbox) read(ctx context.Context, add addFunc) (err error) {
 	return nil
 }
 
-// localFolder returns the folder of the volume, if this process can read it. That takes a third less
-// time than the engine's API, and the node is away meanwhile.
-func (s *sandbox) localFolder(ctx context.Context) string {
+// readFromEngine calls add for a file or directory of the volume, which it gets through the engine's API.
+func (s *sandbox) readFromEngine(ctx context.Context, name string, add addFunc) error {
+	copied, err := s.docker.CopyFromContainer(ctx, s.id,
+		client.CopyFromContainerOptions{SourcePath: path.Join(topology.DataPath, name)})
+	if err != nil {
+		return err
+	}
+	defer copied.Content.Close()
+	return copyTar(copied.Content, path.Dir(name), add)
+}
+
+// localDirectory returns the volume's directory if this process can read it. Reading it directly takes a
+// third less time than the engine's API, which matters because the node is stopped meanwhile.
+func (s *sandbox) localDirectory(ctx context.Context) string {
 	found, err := s.docker.Inspect(ctx, s.id)
 	if err != nil || !s.docker.IsLocal() || os.Geteuid() != 0 {
 		return ""
 	}
+	// The socket can lead to another machine that has the same paths. Then the container's files are not here.
+	if _, err := os.Stat(found.HostnamePath); err != nil {
+		return ""
+	}
 	for _, m := range found.Mounts {
-		// The socket may lead to another machine, which has the same paths. Then the container is not here.
-		_, here := os.Stat(found.HostnamePath)
-		_, mounted := os.Stat(filepath.Join(m.Source, topology.IdentityFile))
-		if m.Destination == topology.DataPath && here == nil && mounted == nil {
+		_, err := os.Stat(filepath.Join(m.Source, topology.IdentityFile))
+		if m.Destination == topology.DataPath && err == nil {
 			return m.Source
 		}
 	}
@@ -254,7 +279,7 @@ func readLocal(ctx context.Context, folder, name string, add addFunc) error {
 	})
 }
 
-// fill puts the tar file that a function writes into the volume.
+// fill extracts the tar file that write produces into the volume.
 func (s *sandbox) fill(ctx context.Context, write func(io.Writer) error) error {
 	reader, writer := io.Pipe()
 	stored := make(chan error, 1)
@@ -263,11 +288,11 @@ func (s *sandbox) fill(ctx context.Context, write func(io.Writer) error) error {
 			client.CopyToContainerOptions{DestinationPath: topology.DataPath, Content: reader})
 		stored <- errors.Join(err, reader.Close())
 	}()
-	unwritten := write(writer)
-	_ = writer.CloseWithError(unwritten) // never fails
+	writeErr := write(writer)
+	_ = writer.CloseWithError(writeErr) // never fails
 	switch err := <-stored; {
-	case unwritten != nil && !errors.Is(unwritten, io.ErrClosedPipe):
-		return unwritten
+	case writeErr != nil && !errors.Is(writeErr, io.ErrClosedPipe):
+		return writeErr
 	case err != nil:
 		return fmt.Errorf("write the data of %s on the engine at %s: %w", s.node, s.docker.DaemonHost(), err)
 	}
@@ -347,7 +372,7 @@ func (s *sandbox) boot(ctx context.Context, files map[string][]byte, a assignmen
 	defer cancel(nil)
 	go func() {
 		said, err := asRabbitMQ(ctx, s.docker, s.id, "bash", "-c", serverScript)
-		cancel(fmt.Errorf("RabbitMQ has ended: %.2000s", said))
+		cancel(fmt.Errorf("RabbitMQ has exited: %.2000s", said))
 		s.ended <- err
 	}()
 	go func() { // RabbitMQ would end or hang without saying why

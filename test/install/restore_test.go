@@ -23,7 +23,8 @@ type outcome struct{ saved, restored, deadLettered, discarded int }
 func (s *site) outcomes(command ...string) map[string]outcome {
 	printed := s.run(append(command, "--json")...)
 	var report backup.Report
-	require.NoError(s.t, json.NewDecoder(strings.NewReader(printed[strings.Index(printed, "{\n"):])).Decode(&report))
+	_, fields, _ := strings.Cut(printed, "{\n")
+	require.NoError(s.t, json.NewDecoder(strings.NewReader("{"+fields)).Decode(&report))
 	found := map[string]outcome{}
 	for _, c := range report.Counts {
 		if c.Saved > 0 {

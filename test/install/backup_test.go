@@ -425,7 +425,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 	s.step("a restore is killed", func() {
 		for _, moment := range []func(string) bool{
 			after("Unpacking", 300*time.Millisecond), after("Booting rabbit2", 8*time.Second),
-			after("The archive has", time.Second), after("Updating", 10*time.Second),
+			after("Updating", time.Second), after("Updating", 10*time.Second),
 			after("Updating", 20*time.Second),
 		} {
 			require.True(s.t, s.killed(moment, s.warren("restore", "second")...))

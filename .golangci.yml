@@ -34,7 +34,7 @@ linters:
       - path: _test\.go
         linters: [noctx]
       # The transport that rabbit-hole is given reads and closes each body.
-      - path: ^(internal/rabbitmq|operate/(shovel|messages))/
+      - path: ^(internal/rabbitmq|operate/messages)/
         linters: [bodyclose]
       # What can't be broken: a very long word, such as an address, and a raw string that begins in the line.
       - source: '\S{80}|^\s*("[^"]*"|[^"/])*`'

@@ -254,6 +254,11 @@ func (d *draft) saveNode(
 	if err := d.flush(); err != nil { // no node is stopped for a full disk or a closed pipe
 		return err
 	}
+	if slices.ContainsFunc(d.Queues, func(q Queue) bool { return q.Type == plan.Classic && q.Node == node.NodeName }) {
+		if _, err := call(ctx, docker, node.Container, "keep_replicating"); err != nil {
+			return fmt.Errorf("%s was not stopped: %w", name, err)
+		}
+	}
 	fmt.Fprintf(progress, "Stopping %s.\n", name)
 	pause, err := docker.Pipe(ctx, before.ID, topology.AgentPath, "pause")
 	if err != nil {

@@ -149,7 +149,7 @@ func (s snapshot) omissions(p plan.BackupPlan, mqtt bool) []string {
 // restartEffects describes what stopping the nodes of a plan does to the running cluster. ask reports that
 // the operator has to agree, because a durable queue is affected.
 func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, ask bool) {
-	var durable, transient, deadLetterTargets []plan.QueueID
+	var durable, transient, autoDelete, deadLetterTargets []plan.QueueID
 	targets := s.atMostOnceTargets()
 	for _, q := range s.state.Queues {
 		restarts := slices.ContainsFunc(p.Nodes, q.Has)
@@ -160,6 +160,9 @@ func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, ask bool)
 			durable = append(durable, q.QueueID)
 		} else {
 			transient = append(transient, q.QueueID)
+		}
+		if q.Durable && q.AutoDelete {
+			autoDelete = append(autoDelete, q.QueueID)
 		}
 		if targets[q.QueueID] {
 			deadLetterTargets = append(deadLetterTargets, q.QueueID)
@@ -173,6 +176,8 @@ func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, ask bool)
 	add("These queues are unavailable while their node is copied", p.Interrupted)
 	add("As in every restart, these classic queues lose their transient messages", durable)
 	add("These queues are not durable, and are deleted with their messages", transient)
+	add("These queues are auto-delete, and are deleted with their messages if the restart closes their last "+
+		"consumer", autoDelete)
 	add("While their node is stopped, RabbitMQ drops messages that are dead-lettered to these classic queues, "+
 		"such as retries that become due", deadLetterTargets)
 	return effects, len(p.Interrupted) > 0 || len(deadLetterTargets) > 0

@@ -20,7 +20,7 @@ type source struct {
 	replica
 	broker *messages.Broker
 	// deadLetterExchange is the one that the queue had, and deadLetterTargets are the queues behind it. They
-	// are only set if some of its messages are due.
+	// are only set if the message at its head expires.
 	deadLetterExchange *string
 	deadLetterTargets  []string
 }
@@ -135,7 +135,7 @@ func (a *Archive) openSources(
 	if err := callWith(ctx, s.docker, s.id, "prepare_transfers", list(ids), &[]string{}); err != nil {
 		return nil, fmt.Errorf("prepare the queues of %s: %w", s.node, err)
 	}
-	if !slices.ContainsFunc(sources, func(q source) bool { return q.Due }) {
+	if !slices.ContainsFunc(sources, func(q source) bool { return q.Expiring }) {
 		return sources, nil
 	}
 	var targets [][]string
@@ -143,7 +143,7 @@ func (a *Archive) openSources(
 		return nil, fmt.Errorf("find the dead-letter targets on %s: %w", s.node, err)
 	}
 	for i, q := range sources {
-		if !q.Due {
+		if !q.Expiring {
 			continue
 		}
 		described, err := broker.Describe(ctx, rabbitmq.QueueName(q.QueueID))
@@ -218,7 +218,7 @@ func (q source) checkTargets(exchange *string, reached []string) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("messages of %q are due to be dead-lettered, but would no longer reach %s. Restore each "+
+	return fmt.Errorf("messages of %q are dead-lettered when they expire, but would no longer reach %s. Restore each "+
 		"missing queue too, with another --queue, or declare the missing queue, binding or policy", q.Name,
 		names(missing, shown))
 }
@@ -246,6 +246,10 @@ func (q source) restore(ctx context.Context, live *messages.Broker, count *Count
 	}
 	if count.Waiting > 0 {
 		count.problem("%d are only in the archive: %s", count.Waiting, reasons(result.Kept))
+	}
+	if result.Discarded > 0 && !q.Expiring && target.DeadLetterExchange != nil { // Its targets were not checked.
+		count.problem("%d had expired, and the dead-letter exchange routes them nowhere. They are still in the "+
+			"archive", result.Discarded)
 	}
 	if q.PendingDeadLetters > 0 {
 		count.Waiting += q.PendingDeadLetters

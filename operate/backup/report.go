@@ -98,12 +98,30 @@ func (r *Report) addNode(node string, found survey) {
 	}
 }
 
+// recordDeleted corrects the counts of queues that were deleted after their node was copied and before the base
+// was. Only the base's metadata survive a restore, so these queues are not part of the restored cluster.
+func (r *Report) recordDeleted(knownToBase []replica) {
+	known := map[plan.QueueID]bool{}
+	for _, q := range knownToBase {
+		known[q.QueueID] = true
+	}
+	for i := range r.Counts {
+		if c := &r.Counts[i]; c.Restored > 0 && !known[c.QueueID] {
+			c.problem("it was deleted during the backup, so its %s are only in the archive: --queue restores them",
+				topology.Plural(c.Restored, "message"))
+			c.Restored, c.Saved = 0, c.Saved-c.Restored
+		}
+	}
+}
+
 // compare checks the copy of a queue against the manifest. The queue was in use for a few seconds after the
 // manifest's count, so the copy can contain fewer messages, but only if the copy itself shows why.
 func compare(listed Queue, found replica) Count {
 	c := Count{Queue: listed, Saved: found.Messages}
 	fewer := listed.Messages - found.Messages
 	switch {
+	case !found.Held && listed.Messages == 0:
+		c.note("it was empty, and was deleted during the backup")
 	case !found.Held:
 		c.problem("the manifest lists it with %s, but the archive does not contain it",
 			topology.Plural(listed.Messages, "message"))

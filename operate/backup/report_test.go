@@ -132,3 +132,13 @@ func TestDueMessagesMustReachTheirFormerTargets(t *testing.T) {
 	assert.Error(t, q.checkTargets(new("other"), nil))
 	assert.Error(t, q.checkTargets(nil, nil))
 }
+
+func TestAQueueThatTheBaseDoesNotKnowIsNotCountedAsRestored(t *testing.T) {
+	q := saved(plan.Classic, 0, 5)
+	report := Report{Counts: []Count{{Queue: q, Saved: 5, Restored: 5}}}
+	report.recordDeleted([]replica{{Queue: q}})
+	require.NoError(t, report.Err())
+	report.recordDeleted(nil)
+	assert.Zero(t, report.Counts[0].Restored)
+	assert.Error(t, report.Err())
+}

@@ -126,6 +126,9 @@ func (a *Archive) Restore(
 		}
 		holdingQueues = append(holdingQueues, records...)
 		r.recordSealed(found.Queues, left, s.node == m.Base)
+		if s.node == m.Base {
+			r.Report.recordDeleted(found.Queues)
+		}
 	}
 	return r, nil
 }
@@ -182,7 +185,7 @@ func (r *Restoration) recordSealed(found, left []replica, isBase bool) {
 		count.Restored, count.Discarded = q.Messages, q.Truncated
 	}
 	for _, q := range found {
-		if q.Declaration != "" && isBase {
+		if q.Declaration != "" && (isBase || q.Held) { // The queue can have expired before the base was copied.
 			r.Declarations = append(r.Declarations, q.Declaration)
 		}
 		if q.Expiring && !q.needsHolding() {

@@ -8,7 +8,7 @@
 %% which the deployment adds.
 -module(warren_replicas).
 
--export([run/1, survey/0, isolate/0, prepare_transfers/0, seal/0, keep_queues_alive/0, dead_letter_targets/0]).
+-export([run/1, survey/0, keep_replicating/0, isolate/0, prepare_transfers/0, seal/0, keep_queues_alive/0, dead_letter_targets/0]).
 
 %% The arguments of the function that is called, as JSON: see callWith in sandbox.go.
 -define(REQUEST, "/tmp/warren-request.json").
@@ -20,6 +20,8 @@
 %% Milliseconds for a replica to read its log, and to catch up with its leader.
 -define(RECOVERY, 3600000).
 -define(CATCH_UP, 10000).
+%% Milliseconds within which a node is drained after a backup has asked it to stop.
+-define(STOP_DELAY, 180000).
 
 %% run prints what a function returns, as a line of JSON in base64.
 run(Function) ->
@@ -40,6 +42,25 @@ survey() ->
         end
     end,
     #{queues => each(Describe, Marks)}.
+
+%% keep_replicating prepares a node for being stopped and copied. A drain stops the node's quorum replicas seconds
+%% before its classic queues. A retry that a classic queue dead-letters in between would be in neither copy. So the
+%% replicas of the queues that it dead-letters into are started again, and stop after it.
+keep_replicating() ->
+    Classic = [Q || Q <- queues(), type(Q) =:= classic, held(Q)],
+    Targets = lists:usort([
+        rabbit_misc:r(amqqueue:get_vhost(Q), queue, Name) || Q <- Classic, Name <- dead_letter_targets(Q)
+    ]),
+    Restart = fun(Server) ->
+        Ref = monitor(process, Server),
+        receive
+            {'DOWN', Ref, _, _, _} -> rabbit:is_running() andalso ra:restart_server(quorum_queues, Server)
+        after ?STOP_DELAY -> false
+        end
+    end,
+    _ = [spawn(fun() -> group_leader(whereis(init), self()), Restart({server(Q), node()}) end)
+         || Name <- Targets, {ok, Q} <- [rabbit_amqqueue:lookup(Name)], type(Q) =:= quorum, held(Q)],
+    #{}.
 
 %% committed is at least the position of the last confirmed message.
 committed(quorum, Q) ->
@@ -125,10 +146,23 @@ outlook(classic, Q, Horizon) ->
     Overflow = rabbit_queue_type_util:args_policy_lookup(<<"overflow">>, fun(_, Argument) -> Argument end, Q),
     #{due => Expiry =< Horizon, expiring => Expiry =/= infinity, bytes => Bytes,
       overflowing => lists:member(Overflow, [undefined, <<"drop-head">>]) andalso exceeds_limit(Q, Messages, Bytes),
-      countAtShutdown => warren_sandbox:count_at_shutdown(amqqueue:get_name(Q))};
+      countAtShutdown => count_at_shutdown(Q)};
 outlook(stream, Q, _) ->
     Bytes = filelib:fold_files(stream_folder(Q), "", false, fun(File, Sum) -> Sum + filelib:file_size(File) end, 0),
     #{hasRetention => retention(Q) =/= [], bytes => Bytes, trackingEntries => tracking_entries(Q)}.
+
+%% A priority queue keeps its messages in one index for each priority.
+count_at_shutdown(Q) ->
+    {resource, VHost, queue, Name} = amqqueue:get_name(Q),
+    Names =
+        case rabbit_misc:table_lookup(amqqueue:get_arguments(Q), <<"x-max-priority">>) of
+            undefined -> [Name];
+            _ -> [Name | [<<Name/binary, 0, Priority>> || Priority <- lists:seq(0, 255)]]
+        end,
+    case [N || Each <- Names, N <- [warren_sandbox:count_at_shutdown(rabbit_misc:r(VHost, queue, Each))], N =/= null] of
+        [] -> null;
+        Counts -> lists:sum(Counts)
+    end.
 
 %% tracking_entries counts the offsets of a stream at which a consumer's offset is stored instead of a message. Each
 %% record of an index file describes a chunk and ends with its type, which is 0 for messages.
@@ -221,7 +255,8 @@ keep(quorum, Q) ->
     command(Q, rabbit_fifo:make_garbage_collection()),
     apply_settings(Q),
     %% Messages that consumers on other nodes held go back into the queue.
-    command(Q, rabbit_fifo:make_purge_nodes(members(Q) -- [node()])),
+    {ok, {_, Clients}, _} = ra:local_query(Server, {rabbit_fifo, query_processes, []}, ?RECOVERY),
+    command(Q, rabbit_fifo:make_purge_nodes(lists:usort(members(Q) ++ [node(P) || P <- Clients]) -- [node()])),
     DeadLetters = warren_sandbox:take_dead_letters(amqqueue:get_name(Q)),
     lists:foreach(fun(Message) -> command(Q, rabbit_fifo:make_enqueue(undefined, undefined, Message)) end, DeadLetters);
 keep(stream, Q) ->

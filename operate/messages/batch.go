@@ -147,6 +147,11 @@ func (r *run) route(ctx context.Context, batch []*item, queues queueSet) error {
 			}
 			continue
 		}
+		if len(response.Routes[i]) == 0 && queues[it.queue].DeadLettersAtLeastOnce {
+			// Such a queue keeps an expired message until there is a route for it.
+			it.action, it.edit = move, edit{TTL: new(int64(0))}
+			it.targets = []rabbitmq.QueueName{it.queue}
+		}
 		for _, name := range response.Routes[i] {
 			target := rabbitmq.QueueName{VHost: it.queue.VHost, Name: name}
 			if err := queues.add(ctx, r.To, target); err != nil {

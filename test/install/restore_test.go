@@ -4,6 +4,7 @@ package install
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"warren/operate/backup"
+	"warren/verify/history"
 )
 
 // outcome is what a report says happened to the messages of a queue.
@@ -27,7 +29,7 @@ func (s *site) outcomes(command ...string) map[string]outcome {
 	require.NoError(s.t, json.NewDecoder(strings.NewReader("{"+fields)).Decode(&report))
 	found := map[string]outcome{}
 	for _, c := range report.Counts {
-		if c.Saved > 0 {
+		if c.Saved > 0 && !strings.HasPrefix(c.Name, "flow") { // Their numbers depend on timing.
 			found[c.Name] = outcome{c.Saved, c.Restored + c.Earlier, c.DeadLettered, c.Discarded}
 		}
 	}
@@ -103,6 +105,23 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	s.send("quorum-retry", 20, expiring)
 	s.send("no-target", 20, expiring)
 	s.send("quorum-retry", 5, amqp.Publishing{}) // A quorum queue keeps transient messages too.
+	// These retries become due one after the other for as long as the backup runs, also while their node stops.
+	flowing := newLedger(t)
+	s.declare(0, "flow-work", nil)
+	for node := range 3 {
+		queue := fmt.Sprint("flow", node)
+		s.declare(node, queue, with(with(classic, to("flow-work")), amqp.Table{"x-max-priority": int32(2)}))
+		s.use(node, func(channel *amqp.Channel) {
+			for delay := time.Duration(0); delay < ttl; delay += time.Second {
+				m := expiring
+				m.MessageId, m.Expiration = fmt.Sprint(queue, "-", delay), fmt.Sprint(delay.Milliseconds())
+				attempt := flowing.Attempt(queue, history.Stored, m.MessageId)
+				confirm, err := channel.PublishWithDeferredConfirm("", queue, false, false, m)
+				require.True(t, err == nil && confirm.Wait())
+				attempt.Done(history.Confirmed, nil)
+			}
+		})
+	}
 	due := time.Now().Add(ttl)
 	release := s.take(1, "delayed", 10)
 	s.run(s.warren("backup", "all", "--yes")...)
@@ -143,6 +162,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 		s.fails("is not finished", "warren", "up")
 		assert.Equal(s.t, want, s.outcomes(s.warren("restore", "all")...))
 		s.connect()
+		assert.Zero(s.t, s.judge(flowing, nil, "flow-work").Lost.Count)
 		for queue, count := range map[string]int{
 			"work": 100, "classic-work": 20, "quorum-retry": 5, "later": 20, "tomorrow": 20, "classic-lease": 0,
 			"quorum-lease": 0,

@@ -85,9 +85,6 @@ const (
 	AgentUsername = "warren-agent"
 	// ManagedTag marks the users that Warren created. It grants nothing.
 	ManagedTag = "warren"
-	// ImpersonatorTag is RabbitMQ's tag for a user who may publish messages with another user's ID. The
-	// administrator has it, to resend dead letters and restore queues.
-	ImpersonatorTag = "impersonator"
 )
 
 // GivenTag marks a user together with the password that it got from the stack. If somebody changes the

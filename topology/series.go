@@ -140,10 +140,6 @@ func (s Series) DropsReturnedMessages() bool { return !s.atLeast(4, 3) }
 // gone, for consumer_disconnected_timeout.
 func (s Series) WaitsForDisconnectedConsumers() bool { return s.atLeast(4, 3) }
 
-// LosesClassicQueues reports whether the other nodes forget a classic queue without mirrors while its node is
-// down. They confirm messages for it then, and drop them.
-func (s Series) LosesClassicQueues() bool { return !s.atLeast(4, 0) }
-
 // HasPredeclaredQueues reports whether a shovel can be told to declare no queues.
 func (s Series) HasPredeclaredQueues() bool { return s.atLeast(4, 0) }
 

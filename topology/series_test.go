@@ -55,7 +55,6 @@ func TestCapabilities(t *testing.T) {
 		"deprecated features":  {Series.HasDeprecatedFeatures, SeriesRange{Since: Series{3, 13}}},
 		"peers found together": {Series.PeersFoundTogether, SeriesRange{Since: Series{3, 13}}},
 		"Khepri":               {Series.NewClustersUseKhepri, SeriesRange{Since: Series{4, 2}}},
-		"lost classic queues":  {Series.LosesClassicQueues, SeriesRange{Until: Series{4, 0}}},
 		"predeclared queues":   {Series.HasPredeclaredQueues, SeriesRange{Since: Series{4, 0}}},
 		"dropped returns":      {Series.DropsReturnedMessages, SeriesRange{Until: Series{4, 3}}},
 	} {

@@ -104,8 +104,7 @@ var nodeRules = []rule[NodeStatus]{
 					e.upCommand(),
 					"# if the user is gone, make it again:",
 					password + shell("docker", "exec", "-i", n.Container, "rabbitmqctl", "add_user", admin),
-					dockerExec(n, "rabbitmqctl", "set_user_tags", admin, "administrator", topology.ManagedTag,
-						topology.ImpersonatorTag),
+					dockerExec(n, "rabbitmqctl", "set_user_tags", admin, "administrator", topology.ManagedTag),
 					dockerExec(n, "rabbitmqctl", "set_permissions", admin, ".*", ".*", ".*"),
 				}
 		},

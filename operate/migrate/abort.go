@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"warren/definitions"
@@ -308,13 +307,9 @@ func (m *Migration) linkBack(ctx context.Context, seen snapshot, linkable []queu
 			shovels = append(shovels, seen.shovel(name, from, stackURI(from.VHost), m.oldURIs(from.VHost), name))
 		}
 	}
-	for vhost, q := range seen.old.catchAll {
-		if q.Messages > 0 && seen.old.canReroute(q) {
-			// This shovel publishes each message to the exchange of its link again.
-			shovels = append(shovels, seen.shovel(catchAllName, q, m.oldURIs(vhost), m.oldURIs(vhost), ""))
-		}
-	}
-	err := m.setLinks(ctx, shovels, m.Old, routes(seen.old, backPrefix, linked))
+	rerouting, destinations := seen.reroute(seen.old, backPrefix, m.oldURIs)
+	err := m.setLinks(ctx, append(shovels, rerouting...), m.Old,
+		routes(seen.old, backPrefix, append(linked, destinations...)))
 	if code := rabbitmq.StatusCode(err); code == http.StatusUnauthorized || code == http.StatusForbidden {
 		return refuse("the user in --from needs all permissions in the old cluster's virtual hosts. Grant them, "+
 			"and run the same command again", err.Error())
@@ -325,24 +320,6 @@ func (m *Migration) linkBack(ctx context.Context, seen snapshot, linkable []queu
 func (s snapshot) shouldLinkBack(from queue) bool {
 	hasWork := from.Messages != 0 || s.links[from.id()].back
 	return hasWork && returnBlocker(from, s.old.queues[from.id()]) == ""
-}
-
-// canReroute reports whether every link's exchange in the virtual host of a catch-all queue leads to a queue
-// that is available and has room for the caught messages.
-func (s side) canReroute(catchAll queue) bool {
-	exchanges, usable := 0, 0
-	for _, item := range s.definitions.Items {
-		switch {
-		case item.VHost != catchAll.VHost:
-		case item.Kind == definitions.Exchange && strings.HasPrefix(item.Name, backPrefix):
-			exchanges++
-		case item.Kind == definitions.Binding && strings.HasPrefix(item.Text("source"), backPrefix):
-			if to := s.queues[queueOf(item)]; to.exists && returnBlocker(catchAll, to) == "" {
-				usable++
-			}
-		}
-	}
-	return usable == exchanges
 }
 
 // removeDefinitions removes what start has declared, unless the stack's own files have it too. If any of it

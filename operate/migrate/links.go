@@ -87,12 +87,52 @@ func (s snapshot) shovel(name string, from queue, fromURIs, toURIs []any, exchan
 		map[string]any{"component": "shovel", "vhost": from.VHost, "name": name, "value": value})
 }
 
+// reroute returns the shovels that empty the catch-all queues of one cluster, and the queues that need their
+// routes for that. Such a shovel publishes each message to the exchange of its link again, so that every
+// message reaches its own queue.
+func (s snapshot) reroute(
+	destination side, prefix string, uris func(vhost string) []any,
+) (shovels []definitions.Item, queues []queue) {
+	for vhost, caught := range destination.catchAll {
+		if caught.Messages <= 0 {
+			continue
+		}
+		if targets, ready := destination.linkTargets(caught, prefix); ready {
+			shovels = append(shovels, s.shovel(catchAllName, caught, uris(vhost), uris(vhost), ""))
+			queues = append(queues, targets...)
+		}
+	}
+	return shovels, queues
+}
+
+// linkTargets returns the queues that have a link's exchange in the virtual host of a catch-all queue. ready
+// says that each such exchange has its queue, and that the queue is available and has room for the caught
+// messages.
+func (s side) linkTargets(caught queue, prefix string) (targets []queue, ready bool) {
+	exchanges := map[string]bool{}
+	for _, exchange := range s.definitions.Of(definitions.Exchange) {
+		if exchange.VHost == caught.VHost && strings.HasPrefix(exchange.Name, prefix) {
+			exchanges[exchange.Name] = true
+		}
+	}
+	for _, q := range s.sortedQueues() {
+		if q.VHost == caught.VHost && exchanges[linkName(prefix, q.Name)] && returnBlocker(caught, q) == "" {
+			targets = append(targets, q)
+		}
+	}
+	return targets, len(targets) == len(exchanges)
+}
+
 // routes returns the exchanges, bindings and catch-all queues that links to some queues need in the
 // destination cluster.
 func routes(destination side, prefix string, queues []queue) []definitions.Item {
 	var items []definitions.Item
-	hasCatchAll := map[string]bool{}
+	hasCatchAll, hasRoute := map[string]bool{}, map[definitions.ID]bool{}
 	for _, q := range queues {
+		if hasRoute[q.id()] {
+			continue
+		}
+		hasRoute[q.id()] = true
 		arguments := map[string]any{"alternate-exchange": catchAllName}
 		items = append(items, fanoutTo(q.VHost, linkName(prefix, q.Name), q.Name, arguments)...)
 		if !hasCatchAll[q.VHost] {

@@ -75,7 +75,7 @@ func TestObstaclesToFinishing(t *testing.T) {
 		"exchange e in vhost /": func(s *snapshot) {
 			s.old.definitions = parse(t, `exchanges: [{name: e, type: topic}]`)
 		},
-		"dead-letters resend": func(s *snapshot) { s.stack.catchAll["/"] = testQueue(oldSeries, 1) },
+		"migrate start": func(s *snapshot) { s.stack.catchAll["/"] = testQueue(oldSeries, 1) },
 		"has 1 connection":    func(s *snapshot) { s.old.clients = []Client{{User: "u"}} },
 	} {
 		seen := testSnapshot(t, 0, 0)
@@ -229,7 +229,9 @@ func TestCaughtMessagesWaitForTheirQueue(t *testing.T) {
 	old := testSnapshot(t, 0, 0).old
 	caught := testQueue(oldSeries, 1)
 	old.definitions = definitions.New(slices.Values(routes(old, backPrefix, old.sortedQueues())))
-	assert.True(t, old.canReroute(caught))
+	_, ready := old.linkTargets(caught, backPrefix)
+	assert.True(t, ready)
 	old.add("q", func(q *queue) { q.Messages = unknown })
-	assert.False(t, old.canReroute(caught))
+	_, ready = old.linkTargets(caught, backPrefix)
+	assert.False(t, ready)
 }

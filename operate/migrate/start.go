@@ -209,7 +209,9 @@ func (m *Migration) reconcile(ctx context.Context, seen snapshot) error {
 	for _, line := range shorten(report) {
 		m.Progress(line)
 	}
-	return m.setLinks(ctx, shovels, m.New, routes(seen.stack, forwardPrefix, linked))
+	rerouting, destinations := seen.reroute(seen.stack, forwardPrefix, stackURI)
+	return m.setLinks(ctx, append(shovels, rerouting...), m.New,
+		routes(seen.stack, forwardPrefix, append(linked, destinations...)))
 }
 
 // Follow continues after [Migration.Start]. It declares new definitions, and links and unlinks queues as

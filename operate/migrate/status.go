@@ -197,9 +197,8 @@ func unrouted(seen snapshot) []string {
 }
 
 func describeUnrouted(vhost, messages string) string {
-	return fmt.Sprintf("the stack's %s holds %s whose queue was missing. Put them back with `%s`",
-		queueID(vhost, catchAllName), messages, terminal.ShellJoin("warren", "dead-letters", "resend",
-			"--vhost", vhost, "--queue", catchAllName, "--to", "QUEUE", "--all"))
+	return fmt.Sprintf("the stack's %s holds %s whose queue was missing. `warren migrate start` declares it "+
+		"again and puts them back", queueID(vhost, catchAllName), messages)
 }
 
 // Pending returns one line for each thing that still has to move.

@@ -127,14 +127,12 @@ func deleteDestination(p pair) {
 	programs := newPrograms(p.t, p.old)
 	programs.fill(queue, 10)
 	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: catchAll}, 10)
-	p.refused("--queue "+catchAll, "finish")
-	p.refused("--queue "+catchAll, "abort")
+	p.refused("queue "+catchAll, "finish")
+	p.refused("queue "+catchAll, "abort")
 
 	p.migrate("start")
-	said, err := p.stack.Warren("dead-letters", "resend", "--vhost", "b", "--queue", catchAll,
-		"--to", queue.Name, "--all").CombinedOutput()
-	require.NoError(p.t, err, "%s", said)
 	p.awaitMessages(p.new, queue, 10)
+	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: catchAll}, 0)
 
 	stack, disconnect := p.channel(p.new)
 	p.put(stack, "new", nil, amqp.Publishing{})

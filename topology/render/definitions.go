@@ -50,7 +50,7 @@ func Definitions(s topology.Secrets) (string, error) {
 // running cluster, so that another one restarts no node.
 func Administrator(c *topology.Cluster, s topology.Secrets) (string, error) {
 	user := newUser(c.Username, s.AdminPassword)
-	user.Tags = append(user.Tags, topology.ImpersonatorTag, s.GivenTag(c.Username))
+	user.Tags = append(user.Tags, s.GivenTag(c.Username))
 	return withUser(user).render(s)
 }
 

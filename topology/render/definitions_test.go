@@ -58,7 +58,7 @@ func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
 		tags           []string
 	}{
 		{"operator", sampleSecrets.AdminPassword,
-			[]string{"administrator", "warren", "impersonator", sampleSecrets.GivenTag("operator")}},
+			[]string{"administrator", "warren", sampleSecrets.GivenTag("operator")}},
 		{"warren-agent", sampleSecrets.AgentPassword(), []string{"administrator", "warren"}},
 	} {
 		user := append(administrator.Users, nodes.Users...)[i]

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"net"
 	"strings"
@@ -25,12 +26,18 @@ var transferModule string
 
 const (
 	modulePath = "/tmp/warren_transfer.erl"
-	// startScript compiles the module, and loads it unless the node already has this version. Loading it again
-	// could end the session of another command.
-	startScript = `{ok, M, Code} = compile:file("` + modulePath + `", [binary]), {ok, {M, Sum}} = beam_lib:md5(Code),
-		erlang:module_loaded(M) andalso M:module_info(md5) =:= Sum orelse
-			begin code:soft_purge(M), {module, M} = code:load_binary(M, "", Code) end,
-		true = rabbit:is_running(), M:listen().`
+	// startScript takes the checksum and the path of the module. It compiles and loads the module unless the node
+	// already has this version, because that takes seconds and could end the session of another command.
+	startScript = `case persistent_term:get(warren_transfer, none) of
+		%[1]d -> ok;
+		_ ->
+			{ok, M, Code} = compile:file(%[2]q, [binary]),
+			code:soft_purge(M),
+			{module, M} = code:load_binary(M, "", Code),
+			persistent_term:put(M, %[1]d)
+	end,
+	true = rabbit:is_running(),
+	warren_transfer:listen().`
 
 	// callTimeout bounds one request. The module gives up on a queue after 30 seconds.
 	callTimeout = 90 * time.Second
@@ -61,8 +68,9 @@ func openSession(ctx context.Context, docker *engine.Client, container string) (
 	if err := docker.CopyTo(ctx, container, engine.File{Path: modulePath, Content: transferModule}); err != nil {
 		return nil, err
 	}
+	script := fmt.Sprintf(startScript, crc32.ChecksumIEEE([]byte(transferModule)), modulePath)
 	result, err := docker.ExecWith(ctx, container, client.ExecCreateOptions{
-		Cmd:  []string{"rabbitmqctl", "eval", startScript},
+		Cmd:  []string{"rabbitmqctl", "eval", script},
 		User: "rabbitmq", Env: []string{"HOME=" + topology.DataPath}, WorkingDir: "/",
 	})
 	if err != nil {

@@ -181,7 +181,11 @@ func allTo(queue rabbitmq.QueueName) func(Message) Decision {
 
 func testMessagesMoveUnchanged(n *node, queueType string) {
 	const count = 2500
-	from, to := n.queue("from", queueType, nil), n.queue("to", queueType, nil)
+	var arguments amqp.Table
+	if queueType == topology.ClassicQueue {
+		arguments = amqp.Table{"x-max-priority": int32(5)}
+	}
+	from, to := n.queue("from", queueType, arguments), n.queue("to", queueType, nil)
 	other := n.queue("other", queueType, nil)
 	sent := amqp.Publishing{
 		Body: []byte("body"), Priority: 3, Expiration: "600000", UserId: "guest", ReplyTo: "replies",

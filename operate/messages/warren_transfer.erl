@@ -39,8 +39,8 @@
     received = [],
     %% The publishes of the current request, as SequenceNumber => pending | confirmed | rejected.
     publishes = #{},
-    %% The offset of the next message, if the source is a stream.
-    offset = {longstr, <<"first">>}
+    %% The ID that the source has given to the last message.
+    last_id = none
 }).
 
 %% listen starts a process that serves one connection, and prints the port and the token for that connection.
@@ -257,9 +257,15 @@ integer_or_null(_) -> null.
 %% consumer for each batch, and so does a stream.
 take(classic, Queue, Count, Session) ->
     poll(Queue, Count, ?RESPONSE_BYTES, Session);
-take(Type, Queue, Count, #session{queues = Queues, offset = {OffsetType, Offset}} = Session) ->
+take(Type, Queue, Count, #session{queues = Queues, last_id = LastId} = Session) ->
     Tag = <<"warren-", (integer_to_binary(erlang:unique_integer([positive])))/binary>>,
-    Arguments = [{<<"x-stream-offset">>, OffsetType, Offset} || Type =:= stream],
+    Arguments =
+        case {Type, LastId} of
+            {quorum, _} -> [];
+            {stream, none} -> [{<<"x-stream-offset">>, longstr, <<"first">>}];
+            %% The ID of a stream's message is its offset.
+            {stream, Offset} -> [{<<"x-stream-offset">>, long, Offset + 1}]
+        end,
     Consumer = #{
         consumer_tag => Tag, channel_pid => self(), args => Arguments, no_ack => false, exclusive_consume => false,
         mode => {simple_prefetch, Count}, prefetch_count => Count, limiter_pid => none, limiter_active => false,
@@ -302,8 +308,7 @@ hold(Tag, {_, _, MessageId, _, Message}, #session{source = Name, held = Held, re
                     end
             end,
         received = [{Id, stored_form(Message)} | Received],
-        %% The ID of a stream's message is its offset.
-        offset = {long, MessageId + 1}
+        last_id = MessageId
     }.
 
 %% A stream delivers its messages in a decoded form, whose size RabbitMQ cannot tell.

@@ -180,25 +180,29 @@ func checkRoom(ctx context.Context, live *messages.Broker, sources []source) err
 func checkDeadLetterTargets(
 	ctx context.Context, c *cluster.Cluster, live *messages.Broker, sources []source,
 ) error {
-	var problems []error
+	sources = slices.DeleteFunc(slices.Clone(sources), func(q source) bool { return len(q.deadLetterTargets) == 0 })
+	if len(sources) == 0 {
+		return nil
+	}
+	var ids []plan.QueueID
 	for _, q := range sources {
-		if len(q.deadLetterTargets) == 0 {
-			continue
-		}
+		ids = append(ids, q.QueueID)
+	}
+	reached, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([][]string, error) {
+		var reached [][]string
+		err := callWith(ctx, c.DockerOn(node.Host), node.Container, "dead_letter_targets", ids, &reached)
+		return reached, err
+	})
+	if err != nil {
+		return err
+	}
+	var problems []error
+	for i, q := range sources {
 		target, err := live.Describe(ctx, rabbitmq.QueueName(q.QueueID))
 		if err != nil {
 			return err
 		}
-		reached, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([][]string, error) {
-			var reached [][]string
-			err := callWith(ctx, c.DockerOn(node.Host), node.Container, "dead_letter_targets",
-				[]plan.QueueID{q.QueueID}, &reached)
-			return reached, err
-		})
-		if err != nil {
-			return err
-		}
-		problems = append(problems, q.checkTargets(target.DeadLetterExchange, slices.Concat(reached...)))
+		problems = append(problems, q.checkTargets(target.DeadLetterExchange, reached[i]))
 	}
 	return errors.Join(problems...)
 }

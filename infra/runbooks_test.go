@@ -274,7 +274,7 @@ func restoreQueue(r *operator) {
 	r.refused(check, "ha_queue")
 	r.refused("warren restore prod.warren --key backup.key", "has data")
 	r.follow("warren restore prod.warren --key backup.key --queue orders", up, check)
-	assert.Contains(r.t, r.follow("warren dead-letters list"), "no such dead letters")
+	assert.Contains(r.t, r.follow("warren dead-letters list"), "no such messages")
 }
 
 func goOnAlone(r *operator) {

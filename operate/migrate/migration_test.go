@@ -75,8 +75,8 @@ func TestObstaclesToFinishing(t *testing.T) {
 		"exchange e in vhost /": func(s *snapshot) {
 			s.old.definitions = parse(t, `exchanges: [{name: e, type: topic}]`)
 		},
-		"migrate start": func(s *snapshot) { s.stack.catchAll["/"] = testQueue(oldSeries, 1) },
-		"has 1 connection":    func(s *snapshot) { s.old.clients = []Client{{User: "u"}} },
+		"migrate start":    func(s *snapshot) { s.stack.catchAll["/"] = testQueue(oldSeries, 1) },
+		"has 1 connection": func(s *snapshot) { s.old.clients = []Client{{User: "u"}} },
 	} {
 		seen := testSnapshot(t, 0, 0)
 		change(&seen)

@@ -526,7 +526,7 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 			assert.Regexp(s.t, `poisoned +poison +delivery_limit +30 `,
 				s.run("warren", "dead-letters", "list", "--queue", "poisoned"))
 		}
-		assert.NotContains(s.t, s.run("warren", "export"), "warren-dead-letters")
+		assert.NotContains(s.t, s.run("warren", "export"), "warren-delivery-limit")
 		said, _ := s.try("warren", "doctor") // whatever else it finds
 		assert.Contains(s.t, said, "poisoned has 30 dead letters: `warren dead-letters list`")
 		drop := []string{"warren", "dead-letters", "drop", "--queue", "poisoned", "--count", "7", "--save",
@@ -538,10 +538,10 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		assert.Equal(s.t, 7, bytes.Count(saved, []byte("\n")))
 		s.ctl("set_policy", "short", "^poison$", `{"max-length": 3}`)
 		resend := []string{"warren", "dead-letters", "resend", "--queue", "poisoned", "--all"}
-		s.fails("20 stay in poisoned", resend...)
+		s.fails(`poisoned kept 20 messages: queue "poison" in vhost / is full`, resend...)
 		assert.Equal(s.t, 3, s.ready("poison"))
 		s.ctl("delete_queue", "poison")
-		s.fails(`20 stay in poisoned: the queue "poison" is gone`, resend...)
+		s.fails(`poisoned kept 20 messages: queue "poison" in vhost / does not exist`, resend...)
 		assert.Equal(s.t, 20, s.ready("poisoned"))
 	})
 	s.step("a resend is killed twice, and a node once", func() {

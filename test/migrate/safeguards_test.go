@@ -152,7 +152,7 @@ func deleteDestination(p pair) {
 	require.NoError(p.t, abort.Wait())
 	p.awaitMessages(p.old, queue, 11)
 	for range 10 {
-		_, _, err = old.Get(queue.Name, false)
+		_, _, err := old.Get(queue.Name, false)
 		require.NoError(p.t, err)
 	}
 	caught, _, err := old.Get(queue.Name, true)

@@ -364,7 +364,8 @@ func (m *importer) replicate(queue, policy Item, expected bool) (queueType strin
 func (m *importer) expires(queue, policy Item) bool {
 	candidates := []Item{
 		policy, m.remaining.of(queue.ID, topology.QuorumQueue),
-		m.operatorPolicies.of(queue.ID, topology.ClassicQueue), m.operatorPolicies.of(queue.ID, topology.QuorumQueue),
+		m.operatorPolicies.of(queue.ID, topology.ClassicQueue),
+		m.operatorPolicies.of(queue.ID, topology.QuorumQueue),
 	}
 	return slices.ContainsFunc(candidates, func(p Item) bool { return setting(queue, p, "expires") != nil })
 }

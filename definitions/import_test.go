@@ -44,8 +44,9 @@ func TestImport(t *testing.T) {
 			export: `"queues": [{"name": "q"}],
 				"policies": [{"name": "p", "pattern": "q", "definition": {"expires": 9}}]`,
 			existing: "vhosts: [{name: /, default_queue_type: quorum}]",
-			want:     "queues: [{name: q, type: classic}]\npolicies: [{name: p, pattern: q, definition: {expires: 9}}]",
-			note:     "can expire with delayed messages"},
+			want: "queues: [{name: q, type: classic}]\n" +
+				"policies: [{name: p, pattern: q, definition: {expires: 9}}]",
+			note: "can expire with delayed messages"},
 		"a policy without mirrors wins": {
 			export: `"queues": [{"name": "q"}], "policies": [{"name": "ha", "pattern": "", "definition": {"ha-mode": "all"}},
 				{"name": "p", "pattern": "q", "priority": "1", "definition": {"expires": 9, "queue-mode": "lazy"}}]`,

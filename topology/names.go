@@ -176,8 +176,8 @@ const (
 // BackupParameter is the global parameter in which a cluster remembers its last backup.
 const BackupParameter = "warren_backup"
 
-// BackupKeyUsername is the user in whose tags a cluster remembers the key of its backups. Nobody can log in as
-// this user. A parameter would not do, because every policymaker can read and replace global parameters.
+// BackupKeyUsername is the user in whose tags a cluster remembers the key of its backups. Nobody can log in
+// as this user. A parameter would not do, because every policymaker can read and replace global parameters.
 const BackupKeyUsername = "warren-backup-key"
 
 // DefaultVirtualHost is the virtual host that every cluster has.

@@ -182,7 +182,7 @@ func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 
 // listedQueue returns a queue as far as the management API's list tells.
 func listedQueue(info rabbitmq.Queue) plan.Queue {
-	has := func(setting string) bool { return info.Arguments["x-"+setting] != nil || info.Policy[setting] != nil }
+	has := func(key string) bool { return info.Arguments["x-"+key] != nil || info.Policy[key] != nil }
 	q := plan.Queue{
 		QueueID: plan.QueueID(info.FullName()), Type: plan.QueueType(info.Type), Status: string(info.State),
 		Durable: info.Durable, Exclusive: info.Exclusive, AutoDelete: info.AutoDelete, Wanted: info.Asked(),

@@ -124,7 +124,9 @@ func holdsArchiveForOtherKey(name string, key backup.Key) bool {
 // recoveryKey returns the key for the archive of `recover`, which has to read that archive back. If the key
 // file is not here, it creates one for this archive only, and points f at it. The stack's key can read the
 // archive in either case, and remains the key of later backups.
-func (f *archiveFlags) recoveryKey(progress io.Writer, current backup.Key, archive string) (backup.Key, error) {
+func (f *archiveFlags) recoveryKey(
+	progress io.Writer, current backup.Key, archive string,
+) (backup.Key, error) {
 	if len(current) == 0 {
 		return f.backupKey(progress, current, archive)
 	}

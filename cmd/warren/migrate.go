@@ -245,9 +245,10 @@ func (c *migrateCommand) start(cmd *cobra.Command, m *migrate.Migration) error {
 		return err
 	}
 	out := cmd.OutOrStdout()
+	started := err == nil
 	printErr := c.opts.print(out, plan, func() error {
 		printMigrationPlan(out, plan)
-		if err != nil {
+		if !started {
 			return nil
 		}
 		fmt.Fprintln(out)

@@ -109,8 +109,8 @@ func PlanUnpack(
 const restorableFiles = "the stack's own files, and .yaml, .yml, .json and .ez files in the project's " +
 	"directory that are not hidden"
 
-// isRestorable reports whether a restore may write a file. That excludes everything that Pulumi, Go, make, git
-// or a shell would run.
+// isRestorable reports whether a restore may write a file. That excludes everything that Pulumi, Go, make,
+// git or a shell would run.
 func isRestorable(name, stack string) bool {
 	if name == projectFile || name == project.StackFile(stack) || name == ".gitignore" {
 		return true
@@ -302,9 +302,9 @@ func (u *Unpacking) reviewStack(
 	return nil
 }
 
-// withoutSecretsProvider removes the lines from a stack's file that say how its secrets were encrypted. It fails
-// if that changes anything else: the rest of a value that spans several lines would turn into settings that
-// nobody has reviewed.
+// withoutSecretsProvider removes the lines from a stack's file that say how its secrets were encrypted. It
+// fails if that changes anything else: the rest of a value that spans several lines would turn into settings
+// that nobody has reviewed.
 func withoutSecretsProvider(text []byte) ([]byte, error) {
 	keys := []string{"encryptionsalt", "encryptedkey", "secretsprovider"}
 	var shortened []byte

@@ -254,7 +254,8 @@ func (d *draft) saveNode(
 	if err := d.flush(); err != nil { // no node is stopped for a full disk or a closed pipe
 		return err
 	}
-	if slices.ContainsFunc(d.Queues, func(q Queue) bool { return q.Type == plan.Classic && q.Node == node.NodeName }) {
+	isLocalClassic := func(q Queue) bool { return q.Type == plan.Classic && q.Node == node.NodeName }
+	if slices.ContainsFunc(d.Queues, isLocalClassic) {
 		if _, err := call(ctx, docker, node.Container, "keep_replicating"); err != nil {
 			return fmt.Errorf("%s was not stopped: %w", name, err)
 		}

@@ -180,7 +180,9 @@ func checkRoom(ctx context.Context, live *messages.Broker, sources []source) err
 func checkDeadLetterTargets(
 	ctx context.Context, c *cluster.Cluster, live *messages.Broker, sources []source,
 ) error {
-	sources = slices.DeleteFunc(slices.Clone(sources), func(q source) bool { return len(q.deadLetterTargets) == 0 })
+	sources = slices.DeleteFunc(slices.Clone(sources), func(q source) bool {
+		return len(q.deadLetterTargets) == 0
+	})
 	if len(sources) == 0 {
 		return nil
 	}
@@ -222,9 +224,9 @@ func (q source) checkTargets(exchange *string, reached []string) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("messages of %q are dead-lettered when they expire, but would no longer reach %s. Restore each "+
-		"missing queue too, with another --queue, or declare the missing queue, binding or policy", q.Name,
-		names(missing, shown))
+	return fmt.Errorf("messages of %q are dead-lettered when they expire, but would no longer reach %s. "+
+		"Restore each missing queue too, with another --queue, or declare the missing queue, binding or policy",
+		q.Name, names(missing, shown))
 }
 
 // restore transfers the queue's messages to the running cluster, and counts them.

@@ -256,8 +256,8 @@ func newReader(ctx context.Context, from io.Reader, identities []age.Identity) (
 	}
 	r.input.N = math.MaxInt64
 	// Without concurrency, the decoder starts no goroutines and need not be closed.
-	r.plain, err = zstd.NewReader(decrypted, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow),
-		zstd.WithDecoderMaxMemory(maxWindow))
+	r.plain, err = zstd.NewReader(decrypted, zstd.WithDecoderConcurrency(1),
+		zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderMaxMemory(maxWindow))
 	if err != nil {
 		return nil, err
 	}

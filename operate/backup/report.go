@@ -98,8 +98,8 @@ func (r *Report) addNode(node string, found survey) {
 	}
 }
 
-// recordDeleted corrects the counts of queues that were deleted after their node was copied and before the base
-// was. Only the base's metadata survive a restore, so these queues are not part of the restored cluster.
+// recordDeleted corrects the counts of queues that were deleted after their node was copied and before the
+// base was. Only the base's metadata survive a restore, so these queues are not part of the restored cluster.
 func (r *Report) recordDeleted(knownToBase []replica) {
 	known := map[plan.QueueID]bool{}
 	for _, q := range knownToBase {

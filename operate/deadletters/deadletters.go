@@ -57,8 +57,8 @@ func DeathOf(m messages.Message) messages.Death {
 // Digest identifies a message by its content.
 type Digest [sha256.Size]byte
 
-// DigestOf returns the digest of a message's routing keys, properties and body. It leaves out the headers that
-// count deliveries, because looking at a message changes them.
+// DigestOf returns the digest of a message's routing keys, properties and body. It leaves out the headers
+// that count deliveries, because looking at a message changes them.
 func DigestOf(m messages.Message) Digest {
 	properties := maps.Clone(m.Properties)
 	if headers, ok := properties["headers"].(map[string]any); ok {
@@ -93,8 +93,8 @@ func (q Queue) Look(ctx context.Context, s Selection, see func(messages.Message)
 	})
 }
 
-// Resend moves each chosen message back to the queue that dead-lettered it, and to no other queue. The message
-// gets back the routing key and the TTL that it had there.
+// Resend moves each chosen message back to the queue that dead-lettered it, and to no other queue. The
+// message gets back the routing key and the TTL that it had there.
 func (q Queue) Resend(ctx context.Context, s Selection) (messages.Result, error) {
 	if err := q.Broker.CheckResources(ctx, 0); err != nil {
 		return messages.Result{}, err
@@ -141,8 +141,8 @@ func checkDestination(to messages.Queue) error {
 }
 
 // originalRoutingKeys returns the routing keys that a message had when it failed, or nil if it does not say.
-// Spring AMQP's RepublishMessageRecoverer records the key in a header of its own. The x-death of a message that
-// was republished is from an earlier retry, and says nothing about its last failure.
+// Spring AMQP's RepublishMessageRecoverer records the key in a header of its own. The x-death of a message
+// that was republished is from an earlier retry, and says nothing about its last failure.
 func originalRoutingKeys(m messages.Message) []string {
 	if key, ok := m.Header("x-original-routingKey").(string); ok {
 		return []string{key}

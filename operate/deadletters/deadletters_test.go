@@ -19,7 +19,8 @@ func TestSelectionsMatchEveryFieldThatIsSet(t *testing.T) {
 		Properties: settings{"message_id": "7"},
 		Death:      &messages.Death{Queue: "work", Reason: "rejected", Time: died},
 	}
-	assert.True(t, Selection{Queue: "work", Reason: "rejected", IDs: []string{"6", "7"}, Before: later}.matches(m))
+	all := Selection{Queue: "work", Reason: "rejected", IDs: []string{"6", "7"}, Before: later}
+	assert.True(t, all.matches(m))
 	for _, s := range []Selection{
 		{Queue: "retry"}, {Reason: "expired"}, {IDs: []string{"6"}}, {Before: died}, {After: later},
 		{Among: map[Digest]bool{DigestOf(messages.Message{}): true}},

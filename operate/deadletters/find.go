@@ -37,7 +37,8 @@ func Find(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueName, error)
 	})
 }
 
-// route is where a queue sends its dead-lettered messages. The key is nil if they keep their own routing keys.
+// route is where a queue sends its dead-lettered messages. The key is nil if they keep their own routing
+// keys.
 type route struct{ vhost, exchange, key any }
 
 // mayUse reports whether messages on the route can follow a binding.
@@ -78,8 +79,8 @@ func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.Qu
 	return found
 }
 
-// setting returns a queue's argument or, if it has none, the value of its policy. That is RabbitMQ's order for
-// the dead-letter exchange and its routing key.
+// setting returns a queue's argument or, if it has none, the value of its policy. That is RabbitMQ's order
+// for the dead-letter exchange and its routing key.
 func setting(q rabbitmq.Queue, name string) any {
 	if argument, set := q.Arguments["x-"+name]; set {
 		return argument

@@ -223,8 +223,8 @@ func (r *run) put(ctx context.Context, batch []*item) error {
 	return nil
 }
 
-// acknowledge removes the messages that are done from the source, and counts the batch. If the acknowledgement
-// fails, the source delivers the messages again, and they are counted then.
+// acknowledge removes the messages that are done from the source, and counts the batch. If the
+// acknowledgement fails, the source delivers the messages again, and they are counted then.
 func (r *run) acknowledge(ctx context.Context, batch []*item) error {
 	ids := []int64{}
 	var removed []Message

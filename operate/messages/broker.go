@@ -162,7 +162,8 @@ func (d disk) checkRoom(bytes int64) error {
 	}
 	if available := *d.Free - *d.Limit; available < bytes {
 		return fmt.Errorf("the messages need %s on the disk of %s, which has %s left before its disk alarm. "+
-			"Free some space first", units.BytesSize(float64(bytes)), name, units.BytesSize(float64(max(available, 0))))
+			"Free some space first", units.BytesSize(float64(bytes)), name,
+			units.BytesSize(float64(max(available, 0))))
 	}
 	return nil
 }

@@ -189,7 +189,9 @@ func testMessagesMoveUnchanged(n *node, queueType string) {
 	other := n.queue("other", queueType, nil)
 	sent := amqp.Publishing{
 		Body: []byte("body"), Priority: 3, Expiration: "600000", UserId: "guest", ReplyTo: "replies",
-		Headers: amqp.Table{"CC": []any{other.Name}, "nested": amqp.Table{"bytes": []byte{0xff}, "small": int16(7)}},
+		Headers: amqp.Table{
+			"CC": []any{other.Name}, "nested": amqp.Table{"bytes": []byte{0xff}, "small": int16(7)},
+		},
 	}
 	n.publish(from, count, sent)
 
@@ -210,7 +212,8 @@ func testMessagesMoveUnchanged(n *node, queueType string) {
 	n.awaitReady(other, 0)
 	got := n.get(to)
 	require.NoError(n.t, got.Ack(false))
-	assert.Equal(n.t, []any{"user.created", sent.Body, sent.Priority, sent.Expiration, sent.UserId, sent.ReplyTo},
+	assert.Equal(n.t,
+		[]any{"user.created", sent.Body, sent.Priority, sent.Expiration, sent.UserId, sent.ReplyTo},
 		[]any{got.RoutingKey, got.Body, got.Priority, got.Expiration, got.UserId, got.ReplyTo})
 	assert.Subset(n.t, got.Headers, sent.Headers)
 }
@@ -307,7 +310,8 @@ func testExpiredMessages(n *node, queueType string) {
 	}
 	saved, work := n.queue("saved", queueType, nil), n.queue("work", queueType, nil)
 	require.NoError(n.t, n.channel.QueueBind(work.Name, "user.*", "amq.topic", false, nil))
-	retry := n.queue("retry", queueType, amqp.Table{"x-message-ttl": 600_000, "x-dead-letter-exchange": "amq.topic"})
+	retry := n.queue("retry", queueType,
+		amqp.Table{"x-message-ttl": 600_000, "x-dead-letter-exchange": "amq.topic"})
 	cache := n.queue("cache", queueType, amqp.Table{"x-message-ttl": 600_000})
 	resume := func(queue rabbitmq.QueueName, after time.Duration) Result {
 		n.publish(saved, 3, amqp.Publishing{})

@@ -57,13 +57,14 @@ func Remove() Decision { return Decision{action: remove} }
 // in its original queue, so that [Resume] can later put it back there.
 func MoveTo(queue rabbitmq.QueueName) Decision { return Decision{action: move, queue: queue} }
 
-// Enqueue moves a message into a queue without any change, as if it were published there now. If the message or
-// the queue has a TTL, it starts again.
+// Enqueue moves a message into a queue without any change, as if it were published there now. If the message
+// or the queue has a TTL, it starts again.
 func Enqueue(queue rabbitmq.QueueName) Decision {
 	return Decision{action: move, queue: queue, edit: edit{ArrivesNow: true}}
 }
 
-// MaxLateness is how much later than planned a message may be dead-lettered because its TTL has started again.
+// MaxLateness is how much later than planned a message may be dead-lettered because its TTL has started
+// again.
 const MaxLateness = time.Hour
 
 // Resume lets a message go on as if it had been in a queue ever since it arrived in its original queue.
@@ -71,10 +72,10 @@ const MaxLateness = time.Hour
 // If the message has expired by now, it is dead-lettered as the queue would have done it, but with confirms.
 // It is discarded if the queue has no dead-letter exchange, or if that exchange routes it nowhere.
 //
-// Otherwise it is moved into the queue. A queue starts the TTL of every message that it receives, and the only
-// way to shorten that TTL is the message's expiration property, which consumers see. So the message is normally
-// left unchanged, and expires later than it would have. Only if that would delay its dead-lettering by more
-// than [MaxLateness] does it get its remaining time as its expiration.
+// Otherwise it is moved into the queue. A queue starts the TTL of every message that it receives, and the
+// only way to shorten that TTL is the message's expiration property, which consumers see. So the message is
+// normally left unchanged, and expires later than it would have. Only if that would delay its dead-lettering
+// by more than [MaxLateness] does it get its remaining time as its expiration.
 func Resume(q Queue, m Message, now time.Time) Decision {
 	deadline, expires := q.Deadline(m)
 	if expires && !deadline.After(now) {

@@ -38,7 +38,8 @@ func TestTheShorterTTLDecides(t *testing.T) {
 
 func TestResume(t *testing.T) {
 	retry := Queue{MessageTTL: new(3 * time.Hour), DeadLetterExchange: new("")}
-	assert.Equal(t, Decision{action: move, edit: edit{ArrivesNow: true}}, Resume(retry, arrived(time.Minute), now))
+	assert.Equal(t, Decision{action: move, edit: edit{ArrivesNow: true}},
+		Resume(retry, arrived(time.Minute), now))
 	assert.Equal(t, time.Hour.Milliseconds(), *Resume(retry, arrived(2*time.Hour), now).edit.TTL,
 		"starting the TTL again would make the message two hours late")
 	assert.Equal(t, expire, Resume(retry, arrived(3*time.Hour), now).action)

@@ -26,8 +26,8 @@ var transferModule string
 
 const (
 	modulePath = "/tmp/warren_transfer.erl"
-	// startScript takes the checksum and the path of the module. It compiles and loads the module unless the node
-	// already has this version, because that takes seconds and could end the session of another command.
+	// startScript takes the checksum and the path of the module. It compiles and loads the module unless the
+	// node already has this version, because that takes seconds and could end the session of another command.
 	startScript = `case persistent_term:get(warren_transfer, none) of
 		%[1]d -> ok;
 		_ ->

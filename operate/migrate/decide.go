@@ -70,7 +70,9 @@ func decide(s situation) decision {
 		return decision{reason: "it is a delay queue: wait for its messages to expire in the old cluster" + orMove}
 	case from.isDelayQueue() && !consumedInStack && (from.has("expires") || to.has("expires")):
 		// Their TTL would start again, but not the time after which the stack deletes the queue.
-		return decision{reason: "it is a delay queue that expires: wait for its messages to expire in the old cluster"}
+		return decision{
+			reason: "it is a delay queue that expires: wait for its messages to expire in the old cluster",
+		}
 	case !to.exists:
 		return decision{needsDeclaration: true, reason: "it is not in the stack: " + runStart}
 	case to.immovable() != "":

@@ -217,7 +217,8 @@ func TestNothingGoesBackToAQueueThatWouldLoseIt(t *testing.T) {
 func TestNothingGoesBackToAQueueThatExpires(t *testing.T) {
 	seen := testSnapshot(t, 0, 1)
 	seen.old.add("q", func(q *queue) { q.Arguments["x-expires"] = 19.0 })
-	assert.Contains(t, fmt.Sprint(abortChanges(seen, sortReturns(seen, nil))), "would expire with these messages")
+	assert.Contains(t, fmt.Sprint(abortChanges(seen, sortReturns(seen, nil))),
+		"would expire with these messages")
 
 	seen.stack.add("q", makeDelayQueue)
 	queues := sortReturns(seen, nil)

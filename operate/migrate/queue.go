@@ -147,8 +147,8 @@ func (q queue) hasDeliveryLimit() bool {
 }
 
 // dropsRequeued reports whether giving a message back with basic.nack can make the queue drop it. Before 4.3,
-// that counts as a delivery. From 4.3 on it does not, but a dead-lettered message brings its failed deliveries
-// along, so it can be over a low limit already.
+// that counts as a delivery. From 4.3 on it does not, but a dead-lettered message brings its failed
+// deliveries along, so it can be over a low limit already.
 func (q queue) dropsRequeued() bool {
 	limit, isExplicit := q.limit("delivery-limit")
 	isHigh := isExplicit && limit >= messages.SafeDeliveryLimit

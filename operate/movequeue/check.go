@@ -58,7 +58,8 @@ func (m Move) changes(from, to messages.Queue, actual *definitions.Application) 
 				m.To))
 		}
 	}
-	compare("dead-letter-exchange", describe("%q", from.DeadLetterExchange), describe("%q", to.DeadLetterExchange))
+	compare("dead-letter-exchange", describe("%q", from.DeadLetterExchange),
+		describe("%q", to.DeadLetterExchange))
 	compare("dead-letter-routing-key", describe("%q", from.DeadLetterRoutingKey),
 		describe("%q", to.DeadLetterRoutingKey))
 	compare("message-ttl", describe("%s", from.MessageTTL), describe("%s", to.MessageTTL))

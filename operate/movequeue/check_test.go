@@ -37,13 +37,16 @@ func TestMovesThatWouldLoseOrChangeMessagesAreRefused(t *testing.T) {
 		{func(_, to *queue) { to.Expires = new(time.Minute) }, "no consumer for 1m0s", false},
 		{func(_, to *queue) { to.AutoDelete = true }, "when its last client leaves", false},
 		{func(_, to *queue) { to.Durable = false }, "is not durable", false},
-		{func(from, to *queue) { from.Ready, to.Ready, to.MaxLength = 3, 3, new(int64(5)) }, "3 more do not fit", false},
-		{func(from, to *queue) { from.Ready, from.Bytes, to.MaxBytes = 1, 9, new(int64(5)) }, "max-length-bytes", false},
+		{func(from, to *queue) { from.Ready, to.Ready, to.MaxLength = 3, 3, new(int64(5)) },
+			"3 more do not fit", false},
+		{func(from, to *queue) { from.Ready, from.Bytes, to.MaxBytes = 1, 9, new(int64(5)) },
+			"max-length-bytes", false},
 		{func(from, _ *queue) { from.DeadLetterExchange = new("") }, `is "" for old, but not set for new`, true},
 		{func(_, to *queue) { to.DeadLetterRoutingKey = new("key") }, "dead-letter-routing-key is not set", true},
 		{func(_, to *queue) { to.MessageTTL = new(time.Second) }, "message-ttl is not set for old, but 1s", true},
 		{func(_, to *queue) { to.DeliveryLimit = new(int64(20)) }, "delivery-limit is not set", true},
-		{func(from, _ *queue) { from.MaxLength, from.Overflow = new(int64(5)), "reject-publish" }, "overflow", true},
+		{func(from, _ *queue) { from.MaxLength, from.Overflow = new(int64(5)), "reject-publish" },
+			"overflow", true},
 		{func(from, _ *queue) { from.DeadLettersAtLeastOnce = true }, "is at-least-once for old", true},
 		{func(from, _ *queue) { from.DelayedRetry = "all, 1 to 2 ms" }, "delayed-retry-type is all", true},
 		{func(from, to *queue) {
@@ -89,7 +92,9 @@ func TestSuccessorsInheritArguments(t *testing.T) {
 			"x-max-priority": 5, "x-max-length": 10, "x-message-ttl": 9, "x-expires": 9,
 			"x-overflow": "reject-publish-dlx",
 		}})
-	overrides := map[string]string{"x-message-ttl": "", "x-max-length": "20", "x-dead-letter-exchange": "amq.fanout"}
+	overrides := map[string]string{
+		"x-message-ttl": "", "x-max-length": "20", "x-dead-letter-exchange": "amq.fanout",
+	}
 	queue, dropped := Successor(old, "new", topology.QuorumQueue, overrides, topology.NewestSeries)
 	assert.Equal(t, []string{"x-expires", "x-max-priority"}, dropped)
 	assert.Equal(t, map[string]any{

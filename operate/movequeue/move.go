@@ -1,5 +1,5 @@
-// Package movequeue moves the messages and the bindings of a queue to another queue in the same cluster, while
-// applications keep publishing. That is the way to change what RabbitMQ can't change: the type and the
+// Package movequeue moves the messages and the bindings of a queue to another queue in the same cluster,
+// while applications keep publishing. That is the way to change what RabbitMQ can't change: the type and the
 // arguments of a queue.
 package movequeue
 
@@ -244,7 +244,8 @@ func (r *run) awaitMessages(ctx context.Context) (from messages.Queue, done bool
 		done = true
 		return nil
 	}
-	err = wait.Progress(ctx, stallTimeout, time.Second, r.From+" to stay empty", func(ctx context.Context) error {
+	goal := r.From + " to stay empty"
+	err = wait.Progress(ctx, stallTimeout, time.Second, goal, func(ctx context.Context) error {
 		err := look(ctx)
 		if err != nil && err.Error() != reported {
 			reported = err.Error()

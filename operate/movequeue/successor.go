@@ -13,7 +13,8 @@ import (
 //
 // The new queue has the given type or, if that is empty, the old queue's type. It inherits the old queue's
 // arguments, except for those in overrides: an override replaces an argument, or removes it if its value is
-// empty. dropped lists the arguments that the new queue can't have: x-expires, and those of other queue types.
+// empty. dropped lists the arguments that the new queue can't have: x-expires, and those of other queue
+// types.
 func Successor(
 	old definitions.Item, name, queueType string, overrides map[string]string, series topology.Series,
 ) (queue definitions.Item, dropped []string) {

@@ -31,7 +31,8 @@ func (u *user) checkDelayedJobs() {
 		return queue
 	}
 	delay := amqp.Table{
-		"x-message-ttl": 3000, "x-expires": 13000, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "jobs",
+		"x-message-ttl": 3000, "x-expires": 13000,
+		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "jobs",
 	}
 	declare("jobs", nil)
 	pace := time.NewTicker(500 * time.Millisecond)

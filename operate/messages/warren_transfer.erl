@@ -411,9 +411,10 @@ put_messages(Messages, Session) ->
     {[maps:get(Number, Answered#session.publishes) || {Number, _} <- Numbered], Answered}.
 
 %% publish delivers a message directly to one queue, so that no exchange can route it anywhere else.
-publish({Number, {Name, Message}}, #session{queues = Queues} = Session) ->
+publish({Number, {Name, Original}}, #session{queues = Queues} = Session) ->
     case rabbit_amqqueue:lookup(Name) of
         {ok, Queue} ->
+            Message = without_implied_route(type(Queue), Name, Original),
             Result =
                 case erlang:function_exported(rabbit_queue_type, deliver, 4) of
                     true -> rabbit_queue_type:deliver([Queue], Message, #{correlation => Number}, Queues);
@@ -423,6 +424,13 @@ publish({Number, {Name, Message}}, #session{queues = Queues} = Session) ->
         {error, not_found} ->
             answer(rejected, [Number], Session)
     end.
+
+%% A message that a stream client has published has no exchange and no routing key. RabbitMQ fills in the default
+%% exchange and the stream's name whenever it reads the message, and they must not be stored as its annotations.
+without_implied_route(stream, {resource, _, queue, Stream}, {mc, mc_amqp, _, #{x := <<>>, rk := [Stream]}} = Message) ->
+    forget([x, rk], Message);
+without_implied_route(_, _, Message) ->
+    Message.
 
 %% decode accepts only messages. A blob can come from an archive, and RabbitMQ calls the module that it names.
 decode(Blob) ->

@@ -28,8 +28,10 @@ replace warren/clients => ./clients
 
 require (
 	filippo.io/age v1.2.1
+	github.com/Azure/go-amqp v1.7.0
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/dlclark/regexp2 v1.11.0
+	github.com/eclipse/paho.golang v0.24.0
 	github.com/florianl/go-nfqueue/v2 v2.0.3
 	github.com/hanwen/go-fuse/v2 v2.12.1
 	github.com/moby/moby/api v1.57.1

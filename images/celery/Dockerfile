@@ -1,0 +1,11 @@
+# Celery from Debian's packages. Only tests use it: they migrate and restore a real application. From version
+# 5.5 on, Celery can keep countdown tasks in quorum queues with a TTL.
+ARG RELEASE
+FROM warren/debian:${RELEASE}
+ARG SERIES
+
+RUN apt-get update -q \
+ && apt-get install -q -y --no-install-recommends "python3-celery${SERIES:+=$SERIES.*}" \
+ && rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin /var/log/*.log /var/log/apt
+
+USER nobody

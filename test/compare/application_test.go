@@ -1,0 +1,347 @@
+//go:build cluster
+
+package compare
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"warren/internal/wait"
+)
+
+// application is one run of a pattern. Its steps collect their errors instead of returning them, so that a
+// pattern that fails does not hide the results of the others.
+type application struct {
+	*pattern
+	ctx   context.Context
+	vhost string
+	// patience is how long the application waits without progress.
+	patience time.Duration
+	// aliases contains queues that stand in for one of the pattern's queues after the command.
+	aliases map[string]string
+	// refused is set if the command has left messages where they were, and has explained why.
+	refused bool
+	// published is the number of messages so far. If publishFailed is set, some of them will never arrive.
+	published     int
+	publishFailed bool
+
+	// stopConsumers and stopOthers disconnect the application's clients.
+	stopConsumers, stopOthers []func()
+
+	mutex      sync.Mutex
+	deliveries []delivery
+	// due contains, for each delayed message, the earliest time at which it may be accepted.
+	due map[string]time.Time
+	err error
+}
+
+const pollInterval = 250 * time.Millisecond
+
+// check notes an error, and reports whether there was none.
+func (a *application) check(step string, err error) bool {
+	if err != nil {
+		a.mutex.Lock()
+		defer a.mutex.Unlock()
+		a.err = errors.Join(a.err, fmt.Errorf("%s: %w", step, err))
+	}
+	return err == nil
+}
+
+// declare declares the pattern's exchanges, queues, bindings and policy.
+func (a *application) declare(b broker) {
+	if a.policy != nil {
+		a.check("set the policy", b.request(a.ctx, http.MethodPut, "policies/"+a.vhost+"/"+a.name,
+			map[string]any{"pattern": "^" + regexp.QuoteMeta(a.subject), "definition": a.policy}, nil))
+	}
+	// A node may not know yet about a queue that was just created on another node, and then refuses to bind it.
+	a.check("declare", wait.Within(a.ctx, a.patience, time.Second, "the declarations",
+		func(context.Context) error { return b.withChannel(a.vhost, a.declareOn) }))
+}
+
+func (a *application) declareOn(channel *amqp.Channel) error {
+	for name, kind := range a.exchanges {
+		err := channel.ExchangeDeclare(name, kind, true, false, false, false, nil)
+		if err != nil {
+			return err
+		}
+	}
+	for name, arguments := range a.queues {
+		_, err := channel.QueueDeclare(name, true, false, false, false, arguments)
+		if err != nil {
+			return err
+		}
+	}
+	for _, binding := range a.bindings {
+		bind := channel.QueueBind
+		if a.queues[binding.destination] == nil {
+			bind = channel.ExchangeBind
+		}
+		err := bind(binding.destination, binding.key, binding.exchange, false, binding.arguments)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// starting limits how many applications start at once. RabbitMQ gives a client only ten seconds to log in,
+// which a slow machine exceeds if it has to create all queues at the same time.
+var starting = make(chan struct{}, 8)
+
+// start declares the pattern, and publishes the batches that wait in its subject during the command.
+func (a *application) start(b broker) {
+	starting <- struct{}{}
+	defer func() { <-starting }()
+	a.declare(b)
+	a.publishBatch(b)
+	if a.secondBatch == beforeCommand {
+		a.publishBatch(b)
+	}
+}
+
+func (a *application) publishBatch(b broker) {
+	numbers := make([]int, a.batchSize)
+	a.mutex.Lock()
+	for i := range numbers {
+		numbers[i] = a.published + i
+		a.due[strconv.Itoa(numbers[i])] = time.Now().Add(a.delay)
+	}
+	a.mutex.Unlock()
+	a.published += len(numbers)
+	publish := a.publish
+	if publish == nil {
+		publish = publishAMQP091
+	}
+	if !a.check("publish", publish(a, b, numbers)) {
+		a.publishFailed = true
+		return
+	}
+	if a.prepare != nil {
+		a.check("prepare", a.prepare(a, b))
+	}
+}
+
+// body returns the body of the nth message. It begins with that number, which identifies the message even if
+// all its properties were altered.
+func body(n, size int) []byte {
+	content := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{byte(n)}).Read(content) // never fails
+	copy(content, strconv.Itoa(n)+"\n")
+	return content
+}
+
+func messageNumber(body []byte) string {
+	number, _, _ := bytes.Cut(body, []byte("\n"))
+	return string(number)
+}
+
+// record notes that a consumer has received a message.
+func (a *application) record(queue, outcome string, body []byte, fields map[string]string) {
+	a.mutex.Lock()
+	defer a.mutex.Unlock()
+	number := messageNumber(body)
+	fields["body"] = digest(body)
+	// RabbitMQ rounds its clock to milliseconds.
+	if outcome == accepted && time.Until(a.due[number]) > 10*time.Millisecond {
+		fields["arrival"] = "before the delay had run out"
+	}
+	a.deliveries = append(a.deliveries, delivery{event{number, a.role(queue), outcome}, fields})
+}
+
+// role returns the queue of the pattern for which a queue stands.
+func (a *application) role(queue string) string { return cmp.Or(a.aliases[queue], queue) }
+
+func (a *application) received() []delivery {
+	a.mutex.Lock()
+	defer a.mutex.Unlock()
+	return slices.Clone(a.deliveries)
+}
+
+// consumedQueues returns the queues that have consumers after the command.
+func (a *application) consumedQueues() []string {
+	queues := slices.AppendSeq(slices.Collect(maps.Keys(a.consumers)), maps.Keys(a.aliases))
+	slices.Sort(queues)
+	return slices.Compact(queues)
+}
+
+// startConsumers connects all consumers to a broker.
+func (a *application) startConsumers(b broker) {
+	for _, queue := range a.consumedQueues() {
+		behave := a.consumers[a.role(queue)]
+		if behave == nil {
+			continue // a delay queue
+		}
+		consume := a.consume
+		if consume == nil || a.role(queue) != a.work {
+			consume = consumeAMQP091
+		}
+		stop, err := consume(a, b, queue, behave)
+		if a.check("consume from "+queue, err) {
+			a.stopConsumers = append(a.stopConsumers, stop)
+		}
+	}
+}
+
+// disconnectConsumers stops the consumers.
+func (a *application) disconnectConsumers() {
+	for _, stop := range a.stopConsumers {
+		stop()
+	}
+	a.stopConsumers = nil
+}
+
+// disconnect stops all clients. Messages that one of them holds return to their queue.
+func (a *application) disconnect() {
+	a.disconnectConsumers()
+	for _, stop := range a.stopOthers {
+		stop()
+	}
+	a.stopOthers = nil
+}
+
+// missing returns an error unless the consumers have seen as many events as so many messages cause.
+func (a *application) missing(messages int) error {
+	events := map[event]bool{}
+	for _, d := range a.received() {
+		events[d.event] = true
+	}
+	if len(events) >= messages*a.eventsPerMessage {
+		return nil
+	}
+	return wait.At(len(events), fmt.Errorf("%d of %d have arrived", len(events), messages*a.eventsPerMessage))
+}
+
+// await waits until the consumers have received so many messages.
+func (a *application) await(messages int) {
+	a.check("consume", wait.Progress(a.ctx, a.patience, pollInterval, "deliveries",
+		func(context.Context) error {
+			err := a.missing(messages)
+			if err != nil && a.publishFailed {
+				return wait.Abort(err)
+			}
+			return err
+		}))
+}
+
+// finish publishes the second batch unless that was done before, and lets the running consumers receive
+// everything.
+func (a *application) finish(b broker) {
+	if a.published == a.batchSize {
+		a.await(a.published)
+		a.publishBatch(b)
+	}
+	a.await(a.published)
+	// Messages that should not be there must be seen too.
+	for _, queue := range a.consumedQueues() {
+		if !a.isStream() && a.consumers[a.role(queue)] != nil {
+			a.check("drain", a.awaitLength(b, queue, 0))
+		}
+	}
+	a.disconnect()
+}
+
+func (a *application) isStream() bool { return a.queues[a.subject]["x-queue-type"] == stream }
+
+// awaitLength waits until exactly so many messages are ready in a queue.
+func (a *application) awaitLength(b broker, queue string, length int) error {
+	return wait.Progress(a.ctx, a.patience, 2*pollInterval, fmt.Sprintf("%d messages in %s", length, queue),
+		func(context.Context) error {
+			ready, err := b.ready(a.vhost, queue)
+			if err != nil || ready == length {
+				return err
+			}
+			return wait.At(ready, fmt.Errorf("it has %d", ready))
+		})
+}
+
+// checkPending fails the pattern if its delay has already run out, because the run would then prove nothing.
+func (a *application) checkPending() {
+	if a.delay > 0 && time.Now().After(a.due["0"]) {
+		a.check("the test's delay", fmt.Errorf("%s was too short for this machine", a.delay))
+	}
+}
+
+// hold gets so many messages from a queue, and does not acknowledge them until the application disconnects.
+func (a *application) hold(b broker, queue string, count int) error {
+	channel, disconnect, err := b.channel(a.vhost)
+	if err != nil {
+		return err
+	}
+	a.stopOthers = append(a.stopOthers, disconnect)
+	err = channel.Qos(count, 0, false)
+	if err != nil {
+		return err
+	}
+	deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)
+	if err != nil {
+		return err
+	}
+	for range count {
+		select {
+		case <-deliveries:
+		case <-time.After(a.patience):
+			return fmt.Errorf("%s did not deliver %d messages", queue, count)
+		}
+	}
+	return nil
+}
+
+// reject gets so many messages from a queue and rejects them, without recording them.
+func (a *application) reject(channel *amqp.Channel, queue string, count int) error {
+	return wait.Progress(a.ctx, a.patience, pollInterval, "messages in "+queue, func(context.Context) error {
+		for ; count > 0; count-- {
+			message, found, err := channel.Get(queue, false)
+			if err != nil {
+				return wait.Abort(err)
+			}
+			if !found {
+				return wait.At(count, fmt.Errorf("%d are missing", count))
+			}
+			err = message.Reject(false)
+			if err != nil {
+				return wait.Abort(err)
+			}
+		}
+		return nil
+	})
+}
+
+// isRefusedIn reports whether a command's output names one of the pattern's queues or exchanges together with
+// the reason for which the pattern may be refused.
+func (a *application) isRefusedIn(output string) bool {
+	if a.refusal == nil {
+		return false
+	}
+	// The names must not count as an explanation.
+	names := regexp.MustCompile(`(^|[^\w-])` + regexp.QuoteMeta(a.name) + `\.[\w.-]+`)
+	// A line that ends with a colon continues in the next one.
+	for line := range strings.Lines(strings.ReplaceAll(output, ":\n", ": ")) {
+		if names.MatchString(line) && a.refusal.explanation.MatchString(names.ReplaceAllString(line, " ")) {
+			return true
+		}
+	}
+	return false
+}
+
+// noteResult notes how a command that was given only this pattern has ended.
+func (a *application) noteResult(output string, err error) {
+	if err != nil && a.isRefusedIn(output) {
+		a.refused = true
+		return
+	}
+	a.check("the command", err)
+}

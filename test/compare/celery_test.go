@@ -1,0 +1,154 @@
+//go:build cluster
+
+package compare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/wait"
+	"warren/test/livestack"
+)
+
+// celeryTasks is the number of tasks that each application sends.
+const celeryTasks = 30
+
+// TestCelery requires that every task of a real Celery application runs, although a command has moved it
+// while its countdown was pending.
+func TestCelery(t *testing.T) {
+	s := newStack(t)
+
+	t.Run("migrate", func(t *testing.T) {
+		old := newOldCluster(t, s, "3.10")
+		apps := startCelery(t, s, old.broker, "migrate")
+		_, err := old.migrate(t, "start")
+		require.NoError(t, err)
+		for _, app := range apps {
+			app.stopWorkerEarly(t)
+		}
+		for _, app := range apps {
+			app.startWorker(t, s.broker)
+		}
+		require.NoError(t, wait.Progress(t.Context(), 2*s.patience(), 15*time.Second, "the tasks",
+			func(context.Context) error {
+				// This links the queues whose consumers have moved.
+				_, err := old.migrate(t, "start")
+				if err != nil {
+					return wait.Abort(err)
+				}
+				return missingTasks(t, apps)
+			}))
+		assert.NoError(t, old.migrateEventually(t, "finish"))
+	})
+
+	t.Run("restore", func(t *testing.T) {
+		apps := startCelery(t, s, s.broker, "restore")
+		due := time.Now().Add(s.patience())
+		s.mustRun(t, s.archive("backup", "--yes")...)
+		for _, app := range apps {
+			app.stopWorkerEarly(t)
+		}
+		s.destroy(t)
+		require.NoError(t, wait.Sleep(t.Context(), time.Until(due)))
+		s.mustRun(t, s.archive("restore")...)
+		for _, app := range apps {
+			app.startWorker(t, s.broker)
+		}
+		require.NoError(t, wait.Progress(t.Context(), s.patience(), 2*time.Second, "the tasks",
+			func(context.Context) error { return missingTasks(t, apps) }))
+	})
+}
+
+// celery is testdata/celery_app.py, which runs in containers in the stack's network.
+type celery struct {
+	stack            *stack
+	vhost, queueType string
+	// worker is the ID of the worker's container.
+	worker string
+}
+
+// startCelery starts one application with classic queues and one with quorum queues, and sends their tasks.
+func startCelery(t *testing.T, s *stack, b broker, name string) []*celery {
+	var apps []*celery
+	for _, queueType := range []string{classic, quorum} {
+		app := &celery{stack: s, vhost: name + "-" + queueType, queueType: queueType}
+		b.addVHost(t, app.vhost)
+		app.startWorker(t, b)
+		apps = append(apps, app)
+	}
+	for _, app := range apps {
+		app.run(t, b, "--rm", "send", strconv.Itoa(celeryTasks), fmt.Sprint(int(s.patience().Seconds())))
+	}
+	return apps
+}
+
+// run runs the application with a flag for `docker run`, and returns what that prints.
+func (c *celery) run(t *testing.T, b broker, flag string, args ...string) string {
+	program, err := os.ReadFile("testdata/celery_app.py")
+	require.NoError(t, err)
+	url := fmt.Sprintf("amqp://%s:%s@%s/%s", applicationUser, applicationPassword, b.container, c.vhost)
+	return docker(t, append([]string{
+		"run", flag, "--network", c.stack.outputs.Network, "--env", "URL=" + url,
+		"--env", "QUEUE_TYPE=" + c.queueType, "warren/celery:5.5", "python3", "-c", string(program),
+	}, args...)...)
+}
+
+func (c *celery) startWorker(t *testing.T, b broker) {
+	worker := c.run(t, b, "--detach", "worker")
+	c.worker = worker
+	livestack.CleanUp(t, func() {
+		if t.Failed() {
+			log, _ := exec.Command("docker", "logs", "--tail", "40", worker).CombinedOutput()
+			t.Logf("The end of the log of a worker in %s:\n%s", c.vhost, log)
+		}
+		assert.NoError(t, exec.Command("docker", "rm", "--force", worker).Run())
+	})
+	require.NoError(t, wait.Within(t.Context(), c.stack.patience(), time.Second, "the worker",
+		func(context.Context) error {
+			if !strings.Contains(docker(t, "logs", worker), " ready.") {
+				return errors.New("it is not ready")
+			}
+			return nil
+		}))
+}
+
+// stopWorkerEarly stops the worker, which must not have run any task yet.
+func (c *celery) stopWorkerEarly(t *testing.T) {
+	docker(t, "stop", c.worker)
+	require.Empty(t, c.done(t), "the countdown was too short for this machine")
+}
+
+// done returns the numbers of the tasks that the current worker has completed.
+func (c *celery) done(t *testing.T) map[string]bool {
+	numbers := map[string]bool{}
+	log := docker(t, "logs", c.worker)
+	for _, match := range regexp.MustCompile(`done (\d+)`).FindAllStringSubmatch(log, -1) {
+		numbers[match[1]] = true
+	}
+	return numbers
+}
+
+// missingTasks returns an error unless all tasks have been completed.
+func missingTasks(t *testing.T, apps []*celery) error {
+	var errs []error
+	total := 0
+	for _, app := range apps {
+		done := len(app.done(t))
+		total += done
+		if done < celeryTasks {
+			errs = append(errs, fmt.Errorf("%s has run %d of %d", app.vhost, done, celeryTasks))
+		}
+	}
+	return wait.At(total, errors.Join(errs...))
+}

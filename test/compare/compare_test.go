@@ -1,0 +1,109 @@
+package compare
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// sample returns the deliveries of two messages. The second one is rejected and then dead-lettered.
+func sample() []delivery {
+	var deliveries []delivery
+	for _, e := range []event{{"1", "work", "accepted"}, {"2", "work", "rejected"}, {"2", "dead", "accepted"}} {
+		deliveries = append(deliveries, delivery{e, map[string]string{
+			"exchange": "events", "routing key": "user.created", "body": "abc", "priority": "0",
+			"header x-tenant": "int32(7)",
+		}})
+	}
+	return deliveries
+}
+
+func TestCompare(t *testing.T) {
+	set := func(field, value string) func([]delivery) []delivery {
+		return func(d []delivery) []delivery {
+			d[0].Fields[field] = value
+			return d
+		}
+	}
+	for _, test := range []struct {
+		name               string
+		disturb            func([]delivery) []delivery
+		result, difference string
+	}{
+		{"another order", func(d []delivery) []delivery { return []delivery{d[2], d[0], d[1]} }, same, ""},
+		{"duplicates", func(d []delivery) []delivery { return append(d, d...) }, same, ""},
+		{"another exchange", set("exchange", ""), same, ""},
+		{"a header of the broker", set("header x-delivery-count", "1"), same, ""},
+		{"nothing arrives", func([]delivery) []delivery { return nil }, lost, "message 1"},
+		{"a dead letter vanishes", func(d []delivery) []delivery { return d[:2] }, lost,
+			"message 2 (accepted in dead) is missing"},
+		{"another queue", func(d []delivery) []delivery {
+			d[0].Queue = "dead"
+			return d
+		}, lost, "message 1 (accepted in dead) is unexpected"},
+		{"an additional queue", func(d []delivery) []delivery {
+			return append(d, delivery{event{"1", "audit", "accepted"}, d[0].Fields})
+		}, altered, "message 1 (accepted in audit) is unexpected"},
+		{"another routing key", set("routing key", "work"), altered, "routing key is work instead of user.created"},
+		{"another body", set("body", "ab"), altered, "body is ab"},
+		{"another type", set("header x-tenant", "int64(7)"), altered, "header x-tenant is int64(7)"},
+		{"an additional header", set("header x-shovelled", "yes"), altered, "header x-shovelled was added"},
+		{"a missing property", func(d []delivery) []delivery {
+			delete(d[0].Fields, "priority")
+			return d
+		}, altered, "priority was removed"},
+		{"an altered duplicate", func(d []delivery) []delivery {
+			return append(set("routing key", "work")(d), sample()...)
+		}, altered, "routing key is work"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			result, differences := compare(sample(), test.disturb(sample()))
+			assert.Equal(t, test.result, result)
+			assert.Equal(t, test.result == same, len(differences) == 0, "%q", differences)
+			assert.Contains(t, strings.Join(differences, "\n"), test.difference)
+		})
+	}
+}
+
+func TestTableIsWrittenAndRead(t *testing.T) {
+	written := table{}
+	for _, column := range columns {
+		written.set("retries", column, same)
+		written.set("streams", column, "refused: stream")
+	}
+	page, err := replaceTable("before\n"+tableBegin+tableEnd+"\nafter", written, []string{"retries", "streams"})
+	require.NoError(t, err)
+	assert.Regexp(t, `(?s)^before\n.*\nafter$`, page)
+	read, err := parseTable(page)
+	require.NoError(t, err)
+	assert.Equal(t, written, read)
+
+	_, err = parseTable(strings.Replace(page, "| same ", "", 1))
+	assert.ErrorContains(t, err, `the row "retries" has`)
+	_, err = parseTable("no table")
+	assert.ErrorContains(t, err, "the page must contain")
+}
+
+func TestDocumentation(t *testing.T) {
+	page, err := os.ReadFile(docsPath)
+	require.NoError(t, err)
+	for _, field := range permittedDifferences {
+		assert.Contains(t, string(page), strings.TrimPrefix(field, "header "), "a permitted difference")
+	}
+	documented, err := parseTable(string(page))
+	require.NoError(t, err)
+	require.NotEmpty(t, documented)
+	for row, cells := range documented {
+		for _, column := range columns {
+			cell := cells[column]
+			assert.Regexp(t, `^(same|-|not run|refused: .+)$`, cell, "%s, %s", row, column)
+			reason, isRefusal := strings.CutPrefix(cell, "refused: ")
+			if isRefusal {
+				assert.Contains(t, string(page), "- **"+reason+"**", "the page must explain every refusal")
+			}
+		}
+	}
+}

@@ -1,0 +1,222 @@
+//go:build cluster
+
+package compare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/wait"
+)
+
+// TestMigration covers a migration from RabbitMQ 3.10, and the way back.
+func TestMigration(t *testing.T) {
+	testMigration(t, newStack(t), "3.10")
+}
+
+// TestMigrationFromRabbitMQ4 adds the patterns that RabbitMQ 3.10 does not support.
+func TestMigrationFromRabbitMQ4(t *testing.T) {
+	testMigration(t, newStack(t), "4.3")
+}
+
+func testMigration(t *testing.T, s *stack, series string) {
+	old := newOldCluster(t, s, series)
+	expected := s.runUndisturbed(t, old.broker)
+	// A migration covers all virtual hosts, so the two cannot run at the same time.
+	for _, test := range []struct {
+		name, column string
+		play         func(*testing.T, oldCluster, run)
+	}{
+		{"migrate", "migrate from " + series, migrate},
+		{"abort", "abort to " + series, abort},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			r := s.newDisturbedRun(t, old.broker, test.name)
+			defer func() {
+				if t.Failed() {
+					_, _ = old.migrate(t, "finish", "--force") // there may be no migration to finish
+				}
+				r.deleteVHosts(t, s.broker)
+				r.deleteVHosts(t, old.broker)
+			}()
+			test.play(t, old, r)
+			r.judge(t, test.column, expected)
+		})
+	}
+}
+
+// migrate moves all applications to the stack, consumers first.
+func migrate(t *testing.T, old oldCluster, r run) {
+	s := old.stack
+	startPollers(t, old, r)
+	fillDestinations(t, old, r)
+	r.where(func(a *application) bool { return !a.polls && a.published == 0 }).start(old.broker)
+	r.where(func(a *application) bool { return a.retriesLater }).each((*application).disconnect)
+
+	r.each((*application).checkPending)
+	output, err := old.migrate(t, "start")
+	if err != nil {
+		// The applications that were refused stay on the old cluster, where their messages must still be.
+		r.each(func(a *application) {
+			a.refused = a.refusal != nil && a.refusal.beforeMigration && a.refusal.explanation.MatchString(output)
+			if a.refused {
+				a.startConsumers(old.broker)
+				a.finish(old.broker)
+			}
+		})
+		r = r.where(func(a *application) bool { return !a.refused })
+		_, err = old.migrate(t, "start", "--accept-changes")
+		require.NoError(t, err)
+	}
+	awaitFirstMessages(t, old, r)
+
+	r.each(func(a *application) {
+		if a.polls {
+			// The consumer that still polls the old cluster must keep getting that cluster's messages.
+			a.publishBatch(old.broker)
+			a.await(a.published)
+			a.disconnect()
+			a.publishBatch(old.broker)
+		}
+		a.startConsumers(s.broker)
+	})
+
+	// Queues are linked once their consumers have moved. For some, the command explains why they are not.
+	output = ""
+	isWaiting := func(a *application) bool {
+		// A full queue is no reason to stay, because its consumer is making room.
+		return a.missing(a.published) != nil && (a.secondBatch == intoDestination || !a.isRefusedIn(output))
+	}
+	assert.NoError(t, wait.Progress(t.Context(), s.patience(), 10*time.Second, "the messages",
+		func(context.Context) error {
+			if len(r.where(isWaiting)) == 0 {
+				return nil
+			}
+			output, err = old.migrate(t, "start")
+			if err != nil {
+				return wait.Abort(err)
+			}
+			count := len(r.where(isWaiting))
+			return wait.At(count, fmt.Errorf("%d applications are waiting", count))
+		}))
+
+	r.each(func(a *application) {
+		if a.missing(a.published) == nil {
+			a.finish(s.broker)
+			return
+		}
+		if isWaiting(a) {
+			a.check("migrate", errors.New("not all messages reached the stack"))
+			a.patience = 5 * time.Second // it has waited long enough
+		}
+		a.refused = a.isRefusedIn(output)
+		a.disconnectConsumers()
+		a.startConsumers(old.broker)
+		a.finish(old.broker)
+	})
+	finish := []string{"finish"}
+	for _, a := range r.where((*application).isStream) {
+		finish = append(finish, "--leave", a.subject)
+	}
+	assert.NoError(t, old.migrateEventually(t, finish...))
+}
+
+// abort moves the producers to the stack, and then goes back to the old cluster.
+func abort(t *testing.T, old oldCluster, r run) {
+	s := old.stack
+	fillDestinations(t, old, r)
+	r.where(func(a *application) bool { return a.published == 0 }).each(func(a *application) {
+		a.declare(old.broker)
+		// What the migration would refuse to move is only published in the stack.
+		if !a.usesOtherProtocol {
+			a.publishBatch(old.broker)
+		}
+		if a.retriesLater {
+			a.disconnect()
+		}
+	})
+	_, err := old.migrate(t, "start", "--accept-changes")
+	require.NoError(t, err)
+	awaitFirstMessages(t, old, r)
+	r.where(func(a *application) bool { return a.secondBatch == beforeCommand }).each(func(a *application) {
+		if a.queues[a.subject]["x-expires"] != nil {
+			a.declare(s.broker) // such applications renew their queue whenever they publish
+		}
+		for a.published < 2*a.batchSize {
+			a.publishBatch(s.broker)
+		}
+		a.disconnect()
+	})
+
+	// After each refusal, the applications that it names consume their messages where they are.
+	args := []string{"abort"}
+	assert.NoError(t, wait.Progress(t.Context(), s.patience()+s.delay, 5*time.Second, "the abort",
+		func(context.Context) error {
+			output, err := old.migrate(t, args...)
+			if err == nil {
+				return nil
+			}
+			refused := r.where(func(a *application) bool { return !a.refused && a.isRefusedIn(output) })
+			refused.each(func(a *application) {
+				a.refused = true
+				a.startConsumers(old.broker)
+				if a.secondBatch == intoDestination {
+					a.await(a.batchSize) // that makes room for the messages in the stack
+				} else {
+					a.startConsumers(s.broker)
+					a.await(a.published)
+				}
+				a.disconnect()
+			})
+			if len(refused.where((*application).isStream)) > 0 {
+				args = append(args, "--accept-changes") // a stream keeps the messages that were read
+			}
+			return wait.At(len(r.where(func(a *application) bool { return a.refused })), err)
+		}))
+	r.each(func(a *application) {
+		a.startConsumers(old.broker)
+		a.finish(old.broker)
+	})
+}
+
+// fillDestinations starts the applications with a length limit. Some of their producers have moved too early,
+// so their queues are full in both clusters.
+func fillDestinations(t *testing.T, old oldCluster, r run) {
+	full := r.where(func(a *application) bool { return a.secondBatch == intoDestination })
+	old.stack.addVHost(t, full[0].vhost)
+	full.start(old.broker)
+	full.start(old.stack.broker)
+}
+
+// startPollers starts the consumers that use basic.get, and waits until RabbitMQ's statistics show them.
+func startPollers(t *testing.T, old oldCluster, r run) {
+	for _, a := range r.where(func(a *application) bool { return a.polls }) {
+		a.declare(old.broker)
+		a.startConsumers(old.broker)
+		require.NoError(t, wait.Within(t.Context(), a.patience, time.Second, "statistics about polling",
+			func(ctx context.Context) error {
+				var queue struct {
+					Statistics struct {
+						EmptyGets int `json:"get_empty"`
+					} `json:"message_stats"`
+				}
+				err := old.request(ctx, http.MethodGet, "queues/"+a.vhost+"/"+a.work, nil, &queue)
+				if err == nil && queue.Statistics.EmptyGets == 0 {
+					return errors.New("there are none yet")
+				}
+				return err
+			}))
+	}
+}
+
+// awaitFirstMessages waits until the messages of the first and simplest pattern have arrived in the stack.
+func awaitFirstMessages(t *testing.T, old oldCluster, r run) {
+	require.NoError(t, r[0].awaitLength(old.stack.broker, r[0].subject, r[0].published))
+}

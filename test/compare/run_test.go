@@ -1,0 +1,171 @@
+//go:build cluster
+
+package compare
+
+import (
+	"context"
+	"flag"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+var update = flag.Bool("update", false, "write the results into docs/message-safety.md")
+
+// run contains the applications that go through the same command.
+type run []*application
+
+// newRun creates virtual hosts with the given name, and an application for each pattern that the broker
+// supports. Nothing is declared yet.
+func newRun(t *testing.T, b broker, name string, d delays, patience time.Duration) run {
+	t.Helper()
+	var r run
+	for _, p := range patterns(d) {
+		if p.needsRabbitMQ4 && b.isRabbitMQ3 {
+			continue
+		}
+		a := &application{
+			pattern: p, ctx: t.Context(), vhost: name, patience: patience, due: map[string]time.Time{},
+		}
+		// A migration treats a virtual host differently while it has clients.
+		if p.polls || p.callsDirectly {
+			a.vhost += "-online"
+		}
+		t.Cleanup(a.disconnect)
+		r = append(r, a)
+	}
+	for _, vhost := range r.vhosts() {
+		b.addVHost(t, vhost)
+	}
+	return r
+}
+
+// newDisturbedRun is newRun with delays that are still pending when a command starts.
+func (s *stack) newDisturbedRun(t *testing.T, b broker, name string) run {
+	t.Helper()
+	d := delays{pending: s.delay, afterFailure: time.Second, delayedRetry: s.delay}
+	return newRun(t, b, name, d, s.patience())
+}
+
+// patience is how long an application waits for its next message.
+func (s *stack) patience() time.Duration { return 2 * s.delay }
+
+func (r run) vhosts() []string {
+	var vhosts []string
+	for _, a := range r {
+		if !slices.Contains(vhosts, a.vhost) {
+			vhosts = append(vhosts, a.vhost)
+		}
+	}
+	return vhosts
+}
+
+// deleteVHosts removes the run from a broker, so that later commands do not see it.
+func (r run) deleteVHosts(t *testing.T, b broker) {
+	for _, vhost := range r.vhosts() {
+		assert.NoError(t, b.request(context.Background(), http.MethodDelete, "vhosts/"+vhost, nil, nil))
+	}
+}
+
+// each calls step for all applications concurrently.
+func (r run) each(step func(*application)) {
+	var group sync.WaitGroup
+	for _, a := range r {
+		group.Go(func() { step(a) })
+	}
+	group.Wait()
+}
+
+// where returns the applications that meet a condition.
+func (r run) where(condition func(*application) bool) run {
+	return slices.DeleteFunc(slices.Clone(r), func(a *application) bool { return !condition(a) })
+}
+
+// start starts all applications. Those with a delay come last, to leave as much of it as possible.
+func (r run) start(b broker) {
+	r.where(func(a *application) bool { return a.delay == 0 }).each(func(a *application) { a.start(b) })
+	r.where(func(a *application) bool { return a.delay > 0 }).each(func(a *application) { a.start(b) })
+}
+
+// reference contains what the consumers of each pattern receive if no command disturbs them.
+type reference map[string][]delivery
+
+// runUndisturbed runs all patterns on a broker that is left alone.
+func (s *stack) runUndisturbed(t *testing.T, b broker) reference {
+	t.Helper()
+	r := newRun(t, b, "undisturbed", delays{time.Second, time.Second, time.Second}, s.patience())
+	defer r.deleteVHosts(t, b)
+	r.each(func(a *application) {
+		a.start(b)
+		if a.retriesLater {
+			a.disconnect()
+		}
+		a.startConsumers(b)
+		a.finish(b)
+	})
+	expected := reference{}
+	for _, a := range r {
+		expected[a.name] = a.received()
+		assert.NoError(t, a.err, "%s, undisturbed", a.title)
+		assert.Len(t, expected[a.name], a.published*a.eventsPerMessage, "%s, undisturbed", a.title)
+	}
+	return expected
+}
+
+// docsMutex protects the page with the table, because subtests run concurrently.
+var docsMutex sync.Mutex
+
+// judge compares a run with the undisturbed one, and the results with a column of the table in the docs.
+// Patterns that are not part of the run do not apply to that column.
+func (r run) judge(t *testing.T, column string, expected reference) {
+	t.Helper()
+	require.Contains(t, columns, column)
+	cells := map[string]string{}
+	for _, a := range r {
+		cell, differences := compare(expected[a.name], a.received())
+		switch {
+		case cell != same:
+			t.Errorf("%s: %s, with %d differences such as:\n%s\n%v", a.title, cell, len(differences),
+				strings.Join(differences[:min(len(differences), 6)], "\n"), a.err)
+		case a.err != nil:
+			cell = "failed"
+			t.Errorf("%s: %v", a.title, a.err)
+		case a.refused:
+			cell = "refused: " + a.refusal.label
+		}
+		cells[a.title] = cell
+	}
+
+	docsMutex.Lock()
+	defer docsMutex.Unlock()
+	page, err := os.ReadFile(docsPath)
+	require.NoError(t, err)
+	documented, err := parseTable(string(page))
+	require.NoError(t, err)
+	var rows []string
+	for _, p := range patterns(delays{}) {
+		rows = append(rows, p.title)
+		cell, applies := cells[p.title]
+		if !applies {
+			cell = notApplicable
+		}
+		if *update {
+			documented.set(p.title, column, cell)
+		} else if cell != documented[p.title][column] {
+			t.Errorf("%s: the result is %q, but the docs say %q. If the result is right, run the test with -update",
+				p.title, cell, documented[p.title][column])
+		}
+	}
+	if *update {
+		updated, err := replaceTable(string(page), documented, rows)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(docsPath, []byte(updated), 0o644))
+	}
+}

@@ -27,7 +27,7 @@ type run []*application
 func newRun(t *testing.T, b broker, name string, d delays, patience time.Duration) run {
 	t.Helper()
 	var r run
-	for _, p := range patterns(d) {
+	for _, p := range selectedPatterns(d) {
 		if p.needsRabbitMQ4 && b.isRabbitMQ3 {
 			continue
 		}
@@ -149,9 +149,7 @@ func (r run) judge(t *testing.T, column string, expected reference) {
 	require.NoError(t, err)
 	documented, err := parseTable(string(page))
 	require.NoError(t, err)
-	var rows []string
-	for _, p := range patterns(delays{}) {
-		rows = append(rows, p.title)
+	for _, p := range selectedPatterns(delays{}) {
 		cell, applies := cells[p.title]
 		if !applies {
 			cell = notApplicable
@@ -164,6 +162,10 @@ func (r run) judge(t *testing.T, column string, expected reference) {
 		}
 	}
 	if *update {
+		var rows []string
+		for _, p := range patterns(delays{}) {
+			rows = append(rows, p.title)
+		}
 		updated, err := replaceTable(string(page), documented, rows)
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(docsPath, []byte(updated), 0o644))

@@ -98,7 +98,7 @@ func split(args []string) (alone, sharing, flags []string) {
 	if len(args) > 0 && args[0] == "--long" {
 		args = slices.Concat(long, []string{"-timeout", longHang}, args[1:])
 	} else if !slices.ContainsFunc(args, func(arg string) bool { return !isFlag(arg) }) {
-		args = slices.Concat(usual, []string{"-skip", onlyLong}, args)
+		args = slices.Concat(usual, []string{"-short", "-skip", onlyLong}, args)
 	}
 	for _, arg := range args {
 		switch {

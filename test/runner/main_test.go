@@ -26,7 +26,7 @@ func TestFlagsAloneGoToTheUsualPackages(t *testing.T) {
 	assert.ElementsMatch(t, usual, append(alone, sharing...))
 	assert.Contains(t, alone, "./infra/deploy")
 	assert.Contains(t, sharing, "./clients")
-	assert.Equal(t, []string{"-skip", onlyLong, "-v"}, flags)
+	assert.Equal(t, []string{"-short", "-skip", onlyLong, "-v"}, flags)
 }
 
 func TestLongPackagesAreTestedInFull(t *testing.T) {

@@ -345,7 +345,7 @@ settle(Outcome, Ids, #session{held = Held} = Session) ->
     Remaining = Session#session{held = maps:without(Ids, Held), at_limit = maps:without(Ids, Session#session.at_limit)},
     lists:foldl(Settle, Remaining, Ordered).
 
-%% give_back returns all held messages, and waits until quorum queues have applied that and all acknowledgements.
+%% give_back returns all held messages, and waits until the queues have applied that and all acknowledgements.
 %% A message that has reached the delivery limit would be dropped, so it is replaced with a copy instead.
 give_back(#session{source = Source, at_limit = AtLimit} = Session) ->
     {Ids, Messages} = lists:unzip(lists:sort(maps:to_list(AtLimit))),
@@ -353,9 +353,25 @@ give_back(#session{source = Source, at_limit = AtLimit} = Session) ->
     Replaced = settle(complete, [Id || {Id, confirmed} <- lists:zip(Ids, Outcomes)], Copied),
     Returned = settle(requeue, maps:keys(Replaced#session.held), Replaced#session{received = []}),
     case await(fun(#session{queues = Queues}) -> pending_commands(Queues) =:= 0 end, ?QUEUE_TIMEOUT, Returned) of
-        {done, #session{received = []} = Applied} -> Applied;
+        {done, #session{received = []} = Applied} ->
+            await_classic_source(Source),
+            Applied;
         {done, Late} -> give_back(Late);
         {timeout, _} -> error(queue_does_not_answer)
+    end.
+
+%% await_classic_source waits until a classic queue has applied the acknowledgements. They reach another node
+%% through a delegate process, so the exit of this process could overtake them, and the queue would then keep
+%% messages that were moved. This call takes the same way, whereas a call with gen_server2 would go directly.
+await_classic_source(undefined) ->
+    ok;
+await_classic_source(Source) ->
+    case rabbit_amqqueue:lookup(Source) of
+        {ok, Queue} ->
+            Call = {gen_server, call, [{notify_down, self()}, ?QUEUE_TIMEOUT]},
+            type(Queue) =:= classic andalso delegate:invoke(amqqueue:get_pid(Queue), Call);
+        {error, not_found} ->
+            ok
     end.
 
 pending_commands(Queues) ->

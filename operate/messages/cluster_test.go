@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -28,6 +29,7 @@ func TestTransfers(t *testing.T) {
 	for _, series := range []string{"3.10", "4.0", "4.3"} {
 		t.Run(series, func(t *testing.T) {
 			n := startNode(t, "warren/rabbitmq:"+series)
+			t.Run("commands start at the same time", func(t *testing.T) { testConcurrentStarts(n.in(t)) })
 			for _, queueType := range []string{topology.ClassicQueue, topology.QuorumQueue} {
 				for name, test := range map[string]func(*node, string){
 					"messages move unchanged":               testMessagesMoveUnchanged,
@@ -177,6 +179,26 @@ func (n *node) mustRun(t Transfer) Result {
 
 func allTo(queue rabbitmq.QueueName) func(Message) Decision {
 	return func(Message) Decision { return MoveTo(queue) }
+}
+
+// testConcurrentStarts needs a node that does not have the module yet. Erlang keeps two versions of a module,
+// so loading it a third time would end the first session.
+func testConcurrentStarts(n *node) {
+	queue := n.queue("shared", topology.ClassicQueue, nil)
+	brokers := []*Broker{InContainer(n.docker, n.id), InContainer(n.docker, n.id), InContainer(n.docker, n.id)}
+	var started sync.WaitGroup
+	for _, broker := range brokers {
+		started.Go(func() {
+			_, err := broker.Describe(n.t.Context(), queue)
+			assert.NoError(n.t, err)
+		})
+	}
+	started.Wait()
+	for _, broker := range brokers {
+		_, err := broker.Describe(n.t.Context(), queue)
+		assert.NoError(n.t, err)
+		assert.NoError(n.t, broker.Close())
+	}
 }
 
 func testMessagesMoveUnchanged(n *node, queueType string) {

@@ -28,14 +28,18 @@ const (
 	modulePath = "/tmp/warren_transfer.erl"
 	// startScript takes the checksum and the path of the module. It compiles and loads the module unless the
 	// node already has this version, because that takes seconds and could end the session of another command.
-	startScript = `case persistent_term:get(warren_transfer, none) of
-		%[1]d -> ok;
-		_ ->
-			{ok, M, Code} = compile:file(%[2]q, [binary]),
-			code:soft_purge(M),
-			{module, M} = code:load_binary(M, "", Code),
-			persistent_term:put(M, %[1]d)
+	// The lock keeps commands that start at the same time from each loading it.
+	startScript = `Load = fun() ->
+		case persistent_term:get(warren_transfer, none) of
+			%[1]d -> ok;
+			_ ->
+				{ok, M, Code} = compile:file(%[2]q, [binary]),
+				code:soft_purge(M),
+				{module, M} = code:load_binary(M, "", Code),
+				persistent_term:put(M, %[1]d)
+		end
 	end,
+	ok = global:trans({warren_transfer, self()}, Load, [node()]),
 	true = rabbit:is_running(),
 	warren_transfer:listen().`
 

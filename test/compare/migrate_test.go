@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -175,8 +176,10 @@ func abort(t *testing.T, old oldCluster, r run) {
 				}
 				a.disconnect()
 			})
-			if len(refused.where((*application).isStream)) > 0 {
-				args = append(args, "--accept-changes") // a stream keeps the messages that were read
+			// Consuming does not end these two refusals. A stream keeps the messages that were read, and the
+			// messages of a queue with an x-delivery-limit cannot be examined without using up deliveries.
+			if len(refused.where((*application).isStream)) > 0 || strings.Contains(output, "could not be checked") {
+				args = []string{"abort", "--accept-changes"}
 			}
 			return wait.At(len(r.where(func(a *application) bool { return a.refused })), err)
 		}))

@@ -104,7 +104,7 @@ func isKnownFile(name string) bool {
 		strings.HasPrefix(name, stackFolder)
 }
 
-// isPluginFile reports whether a path in a container is that of a third-party plugin.
+// isPluginFile reports whether a path in a container belongs to a third-party plugin.
 func isPluginFile(file string) bool {
 	return slices.Contains(topology.PluginFolders, path.Dir(file)) && topology.PluginName(file) != ""
 }

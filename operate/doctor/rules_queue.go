@@ -166,7 +166,7 @@ var replicaRules = []rule[*plan.Queue]{
 		},
 		explain: func(e *Examination, _ *plan.Queue) (string, []string) {
 			return "Frameworks such as Symfony Messenger and Laravel declare a delay queue with x-expires before " +
-					"each publish. That renews the expiry of a classic queue, but not that of a quorum queue. RabbitMQ " +
+					"each publish. That renews the expiry of a classic queue, but a quorum queue still expires. RabbitMQ " +
 					"then deletes the queue with the messages that are waiting in it, and does not dead-letter them.",
 				[]string{
 					"# let the application declare the queue as classic, or without an expiry. If the virtual host has",

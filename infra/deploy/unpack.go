@@ -302,29 +302,53 @@ func (u *Unpacking) reviewStack(
 	return nil
 }
 
-// withoutSecretsProvider removes the lines from a stack's file that say how its secrets were encrypted. It
-// fails if that changes anything else: the rest of a value that spans several lines would turn into settings
-// that nobody has reviewed.
+// withoutSecretsProvider removes the keys from a stack's file that say how its secrets were encrypted. It
+// returns the same text if the file has none of them, and fails if removing them would change other settings.
 func withoutSecretsProvider(text []byte) ([]byte, error) {
 	keys := []string{"encryptionsalt", "encryptedkey", "secretsprovider"}
-	var shortened []byte
-	for line := range bytes.Lines(text) {
-		key, _, _ := bytes.Cut(line, []byte(":"))
-		if !slices.Contains(keys, string(key)) {
-			shortened = append(shortened, line...)
-		}
-	}
-	before, after := map[string]any{}, map[string]any{}
-	if err := yaml.Unmarshal(text, &before); err != nil {
+	var document yaml.Node
+	if err := yaml.Unmarshal(text, &document); err != nil {
 		return nil, err
 	}
-	for _, key := range keys {
-		delete(before, key)
+	var want map[string]any
+	if err := document.Decode(&want); err != nil {
+		return nil, err
 	}
-	if err := yaml.Unmarshal(shortened, &after); err != nil || !reflect.DeepEqual(before, after) {
-		return nil, fmt.Errorf("each of %s must be on a single line of its own", strings.Join(keys, ", "))
+	keysBefore := len(want)
+	for _, key := range keys {
+		delete(want, key)
+	}
+	if len(want) == keysBefore {
+		return text, nil
+	}
+
+	mapping := document.Content[0]
+	var kept []*yaml.Node
+	for pair := range slices.Chunk(mapping.Content, 2) {
+		if !slices.Contains(keys, pair[0].Value) {
+			kept = append(kept, pair...)
+		}
+	}
+	mapping.Content = kept
+	shortened, err := encodeYAML(&document)
+	if err != nil {
+		return nil, err
+	}
+	got := map[string]any{}
+	if err := yaml.Unmarshal(shortened, &got); err != nil || !reflect.DeepEqual(want, got) {
+		return nil, fmt.Errorf("%s must not be part of an anchor or of a merge key", strings.Join(keys, ", "))
 	}
 	return shortened, nil
+}
+
+func encodeYAML(document *yaml.Node) ([]byte, error) {
+	var text bytes.Buffer
+	encoder := yaml.NewEncoder(&text)
+	encoder.SetIndent(2)
+	if err := encoder.Encode(document); err != nil {
+		return nil, err
+	}
+	return text.Bytes(), nil
 }
 
 // parseStackFile reads the text of a stack's file, and describes its risks other than images and hosts. In
@@ -436,9 +460,5 @@ func withHosts(ctx context.Context, file []byte, hosts []string) ([]byte, error)
 		}
 		field(list[i], "engine").Value, field(list[i], "address").Value = host.Engine, host.Address
 	}
-	var text bytes.Buffer
-	encoder := yaml.NewEncoder(&text)
-	encoder.SetIndent(2)
-	err := encoder.Encode(&document)
-	return text.Bytes(), err
+	return encodeYAML(&document)
 }

@@ -97,12 +97,25 @@ func TestUnpackRefusesAProjectThatRunsOtherCode(t *testing.T) {
 	}
 }
 
-func TestUnpackRefusesSettingsThatAreHiddenInTheSalt(t *testing.T) {
-	saved := savedFiles(t, Choices{})
-	saved["project/Pulumi.prod.yaml"] = []byte("config:\n  warren:nodes: 3\nencryptionsalt: |\n" +
-		"  warren:hosts: [{sshOptions: [-oProxyCommand=x]}]\n")
-	_, err := PlanUnpack(t.Context(), t.TempDir(), "prod", saved, nil)
-	assert.ErrorContains(t, err, "must be on a single line")
+func TestOnlyTheSecretsProviderIsRemovedFromAStackFile(t *testing.T) {
+	const plain = "# A comment.\nconfig:\n\n  warren:nodes: 3\n"
+	for name, test := range map[string]struct{ text, want string }{
+		"no salt":  {plain, plain},
+		"a salt":   {"config:\n  a: 1 # kept\nencryptionsalt: v1:x\n", "config:\n  a: 1 # kept\n"},
+		"one line": {`{"config": {"a": 1}, "encryptionsalt": "v1:x"}`, `{"config": {"a": 1}}` + "\n"},
+		"settings hidden in the salt": {
+			"config:\n  a: 1\nencryptionsalt: |\n  warren:hosts: [{sshOptions: [-oProxyCommand=x]}]\n",
+			"config:\n  a: 1\n",
+		},
+	} {
+		got, err := withoutSecretsProvider([]byte(test.text))
+		require.NoError(t, err, name)
+		assert.Equal(t, test.want, string(got), name)
+	}
+	for _, text := range []string{"encryptionsalt: &x {a: 1}\nconfig: *x\n", "<<: {encryptionsalt: x}\n"} {
+		_, err := withoutSecretsProvider([]byte(text))
+		assert.ErrorContains(t, err, "must not be part of an anchor", text)
+	}
 }
 
 func TestUnpackFindsTheRisksOfNewFiles(t *testing.T) {

@@ -103,7 +103,9 @@ func (q Queue) Resend(ctx context.Context, s Selection) (messages.Result, error)
 		if m.Death == nil {
 			return messages.Keep("they have no header x-death that names a queue")
 		}
-		return messages.SendBack(q.Name.VHost, *m.Death)
+		death := *m.Death
+		death.RoutingKeys = keysAtDeath(m)
+		return messages.SendBack(q.Name.VHost, death)
 	})
 }
 
@@ -150,7 +152,19 @@ func originalRoutingKeys(m messages.Message) []string {
 	if m.Death == nil || m.Death.Republished {
 		return nil
 	}
-	return m.Death.RoutingKeys
+	return keysAtDeath(m)
+}
+
+// keysAtDeath returns the routing keys that a dead-lettered message had in the queue in which it died. Its
+// x-death leaves out the keys of a BCC header, but the message still has these unless the queue has replaced
+// all keys with its dead-letter routing key.
+func keysAtDeath(m messages.Message) []string {
+	recorded := m.Death.RoutingKeys
+	hasMore := len(recorded) > 0 && len(m.RoutingKeys) > len(recorded)
+	if hasMore && slices.Equal(m.RoutingKeys[:len(recorded)], recorded) {
+		return m.RoutingKeys
+	}
+	return recorded
 }
 
 // Drop deletes the chosen messages in batches. It deletes a batch only after save has succeeded with it.

@@ -73,3 +73,11 @@ func TestDeadLetterQueuesAreFound(t *testing.T) {
 	}
 	assert.Equal(t, []rabbitmq.QueueName{{Name: "dead"}, {Name: "parked"}}, deadLetterQueues(queues, bindings))
 }
+
+func TestAResentMessageKeepsItsBCCKeys(t *testing.T) {
+	died := func(keys ...string) messages.Message {
+		return messages.Message{RoutingKeys: keys, Death: &messages.Death{RoutingKeys: []string{"key", "cc"}}}
+	}
+	assert.Equal(t, []string{"key", "cc", "bcc"}, keysAtDeath(died("key", "cc", "bcc")))
+	assert.Equal(t, []string{"key", "cc"}, keysAtDeath(died("dead")), "the queue has replaced the keys")
+}

@@ -3,6 +3,8 @@ package messages
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -134,4 +136,15 @@ func (e *exactJSON) UnmarshalJSON(text []byte) error {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
 	return decoder.Decode((*map[string]any)(e))
+}
+
+// HasBCC reports whether the message has routing keys from a BCC header, which RabbitMQ removes from the
+// message's properties. It needs the details of the message.
+func (m Message) HasBCC() bool {
+	visible := slices.Clone(m.RoutingKeys[:min(1, len(m.RoutingKeys))])
+	cc, _ := m.Header("CC").([]any)
+	for _, key := range cc {
+		visible = append(visible, fmt.Sprint(key))
+	}
+	return slices.ContainsFunc(m.RoutingKeys, func(key string) bool { return !slices.Contains(visible, key) })
 }

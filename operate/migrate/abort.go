@@ -215,12 +215,15 @@ func (m *Migration) examine(
 	m.Progress("examining the messages of " + q.id().String())
 	transfer := messages.Transfer{
 		From: broker, To: broker, Queue: rabbitmq.QueueName{VHost: q.VHost, Name: q.Name}, Progress: m.Progress,
-		Done: func() bool { return change != "" },
+		Done: func() bool { return change != "" }, Details: q.deadLettersByOwnKeys(),
 		Decide: func(message messages.Message) messages.Decision {
 			switch {
 			case message.Protocol != messages.AMQP091:
 				change = "holds " + message.Protocol + " messages, which would be converted to AMQP 0-9-1 and lose " +
 					"the properties that it does not have"
+			case q.deadLettersByOwnKeys() && message.HasBCC():
+				change = "holds messages that were published with a BCC header. They would lose those routing keys, " +
+					"and could be dead-lettered to another queue or to none"
 			case int64(message.Size) > maxSize:
 				change = fmt.Sprintf("holds a message of %d bytes, which the old cluster refuses unless its "+
 					"max_message_size was raised", message.Size)

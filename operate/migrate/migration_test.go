@@ -236,3 +236,22 @@ func TestCaughtMessagesWaitForTheirQueue(t *testing.T) {
 	_, ready = old.linkTargets(caught, backPrefix)
 	assert.False(t, ready)
 }
+
+func TestQueuesThatWouldDeadLetterByBCCKeysAreNamed(t *testing.T) {
+	queues := map[definitions.ID]queue{}
+	for name, arguments := range map[string]map[string]any{
+		"plain":    nil,
+		"own-keys": {"x-dead-letter-exchange": "dlx"},
+		"one-key":  {"x-dead-letter-exchange": "dlx", "x-dead-letter-routing-key": "dead"},
+	} {
+		q := queue{VHost: "/", Name: name, Type: "classic", Arguments: arguments, exists: true}
+		queues[q.id()] = q
+	}
+	var seen snapshot
+	seen.old.queues, seen.old.definitions = queues, &definitions.Application{}
+	assert.Equal(t, []string{
+		bccChange, "BCC matters for a queue without a dead-letter routing key: queue own-keys in vhost /",
+	}, changes(seen))
+	seen.record.Accepted = []string{bccChange}
+	assert.Empty(t, changes(seen))
+}

@@ -200,9 +200,38 @@ func changes(seen snapshot) []string {
 			"converted to AMQP 0-9-1, and lose the properties that it does not have. Warren cannot see whether "+
 			"the old cluster holds any")
 	}
+	if !slices.Contains(seen.record.Accepted, bccChange) {
+		lines = append(lines, bccChanges(seen.old.queues)...)
+	}
 	return slices.DeleteFunc(lines, func(line string) bool {
 		return slices.Contains(seen.record.Accepted, line)
 	})
+}
+
+// bccChange does not name queues, so that it stays accepted when applications declare more of them.
+const bccChange = "messages that were published with a BCC header lose those routing keys, and can then be " +
+	"dead-lettered to another queue or to none. Warren cannot see whether the old cluster holds any. Nothing " +
+	"changes if your publishers do not use BCC"
+
+// bccChanges returns bccChange and a line with the queues that it applies to, or nothing if there are none.
+func bccChanges(queues map[definitions.ID]queue) []string {
+	var names []string
+	for id, q := range queues {
+		if q.deadLettersByOwnKeys() && q.immovable() == "" {
+			names = append(names, id.String())
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	slices.Sort(names)
+	const shown = 5
+	if len(names) > shown {
+		names = append(names[:shown], fmt.Sprintf("and %d more", len(names)-shown))
+	}
+	return []string{
+		bccChange, "BCC matters for a queue without a dead-letter routing key: " + strings.Join(names, ", "),
+	}
 }
 
 // importDefinitions converts the old cluster's definitions that the stack does not have yet.

@@ -57,6 +57,12 @@ const queueColumns = "vhost,name,type,state,auto_delete,exclusive,arguments,effe
 	"message_stats.get,message_stats.get_no_ack,message_stats.get_empty," +
 	"message_stats.get_details,message_stats.get_no_ack_details,message_stats.get_empty_details"
 
+// deadLettersByOwnKeys reports whether the queue dead-letters a message with the routing keys that it was
+// published with. These include the keys of its BCC header, which no consumer and no link receives.
+func (q queue) deadLettersByOwnKeys() bool {
+	return q.has("dead-letter-exchange") && !q.has("dead-letter-routing-key")
+}
+
 // rate is a change per second.
 type rate struct{ Rate float64 }
 

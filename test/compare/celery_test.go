@@ -32,7 +32,7 @@ func TestCelery(t *testing.T) {
 	t.Run("migrate", func(t *testing.T) {
 		old := newOldCluster(t, s, "3.10")
 		apps := startCelery(t, s, old.broker, "migrate")
-		_, err := old.migrate(t, "start")
+		_, err := old.migrate(t, "start", "--accept-changes") // Celery does not use BCC.
 		require.NoError(t, err)
 		for _, app := range apps {
 			app.stopWorkerEarly(t)

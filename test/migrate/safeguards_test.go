@@ -83,7 +83,8 @@ func leaveAlone(p pair) {
 	p.put(old, "polled", nil, small, small)
 	_, _, err := old.Get("polled", true)
 	require.NoError(p.t, err)
-	p.migrate("start")
+	p.refused("queue delay in vhost", "start") // It dead-letters with the keys of a BCC header too.
+	p.migrate("start", "--accept-changes")
 
 	stack, disconnectStack := p.channel(p.new)
 	_, err = stack.Consume("rpc", "", false, false, false, false, nil)

@@ -24,39 +24,26 @@ type options struct {
 	json    bool
 }
 
-// commands builds the subcommands; each lives in a file of its own.
-var commands = []func(*options) *cobra.Command{
-	newInit,
-	newPreview,
-	newUp,
-	newDown,
-	newImages,
-	newPulumi,
-	newEnv,
-	newOutput,
-	newStatus,
-	newProduce,
-	newConsume,
-	newDeclare,
-	newMoveQueue,
-	newImport,
-	newMigrate,
-	newExport,
-	newBackup,
-	newRestore,
-	newRecover,
-	newDeadLetters,
-	newDoctor,
-	newLogs,
-	newMonitoring,
-	newDashboard,
-	newCA,
-	newVerify,
-	newSoak,
-	newJudge,
-	newVersion,
-	newLanguagePlugin,
+// newCommand builds a subcommand.
+type newCommand = func(*options) *cobra.Command
+
+// commandGroups are the subcommands by task, in the order in which the help lists them.
+var commandGroups = []struct {
+	title    string
+	commands []newCommand
+}{
+	{"Deploy a cluster:", []newCommand{newInit, newPreview, newUp, newDown, newOutput, newImages}},
+	{"Inspect a cluster:", []newCommand{newStatus, newDoctor, newLogs, newDashboard, newMonitoring, newCA}},
+	{"Work with queues and messages:", []newCommand{
+		newProduce, newConsume, newDeclare, newDeadLetters, newMoveQueue,
+	}},
+	{"Back up and restore:", []newCommand{newBackup, newRestore, newRecover, newExport}},
+	{"Move in from another cluster:", []newCommand{newImport, newMigrate}},
+	{"Test with faults:", []newCommand{newVerify, newSoak, newJudge}},
+	{"Other commands:", []newCommand{newPulumi, newEnv, newVersion, newLanguagePlugin}},
 }
+
+func init() { cobra.EnableCommandSorting = false }
 
 func newRoot() *cobra.Command {
 	opts := &options{}
@@ -78,9 +65,17 @@ func newRoot() *cobra.Command {
 		"read the stack's outputs from `FILE` (- for standard input) instead of from Pulumi")
 	flags.BoolVar(&opts.json, "json", false, "print JSON, for programs")
 	complete(root, "stack", completeStacks)
-	for _, command := range commands {
-		root.AddCommand(command(opts))
+	for _, group := range commandGroups {
+		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
+		for _, build := range group.commands {
+			command := build(opts)
+			command.GroupID = group.title
+			root.AddCommand(command)
+		}
 	}
+	other := commandGroups[len(commandGroups)-1].title
+	root.SetHelpCommandGroupID(other)
+	root.SetCompletionCommandGroupID(other)
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	return root
 }

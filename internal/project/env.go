@@ -66,8 +66,10 @@ func Env(ctx context.Context, root string) map[string]string {
 	path, data := os.Getenv("PATH"), dataFolder(ctx, root)
 	if Read(root).Installed() {
 		env[ProgramVariable], _ = os.Executable() // if it is empty, the one on PATH is taken
-		if _, err := exec.LookPath("pulumi"); err != nil {
-			env["PATH"] = path + ":" + Tools(root)
+		_, err := exec.LookPath("pulumi")
+		// Warren downloads Pulumi only if none is on PATH, or that one is too old.
+		if err != nil || exists(filepath.Join(Tools(root), "pulumi")) && !hasRecentPulumi(ctx) {
+			env["PATH"] = Tools(root) + ":" + path
 		}
 	} else {
 		if !slices.Contains(filepath.SplitList(path), Tools(root)) {

@@ -19,6 +19,8 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+
+	"golang.org/x/mod/semver"
 )
 
 // ErrNoPulumi says that there is no Pulumi CLI, neither on PATH nor among Warren's own tools.
@@ -33,13 +35,29 @@ var checksums string
 // pulumiVersion is that of the archives, such as "v3.259.0".
 var pulumiVersion = regexp.MustCompile(`pulumi-(v[\d.]+)-`).FindStringSubmatch(checksums)[1]
 
+// oldestPulumi is the oldest CLI that Warren works with, as in requiredPulumiVersion of its projects.
+const oldestPulumi = "v3.250.0"
+
+// hasRecentPulumi reports whether there is a Pulumi CLI on PATH that is not known to be too old.
+func hasRecentPulumi(ctx context.Context) bool {
+	if _, err := exec.LookPath("pulumi"); err != nil {
+		return false
+	}
+	command := exec.CommandContext(ctx, "pulumi", "version")
+	command.Env = append(command.Environ(), "PULUMI_SKIP_UPDATE_CHECK=true")
+	output, err := command.Output()
+	version := "v" + strings.TrimPrefix(strings.TrimSpace(string(output)), "v")
+	return err != nil || !semver.IsValid(version) || semver.Compare(version, oldestPulumi) >= 0
+}
+
 func downloadFolder() string { return filepath.Join(Home(), "pulumi-"+pulumiVersion) }
 
-// GetPulumi downloads the Pulumi CLI into the user's folder, unless it is there or on PATH, and says so on
-// progress. PULUMI_RELEASES may name a mirror. Nothing is written of an archive with an unknown checksum.
+// GetPulumi downloads the Pulumi CLI into the user's folder, unless it is there or a recent enough one is on
+// PATH, and says so on progress. PULUMI_RELEASES may name a mirror. Nothing is written if the archive has an
+// unknown checksum.
 func GetPulumi(ctx context.Context, progress io.Writer) error {
 	file := filepath.Join(downloadFolder(), "pulumi")
-	if _, err := exec.LookPath("pulumi"); err == nil || exists(file) {
+	if exists(file) || hasRecentPulumi(ctx) {
 		return nil
 	}
 	name := fmt.Sprintf("pulumi-%s-%s-%s.tar.gz", pulumiVersion, runtime.GOOS,
@@ -56,8 +74,8 @@ func GetPulumi(ctx context.Context, progress io.Writer) error {
 		err = extract(archive, "pulumi/pulumi", file)
 	}
 	if err != nil {
-		return fmt.Errorf("there is no pulumi on PATH, and it can't be downloaded (%w). Nothing was changed: "+
-			"install Pulumi, or set PULUMI_RELEASES to a mirror of its releases", err)
+		return fmt.Errorf("there is no pulumi %s or later on PATH, and it can't be downloaded (%w). Nothing was "+
+			"changed: install Pulumi, or set PULUMI_RELEASES to a mirror of its releases", oldestPulumi, err)
 	}
 	return nil
 }

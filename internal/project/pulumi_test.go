@@ -52,3 +52,24 @@ func TestPulumiIsDownloadedOnceIfItsChecksumIsKnown(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "pulumi/pulumi", string(content))
 }
+
+func TestAPulumiThatIsTooOldDoesNotPreventTheDownload(t *testing.T) {
+	bin := t.TempDir()
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("PATH", bin)
+	t.Setenv("PULUMI_RELEASES", "http://127.0.0.1:1")
+	install := func(version string) {
+		require.NoError(t, os.WriteFile(filepath.Join(bin, "pulumi"), []byte("#!/bin/sh\necho "+version), 0o700))
+	}
+	install(oldestPulumi)
+	require.NoError(t, GetPulumi(t.Context(), io.Discard))
+	install("v3.99.0")
+	assert.ErrorContains(t, GetPulumi(t.Context(), io.Discard), "can't be downloaded")
+
+	root := t.TempDir()
+	installed := []byte("name: a\nruntime: warren")
+	require.NoError(t, os.WriteFile(filepath.Join(root, "Pulumi.yaml"), installed, 0o600))
+	require.NoError(t, os.MkdirAll(downloadFolder(), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(downloadFolder(), "pulumi"), nil, 0o700))
+	assert.Equal(t, downloadFolder()+":"+bin, Env(t.Context(), root)["PATH"])
+}

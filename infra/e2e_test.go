@@ -122,7 +122,7 @@ func TestWhatCanNotBeDeployed(t *testing.T) {
 				"warren:memoryLimit": "4TiB", "warren:diskFreeLimit": "4000TB",
 				"warren:nodes": []map[string]any{{"name": "a", "amqpPort": port}, {"name": "b"}, {"name": "c"}},
 			},
-			[]string{"localhost:1/rabbitmq:4.3 is neither here nor available", "run `warren images",
+			[]string{"localhost:1/rabbitmq:4.3 cannot be pulled", "run `warren images",
 				"warren:memoryLimit", "warren:diskFreeLimit",
 				"port " + strconv.Itoa(port) + " (a, AMQP) can't be used: another process listens there"},
 		},

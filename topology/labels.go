@@ -26,7 +26,7 @@ const (
 	LabelOwner = "warren.owner"
 	// LabelArchive is the ID of the archive that a restore has created a volume for.
 	LabelArchive = "warren.archive"
-	// LabelOpenFiles is the limit on open files of a node's container.
+	// LabelOpenFiles is the limit on open files of a node's container, or 0 if that limit was only a guess.
 	LabelOpenFiles = "warren.open-files"
 	// LabelDistribution tells how the node in a container talks to other nodes: DistributionTLS or
 	// DistributionPlain.
@@ -55,9 +55,9 @@ const (
 	RoleGrafana            = "grafana"
 	// RoleTrial is that of the container in which a node's settings boot once, before a node gets them.
 	RoleTrial = "trial"
-	// RoleBackup is that of a container in which a node's data are read, or booted in isolation. It ends with
-	// the command that has started it, and belongs to no stack.
-	RoleBackup = "backup"
+	// RoleTemporaryNode marks a container in which an image is tested, or a node's data are read or booted in
+	// isolation. It is removed when the command that started it exits, and belongs to no stack.
+	RoleTemporaryNode = "temporary-node"
 	// RoleFault is that of a container which a fault injection has started.
 	RoleFault = "fault"
 	// RoleFaultyDisk is that of the container with the disk that a node's volume has been put on for a fault.

@@ -144,15 +144,25 @@ const (
 	UpgradeVariable = "WARREN_UPGRADE"
 	// PruneVariable, set to 1, has a deployment remove what the application's files no longer have.
 	PruneVariable = "WARREN_PRUNE"
-	// SkipTrialVariable is one of Pulumi. It is "1" if nodes get new settings without a trial.
+	// SkipTrialVariable is one of Pulumi. It is "1" if nodes get new settings without a trial, and a new
+	// image without a self-test.
 	SkipTrialVariable = "WARREN_SKIP_TRIAL"
 	// DesiredVariable tells the agent in a container what is desired, as JSON.
 	DesiredVariable = "WARREN_DESIRED"
 	// ErlangArgsVariable has the arguments that RabbitMQ's script adds to those of a node's virtual machine.
 	ErlangArgsVariable = "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"
+	// ModulesVariable tells a node's agent which of Warren's Erlang modules the node starts. It contains a JSON
+	// object with the argument of each module.
+	ModulesVariable = "WARREN_MODULES"
 	// LogFormatVariable tells the agent in a container the format of its log, a [LogFormat].
 	LogFormatVariable = "WARREN_LOG_FORMAT"
 )
+
+// UnreachableEngine is the address that the Docker provider of a host gets while the host does not answer.
+// The plugin pings every engine that it does not reach over SSH, whatever its settings say, and then fails
+// even for resources that do not change (provider/image.go in pulumi-docker 4.10). The address leads nowhere,
+// so nothing can be done to another engine by mistake.
+const UnreachableEngine = "ssh://host-was-unreachable.run-pulumi-up-first.invalid"
 
 // The types of queues, and the argument of a declaration that names one.
 const (

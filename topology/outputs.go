@@ -55,6 +55,8 @@ type Outputs struct {
 	ReconcileJobHost string `json:"reconcileJobHost,omitempty"`
 	// RabbitMQSeries is the series all nodes run, such as "4.3".
 	RabbitMQSeries string `json:"rabbitmqSeries"`
+	// SelfTest says which features of Warren do not work with the nodes' image.
+	SelfTest SelfTest `json:"selfTest"`
 	// ConnectionMax is how many AMQP connections a node accepts.
 	ConnectionMax int `json:"connectionMax"`
 	// Version is that of the Warren which has deployed the stack.

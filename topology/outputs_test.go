@@ -25,7 +25,7 @@ func TestOutputsHaveTheContractsKeys(t *testing.T) {
 		"amqpUrl", "amqpUrls", "application", "balancedAmqpUrls", "connectionMax", "internalAmqpUrl",
 		"loadBalancer",
 		"loadBalancers", "managementUrl", "managementUrls", "network", "nodes", "owner", "password", "protected",
-		"rabbitmqSeries", "reconcileJob", "stack", "statsPassword", "statsUrl", "username", "users",
+		"rabbitmqSeries", "reconcileJob", "selfTest", "stack", "statsPassword", "statsUrl", "username", "users",
 		"warrenVersion",
 	}, slices.Sorted(maps.Keys(keys)))
 	assert.Equal(t, map[string]any{

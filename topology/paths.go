@@ -41,14 +41,6 @@ const (
 	// InterNodeOptionsPath is how nodes and command-line tools connect to each other over TLS. It is there only
 	// if they do.
 	InterNodeOptionsPath = UploadPath + "/inter_node_tls.config"
-	// PromptElectionPath is the Erlang module that lets followers call an election promptly.
-	PromptElectionPath = UploadPath + "/prompt_election.erl"
-	// QuorumTicksPath is the Erlang module that lets many quorum queues tick less often.
-	QuorumTicksPath = UploadPath + "/quorum_ticks.erl"
-	// NodePulsePath is the Erlang module by which a node reports its state to its agent.
-	NodePulsePath = UploadPath + "/node_pulse.erl"
-	// PeerAddressesPath is the Erlang module that keeps the addresses of the other nodes.
-	PeerAddressesPath = UploadPath + "/peer_addresses.erl"
 
 	// RunPath holds what a program in a container tells others in the same container.
 	RunPath = "/run/warren"

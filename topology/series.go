@@ -94,7 +94,7 @@ func (s Series) HasRAMNodes() bool { return !s.NewClustersUseKhepri() }
 func (s Series) HasPartitionHandling() bool { return s.HasMnesia() }
 
 // HasBackups reports whether Warren can back up and restore the messages of a series. It needs Khepri, and
-// functions of RabbitMQ that are no public interface, so it takes the series that it was tested with.
+// internal functions that older series do not have. The self-test decides whether a given image has them.
 func (s Series) HasBackups() bool { return s.atLeast(4, 3) }
 
 // HasRaftChaos reports whether a node can be told to kill its own Raft processes again and again (its module

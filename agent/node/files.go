@@ -33,8 +33,7 @@ func rabbitmqAccount() (account, error) {
 // PrepareFiles makes, as root, the files of a container usable for user rabbitmq: its volume, which has
 // another owner when it is new or the image has changed, its Erlang cookie, and, if there are some, the
 // definitions and the certificate. The engine makes uploaded files root's, and RabbitMQ refuses a cookie that
-// somebody else may read. The Erlang modules that nodes load come with this program: an engine takes a file
-// system's mount and more for every file that is uploaded.
+// somebody else may read.
 func PrepareFiles() error {
 	owner, err := rabbitmqAccount()
 	if err != nil {
@@ -55,16 +54,6 @@ func PrepareFiles() error {
 	err = install(topology.UploadedDefinitionsPath, topology.DefinitionsPath, owner)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the reconcile job has none
 		return err
-	}
-	for path, source := range map[string]string{
-		topology.PromptElectionPath: PromptElection,
-		topology.QuorumTicksPath:    QuorumTicks,
-		topology.NodePulsePath:      NodePulse,
-		topology.PeerAddressesPath:  PeerAddresses,
-	} {
-		if err := os.WriteFile(path, []byte(source), 0o444); err != nil {
-			return err
-		}
 	}
 	return prepareCertificate(owner)
 }

@@ -4,6 +4,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"warren/agent/plan"
 	"warren/agent/reconcile"
 	"warren/internal/rabbitmq"
+	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -232,6 +234,21 @@ func (a *Agent) recordIdentity(ctx context.Context) {
 
 // Start starts RabbitMQ.
 func (a *Agent) Start(context.Context) error {
+	script, err := erlang.ModulesScript(cmp.Or(os.Getenv(topology.ModulesVariable), "{}"))
+	if err != nil {
+		return err
+	}
+	return a.startServer(script)
+}
+
+// startupScriptPath is the Erlang script that the node runs when it has booted.
+const startupScriptPath = topology.RunPath + "/startup.erl"
+
+// startServer starts RabbitMQ with a script of [erlang.StartupScript].
+func (a *Agent) startServer(startupScript string) error {
+	if err := os.WriteFile(startupScriptPath, []byte(startupScript), 0o600); err != nil {
+		return err
+	}
 	if dropped, err := a.data.dropEmptyFlags(a.desired.Series); err != nil {
 		return err
 	} else if dropped {
@@ -240,6 +257,8 @@ func (a *Agent) Start(context.Context) error {
 	// No context ends it: it is stopped, and never killed.
 	server := exec.CommandContext(context.Background(), "rabbitmq-server")
 	server.Env = append(os.Environ(), pluginsEnvironment("/")...)
+	server.Env = append(server.Env, topology.ErlangArgsVariable+"="+os.Getenv(topology.ErlangArgsVariable)+" "+
+		erlang.StartupArguments(startupScriptPath))
 	server.Stdout, server.Stderr = os.Stdout, os.Stderr
 	if err := a.reaper.Start(server); err != nil {
 		return err

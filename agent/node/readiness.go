@@ -30,7 +30,7 @@ type readiness struct {
 	Reason string
 }
 
-// pulseReport is what a node says of itself, several times a second (node_pulse.erl).
+// pulseReport is what a node says of itself, several times a second (erlang.NodePulse).
 type pulseReport struct {
 	// TickSeconds is the node's net_ticktime.
 	TickSeconds int `json:"tickSeconds"`

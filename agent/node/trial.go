@@ -13,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"warren/internal/rabbitmq"
+	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -20,59 +21,30 @@ import (
 const (
 	// trialTimeout bounds a trial. A node without data boots in 5 to 50 s.
 	trialTimeout = 5 * time.Minute
-	// scriptPath has missingPlugins, and missingPath its answer.
-	scriptPath, missingPath = topology.RunPath + "/trial.script", topology.RunPath + "/missing"
+	// missingPath is where the node lists the plugins that it is missing, when it has booted.
+	missingPath = topology.RunPath + "/missing"
 )
-
-// missingPlugins is evaluated by the node itself when it has booted: a command-line tool would take a second
-// virtual machine. It lists the plugins that are enabled and do not run, and the backends and mechanisms of
-// authentication that are configured and whose plugin does not run. RabbitMQ boots without either. Since 4.3
-// drops such backends from its settings, it is asked to read its files again if they name any.
-//
-// It never returns, so that the node does not go on to compile Warren's modules, which a trial does not need.
-const missingPlugins = `
-ok = rabbit:await_startup(node(), false, 300000),
-Env = fun(Key) -> application:get_env(rabbit, Key, []) end,
-{ok, [Enabled]} = file:consult(Env(enabled_plugins_file)),
-Running = [App || {App, _, _} <- application:which_applications()],
-Written = try
-    #{config_files := Files, config_advanced_file := Advanced} = rabbit_prelaunch_conf:get_config_state(),
-    {match, _} = re:run([Text || File <- Files, {ok, Text} <- [file:read_file(File)]], "auth_backends"),
-    Config = rabbit_prelaunch_conf:generate_config_from_cuttlefish_files(
-        rabbit_prelaunch:get_context(), Files, Advanced),
-    proplists:get_value(auth_backends, proplists:get_value(rabbit, Config), [])
-catch _:_ -> [] end,
-Backends = lists:usort(lists:flatten(
-    [if is_tuple(B) -> tuple_to_list(B); true -> B end || B <- Written ++ Env(auth_backends)])),
-Runs = fun(B) -> lists:member(application:get_application(B), [{ok, App} || App <- Running]) end,
-Mechanisms = [M || {M, _} <- rabbit_registry:lookup_all(auth_mechanism)],
-Missing = (Enabled -- Running) ++ [B || B <- Backends, not Runs(B)] ++ (Env(auth_mechanisms) -- Mechanisms),
-Answer = "` + missingPath + `",
-ok = file:write_file(Answer ++ ".new", lists:join(", ", [io_lib:format("~p", [M]) || M <- Missing])),
-ok = file:rename(Answer ++ ".new", Answer),
-timer:sleep(infinity).
-`
 
 // Trial boots RabbitMQ, which has neither data nor a network, and returns what keeps it from serving: it
 // ends, lacks a plugin that was asked for, or does not do what Warren and its clients need. RabbitMQ is left
 // running, and ends with the container.
 func (a *Agent) Trial(ctx context.Context, cookie string) error {
 	go a.reaper.Reap()
-	arguments := fmt.Sprintf("-eval ok=file:eval(%q) %s", scriptPath, os.Getenv(topology.ErlangArgsVariable))
-	if err := errors.Join(
-		os.RemoveAll(missingPath), // of an earlier run of this container
-		os.WriteFile(scriptPath, []byte(missingPlugins), 0o600),
-		os.Setenv(topology.ErlangArgsVariable, arguments),
-	); err != nil {
+	if err := os.RemoveAll(missingPath); err != nil { // An earlier run of this container has written it.
 		return err
 	}
-	if err := a.Start(ctx); err != nil {
+	// The node makes this call by itself, because a command-line tool would need a second virtual machine.
+	script, err := erlang.StartupScript(erlang.Node("write_missing_plugins", missingPath))
+	if err != nil {
+		return err
+	}
+	if err := a.startServer(script); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
 	var missing []byte
-	err := wait.Until(ctx, 50*time.Millisecond, "RabbitMQ to boot", func(context.Context) (err error) {
+	err = wait.Until(ctx, 50*time.Millisecond, "RabbitMQ to boot", func(context.Context) (err error) {
 		select {
 		case <-a.ended:
 			return wait.Abort(errEnded)

@@ -23,7 +23,12 @@ func newPreview(opts *options) *cobra.Command {
 	cmd := opts.stackCommand(&flags, &cobra.Command{
 		Use:   "preview [flags] [-- PULUMI_FLAG...]",
 		Short: "Show what `warren up` would change, or why it would be refused",
-	}, func(cmd *cobra.Command, s *deploy.Stack) error { return s.Preview(cmd.Context()) })
+	}, func(cmd *cobra.Command, s *deploy.Stack) error {
+		if err := s.Images(cmd.Context()); err != nil {
+			return err
+		}
+		return s.Preview(cmd.Context())
+	})
 	addDeploymentFlags(cmd, &flags)
 	return cmd
 }

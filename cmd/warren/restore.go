@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -152,6 +153,9 @@ func (o *options) restoreStack(
 	cmd *cobra.Command, s *deploy.Stack, a *backup.Archive, replace []string,
 ) error {
 	ctx, progress := cmd.Context(), cmd.ErrOrStderr()
+	fits := func(ctx context.Context, c *topology.Cluster, on engine.Group) error {
+		return a.Fits(ctx, c, on, progress)
+	}
 	fill := func(
 		c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error,
 	) (deploy.Filled, error) {
@@ -163,7 +167,7 @@ func (o *options) restoreStack(
 		return deploy.Filled{DeployBy: restoration.DeployBy(), Progress: state}, err
 	}
 	state, err := s.Restore(ctx, deploy.Restoration{
-		ID: a.ID, Nodes: a.Nodes, Saved: a.StackFiles(), Fits: a.Fits, Fill: fill, Replace: replace,
+		ID: a.ID, Nodes: a.Nodes, Saved: a.StackFiles(), Fits: fits, Fill: fill, Replace: replace,
 	})
 	if err != nil {
 		return err

@@ -75,7 +75,7 @@ func TestNothingIsDeclaredOnAnEngineThatWasNotLookedAt(t *testing.T) {
 		assert.Empty(t, r.Of(pulumitest.Volume))
 		assert.Empty(t, r.Of(pulumitest.Container))
 		for _, network := range r.Of(pulumitest.Network) {
-			assert.Equal(t, []string{"labels"}, network.IgnoreChanges, "the network itself is not replaced")
+			assert.Subset(t, network.IgnoreChanges, []string{"labels", "ipv6"}, "the network itself is not replaced")
 		}
 		return err
 	}

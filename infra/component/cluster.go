@@ -13,6 +13,7 @@ import (
 	"warren/infra/agentbinary"
 	"warren/infra/preflight"
 	"warren/internal/engine"
+	"warren/internal/tempnode"
 	"warren/topology"
 )
 
@@ -65,7 +66,10 @@ type Cluster struct {
 func NewCluster(
 	ctx *pulumi.Context, name string, args *ClusterArgs, opts ...pulumi.ResourceOption,
 ) (*Cluster, error) {
-	d := &deployment{component: name, opts: opts, connect: engine.ConnectAll, agent: agentbinary.Get}
+	d := &deployment{
+		component: name, opts: opts,
+		connect: engine.ConnectAll, agent: agentbinary.Get, testImage: tempnode.SelfTest,
+	}
 	if args != nil {
 		d.args = *args
 	}

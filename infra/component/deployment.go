@@ -30,9 +30,11 @@ type deployment struct {
 	cluster   *Cluster
 	args      ClusterArgs
 	opts      []pulumi.ResourceOption
-	// connect and agent are engine.ConnectAll and agentbinary.Get, except in tests.
-	connect func(cluster *topology.Cluster, setting func(name string) string) (engine.Group, error)
-	agent   func(ctx context.Context, dir, machine string) (agentbinary.Binary, error)
+	// connect, agent and testImage are engine.ConnectAll, agentbinary.Get and tempnode.SelfTest, except
+	// in tests.
+	connect   func(cluster *topology.Cluster, setting func(name string) string) (engine.Group, error)
+	agent     func(ctx context.Context, dir, machine string) (agentbinary.Binary, error)
+	testImage preflight.ImageTester
 
 	// What the arguments say.
 	Topology *topology.Cluster
@@ -43,6 +45,10 @@ type deployment struct {
 	Engine        engine.Group
 	engineAddress string
 	Found         *preflight.LiveState
+
+	// What the checks have found out.
+	report   preflight.Report
+	selfTest topology.SelfTest
 
 	// What the state keeps, in the resources kept, and what follows from it. Owner identifies the state, in the
 	// labels of everything that the cluster consists of.
@@ -67,8 +73,6 @@ type deployment struct {
 	prune bool
 	// reconciled has a value when the cluster consists of its nodes, and serves.
 	reconciled pulumi.IDOutput
-	// granted is how many open files the engines of hosts grant, as far as they were asked.
-	granted map[string]int
 
 	// waiting ends when the deployment has failed.
 	waiting     context.Context
@@ -103,7 +107,7 @@ func (d *deployment) register(ctx *pulumi.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	d.cluster, d.granted = &Cluster{}, map[string]int{}
+	d.cluster = &Cluster{}
 	d.waiting, d.stopWaiting = context.WithCancel(ctx.Context())
 	return ctx.RegisterComponentResource(topology.ClusterType, d.component, d.cluster,
 		append(slices.Clip(d.opts), d.irreplaceable)...)
@@ -174,8 +178,56 @@ func (d *deployment) observe(ctx *pulumi.Context) error {
 			return err
 		}
 	}
+	if err := preflight.PullImages(ctx.Context(), d.Engine, cluster, showProgress(ctx)); err != nil {
+		return err
+	}
 	d.Found, err = preflight.Observe(ctx.Context(), d.Engine, cluster, last, unreachable...)
 	return err
+}
+
+// showProgress returns a function that shows a sentence in Pulumi's display until the next one replaces it.
+func showProgress(ctx *pulumi.Context) func(text string) {
+	return func(text string) {
+		_ = ctx.Log.Info(text, &pulumi.LogArgs{Ephemeral: true}) // The deployment does not depend on it.
+	}
+}
+
+// runChecks checks the machines and tests the image at the same time. It logs a warning for each check that
+// could not run, and for each feature that does not work with the image.
+func (d *deployment) runChecks(ctx *pulumi.Context) error {
+	pinned, err := d.pinnedImages(ctx)
+	if err != nil {
+		return err
+	}
+	var selfTestErr error
+	var testing sync.WaitGroup
+	testing.Go(func() {
+		d.selfTest, selfTestErr = d.Found.TestImage(ctx.Context(), preflight.ImageTest{
+			Engines: d.Engine, Cluster: d.Topology, Pinned: pinned, Test: d.testImage, Progress: showProgress(ctx),
+		})
+	})
+	desired := preflight.Desired(d.Topology, d.Secrets.ErlangCookie, d.Owner)
+	report, checkErr := preflight.Check(ctx.Context(), d.Engine, d.Topology, d.Found, desired)
+	receiversErr := report.CheckReceivers(ctx.Context(), d.Engine, d.Topology, d.args.AlertReceivers)
+	d.report = report
+	testing.Wait()
+
+	warnings := report.NotRun
+	if selfTestErr == nil {
+		if !d.selfTest.HasRun() {
+			warnings = append(warnings, fmt.Sprintf("the image %s was not tested, and its version of Erlang/OTP "+
+				"was not checked, because %s is set", d.Topology.Image, topology.SkipTrialVariable))
+		}
+		for _, failure := range d.selfTest.Failures {
+			warnings = append(warnings, failure.Error())
+		}
+	}
+	for _, warning := range warnings {
+		if err := ctx.Log.Warn(warning, nil); err != nil {
+			return err
+		}
+	}
+	return errors.Join(checkErr, receiversErr, selfTestErr)
 }
 
 // check finds what would make the deployment fail halfway.
@@ -183,9 +235,7 @@ func (d *deployment) check(ctx *pulumi.Context) error {
 	if err := preflight.CheckName(ctx.Context(), d.Engine, d.Topology, d.Owner); err != nil {
 		return err
 	}
-	desired := preflight.Desired(d.Topology, d.Secrets.ErlangCookie, d.Owner)
-	if err := errors.Join(preflight.Check(ctx.Context(), d.Engine, d.Topology, d.Found, desired),
-		preflight.CheckReceivers(ctx.Context(), d.Engine, d.Topology, d.args.AlertReceivers)); err != nil {
+	if err := d.runChecks(ctx); err != nil {
 		return err
 	}
 	if err := d.certify(ctx, time.Now()); err != nil {
@@ -193,6 +243,7 @@ func (d *deployment) check(ctx *pulumi.Context) error {
 	}
 	d.outputs = d.Topology.Outputs(d.Secrets)
 	d.outputs.Version, d.outputs.Owner, d.outputs.Engine = release.Version, d.Owner, d.engineAddress
+	d.outputs.SelfTest = d.selfTest
 	d.outputs.Users = logins(d.Topology, d.Secrets, d.app, d.args.UserPasswords)
 	d.outputs.CACertificate, d.outputs.InlineDefinitions = d.TLS.Authority, d.args.Definitions != ""
 	return d.planApplication(ctx)
@@ -232,20 +283,8 @@ func (d *deployment) agents(ctx context.Context) (map[string]agentbinary.Binary,
 	return byHost, nil
 }
 
-// openFiles is the limit on open files of a node: what is wanted, or as many as the node's container has got
-// already, or fewer if the engine grants no more. What can't be tried out, because the image is not there
-// yet, is wanted: engines that grant less are rare.
-func (d *deployment) openFiles(ctx context.Context, n topology.Node) int {
-	wanted := d.Topology.WantedOpenFiles()
-	if has := d.Found.OpenFiles(d.Topology, n.Host); has >= d.Topology.OpenFiles() && has <= wanted {
-		return has
-	}
-	if d.granted[n.Host] == 0 {
-		granted, err := d.Engine.On(n.Host).OpenFiles(ctx, d.Topology.Image, wanted)
-		if err != nil || granted < d.Topology.OpenFiles() {
-			granted = wanted
-		}
-		d.granted[n.Host] = granted
-	}
-	return d.granted[n.Host]
+// openFiles returns the limit on open files of a node. If the engine's limit could not be measured, it is the
+// lowest one with which the node works, because a container with too high a limit does not start.
+func (d *deployment) openFiles(n topology.Node) int {
+	return cmp.Or(d.report.OpenFiles[n.Host], d.Topology.OpenFiles())
 }

@@ -100,7 +100,14 @@ func newCluster(
 	connect := func(cluster *topology.Cluster, _ func(string) string) (engine.Group, error) {
 		return onHosts(cluster, docker), nil
 	}
-	return (&deployment{component: name, args: args, connect: connect, agent: getTestAgent}).run(ctx)
+	d := &deployment{component: name, args: args, connect: connect, agent: getTestAgent, testImage: passSelfTest}
+	return d.run(ctx)
+}
+
+func passSelfTest(
+	context.Context, *engine.Client, string, topology.Series, func(),
+) (topology.SelfTest, error) {
+	return topology.SelfTest{Version: "test", RabbitMQ: "4.3.6", OTP: 27}, nil
 }
 
 // testAgent spares the tests the time to build one.

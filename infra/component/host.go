@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
@@ -43,7 +44,7 @@ func (d *deployment) declareHosts(ctx *pulumi.Context) (all map[string]*dockerHo
 		all[host] = p
 		if host != "" {
 			provider, err := newProvider(ctx, d.name(topology.EngineResource(host)), d.Topology.Host(host),
-				pulumi.Parent(d.cluster))
+				p.unreachable, pulumi.Parent(d.cluster))
 			if err != nil {
 				return nil, err
 			}
@@ -54,13 +55,11 @@ func (d *deployment) declareHosts(ctx *pulumi.Context) (all map[string]*dockerHo
 			return nil, err
 		}
 		if host == "" {
-			d.openFiles(ctx.Context(), d.Topology.Nodes[0]) // meanwhile: the provider takes two seconds for a network
 			if err := d.checkEngine(ctx, p.network); err != nil {
 				return nil, err
 			}
 		}
-		p.image, err = p.newImage(ctx, d.name(onHost("rabbitmq-image", host)), d.Topology.Image, topology.RoleNode,
-			p.resource...)
+		p.image, err = p.newImage(ctx, d.nodeImageName(host), d.Topology.Image, topology.RoleNode, p.resource...)
 		if err != nil {
 			return nil, err
 		}
@@ -81,8 +80,11 @@ func onHost(part, host string) string {
 
 // newProvider declares the Docker provider of a host.
 func newProvider(
-	ctx *pulumi.Context, name string, host topology.Host, opts ...pulumi.ResourceOption,
+	ctx *pulumi.Context, name string, host topology.Host, unreachable bool, opts ...pulumi.ResourceOption,
 ) (*docker.Provider, error) {
+	if unreachable && !strings.HasPrefix(host.Engine, "ssh://") {
+		host = topology.Host{Engine: topology.UnreachableEngine}
+	}
 	// The provider is started for an unreachable host, too, and would fail if it looked for the engine then.
 	provider := &docker.ProviderArgs{
 		Host: pulumi.String(host.Engine), DisableDockerDaemonCheck: pulumi.Bool(true),
@@ -152,7 +154,7 @@ func (at *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Netw
 		return nil, err
 	}
 	// What the state keeps is deleted last, so that an interrupted destroy can be resumed.
-	opts := append(slices.Clip(at.resource), keep, pulumi.DependsOn(at.kept))
+	opts := append(slices.Clip(at.resource), keep, pulumi.DependsOn(at.kept), ignoreNetworkDefaults)
 	if renewal == "" { // one that is lost has another ID than its successor, and is deleted later
 		opts = append(opts, ignoreLabels)
 	}
@@ -202,6 +204,9 @@ func (at *dockerHost) newVolume(
 	return docker.NewVolume(ctx, resourceName, &docker.VolumeArgs{Name: pulumi.String(name), Labels: array},
 		append(slices.Clip(opts), renew, keep, pulumi.DependsOn(at.kept))...)
 }
+
+// ignoreNetworkDefaults keeps what an engine adds to new networks, such as IPv6, from replacing the network.
+var ignoreNetworkDefaults = pulumi.IgnoreChanges([]string{"ipv6", "ipamConfigs", "ipamOptions", "options"})
 
 // ignoreLabels is the option of a network or a volume that exists. Docker can't change labels, so a
 // difference would replace the network with everything in it, or the volume with its data.

@@ -39,7 +39,7 @@ func (at *dockerHost) newImage(
 	if os.Getenv(topology.UpgradeVariable) == "1" {
 		follow = pulumi.ReplaceOnChanges([]string{"input"})
 	}
-	pin, err := pulumi.NewStash(ctx, name+"@"+reference, &pulumi.StashArgs{Input: tagged},
+	pin, err := pulumi.NewStash(ctx, pinName(name, reference), &pulumi.StashArgs{Input: tagged},
 		append(opts, follow, pulumi.DependsOn([]pulumi.Resource{image}))...)
 	if err != nil {
 		return nil, err
@@ -58,6 +58,32 @@ func (at *dockerHost) newImage(
 		}
 		return pinned, err
 	}).(pulumi.StringOutput), nil
+}
+
+// pinName returns the name of the stash that keeps the ID of an image.
+func pinName(image, reference string) string { return image + "@" + reference }
+
+// nodeImageName returns the name of the resource that is the RabbitMQ image of a host.
+func (d *deployment) nodeImageName(host string) string { return d.name(onHost("rabbitmq-image", host)) }
+
+// pinnedImages returns the IDs that the state keeps for the nodes' image reference, by host.
+func (d *deployment) pinnedImages(ctx *pulumi.Context) (map[string]string, error) {
+	hosts := map[string]string{}
+	for _, host := range d.Topology.HostNames() {
+		hosts[pinName(d.nodeImageName(host), d.Topology.Image)] = host
+	}
+	stashes, err := preflight.ReadStashes(ctx, func(name string) bool {
+		_, isPin := hosts[name]
+		return isPin
+	})
+	if err != nil {
+		return nil, err
+	}
+	pinned := map[string]string{}
+	for name, id := range stashes {
+		pinned[hosts[name]] = id
+	}
+	return pinned, nil
 }
 
 // compareImages says how the image that is deployed, pinned, differs from the one that has its tag, or from

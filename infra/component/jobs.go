@@ -80,7 +80,9 @@ func (at *dockerHost) agentJob(
 		NetworksAdvanced: attach(at.network.Name, hostname),
 		Hosts:            foreignNames(cluster, at.host),
 		StopTimeout:      stopGrace,
-		CpuShares:        lowShares,
-		Capabilities:     serverCapabilities(),
+		// The official images declare a volume there, so each job would get an anonymous one.
+		Tmpfs:        pulumi.StringMap{topology.DataPath: pulumi.String("rw")},
+		CpuShares:    lowShares,
+		Capabilities: serverCapabilities(),
 	}
 }

@@ -135,15 +135,16 @@ func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
 }
 
 // container has what the container of the node in a cluster has in common with its trial.
-func (a nodeArgs) container(ctx *pulumi.Context, cluster *topology.Cluster) *docker.ContainerArgs {
-	openFiles := a.openFiles(ctx.Context(), a.node)
+func (a nodeArgs) container(cluster *topology.Cluster) *docker.ContainerArgs {
+	openFiles := a.openFiles(a.node)
 	return &docker.ContainerArgs{
 		Image:    a.image,
 		Hostname: pulumi.String(a.node.Name),
 		User:     pulumi.String("root"), // the agent drops to user rabbitmq once that user can read the files
 		Envs: desiredEnvironment(cluster, startOf(cluster, a.node, a.hadData),
 			append(render.ToolEnvironment(cluster),
-				topology.ErlangArgsVariable, render.ErlangArgs(cluster))...),
+				topology.ErlangArgsVariable, render.ErlangArgs(cluster),
+				topology.ModulesVariable, render.ErlangModules(cluster, a.selfTest))...),
 		Uploads: append(slices.Concat(interNodeOptions(cluster), pluginFiles(cluster), ownFiles(cluster)),
 			serverFile(topology.RabbitMQConfPath, render.RabbitMQConf(cluster, a.node)),
 			serverFile(topology.AdvancedConfigPath, render.AdvancedConfig(cluster, a.node)),
@@ -166,7 +167,7 @@ func newNodeContainer(
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	cluster := args.Topology
-	c := args.container(ctx, cluster)
+	c := args.container(cluster)
 	c.Name = pulumi.String(cluster.ContainerName(args.node))
 	c.Entrypoints = pulumi.ToStringArray([]string{topology.AgentPath, "run"})
 	c.Volumes = append(docker.ContainerVolumeArray{docker.ContainerVolumeArgs{
@@ -193,7 +194,7 @@ func newNodeContainer(
 			topology.LabelSeries:       pulumi.String(cluster.Series.String()),
 			topology.LabelHadData:      pulumi.String(strconv.FormatBool(args.hadData)),
 			topology.LabelDistribution: pulumi.String(cluster.Distribution()),
-			topology.LabelOpenFiles:    pulumi.String(strconv.Itoa(args.openFiles(ctx.Context(), args.node))),
+			topology.LabelOpenFiles:    pulumi.String(strconv.Itoa(args.report.OpenFiles[args.node.Host])),
 			topology.LabelCookie:       pulumi.String(args.Secrets.CookieFingerprint(cluster.Stack)),
 		})
 	return args.newContainer(ctx, name, c, takeOut, opts...)

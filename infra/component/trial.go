@@ -26,7 +26,7 @@ func (at *dockerHost) newTrial(ctx *pulumi.Context, name string) (*docker.Contai
 	alone, node := *at.Topology, at.Topology.Nodes[i]
 	node.Type = topology.Disc
 	alone.Nodes = []topology.Node{node}
-	container := nodeArgs{dockerHost: at, node: node}.container(ctx, &alone)
+	container := nodeArgs{dockerHost: at, node: node}.container(&alone)
 	container.Name = pulumi.String(alone.TrialContainerName())
 	container.Entrypoints = pulumi.ToStringArray([]string{topology.AgentPath, "trial"})
 	container.NetworkMode = pulumi.String("none")

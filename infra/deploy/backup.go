@@ -449,7 +449,7 @@ func (s *Stack) clear(ctx context.Context, engines engine.Group) (err error) {
 	for _, docker := range engines {
 		volumes, unlisted := docker.Volumes(ctx, engine.OfStack(s.name))
 		for _, v := range volumes {
-			sandboxes := engine.Labeled(topology.RoleLabel(topology.RoleBackup))
+			sandboxes := engine.Labeled(topology.RoleLabel(topology.RoleTemporaryNode))
 			users, _ := docker.Containers(ctx, sandboxes.Add("volume", v.Name))
 			for _, user := range users {
 				_ = docker.Remove(ctx, user.ID) // else the volume can't be removed

@@ -18,6 +18,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -220,12 +221,18 @@ func (s *Stack) Down(ctx context.Context) error {
 	if err := s.repair(ctx, st); err != nil {
 		return err
 	}
-	if err := s.operate(ctx, "destroy", unasked...); err != nil {
+	flags := unasked
+	if len(s.opts.PulumiFlags) == 0 {
+		// This selects every resource. Without it, Pulumi ends with the advice to remove the stack.
+		flags = append(slices.Clip(flags), "--target", "**")
+	}
+	if err := s.operate(ctx, "destroy", flags...); err != nil {
 		return err
 	}
 	if _, err := s.pulumi(ctx, s.copies, nil, "stack", "rm", "--yes", s.name); err != nil {
 		return err
 	}
+	s.printf("Stack %s is deleted. Its file %s was kept.\n", s.name, project.StackFile(s.name))
 	return os.RemoveAll(s.copies)
 }
 

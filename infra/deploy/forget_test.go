@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -190,7 +191,8 @@ esac`)
 	assert.Contains(t, p.read("state.json"), "engine-h1")
 	assert.NoFileExists(t, p.file("backend/stacks/dev"))
 	_, after, _ := strings.Cut(printed.String(), "Resources: 3 deleted\n")
-	assert.Equal(t, `
+	assert.Equal(t, `Stack dev is deleted. Its file Pulumi.dev.yaml was kept.
+
 Host h3 did not answer. The stack's resources on it remain, and its containers start again with the host.
 To remove them, run on that host:
     docker rm -f container3 join3
@@ -207,4 +209,18 @@ func TestDownNeedsAHostThatAnswers(t *testing.T) {
 	assert.NotContains(t, p.calls(), "pulumi destroy")
 	assert.NotContains(t, p.calls(), "stack import")
 	assert.FileExists(t, p.file("backend/stacks/dev"))
+}
+
+func TestDownReachesAHostThatWasUnreachableDuringTheLastDeployment(t *testing.T) {
+	engine := engineThat(t, http.StatusOK)
+	p := newProject(t, fmt.Sprintf(`{"deployment": {"resources": [
+		{"urn": "urn:pulumi:dev::warren::pulumi:pulumi:Stack::warren-dev", "type": "pulumi:pulumi:Stack",
+			"outputs": {"nodes": [], "hosts": [{"name": "h1", "engine": %q}]}},
+		{"urn": "urn:pulumi:dev::warren::C$pulumi:providers:docker::engine-h1", "type": "pulumi:providers:docker",
+			"inputs": {"host": %q}, "outputs": {"host": %[2]q}}]}}`, engine, topology.UnreachableEngine))
+	p.pulumi(`[[ $* != "stack import "* ]] || cat >"$project/state.json"`)
+	s, printed := p.open("dev")
+	require.NoError(t, s.Down(t.Context()), printed)
+	assert.Regexp(t, `(?s)stack import .*pulumi destroy `, p.calls())
+	assert.NotContains(t, p.read("state.json"), topology.UnreachableEngine)
 }

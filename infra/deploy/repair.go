@@ -15,9 +15,11 @@ import (
 
 // repair removes what a killed run has left behind and the next one would stumble over.
 func (s *Stack) repair(ctx context.Context, st state) (err error) {
-	if len(st.pending()) > 0 {
-		st, err = s.whenIdle(ctx, st)
+	// The addresses are only restored in a state without pending operations, because an import drops these.
+	if len(st.pending()) == 0 {
+		return s.restoreEngineAddresses(ctx, st)
 	}
+	st, err = s.whenIdle(ctx, st)
 	if err != nil || len(st.pending()) == 0 {
 		return err
 	}
@@ -33,6 +35,36 @@ func (s *Stack) repair(ctx context.Context, st state) (err error) {
 	output, err := s.pulumi(ctx, s.root, nil, refresh...)
 	s.printf("%s", output)
 	return err
+}
+
+// restoreEngineAddresses gives the providers in the state their real addresses back, if their hosts were
+// unreachable during the last deployment and answer now: see [topology.UnreachableEngine]. The program does
+// that too, but it does not run for a destroy, and it no longer declares a host that is being removed.
+func (s *Stack) restoreEngineAddresses(ctx context.Context, st state) error {
+	hosts, changed := st.last().Hosts, false
+	for _, provider := range st.ofType(providerType) {
+		i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == provider.host() })
+		if i < 0 || provider.object("inputs").text("host") != topology.UnreachableEngine {
+			continue
+		}
+		if len(preflight.Unreachable(ctx, hosts[i:i+1])) > 0 {
+			continue
+		}
+		for _, properties := range []object{provider.object("inputs"), provider.object("outputs")} {
+			if properties == nil {
+				continue
+			}
+			properties["host"] = hosts[i].Engine
+			if hosts[i].CertPath != "" {
+				properties["certPath"] = hosts[i].CertPath
+			}
+		}
+		changed = true
+	}
+	if !changed {
+		return nil
+	}
+	return s.replace(ctx, st)
 }
 
 // creating returns the names of the resources of a type whose creation was begun and not ended.

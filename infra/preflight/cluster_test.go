@@ -39,16 +39,19 @@ func TestPortsBetweenHosts(t *testing.T) {
 	require.NoError(t, err)
 	answers, _, unanswered := inspectHosts(t.Context(), docker)
 	require.Empty(t, unanswered)
-	assert.Empty(t, firewallProblems(t.Context(), answers, cluster))
+	problems, err := firewallProblems(t.Context(), answers, cluster)
+	require.NoError(t, err)
+	assert.Empty(t, problems)
 
 	filter := exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/wh-ports-h2", "iptables", "-w",
 		"-t", "raw", "-I", "PREROUTING", "-s", l.Hosts[0].Address.String(), "-p", "tcp", "--dport", "25672",
 		"-j", "DROP")
 	said, err := filter.CombinedOutput()
 	require.NoErrorf(t, err, "%s", said)
+	problems, err = firewallProblems(t.Context(), answers, cluster)
+	require.NoError(t, err)
 	assert.Equal(t, []string{"host h2 can't be reached at " + hosts[1].Address +
-		" from host h1, port 25672: open these ports between the hosts"},
-		firewallProblems(t.Context(), answers, cluster))
+		" from host h1, port 25672: open these ports between the hosts"}, problems)
 	left, err := docker[0].Containers(t.Context(), nil)
 	require.NoError(t, err)
 	assert.Empty(t, left, "nothing of the trial")

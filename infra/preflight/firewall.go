@@ -13,15 +13,15 @@ import (
 )
 
 // firewallProblems finds ports that hosts need of each other and can't reach. It tests them only while a host
-// has nothing of the stack yet, because running nodes reach each other. If the test itself fails, that is no
-// problem to report.
-func firewallProblems(ctx context.Context, answers []machine, cluster *topology.Cluster) []string {
+// has nothing of the stack yet, because running nodes reach each other. The error says that the test could
+// not run on some hosts. The problems of the other hosts are still returned.
+func firewallProblems(ctx context.Context, answers []machine, cluster *topology.Cluster) ([]string, error) {
 	var hosts []engine.HostPorts
 	isNew := false
 	for _, a := range answers {
 		running, err := a.Running(ctx, engine.OfStack(cluster.Stack))
 		if err != nil {
-			return nil
+			return nil, err
 		}
 		host := engine.HostPorts{
 			Client: a.Client, Address: cluster.Host(a.Host).Address, Listening: len(running) > 0,
@@ -37,13 +37,10 @@ func firewallProblems(ctx context.Context, answers []machine, cluster *topology.
 		hosts = append(hosts, host)
 	}
 	if !isNew || len(hosts) < 2 {
-		return nil
+		return nil, nil
 	}
 	missed, tried, err := engine.UnreachablePorts(ctx, hosts, cluster.Image)
-	if err != nil {
-		return nil
-	}
-	return unreachedPorts(hosts, missed, tried)
+	return unreachedPorts(hosts, missed, tried), err
 }
 
 // portsForHosts returns the ports of a host that the others use.

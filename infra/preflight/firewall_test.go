@@ -61,7 +61,7 @@ func TestPortsOfARunningStackAtWhichNothingListens(t *testing.T) {
 	streams := func(address string) container.PortSummary {
 		return container.PortSummary{IP: netip.MustParseAddr(address), PublicPort: topology.FirstStreamPort}
 	}
-	problems := func(fresh *enginetest.Fake) []string {
+	check := func(fresh *enginetest.Fake) ([]string, error) {
 		return firewallProblems(t.Context(), []machine{
 			{Client: tries("192.0.2.2:6000", streams("192.0.2.1")).On("h1")},
 			{Client: tries("192.0.2.1:6000", streams("192.0.2.2")).On("h2")},
@@ -69,8 +69,12 @@ func TestPortsOfARunningStackAtWhichNothingListens(t *testing.T) {
 		}, cluster)
 	}
 	withoutImage := map[string]http.HandlerFunc{"POST /containers/create": enginetest.Missing}
-	assert.Empty(t, problems(&enginetest.Fake{Answers: withoutImage}), "the new host can't try")
-	assert.Len(t, problems(tries("")), 2, "the new host reaches them, so that something listens")
+	problems, err := check(&enginetest.Fake{Answers: withoutImage})
+	assert.Empty(t, problems)
+	assert.ErrorContains(t, err, "host h3: ", "the check has not run on the new host")
+	problems, err = check(tries(""))
+	require.NoError(t, err)
+	assert.Len(t, problems, 2, "the new host reaches them, so that something listens")
 }
 
 func TestPortsForHosts(t *testing.T) {

@@ -92,12 +92,12 @@ func (s *LiveState) HadData(cluster *topology.Cluster, n topology.Node, group Gr
 	return !group.Action.MayFound.Or(exists && !c.HadData && !c.Lost)
 }
 
-// OpenFiles returns the limit on open files that the containers of nodes on a host have; 0 if that is not
-// known.
+// OpenFiles returns the limit on open files that the running nodes on a host have, or 0 if none is running.
+// The limit of another container proves nothing: it may be the reason why that container does not start.
 func (s *LiveState) OpenFiles(cluster *topology.Cluster, host string) int {
 	for _, n := range cluster.Nodes {
-		if has := s.Containers[Place{host, cluster.ContainerName(n)}].OpenFiles; has > 0 {
-			return has
+		if c := s.Containers[Place{host, cluster.ContainerName(n)}]; c.Running && c.OpenFiles > 0 {
+			return c.OpenFiles
 		}
 	}
 	return 0

@@ -26,7 +26,8 @@ func Reachable(
 		return hosts, nil, nil
 	}
 	if !last.Deployed {
-		others, _ := machineProblems(ctx, answers, cluster) // if that fails, what is known already is told
+		// The images have not been pulled yet, so some checks may not run. The next attempt repeats them.
+		others, _, _ := machineProblems(ctx, answers, cluster, &LiveState{})
 		return nil, nil, &Error{append(problems, others...)}
 	}
 	if err := checkSameNodes(cluster, last, unreachable); err != nil {

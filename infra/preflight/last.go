@@ -32,6 +32,8 @@ type LastDeployment struct {
 	Hosts []topology.Host
 	// Series is that of RabbitMQ.
 	Series string
+	// SelfTest is the result for the image that was deployed.
+	SelfTest topology.SelfTest
 	// AMQPUser is the user of the output amqpUrl.
 	AMQPUser string
 }
@@ -62,6 +64,30 @@ func InState(ctx *pulumi.Context, urn pulumi.URN) (bool, error) {
 	types, err := readTypes(ctx)
 	_, exists := types[string(urn)]
 	return exists, err
+}
+
+// ReadStashes returns the values of the stashes in the state whose names are wanted, by name.
+func ReadStashes(ctx *pulumi.Context, wanted func(name string) bool) (map[string]string, error) {
+	types, err := readTypes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	values := map[string]string{}
+	for urn, r := range types {
+		if r.Type != "pulumi:index:Stash" {
+			continue
+		}
+		name := urn[strings.LastIndex(urn, "::")+len("::"):]
+		if !wanted(name) {
+			continue
+		}
+		outputs, err := readOutputs(ctx, urn)
+		if err != nil {
+			return nil, err
+		}
+		values[name], _ = outputs["output"].(string) // Any other value counts as none.
+	}
+	return values, nil
 }
 
 type typed struct {
@@ -132,11 +158,13 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 		AMQPURL, RabbitMQSeries string
 		Nodes                   []struct{ Name, NodeName, Host string }
 		Hosts                   []topology.Host
+		SelfTest                topology.SelfTest
 	}
 	text, _ := json.Marshal(outputs) // they were JSON
 	_ = json.Unmarshal(text, &out)   // an output of another type is skipped
 	last := LastDeployment{
 		Version: out.WarrenVersion, Owner: out.Owner, Hosts: out.Hosts, Series: out.RabbitMQSeries,
+		SelfTest: out.SelfTest,
 	}
 	if u, err := url.Parse(out.AMQPURL); err == nil {
 		last.AMQPUser = u.User.Username()

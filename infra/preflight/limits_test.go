@@ -60,7 +60,6 @@ func TestConnectionsForWhichTheEngineGrantsTooFewFilesAreRefused(t *testing.T) {
 	docker.granted = 20_000
 	ports := livestack.FreePorts(t)
 	assert.NoError(t, check(t, docker.Fake, topology.Config{Ports: ports}))
-	assert.Empty(t, docker.created, "the default takes no trial")
 
 	many := func(n int) topology.Config { return topology.Config{ConnectionMax: n, Ports: ports} }
 	err := check(t, docker.Fake, many(5905))
@@ -75,13 +74,29 @@ func TestConnectionsForWhichTheEngineGrantsTooFewFilesAreRefused(t *testing.T) {
 		"what can't be tried out is not refused")
 }
 
+// A container that was created with too high a limit has never started. Its label must not be believed.
+func TestOnlyRunningNodesKeepTheirLimitOnOpenFiles(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Ports: livestack.FreePorts(t)})
+	require.NoError(t, err)
+	for running, want := range map[bool]int{true: 50_000, false: 20_000} {
+		docker := newLimited(t, true)
+		docker.granted = 20_000
+		node := Place{Name: cluster.ContainerName(cluster.Nodes[0])}
+		found := &LiveState{Containers: map[Place]Container{node: {OpenFiles: 50_000, Running: running}}}
+		limit, problems, err := machine{Client: docker.Client()}.openFiles(t.Context(), cluster, found)
+		require.NoError(t, err)
+		assert.Empty(t, problems)
+		assert.Equal(t, want, limit)
+	}
+}
+
 func TestTheDiskOfAnEngineElsewhereIsLookedAt(t *testing.T) {
 	docker := newLimited(t, false)
 	docker.disk = "1000 4096\n"
 	assert.ErrorContains(t, check(t, docker.Fake, topology.Config{}), "0.0 GiB of free disk space")
 	docker.disk = "1000000000 4096\n"
 	assert.NoError(t, check(t, docker.Fake, topology.Config{}))
-	assert.Len(t, docker.Removed, 2, "nothing is left of a trial")
+	assert.Len(t, docker.Removed, len(docker.created), "nothing is left of a trial")
 	docker.disk = "stat: not found\n"
 	assert.NoError(t, check(t, docker.Fake, topology.Config{}), "what can't be tried out is not refused")
 }

@@ -4,15 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/system"
-	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
 	"warren/internal/engine"
@@ -81,61 +78,94 @@ func (a machine) prefix() string {
 }
 
 // machineProblems finds what is missing on hosts, and what is wrong between them.
-func machineProblems(ctx context.Context, answers []machine, cluster *topology.Cluster) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
+func machineProblems(
+	ctx context.Context, answers []machine, cluster *topology.Cluster, found *LiveState,
+) (problems []string, report Report, err error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	of := make([][]string, len(answers))
+	findings := make([]hostFindings, len(answers))
 	group, ctx := errgroup.WithContext(ctx)
 	for i, a := range answers {
 		group.Go(func() (err error) {
-			of[i], err = a.problems(ctx, cluster)
+			findings[i], err = a.check(ctx, cluster, found)
 			return err
 		})
 	}
 	if err := group.Wait(); err != nil {
-		return nil, err
+		return nil, report, err
 	}
-	problems := append(clockProblems(answers), certificateProblems(answers, cluster)...)
+	problems = append(clockProblems(answers), certificateProblems(answers, cluster)...)
+	report.OpenFiles = map[string]int{}
 	for i, a := range answers {
-		for _, problem := range of[i] {
+		for _, problem := range findings[i].problems {
 			problems = append(problems, a.prefix()+problem)
 		}
+		for _, sentence := range findings[i].notRun {
+			report.NotRun = append(report.NotRun, a.prefix()+sentence)
+		}
+		if findings[i].openFiles > 0 {
+			report.OpenFiles[a.Host] = findings[i].openFiles
+		}
 	}
-	return problems, nil
+	return problems, report, nil
 }
 
-// problems finds what is missing on one host.
-func (a machine) problems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
-	problems := slices.Concat(memoryProblems(a.info, cluster, a.Host),
-		diskProblems(ctx, a.Client, a.info, cluster, a.Host), imageProblems(ctx, a.Client, cluster, a.Host))
+// hostFindings are the results of the checks of one host.
+type hostFindings struct {
+	problems, notRun []string
+	// openFiles is the limit for the host's nodes, or 0 if it is not known.
+	openFiles int
+}
+
+// add records the result of a check. The error says that the check could not run.
+func (f *hostFindings) add(check string, problems []string, err error) {
+	f.problems = append(f.problems, problems...)
+	if err != nil {
+		f.notRun = append(f.notRun, notRun(check, err))
+	}
+}
+
+// check finds what is missing on one host.
+func (a machine) check(
+	ctx context.Context, cluster *topology.Cluster, found *LiveState,
+) (hostFindings, error) {
+	var f hostFindings
 	ports, err := portProblems(ctx, a.Client, cluster, a.Host)
 	if err != nil {
-		return nil, err
+		return f, err
 	}
 	names, err := nameProblems(ctx, a.Client, cluster, a.Host)
 	if err != nil {
-		return nil, err
+		return f, err
 	}
-	return slices.Concat(problems, a.addressProblems(ctx, cluster), ports, names,
-		openFileProblems(ctx, a.Client, cluster)), nil
+	f.problems = slices.Concat(memoryProblems(a.info, cluster, a.Host), ports, names)
+
+	problems, err := a.diskProblems(ctx, cluster)
+	f.add("the free disk space", problems, err)
+	problems, err = a.addressProblems(ctx, cluster)
+	f.add("the host's address", problems, err)
+	f.openFiles, problems, err = a.openFiles(ctx, cluster, found)
+	f.add("the limit on open files", problems, err)
+	return f, nil
 }
 
 // addressProblems finds a machine that does not have the address of its host. Containers of the stack that
-// publish ports there prove that it has, so that it is not tested again. What can't be tested is no problem.
-func (a machine) addressProblems(ctx context.Context, cluster *topology.Cluster) []string {
+// publish ports there prove that it has, so that it is not tested again.
+func (a machine) addressProblems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
 	address := cluster.Host(a.Host).Address
 	if address == "" {
-		return nil
+		return nil, nil
 	}
 	running, err := a.Running(ctx, engine.OfStack(cluster.Stack))
 	if err != nil || publishes(running, address) {
-		return nil
+		return nil, err
 	}
-	if has, err := a.HasAddress(ctx, cluster.Image, address); has || err != nil {
-		return nil
+	has, err := a.HasAddress(ctx, cluster.Image, address)
+	if err != nil || has {
+		return nil, err
 	}
 	return []string{fmt.Sprintf("the machine does not have the address %s: correct the host's address in "+
-		"warren:hosts", address)}
+		"warren:hosts", address)}, nil
 }
 
 // publishes reports whether one of the containers publishes a port at an address.
@@ -200,21 +230,26 @@ func clockProblems(answers []machine) []string {
 	return problems
 }
 
-// openFileProblems finds engines that grant fewer open files than the nodes need for their connections. Their
-// containers would not start, one after the other. This is tested only if the stack allows more connections
-// than the default, because the test starts a container.
-func openFileProblems(ctx context.Context, docker *engine.Client, cluster *topology.Cluster) []string {
-	if cluster.ConnectionMax <= topology.DefaultConnectionMax {
-		return nil
+// openFiles returns the limit on open files for the nodes of a host. Nodes that are running keep their limit
+// if it is high enough. Otherwise a container finds out how many files the engine grants, and it is a problem
+// if the nodes need more for their connections.
+func (a machine) openFiles(
+	ctx context.Context, cluster *topology.Cluster, found *LiveState,
+) (limit int, problems []string, err error) {
+	need, wanted := cluster.OpenFiles(), cluster.WantedOpenFiles()
+	if current := found.OpenFiles(cluster, a.Host); current >= need && current <= wanted {
+		return current, nil, nil
 	}
-	need := cluster.OpenFiles()
-	granted, err := docker.OpenFiles(ctx, cluster.Image, need)
+	if nodesOn(cluster, a.Host) == 0 {
+		return 0, nil, nil
+	}
+	granted, err := a.OpenFiles(ctx, cluster.Image, wanted)
 	if err != nil || granted >= need {
-		return nil // what could not be tried out is nothing that would fail for certain
+		return granted, nil, err
 	}
-	return []string{fmt.Sprintf("warren:connectionMax is %d. A node then needs %d open files, and the "+
+	return 0, []string{fmt.Sprintf("warren:connectionMax is %d. A node then needs %d open files, and the "+
 		"Docker engine allows %d: write at most %d, or raise the engine's limit",
-		cluster.ConnectionMax, need, granted, topology.MostConnections(granted))}
+		cluster.ConnectionMax, need, granted, max(1, topology.MostConnections(granted)))}, nil
 }
 
 const (
@@ -245,76 +280,25 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 		"warren:memoryLimit or warren:nodes", what, gibibytes(need), gibibytes(info.MemTotal))}
 }
 
-// freeDisk returns how many bytes are free where an engine keeps its volumes, and false if nobody can tell.
-func freeDisk(ctx context.Context, docker *engine.Client, folder, image string) (int64, bool) {
+// freeDisk returns how many bytes are free where the engine keeps its volumes.
+func (a machine) freeDisk(ctx context.Context, image string) (int64, error) {
 	var fs syscall.Statfs_t
-	if !docker.IsLocal() {
-		free, err := docker.FreeDisk(ctx, image)
-		return free, err == nil
+	// That fails if the engine is in a virtual machine, as Docker Desktop's is, or the user may not look there.
+	if a.IsLocal() && syscall.Statfs(a.info.DockerRootDir, &fs) == nil {
+		return int64(fs.Bavail * uint64(fs.Bsize)), nil
 	}
-	if err := syscall.Statfs(folder, &fs); err != nil {
-		return 0, false // the engine is in a virtual machine, as Docker Desktop's is
-	}
-	return int64(fs.Bavail * uint64(fs.Bsize)), true
+	return a.FreeDisk(ctx, image)
 }
 
-func diskProblems(
-	ctx context.Context, docker *engine.Client, info system.Info, cluster *topology.Cluster, host string,
-) []string {
-	need := cluster.DiskFreeLimit.Bytes() + int64(nodesOn(cluster, host))*nodeDisk
-	free, known := freeDisk(ctx, docker, info.DockerRootDir, cluster.Image)
-	if !known || free >= need {
-		return nil
+func (a machine) diskProblems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
+	need := cluster.DiskFreeLimit.Bytes() + int64(nodesOn(cluster, a.Host))*nodeDisk
+	free, err := a.freeDisk(ctx, cluster.Image)
+	if err != nil || free >= need {
+		return nil, err
 	}
 	return []string{fmt.Sprintf("%s has %s of free disk space, but the stack needs %s. Its nodes take no "+
 		"messages with less than warren:diskFreeLimit (%s): free some space, or lower that limit",
-		info.DockerRootDir, gibibytes(free), gibibytes(need), gibibytes(cluster.DiskFreeLimit.Bytes()))}
-}
-
-func imageProblems(
-	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, host string,
-) []string {
-	var problems []string
-	type configured struct{ key, reference string }
-	images := []configured{{"warren:image", cluster.Image}}
-	if slices.Contains(cluster.LoadBalancerHosts, host) {
-		images = append(images, configured{"warren:haproxyImage", cluster.HAProxyImage})
-		if cluster.VirtualAddress != "" {
-			images = append(images, configured{"", topology.KeepalivedImage})
-		}
-	}
-	if m := cluster.Monitoring; cluster.HasPrometheus() && host == cluster.MonitoringHost() {
-		images = append(images, configured{"prometheusImage of warren:monitoring", m.PrometheusImage},
-			configured{"alertmanagerImage of warren:monitoring", m.AlertmanagerImage})
-		if m.GrafanaImage != "" {
-			images = append(images, configured{"grafanaImage of warren:monitoring", m.GrafanaImage})
-		}
-	}
-	for _, image := range images {
-		_, err := docker.ImageInspect(ctx, image.reference)
-		switch {
-		case err == nil:
-			continue
-		case !cerrdefs.IsNotFound(err):
-			problems = append(problems, fmt.Sprintf("the image %s can't be looked up: %v", image.reference, err))
-			continue
-		case strings.HasPrefix(image.reference, topology.ImagePrefix):
-			problem := fmt.Sprintf("the image %s is not there: run `warren images --stack %s`", image.reference,
-				cluster.Stack)
-			if image.key != "" {
-				problem += ", or set " + image.key + " to another image"
-			}
-			problems = append(problems, problem)
-			continue
-		}
-		_, err = docker.DistributionInspect(ctx, image.reference, client.DistributionInspectOptions{})
-		// A registry that wants credentials may get them from the provider's configuration.
-		if err != nil && !cerrdefs.IsUnauthorized(err) && !cerrdefs.IsPermissionDenied(err) {
-			problems = append(problems, fmt.Sprintf("the image %s is neither here nor available from its registry "+
-				"(%v): correct %s, or pull or build the image first", image.reference, err, image.key))
-		}
-	}
-	return problems
+		a.info.DockerRootDir, gibibytes(free), gibibytes(need), gibibytes(cluster.DiskFreeLimit.Bytes()))}, nil
 }
 
 func gibibytes(bytes int64) string { return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30)) }

@@ -38,7 +38,8 @@ func checkHosts(t *testing.T, fakes ...*enginetest.Fake) error {
 	if err != nil {
 		return err
 	}
-	return Check(t.Context(), group, cluster, found, Desired(cluster, "COOKIE", "owner"))
+	_, err = Check(t.Context(), group, cluster, found, Desired(cluster, "COOKIE", "owner"))
+	return err
 }
 
 func TestPreflightOfHostsPasses(t *testing.T) {
@@ -59,17 +60,16 @@ func TestPreflightNamesAllHostsThatDoNotAnswer(t *testing.T) {
 func TestPreflightLooksAtEveryHost(t *testing.T) {
 	err := checkHosts(t,
 		&enginetest.Fake{Memory: 1 << 28},
-		&enginetest.Fake{Missing: map[string]error{topology.DefaultImage: nil}},
+		&enginetest.Fake{},
 		&enginetest.Fake{Containers: []container.Summary{{
 			Names: []string{"/other"},
 			Ports: []container.PortSummary{{IP: netip.IPv4Unspecified(), PublicPort: 25672}},
 		}}})
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
-	require.Len(t, problems.Problems, 3)
+	require.Len(t, problems.Problems, 2)
 	assert.Contains(t, problems.Problems[0], "host h1: a node of 1.0 GiB and the load balancer take 1.5 GiB")
-	assert.Contains(t, problems.Problems[1], "host h2: the image warren/rabbitmq:4.3 is not there")
-	assert.Contains(t, problems.Problems[2],
+	assert.Contains(t, problems.Problems[1],
 		"host h3: port 25672 (rabbit3, for its peers) belongs to the container other: stop it, or give the host")
 }
 

@@ -50,6 +50,8 @@ type Container struct {
 	// Lost reports that it does not do its work any more and will not by itself: it was stopped or taken off
 	// its network, or is a sidecar whose health check has failed.
 	Lost bool
+	// HasRun reports that RabbitMQ has run in the container of a node.
+	HasRun bool
 	// HadData reports that the stack had data when the container of a node was created.
 	HadData bool
 	// OpenFiles is the limit on open files that a node's container was given; 0 if that is not known.
@@ -154,7 +156,7 @@ func containerOf(c container.Summary) Container {
 		OpenFiles: openFiles, ID: c.ID, Generation: c.Labels[topology.LabelGeneration],
 		HadData: c.Labels[topology.LabelHadData] == "true",
 		Role:    role, Image: c.ImageID, Created: c.Created, Succeeded: succeeded(c), Volumes: volumes,
-		Running: starts, Lost: !starts || disconnected || sidecar && failed,
+		HasRun: hasRun(c), Running: starts, Lost: !starts || disconnected || sidecar && failed,
 	}
 }
 

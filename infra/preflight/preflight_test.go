@@ -3,11 +3,12 @@ package preflight
 import (
 	"errors"
 	"net"
+	"net/http"
 	"net/netip"
 	"strconv"
+	"strings"
 	"testing"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -39,7 +40,8 @@ func check(t *testing.T, docker *enginetest.Fake, config topology.Config) error 
 	if err != nil {
 		return err
 	}
-	return Check(t.Context(), docker.Group(), cluster, found, Desired(cluster, "COOKIE", ""))
+	_, err = Check(t.Context(), docker.Group(), cluster, found, Desired(cluster, "COOKIE", ""))
+	return err
 }
 
 func TestPreflightPasses(t *testing.T) {
@@ -54,8 +56,7 @@ func TestPreflightNoEngine(t *testing.T) {
 
 func TestPreflightTellsEverythingAtOnce(t *testing.T) {
 	err := check(t, &enginetest.Fake{
-		Memory:  1 << 30,
-		Missing: map[string]error{"rabbitmq:4.3": errdefs.ErrNotFound, "warren/haproxy:3.2": nil},
+		Memory: 1 << 30,
 		Containers: []container.Summary{{
 			Names: []string{"/other"},
 			Ports: []container.PortSummary{{IP: netip.IPv4Unspecified(), PublicPort: 5673}},
@@ -63,18 +64,29 @@ func TestPreflightTellsEverythingAtOnce(t *testing.T) {
 	}, topology.Config{Image: "rabbitmq:4.3", MemoryLimit: "1GiB"})
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
-	require.Len(t, problems.Problems, 4)
+	require.Len(t, problems.Problems, 2)
 	assert.ErrorContains(t, err, "3 nodes of 1.0 GiB and the load balancer take 3.5 GiB of memory, "+
 		"but the machine has only 1.0 GiB")
-	assert.ErrorContains(t, err, "the image rabbitmq:4.3 is neither here nor available from its registry")
-	assert.ErrorContains(t, err, "the image warren/haproxy:3.2 is not there: run `warren images --stack test`")
 	assert.ErrorContains(t, err, "port 5673 (rabbit2, AMQP) belongs to the container other")
 }
 
-func TestPreflightLeavesImagesThatNeedCredentialsToTheProvider(t *testing.T) {
-	for _, registry := range []error{nil, errdefs.ErrUnauthenticated, errdefs.ErrPermissionDenied} {
-		docker := &enginetest.Fake{Missing: map[string]error{"example.com/rabbitmq:4.3": registry}}
-		assert.NoError(t, check(t, docker, topology.Config{Image: "example.com/rabbitmq:4.3"}))
+func TestChecksThatCannotRunAreReported(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: hosts()})
+	require.NoError(t, err)
+	docker := &enginetest.Fake{
+		Answers: map[string]http.HandlerFunc{"POST /containers/create": enginetest.Missing},
+	}
+	group := engine.Group{docker.On("h1"), docker.On("h2"), docker.On("h3")}
+	found, err := look(t, group, cluster)
+	require.NoError(t, err)
+	report, err := Check(t.Context(), group, cluster, found, Desired(cluster, "COOKIE", "owner"))
+	require.NoError(t, err)
+	assert.Empty(t, report.OpenFiles)
+	for _, check := range []string{
+		"host h2: the free disk space", "host h2: the host's address", "host h2: the limit on open files",
+		"whether the hosts reach each other's ports",
+	} {
+		assert.Contains(t, strings.Join(report.NotRun, "\n"), check+" was not checked")
 	}
 }
 
@@ -83,8 +95,9 @@ func TestPreflightDisk(t *testing.T) {
 	err := check(t, &enginetest.Fake{Local: true, Root: t.TempDir()}, config)
 	assert.ErrorContains(t, err, "warren:diskFreeLimit (3725290.3 GiB)")
 
-	err = check(t, &enginetest.Fake{Local: true, Root: "/no/such/folder"}, config)
-	assert.NoError(t, err, "the engine's disk is out of sight")
+	// A container measures a disk that is out of sight.
+	outOfSight := &enginetest.Fake{Local: true, Root: "/absent", Logs: map[string]string{"created": "1 4096"}}
+	assert.ErrorContains(t, check(t, outOfSight, config), "has 0.0 GiB of free disk space")
 }
 
 func TestPreflightPorts(t *testing.T) {

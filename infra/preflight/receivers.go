@@ -20,8 +20,10 @@ const alertmanagerFile = "alertmanager.yml"
 
 // CheckReceivers finds mistakes in the receivers and the route of an operator that would keep Alertmanager
 // from starting. It asks Alertmanager's own image, because each version accepts other settings. The error is
-// a topology.Problems, and shows none of the values.
-func CheckReceivers(ctx context.Context, docker engine.Group, cluster *topology.Cluster, text string) error {
+// a topology.Problems, and shows none of the values. If the check cannot run, the report says so.
+func (r *Report) CheckReceivers(
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, text string,
+) error {
 	if text == "" || !cluster.HasPrometheus() {
 		return nil
 	}
@@ -29,13 +31,17 @@ func CheckReceivers(ctx context.Context, docker engine.Group, cluster *topology.
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	result, err := docker.On(cluster.MonitoringHost()).Probe(ctx, cluster.Monitoring.AlertmanagerImage,
 		[]string{"amtool", "check-config", "/" + alertmanagerFile},
 		engine.File{Path: alertmanagerFile, Content: conf})
-	if err != nil || result.ExitCode == 0 {
-		return nil // what could not be tried out is nothing that would fail for certain
+	if err != nil {
+		r.NotRun = append(r.NotRun, notRun("the setting warren:"+stackconfig.ReceiversKey, err))
+		return nil
+	}
+	if result.ExitCode == 0 {
+		return nil
 	}
 	return topology.Problems{{
 		Key: stackconfig.ReceiversKey, Wrong: "is refused by Alertmanager (" + refusal(result.Output(), text) + ")",

@@ -203,7 +203,14 @@ func (c *Client) Exec(ctx context.Context, name string, command ...string) (Resu
 func (c *Client) ExecWith(
 	ctx context.Context, name string, options client.ExecCreateOptions,
 ) (Result, error) {
-	options.AttachStdout, options.AttachStderr = true, true
+	return c.exec(ctx, name, "", options)
+}
+
+// exec is ExecWith for a command that reads input from its standard input, unless input is empty.
+func (c *Client) exec(
+	ctx context.Context, name, input string, options client.ExecCreateOptions,
+) (Result, error) {
+	options.AttachStdin, options.AttachStdout, options.AttachStderr = input != "", true, true
 	created, err := c.ExecCreate(ctx, name, options)
 	if err != nil {
 		return Result{}, err
@@ -216,6 +223,12 @@ func (c *Client) ExecWith(
 	// The stream is a hijacked connection, which knows nothing of ctx: close it when ctx ends.
 	stop := context.AfterFunc(ctx, attached.Close)
 	defer stop()
+	if input != "" {
+		go func() { // If this fails, the command has exited, and its exit status says why.
+			_, _ = io.WriteString(attached.Conn, input)
+			_ = attached.CloseWrite()
+		}()
+	}
 	var stdout, stderr strings.Builder
 	output := &io.LimitedReader{R: attached.Reader, N: maxExecOutput}
 	if _, err := stdcopy.StdCopy(&stdout, &stderr, output); err != nil {

@@ -2,6 +2,8 @@ package engine
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -29,36 +31,16 @@ func (c *Client) DescribeImage(ctx context.Context, id string) string {
 	if image, err := c.ImageInspect(ctx, id); err == nil && image.Created != "" {
 		text += fmt.Sprintf(" of %.10s", image.Created)
 	}
-	if version := c.ImageVersion(ctx, id); version != "" {
+	if version := c.imageVersion(ctx, id); version != "" {
 		return fmt.Sprintf("version %s (%s)", version, text)
 	}
 	return "the image " + text
 }
 
-// ImageVersion returns the version of the server in an image, such as "4.3.6"; empty if it does not tell.
-func (c *Client) ImageVersion(ctx context.Context, image string) string {
+// imageVersion returns the version of the server in an image, such as "4.3.6"; empty if it does not tell.
+func (c *Client) imageVersion(ctx context.Context, image string) string {
 	result, _ := c.Probe(ctx, image, []string{"sh", "-c", versionScript})
 	return versionNumber.FindString(result.Output())
-}
-
-// Pull gets an image from a registry that needs no login, unless the engine has it. Warren's own images are
-// never pulled, because their names belong to somebody else in a public registry.
-func (c *Client) Pull(ctx context.Context, image string) error {
-	if _, err := c.ImageInspect(ctx, image); !cerrdefs.IsNotFound(err) {
-		return err
-	}
-	if topology.IsOwnImage(image) {
-		return fmt.Errorf("the engine at %s does not have the image %s. Warren builds that image with `warren "+
-			"images`, and never pulls it", c.DaemonHost(), image)
-	}
-	pulling, err := c.ImagePull(ctx, image, client.ImagePullOptions{})
-	if err == nil {
-		err = pulling.Wait(ctx)
-	}
-	if err != nil {
-		return fmt.Errorf("the engine at %s lacks the image %s, and can't pull it: %w", c.DaemonHost(), image, err)
-	}
-	return nil
 }
 
 // CopyImages brings images to another engine, which can't pull them. It returns the names of those that it
@@ -79,7 +61,7 @@ func (c *Client) CopyImages(
 		switch there, err := to.ImageInspect(ctx, name); {
 		case err != nil && !cerrdefs.IsNotFound(err):
 			return nil, nil, err
-		case err == nil && there.ID == own.ID:
+		case err == nil && fingerprint(there) == fingerprint(own):
 		case err == nil && created(there).After(created(own)):
 			kept = append(kept, name)
 		case own.Architecture != target.Arch && !strings.HasPrefix(name, topology.ImagePrefix): // the host pulls it
@@ -128,4 +110,26 @@ func (c *Client) loadImages(ctx context.Context, saved io.Reader) error {
 			return errors.New(message.Error)
 		}
 	}
+}
+
+// ImageFingerprint identifies the content of an image on the engine. Unlike the image's ID, it is the same
+// in Docker's classic image store and in the containerd image store.
+func (c *Client) ImageFingerprint(ctx context.Context, image string) (string, error) {
+	inspected, err := c.ImageInspect(ctx, image)
+	if err != nil {
+		return "", fmt.Errorf("inspect the image %s: %w", image, err)
+	}
+	return fingerprint(inspected), nil
+}
+
+// fingerprint hashes the digests of an image's uncompressed layers, its creation time and its configuration.
+func fingerprint(image client.ImageInspectResult) string {
+	content := fmt.Appendf(nil, "%q %d", image.RootFS.Layers, created(image).UnixNano())
+	if c := image.Config; c != nil {
+		content = fmt.Appendf(content, "%q", []any{
+			c.Env, c.Entrypoint, c.Cmd, c.User, c.WorkingDir, c.Volumes, c.Labels, c.StopSignal,
+		})
+	}
+	sum := sha256.Sum256(content)
+	return hex.EncodeToString(sum[:16])
 }

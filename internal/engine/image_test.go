@@ -82,5 +82,6 @@ func TestWarrensOwnImagesAreNeverPulled(t *testing.T) {
 	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /images/warren/rabbitmq:4.3/json": enginetest.Missing,
 	}}
-	assert.ErrorContains(t, fake.Client().Pull(t.Context(), "warren/rabbitmq:4.3"), "never pulls it")
+	err := fake.Client().Pull(t.Context(), "warren/rabbitmq:4.3", func(string) {})
+	assert.ErrorContains(t, err, "never pulls it")
 }

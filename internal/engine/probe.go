@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"warren/internal/parallel"
+	"warren/internal/rabbitmq/erlang"
 )
 
 // Probe runs a command in a throw-away container of an image, with files in it and without a network. That
@@ -48,9 +49,16 @@ func (c *Client) OpenFiles(ctx context.Context, image string, wanted int) (int, 
 	return min(granted, wanted), nil
 }
 
-// FreeDisk returns how many bytes are free where the engine keeps its containers and volumes.
+// FreeDisk returns how many bytes are free where the engine keeps its volumes.
 func (c *Client) FreeDisk(ctx context.Context, image string) (int64, error) {
-	result, err := c.Probe(ctx, image, []string{"stat", "-f", "-c", "%a %S", "/"})
+	// The root of a container can be on another disk than its volumes, as with the containerd image store.
+	const volume = "/probe"
+	result, err := c.Run(ctx,
+		&container.Config{
+			Image: image, Entrypoint: []string{"stat", "-f", "-c", "%a %S", volume},
+			Volumes: map[string]struct{}{volume: {}},
+		},
+		&container.HostConfig{NetworkMode: network.NetworkNone})
 	if err != nil {
 		return 0, err
 	}
@@ -101,7 +109,7 @@ type UnreachablePort struct {
 // UnreachablePorts tests which ports of hosts the other hosts can't reach. Only containers can test that,
 // because Docker forwards published ports past the host's own firewall. So each host gets a container of the
 // given image, which needs bash and Erlang, and which is removed afterwards. A host where that fails is left
-// out. tried has the names of the others.
+// out, and is named in the error. tried has the names of the others.
 func UnreachablePorts(
 	ctx context.Context, hosts []HostPorts, image string,
 ) (missed []UnreachablePort, tried []string, err error) {
@@ -123,6 +131,11 @@ func UnreachablePorts(
 	for _, p := range started {
 		missed, tried = append(missed, p.missed...), append(tried, p.Host)
 	}
+	for _, p := range probes {
+		if p.failure != nil {
+			err = errors.Join(err, fmt.Errorf("host %s: %w", p.Host, p.failure))
+		}
+	}
 	return missed, tried, err
 }
 
@@ -134,11 +147,6 @@ type portProbe struct {
 	failure error
 	missed  []UnreachablePort
 }
-
-// listenScript listens at the ports on the command line. It ends by itself after two minutes, in case nobody
-// stops it.
-const listenScript = `[{ok, _} = gen_tcp:listen(list_to_integer(P), [{reuseaddr, true}, {backlog, 128}]) ` +
-	`|| P <- init:get_plain_arguments()], timer:sleep(120000), halt().`
 
 // awaitScript waits until something listens at ports of the container.
 const awaitScript = `for port; do until (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null; do sleep 0.1; done; done`
@@ -158,7 +166,7 @@ func (p *portProbe) listen(ctx context.Context, image string) error {
 	}
 	config := &container.Config{
 		Image: image, ExposedPorts: network.PortSet{},
-		Entrypoint: []string{"erl", "-noinput", "-eval", listenScript, "-extra"},
+		Entrypoint: []string{"erl", "-noinput", "-eval", erlang.ListenScript, "-extra"},
 	}
 	host := &container.HostConfig{PortBindings: network.PortMap{}}
 	if !p.Listening {

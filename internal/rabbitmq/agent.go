@@ -210,9 +210,9 @@ func (c *Client) GrantPermissions(ctx context.Context, node string) error {
 			return p.Vhost == vhost.Name && p.Configure == everything && p.Write == everything && p.Read == everything
 		}):
 		case HasNoPath(vhost.Name):
-			_, err = c.eval(ctx, node, fmt.Sprintf(
-				`ok = rabbit_auth_backend_internal:set_permissions(%[1]s, %[2]s, %[3]s, %[3]s, %[3]s, %[1]s).`,
-				binary(topology.AgentUsername), binary(vhost.Name), binary(everything)))
+			_, err = c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{
+				"set_permissions", "--vhost", vhost.Name, topology.AgentUsername, everything, everything, everything,
+			}})
 		default:
 			_, err = api.UpdatePermissionsIn(vhost.Name, topology.AgentUsername,
 				rabbithole.Permissions{Configure: everything, Write: everything, Read: everything})

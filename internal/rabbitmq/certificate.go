@@ -64,13 +64,8 @@ func (c *Client) present(
 
 // ForgetCertificates makes a node read its certificates again for the next connection. Without that, it does
 // so within minutes. Open connections stay.
-//
-// Erlang has a function for the certificates of clients' listeners only. Those of the distribution are kept
-// by a process that looks for changes every two minutes, and is told to look now.
 func (c *Client) ForgetCertificates(ctx context.Context, node string) error {
-	_, err := c.eval(ctx, node, `ssl:clear_pem_cache(), P = whereis(ssl_pem_cache_dist), `+
-		`P =/= undefined andalso gen_server:call(P, {unconditionally_clear_pem_cache, self()}).`)
-	return err
+	return c.call(ctx, node, "forget_certificates", nil, nil)
 }
 
 // Expiry returns when the first certificate of a chain expires; zero if there is none.

@@ -9,8 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -98,7 +96,7 @@ func (t *tools) Run(_ context.Context, command rabbitmq.Command) (string, error)
 	if command.Args[0] == t.fail {
 		return "", &rabbitmq.ToolError{Command: command, Err: errors.New("exit status 70")}
 	}
-	if command.Input != "" {
+	if command.Input != "" && t.server != nil {
 		t.server.mu.Lock()
 		t.server.password = command.Input
 		t.server.mu.Unlock()
@@ -265,49 +263,6 @@ func TestGreetsTellsABrokerFromWhatRefuses(t *testing.T) {
 			assert.Equal(t, test.greets, client.Greets(t.Context(), node, topology.AMQPPort))
 		})
 	}
-}
-
-func TestTransfersNameQueuesInBase64(t *testing.T) {
-	client, tools := start(t, &server{})
-	transfers := []rabbitmq.Transfer{{Queue: rabbitmq.QueueName{VHost: "/", Name: `"), halt(). %`},
-		To: "rabbit@rabbit2"}}
-	tools.output = "[]\n"
-	require.NoError(t, client.TransferLeadership(t.Context(), node, transfers))
-	expression := tools.commands[0].Args[1]
-	assert.NotContains(t, expression, "halt")
-	assert.Contains(t, expression, `{"Lw==","IiksIGhhbHQoKS4gJQ==",'rabbit@rabbit2'}`)
-
-	tools.output = "[{answer,{error,not_up_to_date}},\n late]\n"
-	assert.EqualError(t, client.TransferLeadership(t.Context(), node, transfers),
-		"not every queue has another leader: [{answer,{error,not_up_to_date}}, late]")
-}
-
-func TestTransfersGoByFewCallsThatFitAnArgument(t *testing.T) {
-	for length, calls := range map[int]int{20: 1, 255: 3} {
-		client, tools := start(t, &server{})
-		tools.output = "[late]" // which holds up no other call
-		transfer := rabbitmq.Transfer{Queue: rabbitmq.QueueName{VHost: "/", Name: strings.Repeat("q", length)}}
-		transfers := slices.Repeat([]rabbitmq.Transfer{transfer}, 1000)
-		require.Error(t, client.TransferLeadership(t.Context(), node, transfers))
-		assert.Len(t, tools.commands, calls)
-		assert.Less(t, len(tools.commands[0].Args[1]), 128<<10)
-	}
-}
-
-func TestAStreamIsNamedInBase64(t *testing.T) {
-	client, tools := start(t, &server{})
-	queue := rabbitmq.QueueName{VHost: "/", Name: `"), halt(). %`}
-	require.NoError(t, client.ChangeReplica(t.Context(), node, queue, "rabbit@rabbit2", false))
-	expression := tools.commands[0].Args[1]
-	assert.NotContains(t, expression, "halt")
-	assert.Contains(t, expression, `base64:decode("IiksIGhhbHQoKS4gJQ==")`)
-}
-
-func TestANodeIsToldWhereAHostIs(t *testing.T) {
-	client, tools := start(t, &server{})
-	address := netip.MustParseAddr("192.0.2.14")
-	require.NoError(t, client.SetAddress(t.Context(), node, "rabbit3", address))
-	assert.Contains(t, tools.commands[0].Args[1], `inet_db:add_host({192,0,2,14}, ["rabbit3"])`)
 }
 
 func TestALocalToolIsKilledWithWhatItStarted(t *testing.T) {

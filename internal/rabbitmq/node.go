@@ -2,9 +2,7 @@ package rabbitmq
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
-	"strings"
 )
 
 // AppState is what RabbitMQ does in a node whose Erlang virtual machine runs.
@@ -17,28 +15,20 @@ const (
 	AppStopped AppState = "stopped"
 )
 
-// appState counts a node as booting that RabbitMQ itself has stopped, to start it again when a partition
-// ends: a process does that which 4.2 and older have (rabbit_node_monitor).
-const appState = `case {rabbit:is_running(), rabbit:is_booting(), whereis(rabbit_outside_app_process)} of ` +
-	`{true, _, _} -> running; {_, false, undefined} -> stopped; _ -> booting end.`
-
 // AppState asks a node whose virtual machine runs what RabbitMQ does in it. That takes a command-line tool:
 // nothing else of RabbitMQ answers there.
 func (c *Client) AppState(ctx context.Context, node string) (AppState, error) {
-	output, err := c.eval(ctx, node, appState)
-	return AppState(strings.TrimSpace(output)), err
+	var state AppState
+	err := c.call(ctx, node, "app_state", nil, &state)
+	return state, err
 }
-
-// inMaintenance also counts a node whose listeners are all suspended. If the metadata store has no majority,
-// a drain fails to mark the node, goes on, and reports success (rabbit_maintenance:drain/0 in 4.3).
-const inMaintenance = `rabbit_maintenance:is_being_drained_local_read(node()) orelse ` +
-	`[suspended] =:= lists:usort([Status || #{status := Status} <- maps:values(ranch:info())]).`
 
 // InMaintenance reports whether a node is drained. It is for nodes of which the cluster does not say so:
 // before 3.11 it never does.
 func (c *Client) InMaintenance(ctx context.Context, node string) (bool, error) {
-	output, err := c.eval(ctx, node, inMaintenance)
-	return strings.TrimSpace(output) == "true", err
+	var drained bool
+	err := c.call(ctx, node, "in_maintenance", nil, &drained)
+	return drained, err
 }
 
 // SelfReport is what a node says about itself and its cluster.
@@ -50,32 +40,23 @@ type SelfReport struct {
 	Drained bool `json:"drained"`
 }
 
-// selfReport uses functions that all series have.
-const selfReport = `#{members => length(rabbit_nodes:all()), queues => rabbit_amqqueue:count(), ` +
-	`drained => rabbit_maintenance:is_being_drained_local_read(node())}.`
-
 // SelfReport asks a node about itself by a command-line tool. It is for a node that has closed its listeners,
 // and so can't be asked in another way.
 func (c *Client) SelfReport(ctx context.Context, node string) (SelfReport, error) {
 	var s SelfReport
-	err := c.evalJSON(ctx, node, selfReport, &s)
+	err := c.call(ctx, node, "report", nil, &s)
 	return s, err
 }
 
 // MaxMessageSize returns the size in bytes of the largest message body that a node accepts.
 func (c *Client) MaxMessageSize(ctx context.Context, node string) (int64, error) {
-	var limit struct{ Bytes int64 }
-	err := c.evalJSON(ctx, node, `{ok, Size} = application:get_env(rabbit, max_message_size), #{bytes => Size}.`,
-		&limit)
-	return limit.Bytes, err
+	var bytes int64
+	err := c.call(ctx, node, "max_message_size", nil, &bytes)
+	return bytes, err
 }
 
 // SetAddress tells a node at which address a host is, whatever its container's hosts file says. The node
 // remembers it until it restarts.
 func (c *Client) SetAddress(ctx context.Context, node, host string, address netip.Addr) error {
-	ip := address.As4()
-	_, err := c.eval(ctx, node, fmt.Sprintf(
-		`inet_db:add_host({%d,%d,%d,%d}, ["%s"]), inet_db:set_lookup([file, native]).`,
-		ip[0], ip[1], ip[2], ip[3], host))
-	return err
+	return c.call(ctx, node, "set_address", map[string]any{"host": host, "address": address}, nil)
 }

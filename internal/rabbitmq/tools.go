@@ -30,6 +30,17 @@ type Command struct {
 	Input string
 }
 
+// CommandLine returns the arguments of the tool, and the variables that must be added to its environment.
+//
+// RabbitMQ's wrapper script decides from the number of arguments whether a tool may read its standard input.
+// So a command with input gets no options, and its node is named in the environment.
+func (c Command) CommandLine() (args, env []string) {
+	if c.Input != "" {
+		return c.Args, []string{"RABBITMQ_NODENAME=" + c.Node}
+	}
+	return append([]string{"--quiet", "--node", c.Node}, c.Args...), nil
+}
+
 // Tools run commands.
 type Tools interface {
 	// Run returns what the command printed. Its error holds what the command complained of.
@@ -50,8 +61,9 @@ func (t LocalTools) Run(ctx context.Context, command Command) (string, error) {
 		ctx, cancel = context.WithTimeout(ctx, toolTimeout)
 		defer cancel()
 	}
-	args := append([]string{"--quiet", "--node", command.Node}, command.Args...)
+	args, env := command.CommandLine()
 	cmd := exec.CommandContext(ctx, command.Tool, args...)
+	cmd.Env = append(cmd.Environ(), env...)
 	cmd.Stdin = strings.NewReader(command.Input)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr

@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-
-	"warren/topology"
+	"strings"
 )
 
 // User is a user of the cluster.
@@ -26,9 +25,10 @@ func (c *Client) Users(ctx context.Context, node string) ([]User, error) {
 // DeleteUser deletes a user, whose connections are closed; it may be gone already.
 func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
 	if HasNoPath(name) {
-		_, err := c.eval(ctx, node, fmt.Sprintf(
-			`try rabbit_auth_backend_internal:delete_user(%s, %s) catch throw:{error, {no_such_user, _}} -> ok end.`,
-			binary(name), binary(topology.AgentUsername)))
+		_, err := c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{"delete_user", name}})
+		if err != nil && strings.Contains(err.Error(), "does not exist") {
+			return nil
+		}
 		return err
 	}
 	_, err := c.API(ctx, node).DeleteUser(name)

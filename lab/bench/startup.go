@@ -21,6 +21,7 @@ import (
 	"warren/internal/engine"
 	"warren/internal/parallel"
 	"warren/internal/project"
+	"warren/internal/tempnode"
 	"warren/internal/wait"
 	"warren/topology"
 )
@@ -29,6 +30,7 @@ import (
 const (
 	rowFromNothing = "warren up"
 	rowByHand      = "the same containers by hand"
+	rowTested      = "warren up, from nothing, with an image that has been tested"
 	rowAgain       = "warren up, nothing to do"
 )
 
@@ -64,9 +66,12 @@ func measureStartup(ctx context.Context, b *Bench) error {
 		row string // empty for what is not timed
 		do  func() error
 	}{
+		{"", tempnode.ForgetSelfTests},
 		{rowFromNothing, func() error { return warren.run(ctx, "up") }},
 		{rowAgain, func() error { return warren.run(ctx, "up") }},
 		{"", func() (err error) { copies, err = copyContainers(ctx, docker); return err }},
+		{"", func() error { return warren.run(ctx, "down") }},
+		{rowTested, func() error { return warren.run(ctx, "up") }},
 		{"", func() error { return warren.run(ctx, "down") }},
 		{rowByHand, func() error { return startByHand(ctx, docker, copies) }},
 	} {

@@ -60,6 +60,8 @@ type Header struct {
 	// Warren and RabbitMQ are the versions that have written it.
 	Warren   string `json:"warren"`
 	RabbitMQ string `json:"rabbitmq"`
+	// OTP is the major version of Erlang/OTP that the nodes ran, or 0 if it is not known.
+	OTP int `json:"otp,omitempty"`
 	// Image is a name that the nodes' image had, and ImageID its ID.
 	Image   string `json:"image"`
 	ImageID string `json:"imageId"`

@@ -21,8 +21,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/agent/plan"
+	"warren/internal/engine"
 	"warren/internal/rabbitmq"
+	"warren/internal/rabbitmq/erlang"
 	"warren/internal/release"
+	"warren/internal/tempnode"
 	"warren/internal/terminal"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -56,6 +59,8 @@ type draft struct {
 	Manifest
 	// files are those before the volumes.
 	files map[string][]byte
+	// docker is the engine that has the image of the header.
+	docker *engine.Client
 	*writer
 }
 
@@ -75,6 +80,7 @@ func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 		Format: format, ID: rand.Text(), Stack: c.Stack(), Began: time.Now().UTC(), Warren: release.Version,
 	}}}
 	docker := c.DockerOn(node.Host)
+	d.docker = docker
 	var stack map[string][]byte
 	var group errgroup.Group
 	group.Go(func() (err error) {
@@ -103,11 +109,32 @@ func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	return d, nil
 }
 
+// testImage records the versions in the nodes' image, and returns an error if that image could not restore
+// the archive. It does not rely on the stack's outputs: they can describe an upgrade that has failed, or come
+// from an older Warren.
+func (d *draft) testImage(ctx context.Context, c *cluster.Cluster, progress io.Writer) error {
+	series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries)
+	if err != nil {
+		return err
+	}
+	result, err := tempnode.SelfTest(ctx, d.docker, d.ImageID, series, func() {
+		fmt.Fprintf(progress, "Testing the image %s.\n", d.Image)
+	})
+	if err != nil {
+		return fmt.Errorf("test the image %s: %w", d.Image, err)
+	}
+	d.RabbitMQ, d.OTP = result.RabbitMQ, result.OTP
+	if err := result.Check(topology.FeatureBackup); err != nil {
+		return fmt.Errorf("%w. Update Warren, or deploy another image than %s", err, d.Image)
+	}
+	return nil
+}
+
 // copyFrom adds the volume of a node on which RabbitMQ does not run. alive is called as long as that goes on.
 func (d *draft) copyFrom(ctx context.Context, volume *sandbox, progress io.Writer, alive func()) error {
-	m := newMeter(progress, "Copying "+volume.node)
+	m := newMeter(progress, "Copying "+volume.Name)
 	return volume.read(ctx, func(h *tar.Header, content io.Reader) error {
-		return d.addToVolume(volume.node, h, io.TeeReader(content, writerFunc(func(p []byte) (int, error) {
+		return d.addToVolume(volume.Name, h, io.TeeReader(content, writerFunc(func(p []byte) (int, error) {
 			alive()
 			return m.Write(p)
 		})))
@@ -145,6 +172,9 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 		return err
 	})
 	if err := group.Wait(); err != nil {
+		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
+	}
+	if err := d.testImage(ctx, c, o.Progress); err != nil {
 		return Manifest{}, fmt.Errorf("nothing was saved: %w", err)
 	}
 	p := plan.Backup(seen.state)
@@ -217,7 +247,7 @@ func look(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (st
 	if err != nil {
 		return state, err
 	}
-	printed, err := asRabbitMQ(ctx, c.DockerOn(node.Host), node.Container,
+	printed, err := c.DockerOn(node.Host).RunAsRabbitMQ(ctx, node.Container, "",
 		"env", topology.DesiredVariable+"="+string(nodes), topology.AgentPath, "look")
 	if err == nil {
 		err = json.Unmarshal([]byte(printed), &state)
@@ -246,7 +276,7 @@ func (d *draft) saveNode(
 	turn.Go(func() error { return d.awaitTurn(ctx, c, node, state, p) })
 	volume, err := openVolume(ctx, c, node, before.Image)
 	if err == nil {
-		defer func() { err = errors.Join(err, volume.close()) }()
+		defer func() { err = errors.Join(err, volume.Close()) }()
 	}
 	if err := cmp.Or(err, turn.Wait()); err != nil {
 		return fmt.Errorf("%s was not stopped: %w. `warren doctor` says what is wrong", name, err)
@@ -256,7 +286,7 @@ func (d *draft) saveNode(
 	}
 	isLocalClassic := func(q Queue) bool { return q.Type == plan.Classic && q.Node == node.NodeName }
 	if slices.ContainsFunc(d.Queues, isLocalClassic) {
-		if _, err := call(ctx, docker, node.Container, "keep_replicating"); err != nil {
+		if err := c.Call(ctx, node, erlang.Replicas("keep_replicating", nil), nil); err != nil {
 			return fmt.Errorf("%s was not stopped: %w", name, err)
 		}
 	}
@@ -303,8 +333,8 @@ func (d *draft) awaitTurn(
 		if unmet := plan.PauseNode(self).Unmet(state, desired(c)); len(unmet) > 0 {
 			return wait.At(unmet[0], fmt.Errorf("that is not safe until %s", unmet[0]))
 		}
-		found, err := call(ctx, c.DockerOn(node.Host), node.Container, "survey")
-		if err != nil {
+		var found survey
+		if err := c.Call(ctx, node, erlang.Replicas("survey", nil), &found); err != nil {
 			return err
 		}
 		var queues []Queue

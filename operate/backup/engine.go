@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,12 +13,15 @@ import (
 	"github.com/docker/go-units"
 
 	"warren/internal/engine"
+	"warren/internal/tempnode"
 	"warren/topology"
 )
 
 // sandboxImage returns the image that boots the archive's data on an engine, and pulls it if necessary.
 // chosen is the image that the user asked for, if any.
-func (h Header) sandboxImage(ctx context.Context, docker *engine.Client, chosen string) (string, error) {
+func (h Header) sandboxImage(
+	ctx context.Context, docker *engine.Client, chosen string, progress io.Writer,
+) (string, error) {
 	image := chosen
 	if image == "" {
 		var err error
@@ -32,7 +36,7 @@ func (h Header) sandboxImage(ctx context.Context, docker *engine.Client, chosen 
 			return "", err
 		}
 	}
-	if err := h.checkImage(ctx, docker, image); err != nil {
+	if err := h.checkImage(ctx, docker, image, progress); err != nil {
 		return "", fmt.Errorf("%w. Choose an image with --image", err)
 	}
 	return image, nil
@@ -59,11 +63,34 @@ func (h Header) defaultImage(isOnEngine func(reference string) (bool, error)) (s
 }
 
 // checkImage pulls an image if necessary, and returns an error unless it can boot the data of the archive.
-func (h Header) checkImage(ctx context.Context, docker *engine.Client, image string) error {
-	if err := docker.Pull(ctx, image); err != nil {
+func (h Header) checkImage(
+	ctx context.Context, docker *engine.Client, image string, progress io.Writer,
+) error {
+	if err := docker.Pull(ctx, image, func(text string) { fmt.Fprintln(progress, text) }); err != nil {
 		return err
 	}
-	return h.checkVersion(image, docker.ImageVersion(ctx, image))
+	series, known := topology.SeriesOfTag(h.RabbitMQ)
+	if !known {
+		return fmt.Errorf("the archive names the unknown RabbitMQ version %q", h.RabbitMQ)
+	}
+	selfTest, err := tempnode.SelfTest(ctx, docker, image, series, func() {
+		fmt.Fprintf(progress, "Testing the image %s.\n", image)
+	})
+	if err != nil {
+		return fmt.Errorf("test the image %s: %w", image, err)
+	}
+	if err := h.checkVersion(image, selfTest.RabbitMQ); err != nil {
+		return err
+	}
+	if err := topology.CheckOTPForData(h.OTP, selfTest.OTP); err != nil {
+		return fmt.Errorf("the image %s cannot restore the archive: %w. The nodes ran the image %s", image, err,
+			h.Image)
+	}
+	if reason, failed := selfTest.Reason(topology.FeatureBackup); failed {
+		return fmt.Errorf("the image %s has failed Warren's self-test for restores (%s). The nodes ran the "+
+			"image %s", image, reason, h.Image)
+	}
+	return nil
 }
 
 func (h Header) checkVersion(image, version string) error {

@@ -10,6 +10,7 @@ import (
 
 	"warren/agent/plan"
 	"warren/internal/rabbitmq"
+	"warren/internal/rabbitmq/erlang"
 	"warren/operate/cluster"
 	"warren/operate/messages"
 	"warren/topology"
@@ -50,13 +51,13 @@ func (a *Archive) RestoreQueues(
 	}
 	var sources []source
 	for _, s := range all {
-		if len(chosen[s.node]) == 0 {
+		if len(chosen[s.Name]) == 0 {
 			continue
 		}
-		broker := messages.InContainer(s.docker, s.id)
+		broker := messages.InContainer(s.Docker, s.ID)
 		defer broker.Close()
-		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
-		opened, err := a.openSources(ctx, s, broker, chosen[s.node], &report)
+		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.Name)
+		opened, err := a.openSources(ctx, s, broker, chosen[s.Name], &report)
 		if err != nil {
 			return report, err
 		}
@@ -116,7 +117,7 @@ func (m Manifest) queuesByNode(ids []plan.QueueID) (map[string][]Queue, error) {
 func (a *Archive) openSources(
 	ctx context.Context, s *sandbox, broker *messages.Broker, queues []Queue, report *Report,
 ) ([]source, error) {
-	found, err := s.boot(ctx, a.files, alone(s.node))
+	found, err := s.boot(ctx, a.files, alone(s.Name))
 	if err != nil {
 		return nil, err
 	}
@@ -132,15 +133,15 @@ func (a *Archive) openSources(
 		sources = append(sources, source{replica: found.Queues[i], broker: broker})
 		ids = append(ids, listed.QueueID)
 	}
-	if err := callWith(ctx, s.docker, s.id, "prepare_transfers", list(ids), &[]string{}); err != nil {
-		return nil, fmt.Errorf("prepare the queues of %s: %w", s.node, err)
+	if err := s.Call(ctx, erlang.Replicas("prepare_transfers", list(ids)), nil); err != nil {
+		return nil, fmt.Errorf("prepare the queues of %s: %w", s.Name, err)
 	}
 	if !slices.ContainsFunc(sources, func(q source) bool { return q.Expiring }) {
 		return sources, nil
 	}
 	var targets [][]string
-	if err := callWith(ctx, s.docker, s.id, "dead_letter_targets", ids, &targets); err != nil {
-		return nil, fmt.Errorf("find the dead-letter targets on %s: %w", s.node, err)
+	if err := s.Call(ctx, erlang.Replicas("dead_letter_targets", ids), &targets); err != nil {
+		return nil, fmt.Errorf("find the dead-letter targets on %s: %w", s.Name, err)
 	}
 	for i, q := range sources {
 		if !q.Expiring {
@@ -192,7 +193,7 @@ func checkDeadLetterTargets(
 	}
 	reached, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([][]string, error) {
 		var reached [][]string
-		err := callWith(ctx, c.DockerOn(node.Host), node.Container, "dead_letter_targets", ids, &reached)
+		err := c.Call(ctx, node, erlang.Replicas("dead_letter_targets", ids), &reached)
 		return reached, err
 	})
 	if err != nil {

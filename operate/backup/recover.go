@@ -94,7 +94,9 @@ func (r *Survivors) Save(ctx context.Context, to io.Writer, o Options) error {
 	if err != nil {
 		return err
 	}
-	d.RabbitMQ = c.DockerOn(r.left[0].Host).ImageVersion(ctx, d.ImageID)
+	if err := d.testImage(ctx, c, o.Progress); err != nil {
+		return fmt.Errorf("nothing was changed: %w", err)
+	}
 	fmt.Fprintln(o.Progress, "Stopping the nodes that are left. Without a majority that takes up to 3 minutes.")
 	if err := parallel.Each(r.running, func(n topology.NodeOutput) error {
 		return c.DockerOn(n.Host).Stop(context.WithoutCancel(ctx), n.Container) // the engine would go on
@@ -176,12 +178,12 @@ func missingQueues(known survey, saved []Queue) []plan.QueueID {
 func (d *draft) examine(
 	ctx context.Context, volume *sandbox, image string, o Options,
 ) (found survey, definitions []byte, err error) {
-	s, err := newSandbox(ctx, volume.docker, image, d.Memory, volume.node, mount.Mount{})
+	s, err := newSandbox(ctx, volume.Docker, image, d.Memory, volume.Name, mount.Mount{})
 	if err != nil {
 		return found, nil, err
 	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	meter := newMeter(o.Progress, "Booting a copy of "+s.node+" in isolation")
+	defer func() { err = errors.Join(err, s.Close()) }()
+	meter := newMeter(o.Progress, "Booting a copy of "+s.Name+" in isolation")
 	err = s.fill(ctx, func(to io.Writer) error {
 		out := tar.NewWriter(io.MultiWriter(to, meter))
 		add := func(h *tar.Header, content io.Reader) error {
@@ -199,11 +201,11 @@ func (d *draft) examine(
 	if err != nil {
 		return found, nil, err
 	}
-	found, err = s.boot(ctx, d.files, alone(s.node))
+	found, err = s.boot(ctx, d.files, alone(s.Name))
 	if err != nil {
 		return found, nil, err
 	}
-	exported, err := asRabbitMQ(ctx, s.docker, s.id, "rabbitmqctl", "--quiet", "export_definitions", "-")
+	exported, err := s.Docker.RunAsRabbitMQ(ctx, s.ID, "", "rabbitmqctl", "--quiet", "export_definitions", "-")
 	return found, []byte(exported), err
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"warren/agent/plan"
 	"warren/internal/rabbitmq"
+	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/messages"
@@ -215,7 +216,7 @@ func keepQueuesAlive(
 		if _, err := bufio.NewReader(shell).ReadByte(); err != nil {
 			return nil, errors.Join(fmt.Errorf("create %s: %w", file, err), shell.Close())
 		}
-		if err := callWith(ctx, docker, node.Container, "keep_queues_alive", request, &struct{}{}); err != nil {
+		if err := c.Call(ctx, node, erlang.Replicas("keep_queues_alive", request), nil); err != nil {
 			return nil, errors.Join(fmt.Errorf("declare the queues that expire: %w", err), shell.Close())
 		}
 		return shell, nil

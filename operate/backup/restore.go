@@ -14,6 +14,7 @@ import (
 	"warren/agent/plan"
 	"warren/internal/engine"
 	"warren/internal/rabbitmq"
+	"warren/internal/rabbitmq/erlang"
 	"warren/operate/messages"
 	"warren/topology"
 )
@@ -47,8 +48,8 @@ func (a *Archive) unpack(
 func (m Manifest) assignment(all sandboxes, horizon time.Time) assignment {
 	a := assignment{Base: topology.NodeName(m.Base), Homes: m.Queues, Horizon: horizon.UnixMilli()}
 	for _, s := range all {
-		if s.node != m.Base {
-			a.Others = append(a.Others, topology.NodeName(s.node))
+		if s.Name != m.Base {
+			a.Others = append(a.Others, topology.NodeName(s.Name))
 		}
 	}
 	return a
@@ -80,8 +81,8 @@ func (a *Archive) Restore(
 		if err != nil {
 			return nil, err
 		}
-		if err := s.shell(ctx, "touch "+topology.RestoringPath); err != nil {
-			return nil, errors.Join(err, s.close())
+		if err := s.Shell(ctx, "touch "+topology.RestoringPath); err != nil {
+			return nil, errors.Join(err, s.Close())
 		}
 		return s, nil
 	}
@@ -107,26 +108,26 @@ func (a *Archive) Restore(
 	assigned := m.assignment(all, r.Horizon)
 	// The nodes boot one at a time to save memory. The base is last, because only its metadata survive, and
 	// they must include the holding queues of the other nodes.
-	i := slices.IndexFunc(all, func(s *sandbox) bool { return s.node == m.Base })
+	i := slices.IndexFunc(all, func(s *sandbox) bool { return s.Name == m.Base })
 	var holdingQueues []string
 	for _, s := range slices.Concat(all[:i], all[i+1:], all[i:i+1]) {
-		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
+		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.Name)
 		found, err := s.boot(ctx, a.files, assigned)
 		if err != nil {
 			return nil, err
 		}
-		r.Report.addNode(s.node, found)
+		r.Report.addNode(s.Name, found)
 		records, err := r.hold(ctx, s, found.Queues, progress)
 		if err != nil {
-			return nil, fmt.Errorf("set aside the expiring messages of %s: %w", s.node, err)
+			return nil, fmt.Errorf("set aside the expiring messages of %s: %w", s.Name, err)
 		}
 		left, err := s.seal(ctx, assigned, found.Queues, holdingQueues)
 		if err != nil {
-			return nil, fmt.Errorf("prepare %s for the cluster: %w", s.node, err)
+			return nil, fmt.Errorf("prepare %s for the cluster: %w", s.Name, err)
 		}
 		holdingQueues = append(holdingQueues, records...)
-		r.recordSealed(found.Queues, left, s.node == m.Base)
-		if s.node == m.Base {
+		r.recordSealed(found.Queues, left, s.Name == m.Base)
+		if s.Name == m.Base {
 			r.Report.recordDeleted(found.Queues)
 		}
 	}
@@ -150,13 +151,13 @@ func (r *Restoration) hold(
 	if len(holds) == 0 {
 		return nil, nil
 	}
-	broker := messages.InContainer(s.docker, s.id)
+	broker := messages.InContainer(s.Docker, s.ID)
 	defer broker.Close()
 	if err := broker.CheckResources(ctx, bytes); err != nil {
 		return nil, err
 	}
 	var records []string
-	if err := callWith(ctx, s.docker, s.id, "prepare_transfers", holds, &records); err != nil {
+	if err := s.Call(ctx, erlang.Replicas("prepare_transfers", holds), &records); err != nil {
 		return nil, err
 	}
 	for _, h := range holds {
@@ -199,7 +200,9 @@ func (r *Restoration) recordSealed(found, left []replica, isBase bool) {
 }
 
 // Fits returns an error unless [Archive.Restore] can restore into a cluster. It gets the cluster's image.
-func (h Header) Fits(ctx context.Context, c *topology.Cluster, engines engine.Group) error {
+func (h Header) Fits(
+	ctx context.Context, c *topology.Cluster, engines engine.Group, progress io.Writer,
+) error {
 	for _, name := range h.Nodes {
 		if !slices.ContainsFunc(c.Nodes, func(n topology.Node) bool { return n.Name == name }) {
 			return fmt.Errorf("the archive has the data of %s, which warren:nodes lacks: restore the nodes as they "+
@@ -207,7 +210,7 @@ func (h Header) Fits(ctx context.Context, c *topology.Cluster, engines engine.Gr
 		}
 	}
 	for _, docker := range engines {
-		if err := h.checkImage(ctx, docker, c.Image); err != nil {
+		if err := h.checkImage(ctx, docker, c.Image, progress); err != nil {
 			return fmt.Errorf("%w. Correct warren:image", err)
 		}
 	}
@@ -218,7 +221,7 @@ func (h Header) Fits(ctx context.Context, c *topology.Cluster, engines engine.Gr
 func (a *Archive) unpackBeside(
 	ctx context.Context, all *sandboxes, docker *engine.Client, image string, progress io.Writer,
 ) (Manifest, error) {
-	image, err := a.sandboxImage(ctx, docker, image)
+	image, err := a.sandboxImage(ctx, docker, image, progress)
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -250,12 +253,12 @@ func (a *Archive) Check(
 	unpacked := time.Now()
 	report.Manifest = m
 	for _, s := range all {
-		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.node)
+		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.Name)
 		found, err := s.boot(ctx, a.files, m.assignment(all, time.Now()))
 		if err != nil {
 			return report, err
 		}
-		report.addNode(s.node, found)
+		report.addNode(s.Name, found)
 		for _, q := range found.Queues {
 			if !q.Held {
 				continue
@@ -266,7 +269,7 @@ func (a *Archive) Check(
 				count.note("contains expired messages, which a restore dead-letters or discards as the queue would")
 			}
 		}
-		if err := s.close(); err != nil {
+		if err := s.Close(); err != nil {
 			return report, err
 		}
 	}

@@ -4,12 +4,8 @@ import (
 	"archive/tar"
 	"cmp"
 	"context"
-	_ "embed"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"io/fs"
 	"maps"
@@ -19,30 +15,17 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
-	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/client"
 
 	"warren/agent/plan"
 	"warren/internal/engine"
 	"warren/internal/rabbitmq"
+	"warren/internal/rabbitmq/erlang"
+	"warren/internal/tempnode"
 	"warren/topology"
-)
-
-var (
-	//go:embed warren_replicas.erl
-	replicasModule string
-	//go:embed warren_sandbox.erl
-	sandboxModule string
-)
-
-const (
-	replicasModulePath = "/tmp/warren_replicas.erl"
-	sandboxModulePath  = "/tmp/warren_sandbox.erl"
-	requestPath        = "/tmp/warren-request.json"
 )
 
 // survey is what a node reports about its queues.
@@ -91,97 +74,22 @@ func (q replica) needsHolding() bool {
 	return q.Held && q.Messages > 0 && (q.Due || q.Overflowing || q.Declaration != "")
 }
 
-// asRabbitMQ runs a command as RabbitMQ's user, and returns its output. It must succeed.
-func asRabbitMQ(ctx context.Context, docker *engine.Client, id string, command ...string) (string, error) {
-	result, err := docker.ExecWith(ctx, id, client.ExecCreateOptions{
-		Cmd: command, User: "rabbitmq", Env: []string{"HOME=" + topology.DataPath}, WorkingDir: "/",
-	})
-	if err == nil && result.ExitCode != 0 {
-		err = fmt.Errorf("exit status %d: %.2000s", result.ExitCode, result.Output())
-	}
-	return result.Stdout, err
-}
-
-// call calls a function of warren_replicas.erl that needs no request, on the node in a container.
-func call(ctx context.Context, docker *engine.Client, id, function string) (survey, error) {
-	var answer survey
-	err := callWith(ctx, docker, id, function, nil, &answer)
-	return answer, err
-}
-
-// callExpression loads warren_replicas.erl and calls one of its functions. It does not load the same version
-// again, because that takes seconds and would kill the processes that an earlier call has started.
-const callExpression = `case persistent_term:get(warren_replicas, none) of
-	%[1]d -> ok;
-	_ ->
-		{ok, M, B} = compile:file(%[2]q, [binary]),
-		code:purge(M),
-		{module, M} = code:load_binary(M, "", B),
-		persistent_term:put(M, %[1]d)
-end,
-warren_replicas:run(%[3]s).`
-
-// callWith calls a function of warren_replicas.erl on the node in a container. The request and the answer
-// are passed as JSON.
-func callWith(ctx context.Context, docker *engine.Client, id, function string, request, answer any) error {
-	text, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
-	err = docker.CopyTo(ctx, id, engine.File{Path: replicasModulePath, Content: replicasModule},
-		engine.File{Path: requestPath, Content: string(text)})
-	if err != nil {
-		return err
-	}
-	version := crc32.ChecksumIEEE([]byte(replicasModule))
-	printed, err := asRabbitMQ(ctx, docker, id, "rabbitmqctl", "eval",
-		fmt.Sprintf(callExpression, version, replicasModulePath, function))
-	if err != nil {
-		return err
-	}
-	line, _, _ := strings.Cut(printed, "\n")
-	return json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(line))).Decode(answer)
-}
-
 // list returns a slice that is written as a JSON array even if it is empty.
 func list[T any](items []T) []T { return append([]T{}, items...) }
 
-// sandbox is a container without a network that contains a node's data. It is removed when this process
-// exits.
-type sandbox struct {
-	docker *engine.Client
-	id     string
-	// node is the node's name, such as "rabbit1".
-	node  string
-	close func() error
-	// ended receives the result of RabbitMQ's process when that exits.
-	ended chan error
-}
+// sandbox is a temporary node that contains a node's data.
+type sandbox struct{ *tempnode.Node }
 
 // newSandbox starts a container with a node's volume or, if that has no source, with an empty one of its own.
 func newSandbox(
 	ctx context.Context, docker *engine.Client, image string, memory int64, node string, volume mount.Mount,
 ) (*sandbox, error) {
-	// A process that is killed between the creation of one and its start leaves it behind.
-	old, _ := docker.Containers(ctx, engine.Labeled(topology.RoleLabel(topology.RoleBackup)))
-	for _, c := range old {
-		if c.State == container.StateCreated && time.Since(time.Unix(c.Created, 0)) > time.Minute {
-			_ = docker.Remove(ctx, c.ID) // or the next time
-		}
-	}
-	volume.Type, volume.Target = mount.TypeVolume, topology.DataPath
-	host := &container.HostConfig{
-		NetworkMode: network.NetworkNone, ExtraHosts: []string{node + ":127.0.0.1"}, Mounts: []mount.Mount{volume},
-	}
-	host.Memory, host.MemorySwap, host.CPUShares = memory, memory, 256 // a node has 1,024
-	id, release, err := docker.RunTethered(ctx, &container.Config{
-		Image: image, Hostname: node, User: "root",
-		Labels: map[string]string{topology.LabelRole: topology.RoleBackup},
-	}, host)
+	options := tempnode.Options{Image: image, Name: node, Memory: memory, Data: volume}
+	n, err := tempnode.Create(ctx, docker, options)
 	if err != nil {
-		return nil, fmt.Errorf("start a container for the data of %s: %w", node, err)
+		return nil, err
 	}
-	return &sandbox{docker: docker, id: id, node: node, close: release, ended: make(chan error, 1)}, nil
+	return &sandbox{n}, nil
 }
 
 // sandboxes is a group of sandboxes that are closed together.
@@ -189,7 +97,7 @@ type sandboxes []*sandbox
 
 func (all *sandboxes) close(err *error) {
 	for _, s := range *all {
-		*err = errors.Join(*err, s.close())
+		*err = errors.Join(*err, s.Close())
 	}
 }
 
@@ -205,7 +113,7 @@ type addFunc func(h *tar.Header, content io.Reader) error
 // read calls add for each file of the node's data, with its path in the volume.
 func (s *sandbox) read(ctx context.Context, add addFunc) error {
 	local := s.localDirectory(ctx)
-	for _, name := range dataOf(s.node) {
+	for _, name := range dataOf(s.Name) {
 		var err error
 		if local != "" {
 			err = readLocal(ctx, local, name, add)
@@ -213,7 +121,7 @@ func (s *sandbox) read(ctx context.Context, add addFunc) error {
 			err = s.readFromEngine(ctx, name, add)
 		}
 		if err != nil {
-			return fmt.Errorf("copy the data of %s: %w", s.node, err)
+			return fmt.Errorf("copy the data of %s: %w", s.Name, err)
 		}
 	}
 	return nil
@@ -221,7 +129,7 @@ func (s *sandbox) read(ctx context.Context, add addFunc) error {
 
 // readFromEngine calls add for a file or directory of the volume, which it gets through the engine's API.
 func (s *sandbox) readFromEngine(ctx context.Context, name string, add addFunc) error {
-	copied, err := s.docker.CopyFromContainer(ctx, s.id,
+	copied, err := s.Docker.CopyFromContainer(ctx, s.ID,
 		client.CopyFromContainerOptions{SourcePath: path.Join(topology.DataPath, name)})
 	if err != nil {
 		return err
@@ -233,8 +141,8 @@ func (s *sandbox) readFromEngine(ctx context.Context, name string, add addFunc) 
 // localDirectory returns the volume's directory if this process can read it. Reading it directly takes a
 // third less time than the engine's API, which matters because the node is stopped meanwhile.
 func (s *sandbox) localDirectory(ctx context.Context) string {
-	found, err := s.docker.Inspect(ctx, s.id)
-	if err != nil || !s.docker.IsLocal() || os.Geteuid() != 0 {
+	found, err := s.Docker.Inspect(ctx, s.ID)
+	if err != nil || !s.Docker.IsLocal() || os.Geteuid() != 0 {
 		return ""
 	}
 	// The socket can lead to another machine that has the same paths. Then the container's files are not here.
@@ -284,7 +192,7 @@ func (s *sandbox) fill(ctx context.Context, write func(io.Writer) error) error {
 	reader, writer := io.Pipe()
 	stored := make(chan error, 1)
 	go func() {
-		_, err := s.docker.CopyToContainer(ctx, s.id,
+		_, err := s.Docker.CopyToContainer(ctx, s.ID,
 			client.CopyToContainerOptions{DestinationPath: topology.DataPath, Content: reader})
 		stored <- errors.Join(err, reader.Close())
 	}()
@@ -294,7 +202,7 @@ func (s *sandbox) fill(ctx context.Context, write func(io.Writer) error) error {
 	case writeErr != nil && !errors.Is(writeErr, io.ErrClosedPipe):
 		return writeErr
 	case err != nil:
-		return fmt.Errorf("write the data of %s on the engine at %s: %w", s.node, s.docker.DaemonHost(), err)
+		return fmt.Errorf("write the data of %s on the engine at %s: %w", s.Name, s.Docker.DaemonHost(), err)
 	}
 	return nil
 }
@@ -343,53 +251,22 @@ type assignment struct {
 	Horizon int64 `json:"horizon"`
 }
 
-// The scripts of a sandbox. Nothing can connect to it, so that its cookie need not be secret.
-const (
-	prepareScript = `cd ` + topology.DataPath + ` && rm -f .erlang.cookie && printf isolated >.erlang.cookie &&
-chmod 400 .erlang.cookie && chown -R rabbitmq: .`
-	serverScript = `ulimit -Sn 65536 2>/dev/null || ulimit -Sn hard
-mkdir /tmp/ebin && erlc -o /tmp/ebin ` + sandboxModulePath + ` 2>&1 &&
-RABBITMQ_BOOT_MODULE=warren_sandbox exec rabbitmq-server -pa /tmp/ebin`
-	awaitScript = `until (: </dev/tcp/127.0.0.1/25672) 2>/dev/null; do sleep 0.2; done`
-	// fullScript ends when less than 16 MiB are free.
-	fullScript = `while (($(stat -f -c '%a * %S >> 24' ` + topology.DataPath + `))); do sleep 0.5; done`
-)
-
 // boot starts RabbitMQ with the settings from an archive, and lets it continue without the other nodes. No
 // message expires there: see warren_sandbox.erl.
 func (s *sandbox) boot(ctx context.Context, files map[string][]byte, a assignment) (found survey, err error) {
-	uploads := []engine.File{{Path: sandboxModulePath, Content: sandboxModule}}
+	options := tempnode.BootOptions{Sandbox: true}
 	for name, content := range below(rabbitmqFolder, files) {
-		uploads = append(uploads, engine.File{Path: name, Content: string(content)})
+		options.Files = append(options.Files, engine.File{Path: name, Content: string(content)})
 	}
-	if err := s.docker.CopyTo(ctx, s.id, uploads...); err != nil {
-		return found, err
-	}
-	if err := s.shell(ctx, prepareScript); err != nil {
-		return found, err
-	}
-	booting, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	go func() {
-		said, err := asRabbitMQ(ctx, s.docker, s.id, "bash", "-c", serverScript)
-		cancel(fmt.Errorf("RabbitMQ has exited: %.2000s", said))
-		s.ended <- err
-	}()
-	go func() { // RabbitMQ would end or hang without saying why
-		if s.shell(booting, fullScript) == nil {
-			cancel(fmt.Errorf("no space left on the disk of the engine at %s", s.docker.DaemonHost()))
-		}
-	}()
-	err = s.shell(booting, awaitScript)
-	if err == nil {
-		a.Homes = list(a.Homes)
-		err = callWith(booting, s.docker, s.id, "isolate", a, &found)
-	}
+	a.Homes = list(a.Homes)
+	err = s.Boot(ctx, options, func(ctx context.Context) error {
+		return s.Call(ctx, erlang.Replicas("isolate", a), &found)
+	})
 	if err != nil {
-		return found, fmt.Errorf("the data of %s do not boot: %w", s.node, cmp.Or(context.Cause(booting), err))
+		return found, fmt.Errorf("the data of %s do not boot: %w", s.Name, err)
 	}
 	for i := range found.Queues {
-		found.Queues[i].Node = topology.NodeName(s.node)
+		found.Queues[i].Node = topology.NodeName(s.Name)
 	}
 	return found, nil
 }
@@ -421,27 +298,15 @@ func (s *sandbox) seal(
 		maps.Copy(parameters, rabbitmq.LostParameters(member, queues))
 	}
 	var left survey
-	err := callWith(ctx, s.docker, s.id, "seal", map[string]any{
+	err := s.Call(ctx, erlang.Replicas("seal", map[string]any{
 		"base": a.Base, "others": list(a.Others), "horizon": a.Horizon, "parameters": parameters,
 		"queues": list(held), "remove": list(remove), "holdingQueues": list(holdingQueues),
-	}, &left)
+	}), &left)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := asRabbitMQ(ctx, s.docker, s.id, "rabbitmqctl", "eval", "init:stop()."); err != nil {
+	if err := s.Stop(ctx); err != nil {
 		return nil, err
 	}
-	if err := <-s.ended; err != nil {
-		return nil, err
-	}
-	return left.Queues, s.shell(ctx, "sync -f "+topology.DataPath+" && rm "+topology.RestoringPath)
-}
-
-// shell runs a script as root.
-func (s *sandbox) shell(ctx context.Context, script string) error {
-	result, err := s.docker.Exec(ctx, s.id, "bash", "-c", script)
-	if err == nil && result.ExitCode != 0 {
-		err = errors.New(result.Output())
-	}
-	return err
+	return left.Queues, s.Shell(ctx, "sync -f "+topology.DataPath+" && rm "+topology.RestoringPath)
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 
 	"warren/agent/observe"
 	"warren/internal/rabbitmq"
+	"warren/internal/rabbitmq/erlang"
 	"warren/topology"
 )
 
@@ -42,8 +44,7 @@ func (c *Cluster) locate(host string, port int) (address string, overTLS bool, e
 	return "", false, fmt.Errorf("the stack publishes no port %d of a node %q", port, host)
 }
 
-// containerTools run RabbitMQ's command-line tools in the container of the node that they talk to. They take
-// no input.
+// containerTools run RabbitMQ's command-line tools in the container of the node that they talk to.
 type containerTools struct{ cluster *Cluster }
 
 func (t containerTools) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
@@ -53,7 +54,20 @@ func (t containerTools) Run(ctx context.Context, command rabbitmq.Command) (stri
 	}
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	return t.cluster.Run(ctx, node.Container, append([]string{command.Tool}, command.Args...)...)
+	output, err := t.cluster.DockerOn(node.Host).RunAsRabbitMQ(ctx, node.Container, command.Input,
+		append([]string{command.Tool}, command.Args...)...)
+	if err != nil {
+		return "", fmt.Errorf("%s %s in %s: %w", command.Tool, strings.Join(command.Args, " "), node.Container, err)
+	}
+	return output, nil
+}
+
+// Call makes a call on a node, and decodes its result into a value unless that is nil.
+func (c *Cluster) Call(ctx context.Context, node topology.NodeOutput, call erlang.Call, result any) error {
+	if err := call.Run(ctx, c.DockerOn(node.Host).Evaluator(node.Container), result); err != nil {
+		return fmt.Errorf("%s: %w", node.Name, err)
+	}
+	return nil
 }
 
 // Management returns rabbit-hole's client of a node's own management API, whose requests end with ctx.

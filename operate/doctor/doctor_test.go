@@ -88,6 +88,10 @@ func diagnosisTests() []diagnosisTest {
 		{"node-missing", "rabbit2", "warren up --stack test", func(e *exam) {
 			gone(e, cluster.StateMissing, false)
 		}},
+		{"majority-lost", "rabbit2, rabbit3", "warren recover --stack test", loseMajority},
+		{"feature-disabled", "prompt elections: is turned off", "warren up --stack test", func(e *exam) {
+			e.Status.DisabledFeatures = []topology.FeatureFailure{{Feature: topology.FeaturePromptElection}}
+		}},
 		{"node-down", "rabbit2", "docker start warren-test-rabbit2", func(e *exam) {
 			gone(e, "exited", false)
 		}},
@@ -383,6 +387,23 @@ func TestEveryKindOfProblemIsTested(t *testing.T) {
 		}
 		assert.True(t, tested[string(kind)], kind)
 	}
+}
+
+func loseMajority(e *exam) {
+	for i := 1; i < len(e.Status.Nodes); i++ {
+		n := &e.Status.Nodes[i]
+		*n = NodeStatus{
+			NodeOutput: n.NodeOutput, State: cluster.StateMissing, VolumeMissing: true, Error: "no answer",
+		}
+	}
+}
+
+func TestALostMajorityIsTheFirstDiagnosis(t *testing.T) {
+	e := healthy()
+	loseMajority(&e)
+	diagnoses := e.diagnose()
+	assert.Equal(t, "majority-lost", diagnoses[0].Name)
+	assert.True(t, find(t, diagnoses, "node-missing", "rabbit2").Consequence)
 }
 
 func TestCausesComeBeforeTheirConsequences(t *testing.T) {

@@ -39,6 +39,7 @@ func observeStatus(
 		Time: time.Now(), Nodes: make([]NodeStatus, len(c.Nodes())),
 		Series: c.Outputs().RabbitMQSeries, Username: c.Outputs().Username,
 		ConnectionMax: c.Outputs().ConnectionMax, Deployed: c.Outputs().ReconcileJob != "",
+		DisabledFeatures: c.Outputs().SelfTest.Failures,
 	}
 	probes := make([]observe.Probe, len(c.Nodes()))
 	nonce := rand.Text()
@@ -116,6 +117,11 @@ func observeNode(
 	probe := observe.Probe{Name: plan.NodeName(node.NodeName)}
 	if err != nil || status.State != stateRunning {
 		status.Error = "container " + status.State
+		if err == nil && state == cluster.StateMissing {
+			var hasVolume bool
+			hasVolume, err = c.DockerOn(node.Host).HasVolume(ctx, node.Container+topology.VolumeSuffix)
+			status.VolumeMissing = !hasVolume
+		}
 		return status, probe, err
 	}
 	var inside sync.WaitGroup

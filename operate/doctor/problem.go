@@ -110,6 +110,7 @@ func (s Status) Problems() []Problem {
 
 // clusterProblems returns what is wrong with the cluster itself, its sidecars left out.
 func (s *Status) clusterProblems() (found []Problem) {
+	found = apply(found, s, majorityRules, struct{}{}, Problem{})
 	for _, n := range s.Nodes {
 		found = apply(found, s, nodeRules, n, Problem{Subject: n.Name})
 	}
@@ -143,6 +144,9 @@ func (s *Status) clusterProblems() (found []Problem) {
 	}
 	for _, c := range s.Certificates {
 		found = apply(found, s, certificateRules, c, Problem{Subject: c.Subject})
+	}
+	for _, failure := range s.DisabledFeatures {
+		found = apply(found, s, featureRules, failure, Problem{Subject: string(failure.Feature)})
 	}
 	return found
 }

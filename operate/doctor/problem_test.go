@@ -310,8 +310,9 @@ func kindsOf[Subject any](lists ...[]rule[Subject]) (kinds []Kind) {
 // test.
 func allKinds() []Kind {
 	return slices.Concat(kindsOf(nodeRules, uniformityRules, nodeWarnings), kindsOf(memberRules),
-		kindsOf(classicRules, replicaRules), kindsOf(clusterRules), kindsOf(balancerRules), kindsOf(serverRules),
-		kindsOf(spreadRules), kindsOf(certificateRules), kindsOf(sidecarRules))
+		kindsOf(classicRules, replicaRules), kindsOf(majorityRules, clusterRules), kindsOf(balancerRules),
+		kindsOf(serverRules), kindsOf(spreadRules), kindsOf(certificateRules), kindsOf(sidecarRules),
+		kindsOf(featureRules))
 }
 
 func TestQueuesInJSON(t *testing.T) {

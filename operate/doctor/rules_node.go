@@ -17,10 +17,48 @@ var nodeGone = []Kind{
 	"cookie-mismatch", "partition", membershipDiffers,
 }
 
+// majorityRules come before all others, because nothing else can be repaired without a majority.
+var majorityRules = []rule[struct{}]{
+	{
+		kind: "majority-lost",
+		check: func(s *Status, _ struct{}) string {
+			lost := s.nodeNames(func(n NodeStatus) bool { return n.VolumeMissing })
+			// If no node is left, the stack most likely runs on another machine.
+			return when(2*len(lost) >= len(s.Nodes) && len(lost) < len(s.Nodes),
+				"the cluster has lost its majority: the containers and volumes of %s are gone", join(lost))
+		},
+		explain: func(e *Examination, _ struct{}) (string, []string) {
+			return "The remaining nodes cannot elect leaders, so quorum queues confirm and deliver nothing. `warren " +
+					"up` cannot repair that. `warren recover` rebuilds the cluster from the data of the remaining " +
+					"nodes. It first reports which messages may be lost, and asks for confirmation.",
+				[]string{
+					"# do not delete the remaining nodes: they have the only copy of the messages",
+					shell("warren", "recover", "--stack", e.Stack),
+				}
+		},
+	},
+}
+
+// featureRules report the features that the self-test has turned off.
+var featureRules = []rule[topology.FeatureFailure]{
+	{
+		kind: "feature-disabled", warning: true,
+		check: func(_ *Status, f topology.FeatureFailure) string {
+			return "is turned off for this RabbitMQ image, so " + f.Feature.Consequence()
+		},
+		explain: func(e *Examination, f topology.FeatureFailure) (string, []string) {
+			return "The feature needs an internal function of RabbitMQ that is missing from the nodes' image, or " +
+					"behaves differently there. Warren's self-test has found: " + f.Reason,
+				[]string{"# update Warren, or set warren:image to another release of RabbitMQ; then:", e.upCommand()}
+		},
+	},
+}
+
 // nodeRules say whether a node serves, from its container inwards.
 var nodeRules = []rule[NodeStatus]{
 	{
 		kind: "node-missing", final: true,
+		causes: []Kind{"majority-lost"},
 		check: func(_ *Status, n NodeStatus) string {
 			return when(n.State == cluster.StateMissing, "container %s does not exist", n.Container)
 		},

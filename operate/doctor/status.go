@@ -37,6 +37,9 @@ type Status struct {
 	Series   string `json:"series"`
 	Username string `json:"-"`
 
+	// DisabledFeatures are the features of Warren that have failed the self-test with the nodes' image.
+	DisabledFeatures []topology.FeatureFailure `json:"disabledFeatures,omitempty"`
+
 	// Spread is where connections through the load balancer land, if that was tried.
 	Spread *Spread `json:"spread,omitempty"`
 
@@ -50,6 +53,8 @@ type NodeStatus struct {
 
 	// State is the container's: "running", "paused", "exited", "missing", ...
 	State string `json:"state"`
+	// VolumeMissing reports that the node has neither a container nor a volume, so that its data are lost.
+	VolumeMissing bool `json:"volumeMissing,omitempty"`
 	// Runtime reports whether the Erlang virtual machine accepts connections from other nodes. It does so while
 	// the application is stopped, too.
 	Runtime bool `json:"runtime"`

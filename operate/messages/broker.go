@@ -10,6 +10,7 @@ import (
 
 	"warren/internal/engine"
 	"warren/internal/rabbitmq"
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -28,6 +29,9 @@ type Broker struct {
 func OnCluster(c *cluster.Cluster) *Broker {
 	nodes := c.Nodes()
 	connect := func(ctx context.Context) (*session, error) {
+		if err := c.Outputs().SelfTest.Check(topology.FeatureMessages); err != nil {
+			return nil, wait.Abort(err)
+		}
 		return cluster.FirstAnswer(ctx, nodes, func(node topology.NodeOutput) (*session, error) {
 			nodes = slices.Concat(nodes[1:], nodes[:1])
 			return openSession(ctx, c.DockerOn(node.Host), node.Container)

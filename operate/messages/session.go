@@ -3,46 +3,21 @@ package messages
 import (
 	"bufio"
 	"context"
-	_ "embed"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"net"
-	"strings"
+	"strconv"
 	"time"
 
-	"github.com/moby/moby/client"
-
 	"warren/internal/engine"
+	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
-	"warren/topology"
 )
 
-//go:embed warren_transfer.erl
-var transferModule string
-
 const (
-	modulePath = "/tmp/warren_transfer.erl"
-	// startScript takes the checksum and the path of the module. It compiles and loads the module unless the
-	// node already has this version, because that takes seconds and could end the session of another command.
-	// The lock keeps commands that start at the same time from each loading it.
-	startScript = `Load = fun() ->
-		case persistent_term:get(warren_transfer, none) of
-			%[1]d -> ok;
-			_ ->
-				{ok, M, Code} = compile:file(%[2]q, [binary]),
-				code:soft_purge(M),
-				{module, M} = code:load_binary(M, "", Code),
-				persistent_term:put(M, %[1]d)
-		end
-	end,
-	ok = global:trans({warren_transfer, self()}, Load, [node()]),
-	true = rabbit:is_running(),
-	warren_transfer:listen().`
-
 	// callTimeout bounds one request. The module gives up on a queue after 30 seconds.
 	callTimeout = 90 * time.Second
 	// cancelGrace is how long a request can go on after its context has ended. If a put and its acknowledgement
@@ -69,29 +44,20 @@ type session struct {
 func openSession(ctx context.Context, docker *engine.Client, container string) (*session, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if err := docker.CopyTo(ctx, container, engine.File{Path: modulePath, Content: transferModule}); err != nil {
-		return nil, err
+	var listener struct {
+		Port  int
+		Token string
 	}
-	script := fmt.Sprintf(startScript, crc32.ChecksumIEEE([]byte(transferModule)), modulePath)
-	result, err := docker.ExecWith(ctx, container, client.ExecCreateOptions{
-		Cmd:  []string{"rabbitmqctl", "eval", script},
-		User: "rabbitmq", Env: []string{"HOME=" + topology.DataPath}, WorkingDir: "/",
-	})
-	if err != nil {
-		return nil, err
+	if err := erlang.Transfer("listen", nil).Run(ctx, docker.Evaluator(container), &listener); err != nil {
+		return nil, fmt.Errorf("RabbitMQ is not running, or does not accept Warren's module: %w", err)
 	}
-	words := strings.Fields(result.Stdout)
-	if result.ExitCode != 0 || len(words) < 2 {
-		return nil, fmt.Errorf("RabbitMQ is not running, or does not accept Warren's module: %.300s",
-			result.Output())
-	}
-	port, token := words[0], words[1]
-	conn, err := docker.Dial(context.WithoutCancel(ctx), container, net.JoinHostPort("127.0.0.1", port))
+	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(listener.Port))
+	conn, err := docker.Dial(context.WithoutCancel(ctx), container, address)
 	if err != nil {
 		return nil, err
 	}
 	s := newSession(conn)
-	if err := s.writeFrame([]byte(token)); err != nil { // It is sent together with the first request.
+	if err := s.writeFrame([]byte(listener.Token)); err != nil { // It is sent together with the first request.
 		return nil, errors.Join(err, conn.Close())
 	}
 	return s, nil

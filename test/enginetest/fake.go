@@ -227,7 +227,7 @@ func (f *Fake) routes() *http.ServeMux {
 		"/":                              Says("{}"),
 		"GET /info":                      f.json(f.info),
 		"GET /images/":                   f.json(f.inspectImage),
-		"GET /distribution/":             f.json(f.inspectDistribution),
+		"POST /images/create":            f.json(f.pull),
 		"GET /volumes":                   f.json(f.listVolumes),
 		"GET /networks":                  f.json(f.listNetworks),
 		"GET /containers/json":           f.json(f.listContainers),
@@ -293,8 +293,14 @@ func (f *Fake) inspectImage(r *http.Request) (any, error) {
 	return struct{}{}, nil
 }
 
-func (f *Fake) inspectDistribution(r *http.Request) (any, error) {
-	return struct{}{}, f.Missing[imageOf(r)]
+// pull gets a missing image, unless its registry has an error for it.
+func (f *Fake) pull(r *http.Request) (any, error) {
+	image := strings.TrimPrefix(r.FormValue("fromImage"), "docker.io/library/") + ":" + r.FormValue("tag")
+	if err := f.Missing[image]; err != nil {
+		return nil, err
+	}
+	delete(f.Missing, image)
+	return struct{}{}, nil
 }
 
 func (f *Fake) listVolumes(*http.Request) (any, error) {

@@ -141,7 +141,7 @@ func (s *site) whole() {
 	require.NoError(s.t, wait.Within(s.t.Context(), livetest.Patience, time.Second, "a whole cluster",
 		func(ctx context.Context) error {
 			livetest.Healthy(s.t, s.c)
-			left, err := s.c.Docker().Running(ctx, engine.Labeled(topology.RoleLabel(topology.RoleBackup)))
+			left, err := s.c.Docker().Running(ctx, engine.Labeled(topology.RoleLabel(topology.RoleTemporaryNode)))
 			for _, c := range left {
 				if len(c.Mounts) > 0 && strings.Contains(c.Mounts[0].Name, s.stack) {
 					err = errors.New("a sandbox is left")

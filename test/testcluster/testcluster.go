@@ -16,6 +16,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -186,10 +187,10 @@ func (r *Cluster) docker(args ...string) string {
 
 // Run runs a tool in a node's container.
 func (r *Cluster) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
-	args := []string{"exec", "-i", "--user", "rabbitmq", "--env", "HOME=" + topology.DataPath,
-		r.Container(topology.HostOfNode(command.Node)),
-		command.Tool, "--quiet", "--node", command.Node}
-	cmd := exec.CommandContext(ctx, "docker", append(args, command.Args...)...)
+	args, env := command.CommandLine()
+	inContainer := []string{"exec", "-i", "--user", "rabbitmq", "--env", "HOME=" + topology.DataPath,
+		r.Container(topology.HostOfNode(command.Node)), "env"}
+	cmd := exec.CommandContext(ctx, "docker", slices.Concat(inContainer, env, []string{command.Tool}, args)...)
 	cmd.Stdin = strings.NewReader(command.Input)
 	var complaint bytes.Buffer
 	cmd.Stderr = &complaint

@@ -2,7 +2,11 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
 
+	"github.com/docker/docker/client"
 	"github.com/hashicorp/terraform-plugin-sdk/v2/diag"
 	"github.com/hashicorp/terraform-plugin-sdk/v2/helper/schema"
 	docker "github.com/terraform-providers/terraform-provider-docker/internal/provider"
@@ -14,6 +18,9 @@ import (
 func strict(p *schema.Provider) *schema.Provider {
 	configure := p.ConfigureContextFunc
 	p.ConfigureContextFunc = func(ctx context.Context, d *schema.ResourceData) (any, diag.Diagnostics) {
+		if err := ping(ctx, d); err != nil {
+			return nil, diag.Errorf("Docker native provider returned an unexpected error from Configure: %s", err)
+		}
 		meta, problems := configure(ctx, d)
 		if problems.HasError() {
 			return meta, problems
@@ -28,9 +35,9 @@ func strict(p *schema.Provider) *schema.Provider {
 	container.ReadContext = readingAll(container.ReadContext)
 	remove := container.DeleteContext
 	container.DeleteContext = func(ctx context.Context, d *schema.ResourceData, meta any) diag.Diagnostics {
-		client, err := meta.(*docker.ProviderConfig).MakeClient(ctx, d)
+		engine, err := meta.(*docker.ProviderConfig).MakeClient(ctx, d)
 		if err == nil && !d.Get("attach").(bool) {
-			_, err = client.ContainerInspect(ctx, d.Id()) // 891: a container that is gone can't be stopped
+			_, err = engine.ContainerInspect(ctx, d.Id()) // 891: a container that is gone can't be stopped
 		}
 		if err != nil {
 			return diag.Errorf("Error stopping container %s: %s", d.Id(), err)
@@ -38,6 +45,29 @@ func strict(p *schema.Provider) *schema.Provider {
 		return remove(ctx, d, meta)
 	}
 	return p
+}
+
+// ping imitates the native half of the official plugin. That half requires an engine to answer unless it is
+// reached over SSH, and ignores disableDockerDaemonCheck.
+func ping(ctx context.Context, d *schema.ResourceData) error {
+	host := d.Get("host").(string)
+	if strings.HasPrefix(host, "ssh://") {
+		return nil
+	}
+	options := []client.Opt{client.FromEnv, client.WithHost(host)}
+	if path := d.Get("cert_path").(string); path != "" {
+		options = append(options, client.WithTLSClientConfig(
+			filepath.Join(path, "ca.pem"), filepath.Join(path, "cert.pem"), filepath.Join(path, "key.pem")))
+	}
+	engine, err := client.NewClientWithOpts(options...)
+	if err != nil {
+		return err
+	}
+	defer engine.Close()
+	if _, err := engine.Ping(ctx); err != nil {
+		return fmt.Errorf("no Docker daemon answers at %s: %w", host, err)
+	}
+	return nil
 }
 
 // operation is one on a resource.
@@ -50,11 +80,11 @@ func readingAll(do operation) operation {
 		if problems := do(ctx, d, meta); problems.HasError() || d.Id() == "" {
 			return problems
 		}
-		client, err := meta.(*docker.ProviderConfig).MakeClient(ctx, d)
+		engine, err := meta.(*docker.ProviderConfig).MakeClient(ctx, d)
 		if err != nil {
 			return diag.FromErr(err)
 		}
-		found, err := client.ContainerInspect(ctx, d.Id())
+		found, err := engine.ContainerInspect(ctx, d.Id())
 		if err != nil {
 			return diag.FromErr(err)
 		}

@@ -22,8 +22,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/node"
 	"warren/internal/engine"
+	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/test/livestack"
 	"warren/topology"
@@ -131,48 +131,6 @@ func TestNodesReadTheLimitsAsTheyWereMeant(t *testing.T) {
 	}
 }
 
-// The module quorum_ticks knows where each series' Ra keeps the interval. A replica's own log tells
-// for when it sets its timer. With a step of one, a single queue is many.
-func TestManyQueuesTickLessOften(t *testing.T) {
-	const timers = `Declare = fun(Name) ->
-    {new, Q} = rabbit_amqqueue:declare(rabbit_misc:r(<<"/">>, queue, Name), true, false,
-        [{<<"x-queue-type">>, longstr, <<"quorum">>}], none, <<"test">>),
-    whereis(element(1, amqqueue:get_pid(Q)))
-end,
-Until = fun Again(Holds) -> Holds() orelse (timer:sleep(50) =:= ok andalso Again(Holds)) end,
-Asleep = fun() ->
-    Pid = whereis(quorum_ticks),
-    is_pid(Pid) andalso process_info(Pid, current_function) =:= {current_function, {timer, sleep, 1}}
-end,
-Timer = fun(Replica, Step) ->
-    Until(Asleep),
-    exit(whereis(quorum_ticks), kill),
-    Until(fun() -> whereis(quorum_ticks) =:= undefined end),
-    quorum_ticks:start(Step),
-    Until(Asleep),
-    sys:log(Replica, {true, 100}),
-    Replica ! tick_timeout,
-    {ok, Log} = sys:log(Replica, get),
-    lists:last([element(2, Set) || {start_timer, Set, _} <- Log, element(1, Set) =:= {timeout, tick}])
-end,
-First = Declare(<<"first">>),
-Few = Timer(First, 2),
-Many = Timer(First, 1),
-application:set_env(rabbit, quorum_tick_interval, 5000),
-{Few, Many, Timer(Declare(<<"chosen">>), 1)}.`
-	docker := newDocker(t)
-	for series, image := range imageOfSeries {
-		t.Run(series.String(), func(t *testing.T) {
-			t.Parallel()
-			cluster, err := stackconfig.New("test", topology.Config{Image: image})
-			require.NoError(t, err)
-			node, err := docker.bootNode(t, image, cluster, filesOf(t, cluster))
-			require.NoError(t, err)
-			assert.Equal(t, "{5000,10000,5000}", node.eval(t, timers), "few, many, and with the operator's interval")
-		})
-	}
-}
-
 // Were the same limits rendered as they are written, a node would not start, or run with another limit.
 func TestNodesMisreadTheLimitsAsTheyAreWritten(t *testing.T) {
 	docker := newDocker(t)
@@ -264,13 +222,10 @@ func (d dockerEngine) bootNode(
 		chmod 400 /var/lib/rabbitmq/.erlang.cookie &&
 		chown -R rabbitmq:rabbitmq /var/lib/rabbitmq && chmod 644 /run/warren/definitions.json &&
 		exec setpriv --reuid=rabbitmq --regid=rabbitmq --init-groups rabbitmq-server`
-	upload := map[string][]byte{
-		topology.DefinitionsPath:    files["definitions.json"],
-		topology.PromptElectionPath: []byte(node.PromptElection),
-		topology.QuorumTicksPath:    []byte(node.QuorumTicks),
-		topology.NodePulsePath:      []byte(node.NodePulse),
-		topology.PeerAddressesPath:  []byte(node.PeerAddresses),
-	}
+	const scriptPath = "/tmp/startup.erl"
+	script, err := erlang.ModulesScript(render.ErlangModules(c, topology.SelfTest{}))
+	require.NoError(t, err)
+	upload := map[string][]byte{topology.DefinitionsPath: files["definitions.json"], scriptPath: []byte(script)}
 	if c.HasTLS() {
 		own := testCertificate(t)
 		upload[topology.CertificatePath], upload[topology.AuthorityPath] = []byte(own.PEM()), []byte(own.Chain)
@@ -301,7 +256,8 @@ func (d dockerEngine) bootNode(
 		Entrypoint: []string{"bash", "-c", start},
 		Env: []string{
 			"RABBITMQ_NODENAME=" + c.Nodes[0].NodeName(),
-			"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=" + strings.TrimSpace(string(files["erlang-args"])),
+			"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=" + strings.TrimSpace(string(files["erlang-args"])) + " " +
+				erlang.StartupArguments(scriptPath),
 			"RABBITMQ_CTL_ERL_ARGS=" + strings.Join(render.InterNodeArgs(c), " "),
 		},
 	}, &container.HostConfig{ExtraHosts: peers}, upload)

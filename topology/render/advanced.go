@@ -1,11 +1,12 @@
 package render
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
-	"strconv"
 	"strings"
 
+	"warren/internal/rabbitmq/erlang"
 	"warren/topology"
 )
 
@@ -45,39 +46,38 @@ func ErlangArgs(c *topology.Cluster) string {
 			args = append(args, "-kernel", parameter, options)
 		}
 	}
-	if d.TickStep > 0 {
-		args = append(args, "-eval", start(topology.QuorumTicksPath, strconv.Itoa(d.TickStep)))
-	}
-	if d.PromptElection {
-		args = append(args, "-eval", start(topology.PromptElectionPath, ""))
-	}
 	if c.HasHosts() {
 		// Osiris, which replicates streams, never takes the first port of its range. RabbitMQ 3.10 has no key
 		// for it in rabbitmq.conf.
 		args = append(args, "-osiris", "port_range",
 			fmt.Sprintf("{%d,%d}", topology.FirstStreamPort-1, topology.LastStreamPort))
-	} else { // the containers of several hosts have the addresses in a file
-		args = append(args, "-eval", start(topology.PeerAddressesPath, names(c.Seeds())))
 	}
-	args = append(args, "-eval", start(topology.NodePulsePath, strconv.Itoa(topology.AgentPort)))
 	return strings.Join(append(args, InterNodeArgs(c)...), " ")
 }
 
-// names is an Erlang list of the nodes' host names. Of others, a node learns when they connect.
-func names(nodes []topology.Node) string {
-	quoted := make([]string, len(nodes))
-	for i, n := range nodes {
-		quoted[i] = strconv.Quote(n.Name)
+// ErlangModules renders [topology.ModulesVariable]: the Erlang modules that a node starts, with their
+// arguments. It leaves out the modules that have failed the self-test.
+func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
+	modules := map[string]any{erlang.QuietLogins: topology.AgentUsername}
+	if selfTest.Check(topology.FeaturePulse) == nil {
+		modules[erlang.NodePulse] = topology.AgentPort
 	}
-	return "[" + strings.Join(quoted, ",") + "]"
-}
-
-// start is an Erlang expression that compiles and starts a module. It runs in its own process so that an
-// error does not stop the virtual machine from booting. It contains no spaces, because RabbitMQ's scripts
-// split the arguments on them.
-func start(path, arguments string) string {
-	return fmt.Sprintf(`spawn(fun()->{ok,M,B}=compile:file("%[1]s",[binary]),`+
-		`{module,M}=code:load_binary(M,"%[1]s",B),M:start(%[2]s)end)`, path, arguments)
+	if detectionOf(c).PromptElection && selfTest.Check(topology.FeaturePromptElection) == nil {
+		modules[erlang.PromptElection] = nil
+	}
+	// On several hosts, the containers have the addresses in a file.
+	if !c.HasHosts() && selfTest.Check(topology.FeaturePeerAddresses) == nil {
+		var seeds []string // A node learns about the other nodes when they connect.
+		for _, n := range c.Seeds() {
+			seeds = append(seeds, n.Name)
+		}
+		modules[erlang.PeerAddresses] = seeds
+	}
+	text, err := json.Marshal(modules)
+	if err != nil {
+		panic("render: " + err.Error()) // The values are numbers and strings.
+	}
+	return string(text)
 }
 
 // Linux's numbers for setsockopt.

@@ -37,9 +37,6 @@ type detection struct {
 	// PromptElection makes followers call elections in turn as soon as their leader's node is gone. Without
 	// it each waits for a random time of 0.1 to 0.6 s, and for 5 s more if nobody wins.
 	PromptElection bool
-	// TickStep is the number of replicas on a node that adds 5 s to the interval of its quorum queues' ticks, up
-	// to 15 s. That leaves the processors to elections, but the queues' statistics are older. 0 leaves 5 s.
-	TickStep int
 	// QuietRaft keeps Ra's lines of level info out of the log, so that an election leaves one line, by its
 	// winner. A member waits until its line is written, and the others took a third of a failover's time.
 	QuietRaft bool
@@ -73,8 +70,6 @@ var detections = map[topology.FailureDetection]detection{
 		// which no hiccup causes. On a slower network the random wait gives the node time to come back.
 		PromptElection: true,
 		QuietRaft:      true,
-		// Up to 2,250 queues, the cluster's leaders then tick at most 150 times a second.
-		TickStep: 750,
 		// A dead server refuses the next check and two more within half a second, so that it is down within
 		// about a second. Each check is a connection to the node and a question to its agent, which answers
 		// from memory.

@@ -52,18 +52,19 @@ func TestOnlyFastDetectionElectsPromptly(t *testing.T) {
 		assert.Equal(t, mode == topology.DetectFast, d.PromptElection, mode)
 		cluster, err := stackconfig.New("test", topology.Config{FailureDetection: mode})
 		require.NoError(t, err)
-		assert.Equal(t, d.PromptElection, strings.Contains(render.ErlangArgs(cluster), topology.PromptElectionPath),
-			mode)
+		modules := render.ErlangModules(cluster, topology.SelfTest{})
+		assert.Equal(t, d.PromptElection, strings.Contains(modules, "prompt_election"), mode)
 	}
 }
 
-// RabbitMQ's scripts take the arguments apart at blanks, and know no quotes.
-func TestErlangArgsHaveNoBlanksInside(t *testing.T) {
+func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 	cluster, err := stackconfig.New("test", topology.Config{})
 	require.NoError(t, err)
-	fields := strings.Fields(render.ErlangArgs(cluster))
-	assert.Equal(t, render.Start(topology.NodePulsePath, "15700"), fields[len(fields)-1])
-	assert.Equal(t, render.Start(topology.PeerAddressesPath, `["rabbit1","rabbit2","rabbit3"]`),
-		fields[len(fields)-3])
-	assert.Equal(t, render.Start(topology.PromptElectionPath, ""), fields[len(fields)-5])
+	var selfTest topology.SelfTest
+	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_pulse": 15700, "prompt_election": null,
+		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"]}`, render.ErlangModules(cluster, selfTest))
+	selfTest.Fail(topology.FeaturePromptElection, "a function is missing")
+	selfTest.Fail(topology.FeaturePeerAddresses, "a function is missing")
+	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_pulse": 15700}`,
+		render.ErlangModules(cluster, selfTest))
 }

@@ -7,7 +7,6 @@ var (
 	ErlangFloat  = erlangFloat
 	HAProxyQuote = haproxyQuote
 	PasswordHash = passwordHash
-	Start        = start
 )
 
 // The form of the rendered definitions.

@@ -65,7 +65,7 @@ var reservations = []reservation{
 		effect: "needs other limits on open files and in HAProxy",
 		remedy: "set warren:connectionMax",
 	}, {
-		keys:   []string{"log.console.level", "log.file.level"},
+		keys:   []string{"log.console.level"},
 		effect: "is the level of the log",
 		remedy: "set warren:logLevel",
 	}, {
@@ -168,7 +168,7 @@ var reservations = []reservation{
 // nothing depends on them.
 var OverridableKeys = []string{
 	"queue_leader_locator", "queue_master_locator", "anonymous_login_user",
-	"log.file.rotation.size", "log.file.rotation.count",
+	"log.file",
 	"tcp_listen_options.backlog", "tcp_listen_options.nodelay", "tcp_listen_options.keepalive",
 	"stream.advertised_host", "stream.advertised_port",
 	"stream.advertised_tls_host", "stream.advertised_tls_port",

@@ -372,7 +372,6 @@ func TestWarnings(t *testing.T) {
 	}{
 		"even number": {topology.Config{Nodes: topology.NodesConfig{Count: 4}},
 			"gives 4 nodes, which survive no more failures than 3 nodes (1)"},
-		"series nobody has tried": {topology.Config{Image: "rabbitmq:4.9"}, "newer than 4.3"},
 		"strategy without effect": {topology.Config{PartitionHandling: "autoheal"}, "no effect in RabbitMQ 4.3"},
 		"RAM node": {topology.Config{Image: "rabbitmq:3.13",
 			NodeTypes: map[string]topology.NodeType{"rabbit2": topology.RAM}},

@@ -165,10 +165,6 @@ func Warnings(c *topology.Cluster) []string {
 		warn("warren:nodes gives %d nodes, which survive no more failures than %d nodes (%d), and all stop if the "+
 			"network splits them in half: use an odd number", n, n-1, (n-1)/2)
 	}
-	if c.Series.Compare(topology.NewestSeries) > 0 {
-		warn("RabbitMQ %s is newer than %s, the newest series that Warren was tested with", c.Series,
-			topology.NewestSeries)
-	}
 	if c.PartitionHandling != "" && !c.Series.HasPartitionHandling() {
 		warn("warren:partitionHandling has no effect in RabbitMQ %s, where only a majority of nodes "+
 			"continues: leave it out", c.Series)

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"strconv"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
 
+	"warren/internal/rabbitmq/erlang"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -136,18 +136,20 @@ func hasRealClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	if err := checkServing(ctx, c, node); err != nil {
 		return err
 	}
-	return rabbitmqctl(ctx, c, node, "eval", `false = os:getenv("LD_PRELOAD"), ok.`)
+	var fake bool
+	if err := c.Call(ctx, node, erlang.Fault("has_fake_clock", nil), &fake); err != nil {
+		return err
+	}
+	if fake {
+		return fmt.Errorf("%s still runs with a fake clock", node.Name)
+	}
+	return nil
 }
 
 // clockOffset returns how far a node's clock is ahead of its machine's.
 func clockOffset(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (time.Duration, error) {
-	said, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval", `os:system_time(millisecond) - `+
-		`list_to_integer(string:trim(os:cmd("env -u LD_PRELOAD date +%s%3N"))).`)
-	if err != nil {
-		return 0, err
-	}
-	ahead, err := strconv.Atoi(said)
-	if err != nil {
+	var ahead int
+	if err := c.Call(ctx, node, erlang.Fault("clock_offset", nil), &ahead); err != nil {
 		return 0, fmt.Errorf("compare the clock of %s with its machine's: %w", node.Name, err)
 	}
 	return time.Duration(ahead) * time.Millisecond, nil

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
+	"warren/internal/rabbitmq/erlang"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -19,23 +19,14 @@ const (
 	newFile    = markDirectory + "/cookie.new"
 )
 
-// useCookie is Erlang that makes the node use the cookie in a file, and drop its connections, which had the
-// old one.
-func useCookie(file string) string {
-	return fmt.Sprintf(`{ok, Cookie} = file:read_file(%q), `+
-		`true = erlang:set_cookie(node(), binary_to_atom(string:trim(Cookie))), `+
-		`[erlang:disconnect_node(N) || N <- nodes()], `, file)
-}
-
-// reconnect is Erlang that connects to peers, and fails if none of them accepts. Not every series tries by
-// itself to reach a peer again that it has lost.
-func reconnect(peers []topology.NodeOutput) string {
-	var names []string
+// useCookie returns the call that makes a node use the cookie in a file. If peers are given, at least one of
+// them must then accept a connection.
+func useCookie(file string, peers ...topology.NodeOutput) erlang.Call {
+	names := []string{}
 	for _, peer := range peers {
-		names = append(names, "'"+peer.NodeName+"'")
+		names = append(names, peer.NodeName)
 	}
-	return fmt.Sprintf(`true = lists:member(true, [net_kernel:connect_node(N) || N <- [%s]]), `,
-		strings.Join(names, ", "))
+	return erlang.Fault("use_cookie", map[string]any{"file": file, "peers": names})
 }
 
 var cookieChanged = nodeChange{
@@ -53,7 +44,7 @@ chown --reference="$0" "$2" && chmod 0400 "$2"`
 		newFile); err != nil {
 		return err
 	}
-	if err := rabbitmqctl(ctx, c, node, "eval", useCookie(newFile)+"ok."); err != nil {
+	if err := c.Call(ctx, node, useCookie(newFile), nil); err != nil {
 		return err
 	}
 	if _, err := c.Run(ctx, node.Container, "mv", "-f", newFile, cookieFile); err != nil {
@@ -77,11 +68,7 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 		cookieFile); err != nil {
 		return err
 	}
-	restore := func() error {
-		_, err := c.Run(ctx, node.Container, "rabbitmqctl", "eval",
-			useCookie(savedFile)+reconnect(peersOf(c, node))+"ok.")
-		return err
-	}
+	restore := func() error { return c.Call(ctx, node, useCookie(savedFile, peersOf(c, node)...), nil) }
 	failed := restore()
 	if _, err := c.Run(ctx, node.Container, "cp", "--preserve=all", savedFile, cookieFile); err != nil {
 		return err

@@ -22,6 +22,6 @@ func CutNothing(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
 // RaiseNoAlarm waits for a memory alarm that nothing raises.
 func RaiseNoAlarm(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
 	idle := memoryAlarm
-	idle.do = setLimit("memory", true, "eval", "ok.")
+	idle.do = setLimit("memory", true, runCommand("ping"))
 	return idle.inject(ctx, c, nodeVictims("", c.Nodes()[0]))
 }

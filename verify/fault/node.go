@@ -9,6 +9,7 @@ import (
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 
+	"warren/internal/rabbitmq/erlang"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -56,24 +57,35 @@ var (
 	memoryAlarm = nodeChange{
 		mark: "memory-watermark",
 		what: "set the memory limit of %s to 1MB",
-		do:   setLimit("memory", true, "set_vm_memory_high_watermark", "absolute", "1MB"),
-		undo: setLimit("memory", false, "eval",
-			"{ok, Limit} = application:get_env(rabbit, vm_memory_high_watermark), "+
-				"ok = vm_memory_monitor:set_vm_memory_high_watermark(Limit)."),
+		do:   setLimit("memory", true, runCommand("set_vm_memory_high_watermark", "absolute", "1MB")),
+		undo: setLimit("memory", false, callFault("restore_memory_limit", nil)),
 	}
 	diskAlarm = nodeChange{
 		mark: "disk-limit",
 		what: "set the free disk limit of %s to 1000000GB",
-		do:   setLimit("disk", true, "set_disk_free_limit", "1000000GB"),
-		undo: setLimit("disk", false, "eval", "{ok, Limit} = application:get_env(rabbit, disk_free_limit), "+
-			"ok = rabbit_disk_monitor:set_disk_free_limit(Limit)."),
+		do:   setLimit("disk", true, runCommand("set_disk_free_limit", "1000000GB")),
+		undo: setLimit("disk", false, callFault("restore_disk_limit", nil)),
 	}
 )
 
-// setLimit runs rabbitmqctl, and waits until the alarm of a resource is raised, or no longer.
-func setLimit(resource string, raised bool, args ...string) nodeFunc {
+// runCommand returns a function that runs rabbitmqctl on a node.
+func runCommand(args ...string) nodeFunc {
 	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-		if err := rabbitmqctl(ctx, c, node, args...); err != nil {
+		return rabbitmqctl(ctx, c, node, args...)
+	}
+}
+
+// callFault returns a function that calls a function of warren_fault.erl on a node.
+func callFault(function string, argument any) nodeFunc {
+	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+		return c.Call(ctx, node, erlang.Fault(function, argument), nil)
+	}
+}
+
+// setLimit changes a limit, and waits until the alarm of a resource is raised, or no longer.
+func setLimit(resource string, raised bool, change nodeFunc) nodeFunc {
+	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+		if err := change(ctx, c, node); err != nil {
 			return err
 		}
 		return awaitAlarm(ctx, c, node, resource, raised)
@@ -115,33 +127,23 @@ const (
 	chaosShows = 2 * time.Minute
 )
 
-// watchRaft is Erlang that asks to be told when one of the node's Raft processes for quorum queues ends.
-const watchRaft = `[erlang:monitor(process, P) || N <- [ra_log_wal, ra_log_segment_writer | ` +
-	`[M || {M, _} <- ra_directory:list_registered(quorum_queues)]], P <- [whereis(N)], is_pid(P)], `
-
 var raftChaos = nodeChange{
 	mark: "raft-chaos", what: "had %s kill their own Raft processes", do: beginRaftChaos, undo: endRaftChaos,
 }
 
 // beginRaftChaos has a node kill and restart its own Raft processes. It has lost one when this returns.
 func beginRaftChaos(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	begin := fmt.Sprintf(`%sok = rabbit_chaos:begin_quorum_chaos(%d), `+
-		`ended = receive {'DOWN', _, _, _, _} -> ended after %d -> no_raft_process_ended end, ok.`,
-		watchRaft, chaosEvery.Milliseconds(), chaosShows.Milliseconds())
-	return rabbitmqctl(ctx, c, node, "eval", begin)
+	times := map[string]int64{"interval": chaosEvery.Milliseconds(), "timeout": chaosShows.Milliseconds()}
+	return c.Call(ctx, node, erlang.Fault("begin_raft_chaos", times), nil)
 }
 
 // endRaftChaos ends the chaos on a node, starts the members of queues that it has left stopped, and makes
 // sure that no Raft process ends any more. The node may be on its way up, or in the middle of a strike, which
 // takes it up to eleven seconds: then it does not listen.
 func endRaftChaos(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	end := fmt.Sprintf(`ok = rabbit_chaos:stop(), `+
-		`[rabbit_quorum_queue:restart_server({N, node()}) || `+
-		`{N, _} <- ra_directory:list_registered(quorum_queues), whereis(N) =:= undefined], %s`+
-		`none = receive {'DOWN', _, _, Who, Why} -> {Who, Why} after %d -> none end, ok.`,
-		watchRaft, (chaosEvery + time.Second).Milliseconds())
+	end := erlang.Fault("end_raft_chaos", (chaosEvery + time.Second).Milliseconds())
 	return await(ctx, bootTimeout, func(ctx context.Context) error {
-		return rabbitmqctl(ctx, c, node, "eval", end)
+		return c.Call(ctx, node, end, nil)
 	})
 }
 

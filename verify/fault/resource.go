@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"warren/internal/parallel"
+	"warren/internal/rabbitmq/erlang"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -198,9 +199,6 @@ func limitBeforeThrottle(now container.Resources) (before container.Resources, i
 	return before, true
 }
 
-// memoryHog is Erlang that uses memory until the kernel ends it. It returns at once.
-const memoryHog = `spawn(fun() -> F = fun F(L) -> F([binary:copy(<<1>>, 67108864) | L]) end, F([]) end), ok.`
-
 // oomTimeout is how long a node may take to use up its memory.
 const oomTimeout = 2 * time.Minute
 
@@ -231,7 +229,7 @@ func needsMemoryLimit(c *cluster.Cluster) error {
 // exhaustMemory fills a node's memory and waits until the engine has seen the kernel kill it.
 func exhaustMemory(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	began := time.Now()
-	if err := rabbitmqctl(ctx, c, node, "eval", memoryHog); err != nil {
+	if err := c.Call(ctx, node, erlang.Fault("exhaust_memory", nil), nil); err != nil {
 		// It may be dead before it has answered.
 		if killed, _ := outOfMemory(ctx, c, node, began); !killed {
 			return err

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"warren/internal/parallel"
+	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
@@ -269,21 +270,16 @@ var (
 	flipJournal  = flipBit(journalFiles, nil)
 	flipMetadata = flipBit(metadataFiles, nil)
 	// What queues have is in their node's journal until that is full, so it is rolled over first.
-	flipSegment = flipBit(segmentFiles, writeFiles(
-		"#{names := #{wal := Wal}} = ra_system:fetch(quorum_queues), ra_log_wal:force_roll_over(Wal).",
+	flipSegment = flipBit(segmentFiles, writeFiles("roll_over_wal",
 		"-path", "*/quorum/*", "-name", "*.segment", "-size", "+1"))
-	// Since version 8 of their state machine, in RabbitMQ 4.3, queues take no snapshots by themselves until many
-	// megabytes were consumed.
-	flipSnapshot = flipBit(snapshotFiles, writeFiles(
-		"[ra:cast_aux_command({Name, node()}, force_checkpoint) || "+
-			"rabbit_fifo:version() >= 8, {Name, _} <- ra_directory:list_registered(quorum_queues)].",
+	flipSnapshot = flipBit(snapshotFiles, writeFiles("force_checkpoints",
 		"-path", "*/quorum/*/snapshots/*", "-type", "f", "-size", "+0"))
 )
 
-// writeFiles runs Erlang code on a node, and waits until find(1) finds some files in its data.
-func writeFiles(code string, findOptions ...string) nodeFunc {
+// writeFiles calls a function of warren_fault.erl, and waits until find(1) finds some files in its data.
+func writeFiles(function string, findOptions ...string) nodeFunc {
 	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-		if err := rabbitmqctl(ctx, c, node, "eval", code); err != nil {
+		if err := c.Call(ctx, node, erlang.Fault(function, nil), nil); err != nil {
 			return err
 		}
 		return await(ctx, effectTimeout, func(ctx context.Context) error {

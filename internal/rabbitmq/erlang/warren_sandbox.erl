@@ -7,7 +7,8 @@
 %% a cluster never load this module.
 -module(warren_sandbox).
 
--export([boot/0, set_clock/2, enforce_limits/0, next_expiry/1, count_at_shutdown/1, take_dead_letters/1]).
+-export([boot/1, set_clock/2, enforce_limits/0, next_expiry/1, count_at_shutdown/1, take_dead_letters/1,
+         self_test/1]).
 %% The redirected calls.
 -export([system_time/1, time_offset/1, send_after/3, args_policy_lookup/3, publish/5, lookup/1, read/2,
          evaluate_retention/2]).
@@ -24,8 +25,24 @@
 ]).
 -define(CENTURY_SECONDS, (100 * 365 * 86400)).
 
-%% boot is called instead of rabbit:boot/0.
-boot() ->
+%% boot boots RabbitMQ in a virtual machine that does not do that by itself. If it fails, the virtual machine exits.
+boot(_) ->
+    try
+        install()
+    catch
+        _:Reason ->
+            io:format("Warren cannot keep messages from expiring in this version of RabbitMQ: ~0p~n", [Reason]),
+            halt(1)
+    end,
+    try
+        rabbit:boot()
+    catch
+        _:Failure ->
+            io:format("RabbitMQ cannot boot: ~0P~n", [Failure, 30]),
+            halt(1)
+    end.
+
+install() ->
     Self = self(),
     spawn(fun() ->
         ets:new(?MODULE, [named_table, public, ordered_set]),
@@ -33,14 +50,7 @@ boot() ->
         timer:sleep(infinity)
     end),
     receive table_created -> ok end,
-    try
-        [redirect(Module, Calls) || {Module, Calls} <- ?REDIRECTED]
-    catch
-        _:Reason ->
-            io:format("Warren cannot keep messages from expiring in this version of RabbitMQ: ~0p~n", [Reason]),
-            halt(1)
-    end,
-    rabbit:boot().
+    lists:foreach(fun({Module, Calls}) -> redirect(Module, Calls) end, ?REDIRECTED).
 
 %% redirect loads a module with an import table in which the given calls go to this module.
 redirect(Module, Calls) ->
@@ -152,3 +162,9 @@ read(VHost, Directory) ->
 
 evaluate_retention(Directory, _Rules) ->
     osiris_log:evaluate_retention(Directory, []).
+
+%% self_test redirects the calls in a running node. The self-test of warren_replicas then checks their effect.
+self_test(#{classic := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
+    install(),
+    null = count_at_shutdown(rabbit_misc:r(VHost, queue, Name)),
+    {error, not_found} = read(VHost, "absent").

@@ -5,11 +5,11 @@
 %% It also adds to the node's metrics what RabbitMQ tells only queue by queue: Raft's elections, and the replicas
 %% that do not run.
 %%
-%% Each node compiles and starts this module when it boots. Nothing depends on it: without reports, the agent
+%% Each node starts this module when it has booted, unless it has failed the self-test. Without reports, the agent
 %% tells the load balancers that the node is fine.
 -module(node_pulse).
 
--export([start/1]).
+-export([start/1, self_test/1]).
 %% The callbacks of a prometheus_collector.
 -export([collect_mf/2, deregister_cleanup/1]).
 
@@ -63,18 +63,19 @@ loop(#{asked := Asked, socket := Socket, port := Port} = S) ->
 ask(#{asked := none} = S) ->
     case runs() of
         true ->
-            {_, Monitor} = spawn_monitor(fun() ->
-                %% Again and again, because the registry ends whenever RabbitMQ stops.
-                try_to(fun() -> prometheus_registry:register_collector(?MODULE) end),
-                exit({standing, try_to(fun() -> rabbit_nodes:all() end),
-                      try_to(fun() -> rabbit_maintenance:is_being_drained_local_read(node()) end)})
-            end),
+            {_, Monitor} = spawn_monitor(fun() -> exit(standing()) end),
             S#{asked := Monitor};
         false ->
             S#{members := [], draining := false}
     end;
 ask(S) ->
     S.
+
+standing() ->
+    %% This is repeated, because the registry is gone whenever RabbitMQ stops.
+    try_to(fun() -> prometheus_registry:register_collector(?MODULE) end),
+    {standing, try_to(fun() -> rabbit_nodes:all() end),
+     try_to(fun() -> rabbit_maintenance:is_being_drained_local_read(node()) end)}.
 
 %% learn keeps what RabbitMQ has answered. What it could not tell stays as it was.
 learn({standing, Members, Draining}, S) ->
@@ -113,16 +114,22 @@ is_lost(System) ->
     end.
 
 collect_mf(_Registry, Add) ->
-    try_to(fun() ->
-        Elections = [N || #{elections := N} <- maps:values(ra_counters:overview())],
-        Add(prometheus_model_helpers:create_mf(warren_raft_groups,
-            "Raft groups with a member on this node.", gauge, length(Elections))),
-        Add(prometheus_model_helpers:create_mf(warren_raft_elections,
-            "Elections that these members have called since they started.", gauge, lists:sum(Elections))),
-        Add(prometheus_model_helpers:create_mf(warren_raft_stopped_replicas,
-            "Replicas of quorum queues that belong on this node and do not run.", gauge, stopped_replicas()))
-    end),
+    try_to(fun() -> lists:foreach(Add, metrics()) end),
     ok.
+
+metrics() ->
+    Elections = elections(),
+    [
+        prometheus_model_helpers:create_mf(warren_raft_groups,
+            "Raft groups with a member on this node.", gauge, length(Elections)),
+        prometheus_model_helpers:create_mf(warren_raft_elections,
+            "Elections that these members have called since they started.", gauge, lists:sum(Elections)),
+        prometheus_model_helpers:create_mf(warren_raft_stopped_replicas,
+            "Replicas of quorum queues that belong on this node and do not run.", gauge, stopped_replicas())
+    ].
+
+elections() ->
+    [N || #{elections := N} <- maps:values(ra_counters:overview())].
 
 %% A node in maintenance has stopped its replicas on purpose.
 stopped_replicas() ->
@@ -137,3 +144,16 @@ deregister_cleanup(_Registry) ->
 
 log(Level, Format, Arguments) ->
     logger:log(Level, Format, Arguments, #{domain => [rabbitmq]}).
+
+%% The module ignores most failures while it runs, so the self-test checks each answer that it relies on.
+self_test(_) ->
+    Self = node(),
+    {ok, _} = application:ensure_all_started(prometheus),
+    true = runs(),
+    {standing, [Self], false} = standing(),
+    true = prometheus_registry:collector_registeredp(?MODULE),
+    #{names := #{wal := _, server_sup := _}} = ra_system:fetch(quorum_queues),
+    false = is_lost(quorum_queues),
+    [_ | _] = elections(),
+    0 = stopped_replicas(),
+    [_, _, _] = metrics().

@@ -8,24 +8,24 @@
 %%
 %% So the names are looked up here, ahead of time. Erlang finds the answers in a table.
 %%
-%% Each node compiles and starts this module when it boots. Nothing depends on it: without it, Erlang looks up
+%% Each node starts this module when it has booted, unless it has failed the self-test. Without it, Erlang looks up
 %% the names itself. It is not for clusters on several hosts, whose containers have the addresses in a file.
 -module(peer_addresses).
 
--export([start/1]).
+-export([start/1, self_test/1]).
 
 %% Milliseconds between two lookups of a name, and how long an answer may take. Docker's own takes a few.
 -define(INTERVAL, 1000).
 -define(PATIENCE, 1000).
 
 %% start keeps the addresses of some hosts, and of those of all nodes that this one gets to know.
--spec start([string()]) -> pid().
+-spec start([binary()]) -> pid().
 start(Hosts) ->
     %% Not linked to any process, so that none ends with it.
     spawn(fun() ->
         true = register(?MODULE, self()),
         ok = inet_db:set_lookup([file, native]),
-        loop(Hosts)
+        loop([binary_to_list(Host) || Host <- Hosts])
     end).
 
 loop(Hosts) ->
@@ -79,3 +79,10 @@ known(Host) ->
         {ok, Entry} -> element(6, Entry);
         _ -> []
     end.
+
+self_test(_) ->
+    ok = inet_db:set_lookup([file, native]),
+    remember([{"moving", {192, 0, 2, 2}}]),
+    remember([{"moving", {192, 0, 2, 3}}]),
+    [{192, 0, 2, 3}] = known("moving"),
+    {ok, {192, 0, 2, 3}} = inet:getaddr("moving", inet).

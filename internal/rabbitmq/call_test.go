@@ -1,7 +1,7 @@
 package rabbitmq_test
 
 import (
-	"encoding/json"
+	"encoding/base64"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -11,7 +11,7 @@ import (
 )
 
 func TestQuorumGroups(t *testing.T) {
-	output, err := json.Marshal(map[string]string{"json": `{
+	const result = `{
 		"queues":[{"vhost":"/","name":"a"},{"vhost":"/","name":"b"}],
 		"first":[{"node":"r1","commit_index":[6,2],"term":[1,3]},{"node":"r2","commit_index":[5,""],"term":[1,""]}],
 		"second":[{"node":"r1","commit_index":[8,2],"term":[1,4],"state":["leader","candidate"],
@@ -19,9 +19,8 @@ func TestQuorumGroups(t *testing.T) {
 			{"node":"r2","commit_index":[6,""],"term":[1,""],"state":["follower","noproc"],
 			"membership":["promotable",""],"last_written_index":[6,""],"snapshot_index":[4,""]}],
 		"counts":[{"vhost":"/","name":"a","messages":7},{"vhost":"/","name":"a","messages":0},
-			{"vhost":"/","name":"classic","messages":0}]}`})
-	require.NoError(t, err)
-	groups, messages, err := printing(t, string(output)).QuorumGroups(t.Context(), node)
+			{"vhost":"/","name":"classic","messages":0}]}`
+	groups, messages, err := returning(result).QuorumGroups(t.Context(), node)
 	require.NoError(t, err)
 	a, b := rabbitmq.QueueName{VHost: "/", Name: "a"}, rabbitmq.QueueName{VHost: "/", Name: "b"}
 	assert.Equal(t, map[rabbitmq.QueueName]int{a: 7, {VHost: "/", Name: "classic"}: 0}, messages)
@@ -34,37 +33,41 @@ func TestQuorumGroups(t *testing.T) {
 	assert.True(t, groups[b].Elects())
 	assert.EqualValues(t, -1, groups[b].Replicas[1].Stored())
 
-	for _, output := range []string{"Error: undefined function", `{"json":"[]"}`} {
-		_, _, err = printing(t, output).QuorumGroups(t.Context(), node)
-		assert.Error(t, err, output)
-	}
+	_, _, err = returning("[]").QuorumGroups(t.Context(), node)
+	assert.Error(t, err)
 }
 
 func TestStreams(t *testing.T) {
-	streams, err := printing(t, `{"node":"rabbit@r1","result":"ok","value":[
+	streams, err := returning(`[
 		{"name":"s3","node":"rabbit@r3","offset":-1,"vhost":"/","leads":false,"answers":true,"runs":false,"committed":-1},
-		{"name":"s3","node":"rabbit@r2","offset":7,"vhost":"/","leads":true,"answers":true,"runs":true,"committed":5}]}`,
+		{"name":"s3","node":"rabbit@r2","offset":7,"vhost":"/","leads":true,"answers":true,"runs":true,"committed":5}]`,
 	).Streams(t.Context(), node)
 	require.NoError(t, err)
 	assert.Equal(t, map[rabbitmq.QueueName][]rabbitmq.StreamReplica{{VHost: "/", Name: "s3"}: {
 		{Node: "rabbit@r3", Answers: true, Offset: -1, Committed: -1},
 		{Node: "rabbit@r2", Leads: true, Answers: true, Runs: true, Offset: 7, Committed: 5},
 	}}, streams)
-	_, err = printing(t, "no JSON").Streams(t.Context(), node)
+	_, err = returning("no JSON").Streams(t.Context(), node)
 	assert.Error(t, err)
 }
 
-// RabbitMQ 4.3 wraps what eval returns, and older series may not.
-func TestValueOfEvalInEitherForm(t *testing.T) {
-	for _, output := range []string{`{"members":2}`, `{"node":"rabbit@a","result":"ok","value":{"members":2}}`} {
-		report, err := printing(t, output).SelfReport(t.Context(), node)
-		require.NoError(t, err, output)
-		assert.Equal(t, 2, report.Members)
-	}
+func TestTransfersThatFailAreReported(t *testing.T) {
+	transfers := []rabbitmq.Transfer{{Queue: rabbitmq.QueueName{VHost: "/", Name: "q"}, To: "rabbit@rabbit2"}}
+	require.NoError(t, returning("[]").TransferLeadership(t.Context(), node, transfers))
+	failing := returning(`["{error,not_up_to_date}", "late"]`)
+	assert.EqualError(t, failing.TransferLeadership(t.Context(), node, transfers),
+		"not every queue has another leader: {error,not_up_to_date}, late")
 }
 
-// printing returns a client whose tools print something.
-func printing(t *testing.T, output string) *rabbitmq.Client {
-	t.Helper()
-	return rabbitmq.New(rabbitmq.Config{Tools: &tools{output: output}})
+// RabbitMQ 4.3 does not let a tool read its input if it has options, so restoring the agent's user failed.
+func TestACommandWithInputHasNoOptions(t *testing.T) {
+	args, env := rabbitmq.Command{Node: node, Args: []string{"add_user", "a"}, Input: "password"}.CommandLine()
+	assert.Equal(t, []string{"add_user", "a"}, args)
+	assert.Equal(t, []string{"RABBITMQ_NODENAME=" + node}, env)
+}
+
+// returning returns a client on whose nodes every Erlang function has a result, which is given as JSON.
+func returning(result string) *rabbitmq.Client {
+	answer := base64.StdEncoding.EncodeToString([]byte(`{"result":` + result + "}"))
+	return rabbitmq.New(rabbitmq.Config{Tools: &tools{output: "warren-answer:" + answer + "\nok\n"}})
 }

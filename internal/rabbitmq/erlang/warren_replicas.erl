@@ -8,10 +8,9 @@
 %% which the deployment adds.
 -module(warren_replicas).
 
--export([run/1, survey/0, keep_replicating/0, isolate/0, prepare_transfers/0, seal/0, keep_queues_alive/0, dead_letter_targets/0]).
+-export([survey/1, keep_replicating/1, isolate/1, prepare_transfers/1, seal/1, keep_queues_alive/1,
+         dead_letter_targets/1, self_test/1]).
 
-%% The arguments of the function that is called, as JSON: see callWith in sandbox.go.
--define(REQUEST, "/tmp/warren-request.json").
 -define(USER, <<"warren">>).
 %% A time after every message's expiry, in milliseconds since 1970: the year 2100.
 -define(FAR_FUTURE, 4102444800000).
@@ -23,13 +22,9 @@
 %% Milliseconds within which a node is drained after a backup has asked it to stop.
 -define(STOP_DELAY, 180000).
 
-%% run prints what a function returns, as a line of JSON in base64.
-run(Function) ->
-    io:put_chars([base64:encode(iolist_to_binary(rabbit_json:encode(?MODULE:Function()))), $\n]).
-
 %% survey describes the replicas on a node that serves. It waits until each has what its queue had confirmed when
 %% the survey began, or else calls it behind.
-survey() ->
+survey(_) ->
     ok = rabbit_khepri:fence(?CATCH_UP),
     Marks = each(fun(Q) -> {Q, attempt(fun() -> committed(type(Q), Q) end)} end, [Q || Q <- queues(), held(Q)]),
     Deadline = erlang:monotonic_time(millisecond) + ?CATCH_UP,
@@ -46,10 +41,10 @@ survey() ->
 %% keep_replicating prepares a node for being stopped and copied. A drain stops the node's quorum replicas seconds
 %% before its classic queues. A retry that a classic queue dead-letters in between would be in neither copy. So the
 %% replicas of the queues that it dead-letters into are started again, and stop after it.
-keep_replicating() ->
+keep_replicating(_) ->
     Classic = [Q || Q <- queues(), type(Q) =:= classic, held(Q)],
     Targets = lists:usort([
-        rabbit_misc:r(amqqueue:get_vhost(Q), queue, Name) || Q <- Classic, Name <- dead_letter_targets(Q)
+        rabbit_misc:r(amqqueue:get_vhost(Q), queue, Name) || Q <- Classic, Name <- targets_of(Q)
     ]),
     Restart = fun(Server) ->
         Ref = monitor(process, Server),
@@ -198,12 +193,11 @@ declaration(_, _, _) ->
 
 %% isolate lets a copy continue without the other nodes, and describes its queues. The positions are those that the
 %% copy had before.
-isolate() ->
+isolate(#{<<"base">> := Base, <<"homes">> := Listed, <<"horizon">> := Horizon}) ->
     true = until(fun() -> is_map(attempt(fun() -> log_end(?KHEPRI) end)) end, infinity),
     Metadata = log_end(?KHEPRI),
     shrink(?KHEPRI),
     true = until(fun rabbit:is_booted/0, infinity),
-    #{<<"base">> := Base, <<"homes">> := Listed, <<"horizon">> := Horizon} = request(),
     Homes = maps:from_list([
         {rabbit_misc:r(VHost, queue, Name), binary_to_atom(Home)}
      || #{<<"vhost">> := VHost, <<"name">> := Name, <<"node">> := Home} <- Listed
@@ -324,13 +318,13 @@ update(Q, Change) ->
 
 %% prepare_transfers makes the messages of some queues ready that wait for a delayed retry. For each queue that names a
 %% holding queue, it declares that queue on this node. It returns the records of the holding queues, for the base.
-prepare_transfers() ->
+prepare_transfers(Transfers) ->
     Prepare = fun(Transfer) ->
         Q = lookup(Transfer),
         _ = [command(Q, rabbit_fifo:make_delayed({retry, all})) || type(Q) =:= quorum],
         [encode(declare_holding_queue(resource(Holding))) || #{<<"holding">> := Holding} <- [Transfer]]
     end,
-    lists:flatmap(Prepare, request()).
+    lists:flatmap(Prepare, Transfers).
 
 %% A holding queue is a quorum queue, because that also keeps transient messages. It is in a virtual host of its own,
 %% where no policy or limit applies. Its clock stands in the far future, so a message's own TTL does not run out there.
@@ -349,19 +343,17 @@ ensure_vhost(VHost) ->
     ok.
 
 %% seal prepares an isolated copy to join the other copies, and stops RabbitMQ. It returns what is left in the queues.
-seal() ->
-    #{<<"base">> := Base, <<"horizon">> := Horizon, <<"queues">> := Local, <<"holdingQueues">> := Holding,
-      <<"remove">> := Remove} = Request = request(),
+seal(Request) ->
+    #{<<"base">> := Base, <<"horizon">> := Horizon, <<"queues">> := Local} = Request,
     warren_sandbox:enforce_limits(),
     Left = each(fun(Name) -> Q = lookup(Name), maps:merge(name(Q), seal_queue(type(Q), Q, Horizon)) end, Local),
     case atom_to_binary(node()) of
         Base ->
-            lists:foreach(fun add_holding_queue/1, Holding),
-            [ok = rabbit_amqqueue:internal_delete(lookup(Name), ?USER) || Name <- Remove];
-        _ ->
-            []
+            seal_base(Request),
+            ok = rabbit:stop();
+        Self ->
+            become_new_member(Self, Base)
     end,
-    seal_metadata(Request),
     #{queues => Left}.
 
 seal_queue(quorum, Q, Horizon) ->
@@ -383,38 +375,40 @@ add_holding_queue(Record) ->
     ensure_vhost(amqqueue:get_vhost(Q)),
     ok = rabbit_db_queue:set(Q).
 
+%% seal_base completes the metadata, and adds the other nodes to Khepri.
+seal_base(#{<<"holdingQueues">> := Holding, <<"remove">> := Remove, <<"others">> := Others,
+            <<"parameters">> := Parameters}) ->
+    lists:foreach(fun add_holding_queue/1, Holding),
+    [ok = rabbit_amqqueue:internal_delete(lookup(Name), ?USER) || Name <- Remove],
+    [ok = rabbit_runtime_parameters:set_global(Name, Value, ?USER) || Name := Value <- Parameters],
+    Add = fun(Node) -> fun() -> element(1, ra:add_member(?KHEPRI, new_member(Node))) =:= ok end end,
+    [true = until(Add(Node), in(?CATCH_UP)) || Node <- Others].
+
 %% The new members of Khepri cannot vote before they have the base's log, so they never elect a leader of their own.
-seal_metadata(#{<<"base">> := BaseName, <<"others">> := Others, <<"parameters">> := Parameters}) ->
-    Member = fun(Node) ->
-        #{id => {rabbitmq_metadata, binary_to_atom(Node)}, membership => promotable,
-          uid => <<"RESTORED", (binary:encode_hex(erlang:md5(Node)))/binary>>}
-    end,
-    case atom_to_binary(node()) of
-        BaseName ->
-            [ok = rabbit_runtime_parameters:set_global(Name, Value, ?USER) || Name := Value <- Parameters],
-            Add = fun(Node) -> fun() -> element(1, ra:add_member(?KHEPRI, Member(Node))) =:= ok end end,
-            [true = until(Add(Node), in(?CATCH_UP)) || Node <- Others],
-            ok = rabbit:stop();
-        Self ->
-            System = ra_system:fetch(coordination),
-            Folder = ra_env:server_data_dir(coordination, ra_directory:uid_of(coordination, rabbitmq_metadata)),
-            {ok, Old} = ra_log:read_config(Folder),
-            ok = rabbit:stop(),
-            {ok, _} = application:ensure_all_started(ra),
-            _ = ra_system:start(System),
-            _ = [ra:force_delete_server(coordination, Server) || Server <- [?COORDINATOR, ?KHEPRI]],
-            #{uid := UID} = New = Member(Self),
-            %% With an empty tree the node would take itself for new, and delete its queues to join the cluster.
-            #{machine := {module, Machine, Settings}} = Old,
-            Root = {put, [rabbitmq], khepri_payload:none(), #{}},
-            ok = ra:start_server(coordination, maps:merge(Old, New#{
-                machine => {module, Machine, Settings#{commands => [Root]}},
-                log_init_args => (maps:get(log_init_args, Old))#{uid => UID},
-                initial_members => [{rabbitmq_metadata, binary_to_atom(BaseName)}, ?KHEPRI]
-            })),
-            {ok, {_, true}, _} = ra:local_query(?KHEPRI, fun has_tree/1, ?CATCH_UP),
-            ok = ra_system:stop(coordination)
-    end.
+new_member(Node) ->
+    #{id => {rabbitmq_metadata, binary_to_atom(Node)}, membership => promotable,
+      uid => <<"RESTORED", (binary:encode_hex(erlang:md5(Node)))/binary>>}.
+
+%% become_new_member stops RabbitMQ, and replaces the node's Khepri log with an empty one.
+become_new_member(Self, Base) ->
+    System = ra_system:fetch(coordination),
+    Folder = ra_env:server_data_dir(coordination, ra_directory:uid_of(coordination, rabbitmq_metadata)),
+    {ok, Old} = ra_log:read_config(Folder),
+    ok = rabbit:stop(),
+    {ok, _} = application:ensure_all_started(ra),
+    _ = ra_system:start(System),
+    _ = [ra:force_delete_server(coordination, Server) || Server <- [?COORDINATOR, ?KHEPRI]],
+    #{uid := UID} = New = new_member(Self),
+    %% With an empty tree the node would take itself for new, and delete its queues to join the cluster.
+    #{machine := {module, Machine, Settings}} = Old,
+    Root = {put, [rabbitmq], khepri_payload:none(), #{}},
+    ok = ra:start_server(coordination, maps:merge(Old, New#{
+        machine => {module, Machine, Settings#{commands => [Root]}},
+        log_init_args => (maps:get(log_init_args, Old))#{uid => UID},
+        initial_members => [{rabbitmq_metadata, binary_to_atom(Base)}, ?KHEPRI]
+    })),
+    {ok, {_, true}, _} = ra:local_query(?KHEPRI, fun has_tree/1, ?CATCH_UP),
+    ok = ra_system:stop(coordination).
 
 has_tree(State) ->
     {ok, Found} = khepri_tree:find_matching_nodes(khepri_machine:get_tree(State), [rabbitmq], #{}),
@@ -423,8 +417,8 @@ has_tree(State) ->
 %% keep_queues_alive runs in a cluster. It declares the queues that seal has removed. Then it keeps these and some other
 %% queues from expiring for as long as a file exists. A message's TTL starts again when it is put back, so the time
 %% after which its queue expires must start again too.
-keep_queues_alive() ->
-    #{<<"declarations">> := Declarations, <<"queues">> := Names, <<"file">> := File} = request(),
+keep_queues_alive(Request) ->
+    #{<<"declarations">> := Declarations, <<"queues">> := Names, <<"file">> := File} = Request,
     lists:foreach(fun(Declaration) -> keep_alive(redeclare(decode(Declaration)), File) end, Declarations),
     _ = [keep_alive(Q, File) || Name <- Names, {ok, Q} <- [rabbit_amqqueue:lookup(resource(Name))]],
     #{}.
@@ -461,10 +455,10 @@ renew(classic, Q) ->
     ok.
 
 %% dead_letter_targets returns, for each of some queues, the names of the queues that its dead letters can reach.
-dead_letter_targets() ->
-    [lists:usort(dead_letter_targets(lookup(Name))) || Name <- request()].
+dead_letter_targets(Names) ->
+    [lists:usort(targets_of(lookup(Name))) || Name <- Names].
 
-dead_letter_targets(Q) ->
+targets_of(Q) ->
     {resource, VHost, queue, _} = Name = amqqueue:get_name(Q),
     Setting = fun(Key) -> rabbit_queue_type_util:args_policy_lookup(Key, fun(_, Argument) -> Argument end, Q) end,
     Exchange = rabbit_misc:r(VHost, exchange, Setting(<<"dead-letter-exchange">>)),
@@ -507,10 +501,6 @@ source(Binding) -> element(2, Binding).
 key(Binding) -> element(3, Binding).
 destination(Binding) -> element(4, Binding).
 is_default(Binding) -> element(4, source(Binding)) =:= <<>>.
-
-request() ->
-    {ok, Text} = file:read_file(?REQUEST),
-    rabbit_json:decode(Text).
 
 encode(Term) -> base64:encode(term_to_binary(Term)).
 
@@ -568,3 +558,43 @@ in(Milliseconds) -> erlang:monotonic_time(millisecond) + Milliseconds.
 %% until tells whether a condition has held by a deadline.
 until(Holds, Deadline) ->
     Holds() orelse (in(0) < Deadline andalso timer:sleep(50) =:= ok andalso until(Holds, Deadline)).
+
+%% self_test takes the node through the steps of a backup and of a restore, first as the base and then as another node.
+%% It needs the redirections that the self-test of warren_sandbox has installed, and it stops RabbitMQ.
+self_test(#{quorum := #{<<"name">> := TargetName} = Target, stream := Stream, classic := Removed}) ->
+    Delay = [{<<"x-message-ttl">>, long, 1}, {<<"x-expires">>, long, 1000},
+             {<<"x-dead-letter-exchange">>, longstr, <<"amq.direct">>}],
+    Quorum = warren_self_test:declare(<<"quorum-delay">>, quorum, Delay),
+    Classic = warren_self_test:declare(<<"classic-delay">>, classic, Delay),
+    Exchange = rabbit_misc:r(<<"/">>, exchange, <<"amq.direct">>),
+    ok = rabbit_binding:add({binding, Exchange, <<"key">>, resource(Target), []}, ?USER),
+    Topic = rabbit_misc:r(<<"/">>, exchange, <<"amq.topic">>),
+    ok = rabbit_binding:add({binding, Topic, <<"key">>, resource(Classic), []}, ?USER),
+    [warren_transfer:put_test_message(Name, <<"key">>) || Name <- [Quorum, Classic]],
+    Find = fun(#{<<"name">> := Name}, #{queues := Queues}) -> hd([Q || #{name := N} = Q <- Queues, N =:= Name]) end,
+
+    Surveyed = survey(null),
+    [#{messages := 1, behind := false} = Find(Name, Surveyed) || Name <- [Quorum, Classic, Stream]],
+    [[TargetName]] = dead_letter_targets([Classic]),
+    #{} = keep_replicating(null),
+    Server = {server(lookup(Target)), node()},
+    ok = ra:stop_server(quorum_queues, Server),
+    true = until(fun() -> is_tuple(attempt(fun() -> {ok, _, _} = ra:members(Server, 100) end)) end, in(?CATCH_UP)),
+
+    Self = atom_to_binary(node()),
+    Horizon = os:system_time(millisecond) + 60000,
+    Isolated = isolate(#{<<"base">> => Self, <<"homes">> => [], <<"horizon">> => Horizon}),
+    #{metadata := #{term := _, index := _}, dropped := 0} = Isolated,
+    #{held := true, messages := 1, due := true, pendingDeadLetters := 0} = Find(Quorum, Isolated),
+    #{held := true, messages := 1, due := true, declaration := Declaration} = Find(Classic, Isolated),
+    #{held := true, messages := 1, trackingEntries := 0} = Find(Stream, Isolated),
+
+    Holding = prepare_transfers([Quorum#{<<"holding">> => #{<<"vhost">> => <<"holding">>, <<"name">> => <<"held">>}}]),
+    seal_base(#{<<"holdingQueues">> => Holding, <<"remove">> => [Removed], <<"others">> => [<<"rabbit@absent">>],
+                <<"parameters">> => #{<<"warren-self-test">> => []}}),
+    {ok, _} = rabbit_amqqueue:delete(lookup(Classic), false, false, ?USER),
+    keep_queues_alive(#{<<"declarations">> => [Declaration], <<"queues">> => [], <<"file">> => <<"/absent">>}),
+    [_, _] = rabbit_binding:list_for_destination(resource(Classic)),
+
+    Sealed = seal(#{<<"base">> => <<"rabbit@absent">>, <<"horizon">> => Horizon, <<"queues">> => [Target, Stream]}),
+    #{messages := 1, truncated := 0} = Find(Stream, Sealed).

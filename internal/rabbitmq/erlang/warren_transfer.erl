@@ -10,7 +10,14 @@
 %% RabbitMQ stores a message as a message container (module mc) from 3.13 on, and as a basic_message before.
 -module(warren_transfer).
 
--export([listen/0]).
+-export([listen/1, self_test/1]).
+%% For the self-test of warren_replicas.
+-export([put_test_message/2]).
+
+%% The modules and functions that only some series have. The self-test does not require them.
+-series_specific([mc, mc_amqpl, {ra, member_overview, 2}, {rabbit_basic, delivery, 4}, {rabbit_basic, message, 3},
+                  {rabbit_queue_type, cancel, 3}, {rabbit_queue_type, cancel, 5}, {rabbit_queue_type, deliver, 3},
+                  {rabbit_queue_type, deliver, 4}]).
 
 %% Milliseconds to wait for the client to connect, and for its next request.
 -define(ACCEPT_TIMEOUT, 60000).
@@ -43,15 +50,16 @@
     last_id = none
 }).
 
-%% listen starts a process that serves one connection, and prints the port and the token for that connection.
-listen() ->
+%% listen starts a process that serves one connection, and returns the port and the token for that connection.
+listen(_) ->
+    rabbit:is_running() orelse error(rabbitmq_is_not_running),
     {ok, Listener} = gen_tcp:listen(0, [binary, {ip, {127, 0, 0, 1}}, {packet, 4}, {active, false}, {nodelay, true}]),
     {ok, Port} = inet:port(Listener),
     Token = binary:encode_hex(crypto:strong_rand_bytes(16)),
     Server = spawn(fun() -> accept(Listener, Token) end),
     group_leader(whereis(init), Server),
     ok = gen_tcp:controlling_process(Listener, Server),
-    io:format("~b ~s~n", [Port, Token]).
+    #{port => Port, token => Token}.
 
 accept(Listener, Token) ->
     case gen_tcp:accept(Listener, ?ACCEPT_TIMEOUT) of
@@ -638,3 +646,86 @@ json_value(Value) when is_binary(Value) ->
 json_value(Value) when is_number(Value); is_boolean(Value) -> Value;
 json_value(undefined) -> null;
 json_value(Value) -> iolist_to_binary(io_lib:format("~w", [Value])).
+
+%%% Self-test
+
+%% self_test passes a message through a queue of each type, and dead-letters it on the way.
+self_test(#{quorum := Quorum, stream := Stream, classic := Classic}) ->
+    #{<<"name">> := Target} = Classic,
+    Source = warren_self_test:declare(<<"source">>, quorum, [
+        {<<"x-max-length">>, long, 10}, {<<"x-delivery-limit">>, long, 5},
+        {<<"x-dead-letter-exchange">>, longstr, <<>>}, {<<"x-dead-letter-routing-key">>, longstr, Target}
+    ]),
+    Session = fun() -> #session{queues = rabbit_queue_type:init()} end,
+    Describe = fun(Name) ->
+        {#{queue := Queue}, [], _} = handle(<<"describe">>, #{<<"queue">> => Name}, [], Session()),
+        Queue
+    end,
+    {#{alarms := Alarms}, [], _} = handle(<<"alarms">>, #{}, [], Session()),
+    true = is_list(Alarms),
+    {#{disks := [#{limit := DiskLimit}]}, [], _} = handle(<<"disks">>, #{}, [], Session()),
+    true = is_integer(DiskLimit),
+
+    put_test_message(Source, <<"test.key">>),
+    #{type := quorum, ready := 1, unacknowledged := 0, maxLength := 10, deliveryLimit := 5,
+      overflow := <<"drop-head">>, deadLetterExchange := <<>>, deadLetterRoutingKey := Target} = Describe(Source),
+    take_test_message(Source, <<"test.key">>, requeue),
+    Blob = take_test_message(Source, <<"test.key">>, complete),
+    #{ready := 0, unacknowledged := 0} = Describe(Source),
+
+    Death = #{<<"deadLetter">> => #{<<"queue">> => Source, <<"reason">> => <<"expired">>}},
+    {#{routes := [[Target]]}, [], _} = handle(<<"route">>, #{<<"edits">> => [Death]}, [Blob], Session()),
+    put_test_blob(Classic, Death, Blob),
+    #{type := classic, ready := 1} = Describe(Classic),
+    Dead = take_test_message(Classic, Target, complete),
+
+    Resend = #{<<"forgetDeaths">> => true, <<"routingKeys">> => [base64:encode(<<"other.key">>)],
+               <<"ttl">> => 3600000, <<"arrivesNow">> => true},
+    put_test_blob(Quorum, Resend, Dead),
+    take_test_message(Quorum, <<"other.key">>, complete),
+    put_test_blob(Stream, #{}, Blob),
+    #{type := stream, ready := 1} = Describe(Stream),
+    take_test_message(Stream, <<"test.key">>, complete).
+
+put_test_message(Name, RoutingKey) ->
+    Exchange = rabbit_misc:r(<<"/">>, exchange, <<"amq.topic">>),
+    Properties = rabbit_basic:properties([{delivery_mode, 2}, {headers, [{<<"tenant">>, longstr, <<"a">>}]}]),
+    Content = rabbit_basic:build_content(Properties, <<"body">>),
+    {ok, Message} =
+        case erlang:function_exported(rabbit_queue_type, deliver, 4) of
+            true -> mc_amqpl:message(Exchange, RoutingKey, Content);
+            false -> rabbit_basic:message(Exchange, RoutingKey, Content)
+        end,
+    put_test_blob(Name, #{}, term_to_binary(Message)).
+
+put_test_blob(Name, Edit, Blob) ->
+    in_test_session(fun(Session) ->
+        Request = #{<<"publishes">> => [#{<<"queue">> => Name, <<"edit">> => Edit}]},
+        {#{outcomes := [confirmed]}, [], Next} = handle(<<"put">>, Request, [Blob], Session),
+        {ok, Next}
+    end).
+
+%% take_test_message checks the next message of a queue, and returns it.
+take_test_message(Name, RoutingKey, Outcome) ->
+    in_test_session(fun(Session) ->
+        Request = #{<<"queue">> => Name, <<"count">> => 1, <<"details">> => true},
+        {#{messages := [Fields]}, [Blob, <<"body">>], Holding} = handle(<<"take">>, Request, [], Session),
+        Key = base64:encode(RoutingKey),
+        #{id := Id, routingKeys := [Key], properties := #{headers := #{<<"tenant">> := <<"a">>}}} = Fields,
+        Acknowledged = [Id || Outcome =:= complete],
+        {_, [], Next} = handle(<<"acknowledge">>, #{<<"ids">> => Acknowledged}, [], Holding),
+        {Blob, Next}
+    end).
+
+%% in_test_session runs a function in a session, which has a process of its own like a real session.
+in_test_session(Function) ->
+    {_, Ref} = spawn_monitor(fun() ->
+        {Result, Session} = Function(#session{queues = rabbit_queue_type:init()}),
+        finished = handle(<<"finish">>, #{}, [], Session),
+        exit({done, Result})
+    end),
+    receive
+        {'DOWN', Ref, _, _, {done, Result}} -> Result;
+        {'DOWN', Ref, _, _, {Reason, Stack}} when is_list(Stack) -> erlang:raise(error, Reason, Stack);
+        {'DOWN', Ref, _, _, Reason} -> error(Reason)
+    end.

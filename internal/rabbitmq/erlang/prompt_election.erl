@@ -11,10 +11,11 @@
 %% have answered several times and nothing has changed. A node calls only for its own member, only when it has
 %% lost the leader itself, and for few groups at a time. Votes remain Raft's own.
 %%
-%% Each node compiles and starts this module when it boots. Without it, failover takes as long as Raft's timers.
+%% Each node starts this module when it has booted, unless it has failed the self-test. Without it, failover takes as
+%% long as Raft's timers.
 -module(prompt_election).
 
--export([start/0]).
+-export([start/1, self_test/1]).
 
 %% How many groups a node attends to at a time. One process writes the votes of all groups to the disk, in batches.
 %% This keeps it busy. With more, candidates give up before their votes are written.
@@ -28,8 +29,8 @@
 %% Milliseconds that a member has to answer.
 -define(PATIENCE, 5000).
 
--spec start() -> pid().
-start() ->
+-spec start(null) -> pid().
+start(_) ->
     %% Not linked to any process, so that none ends with it.
     spawn(fun() ->
         true = register(?MODULE, self()),
@@ -145,3 +146,21 @@ groups() ->
     catch
         error:badarg -> []
     end.
+
+%% A single node has no follower. So the self-test adds a Raft group whose other member is absent, which stays a
+%% follower, and checks that the messages which this module sends make it call an election.
+self_test(#{quorum := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
+    {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
+    {Group, _} = Leader = amqqueue:get_pid(Queue),
+    {Group, Leader, [Leader]} = lists:keyfind(Group, 1, groups()),
+    [Leader] = lost_members(Group, node()),
+    {pong, leader} = ping(Leader),
+    Follower = {warren_follower, node()},
+    Absent = 'rabbit@absent',
+    Machine = {simple, fun(_, State) -> State end, none},
+    ok = ra:start_server(quorum_queues, warren_follower, Follower, Machine, [Follower, {warren_follower, Absent}]),
+    {pong, follower} = ping(Follower),
+    defer(Follower, Absent),
+    _ = gen_statem:send_request(Follower, election_timeout),
+    {pong, pre_vote} = ping(Follower),
+    ok = ra:force_delete_server(quorum_queues, Follower).

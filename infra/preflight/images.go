@@ -1,0 +1,133 @@
+package preflight
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/moby/moby/client"
+
+	"warren/internal/engine"
+	"warren/topology"
+)
+
+// PullImages pulls the images that are missing on each engine, all engines at the same time. It calls
+// progress with a sentence every few seconds. The error is an *Error, with a problem for each image that an
+// engine cannot get, and for each engine that Warren does not support.
+func PullImages(
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, progress func(text string),
+) error {
+	problems := make([][]string, len(docker))
+	for i, host := range docker {
+		if problem := unsupportedEngine(ctx, host); problem != "" {
+			problems[i] = []string{problem}
+		}
+	}
+	if unsupported := mergeProblems(docker, problems); len(unsupported) > 0 {
+		return &Error{unsupported}
+	}
+
+	var pulling sync.WaitGroup
+	for i, host := range docker {
+		pulling.Go(func() { problems[i] = pullOnHost(ctx, host, cluster, progress) })
+	}
+	pulling.Wait()
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	failed := mergeProblems(docker, problems)
+	if len(failed) == 0 {
+		return nil
+	}
+	// Checks that need no image can already find further problems. The next attempt runs all the others.
+	answers, _, _ := inspectHosts(ctx, docker)
+	others, _, _ := machineProblems(ctx, answers, cluster, &LiveState{})
+	return &Error{append(failed, others...)}
+}
+
+func pullOnHost(
+	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, progress func(string),
+) (problems []string) {
+	for _, image := range imagesOn(cluster, docker.Host) {
+		err := docker.Pull(ctx, image.reference, progress)
+		switch {
+		case err == nil:
+		case topology.IsOwnImage(image.reference):
+			problem := fmt.Sprintf("the image %s is not there: run `warren images --stack %s`", image.reference,
+				cluster.Stack)
+			if image.setting != "" {
+				problem += ", or set " + image.setting + " to another image"
+			}
+			problems = append(problems, problem)
+		default:
+			problems = append(problems, fmt.Sprintf("%s: %v", image.setting, err))
+		}
+	}
+	return problems
+}
+
+// mergeProblems lists the problems of all hosts. A problem that several hosts have is listed once.
+func mergeProblems(docker engine.Group, byHost [][]string) []string {
+	var distinct []string
+	hosts := map[string][]string{}
+	for i, problems := range byHost {
+		for _, problem := range problems {
+			if len(hosts[problem]) == 0 {
+				distinct = append(distinct, problem)
+			}
+			hosts[problem] = append(hosts[problem], docker[i].Host)
+		}
+	}
+	for i, problem := range distinct {
+		if names := hosts[problem]; names[0] != "" {
+			distinct[i] = "host " + strings.Join(names, ", host ") + ": " + problem
+		}
+	}
+	return distinct
+}
+
+// unsupportedEngine returns a problem if the engine is Podman or rootless Docker, and otherwise an empty
+// string. If the engine does not answer, the next request to it reports that.
+func unsupportedEngine(ctx context.Context, docker *engine.Client) string {
+	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
+	defer cancel()
+	version, err := docker.ServerVersion(ctx, client.ServerVersionOptions{})
+	if err != nil {
+		return ""
+	}
+	for _, component := range version.Components {
+		if strings.HasPrefix(component.Name, "Podman") {
+			return fmt.Sprintf("the engine at %s is Podman %s, which Warren does not support: use Docker Engine",
+				docker.DaemonHost(), component.Version)
+		}
+		if component.Name == "rootlesskit" {
+			return fmt.Sprintf("the engine at %s is rootless Docker, which Warren does not support: use an engine "+
+				"that runs as root. Warren itself only needs access to its socket", docker.DaemonHost())
+		}
+	}
+	return ""
+}
+
+// configuredImage is an image with the setting that names it. The setting is empty if there is none.
+type configuredImage struct{ setting, reference string }
+
+// imagesOn returns the images that a host needs.
+func imagesOn(cluster *topology.Cluster, host string) []configuredImage {
+	images := []configuredImage{{"warren:image", cluster.Image}}
+	if slices.Contains(cluster.LoadBalancerHosts, host) {
+		images = append(images, configuredImage{"warren:haproxyImage", cluster.HAProxyImage})
+		if cluster.VirtualAddress != "" {
+			images = append(images, configuredImage{"", topology.KeepalivedImage})
+		}
+	}
+	if m := cluster.Monitoring; cluster.HasPrometheus() && host == cluster.MonitoringHost() {
+		images = append(images, configuredImage{"prometheusImage of warren:monitoring", m.PrometheusImage},
+			configuredImage{"alertmanagerImage of warren:monitoring", m.AlertmanagerImage})
+		if m.GrafanaImage != "" {
+			images = append(images, configuredImage{"grafanaImage of warren:monitoring", m.GrafanaImage})
+		}
+	}
+	return images
+}

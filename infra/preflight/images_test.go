@@ -1,0 +1,148 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/engine"
+	"warren/internal/rabbitmq/erlang"
+	"warren/test/enginetest"
+	"warren/topology"
+	"warren/topology/stackconfig"
+)
+
+func TestMissingImagesArePulled(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Image: "rabbitmq:4.3"})
+	require.NoError(t, err)
+	docker := &enginetest.Fake{Missing: map[string]error{"rabbitmq:4.3": nil}}
+	var progress []string
+	record := func(text string) { progress = append(progress, text) }
+	require.NoError(t, PullImages(t.Context(), docker.Group(), cluster, record))
+	assert.Empty(t, docker.Missing)
+	assert.Equal(t, []string{"Pulling rabbitmq:4.3."}, progress)
+}
+
+func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Image: "rabbitmq:4.3", Hosts: hosts()})
+	require.NoError(t, err)
+	docker := &enginetest.Fake{Missing: map[string]error{
+		"rabbitmq:4.3": errors.New("toomanyrequests: slow down"), topology.DefaultHAProxyImage: nil,
+	}}
+	err = PullImages(t.Context(), engine.Group{docker.On("h1"), docker.On("h2"), docker.On("h3")}, cluster,
+		func(string) {})
+	var problems *Error
+	require.ErrorAs(t, err, &problems)
+	require.Len(t, problems.Problems, 2)
+	assert.Contains(t, problems.Problems[0], "host h1, host h2, host h3: warren:image: the image rabbitmq:4.3 "+
+		"cannot be pulled, because the rate limit of docker.io is exceeded")
+	assert.Contains(t, problems.Problems[1], "host h1, host h2: the image warren/haproxy:3.2 is not there: run")
+	assert.Contains(t, docker.Missing, topology.DefaultHAProxyImage, "Warren's own image was not requested")
+}
+
+func TestOtherEnginesAreRefusedByName(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{})
+	require.NoError(t, err)
+	for component, refusal := range map[string]string{
+		"Podman Engine": "is Podman 5.8.0", "rootlesskit": "is rootless Docker",
+	} {
+		version := fmt.Sprintf(`{"Components": [{"Name": %q, "Version": "5.8.0"}]}`, component)
+		docker := &enginetest.Fake{Answers: map[string]http.HandlerFunc{"GET /version": enginetest.Says(version)}}
+		assert.ErrorContains(t, PullImages(t.Context(), docker.Group(), cluster, nil), refusal)
+	}
+}
+
+// imageTest is a deployed stack whose nodes have run the image "old", and whose image reference is "new:4.3".
+type imageTest struct {
+	t     *testing.T
+	found *LiveState
+	ImageTest
+	// otp has the version of Erlang/OTP in each image, and tested the images that were tested.
+	otp    map[string]int
+	tested []string
+}
+
+func newImageTest(t *testing.T) *imageTest {
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Image: "new:4.3"})
+	require.NoError(t, err)
+	docker := &enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		"GET /images/{name}/json": func(w http.ResponseWriter, r *http.Request) {
+			fmt.Fprintf(w, `{"RootFS": {"Layers": [%q]}}`, r.PathValue("name"))
+		},
+	}}
+	it := &imageTest{t: t, otp: map[string]int{"old": 27, "new:4.3": 27}, found: &LiveState{
+		Last:       LastDeployment{Deployed: true, Series: "4.3"},
+		Containers: map[Place]Container{{Name: "rabbit1"}: {Role: topology.RoleNode, Image: "old", HasRun: true}},
+		inventory:  inventory{volumes: map[Place]bool{{Name: "data"}: true}},
+	}}
+	it.ImageTest = ImageTest{Engines: docker.Group(), Cluster: cluster, Test: it.selfTest}
+	return it
+}
+
+func (it *imageTest) selfTest(
+	_ context.Context, _ *engine.Client, image string, _ topology.Series, _ func(),
+) (topology.SelfTest, error) {
+	it.tested = append(it.tested, image)
+	return topology.SelfTest{Version: erlang.Version(), OTP: it.otp[image]}, nil
+}
+
+// deploy runs TestImage, and keeps its result as a deployment does.
+func (it *imageTest) deploy() error {
+	it.tested = nil
+	result, err := it.found.TestImage(it.t.Context(), it.ImageTest)
+	if err == nil {
+		it.found.Last.SelfTest = result
+	}
+	return err
+}
+
+func TestTheSelfTestRunsWhenTheImageOrWarrensErlangChanges(t *testing.T) {
+	it := newImageTest(t)
+	it.Pinned = map[string]string{"": "old"}
+	require.NoError(t, it.deploy())
+	assert.Equal(t, []string{"old", "old"}, it.tested, "the nodes keep their image although its tag has moved")
+
+	require.NoError(t, it.deploy())
+	assert.Empty(t, it.tested, "nothing has changed")
+
+	it.found.Last.SelfTest.Version = "older"
+	require.NoError(t, it.deploy())
+	assert.Contains(t, it.tested, "old", "Warren has changed")
+
+	t.Setenv(topology.UpgradeVariable, "1")
+	require.NoError(t, it.deploy())
+	assert.Contains(t, it.tested, "new:4.3", "the nodes follow the tag")
+}
+
+func TestChangesOfOTPAreChecked(t *testing.T) {
+	for _, test := range []struct {
+		running, next int
+		refusal       string
+	}{
+		{26, 27, ""},
+		{28, 29, ""},
+		{29, 27, "does not support going back to OTP 27"},
+		{27, 29, "does not support a rolling upgrade from Erlang/OTP 27 to 29"},
+		{24, 27, "cannot form a cluster"},
+	} {
+		it := newImageTest(t)
+		it.otp = map[string]int{"old": test.running, "new:4.3": test.next}
+		if test.refusal == "" {
+			assert.NoError(t, it.deploy(), test)
+		} else {
+			assert.ErrorContains(t, it.deploy(), test.refusal)
+		}
+	}
+
+	it := newImageTest(t)
+	it.found.Last.SelfTest.OTP = 29
+	require.NoError(t, it.deploy(), "the last deployment has failed before a node ran its image")
+	it = newImageTest(t)
+	it.found.Last.SelfTest.OTP, it.found.Containers = 29, nil
+	assert.ErrorContains(t, it.deploy(), "going back to OTP 27", "only the volumes are left")
+}

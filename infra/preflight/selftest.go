@@ -1,0 +1,165 @@
+package preflight
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"warren/internal/engine"
+	"warren/internal/rabbitmq/erlang"
+	"warren/topology"
+)
+
+// selfTestTimeout bounds a self-test with the boot of its node. Together they take some seconds.
+const selfTestTimeout = 10 * time.Minute
+
+// ImageTester runs the self-test for an image on an engine. It is tempnode.SelfTest, except in tests.
+type ImageTester func(
+	ctx context.Context, docker *engine.Client, image string, series topology.Series, begin func(),
+) (topology.SelfTest, error)
+
+// ImageTest contains the arguments of [LiveState.TestImage].
+type ImageTest struct {
+	Engines engine.Group
+	Cluster *topology.Cluster
+	// Pinned are the IDs of the RabbitMQ images that the state keeps for the cluster's image reference, by host.
+	Pinned map[string]string
+	Test   ImageTester
+	// Progress is called with a sentence when a node has to be booted.
+	Progress func(text string)
+}
+
+// TestImage finds out which of Warren's features work with the RabbitMQ image that the nodes will run. It
+// returns the result of the last deployment if neither the image nor Warren's Erlang code has changed.
+//
+// The error is an *Error if Warren cannot deploy the image, or the existing nodes cannot be changed to its
+// version of Erlang/OTP. With [topology.SkipTrialVariable], a new image is not tested, and the result is
+// empty.
+func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTest, error) {
+	ctx, cancel := context.WithTimeout(ctx, selfTestTimeout)
+	defer cancel()
+	images, fingerprints, err := t.images(ctx)
+	if err != nil {
+		return topology.SelfTest{}, err
+	}
+	last := s.Last.SelfTest
+	isTested := !slices.ContainsFunc(fingerprints, func(fingerprint string) bool {
+		return !slices.Contains(last.Images, fingerprint)
+	})
+	repeat := len(last.Failures) > 0 && os.Getenv(topology.UpgradeVariable) == "1"
+	if isTested && last.Version == erlang.Version() && !repeat {
+		return last, nil
+	}
+	if os.Getenv(topology.SkipTrialVariable) == "1" {
+		return topology.SelfTest{}, nil
+	}
+
+	result, err := t.run(ctx, images)
+	if err != nil {
+		return topology.SelfTest{}, err
+	}
+	result.Images = fingerprints
+	if reason, failed := result.Reason(topology.FeatureDeployment); failed {
+		return result, &Error{[]string{fmt.Sprintf("the image %s has failed Warren's self-test. Warren needs an "+
+			"internal function that is missing from its RabbitMQ %s, or behaves differently there (%s). Choose "+
+			"another warren:image, or update Warren", t.Cluster.Image, result.RabbitMQ, reason)}}
+	}
+	return result, s.checkOTP(ctx, t, result.OTP)
+}
+
+// images returns the image that the nodes will run on each engine, and the distinct fingerprints of these.
+func (t ImageTest) images(ctx context.Context) (images, fingerprints []string, err error) {
+	for _, docker := range t.Engines {
+		image := t.Cluster.Image
+		if pinned := t.Pinned[docker.Host]; pinned != "" && os.Getenv(topology.UpgradeVariable) != "1" {
+			// If that image is gone, the deployment says so later.
+			if _, err := docker.ImageInspect(ctx, pinned); err == nil {
+				image = pinned
+			}
+		}
+		fingerprint, err := docker.ImageFingerprint(ctx, image)
+		if err != nil {
+			return nil, nil, fmt.Errorf("%w%s", err, OnHost(docker.Host))
+		}
+		images, fingerprints = append(images, image), append(fingerprints, fingerprint)
+	}
+	slices.Sort(fingerprints)
+	return images, slices.Compact(fingerprints), nil
+}
+
+// run tests the image of each engine, and combines the results.
+func (t ImageTest) run(ctx context.Context, images []string) (topology.SelfTest, error) {
+	results := make([]topology.SelfTest, len(t.Engines))
+	var group errgroup.Group
+	for i, docker := range t.Engines {
+		name := t.Cluster.Image + OnHost(docker.Host)
+		group.Go(func() (err error) {
+			results[i], err = t.Test(ctx, docker, images[i], t.Cluster.Series, func() {
+				t.Progress("Testing the image " + name + ".")
+			})
+			if err != nil {
+				return &Error{[]string{fmt.Sprintf("Warren's self-test cannot run in the image %s: %v. Choose another "+
+					"warren:image. To deploy this one untested, set %s=1", name, err, topology.SkipTrialVariable)}}
+			}
+			return nil
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return topology.SelfTest{}, err
+	}
+	combined := results[0]
+	for i, result := range results {
+		if result.OTP != combined.OTP {
+			return combined, &Error{[]string{fmt.Sprintf("the image %s has Erlang/OTP %d%s, but OTP %d%s: give all "+
+				"hosts the same image", t.Cluster.Image, combined.OTP, OnHost(t.Engines[0].Host), result.OTP,
+				OnHost(t.Engines[i].Host))}}
+		}
+		for _, failure := range result.Failures {
+			combined.Fail(failure.Feature, failure.Reason)
+		}
+	}
+	return combined, nil
+}
+
+// checkOTP returns an *Error if RabbitMQ does not support changing the existing nodes to a major version of
+// Erlang/OTP.
+func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, next int) error {
+	if !s.Last.Deployed {
+		return nil
+	}
+	series, err := topology.ParseSeries(s.Last.Series)
+	if err != nil {
+		return err
+	}
+	refusal := func(reason error, current int) error {
+		return &Error{[]string{fmt.Sprintf("the nodes cannot be changed to the image %s: %v. Choose an image with "+
+			"OTP %d, or deploy a new stack and move the messages with `warren migrate`", t.Cluster.Image, reason,
+			current)}}
+	}
+	// The last deployment may have failed before any node ran its image, so the containers are asked first.
+	var checked []Place
+	for at, c := range s.Containers {
+		image := Place{at.Host, c.Image}
+		if c.Role != topology.RoleNode || !c.HasRun || slices.Contains(checked, image) {
+			continue
+		}
+		checked = append(checked, image)
+		running, err := t.Test(ctx, t.Engines.On(at.Host), c.Image, series, func() {})
+		if err != nil {
+			return fmt.Errorf("find the version of Erlang/OTP that %s runs: %w", at.Name, err)
+		}
+		if err := topology.CheckOTPForRollingRestart(running.OTP, next, t.Cluster.Series); err != nil {
+			return refusal(err, running.OTP)
+		}
+	}
+	if len(checked) == 0 && len(s.volumes) > 0 {
+		if err := topology.CheckOTPForData(s.Last.SelfTest.OTP, next); err != nil {
+			return refusal(err, s.Last.SelfTest.OTP)
+		}
+	}
+	return nil
+}

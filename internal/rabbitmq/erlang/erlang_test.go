@@ -1,0 +1,79 @@
+package erlang
+
+import (
+	"context"
+	"encoding/base64"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/topology"
+)
+
+// answering returns an evaluator that prints an answer of the loader, which is given as JSON.
+func answering(answer string) Evaluator {
+	return func(context.Context, string) (string, error) {
+		return "a warning\n" + answerPrefix + base64.StdEncoding.EncodeToString([]byte(answer)) + "\nok\n", nil
+	}
+}
+
+func TestAnswers(t *testing.T) {
+	call := Node("report", nil)
+	var result struct{ Members int }
+	require.NoError(t, call.Run(t.Context(), answering(`{"result": {"members": 3}}`), &result))
+	assert.Equal(t, 3, result.Members)
+	assert.EqualError(t, call.Run(t.Context(), answering(`{"error": "undef"}`), nil),
+		"warren_node:report has failed: undef")
+	assert.ErrorContains(t, call.Run(t.Context(), answering(`{"result": []}`), &result), "read the result")
+	silent := func(context.Context, string) (string, error) { return "ok\n", nil }
+	assert.ErrorContains(t, call.Run(t.Context(), silent, nil), "has printed no answer")
+}
+
+func TestAnArgumentCannotBecomeCode(t *testing.T) {
+	text, err := script(false, Node("add_replica", `"), halt(). %`))
+	require.NoError(t, err)
+	binding, rest, _ := strings.Cut(text, "\n")
+	assert.Regexp(t, `^Request = "[A-Za-z0-9+/=]+",$`, binding)
+	assert.Equal(t, loader, rest)
+}
+
+func TestCommentsDoNotChangeTheVersionOfAModule(t *testing.T) {
+	plain := module{source: "a() -> ok.\n"}
+	assert.Equal(t, plain.checksum(), module{source: "%% Comment\n\na() -> ok.\n"}.checksum())
+	assert.NotEqual(t, plain.checksum(), module{source: "a() -> no.\n"}.checksum())
+}
+
+func TestAModuleThatFailsTurnsOffItsFeatures(t *testing.T) {
+	node := answering(`{"result": {"otp": 27, "failures": {"warren_transfer": "why"}}}`)
+	result, err := SelfTest(t.Context(), node, topology.NewestSeries)
+	require.NoError(t, err)
+	assert.Equal(t, []topology.FeatureFailure{
+		{Feature: topology.FeatureMessages, Reason: "why"}, {Feature: topology.FeatureBackup, Reason: "why"},
+	}, result.Failures)
+}
+
+// internalCall matches a call of one of RabbitMQ's modules, or of a library that comes with it.
+var internalCall = regexp.MustCompile(
+	`\b(rabbit\w*|amqqueue|ra|ra_\w+|osiris\w*|khepri\w*|mc|mc_\w+|prometheus\w*):[a-z]\w*[(/]`)
+
+func TestEveryModuleThatCallsRabbitMQHasASelfTest(t *testing.T) {
+	files, err := filepath.Glob("*.erl")
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	for _, file := range files {
+		name := strings.TrimSuffix(file, ".erl")
+		source, err := os.ReadFile(file)
+		require.NoError(t, err)
+		if name == "loader" || name == "warren_self_test" || !internalCall.Match(source) {
+			continue // The self-test cannot run without the first two.
+		}
+		isTested := slices.ContainsFunc(testedModules(), func(m testedModule) bool { return m.name == name })
+		assert.True(t, isTested, name)
+	}
+}

@@ -1,0 +1,86 @@
+package erlang
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+	"hash/crc32"
+	"slices"
+
+	"warren/topology"
+)
+
+//go:embed warren_self_test.erl
+var selfTestSource string
+
+// testedModule is a module with the features that do not work without it.
+type testedModule struct {
+	module
+	features []topology.Feature
+}
+
+// testedModules returns the modules in the order in which they are tested. The last two change RabbitMQ's own
+// modules and stop it.
+func testedModules() []testedModule {
+	resident := residentModules()
+	return []testedModule{
+		{Node("", nil).module, []topology.Feature{topology.FeatureDeployment}},
+		{Transfer("", nil).module, []topology.Feature{topology.FeatureMessages, topology.FeatureBackup}},
+		{resident[NodePulse], []topology.Feature{topology.FeaturePulse}},
+		{resident[PromptElection], []topology.Feature{topology.FeaturePromptElection}},
+		{resident[PeerAddresses], []topology.Feature{topology.FeaturePeerAddresses}},
+		{Fault("", nil).module, []topology.Feature{topology.FeatureFaults}},
+		{BootSandbox().module, []topology.Feature{topology.FeatureBackup}},
+		{Replicas("", nil).module, []topology.Feature{topology.FeatureBackup}},
+	}
+}
+
+// Version identifies the Erlang code of this build. The result of a self-test is valid for that version only.
+func Version() string {
+	hash := crc32.NewIEEE()
+	fmt.Fprint(hash, module{source: loader}.checksum(), module{source: selfTestSource}.checksum())
+	for _, m := range testedModules() {
+		fmt.Fprint(hash, m.checksum())
+	}
+	return fmt.Sprintf("%x", hash.Sum(nil))
+}
+
+// SelfTest tests the modules on a node that is booting or has booted without data, as warren_self_test.erl
+// describes. It leaves the node unusable. The modules for backups are only tested if the series has backups.
+//
+// A module that fails is not an error: the result lists the features that depend on it.
+func SelfTest(ctx context.Context, evaluate Evaluator, series topology.Series) (topology.SelfTest, error) {
+	tested := slices.DeleteFunc(testedModules(), func(m testedModule) bool {
+		return m.features[0] == topology.FeatureBackup && !series.HasBackups()
+	})
+	call := Call{module: module{"warren_self_test", selfTestSource}, function: "run"}
+	var names []string
+	for _, m := range tested {
+		call.dependencies = append(call.dependencies, m.module)
+		names = append(names, m.name)
+	}
+	call.argument = names
+
+	var answer struct {
+		RabbitMQ     string
+		OTP          int
+		Failures     map[string]string
+		Milliseconds int
+	}
+	if err := call.Run(ctx, evaluate, &answer); err != nil {
+		return topology.SelfTest{}, err
+	}
+	result := topology.SelfTest{
+		Version: Version(), RabbitMQ: answer.RabbitMQ, OTP: answer.OTP, Milliseconds: answer.Milliseconds,
+	}
+	for _, m := range tested {
+		reason, failed := answer.Failures[m.name]
+		if !failed {
+			continue
+		}
+		for _, feature := range m.features {
+			result.Fail(feature, reason)
+		}
+	}
+	return result, nil
+}

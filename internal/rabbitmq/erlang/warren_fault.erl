@@ -1,0 +1,94 @@
+%% warren_fault injects and heals the faults of `warren verify` that take place inside a node.
+-module(warren_fault).
+
+-export([restore_memory_limit/1, restore_disk_limit/1, exhaust_memory/1, clock_offset/1, has_fake_clock/1,
+         use_cookie/1, begin_raft_chaos/1, end_raft_chaos/1, roll_over_wal/1, force_checkpoints/1, self_test/1]).
+
+%% The modules and functions that only some series have. The self-test does not require them.
+-series_specific([rabbit_chaos, {rabbit_quorum_queue, restart_server, 1}]).
+
+%% The next two functions give the node back a limit that it is configured with.
+restore_memory_limit(_) ->
+    {ok, Limit} = application:get_env(rabbit, vm_memory_high_watermark),
+    ok = vm_memory_monitor:set_vm_memory_high_watermark(Limit).
+
+restore_disk_limit(_) ->
+    {ok, Limit} = application:get_env(rabbit, disk_free_limit),
+    ok = rabbit_disk_monitor:set_disk_free_limit(Limit).
+
+%% exhaust_memory returns at once, and uses more and more memory until the kernel kills the node.
+exhaust_memory(_) ->
+    spawn(fun() -> allocate([]) end),
+    ok.
+
+allocate(Blocks) -> allocate([binary:copy(<<1>>, 64 * 1024 * 1024) | Blocks]).
+
+%% clock_offset returns by how many milliseconds the node's clock is ahead of its machine's.
+clock_offset(_) ->
+    os:system_time(millisecond) - list_to_integer(string:trim(os:cmd("env -u LD_PRELOAD date +%s%3N"))).
+
+has_fake_clock(_) ->
+    os:getenv("LD_PRELOAD") =/= false.
+
+%% use_cookie makes the node use the cookie in a file, and drops its connections, which had the old cookie. If peers are
+%% given, at least one of them must then accept a connection. Not every series reconnects by itself.
+use_cookie(#{<<"file">> := File, <<"peers">> := Peers}) ->
+    {ok, Cookie} = file:read_file(File),
+    true = erlang:set_cookie(node(), binary_to_atom(string:trim(Cookie))),
+    lists:foreach(fun erlang:disconnect_node/1, nodes()),
+    Connected = [net_kernel:connect_node(binary_to_atom(Peer)) || Peer <- Peers],
+    Peers =:= [] orelse lists:member(true, Connected) orelse error(no_peer_accepts_the_cookie).
+
+%% begin_raft_chaos makes the node kill its own Raft processes at an interval, and waits for the first one to exit.
+%% Times are in milliseconds.
+begin_raft_chaos(#{<<"interval">> := Interval, <<"timeout">> := Timeout}) ->
+    monitor_raft(),
+    ok = rabbit_chaos:begin_quorum_chaos(Interval),
+    receive
+        {'DOWN', _, _, _, _} -> ok
+    after Timeout ->
+        error(no_raft_process_has_exited)
+    end.
+
+%% end_raft_chaos restarts the replicas that the chaos has left stopped, and checks that no Raft process exits for the
+%% given number of milliseconds.
+end_raft_chaos(Quiet) ->
+    ok = rabbit_chaos:stop(),
+    _ = [rabbit_quorum_queue:restart_server({Name, node()}) || Name <- replicas(), whereis(Name) =:= undefined],
+    monitor_raft(),
+    receive
+        {'DOWN', _, _, Process, Reason} -> error({raft_process_has_exited, Process, Reason})
+    after Quiet ->
+        ok
+    end.
+
+monitor_raft() ->
+    Names = [ra_log_wal, ra_log_segment_writer | replicas()],
+    [monitor(process, Pid) || Name <- Names, Pid <- [whereis(Name)], is_pid(Pid)].
+
+replicas() -> [Name || {Name, _} <- ra_directory:list_registered(quorum_queues)].
+
+%% roll_over_wal moves the entries of the write-ahead log into the queues' segment files.
+roll_over_wal(_) ->
+    #{names := #{wal := Wal}} = ra_system:fetch(quorum_queues),
+    ok = ra_log_wal:force_roll_over(Wal).
+
+%% Since version 8 of their state machine, in RabbitMQ 4.3, queues take no snapshot until many megabytes were consumed.
+force_checkpoints(_) ->
+    _ = [ra:cast_aux_command({Name, node()}, force_checkpoint) || rabbit_fifo:version() >= 8, Name <- replicas()],
+    ok.
+
+%% self_test leaves out the faults that would break the node.
+self_test(_) ->
+    case code:ensure_loaded(rabbit_chaos) of
+        {module, _} ->
+            [] = [{begin_quorum_chaos, 1}, {stop, 0}] -- rabbit_chaos:module_info(exports),
+            true = erlang:function_exported(rabbit_quorum_queue, restart_server, 1);
+        {error, _} ->
+            true
+    end,
+    ok = restore_memory_limit(null),
+    ok = restore_disk_limit(null),
+    [_, _, _ | _] = monitor_raft(),
+    ok = roll_over_wal(null),
+    ok = force_checkpoints(null).

@@ -1,0 +1,118 @@
+package tempnode
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"warren/internal/engine"
+	"warren/internal/rabbitmq/erlang"
+	"warren/topology"
+)
+
+// selfTestConf keeps the log short, because its beginning is what an error shows if RabbitMQ exits.
+const selfTestConf = "log.console = true\nlog.console.level = error\nlog.file = false\n"
+
+// SelfTest tests Warren's Erlang modules against the RabbitMQ in an image, which must be on the engine. It
+// calls begin before it boots a node for that, which takes some seconds.
+//
+// The result depends only on the content of the image and on the version of the modules. So a result without
+// failures is kept in the user's cache directory, and the test is not repeated. A feature only counts as
+// failed if it fails twice, because the cause can have been a machine that was too busy.
+//
+// The error says that the test could not run. Features that do not work are listed in the result.
+func SelfTest(
+	ctx context.Context, docker *engine.Client, image string, series topology.Series, begin func(),
+) (topology.SelfTest, error) {
+	fingerprint, err := docker.ImageFingerprint(ctx, image)
+	if err != nil {
+		return topology.SelfTest{}, err
+	}
+	cache := cacheFile(fmt.Sprintf("%s-%s-%s.json", fingerprint, series, erlang.Version()))
+	if result, found := readResult(cache); found {
+		return result, nil
+	}
+	begin()
+	result, err := runSelfTest(ctx, docker, image, series)
+	if err != nil {
+		return topology.SelfTest{}, err
+	}
+	if len(result.Failures) > 0 {
+		second, err := runSelfTest(ctx, docker, image, series)
+		if err != nil {
+			return topology.SelfTest{}, err
+		}
+		result.Failures = slices.DeleteFunc(result.Failures, func(f topology.FeatureFailure) bool {
+			return second.Check(f.Feature) == nil
+		})
+	}
+	result.Images = []string{fingerprint}
+	if len(result.Failures) == 0 {
+		writeResult(cache, result)
+	}
+	return result, nil
+}
+
+func runSelfTest(
+	ctx context.Context, docker *engine.Client, image string, series topology.Series,
+) (result topology.SelfTest, err error) {
+	// With its data in memory, the test neither waits for the disk nor fails because that is nearly full.
+	inMemory := mount.Mount{Type: mount.TypeTmpfs}
+	node, err := Create(ctx, docker, Options{Image: image, Name: "selftest", Data: inMemory})
+	if err != nil {
+		return result, err
+	}
+	defer func() { err = errors.Join(err, node.Close()) }()
+	files := []engine.File{
+		{Path: topology.RabbitMQConfPath, Content: selfTestConf},
+		{Path: topology.EnabledPluginsPath, Content: "[].\n"},
+	}
+	// An image's own configuration may need the network, or declare queues.
+	env := []string{"RABBITMQ_CONFIG_FILES=/absent", "RABBITMQ_ADVANCED_CONFIG_FILE=/absent"}
+	err = node.Boot(ctx, BootOptions{Files: files, Env: env}, func(ctx context.Context) (err error) {
+		result, err = erlang.SelfTest(ctx, docker.Evaluator(node.ID), series)
+		return err
+	})
+	return result, err
+}
+
+// ForgetSelfTests removes all results from the cache, so that every image is tested again.
+func ForgetSelfTests() error { return os.RemoveAll(cacheFile("")) }
+
+// cacheFile returns the path of a file in the cache. It is empty if the user has no cache directory.
+func cacheFile(name string) string {
+	directory, err := os.UserCacheDir()
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(directory, "warren", "self-tests", name)
+}
+
+func readResult(file string) (result topology.SelfTest, found bool) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return topology.SelfTest{}, false
+	}
+	if err := json.Unmarshal(text, &result); err != nil { // Another process may be writing it.
+		return topology.SelfTest{}, false
+	}
+	return result, result.HasRun()
+}
+
+// writeResult ignores errors, because their only effect is that the test runs again.
+func writeResult(file string, result topology.SelfTest) {
+	text, err := json.Marshal(result)
+	if file == "" || err != nil {
+		return
+	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return
+	}
+	_ = os.WriteFile(file, text, 0o600)
+}

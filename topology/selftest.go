@@ -1,0 +1,122 @@
+package topology
+
+import "fmt"
+
+// Feature is a part of Warren that depends on internal functions of RabbitMQ.
+type Feature string
+
+// The features. Warren refuses an image that does not support FeatureDeployment. The others are optional, and
+// are turned off for an image that does not support them.
+const (
+	FeatureDeployment     Feature = "deployment"
+	FeatureMessages       Feature = "moving messages"
+	FeatureBackup         Feature = "backup"
+	FeaturePulse          Feature = "node pulse"
+	FeaturePromptElection Feature = "prompt elections"
+	FeaturePeerAddresses  Feature = "peer address cache"
+	FeatureFaults         Feature = "fault injection"
+)
+
+var consequences = map[Feature]string{
+	FeatureDeployment: "Warren cannot deploy or operate a cluster",
+	FeatureMessages:   "`warren move-queue` and `warren dead-letters` are refused",
+	FeatureBackup:     "`warren backup` is refused, because the backup could not be restored",
+	FeaturePulse: "HAProxy keeps sending clients to a node that hangs or is cut off, and the metrics about " +
+		"Raft are missing",
+	FeaturePromptElection: "failover takes as long as with RabbitMQ's own timers",
+	FeaturePeerAddresses:  "a name server that does not answer can delay the heartbeats between nodes",
+	FeatureFaults:         "some faults of `warren verify` cannot be injected",
+}
+
+// Consequence describes what happens without the feature.
+func (f Feature) Consequence() string { return consequences[f] }
+
+// SelfTest is the result of testing Warren's Erlang modules against the RabbitMQ in an image. In the zero
+// value, no test has run and no feature is turned off.
+type SelfTest struct {
+	// Images are the fingerprints of the images that were tested, sorted. The hosts of a stack can have
+	// different images under the same name.
+	Images []string `json:"images,omitempty"`
+	// Version identifies the Erlang code that was tested.
+	Version string `json:"version"`
+	// RabbitMQ is the version in the image, such as "4.3.6", and OTP the major version of its Erlang/OTP.
+	RabbitMQ string `json:"rabbitmq"`
+	OTP      int    `json:"otp"`
+	// Failures lists the features that do not work with the image.
+	Failures []FeatureFailure `json:"failures,omitempty"`
+	// Milliseconds is how long the test took after the node had booted. It is not stored.
+	Milliseconds int `json:"-"`
+}
+
+// FeatureFailure is a feature that has failed the self-test.
+type FeatureFailure struct {
+	Feature Feature `json:"feature"`
+	// Reason names the function that is missing or behaves differently.
+	Reason string `json:"reason"`
+}
+
+// Error says that the feature is turned off, what that means, and why.
+func (f FeatureFailure) Error() string {
+	return fmt.Sprintf("the feature %q does not work with this RabbitMQ image, so %s (%s)", f.Feature,
+		f.Feature.Consequence(), f.Reason)
+}
+
+// HasRun reports whether the result comes from a test.
+func (s SelfTest) HasRun() bool { return s.Version != "" }
+
+// Fail records that a feature does not work, unless that is already recorded.
+func (s *SelfTest) Fail(feature Feature, reason string) {
+	if s.Check(feature) == nil {
+		s.Failures = append(s.Failures, FeatureFailure{feature, reason})
+	}
+}
+
+// Check returns a [FeatureFailure] if a feature has failed the test, and nil otherwise.
+func (s SelfTest) Check(feature Feature) error {
+	if reason, failed := s.Reason(feature); failed {
+		return FeatureFailure{feature, reason}
+	}
+	return nil
+}
+
+// Reason returns why a feature has failed the test, and whether it has.
+func (s SelfTest) Reason(feature Feature) (reason string, failed bool) {
+	for _, failure := range s.Failures {
+		if failure.Feature == feature {
+			return failure.Reason, true
+		}
+	}
+	return "", false
+}
+
+// CheckOTPForData returns an error if data that were written with one major version of Erlang/OTP cannot be
+// used with another. RabbitMQ supports no downgrade, and Khepri's log contains compiled functions that an
+// older Erlang cannot load. A version of 0 is unknown, and passes.
+func CheckOTPForData(written, next int) error {
+	if next == 0 || next >= written {
+		return nil
+	}
+	return fmt.Errorf("the data were written with Erlang/OTP %d, and RabbitMQ does not support going back to "+
+		"OTP %d", written, next)
+}
+
+// CheckOTPForRollingRestart is [CheckOTPForData] for a cluster of the given series whose nodes change one
+// at a time, so that both versions run together.
+//
+// Erlang nodes can communicate across two major versions (https://www.erlang.org/doc/system/misc.html). With
+// Khepri, RabbitMQ 4.3 and older do not support a rolling upgrade from OTP 27 to a later version
+// (https://www.rabbitmq.com/docs/which-erlang).
+func CheckOTPForRollingRestart(running, next int, series Series) error {
+	const lastOTPBeforeBreak = 27
+	switch {
+	case running == 0 || next == 0:
+		return nil
+	case next > running+2:
+		return fmt.Errorf("nodes with Erlang/OTP %d and %d cannot form a cluster", running, next)
+	case running <= lastOTPBeforeBreak && next > lastOTPBeforeBreak && series.HasKhepri() &&
+		series.Compare(NewestSeries) <= 0:
+		return fmt.Errorf("RabbitMQ %s does not support a rolling upgrade from Erlang/OTP %d to %d", series,
+			running, next)
+	}
+	return CheckOTPForData(running, next)
+}

@@ -28,7 +28,7 @@ endif
 # LOST=1, YES=1 and UPGRADE=1 are flags of `warren up`, whose help explains them.
 flag = $(if $(filter-out 0 false no off,$($1)),$2)
 # Images that the cluster tests need: make test, and make test-faults.
-TEST_IMAGES := rabbitmq:3.10 rabbitmq:4.0 rabbitmq:4.3 haproxy:3.2 nettools:2 prometheus:3.5 alertmanager:0.33
+TEST_IMAGES := rabbitmq:3.10 rabbitmq:4.0 rabbitmq:4.3 haproxy:3.2 nettools:2 prometheus:3.5 alertmanager:0.33 engine:newest
 ALL_IMAGES := $(TEST_IMAGES) disktools:3 clocktools:1 keepalived:2.3 celery:5.5
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c

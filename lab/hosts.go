@@ -53,6 +53,7 @@ func newHosts() *cobra.Command {
 
 func newHostsUp() *cobra.Command {
 	var name, prefix string
+	var newest bool
 	cmd := &cobra.Command{
 		Use:     "up N",
 		Short:   "Make N hosts, and print the file of a stack on them",
@@ -67,7 +68,13 @@ func newHostsUp() *cobra.Command {
 			if err := network.UnmarshalText([]byte(prefix)); err != nil {
 				return fmt.Errorf("--prefix: %w", err)
 			}
-			l, err := hosts.Up(cmd.Context(), name, network, count)
+			var engines []hosts.Docker
+			if newest {
+				for i := range count {
+					engines = append(engines, hosts.Docker{Newest: true, ContainerdStore: i%2 == 0})
+				}
+			}
+			l, err := hosts.Up(cmd.Context(), name, network, count, engines...)
 			if err != nil {
 				return err
 			}
@@ -80,6 +87,8 @@ func newHostsUp() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&name, "name", defaultLab, "the name of the lab")
 	cmd.Flags().StringVar(&prefix, "prefix", "", "the `NETWORK` of the hosts, such as 10.77.0.0/24")
+	cmd.Flags().BoolVar(&newest, "newest-docker", false,
+		"run the newest Docker that Debian has, with the containerd image store on every other host")
 	return cmd
 }
 

@@ -16,7 +16,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", check-latest: true}
-      - run: sudo apt-get update -q && sudo apt-get install -qy python3-pika shellcheck
+      - run: sudo apt-get update -q && sudo apt-get install -qy docker-registry python3-pika shellcheck
       # tools/install takes the machine's Pulumi and its plugin. Without them it would build a stand-in.
       - id: pinned
         run: |

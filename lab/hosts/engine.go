@@ -74,10 +74,30 @@ func (h Host) configure(path string) error {
 	settings["dns-opts"], settings["default-shm-size"] = []string{"ndots:0"}, "96M"
 	settings["log-opts"] = map[string]string{"max-size": "10m", "max-file": "3", "compress": "true"}
 	settings["default-ulimits"] = map[string]any{"core": map[string]any{"Name": "core", "Soft": 0, "Hard": 0}}
+	h.addDockerSettings(settings)
 	if text, err = json.MarshalIndent(settings, "", "  "); err != nil {
 		return err
 	}
 	return os.WriteFile(path, text, 0o600)
+}
+
+// addDockerSettings adds the settings that h.Docker asks for.
+func (h Host) addDockerSettings(settings map[string]any) {
+	if h.Docker.Newest {
+		registry := h.registryAddress().String()
+		settings["registry-mirrors"] = []string{"http://" + registry}
+		settings["insecure-registries"] = []string{registry}
+		settings["features"] = map[string]bool{"containerd-snapshotter": h.Docker.ContainerdStore}
+	}
+	if h.Docker.ContainerdStore {
+		delete(settings, "storage-driver")
+		delete(settings, "storage-opts")
+	}
+	if h.Docker.IPv6 {
+		settings["default-network-opts"] = map[string]any{
+			"bridge": map[string]string{"com.docker.network.enable_ipv6": "true"},
+		}
+	}
 }
 
 // group returns the control group of all containers of the host.
@@ -99,6 +119,11 @@ func (h Host) startDaemon(
 	// Without a context: it goes on when this program ends.
 	command := exec.Command("nsenter", append([]string{"--net=" + h.netFile(), name}, args...)...) //nolint:noctx
 	command.Dir, command.Stdout, command.Stderr = "/", file, file
+	if h.Docker.Newest {
+		// The minimum version of the API is the one that Docker 29 has.
+		command.Env = append(command.Environ(), "PATH="+h.programDirectory()+":"+os.Getenv("PATH"),
+			"DOCKER_MIN_API_VERSION=1.44")
+	}
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := command.Start(); err != nil {
 		return err

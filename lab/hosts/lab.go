@@ -59,9 +59,39 @@ type Host struct {
 	Engine string `json:"engine"`
 	// SSH is the same by SSH: ssh://root@10.77.0.11. It is empty where there is no sshd.
 	SSH string `json:"ssh,omitempty"`
+	// Docker describes the host's engine.
+	Docker Docker `json:"docker,omitzero"`
 
 	lab string
 }
+
+// Docker describes the engine of a host. The zero value is the version that this machine has installed.
+type Docker struct {
+	// Newest chooses the newest version that Debian has, from the image [NewestEngineImage].
+	Newest bool `json:"newest,omitempty"`
+	// ContainerdStore chooses the containerd image store instead of the classic one. It needs Newest.
+	ContainerdStore bool `json:"containerdStore,omitempty"`
+	// IPv6 enables IPv6 on new networks. It needs Newest.
+	IPv6 bool `json:"ipv6,omitempty"`
+}
+
+// NewestEngineImage contains the programs of the newest Docker. `images/build engine:newest` builds it.
+const NewestEngineImage = "warren/engine:newest"
+
+// RegistryAddress returns the address on this machine at which the lab's newest engines look for a mirror of
+// the default registry. They use it without TLS. The lab does not run a registry itself.
+func (l *Lab) RegistryAddress() netip.AddrPort { return l.Hosts[0].registryAddress() }
+
+func (h Host) registryAddress() netip.AddrPort {
+	const port = 5000
+	return netip.AddrPortFrom(address(netip.PrefixFrom(h.Address, 24), bridgeNumber), port)
+}
+
+// ProgramDirectory returns the directory with the programs of the newest Docker, including its command-line
+// client. It exists if a host uses that version.
+func (l *Lab) ProgramDirectory() string { return l.Hosts[0].programDirectory() }
+
+func (h Host) programDirectory() string { return filepath.Join(stateRoot, h.lab, "engine") }
 
 // newLab describes a lab. It makes nothing.
 func newLab(name string, network netip.Prefix, count int) (*Lab, error) {

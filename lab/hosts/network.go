@@ -105,6 +105,11 @@ func (h Host) hardwareAddress() string {
 	return net.HardwareAddr(append([]byte{0x02, 0}, h.Address.AsSlice()...)).String()
 }
 
+// Command returns a command that runs in the host's network, so that 127.0.0.1 is the host.
+func (h Host) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
+	return exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + h.netFile(), name}, args...)...)
+}
+
 // netFile names the host's network namespace for nsenter. `ip netns exec` would hide the mounts of cgroups.
 func (h Host) netFile() string { return filepath.Join("/run/netns", h.namespace()) }
 

@@ -72,8 +72,6 @@ PasswordAuthentication no
 KbdInteractiveAuthentication no
 UsePAM no
 PrintMotd no
-MaxStartups 100
-MaxSessions 100
 `,
 		h.Address, filepath.Join(lab, "host-key"), filepath.Join(lab, "key.pub"),
 		filepath.Join(h.run(), "sshd.pid"), h.Engine)

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"warren/internal/parallel"
@@ -20,8 +21,10 @@ var errNotRoot = errors.New("a lab of hosts needs root: it makes network namespa
 	"Docker engines")
 
 // Up makes a lab of so many hosts. If network is not valid, a free one is chosen. What was made is removed
-// if that fails, or if ctx ends.
-func Up(ctx context.Context, name string, network netip.Prefix, count int) (_ *Lab, err error) {
+// if that fails, or if ctx ends. engines describe the engines of the first hosts.
+func Up(
+	ctx context.Context, name string, network netip.Prefix, count int, engines ...Docker,
+) (_ *Lab, err error) {
 	if os.Geteuid() != 0 {
 		return nil, errNotRoot
 	}
@@ -41,6 +44,9 @@ func Up(ctx context.Context, name string, network netip.Prefix, count int) (_ *L
 			err = errors.Join(err, l.Down(context.WithoutCancel(ctx)))
 		}
 	}()
+	if err := l.chooseEngines(ctx, engines); err != nil {
+		return nil, err
+	}
 	if err := l.makeKeys(ctx); err != nil {
 		return nil, err
 	}
@@ -51,6 +57,25 @@ func Up(ctx context.Context, name string, network netip.Prefix, count int) (_ *L
 		return nil, err
 	}
 	return l, parallel.Each(l.Hosts, func(h Host) error { return l.PowerOn(ctx, h) })
+}
+
+// chooseEngines assigns engines to the first hosts, and gets the programs of the newest Docker if necessary.
+func (l *Lab) chooseEngines(ctx context.Context, engines []Docker) error {
+	needsNewest := false
+	for i := range min(len(engines), len(l.Hosts)) {
+		l.Hosts[i].Docker = engines[i]
+		needsNewest = needsNewest || engines[i].Newest
+	}
+	if !needsNewest {
+		return nil
+	}
+	created, err := output(ctx, "docker", "create", "--pull", "never", NewestEngineImage)
+	if err != nil {
+		return fmt.Errorf("%w: run `images/build engine:newest` first", err)
+	}
+	id := strings.TrimSpace(created)
+	copyErr := run(ctx, "docker", "cp", id+":/engine", l.ProgramDirectory())
+	return errors.Join(copyErr, run(context.WithoutCancel(ctx), "docker", "rm", id))
 }
 
 // claim reserves the lab's name and network, and writes its description, by which Down knows what to remove.

@@ -21,13 +21,13 @@ var own = []string{
 	"./internal/engine", "./lab/hosts", "./agent", "./operate/messages",
 	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
 	"./test/alerts", "./test/hosts", "./test/tls", "./test/users", "./test/install", "./test/migrate",
-	"./test/compare",
+	"./test/compare", "./test/firstrun",
 }
 
 // usual are the packages that are tested unless some are named.
 var usual = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/deploy",
-	"./lab/hosts", "./infra/preflight", "./test/install", "./test/compare",
+	"./lab/hosts", "./infra/preflight", "./test/install", "./test/compare", "./test/firstrun",
 	"./clients", "./test/clients", "./operate/cluster", "./operate/doctor", "./verify/scenario",
 	"./operate/messages", "./operate/movequeue",
 }
@@ -37,7 +37,7 @@ var long = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./internal/engine",
 	"./test/hosts", "./test/daytwo", "./test/alerts", "./test/tls",
 	"./test/users", "./test/migrate", "./test/install", "./verify/fault", "./verify/scenario",
-	"./definitions/live", "./operate/doctor", "./operate/dashboard", "./test/compare",
+	"./definitions/live", "./operate/doctor", "./operate/dashboard", "./test/compare", "./test/firstrun",
 }
 
 // onlyLong are tests of the usual packages that run only with --long, or if their package is named. With them
@@ -49,7 +49,7 @@ const onlyLong = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNot
 	"TestFaultsAreDiagnosed|TestMishapsAreDiagnosedAndFixed|" +
 	"TestBackupsOnOneEngine|TestBackupsOfQueuesAndDeadLetters|TestBackupsOfFiveNodes|" +
 	"TestBackupsMoveToOtherHosts|TestBackupsBesideRollAndTar|TestARestoreAccountsForEveryMessage|" +
-	"TestRecover|TestMigrationFromRabbitMQ4|TestCelery|" +
+	"TestFirstRunOnThreeHosts|TestRecover|TestMigrationFromRabbitMQ4|TestCelery|" +
 	"TestNodesMisreadTheLimitsAsTheyAreWritten|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
 
 // hang is when `go test` gives up a package, and prints what its goroutines wait for. It is several times

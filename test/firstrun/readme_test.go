@@ -1,0 +1,187 @@
+//go:build cluster
+
+package firstrun
+
+import (
+	"encoding/base64"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/lab/hosts"
+	"warren/topology"
+)
+
+// readme is the section "The first five minutes" of the README.
+type readme struct {
+	text string
+	// The content of its code blocks, in their order.
+	start, initOnHosts, publisher, breakAndDelete string
+}
+
+func readReadme(t *testing.T) readme {
+	t.Helper()
+	all, err := os.ReadFile("../../README.md")
+	require.NoError(t, err)
+	_, section, _ := strings.Cut(string(all), "\n## The first five minutes\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	blocks := regexp.MustCompile("(?s)```[a-z]+\n(.*?)```").FindAllStringSubmatch(section, -1)
+	require.Len(t, blocks, 4)
+	return readme{section, blocks[0][1], blocks[1][1], blocks[2][1], blocks[3][1]}
+}
+
+// follow runs the commands of a code block, and returns their output. Warren is already installed.
+func (u *user) follow(block string) string {
+	u.t.Helper()
+	var shown strings.Builder
+	for line := range strings.Lines(block) {
+		command := strings.TrimSpace(line)
+		if strings.Contains(command, "sudo install") {
+			continue
+		}
+		shown.WriteString(u.run(command))
+		if _, dir, found := strings.Cut(command, "&& cd "); found {
+			u.dir = filepath.Join(u.dir, dir)
+		}
+	}
+	return shown.String()
+}
+
+// runQuoted runs a command that the README contains in its text.
+func (u *user) runQuoted(r readme, command string) {
+	u.t.Helper()
+	require.Contains(u.t, r.text, "`"+command+"`")
+	u.run(command)
+}
+
+// assertNothingToDo asserts that another deployment neither transfers an image nor changes a resource.
+func (u *user) assertNothingToDo() {
+	u.t.Helper()
+	shown := u.run("warren up -- --expect-no-changes")
+	assert.NotRegexp(u.t, "Copied|Pulling|Testing the image|warning", shown)
+}
+
+func TestFirstRunOnOneMachine(t *testing.T) {
+	lab, registry := newLab(t, "first", hosts.Docker{Newest: true, ContainerdStore: true, IPv6: true})
+	u, readme := newUser(t, lab), readReadme(t)
+
+	shown := u.follow(readme.start)
+	assert.Contains(t, shown, "Pulling "+topology.OfficialImage)
+	assert.Contains(t, shown, question)
+	assert.Contains(t, shown, "Nothing is wrong")
+	assert.NotContains(t, shown, "was not checked")
+	require.NoError(t, os.WriteFile(filepath.Join(u.dir, "send.py"), []byte(readme.publisher), 0o644))
+	u.runQuoted(readme, "warren output amqpUrl | python3 send.py")
+	assert.Equal(t, "true", strings.TrimSpace(u.run("docker network inspect warren-prod -f '{{.EnableIPv6}}'")))
+	u.assertNothingToDo()
+
+	t.Log("the official layout leaves no anonymous volume and no log file, and the log is quiet")
+	assert.NotRegexp(t, "[0-9a-f]{64}", u.run("docker volume ls"))
+	assert.Empty(t, u.run("docker exec warren-prod-rabbit1 find /var/log/rabbitmq -type f -size +0"))
+	assert.NotContains(t, u.run("docker logs --tail 10 warren-prod-rabbit1"), "'warren-agent' authenticated")
+
+	t.Log("an image that cannot be pulled gets one clear message")
+	u.checkPullErrors(registry)
+
+	t.Log("an upgrade to an image that is not pulled yet shows its warning before the question")
+	const next = "rabbitmq:4.3.7-management"
+	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", topology.DefaultImage)), "private/"+next)
+	u.set("warren:image", registry.address+"/private/"+next)
+	u.logIn(registry)
+	shown, _ = u.try("warren up", "no") // Pulumi's exit status depends on its version.
+	before, _, asked := strings.Cut(shown, question)
+	assert.True(t, asked, shown)
+	assert.Contains(t, before, "The only way back is a backup")
+	assert.NotContains(t, shown, registryPassword)
+	u.set("warren:image", topology.OfficialImage)
+
+	require.Contains(t, readme.text, "`warren:memoryLimit: 768MiB`")
+	u.set("warren:memoryLimit", "768MiB")
+	u.runQuoted(readme, "warren up")
+	require.Contains(t, readme.text, "`eval \"$(warren env)\"`")
+	u.run(`eval "$(warren env)"; pulumi up --expect-no-changes`)
+	assert.Contains(t, u.run("warren consume --count 1"), "consumed 1")
+
+	u.set("warren:protect", "false")
+	shown = u.follow(readme.breakAndDelete)
+	assert.NotContains(t, shown, "pulumi stack rm")
+	assertEmpty(t, lab)
+}
+
+func (u *user) checkPullErrors(r registry) {
+	for image, reason := range map[string]string{
+		r.address + "/library/rabbitmq:4.3.66": "has no such tag",
+		r.address + "/private/rabbitmq:4.3.6":  "requires a login",
+		r.address + "/limited/rabbitmq:4.3.6":  "the rate limit of " + r.address + " is exceeded",
+		"127.0.0.1:1/rabbitmq:4.3.6":           "the engine cannot reach 127.0.0.1:1",
+	} {
+		u.set("warren:image", image)
+		assert.Contains(u.t, u.fails("warren preview"), reason)
+	}
+}
+
+// logIn stores the user's login for the registry, as `docker login` does.
+func (u *user) logIn(r registry) {
+	login := base64.StdEncoding.EncodeToString([]byte(registryUser + ":" + registryPassword))
+	u.run(fmt.Sprintf(`mkdir -p ~/.docker && echo '{"auths": {%q: {"auth": %q}}}' >~/.docker/config.json`,
+		r.address, login))
+}
+
+func TestFirstRunOnThreeHosts(t *testing.T) {
+	lab, _ := newLab(t, "first3", hosts.Docker{Newest: true, ContainerdStore: true},
+		hosts.Docker{Newest: true, IPv6: true}, hosts.Docker{Newest: true, ContainerdStore: true, IPv6: true})
+	u, readme := newUser(t, lab), readReadme(t)
+	install, deploy, found := strings.Cut(readme.start, "warren init prod")
+	require.True(t, found)
+	_, deploy, _ = strings.Cut(deploy, "\n")
+	var addresses []string
+	for i, host := range lab.Hosts {
+		addresses = append(addresses, fmt.Sprint("192.0.2.", i+1), host.Address.String())
+	}
+	u.follow(install + strings.NewReplacer(addresses...).Replace(readme.initOnHosts))
+
+	t.Log("with nothing pulled, a closed port and a nearly full disk are refused before anything is created")
+	setFirewall := func(action string) {
+		output, err := lab.Hosts[1].Command(t.Context(), "iptables", "-w", "-t", "raw", action, "PREROUTING",
+			"-s", lab.Hosts[0].Address.String(), "-p", "tcp", "--dport", "25672", "-j", "DROP").CombinedOutput()
+		require.NoError(t, err, "%s", output)
+	}
+	setFirewall("-I")
+	info, err := connect(t, lab.Hosts[2]).Info(t.Context())
+	require.NoError(t, err)
+	volumes := filepath.Join(info.DockerRootDir, "volumes")
+	require.NoError(t, syscall.Mount("small", volumes, "tmpfs", 0, "size=100m"))
+	shown := u.fails("warren up")
+	assert.Regexp(t, `host h2 can't be reached at \S+ from host h1, port 25672`, shown)
+	assert.Regexp(t, `host h3: \S+ has 0.1 GiB of free disk space`, shown)
+	assert.NotContains(t, shown, question)
+	assertEmpty(t, lab)
+	setFirewall("-D")
+	require.NoError(t, syscall.Unmount(volumes, 0))
+
+	shown = u.follow(deploy)
+	assert.Contains(t, shown, "Nothing is wrong")
+	assert.NotContains(t, shown, "was not checked")
+	u.run("warren produce --count 1")
+	u.assertNothingToDo()
+
+	t.Log("a host that is not reached over SSH is off")
+	u.run(fmt.Sprintf("sed -i 's|%s|%s|' Pulumi.prod.yaml", lab.Hosts[2].SSH, u.allowEngine(lab.Hosts[2])))
+	u.run("warren up")
+	require.NoError(t, lab.PowerOff(t.Context(), lab.Hosts[2]))
+	assert.Contains(t, u.run(`eval "$(warren env)"; pulumi up`), "host h3 does not answer")
+	require.NoError(t, lab.PowerOn(t.Context(), lab.Hosts[2]))
+	u.allowEngine(lab.Hosts[2])
+	u.run("until warren status; do sleep 1; done")
+
+	u.set("warren:protect", "false")
+	u.follow(readme.breakAndDelete)
+	assertEmpty(t, lab)
+}

@@ -1,0 +1,128 @@
+//go:build cluster
+
+package firstrun
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/wait"
+	"warren/lab/hosts"
+	"warren/test/livestack"
+	"warren/topology"
+)
+
+// The login for the repositories below private/.
+const registryUser, registryPassword = "reader", "s3cret-of-the-registry"
+
+// registry is Debian's docker-registry. The engines of a lab use it as their mirror of the default registry.
+// It is read through a proxy, which requires a login below private/ and has exceeded its rate limit below
+// limited/.
+type registry struct {
+	// address is where the lab's engines reach it, and local where this machine's engine pushes to it.
+	address, local string
+}
+
+// startRegistry starts a registry with the default images of `warren init`.
+func startRegistry(t *testing.T, lab *hosts.Lab) registry {
+	t.Helper()
+	r := registry{
+		address: lab.RegistryAddress().String(), local: fmt.Sprint("127.0.0.1:", livestack.FreePorts(t).Stats),
+	}
+	dir := t.TempDir()
+	config := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %q}}\nhttp: {addr: %q}\n",
+		dir, r.local)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600))
+	server := exec.CommandContext(t.Context(), "docker-registry", "serve", filepath.Join(dir, "config.yml"))
+	require.NoError(t, server.Start(), "install the package docker-registry")
+	t.Cleanup(func() { _ = server.Wait() }) // The end of the test's context has killed it.
+	require.NoError(t, wait.Within(t.Context(), time.Minute, 100*time.Millisecond, "the registry",
+		func(ctx context.Context) error {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", r.local)
+			if err != nil {
+				return err
+			}
+			return conn.Close()
+		}))
+
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", r.address)
+	require.NoError(t, err)
+	proxy := &httptest.Server{
+		Listener: listener, Config: &http.Server{Handler: r.proxy(), ReadHeaderTimeout: time.Minute},
+	}
+	proxy.Start()
+	t.Cleanup(proxy.Close)
+
+	r.push(t, buildImage(t, "rabbitmq", topology.DefaultImage), "library/"+topology.OfficialImage)
+	r.push(t, buildImage(t, "haproxy", topology.DefaultHAProxyImage), "library/"+topology.OfficialHAProxyImage)
+	return r
+}
+
+func (r registry) proxy() http.Handler {
+	backend := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: r.local})
+	refuse := func(w http.ResponseWriter, status int, code string) {
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("WWW-Authenticate", `Basic realm="test"`)
+		w.WriteHeader(status)
+		fmt.Fprintf(w, `{"errors": [{"code": %q, "message": %q}]}`, code, http.StatusText(status))
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		user, password, _ := request.BasicAuth()
+		switch path := request.URL.Path; {
+		case strings.HasPrefix(path, "/v2/limited/"):
+			refuse(w, http.StatusTooManyRequests, "TOOMANYREQUESTS")
+		case strings.HasPrefix(path, "/v2/private/") && (user != registryUser || password != registryPassword):
+			refuse(w, http.StatusUnauthorized, "UNAUTHORIZED")
+		default:
+			backend.ServeHTTP(w, request)
+		}
+	})
+}
+
+// push puts an image of this machine's engine into the registry under a name.
+func (r registry) push(t *testing.T, image, name string) {
+	t.Helper()
+	tag := r.local + "/" + name
+	docker(t, "tag", image, tag)
+	docker(t, "push", tag)
+	docker(t, "rmi", tag)
+}
+
+// buildImage builds an image from another one with a Dockerfile in testdata, and returns its reference. The
+// image is removed when the test ends.
+func buildImage(t *testing.T, dockerfile, from string, arguments ...string) string {
+	t.Helper()
+	image := "warren-test/" + strings.ToLower(rand.Text()) + ":4.3"
+	args := []string{"build", "--quiet", "--tag", image, "--file", "testdata/" + dockerfile + ".Dockerfile"}
+	for _, argument := range append(arguments, "IMAGE="+from) {
+		args = append(args, "--build-arg", argument)
+	}
+	docker(t, append(args, "testdata")...)
+	livestack.CleanUp(t, func() {
+		output, err := exec.Command("docker", "rmi", "--force", image).CombinedOutput()
+		assert.NoError(t, err, "%s", output)
+	})
+	return image
+}
+
+// docker runs a command on this machine's engine.
+func docker(t *testing.T, args ...string) {
+	t.Helper()
+	output, err := exec.CommandContext(t.Context(), "docker", args...).CombinedOutput()
+	require.NoError(t, err, "docker %q: %s", args, output)
+}

@@ -1,0 +1,110 @@
+//go:build cluster
+
+package firstrun
+
+import (
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/engine"
+	"warren/internal/tempnode"
+	"warren/test/livestack"
+	"warren/topology"
+)
+
+// The internal names that the broken images have changed: see testdata/broken.Dockerfile.
+const (
+	neededForDeployments = "rabbit_quorum_queue:transfer_leadership"
+	neededForRestores    = "ra_server_proc:force_shrink_members_to_current_member"
+	neededForElections   = "ra_server_proc:ping"
+	// This is not a function, but a key in the state of a quorum queue.
+	neededForMessages = "rabbit_fifo:checkout_message_bytes"
+)
+
+func TestSelfTest(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	client, err := engine.Connect(topology.Host{})
+	require.NoError(t, err)
+	defer client.Close()
+	failedFeatures := func(image, tag string) []topology.Feature {
+		series, _ := topology.SeriesOfTag(tag)
+		began := time.Now()
+		result, err := tempnode.SelfTest(t.Context(), client, image, series, func() {})
+		require.NoError(t, err)
+		t.Logf("RabbitMQ %s on OTP %d: %d ms after the boot, %.1f s in all. Failures: %v", result.RabbitMQ,
+			result.OTP, result.Milliseconds, time.Since(began).Seconds(), result.Failures)
+		var features []topology.Feature
+		for _, failure := range result.Failures {
+			features = append(features, failure.Feature)
+		}
+		return features
+	}
+
+	for _, tag := range []string{"3.10", "4.0", "4.3"} {
+		assert.Empty(t, failedFeatures("warren/rabbitmq:"+tag, tag), tag)
+	}
+	_, err = tempnode.SelfTest(t.Context(), client, topology.DefaultImage, topology.NewestSeries, func() {
+		t.Error("an image that has passed was tested again")
+	})
+	require.NoError(t, err)
+
+	broken := map[string][]topology.Feature{
+		neededForMessages: {topology.FeatureMessages, topology.FeatureBackup},
+	}
+	if !testing.Short() { // TestImagesWithBrokenInternals also covers these.
+		broken[neededForDeployments] = []topology.Feature{topology.FeatureDeployment}
+		broken[neededForRestores] = []topology.Feature{topology.FeatureBackup}
+		broken[neededForElections] = []topology.Feature{topology.FeaturePromptElection}
+	}
+	for name, want := range broken {
+		image := buildImage(t, "broken", topology.DefaultImage, "RENAME="+name)
+		assert.Equal(t, want, failedFeatures(image, "4.3"), name)
+	}
+}
+
+func TestImagesWithBrokenInternals(t *testing.T) {
+	unusable := buildImage(t, "broken", topology.DefaultImage, "RENAME="+neededForDeployments)
+	degraded := buildImage(t, "broken", topology.DefaultImage,
+		"RENAME="+neededForRestores+" "+neededForElections)
+	const refusal = "rabbit_quorum_queue:transfer_leadership/2 is missing"
+
+	t.Log("a first deployment is refused before anything is created")
+	s := livestack.New(t, map[string]any{"warren:image": unusable})
+	_, err := s.Up(t.Context())
+	require.ErrorContains(t, err, refusal)
+	s.NothingLeft()
+
+	t.Log("optional features are turned off with a warning")
+	s.Configure(map[string]any{"warren:image": degraded})
+	result, err := s.Up(t.Context())
+	require.NoError(t, err)
+	assert.Contains(t, result.StdOut, `warning: the feature "prompt elections" does not work`)
+	running, err := s.Shell("docker exec warren-prod-rabbit1 rabbitmqctl eval " +
+		"'[is_pid(whereis(Module)) || Module <- [node_pulse, prompt_election]].'")
+	require.NoError(t, err)
+	assert.Contains(t, running, "[true,false]")
+	for _, command := range []string{"status", "doctor"} {
+		shown, _ := s.Warren(command).CombinedOutput() // The exit status depends on what else it finds.
+		assert.Contains(t, string(shown), "prompt elections: is turned off", command)
+	}
+
+	t.Log("neither a refused backup nor a refused upgrade touches a node")
+	const started = "docker inspect --format '{{.Id}} {{.State.StartedAt}}' warren-prod-rabbit{1,2,3}"
+	before, err := s.Shell(started)
+	require.NoError(t, err)
+	dir := t.TempDir()
+	shown, err := s.Warren("backup", filepath.Join(dir, "backup"), "--key", filepath.Join(dir, "key"), "--yes").
+		CombinedOutput()
+	require.Error(t, err)
+	assert.Contains(t, string(shown), "`warren backup` is refused, because the backup could not be restored")
+	s.Configure(map[string]any{"warren:image": unusable})
+	_, err = s.Up(t.Context())
+	require.ErrorContains(t, err, refusal)
+	after, err := s.Shell(started)
+	require.NoError(t, err)
+	assert.Equal(t, before, after)
+}

@@ -1,0 +1,224 @@
+//go:build cluster
+
+package firstrun
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/engine"
+	"warren/lab/hosts"
+	"warren/test/livestack"
+	"warren/topology"
+)
+
+// newLab starts a host for each engine, and a registry for them.
+func newLab(t *testing.T, name string, engines ...hosts.Docker) (*hosts.Lab, registry) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Skip("a lab of hosts needs root")
+	}
+	lab, err := hosts.Up(t.Context(), name, netip.Prefix{}, len(engines), engines...)
+	require.NoError(t, err)
+	livestack.CleanUp(t, func() { assert.NoError(t, lab.Down(context.WithoutCancel(t.Context()))) })
+	return lab, startRegistry(t, lab)
+}
+
+// connect returns the engine of a host.
+func connect(t *testing.T, host hosts.Host) *engine.Client {
+	t.Helper()
+	client, err := engine.Connect(topology.Host{Engine: host.Engine})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = client.Close() })
+	return client
+}
+
+// assertEmpty asserts that no host has a container, a volume, or a network of the stack.
+func assertEmpty(t *testing.T, lab *hosts.Lab) {
+	t.Helper()
+	for _, host := range lab.Hosts {
+		client := connect(t, host)
+		containers, err := client.Containers(t.Context(), nil)
+		require.NoError(t, err)
+		assert.Empty(t, containers, "containers on %s", host.Name)
+		volumes, err := client.Volumes(t.Context(), nil)
+		require.NoError(t, err)
+		assert.Empty(t, volumes, "volumes on %s", host.Name)
+		networks, err := client.Networks(t.Context(), engine.OfStack("prod"))
+		require.NoError(t, err)
+		assert.Empty(t, networks, "networks on %s", host.Name)
+	}
+}
+
+// nobody is the ID of the user and the group without privileges.
+const nobody = 65534
+
+// user works on the first host of a lab, without root. The user has installed a release of Warren, may use
+// that host's engine, and reaches all hosts with SSH.
+type user struct {
+	t    *testing.T
+	host hosts.Host
+	// home is the home directory, and dir the working directory.
+	home, dir string
+	env       []string
+}
+
+func newUser(t *testing.T, lab *hosts.Lab) *user {
+	t.Helper()
+	home, err := os.MkdirTemp("", "warren-user") //nolint:usetesting // Only root can enter t.TempDir.
+	require.NoError(t, err)
+	livestack.CleanUp(t, func() { assert.NoError(t, os.RemoveAll(home)) })
+	u := &user{t: t, host: lab.Hosts[0], home: home, dir: home}
+
+	// The user may not be able to read the originals, so everything is copied.
+	installed := livestack.NewWorkstation(t)
+	bin := filepath.Join(home, "bin")
+	copyFile(t, filepath.Join(installed.Bin, "warren"), filepath.Join(bin, "warren"))
+	copyFile(t, filepath.Join(installed.Bin, "pulumi"), filepath.Join(bin, "pulumi"))
+	copyFile(t, filepath.Join(lab.ProgramDirectory(), "docker"), filepath.Join(bin, "docker"))
+	plugins, err := fs.Glob(os.DirFS(installed.Home), ".pulumi/plugins/*/*")
+	require.NoError(t, err)
+	for _, plugin := range plugins {
+		copyFile(t, filepath.Join(installed.Home, plugin), filepath.Join(home, plugin))
+	}
+	if lab.Key != "" { // ssh looks for its settings in the home directory that /etc/passwd names.
+		copyFile(t, lab.Key, filepath.Join(home, "key"))
+		ssh := fmt.Sprintf("#!/bin/sh\nexec /usr/bin/ssh -i %s/key -o UserKnownHostsFile=%[1]s/known_hosts "+
+			"-o StrictHostKeyChecking=accept-new -o LogLevel=ERROR \"$@\"\n", home)
+		require.NoError(t, os.WriteFile(filepath.Join(bin, "ssh"), []byte(ssh), 0o700))
+	}
+	require.NoError(t, filepath.WalkDir(home, func(path string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		return os.Lchown(path, nobody, nobody)
+	}))
+
+	u.env = []string{
+		"PATH=" + bin + ":/usr/bin:/bin:/usr/sbin", "HOME=" + home, "SHELL=/bin/bash", "TERM=xterm",
+		"DOCKER_HOST=" + u.allowEngine(u.host), "PULUMI_SKIP_UPDATE_CHECK=true",
+		"PULUMI_HOME=" + filepath.Join(home, ".pulumi"),
+	}
+	return u
+}
+
+// allowEngine gives the user access to the socket of a host's engine, and returns the engine's address.
+func (u *user) allowEngine(host hosts.Host) string {
+	socket := strings.TrimPrefix(host.Engine, "unix://")
+	require.NoError(u.t, os.Chown(socket, 0, nobody))
+	for dir := filepath.Dir(socket); dir != "/run"; dir = filepath.Dir(dir) {
+		require.NoError(u.t, os.Chmod(dir, 0o711))
+	}
+	return host.Engine
+}
+
+func copyFile(t *testing.T, from, to string) {
+	t.Helper()
+	content, err := os.ReadFile(from)
+	require.NoError(t, err)
+	require.NoError(t, os.MkdirAll(filepath.Dir(to), 0o700))
+	require.NoError(t, os.WriteFile(to, content, 0o700))
+}
+
+// question is what Pulumi asks before it deploys a protected stack.
+const question = "Do you want to perform this update?"
+
+// escapes matches the sequences with which programs control a terminal.
+var escapes = regexp.MustCompile(`\x1b(\[[0-9;?]*[A-Za-z]|[78]|\][^\x1b]*\x1b\\)|\r`)
+
+// try runs a shell command in a terminal, and returns what the terminal has shown. It presses Enter for the
+// questions of `warren init`, and gives an answer, "yes" or "no", to Pulumi's question.
+func (u *user) try(command, answer string) (string, error) {
+	u.t.Helper()
+	ctx, cancel := context.WithTimeout(u.t.Context(), 20*time.Minute)
+	defer cancel()
+	id := fmt.Sprint(nobody)
+	cmd := u.host.Command(ctx, "setpriv", "--reuid", id, "--regid", id, "--clear-groups",
+		"script", "--quiet", "--return",
+		"--command", "stty cols 200 rows 100; set -eo pipefail; "+command, "/dev/null")
+	cmd.Dir, cmd.Env, cmd.WaitDelay = u.dir, u.env, time.Second
+	keyboard, err := cmd.StdinPipe()
+	require.NoError(u.t, err)
+	screen := &terminal{keyboard: keyboard, replies: []reply{
+		{"\x1b[6n", "\x1b[1;1R"}, // A terminal answers where its cursor is.
+		{"for this machine: ", "\r"}, {"[y/N] ", "\r"}, {"[Y/n] ", "\r"},
+		{"Use arrows to move", answer + "\r"},
+	}}
+	cmd.Stdout, cmd.Stderr = screen, screen
+	began := time.Now()
+	err = cmd.Run()
+	u.t.Logf("%5.1f s  %s", time.Since(began).Seconds(), command)
+	shown := escapes.ReplaceAllString(screen.output.String(), "")
+	if err != nil {
+		err = fmt.Errorf("%s: %w\n%s", command, err, shown[max(0, len(shown)-6000):])
+	}
+	return shown, err
+}
+
+// run runs a command that must succeed, and answers yes.
+func (u *user) run(command string) string {
+	u.t.Helper()
+	shown, err := u.try(command, "yes")
+	require.NoError(u.t, err)
+	return shown
+}
+
+// fails runs a command that must fail, and returns what it has shown.
+func (u *user) fails(command string) string {
+	u.t.Helper()
+	shown, err := u.try(command, "yes")
+	require.Error(u.t, err, shown)
+	return shown
+}
+
+// set changes the value of a setting in the stack's file.
+func (u *user) set(key, value string) {
+	u.t.Helper()
+	file := filepath.Join(u.dir, "Pulumi.prod.yaml")
+	text, err := os.ReadFile(file)
+	require.NoError(u.t, err)
+	line := regexp.MustCompile(`(?m)^  ` + key + `: .*$`)
+	require.Regexp(u.t, line, string(text))
+	require.NoError(u.t, os.WriteFile(file, line.ReplaceAll(text, []byte("  "+key+": "+value)), 0o600))
+}
+
+// reply is what a person types when a prompt appears.
+type reply struct{ prompt, keys string }
+
+// terminal records the output of a command, and types the replies to its prompts.
+type terminal struct {
+	keyboard io.Writer
+	replies  []reply
+	output   strings.Builder
+	// answered is the length of the output when the last reply was typed.
+	answered int
+}
+
+func (term *terminal) Write(p []byte) (int, error) {
+	term.output.Write(p)
+	for i, r := range term.replies {
+		if r.keys == "" || !strings.Contains(term.output.String()[term.answered:], r.prompt) {
+			continue
+		}
+		term.answered = term.output.Len()
+		if len(r.keys) > 1 && strings.HasSuffix(r.keys, "\r") { // A menu is drawn again after each key.
+			term.replies[i].keys = ""
+		}
+		if _, err := io.WriteString(term.keyboard, r.keys); err != nil {
+			return 0, err
+		}
+	}
+	return len(p), nil
+}

@@ -99,7 +99,7 @@ func TestDocumentation(t *testing.T) {
 	for row, cells := range documented {
 		for _, column := range columns {
 			cell := cells[column]
-			assert.Regexp(t, `^(same|-|not run|refused: .+)$`, cell, "%s, %s", row, column)
+			assert.Regexp(t, `^(same|-|refused: .+)$`, cell, "%s, %s", row, column)
 			reason, isRefusal := strings.CutPrefix(cell, "refused: ")
 			if isRefusal {
 				assert.Contains(t, string(page), "- **"+reason+"**", "the page must explain every refusal")

@@ -38,7 +38,8 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 		_, err := c.Run(t.Context(), node.Container, "rabbitmqctl", "eval", "exit(whereis(prompt_election), kill).")
 		require.NoError(t, err)
 		t.Cleanup(func() {
-			_, err := c.Run(context.Background(), node.Container, "rabbitmqctl", "eval", "prompt_election:start().")
+			_, err := c.Run(context.Background(), node.Container, "rabbitmqctl", "eval",
+				"prompt_election:start(null).")
 			assert.NoError(t, err)
 		})
 	}

@@ -52,9 +52,9 @@ func hasRecentPulumi(ctx context.Context) bool {
 
 func downloadFolder() string { return filepath.Join(Home(), "pulumi-"+pulumiVersion) }
 
-// GetPulumi downloads the Pulumi CLI into the user's folder, unless it is there or a recent enough one is on
-// PATH, and says so on progress. PULUMI_RELEASES may name a mirror. Nothing is written if the archive has an
-// unknown checksum.
+// GetPulumi downloads the Pulumi CLI into Warren's directory in the user's home, and reports that on
+// progress. It does nothing if the CLI is already there, or if a recent enough version is on PATH.
+// PULUMI_RELEASES may name a mirror. Nothing is written if the archive has an unknown checksum.
 func GetPulumi(ctx context.Context, progress io.Writer) error {
 	file := filepath.Join(downloadFolder(), "pulumi")
 	if exists(file) || hasRecentPulumi(ctx) {

@@ -81,7 +81,8 @@ config:
     type: array
     items: {type: object}
     description: >-
-      the machines to spread the stack over, each with name, engine, address, zone, certPath, sshOptions
+      the machines to spread the stack over, each with name, engine, address, zone, certPath, sshOptions,
+      dataDirectory
     default: []
   virtualAddress:
     type: string
@@ -101,6 +102,10 @@ config:
     type: string
     description: any text. Change it to renew all certificates
     default: ""
+  tlsLifetime:
+    type: string
+    description: how long the certificates of the stack's own CA are valid, such as 30d
+    default: "397d"
   tlsClientCaCertificate:
     type: string
     description: >-
@@ -123,6 +128,10 @@ config:
   diskFreeLimit:
     type: string
     description: the free disk space below which a node raises an alarm, such as 1.5GB or 512MiB
+    default: ""
+  dataDirectory:
+    type: string
+    description: a directory on each host in which the nodes store their data
     default: ""
   connectionMax:
     type: integer

@@ -51,6 +51,9 @@ func main() {
 	}
 	if err := command(context.Background()); err != nil {
 		fmt.Fprintln(os.Stderr, "agent:", err)
+		if errors.As(err, &topology.MissingDataError{}) {
+			os.Exit(topology.ExitDataMissing)
+		}
 		os.Exit(1)
 	}
 }
@@ -68,6 +71,9 @@ func desired() (plan.Desired, error) {
 // Erlang cookie.
 func prepare() (d plan.Desired, cookie string, err error) {
 	if os.Geteuid() == 0 {
+		if err := node.CheckDataLocation(); err != nil {
+			return d, "", err
+		}
 		if err := node.PrepareFiles(); err != nil {
 			return d, "", err
 		}

@@ -281,7 +281,7 @@ func (i Item) Internal() bool {
 	switch i.Kind {
 	case GlobalParameter:
 		return i.Name == "cluster_name" || i.Name == "cluster_tags" || i.Name == OwnersParameter ||
-			i.Name == topology.BackupParameter ||
+			strings.HasPrefix(i.Name, topology.TaskParameterPrefix) ||
 			i.Name == "imported_definition_hash_value" || strings.HasPrefix(i.Name, "internal_")
 	case User:
 		return i.Name == topology.BackupKeyUsername

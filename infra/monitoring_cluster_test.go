@@ -34,10 +34,10 @@ func TestMonitoring(t *testing.T) {
 	})
 	out := s.MustUp()
 	require.NotNil(t, out.Monitoring)
-	prometheus := watcher{t, out, out.Monitoring.PrometheusURL}
+	prometheus := watcher{t, out, out.Monitors()[0].PrometheusURL}
 
 	t.Log("nobody sees the pages without the password")
-	for _, page := range []string{out.Monitoring.PrometheusURL, out.Monitoring.AlertmanagerURL} {
+	for _, page := range []string{out.Monitors()[0].PrometheusURL, out.Monitors()[0].AlertmanagerURL} {
 		status, _ := get(t.Context(), page+"/-/ready", "", "")
 		assert.Equal(t, 401, status, page)
 		status, _ = get(t.Context(), page+"/-/ready", out.Username, out.Password)
@@ -102,7 +102,7 @@ func TestMonitoring(t *testing.T) {
 	})
 	t.Logf("NoMajority fires after %.0f s", time.Since(start).Seconds())
 	prometheus.eventually("Alertmanager has it", func() error {
-		_, body := get(t.Context(), out.Monitoring.AlertmanagerURL+"/api/v2/alerts", out.Username,
+		_, body := get(t.Context(), out.Monitors()[0].AlertmanagerURL+"/api/v2/alerts", out.Username,
 			out.StatsPassword)
 		var alerts []struct {
 			Labels map[string]string `json:"labels"`
@@ -145,7 +145,7 @@ func TestMonitoring(t *testing.T) {
 	t.Log("a Prometheus elsewhere watches the stack, with the files that were exported for it")
 	address, stop := elsewhere(t, s, out)
 	s.Configure(map[string]any{"warren:monitoring": map[string]any{"remote": address}})
-	assert.True(t, s.MustUp().Monitoring.Remote)
+	assert.Equal(t, address, s.MustUp().Monitoring.Remote)
 	other := watcher{t, out, address}
 	other.eventually("all that it reads is up", func() error {
 		if least := other.query(`min(up)`); least != "1" {
@@ -235,7 +235,7 @@ func requireLogs(t *testing.T, s *livestack.Stack, out topology.Outputs) {
 		assert.True(t, isJSON[name], "%s logs JSON", name)
 	}
 	assert.Contains(t, isJSON, out.LoadBalancer.Container)
-	assert.Contains(t, isJSON, out.Monitoring.Prometheus)
+	assert.Contains(t, isJSON, out.Monitors()[0].Prometheus)
 }
 
 // withoutSeries are metrics of dashboards of which a quiet stack has none, with the reason.

@@ -208,18 +208,17 @@ func replaceVolume(r *operator) {
 }
 
 func maintain(r *operator) {
-	r.follow("docker stop warren-prod-rabbit2")
+	r.follow("warren stop rabbit2")
 	c := r.open()
 	r.consume(c)
 	r.publish(c)
-	r.follow("docker start warren-prod-rabbit2")
+	r.follow("warren start rabbit2")
 }
 
 func stopAndStart(r *operator) {
-	const running = "docker ps -q --filter label=warren.stack=prod"
-	r.follow(running+" >prod-containers", "xargs docker stop <prod-containers")
-	require.Empty(r.t, r.run(running))
-	r.follow("xargs docker start <prod-containers")
+	r.follow("warren stop --all --yes")
+	require.Empty(r.t, r.run("docker ps -q --filter label=warren.stack=prod --filter label=warren.role=node"))
+	r.follow("warren start --all")
 }
 
 func rotateSecrets(r *operator) {

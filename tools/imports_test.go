@@ -32,8 +32,8 @@ var mayImport = map[string][]string{
 	"agent/peer":       {"topology"},
 	"agent":            {"topology", "agent/plan", "agent/observe", "agent/peer"},
 	"images":           nil,
-	"infra": {"topology", "definitions", "definitions/live", "agent/plan", "agent/peer", "agent",
-		"images"},
+	"infra": {"topology", "definitions", "definitions/live", "agent/plan", "agent/observe", "agent/peer",
+		"agent", "images"},
 	"operate": {"topology", "definitions", "definitions/live", "agent/plan", "agent/observe", "clients"},
 	"verify":  {"topology", "agent/plan", "clients", "operate"},
 	"lab":     {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
@@ -75,7 +75,7 @@ func TestViolationsAreFound(t *testing.T) {
 		"attic is in no known folder: add it to mayImport",
 		"clients imports internal/wait: clients may import nothing of this module",
 		"infra/component imports operate/doctor: infra may import only topology, definitions, " +
-			"definitions/live, agent/plan, agent/peer, agent, images",
+			"definitions/live, agent/plan, agent/observe, agent/peer, agent, images",
 	}, violations([]sourcePackage{
 		{path: "topology", imports: []string{"topology/stackconfig", "internal/suggest"}},
 		{path: "topology/stackconfig"},

@@ -27,6 +27,8 @@ type Cluster struct {
 	Protected bool
 	// LoadBalancerHosts are the names of the hosts with a load balancer: one empty name without hosts.
 	LoadBalancerHosts []string
+	// MonitoringHosts are the names of the hosts that have a [Monitor] if the stack has its own Prometheus.
+	MonitoringHosts []string
 }
 
 // PluginFile is an archive with a plugin, on the machine that runs Pulumi.
@@ -85,6 +87,8 @@ type Host struct {
 	CertPath string `json:"certPath,omitempty"`
 	// SSHOptions are options of the command ssh for an engine at ssh://, such as ["-i", "/path/to/key"].
 	SSHOptions []string `json:"sshOptions,omitempty"`
+	// DataDirectory replaces Config.DataDirectory on this host.
+	DataDirectory string `json:"dataDirectory,omitempty"`
 }
 
 // HostPorts are the ports of a node's container that are published on its host for the other hosts, in

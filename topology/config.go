@@ -6,6 +6,9 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
 )
 
 // Config is what an operator may say about a stack's cluster, under the namespace "warren" in
@@ -34,12 +37,14 @@ type Config struct {
 	TLS                TLS
 	TLSNames           []string
 	TLSRenew           string
+	TLSLifetime        Duration
 	TLSClientAuthority string // PEM
 	TLSInterNode       bool
 
 	MemoryLimit         Size
 	MemoryHighWatermark float64
 	DiskFreeLimit       Size
+	DataDirectory       string
 	ConnectionMax       int
 
 	FailureDetection  FailureDetection
@@ -91,16 +96,38 @@ type PortsConfig struct {
 
 // MonitoringConfig is written as true, as false, or as settings, which turn monitoring on.
 type MonitoringConfig struct {
-	Enabled           bool     `json:"-"`
-	Retention         string   `json:"retention"`
-	RetentionSize     Size     `json:"retentionSize"`
-	MemoryLimit       Size     `json:"memoryLimit"`
-	Queues            []string `json:"queues"`
-	Targets           []string `json:"targets"`
-	Remote            string   `json:"remote"`
-	PrometheusImage   string   `json:"prometheusImage"`
-	AlertmanagerImage string   `json:"alertmanagerImage"`
-	GrafanaImage      string   `json:"grafanaImage"`
+	Enabled           bool      `json:"-"`
+	Retention         string    `json:"retention"`
+	RetentionSize     Size      `json:"retentionSize"`
+	MemoryLimit       Size      `json:"memoryLimit"`
+	Queues            []string  `json:"queues"`
+	Backlogs          []Backlog `json:"backlogs"`
+	RuleFiles         []string  `json:"ruleFiles"`
+	Targets           []string  `json:"targets"`
+	Remote            string    `json:"remote"`
+	PrometheusImage   string    `json:"prometheusImage"`
+	AlertmanagerImage string    `json:"alertmanagerImage"`
+	GrafanaImage      string    `json:"grafanaImage"`
+}
+
+// Backlog asks for an alert when a queue contains more than a number of messages for some time.
+type Backlog struct {
+	// Queues is a regular expression for the whole names of the queues.
+	Queues   string   `json:"queues"`
+	Messages int      `json:"messages"`
+	For      Duration `json:"for"`
+}
+
+// Duration is a length of time as Prometheus writes it, such as "90s", "1h30m" or "397d".
+type Duration string
+
+// Value returns the length of time, or 0 if the text is invalid.
+func (d Duration) Value() time.Duration {
+	parsed, err := model.ParseDuration(string(d))
+	if err != nil {
+		return 0
+	}
+	return time.Duration(parsed)
 }
 
 // UnmarshalJSON reads true, false or settings.

@@ -31,6 +31,8 @@ const (
 	// LabelDistribution tells how the node in a container talks to other nodes: DistributionTLS or
 	// DistributionPlain.
 	LabelDistribution = "warren.distribution"
+	// LabelDataDirectory is the directory of the host that a node's container has its data in, if any.
+	LabelDataDirectory = "warren.data-directory"
 	// LabelHadData is "true" on a node's container that was created while the stack had data, so that the node
 	// in it never founds a cluster.
 	LabelHadData = "warren.had-data"

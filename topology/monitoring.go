@@ -1,12 +1,18 @@
 package topology
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // AlertmanagerMemory is the memory limit of Alertmanager's container, in bytes.
 const AlertmanagerMemory = 128 << 20
 
-// GrafanaMemory is that of Grafana's.
+// GrafanaMemory is the memory limit of Grafana's container, in bytes.
 const GrafanaMemory = 384 << 20
+
+// WatchdogReceiver is the name of the Alertmanager receiver that gets the watchdog alert, and no other alert.
+const WatchdogReceiver = "watchdog"
 
 // HasPrometheus reports whether the stack has a Prometheus and an Alertmanager of its own.
 func (c *Cluster) HasPrometheus() bool { return c.Monitoring.Enabled && c.Monitoring.Remote == "" }
@@ -14,72 +20,149 @@ func (c *Cluster) HasPrometheus() bool { return c.Monitoring.Enabled && c.Monito
 // HasGrafana reports whether it has a Grafana as well.
 func (c *Cluster) HasGrafana() bool { return c.HasPrometheus() && c.Monitoring.GrafanaImage != "" }
 
-// MonitoringMemory is what all containers of the monitoring may take, in bytes.
-func (c *Cluster) MonitoringMemory() int64 {
-	memory := c.Monitoring.MemoryLimit.Bytes() + AlertmanagerMemory
-	if c.HasGrafana() {
+// Monitor is a Prometheus and an Alertmanager on one host. A stack on several hosts has two monitors. Both
+// evaluate all alerts, and their Alertmanagers form a cluster, so that each notification is sent once.
+type Monitor struct {
+	// Host is the name of the monitor's host. It is empty if the stack runs on one engine.
+	Host    string
+	Cluster *Cluster
+}
+
+// Monitors returns the monitors of the stack. There are none unless the stack has its own Prometheus.
+func (c *Cluster) Monitors() []Monitor {
+	if !c.HasPrometheus() {
+		return nil
+	}
+	monitors := make([]Monitor, len(c.MonitoringHosts))
+	for i, host := range c.MonitoringHosts {
+		monitors[i] = Monitor{host, c}
+	}
+	return monitors
+}
+
+// MonitorOn returns the monitor on a host, and whether there is one.
+func (c *Cluster) MonitorOn(host string) (Monitor, bool) {
+	return Monitor{host, c}, c.HasPrometheus() && slices.Contains(c.MonitoringHosts, host)
+}
+
+// Peers returns the other monitors of the stack.
+func (m Monitor) Peers() []Monitor {
+	return slices.DeleteFunc(m.Cluster.Monitors(), func(other Monitor) bool { return other.Host == m.Host })
+}
+
+// HasGrafana reports whether the stack's Grafana runs next to this monitor, which is true only for the first.
+func (m Monitor) HasGrafana() bool {
+	return m.Cluster.HasGrafana() && m.Host == m.Cluster.MonitoringHosts[0]
+}
+
+// Name returns the name within the stack of [PrometheusHost], [AlertmanagerHost] or [GrafanaHost] on the
+// monitor's host, such as "prometheus-h1".
+func (m Monitor) Name(program string) string { return strings.TrimSuffix(program+"-"+m.Host, "-") }
+
+// ContainerName returns the name of the container that runs one of these programs.
+func (m Monitor) ContainerName(program string) string {
+	return m.Cluster.NetworkName() + "-" + m.Name(program)
+}
+
+// Memory returns the sum of the memory limits of the monitor's containers, in bytes.
+func (m Monitor) Memory() int64 {
+	memory := m.Cluster.Monitoring.MemoryLimit.Bytes() + AlertmanagerMemory
+	if m.HasGrafana() {
 		memory += GrafanaMemory
 	}
 	return memory
 }
 
-// MonitoringOutput tells how to reach a stack's Prometheus and Alertmanager. Their user is Outputs.Username,
-// and the password Outputs.StatsPassword.
-type MonitoringOutput struct {
+// Output describes how to reach the monitor.
+func (m Monitor) Output() MonitorOutput {
+	c := m.Cluster
+	url := func(port int) string { return c.httpURL(c.hostPort(m.Host, port), "") }
+	out := MonitorOutput{
+		Host:            m.Host,
+		Prometheus:      m.ContainerName(PrometheusHost),
+		PrometheusURL:   url(c.Ports.Prometheus),
+		Alertmanager:    m.ContainerName(AlertmanagerHost),
+		AlertmanagerURL: url(c.Ports.Alertmanager),
+	}
+	if m.HasGrafana() {
+		out.Grafana, out.GrafanaURL = m.ContainerName(GrafanaHost), url(c.Ports.Grafana)
+	}
+	return out
+}
+
+// MonitoringVolumeName returns the name of the volume with the data of a monitor's container.
+func MonitoringVolumeName(container string) string { return container + VolumeSuffix }
+
+// MonitorOutput describes how to reach a [Monitor]. The user of its web pages is Outputs.Username, and the
+// password is Outputs.StatsPassword.
+type MonitorOutput struct {
+	Host            string `json:"host,omitempty"`
 	PrometheusURL   string `json:"prometheusUrl"`
 	AlertmanagerURL string `json:"alertmanagerUrl"`
 	// Prometheus and Alertmanager are the names of the containers.
 	Prometheus   string `json:"prometheus"`
 	Alertmanager string `json:"alertmanager"`
-	// GrafanaURL and Grafana are empty if the stack has none.
+	// GrafanaURL and Grafana are empty if the host has no Grafana.
 	GrafanaURL string `json:"grafanaUrl,omitempty"`
 	Grafana    string `json:"grafana,omitempty"`
-	// Remote tells that the Prometheus is one elsewhere, at PrometheusURL. There is no Alertmanager then, and no
-	// container.
-	Remote bool `json:"remote,omitempty"`
-	// Queues are regular expressions of names of queues that are watched each by itself.
+}
+
+// Containers returns the names of the monitor's containers.
+func (m MonitorOutput) Containers() []string {
+	if m.Grafana == "" {
+		return []string{m.Prometheus, m.Alertmanager}
+	}
+	return []string{m.Prometheus, m.Alertmanager, m.Grafana}
+}
+
+// MonitoringOutput describes what watches a stack.
+type MonitoringOutput struct {
+	// Monitors are the stack's own. There are none if Remote is set.
+	Monitors []MonitorOutput `json:"monitors,omitempty"`
+	// Remote is the URL of a Prometheus that somebody else runs.
+	Remote string `json:"remoteUrl,omitempty"`
+	// Queues are regular expressions for the names of the queues that are watched individually.
 	Queues []string `json:"queues,omitempty"`
+	// Backlogs are the backlog alerts.
+	Backlogs []Backlog `json:"backlogs,omitempty"`
 	// Targets are the addresses of applications with metrics of their own, as host:port.
 	Targets []string `json:"targets,omitempty"`
 }
 
-// MaxQueuePattern is how long a QueuePattern may be, in bytes. RabbitMQ refuses a longer one.
-const MaxQueuePattern = 2000
-
-// QueuePattern is a regular expression of the names that one of several expressions matches as a whole.
-func QueuePattern(queues []string) string { return "^(?:(?:" + strings.Join(queues, ")|(?:") + "))$" }
-
-// MonitoringHost is the name of the host that Prometheus and Alertmanager are on: that of the first load
-// balancer; empty if the stack runs on one engine.
-func (c *Cluster) MonitoringHost() string { return c.LoadBalancerHosts[0] }
-
-// PrometheusContainerName is the name of the container that runs Prometheus.
-func (c *Cluster) PrometheusContainerName() string { return c.NetworkName() + "-" + PrometheusHost }
-
-// AlertmanagerContainerName is the name of the container that runs Alertmanager.
-func (c *Cluster) AlertmanagerContainerName() string { return c.NetworkName() + "-" + AlertmanagerHost }
-
-// GrafanaContainerName is the name of the container that runs Grafana.
-func (c *Cluster) GrafanaContainerName() string { return c.NetworkName() + "-" + GrafanaHost }
-
-// MonitoringVolumeName is the name of the volume with the data of one of the two containers.
-func MonitoringVolumeName(container string) string { return container + VolumeSuffix }
-
-// MonitoringOutput tells how to reach the stack's Prometheus; nil if it has none.
+// MonitoringOutput describes what watches the stack. It is nil if nothing does.
 func (c *Cluster) MonitoringOutput() *MonitoringOutput {
 	m := c.Monitoring
 	if !m.Enabled {
 		return nil
 	}
-	out := &MonitoringOutput{Queues: m.Queues, Targets: m.Targets}
-	out.Remote, out.PrometheusURL = m.Remote != "", m.Remote
-	at := func(port int) string { return c.httpURL(c.hostPort(c.MonitoringHost(), port), "") }
-	if c.HasPrometheus() {
-		out.Prometheus, out.PrometheusURL = c.PrometheusContainerName(), at(c.Ports.Prometheus)
-		out.Alertmanager, out.AlertmanagerURL = c.AlertmanagerContainerName(), at(c.Ports.Alertmanager)
-	}
-	if c.HasGrafana() {
-		out.Grafana, out.GrafanaURL = c.GrafanaContainerName(), at(c.Ports.Grafana)
+	out := &MonitoringOutput{Remote: m.Remote, Queues: m.Queues, Backlogs: m.Backlogs, Targets: m.Targets}
+	for _, monitor := range c.Monitors() {
+		out.Monitors = append(out.Monitors, monitor.Output())
 	}
 	return out
+}
+
+// Monitors returns the stack's own monitors, if it has any.
+func (o Outputs) Monitors() []MonitorOutput {
+	if o.Monitoring == nil {
+		return nil
+	}
+	return o.Monitoring.Monitors
+}
+
+// MaxQueuePattern is how long a QueuePattern may be, in bytes. RabbitMQ refuses a longer one.
+const MaxQueuePattern = 2000
+
+// QueuePattern returns a regular expression for the names that one of several expressions matches as a whole.
+func QueuePattern(queues []string) string { return "^(?:(?:" + strings.Join(queues, ")|(?:") + "))$" }
+
+// WatchedQueues returns the expressions for all queues whose individual metrics Prometheus needs.
+func WatchedQueues(queues []string, backlogs []Backlog) []string {
+	watched := slices.Clone(queues)
+	for _, backlog := range backlogs {
+		if !slices.Contains(watched, backlog.Queues) {
+			watched = append(watched, backlog.Queues)
+		}
+	}
+	return watched
 }

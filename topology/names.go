@@ -53,6 +53,8 @@ const (
 	// PrometheusWebPort and AlertmanagerWebPort are where Prometheus and Alertmanager answer.
 	PrometheusWebPort   = 9090
 	AlertmanagerWebPort = 9093
+	// AlertmanagerClusterPort is where the Alertmanagers of a stack on several hosts talk to each other.
+	AlertmanagerClusterPort = 9094
 	// GrafanaWebPort is where Grafana answers.
 	GrafanaWebPort = 3000
 	// The same with TLS.
@@ -126,6 +128,9 @@ func (c *Cluster) ReconcileJobName() string { return c.NetworkName() + "-" + Rec
 // state look for it.
 const OwnerResource = "owner"
 
+// AuthorityResource names the resource that keeps the key and the certificate of the stack's own CA.
+const AuthorityResource = "ca"
+
 // ProtectResource names the resource that keeps Pulumi from destroying a protected stack. Pulumi's refusal
 // shows that name and nothing else of Warren's, so it is the name of the setting.
 const ProtectResource = "warren:protect"
@@ -183,8 +188,19 @@ const (
 	DefaultApplicationFile = "application/app.yaml"
 )
 
-// BackupParameter is the global parameter in which a cluster remembers its last backup.
-const BackupParameter = "warren_backup"
+// Task is routine work that is meant to run on a timer. The cluster remembers when each task has last
+// succeeded, and an alert fires when the next success is overdue.
+type Task string
+
+// The tasks.
+const (
+	TaskBackup      Task = "backup"
+	TaskBackupCheck Task = "backup-check"
+	TaskRenew       Task = "renew"
+)
+
+// TaskParameterPrefix begins the names of the global parameters in which a cluster remembers its tasks.
+const TaskParameterPrefix = "warren_task."
 
 // BackupKeyUsername is the user in whose tags a cluster remembers the key of its backups. Nobody can log in
 // as this user. A parameter would not do, because every policymaker can read and replace global parameters.

@@ -73,6 +73,10 @@ type Outputs struct {
 	// TLSServerName is the name that clients expect of certificates when they connect by address; empty if that
 	// is the address.
 	TLSServerName string `json:"tlsServerName,omitempty"`
+	// TLSNames are the names and addresses that a certificate of the operator's must be valid for.
+	TLSNames []string `json:"tlsNames,omitempty"`
+	// TLSLifetime is how long the certificates are valid that the stack's own CA issues.
+	TLSLifetime Duration `json:"tlsLifetime,omitempty"`
 	// ProtocolPorts are the ports on the hosts at which the nodes serve "mqtt", "stomp", "stream", "web_mqtt"
 	// and "web_stomp", as far as their plugins run, in the order of Nodes.
 	ProtocolPorts map[string][]int `json:"protocolPorts,omitempty"`
@@ -121,6 +125,10 @@ type NodeOutput struct {
 	ManagementPort int `json:"managementPort"`
 	// Host is the name of the host that the node is on; empty if the stack runs on one engine.
 	Host string `json:"host,omitempty"`
+	// DataDirectory is the directory on that host with the node's data; empty if they are in its volume.
+	DataDirectory string `json:"dataDirectory,omitempty"`
+	// DataToken is the content of [TokenFile] in that directory. It is not a secret.
+	DataToken string `json:"dataToken,omitempty"`
 }
 
 // LoadBalancerOutput tells how to reach the load balancer; its ports are those published on the host.
@@ -159,6 +167,9 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 		Monitoring:       c.MonitoringOutput(),
 		Users:            map[string]UserOutput{},
 		ProtocolPorts:    c.protocolPorts(),
+	}
+	if c.HasTLS() {
+		out.TLSNames, out.TLSLifetime = c.ServerNames(), c.TLSLifetime
 	}
 	if c.HasTLS() && len(c.TLSNames) > 0 {
 		out.TLSServerName = c.TLSNames[0]
@@ -199,6 +210,7 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 			AMQPPort:       c.clientPort(n.AMQPPort),
 			ManagementPort: c.clientPort(n.ManagementPort),
 			Host:           n.Host,
+			DataDirectory:  c.DataDirectoryOf(n),
 		})
 	}
 	return out

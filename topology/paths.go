@@ -52,6 +52,8 @@ const (
 	TrialAnswersPath  = RunPath + "/answers.json"
 	// PauseSocketPath is where a backup asks the agent to stop RabbitMQ for a while.
 	PauseSocketPath = RunPath + "/pause.sock"
+	// StopAllPath is a file that `warren stop --all` creates just before it stops the node's container.
+	StopAllPath = RunPath + "/stop-all"
 	// DefinitionsPath is where a node reads its definitions from.
 	DefinitionsPath = RunPath + "/definitions.json"
 

@@ -109,6 +109,9 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 			return err
 		}
 	}
+	if err := os.RemoveAll(topology.StopAllPath); err != nil { // It was meant for the last run.
+		return err
+	}
 	go a.reaper.Reap()
 	go a.listen(ctx)
 	go a.probeSilentNode(ctx)
@@ -313,47 +316,63 @@ func (a *Agent) stop(ctx context.Context) {
 	}
 	a.store.set(peer.Stopping, "")
 	start := time.Now()
-	var destroy atomic.Bool
-	if a.allStop(ctx) {
-		destroy.Store(true)
+	if clusterStops() || a.allStop(ctx) {
+		a.log.Info(errAllStop.Error())
+		a.stopServer(ctx, start)
+		return
 	}
-	watching, done := context.WithCancel(ctx)
-	defer done()
-	go func() { // the others may be told to stop a little later
-		for wait.Sleep(watching, time.Second) == nil {
-			if a.allStop(watching) {
-				destroy.Store(true)
+	// The others may be told to stop a little later. That interrupts whatever this node is doing, because a look
+	// at the cluster or a drain can hang for a minute once the majority is gone.
+	deciding, interrupt := context.WithCancelCause(ctx)
+	defer interrupt(nil)
+	go func() {
+		for wait.Sleep(deciding, 250*time.Millisecond) == nil {
+			if a.allStop(deciding) {
+				interrupt(errAllStop)
 			}
 		}
 	}()
+	err := a.drainAndStop(deciding, start)
+	if errors.Is(context.Cause(deciding), errAllStop) {
+		a.log.Info(errAllStop.Error())
+	} else if err != nil {
+		a.log.Warn("stopping anyway", "error", err)
+	}
+	a.stopServer(ctx, start)
+}
+
+var errAllStop = errors.New("all nodes stop: stopping without draining")
+
+// drainAndStop follows the planner until RabbitMQ has stopped, for a stop that began at start.
+func (a *Agent) drainAndStop(ctx context.Context, start time.Time) error {
+	a.awaitLoadBalancers(ctx)
+	ctx, cancel := context.WithDeadline(ctx, start.Add(StopTimeout-shutdownTime))
+	defer cancel()
 	desired := func() plan.Desired {
 		d := a.desired
 		d.Scope = plan.ScopeStop
-		d.Destroy = destroy.Load()
 		d.CameUp = a.up.Load()
 		d.OutOfTime = time.Since(start) > a.peerTimeout()
 		return d
 	}
-	if desired().Destroy {
-		a.log.Info("all nodes stop: stopping without draining")
-		a.stopServer(ctx, start)
-		return
+	if _, err := a.loop(desired).Run(ctx, plan.StopNode); err != nil {
+		return err
 	}
-	a.awaitLoadBalancers(ctx)
-	deciding, cancel := context.WithDeadline(ctx, start.Add(StopTimeout-shutdownTime))
+	select {
+	case <-a.ended:
+		return nil
+	default:
+		return errors.New("nothing stopped RabbitMQ")
+	}
+}
+
+// prepareShutdown speeds up the shutdown of a node that has not been drained. The shutdown works without it.
+func (a *Agent) prepareShutdown(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, shutdownTime/2)
 	defer cancel()
-	_, err := a.loop(desired).Run(deciding, plan.StopNode)
-	if err == nil {
-		select {
-		case <-a.ended:
-		default:
-			err = errors.New("nothing stopped RabbitMQ")
-		}
+	if err := a.rabbit.PrepareShutdown(ctx, string(a.desired.Self)); err != nil {
+		a.log.Warn("the shutdown may wait for the other nodes", "error", err)
 	}
-	if err != nil {
-		a.log.Warn("stopping anyway", "error", err)
-	}
-	a.stopServer(ctx, start)
 }
 
 // stopServer stops RabbitMQ, if that has not been done, and says how long it has taken since start.
@@ -361,6 +380,7 @@ func (a *Agent) stopServer(ctx context.Context, start time.Time) {
 	select {
 	case <-a.ended:
 	default:
+		a.prepareShutdown(ctx)
 		if err := a.Stop(ctx); err != nil {
 			a.log.Error("RabbitMQ does not stop", "error", err)
 		}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"warren/agent/peer"
 	"warren/agent/plan"
 	"warren/internal/wait"
+	"warren/topology"
 )
 
 // electionInterval is how often an agent checks whether it is the one to export the cluster's metrics.
@@ -82,28 +84,54 @@ func (a *Agent) members(ctx context.Context) ([]plan.NodeName, error) {
 
 // allStop reports whether all other nodes have said, since this one was told to stop, that they were told so
 // too, as when a machine shuts down. Then nobody is left to take over, and the node need not drain. Silence
-// proves nothing. It also notes whether another node boots.
+// proves nothing.
 func (a *Agent) allStop(ctx context.Context) bool {
-	members, _ := a.members(ctx) // one that can't tell has nothing to hand over
-	others := slices.DeleteFunc(members, func(name plan.NodeName) bool { return name == a.desired.Self })
+	if !a.areStopping(ctx, a.desired.Names()) {
+		return false
+	}
+	// RabbitMQ can take a minute to list the members while some of them shut down. The seeds then have to do.
+	const membersTimeout = time.Second
+	listing, cancel := context.WithTimeout(ctx, membersTimeout)
+	defer cancel()
+	members, _ := a.members(listing)
+	return len(members) > 1 && a.areStopping(ctx, slices.DeleteFunc(members, a.desired.Has))
+}
+
+// areStopping tells the other nodes among some that this one stops, and reports whether all of them stop too.
+// It also notes whether one of them boots.
+func (a *Agent) areStopping(ctx context.Context, nodes []plan.NodeName) bool {
+	others := slices.DeleteFunc(nodes, func(name plan.NodeName) bool { return name == a.desired.Self })
 	var asking sync.WaitGroup
 	for _, node := range others {
 		asking.Go(func() {
-			status, err := a.peers.Status(ctx, node.Host())
+			status, err := a.peers.AnnounceStop(ctx, node.Host(), string(a.desired.Self))
 			if err != nil {
 				return
 			}
 			if status.Node != nil && status.Node.Booting && time.Since(status.Since) < StopTimeout {
 				a.othersBoot.Store(true) // for good: what has just booted may not have its replicas back
 			}
-			a.mu.Lock()
-			defer a.mu.Unlock()
-			a.stopping[node] = status.Phase == peer.Stopping // one that says otherwise has come back
+			a.noteStopping(node, status.Phase == peer.Stopping) // One that says otherwise has come back.
 		})
 	}
 	asking.Wait()
+	return !slices.ContainsFunc(others, func(node plan.NodeName) bool { return !a.isStopping(node) })
+}
+
+func (a *Agent) noteStopping(node plan.NodeName, stopping bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	serves := func(node plan.NodeName) bool { return !a.stopping[node] }
-	return len(others) > 0 && !slices.ContainsFunc(others, serves)
+	a.stopping[node] = stopping
+}
+
+func (a *Agent) isStopping(node plan.NodeName) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.stopping[node]
+}
+
+// clusterStops reports whether `warren stop --all` has just announced that it stops every node.
+func clusterStops() bool {
+	info, err := os.Stat(topology.StopAllPath)
+	return err == nil && time.Since(info.ModTime()) < time.Minute
 }

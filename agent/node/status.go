@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"warren/agent/peer"
+	"warren/agent/plan"
 	"warren/internal/httpserver"
 	"warren/internal/wait"
 	"warren/topology"
@@ -109,9 +110,13 @@ func (a *Agent) handler() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(&a.store)
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+peer.StatusPath, func(w http.ResponseWriter, _ *http.Request) {
+	mux.HandleFunc("GET "+peer.StatusPath, func(w http.ResponseWriter, r *http.Request) {
+		status := a.status()
+		if asker := r.URL.Query().Get(peer.StoppingParameter); asker != "" && status.Phase == peer.Stopping {
+			a.noteStopping(plan.NodeName(asker), true)
+		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(a.status()) // the other side has left
+		_ = json.NewEncoder(w).Encode(status) // the other side has left
 	})
 	// The answer is small, and a compressor would take the agent a megabyte.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}))

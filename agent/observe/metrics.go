@@ -13,6 +13,7 @@ import (
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"
+	"warren/topology/certificate"
 )
 
 const (
@@ -44,8 +45,11 @@ var (
 	queuesLed       = newGauge("warren_quorum_queues_led", "Quorum queues that a node leads.", "node")
 	certificateEnds = newGauge("warren_certificate_ends_seconds",
 		"When the certificate of a host ends, or one between it and the authority's.", "host")
-	backupBegan = newGauge("warren_backup_last_success_seconds", "When the last complete backup began.")
-	backupDue   = newGauge("warren_backup_due_seconds", "When the next backup is overdue.")
+	certificateWarning = newGauge("warren_certificate_warning_seconds",
+		"When the certificate of a host is so close to its expiry that a renewal is overdue.", "host")
+	taskBegan = newGauge("warren_task_last_success_seconds",
+		"When the last successful run of a routine task began.", "task")
+	taskDue = newGauge("warren_task_due_seconds", "When the next successful run of a task is overdue.", "task")
 
 	virtualAddressAnswers = newGauge("warren_virtual_address_answers",
 		"Whether a load balancer takes clients at the virtual address.")
@@ -70,7 +74,7 @@ type Exporter struct {
 		GrantPermissions(ctx context.Context, node string) error
 		Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error)
 		Certificates(ctx context.Context, host string, port int) ([]*x509.Certificate, error)
-		LastBackup(ctx context.Context, node string) (rabbitmq.Backup, error)
+		Tasks(ctx context.Context, node string) (map[topology.Task]rabbitmq.TaskRecord, error)
 	}
 	Agents Peers
 	// Nodes are the nodes' Erlang names.
@@ -142,21 +146,26 @@ func (e Exporter) poll(
 		for _, node := range e.Nodes {
 			metrics = append(metrics, queuesLed(c.led[node], topology.HostOfNode(node)))
 		}
-		metrics = append(metrics, e.backup(ctx, c.source)...)
+		metrics = append(metrics, e.tasks(ctx, c.source)...)
 	}
 	return metrics, c
 }
 
-// backup asks a node for the last backup. There are no metrics before the first one.
-func (e Exporter) backup(ctx context.Context, node string) (metrics []prometheus.Metric) {
+// tasks queries a node for the records of the routine tasks.
+func (e Exporter) tasks(ctx context.Context, node string) (metrics []prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	last, _ := e.RabbitMQ.LastBackup(ctx, node) // unknown is not zero
-	if !last.Began.IsZero() {
-		metrics = append(metrics, backupBegan(last.Began.Unix()))
+	records, err := e.RabbitMQ.Tasks(ctx, node)
+	if err != nil {
+		return nil // Unknown is not zero.
 	}
-	if !last.Due.IsZero() {
-		metrics = append(metrics, backupDue(last.Due.Unix()))
+	for task, record := range records {
+		if !record.Began.IsZero() {
+			metrics = append(metrics, taskBegan(record.Began.Unix(), string(task)))
+		}
+		if !record.Due.IsZero() {
+			metrics = append(metrics, taskDue(record.Due.Unix(), string(task)))
+		}
 	}
 	return metrics
 }
@@ -288,7 +297,8 @@ func (e Exporter) certificates(ctx context.Context) (metrics []prometheus.Metric
 			if chain, err := e.RabbitMQ.Certificates(ctx, host, port); err == nil && len(chain) > 0 {
 				mu.Lock()
 				defer mu.Unlock()
-				metrics = append(metrics, certificateEnds(rabbitmq.Expiry(chain).Unix(), name))
+				metrics = append(metrics, certificateEnds(rabbitmq.Expiry(chain).Unix(), name),
+					certificateWarning(certificate.WarningTime(chain).Unix(), name))
 			}
 		})
 	}

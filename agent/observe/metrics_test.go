@@ -16,6 +16,7 @@ import (
 	"warren/agent/peer"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
+	"warren/topology"
 )
 
 var allNodes = []string{r1, r2, r3}
@@ -59,7 +60,7 @@ func TestWhatIsWrongWithAQueue(t *testing.T) {
 
 // fake is a cluster whose nodes see different things.
 type fake struct {
-	backup       rabbitmq.Backup
+	tasks        map[topology.Task]rabbitmq.TaskRecord
 	queues       map[string][]rabbitmq.Queue
 	certificates map[string][]*x509.Certificate
 	// frozen nodes take requests and do not answer. One that freezes does so when it is to list its queues.
@@ -106,7 +107,9 @@ func (f *fake) GrantPermissions(ctx context.Context, node string) error {
 	return nil
 }
 
-func (f *fake) LastBackup(context.Context, string) (rabbitmq.Backup, error) { return f.backup, nil }
+func (f *fake) Tasks(context.Context, string) (map[topology.Task]rabbitmq.TaskRecord, error) {
+	return f.tasks, nil
+}
 
 func (f *fake) Certificates(_ context.Context, host string, port int) ([]*x509.Certificate, error) {
 	if slices.Contains(f.frozen, "rabbit@"+host) {
@@ -257,13 +260,17 @@ func TestUnknownIsNotZero(t *testing.T) {
 }
 
 func TestTheCertificateThatEndsFirstCounts(t *testing.T) {
+	const month = 30 * 24 * 3600
 	f := &fake{certificates: map[string][]*x509.Certificate{
 		"rabbit2": {{NotAfter: now.Add(time.Hour)}, {NotAfter: now}}, "haproxy": {{NotAfter: now.Add(time.Minute)}},
 		"192.0.2.2": {{NotAfter: now.Add(time.Second)}},
 	}}
 	assert.Equal(t, map[string]float64{
 		"warren_certificate_ends_secondsrabbit2": 1.7e9, "warren_certificate_ends_secondshaproxy-h1": 1.7e9 + 60,
-		"warren_certificate_ends_secondshaproxy-h2": 1.7e9 + 1,
+		"warren_certificate_ends_secondshaproxy-h2":    1.7e9 + 1,
+		"warren_certificate_warning_secondsrabbit2":    1.7e9 - month,
+		"warren_certificate_warning_secondshaproxy-h1": 1.7e9 + 60 - month,
+		"warren_certificate_warning_secondshaproxy-h2": 1.7e9 + 1 - month,
 	}, seen(t, f))
 }
 
@@ -320,4 +327,15 @@ func TestAnAddressThatNeverAnsweredIsUnknown(t *testing.T) {
 			Exporter{VirtualAddress: address}.watchAddress(ctx, func(prometheus.Metric) { t.Error(name) })
 		})
 	}
+}
+
+func TestTasksThatNeverRanOrAreNotExpectedHaveOneMetric(t *testing.T) {
+	f := &fake{queues: map[string][]rabbitmq.Queue{r1: good}, tasks: map[topology.Task]rabbitmq.TaskRecord{
+		topology.TaskBackup: {Began: now}, topology.TaskRenew: {Due: now},
+	}}
+	metrics := seen(t, f)
+	assert.Contains(t, metrics, "warren_task_last_success_secondsbackup")
+	assert.NotContains(t, metrics, "warren_task_due_secondsbackup")
+	assert.Contains(t, metrics, "warren_task_due_secondsrenew")
+	assert.NotContains(t, metrics, "warren_task_last_success_secondsrenew")
 }

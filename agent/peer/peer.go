@@ -17,6 +17,10 @@ import (
 // StatusPath is where an agent has its [Status], as JSON.
 const StatusPath = "/status"
 
+// StoppingParameter is the query parameter with which an agent that asks for a status names its own node,
+// if it was told to stop.
+const StoppingParameter = "stopping"
+
 // Phase is how far an agent is with its task.
 type Phase string
 
@@ -77,8 +81,18 @@ func NewClient(dial func(ctx context.Context, network, address string) (net.Conn
 }
 
 // Status returns the status of the agent on a host.
-func (c *Client) Status(ctx context.Context, host string) (status Status, err error) {
-	url := "http://" + net.JoinHostPort(host, strconv.Itoa(topology.AgentPort)) + StatusPath
+func (c *Client) Status(ctx context.Context, host string) (Status, error) {
+	return c.status(ctx, host, "")
+}
+
+// AnnounceStop is [Client.Status] for the agent of a node that was told to stop. If the other agent answers
+// that it is stopping too, it has taken note of this node.
+func (c *Client) AnnounceStop(ctx context.Context, host, node string) (Status, error) {
+	return c.status(ctx, host, "?"+StoppingParameter+"="+node)
+}
+
+func (c *Client) status(ctx context.Context, host, query string) (status Status, err error) {
+	url := "http://" + net.JoinHostPort(host, strconv.Itoa(topology.AgentPort)) + StatusPath + query
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return status, err

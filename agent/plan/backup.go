@@ -76,8 +76,7 @@ func (s *State) bestSource(open map[QueueID][]NodeName) (best NodeName) {
 
 // PauseNode returns the action that stops a node for a backup. It needs what a node of a roll needs.
 func PauseNode(node NodeName) Action {
-	a := (&planner{rules: allRules}).changeNodes(node)
-	a.Needs = slices.DeleteFunc(a.Needs, func(c Condition) bool { return c.Predicate == SeriesFits })
+	a := TakeOutOfService(node)
 	a.Needs = append(a.Needs, about(Serves, node), about(NotStopping, node))
 	return a
 }

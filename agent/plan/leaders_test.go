@@ -2,6 +2,7 @@ package plan_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -48,5 +49,20 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestBalancedLeadersDifferByAtMostOne(t *testing.T) {
+	for _, leaders := range [][]int{{1, 1, 1, 1, 1, 1, 1}, {1, 1, 1, 1, 2, 2, 2, 3}, {1, 2, 3, 3}} {
+		state := serving(3, ledBy(leaders...)...)
+		leads := state.Leaders()
+		for from, actions := range plan.BalanceLeaders(*state, wanted(plan.ScopeJoin, 1, 2, 3)) {
+			for _, a := range actions {
+				leads[from]--
+				leads[a.Target]++
+			}
+		}
+		counts := []int{leads[rabbit(1)], leads[rabbit(2)], leads[rabbit(3)]}
+		assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, leaders)
 	}
 }

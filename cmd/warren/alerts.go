@@ -30,6 +30,9 @@ func fetchAlerts(ctx context.Context, outputs topology.Outputs) firingAlerts {
 	if errors.Is(err, prometheus.ErrOff) {
 		return firingAlerts{}
 	}
+	if err != nil {
+		return firingAlerts{AlertsError: err.Error(), watched: true}
+	}
 	ctx, cancel := context.WithTimeout(ctx, alertsTimeout)
 	defer cancel()
 	alerts, err := client.Alerts(ctx)

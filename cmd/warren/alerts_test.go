@@ -20,7 +20,8 @@ func watchedBy(t *testing.T, answer string) topology.Outputs {
 		_, _ = w.Write([]byte(answer))
 	}))
 	t.Cleanup(server.Close)
-	return topology.Outputs{Monitoring: &topology.MonitoringOutput{PrometheusURL: server.URL}}
+	monitors := []topology.MonitorOutput{{PrometheusURL: server.URL}}
+	return topology.Outputs{Monitoring: &topology.MonitoringOutput{Monitors: monitors}}
 }
 
 func TestStatusShowsTheAlertsThatFire(t *testing.T) {

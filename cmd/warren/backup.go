@@ -69,7 +69,7 @@ func writeComplete(name string, write func(io.Writer) error) error {
 		}
 		return cmp.Or(write(file), file.Close())
 	}
-	file, err := os.OpenFile(name+".partial", os.O_WRONLY|os.O_CREATE, 0o600)
+	file, err := os.OpenFile(name+partialSuffix, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
@@ -117,25 +117,32 @@ func confirm(cmd *cobra.Command, yes bool, text string) error {
 type backupFlags struct {
 	archiveFlags
 	check, partial bool
+	keep           int
 	alertAfter     time.Duration
 }
 
 func newBackup(opts *options) *cobra.Command {
 	var flags backupFlags
 	cmd := &cobra.Command{
-		Use:   "backup FILE",
+		Use:   "backup FILE | DIRECTORY",
 		Short: "Save the messages, the definitions and the stack in an encrypted archive",
 		Long: "Save the messages, the definitions and the stack in an encrypted archive, while the cluster is " +
 			"running.\nFILE may be - for a pipe. The archive contains every message that was confirmed before the " +
 			"backup began\nand was not acknowledged when it ended. If a durable queue cannot be saved, the backup " +
 			"fails.\n\nThe first backup creates the key, and the stack remembers its public half. Later backups do " +
 			"not need\nthe key file.\n\nAt least one node restarts. If that affects a queue, you are asked first." +
+			"\n\nIn a DIRECTORY, the archive is named after the stack and the time, and --keep deletes older ones." +
 			"\n\nWith --check, FILE is restored in isolation on this machine's engine, and its messages are " +
-			"counted. That\nneeds no stack, and leaves nothing behind.",
+			"counted. That\nneeds no stack, and leaves nothing behind. In a DIRECTORY, the stack's newest archive " +
+			"is checked.",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			canKeep := flags.keep > 0 && !flags.check && !flags.partial && isDirectory(args[0])
+			if cmd.Flags().Changed("keep") && !canKeep {
+				return errors.New("--keep needs a positive number and a directory, and excludes --check and --partial")
+			}
 			if flags.check {
-				return flags.read(cmd, args[0], func(a *backup.Archive) error { return opts.checkArchive(cmd, a, flags) })
+				return opts.checkBackup(cmd, args[0], flags)
 			}
 			if args[0] == "-" && terminal.Is(cmd.OutOrStdout()) {
 				return errors.New("an archive cannot be written to a terminal: name a file, or add a pipe")
@@ -152,11 +159,37 @@ func newBackup(opts *options) *cobra.Command {
 		"replace the stack's backup key with that of --key or --recipient")
 	cmd.Flags().BoolVar(&flags.partial, "partial", false, "accept an archive that is missing durable queues")
 	cmd.Flags().DurationVar(&flags.alertAfter, "alert-after", 26*time.Hour,
-		"fire an alert if there is no newer backup after this time; 0 for never")
+		"fire an alert if there is no newer backup after this time; 0 for never. With --check, no newer check")
+	cmd.Flags().IntVar(&flags.keep, "keep", 0,
+		"after a backup into a directory, keep only this `NUMBER` of archives")
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask before a restart affects queues")
 	cmd.Flags().BoolVar(&flags.check, "check", false, "rehearse the restore of FILE")
 	cmd.Flags().StringVar(&flags.image, "image", "", "the RabbitMQ image for --check (default: the nodes')")
 	return cmd
+}
+
+// checkBackup checks an archive, or the newest one in a directory. With --alert-after, it records that in the
+// stack.
+func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags) error {
+	began := time.Now()
+	if isDirectory(name) {
+		newest, err := archiveDirectory{name, o.stack}.newest()
+		if err != nil {
+			return err
+		}
+		name = newest
+		cmd.PrintErrf("Checking %s.\n", name)
+	}
+	err := flags.read(cmd, name, func(a *backup.Archive) error { return o.checkArchive(cmd, a, flags) })
+	if err != nil || !cmd.Flags().Changed("alert-after") {
+		return err
+	}
+	c, err := o.open(cmd.Context())
+	if err != nil {
+		return fmt.Errorf("the archive is good, but the check cannot be recorded: %w", err)
+	}
+	defer c.Close()
+	return c.RecordTask(cmd.Context(), topology.TaskBackupCheck, began, flags.alertAfter)
 }
 
 // checkArchive rehearses a restore, and fails for a partial backup unless that is accepted.
@@ -211,6 +244,14 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 }
 
 func (o *options) save(cmd *cobra.Command, c *cluster.Cluster, name string, flags backupFlags) error {
+	directory := archiveDirectory{name, o.stack}
+	if isDirectory(name) {
+		if err := directory.claim(c.Outputs().Owner); err != nil {
+			return fmt.Errorf("no archive was made: %w", err)
+		}
+		name = directory.newFile(time.Now())
+		cmd.PrintErrf("Writing %s.\n", name)
+	}
 	how := o.archiveOptions(cmd, flags.yes)
 	how.Partial = flags.partial
 	how.Key = func(current backup.Key) (backup.Key, error) {
@@ -236,6 +277,11 @@ func (o *options) save(cmd *cobra.Command, c *cluster.Cluster, name string, flag
 		printManifest(out, m)
 		return nil
 	})
+	if flags.keep > 0 { // This comes before the success is recorded, so that a failure leads to an alert.
+		if err := directory.prune(name, flags.keep, cmd.ErrOrStderr()); err != nil {
+			return fmt.Errorf("the archive is complete, but older ones cannot be deleted: %w", err)
+		}
+	}
 	if err := backup.Conclude(cmd.Context(), c, m, flags.alertAfter); err != nil {
 		return fmt.Errorf("the archive is complete, but: %w", err)
 	}

@@ -53,6 +53,11 @@ func newUp(opts *options) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if len(outputs.Monitors()) > 0 {
+			if err := opts.endMaintenance(cmd); err != nil {
+				cmd.PrintErrf("If `warren stop` has silenced alerts, run `warren start --all` to end that: %v\n", err)
+			}
+		}
 		return printAddresses(cmd.OutOrStdout(), outputs, opts.stack)
 	})
 	addDeploymentFlags(cmd, &flags)

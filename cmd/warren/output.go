@@ -76,7 +76,7 @@ func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
 	}
 	row("management", o.ManagementURL, admin, "password")
 	row("HAProxy", o.StatsURL, admin, "statsPassword")
-	if m := o.Monitoring; m != nil && !m.Remote {
+	for _, m := range o.Monitors() {
 		row("Prometheus", m.PrometheusURL, admin, "statsPassword")
 		row("Alertmanager", m.AlertmanagerURL, admin, "statsPassword")
 		row("Grafana", m.GrafanaURL, admin, "statsPassword")

@@ -34,6 +34,7 @@ var commandGroups = []struct {
 }{
 	{"Deploy a cluster:", []newCommand{newInit, newPreview, newUp, newDown, newOutput, newImages}},
 	{"Inspect a cluster:", []newCommand{newStatus, newDoctor, newLogs, newDashboard, newMonitoring, newCA}},
+	{"Maintain a cluster:", []newCommand{newStop, newStart, newRenew, newTimers}},
 	{"Work with queues and messages:", []newCommand{
 		newProduce, newConsume, newDeclare, newDeadLetters, newMoveQueue,
 	}},

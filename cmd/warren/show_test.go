@@ -125,7 +125,7 @@ func TestDiagnosesAreShownWithTheirConsequences(t *testing.T) {
   Found  rabbit2: container warren-test-rabbit2 is exited
   Means  The node does not run, and no majority of the nodes answers. Without one, quorum queues confirm and deliver nothing. Their messages stay on the volumes.
   Fix    docker logs --tail 50 warren-test-rabbit2
-         docker start warren-test-rabbit2
+         warren start rabbit2 --stack test
 
 FAILURE helper-missing
   Found  warren-test-grafana: Grafana does not exist

@@ -182,9 +182,6 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 		faults = append(faults, fault.OfHosts()...)
 	}
 	rig := v.rig(c, workload)
-	if v.alerts { // faults of hosts hit the queue's leader, and nobody sees the alerts of Prometheus' own host
-		rig.Queue.Node = fault.AwayFromPrometheus(c)
-	}
 	scenarios, err := v.scenarios(ctx, rig, faults)
 	if err != nil {
 		return err

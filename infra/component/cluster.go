@@ -34,8 +34,8 @@ type Cluster struct {
 	LoadBalancers []*LoadBalancer
 	// ReconcileJob has made the cluster consist of these nodes and no others.
 	ReconcileJob *docker.Container
-	// Monitoring watches the cluster; nil if the topology has none.
-	Monitoring *Monitoring
+	// Monitoring watches the cluster. It has an element for each host with a Prometheus.
+	Monitoring []*Monitoring
 
 	// Formed has a value once the cluster is complete. It is the ID of the reconcile job's container.
 	Formed pulumi.StringOutput
@@ -136,13 +136,16 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 		})
 	}
 	ready = append(ready, formed, d.served(ctx, ready))
-	if d.Topology.HasPrometheus() {
-		c.Monitoring, err = newMonitoring(ctx, places[d.Topology.MonitoringHost()], after(formed))
+	turn := []pulumi.ResourceArrayOutput{formed}
+	for _, monitor := range d.Topology.Monitors() {
+		m, err := newMonitoring(ctx, places[monitor.Host], monitor, after(turn...))
 		if err != nil {
 			return err
 		}
-		ready = append(ready, c.Monitoring.ready...)
+		c.Monitoring, ready = append(c.Monitoring, m), append(ready, m.ready...)
+		turn = slices.Concat(turn, m.ready) // They are replaced one after the other, so that one always alerts.
 	}
+
 	// This depends on all the rest. So Pulumi deletes nothing as long as it is protected, and whatever depends
 	// on the component waits until the cluster is complete.
 	protect, err := pulumi.NewStash(ctx, d.name(topology.ProtectResource),

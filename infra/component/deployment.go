@@ -39,6 +39,8 @@ type deployment struct {
 	// What the arguments say.
 	Topology *topology.Cluster
 	app      *definitions.Application
+	// ruleFiles are the contents of the operator's Prometheus rule files.
+	ruleFiles []string
 
 	// What is there. Engine has the engines that answer, and engineAddress is that of the only one, if it is
 	// not left to the environment.
@@ -132,7 +134,9 @@ func (d *deployment) read(ctx *pulumi.Context) (err error) {
 		root, _ = project.Find(".") // without one, paths begin at the working directory
 	}
 	d.app, err = readApplication(root, d.Topology, d.args.Definitions)
-	if err := joinMistakes(err, readPlugins(root, d.Topology)); err != nil {
+	var rulesErr error
+	d.ruleFiles, rulesErr = readRuleFiles(root, d.Topology)
+	if err := joinMistakes(err, readPlugins(root, d.Topology), rulesErr); err != nil {
 		return err
 	}
 	if err := checkPasswords(d.args.UserPasswords, d.app); err != nil {
@@ -209,10 +213,11 @@ func (d *deployment) runChecks(ctx *pulumi.Context) error {
 	desired := preflight.Desired(d.Topology, d.Secrets.ErlangCookie, d.Owner)
 	report, checkErr := preflight.Check(ctx.Context(), d.Engine, d.Topology, d.Found, desired)
 	receiversErr := report.CheckReceivers(ctx.Context(), d.Engine, d.Topology, d.args.AlertReceivers)
+	rulesErr := report.CheckRuleFiles(ctx.Context(), d.Engine, d.Topology, d.ruleFiles)
 	d.report = report
 	testing.Wait()
 
-	warnings := report.NotRun
+	warnings := slices.Concat(report.NotRun, report.Warnings)
 	if selfTestErr == nil {
 		if !d.selfTest.HasRun() {
 			warnings = append(warnings, fmt.Sprintf("the image %s was not tested, and its version of Erlang/OTP "+
@@ -227,7 +232,7 @@ func (d *deployment) runChecks(ctx *pulumi.Context) error {
 			return err
 		}
 	}
-	return errors.Join(checkErr, receiversErr, selfTestErr)
+	return errors.Join(checkErr, joinMistakes(receiversErr, rulesErr), selfTestErr)
 }
 
 // check finds what would make the deployment fail halfway.
@@ -244,6 +249,9 @@ func (d *deployment) check(ctx *pulumi.Context) error {
 	d.outputs = d.Topology.Outputs(d.Secrets)
 	d.outputs.Version, d.outputs.Owner, d.outputs.Engine = release.Version, d.Owner, d.engineAddress
 	d.outputs.SelfTest = d.selfTest
+	for i, node := range d.outputs.Nodes {
+		d.outputs.Nodes[i].DataToken = d.Found.DataToken(node)
+	}
 	d.outputs.Users = logins(d.Topology, d.Secrets, d.app, d.args.UserPasswords)
 	d.outputs.CACertificate, d.outputs.InlineDefinitions = d.TLS.Authority, d.args.Definitions != ""
 	return d.planApplication(ctx)

@@ -166,10 +166,11 @@ func TestWhatIsKeptWhileAHostIsAway(t *testing.T) {
 		"rabbit3": true, "rabbit3-data": true, "rabbit3-join": true,
 		"network-h3": true, "rabbitmq-image-h3": true,
 		"network-h1": false, "haproxy-h1": false, "haproxy-h1-config": false, "haproxy-h2": false,
-		"reconcile": true, "prometheus": false, "alertmanager": false,
+		"reconcile": true, "prometheus-h1": false, "alertmanager-h1": false,
 	}, seen("rabbit@rabbit1", plan.Serving), seen("rabbit@rabbit2", plan.Down), unseen("rabbit@rabbit3"))
 	keepsWhileAway(t, "h1", map[string]bool{
-		"prometheus": true, "prometheus-data": true, "prometheus-image": true, "alertmanager": true,
+		"prometheus-h1": true, "prometheus-h1-data": true, "prometheus-h1-image": true, "alertmanager-h1": true,
+		"prometheus-h2": false, "alertmanager-h2": false,
 		"haproxy-h1": true, "haproxy-h2": false,
 	}, unseen("rabbit@rabbit1"), seen("rabbit@rabbit2", plan.Serving), seen("rabbit@rabbit3", plan.Serving))
 }

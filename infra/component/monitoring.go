@@ -2,7 +2,10 @@ package component
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
@@ -12,7 +15,7 @@ import (
 	"warren/topology/monitoring"
 )
 
-// Monitoring is the Prometheus and the Alertmanager of a cluster. A change of what they read, of alerts or
+// Monitoring is the Prometheus and the Alertmanager on one host. A change of what they read, of alerts or
 // of the password replaces their containers and nothing else; their data are in volumes.
 type Monitoring struct {
 	pulumi.ResourceState
@@ -22,6 +25,7 @@ type Monitoring struct {
 	Alertmanager *docker.Container
 	Grafana      *docker.Container
 
+	monitor topology.Monitor
 	// ready is fulfilled when all of them listen.
 	ready []pulumi.ResourceArrayOutput
 }
@@ -41,16 +45,18 @@ const (
 // grafanaData is where Grafana keeps what people have made of its dashboards.
 const grafanaData = "/var/lib/grafana"
 
-// newMonitoring declares what watches the cluster. It comes after the reconcile job, so that no alert fires
-// while the stack is being created or destroyed.
-func newMonitoring(ctx *pulumi.Context, at *dockerHost, formed pulumi.ResourceOption) (*Monitoring, error) {
+// newMonitoring declares a monitor. It comes after the reconcile job, so that no alert fires while the stack
+// is being created or destroyed.
+func newMonitoring(
+	ctx *pulumi.Context, at *dockerHost, monitor topology.Monitor, turn pulumi.ResourceOption,
+) (*Monitoring, error) {
 	settings := at.Topology.Monitoring
-	m := &Monitoring{}
-	err := ctx.RegisterComponentResource(MonitoringType, at.name("monitoring"), m, at.component...)
+	m := &Monitoring{monitor: monitor}
+	err := ctx.RegisterComponentResource(MonitoringType, at.name(monitor.Name("monitoring")), m, at.component...)
 	if err != nil {
 		return nil, err
 	}
-	stack := monitoring.Of(at.Topology.Outputs(topology.Secrets{}))
+	stack := monitoring.From(at.Topology.Outputs(topology.Secrets{}), monitor.Host)
 	// web are the files that both have for their pages.
 	web := func(host string) docker.ContainerUploadArray {
 		files := docker.ContainerUploadArray{serverFile(monitoring.WebPath, monitoring.WebConf(stack, at.Secrets))}
@@ -59,41 +65,42 @@ func newMonitoring(ctx *pulumi.Context, at *dockerHost, formed pulumi.ResourceOp
 		}
 		return files
 	}
+	clusterFiles, clusterPorts := alertmanagerCluster(at, monitor)
 	m.Alertmanager, err = watcher{
 		part: topology.AlertmanagerHost, role: topology.RoleAlertmanager,
-		container: at.Topology.AlertmanagerContainerName(),
-		image:     settings.AlertmanagerImage, memory: topology.AlertmanagerMemory, data: alertmanagerData,
-		inside: topology.AlertmanagerWebPort, outside: at.Topology.Ports.Alertmanager,
-		command: monitoring.AlertmanagerCommand(at.Topology, alertmanagerData),
-		uploads: append(web(topology.AlertmanagerHost), alertmanagerFile(at.alertmanagerConf)),
-	}.declare(ctx, at, m, formed)
+		image: settings.AlertmanagerImage, memory: topology.AlertmanagerMemory, data: alertmanagerData,
+		inside: topology.AlertmanagerWebPort, outside: at.Topology.Ports.Alertmanager, morePorts: clusterPorts,
+		command: monitoring.AlertmanagerCommand(monitor, alertmanagerData),
+		uploads: append(slices.Concat(web(topology.AlertmanagerHost), clusterFiles),
+			alertmanagerFile(at.alertmanagerConf)),
+	}.declare(ctx, at, m, turn)
 	if err != nil {
 		return nil, err
+	}
+	prometheusFiles := append(slices.Concat(web(topology.PrometheusHost), authorityFile(at)),
+		file(monitoring.PrometheusPath, monitoring.PrometheusConf(stack)),
+		file(monitoring.RulesPath, monitoring.OwnRuleFile(stack)),
+		passwordFile(at))
+	for i, rules := range at.ruleFiles {
+		prometheusFiles = append(prometheusFiles, file(monitoring.OwnRulesPath(i), rules))
 	}
 	m.Prometheus, err = watcher{
 		part: topology.PrometheusHost, role: topology.RolePrometheus,
-		container: at.Topology.PrometheusContainerName(),
-		image:     settings.PrometheusImage, memory: settings.MemoryLimit.Bytes(), data: prometheusData,
+		image: settings.PrometheusImage, memory: settings.MemoryLimit.Bytes(), data: prometheusData,
 		inside: topology.PrometheusWebPort, outside: at.Topology.Ports.Prometheus,
-		command: monitoring.PrometheusCommand(at.Topology, prometheusData),
-		uploads: append(append(web(topology.PrometheusHost),
-			file(monitoring.PrometheusPath, monitoring.PrometheusConf(stack)),
-			file(monitoring.RulesPath, monitoring.RuleFile(stack.Name, monitoring.Rules(stack))),
-			passwordFile(at),
-		), authorityFile(at)...),
-	}.declare(ctx, at, m, formed)
+		command: monitoring.PrometheusCommand(monitor, prometheusData), uploads: prometheusFiles,
+	}.declare(ctx, at, m, turn)
 	if err != nil {
 		return nil, err
 	}
-	if settings.GrafanaImage != "" {
+	if monitor.HasGrafana() {
 		m.Grafana, err = watcher{
-			part: topology.GrafanaHost, role: topology.RoleGrafana,
-			container: at.Topology.GrafanaContainerName(), user: grafanaUser,
+			part: topology.GrafanaHost, role: topology.RoleGrafana, user: grafanaUser,
 			image: settings.GrafanaImage, memory: topology.GrafanaMemory, data: grafanaData,
 			inside: topology.GrafanaWebPort, outside: at.Topology.Ports.Grafana,
 			environment: monitoring.GrafanaEnvironment(at.Topology, stack),
 			uploads:     grafanaUploads(at, stack),
-		}.declare(ctx, at, m, formed)
+		}.declare(ctx, at, m, turn)
 		if err != nil {
 			return nil, err
 		}
@@ -101,6 +108,46 @@ func newMonitoring(ctx *pulumi.Context, at *dockerHost, formed pulumi.ResourceOp
 	return m, ctx.RegisterResourceOutputs(m, pulumi.Map{
 		"prometheus": m.Prometheus.Name, "alertmanager": m.Alertmanager.Name,
 	})
+}
+
+// alertmanagerCluster returns the files and the ports with which an Alertmanager reaches its peers, if it has
+// any. With TLS they only use TCP, and without it they use UDP as well.
+func alertmanagerCluster(
+	at *dockerHost, monitor topology.Monitor,
+) (docker.ContainerUploadArray, docker.ContainerPortArray) {
+	if len(monitor.Peers()) == 0 {
+		return nil, nil
+	}
+	tcp := publish(at.Topology, at.host, topology.AlertmanagerClusterPort, topology.AlertmanagerClusterPort)
+	if !at.Topology.HasTLS() {
+		udp := tcp
+		udp.Protocol = pulumi.String("udp")
+		return nil, docker.ContainerPortArray{tcp, udp}
+	}
+	return docker.ContainerUploadArray{
+		file(monitoring.ClusterTLSPath, monitoring.ClusterTLSConf()),
+		file(monitoring.PeerAuthorityPath, at.TLS.InterNodeAuthority),
+		serverFile(monitoring.PeerCertificatePath, at.TLS.InterNode[topology.AlertmanagerHost]),
+	}, docker.ContainerPortArray{tcp}
+}
+
+// readRuleFiles returns the contents of the operator's rule files, whose paths are relative to the project's
+// directory. The error lists every file that cannot be read.
+func readRuleFiles(project string, cluster *topology.Cluster) ([]string, error) {
+	var contents []string
+	var problems topology.Problems
+	for i, name := range cluster.Monitoring.RuleFiles {
+		if !filepath.IsAbs(name) {
+			name = filepath.Join(project, name)
+		}
+		content, err := os.ReadFile(name)
+		if err != nil {
+			problems.Add(fmt.Sprintf("monitoring.ruleFiles[%d]", i), fmt.Sprintf("cannot be read (%v)", err),
+				"write its path relative to the project's directory")
+		}
+		contents = append(contents, string(content))
+	}
+	return contents, problems.Err()
 }
 
 // alertmanagerFile is the configuration of Alertmanager. It is secret if it says who is told of alerts.
@@ -140,7 +187,7 @@ func authorityFile(at *dockerHost) docker.ContainerUploadArray {
 
 // watcher is what Prometheus, Alertmanager and Grafana differ in.
 type watcher struct {
-	part, role, container, image string
+	part, role, image string
 	// user is who it runs as. Default nobody.
 	user   string
 	memory int64
@@ -148,6 +195,7 @@ type watcher struct {
 	data string
 	// inside and outside are its port in the container and on the host.
 	inside, outside int
+	morePorts       docker.ContainerPortArray
 	// command and environment may be empty, for those of the image.
 	command, environment []string
 	uploads              docker.ContainerUploadArray
@@ -155,20 +203,21 @@ type watcher struct {
 
 // declare declares its image, its volume and its container.
 func (w watcher) declare(
-	ctx *pulumi.Context, at *dockerHost, m *Monitoring, formed pulumi.ResourceOption,
+	ctx *pulumi.Context, at *dockerHost, m *Monitoring, turn pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	cluster, inside := at.Topology, pulumi.Parent(m)
-	image, err := at.newImage(ctx, at.name(w.part+"-image"), w.image, w.role, inside)
+	name, containerName := at.name(m.monitor.Name(w.part)), m.monitor.ContainerName(w.part)
+	image, err := at.newImage(ctx, name+"-image", w.image, w.role, inside)
 	if err != nil {
 		return nil, err
 	}
-	volume, err := at.newVolume(ctx, at.name(w.part+topology.VolumeSuffix),
-		topology.MonitoringVolumeName(w.container), w.role, nil, inside)
+	volume, err := at.newVolume(ctx, name+topology.VolumeSuffix,
+		topology.MonitoringVolumeName(containerName), w.role, nil, inside)
 	if err != nil {
 		return nil, err
 	}
-	container, err := at.newContainer(ctx, at.name(w.part), &docker.ContainerArgs{
-		Name:        pulumi.String(w.container),
+	container, err := at.newContainer(ctx, name, &docker.ContainerArgs{
+		Name:        pulumi.String(containerName),
 		Image:       image,
 		Hostname:    pulumi.String(w.part),
 		User:        pulumi.String(cmp.Or(w.user, nobody)),
@@ -179,9 +228,7 @@ func (w watcher) declare(
 		Volumes: docker.ContainerVolumeArray{docker.ContainerVolumeArgs{
 			VolumeName: volume.Name, ContainerPath: pulumi.String(w.data),
 		}},
-		Ports: docker.ContainerPortArray{
-			publish(cluster, cluster.MonitoringHost(), w.inside, w.outside),
-		},
+		Ports:            append(w.morePorts, publish(cluster, at.host, w.inside, w.outside)),
 		NetworksAdvanced: attach(at.network.Name, w.part),
 		Healthcheck:      listening(w.inside),
 		Memory:           mebibytes(w.memory),
@@ -191,13 +238,12 @@ func (w watcher) declare(
 		StopSignal:       pulumi.String("SIGTERM"),
 		StopTimeout:      stopGrace,
 		Capabilities:     noCapabilities(),
-		Labels: at.containerLabels(w.role,
-			at.Found.Generation(cluster.MonitoringHost(), w.container), nil),
-	}, nil, inside, formed)
+		Labels:           at.containerLabels(w.role, at.Found.Generation(at.host, containerName), nil),
+	}, nil, inside, turn)
 	if err != nil {
 		return nil, err
 	}
 	m.ready = append(m.ready,
-		at.await(ctx, container, goal{container: w.container, failure: w.part + " did not start."}))
+		at.await(ctx, container, goal{container: containerName, failure: w.part + " did not start."}))
 	return container, nil
 }

@@ -108,11 +108,15 @@ func TestMonitoringOfAStackWithTLSHasCertificates(t *testing.T) {
 	}
 }
 
-func TestMonitoringOfHostsIsOnTheFirstBalancers(t *testing.T) {
+func TestMonitoringRunsOnTwoHosts(t *testing.T) {
 	config := monitored
 	config.Hosts = threeHosts()
 	r := declare(t, &enginetest.Fake{}, config)
-	assert.Equal(t, "engine-h1", r.Of(pulumitest.Container)["prometheus"].Provider)
+	for _, host := range []string{"h1", "h2"} {
+		assert.Equal(t, "engine-"+host, r.Of(pulumitest.Container)["prometheus-"+host].Provider)
+		assert.Equal(t, "engine-"+host, r.Of(pulumitest.Container)["alertmanager-"+host].Provider)
+	}
+	assert.NotContains(t, r.Of(pulumitest.Container), "prometheus-h3")
 	var ports []float64
 	for _, p := range pulumitest.Array(r.Of(pulumitest.Container)["haproxy-h2"].Inputs["ports"]) {
 		ports = append(ports, p.ObjectValue()["external"].NumberValue())

@@ -16,6 +16,7 @@ import (
 	"warren/agent/node"
 	"warren/agent/plan"
 	"warren/infra/preflight"
+	"warren/internal/datadir"
 	"warren/internal/engine"
 	"warren/topology"
 	"warren/topology/render"
@@ -170,10 +171,8 @@ func newNodeContainer(
 	c := args.container(cluster)
 	c.Name = pulumi.String(cluster.ContainerName(args.node))
 	c.Entrypoints = pulumi.ToStringArray([]string{topology.AgentPath, "run"})
-	c.Volumes = append(docker.ContainerVolumeArray{docker.ContainerVolumeArgs{
-		VolumeName:    n.Volume.Name,
-		ContainerPath: pulumi.String(topology.DataPath),
-	}}, tlsMount(n.TLSVolume)...)
+	directory := cluster.DataDirectoryOf(args.node)
+	c.Volumes = append(dataMounts(n.Volume, directory), tlsMount(n.TLSVolume)...)
 	c.Ports = append(publishAll(cluster, args.node.Host, cluster.ClientPorts(args.node)),
 		publishToHosts(cluster, args.node.Host)...)
 	c.NetworksAdvanced = attach(args.network.Name, args.node.Name)
@@ -188,16 +187,59 @@ func newNodeContainer(
 		Retries:     pulumi.Int(3),
 	}
 	c.Restart, c.StopTimeout = pulumi.String("unless-stopped"), seconds(node.StopTimeout)
+	nodeLabels := labels{
+		topology.LabelNode:         pulumi.String(args.node.Name),
+		topology.LabelSeries:       pulumi.String(cluster.Series.String()),
+		topology.LabelHadData:      pulumi.String(strconv.FormatBool(args.hadData)),
+		topology.LabelDistribution: pulumi.String(cluster.Distribution()),
+		topology.LabelOpenFiles:    pulumi.String(strconv.Itoa(args.report.OpenFiles[args.node.Host])),
+		topology.LabelCookie:       pulumi.String(args.Secrets.CookieFingerprint(cluster.Stack)),
+	}
+	if directory != "" {
+		nodeLabels[topology.LabelDataDirectory] = pulumi.String(directory)
+	}
 	c.Labels = args.containerLabels(topology.RoleNode,
-		args.Found.Generation(args.node.Host, cluster.ContainerName(args.node)), labels{
-			topology.LabelNode:         pulumi.String(args.node.Name),
-			topology.LabelSeries:       pulumi.String(cluster.Series.String()),
-			topology.LabelHadData:      pulumi.String(strconv.FormatBool(args.hadData)),
-			topology.LabelDistribution: pulumi.String(cluster.Distribution()),
-			topology.LabelOpenFiles:    pulumi.String(strconv.Itoa(args.report.OpenFiles[args.node.Host])),
-			topology.LabelCookie:       pulumi.String(args.Secrets.CookieFingerprint(cluster.Stack)),
-		})
-	return args.newContainer(ctx, name, c, takeOut, opts...)
+		args.Found.Generation(args.node.Host, cluster.ContainerName(args.node)), nodeLabels)
+	return args.newContainer(ctx, name, c, func() error {
+		if err := takeOut(); err != nil {
+			return err
+		}
+		return args.placeData(ctx, n)
+	}, opts...)
+}
+
+// dataMounts gives a node its volume, and its data directory if it has one.
+func dataMounts(volume *docker.Volume, directory string) docker.ContainerVolumeArray {
+	if directory == "" {
+		return docker.ContainerVolumeArray{
+			docker.ContainerVolumeArgs{VolumeName: volume.Name, ContainerPath: pulumi.String(topology.DataPath)},
+		}
+	}
+	// With this kind of bind mount, the container starts even if the disk is not mounted. The agent then exits,
+	// and the engine keeps restarting it. A container that fails to start would not be tried again.
+	return docker.ContainerVolumeArray{
+		docker.ContainerVolumeArgs{
+			HostPath: pulumi.String(directory), ContainerPath: pulumi.String(topology.DataPath),
+		},
+		docker.ContainerVolumeArgs{VolumeName: volume.Name, ContainerPath: pulumi.String(topology.NodeVolumePath)},
+	}
+}
+
+// placeData creates the node's data directory, or moves its data, while the node has no container.
+func (a nodeArgs) placeData(ctx *pulumi.Context, n *Node) error {
+	request, needed := a.Found.DataRequest(a.Topology, a.node)
+	if !needed || ctx.DryRun() {
+		return nil
+	}
+	host := datadir.Host{Docker: a.engine, Image: a.Topology.Image, Owner: a.Owner}
+	err := host.Place(ctx.Context(), request, func(text string) {
+		_ = ctx.Log.Info(text, &pulumi.LogArgs{Resource: n}) // The deployment does not depend on it.
+	})
+	if err != nil {
+		return fmt.Errorf("%s is stopped, and no data are lost: %w. Fix the cause or restore the old "+
+			"dataDirectory, and deploy again", a.node.Name, err)
+	}
+	return nil
 }
 
 // startOf is what a node's agent has to know. Nodes that come or go behind the seeds change nothing of it.

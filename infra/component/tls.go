@@ -7,6 +7,7 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
+	"warren/internal/rabbitmq"
 	"warren/topology"
 	"warren/topology/certificate"
 	"warren/topology/render"
@@ -45,9 +46,13 @@ func (d *deployment) certify(ctx *pulumi.Context, now time.Time) error {
 	for _, host := range certifiedHosts(cluster) {
 		d.TLS.Servers[host] = own.Pair().PEM()
 	}
-	if ends, err := own.NotAfter(); err == nil && ends.Sub(now) < certificate.ExpiresSoon {
+	chain, err := certificate.Parse(own.Certificate)
+	if err != nil {
+		return err
+	}
+	if now.After(certificate.WarningTime(chain)) {
 		return ctx.Log.Warn(fmt.Sprintf("warren:%s expires on %s: have it renewed", certificate.CertificateKey,
-			ends.Format(time.DateOnly)), nil)
+			rabbitmq.Expiry(chain).Format(time.DateOnly)), nil)
 	}
 	return nil
 }
@@ -59,7 +64,8 @@ func (d *deployment) issue(ctx *pulumi.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	kept, err := d.keepSecrets(ctx, "ca", map[string]string{"key": first.Key, "certificate": first.Chain})
+	kept, err := d.keepSecrets(ctx, topology.AuthorityResource,
+		map[string]string{"key": first.Key, "certificate": first.Chain})
 	if err != nil {
 		return err
 	}
@@ -67,6 +73,7 @@ func (d *deployment) issue(ctx *pulumi.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
+	authority.Lifetime = cluster.TLSLifetime.Value()
 	d.TLS.Authority, d.TLS.InterNodeAuthority = kept["certificate"], kept["certificate"]
 	var subjects []certificate.Subject
 	for _, host := range certifiedHosts(cluster) {
@@ -180,6 +187,9 @@ func certifiedPeers(cluster *topology.Cluster) []string {
 		return nil
 	}
 	hosts := []string{topology.ReconcileJobHost}
+	if len(cluster.Monitors()) > 1 {
+		hosts = append(hosts, topology.AlertmanagerHost)
+	}
 	for _, n := range cluster.Nodes {
 		hosts = append(hosts, n.Name)
 	}

@@ -21,6 +21,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"warren/infra/preflight"
+	"warren/internal/datadir"
 	"warren/internal/engine"
 	"warren/internal/project"
 	"warren/topology"
@@ -44,7 +45,8 @@ func (s *Stack) Save(ctx context.Context) (files map[string][]byte, lacks []stri
 	}
 	files = map[string][]byte{}
 	config, _ := stackconfig.Decode(s.settings.own()) // the program says what is wrong with it
-	names := slices.Concat([]string{"Pulumi.yaml", project.StackFile(s.name), ".gitignore"}, config.PluginFiles)
+	names := slices.Concat([]string{"Pulumi.yaml", project.StackFile(s.name), ".gitignore"}, config.PluginFiles,
+		config.Monitoring.RuleFiles)
 	if files[savedState], err = s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack",
 		s.name); err != nil {
 		return nil, nil, fmt.Errorf("the state of stack %s cannot be read: %w", s.name, err)
@@ -329,10 +331,13 @@ func (s *Stack) restoreData(ctx context.Context, r Restoration) error {
 	if err := r.Fits(ctx, c, engines); err != nil {
 		return err
 	}
+	if err := checkDirectories(ctx, c, engines); err != nil {
+		return err
+	}
 	if err := s.writeNote(note); err != nil {
 		return err
 	}
-	if err := s.clear(ctx, engines); err != nil {
+	if err := s.clear(ctx, engines, c.Image); err != nil {
 		return err
 	}
 	if err := s.writeNote(restoreNote{}); err != nil {
@@ -345,10 +350,15 @@ func (s *Stack) restoreData(ctx context.Context, r Restoration) error {
 				topology.LabelRole: topology.RoleNode, topology.LabelNode: n.Name, topology.LabelArchive: r.ID,
 			},
 		})
-		return err
+		if err != nil || c.DataDirectoryOf(n) == "" {
+			return err
+		}
+		host := datadir.Host{Docker: engines.On(n.Host), Image: c.Image, Owner: saved.last().Owner}
+		request := datadir.Request{Volume: c.VolumeName(n), Directory: c.DataDirectoryOf(n)}
+		return host.Place(ctx, request, func(text string) { s.printf("%s\n", text) })
 	})
 	if err != nil {
-		clearErr := s.clear(context.WithoutCancel(ctx), engines)
+		clearErr := s.clear(context.WithoutCancel(ctx), engines, c.Image)
 		if clearErr == nil && len(r.Replace) == 0 && !resumes { // Then everything is as it was before.
 			clearErr = os.Remove(s.noteFile())
 		}
@@ -444,8 +454,9 @@ func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []
 	return nil
 }
 
-// clear removes all that engines have of the stack, also the containers of a killed restore.
-func (s *Stack) clear(ctx context.Context, engines engine.Group) (err error) {
+// clear removes all that engines have of the stack, including data directories and the containers of a killed
+// restore. The engines must have the image.
+func (s *Stack) clear(ctx context.Context, engines engine.Group, image string) (err error) {
 	for _, docker := range engines {
 		volumes, unlisted := docker.Volumes(ctx, engine.OfStack(s.name))
 		for _, v := range volumes {
@@ -453,6 +464,13 @@ func (s *Stack) clear(ctx context.Context, engines engine.Group) (err error) {
 			users, _ := docker.Containers(ctx, sandboxes.Add("volume", v.Name))
 			for _, user := range users {
 				_ = docker.Remove(ctx, user.ID) // else the volume can't be removed
+			}
+			if v.Labels[topology.LabelRole] != topology.RoleNode {
+				continue
+			}
+			host := datadir.Host{Docker: docker, Image: image, Owner: v.Labels[topology.LabelOwner]}
+			if err := deleteDirectoriesOf(ctx, host, v.Name); err != nil {
+				return err // The volume is the only record of them.
 			}
 		}
 		err = errors.Join(err, unlisted, docker.RemoveStack(ctx, s.name))
@@ -515,7 +533,7 @@ func (st state) identity() (kept []any) {
 			delete(r, "inputs")
 			delete(r, "outputs")
 		case stashType:
-			if name != topology.OwnerResource && name != "secrets" && name != "ca" {
+			if name != topology.OwnerResource && name != "secrets" && name != topology.AuthorityResource {
 				continue
 			}
 		default:

@@ -213,6 +213,10 @@ func (s *Stack) Down(ctx context.Context) error {
 	if st, err = s.unprotect(ctx, st); err != nil {
 		return err
 	}
+	directories, err := s.noteDirectories(st)
+	if err != nil {
+		return err
+	}
 	advice, err := s.forgetUnreachableHosts(ctx, st)
 	if err != nil {
 		return err
@@ -227,6 +231,9 @@ func (s *Stack) Down(ctx context.Context) error {
 		flags = append(slices.Clip(flags), "--target", "**")
 	}
 	if err := s.operate(ctx, "destroy", flags...); err != nil {
+		return err
+	}
+	if err := s.deleteDirectories(ctx, directories); err != nil {
 		return err
 	}
 	if _, err := s.pulumi(ctx, s.copies, nil, "stack", "rm", "--yes", s.name); err != nil {

@@ -145,10 +145,10 @@ func projectFiles(stack string, saved map[string][]byte) (map[string][]byte, err
 	if err != nil {
 		return nil, fmt.Errorf("its Pulumi state is invalid: %w", err)
 	}
-	application := st.applicationFiles()
+	used := append(st.applicationFiles(), ruleFilesIn(files[project.StackFile(stack)])...)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		own := name == projectFile || name == project.StackFile(stack) || name == ".gitignore"
-		if !own && topology.PluginName(name) == "" && !slices.Contains(application, name) {
+		if !own && topology.PluginName(name) == "" && !slices.Contains(used, name) {
 			return nil, fmt.Errorf("it contains the file %q, which the stack does not use", name)
 		}
 		for parent := path.Dir(name); parent != "."; parent = path.Dir(parent) {
@@ -158,6 +158,26 @@ func projectFiles(stack string, saved map[string][]byte) (map[string][]byte, err
 		}
 	}
 	return files, nil
+}
+
+// ruleFilesIn returns the paths of the Prometheus rule files that the text of a stack's file names.
+func ruleFilesIn(file []byte) []string {
+	var parsed struct{ Config map[string]yaml.Node }
+	if err := yaml.Unmarshal(file, &parsed); err != nil {
+		return nil // reviewStack reports it.
+	}
+	var names []string
+	for key, value := range parsed.Config {
+		var monitoring struct {
+			RuleFiles []string `yaml:"ruleFiles"`
+		}
+		if strings.HasSuffix(":"+key, ":monitoring") && value.Decode(&monitoring) == nil {
+			for _, name := range monitoring.RuleFiles {
+				names = append(names, path.Clean(name))
+			}
+		}
+	}
+	return names
 }
 
 // findMissing chooses the files that the project does not have.
@@ -238,8 +258,10 @@ var (
 	settingKey = regexp.MustCompile(`^(?:([A-Za-z0-9_.][A-Za-z0-9_.-]*):)?([A-Za-z][A-Za-z0-9]*)$`)
 	// builtImage matches the images that images/build makes.
 	builtImage = regexp.MustCompile(`^` + topology.ImagePrefix + `[a-z]+:[0-9][0-9.]*$`)
-	// riskySettings put code into the containers, or make the engine talk to other machines.
-	riskySettings = []string{"pluginFiles", "files", "advancedConfig", "logDriver", "logOptions"}
+	// riskySettings put code into the containers, write to the host, or make the engine talk to other machines.
+	riskySettings = []string{
+		"pluginFiles", "files", "advancedConfig", "logDriver", "logOptions", "dataDirectory",
+	}
 	// reviewedSettings are those whose values reviewStack has to see, so they must not be encrypted.
 	reviewedSettings = []string{"image", "haproxyImage", "monitoring", "hosts"}
 )
@@ -294,6 +316,9 @@ func (u *Unpacking) reviewStack(
 		if len(host.SSHOptions) > 0 {
 			u.RunsCommands = true
 			u.addRisk("It runs ssh with the options %q, which can run commands on this machine.", host.SSHOptions)
+		}
+		if host.DataDirectory != "" {
+			u.addRisk("It stores data in the directory %q of a host.", host.DataDirectory)
 		}
 		if host.CertPath != "" {
 			u.addRisk("It logs in to an engine with the certificate in %q.", host.CertPath)

@@ -122,10 +122,11 @@ func imagesOn(cluster *topology.Cluster, host string) []configuredImage {
 			images = append(images, configuredImage{"", topology.KeepalivedImage})
 		}
 	}
-	if m := cluster.Monitoring; cluster.HasPrometheus() && host == cluster.MonitoringHost() {
+	if monitor, found := cluster.MonitorOn(host); found {
+		m := cluster.Monitoring
 		images = append(images, configuredImage{"prometheusImage of warren:monitoring", m.PrometheusImage},
 			configuredImage{"alertmanagerImage of warren:monitoring", m.AlertmanagerImage})
-		if m.GrafanaImage != "" {
+		if monitor.HasGrafana() {
 			images = append(images, configuredImage{"grafanaImage of warren:monitoring", m.GrafanaImage})
 		}
 	}

@@ -28,6 +28,8 @@ type LastDeployment struct {
 	// Nodes are the names of the nodes, NodeHosts the names of their hosts.
 	Nodes     []string
 	NodeHosts map[string]string
+	// DataTokens are the tokens of the nodes' data directories.
+	DataTokens map[string]string
 	// Hosts are the hosts that the stack was spread over.
 	Hosts []topology.Host
 	// Series is that of RabbitMQ.
@@ -156,7 +158,7 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	var out struct {
 		Owner, WarrenVersion    string
 		AMQPURL, RabbitMQSeries string
-		Nodes                   []struct{ Name, NodeName, Host string }
+		Nodes                   []struct{ Name, NodeName, Host, DataToken string }
 		Hosts                   []topology.Host
 		SelfTest                topology.SelfTest
 	}
@@ -174,6 +176,12 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 			continue
 		}
 		last.Nodes = append(last.Nodes, n.Name)
+		if n.DataToken != "" {
+			if last.DataTokens == nil {
+				last.DataTokens = map[string]string{}
+			}
+			last.DataTokens[n.Name] = n.DataToken
+		}
 		if n.Host != "" {
 			if last.NodeHosts == nil {
 				last.NodeHosts = map[string]string{}

@@ -270,8 +270,8 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 	if balancer {
 		need, what = need+cluster.LoadBalancerMemory(), what+" and the load balancer"
 	}
-	if cluster.HasPrometheus() && host == cluster.MonitoringHost() {
-		need, what = need+cluster.MonitoringMemory(), what+", with the monitoring,"
+	if monitor, found := cluster.MonitorOn(host); found {
+		need, what = need+monitor.Memory(), what+", with the monitoring,"
 	}
 	if info.MemTotal >= need {
 		return nil
@@ -287,18 +287,31 @@ func (a machine) freeDisk(ctx context.Context, image string) (int64, error) {
 	if a.IsLocal() && syscall.Statfs(a.info.DockerRootDir, &fs) == nil {
 		return int64(fs.Bavail * uint64(fs.Bsize)), nil
 	}
-	return a.FreeDisk(ctx, image)
+	return a.FreeDisk(ctx, image, "")
 }
 
+// diskProblems checks the free space on Docker's disk, unless the host's nodes have a data directory.
 func (a machine) diskProblems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
-	need := cluster.DiskFreeLimit.Bytes() + int64(nodesOn(cluster, a.Host))*nodeDisk
+	if cluster.DataDirectoryOn(a.Host) != "" {
+		return nil, nil
+	}
+	need := neededDisk(cluster, a.Host)
 	free, err := a.freeDisk(ctx, cluster.Image)
 	if err != nil || free >= need {
 		return nil, err
 	}
-	return []string{fmt.Sprintf("%s has %s of free disk space, but the stack needs %s. Its nodes take no "+
-		"messages with less than warren:diskFreeLimit (%s): free some space, or lower that limit",
-		a.info.DockerRootDir, gibibytes(free), gibibytes(need), gibibytes(cluster.DiskFreeLimit.Bytes()))}, nil
+	return []string{diskProblem(cluster, a.info.DockerRootDir, free, need)}, nil
+}
+
+// neededDisk returns how many bytes must be free for the nodes of a host.
+func neededDisk(cluster *topology.Cluster, host string) int64 {
+	return cluster.DiskFreeLimit.Bytes() + int64(nodesOn(cluster, host))*nodeDisk
+}
+
+func diskProblem(cluster *topology.Cluster, where string, free, need int64) string {
+	return fmt.Sprintf("%s has %s of free disk space, but the stack needs %s. Its nodes take no messages with "+
+		"less than warren:diskFreeLimit (%s): free some space, or lower that limit",
+		where, gibibytes(free), gibibytes(need), gibibytes(cluster.DiskFreeLimit.Bytes()))
 }
 
 func gibibytes(bytes int64) string { return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30)) }

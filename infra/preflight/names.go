@@ -63,15 +63,14 @@ func balancersOn(cluster *topology.Cluster, host string) []topology.Balancer {
 
 // monitoringNames returns the names of the containers that watch the stack, if they are on a host.
 func monitoringNames(cluster *topology.Cluster, host string) map[string]string {
-	if !cluster.HasPrometheus() || host != cluster.MonitoringHost() {
+	monitor, found := cluster.MonitorOn(host)
+	if !found {
 		return nil
 	}
-	names := map[string]string{
-		cluster.PrometheusContainerName():   "Prometheus",
-		cluster.AlertmanagerContainerName(): "Alertmanager",
-	}
-	if cluster.Monitoring.GrafanaImage != "" {
-		names[cluster.GrafanaContainerName()] = "Grafana"
+	out := monitor.Output()
+	names := map[string]string{out.Prometheus: "Prometheus", out.Alertmanager: "Alertmanager"}
+	if monitor.HasGrafana() {
+		names[out.Grafana] = "Grafana"
 	}
 	return names
 }

@@ -38,6 +38,8 @@ type LiveState struct {
 	// resources are the stack's containers, volumes and networks with who made them.
 	resources []resource
 	inventory
+	// dataTokens are the tokens that the nodes' data directories get or keep, by the node's name.
+	dataTokens map[string]string
 }
 
 // Container is a container of the stack.
@@ -64,6 +66,8 @@ type Container struct {
 	Succeeded bool
 	// Volumes are the names of the volumes that it mounts.
 	Volumes []string
+	// DataDirectory is the value of its label LabelDataDirectory.
+	DataDirectory string
 }
 
 // Desired returns what a deployment desires. The Erlang cookie and the owner are empty if they are not known
@@ -124,6 +128,11 @@ func observeFrom(
 			engines[c.ID] = host
 		}
 	}
+	adoptable, err := found.adoptableVolumes(ctx, docker, cluster)
+	if err != nil {
+		return nil, err
+	}
+	volumes = append(volumes, adoptable...)
 	found.Observed = askAgents(ctx, engines, cluster, containers, node)
 	complete(&found.Observed, cluster, containers, volumes, unreachable)
 	for i := range found.Observed.Nodes {
@@ -154,8 +163,8 @@ func containerOf(c container.Summary) Container {
 	disconnected := c.NetworkSettings != nil && len(c.NetworkSettings.Networks) == 0
 	return Container{
 		OpenFiles: openFiles, ID: c.ID, Generation: c.Labels[topology.LabelGeneration],
-		HadData: c.Labels[topology.LabelHadData] == "true",
-		Role:    role, Image: c.ImageID, Created: c.Created, Succeeded: succeeded(c), Volumes: volumes,
+		HadData: c.Labels[topology.LabelHadData] == "true", DataDirectory: c.Labels[topology.LabelDataDirectory],
+		Role: role, Image: c.ImageID, Created: c.Created, Succeeded: succeeded(c), Volumes: volumes,
 		HasRun: hasRun(c), Running: starts, Lost: !starts || disconnected || sidecar && failed,
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -45,16 +44,19 @@ func hostPorts(cluster *topology.Cluster, host string) []hostPort {
 			}
 		}
 	}
-	if !slices.Contains(cluster.LoadBalancerHosts, host) {
-		return ports
+	for _, balancer := range balancersOn(cluster, host) {
+		for _, p := range balancer.Ports() {
+			ports = append(ports, hostPort{p.Address, p.Outside, "load balancer, " + p.Use, p.ForHosts})
+		}
 	}
-	for _, p := range (topology.Balancer{Host: host, Cluster: cluster}).Ports() {
-		ports = append(ports, hostPort{p.Address, p.Outside, "load balancer, " + p.Use, p.ForHosts})
-	}
-	if m := cluster.Monitoring; cluster.HasPrometheus() && host == cluster.MonitoringHost() {
-		ports = append(ports, hostPort{own, cluster.Ports.Prometheus, "Prometheus", false},
-			hostPort{own, cluster.Ports.Alertmanager, "Alertmanager", false})
-		if m.GrafanaImage != "" {
+	if monitor, found := cluster.MonitorOn(host); found {
+		hasPeers := len(monitor.Peers()) > 0
+		ports = append(ports, hostPort{own, cluster.Ports.Prometheus, "Prometheus", hasPeers},
+			hostPort{own, cluster.Ports.Alertmanager, "Alertmanager", hasPeers})
+		if hasPeers {
+			ports = append(ports, hostPort{own, topology.AlertmanagerClusterPort, "Alertmanager, for its peer", true})
+		}
+		if monitor.HasGrafana() {
 			ports = append(ports, hostPort{own, cluster.Ports.Grafana, "Grafana", false})
 		}
 	}

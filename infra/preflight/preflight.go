@@ -36,6 +36,8 @@ func (e *Error) Error() string {
 type Report struct {
 	// NotRun has a sentence for each check that could not run.
 	NotRun []string
+	// Warnings describe what is allowed, but probably not intended.
+	Warnings []string
 	// OpenFiles is the limit on open files for the nodes of each host, by the host's name. A host is missing if
 	// its limit could not be measured.
 	OpenFiles map[string]int
@@ -66,7 +68,9 @@ func Check(
 	if err != nil {
 		report.NotRun = append(report.NotRun, notRun("whether the hosts reach each other's ports", err))
 	}
-	problems = slices.Concat(problems, closed, found.Problems(cluster, desired))
+	problems = slices.Concat(problems, closed,
+		found.directoryProblems(ctx, docker, cluster, desired.Owner, &report),
+		found.formerMonitorProblems(cluster), found.Problems(cluster, desired))
 	if len(problems) > 0 {
 		return report, &Error{problems}
 	}

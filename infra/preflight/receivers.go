@@ -33,7 +33,7 @@ func (r *Report) CheckReceivers(
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	result, err := docker.On(cluster.MonitoringHost()).Probe(ctx, cluster.Monitoring.AlertmanagerImage,
+	result, err := monitoringEngine(docker, cluster).Probe(ctx, cluster.Monitoring.AlertmanagerImage,
 		[]string{"amtool", "check-config", "/" + alertmanagerFile},
 		engine.File{Path: alertmanagerFile, Content: conf})
 	if err != nil {

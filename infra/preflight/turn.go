@@ -4,20 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-	"time"
 
+	"warren/agent/observe"
 	"warren/agent/plan"
 	"warren/internal/engine"
 	"warren/internal/wait"
 	"warren/topology"
-)
-
-const (
-	// turnStall is how long nothing may change while the cluster can't do without a node.
-	turnStall = 2 * time.Minute
-	// turnInterval is between two looks at it.
-	turnInterval = time.Second
 )
 
 // CheckReplace returns the planner's refusal to replace the container of a node, by what was found: while a
@@ -35,33 +27,28 @@ func (s *LiveState) AwaitTurn(
 ) error {
 	desired := Desired(cluster, "", "")
 	s.addHosts(cluster, &desired)
-	action, missing, cameUp := group.Action.Of(plan.NodeName(n.NodeName())), "", false
-	err := wait.Progress(ctx, turnStall, turnInterval, "the turn of "+n.Name, func(ctx context.Context) error {
-		now, err := observeFrom(ctx, docker, cluster, n.Name, s.Last, s.Unreachable)
-		if err != nil {
-			return err
-		}
-		cameUp = len(group.Nodes) > 1 && s.node(n).State != plan.Serving && now.node(n).State == plan.Serving
-		if missing = all(action.Unmet(now.Observed, desired)); missing != "" && !cameUp {
-			return wait.At(missing, errors.New(missing))
-		}
-		return nil
-	})
-	switch {
-	case cameUp:
+	cameUp := false
+	err := observe.Turn{
+		Action: group.Action.Of(plan.NodeName(n.NodeName())), Desired: desired,
+		Look: func(ctx context.Context) (plan.State, error) {
+			now, err := observeFrom(ctx, docker, cluster, n.Name, s.Last, s.Unreachable)
+			if err != nil {
+				return plan.State{}, err
+			}
+			cameUp = len(group.Nodes) > 1 && s.node(n).State != plan.Serving && now.node(n).State == plan.Serving
+			if cameUp {
+				return plan.State{}, wait.Abort(errors.New("it serves"))
+			}
+			return now.Observed, nil
+		},
+	}.Await(ctx)
+	if cameUp {
 		return fmt.Errorf("%s was down when the deployment began, and serves now. Run `pulumi up` again: it "+
 			"restarts the nodes one after the other", n.Name)
-	case err != nil && missing != "":
-		return fmt.Errorf("%s was not restarted: that is not safe until %s. Run `warren doctor` to see what is "+
-			"wrong and fix it. Then run `pulumi up` again; it resumes from here", n.Name, missing)
+	}
+	if notSafe, ok := errors.AsType[observe.NotSafeError](err); ok {
+		return fmt.Errorf("%s was not restarted: %w. Run `warren doctor` to see what is wrong and fix it. Then "+
+			"run `pulumi up` again; it resumes from here", n.Name, notSafe)
 	}
 	return err
-}
-
-func all(conditions []plan.Condition) string {
-	texts := make([]string, len(conditions))
-	for i, c := range conditions {
-		texts[i] = c.String()
-	}
-	return strings.Join(texts, " and ")
 }

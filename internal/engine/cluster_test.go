@@ -44,7 +44,7 @@ func TestTheEngineIsAskedForOpenFiles(t *testing.T) {
 	assert.GreaterOrEqual(t, most, 1024)
 	t.Logf("the engine grants %d, which is enough for %d connections", most, topology.MostConnections(most))
 
-	free, err := docker.FreeDisk(t.Context(), cluster.Image)
+	free, err := docker.FreeDisk(t.Context(), cluster.Image, "")
 	require.NoError(t, err)
 	assert.Positive(t, free)
 

@@ -107,8 +107,12 @@ func (c *Client) ReadFile(ctx context.Context, name, path string) ([]byte, error
 	return io.ReadAll(archive)
 }
 
-// File is a file for a container. Everybody there may read it.
-type File struct{ Path, Content string }
+// File is a file for a container. It belongs to root.
+type File struct {
+	Path, Content string
+	// Mode are its permissions. By default, everybody may read it.
+	Mode int64
+}
 
 // CopyTo puts files into a container, which need not run.
 func (c *Client) CopyTo(ctx context.Context, name string, files ...File) error {
@@ -118,7 +122,10 @@ func (c *Client) CopyTo(ctx context.Context, name string, files ...File) error {
 	var packed bytes.Buffer
 	archive := tar.NewWriter(&packed)
 	for _, f := range files {
-		header := tar.Header{Name: strings.TrimPrefix(f.Path, "/"), Mode: 0o444, Size: int64(len(f.Content))}
+		header := tar.Header{
+			Name: strings.TrimPrefix(f.Path, "/"), Mode: cmp.Or(f.Mode, 0o444), Size: int64(len(f.Content)),
+			ModTime: time.Now(),
+		}
 		if err := archive.WriteHeader(&header); err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 
 	"warren/internal/parallel"
@@ -49,16 +50,17 @@ func (c *Client) OpenFiles(ctx context.Context, image string, wanted int) (int, 
 	return min(granted, wanted), nil
 }
 
-// FreeDisk returns how many bytes are free where the engine keeps its volumes.
-func (c *Client) FreeDisk(ctx context.Context, image string) (int64, error) {
+// FreeDisk returns how many bytes are free in a directory of the engine's machine or, if that is empty, where
+// the engine keeps its volumes.
+func (c *Client) FreeDisk(ctx context.Context, image, directory string) (int64, error) {
 	// The root of a container can be on another disk than its volumes, as with the containerd image store.
-	const volume = "/probe"
+	probe := mount.Mount{Type: mount.TypeVolume, Target: "/probe"}
+	if directory != "" {
+		probe.Type, probe.Source = mount.TypeBind, directory
+	}
 	result, err := c.Run(ctx,
-		&container.Config{
-			Image: image, Entrypoint: []string{"stat", "-f", "-c", "%a %S", volume},
-			Volumes: map[string]struct{}{volume: {}},
-		},
-		&container.HostConfig{NetworkMode: network.NetworkNone})
+		&container.Config{Image: image, Entrypoint: []string{"stat", "-f", "-c", "%a %S", probe.Target}},
+		&container.HostConfig{NetworkMode: network.NetworkNone, Mounts: []mount.Mount{probe}})
 	if err != nil {
 		return 0, err
 	}

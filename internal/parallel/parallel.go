@@ -1,7 +1,12 @@
 // Package parallel runs a function for many items at the same time.
 package parallel
 
-import "golang.org/x/sync/errgroup"
+import (
+	"errors"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+)
 
 // Each calls do with every element at the same time. It waits for all of them and returns the first error.
 func Each[T any](elements []T, do func(T) error) error {
@@ -10,4 +15,15 @@ func Each[T any](elements []T, do func(T) error) error {
 		group.Go(func() error { return do(element) })
 	}
 	return group.Wait()
+}
+
+// All is [Each], but returns the errors of all elements, in their order.
+func All[T any](elements []T, do func(T) error) error {
+	failures := make([]error, len(elements))
+	var working sync.WaitGroup
+	for i, element := range elements {
+		working.Go(func() { failures[i] = do(element) })
+	}
+	working.Wait()
+	return errors.Join(failures...)
 }

@@ -3,7 +3,6 @@ package rabbitmq
 import (
 	"context"
 	"encoding/json"
-	"time"
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"golang.org/x/sync/errgroup"
@@ -129,31 +128,9 @@ func (c *Client) globalParameters(ctx context.Context, node string) (map[string]
 	return values, err
 }
 
-// Backup is what a cluster remembers of its last complete backup.
-type Backup struct {
-	Began time.Time `json:"began"`
-	// Due is when the next one is overdue; zero if never.
-	Due time.Time `json:"due,omitzero"`
-}
-
-// LastBackup returns the last backup; the zero value if there was none.
-func (c *Client) LastBackup(ctx context.Context, node string) (last Backup, err error) {
-	var parameter struct{ Value Backup }
-	if err := c.Get(ctx, node, "global-parameters/"+topology.BackupParameter, &parameter); !IsNotFound(err) {
-		return parameter.Value, err
-	}
-	return Backup{}, nil
-}
-
 // SetBackupKey stores the key that the cluster's backups are encrypted to. It is read from the definitions.
 func (c *Client) SetBackupKey(ctx context.Context, node string, tags []string) error {
 	_, err := c.API(ctx, node).PutUserWithoutPassword(topology.BackupKeyUsername,
 		rabbithole.UserSettings{Tags: tags})
-	return err
-}
-
-// SetLastBackup stores what LastBackup returns.
-func (c *Client) SetLastBackup(ctx context.Context, node string, last Backup) error {
-	_, err := c.API(ctx, node).PutGlobalParameter(topology.BackupParameter, last)
 	return err
 }

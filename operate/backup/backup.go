@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,12 +16,13 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"golang.org/x/sync/errgroup"
 
+	"warren/agent/observe"
 	"warren/agent/plan"
 	"warren/internal/engine"
-	"warren/internal/rabbitmq"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/release"
 	"warren/internal/tempnode"
@@ -30,13 +30,6 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
-)
-
-const (
-	// stall is how long nothing may change while the cluster can't do without a node.
-	stall = 2 * time.Minute
-	// returnTimeout bounds the return of a node, as long as a join job waits for one.
-	returnTimeout = 15 * time.Minute
 )
 
 // Options say how an archive is made.
@@ -141,12 +134,21 @@ func (d *draft) copyFrom(ctx context.Context, volume *sandbox, progress io.Write
 	})
 }
 
-// openVolume starts a container that reads the volume of a node.
+// openVolume starts a container that reads the data of a node, wherever the node's container has them.
 func openVolume(
-	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, image string,
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, of container.InspectResponse,
 ) (*sandbox, error) {
-	return newSandbox(ctx, c.DockerOn(node.Host), image, 0, node.Name,
-		mount.Mount{Source: node.Container + topology.VolumeSuffix, ReadOnly: true})
+	data := dataMount(node.Container+topology.VolumeSuffix, of.Config.Labels[topology.LabelDataDirectory])
+	data.ReadOnly = true
+	return newSandbox(ctx, c.DockerOn(node.Host), of.Image, 0, node.Name, data)
+}
+
+// dataMount returns the mount of a node's data directory or, if that is empty, of its volume.
+func dataMount(volume, directory string) mount.Mount {
+	if directory == "" {
+		return mount.Mount{Type: mount.TypeVolume, Source: volume}
+	}
+	return mount.Mount{Type: mount.TypeBind, Source: directory}
 }
 
 // Save writes an archive of a running cluster. The archive contains every message that was confirmed before
@@ -234,30 +236,6 @@ func names(ids []plan.QueueID, most int) string {
 	return strings.Join(texts, ", ")
 }
 
-func desired(c *cluster.Cluster) (d plan.Desired) {
-	for _, n := range c.Nodes() {
-		d.Nodes = append(d.Nodes, plan.DesiredNode{Name: plan.NodeName(n.NodeName), Type: n.Type})
-	}
-	return d
-}
-
-// look has the agent of a node observe the cluster.
-func look(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (state plan.State, err error) {
-	nodes, err := json.Marshal(desired(c))
-	if err != nil {
-		return state, err
-	}
-	printed, err := c.DockerOn(node.Host).RunAsRabbitMQ(ctx, node.Container, "",
-		"env", topology.DesiredVariable+"="+string(nodes), topology.AgentPath, "look")
-	if err == nil {
-		err = json.Unmarshal([]byte(printed), &state)
-	}
-	if err == nil && !state.QueuesKnown {
-		err = errors.New("it can't list the queues")
-	}
-	return state, err
-}
-
 // saveNode waits for the turn of a node, and copies it.
 func (d *draft) saveNode(
 	ctx context.Context, c *cluster.Cluster, name string, state plan.State, p plan.BackupPlan,
@@ -274,7 +252,7 @@ func (d *draft) saveNode(
 	}
 	var turn errgroup.Group
 	turn.Go(func() error { return d.awaitTurn(ctx, c, node, state, p) })
-	volume, err := openVolume(ctx, c, node, before.Image)
+	volume, err := openVolume(ctx, c, node, before)
 	if err == nil {
 		defer func() { err = errors.Join(err, volume.Close()) }()
 	}
@@ -323,16 +301,14 @@ func (d *draft) awaitTurn(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, state plan.State, p plan.BackupPlan,
 ) error {
 	self := plan.NodeName(node.NodeName)
-	return wait.Progress(ctx, stall, time.Second, "its turn", func(ctx context.Context) (err error) {
-		defer func() { state = plan.State{} }()
-		if !state.QueuesKnown {
-			if state, err = look(ctx, c, node); err != nil {
-				return err
-			}
+	look := func(ctx context.Context) (plan.State, error) {
+		if recent := state; recent.QueuesKnown {
+			state = plan.State{}
+			return recent, nil
 		}
-		if unmet := plan.PauseNode(self).Unmet(state, desired(c)); len(unmet) > 0 {
-			return wait.At(unmet[0], fmt.Errorf("that is not safe until %s", unmet[0]))
-		}
+		return c.Look(ctx, node)
+	}
+	hasMessages := func(ctx context.Context, state plan.State) error {
 		var found survey
 		if err := c.Call(ctx, node, erlang.Replicas("survey", nil), &found); err != nil {
 			return err
@@ -357,18 +333,19 @@ func (d *draft) awaitTurn(
 		}
 		d.Queues = append(d.Queues, queues...)
 		return nil
-	})
+	}
+	turn := observe.Turn{Action: plan.PauseNode(self), Desired: c.Desired(), Look: look, Ready: hasMessages}
+	return turn.Await(ctx)
 }
 
 // awaitReturn waits until a node serves again. Then it starts its join job, as a roll does, by which the node
 // gets its leaders back.
 func awaitReturn(ctx context.Context, c *cluster.Cluster, name string) error {
 	node, err := c.Node(name)
-	if err == nil {
-		err = wait.Within(ctx, returnTimeout, 100*time.Millisecond, name+" to serve again",
-			func(ctx context.Context) error { return c.Greet(ctx, node) })
-	}
 	if err != nil {
+		return err
+	}
+	if err := c.AwaitServing(ctx, node); err != nil {
 		return err
 	}
 	if err := c.Start(ctx, node.JoinJob); err != nil && !cerrdefs.IsNotFound(err) { // or pruned
@@ -383,14 +360,7 @@ func Conclude(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter ti
 	if err := awaitReturn(ctx, c, m.Base); err != nil {
 		return err
 	}
-	last := rabbitmq.Backup{Began: m.Began}
-	if alertAfter > 0 {
-		last.Due = m.Began.Add(alertAfter)
-	}
-	_, err := cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) (struct{}, error) {
-		return struct{}{}, c.RabbitMQ().SetLastBackup(ctx, node.NodeName, last)
-	})
-	return err
+	return c.RecordTask(ctx, topology.TaskBackup, m.Began, alertAfter)
 }
 
 type writerFunc func([]byte) (int, error)

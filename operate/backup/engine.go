@@ -113,11 +113,11 @@ func (h Header) checkVersion(image, version string) error {
 const bootSpace = 128 << 20
 
 // checkDiskSpace returns an error unless an engine has room for the volumes of some nodes, without raising a
-// disk alarm on a node that runs there.
+// disk alarm on a node that runs there. directory is where the data go, or empty for Docker's volumes.
 func (a *Archive) checkDiskSpace(
-	ctx context.Context, docker *engine.Client, image string, nodes []string,
+	ctx context.Context, docker *engine.Client, image, directory string, nodes []string,
 ) error {
-	free, err := docker.FreeDisk(ctx, image)
+	free, err := docker.FreeDisk(ctx, image, directory)
 	if err != nil {
 		return fmt.Errorf("measure the free disk space of the engine at %s: %w", docker.DaemonHost(), err)
 	}
@@ -183,7 +183,7 @@ func (a *Archive) checkClusterDiskSpace(
 		if len(nodes) == 0 {
 			continue
 		}
-		if err := a.checkDiskSpace(ctx, docker, c.Image, nodes); err != nil {
+		if err := a.checkDiskSpace(ctx, docker, c.Image, c.DataDirectoryOn(docker.Host), nodes); err != nil {
 			return err
 		}
 	}

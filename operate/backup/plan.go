@@ -59,7 +59,7 @@ func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	if err != nil {
 		return snapshot{}, err
 	}
-	s.state, err = look(ctx, c, node)
+	s.state, err = c.Look(ctx, node)
 	if err != nil {
 		return snapshot{}, err
 	}

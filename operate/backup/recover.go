@@ -71,6 +71,9 @@ func hasData(
 	ctx context.Context, docker *engine.Client, node topology.NodeOutput, exists bool,
 ) (bool, error) {
 	if exists {
+		if err := checkMounted(ctx, docker, node); err != nil {
+			return false, err
+		}
 		_, err := docker.ReadFile(ctx, node.Container, path.Join(topology.DataPath, topology.IdentityFile))
 		if cerrdefs.IsNotFound(err) {
 			return false, nil
@@ -84,6 +87,26 @@ func hasData(
 			"volume %s if its data are lost", node.Name, volume)
 	}
 	return false, err
+}
+
+// checkMounted returns an error if a node has a data directory whose disk does not seem to be mounted. Its
+// data may well exist, so the node must not count as lost.
+func checkMounted(ctx context.Context, docker *engine.Client, node topology.NodeOutput) error {
+	found, err := docker.Inspect(ctx, node.Container)
+	if err != nil {
+		return err
+	}
+	directory := found.Config.Labels[topology.LabelDataDirectory]
+	if directory == "" {
+		return nil
+	}
+	_, err = docker.ReadFile(ctx, node.Container, path.Join(topology.DataPath, topology.TokenFile))
+	if cerrdefs.IsNotFound(err) {
+		return fmt.Errorf("nothing was changed: the directory %s of %s does not contain its data. Mount its disk. "+
+			"If the disk is lost, remove the container %s and its volume, and run this command again", directory,
+			node.Name, node.Container)
+	}
+	return err
 }
 
 // Save stops the surviving nodes, and writes an archive of them. The archive uses the most up-to-date replica
@@ -128,7 +151,7 @@ func (d *draft) salvage(
 		if err != nil {
 			return err
 		}
-		volume, err := openVolume(ctx, c, node, found.Image)
+		volume, err := openVolume(ctx, c, node, found)
 		if err != nil {
 			return err
 		}

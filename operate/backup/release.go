@@ -21,6 +21,9 @@ import (
 	"warren/topology"
 )
 
+// stall is how long nothing may change while a restore waits for a queue.
+const stall = 2 * time.Minute
+
 // Restoration is the state of a whole restore after [Archive.Restore] has filled the volumes. It can be
 // stored as JSON, so that a restore that is killed can continue.
 //

@@ -77,7 +77,7 @@ func (a *Archive) Restore(
 			return nil, err
 		}
 		s, err := newSandbox(ctx, engines.On(node.Host), c.Image, c.MemoryLimit.Bytes(), name,
-			mount.Mount{Source: c.VolumeName(node)})
+			dataMount(c.VolumeName(node), c.DataDirectoryOf(node)))
 		if err != nil {
 			return nil, err
 		}
@@ -225,7 +225,7 @@ func (a *Archive) unpackBeside(
 	if err != nil {
 		return Manifest{}, err
 	}
-	if err := a.checkDiskSpace(ctx, docker, image, a.Nodes); err != nil {
+	if err := a.checkDiskSpace(ctx, docker, image, "", a.Nodes); err != nil {
 		return Manifest{}, err
 	}
 	memory := a.Memory

@@ -155,6 +155,8 @@ type Condition struct {
 	Health container.HealthStatus
 	// Said is what the health check printed when it was last made.
 	Said string
+	// ExitCode is the exit status of a container that has exited or is about to be restarted.
+	ExitCode int
 }
 
 // Condition returns the state of a container together with what its health check has found.
@@ -171,7 +173,7 @@ func (c *Cluster) Condition(ctx context.Context, containerName string) (Conditio
 	case err != nil:
 		return Condition{}, err
 	}
-	condition := Condition{State: inspected.State.Status}
+	condition := Condition{State: inspected.State.Status, ExitCode: inspected.State.ExitCode}
 	if health := inspected.State.Health; health != nil {
 		condition.Health = health.Status
 		if n := len(health.Log); n > 0 {

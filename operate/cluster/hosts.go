@@ -31,8 +31,8 @@ func places(outputs topology.Outputs) map[string]string {
 	for _, b := range outputs.LoadBalancers {
 		add(b.Host, b.Container, b.Config, b.Keepalived)
 	}
-	if m := outputs.Monitoring; m != nil {
-		add(outputs.LoadBalancer.Host, m.Prometheus, m.Alertmanager, m.Grafana)
+	for _, m := range outputs.Monitors() {
+		add(m.Host, m.Containers()...)
 	}
 	delete(places, "") // what the stack has not
 	return places

@@ -21,7 +21,10 @@ func TestPlacesOfTheMonitoring(t *testing.T) {
 	})
 	require.NoError(t, err)
 	on := places(described.Outputs(topology.Secrets{}))
-	assert.Equal(t, described.MonitoringHost(), on[described.PrometheusContainerName()])
-	assert.Equal(t, described.MonitoringHost(), on[described.AlertmanagerContainerName()])
+	require.Len(t, described.Monitors(), 2)
+	for _, monitor := range described.Monitors() {
+		assert.Equal(t, monitor.Host, on[monitor.ContainerName(topology.PrometheusHost)])
+		assert.Equal(t, monitor.Host, on[monitor.ContainerName(topology.AlertmanagerHost)])
+	}
 	assert.NotContains(t, on, "", "there is no Grafana")
 }

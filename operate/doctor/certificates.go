@@ -19,6 +19,8 @@ type CertificateStatus struct {
 	Subject string `json:"subject"`
 	// Ends is when it ends, or one between it and the authority's; zero if it could not be seen.
 	Ends time.Time `json:"ends,omitzero"`
+	// Warning is the time from which it counts as expiring soon.
+	Warning time.Time `json:"-"`
 	// Refused says why clients refuse it.
 	Refused string `json:"refused,omitempty"`
 }
@@ -31,7 +33,9 @@ func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateS
 	}
 	var all []CertificateStatus
 	add := func(subject string, presented []*x509.Certificate, err error) {
-		status := CertificateStatus{Subject: subject, Ends: rabbitmq.Expiry(presented)}
+		status := CertificateStatus{
+			Subject: subject, Ends: rabbitmq.Expiry(presented), Warning: certificate.WarningTime(presented),
+		}
 		var refused *tls.CertificateVerificationError
 		switch {
 		case errors.As(err, &refused):
@@ -65,7 +69,7 @@ var certificateRules = []rule[CertificateStatus]{
 		kind: "certificate-ends", warning: true,
 		check: func(s *Status, c CertificateStatus) string {
 			left := c.Ends.Sub(s.Time)
-			return when(left < certificate.ExpiresSoon,
+			return when(s.Time.After(c.Warning),
 				"its certificate expires on %s, in %d days",
 				c.Ends.UTC().Format(time.DateOnly), int(left.Hours()/24))
 		},
@@ -76,10 +80,9 @@ var certificateRules = []rule[CertificateStatus]{
 func explainCertificate(e *Examination, _ CertificateStatus) (string, []string) {
 	return monitoring.RunbookCertificateFails,
 		[]string{
-			"# if warren:tlsCertificate is set:",
-			shell("pulumi", "config", "set", "--secret", "--stack", e.Stack, "warren:tlsCertificate") + " <chain.pem",
-			shell("pulumi", "config", "set", "--secret", "--stack", e.Stack, "warren:tlsKey") + " <key.pem",
-			"# in any case:",
+			"# if the stack has a certificate of yours, add --certificate chain.pem --key key.pem:",
+			shell("warren", "renew", "--stack", e.Stack),
+			"# if a certificate is refused for its names, correct warren:tlsNames, and deploy:",
 			e.upCommand(),
 		}
 }

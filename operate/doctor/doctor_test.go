@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -92,7 +93,11 @@ func diagnosisTests() []diagnosisTest {
 		{"feature-disabled", "prompt elections: is turned off", "warren up --stack test", func(e *exam) {
 			e.Status.DisabledFeatures = []topology.FeatureFailure{{Feature: topology.FeaturePromptElection}}
 		}},
-		{"node-down", "rabbit2", "docker start warren-test-rabbit2", func(e *exam) {
+		{"disk-missing", "rabbit2", "findmnt --target /mnt/data/warren-test-rabbit2", func(e *exam) {
+			gone(e, "restarting", false)
+			e.Status.Nodes[1].DataMissing, e.Status.Nodes[1].DataDirectory = true, "/mnt/data/warren-test-rabbit2"
+		}},
+		{"node-down", "rabbit2", "warren start rabbit2 --stack test", func(e *exam) {
 			gone(e, "exited", false)
 		}},
 		{"node-paused", "rabbit2", "docker unpause warren-test-rabbit2", func(e *exam) {
@@ -233,8 +238,10 @@ func diagnosisTests() []diagnosisTest {
 		}},
 		{"helper-unhealthy", "warren-test-keepalived", "logs --tail 50 warren-test-keepalived",
 			func(e *exam) { e.Status.Sidecars[0].Health = "unhealthy" }},
-		{"certificate-ends", "certificate expires on", "warren up --stack test", func(e *exam) {
-			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Ends: e.Status.Time.Add(3600e9)}}
+		{"certificate-ends", "certificate expires on", "warren renew --stack test", func(e *exam) {
+			e.Status.Certificates = []CertificateStatus{
+				{Subject: "rabbit1", Ends: e.Status.Time.Add(time.Hour), Warning: e.Status.Time.Add(-time.Hour)},
+			}
 		}},
 		{"certificate-refused", "clients refuse", "warren up --stack test", func(e *exam) {
 			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Refused: "it has expired"}}
@@ -256,7 +263,7 @@ func diagnosisTests() []diagnosisTest {
 					Durable: true,
 					Members: []string{"rabbit@rabbit1"}})
 		}},
-		{"leaders-not-spread", "rabbit1", "rabbitmq-queues rebalance quorum", func(e *exam) {
+		{"leaders-not-spread", "rabbit1", "warren start --all", func(e *exam) {
 			e.Status.Queues = append(e.Status.Queues, e.Status.Queues[0], e.Status.Queues[0])
 		}},
 		{"load-balancer-down", "exited", "docker start warren-test-haproxy", func(e *exam) {
@@ -307,8 +314,8 @@ func TestDiagnoses(t *testing.T) {
 func TestASidecarsRoleSaysWhatIsMissingWithoutIt(t *testing.T) {
 	for role, means := range map[string]string{
 		topology.RoleVirtualAddress: "The address does not move",
-		topology.RolePrometheus:     "no alert fires", topology.RoleAlertmanager: "nobody is told",
-		topology.RoleGrafana: "only its pages are missing",
+		topology.RolePrometheus:     "need one Prometheus", topology.RoleAlertmanager: "one Alertmanager",
+		topology.RoleGrafana: "Grafana is not needed",
 	} {
 		for state, name := range map[string]string{"missing": "helper-missing", "exited": "helper-down"} {
 			e := healthy()

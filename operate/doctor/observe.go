@@ -112,12 +112,15 @@ func observeLoadBalancer(
 func observeNode(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string,
 ) (NodeStatus, observe.Probe, error) {
-	state, err := c.State(ctx, node.Container)
-	status := NodeStatus{NodeOutput: node, State: string(state)}
+	condition, err := c.Condition(ctx, node.Container)
+	status := NodeStatus{
+		NodeOutput: node, State: string(condition.State),
+		DataMissing: condition.ExitCode == topology.ExitDataMissing,
+	}
 	probe := observe.Probe{Name: plan.NodeName(node.NodeName)}
 	if err != nil || status.State != stateRunning {
 		status.Error = "container " + status.State
-		if err == nil && state == cluster.StateMissing {
+		if err == nil && condition.State == cluster.StateMissing {
 			var hasVolume bool
 			hasVolume, err = c.DockerOn(node.Host).HasVolume(ctx, node.Container+topology.VolumeSuffix)
 			status.VolumeMissing = !hasVolume

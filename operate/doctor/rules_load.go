@@ -28,7 +28,8 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 		explain: func(e *Examination, _ NodeStatus) (string, []string) {
 			return monitoring.RunbookLeadersNotSpread,
-				[]string{dockerExec(e.anyNode(), "rabbitmq-queues", "rebalance", "quorum")}
+				[]string{"# this also starts the nodes that are stopped:",
+					shell("warren", "start", "--all", "--stack", e.Stack)}
 		},
 	},
 	{

@@ -13,8 +13,8 @@ import (
 
 // nodeGone are the kinds of problem by which a node is of no use to the others.
 var nodeGone = []Kind{
-	"node-missing", "node-down", "node-paused", "node-not-up", "app-stopped", NodeWithoutQueues, "node-drained",
-	"cookie-mismatch", "partition", membershipDiffers,
+	"node-missing", "disk-missing", "node-down", "node-paused", "node-not-up", "app-stopped", NodeWithoutQueues,
+	"node-drained", "cookie-mismatch", "partition", membershipDiffers,
 }
 
 // majorityRules come before all others, because nothing else can be repaired without a majority.
@@ -28,13 +28,18 @@ var majorityRules = []rule[struct{}]{
 				"the cluster has lost its majority: the containers and volumes of %s are gone", join(lost))
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
+			var fix []string
+			if e.Status.Nodes[0].DataDirectory != "" {
+				fix = []string{
+					"# if the nodes' data directories are intact, this is enough:", e.upCommand(), "# otherwise:",
+				}
+			}
 			return "The remaining nodes cannot elect leaders, so quorum queues confirm and deliver nothing. `warren " +
 					"up` cannot repair that. `warren recover` rebuilds the cluster from the data of the remaining " +
 					"nodes. It first reports which messages may be lost, and asks for confirmation.",
-				[]string{
+				append(fix,
 					"# do not delete the remaining nodes: they have the only copy of the messages",
-					shell("warren", "recover", "--stack", e.Stack),
-				}
+					shell("warren", "recover", "--stack", e.Stack))
 		},
 	},
 }
@@ -87,6 +92,22 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
+		kind: "disk-missing", final: true,
+		check: func(_ *Status, n NodeStatus) string {
+			return when(n.DataMissing, "does not start, because the directory %s does not contain its data",
+				n.DataDirectory)
+		},
+		explain: func(_ *Examination, n NodeStatus) (string, []string) {
+			return "The node's disk is probably not mounted. The node does not start with an empty directory, so it " +
+					"remains a member and nothing is lost. Docker tries to start it again at least once a minute.",
+				[]string{
+					"# on the node's host, see which file system has the directory, and mount the right one:",
+					shell("findmnt", "--target", n.DataDirectory),
+					`# if the disk is lost for good: docs/day-two.md, "The data are lost or damaged"`,
+				}
+		},
+	},
+	{
 		kind: "node-down", final: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return when(n.State != stateRunning, "container %s is %s", n.Container, n.State)
@@ -96,6 +117,9 @@ var nodeRules = []rule[NodeStatus]{
 			if 2*len(e.Status.answering()) <= len(e.Status.Nodes) {
 				means = "The node does not run, and no majority of the nodes answers. Without one, quorum queues " +
 					"confirm and deliver nothing. Their messages stay on the volumes."
+			}
+			if n.State == "exited" {
+				return means, []string{dockerLogs(n.Container), shell("warren", "start", n.Name, "--stack", e.Stack)}
 			}
 			return means, start(n.Container, n.State, n.Host)
 		},

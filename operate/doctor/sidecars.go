@@ -38,10 +38,10 @@ func sidecarsOf(outputs topology.Outputs) []SidecarStatus {
 	for _, balancer := range outputs.LoadBalancers {
 		add(balancer.Keepalived, topology.RoleVirtualAddress)
 	}
-	if monitoring := outputs.Monitoring; monitoring != nil {
-		add(monitoring.Prometheus, topology.RolePrometheus)
-		add(monitoring.Alertmanager, topology.RoleAlertmanager)
-		add(monitoring.Grafana, topology.RoleGrafana)
+	for _, monitor := range outputs.Monitors() {
+		add(monitor.Prometheus, topology.RolePrometheus)
+		add(monitor.Alertmanager, topology.RoleAlertmanager)
+		add(monitor.Grafana, topology.RoleGrafana)
 	}
 	return sidecars
 }

@@ -55,6 +55,8 @@ type NodeStatus struct {
 	State string `json:"state"`
 	// VolumeMissing reports that the node has neither a container nor a volume, so that its data are lost.
 	VolumeMissing bool `json:"volumeMissing,omitempty"`
+	// DataMissing reports that the node refuses to start, because its data directory does not have its data.
+	DataMissing bool `json:"dataMissing,omitempty"`
 	// Runtime reports whether the Erlang virtual machine accepts connections from other nodes. It does so while
 	// the application is stopped, too.
 	Runtime bool `json:"runtime"`
@@ -135,6 +137,8 @@ const stateRunning = "running"
 // Describe says in a word or two how a node is, and whether it serves clients as it should.
 func (n NodeStatus) Describe() (state string, serves bool) {
 	switch {
+	case n.DataMissing:
+		return "disk missing", false
 	case n.State != stateRunning:
 		return n.State, false
 	case n.WithoutQueues:

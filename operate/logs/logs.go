@@ -51,10 +51,8 @@ func Containers(outputs topology.Outputs, node string) ([]string, error) {
 		add(balancer.Config)
 		add(balancer.Keepalived)
 	}
-	if outputs.Monitoring != nil {
-		add(outputs.Monitoring.Prometheus)
-		add(outputs.Monitoring.Alertmanager)
-		add(outputs.Monitoring.Grafana)
+	for _, monitor := range outputs.Monitors() {
+		names = append(names, monitor.Containers()...)
 	}
 	return names, nil
 }

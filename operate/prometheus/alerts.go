@@ -41,18 +41,29 @@ type Alert struct {
 // Alerts returns the alerts of the stack that are pending or fire, those that matter most first. It fails if
 // none could fire.
 func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
-	if err := c.checkRules(ctx); err != nil {
+	answers, err := askAll(ctx, c.servers, func(ctx context.Context, s server) ([]v1.Alert, error) {
+		if err := c.checkRules(ctx, s); err != nil {
+			return nil, err
+		}
+		result, err := v1.NewAPI(s).Alerts(ctx)
+		return result.Alerts, err
+	})
+	if err != nil {
 		return nil, err
 	}
-	data, err := v1.NewAPI(c.api).Alerts(ctx)
-	if err != nil {
-		return nil, c.wrap(err)
-	}
+	// If several servers have an alert, the one that has seen it first counts.
+	all := slices.Concat(answers...)
+	slices.SortStableFunc(all, func(a, b v1.Alert) int { return a.ActiveAt.Compare(b.ActiveAt) })
+	seen := map[model.Fingerprint]bool{}
 	var alerts []Alert
-	for _, a := range data.Alerts {
+	for _, a := range all {
 		labels, annotations := plain(a.Labels), plain(a.Annotations)
-		if labels[monitoring.LabelStack] != c.stack {
-			continue // it is of something else that the same Prometheus watches
+		if seen[a.Labels.Fingerprint()] || labels["alertname"] == monitoring.Watchdog {
+			continue
+		}
+		seen[a.Labels.Fingerprint()] = true
+		if c.remote && labels[monitoring.LabelStack] != c.stack {
+			continue // It is about something else that the same Prometheus watches.
 		}
 		alert := Alert{
 			Name:     labels["alertname"],
@@ -83,34 +94,34 @@ func plain(labels model.LabelSet) map[string]string {
 }
 
 // checkRules fails if a Prometheus elsewhere does not have the alerts of the stack.
-func (c *Client) checkRules(ctx context.Context) error {
+func (c *Client) checkRules(ctx context.Context, s server) error {
 	if !c.remote {
 		return nil
 	}
 	// The library can only ask for all rules, of which a shared Prometheus may have thousands.
-	group, address := monitoring.RuleGroup(c.stack), c.api.URL("/api/v1/rules", nil)
+	group, address := monitoring.RuleGroup(c.stack), s.URL("/api/v1/rules", nil)
 	address.RawQuery = url.Values{"type": {"alert"}, "rule_group[]": {group}}.Encode()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
 	if err != nil {
-		return c.wrap(err)
+		return err
 	}
-	response, body, err := c.api.Do(ctx, request) //nolint:bodyclose // Do has read and closed it
+	response, body, err := s.Do(ctx, request) //nolint:bodyclose // Do has read and closed it
 	if err != nil {
-		return c.wrap(err)
+		return err
 	}
 	var answer struct {
 		Data struct{ Groups []struct{ Name string } }
 	}
 	if response.StatusCode != http.StatusOK || json.Unmarshal(body, &answer) != nil {
-		return c.wrap(fmt.Errorf("no rules in its answer (%s)", response.Status))
+		return fmt.Errorf("no rules in its answer (%s)", response.Status)
 	}
 	for _, g := range answer.Data.Groups { // an older Prometheus answers with all groups
 		if g.Name == group {
 			return nil
 		}
 	}
-	return fmt.Errorf("the Prometheus at %s has no alerts of this stack: run "+
-		"`warren monitoring export --stack %s`, and let it load the files", c.address, c.stack)
+	return fmt.Errorf("it has no alerts of this stack: run "+
+		"`warren monitoring export --stack %s`, and let it load the files", c.stack)
 }
 
 // rank sorts what fires before what is pending, and what is critical before what is not.

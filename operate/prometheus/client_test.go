@@ -27,7 +27,7 @@ func serve(t *testing.T, status int, text string) (*Client, *[]http.Request) {
 	t.Cleanup(server.Close)
 	client, err := Of(topology.Outputs{
 		Username: "admin", StatsPassword: "secret",
-		Monitoring: &topology.MonitoringOutput{PrometheusURL: server.URL},
+		Monitoring: monitorsAt(server.URL),
 	})
 	require.NoError(t, err)
 	return client, &asked
@@ -46,7 +46,7 @@ func TestPrometheusIsAskedOverTLS(t *testing.T) {
 	defer server.Close()
 	ask := func(authority string) error {
 		client, err := Of(topology.Outputs{
-			CACertificate: authority, Monitoring: &topology.MonitoringOutput{PrometheusURL: server.URL},
+			CACertificate: authority, Monitoring: monitorsAt(server.URL),
 		})
 		require.NoError(t, err)
 		_, err = client.Alerts(t.Context())
@@ -111,7 +111,7 @@ func TestErrorsSayWhatPrometheusSaid(t *testing.T) {
 	assert.ErrorContains(t, err, "401")
 
 	client, err = Of(topology.Outputs{
-		StatsPassword: "secret", Monitoring: &topology.MonitoringOutput{PrometheusURL: "http://127.0.0.1:1"},
+		StatsPassword: "secret", Monitoring: monitorsAt("http://127.0.0.1:1"),
 	})
 	require.NoError(t, err)
 	_, err = client.Alerts(t.Context())
@@ -137,7 +137,7 @@ func elsewhere(t *testing.T, groups string) *Client {
 	t.Cleanup(server.Close)
 	client, err := Of(topology.Outputs{
 		Stack: "dev", Username: "admin", StatsPassword: "secret",
-		Monitoring: &topology.MonitoringOutput{PrometheusURL: server.URL, Remote: true},
+		Monitoring: &topology.MonitoringOutput{Remote: server.URL},
 	})
 	require.NoError(t, err)
 	return client
@@ -156,4 +156,54 @@ func TestAlertsOfOtherStacksAreLeftOut(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, alerts, 1)
 	assert.Equal(t, "dev", alerts[0].Labels["stack"])
+}
+
+// monitorsAt describes a stack's own Prometheus servers.
+func monitorsAt(urls ...string) *topology.MonitoringOutput {
+	monitoring := &topology.MonitoringOutput{}
+	for _, url := range urls {
+		monitoring.Monitors = append(monitoring.Monitors, topology.MonitorOutput{PrometheusURL: url})
+	}
+	return monitoring
+}
+
+// answering starts a Prometheus that answers every request with the same data, and returns its URL.
+func answering(t *testing.T, data string) string {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte(`{"status":"success","data":` + data + `}`))
+	}))
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+func TestAlertsOfAllServersAreListedOnceWithoutTheWatchdog(t *testing.T) {
+	client, err := Of(topology.Outputs{Monitoring: monitorsAt(
+		"http://127.0.0.1:1",
+		answering(t, `{"alerts":[{"labels":{"alertname":"Watchdog"},"state":"firing"},
+			{"labels":{"alertname":"NodeDown"},"state":"pending","activeAt":"2026-01-02T03:05:00Z"}]}`),
+		answering(t, `{"alerts":[
+			{"labels":{"alertname":"NodeDown"},"state":"firing","activeAt":"2026-01-02T03:04:00Z"}]}`),
+	)})
+	require.NoError(t, err)
+	alerts, err := client.Alerts(t.Context())
+	require.NoError(t, err)
+	require.Len(t, alerts, 1)
+	assert.Equal(t, Firing, alerts[0].State, "the server that was restarted has not seen it for long enough")
+}
+
+func TestAGapOfOneServerIsFilledByTheOther(t *testing.T) {
+	withValues := func(values string) string {
+		return answering(t, `{"resultType":"matrix","result":[{"metric":{"node":"a"},"values":[`+values+`]}]}`)
+	}
+	client, err := Of(topology.Outputs{
+		Monitoring: monitorsAt(withValues(`[10,"1"],[30,"1"]`), withValues(`[10,"2"],[20,"2"]`)),
+	})
+	require.NoError(t, err)
+	series, err := client.Range(t.Context(), "up", time.Unix(10, 0), time.Unix(30, 0), 10*time.Second)
+	require.NoError(t, err)
+	require.Len(t, series, 1)
+	assert.Equal(t, []model.SamplePair{
+		{Timestamp: 10_000, Value: 1}, {Timestamp: 20_000, Value: 2}, {Timestamp: 30_000, Value: 1},
+	}, series[0].Values)
 }

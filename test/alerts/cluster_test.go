@@ -64,7 +64,7 @@ func TestSomebodyIsToldAndABrokenRuleIsCaught(t *testing.T) {
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, 1, (*result.Summary.ResourceChanges)["replace"])
-	inspected, err := s.Docker.Inspect(t.Context(), out.Monitoring.Alertmanager)
+	inspected, err := s.Docker.Inspect(t.Context(), out.Monitors()[0].Alertmanager)
 	require.NoError(t, err)
 	raw, err := json.Marshal(inspected)
 	require.NoError(t, err)
@@ -208,7 +208,7 @@ func replaceRules(
 	t *testing.T, s *livestack.Stack, c *cluster.Cluster, client *prometheus.Client, rules string,
 ) {
 	t.Helper()
-	in := c.Outputs().Monitoring.Prometheus
+	in := c.Outputs().Monitors()[0].Prometheus
 	require.NoError(t, s.Docker.CopyTo(t.Context(), in, engine.File{Path: monitoring.RulesPath, Content: rules}))
 	replaced := time.Now()
 	require.NoError(t, s.Docker.Kill(t.Context(), in, "HUP"))

@@ -36,6 +36,9 @@ import (
 // apiVersion is that of Docker 20.10. Clients put it before the paths of all requests but the first.
 const apiVersion = "1.41"
 
+// emptyDataDirectory is what package datadir reads from an empty volume or directory on a large disk.
+const emptyDataDirectory = "0 1 1000000000000\n\n\n\n"
+
 // createdID is the ID of every container that a Fake creates.
 const createdID = "created"
 
@@ -241,6 +244,7 @@ func (f *Fake) routes() *http.ServeMux {
 		"DELETE /containers/{name}":      f.note(&f.Removed),
 		"POST /containers/{name}/wait":   Says(`{"StatusCode": 0}`),
 		"POST /containers/{name}/exec":   f.createExec,
+		"POST /containers/{name}/attach": func(w http.ResponseWriter, r *http.Request) { upgrade(w, r, "") },
 		"POST /exec/{id}/start":          f.attachExec,
 		"GET /exec/{id}/json": func(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprintf(w, `{"ExitCode": %d}`, f.resultOf(r).ExitCode)
@@ -411,6 +415,8 @@ func (f *Fake) createExec(w http.ResponseWriter, r *http.Request) {
 	var result engine.Result
 	if f.Run != nil {
 		result.Stdout, result.ExitCode = f.Run(asked.Cmd)
+	} else if strings.Contains(strings.Join(asked.Cmd, " "), topology.LocationFile) {
+		result.Stdout = emptyDataDirectory
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -428,6 +434,11 @@ func (f *Fake) resultOf(r *http.Request) engine.Result {
 
 // attachExec prints what a command has printed, over the connection itself.
 func (f *Fake) attachExec(w http.ResponseWriter, r *http.Request) {
+	upgrade(w, r, f.resultOf(r).Stdout)
+}
+
+// upgrade takes over the connection of a request, and sends a text on it as standard output.
+func upgrade(w http.ResponseWriter, r *http.Request, stdout string) {
 	_, _ = io.Copy(io.Discard, r.Body) // a connection that is closed before that loses the answer
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -437,5 +448,5 @@ func (f *Fake) attachExec(w http.ResponseWriter, r *http.Request) {
 	defer conn.Close()
 	_, _ = io.WriteString(conn,
 		"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"+
-			Frame(stdcopy.Stdout, f.resultOf(r).Stdout))
+			Frame(stdcopy.Stdout, stdout))
 }

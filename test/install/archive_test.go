@@ -43,7 +43,7 @@ func (u *user) checkBackups() {
 		content, err := os.ReadFile(archive)
 		require.NoError(u.t, err)
 		return []string{
-			string(content), ctl("eval", "rabbit_runtime_parameters:value_global(warren_backup)."),
+			string(content), ctl("eval", "rabbit_runtime_parameters:value_global('warren_task.backup')."),
 		}
 	}
 	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key), "Created the key")

@@ -21,7 +21,7 @@ var own = []string{
 	"./internal/engine", "./lab/hosts", "./agent", "./operate/messages",
 	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
 	"./test/alerts", "./test/hosts", "./test/tls", "./test/users", "./test/install", "./test/migrate",
-	"./test/compare", "./test/firstrun",
+	"./test/compare", "./test/firstrun", "./test/unattended", "./internal/datadir",
 }
 
 // usual are the packages that are tested unless some are named.
@@ -38,6 +38,7 @@ var long = []string{
 	"./test/hosts", "./test/daytwo", "./test/alerts", "./test/tls",
 	"./test/users", "./test/migrate", "./test/install", "./verify/fault", "./verify/scenario",
 	"./definitions/live", "./operate/doctor", "./operate/dashboard", "./test/compare", "./test/firstrun",
+	"./test/unattended", "./internal/datadir",
 }
 
 // onlyLong are tests of the usual packages that run only with --long, or if their package is named. With them

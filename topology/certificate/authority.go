@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"math/big"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 )
@@ -20,6 +21,8 @@ import (
 type Authority struct {
 	// Certificate is the authority's own certificate in PEM, by which clients recognise the stack.
 	Certificate string
+	// Lifetime is how long the certificates are valid that it issues.
+	Lifetime time.Duration
 
 	key  *ecdsa.PrivateKey
 	self *x509.Certificate
@@ -86,7 +89,7 @@ func ReadAuthority(pair Pair) (*Authority, error) {
 	case !isECDSA || len(certificates) != 1 || !own.PublicKey.Equal(certificates[0].PublicKey):
 		return nil, errors.New("the certificate and the key of the stack's authority do not belong together")
 	}
-	return &Authority{Certificate: pair.Chain, key: own, self: certificates[0]}, nil
+	return &Authority{Certificate: pair.Chain, Lifetime: Lifetime, key: own, self: certificates[0]}, nil
 }
 
 // Subject is who gets a certificate.
@@ -99,8 +102,8 @@ type Subject struct {
 	Peer bool
 }
 
-// Issue returns the certificate of a subject. It depends on the time only in steps of Period: until one ends,
-// every call gives the same. Another renewal, which may be any text, gives another certificate and key.
+// Issue returns the certificate of a subject. Every call returns the same certificate until about half of
+// its lifetime has passed. Another renewal, which may be any text, gives another certificate and key.
 func (a *Authority) Issue(subject Subject, renewal string, now time.Time) (Pair, error) {
 	begin := a.begin(now)
 	name := subject.Name
@@ -122,7 +125,7 @@ func (a *Authority) Issue(subject Subject, renewal string, now time.Time) (Pair,
 		SerialNumber:          new(big.Int).SetBytes(serial),
 		Subject:               pkix.Name{CommonName: subject.Name, Organization: a.self.Subject.Organization},
 		NotBefore:             begin,
-		NotAfter:              earlier(begin.Add(Lifetime), a.self.NotAfter),
+		NotAfter:              earlier(begin.Add(a.Lifetime), a.self.NotAfter),
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           usages,
 		BasicConstraintsValid: true,
@@ -142,10 +145,33 @@ func (a *Authority) Issue(subject Subject, renewal string, now time.Time) (Pair,
 	return newPair(der, key)
 }
 
-// begin is when certificates that are issued at some time become valid: the begin of the period.
+// begin returns the start of the validity of certificates that are issued at some time. It moves in steps,
+// and is always a little in the past, because a client's clock may be behind.
 func (a *Authority) begin(now time.Time) time.Time {
-	periods := max(0, now.Sub(a.self.NotBefore)/Period)
-	return a.self.NotBefore.Add(periods * Period)
+	step := (a.Lifetime / 20 * 9).Truncate(time.Second)
+	skew := min(ClockSkew, a.Lifetime/20)
+	steps := max(0, now.Add(-skew).Sub(a.self.NotBefore)/step)
+	return a.self.NotBefore.Add(steps * step)
+}
+
+// HasIssued reports whether the authority has signed a certificate.
+func (a *Authority) HasIssued(c *x509.Certificate) bool { return c.CheckSignatureFrom(a.self) == nil }
+
+// Renew returns the successor of a certificate that the authority has issued, with the same names and a new
+// key. It returns false if the certificate is too young to have a successor.
+func (a *Authority) Renew(current *x509.Certificate, now time.Time) (Pair, bool, error) {
+	if !a.begin(now).After(current.NotBefore) {
+		return Pair{}, false, nil
+	}
+	subject := Subject{
+		Name: current.Subject.CommonName, Names: slices.Clone(current.DNSNames),
+		Peer: slices.Contains(current.ExtKeyUsage, x509.ExtKeyUsageClientAuth),
+	}
+	for _, ip := range current.IPAddresses {
+		subject.Names = append(subject.Names, ip.String())
+	}
+	pair, err := a.Issue(subject, "", now)
+	return pair, err == nil, err
 }
 
 func earlier(a, b time.Time) time.Time {

@@ -14,14 +14,25 @@ import (
 const (
 	// AuthorityLifetime is how long a stack's authority is valid. Clients must be told of another one.
 	AuthorityLifetime = 10 * 365 * 24 * time.Hour
-	// Period is the time after which a deployment issues other certificates.
-	Period = 180 * 24 * time.Hour
-	// Lifetime is how long they are valid: at least 217 days from the deployment that issued them. Some
+	// Lifetime is how long the certificates that it issues are valid, unless a shorter time is chosen. Some
 	// clients refuse certificates that are valid for more than 398 days.
 	Lifetime = 397 * 24 * time.Hour
-	// ExpiresSoon is how long before its end a certificate is warned of.
-	ExpiresSoon = 30 * 24 * time.Hour
 )
+
+// WarningTime returns the time from which a chain of certificates is reported as expiring soon. That is when
+// one of them has less than a fifth of its lifetime left, and less than 30 days. Warren renews at half of the
+// lifetime, and certbot when a third is left. The result is zero for an empty chain.
+func WarningTime(chain []*x509.Certificate) time.Time {
+	const longestWarning = 30 * 24 * time.Hour
+	var earliest time.Time
+	for _, c := range chain {
+		at := c.NotAfter.Add(-min(longestWarning, c.NotAfter.Sub(c.NotBefore)/5))
+		if earliest.IsZero() || at.Before(earliest) {
+			earliest = at
+		}
+	}
+	return earliest
+}
 
 // The types of PEM blocks.
 const (
@@ -40,8 +51,7 @@ type Pair struct {
 // PEM is the pair as one file, as RabbitMQ and HAProxy read it: one file is replaced in one step. It has the
 // key and the certificates and nothing else, such as empty lines, at which HAProxy would stop to read.
 func (p Pair) PEM() string {
-	keys := blocks(p.Key, func(kind string) bool { return strings.HasSuffix(kind, typeKey) })
-	return keys + blocks(p.Chain, func(kind string) bool { return kind == typeCertificate })
+	return SplitPEM(p.Key).Key + SplitPEM(p.Chain).Chain
 }
 
 // blocks are the PEM blocks of some types in a text.
@@ -82,4 +92,12 @@ func Parse(text string) ([]*x509.Certificate, error) {
 		certificates = append(certificates, c)
 	}
 	return certificates, nil
+}
+
+// SplitPEM separates the certificates in a PEM text from its private key.
+func SplitPEM(text string) Pair {
+	return Pair{
+		Chain: blocks(text, func(kind string) bool { return kind == typeCertificate }),
+		Key:   blocks(text, func(kind string) bool { return strings.HasSuffix(kind, typeKey) }),
+	}
 }

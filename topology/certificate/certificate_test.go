@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"math/big"
 	"slices"
 	"strings"
@@ -22,6 +23,9 @@ var (
 	now     = time.Date(2026, 11, 26, 10, 0, 0, 0, time.UTC)
 	rabbit1 = Subject{Name: "rabbit1", Names: []string{"rabbit1", "haproxy", "localhost", "127.0.0.1", "::1"}}
 )
+
+// period is the time after which other certificates are issued.
+const period = Lifetime / 20 * 9
 
 func newAuthority(t *testing.T) *Authority {
 	t.Helper()
@@ -45,10 +49,10 @@ func issue(t *testing.T, a *Authority, s Subject, renewal string, at time.Time) 
 func TestCertificatesAreTheSameUntilTheyAreRenewed(t *testing.T) {
 	a := newAuthority(t)
 	first, _ := issue(t, a, rabbit1, "", now)
-	again, _ := issue(t, a, rabbit1, "", now.Add(Period-2*time.Hour))
+	again, _ := issue(t, a, rabbit1, "", now.Add(period-2*time.Hour))
 	assert.Equal(t, first, again)
 	for name, other := range map[string]func() (Pair, *x509.Certificate){
-		"another period":  func() (Pair, *x509.Certificate) { return issue(t, a, rabbit1, "", now.Add(Period)) },
+		"another period":  func() (Pair, *x509.Certificate) { return issue(t, a, rabbit1, "", now.Add(period)) },
 		"another renewal": func() (Pair, *x509.Certificate) { return issue(t, a, rabbit1, "2", now) },
 		"another node": func() (Pair, *x509.Certificate) {
 			return issue(t, a, Subject{Name: "rabbit2", Names: rabbit1.Names}, "", now)
@@ -88,7 +92,7 @@ func TestCertificatesAreAccepted(t *testing.T) {
 // Whenever it is issued, a certificate lasts for half a year and more, until the authority ends.
 func TestHowLongCertificatesLast(t *testing.T) {
 	a := newAuthority(t)
-	for _, after := range []time.Duration{0, Period - time.Second, Period, 5*Period + time.Hour} {
+	for _, after := range []time.Duration{0, period - time.Second, period, 5*period + time.Hour} {
 		_, leaf := issue(t, a, rabbit1, "", now.Add(after))
 		assert.Greater(t, leaf.NotAfter.Sub(now.Add(after)), 216*24*time.Hour, after)
 		assert.False(t, leaf.NotBefore.After(now.Add(after)), after)
@@ -200,4 +204,58 @@ func TestOneFile(t *testing.T) {
 	padded := Pair{Key: encode("EC PARAMETERS", []byte{1}) + "\n\n" + pair.Key + "\n",
 		Chain: "subject=x\n\n" + pair.Chain + "\n\n"}
 	assert.Equal(t, pair.PEM(), padded.PEM())
+}
+
+func TestCertificatesAreRenewedLongBeforeTheWarning(t *testing.T) {
+	for _, lifetime := range []time.Duration{2 * time.Minute, 7 * 24 * time.Hour, Lifetime} {
+		a := newAuthority(t)
+		a.Lifetime = lifetime
+		peer := Subject{Name: "rabbit1", Names: rabbit1.Names, Peer: true}
+		_, first := issue(t, a, peer, "", now)
+		current, renewals := first, 0
+		for at := now; at.Before(now.Add(3 * lifetime)); at = at.Add(lifetime / 5) {
+			require.True(t, at.Before(WarningTime([]*x509.Certificate{current})), "%v at %v", lifetime, at)
+			pair, renewed, err := a.Renew(current, at)
+			require.NoError(t, err)
+			if !renewed {
+				continue
+			}
+			renewals++
+			deployed, successor := issue(t, a, peer, "", at)
+			assert.Equal(t, deployed, pair, "a deployment issues the same certificate")
+			assert.True(t, successor.NotBefore.Before(at), "it is valid for a client whose clock is behind")
+			current = successor
+		}
+		assert.InDelta(t, 6, renewals, 1, lifetime)
+	}
+}
+
+func TestWarningsAreRelativeToTheLifetime(t *testing.T) {
+	const day = 24 * time.Hour
+	for lifetime, before := range map[time.Duration]time.Duration{
+		5 * day: day, 90 * day: 18 * day, Lifetime: 30 * day,
+	} {
+		chain := []*x509.Certificate{{NotBefore: now, NotAfter: now.Add(lifetime)}}
+		assert.Equal(t, now.Add(lifetime-before), WarningTime(chain), lifetime)
+	}
+}
+
+func TestAChainMustEndAtARoot(t *testing.T) {
+	root := newAuthority(t)
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	require.NoError(t, err)
+	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "intermediate"},
+		NotBefore: now.Add(-time.Hour), NotAfter: now.Add(Lifetime),
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+	}, root.self, key.Public(), root.key)
+	require.NoError(t, err)
+	pair, err := newPair(der, key)
+	require.NoError(t, err)
+	intermediate, err := ReadAuthority(pair)
+	require.NoError(t, err)
+	leaf, _ := issue(t, intermediate, rabbit1, "", now)
+
+	own := Own{Certificate: leaf.Chain, Key: leaf.Key, Authority: intermediate.Certificate}
+	require.ErrorContains(t, own.Check(rabbit1.Names, now).Err(), "no self-signed root certificate")
 }

@@ -1,11 +1,13 @@
 package certificate
 
 import (
+	"bytes"
 	"crypto"
 	"crypto/rsa"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,15 +29,6 @@ func (o Own) Given() bool { return o != Own{} }
 
 // Pair is the certificate with its key.
 func (o Own) Pair() Pair { return Pair{Chain: o.Certificate, Key: o.Key} }
-
-// NotAfter returns when the certificate ends.
-func (o Own) NotAfter() (time.Time, error) {
-	certificates, err := Parse(o.Certificate)
-	if err != nil || len(certificates) == 0 {
-		return time.Time{}, errors.New("there is no certificate")
-	}
-	return certificates[0].NotAfter, nil
-}
 
 // The parts of an operator's own certificate, as the configuration names them.
 const (
@@ -71,7 +64,7 @@ func (o Own) Check(names []string, now time.Time) topology.Problems {
 		switch {
 		case !c.IsCA:
 			add(AuthorityKey, fmt.Sprintf("has the certificate of %s, which is no authority", subjectOf(c)),
-				"give the certificate of the authority that signed yours")
+				"give the root certificate that yours leads to")
 		case now.After(c.NotAfter):
 			add(AuthorityKey, "expired on "+day(c.NotAfter), "give one that is valid")
 		}
@@ -93,7 +86,7 @@ func (o Own) Check(names []string, now time.Time) topology.Problems {
 	case len(authorities) > 0:
 		if err := verifyChain(chain, authorities, now); err != nil {
 			add(CertificateKey, fmt.Sprintf("does not lead to the authority in %s (%v)", AuthorityKey, err),
-				"append the certificates between the two, or give the authority that signed it")
+				"append the intermediate certificates to it, and give the root certificate as the authority")
 		}
 	}
 	if public, isRSA := leaf.PublicKey.(*rsa.PublicKey); isRSA && public.N.BitLen() < leastRSA {
@@ -178,18 +171,40 @@ func samePublicKey(key crypto.Signer, c *x509.Certificate) bool {
 	return ok && public.Equal(c.PublicKey)
 }
 
-// verifyChain tells what keeps a chain from leading to one of the authorities.
+// errNoRoot is the error of a chain that ends at an intermediate CA.
+var errNoRoot = errors.New("it contains no self-signed root certificate, which OpenSSL clients require")
+
+// verifyChain returns an error unless a chain leads to a root among the authorities. Go would accept a chain
+// that ends at an intermediate CA, but OpenSSL does not, unless each client sets X509_V_FLAG_PARTIAL_CHAIN.
 func verifyChain(chain, authorities []*x509.Certificate, now time.Time) error {
+	if !slices.ContainsFunc(authorities, isRoot) {
+		return errNoRoot
+	}
 	roots, between := x509.NewCertPool(), x509.NewCertPool()
 	for _, c := range authorities {
-		roots.AddCert(c)
+		if isRoot(c) {
+			roots.AddCert(c)
+		} else {
+			between.AddCert(c)
+		}
 	}
 	for _, c := range chain[1:] {
 		between.AddCert(c)
 	}
-	_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, CurrentTime: now})
-	return err
+	verified, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, CurrentTime: now})
+	if err != nil {
+		return err
+	}
+	for _, issuer := range verified[0][1:] {
+		if public, isRSA := issuer.PublicKey.(*rsa.PublicKey); isRSA && public.N.BitLen() < leastRSA {
+			return fmt.Errorf("%s has a key of %d bits, which OpenSSL clients refuse", subjectOf(issuer),
+				public.N.BitLen())
+		}
+	}
+	return nil
 }
+
+func isRoot(c *x509.Certificate) bool { return bytes.Equal(c.RawSubject, c.RawIssuer) }
 
 func subjectOf(c *x509.Certificate) string {
 	if c.Subject.CommonName != "" {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"warren/topology"
+
 	"go.yaml.in/yaml/v3"
 )
 
@@ -23,6 +25,7 @@ type route struct {
 	GroupWait      string   `yaml:"group_wait"`
 	GroupInterval  string   `yaml:"group_interval"`
 	RepeatInterval string   `yaml:"repeat_interval"`
+	Matchers       []string `yaml:"matchers,omitempty,flow"`
 }
 
 type receiver struct {
@@ -66,25 +69,64 @@ func matchers(names []string) []string {
 }
 
 // AlertmanagerConf renders the configuration of Alertmanager with the receivers and the route that an
-// operator has written: see stackconfig.ValidateReceivers. Alerts go to the first receiver unless the route
-// names another. Without any, Alertmanager shows alerts on its page and tells nobody.
+// operator has written: see stackconfig.ValidateReceivers. The watchdog alert goes to
+// [topology.WatchdogReceiver] only. Other alerts go to the first of the other receivers, unless the route
+// says otherwise. If there is no such receiver, the alert only appears on Alertmanager's web page.
 func AlertmanagerConf(receivers string) (string, error) {
 	var file alertmanagerFile
 	if err := yaml.Unmarshal([]byte(receivers), &file); err != nil {
 		return "", errors.New("the receivers of alerts can't be read") // the error may show a secret
 	}
-	if len(file.Receivers) == 0 {
-		file.Receivers = []yaml.Node{node(receiver{"page"})}
+	defaultReceiver, hasWatchdog := "", false
+	for _, written := range file.Receivers {
+		var r receiver
+		if err := written.Decode(&r); err != nil {
+			return "", errors.New("a receiver of alerts has no name")
+		}
+		if r.Name == topology.WatchdogReceiver {
+			hasWatchdog = true
+		} else if defaultReceiver == "" {
+			defaultReceiver = r.Name
+		}
 	}
-	var first receiver
-	if err := file.Receivers[0].Decode(&first); err != nil {
-		return "", errors.New("the first receiver of alerts has no name")
+	if defaultReceiver == "" {
+		defaultReceiver = "page"
+		file.Receivers = append(file.Receivers, node(receiver{defaultReceiver}))
 	}
-	file.Route = withDefaults(file.Route, node(route{first.Name, []string{"alertname"}, "10s", "1m", "4h"}))
+	if !hasWatchdog {
+		file.Receivers = append(file.Receivers, node(receiver{topology.WatchdogReceiver}))
+	}
+	file.Route = withDefaults(file.Route, node(route{
+		Receiver: defaultReceiver, GroupBy: []string{"alertname"},
+		GroupWait: "10s", GroupInterval: "1m", RepeatInterval: "4h",
+	}))
+	prependRoute(&file.Route, watchdogRoute)
 	for _, i := range slices.Backward(inhibitions()) {
 		file.InhibitRules = slices.Insert(file.InhibitRules, 0, node(i))
 	}
 	return render(file), nil
+}
+
+// watchdogRoute sends a heartbeat about once a minute. Alertmanager only repeats a notification at a multiple
+// of the group interval.
+var watchdogRoute = route{
+	Receiver: topology.WatchdogReceiver, Matchers: matchers([]string{Watchdog}), GroupBy: []string{"alertname"},
+	GroupWait: "1s", GroupInterval: "30s", RepeatInterval: "50s",
+}
+
+// prependRoute makes a route the first one below another, so that no other route gets its alerts.
+func prependRoute(parent *yaml.Node, first route) {
+	const key = "routes"
+	routes := []*yaml.Node{new(node(first))}
+	var others []*yaml.Node
+	for pair := range slices.Chunk(parent.Content, 2) {
+		if pair[0].Value == key {
+			routes = append(routes, pair[1].Content...)
+		} else {
+			others = append(others, pair...)
+		}
+	}
+	parent.Content = append(others, new(node(key)), &yaml.Node{Kind: yaml.SequenceNode, Content: routes})
 }
 
 // DefaultAlertmanagerConf is AlertmanagerConf without receivers.

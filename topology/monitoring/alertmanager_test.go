@@ -18,7 +18,8 @@ func alertmanagerConf(t *testing.T, receivers string) (text string, file map[str
 
 func TestAlertmanagerTellsNobodyByItself(t *testing.T) {
 	_, file := alertmanagerConf(t, "")
-	assert.Equal(t, []any{map[string]any{"name": "page"}}, file["receivers"])
+	assert.Equal(t, []any{map[string]any{"name": "page"}, map[string]any{"name": "watchdog"}},
+		file["receivers"])
 	assert.Equal(t, "page", file["route"].(map[string]any)["receiver"])
 	assert.Len(t, file["inhibit_rules"], len(inhibitions()))
 }
@@ -44,7 +45,7 @@ inhibit_rules: [{source_matchers: [a=b], target_matchers: [c=d]}]
 	assert.Equal(t, "ops", route["receiver"])
 	assert.Equal(t, "1d", route["repeat_interval"], "what is written counts")
 	assert.Equal(t, "1m", route["group_interval"], "the rest is as usual")
-	assert.Len(t, route["routes"], 1)
+	assert.Len(t, route["routes"], 2)
 }
 
 func TestReceiversThatCantBeReadAreNotShown(t *testing.T) {
@@ -63,4 +64,16 @@ func TestAlertsInhibitWhatTheyExplain(t *testing.T) {
 			Equal: []string{"node"},
 		},
 	})
+}
+
+func TestTheWatchdogReachesOnlyItsOwnReceiver(t *testing.T) {
+	_, file := alertmanagerConf(t, "receivers: [{name: watchdog}, {name: ops}]\n"+
+		"route: {routes: [{receiver: ops, continue: true}]}")
+	assert.Len(t, file["receivers"], 2)
+	route := file["route"].(map[string]any)
+	assert.Equal(t, "ops", route["receiver"], "the dead man's switch is never the default")
+	first := route["routes"].([]any)[0].(map[string]any)
+	assert.Equal(t, "watchdog", first["receiver"])
+	assert.Equal(t, []any{`alertname="Watchdog"`}, first["matchers"])
+	assert.NotContains(t, first, "continue")
 }

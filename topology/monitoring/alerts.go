@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"warren/topology"
-	"warren/topology/certificate"
 )
 
 // Jobs are what the readings of a kind of target are called.
@@ -27,7 +26,7 @@ func nodeRules(s Stack) []Rule {
 			Severity:    Warning,
 			Summary:     "Node {{ $labels.node }} does not answer.",
 			Description: RunbookNodeDown,
-			Fix:         []string{s.doctor(), logs, "docker start {{ $labels.container }}"},
+			Fix:         []string{s.doctor(), logs, "warren start {{ $labels.node }} --stack " + s.Name},
 		},
 		{
 			Name:     "NoMajority",
@@ -252,7 +251,7 @@ func queueRules(s Stack) []Rule {
 			For:  lasting, Severity: Warning,
 			Summary:     "Node {{ $labels.node }} leads {{ $value }} quorum queues, more than twice its share.",
 			Description: RunbookLeadersNotSpread,
-			Fix:         []string{"docker exec " + s.Network + "-{{ $labels.node }} rabbitmq-queues rebalance quorum"},
+			Fix:         []string{"warren start --all --stack " + s.Name},
 		},
 	}
 }
@@ -343,16 +342,18 @@ func agentRules(s Stack) []Rule {
 			Fix: []string{"timedatectl  # on the host of {{ $labels.container }}, and on that of Prometheus"},
 		},
 		{
-			Name: "BackupOverdue",
-			When: "the last complete [backup](recovery.md#back-up) is older than its `--alert-after`",
-			Expr: `time() - max(warren_backup_last_success_seconds{job="warren"})` +
-				` and time() > max(warren_backup_due_seconds{job="warren"})`,
+			Name:     "TaskOverdue",
+			When:     "a [routine task](day-two.md#run-routine-work-on-a-timer) has failed or has not run",
+			Expr:     `time() - max by (task) (warren_task_due_seconds{job="warren"}) > 0`,
 			For:      afterRestart,
 			Severity: Warning,
-			Summary:  "The last complete backup is {{ $value | humanizeDuration }} old.",
-			Description: "What was published since can't be restored. If backups run by a timer, its log says " +
-				"why they fail.",
-			Fix: []string{"warren backup " + s.Name + ".warren --stack " + s.Name},
+			Summary:  "The task {{ $labels.task }} is overdue by {{ $value | humanizeDuration }}.",
+			Description: "The task has failed, or its timer does not run. Without backups, recent messages " +
+				"cannot be restored. Without renewals, the certificates expire.",
+			Fix: []string{
+				"systemctl list-timers 'warren-*'  # on the machine with the timers",
+				"journalctl -u warren-" + s.Name + "-{{ $labels.task }}",
+			},
 		},
 	}
 }
@@ -370,57 +371,67 @@ func certificateRules(s Stack) []Rule {
 			Severity:    Critical,
 			Summary:     "The certificate of {{ $labels.host }} has expired.",
 			Description: RunbookCertificateFails,
-			Fix:         []string{s.doctor(), "pulumi up --stack " + s.Name},
+			Fix:         []string{s.doctor(), "warren renew --stack " + s.Name},
 		},
 		{
 			Name: "CertificateEnds",
-			When: "a certificate ends within 30 days",
-			Expr: fmt.Sprintf(`0 < (%s < %d)`, certificateLeft, int(certificate.ExpiresSoon.Seconds())),
+			When: "a certificate expires within 30 days, and within a fifth of its lifetime",
+			Expr: certificateLeft + ` > 0 and min by (host) (warren_certificate_warning_seconds{job="warren"}) < time()`,
 			For:  soon, Severity: Warning,
 			Summary:     "The certificate of {{ $labels.host }} expires in {{ $value | humanizeDuration }}.",
 			Description: RunbookCertificateFails,
-			Fix:         []string{s.doctor(), "pulumi up --stack " + s.Name},
+			Fix:         []string{s.doctor(), "warren renew --stack " + s.Name},
 		},
 	}
 }
 
 // watchRules watch those who watch.
 func watchRules(s Stack) []Rule {
-	alertmanager := s.Network + "-" + topology.AlertmanagerHost
+	const start = "docker start {{ $labels.container }}"
 	return []Rule{
 		{
 			Name:        "RulesFail",
 			When:        "Prometheus can't evaluate some of the alerts",
-			Expr:        `sum(increase(prometheus_rule_evaluation_failures_total{job="prometheus"}[2m])) > 0`,
+			Expr:        `sum by (container) (increase(prometheus_rule_evaluation_failures_total{job="prometheus"}[2m])) > 0`,
 			For:         soon,
 			Severity:    Warning,
 			Summary:     "Prometheus can't evaluate some of the alerts.",
 			Description: "An alert that can't be evaluated never fires. The log of Prometheus says which, and why.",
-			Fix:         []string{"docker logs --tail 50 " + s.Network + "-" + topology.PrometheusHost},
+			Fix:         []string{logs},
+		},
+		{
+			Name:        "PrometheusDown",
+			When:        "the Prometheus on the other host does not answer",
+			Expr:        `up{job="prometheus"} == 0`,
+			For:         afterRestart,
+			Severity:    Warning,
+			Summary:     "Prometheus {{ $labels.monitor }} does not answer.",
+			Description: RunbookMonitoringDown,
+			Fix:         []string{s.doctor(), logs, start},
 		},
 		{
 			Name:        "AlertmanagerDown",
-			When:        "Alertmanager does not answer",
+			When:        "an Alertmanager does not answer",
 			Expr:        `up{job="alertmanager"} == 0`,
 			For:         afterRestart,
 			Severity:    Warning,
-			Summary:     "Alertmanager does not answer.",
+			Summary:     "Alertmanager {{ $labels.monitor }} does not answer.",
 			Description: RunbookMonitoringDown,
-			Fix:         []string{s.doctor(), "docker logs --tail 50 " + alertmanager, "docker start " + alertmanager},
+			Fix:         []string{s.doctor(), logs, start},
 		},
 		{
 			// One counts as failed when Alertmanager has tried for a minute, or the receiver has refused it. A
 			// minute later it tries again.
 			Name: "NotificationsFail",
 			When: "a notification failed in the last 10 min",
-			Expr: `sum by (integration) (increase(` +
+			Expr: `sum by (container, integration) (increase(` +
 				`alertmanager_notifications_failed_total{job="alertmanager"}[10m])) > 0`,
 			For:      atOnce,
 			Severity: Warning,
 			Summary:  "Alertmanager could not tell somebody of alerts, by {{ $labels.integration }}.",
 			Description: "Whoever should be told does not know of some alerts. The receiver does not answer, or " +
 				"warren:alertReceivers has a wrong address or key. Alertmanager's log says which.",
-			Fix: []string{"docker logs --tail 50 " + alertmanager},
+			Fix: []string{logs},
 		},
 	}
 }

@@ -107,7 +107,7 @@ func GrafanaFiles(s Stack) map[string]string {
 // GrafanaEnvironment are the settings of the stack's own Grafana: names and values, one after the other.
 func GrafanaEnvironment(c *topology.Cluster, s Stack) []string {
 	env := []string{
-		"GF_SERVER_ROOT_URL", c.MonitoringOutput().GrafanaURL,
+		"GF_SERVER_ROOT_URL", c.Monitors()[0].Output().GrafanaURL,
 		"GF_SECURITY_ADMIN_USER", s.Username,
 		"GF_SECURITY_ADMIN_PASSWORD__FILE", PasswordPath,
 		"GF_USERS_ALLOW_SIGN_UP", "false",
@@ -118,7 +118,7 @@ func GrafanaEnvironment(c *topology.Cluster, s Stack) []string {
 	}
 	if s.TLS {
 		env = append(env, "GF_SERVER_PROTOCOL", "https", "GF_SERVER_CERT_FILE", CertificatePath,
-			"GF_SERVER_CERT_KEY", CertificatePath)
+			"GF_SERVER_CERT_KEY", CertificatePath, "GF_SERVER_CERTS_WATCH_INTERVAL", "1m")
 	}
 	return env
 }

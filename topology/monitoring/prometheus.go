@@ -11,6 +11,12 @@ import (
 const (
 	PrometheusPath = topology.UploadPath + "/prometheus.yml"
 	RulesPath      = topology.UploadPath + "/rules.yml"
+	// ownRulesDirectory contains the operator's rule files.
+	ownRulesDirectory = topology.UploadPath + "/rules.d"
+	// ClusterTLSPath configures TLS between the Alertmanagers, with the two files that follow.
+	ClusterTLSPath      = topology.UploadPath + "/cluster-tls.yml"
+	PeerCertificatePath = topology.UploadedInterNodePath
+	PeerAuthorityPath   = topology.UploadedInterNodeAuthorityPath
 	// WebPath asks for a password at the web pages of both.
 	WebPath = topology.UploadPath + "/web.yml"
 	// PasswordPath is the password with which Prometheus reads its own metrics and those of Alertmanager.
@@ -82,27 +88,22 @@ const sampleLimit = 20_000
 // scrapeTimeout is less than the interval, as Prometheus asks for.
 const scrapeTimeout = scrapeInterval - 1e9
 
-// PrometheusConf renders the configuration of the stack's own Prometheus.
+// OwnRulesPath returns where Prometheus has the operator's rule file with an index, from 0.
+func OwnRulesPath(index int) string { return fmt.Sprintf("%s/%d.yml", ownRulesDirectory, index+1) }
+
+// PrometheusConf renders the configuration of the stack's own Prometheus. It sends its alerts to all
+// Alertmanagers, and watches all monitors.
 func PrometheusConf(s Stack) string {
 	file := scrapes(s, AuthorityPath)
-	own := &basicAuth{s.Username, PasswordPath}
-	alertmanager := []staticConfig{{Targets: []string{
-		onNetwork(topology.AlertmanagerHost, topology.AlertmanagerWebPort),
-	}}}
-	file.RuleFiles = []string{RulesPath}
-	file.Alerting = &alerting{[]scrapeConfig{s.withTLS(AuthorityPath, scrapeConfig{
-		BasicAuth: own, Targets: alertmanager,
-	})}}
+	own := func(job string, targets []Target) scrapeConfig {
+		return s.withTLS(AuthorityPath, scrapeConfig{
+			Name: job, BasicAuth: &basicAuth{s.Username, PasswordPath}, Targets: static("monitor", targets),
+		})
+	}
+	file.RuleFiles = []string{RulesPath, ownRulesDirectory + "/*.yml"}
+	file.Alerting = &alerting{[]scrapeConfig{own("", s.Alertmanagers)}}
 	file.ScrapeConfigs = append(file.ScrapeConfigs,
-		s.withTLS(AuthorityPath, scrapeConfig{
-			Name: "prometheus", BasicAuth: own, Targets: []staticConfig{{Targets: []string{
-				onNetwork("localhost", topology.PrometheusWebPort),
-			}}},
-		}),
-		s.withTLS(AuthorityPath, scrapeConfig{
-			Name: "alertmanager", BasicAuth: own, Targets: alertmanager,
-		}),
-	)
+		own("prometheus", s.Prometheuses), own("alertmanager", s.Alertmanagers))
 	return render(file)
 }
 
@@ -145,7 +146,7 @@ func scrapes(s Stack, authority string) prometheusFile {
 		}),
 		{Name: jobAgents, SampleLimit: sampleLimit, Targets: static("agent", s.Agents)},
 	}
-	if len(s.Queues) > 0 {
+	if len(s.watchedQueues()) > 0 {
 		file.ScrapeConfigs = append(file.ScrapeConfigs, s.withTLS(authority, s.queueScrape()))
 	}
 	if len(s.Applications) > 0 {
@@ -163,19 +164,22 @@ func scrapes(s Stack, authority string) prometheusFile {
 func static(label string, targets []Target) []staticConfig {
 	var configs []staticConfig
 	for _, t := range targets {
-		labels := map[string]string{label: t.Name, "container": t.Container}
+		// The default of instance is the address, which differs from host to host. Alertmanager only recognizes
+		// the same alert from two Prometheus servers if all labels are equal.
+		labels := map[string]string{label: t.Name, "instance": t.Name, "container": t.Container}
 		configs = append(configs, staticConfig{Targets: []string{t.Address}, Labels: labels})
 	}
 	return configs
 }
 
 // PrometheusCommand runs Prometheus with its data in a folder.
-func PrometheusCommand(c *topology.Cluster, data string) []string {
+func PrometheusCommand(m topology.Monitor, data string) []string {
+	c := m.Cluster
 	return []string{
 		"prometheus",
 		"--config.file=" + PrometheusPath,
 		"--web.config.file=" + WebPath,
-		"--web.external-url=" + c.MonitoringOutput().PrometheusURL,
+		"--web.external-url=" + m.Output().PrometheusURL,
 		"--storage.tsdb.path=" + data,
 		"--storage.tsdb.retention.time=" + c.Monitoring.Retention,
 		fmt.Sprintf("--storage.tsdb.retention.size=%dB", c.Monitoring.RetentionSize.Bytes()),
@@ -185,14 +189,44 @@ func PrometheusCommand(c *topology.Cluster, data string) []string {
 	}
 }
 
-// AlertmanagerCommand runs Alertmanager with its data in a folder. It has no peers.
-func AlertmanagerCommand(c *topology.Cluster, data string) []string {
-	return []string{
+// AlertmanagerCommand runs Alertmanager with its data in a directory, in a cluster with the other monitors.
+func AlertmanagerCommand(m topology.Monitor, data string) []string {
+	command := []string{
 		"alertmanager",
 		"--config.file=" + AlertmanagerPath,
 		"--web.config.file=" + WebPath,
-		"--web.external-url=" + c.MonitoringOutput().AlertmanagerURL,
+		"--web.external-url=" + m.Output().AlertmanagerURL,
 		"--storage.path=" + data,
-		"--cluster.listen-address=",
 	}
+	if len(m.Peers()) == 0 {
+		return append(command, "--cluster.listen-address=")
+	}
+	address := func(host string) string {
+		return onNetwork(m.Cluster.Host(host).Address, topology.AlertmanagerClusterPort)
+	}
+	command = append(command,
+		"--cluster.listen-address="+onNetwork("0.0.0.0", topology.AlertmanagerClusterPort),
+		"--cluster.advertise-address="+address(m.Host))
+	for _, peer := range m.Peers() {
+		command = append(command, "--cluster.peer="+address(peer.Host))
+	}
+	if m.Cluster.HasTLS() {
+		command = append(command, "--cluster.tls-config="+ClusterTLSPath)
+	}
+	return command
+}
+
+// ClusterTLSConf renders the file that makes the Alertmanagers authenticate each other with certificates:
+// https://prometheus.io/docs/alerting/latest/https/#gossip-traffic.
+func ClusterTLSConf() string {
+	return render(object{
+		"tls_server_config": object{
+			"cert_file": PeerCertificatePath, "key_file": PeerCertificatePath,
+			"client_ca_file": PeerAuthorityPath, "client_auth_type": "RequireAndVerifyClientCert",
+		},
+		"tls_client_config": object{
+			"cert_file": PeerCertificatePath, "key_file": PeerCertificatePath,
+			"ca_file": PeerAuthorityPath, "server_name": topology.AlertmanagerHost,
+		},
+	})
 }

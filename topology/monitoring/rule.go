@@ -3,6 +3,7 @@ package monitoring
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -32,6 +33,8 @@ type Rule struct {
 	// For is how long a series must be there before the alert fires.
 	For      time.Duration
 	Severity Severity
+	// Labels are added to those of the series.
+	Labels map[string]string
 	// Summary says in one line what was seen.
 	Summary string
 	// Description says what that does to the cluster and its clients.
@@ -116,20 +119,40 @@ func RuleGroup(stack string) string { return "warren-" + stack }
 
 // RuleFile renders alerts of a stack as a file of rules.
 func RuleFile(stack string, rules []Rule) string {
+	return render(ruleFile{[]ruleGroup{groupOf(stack, rules)}})
+}
+
+// Watchdog is the name of the alert that always fires. A dead man's switch that stops receiving it knows that
+// Prometheus or Alertmanager is down. It is not one of the [Rules], and is not exported to another
+// Prometheus.
+const Watchdog = "Watchdog"
+
+// OwnRuleFile renders the rule file of the stack's own Prometheus, which includes the watchdog alert.
+func OwnRuleFile(s Stack) string {
+	watchdog := ruleGroup{Name: "watchdog", Interval: duration(scrapeInterval), Rules: []alertRule{{
+		Alert: Watchdog, Expr: "vector(1)", Labels: map[string]string{LabelSeverity: "none"},
+		Annotations: map[string]string{AnnotationSummary: "This alert always fires, to show that alerting works."},
+	}}}
+	return render(ruleFile{[]ruleGroup{groupOf(s.Name, Rules(s)), watchdog}})
+}
+
+func groupOf(stack string, rules []Rule) ruleGroup {
 	group := ruleGroup{Name: RuleGroup(stack), Interval: duration(scrapeInterval)}
 	for _, r := range rules {
+		labels := map[string]string{LabelSeverity: string(r.Severity), LabelStack: stack}
+		maps.Copy(labels, r.Labels)
 		group.Rules = append(group.Rules, alertRule{
 			Alert:  r.Name,
 			Expr:   r.Expr,
 			For:    duration(r.For),
-			Labels: map[string]string{LabelSeverity: string(r.Severity), LabelStack: stack},
+			Labels: labels,
 			Annotations: map[string]string{
 				AnnotationSummary: r.Summary, AnnotationDescription: r.Description,
 				AnnotationFix: strings.Join(r.Fix, "\n"),
 			},
 		})
 	}
-	return render(ruleFile{[]ruleGroup{group}})
+	return group
 }
 
 // duration writes whole seconds as Prometheus takes them; none is empty.

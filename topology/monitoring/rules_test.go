@@ -25,6 +25,7 @@ func testStack(t *testing.T) Stack {
 
 var monitored = topology.Config{Monitoring: topology.MonitoringConfig{
 	Enabled: true, Queues: []string{"orders", "invoices.*"}, Targets: []string{"orders.example.com:9100"},
+	Backlogs: []topology.Backlog{{Queues: "orders", Messages: 1000, For: "5m"}},
 }}
 
 // threeHosts are those of a stack on several.

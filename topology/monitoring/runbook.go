@@ -44,12 +44,13 @@ const (
 		"its name leads to an old address, or the network between the two is cut. Or the node has just come " +
 		"back, and the load balancer is about to notice."
 	RunbookCertificateFails = "When a certificate has expired or does not fit, clients refuse to connect. " +
-		"Open connections stay open. `pulumi up` renews the stack's own certificates, without a restart. If you " +
-		"gave the stack a certificate of yours, set a new one first."
+		"Open connections stay open. `warren renew` renews the stack's own certificates without a restart. If " +
+		"the stack has a certificate of yours, pass the new one to that command."
 	RunbookKeepalivedDown = "A container that lets its host take over the virtual address is missing. The " +
 		"address does not move to this host any more. If no other host has it, its clients have no connection."
-	RunbookMonitoringDown = "Clients are not affected. But without Prometheus no alert fires, and without " +
-		"Alertmanager nobody is told of any. Without Grafana, only its pages are missing."
+	RunbookMonitoringDown = "Clients are not affected. Alerts need one Prometheus and one Alertmanager. A " +
+		"stack on several hosts has two of each, and a stack on one machine has no spare. Grafana is not needed " +
+		"for alerts."
 	RunbookSidecarUnhealthy = "One of Warren's sidecar containers can't do its work. Its log " +
 		"says what is missing. `pulumi up` repairs it, or says why it can't."
 )

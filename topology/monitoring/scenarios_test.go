@@ -45,6 +45,16 @@ func certificateOf(host string) string {
 	return ofAgent("warren_certificate_ends_seconds", "rabbit1", fmt.Sprintf(`,host="%s"`, host))
 }
 
+// warningOf is when the certificate of a host begins to count as expiring soon.
+func warningOf(host string) string {
+	return ofAgent("warren_certificate_warning_seconds", "rabbit1", fmt.Sprintf(`,host="%s"`, host))
+}
+
+// ofBackup is a series about the nightly backup.
+func ofBackup(metric string) string {
+	return ofAgent("warren_task_"+metric, "rabbit1", `,task="backup"`)
+}
+
 // ofQueue is a series of a chosen queue.
 func ofQueue(metric string) string {
 	return fmt.Sprintf(`rabbitmq_detailed_queue_%s{job="rabbitmq-queues",instance="rabbit1:15691",node="rabbit1",`+
@@ -75,6 +85,7 @@ func server(node string) string {
 
 const (
 	failures       = `prometheus_rule_evaluation_failures_total{job="prometheus"}`
+	prometheusUp   = `up{job="prometheus",instance="prometheus-h2"}`
 	alertmanagerUp = `up{job="alertmanager",instance="alertmanager:9093"}`
 	notTold        = `alertmanager_notifications_failed_total{job="alertmanager",integration="webhook",reason="other"}`
 	balancerUp     = `up{job="haproxy",instance="haproxy:8405",balancer="haproxy",container="warren-test-haproxy"}`
@@ -96,15 +107,15 @@ func then(before, after string) string {
 // healthy are the metrics of a stack of three nodes with traffic of 100 messages a second.
 func healthy() map[string]string {
 	series := map[string]string{balancerUp: always("1"), activeServers: always("3"), failures: always("0"),
-		alertmanagerUp: always("1"), notTold: always("0")}
+		prometheusUp: always("1"), alertmanagerUp: always("1"), notTold: always("0")}
 	series[ofAgent("warren_agent_time_seconds", "rabbit1", "")] = always("0+5")
 	for _, what := range []string{"without_leader", "down", "lacking_replicas", "with_offline_replicas"} {
 		series[ofAgent("warren_queues_"+what, "rabbit1", "")] = always("0")
 	}
 	series[ofQueue("consumers")], series[ofQueue("messages_ready")] = always("1"), always("3")
-	series[ofQueue("process_reductions_total")] = always("1000+100")
+	series[ofQueue("messages")], series[ofQueue("process_reductions_total")] = always("3"), always("1000+100")
 	for _, host := range []string{"rabbit1", "haproxy"} {
-		series[certificateOf(host)] = always("30000000")
+		series[certificateOf(host)], series[warningOf(host)] = always("30000000"), always("27000000")
 	}
 	for _, node := range nodeNames {
 		series[of("up", node, "")] = always("1")
@@ -392,19 +403,23 @@ var scenarios = []scenario{
 		},
 	},
 	{
-		name:    "a certificate ends in 29 days",
-		changes: map[string]string{certificateOf("rabbit1"): always("2505600")},
-		firing:  map[time.Duration][]string{10 * time.Second: nil, 20 * time.Second: {"CertificateEnds"}},
+		name: "a certificate that lives for a year expires in 29 days",
+		changes: map[string]string{
+			certificateOf("rabbit1"): always("2505600"), warningOf("rabbit1"): always("-86400"),
+		},
+		firing: map[time.Duration][]string{10 * time.Second: nil, 20 * time.Second: {"CertificateEnds"}},
 	},
 	{
-		name:    "a certificate ends in 31 days",
-		changes: map[string]string{certificateOf("rabbit1"): always("2678400")},
+		name: "a certificate that lives for six days expires in three",
+		changes: map[string]string{
+			certificateOf("rabbit1"): always("259200"), warningOf("rabbit1"): always("155520"),
+		},
 		firing:  map[time.Duration][]string{time.Minute: nil},
 		against: []string{"CertificateEnds"},
 	},
 	{
 		name:    "a certificate ends",
-		changes: map[string]string{certificateOf("rabbit1"): always("70")},
+		changes: map[string]string{certificateOf("rabbit1"): always("70"), warningOf("rabbit1"): always("-100")},
 		firing: map[time.Duration][]string{
 			time.Minute: {"CertificateEnds"}, time.Minute + 15*time.Second: nil,
 			time.Minute + 35*time.Second: {"CertificateEnded"},
@@ -509,16 +524,15 @@ var scenarios = []scenario{
 	{
 		name: "no backup follows the last one",
 		changes: map[string]string{
-			ofAgent("warren_backup_last_success_seconds", "rabbit1", ""): always("0"),
-			ofAgent("warren_backup_due_seconds", "rabbit1", ""):          always("120"),
+			ofBackup("last_success_seconds"): always("0"), ofBackup("due_seconds"): always("120"),
 		},
-		firing: map[time.Duration][]string{3 * time.Minute: nil, 5 * time.Minute: {"BackupOverdue"}},
+		firing: map[time.Duration][]string{3 * time.Minute: nil, 5 * time.Minute: {"TaskOverdue"}},
 	},
 	{
 		name:    "a backup was taken once, without a deadline for the next",
-		changes: map[string]string{ofAgent("warren_backup_last_success_seconds", "rabbit1", ""): always("0")},
+		changes: map[string]string{ofBackup("last_success_seconds"): always("0")},
 		firing:  map[time.Duration][]string{5 * time.Minute: nil},
-		against: []string{"BackupOverdue"},
+		against: []string{"TaskOverdue"},
 	},
 	{
 		name:    "a rule can't be evaluated",
@@ -526,6 +540,32 @@ var scenarios = []scenario{
 		firing: map[time.Duration][]string{
 			time.Minute + 5*time.Second: nil, time.Minute + 40*time.Second: {"RulesFail"},
 		},
+	},
+	{
+		name:    "the other Prometheus goes",
+		changes: map[string]string{prometheusUp: then("1", "0")},
+		firing: map[time.Duration][]string{
+			2*time.Minute + 50*time.Second: nil, 3*time.Minute + 10*time.Second: {"PrometheusDown"},
+		},
+	},
+	{
+		name:    "the other Prometheus is replaced",
+		changes: map[string]string{prometheusUp: fmt.Sprintf("1x%d 0x%d %s", for1min-1, for1min, always("1"))},
+		firing:  map[time.Duration][]string{2 * time.Minute: nil, 4 * time.Minute: nil},
+		against: []string{"PrometheusDown"},
+	},
+	{
+		name:    "a consumer is too slow",
+		changes: map[string]string{ofQueue("messages"): then("3", "1001")},
+		firing:  map[time.Duration][]string{5 * time.Minute: nil, 7 * time.Minute: {"QueueBacklog"}},
+	},
+	{
+		name: "a burst is consumed within two minutes",
+		changes: map[string]string{
+			ofQueue("messages"): fmt.Sprintf("3x%d 5000x%d %s", for1min-1, 2*for1min, always("3")),
+		},
+		firing:  map[time.Duration][]string{2 * time.Minute: nil, 7 * time.Minute: nil},
+		against: []string{"QueueBacklog"},
 	},
 	{
 		name:    "Alertmanager goes",

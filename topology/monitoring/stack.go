@@ -27,6 +27,8 @@ type Stack struct {
 	Prefix string
 	// Queues are regular expressions of names of queues that are watched each by itself.
 	Queues []string
+	// Backlogs are the backlog alerts.
+	Backlogs []topology.Backlog
 	// Applications are the addresses of applications with metrics of their own.
 	Applications []string
 	// ServerName is a name or an address that all their certificates have; empty without TLS.
@@ -35,6 +37,8 @@ type Stack struct {
 	Balancers  []Target
 	// Agents are those of the nodes.
 	Agents []Target
+	// Prometheuses and Alertmanagers are the stack's own.
+	Prometheuses, Alertmanagers []Target
 }
 
 // Target is something that has metrics.
@@ -47,12 +51,15 @@ type Target struct {
 	Container string
 }
 
-// Of is what is watched of a stack by a Prometheus of its own, on the host of the first load balancer.
-func Of(outputs topology.Outputs) Stack { return seenFrom(outputs, outputs.LoadBalancer.Host, "") }
+// Of returns what the stack's first own Prometheus watches.
+func Of(outputs topology.Outputs) Stack { return From(outputs, outputs.LoadBalancer.Host) }
+
+// From returns what the stack's own Prometheus on a host watches.
+func From(outputs topology.Outputs, host string) Stack { return seenFrom(outputs, host, "") }
 
 // WatchedBy is what is watched of a stack by the Prometheus that its outputs name.
 func WatchedBy(outputs topology.Outputs) Stack {
-	if outputs.Monitoring != nil && outputs.Monitoring.Remote {
+	if outputs.Monitoring != nil && outputs.Monitoring.Remote != "" {
 		return FromAnywhere(outputs)
 	}
 	return Of(outputs)
@@ -96,6 +103,22 @@ func seenFrom(outputs topology.Outputs, here, domain string) Stack {
 	}
 	if outputs.Monitoring != nil {
 		s.Queues, s.Applications = outputs.Monitoring.Queues, outputs.Monitoring.Targets
+		s.Backlogs = outputs.Monitoring.Backlogs
+	}
+	for _, m := range outputs.Monitors() {
+		target := func(container, publishedURL, localAddress string) Target {
+			t := Target{
+				Address: localAddress, Name: strings.TrimPrefix(container, outputs.Network+"-"), Container: container,
+			}
+			if published, err := url.Parse(publishedURL); err == nil && m.Host != here {
+				t.Address = published.Host
+			}
+			return t
+		}
+		s.Prometheuses = append(s.Prometheuses,
+			target(m.Prometheus, m.PrometheusURL, onNetwork("localhost", topology.PrometheusWebPort)))
+		s.Alertmanagers = append(s.Alertmanagers, target(m.Alertmanager, m.AlertmanagerURL,
+			onNetwork(topology.AlertmanagerHost, topology.AlertmanagerWebPort)))
 	}
 	nodePort, balancerPort := topology.MetricsPorts(s.TLS)
 	for _, n := range outputs.Nodes {

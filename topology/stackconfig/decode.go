@@ -71,6 +71,8 @@ func decodeValue(c checker, text string, field reflect.Value) {
 	case *[]topology.Host:
 		*value = decodeList[topology.Host](c, text,
 			"write a list such as [{name: h1, engine: ssh://root@192.0.2.1, address: 192.0.2.1, zone: a}, ...]")
+	case *[]topology.Backlog:
+		*value = decodeList[topology.Backlog](c, text, "write a list such as "+backlogsExample)
 	case *topology.NodesConfig:
 		if count, err := strconv.Atoi(trimmed); err == nil {
 			*value = topology.NodesConfig{Count: count, List: []topology.Node{}} // 0 is not the default

@@ -20,6 +20,7 @@ func checkHosts(c checker, hosts []topology.Host) {
 			host.field("name").invalid(h.Name, nameRemedy)
 		}
 		checkEngine(host, h)
+		checkDataDirectory(host.field("dataDirectory"), h.DataDirectory)
 		checkHostAddress(host.field("address"), h.Address)
 		checkUnique(host.field("name"), names, i, h.Name, own)
 		checkUnique(host.field("engine"), engines, i, h.Engine, own)

@@ -3,6 +3,8 @@ package stackconfig
 import (
 	"fmt"
 	"math"
+	"path"
+	"strings"
 
 	"warren/topology"
 )
@@ -83,5 +85,16 @@ func checkConnectionMax(c checker, n int) {
 	case n > most:
 		c.add(fmt.Sprintf("is %d, for which a node needs more open files than the kernel allows, %d",
 			n, topology.MaxOpenFiles), remedy)
+	}
+}
+
+func checkDataDirectory(c checker, directory string) {
+	if directory == "" {
+		return
+	}
+	// Docker separates the parts of a bind mount with colons.
+	if !path.IsAbs(directory) || path.Clean(directory) == "/" || !printable(directory) ||
+		strings.Contains(directory, ":") {
+		c.invalid(directory, "write an absolute path without a colon, such as /mnt/rabbitmq")
 	}
 }

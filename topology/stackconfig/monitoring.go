@@ -5,8 +5,10 @@ import (
 	"net"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"warren/topology"
 )
@@ -35,14 +37,44 @@ func enoughForPrometheus(least int64) rule[topology.Size] {
 // checkQueuePatterns checks the regular expressions of chosen queues, each by itself and all together.
 func checkQueuePatterns(c checker, patterns []string) {
 	for i, pattern := range patterns {
-		if _, err := regexp.Compile(pattern); err != nil || pattern == "" {
-			c.index(i).invalid(pattern,
-				`write a name of queues or a regular expression, such as orders or "invoices.*"`)
-		}
+		checkQueuePattern(c.index(i), pattern)
 	}
-	if size := len(topology.QueuePattern(patterns)); size > topology.MaxQueuePattern {
+	watched := topology.WatchedQueues(patterns, c.Monitoring.Backlogs)
+	if size := len(topology.QueuePattern(watched)); size > topology.MaxQueuePattern {
 		c.add(fmt.Sprintf("has %d bytes in all, and RabbitMQ takes %d at most", size, topology.MaxQueuePattern),
 			`write fewer, such as "invoices.*" for all that begin with invoices`)
+	}
+}
+
+func checkQueuePattern(c checker, pattern string) {
+	if _, err := regexp.Compile(pattern); err != nil || pattern == "" {
+		c.invalid(pattern, `write a name of queues or a regular expression, such as orders or "invoices.*"`)
+	}
+}
+
+const backlogsExample = "[{queues: orders, messages: 10000, for: 10m}]"
+
+func checkBacklogs(c checker, backlogs []topology.Backlog) {
+	for i, backlog := range backlogs {
+		entry := c.index(i)
+		checkQueuePattern(entry.field("queues"), backlog.Queues)
+		if backlog.Messages < 1 {
+			entry.field("messages").add("is missing or not positive", "write a number of messages, such as 10000")
+		}
+		if backlog.For.Value() < time.Second {
+			entry.field("for").invalid(string(backlog.For), "write how long the backlog must last, such as 10m")
+		}
+		if slices.Contains(backlogs[:i], backlog) {
+			entry.add("repeats an earlier entry", "remove it")
+		}
+	}
+}
+
+func checkRuleFiles(c checker, files []string) {
+	for i, file := range files {
+		if file == "" || slices.Contains(files[:i], file) {
+			c.index(i).invalid(file, "name each file once, by its path in the project")
+		}
 	}
 }
 
@@ -68,7 +100,8 @@ func checkRemote(c checker, remote string) {
 			"write the URL of your Prometheus without credentials, such as http://prometheus.example.com:9090")
 	}
 	own := c.written
-	own.Monitoring.Remote, own.Monitoring.Queues, own.Monitoring.Targets = "", nil, nil
+	own.Monitoring.Remote, own.Monitoring.Targets = "", nil
+	own.Monitoring.Queues, own.Monitoring.Backlogs = nil, nil
 	for _, s := range allSettings(&own) {
 		if strings.HasPrefix(s.key, "monitoring.") && !s.field.IsZero() {
 			c.at(s.key).add("is for the stack's own Prometheus, and monitoring.remote names another",

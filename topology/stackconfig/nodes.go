@@ -109,12 +109,19 @@ func checkNodeName(c checker, n topology.Node) {
 		if b := (topology.Balancer{Host: h.Name}); n.Name == b.Name() || n.Name == b.KeepalivedName() {
 			c.add(is+", the name of the load balancer on "+h.Name, "use another name")
 		}
+		if program, onHost := strings.CutSuffix(n.Name, "-"+h.Name); onHost && isMonitoringProgram(program) {
+			c.add(is+", the name of "+reservedNames[program]+" on "+h.Name, "use another name")
+		}
 	}
 	for _, suffix := range derivedSuffixes {
 		if strings.HasSuffix(n.Name, suffix.text) {
 			c.add(is+", and Warren names "+suffix.of+" by a node's name and "+suffix.text, "use another ending")
 		}
 	}
+}
+
+func isMonitoringProgram(name string) bool {
+	return name == topology.PrometheusHost || name == topology.AlertmanagerHost || name == topology.GrafanaHost
 }
 
 func checkNodeTypes(c checker, types map[string]topology.NodeType) {

@@ -7,16 +7,20 @@ import (
 	"warren/topology"
 )
 
-// place gives the nodes and the load balancers their hosts.
+// monitorCount is how many of several hosts run Prometheus and Alertmanager.
+const monitorCount = 2
+
+// place gives the nodes, the load balancers and the monitors their hosts.
 func place(c *topology.Cluster) {
 	if !c.HasHosts() {
-		c.LoadBalancerHosts = []string{""}
+		c.LoadBalancerHosts, c.MonitoringHosts = []string{""}, []string{""}
 		return
 	}
 	for i, host := range spread(c.Hosts, hostsOf(c.Nodes)) {
 		c.Nodes[i].Host = host
 	}
 	c.LoadBalancerHosts = spread(c.Hosts, make([]string, min(max(c.LoadBalancers, 0), len(c.Hosts))))
+	c.MonitoringHosts = spread(c.Hosts, make([]string, min(monitorCount, len(c.Hosts))))
 }
 
 func hostsOf(nodes []topology.Node) []string {

@@ -267,6 +267,9 @@ func checkPorts(c checker, ports topology.PortsConfig) {
 		publish(ports.Prometheus, "Prometheus")
 		publish(ports.Alertmanager, "Alertmanager")
 	}
+	if len(c.Monitors()) > 1 {
+		publish(topology.AlertmanagerClusterPort, "the cluster of the Alertmanagers")
+	}
 	if c.HasGrafana() {
 		publish(ports.Grafana, "Grafana")
 	}

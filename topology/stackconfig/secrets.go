@@ -107,6 +107,10 @@ func ValidateReceivers(text string) error {
 		add("has no receivers", receiversExample)
 		return problems.Err()
 	}
+	if written.Route.uses(topology.WatchdogReceiver) {
+		add("has a route to the receiver "+strconv.Quote(topology.WatchdogReceiver),
+			"remove that route: this receiver gets the watchdog alert without one, and must get no other alert")
+	}
 	for _, name := range written.Route.unknown(names) {
 		add("has a route to "+strconv.Quote(name)+", which is no receiver", "name one of the receivers"+
 			suggest.DidYouMean(name, names))
@@ -124,6 +128,12 @@ func (r route) unknown(names []string) []string {
 		unknown = append(unknown, below.unknown(names)...)
 	}
 	return unknown
+}
+
+// uses reports whether a route, or a route below it, leads to a receiver.
+func (r route) uses(receiver string) bool {
+	return r.Receiver == receiver ||
+		slices.ContainsFunc(r.Routes, func(below route) bool { return below.uses(receiver) })
 }
 
 // whereInYAML says where a text stops being what it should be. What the library says of values shows them.

@@ -5,7 +5,9 @@ import (
 	"net/netip"
 	"regexp"
 	"strings"
+	"time"
 
+	"warren/topology"
 	"warren/topology/certificate"
 )
 
@@ -24,6 +26,13 @@ func checkTLSNames(c checker, names []string) {
 func checkTLSRenew(c checker, text string) {
 	if !printable(text) {
 		c.add("contains a control character", "write any text, such as a date")
+	}
+}
+
+func checkTLSLifetime(c checker, lifetime topology.Duration) {
+	const shortest = 2 * time.Minute // A deployment has to fit into half of it.
+	if value := lifetime.Value(); value < shortest || value > certificate.Lifetime {
+		c.invalid(string(lifetime), "write a time from 2m to 397d")
 	}
 }
 

@@ -163,9 +163,6 @@ func CheckAlerts(
 		}
 		first := firstIn(fired, history.Span{From: since, To: until})
 		expectation := expected[f.Fault].On(h.Speed)
-		if f.Unwatched {
-			expectation = expectation.Lenient()
-		}
 		may := slices.Concat(expectation.May, workload.ExplainedAlerts, ofTheMachine)
 		counted := map[string]bool{}
 		for _, must := range expectation.Must {

@@ -96,20 +96,6 @@ func TestOneOfSeveralAlertsWillDo(t *testing.T) {
 	assert.Contains(t, violations[0].Text, "NodeDown or ServerDown did not fire")
 }
 
-func TestAPrometheusThatIsTakenAwayOwesNothing(t *testing.T) {
-	h := alertRun("broken")
-	expected := map[string]AlertExpectation{"broken": MustFire("NodeDown", 30*sec)}
-	_, violations := CheckAlerts(h, nil, expected)
-	assert.NotEmpty(t, violations)
-	h.Faults[0].Unwatched = true
-	for _, fired := range [][]FiredAlert{nil, {fires("NodeDown", 90*sec, 99*sec)}} {
-		_, violations = CheckAlerts(h, fired, expected)
-		assert.Empty(t, violations)
-	}
-	_, violations = CheckAlerts(h, []FiredAlert{fires("DiskAlarm", 90*sec, 99*sec)}, expected)
-	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
-}
-
 // On a slow machine alerts may take longer, and some fire because a node needs so long to restart.
 func TestSlowMachinesGetMoreTime(t *testing.T) {
 	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)}

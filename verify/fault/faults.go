@@ -63,10 +63,11 @@ var (
 	}
 	// The other nodes do without a slow disk, and a node that has started may not have noticed a flipped bit.
 	badDiskUnnoticed = badDisk.Lenient()
-	// The nodes of a host are seen down from the other hosts. While Prometheus itself is on that host, nobody
-	// tells of it.
+	// The nodes of a host are seen down from the other hosts. If the host is only cut off and has a Prometheus,
+	// that Prometheus sees the other hosts down.
 	hostGone = nodeDown.Allowing("NodeDown", "NodesSeparated", "NoMajority", "LoadBalancerDown", "NoServers",
-		"VirtualAddressDown", "ServerDown", "NothingConfirmed", "QueueWithoutLeader")
+		"VirtualAddressDown", "ServerDown", "NothingConfirmed", "QueueWithoutLeader", "PrometheusDown",
+		"AlertmanagerDown")
 	// The node and its replicas are missing for as long as it takes to come back with nothing.
 	dataGone = checker.MayFire("NodeDown", "TooFewReplicas", "ReplicasOffline")
 )

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"warren/internal/parallel"
@@ -82,41 +81,6 @@ func leaderHost(ctx context.Context, c *cluster.Cluster, target Target) (topolog
 	}
 	return topology.Host{}, fmt.Errorf("%s is on host %q, which is not one of the stack's hosts", leader.Name,
 		leader.Host)
-}
-
-// TakesPrometheus reports whether the fault takes away the host that the stack's own Prometheus is on.
-func (i *Injection) TakesPrometheus(c *cluster.Cluster) bool {
-	return slices.ContainsFunc(i.lostHosts, func(h topology.Host) bool { return h.Name == prometheusHost(c) })
-}
-
-// AwayFromPrometheus returns the Erlang name of a node whose host can fail while the stack's own Prometheus
-// watches. A node in another zone is preferred. It is empty if Prometheus is on none of the stack's hosts.
-func AwayFromPrometheus(c *cluster.Cluster) (nodeName string) {
-	watcher := prometheusHost(c)
-	if watcher == "" {
-		return ""
-	}
-	zones := map[string]string{}
-	for _, h := range c.Outputs().Hosts {
-		zones[h.Name] = h.Zone
-	}
-	for _, node := range c.Nodes() {
-		if zones[node.Host] != zones[watcher] {
-			return node.NodeName
-		}
-		if node.Host != watcher {
-			nodeName = node.NodeName
-		}
-	}
-	return nodeName
-}
-
-// prometheusHost returns the host of the stack's own Prometheus; empty if there is none, or only one engine.
-func prometheusHost(c *cluster.Cluster) string {
-	if outputs := c.Outputs(); outputs.Monitoring != nil && !outputs.Monitoring.Remote {
-		return outputs.LoadBalancer.Host
-	}
-	return ""
 }
 
 // describeResidents lists what is on a host, for people.

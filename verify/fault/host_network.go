@@ -101,7 +101,6 @@ func isolateHosts(
 		return eachPair(in, out, func(from, to topology.Host) error { return awaitLink(ctx, c, from, to, 0) })
 	})
 	if err == nil {
-		injection.lostHosts = in
 	}
 	return injection, err
 }

@@ -140,7 +140,6 @@ func silenceHost(ctx context.Context, host topology.Host, command, what string) 
 		})
 	}, h.restore)
 	if err == nil {
-		injection.lostHosts = []topology.Host{host}
 	}
 	return injection, err
 }

@@ -31,41 +31,6 @@ func TestFaultsOfHostsSayWhatTheyNeed(t *testing.T) {
 	assert.Error(t, healHosts(t.Context(), spread), "nobody knows what is left on them")
 }
 
-// Prometheus is on the host of the first load balancer. It can't tell of what takes that away.
-func TestAFaultMayTakePrometheus(t *testing.T) {
-	config := topology.Config{
-		Hosts: enginetest.Hosts(nowhere), Monitoring: topology.MonitoringConfig{Enabled: true},
-	}
-	c := enginetest.Open(t, config)
-	first := c.Outputs().LoadBalancer.Host
-	for _, h := range c.Outputs().Hosts {
-		injection := &Injection{lostHosts: []topology.Host{h}}
-		assert.Equal(t, h.Name == first, injection.TakesPrometheus(c), h.Name)
-		config.Monitoring.Remote = "http://prometheus.example.com:9090"
-		assert.False(t, injection.TakesPrometheus(enginetest.Open(t, config)), "it is elsewhere")
-		config.Monitoring.Remote = ""
-	}
-	assert.False(t, new(Injection).TakesPrometheus(c), "no host is taken away")
-}
-
-func TestANodeAwayFromPrometheus(t *testing.T) {
-	away := func(zones string, monitoring topology.MonitoringConfig) (host string) {
-		hosts := enginetest.Hosts(nowhere)
-		for i, zone := range zones {
-			hosts[i].Zone = string(zone)
-		}
-		c := enginetest.Open(t, topology.Config{Hosts: hosts, Monitoring: monitoring})
-		node, _ := c.Node(AwayFromPrometheus(c)) // none has no host
-		return node.Host
-	}
-	own := topology.MonitoringConfig{Enabled: true}
-	assert.Equal(t, "h2", away("abc", own))
-	assert.Equal(t, "h3", away("aab", own))
-	assert.Equal(t, "h3", away("aaa", own))
-	assert.Empty(t, away("abc", topology.MonitoringConfig{}))
-	assert.Empty(t, away("abc", topology.MonitoringConfig{Enabled: true, Remote: "http://example.com"}))
-}
-
 // A host that refuses connections is there, also if no agent listens on it.
 func TestARefusalIsAnAnswer(t *testing.T) {
 	assert.NoError(t, labHost{address: "127.0.0.1"}.ping(t.Context()))

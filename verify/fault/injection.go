@@ -35,9 +35,6 @@ type Injection struct {
 	Undo func(context.Context) error
 	// Aftermath is what healing has found that a reader of the report must know; empty if nothing.
 	Aftermath string
-
-	// lostHosts are the hosts that the others no longer reach.
-	lostHosts []topology.Host
 }
 
 func (i *Injection) String() string { return i.What }

@@ -63,7 +63,9 @@ func emptyVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 		return err
 	}
 	defer func() { err = errors.Join(err, cleaner.Close(context.WithoutCancel(ctx))) }()
-	left, err := cleaner.Run(ctx, `find "$1" -mindepth 1 -delete; find "$1" -mindepth 1`, topology.DataPath)
+	// A data directory keeps the files that identify it, or the node would wait for its disk to be mounted.
+	const find = `find "$1" -mindepth 1 ! -name ` + topology.OwnerFile + ` ! -name ` + topology.TokenFile
+	left, err := cleaner.Run(ctx, find+" -delete; "+find, topology.DataPath)
 	if err == nil && left != "" {
 		err = fmt.Errorf("these are left in the volume of %s: %s", node.Name, left)
 	}

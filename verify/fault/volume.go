@@ -43,6 +43,9 @@ var canMount sync.Map
 // CanMountDisks returns nil if nodes can be put on faulty disks, else an error that says why not. It mounts
 // one to see.
 func CanMountDisks(ctx context.Context, c *cluster.Cluster) error {
+	if slices.ContainsFunc(c.Nodes(), func(n topology.NodeOutput) bool { return n.DataDirectory != "" }) {
+		return errors.New("faulty disks only work with volumes, and the stack has a dataDirectory")
+	}
 	if _, known := canMount.Load(c.Stack()); known {
 		return nil
 	}

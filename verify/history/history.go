@@ -97,8 +97,6 @@ type FaultWindow struct {
 	// Healing is when healing began, Healed when it was verified to be done. A window still open has zeros here.
 	Healing time.Duration `json:"healing,omitempty"`
 	Healed  time.Duration `json:"healed,omitempty"`
-	// Unwatched says that the stack's Prometheus was on a host that the fault took away. It could tell nobody.
-	Unwatched bool `json:"unwatched,omitempty"`
 }
 
 // The faults that do nothing: that of a stack, and that of a cluster that Warren has not made.

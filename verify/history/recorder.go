@@ -233,11 +233,6 @@ func (w Window) Injected() {
 	w.set(func(f *FaultWindow, now time.Duration) { f.Injected = now })
 }
 
-// Unwatched records that the fault takes the stack's Prometheus away.
-func (w Window) Unwatched() {
-	w.set(func(f *FaultWindow, _ time.Duration) { f.Unwatched = true })
-}
-
 // Healing records that the fault is about to be healed.
 func (w Window) Healing() {
 	w.set(func(f *FaultWindow, now time.Duration) { f.Healing = now })

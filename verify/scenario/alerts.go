@@ -59,11 +59,11 @@ func firedAlerts(series model.Matrix, started time.Time) []checker.FiredAlert {
 }
 
 // hold waits for as long as a fault stays: as long as its step says, and if its alerts must fire, until they
-// have or are overdue. Without Prometheus none can.
-func (r Runner) hold(ctx context.Context, step Step, unwatched bool) error {
+// have or are overdue.
+func (r Runner) hold(ctx context.Context, step Step) error {
 	injected := time.Now()
 	err := wait.Sleep(ctx, step.Fault.Expect.Hold(step.Hold, r.Speed))
-	if err != nil || !r.MustAlert || unwatched {
+	if err != nil || !r.MustAlert {
 		return err
 	}
 	expectation := step.Fault.Alerts.On(r.Speed)

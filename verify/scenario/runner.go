@@ -317,12 +317,8 @@ func (p *play) injectAndHeal(ctx context.Context, step Step, target fault.Target
 	window.Injected()
 	p.record(name, injection.What)
 
-	unwatched := injection.TakesPrometheus(p.Cluster)
-	if unwatched {
-		window.Unwatched()
-	}
 	p.phase("hold")
-	return p.hold(ctx, step, unwatched)
+	return p.hold(ctx, step)
 }
 
 // record puts what became of a fault into the history and the report. In a plan, the report names the fault.

@@ -1,0 +1,51 @@
+package node
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"warren/topology"
+)
+
+// CheckDataLocation returns a [topology.MissingDataError] unless the container has the data that the node's
+// volume says it should have. Without this check, a node whose disk is not mounted would start with an empty
+// directory, and the cluster would replace it as a member that has lost its data.
+//
+// The container exits with that error instead of waiting, because it only sees a newly mounted disk when the
+// engine starts it again.
+func CheckDataLocation() error { return checkDataLocation(topology.NodeVolumePath, topology.DataPath) }
+
+func checkDataLocation(volume, data string) error {
+	usesDirectory := !missing(volume)
+	if !usesDirectory {
+		volume = data
+	}
+	var location topology.DataLocation
+	text, err := os.ReadFile(filepath.Join(volume, topology.LocationFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		text = []byte("{}")
+	} else if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(text, &location); err != nil {
+		return fmt.Errorf("read %s: %w", topology.LocationFile, err)
+	}
+	if usesDirectory != (location.Directory != "") {
+		return errors.New("the node's data were moved, and this container does not have them: run `warren up`")
+	}
+	if !usesDirectory {
+		return nil
+	}
+	token, err := os.ReadFile(filepath.Join(data, topology.TokenFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if string(token) != location.Token {
+		return topology.MissingDataError{Directory: location.Directory}
+	}
+	return nil
+}

@@ -1,0 +1,34 @@
+package node
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"warren/topology"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestANodeStartsOnlyWithTheDataThatItsVolumeNames(t *testing.T) {
+	volume, data := t.TempDir(), t.TempDir()
+	noVolume := filepath.Join(volume, "absent")
+	write := func(directory, name, text string) {
+		require.NoError(t, os.WriteFile(filepath.Join(directory, name), []byte(text), 0o600))
+	}
+	require.NoError(t, checkDataLocation(noVolume, data), "a node that has never had a directory")
+	require.ErrorContains(t, checkDataLocation(volume, data), "were moved")
+
+	location, err := json.Marshal(topology.DataLocation{Directory: "/mnt/rabbit1", Token: "current"})
+	require.NoError(t, err)
+	write(volume, topology.LocationFile, string(location))
+	missing := topology.MissingDataError{Directory: "/mnt/rabbit1"}
+	assert.Equal(t, missing, checkDataLocation(volume, data), "the disk is not mounted")
+	write(data, topology.TokenFile, "older")
+	assert.Equal(t, missing, checkDataLocation(volume, data), "another disk is mounted")
+	write(data, topology.TokenFile, "current")
+	require.NoError(t, checkDataLocation(volume, data))
+	require.ErrorContains(t, checkDataLocation(noVolume, volume), "were moved", "the volume alone is mounted")
+}

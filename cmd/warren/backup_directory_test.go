@@ -1,0 +1,47 @@
+package main
+
+import (
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestRetentionDeletesOnlyTheOldestArchivesOfTheStack(t *testing.T) {
+	d := archiveDirectory{t.TempDir(), "prod"}
+	const written = "prod-20260103T030000Z.warren"
+	kept := []string{
+		written,
+		"prod-20270101T030000Z.warren",         // It was written while the clock was ahead.
+		"prod-20260104T030000Z.warren.partial", // Another backup is running.
+		"prod-eu-20250101T030000Z.warren", "prod-before-upgrade.warren", "prod.warren", "notes.txt",
+	}
+	deleted := []string{
+		"prod-20260101T030000Z.warren", "prod-20260102T030000Z.warren", "prod-20260102T040000Z.warren.partial",
+	}
+	for _, name := range slices.Concat(kept, deleted) {
+		require.NoError(t, os.WriteFile(filepath.Join(d.path, name), nil, 0o600))
+	}
+	require.NoError(t, d.prune(filepath.Join(d.path, written), 2, io.Discard))
+	left, err := fs.Glob(os.DirFS(d.path), "*")
+	require.NoError(t, err)
+	assert.ElementsMatch(t, kept, left)
+}
+
+func TestADirectoryWithoutArchivesHasNothingToCheck(t *testing.T) {
+	_, err := archiveDirectory{t.TempDir(), "prod"}.newest()
+	assert.ErrorContains(t, err, "contains no archive of stack prod")
+}
+
+func TestTwoClustersOfOneNameDoNotShareADirectory(t *testing.T) {
+	d := archiveDirectory{t.TempDir(), "prod"}
+	require.NoError(t, d.claim("first"))
+	require.NoError(t, d.claim("first"))
+	require.ErrorContains(t, d.claim("second"), "another cluster named prod")
+	require.NoError(t, archiveDirectory{d.path, "staging"}.claim("second"))
+}

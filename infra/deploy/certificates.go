@@ -1,0 +1,71 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"warren/internal/project"
+	"warren/topology"
+	"warren/topology/certificate"
+	"warren/topology/stackconfig"
+)
+
+// Authority returns the stack's own CA from its state, or nil if it has none. It fails while the stack is
+// being deployed.
+func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
+	if err := s.unlock(ctx); err != nil {
+		return nil, err
+	}
+	text, err := s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.name)
+	if err != nil {
+		return nil, fmt.Errorf("the state of stack %s cannot be read: %w", s.name, err)
+	}
+	st, err := parseState(text)
+	if err != nil {
+		return nil, err
+	}
+	for _, stash := range st.ofType(stashType) {
+		if !strings.HasSuffix(stash.text("urn"), "::"+topology.AuthorityResource) {
+			continue
+		}
+		var kept struct{ Certificate, Key string }
+		plaintext := stash.object("outputs").object("output").text("plaintext")
+		if err := json.Unmarshal([]byte(plaintext), &kept); err != nil { // The error may quote the key.
+			return nil, fmt.Errorf("the CA in the state of stack %s cannot be read", s.name)
+		}
+		return certificate.ReadAuthority(certificate.Pair{Chain: kept.Certificate, Key: kept.Key})
+	}
+	return nil, nil
+}
+
+// OwnCertificate returns the operator's certificate and key from the stack's file. They are empty if it has
+// none.
+func (s *Stack) OwnCertificate(ctx context.Context) (certificate.Pair, error) {
+	file, err := os.ReadFile(filepath.Join(s.root, project.StackFile(s.name)))
+	if err != nil {
+		return certificate.Pair{}, err
+	}
+	secrets, err := s.secrets(ctx, file)
+	if err != nil {
+		return certificate.Pair{}, err
+	}
+	value := func(name string) string {
+		return cmp.Or(secrets[stackconfig.Namespace+name], secrets[s.settings.project+":"+name], secrets[name],
+			s.settings.get(name))
+	}
+	return certificate.Pair{Chain: value(certificate.CertificateKey), Key: value(certificate.KeyKey)}, nil
+}
+
+// SetOwnCertificate stores the operator's certificate and key in the stack's file, encrypted, so that the
+// next deployment keeps them.
+func (s *Stack) SetOwnCertificate(ctx context.Context, pair certificate.Pair) error {
+	if err := s.SetSecret(ctx, stackconfig.Namespace+certificate.KeyKey, pair.Key); err != nil {
+		return err
+	}
+	return s.SetSecret(ctx, stackconfig.Namespace+certificate.CertificateKey, pair.Chain)
+}

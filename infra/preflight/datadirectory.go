@@ -1,0 +1,143 @@
+package preflight
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/moby/moby/api/types/volume"
+
+	"warren/internal/datadir"
+	"warren/internal/engine"
+	"warren/internal/parallel"
+	"warren/topology"
+)
+
+// DataRequest returns where the data of a node are to be. It returns false if they are certainly in the
+// node's volume and stay there, so that nothing has to be looked at.
+func (s *LiveState) DataRequest(cluster *topology.Cluster, n topology.Node) (datadir.Request, bool) {
+	r := datadir.Request{
+		Volume: cluster.VolumeName(n), Directory: cluster.DataDirectoryOf(n),
+		NewToken: s.dataTokens[n.Name], LastToken: s.Last.DataTokens[n.Name],
+	}
+	if r.Directory != "" {
+		return r, true
+	}
+	// A move removes the node's container first, so a container always has the data.
+	if c, exists := s.Containers[Place{n.Host, cluster.ContainerName(n)}]; exists {
+		return r, c.DataDirectory != ""
+	}
+	return r, s.volumes[Place{n.Host, r.Volume}]
+}
+
+// DataToken returns the token that the data directory of a node has after this deployment, or an empty text
+// if the node has none. It must be called after [Check].
+func (s *LiveState) DataToken(node topology.NodeOutput) string {
+	if s.IsUnreachable(node.Host) {
+		return s.Last.DataTokens[node.Name]
+	}
+	return s.dataTokens[node.Name]
+}
+
+// adoptableVolumes returns a stand-in for each volume that is lost although the node's data directory is
+// intact, as after the loss of Docker's own disk. The planner must not take these nodes for empty.
+func (s *LiveState) adoptableVolumes(
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster,
+) ([]volume.Volume, error) {
+	var volumes []volume.Volume
+	for _, n := range cluster.Nodes {
+		r, _ := s.DataRequest(cluster, n)
+		if r.Directory == "" || r.LastToken == "" || s.volumes[Place{n.Host, r.Volume}] || s.IsUnreachable(n.Host) {
+			continue
+		}
+		host := datadir.Host{Docker: docker.On(n.Host), Image: cluster.Image, Owner: s.Last.Owner}
+		hasData, err := host.HasData(ctx, r.Directory, r.LastToken)
+		if err != nil {
+			return nil, fmt.Errorf("%w%s", err, OnHost(n.Host))
+		}
+		if hasData {
+			volumes = append(volumes, volume.Volume{
+				Labels: map[string]string{topology.LabelRole: topology.RoleNode, topology.LabelNode: n.Name},
+			})
+		}
+	}
+	return volumes, nil
+}
+
+// directoryProblems finds the nodes whose data cannot be placed where the settings say. It adds to the report
+// what is allowed but suspicious.
+func (s *LiveState) directoryProblems(
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, owner string, report *Report,
+) []string {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var placements []*placement
+	for _, n := range cluster.Nodes {
+		if r, needed := s.DataRequest(cluster, n); needed && !s.IsUnreachable(n.Host) {
+			placements = append(placements, &placement{node: n, request: r})
+		}
+	}
+	_ = parallel.Each(placements, func(p *placement) error { // Each keeps its own error.
+		host := datadir.Host{Docker: docker.On(p.node.Host), Image: cluster.Image, Owner: owner}
+		p.plan, p.err = host.Plan(ctx, p.request)
+		return nil
+	})
+	s.dataTokens = map[string]string{}
+	for _, p := range placements {
+		s.dataTokens[p.node.Name] = p.plan.Token
+	}
+	problems, warnings := judgePlacements(cluster, placements)
+	report.Warnings = slices.Concat(report.Warnings, warnings, s.abandonedDirectories(cluster))
+	return problems
+}
+
+// placement is what would happen to the data of a node, or why that is refused.
+type placement struct {
+	node    topology.Node
+	request datadir.Request
+	plan    datadir.Plan
+	err     error
+}
+
+func judgePlacements(cluster *topology.Cluster, placements []*placement) (problems, warnings []string) {
+	incoming := map[string]int64{} // All nodes of a host have the same destination.
+	for _, p := range placements {
+		incoming[p.node.Host] += p.plan.Bytes
+	}
+	for _, p := range placements {
+		host, destination := p.node.Host, "Docker's disk"
+		if p.request.Directory != "" {
+			destination = path.Dir(p.request.Directory)
+		}
+		need := neededDisk(cluster, host) + incoming[host]
+		switch {
+		case p.err != nil:
+			problems = append(problems, fmt.Sprintf("%s%s: %v", p.node.Name, OnHost(host), p.err))
+		case p.request.Directory == "" && p.plan.Action == datadir.Keep: // The checks of the machine cover it.
+		case p.plan.Free < need:
+			problems = append(problems, diskProblem(cluster, destination+OnHost(host), p.plan.Free, need))
+		case p.plan.Action == datadir.Move && p.plan.SharesDockerDisk:
+			warnings = append(warnings, fmt.Sprintf("%s%s is on the same file system as Docker's volumes. If "+
+				"another disk belongs there, mount it first", destination, OnHost(host)))
+		}
+	}
+	return slices.Compact(problems), slices.Compact(warnings)
+}
+
+// abandonedDirectories returns a warning for each data directory whose node leaves its host.
+func (s *LiveState) abandonedDirectories(cluster *topology.Cluster) []string {
+	var warnings []string
+	for _, name := range s.Last.Nodes {
+		host := s.Last.NodeHosts[name]
+		directory := s.Containers[Place{host, cluster.ContainerName(topology.Node{Name: name})}].DataDirectory
+		stays := slices.ContainsFunc(cluster.Nodes, func(n topology.Node) bool {
+			return n.Name == name && n.Host == host
+		})
+		if directory != "" && !stays {
+			warnings = append(warnings, fmt.Sprintf("%s leaves its directory %s%s behind. Delete that directory "+
+				"when this deployment has succeeded", name, directory, OnHost(host)))
+		}
+	}
+	return warnings
+}

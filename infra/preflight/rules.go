@@ -1,0 +1,67 @@
+package preflight
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"warren/internal/engine"
+	"warren/topology"
+)
+
+// CheckRuleFiles validates the operator's Prometheus rule files with promtool, in the stack's own Prometheus
+// image. contents are in the order of the setting. The error is a topology.Problems. If the check cannot run,
+// the report says so.
+func (r *Report) CheckRuleFiles(
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, contents []string,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	const path = "/rules.yml"
+	var problems topology.Problems
+	for i, content := range contents {
+		name := cluster.Monitoring.RuleFiles[i]
+		result, err := monitoringEngine(docker, cluster).Probe(ctx, cluster.Monitoring.PrometheusImage,
+			[]string{"promtool", "check", "rules", path}, engine.File{Path: path, Content: content})
+		if err != nil {
+			r.NotRun = append(r.NotRun, notRun("the rule file "+name, err))
+			continue
+		}
+		if result.ExitCode == 0 {
+			continue
+		}
+		_, reason, found := strings.Cut(result.Output(), "FAILED:")
+		if !found {
+			reason = result.Output()
+		}
+		reason = strings.ReplaceAll(strings.Join(strings.Fields(reason), " "), path, name)
+		problems.Add(fmt.Sprintf("monitoring.ruleFiles[%d]", i), "is refused by Prometheus ("+reason+")",
+			"correct it: https://prometheus.io/docs/prometheus/latest/configuration/alerting_rules")
+	}
+	return problems.Err()
+}
+
+// monitoringEngine returns an engine that has the monitoring's images, preferring one that answers.
+func monitoringEngine(reachable engine.Group, cluster *topology.Cluster) *engine.Client {
+	for _, docker := range reachable {
+		if slices.Contains(cluster.MonitoringHosts, docker.Host) {
+			return docker
+		}
+	}
+	return reachable[0]
+}
+
+// formerMonitorProblems refuses a stack on several hosts whose monitoring was deployed before each host's
+// containers had names of their own. Their successors would fail to get the ports.
+func (s *LiveState) formerMonitorProblems(cluster *topology.Cluster) []string {
+	former := topology.Monitor{Cluster: cluster}.ContainerName(topology.PrometheusHost)
+	for at := range s.Containers {
+		if at.Host != "" && at.Name == former && cluster.HasPrometheus() {
+			return []string{"the stack's monitoring was deployed by an earlier Warren: deploy once with " +
+				"warren:monitoring turned off, and then turn it on again. That deletes the stored metrics, the " +
+				"silences and the dashboards that were made in Grafana, and no alerts are sent in between"}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,360 @@
+// Package maintenance stops nodes for maintenance, and starts them again.
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"golang.org/x/sync/errgroup"
+
+	"warren/agent/observe"
+	"warren/agent/plan"
+	"warren/internal/parallel"
+	"warren/internal/rabbitmq"
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/topology"
+)
+
+// catchUpStall is how long the replicas of a node that has started may make no progress.
+const catchUpStall = 5 * time.Minute
+
+// Maintenance stops and starts the nodes of a cluster. Every method can be called again after an
+// interruption.
+type Maintenance struct {
+	Cluster *cluster.Cluster
+	// Progress receives a line for each step.
+	Progress io.Writer
+}
+
+// Stopped is the result of a stop.
+type Stopped struct {
+	// Nodes are the names of the nodes that are stopped.
+	Nodes []string `json:"nodes"`
+	// Unavailable are the durable classic queues of a single node, which come back with it. Deleted are its
+	// classic queues that were not durable.
+	Unavailable []plan.QueueID `json:"unavailable,omitempty"`
+	Deleted     []plan.QueueID `json:"deleted,omitempty"`
+	// SilencedUntil is when the alerts are no longer silenced. It is zero if they are not silenced at all.
+	SilencedUntil time.Time `json:"silencedUntil,omitzero"`
+}
+
+// StopOptions say how a node is stopped.
+type StopOptions struct {
+	// Silence is for how long the node's alerts are silenced. It may be 0.
+	Silence time.Duration
+	// Confirm is called before a stop that makes classic queues unavailable. An error cancels the stop.
+	Confirm func(question string) error
+}
+
+func (m Maintenance) say(format string, args ...any) { fmt.Fprintf(m.Progress, format+"\n", args...) }
+
+// Stop waits until the cluster can spare a node, silences its alerts, and stops it. The node's agent
+// transfers its leaders first. Docker does not start the node again, not even after a reboot.
+func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopOptions) (Stopped, error) {
+	c := m.Cluster
+	state, err := m.containerState(ctx, node)
+	if err != nil {
+		return Stopped{}, err
+	}
+	result := Stopped{Nodes: []string{node.Name}}
+	if state == container.StateRunning {
+		impact, err := m.awaitTurn(ctx, node, o.Confirm)
+		if err != nil {
+			return Stopped{}, fmt.Errorf("%s was not stopped: %w", node.Name, err)
+		}
+		result.Unavailable, result.Deleted = impact.Unavailable, impact.Deleted
+	}
+	matchers := alertsOfNode(c.Outputs(), node, len(result.Unavailable) > 0)
+	result.SilencedUntil = m.silence(ctx, silenceOf(node.Name), o.Silence, matchers)
+	if ctx.Err() != nil {
+		return Stopped{}, m.abandonStop(ctx, silenceOf(node.Name))
+	}
+	m.say("Stopping %s.", node.Name)
+	return result, m.stopContainer(ctx, node)
+}
+
+// awaitTurn refuses a stop that waiting cannot make safe, and otherwise waits until it is safe.
+func (m Maintenance) awaitTurn(
+	ctx context.Context, node topology.NodeOutput, confirm func(string) error,
+) (plan.Impact, error) {
+	self := plan.NodeName(node.NodeName)
+	var impact plan.Impact
+	look := func(ctx context.Context) (plan.State, error) {
+		state, err := m.look(ctx, node)
+		if err != nil {
+			return state, err
+		}
+		impact = plan.ImpactOfStop(state, self)
+		if n, _ := state.Node(self); !n.Running() && n.State != plan.StateUnknown {
+			impact = plan.Impact{} // RabbitMQ does not run there, so the cluster loses nothing.
+		}
+		if err := refusal(impact, node.Name); err != nil {
+			return state, wait.Abort(err)
+		}
+		return state, nil
+	}
+	turn := observe.Turn{Action: plan.TakeOutOfService(self), Desired: m.Cluster.Desired(), Look: look}
+	m.say("Waiting until the cluster can spare %s.", node.Name)
+	err := turn.Await(ctx)
+	if refused, ok := errors.AsType[refusedError](err); ok {
+		return impact, refused
+	}
+	if err != nil {
+		return impact, fmt.Errorf("%w. Run `warren doctor` to see what is wrong", err)
+	}
+	question := describe(impact, node.Name)
+	if question == "" {
+		return impact, nil
+	}
+	if err := confirm(question); err != nil {
+		return impact, err
+	}
+	return impact, turn.Await(ctx) // The answer may have taken long.
+}
+
+type refusedError struct{ error }
+
+// refusal returns an error if a stop would cost a majority, or leave two nodes down.
+func refusal(impact plan.Impact, node string) error {
+	if len(impact.Down) > 0 {
+		down := impact.Down[0].Host()
+		return refusedError{fmt.Errorf("%s is down, and queues could lose their majority without a second node. "+
+			"Run `warren start %[1]s` first. To stop the whole cluster, run `warren stop --all`", down)}
+	}
+	if len(impact.LoseMajority) > 0 {
+		return refusedError{fmt.Errorf("these queues have fewer than three replicas, and would lose their "+
+			"majority without %s. Add replicas with `rabbitmq-queues add_member` or `rabbitmq-streams add_replica`:%s",
+			node, list(impact.LoseMajority))}
+	}
+	return nil
+}
+
+// describe returns what a stop does to classic queues, or an empty text if it affects none.
+func describe(impact plan.Impact, node string) string {
+	var parts []string
+	if len(impact.Unavailable) > 0 {
+		parts = append(parts, fmt.Sprintf("These classic queues are unavailable until %s is back. They lose their "+
+			"transient messages, and messages that are routed or dead-lettered to them meanwhile are not stored:%s",
+			node, list(impact.Unavailable)))
+	}
+	if len(impact.Deleted) > 0 {
+		parts = append(parts, "These classic queues are not durable, and are deleted:"+list(impact.Deleted))
+	}
+	return strings.Join(parts, "\n")
+}
+
+func list(queues []plan.QueueID) string {
+	var text strings.Builder
+	for _, queue := range queues {
+		text.WriteString("\n  " + queue.String())
+	}
+	return text.String()
+}
+
+// StopAll stops all nodes at the same time. Load balancers and monitoring keep running.
+func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (Stopped, error) {
+	c := m.Cluster
+	result := Stopped{SilencedUntil: m.silence(ctx, silenceOfAll, silence, allAlerts())}
+	m.say("Stopping all nodes.")
+	// Without this notice, a node would wait for the return of any other node that is already down. The stop
+	// works without it, so it may fail.
+	_ = parallel.Each(c.Nodes(), func(node topology.NodeOutput) error {
+		ctx, cancel := context.WithTimeout(ctx, cluster.RequestTimeout)
+		defer cancel()
+		_, err := c.Exec(ctx, node.Container, "touch", topology.StopAllPath)
+		return err
+	})
+	if ctx.Err() != nil {
+		return Stopped{}, m.abandonStop(ctx, silenceOfAll)
+	}
+	for _, node := range c.Nodes() {
+		result.Nodes = append(result.Nodes, node.Name)
+	}
+	return result, parallel.All(c.Nodes(), func(node topology.NodeOutput) error {
+		if _, err := m.containerState(ctx, node); err != nil {
+			return err
+		}
+		return m.stopContainer(ctx, node)
+	})
+}
+
+// abandonStop ends the silence of a stop that was interrupted before any node was stopped, and returns why.
+func (m Maintenance) abandonStop(ctx context.Context, silence string) error {
+	interrupted := fmt.Errorf("no node was stopped: %w", context.Cause(ctx))
+	return errors.Join(interrupted, m.unsilence(context.WithoutCancel(ctx), []string{silence}))
+}
+
+// stopContainer waits for the end of the container even if ctx ends, because the engine goes on anyway.
+func (m Maintenance) stopContainer(ctx context.Context, node topology.NodeOutput) error {
+	if err := m.Cluster.DockerOn(node.Host).Stop(context.WithoutCancel(ctx), node.Container); err != nil {
+		return fmt.Errorf("stop %s: %w", node.Name, err)
+	}
+	return nil
+}
+
+// containerState returns the state of a node's container, or an error if it cannot be started or stopped.
+func (m Maintenance) containerState(
+	ctx context.Context, node topology.NodeOutput,
+) (container.ContainerState, error) {
+	state, err := m.Cluster.State(ctx, node.Container)
+	switch {
+	case err != nil:
+		return state, err
+	case state == cluster.StateUnreachable:
+		return state, fmt.Errorf("the Docker engine of %s on host %s does not answer: run this command again when "+
+			"it does", node.Name, node.Host)
+	case state == cluster.StateMissing:
+		return state, fmt.Errorf("%s has no container: `warren up` creates it", node.Name)
+	case state == container.StatePaused:
+		return state, fmt.Errorf("%s is paused: run `docker unpause %s` first", node.Name, node.Container)
+	}
+	return state, nil
+}
+
+// look observes the cluster through the first agent that can list the queues, beginning with a node.
+func (m Maintenance) look(ctx context.Context, first topology.NodeOutput) (plan.State, error) {
+	isFirst := func(n topology.NodeOutput) bool { return n.Name == first.Name }
+	nodes := append([]topology.NodeOutput{first}, slices.DeleteFunc(slices.Clone(m.Cluster.Nodes()), isFirst)...)
+	return cluster.FirstAnswer(ctx, nodes, func(node topology.NodeOutput) (plan.State, error) {
+		return m.Cluster.Look(ctx, node)
+	})
+}
+
+// Started is the result of a start.
+type Started struct {
+	Nodes []string `json:"nodes"`
+	// Leaders counts the quorum queues that each node of the cluster leads afterwards, by the node's name.
+	Leaders map[string]int `json:"leaders"`
+}
+
+// Start starts nodes, waits until their replicas have caught up, balances the leaders of all quorum queues,
+// and ends the silences of the stop.
+func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (Started, error) {
+	c := m.Cluster
+	var result Started
+	for _, node := range nodes {
+		result.Nodes = append(result.Nodes, node.Name)
+	}
+	m.say("Starting %s.", strings.Join(result.Nodes, ", "))
+	err := parallel.All(nodes, func(node topology.NodeOutput) error {
+		if _, err := m.containerState(ctx, node); err != nil {
+			return err
+		}
+		return c.Start(ctx, node.Container)
+	})
+	if err != nil {
+		return result, err
+	}
+	running, err := m.runningNodes(ctx)
+	if err != nil {
+		return result, err
+	}
+	if 2*running <= len(c.Nodes()) {
+		return result, fmt.Errorf("%s was started, but cannot serve without a majority of the nodes: run `warren "+
+			"start --all`", nodes[0].Name)
+	}
+	group, booting := errgroup.WithContext(ctx)
+	for _, node := range nodes {
+		group.Go(func() error { return c.AwaitServing(booting, node) })
+	}
+	if err := group.Wait(); err != nil {
+		return result, err
+	}
+	m.say("Waiting until the replicas have caught up.")
+	if err := m.awaitReplicas(ctx, nodes); err != nil {
+		return result, fmt.Errorf("%w. Run `warren doctor` to see what is wrong", err)
+	}
+	result.Leaders, err = m.balanceLeaders(ctx, nodes[0])
+	if err != nil {
+		return result, err
+	}
+	return result, m.EndSilences(ctx, nodes)
+}
+
+// EndSilences ends the silences that were made for the stop of some nodes, which must be running again. It
+// also ends the silence of all alerts, because the cluster serves clients even if another node is still
+// stopped.
+func (m Maintenance) EndSilences(ctx context.Context, nodes []topology.NodeOutput) error {
+	silences := []string{silenceOfAll}
+	for _, node := range nodes {
+		silences = append(silences, silenceOf(node.Name))
+	}
+	return m.unsilence(ctx, silences)
+}
+
+func (m Maintenance) runningNodes(ctx context.Context) (int, error) {
+	running := 0
+	for _, node := range m.Cluster.Nodes() {
+		state, err := m.Cluster.State(ctx, node.Container)
+		if err != nil {
+			return 0, err
+		}
+		if state == container.StateRunning || state == container.StateRestarting {
+			running++
+		}
+	}
+	return running, nil
+}
+
+func (m Maintenance) awaitReplicas(ctx context.Context, nodes []topology.NodeOutput) error {
+	names := make([]plan.NodeName, len(nodes))
+	for i, node := range nodes {
+		names[i] = plan.NodeName(node.NodeName)
+	}
+	return wait.Progress(ctx, catchUpStall, time.Second, "the replicas", func(ctx context.Context) error {
+		state, err := m.look(ctx, nodes[0])
+		if err != nil {
+			return err
+		}
+		missing := plan.CatchingUp(state, m.Cluster.Desired(), names)
+		if len(missing) == 0 {
+			return nil
+		}
+		stage := [2]int64{int64(len(missing)), state.Copied(missing)}
+		return wait.At(stage, fmt.Errorf("the start is not complete until %s", missing[0]))
+	})
+}
+
+// balanceLeaders transfers leaders until the planner has no more transfers, and returns the leaders by node.
+func (m Maintenance) balanceLeaders(ctx context.Context, ask topology.NodeOutput) (map[string]int, error) {
+	const batch = 100 // A call must end within the time limit of the command-line tools.
+	leaders := map[string]int{}
+	err := wait.Progress(ctx, catchUpStall, time.Second, "balanced leaders", func(ctx context.Context) error {
+		state, err := m.look(ctx, ask)
+		if err != nil {
+			return err
+		}
+		pending := 0
+		var failures []error
+		for from, actions := range plan.BalanceLeaders(state, m.Cluster.Desired()) {
+			pending += len(actions)
+			m.say("Transferring %s from %s.", topology.Plural(len(actions), "leader"), from.Host())
+			for part := range slices.Chunk(actions, batch) {
+				failures = append(failures, m.Cluster.RabbitMQ().TransferLeadership(ctx, string(from), transfers(part)))
+			}
+		}
+		if pending > 0 {
+			return wait.At(pending, errors.Join(append(failures, fmt.Errorf("%d have to move", pending))...))
+		}
+		for _, node := range m.Cluster.Nodes() {
+			leaders[node.Name] = state.Leaders()[plan.NodeName(node.NodeName)]
+		}
+		return nil
+	})
+	return leaders, err
+}
+
+func transfers(actions []plan.Action) []rabbitmq.Transfer {
+	all := make([]rabbitmq.Transfer, len(actions))
+	for i, action := range actions {
+		all[i] = rabbitmq.Transfer{Queue: rabbitmq.QueueName(action.Queue), To: string(action.Target)}
+	}
+	return all
+}

@@ -1,0 +1,35 @@
+package maintenance
+
+import (
+	"testing"
+
+	"warren/topology"
+	"warren/topology/stackconfig"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestOnlyAlertsWithASpareAreSilenced(t *testing.T) {
+	patterns := func(hosts []topology.Host, hasClassicQueues bool) (all []string) {
+		cluster, err := stackconfig.New("prod", topology.Config{
+			Hosts: hosts, Monitoring: topology.MonitoringConfig{Enabled: true},
+		})
+		require.NoError(t, err)
+		outputs := cluster.Outputs(topology.Secrets{})
+		for _, matcher := range alertsOfNode(outputs, outputs.Nodes[0], hasClassicQueues) {
+			all = append(all, matcher.Label+"="+matcher.Pattern)
+		}
+		return all
+	}
+	assert.Equal(t, []string{"node=rabbit1", "container=warren-prod-rabbit1"}, patterns(nil, false))
+	assert.Equal(t, []string{
+		"node=rabbit1",
+		"container=warren-prod-rabbit1|warren-prod-haproxy-h1|warren-prod-prometheus-h1|warren-prod-alertmanager-h1",
+		"alertname=QueueDown",
+	}, patterns([]topology.Host{
+		{Name: "h1", Engine: "ssh://a", Address: "192.0.2.1"},
+		{Name: "h2", Engine: "ssh://b", Address: "192.0.2.2"},
+		{Name: "h3", Engine: "ssh://c", Address: "192.0.2.3"},
+	}, true))
+}

@@ -1,0 +1,149 @@
+package renew
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/network"
+
+	"warren/internal/engine"
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/topology"
+	"warren/topology/monitoring"
+)
+
+// activateTimeout bounds the wait for a server to present its new certificate. A node whose certificate for
+// other nodes has expired cannot be told to read it, and does so by itself within two minutes.
+const activateTimeout = 3 * time.Minute
+
+// holder is a file with a certificate and its key, and the server that uses it.
+type holder struct {
+	name, container, path string
+	// mode are the file's permissions, as in [engine.File].
+	mode int64
+	// optional reports that not every stack has the file.
+	optional bool
+	// job is the container that hands the file over in a deployment, if any. It has the file at jobPath.
+	job, jobPath string
+	// presented returns what the server presents to clients. It is nil if clients cannot see the certificate.
+	presented func(context.Context) ([]*x509.Certificate, error)
+	// reload makes the server read the file. It is nil if the server does that by itself.
+	reload func(context.Context) error
+}
+
+// holders returns all certificates that a stack with TLS can have.
+func holders(c *cluster.Cluster) []holder {
+	var all []holder
+	for _, node := range c.Nodes() {
+		reload := func(ctx context.Context) error { return c.RabbitMQ().ForgetCertificates(ctx, node.NodeName) }
+		all = append(all, holder{
+			name: node.Name, container: node.Container, path: topology.CertificatePath,
+			job: node.JoinJob, jobPath: topology.UploadedCertificatePath, reload: reload,
+			presented: func(ctx context.Context) ([]*x509.Certificate, error) { return c.CertificateOf(ctx, node) },
+		}, holder{
+			name: node.Name + ", between nodes", container: node.Container, path: topology.InterNodePath,
+			job: node.JoinJob, jobPath: topology.UploadedInterNodePath, reload: reload, optional: true,
+		})
+	}
+	shortName := func(container string) string { return strings.TrimPrefix(container, c.Outputs().Network+"-") }
+	for _, balancer := range c.LoadBalancers() {
+		all = append(all, holder{
+			name: shortName(balancer.Container), container: balancer.Container,
+			path: topology.LoadBalancerCertificatePath, mode: 0o600,
+			job: balancer.Config, jobPath: topology.UploadedCertificatePath,
+			reload: func(ctx context.Context) error { return reloadHAProxy(ctx, c, balancer) },
+			presented: func(ctx context.Context) ([]*x509.Certificate, error) {
+				return c.CertificateOfBalancer(ctx, balancer)
+			},
+		})
+	}
+	webServer := func(container, address string) holder {
+		return holder{
+			name: shortName(container), container: container, path: monitoring.CertificatePath,
+			presented: func(ctx context.Context) ([]*x509.Certificate, error) {
+				parsed, err := url.Parse(address)
+				if err != nil {
+					return nil, err
+				}
+				return c.CertificateAt(ctx, parsed.Host)
+			},
+		}
+	}
+	for _, m := range c.Outputs().Monitors() {
+		all = append(all, webServer(m.Prometheus, m.PrometheusURL), webServer(m.Alertmanager, m.AlertmanagerURL),
+			holder{
+				name: shortName(m.Alertmanager) + ", to its peer", container: m.Alertmanager,
+				path: monitoring.PeerCertificatePath, optional: true,
+			})
+		if m.Grafana != "" {
+			all = append(all, webServer(m.Grafana, m.GrafanaURL))
+		}
+	}
+	return all
+}
+
+// activate makes a running server use the certificate in its file, which this run may have changed.
+func (h holder) activate(ctx context.Context, wanted *x509.Certificate, changed bool) error {
+	mustReload := changed
+	return wait.Within(ctx, activateTimeout, time.Second, "it to use its certificate",
+		func(ctx context.Context) error {
+			if mustReload && h.reload != nil {
+				if err := h.reload(ctx); err != nil {
+					return err
+				}
+			}
+			if h.presented == nil {
+				return nil
+			}
+			mustReload = true // An interrupted run may have changed the file, too.
+			chain, err := h.presented(ctx)
+			if err != nil {
+				return err
+			}
+			if len(chain) == 0 || !chain[0].Equal(wanted) {
+				return errors.New("it presents another certificate")
+			}
+			return nil
+		})
+}
+
+// reloadHAProxy gives HAProxy the certificate in its volume through its runtime API. HAProxy's image has no
+// client for that, so the agent runs in a container next to it.
+func reloadHAProxy(ctx context.Context, c *cluster.Cluster, balancer topology.LoadBalancerOutput) error {
+	docker := c.DockerOn(balancer.Host)
+	haproxy, err := docker.Inspect(ctx, balancer.Container)
+	if err != nil {
+		return err
+	}
+	agent, err := docker.ReadFile(ctx, balancer.Config, topology.AgentPath)
+	for _, node := range c.Nodes() { // The job may have been pruned.
+		if err != nil && node.Host == balancer.Host {
+			agent, err = docker.ReadFile(ctx, node.Container, topology.AgentPath)
+		}
+	}
+	if err != nil {
+		return wait.Abort(fmt.Errorf("no container of its host has Warren's agent (%w): run `warren up`", err))
+	}
+	volume := mount.Mount{Type: mount.TypeVolume, Source: balancer.Config, Target: topology.LoadBalancerPath}
+	result, err := docker.Run(ctx,
+		&container.Config{
+			Image: haproxy.Image, User: "root", Entrypoint: []string{topology.AgentPath, "certificate"},
+		},
+		&container.HostConfig{NetworkMode: network.NetworkNone, Mounts: []mount.Mount{volume}},
+		engine.File{Path: topology.AgentPath, Content: string(agent), Mode: 0o555})
+	if err != nil {
+		return err
+	}
+	if result.ExitCode != 0 {
+		return errors.New(result.Output())
+	}
+	return nil
+}

@@ -1,0 +1,120 @@
+// Package timers renders the systemd units that run a stack's routine tasks.
+package timers
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"warren/topology"
+)
+
+// Timer runs one task on a schedule.
+type Timer struct {
+	Task        topology.Task
+	Description string
+	// Schedule is a calendar event of systemd.time(7).
+	Schedule string
+	// AlertAfter is the interval of the schedule, plus the time that a run may take or be late.
+	AlertAfter time.Duration
+	// Directory is a directory whose file system must be mounted for the task. It may be empty.
+	Directory string
+	// Arguments are those of the command warren.
+	Arguments []string
+}
+
+// Backup returns the timer of a nightly backup into a directory. key is the key file, or empty for the
+// default.
+func Backup(directory string, keep int, key string) Timer {
+	return Timer{
+		Task: topology.TaskBackup, Description: "backup", Schedule: "*-*-* 03:00", AlertAfter: 26 * time.Hour,
+		Directory: directory,
+		Arguments: append([]string{"backup", directory + "/", "--keep", strconv.Itoa(keep), "--yes"},
+			keyFlag(key)...),
+	}
+}
+
+// BackupCheck returns the timer that rehearses a restore of the newest archive in a directory every week.
+func BackupCheck(directory, key string) Timer {
+	return Timer{
+		Task: topology.TaskBackupCheck, Description: "check of the newest backup", Schedule: "Sun *-*-* 05:00",
+		AlertAfter: (7*24 + 4) * time.Hour, Directory: directory,
+		Arguments: append([]string{"backup", directory + "/", "--check"}, keyFlag(key)...),
+	}
+}
+
+func keyFlag(key string) []string {
+	if key == "" {
+		return nil
+	}
+	return []string{"--key", key}
+}
+
+// Renewal returns the timer that renews certificates when they are due. Its alert outlasts the maintenance of
+// a host, during which the task fails.
+func Renewal() Timer {
+	return Timer{
+		Task: topology.TaskRenew, Description: "renewal of certificates", Schedule: "*-*-* *:30",
+		AlertAfter: 6 * time.Hour, Arguments: []string{"renew"},
+	}
+}
+
+// Environment describes how warren runs on this machine.
+type Environment struct {
+	Stack string
+	// Program is the absolute path of warren, and Project that of the project's directory.
+	Program, Project string
+	User             string
+	// Variables are environment variables. Everybody can read them.
+	Variables map[string]string
+}
+
+// Name returns the name of the timer's two units, without their suffixes.
+func (t Timer) Name(stack string) string { return fmt.Sprintf("warren-%s-%s", stack, t.Task) }
+
+// SecretsFile returns the path of an optional file with further environment variables for the services.
+func SecretsFile(stack string) string { return "/etc/warren/" + stack + ".env" }
+
+// Units returns the service and the timer unit, by their file names.
+func (t Timer) Units(e Environment) map[string]string {
+	header := fmt.Sprintf("# Written by `warren timers`.\n[Unit]\nDescription=Warren: %s of stack %s\n",
+		t.Description, e.Stack)
+
+	var service strings.Builder
+	service.WriteString(header + "Wants=network-online.target\nAfter=network-online.target docker.service\n")
+	if t.Directory != "" { // Otherwise the archives would go to the disk below an empty mount point.
+		fmt.Fprintf(&service, "RequiresMountsFor=%s\n", quote(t.Directory))
+	}
+	fmt.Fprintf(&service, "\n[Service]\nType=oneshot\nUser=%s\nWorkingDirectory=%s\n",
+		escapeSpecifiers(e.User), escapeSpecifiers(e.Project))
+	for _, name := range slices.Sorted(maps.Keys(e.Variables)) {
+		fmt.Fprintf(&service, "Environment=%s\n", quote(name+"="+e.Variables[name]))
+	}
+	fmt.Fprintf(&service, "EnvironmentFile=-%s\n", SecretsFile(e.Stack))
+	alertAfter := fmt.Sprintf("%dh", int(t.AlertAfter.Hours()))
+	command := []string{quote(e.Program)}
+	for _, word := range slices.Concat(t.Arguments, []string{"--alert-after", alertAfter, "--stack", e.Stack}) {
+		command = append(command, quote(strings.ReplaceAll(word, "$", "$$")))
+	}
+	fmt.Fprintf(&service, "ExecStart=%s\n", strings.Join(command, " "))
+	// A run that hangs would keep systemd from starting the next one.
+	fmt.Fprintf(&service, "TimeoutStartSec=%s\n", alertAfter)
+
+	timer := header + fmt.Sprintf("\n[Timer]\nOnCalendar=%s\nPersistent=true\n\n[Install]\nWantedBy=timers.target\n",
+		t.Schedule)
+	return map[string]string{t.Name(e.Stack) + ".service": service.String(), t.Name(e.Stack) + ".timer": timer}
+}
+
+func escapeSpecifiers(text string) string { return strings.ReplaceAll(text, "%", "%%") }
+
+// quote writes a word as systemd.syntax(7) reads it, whose escapes are those of C.
+func quote(word string) string {
+	word = escapeSpecifiers(word)
+	if quoted := strconv.Quote(word); quoted != `"`+word+`"` || strings.ContainsAny(word, " ';") {
+		return quoted
+	}
+	return word
+}

@@ -1,0 +1,20 @@
+package timers
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+)
+
+func TestUnitsQuoteWhatSystemdWouldExpand(t *testing.T) {
+	units := Backup("/mnt/100% $full", 14, "").Units(Environment{
+		Stack: "prod", Program: "/usr/bin/warren", Project: "/home/ops/queue", User: "ops",
+		Variables: map[string]string{"HOME": "/home/o p s"},
+	})
+	service := units["warren-prod-backup.service"]
+	assert.Contains(t, service, `ExecStart=/usr/bin/warren backup "/mnt/100%% $$full/" --keep 14 --yes `+
+		"--alert-after 26h --stack prod\n")
+	assert.Contains(t, service, `RequiresMountsFor="/mnt/100%% $full"`)
+	assert.Contains(t, service, `Environment="HOME=/home/o p s"`)
+	assert.Contains(t, units["warren-prod-backup.timer"], "OnCalendar=*-*-* 03:00\nPersistent=true\n")
+}

@@ -1,0 +1,268 @@
+//go:build cluster
+
+package unattended
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/test/livestack"
+	"warren/topology"
+	"warren/verify/checker"
+	"warren/verify/traffic"
+)
+
+// timeout bounds what takes seconds on an idle machine, or a little more than an alert's two minutes.
+const timeout = 6 * time.Minute
+
+// warren runs a command that must succeed, and returns its output.
+func warren(t *testing.T, s *livestack.Stack, args ...string) string {
+	t.Helper()
+	began := time.Now()
+	output, err := s.Warren(args...).CombinedOutput()
+	require.NoErrorf(t, err, "warren %s:\n%s", args, output)
+	t.Logf("warren %s (%.1f s):\n%.1500s", strings.Join(args, " "), time.Since(began).Seconds(), output)
+	return string(output)
+}
+
+// refused runs a command that must fail with a text in its output.
+func refused(t *testing.T, s *livestack.Stack, text string, args ...string) {
+	t.Helper()
+	output, err := s.Warren(args...).CombinedOutput()
+	require.Errorf(t, err, "warren %s:\n%s", args, output)
+	require.Truef(t, strings.Contains(string(output), text), "no %q in:\n%.4000s", text, output)
+	t.Logf("warren %s is refused:\n%.1500s", strings.Join(args, " "), output)
+}
+
+// eventually waits until a condition holds.
+func eventually(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	began := time.Now()
+	require.NoError(t, wait.Within(t.Context(), timeout, time.Second, what, func(context.Context) error {
+		if !holds() {
+			return fmt.Errorf("not yet")
+		}
+		return nil
+	}))
+	t.Logf("%s: after %.0f s", what, time.Since(began).Seconds())
+}
+
+// underTraffic keeps messages flowing over all paths while something is done, and requires that none is lost.
+// Some of them stay in a queue until the end.
+func underTraffic(t *testing.T, c *cluster.Cluster, queue string, do func()) {
+	t.Helper()
+	q := traffic.Queue{Name: queue, Type: topology.QuorumQueue, Replicas: 3}
+	require.NoError(t, q.Declare(t.Context(), c))
+	require.NoError(t, q.Stored().Declare(t.Context(), c))
+	h, missing, err := traffic.Around{
+		Config: traffic.Config{
+			Queue: queue, Paths: traffic.Paths(c.Outputs()), Rate: 5, Size: 256, TLS: c.TLS(),
+			Stored: traffic.Stored{Queue: q.Stored().Name, Endpoints: c.Outputs().AMQPURLs},
+		},
+		Name: queue, Before: time.Second, After: 3 * time.Second, Timeout: timeout, Drain: 2 * time.Minute,
+	}.Do(t.Context(), func() error { do(); return nil })
+	require.NoError(t, err)
+	verdict := checker.Check(h, nil)
+	t.Logf("%s: %d confirmed, %d lost, longest gap in confirms %v", queue, verdict.Acknowledged,
+		verdict.Lost.Count, verdict.Overall.Confirms.Longest.Length().Round(time.Millisecond))
+	assert.Zero(t, missing, "messages that did not arrive")
+	assert.Zero(t, verdict.Lost.Count, "lost messages")
+	assert.Positive(t, verdict.Acknowledged)
+}
+
+// channelTo opens a channel with confirms, and returns the function that closes its connection.
+func channelTo(t *testing.T, c *cluster.Cluster, endpoint string) (*amqp.Channel, func()) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	connection, err := c.DialAMQP(ctx, endpoint, nil)
+	require.NoError(t, err)
+	channel, err := connection.Channel()
+	require.NoError(t, err)
+	require.NoError(t, channel.Confirm(false))
+	return channel, func() { assert.NoError(t, connection.Close()) }
+}
+
+// publish sends persistent messages with a TTL to amq.direct, and waits for their confirms.
+func publish(t *testing.T, channel *amqp.Channel, key string, count int) {
+	t.Helper()
+	for i := range count {
+		confirm, err := channel.PublishWithDeferredConfirmWithContext(t.Context(), "amq.direct", key, true, false,
+			amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "86400000", Body: fmt.Append(nil, i)})
+		require.NoError(t, err)
+		require.True(t, confirm.Wait())
+	}
+}
+
+// declare declares a durable queue with a dead-letter exchange, which gets the key "to-" and its name.
+func declare(t *testing.T, channel *amqp.Channel, name, queueType string) {
+	t.Helper()
+	_, err := channel.QueueDeclare(name, true, false, false, false, amqp.Table{
+		topology.QueueTypeArgument: queueType, "x-dead-letter-exchange": "amq.fanout",
+		"x-queue-leader-locator": "client-local",
+	})
+	require.NoError(t, err)
+	require.NoError(t, channel.QueueBind(name, "to-"+name, "amq.direct", false, nil))
+}
+
+// classicMessages is how many messages fillClassicQueues puts into each queue.
+const classicMessages = 100
+
+// fillClassicQueues gives each node a classic queue with messages, of which only its own disk has a copy.
+func fillClassicQueues(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	for i, node := range c.Nodes() {
+		channel, done := channelTo(t, c, c.Outputs().AMQPURLs[i])
+		declare(t, channel, "on-"+node.Name, topology.ClassicQueue)
+		publish(t, channel, "to-on-"+node.Name, classicMessages)
+		done()
+	}
+}
+
+// requireClassicMessages requires that the classic queues of some nodes have all their messages, unchanged.
+func requireClassicMessages(t *testing.T, c *cluster.Cluster, nodes ...topology.NodeOutput) {
+	t.Helper()
+	channel, done := channelTo(t, c, c.Outputs().AMQPURLs[0])
+	defer done() // This returns the messages.
+	for _, node := range nodes {
+		for i := range classicMessages {
+			message, found, err := channel.Get("on-"+node.Name, false)
+			require.NoError(t, err)
+			require.Truef(t, found, "message %d of %s", i, node.Name)
+			require.Equal(t, fmt.Sprint(i), string(message.Body))
+			require.Equal(t, "to-on-"+node.Name, message.RoutingKey)
+		}
+	}
+}
+
+// disk is a file system of its own, whose contents survive while it is not mounted at its path.
+type disk struct{ path, backing string }
+
+func newDisk(t *testing.T) disk {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Skip("mounting a disk needs root")
+	}
+	parent := t.TempDir()
+	d := disk{filepath.Join(parent, "mnt"), filepath.Join(parent, "device")}
+	require.NoError(t, os.Mkdir(d.path, 0o755))
+	require.NoError(t, os.Mkdir(d.backing, 0o755))
+	require.NoError(t, syscall.Mount("tmpfs", d.backing, "tmpfs", 0, "size=8g"))
+	livestack.CleanUp(t, func() {
+		_ = syscall.Unmount(d.path, syscall.MNT_DETACH) // The test may have unmounted it.
+		assert.NoError(t, syscall.Unmount(d.backing, syscall.MNT_DETACH))
+	})
+	d.mount(t)
+	return d
+}
+
+func (d disk) mount(t *testing.T) {
+	t.Helper()
+	require.NoError(t, syscall.Mount(d.backing, d.path, "", syscall.MS_BIND, ""))
+}
+
+func (d disk) unmount(t *testing.T) {
+	t.Helper()
+	require.NoError(t, syscall.Unmount(d.path, syscall.MNT_DETACH))
+}
+
+// glob returns the paths below the disk's mount point that match a pattern.
+func (d disk) glob(t *testing.T, pattern string) []string {
+	t.Helper()
+	paths, err := filepath.Glob(filepath.Join(d.path, pattern))
+	require.NoError(t, err)
+	return paths
+}
+
+// webhook records the notifications of an ordinary receiver, and the heartbeats of a dead man's switch.
+type webhook struct {
+	// receivers is the value of warren:alertReceivers.
+	receivers string
+
+	mu sync.Mutex
+	// notified has an entry for each firing alert of each notification, such as "NodeDown rabbit1".
+	notified   []string
+	heartbeats []time.Time
+}
+
+func newWebhook(t *testing.T, address string) *webhook {
+	t.Helper()
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", address+":0")
+	require.NoError(t, err)
+	w := &webhook{}
+	server := &httptest.Server{Listener: listener, Config: &http.Server{ReadHeaderTimeout: timeout, Handler: w}}
+	server.Start()
+	t.Cleanup(server.Close)
+	w.receivers = fmt.Sprintf(`receivers:
+  - {name: watchdog, webhook_configs: [{url: '%s/heartbeat', send_resolved: false}]}
+  - {name: ops, webhook_configs: [{url: '%[1]s/alerts'}]}
+`, server.URL)
+	return w
+}
+
+func (w *webhook) ServeHTTP(response http.ResponseWriter, request *http.Request) {
+	var notification struct {
+		Alerts []struct {
+			Status string
+			Labels map[string]string
+		}
+	}
+	if err := json.NewDecoder(request.Body).Decode(&notification); err != nil {
+		http.Error(response, err.Error(), http.StatusBadRequest)
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, alert := range notification.Alerts {
+		name, labels := alert.Labels["alertname"], alert.Labels
+		switch {
+		case request.URL.Path == "/heartbeat" && name == "Watchdog":
+			w.heartbeats = append(w.heartbeats, time.Now())
+		case alert.Status == "firing":
+			subject := labels["node"] + labels["balancer"] + labels["monitor"] + labels["queue"] + labels["task"]
+			w.notified = append(w.notified, strings.TrimSpace(name+" "+subject))
+		}
+	}
+}
+
+// notifications returns the alerts that were notified since the last reset.
+func (w *webhook) notifications() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.notified)
+}
+
+func (w *webhook) reset() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.notified = nil
+}
+
+func (w *webhook) await(t *testing.T, alert string) {
+	t.Helper()
+	eventually(t, "a notification of "+alert, func() bool { return slices.Contains(w.notifications(), alert) })
+}
+
+func (w *webhook) heartbeatTimes() []time.Time {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.heartbeats)
+}

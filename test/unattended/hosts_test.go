@@ -1,0 +1,238 @@
+//go:build cluster
+
+package unattended
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/wait"
+	"warren/lab/hosts"
+	"warren/operate/cluster"
+	"warren/operate/doctor"
+	"warren/operate/prometheus"
+	"warren/test/livestack"
+	"warren/test/livetest"
+	"warren/topology"
+)
+
+// site is a stack with TLS and monitoring on three hosts, each with a data disk.
+type site struct {
+	lab     *hosts.Lab
+	disks   []disk
+	stack   *livestack.Stack
+	cluster *cluster.Cluster
+	webhook *webhook
+}
+
+func newSite(t *testing.T, name string, tls topology.TLS) site {
+	t.Helper()
+	s := site{disks: []disk{newDisk(t), newDisk(t), newDisk(t)}}
+	var err error
+	s.lab, err = hosts.Up(t.Context(), name, netip.Prefix{}, len(s.disks))
+	require.NoError(t, err)
+	livestack.CleanUp(t, func() { assert.NoError(t, s.lab.Down(context.WithoutCancel(t.Context()))) })
+	require.NoError(t, s.lab.Load(t.Context(), topology.DefaultImage, topology.DefaultHAProxyImage,
+		topology.DefaultPrometheusImage, topology.DefaultAlertmanagerImage))
+	var described []topology.Host
+	for i, h := range s.lab.Hosts {
+		described = append(described, topology.Host{
+			Name: h.Name, Engine: h.Engine, Address: h.Address.String(), DataDirectory: s.disks[i].path,
+		})
+	}
+	s.stack = livestack.New(t, map[string]any{
+		"warren:hosts": described, "warren:ports": nil, "warren:monitoring": true, "warren:tls": tls,
+	})
+	s.webhook = newWebhook(t, s.lab.RegistryAddress().Addr().String())
+	s.stack.SetSecret("warren:alertReceivers", s.webhook.receivers)
+	s.cluster = livetest.Connect(t, s.stack.MustUp())
+	livetest.Healthy(t, s.cluster)
+	require.Len(t, s.cluster.Outputs().Monitors(), 2)
+	return s
+}
+
+// awaitQuiet waits until the Alertmanagers are a cluster, and no alert fires or is pending.
+func (s site) awaitQuiet(t *testing.T) {
+	t.Helper()
+	client, err := prometheus.Of(s.cluster.Outputs())
+	require.NoError(t, err)
+	eventually(t, "two Alertmanagers without alerts", func() bool {
+		members, err := client.Query(t.Context(), "alertmanager_cluster_members == 2")
+		if err != nil || len(members) != 2 {
+			return false
+		}
+		alerts, err := client.Alerts(t.Context())
+		return err == nil && len(alerts) == 0
+	})
+}
+
+// TestEveryHostLosesItsPower powers off one host after the other. The second comes back with its disk mounted
+// late, and the third without its disk.
+func TestEveryHostLosesItsPower(t *testing.T) {
+	s := newSite(t, "power", topology.TLSRequired)
+	c := s.cluster
+	fillClassicQueues(t, c)
+	s.stack.Unchanged()
+	assert.Contains(t, warren(t, s.stack, "renew"), "alertmanager-h2, to its peer")
+	underTraffic(t, c, "power", func() {
+		for i, host := range s.lab.Hosts {
+			node := c.Nodes()[i]
+			s.awaitQuiet(t)
+			s.webhook.reset()
+			require.NoError(t, s.lab.PowerOff(t.Context(), host))
+			s.webhook.await(t, "NodeDown "+node.Name)
+			if i < len(c.Outputs().Monitors()) {
+				s.webhook.await(t, "PrometheusDown prometheus-"+host.Name)
+			}
+			refused(t, s.stack, "ALERT    NodeDown", "status") // This takes longer than a peer waits to repeat it.
+			require.NoError(t, wait.Sleep(t.Context(), 20*time.Second))
+
+			if i > 0 {
+				s.disks[i].unmount(t)
+			}
+			require.NoError(t, s.lab.PowerOn(t.Context(), host))
+			if i > 0 {
+				s.requireDiskDiagnosis(t, i)
+			}
+			if i == 1 {
+				s.disks[i].mount(t)
+			}
+			if i < 2 {
+				require.NoError(t, doctor.WaitRecovered(t.Context(), c, timeout))
+				s.awaitQuiet(t)
+			}
+			notified := s.webhook.notifications()
+			t.Logf("%s was off: %q", host.Name, notified)
+			slices.Sort(notified)
+			assert.Equal(t, slices.Compact(slices.Clone(notified)), notified, "each alert is notified once")
+			assert.NotContains(t, notified, "Watchdog")
+		}
+	})
+	requireClassicMessages(t, c, c.Nodes()[:2]...)
+
+	t.Log("the disk of the third host was never mounted, and nothing treats its node as lost")
+	refused(t, s.stack, "its disk is not mounted", "up")
+	refused(t, s.stack, "its disk is not mounted", "start", "rabbit3")
+	members, _, err := c.Members(t.Context(), c.Nodes()[0])
+	require.NoError(t, err)
+	assert.Len(t, members, 3)
+	s.disks[2].mount(t)
+	require.NoError(t, doctor.WaitRecovered(t.Context(), c, timeout))
+	requireClassicMessages(t, c, c.Nodes()...)
+	for _, d := range s.disks {
+		assert.Empty(t, d.glob(t, "*/mnesia/*.removed-*"), "data that were set aside")
+		assert.Empty(t, d.glob(t, "*/mnesia/*.first-boot"), "data that were set aside")
+	}
+
+	t.Log("the heartbeats never paused for long, and stop with the monitoring")
+	heartbeats := s.webhook.heartbeatTimes()
+	var longest time.Duration
+	for i := 1; i < len(heartbeats); i++ {
+		longest = max(longest, heartbeats[i].Sub(heartbeats[i-1]))
+	}
+	t.Logf("%d heartbeats, at most %v apart", len(heartbeats), longest.Round(time.Second))
+	assert.Greater(t, len(heartbeats), 5)
+	assert.Less(t, longest, 3*time.Minute)
+	for _, monitor := range c.Outputs().Monitors() {
+		for _, container := range monitor.Containers() {
+			require.NoError(t, c.Stop(t.Context(), container, time.Minute))
+		}
+	}
+	count := len(s.webhook.heartbeatTimes())
+	require.NoError(t, wait.Sleep(t.Context(), longest+10*time.Second))
+	assert.Len(t, s.webhook.heartbeatTimes(), count)
+
+	s.stack.Down()
+	for _, d := range s.disks {
+		assert.Empty(t, d.glob(t, "*"))
+	}
+}
+
+// requireDiskDiagnosis requires that the doctor names the missing disk of a node, and that the node has not
+// written to the empty mount point.
+func (s site) requireDiskDiagnosis(t *testing.T, node int) {
+	t.Helper()
+	eventually(t, "the diagnosis of the missing disk", func() bool {
+		return slices.ContainsFunc(livetest.Diagnoses(t, s.cluster), func(d doctor.Diagnosis) bool {
+			return d.Name == "disk-missing" && strings.Contains(d.Found, s.disks[node].path)
+		})
+	})
+	assert.Empty(t, s.disks[node].glob(t, "*/*"))
+}
+
+// TestMaintenanceOfEveryHost stops, reboots and starts one host after the other, as docs/day-two.md says.
+func TestMaintenanceOfEveryHost(t *testing.T) {
+	s := newSite(t, "patch", topology.TLSOff)
+	c := s.cluster
+	channel, done := channelTo(t, c, c.Outputs().AMQPURLs[0])
+	for i := range 12 { // All leaders begin on one node.
+		declare(t, channel, fmt.Sprint("quorum-", i), topology.QuorumQueue)
+	}
+	_, err := channel.QueueDeclare("stream", true, false, false, false,
+		amqp.Table{topology.QueueTypeArgument: topology.StreamQueue})
+	require.NoError(t, err)
+	done()
+	fillClassicQueues(t, c)
+	s.awaitQuiet(t)
+	s.webhook.reset()
+
+	refused(t, s.stack, `"on-rabbit1"`, "stop", "rabbit1") // Nobody has agreed to that.
+	var started struct{ Leaders map[string]int }
+	underTraffic(t, c, "maintenance", func() {
+		for i, host := range s.lab.Hosts {
+			node, next := c.Nodes()[i], c.Nodes()[(i+1)%len(c.Nodes())]
+			warren(t, s.stack, "stop", node.Name, "--yes")
+			refused(t, s.stack, node.Name+" is down", "stop", next.Name, "--yes")
+			require.NoError(t, s.lab.PowerOff(t.Context(), host))
+			if i == 0 { // This host stays off until its alerts would have been sent.
+				s.awaitSilenced(t, node,
+					"NodeDown", "LoadBalancerDown", "PrometheusDown", "AlertmanagerDown", "QueueDown")
+			}
+			require.NoError(t, s.lab.PowerOn(t.Context(), host))
+			state, err := c.State(t.Context(), node.Container)
+			require.NoError(t, err)
+			require.EqualValues(t, "exited", state, "the node stays stopped across a reboot")
+			output, err := s.stack.Warren("start", node.Name, "--json").Output()
+			require.NoError(t, err)
+			require.NoError(t, json.Unmarshal(output, &started))
+			t.Logf("leaders after the start of %s: %v", node.Name, started.Leaders)
+		}
+	})
+	s.awaitQuiet(t)
+	assert.Empty(t, s.webhook.notifications())
+	counts := slices.Collect(maps.Values(started.Leaders))
+	assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, "leaders: %v", started.Leaders)
+	assert.Empty(t, livetest.Diagnoses(t, c))
+	requireClassicMessages(t, c, c.Nodes()...)
+
+	t.Log("the silences have ended, and without TLS too, only one Alertmanager notifies")
+	require.NoError(t, c.Stop(t.Context(), c.LoadBalancers()[0].Container, time.Minute))
+	s.webhook.await(t, "LoadBalancerDown haproxy-h1")
+	require.NoError(t, wait.Sleep(t.Context(), 30*time.Second))
+	assert.Equal(t, []string{"LoadBalancerDown haproxy-h1"}, s.webhook.notifications())
+}
+
+// awaitSilenced waits until some alerts fire and are held back by the stop of a node, and then for as long as
+// Alertmanager would take to send them.
+func (s site) awaitSilenced(t *testing.T, node topology.NodeOutput, alerts ...string) {
+	t.Helper()
+	alertmanagers, err := prometheus.AlertmanagersOf(s.cluster.Outputs())
+	require.NoError(t, err)
+	eventually(t, "the silenced alerts", func() bool {
+		silenced, err := alertmanagers.Silenced(t.Context(), []string{"warren stop " + node.Name})
+		isMissing := func(alert string) bool { return !slices.Contains(silenced, alert) }
+		return err == nil && !slices.ContainsFunc(alerts, isMissing)
+	})
+	require.NoError(t, wait.Sleep(t.Context(), 20*time.Second))
+}

@@ -1,0 +1,68 @@
+//go:build cluster
+
+package unattended
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/parallel"
+	"warren/test/livestack"
+	"warren/test/livetest"
+	"warren/topology"
+)
+
+// TestTheWholeClusterStopsQuickly stops all nodes under traffic, twenty times with the command and ten times
+// as the shutdown of a machine does, where the nodes get their signals at slightly different times.
+func TestTheWholeClusterStopsQuickly(t *testing.T) {
+	s := livestack.New(t, nil)
+	c := livetest.Connect(t, s.MustUp())
+	livetest.Healthy(t, c)
+	fillClassicQueues(t, c)
+	run := func(args ...string) {
+		output, err := s.Warren(args...).CombinedOutput()
+		require.NoErrorf(t, err, "%s", output)
+	}
+	measure := func(name string, times int, stop func(round int)) {
+		var durations []time.Duration
+		for round := range times {
+			began := time.Now()
+			stop(round)
+			durations = append(durations, time.Since(began).Round(100*time.Millisecond))
+			t.Logf("%s: %v", name, durations[round])
+			for _, node := range c.Nodes() {
+				condition, err := c.Condition(t.Context(), node.Container)
+				require.NoError(t, err)
+				require.EqualValues(t, "exited", condition.State)
+				assert.Zero(t, condition.ExitCode, "%s was not killed", node.Name)
+			}
+			run("start", "--all")
+		}
+		slices.Sort(durations)
+		median, longest := durations[times/2], durations[times-1]
+		t.Logf("%s: median %v, longest %v", name, median, longest)
+		assert.Less(t, longest, 3*median, name)
+	}
+	underTraffic(t, c, "stops", func() {
+		measure("warren stop --all", 20, func(int) { run("stop", "--all", "--yes") })
+		measure("docker stop", 10, func(round int) {
+			require.NoError(t, parallel.Each(c.Nodes(), func(node topology.NodeOutput) error {
+				time.Sleep(time.Duration(round*slices.Index(c.Nodes(), node)) * 50 * time.Millisecond)
+				return c.DockerOn(node.Host).Stop(t.Context(), node.Container)
+			}))
+		})
+		t.Log("the others do not wait for a node that is already stopped")
+		warren(t, s, "stop", "rabbit3", "--yes")
+		warren(t, s, "stop", "--all", "--yes")
+		log, err := c.Docker().Logs(t.Context(), c.Nodes()[0].Container, 1)
+		require.NoError(t, err)
+		assert.Regexp(t, `stopped after=\d?\d(\.\d)?s`, log)
+		refused(t, s, "cannot serve without a majority", "start", "rabbit1")
+		warren(t, s, "start", "--all")
+	})
+	requireClassicMessages(t, c, c.Nodes()...)
+}

@@ -1,0 +1,300 @@
+//go:build cluster
+
+package unattended
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/engine"
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/operate/prometheus"
+	"warren/test/livestack"
+	"warren/test/livetest"
+	"warren/topology"
+	"warren/topology/certificate"
+)
+
+// TestTimersAndAlerts runs the commands of the systemd units on a stack whose certificates live for minutes.
+func TestTimersAndAlerts(t *testing.T) {
+	const lifetime = 3 * time.Minute
+	rules := filepath.Join(t.TempDir(), "rules.yml")
+	writeRule := func(expr string) {
+		text := fmt.Sprintf("groups: [{name: own, rules: [{alert: Own, expr: '%s'}]}]", expr)
+		require.NoError(t, os.WriteFile(rules, []byte(text), 0o600))
+	}
+	s := livestack.New(t, map[string]any{
+		"warren:tls": "required", "warren:tlsInterNode": true,
+		"warren:monitoring": map[string]any{
+			"backlogs":  []topology.Backlog{{Queues: "slow|burst", Messages: 50, For: "1m"}},
+			"ruleFiles": []string{rules},
+		},
+	})
+	writeRule("sum(")
+	refused(t, s, "is refused by Prometheus", "preview")
+	writeRule(`rabbitmq_detailed_queue_messages{queue="slow"} > 50`)
+	s.MustUp()
+	hook := newWebhook(t, s.Gateway())
+	s.Configure(map[string]any{"warren:tlsLifetime": "3m"})
+	s.SetSecret("warren:alertReceivers", hook.receivers)
+	c := livetest.Connect(t, s.MustUp())
+
+	units, backups := t.TempDir(), t.TempDir()
+	warren(t, s, "timers", "--dir", units, "--backups", backups, "--keep", "1",
+		"--key", filepath.Join(t.TempDir(), "100% $ecret key"))
+	files, err := filepath.Glob(filepath.Join(units, "*"))
+	require.NoError(t, err)
+	require.Len(t, files, 6)
+	output, err := exec.CommandContext(t.Context(), "systemd-analyze", append([]string{"verify"}, files...)...).
+		CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	assert.Empty(t, string(output))
+	runUnit := func(task topology.Task) string {
+		return runService(t, s, filepath.Join(units, fmt.Sprintf("warren-%s-%s.service", s.Name, task)))
+	}
+
+	t.Log("a pending change stays pending, and a pruned job is no obstacle")
+	s.Configure(map[string]any{"warren:heartbeatSeconds": 17})
+	s.SetSecret("warren:alertReceivers", hook.receivers)
+	s.Remove("haproxy-config", "rabbit2-join")
+	containers := startTimes(t, s)
+	var renewals int
+	underTraffic(t, c, "renewals", func() {
+		defer holdConnections(t, c)()
+		defer backlogs(t, c)()
+		for began := time.Now(); time.Since(began) < 3*lifetime; {
+			output := runUnit(topology.TaskRenew)
+			if strings.Contains(output, "renewed") {
+				renewals++
+				t.Log(output)
+			}
+			require.NoError(t, wait.Sleep(t.Context(), 10*time.Second))
+		}
+	})
+	assert.GreaterOrEqual(t, renewals, 6)
+	assert.Equal(t, containers, startTimes(t, s), "nothing was restarted")
+	assert.ElementsMatch(t, []string{"QueueBacklog slow", "Own " + ownAlertNode(t, c) + "slow"},
+		hook.notifications())
+	client, err := prometheus.Of(c.Outputs())
+	require.NoError(t, err)
+	warnings, err := client.Query(t.Context(), `max_over_time(ALERTS{alertname=~"Certificate.*"}[15m])`)
+	require.NoError(t, err)
+	assert.Empty(t, warnings, "not even a pending one")
+
+	t.Log("backups are pruned and checked, and do not bring an old certificate back")
+	for range 2 {
+		runUnit(topology.TaskRenew)
+		t.Log(runUnit(topology.TaskBackup))
+	}
+	archives, err := filepath.Glob(filepath.Join(backups, "*.warren*"))
+	require.NoError(t, err)
+	assert.Len(t, archives, 1)
+	runUnit(topology.TaskRenew)
+	t.Log(runUnit(topology.TaskBackupCheck))
+
+	t.Log("a timer that stops running leads to alerts, and a renewal repairs expired certificates")
+	warren(t, s, "renew", "--alert-after", "1s")
+	hook.await(t, "TaskOverdue renew")
+	eventually(t, "a warning of the certificates", func() bool {
+		return slices.Contains(hook.notifications(), "CertificateEnds")
+	})
+	eventually(t, "the expiry", func() bool { return c.Greet(t.Context(), c.Nodes()[0]) != nil })
+	t.Log(runUnit(topology.TaskRenew))
+	livetest.Healthy(t, c)
+	warren(t, s, "timers", "--remove")
+}
+
+func ownAlertNode(t *testing.T, c *cluster.Cluster) string {
+	t.Helper()
+	leader, err := c.Leader(t.Context(), "/", "slow")
+	require.NoError(t, err)
+	return leader.Name
+}
+
+// runService runs the command of a unit as systemd would: in its directory, with its variables only, and
+// without a terminal. The passphrase is what the unit expects in its file of secrets.
+func runService(t *testing.T, s *livestack.Stack, unit string) string {
+	t.Helper()
+	text, err := os.ReadFile(unit)
+	require.NoError(t, err)
+	command := exec.CommandContext(t.Context(), "sh", "-c")
+	for line := range strings.Lines(strings.ReplaceAll(string(text), "%%", "%")) {
+		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key {
+		case "WorkingDirectory":
+			command.Dir = value
+		case "Environment":
+			command.Env = append(command.Env, strings.Trim(value, `"`))
+		case "ExecStart": // The shell reads double quotes as systemd does, but escapes a dollar differently.
+			command.Args = append(command.Args, "exec "+strings.ReplaceAll(value, "$$", `\$`))
+		}
+	}
+	for _, variable := range s.Warren().Env {
+		if strings.HasPrefix(variable, "PULUMI_CONFIG_PASSPHRASE=") {
+			assert.NotContains(t, string(text), variable)
+			command.Env = append(command.Env, variable)
+		}
+	}
+	output, err := command.CombinedOutput()
+	require.NoErrorf(t, err, "%s\n%s", text, output)
+	return string(output)
+}
+
+// startTimes returns when the running containers of the stack were started, by their IDs.
+func startTimes(t *testing.T, s *livestack.Stack) map[string]string {
+	t.Helper()
+	containers, err := s.Docker.Running(t.Context(), engine.OfStack(s.Cluster))
+	require.NoError(t, err)
+	times := map[string]string{}
+	for _, c := range containers {
+		details, err := s.Docker.Inspect(t.Context(), c.ID)
+		require.NoError(t, err)
+		times[c.ID] = details.State.StartedAt
+	}
+	return times
+}
+
+// holdConnections keeps a connection to every endpoint open, and opens new ones every second. The function
+// that it returns ends that, and asserts that none was closed or refused.
+func holdConnections(t *testing.T, c *cluster.Cluster) (end func()) {
+	t.Helper()
+	endpoints := slices.Concat(c.Outputs().AMQPURLs, c.Outputs().BalancedAMQPURLs)
+	var closers []func()
+	for _, endpoint := range endpoints {
+		_, closeConnection := channelTo(t, c, endpoint) // Closing one that was lost is an error.
+		closers = append(closers, closeConnection)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var dialing sync.WaitGroup
+	dialing.Go(func() {
+		for wait.Sleep(ctx, time.Second) == nil {
+			for _, node := range c.Nodes() {
+				_, err := c.CertificateOf(t.Context(), node)
+				assert.NoError(t, err, node.Name)
+			}
+			_, err := c.CertificateOfBalancer(t.Context(), c.LoadBalancers()[0])
+			assert.NoError(t, err, "the load balancer")
+		}
+	})
+	return func() {
+		cancel()
+		dialing.Wait()
+		for _, closeConnection := range closers {
+			closeConnection()
+		}
+	}
+}
+
+// backlogs gives the queue "slow" a consumer that cannot keep up, and the queue "burst" a backlog for 30 s.
+// The function that it returns ends that.
+func backlogs(t *testing.T, c *cluster.Cluster) (end func()) {
+	t.Helper()
+	channel, closeConnection := channelTo(t, c, c.Outputs().AMQPURL)
+	for _, queue := range []string{"slow", "burst"} {
+		declare(t, channel, queue, topology.QuorumQueue)
+		publish(t, channel, "to-"+queue, 200)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	var consuming sync.WaitGroup
+	consume := func(queue string, before, each time.Duration) {
+		consuming.Go(func() {
+			_ = wait.Sleep(ctx, before) // The loop sees that ctx has ended.
+			deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)
+			assert.NoError(t, err)
+			for wait.Sleep(ctx, each) == nil {
+				var delivery amqp.Delivery
+				select {
+				case delivery = <-deliveries:
+					assert.NoError(t, delivery.Ack(false))
+				case <-ctx.Done():
+				}
+			}
+		})
+	}
+	consume("slow", 0, 5*time.Second)
+	consume("burst", 30*time.Second, 0)
+	return func() {
+		cancel()
+		consuming.Wait()
+		closeConnection()
+	}
+}
+
+// TestCertbotHook renews a certificate of the operator's as certbot's deploy hook does.
+func TestCertbotHook(t *testing.T) {
+	pair, err := certificate.NewAuthority("public", time.Now())
+	require.NoError(t, err)
+	authority, err := certificate.ReadAuthority(pair)
+	require.NoError(t, err)
+	issue := func(name, renewal string) certificate.Pair {
+		issued, err := authority.Issue(certificate.Subject{Name: name, Names: []string{name}}, renewal, time.Now())
+		require.NoError(t, err)
+		return issued
+	}
+	first := issue("mq.example.com", "first")
+	s := livestack.New(t, map[string]any{
+		"warren:tls": "required", "warren:tlsNames": []string{"mq.example.com"},
+		"warren:tlsCaCertificate": pair.Chain, "warren:tlsCertificate": first.Chain,
+	})
+	s.SetSecret("warren:tlsKey", first.Key)
+	c := livetest.Connect(t, s.MustUp())
+	hook := func(renewed certificate.Pair) ([]byte, error) {
+		lineage := t.TempDir()
+		require.NoError(t, os.WriteFile(filepath.Join(lineage, "fullchain.pem"), []byte(renewed.Chain), 0o600))
+		require.NoError(t, os.WriteFile(filepath.Join(lineage, "privkey.pem"), []byte(renewed.Key), 0o600))
+		command := s.Warren("renew")
+		command.Env = append(command.Env, "RENEWED_LINEAGE="+lineage)
+		return command.CombinedOutput()
+	}
+	requirePresented := func(want certificate.Pair) {
+		chain, err := certificate.Parse(want.Chain)
+		require.NoError(t, err)
+		for _, node := range c.Nodes() {
+			presented, err := c.CertificateOf(t.Context(), node)
+			require.NoError(t, err)
+			require.True(t, presented[0].Equal(chain[0]), node.Name)
+		}
+		presented, err := c.CertificateOfBalancer(t.Context(), c.LoadBalancers()[0])
+		require.NoError(t, err)
+		require.True(t, presented[0].Equal(chain[0]), "the load balancer")
+	}
+
+	second := issue("mq.example.com", "second")
+	underTraffic(t, c, "certbot", func() {
+		defer holdConnections(t, c)()
+		output, err := hook(issue("www.example.com", ""))
+		require.Error(t, err)
+		assert.Contains(t, string(output), "is not for mq.example.com")
+		requirePresented(first)
+		output, err = hook(second)
+		require.NoError(t, err, "%s", output)
+		t.Logf("%s", output)
+		requirePresented(second)
+		assert.NotContains(t, warren(t, s, "renew"), "renewed")
+		warren(t, s, "up")
+		requirePresented(second)
+	})
+
+	t.Log("a stopped node gets the certificate too, here from standard input, and stays stopped")
+	warren(t, s, "stop", "rabbit2")
+	third := issue("mq.example.com", "third")
+	command := s.Warren("renew", "--certificate", "-")
+	command.Stdin = strings.NewReader(third.Key + third.Chain)
+	output, err := command.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	assert.False(t, c.Serves(t.Context(), c.Nodes()[1]))
+	warren(t, s, "start", "rabbit2")
+	requirePresented(third)
+}

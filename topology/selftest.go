@@ -14,6 +14,7 @@ const (
 	FeaturePulse          Feature = "node pulse"
 	FeaturePromptElection Feature = "prompt elections"
 	FeaturePeerAddresses  Feature = "peer address cache"
+	FeatureQuickShutdown  Feature = "quick shutdown"
 	FeatureFaults         Feature = "fault injection"
 )
 
@@ -25,6 +26,7 @@ var consequences = map[Feature]string{
 		"Raft are missing",
 	FeaturePromptElection: "failover takes as long as with RabbitMQ's own timers",
 	FeaturePeerAddresses:  "a name server that does not answer can delay the heartbeats between nodes",
+	FeatureQuickShutdown:  "a stop of all nodes can take a minute",
 	FeatureFaults:         "some faults of `warren verify` cannot be injected",
 }
 

@@ -366,21 +366,11 @@ func (a *Agent) drainAndStop(ctx context.Context, start time.Time) error {
 	}
 }
 
-// prepareShutdown speeds up the shutdown of a node that has not been drained. The shutdown works without it.
-func (a *Agent) prepareShutdown(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, shutdownTime/2)
-	defer cancel()
-	if err := a.rabbit.PrepareShutdown(ctx, string(a.desired.Self)); err != nil {
-		a.log.Warn("the shutdown may wait for the other nodes", "error", err)
-	}
-}
-
 // stopServer stops RabbitMQ, if that has not been done, and says how long it has taken since start.
 func (a *Agent) stopServer(ctx context.Context, start time.Time) {
 	select {
 	case <-a.ended:
 	default:
-		a.prepareShutdown(ctx)
 		if err := a.Stop(ctx); err != nil {
 			a.log.Error("RabbitMQ does not stop", "error", err)
 		}

@@ -14,12 +14,6 @@ func (c *Client) call(ctx context.Context, node, function string, argument, resu
 	return erlang.Node(function, argument).Run(ctx, evaluate, result)
 }
 
-// PrepareShutdown closes a node's listeners, and keeps its shutdown from waiting for the other nodes. The
-// node must be stopped afterwards.
-func (c *Client) PrepareShutdown(ctx context.Context, node string) error {
-	return c.call(ctx, node, "prepare_shutdown", nil, nil)
-}
-
 // QuorumGroups returns the members of all quorum queues, and the messages of queues of all types, in any
 // series. Nodes without a replica of a queue are among its members, as ones on which it does not run.
 //

@@ -157,6 +157,8 @@ type Condition struct {
 	Said string
 	// ExitCode is the exit status of a container that has exited or is about to be restarted.
 	ExitCode int
+	// Restarts is how often the engine has restarted the container.
+	Restarts int
 }
 
 // Condition returns the state of a container together with what its health check has found.
@@ -173,7 +175,9 @@ func (c *Cluster) Condition(ctx context.Context, containerName string) (Conditio
 	case err != nil:
 		return Condition{}, err
 	}
-	condition := Condition{State: inspected.State.Status, ExitCode: inspected.State.ExitCode}
+	condition := Condition{
+		State: inspected.State.Status, ExitCode: inspected.State.ExitCode, Restarts: inspected.RestartCount,
+	}
 	if health := inspected.State.Health; health != nil {
 		condition.Health = health.Status
 		if n := len(health.Log); n > 0 {

@@ -65,6 +65,9 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	if detectionOf(c).PromptElection && selfTest.Check(topology.FeaturePromptElection) == nil {
 		modules[erlang.PromptElection] = nil
 	}
+	if selfTest.Check(topology.FeatureQuickShutdown) == nil {
+		modules[erlang.QuickShutdown] = nil
+	}
 	// On several hosts, the containers have the addresses in a file.
 	if !c.HasHosts() && selfTest.Check(topology.FeaturePeerAddresses) == nil {
 		var seeds []string // A node learns about the other nodes when they connect.

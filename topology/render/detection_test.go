@@ -62,8 +62,10 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 	require.NoError(t, err)
 	var selfTest topology.SelfTest
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_pulse": 15700, "prompt_election": null,
-		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"]}`, render.ErlangModules(cluster, selfTest))
+		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null}`,
+		render.ErlangModules(cluster, selfTest))
 	selfTest.Fail(topology.FeaturePromptElection, "a function is missing")
+	selfTest.Fail(topology.FeatureQuickShutdown, "a function is missing")
 	selfTest.Fail(topology.FeaturePeerAddresses, "a function is missing")
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_pulse": 15700}`,
 		render.ErlangModules(cluster, selfTest))

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 
 	"warren/internal/parallel"
+	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -58,20 +60,9 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 		return nil, err
 	}
 	err = parallel.Each(c.Nodes(), func(node topology.NodeOutput) error {
-		state, err := c.State(ctx, node.Container)
-		if err != nil || state != container.StateRunning {
-			return err
-		}
-		filtered, err := isFiltered(ctx, c, node)
-		if err != nil {
-			return err
-		}
-		if filtered {
-			add(node.Name, "packet filters in the chain %s", chain)
-		}
-		left, err := marks(ctx, c, node)
-		for _, mark := range left {
-			add(node.Name, "the mark %s/%s of a fault inside the node", markDirectory, mark)
+		left, err := leftoversInNode(ctx, c, node)
+		for _, what := range left {
+			add(node.Name, "%s", what)
 		}
 		return err
 	})
@@ -84,6 +75,37 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 	}))
 	slices.Sort(found)
 	return found, err
+}
+
+// leftoversInNode returns what faults have left inside the container of a node. It finds nothing in a
+// container that does not run or exits meanwhile, as one in a restart loop does.
+func leftoversInNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) ([]string, error) {
+	before, err := c.Condition(ctx, node.Container)
+	if err != nil || before.State != container.StateRunning {
+		return nil, err
+	}
+	var left []string
+	filtered, filterErr := isFiltered(ctx, c, node)
+	if filtered {
+		left = append(left, "packet filters in the chain "+chain)
+	}
+	found, marksErr := marks(ctx, c, node)
+	for _, mark := range found {
+		left = append(left, fmt.Sprintf("the mark %s/%s of a fault inside the node", markDirectory, mark))
+	}
+	failure := errors.Join(filterErr, marksErr)
+	if failure == nil {
+		return left, nil
+	}
+	// The engine refuses commands a moment before it reports that the container has exited.
+	if err := wait.Sleep(ctx, time.Second); err != nil {
+		return nil, err
+	}
+	after, err := c.Condition(ctx, node.Container)
+	if err == nil && (after.State != container.StateRunning || after.Restarts != before.Restarts) {
+		return left, nil
+	}
+	return left, failure
 }
 
 // HealAll undoes all that faults have done to a cluster, whoever injected them, and returns when that is seen

@@ -29,6 +29,8 @@ var (
 	addressesSource string
 	//go:embed quiet_logins.erl
 	quietLoginsSource string
+	//go:embed quick_shutdown.erl
+	shutdownSource string
 )
 
 // Node returns a call of a function in warren_node.erl, which observes and changes nodes and replicas.
@@ -68,6 +70,8 @@ const (
 	PeerAddresses = "peer_addresses"
 	// QuietLogins keeps the successful logins of a user out of the log. Its argument is the user's name.
 	QuietLogins = "quiet_logins"
+	// QuickShutdown keeps a shutdown from waiting for nodes that shut down too. It has no argument.
+	QuickShutdown = "quick_shutdown"
 )
 
 func residentModules() map[string]module {
@@ -76,6 +80,7 @@ func residentModules() map[string]module {
 		PromptElection: {PromptElection, electionSource},
 		PeerAddresses:  {PeerAddresses, addressesSource},
 		QuietLogins:    {QuietLogins, quietLoginsSource},
+		QuickShutdown:  {QuickShutdown, shutdownSource},
 	}
 }
 

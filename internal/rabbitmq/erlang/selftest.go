@@ -29,6 +29,7 @@ func testedModules() []testedModule {
 		{resident[NodePulse], []topology.Feature{topology.FeaturePulse}},
 		{resident[PromptElection], []topology.Feature{topology.FeaturePromptElection}},
 		{resident[PeerAddresses], []topology.Feature{topology.FeaturePeerAddresses}},
+		{resident[QuickShutdown], []topology.Feature{topology.FeatureQuickShutdown}},
 		{Fault("", nil).module, []topology.Feature{topology.FeatureFaults}},
 		{BootSandbox().module, []topology.Feature{topology.FeatureBackup}},
 		{Replicas("", nil).module, []topology.Feature{topology.FeatureBackup}},

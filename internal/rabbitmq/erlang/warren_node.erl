@@ -4,7 +4,7 @@
 
 -export([app_state/1, in_maintenance/1, report/1, max_message_size/1, set_address/1, forget_certificates/1,
          quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1, write_missing_plugins/1,
-         prepare_shutdown/1, self_test/1]).
+         self_test/1]).
 
 %% The modules and functions that only some series have. The self-test does not require them.
 -series_specific([{ra, key_metrics, 1}, {rabbit_quorum_queue, add_member, 4}, {rabbit_quorum_queue, add_member, 5},
@@ -54,13 +54,6 @@ forget_certificates(_) ->
     Cache = whereis(ssl_pem_cache_dist),
     _ = Cache =/= undefined andalso gen_server:call(Cache, {unconditionally_clear_pem_cache, self()}),
     ok.
-
-%% prepare_shutdown keeps a shutdown from waiting for other nodes that shut down too. A classic queue that stops
-%% records that in the metadata store, and without a majority that takes Khepri's default timeout of 30 s. The record
-%% is only for display. A connection that is accepted during the shutdown delays it by another 5 s.
-prepare_shutdown(_) ->
-    ok = application:set_env(khepri, default_timeout, 500),
-    lists:foreach(fun ranch:suspend_listener/1, maps:keys(ranch:info())).
 
 %% write_missing_plugins waits for the node to boot. It then writes into a file which plugins are enabled and do not
 %% run, and which authentication backends and mechanisms are configured although their plugin does not run. RabbitMQ

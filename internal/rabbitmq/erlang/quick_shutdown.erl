@@ -1,0 +1,49 @@
+%% quick_shutdown keeps the shutdown of a node from waiting for other nodes that shut down at the same time. It handles
+%% SIGTERM just before Erlang's own handler, which stops RabbitMQ.
+%%
+%% Without a majority, RabbitMQ 4.3 waits in two places. A classic queue that stops records its state in the metadata
+%% store, which fails after Khepri's default timeout of 30 s. And a channel that uses a quorum queue holds up its
+%% connection for 5 s.
+-module(quick_shutdown).
+-behaviour(gen_event).
+
+-export([start/1, init/1, handle_event/2, handle_call/2, self_test/1]).
+
+%% Milliseconds for a write to the metadata store during the shutdown.
+-define(STORE_TIMEOUT, 500).
+%% Milliseconds that the replicas keep running after the connections have closed, so that the other nodes still have a
+%% majority while they close theirs.
+-define(GRACE_PERIOD, 1000).
+%% Milliseconds after which the shutdown begins in any case.
+-define(TIMEOUT, 2000).
+
+%% The handler that was added last is called first.
+start(_) -> ok = gen_event:add_handler(erl_signal_server, ?MODULE, []).
+
+init([]) -> {ok, none}.
+
+handle_call(_, State) -> {ok, ok, State}.
+
+handle_event(sigterm, State) ->
+    ok = application:set_env(khepri, default_timeout, ?STORE_TIMEOUT),
+    {_, Ref} = spawn_monitor(fun() -> rabbit:is_running() andalso disconnect_clients() end),
+    receive
+        {'DOWN', Ref, _, _, _} -> ok
+    after ?TIMEOUT -> demonitor(Ref, [flush])
+    end,
+    {ok, State};
+handle_event(_, State) ->
+    {ok, State}.
+
+%% A node that has been drained has no connections, and does not wait.
+disconnect_clients() ->
+    lists:foreach(fun ranch:suspend_listener/1, maps:keys(ranch:info())),
+    case rabbit_maintenance:close_all_client_connections() of
+        {ok, 0} -> ok;
+        {ok, _} -> timer:sleep(?GRACE_PERIOD)
+    end.
+
+self_test(_) ->
+    Listeners = maps:keys(ranch:info()),
+    ok = disconnect_clients(),
+    lists:foreach(fun(Listener) -> ok = ranch:resume_listener(Listener) end, Listeners).

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -14,7 +15,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"warren/internal/engine"
-	"warren/internal/parallel"
 	"warren/operate/cluster"
 	"warren/topology/certificate"
 )
@@ -42,34 +42,51 @@ type Result struct {
 	Error string `json:"error,omitempty"`
 }
 
+// task is the renewal of one certificate.
+type task struct {
+	holder
+	result Result
+	// inUse is the certificate that the server has to use. It is nil if the server does not run.
+	inUse *x509.Certificate
+	err   error
+}
+
 // Run replaces the certificates that are due, and makes the servers use them without closing a connection.
 // It goes on with the other servers if one fails, and can be called again after an interruption.
 func (r Renewal) Run(ctx context.Context, c *cluster.Cluster) ([]Result, error) {
-	type task struct {
-		holder
-		result Result
-	}
 	var tasks []*task
+	var installing sync.WaitGroup
 	for _, h := range holders(c) {
-		tasks = append(tasks, &task{holder: h, result: Result{Name: h.name}})
+		t := &task{holder: h, result: Result{Name: h.name}}
+		tasks = append(tasks, t)
+		installing.Go(func() { t.err = r.replaceFile(ctx, c, t) })
 	}
-	err := parallel.All(tasks, func(t *task) error {
-		if err := r.renew(ctx, c, t.holder, &t.result); err != nil {
-			t.result.Error = err.Error()
-			return fmt.Errorf("%s: %w", t.name, err)
-		}
-		return nil
-	})
+	installing.Wait()
+
+	// A node reloads through rabbitmqctl, which counts against its memory limit. Two of these at the same time
+	// can get a small node killed, so the servers take turns.
+	reloaded := map[string]bool{}
 	var results []Result
+	var failures []error
 	for _, t := range tasks {
-		if !t.result.Expires.IsZero() || t.result.Error != "" {
+		if t.err == nil && t.inUse != nil {
+			t.err = t.activate(ctx, t.inUse, t.result.Renewed && !reloaded[t.container])
+			reloaded[t.container] = t.result.Renewed
+		}
+		if t.err != nil {
+			t.result.Error = t.err.Error()
+			failures = append(failures, fmt.Errorf("%s: %w", t.name, t.err))
+		}
+		if !t.result.Expires.IsZero() || t.err != nil {
 			results = append(results, t.result)
 		}
 	}
-	return results, err
+	return results, errors.Join(failures...)
 }
 
-func (r Renewal) renew(ctx context.Context, c *cluster.Cluster, h holder, result *Result) error {
+// replaceFile installs the successor of a certificate if it is due, and records that in the task.
+func (r Renewal) replaceFile(ctx context.Context, c *cluster.Cluster, t *task) error {
+	h, result := t.holder, &t.result
 	state, err := c.State(ctx, h.container)
 	switch {
 	case err != nil:
@@ -109,10 +126,10 @@ func (r Renewal) renew(ctx context.Context, c *cluster.Cluster, h holder, result
 	if time.Now().After(installed.NotAfter) {
 		return errors.New("its certificate has expired, and there is no newer one")
 	}
-	if !running { // It reads the file when it starts.
-		return nil
+	if running { // Otherwise it reads the file when it starts.
+		t.inUse = installed
 	}
-	return h.activate(ctx, installed, due)
+	return nil
 }
 
 // successor returns the certificate that replaces an installed one, and whether there is one.

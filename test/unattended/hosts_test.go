@@ -213,7 +213,9 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 	assert.Empty(t, s.webhook.notifications())
 	counts := slices.Collect(maps.Values(started.Leaders))
 	assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, "leaders: %v", started.Leaders)
-	assert.Empty(t, livetest.Diagnoses(t, c))
+	for _, diagnosis := range livetest.Diagnoses(t, c) {
+		assert.EqualValues(t, "not-replicated", diagnosis.Name, "only the classic queues are worth a warning")
+	}
 	requireClassicMessages(t, c, c.Nodes()...)
 
 	t.Log("the silences have ended, and without TLS too, only one Alertmanager notifies")

@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -214,10 +213,11 @@ func backlogs(t *testing.T, c *cluster.Cluster) (end func()) {
 			deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)
 			assert.NoError(t, err)
 			for wait.Sleep(ctx, each) == nil {
-				var delivery amqp.Delivery
 				select {
-				case delivery = <-deliveries:
-					assert.NoError(t, delivery.Ack(false))
+				case delivery := <-deliveries:
+					if !assert.NoError(t, delivery.Ack(false)) {
+						return
+					}
 				case <-ctx.Done():
 				}
 			}

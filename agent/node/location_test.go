@@ -6,10 +6,10 @@ import (
 	"path/filepath"
 	"testing"
 
-	"warren/topology"
-
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/topology"
 )
 
 func TestANodeStartsOnlyWithTheDataThatItsVolumeNames(t *testing.T) {

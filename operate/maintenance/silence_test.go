@@ -3,11 +3,11 @@ package maintenance
 import (
 	"testing"
 
-	"warren/topology"
-	"warren/topology/stackconfig"
-
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"warren/topology"
+	"warren/topology/stackconfig"
 )
 
 func TestOnlyAlertsWithASpareAreSilenced(t *testing.T) {

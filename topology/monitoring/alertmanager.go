@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"warren/topology"
-
 	"go.yaml.in/yaml/v3"
+
+	"warren/topology"
 )
 
 // alertmanagerFile is the configuration of Alertmanager. What an operator writes stays as it is written.
@@ -126,7 +126,8 @@ func prependRoute(parent *yaml.Node, first route) {
 			others = append(others, pair...)
 		}
 	}
-	parent.Content = append(others, new(node(key)), &yaml.Node{Kind: yaml.SequenceNode, Content: routes})
+	others = append(others, new(node(key)), &yaml.Node{Kind: yaml.SequenceNode, Content: routes})
+	parent.Content = others
 }
 
 // DefaultAlertmanagerConf is AlertmanagerConf without receivers.

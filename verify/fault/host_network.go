@@ -84,7 +84,7 @@ func isolateHosts(
 	if len(in) == 0 || len(out) == 0 {
 		return nil, errors.New("there is nothing to cut: all hosts are on one side")
 	}
-	injection, err := Inject(ctx, what, func(ctx context.Context) error {
+	return Inject(ctx, what, func(ctx context.Context) error {
 		err := parallel.Each(in, func(h topology.Host) error {
 			args := append([]string{hostRuleComment}, hostAddresses(out)...)
 			_, err := shellOn(c, h).run(ctx, hostCutScript, args...)
@@ -100,9 +100,6 @@ func isolateHosts(
 		}
 		return eachPair(in, out, func(from, to topology.Host) error { return awaitLink(ctx, c, from, to, 0) })
 	})
-	if err == nil {
-	}
-	return injection, err
 }
 
 // delayHosts returns an Inject that makes every packet between hosts take longer.

@@ -125,7 +125,7 @@ func silenceHost(ctx context.Context, host topology.Host, command, what string) 
 	if err != nil {
 		return nil, err
 	}
-	injection, err := Inject(ctx, what, func(ctx context.Context) error {
+	return Inject(ctx, what, func(ctx context.Context) error {
 		if err := h.ping(ctx); err != nil {
 			return fmt.Errorf("host %s did not answer before: %w", host.Name, err)
 		}
@@ -139,9 +139,6 @@ func silenceHost(ctx context.Context, host topology.Host, command, what string) 
 			return nil
 		})
 	}, h.restore)
-	if err == nil {
-	}
-	return injection, err
 }
 
 // restartEngine restarts the engine of the leader's host.

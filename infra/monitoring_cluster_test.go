@@ -296,7 +296,7 @@ func (w watcher) alerts(states ...string) []string {
 	w.api("alerts", &data)
 	var names []string
 	for _, alert := range data.Alerts {
-		if slices.Contains(states, alert.State) {
+		if slices.Contains(states, alert.State) && alert.Labels["alertname"] != monitoring.Watchdog {
 			names = append(names, alert.Labels["alertname"])
 		}
 	}

@@ -27,7 +27,8 @@ const (
 type DataLocation struct {
 	// Directory is the node's own directory on its host, or empty for the volume.
 	Directory string `json:"directory,omitempty"`
-	// Token is a random text that distinguishes the data in the directory from any older copy.
+	// Token is a random text that identifies the data in the directory. It changes when Warren moves or restores
+	// them.
 	Token string `json:"token,omitempty"`
 	// Leftover is the other directory of a move that has not finished, or an empty text for the volume. It
 	// contains an incomplete or obsolete copy.

@@ -129,6 +129,8 @@ type NodeOutput struct {
 	DataDirectory string `json:"dataDirectory,omitempty"`
 	// DataToken is the content of [TokenFile] in that directory. It is not a secret.
 	DataToken string `json:"dataToken,omitempty"`
+	// DataOnOwnDisk reports that the directory is on another file system than Docker's volumes.
+	DataOnOwnDisk bool `json:"dataOnOwnDisk,omitempty"`
 }
 
 // LoadBalancerOutput tells how to reach the load balancer; its ports are those published on the host.

@@ -250,7 +250,8 @@ func (d *deployment) check(ctx *pulumi.Context) error {
 	d.outputs.Version, d.outputs.Owner, d.outputs.Engine = release.Version, d.Owner, d.engineAddress
 	d.outputs.SelfTest = d.selfTest
 	for i, node := range d.outputs.Nodes {
-		d.outputs.Nodes[i].DataToken = d.Found.DataToken(node)
+		data := d.Found.DataDirectoryOf(node)
+		d.outputs.Nodes[i].DataToken, d.outputs.Nodes[i].DataOnOwnDisk = data.Token, data.OwnDisk
 	}
 	d.outputs.Users = logins(d.Topology, d.Secrets, d.app, d.args.UserPasswords)
 	d.outputs.CACertificate, d.outputs.InlineDefinitions = d.TLS.Authority, d.args.Definitions != ""

@@ -132,7 +132,15 @@ func (a nodeArgs) takeOut(ctx context.Context, program *pulumi.Context) error {
 	if _, err := stopContainer(ctx, old, job, a.Topology.Stack, a.Owner); err != nil {
 		return err
 	}
-	return removeContainer(ctx, old, cluster.ContainerName(a.node), a.Topology.Stack, a.Owner)
+	if err := removeContainer(ctx, old, cluster.ContainerName(a.node), a.Topology.Stack, a.Owner); err != nil {
+		return err
+	}
+	left := a.Found.Last.Data[a.node.Name].Path
+	if left == "" || !a.Found.Moves(cluster, a.node) {
+		return nil
+	}
+	// The node is about to vote on another host, so it must never return to these data.
+	return datadir.Host{Docker: old, Image: cluster.Image, Owner: a.Owner}.Retire(ctx, left)
 }
 
 // container has what the container of the node in a cluster has in common with its trial.

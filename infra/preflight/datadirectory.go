@@ -14,13 +14,23 @@ import (
 	"warren/topology"
 )
 
+// DataDirectory describes the data directory of a node.
+type DataDirectory struct {
+	// Path is the directory on the node's host, and Token identifies the data in it.
+	Path, Token string
+	// OwnDisk reports that it is on another file system than Docker's volumes.
+	OwnDisk bool
+}
+
 // DataRequest returns where the data of a node are to be. It returns false if they are certainly in the
 // node's volume and stay there, so that nothing has to be looked at.
 func (s *LiveState) DataRequest(cluster *topology.Cluster, n topology.Node) (datadir.Request, bool) {
+	last := s.Last.Data[n.Name]
 	r := datadir.Request{
 		Volume: cluster.VolumeName(n), Directory: cluster.DataDirectoryOf(n),
-		NewToken: s.dataTokens[n.Name], LastToken: s.Last.DataTokens[n.Name],
+		NewToken: s.data[n.Name].Token, LastToken: last.Token,
 	}
+	r.HadOwnDisk = last.OwnDisk && last.Path == r.Directory && s.Last.NodeHosts[n.Name] == n.Host
 	if r.Directory != "" {
 		return r, true
 	}
@@ -31,13 +41,13 @@ func (s *LiveState) DataRequest(cluster *topology.Cluster, n topology.Node) (dat
 	return r, s.volumes[Place{n.Host, r.Volume}]
 }
 
-// DataToken returns the token that the data directory of a node has after this deployment, or an empty text
-// if the node has none. It must be called after [Check].
-func (s *LiveState) DataToken(node topology.NodeOutput) string {
+// DataDirectoryOf describes the data directory that a node has after this deployment. The result is empty if
+// the node has none. It must be called after [Check].
+func (s *LiveState) DataDirectoryOf(node topology.NodeOutput) DataDirectory {
 	if s.IsUnreachable(node.Host) {
-		return s.Last.DataTokens[node.Name]
+		return s.Last.Data[node.Name]
 	}
-	return s.dataTokens[node.Name]
+	return s.data[node.Name]
 }
 
 // adoptableVolumes returns a stand-in for each volume that is lost although the node's data directory is
@@ -83,9 +93,13 @@ func (s *LiveState) directoryProblems(
 		p.plan, p.err = host.Plan(ctx, p.request)
 		return nil
 	})
-	s.dataTokens = map[string]string{}
+	s.data = map[string]DataDirectory{}
 	for _, p := range placements {
-		s.dataTokens[p.node.Name] = p.plan.Token
+		if p.request.Directory != "" {
+			s.data[p.node.Name] = DataDirectory{
+				Path: p.request.Directory, Token: p.plan.Token, OwnDisk: !p.plan.SharesDockerDisk,
+			}
+		}
 	}
 	problems, warnings := judgePlacements(cluster, placements)
 	report.Warnings = slices.Concat(report.Warnings, warnings, s.abandonedDirectories(cluster))

@@ -28,8 +28,8 @@ type LastDeployment struct {
 	// Nodes are the names of the nodes, NodeHosts the names of their hosts.
 	Nodes     []string
 	NodeHosts map[string]string
-	// DataTokens are the tokens of the nodes' data directories.
-	DataTokens map[string]string
+	// Data describes the nodes' data directories, by the node's name. It is nil if no node has one.
+	Data map[string]DataDirectory
 	// Hosts are the hosts that the stack was spread over.
 	Hosts []topology.Host
 	// Series is that of RabbitMQ.
@@ -158,9 +158,12 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	var out struct {
 		Owner, WarrenVersion    string
 		AMQPURL, RabbitMQSeries string
-		Nodes                   []struct{ Name, NodeName, Host, DataToken string }
-		Hosts                   []topology.Host
-		SelfTest                topology.SelfTest
+		Nodes                   []struct {
+			Name, NodeName, Host, DataDirectory, DataToken string
+			DataOnOwnDisk                                  bool
+		}
+		Hosts    []topology.Host
+		SelfTest topology.SelfTest
 	}
 	text, _ := json.Marshal(outputs) // they were JSON
 	_ = json.Unmarshal(text, &out)   // an output of another type is skipped
@@ -177,10 +180,10 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 		}
 		last.Nodes = append(last.Nodes, n.Name)
 		if n.DataToken != "" {
-			if last.DataTokens == nil {
-				last.DataTokens = map[string]string{}
+			if last.Data == nil {
+				last.Data = map[string]DataDirectory{}
 			}
-			last.DataTokens[n.Name] = n.DataToken
+			last.Data[n.Name] = DataDirectory{Path: n.DataDirectory, Token: n.DataToken, OwnDisk: n.DataOnOwnDisk}
 		}
 		if n.Host != "" {
 			if last.NodeHosts == nil {

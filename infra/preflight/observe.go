@@ -38,8 +38,8 @@ type LiveState struct {
 	// resources are the stack's containers, volumes and networks with who made them.
 	resources []resource
 	inventory
-	// dataTokens are the tokens that the nodes' data directories get or keep, by the node's name.
-	dataTokens map[string]string
+	// data describes the nodes' data directories after this deployment, by the node's name.
+	data map[string]DataDirectory
 }
 
 // Container is a container of the stack.

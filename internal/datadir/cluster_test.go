@@ -79,6 +79,9 @@ echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/lin
 
 	t.Log("only the owner's directories are deleted")
 	require.NoError(t, move(t.Context(), 1))
+	require.NoError(t, h.Retire(t.Context(), directories[1]))
+	assert.ErrorAs(t, move(t.Context(), 1), &topology.MissingDataError{}, "retired data are not used")
+	assert.Equal(t, want, in(directories[1], digest), "but they are kept")
 	other := filepath.Join(parents[0], "warren-other-rabbit1")
 	require.NoError(t, os.Mkdir(other, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(other, topology.OwnerFile),

@@ -35,6 +35,8 @@ type Request struct {
 	// LastToken identifies the data that the node had in its last deployment. A node whose volume is lost takes
 	// over only these data. With an older copy, it would vote with an outdated Raft log.
 	LastToken string
+	// HadOwnDisk reports that Directory was on another file system than Docker's volumes in the last deployment.
+	HadOwnDisk bool
 	// NewToken identifies the data after a move. If it is empty, a random token is used.
 	NewToken string
 }
@@ -136,6 +138,9 @@ func decide(o observation, r Request, owner string) (Action, error) {
 			"dataDirectory", path.Dir(r.Directory))
 	case current != "" && strings.HasPrefix(r.Directory, current+"/"):
 		return Keep, fmt.Errorf("the directory %s is inside the node's current data: choose another", r.Directory)
+	case current == "" && r.HadOwnDisk && o.requested.empty && o.requested.device == o.volume.device:
+		return Keep, fmt.Errorf("%s was on a disk of its own, and that disk is not mounted: mount it or its "+
+			"replacement, or choose another dataDirectory", path.Dir(r.Directory))
 	case isOwn && o.requested.token == o.location.Token:
 		return Keep, fmt.Errorf("%s contains the data that the node is using, under another path or as a copy. Do "+
 			"not delete them: keep the old dataDirectory, or choose an empty directory", r.Directory)

@@ -44,6 +44,14 @@ func TestDecide(t *testing.T) {
 			Request{Directory: a, LastToken: "T"}, Adopt, "",
 		},
 
+		"a lost volume, and a new disk": {
+			observation{volume: empty, current: empty, requested: contents{empty: true, device: "2"}},
+			Request{Directory: a, LastToken: "T", HadOwnDisk: true}, Move, "",
+		},
+		"a lost volume, and no disk": {
+			observation{volume: empty, current: empty, requested: empty},
+			Request{Directory: a, LastToken: "T", HadOwnDisk: true}, Keep, "not mounted",
+		},
 		"not mounted": {
 			observation{inA, empty, empty, empty}, Request{Directory: a}, Keep, "not mounted",
 		},

@@ -250,3 +250,14 @@ func (h Host) delete(ctx context.Context, parent, name, tokenInUse string) ([]st
 	}
 	return deleted, nil
 }
+
+// Retire marks the owner's data in a directory as outdated, so that no node adopts them. It keeps the data.
+func (h Host) Retire(ctx context.Context, directory string) error {
+	m, inside := place{directory: directory}.mount("/place")
+	const script = `if [[ $(owner_of "$1") == "$2" ]]; then rm -f "$1/$token"; sync -f "$1"; fi`
+	_, err := h.run(ctx, []mount.Mount{m}, script, inside, h.Owner)
+	if err != nil && !errors.Is(err, errNoParent) {
+		return fmt.Errorf("mark the data in %s as outdated: %w", directory, err)
+	}
+	return nil
+}

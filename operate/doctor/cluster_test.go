@@ -18,7 +18,9 @@ import (
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
+	"warren/operate/maintenance"
 	"warren/test/livetest"
+	"warren/topology"
 	"warren/verify/fault"
 )
 
@@ -89,7 +91,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	})
 	t.Run("node-down", func(t *testing.T) {
 		require.NoError(t, c.Stop(t.Context(), node.Container, time.Minute))
-		fix(t, diagnosed(t, c, "node-down"))
+		start(t, c, diagnosed(t, c, "node-down"), node.Name, node)
 		livetest.Healthy(t, c)
 	})
 	t.Run("app-stopped", func(t *testing.T) {
@@ -167,7 +169,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 					}))
 			})
 		}
-		fix(t, diagnosed(t, c, "leaders-not-spread"))
+		start(t, c, diagnosed(t, c, "leaders-not-spread"), "--all", c.Nodes()...)
 		require.NoError(t, wait.Until(patient(t), time.Second, "leaders to be spread",
 			func(ctx context.Context) error {
 				status, err := doctor.Observe(ctx, c)
@@ -252,4 +254,15 @@ func fix(t *testing.T, d doctor.Diagnosis) {
 			require.NoError(t, err, "%s: %s", line, output)
 		}
 	}
+}
+
+// start requires that the fix of a diagnosis is `warren start` with an argument, and does what that command
+// does.
+func start(
+	t *testing.T, c *cluster.Cluster, d doctor.Diagnosis, argument string, nodes ...topology.NodeOutput,
+) {
+	t.Helper()
+	require.Contains(t, strings.Join(d.Fix, "\n"), "warren start "+argument)
+	_, err := maintenance.Maintenance{Cluster: c, Progress: t.Output()}.Start(t.Context(), nodes)
+	require.NoError(t, err)
 }

@@ -111,7 +111,7 @@ test: unit examples lint ## run everything that must pass: unit tests, linters, 
 test-faults: ## run the long tests, for hours: every fault, every diagnosis, rolls and scaling under traffic
 	@tools/install
 	@images/build $(ALL_IMAGES)
-	@WARREN_SCHEDULES=100000 go test -count=1 -timeout 60m ./agent/plan/...
+	@WARREN_SCHEDULES=100000 go test -count=1 -timeout 60m ./internal/plan/...
 	@WARREN_SCHEDULES=100000 go -C clients test -count=1 -timeout 60m -run 'TestSchedules|TestSlowBroker|TestWhatIsReceived|TestMutants'
 	@tools/cluster-tests --long
 	@WARREN_TEST_FAULTS=all tools/cluster-tests ./test/alerts -run TestFaultsFireTheirAlerts -timeout 10h

@@ -20,4 +20,4 @@ config:
     loadBalancerManagement: 16671
     stats: 9404
   # The tutorial's own queue, so that its scripts work.
-  warren:application: application/tutorial.yaml
+  warren:application: examples/application/tutorial.yaml

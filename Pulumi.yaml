@@ -186,5 +186,5 @@ config:
     default: "admin"
   application:
     description: the file that describes the application, a list of files, or []
-    default: "application/app.yaml"
+    default: "examples/application/app.yaml"
 # End of what is generated.

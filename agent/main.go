@@ -16,10 +16,10 @@ import (
 	"syscall"
 
 	"warren/agent/node"
-	"warren/agent/observe"
-	"warren/agent/peer"
-	"warren/agent/plan"
 	"warren/agent/reconcile"
+	"warren/internal/observe"
+	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/topology"
 	"warren/topology/certificate"

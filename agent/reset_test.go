@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"warren/agent/observe"
-	"warren/agent/plan"
+	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/test/testcluster"
 	"warren/topology"
 )

@@ -18,29 +18,23 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// mayImport says which other folders the packages in a folder may import, beside internal.
-// docs/architecture.md tells why. Only tests may import lab: none of it is linked into the operator's
-// command.
+// mayImport lists, for each top-level directory, the other directories that its packages may import. Every
+// directory except clients may also import internal. docs/architecture.md explains the rules.
 var mayImport = map[string][]string{
 	"topology":         nil,
 	"definitions":      {"topology"},
-	"definitions/live": {"topology", "definitions", "agent/plan", "agent/observe"},
+	"definitions/live": {"topology", "definitions"},
 	"clients":          nil,
 	"internal":         {"topology"},
-	"agent/plan":       {"topology"},
-	"agent/observe":    {"topology", "agent/plan", "agent/peer"},
-	"agent/peer":       {"topology"},
-	"agent":            {"topology", "agent/plan", "agent/observe", "agent/peer"},
+	"agent":            {"topology"},
 	"images":           nil,
-	"infra": {"topology", "definitions", "definitions/live", "agent/plan", "agent/observe", "agent/peer",
-		"agent", "images"},
-	"operate": {"topology", "definitions", "definitions/live", "agent/plan", "agent/observe", "clients"},
-	"verify":  {"topology", "agent/plan", "clients", "operate"},
-	"lab":     {"topology", "agent/plan", "clients", "operate", "verify", "infra"},
-	"cmd": {"topology", "definitions", "definitions/live",
-		"agent/plan", "clients", "operate", "verify", "infra"},
-	"tools": nil,
-	"test":  {"topology", "agent/plan", "agent/peer", "agent", "infra", "operate", "verify", "lab"},
+	"infra":            {"topology", "definitions", "definitions/live", "agent", "images"},
+	"operate":          {"topology", "definitions", "definitions/live", "clients"},
+	"verify":           {"topology", "clients", "operate"},
+	"lab":              {"topology", "clients", "operate", "verify", "infra"},
+	"cmd":              {"topology", "definitions", "definitions/live", "clients", "operate", "verify", "infra"},
+	"tools":            nil,
+	"test":             {"topology", "agent", "infra", "operate", "verify", "lab"},
 }
 
 // module is how the paths of the project's packages begin.
@@ -71,16 +65,16 @@ func TestClientsRequireNeitherPulumiNorDocker(t *testing.T) {
 
 func TestViolationsAreFound(t *testing.T) {
 	assert.Equal(t, []string{
-		"agent/plan imports agent/reconcile: agent/plan may import only topology",
+		"internal/plan imports agent/reconcile: internal may import only topology",
 		"attic is in no known folder: add it to mayImport",
 		"clients imports internal/wait: clients may import nothing of this module",
 		"infra/component imports operate/doctor: infra may import only topology, definitions, " +
-			"definitions/live, agent/plan, agent/observe, agent/peer, agent, images",
+			"definitions/live, agent, images",
 	}, violations([]sourcePackage{
 		{path: "topology", imports: []string{"topology/stackconfig", "internal/suggest"}},
 		{path: "topology/stackconfig"},
-		{path: "agent/plan", imports: []string{"agent/reconcile", "topology"}},
-		{path: "infra/component", imports: []string{"operate/doctor", "agent/plan"}},
+		{path: "internal/plan", imports: []string{"agent/reconcile", "topology"}},
+		{path: "infra/component", imports: []string{"operate/doctor", "internal/plan"}},
 		{path: "clients", imports: []string{"internal/wait", "clients/internal/transport"}},
 		{path: "attic"},
 	}))
@@ -113,7 +107,7 @@ func violations(packages []sourcePackage) []string {
 
 // folderOf is the folder of mayImport that a package is in.
 func folderOf(path string) string {
-	if path == "agent/plan" || path == "agent/observe" || path == "agent/peer" || path == "definitions/live" {
+	if path == "definitions/live" {
 		return path
 	}
 	folder, _, _ := strings.Cut(path, "/")

@@ -178,14 +178,15 @@ const (
 	StreamQueue  = "stream"
 )
 
-// Names in the applications that come with Warren: application/app.yaml and application/tutorial.yaml.
+// Names in the applications that come with Warren: examples/application/app.yaml and
+// examples/application/tutorial.yaml.
 const (
 	DefaultExchange   = "ha_exchange"
 	DefaultQueue      = "ha_queue"
 	DefaultRoutingKey = "ha_route"
 
 	// DefaultApplicationFile is the file with the application's topology.
-	DefaultApplicationFile = "application/app.yaml"
+	DefaultApplicationFile = "examples/application/app.yaml"
 )
 
 // Task is routine work that is meant to run on a timer. The cluster remembers when each task has last

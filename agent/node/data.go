@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/topology"
 )

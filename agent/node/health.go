@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"warren/agent/peer"
+	"warren/internal/peer"
 	"warren/internal/wait"
 	"warren/topology"
 )

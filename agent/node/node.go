@@ -16,10 +16,10 @@ import (
 	"syscall"
 	"time"
 
-	"warren/agent/observe"
-	"warren/agent/peer"
-	"warren/agent/plan"
 	"warren/agent/reconcile"
+	"warren/internal/observe"
+	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"warren/agent/observe"
-	"warren/agent/peer"
-	"warren/agent/plan"
+	"warren/internal/observe"
+	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/wait"
 	"warren/topology"
 )

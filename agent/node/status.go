@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"warren/agent/peer"
-	"warren/agent/plan"
 	"warren/internal/httpserver"
+	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/wait"
 	"warren/topology"
 )

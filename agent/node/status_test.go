@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/peer"
-	"warren/agent/plan"
+	"warren/internal/peer"
+	"warren/internal/plan"
 )
 
 // agents returns the agents of some seeds, which reach each other.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 )
 

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/plan"
 	"warren/agent/reconcile"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 )
 

@@ -9,9 +9,9 @@ import (
 	"os"
 	"time"
 
-	"warren/agent/observe"
-	"warren/agent/peer"
-	"warren/agent/plan"
+	"warren/internal/observe"
+	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/topology"
 )

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/wait"
 	"warren/topology"
 )

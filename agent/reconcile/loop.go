@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/wait"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"warren/agent/plan"
 	"warren/internal/interrupt"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
 	"warren/internal/wait"

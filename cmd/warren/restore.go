@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"warren/agent/plan"
 	"warren/definitions/live"
 	"warren/infra/deploy"
 	"warren/internal/engine"
+	"warren/internal/plan"
 	"warren/internal/terminal"
 	"warren/operate/backup"
 	"warren/operate/cluster"

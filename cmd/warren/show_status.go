@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/terminal"
 	"warren/operate/doctor"
 )

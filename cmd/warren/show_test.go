@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
 	"warren/topology"

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"warren/agent/observe"
-	"warren/agent/plan"
 	"warren/definitions"
+	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"

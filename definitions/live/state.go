@@ -12,8 +12,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"warren/agent/observe"
 	"warren/definitions"
+	"warren/internal/observe"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"

@@ -20,12 +20,12 @@ import (
 // tutorial's own script then find all that they declare, and change nothing.
 func TestTutorialsSetupRuns(t *testing.T) {
 	stack := livestack.New(t, map[string]any{
-		"warren:image": "warren/rabbitmq:3.10", "warren:application": "application/tutorial.yaml",
+		"warren:image": "warren/rabbitmq:3.10", "warren:application": "examples/application/tutorial.yaml",
 		"warren:nodeTypes": map[string]string{"rabbit2": "ram"},
 	})
 	c := livetest.Connect(t, stack.MustUp())
-	require.Equal(t, []string{"application/tutorial.yaml"}, c.Outputs().Application)
-	file, err := os.ReadFile("../../application/tutorial.yaml")
+	require.Equal(t, []string{"examples/application/tutorial.yaml"}, c.Outputs().Application)
+	file, err := os.ReadFile("../../examples/application/tutorial.yaml")
 	require.NoError(t, err)
 	count, err := apply(t, c, string(file), live.Options{})
 	require.NoError(t, err)

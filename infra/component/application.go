@@ -18,10 +18,10 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"warren/agent/plan"
 	"warren/definitions"
 	"warren/definitions/live"
 	"warren/infra/preflight"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/suggest"
 	"warren/internal/wait"

@@ -36,8 +36,8 @@ func clusterOf(t *testing.T, texts ...string) (string, *topology.Cluster) {
 
 func TestOwnApplicationsHaveNoMistakes(t *testing.T) {
 	for _, test := range []struct{ file, image string }{
-		{"application/app.yaml", ""}, {"application/app.yaml", "warren/rabbitmq:3.10"},
-		{"application/tutorial.yaml", "warren/rabbitmq:3.10"},
+		{"examples/application/app.yaml", ""}, {"examples/application/app.yaml", "warren/rabbitmq:3.10"},
+		{"examples/application/tutorial.yaml", "warren/rabbitmq:3.10"},
 	} {
 		cluster, err := stackconfig.New("dev",
 			topology.Config{Image: test.image, Application: topology.FilesConfig{test.file}})

@@ -12,7 +12,7 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

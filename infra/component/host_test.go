@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/plan"
 	"warren/infra/preflight"
+	"warren/internal/plan"
 	"warren/test/enginetest"
 	"warren/test/pulumitest"
 	"warren/topology"

@@ -4,8 +4,8 @@ import (
 	"github.com/pulumi/pulumi-docker/sdk/v4/go/docker"
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
-	"warren/agent/plan"
 	"warren/infra/preflight"
+	"warren/internal/plan"
 	"warren/topology"
 	"warren/topology/render"
 )

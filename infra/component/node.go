@@ -14,10 +14,10 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
 
 	"warren/agent/node"
-	"warren/agent/plan"
 	"warren/infra/preflight"
 	"warren/internal/datadir"
 	"warren/internal/engine"
+	"warren/internal/plan"
 	"warren/topology"
 	"warren/topology/render"
 )

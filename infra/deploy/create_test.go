@@ -137,7 +137,7 @@ func TestSchemasFitTheFiles(t *testing.T) {
 	}
 	for schema, files := range map[string][]string{
 		"stack.schema.json": {dir + "/Pulumi.prod.yaml", "../../Pulumi.staging.yaml", "../../Pulumi.tutorial.yaml"},
-		"app.schema.json":   {dir + "/app.yaml", "../../application/app.yaml"},
+		"app.schema.json":   {dir + "/app.yaml", "../../examples/application/app.yaml"},
 	} {
 		for _, file := range files {
 			text, err := os.ReadFile(file)

@@ -8,8 +8,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"warren/agent/plan"
 	"warren/internal/engine"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/moby/moby/api/types/volume"
 	"github.com/moby/moby/client"
 
-	"warren/agent/plan"
 	"warren/internal/engine"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/moby/moby/client"
 
-	"warren/agent/plan"
 	"warren/internal/engine"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"warren/agent/plan"
 	"warren/internal/engine"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"warren/agent/observe"
-	"warren/agent/plan"
 	"warren/internal/engine"
+	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/internal/wait"
 	"warren/topology"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/test/enginetest"
 )
 

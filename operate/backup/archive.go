@@ -39,7 +39,7 @@ import (
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 )
 
 func TestAnImageMustBeOfTheSeriesAndNoOlder(t *testing.T) {

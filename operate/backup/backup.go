@@ -20,9 +20,9 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"golang.org/x/sync/errgroup"
 
-	"warren/agent/observe"
-	"warren/agent/plan"
 	"warren/internal/engine"
+	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/release"
 	"warren/internal/tempnode"

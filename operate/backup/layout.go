@@ -14,7 +14,7 @@ import (
 
 	"github.com/docker/go-units"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
 	"warren/topology"

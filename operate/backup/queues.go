@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/rabbitmq/erlang"
 	"warren/operate/cluster"

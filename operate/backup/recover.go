@@ -15,9 +15,9 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 
-	"warren/agent/plan"
 	"warren/internal/engine"
 	"warren/internal/parallel"
+	"warren/internal/plan"
 	"warren/operate/cluster"
 	"warren/topology"
 )

@@ -12,7 +12,7 @@ import (
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/rabbitmq/erlang"
 	"warren/internal/wait"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/operate/messages"
 	"warren/topology"
 )

@@ -11,8 +11,8 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 
-	"warren/agent/plan"
 	"warren/internal/engine"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/rabbitmq/erlang"
 	"warren/operate/messages"

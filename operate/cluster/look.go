@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/wait"
 	"warren/topology"
 )

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"warren/agent/observe"
-	"warren/agent/plan"
+	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/topology"
 )

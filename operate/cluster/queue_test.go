@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/observe"
-	"warren/agent/plan"
+	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/topology"
 )

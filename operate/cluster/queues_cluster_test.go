@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/observe"
+	"warren/internal/observe"
 	"warren/operate/cluster"
 	"warren/test/livetest"
 )

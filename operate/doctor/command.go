@@ -3,7 +3,7 @@ package doctor
 import (
 	"strings"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/terminal"
 	"warren/operate/cluster"
 )

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"warren/agent/observe"
+	"warren/internal/observe"
 	"warren/operate/cluster"
 )
 

@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"warren/agent/observe"
-	"warren/agent/plan"
+	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 )
 

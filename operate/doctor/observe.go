@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"warren/agent/observe"
-	"warren/agent/plan"
+	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/operate/cluster"
 	"warren/topology"

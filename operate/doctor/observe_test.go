@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/observe"
+	"warren/internal/observe"
 )
 
 // TestProbeTellsCookiesApartWithoutShowingThem runs the probe as a container would.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 )
 
 // Kind says what is wrong, such as "cookie-mismatch".

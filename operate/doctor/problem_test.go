@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/observe"
-	"warren/agent/plan"
+	"warren/internal/observe"
+	"warren/internal/plan"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/topology/stackconfig"

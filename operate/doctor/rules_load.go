@@ -1,7 +1,7 @@
 package doctor
 
 import (
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/topology"
 	"warren/topology/monitoring"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/topology/monitoring"
 )
 

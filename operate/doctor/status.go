@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/operate/cluster"
 	"warren/topology"
 )

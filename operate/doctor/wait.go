@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"warren/agent/observe"
+	"warren/internal/observe"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 )

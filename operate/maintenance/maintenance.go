@@ -13,9 +13,9 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sync/errgroup"
 
-	"warren/agent/observe"
-	"warren/agent/plan"
+	"warren/internal/observe"
 	"warren/internal/parallel"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"

@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

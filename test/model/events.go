@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

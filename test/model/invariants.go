@@ -3,7 +3,7 @@ package model
 import (
 	"slices"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 )
 
 // checkAction reports whether an action is right, by the truth at the moment at which its conditions hold of

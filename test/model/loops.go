@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 )
 
 // loop observes, plans and acts, one thing at a step. It remembers nothing but the rest of its last decision,

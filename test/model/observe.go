@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

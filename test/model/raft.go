@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 )
 
 var (

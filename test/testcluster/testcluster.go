@@ -24,8 +24,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/peer"
-	"warren/agent/plan"
+	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"

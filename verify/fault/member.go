@@ -11,7 +11,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/operate/cluster"
 	"warren/topology"
 )

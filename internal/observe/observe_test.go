@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/peer"
-	"warren/agent/plan"
+	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/test/model"
 )
 

@@ -3,7 +3,7 @@ package plan_test
 import (
 	"fmt"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/peer"
+	"warren/internal/peer"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 )
 
 // ledBy are quorum queues on three nodes, of which each number leads one.

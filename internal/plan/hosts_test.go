@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 )
 
 // A node is changed while a host is unreachable only if the rest has more than a bare majority without it.

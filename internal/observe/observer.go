@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"warren/agent/peer"
-	"warren/agent/plan"
+	"warren/internal/peer"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/topology"
 )

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 )
 

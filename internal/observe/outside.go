@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/wait"
 )
 

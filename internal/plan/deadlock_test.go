@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 )
 
 // What follows are states in which a deployment once waited forever, or was refused again and again.

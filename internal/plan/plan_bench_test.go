@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 )
 
 // BenchmarkPlan plans with 1,000 quorum queues and 10,000 classic ones.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/internal/wait"
 )
 

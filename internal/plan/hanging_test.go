@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/test/model"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"warren/agent/plan"
+	"warren/internal/plan"
 	"warren/topology"
 )
 

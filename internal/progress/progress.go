@@ -1,0 +1,87 @@
+// Package progress reports what a long operation is doing, one line of text at a time.
+//
+// An operation accepts a [Func] and reports through it. The caller decides where the lines go: the warren
+// command prints them to standard error, and the Pulumi component shows them as the status of a resource.
+package progress
+
+import (
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/docker/go-units"
+
+	"warren/internal/terminal"
+)
+
+// Func receives one line of progress, without a trailing newline. A nil Func discards all lines, provided
+// that it is called through its methods.
+type Func func(line string)
+
+// To returns a Func that prints each line to out. It escapes control characters, because a line can contain
+// untrusted text such as a queue name. The Func is safe for concurrent use.
+func To(out io.Writer) Func {
+	var mutex sync.Mutex
+	return func(line string) {
+		mutex.Lock()
+		defer mutex.Unlock()
+		fmt.Fprintln(out, terminal.Escape(line))
+	}
+}
+
+// Printf formats a line and reports it.
+func (f Func) Printf(format string, args ...any) {
+	if f != nil {
+		f(fmt.Sprintf(format, args...))
+	}
+}
+
+// Every reports the result of line at each interval, until the returned function is called. When stop
+// returns, no more lines are reported.
+func (f Func) Every(interval time.Duration, line func() string) (stop func()) {
+	quit := make(chan struct{})
+	var reporter sync.WaitGroup
+	reporter.Go(func() {
+		ticker := time.NewTicker(interval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-quit:
+				return
+			case <-ticker.C:
+				f.Printf("%s", line())
+			}
+		}
+	})
+	return func() {
+		close(quit)
+		reporter.Wait()
+	}
+}
+
+// byteCountInterval is the shortest time between two reports of a byte count.
+const byteCountInterval = 5 * time.Second
+
+// CountBytes reports that an activity such as "Copying rabbit1" has started. It returns a writer that
+// discards its input, and reports every few seconds how many bytes it has received.
+func (f Func) CountBytes(activity string) io.Writer {
+	f.Printf("%s.", activity)
+	return &byteCounter{report: f, activity: activity, lastReport: time.Now()}
+}
+
+type byteCounter struct {
+	report     Func
+	activity   string
+	total      int64
+	lastReport time.Time
+}
+
+func (c *byteCounter) Write(p []byte) (int, error) {
+	c.total += int64(len(p))
+	if time.Since(c.lastReport) > byteCountInterval {
+		c.report.Printf("%s: %s", c.activity, units.HumanSizeWithPrecision(float64(c.total), 3))
+		c.lastReport = time.Now()
+	}
+	return len(p), nil
+}

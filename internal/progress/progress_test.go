@@ -1,0 +1,48 @@
+package progress_test
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/progress"
+)
+
+func TestControlCharactersAreEscaped(t *testing.T) {
+	var out strings.Builder
+	progress.To(&out).Printf("Moving %s.", "jobs\x1b[2J")
+	assert.Equal(t, `Moving jobs\x1b[2J.`+"\n", out.String())
+}
+
+func TestNilFuncDiscardsLines(t *testing.T) {
+	var report progress.Func
+	assert.NotPanics(t, func() { report.Printf("Moving %s.", "jobs") })
+}
+
+func TestEveryReportsUntilItIsStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		stop := progress.To(&out).Every(time.Second, func() string { return "waiting" })
+		time.Sleep(2500 * time.Millisecond)
+		stop()
+		time.Sleep(time.Minute)
+		assert.Equal(t, "waiting\nwaiting\n", out.String())
+	})
+}
+
+func TestCountBytesReportsTheTotalEveryFewSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		counter := progress.To(&out).CountBytes("Copying rabbit1")
+		for range 4 {
+			time.Sleep(2 * time.Second)
+			_, err := counter.Write(make([]byte, 1000))
+			require.NoError(t, err)
+		}
+		assert.Equal(t, "Copying rabbit1.\nCopying rabbit1: 3kB\n", out.String())
+	})
+}

@@ -1,0 +1,126 @@
+package tools_test
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+var (
+	markdownLink    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	markdownHeading = regexp.MustCompile(`(?m)^#+ (.+)$`)
+	fencedCode      = regexp.MustCompile("(?ms)^ *```.*?^ *```")
+	// pageReference matches a reference to the documentation in a comment or a message.
+	pageReference = regexp.MustCompile(`\bdocs/[a-z-]+\.md(#[a-z0-9-]+)?`)
+	// notInAnchor matches the characters that GitHub omits when it derives an anchor from a heading.
+	notInAnchor = regexp.MustCompile(`[^\pL\pN _-]`)
+)
+
+// repository maps the path of each file, relative to the root of the repository, to its contents.
+type repository map[string]string
+
+func TestLinksToTheDocumentationResolve(t *testing.T) {
+	files := readRepository(t)
+	require.Contains(t, files, "README.md")
+	delete(files, "tools/links_test.go") // The next test contains broken links on purpose.
+	assert.Empty(t, files.brokenLinks())
+}
+
+func TestBrokenLinksAreFound(t *testing.T) {
+	files := repository{
+		"README.md":   "[a](docs/tls.md#a-nodes-ca) [b](docs/tls.md#comment) [c](docs) [d](gone.md) [e](#top)",
+		"docs/tls.md": "## A node's CA\n```sh\n# comment\n```\n[f](../README.md) [g](https://example.com)",
+		"main.go":     "// See docs/tls.md#a-nodes-ca and docs/gone.md.",
+	}
+	assert.Equal(t, []string{
+		"README.md links to docs/tls.md#comment",
+		"README.md links to gone.md",
+		"README.md links to #top",
+		"main.go links to docs/gone.md",
+	}, files.brokenLinks())
+}
+
+// readRepository reads all files that git does not ignore, except for the original tutorial.
+func readRepository(t *testing.T) repository {
+	t.Helper()
+	list := exec.CommandContext(t.Context(), "git", "ls-files", "-z", "--cached", "--others",
+		"--exclude-standard", "--", ".", ":!seed")
+	list.Dir = ".."
+	output, err := list.Output()
+	require.NoError(t, err)
+
+	files := repository{}
+	for name := range strings.SplitSeq(strings.TrimSuffix(string(output), "\x00"), "\x00") {
+		contents, err := os.ReadFile(filepath.Join("..", name))
+		if os.IsNotExist(err) {
+			continue // The file has been deleted, but the deletion is not staged yet.
+		}
+		require.NoError(t, err)
+		files[name] = string(contents)
+	}
+	return files
+}
+
+// brokenLinks describes each link whose file or heading does not exist. It does not check external links.
+func (r repository) brokenLinks() []string {
+	var broken []string
+	for _, name := range slices.Sorted(maps.Keys(r)) {
+		// References in source code are relative to the root. Links in Markdown are relative to the page.
+		links, base := pageReference.FindAllString(r[name], -1), "."
+		if path.Ext(name) == ".md" {
+			links, base = localLinks(r[name]), path.Dir(name)
+		}
+		for _, link := range links {
+			file, anchor, _ := strings.Cut(link, "#")
+			target := name
+			if file != "" {
+				target = path.Join(base, file)
+			}
+			if !r.contains(target) || anchor != "" && !slices.Contains(anchors(r[target]), anchor) {
+				broken = append(broken, fmt.Sprintf("%s links to %s", name, link))
+			}
+		}
+	}
+	return broken
+}
+
+// contains reports whether the repository has a file or a directory with the given path.
+func (r repository) contains(target string) bool {
+	for name := range r {
+		if name == target || strings.HasPrefix(name, target+"/") {
+			return true
+		}
+	}
+	return false
+}
+
+// localLinks returns the targets of the links in a Markdown page that do not point to another site.
+func localLinks(page string) []string {
+	var links []string
+	for _, match := range markdownLink.FindAllStringSubmatch(fencedCode.ReplaceAllString(page, ""), -1) {
+		if !strings.Contains(match[1], "://") {
+			links = append(links, match[1])
+		}
+	}
+	return links
+}
+
+// anchors returns the anchor of each heading in a Markdown page.
+func anchors(page string) []string {
+	var result []string
+	for _, match := range markdownHeading.FindAllStringSubmatch(fencedCode.ReplaceAllString(page, ""), -1) {
+		heading := notInAnchor.ReplaceAllString(strings.ToLower(match[1]), "")
+		result = append(result, strings.ReplaceAll(heading, " ", "-"))
+	}
+	return result
+}

@@ -3,65 +3,67 @@ description: A highly available RabbitMQ cluster behind HAProxy
 runtime:
   name: go
   options:
-    # The program is kept between commands: to link it takes seconds.
+    # Keep the compiled program between commands, because linking it takes several seconds.
     buildTarget: ../.warren/bin/infra
 main: infra
-# Older versions lack the error hooks that explain why a node does not start.
+# Older versions do not support the error hooks that explain why a node does not start.
 requiredPulumiVersion: ">=3.250.0"
-# There is no `refresh: always`, because a refresh needs every engine. The program itself finds what is missing.
+# `refresh: always` is not set, because a refresh needs every Docker engine.
+# The program detects missing resources itself.
 
-# `pulumi config` lists these settings, and Pulumi checks their types. docs/configuration.md has all.
+# `pulumi config` lists these settings, and Pulumi checks their types.
+# See docs/configuration.md for the full list.
 # Generated from topology/stackconfig/settings.go: go test ./topology/stackconfig -update
 config:
   nodes:
     description: >-
-      how many, from 3 to 15, best an odd number; or a list of nodes, each with name, type, amqpPort,
-      managementPort, host
+      The number of nodes, from 3 to 15 and preferably odd. Alternatively, a list of nodes with the keys
+      name, type, amqpPort, managementPort and host.
     default: 3
   image:
     type: string
-    description: the RabbitMQ image
+    description: The RabbitMQ image.
     default: "warren/rabbitmq:4.3"
   haproxyImage:
     type: string
-    description: the load balancer's image
+    description: The HAProxy image for the load balancer.
     default: "warren/haproxy:3.2"
   series:
     type: string
-    description: the RabbitMQ series, such as "4.3", if the image's tag does not contain it
+    description: The RabbitMQ series, such as "4.3". Set it if the image's tag does not include the series.
     default: ""
   nodeTypes:
     type: object
     description: >-
-      the types of nodes by name, such as {rabbit2: ram}, in series before 4.2. A node keeps the type with
-      which it has joined
+      The type of each node by name, such as {rabbit2: ram}. RAM nodes require a series before 4.2. A node
+      keeps the type that it had when it joined the cluster.
     default: {}
   plugins:
     type: array
     items: {type: string}
-    description: RabbitMQ plugins, in addition to management and prometheus
+    description: RabbitMQ plugins to enable. The management and Prometheus plugins are always enabled.
     default: []
   pluginFiles:
     type: array
     items: {type: string}
-    description: archives (.ez) with plugins that do not come with RabbitMQ
+    description: Paths of .ez archives that contain third-party plugins.
     default: []
   files:
     type: object
-    description: >-
-      files of yours for the nodes: their content by their path in the container
+    description: Additional files for the nodes, as a map from the path in the container to the content.
     default: {}
   protect:
     type: boolean
-    description: whether the stack is protected from slips
+    description: Whether the stack is protected against accidental destruction and fault injection.
     default: true
   bindAddress:
     type: string
-    description: the address of this machine at which ports are published
+    description: The IP address of this machine on which ports are published.
     default: "127.0.0.1"
   ports:
     type: object
-    description: the ports on the host. The second node has the ports after those of the first, and so on
+    description: >-
+      The ports that are published on the host. Each further node uses the previous node's ports plus one.
     default:
       amqp: 5672
       management: 15672
@@ -81,110 +83,121 @@ config:
     type: array
     items: {type: object}
     description: >-
-      the machines to spread the stack over, each with name, engine, address, zone, certPath, sshOptions,
-      dataDirectory
+      The machines that run the stack, each with the keys name, engine, address, zone, certPath,
+      sshOptions and dataDirectory.
     default: []
   virtualAddress:
     type: string
-    description: one IP address that moves to another host when its host fails
+    description: >-
+      A virtual IP address for the load balancers. It moves to another host when its current host fails.
     default: ""
   tls:
     type: string
-    description: >-
-      optional: clients may use TLS; required: they must
+    description: Set to optional to let clients use TLS, or to required to accept only TLS connections.
     default: "off"
   tlsNames:
     type: array
     items: {type: string}
-    description: the host names and addresses by which clients reach the stack, for its certificates
+    description: >-
+      The host names and IP addresses that clients use to reach the stack. They are included in its
+      certificates.
     default: []
   tlsRenew:
     type: string
-    description: any text. Change it to renew all certificates
+    description: An arbitrary string. Change it to renew all certificates.
     default: ""
   tlsLifetime:
     type: string
-    description: how long the certificates of the stack's own CA are valid, such as 30d
+    description: The validity period of the certificates that the stack's own CA issues, such as 30d.
     default: "397d"
   tlsClientCaCertificate:
     type: string
     description: >-
-      the authority that signs your clients' certificates, in PEM. Clients can then log in without a
-      password
+      The certificate of the CA that signs your client certificates, in PEM format. Clients with such a
+      certificate can log in without a password.
     default: ""
   tlsInterNode:
     type: boolean
-    description: whether nodes use TLS among themselves. On several hosts they always do, unless tls is off
+    description: >-
+      Whether nodes use TLS to communicate with each other. In a multi-host stack they always do, unless
+      tls is off.
     default: false
   memoryLimit:
     type: string
-    description: the memory of each node's container, 320MiB or more. none sets no limit
+    description: The memory limit of each node's container, at least 320MiB. Use none for no limit.
     default: "1GiB"
   memoryHighWatermark:
     description: >-
-      the share of its memory at which a node raises an alarm. Publishers are then blocked in the whole
-      cluster
+      The fraction of its memory at which a node raises a memory alarm, which blocks publishers in the
+      whole cluster.
     default: 0.6
   diskFreeLimit:
     type: string
-    description: the free disk space below which a node raises an alarm, such as 1.5GB or 512MiB
+    description: >-
+      The amount of free disk space below which a node raises a disk alarm, such as 1.5GB or 512MiB.
     default: ""
   dataDirectory:
     type: string
-    description: a directory on each host in which the nodes store their data
+    description: A directory on each host in which the nodes store their data.
     default: ""
   connectionMax:
     type: integer
     description: >-
-      the most AMQP connections that a node accepts (not on 3.10). A higher one needs more open files
+      The maximum number of AMQP connections per node (not enforced on RabbitMQ 3.10). A higher limit
+      requires more open files.
     default: 5120
   failureDetection:
     type: string
-    description: relaxed for slow networks; stock for the defaults of RabbitMQ and HAProxy
+    description: >-
+      How quickly failures are detected. Use relaxed for slow networks, or stock for the defaults of
+      RabbitMQ and HAProxy.
     default: "fast"
   partitionHandling:
     type: string
     description: >-
-      what nodes do after a network partition, in series before 4.3: autoheal, ignore, pause_minority
+      How nodes handle a network partition before RabbitMQ 4.3. One of autoheal, ignore and
+      pause_minority.
     default: ""
   heartbeatSeconds:
     type: integer
-    description: the AMQP heartbeat that nodes propose to clients
+    description: The AMQP heartbeat timeout that nodes propose to clients, in seconds.
     default: 60
   logLevel:
     type: string
-    description: the level of the nodes' logs
+    description: The log level of the nodes.
     default: "info"
   logFormat:
     type: string
-    description: >-
-      json: nodes and agents log one JSON object per line
+    description: The log format of nodes and agents. With json, they log one JSON object per line.
     default: "text"
   logDriver:
     type: string
-    description: Docker's log driver for all containers, such as local, journald or fluentd
+    description: The Docker log driver for all containers, such as local, journald or fluentd.
     default: "json-file"
   logOptions:
     type: object
-    description: options of the log driver. If you choose another driver, it has none
+    description: Options for the log driver. The default options apply only to the default driver.
     default: {}
   rabbitmqConf:
     type: string
-    description: lines to append to rabbitmq.conf. If they have a password, set them with --secret
+    description: Lines to append to rabbitmq.conf. If they contain a password, set them with --secret.
     default: ""
   advancedConfig:
     type: object
-    description: settings for advanced.config, as Erlang terms separated by commas, by Erlang application
+    description: >-
+      Settings for advanced.config, as a map from an Erlang application to comma-separated Erlang terms.
     default: {}
   monitoring:
     description: >-
-      whether the stack has a Prometheus and an Alertmanager: true, or a map of their settings
+      Whether the stack runs Prometheus and Alertmanager. Use true, or a map of monitoring settings.
     default: false
   username:
     type: string
-    description: the administrator's name
+    description: The administrator's username.
     default: "admin"
   application:
-    description: the file that describes the application, a list of files, or []
+    description: >-
+      The definitions file that declares your queues, exchanges and users. Also accepts a list of files,
+      or [] for none.
     default: "examples/application/app.yaml"
 # End of what is generated.

@@ -6,16 +6,17 @@ import (
 	"strings"
 )
 
-// Balancer is one of the load balancers of a stack. All of them balance the same nodes by the same settings.
+// Balancer is one of a stack's load balancers. All load balancers of a stack use the same nodes and
+// settings.
 type Balancer struct {
-	// Host is the name of the host that it is on; empty if the stack runs on one engine.
+	// Host is the name of the load balancer's host. It is empty if the stack runs on a single Docker engine.
 	Host string
 
-	// Cluster is the cluster whose nodes it balances.
+	// Cluster is the cluster behind the load balancer.
 	Cluster *Cluster
 }
 
-// Balancers are the load balancers of the stack: one, or one on each of several hosts.
+// Balancers returns the stack's load balancers, one for each entry of LoadBalancerHosts.
 func (c *Cluster) Balancers() []Balancer {
 	balancers := make([]Balancer, len(c.LoadBalancerHosts))
 	for i, host := range c.LoadBalancerHosts {
@@ -24,41 +25,45 @@ func (c *Cluster) Balancers() []Balancer {
 	return balancers
 }
 
-// BalancersFrom are the load balancers' names, and the addresses at which a container on a host reaches them.
+// BalancerAddressesFrom maps the name of each load balancer to the address at which a container on the
+// given host reaches it.
 func (c *Cluster) BalancersFrom(host string) map[string]string {
-	at := map[string]string{}
+	addresses := map[string]string{}
 	for _, b := range c.Balancers() {
-		if at[b.Name()] = LoadBalancerHost; b.Host != host {
-			at[b.Name()] = c.Host(b.Host).Address
+		if b.Host == host {
+			addresses[b.Name()] = LoadBalancerHost
+		} else {
+			addresses[b.Name()] = c.Host(b.Host).Address
 		}
 	}
-	return at
+	return addresses
 }
 
-// Name is the load balancer's name within its stack: "haproxy", or "haproxy-h1" on a host.
+// Name returns the load balancer's name within its stack: "haproxy", or "haproxy-h1" on host h1.
 func (b Balancer) Name() string { return strings.TrimSuffix(LoadBalancerHost+"-"+b.Host, "-") }
 
-// ContainerName is the name of the container that runs HAProxy.
+// ContainerName returns the name of the container that runs HAProxy.
 func (b Balancer) ContainerName() string { return b.Cluster.NetworkName() + "-" + b.Name() }
 
-// ConfigJobName is the name of the container that gives HAProxy its configuration.
+// ConfigJobName returns the name of the container that installs HAProxy's configuration.
 func (b Balancer) ConfigJobName() string { return b.ContainerName() + ConfigSuffix }
 
-// VolumeName is the name of the volume over which HAProxy gets its configuration.
+// VolumeName returns the name of the volume through which HAProxy receives its configuration.
 func (b Balancer) VolumeName() string { return b.ContainerName() + ConfigSuffix }
 
-// KeepalivedName is the name within its stack of what gives the load balancer's host the virtual address:
-// "keepalived-h1".
+// KeepalivedName returns the name within the stack of the keepalived instance on the load balancer's host,
+// such as "keepalived-h1".
 func (b Balancer) KeepalivedName() string { return KeepalivedHost + "-" + b.Host }
 
-// KeepalivedContainerName is the name of the container that gives the load balancer's host the virtual
-// address.
+// KeepalivedContainerName returns the name of the container that assigns the virtual address to the load
+// balancer's host.
 func (b Balancer) KeepalivedContainerName() string {
 	return b.Cluster.NetworkName() + "-" + b.KeepalivedName()
 }
 
-// PublishAddress is the address that the ports for clients are published on. With a virtual address, these
-// are all of the host's: nothing can be published on an address that the host does not have yet.
+// PublishAddress returns the address on which the client ports are published. With a virtual address it
+// returns the wildcard address, because Docker cannot publish a port on an address that the host does not
+// have yet.
 func (b Balancer) PublishAddress() string {
 	virtual, err := netip.ParseAddr(b.Cluster.VirtualAddress)
 	switch {
@@ -71,23 +76,23 @@ func (b Balancer) PublishAddress() string {
 	}
 }
 
-// BalancerPort is a port of a load balancer that is published at an address of its host.
+// BalancerPort is a load balancer port that is published on an address of its host.
 type BalancerPort struct {
 	PublishedPort
 	Address string
-	// ForHosts tells that other hosts of the stack use it.
+	// UsedByOtherHosts reports whether other hosts of the stack connect to the port.
 	ForHosts bool
 }
 
-// Ports are all ports of the load balancer that are published: those for clients, and on several hosts that
-// of its metrics, which a Prometheus on another host reads.
+// Ports returns all published ports of the load balancer. These are the client ports and, in a multi-host
+// stack, the metrics port, which a Prometheus on another host scrapes.
 func (b Balancer) Ports() []BalancerPort {
 	var ports []BalancerPort
 	amqp := b.Cluster.balancedAMQPPort()
 	for _, p := range b.Cluster.LoadBalancerPorts() {
-		// A node's agent asks whether somebody answers at the virtual address.
-		asked := b.Cluster.VirtualAddress != "" && p.Outside == amqp
-		ports = append(ports, BalancerPort{p, b.PublishAddress(), asked})
+		// The nodes' agents probe this port to find out whether the virtual address responds.
+		isProbed := b.Cluster.VirtualAddress != "" && p.Outside == amqp
+		ports = append(ports, BalancerPort{p, b.PublishAddress(), isProbed})
 	}
 	if !b.Cluster.HasHosts() {
 		return ports
@@ -104,9 +109,9 @@ func (b Balancer) Ports() []BalancerPort {
 	return ports
 }
 
-// KeepalivedAddress is where keepalived, on the same host, asks HAProxy whether it serves, at
-// BalancerMetricsPort. Keepalived's check has no TLS. So in a stack that has it, only the host itself reaches
-// that port.
+// KeepalivedAddress returns the address at which keepalived checks the HAProxy on its own host, on
+// BalancerMetricsPort. This check does not support TLS, so a stack with TLS publishes the port on the
+// loopback address only.
 func (b Balancer) KeepalivedAddress() string {
 	if b.Cluster.HasTLS() {
 		return "127.0.0.1"
@@ -114,15 +119,17 @@ func (b Balancer) KeepalivedAddress() string {
 	return b.Cluster.PublishAddress(b.Host)
 }
 
-// VirtualAMQP is the virtual address with the port of AMQP clients; empty if there is none.
+// VirtualAMQP returns the AMQP endpoint on the virtual address as host:port. It returns an empty string if
+// the stack has no virtual address.
 func (c *Cluster) VirtualAMQP() string {
 	if c.VirtualAddress == "" {
 		return ""
 	}
-	return c.balanced(c.balancedAMQPPort())
+	return c.balancedHostPort(c.balancedAMQPPort())
 }
 
-// balancedAddress is where clients that know one address only find a load balancer.
+// balancedAddress returns the address for clients that can only be configured with a single address. This
+// is the virtual address if there is one, and otherwise the address of the first load balancer.
 func (c *Cluster) balancedAddress() string {
 	return cmp.Or(c.VirtualAddress, c.connectAddress(c.LoadBalancerHosts[0]))
 }

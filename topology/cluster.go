@@ -1,9 +1,10 @@
-// Package topology says what a RabbitMQ cluster is: its nodes, their names, types and ports, and the paths,
-// labels and outputs that several programs rely on. It is pure: no network, no Docker, no Pulumi.
+// Package topology describes a RabbitMQ cluster: its nodes with their names, types and ports, and the
+// paths, labels and stack outputs that Warren's programs share. It performs no I/O, and does not depend on
+// Docker or Pulumi.
 //
-// Package stackconfig makes a Cluster from a stack's configuration, and package render the files for it.
-// Package infra turns a Cluster into resources. Everything that runs after `pulumi up` reads the stack's
-// Outputs.
+// Package stackconfig builds a [Cluster] from a stack's configuration, and package render generates its
+// configuration files. The packages under infra turn a Cluster into Pulumi resources. Everything that runs
+// after `pulumi up` reads the stack's [Outputs].
 package topology
 
 import (
@@ -11,31 +12,32 @@ import (
 	"slices"
 )
 
-// Cluster is a validated description of one stack's cluster, as package stackconfig makes it. Everything that
-// is rendered or provisioned is derived from it.
+// Cluster is the validated description of a stack's cluster, as built by package stackconfig. All rendered
+// files and provisioned resources are derived from it.
 type Cluster struct {
-	// Config has the settings, with all defaults filled in.
+	// Config contains the settings, with all defaults filled in.
 	Config
 
 	// Stack is the name of the Pulumi stack.
 	Stack string
-	// Series, Nodes and PluginFiles are what the settings of these names come to.
+	// Series, Nodes and PluginFiles are the resolved values of the Config fields with the same names.
 	Series      Series
 	Nodes       []Node
 	PluginFiles []PluginFile
-	// Protected keeps the stack from being destroyed, and from being broken on purpose.
+	// Protected prevents the stack from being destroyed, and faults from being injected into it.
 	Protected bool
-	// LoadBalancerHosts are the names of the hosts with a load balancer: one empty name without hosts.
+	// LoadBalancerHosts lists the hosts that run a load balancer. If the stack runs on a single Docker engine,
+	// it contains one empty name.
 	LoadBalancerHosts []string
-	// MonitoringHosts are the names of the hosts that have a [Monitor] if the stack has its own Prometheus.
+	// MonitoringHosts lists the hosts that run a [Monitor] if the stack has its own Prometheus.
 	MonitoringHosts []string
 }
 
-// PluginFile is an archive with a plugin, on the machine that runs Pulumi.
+// PluginFile is a plugin archive on the machine that runs Pulumi.
 type PluginFile struct {
-	// Path is relative to the project's folder, unless it is absolute.
+	// Path is either absolute or relative to the project directory.
 	Path string
-	// Hash is that of the content. Another one replaces the containers of the nodes.
+	// Hash is the hash of the file's content. When it changes, the node containers are replaced.
 	Hash string
 }
 
@@ -47,14 +49,14 @@ type Node struct {
 	// AMQPPort and ManagementPort are published on the host.
 	AMQPPort       int `json:"amqpPort,omitempty"`
 	ManagementPort int `json:"managementPort,omitempty"`
-	// Host is the name of the host that the node is on; empty if the stack runs on one engine.
+	// Host is the name of the node's host. It is empty if the stack runs on a single Docker engine.
 	Host string `json:"host,omitempty"`
 }
 
-// NodeName is the node's Erlang name, such as "rabbit@rabbit1".
+// NodeName returns the Erlang node name, such as "rabbit@rabbit1".
 func (n Node) NodeName() string { return NodeName(n.Name) }
 
-// NodesOfType are the names of the nodes of a type.
+// NodesOfType returns the names of the nodes of the given type.
 func (c *Cluster) NodesOfType(t NodeType) []string {
 	var names []string
 	for _, n := range c.Nodes {
@@ -65,34 +67,36 @@ func (c *Cluster) NodesOfType(t NodeType) []string {
 	return names
 }
 
-// SeedCount is how many nodes are seeds.
+// SeedCount is the number of seed nodes.
 const SeedCount = 3
 
-// Seeds are the first nodes of the cluster. A new node asks them which cluster to join. No file names the
-// other nodes, so that adding or removing one changes no file of those that stay.
+// Seeds returns the first nodes of the cluster, which a new node contacts to find the cluster. The
+// configuration files list only the seeds, so adding or removing any other node does not change the files
+// of the remaining nodes.
 func (c *Cluster) Seeds() []Node { return c.Nodes[:min(SeedCount, len(c.Nodes))] }
 
-// Host describes a host with a Docker engine of its own, on which parts of a stack run.
+// Host describes a machine with its own Docker engine that runs part of a stack.
 type Host struct {
-	// Name tells hosts apart.
+	// Name identifies the host within the stack.
 	Name string `json:"name"`
-	// Engine is where its Docker engine answers: unix:///path, tcp://address:port or ssh://user@address.
+	// Engine is the address of the host's Docker engine: unix:///path, tcp://address:port or
+	// ssh://user@address.
 	Engine string `json:"engine"`
-	// Address is the IP address at which the other hosts and clients reach it.
+	// Address is the IP address that clients and the other hosts use to reach this host.
 	Address string `json:"address"`
-	// Zone is what the host may fail together with, such as its rack. Either all hosts have one or none.
+	// Zone is the host's failure domain, such as its rack. It must be set either for all hosts or for none.
 	Zone string `json:"zone,omitempty"`
-	// CertPath is a folder with ca.pem, cert.pem and key.pem, for an engine at tcp:// that asks for TLS, on
-	// the machine that runs Pulumi.
+	// CertPath is a directory on the machine that runs Pulumi. It contains ca.pem, cert.pem and key.pem for a
+	// tcp:// engine that requires TLS.
 	CertPath string `json:"certPath,omitempty"`
-	// SSHOptions are options of the command ssh for an engine at ssh://, such as ["-i", "/path/to/key"].
+	// SSHOptions are passed to the ssh command for an ssh:// engine, such as ["-i", "/path/to/key"].
 	SSHOptions []string `json:"sshOptions,omitempty"`
-	// DataDirectory replaces Config.DataDirectory on this host.
+	// DataDirectory overrides Config.DataDirectory on this host.
 	DataDirectory string `json:"dataDirectory,omitempty"`
 }
 
-// HostPorts are the ports of a node's container that are published on its host for the other hosts, in
-// addition to those for clients.
+// HostPorts returns the ports of a node's container that are published for the other hosts, in addition to
+// the client ports.
 func (c *Cluster) HostPorts() []int {
 	metrics, _ := MetricsPorts(c.HasTLS())
 	ports := []int{EPMDPort, DistributionPort, metrics, AgentPort}
@@ -102,11 +106,12 @@ func (c *Cluster) HostPorts() []int {
 	return ports
 }
 
-// HasHosts reports whether the stack runs on hosts that its configuration names, each with an engine of its
-// own. Otherwise it runs on one engine, which the environment names.
+// HasHosts reports whether the stack runs on the hosts listed in its configuration, each with its own
+// Docker engine. Otherwise the stack runs on the single engine that the environment selects.
 func (c *Cluster) HasHosts() bool { return len(c.Hosts) > 0 }
 
-// HostNames are the names of the hosts; one empty name if the stack runs on one engine.
+// HostNames returns the names of the hosts. If the stack runs on a single Docker engine, it returns one
+// empty name.
 func (c *Cluster) HostNames() []string {
 	if !c.HasHosts() {
 		return []string{""}
@@ -118,7 +123,7 @@ func (c *Cluster) HostNames() []string {
 	return names
 }
 
-// Host returns the host of that name. It is the zero value for the empty name.
+// Host returns the host with the given name, or the zero value if there is no such host.
 func (c *Cluster) Host(name string) Host {
 	i := slices.IndexFunc(c.Hosts, func(h Host) bool { return h.Name == name })
 	if i < 0 {
@@ -127,16 +132,17 @@ func (c *Cluster) Host(name string) Host {
 	return c.Hosts[i]
 }
 
-// ReconcileJobHostName is the name of the host that the reconcile job runs on: that of the first node.
+// ReconcileJobHostName returns the name of the host that runs the reconcile job, which is the host of the
+// first node.
 func (c *Cluster) ReconcileJobHostName() string { return c.Nodes[0].Host }
 
-// PublishAddress is the address that ports are published on at a host.
+// PublishAddress returns the address on which ports are published on the given host.
 func (c *Cluster) PublishAddress(host string) string {
 	return cmp.Or(c.Host(host).Address, c.BindAddress)
 }
 
-// ForeignNames are the host names that containers on a host can't look up, because they are on other hosts,
-// with the addresses of these.
+// RemoteNodeAddresses maps the name of each node that is not on the given host to the address of the node's
+// host. Containers on the given host cannot resolve these names through Docker's DNS.
 func (c *Cluster) ForeignNames(host string) map[string]string {
 	names := map[string]string{}
 	for _, n := range c.Nodes {

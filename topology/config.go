@@ -11,11 +11,11 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// Config is what an operator may say about a stack's cluster, under the namespace "warren" in
-// Pulumi.<stack>.yaml. The zero value of every field means its default.
+// Config contains the settings that an operator can set in the "warren" namespace of Pulumi.<stack>.yaml.
+// The zero value of a field selects its default.
 //
-// Each field has an entry in stackconfig/settings.go, with its key, default, description and rules.
-// docs/configuration.md is generated from these.
+// Each field has an entry in stackconfig/settings.go that defines its key, default, description and
+// validation rules. The reference in docs/configuration.md is generated from these entries.
 type Config struct {
 	Nodes        NodesConfig
 	Image        string
@@ -24,7 +24,7 @@ type Config struct {
 	NodeTypes    map[string]NodeType
 	Plugins      []string
 	PluginFiles  []string
-	Files        map[string]string // content by path; may be secret
+	Files        map[string]string // Maps paths to contents, which may be secret.
 	Protect      *bool
 
 	BindAddress string
@@ -55,7 +55,7 @@ type Config struct {
 	LogDriver         string
 	LogOptions        map[string]string
 	RabbitMQConf      string
-	AdvancedConfig    map[string]string // Erlang terms by application
+	AdvancedConfig    map[string]string // Maps Erlang applications to their terms.
 
 	Monitoring MonitoringConfig
 
@@ -63,18 +63,21 @@ type Config struct {
 	Application FilesConfig
 }
 
-// FilesConfig is written as one file or a list of files. An empty list that is not nil means none.
+// FilesConfig is a setting that accepts a single file or a list of files. A nil value selects the default,
+// and an empty list means no files.
 type FilesConfig []string
 
-// NodesConfig is written as a count, of which 3 gives rabbit1 to rabbit3, or as a list. In a list, a port
-// that is 0 follows from PortsConfig and the node's place, and nodes without a host are spread over zones.
+// NodesConfig is a setting that accepts a number of nodes or a list of nodes. A count of 3 creates rabbit1
+// to rabbit3. In a list, a port of 0 is derived from [PortsConfig] and the node's position, and nodes
+// without a host are spread across the zones.
 type NodesConfig struct {
 	Count int
 	List  []Node
 }
 
-// PortsConfig are ports on the host. Node i, from 0, gets AMQP+i and Management+i. The ports of plugins,
-// from MQTT on, are the load balancer's, and the nodes get those after them.
+// PortsConfig contains the ports that are published on the host. Node i, counting from 0, uses AMQP+i and
+// Management+i. The ports for plugin protocols (MQTT to WebSTOMP) belong to the load balancer, and the
+// nodes use the ports that follow them.
 type PortsConfig struct {
 	AMQP                      int `json:"amqp,omitempty"`
 	Management                int `json:"management,omitempty"`
@@ -94,7 +97,7 @@ type PortsConfig struct {
 	TLSOffset                 int `json:"tlsOffset,omitempty"`
 }
 
-// MonitoringConfig is written as true, as false, or as settings, which turn monitoring on.
+// MonitoringConfig is a setting that accepts true, false, or a map of settings. A map enables monitoring.
 type MonitoringConfig struct {
 	Enabled           bool      `json:"-"`
 	Retention         string    `json:"retention"`
@@ -110,18 +113,18 @@ type MonitoringConfig struct {
 	GrafanaImage      string    `json:"grafanaImage"`
 }
 
-// Backlog asks for an alert when a queue contains more than a number of messages for some time.
+// Backlog defines an alert that fires when a queue contains more than a number of messages for some time.
 type Backlog struct {
-	// Queues is a regular expression for the whole names of the queues.
+	// Queues is a regular expression that must match the whole queue name.
 	Queues   string   `json:"queues"`
 	Messages int      `json:"messages"`
 	For      Duration `json:"for"`
 }
 
-// Duration is a length of time as Prometheus writes it, such as "90s", "1h30m" or "397d".
+// Duration is a duration in Prometheus notation, such as "90s", "1h30m" or "397d".
 type Duration string
 
-// Value returns the length of time, or 0 if the text is invalid.
+// Value returns the parsed duration, or 0 if it is invalid.
 func (d Duration) Value() time.Duration {
 	parsed, err := model.ParseDuration(string(d))
 	if err != nil {
@@ -130,9 +133,9 @@ func (d Duration) Value() time.Duration {
 	return time.Duration(parsed)
 }
 
-// UnmarshalJSON reads true, false or settings.
+// UnmarshalJSON accepts true, false or an object with settings.
 func (m *MonitoringConfig) UnmarshalJSON(data []byte) error {
-	type settings MonitoringConfig // without this method
+	type settings MonitoringConfig // A distinct type avoids recursing into this method.
 	if json.Unmarshal(data, &m.Enabled) == nil {
 		return nil
 	}
@@ -140,28 +143,32 @@ func (m *MonitoringConfig) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, (*settings)(m))
 }
 
-// Size is a number of bytes as people write it: "512MiB", "1.5GB" or "2T".
+// Size is a number of bytes with an optional unit, such as "512MiB", "1.5GB" or "2T".
 type Size string
 
-// Bytes returns the size in bytes, or 0 if it is no size.
+// Bytes returns the size in bytes, or 0 if it is invalid.
 func (s Size) Bytes() int64 {
 	parts := sizePattern.FindStringSubmatch(string(s))
 	if parts == nil {
 		return 0
 	}
 	number, err := strconv.ParseFloat(parts[1], 64)
-	if bytes := number * sizeUnits[strings.ToLower(parts[2])]; err == nil && bytes < math.MaxInt64 {
-		return int64(bytes)
+	if err != nil {
+		return 0
 	}
-	return 0
+	bytes := number * sizeUnits[strings.ToLower(parts[2])]
+	if bytes >= math.MaxInt64 {
+		return 0
+	}
+	return int64(bytes)
 }
 
-// sizePattern takes a size apart into number and unit.
+// sizePattern splits a size into its number and its unit.
 var sizePattern = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)([A-Za-z]*)$`)
 
-// sizeUnits are the units in lower case. K, M, G and T alone are powers of 1000, as in RabbitMQ since 3.13
-// and in Kubernetes. What is rendered is bytes, because older series take them for powers of 1024, and no
-// series knows them all.
+// sizeUnits maps lower-case units to bytes. K, M, G and T on their own are powers of 1000, as in Kubernetes
+// and in RabbitMQ since 3.13. Sizes are always rendered in bytes, because older series treat these units as
+// powers of 1024, and no series supports all of the units.
 var sizeUnits = map[string]float64{
 	"": 1, "b": 1,
 	"k": 1e3, "m": 1e6, "g": 1e9, "t": 1e12,
@@ -170,7 +177,7 @@ var sizeUnits = map[string]float64{
 	"kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
 }
 
-// NodeType says where a node keeps the cluster's metadata. Series from 4.2 on have no RAM nodes.
+// NodeType determines where a node stores the cluster's metadata. RabbitMQ 4.2 and later have no RAM nodes.
 type NodeType string
 
 // The two node types.
@@ -179,8 +186,8 @@ const (
 	RAM  NodeType = "ram"
 )
 
-// PartitionHandling is a strategy for Mnesia's tables after a network partition, named as in
-// https://www.rabbitmq.com/docs/partitions. Quorum queues follow Raft in any case.
+// PartitionHandling is the strategy that Mnesia uses to recover from a network partition, as described in
+// https://www.rabbitmq.com/docs/partitions. It does not affect quorum queues, which always use Raft.
 type PartitionHandling string
 
 // The partition handling strategies.
@@ -190,41 +197,41 @@ const (
 	PartitionAutoheal      PartitionHandling = "autoheal"
 )
 
-// LogFormat is how lines of a log are written.
+// LogFormat is the format of log lines.
 type LogFormat string
 
-// The formats.
+// The log formats.
 const (
-	// LogText is for people.
+	// LogText is human-readable text.
 	LogText LogFormat = "text"
-	// LogJSON has one JSON object on each line.
+	// LogJSON writes one JSON object per line.
 	LogJSON LogFormat = "json"
 )
 
-// FailureDetection says how soon a cluster notices that a node or a network failed.
+// FailureDetection determines how quickly a cluster detects a node or network failure.
 type FailureDetection string
 
-// The settings of failure detection.
+// The failure detection modes.
 const (
-	// DetectFast finds a killed node at once, and one that is cut off or frozen within 2 to 6 seconds. It is
-	// for nodes in one data centre.
+	// DetectFast detects a killed node immediately, and a partitioned or frozen node within 2 to 6 seconds. It
+	// is intended for nodes in a single data centre.
 	DetectFast FailureDetection = "fast"
-	// DetectRelaxed gives a slow or lossy network four times as long.
+	// DetectRelaxed allows four times as long, for slow or lossy networks.
 	DetectRelaxed FailureDetection = "relaxed"
-	// DetectStock leaves Erlang, RabbitMQ and HAProxy at their defaults, and the leaders of a node that stops
-	// to RabbitMQ's drain.
+	// DetectStock keeps the defaults of Erlang, RabbitMQ and HAProxy. When a node stops, leadership transfer
+	// is left to RabbitMQ's maintenance mode.
 	DetectStock FailureDetection = "stock"
 )
 
-// TLS says whether clients' connections are encrypted.
+// TLS determines whether client connections are encrypted.
 type TLS string
 
-// The ways.
+// The TLS modes.
 const (
-	// TLSOff: nothing is encrypted.
+	// TLSOff disables encryption.
 	TLSOff TLS = "off"
-	// TLSOptional: clients may connect in plain text and over TLS, at different ports.
+	// TLSOptional accepts both plain-text and TLS connections, on different ports.
 	TLSOptional TLS = "optional"
-	// TLSRequired: no port for clients takes plain text.
+	// TLSRequired accepts only TLS connections on the client ports.
 	TLSRequired TLS = "required"
 )

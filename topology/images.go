@@ -2,10 +2,11 @@ package topology
 
 import "regexp"
 
-// ImagePrefix begins the references of the images that Warren makes. No registry has them.
+// ImagePrefix is the prefix of the images that Warren builds. These images are not published in any
+// registry.
 const ImagePrefix = "warren/"
 
-// The official images, by release.
+// The official images, pinned to specific releases.
 const (
 	OfficialImage             = "rabbitmq:4.3.6-management"
 	OfficialHAProxyImage      = "haproxy:3.2.26"
@@ -13,22 +14,22 @@ const (
 	OfficialAlertmanagerImage = "prom/alertmanager:v0.33.1"
 )
 
-// The images that Warren makes. A clone takes the first four by default.
+// The images that Warren builds. The first four are the defaults in a clone of the repository.
 const (
 	// DefaultImage is the RabbitMQ image.
 	DefaultImage = ImagePrefix + "rabbitmq:4.3"
-	// DefaultHAProxyImage is the load balancer's.
+	// DefaultHAProxyImage is the load balancer image.
 	DefaultHAProxyImage = ImagePrefix + "haproxy:3.2"
-	// DefaultPrometheusImage and DefaultAlertmanagerImage are those that watch a stack.
+	// DefaultPrometheusImage and DefaultAlertmanagerImage are the monitoring images.
 	DefaultPrometheusImage   = ImagePrefix + "prometheus:3.5"
 	DefaultAlertmanagerImage = ImagePrefix + "alertmanager:0.33"
-	// KeepalivedImage has what gives a virtual address to one of several hosts.
+	// KeepalivedImage contains keepalived, which assigns the virtual address to one of the hosts.
 	KeepalivedImage = ImagePrefix + "keepalived:2.3"
-	// NetworkToolsImage has what changes the network between containers, with which faults are injected.
+	// NetworkToolsImage contains the tools that inject network faults between containers.
 	NetworkToolsImage = ImagePrefix + "nettools:2"
-	// DiskToolsImage has the simulated disk, with which storage faults are injected.
+	// DiskToolsImage contains the simulated disk that is used to inject storage faults.
 	DiskToolsImage = ImagePrefix + "disktools:3"
-	// ClockToolsImage has what gives a node another clock.
+	// ClockToolsImage contains the tools that shift a node's clock.
 	ClockToolsImage = ImagePrefix + "clocktools:1"
 )
 
@@ -48,7 +49,7 @@ func IsOwnImage(reference string) bool { return ownImage.MatchString(reference) 
 // IsOfficialImage reports whether a reference names an official image of a program that Warren deploys.
 func IsOfficialImage(reference string) bool { return officialImage.MatchString(reference) }
 
-// Images are the references of the images that the stack's containers have.
+// Images returns the references of all images that the stack's containers use.
 func (c *Cluster) Images() []string {
 	images := []string{c.Image, c.HAProxyImage}
 	if c.VirtualAddress != "" {

@@ -1,40 +1,40 @@
 package topology
 
-// The labels of what belongs to a stack: containers, volumes and networks.
+// The Docker labels on a stack's containers, volumes and networks.
 const (
-	// LabelStack has the stack's name as its value.
+	// LabelStack contains the name of the stack.
 	LabelStack = "warren.stack"
-	// LabelRole tells what a container or volume is for: one of the roles below.
+	// LabelRole contains the purpose of a container or volume, as one of the Role constants.
 	LabelRole = "warren.role"
 	// LabelNode is the host name of the node that a container or volume belongs to.
 	LabelNode = "warren.node"
-	// LabelSeries is the RabbitMQ series that a node's container was made for.
+	// LabelSeries is the RabbitMQ series that a node's container was created for.
 	LabelSeries = "warren.series"
-	// LabelCookie is the fingerprint of the Erlang cookie in a node's container:
-	// Secrets.CookieFingerprint.
+	// LabelCookie is the fingerprint of the Erlang cookie in a node's container. See
+	// [Secrets.CookieFingerprint].
 	LabelCookie = "warren.cookie"
-	// LabelInputs has a digest of each file and option that a container was made from.
+	// LabelInputs contains a digest of each file and option that a container was created from.
 	LabelInputs = "warren.inputs"
-	// LabelNodeContainer is the ID of the container whose node a join job is for.
+	// LabelNodeContainer is set on a join job, and contains the ID of the container of the node that joins.
 	LabelNodeContainer = "warren.node-container"
-	// LabelGeneration tells the containers of one purpose apart. A deployment counts it up to replace a
-	// container that is otherwise as it should be: one that was stopped, or a job that has work to do
+	// LabelGeneration distinguishes successive containers with the same purpose. A deployment increments it to
+	// replace a container whose inputs have not changed, such as a stopped container or a job that must run
 	// again.
 	LabelGeneration = "warren.generation"
-	// LabelOwner identifies the deployment state that created a container, a volume or a network. Another clone
-	// of the project, and a new state after a lost one, have another one.
+	// LabelOwner identifies the Pulumi state that created a container, volume or network. The value differs
+	// between clones of the project, and changes when a lost state is replaced by a new one.
 	LabelOwner = "warren.owner"
-	// LabelArchive is the ID of the archive that a restore has created a volume for.
+	// LabelArchive identifies the backup archive that a volume was restored from.
 	LabelArchive = "warren.archive"
-	// LabelOpenFiles is the limit on open files of a node's container, or 0 if that limit was only a guess.
+	// LabelOpenFiles is the open file limit of a node's container, or 0 if that limit was only a guess.
 	LabelOpenFiles = "warren.open-files"
-	// LabelDistribution tells how the node in a container talks to other nodes: DistributionTLS or
+	// LabelDistribution records how a node communicates with other nodes. Its value is DistributionTLS or
 	// DistributionPlain.
 	LabelDistribution = "warren.distribution"
-	// LabelDataDirectory is the directory of the host that a node's container has its data in, if any.
+	// LabelDataDirectory is the host directory in which a node's container stores its data, if it uses one.
 	LabelDataDirectory = "warren.data-directory"
-	// LabelHadData is "true" on a node's container that was created while the stack had data, so that the node
-	// in it never founds a cluster.
+	// LabelHadData is "true" on a node's container that was created when the stack already had data. Such a
+	// node never forms a new cluster.
 	LabelHadData = "warren.had-data"
 )
 
@@ -55,19 +55,20 @@ const (
 	RolePrometheus         = "prometheus"
 	RoleAlertmanager       = "alertmanager"
 	RoleGrafana            = "grafana"
-	// RoleTrial is that of the container in which a node's settings boot once, before a node gets them.
+	// RoleTrial marks the container of a trial node, which boots new settings before the real nodes receive
+	// them.
 	RoleTrial = "trial"
-	// RoleTemporaryNode marks a container in which an image is tested, or a node's data are read or booted in
-	// isolation. It is removed when the command that started it exits, and belongs to no stack.
+	// RoleTemporaryNode marks a container that tests an image, or that reads or boots a node's data in
+	// isolation. It belongs to no stack, and is removed when the command that started it exits.
 	RoleTemporaryNode = "temporary-node"
-	// RoleFault is that of a container which a fault injection has started.
+	// RoleFault marks a container that was started to inject a fault.
 	RoleFault = "fault"
-	// RoleFaultyDisk is that of the container with the disk that a node's volume has been put on for a fault.
+	// RoleFaultyDisk marks the container that provides a simulated disk for a node's volume during a fault.
 	RoleFaultyDisk = "faulty-disk"
 )
 
-// StackLabel selects what belongs to a stack, as Docker's label filter takes it.
+// StackLabel returns the Docker label filter that selects the objects of a stack.
 func StackLabel(stack string) string { return LabelStack + "=" + stack }
 
-// RoleLabel selects what has a role, as Docker's label filter takes it.
+// RoleLabel returns the Docker label filter that selects the objects with a role.
 func RoleLabel(role string) string { return LabelRole + "=" + role }

@@ -1,80 +1,84 @@
 package topology
 
 const (
-	// DefaultConnectionMax needs no more open files than engines grant by default. With it, three nodes keep
-	// 10,000 connections while one of them is down.
+	// DefaultConnectionMax is the default connection limit per node. It fits within the default open file
+	// limit of Docker engines, and lets three nodes serve 10,000 connections while one of them is down.
 	DefaultConnectionMax = 5120
-	// MaxOpenFiles is the most descriptors that the kernel grants a process, unless fs.nr_open was changed.
+	// MaxOpenFiles is the kernel's limit on file descriptors per process, unless fs.nr_open has been changed.
 	MaxOpenFiles = 1 << 20
 
-	// advisedOpenFiles is how many RabbitMQ's production checklist asks for at least.
-	advisedOpenFiles = 50_000
+	// recommendedOpenFiles is the minimum that RabbitMQ's production checklist recommends.
+	recommendedOpenFiles = 50_000
 
-	// A node needs two descriptors for each connection, and some for queues, logs and the distribution.
+	// A node needs two descriptors per connection, plus a fixed number for queues, logs and the Erlang
+	// distribution.
 	descriptorsPerConnection = 2
 	nodeDescriptors          = 8192
-	// A proxied connection has two ends. HAProxy needs some for listeners, checks and pipes.
+	// HAProxy needs one descriptor for each side of a proxied connection, plus a fixed number for listeners,
+	// health checks and pipes.
 	descriptorsPerProxied = 2
 	balancerDescriptors   = 1024
 
-	// What HAProxy accepts on its other ports at a time. They have places of their own, so that the
-	// management interface and the statistics answer while AMQP clients take all of theirs.
+	// These are the connection limits of HAProxy's other ports. They are separate from the AMQP limit, so that
+	// the management UI and the statistics page still respond when AMQP clients have reached theirs.
 	maxManagementConnections = 512
 	maxStatsConnections      = 64
 	maxMetricsConnections    = 16
 	maxOtherConnections      = maxManagementConnections + maxStatsConnections + maxMetricsConnections
 
-	// oldWorkers is how many workers HAProxy may have from before its reloads. Each reload leaves one with the
-	// connections that it had, until the last of them ends.
+	// oldWorkers is the number of HAProxy workers that may remain from earlier reloads. After a reload, the
+	// previous worker keeps running until its last connection closes.
 	oldWorkers = 5
 
-	// What HAProxy takes for a connection through it that is idle, 9 KiB (measured with 3.2), and its places in
-	// the tables of all workers, of 128 bytes each. A connection is in one worker only, and nodes accept no more
-	// of them after a reload than before.
+	// connectionMemory is the memory that HAProxy needs per connection. An idle connection uses 9 KiB
+	// (measured with HAProxy 3.2), plus table entries of 128 bytes each in all workers. It is not multiplied
+	// by the number of workers, because a connection belongs to only one worker, and a reload does not raise
+	// the nodes' connection limits.
 	connectionMemory = 10 << 10
-	// balancerMemory is for HAProxy's processes: a master, a worker, the old workers, and one more during a
-	// reload. Each takes 5 MiB on two cores, and 13 MiB on 32 (measured with 2.6).
+	// balancerMemory is the memory for HAProxy's processes: the master, the current worker, the old workers,
+	// and one more during a reload. Each uses 5 MiB on 2 cores and 13 MiB on 32 (measured with HAProxy 2.6).
 	balancerMemory    = (oldWorkers + 3) * (16 << 20)
 	minBalancerMemory = 256 << 20
-	// balancedNodes is for how many nodes with all their connections HAProxy has memory. It does not depend
-	// on how many nodes there are, because adding one must not change HAProxy's container.
+	// balancedNodes is the number of fully loaded nodes that HAProxy's memory limit is sized for. It is
+	// independent of the actual number of nodes, because adding a node must not change HAProxy's container.
 	balancedNodes = 8
 )
 
-// OpenFiles is how many files a node must be able to open for all its connections.
+// OpenFiles returns the number of file descriptors that a node needs to reach its connection limit.
 func (c *Cluster) OpenFiles() int { return descriptorsPerConnection*c.ConnectionMax + nodeDescriptors }
 
-// WantedOpenFiles is the limit on a node's open files, if the engine grants as many. The engine's own limit
-// may be too low, or so high that Erlang, which has tables for as many as allowed, takes memory for millions.
-func (c *Cluster) WantedOpenFiles() int { return max(c.OpenFiles(), advisedOpenFiles) }
+// WantedOpenFiles returns the open file limit to set for a node, provided that the Docker engine allows it.
+// The engine's default may be too low. It may also be so high that it wastes memory, because Erlang sizes
+// its tables by the limit.
+func (c *Cluster) WantedOpenFiles() int { return max(c.OpenFiles(), recommendedOpenFiles) }
 
-// MostConnections is how many connections a node can accept if it may open so many files.
+// MaxConnections returns the number of connections that a node can accept with the given open file limit.
 func MostConnections(openFiles int) int {
 	return (openFiles - nodeDescriptors) / descriptorsPerConnection
 }
 
-// BalancerLimits are the limits of HAProxy's process.
+// BalancerLimits contains the limits of an HAProxy process.
 type BalancerLimits struct {
-	// AMQPConnectionMax is how many AMQP connections it accepts at a time: as many as all nodes together, or
-	// as many as one process has memory and descriptors for.
+	// AMQPConnectionMax limits concurrent AMQP connections. It is the sum of the nodes' limits, capped by the
+	// memory and the file descriptors that are available to one process.
 	AMQPConnectionMax int
-	// ManagementConnectionMax is how many connections to the management interface it accepts at a time.
+	// ManagementConnectionMax limits concurrent connections to the management UI and API.
 	ManagementConnectionMax int
-	// StatsConnectionMax is how many connections to the statistics page it accepts at a time.
+	// StatsConnectionMax limits concurrent connections to the statistics page.
 	StatsConnectionMax int
-	// MetricsConnectionMax is how many connections to its metrics it accepts at a time.
+	// MetricsConnectionMax limits concurrent connections to the metrics endpoint.
 	MetricsConnectionMax int
-	// DescriptorLimit is the most descriptors that it may use. It derives its number of connections from
-	// that, or from the container's limit if that is lower.
+	// DescriptorLimit limits file descriptors. HAProxy derives its total connection limit from this value, or
+	// from the container's limit if that is lower.
 	DescriptorLimit int
-	// OldWorkers is how many processes may go on with connections from before reloads.
+	// OldWorkers limits the workers that keep serving connections from before a reload.
 	OldWorkers int
 }
 
-// BalancerLimits are the limits of each load balancer's process.
+// BalancerLimits returns the limits that apply to each load balancer.
 func (c *Cluster) BalancerLimits() BalancerLimits {
-	const most = (MaxOpenFiles-balancerDescriptors)/descriptorsPerProxied - maxOtherConnections
-	amqp := min(min(len(c.Nodes), balancedNodes)*c.ConnectionMax, most)
+	const processLimit = (MaxOpenFiles-balancerDescriptors)/descriptorsPerProxied - maxOtherConnections
+	amqp := min(min(len(c.Nodes), balancedNodes)*c.ConnectionMax, processLimit)
 	return BalancerLimits{
 		AMQPConnectionMax:       amqp,
 		ManagementConnectionMax: maxManagementConnections,
@@ -85,25 +89,27 @@ func (c *Cluster) BalancerLimits() BalancerLimits {
 	}
 }
 
-// LoadBalancerMemory is the memory limit of HAProxy's container, in bytes.
+// LoadBalancerMemory returns the memory limit of HAProxy's container, in bytes.
 func (c *Cluster) LoadBalancerMemory() int64 {
 	return max(minBalancerMemory, balancerMemory+balancedNodes*connectionMemory*int64(c.ConnectionMax))
 }
 
 const (
-	// DefaultWALSize is RabbitMQ's own limit of the write-ahead log, 512 MiB.
+	// DefaultWALSize is RabbitMQ's default size limit for the write-ahead log, 512 MiB.
 	DefaultWALSize = 512 << 20
-	// walsInMemory is how many times the size of its write-ahead log a node should have below its watermark.
-	// One log is written while another is moved to the queues' segments, and an idle node takes 130 MiB,
-	// which is a fifth of the memory up to the watermark with a limit of 1 GiB.
+	// walsInMemory is the ratio between a node's memory high watermark and the size of its write-ahead log.
+	// One log is being written while the previous log is flushed to the queues' segment files. In addition, an
+	// idle node uses 130 MiB, which is a fifth of the watermark with a memory limit of 1 GiB.
 	walsInMemory = 5
 )
 
-// WALSize is the size in bytes at which the write-ahead log is closed and its contents move to the queues'
-// own files; 0 leaves RabbitMQ's default. Quorum queues and the metadata store write to this log, and keep
-// its contents in memory until then. A node with little memory could reach its high watermark while the log
-// is half full. It would stay there, because blocked publishers don't fill the log (seen with 1 GiB and
-// messages of 64 KiB).
+// WALSize returns the size in bytes at which the write-ahead log is closed and flushed to the queues'
+// segment files. It returns 0 if RabbitMQ's default is small enough.
+//
+// Quorum queues and the metadata store keep the log's contents in memory until it is flushed. With the
+// default size, a node with little memory could reach its high watermark while the log is only half full.
+// The alarm would never clear, because blocked publishers cannot fill the log (observed with 1 GiB of
+// memory and 64 KiB messages).
 func (c *Cluster) WALSize() int64 {
 	size := int64(float64(c.MemoryLimit.Bytes()) * c.MemoryHighWatermark / walsInMemory)
 	if size >= DefaultWALSize {

@@ -15,7 +15,7 @@ func TestWALSize(t *testing.T) {
 	}{
 		{0, 0.6, 0},
 		{1 << 30, 0.5, 1 << 30 / 10},
-		{8 << 30, 0.6, 0}, // RabbitMQ's own is small enough
+		{8 << 30, 0.6, 0}, // RabbitMQ's default is small enough.
 	} {
 		c := Cluster{Config: Config{MemoryLimit: Size(fmt.Sprint(tc.limit)), MemoryHighWatermark: tc.watermark}}
 		require.Equal(t, tc.want, c.WALSize(), "%d bytes, %g", tc.limit, tc.watermark)

@@ -17,13 +17,13 @@ const WatchdogReceiver = "watchdog"
 // HasPrometheus reports whether the stack has a Prometheus and an Alertmanager of its own.
 func (c *Cluster) HasPrometheus() bool { return c.Monitoring.Enabled && c.Monitoring.Remote == "" }
 
-// HasGrafana reports whether it has a Grafana as well.
+// HasGrafana reports whether the stack also has its own Grafana.
 func (c *Cluster) HasGrafana() bool { return c.HasPrometheus() && c.Monitoring.GrafanaImage != "" }
 
 // Monitor is a Prometheus and an Alertmanager on one host. A stack on several hosts has two monitors. Both
 // evaluate all alerts, and their Alertmanagers form a cluster, so that each notification is sent once.
 type Monitor struct {
-	// Host is the name of the monitor's host. It is empty if the stack runs on one engine.
+	// Host is the name of the monitor's host. It is empty if the stack runs on a single Docker engine.
 	Host    string
 	Cluster *Cluster
 }
@@ -40,7 +40,7 @@ func (c *Cluster) Monitors() []Monitor {
 	return monitors
 }
 
-// MonitorOn returns the monitor on a host, and whether there is one.
+// MonitorOn returns the monitor on the given host, and reports whether that host has one.
 func (c *Cluster) MonitorOn(host string) (Monitor, bool) {
 	return Monitor{host, c}, c.HasPrometheus() && slices.Contains(c.MonitoringHosts, host)
 }
@@ -55,11 +55,11 @@ func (m Monitor) HasGrafana() bool {
 	return m.Cluster.HasGrafana() && m.Host == m.Cluster.MonitoringHosts[0]
 }
 
-// Name returns the name within the stack of [PrometheusHost], [AlertmanagerHost] or [GrafanaHost] on the
-// monitor's host, such as "prometheus-h1".
+// Name returns the name that a program on the monitor's host has within the stack, such as "prometheus-h1".
+// The program is [PrometheusHost], [AlertmanagerHost] or [GrafanaHost].
 func (m Monitor) Name(program string) string { return strings.TrimSuffix(program+"-"+m.Host, "-") }
 
-// ContainerName returns the name of the container that runs one of these programs.
+// ContainerName returns the name of the container that runs a program. See [Monitor.Name].
 func (m Monitor) ContainerName(program string) string {
 	return m.Cluster.NetworkName() + "-" + m.Name(program)
 }
@@ -73,7 +73,7 @@ func (m Monitor) Memory() int64 {
 	return memory
 }
 
-// Output describes how to reach the monitor.
+// Output returns the stack output that describes how to reach the monitor.
 func (m Monitor) Output() MonitorOutput {
 	c := m.Cluster
 	url := func(port int) string { return c.httpURL(c.hostPort(m.Host, port), "") }
@@ -85,12 +85,13 @@ func (m Monitor) Output() MonitorOutput {
 		AlertmanagerURL: url(c.Ports.Alertmanager),
 	}
 	if m.HasGrafana() {
-		out.Grafana, out.GrafanaURL = m.ContainerName(GrafanaHost), url(c.Ports.Grafana)
+		out.Grafana = m.ContainerName(GrafanaHost)
+		out.GrafanaURL = url(c.Ports.Grafana)
 	}
 	return out
 }
 
-// MonitoringVolumeName returns the name of the volume with the data of a monitor's container.
+// MonitoringVolumeName returns the name of the data volume of a monitoring container.
 func MonitoringVolumeName(container string) string { return container + VolumeSuffix }
 
 // MonitorOutput describes how to reach a [Monitor]. The user of its web pages is Outputs.Username, and the
@@ -115,21 +116,22 @@ func (m MonitorOutput) Containers() []string {
 	return []string{m.Prometheus, m.Alertmanager, m.Grafana}
 }
 
-// MonitoringOutput describes what watches a stack.
+// MonitoringOutput describes how a stack is monitored.
 type MonitoringOutput struct {
-	// Monitors are the stack's own. There are none if Remote is set.
+	// Monitors lists the stack's own monitors. It is empty if Remote is set.
 	Monitors []MonitorOutput `json:"monitors,omitempty"`
-	// Remote is the URL of a Prometheus that somebody else runs.
+	// Remote is the URL of an external Prometheus.
 	Remote string `json:"remoteUrl,omitempty"`
-	// Queues are regular expressions for the names of the queues that are watched individually.
+	// Queues are regular expressions for the names of the queues that are monitored individually.
 	Queues []string `json:"queues,omitempty"`
 	// Backlogs are the backlog alerts.
 	Backlogs []Backlog `json:"backlogs,omitempty"`
-	// Targets are the addresses of applications with metrics of their own, as host:port.
+	// Targets are the host:port addresses of applications that export their own metrics.
 	Targets []string `json:"targets,omitempty"`
 }
 
-// MonitoringOutput describes what watches the stack. It is nil if nothing does.
+// MonitoringOutput returns the stack output that describes the monitoring, or nil if monitoring is
+// disabled.
 func (c *Cluster) MonitoringOutput() *MonitoringOutput {
 	m := c.Monitoring
 	if !m.Enabled {
@@ -150,10 +152,11 @@ func (o Outputs) Monitors() []MonitorOutput {
 	return o.Monitoring.Monitors
 }
 
-// MaxQueuePattern is how long a QueuePattern may be, in bytes. RabbitMQ refuses a longer one.
+// MaxQueuePattern is the maximum length of a [QueuePattern] in bytes. RabbitMQ rejects longer patterns.
 const MaxQueuePattern = 2000
 
-// QueuePattern returns a regular expression for the names that one of several expressions matches as a whole.
+// QueuePattern combines regular expressions into one that matches a queue name if any of them matches the
+// whole name.
 func QueuePattern(queues []string) string { return "^(?:(?:" + strings.Join(queues, ")|(?:") + "))$" }
 
 // WatchedQueues returns the expressions for all queues whose individual metrics Prometheus needs.

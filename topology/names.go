@@ -4,82 +4,85 @@ import (
 	"strings"
 )
 
-// Host names inside a stack's network that are no node's.
+// Host names on a stack's network, other than the names of the nodes.
 const (
 	// LoadBalancerHost is the host name of the load balancer.
 	LoadBalancerHost = "haproxy"
-	// ReconcileJobHost is the host name of the container that makes the cluster consist of the stack's nodes.
+	// ReconcileJobHost is the host name of the reconcile job, which brings the cluster's membership in line
+	// with the stack's nodes.
 	ReconcileJobHost = "reconcile"
-	// BalancerConfigHost is the host name of the container that gives HAProxy its configuration.
+	// BalancerConfigHost is the host name of the container that installs HAProxy's configuration.
 	BalancerConfigHost = LoadBalancerHost + ConfigSuffix
-	// TrialHost names the container in which a node's settings boot once, before a node gets them.
+	// TrialHost names the container of the trial node, which boots new settings before the real nodes receive
+	// them.
 	TrialHost = "trial"
-	// KeepalivedHost begins the names of what gives hosts the virtual address.
+	// KeepalivedHost is the prefix of the names of the keepalived instances, which manage the virtual address.
 	KeepalivedHost = "keepalived"
-	// PrometheusHost, AlertmanagerHost and GrafanaHost are the host names of the containers that watch the
-	// stack.
+	// PrometheusHost, AlertmanagerHost and GrafanaHost are the host names of the monitoring containers.
 	PrometheusHost   = "prometheus"
 	AlertmanagerHost = "alertmanager"
 	GrafanaHost      = "grafana"
 )
 
-// nodeNamePrefix begins the Erlang name of every node; its host name follows.
+// nodeNamePrefix precedes the host name in every Erlang node name.
 const nodeNamePrefix = "rabbit@"
 
-// NodeName is the Erlang name of the node with a host name, such as "rabbit@rabbit1".
+// NodeName returns the Erlang node name for a host name, such as "rabbit@rabbit1".
 func NodeName(host string) string { return nodeNamePrefix + host }
 
-// HostOfNode is the host name of the node with an Erlang name.
+// HostOfNode returns the host name part of an Erlang node name.
 func HostOfNode(nodeName string) string { return nodeName[strings.Index(nodeName, "@")+1:] }
 
-// What is appended to the name of a node or of the load balancer to name what belongs to it.
+// These suffixes are appended to the name of a node or load balancer to name the objects that belong to it.
 const (
 	JoinJobSuffix = "-join"
 	VolumeSuffix  = "-data"
-	// MinoritySuffix names the servers in haproxy.cfg that serve while no node has a majority.
+	// MinoritySuffix marks the backup servers in haproxy.cfg, which are used while no node is part of a
+	// majority.
 	MinoritySuffix = "-minority"
 	ConfigSuffix   = "-config"
 	TLSSuffix      = "-tls"
 )
 
-// Ports inside the containers; those on the host are in Node and LoadBalancer.
+// Ports inside the containers. The ports that are published on the host are in [Node] and [PortsConfig].
 const (
 	AMQPPort       = 5672
 	ManagementPort = 15672
 	PrometheusPort = 15692
 	StatsPort      = 8404
-	// BalancerMetricsPort is where HAProxy has its metrics, for the stack's own network.
+	// BalancerMetricsPort serves HAProxy's metrics on the stack's network.
 	BalancerMetricsPort = 8405
-	// PrometheusWebPort and AlertmanagerWebPort are where Prometheus and Alertmanager answer.
+	// PrometheusWebPort and AlertmanagerWebPort serve the web UIs and APIs of Prometheus and Alertmanager.
 	PrometheusWebPort   = 9090
 	AlertmanagerWebPort = 9093
-	// AlertmanagerClusterPort is where the Alertmanagers of a stack on several hosts talk to each other.
+	// AlertmanagerClusterPort carries the traffic between the Alertmanagers of a multi-host stack.
 	AlertmanagerClusterPort = 9094
-	// GrafanaWebPort is where Grafana answers.
+	// GrafanaWebPort serves Grafana's web UI.
 	GrafanaWebPort = 3000
-	// The same with TLS.
+	// These are the TLS counterparts of the first four ports.
 	AMQPTLSPort       = 5671
 	ManagementTLSPort = 15671
 	StatsTLSPort      = 8443
 	PrometheusTLSPort = 15691
-	// BalancerMetricsTLSPort is where HAProxy has its metrics over TLS.
+	// BalancerMetricsTLSPort serves HAProxy's metrics over TLS.
 	BalancerMetricsTLSPort = 8406
-	// EPMDPort is where Erlang nodes ask for the ports of others.
+	// EPMDPort is the port of the Erlang port mapper, which nodes query for the ports of other nodes.
 	EPMDPort = 4369
 	// DistributionPort is where a node's Erlang virtual machine listens for other nodes and command-line
 	// tools.
 	DistributionPort = 25672
-	// FirstStreamPort to LastStreamPort are where the replica of a stream waits for the stream's leader to
-	// connect, on several hosts. It needs a port for a moment only, so that a few serve any number of streams.
-	// RabbitMQ's own range has 500, and Docker runs a process for each port that it publishes.
+	// FirstStreamPort and LastStreamPort delimit the ports on which a stream replica waits for its leader to
+	// connect in a multi-host stack. A replica needs a port only briefly, so a few ports are enough for any
+	// number of streams. RabbitMQ's default range has 500 ports, which is too many because Docker runs a
+	// process for each published port.
 	FirstStreamPort = 6000
 	LastStreamPort  = 6015
 	// AgentPort is where the agent of a node reports its state, within the stack's network.
 	AgentPort = 15700
 )
 
-// MetricsPorts are where nodes and load balancers have the metrics that others read: over TLS, if a stack has
-// it.
+// MetricsPorts returns the ports on which the metrics of nodes and load balancers are scraped, depending on
+// whether the stack uses TLS.
 func MetricsPorts(tls bool) (node, balancer int) {
 	if tls {
 		return PrometheusTLSPort, BalancerMetricsTLSPort
@@ -87,89 +90,95 @@ func MetricsPorts(tls bool) (node, balancer int) {
 	return PrometheusPort, BalancerMetricsPort
 }
 
-// StatsPath is where the load balancer shows its statistics, at its StatsPort.
+// StatsPath is the URL path of the load balancer's statistics page on StatsPort.
 const StatsPath = "/stats"
 
-// Every name carries the stack's, so that any number of stacks live on one engine.
+// Every name includes the name of the stack, so that any number of stacks can share a Docker engine.
 
-// namePrefix begins the names of everything that Warren makes on an engine.
+// namePrefix is the prefix of the names of all objects that Warren creates on a Docker engine.
 const namePrefix = "warren-"
 
-// NetworkName is the name of the stack's Docker network.
+// NetworkName returns the name of the stack's Docker network.
 func (c *Cluster) NetworkName() string { return namePrefix + c.Stack }
 
-// ContainerName is the name of the container that runs node n.
+// ContainerName returns the name of the container that runs node n.
 func (c *Cluster) ContainerName(n Node) string { return c.NetworkName() + "-" + n.Name }
 
-// VolumeName is the name of the volume that holds the data of node n.
+// VolumeName returns the name of the data volume of node n.
 func (c *Cluster) VolumeName(n Node) string { return c.ContainerName(n) + VolumeSuffix }
 
-// TLSVolumeName is the name of the volume over which node n gets its certificate.
+// TLSVolumeName returns the name of the volume through which node n receives its certificate.
 func (c *Cluster) TLSVolumeName(n Node) string { return c.ContainerName(n) + TLSSuffix }
 
-// JoinJobHost is the host name of the container that makes node n a member of its cluster.
+// JoinJobHost returns the host name of the join job, which makes node n a member of the cluster.
 func JoinJobHost(n Node) string { return n.Name + JoinJobSuffix }
 
-// JoinJobName is the name of the container that makes node n a member of its cluster.
+// JoinJobName returns the container name of the join job of node n.
 func (c *Cluster) JoinJobName(n Node) string {
 	return c.ContainerName(n) + JoinJobSuffix
 }
 
-// TrialContainerName is the name that the trial has on each host with a node.
+// TrialContainerName returns the container name of the trial node. The name is the same on every host that
+// runs a node.
 func (c *Cluster) TrialContainerName() string { return c.NetworkName() + "-" + TrialHost }
 
-// ReplacedSuffix ends the name of a stopped container that has a successor, until Pulumi deletes it.
+// ReplacedSuffix is appended to the name of a stopped container that has been replaced, until Pulumi
+// deletes the container.
 const ReplacedSuffix = ".replaced"
 
-// ReconcileJobName is the name of the container that makes the cluster consist of the stack's nodes.
+// ReconcileJobName returns the container name of the reconcile job.
 func (c *Cluster) ReconcileJobName() string { return c.NetworkName() + "-" + ReconcileJobHost }
 
-// OwnerResource names the resource by which a stack's state identifies itself. Programs that work with the
-// state look for it.
+// OwnerResource is the name of the Pulumi resource that identifies a stack's state. Programs that read the
+// state look it up by this name.
 const OwnerResource = "owner"
 
-// AuthorityResource names the resource that keeps the key and the certificate of the stack's own CA.
+// AuthorityResource is the name of the Pulumi resource that stores the key and certificate of the stack's
+// own CA.
 const AuthorityResource = "ca"
 
-// ProtectResource names the resource that keeps Pulumi from destroying a protected stack. Pulumi's refusal
-// shows that name and nothing else of Warren's, so it is the name of the setting.
+// ProtectResource is the name of the resource that prevents Pulumi from destroying a protected stack. It is
+// named after the setting, because the resource name is the only part of Pulumi's error message that Warren
+// controls.
 const ProtectResource = "warren:protect"
 
-// EngineResource names the Docker provider of a host in a stack's state. All such names begin with
-// EngineResource("").
+// EngineResource returns the name of a host's Docker provider in the stack's state. EngineResource("")
+// returns the prefix that all such names share.
 func EngineResource(host string) string { return "engine-" + host }
 
 // Environment variables.
 const (
-	// LostVariable is one of Pulumi. It is "1" if a new, empty cluster may take the place of one of which
-	// nothing is found.
+	// LostVariable is read by the Pulumi program. If it is "1", a new, empty cluster may replace a cluster of
+	// which no trace can be found.
 	LostVariable = "WARREN_LOST"
-	// UpgradeVariable is one of Pulumi. It is "1" if the images that have the stack's tags now are to be
-	// deployed in place of those that the state has.
+	// UpgradeVariable is read by the Pulumi program. If it is "1", the images that the stack's tags currently
+	// point to are deployed instead of the images recorded in the state.
 	UpgradeVariable = "WARREN_UPGRADE"
-	// PruneVariable, set to 1, has a deployment remove what the application's files no longer have.
+	// PruneVariable, if it is "1", makes a deployment delete objects that are no longer in the definitions
+	// files.
 	PruneVariable = "WARREN_PRUNE"
-	// SkipTrialVariable is one of Pulumi. It is "1" if nodes get new settings without a trial, and a new
-	// image without a self-test.
+	// SkipTrialVariable is read by the Pulumi program. If it is "1", new settings are deployed without booting
+	// a trial node, and new images are deployed without a self-test.
 	SkipTrialVariable = "WARREN_SKIP_TRIAL"
-	// DesiredVariable tells the agent in a container what is desired, as JSON.
+	// DesiredVariable passes the desired state to the agent in a container, as JSON.
 	DesiredVariable = "WARREN_DESIRED"
-	// ErlangArgsVariable has the arguments that RabbitMQ's script adds to those of a node's virtual machine.
+	// ErlangArgsVariable contains extra arguments that RabbitMQ's start script passes to the Erlang virtual
+	// machine.
 	ErlangArgsVariable = "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"
-	// ModulesVariable tells a node's agent which of Warren's Erlang modules the node starts. It contains a JSON
-	// object with the argument of each module.
+	// ModulesVariable lists the Erlang modules of Warren that a node's agent starts in the node. It contains a
+	// JSON object that maps each module to its argument.
 	ModulesVariable = "WARREN_MODULES"
-	// LogFormatVariable tells the agent in a container the format of its log, a [LogFormat].
+	// LogFormatVariable sets the [LogFormat] of the agent in a container.
 	LogFormatVariable = "WARREN_LOG_FORMAT"
 )
 
-// UnreachableEngine is the address that the Docker provider of a host gets while the host does not answer.
-// The plugin pings every engine that it does not reach over SSH, whatever its settings say, and then fails
-// even for resources that do not change (provider/image.go in pulumi-docker 4.10). The address leads nowhere,
-// so nothing can be done to another engine by mistake.
+// UnreachableEngine is the placeholder address for the Docker provider of a host that does not respond.
+// Regardless of its settings, the provider pings every engine that is not reached over SSH. If the ping
+// fails, it fails even for unchanged resources (see provider/image.go in pulumi-docker 4.10). The
+// placeholder cannot be resolved, so no other engine can be modified by accident.
 const UnreachableEngine = "ssh://host-was-unreachable.run-pulumi-up-first.invalid"
 
-// The types of queues, and the argument of a declaration that names one.
+// The queue types, and the queue argument that selects the type.
 const (
 	QueueTypeArgument = "x-queue-type"
 
@@ -178,18 +187,18 @@ const (
 	StreamQueue  = "stream"
 )
 
-// Names in the applications that come with Warren: examples/application/app.yaml and
+// Names used by the sample definitions in examples/application/app.yaml and
 // examples/application/tutorial.yaml.
 const (
 	DefaultExchange   = "ha_exchange"
 	DefaultQueue      = "ha_queue"
 	DefaultRoutingKey = "ha_route"
 
-	// DefaultApplicationFile is the file with the application's topology.
+	// DefaultApplicationFile is the default definitions file.
 	DefaultApplicationFile = "examples/application/app.yaml"
 )
 
-// Task is routine work that is meant to run on a timer. The cluster remembers when each task has last
+// Task is a routine task that is meant to run on a timer. The cluster records when each task last
 // succeeded, and an alert fires when the next success is overdue.
 type Task string
 
@@ -200,11 +209,11 @@ const (
 	TaskRenew       Task = "renew"
 )
 
-// TaskParameterPrefix begins the names of the global parameters in which a cluster remembers its tasks.
+// TaskParameterPrefix is the prefix of the global parameters in which a cluster records its tasks.
 const TaskParameterPrefix = "warren_task."
 
-// BackupKeyUsername is the user in whose tags a cluster remembers the key of its backups. Nobody can log in
-// as this user. A parameter would not do, because every policymaker can read and replace global parameters.
+// BackupKeyUsername is the user whose tags record the cluster's backup key. Nobody can log in as this user.
+// A global parameter would be unsafe, because every policymaker can read and replace global parameters.
 const BackupKeyUsername = "warren-backup-key"
 
 // DefaultVirtualHost is the virtual host that every cluster has.

@@ -7,98 +7,104 @@ import (
 	"strings"
 )
 
-// Outputs are the outputs of a stack: everything that the Pulumi program tells the programs that work with
-// the running cluster. The JSON names are the names of the stack's outputs.
+// Outputs contains the stack outputs. They are the only information that the Pulumi program passes to the
+// commands that operate on the running cluster. The JSON keys are the names of the outputs.
 type Outputs struct {
-	// Stack is the name of the stack, by which its containers are labelled.
+	// Stack is the name of the stack. Its containers are labelled with this name.
 	Stack string `json:"stack"`
-	// AMQPURL is the load-balanced endpoint, with the credentials of the first user in the application's files
-	// who has permissions, or of the administrator if there is none. So have BalancedAMQPURLs and AMQPURLs.
-	// Secret.
+	// AMQPURL is the load-balanced endpoint. Like BalancedAMQPURLs and AMQPURLs, it includes the credentials
+	// of the first user in the definitions files who has permissions, or of the administrator if there is no
+	// such user. It is secret.
 	AMQPURL string `json:"amqpUrl"`
-	// BalancedAMQPURLs are the endpoints of all load balancers, of which AMQPURL is the first, with
-	// credentials. Secret.
+	// BalancedAMQPURLs lists the endpoints of all load balancers, including credentials. Without a virtual
+	// address, the first entry equals AMQPURL. It is secret.
 	BalancedAMQPURLs []string `json:"balancedAmqpUrls"`
-	// AMQPURLs are the nodes' own endpoints, one per node in the order of Nodes, with credentials. Secret.
+	// AMQPURLs lists the direct endpoints of the nodes in the order of Nodes, including credentials. It is
+	// secret.
 	AMQPURLs []string `json:"amqpUrls"`
-	// InternalAMQPURL is the load-balanced endpoint for containers on Network, with credentials. Secret.
+	// InternalAMQPURL is the load-balanced endpoint for containers on Network, including credentials. It is
+	// secret.
 	InternalAMQPURL string `json:"internalAmqpUrl"`
-	// ManagementURL is the base of the load-balanced management interface, without credentials.
+	// ManagementURL is the base URL of the load-balanced management UI and API, without credentials.
 	ManagementURL string `json:"managementUrl"`
-	// ManagementURLs are those of all load balancers.
+	// ManagementURLs lists the management URL of each load balancer.
 	ManagementURLs []string `json:"managementUrls"`
 	// StatsURL is HAProxy's statistics page, without credentials.
 	StatsURL string `json:"statsUrl"`
-	// Username and Password are the administrator's. Password is secret.
+	// Username and Password are the administrator's credentials. Password is secret.
 	Username string `json:"username"`
 	Password string `json:"password"`
-	// StatsPassword is the password of the statistics page; its user is Username. Secret.
+	// StatsPassword is the password for Username on the statistics page. It is secret.
 	StatsPassword string `json:"statsPassword"`
-	// Network is the name of the Docker network the cluster lives in.
+	// Network is the name of the cluster's Docker network.
 	Network string `json:"network"`
 	// Nodes are the cluster's nodes.
 	Nodes []NodeOutput `json:"nodes"`
-	// ReconcileJob is the name of the container that makes the cluster consist of the stack's nodes.
+	// ReconcileJob is the container name of the reconcile job.
 	ReconcileJob string `json:"reconcileJob"`
-	// LoadBalancer is the HAProxy in front of them, the first if there are several.
+	// LoadBalancer is the first entry of LoadBalancers.
 	LoadBalancer LoadBalancerOutput `json:"loadBalancer"`
 	// LoadBalancers are all load balancers.
 	LoadBalancers []LoadBalancerOutput `json:"loadBalancers"`
-	// VirtualAddress is the address that one of the load balancers' hosts has at any time; empty if there is
-	// none. AMQPURL, ManagementURL and StatsURL are at that address.
+	// VirtualAddress is the address that moves between the load balancer hosts, or empty if there is none. If
+	// it is set, AMQPURL, ManagementURL and StatsURL use it.
 	VirtualAddress string `json:"virtualAddress,omitempty"`
-	// Hosts are the hosts that the stack is spread over; none if it runs on one engine.
+	// Hosts lists the hosts of a multi-host stack. It is empty if the stack runs on a single Docker engine.
 	Hosts []Host `json:"hosts,omitempty"`
-	// Engine is the address of the engine that the stack runs on, if docker:host names one.
+	// Engine is the address of the stack's Docker engine if docker:host is set.
 	Engine string `json:"engine,omitempty"`
-	// ReconcileJobHost is the name of the host with the reconcile job; empty without hosts.
+	// ReconcileJobHost is the name of the host that runs the reconcile job. It is empty if Hosts is empty.
 	ReconcileJobHost string `json:"reconcileJobHost,omitempty"`
 	// RabbitMQSeries is the series all nodes run, such as "4.3".
 	RabbitMQSeries string `json:"rabbitmqSeries"`
-	// SelfTest says which features of Warren do not work with the nodes' image.
+	// SelfTest records which of Warren's features do not work with the nodes' image.
 	SelfTest SelfTest `json:"selfTest"`
 	// ConnectionMax is how many AMQP connections a node accepts.
 	ConnectionMax int `json:"connectionMax"`
-	// Version is that of the Warren which has deployed the stack.
+	// Version is the version of Warren that deployed the stack.
 	Version string `json:"warrenVersion"`
-	// Owner identifies the state that the stack was deployed from, as LabelOwner has it.
+	// Owner identifies the Pulumi state that the stack was deployed from. It is the value of [LabelOwner].
 	Owner string `json:"owner"`
-	// Protected reports that the stack must not be destroyed, nor broken on purpose: warren:protect.
+	// Protected is the value of warren:protect. A protected stack must not be destroyed or have faults
+	// injected.
 	Protected bool `json:"protected"`
-	// Monitoring tells how to reach the Prometheus that watches the stack; nil if none does.
+	// Monitoring describes how to reach the stack's Prometheus. It is nil if monitoring is disabled.
 	Monitoring *MonitoringOutput `json:"monitoring,omitempty"`
-	// CACertificate is the certificate of the authority, in PEM, by which clients recognise the stack; empty
-	// without TLS. With TLS, all URLs and ports here are those with TLS.
+	// CACertificate is the PEM-encoded CA certificate that clients use to verify the stack. It is empty
+	// without TLS. With TLS, all URLs and ports in the outputs refer to the TLS listeners.
 	CACertificate string `json:"caCertificate,omitempty"`
-	// TLSServerName is the name that clients expect of certificates when they connect by address; empty if that
-	// is the address.
+	// TLSServerName is the name that clients should expect in the certificate when they connect to an IP
+	// address. If it is empty, they should expect the address itself.
 	TLSServerName string `json:"tlsServerName,omitempty"`
-	// TLSNames are the names and addresses that a certificate of the operator's must be valid for.
+	// TLSNames lists the names and addresses that a custom certificate must be valid for.
 	TLSNames []string `json:"tlsNames,omitempty"`
-	// TLSLifetime is how long the certificates are valid that the stack's own CA issues.
+	// TLSLifetime is the validity period of the certificates that the stack's own CA issues.
 	TLSLifetime Duration `json:"tlsLifetime,omitempty"`
-	// ProtocolPorts are the ports on the hosts at which the nodes serve "mqtt", "stomp", "stream", "web_mqtt"
-	// and "web_stomp", as far as their plugins run, in the order of Nodes.
+	// ProtocolPorts maps each enabled plugin protocol ("mqtt", "stomp", "stream", "web_mqtt" or "web_stomp")
+	// to the nodes' published ports, in the order of Nodes.
 	ProtocolPorts map[string][]int `json:"protocolPorts,omitempty"`
-	// Application are the files with the application's topology, relative to the project's folder.
+	// Application lists the definitions files, relative to the project directory.
 	Application []string `json:"application"`
-	// InlineDefinitions reports that the Pulumi program has definitions which are in none of these files.
+	// InlineDefinitions reports whether the Pulumi program declares definitions in addition to these files.
 	InlineDefinitions bool `json:"inlineDefinitions,omitempty"`
-	// Users are the application's users whose password the stack has, by name. Secret.
+	// Users contains the application users whose passwords are known to the stack, by name. It is secret.
 	Users map[string]UserOutput `json:"users"`
 }
 
-// ClusterType is Pulumi's type of the component that is a cluster. The state has its Outputs.
+// ClusterType is the Pulumi type token of the cluster component. The component's [Outputs] are stored in
+// the state.
 const ClusterType = "warren:index:Cluster"
 
-// AddressesVariable may name a file, into which the Pulumi program writes its outputs without their secrets.
-// To ask Pulumi for them would take a sixth of a deployment that has nothing to do.
+// AddressesVariable is an environment variable that can name a file to which the Pulumi program writes its
+// outputs, without secrets. This saves querying Pulumi for them, which would take a sixth of the time of a
+// deployment without changes.
 const AddressesVariable = "WARREN_ADDRESSES"
 
-// HasTLS reports whether the URLs and ports are those with TLS.
+// HasTLS reports whether the URLs and ports refer to TLS listeners.
 func (o Outputs) HasTLS() bool { return strings.HasPrefix(o.ManagementURL, "https:") }
 
-// UserOutput is how one of the application's users logs in. The endpoints are those of Outputs.
+// UserOutput contains the credentials and endpoints of an application user. The endpoints correspond to the
+// fields of [Outputs] with the same names.
 type UserOutput struct {
 	Password string   `json:"password"`
 	AMQPURL  string   `json:"amqpUrl"`
@@ -108,7 +114,7 @@ type UserOutput struct {
 	InternalAMQPURL  string   `json:"internalAmqpUrl"`
 }
 
-// NodeOutput tells how to reach one node.
+// NodeOutput describes how to reach one node.
 type NodeOutput struct {
 	// Name is the host name inside the stack's network, such as "rabbit1".
 	Name string `json:"name"`
@@ -116,41 +122,42 @@ type NodeOutput struct {
 	NodeName string `json:"nodeName"`
 	// Container is the name of the Docker container.
 	Container string `json:"container"`
-	// JoinJob is the name of the container that makes the node a member of its cluster.
+	// JoinJob is the container name of the node's join job.
 	JoinJob string `json:"joinJob"`
 	// Type is "disc" or "ram".
 	Type NodeType `json:"type"`
 	// AMQPPort and ManagementPort are the ports published on the host.
 	AMQPPort       int `json:"amqpPort"`
 	ManagementPort int `json:"managementPort"`
-	// Host is the name of the host that the node is on; empty if the stack runs on one engine.
+	// Host is the name of the node's host. It is empty if the stack runs on a single Docker engine.
 	Host string `json:"host,omitempty"`
-	// DataDirectory is the directory on that host with the node's data; empty if they are in its volume.
+	// DataDirectory is the node's data directory on its host. It is empty if the data is in the node's volume.
 	DataDirectory string `json:"dataDirectory,omitempty"`
 	// DataToken is the content of [TokenFile] in that directory. It is not a secret.
 	DataToken string `json:"dataToken,omitempty"`
-	// DataOnOwnDisk reports that the directory is on another file system than Docker's volumes.
+	// DataOnOwnDisk reports whether the directory is on a different file system from Docker's volumes.
 	DataOnOwnDisk bool `json:"dataOnOwnDisk,omitempty"`
 }
 
-// LoadBalancerOutput tells how to reach the load balancer; its ports are those published on the host.
+// LoadBalancerOutput describes how to reach a load balancer. The ports are the published ports on its host.
 type LoadBalancerOutput struct {
 	Container string `json:"container"`
-	// Config is the name of the container that hands HAProxy its configuration.
+	// Config is the name of the container that installs HAProxy's configuration.
 	Config         string `json:"config"`
 	AMQPPort       int    `json:"amqpPort"`
 	ManagementPort int    `json:"managementPort"`
 	StatsPort      int    `json:"statsPort"`
-	// ProtocolPorts are those of the plugins' protocols, by the keys of [Outputs.ProtocolPorts].
+	// ProtocolPorts contains the ports of the plugin protocols, with the same keys as [Outputs.ProtocolPorts].
 	ProtocolPorts map[string]int `json:"protocolPorts,omitempty"`
-	// Host is the name of the host that it is on; empty if the stack runs on one engine.
+	// Host is the name of the load balancer's host. It is empty if the stack runs on a single Docker engine.
 	Host string `json:"host,omitempty"`
-	// Keepalived is the name of the container that gives the host the virtual address; empty without one.
+	// Keepalived is the name of the container that manages the virtual address on this host. It is empty if
+	// the stack has no virtual address.
 	Keepalived string `json:"keepalived,omitempty"`
 }
 
-// Outputs assembles the outputs of a stack that runs cluster c. Endpoints have the administrator's
-// credentials. Version, Owner, Users and CACertificate are left empty.
+// Outputs returns the stack outputs for the cluster, with the administrator's credentials in the endpoints.
+// It leaves Version, Owner, Users and CACertificate empty.
 func (c *Cluster) Outputs(s Secrets) Outputs {
 	out := Outputs{
 		Stack:            c.Stack,
@@ -171,11 +178,13 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 		ProtocolPorts:    c.protocolPorts(),
 	}
 	if c.HasTLS() {
-		out.TLSNames, out.TLSLifetime = c.ServerNames(), c.TLSLifetime
+		out.TLSNames = c.ServerNames()
+		out.TLSLifetime = c.TLSLifetime
 	}
 	if c.HasTLS() && len(c.TLSNames) > 0 {
 		out.TLSServerName = c.TLSNames[0]
 	}
+
 	for _, b := range c.Balancers() {
 		out.ManagementURLs = append(out.ManagementURLs,
 			c.httpURL(c.hostPort(b.Host, c.balancedManagementPort()), ""))
@@ -198,10 +207,11 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 		}
 		out.LoadBalancers = append(out.LoadBalancers, balancer)
 	}
+
 	out.LoadBalancer = out.LoadBalancers[0]
-	out = out.as(c.UserOutput(c.Username, s.AdminPassword, DefaultVirtualHost))
-	out.ManagementURL = c.httpURL(c.balanced(c.balancedManagementPort()), "")
-	out.StatsURL = c.httpURL(c.balanced(c.clientPort(c.Ports.Stats)), StatsPath)
+	out = out.withUser(c.UserOutput(c.Username, s.AdminPassword, DefaultVirtualHost))
+	out.ManagementURL = c.httpURL(c.balancedHostPort(c.balancedManagementPort()), "")
+	out.StatsURL = c.httpURL(c.balancedHostPort(c.clientPort(c.Ports.Stats)), StatsPath)
 	for _, n := range c.Nodes {
 		out.Nodes = append(out.Nodes, NodeOutput{
 			Name:           n.Name,
@@ -220,71 +230,78 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 
 // Redacted returns the outputs without their secrets.
 func (o Outputs) Redacted() Outputs {
-	o.Password, o.StatsPassword, o.Users = "", "", nil
+	o.Password = ""
+	o.StatsPassword = ""
+	o.Users = nil
 	return o.withEndpoints(func(u *url.URL) { u.User = url.UserPassword(u.User.Username(), "xxxxx") })
 }
 
-// AsUser returns the outputs with endpoints of one of Users.
-func (o Outputs) AsUser(name string) Outputs { return o.as(o.Users[name]) }
+// AsUser returns a copy of the outputs whose endpoints log in as the named entry of Users.
+func (o Outputs) AsUser(name string) Outputs { return o.withUser(o.Users[name]) }
 
-func (o Outputs) as(user UserOutput) Outputs {
-	o.AMQPURL, o.AMQPURLs, o.BalancedAMQPURLs = user.AMQPURL, user.AMQPURLs, user.BalancedAMQPURLs
+func (o Outputs) withUser(user UserOutput) Outputs {
+	o.AMQPURL = user.AMQPURL
+	o.AMQPURLs = user.AMQPURLs
+	o.BalancedAMQPURLs = user.BalancedAMQPURLs
 	o.InternalAMQPURL = user.InternalAMQPURL
 	return o
 }
 
-// AsAdministrator returns the outputs with endpoints of the administrator, who may do everything in the
-// virtual host "/".
+// AsAdministrator returns a copy of the outputs whose endpoints log in as the administrator, who has full
+// permissions in the virtual host "/".
 func (o Outputs) AsAdministrator() Outputs {
 	return o.withEndpoints(func(u *url.URL) {
 		u.User = url.UserPassword(o.Username, o.Password)
-		u.Path, u.RawPath = "/"+DefaultVirtualHost, "/"+url.PathEscape(DefaultVirtualHost)
+		u.Path = "/" + DefaultVirtualHost
+		u.RawPath = "/" + url.PathEscape(DefaultVirtualHost)
 	})
 }
 
-// withEndpoints returns the outputs with a change to each AMQP endpoint.
+// withEndpoints returns a copy of the outputs in which change has been applied to every AMQP endpoint.
 func (o Outputs) withEndpoints(change func(*url.URL)) Outputs {
-	one := func(endpoint string) string {
+	changeOne := func(endpoint string) string {
 		u, err := url.Parse(endpoint)
 		if err != nil || endpoint == "" {
-			return endpoint // whoever connects to it says so
+			return endpoint // The error surfaces when a client tries to connect.
 		}
 		change(u)
 		return u.String()
 	}
-	all := func(endpoints []string) []string {
+	changeAll := func(endpoints []string) []string {
 		var changed []string
 		for _, endpoint := range endpoints {
-			changed = append(changed, one(endpoint))
+			changed = append(changed, changeOne(endpoint))
 		}
 		return changed
 	}
-	o.AMQPURL, o.AMQPURLs, o.BalancedAMQPURLs = one(o.AMQPURL), all(o.AMQPURLs), all(o.BalancedAMQPURLs)
-	o.InternalAMQPURL = one(o.InternalAMQPURL)
+	o.AMQPURL = changeOne(o.AMQPURL)
+	o.AMQPURLs = changeAll(o.AMQPURLs)
+	o.BalancedAMQPURLs = changeAll(o.BalancedAMQPURLs)
+	o.InternalAMQPURL = changeOne(o.InternalAMQPURL)
 	return o
 }
 
-// UserOutput tells how a user logs in with a password, to work in a virtual host.
+// UserOutput returns the endpoints with which a user logs in to a virtual host.
 func (c *Cluster) UserOutput(name, password, vhost string) UserOutput {
-	at := func(address string) string { return c.amqpURI(name, password, address, vhost) }
-	out := UserOutput{Password: password, AMQPURL: at(c.balanced(c.balancedAMQPPort()))}
-	inside := AMQPPort
+	uriFor := func(address string) string { return c.amqpURI(name, password, address, vhost) }
+	out := UserOutput{Password: password, AMQPURL: uriFor(c.balancedHostPort(c.balancedAMQPPort()))}
+	containerPort := AMQPPort
 	if c.HasTLS() {
-		inside = AMQPTLSPort
+		containerPort = AMQPTLSPort
 	}
-	out.InternalAMQPURL = at(net.JoinHostPort(LoadBalancerHost, strconv.Itoa(inside)))
+	out.InternalAMQPURL = uriFor(net.JoinHostPort(LoadBalancerHost, strconv.Itoa(containerPort)))
 	for _, n := range c.Nodes {
-		out.AMQPURLs = append(out.AMQPURLs, at(c.hostPort(n.Host, c.clientPort(n.AMQPPort))))
+		out.AMQPURLs = append(out.AMQPURLs, uriFor(c.hostPort(n.Host, c.clientPort(n.AMQPPort))))
 	}
 	for _, b := range c.Balancers() {
 		out.BalancedAMQPURLs = append(out.BalancedAMQPURLs,
-			at(c.hostPort(b.Host, c.balancedAMQPPort())))
+			uriFor(c.hostPort(b.Host, c.balancedAMQPPort())))
 	}
 	return out
 }
 
-// amqpURI is the URI of a virtual host. The AMQP URI specification writes "/" as %2F, because a path of "/"
-// alone names the virtual host "".
+// amqpURI returns the URI of a virtual host. The AMQP URI specification requires "/" to be escaped as %2F,
+// because a bare path of "/" refers to the virtual host "".
 func (c *Cluster) amqpURI(user, password, address, vhost string) string {
 	u := url.URL{
 		Scheme:  c.scheme("amqp"),
@@ -301,13 +318,13 @@ func (c *Cluster) httpURL(address, path string) string {
 	return u.String()
 }
 
-// balanced is where a port of the load balancers is reached.
-func (c *Cluster) balanced(port int) string {
+// balancedHostPort returns the host:port at which clients reach a load balancer port.
+func (c *Cluster) balancedHostPort(port int) string {
 	return net.JoinHostPort(c.balancedAddress(), strconv.Itoa(port))
 }
 
-// hostPort is where a port published on a host is reached: from the host itself, on the loopback interface
-// when it is published on all of them.
+// hostPort returns the host:port at which a published port is reached. If the port is published on all
+// interfaces, the result uses the loopback address.
 func (c *Cluster) hostPort(host string, port int) string {
 	return net.JoinHostPort(c.connectAddress(host), strconv.Itoa(port))
 }

@@ -14,7 +14,7 @@ import (
 	"warren/topology/stackconfig"
 )
 
-func TestOutputsHaveTheContractsKeys(t *testing.T) {
+func TestOutputsHaveTheExpectedKeys(t *testing.T) {
 	c, err := stackconfig.New("dev", topology.Config{})
 	require.NoError(t, err)
 	text, err := json.Marshal(c.Outputs(sampleSecrets))
@@ -46,7 +46,7 @@ func TestOutputsHaveTheContractsKeys(t *testing.T) {
 	assert.Equal(t, "4.3", keys["rabbitmqSeries"])
 }
 
-func TestAMQPURLsMeanWhatTheySay(t *testing.T) {
+func TestAMQPURLsEscapeCredentials(t *testing.T) {
 	for _, password := range []string{"simple", `p:a@s/s?w#o%r&d ä"'\`, "%2F", "://@"} {
 		c, err := stackconfig.New("dev", topology.Config{})
 		require.NoError(t, err)
@@ -71,7 +71,7 @@ func TestAMQPURLsMeanWhatTheySay(t *testing.T) {
 	}
 }
 
-func TestURLsLeadToAnAddressThatCanBeConnectedTo(t *testing.T) {
+func TestURLsUseAConnectableAddress(t *testing.T) {
 	for bind, want := range map[string]string{
 		"0.0.0.0": "http://127.0.0.1:15671", "::": "http://[::1]:15671", "::1": "http://[::1]:15671",
 		"192.0.2.7": "http://192.0.2.7:15671",
@@ -82,7 +82,7 @@ func TestURLsLeadToAnAddressThatCanBeConnectedTo(t *testing.T) {
 	}
 }
 
-func TestNamesCarryTheStack(t *testing.T) {
+func TestNamesIncludeTheStackName(t *testing.T) {
 	c, err := stackconfig.New("dev", topology.Config{})
 	require.NoError(t, err)
 	n := c.Nodes[0]
@@ -94,7 +94,8 @@ func TestNamesCarryTheStack(t *testing.T) {
 	assert.Equal(t, "rabbit@rabbit1", n.NodeName())
 }
 
-// The application's endpoints are for applications. What works on the stack itself is the administrator.
+// The default endpoints log in as an application user. Commands that operate on the stack itself switch to
+// the administrator.
 func TestEndpointsOfUsers(t *testing.T) {
 	c, err := stackconfig.New("dev", topology.Config{TLS: topology.TLSRequired})
 	require.NoError(t, err)
@@ -104,7 +105,7 @@ func TestEndpointsOfUsers(t *testing.T) {
 	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5771/shop", app.AMQPURL)
 	assert.Equal(t, []string{app.AMQPURL}, app.BalancedAMQPURLs)
 	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5773/shop", app.AMQPURLs[1])
-	assert.Equal(t, "admin's", app.Password, "people log in as before")
+	assert.Equal(t, "admin's", app.Password, "the administrator's password must not change")
 	assert.Equal(t, admin, app.AsAdministrator())
 	assert.Equal(t, admin, admin.AsAdministrator())
 	assert.Empty(t, topology.Outputs{}.AsAdministrator().AMQPURL)

@@ -1,100 +1,104 @@
 package topology
 
-// Files and folders inside the containers of a cluster.
+// Files and directories inside the containers of a cluster.
 const (
 	// DataPath is where a node's volume is mounted. RabbitMQ keeps its data and its Erlang cookie there.
 	DataPath = "/var/lib/rabbitmq"
 	// DataCookiePath is the Erlang cookie that RabbitMQ and its command-line tools read.
 	DataCookiePath = DataPath + "/.erlang.cookie"
-	// IdentityFile is the file in that volume which says which cluster the data are of.
+	// IdentityFile is the file in the node's volume that records which cluster the data belongs to.
 	IdentityFile = "warren-node.json"
-	// RestoringPath is there while a restore fills the volume. The node does not start with it.
+	// RestoringPath exists while a restore is writing to the volume. The node does not start as long as it
+	// exists.
 	RestoringPath = DataPath + "/warren-restoring"
 
-	// RabbitMQConfFolder is the folder of a node's configuration files.
+	// RabbitMQConfDir is the directory that contains a node's configuration files.
 	RabbitMQConfFolder = "/etc/rabbitmq"
 	// RabbitMQConfPath, AdvancedConfigPath and EnabledPluginsPath are a node's configuration files.
 	RabbitMQConfPath   = RabbitMQConfFolder + "/rabbitmq.conf"
 	AdvancedConfigPath = RabbitMQConfFolder + "/advanced.config"
 	EnabledPluginsPath = RabbitMQConfFolder + "/enabled_plugins"
 
-	// UploadPath is where the files that only Warren's own programs read are put.
+	// UploadPath is the directory for files that only Warren's own programs read.
 	UploadPath = "/etc/warren"
-	// AgentPath is the agent.
+	// AgentPath is the agent's executable.
 	AgentPath = UploadPath + "/agent"
-	// CookiePath is the Erlang cookie as it was uploaded. Only root can read it.
+	// CookiePath is the uploaded copy of the Erlang cookie. Only root can read it.
 	CookiePath = UploadPath + "/erlang.cookie"
-	// UploadedDefinitionsPath is the file with the definitions as it was uploaded. Only root can read it.
+	// UploadedDefinitionsPath is the uploaded copy of the boot definitions. Only root can read it.
 	UploadedDefinitionsPath = UploadPath + "/definitions.json"
-	// UploadedCertificatePath and UploadedAuthorityPath are the certificate of a node, with its key, and that of
-	// the authority, as they were uploaded to the join job.
+	// UploadedCertificatePath contains a node's certificate and key, and UploadedAuthorityPath contains the CA
+	// certificate. Both are uploaded to the join job.
 	UploadedCertificatePath = UploadPath + "/certificate.pem"
 	UploadedAuthorityPath   = UploadPath + "/ca.pem"
-	// UploadedClientAuthorityPath is the certificate of the authority of clients' certificates.
+	// UploadedClientAuthorityPath is the certificate of the CA that signs client certificates.
 	UploadedClientAuthorityPath = UploadPath + "/client-ca.pem"
-	// UploadedInterNodePath and UploadedInterNodeAuthorityPath are the same for what nodes and command-line
-	// tools say to each other.
+	// UploadedInterNodePath and UploadedInterNodeAuthorityPath are the certificate with its key and the CA
+	// certificate for connections between nodes and from command-line tools.
 	UploadedInterNodePath          = UploadPath + "/inter-node.pem"
 	UploadedInterNodeAuthorityPath = UploadPath + "/inter-node-ca.pem"
-	// UploadedReachPath is how agents reach nodes on other hosts.
+	// UploadedReachPath is the uploaded copy of [ReachPath].
 	UploadedReachPath = UploadPath + "/reach.json"
-	// InterNodeOptionsPath is how nodes and command-line tools connect to each other over TLS. It is there only
-	// if they do.
+	// InterNodeOptionsPath contains the TLS options for connections between nodes and from command-line tools.
+	// It exists only if these connections use TLS.
 	InterNodeOptionsPath = UploadPath + "/inter_node_tls.config"
 
-	// RunPath holds what a program in a container tells others in the same container.
+	// RunPath is the directory through which the processes in a container communicate with each other.
 	RunPath = "/run/warren"
-	// JobStatusPath is where a job says what it waits for, and what it refuses.
+	// JobStatusPath is the file in which a job reports what it is waiting for and what it refuses to do.
 	JobStatusPath = RunPath + "/job.json"
-	// TrialRequestsPath has the requests that a trial is to make of its node, if any, and TrialAnswersPath the
-	// node's reason for refusing each.
+	// TrialRequestsPath contains the requests, if any, to send to a trial node. TrialAnswersPath receives the
+	// reason for each request that the node rejected.
 	TrialRequestsPath = UploadPath + "/requests.json"
 	TrialAnswersPath  = RunPath + "/answers.json"
-	// PauseSocketPath is where a backup asks the agent to stop RabbitMQ for a while.
+	// PauseSocketPath is the socket through which a backup requests that the agent stop RabbitMQ temporarily.
 	PauseSocketPath = RunPath + "/pause.sock"
 	// StopAllPath is a file that `warren stop --all` creates just before it stops the node's container.
 	StopAllPath = RunPath + "/stop-all"
-	// DefinitionsPath is where a node reads its definitions from.
+	// DefinitionsPath is the file from which a node imports its boot definitions.
 	DefinitionsPath = RunPath + "/definitions.json"
 
-	// TLSPath is where the volume is mounted over which a node gets its certificate from its join job. It is
-	// there only if the stack has TLS.
+	// TLSPath is the mount point of the volume through which a node receives its certificate from its join
+	// job. It exists only if the stack uses TLS.
 	TLSPath = "/var/lib/warren-tls"
-	// CertificatePath is the node's certificate with its key, AuthorityPath that of the authority.
+	// CertificatePath contains the node's certificate and key, and AuthorityPath contains the CA certificate.
 	CertificatePath = TLSPath + "/certificate.pem"
 	AuthorityPath   = TLSPath + "/ca.pem"
-	// ClientAuthorityPath is the certificate of the authority of clients' certificates. It is there only if
-	// clients may show some.
+	// ClientAuthorityPath is the certificate of the CA that signs client certificates. It exists only if
+	// client certificates are enabled.
 	ClientAuthorityPath = TLSPath + "/client-ca.pem"
-	// InterNodePath is the certificate with its key by which a node, or a command-line tool in its container,
-	// is recognised by other nodes, InterNodeAuthorityPath that of the authority by which it recognises them.
+	// InterNodePath contains the certificate and key that a node, or a command-line tool in its container,
+	// presents to other nodes. InterNodeAuthorityPath contains the CA certificate that is used to verify the
+	// other nodes.
 	InterNodePath          = TLSPath + "/inter-node.pem"
 	InterNodeAuthorityPath = TLSPath + "/inter-node-ca.pem"
-	// ReachPath is how agents reach nodes on other hosts: a [Reach] as JSON. It is there only if there are some.
+	// ReachPath contains a [Reach] as JSON, which describes how agents connect to nodes on other hosts. It
+	// exists only if there are such nodes.
 	ReachPath = TLSPath + "/reach.json"
 
-	// HAProxyConfFolder is the folder of HAProxy's configuration.
+	// HAProxyConfDir is the directory that contains HAProxy's configuration.
 	HAProxyConfFolder = "/usr/local/etc/haproxy"
 
-	// LoadBalancerPath is where the volume is mounted that connects HAProxy with the container that has its
-	// configuration.
+	// LoadBalancerPath is the mount point of the volume that HAProxy shares with its config job.
 	LoadBalancerPath = "/var/lib/warren"
-	// LoadBalancerCertificatePath is the load balancer's certificate with its key, and LoadBalancerSocketPath
-	// is where HAProxy takes another one in its place, while it runs.
+	// LoadBalancerCertificatePath contains the load balancer's certificate and key. LoadBalancerSocketPath is
+	// the admin socket through which the certificate is replaced while HAProxy is running.
 	LoadBalancerCertificatePath = LoadBalancerPath + "/certificate.pem"
 	LoadBalancerSocketPath      = LoadBalancerPath + "/admin.sock"
-	// LoadBalancerAuthorityPath is the certificate of the authority by which HAProxy recognises nodes on other
-	// hosts. It is there only if it must.
+	// LoadBalancerAuthorityPath is the CA certificate that HAProxy uses to verify nodes on other hosts. It
+	// exists only if HAProxy connects to them over TLS.
 	LoadBalancerAuthorityPath = LoadBalancerPath + "/ca.pem"
 )
 
-// What the agent of a node answers load balancers at AgentPort.
+// URL paths of the health checks.
 const (
-	// AlivePath answers 204. The agent of a frozen node does not answer.
+	// AlivePath is served by a node's agent on AgentPort, and returns status 204. The agent of a frozen node
+	// does not respond.
 	AlivePath = "/alive"
-	// TakesClientsPath is where a load balancer with a virtual address answers, at BalancerMetricsPort, 200 if
-	// it has a node that serves clients.
+	// AcceptsClientsPath is served on BalancerMetricsPort by load balancers that share a virtual address. It
+	// returns status 200 if at least one node is serving clients.
 	TakesClientsPath = "/takes-clients"
-	// AgentCheckPath answers a line for HAProxy's agent check: whether the node takes clients.
+	// AgentCheckPath is served by a node's agent on AgentPort. It returns a line for HAProxy's agent check
+	// that states whether the node accepts clients.
 	AgentCheckPath = "/verdict"
 )

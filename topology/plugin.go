@@ -11,55 +11,60 @@ import (
 	"strings"
 )
 
-// PluginFolders are where an operator's plugins go: the first for images with Debian's package, the second
-// for official images. RabbitMQ ignores the other one.
+// PluginDirs lists the directories in which third-party plugins are installed. The first is for images
+// based on the Debian package, and the second is for the official images. RabbitMQ ignores whichever does
+// not apply.
 var PluginFolders = []string{"/usr/lib/rabbitmq/plugins", "/opt/rabbitmq/plugins"}
 
-// firstYear is the first that an archive can have. A file without a date is from before.
-const firstYear = 1980
+// firstZipYear is the earliest year that a ZIP archive can represent. An entry without a date appears to be
+// older.
+const firstZipYear = 1980
 
 var (
-	// pluginFilePattern is the name of a plugin's file: that of the plugin and its version.
+	// pluginFilePattern matches the name of a plugin archive, which consists of the plugin's name and version.
 	pluginFilePattern = regexp.MustCompile(`^([a-z][a-z0-9_]*)(-.*)?\.ez$`)
-	// applicationPattern is the file in an archive by which RabbitMQ knows the name of the plugin.
+	// applicationPattern matches the .app file in an archive, from which RabbitMQ takes the plugin's name.
 	applicationPattern = regexp.MustCompile(`^[^/]+/ebin/([^/]+)\.app$`)
 )
 
-// PluginName is the name of the plugin that a file brings, such as "rabbitmq_x" for
-// "plugins/rabbitmq_x-4.3.0.ez". It is empty if the file is not called like one.
+// PluginName returns the name of the plugin in an archive, based on the file name. For example, it returns
+// "rabbitmq_x" for "plugins/rabbitmq_x-4.3.0.ez". It returns an empty string if the file is not named like
+// a plugin archive.
 func PluginName(file string) string {
-	if found := pluginFilePattern.FindStringSubmatch(path.Base(file)); found != nil {
-		return found[1]
+	if match := pluginFilePattern.FindStringSubmatch(path.Base(file)); match != nil {
+		return match[1]
 	}
 	return ""
 }
 
-// CheckPlugin tells what keeps the content of a file from being the plugin that the file is called after.
+// CheckPlugin returns an error unless content is a valid archive of the plugin that the file is named
+// after. The error is worded to follow the file name.
 func CheckPlugin(file string, content []byte) error {
 	archive, err := zip.NewReader(bytes.NewReader(content), int64(len(content)))
 	if err != nil {
-		return errors.New("is no archive of a plugin")
+		return errors.New("is not a plugin archive")
 	}
-	var brought []string
+	var plugins []string
 	for _, entry := range archive.File {
-		if entry.Modified.Year() < firstYear {
-			return errors.New("has a file without a date, which RabbitMQ can't unpack: pack it again with `zip`")
+		if entry.Modified.Year() < firstZipYear {
+			return errors.New("contains a file without a date, which RabbitMQ cannot unpack: recreate the archive " +
+				"with `zip`")
 		}
-		if found := applicationPattern.FindStringSubmatch(entry.Name); found != nil {
-			brought = append(brought, found[1])
+		if match := applicationPattern.FindStringSubmatch(entry.Name); match != nil {
+			plugins = append(plugins, match[1])
 		}
 	}
 	switch {
-	case len(brought) == 0:
+	case len(plugins) == 0:
 		return errors.New("is an archive without a plugin")
-	case !slices.Contains(brought, PluginName(file)):
-		return fmt.Errorf("brings the plugin %s, and is not called after it", strings.Join(brought, " and "))
+	case !slices.Contains(plugins, PluginName(file)):
+		return fmt.Errorf("contains the plugin %s, but is not named after it", strings.Join(plugins, " and "))
 	}
 	return nil
 }
 
-// ShippedPlugins are the plugins that come with RabbitMQ, with the first series that has each, or zero for
-// all.
+// ShippedPlugins maps each plugin that ships with RabbitMQ to the first series that includes it. The zero
+// Series means that all series include it.
 var ShippedPlugins = map[string]Series{
 	"rabbitmq_amqp1_0":                        {},
 	"rabbitmq_auth_backend_cache":             {},

@@ -22,18 +22,18 @@ func TestPluginsAreNamedAfterTheirFiles(t *testing.T) {
 	}
 }
 
-func TestWhatIsInAPluginsFile(t *testing.T) {
+func TestCheckPlugin(t *testing.T) {
 	now := time.Now()
 	for name, test := range map[string]struct {
 		entries  []string
 		modified time.Time
-		says     string
+		want     string
 	}{
 		"a plugin":       {[]string{"ours-1/", "ours-1/ebin/ours.beam", "ours-1/ebin/ours.app"}, now, ""},
-		"another plugin": {[]string{"theirs-1/ebin/theirs.app"}, now, "brings the plugin theirs, and is not"},
+		"another plugin": {[]string{"theirs-1/ebin/theirs.app"}, now, "contains the plugin theirs, but is not"},
 		"no plugin":      {[]string{"ours-1/ours.app", "ours-1/priv/x/ebin/ours.app"}, now, "without a plugin"},
-		"nothing":        {nil, now, "without a plugin"},
-		"no date":        {[]string{"ours-1/ebin/ours.app"}, time.Time{}, "has a file without a date"},
+		"empty archive":  {nil, now, "without a plugin"},
+		"no date":        {[]string{"ours-1/ebin/ours.app"}, time.Time{}, "contains a file without a date"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var content bytes.Buffer
@@ -44,12 +44,12 @@ func TestWhatIsInAPluginsFile(t *testing.T) {
 			}
 			require.NoError(t, archive.Close())
 			err := topology.CheckPlugin("ours-1.ez", content.Bytes())
-			if test.says == "" {
+			if test.want == "" {
 				assert.NoError(t, err)
 			} else {
-				assert.ErrorContains(t, err, test.says)
+				assert.ErrorContains(t, err, test.want)
 			}
 		})
 	}
-	assert.ErrorContains(t, topology.CheckPlugin("ours-1.ez", []byte("text")), "is no archive")
+	assert.ErrorContains(t, topology.CheckPlugin("ours-1.ez", []byte("text")), "is not a plugin archive")
 }

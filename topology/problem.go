@@ -7,36 +7,38 @@ import (
 	"strings"
 )
 
-// Problem is one mistake in what an operator wrote: a stack's configuration, or an application's file.
+// Problem is a single mistake in a stack's configuration or in a definitions file.
 type Problem struct {
-	// File and Line are its place in an application's file. They are zero for the configuration.
+	// File and Line locate the problem in a definitions file. They are zero for a problem in the
+	// configuration.
 	File string
 	Line int
-	// Key is what is wrong: a setting without its namespace, such as "nodes[1].name", or something in a file,
-	// such as "queue orders".
+	// Key names the subject of the problem. It is either a setting without its namespace, such as
+	// "nodes[1].name", or an object in a file, such as "queue orders".
 	Key string
-	// Wrong says what is wrong with it, Remedy what to do about that. Neither shows a secret.
+	// Description continues a sentence that begins with Key, and explains what is wrong. Remedy explains how
+	// to fix it. Neither contains a secret.
 	Wrong, Remedy string
 }
 
-// String returns the problem in one line.
+// String formats the problem as a single line.
 func (p Problem) String() string {
-	place := "warren:"
+	prefix := "warren:"
 	if p.File != "" {
-		place = strings.TrimSuffix(fmt.Sprintf("%s:%d", p.File, p.Line), ":0") + ": "
+		prefix = strings.TrimSuffix(fmt.Sprintf("%s:%d", p.File, p.Line), ":0") + ": "
 	}
-	return fmt.Sprintf("%s%s %s: %s", place, p.Key, p.Wrong, p.Remedy)
+	return fmt.Sprintf("%s%s %s: %s", prefix, p.Key, p.Wrong, p.Remedy)
 }
 
 // Problems collects mistakes, so that all are reported at once. The zero value is an empty list.
 type Problems []Problem
 
-// Add adds a mistake in a setting.
-func (l *Problems) Add(key, wrong, remedy string) {
-	*l = append(*l, Problem{Key: key, Wrong: wrong, Remedy: remedy})
+// Add records a problem with a setting.
+func (l *Problems) Add(key, description, remedy string) {
+	*l = append(*l, Problem{Key: key, Wrong: description, Remedy: remedy})
 }
 
-// Sorted sorts the list by files and lines, and returns it.
+// Sorted sorts the list in place by file and line, and returns it.
 func (l Problems) Sorted() Problems {
 	slices.SortStableFunc(l, func(a, b Problem) int {
 		return cmp.Or(strings.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line))
@@ -54,9 +56,11 @@ func (l Problems) Err() error {
 
 // Error lists the problems, one per line.
 func (l Problems) Error() string {
-	heading, bullet := "the configuration has %s:", "\n  - "
+	heading := "the configuration has %s:"
+	bullet := "\n  - "
 	if len(l) > 0 && l[0].File != "" {
-		heading, bullet = "the application has %s; nothing was changed:", "\n  "
+		heading = "the application has %s; nothing was changed:"
+		bullet = "\n  "
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, heading, Plural(len(l), "mistake"))
@@ -66,7 +70,7 @@ func (l Problems) Error() string {
 	return b.String()
 }
 
-// Plural returns a number with its noun: "1 node", "2 policies".
+// Plural returns a count followed by the singular or plural of a noun, such as "1 node" or "2 policies".
 func Plural(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun

@@ -5,31 +5,33 @@ import (
 	"strings"
 )
 
-// Protocol is one that a plugin serves at ports of its own, on every node and through the load balancers.
-// AMQP 1.0 is none: it is served at the port of AMQP 0-9-1.
+// Protocol is a protocol that a plugin serves on its own ports, on every node and through the load
+// balancers. AMQP 1.0 is not included, because it shares the port of AMQP 0-9-1.
 type Protocol struct {
-	// Name is such as "MQTT". Key is its plugin's name without "rabbitmq_", and begins its settings: "mqtt".
+	// Name is the display name, such as "MQTT". Key is the plugin's name without "rabbitmq_", such as "mqtt",
+	// and is also the prefix of the plugin's settings.
 	Name, Key string
-	// Port and TLSPort are those in the container of a node or a load balancer.
+	// Port and TLSPort are the ports inside the container of a node or load balancer.
 	Port, TLSPort int
-	// Outside is the load balancer's port on the host in plain text. Node i, from 1, has Outside+i, and with
-	// hosts each has Outside+1.
+	// HostPort is the load balancer's published plain-text port. Node i, counting from 1, uses HostPort+i. In
+	// a multi-host stack, every node uses HostPort+1.
 	Outside int
 }
 
-// StreamProtocol is the Key of the protocol of streams.
+// StreamProtocol is the Key of the stream protocol.
 const StreamProtocol = "stream"
 
-// Protocols returns the protocols whose plugins run. RabbitMQ's plugins that turn one on have its key in
-// their names, as rabbitmq_web_mqtt and rabbitmq_stream_management do.
+// Protocols returns the protocols whose plugins are enabled. Every bundled plugin that enables a protocol
+// has the protocol's key in its name, as in rabbitmq_web_mqtt and rabbitmq_stream_management.
 func (c *Cluster) Protocols() []Protocol {
-	return slices.DeleteFunc([]Protocol{
+	all := []Protocol{
 		{"MQTT", "mqtt", 1883, 8883, c.Ports.MQTT},
 		{"STOMP", "stomp", 61613, 61614, c.Ports.STOMP},
 		{"streams", StreamProtocol, 5552, 5551, c.Ports.Stream},
 		{"Web MQTT", "web_mqtt", 15675, 15676, c.Ports.WebMQTT},
 		{"Web STOMP", "web_stomp", 15674, 15673, c.Ports.WebSTOMP},
-	}, func(p Protocol) bool {
+	}
+	return slices.DeleteFunc(all, func(p Protocol) bool {
 		return !slices.ContainsFunc(c.Plugins, func(plugin string) bool {
 			_, shipped := ShippedPlugins[plugin]
 			return shipped && strings.Contains(plugin, p.Key)
@@ -37,10 +39,10 @@ func (c *Cluster) Protocols() []Protocol {
 	})
 }
 
-// OverWebSockets reports whether a protocol is carried by WebSockets.
+// OverWebSockets reports whether the protocol is carried over WebSockets.
 func (p Protocol) OverWebSockets() bool { return strings.HasPrefix(p.Key, "web_") }
 
-// OutsidePort is the port on the host at which a node serves a protocol in plain text.
+// ProtocolHostPort returns the published plain-text port on which a node serves a protocol.
 func (c *Cluster) OutsidePort(n Node, p Protocol) int {
 	if c.HasHosts() {
 		return p.Outside + 1
@@ -48,14 +50,15 @@ func (c *Cluster) OutsidePort(n Node, p Protocol) int {
 	return p.Outside + 1 + slices.IndexFunc(c.Nodes, func(other Node) bool { return other.Name == n.Name })
 }
 
-// Address is that of a host and a port in plain text, and the port over TLS.
+// Address is a host with a plain-text port and a TLS port.
 type Address struct {
 	Host          string
 	Port, TLSPort int
 }
 
-// StreamAddress is where clients reach the streams of a node. Nodes tell them, because a stream's leader is
-// on one node and its replicas are on others. It is nil without the plugin.
+// StreamAddress returns the address that a node advertises to stream clients, which need to connect to the
+// specific nodes that have a stream's leader or replicas. It returns nil if the stream plugin is not
+// enabled.
 func (c *Cluster) StreamAddress(n Node) *Address {
 	for _, p := range c.Protocols() {
 		if p.Key == StreamProtocol {
@@ -66,7 +69,7 @@ func (c *Cluster) StreamAddress(n Node) *Address {
 	return nil
 }
 
-// protocolPorts are the ports on the hosts at which clients reach the nodes, by the protocol.
+// protocolPorts maps the key of each protocol to the published ports on which clients reach the nodes.
 func (c *Cluster) protocolPorts() map[string][]int {
 	ports := map[string][]int{}
 	for _, p := range c.Protocols() {

@@ -6,12 +6,12 @@ import (
 	"warren/topology"
 )
 
-// sampleSecrets are no stack's; their characters are those that need quoting somewhere.
+// sampleSecrets contains made-up secrets with characters that need quoting in some of the file formats.
 var sampleSecrets = topology.Secrets{
 	AdminPassword: `pa'ss"w:ö$rd\`, StatsPassword: `st'at"s $x\`, ErlangCookie: "COOKIE",
 }
 
-// sampleHosts are hosts h1, h2 and so on in zones.
+// sampleHosts returns one host for each of the given zones, named h1, h2 and so on.
 func sampleHosts(zones ...string) []topology.Host {
 	hosts := make([]topology.Host, len(zones))
 	for i, zone := range zones {

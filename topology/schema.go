@@ -1,23 +1,25 @@
 package topology
 
-// Schema is a JSON Schema, as far as Warren's files need one: https://json-schema.org/draft-07.
+// Schema is the subset of JSON Schema that is needed to describe Warren's files. See
+// https://json-schema.org/draft-07.
 type Schema struct {
 	Dialect     string `json:"$schema,omitempty"`
 	Description string `json:"description,omitempty"`
-	// Type is empty for a value that has several forms, or any.
+	// Type is empty if the value can have more than one type.
 	Type     string    `json:"type,omitempty"`
 	Pattern  string    `json:"pattern,omitempty"`
 	AnyOf    []*Schema `json:"anyOf,omitempty"`
 	Default  any       `json:"default,omitempty"`
 	Items    *Schema   `json:"items,omitempty"`
 	Required []string  `json:"required,omitempty"`
-	// Properties are the keys that a map may have. Others says what else it may have: false, or a *Schema.
+	// Properties describes the known keys of an object. AdditionalProperties is either false, which forbids
+	// other keys, or a *Schema for their values.
 	Properties map[string]*Schema `json:"properties,omitempty"`
 	Patterns   map[string]*Schema `json:"patternProperties,omitempty"`
 	Others     any                `json:"additionalProperties,omitempty"`
-	// Secret reports that the value must be stored encrypted.
+	// Secret reports whether the value must be stored encrypted.
 	Secret bool `json:"-"`
 }
 
-// SchemaDialect is the version of JSON Schema that most editors know.
+// SchemaDialect is the version of JSON Schema that most editors support.
 const SchemaDialect = "http://json-schema.org/draft-07/schema#"

@@ -14,7 +14,8 @@ import (
 	"slices"
 )
 
-// Secrets are a stack's secrets. Printing or logging them shows only that they exist.
+// Secrets contains a stack's secrets. The values are redacted when a Secrets is printed, logged or
+// marshalled.
 type Secrets struct {
 	// AdminPassword is the password of RabbitMQ's administrator.
 	AdminPassword string
@@ -24,23 +25,25 @@ type Secrets struct {
 	ErlangCookie string
 }
 
-// derivedBytes is the length of a derived password before it is written in base64: 192 bits.
+// derivedBytes is the length of a derived password before base64 encoding, 192 bits.
 const derivedBytes = 24
 
-// AgentPassword returns the password of AgentUsername. It is derived from the Erlang cookie, so that every
-// container of the stack that has the cookie can log in, and changes only with it.
-func (s Secrets) AgentPassword() string { return s.derived("warren agent's password") }
+// AgentPassword returns the password of [AgentUsername]. It is derived from the Erlang cookie, so that
+// every container with the cookie can log in. It changes only when the cookie changes.
+func (s Secrets) AgentPassword() string { return s.derivePassword("warren agent's password") }
 
-// UserPassword returns the password of an application's user, unless another is configured. It is derived
-// from the Erlang cookie: who has that has the cluster anyway, and it stays the same when the passphrase
-// changes.
-func (s Secrets) UserPassword(user string) string { return s.derived("password of user " + user) }
+// UserPassword returns the default password of an application user. It is derived from the Erlang cookie,
+// because anyone with the cookie already controls the cluster, and because the cookie stays the same when
+// the passphrase changes.
+func (s Secrets) UserPassword(user string) string {
+	return s.derivePassword("password of user " + user)
+}
 
-// derived returns the password for a purpose that follows from the Erlang cookie.
-func (s Secrets) derived(purpose string) string {
+// derivePassword derives a password for the given purpose from the Erlang cookie.
+func (s Secrets) derivePassword(purpose string) string {
 	key, err := hkdf.Key(sha256.New, []byte(s.ErlangCookie), nil, purpose, derivedBytes)
 	if err != nil {
-		panic("topology: " + err.Error()) // only if more bytes were asked for than HKDF has
+		panic("topology: " + err.Error()) // HKDF fails only if too many bytes are requested.
 	}
 	return base64.RawURLEncoding.EncodeToString(key)
 }
@@ -64,49 +67,50 @@ func (Secrets) MarshalJSON() ([]byte, error) { return []byte(`"` + redacted + `"
 
 const (
 	fingerprintBytes = 8
-	// fingerprintRounds make it slow to try guesses of a cookie that a person chose against its fingerprint.
+	// fingerprintRounds slows down attempts to guess a hand-picked cookie from its fingerprint.
 	fingerprintRounds = 100_000
 )
 
-// CookieFingerprint tells the Erlang cookie of a stack from another one, as LabelCookie records it. The
-// cookie can't be calculated from it, and cookies of different stacks can't be compared by it.
+// CookieFingerprint returns the value of [LabelCookie], which is used to detect a change of the Erlang
+// cookie. The cookie cannot be recovered from the fingerprint, and the fingerprints of different stacks do
+// not reveal whether they share a cookie.
 func (s Secrets) CookieFingerprint(stack string) string {
 	salt := []byte("warren cookie fingerprint\x00" + stack)
 	key, err := pbkdf2.Key(sha256.New, s.ErlangCookie, salt, fingerprintRounds, fingerprintBytes)
 	if err != nil {
-		panic("topology: " + err.Error()) // only for parameters that the standards forbid
+		panic("topology: " + err.Error()) // PBKDF2 fails only for invalid parameters.
 	}
 	return hex.EncodeToString(key)
 }
 
 const (
-	// AgentUsername is the user that Warren's own containers work with. Its password is
-	// Secrets.AgentPassword.
+	// AgentUsername is the RabbitMQ user that Warren's agents log in as. See [Secrets.AgentPassword].
 	AgentUsername = "warren-agent"
-	// ManagedTag marks the users that Warren created. It grants nothing.
+	// ManagedTag marks the users that Warren created. It grants no permissions.
 	ManagedTag = "warren"
 )
 
-// GivenTag marks a user together with the password that it got from the stack. If somebody changes the
-// password by hand, the tag stays, so that only a new password in the configuration replaces it. The tag
-// grants nothing, and tells nothing to anybody who does not know the Erlang cookie.
+// PasswordTag returns a user tag that records which password the stack last assigned to the administrator.
+// The tag survives a manual password change, so Warren overwrites the password only when the configured
+// password changes. The tag grants no permissions, and reveals nothing without the Erlang cookie.
 func (s Secrets) GivenTag(username string) string {
 	const length = 6
 	mac := hmac.New(sha256.New, []byte(s.ErlangCookie))
-	_, _ = fmt.Fprintf(mac, "%s\x00%s", username, s.AdminPassword) // never fails
+	_, _ = fmt.Fprintf(mac, "%s\x00%s", username, s.AdminPassword) // Writing to a hash never fails.
 	return ManagedTag + "-" + hex.EncodeToString(mac.Sum(nil)[:length])
 }
 
-// ManagedUsers are the names of the users that Warren creates: the administrator and its own.
+// ManagedUsers returns the names of the users that Warren creates: the administrator and the agent's user.
 func (c *Cluster) ManagedUsers() []string {
 	return []string{c.Username, AgentUsername}
 }
 
-// StaleUsers returns users that an earlier configuration created and the current one does not name, such as
-// an administrator under a former username. Definitions can't delete a user. So somebody else must, once no
-// node imports the old definitions any more.
+// StaleUsers returns the users that Warren created for an earlier configuration and that are no longer
+// managed, such as the administrator under a previous username. Importing definitions cannot delete users,
+// so the caller must delete them once no node imports the old definitions any more.
 //
-// tags are the tags of every user of the cluster. To keep a user, an operator removes the tag ManagedTag.
+// The tags argument maps every user of the cluster to its tags. An operator can keep a user by removing its
+// [ManagedTag].
 func StaleUsers(managed []string, tags map[string][]string) []string {
 	var stale []string
 	for _, name := range slices.Sorted(maps.Keys(tags)) {
@@ -118,9 +122,9 @@ func StaleUsers(managed []string, tags map[string][]string) []string {
 }
 
 const (
-	// PasswordHashing is RabbitMQ's name for what HashPassword does.
+	// PasswordHashing is RabbitMQ's name for the algorithm that [HashPassword] implements.
 	PasswordHashing = "rabbit_password_hashing_sha256"
-	// SaltLength is the length of the salt in front of a password's hash.
+	// SaltLength is the length in bytes of the salt that precedes a password hash.
 	SaltLength = 4
 )
 

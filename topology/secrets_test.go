@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSecretsShowNowhere(t *testing.T) {
+func TestSecretsAreRedacted(t *testing.T) {
 	s := Secrets{AdminPassword: "hunter2", StatsPassword: "hunter2", ErlangCookie: "hunter2"}
 	var log bytes.Buffer
 	slog.New(slog.NewTextHandler(&log, nil)).Info("secrets", "s", s, "p", &s)
@@ -22,25 +22,25 @@ func TestSecretsShowNowhere(t *testing.T) {
 		fmt.Sprintf("%+v", struct{ S Secrets }{s}), fmt.Sprintf("%+v", &s), log.String(), string(asJSON),
 	} {
 		assert.NotContains(t, shown, "hunter2")
-		assert.NotContains(t, shown, "68756e74657232", "in hexadecimal")
+		assert.NotContains(t, shown, "68756e74657232", "the secret must not appear in hexadecimal either")
 		assert.Contains(t, shown, "redacted")
 	}
 }
 
-func TestWarrensOwnPasswordsFollowFromTheCookieAlone(t *testing.T) {
+func TestAgentPasswordDependsOnlyOnTheCookie(t *testing.T) {
 	password := Secrets{ErlangCookie: "COOKIE"}.AgentPassword()
 	assert.Equal(t, "rVFJ4kDjvcAT2Ootj48SXFLkgThvfKy5", password,
-		"another derivation locks the agent out of clusters that exist")
+		"changing the derivation would lock the agent out of existing clusters")
 	others := Secrets{ErlangCookie: "COOKIE", AdminPassword: "a", StatsPassword: "b"}
 	assert.Equal(t, password, others.AgentPassword())
 	assert.NotEqual(t, password, Secrets{ErlangCookie: "COOKIF"}.AgentPassword())
-	assert.Regexp(t, `^[A-Za-z0-9_-]{32}$`, password, "it needs no quoting anywhere")
+	assert.Regexp(t, `^[A-Za-z0-9_-]{32}$`, password, "the password must not need quoting")
 }
 
 func TestCookieFingerprint(t *testing.T) {
 	fingerprint := Secrets{ErlangCookie: "COOKIE"}.CookieFingerprint("dev")
 	assert.Equal(t, "751ddc0878a2fc46", fingerprint,
-		"another calculation takes every existing node for one with another cookie")
+		"changing the algorithm would make every existing node appear to have a different cookie")
 	assert.Equal(t, fingerprint, Secrets{ErlangCookie: "COOKIE", AdminPassword: "a"}.CookieFingerprint("dev"))
 	assert.NotEqual(t, fingerprint, Secrets{ErlangCookie: "COOKIF"}.CookieFingerprint("dev"))
 	assert.NotEqual(t, fingerprint, Secrets{ErlangCookie: "COOKIE"}.CookieFingerprint("staging"))

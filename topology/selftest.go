@@ -5,8 +5,8 @@ import "fmt"
 // Feature is a part of Warren that depends on internal functions of RabbitMQ.
 type Feature string
 
-// The features. Warren refuses an image that does not support FeatureDeployment. The others are optional, and
-// are turned off for an image that does not support them.
+// The features. Warren rejects an image that does not support FeatureDeployment. The other features are
+// optional, and are disabled for an image that does not support them.
 const (
 	FeatureDeployment     Feature = "deployment"
 	FeatureMessages       Feature = "moving messages"
@@ -20,28 +20,29 @@ const (
 
 var consequences = map[Feature]string{
 	FeatureDeployment: "Warren cannot deploy or operate a cluster",
-	FeatureMessages:   "`warren move-queue` and `warren dead-letters` are refused",
-	FeatureBackup:     "`warren backup` is refused, because the backup could not be restored",
-	FeaturePulse: "HAProxy keeps sending clients to a node that hangs or is cut off, and the metrics about " +
-		"Raft are missing",
+	FeatureMessages:   "`warren move-queue` and `warren dead-letters` are unavailable",
+	FeatureBackup:     "`warren backup` is unavailable, because the backup could not be restored",
+	FeaturePulse: "HAProxy keeps sending clients to a node that hangs or is cut off, and the " +
+		"Raft metrics are missing",
 	FeaturePromptElection: "failover takes as long as with RabbitMQ's own timers",
-	FeaturePeerAddresses:  "a name server that does not answer can delay the heartbeats between nodes",
-	FeatureQuickShutdown:  "a stop of all nodes can take a minute",
+	FeaturePeerAddresses:  "a name server that does not respond can delay the heartbeats between nodes",
+	FeatureQuickShutdown:  "stopping all nodes can take a minute",
 	FeatureFaults:         "some faults of `warren verify` cannot be injected",
 }
 
 // Consequence describes what happens without the feature.
 func (f Feature) Consequence() string { return consequences[f] }
 
-// SelfTest is the result of testing Warren's Erlang modules against the RabbitMQ in an image. In the zero
-// value, no test has run and no feature is turned off.
+// SelfTest is the result of testing Warren's Erlang modules against the RabbitMQ version in an image. The
+// zero value means that no test has run and no feature is disabled.
 type SelfTest struct {
 	// Images are the fingerprints of the images that were tested, sorted. The hosts of a stack can have
 	// different images under the same name.
 	Images []string `json:"images,omitempty"`
 	// Version identifies the Erlang code that was tested.
 	Version string `json:"version"`
-	// RabbitMQ is the version in the image, such as "4.3.6", and OTP the major version of its Erlang/OTP.
+	// RabbitMQ is the RabbitMQ version in the image, such as "4.3.6". OTP is the major version of its
+	// Erlang/OTP.
 	RabbitMQ string `json:"rabbitmq"`
 	OTP      int    `json:"otp"`
 	// Failures lists the features that do not work with the image.
@@ -57,13 +58,13 @@ type FeatureFailure struct {
 	Reason string `json:"reason"`
 }
 
-// Error says that the feature is turned off, what that means, and why.
+// Error names the feature that is disabled, and describes the consequence and the reason.
 func (f FeatureFailure) Error() string {
 	return fmt.Sprintf("the feature %q does not work with this RabbitMQ image, so %s (%s)", f.Feature,
 		f.Feature.Consequence(), f.Reason)
 }
 
-// HasRun reports whether the result comes from a test.
+// HasRun reports whether a self-test has been run.
 func (s SelfTest) HasRun() bool { return s.Version != "" }
 
 // Fail records that a feature does not work, unless that is already recorded.
@@ -81,7 +82,7 @@ func (s SelfTest) Check(feature Feature) error {
 	return nil
 }
 
-// Reason returns why a feature has failed the test, and whether it has.
+// Reason reports whether a feature has failed the test, and why.
 func (s SelfTest) Reason(feature Feature) (reason string, failed bool) {
 	for _, failure := range s.Failures {
 		if failure.Feature == feature {
@@ -91,14 +92,14 @@ func (s SelfTest) Reason(feature Feature) (reason string, failed bool) {
 	return "", false
 }
 
-// CheckOTPForData returns an error if data that were written with one major version of Erlang/OTP cannot be
-// used with another. RabbitMQ supports no downgrade, and Khepri's log contains compiled functions that an
-// older Erlang cannot load. A version of 0 is unknown, and passes.
+// CheckOTPForData returns an error if data that was written with one major version of Erlang/OTP cannot be
+// used with another. RabbitMQ does not support downgrades, and Khepri's log contains compiled functions
+// that an older Erlang cannot load. A version of 0 means unknown and is accepted.
 func CheckOTPForData(written, next int) error {
 	if next == 0 || next >= written {
 		return nil
 	}
-	return fmt.Errorf("the data were written with Erlang/OTP %d, and RabbitMQ does not support going back to "+
+	return fmt.Errorf("the data was written with Erlang/OTP %d, and RabbitMQ does not support going back to "+
 		"OTP %d", written, next)
 }
 

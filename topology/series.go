@@ -8,13 +8,13 @@ import (
 	"strconv"
 )
 
-// Series is a RabbitMQ release series, such as 4.3. Each difference between series that matters here is a
-// method with a name, so that no other code compares version numbers.
+// Series is a RabbitMQ release series, such as 4.3. Every difference between series that matters to Warren
+// has a named method, so that no other code needs to compare version numbers.
 type Series struct {
 	Major, Minor int
 }
 
-// The oldest series Warren configures, and the newest it was tested with.
+// The oldest series that Warren supports, and the newest series that it has been tested with.
 var (
 	OldestSeries = Series{3, 10}
 	NewestSeries = Series{4, 3}
@@ -26,7 +26,7 @@ var (
 	tagPattern = regexp.MustCompile(`^v?(\d{1,3})\.(\d{1,3})(?:[.-].*)?$`)
 )
 
-// ParseSeries reads a series written as "4.3".
+// ParseSeries parses a series such as "4.3".
 func ParseSeries(s string) (Series, error) {
 	series, ok := matchSeries(seriesPattern, s)
 	if !ok {
@@ -43,7 +43,7 @@ func matchSeries(pattern *regexp.Regexp, s string) (Series, bool) {
 	if m == nil {
 		return Series{}, false
 	}
-	major, _ := strconv.Atoi(m[1]) // the pattern admits digits only
+	major, _ := strconv.Atoi(m[1]) // The pattern matches only digits.
 	minor, _ := strconv.Atoi(m[2])
 	return Series{major, minor}, true
 }
@@ -59,7 +59,8 @@ func (s Series) Compare(other Series) int {
 
 func (s Series) atLeast(major, minor int) bool { return s.Compare(Series{major, minor}) >= 0 }
 
-// SeriesRange is the series from Since, if that is set, to the one before Until, if that is set.
+// SeriesRange is the range of series from Since (inclusive) to Until (exclusive). A zero bound leaves that
+// end of the range open.
 type SeriesRange struct{ Since, Until Series }
 
 // Includes reports whether a series is in the range.
@@ -67,58 +68,60 @@ func (r SeriesRange) Includes(s Series) bool {
 	return s.Compare(r.Since) >= 0 && (r.Until == Series{} || s.Compare(r.Until) < 0)
 }
 
-// NewClustersUseKhepri reports whether a new cluster keeps its metadata in Khepri: the default since 4.2, and
-// the only store since 4.3.
+// NewClustersUseKhepri reports whether a new cluster stores its metadata in Khepri. Khepri is the default
+// since 4.2, and the only store since 4.3.
 func (s Series) NewClustersUseKhepri() bool { return s.atLeast(4, 2) }
 
-// HasQuorumQueueAPI reports whether the management API tells about the replicas of quorum queues, and changes
-// them.
+// HasQuorumQueueAPI reports whether the management API can list and change the replicas of quorum queues.
 func (s Series) HasQuorumQueueAPI() bool { return s.atLeast(3, 13) }
 
 // HasKhepri reports whether the series can run on Khepri.
 func (s Series) HasKhepri() bool { return s.atLeast(3, 13) }
 
-// HasMnesia reports whether the series can still run on Mnesia. A cluster of 4.2 does when it was upgraded
-// from an older series.
+// HasMnesia reports whether the series can still run on Mnesia. A 4.2 cluster uses Mnesia if it was
+// upgraded from an older series.
 func (s Series) HasMnesia() bool { return !s.atLeast(4, 3) }
 
-// CanMoveToKhepri reports whether the series has both stores, so that a feature flag decides between them.
+// CanMoveToKhepri reports whether the series supports both metadata stores, so that a feature flag selects
+// between them.
 func (s Series) CanMoveToKhepri() bool { return s.HasMnesia() && s.HasKhepri() }
 
-// HasRAMNodes reports whether a node of a new cluster can be a RAM node. RAM nodes belong to Mnesia; Khepri
-// refuses them.
+// HasRAMNodes reports whether a new cluster can contain RAM nodes. RAM nodes are a Mnesia feature that
+// Khepri does not support.
 func (s Series) HasRAMNodes() bool { return !s.NewClustersUseKhepri() }
 
-// HasPartitionHandling reports whether cluster_partition_handling can have an effect. It belongs to Mnesia;
-// 4.3 accepts the key and ignores it.
+// HasPartitionHandling reports whether cluster_partition_handling can have an effect. The setting applies
+// only to Mnesia; 4.3 accepts the key and ignores it.
 func (s Series) HasPartitionHandling() bool { return s.HasMnesia() }
 
 // HasBackups reports whether Warren can back up and restore the messages of a series. It needs Khepri, and
 // internal functions that older series do not have. The self-test decides whether a given image has them.
 func (s Series) HasBackups() bool { return s.atLeast(4, 3) }
 
-// HasRaftChaos reports whether a node can be told to kill its own Raft processes again and again (its module
-// rabbit_chaos).
+// HasRaftChaos reports whether the series includes the rabbit_chaos module, which makes a node kill its own
+// Raft processes repeatedly.
 func (s Series) HasRaftChaos() bool { return s.atLeast(4, 3) }
 
-// HasDeprecatedFeatures reports whether rabbitmq.conf knows deprecated_features.permit.*.
+// HasDeprecatedFeatures reports whether rabbitmq.conf accepts the deprecated_features.permit.* keys.
 func (s Series) HasDeprecatedFeatures() bool { return s.atLeast(3, 13) }
 
-// PeersFoundTogether reports whether the nodes of a new cluster agree on which of them founds it. Before 3.13
-// (rabbitmq-server, pull request 9797) they did not: the first node tried to join the others until it ran out
-// of retries, and kept them waiting.
-func (s Series) PeersFoundTogether() bool { return s.atLeast(3, 13) }
+// CoordinatesFormation reports whether the nodes of a new cluster agree on which node forms the cluster.
+// Before 3.13 (rabbitmq-server pull request 9797), the first node tried to join the other nodes until it
+// ran out of retries, and kept them waiting in the meantime.
+func (s Series) CoordinatesFormation() bool { return s.atLeast(3, 13) }
 
-// HasQueueMasterLocator reports whether classic queues are placed by queue_master_locator. 4.0 deprecated the
-// key: queue_leader_locator, which places quorum queues in every series, places all queues there.
+// HasQueueMasterLocator reports whether queue_master_locator controls the placement of classic queues. The
+// key is deprecated since 4.0, where queue_leader_locator applies to all queue types and not only to quorum
+// queues.
 func (s Series) HasQueueMasterLocator() bool { return !s.atLeast(4, 0) }
 
-// RefusesConnections reports whether a node that has as many connections as it may refuses the next one. 3.10
-// lets it hang instead, also those of health checks, which then take the node for dead.
+// RefusesConnections reports whether a node at its connection limit refuses further connections. In 3.10
+// such connections hang instead. That includes the connections of health checks, which then mark the node
+// as dead.
 func (s Series) RefusesConnections() bool { return s.atLeast(3, 11) }
 
-// ConnectionLimitKey is the key of rabbitmq.conf for the number of connections a node accepts. 4.3 renamed
-// it; older series know the old name only.
+// ConnectionLimitKey returns the rabbitmq.conf key that limits the number of connections to a node. The key
+// was renamed in 4.3, and older series accept only the old name.
 func (s Series) ConnectionLimitKey() string {
 	if s.atLeast(4, 3) {
 		return "max_connections"
@@ -126,21 +129,22 @@ func (s Series) ConnectionLimitKey() string {
 	return "connection_max"
 }
 
-// HasAnonymousLogin reports whether clients can log in without a name, unless anonymous_login_user is none.
+// HasAnonymousLogin reports whether clients can log in without a username unless anonymous_login_user is
+// set to none.
 func (s Series) HasAnonymousLogin() bool { return s.atLeast(4, 0) }
 
-// LimitsDeliveries reports whether a quorum queue that is declared without a delivery limit has one.
+// LimitsDeliveries reports whether quorum queues have a delivery limit by default.
 func (s Series) LimitsDeliveries() bool { return s.atLeast(4, 0) }
 
 // DropsReturnedMessages reports whether a quorum queue drops a message that consumers have returned too
-// often. Since 4.3 it counts only deliveries that failed.
+// often. Since 4.3, only failed deliveries count towards the limit.
 func (s Series) DropsReturnedMessages() bool { return !s.atLeast(4, 3) }
 
-// WaitsForDisconnectedConsumers reports whether a quorum queue keeps the messages of a consumer whose node is
-// gone, for consumer_disconnected_timeout.
+// WaitsForDisconnectedConsumers reports whether a quorum queue waits for consumer_disconnected_timeout
+// before it requeues the messages of a consumer whose node is unreachable.
 func (s Series) WaitsForDisconnectedConsumers() bool { return s.atLeast(4, 3) }
 
-// HasPredeclaredQueues reports whether a shovel can be told to declare no queues.
+// HasPredeclaredQueues reports whether a shovel can be configured not to declare its queues.
 func (s Series) HasPredeclaredQueues() bool { return s.atLeast(4, 0) }
 
 // HasQuorumQueues reports whether the series has quorum queues.
@@ -158,18 +162,19 @@ func (s Series) DefaultMaxMessageSize() int64 {
 	return 128 << 20
 }
 
-// RelaxesRedeclaration reports whether programs can be allowed to declare a quorum queue as a classic one.
+// RelaxesRedeclaration reports whether clients can be allowed to redeclare a quorum queue as a classic
+// queue.
 func (s Series) RelaxesRedeclaration() bool { return s.atLeast(3, 12) }
 
-// HasMirroredQueues reports whether a policy can give classic queues mirrors.
+// HasMirroredQueues reports whether classic queues can be mirrored with a policy.
 func (s Series) HasMirroredQueues() bool { return !s.atLeast(4, 0) }
 
 // DeniesDeprecatedFeatures reports whether global prefetch, queue-master-locator and version 1 of classic
-// queues are gone by default.
+// queues are unavailable by default.
 func (s Series) DeniesDeprecatedFeatures() bool { return s.atLeast(4, 3) }
 
-// directUpgrades lists, for each series, the older series from which its release notes allow an upgrade in
-// place. A series that is not listed takes upgrades from its direct predecessor only.
+// directUpgrades maps each series to the older series that can be upgraded to it in place, according to its
+// release notes. A series that is not listed accepts upgrades only from its direct predecessor.
 var directUpgrades = map[Series][]Series{
 	{3, 11}: {{3, 10}},
 	{3, 12}: {{3, 11}},
@@ -180,8 +185,8 @@ var directUpgrades = map[Series][]Series{
 	{4, 3}:  {{4, 2}},
 }
 
-// UpgradePath returns the shortest sequence of upgrades from s to target, which is its last element. It is
-// empty if there is none, as for a downgrade.
+// UpgradePath returns the shortest sequence of upgrades from s to target. The last element is target. The
+// result is empty if there is no such path, as for a downgrade.
 func (s Series) UpgradePath(target Series) []Series {
 	var best []Series
 	for via := range directUpgrades {
@@ -190,11 +195,11 @@ func (s Series) UpgradePath(target Series) []Series {
 		}
 		path := []Series{via}
 		if via != target {
-			rest := via.UpgradePath(target)
-			if rest == nil {
+			remainder := via.UpgradePath(target)
+			if remainder == nil {
 				continue
 			}
-			path = append(path, rest...)
+			path = append(path, remainder...)
 		}
 		if best == nil || len(path) < len(best) {
 			best = path
@@ -203,8 +208,8 @@ func (s Series) UpgradePath(target Series) []Series {
 	return best
 }
 
-// SupportsUpgradeTo reports whether RabbitMQ supports a rolling upgrade in place from s to target without a
-// series in between. An upgrade within a series is supported; a downgrade never is.
+// SupportsUpgradeTo reports whether RabbitMQ supports a direct, in-place rolling upgrade from s to target.
+// Upgrades within a series are always supported, and downgrades never are.
 func (s Series) SupportsUpgradeTo(target Series) bool {
 	if s == target {
 		return true

@@ -11,14 +11,14 @@ import (
 // HasTLS reports whether clients can connect over TLS.
 func (c *Cluster) HasTLS() bool { return c.TLS == TLSOptional || c.TLS == TLSRequired }
 
-// HasPlainText reports whether clients can connect without.
+// HasPlainText reports whether clients can connect without TLS.
 func (c *Cluster) HasPlainText() bool { return c.TLS != TLSRequired }
 
-// NeedsTLSBetweenHosts reports whether clients' ports of nodes take nothing but TLS from other hosts, the
-// load balancers there included.
+// NeedsTLSBetweenHosts reports whether the nodes' client ports require TLS for connections from other
+// hosts, including connections from load balancers.
 func (c *Cluster) NeedsTLSBetweenHosts() bool { return c.HasHosts() && !c.HasPlainText() }
 
-// Distribution is how nodes talk to each other: DistributionTLS or DistributionPlain.
+// Distribution returns how nodes communicate with each other: DistributionTLS or DistributionPlain.
 func (c *Cluster) Distribution() string {
 	if c.TLSInterNode {
 		return DistributionTLS
@@ -26,31 +26,31 @@ func (c *Cluster) Distribution() string {
 	return DistributionPlain
 }
 
-// OverTLS ends the Use of a port that takes TLS.
+// OverTLS is the suffix of PublishedPort.Purpose for a TLS port.
 const OverTLS = " over TLS"
 
 // PublishedPort is a port of a container that is published on its host.
 type PublishedPort struct {
-	// Use says what it is for: "AMQP", "management over TLS".
+	// Purpose describes the port, such as "AMQP" or "management over TLS".
 	Use string
-	// Inside is the port in the container, Outside that on the host.
+	// ContainerPort is the port inside the container, and HostPort is the port on the host.
 	Inside, Outside int
 }
 
-// ClientPorts are the ports of a node that are published for clients.
+// ClientPorts returns the ports of a node that are published for clients.
 func (c *Cluster) ClientPorts(n Node) []PublishedPort {
 	endpoints := []endpoint{
 		{"AMQP", AMQPPort, AMQPTLSPort, n.AMQPPort, c.clientPort(n.AMQPPort)},
 		{"management", ManagementPort, ManagementTLSPort, n.ManagementPort, c.clientPort(n.ManagementPort)},
 	}
 	for _, p := range c.Protocols() {
-		outside := c.OutsidePort(n, p)
-		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, outside, c.clientPort(outside)})
+		hostPort := c.OutsidePort(n, p)
+		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, hostPort, c.clientPort(hostPort)})
 	}
-	return c.published(endpoints)
+	return c.publishedPorts(endpoints)
 }
 
-// LoadBalancerPorts are the ports of a load balancer that are published.
+// LoadBalancerPorts returns the ports of a load balancer that are published for clients.
 func (c *Cluster) LoadBalancerPorts() []PublishedPort {
 	endpoints := []endpoint{
 		{"AMQP", AMQPPort, AMQPTLSPort, c.Ports.LoadBalancerAMQP, c.balancedAMQPPort()},
@@ -61,31 +61,32 @@ func (c *Cluster) LoadBalancerPorts() []PublishedPort {
 	for _, p := range c.Protocols() {
 		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, p.Outside, c.clientPort(p.Outside)})
 	}
-	return c.published(endpoints)
+	return c.publishedPorts(endpoints)
 }
 
-// endpoint is what clients connect to: a port in a container in plain text and one over TLS, and the same two
-// on the host.
+// endpoint is a service that clients connect to. It has a plain-text port and a TLS port, both inside the
+// container and on the host.
 type endpoint struct {
-	use                             string
-	plain, tls, outside, outsideTLS int
+	purpose                                                string
+	containerPort, containerTLSPort, hostPort, hostTLSPort int
 }
 
-func (c *Cluster) published(endpoints []endpoint) []PublishedPort {
+// publishedPorts returns the ports of the endpoints that the stack's TLS mode enables.
+func (c *Cluster) publishedPorts(endpoints []endpoint) []PublishedPort {
 	var ports []PublishedPort
 	for _, e := range endpoints {
 		if c.HasPlainText() {
-			ports = append(ports, PublishedPort{e.use, e.plain, e.outside})
+			ports = append(ports, PublishedPort{e.purpose, e.containerPort, e.hostPort})
 		}
 		if c.HasTLS() {
-			ports = append(ports, PublishedPort{e.use + OverTLS, e.tls, e.outsideTLS})
+			ports = append(ports, PublishedPort{e.purpose + OverTLS, e.containerTLSPort, e.hostTLSPort})
 		}
 	}
 	return ports
 }
 
-// clientPort is the port on the host that the outputs name, for one that takes plain text unless that is off:
-// the one with TLS, if there is one.
+// clientPort returns the published port that clients should use instead of the given plain-text port. This
+// is the corresponding TLS port if the stack uses TLS.
 func (c *Cluster) clientPort(plain int) int {
 	if c.HasTLS() {
 		return plain + c.Ports.TLSOffset
@@ -93,7 +94,8 @@ func (c *Cluster) clientPort(plain int) int {
 	return plain
 }
 
-// balancedAMQPPort is clientPort for AMQP of the load balancers.
+// balancedAMQPPort returns the published AMQP port of the load balancers, which is the TLS port if the
+// stack uses TLS.
 func (c *Cluster) balancedAMQPPort() int {
 	if c.HasTLS() {
 		return c.Ports.LoadBalancerAMQPTLS
@@ -101,7 +103,8 @@ func (c *Cluster) balancedAMQPPort() int {
 	return c.Ports.LoadBalancerAMQP
 }
 
-// balancedManagementPort is clientPort for the management interface behind the load balancers.
+// balancedManagementPort returns the published management port of the load balancers, which is the TLS port
+// if the stack uses TLS.
 func (c *Cluster) balancedManagementPort() int {
 	if c.HasTLS() {
 		return c.Ports.LoadBalancerManagementTLS
@@ -109,7 +112,7 @@ func (c *Cluster) balancedManagementPort() int {
 	return c.Ports.LoadBalancerManagement
 }
 
-// scheme returns a URI scheme, the one with TLS if clients can connect over it.
+// scheme returns the TLS variant of a URI scheme if the stack uses TLS, and the scheme itself otherwise.
 func (c *Cluster) scheme(plain string) string {
 	if c.HasTLS() {
 		return plain + "s"
@@ -117,9 +120,10 @@ func (c *Cluster) scheme(plain string) string {
 	return plain
 }
 
-// ServerNames are the names and addresses by which clients reach the stack from outside, without those that
-// its certificates have anyway: what warren:tlsNames names, or the addresses at which ports are published. If
-// load balancers need TLS to reach nodes, the names that these must have are among them.
+// ServerNames returns the names and addresses that external clients use to reach the stack. These are the
+// entries of warren:tlsNames or, if that is empty, the addresses on which ports are published. If the load
+// balancers connect to the nodes over TLS, the result also includes the names that they expect from the
+// nodes. Unlike [Cluster.CertificateNames], it omits internal names.
 func (c *Cluster) ServerNames() []string {
 	names := slices.Clone(c.TLSNames)
 	if len(names) == 0 {
@@ -138,8 +142,8 @@ func (c *Cluster) ServerNames() []string {
 	return names
 }
 
-// BackendName is the host name that load balancers on other hosts expect in the certificate of a node.
-// HAProxy does not look at the addresses in certificates.
+// BackendName returns the host name that load balancers on other hosts expect in a node's certificate. It
+// is never an IP address, because HAProxy ignores the IP addresses in certificates.
 func (c *Cluster) BackendName(n Node) string {
 	for _, name := range c.TLSNames {
 		if _, err := netip.ParseAddr(name); err != nil {
@@ -149,9 +153,9 @@ func (c *Cluster) BackendName(n Node) string {
 	return n.Name
 }
 
-// CertificateNames are the names and addresses that the certificate of a node or a load balancer with that
-// host name has: its own and the load balancers', because they pass TLS through, those of the machine itself,
-// and those by which clients reach it from outside.
+// CertificateNames returns the names and addresses for the certificate of the node or load balancer with
+// the given host name. They are the host name itself, the name of the load balancers (which pass TLS
+// through to the nodes), the loopback names, and the names and addresses that external clients use.
 func (c *Cluster) CertificateNames(host string) []string {
 	names := []string{host, LoadBalancerHost, "localhost", "127.0.0.1", "::1"}
 	for _, h := range c.HostNames() {
@@ -169,13 +173,13 @@ func (c *Cluster) CertificateNames(host string) []string {
 	return unique
 }
 
-// connectAddress is the address at which the ports of a host are reached: the loopback address when they are
-// published on all of them.
+// connectAddress returns the address to use when connecting to a host's published ports. If they are
+// published on all interfaces, it returns the loopback address.
 func (c *Cluster) connectAddress(host string) string {
 	published := c.PublishAddress(host)
 	addr, err := netip.ParseAddr(published)
 	switch {
-	case err != nil: // New admits addresses only
+	case err != nil: // Validation accepts only IP addresses.
 		return published
 	case addr.IsUnspecified() && addr.Is4():
 		addr = netip.AddrFrom4([4]byte{127, 0, 0, 1})
@@ -185,31 +189,33 @@ func (c *Cluster) connectAddress(host string) string {
 	return addr.String()
 }
 
-// TLSConfig is how clients recognise the stack; nil if it has no TLS.
+// TLSConfig returns the client configuration for verifying the stack's certificates, or nil if the stack
+// does not use TLS.
 func (o Outputs) TLSConfig() (*tls.Config, error) {
 	if o.CACertificate == "" {
 		return nil, nil
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM([]byte(o.CACertificate)) {
-		return nil, errors.New("stack output caCertificate has no certificate")
+		return nil, errors.New("the stack output caCertificate contains no certificate")
 	}
 	return &tls.Config{RootCAs: roots, ServerName: o.TLSServerName, MinVersion: tls.VersionTLS12}, nil
 }
 
-// Reach tells the agents on a host how to reach the ports of nodes for clients. Nodes on the same host answer
-// in plain text, on the Docker network that the agents share with them. Nodes on other hosts are asked over
-// TLS, at the ports that they publish. The zero value is for a stack in which all are asked in plain text.
+// Reach describes how the agents on one host connect to the client ports of the nodes. Nodes on the same
+// host are reached in plain text over the shared Docker network. Nodes on other hosts are reached over TLS
+// on their published ports. With the zero value, all nodes are reached in plain text.
 type Reach struct {
-	// Near are the host names of the load balancer and the nodes on the same host.
+	// Local lists the host names of the load balancer and of the nodes that run on the same host as the
+	// agents.
 	Near []string `json:"near"`
-	// TLSPortOffset is how much higher a published port with TLS is than the one in plain text.
+	// TLSPortOffset is the difference between a published TLS port and the corresponding plain-text port.
 	TLSPortOffset int `json:"tlsPortOffset"`
-	// ServerName is the name that the nodes' certificates must have; empty if that is the address.
+	// ServerName is the name to expect in the nodes' certificates. If it is empty, the address is expected.
 	ServerName string `json:"serverName,omitempty"`
 }
 
-// ReachFrom is for the agents on a host of a stack with several hosts and TLS.
+// ReachFrom returns the [Reach] for the agents on the given host of a multi-host stack with TLS.
 func (c *Cluster) ReachFrom(host string) Reach {
 	r := Reach{Near: []string{LoadBalancerHost}, TLSPortOffset: c.Ports.TLSOffset}
 	if len(c.TLSNames) > 0 {
@@ -223,20 +229,20 @@ func (c *Cluster) ReachFrom(host string) Reach {
 	return r
 }
 
-// Port returns where a port in the container with a host name is reached, and whether over TLS. Ports that
-// have no TLS are published as they are.
-func (r Reach) Port(host string, inside int) (port int, overTLS bool) {
+// Port returns the port to connect to in order to reach containerPort of the named container, and reports
+// whether the connection must use TLS. Ports that have no TLS variant are published under the same number.
+func (r Reach) Port(host string, containerPort int) (port int, overTLS bool) {
 	if r.Near == nil || slices.Contains(r.Near, host) {
-		return inside, false
+		return containerPort, false
 	}
-	switch inside { // nodes on several hosts have the standard ports
+	switch containerPort { // In a multi-host stack, all nodes use the standard ports.
 	case AMQPPort, ManagementPort:
-		return inside + r.TLSPortOffset, true
+		return containerPort + r.TLSPortOffset, true
 	case AMQPTLSPort:
 		return AMQPPort + r.TLSPortOffset, true
 	case PrometheusPort:
 		return PrometheusTLSPort, true
 	default:
-		return inside, false
+		return containerPort, false
 	}
 }

@@ -25,27 +25,27 @@ func withTLS(t *testing.T, mode topology.TLS) *topology.Cluster {
 }
 
 func TestPortsWithTLS(t *testing.T) {
-	outside := func(c *topology.Cluster) (ports []int) {
+	hostPorts := func(c *topology.Cluster) (ports []int) {
 		for _, p := range append(c.ClientPorts(c.Nodes[1]), c.LoadBalancerPorts()...) {
 			ports = append(ports, p.Outside)
 		}
 		return ports
 	}
-	assert.Equal(t, []int{5673, 15673, 5671, 15671, 8404}, outside(withTLS(t, topology.TLSOff)))
+	assert.Equal(t, []int{5673, 15673, 5671, 15671, 8404}, hostPorts(withTLS(t, topology.TLSOff)))
 	assert.Equal(t, []int{5673, 5773, 15673, 15773, 5671, 5771, 15671, 15771, 8404, 8504},
-		outside(withTLS(t, topology.TLSOptional)))
-	assert.Equal(t, []int{5773, 15773, 5771, 15771, 8504}, outside(withTLS(t, topology.TLSRequired)))
+		hostPorts(withTLS(t, topology.TLSOptional)))
+	assert.Equal(t, []int{5773, 15773, 5771, 15771, 8504}, hostPorts(withTLS(t, topology.TLSRequired)))
 	hosts, err := stackconfig.New("test",
 		topology.Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")})
 	require.NoError(t, err)
-	assert.Equal(t, []int{5772, 15772, 5771, 15771, 8504}, outside(hosts))
+	assert.Equal(t, []int{5772, 15772, 5771, 15771, 8504}, hostPorts(hosts))
 	assert.NotContains(t, hosts.HostPorts(), topology.AMQPPort)
 	assert.NotContains(t, hosts.HostPorts(), topology.ManagementPort)
 }
 
-// Metrics are published for a Prometheus on another host, over TLS if the stack has it. Keepalived asks in
-// plain text, from the same host.
-func TestMetricsAreOnlyPublishedOnHostsAndOverTLSIfThereIs(t *testing.T) {
+// In a multi-host stack, metrics are published for a Prometheus on another host, over TLS if it is enabled.
+// Keepalived's check uses plain text and runs on the same host.
+func TestMetricsPortsArePublishedOnlyWithHosts(t *testing.T) {
 	for name, test := range map[string]struct {
 		config topology.Config
 		node   int
@@ -63,15 +63,16 @@ func TestMetricsAreOnlyPublishedOnHostsAndOverTLSIfThereIs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c, err := stackconfig.New("test", test.config)
 			require.NoError(t, err)
-			var found []string
+			var got []string
 			for _, p := range c.Balancers()[0].Ports()[len(c.LoadBalancerPorts()):] {
-				found = append(found, fmt.Sprintf("%s:%d %t", p.Address, p.Outside, p.ForHosts))
+				got = append(got, fmt.Sprintf("%s:%d %t", p.Address, p.Outside, p.ForHosts))
 			}
-			assert.Equal(t, test.want, found)
+			assert.Equal(t, test.want, got)
 			if c.HasHosts() {
 				assert.Contains(t, c.HostPorts(), test.node)
 				assert.NotContains(t, c.HostPorts(),
-					topology.PrometheusPort+topology.PrometheusTLSPort-test.node, "the other one")
+					topology.PrometheusPort+topology.PrometheusTLSPort-test.node,
+					"only one of the two metrics ports may be published")
 			}
 		})
 	}
@@ -105,15 +106,15 @@ func TestNamesOfCertificates(t *testing.T) {
 	assert.Equal(t, []string{"127.0.0.1"}, withTLS(t, topology.TLSOptional).ServerNames())
 }
 
-// HAProxy knows a node on another host by a host name, which an operator's own certificate must have.
+// HAProxy verifies a node on another host by host name, so a custom certificate must include that name.
 func TestNamesBetweenHosts(t *testing.T) {
 	for name, test := range map[string]struct {
 		mode  topology.TLS
 		names []string
 		want  []string
 	}{
-		"plain text will do": {topology.TLSOptional, nil, []string{"192.0.2.1", "192.0.2.2", "192.0.2.3"}},
-		"none": {topology.TLSRequired, nil,
+		"plain text allowed": {topology.TLSOptional, nil, []string{"192.0.2.1", "192.0.2.2", "192.0.2.3"}},
+		"no names": {topology.TLSRequired, nil,
 			[]string{"192.0.2.1", "192.0.2.2", "192.0.2.3", "rabbit1", "rabbit2", "rabbit3"}},
 		"addresses": {topology.TLSRequired, []string{"192.0.2.9"},
 			[]string{"192.0.2.9", "rabbit1", "rabbit2", "rabbit3"}},

@@ -1,6 +1,6 @@
-// Package certificate makes and checks the certificates by which the clients of a stack recognise its nodes
-// and load balancers. It is pure: the same authority, names and time always give the same certificates, so
-// that a deployment changes none before that is due.
+// Package certificate issues and validates the TLS certificates of a stack's nodes and load balancers.
+// Issuing is deterministic: the same CA, names and time always produce the same certificates, so a
+// deployment does not replace a certificate before it is due for renewal.
 package certificate
 
 import (
@@ -10,25 +10,27 @@ import (
 	"time"
 )
 
-// How long certificates last.
+// Certificate lifetimes.
 const (
-	// AuthorityLifetime is how long a stack's authority is valid. Clients must be told of another one.
+	// AuthorityLifetime is how long a stack's CA is valid. Replacing the CA requires reconfiguring all
+	// clients.
 	AuthorityLifetime = 10 * 365 * 24 * time.Hour
-	// Lifetime is how long the certificates that it issues are valid, unless a shorter time is chosen. Some
-	// clients refuse certificates that are valid for more than 398 days.
+	// Lifetime is the default and maximum validity period of the certificates that the CA issues. Some clients
+	// reject certificates that are valid for more than 398 days.
 	Lifetime = 397 * 24 * time.Hour
 )
 
-// WarningTime returns the time from which a chain of certificates is reported as expiring soon. That is when
-// one of them has less than a fifth of its lifetime left, and less than 30 days. Warren renews at half of the
-// lifetime, and certbot when a third is left. The result is zero for an empty chain.
+// WarningTime returns the time from which a certificate chain is reported as expiring soon. That is when
+// any of its certificates has less than a fifth of its lifetime and less than 30 days left. For comparison,
+// Warren renews a certificate halfway through its lifetime, and certbot when a third is left. The result is
+// the zero time for an empty chain.
 func WarningTime(chain []*x509.Certificate) time.Time {
 	const longestWarning = 30 * 24 * time.Hour
 	var earliest time.Time
 	for _, c := range chain {
-		at := c.NotAfter.Add(-min(longestWarning, c.NotAfter.Sub(c.NotBefore)/5))
-		if earliest.IsZero() || at.Before(earliest) {
-			earliest = at
+		warnAt := c.NotAfter.Add(-min(longestWarning, c.NotAfter.Sub(c.NotBefore)/5))
+		if earliest.IsZero() || warnAt.Before(earliest) {
+			earliest = warnAt
 		}
 	}
 	return earliest
@@ -40,22 +42,23 @@ const (
 	typeKey         = "PRIVATE KEY" // PKCS #8
 )
 
-// Pair is a certificate with its key, both in PEM.
+// Pair is a certificate and its private key, both in PEM format.
 type Pair struct {
-	// Chain is the certificate, followed by those between it and the authority's.
+	// Chain is the certificate, followed by any intermediate certificates.
 	Chain string
 	// Key is the private key. It is secret.
 	Key string
 }
 
-// PEM is the pair as one file, as RabbitMQ and HAProxy read it: one file is replaced in one step. It has the
-// key and the certificates and nothing else, such as empty lines, at which HAProxy would stop to read.
+// PEM returns the key and the certificates as a single file, which RabbitMQ and HAProxy can read and which
+// can be replaced atomically. Everything else is stripped, including empty lines, because HAProxy would
+// stop reading there.
 func (p Pair) PEM() string {
 	return SplitPEM(p.Key).Key + SplitPEM(p.Chain).Chain
 }
 
-// blocks are the PEM blocks of some types in a text.
-func blocks(text string, wanted func(kind string) bool) string {
+// filterBlocks returns the PEM blocks in text whose type is wanted, encoded as PEM again.
+func filterBlocks(text string, wanted func(kind string) bool) string {
 	var b strings.Builder
 	for _, block := range decode(text) {
 		if wanted(block.Type) {
@@ -78,7 +81,8 @@ func encode(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// Parse reads the certificates in a PEM text. Blocks of other types are skipped, what is no PEM is ignored.
+// Parse returns the certificates in a PEM text. It ignores blocks of other types and any text between
+// blocks.
 func Parse(text string) ([]*x509.Certificate, error) {
 	var certificates []*x509.Certificate
 	for _, block := range decode(text) {
@@ -97,7 +101,7 @@ func Parse(text string) ([]*x509.Certificate, error) {
 // SplitPEM separates the certificates in a PEM text from its private key.
 func SplitPEM(text string) Pair {
 	return Pair{
-		Chain: blocks(text, func(kind string) bool { return kind == typeCertificate }),
-		Key:   blocks(text, func(kind string) bool { return strings.HasSuffix(kind, typeKey) }),
+		Chain: filterBlocks(text, func(kind string) bool { return kind == typeCertificate }),
+		Key:   filterBlocks(text, func(kind string) bool { return strings.HasSuffix(kind, typeKey) }),
 	}
 }

@@ -24,8 +24,8 @@ var (
 	rabbit1 = Subject{Name: "rabbit1", Names: []string{"rabbit1", "haproxy", "localhost", "127.0.0.1", "::1"}}
 )
 
-// period is the time after which other certificates are issued.
-const period = Lifetime / 20 * 9
+// renewalPeriod is the interval at which the CA starts to issue new certificates.
+const renewalPeriod = Lifetime / 20 * 9
 
 func newAuthority(t *testing.T) *Authority {
 	t.Helper()
@@ -49,15 +49,18 @@ func issue(t *testing.T, a *Authority, s Subject, renewal string, at time.Time) 
 func TestCertificatesAreTheSameUntilTheyAreRenewed(t *testing.T) {
 	a := newAuthority(t)
 	first, _ := issue(t, a, rabbit1, "", now)
-	again, _ := issue(t, a, rabbit1, "", now.Add(period-2*time.Hour))
-	assert.Equal(t, first, again)
+	second, _ := issue(t, a, rabbit1, "", now.Add(renewalPeriod-2*time.Hour))
+	assert.Equal(t, first, second)
 	for name, other := range map[string]func() (Pair, *x509.Certificate){
-		"another period":  func() (Pair, *x509.Certificate) { return issue(t, a, rabbit1, "", now.Add(period)) },
-		"another renewal": func() (Pair, *x509.Certificate) { return issue(t, a, rabbit1, "2", now) },
-		"another node": func() (Pair, *x509.Certificate) {
+		"next renewal period": func() (Pair,
+			*x509.Certificate) {
+			return issue(t, a, rabbit1, "", now.Add(renewalPeriod))
+		},
+		"different renewal string": func() (Pair, *x509.Certificate) { return issue(t, a, rabbit1, "2", now) },
+		"different node": func() (Pair, *x509.Certificate) {
 			return issue(t, a, Subject{Name: "rabbit2", Names: rabbit1.Names}, "", now)
 		},
-		"another authority": func() (Pair, *x509.Certificate) {
+		"different CA": func() (Pair, *x509.Certificate) {
 			return issue(t, newAuthority(t), rabbit1, "", now)
 		},
 	} {
@@ -65,9 +68,9 @@ func TestCertificatesAreTheSameUntilTheyAreRenewed(t *testing.T) {
 		assert.NotEqual(t, first.Chain, pair.Chain, name)
 		assert.NotEqual(t, first.Key, pair.Key, name)
 	}
-	more, _ := issue(t, a, Subject{Name: "rabbit1", Names: []string{"rabbit.example.com"}}, "", now)
-	assert.NotEqual(t, first.Chain, more.Chain, "another name")
-	assert.Equal(t, first.Key, more.Key)
+	renamed, _ := issue(t, a, Subject{Name: "rabbit1", Names: []string{"rabbit.example.com"}}, "", now)
+	assert.NotEqual(t, first.Chain, renamed.Chain, "different names")
+	assert.Equal(t, first.Key, renamed.Key)
 }
 
 func TestCertificatesAreAccepted(t *testing.T) {
@@ -89,29 +92,30 @@ func TestCertificatesAreAccepted(t *testing.T) {
 	assert.Error(t, err)
 }
 
-// Whenever it is issued, a certificate lasts for half a year and more, until the authority ends.
+// A newly issued certificate is always valid for more than half a year, unless the CA expires earlier.
 func TestHowLongCertificatesLast(t *testing.T) {
 	a := newAuthority(t)
-	for _, after := range []time.Duration{0, period - time.Second, period, 5*period + time.Hour} {
+	for _, after := range []time.Duration{0, renewalPeriod - time.Second, renewalPeriod, 5*renewalPeriod +
+		time.Hour} {
 		_, leaf := issue(t, a, rabbit1, "", now.Add(after))
 		assert.Greater(t, leaf.NotAfter.Sub(now.Add(after)), 216*24*time.Hour, after)
 		assert.False(t, leaf.NotBefore.After(now.Add(after)), after)
 	}
 	_, last := issue(t, a, rabbit1, "", now.Add(AuthorityLifetime-time.Hour))
 	assert.Equal(t, now.Add(AuthorityLifetime), last.NotAfter)
-	_, early := issue(t, a, rabbit1, "", now.Add(-24*time.Hour)) // a clock that was put back
+	_, early := issue(t, a, rabbit1, "", now.Add(-24*time.Hour)) // The clock was set back.
 	assert.Equal(t, now.Add(-ClockSkew), early.NotBefore)
 }
 
-func TestAnAuthorityThatCanNotBeRead(t *testing.T) {
+func TestReadAuthorityRejectsInvalidPairs(t *testing.T) {
 	pair, err := NewAuthority("dev", now)
 	require.NoError(t, err)
 	other, err := NewAuthority("dev", now)
 	require.NoError(t, err)
 	for name, broken := range map[string]Pair{
-		"no key":         {Chain: pair.Chain},
-		"no certificate": {Key: pair.Key},
-		"another's key":  {Chain: pair.Chain, Key: other.Key},
+		"no key":            {Chain: pair.Chain},
+		"no certificate":    {Key: pair.Key},
+		"key of another CA": {Chain: pair.Chain, Key: other.Key},
 	} {
 		_, err := ReadAuthority(broken)
 		require.Error(t, err, name)
@@ -119,70 +123,71 @@ func TestAnAuthorityThatCanNotBeRead(t *testing.T) {
 	}
 }
 
-func TestOwnCertificates(t *testing.T) {
+func TestCustomCertificates(t *testing.T) {
 	a := newAuthority(t)
 	good, _ := issue(t, a,
 		Subject{Name: "rabbit.example.com", Names: []string{"rabbit.example.com", "127.0.0.1"}}, "", now)
-	own := Own{Certificate: good.Chain, Key: good.Key, Authority: a.Certificate}
+	custom := Own{Certificate: good.Chain, Key: good.Key, Authority: a.Certificate}
 	names := []string{"rabbit.example.com", "127.0.0.1"}
-	assert.Empty(t, own.Check(names, now))
-	assert.True(t, own.Given())
+	assert.Empty(t, custom.Check(names, now))
+	assert.True(t, custom.Given())
 	assert.False(t, Own{}.Given())
 
-	elsewhere := newAuthority(t)
-	stranger, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	otherCA := newAuthority(t)
+	otherKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
-	der, err := x509.MarshalECPrivateKey(stranger)
+	der, err := x509.MarshalECPrivateKey(otherKey)
 	require.NoError(t, err)
 	for name, test := range map[string]struct {
 		change func(*Own)
 		at     time.Time
-		says   []string
+		want   []string
 	}{
-		"no key":       {func(o *Own) { o.Key = "" }, now, []string{"tlsKey is missing"}},
-		"no authority": {func(o *Own) { o.Authority = "" }, now, []string{"tlsCaCertificate is missing"}},
-		"no PEM": {func(o *Own) {
+		"no key": {func(o *Own) { o.Key = "" }, now, []string{"tlsKey is missing"}},
+		"no CA":  {func(o *Own) { o.Authority = "" }, now, []string{"tlsCaCertificate is missing"}},
+		"not PEM": {func(o *Own) {
 			o.Certificate = "MII"
-		}, now, []string{"tlsCertificate has no certificate"}},
-		"key of another": {func(o *Own) {
+		}, now, []string{"tlsCertificate contains no certificate"}},
+		"key of another certificate": {func(o *Own) {
 			o.Key = encode("EC PRIVATE KEY", der)
-		}, now, []string{"tlsKey is the key of another"}},
+		}, now, []string{"tlsKey does not match the certificate"}},
 		"encrypted key": {func(o *Own) {
 			o.Key = encode("ENCRYPTED PRIVATE KEY", der)
 		}, now, []string{"tlsKey is encrypted"}},
-		"other authority": {func(o *Own) {
-			o.Authority = elsewhere.Certificate
-		}, now, []string{"tlsCertificate does not lead"}},
-		"no authority's": {func(o *Own) {
+		"different CA": {func(o *Own) {
+			o.Authority = otherCA.Certificate
+		}, now, []string{"tlsCertificate does not chain"}},
+		"CA certificate is not a CA": {func(o *Own) {
 			o.Authority = good.Chain
-		}, now, []string{"tlsCaCertificate has the certificate of rabbit.example.com, which is no authority"}},
-		"authority first": {func(o *Own) {
+		}, now, []string{"tlsCaCertificate contains the certificate of rabbit.example.com, which is not a CA"}},
+		"CA certificate first": {func(o *Own) {
 			o.Certificate = a.Certificate + good.Chain
-		}, now, []string{"tlsCertificate begins with an authority's", "tlsKey is the key"}},
-		"ended": {func(*Own) {}, now.Add(Lifetime + time.Hour),
+		}, now, []string{"tlsCertificate begins with a CA certificate", "tlsKey does not match"}},
+		"expired": {func(*Own) {}, now.Add(Lifetime + time.Hour),
 			[]string{"tlsCertificate expired on 2027-12-28"}},
 		"not yet valid": {func(*Own) {}, now.Add(-48 * time.Hour),
 			[]string{"tlsCertificate is not valid before 2026-11-26"}},
-		"all wrong at one": {func(o *Own) {
+		"several problems at once": {func(o *Own) {
 			*o = Own{Key: "x"}
-		}, now, []string{"tlsCertificate is missing", "tlsKey has no private key", "tlsCaCertificate is missing"}},
+		}, now, []string{"tlsCertificate is missing", "tlsKey contains no readable private key",
+			"tlsCaCertificate is missing"}},
 	} {
-		changed := own
+		changed := custom
 		test.change(&changed)
-		var said []string
+		var messages []string
 		for _, m := range changed.Check(nil, test.at) {
-			said = append(said, m.Key+" "+m.Wrong)
+			messages = append(messages, m.Key+" "+m.Wrong)
 			assert.NotEmpty(t, m.Remedy, name)
 		}
-		text := strings.Join(said, "\n")
-		for _, want := range test.says {
+		text := strings.Join(messages, "\n")
+		for _, want := range test.want {
 			assert.Contains(t, text, want, name)
 		}
 		assert.NotContains(t, text, "BEGIN", name)
 	}
-	lacking := own.Check([]string{"rabbit.example.com", "mq.example.com", "192.0.2.1"}, now)
-	require.Len(t, lacking, 1)
-	assert.Contains(t, lacking[0].Wrong, "is not for mq.example.com, 192.0.2.1,")
+	missingNames := custom.Check([]string{"rabbit.example.com", "mq.example.com", "192.0.2.1"}, now)
+	require.Len(t, missingNames, 1)
+	assert.Contains(t, missingNames[0].Wrong, "is not valid for mq.example.com, 192.0.2.1,")
 }
 
 func TestWeakKeysAreRefused(t *testing.T) {
@@ -193,11 +198,11 @@ func TestWeakKeysAreRefused(t *testing.T) {
 	require.NoError(t, err)
 	weak := Own{Certificate: encode(typeCertificate, der)}.Check(nil, now)
 	assert.True(t, slices.ContainsFunc(weak, func(m topology.Problem) bool {
-		return m.Wrong == "has a key of 1024 bits, which HAProxy and clients refuse"
+		return m.Wrong == "has a 1024-bit key, which HAProxy and clients reject"
 	}), "%v", weak)
 }
 
-func TestOneFile(t *testing.T) {
+func TestPEMContainsOnlyTheKeyAndCertificates(t *testing.T) {
 	pair, err := NewAuthority("dev", now)
 	require.NoError(t, err)
 	assert.Equal(t, pair.Key+pair.Chain, pair.PEM())
@@ -222,8 +227,9 @@ func TestCertificatesAreRenewedLongBeforeTheWarning(t *testing.T) {
 			}
 			renewals++
 			deployed, successor := issue(t, a, peer, "", at)
-			assert.Equal(t, deployed, pair, "a deployment issues the same certificate")
-			assert.True(t, successor.NotBefore.Before(at), "it is valid for a client whose clock is behind")
+			assert.Equal(t, deployed, pair, "a deployment must issue the same certificate")
+			assert.True(t, successor.NotBefore.Before(at),
+				"the new certificate must be valid for a client whose clock is behind")
 			current = successor
 		}
 		assert.InDelta(t, 6, renewals, 1, lifetime)
@@ -248,7 +254,7 @@ func TestAChainMustEndAtARoot(t *testing.T) {
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "intermediate"},
 		NotBefore: now.Add(-time.Hour), NotAfter: now.Add(Lifetime),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-	}, root.self, key.Public(), root.key)
+	}, root.caCert, key.Public(), root.key)
 	require.NoError(t, err)
 	pair, err := newPair(der, key)
 	require.NoError(t, err)

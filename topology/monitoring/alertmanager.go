@@ -10,7 +10,8 @@ import (
 	"warren/topology"
 )
 
-// alertmanagerFile is the configuration of Alertmanager. What an operator writes stays as it is written.
+// alertmanagerFile is Alertmanager's configuration. It uses YAML nodes so that the operator's values are
+// preserved exactly as written.
 type alertmanagerFile struct {
 	Global        *yaml.Node  `yaml:"global,omitempty"`
 	Route         yaml.Node   `yaml:"route"`
@@ -32,19 +33,19 @@ type receiver struct {
 	Name string `yaml:"name"`
 }
 
-// inhibit keeps alerts from being told while another one explains them.
-type inhibit struct {
+// inhibitRule suppresses the target alerts while a source alert that explains them is firing.
+type inhibitRule struct {
 	Source []string `yaml:"source_matchers,flow"`
 	Target []string `yaml:"target_matchers,flow"`
 	Equal  []string `yaml:"equal,omitempty,flow"`
 }
 
-// inhibitions collects what the alerts inhibit. Alerts that inhibit the same share a rule.
-func inhibitions() []inhibit {
-	every := Rules(Stack{Queues: []string{".*"}}) // those about chosen queues too
-	sources := slices.DeleteFunc(every, func(r Rule) bool { return r.Inhibits == nil })
+// inhibitions returns the inhibit rules for all alerts. Alerts that inhibit the same targets share a rule.
+func inhibitions() []inhibitRule {
+	rules := Rules(Stack{Queues: []string{".*"}}) // The pattern enables the per-queue alerts.
+	sources := slices.DeleteFunc(rules, func(r Rule) bool { return r.Inhibits == nil })
 	slices.SortStableFunc(sources, func(a, b Rule) int { return len(a.InhibitsOn) - len(b.InhibitsOn) })
-	var all []inhibit
+	var all []inhibitRule
 	for len(sources) > 0 {
 		first := sources[0]
 		var names []string
@@ -55,33 +56,37 @@ func inhibitions() []inhibit {
 			}
 			return same
 		})
-		all = append(all, inhibit{matchers(names), matchers(first.Inhibits), first.InhibitsOn})
+		all = append(all,
+			inhibitRule{alertNameMatchers(names), alertNameMatchers(first.Inhibits), first.InhibitsOn})
 	}
 	return all
 }
 
-// matchers select alerts by their names.
-func matchers(names []string) []string {
+// alertNameMatchers returns the matchers that select the named alerts.
+func alertNameMatchers(names []string) []string {
 	if len(names) == 1 {
 		return []string{`alertname="` + names[0] + `"`}
 	}
 	return []string{`alertname=~"` + strings.Join(names, "|") + `"`}
 }
 
-// AlertmanagerConf renders the configuration of Alertmanager with the receivers and the route that an
-// operator has written: see stackconfig.ValidateReceivers. The watchdog alert goes to
-// [topology.WatchdogReceiver] only. Other alerts go to the first of the other receivers, unless the route
-// says otherwise. If there is no such receiver, the alert only appears on Alertmanager's web page.
+// AlertmanagerConf renders Alertmanager's configuration from the operator's receivers and route, which
+// stackconfig.ValidateReceivers has validated. The watchdog alert goes only to [topology.WatchdogReceiver].
+// All other alerts go to the first of the other receivers, unless the route specifies otherwise. If there
+// is no other receiver, alerts appear only in Alertmanager's web UI.
 func AlertmanagerConf(receivers string) (string, error) {
 	var file alertmanagerFile
 	if err := yaml.Unmarshal([]byte(receivers), &file); err != nil {
-		return "", errors.New("the receivers of alerts can't be read") // the error may show a secret
+		// Do not wrap err, because it may quote a secret.
+		return "", errors.New("cannot parse the alert receivers")
 	}
-	defaultReceiver, hasWatchdog := "", false
-	for _, written := range file.Receivers {
+
+	defaultReceiver := ""
+	hasWatchdog := false
+	for _, entry := range file.Receivers {
 		var r receiver
-		if err := written.Decode(&r); err != nil {
-			return "", errors.New("a receiver of alerts has no name")
+		if err := entry.Decode(&r); err != nil {
+			return "", errors.New("an alert receiver has no name")
 		}
 		if r.Name == topology.WatchdogReceiver {
 			hasWatchdog = true
@@ -91,33 +96,36 @@ func AlertmanagerConf(receivers string) (string, error) {
 	}
 	if defaultReceiver == "" {
 		defaultReceiver = "page"
-		file.Receivers = append(file.Receivers, node(receiver{defaultReceiver}))
+		file.Receivers = append(file.Receivers, yamlNode(receiver{defaultReceiver}))
 	}
 	if !hasWatchdog {
-		file.Receivers = append(file.Receivers, node(receiver{topology.WatchdogReceiver}))
+		file.Receivers = append(file.Receivers, yamlNode(receiver{topology.WatchdogReceiver}))
 	}
-	file.Route = withDefaults(file.Route, node(route{
+
+	file.Route = withDefaults(file.Route, yamlNode(route{
 		Receiver: defaultReceiver, GroupBy: []string{"alertname"},
 		GroupWait: "10s", GroupInterval: "1m", RepeatInterval: "4h",
 	}))
 	prependRoute(&file.Route, watchdogRoute)
-	for _, i := range slices.Backward(inhibitions()) {
-		file.InhibitRules = slices.Insert(file.InhibitRules, 0, node(i))
+	for _, rule := range slices.Backward(inhibitions()) {
+		file.InhibitRules = slices.Insert(file.InhibitRules, 0, yamlNode(rule))
 	}
-	return render(file), nil
+	return renderYAML(file), nil
 }
 
-// watchdogRoute sends a heartbeat about once a minute. Alertmanager only repeats a notification at a multiple
-// of the group interval.
+// watchdogRoute sends a heartbeat about once a minute. Alertmanager repeats a notification only at a
+// multiple of the group interval.
 var watchdogRoute = route{
-	Receiver: topology.WatchdogReceiver, Matchers: matchers([]string{Watchdog}), GroupBy: []string{"alertname"},
+	Receiver: topology.WatchdogReceiver, Matchers: alertNameMatchers([]string{Watchdog}),
+	GroupBy:   []string{"alertname"},
 	GroupWait: "1s", GroupInterval: "30s", RepeatInterval: "50s",
 }
 
-// prependRoute makes a route the first one below another, so that no other route gets its alerts.
+// prependRoute inserts a route as the first child of parent, so that it takes precedence over all other
+// routes.
 func prependRoute(parent *yaml.Node, first route) {
 	const key = "routes"
-	routes := []*yaml.Node{new(node(first))}
+	routes := []*yaml.Node{new(yamlNode(first))}
 	var others []*yaml.Node
 	for pair := range slices.Chunk(parent.Content, 2) {
 		if pair[0].Value == key {
@@ -126,21 +134,22 @@ func prependRoute(parent *yaml.Node, first route) {
 			others = append(others, pair...)
 		}
 	}
-	others = append(others, new(node(key)), &yaml.Node{Kind: yaml.SequenceNode, Content: routes})
+	others = append(others, new(yamlNode(key)), &yaml.Node{Kind: yaml.SequenceNode, Content: routes})
 	parent.Content = others
 }
 
-// DefaultAlertmanagerConf is AlertmanagerConf without receivers.
+// DefaultAlertmanagerConf returns the result of [AlertmanagerConf] for a stack without receivers.
 func DefaultAlertmanagerConf() string {
 	conf, err := AlertmanagerConf("")
 	if err != nil {
-		panic("monitoring: " + err.Error()) // nothing is read
+		panic("monitoring: " + err.Error()) // Empty input cannot fail to parse.
 	}
 	return conf
 }
 
-// node is a value as YAML. It fails only for values that YAML does not have, which are not in these types.
-func node(value any) yaml.Node {
+// yamlNode converts a value to a YAML node. It panics if the value cannot be encoded, which cannot happen
+// with the types in this package.
+func yamlNode(value any) yaml.Node {
 	var n yaml.Node
 	if err := n.Encode(value); err != nil {
 		panic("monitoring: " + err.Error())
@@ -148,17 +157,17 @@ func node(value any) yaml.Node {
 	return n
 }
 
-// withDefaults is a map with the entries of another one that it lacks.
+// withDefaults returns the YAML mapping m, extended with the entries of defaults whose keys it is missing.
 func withDefaults(m, defaults yaml.Node) yaml.Node {
 	if m.Kind != yaml.MappingNode {
 		return defaults
 	}
 	for i := 0; i < len(defaults.Content); i += 2 {
-		has := false
+		hasKey := false
 		for j := 0; j < len(m.Content); j += 2 {
-			has = has || m.Content[j].Value == defaults.Content[i].Value
+			hasKey = hasKey || m.Content[j].Value == defaults.Content[i].Value
 		}
-		if !has {
+		if !hasKey {
 			m.Content = append(m.Content, defaults.Content[i:i+2]...)
 		}
 	}

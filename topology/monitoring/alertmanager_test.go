@@ -16,7 +16,7 @@ func alertmanagerConf(t *testing.T, receivers string) (text string, file map[str
 	return text, file
 }
 
-func TestAlertmanagerTellsNobodyByItself(t *testing.T) {
+func TestAlertmanagerHasNoExternalReceiverByDefault(t *testing.T) {
 	_, file := alertmanagerConf(t, "")
 	assert.Equal(t, []any{map[string]any{"name": "page"}, map[string]any{"name": "watchdog"}},
 		file["receivers"])
@@ -24,7 +24,7 @@ func TestAlertmanagerTellsNobodyByItself(t *testing.T) {
 	assert.Len(t, file["inhibit_rules"], len(inhibitions()))
 }
 
-func TestAlertmanagerTellsWhoIsNamed(t *testing.T) {
+func TestAlertmanagerUsesTheConfiguredReceivers(t *testing.T) {
 	const receivers = `
 global: {smtp_require_tls: no}
 receivers:
@@ -34,21 +34,22 @@ inhibit_rules: [{source_matchers: [a=b], target_matchers: [c=d]}]
 `
 	text, file := alertmanagerConf(t, receivers)
 	route := file["route"].(map[string]any)
-	assert.Equal(t, "night", route["receiver"], "the first, without a route")
+	assert.Equal(t, "night", route["receiver"], "without a route, the first receiver is the default")
 	assert.Equal(t, "4h", route["repeat_interval"])
 	assert.Len(t, file["inhibit_rules"], len(inhibitions())+1)
-	assert.Contains(t, text, "send_resolved: yes}", "Alertmanager reads another YAML, in which this is no text")
+	assert.Contains(t, text, "send_resolved: yes}",
+		"yes must stay unquoted, because Alertmanager's YAML version reads it as a boolean")
 
 	_, file = alertmanagerConf(t, receivers+
 		"route: {receiver: ops, repeat_interval: 1d, routes: [{receiver: night}]}")
 	route = file["route"].(map[string]any)
 	assert.Equal(t, "ops", route["receiver"])
-	assert.Equal(t, "1d", route["repeat_interval"], "what is written counts")
-	assert.Equal(t, "1m", route["group_interval"], "the rest is as usual")
+	assert.Equal(t, "1d", route["repeat_interval"], "the operator's value takes precedence")
+	assert.Equal(t, "1m", route["group_interval"], "other values keep their defaults")
 	assert.Len(t, route["routes"], 2)
 }
 
-func TestReceiversThatCantBeReadAreNotShown(t *testing.T) {
+func TestParseErrorsDoNotQuoteReceivers(t *testing.T) {
 	for _, text := range []string{"hunter2", "receivers: [hunter2]", "receivers: {a: hunter2}"} {
 		_, err := AlertmanagerConf(text)
 		require.Error(t, err)
@@ -57,7 +58,7 @@ func TestReceiversThatCantBeReadAreNotShown(t *testing.T) {
 }
 
 func TestAlertsInhibitWhatTheyExplain(t *testing.T) {
-	assert.Subset(t, inhibitions(), []inhibit{
+	assert.Subset(t, inhibitions(), []inhibitRule{
 		{Source: []string{`alertname=~"MemoryAlarm|DiskAlarm"`}, Target: []string{`alertname="NothingConfirmed"`}},
 		{
 			Source: []string{`alertname="NodesSeparated"`}, Target: []string{`alertname="ServerDown"`},

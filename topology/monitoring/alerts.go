@@ -7,52 +7,54 @@ import (
 	"warren/topology"
 )
 
-// Jobs are what the readings of a kind of target are called.
+// The names of the Prometheus jobs that scrape the nodes and the load balancers.
 const (
 	jobNodes     = "rabbitmq"
 	jobBalancers = "haproxy"
 )
 
-// answering counts the nodes whose metrics can be read.
-const answering = `count(up{job="` + jobNodes + `"} == 1)`
+// nodesUp counts the nodes whose metrics can be scraped.
+const nodesUp = `count(up{job="` + jobNodes + `"} == 1)`
 
 func nodeRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:        "NodeDown",
-			When:        "a node does not answer",
+			When:        "a node is not responding",
 			Expr:        `up{job="rabbitmq"} == 0`,
 			For:         afterRestart,
 			Severity:    Warning,
-			Summary:     "Node {{ $labels.node }} does not answer.",
+			Summary:     "Node {{ $labels.node }} is not responding.",
 			Description: RunbookNodeDown,
-			Fix:         []string{s.doctor(), logs, "warren start {{ $labels.node }} --stack " + s.Name},
+			Fix:         []string{s.doctorCommand(), logsCommand, "warren start {{ $labels.node }} --stack " + s.Name},
 		},
 		{
 			Name:     "NoMajority",
-			When:     "fewer nodes answer than the cluster needs",
-			Expr:     fmt.Sprintf(`(%s or vector(0)) < %d`, answering, s.quorum()),
-			For:      soon,
+			When:     "fewer than a majority of the nodes are responding",
+			Expr:     fmt.Sprintf(`(%s or vector(0)) < %d`, nodesUp, s.quorum()),
+			For:      afterThreeScrapes,
 			Severity: Critical,
-			Summary: fmt.Sprintf("{{ $value }} of %d nodes answer, and the cluster needs %d.",
+			Summary: fmt.Sprintf("Only {{ $value }} of %d nodes are responding, but the cluster needs %d.",
 				len(s.Nodes), s.quorum()),
-			Description: "Without a majority of its nodes, the cluster confirms nothing, and quorum queues deliver " +
-				"nothing. What was confirmed is on the nodes' disks, and comes back with them.",
-			Fix:      []string{s.doctor()},
+			Description: "Without a majority of its nodes, the cluster cannot confirm messages and quorum queues " +
+				"cannot deliver them. Confirmed messages are stored on the nodes' disks, and become available again " +
+				"when the nodes return.",
+			Fix:      []string{s.doctorCommand()},
 			Inhibits: []string{"NodeDown", "NothingConfirmed", "NoServers", "QueueWithoutLeader", "QueueDown"},
 		},
 		{
-			// A node has no link to a peer that is gone, so links are compared with the nodes that answer.
+			// Compare the number of links with the number of running nodes, so that a stopped peer does not count as
+			// a partition.
 			Name: "NodesSeparated",
-			When: "a node is connected to fewer peers than run",
+			When: "a node is not connected to all running peers",
 			Expr: `(count by (node, container) (erlang_vm_dist_node_state{job="rabbitmq",peer=~"rabbit@.*"} == 3)` +
 				` or sum by (node, container) (up{job="rabbitmq"} == 1) * 0)` +
-				` < scalar(` + answering + `) - 1`,
-			For:         soon,
+				` < scalar(` + nodesUp + `) - 1`,
+			For:         afterThreeScrapes,
 			Severity:    Critical,
 			Summary:     "Node {{ $labels.node }} is connected to only {{ $value }} of its running peers.",
 			Description: RunbookNodesSeparated,
-			Fix: []string{s.doctor(), "docker exec {{ $labels.container }} rabbitmqctl cluster_status",
+			Fix: []string{s.doctorCommand(), "docker exec {{ $labels.container }} rabbitmqctl cluster_status",
 				"docker network inspect " + s.Network},
 			Inhibits:   []string{"ServerDown"},
 			InhibitsOn: []string{"node"},
@@ -64,125 +66,130 @@ func resourceRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:        "MemoryAlarm",
-			When:        "a node uses more memory than it may",
+			When:        "a node has reached its memory high watermark",
 			Expr:        `rabbitmq_alarms_memory_used_watermark{job="rabbitmq"} == 1`,
-			For:         atOnce,
+			For:         immediately,
 			Severity:    Critical,
 			Summary:     "Node {{ $labels.node }} has reached its memory high watermark.",
 			Description: RunbookMemoryAlarm,
-			Fix: []string{s.doctor(),
+			Fix: []string{s.doctorCommand(),
 				"docker exec {{ $labels.container }} rabbitmq-diagnostics memory_breakdown --unit mb"},
 			Inhibits: []string{"NothingConfirmed"},
 		},
 		{
-			// A node whose disk is completely full leaves the alarm out of its metrics (seen on 4.3).
+			// A node whose disk is completely full omits the alarm from its metrics (observed on 4.3).
 			Name: "DiskAlarm",
-			When: "a node has less disk free than it must",
+			When: "a node's free disk space is below its limit",
 			Expr: `rabbitmq_alarms_free_disk_space_watermark{job="rabbitmq"} == 1 or ` +
 				`rabbitmq_disk_space_available_bytes{job="rabbitmq"} < ` +
 				`rabbitmq_disk_space_available_limit_bytes{job="rabbitmq"}`,
-			For:         atOnce,
+			For:         immediately,
 			Severity:    Critical,
 			Summary:     "Node {{ $labels.node }} has reached its free disk space limit.",
 			Description: RunbookDiskAlarm,
-			Fix:         []string{s.doctor(), freeDisk},
+			Fix:         []string{s.doctorCommand(), freeDiskCommand},
 			Inhibits:    []string{"NothingConfirmed"},
 		},
 		{
-			// Half an hour of readings, so that the first minutes after a start foretell nothing. And it must still
-			// fill up: one large file, such as an image, looks like a steep slope for an hour.
+			// Require half an hour of samples, so that the first minutes after a start do not produce a prediction.
+			// Also require that the disk is still filling up, because a single large file, such as an image, looks
+			// like a steep trend for a whole hour.
 			Name: "DiskFillsUp",
-			When: "a disk reaches its limit within 24 hours, at the rate of the last hour",
-			Expr: fillsWithin("1h") + ` and ` + fillsWithin("10m") +
+			When: "a disk will reach its limit within 24 hours if the last hour's trend continues",
+			Expr: diskFullWithinADay("1h") + ` and ` + diskFullWithinADay("10m") +
 				` and count_over_time(rabbitmq_disk_space_available_bytes{job="rabbitmq"}[1h]) > 360`,
-			For:      lasting,
+			For:      whenSustained,
 			Severity: Warning,
 			Summary:  "The disk of node {{ $labels.node }} will reach its free-space limit within 24 hours.",
-			Description: "If the disk goes on filling up as in the last hour, it will reach its limit within 24 " +
-				"hours. Then publishers are blocked in the whole cluster.",
-			Fix: []string{freeDisk, s.doctor()},
+			Description: "If the disk keeps filling up at the rate of the last hour, it will reach its limit " +
+				"within 24 hours. Publishers will then be blocked in the whole cluster.",
+			Fix: []string{freeDiskCommand, s.doctorCommand()},
 		},
 	}
 }
 
-// fillsWithin finds nodes whose disks reach their limit within 24 hours, at the rate of the last while.
-func fillsWithin(last string) string {
-	return `predict_linear(rabbitmq_disk_space_available_bytes{job="rabbitmq"}[` + last + `], 24 * 3600)` +
+// diskFullWithinADay returns an expression that selects the nodes whose disk will reach its limit within 24
+// hours, based on the trend over the given window.
+func diskFullWithinADay(window string) string {
+	return `predict_linear(rabbitmq_disk_space_available_bytes{job="rabbitmq"}[` + window + `], 24 * 3600)` +
 		` < rabbitmq_disk_space_available_limit_bytes{job="rabbitmq"}`
 }
 
-// freeDisk shows how much space the disk of a node has.
-const freeDisk = "docker exec {{ $labels.container }} df -h " + topology.DataPath
+// freeDiskCommand shows the free space on a node's disk.
+const freeDiskCommand = "docker exec {{ $labels.container }} df -h " + topology.DataPath
 
-// Totals over all nodes and protocols. With metrics that are aggregated on the node, they cost the same for
-// one queue and for ten thousand.
+// Totals over all nodes and protocols. The nodes aggregate these metrics, so they cost the same with one
+// queue as with ten thousand.
 const (
-	publishedForConfirm = `sum(rate(rabbitmq_global_messages_received_confirm_total{job="rabbitmq"}[20s]))`
-	confirmed           = `sum(rate(rabbitmq_global_messages_confirmed_total{job="rabbitmq"}[20s]))`
-	unconfirmed         = `sum(rabbitmq_channel_messages_unconfirmed{job="rabbitmq"})`
-	ready               = `sum(rabbitmq_queue_messages_ready{job="rabbitmq"})`
-	unacknowledged      = `sum(rabbitmq_queue_messages_unacked{job="rabbitmq"})`
-	consumers           = `sum(rabbitmq_global_consumers{job="rabbitmq"})`
+	confirmRequestRate     = `sum(rate(rabbitmq_global_messages_received_confirm_total{job="rabbitmq"}[20s]))`
+	confirmRate            = `sum(rate(rabbitmq_global_messages_confirmed_total{job="rabbitmq"}[20s]))`
+	unconfirmedMessages    = `sum(rabbitmq_channel_messages_unconfirmed{job="rabbitmq"})`
+	readyMessages          = `sum(rabbitmq_queue_messages_ready{job="rabbitmq"})`
+	unacknowledgedMessages = `sum(rabbitmq_queue_messages_unacked{job="rabbitmq"})`
+	consumerCount          = `sum(rabbitmq_global_consumers{job="rabbitmq"})`
 )
 
-// waiting are the bytes of messages that wait in queues. Unlike ready, it leaves out streams: RabbitMQ counts
-// all messages that a stream keeps as ready, but not their bytes.
-const waiting = `sum(rabbitmq_queue_messages_ready_bytes{job="rabbitmq"})`
+// readyBytes is the total size of the messages that are waiting in queues. Unlike readyMessages, it
+// excludes streams. RabbitMQ counts every message that a stream retains as ready, but does not count its
+// bytes.
+const readyBytes = `sum(rabbitmq_queue_messages_ready_bytes{job="rabbitmq"})`
 
-// elections is how many the average Raft group has held in the last while. Their count falls when queues are
-// deleted, so it is no counter.
-func elections(last string) string {
-	return `sum(clamp_min(delta(warren_raft_elections{job="rabbitmq"}[` + last + `]), 0))` +
+// electionsPerGroup returns an expression for the average number of elections per Raft group in the given
+// window. It uses delta instead of increase, because the metric is not a counter and drops when queues are
+// deleted.
+func electionsPerGroup(window string) string {
+	return `sum(clamp_min(delta(warren_raft_elections{job="rabbitmq"}[` + window + `]), 0))` +
 		` / max(warren_raft_groups{job="rabbitmq"})`
 }
 
-// quorumLed is how many quorum queues each node leads.
-const quorumLed = `max by (node) (warren_quorum_queues_led{job="warren"})`
+// quorumLeadersPerNode is the number of quorum queues that each node leads.
+const quorumLeadersPerNode = `max by (node) (warren_quorum_queues_led{job="warren"})`
 
 func queueRules(s Stack) []Rule {
 	return []Rule{
 		{
-			// Publishers that wait for their confirms, or are held by flow control, publish nothing more.
+			// Check for unconfirmed messages too, because publishers stop publishing while they wait for confirms or
+			// are held back by flow control.
 			Name:     "NothingConfirmed",
-			When:     "messages are published, but none is confirmed",
-			Expr:     `(` + publishedForConfirm + ` > 0 or ` + unconfirmed + ` > 0) and ` + confirmed + ` == 0`,
-			For:      soon,
+			When:     "messages are being published, but none are being confirmed",
+			Expr:     `(` + confirmRequestRate + ` > 0 or ` + unconfirmedMessages + ` > 0) and ` + confirmRate + ` == 0`,
+			For:      afterThreeScrapes,
 			Severity: Critical,
-			Summary:  "Messages were published, but none is confirmed.",
+			Summary:  "Messages are being published, but none are being confirmed.",
 			Description: RunbookNothingConfirmed + " If all publishers use transactions (tx.select), " +
-				"nothing is wrong: RabbitMQ counts no confirms then.",
-			Fix: []string{s.doctor(), "warren status --queues --stack " + s.Name},
+				"this is a false alarm, because RabbitMQ does not count confirms for transactions.",
+			Fix: []string{s.doctorCommand(), "warren status --queues --stack " + s.Name},
 		},
 		{
 			Name:        "QueueWithoutLeader",
-			When:        "of a queue's replicas, no majority takes part",
+			When:        "a majority of a queue's replicas is unavailable",
 			Expr:        `min(warren_queues_without_leader{job="warren"}) > 0`,
-			For:         twoObservations,
+			For:         afterTwoObservations,
 			Severity:    Critical,
 			Summary:     "{{ $value }} queues have no leader.",
 			Description: RunbookQueueNoLeader,
-			Fix:         []string{s.doctor()},
+			Fix:         []string{s.doctorCommand()},
 		},
 		{
-			// The loss of a node costs a group one or two elections.
+			// The loss of a node normally causes one or two elections per Raft group.
 			Name:        "ElectionsRepeat",
-			When:        "the average queue has held more than five elections in a minute",
-			Expr:        elections("1m") + ` > 5`,
-			For:         twoObservations,
+			When:        "queues have averaged more than five leader elections in a minute",
+			Expr:        electionsPerGroup("1m") + ` > 5`,
+			For:         afterTwoObservations,
 			Severity:    Critical,
-			Summary:     "The average queue has held {{ $value | humanize }} elections in the last minute.",
+			Summary:     "Queues have averaged {{ $value | humanize }} leader elections in the last minute.",
 			Description: RunbookElectionsRepeat,
-			Fix:         []string{s.doctor()},
+			Fix:         []string{s.doctorCommand()},
 		},
 		{
 			Name:        "QueueDown",
-			When:        "a classic queue does not run",
+			When:        "a classic queue is not running",
 			Expr:        `min(warren_queues_down{job="warren"}) > 0`,
 			For:         afterRestart,
 			Severity:    Critical,
-			Summary:     "{{ $value }} classic queues do not run.",
+			Summary:     "{{ $value }} classic queues are not running.",
 			Description: RunbookQueueDown,
-			Fix:         []string{s.doctor()},
+			Fix:         []string{s.doctorCommand()},
 		},
 		{
 			Name:        "TooFewReplicas",
@@ -192,63 +199,68 @@ func queueRules(s Stack) []Rule {
 			Severity:    Warning,
 			Summary:     "{{ $value }} queues have fewer replicas than they were declared with.",
 			Description: RunbookTooFewReplicas,
-			Fix:         []string{s.doctor()},
+			Fix:         []string{s.doctorCommand()},
 		},
 		{
-			// While a node is down, so are its replicas, and NodeDown tells of it. RabbitMQ lists a replica as
-			// online while its node runs, so the nodes count those that have stopped.
+			// The replicas on a stopped node are offline too, but NodeDown already covers that case. RabbitMQ lists
+			// a replica as online whenever its node is running, so the nodes count their stopped replicas
+			// separately.
 			Name: "ReplicasOffline",
-			When: "all nodes run, but replicas of a queue are offline",
+			When: "all nodes are running, but some queue replicas are offline",
 			Expr: fmt.Sprintf(`(max(warren_queues_with_offline_replicas{job="warren"}) > 0`+
 				` or max(warren_raft_stopped_replicas{job="rabbitmq"}) > 0) and on () %s == %d`,
-				answering, len(s.Nodes)),
+				nodesUp, len(s.Nodes)),
 			For:         afterRestart,
 			Severity:    Warning,
-			Summary:     "All nodes run, but {{ $value }} queues have offline replicas.",
+			Summary:     "All nodes are running, but {{ $value }} queues have offline replicas.",
 			Description: RunbookReplicaOffline,
-			Fix:         []string{s.doctor()},
+			Fix:         []string{s.doctorCommand()},
 		},
 		{
-			// It begins soon after the last consumer has left, and goes on for as long as none comes back.
+			// The expression starts to match soon after the last consumer disconnects, and keeps matching until a
+			// consumer returns.
 			Name: "ConsumersGone",
-			When: "messages wait, and all consumers have left",
-			Expr: consumers + ` == 0 and ` + waiting + ` > 0 and (max_over_time((` + consumers + `)[30m:1m]) > 0` +
+			When: "messages are waiting, and all consumers have disconnected",
+			Expr: consumerCount + ` == 0 and ` + readyBytes + ` > 0 and (max_over_time((` + consumerCount + `)[30m:1m]) > 0` +
 				` or count(ALERTS{alertname="ConsumersGone",` + LabelStack + `="` + s.Name + `"}))`,
-			For:         lasting,
+			For:         whenSustained,
 			Severity:    Warning,
-			Summary:     "Messages wait, and no queue has a consumer any more.",
-			Description: "All consumers have left. Messages stay in their queues until some come back.",
+			Summary:     "Messages are waiting, and no queue has a consumer any more.",
+			Description: "All consumers have disconnected. Messages stay in their queues until consumers reconnect.",
 			Fix:         []string{"warren status --queues --stack " + s.Name},
 		},
 		{
 			Name: "UnacknowledgedGrows",
-			When: "over 1,000 messages are unacknowledged, and over 500 more than 10 min before",
-			Expr: unacknowledged + ` > 1000 and ` + unacknowledged +
+			When: "over 1,000 messages are unacknowledged, and the number has grown by over 500 in 10 min",
+			Expr: unacknowledgedMessages + ` > 1000 and ` + unacknowledgedMessages +
 				` - sum(rabbitmq_queue_messages_unacked{job="rabbitmq"} offset 10m) > 500`,
-			For:      lasting,
+			For:      whenSustained,
 			Severity: Warning,
-			Summary:  "{{ $value | humanize }} messages are delivered but not acknowledged, and the number grows.",
-			Description: "Consumers take messages and do not finish them. The messages stay in memory and on disk, " +
-				"and are delivered once more when their consumers' connections end.",
+			Summary: "{{ $value | humanize }} messages have been delivered but not acknowledged, and the " +
+				"number is growing.",
+			Description: "Consumers are receiving messages without acknowledging them. The messages stay in memory " +
+				"and on disk, and are redelivered when the consumers' connections close.",
 			Fix: []string{"warren status --queues --stack " + s.Name},
 		},
 		{
-			// Messages that expire are left out: queues that only delay messages work that way.
-			Name: "DeadLetters",
-			When: "messages were dead-lettered or dropped in the last 5 min, other than expired",
-			Expr: deadLettered("rejected", "maxlen", "delivery_limit") + ` > 0`,
-			For:  atOnce, Severity: Warning,
-			Summary: "{{ $value | humanize }} messages were dead-lettered or dropped in the last five minutes.",
-			Description: "Messages were rejected, were delivered too often, or found their queue full. A queue " +
-				"without a dead-letter exchange has dropped them.",
+			// Expired messages are ignored, because delay queues rely on expiry.
+			Name:     "DeadLetters",
+			When:     "messages were dead-lettered or dropped in the last 5 min, for a reason other than expiry",
+			Expr:     deadLettered("rejected", "maxlen", "delivery_limit") + ` > 0`,
+			For:      immediately,
+			Severity: Warning,
+			Summary:  "{{ $value | humanize }} messages were dead-lettered or dropped in the last five minutes.",
+			Description: "Messages were rejected, exceeded their delivery limit, or overflowed a full queue. If " +
+				"the queue has no dead-letter exchange, they were dropped.",
 			Fix: []string{"warren dead-letters list --stack " + s.Name},
 		},
 		{
-			// Other queues can't move. An exclusive one stays on the node of its client.
-			Name: "LeadersNotSpread",
-			When: "a node leads more quorum queues than five plus twice the average",
-			Expr: quorumLed + ` > 5 + 2 * scalar(avg(` + quorumLed + `))`,
-			For:  lasting, Severity: Warning,
+			// Only quorum queue leaders can be moved. An exclusive queue, for example, stays on its client's node.
+			Name:        "LeadersNotSpread",
+			When:        "the number of quorum queues that a node leads exceeds twice the average plus five",
+			Expr:        quorumLeadersPerNode + ` > 5 + 2 * scalar(avg(` + quorumLeadersPerNode + `))`,
+			For:         whenSustained,
+			Severity:    Warning,
 			Summary:     "Node {{ $labels.node }} leads {{ $value }} quorum queues, more than twice its share.",
 			Description: RunbookLeadersNotSpread,
 			Fix:         []string{"warren start --all --stack " + s.Name},
@@ -256,9 +268,9 @@ func queueRules(s Stack) []Rule {
 	}
 }
 
-// deadLettered counts the messages of the last five minutes that were dead-lettered or dropped, for some
-// reasons. Each reason has a metric, which not every series has. They are added up one by one, because the
-// rates of several metrics would have the same labels.
+// deadLettered returns an expression that counts the messages that were dead-lettered or dropped in the
+// last five minutes for the given reasons. Each reason has its own metric, and some RabbitMQ series do not
+// export all of them. The metrics are summed separately, because their rates would have identical labels.
 func deadLettered(reasons ...string) string {
 	sums := make([]string, len(reasons))
 	for i, reason := range reasons {
@@ -272,74 +284,76 @@ func balancerRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:        "LoadBalancerDown",
-			When:        "a load balancer does not answer",
+			When:        "a load balancer is not responding",
 			Expr:        `up{job="haproxy"} == 0`,
-			For:         soon,
+			For:         afterThreeScrapes,
 			Severity:    Critical,
-			Summary:     "Load balancer {{ $labels.balancer }} does not answer.",
+			Summary:     "Load balancer {{ $labels.balancer }} is not responding.",
 			Description: RunbookLoadBalancerDown,
-			Fix:         []string{s.doctor(), logs, "docker start {{ $labels.container }}"},
+			Fix:         []string{s.doctorCommand(), logsCommand, "docker start {{ $labels.container }}"},
 		},
 		{
 			Name:     "VirtualAddressDown",
-			When:     "no load balancer answers at the virtual address",
+			When:     "no load balancer is responding at the virtual address",
 			Expr:     `max(warren_virtual_address_answers{job="warren"}) == 0`,
-			For:      twoObservations,
+			For:      afterTwoObservations,
 			Severity: Critical,
-			Summary:  "No load balancer answers at the virtual address.",
-			Description: "Clients that know only this address can't connect. Either no host has taken it over, or " +
-				"the load balancer there does not run.",
-			Fix: []string{s.doctor(), "docker ps -a --filter label=" +
+			Summary:  "No load balancer is responding at the virtual address.",
+			Description: "Clients that use only this address cannot connect. Either no host has taken over the " +
+				"address, or the load balancer on that host is not running.",
+			Fix: []string{s.doctorCommand(), "docker ps -a --filter label=" +
 				topology.RoleLabel(topology.RoleVirtualAddress) + "  # on each host with a load balancer"},
 		},
 		{
 			Name:     "NoServers",
 			When:     "a load balancer has no node to send clients to",
 			Expr:     `haproxy_backend_active_servers{job="haproxy",proxy="amqp"} == 0`,
-			For:      soon,
+			For:      afterThreeScrapes,
 			Severity: Critical,
 			Summary:  "Load balancer {{ $labels.balancer }} has no node to send clients to.",
-			Description: "No node is part of a majority, as the load balancer's checks see it. Clients are sent to " +
-				"nodes that may not confirm anything.",
-			Fix: []string{s.doctor(), logs},
+			Description: "According to the load balancer's health checks, no node is part of a majority. Clients " +
+				"are sent to nodes that may be unable to confirm messages.",
+			Fix: []string{s.doctorCommand(), logsCommand},
 		},
 		{
 			Name: "ServerDown",
-			When: "a node runs, and a load balancer does not use it",
+			When: "a node is running, but a load balancer is not using it",
 			Expr: `max by (balancer, container, node) (label_replace(` +
 				`haproxy_server_status{job="haproxy",proxy="amqp",state="UP",server!~".*-minority"},` +
 				` "node", "$1", "server", "(.*)")) == 0 and on (node) up{job="rabbitmq"} == 1`,
-			For:         afterRestart,
-			Severity:    Warning,
-			Summary:     "Load balancer {{ $labels.balancer }} sends no clients to {{ $labels.node }}, which runs.",
+			For:      afterRestart,
+			Severity: Warning,
+			Summary: "Load balancer {{ $labels.balancer }} is not sending clients to the running node {{ " +
+				"$labels.node }}.",
 			Description: RunbookServerDown,
-			Fix:         []string{s.doctor(), logs},
+			Fix:         []string{s.doctorCommand(), logsCommand},
 		},
 	}
 }
 
-// jobAgents is what the readings of agents are called.
+// jobAgents is the name of the Prometheus job that scrapes the agents.
 const jobAgents = "warren"
 
-// One agent exports the metrics of the whole cluster. Another one takes over when its node goes, and agents
-// that are cut off from each other both export. So alerts aggregate them, such that the agent that sees most
-// counts.
+// Normally a single agent exports the cluster-wide metrics, and another agent takes over when its node
+// stops. During a partition, agents on both sides export them. Alerts therefore aggregate these metrics so
+// that the agent with the most complete view takes precedence.
 
-// clock is the clock of an agent's machine.
-const clock = `warren_agent_time_seconds{job="warren"}`
+// agentClock is the current time on an agent's host.
+const agentClock = `warren_agent_time_seconds{job="warren"}`
 
 func agentRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:     "ClockSkew",
 			When:     "the clocks of a host and of Prometheus differ by more than 5 s",
-			Expr:     `abs(` + clock + ` - timestamp(` + clock + `)) > 5`,
+			Expr:     `abs(` + agentClock + ` - timestamp(` + agentClock + `)) > 5`,
 			For:      afterRestart,
 			Severity: Warning,
-			Summary:  "The clock of {{ $labels.agent }} differs from Prometheus' by {{ $value | humanizeDuration }}.",
-			Description: "Messages expire too early or too late, and logs of several hosts are out of order. " +
-				"Certificates may be rejected.",
-			Fix: []string{"timedatectl  # on the host of {{ $labels.container }}, and on that of Prometheus"},
+			Summary: "The clock of {{ $labels.agent }} differs from Prometheus' by {{ $value | " +
+				"humanizeDuration }}.",
+			Description: "Messages may expire too early or too late, logs from different hosts appear out of " +
+				"order, and certificates may be rejected.",
+			Fix: []string{"timedatectl  # on the host of {{ $labels.container }}, and on the Prometheus host"},
 		},
 		{
 			Name:     "TaskOverdue",
@@ -348,7 +362,7 @@ func agentRules(s Stack) []Rule {
 			For:      afterRestart,
 			Severity: Warning,
 			Summary:  "The task {{ $labels.task }} is overdue by {{ $value | humanizeDuration }}.",
-			Description: "The task has failed, or its timer does not run. Without backups, recent messages " +
+			Description: "The task has failed, or its timer is not running. Without backups, recent messages " +
 				"cannot be restored. Without renewals, the certificates expire.",
 			Fix: []string{
 				"systemctl list-timers 'warren-*'  # on the machine with the timers",
@@ -358,80 +372,82 @@ func agentRules(s Stack) []Rule {
 	}
 }
 
-// certificateLeft is for how many seconds a certificate is still valid.
-const certificateLeft = `min by (host) (warren_certificate_ends_seconds{job="warren"}) - time()`
+// certificateSecondsLeft is the number of seconds until a certificate expires.
+const certificateSecondsLeft = `min by (host) (warren_certificate_ends_seconds{job="warren"}) - time()`
 
 func certificateRules(s Stack) []Rule {
 	return []Rule{
 		{
 			Name:        "CertificateEnded",
-			When:        "a certificate has ended",
-			Expr:        certificateLeft + ` < 0`,
-			For:         soon,
+			When:        "a certificate has expired",
+			Expr:        certificateSecondsLeft + ` < 0`,
+			For:         afterThreeScrapes,
 			Severity:    Critical,
 			Summary:     "The certificate of {{ $labels.host }} has expired.",
 			Description: RunbookCertificateFails,
-			Fix:         []string{s.doctor(), "warren renew --stack " + s.Name},
+			Fix:         []string{s.doctorCommand(), "warren renew --stack " + s.Name},
 		},
 		{
-			Name: "CertificateEnds",
-			When: "a certificate expires within 30 days, and within a fifth of its lifetime",
-			Expr: certificateLeft + ` > 0 and min by (host) (warren_certificate_warning_seconds{job="warren"}) < time()`,
-			For:  soon, Severity: Warning,
+			Name:        "CertificateEnds",
+			When:        "a certificate has less than 30 days and less than a fifth of its lifetime left",
+			Expr:        certificateSecondsLeft + ` > 0 and min by (host) (warren_certificate_warning_seconds{job="warren"}) < time()`,
+			For:         afterThreeScrapes,
+			Severity:    Warning,
 			Summary:     "The certificate of {{ $labels.host }} expires in {{ $value | humanizeDuration }}.",
 			Description: RunbookCertificateFails,
-			Fix:         []string{s.doctor(), "warren renew --stack " + s.Name},
+			Fix:         []string{s.doctorCommand(), "warren renew --stack " + s.Name},
 		},
 	}
 }
 
-// watchRules watch those who watch.
-func watchRules(s Stack) []Rule {
+// selfMonitoringRules returns the alerts about Prometheus and Alertmanager themselves.
+func selfMonitoringRules(s Stack) []Rule {
 	const start = "docker start {{ $labels.container }}"
 	return []Rule{
 		{
-			Name:        "RulesFail",
-			When:        "Prometheus can't evaluate some of the alerts",
-			Expr:        `sum by (container) (increase(prometheus_rule_evaluation_failures_total{job="prometheus"}[2m])) > 0`,
-			For:         soon,
-			Severity:    Warning,
-			Summary:     "Prometheus can't evaluate some of the alerts.",
-			Description: "An alert that can't be evaluated never fires. The log of Prometheus says which, and why.",
-			Fix:         []string{logs},
+			Name:     "RulesFail",
+			When:     "Prometheus cannot evaluate some of the alerts",
+			Expr:     `sum by (container) (increase(prometheus_rule_evaluation_failures_total{job="prometheus"}[2m])) > 0`,
+			For:      afterThreeScrapes,
+			Severity: Warning,
+			Summary:  "Prometheus cannot evaluate some of the alerts.",
+			Description: "An alert that cannot be evaluated never fires. The Prometheus log shows which alerts are " +
+				"affected, and why.",
+			Fix: []string{logsCommand},
 		},
 		{
 			Name:        "PrometheusDown",
-			When:        "the Prometheus on the other host does not answer",
+			When:        "the Prometheus on the other host is not responding",
 			Expr:        `up{job="prometheus"} == 0`,
 			For:         afterRestart,
 			Severity:    Warning,
-			Summary:     "Prometheus {{ $labels.monitor }} does not answer.",
+			Summary:     "Prometheus {{ $labels.monitor }} is not responding.",
 			Description: RunbookMonitoringDown,
-			Fix:         []string{s.doctor(), logs, start},
+			Fix:         []string{s.doctorCommand(), logsCommand, start},
 		},
 		{
 			Name:        "AlertmanagerDown",
-			When:        "an Alertmanager does not answer",
+			When:        "an Alertmanager is not responding",
 			Expr:        `up{job="alertmanager"} == 0`,
 			For:         afterRestart,
 			Severity:    Warning,
-			Summary:     "Alertmanager {{ $labels.monitor }} does not answer.",
+			Summary:     "Alertmanager {{ $labels.monitor }} is not responding.",
 			Description: RunbookMonitoringDown,
-			Fix:         []string{s.doctor(), logs, start},
+			Fix:         []string{s.doctorCommand(), logsCommand, start},
 		},
 		{
-			// One counts as failed when Alertmanager has tried for a minute, or the receiver has refused it. A
-			// minute later it tries again.
+			// A notification counts as failed when the receiver rejects it, or after Alertmanager has retried it for
+			// a minute. Alertmanager tries again a minute later.
 			Name: "NotificationsFail",
 			When: "a notification failed in the last 10 min",
 			Expr: `sum by (container, integration) (increase(` +
 				`alertmanager_notifications_failed_total{job="alertmanager"}[10m])) > 0`,
-			For:      atOnce,
+			For:      immediately,
 			Severity: Warning,
-			Summary:  "Alertmanager could not tell somebody of alerts, by {{ $labels.integration }}.",
-			Description: "Whoever should be told does not know of some alerts. The receiver does not answer, or " +
-				"warren:alertReceivers has a wrong address or key. Alertmanager's log says which.",
-			Fix: []string{logs},
+			Summary:  "Alertmanager could not send a notification through {{ $labels.integration }}.",
+			Description: "Some alerts have not reached their receiver. Either the receiver is not responding, or " +
+				"warren:alertReceivers contains a wrong address or key. See the Alertmanager log for details.",
+			Fix: []string{logsCommand},
 		},
 	}
 }

@@ -29,14 +29,14 @@ func TestDocumentationListsEveryAlert(t *testing.T) {
 	slices.SortStableFunc(rules, func(a, b Rule) int { return cmp.Compare(a.Severity, b.Severity) })
 	want := "\n| alert | severity | fires when | after |\n|---|---|---|---|\n"
 	for _, r := range rules {
-		after := cmp.Or(strings.NewReplacer("s", " s", "m", " min").Replace(duration(r.For)), "at once")
+		after := cmp.Or(strings.NewReplacer("s", " s", "m", " min").Replace(formatDuration(r.For)), "at once")
 		want += fmt.Sprintf("| `%s` | %s | %s | %s |\n", r.Name, r.Severity, r.When, after)
 	}
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
-	head, rest, begins := strings.Cut(string(text), begin)
-	got, tail, ends := strings.Cut(rest, end)
-	require.True(t, begins && ends, "%s lacks %q or %q", path, begin, end)
+	head, rest, hasBegin := strings.Cut(string(text), begin)
+	got, tail, hasEnd := strings.Cut(rest, end)
+	require.True(t, hasBegin && hasEnd, "%s is missing %q or %q", path, begin, end)
 	if *update {
 		require.NoError(t, os.WriteFile(path, []byte(head+begin+want+end+tail), 0o644))
 		return
@@ -44,14 +44,15 @@ func TestDocumentationListsEveryAlert(t *testing.T) {
 	assert.Equal(t, want, got, "run go test ./topology/monitoring -update")
 }
 
-// TestDocumentationOpensThePortsThatPrometheusReads on several hosts, from anywhere.
-func TestDocumentationOpensThePortsThatPrometheusReads(t *testing.T) {
+// The firewall table in the documentation must list every port that an external Prometheus scrapes in a
+// multi-host stack.
+func TestDocumentationListsTheScrapedPorts(t *testing.T) {
 	text, err := os.ReadFile("../../docs/hosts.md")
 	require.NoError(t, err)
-	var open string
+	var documented string
 	for line := range strings.Lines(string(text)) {
 		if strings.HasSuffix(strings.TrimSpace(line), "and a Prometheus of your own |") {
-			open += line
+			documented += line
 		}
 	}
 	for _, tls := range []topology.TLS{topology.TLSOff, topology.TLSOptional} {
@@ -61,7 +62,7 @@ func TestDocumentationOpensThePortsThatPrometheusReads(t *testing.T) {
 		for _, target := range slices.Concat(s.Nodes, s.Balancers, s.Agents) {
 			_, port, err := net.SplitHostPort(target.Address)
 			require.NoError(t, err)
-			assert.Contains(t, open, port, target.Name)
+			assert.Contains(t, documented, port, target.Name)
 		}
 	}
 }

@@ -15,20 +15,20 @@ import (
 	"warren/topology/stackconfig"
 )
 
-func TestAnotherPrometheusTakesTheFiles(t *testing.T) {
-	tool, folder := promtool(t), t.TempDir()
-	require.NoError(t, os.Chmod(folder, 0o755))
+func TestExternalPrometheusAcceptsTheScrapeFile(t *testing.T) {
+	tool, dir := promtool(t), t.TempDir()
+	require.NoError(t, os.Chmod(dir, 0o755))
 	for name, text := range map[string]string{
 		"scrape.yml":     ScrapeFile(testStack(t), "ca.pem"),
 		"prometheus.yml": "global:\n  scrape_interval: 30s\nscrape_config_files: [scrape.yml]\n",
 	} {
-		require.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o644))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
-	output, err := tool(folder, "check", "config", "prometheus.yml")
+	output, err := tool(dir, "check", "config", "prometheus.yml")
 	require.NoErrorf(t, err, "%s", output)
 }
 
-func TestAPrometheusElsewhereReadsHostsAtTheirAddresses(t *testing.T) {
+func TestExternalPrometheusScrapesHostAddresses(t *testing.T) {
 	cluster, err := stackconfig.New("test", topology.Config{Hosts: threeHosts})
 	require.NoError(t, err)
 	text := ScrapeFile(FromAnywhere(cluster.Outputs(topology.Secrets{})), "ca.pem")
@@ -38,9 +38,10 @@ func TestAPrometheusElsewhereReadsHostsAtTheirAddresses(t *testing.T) {
 	assert.NotContains(t, text, "rabbit1:15692")
 }
 
-// TestStacksOnOneEngineAreReadEach because a Prometheus on the networks of both finds two nodes of each name.
-func TestStacksOnOneEngineAreReadEach(t *testing.T) {
-	cluster, err := stackconfig.New("test", monitored)
+// A Prometheus that is attached to the networks of two stacks sees two nodes with each name, so the
+// addresses must include the network name.
+func TestExternalTargetsIncludeTheNetworkName(t *testing.T) {
+	cluster, err := stackconfig.New("test", monitoredConfig)
 	require.NoError(t, err)
 	outputs := cluster.Outputs(topology.Secrets{})
 	s := FromAnywhere(outputs)
@@ -49,25 +50,28 @@ func TestStacksOnOneEngineAreReadEach(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, target.Name+".warren-test", host)
 	}
-	assert.Equal(t, "rabbit1:15692", Of(outputs).Nodes[0].Address, "its own Prometheus is on one network")
+	assert.Equal(t, "rabbit1:15692", Of(outputs).Nodes[0].Address,
+		"the stack's own Prometheus is on only one network")
 }
 
-// TestAnotherPrometheusKeepsStacksApart because it may watch several, and has jobs of its own.
-func TestAnotherPrometheusKeepsStacksApart(t *testing.T) {
-	config := monitored
+// An external Prometheus may monitor several stacks and have other jobs, so job names must include the
+// stack.
+func TestExternalPrometheusKeepsStacksApart(t *testing.T) {
+	config := monitoredConfig
 	config.Monitoring = topology.MonitoringConfig{
 		Enabled: true, Remote: "http://prometheus.example.com:9090", Queues: []string{"orders"},
 	}
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
-	assert.False(t, cluster.HasPrometheus(), "the stack has none of its own")
+	assert.False(t, cluster.HasPrometheus(), "the stack must not run its own Prometheus")
 	s := WatchedBy(cluster.Outputs(topology.Secrets{}))
 	scrapes := ScrapeFile(s, "ca.pem")
 	for _, job := range []string{"rabbitmq", "haproxy", "warren", "rabbitmq-queues"} {
 		assert.Contains(t, scrapes, "job_name: warren-test-"+job+"\n")
 	}
-	assert.Equal(t, 3, strings.Count(scrapes, "scrape_interval: 5s"), "whatever the other one's is")
-	assert.Contains(t, scrapes, "scrape_interval: 15s", "of chosen queues")
+	assert.Equal(t, 3, strings.Count(scrapes, "scrape_interval: 5s"),
+		"the jobs must override the global scrape interval")
+	assert.Contains(t, scrapes, "scrape_interval: 15s", "the per-queue job has a longer interval")
 	text := RuleFile(s.Name, Rules(s))
 	for _, d := range Dashboards(s) {
 		text += Grafana(s, d)
@@ -79,8 +83,8 @@ func TestAnotherPrometheusKeepsStacksApart(t *testing.T) {
 	assert.Contains(t, text, "stack: test\n")
 }
 
-func TestTheStacksGrafanaAsksItsPrometheus(t *testing.T) {
-	config := monitored
+func TestGrafanaQueriesTheStacksPrometheus(t *testing.T) {
+	config := monitoredConfig
 	config.Monitoring.GrafanaImage, config.TLS = "grafana/grafana:12.2.0", topology.TLSRequired
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
@@ -94,11 +98,11 @@ func TestTheStacksGrafanaAsksItsPrometheus(t *testing.T) {
 	for _, d := range Dashboards(s) {
 		path := grafanaDashboards + "/" + d.Name + ".json"
 		require.Contains(t, files, path)
-		assert.Contains(t, files[path], `"uid": "warren"`, "nobody is asked for a data source")
+		assert.Contains(t, files[path], `"uid": "warren"`, "the dashboard must not prompt for a data source")
 		assert.NotContains(t, files[path], "__inputs")
 	}
 	assert.Contains(t, provider, "path: "+grafanaDashboards)
 	env := GrafanaEnvironment(cluster, s)
 	assert.Contains(t, env, "https://127.0.0.1:3000")
-	assert.Contains(t, env, "GF_SECURITY_ADMIN_PASSWORD__FILE", "docker inspect shows no password")
+	assert.Contains(t, env, "GF_SECURITY_ADMIN_PASSWORD__FILE", "docker inspect must not show the password")
 }

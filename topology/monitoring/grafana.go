@@ -9,16 +9,16 @@ import (
 	"warren/topology"
 )
 
-// grafanaUnits are the units as Grafana calls them.
+// grafanaUnits maps each Unit to its name in Grafana.
 var grafanaUnits = map[Unit]string{
 	Count: "short", PerSecond: "cps", Bytes: "bytes", ByteRate: "Bps", Seconds: "s",
 }
 
-// object is one of JSON.
+// object is a JSON or YAML object.
 type object = map[string]any
 
-// Grafana renders a dashboard of a stack as Grafana imports it. It asks for the data source when it is
-// imported.
+// Grafana renders a dashboard as JSON for import into Grafana. Grafana prompts for the data source during
+// the import.
 func Grafana(s Stack, d Dashboard) string {
 	dashboard := grafanaDashboard(s, d, "${DS_PROMETHEUS}")
 	dashboard["__inputs"] = []object{{
@@ -27,11 +27,12 @@ func Grafana(s Stack, d Dashboard) string {
 	return renderJSON(dashboard)
 }
 
-// grafanaDashboard is a dashboard of Grafana's whose panels ask a data source. Grafana tells dashboards apart
-// by their uid, which has at most 40 characters. The name of a stack may be longer.
+// grafanaDashboard builds a Grafana dashboard whose panels query the given data source. Grafana identifies
+// dashboards by a uid of at most 40 characters. Stack names can be longer, so the uid contains a hash of
+// the name.
 func grafanaDashboard(s Stack, d Dashboard, source string) object {
 	const columns, height = 2, 8
-	const width = 24 / columns // of the 24 columns of Grafana's grid
+	const width = 24 / columns // Grafana's grid is 24 columns wide.
 	var panels []object
 	for i, p := range d.Panels {
 		var targets []object
@@ -59,41 +60,43 @@ func grafanaDashboard(s Stack, d Dashboard, source string) object {
 func renderJSON(value any) string {
 	text, err := json.MarshalIndent(value, "", "  ")
 	if err != nil {
-		panic(fmt.Sprintf("monitoring: %v", err)) // JSON has all of these types
+		panic(fmt.Sprintf("monitoring: %v", err)) // All types used here can be marshalled.
 	}
 	return string(text) + "\n"
 }
 
-// Folders from which the stack's own Grafana takes its data source and its dashboards.
+// The directories from which the stack's own Grafana loads its data source and dashboards.
 const (
 	grafanaSources    = "/etc/grafana/provisioning/datasources"
 	grafanaProviders  = "/etc/grafana/provisioning/dashboards"
 	grafanaDashboards = topology.UploadPath + "/dashboards"
 )
 
-// sourceUID is what the stack's Prometheus is called in its Grafana.
+// sourceUID identifies the stack's Prometheus as a data source in the stack's Grafana.
 const sourceUID = "warren"
 
-// GrafanaFiles are the files of the stack's own Grafana, by path: it asks the stack's Prometheus, and has the
-// dashboards. None is secret: the password is read from PasswordPath.
+// GrafanaFiles returns the files for the stack's own Grafana, by path. They provision the stack's
+// Prometheus as a data source, and the dashboards. They contain no secrets, because Grafana reads the
+// password from [PasswordPath].
 func GrafanaFiles(s Stack) map[string]string {
 	scheme := "http"
-	options := object{"timeInterval": duration(scrapeInterval), "httpMethod": "POST"}
+	options := object{"timeInterval": formatDuration(scrapeInterval), "httpMethod": "POST"}
 	secrets := map[string]string{"basicAuthPassword": "$__file{" + PasswordPath + "}"}
 	if s.TLS {
 		scheme = "https"
-		options["tlsAuthWithCACert"], options["serverName"] = true, s.ServerName
+		options["tlsAuthWithCACert"] = true
+		options["serverName"] = s.ServerName
 		secrets["tlsCACert"] = "$__file{" + AuthorityPath + "}"
 	}
 	files := map[string]string{
-		path.Join(grafanaSources, "warren.yaml"): render(object{"apiVersion": 1, "datasources": []object{{
+		path.Join(grafanaSources, "warren.yaml"): renderYAML(object{"apiVersion": 1, "datasources": []object{{
 			"name": "Prometheus of " + s.Name, "uid": sourceUID, "type": "prometheus", "access": "proxy",
 			"isDefault": true, "editable": false,
-			"url":       scheme + "://" + onNetwork(topology.PrometheusHost, topology.PrometheusWebPort),
+			"url":       scheme + "://" + hostPort(topology.PrometheusHost, topology.PrometheusWebPort),
 			"basicAuth": true, "basicAuthUser": s.Username,
 			"jsonData": options, "secureJsonData": secrets,
 		}}}),
-		path.Join(grafanaProviders, "warren.yaml"): render(object{"apiVersion": 1, "providers": []object{{
+		path.Join(grafanaProviders, "warren.yaml"): renderYAML(object{"apiVersion": 1, "providers": []object{{
 			"name": "warren", "folder": "Warren", "type": "file", "disableDeletion": true,
 			"options": object{"path": grafanaDashboards},
 		}}}),
@@ -104,7 +107,7 @@ func GrafanaFiles(s Stack) map[string]string {
 	return files
 }
 
-// GrafanaEnvironment are the settings of the stack's own Grafana: names and values, one after the other.
+// GrafanaEnvironment returns the environment of the stack's own Grafana as alternating names and values.
 func GrafanaEnvironment(c *topology.Cluster, s Stack) []string {
 	env := []string{
 		"GF_SERVER_ROOT_URL", c.Monitors()[0].Output().GrafanaURL,

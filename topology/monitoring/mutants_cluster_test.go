@@ -15,14 +15,14 @@ import (
 	"warren/topology"
 )
 
-func init() { promtool = promtoolOfTheImage }
+func init() { promtool = promtoolInImage }
 
-// promtoolOfTheImage runs promtool in the image that stacks have Prometheus from.
-func promtoolOfTheImage(t *testing.T) func(folder string, args ...string) (string, error) {
+// promtoolInImage runs promtool in the default Prometheus image.
+func promtoolInImage(t *testing.T) func(dir string, args ...string) (string, error) {
 	t.Helper()
-	return func(folder string, args ...string) (string, error) {
+	return func(dir string, args ...string) (string, error) {
 		command := exec.CommandContext(t.Context(), "docker", append([]string{
-			"run", "--rm", "--network", "none", "--volume", folder + ":/rules:ro", "--workdir", "/rules",
+			"run", "--rm", "--network", "none", "--volume", dir + ":/rules:ro", "--workdir", "/rules",
 			"--entrypoint", "promtool", topology.DefaultPrometheusImage,
 		}, args...)...)
 		output, err := command.CombinedOutput()
@@ -30,29 +30,30 @@ func promtoolOfTheImage(t *testing.T) func(folder string, args ...string) (strin
 	}
 }
 
-// mutants are mistakes in a rule.
+// mutants contains functions that each introduce one kind of mistake into a rule.
 var mutants = map[string]func(Rule) Rule{
-	"it fires too late": func(r Rule) Rule { r.For = 2*r.For + 10*time.Minute; return r },
-	"it does not wait":  func(r Rule) Rule { r.For = 0; return r },
-	"it compares the other way": func(r Rule) Rule {
+	"fires too late":        func(r Rule) Rule { r.For = 2*r.For + 10*time.Minute; return r },
+	"fires without waiting": func(r Rule) Rule { r.For = 0; return r },
+	"inverted comparison": func(r Rule) Rule {
 		r.Expr = strings.NewReplacer(" > ", " <= ", " < ", " >= ").Replace(r.Expr)
 		return r
 	},
-	"it takes the same for another": func(r Rule) Rule {
+	"inverted equality": func(r Rule) Rule {
 		r.Expr = strings.NewReplacer(" == 0", " != 0", " == 1", " != 1").Replace(r.Expr)
 		return r
 	},
 }
 
-// TestEveryMutantIsCaught by some scenario.
+// Every mutation of a rule must make at least one scenario fail.
 func TestEveryMutantIsCaught(t *testing.T) {
 	rules := Rules(testStack(t))
-	about := map[string][]scenario{} // by alert; the others take time and tell nothing
+	// Run only the scenarios that concern the mutated alert. The other scenarios would only cost time.
+	scenariosByAlert := map[string][]scenario{}
 	for _, s := range scenarios {
 		alerts := slices.Concat(slices.Collect(maps.Values(s.firing))...)
 		for _, r := range rules {
-			if slices.Contains(alerts, r.Name) || slices.Contains(s.against, r.Name) {
-				about[r.Name] = append(about[r.Name], s)
+			if slices.Contains(alerts, r.Name) || slices.Contains(s.nearMisses, r.Name) {
+				scenariosByAlert[r.Name] = append(scenariosByAlert[r.Name], s)
 			}
 		}
 	}
@@ -62,10 +63,10 @@ func TestEveryMutantIsCaught(t *testing.T) {
 				mutated := slices.Clone(rules)
 				mutated[i] = mutate(rule)
 				if mutated[i].Expr == rule.Expr && mutated[i].For == rule.For {
-					t.Skip("this rule can't have this mistake")
+					t.Skip("the mutation does not change this rule")
 				}
-				_, err := run(t, mutated, about[rule.Name])
-				assert.Error(t, err, "no scenario tells the mutant from the rule")
+				_, err := runScenarios(t, mutated, scenariosByAlert[rule.Name])
+				assert.Error(t, err, "no scenario distinguishes the mutant from the original rule")
 			})
 		}
 	}

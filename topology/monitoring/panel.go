@@ -4,35 +4,35 @@ import (
 	"strings"
 )
 
-// Dashboard is a page of panels. The same panels are a page of Grafana's and of `warren dashboard`.
+// Dashboard is a page of panels. The same definition is used for Grafana and for `warren dashboard`.
 type Dashboard struct {
-	// Name is part of a file's name, Title for people.
+	// Name is used in file names, and Title is displayed.
 	Name   string  `json:"name"`
 	Title  string  `json:"title"`
 	Panels []Panel `json:"panels"`
 }
 
-// Panel plots some expressions over time.
+// Panel plots one or more expressions over time.
 type Panel struct {
 	Title string `json:"title"`
-	// Help says in a sentence what to look for.
+	// Help briefly explains how to read the plot.
 	Help    string  `json:"help"`
 	Unit    Unit    `json:"unit"`
 	Queries []Query `json:"queries"`
 }
 
-// Query is an expression of PromQL, and what its series are called: a template with labels, such as
-// "{{node}}".
+// Query is a PromQL expression with a legend for its series. The legend is a template that can refer to
+// labels, such as "{{node}}".
 type Query struct {
 	Expr   string `json:"expr"`
 	Legend string `json:"legend"`
 }
 
-// Over is the expression with rates over another time. A plot whose points are further apart than the 30 s of
-// Expr needs that, or it would leave out what happens in between.
+// Over returns the expression with its 30-second rate window replaced by window. A plot whose points are
+// more than 30 seconds apart needs a longer window, or it would miss what happens between the points.
 func (q Query) Over(window string) string { return strings.ReplaceAll(q.Expr, "[30s]", "["+window+"]") }
 
-// Unit is what the values of a panel are.
+// Unit is the unit of a panel's values.
 type Unit string
 
 // The units.
@@ -44,50 +44,52 @@ const (
 	Seconds   Unit = "seconds"
 )
 
-// Dashboards are those of a stack.
+// Dashboards returns the dashboards of a stack.
 func Dashboards(s Stack) []Dashboard {
 	all := []Dashboard{
 		{Name: "overview", Title: "Overview", Panels: overviewPanels()},
 		{Name: "nodes", Title: "Nodes", Panels: nodePanels()},
-		{Name: "queues", Title: "Queues", Panels: append(queuePanels(), chosenQueuePanels(s)...)},
+		{Name: "queues", Title: "Queues", Panels: append(queuePanels(), monitoredQueuePanels(s)...)},
 		{Name: "load-balancer", Title: "Load balancer", Panels: balancerPanels()},
 		{Name: "clients", Title: "Clients", Panels: append(clientPanels(), applicationPanels(s)...)},
 	}
 	for _, d := range all {
 		for _, p := range d.Panels {
 			for i, q := range p.Queries {
-				p.Queries[i].Expr = s.scoped(q.Expr)
+				p.Queries[i].Expr = s.withJobPrefix(q.Expr)
 			}
 		}
 	}
 	return all
 }
 
-// rate is the rate of a counter of all nodes together.
-func rate(counter string) string { return `sum(rate(` + counter + `{job="rabbitmq"}[30s]))` }
+// totalRate returns an expression for the rate of a counter, summed over all nodes.
+func totalRate(counter string) string { return `sum(rate(` + counter + `{job="rabbitmq"}[30s]))` }
 
 func overviewPanels() []Panel {
 	return []Panel{
 		{
 			Title: "Messages", Unit: PerSecond,
-			Help: "Publishers are waiting if more are to be confirmed than are confirmed.",
+			Help: "If more messages need a confirm than are confirmed, publishers are waiting.",
 			Queries: []Query{
-				{rate("rabbitmq_global_messages_received_total"), "published"},
-				{rate("rabbitmq_global_messages_received_confirm_total"), "to be confirmed"},
-				{rate("rabbitmq_global_messages_confirmed_total"), "confirmed"},
-				{rate("rabbitmq_global_messages_delivered_total"), "delivered"},
-				{rate("rabbitmq_global_messages_acknowledged_total"), "acknowledged"},
+				{totalRate("rabbitmq_global_messages_received_total"), "published"},
+				{totalRate("rabbitmq_global_messages_received_confirm_total"), "needing a confirm"},
+				{totalRate("rabbitmq_global_messages_confirmed_total"), "confirmed"},
+				{totalRate("rabbitmq_global_messages_delivered_total"), "delivered"},
+				{totalRate("rabbitmq_global_messages_acknowledged_total"), "acknowledged"},
 			},
 		},
 		{
 			Title: "Messages in queues", Unit: Count,
-			Help:    "What grows here is not consumed fast enough. Streams keep what was consumed.",
-			Queries: []Query{{ready, "ready"}, {unacknowledged, "unacknowledged"}, {unconfirmed, "unconfirmed"}},
+			Help: "A rising line means that consumers are falling behind. Streams also retain consumed messages.",
+			Queries: []Query{{readyMessages, "ready"}, {unacknowledgedMessages, "unacknowledged"},
+				{unconfirmedMessages, "unconfirmed"}},
 		},
 		{
-			Title: "Nodes that answer", Help: "A majority must be there for anything to be confirmed.", Unit: Count,
+			Title: "Responding nodes", Help: "Messages are confirmed only while a majority of the nodes is up.",
+			Unit: Count,
 			Queries: []Query{
-				{answering + ` or vector(0)`, "nodes"},
+				{nodesUp + ` or vector(0)`, "nodes"},
 				{`sum(min by (server) (haproxy_server_status{job="haproxy",proxy="amqp",state="UP",server!~".*-minority"}))`,
 					"used by all load balancers"},
 			},
@@ -98,8 +100,8 @@ func overviewPanels() []Panel {
 		},
 		{
 			Title: "Elections", Unit: Count,
-			Help:    "A failed node makes one short peak. Queues that go on electing confirm nothing.",
-			Queries: []Query{{elections("30s"), "per queue"}},
+			Help:    "A node failure causes one short spike. Queues cannot confirm messages while elections continue.",
+			Queries: []Query{{electionsPerGroup("30s"), "per queue"}},
 		},
 	}
 }
@@ -121,25 +123,27 @@ func nodePanels() []Panel {
 			},
 		},
 		{
-			Title: "Erlang run queue", Help: "Work that waits for a processor.", Unit: Count,
-			// RabbitMQ 3.10 has it by another name.
+			Title: "Erlang run queue", Help: "The number of Erlang processes that are waiting for a CPU.", Unit: Count,
+			// The metric has a different name in RabbitMQ 3.10.
 			Queries: []Query{{`erlang_vm_statistics_run_queues_length{job="rabbitmq"}` +
 				` or erlang_vm_statistics_run_queues_length_total{job="rabbitmq"}`, "{{node}}"}},
 		},
 		{
-			Title: "Links to peers", Help: "Each node is connected to all others. Fewer is a partition.", Unit: Count,
+			Title: "Links to peers", Help: "Every node should be connected to all other nodes. A lower number " +
+				"indicates a partition.", Unit: Count,
 			Queries: []Query{{
 				`count by (node) (erlang_vm_dist_node_state{job="rabbitmq",peer=~"rabbit@.*"} == 3)`, "{{node}}",
 			}},
 		},
 		{
-			Title: "Traffic between nodes", Help: "Replication, and messages on their way to leaders.", Unit: ByteRate,
+			Title: "Traffic between nodes",
+			Help:  "Replication traffic, and messages that are forwarded to queue leaders.", Unit: ByteRate,
 			Queries: []Query{{
 				`sum by (node) (rate(erlang_vm_dist_send_bytes{job="rabbitmq"}[30s]))`, "{{node}}",
 			}},
 		},
 		{
-			Title: "Time of a reading", Help: "How long a node takes to tell its metrics.", Unit: Seconds,
+			Title: "Scrape duration", Help: "How long a node takes to report its metrics.", Unit: Seconds,
 			Queries: []Query{{`scrape_duration_seconds{job="rabbitmq"}`, "{{node}}"}},
 		},
 	}
@@ -148,57 +152,60 @@ func nodePanels() []Panel {
 func queuePanels() []Panel {
 	return []Panel{
 		{
-			Title: "Queues led", Help: "The leader of a queue does most of its work.", Unit: Count,
+			Title: "Queue leaders per node", Help: "The leader of a queue does most of its work.", Unit: Count,
 			Queries: []Query{{`rabbitmq_queues{job="rabbitmq"}`, "{{node}}"}},
 		},
 		{
-			Title: "Bytes in queues", Help: "By the node that leads the queue.", Unit: Bytes,
+			Title: "Bytes in queues", Help: "Grouped by the node that leads the queue.", Unit: Bytes,
 			Queries: []Query{{`rabbitmq_queue_messages_bytes{job="rabbitmq"}`, "{{node}}"}},
 		},
 		{
-			Title: "Dead letters", Help: "Messages that were dead-lettered or dropped, by the reason.",
+			Title: "Dead-lettered messages", Help: "Messages that were dead-lettered or dropped, by reason.",
 			Unit: PerSecond,
 			Queries: []Query{
-				{rate("rabbitmq_global_messages_dead_lettered_rejected_total"), "rejected"},
-				{rate("rabbitmq_global_messages_dead_lettered_expired_total"), "expired"},
-				{rate("rabbitmq_global_messages_dead_lettered_maxlen_total"), "queue full"},
-				{rate("rabbitmq_global_messages_dead_lettered_delivery_limit_total"), "delivered too often"},
+				{totalRate("rabbitmq_global_messages_dead_lettered_rejected_total"), "rejected"},
+				{totalRate("rabbitmq_global_messages_dead_lettered_expired_total"), "expired"},
+				{totalRate("rabbitmq_global_messages_dead_lettered_maxlen_total"), "queue full"},
+				{totalRate("rabbitmq_global_messages_dead_lettered_delivery_limit_total"), "delivery limit reached"},
 			},
 		},
 		{
-			Title: "Redelivered", Help: "Consumers that fail, or whose connections end.", Unit: PerSecond,
-			Queries: []Query{{rate("rabbitmq_global_messages_redelivered_total"), "redelivered"}},
+			Title: "Redelivered", Help: "Messages are redelivered when consumers fail or their connections close.",
+			Unit:    PerSecond,
+			Queries: []Query{{totalRate("rabbitmq_global_messages_redelivered_total"), "redelivered"}},
 		},
 	}
 }
 
 func balancerPanels() []Panel {
-	// Where TLS is optional, clients with TLS come in by a proxy of their own. Its servers are up when those of
-	// the other one are.
+	// When TLS is optional, TLS clients use a separate proxy. Its servers track the state of the plain-text
+	// proxy's servers.
 	const clients = `{job="haproxy",proxy=~"amqps?"}`
 	total := func(counter string) string { return `sum(rate(` + counter + clients + `[30s]))` }
 	return []Panel{
 		{
-			Title: "Sessions", Help: "Where the load balancers have sent their clients.", Unit: Count,
+			Title: "Sessions",
+			Help:  "The number of client connections that the load balancers have routed to each node.", Unit: Count,
 			Queries: []Query{{`sum by (server) (haproxy_server_current_sessions` +
 				`{job="haproxy",proxy=~"amqps?",server!~".*-minority"})`, "{{server}}"}},
 		},
 		{
-			Title: "Servers in use", Help: "Without any, clients get no confirms.", Unit: Count,
+			Title: "Servers in use", Help: "If no server is in use, publishers receive no confirms.", Unit: Count,
 			Queries: []Query{{`haproxy_backend_active_servers{job="haproxy",proxy="amqp"}`, "{{balancer}}"}},
 		},
 		{
-			Title: "New connections", Help: "A peak is a failure, from which clients move away.", Unit: PerSecond,
+			Title: "New connections", Help: "A spike usually means that clients are reconnecting after a failure.",
+			Unit: PerSecond,
 			Queries: []Query{{`sum by (balancer) (rate(haproxy_frontend_connections_total` +
 				clients + `[30s]))`, "{{balancer}}"}},
 		},
 		{
-			Title: "Failed connections", Help: "Attempts to reach a node that failed, or were made once more.",
+			Title: "Failed connections", Help: "Connection attempts to the nodes that failed or were retried.",
 			Unit: PerSecond,
 			Queries: []Query{
 				{total("haproxy_backend_connection_errors_total"), "failed"},
-				{total("haproxy_backend_retry_warnings_total"), "tried again"},
-				{total("haproxy_backend_redispatch_warnings_total"), "sent elsewhere"},
+				{total("haproxy_backend_retry_warnings_total"), "retried"},
+				{total("haproxy_backend_redispatch_warnings_total"), "sent to another node"},
 			},
 		},
 		{
@@ -214,37 +221,39 @@ func balancerPanels() []Panel {
 func clientPanels() []Panel {
 	return []Panel{
 		{
-			Title: "Publishers and consumers", Help: "Channels that publish, and consumers.", Unit: Count,
+			Title: "Publishers and consumers", Help: "The number of publishing channels and of consumers.",
+			Unit: Count,
 			Queries: []Query{
-				{`sum(rabbitmq_global_publishers{job="rabbitmq"})`, "publishers"}, {consumers, "consumers"},
+				{`sum(rabbitmq_global_publishers{job="rabbitmq"})`, "publishers"}, {consumerCount, "consumers"},
 			},
 		},
 		{
-			Title: "Connections opened and closed", Help: "Clients that connect again and again are in trouble.",
-			Unit: PerSecond,
+			Title: "Connections opened and closed",
+			Help:  "A constantly high rate means that clients keep reconnecting.",
+			Unit:  PerSecond,
 			Queries: []Query{
-				{rate("rabbitmq_connections_opened_total"), "opened"},
-				{rate("rabbitmq_connections_closed_total"), "closed"},
+				{totalRate("rabbitmq_connections_opened_total"), "opened"},
+				{totalRate("rabbitmq_connections_closed_total"), "closed"},
 			},
 		},
 		{
-			Title: "Unroutable", Help: "Messages for which there is no queue.", Unit: PerSecond,
+			Title: "Unroutable", Help: "Messages that were not routed to any queue.", Unit: PerSecond,
 			Queries: []Query{
-				{rate("rabbitmq_global_messages_unroutable_returned_total"), "returned"},
-				{rate("rabbitmq_global_messages_unroutable_dropped_total"), "dropped"},
+				{totalRate("rabbitmq_global_messages_unroutable_returned_total"), "returned"},
+				{totalRate("rabbitmq_global_messages_unroutable_dropped_total"), "dropped"},
 			},
 		},
 		{
-			Title: "Failed logins", Help: "Wrong passwords, or users that are not there.", Unit: PerSecond,
-			Queries: []Query{{rate("rabbitmq_auth_attempts_failed_total"), "failed"}},
+			Title: "Failed logins", Help: "Login attempts with a wrong password or an unknown user.", Unit: PerSecond,
+			Queries: []Query{{totalRate("rabbitmq_auth_attempts_failed_total"), "failed"}},
 		},
 	}
 }
 
-// jobApplications is what the readings of applications are called.
+// jobApplications is the name of the Prometheus job that scrapes the applications.
 const jobApplications = "applications"
 
-// applicationPanels are plots of what the stack's applications tell by package clients/metrics.
+// applicationPanels returns panels for the metrics that applications export with package clients/metrics.
 func applicationPanels(s Stack) []Panel {
 	if len(s.Applications) == 0 {
 		return nil
@@ -253,24 +262,26 @@ func applicationPanels(s Stack) []Panel {
 		return `histogram_quantile(` + share + `, sum by (le) (rate(` +
 			`warren_producer_confirm_seconds_bucket{job="applications"}[30s])))`
 	}
-	by := func(counter string) string {
+	ratePerInstance := func(counter string) string {
 		return `sum by (instance) (rate(` + counter + `{job="applications"}[30s]))`
 	}
 	return []Panel{
 		{
-			Title: "Time to confirm", Help: "From publishing to the confirm, with all attempts. A peak is an outage.",
+			Title: "Time to confirm", Help: "The time from publishing a message to its confirm, including retries. " +
+				"A spike indicates an outage.",
 			Unit:    Seconds,
-			Queries: []Query{{quantile("0.5"), "half are faster"}, {quantile("0.99"), "99 of 100 are faster"}},
+			Queries: []Query{{quantile("0.5"), "median"}, {quantile("0.99"), "99th percentile"}},
 		},
 		{
-			Title: "Negative confirms", Help: "A queue is full, or has no majority.", Unit: PerSecond,
-			Queries: []Query{{by("warren_producer_negative_confirms_total"), "{{instance}}"}},
+			Title: "Negative confirms",
+			Help:  "RabbitMQ rejects messages when a queue is full or has lost its majority.", Unit: PerSecond,
+			Queries: []Query{{ratePerInstance("warren_producer_negative_confirms_total"), "{{instance}}"}},
 		},
 		{
-			Title: "Reconnects", Help: "Connections that replace a lost one.", Unit: PerSecond,
+			Title: "Reconnects", Help: "Connections that were opened to replace a lost connection.", Unit: PerSecond,
 			Queries: []Query{
-				{by("warren_producer_reconnects_total"), "producers of {{instance}}"},
-				{by("warren_consumer_reconnects_total"), "consumers of {{instance}}"},
+				{ratePerInstance("warren_producer_reconnects_total"), "producers of {{instance}}"},
+				{ratePerInstance("warren_consumer_reconnects_total"), "consumers of {{instance}}"},
 			},
 		},
 	}

@@ -16,7 +16,7 @@ func TestPanelsAreComplete(t *testing.T) {
 	for _, d := range Dashboards(testStack(t)) {
 		seen := map[string]bool{}
 		for _, p := range d.Panels {
-			assert.False(t, seen[p.Title], "%s is on %s twice", p.Title, d.Name)
+			assert.False(t, seen[p.Title], "%s appears twice on %s", p.Title, d.Name)
 			seen[p.Title] = true
 			assert.NotEmpty(t, p.Help, p.Title)
 			assert.Contains(t, grafanaUnits, p.Unit, p.Title)
@@ -27,10 +27,10 @@ func TestPanelsAreComplete(t *testing.T) {
 	}
 }
 
-// TestExpressionsParse lets promtool read every expression of the panels, as rules.
+// To check the syntax of the panels' expressions, this test passes them to promtool as rules.
 func TestExpressionsParse(t *testing.T) {
-	tool, folder := promtool(t), t.TempDir()
-	require.NoError(t, os.Chmod(folder, 0o755))
+	tool, dir := promtool(t), t.TempDir()
+	require.NoError(t, os.Chmod(dir, 0o755))
 	var rules []Rule
 	for _, d := range Dashboards(testStack(t)) {
 		for i, p := range d.Panels {
@@ -39,25 +39,25 @@ func TestExpressionsParse(t *testing.T) {
 			}
 		}
 	}
-	require.NoError(t, os.WriteFile(filepath.Join(folder, "rules.yml"), []byte(RuleFile("test", rules)), 0o644))
-	output, err := tool(folder, "check", "rules", "rules.yml")
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(RuleFile("test", rules)), 0o644))
+	output, err := tool(dir, "check", "rules", "rules.yml")
 	assert.NoErrorf(t, err, "%s", output)
 }
 
-// TestPanelsCountAllClients of two load balancers, with TLS and without.
+// The panels must count the clients of both load balancers, with and without TLS.
 func TestPanelsCountAllClients(t *testing.T) {
-	tool, folder := promtool(t), t.TempDir()
-	require.NoError(t, os.Chmod(folder, 0o755))
+	tool, dir := promtool(t), t.TempDir()
+	require.NoError(t, os.Chmod(dir, 0o755))
 	var series []map[string]string
 	for _, balancer := range []string{"haproxy-h1", "haproxy-h2"} {
 		for _, proxy := range []string{"amqp", "amqps", "management"} {
-			at := fmt.Sprintf(`{job="haproxy",balancer="%s",proxy="%s"`, balancer, proxy)
+			labels := fmt.Sprintf(`{job="haproxy",balancer="%s",proxy="%s"`, balancer, proxy)
 			series = append(series,
 				map[string]string{
-					"series": "haproxy_server_current_sessions" + at + `,server="rabbit1"}`, "values": "3x20",
+					"series": "haproxy_server_current_sessions" + labels + `,server="rabbit1"}`, "values": "3x20",
 				},
-				map[string]string{"series": "haproxy_frontend_connections_total" + at + "}", "values": "0+5x20"},
-				map[string]string{"series": "haproxy_frontend_bytes_in_total" + at + "}", "values": "0+500x20"})
+				map[string]string{"series": "haproxy_frontend_connections_total" + labels + "}", "values": "0+5x20"},
+				map[string]string{"series": "haproxy_frontend_bytes_in_total" + labels + "}", "values": "0+500x20"})
 		}
 	}
 	type sample struct {
@@ -81,8 +81,8 @@ func TestPanelsCountAllClients(t *testing.T) {
 		map[string]any{"interval": "5s", "input_series": series, "promql_expr_test": queries},
 	}})
 	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(filepath.Join(folder, "test.yml"), text, 0o644))
-	output, err := tool(folder, "test", "rules", "test.yml")
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "test.yml"), text, 0o644))
+	output, err := tool(dir, "test", "rules", "test.yml")
 	assert.NoErrorf(t, err, "%s", output)
 }
 
@@ -112,7 +112,7 @@ func TestGrafanaHasEveryPanel(t *testing.T) {
 	}
 }
 
-// TestRatesFollowTheRange because most of a long range would not be looked at otherwise.
+// Every rate window must adapt to the plotted range, or a plot of a long range would skip most of the data.
 func TestRatesFollowTheRange(t *testing.T) {
 	for _, d := range Dashboards(testStack(t)) {
 		for _, p := range d.Panels {
@@ -123,15 +123,15 @@ func TestRatesFollowTheRange(t *testing.T) {
 	}
 }
 
-// TestGrafanaTellsStacksApart because it replaces a dashboard by another with the same uid.
-func TestGrafanaTellsStacksApart(t *testing.T) {
+// Each stack needs its own uids, because Grafana overwrites a dashboard that has the same uid.
+func TestGrafanaUIDsAreUniquePerStack(t *testing.T) {
 	uids := map[string]bool{}
 	for _, stack := range []string{"dev", "staging", strings.Repeat("long", 20)} {
 		for _, d := range Dashboards(Stack{}) {
 			var rendered struct{ UID, Title string }
 			require.NoError(t, json.Unmarshal([]byte(Grafana(Stack{Name: stack}, d)), &rendered))
 			assert.Equal(t, "Warren "+stack+": "+d.Title, rendered.Title)
-			assert.LessOrEqual(t, len(rendered.UID), 40, "Grafana takes no more")
+			assert.LessOrEqual(t, len(rendered.UID), 40, "Grafana limits the length of a uid")
 			assert.False(t, uids[rendered.UID], rendered.UID)
 			uids[rendered.UID] = true
 		}

@@ -3,6 +3,7 @@ package monitoring
 import (
 	"cmp"
 	"fmt"
+	"time"
 
 	"warren/topology"
 )
@@ -13,17 +14,18 @@ const (
 	RulesPath      = topology.UploadPath + "/rules.yml"
 	// ownRulesDirectory contains the operator's rule files.
 	ownRulesDirectory = topology.UploadPath + "/rules.d"
-	// ClusterTLSPath configures TLS between the Alertmanagers, with the two files that follow.
+	// ClusterTLSPath configures TLS between the Alertmanagers. It refers to PeerCertificatePath and
+	// PeerAuthorityPath.
 	ClusterTLSPath      = topology.UploadPath + "/cluster-tls.yml"
 	PeerCertificatePath = topology.UploadedInterNodePath
 	PeerAuthorityPath   = topology.UploadedInterNodeAuthorityPath
-	// WebPath asks for a password at the web pages of both.
+	// WebPath configures authentication and TLS for the web UIs of Prometheus and Alertmanager.
 	WebPath = topology.UploadPath + "/web.yml"
-	// PasswordPath is the password with which Prometheus reads its own metrics and those of Alertmanager.
+	// PasswordPath contains the password that Prometheus uses to scrape itself and Alertmanager.
 	PasswordPath     = topology.UploadPath + "/password"
 	AlertmanagerPath = topology.UploadPath + "/alertmanager.yml"
-	// CertificatePath is the certificate, with its key, of Prometheus or Alertmanager, and AuthorityPath that of
-	// the authority, in stacks with TLS.
+	// CertificatePath contains the certificate and key of Prometheus or Alertmanager, and AuthorityPath
+	// contains the CA certificate. They exist only in stacks with TLS.
 	CertificatePath = topology.UploadPath + "/certificate.pem"
 	AuthorityPath   = topology.UploadPath + "/ca.pem"
 )
@@ -53,10 +55,11 @@ type scrapeConfig struct {
 	TLS       *tlsConfig          `yaml:"tls_config,omitempty"`
 	BasicAuth *basicAuth          `yaml:"basic_auth,omitempty"`
 	Params    map[string][]string `yaml:"params,omitempty"`
-	// SampleLimit makes a target that suddenly has far more metrics fail instead of filling the disk.
+	// SampleLimit fails the scrape of a target that suddenly exports far more metrics, so that it cannot fill
+	// the disk.
 	SampleLimit int            `yaml:"sample_limit,omitempty"`
 	Targets     []staticConfig `yaml:"static_configs"`
-	// Relabels says what is kept of what is read.
+	// Relabels selects which of the scraped metrics are stored.
 	Relabels []relabel `yaml:"metric_relabel_configs,omitempty"`
 }
 
@@ -71,7 +74,7 @@ type basicAuth struct {
 	PasswordFile string `yaml:"password_file"`
 }
 
-// tlsConfig says by what a target is recognised.
+// tlsConfig specifies how a target's certificate is verified.
 type tlsConfig struct {
 	AuthorityFile string `yaml:"ca_file"`
 	ServerName    string `yaml:"server_name,omitempty"`
@@ -82,69 +85,76 @@ type staticConfig struct {
 	Labels  map[string]string `yaml:"labels,omitempty"`
 }
 
-// sampleLimit is several times the metrics of a node, which are aggregated over its queues and connections.
+// sampleLimit is several times the number of metrics that a node exports. That number does not grow with
+// the load, because the node aggregates over its queues and connections.
 const sampleLimit = 20_000
 
-// scrapeTimeout is less than the interval, as Prometheus asks for.
-const scrapeTimeout = scrapeInterval - 1e9
+// scrapeTimeout is shorter than the scrape interval, as Prometheus requires.
+const scrapeTimeout = scrapeInterval - time.Second
 
-// OwnRulesPath returns where Prometheus has the operator's rule file with an index, from 0.
+// OwnRulesPath returns the path in the Prometheus container of the operator's rule file with the given
+// zero-based index.
 func OwnRulesPath(index int) string { return fmt.Sprintf("%s/%d.yml", ownRulesDirectory, index+1) }
 
 // PrometheusConf renders the configuration of the stack's own Prometheus. It sends its alerts to all
-// Alertmanagers, and watches all monitors.
+// Alertmanagers, and scrapes all monitors.
 func PrometheusConf(s Stack) string {
-	file := scrapes(s, AuthorityPath)
-	own := func(job string, targets []Target) scrapeConfig {
+	file := baseConfig(s, AuthorityPath)
+	monitorJob := func(job string, targets []Target) scrapeConfig {
 		return s.withTLS(AuthorityPath, scrapeConfig{
-			Name: job, BasicAuth: &basicAuth{s.Username, PasswordPath}, Targets: static("monitor", targets),
+			Name: job, BasicAuth: &basicAuth{s.Username, PasswordPath}, Targets: staticConfigs("monitor", targets),
 		})
 	}
 	file.RuleFiles = []string{RulesPath, ownRulesDirectory + "/*.yml"}
-	file.Alerting = &alerting{[]scrapeConfig{own("", s.Alertmanagers)}}
+	file.Alerting = &alerting{[]scrapeConfig{monitorJob("", s.Alertmanagers)}}
 	file.ScrapeConfigs = append(file.ScrapeConfigs,
-		own("prometheus", s.Prometheuses), own("alertmanager", s.Alertmanagers))
-	return render(file)
+		monitorJob("prometheus", s.Prometheuses), monitorJob("alertmanager", s.Alertmanagers))
+	return renderYAML(file)
 }
 
-// ScrapeFile renders what is read of the stack, for `scrape_config_files` of another Prometheus. The
-// certificate of the authority, in stacks with TLS, is a file beside it.
+// ScrapeFile renders the stack's scrape jobs for the `scrape_config_files` setting of an external
+// Prometheus. The authority argument is the path of the CA certificate, which is used only if the stack has
+// TLS.
 func ScrapeFile(s Stack, authority string) string {
-	configs := scrapes(s, authority).ScrapeConfigs
-	for i, c := range configs { // the other Prometheus may read less often than the alerts need
-		configs[i].Interval = cmp.Or(c.Interval, duration(scrapeInterval))
-		configs[i].Timeout = cmp.Or(c.Timeout, duration(scrapeTimeout))
+	configs := baseConfig(s, authority).ScrapeConfigs
+	// Set the intervals explicitly, because the external Prometheus may scrape less often than the alerts
+	// require.
+	for i, c := range configs {
+		configs[i].Interval = cmp.Or(c.Interval, formatDuration(scrapeInterval))
+		configs[i].Timeout = cmp.Or(c.Timeout, formatDuration(scrapeTimeout))
 	}
-	return render(struct {
+	return renderYAML(struct {
 		ScrapeConfigs []scrapeConfig `yaml:"scrape_configs"`
 	}{configs})
 }
 
-// withTLS is a reading, over TLS if the stack has it.
+// withTLS enables TLS in a scrape configuration if the stack uses TLS.
 func (s Stack) withTLS(authority string, c scrapeConfig) scrapeConfig {
 	if s.TLS {
-		c.Scheme, c.TLS = "https", &tlsConfig{authority, s.ServerName}
+		c.Scheme = "https"
+		c.TLS = &tlsConfig{authority, s.ServerName}
 	}
 	return c
 }
 
-// scrapes is what any Prometheus reads of the stack.
-func scrapes(s Stack, authority string) prometheusFile {
+// baseConfig returns the configuration that the stack's own Prometheus and an external Prometheus have in
+// common.
+func baseConfig(s Stack, authority string) prometheusFile {
 	var file prometheusFile
-	file.Global.ScrapeInterval = duration(scrapeInterval)
-	file.Global.ScrapeTimeout = duration(scrapeTimeout)
-	file.Global.EvaluationInterval = duration(scrapeInterval)
+	file.Global.ScrapeInterval = formatDuration(scrapeInterval)
+	file.Global.ScrapeTimeout = formatDuration(scrapeTimeout)
+	file.Global.EvaluationInterval = formatDuration(scrapeInterval)
 	file.Global.ExternalLabels = map[string]string{"stack": s.Name}
 	file.ScrapeConfigs = []scrapeConfig{
 		s.withTLS(authority,
-			scrapeConfig{Name: jobNodes, SampleLimit: sampleLimit, Targets: static("node", s.Nodes)}),
+			scrapeConfig{Name: jobNodes, SampleLimit: sampleLimit, Targets: staticConfigs("node", s.Nodes)}),
 		s.withTLS(authority, scrapeConfig{
 			Name: jobBalancers,
-			// without listeners
+			// Leave out the metrics of listeners.
 			Params:      map[string][]string{"scope": {"global", "frontend", "backend", "server"}},
-			SampleLimit: sampleLimit, Targets: static("balancer", s.Balancers),
+			SampleLimit: sampleLimit, Targets: staticConfigs("balancer", s.Balancers),
 		}),
-		{Name: jobAgents, SampleLimit: sampleLimit, Targets: static("agent", s.Agents)},
+		{Name: jobAgents, SampleLimit: sampleLimit, Targets: staticConfigs("agent", s.Agents)},
 	}
 	if len(s.watchedQueues()) > 0 {
 		file.ScrapeConfigs = append(file.ScrapeConfigs, s.withTLS(authority, s.queueScrape()))
@@ -160,52 +170,54 @@ func scrapes(s Stack, authority string) prometheusFile {
 	return file
 }
 
-// static are targets with their names under a label.
-func static(label string, targets []Target) []staticConfig {
+// staticConfigs converts targets to static configurations, and stores each target's name in the given
+// label.
+func staticConfigs(label string, targets []Target) []staticConfig {
 	var configs []staticConfig
 	for _, t := range targets {
-		// The default of instance is the address, which differs from host to host. Alertmanager only recognizes
-		// the same alert from two Prometheus servers if all labels are equal.
+		// The instance label defaults to the target's address, which depends on the host that Prometheus runs on.
+		// Alertmanager deduplicates alerts from two Prometheus servers only if all of their labels are equal.
 		labels := map[string]string{label: t.Name, "instance": t.Name, "container": t.Container}
 		configs = append(configs, staticConfig{Targets: []string{t.Address}, Labels: labels})
 	}
 	return configs
 }
 
-// PrometheusCommand runs Prometheus with its data in a folder.
-func PrometheusCommand(m topology.Monitor, data string) []string {
+// PrometheusCommand returns the command line that runs Prometheus with its data in dataDir.
+func PrometheusCommand(m topology.Monitor, dataDir string) []string {
 	c := m.Cluster
 	return []string{
 		"prometheus",
 		"--config.file=" + PrometheusPath,
 		"--web.config.file=" + WebPath,
 		"--web.external-url=" + m.Output().PrometheusURL,
-		"--storage.tsdb.path=" + data,
+		"--storage.tsdb.path=" + dataDir,
 		"--storage.tsdb.retention.time=" + c.Monitoring.Retention,
 		fmt.Sprintf("--storage.tsdb.retention.size=%dB", c.Monitoring.RetentionSize.Bytes()),
-		// A dashboard that asks for too much fails by itself, and not with all of Prometheus.
+		// These limits make an expensive query fail instead of taking down Prometheus.
 		"--query.max-samples=5000000",
 		"--query.timeout=20s",
 	}
 }
 
-// AlertmanagerCommand runs Alertmanager with its data in a directory, in a cluster with the other monitors.
-func AlertmanagerCommand(m topology.Monitor, data string) []string {
+// AlertmanagerCommand returns the command line that runs Alertmanager with its data in dataDir, clustered
+// with the other monitors if there are any.
+func AlertmanagerCommand(m topology.Monitor, dataDir string) []string {
 	command := []string{
 		"alertmanager",
 		"--config.file=" + AlertmanagerPath,
 		"--web.config.file=" + WebPath,
 		"--web.external-url=" + m.Output().AlertmanagerURL,
-		"--storage.path=" + data,
+		"--storage.path=" + dataDir,
 	}
 	if len(m.Peers()) == 0 {
 		return append(command, "--cluster.listen-address=")
 	}
 	address := func(host string) string {
-		return onNetwork(m.Cluster.Host(host).Address, topology.AlertmanagerClusterPort)
+		return hostPort(m.Cluster.Host(host).Address, topology.AlertmanagerClusterPort)
 	}
 	command = append(command,
-		"--cluster.listen-address="+onNetwork("0.0.0.0", topology.AlertmanagerClusterPort),
+		"--cluster.listen-address="+hostPort("0.0.0.0", topology.AlertmanagerClusterPort),
 		"--cluster.advertise-address="+address(m.Host))
 	for _, peer := range m.Peers() {
 		command = append(command, "--cluster.peer="+address(peer.Host))
@@ -219,7 +231,7 @@ func AlertmanagerCommand(m topology.Monitor, data string) []string {
 // ClusterTLSConf renders the file that makes the Alertmanagers authenticate each other with certificates:
 // https://prometheus.io/docs/alerting/latest/https/#gossip-traffic.
 func ClusterTLSConf() string {
-	return render(object{
+	return renderYAML(object{
 		"tls_server_config": object{
 			"cert_file": PeerCertificatePath, "key_file": PeerCertificatePath,
 			"client_ca_file": PeerAuthorityPath, "client_auth_type": "RequireAndVerifyClientCert",

@@ -22,16 +22,16 @@ var testSecrets = topology.Secrets{AdminPassword: "admin's", StatsPassword: "sta
 
 func TestPromtoolAcceptsTheConfiguration(t *testing.T) {
 	for name, config := range map[string]topology.Config{
-		"plain text": monitored, "TLS": {TLS: topology.TLSRequired, Monitoring: monitored.Monitoring},
+		"plain text": monitoredConfig, "TLS": {TLS: topology.TLSRequired, Monitoring: monitoredConfig.Monitoring},
 	} {
-		t.Run(name, func(t *testing.T) { acceptsConfiguration(t, stackOf(t, config)) })
+		t.Run(name, func(t *testing.T) { checkWithPromtool(t, stackOf(t, config)) })
 	}
 }
 
-func acceptsConfiguration(t *testing.T, s Stack) {
+func checkWithPromtool(t *testing.T, s Stack) {
 	t.Helper()
-	tool, folder := promtool(t), t.TempDir()
-	require.NoError(t, os.Chmod(folder, 0o755))
+	tool, dir := promtool(t), t.TempDir()
+	require.NoError(t, os.Chmod(dir, 0o755))
 	pair, err := certificate.NewAuthority("test", time.Now())
 	require.NoError(t, err)
 	for name, text := range map[string]string{
@@ -42,15 +42,15 @@ func acceptsConfiguration(t *testing.T, s Stack) {
 		"ca.pem":          pair.Chain,
 		"certificate.pem": pair.PEM(),
 	} {
-		require.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o644))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 	}
-	output, err := tool(folder, "check", "config", "--lint=all", "--lint-fatal", "prometheus.yml")
+	output, err := tool(dir, "check", "config", "--lint=all", "--lint-fatal", "prometheus.yml")
 	require.NoErrorf(t, err, "%s", output)
-	output, err = tool(folder, "check", "web-config", "web.yml")
+	output, err = tool(dir, "check", "web-config", "web.yml")
 	require.NoErrorf(t, err, "%s", output)
 }
 
-func TestPasswordHashIsBcrypts(t *testing.T) {
+func TestPasswordHashIsValidBcrypt(t *testing.T) {
 	for _, password := range []string{"x", testSecrets.StatsPassword, strings.Repeat("long", 18)[:71]} {
 		hash := passwordHash("admin", topology.Secrets{StatsPassword: password, ErlangCookie: "COOKIE"})
 		require.NoError(t, bcrypt.CompareHashAndPassword([]byte(hash), []byte(password)))
@@ -58,13 +58,13 @@ func TestPasswordHashIsBcrypts(t *testing.T) {
 	}
 }
 
-// TestHashIsStable keeps deployments from replacing the containers.
+// The hash must be deterministic, or every deployment would replace the containers.
 func TestHashIsStable(t *testing.T) {
 	hash := passwordHash("admin", testSecrets)
 	assert.Equal(t, hash, passwordHash("admin", testSecrets))
 	other := testSecrets
 	other.ErlangCookie = "ANOTHER"
-	assert.NotEqual(t, hash, passwordHash("admin", other), "the salt is not the same for two stacks")
+	assert.NotEqual(t, hash, passwordHash("admin", other), "two stacks must not share a salt")
 	assert.NotEqual(t, hash, passwordHash("operator", testSecrets))
 }
 
@@ -80,7 +80,7 @@ func TestFilesHaveNoPassword(t *testing.T) {
 	}
 }
 
-func TestEveryNodeAndLoadBalancerIsRead(t *testing.T) {
+func TestEveryNodeAndLoadBalancerIsScraped(t *testing.T) {
 	for name, tc := range map[string]struct {
 		config topology.Config
 		want   []string
@@ -116,25 +116,27 @@ func TestEveryNodeAndLoadBalancerIsRead(t *testing.T) {
 	}
 }
 
-func TestChosenQueuesAreReadByThemselves(t *testing.T) {
+func TestMonitoredQueuesHaveTheirOwnJob(t *testing.T) {
 	text := PrometheusConf(testStack(t))
 	assert.Contains(t, text, "metrics_path: /metrics/detailed")
-	assert.Contains(t, text, "- ^(?:(?:orders)|(?:invoices.*))$", "nodes answer with these only")
+	assert.Contains(t, text, "- ^(?:(?:orders)|(?:invoices.*))$", "nodes must be asked for only these queues")
 	assert.Contains(t, text, "regex: ^(?:(?:orders)|(?:invoices.*))$",
-		"and those that do not know how are filtered")
-	assert.NotContains(t, PrometheusConf(Stack{Name: "test"}), "/metrics/detailed", "unless there are some")
+		"Prometheus must filter for nodes that ignore the parameter")
+	assert.NotContains(t, PrometheusConf(Stack{Name: "test"}), "/metrics/detailed",
+		"there must be no per-queue job without monitored queues")
 }
 
-func TestWhatIsReadOverTLS(t *testing.T) {
-	config := monitored
+func TestScrapingOverTLS(t *testing.T) {
+	config := monitoredConfig
 	config.TLS = topology.TLSRequired
 	s := stackOf(t, config)
 	text := PrometheusConf(s)
-	assert.Equal(t, 6, strings.Count(text, ":15691"), "nodes, and chosen queues on them")
+	assert.Equal(t, 6, strings.Count(text, ":15691"), "three nodes in each of two jobs")
 	assert.Equal(t, 1, strings.Count(text, ":8406"), "the load balancer")
-	assert.Equal(t, 6, strings.Count(text, "scheme: https"), "these, and both pages")
+	assert.Equal(t, 6, strings.Count(text, "scheme: https"),
+		"all connections except those to the agents use TLS")
 	assert.Equal(t, 6, strings.Count(text, "server_name: 127.0.0.1"),
-		"an operator's own certificate may have nothing but what clients connect to")
+		"a custom certificate may include only the address that clients connect to")
 	assert.Contains(t, WebConf(s, testSecrets), "cert_file: "+CertificatePath)
 
 	config.TLSNames = []string{"rabbit.example.com"}

@@ -7,45 +7,47 @@ import (
 	"warren/topology"
 )
 
-// jobQueues is what the readings of chosen queues are called.
+// jobQueues is the name of the Prometheus job that scrapes the individually monitored queues.
 const jobQueues = "rabbitmq-queues"
 
-// queueInterval is between two readings of chosen queues. A node looks at all of its queues for it, which
-// costs far more than the totals do.
+// queueInterval is the scrape interval for individually monitored queues. It is longer than scrapeInterval
+// because a node has to examine all of its queues, which costs far more than reporting totals.
 const queueInterval = 15 * time.Second
 
-// watchedQueues returns the expressions for all queues whose individual metrics are read.
+// watchedQueues returns the regular expressions for all queues whose individual metrics are scraped.
 func (s Stack) watchedQueues() []string { return topology.WatchedQueues(s.Queues, s.Backlogs) }
 
-// queueScrape reads chosen queues, each by itself. Nodes from 4.3 on answer with these only. Of what others
-// answer, Prometheus keeps these only.
+// queueScrape returns the scrape job for the individually monitored queues. RabbitMQ 4.3 and later return
+// only the matching queues. Older series return all queues, so Prometheus filters the result as well.
 func (s Stack) queueScrape() scrapeConfig {
-	chosen := topology.QueuePattern(s.watchedQueues())
+	pattern := topology.QueuePattern(s.watchedQueues())
 	return scrapeConfig{
-		Name: jobQueues, Interval: duration(queueInterval), Timeout: duration(queueInterval - time.Second),
-		Path: "/metrics/detailed",
+		Name: jobQueues, Interval: formatDuration(queueInterval),
+		Timeout: formatDuration(queueInterval - time.Second),
+		Path:    "/metrics/detailed",
 		Params: map[string][]string{
-			"family": {"queue_coarse_metrics", "queue_consumer_count"}, "queue": {chosen},
+			"family": {"queue_coarse_metrics", "queue_consumer_count"}, "queue": {pattern},
 		},
-		Targets:  static("node", s.Nodes),
-		Relabels: []relabel{{From: []string{"queue"}, Regex: chosen, Action: "keep"}},
+		Targets:  staticConfigs("node", s.Nodes),
+		Relabels: []relabel{{From: []string{"queue"}, Regex: pattern, Action: "keep"}},
 	}
 }
 
-// queueMetric is a metric of each queue whose name matches one of some regular expressions. While the leader
-// changes, two nodes can report the same queue.
+// queueMetric returns an expression for a metric of each queue whose name matches one of the regular
+// expressions. It takes the maximum, because two nodes can report the same queue during a leader change.
 func queueMetric(name string, queues ...string) string {
 	return fmt.Sprintf(`max by (vhost, queue) (rabbitmq_detailed_queue_%s{job=%q,queue=~%q})`, name, jobQueues,
 		topology.QueuePattern(queues))
 }
 
-// isNoStream leaves out streams, which count all that they keep as ready. Their reductions are always 0.
-func isNoStream(queues ...string) string {
+// isNotStream returns an expression that filters out streams, which count all retained messages as ready.
+// It relies on the fact that a stream always reports 0 reductions.
+func isNotStream(queues ...string) string {
 	return queueMetric("process_reductions_total", queues...) + ` > 0`
 }
 
-// chosenQueueRules are alerts about individual queues.
-func chosenQueueRules(s Stack) []Rule {
+// monitoredQueueRules returns the alerts about individual queues.
+func monitoredQueueRules(s Stack) []Rule {
 	var rules []Rule
 	if len(s.Queues) > 0 {
 		rules = append(rules, nobodyConsumesRule(s))
@@ -62,32 +64,34 @@ func chosenQueueRules(s Stack) []Rule {
 func nobodyConsumesRule(s Stack) Rule {
 	return Rule{
 		Name: "NobodyConsumes",
-		When: "messages wait in a [chosen queue](#chosen-queues), and nobody consumes them",
+		When: "messages are waiting in a [monitored queue](#chosen-queues) that has no consumers",
 		Expr: queueMetric("consumers", s.Queues...) + ` == 0 and ` + queueMetric("messages_ready", s.Queues...) +
-			` > 0 and ` + isNoStream(s.Queues...),
-		For:      lasting,
+			` > 0 and ` + isNotStream(s.Queues...),
+		For:      whenSustained,
 		Severity: Warning,
-		Summary: "Messages wait in queue {{ $labels.queue }} of {{ $labels.vhost }}, " +
-			"and nobody consumes them.",
+		Summary: "Messages are waiting in queue {{ $labels.queue }} in virtual host {{ $labels.vhost }}, " +
+			"which has no consumers.",
 		Description: RunbookNobodyConsumes,
 		Fix:         []string{"warren status --queues --stack " + s.Name},
 	}
 }
 
-// backlogRule counts unacknowledged messages too, because a slow consumer without a prefetch limit holds the
-// whole backlog.
+// backlogRule returns the alert for a backlog limit. It counts unacknowledged messages too, because a slow
+// consumer without a prefetch limit holds the whole backlog.
 func backlogRule(s Stack, b topology.Backlog) Rule {
 	return Rule{
 		Name:     "QueueBacklog",
-		When:     "a queue contains more messages than [your limit](#backlog-alerts), for as long as you choose",
-		Expr:     fmt.Sprintf(`%s > %d and %s`, queueMetric("messages", b.Queues), b.Messages, isNoStream(b.Queues)),
+		When:     "a queue contains more messages than [your limit](#backlog-alerts) for the configured duration",
+		Expr:     fmt.Sprintf(`%s > %d and %s`, queueMetric("messages", b.Queues), b.Messages, isNotStream(b.Queues)),
 		For:      b.For.Value(),
 		Severity: Warning,
 		// A queue can exceed several limits, and the labels of these alerts must differ.
-		Labels:  map[string]string{"limit": fmt.Sprintf("%d messages for %s", b.Messages, b.For)},
-		Summary: "Queue {{ $labels.queue }} of {{ $labels.vhost }} contains {{ $value | humanize }} messages.",
-		Description: "Consumers do not keep up with the publishers. If the queue keeps growing, it fills the " +
-			"disk or reaches its length limit.",
+		Labels: map[string]string{"limit": fmt.Sprintf("%d messages for %s", b.Messages, b.For)},
+		Summary: "Queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} contains {{ $value | humanize " +
+			"}} messages.",
+		Description: "Consumers are not keeping up with the publishers. If the queue keeps growing, it will " +
+			"fill the " +
+			"disk or reach its length limit.",
 		Fix: []string{"warren status --queues --stack " + s.Name},
 	}
 }
@@ -95,31 +99,34 @@ func backlogRule(s Stack, b topology.Backlog) Rule {
 func queuesNotReadRule(s Stack) Rule {
 	return Rule{
 		Name:     "QueuesNotRead",
-		When:     "a node runs, and does not tell about chosen queues",
+		When:     "a node is running, but is not reporting the metrics of the monitored queues",
 		Expr:     `up{job="` + jobQueues + `"} == 0 and on (node) up{job="rabbitmq"} == 1`,
 		For:      afterRestart,
 		Severity: Warning,
-		Summary:  "Node {{ $labels.node }} runs, but does not report the metrics of the chosen queues.",
-		Description: "Nobody is told when these queues have no consumers. RabbitMQ may refuse the regular " +
-			"expressions of warren:monitoring, or the node has too many queues to answer in time. Prometheus' " +
-			"page says which, under Status, Target health.",
+		Summary: "Node {{ $labels.node }} is running, but is not reporting the metrics of the monitored " +
+			"queues.",
+		Description: "Alerts about these queues cannot fire. Either RabbitMQ rejects the regular expressions in " +
+			"warren:monitoring, or the node has too many queues to respond in time. The Prometheus web UI shows " +
+			"the cause under Status > Target health.",
 		Fix: []string{"pulumi config get warren:monitoring --stack " + s.Name},
 	}
 }
 
-// chosenQueuePanels are plots of chosen queues.
-func chosenQueuePanels(s Stack) []Panel {
+// monitoredQueuePanels returns the panels for the individually monitored queues.
+func monitoredQueuePanels(s Stack) []Panel {
 	if len(s.watchedQueues()) == 0 {
 		return nil
 	}
-	const legend = "{{queue}} of {{vhost}}"
+	const legend = "{{queue}} in {{vhost}}"
 	return []Panel{
 		{
-			Title: "Messages in chosen queues", Help: "Those that warren:monitoring names.", Unit: Count,
+			Title: "Messages in monitored queues", Help: "The queues that are listed in warren:monitoring.",
+			Unit:    Count,
 			Queries: []Query{{queueMetric("messages", s.watchedQueues()...), legend}},
 		},
 		{
-			Title: "Consumers of chosen queues", Help: "A queue without any grows.", Unit: Count,
+			Title: "Consumers of monitored queues", Help: "Messages pile up in a queue that has no consumers.",
+			Unit:    Count,
 			Queries: []Query{{queueMetric("consumers", s.watchedQueues()...), legend}},
 		},
 	}

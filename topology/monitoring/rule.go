@@ -11,87 +11,91 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Severity says who must know of an alert, and how soon.
+// Severity indicates how urgently an alert needs attention.
 type Severity string
 
 const (
 	// Critical means that clients are affected now.
 	Critical Severity = "critical"
-	// Warning means that clients are served, and that less may fail than before, or that something is about to
+	// Warning means that clients are still being served, but redundancy is reduced or a resource is about to
 	// run out.
 	Warning Severity = "warning"
 )
 
-// Rule is an alert: what must hold, for how long, and what it means. Summary and Fix are templates of
-// Prometheus, in which labels of the expression stand for nodes and containers.
+// Rule defines an alert: its condition, how long the condition must hold, and what it means. Summary and
+// Fix are Prometheus templates, which can refer to the node and container through the labels of the
+// expression.
 type Rule struct {
 	Name string
-	// When says in words, in Markdown, when it fires. The table in docs/monitoring.md is generated from it.
+	// When describes the condition in Markdown. The table in docs/monitoring.md is generated from it.
 	When string
-	// Expr is an expression of PromQL. The alert fires for every series that it returns.
+	// Expr is a PromQL expression. The alert fires for every series that it returns.
 	Expr string
-	// For is how long a series must be there before the alert fires.
+	// For is how long Expr must return a series before the alert fires.
 	For      time.Duration
 	Severity Severity
-	// Labels are added to those of the series.
+	// Labels are added to the labels of the series.
 	Labels map[string]string
-	// Summary says in one line what was seen.
+	// Summary describes the observation in one line.
 	Summary string
-	// Description says what that does to the cluster and its clients.
+	// Description explains the impact on the cluster and its clients.
 	Description string
-	// Fix are the commands to run first, in order.
+	// Fix lists the first commands to run, in order.
 	Fix []string
-	// Inhibits are the alerts that this one explains: Alertmanager holds them back while it fires. If
-	// InhibitsOn names labels, it does so only for those that have the same values there.
+	// Inhibits lists the alerts that this alert explains, and that Alertmanager suppresses while it is firing.
+	// If InhibitsOn lists labels, only alerts with the same values for these labels are suppressed.
 	Inhibits, InhibitsOn []string
 }
 
-// How long something must last before an alert fires. A roll fires none: it stops one node after the other,
-// and each is away for less than a minute, or for two on a slow machine.
+// The scrape interval, and the times for which a condition must hold before an alert fires. A rolling
+// restart does not fire any alert, because it stops one node at a time, and each node is down for less than
+// a minute (or two on a slow machine).
 const (
-	// scrapeInterval is between two readings of the metrics. Nodes count theirs every five seconds.
+	// scrapeInterval is the time between two scrapes. Nodes update their metrics every five seconds.
 	scrapeInterval = 5 * time.Second
-	// atOnce is for what no deployment brings about.
-	atOnce = 0
-	// soon outlasts a reading that failed, and the seconds in which the parts of a cluster see the same
-	// failure one after the other.
-	soon = 3 * scrapeInterval
-	// twoObservations outlasts one look of an agent at the queues, which it takes every 15 s, and which may have
-	// seen an election.
-	twoObservations = 30 * time.Second
-	// afterRestart outlasts the restart of a node.
+	// immediately is for conditions that a deployment never causes.
+	immediately = 0
+	// afterThreeScrapes tolerates a failed scrape, and the few seconds that the parts of a cluster need to
+	// notice the same failure.
+	afterThreeScrapes = 3 * scrapeInterval
+	// afterTwoObservations tolerates a single observation that happened to catch an election. The agent
+	// observes the queues every 15 seconds.
+	afterTwoObservations = 30 * time.Second
+	// afterRestart is longer than the restart of a node.
 	afterRestart = 2 * time.Minute
-	// lasting is for what takes a while to tell from a peak.
-	lasting = 10 * time.Minute
+	// whenSustained is for conditions that take a while to distinguish from a spike.
+	whenSustained = 10 * time.Minute
 )
 
-// Rules are the alerts of a stack.
+// Rules returns the alerts of a stack.
 func Rules(s Stack) []Rule {
-	rules := slices.Concat(nodeRules(s), resourceRules(s), queueRules(s), chosenQueueRules(s), balancerRules(s),
+	rules := slices.Concat(nodeRules(s), resourceRules(s), queueRules(s), monitoredQueueRules(s),
+		balancerRules(s),
 		agentRules(s), certificateRules(s))
-	if s.Prefix == "" { // another Prometheus watches itself
-		rules = append(rules, watchRules(s)...)
+	if s.Prefix == "" { // An external Prometheus is responsible for monitoring itself.
+		rules = append(rules, selfMonitoringRules(s)...)
 	}
 	for i, r := range rules {
-		rules[i].Expr = s.scoped(r.Expr)
+		rules[i].Expr = s.withJobPrefix(r.Expr)
 	}
 	return rules
 }
 
-// doctor is the command that tells more than any alert.
-func (s Stack) doctor() string { return "warren doctor --stack " + s.Name }
+// doctorCommand returns the command that diagnoses the stack in more detail than an alert can.
+func (s Stack) doctorCommand() string { return "warren doctor --stack " + s.Name }
 
-// logs are the last lines of the container that an alert names.
-const logs = "docker logs --tail 50 {{ $labels.container }}"
+// logsCommand prints the last log lines of the container that an alert refers to.
+const logsCommand = "docker logs --tail 50 {{ $labels.container }}"
 
-// ruleFile is a file of rules as Prometheus reads it.
+// ruleFile is a Prometheus rule file.
 type ruleFile struct {
 	Groups []ruleGroup `yaml:"groups"`
 }
 
 type ruleGroup struct {
 	Name string `yaml:"name"`
-	// Interval is given because another Prometheus may evaluate less often than the alerts need.
+	// Interval is set explicitly, because an external Prometheus may evaluate rules less often than the alerts
+	// require.
 	Interval string      `yaml:"interval"`
 	Rules    []alertRule `yaml:"rules"`
 }
@@ -104,47 +108,47 @@ type alertRule struct {
 	Annotations map[string]string `yaml:"annotations"`
 }
 
-// The annotations of an alert.
+// The annotations and labels of an alert.
 const (
 	AnnotationSummary     = "summary"
 	AnnotationDescription = "description"
 	AnnotationFix         = "fix"
-	// LabelSeverity is the label with an alert's severity, LabelStack that with the name of its stack.
+	// LabelSeverity contains an alert's severity, and LabelStack contains the name of its stack.
 	LabelSeverity = "severity"
 	LabelStack    = "stack"
 )
 
-// RuleGroup is the name of the group with the alerts of a stack.
+// RuleGroup returns the name of the rule group that contains a stack's alerts.
 func RuleGroup(stack string) string { return "warren-" + stack }
 
-// RuleFile renders alerts of a stack as a file of rules.
+// RuleFile renders the given alerts as a Prometheus rule file.
 func RuleFile(stack string, rules []Rule) string {
-	return render(ruleFile{[]ruleGroup{groupOf(stack, rules)}})
+	return renderYAML(ruleFile{[]ruleGroup{groupOf(stack, rules)}})
 }
 
-// Watchdog is the name of the alert that always fires. A dead man's switch that stops receiving it knows that
-// Prometheus or Alertmanager is down. It is not one of the [Rules], and is not exported to another
+// Watchdog is the name of the alert that always fires. When a dead man's switch stops receiving it,
+// Prometheus or Alertmanager is down. It is not included in [Rules], and is not exported to an external
 // Prometheus.
 const Watchdog = "Watchdog"
 
 // OwnRuleFile renders the rule file of the stack's own Prometheus, which includes the watchdog alert.
 func OwnRuleFile(s Stack) string {
-	watchdog := ruleGroup{Name: "watchdog", Interval: duration(scrapeInterval), Rules: []alertRule{{
+	watchdog := ruleGroup{Name: "watchdog", Interval: formatDuration(scrapeInterval), Rules: []alertRule{{
 		Alert: Watchdog, Expr: "vector(1)", Labels: map[string]string{LabelSeverity: "none"},
 		Annotations: map[string]string{AnnotationSummary: "This alert always fires, to show that alerting works."},
 	}}}
-	return render(ruleFile{[]ruleGroup{groupOf(s.Name, Rules(s)), watchdog}})
+	return renderYAML(ruleFile{[]ruleGroup{groupOf(s.Name, Rules(s)), watchdog}})
 }
 
 func groupOf(stack string, rules []Rule) ruleGroup {
-	group := ruleGroup{Name: RuleGroup(stack), Interval: duration(scrapeInterval)}
+	group := ruleGroup{Name: RuleGroup(stack), Interval: formatDuration(scrapeInterval)}
 	for _, r := range rules {
 		labels := map[string]string{LabelSeverity: string(r.Severity), LabelStack: stack}
 		maps.Copy(labels, r.Labels)
 		group.Rules = append(group.Rules, alertRule{
 			Alert:  r.Name,
 			Expr:   r.Expr,
-			For:    duration(r.For),
+			For:    formatDuration(r.For),
 			Labels: labels,
 			Annotations: map[string]string{
 				AnnotationSummary: r.Summary, AnnotationDescription: r.Description,
@@ -155,8 +159,9 @@ func groupOf(stack string, rules []Rule) ruleGroup {
 	return group
 }
 
-// duration writes whole seconds as Prometheus takes them; none is empty.
-func duration(d time.Duration) string {
+// formatDuration formats a duration in Prometheus notation, in whole seconds or minutes. It returns an
+// empty string for zero.
+func formatDuration(d time.Duration) string {
 	switch {
 	case d == 0:
 		return ""
@@ -167,12 +172,12 @@ func duration(d time.Duration) string {
 	}
 }
 
-// header tells who opens a file where it comes from.
-const header = "# Generated by Warren: change the stack's configuration, not this file.\n"
+// header is the first line of every generated YAML file.
+const header = "# Generated by Warren. Do not edit this file; change the stack's configuration instead.\n"
 
-// render writes a file as YAML. It fails only for values that YAML does not have, which are not in these
-// types.
-func render(file any) string {
+// renderYAML encodes a file as YAML. It panics if the value cannot be encoded, which cannot happen with the
+// types in this package.
+func renderYAML(file any) string {
 	var text bytes.Buffer
 	text.WriteString(header)
 	encoder := yaml.NewEncoder(&text)

@@ -17,25 +17,25 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// testStack is a stack of three nodes.
+// testStack returns a monitored stack of three nodes.
 func testStack(t *testing.T) Stack {
 	t.Helper()
-	return stackOf(t, monitored)
+	return stackOf(t, monitoredConfig)
 }
 
-var monitored = topology.Config{Monitoring: topology.MonitoringConfig{
+var monitoredConfig = topology.Config{Monitoring: topology.MonitoringConfig{
 	Enabled: true, Queues: []string{"orders", "invoices.*"}, Targets: []string{"orders.example.com:9100"},
 	Backlogs: []topology.Backlog{{Queues: "orders", Messages: 1000, For: "5m"}},
 }}
 
-// threeHosts are those of a stack on several.
+// threeHosts contains the hosts of a multi-host stack.
 var threeHosts = []topology.Host{
 	{Name: "h1", Engine: "tcp://192.0.2.1:2376", Address: "192.0.2.1"},
 	{Name: "h2", Engine: "tcp://192.0.2.2:2376", Address: "192.0.2.2"},
 	{Name: "h3", Engine: "tcp://192.0.2.3:2376", Address: "192.0.2.3"},
 }
 
-// stackOf is the stack of a configuration.
+// stackOf returns the Stack for a configuration.
 func stackOf(t *testing.T, config topology.Config) Stack {
 	t.Helper()
 	cluster, err := stackconfig.New("test", config)
@@ -43,24 +43,26 @@ func stackOf(t *testing.T, config topology.Config) Stack {
 	return Of(cluster.Outputs(topology.Secrets{}))
 }
 
-// promtool runs Prometheus' own tool in a folder. Debian's package prometheus has it, and so has the
-// stack's image: with the tag cluster, the tests run it there.
-var promtool = func(t *testing.T) func(folder string, args ...string) (string, error) {
+// promtool returns a function that runs Prometheus' promtool in a directory. By default it uses the
+// promtool on PATH, which Debian's prometheus package provides. With the cluster build tag, it uses the
+// promtool in the stack's Prometheus image.
+var promtool = func(t *testing.T) func(dir string, args ...string) (string, error) {
 	t.Helper()
 	path, err := exec.LookPath("promtool")
 	if err != nil {
-		t.Skip("there is no promtool on PATH; tools/cluster-tests ./topology/monitoring takes that of the image")
+		t.Skip("promtool is not on PATH; run tools/cluster-tests ./topology/monitoring to use the promtool in " +
+			"the image")
 	}
-	return func(folder string, args ...string) (string, error) {
+	return func(dir string, args ...string) (string, error) {
 		command := exec.CommandContext(t.Context(), path, args...)
-		command.Dir = folder
+		command.Dir = dir
 		output, err := command.CombinedOutput()
 		return string(output), err
 	}
 }
 
-// ruleTests are scenarios as promtool takes them. JSON is YAML.
-func ruleTests(t *testing.T, of []scenario) []byte {
+// ruleTests converts scenarios to a promtool test file. The result is JSON, which is also valid YAML.
+func ruleTests(t *testing.T, selected []scenario) []byte {
 	t.Helper()
 	type sample struct {
 		Labels string `json:"labels"`
@@ -82,20 +84,20 @@ func ruleTests(t *testing.T, of []scenario) []byte {
 		Queries  []query  `json:"promql_expr_test"`
 	}
 	var tests []test
-	for _, s := range of {
-		one := test{Name: s.name, Interval: "5s"}
-		all := merge(healthy(), s.changes)
+	for _, s := range selected {
+		testCase := test{Name: s.name, Interval: "5s"}
+		all := merge(healthySeries(), s.changes)
 		for _, name := range slices.Sorted(maps.Keys(all)) {
-			one.Series = append(one.Series, series{name, all[name]})
+			testCase.Series = append(testCase.Series, series{name, all[name]})
 		}
-		for _, at := range slices.Sorted(maps.Keys(s.firing)) {
-			firing := query{Expr: `count by (alertname) (ALERTS{alertstate="firing"}) > bool 0`, EvalTime: at.String()}
-			for _, alert := range s.firing[at] {
+		for _, evalTime := range slices.Sorted(maps.Keys(s.firing)) {
+			firing := query{Expr: `count by (alertname) (ALERTS{alertstate="firing"}) > bool 0`, EvalTime: evalTime.String()}
+			for _, alert := range s.firing[evalTime] {
 				firing.Samples = append(firing.Samples, sample{fmt.Sprintf(`{alertname="%s"}`, alert), 1})
 			}
-			one.Queries = append(one.Queries, firing)
+			testCase.Queries = append(testCase.Queries, firing)
 		}
-		tests = append(tests, one)
+		tests = append(tests, testCase)
 	}
 	text, err := json.Marshal(map[string]any{
 		"rule_files": []string{"rules.yml"}, "evaluation_interval": "5s", "tests": tests,
@@ -104,18 +106,18 @@ func ruleTests(t *testing.T, of []scenario) []byte {
 	return text
 }
 
-// run lets promtool judge rules by scenarios.
-func run(t *testing.T, rules []Rule, of []scenario) (string, error) {
+// runScenarios tests the rules against the scenarios with promtool, and returns its output.
+func runScenarios(t *testing.T, rules []Rule, selected []scenario) (string, error) {
 	t.Helper()
-	tool, folder := promtool(t), t.TempDir()
-	require.NoError(t, os.Chmod(folder, 0o755)) // for the user in the image
-	require.NoError(t, os.WriteFile(filepath.Join(folder, "rules.yml"), []byte(RuleFile("test", rules)), 0o644))
-	require.NoError(t, os.WriteFile(filepath.Join(folder, "test.yml"), ruleTests(t, of), 0o644))
-	return tool(folder, "test", "rules", "test.yml")
+	tool, dir := promtool(t), t.TempDir()
+	require.NoError(t, os.Chmod(dir, 0o755)) // The user in the container must be able to read it.
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(RuleFile("test", rules)), 0o644))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "test.yml"), ruleTests(t, selected), 0o644))
+	return tool(dir, "test", "rules", "test.yml")
 }
 
 func TestAlertsFireWhenTheyShould(t *testing.T) {
-	output, err := run(t, Rules(testStack(t)), scenarios)
+	output, err := runScenarios(t, Rules(testStack(t)), scenarios)
 	require.NoErrorf(t, err, "%s", output)
 }
 
@@ -135,10 +137,10 @@ func TestEveryAlertHasAScenario(t *testing.T) {
 	assert.ElementsMatch(t, all, slices.Collect(maps.Keys(fired)))
 }
 
-func TestAlertsSayWhatToDo(t *testing.T) {
+func TestAlertsAreComplete(t *testing.T) {
 	seen := map[string]bool{}
 	for _, r := range Rules(testStack(t)) {
-		assert.False(t, seen[r.Name], "%s is there twice", r.Name)
+		assert.False(t, seen[r.Name], "%s is defined twice", r.Name)
 		seen[r.Name] = true
 		assert.NotEmpty(t, r.When, r.Name)
 		assert.NotEmpty(t, r.Summary, r.Name)
@@ -148,7 +150,7 @@ func TestAlertsSayWhatToDo(t *testing.T) {
 	}
 	for _, r := range Rules(testStack(t)) {
 		for _, name := range r.Inhibits {
-			assert.True(t, seen[name], "%s inhibits %s, which is no alert", r.Name, name)
+			assert.True(t, seen[name], "%s inhibits %s, which is not an alert", r.Name, name)
 		}
 	}
 }

@@ -1,56 +1,60 @@
 package monitoring
 
-// Runbook texts say what a problem does to a cluster and its clients. Those here are shared by an alert and
-// the doctor, so that both use the same words.
+// A runbook text explains the impact of a problem on a cluster and its clients. The texts in this file are
+// shared by the alerts and `warren doctor`, so that both describe a problem in the same words.
 
-// Of nodes.
+// Runbook texts about nodes.
 const (
-	RunbookNodeDown = "The node does not run. The others serve as long as they are a majority. Until it is " +
-		"back, the cluster survives fewer failures."
-	RunbookNodesSeparated = "The nodes run, but can't talk to each other: the network between them is cut, or " +
-		"they have different Erlang cookies. A majority keeps serving. A minority confirms nothing, and joins " +
-		"again by itself when the network works."
-	RunbookMemoryAlarm = "A node is short of memory. Publishers are blocked in the whole cluster until " +
-		"consumers have emptied the queues far enough."
-	RunbookDiskAlarm = "A node is short of disk space. Publishers are blocked in the whole cluster until more " +
-		"space is free. With a full disk the node would stop, and might lose data."
+	RunbookNodeDown = "The node is not running. The other nodes keep serving clients as long as they " +
+		"form a majority. Until the node is back, the cluster tolerates fewer failures."
+	RunbookNodesSeparated = "The nodes are running, but cannot communicate with each other. Either the " +
+		"network between them is down, or they have different Erlang cookies. The majority side keeps serving " +
+		"clients. The minority side cannot confirm messages, and rejoins automatically when the network recovers."
+	RunbookMemoryAlarm = "A node is low on memory. Publishers are blocked in the whole cluster until " +
+		"consumers have drained enough messages from the queues."
+	RunbookDiskAlarm = "A node is low on disk space. Publishers are blocked in the whole cluster until " +
+		"space is freed. If the disk fills up completely, the node will stop and may lose data."
 )
 
-// Of queues.
+// Runbook texts about queues.
 const (
-	RunbookQueueNoLeader = "The queue has no majority of its replicas. Nobody can publish to it or consume " +
-		"from it until enough of them are back. No confirmed message is lost."
-	RunbookElectionsRepeat = "A queue confirms nothing while it elects a leader. Elections are repeated when " +
-		"nodes vote too slowly, because their processors or disks are overloaded, or keep losing each other."
-	RunbookNothingConfirmed = "Publishers get no confirms. Their queues are full and reject messages, or have " +
-		"no majority, or an alarm blocks them. What is not confirmed is not stored."
-	RunbookTooFewReplicas = "The queue survives the failure of fewer nodes than it should. It was declared " +
-		"while nodes were missing, or a node has lost its replica."
-	RunbookReplicaOffline = "The queue works as long as a majority of its replicas are online. Until all are, " +
-		"it survives the failure of fewer nodes than it should."
-	RunbookQueueDown = "A classic queue can be used only while its node runs. Its messages are on that node's " +
-		"disk and nowhere else."
-	RunbookNobodyConsumes = "The queue has messages but no consumers. They stay there until a consumer " +
-		"connects."
-	RunbookLeadersNotSpread = "A queue's leader does most of its work. After some nodes have restarted, most " +
-		"leaders are on the others, which then carry most of the load."
+	RunbookQueueNoLeader = "A majority of the queue's replicas is unavailable. Clients cannot publish to " +
+		"the queue or consume from it until enough replicas are back. No confirmed messages are lost."
+	RunbookElectionsRepeat = "A queue cannot confirm messages while it is electing a leader. Elections " +
+		"repeat when nodes vote too slowly because their CPUs or disks are overloaded, or when nodes keep " +
+		"losing their connections to each other."
+	RunbookNothingConfirmed = "Publishers are not receiving confirms. Their queues may be full and rejecting " +
+		"messages or may have lost their majority, or an alarm may be blocking the publishers. Messages that " +
+		"have not been confirmed are not safely stored."
+	RunbookTooFewReplicas = "The queue tolerates fewer node failures than it should. Either it was " +
+		"declared while nodes were missing, or a node has lost its replica."
+	RunbookReplicaOffline = "The queue keeps working as long as a majority of its replicas is online. " +
+		"Until all replicas are back, it tolerates fewer node failures than it should."
+	RunbookQueueDown = "A classic queue is available only while its node is running. Its messages are " +
+		"stored only on that node's disk."
+	RunbookNobodyConsumes = "The queue contains messages but has no consumers. The messages stay in the " +
+		"queue until a consumer connects."
+	RunbookLeadersNotSpread = "A queue's leader does most of the queue's work. After some nodes have " +
+		"restarted, most leaders are on the remaining nodes, which then carry most of the load."
 )
 
-// Of what is around the nodes.
+// Runbook texts about load balancers, certificates, monitoring and other supporting components.
 const (
-	RunbookLoadBalancerDown = "Clients that know only this load balancer are cut off. Those that know another " +
-		"one, or the nodes, are not."
-	RunbookServerDown = "The node serves, but the load balancer sends it no clients. Its health check fails, " +
-		"its name leads to an old address, or the network between the two is cut. Or the node has just come " +
-		"back, and the load balancer is about to notice."
-	RunbookCertificateFails = "When a certificate has expired or does not fit, clients refuse to connect. " +
-		"Open connections stay open. `warren renew` renews the stack's own certificates without a restart. If " +
-		"the stack has a certificate of yours, pass the new one to that command."
-	RunbookKeepalivedDown = "A container that lets its host take over the virtual address is missing. The " +
-		"address does not move to this host any more. If no other host has it, its clients have no connection."
-	RunbookMonitoringDown = "Clients are not affected. Alerts need one Prometheus and one Alertmanager. A " +
-		"stack on several hosts has two of each, and a stack on one machine has no spare. Grafana is not needed " +
-		"for alerts."
-	RunbookSidecarUnhealthy = "One of Warren's sidecar containers can't do its work. Its log " +
-		"says what is missing. `pulumi up` repairs it, or says why it can't."
+	RunbookLoadBalancerDown = "Clients that use only this load balancer cannot connect. Clients that can " +
+		"also use another load balancer, or connect to the nodes directly, are not cut off."
+	RunbookServerDown = "The node is working, but the load balancer is not sending clients to it. The " +
+		"health check may be failing, the node's name may resolve to an old address, or the network between the " +
+		"two may be down. It is also possible that the node has just come back and the load balancer has not " +
+		"noticed yet."
+	RunbookCertificateFails = "Clients refuse to connect if a certificate has expired or does not match. " +
+		"Existing connections stay open. `warren renew` renews the stack's own certificates without a restart. " +
+		"If the stack uses your own certificate, pass the new certificate to that command."
+	RunbookKeepalivedDown = "The keepalived container that lets this host take over the virtual address is " +
+		"missing, so the address can no longer move to this host. If no other host has the address, clients " +
+		"that use it cannot connect."
+	RunbookMonitoringDown = "Clients are not affected. Alerting requires one Prometheus and one " +
+		"Alertmanager. A multi-host stack has two of each, but a stack on a single machine has no spare. " +
+		"Grafana is not required for alerting."
+	RunbookSidecarUnhealthy = "One of Warren's sidecar containers cannot do its work. Its log shows what is " +
+		"missing. `pulumi up` repairs the container, or explains why it cannot."
 )

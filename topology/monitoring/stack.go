@@ -1,6 +1,7 @@
-// Package monitoring says how a stack is watched: what Prometheus reads, which alerts there are, and what
-// each means. It is pure. The Pulumi program gives its files to the stack's own Prometheus, and `warren
-// monitoring export` writes them for another one.
+// Package monitoring defines how a stack is monitored: the targets that Prometheus scrapes, the alerts with
+// their explanations, and the dashboards. It performs no I/O. The Pulumi program installs the rendered
+// files in the stack's own Prometheus, and `warren monitoring export` writes them for an external
+// Prometheus.
 package monitoring
 
 import (
@@ -13,51 +14,54 @@ import (
 	"warren/topology"
 )
 
-// Stack is what is watched.
+// Stack describes a stack from the point of view of a Prometheus that monitors it.
 type Stack struct {
 	Name string
-	// Network is the name of the Docker network that it is on.
+	// Network is the name of the stack's Docker network.
 	Network string
-	// Username is the user of the pages of Prometheus and Alertmanager.
+	// Username is the user for the web UIs of Prometheus and Alertmanager.
 	Username string
-	// TLS tells that the metrics of nodes and load balancers are read over TLS, and that Prometheus and
-	// Alertmanager show their pages over it.
+	// TLS reports whether nodes and load balancers are scraped over TLS, and whether Prometheus and
+	// Alertmanager serve their web UIs over TLS.
 	TLS bool
-	// Prefix begins the names of jobs in a Prometheus that may watch other stacks, and other things, as well.
+	// Prefix is prepended to the job names in an external Prometheus, which may also monitor other stacks and
+	// services.
 	Prefix string
-	// Queues are regular expressions of names of queues that are watched each by itself.
+	// Queues are regular expressions for the names of the queues that are monitored individually.
 	Queues []string
 	// Backlogs are the backlog alerts.
 	Backlogs []topology.Backlog
-	// Applications are the addresses of applications with metrics of their own.
+	// Applications are the addresses of applications that export their own metrics.
 	Applications []string
-	// ServerName is a name or an address that all their certificates have; empty without TLS.
+	// ServerName is a name or address that all of the stack's certificates are valid for. It is empty without
+	// TLS.
 	ServerName string
 	Nodes      []Target
 	Balancers  []Target
-	// Agents are those of the nodes.
+	// Agents are the nodes' agents.
 	Agents []Target
-	// Prometheuses and Alertmanagers are the stack's own.
+	// Prometheuses and Alertmanagers are the stack's own monitoring servers.
 	Prometheuses, Alertmanagers []Target
 }
 
-// Target is something that has metrics.
+// Target is an endpoint that Prometheus scrapes.
 type Target struct {
-	// Address is where they are, as host:port on the stack's network.
+	// Address is the host:port at which Prometheus reaches the target.
 	Address string
-	// Name is what the label of a target says it is: a node's host name, or a load balancer's name.
+	// Name identifies the target in labels. It is a node's host name or a load balancer's name, for example.
 	Name string
-	// Container is the name of its container.
+	// Container is the name of the target's container.
 	Container string
 }
 
-// Of returns what the stack's first own Prometheus watches.
+// FromFirstHost returns the stack as seen by the first of its own Prometheus servers.
 func Of(outputs topology.Outputs) Stack { return From(outputs, outputs.LoadBalancer.Host) }
 
-// From returns what the stack's own Prometheus on a host watches.
+// FromHost returns the stack as seen by its own Prometheus on the given host.
 func From(outputs topology.Outputs, host string) Stack { return seenFrom(outputs, host, "") }
 
-// WatchedBy is what is watched of a stack by the Prometheus that its outputs name.
+// FromOutputs returns the stack as seen by the Prometheus that is named in its outputs, which is either an
+// external Prometheus or its own.
 func WatchedBy(outputs topology.Outputs) Stack {
 	if outputs.Monitoring != nil && outputs.Monitoring.Remote != "" {
 		return FromAnywhere(outputs)
@@ -65,81 +69,86 @@ func WatchedBy(outputs topology.Outputs) Stack {
 	return Of(outputs)
 }
 
-// FromAnywhere is what is watched of a stack by a Prometheus elsewhere: at the addresses of the stack's
-// hosts, or if it has none, on its network. Such a Prometheus may be on the networks of several stacks, each
-// with a rabbit1. Docker finds the right one by its name and that of its network.
+// FromExternal returns the stack as seen by an external Prometheus. The targets are reached at the
+// addresses of the stack's hosts or, if it has no hosts, on its Docker network. An external Prometheus may
+// be attached to the networks of several stacks that each have a rabbit1, so the names are qualified with
+// the network name.
 func FromAnywhere(outputs topology.Outputs) Stack {
-	const nowhere = "-" // no host has this name
+	const nowhere = "-" // This is not a valid host name, so every host counts as remote.
 	s := seenFrom(outputs, nowhere, "."+outputs.Network)
 	s.Prefix = outputs.Network + "-"
 	return s
 }
 
-// jobs are what the readings of all kinds of targets are called.
+// jobs lists the names of the Prometheus jobs that receive Stack.Prefix.
 var jobs = []string{jobNodes, jobBalancers, jobAgents, jobQueues, jobApplications}
 
-// scoped is an expression about the stack's own jobs.
-func (s Stack) scoped(expr string) string {
+// withJobPrefix adds the stack's prefix to the job names in a PromQL expression.
+func (s Stack) withJobPrefix(expr string) string {
 	for _, job := range jobs {
 		expr = strings.ReplaceAll(expr, `job="`+job+`"`, `job="`+s.Prefix+job+`"`)
 	}
 	return expr
 }
 
-// seenFrom is a stack with the addresses by which containers on one of its hosts reach it. The domain ends
-// the names of containers on the same network.
-func seenFrom(outputs topology.Outputs, here, domain string) Stack {
-	at := func(host, name string, port int) string {
+// seenFrom returns the stack with the addresses that a container on localHost uses to reach it. The domain
+// is appended to the names of containers on the same Docker network.
+func seenFrom(outputs topology.Outputs, localHost, domain string) Stack {
+	addressOf := func(host, name string, port int) string {
 		for _, h := range outputs.Hosts {
-			if h.Name == host && host != here {
-				return onNetwork(h.Address, port)
+			if h.Name == host && host != localHost {
+				return hostPort(h.Address, port)
 			}
 		}
-		return onNetwork(name+domain, port)
+		return hostPort(name+domain, port)
 	}
+
 	s := Stack{
 		Name: outputs.Stack, Network: outputs.Network, Username: outputs.Username,
 		TLS: outputs.HasTLS(), ServerName: serverName(outputs),
 	}
 	if outputs.Monitoring != nil {
-		s.Queues, s.Applications = outputs.Monitoring.Queues, outputs.Monitoring.Targets
+		s.Queues = outputs.Monitoring.Queues
+		s.Applications = outputs.Monitoring.Targets
 		s.Backlogs = outputs.Monitoring.Backlogs
 	}
+
 	for _, m := range outputs.Monitors() {
 		target := func(container, publishedURL, localAddress string) Target {
 			t := Target{
 				Address: localAddress, Name: strings.TrimPrefix(container, outputs.Network+"-"), Container: container,
 			}
-			if published, err := url.Parse(publishedURL); err == nil && m.Host != here {
+			if published, err := url.Parse(publishedURL); err == nil && m.Host != localHost {
 				t.Address = published.Host
 			}
 			return t
 		}
 		s.Prometheuses = append(s.Prometheuses,
-			target(m.Prometheus, m.PrometheusURL, onNetwork("localhost", topology.PrometheusWebPort)))
+			target(m.Prometheus, m.PrometheusURL, hostPort("localhost", topology.PrometheusWebPort)))
 		s.Alertmanagers = append(s.Alertmanagers, target(m.Alertmanager, m.AlertmanagerURL,
-			onNetwork(topology.AlertmanagerHost, topology.AlertmanagerWebPort)))
+			hostPort(topology.AlertmanagerHost, topology.AlertmanagerWebPort)))
 	}
+
 	nodePort, balancerPort := topology.MetricsPorts(s.TLS)
 	for _, n := range outputs.Nodes {
 		s.Nodes = append(s.Nodes, Target{
-			Address: at(n.Host, n.Name, nodePort), Name: n.Name, Container: n.Container,
+			Address: addressOf(n.Host, n.Name, nodePort), Name: n.Name, Container: n.Container,
 		})
 		s.Agents = append(s.Agents, Target{
-			Address: at(n.Host, n.Name, topology.AgentPort), Name: n.Name, Container: n.Container,
+			Address: addressOf(n.Host, n.Name, topology.AgentPort), Name: n.Name, Container: n.Container,
 		})
 	}
 	for _, b := range outputs.LoadBalancers {
 		s.Balancers = append(s.Balancers, Target{
-			Address: at(b.Host, topology.LoadBalancerHost, balancerPort),
+			Address: addressOf(b.Host, topology.LoadBalancerHost, balancerPort),
 			Name:    strings.TrimPrefix(b.Container, outputs.Network+"-"), Container: b.Container,
 		})
 	}
 	return s
 }
 
-// serverName is what all certificates of a stack have: the name or the address by which clients reach it. An
-// operator's own certificate need not have the host names on the network.
+// serverName returns the name or address that clients use to reach the stack, which all of its certificates
+// include. A custom certificate does not necessarily include the host names on the Docker network.
 func serverName(outputs topology.Outputs) string {
 	management, err := url.Parse(outputs.ManagementURL)
 	if err != nil || !outputs.HasTLS() {
@@ -148,12 +157,12 @@ func serverName(outputs topology.Outputs) string {
 	return cmp.Or(outputs.TLSServerName, management.Hostname())
 }
 
-// quorum is the smallest number of nodes that is a majority.
+// quorum returns the number of nodes that form a majority.
 func (s Stack) quorum() int { return len(s.Nodes)/2 + 1 }
 
-func onNetwork(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
+func hostPort(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
 
-// Exported are the files for a Prometheus and a Grafana elsewhere, by their names.
+// ExportFiles returns the files for an external Prometheus and Grafana, by file name.
 func Exported(outputs topology.Outputs) map[string]string {
 	s := FromAnywhere(outputs)
 	prefix := "warren-" + s.Name + "."

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// Prometheus and Alertmanager do not start with a cipher that Go's library calls otherwise.
+// Prometheus and Alertmanager fail to start unless every cipher name matches its name in crypto/tls.
 func TestCiphersHaveTheirNamesInGo(t *testing.T) {
 	for _, name := range ciphers {
 		assert.True(t, slices.ContainsFunc(tls.CipherSuites(), func(c *tls.CipherSuite) bool {

@@ -32,11 +32,11 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// Real programs judge the golden files: HAProxy checks every haproxy.cfg, and a node of its series boots with
-// every rabbitmq.conf, advanced.config and enabled_plugins.
+// These tests validate the golden files with the real programs. HAProxy checks every haproxy.cfg, and a
+// node of the matching series boots with every rabbitmq.conf, advanced.config and enabled_plugins.
 
-// imageOfSeries are the images there are. None can be built for 3.13, so that its files are checked by nobody
-// but the tests of the series before and after it.
+// imageOfSeries lists the available images. No image can be built for 3.13, so its files are covered only
+// indirectly, by the tests of the series before and after it.
 var imageOfSeries = map[topology.Series]string{
 	{Major: 3, Minor: 10}: "warren/rabbitmq:3.10",
 	{Major: 4, Minor: 0}:  "warren/rabbitmq:4.0",
@@ -45,7 +45,7 @@ var imageOfSeries = map[topology.Series]string{
 
 const (
 	bootDeadline = 6 * time.Minute
-	// Part of the banner, which is printed whatever the log level.
+	// startupMessage is part of the startup banner, which is printed at every log level.
 	startupMessage = " completed with "
 )
 
@@ -68,7 +68,8 @@ func TestHAProxyRejectsABrokenFile(t *testing.T) {
 	broken := bytes.ReplaceAll(conf, []byte("balance leastconn"), []byte("balance fairly"))
 	assert.ErrorContains(t, docker.checkHAProxyConf(t, broken), "balance only supports")
 	warned := bytes.ReplaceAll(conf, []byte("    timeout client 20d\n"), nil)
-	assert.ErrorContains(t, docker.checkHAProxyConf(t, warned), "missing timeouts", "warnings count as well")
+	assert.ErrorContains(t, docker.checkHAProxyConf(t, warned), "missing timeouts",
+		"warnings must be treated as errors")
 }
 
 func TestNodesBootWithTheGoldenFiles(t *testing.T) {
@@ -86,14 +87,16 @@ func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 			node, err := docker.bootNode(t, image, cluster, readAll(t, dir))
 			require.NoError(t, err)
 
-			// A join job gives the running node its administrator this way.
-			own := sampleSecrets.AgentPassword()
+			// A join job creates the administrator on a running node in the same way.
+			agentPassword := sampleSecrets.AgentPassword()
 			administrator, err := os.ReadFile(filepath.Join(dir, "administrator.json"))
 			require.NoError(t, err)
-			assert.Equal(t, "204", node.send(t, "POST", "/api/definitions", own, string(administrator)))
-			assert.Equal(t, wantInForce(cluster), node.eval(t, inForce(cluster)), "settings in force")
-			assert.Equal(t, "200", node.send(t, "GET", "/api/users", own, ""), "the agent may")
-			assert.Equal(t, "401", node.send(t, "GET", "/api/users", own+"x", ""))
+			assert.Equal(t, "204", node.send(t, "POST", "/api/definitions", agentPassword, string(administrator)))
+			assert.Equal(t, wantEffectiveSettings(cluster), node.eval(t, effectiveSettingsQuery(cluster)),
+				"effective settings")
+			assert.Equal(t, "200", node.send(t, "GET", "/api/users", agentPassword, ""),
+				"the agent must be able to list users")
+			assert.Equal(t, "401", node.send(t, "GET", "/api/users", agentPassword+"x", ""))
 		})
 	}
 }
@@ -108,9 +111,9 @@ func TestNodesRefuseABrokenFile(t *testing.T) {
 	assert.ErrorContains(t, err, "no_such_key")
 }
 
-// Every series reads what is rendered for the limits as it was meant, and takes less memory when idle than
-// the lowest watermark that is accepted.
-func TestNodesReadTheLimitsAsTheyWereMeant(t *testing.T) {
+// Every series must interpret the rendered limits as intended. An idle node must use less memory than the
+// lowest watermark that Warren accepts.
+func TestNodesApplyTheRenderedLimits(t *testing.T) {
 	docker := newDocker(t)
 	for series, image := range imageOfSeries {
 		t.Run(series.String(), func(t *testing.T) {
@@ -125,14 +128,15 @@ func TestNodesReadTheLimitsAsTheyWereMeant(t *testing.T) {
 			assert.Equal(t, "{1.0,1073741824,1500000000}", node.eval(t, limits))
 			idle, err := strconv.Atoi(node.eval(t, `element(1, vm_memory_monitor:get_memory_use(bytes)).`))
 			require.NoError(t, err)
-			t.Logf("an idle node of RabbitMQ %s takes %d MiB", series, idle>>20)
+			t.Logf("an idle node of RabbitMQ %s uses %d MiB", series, idle>>20)
 			assert.Less(t, idle, stackconfig.MinWatermarkBytes)
 		})
 	}
 }
 
-// Were the same limits rendered as they are written, a node would not start, or run with another limit.
-func TestNodesMisreadTheLimitsAsTheyAreWritten(t *testing.T) {
+// This test shows why the watermark needs special formatting. A node does not start if the value is
+// rendered in Go's default format.
+func TestNodesRejectUnformattedWatermarks(t *testing.T) {
 	docker := newDocker(t)
 	for series, image := range imageOfSeries {
 		t.Run(series.String(), func(t *testing.T) {
@@ -150,9 +154,10 @@ func TestNodesMisreadTheLimitsAsTheyAreWritten(t *testing.T) {
 	}
 }
 
-// inForce asks a node for what the files and the command line set, for its users, and whether the
-// administrator's password is right; all at once, because each command starts a virtual machine.
-func inForce(c *topology.Cluster) string {
+// effectiveSettingsQuery returns an Erlang expression that reads a node's effective settings, lists its
+// users and checks their passwords. It is a single expression because each rabbitmqctl call starts an
+// Erlang virtual machine.
+func effectiveSettingsQuery(c *topology.Cluster) string {
 	return fmt.Sprintf(`{net_kernel:get_net_ticktime(), `+
 		`application:get_env(kernel, inet_dist_connect_options), `+
 		`application:get_env(rabbit, heartbeat), application:get_env(rabbit, connection_max), `+
@@ -169,9 +174,10 @@ func inForce(c *topology.Cluster) string {
 		topology.AgentUsername, sampleSecrets.AgentPassword())
 }
 
-// wantInForce is what a node should answer to inForce.
-func wantInForce(c *topology.Cluster) string {
-	ticktime, options := 60, "undefined"
+// wantEffectiveSettings returns the expected result of effectiveSettingsQuery.
+func wantEffectiveSettings(c *topology.Cluster) string {
+	ticktime := 60
+	options := "undefined"
 	if d := render.DetectionOf(c); d.UserTimeout > 0 {
 		ms := d.UserTimeout.Milliseconds()
 		ticktime = int(d.NetTickTime.Seconds())
@@ -188,7 +194,7 @@ func wantInForce(c *topology.Cluster) string {
 		cmp.Or(c.WALSize(), topology.DefaultWALSize))
 }
 
-// dockerEngine is the engine the tests run their containers on.
+// dockerEngine is the Docker engine on which the tests run their containers.
 type dockerEngine struct{ *engine.Client }
 
 func newDocker(t *testing.T) dockerEngine {
@@ -199,22 +205,25 @@ func newDocker(t *testing.T) dockerEngine {
 	return dockerEngine{c}
 }
 
-// checkHAProxyConf lets HAProxy check a file, warnings included.
+// checkHAProxyConf validates a configuration file with HAProxy, and treats warnings as errors.
 func (d dockerEngine) checkHAProxyConf(t *testing.T, conf []byte) error {
 	const path = "/tmp/haproxy.cfg"
-	own := testCertificate(t)
+	cert := testCertificate(t)
 	result, err := d.Probe(t.Context(), topology.DefaultHAProxyImage,
 		[]string{"haproxy", "-dW", "-c", "-f", path},
 		engine.File{Path: path, Content: string(conf)},
-		engine.File{Path: topology.LoadBalancerCertificatePath, Content: own.PEM()},
-		engine.File{Path: topology.LoadBalancerAuthorityPath, Content: own.Chain})
-	if err == nil && result.ExitCode != 0 {
-		err = fmt.Errorf("haproxy -c: status %d: %s", result.ExitCode, result.Output())
+		engine.File{Path: topology.LoadBalancerCertificatePath, Content: cert.PEM()},
+		engine.File{Path: topology.LoadBalancerAuthorityPath, Content: cert.Chain})
+	if err != nil {
+		return err
 	}
-	return err
+	if result.ExitCode != 0 {
+		return fmt.Errorf("haproxy -c: status %d: %s", result.ExitCode, result.Output())
+	}
+	return nil
 }
 
-// bootNode starts the first node of a cluster by itself, with the files of the cluster.
+// bootNode starts only the first node of a cluster, with the given files.
 func (d dockerEngine) bootNode(
 	t *testing.T, image string, c *topology.Cluster, files map[string][]byte,
 ) (*bootedNode, error) {
@@ -227,8 +236,9 @@ func (d dockerEngine) bootNode(
 	require.NoError(t, err)
 	upload := map[string][]byte{topology.DefinitionsPath: files["definitions.json"], scriptPath: []byte(script)}
 	if c.HasTLS() {
-		own := testCertificate(t)
-		upload[topology.CertificatePath], upload[topology.AuthorityPath] = []byte(own.PEM()), []byte(own.Chain)
+		cert := testCertificate(t)
+		upload[topology.CertificatePath] = []byte(cert.PEM())
+		upload[topology.AuthorityPath] = []byte(cert.Chain)
 	}
 	if c.TLSClientAuthority != "" {
 		upload[topology.ClientAuthorityPath] = []byte(c.TLSClientAuthority)
@@ -242,8 +252,8 @@ func (d dockerEngine) bootNode(
 	for _, name := range []string{"rabbitmq.conf", "advanced.config", "enabled_plugins"} {
 		upload["/etc/rabbitmq/"+name] = files[name]
 	}
-	// The node's peers don't exist: let it look for them here, where they are found missing at once, and once
-	// only.
+	// The node's peers do not exist. Resolve their names to the loopback address so that connections fail
+	// immediately, and limit peer discovery to one attempt.
 	upload["/etc/rabbitmq/rabbitmq.conf"] = append(slices.Clone(files["rabbitmq.conf"]),
 		"\ncluster_formation.discovery_retry_limit = 1\n"...)
 	var peers []string
@@ -282,7 +292,7 @@ func (d dockerEngine) bootNode(
 	return &bootedNode{d, id}, nil
 }
 
-// testCertificate is a certificate with its key.
+// testCertificate returns a new self-signed CA certificate and its key.
 func testCertificate(t *testing.T) certificate.Pair {
 	t.Helper()
 	pair, err := certificate.NewAuthority("test", time.Now())
@@ -290,23 +300,23 @@ func testCertificate(t *testing.T) certificate.Pair {
 	return pair
 }
 
-// peerCertificate is a certificate that an authority issues for a node, with its key.
+// peerCertificate issues an inter-node certificate, and returns it together with its key.
 func peerCertificate(t *testing.T, authority certificate.Pair, name string) []byte {
 	t.Helper()
-	read, err := certificate.ReadAuthority(authority)
+	ca, err := certificate.ReadAuthority(authority)
 	require.NoError(t, err)
-	pair, err := read.Issue(certificate.Subject{Name: name, Names: []string{name}, Peer: true}, "", time.Now())
+	pair, err := ca.Issue(certificate.Subject{Name: name, Names: []string{name}, Peer: true}, "", time.Now())
 	require.NoError(t, err)
 	return []byte(pair.PEM())
 }
 
-// start creates a container with files, starts it and sees to its removal.
+// start creates and starts a container with the given files. The container is removed when the test ends.
 func (d dockerEngine) start(
 	t *testing.T, config *container.Config, host *container.HostConfig, files map[string][]byte,
 ) string {
 	t.Helper()
 	_, err := d.ImageInspect(t.Context(), config.Image)
-	require.NoError(t, err, "run make images to have it")
+	require.NoError(t, err, "the image is missing; run make images")
 	var upload []engine.File
 	for path, content := range files {
 		upload = append(upload, engine.File{Path: path, Content: string(content)})
@@ -324,13 +334,14 @@ func (d dockerEngine) logs(t *testing.T, id string) string {
 	return logs
 }
 
-// bootedNode is a node that runs.
+// bootedNode is a running node.
 type bootedNode struct {
 	docker dockerEngine
 	id     string
 }
 
-// eval evaluates an Erlang expression on the node. On a busy machine the tool may not reach the node at once.
+// eval evaluates an Erlang expression on the node. It retries, because rabbitmqctl may fail to reach the
+// node on a busy machine.
 func (n *bootedNode) eval(t *testing.T, expression string) (answer string) {
 	t.Helper()
 	reached := func(context.Context) error {
@@ -340,11 +351,11 @@ func (n *bootedNode) eval(t *testing.T, expression string) (answer string) {
 		}
 		return nil
 	}
-	require.NoError(t, wait.Within(t.Context(), bootDeadline, time.Second, "an answer of the node", reached))
+	require.NoError(t, wait.Within(t.Context(), bootDeadline, time.Second, "the node to respond", reached))
 	return answer
 }
 
-// send returns the status with which the node's management interface answers a request of the agents' user.
+// send sends a request to the node's management API as the agent's user, and returns the HTTP status.
 func (n *bootedNode) send(t *testing.T, method, path, password, body string) string {
 	t.Helper()
 	const request = `exec 3<>/dev/tcp/127.0.0.1/"$0"
@@ -356,7 +367,7 @@ func (n *bootedNode) send(t *testing.T, method, path, password, body string) str
 	return n.run(t, "bash", "-c", request, port, method, path, credentials, body)
 }
 
-// run returns what a command in the node's container writes, without spaces.
+// run runs a command in the node's container, and returns its output with all white space removed.
 func (n *bootedNode) run(t *testing.T, command ...string) string {
 	t.Helper()
 	result, err := n.docker.ExecWith(t.Context(), n.id, client.ExecCreateOptions{Cmd: command, User: "rabbitmq"})
@@ -368,7 +379,7 @@ func (n *bootedNode) run(t *testing.T, command ...string) string {
 func filesOf(t *testing.T, c *topology.Cluster) map[string][]byte {
 	t.Helper()
 	files := map[string][]byte{}
-	for name, text := range rendered(t, c) {
+	for name, text := range renderAll(t, c) {
 		files[name] = []byte(text)
 	}
 	return files

@@ -10,20 +10,22 @@ import (
 	"warren/topology"
 )
 
-// AdvancedConfig renders a node's advanced.config, an Erlang term with the settings that rabbitmq.conf has no
-// key for.
+// AdvancedConfig renders a node's advanced.config, an Erlang term with the settings that cannot be
+// expressed in rabbitmq.conf.
 func AdvancedConfig(c *topology.Cluster, node topology.Node) string {
 	return render("advanced.config.tmpl", struct {
 		detection
 		NodeName string
 		WALSize  int64
-		// Own are the operator's own settings by application, Others those of applications that have no others.
-		Own, Others map[string]string
-	}{detectionOf(c), node.NodeName(), c.WALSize(), c.AdvancedConfig, othersOf(c)})
+		// Custom contains all of the operator's settings, by Erlang application. CustomOnly contains the subset
+		// for applications that Warren does not configure itself.
+		Custom, CustomOnly map[string]string
+	}{detectionOf(c), node.NodeName(), c.WALSize(), c.AdvancedConfig, customOnlySettings(c)})
 }
 
-// othersOf are the operator's own settings of applications for which Warren makes none.
-func othersOf(c *topology.Cluster) map[string]string {
+// customOnlySettings returns the operator's settings for the Erlang applications that Warren does not
+// configure itself.
+func customOnlySettings(c *topology.Cluster) map[string]string {
 	others := maps.Clone(c.AdvancedConfig)
 	delete(others, "rabbit")
 	if detectionOf(c).NetTickTime > 0 {
@@ -32,11 +34,12 @@ func othersOf(c *topology.Cluster) map[string]string {
 	return others
 }
 
-// ErlangArgs renders RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS: flags of the virtual machine, and settings that
-// must be there before it reads any configuration file, because it opens its distribution sockets first.
+// ErlangArgs renders RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS. It contains flags for the Erlang virtual machine,
+// and the settings that it needs to open its distribution sockets, which happens before it reads any
+// configuration file.
 func ErlangArgs(c *topology.Cluster) string {
-	// Idle schedulers sleep instead of spinning. Spinning costs CPU time that other containers on the machine
-	// need, which shows as latency as soon as there are more schedulers than cores.
+	// Make idle schedulers sleep instead of spinning. Spinning takes CPU time from the other containers on the
+	// machine, which increases latency as soon as there are more schedulers than cores.
 	args := []string{"+sbwt", "none", "+sbwtdcpu", "none", "+sbwtdio", "none"}
 	d := detectionOf(c)
 	if d.UserTimeout > 0 {
@@ -47,16 +50,16 @@ func ErlangArgs(c *topology.Cluster) string {
 		}
 	}
 	if c.HasHosts() {
-		// Osiris, which replicates streams, never takes the first port of its range. RabbitMQ 3.10 has no key
-		// for it in rabbitmq.conf.
+		// Osiris, which replicates streams, never uses the first port of its range. The range is set here because
+		// RabbitMQ 3.10 has no key for it in rabbitmq.conf.
 		args = append(args, "-osiris", "port_range",
 			fmt.Sprintf("{%d,%d}", topology.FirstStreamPort-1, topology.LastStreamPort))
 	}
 	return strings.Join(append(args, InterNodeArgs(c)...), " ")
 }
 
-// ErlangModules renders [topology.ModulesVariable]: the Erlang modules that a node starts, with their
-// arguments. It leaves out the modules that have failed the self-test.
+// ErlangModules renders [topology.ModulesVariable], which lists the Erlang modules that a node starts and
+// their arguments. It omits the modules that have failed the self-test.
 func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	modules := map[string]any{erlang.QuietLogins: topology.AgentUsername}
 	if selfTest.Check(topology.FeaturePulse) == nil {
@@ -68,7 +71,8 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	if selfTest.Check(topology.FeatureQuickShutdown) == nil {
 		modules[erlang.QuickShutdown] = nil
 	}
-	// On several hosts, the containers have the addresses in a file.
+	// A multi-host stack does not need the address cache, because its containers have the peers' addresses in
+	// their hosts files.
 	if !c.HasHosts() && selfTest.Check(topology.FeaturePeerAddresses) == nil {
 		var seeds []string // A node learns about the other nodes when they connect.
 		for _, n := range c.Seeds() {
@@ -83,7 +87,7 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	return string(text)
 }
 
-// Linux's numbers for setsockopt.
+// Linux constants for setsockopt.
 const (
 	ipprotoTCP     = 6
 	tcpUserTimeout = 18

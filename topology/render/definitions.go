@@ -37,26 +37,27 @@ type permissionDefinition struct {
 	Read      string `json:"read"`
 }
 
-// Definitions renders the definitions that every node imports when it starts: the agents' user, and the
-// virtual host "/". A node with definitions to import creates neither guest nor any other default user. They
-// follow from the Erlang cookie, without which there are none.
+// Definitions renders the definitions that every node imports at boot, which contain the agent's user and
+// the virtual host "/". A node that imports definitions does not create the guest user or any other default
+// user. Definitions returns an error if there is no Erlang cookie, from which the agent's password is
+// derived.
 func Definitions(s topology.Secrets) (string, error) {
-	d := withUser(newUser(topology.AgentUsername, s.AgentPassword()))
+	d := definitionsForUser(newUser(topology.AgentUsername, s.AgentPassword()))
 	d.VHosts = []vhostDefinition{{Name: topology.DefaultVirtualHost}}
 	return d.render(s)
 }
 
-// Administrator renders the definitions with the administrator. A join job gives them to the
-// running cluster, so that another one restarts no node.
+// Administrator renders the definitions that create the administrator. A join job imports them into the
+// running cluster, so changing the administrator does not restart any node.
 func Administrator(c *topology.Cluster, s topology.Secrets) (string, error) {
 	user := newUser(c.Username, s.AdminPassword)
 	user.Tags = append(user.Tags, s.GivenTag(c.Username))
-	return withUser(user).render(s)
+	return definitionsForUser(user).render(s)
 }
 
 func (d bootDefinitions) render(s topology.Secrets) (string, error) {
 	if s.ErlangCookie == "" {
-		return "", errors.New("rendering the definitions: there is no Erlang cookie")
+		return "", errors.New("rendering the definitions: no Erlang cookie is set")
 	}
 	text, err := json.MarshalIndent(d, "", "  ")
 	if err != nil {
@@ -74,15 +75,16 @@ func newUser(name, password string) userDefinition {
 	}
 }
 
-// withUser returns definitions of one user, who may do everything in the virtual host "/".
-func withUser(user userDefinition) bootDefinitions {
+// definitionsForUser returns definitions for one user with full permissions in the virtual host "/".
+func definitionsForUser(user userDefinition) bootDefinitions {
 	return bootDefinitions{Users: []userDefinition{user}, Permissions: []permissionDefinition{
 		{User: user.Name, VHost: topology.DefaultVirtualHost, Configure: ".*", Write: ".*", Read: ".*"},
 	}}
 }
 
-// passwordHash hashes a password. The salt is derived from user and password instead of random, because a
-// file that changes with every rendering would replace the nodes with every deployment.
+// passwordHash hashes a password for RabbitMQ. The salt is derived from the username and password instead
+// of being random, because a file that changed with every rendering would replace the nodes on every
+// deployment.
 func passwordHash(username, password string) string {
 	mac := hmac.New(sha256.New, []byte(password))
 	mac.Write([]byte("warren password salt\x00" + username))

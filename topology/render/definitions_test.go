@@ -14,8 +14,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// matches checks a password the way RabbitMQ does.
-func matches(t *testing.T, hash, password string) bool {
+// hashMatches verifies a password against a hash in the same way as RabbitMQ.
+func hashMatches(t *testing.T, hash, password string) bool {
 	t.Helper()
 	decoded, err := base64.StdEncoding.DecodeString(hash)
 	require.NoError(t, err)
@@ -26,31 +26,34 @@ func matches(t *testing.T, hash, password string) bool {
 
 func TestPasswordHash(t *testing.T) {
 	hash := render.PasswordHash("admin", "secret")
-	assert.True(t, matches(t, hash, "secret"))
-	assert.False(t, matches(t, hash, "Secret"))
-	assert.Equal(t, hash, render.PasswordHash("admin", "secret"), "a hash that changed would replace the nodes")
+	assert.True(t, hashMatches(t, hash, "secret"))
+	assert.False(t, hashMatches(t, hash, "Secret"))
+	assert.Equal(t, hash, render.PasswordHash("admin", "secret"),
+		"the hash must be stable, or every deployment would replace the nodes")
 	assert.NotEqual(t, hash[:5], render.PasswordHash("operator", "secret")[:5],
-		"users of one password must not share the salt")
+		"users with the same password must not share a salt")
 	assert.NotEqual(t, hash[:5], render.PasswordHash("admin", "secret2")[:5])
 }
 
-// read are rendered definitions.
-func read(t *testing.T, text string, err error) (d render.DefinitionsFile) {
+// parseDefinitions parses rendered definitions.
+func parseDefinitions(t *testing.T, text string) render.DefinitionsFile {
 	t.Helper()
-	require.NoError(t, err)
+	var d render.DefinitionsFile
 	require.NoError(t, json.Unmarshal([]byte(text), &d))
 	return d
 }
 
-func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
+func TestDefinitionsContainOnlyManagedUsers(t *testing.T) {
 	c, err := stackconfig.New("dev", topology.Config{Username: "operator"})
 	require.NoError(t, err)
-	own, err := render.Definitions(sampleSecrets)
-	nodes := read(t, own, err)
-	one, err := render.Administrator(c, sampleSecrets)
-	administrator := read(t, one, err)
+	bootText, err := render.Definitions(sampleSecrets)
+	require.NoError(t, err)
+	nodes := parseDefinitions(t, bootText)
+	administratorText, err := render.Administrator(c, sampleSecrets)
+	require.NoError(t, err)
+	administrator := parseDefinitions(t, administratorText)
 
-	require.Len(t, nodes.Users, 1, "neither guest nor anybody else")
+	require.Len(t, nodes.Users, 1, "there must be no guest or any other additional user")
 	require.Len(t, administrator.Users, 1)
 	var names []string
 	for i, want := range []struct {
@@ -65,8 +68,8 @@ func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
 		names = append(names, user.Name)
 		assert.Equal(t, want.name, user.Name)
 		assert.Equal(t, want.tags, user.Tags)
-		assert.True(t, matches(t, user.PasswordHash, want.password))
-		assert.NotContains(t, own+one, want.password)
+		assert.True(t, hashMatches(t, user.PasswordHash, want.password))
+		assert.NotContains(t, bootText+administratorText, want.password)
 	}
 	assert.Equal(t, c.ManagedUsers(), names)
 	full := func(user string) []render.PermissionDefinition {
@@ -77,8 +80,9 @@ func TestDefinitionsHaveTheirUsersOnly(t *testing.T) {
 	assert.Equal(t, []render.VHostDefinition{{Name: "/"}}, nodes.VHosts)
 }
 
-// Another password, and another name, is given to the cluster; the same one is not given again.
-func TestTheTagOfAGivenAdministrator(t *testing.T) {
+// The tag must change when the username or password changes, and only then, so that an unchanged
+// administrator is not imported again.
+func TestPasswordTagChangesWithTheCredentials(t *testing.T) {
 	secrets := sampleSecrets
 	before := secrets.GivenTag("admin")
 	assert.Equal(t, before, secrets.GivenTag("admin"))
@@ -87,7 +91,7 @@ func TestTheTagOfAGivenAdministrator(t *testing.T) {
 	assert.NotEqual(t, before, secrets.GivenTag("admin"))
 }
 
-// The password of the agent, an administrator, would be known to everybody.
+// Without a cookie, anyone could derive the password of the agent's user, which is an administrator.
 func TestDefinitionsNeedACookie(t *testing.T) {
 	_, err := render.Definitions(topology.Secrets{AdminPassword: "a", StatsPassword: "b"})
 	assert.ErrorContains(t, err, "no Erlang cookie")

@@ -6,83 +6,90 @@ import (
 	"warren/topology"
 )
 
-// This file sets how soon nodes and HAProxy notice a failure, with the reason for each number. Other numbers
-// matter for an outage, too: HAProxy's retries, queue timeout and hard stop are in haproxy.cfg.tmpl, and the
-// clients' timeouts are in package clients. docs/outages.md lists where all of them are.
+// This file defines how quickly nodes and HAProxy detect a failure, and gives the reason for each value.
+// Other values also affect the length of an outage. HAProxy's retries, queue timeout and hard stop are in
+// haproxy.cfg.tmpl, and the client timeouts are in package clients. docs/outages.md lists all of them.
 //
-// Raft's failure detector, aten, is left alone on purpose. Its poll interval of 5 s is also how long Raft
-// waits before it repeats an election. With 500 ms, 2,000 queues repeated their elections faster than the
-// nodes could vote, and never recovered from the loss of one node.
+// Raft's failure detector, aten, deliberately keeps its defaults. Its poll interval of 5 s is also the time
+// that Raft waits before it repeats an election. With 500 ms, 2,000 queues repeated their elections faster
+// than the nodes could vote, and never recovered from the loss of one node.
 
-// detection is how soon, and by what, each part of a cluster notices that another one failed.
+// detection contains the timeouts and checks with which the parts of a cluster detect each other's
+// failures.
 type detection struct {
-	// UserTimeout is how long data sent to another node may stay unacknowledged before the kernel closes the
-	// connection (TCP_USER_TIMEOUT). It detects a cut network: the peer's kernel acknowledges even while its
-	// Erlang virtual machine collects garbage or waits for the CPU. It also ends the connection to a machine
-	// that freezes as a whole, as in a live migration, or whose Erlang reads nothing for so long while much is
-	// sent to it. 0 leaves the kernel's own timeout, which is minutes.
+	// UserTimeout (TCP_USER_TIMEOUT) is how long data that was sent to another node may remain unacknowledged
+	// before the kernel closes the connection. It detects network partitions without being triggered by
+	// pauses, because the peer's kernel sends acknowledgements even while its Erlang virtual machine is
+	// collecting garbage or waiting for the CPU. It also closes the connection if the whole machine freezes,
+	// as in a live migration, or if Erlang stops reading for this long under heavy traffic. Zero keeps the
+	// kernel's default of several minutes.
 	UserTimeout time.Duration
-	// NetTickTime is Erlang's net_ticktime, in whole seconds: a node that sends nothing for 0.75 to 1.25 of
-	// it counts as down. It detects what a socket can't, a virtual machine that hangs. Its lower bound must
-	// be longer than a pause that is no failure. 0 leaves Erlang's 60 s.
+	// NetTickTime is Erlang's net_ticktime, in whole seconds. A node is considered down if it sends nothing
+	// for 0.75 to 1.25 times this long. This detects a hung virtual machine, which the socket timeout cannot.
+	// The lower bound must exceed any harmless pause. Zero keeps Erlang's default of 60 s.
 	NetTickTime time.Duration
-	// NetSetupTime is Erlang's net_setuptime: how long a node tries to connect to another one. A process that
-	// calls a node that was cut off, such as the leader that the metadata still name, waits this long for the
-	// error. 0 leaves Erlang's 7 s.
+	// NetSetupTime is Erlang's net_setuptime, the timeout for connecting to another node. A process that calls
+	// an unreachable node, such as a former leader that is still listed in the metadata, waits this long for
+	// the error. Zero keeps Erlang's default of 7 s.
 	NetSetupTime time.Duration
-	// ConsumerDisconnectedTimeout is how long a quorum queue waits for a consumer whose node is gone. Until then
-	// nobody gets the messages that it had, and no single active consumer takes its place. 0 leaves RabbitMQ
-	// 4.3's 60 s. Older series do not wait.
+	// ConsumerDisconnectedTimeout is how long a quorum queue waits for a consumer whose node is unreachable.
+	// During that time, the consumer's unacknowledged messages are not redelivered, and a single active
+	// consumer is not replaced. Zero keeps RabbitMQ 4.3's default of 60 s. Older series do not wait.
 	ConsumerDisconnectedTimeout time.Duration
-	// PromptElection makes followers call elections in turn as soon as their leader's node is gone. Without
-	// it each waits for a random time of 0.1 to 0.6 s, and for 5 s more if nobody wins.
+	// PromptElection makes followers start elections in turn as soon as their leader's node is down. Otherwise
+	// each follower waits a random 0.1 to 0.6 s, and another 5 s if no candidate wins.
 	PromptElection bool
-	// QuietRaft keeps Ra's lines of level info out of the log, so that an election leaves one line, by its
-	// winner. A member waits until its line is written, and the others took a third of a failover's time.
+	// QuietRaft suppresses Ra's info-level log lines, so that only the winner of an election logs a line. A
+	// Raft member blocks until its line has been written, and the suppressed lines accounted for a third of
+	// the failover time.
 	QuietRaft bool
 
-	// CheckInterval is the time between HAProxy's checks of a server that is settled, CheckTimeout the
-	// longest that a check may take. A server goes down after Fall failures in a row and up after Rise
-	// successes.
+	// CheckInterval is the time between HAProxy's health checks of a server in a stable state. CheckTimeout is
+	// the maximum duration of a check. A server is marked down after Fall consecutive failures, and up after
+	// Rise consecutive successes.
 	CheckInterval, CheckTimeout time.Duration
 	Fall, Rise                  int
-	// FastInterval is the time between checks while a server is going up or down, and between two questions
+	// FastInterval is the time between health checks while a server is changing state, and also the interval
 	// of the agent check.
 	FastInterval time.Duration
-	// ConnectTimeout is how long HAProxy waits for a server to accept a connection before it tries another.
+	// ConnectTimeout is how long HAProxy waits for a server to accept a connection before it tries another
+	// server.
 	ConnectTimeout time.Duration
 }
 
 var detections = map[topology.FailureDetection]detection{
 	topology.DetectFast: {
-		// Ten retransmissions on a LAN, where the retransmission timer starts at 200 ms and a round trip
-		// takes less than one. Three round trips in a network that takes 200 ms and loses packets.
+		// This allows ten retransmissions on a LAN, where the retransmission timer starts at 200 ms and a round
+		// trip takes less than a millisecond. On a lossy network with 200 ms of latency, it allows three round
+		// trips.
 		UserTimeout: 2 * time.Second,
-		// A hanging node is down after 3.75 to 6.25 s. The longest pause to expect from garbage collection is
-		// 2 s.
+		// A hung node is marked down after 3.75 to 6.25 s. The longest expected garbage collection pause is 2 s.
 		NetTickTime: 5 * time.Second,
-		// Connecting takes milliseconds on a LAN, and less than a second where a round trip takes 200 ms.
+		// Connecting takes milliseconds on a LAN, and less than a second with a round-trip time of 200 ms.
 		NetSetupTime: time.Second,
-		// By then HAProxy has closed the connections to a node that is cut off or frozen, so its consumers do not
-		// come back. One that connects to the node itself may see its messages go to another consumer, too.
+		// By this time, HAProxy has closed the connections to a partitioned or frozen node, so its consumers will
+		// not return. A consumer that is connected to the node directly may see its messages delivered to another
+		// consumer as well.
 		ConsumerDisconnectedTimeout: 5 * time.Second,
-		// A node counts as gone when its sockets have closed or one of the two timeouts above has passed,
-		// which no hiccup causes. On a slower network the random wait gives the node time to come back.
+		// A node counts as down only when its sockets have closed or UserTimeout or NetTickTime has expired,
+		// which a brief hiccup does not cause. On a slower network, the random wait is useful because it gives
+		// the node time to return.
 		PromptElection: true,
 		QuietRaft:      true,
-		// A dead server refuses the next check and two more within half a second, so that it is down within
-		// about a second. Each check is a connection to the node and a question to its agent, which answers
-		// from memory.
+		// A dead server refuses the next check and two more within half a second, so it is marked down within
+		// about a second. Each check opens a connection to the node and queries its agent, which responds from
+		// memory.
 		CheckInterval: 500 * time.Millisecond,
 		FastInterval:  250 * time.Millisecond,
 		Fall:          3,
 		Rise:          2,
-		// Checks wait for the agent as well as the kernel. A pause that is no failure must not fail three of
-		// them.
+		// A check waits for the agent as well as for the kernel. A harmless pause must not make three checks in a
+		// row fail.
 		CheckTimeout: 2 * time.Second,
-		// The kernel accepts connections at once even for a busy server, or after a round trip of 200 ms.
-		// Until the checks find a dead server, HAProxy sends it every client that lost it, because it has the
-		// fewest connections. Each waits this long before HAProxy tries another server.
+		// The kernel accepts connections immediately even if the server is busy, so this only has to cover a
+		// round trip of 200 ms. It must be short because, until the checks mark a dead server as down, that
+		// server has the fewest connections and HAProxy sends every reconnecting client to it. Each of these
+		// clients waits this long before HAProxy tries another server.
 		ConnectTimeout: 300 * time.Millisecond,
 	},
 	topology.DetectRelaxed: {
@@ -99,7 +106,7 @@ var detections = map[topology.FailureDetection]detection{
 		ConsumerDisconnectedTimeout: 20 * time.Second,
 	},
 	topology.DetectStock: {
-		// HAProxy's own defaults, and the tutorial's timeout for connections.
+		// These are HAProxy's defaults, and the connect timeout from the tutorial.
 		CheckInterval:  2 * time.Second,
 		FastInterval:   2 * time.Second,
 		CheckTimeout:   2 * time.Second,
@@ -117,7 +124,7 @@ func detectionOf(c *topology.Cluster) detection {
 	return d
 }
 
-// tlsSetupTime is how long nodes that talk over TLS try to connect at least. Both sides compute signatures
-// and keys. With a second, on two cores with ten processes waiting for each, a node of a new stack did not
-// reach another one that booted, and founded a cluster of its own.
+// tlsSetupTime is the minimum net_setuptime for nodes that communicate over TLS, where both sides have to
+// compute signatures and keys. One second proved too short on two cores with ten processes waiting for each
+// core: a node of a new stack failed to reach a booting peer, and formed a separate cluster.
 const tlsSetupTime = 3 * time.Second

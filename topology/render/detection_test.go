@@ -13,27 +13,28 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// longestPause is the longest pause of a virtual machine that is no failure.
+// longestPause is the longest pause of an Erlang virtual machine that must not be treated as a failure.
 const longestPause = 2 * time.Second
 
-func TestPausesAreNoFailures(t *testing.T) {
+func TestPausesAreNotTreatedAsFailures(t *testing.T) {
 	for mode, d := range render.Detections {
 		if d.NetTickTime > 0 {
 			assert.Greater(t, d.NetTickTime*3/4, longestPause+time.Second,
-				"%s: Erlang's lower bound, with a margin", mode)
+				"%s: Erlang's lower bound must exceed the pause by a margin", mode)
 			assert.Zero(t, d.NetTickTime%time.Second, "%s: net_ticktime is in whole seconds", mode)
 		}
 		paused := time.Duration(d.Fall)*d.CheckTimeout + time.Duration(d.Fall-1)*d.FastInterval
-		assert.Greater(t, paused, longestPause+time.Second, "%s: HAProxy's checks", mode)
+		assert.Greater(t, paused, longestPause+time.Second,
+			"%s: HAProxy's checks must outlast the pause by a margin", mode)
 	}
 }
 
 func TestFastDetectionIsFast(t *testing.T) {
 	d := render.Detections[topology.DetectFast]
 	assert.LessOrEqual(t, d.CheckInterval+time.Duration(d.Fall-1)*d.FastInterval, time.Second,
-		"a dead node is found within a second")
+		"a dead node must be detected within a second")
 	assert.LessOrEqual(t, d.UserTimeout+d.NetTickTime/4, 4*time.Second,
-		"an isolated node is found within four, even if nothing but ticks is sent")
+		"an isolated node must be detected within four seconds, even if only ticks are sent")
 }
 
 func TestRelaxedDetectionIsSlowerThroughout(t *testing.T) {
@@ -45,8 +46,7 @@ func TestRelaxedDetectionIsSlowerThroughout(t *testing.T) {
 	assert.Greater(t, relaxed.ConnectTimeout, fast.ConnectTimeout)
 }
 
-// Where a network is slow, or nothing is tuned, a node that comes back within the random wait keeps what it
-// led.
+// With relaxed or stock detection, a node that returns within the random election wait keeps its leaders.
 func TestOnlyFastDetectionElectsPromptly(t *testing.T) {
 	for mode, d := range render.Detections {
 		assert.Equal(t, mode == topology.DetectFast, d.PromptElection, mode)

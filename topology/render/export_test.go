@@ -1,6 +1,7 @@
 package render
 
-// What the tests look at, which use package config and so can't be in this package.
+// Exports for the tests in package render_test. They cannot be in this package, because they import
+// stackconfig, which imports render.
 var (
 	Detections   = detections
 	DetectionOf  = detectionOf
@@ -9,7 +10,7 @@ var (
 	PasswordHash = passwordHash
 )
 
-// The form of the rendered definitions.
+// The types of the rendered definitions.
 type (
 	DefinitionsFile      = bootDefinitions
 	PermissionDefinition = permissionDefinition

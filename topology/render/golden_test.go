@@ -18,9 +18,9 @@ import (
 	"warren/topology/stackconfig"
 )
 
-var update = flag.Bool("update", false, "write the golden files again")
+var update = flag.Bool("update", false, "regenerate the golden files")
 
-// variants are the clusters whose rendered files are kept in testdata, a folder each.
+// variants lists the clusters whose rendered files are stored in testdata, in one directory each.
 var variants = []struct {
 	name   string
 	config topology.Config
@@ -80,7 +80,7 @@ var variants = []struct {
 	{"virtual-address", topology.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99"}},
 }
 
-// clientAuthority is the certificate of an authority, of which no rendered file has anything.
+// clientAuthority is a CA certificate. Its content does not appear in any rendered file.
 const clientAuthority = `-----BEGIN CERTIFICATE-----
 MIIBkjCCATmgAwIBAgIUC6We/M9nN1c+MpN+OQI7T5xM0EAwCgYIKoZIzj0EAwIw
 HjEcMBoGA1UEAwwTQ2xpZW50cyBvZiB0aGUgdGVzdDAgFw0yNjExMjYxNTMyMjNa
@@ -94,8 +94,8 @@ PYulkchnB6lB+WLq6+Ncspm4XWXw4w==
 -----END CERTIFICATE-----
 `
 
-// rendered are all files of a cluster, by the name of their golden file.
-func rendered(t *testing.T, c *topology.Cluster) map[string]string {
+// renderAll returns all rendered files of a cluster, by the name of their golden file.
+func renderAll(t *testing.T, c *topology.Cluster) map[string]string {
 	t.Helper()
 	definitions, err := render.Definitions(sampleSecrets)
 	require.NoError(t, err)
@@ -129,7 +129,7 @@ func TestRenderedFilesAreTheGoldenOnes(t *testing.T) {
 		t.Run(v.name, func(t *testing.T) {
 			cluster, err := stackconfig.New("test", v.config)
 			require.NoError(t, err)
-			for name, text := range rendered(t, cluster) {
+			for name, text := range renderAll(t, cluster) {
 				path := filepath.Join("testdata", v.name, name)
 				if *update {
 					require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
@@ -138,14 +138,15 @@ func TestRenderedFilesAreTheGoldenOnes(t *testing.T) {
 				want, err := os.ReadFile(path)
 				require.NoError(t, err, "run go test ./topology/render -update to write it")
 				assert.Equal(t, string(want), text,
-					"%s: run go test ./topology/render -update if this is meant", path)
+					"%s: run go test ./topology/render -update if the change is intended", path)
 			}
 		})
 	}
 }
 
-// RabbitMQ could change its type later only by deleting what it has.
-func TestARAMNodeJoinsAsOne(t *testing.T) {
+// A RAM node must have its type when it joins, because RabbitMQ can change the type later only by deleting
+// the node's data.
+func TestRAMNodeJoinsAsRAMNode(t *testing.T) {
 	c := &topology.Cluster{Series: topology.Series{Major: 3, Minor: 10}}
 	for nodeType, joins := range map[topology.NodeType]bool{topology.RAM: true, topology.Disc: false} {
 		node := topology.Node{Name: "a", Type: nodeType}
@@ -160,17 +161,17 @@ func TestRenderingIsStable(t *testing.T) {
 	first, err := stackconfig.New("test", topology.Config{NodeTypes: types})
 	require.NoError(t, err)
 	for range 10 {
-		again, err := stackconfig.New("test", topology.Config{NodeTypes: maps.Clone(types)})
+		second, err := stackconfig.New("test", topology.Config{NodeTypes: maps.Clone(types)})
 		require.NoError(t, err)
-		assert.Equal(t, rendered(t, first), rendered(t, again), "a rendering that changes replaces nodes")
+		assert.Equal(t, renderAll(t, first), renderAll(t, second), "unstable output would replace the nodes")
 	}
 }
 
-// HAProxy gets no more than what its statistics page needs.
-func TestFilesHaveNoSecretsButTheirOwn(t *testing.T) {
+// No file may contain a secret, except that haproxy.cfg contains the password of the statistics page.
+func TestFilesContainNoUnnecessarySecrets(t *testing.T) {
 	cluster, err := stackconfig.New("test", topology.Config{})
 	require.NoError(t, err)
-	for name, text := range rendered(t, cluster) {
+	for name, text := range renderAll(t, cluster) {
 		secrets := []string{sampleSecrets.AdminPassword, sampleSecrets.ErlangCookie,
 			sampleSecrets.AgentPassword()}
 		if name != "haproxy.cfg" {

@@ -7,7 +7,8 @@ import (
 	"warren/topology"
 )
 
-// HAProxyConf renders haproxy.cfg of one of the load balancers. It holds the password of the statistics page.
+// HAProxyConf renders the haproxy.cfg of a load balancer. The result contains the password of the
+// statistics page.
 func HAProxyConf(b topology.Balancer, s topology.Secrets) string {
 	return render("haproxy.cfg.tmpl", haproxyData{
 		Cluster: b.Cluster, BalancerLimits: b.Cluster.BalancerLimits(), detection: detectionOf(b.Cluster),
@@ -15,7 +16,7 @@ func HAProxyConf(b topology.Balancer, s topology.Secrets) string {
 	})
 }
 
-// haproxyData is what the template of haproxy.cfg needs.
+// haproxyData is the data for the haproxy.cfg template.
 type haproxyData struct {
 	*topology.Cluster
 	topology.BalancerLimits
@@ -25,8 +26,8 @@ type haproxyData struct {
 	host string
 }
 
-// Address is where the load balancer reaches a node: by its name, which Docker's name server on its own host
-// knows, or at the address of another host.
+// Address returns the address at which the load balancer reaches a node. This is the node's name if it is
+// on the same host, where Docker's DNS resolves it, and otherwise the address of the node's host.
 func (d haproxyData) Address(n topology.Node) string {
 	if n.Host == d.host {
 		return n.Name
@@ -34,12 +35,12 @@ func (d haproxyData) Address(n topology.Node) string {
 	return d.Host(n.Host).Address
 }
 
-// StatsCredentials is the user and the password of the statistics page, as `stats auth` takes them.
+// StatsCredentials returns the username and password of the statistics page in the format of `stats auth`.
 func (d haproxyData) StatsCredentials() string {
 	return haproxyQuote(d.Username + ":" + d.secrets.StatsPassword)
 }
 
-// ClientPort is the nodes' AMQP port for clients: the one with TLS if they must use it.
+// ClientPort returns the load balancer's main AMQP port, which is the TLS port if TLS is required.
 func (d haproxyData) ClientPort() int {
 	if !d.HasPlainText() {
 		return topology.AMQPTLSPort
@@ -47,28 +48,29 @@ func (d haproxyData) ClientPort() int {
 	return topology.AMQPPort
 }
 
-// AMQPAt is the port at which the load balancer reaches AMQP of a node for clients.
-func (d haproxyData) AMQPAt(n topology.Node) int {
+// NodeAMQPPort returns the port of a node to which the connections from ClientPort are forwarded.
+func (d haproxyData) NodeAMQPPort(n topology.Node) int {
 	if d.HasPlainText() {
 		return topology.AMQPPort
 	}
 	return d.TLSPort(n)
 }
 
-// AcceptsAt is a port at which a node accepts connections while it serves, the cheapest to try.
-func (d haproxyData) AcceptsAt(n topology.Node) int {
+// NodeProbePort returns the cheapest port for checking whether a node accepts connections.
+func (d haproxyData) NodeProbePort(n topology.Node) int {
 	if n.Host == d.host {
 		return topology.AMQPPort
 	}
-	return d.AMQPAt(n)
+	return d.NodeAMQPPort(n)
 }
 
-// ManagementAt is where the load balancer reaches the management interface of a node, as a server in
-// haproxy.cfg. Passwords go there, so a node that is reached over TLS must show who it is.
+// ManagementServer returns the address and options of a node's management API, as they appear in a server
+// line of haproxy.cfg. Requests contain passwords, so the certificate of a node that is reached over TLS is
+// verified.
 //
-// No node asks for HAProxy's own certificate. But HAProxy 2.6 takes another authority while it runs only for
-// servers to which it could show one.
-func (d haproxyData) ManagementAt(n topology.Node) string {
+// The nodes do not request a client certificate from HAProxy. It is configured anyway, because HAProxy 2.6
+// can replace the CA at runtime only for servers that have a client certificate.
+func (d haproxyData) ManagementServer(n topology.Node) string {
 	if n.Host == d.host || !d.NeedsTLSBetweenHosts() {
 		return fmt.Sprintf("%s:%d", d.Address(n), topology.ManagementPort)
 	}
@@ -77,8 +79,8 @@ func (d haproxyData) ManagementAt(n topology.Node) string {
 		topology.LoadBalancerAuthorityPath, d.BackendName(n))
 }
 
-// TLSPort is the port at which the load balancer reaches AMQP over TLS of a node: on another host, it is the
-// one that is published there.
+// TLSPort returns the port at which the load balancer reaches a node's AMQP listener with TLS. For a node
+// on another host, this is the published port.
 func (d haproxyData) TLSPort(n topology.Node) int {
 	if n.Host == d.host {
 		return topology.AMQPTLSPort
@@ -86,45 +88,56 @@ func (d haproxyData) TLSPort(n topology.Node) int {
 	return n.AMQPPort + d.Ports.TLSOffset
 }
 
-// relay is a port whose connections go to the nodes that take AMQP clients.
+// relay is an additional listener of the load balancer. It forwards connections to the nodes that pass the
+// AMQP health check.
 type relay struct {
 	Title, Name, Balance string
 	Port                 int
-	// At returns the port at which the load balancer reaches a node.
-	At func(topology.Node) int
+	// NodePort returns the port at which the load balancer reaches a node.
+	NodePort func(topology.Node) int
 }
 
-// Relays are the ports for clients beside the first one of AMQP.
-func (d haproxyData) Relays() (relays []relay) {
-	const passed = " over TLS, which is the nodes' own: it is passed through."
+// Relays returns the client listeners other than the main AMQP listener.
+func (d haproxyData) Relays() []relay {
+	const overTLS = " over TLS. The nodes terminate TLS, and HAProxy passes it through."
+	var relays []relay
 	if d.HasTLS() && d.HasPlainText() {
-		relays = append(relays, relay{"The same" + passed, "amqps", "leastconn", topology.AMQPTLSPort, d.TLSPort})
+		relays = append(relays, relay{
+			Title: "Listener for AMQP" + overTLS, Name: "amqps", Balance: "leastconn",
+			Port: topology.AMQPTLSPort, NodePort: d.TLSPort,
+		})
 	}
+
 	for _, p := range d.Protocols() {
 		balance := "leastconn"
-		if p.Key == topology.StreamProtocol { // its clients connect again until they reach a certain node
+		if p.Key == topology.StreamProtocol {
+			// Stream clients keep reconnecting until they reach a specific node.
 			balance = "roundrobin"
 		}
-		add := func(title, name string, port, offset int) {
-			relays = append(relays, relay{"The same for " + p.Name + title, name, balance, port,
-				func(n topology.Node) int {
-					if n.Host == d.host {
-						return port
-					}
-					return d.OutsidePort(n, p) + offset
-				}})
+		add := func(titleSuffix, name string, port, offset int) {
+			nodePort := func(n topology.Node) int {
+				if n.Host == d.host {
+					return port
+				}
+				return d.OutsidePort(n, p) + offset
+			}
+			relays = append(relays, relay{
+				Title: "Listener for " + p.Name + titleSuffix, Name: name, Balance: balance,
+				Port: port, NodePort: nodePort,
+			})
 		}
 		if d.HasPlainText() {
 			add(".", p.Key, p.Port, 0)
 		}
 		if d.HasTLS() {
-			add(passed, p.Key+"_tls", p.TLSPort, d.Ports.TLSOffset)
+			add(overTLS, p.Key+"_tls", p.TLSPort, d.Ports.TLSOffset)
 		}
 	}
 	return relays
 }
 
-// MinorityServer is the name of the server that stands for a node while no node has a majority.
+// MinorityServer returns the name of a node's backup server, which is used while no node is part of a
+// majority.
 func (haproxyData) MinorityServer(n topology.Node) string { return n.Name + topology.MinoritySuffix }
 
 // haproxyQuote quotes an argument for haproxy.cfg, where no character is special between single quotes.

@@ -19,7 +19,7 @@ func TestHAProxyQuote(t *testing.T) {
 	assert.Equal(t, `''`, render.HAProxyQuote(""))
 }
 
-func TestTheStatisticsPageNeedsAPasswordAndAdministersNothing(t *testing.T) {
+func TestStatisticsPageIsReadOnlyAndRequiresAPassword(t *testing.T) {
 	c, err := stackconfig.New("dev", topology.Config{})
 	require.NoError(t, err)
 	conf := render.HAProxyConf(c.Balancers()[0], topology.Secrets{AdminPassword: "a", StatsPassword: "s"})
@@ -27,8 +27,9 @@ func TestTheStatisticsPageNeedsAPasswordAndAdministersNothing(t *testing.T) {
 	assert.NotContains(t, conf, "stats admin")
 }
 
-// A check that asks RabbitMQ costs more the more queues there are, and needs a password.
-func TestNoCheckAsksRabbitMQ(t *testing.T) {
+// Health checks must not use RabbitMQ's API, which requires a password and gets slower as the number of
+// queues grows.
+func TestHealthChecksDoNotUseTheManagementAPI(t *testing.T) {
 	for _, image := range []string{"rabbitmq:3.10", "rabbitmq:4.3"} {
 		c, err := stackconfig.New("dev", topology.Config{Image: image})
 		require.NoError(t, err)
@@ -41,7 +42,8 @@ func TestNoCheckAsksRabbitMQ(t *testing.T) {
 	}
 }
 
-// With TLS, only what keepalived asks on its own host is answered in plain text. That has no metrics.
+// With TLS, the plain-text port exists only for keepalived's check on the same host, and does not serve
+// metrics.
 func TestMetricsOfHAProxyOverTLS(t *testing.T) {
 	metrics := func(config topology.Config) string {
 		c, err := stackconfig.New("dev", config)
@@ -60,7 +62,7 @@ func TestMetricsOfHAProxyOverTLS(t *testing.T) {
 	assert.Contains(t, virtual, "prometheus-exporter if { path /metrics } { ssl_fc }\n")
 }
 
-// A load balancer and nodes on other hosts have nothing but TLS between them where clients must use it.
+// If TLS is required, all traffic between a load balancer and the nodes on other hosts must use TLS.
 func TestHAProxyReachesOtherHostsOverTLS(t *testing.T) {
 	c, err := stackconfig.New("dev", topology.Config{
 		TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c"),
@@ -69,7 +71,7 @@ func TestHAProxyReachesOtherHostsOverTLS(t *testing.T) {
 	require.NoError(t, err)
 	conf := render.HAProxyConf(c.Balancers()[0], sampleSecrets)
 	servers := regexp.MustCompile(`(?m)^    server \S+ 192\.0\.2\.2:(\d+)(.*)$`).FindAllStringSubmatch(conf, -1)
-	require.Len(t, servers, 5, "AMQP and management, each twice, and whether it accepts connections")
+	require.Len(t, servers, 5, "two servers each for AMQP and management, and one for the connection probe")
 	for _, server := range servers {
 		if server[1] == "15772" {
 			assert.Contains(t, server[2], " verify required ca-file /var/lib/warren/ca.pem sni str(mq.example.com) ")
@@ -77,6 +79,7 @@ func TestHAProxyReachesOtherHostsOverTLS(t *testing.T) {
 			assert.Equal(t, "5772", server[1])
 		}
 	}
-	assert.Contains(t, conf, "server rabbit1 rabbit1:15672 track", "on its own host")
-	assert.NotContains(t, conf, "http-check connect port 5672", "no host publishes that")
+	assert.Contains(t, conf, "server rabbit1 rabbit1:15672 track",
+		"a node on the same host is reached in plain text")
+	assert.NotContains(t, conf, "http-check connect port 5672", "no host publishes the plain-text port")
 }

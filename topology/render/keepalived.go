@@ -8,33 +8,34 @@ import (
 )
 
 const (
-	// KeepalivedCheckPath is the program by which keepalived asks HAProxy. It is called with an address, a port
-	// and what is to be asked.
+	// KeepalivedCheckPath is the script with which keepalived checks HAProxy. Its arguments are an address, a
+	// port and the name of the check.
 	KeepalivedCheckPath = topology.UploadPath + "/check-haproxy"
-	// KeepalivedInterface stands for the interface that has the host's address, which only the host knows.
+	// KeepalivedInterface is a placeholder for the network interface that has the host's address. The name of
+	// that interface can only be determined on the host.
 	KeepalivedInterface = "@INTERFACE@"
 )
 
-// KeepalivedConf renders keepalived.conf of the host of a load balancer, in a stack with a virtual address.
+// KeepalivedConf renders keepalived.conf for a load balancer's host. The stack must have a virtual address.
 func KeepalivedConf(b topology.Balancer) string {
 	return render("keepalived.conf.tmpl", keepalivedData{b})
 }
 
-// keepalivedData is what the template of keepalived.conf needs.
+// keepalivedData is the data for the keepalived.conf template.
 type keepalivedData struct{ topology.Balancer }
 
-// Interface stands for the interface with the host's address.
+// Interface returns the placeholder for the host's network interface.
 func (keepalivedData) Interface() string { return KeepalivedInterface }
 
-// Address is the host's own.
+// Address returns the host's own address.
 func (d keepalivedData) Address() string { return d.Cluster.Host(d.Host).Address }
 
-// HAProxy is where HAProxy answers, as address and port.
+// HAProxy returns the address and port of HAProxy's health endpoint, separated by a space.
 func (d keepalivedData) HAProxy() string {
 	return fmt.Sprintf("%s %d", d.KeepalivedAddress(), topology.BalancerMetricsPort)
 }
 
-// Peers are the addresses of the other hosts with a load balancer.
+// Peers returns the addresses of the other hosts that run a load balancer.
 func (d keepalivedData) Peers() []string {
 	var peers []string
 	for _, other := range d.Cluster.LoadBalancerHosts {
@@ -45,17 +46,18 @@ func (d keepalivedData) Peers() []string {
 	return peers
 }
 
-// RouterID tells virtual addresses on one network apart: from 1 to 255, by the last byte of the address.
+// RouterID returns the VRRP router ID, from 1 to 255, which distinguishes the virtual addresses on one
+// network. It is based on the last byte of the address.
 func (d keepalivedData) RouterID() int {
-	bytes := d.virtual().AsSlice()
+	bytes := d.virtualAddress().AsSlice()
 	return max(1, int(bytes[len(bytes)-1]))
 }
 
-// Bits is the length of the address.
-func (d keepalivedData) Bits() int { return d.virtual().BitLen() }
+// Bits returns the length of the virtual address in bits.
+func (d keepalivedData) Bits() int { return d.virtualAddress().BitLen() }
 
-// AdvertisementInterval is how often, in seconds, the owner says that it is there. Another host takes the
-// address when it has missed three.
+// AdvertisementInterval returns the interval in seconds at which the current owner announces itself.
+// Another host takes over the address after three missed announcements.
 func (d keepalivedData) AdvertisementInterval() string {
 	if d.Cluster.FailureDetection == topology.DetectFast {
 		return "0.5"
@@ -63,5 +65,7 @@ func (d keepalivedData) AdvertisementInterval() string {
 	return "1"
 }
 
-// virtual is the virtual address.
-func (d keepalivedData) virtual() netip.Addr { return netip.MustParseAddr(d.Cluster.VirtualAddress) }
+// virtualAddress returns the parsed virtual address.
+func (d keepalivedData) virtualAddress() netip.Addr {
+	return netip.MustParseAddr(d.Cluster.VirtualAddress)
+}

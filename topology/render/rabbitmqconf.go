@@ -7,19 +7,20 @@ import (
 	"warren/topology"
 )
 
-// RabbitMQConf renders rabbitmq.conf of a node. It holds no secret.
+// RabbitMQConf renders a node's rabbitmq.conf. Warren does not put any secrets in this file.
 func RabbitMQConf(c *topology.Cluster, n topology.Node) string {
 	return render("rabbitmq.conf.tmpl", rabbitmqConfData{Cluster: c, detection: detectionOf(c), node: n})
 }
 
-// rabbitmqConfData is what the template of rabbitmq.conf needs.
+// rabbitmqConfData is the data for the rabbitmq.conf template.
 type rabbitmqConfData struct {
 	*topology.Cluster
 	detection
 	node topology.Node
 }
 
-// Peers are the nodes that peer discovery looks for: the seeds, and the node itself, which it requires.
+// Peers returns the nodes for peer discovery. These are the seeds and the node itself, which RabbitMQ
+// requires to be listed.
 func (d rabbitmqConfData) Peers() []topology.Node {
 	if slices.Contains(d.Seeds(), d.node) {
 		return d.Seeds()
@@ -30,13 +31,14 @@ func (d rabbitmqConfData) Peers() []topology.Node {
 // IsRAMNode reports whether the node joins its cluster as a RAM node.
 func (d rabbitmqConfData) IsRAMNode() bool { return d.node.Type == topology.RAM }
 
-// HasRAMNodes reports whether some node of the cluster is a RAM node.
+// HasRAMNodes reports whether the cluster contains a RAM node.
 func (d rabbitmqConfData) HasRAMNodes() bool { return len(d.NodesOfType(topology.RAM)) > 0 }
 
-// StreamAddress is where clients reach the node's streams; nil if they can't.
+// StreamAddress returns the address that the node advertises to stream clients, or nil if the stream plugin
+// is not enabled.
 func (d rabbitmqConfData) StreamAddress() *topology.Address { return d.Cluster.StreamAddress(d.node) }
 
-// requiredPlugins are enabled on every node: the management interface, and the metrics HAProxy's checks read.
+// requiredPlugins are enabled on every node. They provide the management API and the metrics.
 var requiredPlugins = []string{"rabbitmq_management", "rabbitmq_prometheus"}
 
 // EnabledPlugins renders the file enabled_plugins, an Erlang list of atoms.

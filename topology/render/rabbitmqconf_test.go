@@ -13,7 +13,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// Whatever the templates render is protected, whether somebody thought of it or not.
+// Every key that the templates render must be protected from overrides, even if it has no explicit
+// reservation.
 func TestEveryRenderedKeyIsProtected(t *testing.T) {
 	for _, v := range variants {
 		cluster, err := stackconfig.New("test", v.config)
@@ -45,12 +46,12 @@ func TestOverridableKeysAreRendered(t *testing.T) {
 	}
 }
 
-// renderedKeys are the keys in the rabbitmq.conf of the first node, without the operator's own lines.
+// renderedKeys returns the keys in the first node's rabbitmq.conf, without the operator's additional lines.
 func renderedKeys(c *topology.Cluster) []string {
-	without := *c
-	without.RabbitMQConf = ""
+	base := *c
+	base.RabbitMQConf = ""
 	var keys []string
-	for line := range strings.Lines(render.RabbitMQConf(&without, c.Nodes[0])) {
+	for line := range strings.Lines(render.RabbitMQConf(&base, c.Nodes[0])) {
 		if key, _, found := strings.Cut(line, " = "); found && !strings.HasPrefix(key, "#") {
 			keys = append(keys, key)
 		}

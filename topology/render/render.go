@@ -1,5 +1,6 @@
-// Package render writes the files of a cluster: rabbitmq.conf, advanced.config, enabled_plugins, the
-// definitions, the arguments of the Erlang virtual machine, and haproxy.cfg. They fit the cluster's series.
+// Package render generates the configuration files of a cluster for its RabbitMQ series. These include
+// rabbitmq.conf, advanced.config, enabled_plugins, the boot definitions, the arguments of the Erlang
+// virtual machine, haproxy.cfg and keepalived.conf.
 package render
 
 import (
@@ -16,8 +17,8 @@ import (
 //go:embed templates
 var templateFiles embed.FS
 
-// ports and paths are the constants that templates name, as {{port.AMQP}} and {{path.Stats}}. The ports are
-// those inside the containers.
+// ports and paths contain the constants that templates refer to, as in {{port.AMQP}} and {{path.Stats}}.
+// The ports are those inside the containers.
 var (
 	ports = map[string]int{
 		"AMQP": topology.AMQPPort, "AMQPTLS": topology.AMQPTLSPort,
@@ -39,7 +40,7 @@ var (
 		"KeepalivedCheck":     KeepalivedCheckPath,
 		"Alive":               topology.AlivePath,
 		"AgentCheck":          topology.AgentCheckPath,
-		"TakesClients":        topology.TakesClientsPath,
+		"AcceptsClients":      topology.TakesClientsPath,
 		"Stats":               topology.StatsPath,
 	}
 )
@@ -47,16 +48,16 @@ var (
 var templates = template.Must(template.New("").Funcs(template.FuncMap{
 	"port":         func() map[string]int { return ports },
 	"path":         func() map[string]string { return paths },
-	"tls12Ciphers": func() []string { return ciphers },
-	"tls13Ciphers": func() []string { return cipherSuites },
+	"tls12Ciphers": func() []string { return tls12Ciphers },
+	"tls13Ciphers": func() []string { return tls13Ciphers },
 	"concat":       slices.Concat[[]string],
 	"join":         strings.Join,
 	"inc":          func(i int) int { return i + 1 },
 	"float":        erlangFloat,
 }).Option("missingkey=error").ParseFS(templateFiles, "templates/*.tmpl"))
 
-// render executes a template with data. It fails only if a template does not fit its data, which the tests of
-// every file rule out.
+// render executes a template. It panics if the template does not match its data, which the golden file
+// tests rule out.
 func render(name string, data any) string {
 	var b strings.Builder
 	if err := templates.ExecuteTemplate(&b, name, data); err != nil {
@@ -65,8 +66,8 @@ func render(name string, data any) string {
 	return b.String()
 }
 
-// erlangFloat writes a number as Erlang reads a float: with digits on both sides of the point and no
-// exponent. RabbitMQ refuses to start with 1 or 1e-05 in place of a float.
+// erlangFloat formats a number as an Erlang float, with digits on both sides of the decimal point and no
+// exponent. RabbitMQ refuses to start if it finds 1 or 1e-05 where it expects a float.
 func erlangFloat(f float64) string {
 	text := strconv.FormatFloat(f, 'f', -1, 64)
 	if !strings.Contains(text, ".") {

@@ -7,55 +7,55 @@ import (
 	"warren/topology"
 )
 
-// TLSListeners are a node's listeners with TLS.
+// TLSListeners returns a node's TLS listeners.
 func (d rabbitmqConfData) TLSListeners() []tlsListener {
 	return []tlsListener{
 		{"AMQP", "listeners.ssl.default", topology.AMQPTLSPort, "ssl_options", d.TLSClientAuthority != ""},
-		{"The management interface", "management.ssl.port", topology.ManagementTLSPort, "management.ssl", false},
-		{"The metrics", "prometheus.ssl.port", topology.PrometheusTLSPort, "prometheus.ssl", false},
+		{"Management UI and API", "management.ssl.port", topology.ManagementTLSPort, "management.ssl", false},
+		{"Metrics", "prometheus.ssl.port", topology.PrometheusTLSPort, "prometheus.ssl", false},
 	}
 }
 
-// tlsListener is a listener with TLS.
+// tlsListener describes a TLS listener in rabbitmq.conf.
 type tlsListener struct {
 	Title string
-	// PortKey is the key of its port in rabbitmq.conf, and Options begins the keys of its options.
+	// PortKey is the rabbitmq.conf key of the listener's port, and Options is the prefix of the keys of its
+	// TLS options.
 	PortKey string
 	Port    int
 	Options string
-	// Asks tells that it asks clients for a certificate.
-	Asks bool
+	// VerifiesClients reports whether the listener requests a certificate from clients.
+	VerifiesClients bool
 }
 
-// The ciphers are those that RabbitMQ's guide advises (https://www.rabbitmq.com/docs/ssl#cipher-suites): all
-// with forward secrecy and authenticated encryption.
+// These are the cipher suites that RabbitMQ's TLS guide recommends
+// (https://www.rabbitmq.com/docs/ssl#cipher-suites). All of them provide forward secrecy and authenticated
+// encryption.
 var (
-	// cipherSuites are those of TLS 1.3.
-	cipherSuites = []string{"TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256", "TLS_AES_128_GCM_SHA256"}
-	// ciphers are those of TLS 1.2.
-	ciphers = []string{
+	tls13Ciphers = []string{"TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256", "TLS_AES_128_GCM_SHA256"}
+	tls12Ciphers = []string{
 		"ECDHE-ECDSA-AES256-GCM-SHA384", "ECDHE-RSA-AES256-GCM-SHA384",
 		"ECDHE-ECDSA-CHACHA20-POLY1305", "ECDHE-RSA-CHACHA20-POLY1305",
 		"ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-RSA-AES128-GCM-SHA256",
 	}
 )
 
-// InterNodeOptions renders how nodes and command-line tools connect to each other over TLS: an Erlang term,
-// as -ssl_dist_optfile takes it. Both sides show a certificate of the stack's own authority. Who connects
-// also expects the host name of the node.
+// InterNodeOptions renders the TLS options for connections between nodes and from command-line tools, as an
+// Erlang term for -ssl_dist_optfile. Both sides present a certificate from the stack's own CA. The
+// connecting side also verifies the node's host name.
 func InterNodeOptions() string { return render("inter_node_tls.config.tmpl", nil) }
 
-// Reach renders how the agents on a host reach nodes on other hosts.
+// Reach renders the [topology.Reach] for the agents on a host as JSON.
 func Reach(c *topology.Cluster, host string) string {
 	text, err := json.Marshal(c.ReachFrom(host))
 	if err != nil {
-		panic("render: " + err.Error()) // a Reach has nothing that JSON has not
+		panic("render: " + err.Error()) // A Reach can always be marshalled.
 	}
 	return string(text) + "\n"
 }
 
-// InterNodeArgs are the flags by which an Erlang virtual machine talks to others over TLS; none if the nodes
-// of a cluster don't.
+// InterNodeArgs returns the flags that make an Erlang virtual machine use TLS for its distribution. It
+// returns nil if the cluster does not use inter-node TLS.
 func InterNodeArgs(c *topology.Cluster) []string {
 	if !c.TLSInterNode {
 		return nil
@@ -63,8 +63,8 @@ func InterNodeArgs(c *topology.Cluster) []string {
 	return []string{"-proto_dist", "inet_tls", "-ssl_dist_optfile", topology.InterNodeOptionsPath}
 }
 
-// ToolEnvironment is the name and the value of the environment variable by which command-line tools talk to
-// nodes as these do; none if nodes do so in plain text.
+// ToolEnvironment returns the name and value of the environment variable that makes RabbitMQ's command-line
+// tools connect to the nodes over TLS. It returns nil if the cluster does not use inter-node TLS.
 func ToolEnvironment(c *topology.Cluster) []string {
 	arguments := InterNodeArgs(c)
 	if len(arguments) == 0 {

@@ -12,18 +12,18 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// The administrator under a former name is told from users that Warren did not create and from those it still
-// wants.
-func TestAFormerAdministratorIsStale(t *testing.T) {
+// After the administrator is renamed, the previous administrator is stale. Users that Warren did not
+// create, and users that it still manages, are not.
+func TestPreviousAdministratorIsStale(t *testing.T) {
 	tags := map[string][]string{"somebody": {"administrator"}, "app": {}}
-	for _, username := range []string{"admin", "operator"} { // the first configuration, and the one after it
+	for _, username := range []string{"admin", "operator"} { // Deploy two configurations in turn.
 		c, err := stackconfig.New("dev", topology.Config{Username: username})
 		require.NoError(t, err)
 		text, err := render.Administrator(c, sampleSecrets)
 		require.NoError(t, err)
 		var d render.DefinitionsFile
 		require.NoError(t, json.Unmarshal([]byte(text), &d))
-		for _, user := range d.Users { // as an import does it
+		for _, user := range d.Users { // Simulate the import.
 			tags[user.Name] = user.Tags
 		}
 		if username == "admin" {
@@ -33,6 +33,6 @@ func TestAFormerAdministratorIsStale(t *testing.T) {
 		assert.Equal(t, []string{"admin"}, topology.StaleUsers(c.ManagedUsers(), tags))
 
 		tags["admin"] = []string{"administrator"}
-		assert.Empty(t, topology.StaleUsers(c.ManagedUsers(), tags), "an operator took the tag away")
+		assert.Empty(t, topology.StaleUsers(c.ManagedUsers(), tags), "a user without Warren's tag must be kept")
 	}
 }

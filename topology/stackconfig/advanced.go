@@ -9,57 +9,59 @@ import (
 )
 
 var (
-	// applicationPattern is the name of an Erlang application.
+	// applicationPattern matches the name of an Erlang application.
 	applicationPattern = regexp.MustCompile(`^[a-z][a-z0-9_]*$`)
-	// termKey finds the keys of settings, and of what is in them.
+	// termKey matches the key of a {key, value} tuple at any depth.
 	termKey = regexp.MustCompile(`\{\s*([a-z][A-Za-z0-9_]*)\s*,`)
-	// quotedKey is a key that needs no quotes and has some.
+	// quotedKey matches a quoted atom that would also be valid without quotes.
 	quotedKey = regexp.MustCompile(`^'[a-z][A-Za-z0-9_]*'$`)
-	// erlangText is what no key is in: text, quoted atoms and comments.
+	// erlangText matches strings, quoted atoms and comments, which must not be searched for keys.
 	erlangText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|%[^\n]*`)
 )
 
-// checkAdvancedConfig checks the operator's own settings of advanced.config as far as that is possible
-// without Erlang: that brackets match, and that none is Warren's own. What they mean is RabbitMQ's to judge.
+// checkAdvancedConfig validates the operator's advanced.config settings as far as possible without Erlang.
+// It checks that brackets are balanced and that no reserved key is set. Validating the meaning of the
+// settings is left to RabbitMQ.
 func checkAdvancedConfig(c checker, config map[string]string) {
 	for _, application := range slices.Sorted(maps.Keys(config)) {
 		terms := strings.TrimSpace(config[application])
 		if !applicationPattern.MatchString(application) {
-			c.add("names the application "+quoted(application),
-				"write the name of an Erlang application, such as rabbit or rabbitmq_auth_backend_ldap")
+			c.add("contains the invalid application name "+quoted(application),
+				"use the name of an Erlang application, such as rabbit or rabbitmq_auth_backend_ldap")
 			continue
 		}
-		bare := strings.TrimSpace(erlangText.ReplaceAllStringFunc(terms, func(text string) string {
+		stripped := strings.TrimSpace(erlangText.ReplaceAllStringFunc(terms, func(text string) string {
 			switch {
 			case strings.HasPrefix(text, "%"):
 				return ""
-			case quotedKey.MatchString(text): // which means the same without quotes
+			case quotedKey.MatchString(text): // The quotes make no difference to Erlang.
 				return strings.Trim(text, "'")
 			}
 			return "x"
 		}))
-		if wrong := unmatched(bare); wrong != "" {
-			c.field(application).add(wrong,
+		if problem := termSyntaxProblem(stripped); problem != "" {
+			c.field(application).add(problem,
 				"write Erlang terms separated by commas, such as {key, value}, {other, [1, 2]}")
 			continue
 		}
-		for _, found := range termKey.FindAllStringSubmatch(bare, -1) {
-			if r, reserved := reservedTerm(application, found[1]); reserved {
-				c.field(application).add("sets "+found[1]+", which "+r.effect, r.advice())
+		for _, match := range termKey.FindAllStringSubmatch(stripped, -1) {
+			if r, reserved := reservedTerm(application, match[1]); reserved {
+				c.field(application).add("sets "+match[1]+", which "+r.effect, r.advice())
 			}
 		}
 	}
 }
 
-// unmatched says what keeps a text from being terms separated by commas; empty if nothing does.
-func unmatched(terms string) string {
+// termSyntaxProblem describes why terms is not a comma-separated sequence of Erlang tuples. It returns an
+// empty string if it finds no problem.
+func termSyntaxProblem(terms string) string {
 	closing := map[rune]rune{'{': '}', '[': ']', '(': ')'}
 	var open []rune
-	complete := false // a term ended, and no comma came since
+	complete := false // A term has ended, and no comma has followed yet.
 	for _, r := range terms {
 		switch {
 		case closing[r] != 0 && complete:
-			return "lacks a comma between two terms"
+			return "is missing a comma between two terms"
 		case closing[r] != 0:
 			open = append(open, closing[r])
 		case strings.ContainsRune("}])", r):
@@ -78,7 +80,7 @@ func unmatched(terms string) string {
 	}
 	switch {
 	case len(open) > 0:
-		return fmt.Sprintf("lacks a %q", open[len(open)-1])
+		return fmt.Sprintf("is missing a %q", open[len(open)-1])
 	case !strings.HasPrefix(terms, "{"):
 		return "does not begin with {"
 	case !strings.HasSuffix(terms, "}"):

@@ -12,8 +12,9 @@ import (
 	"warren/topology"
 )
 
-// Decode reads a configuration as Pulumi stores it: keys without the namespace, values as text, structured
-// ones as JSON. It reports unknown keys and values of the wrong form. Secrets are known but not read.
+// Decode parses a configuration in the form in which Pulumi stores it: keys have no namespace, all values
+// are strings, and structured values are JSON. It reports unknown keys and values of the wrong type. The
+// keys of secrets are accepted, but their values are not read.
 func Decode(raw map[string]string) (topology.Config, topology.Problems) {
 	var config topology.Config
 	var problems topology.Problems
@@ -25,14 +26,15 @@ func Decode(raw map[string]string) (topology.Config, topology.Problems) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(raw)) {
 		c := checker{key: key, problems: &problems}
-		switch field, known := fields[key]; {
+		field, known := fields[key]
+		switch {
 		case strings.Contains(key, ":"):
 			_, name, _ := strings.Cut(key, ":")
 			problems.Add(name, "is written as "+strconv.Quote(key), "begin the key with "+strconv.Quote(Namespace))
 		case !known:
 			c.unknownKey(key, fields)
-		case !field.IsValid(): // a secret
-		case field.Kind() == reflect.String: // which is stored without quotes
+		case !field.IsValid(): // The setting is a secret.
+		case field.Kind() == reflect.String: // Pulumi stores strings without JSON quotes.
 			field.SetString(raw[key])
 		default:
 			decodeValue(c, raw[key], field)
@@ -45,64 +47,78 @@ func (c checker) unknownKey(name string, fields map[string]reflect.Value) {
 	c.add("is an unknown key", "remove it"+suggest.DidYouMean(name, slices.Sorted(maps.Keys(fields))))
 }
 
-// decodeValue sets a field from JSON. It reads the keys of a map and the entries of a list of maps one by
-// one, so that no mistake hides another.
+// decodeValue sets a field from JSON. It decodes the keys of a map and the entries of a list of maps
+// individually, so that one problem does not hide another.
 func decodeValue(c checker, text string, field reflect.Value) {
-	const zero = "write a positive number, or leave it out for the default" // which is what 0 means in a Config
+	// In a Config, 0 selects the default, so an explicit 0 would be ignored silently.
+	const zeroRemedy = "use a positive number, or remove the setting to use the default"
 	trimmed := strings.TrimSpace(text)
 	switch value := field.Addr().Interface().(type) {
 	case *int:
-		if n, err := strconv.Atoi(text); err != nil {
-			c.invalid(text, "write a whole number")
-		} else if *value = n; n == 0 {
-			c.add("is 0", zero)
+		n, err := strconv.Atoi(text)
+		if err != nil {
+			c.invalid(text, "use a whole number")
+			return
+		}
+		*value = n
+		if n == 0 {
+			c.add("is 0", zeroRemedy)
 		}
 	case *float64:
-		if f, err := strconv.ParseFloat(text, 64); err != nil {
-			c.invalid(text, "write a number such as 0.6")
-		} else if *value = f; f == 0 {
-			c.add("is 0", zero)
+		f, err := strconv.ParseFloat(text, 64)
+		if err != nil {
+			c.invalid(text, "use a number such as 0.6")
+			return
 		}
-	case *map[string]string: // whose values may be secrets
-		if json.Unmarshal([]byte(text), value) != nil {
-			c.add("is no map of texts", "write a map, with numbers in quotes")
+		*value = f
+		if f == 0 {
+			c.add("is 0", zeroRemedy)
+		}
+	case *map[string]string: // The values may be secret, so the message must not quote them.
+		if err := json.Unmarshal([]byte(text), value); err != nil {
+			c.add("is not a map of strings", "use a map, and put numbers in quotes")
 			field.SetZero()
 		}
 	case *[]topology.Host:
 		*value = decodeList[topology.Host](c, text,
-			"write a list such as [{name: h1, engine: ssh://root@192.0.2.1, address: 192.0.2.1, zone: a}, ...]")
+			"use a list such as [{name: h1, engine: ssh://root@192.0.2.1, address: 192.0.2.1, zone: a}, ...]")
 	case *[]topology.Backlog:
-		*value = decodeList[topology.Backlog](c, text, "write a list such as "+backlogsExample)
+		*value = decodeList[topology.Backlog](c, text, "use a list such as "+backlogsExample)
 	case *topology.NodesConfig:
 		if count, err := strconv.Atoi(trimmed); err == nil {
-			*value = topology.NodesConfig{Count: count, List: []topology.Node{}} // 0 is not the default
+			// The empty list keeps a count of 0 from selecting the default.
+			*value = topology.NodesConfig{Count: count, List: []topology.Node{}}
 			return
 		}
 		value.List = decodeList[topology.Node](c, text,
-			"write a number of nodes, or a list such as [{name: rabbit1}, {name: rabbit2, type: ram}]")
+			"use a number of nodes, or a list such as [{name: rabbit1}, {name: rabbit2, type: ram}]")
 	case *topology.MonitoringConfig:
-		if on, err := strconv.ParseBool(trimmed); err == nil {
-			value.Enabled = on
-		} else if value.Enabled = json.Valid([]byte(text)) && trimmed[0] == '{'; value.Enabled {
-			decodeStruct(c, text, field)
-		} else {
-			c.invalid(text, "write true, false, or a map such as {retention: 30d}")
+		if enabled, err := strconv.ParseBool(trimmed); err == nil {
+			value.Enabled = enabled
+			return
 		}
+		isObject := json.Valid([]byte(text)) && trimmed[0] == '{'
+		value.Enabled = isObject
+		if !isObject {
+			c.invalid(text, "use true, false, or a map such as {retention: 30d}")
+			return
+		}
+		decodeStruct(c, text, field)
 	default:
 		if files, ok := value.(*topology.FilesConfig); ok && !strings.HasPrefix(trimmed, "[") {
 			*files = topology.FilesConfig{text}
 		} else if field.Kind() == reflect.Struct {
 			decodeStruct(c, text, field)
-		} else if json.Unmarshal([]byte(text), value) != nil {
-			c.invalid(text, "write "+forms[field.Kind()])
+		} else if err := json.Unmarshal([]byte(text), value); err != nil {
+			c.invalid(text, "use "+kindDescriptions[field.Kind()])
 			field.SetZero()
 		}
 	}
 }
 
-// forms names the kinds of values in the operator's terms.
-var forms = map[reflect.Kind]string{
-	reflect.String:  "text",
+// kindDescriptions describes each kind of value for use in error messages.
+var kindDescriptions = map[reflect.Kind]string{
+	reflect.String:  "a string",
 	reflect.Bool:    "true or false",
 	reflect.Pointer: "true or false",
 	reflect.Slice:   "a list, such as [rabbitmq_shovel]",
@@ -111,7 +127,7 @@ var forms = map[reflect.Kind]string{
 
 func decodeList[T any](c checker, text, remedy string) []T {
 	var entries []json.RawMessage
-	if json.Unmarshal([]byte(text), &entries) != nil {
+	if err := json.Unmarshal([]byte(text), &entries); err != nil {
 		c.invalid(text, remedy)
 		return nil
 	}
@@ -122,7 +138,7 @@ func decodeList[T any](c checker, text, remedy string) []T {
 	return list
 }
 
-// decodeStruct sets the fields of a struct, by the names in their JSON tags.
+// decodeStruct sets the fields of a struct from a JSON object, matching keys to the names in the JSON tags.
 func decodeStruct(c checker, text string, value reflect.Value) {
 	fields := map[string]reflect.Value{}
 	for field, inner := range value.Fields() {
@@ -130,21 +146,21 @@ func decodeStruct(c checker, text string, value reflect.Value) {
 			fields[name] = inner
 		}
 	}
-	var written map[string]json.RawMessage
-	if json.Unmarshal([]byte(text), &written) != nil {
-		c.invalid(text, "write a map of "+strings.Join(slices.Sorted(maps.Keys(fields)), ", "))
+	var entries map[string]json.RawMessage
+	if err := json.Unmarshal([]byte(text), &entries); err != nil {
+		c.invalid(text, "use a map with the keys "+strings.Join(slices.Sorted(maps.Keys(fields)), ", "))
 		return
 	}
-	for _, name := range slices.Sorted(maps.Keys(written)) {
+	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		if field, known := fields[name]; known {
-			decodeValue(c.field(name), string(written[name]), field)
+			decodeValue(c.field(name), string(entries[name]), field)
 		} else {
 			c.field(name).unknownKey(name, fields)
 		}
 	}
 }
 
-// rootKey returns the top-level key of a key: "nodes" of "nodes[1].name".
+// rootKey returns the top-level part of a key. For example, it returns "nodes" for "nodes[1].name".
 func rootKey(key string) string {
 	if i := strings.IndexAny(key, ".["); i >= 0 {
 		return key[:i]

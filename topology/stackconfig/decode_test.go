@@ -23,7 +23,7 @@ func TestDecodeReadsEveryKey(t *testing.T) {
 		"rabbitmqConf": "r", "username": "u", "loadBalancers": "3",
 		"monitoring":    `{"prometheusImage":"p","alertmanagerImage":"a","grafanaImage":"g","retention":"1d","retentionSize":"s","memoryLimit":"m","queues":["q"],"targets":["t"],"remote":"r"}`,
 		"hosts":         `[{"name":"h","engine":"e","address":"a","zone":"z","certPath":"c","sshOptions":["o"]}]`,
-		"adminPassword": "not looked at", "statsPassword": "nor this", "erlangCookie": "nor this",
+		"adminPassword": "ignored", "statsPassword": "ignored", "erlangCookie": "ignored",
 	})
 	require.Empty(t, problems)
 	assert.Equal(t, topology.Config{
@@ -50,9 +50,10 @@ func TestDecodeReadsEveryKey(t *testing.T) {
 	}, config)
 }
 
-// FuzzParse: whatever is written, the answer is a cluster that renders, or problems that say what to do.
+// FuzzParse checks that any input results either in a cluster that can be rendered, or in problems that
+// explain what to do.
 func FuzzParse(f *testing.F) {
-	for _, m := range mistakes {
+	for _, m := range invalidConfigs {
 		for key, value := range m.raw {
 			f.Add("dev", key, value)
 		}
@@ -65,13 +66,13 @@ func FuzzParse(f *testing.F) {
 			cluster.Outputs(sampleSecrets)
 			return
 		}
-		var invalid topology.Problems
-		if !errors.As(err, &invalid) || len(invalid) == 0 {
-			t.Fatalf("not a list of problems: %v", err)
+		var problems topology.Problems
+		if !errors.As(err, &problems) || len(problems) == 0 {
+			t.Fatalf("the error is not a list of problems: %v", err)
 		}
-		for _, p := range invalid {
+		for _, p := range problems {
 			if p.Key == "" || p.Wrong == "" || p.Remedy == "" {
-				t.Errorf("a problem that leaves something out: %+v", p)
+				t.Errorf("incomplete problem: %+v", p)
 			}
 		}
 	})

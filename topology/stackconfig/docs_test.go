@@ -16,35 +16,35 @@ import (
 
 var yamlBlock = regexp.MustCompile("(?ms)^```yaml\n(config:\n.*?)^```")
 
-// What the documentation shows of Pulumi.<stack>.yaml can be copied as it is.
+// Readers must be able to copy the Pulumi.<stack>.yaml examples from the documentation unchanged.
 func TestExamplesInTheDocumentationAreValid(t *testing.T) {
 	pages, err := filepath.Glob("../../docs/*.md")
 	require.NoError(t, err)
-	found := 0
+	examples := 0
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		hosts := ""
 		for _, block := range yamlBlock.FindAllStringSubmatch(string(text), -1) {
-			found++
+			examples++
 			raw := rawConfig(t, block[1])
 			if raw["hosts"] != "" {
 				hosts = raw["hosts"]
 			}
-			if raw["virtualAddress"] != "" { // the page has described the hosts before
+			if raw["virtualAddress"] != "" { // The example relies on the hosts of an earlier example on the page.
 				raw["hosts"] = hosts
 			}
 			_, err := Parse("docs", raw)
 			assert.NoError(t, err, "%s:\n%s", page, block[1])
 		}
 	}
-	assert.Greater(t, found, 5)
+	assert.Greater(t, examples, 5)
 
 	_, err = Parse("docs", rawConfig(t, "config:\n  warren:nodes: 1\n"))
-	assert.Error(t, err, "a mistake is found")
+	assert.Error(t, err, "an invalid example must be rejected")
 }
 
-// rawConfig reads a stack's file as Pulumi hands it to the program.
+// rawConfig converts a stack file to the form in which Pulumi passes it to the program.
 func rawConfig(t *testing.T, text string) map[string]string {
 	t.Helper()
 	var file struct{ Config map[string]any }

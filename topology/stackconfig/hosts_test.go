@@ -13,12 +13,11 @@ import (
 	"warren/topology/render"
 )
 
-// hostsWith are three hosts of which the second is changed.
+// hostsWith returns three hosts as JSON, after applying change to the second host.
 func hostsWith(change func(h *topology.Host)) string {
 	hosts := sampleHosts("", "", "")
 	change(&hosts[1])
-	text, _ := json.Marshal(hosts) // always possible
-	return string(text)
+	return mustJSON(hosts)
 }
 
 func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
@@ -43,7 +42,7 @@ func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
 	assert.Equal(t, "warren-dev-haproxy-h3-config", b.ConfigJobName())
 	assert.Contains(t, render.HAProxyConf(b, sampleSecrets), "server rabbit1 192.0.2.1:5672 check")
 	assert.Contains(t, render.HAProxyConf(b, sampleSecrets), "server rabbit2 rabbit2:5672 check",
-		"on its own host by name")
+		"a node on the same host must be reached by name")
 }
 
 func TestWithoutHostsThereIsOneEngine(t *testing.T) {
@@ -74,105 +73,110 @@ func TestOutputsOfHosts(t *testing.T) {
 	assert.Equal(t, c.Hosts, out.Hosts)
 }
 
-func TestEveryMistakeAboutHostsIsNamed(t *testing.T) {
+func TestInvalidHostsAreReported(t *testing.T) {
 	three := hostsWith(func(*topology.Host) {})
 	pin := func(first, second string) string {
 		return fmt.Sprintf(`[{"name":"a","host":%q},{"name":"b","host":%q},{"name":"c"}]`, first, second)
 	}
 	for name, m := range map[string]struct {
-		raw  raw
+		raw  rawSettings
 		key  string
-		says string
+		want string
 	}{
-		"no list": {raw{"hosts": "h1"}, "hosts", "write a list such as"},
-		"no map":  {raw{"hosts": `["h1"]`}, "hosts[0]", "write a map of address"},
-		"unknown key": {raw{"hosts": hostsAs(`"zoned":"192.0.2.2"`)}, "hosts[1].zoned",
+		"not a list":         {rawSettings{"hosts": "h1"}, "hosts", "use a list such as"},
+		"entry is not a map": {rawSettings{"hosts": `["h1"]`}, "hosts[0]", "use a map with the keys address"},
+		"unknown key": {rawSettings{"hosts": hostsWithField(`"zoned":"192.0.2.2"`)}, "hosts[1].zoned",
 			`did you mean "zone"?`},
-		"fewer than nodes": {raw{"hosts": three, "nodes": "5"}, "hosts", "has 3 hosts for 5 nodes"},
-		"no name": {raw{"hosts": hostsWith(func(h *topology.Host) {
+		"fewer hosts than nodes": {rawSettings{"hosts": three, "nodes": "5"}, "hosts", "has 3 hosts for 5 nodes"},
+		"no name": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.Name = ""
 		})}, "hosts[1].name", "lower-case"},
-		"one name twice": {raw{"hosts": hostsWith(func(h *topology.Host) {
+		"duplicate name": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.Name = "h1"
-		})}, "hosts[1].name", "as is that of hosts[0]"},
-		"one address twice": {raw{"hosts": hostsWith(func(h *topology.Host) { h.Address = "192.0.2.1" })},
-			"hosts[1].address", "as is that of hosts[0]"},
-		"one engine twice": {raw{"hosts": hostsWith(func(h *topology.Host) { h.Engine = "ssh://root@192.0.2.1" })},
-			"hosts[1].engine", "as is that of hosts[0]"},
-		"a loopback address": {raw{"hosts": hostsWith(func(h *topology.Host) { h.Address = "127.0.0.1" })},
+		})}, "hosts[1].name", "the same as in hosts[0]"},
+		"duplicate address": {rawSettings{"hosts": hostsWith(func(h *topology.Host) { h.Address = "192.0.2.1" })},
+			"hosts[1].address", "the same as in hosts[0]"},
+		"duplicate " +
+			"engine": {rawSettings{"hosts": hostsWith(func(h *topology.Host) { h.Engine = "ssh://root@192.0.2.1" })},
+			"hosts[1].engine", "the same as in hosts[0]"},
+		"a loopback address": {rawSettings{"hosts": hostsWith(func(h *topology.Host) { h.Address = "127.0.0.1" })},
 			"hosts[1].address", "a loopback address"},
-		"no host's address": {raw{"hosts": hostsWith(func(h *topology.Host) {
+		"unspecified address": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.Address = "0.0.0.0"
-		})}, "hosts[1].address", "no host's"},
-		"a name for an address": {raw{"hosts": hostsWith(func(h *topology.Host) { h.Address = "example.com" })},
-			"hosts[1].address", "write the IP address"},
-		"no engine": {raw{"hosts": hostsWith(func(h *topology.Host) {
+		})}, "hosts[1].address", "not a valid host address"},
+		"host name instead of an " +
+			"address": {rawSettings{"hosts": hostsWith(func(h *topology.Host) { h.Address = "example.com" })},
+			"hosts[1].address", "use the IP address"},
+		"no engine": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.Engine = ""
-		})}, "hosts[1].engine", "write unix://"},
-		"another scheme": {raw{"hosts": hostsWith(func(h *topology.Host) {
+		})}, "hosts[1].engine", "use unix://"},
+		"unsupported scheme": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.Engine = "http://a:1"
-		})}, "hosts[1].engine", "write unix://"},
-		"tcp with no port": {raw{"hosts": hostsWith(func(h *topology.Host) {
+		})}, "hosts[1].engine", "use unix://"},
+		"tcp with no port": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.Engine = "tcp://a"
-		})}, "hosts[1].engine", "write unix://"},
-		"a password": {raw{"hosts": hostsWith(func(h *topology.Host) { h.Engine = "ssh://root:p@192.0.2.2" })},
-			"hosts[1].engine", "has a password"},
-		"certificates for ssh": {raw{"hosts": hostsWith(func(h *topology.Host) {
+		})}, "hosts[1].engine", "use unix://"},
+		"password in the engine " +
+			"URL": {rawSettings{"hosts": hostsWith(func(h *topology.Host) { h.Engine = "ssh://root:p@192.0.2.2" })},
+			"hosts[1].engine", "contains a password"},
+		"certificates for ssh": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.CertPath = "/c"
-		})}, "hosts[1].certPath", "leave it out"},
-		"options for tcp": {raw{"hosts": hostsWith(func(h *topology.Host) {
+		})}, "hosts[1].certPath", "does not apply to ssh:// engines: remove it"},
+		"SSH options for tcp": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.Engine, h.SSHOptions = "tcp://a:1", []string{"-v"}
 		})},
-			"hosts[1].sshOptions", "leave them out"},
-		"one zone only": {raw{"hosts": hostsWith(func(h *topology.Host) {
+			"hosts[1].sshOptions", "does not apply to tcp:// engines: remove it"},
+		"zone on only one host": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.Zone = "a"
-		})}, "hosts[1].zone", "all hosts a zone, or none"},
-		"a pin to no host": {raw{"hosts": three, "nodes": pin("h9", "")}, "nodes[0].host",
+		})}, "hosts[1].zone", "a zone for all hosts or for none"},
+		"node pinned to an unknown host": {rawSettings{"hosts": three, "nodes": pin("h9", "")}, "nodes[0].host",
 			"which is not in warren:hosts"},
-		"two pins to one": {raw{"hosts": three, "nodes": pin("h2", "h2")}, "nodes[1].host",
-			"as is that of nodes[0]"},
-		"a pin and no hosts": {raw{"nodes": pin("h2", "")}, "nodes[0].host", "there is no warren:hosts"},
-		"a load balancer more than hosts": {raw{"hosts": three, "loadBalancers": "4"}, "loadBalancers",
-			"is 4, and there are 3 hosts"},
-		"two load balancers and no hosts": {raw{"loadBalancers": "2"}, "loadBalancers", "there is no warren:hosts"},
-		"another AMQP port": {raw{"hosts": three, "ports": `{"amqp":6000}`}, "ports.amqp",
-			"have port 5672"},
-		"another port of one node": {raw{"hosts": three,
+		"two nodes pinned to one host": {rawSettings{"hosts": three, "nodes": pin("h2", "h2")}, "nodes[1].host",
+			"the same as in nodes[0]"},
+		"pinned node without hosts": {rawSettings{"nodes": pin("h2", "")}, "nodes[0].host",
+			"warren:hosts is not set"},
+		"more load balancers than hosts": {rawSettings{"hosts": three, "loadBalancers": "4"}, "loadBalancers",
+			"is 4, but the stack has 3 hosts"},
+		"two load balancers and no hosts": {rawSettings{"loadBalancers": "2"}, "loadBalancers",
+			"warren:hosts is not set"},
+		"non-standard AMQP port": {rawSettings{"hosts": three, "ports": `{"amqp":6000}`}, "ports.amqp",
+			"must use port 5672"},
+		"non-standard port on one node": {rawSettings{"hosts": three,
 			"nodes": `[{"name":"a","managementPort":1},{"name":"b"},{"name":"c"}]`},
-			"nodes[0].managementPort", "have port 15672"},
-		"a load balancer's port that nodes have": {raw{"hosts": three, "ports": `{"stats":15692}`}, "ports",
-			"which nodes have"},
-		"a load balancer's port twice": {raw{"hosts": three, "ports": `{"stats":5671}`}, "ports",
-			"give port 5671 to AMQP of the load balancer and to statistics of the load balancer"},
-		"a node's port with TLS that its peers use": {raw{"hosts": three, "tls": "required",
-			"ports": `{"tlsOffset":10019}`}, "ports", "give AMQP over TLS of the nodes port 15691"},
-		"an IPv6 address": {raw{"hosts": hostsWith(func(h *topology.Host) { h.Address = "2001:db8::2" })},
-			"hosts[1].address", "write an IPv4 address"},
-		"a bind address": {raw{"hosts": three, "bindAddress": "0.0.0.0"}, "bindAddress",
+			"nodes[0].managementPort", "must use port 15672"},
+		"load balancer port used by the nodes": {rawSettings{"hosts": three, "ports": `{"stats":15692}`}, "ports",
+			"which the nodes use"},
+		"duplicate load balancer port": {rawSettings{"hosts": three, "ports": `{"stats":5671}`}, "ports",
+			"assigns port 5671 to AMQP of the load balancer and to statistics of the load balancer"},
+		"TLS port collides with an inter-host port": {rawSettings{"hosts": three, "tls": "required",
+			"ports": `{"tlsOffset":10019}`}, "ports", "assigns AMQP over TLS of the nodes port 15691"},
+		"an IPv6 address": {rawSettings{"hosts": hostsWith(func(h *topology.Host) { h.Address = "2001:db8::2" })},
+			"hosts[1].address", "use an IPv4 address"},
+		"a bind address": {rawSettings{"hosts": three, "bindAddress": "0.0.0.0"}, "bindAddress",
 			"published on the hosts' addresses"},
-		"a load balancer's name": {raw{"hosts": three,
+		"node named like a load balancer": {rawSettings{"hosts": three,
 			"nodes": `[{"name":"haproxy-h2"},{"name":"b"},{"name":"c"}]`},
 			"nodes[0].name", "the name of the load balancer on h2"},
-		"a zone with a majority": {raw{"hosts": mustJSON(sampleHosts("a", "a", "b", "c")),
+		"a zone with a majority": {rawSettings{"hosts": mustJSON(sampleHosts("a", "a", "b", "c")),
 			"nodes": `[{"name":"a","host":"h1"},{"name":"b","host":"h2"},{"name":"c"}]`},
-			"hosts", "zone a with half of the nodes or more"},
+			"hosts", "half of the nodes or more in zone a"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := Parse("dev", m.raw)
-			var invalid topology.Problems
-			require.ErrorAs(t, err, &invalid)
-			found := slices.IndexFunc(invalid, func(p topology.Problem) bool { return p.Key == m.key })
-			require.GreaterOrEqual(t, found, 0, "%v", err)
-			assert.Contains(t, invalid[found].String(), m.says)
-			assert.Len(t, invalid, 1, "one mistake gives one problem: %v", err)
+			var problems topology.Problems
+			require.ErrorAs(t, err, &problems)
+			index := slices.IndexFunc(problems, func(p topology.Problem) bool { return p.Key == m.key })
+			require.GreaterOrEqual(t, index, 0, "%v", err)
+			assert.Contains(t, problems[index].String(), m.want)
+			assert.Len(t, problems, 1, "one mistake must be reported as one problem: %v", err)
 		})
 	}
 }
 
-// hostsAs are three hosts of which the second has what is given in addition.
-func hostsAs(more string) string {
+// hostsWithField returns three hosts as JSON, with an additional field in the second host.
+func hostsWithField(field string) string {
 	return `[{"name":"h1","engine":"ssh://a","address":"192.0.2.1"},` +
-		`{"name":"h2","engine":"ssh://b","address":"192.0.2.2",` + more + `},` +
+		`{"name":"h2","engine":"ssh://b","address":"192.0.2.2",` + field + `},` +
 		`{"name":"h3","engine":"ssh://c","address":"192.0.2.3"}]`
 }
 
@@ -185,52 +189,53 @@ func mustJSON(value any) string {
 }
 
 func TestAllMistakesAboutHostsAreReportedAtOnce(t *testing.T) {
-	_, err := Parse("dev", raw{
+	_, err := Parse("dev", rawSettings{
 		"hosts": `[{"name":"H","engine":"e","address":"127.0.0.1"},{"name":"h2","engine":"tcp://a:1","address":"x"}]`,
 		"nodes": `[{"name":"a","host":"h9"},{"name":"b"},{"name":"c"}]`, "loadBalancers": "3",
 		"ports": `{"amqp":1}`, "bindAddress": "::",
 	})
-	var invalid topology.Problems
-	require.ErrorAs(t, err, &invalid)
-	assert.Len(t, invalid, 9, "%v", err)
+	var problems topology.Problems
+	require.ErrorAs(t, err, &problems)
+	assert.Len(t, problems, 9, "%v", err)
 }
 
 func TestWarningsAboutHosts(t *testing.T) {
 	c, err := New("dev", topology.Config{Hosts: sampleHosts("a", "a", "b"), TLS: topology.TLSRequired})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
-	assert.Contains(t, Warnings(c)[0], "the loss of zone a stops the cluster")
+	assert.Contains(t, Warnings(c)[0], "losing zone a would stop the cluster")
 
 	hosts := sampleHosts("", "", "")
 	hosts[0].Engine = "tcp://192.0.2.1:2375"
 	c, err = New("dev", topology.Config{Hosts: hosts, TLS: topology.TLSRequired})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
-	assert.Contains(t, Warnings(c)[0], "has no TLS")
+	assert.Contains(t, Warnings(c)[0], "does not use TLS")
 }
 
 func TestVirtualAddress(t *testing.T) {
 	hosts := sampleHosts("a", "b", "c")
 	for name, c := range map[string]struct {
-		config topology.Config
-		wrong  string
+		config  topology.Config
+		wantErr string
 	}{
 		"a free address": {topology.Config{Hosts: hosts, VirtualAddress: "192.0.2.99"}, ""},
-		"no hosts":       {topology.Config{VirtualAddress: "192.0.2.99"}, "there is no warren:hosts"},
-		"no address":     {topology.Config{Hosts: hosts, VirtualAddress: "vip"}, `virtualAddress is "vip"`},
+		"no hosts":       {topology.Config{VirtualAddress: "192.0.2.99"}, "warren:hosts is not set"},
+		"not an address": {topology.Config{Hosts: hosts, VirtualAddress: "vip"}, `virtualAddress is "vip"`},
 		"a prefix": {topology.Config{Hosts: hosts, VirtualAddress: "192.0.2.99/24"},
-			"write a free IP address"},
-		"loopback": {topology.Config{Hosts: hosts, VirtualAddress: "127.0.0.1"}, "which hosts can't share"},
-		"a host's": {topology.Config{Hosts: hosts, VirtualAddress: hosts[1].Address},
+			"use a free IP address"},
+		"loopback": {topology.Config{Hosts: hosts, VirtualAddress: "127.0.0.1"}, "which hosts cannot share"},
+		"address of a host": {topology.Config{Hosts: hosts, VirtualAddress: hosts[1].Address},
 			"the address of hosts[1]"},
-		"of another kind": {topology.Config{Hosts: hosts, VirtualAddress: "2001:db8::1"}, "write an IPv4 address"},
+		"different address family": {topology.Config{Hosts: hosts, VirtualAddress: "2001:db8::1"},
+			"use an IPv4 address"},
 		"one load balancer": {topology.Config{Hosts: hosts, LoadBalancers: 1, VirtualAddress: "192.0.2.99"},
 			"1 load balancer"},
 		"three load balancers": {topology.Config{Hosts: hosts, LoadBalancers: 3, VirtualAddress: "192.0.2.99"}, ""},
 	} {
 		cluster, err := New("test", c.config)
-		if c.wrong != "" {
-			assert.ErrorContains(t, err, c.wrong, name)
+		if c.wantErr != "" {
+			assert.ErrorContains(t, err, c.wantErr, name)
 			continue
 		}
 		require.NoError(t, err, name)

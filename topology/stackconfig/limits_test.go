@@ -14,8 +14,8 @@ import (
 	"warren/topology/render"
 )
 
-// erlangFloatPattern is what Erlang's list_to_float takes, by which RabbitMQ reads values of the type float,
-// without exponents, which it takes too and nobody writes in a configuration.
+// erlangFloatPattern matches the floats that RabbitMQ can read with Erlang's list_to_float. It omits
+// exponents, which are valid too but are not used in configuration files.
 var erlangFloatPattern = regexp.MustCompile(`^[0-9]+\.[0-9]+$`)
 
 // settingIn returns the value of a key in a rendered rabbitmq.conf.
@@ -35,12 +35,13 @@ func TestTheWatermarkIsRenderedAsAFloat(t *testing.T) {
 		conf := render.RabbitMQConf(cluster, cluster.Nodes[0])
 		assert.Equal(t, want, settingIn(t, conf, "vm_memory_high_watermark.relative"), written)
 	}
-	assert.NotRegexp(t, erlangFloatPattern, strconv.FormatFloat(1, 'g', -1, 64), "what Go writes is refused")
+	assert.NotRegexp(t, erlangFloatPattern, strconv.FormatFloat(1, 'g', -1, 64),
+		"Go's default format is not a valid Erlang float")
 	assert.NotRegexp(t, erlangFloatPattern, strconv.FormatFloat(1e-5, 'g', -1, 64))
 }
 
-// Whatever number is accepted, in whatever form, reaches RabbitMQ as the same number in the form that it
-// reads.
+// Every accepted watermark, in any notation, must reach RabbitMQ as the same number in a format that
+// RabbitMQ can read.
 func TestEveryAcceptedWatermarkIsAFloatForErlang(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		numbers := rapid.OneOf(rapid.Float64Range(0, 1.5), rapid.Float64Range(0, 0.02), rapid.Just(1.0))
@@ -48,25 +49,25 @@ func TestEveryAcceptedWatermarkIsAFloatForErlang(t *testing.T) {
 		format := rapid.SampledFrom([]byte{'f', 'e', 'g', 'E', 'x'}).Draw(t, "format")
 		precision := rapid.IntRange(-1, 17).Draw(t, "precision")
 		written := strconv.FormatFloat(number, format, precision, 64)
-		read, err := strconv.ParseFloat(written, 64)
+		parsed, err := strconv.ParseFloat(written, 64)
 		require.NoError(t, err)
 
-		cluster, err := Parse("dev", raw{"memoryLimit": "100GiB", "memoryHighWatermark": written})
-		require.Equal(t, read >= 0.01 && read <= 1, err == nil, "%s: %v", written, err)
+		cluster, err := Parse("dev", rawSettings{"memoryLimit": "100GiB", "memoryHighWatermark": written})
+		require.Equal(t, parsed >= 0.01 && parsed <= 1, err == nil, "%s: %v", written, err)
 		if err != nil {
 			return
 		}
 		for _, node := range cluster.Nodes {
 			rendered := settingIn(t, render.RabbitMQConf(cluster, node), "vm_memory_high_watermark.relative")
 			require.Regexp(t, erlangFloatPattern, rendered)
-			again, err := strconv.ParseFloat(rendered, 64)
+			reparsed, err := strconv.ParseFloat(rendered, 64)
 			require.NoError(t, err)
-			require.Equal(t, read, again)
+			require.Equal(t, parsed, reparsed)
 		}
 	})
 }
 
-// Unless an operator says otherwise, the nodes of one machine can't promise more memory than it has.
+// With the default settings, the memory limits of all nodes must fit on a small machine.
 func TestTheDefaultClusterFitsAMachineOf4GiB(t *testing.T) {
 	cluster, err := Parse("dev", nil)
 	require.NoError(t, err)
@@ -81,27 +82,28 @@ func TestTheDefaultClusterFitsAMachineOf4GiB(t *testing.T) {
 	assert.Equal(t, "1073741824", settingIn(t, conf, "total_memory_available_override_value"))
 }
 
-// Without limits all nodes share the machine, and each counts all of its memory as its own.
+// Without a memory limit, each node assumes that it can use all of the machine's memory.
 func TestNodesWithoutALimitShareTheirMachine(t *testing.T) {
 	for nodes := minNodes; nodes <= maxNodes; nodes++ {
-		config := raw{"nodes": strconv.Itoa(nodes), "memoryLimit": "none", "memoryHighWatermark": "0.6"}
+		config := rawSettings{"nodes": strconv.Itoa(nodes), "memoryLimit": "none", "memoryHighWatermark": "0.6"}
 		_, err := Parse("dev", config)
-		var invalid topology.Problems
-		require.ErrorAs(t, err, &invalid)
-		require.Len(t, invalid, 1)
-		assert.ErrorContains(t, err, fmt.Sprintf("%d nodes may take %d %% of their machine", nodes, 60*nodes))
+		var problems topology.Problems
+		require.ErrorAs(t, err, &problems)
+		require.Len(t, problems, 1)
+		assert.ErrorContains(t, err,
+			fmt.Sprintf("%d nodes could use %d %% of the machine's memory", nodes, 60*nodes))
 
-		remedy := regexp.MustCompile(`write ([0-9.]+) or less`).FindStringSubmatch(err.Error())
+		remedy := regexp.MustCompile(`use ([0-9.]+) or less`).FindStringSubmatch(err.Error())
 		config["memoryHighWatermark"] = remedy[1]
 		cluster, err := Parse("dev", config)
-		require.NoError(t, err, "the remedy works")
+		require.NoError(t, err, "the suggested value must be accepted")
 		assert.Zero(t, cluster.MemoryLimit.Bytes())
 		assert.LessOrEqual(t, cluster.MemoryHighWatermark*float64(nodes), 0.75)
 		assert.NotContains(t, render.RabbitMQConf(cluster, cluster.Nodes[0]),
 			"total_memory_available_override_value")
 	}
-	_, err := Parse("dev", raw{"hosts": hostsWith(func(*topology.Host) {}), "memoryLimit": "none"})
-	assert.NoError(t, err, "each host has one node")
+	_, err := Parse("dev", rawSettings{"hosts": hostsWith(func(*topology.Host) {}), "memoryLimit": "none"})
+	assert.NoError(t, err, "with hosts, each node has a machine to itself")
 }
 
 func TestParseSize(t *testing.T) {
@@ -122,8 +124,8 @@ func TestParseSize(t *testing.T) {
 	}
 }
 
-// Whatever disk free limit is accepted, RabbitMQ gets it in whole bytes: no series knows all units, and where
-// one knows none it goes on with 50 MB and says nothing.
+// Every accepted disk free limit must be rendered in bytes. No series supports all units, and RabbitMQ
+// silently falls back to 50 MB when it does not recognise a unit.
 func TestEveryAcceptedDiskFreeLimitIsRenderedInBytes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		written := rapid.StringMatching(`[0-9]{1,4}(\.[0-9]{1,3})?([kKMGT](i?[bB])?)?`).Draw(t, "written")
@@ -150,7 +152,7 @@ func numberIn(t require.TestingT, conf, section, keyword string) int {
 	return n
 }
 
-func TestTheLoadBalancerTakesAllNodesConnections(t *testing.T) {
+func TestLoadBalancerLimitCoversAllNodes(t *testing.T) {
 	for nodes, want := range map[int]int{3: 3000, 5: 5000, 8: 8000, 15: 8000} {
 		c, err := New("dev", topology.Config{Nodes: topology.NodesConfig{Count: nodes}, ConnectionMax: 1000})
 		require.NoError(t, err)
@@ -159,9 +161,9 @@ func TestTheLoadBalancerTakesAllNodesConnections(t *testing.T) {
 	}
 }
 
-// However many connections AMQP clients may have, the management interface and the statistics page keep their
-// places, and neither a node nor HAProxy needs more descriptors than the kernel grants.
-func TestManagementAndStatisticsKeepTheirPlaces(t *testing.T) {
+// For any connection limit, HAProxy must reserve connections for the management UI and the statistics page.
+// Neither a node nor HAProxy may need more file descriptors than the kernel allows.
+func TestManagementAndStatisticsHaveReservedConnections(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c, err := Parse("dev", map[string]string{
 			"nodes":         strconv.Itoa(rapid.IntRange(minNodes, maxNodes).Draw(t, "nodes")),
@@ -180,7 +182,7 @@ func TestManagementAndStatisticsKeepTheirPlaces(t *testing.T) {
 		require.GreaterOrEqual(t, statistics, 10)
 		all := numberIn(t, conf, "listen amqp", "maxconn") + management + statistics
 		require.GreaterOrEqual(t, descriptors, 2*all+100)
-		memory := int64(32<<20 + all*(9<<10)) // 9 KiB for each, measured
+		memory := int64(32<<20 + all*(9<<10)) // An idle connection was measured at 9 KiB.
 		require.GreaterOrEqual(t, c.LoadBalancerMemory(), memory)
 	})
 }

@@ -13,42 +13,45 @@ import (
 	"warren/topology"
 )
 
-// retentionPattern is a duration as Prometheus takes it, without the units that are too short for one.
+// retentionPattern matches a Prometheus duration in hours, days, weeks or years. Shorter units make no
+// sense for retention.
 var retentionPattern = regexp.MustCompile(`^[1-9][0-9]*[hdwy]$`)
 
 func checkRetention(c checker, retention string) {
 	if !retentionPattern.MatchString(retention) {
-		c.invalid(retention, "write a number and h, d, w or y, such as 15d")
+		c.invalid(retention, "use a number followed by h, d, w or y, such as 15d")
 	}
 }
 
-// enoughForPrometheus admits sizes from some bytes on.
-func enoughForPrometheus(least int64) rule[topology.Size] {
+// minPrometheusSize returns a rule that accepts sizes of at least minBytes.
+func minPrometheusSize(minBytes int64) rule[topology.Size] {
 	return func(c checker, size topology.Size) {
 		switch bytes := size.Bytes(); {
 		case bytes == 0:
 			c.invalid(string(size), sizeRemedy)
-		case bytes < least:
-			c.add("is "+quoted(size)+", too little for Prometheus", fmt.Sprintf("use at least %dMiB", least>>20))
+		case bytes < minBytes:
+			c.add("is "+quoted(size)+", which is too little for Prometheus",
+				fmt.Sprintf("use at least %dMiB", minBytes>>20))
 		}
 	}
 }
 
-// checkQueuePatterns checks the regular expressions of chosen queues, each by itself and all together.
+// checkQueuePatterns validates the regular expression for each monitored queue, and their combined length.
 func checkQueuePatterns(c checker, patterns []string) {
 	for i, pattern := range patterns {
 		checkQueuePattern(c.index(i), pattern)
 	}
 	watched := topology.WatchedQueues(patterns, c.Monitoring.Backlogs)
 	if size := len(topology.QueuePattern(watched)); size > topology.MaxQueuePattern {
-		c.add(fmt.Sprintf("has %d bytes in all, and RabbitMQ takes %d at most", size, topology.MaxQueuePattern),
-			`write fewer, such as "invoices.*" for all that begin with invoices`)
+		c.add(fmt.Sprintf("is %d bytes long in total, but RabbitMQ accepts at most %d", size,
+			topology.MaxQueuePattern),
+			`use fewer patterns, such as "invoices.*" for all queues that begin with invoices`)
 	}
 }
 
 func checkQueuePattern(c checker, pattern string) {
 	if _, err := regexp.Compile(pattern); err != nil || pattern == "" {
-		c.invalid(pattern, `write a name of queues or a regular expression, such as orders or "invoices.*"`)
+		c.invalid(pattern, `use a queue name or a regular expression, such as orders or "invoices.*"`)
 	}
 }
 
@@ -59,10 +62,10 @@ func checkBacklogs(c checker, backlogs []topology.Backlog) {
 		entry := c.index(i)
 		checkQueuePattern(entry.field("queues"), backlog.Queues)
 		if backlog.Messages < 1 {
-			entry.field("messages").add("is missing or not positive", "write a number of messages, such as 10000")
+			entry.field("messages").add("is missing or not positive", "use a number of messages, such as 10000")
 		}
 		if backlog.For.Value() < time.Second {
-			entry.field("for").invalid(string(backlog.For), "write how long the backlog must last, such as 10m")
+			entry.field("for").invalid(string(backlog.For), "specify how long the backlog must last, such as 10m")
 		}
 		if slices.Contains(backlogs[:i], backlog) {
 			entry.add("repeats an earlier entry", "remove it")
@@ -73,7 +76,7 @@ func checkBacklogs(c checker, backlogs []topology.Backlog) {
 func checkRuleFiles(c checker, files []string) {
 	for i, file := range files {
 		if file == "" || slices.Contains(files[:i], file) {
-			c.index(i).invalid(file, "name each file once, by its path in the project")
+			c.index(i).invalid(file, "list each file once, by its path in the project")
 		}
 	}
 }
@@ -81,15 +84,16 @@ func checkRuleFiles(c checker, files []string) {
 func checkTargets(c checker, targets []string) {
 	for i, target := range targets {
 		host, text, err := net.SplitHostPort(target)
-		port, _ := strconv.Atoi(text) // 0 is no port
+		port, _ := strconv.Atoi(text) // An invalid number yields 0, which is rejected below.
 		if err != nil || host == "" || strings.Contains(host, "/") || port < 1 || port > maxPort {
 			c.index(i).invalid(target,
-				"write a host and a port that Prometheus reaches, such as orders.example.com:9100")
+				"use a host and port that Prometheus can reach, such as orders.example.com:9100")
 		}
 	}
 }
 
-// checkRemote checks the URL of a Prometheus elsewhere, and that nothing is set for one of the stack's own.
+// checkRemote validates the URL of an external Prometheus, and rejects settings for the stack's own
+// Prometheus.
 func checkRemote(c checker, remote string) {
 	if remote == "" {
 		return
@@ -97,15 +101,19 @@ func checkRemote(c checker, remote string) {
 	u, err := url.Parse(remote)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil {
 		c.invalid(remote,
-			"write the URL of your Prometheus without credentials, such as http://prometheus.example.com:9090")
+			"use the URL of your Prometheus without credentials, such as http://prometheus.example.com:9090")
 	}
-	own := c.written
-	own.Monitoring.Remote, own.Monitoring.Targets = "", nil
-	own.Monitoring.Queues, own.Monitoring.Backlogs = nil, nil
-	for _, s := range allSettings(&own) {
+
+	// Clear the settings that also apply to an external Prometheus. Any setting that remains is a conflict.
+	remaining := c.original
+	remaining.Monitoring.Remote = ""
+	remaining.Monitoring.Targets = nil
+	remaining.Monitoring.Queues = nil
+	remaining.Monitoring.Backlogs = nil
+	for _, s := range allSettings(&remaining) {
 		if strings.HasPrefix(s.key, "monitoring.") && !s.field.IsZero() {
-			c.at(s.key).add("is for the stack's own Prometheus, and monitoring.remote names another",
-				"leave one of them out")
+			c.at(s.key).add("applies only to the stack's own Prometheus, but monitoring.remote is set",
+				"remove one of the two settings")
 		}
 	}
 }

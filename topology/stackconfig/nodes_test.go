@@ -11,10 +11,10 @@ import (
 	"warren/topology/render"
 )
 
-// Whatever names are accepted, no two things in a stack have the same name, and every host name is one.
-func TestAcceptedNamesCollideNowhere(t *testing.T) {
+// For any accepted node names, all names in the stack must be unique and all host names must be valid.
+func TestAcceptedNamesNeverCollide(t *testing.T) {
 	name := rapid.OneOf(
-		rapid.StringMatching(`(a|b)(-(join|minority))?`), // often enough a name and what follows from it
+		rapid.StringMatching(`(a|b)(-(join|minority))?`), // This often yields a name and a name derived from it.
 		rapid.StringMatching(`[a-z]([a-z0-9-]{0,4}[a-z0-9])?`),
 		rapid.StringMatching(`(a|haproxy|reconcile|localhost)(-(join|data|minority|config))?`),
 		rapid.StringMatching(`[a-z]{50,64}`),
@@ -42,7 +42,7 @@ func TestAcceptedNamesCollideNowhere(t *testing.T) {
 		for _, names := range [][]string{hosts, containers, volumes, serversOf(c)} {
 			seen := map[string]bool{}
 			for _, n := range names {
-				require.False(t, seen[n], "%s twice in %q", n, names)
+				require.False(t, seen[n], "%s appears twice in %q", n, names)
 				seen[n] = true
 			}
 		}

@@ -7,13 +7,14 @@ import (
 	"warren/topology"
 )
 
-// monitorCount is how many of several hosts run Prometheus and Alertmanager.
+// monitorCount is the number of hosts that run Prometheus and Alertmanager in a multi-host stack.
 const monitorCount = 2
 
-// place gives the nodes, the load balancers and the monitors their hosts.
-func place(c *topology.Cluster) {
+// assignHosts assigns the nodes, load balancers and monitors to hosts.
+func assignHosts(c *topology.Cluster) {
 	if !c.HasHosts() {
-		c.LoadBalancerHosts, c.MonitoringHosts = []string{""}, []string{""}
+		c.LoadBalancerHosts = []string{""}
+		c.MonitoringHosts = []string{""}
 		return
 	}
 	for i, host := range spread(c.Hosts, hostsOf(c.Nodes)) {
@@ -31,14 +32,18 @@ func hostsOf(nodes []topology.Node) []string {
 	return hosts
 }
 
-// spread gives every member of a group a host of its own, by name. A pin is the host that a member must be
-// on, or empty. A member that is not pinned goes to the zone with the fewest members, of several to the first
-// by name, and there to the first free host. So the order of hosts in different zones does not matter, and
-// a host that takes the place of another one in its zone moves only what was there. The place of a member is
-// empty if there is no host left for it, or if it is pinned to one that does not exist or is taken.
+// spread assigns each member of a group to a different host, and returns the host names. The pins argument
+// has one entry per member, which is either the name of the host that the member must use or empty.
+//
+// An unpinned member goes to the zone with the fewest members, with ties broken by zone name, and within
+// that zone to the first free host. As a result, the order of hosts in different zones does not matter, and
+// replacing a host with another host in the same zone moves only the members that were on it.
+//
+// The result for a member is empty if no host is left for it, or if it is pinned to a host that does not
+// exist or is already taken.
 func spread(hosts []topology.Host, pins []string) []string {
-	places := make([]string, len(pins))
-	members := map[string]int{} // by zone
+	assignments := make([]string, len(pins))
+	members := map[string]int{} // The number of members in each zone.
 	var free []topology.Host
 	for _, h := range hosts {
 		member := slices.Index(pins, h.Name)
@@ -46,32 +51,34 @@ func spread(hosts []topology.Host, pins []string) []string {
 			free = append(free, h)
 			continue
 		}
-		places[member] = h.Name
+		assignments[member] = h.Name
 		members[h.Zone]++
 	}
+
 	for member, pin := range pins {
 		if pin != "" || len(free) == 0 {
 			continue
 		}
 		chosen := 0
 		for i := range free {
-			if before(members, free[i], free[chosen]) {
+			if isPreferred(members, free[i], free[chosen]) {
 				chosen = i
 			}
 		}
-		places[member] = free[chosen].Name
+		assignments[member] = free[chosen].Name
 		members[free[chosen].Zone]++
 		free = slices.Delete(free, chosen, chosen+1)
 	}
-	return places
+	return assignments
 }
 
-// before reports whether a host is to be taken before another one that comes first in the list.
-func before(members map[string]int, a, b topology.Host) bool {
+// isPreferred reports whether host a should be chosen over host b, given the number of members in each
+// zone.
+func isPreferred(members map[string]int, a, b topology.Host) bool {
 	return cmp.Or(cmp.Compare(members[a.Zone], members[b.Zone]), cmp.Compare(a.Zone, b.Zone)) < 0
 }
 
-// zonesOf are the zones of hosts, by name.
+// zonesOf returns the distinct zones of the hosts, sorted by name.
 func zonesOf(hosts []topology.Host) []string {
 	var zones []string
 	for _, h := range hosts {
@@ -81,7 +88,8 @@ func zonesOf(hosts []topology.Host) []string {
 	return slices.Compact(zones)
 }
 
-// criticalZones are the zones whose loss leaves no majority of the nodes. Hosts without zones have none.
+// criticalZones returns the zones whose loss would leave the cluster without a majority of its nodes. It
+// returns nil if the hosts have no zones.
 func criticalZones(c *topology.Cluster) []string {
 	if !c.HasHosts() || c.Hosts[0].Zone == "" {
 		return nil
@@ -89,17 +97,18 @@ func criticalZones(c *topology.Cluster) []string {
 	return criticalAmong(c.Hosts, hostsOf(c.Nodes))
 }
 
-// criticalAmong are the zones whose loss leaves no majority of the members that have these places.
-func criticalAmong(hosts []topology.Host, places []string) []string {
+// criticalAmong returns the zones whose loss would leave a group without a majority. The assignments
+// argument names the host of each member.
+func criticalAmong(hosts []topology.Host, assignments []string) []string {
 	var critical []string
 	for _, zone := range zonesOf(hosts) {
 		lost := 0
 		for _, h := range hosts {
-			if h.Zone == zone && slices.Contains(places, h.Name) {
+			if h.Zone == zone && slices.Contains(assignments, h.Name) {
 				lost++
 			}
 		}
-		if 2*(len(places)-lost) <= len(places) {
+		if 2*(len(assignments)-lost) <= len(assignments) {
 			critical = append(critical, zone)
 		}
 	}

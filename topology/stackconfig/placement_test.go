@@ -10,8 +10,8 @@ import (
 	"warren/topology"
 )
 
-// zoned are hosts h1, h2 and so on, given by their zones.
-func zoned(zones ...string) []topology.Host {
+// hostsInZones returns one host for each of the given zones, named h1, h2 and so on.
+func hostsInZones(zones ...string) []topology.Host {
 	var hosts []topology.Host
 	for i, zone := range zones {
 		hosts = append(hosts, topology.Host{Name: "h" + string(rune('1'+i)), Zone: zone})
@@ -25,50 +25,54 @@ func TestSpread(t *testing.T) {
 		pins  []string
 		want  []string
 	}{
-		"one zone, in order": {zoned("", "", ""), []string{"", "", ""}, []string{"h1", "h2", "h3"}},
-		"zones first, then hosts": {zoned("a", "a", "b", "c"), []string{"", "", ""},
+		"one zone, in order": {hostsInZones("", "", ""), []string{"", "", ""}, []string{"h1", "h2", "h3"}},
+		"zones first, then hosts": {hostsInZones("a", "a", "b", "c"), []string{"", "", ""},
 			[]string{"h1", "h3", "h4"}},
-		"a second host when all have":  {zoned("a", "a", "b"), []string{"", "", ""}, []string{"h1", "h3", "h2"}},
-		"a pin":                        {zoned("a", "b", "c"), []string{"h3", "", ""}, []string{"h3", "h1", "h2"}},
-		"a pin counts for its zone":    {zoned("a", "a", "b"), []string{"", "h1"}, []string{"h3", "h1"}},
-		"more members than hosts":      {zoned("", ""), []string{"", "", ""}, []string{"h1", "h2", ""}},
-		"a pin to no host":             {zoned("", ""), []string{"h9", ""}, []string{"", "h1"}},
-		"two pins to one host":         {zoned("", ""), []string{"h2", "h2"}, []string{"h2", ""}},
-		"the order of zones is theirs": {zoned("c", "b", "a"), []string{"", "", ""}, []string{"h3", "h2", "h1"}},
+		"a zone is reused once all zones are used": {hostsInZones("a", "a", "b"), []string{"", "", ""},
+			[]string{"h1", "h3", "h2"}},
+		"a pin": {hostsInZones("a", "b", "c"), []string{"h3", "", ""},
+			[]string{"h3", "h1", "h2"}},
+		"a pin counts for its zone": {hostsInZones("a", "a", "b"), []string{"", "h1"}, []string{"h3", "h1"}},
+		"more members than hosts":   {hostsInZones("", ""), []string{"", "", ""}, []string{"h1", "h2", ""}},
+		"a pin to an unknown host":  {hostsInZones("", ""), []string{"h9", ""}, []string{"", "h1"}},
+		"two pins to one host":      {hostsInZones("", ""), []string{"h2", "h2"}, []string{"h2", ""}},
+		"zones are ordered by name": {hostsInZones("c", "b", "a"), []string{"", "", ""},
+			[]string{"h3", "h2", "h1"}},
 	} {
 		assert.Equal(t, c.want, spread(c.hosts, c.pins), name)
 	}
 }
 
-func TestCritical(t *testing.T) {
-	three := zoned("a", "b", "c")
+func TestCriticalZones(t *testing.T) {
+	three := hostsInZones("a", "b", "c")
 	assert.Empty(t, criticalAmong(three, []string{"h1", "h2", "h3"}))
-	two := zoned("a", "a", "b")
+	two := hostsInZones("a", "a", "b")
 	assert.Equal(t, []string{"a"}, criticalAmong(two, []string{"h1", "h2", "h3"}))
-	assert.Equal(t, []string{"a", "b"}, criticalAmong(zoned("a", "b"), []string{"h1", "h2"}),
-		"half is no majority")
-	assert.Equal(t, []string{""}, criticalAmong(zoned("", ""), []string{"h1", "h2"}))
+	assert.Equal(t, []string{"a", "b"}, criticalAmong(hostsInZones("a", "b"), []string{"h1", "h2"}),
+		"half of the members is not a majority")
+	assert.Equal(t, []string{""}, criticalAmong(hostsInZones("", ""), []string{"h1", "h2"}))
 }
 
-// Wherever members may be, each is on a host of its own, no zone has two more than another one that had room,
-// and a host that replaces another one in its zone moves nothing else.
-func TestSpreadKeepsItsPromises(t *testing.T) {
+// Each member must get its own host, and no zone may have two more members than a zone that still has a
+// free host. Replacing a host within its zone must not move members on other hosts.
+func TestSpreadProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		hosts := zoned(rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b", "c"}), 3, 9).Draw(t, "zones")...)
-		places := spread(hosts, make([]string, rapid.IntRange(1, len(hosts)).Draw(t, "members")))
+		hosts := hostsInZones(rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b", "c"}), 3, 9).Draw(t, "zones")...)
+		assignments := spread(hosts, make([]string, rapid.IntRange(1, len(hosts)).Draw(t, "members")))
 		members := map[string]int{}
 		seen := map[string]bool{}
-		for _, place := range places {
+		for _, place := range assignments {
 			i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == place })
 			assert.GreaterOrEqual(t, i, 0)
-			assert.False(t, seen[place], "two on %s", place)
+			assert.False(t, seen[place], "two members are on %s", place)
 			seen[place] = true
 			members[hosts[i].Zone]++
 		}
 		for _, h := range hosts {
 			for zone, n := range members {
 				if !seen[h.Name] {
-					assert.LessOrEqual(t, n, members[h.Zone]+1, "%s has more than %s, where %s is free", zone,
+					assert.LessOrEqual(t, n, members[h.Zone]+1,
+						"zone %s has too many members compared with zone %s, where %s is free", zone,
 						h.Zone, h.Name)
 				}
 			}
@@ -77,8 +81,8 @@ func TestSpreadKeepsItsPromises(t *testing.T) {
 		lost := rapid.IntRange(0, len(hosts)-1).Draw(t, "lost")
 		after := slices.Clone(hosts)
 		after[lost].Name = "new"
-		for i, place := range spread(after, make([]string, len(places))) {
-			want := places[i]
+		for i, place := range spread(after, make([]string, len(assignments))) {
+			want := assignments[i]
 			if want == hosts[lost].Name {
 				want = "new"
 			}
@@ -88,7 +92,7 @@ func TestSpreadKeepsItsPromises(t *testing.T) {
 }
 
 func TestAHostAtTheEndOfTheListMovesNothingElse(t *testing.T) {
-	hosts := zoned("a", "b", "c", "b")
+	hosts := hostsInZones("a", "b", "c", "b")
 	before := spread(hosts[:3], make([]string, 3))
 	after := spread(slices.Delete(hosts, 1, 2), make([]string, 3))
 	assert.Equal(t, []string{"h1", "h2", "h3"}, before)

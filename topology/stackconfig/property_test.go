@@ -13,12 +13,12 @@ import (
 	"warren/topology/render"
 )
 
-// drawConfig draws a configuration as Pulumi stores it, of values that are right, nearly right and wrong.
-func drawConfig(t *rapid.T) raw {
-	drawn := raw{}
+// drawConfig generates a raw configuration that mixes valid, borderline and invalid values.
+func drawConfig(t *rapid.T) rawSettings {
+	config := rawSettings{}
 	maybe := func(key string, value *rapid.Generator[string]) {
 		if rapid.Bool().Draw(t, key+" is set") {
-			drawn[key] = value.Draw(t, key)
+			config[key] = value.Draw(t, key)
 		}
 	}
 	number := func(low, high int) *rapid.Generator[string] {
@@ -50,11 +50,12 @@ func drawConfig(t *rapid.T) raw {
 		"channel_max = 100", "# nothing", "queue_leader_locator = client-local", "heartbeat = 1",
 		"mqtt.listeners.tcp.1 = 1883",
 	}))
-	return drawn
+	return config
 }
 
-// explicit writes down everything that a cluster was made of, defaults included.
-func explicit(t *rapid.T, c *topology.Cluster) raw {
+// explicitConfig returns a raw configuration that spells out the cluster's settings, including the
+// defaults.
+func explicitConfig(t *rapid.T, c *topology.Cluster) rawSettings {
 	text, err := json.Marshal(c.Nodes)
 	require.NoError(t, err)
 	plugins, err := json.Marshal(c.Plugins)
@@ -63,7 +64,7 @@ func explicit(t *rapid.T, c *topology.Cluster) raw {
 	if c.MemoryLimit.Bytes() > 0 {
 		limit = strconv.FormatInt(c.MemoryLimit.Bytes(), 10)
 	}
-	return raw{
+	return rawSettings{
 		"nodes": string(text), "image": c.Image, "series": c.Series.String(),
 		"haproxyImage": c.HAProxyImage,
 		"bindAddress":  c.BindAddress, "partitionHandling": string(c.PartitionHandling),
@@ -77,22 +78,22 @@ func explicit(t *rapid.T, c *topology.Cluster) raw {
 	}
 }
 
-// What is accepted renders files that nodes and HAProxy can use, the same ones each time, and the same ones
-// from a configuration that writes the defaults down.
+// Every accepted configuration must render files that RabbitMQ and HAProxy can use. The files must be the
+// same on every run, and the same when the defaults are spelled out.
 func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 	accepted := 0
 	rapid.Check(t, func(t *rapid.T) {
-		drawn := drawConfig(t)
-		c, err := Parse("dev", drawn)
+		config := drawConfig(t)
+		c, err := Parse("dev", config)
 		if err != nil {
 			return
 		}
 		accepted++
 		files := filesFor(t, c)
-		again, err := Parse("dev", drawn)
+		reparsed, err := Parse("dev", config)
 		require.NoError(t, err)
-		require.Equal(t, files, filesFor(t, again))
-		written, err := Parse("dev", explicit(t, c))
+		require.Equal(t, files, filesFor(t, reparsed))
+		written, err := Parse("dev", explicitConfig(t, c))
 		require.NoError(t, err)
 		require.Equal(t, files, filesFor(t, written))
 
@@ -101,9 +102,9 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 			require.NotContains(t, text, "%!", name)
 		}
 		conf := files["rabbitmq.conf"]
-		keys, read := readByRabbitMQ(conf, true)
-		require.True(t, read)
-		require.Equal(t, len(slices.Compact(slices.Sorted(slices.Values(keys)))), len(keys)-overridden(c))
+		keys, ok := parseLikeRabbitMQ(conf, true)
+		require.True(t, ok)
+		require.Equal(t, len(slices.Compact(slices.Sorted(slices.Values(keys)))), len(keys)-countOverrides(c))
 		require.Regexp(t, erlangFloatPattern, settingIn(t, conf, "vm_memory_high_watermark.relative"))
 		require.Regexp(t, `^[0-9]+$`, settingIn(t, conf, "disk_free_limit.absolute"))
 		require.Equal(t, "5672", settingIn(t, conf, "listeners.tcp.default"))
@@ -117,15 +118,15 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 		require.Len(t, slices.Compact(slices.Sorted(slices.Values(servers))), 2*len(c.Nodes))
 	})
 	t.Logf("%d configurations were accepted", accepted)
-	require.Positive(t, accepted, "a check of nothing")
+	require.Positive(t, accepted, "no configuration was accepted, so nothing was checked")
 }
 
-// overridden counts the rendered keys that the operator's lines set once more.
-func overridden(c *topology.Cluster) int {
+// countOverrides returns the number of rendered keys that the operator's lines set again.
+func countOverrides(c *topology.Cluster) int {
 	n := 0
 	settings, _ := parseConf(c.RabbitMQConf)
 	for _, s := range settings {
-		repeats := s.Canonical == "heartbeat" // it was accepted, so it has Warren's own value
+		repeats := s.Canonical == "heartbeat" // The line was accepted, so it repeats Warren's value.
 		if repeats || slices.Contains(OverridableKeys, s.Canonical) {
 			n++
 		}

@@ -15,33 +15,34 @@ import (
 
 func checkRabbitMQConf(c checker, lines string) {
 	if lines != "" {
-		*c.problems = append(*c.problems, confProblems(lines, renderedValues(c.Cluster), portUses(c.Cluster))...)
+		*c.problems = append(*c.problems, confProblems(lines, renderedValues(c.Cluster), portsInUse(c.Cluster))...)
 	}
 }
 
-// confProblems checks the operator's own lines of rabbitmq.conf. rendered are the values that Warren renders
-// itself, by key, and ports the uses of the ports that are taken inside a node's container. What other keys
-// mean is RabbitMQ's to judge.
+// confProblems validates the operator's additional rabbitmq.conf lines. The rendered map contains the
+// values that Warren sets itself, by key. The ports map describes the ports that are already in use inside
+// a node's container. Validating any other keys is left to RabbitMQ.
 func confProblems(lines string, rendered map[string]string, ports map[int]string) topology.Problems {
 	settings, problems := parseConf(lines)
 	firstLine := map[string]int{}
 	for _, s := range settings {
-		refuse := func(why, remedy string) {
-			problems.Add("rabbitmqConf", fmt.Sprintf("sets %s on line %d%s", s.Key, s.Line, why), remedy)
+		refuse := func(reason, remedy string) {
+			problems.Add("rabbitmqConf", fmt.Sprintf("sets %s on line %d%s", s.Key, s.Line, reason), remedy)
 		}
 		value, isRendered := rendered[s.Canonical]
 		changes := !isRendered || value != s.Value
 		r, reserved := reservedKey(s.Canonical)
 		use, taken := ports[listenerPort(s)]
-		switch first, twice := firstLine[s.Canonical]; {
+		first, isDuplicate := firstLine[s.Canonical]
+		switch {
 		case changes && reserved:
 			refuse(", which "+r.effect, r.advice())
 		case changes && isRendered && !slices.Contains(OverridableKeys, s.Canonical):
-			refuse(", which Warren sets itself", "leave it out")
+			refuse(", which Warren sets itself", "remove it")
 		case changes && taken:
-			refuse(", which takes the port of "+use, "use another port")
-		case twice:
-			refuse(fmt.Sprintf(" and before on line %d", first), "leave one of them out")
+			refuse(", which conflicts with the port of "+use, "use another port")
+		case isDuplicate:
+			refuse(fmt.Sprintf(" and also on line %d", first), "remove one of the lines")
 		default:
 			firstLine[s.Canonical] = s.Line
 		}
@@ -54,31 +55,34 @@ var (
 	endingPort  = regexp.MustCompile(`(^|:)([0-9]+)$`)
 )
 
-// listenerPort is the port that a setting has a plugin listen on; 0 if it is about something else.
+// listenerPort returns the port of a listener setting, or 0 if the setting does not configure a listener.
 func listenerPort(s confSetting) int {
 	m := endingPort.FindStringSubmatch(s.Value)
 	if m == nil || !listenerKey.MatchString(s.Canonical) {
 		return 0
 	}
-	port, _ := strconv.Atoi(m[2]) // out of range is no port of ours
+	port, _ := strconv.Atoi(m[2]) // An out-of-range number cannot match a port in use.
 	return port
 }
 
-// renderedValues are the settings in the nodes' rabbitmq.conf, without the operator's own lines. The value is
-// empty for those that differ between nodes, or that something else stands for.
+// renderedValues returns the settings that Warren renders into the nodes' rabbitmq.conf, without the
+// operator's additional lines. The value is empty for a setting that differs between nodes or that Warren
+// applies in some other way.
 func renderedValues(c *topology.Cluster) map[string]string {
-	without := *c
-	without.RabbitMQConf = ""
+	base := *c
+	base.RabbitMQConf = ""
 	values := map[string]string{}
-	if c.HasHosts() { // the virtual machine's arguments
-		values["stream.replication.port_range.min"], values["stream.replication.port_range.max"] = "", ""
+	if c.HasHosts() { // This range is set through the Erlang virtual machine's arguments.
+		values["stream.replication.port_range.min"] = ""
+		values["stream.replication.port_range.max"] = ""
 	}
-	// The trial has no other address than the loopback one, and would not notice.
-	values["loopback_users."+topology.AgentUsername], values["loopback_users."+c.Username] = "false", "false"
+	// A trial node would not detect that these users are restricted, because it has only a loopback address.
+	values["loopback_users."+topology.AgentUsername] = "false"
+	values["loopback_users."+c.Username] = "false"
 	for _, n := range c.Nodes {
-		settings, _ := parseConf(render.RabbitMQConf(&without, n))
+		settings, _ := parseConf(render.RabbitMQConf(&base, n))
 		for _, s := range settings {
-			if other, twice := values[s.Canonical]; twice && other != s.Value {
+			if other, seen := values[s.Canonical]; seen && other != s.Value {
 				s.Value = ""
 			}
 			values[s.Canonical] = s.Value
@@ -87,89 +91,93 @@ func renderedValues(c *topology.Cluster) map[string]string {
 	return values
 }
 
-// Blame returns a complaint of RabbitMQ's together with the operator's own lines that it names, and without
-// the passwords in those.
-func Blame(c *topology.Cluster, complaint string) string {
+// AnnotateConfError appends to an error message from RabbitMQ the lines of warren:rabbitmqConf that the
+// message refers to. Secret values from warren:rabbitmqConf are hidden in the result.
+func Blame(c *topology.Cluster, message string) string {
 	settings, _ := parseConf(c.RabbitMQConf)
 	var lines strings.Builder
 	for _, s := range settings {
 		if s.Value != "" && secretSetting.MatchString(s.Canonical+"="+s.Value) {
-			complaint, s.Value = strings.ReplaceAll(complaint, s.Value, "(hidden)"), "(hidden)"
+			message = strings.ReplaceAll(message, s.Value, "(hidden)")
+			s.Value = "(hidden)"
 		}
 		wholeKey := regexp.MustCompile(`(^|[^\w.])` + regexp.QuoteMeta(s.Key) + `\.?($|[^\w.])`)
-		// RabbitMQ complains of a key that it has renamed by the new name, but it quotes the value.
-		if wholeKey.MatchString(complaint) || strings.Contains(complaint, `"`+s.Value+`" cannot be converted`) {
+		// RabbitMQ reports a renamed key under its new name, so also search for the quoted value.
+		if wholeKey.MatchString(message) || strings.Contains(message, `"`+s.Value+`" cannot be converted`) {
 			fmt.Fprintf(&lines, "\nLine %d of warren:rabbitmqConf is: %s = %s", s.Line, s.Key, s.Value)
 		}
 	}
-	return complaint + lines.String()
+	return message + lines.String()
 }
 
-// secretSetting matches key=value if the key names a secret, or the value is a URL with one.
+// secretSetting matches key=value if the key refers to a secret, or if the value is a URL with credentials.
 var secretSetting = regexp.MustCompile(`^[^=]*(pass|password|passphrase|secret|token|_key)=|://[^/]*@`)
 
-// portUses are the ports that are taken inside a node's container.
-func portUses(c *topology.Cluster) map[int]string {
+// portsInUse maps the ports that are in use inside a node's container to their purposes.
+func portsInUse(c *topology.Cluster) map[int]string {
 	uses := map[int]string{
 		topology.EPMDPort:         "epmd, the Erlang port mapper",
 		topology.AMQPPort:         "AMQP",
-		topology.ManagementPort:   "the management interface",
-		topology.PrometheusPort:   "the metrics",
+		topology.ManagementPort:   "the management API",
+		topology.PrometheusPort:   "the metrics endpoint",
 		topology.DistributionPort: "the Erlang distribution",
 	}
 	if c.HasTLS() {
-		uses[topology.AMQPTLSPort], uses[topology.ManagementTLSPort] = "AMQP over TLS", "the management "+
-			"interface over TLS"
-		uses[topology.PrometheusTLSPort] = "the metrics over TLS"
+		uses[topology.AMQPTLSPort] = "AMQP over TLS"
+		uses[topology.ManagementTLSPort] = "the management API over TLS"
+		uses[topology.PrometheusTLSPort] = "the metrics endpoint over TLS"
 	}
 	return uses
 }
 
-// confSetting is one setting in a text of rabbitmq.conf.
+// confSetting is one key = value line of rabbitmq.conf.
 type confSetting struct {
 	Line int
-	// Key is as written. Canonical is the form in which keys are compared.
+	// Key is the key as it was written. Canonical is its normalized form, which is used for comparisons.
 	Key, Canonical, Value string
 }
 
-// settingLine takes a line apart as RabbitMQ's parser does (cuttlefish's conf_parse.peg): words of a key may
-// contain letters, digits, '-', '_' and dots after a backslash, and only blanks and tabs are space.
+// settingLine splits a line in the same way as RabbitMQ's parser (conf_parse.peg in cuttlefish). The words
+// of a key may contain letters, digits, '-', '_' and escaped dots. Only spaces and tabs count as white
+// space.
 var settingLine = regexp.MustCompile(`^[ \t]*(` + word + `(?:\.` + word + `)*)[ \t]*=[ \t]*(.*)$`)
 
 const word = `(?:\\\.|[A-Za-z0-9_-])+`
 
-// includeLine reads another file in place of the line.
+// includeLine matches a directive that includes another file.
 var includeLine = regexp.MustCompile(`^[ \t]*include[ \t]`)
 
-// parseConf finds the settings in a text of rabbitmq.conf. It looks at the beginning of every line, whatever
-// the lines before contain, so that no setting is missed. A value must end on its line. Since 4.0 RabbitMQ
-// lets a value in quotes continue on the next one, but other series would not start.
+// parseConf returns the settings in rabbitmq.conf text. It parses each line independently of the previous
+// lines, so that no setting can be hidden. A value must therefore end on the line where it starts. RabbitMQ
+// 4.0 and later allow a quoted value to span lines, but older series would fail to start.
 func parseConf(text string) (settings []confSetting, problems topology.Problems) {
-	for number, line := range numbered(text) {
+	for number, line := range numberedLines(text) {
 		content := strings.Trim(line, " \t")
 		parts := settingLine.FindStringSubmatch(line)
 		key := ""
 		if parts != nil {
 			key = parts[1]
 		}
-		mistake := func(wrong string) { // without the line itself, which may have a password
-			place := strings.TrimSuffix(fmt.Sprintf("has the line %d for %s", number, key), " for ")
-			problems.Add("rabbitmqConf", place+", which "+wrong, "write key = value on one line, or # and a comment")
+		// The message does not quote the line, because the line may contain a password.
+		report := func(problem string) {
+			location := strings.TrimSuffix(fmt.Sprintf("has an error on line %d for %s", number, key), " for ")
+			problems.Add("rabbitmqConf", location+", which "+problem,
+				"write key = value on one line, or start a comment with #")
 		}
 		switch {
 		case content == "" || content[0] == '#':
 		case !utf8.ValidString(line):
-			mistake("is not UTF-8")
+			report("is not valid UTF-8")
 		case strings.ContainsFunc(line, isControl):
-			mistake("contains a control character")
+			report("contains a control character")
 		case includeLine.MatchString(line) && parts == nil:
-			mistake("includes a file, whose settings nobody checks")
+			report("includes a file whose settings cannot be validated")
 		case parts == nil:
-			mistake("is no setting")
+			report("is not a setting")
 		default:
-			value, problem := valueOf(parts[2])
+			value, problem := parseValue(parts[2])
 			if problem != "" {
-				mistake(problem)
+				report(problem)
 			}
 			settings = append(settings, confSetting{number, key, canonicalKey(key), value})
 		}
@@ -177,13 +185,14 @@ func parseConf(text string) (settings []confSetting, problems topology.Problems)
 	return settings, problems
 }
 
-// valueOf cuts off the comment behind a value and the quotes around it.
-func valueOf(text string) (value, problem string) {
+// parseValue strips the trailing comment and the surrounding quotes from a value. If the value is
+// malformed, it returns a description of the problem instead.
+func parseValue(text string) (value, problem string) {
 	if quoted, found := strings.CutPrefix(text, "'"); found {
 		value, rest, closed := strings.Cut(quoted, "'")
 		rest = strings.TrimLeft(rest, " \t")
 		if !closed || strings.HasPrefix(text, "'''") || rest != "" && rest[0] != '#' {
-			return "", "has a value that does not end with its quote on the same line"
+			return "", "has a quoted value that does not end with a closing quote on the same line"
 		}
 		return value, ""
 	}
@@ -194,12 +203,12 @@ func valueOf(text string) (value, problem string) {
 	return value, ""
 }
 
-// canonicalKey is a key in the form in which keys are compared. RabbitMQ tells upper case from lower case and
-// escaped dots from others, and then knows no such key.
+// canonicalKey normalizes a key for comparison by lower-casing it and unescaping its dots. RabbitMQ itself
+// distinguishes these spellings, and would treat the variants as unknown keys.
 func canonicalKey(key string) string { return strings.ToLower(strings.ReplaceAll(key, `\.`, ".")) }
 
-// numbered yields the lines of a text without their ends, with their numbers.
-func numbered(text string) iter.Seq2[int, string] {
+// numberedLines yields each line of text without its line ending, together with its 1-based number.
+func numberedLines(text string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		number := 0
 		for line := range strings.Lines(text) {

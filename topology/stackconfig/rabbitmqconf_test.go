@@ -15,22 +15,23 @@ import (
 	"warren/topology/render"
 )
 
-// Lines are checked against the cluster's own files, and every mistake in them is told.
+// The additional lines are validated against the cluster's rendered files, and every problem is reported.
 func TestExtraLinesAreChecked(t *testing.T) {
 	const lines = "heartbeat = 1\nmqtt.listeners.tcp.1 = 15692\nnonsense"
 	for _, image := range []string{"rabbitmq:3.10", "rabbitmq:4.0", "rabbitmq:4.3"} {
-		_, err := Parse("dev", raw{"image": image, "rabbitmqConf": lines})
-		for _, says := range []string{
-			"sets heartbeat on line 1", "takes the port of the metrics", "has the line 3, which is no setting",
+		_, err := Parse("dev", rawSettings{"image": image, "rabbitmqConf": lines})
+		for _, want := range []string{
+			"sets heartbeat on line 1", "conflicts with the port of the metrics",
+			"has an error on line 3, which is not a setting",
 		} {
-			assert.ErrorContains(t, err, says, image)
+			assert.ErrorContains(t, err, want, image)
 		}
 	}
 }
 
-// However lines are written, RabbitMQ finds no setting in accepted ones that Warren refuses, and can read
-// them all.
-func TestNoReservedKeyGetsPast(t *testing.T) {
+// If Warren accepts the additional lines, RabbitMQ must be able to parse them and must not find a reserved
+// key in them, however they are written.
+func TestReservedKeysCannotBeDisguised(t *testing.T) {
 	key := rapid.SampledFrom([]string{
 		"heartbeat", "listeners.tcp.default", `listeners\.tcp.default`, "Heartbeat", "prometheus.path",
 		"channel_max", "a.b-c_d", "load_definitions", "include", `x\.y`, "management.rates_mode",
@@ -53,9 +54,9 @@ func TestNoReservedKeyGetsPast(t *testing.T) {
 		}
 		conf := render.RabbitMQConf(cluster, cluster.Nodes[0])
 		require.Contains(t, conf, strings.TrimSpace(text))
-		for _, quotes := range []bool{false, true} { // since 4.0 RabbitMQ takes values between quotes
-			keys, read := readByRabbitMQ(conf, quotes)
-			require.True(t, read, "%q", conf)
+		for _, quotes := range []bool{false, true} { // RabbitMQ accepts quoted values since 4.0.
+			keys, ok := parseLikeRabbitMQ(conf, quotes)
+			require.True(t, ok, "%q", conf)
 			for i := range keys {
 				keys[i] = strings.ToLower(keys[i])
 			}
@@ -69,10 +70,10 @@ func TestNoReservedKeyGetsPast(t *testing.T) {
 	})
 }
 
-// readByRabbitMQ finds the keys in a rabbitmq.conf by the grammar of RabbitMQ's parser, one expression for
-// each of its rules, tried in its order: a setting, an inclusion, a comment, blanks. It fails where the
-// parser does.
-func readByRabbitMQ(text string, quotes bool) (keys []string, read bool) {
+// parseLikeRabbitMQ returns the keys in a rabbitmq.conf, following the grammar of RabbitMQ's parser. It has
+// one regular expression for each grammar rule, and tries them in the same order: setting, include,
+// comment, blank line. It returns false for input that RabbitMQ cannot parse.
+func parseLikeRabbitMQ(text string, quotes bool) (keys []string, ok bool) {
 	const (
 		word   = `(?:\\\.|[A-Za-z0-9_-])+`
 		end    = `[ \t]*(?:#[^\n]*?)?(?:\r?\n|$)`
@@ -109,18 +110,19 @@ next:
 	return keys, true
 }
 
-// The ports by which streams are replicated are published between hosts. Another range would cut them off.
+// In a multi-host stack, only Warren's range of stream replication ports is published. A different range
+// would break replication.
 func TestStreamsKeepTheirPortsOnSeveralHosts(t *testing.T) {
 	const lines = "stream.replication.port_range.min = 7000"
 	config := topology.Config{RabbitMQConf: lines}
 	_, err := New("dev", config)
-	require.NoError(t, err, "on one host nobody else needs them")
+	require.NoError(t, err, "on a single host the ports are not published, so any range works")
 	config.Hosts = sampleHosts("", "", "")
 	_, err = New("dev", config)
 	assert.ErrorContains(t, err, "stream.replication.port_range.min on line 1, which Warren sets itself")
 }
 
-func TestBlameNamesTheLinesOfAComplaintAndHidesTheirSecrets(t *testing.T) {
+func TestAnnotateConfErrorQuotesLinesAndHidesSecrets(t *testing.T) {
 	c := &topology.Cluster{}
 	c.RabbitMQConf = "channel_max = 1\nchannel_max_per_node = x\nldap.password = s3cret"
 	assert.Equal(t, "bad channel_max_per_node.\nLine 2 of warren:rabbitmqConf is: channel_max_per_node = x",
@@ -130,7 +132,7 @@ func TestBlameNamesTheLinesOfAComplaintAndHidesTheirSecrets(t *testing.T) {
 	assert.Contains(t, Blame(c, `renamed: "x" cannot be converted to a(n) integer`), "Line 2 of")
 }
 
-func TestFilesStayOutOfWarrensOwn(t *testing.T) {
+func TestFilesCannotOverwriteReservedPaths(t *testing.T) {
 	for _, file := range []string{
 		"ca.pem", "/etc/rabbitmq/../warren/agent", "/etc", topology.RabbitMQConfPath, topology.DataPath + "/x",
 		"/etc/rabbitmq/conf.d/90.conf",
@@ -141,34 +143,34 @@ func TestFilesStayOutOfWarrensOwn(t *testing.T) {
 	}
 }
 
-func TestWarrensUsersCanNotBeConfinedToLoopback(t *testing.T) {
+func TestManagedUsersCannotBeRestrictedToLoopback(t *testing.T) {
 	_, err := New("dev", topology.Config{RabbitMQConf: "loopback_users.admin = true"})
 	assert.ErrorContains(t, err, "sets loopback_users.admin")
 }
 
-// renderedKeys are keys that Warren renders, in these tests.
+// renderedKeys stands in for the settings that Warren renders.
 var renderedKeys = map[string]string{
 	"heartbeat": "60", "log.console": "true", "queue_leader_locator": "balanced", "brand.new": "0",
 }
 
 var takenPorts = map[int]string{4369: "epmd", 5672: "AMQP", 15672: "the management interface"}
 
-// refusedConf puts the refusals of lines in one text.
-func refusedConf(lines string) string {
+// confProblemsText returns all problems with the given lines as one string.
+func confProblemsText(lines string) string {
 	return fmt.Sprint(confProblems(lines, renderedKeys, takenPorts))
 }
 
-// refusedLines are lines of rabbitmqConf with what the refusal says.
-var refusedLines = []struct{ lines, says string }{
-	{"management.path_prefix = /x", "moves the management interface"},
+// refusedLines lists invalid values of rabbitmqConf, each with a part of the expected message.
+var refusedLines = []struct{ lines, want string }{
+	{"management.path_prefix = /x", "moves the management API"},
 	{"management.tcp.port = 1", "set warren:ports"},
-	{"management.ssl.port = 15671", "moves the management interface"},
-	{"management.listener.port = 1", "moves the management interface"},
+	{"management.ssl.port = 15671", "moves the management API"},
+	{"management.listener.port = 1", "moves the management API"},
 	{"management.load_definitions = /x", "rabbitmqctl import_definitions"},
-	{"management.disable_stats = true", "takes away the numbers"},
-	{"deprecated_features.permit.management_metrics_collection = false", "takes away the numbers"},
-	{"listeners.tcp.default = 5673", "look for them on port 5672"},
-	{"listeners.tcp = none", "look for them on port 5672"},
+	{"management.disable_stats = true", "disables the statistics"},
+	{"deprecated_features.permit.management_metrics_collection = false", "disables the statistics"},
+	{"listeners.tcp.default = 5673", "expect them on port 5672"},
+	{"listeners.tcp = none", "expect them on port 5672"},
 	{"listeners.ssl.1 = 5671", "moves or adds AMQP listeners"},
 	{"tcp_listen_options.port = 1", "moves or adds AMQP listeners"},
 	{"proxy_protocol = true", "PROXY protocol"},
@@ -182,7 +184,7 @@ var refusedLines = []struct{ lines, says string }{
 	{"default_user_tags.administrator = true", "set warren:username and warren:adminPassword"},
 	{"default_users.a.password = x", "set warren:username and warren:adminPassword"},
 	{"cluster_formation.node_cleanup = 1", "set warren:nodes"},
-	{"cluster_name = x", "which is the stack's"},
+	{"cluster_name = x", "which is derived from the stack name"},
 	{"cluster_partition_handling = ignore", "set warren:partitionHandling"},
 	{"vm_memory_high_watermark.absolute = 1", "set warren:memoryHighWatermark"},
 	{"vm_memory_high_watermark.relative = 0.1", "set warren:memoryHighWatermark"},
@@ -197,71 +199,71 @@ var refusedLines = []struct{ lines, says string }{
 	{"log.console.level = debug", "set warren:logLevel"},
 	{"net_ticktime = 5", "set warren:failureDetection"},
 	{"raft.adaptive_failure_detector.poll_interval = 1", "set warren:failureDetection"},
-	{"distribution.listener.port_range.min = 1", "moves the port on which nodes"},
+	{"distribution.listener.port_range.min = 1", "moves the port that nodes"},
 	{"raft.data_dir = /tmp", "out of the node's volume"},
 	{"prevent_startup_if_node_was_reset = true", "whose volume was replaced"},
 	{"quorum_queue.continuous_membership_reconciliation.enabled = true", "lets RabbitMQ move replicas"},
-	{"management.restrictions.quorum_queue_replica_operations.disabled=1", "from giving queues their"},
-	{"mqtt.listeners.tcp.1 = 127.0.0.1:5672", "takes the port of AMQP"},
-	{"web_mqtt.tcp.port = 15672", "takes the port of the management interface"},
-	{"stream.listeners.tcp.1 = 4369", "takes the port of epmd"},
+	{"management.restrictions.quorum_queue_replica_operations.disabled=1", "from managing the replicas"},
+	{"mqtt.listeners.tcp.1 = 127.0.0.1:5672", "conflicts with the port of AMQP"},
+	{"web_mqtt.tcp.port = 15672", "conflicts with the port of the management interface"},
+	{"stream.listeners.tcp.1 = 4369", "conflicts with the port of epmd"},
 
-	{"  \tListeners.TCP.default\t=\t1 # mine", "look for them on port 5672"},
-	{`listeners\.tcp.default = 1`, "look for them on port 5672"},
+	{"  \tListeners.TCP.default\t=\t1 # mine", "expect them on port 5672"},
+	{`listeners\.tcp.default = 1`, "expect them on port 5672"},
 	{"# fine\n\n#\nheartbeat = 1", "sets heartbeat on line 4"},
-	{"channel_max = 1\nchannel_max = 2", "sets channel_max on line 2 and before on line 1"},
-	{"channel_max = 1\nChannel_Max = 2", "leave one of them out"},
+	{"channel_max = 1\nchannel_max = 2", "sets channel_max on line 2 and also on line 1"},
+	{"channel_max = 1\nChannel_Max = 2", "remove one of the lines"},
 	{"default_queue_type = 'quorum\nheartbeat = 1'", "sets heartbeat on line 2"},
-	{"default_queue_type = 'quorum\n'", "does not end with its quote on the same line"},
-	{"message = '''x'''", "does not end with its quote on the same line"},
-	{"message = 'x' y", "does not end with its quote on the same line"},
+	{"default_queue_type = 'quorum\n'", "does not end with a closing quote on the same line"},
+	{"message = '''x'''", "does not end with a closing quote on the same line"},
+	{"message = 'x' y", "does not end with a closing quote on the same line"},
 	{"include /tmp/other.conf", "includes a file"},
 	{"channel_max = ", "has no value"},
 	{"channel_max = # 5", "has no value"},
-	{"channel_max", "is no setting"},
-	{"= 5", "is no setting"},
-	{"a..b = 5", "is no setting"},
-	{"#\n\u00a0heartbeat = 1", "is no setting"},
+	{"channel_max", "is not a setting"},
+	{"= 5", "is not a setting"},
+	{"a..b = 5", "is not a setting"},
+	{"#\n\u00a0heartbeat = 1", "is not a setting"},
 	{"channel_max = 5\vheartbeat = 1", "contains a control character"},
 	{"channel_max = 5\rheartbeat = 1", "contains a control character"},
-	{"channel_max = \xff", "is not UTF-8"},
+	{"channel_max = \xff", "is not valid UTF-8"},
 	{"vm_memory_high_watermark.relative = 0.4 ## override", "set warren:memoryHighWatermark"},
 }
 
-func TestLinesThatTakeAwayWhatWarrenDependsOnAreRefused(t *testing.T) {
+func TestReservedAndMalformedLinesAreRefused(t *testing.T) {
 	for _, r := range refusedLines {
-		assert.Contains(t, refusedConf(r.lines), r.says, "%q", r.lines)
+		assert.Contains(t, confProblemsText(r.lines), r.want, "%q", r.lines)
 	}
 	for _, r := range reservations {
 		for _, key := range r.keys {
-			assert.Contains(t, refusedConf(key+" = x"), r.effect, key)
+			assert.Contains(t, confProblemsText(key+" = x"), r.effect, key)
 		}
 	}
 }
 
-// Nobody has to think of a key that the templates render for it to be protected.
+// A key that the templates render is protected automatically, without an entry in reservations.
 func TestRenderedKeysAreRefused(t *testing.T) {
 	want := topology.Problems{
-		{Key: "rabbitmqConf", Wrong: "sets brand.new on line 1, which Warren sets itself", Remedy: "leave it out"},
+		{Key: "rabbitmqConf", Wrong: "sets brand.new on line 1, which Warren sets itself", Remedy: "remove it"},
 	}
 	assert.Equal(t, want, confProblems("brand.new = 1", renderedKeys, takenPorts))
 	assert.Empty(t, confProblems("brand.newer = 1", renderedKeys, takenPorts))
 }
 
-// A line may have a password, and errors are kept in logs.
+// Errors must not quote values, because a line may contain a password and errors end up in logs.
 func TestRefusalsShowNoValue(t *testing.T) {
-	for lines, says := range map[string]string{
-		"auth_ldap.password = 's3cret": "the line 1 for auth_ldap.password, which has a value",
-		"ssl_options.password s3cret":  "the line 1, which is no setting",
+	for lines, want := range map[string]string{
+		"auth_ldap.password = 's3cret": "on line 1 for auth_ldap.password, which has a quoted value",
+		"ssl_options.password s3cret":  "on line 1, which is not a setting",
 		"default_pass = s3cret":        "sets default_pass on line 1",
-		"password = s3cret\vs3cret":    "the line 1 for password, which contains",
+		"password = s3cret\vs3cret":    "on line 1 for password, which contains",
 	} {
-		assert.Contains(t, refusedConf(lines), says)
-		assert.NotContains(t, refusedConf(lines), "s3cret")
+		assert.Contains(t, confProblemsText(lines), want)
+		assert.NotContains(t, confProblemsText(lines), "s3cret")
 	}
 }
 
-func TestOtherLinesAreTheOperatorsToWrite(t *testing.T) {
+func TestOtherLinesAreAccepted(t *testing.T) {
 	const lines = `
 # Comments, = and
 	 # spaces.

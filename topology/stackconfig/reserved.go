@@ -5,68 +5,70 @@ import (
 	"strings"
 )
 
-// reservation is something that Warren depends on, and that an operator can't set.
+// reservation describes RabbitMQ settings that Warren depends on, and that an operator must not change.
 type reservation struct {
-	// keys set it in rabbitmq.conf; a key covers those below it. terms do so in advanced.config, as
-	// application.key.
+	// keys lists the rabbitmq.conf keys, each of which also covers the keys below it. terms lists the
+	// corresponding advanced.config settings, as application.key.
 	keys, terms []string
-	// effect says what setting it would do, and remedy what to do instead, if there is something.
+	// effect describes what changing the setting would do. remedy suggests an alternative, if there is one.
 	effect, remedy string
 }
 
-// reservations are what would move or lock what Warren depends on.
+// reservations lists the settings that would move or block something that Warren depends on.
 //
-// Keys that Warren renders into rabbitmq.conf need no entry here: another value is refused for all but
-// OverridableKeys. What has an entry is explained better, or is not rendered in every cluster. What a node
-// alone can show, such as a setting that locks out Warren's agent, needs none either: the trial finds that.
+// A key that Warren renders into rabbitmq.conf is protected even without an entry here, unless it is in
+// OverridableKeys. An entry is useful if it gives a better explanation, or if the key is not rendered for
+// every cluster. Problems that show up on a single node, such as a setting that locks out Warren's agent,
+// need no entry either, because the trial node detects them.
 var reservations = []reservation{
 	{
 		keys:   []string{"cluster_formation"},
 		terms:  []string{"rabbit.cluster_formation", "rabbit.cluster_nodes"},
-		effect: "decides which nodes form the cluster",
+		effect: "determines which nodes form the cluster",
 		remedy: "set warren:nodes",
 	}, {
 		keys:   []string{"cluster_name"},
 		terms:  []string{"rabbit.cluster_name"},
-		effect: "changes the name of the cluster, which is the stack's",
+		effect: "changes the name of the cluster, which is derived from the stack name",
 	}, {
 		keys:   []string{"cluster_partition_handling"},
 		terms:  []string{"rabbit.cluster_partition_handling"},
-		effect: "decides what nodes do after a partition",
-		remedy: "set warren:partitionHandling, in series before 4.3",
+		effect: "determines what nodes do after a partition",
+		remedy: "set warren:partitionHandling (before RabbitMQ 4.3)",
 	}, {
 		keys:   []string{"vm_memory_high_watermark"},
 		terms:  []string{"rabbit.vm_memory_high_watermark"},
-		effect: "decides when a node blocks publishers",
+		effect: "determines when a node blocks publishers",
 		remedy: "set warren:memoryHighWatermark",
 	}, {
 		keys:   []string{"total_memory_available_override_value"},
 		terms:  []string{"rabbit.total_memory_available_override_value"},
-		effect: "hides the limit of the node's container",
+		effect: "overrides the memory limit of the node's container",
 		remedy: "set warren:memoryLimit",
 	}, {
-		keys:   []string{"raft.wal_max_size_bytes", "quorum_queue.wal_max_size_bytes"},
-		terms:  []string{"ra.wal_max_size_bytes", "rabbit.quorum_wal_max_size_bytes"},
-		effect: "decides how much memory the write-ahead log takes, which depends on the memory limit",
+		keys:  []string{"raft.wal_max_size_bytes", "quorum_queue.wal_max_size_bytes"},
+		terms: []string{"ra.wal_max_size_bytes", "rabbit.quorum_wal_max_size_bytes"},
+		effect: "determines how much memory the write-ahead log uses, a value that Warren derives from the " +
+			"memory limit",
 		remedy: "raise warren:memoryLimit",
 	}, {
 		keys:   []string{"disk_free_limit"},
 		terms:  []string{"rabbit.disk_free_limit"},
-		effect: "decides when a node blocks publishers",
+		effect: "determines when a node blocks publishers",
 		remedy: "set warren:diskFreeLimit",
 	}, {
 		keys:   []string{"heartbeat"},
 		terms:  []string{"rabbit.heartbeat"},
-		effect: "is the heartbeat that nodes propose",
+		effect: "changes the heartbeat that nodes propose",
 		remedy: "set warren:heartbeatSeconds",
 	}, {
 		keys:   []string{"connection_max", "max_connections", "ranch_connection_max"},
 		terms:  []string{"rabbit.connection_max", "rabbit.ranch_connection_max"},
-		effect: "needs other limits on open files and in HAProxy",
+		effect: "requires matching limits for open files and in HAProxy",
 		remedy: "set warren:connectionMax",
 	}, {
 		keys:   []string{"log.console.level"},
-		effect: "is the level of the log",
+		effect: "changes the log level",
 		remedy: "set warren:logLevel",
 	}, {
 		keys: []string{"net_ticktime", "raft.adaptive_failure_detector"},
@@ -74,17 +76,17 @@ var reservations = []reservation{
 			"kernel.net_ticktime", "kernel.net_setuptime", "kernel.inet_dist_connect_options",
 			"kernel.inet_dist_listen_options", "aten.poll_interval", "aten.scaling_factor",
 		},
-		effect: "decides how soon nodes notice a failure",
+		effect: "determines how quickly nodes detect a failure",
 		remedy: "set warren:failureDetection",
 	}, {
 		keys:   []string{"listeners", "tcp_listen_options.port", "tcp_listen_options.fd"},
 		terms:  []string{"rabbit.tcp_listeners", "rabbit.ssl_listeners"},
-		effect: "moves or adds AMQP listeners: HAProxy and clients look for them on port 5672",
-		remedy: "set warren:ports for the ports on the host",
+		effect: "moves or adds AMQP listeners, but HAProxy and clients expect them on port 5672",
+		remedy: "set warren:ports to change the published ports",
 	}, {
 		keys:   []string{"proxy_protocol"},
 		terms:  []string{"rabbit.proxy_protocol"},
-		effect: "keeps out every client that does not speak the PROXY protocol, Warren's included",
+		effect: "locks out every client that does not use the PROXY protocol, including Warren",
 	}, {
 		keys: []string{
 			"management.tcp.port", "management.tcp.ip", "management.ssl.port", "management.ssl.ip",
@@ -94,8 +96,8 @@ var reservations = []reservation{
 			"rabbitmq_management.listener", "rabbitmq_management.tcp_config", "rabbitmq_management.ssl_config",
 			"rabbitmq_management.path_prefix",
 		},
-		effect: "moves the management interface: HAProxy checks it and Warren's agent calls it at port 15672",
-		remedy: "set warren:ports for the ports on the host",
+		effect: "moves the management API, but HAProxy and Warren's agent expect it on port 15672",
+		remedy: "set warren:ports to change the published ports",
 	}, {
 		keys: []string{
 			"management.disable_stats", "management_agent.disable_metrics_collector",
@@ -105,15 +107,15 @@ var reservations = []reservation{
 			"rabbitmq_management.disable_management_stats",
 			"rabbitmq_management_agent.disable_metrics_collector",
 		},
-		effect: "takes away the numbers that Warren judges queues and nodes by",
+		effect: "disables the statistics that Warren needs to assess queues and nodes",
 	}, {
 		keys:   []string{"management.restrictions.quorum_queue_replica_operations"},
 		terms:  []string{"rabbitmq_management.quorum_queue_replica_operations"},
-		effect: "keeps Warren's agent from giving queues their replicas",
+		effect: "prevents Warren's agent from managing the replicas of queues",
 	}, {
 		keys:   []string{"quorum_queue.continuous_membership_reconciliation"},
 		terms:  []string{"rabbit.quorum_membership_reconciliation_enabled"},
-		effect: "lets RabbitMQ move replicas while Warren's agent does",
+		effect: "lets RabbitMQ move replicas at the same time as Warren's agent",
 	}, {
 		keys: []string{
 			"prometheus.tcp.port", "prometheus.tcp.ip", "prometheus.ssl.port", "prometheus.ssl.ip",
@@ -123,28 +125,28 @@ var reservations = []reservation{
 			"rabbitmq_prometheus.tcp_config", "rabbitmq_prometheus.ssl_config", "rabbitmq_prometheus.path",
 			"rabbitmq_prometheus.return_per_object_metrics",
 		},
-		effect: "moves or changes the metrics, which Warren's agent and Prometheus read",
+		effect: "moves or changes the metrics that Warren's agent and Prometheus read",
 	}, {
 		keys: []string{"load_definitions", "management.load_definitions", "definitions"},
 		terms: []string{
 			"rabbit.load_definitions", "rabbit.definitions", "rabbitmq_management.load_definitions",
 		},
-		effect: "replaces the definitions that Warren's users come from",
-		remedy: "import yours into the running cluster, by `rabbitmqctl import_definitions`",
+		effect: "replaces the definitions that create Warren's users",
+		remedy: "import your definitions into the running cluster with `rabbitmqctl import_definitions`",
 	}, {
 		keys: []string{
 			"default_user", "default_pass", "default_vhost", "default_permissions", "default_user_tags",
 			"default_users",
 		},
 		terms:  []string{"rabbit.default_user", "rabbit.default_pass"},
-		effect: "is for users that come without definitions, and Warren's come with them",
+		effect: "does not apply, because Warren creates its users from definitions",
 		remedy: "set warren:username and warren:adminPassword, or add users to the running cluster",
 	}, {
 		keys: []string{"distribution"},
 		terms: []string{
 			"kernel.inet_dist_listen_min", "kernel.inet_dist_listen_max", "kernel.inet_dist_use_interface",
 		},
-		effect: "moves the port on which nodes and command line tools reach one another",
+		effect: "moves the port that nodes and command-line tools use to reach each other",
 	}, {
 		keys: []string{"raft.data_dir", "stream.data_dir"},
 		terms: []string{
@@ -154,7 +156,7 @@ var reservations = []reservation{
 	}, {
 		keys:   []string{"prevent_startup_if_node_was_reset"},
 		terms:  []string{"rabbit.prevent_startup_if_node_was_reset"},
-		effect: "keeps a node whose volume was replaced from coming back",
+		effect: "prevents a node whose volume was replaced from rejoining",
 	}, {
 		terms: []string{
 			"rabbit.server_properties", "rabbit.ssl_options", "rabbit.loopback_users",
@@ -164,8 +166,8 @@ var reservations = []reservation{
 	},
 }
 
-// OverridableKeys are the keys that Warren renders and an operator may set to something else: they tune, and
-// nothing depends on them.
+// OverridableKeys lists the keys that Warren renders but that an operator may override. They are tuning
+// parameters that Warren does not depend on.
 var OverridableKeys = []string{
 	"queue_leader_locator", "queue_master_locator", "anonymous_login_user",
 	"log.file",
@@ -174,7 +176,7 @@ var OverridableKeys = []string{
 	"stream.advertised_tls_host", "stream.advertised_tls_port",
 }
 
-// reservedKey finds the reservation for a key of rabbitmq.conf, in its canonical form.
+// reservedKey returns the reservation that covers a canonical rabbitmq.conf key, if there is one.
 func reservedKey(key string) (reservation, bool) {
 	covers := func(reserved string) bool { return strings.HasPrefix(key+".", reserved+".") }
 	for _, r := range reservations {
@@ -185,7 +187,8 @@ func reservedKey(key string) (reservation, bool) {
 	return reservation{}, false
 }
 
-// reservedTerm finds the reservation for a key of an application in advanced.config.
+// reservedTerm returns the reservation that covers an application's key in advanced.config, if there is
+// one.
 func reservedTerm(application, key string) (reservation, bool) {
 	for _, r := range reservations {
 		if slices.Contains(r.terms, application+"."+key) {
@@ -195,6 +198,10 @@ func reservedTerm(application, key string) (reservation, bool) {
 	return reservation{}, false
 }
 
+// advice returns the remedy to show to an operator who has set a reserved key.
 func (r reservation) advice() string {
-	return strings.TrimSuffix("leave it out and "+r.remedy, " and ")
+	if r.remedy == "" {
+		return "remove it"
+	}
+	return "remove it and " + r.remedy
 }

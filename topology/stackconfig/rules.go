@@ -18,36 +18,39 @@ import (
 	"warren/topology"
 )
 
-// checker is how a rule sees the whole cluster, and reports problems under the key of its setting.
+// checker gives a validation rule access to the whole cluster, and records problems under the key of the
+// setting that is being validated.
 type checker struct {
 	*topology.Cluster
-	// written is the configuration without defaults.
-	written  topology.Config
+	// original is the configuration as the operator wrote it, without defaults.
+	original topology.Config
 	key      string
 	problems *topology.Problems
 }
 
-// add reports a problem. Its first part continues a sentence that begins with the key.
-func (c checker) add(wrong, remedy string) { c.problems.Add(c.key, wrong, remedy) }
+// add reports a problem. The description continues a sentence that begins with the key.
+func (c checker) add(description, remedy string) { c.problems.Add(c.key, description, remedy) }
 
-// invalid reports a value of the wrong form.
+// invalid reports a malformed value.
 func (c checker) invalid(value, remedy string) { c.add("is "+quoted(value), remedy) }
 
-// at returns a checker that reports under another key, and field and index do so for a part of this one.
+// at returns a checker that reports problems under a different key.
 func (c checker) at(key string) checker {
 	c.key = key
 	return c
 }
 
+// field returns a checker for a field of the current setting.
 func (c checker) field(name string) checker { return c.at(c.key + "." + name) }
 
+// index returns a checker for an element of the current setting.
 func (c checker) index(i int) checker { return c.at(fmt.Sprintf("%s[%d]", c.key, i)) }
 
 func quoted[T ~string](s T) string { return strconv.Quote(string(s)) }
 
-func printable(s string) bool { return !strings.ContainsFunc(s, unicode.IsControl) }
+func isPrintable(s string) bool { return !strings.ContainsFunc(s, unicode.IsControl) }
 
-// oneOf admits some values, and a setting that is left out.
+// oneOf returns a rule that accepts the given values and the empty string.
 func oneOf[T ~string](values ...T) rule[T] {
 	return func(c checker, value T) {
 		if value == "" || slices.Contains(values, value) {
@@ -57,30 +60,30 @@ func oneOf[T ~string](values ...T) rule[T] {
 		for i, v := range values {
 			words[i] = string(v)
 		}
-		c.invalid(string(value), "write one of "+strings.Join(words, ", ")+suggest.DidYouMean(value, values))
+		c.invalid(string(value), "use one of "+strings.Join(words, ", ")+suggest.DidYouMean(value, values))
 	}
 }
 
-// between admits a range of numbers.
-func between(least, most int, unit string) rule[int] {
+// between returns a rule that accepts the numbers from low to high, inclusive.
+func between(low, high int, unit string) rule[int] {
 	return func(c checker, n int) {
-		if n < least || n > most {
-			c.add(fmt.Sprintf("is %d", n), fmt.Sprintf("write %s from %d to %d", unit, least, most))
+		if n < low || n > high {
+			c.add(fmt.Sprintf("is %d", n), fmt.Sprintf("use a number of %s from %d to %d", unit, low, high))
 		}
 	}
 }
 
-// isImage admits references of images, and a setting that is left out.
-func isImage(example string) rule[string] {
+// imageReference returns a rule that accepts valid image references and the empty string.
+func imageReference(example string) rule[string] {
 	return func(c checker, image string) {
 		if _, err := reference.ParseNormalizedNamed(image); err != nil && image != "" {
-			c.add(fmt.Sprintf("is %q, which is no image reference (%v)", image, err),
-				"write repository:tag, such as "+example)
+			c.add(fmt.Sprintf("is %q, which is not a valid image reference (%v)", image, err),
+				"use repository:tag, such as "+example)
 		}
 	}
 }
 
-// seriesOfImage returns the series that the tag of an image names, which is zero if it names none.
+// seriesOfImage returns the series in an image's tag, or the zero Series if the tag does not contain one.
 func seriesOfImage(image string) (topology.Series, error) {
 	named, err := reference.ParseNormalizedNamed(image)
 	if tagged, ok := named.(reference.Tagged); ok {
@@ -90,27 +93,30 @@ func seriesOfImage(image string) (topology.Series, error) {
 	return topology.Series{}, err
 }
 
-// knowsSeries reports whether the series can be told. If not, the rules that depend on it keep quiet.
-func (c checker) knowsSeries() bool { return c.Series != topology.Series{} }
+// isSeriesKnown reports whether the RabbitMQ series could be determined. If not, the rules that depend on
+// it are skipped.
+func (c checker) isSeriesKnown() bool { return c.Series != topology.Series{} }
 
 func checkImageTag(c checker, image string) {
-	if _, err := seriesOfImage(image); err == nil && c.written.Series == "" && !c.knowsSeries() {
-		c.add("is "+quoted(image)+", whose tag does not tell the RabbitMQ series",
-			fmt.Sprintf("add the tag, or set warren:series to the series inside, such as %q", topology.NewestSeries))
+	if _, err := seriesOfImage(image); err == nil && c.original.Series == "" && !c.isSeriesKnown() {
+		c.add("is "+quoted(image)+", whose tag does not indicate the RabbitMQ series",
+			fmt.Sprintf("add the tag, or set warren:series to the series in the image, such as %q",
+				topology.NewestSeries))
 	}
 }
 
 func checkSeries(c checker, series string) {
-	if !c.knowsSeries() {
+	if !c.isSeriesKnown() {
 		if series != "" {
-			c.invalid(series, fmt.Sprintf("write a RabbitMQ series such as %q, with quotes", topology.NewestSeries))
+			c.invalid(series, fmt.Sprintf("use a RabbitMQ series in quotes, such as %q", topology.NewestSeries))
 		}
 		return
 	}
-	// A tag below any series of RabbitMQ's is a version of the image's own.
-	if ofTag, _ := seriesOfImage(c.Image); ofTag != c.Series && ofTag.Compare(topology.OldestSeries) >= 0 {
-		c.add(fmt.Sprintf("is %s, but the tag of %s says %s", c.Series, c.Image, ofTag),
-			"leave one of them out or make them agree")
+	// A tag older than any supported series is taken to be the image's own version number.
+	if tagSeries, _ := seriesOfImage(c.Image); tagSeries != c.Series &&
+		tagSeries.Compare(topology.OldestSeries) >= 0 {
+		c.add(fmt.Sprintf("is %s, but the tag of %s indicates %s", c.Series, c.Image, tagSeries),
+			"remove one of them, or make them match")
 	}
 	if c.Series.Compare(topology.OldestSeries) < 0 {
 		c.add(fmt.Sprintf("is %s, which is not supported", c.Series),
@@ -121,42 +127,43 @@ func checkSeries(c checker, series string) {
 func checkPluginFiles(c checker, files []string) {
 	for _, file := range files {
 		if topology.PluginName(file) == "" {
-			c.add("names "+quoted(file),
-				"write the path of a plugin's file, such as plugins/rabbitmq_delayed_message_exchange-4.3.0.ez")
+			c.add("contains "+quoted(file),
+				"use the path of a plugin archive, such as plugins/rabbitmq_delayed_message_exchange-4.3.0.ez")
 		}
 	}
 }
 
 func checkPlugins(c checker, plugins []string) {
-	var brought []string
+	var fromFiles []string
 	for _, file := range c.PluginFiles {
-		brought = append(brought, topology.PluginName(file.Path))
+		fromFiles = append(fromFiles, topology.PluginName(file.Path))
 	}
 	for _, name := range plugins {
 		since, shipped := topology.ShippedPlugins[name]
 		switch {
-		case name != "" && slices.Contains(brought, name):
+		case name != "" && slices.Contains(fromFiles, name):
 		case !shipped:
 			c.add("names the unknown plugin "+quoted(name),
-				"name plugins that come with RabbitMQ, or that warren:pluginFiles brings"+
-					suggest.DidYouMean(name, append(slices.Sorted(maps.Keys(topology.ShippedPlugins)), brought...)))
-		case c.knowsSeries() && c.Series.Compare(since) < 0:
-			c.add(fmt.Sprintf("names %q, which RabbitMQ %s does not come with", name, c.Series),
-				"leave it out or use another series")
+				"use a plugin that ships with RabbitMQ or is listed in warren:pluginFiles"+
+					suggest.DidYouMean(name, append(slices.Sorted(maps.Keys(topology.ShippedPlugins)), fromFiles...)))
+		case c.isSeriesKnown() && c.Series.Compare(since) < 0:
+			c.add(fmt.Sprintf("names %q, which RabbitMQ %s does not include", name, c.Series),
+				"remove it, or use another series")
 		}
 	}
 }
 
 var (
-	// stackPattern is Docker's rule for names, with room for "warren-", the node's name and a suffix.
+	// stackPattern follows Docker's rule for names, and leaves room for the "warren-" prefix, a node name and
+	// a suffix.
 	stackPattern    = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,99}$`)
 	usernamePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.@-]*$`)
 )
 
 func checkStackName(c checker, stack string) {
 	if !stackPattern.MatchString(stack) {
-		c.add("has the name "+quoted(stack),
-			"use letters, digits, '-', '_' and '.', beginning with a letter or digit, at most 100")
+		c.add("has the invalid name "+quoted(stack),
+			"use at most 100 letters, digits, '-', '_' and '.', beginning with a letter or digit")
 	}
 }
 
@@ -167,7 +174,7 @@ func checkUsername(c checker, name string) {
 	case name == "guest":
 		c.add(`is "guest", RabbitMQ's well-known default user`, "use another name")
 	case name == topology.AgentUsername:
-		c.add("is "+quoted(name)+", the user of Warren's own containers", "use another name")
+		c.add("is "+quoted(name)+", which is reserved for Warren's agent", "use another name")
 	}
 }
 
@@ -178,51 +185,52 @@ func checkLogDriver(c checker, driver string) {
 	}
 }
 
-// checkApplication admits relative names only. They are in the outputs, from which the files are found in
-// whatever folder the project is.
+// checkApplication accepts only relative paths. The paths are stored in the stack outputs, and must still
+// be valid when the project is in a different directory.
 func checkApplication(c checker, files topology.FilesConfig) {
 	for _, file := range files {
 		if !filepath.IsLocal(file) {
-			c.invalid(file, "write the path of a file in the project's folder, such as "+
+			c.invalid(file, "use the path of a file in the project directory, such as "+
 				topology.DefaultApplicationFile+", a list of such paths, or [] for none")
 		}
 	}
 }
 
-// reservedPaths are where Warren or RabbitMQ keep their own files in a node's container.
+// reservedPaths lists the paths in a node's container that belong to Warren or RabbitMQ.
 var reservedPaths = []string{
 	topology.DataPath, topology.TLSPath, topology.UploadPath, topology.RunPath, topology.RabbitMQConfPath,
 	topology.AdvancedConfigPath, topology.EnabledPluginsPath, topology.RabbitMQConfFolder + "/conf.d",
 	topology.RabbitMQConfFolder + "/rabbitmq-env.conf",
 }
 
-// checkFiles checks the operator's own files. No problem shows their content.
+// checkFiles validates the operator's additional files. The problems never quote a file's content.
 func checkFiles(c checker, files map[string]string) {
-	const remedy = "write a path such as " + topology.RabbitMQConfFolder + "/ldap-ca.pem"
+	const remedy = "use a path such as " + topology.RabbitMQConfFolder + "/ldap-ca.pem"
 	for _, file := range slices.Sorted(maps.Keys(files)) {
 		overlaps := func(reserved string) bool {
 			return strings.HasPrefix(file+"/", reserved+"/") || strings.HasPrefix(reserved, file+"/")
 		}
 		switch {
 		case !path.IsAbs(file) || path.Clean(file) != file || file == "/":
-			c.add("names "+quoted(file)+", which is no absolute path of a file", remedy)
+			c.add("names "+quoted(file)+", which is not an absolute file path", remedy)
 		case slices.ContainsFunc(reservedPaths, overlaps):
 			c.add("names "+quoted(file)+", which belongs to Warren or would change its settings", remedy)
 		case slices.Contains([]string{"/etc/hosts", "/etc/hostname", "/etc/resolv.conf"}, file):
-			c.add("names "+quoted(file)+", which Docker writes itself",
-				"put the names that nodes need into the name server of their hosts")
+			c.add("names "+quoted(file)+", which Docker manages",
+				"add the names that the nodes need to the DNS server that their hosts use")
 		case files[file] == "":
-			c.add("has nothing for "+quoted(file), "give the content of the file")
+			c.add("has no content for "+quoted(file), "provide the content of the file")
 		}
 	}
 }
 
 func checkBindAddress(c checker, address string) {
 	if addr, err := netip.ParseAddr(address); err != nil || addr.Zone() != "" {
-		c.invalid(address, "write an IP address of this host, such as "+defaultBindAddress+", or 0.0.0.0 for all")
+		c.invalid(address,
+			"use an IP address of this host, such as "+defaultBindAddress+", or 0.0.0.0 for all interfaces")
 	} else if c.HasHosts() && address != defaultBindAddress {
-		c.add("is "+quoted(address)+", and with warren:hosts ports are published on the hosts' addresses",
-			"leave it out")
+		c.add("is "+quoted(address)+", but with warren:hosts, ports are published on the hosts' addresses",
+			"remove it")
 	}
 }
 
@@ -230,19 +238,20 @@ const maxPort = 65535
 
 // checkPorts checks all ports that the stack publishes on a host.
 func checkPorts(c checker, ports topology.PortsConfig) {
-	var reserved []int // for the nodes, if each has a host of its own
-	remedy := "move one of the base ports; node number i, from 0, gets base + i"
+	var reserved []int // The ports that the nodes use in a multi-host stack.
+	remedy := "change one of the base ports (node i, counting from 0, uses the base port + i)"
 	users := map[int][]string{}
 	publish := func(port int, user string) {
 		switch {
 		case port < 1 || port > maxPort:
-			c.add(fmt.Sprintf("give %s port %d", user, port), fmt.Sprintf("use ports from 1 to %d", maxPort))
+			c.add(fmt.Sprintf("assigns %s port %d", user, port), fmt.Sprintf("use ports from 1 to %d", maxPort))
 		case slices.Contains(reserved, port):
-			c.add(fmt.Sprintf("give %s port %d, which nodes have", user, port), "use another port")
+			c.add(fmt.Sprintf("assigns %s port %d, which the nodes use", user, port), "use another port")
 		default:
 			users[port] = append(users[port], user)
 		}
 	}
+
 	nodes := c.Nodes
 	if c.HasHosts() {
 		_, metrics := topology.MetricsPorts(c.HasTLS())
@@ -273,19 +282,20 @@ func checkPorts(c checker, ports topology.PortsConfig) {
 	if c.HasGrafana() {
 		publish(ports.Grafana, "Grafana")
 	}
+
 	for _, port := range slices.Sorted(maps.Keys(users)) {
 		if len(users[port]) > 1 {
-			c.add(fmt.Sprintf("give port %d to %s", port, strings.Join(users[port], " and to ")), remedy)
+			c.add(fmt.Sprintf("assigns port %d to %s", port, strings.Join(users[port], " and to ")), remedy)
 		}
 	}
 }
 
-// onHostsOnly admits only the standard port for nodes on hosts of their own, because their peers know
-// nothing but their names.
-func onHostsOnly(standard int) rule[int] {
+// standardPortOnHosts returns a rule that requires the standard port in a multi-host stack, where a node
+// knows only the names of its peers and not their ports.
+func standardPortOnHosts(standard int) rule[int] {
 	return func(c checker, port int) {
 		if c.HasHosts() && port != 0 && port != standard {
-			c.add(fmt.Sprintf("is %d, and nodes on hosts of their own have port %d", port, standard), "leave it out")
+			c.add(fmt.Sprintf("is %d, but nodes in a multi-host stack must use port %d", port, standard), "remove it")
 		}
 	}
 }

@@ -11,13 +11,13 @@ import (
 // FileSchema returns the schema of Pulumi.<stack>.yaml.
 func FileSchema() *topology.Schema {
 	encrypted := &topology.Schema{Type: "object", Required: []string{"secure"}}
-	quoted := &topology.Schema{Type: "string", Pattern: `^(true|false|[0-9.]+)$`} // as Pulumi writes them
+	quoted := &topology.Schema{Type: "string", Pattern: `^(true|false|[0-9.]+)$`} // Pulumi quotes these.
 	config := &topology.Schema{
 		Type: "object", Properties: map[string]*topology.Schema{}, Others: false,
 		Patterns: map[string]*topology.Schema{"^(docker|pulumi):": {}},
 	}
 	for key, s := range SettingsSchema().Properties {
-		// Whatever has a password may be encrypted.
+		// Any setting may be encrypted, because it may contain a password.
 		config.Properties[Namespace+key] = &topology.Schema{
 			Description: s.Description, AnyOf: []*topology.Schema{s, encrypted, quoted},
 		}
@@ -27,12 +27,13 @@ func FileSchema() *topology.Schema {
 	}
 }
 
-// SettingsSchema returns the schema of the settings, by their keys without the namespace.
+// SettingsSchema returns the schema of the settings. Its keys do not include the namespace.
 func SettingsSchema() *topology.Schema {
 	all := &topology.Schema{Type: "object", Properties: map[string]*topology.Schema{}, Others: false}
 	for _, s := range allSettings(new(topology.Config)) {
 		var schema *topology.Schema
-		switch outer, inner, nested := strings.Cut(s.key, "."); {
+		outer, inner, nested := strings.Cut(s.key, ".")
+		switch {
 		case nested:
 			schema = all.Properties[outer]
 			if schema.AnyOf != nil {
@@ -57,7 +58,7 @@ func SettingsSchema() *topology.Schema {
 // markup matches the Markdown in a description, and keeps the text of links.
 var markup = regexp.MustCompile("`|" + `\[([^]]+)\]\([^)]+\)`)
 
-// schemaOf returns the schema of the values that Decode reads into a type.
+// schemaOf returns the schema of the values that [Decode] accepts for a type.
 func schemaOf(t reflect.Type) *topology.Schema {
 	either := func(simple string, other *topology.Schema) *topology.Schema {
 		return &topology.Schema{AnyOf: []*topology.Schema{{Type: simple}, other}}

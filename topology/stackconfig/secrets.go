@@ -15,12 +15,12 @@ import (
 	"warren/topology"
 )
 
-// maxCookieLength is the longest cookie that an Erlang node takes.
+// maxCookieLength is the maximum length of an Erlang cookie.
 const maxCookieLength = 255
 
 var cookiePattern = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)
 
-// ValidateSecrets reports every secret that could not be used as it is. It names none.
+// ValidateSecrets reports every secret that is unusable. The error never contains the value of a secret.
 func ValidateSecrets(s topology.Secrets) error {
 	var problems topology.Problems
 	for _, secret := range []struct{ key, value string }{
@@ -30,14 +30,14 @@ func ValidateSecrets(s topology.Secrets) error {
 	} {
 		switch {
 		case secret.value == "":
-			problems.Add(secret.key, "is empty", "set it, or leave the key out to have one generated")
-		case !printable(secret.value):
+			problems.Add(secret.key, "is empty", "set it, or remove the setting to have a value generated")
+		case !isPrintable(secret.value):
 			problems.Add(secret.key, "contains a control character", "use printable characters only")
 		}
 	}
 	if len(s.ErlangCookie) > maxCookieLength {
 		problems.Add("erlangCookie", fmt.Sprintf("is %d bytes long", len(s.ErlangCookie)),
-			fmt.Sprintf("use at most %d", maxCookieLength))
+			fmt.Sprintf("use at most %d bytes", maxCookieLength))
 	}
 	if !cookiePattern.MatchString(s.ErlangCookie) && s.ErlangCookie != "" {
 		problems.Add("erlangCookie",
@@ -47,19 +47,19 @@ func ValidateSecrets(s topology.Secrets) error {
 	return problems.Err()
 }
 
-// ReceiversKey is the configuration key of who is told of alerts. Its value is a secret.
+// ReceiversKey is the setting that configures the receivers of alerts. Its value is a secret.
 const ReceiversKey = "alertReceivers"
 
-// receiversExample is what to write.
-const receiversExample = "write receivers and a route as Alertmanager takes them, such as " +
+// receiversExample is the remedy for an unusable value of ReceiversKey.
+const receiversExample = "define receivers and a route in Alertmanager's format, such as " +
 	`{receivers: [{name: ops, webhook_configs: [{url: "https://example.com/alerts"}]}], route: {receiver: ops}}`
 
-// forOperators are the parts of Alertmanager's configuration that an operator may write. The others are files
-// that its container does not have.
-var forOperators = []string{"global", "receivers", "route", "inhibit_rules", "time_intervals"}
+// allowedSections lists the sections of Alertmanager's configuration that an operator may set. The other
+// sections refer to files that do not exist in its container.
+var allowedSections = []string{"global", "receivers", "route", "inhibit_rules", "time_intervals"}
 
-// receiversFile is what is looked at of the receivers and the route that an operator writes. What is in them,
-// Alertmanager knows best.
+// receiversFile contains the parts of the operator's Alertmanager configuration that Warren validates. The
+// rest is left to Alertmanager.
 type receiversFile struct {
 	Receivers []struct {
 		Name string `yaml:"name"`
@@ -72,32 +72,38 @@ type route struct {
 	Routes   []route `yaml:"routes"`
 }
 
-// ValidateReceivers reports every mistake in who is told of alerts: parts that are not for an operator to
-// write, and receivers that are not there. The text is secret, and no error shows a value of it.
+// ValidateReceivers reports every problem in the operator's Alertmanager configuration, such as sections
+// that are not allowed and routes to unknown receivers. Because the text is secret, the error quotes only
+// the names of sections and receivers.
 func ValidateReceivers(text string) error {
 	var problems topology.Problems
-	add := func(wrong, remedy string) { problems.Add(ReceiversKey, wrong, remedy) }
-	var parts map[string]yaml.Node
-	var written receiversFile
-	err := yaml.Unmarshal([]byte(text), &parts)
-	if err == nil {
-		err = yaml.Unmarshal([]byte(text), &written)
-	}
-	if err != nil {
-		add("can't be read"+whereInYAML(err), receiversExample)
+	add := func(description, remedy string) { problems.Add(ReceiversKey, description, remedy) }
+	parseError := func(err error) error {
+		add("cannot be parsed"+yamlErrorLocation(err), receiversExample)
 		return problems.Err()
 	}
-	for _, part := range slices.Sorted(maps.Keys(parts)) {
-		if !slices.Contains(forOperators, part) {
-			add(fmt.Sprintf("has %s, which is not for you to set", strconv.Quote(part)), "remove it"+
-				suggest.DidYouMean(part, forOperators))
+
+	var sections map[string]yaml.Node
+	if err := yaml.Unmarshal([]byte(text), &sections); err != nil {
+		return parseError(err)
+	}
+	var file receiversFile
+	if err := yaml.Unmarshal([]byte(text), &file); err != nil {
+		return parseError(err)
+	}
+
+	for _, part := range slices.Sorted(maps.Keys(sections)) {
+		if !slices.Contains(allowedSections, part) {
+			add(fmt.Sprintf("contains %s, which is not an allowed section", strconv.Quote(part)), "remove it"+
+				suggest.DidYouMean(part, allowedSections))
 		}
 	}
+
 	var names []string
-	for i, r := range written.Receivers {
+	for i, r := range file.Receivers {
 		switch {
 		case r.Name == "":
-			add(fmt.Sprintf("has no name for receiver number %d", i+1), "give it one")
+			add(fmt.Sprintf("has no name for receiver number %d", i+1), "add a name")
 		case slices.Contains(names, r.Name):
 			add("has two receivers called "+strconv.Quote(r.Name), "rename one of them")
 		}
@@ -107,37 +113,40 @@ func ValidateReceivers(text string) error {
 		add("has no receivers", receiversExample)
 		return problems.Err()
 	}
-	if written.Route.uses(topology.WatchdogReceiver) {
+
+	if file.Route.uses(topology.WatchdogReceiver) {
 		add("has a route to the receiver "+strconv.Quote(topology.WatchdogReceiver),
-			"remove that route: this receiver gets the watchdog alert without one, and must get no other alert")
+			"remove that route: this receiver is sent the watchdog alert automatically, and must not receive any "+
+				"other alert")
 	}
-	for _, name := range written.Route.unknown(names) {
-		add("has a route to "+strconv.Quote(name)+", which is no receiver", "name one of the receivers"+
+	for _, name := range file.Route.unknownReceivers(names) {
+		add("has a route to "+strconv.Quote(name)+", which is not a receiver", "use one of the receivers"+
 			suggest.DidYouMean(name, names))
 	}
 	return problems.Err()
 }
 
-// unknown are the receivers of a route, and of those below it, that are not among names.
-func (r route) unknown(names []string) []string {
+// unknownReceivers returns the receivers of the route and its child routes that are not in names.
+func (r route) unknownReceivers(names []string) []string {
 	var unknown []string
 	if r.Receiver != "" && !slices.Contains(names, r.Receiver) {
 		unknown = append(unknown, r.Receiver)
 	}
-	for _, below := range r.Routes {
-		unknown = append(unknown, below.unknown(names)...)
+	for _, child := range r.Routes {
+		unknown = append(unknown, child.unknownReceivers(names)...)
 	}
 	return unknown
 }
 
-// uses reports whether a route, or a route below it, leads to a receiver.
+// uses reports whether the route or any of its child routes sends alerts to the receiver.
 func (r route) uses(receiver string) bool {
 	return r.Receiver == receiver ||
-		slices.ContainsFunc(r.Routes, func(below route) bool { return below.uses(receiver) })
+		slices.ContainsFunc(r.Routes, func(child route) bool { return child.uses(receiver) })
 }
 
-// whereInYAML says where a text stops being what it should be. What the library says of values shows them.
-func whereInYAML(err error) string {
+// yamlErrorLocation returns the line number of a YAML error as " (line N)", or an empty string if it has
+// none. The rest of the error is dropped, because it may quote secret values.
+func yamlErrorLocation(err error) string {
 	text := strings.TrimPrefix(err.Error(), "yaml: ")
 	var wrongType *yaml.TypeError
 	if errors.As(err, &wrongType) {

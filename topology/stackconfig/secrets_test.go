@@ -14,10 +14,10 @@ func TestSecretsAreValidated(t *testing.T) {
 	require.NoError(t, ValidateSecrets(sampleSecrets))
 
 	err := ValidateSecrets(topology.Secrets{AdminPassword: "two\nlines", ErlangCookie: strings.Repeat("x", 256)})
-	var invalid topology.Problems
-	require.ErrorAs(t, err, &invalid)
-	assert.Len(t, invalid, 3)
-	assert.NotContains(t, err.Error(), "two", "the error must not tell the secret")
+	var problems topology.Problems
+	require.ErrorAs(t, err, &problems)
+	assert.Len(t, problems, 3)
+	assert.NotContains(t, err.Error(), "two", "the error must not reveal the secret")
 	assert.ErrorContains(t, err, "warren:adminPassword contains a control character")
 	assert.ErrorContains(t, err, "warren:statsPassword is empty")
 	assert.ErrorContains(t, err, "warren:erlangCookie is 256 bytes long")
@@ -29,22 +29,23 @@ func TestSecretsAreValidated(t *testing.T) {
 func TestReceivers(t *testing.T) {
 	for name, tc := range map[string]struct {
 		text string
-		want []string // what the error says; none if all is well
+		want []string // Parts of the expected error, or nil if the text is valid.
 	}{
-		"one": {text: "receivers: [{name: ops, webhook_configs: [{url: 'https://x.example/hunter2'}]}]"},
+		"one receiver": {text: "receivers: [{name: ops, webhook_configs: [{url: 'https://x.example/hunter2'}]}]"},
 		"JSON, as Pulumi stores a map": {
 			text: `{"receivers":[{"name":"ops"},{"name":"night"}],"route":{"receiver":"ops","routes":` +
 				`[{"receiver":"night","matchers":["severity=\"critical\""]}]}}`,
 		},
-		"text":       {"hunter2", []string{"warren:alertReceivers can't be read", "write receivers and a route"}},
-		"nothing":    {"", []string{"has no receivers"}},
-		"wrong type": {"receivers:\n  - name: ops\nroute: hunter2", []string{"can't be read (line 3)"}},
-		"no YAML":    {"receivers: [hunter2", []string{"can't be read"}},
-		"mistakes are told at once": {
+		"plain string": {"hunter2",
+			[]string{"warren:alertReceivers cannot be parsed", "define receivers and a route"}},
+		"empty":        {"", []string{"has no receivers"}},
+		"wrong type":   {"receivers:\n  - name: ops\nroute: hunter2", []string{"cannot be parsed (line 3)"}},
+		"invalid YAML": {"receivers: [hunter2", []string{"cannot be parsed"}},
+		"all problems are reported at once": {
 			"templates: ['*.tmpl']\nreceiver: []\nreceivers: [{name: ops}, {name: ops}, {}]\n" +
 				"route: {receiver: opps, routes: [{receiver: nobody}]}",
 			[]string{
-				`has "templates", which is not for you to set`, `"receiver"`, `did you mean "receivers"`,
+				`contains "templates", which is not an allowed section`, `"receiver"`, `did you mean "receivers"`,
 				`two receivers called "ops"`, "no name for receiver number 3", `a route to "opps"`,
 				`did you mean "ops"`, `a route to "nobody"`,
 			},

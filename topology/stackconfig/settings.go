@@ -7,172 +7,206 @@ import (
 	"warren/topology/certificate"
 )
 
-// settings lists all that an operator may set, with the fields of c that hold it. The declarations in
-// Pulumi.yaml and the tables in docs/configuration.md are generated from it: go test -update.
+// settings lists every setting, bound to the field of c that stores it. The declarations in Pulumi.yaml and
+// the tables in docs/configuration.md are generated from this list with `go test -update`.
 func settings(c *topology.Config) []section {
 	ports, monitoring := &c.Ports, &c.Monitoring
 	return []section{{"nodes and images", []setting{
-		define("nodes", &c.Nodes, topology.NodesConfig{Count: 3}, "how many, from 3 to 15, best an odd number; "+
-			"or a list of nodes, each with `name`, `type`, `amqpPort`, `managementPort`, `host`", checkNodes),
+		define("nodes", &c.Nodes, topology.NodesConfig{Count: 3},
+			"The number of nodes, from 3 to 15 and preferably odd. Alternatively, a list of nodes with the keys "+
+				"`name`, `type`, `amqpPort`, `managementPort` and `host`.", checkNodes),
 		define("image", &c.Image, topology.DefaultImage,
-			"the RabbitMQ [image](#images)",
-			isImage(topology.DefaultImage), checkImageTag),
+			"The RabbitMQ [image](#images).",
+			imageReference(topology.DefaultImage), checkImageTag),
 		define("haproxyImage", &c.HAProxyImage, topology.DefaultHAProxyImage,
-			"the load balancer's image",
-			isImage(topology.DefaultHAProxyImage)),
+			"The HAProxy image for the load balancer.",
+			imageReference(topology.DefaultHAProxyImage)),
 		define("series", &c.Series, "",
-			"the RabbitMQ series, such as `\"4.3\"`, if the image's tag does not contain it", checkSeries,
+			"The RabbitMQ series, such as `\"4.3\"`. Set it if the image's tag does not include the series.",
+			checkSeries,
 		).byDefault("from the image's tag"),
-		define("nodeTypes", &c.NodeTypes, nil, "the types of nodes by name, such as `{rabbit2: ram}`, in series "+
-			"before 4.2. A node keeps the type with which it has joined", checkNodeTypes,
+		define("nodeTypes", &c.NodeTypes, nil,
+			"The type of each node by name, such as `{rabbit2: ram}`. RAM nodes require a series before 4.2. A "+
+				"node keeps the type that it had when it joined the cluster.", checkNodeTypes,
 		).byDefault("all `disc`"),
 		define("plugins", &c.Plugins, nil,
-			"RabbitMQ plugins, in addition to management and prometheus", checkPlugins),
+			"RabbitMQ plugins to enable. The management and Prometheus plugins are always enabled.", checkPlugins),
 		define("pluginFiles", &c.PluginFiles, nil,
-			"archives (`.ez`) with [plugins that do not come with RabbitMQ](#plugins-of-others)", checkPluginFiles),
+			"Paths of `.ez` archives that contain [third-party plugins](#plugins-of-others).", checkPluginFiles),
 		define("files", &c.Files, nil,
-			"[files of yours](#your-own-files) for the nodes: their content by their path in the container",
+			"[Additional files](#your-own-files) for the nodes, as a map from the path in the container to the "+
+				"content.",
 			checkFiles),
 		define("protect", &c.Protect, new(true),
-			"whether the stack is [protected](#protection) from slips"),
+			"Whether the stack is [protected](#protection) against accidental destruction and fault injection."),
 	}}, {"ports", []setting{
 		define("bindAddress", &c.BindAddress, defaultBindAddress,
-			"the address of this machine at which ports are published", checkBindAddress),
+			"The IP address of this machine on which ports are published.", checkBindAddress),
 		define("ports", ports, topology.PortsConfig{},
-			"the ports on the host. The second node has the ports after those of the first, and so on", checkPorts,
+			"The ports that are published on the host. Each further node uses the previous node's ports plus one.",
+			checkPorts,
 		).byDefault("as below"),
-		define("ports.amqp", &ports.AMQP, 5672, "AMQP of the first node", onHostsOnly(topology.AMQPPort)),
+		define("ports.amqp", &ports.AMQP, 5672, "The AMQP port of the first node.",
+			standardPortOnHosts(topology.AMQPPort)),
 		define("ports.management", &ports.Management, 15672,
-			"its management interface", onHostsOnly(topology.ManagementPort)),
-		define("ports.loadBalancerAmqp", &ports.LoadBalancerAMQP, 5671, "AMQP of the load balancer"),
+			"The management port of the first node.", standardPortOnHosts(topology.ManagementPort)),
+		define("ports.loadBalancerAmqp", &ports.LoadBalancerAMQP, 5671, "The AMQP port of the load balancer."),
 		define("ports.loadBalancerManagement", &ports.LoadBalancerManagement, 15671,
-			"the management interface behind the load balancer"),
+			"The management port of the load balancer."),
 		define("ports.loadBalancerAmqpTls", &ports.LoadBalancerAMQPTLS, 0,
-			"AMQP over [TLS](tls.md) of the load balancer").byDefault("the plain one plus `tlsOffset`"),
+			"The load balancer's port for AMQP over [TLS](tls.md).").byDefault("the plain-text port plus `tlsOffset`"),
 		define("ports.loadBalancerManagementTls", &ports.LoadBalancerManagementTLS, 0,
-			"the management interface over TLS").byDefault("the plain one plus `tlsOffset`"),
+			"The load balancer's port for the management UI over TLS.").byDefault("the plain-text port plus " +
+			"`tlsOffset`"),
 		define("ports.mqtt", &ports.MQTT, 1883,
-			"MQTT of the load balancer, if its [plugin](#protocols-of-plugins) runs. The nodes have the next ports"),
-		define("ports.stomp", &ports.STOMP, 61613, "the same for STOMP"),
-		define("ports.stream", &ports.Stream, 5552, "the same for the stream protocol"),
-		define("ports.webMqtt", &ports.WebMQTT, 8083, "the same for MQTT over WebSockets"),
-		define("ports.webStomp", &ports.WebSTOMP, 61633, "the same for STOMP over WebSockets"),
-		define("ports.stats", &ports.Stats, 8404, "the load balancer's statistics"),
-		define("ports.prometheus", &ports.Prometheus, 9090, "Prometheus, with [monitoring](monitoring.md)"),
-		define("ports.alertmanager", &ports.Alertmanager, 9093, "Alertmanager"),
-		define("ports.grafana", &ports.Grafana, 3000, "Grafana"),
+			"The load balancer's MQTT port, if the [plugin](#protocols-of-plugins) is enabled. The nodes use the "+
+				"ports that follow it."),
+		define("ports.stomp", &ports.STOMP, 61613, "Like `ports.mqtt`, for STOMP."),
+		define("ports.stream", &ports.Stream, 5552, "Like `ports.mqtt`, for the stream protocol."),
+		define("ports.webMqtt", &ports.WebMQTT, 8083, "Like `ports.mqtt`, for MQTT over WebSockets."),
+		define("ports.webStomp", &ports.WebSTOMP, 61633, "Like `ports.mqtt`, for STOMP over WebSockets."),
+		define("ports.stats", &ports.Stats, 8404, "The port of the load balancer's statistics page."),
+		define("ports.prometheus", &ports.Prometheus, 9090,
+			"The port of Prometheus, if [monitoring](monitoring.md) is enabled."),
+		define("ports.alertmanager", &ports.Alertmanager, 9093, "The port of Alertmanager."),
+		define("ports.grafana", &ports.Grafana, 3000, "The port of Grafana."),
 		define("ports.tlsOffset", &ports.TLSOffset, 100,
-			"with TLS, added to the other ports of nodes and load balancers", checkTLSOffset),
+			"The number that is added to a plain-text port of a node or load balancer to get its TLS port.",
+			checkTLSOffset),
 	}}, {"[several hosts](hosts.md)", []setting{
-		define("hosts", &c.Hosts, nil, "the machines to spread the stack over, each with `name`, `engine`, "+
-			"`address`, `zone`, `certPath`, `sshOptions`, `dataDirectory`", checkHosts, checkPlacement),
+		define("hosts", &c.Hosts, nil, "The machines that run the stack, each with the keys `name`, `engine`, "+
+			"`address`, `zone`, `certPath`, `sshOptions` and `dataDirectory`.", checkHosts, checkPlacement),
 		define("loadBalancers", &c.LoadBalancers, 0,
-			"how many of the hosts have a load balancer", checkLoadBalancers,
+			"The number of hosts that run a load balancer.", checkLoadBalancers,
 		).byDefault("`2`"),
 		define("virtualAddress", &c.VirtualAddress, "",
-			"[one IP address](hosts.md#one-address-for-all) that moves to another host when its host fails",
+			"A [virtual IP address](hosts.md#one-address-for-all) for the load balancers. It moves to another host "+
+				"when its current host fails.",
 			checkVirtualAddress),
 	}}, {"[TLS](tls.md)", []setting{
-		define("tls", &c.TLS, topology.TLSOff, "`optional`: clients may use TLS; `required`: they must",
+		define("tls", &c.TLS, topology.TLSOff,
+			"Set to `optional` to let clients use TLS, or to `required` to accept only TLS connections.",
 			oneOf(topology.TLSOff, topology.TLSOptional, topology.TLSRequired)),
 		define("tlsNames", &c.TLSNames, nil,
-			"the host names and addresses by which clients reach the stack, for its certificates", checkTLSNames),
-		define("tlsRenew", &c.TLSRenew, "", "any text. Change it to renew all certificates", checkTLSRenew),
+			"The host names and IP addresses that clients use to reach the stack. They are included in its "+
+				"certificates.", checkTLSNames),
+		define("tlsRenew", &c.TLSRenew, "", "An arbitrary string. Change it to renew all certificates.",
+			checkTLSRenew),
 		define("tlsLifetime", &c.TLSLifetime, "397d",
-			"how long the certificates of the stack's own CA are valid, such as `30d`", checkTLSLifetime),
-		secret(certificate.CertificateKey, "the stack's own", "a certificate of yours, in PEM"),
-		secret(certificate.KeyKey, "the stack's own", "secret: its key"),
-		secret(certificate.AuthorityKey, "the stack's own", "the certificate of its authority"),
-		define("tlsClientCaCertificate", &c.TLSClientAuthority, "", "the authority that signs your clients' "+
-			"certificates, in PEM. Clients can then log in without a password", checkClientAuthority),
+			"The validity period of the certificates that the stack's own CA issues, such as `30d`.",
+			checkTLSLifetime),
+		secret(certificate.CertificateKey, "generated", "Your own server certificate, in PEM format."),
+		secret(certificate.KeyKey, "generated", "The private key of `tlsCertificate`. Set it as a secret."),
+		secret(certificate.AuthorityKey, "generated", "The certificate of the CA that issued `tlsCertificate`."),
+		define("tlsClientCaCertificate", &c.TLSClientAuthority, "",
+			"The certificate of the CA that signs your client certificates, in PEM format. Clients with such a "+
+				"certificate can log in without a password.", checkClientAuthority),
 		define("tlsInterNode", &c.TLSInterNode, false,
-			"whether nodes use TLS among themselves. On several hosts they always do, unless `tls` is `off`",
+			"Whether nodes use TLS to communicate with each other. In a multi-host stack they always do, unless "+
+				"`tls` is `off`.",
 			checkTLSInterNode),
 	}}, {"limits", []setting{
-		// The default lets three nodes run on a machine of 4 GiB.
+		// The default lets three nodes run on a machine with 4 GiB of memory.
 		define("memoryLimit", &c.MemoryLimit, "1GiB",
-			"the memory of each node's container, `320MiB` or more. `none` sets no limit", checkMemoryLimit),
-		define("memoryHighWatermark", &c.MemoryHighWatermark, 0.6, "the share of its memory at which a node "+
-			"raises an alarm. Publishers are then blocked in the whole cluster", checkWatermark),
+			"The memory limit of each node's container, at least `320MiB`. Use `none` for no limit.",
+			checkMemoryLimit),
+		define("memoryHighWatermark", &c.MemoryHighWatermark, 0.6,
+			"The fraction of its memory at which a node raises a memory alarm, which blocks publishers in the "+
+				"whole cluster.", checkWatermark),
 		define("diskFreeLimit", &c.DiskFreeLimit, "",
-			"the free disk space below which a node raises an alarm, such as `1.5GB` or `512MiB`", checkDiskFreeLimit,
+			"The amount of free disk space below which a node raises a disk alarm, such as `1.5GB` or `512MiB`.",
+			checkDiskFreeLimit,
 		).byDefault("1.5 times `memoryLimit`, at least `2GB`"),
 		define("dataDirectory", &c.DataDirectory, "",
-			"a directory on each host in which the nodes [store their data](storage.md#put-the-data-on-another-disk)",
+			"A directory on each host in which the nodes [store their data](storage.md#put-the-data-on-another-disk).",
 			checkDataDirectory,
 		).byDefault("a Docker volume"),
-		define("connectionMax", &c.ConnectionMax, topology.DefaultConnectionMax, "the most AMQP connections that "+
-			"a node accepts (not on 3.10). A higher one needs [more open files](production.md#open-files)",
+		define("connectionMax", &c.ConnectionMax, topology.DefaultConnectionMax,
+			"The maximum number of AMQP connections per node (not enforced on RabbitMQ 3.10). A higher limit "+
+				"requires [more open files](production.md#open-files).",
 			checkConnectionMax),
 	}}, {"behaviour", []setting{
-		define("failureDetection", &c.FailureDetection, topology.DetectFast, "`relaxed` for [slow networks]"+
-			"(outages.md#on-a-slow-network); `stock` for the defaults of RabbitMQ and HAProxy",
+		define("failureDetection", &c.FailureDetection, topology.DetectFast,
+			"How quickly failures are detected. Use `relaxed` for [slow networks](outages.md#on-a-slow-network), "+
+				"or `stock` for the defaults of RabbitMQ and HAProxy.",
 			oneOf(topology.DetectFast, topology.DetectRelaxed, topology.DetectStock)),
 		define("partitionHandling", &c.PartitionHandling, "",
-			"what nodes do after a network partition, in series before 4.3: `autoheal`, `ignore`, `pause_minority`",
+			"How nodes handle a network partition before RabbitMQ 4.3. One of `autoheal`, `ignore` and "+
+				"`pause_minority`.",
 			oneOf(topology.PartitionIgnore, topology.PartitionPauseMinority, topology.PartitionAutoheal),
 		).byDefault("`autoheal`"),
-		define("heartbeatSeconds", &c.HeartbeatSeconds, 60, "the AMQP heartbeat that nodes propose to clients",
-			between(1, 65535, "seconds")), // an unsigned short in AMQP 0-9-1
-		define("logLevel", &c.LogLevel, "info", "the level of the nodes' logs",
+		define("heartbeatSeconds", &c.HeartbeatSeconds, 60,
+			"The AMQP heartbeat timeout that nodes propose to clients, in seconds.",
+			between(1, 65535, "seconds")), // AMQP 0-9-1 encodes it as an unsigned short.
+		define("logLevel", &c.LogLevel, "info", "The log level of the nodes.",
 			oneOf("debug", "info", "notice", "warning", "error", "critical", "alert", "emergency", "none")),
-		define("logFormat", &c.LogFormat, topology.LogText, "`json`: nodes and agents log one JSON object per line",
+		define("logFormat", &c.LogFormat, topology.LogText,
+			"The log format of nodes and agents. With `json`, they log one JSON object per line.",
 			oneOf(topology.LogText, topology.LogJSON)),
 		define("logDriver", &c.LogDriver, defaultLogDriver,
-			"Docker's log driver for all containers, such as `local`, `journald` or `fluentd`", checkLogDriver),
+			"The Docker log driver for all containers, such as `local`, `journald` or `fluentd`.", checkLogDriver),
 		define("logOptions", &c.LogOptions, nil,
-			"options of the log driver. If you choose another driver, it has none",
+			"Options for the log driver. The default options apply only to the default driver.",
 		).byDefault("`max-size: 10m`, `max-file: 3`"),
 		define("rabbitmqConf", &c.RabbitMQConf, "",
-			"lines to append to `rabbitmq.conf`. If they have a password, set them with `--secret`",
+			"Lines to append to `rabbitmq.conf`. If they contain a password, set them with `--secret`.",
 			checkRabbitMQConf),
 		define("advancedConfig", &c.AdvancedConfig, nil,
-			"settings for `advanced.config`, as Erlang terms separated by commas, by Erlang application",
+			"Settings for `advanced.config`, as a map from an Erlang application to comma-separated Erlang terms.",
 			checkAdvancedConfig),
 	}}, {"[monitoring](monitoring.md)", []setting{
 		define("monitoring", monitoring, topology.MonitoringConfig{},
-			"whether the stack has a Prometheus and an Alertmanager: `true`, or a map of their settings"),
+			"Whether the stack runs Prometheus and Alertmanager. Use `true`, or a map of monitoring settings."),
 		define("monitoring.retention", &monitoring.Retention, "15d",
-			"how long Prometheus keeps its data: a number and `h`, `d`, `w` or `y`", checkRetention),
-		// The least is a few of the blocks of two hours that Prometheus deletes as a whole.
+			"How long Prometheus keeps its data, as a number followed by `h`, `d`, `w` or `y`.", checkRetention),
+		// Prometheus deletes data in two-hour blocks, and the minimum leaves room for a few of them.
 		define("monitoring.retentionSize", &monitoring.RetentionSize, "2GB",
-			"how much data it keeps at most. It deletes the oldest first", enoughForPrometheus(64<<20)),
-		// The default is several times what Prometheus takes for three nodes.
+			"The maximum size of the Prometheus database. The oldest data is deleted first.",
+			minPrometheusSize(64<<20)),
+		// The default is several times the memory that Prometheus needs for three nodes.
 		define("monitoring.memoryLimit", &monitoring.MemoryLimit, "512MiB",
-			"the memory of Prometheus' container. Alertmanager has 128 MiB", enoughForPrometheus(128<<20)),
+			"The memory limit of the Prometheus container. Alertmanager is always limited to 128 MiB.",
+			minPrometheusSize(128<<20)),
 		define("monitoring.queues", &monitoring.Queues, nil,
-			"regular expressions: the names of [queues to watch one by one](monitoring.md#chosen-queues)",
+			"Regular expressions for the names of [queues to monitor individually](monitoring.md#chosen-queues).",
 			checkQueuePatterns),
 		define("monitoring.backlogs", &monitoring.Backlogs, nil,
-			"[backlog alerts](monitoring.md#backlog-alerts), each with `queues`, `messages` and `for`", checkBacklogs),
+			"[Backlog alerts](monitoring.md#backlog-alerts), each with the keys `queues`, `messages` and `for`.",
+			checkBacklogs),
 		define("monitoring.ruleFiles", &monitoring.RuleFiles, nil,
-			"files with [Prometheus rules of your own](monitoring.md#your-own-rules)", checkRuleFiles),
+			"Files that contain [your own Prometheus rules](monitoring.md#your-own-rules).", checkRuleFiles),
 		define("monitoring.targets", &monitoring.Targets, nil,
-			"addresses of [your applications](monitoring.md#your-applications) with metrics of their own",
+			"The addresses of [your applications](monitoring.md#your-applications) for Prometheus to scrape.",
 			checkTargets),
-		define("monitoring.remote", &monitoring.Remote, "", "the URL of [your own Prometheus]"+
-			"(monitoring.md#a-prometheus-or-grafana-of-your-own), which the stack then uses instead", checkRemote),
+		define("monitoring.remote", &monitoring.Remote, "",
+			"The URL of [an existing Prometheus](monitoring.md#a-prometheus-or-grafana-of-your-own) to use instead "+
+				"of running one in the stack.", checkRemote),
 		define("monitoring.prometheusImage", &monitoring.PrometheusImage, topology.DefaultPrometheusImage,
-			"Prometheus' image", isImage(topology.DefaultPrometheusImage)),
+			"The Prometheus image.", imageReference(topology.DefaultPrometheusImage)),
 		define("monitoring.alertmanagerImage", &monitoring.AlertmanagerImage, topology.DefaultAlertmanagerImage,
-			"Alertmanager's image", isImage(topology.DefaultAlertmanagerImage)),
+			"The Alertmanager image.", imageReference(topology.DefaultAlertmanagerImage)),
 		define("monitoring.grafanaImage", &monitoring.GrafanaImage, "",
-			"such as `grafana/grafana:12.2.0`: gives the stack a Grafana with dashboards",
-			isImage("grafana/grafana:12.2.0")),
-		secret(ReceiversKey, "nobody", "secret: [who gets the alerts](monitoring.md#who-is-told)"),
+			"A Grafana image, such as `grafana/grafana:12.2.0`. If it is set, the stack runs Grafana with Warren's "+
+				"dashboards.",
+			imageReference("grafana/grafana:12.2.0")),
+		secret(ReceiversKey, "none", "The [receivers of alerts](monitoring.md#who-is-told). Set it as a secret."),
 	}}, {"accounts", []setting{
-		define("username", &c.Username, "admin", "the administrator's name", checkUsername),
-		secret("adminPassword", "generated", "[secret](#secrets): the administrator's password"),
-		secret("statsPassword", "generated", "secret: the password of the statistics page and of the monitoring"),
-		secret("erlangCookie", "generated", "secret: by which nodes recognise each other"),
+		define("username", &c.Username, "admin", "The administrator's username.", checkUsername),
+		secret("adminPassword", "generated", "The administrator's password. Set it as a [secret](#secrets)."),
+		secret("statsPassword", "generated",
+			"The password for the statistics page and the monitoring UIs. Set it as a secret."),
+		secret("erlangCookie", "generated",
+			"The Erlang cookie, which nodes use to authenticate each other. Set it as a secret."),
 		secret("userPasswords", "generated",
-			"secret: passwords of [the application's users](application.md#users-and-passwords), by name"),
+			"The passwords of [application users](application.md#users-and-passwords), by username. Set it as a "+
+				"secret."),
 		define("application", &c.Application, topology.FilesConfig{topology.DefaultApplicationFile},
-			"the file that describes [the application](application.md), a list of files, or `[]`", checkApplication),
+			"The [definitions file](application.md) that declares your queues, exchanges and users. Also accepts a "+
+				"list of files, or `[]` for none.", checkApplication),
 	}}}
 }
 
-// section is a group of settings: one table in the documentation.
+// section is a group of settings that forms one table in the documentation.
 type section struct {
 	title    string
 	settings []setting
@@ -181,17 +215,17 @@ type section struct {
 // setting is one key of a stack's configuration.
 type setting struct {
 	key string
-	// field holds its value, and fallback is its default. Both are invalid for a secret.
+	// field stores the setting's value, and fallback is its default. Both are zero Values for a secret.
 	field, fallback reflect.Value
 	check           func(checker)
-	// description is Markdown. So is defaultText, which describes a default that is no fixed value.
+	// description and defaultText are Markdown. defaultText describes a default that is not a fixed value.
 	description, defaultText string
 }
 
-// rule reports what is wrong with the value of a setting, after defaults were filled in.
+// rule validates the value of a setting after the defaults have been filled in.
 type rule[T any] = func(c checker, value T)
 
-// define describes the setting that a field holds.
+// define returns a setting that is stored in the given field.
 func define[T any](key string, field *T, fallback T, description string, rules ...rule[T]) setting {
 	return setting{
 		key: key, field: reflect.ValueOf(field).Elem(), fallback: reflect.ValueOf(fallback),
@@ -204,12 +238,13 @@ func define[T any](key string, field *T, fallback T, description string, rules .
 	}
 }
 
-// secret describes a key that is known, but kept out of a Config. The Pulumi program reads it.
+// secret returns a setting that is not stored in a Config, because the Pulumi program reads it directly.
+// [SettingsSchema] marks it as secret if the description contains the word "secret".
 func secret(key, defaultText, description string) setting {
 	return setting{key: key, description: description, defaultText: defaultText}
 }
 
-// byDefault describes a default that depends on other settings. Function derive fills it in.
+// byDefault documents a default that depends on other settings. The value itself is filled in by derive.
 func (s setting) byDefault(text string) setting {
 	s.defaultText = text
 	return s

@@ -23,10 +23,10 @@ var update = flag.Bool("update", false, "write the settings into Pulumi.yaml and
 func TestEveryFieldOfConfigIsASetting(t *testing.T) {
 	var c topology.Config
 	all := allSettings(&c)
-	for _, of := range []any{&c, &c.Ports, &c.Monitoring} {
-		for field, value := range reflect.ValueOf(of).Elem().Fields() {
-			holds := func(s setting) bool { return s.field.IsValid() && s.field.Addr().Equal(value.Addr()) }
-			assert.True(t, slices.ContainsFunc(all, holds) || field.Tag.Get("json") == "-", field.Name)
+	for _, target := range []any{&c, &c.Ports, &c.Monitoring} {
+		for field, value := range reflect.ValueOf(target).Elem().Fields() {
+			storesField := func(s setting) bool { return s.field.IsValid() && s.field.Addr().Equal(value.Addr()) }
+			assert.True(t, slices.ContainsFunc(all, storesField) || field.Tag.Get("json") == "-", field.Name)
 		}
 	}
 }
@@ -46,14 +46,15 @@ func TestSettingsAreDocumented(t *testing.T) {
 			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", s.key, shown, s.description)
 		}
 	}
-	generated(t, "../../docs/configuration.md", "<!-- Generated: go test ./topology/stackconfig -update -->\n",
+	checkGenerated(t, "../../docs/configuration.md",
+		"<!-- Generated: go test ./topology/stackconfig -update -->\n",
 		b.String(), "\n<!-- End of what is generated. -->")
 }
 
 func TestSettingsAreDeclaredToPulumi(t *testing.T) {
 	var b strings.Builder
 	for _, s := range allSettings(new(topology.Config)) {
-		// Pulumi demands a default of what is declared, and 0 can't be written.
+		// Pulumi requires a default for every declared setting, and 0 is not an accepted value.
 		if s.key != rootKey(s.key) || !s.field.IsValid() || s.fallback.CanInt() && s.fallback.IsZero() {
 			continue
 		}
@@ -66,7 +67,7 @@ func TestSettingsAreDeclaredToPulumi(t *testing.T) {
 		}
 		description := markup.ReplaceAllString(s.description, "$1")
 		if len(description) > 90 || strings.Contains(description, ": ") {
-			description = ">-" + upToALine.ReplaceAllString(description, "\n      $1")
+			description = ">-" + wrappedLine.ReplaceAllString(description, "\n      $1")
 		}
 		fmt.Fprintf(&b, "    description: %s\n", description)
 		if s.key != "ports" {
@@ -82,10 +83,11 @@ func TestSettingsAreDeclaredToPulumi(t *testing.T) {
 			}
 		}
 	}
-	generated(t, "../../Pulumi.yaml", "\nconfig:\n", b.String(), "# End of what is generated.")
+	checkGenerated(t, "../../Pulumi.yaml", "\nconfig:\n", b.String(), "# End of what is generated.")
 }
 
-var upToALine = regexp.MustCompile(`(.{1,100})(?: |$)`)
+// wrappedLine matches as many words as fit on one line of Pulumi.yaml.
+var wrappedLine = regexp.MustCompile(`(.{1,100})(?: |$)`)
 
 // writtenDefault returns the default of a setting as an operator would write it.
 func writtenDefault(s setting) any {
@@ -106,7 +108,8 @@ func writtenDefault(s setting) any {
 	return s.fallback.Interface()
 }
 
-// pulumiType returns Pulumi's name for a type. It has none for fractions, nor for what has several forms.
+// pulumiType returns Pulumi's name for a type. It returns an empty string for floats and for settings that
+// accept several types, which Pulumi cannot declare.
 func pulumiType(t reflect.Type) string {
 	switch reflect.Zero(t).Interface().(type) {
 	case float64, topology.NodesConfig, topology.MonitoringConfig, topology.FilesConfig:
@@ -118,14 +121,15 @@ func pulumiType(t reflect.Type) string {
 	}[t.Kind()], "object")
 }
 
-// generated compares the part of a file between two marks with what it should be, or writes that.
-func generated(t *testing.T, path, begin, want, end string) {
+// checkGenerated compares the part of a file between two markers with want. With -update, it rewrites that
+// part instead.
+func checkGenerated(t *testing.T, path, begin, want, end string) {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
-	head, rest, begins := strings.Cut(string(text), begin)
-	got, tail, ends := strings.Cut(rest, end)
-	require.True(t, begins && ends, "%s lacks %q or %q", path, begin, end)
+	head, rest, hasBegin := strings.Cut(string(text), begin)
+	got, tail, hasEnd := strings.Cut(rest, end)
+	require.True(t, hasBegin && hasEnd, "%s is missing %q or %q", path, begin, end)
 	if *update {
 		require.NoError(t, os.WriteFile(path, []byte(head+begin+want+end+tail), 0o644))
 		return

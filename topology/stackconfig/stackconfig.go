@@ -1,7 +1,7 @@
-// Package stackconfig reads what an operator says about a stack's cluster, and makes a topology.Cluster of
-// it. It reports every mistake at once, with what is wrong and what to write instead.
+// Package stackconfig parses and validates a stack's configuration, and builds a [topology.Cluster] from
+// it. It reports all problems at once, each with an explanation and a remedy.
 //
-// settings.go lists the settings, each with its default, its description and its rules.
+// The file settings.go lists every setting with its default, description and validation rules.
 package stackconfig
 
 import (
@@ -14,18 +14,19 @@ import (
 	"warren/topology"
 )
 
-// New makes the cluster that a configuration describes for a stack of that name. The error is
-// [topology.Problems], with every mistake. These begin with those that [Decode] has found, if any are given.
+// New validates a configuration and builds the cluster for the named stack. If the configuration is
+// invalid, the error is a [topology.Problems] that lists every problem. The caller can pass the problems
+// from [Decode], which are then listed first.
 func New(stack string, config topology.Config, problems ...topology.Problem) (*topology.Cluster, error) {
-	misread := map[string]bool{}
+	undecodable := map[string]bool{}
 	for _, p := range problems {
-		misread[rootKey(p.Key)] = true
+		undecodable[rootKey(p.Key)] = true
 	}
 	cluster, semantic := build(stack, config)
 	for _, p := range semantic {
-		// A value that could not be read was left at its default: what is wrong with that is not the
-		// operator's mistake.
-		if !misread[rootKey(p.Key)] {
+		// A setting that could not be decoded was left at its default. Problems with that default would only
+		// confuse the operator.
+		if !undecodable[rootKey(p.Key)] {
 			problems = append(problems, p)
 		}
 	}
@@ -35,36 +36,42 @@ func New(stack string, config topology.Config, problems ...topology.Problem) (*t
 	return cluster, nil
 }
 
-// Parse is [Decode] and [New].
+// Parse calls [Decode] and then [New].
 func Parse(stack string, raw map[string]string) (*topology.Cluster, error) {
 	config, problems := Decode(raw)
 	return New(stack, config, problems...)
 }
 
-// ForProduction gives a configuration the defaults of an installed Warren, where these are not those of a
-// clone: official images, RabbitMQ's conventional ports at the load balancer, and no application.
+// ForProduction fills in the defaults of an installed Warren where they differ from the defaults in a clone
+// of the repository. An installed Warren uses the official images, publishes RabbitMQ's standard ports on
+// the load balancer, and has no definitions files.
 func ForProduction(c topology.Config) topology.Config {
 	c.Image = cmp.Or(c.Image, topology.OfficialImage)
 	c.HAProxyImage = cmp.Or(c.HAProxyImage, topology.OfficialHAProxyImage)
-	m, p := &c.Monitoring, &c.Ports
+	m := &c.Monitoring
 	m.PrometheusImage = cmp.Or(m.PrometheusImage, topology.OfficialPrometheusImage)
 	m.AlertmanagerImage = cmp.Or(m.AlertmanagerImage, topology.OfficialAlertmanagerImage)
 	if c.Application == nil {
 		c.Application = topology.FilesConfig{}
 	}
-	// A load balancer that is moved takes its port with TLS along.
+
+	// Use the standard TLS ports only if the plain-text ports have their defaults. Otherwise derive adds the TLS
+	// offset to the plain-text ports.
+	p := &c.Ports
 	if p.LoadBalancerAMQP == 0 {
 		p.LoadBalancerAMQPTLS = cmp.Or(p.LoadBalancerAMQPTLS, topology.AMQPTLSPort)
 	}
 	if p.LoadBalancerManagement == 0 {
 		p.LoadBalancerManagementTLS = cmp.Or(p.LoadBalancerManagementTLS, topology.ManagementTLSPort)
 	}
-	if len(c.Hosts) > 0 { // the conventional ports in plain text are those by which nodes reach each other
+	if len(c.Hosts) > 0 {
+		// The standard plain-text ports are taken, because the nodes use them to reach each other.
 		p.LoadBalancerAMQP = cmp.Or(p.LoadBalancerAMQP, 5670)
 		p.LoadBalancerManagement = cmp.Or(p.LoadBalancerManagement, 15670)
 		return c
 	}
-	p.AMQP, p.Management = cmp.Or(p.AMQP, topology.AMQPPort+1), cmp.Or(p.Management, topology.ManagementPort+1)
+	p.AMQP = cmp.Or(p.AMQP, topology.AMQPPort+1)
+	p.Management = cmp.Or(p.Management, topology.ManagementPort+1)
 	p.LoadBalancerAMQP = cmp.Or(p.LoadBalancerAMQP, topology.AMQPPort)
 	p.LoadBalancerManagement = cmp.Or(p.LoadBalancerManagement, topology.ManagementPort)
 	return c
@@ -82,7 +89,7 @@ func build(stack string, config topology.Config) (*topology.Cluster, topology.Pr
 	derive(cluster)
 
 	var problems topology.Problems
-	c := checker{Cluster: cluster, written: config, problems: &problems}
+	c := checker{Cluster: cluster, original: config, problems: &problems}
 	checkStackName(c.at("stack"), stack)
 	for _, s := range all {
 		s.check(c.at(s.key))
@@ -92,19 +99,21 @@ func build(stack string, config topology.Config) (*topology.Cluster, topology.Pr
 
 const (
 	defaultBindAddress = "127.0.0.1"
-	// defaultLogDriver keeps logs in files of the engine, which grow without limit unless options bound them.
+	// defaultLogDriver stores logs in files on the Docker host, which grow without limit unless log options
+	// restrict them.
 	defaultLogDriver = "json-file"
-	// defaultLoadBalancers is how many of several hosts have a load balancer.
+	// defaultLoadBalancers is the default number of load balancers in a multi-host stack.
 	defaultLoadBalancers = 2
 
-	// diskPerMemory is how much free disk space a node wants for each byte of its memory limit, as RabbitMQ's
-	// production checklist advises: it may have to write out all that it has in memory.
+	// diskPerMemory is the ratio of the default disk free limit to the memory limit. RabbitMQ's production
+	// checklist recommends it, because a node may have to write all of its memory to disk.
 	diskPerMemory = 1.5
-	// leastDiskFreeLimit is the default for nodes with little memory, and for those without a memory limit.
-	leastDiskFreeLimit = 2_000_000_000
+	// smallestDefaultDiskFreeLimit is the default for nodes with little memory or without a memory limit.
+	smallestDefaultDiskFreeLimit = 2_000_000_000
 )
 
-// derive fills in what follows from several settings. It takes any values: the rules come after it.
+// derive fills in the values that depend on several settings. It runs before validation, so it must cope
+// with invalid values.
 func derive(c *topology.Cluster) {
 	c.RabbitMQConf = strings.TrimSpace(c.RabbitMQConf)
 	c.TLSClientAuthority = strings.TrimSpace(c.TLSClientAuthority)
@@ -125,7 +134,7 @@ func derive(c *topology.Cluster) {
 	if c.LogDriver == defaultLogDriver && len(c.LogOptions) == 0 {
 		c.LogOptions = map[string]string{"max-size": "10m", "max-file": "3"}
 	}
-	disk := max(leastDiskFreeLimit, int64(diskPerMemory*float64(c.MemoryLimit.Bytes())))
+	disk := max(smallestDefaultDiskFreeLimit, int64(diskPerMemory*float64(c.MemoryLimit.Bytes())))
 	c.DiskFreeLimit = cmp.Or(c.DiskFreeLimit, topology.Size(strconv.FormatInt(disk, 10)))
 
 	p := &c.Ports
@@ -134,10 +143,10 @@ func derive(c *topology.Cluster) {
 
 	c.LoadBalancers = cmp.Or(c.LoadBalancers, min(defaultLoadBalancers, len(c.HostNames())))
 	c.Nodes = nodesOf(c.Config)
-	place(c)
+	assignHosts(c)
 }
 
-// nodesOf gives every node its name, type and ports.
+// nodesOf returns the configured nodes, with their names, types and ports filled in.
 func nodesOf(c topology.Config) []topology.Node {
 	nodes := slices.Clone(c.Nodes.List)
 	if len(nodes) == 0 {
@@ -151,59 +160,60 @@ func nodesOf(c topology.Config) []topology.Node {
 		n.AMQPPort = cmp.Or(n.AMQPPort, c.Ports.AMQP+i)
 		n.ManagementPort = cmp.Or(n.ManagementPort, c.Ports.Management+i)
 		if len(c.Hosts) > 0 {
-			n.AMQPPort, n.ManagementPort = topology.AMQPPort, topology.ManagementPort
+			n.AMQPPort = topology.AMQPPort
+			n.ManagementPort = topology.ManagementPort
 		}
 	}
 	return nodes
 }
 
-// Warnings lists what is allowed in this cluster but probably not intended.
+// Warnings describes the parts of the cluster's configuration that are valid but probably unintended.
 func Warnings(c *topology.Cluster) []string {
 	var warnings []string
 	warn := func(format string, args ...any) { warnings = append(warnings, fmt.Sprintf(format, args...)) }
 	if n := len(c.Nodes); n%2 == 0 {
-		warn("warren:nodes gives %d nodes, which survive no more failures than %d nodes (%d), and all stop if the "+
-			"network splits them in half: use an odd number", n, n-1, (n-1)/2)
+		warn("warren:nodes specifies %d nodes, which tolerate no more failures than %d nodes (%d). The whole "+
+			"cluster also stops if the network splits it in half. Use an odd number of nodes", n, n-1, (n-1)/2)
 	}
 	if c.PartitionHandling != "" && !c.Series.HasPartitionHandling() {
-		warn("warren:partitionHandling has no effect in RabbitMQ %s, where only a majority of nodes "+
-			"continues: leave it out", c.Series)
+		warn("warren:partitionHandling has no effect in RabbitMQ %s, where only the majority side of a "+
+			"partition keeps working. Remove the setting", c.Series)
 	}
 	if ram := c.NodesOfType(topology.RAM); len(ram) > 0 {
-		warn("%s is a RAM node: RabbitMQ deprecates these, and they are gone in 4.2 and later",
+		warn("%s is a RAM node: RAM nodes are deprecated, and are not available in RabbitMQ 4.2 and later",
 			strings.Join(ram, ", "))
 	}
 	if w := c.MemoryHighWatermark; w > maxSafeWatermark {
-		warn("warren:memoryHighWatermark is %v: above %v a node may be killed for its memory before it "+
-			"blocks publishers. Lower it", w, maxSafeWatermark)
+		warn("warren:memoryHighWatermark is %v. Above %v, a node may run out of memory and be killed before it "+
+			"blocks publishers. Use a lower value", w, maxSafeWatermark)
 	}
 	if c.HeartbeatSeconds < minSafeHeartbeat {
-		warn("warren:heartbeatSeconds is %d: values below %d close healthy connections",
+		warn("warren:heartbeatSeconds is %d. Values below %d can close healthy connections",
 			c.HeartbeatSeconds, minSafeHeartbeat)
 	}
 	if critical := criticalZones(c); len(critical) > 0 {
-		warn("the loss of zone %s stops the cluster, because the "+
-			"others hold no majority of the nodes: use three zones", strings.Join(critical, " or zone "))
+		warn("losing zone %s would stop the cluster, because the other zones do not have a majority of the "+
+			"nodes. Use three zones", strings.Join(critical, " or zone "))
 	}
 	if c.HasHosts() && !c.HasTLS() {
-		warn("the stack is on several hosts without TLS: messages and passwords cross the " +
-			"network in plain text, and whoever can alter that traffic can run commands on the nodes. Set " +
-			"warren:tls, and close the ports as docs/hosts.md says")
+		warn("the stack runs on several hosts without TLS. Messages and passwords cross the network in plain " +
+			"text, and anyone who can modify that traffic can run commands on the nodes. Set warren:tls, and " +
+			"restrict access to the ports as described in docs/hosts.md")
 	}
 	for _, h := range c.Hosts {
 		if strings.HasPrefix(h.Engine, "tcp:") && h.CertPath == "" {
-			warn("the engine of host %s has no TLS: everybody who reaches %s "+
-				"is root there. Set certPath, or use ssh://", h.Name, h.Engine)
+			warn("the Docker engine of host %s does not use TLS, so anyone who can reach %s has root access to "+
+				"that host. Set certPath, or use ssh://", h.Name, h.Engine)
 		}
 	}
 	return warnings
 }
 
-// Namespace is that of a stack's configuration: `pulumi config set warren:nodes 5`.
+// Namespace is the prefix of Warren's configuration keys, as in `pulumi config set warren:nodes 5`.
 const Namespace = "warren:"
 
-// Keys returns the full keys of Warren's settings in a project's configuration, by their names. They are in
-// Warren's namespace, or else in the project's, where `pulumi config set nodes 5` puts them.
+// Keys maps the name of each setting in a configuration to its full key. A key in Warren's namespace takes
+// precedence over a key in the project's namespace, which is where `pulumi config set nodes 5` puts it.
 func Keys(project string, configuration map[string]string) map[string]string {
 	keys := map[string]string{}
 	for _, namespace := range []string{project + ":", Namespace} {

@@ -11,41 +11,41 @@ import (
 	"warren/topology/certificate"
 )
 
-// hostNamePattern is that of a host name in DNS; its first label may be any.
+// hostNamePattern matches a DNS host name whose first label may be a wildcard.
 var hostNamePattern = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?` +
 	`(\.[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?)*$`)
 
 func checkTLSNames(c checker, names []string) {
 	for _, name := range names {
 		if _, err := netip.ParseAddr(name); err != nil && (len(name) > 253 || !hostNamePattern.MatchString(name)) {
-			c.add("has "+quoted(name), "write host names and IP addresses, such as rabbit.example.com")
+			c.add("contains "+quoted(name), "use host names and IP addresses, such as rabbit.example.com")
 		}
 	}
 }
 
 func checkTLSRenew(c checker, text string) {
-	if !printable(text) {
-		c.add("contains a control character", "write any text, such as a date")
+	if !isPrintable(text) {
+		c.add("contains a control character", "use printable text, such as a date")
 	}
 }
 
 func checkTLSLifetime(c checker, lifetime topology.Duration) {
-	const shortest = 2 * time.Minute // A deployment has to fit into half of it.
+	const shortest = 2 * time.Minute // A deployment must finish within half of the lifetime.
 	if value := lifetime.Value(); value < shortest || value > certificate.Lifetime {
-		c.invalid(string(lifetime), "write a time from 2m to 397d")
+		c.invalid(string(lifetime), "use a duration from 2m to 397d")
 	}
 }
 
 func checkTLSInterNode(c checker, on bool) {
 	if on && !c.HasTLS() {
 		c.add("is true, but warren:tls is "+string(c.TLS),
-			"set warren:tls to optional or required, or leave it out")
+			"set warren:tls to optional or required, or remove this setting")
 	}
 }
 
 func checkTLSOffset(c checker, offset int) {
 	if offset < 1 {
-		c.add("is negative", "write how much higher ports with TLS are than those without")
+		c.add("is negative", "use a positive number, which is added to each plain-text port to get its TLS port")
 	}
 }
 
@@ -55,22 +55,22 @@ func checkClientAuthority(c checker, pem string) {
 	}
 	if !c.HasTLS() {
 		c.add("is set, but warren:tls is "+string(c.TLS),
-			"set warren:tls to optional or required, or remove it")
+			"set warren:tls to optional or required, or remove this setting")
 	}
 	authorities, err := certificate.Parse(pem)
 	switch {
 	case err != nil:
-		c.add(fmt.Sprintf("has a certificate that can't be read (%v)", err), "give it in PEM")
+		c.add(fmt.Sprintf("contains a certificate that cannot be parsed (%v)", err), "provide it in PEM format")
 	case len(authorities) == 0:
-		c.add("has no certificate", "give it in PEM, with its line -----BEGIN CERTIFICATE-----")
+		c.add("contains no certificate", "provide it in PEM format, including the line -----BEGIN CERTIFICATE-----")
 	}
 	for _, a := range authorities {
 		if !a.IsCA {
-			c.add(fmt.Sprintf("has the certificate of %q, which is no authority", a.Subject.CommonName),
-				"give the certificate of the authority that signs those of clients")
+			c.add(fmt.Sprintf("contains the certificate of %q, which is not a CA", a.Subject.CommonName),
+				"provide the certificate of the CA that signs your client certificates")
 		}
 	}
 	if strings.Contains(pem, "PRIVATE KEY") {
-		c.add("has a private key", "give only the certificate, and generate a new private key")
+		c.add("contains a private key", "provide only the certificate, and generate a new private key")
 	}
 }

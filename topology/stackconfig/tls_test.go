@@ -11,8 +11,8 @@ import (
 	"warren/topology/certificate"
 )
 
-// authority is the certificate of an authority.
-func authority(t *testing.T) string {
+// newCACertificate returns a new CA certificate in PEM format.
+func newCACertificate(t *testing.T) string {
 	t.Helper()
 	pair, err := certificate.NewAuthority("test", time.Now())
 	require.NoError(t, err)
@@ -24,25 +24,28 @@ func TestMistakesAboutTLS(t *testing.T) {
 		config topology.Config
 		key    string
 	}{
-		"mode": {topology.Config{TLS: "on"}, "tls"},
-		"names": {topology.Config{TLS: topology.TLSRequired, TLSNames: []string{"good.example.com", "no good"}},
+		"unknown mode": {topology.Config{TLS: "on"}, "tls"},
+		"invalid name": {topology.Config{TLS: topology.TLSRequired,
+			TLSNames: []string{"good.example.com", "no good"}},
 			"tlsNames"},
-		"renewal": {topology.Config{TLSRenew: "a\nb"}, "tlsRenew"},
-		"offset":  {topology.Config{Ports: topology.PortsConfig{TLSOffset: -1}}, "ports.tlsOffset"},
-		"same ports": {topology.Config{TLS: topology.TLSOptional, Ports: topology.PortsConfig{TLSOffset: 1}},
+		"control character in the renewal string": {topology.Config{TLSRenew: "a\nb"}, "tlsRenew"},
+		"negative offset": {topology.Config{Ports: topology.PortsConfig{TLSOffset: -1}},
+			"ports.tlsOffset"},
+		"colliding ports": {topology.Config{TLS: topology.TLSOptional, Ports: topology.PortsConfig{TLSOffset: 1}},
 			"ports"},
-		"client authority without TLS": {topology.Config{TLSClientAuthority: authority(t)},
+		"client CA without TLS": {topology.Config{TLSClientAuthority: newCACertificate(t)},
 			"tlsClientCaCertificate"},
-		"client authority": {topology.Config{TLS: topology.TLSRequired, TLSClientAuthority: "none"},
+		"invalid client CA": {topology.Config{TLS: topology.TLSRequired, TLSClientAuthority: "none"},
 			"tlsClientCaCertificate"},
-		"nodes only": {topology.Config{TLSInterNode: true}, "tlsInterNode"},
-		"own lines": {topology.Config{TLS: topology.TLSRequired, RabbitMQConf: "ssl_options.verify = verify_peer"},
+		"inter-node TLS without TLS": {topology.Config{TLSInterNode: true}, "tlsInterNode"},
+		"TLS option in rabbitmqConf": {topology.Config{TLS: topology.TLSRequired,
+			RabbitMQConf: "ssl_options.verify = verify_peer"},
 			"rabbitmqConf"},
 	} {
 		_, err := New("test", test.config)
-		var invalid topology.Problems
-		require.ErrorAs(t, err, &invalid, name)
-		assert.Equal(t, test.key, invalid[0].Key, name)
+		var problems topology.Problems
+		require.ErrorAs(t, err, &problems, name)
+		assert.Equal(t, test.key, problems[0].Key, name)
 	}
 }
 
@@ -51,11 +54,13 @@ func TestNodesOnSeveralHostsUseTLS(t *testing.T) {
 		config topology.Config
 		want   bool
 	}{
-		"off":       {topology.Config{Hosts: sampleHosts("a", "b", "c")}, false},
-		"one host":  {topology.Config{TLS: topology.TLSOptional}, false},
-		"asked for": {topology.Config{TLS: topology.TLSOptional, TLSInterNode: true}, true},
-		"hosts":     {topology.Config{TLS: topology.TLSOptional, Hosts: sampleHosts("a", "b", "c")}, true},
-		"TLS only":  {topology.Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")}, true},
+		"off":                  {topology.Config{Hosts: sampleHosts("a", "b", "c")}, false},
+		"one host":             {topology.Config{TLS: topology.TLSOptional}, false},
+		"requested explicitly": {topology.Config{TLS: topology.TLSOptional, TLSInterNode: true}, true},
+		"hosts": {topology.Config{TLS: topology.TLSOptional, Hosts: sampleHosts("a", "b", "c")},
+			true},
+		"TLS only": {topology.Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")},
+			true},
 	} {
 		cluster, err := New("test", test.config)
 		require.NoError(t, err, name)

@@ -1,5 +1,6 @@
-# For `make release`, which sets the variables. It builds a snapshot, because that needs no tag and no remote,
-# and publishes nothing. Times and modes are fixed, so that a commit always gives the same bytes.
+# Used by `make release`, which sets the environment variables. It builds a snapshot, which needs neither a
+# tag nor a remote, and publishes nothing. Timestamps and file modes are fixed, so that the build is
+# reproducible.
 version: 2
 project_name: warren
 snapshot:
@@ -24,7 +25,7 @@ archives:
         info: *text
 nfpms:
   - formats: [deb]
-    description: A highly available RabbitMQ cluster, and tests that it loses no confirmed message
+    description: Deploys highly available RabbitMQ clusters and verifies them under faults
     maintainer: The Warren maintainers
     license: Apache-2.0
     section: net

@@ -1,33 +1,35 @@
-# Warren: a highly available RabbitMQ cluster, and tests that it loses no confirmed message.
+# Warren deploys a highly available RabbitMQ cluster, and verifies that it loses no confirmed messages.
 #
-#   make up      from a fresh clone to a running cluster        make down    delete it, with all messages
-#   make test    everything that must pass                      make help    the rest
+#   make up      start a cluster from a fresh clone
+#   make down    delete the cluster and all its messages
+#   make test    run all required tests
+#   make help    list all targets
 #
-# STACK=name takes another stack than dev.
+# Add STACK=name to use a stack other than dev.
 
-# A slip must not hit another stack: settings count only on the command line, and what is unknown is refused
-# before anything is done.
+# A typo must not affect the wrong stack. Variables are therefore accepted only on the command line, and
+# unknown targets and variables are rejected before anything runs.
 VARIABLES := STACK LOST YES UPGRADE HOURS SEED FORCE MODULE
 GOALS := $(shell sed -n 's/^\.PHONY: //p' $(firstword $(MAKEFILE_LIST)))
 given = $(strip $(foreach name,$2,$(if $(filter $1,$(firstword $(origin $(name)))),$(name))))
 ifneq ($(filter-out $(GOALS),$(MAKECMDGOALS)),)
-$(error there is no goal $(filter-out $(GOALS),$(MAKECMDGOALS)). A stack is named by STACK=name; `make help` lists the goals)
+$(error unknown target $(filter-out $(GOALS),$(MAKECMDGOALS)). Use STACK=name to select a stack, or `make help` to list the targets)
 endif
 ifneq ($(filter-out $(VARIABLES),$(call given,command,$(.VARIABLES))),)
-$(error there is no setting $(filter-out $(VARIABLES),$(call given,command,$(.VARIABLES))). There are $(VARIABLES))
+$(error unknown variable $(filter-out $(VARIABLES),$(call given,command,$(.VARIABLES))). The supported variables are $(VARIABLES))
 endif
 INHERITED := $(call given,environment,STACK LOST YES UPGRADE)
 ifneq ($(and $(INHERITED),$(filter up down verify soak bench,$(MAKECMDGOALS))),)
-$(error $(INHERITED) is set in the environment. Unset it, or give it on the command line of make)
+$(error $(INHERITED) is set in the environment. Unset it, or pass it on the make command line)
 endif
 
 STACK ?= dev
 ifneq ($(words $(STACK)),1)
 $(error STACK must be the name of one stack)
 endif
-# LOST=1, YES=1 and UPGRADE=1 are flags of `warren up`, whose help explains them.
+# LOST=1, YES=1 and UPGRADE=1 correspond to flags of `warren up`. See its help for details.
 flag = $(if $(filter-out 0 false no off,$($1)),$2)
-# Images that the cluster tests need: make test, and make test-faults.
+# The images that `make test` and `make test-faults` need, respectively.
 TEST_IMAGES := rabbitmq:3.10 rabbitmq:4.0 rabbitmq:4.3 haproxy:3.2 nettools:2 prometheus:3.5 alertmanager:0.33 engine:newest
 ALL_IMAGES := $(TEST_IMAGES) disktools:3 clocktools:1 keepalived:2.3 celery:5.5
 SHELL := bash
@@ -37,26 +39,26 @@ SHELL := bash
 .PHONY: help
 help: ## show this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | column -t -s "$$(printf '\t')"
-	@echo; echo "STACK=$(STACK) chooses the stack (dev, staging, tutorial or one of your own)."
+	@echo; echo "STACK=$(STACK) selects the stack (dev, staging, tutorial or one of your own)."
 
 .PHONY: tools
-tools: ## get Pulumi: the installed one, the official download, or a build
+tools: ## find, download or build Pulumi and its plugins
 	@tools/install
 
 .PHONY: images
-images: bin/warren ## get the container images of STACK, and copy them to all its hosts
+images: bin/warren ## pull or build the container images for STACK, and copy them to all its hosts
 	@bin/warren images --stack $(STACK)
 
 .PHONY: fault-tools
-fault-tools: bin/warren ## get the images that faults of the network, of disks and of clocks need
+fault-tools: bin/warren ## build the images for injecting network, disk and clock faults
 	@bin/warren images --stack $(STACK) --fault-tools
 
 .PHONY: bin/warren
-bin/warren: ## build the command-line program
+bin/warren: ## build the warren command
 	@go build -o $@ ./cmd/warren
 
 .PHONY: bin/warren-lab
-bin/warren-lab: ## build the program with the benchmarks and the simulated hosts
+bin/warren-lab: ## build warren-lab, which runs the benchmarks and simulates hosts
 	@go build -o $@ ./lab
 
 .PHONY: up
@@ -68,24 +70,24 @@ down: tools bin/warren ## delete the cluster with all its messages
 	@bin/warren down --stack $(STACK) $(call flag,LOST,--lost)
 
 .PHONY: verify
-verify: fault-tools bin/warren ## break the running cluster in every way, and judge the result; writes report/
+verify: fault-tools bin/warren ## inject each fault into the running cluster and check the results; writes report/
 	@bin/warren verify --stack $(STACK) --report report
 
 .PHONY: soak
-soak: fault-tools bin/warren ## break the cluster at random for HOURS=1; SEED=n repeats a run
+soak: fault-tools bin/warren ## inject random faults for HOURS hours (default 1); SEED=n repeats a run
 	@bin/warren soak --stack $(STACK) --report report --for $(or $(HOURS),1)h $(if $(SEED),--seed $(SEED))
 
 .PHONY: bench
-bench: fault-tools bin/warren-lab ## run the benchmarks; prints tables, writes report/
+bench: fault-tools bin/warren-lab ## run the benchmarks; prints tables and writes report/
 	@bin/warren-lab bench --stack $(STACK) --report report
 
 .PHONY: unit
-unit: ## run the fast tests, without an engine
+unit: ## run the unit tests, which do not need Docker
 	@go test ./...
 	@go -C clients test ./...
 
 .PHONY: examples
-examples: ## check the examples
+examples: ## vet and test the examples
 	@for module in examples/*/go.mod; do \
 		go -C "$${module%/go.mod}" vet ./...; \
 		go -C "$${module%/go.mod}" test ./...; \
@@ -101,14 +103,14 @@ lint: ## run gofmt, vet and golangci-lint
 	@cd clients && ../.warren/tools/golangci-lint run ./...
 
 .PHONY: test
-test: unit examples lint ## run everything that must pass: unit tests, linters, tests on real clusters
+test: unit examples lint ## run all required checks: unit tests, linters and tests on real clusters
 	@tools/install
 	@tools/install yaml
 	@images/build $(TEST_IMAGES)
 	@tools/cluster-tests
 
 .PHONY: test-faults
-test-faults: ## run the long tests, for hours: every fault, every diagnosis, rolls and scaling under traffic
+test-faults: ## run the long tests (several hours): all faults and diagnoses, rolling restarts and scaling
 	@tools/install
 	@images/build $(ALL_IMAGES)
 	@WARREN_SCHEDULES=100000 go test -count=1 -timeout 60m ./internal/plan/...
@@ -126,5 +128,5 @@ release: ## build archives, checksums and Debian packages into dist/; publishes 
 		.warren/tools/goreleaser release --snapshot --clean
 
 .PHONY: module
-module: ## give the Go modules their address: MODULE=example.com/acme/warren
+module: ## change the path of the Go modules, as in MODULE=example.com/acme/warren
 	@tools/module '$(MODULE)'

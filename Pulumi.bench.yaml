@@ -1,6 +1,7 @@
-# Like dev, on other ports. `warren-lab bench` deploys and deletes this stack for measurements that need one.
+# The same as dev, but on different ports. `warren-lab bench` deploys and deletes this stack for benchmarks
+# that need a stack of their own.
 config:
-  warren:protect: false # leave this out of a stack that has messages to lose
+  warren:protect: false # Remove this line for a stack whose messages matter.
   warren:image: warren/rabbitmq:4.3
   warren:haproxyImage: warren/haproxy:3.2
   warren:nodes: 3

@@ -1,8 +1,8 @@
-# Five nodes. A queue survives the loss of two only if it asks for five replicas. Those of app.yaml have three.
-# Clients must use TLS. There is a Prometheus.
-# The ports are 2,000 above those of dev, plus ports.tlsOffset.
+# Five nodes, with TLS required and monitoring enabled. A queue survives the loss of two nodes only if it is
+# declared with five replicas; the queues in app.yaml have three. The ports are those of dev plus 2,000, and
+# ports.tlsOffset is added for TLS.
 config:
-  warren:protect: false # leave this out of a stack that has messages to lose
+  warren:protect: false # Remove this line for a stack whose messages matter.
   warren:image: warren/rabbitmq:4.3
   warren:haproxyImage: warren/haproxy:3.2
   warren:nodes: 5

@@ -1,9 +1,10 @@
-// Package images has what makes Warren's own container images, for a Warren without a clone.
+// Package images embeds the files that build Warren's own container images, so that an installed Warren can
+// build them without a clone of the repository.
 package images
 
 import "embed"
 
-// Files are the script build and the folders with the Dockerfiles that it reads.
+// Files contains the build script and the directories with the Dockerfiles that it uses.
 //
 //go:embed build */Dockerfile
 var Files embed.FS

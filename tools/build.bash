@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# How tools/install gets what it does not find: downloads, and builds that show their progress and explain their
-# failure. Needs $project, $work, $log, $piece and $pieces.
+# Helper functions for tools/install. They download tools, or build them while showing progress and explaining
+# failures. The caller must set $project, $work, $log, $piece and $pieces.
 
-# A build from cold caches takes this much, modules and objects together.
+# The disk space that a build with empty caches needs for modules and object files.
 build_space_gib=6
 go_wanted=$(awk '$1 == "go" { print $2 }' "$project/go.mod")
 
@@ -24,12 +24,13 @@ answers() {
 	command -v curl >/dev/null && curl --silent --head --connect-timeout 3 --max-time 10 --output /dev/null "$1"
 }
 
-# checksum prints the SHA-256 that is pinned for the name of a file, and fails if there is none.
+# checksum prints the pinned SHA-256 for a file name, and fails if there is none.
 checksum() {
 	awk -v name="$1" '$2 == name { print $1; found = 1 } END { exit !found }' "$project/internal/project/pulumi.sha256"
 }
 
-# download URL FILE gives up at once where there is no connection or no checksum, and on a connection that stalls.
+# download URL FILE downloads a file and verifies its checksum. It fails quickly if there is no pinned
+# checksum or no connection, or if the connection stalls.
 download() {
 	local pinned actual
 	pinned=$(checksum "${1##*/}") && command -v curl >/dev/null || return
@@ -37,21 +38,21 @@ download() {
 		--output "$2" "$1" 2>"$log" || return
 	actual=$(sha256sum "$2" 2>/dev/null || shasum -a 256 "$2")
 	[ "${actual%% *}" = "$pinned" ] ||
-		fail "$1 has the SHA-256 ${actual%% *}, and internal/project/pulumi.sha256 has $pinned. Nothing of it was run: check the mirror or proxy"
+		fail "$1 has the SHA-256 ${actual%% *}, but internal/project/pulumi.sha256 expects $pinned. The download was not run. Check the mirror or proxy"
 }
 
-# build NAME TITLE MINUTES FOLDER PACKAGE [FLAG...] builds a package of the module in FOLDER to $work/NAME. An interrupted
-# build is resumed from Go's cache. Flags are those of `go build`.
+# build NAME TITLE MINUTES DIRECTORY PACKAGE [FLAG...] builds a package of the module in DIRECTORY into
+# $work/NAME. The flags are passed to `go build`. An interrupted build resumes from Go's cache.
 build() {
 	local name=$1 title=$2 minutes=$3 folder=$4 package=$5
 	shift 5
-	command -v go >/dev/null || fail "$title has to be built, and there is no Go on PATH: install Go $go_wanted or later (https://go.dev/dl)"
+	command -v go >/dev/null || fail "$title must be built, but Go is not on PATH: install Go $go_wanted or later (https://go.dev/dl)"
 	need_space
 	fresh_work
 	say "$title: building, about $minutes min on two cores with cold caches"
 	(
 		cd "$project/$folder"
-		# A workspace or flags of the user's are not meant for these modules.
+		# The user's workspace and flags must not apply to these modules.
 		export GOWORK=off GOFLAGS=-buildvcs=false
 		go list -deps "$@" "$package" >"$work/listed"
 		mv "$work/listed" "$work/packages"
@@ -60,7 +61,8 @@ build() {
 	watch $! "$title"
 }
 
-# watch shows the progress of a build until it ends: in place on a terminal, else a line every half minute.
+# watch shows the progress of a build until it ends. It updates a single line on a terminal, and otherwise
+# prints a line every 30 seconds.
 watch() {
 	local build=$1 title=$2 start=$SECONDS shown=0
 	trap 'kill "$build" 2>/dev/null; exit 130' INT
@@ -82,7 +84,7 @@ watch() {
 
 progress() {
 	if [ -f "$work/packages" ]; then
-		# Packages in Go's cache already are not counted as they pass.
+		# Packages that are already in Go's cache do not appear in the log, so the total is an upper bound.
 		printf '%s of at most %s packages, %s' "$(grep -vc '^go: ' "$log")" "$(wc -l <"$work/packages" | tr -d ' ')" "$(elapsed "$1")"
 	else
 		printf '%s modules downloaded, %s' "$(grep -c '^go: downloading ' "$log")" "$(elapsed "$1")"
@@ -99,11 +101,11 @@ need_space() {
 		while [ ! -d "$folder" ]; do folder=$(dirname "$folder"); done
 		free=$(df -Pk "$folder" | awk 'NR == 2 { print int($4 / 1048576) }')
 		[ "$free" -ge "$build_space_gib" ] ||
-			fail "$free GiB free under $folder, and a build needs $build_space_gib: make room, or set GOCACHE and GOMODCACHE to folders elsewhere"
+			fail "$free GiB free under $folder, but a build needs $build_space_gib GiB: free some space, or set GOCACHE and GOMODCACHE to directories on another disk"
 	done
 }
 
-# why explains a failed build by what Go said.
+# why explains a failed build, based on Go's output.
 why() {
 	local said
 	said=$(grep -v '^go: downloading ' "$log" | tail -n 5)
@@ -112,13 +114,13 @@ why() {
 		echo "$(go env GOVERSION) is too old: install Go $go_wanted or later (https://go.dev/dl)"
 		;;
 	*"no space left on device"*)
-		echo "the disk is full: make room, or set GOCACHE, GOMODCACHE and GOTMPDIR to folders elsewhere"
+		echo "the disk is full: free some space, or set GOCACHE, GOMODCACHE and GOTMPDIR to directories on another disk"
 		;;
 	*"dial tcp"* | *"i/o timeout"* | *"TLS handshake"* | *"proxyconnect"* | *"disabled by GOPROXY"*)
 		echo "Go modules cannot be downloaded through GOPROXY=$(go env GOPROXY): check the connection or set GOPROXY, then run this again"
 		;;
 	*"signal: killed"*)
-		echo "the compiler was killed, probably because memory ran out: free some, then run this again"
+		echo "the compiler was killed, probably because memory ran out: free some memory, then run this again"
 		;;
 	esac
 	echo "$said"

@@ -23,7 +23,7 @@ import (
 
 var goBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```")
 
-// exampleImports are the packages that examples may use.
+// exampleImports imports the packages that examples may use.
 const exampleImports = `
 import (
 	"context"
@@ -44,7 +44,7 @@ import (
 )
 `
 
-// exampleProgram declares what the examples use without showing it.
+// exampleProgram declares the identifiers that the examples use without defining them.
 const exampleProgram = "package example\n" + exampleImports + `
 var (
 	ctx            context.Context
@@ -66,7 +66,7 @@ func ship(context.Context, []byte) error { return nil }
 func priceOf([]byte) []byte              { return nil }
 `
 
-// What the documentation shows in Go compiles, as part of a program.
+// The Go examples in the documentation must compile when they are placed in a function.
 func TestGoExamplesInTheDocumentationCompile(t *testing.T) {
 	pages, err := filepath.Glob("../docs/*.md")
 	require.NoError(t, err)
@@ -75,33 +75,33 @@ func TestGoExamplesInTheDocumentationCompile(t *testing.T) {
 	for _, page := range append(pages, "../README.md") {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
-		for _, at := range goBlock.FindAllSubmatchIndex(text, -1) {
-			line := bytes.Count(text[:at[2]], []byte("\n")) + 1
-			examples = append(examples, example(page, line, string(text[at[2]:at[3]])))
+		for _, match := range goBlock.FindAllSubmatchIndex(text, -1) {
+			line := bytes.Count(text[:match[2]], []byte("\n")) + 1
+			examples = append(examples, exampleFile(page, line, string(text[match[2]:match[3]])))
 		}
 	}
 	assert.Greater(t, len(examples), 7)
-	assert.Empty(t, compile(t, imports, examples))
+	assert.Empty(t, typeCheck(t, imports, examples))
 
-	wrong := example("a.md", 7, "message := clients.Message{Queue: 1}\nclient.Publish(ctx, message)\n")
-	mistakes := strings.Join(compile(t, imports, []string{wrong}), "\n")
-	assert.Contains(t, mistakes, "a.md:7", "a field that does not exist is found")
-	assert.Contains(t, mistakes, "a.md:8", "a method that does not exist is found")
-	unfinished := example("a.md", 1, "if err {\n")
-	assert.NotEmpty(t, compile(t, imports, []string{unfinished}), "a syntax error is found")
+	invalid := exampleFile("a.md", 7, "message := clients.Message{Queue: 1}\nclient.Publish(ctx, message)\n")
+	errorText := strings.Join(typeCheck(t, imports, []string{invalid}), "\n")
+	assert.Contains(t, errorText, "a.md:7", "an unknown field must be reported")
+	assert.Contains(t, errorText, "a.md:8", "an unknown method must be reported")
+	unfinished := exampleFile("a.md", 1, "if err {\n")
+	assert.NotEmpty(t, typeCheck(t, imports, []string{unfinished}), "a syntax error must be reported")
 }
 
-// example is a Go file with an example that begins at a line of a page.
-func example(page string, line int, code string) string {
+// exampleFile wraps example code in a Go file. Errors in it are reported at the given page and line.
+func exampleFile(page string, line int, code string) string {
 	return fmt.Sprintf("package example\n%s\nfunc _() error {\n//line %s:%d\n%s\nreturn nil\n}\n",
 		exampleImports, page, line, code)
 }
 
-// compile checks the types of examples, and returns what is wrong. Examples may leave variables and imports
-// unused.
-func compile(t *testing.T, imports types.Importer, examples []string) []string {
+// typeCheck type-checks the examples and returns the error messages. Unused variables and imports are
+// allowed.
+func typeCheck(t *testing.T, imports types.Importer, examples []string) []string {
 	t.Helper()
-	var mistakes []string
+	var problems []string
 	files := token.NewFileSet()
 	program, err := parser.ParseFile(files, "", exampleProgram, 0)
 	require.NoError(t, err)
@@ -109,21 +109,23 @@ func compile(t *testing.T, imports types.Importer, examples []string) []string {
 	for _, text := range examples {
 		file, err := parser.ParseFile(files, "", text, 0)
 		if err != nil {
-			mistakes = append(mistakes, err.Error())
+			problems = append(problems, err.Error())
 			continue
 		}
 		parsed = append(parsed, file)
 	}
 	config := types.Config{Importer: imports, Error: func(err error) {
-		if e := (types.Error{}); !errors.As(err, &e) || !e.Soft {
-			mistakes = append(mistakes, err.Error())
+		var typeErr types.Error
+		isSoft := errors.As(err, &typeErr) && typeErr.Soft
+		if !isSoft {
+			problems = append(problems, err.Error())
 		}
 	}}
-	_, _ = config.Check("example", files, parsed, nil) // Error gets the errors
-	return mistakes
+	_, _ = config.Check("example", files, parsed, nil) // Errors are passed to config.Error.
+	return problems
 }
 
-// newImporter reads the packages that examples may use from Go's build cache.
+// newImporter returns an importer that loads the packages in exampleImports from Go's build cache.
 func newImporter(t *testing.T) types.Importer {
 	t.Helper()
 	packages := regexp.MustCompile(`"(.+)"`).FindAllStringSubmatch(exampleImports, -1)

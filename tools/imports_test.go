@@ -37,39 +37,39 @@ var mayImport = map[string][]string{
 	"test":             {"topology", "agent", "infra", "operate", "verify", "lab"},
 }
 
-// module is how the paths of the project's packages begin.
-var module = strings.TrimSuffix(reflect.TypeFor[sourcePackage]().PkgPath(), "tools_test")
+// modulePrefix is the prefix of the import paths of the project's packages.
+var modulePrefix = strings.TrimSuffix(reflect.TypeFor[sourcePackage]().PkgPath(), "tools_test")
 
-// sourcePackage is what counts of a package, without its tests.
+// sourcePackage describes the imports of a package, excluding its tests.
 type sourcePackage struct {
 	// path is relative to the module.
 	path string
-	// imports are the packages of this module that it imports.
+	// imports lists the imported packages that belong to this module.
 	imports []string
 }
 
-func TestImportsRunOneWay(t *testing.T) {
+func TestImportsFollowTheLayering(t *testing.T) {
 	packages := readPackages(t, "..")
 	require.Greater(t, len(packages), 30)
 	assert.Contains(t, packages, sourcePackage{path: "clients/metrics", imports: []string{"clients"}})
 	assert.Empty(t, violations(packages))
 }
 
-// Whoever uses the library gets what its go.mod requires, also for its tests.
+// Users of the client library inherit all requirements of its go.mod, including those of its tests.
 func TestClientsRequireNeitherPulumiNorDocker(t *testing.T) {
 	for required := range requirements(t, "../clients/go.mod") {
 		assert.NotRegexp(t, "pulumi|docker|moby", required)
-		assert.NotEqual(t, module, required+"/")
+		assert.NotEqual(t, modulePrefix, required+"/")
 	}
 }
 
 func TestViolationsAreFound(t *testing.T) {
 	assert.Equal(t, []string{
-		"internal/plan imports agent/reconcile: internal may import only topology",
-		"attic is in no known folder: add it to mayImport",
-		"clients imports internal/wait: clients may import nothing of this module",
+		"attic is not in a known directory: add it to mayImport",
+		"clients imports internal/wait: clients may import nothing from this module",
 		"infra/component imports operate/doctor: infra may import only topology, definitions, " +
 			"definitions/live, agent, images",
+		"internal/plan imports agent/reconcile: internal may import only topology",
 	}, violations([]sourcePackage{
 		{path: "topology", imports: []string{"topology/stackconfig", "internal/suggest"}},
 		{path: "topology/stackconfig"},
@@ -80,41 +80,42 @@ func TestViolationsAreFound(t *testing.T) {
 	}))
 }
 
-// violations says which packages import what they may not.
+// violations returns a message for each import that mayImport does not allow.
 func violations(packages []sourcePackage) []string {
-	var wrong []string
+	var problems []string
 	for _, p := range packages {
-		folder := folderOf(p.path)
-		allowed, known := mayImport[folder]
+		dir := directoryOf(p.path)
+		allowed, known := mayImport[dir]
 		if !known {
-			wrong = append(wrong, p.path+" is in no known folder: add it to mayImport")
+			problems = append(problems, p.path+" is not in a known directory: add it to mayImport")
 		}
-		only := "only " + strings.Join(allowed, ", ")
+		allowedText := "only " + strings.Join(allowed, ", ")
 		if len(allowed) == 0 {
-			only = "nothing of this module"
+			allowedText = "nothing from this module"
 		}
 		for _, imported := range p.imports {
-			other := folderOf(imported)
-			shared := other == "internal" && folder != "clients" // which is a library by itself
-			if other != folder && !shared && !slices.Contains(allowed, other) {
-				wrong = append(wrong, fmt.Sprintf("%s imports %s: %s may import %s", p.path, imported, folder, only))
+			other := directoryOf(imported)
+			shared := other == "internal" && dir != "clients" // clients is a standalone library.
+			if other != dir && !shared && !slices.Contains(allowed, other) {
+				problems = append(problems,
+					fmt.Sprintf("%s imports %s: %s may import %s", p.path, imported, dir, allowedText))
 			}
 		}
 	}
-	slices.Sort(wrong)
-	return wrong
+	slices.Sort(problems)
+	return problems
 }
 
-// folderOf is the folder of mayImport that a package is in.
-func folderOf(path string) string {
+// directoryOf returns the key in mayImport that applies to a package.
+func directoryOf(path string) string {
 	if path == "definitions/live" {
 		return path
 	}
-	folder, _, _ := strings.Cut(path, "/")
-	return folder
+	dir, _, _ := strings.Cut(path, "/")
+	return dir
 }
 
-// readPackages reads the packages of the module in a folder.
+// readPackages reads all packages below root.
 func readPackages(t *testing.T, root string) []sourcePackage {
 	t.Helper()
 	packages := map[string]*sourcePackage{}
@@ -123,7 +124,7 @@ func readPackages(t *testing.T, root string) []sourcePackage {
 			return err
 		}
 		if entry.IsDir() {
-			if path != root && skipped(path, entry.Name()) {
+			if path != root && shouldSkip(path, entry.Name()) {
 				return filepath.SkipDir
 			}
 			return nil
@@ -140,24 +141,25 @@ func readPackages(t *testing.T, root string) []sourcePackage {
 			p = &sourcePackage{path: filepath.ToSlash(name)}
 			packages[name] = p
 		}
-		return p.read(path)
+		return p.addImports(path)
 	}))
-	var read []sourcePackage
+	var sorted []sourcePackage
 	for _, name := range slices.Sorted(maps.Keys(packages)) {
-		read = append(read, *packages[name])
+		sorted = append(sorted, *packages[name])
 	}
-	return read
+	return sorted
 }
 
-// skipped tells whether a folder has no package of this module: it is hidden, has test data, or is another
-// module than clients.
-func skipped(path, name string) bool {
+// shouldSkip reports whether a directory should be ignored because it is hidden, contains test data, or is a
+// separate module other than clients.
+func shouldSkip(path, name string) bool {
 	_, err := os.Stat(filepath.Join(path, "go.mod"))
-	return err == nil && path != "../clients" || strings.HasPrefix(name, ".") || name == "testdata"
+	isOtherModule := err == nil && path != "../clients"
+	return isOtherModule || strings.HasPrefix(name, ".") || name == "testdata"
 }
 
-// read adds a file to the package.
-func (p *sourcePackage) read(path string) error {
+// addImports adds the imports of a source file to the package.
+func (p *sourcePackage) addImports(path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -171,8 +173,9 @@ func (p *sourcePackage) read(path string) error {
 		if err != nil {
 			return err
 		}
-		if inside, ours := strings.CutPrefix(imported, module); ours && !slices.Contains(p.imports, inside) {
-			p.imports = append(p.imports, inside)
+		relative, inModule := strings.CutPrefix(imported, modulePrefix)
+		if inModule && !slices.Contains(p.imports, relative) {
+			p.imports = append(p.imports, relative)
 		}
 	}
 	return nil

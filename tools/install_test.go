@@ -13,30 +13,31 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// withoutDownloads makes every download fail at once.
+// withoutDownloads makes every download fail immediately.
 func (p *project) withoutDownloads() {
-	p.program("curl", "exit 6")
+	p.fakeProgram("curl", "exit 6")
 }
 
-// withGo puts a stand-in for Go on PATH, which answers `go env` and does as told for the rest.
+// withGo puts a fake go command on PATH. It handles `go env` itself, and runs the script for all other
+// commands.
 func (p *project) withGo(script string) {
-	p.program("go", `case "$1 $2" in
+	p.fakeProgram("go", `case "$1 $2" in
 		"env GOVERSION") echo go1.20 ;;
 		"env GOPROXY") echo https://proxy.example ;;
 		"env "*) echo / ;;
 		*) `+script+` ;;
 		esac`)
-	p.program("df", "echo; echo x x x 99999999")
+	p.fakeProgram("df", "echo; echo x x x 99999999")
 }
 
-// building is a Go that builds something.
-const building = `while [ $# -gt 0 ]; do [ "$1" != -o ] || { echo 'true' >"$2"; chmod +x "$2"; }; shift; done`
+// fakeBuild is a script for withGo that simulates a successful build.
+const fakeBuild = `while [ $# -gt 0 ]; do [ "$1" != -o ] || { echo 'true' >"$2"; chmod +x "$2"; }; shift; done`
 
-func TestInstallTakesARecentPulumiOfTheMachine(t *testing.T) {
+func TestInstallUsesARecentInstalledPulumi(t *testing.T) {
 	p := newProject(t)
 	p.withoutDownloads()
-	p.program("pulumi", "[ $1 != version ] || echo v3.250.0")
-	p.program("pulumi-language-go", "")
+	p.fakeProgram("pulumi", "[ $1 != version ] || echo v3.250.0")
+	p.fakeProgram("pulumi-language-go", "")
 	p.write("home/plugins/resource-docker-v4.10.0/pulumi-resource-docker", "")
 	p.env = []string{"PULUMI_HOME=" + p.file("home")}
 	output, err := p.install()
@@ -44,19 +45,19 @@ func TestInstallTakesARecentPulumiOfTheMachine(t *testing.T) {
 	assert.NoFileExists(t, p.file(".warren/tools/pulumi"))
 }
 
-func TestInstallLeavesAnOldPulumiOfTheMachineAlone(t *testing.T) {
+func TestInstallIgnoresAnOutdatedInstalledPulumi(t *testing.T) {
 	p := newProject(t)
 	p.withoutDownloads()
-	p.program("pulumi", "[ $1 != version ] || echo v3.99.0")
-	p.program("pulumi-language-go", "")
-	p.withGo(building)
+	p.fakeProgram("pulumi", "[ $1 != version ] || echo v3.99.0")
+	p.fakeProgram("pulumi-language-go", "")
+	p.withGo(fakeBuild)
 	output, err := p.install()
 	require.NoError(t, err, output)
 	assert.FileExists(t, p.file(".warren/tools/pulumi"))
 	assert.FileExists(t, p.file(".warren/tools/pulumi-language-go"))
 }
 
-func TestInstallTakesTheOfficialDownload(t *testing.T) {
+func TestInstallUsesTheOfficialDownload(t *testing.T) {
 	p := newProject(t)
 	release := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(release, "pulumi"), 0o755))
@@ -75,15 +76,15 @@ func TestInstallTakesTheOfficialDownload(t *testing.T) {
 		t.Skip("needs curl")
 	}
 	// Only the mirror can be reached.
-	p.program("curl", `[[ $* == *file://* ]] && exec `+curl+` "$@"; exit 6`)
-	p.withGo(building)
+	p.fakeProgram("curl", `[[ $* == *file://* ]] && exec `+curl+` "$@"; exit 6`)
+	p.withGo(fakeBuild)
 	p.env = []string{"PULUMI_RELEASES=file://" + release}
 	output, err := p.install()
-	require.Error(t, err, "these are not the archives whose checksums are pinned")
-	assert.Contains(t, output, "Nothing of it was run")
+	require.Error(t, err, "the archives do not match the pinned checksums")
+	assert.Contains(t, output, "The download was not run")
 	assert.NoFileExists(t, p.file(".warren/tools/pulumi"))
 
-	pinned, err := shell(t, release, "sha256sum *.tar.gz")
+	pinned, err := runShell(t, release, "sha256sum *.tar.gz")
 	require.NoError(t, err, pinned)
 	p.write("internal/project/pulumi.sha256", pinned)
 	output, err = p.install()
@@ -91,13 +92,13 @@ func TestInstallTakesTheOfficialDownload(t *testing.T) {
 	assert.Contains(t, output, "Pulumi v3.259.0: downloaded")
 	assert.Contains(t, p.read(".warren/tools/pulumi"), "v3.259.0")
 	assert.FileExists(t, p.file(".warren/tools/pulumi-language-go"))
-	assert.NotContains(t, p.calls(), "cmd/pulumi", "what was downloaded is not built")
+	assert.NotContains(t, p.calls(), "cmd/pulumi", "a downloaded tool must not be built")
 }
 
 func TestInstallBuildsOnce(t *testing.T) {
 	p := newProject(t)
 	p.withoutDownloads()
-	p.withGo(building)
+	p.withGo(fakeBuild)
 	output, err := p.install("lint")
 	require.NoError(t, err, output)
 	assert.Contains(t, p.calls(), "go build")
@@ -106,32 +107,32 @@ func TestInstallBuildsOnce(t *testing.T) {
 	output, err = p.install("lint")
 	require.NoError(t, err, output)
 	assert.Empty(t, output)
-	assert.Empty(t, p.calls(), "nothing has changed")
+	assert.Empty(t, p.calls(), "an unchanged tool must not be rebuilt")
 
 	p.write("tools/golangci-lint/go.mod", p.read("tools/golangci-lint/go.mod")+"// changed\n")
 	output, err = p.install("lint")
 	require.NoError(t, err, output)
-	assert.Contains(t, p.calls(), "go build", "what is pinned has changed")
+	assert.Contains(t, p.calls(), "go build", "a change to go.mod must trigger a rebuild")
 }
 
 func TestInstallExplainsAFailedBuild(t *testing.T) {
-	for name, test := range map[string]struct{ said, explained string }{
+	for name, test := range map[string]struct{ goOutput, explanation string }{
 		"old Go": {"go: go.mod requires go >= 1.26 (running go 1.20; GOTOOLCHAIN=local)",
 			"go1.20 is too old: install Go 1.26"},
 		"no network": {"dial tcp: lookup proxy.example: no such host",
 			"cannot be downloaded through GOPROXY=https://proxy.example"},
-		"no space":    {"write /tmp/x: no space left on device", "the disk is full"},
-		"no memory":   {"compile: signal: killed", "memory ran out"},
-		"what is new": {"main.go:1: syntax error", "main.go:1: syntax error"},
+		"no space":      {"write /tmp/x: no space left on device", "the disk is full"},
+		"no memory":     {"compile: signal: killed", "memory ran out"},
+		"unknown error": {"main.go:1: syntax error", "main.go:1: syntax error"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t)
 			p.withoutDownloads()
-			p.withGo("echo '" + test.said + "' >&2; exit 1")
+			p.withGo("echo '" + test.goOutput + "' >&2; exit 1")
 			output, err := p.install("lint")
 			require.Error(t, err)
-			assert.Contains(t, output, test.explained)
-			assert.Contains(t, output, test.said, "what Go said belongs to the message")
+			assert.Contains(t, output, test.explanation)
+			assert.Contains(t, output, test.goOutput, "the message must include Go's output")
 			assert.NoFileExists(t, p.file(".warren/tools/golangci-lint"))
 		})
 	}
@@ -142,14 +143,14 @@ func TestInstallNeedsGo(t *testing.T) {
 	p.withoutDownloads()
 	output, err := p.install()
 	require.Error(t, err)
-	assert.Contains(t, output, "there is no Go on PATH: install Go 1.26")
+	assert.Contains(t, output, "Go is not on PATH: install Go 1.26")
 }
 
 func TestInstallNeedsSpace(t *testing.T) {
 	p := newProject(t)
 	p.withoutDownloads()
-	p.withGo(building)
-	p.program("df", "echo; echo x x x 1048576")
+	p.withGo(fakeBuild)
+	p.fakeProgram("df", "echo; echo x x x 1048576")
 	output, err := p.install()
 	require.Error(t, err)
 	assert.Contains(t, output, "1 GiB free")
@@ -161,7 +162,7 @@ func TestInterruptedInstallStopsItsBuild(t *testing.T) {
 	p.withoutDownloads()
 	p.withGo(`[ "$1" = list ] || { echo $$ >'` + p.file("building") + `'; exec sleep 600; }`)
 	command := exec.Command(p.file("tools/install"), "lint")
-	command.Env = []string{"PATH=" + p.standIns + ":" + p.tools}
+	command.Env = []string{"PATH=" + p.fakes + ":" + p.tools}
 	require.NoError(t, command.Start())
 
 	var pid int

@@ -8,8 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestModuleGetsAnotherPath(t *testing.T) {
-	// @ is the module's path. It is "burrow" at first, and that word stays wherever it means something else.
+func TestModulePathIsChanged(t *testing.T) {
+	// @ stands for the module path, which is "burrow" at first. That word must not change where it means
+	// something else.
 	files := map[string]string{
 		"go.mod":         "module @\n\nrequire @/clients v0.1.0\n\nreplace @/clients => ./clients\n",
 		"clients/go.mod": "module @/clients\n",
@@ -32,16 +33,16 @@ var _ = []string{"@/agent", "burrow", "burrow/", "burrow/rabbitmq:4.3", "burrow/
 	}
 	p.write("agent/b.go", "package agent\n\nimport (\n\t_ \"burrow/clients\"\n\t_ \"bytes\"\n)\n")
 	for _, path := range []string{"example.com/acme/burrow", "example.com/acme/burrow/agent", "example.org/b"} {
-		output, err := shell(t, p.dir, "git init -q; tools/module "+path)
+		output, err := runShell(t, p.dir, "git init -q; tools/module "+path)
 		require.NoError(t, err, output)
 		for name, text := range files {
 			assert.Equal(t, strings.ReplaceAll(text, "@", path), p.read(name))
 		}
-		assert.Contains(t, p.read("agent/b.go"), "\"bytes\"\n\t_ \""+path+"/clients\"", "imports are sorted")
+		assert.Contains(t, p.read("agent/b.go"), "\"bytes\"\n\t_ \""+path+"/clients\"", "imports must be sorted")
 	}
-	for _, wrong := range []string{"", "https://example.com/a", "example.com/a/", "example.com/a/v2"} {
-		output, err := shell(t, p.dir, "tools/module "+wrong)
-		require.Error(t, err, wrong)
-		assert.Contains(t, output, "no path for a module")
+	for _, invalid := range []string{"", "https://example.com/a", "example.com/a/", "example.com/a/v2"} {
+		output, err := runShell(t, p.dir, "tools/module "+invalid)
+		require.Error(t, err, invalid)
+		assert.Contains(t, output, "not a valid module path")
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// shellcheck says what is wrong with scripts, given as files or as text on standard input.
+// shellcheck runs shellcheck with the given arguments and standard input, and returns its output.
 func shellcheck(t *testing.T, text string, args ...string) (string, error) {
 	t.Helper()
 	path, err := exec.LookPath("shellcheck")
@@ -16,7 +16,8 @@ func shellcheck(t *testing.T, text string, args ...string) (string, error) {
 		t.Skip("shellcheck is not installed")
 	}
 	command := exec.CommandContext(t.Context(), path, append([]string{"--external-sources"}, args...)...)
-	command.Dir, command.Stdin = "..", strings.NewReader(text)
+	command.Dir = ".."
+	command.Stdin = strings.NewReader(text)
 	output, err := command.CombinedOutput()
 	return string(output), err
 }
@@ -26,5 +27,5 @@ func TestScriptsPassShellcheck(t *testing.T) {
 		"tools/language-go/pulumi-language-go", "images/build", ".ci/run")
 	assert.NoError(t, err, output)
 	_, err = shellcheck(t, "rm $1", "--shell=bash", "-")
-	assert.Error(t, err, "shellcheck accepts what it must refuse")
+	assert.Error(t, err, "shellcheck must reject an unquoted variable")
 }

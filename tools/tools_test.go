@@ -1,5 +1,5 @@
-// Package tools_test runs the scripts of this folder in a project of their own, with stand-ins for the
-// programs they call.
+// Package tools_test tests the scripts in this directory by running them in a temporary project, with fakes
+// for the programs that they call. It also checks repository-wide rules, such as the direction of imports.
 package tools_test
 
 import (
@@ -14,28 +14,28 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// project is a copy of what the scripts need of this one.
+// project is a temporary copy of the parts of the repository that the scripts need.
 type project struct {
 	t   *testing.T
 	dir string
-	// PATH is these two folders: stand-ins, and links to the system's tools. They are apart so that no
-	// stand-in is ever written through a link.
-	standIns, tools string
-	env             []string
+	// PATH consists of these two directories, which contain fake programs and links to the system's tools.
+	// They are separate so that writing a fake can never follow a link and overwrite a real tool.
+	fakes, tools string
+	env          []string
 }
 
-// newProject makes a project in which the scripts find the standard tools of a Unix system, and nothing else.
+// newProject creates a project in which the scripts can find only standard Unix tools.
 func newProject(t *testing.T) *project {
 	t.Helper()
-	p := &project{t: t, dir: filepath.Join(t.TempDir(), "a project"), standIns: t.TempDir(), tools: t.TempDir()}
+	p := &project{t: t, dir: filepath.Join(t.TempDir(), "a project"), fakes: t.TempDir(), tools: t.TempDir()}
 	for _, command := range []string{
 		"awk", "bash", "cat", "chmod", "cksum", "cp", "curl", "cut", "df", "dirname", "env", "flock", "grep",
 		"gzip", "ln", "ls",
 		"mkdir", "mktemp", "mv", "od", "ps", "rm", "sed", "sha256sum", "sleep", "sort", "tail", "tar", "touch",
 		"tr", "uname", "wc",
 	} {
-		if found, err := exec.LookPath(command); err == nil {
-			require.NoError(t, os.Symlink(found, filepath.Join(p.tools, command)))
+		if path, err := exec.LookPath(command); err == nil {
+			require.NoError(t, os.Symlink(path, filepath.Join(p.tools, command)))
 		}
 	}
 	for _, script := range []string{"build.bash", "install", "language-go/pulumi-language-go"} {
@@ -71,13 +71,13 @@ func (p *project) read(name string) string {
 	return string(content)
 }
 
-// program puts a stand-in on PATH. Each call of it is noted in the file "calls".
-func (p *project) program(name, script string) {
+// fakeProgram puts a fake program on PATH. Every call to it is recorded in the file "calls".
+func (p *project) fakeProgram(name, script string) {
 	p.t.Helper()
 	script = "#!/usr/bin/env bash\necho \"" + name + " $*\" >>'" + p.file("calls") + "'\n" + script + "\n"
-	file := filepath.Join(p.standIns, name)
+	file := filepath.Join(p.fakes, name)
 	if err := os.Remove(file); err != nil {
-		// it may be a link to the machine's own program, which is not to be written to
+		// The file is removed first because it could be a link to a real program, which must not be overwritten.
 		require.ErrorIs(p.t, err, os.ErrNotExist)
 	}
 	require.NoError(p.t, os.WriteFile(file, []byte(script), 0o755))
@@ -88,7 +88,7 @@ func (p *project) calls() string {
 	return string(content)
 }
 
-// install runs tools/install from another folder and returns all it printed.
+// install runs tools/install from a different directory, and returns its combined output.
 func (p *project) install(args ...string) (string, error) {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), time.Minute)
@@ -96,9 +96,10 @@ func (p *project) install(args ...string) (string, error) {
 	command := exec.CommandContext(ctx, p.file("tools/install"), args...)
 	command.WaitDelay = time.Second
 	command.Dir = p.t.TempDir()
-	command.Env = append([]string{"PATH=" + p.standIns + ":" + p.tools, "HOME=" + command.Dir}, p.env...)
+	command.Env = append([]string{"PATH=" + p.fakes + ":" + p.tools, "HOME=" + command.Dir}, p.env...)
 	var output bytes.Buffer
-	command.Stdout, command.Stderr = &output, &output
+	command.Stdout = &output
+	command.Stderr = &output
 	err := command.Run()
 	return output.String(), err
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestModulesShareTheVersionsOfWhatTheyCompile keeps a cold `make up` from compiling Pulumi's SDK, and what
-// that imports, once for each module: Go's cache shares a compiled package only between builds in which all
-// that it imports has the same version. Not compared are golangci-lint and goreleaser, which have little in
-// common with the others.
-func TestModulesShareTheVersionsOfWhatTheyCompile(t *testing.T) {
+// The modules must require the same versions of their shared dependencies. Otherwise the first `make up`
+// would compile Pulumi's SDK and its imports once per module, because Go's cache reuses a compiled package
+// only if all of its imports have the same versions. golangci-lint and goreleaser are not compared, because
+// they share little with the other modules.
+func TestModulesRequireTheSameVersions(t *testing.T) {
 	const sdk, languageHost = "github.com/pulumi/pulumi/sdk/v3", "language-go/go.mod"
 	files := []string{"../go.mod", "../clients/go.mod", "pulumi/go.mod", "docker-provider/go.mod", languageHost}
 	examples, err := filepath.Glob("../examples/*/go.mod")
@@ -27,8 +27,9 @@ func TestModulesShareTheVersionsOfWhatTheyCompile(t *testing.T) {
 		required[file] = requirements(t, file)
 		assert.NotEmpty(t, required[file], file)
 	}
-	delete(required[languageHost], sdk) // newer ones do not contain the language host
-	assert.Empty(t, differences(required), "change the older ones with `go get MODULE@VERSION` in their folders")
+	delete(required[languageHost], sdk) // Newer versions of the SDK do not contain the language host.
+	assert.Empty(t, differences(required),
+		"upgrade the older versions with `go get MODULE@VERSION` in their directories")
 }
 
 func TestDifferencesOfVersionsAreFound(t *testing.T) {
@@ -39,7 +40,7 @@ func TestDifferencesOfVersionsAreFound(t *testing.T) {
 	}))
 }
 
-// requirements returns the version of each module that a go.mod requires, directly or not.
+// requirements returns the version of each module that a go.mod requires, directly or indirectly.
 func requirements(t *testing.T, file string) map[string]string {
 	t.Helper()
 	text, err := exec.Command("go", "mod", "edit", "-json", file).Output()
@@ -55,19 +56,20 @@ func requirements(t *testing.T, file string) map[string]string {
 	return versions
 }
 
-// differences describes the modules of which two files require different versions.
+// differences returns a message for each module that two files require in different versions.
 func differences(required map[string]map[string]string) []string {
-	var found []string
+	var messages []string
 	files := slices.Sorted(maps.Keys(required))
 	for i, file := range files {
 		for module, version := range required[file] {
 			for _, other := range files[i+1:] {
-				if another, shared := required[other][module]; shared && another != version {
-					found = append(found, fmt.Sprintf("%s: %s in %s, %s in %s", module, version, file, another, other))
+				if otherVersion, shared := required[other][module]; shared && otherVersion != version {
+					messages = append(messages,
+						fmt.Sprintf("%s: %s in %s, %s in %s", module, version, file, otherVersion, other))
 				}
 			}
 		}
 	}
-	slices.Sort(found)
-	return found
+	slices.Sort(messages)
+	return messages
 }

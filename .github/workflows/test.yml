@@ -17,7 +17,8 @@ jobs:
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", check-latest: true}
       - run: sudo apt-get update -q && sudo apt-get install -qy docker-registry python3-pika shellcheck
-      # tools/install takes the machine's Pulumi and its plugin. Without them it would build a stand-in.
+      # Install the official Pulumi CLI and Docker plugin. Otherwise tools/install would build a substitute
+      # plugin.
       - id: pinned
         run: |
           awk '$1 == "github.com/pulumi/pulumi/sdk/v3" { print "cli=" substr($2, 2) }
@@ -26,9 +27,9 @@ jobs:
         with:
           pulumi-version: ${{ steps.pinned.outputs.cli }}
       - run: pulumi plugin install resource docker ${{ steps.pinned.outputs.plugin }}
-      - name: Make sure that no stand-in is tested
+      - name: Check that the official Docker plugin is used
         run: make tools && test ! -e .warren/tools/.pulumi-resource-docker
-      # images/build pulls the official images wherever a registry answers.
+      # images/build pulls the official images when a registry is reachable.
       - run: make test
   govulncheck:
     runs-on: ubuntu-latest

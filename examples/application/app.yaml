@@ -1,10 +1,10 @@
-# The application of stack dev, in the format of RabbitMQ's definitions: docs/application.md.
+# The definitions for the dev stack, in RabbitMQ's definitions format. See docs/application.md.
 #
-# A direct exchange, a quorum queue of three replicas that holds 10,000 messages and rejects further ones, and
-# the binding between them. Messages that can't be processed go to a dead-letter queue instead of being dropped
-# or redelivered without end.
+# They declare a direct exchange that is bound to a quorum queue with three replicas. The queue holds up to
+# 10,000 messages and rejects any more. Messages that cannot be processed go to a dead-letter queue instead
+# of being dropped or redelivered forever.
 users:
-  # Its password is the stack's: `warren output users`.
+  # The stack generates the password. Run `warren output users` to see it.
   - name: app
 
 permissions:
@@ -30,10 +30,10 @@ queues:
       x-quorum-initial-group-size: 3
       x-max-length: 10000
       x-overflow: reject-publish
-      # The default since RabbitMQ 4.0. Older series redeliver without end.
+      # This is the default since RabbitMQ 4.0. Older series redeliver forever.
       x-delivery-limit: 20
       x-dead-letter-exchange: ha_dlx
-      # A message leaves this queue only once the dead-letter queue has confirmed it. Requires reject-publish.
+      # Remove a message only after the dead-letter queue has confirmed it. This requires reject-publish.
       x-dead-letter-strategy: at-least-once
   - name: ha_dead_letters
     vhost: /
@@ -51,8 +51,8 @@ bindings:
     destination: ha_dead_letters
 
 policies:
-  # Since RabbitMQ 4.3, dead letters arrive with their count of failed deliveries. With the usual limit of 20, the
-  # first reader that gives one back would delete it.
+  # Since RabbitMQ 4.3, dead-lettered messages keep their count of failed deliveries. With the default limit
+  # of 20, a message would be deleted the first time that a consumer returned it to this queue.
   - name: ha_dead_letters
     vhost: /
     pattern: ^ha_dead_letters$

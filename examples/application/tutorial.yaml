@@ -1,4 +1,5 @@
-# Exactly what the tutorial's setup_quorum_queues.py declares, so that the script can be run again.
+# These definitions exactly match the tutorial's setup_quorum_queues.py, so that the script can still be
+# run.
 exchanges:
   - name: ha_exchange
     vhost: /

@@ -1,9 +1,10 @@
-# Alertmanager from Debian's package, laid out as the official image: alertmanager and amtool on PATH, and data
-# in /alertmanager, which belongs to nobody.
+# Alertmanager from the Debian package, with the layout of the official image. alertmanager and amtool are
+# on PATH, and the data is in /alertmanager, which is owned by the user "nobody".
 ARG RELEASE
 FROM warren/debian:${RELEASE}
 
-# The package names its program after itself; the official image does not.
+# The package calls the binary prometheus-alertmanager, so add a link with the name that the official image
+# uses.
 RUN printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d \
  && chmod 0755 /usr/sbin/policy-rc.d \
  && apt-get update -q \

@@ -1,5 +1,5 @@
-# Celery from Debian's packages. Only tests use it: they migrate and restore a real application. From version
-# 5.5 on, Celery can keep countdown tasks in quorum queues with a TTL.
+# Celery from the Debian packages. Only tests use this image, to migrate and restore a real application.
+# Since version 5.5, Celery can store countdown tasks in quorum queues with a TTL.
 ARG RELEASE
 FROM warren/debian:${RELEASE}
 ARG SERIES

@@ -1,4 +1,5 @@
-# A library that gives the programs into which it is loaded another clock, to be copied into a node's container.
+# Provides libfaketime, which shifts the clock of any program that loads it. The library is copied into a
+# node's container to inject clock faults.
 ARG RELEASE
 FROM warren/debian:${RELEASE}
 

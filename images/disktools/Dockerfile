@@ -1,4 +1,5 @@
-# A disk that can be told to break its promises, for a node's volume to lie on.
+# Provides a simulated disk that can be made to misbehave. A node's volume is placed on it to inject storage
+# faults.
 ARG RELEASE
 FROM warren/debian:${RELEASE}
 

@@ -1,5 +1,5 @@
-# The programs of the newest Docker that Debian has, in /engine. Only the lab uses this image, and never runs
-# it: it copies the programs out, and runs them with the runc of its own machine.
+# Contains the binaries of the newest Docker version in Debian, in /engine. Only the lab uses this image. It
+# never runs the image, but copies the binaries out and runs them with the runc of its own machine.
 ARG RELEASE
 FROM warren/debian:${RELEASE}
 

@@ -1,5 +1,5 @@
-# HAProxy from Debian's package, laid out as the official image: user haproxy, configuration in
-# /usr/local/etc/haproxy.
+# HAProxy from the Debian package, with the layout of the official image. The user is haproxy, and the
+# configuration is in /usr/local/etc/haproxy.
 ARG RELEASE
 FROM warren/debian:${RELEASE}
 ARG SERIES
@@ -12,6 +12,6 @@ RUN printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d \
  && mkdir -p /usr/local/etc/haproxy
 
 ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
-# SIGUSR1 asks HAProxy to stop listening and to let running sessions end.
+# On SIGUSR1, HAProxy stops listening and waits for the open sessions to finish.
 STOPSIGNAL SIGUSR1
 CMD ["haproxy", "-W", "-db", "-f", "/usr/local/etc/haproxy/haproxy.cfg"]

@@ -1,4 +1,4 @@
-# keepalived from Debian's package, with what finds the interface that has an address.
+# keepalived from the Debian package. iproute2 is included to find the interface that has a given address.
 ARG RELEASE
 FROM warren/debian:${RELEASE}
 

@@ -1,4 +1,5 @@
-# Packet filters and traffic shaping, for a container that joins the network namespace of another one.
+# Packet filtering and traffic shaping tools. The container joins the network namespace of the container
+# that it disrupts.
 ARG RELEASE
 FROM warren/debian:${RELEASE}
 

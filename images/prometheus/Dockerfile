@@ -1,5 +1,5 @@
-# Prometheus from Debian's package, laid out as the official image: prometheus and promtool on PATH, and data in
-# /prometheus, which belongs to nobody.
+# Prometheus from the Debian package, with the layout of the official image. prometheus and promtool are on
+# PATH, and the data is in /prometheus, which is owned by the user "nobody".
 ARG RELEASE
 FROM warren/debian:${RELEASE}
 

@@ -1,12 +1,14 @@
-# RabbitMQ from Debian's packages, with what the official image offers: user rabbitmq, the server and its
-# command line tools on PATH, home in /var/lib/rabbitmq, and the log on standard output.
+# RabbitMQ from the Debian packages, set up like the official image. The user is rabbitmq, the server and
+# its command-line tools are on PATH, the home directory is /var/lib/rabbitmq, and the log goes to standard
+# output.
 ARG RELEASE
 FROM warren/debian:${RELEASE}
-# Debian's testing release moves on to other series, and a node's data do not follow everywhere.
+# Pin the series, because Debian's testing release moves on, and a node's data cannot be upgraded to every
+# series.
 ARG SERIES
 
-# policy-rc.d keeps the package from starting a broker while the image is built. No cookie may come with an
-# image: everyone who has the image would know it.
+# policy-rc.d prevents the package from starting a broker during the build. The image must not contain an
+# Erlang cookie, because everyone with the image would know it.
 RUN printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d \
  && chmod 0755 /usr/sbin/policy-rc.d \
  && apt-get update -q \
@@ -17,8 +19,9 @@ RUN printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d \
  && mkdir -p /etc/rabbitmq/conf.d \
  && chown -R rabbitmq:rabbitmq /var/lib/rabbitmq /etc/rabbitmq
 
-# The directory of the plain scripts goes first: Debian's wrappers in /usr/sbin change user and directory,
-# which the official image's do not. HOME is where every user of the container finds the Erlang cookie.
+# The directory with the plain scripts comes first on PATH. Debian's wrappers in /usr/sbin change the user
+# and the working directory, which the scripts in the official image do not. HOME is set so that every user
+# in the container finds the Erlang cookie.
 ENV PATH=/usr/lib/rabbitmq/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     HOME=/var/lib/rabbitmq \
     LANG=C.UTF-8 \

@@ -1,5 +1,5 @@
-// Package enginetest is a fake Docker engine for tests. It speaks the engine's API, so that the real client
-// is tested with the code that uses it.
+// Package enginetest provides a fake Docker engine for tests. The fake implements the engine's HTTP API, so
+// the real client is tested together with the code that uses it.
 package enginetest
 
 import (
@@ -33,7 +33,8 @@ import (
 	"warren/topology"
 )
 
-// apiVersion is that of Docker 20.10. Clients put it before the paths of all requests but the first.
+// apiVersion is the API version of Docker 20.10. Clients prefix it to the path of every request except the
+// first.
 const apiVersion = "1.41"
 
 // emptyDataDirectory is what package datadir reads from an empty volume or directory on a large disk.
@@ -42,77 +43,81 @@ const emptyDataDirectory = "0 1 1000000000000\n\n\n\n"
 // createdID is the ID of every container that a Fake creates.
 const createdID = "created"
 
-// Fake is a Docker engine with plenty of everything, which writes down what it is asked for. It is remote by
-// default, so that this machine's ports and disk don't matter.
+// Fake is a Docker engine that has ample resources and records the requests that it receives. By default it
+// appears to be remote, so that the ports and disks of the test machine do not matter.
 type Fake struct {
-	// Answers take the place of the usual ones, by patterns of http.ServeMux such as "GET /containers/json".
+	// Handlers overrides the default handlers. The keys are http.ServeMux patterns, such as "GET
+	// /containers/json".
 	Answers map[string]http.HandlerFunc
-	// Down is why the engine does not answer.
+	// Down, if set, is the error with which every connection attempt fails.
 	Down error
-	// Local makes it an engine of this machine.
+	// Local makes the engine appear to run on this machine.
 	Local bool
-	// Unused reports that Pulumi uses another engine.
+	// Unused simulates that Pulumi is using a different engine, so that Pulumi's network is not found here.
 	Unused bool
-	// Memory is what its machine has, in bytes. 0 means plenty.
+	// Memory is the memory of the engine's machine in bytes. The default is 64 GiB.
 	Memory int64
-	// Root is the folder of the engine's data.
+	// Root is the engine's data directory.
 	Root string
-	// Missing are images that are not there, and what their registry says about them.
+	// Missing maps each image that is not present to the error from pulling it, or to nil if it can be pulled.
 	Missing map[string]error
-	// Containers are those on the engine.
+	// Containers lists the containers on the engine.
 	Containers []container.Summary
-	// Volumes is how many nodes have a volume: rabbit1, rabbit2 and so on.
+	// Volumes is the number of node volumes, which belong to rabbit1, rabbit2 and so on.
 	Volumes int
-	// Networks are the networks with the stack's label, VolumeLabels further labels of the volumes.
+	// Networks lists the networks that have the stack's label. VolumeLabels contains additional labels for the
+	// volumes.
 	Networks     []network.Network
 	VolumeLabels map[string]string
-	// Publishes are the ports that containers are configured to publish, by the container's ID.
+	// PublishedPorts lists the ports that each container is configured to publish, by container ID.
 	Publishes map[string][]int
-	// Logs are the logs of containers by name. Only one that the engine has created exists without a log.
+	// Logs contains the log of each container, by name. Requesting any other log fails, unless the fake has
+	// created the container.
 	Logs map[string]string
-	// Files are the files that every container has, by path.
+	// Files contains the files that every container has, by path.
 	Files map[string]string
-	// States are what inspecting a container finds, one after the other. The last one stays. Without any,
-	// containers with names of Warren's run and are healthy, or are jobs that have succeeded, and
-	// there are no others.
+	// States lists the results of successive container inspections. The last result is repeated. If States is
+	// empty, only containers whose names start with "warren-" exist. They are running and healthy, except for
+	// jobs, which have succeeded.
 	States []State
-	// Run says what a command in a container prints, and its exit status. Without it, each succeeds silently.
+	// Run returns the output and exit status of a command in a container. If it is nil, every command succeeds
+	// silently.
 	Run func(command []string) (printed string, status int)
 
-	// Removed are the containers that were removed, Killed those that were sent a signal, and so on.
+	// These fields record the containers that were removed, sent a signal, started and stopped.
 	Removed, Killed, Started, Stopped []string
-	// Execs are the commands that were run.
+	// Execs records the commands that were run.
 	Execs []container.ExecCreateRequest
 
 	mu       sync.Mutex
 	mux      *http.ServeMux
 	requests []string
-	results  []engine.Result // of Execs
+	results  []engine.Result // The results of Execs, in the same order.
 }
 
-// State is what inspecting a container finds.
+// State is the result of inspecting a container.
 type State struct {
 	Restarts int
 	Health   container.HealthStatus
-	// Exited reports that the container has ended, with ExitCode.
+	// Exited reports whether the container has exited. ExitCode is its exit status.
 	Exited   bool
 	ExitCode int
 	Labels   map[string]string
 }
 
-// Prints returns a Fake's Run by which commands succeed and print texts, one after the other. The last one
-// stays.
+// Prints returns a function for Fake.Run that makes successive commands succeed with the given outputs. The
+// last output is repeated.
 func Prints(texts ...string) func([]string) (string, int) {
 	var mu sync.Mutex
 	return func([]string) (string, int) {
 		mu.Lock()
 		defer mu.Unlock()
-		return next(&texts), 0
+		return popOrRepeat(&texts), 0
 	}
 }
 
-// next takes the first of some values, unless it is the last.
-func next[T any](values *[]T) T {
+// popOrRepeat returns the first value, and removes it from the slice unless it is the only value left.
+func popOrRepeat[T any](values *[]T) T {
 	first := (*values)[0]
 	if len(*values) > 1 {
 		*values = (*values)[1:]
@@ -120,7 +125,8 @@ func next[T any](values *[]T) T {
 	return first
 }
 
-// Start has the engine answer at a port until the test ends, and returns where. DOCKER_HOST names it as well.
+// Start serves the engine on a TCP port until the test ends. It sets DOCKER_HOST to the address, and
+// returns the address.
 func (f *Fake) Start(t *testing.T) string {
 	t.Helper()
 	server := httptest.NewServer(f)
@@ -131,8 +137,8 @@ func (f *Fake) Start(t *testing.T) string {
 	return address
 }
 
-// On returns a client of the engine as that of a host. It needs no port, so that it works in a bubble of
-// package synctest, and leaves nothing to be closed.
+// ClientFor returns a client that treats the fake as the engine of the named host. The client uses
+// in-memory connections, so it works in a synctest bubble and does not need to be closed.
 func (f *Fake) On(host string) *engine.Client {
 	address := "tcp://elsewhere:2375"
 	if f.Local {
@@ -141,27 +147,27 @@ func (f *Fake) On(host string) *engine.Client {
 	docker, err := client.New(client.WithHost(address), client.WithAPIVersion(apiVersion),
 		client.WithDialContext(f.dial))
 	if err != nil {
-		panic(err) // the options are constant
+		panic(err) // The options are always valid.
 	}
 	return &engine.Client{Client: docker, Host: host}
 }
 
-// Client returns a client of the engine, as On does.
+// Client returns a client without a host name. See [Fake.ClientFor].
 func (f *Fake) Client() *engine.Client { return f.On("") }
 
-// Group returns the engine as the only one of a stack.
+// Group returns an engine group that contains only the fake.
 func (f *Fake) Group() engine.Group { return engine.Group{f.Client()} }
 
-// dial returns a connection in memory that serves one request.
+// dial returns an in-memory connection that serves one request.
 func (f *Fake) dial(context.Context, string, string) (net.Conn, error) {
 	if f.Down != nil {
 		return nil, f.Down
 	}
-	ours, theirs := net.Pipe()
-	server := &http.Server{Handler: f} //nolint:gosec // nobody else can connect
+	clientConn, serverConn := net.Pipe()
+	server := &http.Server{Handler: f} //nolint:gosec // Nothing else can connect.
 	server.SetKeepAlivesEnabled(false)
-	go server.Serve(&pipeListener{conn: theirs}) //nolint:errcheck // it ends when it has accepted the pipe
-	return ours, nil
+	go server.Serve(&pipeListener{conn: serverConn}) //nolint:errcheck // Serve returns after accepting the pipe.
+	return clientConn, nil
 }
 
 // pipeListener accepts one connection.
@@ -181,14 +187,14 @@ func (l *pipeListener) Accept() (net.Conn, error) {
 func (l *pipeListener) Close() error   { return nil }
 func (l *pipeListener) Addr() net.Addr { return l.conn.LocalAddr() }
 
-// Requests are those that were made, such as "DELETE /containers/x".
+// Requests returns the requests received so far, such as "DELETE /containers/x".
 func (f *Fake) Requests() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.requests)
 }
 
-// ServeHTTP answers a request of the engine's API.
+// ServeHTTP handles a request to the Docker API.
 func (f *Fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r.URL.Path = strings.TrimPrefix(r.URL.Path, "/v"+apiVersion)
 	f.mu.Lock()
@@ -202,12 +208,12 @@ func (f *Fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.mux.ServeHTTP(w, r)
 }
 
-// Says returns an answer of JSON.
-func Says(answer string) http.HandlerFunc {
-	return func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, answer) }
+// RespondJSON returns a handler that responds with the given JSON text.
+func Says(body string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }
 }
 
-// Fails returns an answer with a status and what is wrong.
+// RespondError returns a handler that responds with an error status and message.
 func Fails(status int, message string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)
@@ -215,33 +221,34 @@ func Fails(status int, message string) http.HandlerFunc {
 	}
 }
 
-// Missing answers that there is no such thing.
+// NotFound is a handler that responds with status 404.
 func Missing(w http.ResponseWriter, r *http.Request) {
 	Fails(http.StatusNotFound, "no such thing")(w, r)
 }
 
-// Frame is text on a stream, as the engine sends the output of what has no terminal.
+// Frame encodes text as one frame of the multiplexed stream that Docker uses for containers without a
+// terminal.
 func Frame(stream stdcopy.StdType, text string) string {
 	return string(binary.BigEndian.AppendUint32([]byte{byte(stream), 0, 0, 0}, uint32(len(text)))) + text
 }
 
 func (f *Fake) routes() *http.ServeMux {
-	answers := map[string]http.HandlerFunc{
+	handlers := map[string]http.HandlerFunc{
 		"/":                              Says("{}"),
-		"GET /info":                      f.json(f.info),
-		"GET /images/":                   f.json(f.inspectImage),
-		"POST /images/create":            f.json(f.pull),
-		"GET /volumes":                   f.json(f.listVolumes),
-		"GET /networks":                  f.json(f.listNetworks),
-		"GET /containers/json":           f.json(f.listContainers),
-		"GET /containers/{name}/json":    f.json(f.inspect),
+		"GET /info":                      f.jsonHandler(f.info),
+		"GET /images/":                   f.jsonHandler(f.inspectImage),
+		"POST /images/create":            f.jsonHandler(f.pull),
+		"GET /volumes":                   f.jsonHandler(f.listVolumes),
+		"GET /networks":                  f.jsonHandler(f.listNetworks),
+		"GET /containers/json":           f.jsonHandler(f.listContainers),
+		"GET /containers/{name}/json":    f.jsonHandler(f.inspect),
 		"GET /containers/{name}/logs":    f.logs,
 		"GET /containers/{name}/archive": f.archive,
 		"POST /containers/create":        Says(`{"Id": "` + createdID + `"}`),
-		"POST /containers/{name}/start":  f.note(&f.Started),
-		"POST /containers/{name}/stop":   f.note(&f.Stopped),
-		"POST /containers/{name}/kill":   f.note(&f.Killed),
-		"DELETE /containers/{name}":      f.note(&f.Removed),
+		"POST /containers/{name}/start":  f.recordName(&f.Started),
+		"POST /containers/{name}/stop":   f.recordName(&f.Stopped),
+		"POST /containers/{name}/kill":   f.recordName(&f.Killed),
+		"DELETE /containers/{name}":      f.recordName(&f.Removed),
 		"POST /containers/{name}/wait":   Says(`{"StatusCode": 0}`),
 		"POST /containers/{name}/exec":   f.createExec,
 		"POST /containers/{name}/attach": func(w http.ResponseWriter, r *http.Request) { upgrade(w, r, "") },
@@ -250,31 +257,31 @@ func (f *Fake) routes() *http.ServeMux {
 			fmt.Fprintf(w, `{"ExitCode": %d}`, f.resultOf(r).ExitCode)
 		},
 	}
-	maps.Copy(answers, f.Answers)
+	maps.Copy(handlers, f.Answers)
 	mux := http.NewServeMux()
-	for pattern, answer := range answers {
-		mux.HandleFunc(pattern, answer)
+	for pattern, handler := range handlers {
+		mux.HandleFunc(pattern, handler)
 	}
 	return mux
 }
 
-// json answers with what a function returns, which it calls under the lock.
-func (f *Fake) json(answer func(*http.Request) (any, error)) http.HandlerFunc {
+// jsonHandler returns a handler that calls respond while holding the lock, and encodes its result as JSON.
+func (f *Fake) jsonHandler(respond func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		value, err := answer(r)
+		value, err := respond(r)
 		if err != nil {
 			Fails(errhttp.ToHTTP(err), err.Error())(w, r)
 			return
 		}
-		_ = json.NewEncoder(w).Encode(value) // the client tells if it has not got all
+		_ = json.NewEncoder(w).Encode(value) // The client reports a truncated response.
 	}
 }
 
-// note adds the container of a request to a list.
-func (f *Fake) note(names *[]string) http.HandlerFunc {
-	return f.json(func(r *http.Request) (any, error) {
+// recordName returns a handler that appends the name of the request's container to a list.
+func (f *Fake) recordName(names *[]string) http.HandlerFunc {
+	return f.jsonHandler(func(r *http.Request) (any, error) {
 		*names = append(*names, r.PathValue("name"))
 		return nil, nil
 	})
@@ -284,7 +291,7 @@ func (f *Fake) info(*http.Request) (any, error) {
 	return system.Info{MemTotal: cmp.Or(f.Memory, 64<<30), DockerRootDir: f.Root, Architecture: "x86_64"}, nil
 }
 
-// imageOf is the image in a path such as /images/library/rabbitmq:4/json.
+// imageOf returns the image name from a request path such as /images/library/rabbitmq:4/json.
 func imageOf(r *http.Request) string {
 	_, name, _ := strings.Cut(r.URL.Path[1:], "/")
 	return strings.TrimSuffix(name, "/json")
@@ -297,7 +304,7 @@ func (f *Fake) inspectImage(r *http.Request) (any, error) {
 	return struct{}{}, nil
 }
 
-// pull gets a missing image, unless its registry has an error for it.
+// pull makes a missing image available, unless Missing contains an error for it.
 func (f *Fake) pull(r *http.Request) (any, error) {
 	image := strings.TrimPrefix(r.FormValue("fromImage"), "docker.io/library/") + ":" + r.FormValue("tag")
 	if err := f.Missing[image]; err != nil {
@@ -321,16 +328,18 @@ func (f *Fake) listVolumes(*http.Request) (any, error) {
 	return list, nil
 }
 
-// filter returns the values that a request for a list asks for by a term.
-func filter(r *http.Request, term string) []string {
+// filterValues returns the values of one filter in a list request.
+func filterValues(r *http.Request, term string) []string {
 	var filters client.Filters
-	_ = json.Unmarshal([]byte(r.FormValue("filters")), &filters) // there may be none
+	_ = json.Unmarshal([]byte(r.FormValue("filters")), &filters) // The parameter is optional.
 	return slices.Collect(maps.Keys(filters[term]))
 }
 
-// listNetworks lists the networks of the stack, or finds one that Pulumi has made by its ID.
+// listNetworks lists the stack's networks or, if the request filters by ID, finds the network that Pulumi
+// has created.
 func (f *Fake) listNetworks(r *http.Request) (any, error) {
-	switch ids := filter(r, "id"); {
+	ids := filterValues(r, "id")
+	switch {
 	case len(ids) == 0:
 		return f.Networks, nil
 	case f.Unused:
@@ -340,20 +349,21 @@ func (f *Fake) listNetworks(r *http.Request) (any, error) {
 	}
 }
 
-// listContainers lists containers by their labels.
+// listContainers lists the containers that match the request's label filters.
 func (f *Fake) listContainers(r *http.Request) (any, error) {
 	return slices.DeleteFunc(slices.Clone(f.Containers), func(c container.Summary) bool {
-		return slices.ContainsFunc(filter(r, "label"), func(label string) bool {
+		return slices.ContainsFunc(filterValues(r, "label"), func(label string) bool {
 			key, wanted, hasValue := strings.Cut(label, "=")
-			value, has := c.Labels[key]
-			return !has || hasValue && value != wanted
+			value, hasLabel := c.Labels[key]
+			return !hasLabel || hasValue && value != wanted
 		})
 	}), nil
 }
 
-// inspect returns the next state, or what the container is configured to publish.
+// inspect returns the container's published ports if they are configured, and otherwise the next state.
 func (f *Fake) inspect(r *http.Request) (any, error) {
-	name, state := r.PathValue("name"), State{Health: container.Healthy}
+	name := r.PathValue("name")
+	state := State{Health: container.Healthy}
 	bindings := network.PortMap{}
 	ports, publishes := f.Publishes[name]
 	switch {
@@ -363,7 +373,7 @@ func (f *Fake) inspect(r *http.Request) (any, error) {
 			bindings[network.MustParsePort(port)] = []network.PortBinding{{HostPort: port}}
 		}
 	case len(f.States) > 0:
-		state = next(&f.States)
+		state = popOrRepeat(&f.States)
 	case !strings.HasPrefix(name, "warren-"):
 		return nil, errdefs.ErrNotFound
 	default:
@@ -396,50 +406,51 @@ func (f *Fake) logs(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, Frame(stdcopy.Stdout, log))
 }
 
-// archive answers with one of Files, as a tar archive.
+// archive responds with a tar archive that contains the requested entry of Files.
 func (f *Fake) archive(w http.ResponseWriter, r *http.Request) {
 	content := f.Files[r.FormValue("path")]
 	w.Header().Set("X-Docker-Container-Path-Stat", "e30=") // {} in base64
 	archive := tar.NewWriter(w)
-	_ = archive.WriteHeader(&tar.Header{Name: "file", Size: int64(len(content))}) // the client tells of errors
+	_ = archive.WriteHeader(&tar.Header{Name: "file", Size: int64(len(content))}) // The client reports errors.
 	_, _ = io.WriteString(archive, content)
 }
 
-// createExec runs a command in a container. What it printed is asked for later.
+// createExec runs a command in a container, and stores its output for a later attach request.
 func (f *Fake) createExec(w http.ResponseWriter, r *http.Request) {
-	var asked container.ExecCreateRequest
-	if err := json.NewDecoder(r.Body).Decode(&asked); err != nil {
+	var request container.ExecCreateRequest
+	if err := json.NewDecoder(r.Body).Decode(&request); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 	var result engine.Result
 	if f.Run != nil {
-		result.Stdout, result.ExitCode = f.Run(asked.Cmd)
-	} else if strings.Contains(strings.Join(asked.Cmd, " "), topology.LocationFile) {
+		result.Stdout, result.ExitCode = f.Run(request.Cmd)
+	} else if strings.Contains(strings.Join(request.Cmd, " "), topology.LocationFile) {
 		result.Stdout = emptyDataDirectory
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	fmt.Fprintf(w, `{"Id": "%d"}`, len(f.results))
-	f.Execs, f.results = append(f.Execs, asked), append(f.results, result)
+	f.Execs = append(f.Execs, request)
+	f.results = append(f.results, result)
 }
 
-// resultOf is that of the command that a request is about.
+// resultOf returns the result of the command that the request refers to.
 func (f *Fake) resultOf(r *http.Request) engine.Result {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	id, _ := strconv.Atoi(r.PathValue("id")) // which the engine has given
+	id, _ := strconv.Atoi(r.PathValue("id")) // The ID comes from createExec.
 	return f.results[id]
 }
 
-// attachExec prints what a command has printed, over the connection itself.
+// attachExec sends a command's output over the hijacked connection.
 func (f *Fake) attachExec(w http.ResponseWriter, r *http.Request) {
 	upgrade(w, r, f.resultOf(r).Stdout)
 }
 
-// upgrade takes over the connection of a request, and sends a text on it as standard output.
+// upgrade hijacks the connection of a request, and sends text over it as standard output.
 func upgrade(w http.ResponseWriter, r *http.Request, stdout string) {
-	_, _ = io.Copy(io.Discard, r.Body) // a connection that is closed before that loses the answer
+	_, _ = io.Copy(io.Discard, r.Body) // Closing with an unread body would lose the response.
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)

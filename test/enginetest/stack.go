@@ -15,8 +15,8 @@ import (
 // Stack is the name of the stack that a Fake's containers and volumes belong to.
 const Stack = "test"
 
-// Nodes returns the running containers of nodes rabbit1, rabbit2 and so on, each with a health such as
-// "healthy".
+// Nodes returns running containers for rabbit1, rabbit2 and so on, one for each of the given health states,
+// such as "healthy".
 func Nodes(health ...string) []container.Summary {
 	var containers []container.Summary
 	for i, h := range health {
@@ -36,18 +36,20 @@ func Nodes(health ...string) []container.Summary {
 	return containers
 }
 
-// Open opens a stack. One without hosts is on the engine that was started last.
+// Open opens a stack with the given configuration. A stack without hosts uses the most recently started
+// Fake.
 func Open(t *testing.T, config topology.Config) *cluster.Cluster {
 	t.Helper()
-	described, err := stackconfig.New(Stack, config)
+	description, err := stackconfig.New(Stack, config)
 	require.NoError(t, err)
-	c, err := cluster.Open(described.Outputs(topology.Secrets{}))
+	c, err := cluster.Open(description.Outputs(topology.Secrets{}))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
 
-// Hosts are three hosts, each in a zone of its own. Only the first has an engine that may answer.
+// Hosts returns three hosts in different zones. The first host uses the given engine, and the engines of
+// the other two are unreachable.
 func Hosts(engine string) []topology.Host {
 	return []topology.Host{
 		{Name: "h1", Zone: "a", Engine: engine, Address: "192.0.2.1"},

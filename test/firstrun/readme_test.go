@@ -22,7 +22,7 @@ import (
 // readme is the section "The first five minutes" of the README.
 type readme struct {
 	text string
-	// The content of its code blocks, in their order.
+	// These fields contain the section's code blocks, in order.
 	start, initOnHosts, publisher, breakAndDelete string
 }
 
@@ -37,24 +37,25 @@ func readReadme(t *testing.T) readme {
 	return readme{section, blocks[0][1], blocks[1][1], blocks[2][1], blocks[3][1]}
 }
 
-// follow runs the commands of a code block, and returns their output. Warren is already installed.
+// follow runs the commands in a code block and returns their output. It skips the installation command,
+// because Warren is already installed.
 func (u *user) follow(block string) string {
 	u.t.Helper()
-	var shown strings.Builder
+	var output strings.Builder
 	for line := range strings.Lines(block) {
 		command := strings.TrimSpace(line)
 		if strings.Contains(command, "sudo install") {
 			continue
 		}
-		shown.WriteString(u.run(command))
+		output.WriteString(u.run(command))
 		if _, dir, found := strings.Cut(command, "&& cd "); found {
 			u.dir = filepath.Join(u.dir, dir)
 		}
 	}
-	return shown.String()
+	return output.String()
 }
 
-// runQuoted runs a command that the README contains in its text.
+// runQuoted runs a command, after checking that the README quotes it in its text.
 func (u *user) runQuoted(r readme, command string) {
 	u.t.Helper()
 	require.Contains(u.t, r.text, "`"+command+"`")
@@ -64,42 +65,43 @@ func (u *user) runQuoted(r readme, command string) {
 // assertNothingToDo asserts that another deployment neither transfers an image nor changes a resource.
 func (u *user) assertNothingToDo() {
 	u.t.Helper()
-	shown := u.run("warren up -- --expect-no-changes")
-	assert.NotRegexp(u.t, "Copied|Pulling|Testing the image|warning", shown)
+	output := u.run("warren up -- --expect-no-changes")
+	assert.NotRegexp(u.t, "Copied|Pulling|Testing the image|warning", output)
 }
 
 func TestFirstRunOnOneMachine(t *testing.T) {
 	lab, registry := newLab(t, "first", hosts.Docker{Newest: true, ContainerdStore: true, IPv6: true})
-	u, readme := newUser(t, lab), readReadme(t)
+	u := newUser(t, lab)
+	readme := readReadme(t)
 
-	shown := u.follow(readme.start)
-	assert.Contains(t, shown, "Pulling "+topology.OfficialImage)
-	assert.Contains(t, shown, question)
-	assert.Contains(t, shown, "Nothing is wrong")
-	assert.NotContains(t, shown, "was not checked")
+	output := u.follow(readme.start)
+	assert.Contains(t, output, "Pulling "+topology.OfficialImage)
+	assert.Contains(t, output, confirmationPrompt)
+	assert.Contains(t, output, "Nothing is wrong")
+	assert.NotContains(t, output, "was not checked")
 	require.NoError(t, os.WriteFile(filepath.Join(u.dir, "send.py"), []byte(readme.publisher), 0o644))
 	u.runQuoted(readme, "warren output amqpUrl | python3 send.py")
 	assert.Equal(t, "true", strings.TrimSpace(u.run("docker network inspect warren-prod -f '{{.EnableIPv6}}'")))
 	u.assertNothingToDo()
 
-	t.Log("the official layout leaves no anonymous volume and no log file, and the log is quiet")
+	t.Log("with the official image layout, there are no anonymous volumes, no log files and no log noise")
 	assert.NotRegexp(t, "[0-9a-f]{64}", u.run("docker volume ls"))
 	assert.Empty(t, u.run("docker exec warren-prod-rabbit1 find /var/log/rabbitmq -type f -size +0"))
 	assert.NotContains(t, u.run("docker logs --tail 10 warren-prod-rabbit1"), "'warren-agent' authenticated")
 
-	t.Log("an image that cannot be pulled gets one clear message")
+	t.Log("an image that cannot be pulled produces a clear error")
 	u.checkPullErrors(registry)
 
-	t.Log("an upgrade to an image that is not pulled yet shows its warning before the question")
+	t.Log("an upgrade to an image that has not been pulled shows its warning before the confirmation prompt")
 	const next = "rabbitmq:4.3.7-management"
 	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", topology.DefaultImage)), "private/"+next)
 	u.set("warren:image", registry.address+"/private/"+next)
 	u.logIn(registry)
-	shown, _ = u.try("warren up", "no") // Pulumi's exit status depends on its version.
-	before, _, asked := strings.Cut(shown, question)
-	assert.True(t, asked, shown)
+	output, _ = u.try("warren up", "no") // Pulumi's exit status depends on its version.
+	before, _, prompted := strings.Cut(output, confirmationPrompt)
+	assert.True(t, prompted, output)
 	assert.Contains(t, before, "The only way back is a backup")
-	assert.NotContains(t, shown, registryPassword)
+	assert.NotContains(t, output, registryPassword)
 	u.set("warren:image", topology.OfficialImage)
 
 	require.Contains(t, readme.text, "`warren:memoryLimit: 768MiB`")
@@ -110,8 +112,8 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	assert.Contains(t, u.run("warren consume --count 1"), "consumed 1")
 
 	u.set("warren:protect", "false")
-	shown = u.follow(readme.breakAndDelete)
-	assert.NotContains(t, shown, "pulumi stack rm")
+	output = u.follow(readme.breakAndDelete)
+	assert.NotContains(t, output, "pulumi stack rm")
 	assertEmpty(t, lab)
 }
 
@@ -123,7 +125,7 @@ func (u *user) checkPullErrors(r registry) {
 		"127.0.0.1:1/rabbitmq:4.3.6":           "the engine cannot reach 127.0.0.1:1",
 	} {
 		u.set("warren:image", image)
-		assert.Contains(u.t, u.fails("warren preview"), reason)
+		assert.Contains(u.t, u.mustFail("warren preview"), reason)
 	}
 }
 
@@ -137,7 +139,8 @@ func (u *user) logIn(r registry) {
 func TestFirstRunOnThreeHosts(t *testing.T) {
 	lab, _ := newLab(t, "first3", hosts.Docker{Newest: true, ContainerdStore: true},
 		hosts.Docker{Newest: true, IPv6: true}, hosts.Docker{Newest: true, ContainerdStore: true, IPv6: true})
-	u, readme := newUser(t, lab), readReadme(t)
+	u := newUser(t, lab)
+	readme := readReadme(t)
 	install, deploy, found := strings.Cut(readme.start, "warren init prod")
 	require.True(t, found)
 	_, deploy, _ = strings.Cut(deploy, "\n")
@@ -147,7 +150,8 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	}
 	u.follow(install + strings.NewReplacer(addresses...).Replace(readme.initOnHosts))
 
-	t.Log("with nothing pulled, a closed port and a nearly full disk are refused before anything is created")
+	t.Log("even without any images, a closed port and a nearly full disk are reported before anything is " +
+		"created")
 	setFirewall := func(action string) {
 		output, err := lab.Hosts[1].Command(t.Context(), "iptables", "-w", "-t", "raw", action, "PREROUTING",
 			"-s", lab.Hosts[0].Address.String(), "-p", "tcp", "--dport", "25672", "-j", "DROP").CombinedOutput()
@@ -158,21 +162,21 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	require.NoError(t, err)
 	volumes := filepath.Join(info.DockerRootDir, "volumes")
 	require.NoError(t, syscall.Mount("small", volumes, "tmpfs", 0, "size=100m"))
-	shown := u.fails("warren up")
-	assert.Regexp(t, `host h2 can't be reached at \S+ from host h1, port 25672`, shown)
-	assert.Regexp(t, `host h3: \S+ has 0.1 GiB of free disk space`, shown)
-	assert.NotContains(t, shown, question)
+	output := u.mustFail("warren up")
+	assert.Regexp(t, `host h2 can't be reached at \S+ from host h1, port 25672`, output)
+	assert.Regexp(t, `host h3: \S+ has 0.1 GiB of free disk space`, output)
+	assert.NotContains(t, output, confirmationPrompt)
 	assertEmpty(t, lab)
 	setFirewall("-D")
 	require.NoError(t, syscall.Unmount(volumes, 0))
 
-	shown = u.follow(deploy)
-	assert.Contains(t, shown, "Nothing is wrong")
-	assert.NotContains(t, shown, "was not checked")
+	output = u.follow(deploy)
+	assert.Contains(t, output, "Nothing is wrong")
+	assert.NotContains(t, output, "was not checked")
 	u.run("warren produce --count 1")
 	u.assertNothingToDo()
 
-	t.Log("a host that is not reached over SSH is off")
+	t.Log("a deployment works while a host that is not reached over SSH is powered off")
 	u.run(fmt.Sprintf("sed -i 's|%s|%s|' Pulumi.prod.yaml", lab.Hosts[2].SSH, u.allowEngine(lab.Hosts[2])))
 	u.run("warren up")
 	require.NoError(t, lab.PowerOff(t.Context(), lab.Hosts[2]))

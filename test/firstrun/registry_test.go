@@ -27,18 +27,22 @@ import (
 	"warren/topology"
 )
 
-// The login for the repositories below private/.
-const registryUser, registryPassword = "reader", "s3cret-of-the-registry"
+// The credentials for the repositories under private/.
+const (
+	registryUser     = "reader"
+	registryPassword = "s3cret-of-the-registry"
+)
 
-// registry is Debian's docker-registry. The engines of a lab use it as their mirror of the default registry.
-// It is read through a proxy, which requires a login below private/ and has exceeded its rate limit below
-// limited/.
+// registry is an instance of Debian's docker-registry, which the lab's engines use as a mirror of the
+// default registry. They pull through a proxy that requires a login under private/, and reports an exceeded
+// rate limit under limited/.
 type registry struct {
-	// address is where the lab's engines reach it, and local where this machine's engine pushes to it.
+	// address is the address that the lab's engines pull from, and local is the address that this machine's
+	// engine pushes to.
 	address, local string
 }
 
-// startRegistry starts a registry with the default images of `warren init`.
+// startRegistry starts a registry that contains the default images of `warren init`.
 func startRegistry(t *testing.T, lab *hosts.Lab) registry {
 	t.Helper()
 	r := registry{
@@ -50,7 +54,7 @@ func startRegistry(t *testing.T, lab *hosts.Lab) registry {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600))
 	server := exec.CommandContext(t.Context(), "docker-registry", "serve", filepath.Join(dir, "config.yml"))
 	require.NoError(t, server.Start(), "install the package docker-registry")
-	t.Cleanup(func() { _ = server.Wait() }) // The end of the test's context has killed it.
+	t.Cleanup(func() { _ = server.Wait() }) // Cancelling the test's context has killed it.
 	require.NoError(t, wait.Within(t.Context(), time.Minute, 100*time.Millisecond, "the registry",
 		func(ctx context.Context) error {
 			conn, err := new(net.Dialer).DialContext(ctx, "tcp", r.local)
@@ -94,7 +98,7 @@ func (r registry) proxy() http.Handler {
 	})
 }
 
-// push puts an image of this machine's engine into the registry under a name.
+// push pushes an image from this machine's engine to the registry under the given name.
 func (r registry) push(t *testing.T, image, name string) {
 	t.Helper()
 	tag := r.local + "/" + name
@@ -103,8 +107,8 @@ func (r registry) push(t *testing.T, image, name string) {
 	docker(t, "rmi", tag)
 }
 
-// buildImage builds an image from another one with a Dockerfile in testdata, and returns its reference. The
-// image is removed when the test ends.
+// buildImage builds a Dockerfile from testdata on top of a base image, and returns the new image's
+// reference. The image is removed when the test ends.
 func buildImage(t *testing.T, dockerfile, from string, arguments ...string) string {
 	t.Helper()
 	image := "warren-test/" + strings.ToLower(rand.Text()) + ":4.3"
@@ -120,7 +124,7 @@ func buildImage(t *testing.T, dockerfile, from string, arguments ...string) stri
 	return image
 }
 
-// docker runs a command on this machine's engine.
+// docker runs a docker command against this machine's engine.
 func docker(t *testing.T, args ...string) {
 	t.Helper()
 	output, err := exec.CommandContext(t.Context(), "docker", args...).CombinedOutput()

@@ -16,7 +16,7 @@ import (
 	"warren/topology"
 )
 
-// The internal names that the broken images have changed: see testdata/broken.Dockerfile.
+// The internal names that are changed in the broken images. See testdata/broken.Dockerfile.
 const (
 	neededForDeployments = "rabbit_quorum_queue:transfer_leadership"
 	neededForRestores    = "ra_server_proc:force_shrink_members_to_current_member"
@@ -32,11 +32,11 @@ func TestSelfTest(t *testing.T) {
 	defer client.Close()
 	failedFeatures := func(image, tag string) []topology.Feature {
 		series, _ := topology.SeriesOfTag(tag)
-		began := time.Now()
+		start := time.Now()
 		result, err := tempnode.SelfTest(t.Context(), client, image, series, func() {})
 		require.NoError(t, err)
-		t.Logf("RabbitMQ %s on OTP %d: %d ms after the boot, %.1f s in all. Failures: %v", result.RabbitMQ,
-			result.OTP, result.Milliseconds, time.Since(began).Seconds(), result.Failures)
+		t.Logf("RabbitMQ %s on OTP %d: %d ms after booting, %.1f s in total. Failures: %v", result.RabbitMQ,
+			result.OTP, result.Milliseconds, time.Since(start).Seconds(), result.Failures)
 		var features []topology.Feature
 		for _, failure := range result.Failures {
 			features = append(features, failure.Feature)
@@ -88,8 +88,8 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 	require.NoError(t, err)
 	assert.Contains(t, running, "[true,false]")
 	for _, command := range []string{"status", "doctor"} {
-		shown, _ := s.Warren(command).CombinedOutput() // The exit status depends on what else it finds.
-		assert.Contains(t, string(shown), "prompt elections: is turned off", command)
+		output, _ := s.Warren(command).CombinedOutput() // The exit status depends on other findings.
+		assert.Contains(t, string(output), "prompt elections: is turned off", command)
 	}
 
 	t.Log("neither a refused backup nor a refused upgrade touches a node")
@@ -97,10 +97,11 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 	before, err := s.Shell(started)
 	require.NoError(t, err)
 	dir := t.TempDir()
-	shown, err := s.Warren("backup", filepath.Join(dir, "backup"), "--key", filepath.Join(dir, "key"), "--yes").
+	output, err := s.Warren("backup", filepath.Join(dir, "backup"), "--key", filepath.Join(dir, "key"), "--yes").
 		CombinedOutput()
 	require.Error(t, err)
-	assert.Contains(t, string(shown), "`warren backup` is refused, because the backup could not be restored")
+	assert.Contains(t, string(output),
+		"`warren backup` is unavailable, because the backup could not be restored")
 	s.Configure(map[string]any{"warren:image": unusable})
 	_, err = s.Up(t.Context())
 	require.ErrorContains(t, err, refusal)

@@ -24,7 +24,7 @@ import (
 	"warren/topology"
 )
 
-// newLab starts a host for each engine, and a registry for them.
+// newLab starts one simulated host for each engine, and a registry that they share.
 func newLab(t *testing.T, name string, engines ...hosts.Docker) (*hosts.Lab, registry) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -36,7 +36,7 @@ func newLab(t *testing.T, name string, engines ...hosts.Docker) (*hosts.Lab, reg
 	return lab, startRegistry(t, lab)
 }
 
-// connect returns the engine of a host.
+// connect returns a client for a host's Docker engine.
 func connect(t *testing.T, host hosts.Host) *engine.Client {
 	t.Helper()
 	client, err := engine.Connect(topology.Host{Engine: host.Engine})
@@ -62,11 +62,11 @@ func assertEmpty(t *testing.T, lab *hosts.Lab) {
 	}
 }
 
-// nobody is the ID of the user and the group without privileges.
+// nobody is the ID of the unprivileged user and group.
 const nobody = 65534
 
-// user works on the first host of a lab, without root. The user has installed a release of Warren, may use
-// that host's engine, and reaches all hosts with SSH.
+// user is an unprivileged user on the first host of a lab. The user has installed a release of Warren, has
+// access to that host's Docker engine, and can reach all hosts over SSH.
 type user struct {
 	t    *testing.T
 	host hosts.Host
@@ -93,7 +93,7 @@ func newUser(t *testing.T, lab *hosts.Lab) *user {
 	for _, plugin := range plugins {
 		copyFile(t, filepath.Join(installed.Home, plugin), filepath.Join(home, plugin))
 	}
-	if lab.Key != "" { // ssh looks for its settings in the home directory that /etc/passwd names.
+	if lab.Key != "" { // A wrapper is needed, because ssh takes the home directory from /etc/passwd.
 		copyFile(t, lab.Key, filepath.Join(home, "key"))
 		ssh := fmt.Sprintf("#!/bin/sh\nexec /usr/bin/ssh -i %s/key -o UserKnownHostsFile=%[1]s/known_hosts "+
 			"-o StrictHostKeyChecking=accept-new -o LogLevel=ERROR \"$@\"\n", home)
@@ -132,14 +132,15 @@ func copyFile(t *testing.T, from, to string) {
 	require.NoError(t, os.WriteFile(to, content, 0o700))
 }
 
-// question is what Pulumi asks before it deploys a protected stack.
-const question = "Do you want to perform this update?"
+// confirmationPrompt is the question that Pulumi asks before it deploys a protected stack.
+const confirmationPrompt = "Do you want to perform this update?"
 
-// escapes matches the sequences with which programs control a terminal.
-var escapes = regexp.MustCompile(`\x1b(\[[0-9;?]*[A-Za-z]|[78]|\][^\x1b]*\x1b\\)|\r`)
+// escapeSequences matches terminal control sequences.
+var escapeSequences = regexp.MustCompile(`\x1b(\[[0-9;?]*[A-Za-z]|[78]|\][^\x1b]*\x1b\\)|\r`)
 
-// try runs a shell command in a terminal, and returns what the terminal has shown. It presses Enter for the
-// questions of `warren init`, and gives an answer, "yes" or "no", to Pulumi's question.
+// try runs a shell command in a terminal, and returns the terminal's output. It accepts the defaults at the
+// prompts of `warren init`, and replies to Pulumi's confirmation prompt with answer, which is "yes" or
+// "no".
 func (u *user) try(command, answer string) (string, error) {
 	u.t.Helper()
 	ctx, cancel := context.WithTimeout(u.t.Context(), 20*time.Minute)
@@ -148,39 +149,43 @@ func (u *user) try(command, answer string) (string, error) {
 	cmd := u.host.Command(ctx, "setpriv", "--reuid", id, "--regid", id, "--clear-groups",
 		"script", "--quiet", "--return",
 		"--command", "stty cols 200 rows 100; set -eo pipefail; "+command, "/dev/null")
-	cmd.Dir, cmd.Env, cmd.WaitDelay = u.dir, u.env, time.Second
+	cmd.Dir = u.dir
+	cmd.Env = u.env
+	cmd.WaitDelay = time.Second
 	keyboard, err := cmd.StdinPipe()
 	require.NoError(u.t, err)
 	screen := &terminal{keyboard: keyboard, replies: []reply{
-		{"\x1b[6n", "\x1b[1;1R"}, // A terminal answers where its cursor is.
+		{"\x1b[6n", "\x1b[1;1R"}, // Reply to a query for the cursor position.
 		{"for this machine: ", "\r"}, {"[y/N] ", "\r"}, {"[Y/n] ", "\r"},
 		{"Use arrows to move", answer + "\r"},
 	}}
-	cmd.Stdout, cmd.Stderr = screen, screen
-	began := time.Now()
+	cmd.Stdout = screen
+	cmd.Stderr = screen
+
+	start := time.Now()
 	err = cmd.Run()
-	u.t.Logf("%5.1f s  %s", time.Since(began).Seconds(), command)
-	shown := escapes.ReplaceAllString(screen.output.String(), "")
+	u.t.Logf("%5.1f s  %s", time.Since(start).Seconds(), command)
+	output := escapeSequences.ReplaceAllString(screen.output.String(), "")
 	if err != nil {
-		err = fmt.Errorf("%s: %w\n%s", command, err, shown[max(0, len(shown)-6000):])
+		err = fmt.Errorf("%s: %w\n%s", command, err, output[max(0, len(output)-6000):])
 	}
-	return shown, err
+	return output, err
 }
 
-// run runs a command that must succeed, and answers yes.
+// run runs a command that must succeed, answers "yes" to the confirmation prompt, and returns the output.
 func (u *user) run(command string) string {
 	u.t.Helper()
-	shown, err := u.try(command, "yes")
+	output, err := u.try(command, "yes")
 	require.NoError(u.t, err)
-	return shown
+	return output
 }
 
-// fails runs a command that must fail, and returns what it has shown.
-func (u *user) fails(command string) string {
+// mustFail runs a command that must fail, and returns its output.
+func (u *user) mustFail(command string) string {
 	u.t.Helper()
-	shown, err := u.try(command, "yes")
-	require.Error(u.t, err, shown)
-	return shown
+	output, err := u.try(command, "yes")
+	require.Error(u.t, err, output)
+	return output
 }
 
 // set changes the value of a setting in the stack's file.
@@ -194,7 +199,7 @@ func (u *user) set(key, value string) {
 	require.NoError(u.t, os.WriteFile(file, line.ReplaceAll(text, []byte("  "+key+": "+value)), 0o600))
 }
 
-// reply is what a person types when a prompt appears.
+// reply contains the keys to type when a prompt appears.
 type reply struct{ prompt, keys string }
 
 // terminal records the output of a command, and types the replies to its prompts.
@@ -202,18 +207,19 @@ type terminal struct {
 	keyboard io.Writer
 	replies  []reply
 	output   strings.Builder
-	// answered is the length of the output when the last reply was typed.
-	answered int
+	// lastReplyOffset is the length that the output had when the last reply was typed.
+	lastReplyOffset int
 }
 
 func (term *terminal) Write(p []byte) (int, error) {
 	term.output.Write(p)
 	for i, r := range term.replies {
-		if r.keys == "" || !strings.Contains(term.output.String()[term.answered:], r.prompt) {
+		if r.keys == "" || !strings.Contains(term.output.String()[term.lastReplyOffset:], r.prompt) {
 			continue
 		}
-		term.answered = term.output.Len()
-		if len(r.keys) > 1 && strings.HasSuffix(r.keys, "\r") { // A menu is drawn again after each key.
+		term.lastReplyOffset = term.output.Len()
+		// Reply only once, because a menu is redrawn after each key.
+		if len(r.keys) > 1 && strings.HasSuffix(r.keys, "\r") {
 			term.replies[i].keys = ""
 		}
 		if _, err := io.WriteString(term.keyboard, r.keys); err != nil {

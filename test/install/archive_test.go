@@ -29,16 +29,18 @@ func writeKey(t *testing.T, name string) *age.X25519Identity {
 	return key
 }
 
-// checkBackups backs up a running stack of `warren init`, which has no classic queues.
+// checkBackups tests backups of a running stack that was created by `warren init`, and so has no classic
+// queues.
 func (u *user) checkBackups() {
-	vault := u.t.TempDir()
-	archive := filepath.Join(vault, "archive")
-	key, moved := filepath.Join(vault, "key"), filepath.Join(vault, "moved")
+	archiveDir := u.t.TempDir()
+	archive := filepath.Join(archiveDir, "archive")
+	key := filepath.Join(archiveDir, "key")
+	moved := filepath.Join(archiveDir, "moved")
 	ctl := func(args ...string) string {
 		return u.run(append([]string{"docker", "exec", "-u", "rabbitmq", "-e", "HOME=/var/lib/rabbitmq",
 			"warren-" + u.stack + "-rabbit2", "rabbitmqctl"}, args...)...)
 	}
-	// state is what a backup that fails must not change.
+	// state returns the archive and the record of the last backup, which a failed backup must not change.
 	state := func() []string {
 		content, err := os.ReadFile(archive)
 		require.NoError(u.t, err)
@@ -50,34 +52,34 @@ func (u *user) checkBackups() {
 	require.NoError(u.t, os.Rename(key, moved))
 	assert.NotContains(u.t, u.run("warren", "export"), "age1")
 	before := state()
-	other := filepath.Join(vault, "other")
+	other := filepath.Join(archiveDir, "other")
 	writeKey(u.t, other)
-	u.fails("add --change-key", "warren", "backup", archive, "--key", other)
+	u.mustFail("add --change-key", "warren", "backup", archive, "--key", other)
 
-	replicas := func(function string) {
+	onAllReplicas := func(function string) {
 		ctl("eval", `[ra:`+function+`(quorum_queues, {'%2F_orders', N}) || N <- [node() | nodes()],
 			lists:prefix("rabbit@", atom_to_list(N))].`)
 	}
-	replicas("stop_server")
-	said, err := u.try("warren", "backup", archive, "--key", key)
+	onAllReplicas("stop_server")
+	output, err := u.try("warren", "backup", archive, "--key", key)
 	assert.Error(u.t, err)
-	assert.Contains(u.t, said, `cannot be saved: "orders" in /`)
-	assert.NotContains(u.t, said, "Stopping")
-	assert.True(u.t, slices.Equal(before, state()), "the archive and the metric are as they were")
+	assert.Contains(u.t, output, `cannot be saved: "orders" in /`)
+	assert.NotContains(u.t, output, "Stopping")
+	assert.True(u.t, slices.Equal(before, state()), "the archive and the metric must be unchanged")
 
 	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key, "--partial"), `"orders" in /`)
 	assert.NoFileExists(u.t, key)
 	assert.NotEqual(u.t, before[1], state()[1])
-	said, err = u.try("warren", "backup", "--check", archive, "--key", moved)
+	output, err = u.try("warren", "backup", "--check", archive, "--key", moved)
 	assert.Error(u.t, err)
-	assert.Contains(u.t, said, "is intact, and signed")
-	assert.Contains(u.t, said, `partial backup, without the messages of "orders"`)
-	replicas("restart_server")
+	assert.Contains(u.t, output, "is intact, and signed")
+	assert.Contains(u.t, output, `partial backup, without the messages of "orders"`)
+	onAllReplicas("restart_server")
 	u.eventually("warren", "status")
 }
 
-// forge writes an archive that is intact, and needs only the public key.
-func forge(t *testing.T, name string, to age.Recipient, h backup.Header, files map[string]string) {
+// forgeArchive writes a well-formed archive, as an attacker who knows only the public key could.
+func forgeArchive(t *testing.T, name string, to age.Recipient, h backup.Header, files map[string]string) {
 	var plain bytes.Buffer
 	out := tar.NewWriter(&plain)
 	m := backup.Manifest{Header: h, Base: "rabbit1", Checksums: map[string]uint32{}}
@@ -109,10 +111,12 @@ func forge(t *testing.T, name string, to age.Recipient, h backup.Header, files m
 
 func TestForgedArchivesChangeNothing(t *testing.T) {
 	u := newUser(t)
-	outside, vault := u.dir, t.TempDir()
+	outside := u.dir
+	archiveDir := t.TempDir()
 	u.dir = filepath.Join(outside, "a", "b")
 	require.NoError(t, os.MkdirAll(u.dir, 0o700))
-	archive, key := filepath.Join(vault, "archive"), filepath.Join(vault, "key")
+	archive := filepath.Join(archiveDir, "archive")
+	key := filepath.Join(archiveDir, "key")
 	recipient := writeKey(t, key).Recipient()
 	header := backup.Header{
 		Format: 1, ID: "forged", Stack: u.stack, RabbitMQ: "4.3.6", Image: "warren/rabbitmq:4.3.99",
@@ -129,15 +133,15 @@ func TestForgedArchivesChangeNothing(t *testing.T) {
 			"stack/state.json": "{}", "stack/project/Pulumi.yaml": "name: b\nruntime: warren", stackFile: "config: {}",
 		}
 		files[planted[0]] = planted[1]
-		forge(t, archive, recipient, header, files)
-		u.fails(want, "warren", "restore", archive, "--key", key)
+		forgeArchive(t, archive, recipient, header, files)
+		u.mustFail(want, "warren", "restore", archive, "--key", key)
 	}
 	for _, directory := range []string{u.dir, filepath.Join(u.home, ".warren")} {
-		written, _ := os.ReadDir(directory) // It need not exist.
-		assert.Empty(t, written, directory)
+		entries, _ := os.ReadDir(directory) // The directory may not exist.
+		assert.Empty(t, entries, directory)
 	}
 	assert.NoFileExists(t, filepath.Join(outside, "planted"))
 
-	u.fails("It was not pulled", "warren", "backup", "--check", archive, "--key", key)
-	u.fails("never pulls it", "warren", "backup", "--check", archive, "--key", key, "--image", header.Image)
+	u.mustFail("It was not pulled", "warren", "backup", "--check", archive, "--key", key)
+	u.mustFail("never pulls it", "warren", "backup", "--check", archive, "--key", key, "--image", header.Image)
 }

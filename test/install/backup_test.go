@@ -40,22 +40,22 @@ import (
 	"warren/verify/traffic"
 )
 
-// site is a user's running stack, with a folder elsewhere for archives and their key.
+// site is a user's running stack, together with a separate directory for backup archives and their key.
 type site struct {
 	*user
-	c     *cluster.Cluster
-	vault string
-	// top is the test, while t may be a step of it.
-	top *testing.T
+	c          *cluster.Cluster
+	archiveDir string
+	// parent is the top-level test. During a step, t is the subtest.
+	parent *testing.T
 }
 
-func newSite(t *testing.T, nodes int, init ...string) *site {
-	s := &site{user: newUser(t), vault: t.TempDir(), top: t}
+func newSite(t *testing.T, nodes int, initFlags ...string) *site {
+	s := &site{user: newUser(t), archiveDir: t.TempDir(), parent: t}
 	s.run(slices.Concat([]string{"warren", "init", s.stack, "--image", topology.DefaultImage, "--haproxy-image",
-		topology.DefaultHAProxyImage}, init)...)
-	s.edit(s.file(), "  warren:protect: true", "  warren:protect: false")
-	if len(init) == 0 { // hosts have ports of their own
-		s.edit(s.file(), "  warren:nodes: 3", fmt.Sprintf("  warren:nodes: %d\n  warren:ports: %s", nodes,
+		topology.DefaultHAProxyImage}, initFlags)...)
+	s.edit(s.stackFile(), "  warren:protect: true", "  warren:protect: false")
+	if len(initFlags) == 0 { // Simulated hosts do not share ports with this machine.
+		s.edit(s.stackFile(), "  warren:nodes: 3", fmt.Sprintf("  warren:nodes: %d\n  warren:ports: %s", nodes,
 			asJSON(t, livestack.FreePorts(t))))
 	}
 	s.run("warren", "pulumi", "config", "set", "--secret", "--path", "warren:userPasswords.app", "s3cret")
@@ -64,95 +64,113 @@ func newSite(t *testing.T, nodes int, init ...string) *site {
 	return s
 }
 
-func (s *site) file() string { return "Pulumi." + s.stack + ".yaml" }
+func (s *site) stackFile() string { return "Pulumi." + s.stack + ".yaml" }
 
 func (s *site) connect() {
 	outputs, err := cluster.DecodeOutputs(strings.NewReader(s.run("warren", "output", "--json")))
 	require.NoError(s.t, err)
-	s.c = livetest.Connect(s.top, outputs)
+	s.c = livetest.Connect(s.parent, outputs)
 }
 
-// step runs a subtest, and ends the test if that fails.
+// step runs a subtest, and stops the whole test if the subtest fails.
 func (s *site) step(name string, do func()) {
-	defer func() { s.t = s.top }()
-	if !s.top.Run(name, func(t *testing.T) { s.t = t; do() }) {
-		s.top.FailNow()
+	defer func() { s.t = s.parent }()
+	passed := s.parent.Run(name, func(t *testing.T) {
+		s.t = t
+		do()
+	})
+	if !passed {
+		s.parent.FailNow()
 	}
 }
 
-// warren returns a command that has the vault's key, and an archive there.
-func (s *site) warren(command, archive string, flags ...string) []string {
-	return append([]string{"warren", command, filepath.Join(s.vault, archive), "--key",
-		filepath.Join(s.vault, "key")}, flags...)
+// archiveCommand returns a warren command line that uses the named archive and the key in archiveDir.
+func (s *site) archiveCommand(command, archive string, flags ...string) []string {
+	return append([]string{"warren", command, filepath.Join(s.archiveDir, archive), "--key",
+		filepath.Join(s.archiveDir, "key")}, flags...)
 }
 
-// burn leaves nothing of the stack, its folder, its state and its passphrase.
-func (s *site) burn() {
+// destroyEverything deletes the stack, its project directory, its state and its passphrase.
+func (s *site) destroyEverything() {
 	for _, docker := range s.c.Engines() {
 		require.NoError(s.t, docker.RemoveStack(s.t.Context(), s.stack))
 	}
-	require.NoError(s.t, errors.Join(os.RemoveAll(s.dir), os.Mkdir(s.dir, 0o700),
-		os.RemoveAll(filepath.Join(s.home, ".warren"))))
+	require.NoError(s.t, os.RemoveAll(s.dir))
+	require.NoError(s.t, os.Mkdir(s.dir, 0o700))
+	require.NoError(s.t, os.RemoveAll(filepath.Join(s.home, ".warren")))
 }
 
-// killed starts a command, and kills it with all that it has started when a condition holds, which gets what
-// it has said. It reports whether the command still ran.
-func (s *site) killed(now func(said string) bool, command ...string) bool {
+// killWhen starts a command, and kills its process group as soon as shouldKill returns true for the output so
+// far. It reports whether the command was still running at that point.
+func (s *site) killWhen(shouldKill func(output string) bool, command ...string) bool {
 	log, err := os.CreateTemp(s.t.TempDir(), "")
 	require.NoError(s.t, err)
 	defer log.Close()
-	said := func() string {
-		text, _ := os.ReadFile(log.Name()) // it is there
+	readOutput := func() string {
+		text, _ := os.ReadFile(log.Name()) // The file was just created.
 		return strings.TrimSpace(string(text))
 	}
+
 	cmd := exec.Command(filepath.Join(s.bin, command[0]), command[1:]...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = s.dir, s.env, log, log
+	cmd.Dir = s.dir
+	cmd.Env = s.env
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	require.NoError(s.t, cmd.Start())
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	for !now(said()) {
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+
+	for !shouldKill(readOutput()) {
 		select {
-		case err := <-ended:
-			require.NoError(s.t, err, said())
+		case err := <-exited:
+			require.NoError(s.t, err, readOutput())
 			return false
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it may just have ended
-	s.t.Logf("%s was killed after: %s", command[1], said()[strings.LastIndex(said(), "\n")+1:])
-	return <-ended != nil
+	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // The command may just have exited.
+	output := readOutput()
+	lastLine := output[strings.LastIndex(output, "\n")+1:]
+	s.t.Logf("%s was killed after printing: %s", command[1], lastLine)
+	return <-exited != nil
 }
 
-// after returns a condition that holds from a random moment on, at most so long after something was said.
-func after(text string, most time.Duration) func(string) bool {
-	var at time.Time
-	return func(said string) bool {
-		if at.IsZero() && strings.Contains(said, text) {
-			at = time.Now().Add(mathrand.N(most))
+// afterOutput returns a condition for killWhen. It becomes true after a random delay of up to maxDelay from
+// the moment when the output first contains text.
+func afterOutput(text string, maxDelay time.Duration) func(string) bool {
+	var deadline time.Time
+	return func(output string) bool {
+		if deadline.IsZero() && strings.Contains(output, text) {
+			deadline = time.Now().Add(mathrand.N(maxDelay))
 		}
-		return !at.IsZero() && time.Now().After(at)
+		return !deadline.IsZero() && time.Now().After(deadline)
 	}
 }
 
-// whole waits until the doctor finds nothing but classic queues, and no sandbox is left.
-func (s *site) whole() {
+// waitHealthy waits until the doctor finds no problems other than classic queues, and no temporary node is
+// left.
+func (s *site) waitHealthy() {
 	s.t.Helper()
-	require.NoError(s.t, wait.Within(s.t.Context(), livetest.Patience, time.Second, "a whole cluster",
+	require.NoError(s.t, wait.Within(s.t.Context(), livetest.Patience, time.Second, "a healthy cluster",
 		func(ctx context.Context) error {
 			livetest.Healthy(s.t, s.c)
-			left, err := s.c.Docker().Running(ctx, engine.Labeled(topology.RoleLabel(topology.RoleTemporaryNode)))
-			for _, c := range left {
+			running, err := s.c.Docker().Running(ctx, engine.Labeled(topology.RoleLabel(topology.RoleTemporaryNode)))
+			if err != nil {
+				return err
+			}
+			for _, c := range running {
 				if len(c.Mounts) > 0 && strings.Contains(c.Mounts[0].Name, s.stack) {
-					err = errors.New("a sandbox is left")
+					return errors.New("a temporary node is still running")
 				}
 			}
-			return err
+			return nil
 		}))
 }
 
-// channel opens one of the application's user at a node, with confirms.
-func (s *site) channel(node int) (*amqp.Channel, func(), error) {
+// openChannel connects to a node as the application user, and returns a channel in confirm mode and a
+// function that closes the connection.
+func (s *site) openChannel(node int) (*amqp.Channel, func(), error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	urls := s.c.Outputs().Users["app"].AMQPURLs
@@ -160,28 +178,31 @@ func (s *site) channel(node int) (*amqp.Channel, func(), error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	done := func() { _ = connection.CloseDeadline(time.Now().Add(5 * time.Second)) }
+	disconnect := func() { _ = connection.CloseDeadline(time.Now().Add(5 * time.Second)) }
 	channel, err := connection.Channel()
-	if err == nil {
-		err = channel.Confirm(false)
-	}
 	if err != nil {
-		done()
+		disconnect()
+		return nil, nil, err
 	}
-	return channel, done, err
+	if err := channel.Confirm(false); err != nil {
+		disconnect()
+		return nil, nil, err
+	}
+	return channel, disconnect, nil
 }
 
-func (s *site) use(node int, work func(*amqp.Channel)) {
+// withChannel calls work with a new channel to a node.
+func (s *site) withChannel(node int, work func(*amqp.Channel)) {
 	s.t.Helper()
-	channel, done, err := s.channel(node)
+	channel, disconnect, err := s.openChannel(node)
 	require.NoError(s.t, err)
-	defer done()
+	defer disconnect()
 	work(channel)
 }
 
-// declare declares a durable queue, which is a quorum queue unless its arguments name another type.
+// declare declares a durable queue, which is a quorum queue unless the arguments specify another type.
 func (s *site) declare(node int, name string, arguments amqp.Table) {
-	s.use(node, func(channel *amqp.Channel) {
+	s.withChannel(node, func(channel *amqp.Channel) {
 		withType := amqp.Table{"x-queue-type": "quorum"}
 		maps.Copy(withType, arguments)
 		_, err := channel.QueueDeclare(name, true, false, false, false, withType)
@@ -190,12 +211,13 @@ func (s *site) declare(node int, name string, arguments amqp.Table) {
 }
 
 var (
-	stream  = amqp.Table{"x-queue-type": "stream"}
-	classic = amqp.Table{"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
+	streamArguments  = amqp.Table{"x-queue-type": "stream"}
+	classicArguments = amqp.Table{"x-queue-type": "classic", "x-queue-leader-locator": "client-local"}
 )
 
-func (s *site) ready(queue string) (n int) {
-	s.use(0, func(channel *amqp.Channel) {
+// readyCount returns the number of ready messages in a queue.
+func (s *site) readyCount(queue string) (n int) {
+	s.withChannel(0, func(channel *amqp.Channel) {
 		q, err := channel.QueueDeclarePassive(queue, true, false, false, false, nil)
 		require.NoError(s.t, err)
 		n = q.Messages
@@ -203,12 +225,13 @@ func (s *site) ready(queue string) (n int) {
 	return n
 }
 
-// ledger records what is promised to be in some queues.
+// ledger records which messages the broker has confirmed, and which must therefore not be lost.
 type ledger struct {
 	*history.Recorder
-	// late reports that what is confirmed now is promised no more.
-	late atomic.Bool
-	sent atomic.Int64
+	// backupStarted is set once the backup begins. Messages that are confirmed later need not be in the
+	// archive.
+	backupStarted atomic.Bool
+	sent          atomic.Int64
 }
 
 func newLedger(t *testing.T) *ledger {
@@ -217,25 +240,27 @@ func newLedger(t *testing.T) *ledger {
 	return l
 }
 
-// publish publishes so many messages of a size, and waits for their confirms.
+// publish publishes count messages of the given size in batches, and waits for their confirms.
 func (l *ledger) publish(channel *amqp.Channel, exchange, key string, count, size int) (err error) {
-	for ; count > 0 && err == nil; count -= 200 {
+	const batchSize = 200
+	for ; count > 0 && err == nil; count -= batchSize {
 		var attempts []history.Attempt
 		var confirms []*amqp.DeferredConfirmation
-		for range min(count, 200) {
+		for range min(count, batchSize) {
 			m := amqp.Publishing{MessageId: fmt.Sprint(l.sent.Add(1)), UserId: "app", DeliveryMode: amqp.Persistent}
 			m.Body = make([]byte, size)
-			_, _ = rand.Read(m.Body) // never fails
+			_, _ = rand.Read(m.Body) // Read never fails.
 			attempts = append(attempts, l.Attempt(key, history.Stored, m.MessageId))
-			confirm, _ := channel.PublishWithDeferredConfirm(exchange, key, false, false, m) // nil if it fails
+			// The result is nil on error.
+			confirm, _ := channel.PublishWithDeferredConfirm(exchange, key, false, false, m)
 			confirms = append(confirms, confirm)
 		}
 		for i, attempt := range attempts {
 			confirmed := confirms[i] != nil && confirms[i].Wait()
 			if !confirmed {
-				err = errors.New("no confirm")
+				err = errors.New("a message was not confirmed")
 			}
-			if confirmed && !l.late.Load() {
+			if confirmed && !l.backupStarted.Load() {
 				attempt.Done(history.Confirmed, nil)
 			} else {
 				attempt.Done(history.Unknown, err)
@@ -245,31 +270,50 @@ func (l *ledger) publish(channel *amqp.Channel, exchange, key string, count, siz
 	return err
 }
 
+// fill publishes count messages to a queue through a node, and records them in the ledger.
 func (s *site) fill(l *ledger, node int, queue string, count int) {
-	s.use(node, func(channel *amqp.Channel) { require.NoError(s.t, l.publish(channel, "", queue, count, 100)) })
+	s.withChannel(node,
+		func(channel *amqp.Channel) { require.NoError(s.t, l.publish(channel, "", queue, count, 100)) })
 }
 
-// keep repeats some work on a channel, which it opens again after an error, until stop is called.
-func (s *site) keep(pause time.Duration, work func(*amqp.Channel) error) (stop func()) {
+// repeatInBackground calls work repeatedly until stop is called. After an error, it reconnects to the next
+// node.
+func (s *site) repeatInBackground(pause time.Duration, work func(*amqp.Channel) error) (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
+	workUntilError := func(node int) {
+		channel, disconnect, err := s.openChannel(node)
+		if err != nil {
+			return
+		}
+		defer disconnect()
+		for {
+			if err := work(channel); err != nil {
+				return
+			}
+			if err := wait.Sleep(ctx, pause); err != nil {
+				return
+			}
+		}
+	}
+
 	var running sync.WaitGroup
 	running.Go(func() {
 		for node := 0; wait.Sleep(ctx, pause) == nil; node++ {
-			if channel, done, err := s.channel(node); err == nil {
-				for work(channel) == nil && wait.Sleep(ctx, pause) == nil {
-				}
-				done()
-			}
+			workUntilError(node)
 		}
 	})
-	return func() { cancel(); running.Wait() }
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
-// judge empties some queues, and has the checker judge all that was promised.
-func (s *site) judge(l *ledger, see func(amqp.Delivery), queues ...string) checker.Result {
+// drainAndCheck consumes all messages from the queues, and runs the checker on the ledger's history. If
+// inspect is not nil, it is called for each delivery.
+func (s *site) drainAndCheck(l *ledger, inspect func(amqp.Delivery), queues ...string) checker.Result {
 	l.TrafficStops()
 	for _, queue := range queues {
-		s.use(0, func(channel *amqp.Channel) {
+		s.withChannel(0, func(channel *amqp.Channel) {
 			var arguments amqp.Table
 			if strings.HasPrefix(queue, "stream") {
 				arguments = amqp.Table{"x-stream-offset": "first"}
@@ -282,64 +326,66 @@ func (s *site) judge(l *ledger, see func(amqp.Delivery), queues ...string) check
 				case d := <-deliveries:
 					require.NoError(s.t, d.Ack(false))
 					l.Received(history.Delivery{ID: d.MessageId, Consumer: queue, Path: history.LoadBalancer})
-					if see != nil {
-						see(d)
+					if inspect != nil {
+						inspect(d)
 					}
 				case <-time.After(3 * time.Second):
-					more = arguments == nil && s.ready(queue) > 0
+					more = arguments == nil && s.readyCount(queue) > 0
 				}
 			}
 		})
 	}
 	l.Drained()
 	result := checker.Check(l.History(), nil)
-	s.t.Logf("%d promised, %d lost, %d duplicated", result.Acknowledged, result.Lost.Count,
+	s.t.Logf("%d confirmed, %d lost, %d duplicated", result.Acknowledged, result.Lost.Count,
 		result.Duplicated.Count)
 	require.Positive(s.t, result.Acknowledged)
 	return result
 }
 
-// backUpUnderTraffic takes a backup while some queues get messages, and the first of them is consumed.
+// backUpUnderTraffic takes a backup while messages are being published to the queues and consumed from the
+// first queue.
 func (s *site) backUpUnderTraffic(archive string, queues ...string) *ledger {
 	l := newLedger(s.t)
 	var stops []func()
 	for _, queue := range queues {
 		s.fill(l, 0, queue, 2000)
-		stops = append(stops, s.keep(50*time.Millisecond, func(channel *amqp.Channel) error {
+		stops = append(stops, s.repeatInBackground(50*time.Millisecond, func(channel *amqp.Channel) error {
 			return l.publish(channel, "", queue, 1, 100)
 		}))
 	}
-	stops = append(stops, s.keep(100*time.Millisecond, func(channel *amqp.Channel) error {
+	stops = append(stops, s.repeatInBackground(100*time.Millisecond, func(channel *amqp.Channel) error {
 		d, ok, err := channel.Get(queues[0], false)
-		if ok {
-			l.Received(history.Delivery{ID: d.MessageId, Consumer: "during", Path: history.LoadBalancer})
-			err = d.Ack(false)
+		if err != nil || !ok {
+			return err
 		}
-		return err
+		l.Received(history.Delivery{ID: d.MessageId, Consumer: "during", Path: history.LoadBalancer})
+		return d.Ack(false)
 	}))
 	time.Sleep(time.Second)
-	l.late.Store(true)
-	s.t.Log(s.run(s.warren("backup", archive, "--yes")...))
+	l.backupStarted.Store(true)
+	s.t.Log(s.run(s.archiveCommand("backup", archive, "--yes")...))
 	for _, stop := range slices.Backward(stops) {
 		stop()
 	}
 	return l
 }
 
-// restored requires a whole cluster with the same secrets, in which nothing that was promised is lost.
-func (s *site) restored(l *ledger, queues ...string) {
+// checkRestored checks that the restored cluster is healthy, has the same secrets as before, and has lost
+// no confirmed messages.
+func (s *site) checkRestored(l *ledger, queues ...string) {
 	before := s.c.Outputs()
 	s.connect()
-	now := s.c.Outputs()
-	assert.True(s.t, before.Password == now.Password && now.Users["app"].Password == "s3cret",
-		"the passwords")
-	assert.Equal(s.t, before.CACertificate, now.CACertificate)
-	s.whole() // a queue that lacks a replica is a failure
-	assert.Zero(s.t, s.judge(l, nil, queues...).Lost.Count)
+	current := s.c.Outputs()
+	assert.True(s.t, before.Password == current.Password && current.Users["app"].Password == "s3cret",
+		"the passwords must be restored")
+	assert.Equal(s.t, before.CACertificate, current.CACertificate)
+	s.waitHealthy() // This fails if a queue is missing a replica.
+	assert.Zero(s.t, s.drainAndCheck(l, nil, queues...).Lost.Count)
 }
 
-// lose removes nodes with their data.
-func (s *site) lose(nodes ...int) {
+// destroyNodes removes nodes together with their data.
+func (s *site) destroyNodes(nodes ...int) {
 	for _, i := range nodes {
 		node := s.c.Nodes()[i]
 		require.NoError(s.t, s.docker.Remove(s.t.Context(), node.Container))
@@ -349,111 +395,117 @@ func (s *site) lose(nodes ...int) {
 
 func TestBackupsOnOneEngine(t *testing.T) {
 	s := newSite(t, 3)
-	s.declare(0, "stream", stream)
+	s.declare(0, "stream", streamArguments)
 	var l *ledger
-	s.step("under traffic, one node is enough", func() {
+	s.step("a backup under traffic needs only one node", func() {
 		l = s.backUpUnderTraffic("first", "orders", "stream")
 		var report backup.Report
-		_, said, _ := strings.Cut(s.run(s.warren("backup", "first", "--check", "--json")...), "{")
-		require.NoError(s.t, json.Unmarshal([]byte("{"+said), &report))
+		_, output, _ := strings.Cut(s.run(s.archiveCommand("backup", "first", "--check", "--json")...), "{")
+		require.NoError(s.t, json.Unmarshal([]byte("{"+output), &report))
 		assert.Len(s.t, report.Manifest.Nodes, 1)
 		assert.Len(s.t, report.Counts, 3)
-		s.t.Logf("a restore is to take %.0f s", report.Estimate)
+		s.t.Logf("the estimated restore time is %.0f s", report.Estimate)
 	})
 	s.step("a backup is killed, or its disk is full", func() {
-		for _, moment := range []func(string) bool{
-			after("", time.Second), after("The backup restarts", time.Second), after("Stopping", 3*time.Second),
-			after("Copying", time.Millisecond), after("Starting", time.Second),
+		for _, killCondition := range []func(string) bool{
+			afterOutput("", time.Second), afterOutput("The backup restarts", time.Second),
+			afterOutput("Stopping", 3*time.Second),
+			afterOutput("Copying", time.Millisecond), afterOutput("Starting", time.Second),
 		} {
-			require.True(s.t, s.killed(moment, s.warren("backup", "killed")...))
-			if _, err := os.Stat(filepath.Join(s.vault, "killed")); err == nil { // only after the last step
-				s.run(s.warren("backup", "killed", "--check")...)
+			require.True(s.t, s.killWhen(killCondition, s.archiveCommand("backup", "killed")...))
+			// The archive exists only if it is complete.
+			if _, err := os.Stat(filepath.Join(s.archiveDir, "killed")); err == nil {
+				s.run(s.archiveCommand("backup", "killed", "--check")...)
 			}
-			s.whole()
+			s.waitHealthy()
 		}
-		s.fails("no space left on device", "warren", "backup", "/dev/full", "--key", filepath.Join(s.vault, "key"))
-		s.whole()
-		s.run(s.warren("backup", "killed")...)
+		s.mustFail("no space left on device", "warren", "backup", "/dev/full", "--key",
+			filepath.Join(s.archiveDir, "key"))
+		s.waitHealthy()
+		s.run(s.archiveCommand("backup", "killed")...)
 	})
 	s.step("a cluster with data is left alone", func() {
 		nodes := s.containers()
-		s.fails("has data", s.warren("restore", "first", "--lost")...)
+		s.mustFail("has data", s.archiveCommand("restore", "first", "--lost")...)
 		assert.Equal(s.t, nodes, s.containers())
 	})
-	s.burn()
-	s.step("bad archives", func() {
-		whole, err := os.ReadFile(filepath.Join(s.vault, "first"))
+	s.destroyEverything()
+	s.step("damaged or unsuitable archives are rejected", func() {
+		intact, err := os.ReadFile(filepath.Join(s.archiveDir, "first"))
 		require.NoError(s.t, err)
-		flipped := slices.Clone(whole)
-		flipped[len(whole)*2/3] ^= 1
-		for name, content := range map[string][]byte{"short": whole[:len(whole)-1], "flipped": flipped} {
-			require.NoError(s.t, os.WriteFile(filepath.Join(s.vault, name), content, 0o600))
-			s.fails("cut short or damaged", s.warren("backup", name, "--check")...)
-			s.fails("cut short or damaged", s.warren("restore", name)...)
+		flipped := slices.Clone(intact)
+		flipped[len(intact)*2/3] ^= 1
+		for name, content := range map[string][]byte{"short": intact[:len(intact)-1], "flipped": flipped} {
+			require.NoError(s.t, os.WriteFile(filepath.Join(s.archiveDir, name), content, 0o600))
+			s.mustFail("cut short or damaged", s.archiveCommand("backup", name, "--check")...)
+			s.mustFail("cut short or damaged", s.archiveCommand("restore", name)...)
 		}
 		other := filepath.Join(s.t.TempDir(), "other")
 		writeKey(s.t, other)
-		s.fails("another key", s.warren("restore", "first", "--key", other)...)
-		assert.NoFileExists(s.t, filepath.Join(s.dir, s.file()), "nothing is written for a bad archive")
-		require.True(s.t, s.killed(after("Wrote", time.Millisecond), s.warren("restore", "first")...))
-		s.edit(s.file(), topology.DefaultImage, "warren/rabbitmq:4.0")
-		s.fails("was written by RabbitMQ 4.3", s.warren("restore", "first")...)
+		s.mustFail("another key", s.archiveCommand("restore", "first", "--key", other)...)
+		assert.NoFileExists(s.t, filepath.Join(s.dir, s.stackFile()), "nothing may be written for a bad archive")
+		require.True(s.t,
+			s.killWhen(afterOutput("Wrote", time.Millisecond), s.archiveCommand("restore", "first")...))
+		s.edit(s.stackFile(), topology.DefaultImage, "warren/rabbitmq:4.0")
+		s.mustFail("was written by RabbitMQ 4.3", s.archiveCommand("restore", "first")...)
 		volumes, err := s.docker.Volumes(s.t.Context(), engine.OfStack(s.stack))
 		require.NoError(s.t, err)
 		assert.Empty(s.t, volumes)
 	})
-	s.burn()
+	s.destroyEverything()
 	s.step("a restore", func() {
-		began := time.Now()
-		s.t.Log(s.run(s.warren("restore", "first")...))
-		s.t.Logf("it took %.0f s", time.Since(began).Seconds())
-		s.restored(l, "orders", "stream")
+		start := time.Now()
+		s.t.Log(s.run(s.archiveCommand("restore", "first")...))
+		s.t.Logf("the restore took %.0f s", time.Since(start).Seconds())
+		s.checkRestored(l, "orders", "stream")
 		other := filepath.Join(s.t.TempDir(), "other")
 		writeKey(s.t, other)
-		s.fails("add --change-key", "warren", "backup", "other.warren", "--key", other) // the key was restored too
+		// The backup key was restored too.
+		s.mustFail("add --change-key", "warren", "backup", "other.warren", "--key", other)
 	})
 	queues := []string{"orders", "stream2", "classic0", "classic1", "classic2"}
 	s.step("classic queues need their nodes", func() {
-		s.declare(0, "stream2", stream)
+		s.declare(0, "stream2", streamArguments)
 		for i := range 3 {
-			s.declare(i, fmt.Sprint("classic", i), classic)
+			s.declare(i, fmt.Sprint("classic", i), classicArguments)
 		}
-		s.fails(`unavailable while their node is copied: "classic0"`, s.warren("backup", "second")...)
+		s.mustFail(`unavailable while their node is copied: "classic0"`, s.archiveCommand("backup", "second")...)
 		l = s.backUpUnderTraffic("second", queues...)
 	})
-	s.burn()
+	s.destroyEverything()
 	s.step("a restore is killed", func() {
-		for _, moment := range []func(string) bool{
-			after("Unpacking", 300*time.Millisecond), after("Booting rabbit2", 8*time.Second),
-			after("Updating", time.Second), after("Updating", 10*time.Second),
-			after("Updating", 20*time.Second),
+		for _, killCondition := range []func(string) bool{
+			afterOutput("Unpacking", 300*time.Millisecond), afterOutput("Booting rabbit2", 8*time.Second),
+			afterOutput("Updating", time.Second), afterOutput("Updating", 10*time.Second),
+			afterOutput("Updating", 20*time.Second),
 		} {
-			require.True(s.t, s.killed(moment, s.warren("restore", "second")...))
+			require.True(s.t, s.killWhen(killCondition, s.archiveCommand("restore", "second")...))
 		}
-		s.run(s.warren("restore", "second")...)
-		s.restored(l, queues...)
+		s.run(s.archiveCommand("restore", "second")...)
+		s.checkRestored(l, queues...)
 	})
-	s.step("two of three are lost, and the third was behind", func() {
+	s.step("two of three nodes are lost, and the third was behind", func() {
 		l := newLedger(s.t)
 		s.fill(l, 0, "orders", 1000)
 		require.NoError(s.t, s.docker.Stop(s.t.Context(), s.c.Nodes()[2].Container))
 		s.fill(l, 0, "orders", 100)
-		s.lose(0, 1)
-		s.fails(`only the lost nodes had, if any, of "dead-letters" in /, "orders"`,
-			s.warren("recover", "asked")...)
-		require.True(s.t, s.killed(func(said string) bool {
-			if !strings.Contains(said, "Updating") {
+		s.destroyNodes(0, 1)
+		s.mustFail(`only the lost nodes had, if any, of "dead-letters" in /, "orders"`,
+			s.archiveCommand("recover", "asked")...)
+		require.True(s.t, s.killWhen(func(output string) bool {
+			if !strings.Contains(output, "Updating") {
 				return false
 			}
-			s.fails("stack "+s.stack, s.warren("recover", "beside", "--yes")...)
+			s.mustFail("stack "+s.stack, s.archiveCommand("recover", "beside", "--yes")...)
 			return true
-		}, s.warren("recover", "left", "--yes")...))
-		s.fails("is not finished", s.warren("recover", "again", "--yes")...)
-		s.t.Log(s.run(s.warren("restore", "left")...))
-		s.whole()
-		assert.Equal(s.t, 100, s.judge(l, nil, "orders").Lost.Count, "the checker finds a replica that was behind")
-		s.fill(l, 0, "classic0", 1) // it is there again, empty
-		assert.Equal(s.t, 1, s.ready("classic0"))
+		}, s.archiveCommand("recover", "left", "--yes")...))
+		s.mustFail("is not finished", s.archiveCommand("recover", "again", "--yes")...)
+		s.t.Log(s.run(s.archiveCommand("restore", "left")...))
+		s.waitHealthy()
+		assert.Equal(s.t, 100, s.drainAndCheck(l, nil, "orders").Lost.Count,
+			"the checker must detect the messages that the lagging replica missed")
+		s.fill(l, 0, "classic0", 1) // The queue has been recreated, and is empty.
+		assert.Equal(s.t, 1, s.readyCount("classic0"))
 	})
 }
 
@@ -462,51 +514,55 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 	s.step("a deleted queue", func() {
 		l := newLedger(s.t)
 		s.declare(0, "mail", nil)
-		s.declare(0, "stream", stream)
-		s.use(0, func(channel *amqp.Channel) {
+		s.declare(0, "stream", streamArguments)
+		s.withChannel(0, func(channel *amqp.Channel) {
 			require.NoError(s.t, channel.QueueBind("mail", "mail.#", "amq.topic", false, nil))
 			require.NoError(s.t, l.publish(channel, "amq.topic", "mail.out", 10_000, 100))
 		})
 		s.fill(l, 0, "stream", 1000)
 		s.declare(0, "brief", nil)
-		s.declare(0, "brief-classic", classic)
+		s.declare(0, "brief-classic", classicArguments)
 		expires := time.Now().Add(30 * time.Second)
-		s.use(0, func(channel *amqp.Channel) {
+		s.withChannel(0, func(channel *amqp.Channel) {
 			for _, queue := range []string{"brief", "brief-classic"} {
 				m := amqp.Publishing{Expiration: "30000", DeliveryMode: amqp.Persistent}
 				confirm, err := channel.PublishWithDeferredConfirm("", queue, false, false, m)
-				require.True(s.t, err == nil && confirm.Wait())
+				require.NoError(s.t, err)
+				require.True(s.t, confirm.Wait())
 			}
 		})
-		s.run(s.warren("backup", "all", "--yes")...)
+		s.run(s.archiveCommand("backup", "all", "--yes")...)
 		time.Sleep(time.Until(expires))
-		s.t.Log(s.run(s.warren("backup", "all", "--check")...)) // what has expired is not missed
-		s.use(0, func(channel *amqp.Channel) {
+		s.t.Log(s.run(s.archiveCommand("backup", "all", "--check")...)) // Expired messages do not count as missing.
+		s.withChannel(0, func(channel *amqp.Channel) {
 			for _, queue := range []string{"mail", "stream"} {
 				_, err := channel.QueueDelete(queue, false, false, false)
 				require.NoError(s.t, err)
 			}
 			require.NoError(s.t, channel.QueueBind("orders", "#", "amq.topic", false, nil))
 		})
-		s.fails(`no messages of "male"`, s.warren("restore", "all", "--queue", "male")...)
-		s.t.Log(s.run(s.warren("restore", "all", "--queue", "mail", "--queue", "stream", "--queue", "mail")...))
-		assert.Equal(s.t, 10_000, s.ready("mail"))
-		assert.Zero(s.t, s.ready("orders"))
+		s.mustFail(`no messages of "male"`, s.archiveCommand("restore", "all", "--queue", "male")...)
+		s.t.Log(s.run(s.archiveCommand("restore", "all", "--queue", "mail", "--queue", "stream", "--queue",
+			"mail")...))
+		assert.Equal(s.t, 10_000, s.readyCount("mail"))
+		assert.Zero(s.t, s.readyCount("orders"))
 		assert.Contains(s.t, s.run("warren", "export"), "mail.#")
 		keys := map[string]int{}
-		assert.Zero(s.t, s.judge(l, func(d amqp.Delivery) {
-			keys[d.RoutingKey+d.UserId]++
-		}, "mail", "stream").Lost.Count)
+		result := s.drainAndCheck(l, func(d amqp.Delivery) { keys[d.RoutingKey+d.UserId]++ }, "mail", "stream")
+		assert.Zero(s.t, result.Lost.Count)
 		assert.Equal(s.t, map[string]int{"mail.outapp": 10_000, "streamapp": 1000}, keys)
 	})
-	// die fills a queue through an exchange that another queue is bound to later, and has all messages fail.
-	die := func(l *ledger, queue, grave string, count int, fail func(amqp.Delivery) error) {
-		s.declare(0, grave, nil)
-		s.declare(0, queue, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": grave})
-		s.use(0, func(channel *amqp.Channel) {
-			require.NoError(s.t, errors.Join(channel.QueueBind(queue, queue, "amq.direct", false, nil),
-				l.publish(channel, "amq.direct", queue, count, 100), channel.Qos(1000, 0, false),
-				channel.QueueBind("orders", queue, "amq.direct", false, nil)))
+	// deadLetterAll publishes messages to a queue through an exchange, and fails each of them until all are in
+	// the dead-letter queue. It binds "orders" to the same routing key afterwards, so that a resend through
+	// the exchange would be detected.
+	deadLetterAll := func(l *ledger, queue, deadLetterQueue string, count int, fail func(amqp.Delivery) error) {
+		s.declare(0, deadLetterQueue, nil)
+		s.declare(0, queue, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadLetterQueue})
+		s.withChannel(0, func(channel *amqp.Channel) {
+			require.NoError(s.t, channel.QueueBind(queue, queue, "amq.direct", false, nil))
+			require.NoError(s.t, l.publish(channel, "amq.direct", queue, count, 100))
+			require.NoError(s.t, channel.Qos(1000, 0, false))
+			require.NoError(s.t, channel.QueueBind("orders", queue, "amq.direct", false, nil))
 			deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)
 			require.NoError(s.t, err)
 			for more := true; more; {
@@ -514,49 +570,51 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 				case d := <-deliveries:
 					require.NoError(s.t, fail(d))
 				case <-time.After(time.Second):
-					more = s.ready(grave) < count
+					more = s.readyCount(deadLetterQueue) < count
 				}
 			}
 		})
 	}
-	s.step("thirty looks drop nothing", func() {
-		die(newLedger(s.t), "poison", "poisoned", 30, func(d amqp.Delivery) error { return d.Reject(true) })
+	s.step("listing thirty times drops no messages", func() {
+		deadLetterAll(newLedger(s.t), "poison", "poisoned", 30,
+			func(d amqp.Delivery) error { return d.Reject(true) })
 		s.t.Log(s.run("warren", "dead-letters", "show", "--queue", "poisoned", "--count", "1"))
 		for range 30 {
 			assert.Regexp(s.t, `poisoned +poison +delivery_limit +30 `,
 				s.run("warren", "dead-letters", "list", "--queue", "poisoned"))
 		}
 		assert.NotContains(s.t, s.run("warren", "export"), "warren-delivery-limit")
-		said, _ := s.try("warren", "doctor") // whatever else it finds
-		assert.Contains(s.t, said, "poisoned has 30 dead letters: `warren dead-letters list`")
+		output, _ := s.try("warren", "doctor") // The exit status depends on other findings.
+		assert.Contains(s.t, output, "poisoned has 30 dead letters: `warren dead-letters list`")
 		drop := []string{"warren", "dead-letters", "drop", "--queue", "poisoned", "--count", "7", "--save",
 			"dropped"}
-		s.fails("agree by --yes", drop...)
+		s.mustFail("agree by --yes", drop...)
 		s.run(append(drop, "--yes")...)
 		saved, err := os.ReadFile(filepath.Join(s.dir, "dropped"))
 		require.NoError(s.t, err)
 		assert.Equal(s.t, 7, bytes.Count(saved, []byte("\n")))
-		s.ctl("set_policy", "short", "^poison$", `{"max-length": 3}`)
+		s.rabbitmqctl("set_policy", "short", "^poison$", `{"max-length": 3}`)
 		resend := []string{"warren", "dead-letters", "resend", "--queue", "poisoned", "--all"}
-		s.fails(`poisoned kept 20 messages: queue "poison" in vhost / is full`, resend...)
-		assert.Equal(s.t, 3, s.ready("poison"))
-		s.ctl("delete_queue", "poison")
-		s.fails(`poisoned kept 20 messages: queue "poison" in vhost / does not exist`, resend...)
-		assert.Equal(s.t, 20, s.ready("poisoned"))
+		s.mustFail(`poisoned kept 20 messages: queue "poison" in vhost / is full`, resend...)
+		assert.Equal(s.t, 3, s.readyCount("poison"))
+		s.rabbitmqctl("delete_queue", "poison")
+		s.mustFail(`poisoned kept 20 messages: queue "poison" in vhost / does not exist`, resend...)
+		assert.Equal(s.t, 20, s.readyCount("poisoned"))
 	})
 	s.step("a resend is killed twice, and a node once", func() {
 		const count = 100_000
 		l := newLedger(s.t)
-		die(l, "jobs", "failed", count, func(d amqp.Delivery) error { return d.Reject(false) })
-		began := time.Now()
-		s.t.Log(s.run("warren", "dead-letters", "list"), time.Since(began))
+		deadLetterAll(l, "jobs", "failed", count, func(d amqp.Delivery) error { return d.Reject(false) })
+		start := time.Now()
+		s.t.Log(s.run("warren", "dead-letters", "list"), time.Since(start))
 		resend := []string{"warren", "dead-letters", "resend", "--queue", "failed", "--from", "jobs"}
 		for _, done := range []int{count / 5, 2 * count / 5} {
-			require.True(s.t, s.killed(func(string) bool { return s.ready("jobs") > done }, resend...))
+			require.True(s.t, s.killWhen(func(string) bool { return s.readyCount("jobs") > done }, resend...))
 		}
-		node, alive := s.c.Nodes()[0].Container, true // that of its connection
-		s.killed(func(string) bool {
-			if alive && s.ready("jobs") > 3*count/5 {
+		node := s.c.Nodes()[0].Container // The command connects to this node.
+		alive := true
+		s.killWhen(func(string) bool {
+			if alive && s.readyCount("jobs") > 3*count/5 {
 				require.NoError(s.t, s.c.Kill(s.t.Context(), node))
 				alive = false
 			}
@@ -564,16 +622,15 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		}, resend...)
 		require.False(s.t, alive)
 		require.NoError(s.t, s.c.Start(s.t.Context(), node))
-		s.whole()
-		assert.Zero(s.t, s.ready("failed")+s.ready("orders"))
-		assert.Zero(s.t, s.judge(l, func(d amqp.Delivery) {
-			require.Equal(s.t, "app", d.UserId)
-		}, "jobs").Lost.Count)
+		s.waitHealthy()
+		assert.Zero(s.t, s.readyCount("failed")+s.readyCount("orders"))
+		result := s.drainAndCheck(l, func(d amqp.Delivery) { require.Equal(s.t, "app", d.UserId) }, "jobs")
+		assert.Zero(s.t, result.Lost.Count)
 	})
 }
 
-// ctl runs rabbitmqctl on the first node.
-func (s *site) ctl(args ...string) {
+// rabbitmqctl runs rabbitmqctl on the first node.
+func (s *site) rabbitmqctl(args ...string) {
 	_, err := s.c.Run(s.t.Context(), s.c.Nodes()[0].Container, append([]string{"rabbitmqctl"}, args...)...)
 	require.NoError(s.t, err)
 }
@@ -585,19 +642,19 @@ func TestBackupsOfFiveNodes(t *testing.T) {
 		queues = append(queues, fmt.Sprint("q", i))
 		s.declare(i, queues[i], nil)
 	}
-	s.declare(3, "stream", stream)
+	s.declare(3, "stream", streamArguments)
 	members := func(queue string) []string {
 		q, err := s.c.Queue(t.Context(), "/", queue)
 		require.NoError(t, err)
 		return q.Members
 	}
-	placed := members(queues[0])
+	originalMembers := members(queues[0])
 	l := s.backUpUnderTraffic("all", append(queues, "stream")...)
-	s.burn()
-	t.Log(s.run(s.warren("restore", "all")...))
-	s.restored(l, append(queues, "stream")...)
+	s.destroyEverything()
+	t.Log(s.run(s.archiveCommand("restore", "all")...))
+	s.checkRestored(l, append(queues, "stream")...)
 	assert.Len(t, members("stream"), 5)
-	assert.Equal(t, placed, members(queues[0]), "replicas are where they were")
+	assert.Equal(t, originalMembers, members(queues[0]), "replicas must be restored to their original nodes")
 
 	t.Log("the three seeds are lost, and rabbit4 has missed some messages")
 	l = newLedger(t)
@@ -607,10 +664,10 @@ func TestBackupsOfFiveNodes(t *testing.T) {
 			s.fill(l, 4, queue, 500)
 		}
 	}
-	time.Sleep(time.Second) // for rabbit5 to get the last of them
-	s.lose(0, 1, 2)
-	t.Log(s.run(s.warren("recover", "left", "--yes")...))
-	s.restored(l, queues...)
+	time.Sleep(time.Second) // Let rabbit5 receive the last messages.
+	s.destroyNodes(0, 1, 2)
+	t.Log(s.run(s.archiveCommand("recover", "left", "--yes")...))
+	s.checkRestored(l, queues...)
 	s.fill(l, 0, "stream", 1)
 }
 
@@ -625,13 +682,13 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 	for _, h := range lab.Hosts {
 		flags = append(flags, "--host", h.Engine+"="+h.Address.String())
 	}
-	s := newSite(t, 3, flags[:6]...) // with TLS
+	s := newSite(t, 3, flags[:6]...) // A stack with hosts uses TLS.
 	queues := []string{"orders", "stream", "classic1", "classic2"}
-	s.declare(0, "stream", stream)
-	s.declare(1, "classic1", classic)
-	s.declare(2, "classic2", classic)
+	s.declare(0, "stream", streamArguments)
+	s.declare(1, "classic1", classicArguments)
+	s.declare(2, "classic2", classicArguments)
 	l := s.backUpUnderTraffic("all", queues...)
-	s.burn()
+	s.destroyEverything()
 
 	t.Log("the disk of a new host is full")
 	docker, err := engine.Connect(topology.Host{Engine: lab.Hosts[4].Engine})
@@ -640,25 +697,27 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 	info, err := docker.Info(t.Context())
 	require.NoError(t, err)
 	disk := filepath.Join(info.DockerRootDir, "volumes", s.c.Nodes()[1].Container+topology.VolumeSuffix)
-	for _, size := range []string{"size=64k", "size=16m"} { // while it unpacks, and when it boots
-		require.NoError(t, errors.Join(os.MkdirAll(disk, 0o700), syscall.Mount("", disk, "tmpfs", 0, size)))
-		said, err := s.try(s.warren("restore", "all", flags[6:]...)...)
+	// The disk fills up while unpacking, or while booting.
+	for _, size := range []string{"size=64k", "size=16m"} {
+		require.NoError(t, os.MkdirAll(disk, 0o700))
+		require.NoError(t, syscall.Mount("", disk, "tmpfs", 0, size))
+		output, err := s.try(s.archiveCommand("restore", "all", flags[6:]...)...)
 		require.NoError(t, syscall.Unmount(disk, syscall.MNT_DETACH))
 		assert.Error(t, err)
-		assert.Contains(t, said, "no space left")
-		t.Log(said)
+		assert.Contains(t, output, "no space left")
+		t.Log(output)
 	}
 
-	t.Log(s.run(s.warren("restore", "all", flags[6:]...)...))
-	s.restored(l, queues...)
+	t.Log(s.run(s.archiveCommand("restore", "all", flags[6:]...)...))
+	s.checkRestored(l, queues...)
 	assert.Equal(t, lab.Hosts[3].Engine, s.c.Outputs().Hosts[0].Engine)
 }
 
-// TestBackupsBesideRollAndTar prints what a backup costs. As a benchmark, it judges nothing and needs a quiet
-// machine, zstd, and the engine's volumes on this one.
-func TestBackupsBesideRollAndTar(t *testing.T) {
+// This benchmark compares the cost of a backup with a rolling restart and with tar. It only prints its
+// results. It needs an idle machine, zstd, and a Docker engine whose volumes are on this machine.
+func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 	if os.Getenv("WARREN_BENCH") == "" {
-		t.Skip("a benchmark: set WARREN_BENCH=1")
+		t.Skip("set WARREN_BENCH=1 to run this benchmark")
 	}
 	s := newSite(t, 3)
 	workload := traffic.ManyQueues(6)
@@ -666,7 +725,8 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 	for _, q := range workload.Queue.Family() {
 		s.declare(0, q.Name, nil)
 	}
-	// Each follows each as often, because where clients are connected depends on what was done before.
+	// Side 0 is a backup and side 1 is a rolling restart. The order is balanced, because the previous
+	// operation determines which nodes the clients are connected to.
 	sides := []int{1, 1, 0, 0, 1, 0, 0, 1, 1, 0}
 	var windows [][2]time.Time
 	h, missing, err := traffic.Around{
@@ -677,14 +737,14 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 		Name: "backup", Before: checker.RateWindow, Timeout: livetest.Patience, Drain: time.Minute,
 	}.Do(t.Context(), func() error {
 		for i, side := range sides {
-			command := s.warren("backup", "small")
+			command := s.archiveCommand("backup", "small")
 			if side == 1 {
 				command = []string{"warren", "up", "--config", fmt.Sprint("warren:rabbitmqConf=channel_max = ", 100+i)}
 			}
-			began := time.Now()
+			start := time.Now()
 			s.run(command...)
-			time.Sleep(5 * time.Second) // leaders come back
-			windows = append(windows, [2]time.Time{began, time.Now()})
+			time.Sleep(5 * time.Second) // Wait for the leaders to move back.
+			windows = append(windows, [2]time.Time{start, time.Now()})
 		}
 		return nil
 	})
@@ -694,35 +754,39 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 		span := history.Span{From: w[0].Sub(h.Started), To: w[1].Sub(h.Started)}
 		pauses[sides[i]] = append(pauses[sides[i]], checker.LongestPause(h, span).Round(time.Millisecond))
 	}
-	t.Logf("longest pauses: backup %v, roll %v, ratio of the medians %.2f; %d lost", pauses[0], pauses[1],
+	t.Logf("longest pauses: backup %v, rolling restart %v, ratio of the medians %.2f; %d lost", pauses[0],
+		pauses[1],
 		median(pauses[0])/median(pauses[1]), missing)
 
-	s.use(0, func(channel *amqp.Channel) {
+	s.withChannel(0, func(channel *amqp.Channel) {
 		require.NoError(t, newLedger(t).publish(channel, "", "orders", 20_000, 100_000))
 	})
 	node := s.c.Nodes()[0]
-	found, err := s.c.Inspect(t.Context(), node.Container)
+	inspected, err := s.c.Inspect(t.Context(), node.Container)
 	require.NoError(t, err)
 	timed := func(do func()) time.Duration {
-		s.whole()
+		s.waitHealthy()
 		syscall.Sync()
-		began := time.Now()
+		start := time.Now()
 		do()
-		return time.Since(began).Round(100 * time.Millisecond)
+		return time.Since(start).Round(100 * time.Millisecond)
 	}
 	var saves, backups, tars, restarts []time.Duration
 	for range 3 {
 		backups = append(backups, timed(func() {
-			command := s.warren("backup", "large")
+			command := s.archiveCommand("backup", "large")
 			cmd := exec.Command(filepath.Join(s.bin, "warren"), command[1:]...)
-			cmd.Dir, cmd.Env = s.dir, s.env
+			cmd.Dir = s.dir
+			cmd.Env = s.env
 			out, err := cmd.StdoutPipe()
-			began := time.Now()
-			require.NoError(t, errors.Join(err, cmd.Start()))
-			_, err = out.Read(make([]byte, 4096)) // it says that the archive is complete
-			saves = append(saves, time.Since(began).Round(100*time.Millisecond))
-			require.NoError(t, errors.Join(err, cmd.Wait()))
-			t.Logf("the largest process had %d MiB", cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss>>10)
+			require.NoError(t, err)
+			start := time.Now()
+			require.NoError(t, cmd.Start())
+			_, err = out.Read(make([]byte, 4096)) // The first output reports that the archive is complete.
+			require.NoError(t, err)
+			saves = append(saves, time.Since(start).Round(100*time.Millisecond))
+			require.NoError(t, cmd.Wait())
+			t.Logf("the largest process used %d MiB", cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss>>10)
 		}))
 		restarts = append(restarts, timed(func() {
 			require.NoError(t, s.c.Restart(t.Context(), node.Container, 3*time.Minute))
@@ -732,18 +796,18 @@ func TestBackupsBesideRollAndTar(t *testing.T) {
 		}))
 		tars = append(tars, timed(func() {
 			require.NoError(t, exec.Command("bash", "-c", `tar -C "$0" -c . | zstd -qfo "$1" && sync "$1"`,
-				found.Mounts[0].Source, filepath.Join(s.vault, "large.tar.zst")).Run())
+				inspected.Mounts[0].Source, filepath.Join(s.archiveDir, "large.tar.zst")).Run())
 		}))
 	}
 	t.Logf("2 GB: saved %v, with the node back %v, restart %v, tar | zstd %v", saves, backups, restarts, tars)
 	allowed := 1.5*median(tars) + median(restarts)
 	t.Logf("ratios to 1.5 times tar plus a restart: saved %.2f, with the node back %.2f", median(saves)/allowed,
 		median(backups)/allowed)
-	t.Log(s.run(s.warren("backup", "large", "--check")...))
-	s.burn()
-	began := time.Now()
-	s.run(s.warren("restore", "large")...)
-	t.Logf("the restore took %.0f s", time.Since(began).Seconds())
+	t.Log(s.run(s.archiveCommand("backup", "large", "--check")...))
+	s.destroyEverything()
+	start := time.Now()
+	s.run(s.archiveCommand("restore", "large")...)
+	t.Logf("the restore took %.0f s", time.Since(start).Seconds())
 }
 
 func median(all []time.Duration) float64 {

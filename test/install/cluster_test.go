@@ -24,7 +24,7 @@ import (
 	"warren/topology"
 )
 
-func TestAFolderOfOnesOwn(t *testing.T) {
+func TestProjectCreatedByInit(t *testing.T) {
 	u := newUser(t)
 	ports := livestack.FreePorts(t)
 	file := "Pulumi." + u.stack + ".yaml"
@@ -33,7 +33,7 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 	u.edit(file, "  warren:nodes: 3", "  warren:nodes: 3\n  warren:ports: "+asJSON(t, ports))
 	u.env = append(u.env, "PULUMI_CONFIG_PASSPHRASE_FILE="+filepath.Join(u.home, ".warren", "passphrase"))
 
-	t.Log("after plain `pulumi up`, the address works, and the queues of the file are there")
+	t.Log("after a plain `pulumi up`, clients can connect and the declared queues exist")
 	u.run("pulumi", "up", "--yes", "--skip-preview")
 	u.publish("orders")
 	assert.Contains(t, u.run("warren", "status"), "Nothing is wrong")
@@ -46,7 +46,7 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 	t.Log("the stack keeps its backup key, and a backup that would miss a queue fails")
 	u.checkBackups()
 
-	t.Log("the preview names what is new, and a new password is in force at the end")
+	t.Log("the preview lists the changes, and a new password takes effect")
 	u.edit("app.yaml", "  - {name: dead", "  - {name: mail, type: quorum}\n  - {name: dead")
 	u.run("warren", "pulumi", "config", "set", "--secret", "--path", "warren:userPasswords.app", "s3cret")
 	preview := u.run("pulumi", "preview")
@@ -62,57 +62,57 @@ func TestAFolderOfOnesOwn(t *testing.T) {
 	u.edit("app.yaml", "{user: other,", "{user: app,")
 	u.edit("app.yaml", "- name: other\n  ", "")
 
-	t.Log("RabbitMQ judges an export that was imported, and nothing is declared if it refuses some of it")
+	t.Log("RabbitMQ validates imported definitions, and nothing is declared if it rejects any of them")
 	require.NoError(t, os.WriteFile(filepath.Join(u.dir, "export.json"), []byte(`{
 		"users": [{"name": "old", "password": "plain", "tags": ""}],
 		"exchanges": [{"name": "fine", "vhost": "\/", "type": "topic"}],
 		"policies": [{"name": "p", "pattern": "(", "definition": {"ha-mode": "all", "expires": 5}}],
 		"queues": [{"name": "odd", "arguments": {"x-expires": 0}}]}`), 0o600))
-	u.fails("imported.yaml was written, but needs corrections", "warren", "import", "export.json")
+	u.mustFail("imported.yaml was written, but needs corrections", "warren", "import", "export.json")
 	u.edit(file, "warren:application: app.yaml", "warren:application: [app.yaml, imported.yaml]")
-	said, err := u.try("warren", "up")
+	output, err := u.try("warren", "up")
 	require.Error(t, err)
-	assert.Regexp(t, `imported.yaml:\d+: policy p in vhost / is refused by RabbitMQ`, said)
-	assert.Regexp(t, `imported.yaml:\d+: queue odd in vhost / is refused by RabbitMQ.*x-expires`, said)
+	assert.Regexp(t, `imported.yaml:\d+: policy p in vhost / is refused by RabbitMQ`, output)
+	assert.Regexp(t, `imported.yaml:\d+: queue odd in vhost / is refused by RabbitMQ.*x-expires`, output)
 	assert.NotContains(t, u.run("warren", "export"), "fine")
 	assert.Contains(t, u.run("warren", "output", "users"), "old:plain@")
 	u.edit(file, "[app.yaml, imported.yaml]", "app.yaml")
 	u.run("warren", "pulumi", "config", "rm", "--path", "warren:userPasswords.old")
 
-	t.Log("what RabbitMQ can't change is refused first, and a queue with messages is not removed")
+	t.Log("changes that RabbitMQ cannot apply are refused up front, and a queue with messages is not deleted")
 	u.edit("app.yaml", "mail, type: quorum}", "mail, type: quorum, arguments: {x-max-length: 1}}")
-	u.fails("x-max-length is -, the file says 1", "pulumi", "preview")
+	u.mustFail("x-max-length is -, the file says 1", "pulumi", "preview")
 	u.edit("app.yaml", "  - {name: mail, type: quorum, arguments: {x-max-length: 1}}\n", "")
 	assert.Contains(t, u.run("warren", "up"), "- queue mail in vhost /")
-	u.fails("holds 1 message", "warren", "up", "--prune")
+	u.mustFail("holds 1 message", "warren", "up", "--prune")
 	u.run("warren", "consume", "--queue", "mail", "--count", "1")
 	u.eventually("warren", "up", "--prune")
 	assert.NotContains(t, u.run("warren", "export"), "mail")
 
 	t.Log("a misspelt key, no Docker and a wrong passphrase change nothing")
 	before := u.files()
-	u.with("DOCKER_HOST=unix:///no/engine").fails("no Docker engine answers", "warren", "up")
-	u.with("PULUMI_CONFIG_PASSPHRASE=wrong").fails("incorrect passphrase, or none: set", "warren", "up")
+	u.withEnv("DOCKER_HOST=unix:///no/engine").mustFail("no Docker engine answers", "warren", "up")
+	u.withEnv("PULUMI_CONFIG_PASSPHRASE=wrong").mustFail("incorrect passphrase, or none: set", "warren", "up")
 	assert.Equal(t, before, u.files())
 	u.edit(file, "warren:monitoring", "warren:monitorring")
-	u.fails(`did you mean "monitoring"`, "warren", "up")
+	u.mustFail(`did you mean "monitoring"`, "warren", "up")
 	u.edit(file, "warren:monitorring", "waren:monitoring")
-	u.fails(`warren:monitoring is written as "waren:monitoring"`, "warren", "up")
+	u.mustFail(`warren:monitoring is written as "waren:monitoring"`, "warren", "up")
 	u.edit(file, "waren:monitoring", "warren:monitoring")
 
-	t.Log("a newer command line replaces no container, and the older one refuses its stack")
+	t.Log("a newer Warren replaces no containers, and the older Warren then refuses the stack")
 	u.run("warren", "pulumi", "config", "set", "warren:protect", "false")
 	newer := livestack.BuildRelease(t, t.TempDir(), "-ldflags=-X warren/internal/release.Version=99.0.0")
 	u.run(newer, "up")
 	assert.Equal(t, nodes, u.containers())
 	for _, command := range [][]string{{"warren", "up"}, {"warren", "down"}, {"pulumi", "preview"}} {
-		u.fails("deployed by Warren 99.0.0, and this is "+release.Version, command...)
+		u.mustFail("deployed by Warren 99.0.0, and this is "+release.Version, command...)
 	}
 	u.run(newer, "down")
 	assert.Empty(t, u.containers())
 }
 
-func TestAProgramInYAML(t *testing.T) {
+func TestYAMLProgram(t *testing.T) {
 	u := newUser(t)
 	language, err := exec.LookPath("pulumi-language-yaml")
 	require.NoError(t, err, "run `tools/install yaml`")
@@ -124,7 +124,7 @@ func TestAProgramInYAML(t *testing.T) {
 	}}
 	require.NoError(t, os.WriteFile(filepath.Join(u.dir, "Pulumi."+u.stack+".yaml"), []byte(asJSON(t, config)),
 		0o600))
-	u.cluster = "mail-" + u.stack + "-messages"
+	u.clusterName = "mail-" + u.stack + "-messages"
 	u.env = append(u.env, "PULUMI_BACKEND_URL=file://"+u.home, "PULUMI_CONFIG_PASSPHRASE=secret")
 
 	u.run("pulumi", "plugin", "install", "resource", "warren", release.Version, "--file",
@@ -138,54 +138,59 @@ func TestAProgramInYAML(t *testing.T) {
 	assert.Empty(t, u.containers())
 }
 
-// user has an empty folder and a home. Only Warren, Pulumi and Docker are on their PATH.
+// user has an empty working directory and an empty home directory. Only Warren, Pulumi and Docker are on
+// PATH.
 type user struct {
-	t              *testing.T
-	dir, home, bin string
-	stack, cluster string
-	env            []string
-	docker         *engine.Client
+	t                  *testing.T
+	dir, home, bin     string
+	stack, clusterName string
+	env                []string
+	docker             *engine.Client
 }
 
 func newUser(t *testing.T) *user {
 	w := livestack.NewWorkstation(t)
 	u := &user{t: t, dir: w.Dir, home: w.Home, bin: w.Bin, env: w.Env, stack: livestack.NewName()}
-	u.cluster = u.stack
+	u.clusterName = u.stack
 	var err error
 	u.docker, err = engine.Connect(topology.Host{})
 	require.NoError(t, err)
-	livestack.CleanUp(t, func() { assert.NoError(t, u.docker.RemoveStack(context.Background(), u.cluster)) })
+	livestack.CleanUp(t, func() { assert.NoError(t, u.docker.RemoveStack(context.Background(), u.clusterName)) })
 	return u
 }
 
-// with returns the user with another variable in the environment.
-func (u user) with(variable string) *user {
+// withEnv returns a copy of the user with an additional environment variable.
+func (u user) withEnv(variable string) *user {
 	u.env = append(slices.Clip(u.env), variable)
 	return &u
 }
 
+// try runs a command, and returns its combined output.
 func (u *user) try(command ...string) (string, error) {
 	program := command[0]
 	if !filepath.IsAbs(program) {
 		program = filepath.Join(u.bin, program)
 	}
 	cmd := exec.CommandContext(u.t.Context(), program, command[1:]...)
-	cmd.Dir, cmd.Env = u.dir, u.env
-	said, err := cmd.CombinedOutput()
+	cmd.Dir = u.dir
+	cmd.Env = u.env
+	output, err := cmd.CombinedOutput()
 	if err != nil {
-		err = fmt.Errorf("%q: %w\n%s", command, err, said)
+		err = fmt.Errorf("%q: %w\n%s", command, err, output)
 	}
-	return string(said), err
+	return string(output), err
 }
 
+// run runs a command that must succeed, and returns its output.
 func (u *user) run(command ...string) string {
 	u.t.Helper()
-	said, err := u.try(command...)
+	output, err := u.try(command...)
 	require.NoError(u.t, err)
-	return said
+	return output
 }
 
-// eventually runs a command until it succeeds: RabbitMQ's statistics are seconds old.
+// eventually retries a command until it succeeds. This is needed because RabbitMQ's statistics lag by a few
+// seconds.
 func (u *user) eventually(command ...string) {
 	u.t.Helper()
 	require.NoError(u.t, wait.Within(u.t.Context(), 3*time.Minute, time.Second, "the command",
@@ -195,13 +200,15 @@ func (u *user) eventually(command ...string) {
 		}))
 }
 
-func (u *user) fails(says string, command ...string) {
+// mustFail runs a command that must fail with output that contains want.
+func (u *user) mustFail(want string, command ...string) {
 	u.t.Helper()
-	said, err := u.try(command...)
-	require.Error(u.t, err, said)
-	assert.Contains(u.t, said, says)
+	output, err := u.try(command...)
+	require.Error(u.t, err, output)
+	assert.Contains(u.t, output, want)
 }
 
+// edit replaces the first occurrence of old in a file in the working directory.
 func (u *user) edit(name, old, replacement string) {
 	u.t.Helper()
 	text, err := os.ReadFile(filepath.Join(u.dir, name))
@@ -211,7 +218,8 @@ func (u *user) edit(name, old, replacement string) {
 	require.NoError(u.t, os.WriteFile(filepath.Join(u.dir, name), []byte(edited), 0o600))
 }
 
-// publish has a client in Python publish a message to a queue at the stack's address, with a confirm.
+// publish uses a Python client to publish a message to a queue through the stack's amqpUrl, and waits for
+// the confirm.
 func (u *user) publish(queue string) {
 	u.t.Helper()
 	const program = `import os, sys, pika
@@ -219,13 +227,13 @@ channel = pika.BlockingConnection(pika.URLParameters(os.environ["URL"])).channel
 channel.confirm_delivery()
 channel.basic_publish("", sys.argv[1], "hello", mandatory=True)`
 	url := strings.TrimSpace(u.run("pulumi", "stack", "output", "amqpUrl", "--show-secrets"))
-	u.with("URL="+url).run("/usr/bin/python3", "-c", program, queue)
+	u.withEnv("URL="+url).run("/usr/bin/python3", "-c", program, queue)
 }
 
 // containers returns the IDs of the cluster's containers.
 func (u *user) containers() (ids []string) {
 	u.t.Helper()
-	all, err := u.docker.Containers(u.t.Context(), engine.OfStack(u.cluster))
+	all, err := u.docker.Containers(u.t.Context(), engine.OfStack(u.clusterName))
 	require.NoError(u.t, err)
 	for _, c := range all {
 		ids = append(ids, c.ID)
@@ -234,7 +242,7 @@ func (u *user) containers() (ids []string) {
 	return ids
 }
 
-// files returns the stack's files and states, by path.
+// files returns the contents of the project's YAML files and of the Pulumi state files, by path.
 func (u *user) files() map[string]string {
 	u.t.Helper()
 	contents := map[string]string{}

@@ -15,8 +15,9 @@ import (
 	"warren/internal/wait"
 )
 
-// checkDelayedJobs schedules jobs as Symfony Messenger and Laravel do: they declare an expiring delay queue
-// without a type before each publish. A quorum queue would expire meanwhile, with the jobs in it.
+// checkDelayedJobs schedules jobs in the same way as Symfony Messenger and Laravel. Before each publish,
+// they declare an expiring delay queue without specifying its type. If that became a quorum queue, it would
+// expire while it still contained jobs.
 func (u *user) checkDelayedJobs() {
 	const jobs = 60
 	connection, err := amqp.Dial(strings.TrimSpace(u.run("warren", "output", "amqpUrl")))
@@ -53,11 +54,12 @@ func (u *user) checkDelayedJobs() {
 			return nil
 		}))
 
-	delay["x-queue-type"], delay["x-expires"] = "quorum", 600_000
+	delay["x-queue-type"] = "quorum"
+	delay["x-expires"] = 600_000
 	declare("unsafe", delay)
-	diagnosis, _ := u.try("warren", "doctor") // Its exit status depends on what else it finds.
+	diagnosis, _ := u.try("warren", "doctor") // The exit status depends on other findings.
 	assert.Contains(u.t, diagnosis, "unsafe: is a quorum queue that can expire with delayed messages")
-	u.fails(`such as retries that become due: "jobs" in /.`, "warren", "backup", "asked.warren")
+	u.mustFail(`such as retries that become due: "jobs" in /.`, "warren", "backup", "asked.warren")
 	for _, queue := range []string{"unsafe", "delay", "jobs"} {
 		_, err := channel.QueueDelete(queue, false, false, false)
 		require.NoError(u.t, err)

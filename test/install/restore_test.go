@@ -18,27 +18,27 @@ import (
 	"warren/verify/history"
 )
 
-// outcome is what a report says happened to the messages of a queue.
+// outcome contains a report's message counts for one queue.
 type outcome struct{ saved, restored, deadLettered, discarded int }
 
-// outcomes runs a command that prints a report, and returns the queues that have messages.
+// outcomes runs a command that prints a report, and returns the outcome for each queue that had messages.
 func (s *site) outcomes(command ...string) map[string]outcome {
 	printed := s.run(append(command, "--json")...)
 	var report backup.Report
 	_, fields, _ := strings.Cut(printed, "{\n")
 	require.NoError(s.t, json.NewDecoder(strings.NewReader("{"+fields)).Decode(&report))
-	found := map[string]outcome{}
+	byQueue := map[string]outcome{}
 	for _, c := range report.Counts {
-		if c.Saved > 0 && !strings.HasPrefix(c.Name, "flow") { // Their numbers depend on timing.
-			found[c.Name] = outcome{c.Saved, c.Restored + c.Earlier, c.DeadLettered, c.Discarded}
+		if c.Saved > 0 && !strings.HasPrefix(c.Name, "flow") { // The flow queues' counts depend on timing.
+			byQueue[c.Name] = outcome{c.Saved, c.Restored + c.Earlier, c.DeadLettered, c.Discarded}
 		}
 	}
-	return found
+	return byQueue
 }
 
 // send publishes copies of a message to a queue, and waits for the confirms.
 func (s *site) send(queue string, count int, m amqp.Publishing) {
-	s.use(0, func(channel *amqp.Channel) {
+	s.withChannel(0, func(channel *amqp.Channel) {
 		var confirms []*amqp.DeferredConfirmation
 		for range count {
 			confirm, err := channel.PublishWithDeferredConfirm("", queue, false, false, m)
@@ -51,9 +51,10 @@ func (s *site) send(queue string, count int, m amqp.Publishing) {
 	})
 }
 
-// take receives messages through a node and leaves them unacknowledged until the result is called.
-func (s *site) take(node int, queue string, count int) (release func()) {
-	channel, release, err := s.channel(node)
+// holdUnacknowledged receives messages through a node, and leaves them unacknowledged until release is
+// called.
+func (s *site) holdUnacknowledged(node int, queue string, count int) (release func()) {
+	channel, release, err := s.openChannel(node)
 	require.NoError(s.t, err)
 	for range count {
 		_, found, err := channel.Get(queue, false)
@@ -64,36 +65,37 @@ func (s *site) take(node int, queue string, count int) (release func()) {
 }
 
 func TestARestoreAccountsForEveryMessage(t *testing.T) {
-	const ttl = 150 * time.Second // The backup must be complete before that.
+	const ttl = 150 * time.Second // The backup must be complete within this time.
 	s := newSite(t, 3)
-	with := func(base amqp.Table, more amqp.Table) amqp.Table {
+	merge := func(base amqp.Table, extra amqp.Table) amqp.Table {
 		merged := maps.Clone(base)
-		maps.Copy(merged, more)
+		maps.Copy(merged, extra)
 		return merged
 	}
-	to := func(target string) amqp.Table {
+	deadLetterTo := func(target string) amqp.Table {
 		return amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": target}
 	}
-	retry := with(to("work"), amqp.Table{"x-message-ttl": ttl.Milliseconds()})
+	retry := merge(deadLetterTo("work"), amqp.Table{"x-message-ttl": ttl.Milliseconds()})
 	persistent := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("x")}
 	expiring := amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "150000"}
 
 	s.declare(0, "work", nil)
-	s.declare(2, "classic-work", classic)
+	s.declare(2, "classic-work", classicArguments)
 	for i, name := range []string{"retry0", "retry1", "retry2"} {
-		s.declare(i, name, with(classic, retry))
+		s.declare(i, name, merge(classicArguments, retry))
 	}
-	s.declare(0, "quorum-retry", to("classic-work"))
-	s.declare(1, "no-target", classic)
-	s.declare(0, "later", with(to("work"), amqp.Table{"x-message-ttl": (50 * time.Minute).Milliseconds()}))
+	s.declare(0, "quorum-retry", deadLetterTo("classic-work"))
+	s.declare(1, "no-target", classicArguments)
+	s.declare(0, "later",
+		merge(deadLetterTo("work"), amqp.Table{"x-message-ttl": (50 * time.Minute).Milliseconds()}))
 	s.declare(0, "tomorrow", amqp.Table{"x-message-ttl": (24 * time.Hour).Milliseconds()})
 	s.declare(0, "delayed", amqp.Table{"x-delayed-retry-type": "all", "x-delayed-retry-min": 600_000})
-	lease := with(retry, amqp.Table{"x-expires": (ttl + 10*time.Second).Milliseconds()})
-	s.declare(1, "classic-lease", with(classic, lease))
+	lease := merge(retry, amqp.Table{"x-expires": (ttl + 10*time.Second).Milliseconds()})
+	s.declare(1, "classic-lease", merge(classicArguments, lease))
 	s.declare(0, "quorum-lease", lease)
 	s.declare(0, "limited", amqp.Table{"x-max-length": 1000})
-	s.declare(0, "stream", stream)
-	s.use(0, func(channel *amqp.Channel) {
+	s.declare(0, "stream", streamArguments)
+	s.withChannel(0, func(channel *amqp.Channel) {
 		require.NoError(t, channel.QueueBind("classic-lease", "lease", "amq.direct", false, nil))
 	})
 	for _, name := range []string{
@@ -105,26 +107,29 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	s.send("quorum-retry", 20, expiring)
 	s.send("no-target", 20, expiring)
 	s.send("quorum-retry", 5, amqp.Publishing{}) // A quorum queue keeps transient messages too.
-	// These retries become due one after the other for as long as the backup runs, also while their node stops.
-	flowing := newLedger(t)
+	// These retries expire one after another throughout the backup, including while their node is stopped.
+	flowLedger := newLedger(t)
 	s.declare(0, "flow-work", nil)
 	for node := range 3 {
 		queue := fmt.Sprint("flow", node)
-		s.declare(node, queue, with(with(classic, to("flow-work")), amqp.Table{"x-max-priority": int32(2)}))
-		s.use(node, func(channel *amqp.Channel) {
+		s.declare(node, queue,
+			merge(merge(classicArguments, deadLetterTo("flow-work")), amqp.Table{"x-max-priority": int32(2)}))
+		s.withChannel(node, func(channel *amqp.Channel) {
 			for delay := time.Duration(0); delay < ttl; delay += time.Second {
 				m := expiring
-				m.MessageId, m.Expiration = fmt.Sprint(queue, "-", delay), fmt.Sprint(delay.Milliseconds())
-				attempt := flowing.Attempt(queue, history.Stored, m.MessageId)
+				m.MessageId = fmt.Sprint(queue, "-", delay)
+				m.Expiration = fmt.Sprint(delay.Milliseconds())
+				attempt := flowLedger.Attempt(queue, history.Stored, m.MessageId)
 				confirm, err := channel.PublishWithDeferredConfirm("", queue, false, false, m)
-				require.True(t, err == nil && confirm.Wait())
+				require.NoError(t, err)
+				require.True(t, confirm.Wait())
 				attempt.Done(history.Confirmed, nil)
 			}
 		})
 	}
 	due := time.Now().Add(ttl)
-	release := s.take(1, "delayed", 10)
-	s.run(s.warren("backup", "all", "--yes")...)
+	release := s.holdUnacknowledged(1, "delayed", 10)
+	s.run(s.archiveCommand("backup", "all", "--yes")...)
 	release()
 	want := map[string]outcome{
 		"retry0": {20, 0, 20, 0}, "retry1": {20, 0, 20, 0}, "retry2": {20, 0, 20, 0},
@@ -133,45 +138,47 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 		"delayed": {20, 20, 0, 0}, "limited": {20, 20, 0, 0}, "stream": {20, 20, 0, 0},
 	}
 
-	s.step("a queue without room is refused", func() {
-		s.use(0, func(channel *amqp.Channel) {
+	s.step("restoring into a full queue is refused", func() {
+		s.withChannel(0, func(channel *amqp.Channel) {
 			_, err := channel.QueuePurge("limited", false)
 			require.NoError(s.t, err)
 		})
-		s.ctl("set_policy", "short", "^limited$", `{"max-length": 5}`)
+		s.rabbitmqctl("set_policy", "short", "^limited$", `{"max-length": 5}`)
 		s.send("limited", 5, persistent)
-		s.fails("20 more do not fit", s.warren("restore", "all", "--queue", "limited", "--queue", "tomorrow")...)
-		assert.Equal(s.t, 5, s.ready("limited"))
-		assert.Equal(s.t, 20, s.ready("tomorrow"))
+		s.mustFail("20 more do not fit",
+			s.archiveCommand("restore", "all", "--queue", "limited", "--queue", "tomorrow")...)
+		assert.Equal(s.t, 5, s.readyCount("limited"))
+		assert.Equal(s.t, 20, s.readyCount("tomorrow"))
 	})
-	time.Sleep(time.Until(due)) // The messages expire by the clock.
+	time.Sleep(time.Until(due)) // Wait until the messages have expired.
 	s.step("single queues", func() {
-		s.ctl("delete_queue", "work")
-		s.ctl("delete_queue", "delayed")
-		s.fails(`would no longer reach "work"`, s.warren("restore", "all", "--queue", "retry1")...)
-		got := s.outcomes(s.warren("restore", "all", "--queue", "retry1", "--queue", "work", "--queue", "delayed",
+		s.rabbitmqctl("delete_queue", "work")
+		s.rabbitmqctl("delete_queue", "delayed")
+		s.mustFail(`would no longer reach "work"`, s.archiveCommand("restore", "all", "--queue", "retry1")...)
+		got := s.outcomes(s.archiveCommand("restore", "all", "--queue", "retry1", "--queue", "work", "--queue",
+			"delayed",
 			"--queue", "stream")...)
 		assert.Equal(s.t,
 			map[string]outcome{"retry1": want["retry1"], "delayed": want["delayed"], "stream": want["stream"]}, got)
-		assert.Equal(s.t, 20, s.ready("work"))
-		assert.Equal(s.t, 20, s.ready("delayed"))
+		assert.Equal(s.t, 20, s.readyCount("work"))
+		assert.Equal(s.t, 20, s.readyCount("delayed"))
 	})
-	s.burn()
+	s.destroyEverything()
 	s.step("the whole stack", func() {
-		require.True(s.t, s.killed(after("Updating", time.Second), s.warren("restore", "all")...))
-		s.fails("is not finished", "warren", "up")
-		assert.Equal(s.t, want, s.outcomes(s.warren("restore", "all")...))
+		require.True(s.t, s.killWhen(afterOutput("Updating", time.Second), s.archiveCommand("restore", "all")...))
+		s.mustFail("is not finished", "warren", "up")
+		assert.Equal(s.t, want, s.outcomes(s.archiveCommand("restore", "all")...))
 		s.connect()
-		assert.Zero(s.t, s.judge(flowing, nil, "flow-work").Lost.Count)
+		assert.Zero(s.t, s.drainAndCheck(flowLedger, nil, "flow-work").Lost.Count)
 		for queue, count := range map[string]int{
 			"work": 100, "classic-work": 20, "quorum-retry": 5, "later": 20, "tomorrow": 20, "classic-lease": 0,
 			"quorum-lease": 0,
 		} {
-			assert.Equal(s.t, count, s.ready(queue), queue)
+			assert.Equal(s.t, count, s.readyCount(queue), queue)
 		}
 		exported := s.run("warren", "export")
 		assert.NotContains(s.t, exported, "warren-restore")
-		assert.Regexp(s.t, `\blease\b[^-]`, strings.ReplaceAll(exported, "-lease", ""), "the binding")
-		s.whole()
+		assert.Regexp(s.t, `\blease\b[^-]`, strings.ReplaceAll(exported, "-lease", ""), "the binding must be restored")
+		s.waitHealthy()
 	})
 }

@@ -22,15 +22,15 @@ import (
 	"warren/topology"
 )
 
-// Deployment is a stack apart from all others, on the real engine and by the real Pulumi CLI: its project,
-// state and passphrase are in a folder of its own.
+// Deployment is an isolated stack that runs on the real Docker engine and is managed with the real Pulumi
+// CLI. It has its own directory for its project, state and passphrase.
 type Deployment struct {
-	// Name is the stack's name, Pulumi what works on it, Docker the engine it is on.
+	// Name is the name of the stack, Pulumi is its Automation API handle, and Docker is its engine.
 	Name   string
 	Pulumi auto.Stack
 	Docker *engine.Client
-	// Cluster is the name of the stack's cluster, in the names and labels of all that belongs to it. In
-	// Warren's own program it is the stack's name.
+	// Cluster is the name of the stack's cluster, which appears in the names and labels of its Docker objects.
+	// For Warren's own Pulumi program, it equals Name.
 	Cluster string
 
 	dir    string
@@ -38,8 +38,8 @@ type Deployment struct {
 	env    map[string]string
 }
 
-// Prepare puts the project's toolchain into the environment of this process, and builds the Pulumi program
-// and the command line. Tests of several packages would otherwise write these files at the same time.
+// Prepare adds the project's toolchain to the environment of this process, and builds the Pulumi program
+// and the warren command. Otherwise the tests of several packages would write these files at the same time.
 func Prepare(ctx context.Context) error {
 	root, err := project.Find(".")
 	if err != nil {
@@ -54,28 +54,30 @@ func Prepare(ctx context.Context) error {
 	return build(ctx, "bin/warren", "./cmd/warren")
 }
 
-// build builds a program of this repository into a file there, unless that is up to date.
+// build builds a program of this repository, unless it is up to date. Both paths are relative to the
+// repository.
 func build(ctx context.Context, file, source string) error {
 	root, err := project.Find(".")
 	if err != nil {
 		return err
 	}
-	said, err := exec.CommandContext(ctx, "go", "build", "-C", root, "-o", file, source).CombinedOutput()
+	output, err := exec.CommandContext(ctx, "go", "build", "-C", root, "-o", file, source).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("build %s: %w\n%s", source, err, said)
+		return fmt.Errorf("building %s: %w\n%s", source, err, output)
 	}
 	return nil
 }
 
-// deployWarren makes an empty stack of Warren's own program in an empty folder, with ports of its own.
-func deployWarren(ctx context.Context, folder string, config map[string]any) (*Deployment, error) {
+// newWarrenDeployment creates an empty stack of Warren's own Pulumi program in an empty directory, and
+// assigns it free ports.
+func newWarrenDeployment(ctx context.Context, dir string, config map[string]any) (*Deployment, error) {
 	ports, err := freePorts(ctx)
 	if err != nil {
 		return nil, err
 	}
 	settings := map[string]any{"warren:ports": ports, "warren:protect": false}
 	maps.Copy(settings, config)
-	d, err := deploy(ctx, folder, ".", settings)
+	d, err := newDeployment(ctx, dir, ".", settings)
 	if err != nil {
 		return nil, err
 	}
@@ -83,32 +85,37 @@ func deployWarren(ctx context.Context, folder string, config map[string]any) (*D
 	return d, nil
 }
 
-// deploy makes an empty stack of a project of this repository in an empty folder.
-func deploy(ctx context.Context, folder, project string, config map[string]any) (*Deployment, error) {
-	return deployAs(ctx, NewName(), folder, project, config)
+// newDeployment creates an empty stack, with a random name, for one of the repository's Pulumi projects in
+// an empty directory.
+func newDeployment(ctx context.Context, dir, project string, config map[string]any) (*Deployment, error) {
+	return newNamedDeployment(ctx, NewName(), dir, project, config)
 }
 
-// NewName returns a name for a stack that no other has.
+// NewName returns a random stack name.
 func NewName() string { return "e2e-" + randomHex(3) }
 
-// deployAs is deploy for a stack of that name.
-func deployAs(ctx context.Context, name, folder, project string, config map[string]any) (*Deployment, error) {
+// newNamedDeployment is like newDeployment, but uses the given stack name.
+func newNamedDeployment(
+	ctx context.Context, name, dir, project string, config map[string]any,
+) (*Deployment, error) {
 	if _, err := exec.LookPath("pulumi"); err != nil {
-		return nil, errors.New("there is no pulumi on PATH: run `eval \"$(tools/env)\"` in the project's folder")
+		return nil, errors.New("pulumi is not on PATH: run `eval \"$(tools/env)\"` in the project directory")
 	}
 	docker, err := engine.Connect(topology.Host{})
 	if err != nil {
 		return nil, err
 	}
-	if err := checkOut(folder); err != nil {
+	if err := mirrorRepository(dir); err != nil {
 		return nil, err
 	}
+
 	d := &Deployment{
-		Name: name, Docker: docker, dir: filepath.Join(folder, project), config: config,
+		Name: name, Docker: docker, dir: filepath.Join(dir, project), config: config,
 	}
 	if err := d.configure(nil); err != nil {
 		return nil, err
 	}
+
 	state := filepath.Join(d.dir, "state")
 	if err := os.Mkdir(state, 0o700); err != nil {
 		return nil, err
@@ -119,21 +126,22 @@ func deployAs(ctx context.Context, name, folder, project string, config map[stri
 		"PULUMI_CONFIG_PASSPHRASE_FILE":            "",
 		"PULUMI_FALLBACK_TO_STATE_SECRETS_MANAGER": "true",
 		"PULUMI_SKIP_UPDATE_CHECK":                 "true",
-		// An old language host does not tell it, and from the program's folder, a link, this one is not found.
+		// An old language host does not set this variable, and the program cannot find the directory by itself
+		// because its own directory is a symbolic link.
 		pulumi.EnvPulumiRootDirectory: d.dir,
 	}
 	d.Pulumi, err = auto.NewStackLocalSource(ctx, d.Name, d.dir, auto.EnvVars(d.env))
 	return d, err
 }
 
-// checkOut puts the projects of this repository into a folder, so that Pulumi writes nothing into this one.
-// What they only read is linked.
-func checkOut(folder string) error {
+// mirrorRepository recreates the repository's Pulumi projects in a directory, so that Pulumi does not write
+// into the repository. Files that are only read are linked instead of copied.
+func mirrorRepository(dir string) error {
 	root, err := project.Find(".")
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Join(root, "bin"), 0o755); err != nil { // so that there is a link to it
+	if err := os.MkdirAll(filepath.Join(root, "bin"), 0o755); err != nil { // Create it now so that it is linked.
 		return err
 	}
 	entries, err := os.ReadDir(root)
@@ -146,35 +154,36 @@ func checkOut(folder string) error {
 		if stackFile || strings.HasPrefix(name, ".") || name == "examples" {
 			continue
 		}
-		if err := os.Symlink(filepath.Join(root, name), filepath.Join(folder, name)); err != nil {
+		if err := os.Symlink(filepath.Join(root, name), filepath.Join(dir, name)); err != nil {
 			return err
 		}
 	}
-	return os.CopyFS(filepath.Join(folder, "examples"), os.DirFS(filepath.Join(root, "examples")))
+	return os.CopyFS(filepath.Join(dir, "examples"), os.DirFS(filepath.Join(root, "examples")))
 }
 
-// configure sets settings, or removes those that are nil.
+// configure applies changes to the stack's settings. A nil value removes a setting.
 func (d *Deployment) configure(changes map[string]any) error {
 	maps.Copy(d.config, changes)
 	maps.DeleteFunc(d.config, func(_ string, value any) bool { return value == nil })
-	text, err := json.Marshal(map[string]any{"config": d.config}) // YAML as well
+	text, err := json.Marshal(map[string]any{"config": d.config}) // JSON is valid YAML.
 	if err != nil {
 		return err
 	}
 	return os.WriteFile(filepath.Join(d.dir, "Pulumi."+d.Name+".yaml"), text, 0o600)
 }
 
-// Command is a command in the project's folder and with the stack's state.
+// Command returns a command that runs in the project directory and uses the stack's state.
 func (d *Deployment) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	command := exec.CommandContext(ctx, name, args...)
-	command.Dir, command.Env = d.dir, os.Environ()
+	command.Dir = d.dir
+	command.Env = os.Environ()
 	for key, value := range d.env {
 		command.Env = append(command.Env, key+"="+value)
 	}
 	return command
 }
 
-// outputsJSON is what `pulumi stack output --json --show-secrets` prints.
+// outputsJSON formats outputs in the same way as `pulumi stack output --json --show-secrets`.
 func outputsJSON(outputs auto.OutputMap) ([]byte, error) {
 	values := map[string]any{}
 	for name, output := range outputs {
@@ -183,39 +192,39 @@ func outputsJSON(outputs auto.OutputMap) ([]byte, error) {
 	return json.Marshal(values)
 }
 
-// leftovers are the names of everything of the stack that is on the engine.
+// leftovers returns the names of all of the stack's objects on the Docker engine.
 func (d *Deployment) leftovers(ctx context.Context) (containers, volumes, networks []string, err error) {
-	c, err := d.Docker.Containers(ctx, d.filter())
+	containerList, err := d.Docker.Containers(ctx, d.filter())
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	for _, c := range c {
+	for _, c := range containerList {
 		containers = append(containers, strings.TrimPrefix(c.Names[0], "/"))
 	}
-	v, err := d.Docker.Volumes(ctx, d.filter())
+	volumeList, err := d.Docker.Volumes(ctx, d.filter())
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	for _, v := range v {
+	for _, v := range volumeList {
 		volumes = append(volumes, v.Name)
 	}
-	n, err := d.Docker.Networks(ctx, d.filter())
+	networkList, err := d.Docker.Networks(ctx, d.filter())
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	for _, n := range n {
+	for _, n := range networkList {
 		networks = append(networks, n.Name)
 	}
 	return containers, volumes, networks, nil
 }
 
-// filter selects what belongs to the stack.
+// filter returns a Docker filter that selects the stack's objects.
 func (d *Deployment) filter() client.Filters {
 	return engine.OfStack(d.Cluster)
 }
 
 func randomHex(n int) string {
 	b := make([]byte, n)
-	_, _ = rand.Read(b) // never fails
+	_, _ = rand.Read(b) // Read never fails.
 	return hex.EncodeToString(b)
 }

@@ -10,61 +10,64 @@ import (
 	"testing"
 )
 
-// removals are what an interrupt must remove before the tests' process ends: Go runs no t.Cleanup then.
-var removals struct {
+// cleanups contains the functions that must run if the test process is interrupted, because Go does not run
+// t.Cleanup in that case.
+var cleanups struct {
 	sync.Mutex
 	next int
 	all  map[int]func()
-	// received gets the interrupts while there is something to remove. Other tests may want them.
-	received chan os.Signal
+	// interrupts receives signals only while there is something to clean up, because other tests may handle
+	// signals themselves.
+	interrupts chan os.Signal
 }
 
-// CleanUp calls remove when a test ends, also if an interrupt ends it.
+// CleanUp calls remove when the test ends, even if it ends because of an interrupt.
 func CleanUp(t *testing.T, remove func()) {
-	removals.Lock()
-	defer removals.Unlock()
-	if len(removals.all) == 0 {
-		removals.all, removals.received = map[int]func(){}, make(chan os.Signal, 1)
-		signal.Notify(removals.received, os.Interrupt, syscall.SIGTERM)
-		go removeAll(removals.received)
+	cleanups.Lock()
+	defer cleanups.Unlock()
+	if len(cleanups.all) == 0 {
+		cleanups.all = map[int]func(){}
+		cleanups.interrupts = make(chan os.Signal, 1)
+		signal.Notify(cleanups.interrupts, os.Interrupt, syscall.SIGTERM)
+		go cleanUpOnInterrupt(cleanups.interrupts)
 	}
-	removals.next++
-	id := removals.next
-	remove = sync.OnceFunc(remove) // an interrupt meanwhile waits for the removal that is under way
-	removals.all[id] = remove
+	cleanups.next++
+	id := cleanups.next
+	remove = sync.OnceFunc(remove) // An interrupt then waits for a removal that is already running.
+	cleanups.all[id] = remove
 	t.Cleanup(func() {
 		remove()
-		removals.Lock()
-		defer removals.Unlock()
-		delete(removals.all, id)
-		if len(removals.all) == 0 {
-			signal.Stop(removals.received)
-			close(removals.received)
+		cleanups.Lock()
+		defer cleanups.Unlock()
+		delete(cleanups.all, id)
+		if len(cleanups.all) == 0 {
+			signal.Stop(cleanups.interrupts)
+			close(cleanups.interrupts)
 		}
 	})
 }
 
-// removeAll waits for an interrupt, removes everything and ends the process. It returns if the channel is
-// closed.
-func removeAll(received <-chan os.Signal) {
-	if _, interrupted := <-received; !interrupted {
+// cleanUpOnInterrupt waits for an interrupt, runs all cleanups and exits the process. It returns if the
+// channel is closed first.
+func cleanUpOnInterrupt(interrupts <-chan os.Signal) {
+	if _, interrupted := <-interrupts; !interrupted {
 		return
 	}
-	removals.Lock() // for good: no test may end, or make more, meanwhile
+	cleanups.Lock() // Never unlock, so that no test can finish or register another cleanup.
 	killDescendants(os.Getpid())
 	var removing sync.WaitGroup
-	for _, remove := range removals.all {
+	for _, remove := range cleanups.all {
 		removing.Go(remove)
 	}
 	removing.Wait()
 	os.Exit(1)
 }
 
-// killDescendants kills all that a process has started, directly or not. A deployment that goes on would make
-// again what is removed.
+// killDescendants kills all direct and indirect children of a process. A deployment that kept running would
+// recreate the objects that are being removed.
 func killDescendants(pid int) {
 	for _, child := range children(pid) {
-		_ = syscall.Kill(child, syscall.SIGSTOP) // an error says that it has just ended
+		_ = syscall.Kill(child, syscall.SIGSTOP) // An error means that the child has just exited.
 		killDescendants(child)
 		_ = syscall.Kill(child, syscall.SIGKILL)
 	}

@@ -12,17 +12,19 @@ import (
 )
 
 // Module is the path of this module, which `make module` may have changed.
-var Module = strings.TrimSuffix(reflect.TypeFor[here]().PkgPath(), "/test/livestack")
+var Module = strings.TrimSuffix(reflect.TypeFor[packageMarker]().PkgPath(), "/test/livestack")
 
-type here struct{}
+// packageMarker exists only so that reflection can find the import path of this package.
+type packageMarker struct{}
 
-// InstallLab builds warren-lab and puts it on PATH until the test ends. Faults of simulated hosts run it.
+// InstallLab builds warren-lab and puts it on PATH until the test ends. It is needed to inject faults into
+// simulated hosts.
 func InstallLab(t *testing.T) {
 	t.Helper()
 	bin := t.TempDir()
 	program := filepath.Join(bin, "warren-lab")
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", program, Module+"/lab")
-	said, err := build.CombinedOutput()
-	require.NoError(t, err, "%s", said)
+	output, err := build.CombinedOutput()
+	require.NoError(t, err, "%s", output)
 	t.Setenv("PATH", bin+string(os.PathListSeparator)+os.Getenv("PATH"))
 }

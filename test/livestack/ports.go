@@ -1,4 +1,4 @@
-// Package livestack gives tests stacks of their own on the real engine.
+// Package livestack creates temporary stacks on the real Docker engine for tests.
 package livestack
 
 import (
@@ -14,26 +14,26 @@ import (
 	"warren/topology"
 )
 
-// reserved has a UDP socket for each port that freeRange has returned, until the process ends. That keeps the
-// tests of other packages from choosing a TCP port while its container is not running.
+// reserved keeps a UDP socket open for each port that freeRange has returned, until the process exits. This
+// prevents the tests of other packages from choosing the same TCP port while its container is not running.
 var reserved sync.Map
 
-// freeRange returns the first of n consecutive ports on which nothing listens, below those the kernel hands
-// out.
+// freeRange reserves n consecutive free ports below the kernel's ephemeral range, and returns the first.
 func freeRange(ctx context.Context, n int) (int, error) {
 	for range 1000 {
-		if first := 30000 + rand.IntN(2000-n); reserve(ctx, first, n) {
+		first := 30000 + rand.IntN(2000-n)
+		if reserve(ctx, first, n) {
 			return first, nil
 		}
 	}
-	return 0, fmt.Errorf("no %d consecutive free ports between 30000 and 32000", n)
+	return 0, fmt.Errorf("cannot find %d consecutive free ports between 30000 and 32000", n)
 }
 
-// TLSOffset is the default of ports.tlsOffset: how much higher a port with TLS is than its plain one.
+// TLSOffset is the default of ports.tlsOffset, the difference between a TLS port and its plain-text port.
 const TLSOffset = 100
 
-// both are n ports, and those that take their place with TLS.
-func both(first, n int) []int {
+// withTLSPorts returns n consecutive ports together with their TLS counterparts.
+func withTLSPorts(first, n int) []int {
 	var ports []int
 	for port := first; port < first+n; port++ {
 		ports = append(ports, port, port+TLSOffset)
@@ -41,10 +41,11 @@ func both(first, n int) []int {
 	return ports
 }
 
-// reserve reports whether n ports are free, and reserves them if so.
+// reserve reserves n consecutive ports and their TLS counterparts, and reports whether all of them were
+// free.
 func reserve(ctx context.Context, first, n int) bool {
 	var sockets []net.PacketConn
-	for _, port := range both(first, n) {
+	for _, port := range withTLSPorts(first, n) {
 		address := fmt.Sprintf("127.0.0.1:%d", port)
 		l, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 		if err != nil {
@@ -68,7 +69,7 @@ func reserve(ctx context.Context, first, n int) bool {
 	return free
 }
 
-// FreePorts returns ports for a stack of up to five nodes on which nothing listens.
+// FreePorts reserves free ports for a stack of up to five nodes.
 func FreePorts(t *testing.T) topology.PortsConfig {
 	t.Helper()
 	ports, err := freePorts(t.Context())
@@ -96,10 +97,11 @@ func freePorts(ctx context.Context) (topology.PortsConfig, error) {
 		{&ports.WebMQTT, 6},
 		{&ports.WebSTOMP, 6},
 	} {
-		var err error
-		if *part.first, err = freeRange(ctx, part.n); err != nil {
+		first, err := freeRange(ctx, part.n)
+		if err != nil {
 			return topology.PortsConfig{}, err
 		}
+		*part.first = first
 	}
 	return ports, nil
 }

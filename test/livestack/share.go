@@ -12,36 +12,37 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
 )
 
-// OutputsVariable names the environment variable that tells tests which share a cluster where its outputs
-// are: a file as `pulumi stack output --json --show-secrets` prints them.
+// OutputsVariable is the environment variable that points tests to the shared cluster. It names a file with
+// the output of `pulumi stack output --json --show-secrets`.
 const OutputsVariable = "WARREN_TEST_OUTPUTS"
 
-// removeTimeout bounds removing everything of a stack by force.
+// removeTimeout limits the forced removal of a stack's Docker objects.
 const removeTimeout = 2 * time.Minute
 
-// upTimeout bounds bringing up a stack that tests share. That takes a minute, and four on the slowest machine
-// seen. No `go test` runs yet that would end what hangs.
+// upTimeout limits the deployment of the shared stack, which normally takes one minute and has taken four
+// on the slowest machine. It is needed because the timeout of `go test` does not apply yet.
 const upTimeout = 20 * time.Minute
 
-// destroyTimeout bounds destroying a stack that tests have shared, before it is removed by force.
+// destroyTimeout limits how long Pulumi may take to destroy the shared stack before it is removed by force.
 const destroyTimeout = 5 * time.Minute
 
-// Share brings up a stack and calls use with a file of its outputs. Whatever happens, nothing of the stack is
-// left.
+// WithSharedStack deploys a stack, and calls use with the path of a file that contains the stack outputs.
+// It always removes the stack afterwards.
 func Share(ctx context.Context, use func(outputs string) error) (err error) {
-	folder, err := os.MkdirTemp("", "warren-")
+	dir, err := os.MkdirTemp("", "warren-")
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(folder)) }()
-	d, err := deployWarren(ctx, folder, nil)
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	d, err := newWarrenDeployment(ctx, dir, nil)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, d.leave(ctx)) }()
-	deploying, cancel := context.WithTimeout(ctx, upTimeout)
+	defer func() { err = errors.Join(err, d.tearDown(ctx)) }()
+
+	upCtx, cancel := context.WithTimeout(ctx, upTimeout)
 	defer cancel()
-	result, err := d.Pulumi.Up(deploying, optup.ProgressStreams(os.Stdout), optup.SuppressOutputs())
+	result, err := d.Pulumi.Up(upCtx, optup.ProgressStreams(os.Stdout), optup.SuppressOutputs())
 	if err != nil {
 		return err
 	}
@@ -49,22 +50,22 @@ func Share(ctx context.Context, use func(outputs string) error) (err error) {
 	if err != nil {
 		return err
 	}
-	outputs := filepath.Join(folder, "outputs.json")
+	outputs := filepath.Join(dir, "outputs.json")
 	if err := os.WriteFile(outputs, text, 0o600); err != nil {
 		return err
 	}
 	return use(outputs)
 }
 
-// leave destroys the stack, and removes by force what is left of it after that.
-func (d *Deployment) leave(ctx context.Context) error {
+// tearDown destroys the stack, and then removes any remaining Docker objects by force.
+func (d *Deployment) tearDown(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
-	destroying, cancel := context.WithTimeout(ctx, destroyTimeout)
+	destroyCtx, cancel := context.WithTimeout(ctx, destroyTimeout)
 	defer cancel()
-	if _, err := d.Pulumi.Destroy(destroying, optdestroy.SuppressOutputs()); err != nil {
-		fmt.Fprintf(os.Stderr, "stack %s is removed by force: %v\n", d.Name, err)
+	if _, err := d.Pulumi.Destroy(destroyCtx, optdestroy.SuppressOutputs()); err != nil {
+		fmt.Fprintf(os.Stderr, "cannot destroy stack %s, removing it by force: %v\n", d.Name, err)
 	}
-	removing, cancel := context.WithTimeout(ctx, removeTimeout)
+	removeCtx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
-	return d.Docker.RemoveStack(removing, d.Cluster)
+	return d.Docker.RemoveStack(removeCtx, d.Cluster)
 }

@@ -31,28 +31,28 @@ import (
 	"warren/topology"
 )
 
-// Stack is a stack of a test's own. Whatever the test does, nothing of it is left.
+// Stack is a stack that belongs to a single test. It is always removed when the test ends.
 type Stack struct {
 	*Deployment
 
 	t *testing.T
 }
 
-// New makes an empty stack of Warren's own program, with ports of its own.
+// New creates an empty stack of Warren's own Pulumi program, and assigns it free ports.
 func New(t *testing.T, config map[string]any) *Stack {
 	t.Helper()
-	d, err := deployWarren(t.Context(), t.TempDir(), map[string]any{"warren:memoryLimit": "512MiB"})
+	d, err := newWarrenDeployment(t.Context(), t.TempDir(), map[string]any{"warren:memoryLimit": "512MiB"})
 	require.NoError(t, err)
 	s := newStack(t, d)
 	s.Configure(config)
 	return s
 }
 
-// NewExample makes an empty stack of an example, with ports of its own. The example calls its cluster
-// "<project>-<stack>".
-func NewExample(t *testing.T, folder, project string) *Stack {
+// NewExample creates an empty stack of one of the example projects, and assigns it free ports. The examples
+// name their cluster "<project>-<stack>".
+func NewExample(t *testing.T, dir, project string) *Stack {
 	t.Helper()
-	d, err := deploy(t.Context(), t.TempDir(), filepath.Join("examples", folder),
+	d, err := newDeployment(t.Context(), t.TempDir(), filepath.Join("examples", dir),
 		map[string]any{
 			project + ":ports": FreePorts(t),
 			project + ":image": topology.DefaultImage, project + ":haproxyImage": topology.DefaultHAProxyImage,
@@ -62,17 +62,18 @@ func NewExample(t *testing.T, folder, project string) *Stack {
 	return newStack(t, d)
 }
 
-// Clone makes an empty stack of the same name and settings as another, with a project, state and passphrase
-// of its own, as a second clone on the same engine does. Nothing of it is removed by force.
-func Clone(t *testing.T, of *Stack) *Stack {
+// Clone creates an empty stack with the same name and settings as original, but with its own project, state
+// and passphrase. This simulates a second clone of the repository on the same Docker engine. The clone
+// registers no cleanup.
+func Clone(t *testing.T, original *Stack) *Stack {
 	t.Helper()
-	d, err := deployAs(t.Context(), of.Name, t.TempDir(), ".", maps.Clone(of.config))
+	d, err := newNamedDeployment(t.Context(), original.Name, t.TempDir(), ".", maps.Clone(original.config))
 	require.NoError(t, err)
 	d.Cluster = d.Name
 	return &Stack{Deployment: d, t: t}
 }
 
-// ChangePassphrase encrypts the stack's state with another passphrase.
+// ChangePassphrase re-encrypts the stack's state with a new passphrase.
 func (s *Stack) ChangePassphrase(passphrase string) {
 	s.t.Helper()
 	change := s.Command(s.t.Context(), "pulumi", "stack", "change-secrets-provider", "passphrase",
@@ -84,7 +85,7 @@ func (s *Stack) ChangePassphrase(passphrase string) {
 	require.NoError(s.t, s.Pulumi.Workspace().SetEnvVars(s.env))
 }
 
-// Rename gives the stack another name in Pulumi. What belongs to it on the engine keeps its old one.
+// Rename renames the stack in Pulumi. Its Docker objects keep the old name.
 func (s *Stack) Rename(name string) {
 	s.t.Helper()
 	output, err := s.Command(s.t.Context(), "pulumi", "stack", "rename", name, "--stack",
@@ -101,16 +102,16 @@ func newStack(t *testing.T, d *Deployment) *Stack {
 	return s
 }
 
-// In returns the stack for use in a subtest.
+// ForSubtest returns a handle to the same stack that reports failures to t.
 func (s *Stack) In(t *testing.T) *Stack { return &Stack{Deployment: s.Deployment, t: t} }
 
-// Configure sets settings, or removes those that are nil.
+// Configure applies changes to the stack's settings. A nil value removes a setting.
 func (s *Stack) Configure(changes map[string]any) {
 	s.t.Helper()
 	require.NoError(s.t, s.configure(changes))
 }
 
-// Up deploys the stack. The error holds everything that Pulumi showed.
+// Up deploys the stack. An error includes Pulumi's complete output.
 func (s *Stack) Up(ctx context.Context) (auto.UpResult, error) {
 	s.t.Helper()
 	start := time.Now()
@@ -119,99 +120,103 @@ func (s *Stack) Up(ctx context.Context) (auto.UpResult, error) {
 	return result, err
 }
 
-// InterruptedUp begins to deploy the stack and sends Pulumi a signal, as Ctrl-C does, once the containers of
-// so many nodes are there.
+// InterruptedUp starts a deployment, waits until the given number of node containers exist, and then sends
+// Pulumi a signal, as Ctrl-C does.
 func (s *Stack) InterruptedUp(nodes int, signal os.Signal) {
 	s.t.Helper()
 	up, output := s.start(s.Command(s.t.Context(), "pulumi", "up", "--yes", "--skip-preview", "--stack", s.Name))
 	filter := s.filter()
 	filter.Add("label", topology.RoleLabel(topology.RoleNode))
-	there := func(ctx context.Context) error {
+	nodesExist := func(ctx context.Context) error {
 		containers, err := s.Docker.Containers(ctx, filter)
-		if err == nil && len(containers) < nodes {
-			err = fmt.Errorf("%d are there", len(containers))
+		if err != nil {
+			return err
 		}
-		return err
+		if len(containers) < nodes {
+			return fmt.Errorf("only %d node containers exist", len(containers))
+		}
+		return nil
 	}
-	require.NoError(s.t, wait.Within(s.t.Context(), 10*time.Minute, 100*time.Millisecond, "nodes", there))
+	require.NoError(s.t, wait.Within(s.t.Context(), 10*time.Minute, 100*time.Millisecond, "nodes", nodesExist))
 	require.NoError(s.t, up.Process.Signal(signal))
 	start := time.Now()
-	require.Error(s.t, up.Wait(), "it was complete before it was interrupted")
-	s.t.Logf("pulumi up ended %.1f s after its signal:\n%s", time.Since(start).Seconds(), output)
+	require.Error(s.t, up.Wait(), "the deployment finished before it was interrupted")
+	s.t.Logf("pulumi up exited %.1f s after the signal:\n%s", time.Since(start).Seconds(), output)
 }
 
-// KilledUp starts to deploy the stack as `make up` does. After a while it kills Pulumi, but nothing that
-// Pulumi has started. It returns false if the deployment had already ended.
+// KilledUp starts a deployment as `make up` does, and kills Pulumi after a delay. It does not kill the
+// processes that Pulumi has started. It returns false if the deployment had already finished.
 func (s *Stack) KilledUp(after time.Duration) (killed bool) {
 	s.t.Helper()
 	return s.killedUp(time.After(after))
 }
 
-// KilledUpAtWork is KilledUp a while after the deployment has started its reconcile job.
+// KilledUpDuringReconcile is like [Stack.KilledUp], but the delay begins when the reconcile job starts.
 func (s *Stack) KilledUpAtWork(after time.Duration) (killed bool) {
 	s.t.Helper()
 	return s.killedUp(s.ReconcileJobRuns(after))
 }
 
-// ReconcileJobRuns returns a channel that is closed a while after the next deployment has started its
-// reconcile job.
+// AfterReconcileStarts returns a channel that is closed the given time after the next deployment has
+// started its reconcile job.
 func (s *Stack) ReconcileJobRuns(after time.Duration) <-chan time.Time {
 	s.t.Helper()
 	name := (&topology.Cluster{Stack: s.Cluster}).ReconcileJobName()
 	before, err := s.Docker.Inspect(s.t.Context(), name)
 	require.NoError(s.t, err)
-	moment := make(chan time.Time)
+	trigger := make(chan time.Time)
 	go func() {
 		const interval = 100 * time.Millisecond
 		for wait.Sleep(s.t.Context(), interval) == nil {
-			now, err := s.Docker.Inspect(s.t.Context(), name)
-			if err == nil && now.ID != before.ID && now.State.Running {
-				_ = wait.Sleep(s.t.Context(), after) // it ends early with the test only
-				close(moment)
+			current, err := s.Docker.Inspect(s.t.Context(), name)
+			if err == nil && current.ID != before.ID && current.State.Running {
+				_ = wait.Sleep(s.t.Context(), after) // Sleep fails only when the test ends.
+				close(trigger)
 				return
 			}
 		}
 	}()
-	return moment
+	return trigger
 }
 
-func (s *Stack) killedUp(moment <-chan time.Time) (killed bool) {
+func (s *Stack) killedUp(trigger <-chan time.Time) (killed bool) {
 	s.t.Helper()
-	began := time.Now()
+	start := time.Now()
 	up, output := s.start(s.Warren("up"))
-	ended := make(chan error, 1)
-	go func() { ended <- up.Wait() }()
+	exited := make(chan error, 1)
+	go func() { exited <- up.Wait() }()
 	select {
-	case err := <-ended:
+	case err := <-exited:
 		require.NoErrorf(s.t, err, "%s", output)
 		return false
-	case <-moment:
+	case <-trigger:
 	}
-	after := time.Since(began)
-	require.NoError(s.t, up.Process.Signal(syscall.SIGSTOP)) // so that it starts nothing that is missed here
-	started := children(up.Process.Pid)
+	elapsed := time.Since(start)
+	// Freeze it so that the list of children is complete.
+	require.NoError(s.t, up.Process.Signal(syscall.SIGSTOP))
+	childPIDs := children(up.Process.Pid)
 	require.NoError(s.t, up.Process.Kill())
-	for _, pid := range started {
+	for _, pid := range childPIDs {
 		if name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)); err == nil && string(name) == "pulumi\n" {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // an error says that it has just ended
+			_ = syscall.Kill(pid, syscall.SIGKILL) // An error means that it has just exited.
 		}
 	}
-	if err := <-ended; err != nil {
+	if err := <-exited; err != nil {
 		s.t.Logf("pulumi: %v", err)
 	}
 	lines := strings.Split(strings.TrimSpace(output.String()), "\n")
-	s.t.Logf("pulumi up was killed after %.1f s, when it had shown last: %s", after.Seconds(),
+	s.t.Logf("pulumi up was killed after %.1f s; its last output was: %s", elapsed.Seconds(),
 		lines[len(lines)-1])
 	return true
 }
 
-// children are the processes that any thread of a process has started.
+// children returns the IDs of the child processes of all threads of a process.
 func children(pid int) (pids []int) {
-	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // the pattern is well formed
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // The pattern is valid.
 	for _, list := range lists {
 		text, err := os.ReadFile(list)
 		if err != nil {
-			continue // the thread has ended
+			continue // The thread has exited.
 		}
 		for _, field := range strings.Fields(string(text)) {
 			if child, err := strconv.Atoi(field); err == nil {
@@ -222,80 +227,82 @@ func children(pid int) (pids []int) {
 	return pids
 }
 
-// UpAgain deploys the stack as `make up` does, which first removes what a killed deployment has left behind.
+// WarrenUp deploys the stack as `make up` does, which first cleans up after a killed deployment.
 func (s *Stack) UpAgain() {
 	s.t.Helper()
 	start := time.Now()
-	said, err := s.Warren("up").CombinedOutput()
-	require.NoErrorf(s.t, err, "%s", said)
+	output, err := s.Warren("up").CombinedOutput()
+	require.NoErrorf(s.t, err, "%s", output)
 	s.t.Logf("warren up: %.1f s", time.Since(start).Seconds())
 }
 
-// Down destroys the stack and forgets it, as `make down` does. It returns what that said.
+// Down destroys and deletes the stack as `make down` does, and returns the command's output.
 func (s *Stack) Down() string {
 	s.t.Helper()
 	start := time.Now()
-	said, err := s.Warren("down").CombinedOutput()
-	require.NoErrorf(s.t, err, "%s", said)
+	output, err := s.Warren("down").CombinedOutput()
+	require.NoErrorf(s.t, err, "%s", output)
 	s.t.Logf("warren down: %.1f s", time.Since(start).Seconds())
-	return string(said)
+	return string(output)
 }
 
-// Warren returns a call of the command line, for the stack.
+// Warren returns a warren command that operates on the stack.
 func (s *Stack) Warren(args ...string) *exec.Cmd {
 	s.t.Helper()
-	return s.Command(s.t.Context(), s.program(), append(args, "--stack", s.Name)...)
+	return s.Command(s.t.Context(), s.warrenBinary(), append(args, "--stack", s.Name)...)
 }
 
-// Shell runs commands as the docs write them for the stack "prod", until one fails. It returns their output,
-// which the error has too.
+// Shell runs commands from the documentation until one fails, with "prod" replaced by the name of the
+// stack. It returns their output, which is also included in the error.
 func (s *Stack) Shell(commands ...string) (string, error) {
 	s.t.Helper()
-	s.program()
-	// The toolchain is in place, and the program is built.
+	s.warrenBinary()
+	// Keep make from rebuilding the toolchain and the warren command, which are already up to date.
 	script := strings.NewReplacer("prod", s.Name, "make ", "make -o tools -o bin/warren ").
 		Replace(strings.Join(commands, "\n"))
-	ctx, cancel := context.WithTimeout(s.t.Context(), 15*time.Minute) // a roll takes 4 on a busy machine
+	ctx, cancel := context.WithTimeout(s.t.Context(), 15*time.Minute) // A rolling restart can take 4 minutes.
 	defer cancel()
 	shell := s.Command(ctx, "bash", "-euo", "pipefail", "-c", script)
 	shell.WaitDelay = time.Second
-	said, err := shell.CombinedOutput()
+	output, err := shell.CombinedOutput()
 	if err != nil {
-		err = fmt.Errorf("%q: %w\n%s", commands, err, said)
+		err = fmt.Errorf("%q: %w\n%s", commands, err, output)
 	}
-	return string(said), err
+	return string(output), err
 }
 
-// Gateway is the address of this machine on the stack's network, at which containers reach it.
+// Gateway returns the address at which containers on the stack's network reach this machine.
 func (s *Stack) Gateway() string {
 	s.t.Helper()
 	name := (&topology.Cluster{Stack: s.Cluster}).NetworkName()
-	found, err := s.Docker.NetworkInspect(s.t.Context(), name, client.NetworkInspectOptions{})
+	inspected, err := s.Docker.NetworkInspect(s.t.Context(), name, client.NetworkInspectOptions{})
 	require.NoError(s.t, err)
-	return found.Network.IPAM.Config[0].Gateway.String()
+	return inspected.Network.IPAM.Config[0].Gateway.String()
 }
 
-// program returns the file of the command line, which is up to date.
-func (s *Stack) program() string {
+// warrenBinary builds the warren command if necessary, and returns its path.
+func (s *Stack) warrenBinary() string {
 	s.t.Helper()
 	require.NoError(s.t, buildWarren())
 	return filepath.Join(s.dir, "bin", "warren")
 }
 
-// buildWarren builds the command line in the repository, once.
+// buildWarren builds the warren command in the repository, once per process.
 var buildWarren = sync.OnceValue(func() error {
 	return build(context.Background(), "bin/warren", "./cmd/warren")
 })
 
-// start starts a deployment. What it starts survives its being killed; by the process group it is found when
-// the test ends.
+// start starts a deployment in its own process group. Child processes survive when the deployment is
+// killed, so the whole group is killed when the test ends.
 func (s *Stack) start(up *exec.Cmd) (*exec.Cmd, *bytes.Buffer) {
 	s.t.Helper()
 	up.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var output bytes.Buffer
-	up.Stdout, up.Stderr, up.WaitDelay = &output, &output, time.Second
+	up.Stdout = &output
+	up.Stderr = &output
+	up.WaitDelay = time.Second
 	require.NoError(s.t, up.Start())
-	s.t.Cleanup(func() { _ = syscall.Kill(-up.Process.Pid, syscall.SIGKILL) }) // an error says that none is left
+	s.t.Cleanup(func() { _ = syscall.Kill(-up.Process.Pid, syscall.SIGKILL) }) // It may be gone already.
 	return up, &output
 }
 
@@ -307,7 +314,7 @@ func (s *Stack) MustUp() topology.Outputs {
 	return s.decode(result.Outputs)
 }
 
-// Unchanged runs a deployment that must change nothing, and returns its output.
+// UpExpectingNoChanges runs a deployment that must not change anything, and returns its output.
 func (s *Stack) Unchanged() string {
 	s.t.Helper()
 	result, err := s.Up(s.t.Context())
@@ -339,12 +346,12 @@ func (s *Stack) Destroy() time.Duration {
 	start := time.Now()
 	_, err := s.Pulumi.Destroy(s.t.Context(), optdestroy.SuppressProgress())
 	require.NoError(s.t, err)
-	took := time.Since(start)
-	s.t.Logf("pulumi destroy: %.1f s", took.Seconds())
-	return took
+	elapsed := time.Since(start)
+	s.t.Logf("pulumi destroy: %.1f s", elapsed.Seconds())
+	return elapsed
 }
 
-// Leftovers are the names of everything of the stack that is on the engine.
+// Leftovers returns the names of all of the stack's objects on the Docker engine.
 func (s *Stack) Leftovers(ctx context.Context) (containers, volumes, networks []string) {
 	s.t.Helper()
 	containers, volumes, networks, err := s.leftovers(ctx)
@@ -352,7 +359,7 @@ func (s *Stack) Leftovers(ctx context.Context) (containers, volumes, networks []
 	return containers, volumes, networks
 }
 
-// NothingLeft asserts that nothing of the stack is on the engine.
+// AssertNothingLeft asserts that the stack has no objects on the Docker engine.
 func (s *Stack) NothingLeft() {
 	s.t.Helper()
 	containers, volumes, networks := s.Leftovers(s.t.Context())
@@ -361,7 +368,8 @@ func (s *Stack) NothingLeft() {
 	assert.Empty(s.t, networks, "networks")
 }
 
-// remove removes everything of the stack by force. If the test failed, it shows the containers' logs before.
+// remove removes all of the stack's Docker objects by force. If the test has failed, it first prints the
+// containers' logs.
 func (s *Stack) remove() {
 	ctx, cancel := context.WithTimeout(context.Background(), removeTimeout)
 	defer cancel()
@@ -369,7 +377,7 @@ func (s *Stack) remove() {
 		containers, _, _ := s.Leftovers(ctx)
 		for _, name := range containers {
 			log, err := exec.CommandContext(ctx, "docker", "logs", "--tail", "100", name).CombinedOutput()
-			s.t.Logf("the end of the log of %s (%v):\n%s", name, err, log)
+			s.t.Logf("last log lines of %s (%v):\n%s", name, err, log)
 		}
 	}
 	if err := s.Docker.RemoveStack(ctx, s.Cluster); err != nil {
@@ -385,7 +393,7 @@ func (s *Stack) Run(node string, command ...string) {
 	require.NoErrorf(s.t, err, "%s: %s", strings.Join(command, " "), out)
 }
 
-// Remove removes containers of the stack by force, such as "rabbit1".
+// Remove removes containers by force. They are named without the stack's prefix, such as "rabbit1".
 func (s *Stack) Remove(containers ...string) {
 	s.t.Helper()
 	for _, name := range containers {
@@ -393,7 +401,7 @@ func (s *Stack) Remove(containers ...string) {
 	}
 }
 
-// NodeIDs are the IDs of the nodes' containers, in the order of their names.
+// NodeIDs returns the IDs of the nodes' containers, sorted by container name.
 func (s *Stack) NodeIDs() (ids []string) {
 	s.t.Helper()
 	filter := s.filter()
@@ -407,7 +415,8 @@ func (s *Stack) NodeIDs() (ids []string) {
 	return ids
 }
 
-// SetSecret sets a setting as an encrypted value. Configure, which writes all settings again, forgets it.
+// SetSecret stores a setting as an encrypted value. A later call to Configure discards it, because
+// Configure rewrites the whole file.
 func (s *Stack) SetSecret(key, value string) {
 	s.t.Helper()
 	set := s.Command(s.t.Context(), "pulumi", "config", "set", "--secret", "--path", key, "--stack", s.Name)

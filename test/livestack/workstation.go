@@ -37,7 +37,7 @@ func NewWorkstation(t *testing.T) Workstation {
 		require.NoError(t, os.Symlink(path, filepath.Join(w.Bin, name)))
 	}
 
-	// Pulumi would download the Docker plugin. Link the one that this machine already has.
+	// Link the Docker plugin that is already on this machine, so that Pulumi does not download it.
 	home, err := os.UserHomeDir()
 	require.NoError(t, err)
 	pulumiHome := cmp.Or(os.Getenv("PULUMI_HOME"), filepath.Join(home, ".pulumi"))

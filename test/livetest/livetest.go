@@ -1,7 +1,8 @@
 //go:build cluster
 
-// Package livetest gives tests a running cluster that they may break, and ways to ask it. It is apart from
-// package livestack, which deploys, because it imports the packages whose own tests need that one.
+// Package livetest gives tests a running cluster that they may break, and helpers to query it. It is
+// separate from package livestack, which deploys stacks, because it imports packages whose own tests import
+// livestack.
 package livetest
 
 import (
@@ -24,18 +25,18 @@ import (
 	"warren/verify/fault"
 )
 
-// Patience is how long a cluster may take to recover from anything, on a machine that runs other tests at the
-// same time.
+// RecoveryTimeout is how long a cluster may take to recover from any fault on a machine that is also
+// running other tests.
 const Patience = 6 * time.Minute
 
-// Open opens the cluster whose outputs the file named by WARREN_TEST_OUTPUTS holds, and waits until it is
-// healthy. When the test ends, all faults are healed.
+// Open opens the shared cluster, whose outputs are in the file named by WARREN_TEST_OUTPUTS, and waits
+// until it is healthy. All faults are healed when the test ends.
 func Open(t *testing.T) *cluster.Cluster {
 	t.Helper()
 	file := os.Getenv(livestack.OutputsVariable)
 	if file == "" {
-		t.Fatal(livestack.OutputsVariable + " is not set: it must name a file with the outputs of a stack that " +
-			"may be broken, as `pulumi stack output --json --show-secrets` prints them")
+		t.Fatal(livestack.OutputsVariable + " is not set: it must name a file with the output of `pulumi stack " +
+			"output --json --show-secrets` for a stack that the tests may break")
 	}
 	outputs, err := cluster.ReadOutputs(file)
 	require.NoError(t, err)
@@ -50,7 +51,7 @@ func Open(t *testing.T) *cluster.Cluster {
 	return c
 }
 
-// Connect opens the cluster of a test's own stack for the time of the test.
+// Connect opens the cluster with the given outputs, and closes it when the test ends.
 func Connect(t *testing.T, outputs topology.Outputs) *cluster.Cluster {
 	t.Helper()
 	c, err := cluster.Open(outputs)
@@ -59,38 +60,45 @@ func Connect(t *testing.T, outputs topology.Outputs) *cluster.Cluster {
 	return c
 }
 
-// Lowest counts again and again until the returned function is called, which returns the lowest number. A
-// count that fails is left out.
+// TrackMinimum calls count repeatedly in the background. The returned function stops the polling and
+// returns the lowest count. Calls that fail are ignored.
 func Lowest(t *testing.T, count func(context.Context) (int, error)) func() int {
 	t.Helper()
 	const interval = 200 * time.Millisecond
 	ctx, stop := context.WithCancel(t.Context())
-	answer := make(chan int, 1)
+	result := make(chan int, 1)
 	go func() {
-		low := math.MaxInt
-		for ended := false; !ended; ended = wait.Sleep(ctx, interval) != nil {
+		minimum := math.MaxInt
+		for {
 			if n, err := count(ctx); err == nil {
-				low = min(low, n)
+				minimum = min(minimum, n)
+			}
+			if err := wait.Sleep(ctx, interval); err != nil {
+				result <- minimum
+				return
 			}
 		}
-		answer <- low
 	}()
-	return func() int { stop(); return <-answer }
+	return func() int {
+		stop()
+		return <-result
+	}
 }
 
-// Healthy waits until nothing is wrong with the cluster that matters.
+// WaitHealthy waits until the cluster has no significant problems.
 func Healthy(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	HealthyWithin(t, c, Patience)
 }
 
-// HealthyWithin is Healthy that gives up when the same is wrong for stall.
+// WaitHealthyWithin is like [WaitHealthy], but fails if the cluster's problems stay the same for the stall
+// duration.
 func HealthyWithin(t *testing.T, c *cluster.Cluster, stall time.Duration) {
 	t.Helper()
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, stall))
 }
 
-// Diagnoses are what the doctor finds now.
+// Diagnoses returns the doctor's current diagnoses.
 func Diagnoses(t *testing.T, c *cluster.Cluster) []doctor.Diagnosis {
 	t.Helper()
 	examination, err := doctor.Examine(t.Context(), c, fault.Leftovers)
@@ -98,7 +106,7 @@ func Diagnoses(t *testing.T, c *cluster.Cluster) []doctor.Diagnosis {
 	return doctor.Diagnose(examination)
 }
 
-// Queue declares a queue for the time of the test.
+// Queue declares a queue, and deletes it when the test ends.
 func Queue(t *testing.T, c *cluster.Cluster, name string, arguments map[string]any) fault.Target {
 	t.Helper()
 	require.NoError(t, Ask(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
@@ -114,14 +122,14 @@ func Queue(t *testing.T, c *cluster.Cluster, name string, arguments map[string]a
 	return fault.Target{VHost: "/", Queue: name}
 }
 
-// QuorumQueue declares a queue with three replicas for the time of the test.
+// QuorumQueue declares a quorum queue with three replicas, and deletes it when the test ends.
 func QuorumQueue(t *testing.T, c *cluster.Cluster) fault.Target {
 	t.Helper()
 	return Queue(t, c, "warren-test", map[string]any{topology.QueueTypeArgument: topology.QuorumQueue,
 		"x-quorum-initial-group-size": 3})
 }
 
-// Ask sends a request to a node that answers it.
+// CallAPI sends a management API request to any node that responds.
 func Ask(
 	ctx context.Context, c *cluster.Cluster, request func(*rabbithole.Client) (*http.Response, error),
 ) error {

@@ -13,8 +13,8 @@ import (
 	"warren/verify/fault"
 )
 
-// LoseMessageStore kills a node and deletes the messages that it has on disk for classic queues, as if the
-// disk had been replaced. Healing starts the node again.
+// LoseMessageStore kills a node and deletes its on-disk message store for classic queues, as if the disk
+// had been replaced. Healing the fault starts the node again.
 func LoseMessageStore(ctx context.Context, c *cluster.Cluster, target fault.Target) (
 	*fault.Injection, error) {
 	node := target.Node
@@ -23,25 +23,30 @@ func LoseMessageStore(ctx context.Context, c *cluster.Cluster, target fault.Targ
 			if err := c.Kill(ctx, node.Container); err != nil {
 				return err
 			}
-			return wipe(ctx, c, node)
+			return deleteMessageStore(ctx, c, node)
 		},
 		func(ctx context.Context) error { return c.Start(ctx, node.Container) })
 }
 
-// wipe deletes the message store of a node that does not run, from a container that shares its volume.
-func wipe(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+// deleteMessageStore deletes the message store of a stopped node, using a container that shares the node's
+// volume.
+func deleteMessageStore(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	inspected, err := c.Inspect(ctx, node.Container)
 	if err != nil {
 		return err
 	}
 	const stores = topology.DataPath + "/mnesia/*/msg_stores"
-	ended, err := c.Docker().Run(ctx, &container.Config{
+	result, err := c.Docker().Run(ctx, &container.Config{
 		Image: inspected.Image, User: "root",
 		Entrypoint: []string{"sh", "-c", "ls -d " + stores + " && rm -r " + stores},
 		Labels:     map[string]string{topology.LabelStack: c.Stack(), topology.LabelRole: topology.RoleFault},
 	}, &container.HostConfig{VolumesFrom: []string{node.Container}, NetworkMode: "none"})
-	if err == nil && ended.ExitCode != 0 {
-		err = fmt.Errorf("delete %s on %s: exit status %d: %s", stores, node.Name, ended.ExitCode, ended.Output())
+	if err != nil {
+		return err
 	}
-	return err
+	if result.ExitCode != 0 {
+		return fmt.Errorf("deleting %s on %s: exit status %d: %s", stores, node.Name, result.ExitCode,
+			result.Output())
+	}
+	return nil
 }

@@ -1,4 +1,5 @@
-// Command runner runs the tests that need real clusters: tools/cluster-tests, which runs it, tells how.
+// Command runner runs the tests that need real clusters. It is started by tools/cluster-tests, which
+// documents its arguments.
 package main
 
 import (
@@ -15,8 +16,9 @@ import (
 	"warren/test/livestack"
 )
 
-// own are the packages whose tests bring up clusters of their own. All others share one.
-var own = []string{
+// standalonePackages lists the packages whose tests deploy their own clusters. All other packages share one
+// cluster.
+var standalonePackages = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/preflight",
 	"./internal/engine", "./lab/hosts", "./agent", "./operate/messages",
 	"./infra/deploy", "./operate/dashboard", "./test/daytwo",
@@ -24,16 +26,16 @@ var own = []string{
 	"./test/compare", "./test/firstrun", "./test/unattended", "./internal/datadir",
 }
 
-// usual are the packages that are tested unless some are named.
-var usual = []string{
+// defaultPackages lists the packages that are tested when none are named.
+var defaultPackages = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./infra/component", "./infra/deploy",
 	"./lab/hosts", "./infra/preflight", "./test/install", "./test/compare", "./test/firstrun",
 	"./clients", "./test/clients", "./operate/cluster", "./operate/doctor", "./verify/scenario",
 	"./operate/messages", "./operate/movequeue",
 }
 
-// long are the packages that are tested with --long, for hours.
-var long = []string{
+// longPackages lists the packages that are tested with --long, which takes hours.
+var longPackages = []string{
 	"./topology/render", "./topology/monitoring", "./infra", "./agent", "./internal/engine",
 	"./test/hosts", "./test/daytwo", "./test/alerts", "./test/tls",
 	"./test/users", "./test/migrate", "./test/install", "./verify/fault", "./verify/scenario",
@@ -41,24 +43,25 @@ var long = []string{
 	"./test/unattended", "./internal/datadir",
 }
 
-// onlyLong are tests of the usual packages that run only with --long, or if their package is named. With them
-// the usual run would take more than an hour on a machine that is three times slower than most.
-const onlyLong = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNothing|" +
+// longOnlyTests matches the tests in defaultPackages that run only with --long, or when their package is
+// named. Including them would make the default run take more than an hour on a machine that is three times
+// slower than average.
+const longOnlyTests = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNothing|" +
 	"TestALookAtAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
 	"TestClusterIsBrokenByACommand|TestAWrongPasswordIsReported|TestAMissingPermissionIsReported|" +
 	"TestQueuesOfAKilledRunAreDeleted|TestSeededBugsAreFoundAndShrunk|TestRoundsLoseNothing|" +
 	"TestFaultsAreDiagnosed|TestMishapsAreDiagnosedAndFixed|" +
 	"TestBackupsOnOneEngine|TestBackupsOfQueuesAndDeadLetters|TestBackupsOfFiveNodes|" +
-	"TestBackupsMoveToOtherHosts|TestBackupsBesideRollAndTar|TestARestoreAccountsForEveryMessage|" +
+	"TestBackupsMoveToOtherHosts|TestBackupCostComparedWithRestartAndTar|TestARestoreAccountsForEveryMessage|" +
 	"TestFirstRunOnThreeHosts|TestRecover|TestMigrationFromRabbitMQ4|TestCelery|" +
-	"TestNodesMisreadTheLimitsAsTheyAreWritten|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
+	"TestNodesRejectUnformattedWatermarks|TestSlowMachines|TestTrials|TestHostileCallersAndNames)$"
 
-// hang is when `go test` gives up a package, and prints what its goroutines wait for. It is several times
-// what the slowest package takes, and short enough for continuous integration to show the output.
-const hang = "45m"
+// defaultTimeout is the time after which `go test` aborts a package and prints its goroutines. It is
+// several times the duration of the slowest package, but short enough for CI to still show the output.
+const defaultTimeout = "45m"
 
-// longHang is the same with --long.
-const longHang = "5h"
+// longTimeout replaces defaultTimeout with --long.
+const longTimeout = "5h"
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
@@ -73,63 +76,67 @@ func run(args []string) error {
 	if err := livestack.Prepare(ctx); err != nil {
 		return err
 	}
-	alone, sharing, flags := split(args)
-	var failed error
-	if len(alone) > 0 {
-		say("clusters of the tests' own: %s", strings.Join(alone, " "))
-		failed = test(ctx, slices.Concat(alone, flags))
+
+	standalone, shared, flags := splitArgs(args)
+	var standaloneErr error
+	if len(standalone) > 0 {
+		printHeading("testing packages that deploy their own clusters: %s", strings.Join(standalone, " "))
+		standaloneErr = goTest(ctx, slices.Concat(standalone, flags))
 	}
-	if len(sharing) == 0 || ctx.Err() != nil {
-		return failed
+	if len(shared) == 0 || ctx.Err() != nil {
+		return standaloneErr
 	}
-	// A failure does not keep the others from running: together they take hours.
-	say("one cluster for the rest: %s", strings.Join(sharing, " "))
-	return errors.Join(failed, livestack.Share(ctx, func(outputs string) error {
-		// One package at a time, since they break the same cluster.
-		err := test(ctx, slices.Concat([]string{"-p", "1"}, sharing, flags), livestack.OutputsVariable+"="+outputs)
-		say("removing the cluster")
+	// Run the remaining packages even after a failure, because a second run would take hours.
+	printHeading("testing packages on a shared cluster: %s", strings.Join(shared, " "))
+	sharedErr := livestack.Share(ctx, func(outputs string) error {
+		// Test one package at a time, because they all inject faults into the same cluster.
+		err := goTest(ctx, slices.Concat([]string{"-p", "1"}, shared, flags), livestack.OutputsVariable+"="+outputs)
+		printHeading("removing the shared cluster")
 		return err
-	}))
+	})
+	return errors.Join(standaloneErr, sharedErr)
 }
 
-// split sorts arguments into packages with clusters of their own, packages that share one, and flags of `go
-// test`.
-func split(args []string) (alone, sharing, flags []string) {
-	isFlag := func(arg string) bool { return !strings.HasPrefix(arg, "./") }
+// splitArgs sorts the arguments into packages that deploy their own clusters, packages that share a
+// cluster, and flags for `go test`.
+func splitArgs(args []string) (standalone, shared, flags []string) {
+	isPackage := func(arg string) bool { return strings.HasPrefix(arg, "./") }
 	if len(args) > 0 && args[0] == "--long" {
-		args = slices.Concat(long, []string{"-timeout", longHang}, args[1:])
-	} else if !slices.ContainsFunc(args, func(arg string) bool { return !isFlag(arg) }) {
-		args = slices.Concat(usual, []string{"-short", "-skip", onlyLong}, args)
+		args = slices.Concat(longPackages, []string{"-timeout", longTimeout}, args[1:])
+	} else if !slices.ContainsFunc(args, isPackage) {
+		args = slices.Concat(defaultPackages, []string{"-short", "-skip", longOnlyTests}, args)
 	}
 	for _, arg := range args {
 		switch {
-		case isFlag(arg):
+		case !isPackage(arg):
 			flags = append(flags, arg)
-		case slices.Contains(own, arg):
-			alone = append(alone, arg)
+		case slices.Contains(standalonePackages, arg):
+			standalone = append(standalone, arg)
 		default:
-			sharing = append(sharing, arg)
+			shared = append(shared, arg)
 		}
 	}
-	return alone, sharing, flags
+	return standalone, shared, flags
 }
 
-// test runs `go test`. An interrupt is passed on, so that tests remove what they have made.
-func test(ctx context.Context, args []string, env ...string) error {
-	args = slices.Concat([]string{"test", "-tags", "cluster", "-count=1", "-timeout", hang}, args)
+// goTest runs `go test`. It forwards an interrupt, so that the tests can remove what they have created.
+func goTest(ctx context.Context, args []string, env ...string) error {
+	args = slices.Concat([]string{"test", "-tags", "cluster", "-count=1", "-timeout", defaultTimeout}, args)
 	if i := slices.Index(args, "./clients"); i >= 0 {
-		args[i] = livestack.Module + "/clients" // go finds another module's package only by its import path
+		args[i] = livestack.Module + "/clients" // A package in another module needs its full import path.
 	}
 	command := exec.CommandContext(ctx, "go", args...)
-	// `go test` itself ignores an interrupt while tests run: it is for these, which are in its process group.
+	// `go test` ignores an interrupt while tests are running, so send it to the whole process group, which
+	// includes the test binaries.
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	command.Cancel = func() error { return syscall.Kill(-command.Process.Pid, syscall.SIGINT) }
 	command.Env = append(os.Environ(), env...)
-	command.Stdout, command.Stderr = os.Stdout, os.Stderr
+	command.Stdout = os.Stdout
+	command.Stderr = os.Stderr
 	if err := command.Run(); err != nil {
 		return fmt.Errorf("go test: %w", err)
 	}
 	return nil
 }
 
-func say(format string, args ...any) { fmt.Printf("\n== "+format+"\n", args...) }
+func printHeading(format string, args ...any) { fmt.Printf("\n== "+format+"\n", args...) }

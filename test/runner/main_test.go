@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -15,27 +14,28 @@ import (
 )
 
 func TestArguments(t *testing.T) {
-	alone, sharing, flags := split([]string{"./infra", "./clients", "-run", "Producer", "./verify/fault"})
-	assert.Equal(t, []string{"./infra"}, alone)
-	assert.Equal(t, []string{"./clients", "./verify/fault"}, sharing)
+	standalone, shared,
+		flags := splitArgs([]string{"./infra", "./clients", "-run", "Producer", "./verify/fault"})
+	assert.Equal(t, []string{"./infra"}, standalone)
+	assert.Equal(t, []string{"./clients", "./verify/fault"}, shared)
 	assert.Equal(t, []string{"-run", "Producer"}, flags)
 }
 
-func TestFlagsAloneGoToTheUsualPackages(t *testing.T) {
-	alone, sharing, flags := split([]string{"-v"})
-	assert.ElementsMatch(t, usual, append(alone, sharing...))
-	assert.Contains(t, alone, "./infra/deploy")
-	assert.Contains(t, sharing, "./clients")
-	assert.Equal(t, []string{"-short", "-skip", onlyLong, "-v"}, flags)
+func TestFlagsWithoutPackagesRunTheDefaultPackages(t *testing.T) {
+	standalone, shared, flags := splitArgs([]string{"-v"})
+	assert.ElementsMatch(t, defaultPackages, append(standalone, shared...))
+	assert.Contains(t, standalone, "./infra/deploy")
+	assert.Contains(t, shared, "./clients")
+	assert.Equal(t, []string{"-short", "-skip", longOnlyTests, "-v"}, flags)
 }
 
 func TestLongPackagesAreTestedInFull(t *testing.T) {
-	alone, sharing, flags := split([]string{"--long", "-v"})
-	assert.ElementsMatch(t, long, append(alone, sharing...))
-	assert.Equal(t, []string{"-timeout", longHang, "-v"}, flags)
+	standalone, shared, flags := splitArgs([]string{"--long", "-v"})
+	assert.ElementsMatch(t, longPackages, append(standalone, shared...))
+	assert.Equal(t, []string{"-timeout", longTimeout, "-v"}, flags)
 }
 
-// A new machine has no image but those that the Makefile asks for.
+// A new machine has only the images that the Makefile requests, so the Makefile must list all of them.
 func TestTheLongTestsHaveEveryImage(t *testing.T) {
 	makefile, err := os.ReadFile("../../Makefile")
 	require.NoError(t, err)
@@ -43,8 +43,8 @@ func TestTheLongTestsHaveEveryImage(t *testing.T) {
 	require.NoError(t, err)
 	images := regexp.MustCompile(`(?m)^    (\S+:\S+)\) +official=`).FindAllStringSubmatch(string(script), -1)
 	assert.Greater(t, len(images), 7)
-	lists := strings.Fields(strings.Join(regexp.MustCompile(`(?m)^[A-Z]+_IMAGES :=.*`).FindAllString(
-		string(makefile), -1), " "))
+	imageLines := regexp.MustCompile(`(?m)^[A-Z]+_IMAGES :=.*`).FindAllString(string(makefile), -1)
+	lists := strings.Fields(strings.Join(imageLines, " "))
 	for _, image := range images {
 		for name := range strings.SplitSeq(image[1], "|") {
 			assert.Contains(t, lists, name)
@@ -52,47 +52,59 @@ func TestTheLongTestsHaveEveryImage(t *testing.T) {
 	}
 }
 
-// What the usual run leaves out is there, and runs with --long.
+// Every test that the default run skips must exist, and must run with --long.
 func TestLongTestsAreRun(t *testing.T) {
-	skipped := regexp.MustCompile(`(?m)^func (` + strings.Trim(onlyLong, "^$") + `)\(`)
-	var found []string
-	for _, folder := range usual {
-		files, err := filepath.Glob(filepath.Join("../..", folder, "*_test.go"))
+	skipped := regexp.MustCompile(`(?m)^func (` + strings.Trim(longOnlyTests, "^$") + `)\(`)
+	var existing []string
+	for _, dir := range defaultPackages {
+		files, err := filepath.Glob(filepath.Join("../..", dir, "*_test.go"))
 		require.NoError(t, err)
 		for _, file := range files {
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)
 			for _, match := range skipped.FindAllStringSubmatch(string(text), -1) {
-				found = append(found, match[1])
-				assert.Contains(t, long, folder, match[1])
+				existing = append(existing, match[1])
+				assert.Contains(t, longPackages, dir, match[1])
 			}
 		}
 	}
-	assert.Len(t, found, 1+strings.Count(onlyLong, "|"), "%v", found)
+	assert.Len(t, existing, 1+strings.Count(longOnlyTests, "|"), "%v", existing)
 }
 
-// A test that never runs proves nothing.
+// Every package with cluster tests must be listed, or its tests would never run.
 func TestEveryPackageWithClusterTestsIsRun(t *testing.T) {
 	const root = "../.."
-	found := 0
+	clusterTestFiles := 0
 	require.NoError(t, filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() && strings.HasPrefix(entry.Name(), ".") && path != root {
-			return cmp.Or(err, fs.SkipDir)
+		if err != nil {
+			return err
+		}
+		if entry.IsDir() && strings.HasPrefix(entry.Name(), ".") && path != root {
+			return fs.SkipDir
 		}
 		if !strings.HasSuffix(path, "_test.go") {
 			return nil
 		}
-		text, err := os.ReadFile(path)
-		if err != nil || !strings.HasPrefix(string(text), "//go:build cluster\n") ||
-			!strings.Contains(string(text), "\nfunc Test") {
+
+		content, err := os.ReadFile(path)
+		if err != nil {
 			return err
 		}
-		found++
-		folder, err := filepath.Rel(root, filepath.Dir(path))
-		if folder = "./" + folder; !slices.Contains(usual, folder) && !slices.Contains(long, folder) {
-			t.Errorf("the tests of %s never run: add it to usual or to long", folder)
+		text := string(content)
+		if !strings.HasPrefix(text, "//go:build cluster\n") || !strings.Contains(text, "\nfunc Test") {
+			return nil
 		}
-		return err
+		clusterTestFiles++
+
+		dir, err := filepath.Rel(root, filepath.Dir(path))
+		if err != nil {
+			return err
+		}
+		pkg := "./" + dir
+		if !slices.Contains(defaultPackages, pkg) && !slices.Contains(longPackages, pkg) {
+			t.Errorf("the tests of %s never run: add the package to defaultPackages or longPackages", pkg)
+		}
+		return nil
 	}))
-	assert.Greater(t, found, 20)
+	assert.Greater(t, clusterTestFiles, 20)
 }

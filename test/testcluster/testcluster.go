@@ -1,7 +1,7 @@
 //go:build cluster
 
-// Package testcluster gives the agent's tests clusters of their own, of containers that the agent runs,
-// without Pulumi.
+// Package testcluster creates clusters for the agent's tests. It starts the agent's containers directly
+// with Docker, without Pulumi.
 package testcluster
 
 import (
@@ -33,7 +33,7 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// Cluster is a cluster.
+// Cluster is a RabbitMQ cluster that belongs to a single test.
 type Cluster struct {
 	t       *testing.T
 	prefix  string
@@ -41,12 +41,12 @@ type Cluster struct {
 	binary  string
 	Cluster *topology.Cluster
 	Secrets topology.Secrets
-	// Rabbit and Peers talk to the cluster from the test.
+	// Rabbit and Peers are clients with which the test reaches RabbitMQ and the agents.
 	Rabbit *rabbitmq.Client
 	Peers  *peer.Client
 }
 
-// Build builds the agent for the containers, and returns the file.
+// Build builds the agent for use in containers, and returns the path of the binary.
 func Build(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "agent")
@@ -58,43 +58,44 @@ func Build(t *testing.T) string {
 	return file
 }
 
-// New returns a cluster of so many nodes that are not there yet.
+// New returns a cluster with the given number of nodes. It does not start the nodes.
 func New(t *testing.T, image string, nodes int) *Cluster {
 	t.Helper()
 	token := make([]byte, 3)
-	_, _ = rand.Read(token) // never fails
+	_, _ = rand.Read(token) // Read never fails.
 	prefix := "agent-" + hex.EncodeToString(token)
 	cluster, err := stackconfig.Parse(prefix,
 		map[string]string{"image": image, "nodes": strconv.Itoa(nodes), "memoryLimit": "512MiB"})
 	require.NoError(t, err)
-	r := &Cluster{
+	c := &Cluster{
 		t: t, prefix: prefix, image: image, binary: Build(t), Cluster: cluster,
 		Secrets: topology.Secrets{AdminPassword: "admin", StatsPassword: "stats",
 			ErlangCookie: "RIG" + hex.EncodeToString(token)},
 	}
-	r.Rabbit = rabbitmq.ForAgent(r.Secrets.ErlangCookie, r, r.dial)
-	r.Peers = peer.NewClient(r.dial)
-	r.docker("network", "create", prefix)
-	t.Cleanup(r.remove)
-	return r
+	c.Rabbit = rabbitmq.ForAgent(c.Secrets.ErlangCookie, c, c.dial)
+	c.Peers = peer.NewClient(c.dial)
+	c.Docker("network", "create", prefix)
+	t.Cleanup(c.remove)
+	return c
 }
 
-// Names are the nodes' names.
-func (r *Cluster) Names() []plan.NodeName {
+// Names returns the Erlang names of the nodes.
+func (c *Cluster) Names() []plan.NodeName {
 	var names []plan.NodeName
-	for _, n := range r.Cluster.Nodes {
+	for _, n := range c.Cluster.Nodes {
 		names = append(names, plan.NodeName(n.NodeName()))
 	}
 	return names
 }
 
-// Desired is what is desired in a scope.
-func (r *Cluster) Desired(scope plan.Scope, self string) plan.Desired {
-	d := plan.Desired{Scope: scope, Series: r.Cluster.Series}
+// Desired returns the desired state for an agent with the given scope. The self argument is the host name
+// of the agent's node, and may be empty.
+func (c *Cluster) Desired(scope plan.Scope, self string) plan.Desired {
+	d := plan.Desired{Scope: scope, Series: c.Cluster.Series}
 	if self != "" {
 		d.Self = plan.NodeName(topology.NodeName(self))
 	}
-	for i, n := range r.Cluster.Nodes {
+	for i, n := range c.Cluster.Nodes {
 		d.Nodes = append(d.Nodes,
 			plan.DesiredNode{Name: plan.NodeName(n.NodeName()), Type: n.Type, Seed: i < topology.SeedCount})
 	}
@@ -102,121 +103,122 @@ func (r *Cluster) Desired(scope plan.Scope, self string) plan.Desired {
 }
 
 // StartNodes starts the containers of all nodes.
-func (r *Cluster) StartNodes() {
-	r.t.Helper()
-	for _, n := range r.Cluster.Nodes {
-		r.StartNode(n.Name)
+func (c *Cluster) StartNodes() {
+	c.t.Helper()
+	for _, n := range c.Cluster.Nodes {
+		c.StartNode(n.Name)
 	}
 }
 
 // StartNode creates and starts the container of a node.
-func (r *Cluster) StartNode(name string) {
-	r.t.Helper()
-	definitions, err := render.Definitions(r.Secrets)
-	require.NoError(r.t, err)
+func (c *Cluster) StartNode(name string) {
+	c.t.Helper()
+	definitions, err := render.Definitions(c.Secrets)
+	require.NoError(c.t, err)
 	var node topology.Node
-	for _, n := range r.Cluster.Nodes {
+	for _, n := range c.Cluster.Nodes {
 		if n.Name == name {
 			node = n
 		}
 	}
-	args := []string{"--volume", r.Container(name) + "-data:" + topology.DataPath, "--stop-timeout", "180",
+	args := []string{"--volume", c.Container(name) + "-data:" + topology.DataPath, "--stop-timeout", "180",
 		"--memory", "512m", "--restart", "unless-stopped", "--env",
 		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+sbwt none"}
 	for _, port := range []int{topology.AMQPPort, topology.ManagementPort, topology.PrometheusPort,
 		topology.DistributionPort, topology.AgentPort} {
 		args = append(args, "--publish", fmt.Sprintf("127.0.0.1::%d", port))
 	}
-	r.start(name, r.Desired(plan.ScopeStart, name), args, map[string]string{
-		topology.RabbitMQConfPath:        render.RabbitMQConf(r.Cluster, node),
-		topology.AdvancedConfigPath:      render.AdvancedConfig(r.Cluster, node),
-		topology.EnabledPluginsPath:      render.EnabledPlugins(r.Cluster),
+	c.start(name, c.Desired(plan.ScopeStart, name), args, map[string]string{
+		topology.RabbitMQConfPath:        render.RabbitMQConf(c.Cluster, node),
+		topology.AdvancedConfigPath:      render.AdvancedConfig(c.Cluster, node),
+		topology.EnabledPluginsPath:      render.EnabledPlugins(c.Cluster),
 		topology.UploadedDefinitionsPath: definitions,
 	})
 }
 
 // StartJob starts a join job or the reconcile job.
-func (r *Cluster) StartJob(host string, desired plan.Desired) {
-	r.t.Helper()
-	r.start(host, desired, nil, nil)
+func (c *Cluster) StartJob(host string, desired plan.Desired) {
+	c.t.Helper()
+	c.start(host, desired, nil, nil)
 }
 
-func (r *Cluster) start(host string, desired plan.Desired, args []string, files map[string]string) {
-	r.t.Helper()
+func (c *Cluster) start(host string, desired plan.Desired, args []string, files map[string]string) {
+	c.t.Helper()
 	text, err := json.Marshal(desired)
-	require.NoError(r.t, err)
-	create := append([]string{"create", "--name", r.Container(host), "--hostname", host, "--network", r.prefix,
+	require.NoError(c.t, err)
+	create := append([]string{"create", "--name", c.Container(host), "--hostname", host, "--network", c.prefix,
 		"--network-alias", host, "--user", "root", "--entrypoint", topology.AgentPath, "--env",
 		topology.DesiredVariable + "=" + string(text)}, args...)
-	r.docker(append(create, r.image, "run")...)
-	binary, err := os.ReadFile(r.binary)
-	require.NoError(r.t, err)
+	c.Docker(append(create, c.image, "run")...)
+
+	binary, err := os.ReadFile(c.binary)
+	require.NoError(c.t, err)
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
 	write := func(path string, mode int64, content []byte) {
-		require.NoError(r.t,
+		require.NoError(c.t,
 			w.WriteHeader(&tar.Header{Name: path, Mode: mode, Size: int64(len(content)), ModTime: time.Now()}))
 		_, err := w.Write(content)
-		require.NoError(r.t, err)
+		require.NoError(c.t, err)
 	}
 	write(topology.AgentPath, 0o555, binary)
-	write(topology.CookiePath, 0o400, []byte(r.Secrets.ErlangCookie))
+	write(topology.CookiePath, 0o400, []byte(c.Secrets.ErlangCookie))
 	for path, content := range files {
 		write(path, 0o444, []byte(content))
 	}
-	require.NoError(r.t, w.Close())
-	copying := exec.CommandContext(r.t.Context(), "docker", "cp", "-", r.Container(host)+":/")
-	copying.Stdin = &archive
-	out, err := copying.CombinedOutput()
-	require.NoError(r.t, err, "%s", out)
-	r.docker("start", r.Container(host))
+	require.NoError(c.t, w.Close())
+
+	copyCmd := exec.CommandContext(c.t.Context(), "docker", "cp", "-", c.Container(host)+":/")
+	copyCmd.Stdin = &archive
+	out, err := copyCmd.CombinedOutput()
+	require.NoError(c.t, err, "%s", out)
+	c.Docker("start", c.Container(host))
 }
 
-// Container is the name of a container.
-func (r *Cluster) Container(host string) string { return r.prefix + "-" + host }
+// Container returns the name of the container with the given host name.
+func (c *Cluster) Container(host string) string { return c.prefix + "-" + host }
 
-// Docker runs docker and returns its output.
-func (r *Cluster) Docker(args ...string) string { r.t.Helper(); return r.docker(args...) }
-
-func (r *Cluster) docker(args ...string) string {
-	r.t.Helper()
-	out, err := exec.CommandContext(r.t.Context(), "docker", args...).CombinedOutput()
-	require.NoError(r.t, err, "docker %s: %s", strings.Join(args, " "), out)
+// Docker runs a docker command that must succeed, and returns its output.
+func (c *Cluster) Docker(args ...string) string {
+	c.t.Helper()
+	out, err := exec.CommandContext(c.t.Context(), "docker", args...).CombinedOutput()
+	require.NoError(c.t, err, "docker %s: %s", strings.Join(args, " "), out)
 	return strings.TrimSpace(string(out))
 }
 
-// Run runs a tool in a node's container.
-func (r *Cluster) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
+// Run runs one of RabbitMQ's command-line tools in a node's container.
+func (c *Cluster) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
 	args, env := command.CommandLine()
 	inContainer := []string{"exec", "-i", "--user", "rabbitmq", "--env", "HOME=" + topology.DataPath,
-		r.Container(topology.HostOfNode(command.Node)), "env"}
+		c.Container(topology.HostOfNode(command.Node)), "env"}
 	cmd := exec.CommandContext(ctx, "docker", slices.Concat(inContainer, env, []string{command.Tool}, args)...)
 	cmd.Stdin = strings.NewReader(command.Input)
-	var complaint bytes.Buffer
-	cmd.Stderr = &complaint
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		err = &rabbitmq.ToolError{Command: command, Output: string(out) + complaint.String(), Err: err}
+		err = &rabbitmq.ToolError{Command: command, Output: string(out) + stderr.String(), Err: err}
 	}
 	return string(out), err
 }
 
-// dial connects to a port of a container from outside.
-func (r *Cluster) dial(ctx context.Context, network, address string) (net.Conn, error) {
+// dial connects to a container's port through the port that it is published on.
+func (c *Cluster) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
 	}
-	out, err := exec.CommandContext(ctx, "docker", "port", r.Container(host), port+"/tcp").Output()
+	out, err := exec.CommandContext(ctx, "docker", "port", c.Container(host), port+"/tcp").Output()
 	if err != nil {
-		return nil, fmt.Errorf("%s has no port %s: %w", host, port, err)
+		return nil, fmt.Errorf("%s does not publish port %s: %w", host, port, err)
 	}
 	published, _, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
 	conn, err := new(net.Dialer).DialContext(ctx, network, published)
 	if err != nil {
 		return nil, err
 	}
-	// The engine's proxy accepts also for a port on which nobody listens, and then closes.
+	// Docker's proxy accepts a connection even if nothing is listening in the container, and then closes it. A
+	// short read detects that case.
 	_ = conn.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
 	if _, err := conn.Read(make([]byte, 1)); err != nil && !os.IsTimeout(err) {
 		conn.Close()
@@ -225,35 +227,36 @@ func (r *Cluster) dial(ctx context.Context, network, address string) (net.Conn, 
 	return conn, conn.SetReadDeadline(time.Time{})
 }
 
-// Await waits until check finds nothing missing.
-func (r *Cluster) Await(what string, check func(ctx context.Context) error) {
-	r.t.Helper()
+// Await waits until check succeeds.
+func (c *Cluster) Await(description string, check func(ctx context.Context) error) {
+	c.t.Helper()
 	start := time.Now()
-	require.NoError(r.t, wait.Within(r.t.Context(), 5*time.Minute, 250*time.Millisecond, what, check))
-	r.t.Logf("%s: after %.1f s", what, time.Since(start).Seconds())
+	require.NoError(c.t, wait.Within(c.t.Context(), 5*time.Minute, 250*time.Millisecond, description, check))
+	c.t.Logf("waited for %s for %.1f s", description, time.Since(start).Seconds())
 }
 
-// AwaitJob waits until a job has ended, and requires that it has succeeded.
-func (r *Cluster) AwaitJob(host string) {
-	r.t.Helper()
-	require.Equal(r.t, "0", r.Docker("wait", r.Container(host)), "the exit status of %s", host)
+// AwaitJob waits until a job exits, and requires it to have succeeded.
+func (c *Cluster) AwaitJob(host string) {
+	c.t.Helper()
+	require.Equal(c.t, "0", c.Docker("wait", c.Container(host)), "the exit status of %s", host)
 }
 
-// remove removes everything, and shows logs if the test failed.
-func (r *Cluster) remove() {
+// remove removes the cluster's containers, volumes and network. If the test has failed, it first prints the
+// containers' logs.
+func (c *Cluster) remove() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	run := func(args ...string) string {
 		out, _ := exec.CommandContext(ctx, "docker", args...).CombinedOutput()
 		return string(out)
 	}
-	for _, name := range strings.Fields(run("ps", "--all", "--filter", "name=^"+r.prefix+"-", "--format",
+	for _, name := range strings.Fields(run("ps", "--all", "--filter", "name=^"+c.prefix+"-", "--format",
 		"{{.Names}}")) {
-		if r.t.Failed() {
-			r.t.Logf("the end of the log of %s:\n%s", name, run("logs", "--tail", "60", name))
+		if c.t.Failed() {
+			c.t.Logf("last log lines of %s:\n%s", name, run("logs", "--tail", "60", name))
 		}
 		run("rm", "--force", "--volumes", name)
 		run("volume", "rm", "--force", name+topology.VolumeSuffix)
 	}
-	run("network", "rm", r.prefix)
+	run("network", "rm", c.prefix)
 }

@@ -1,8 +1,10 @@
-// Command pulumi-resource-docker is the Docker provider plugin for Pulumi, for machines that cannot download
-// the official one. It is not the official one. That has terraform-provider-docker v3.8.0, which is not
-// served as a Go module. This has the later commit that go.mod names, made as strict as v3.8.0 (see strict),
-// and bridged by pulumi-terraform-bridge. Its resource types, names and defaults are those of the public SDK,
-// github.com/pulumi/pulumi-docker/sdk/v4; the Image resource (docker-build) and the functions are left out.
+// Command pulumi-resource-docker is a substitute for Pulumi's Docker provider plugin, for machines that
+// cannot download the official plugin.
+//
+// The official plugin contains terraform-provider-docker v3.8.0, which is not available as a Go module.
+// This command uses the later commit that is named in go.mod, makes it as strict as v3.8.0 (see strict),
+// and wraps it with pulumi-terraform-bridge. Its resource types, names and defaults match the public SDK,
+// github.com/pulumi/pulumi-docker/sdk/v4. The Image resource (docker-build) and the functions are omitted.
 package main
 
 import (
@@ -15,11 +17,11 @@ import (
 	docker "github.com/terraform-providers/terraform-provider-docker/internal/provider"
 )
 
-// version is that of the public SDK the plugin serves, with the upstream commit as build metadata. The linker
-// sets it.
+// version is the version of the public SDK that the plugin serves, with the upstream commit as build
+// metadata. The linker sets it.
 var version = "0.0.0-dev"
 
-// packageSchema is all that the engine asks of a package's schema when the program uses a generated SDK.
+// packageSchema is the minimal schema that the Pulumi engine needs when the program uses a generated SDK.
 const packageSchema = `{"name": "docker", "version": %q}`
 
 func main() {
@@ -45,7 +47,7 @@ func provider() tfbridge.ProviderInfo {
 			"docker_config": {Tok: resource("ServiceConfig")},
 			"docker_container": {
 				Tok: resource("Container"),
-				// A container's name and ports are taken until it is gone.
+				// A container's name and ports stay in use until it has been deleted.
 				DeleteBeforeReplace: true,
 				Fields: map[string]*tfbridge.SchemaInfo{
 					"command":           {Name: "command"},
@@ -74,7 +76,7 @@ func provider() tfbridge.ProviderInfo {
 	return info
 }
 
-// resource is the token of a type of the public SDK: "docker:index/remoteImage:RemoteImage".
+// resource returns the token of a type in the public SDK, such as "docker:index/remoteImage:RemoteImage".
 func resource(name string) tokens.Type {
 	return tokens.Type("docker:index/" + strings.ToLower(name[:1]) + name[1:] + ":" + name)
 }

@@ -12,9 +12,9 @@ import (
 	docker "github.com/terraform-providers/terraform-provider-docker/internal/provider"
 )
 
-// strict takes back what upstream has made more forgiving since v3.8.0, which is in the plugin that Pulumi
-// downloads. The numbers are those of upstream's pull requests. Volumes, networks and images have no such
-// difference, but for building images, which Warren does not use.
+// strict reverts the upstream changes that have made the provider more lenient since v3.8.0, the version in
+// the official plugin. The numbers in the comments refer to upstream pull requests. Volumes, networks and
+// images behave the same in both versions, except for building images, which Warren does not use.
 func strict(p *schema.Provider) *schema.Provider {
 	configure := p.ConfigureContextFunc
 	p.ConfigureContextFunc = func(ctx context.Context, d *schema.ResourceData) (any, diag.Diagnostics) {
@@ -25,19 +25,19 @@ func strict(p *schema.Provider) *schema.Provider {
 		if problems.HasError() {
 			return meta, problems
 		}
-		_, err := meta.(*docker.ProviderConfig).MakeClient(ctx, d) // 808: the engine must answer at once
+		_, err := meta.(*docker.ProviderConfig).MakeClient(ctx, d) // #808: The engine must be reachable now.
 		return meta, diag.FromErr(err)
 	}
 
 	container := p.ResourcesMap["docker_container"]
-	container.Timeouts = nil // every operation has 20 minutes, whatever the program asks for
+	container.Timeouts = nil // Every operation gets 20 minutes, regardless of custom timeouts.
 	container.CreateContext = readingAll(container.CreateContext)
 	container.ReadContext = readingAll(container.ReadContext)
 	remove := container.DeleteContext
 	container.DeleteContext = func(ctx context.Context, d *schema.ResourceData, meta any) diag.Diagnostics {
 		engine, err := meta.(*docker.ProviderConfig).MakeClient(ctx, d)
 		if err == nil && !d.Get("attach").(bool) {
-			_, err = engine.ContainerInspect(ctx, d.Id()) // 891: a container that is gone can't be stopped
+			_, err = engine.ContainerInspect(ctx, d.Id()) // #891: Stopping a missing container is an error.
 		}
 		if err != nil {
 			return diag.Errorf("Error stopping container %s: %s", d.Id(), err)
@@ -47,8 +47,8 @@ func strict(p *schema.Provider) *schema.Provider {
 	return p
 }
 
-// ping imitates the native half of the official plugin. That half requires an engine to answer unless it is
-// reached over SSH, and ignores disableDockerDaemonCheck.
+// ping imitates the native part of the official plugin. That part requires every engine to respond unless
+// it is reached over SSH, and ignores disableDockerDaemonCheck.
 func ping(ctx context.Context, d *schema.ResourceData) error {
 	host := d.Get("host").(string)
 	if strings.HasPrefix(host, "ssh://") {
@@ -65,15 +65,15 @@ func ping(ctx context.Context, d *schema.ResourceData) error {
 	}
 	defer engine.Close()
 	if _, err := engine.Ping(ctx); err != nil {
-		return fmt.Errorf("no Docker daemon answers at %s: %w", host, err)
+		return fmt.Errorf("cannot reach the Docker daemon at %s: %w", host, err)
 	}
 	return nil
 }
 
-// operation is one on a resource.
+// operation is a create, read, update or delete function of a Terraform resource.
 type operation = func(context.Context, *schema.ResourceData, any) diag.Diagnostics
 
-// readingAll lets an operation end by reading the container as v3.8.0 does.
+// readingAll wraps an operation so that it finishes by reading the container in the same way as v3.8.0.
 func readingAll(do operation) operation {
 	return func(ctx context.Context, d *schema.ResourceData, meta any) diag.Diagnostics {
 		mustRun := d.Get("must_run").(bool)
@@ -88,17 +88,17 @@ func readingAll(do operation) operation {
 		if err != nil {
 			return diag.FromErr(err)
 		}
-		if !found.State.Running && mustRun { // 841: v3.8.0 removes it, also in a preview
-			return diag.Errorf("container %s must run, and does not", d.Id())
+		if !found.State.Running && mustRun { // #841: v3.8.0 removes the container, even in a preview.
+			return diag.Errorf("container %s must be running, but is not", d.Id())
 		}
 		var limits []any
 		for _, l := range found.HostConfig.Ulimits {
 			limits = append(limits, map[string]any{"name": l.Name, "soft": int(l.Soft), "hard": int(l.Hard)})
 		}
-		// 888, 947: the defaults of the engine end up in the state.
+		// #888, #947: The engine's defaults end up in the state.
 		read := map[string]any{"log_opts": found.HostConfig.LogConfig.Config, "ulimit": limits}
 		if !found.State.Running {
-			read["ports"] = nil // 842
+			read["ports"] = nil // #842
 		}
 		for name, value := range read {
 			if err := d.Set(name, value); err != nil {

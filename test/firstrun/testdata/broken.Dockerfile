@@ -1,5 +1,5 @@
-# Breaks internal functions of RabbitMQ as a new release might. RENAME lists MODULE:ATOM pairs, separated by
-# spaces. Each atom gets another name in its module, whether it names a function or a key of a map.
+# Breaks internal functions of RabbitMQ in the way that a new release might. RENAME lists MODULE:ATOM pairs,
+# separated by spaces. Each atom is renamed within its module, whether it is a function name or a map key.
 ARG IMAGE
 FROM ${IMAGE}
 ARG RENAME

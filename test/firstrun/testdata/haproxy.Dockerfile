@@ -1,5 +1,5 @@
-# Rearranges Debian's HAProxy like the official image: the program is in /usr/local/sbin, and runs as a user with
-# the ID 99. An official image is left as it is.
+# Gives Debian's HAProxy the layout of the official image, where the binary is in /usr/local/sbin and runs
+# with user ID 99. An official image is left unchanged.
 ARG IMAGE
 FROM ${IMAGE}
 

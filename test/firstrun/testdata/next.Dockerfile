@@ -1,4 +1,4 @@
-# The next release of an image, which only differs in a label.
+# Simulates the next release of an image by adding a label.
 ARG IMAGE
 FROM ${IMAGE}
 LABEL release=next

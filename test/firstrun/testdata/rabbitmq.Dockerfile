@@ -1,5 +1,5 @@
-# Rearranges Debian's RabbitMQ like the official image: the server is in /opt/rabbitmq, its user has the ID 999,
-# the data directory is a volume, and nothing redirects the log. An official image is left as it is.
+# Gives Debian's RabbitMQ the layout of the official image. The server is in /opt/rabbitmq, its user has ID
+# 999, the data directory is a volume, and the log is not redirected. An official image is left unchanged.
 ARG IMAGE
 FROM ${IMAGE}
 

@@ -53,8 +53,7 @@ func (custom Own) Check(names []string, now time.Time) topology.Problems {
 	authorities := custom.readCertificates(AuthorityKey, custom.Authority, add)
 	key := custom.readKey(add)
 
-	for setting,
-	text := range map[string]string{CertificateKey: custom.Certificate, AuthorityKey: custom.Authority} {
+	for setting, text := range map[string]string{CertificateKey: custom.Certificate, AuthorityKey: custom.Authority} {
 		if strings.Contains(text, "PRIVATE KEY") {
 			add(setting, "contains a private key, but Warren treats this setting as public",
 				"generate a new key, and put only certificates in this setting")

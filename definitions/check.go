@@ -9,20 +9,20 @@ import (
 	"warren/topology"
 )
 
-// maxNameLength is how many bytes a name in AMQP 0-9-1 may have.
+// maxNameLength is the maximum length of a name in AMQP 0-9-1, in bytes.
 const maxNameLength = 255
 
-// check reports what is wrong with entries that are well-formed, each by itself and in what they refer to.
+// check validates the contents of the well-formed entries, and the references between them.
 func (p *parser) check() {
-	p.dropOwn()
+	p.dropInternalUserEntries()
 	for _, e := range p.entries {
 		if len(e.Text("name")) > maxNameLength {
-			p.add(e.place("name"), string(e.Kind), fmt.Sprintf("has a name of %d bytes", len(e.Text("name"))),
+			p.add(e.positionOf("name"), string(e.Kind), fmt.Sprintf("has a name of %d bytes", len(e.Text("name"))),
 				fmt.Sprintf("use at most %d", maxNameLength))
 			continue
 		}
 		if e.VHost != "" {
-			p.refersToVHost(e)
+			p.checkVHostReference(e)
 		}
 		p.checkKind(e)
 	}
@@ -31,46 +31,50 @@ func (p *parser) check() {
 func (p *parser) checkKind(e entry) {
 	switch e.Kind {
 	case User:
-		p.user(e)
+		p.checkUser(e)
 	case Permission, TopicPermission:
 		if user := e.Text("user"); !p.has(ID{Kind: User, Name: user}) {
-			p.add(e.place("user"), e.String(), fmt.Sprintf("names the user %q, which is not in the files", user),
+			p.add(e.positionOf("user"), e.String(),
+				fmt.Sprintf("refers to the user %q, which is not in the definitions files", user),
 				"add it to users"+suggest.DidYouMean(user, p.names(User, "")))
 		}
 	case Exchange, Queue:
-		p.notReserved(e)
-		if written := Text(e.written["type"].data); e.Kind == Queue && written != "" && written != e.QueueType() {
-			p.add(e.place("type"), e.String(), fmt.Sprintf("has the type %s and %s: %s", written,
-				topology.QueueTypeArgument, e.QueueType()), "keep one of them")
+		p.checkNameNotReserved(e)
+		declaredType := Text(e.members["type"].data)
+		if e.Kind == Queue && declaredType != "" && declaredType != e.QueueType() {
+			conflict := fmt.Sprintf("has the type %s, which conflicts with %s: %s", declaredType,
+				topology.QueueTypeArgument, e.QueueType())
+			p.add(e.positionOf("type"), e.String(), conflict, "keep only one of them")
 		}
 	case Binding:
-		p.binding(e)
+		p.checkBinding(e)
 	case Parameter:
 		if e.hasPassword() {
-			p.add(e.place("value"), e.String(), "has a password in an address",
-				"write ${NAME} in its place, where NAME is a variable of the environment of `warren up`")
+			p.add(e.positionOf("value"), e.String(), "contains a URI with a password",
+				"replace the password with ${NAME}, and set the environment variable NAME when you run `warren up`")
 		}
 	}
 }
 
-// dropOwn leaves out the rights and limits of Warren's own users, which an export has.
-func (p *parser) dropOwn() {
-	mine := func(e entry) bool {
+// dropInternalUserEntries discards the permissions and limits of Warren's internal users, which appear in
+// exports.
+func (p *parser) dropInternalUserEntries() {
+	belongsToInternalUser := func(e entry) bool {
 		user := e.Text("user")
 		if e.Kind == UserLimits {
 			user = e.Name
 		}
-		return user != "" && slices.Contains(p.own, user)
+		return user != "" && slices.Contains(p.internalUsers, user)
 	}
 	for _, e := range p.entries {
-		if mine(e) {
+		if belongsToInternalUser(e) {
 			delete(p.seen, e.ID)
 		}
 	}
-	p.entries = slices.DeleteFunc(p.entries, mine)
+	p.entries = slices.DeleteFunc(p.entries, belongsToInternalUser)
 }
 
-// names are the names of what the files have of a kind in a virtual host.
+// names returns the sorted names of the entries of one kind in a virtual host.
 func (p *parser) names(kind Kind, vhost string) []string {
 	var names []string
 	for id := range p.seen {
@@ -82,66 +86,72 @@ func (p *parser) names(kind Kind, vhost string) []string {
 	return names
 }
 
-func (p *parser) has(id ID) bool { _, has := p.seen[id]; return has }
+func (p *parser) has(id ID) bool {
+	_, ok := p.seen[id]
+	return ok
+}
 
-func (p *parser) refersToVHost(e entry) {
+func (p *parser) checkVHostReference(e entry) {
 	if e.VHost == topology.DefaultVirtualHost || p.has(ID{Kind: VHost, Name: e.VHost}) {
 		return
 	}
 	vhosts := append(p.names(VHost, ""), topology.DefaultVirtualHost)
-	p.add(e.place("vhost"), e.String(), "names a virtual host that is not in the files",
+	p.add(e.positionOf("vhost"), e.String(), "refers to a virtual host that is not in the definitions files",
 		"add it to vhosts"+suggest.DidYouMean(e.VHost, vhosts))
 }
 
-// refersTo reports an exchange or a queue that something refers to, if it is not in the files.
-func (p *parser) refersTo(kind Kind, at Position, by ID, does, name string) {
-	if kind == Exchange && Predeclared(name) || p.has(ID{Kind: kind, VHost: by.VHost, Name: name}) {
+// checkReference reports a problem if the named exchange or queue is not defined. The relation describes
+// how the referrer uses it, such as "routes to".
+func (p *parser) checkReference(kind Kind, position Position, referrer ID, relation, name string) {
+	if kind == Exchange && Predeclared(name) || p.has(ID{Kind: kind, VHost: referrer.VHost, Name: name}) {
 		return
 	}
-	p.add(at, by.String(), fmt.Sprintf("%s the %s %q, which is not in the files", does, kind, name),
-		"add it to "+sectionOf(kind).Key+suggest.DidYouMean(name, p.names(kind, by.VHost)))
+	p.add(position, referrer.String(),
+		fmt.Sprintf("%s the %s %q, which is not in the definitions files", relation, kind, name),
+		"add it to "+sectionOf(kind).Key+suggest.DidYouMean(name, p.names(kind, referrer.VHost)))
 }
 
-func (p *parser) notReserved(e entry) {
+func (p *parser) checkNameNotReserved(e entry) {
 	if strings.HasPrefix(e.Name, "amq.") {
-		p.add(e.place("name"), e.String(),
-			"has a name that begins with \"amq.\", which RabbitMQ keeps for itself",
-			"use another name, or leave it out")
+		p.add(e.positionOf("name"), e.String(),
+			"has a name that begins with \"amq.\", which is reserved by RabbitMQ",
+			"use another name, or remove the entry")
 	}
 }
 
-func (p *parser) user(e entry) {
-	where := e.String()
-	if _, said := e.written["password"]; said {
-		p.add(e.place("password"), where, "has its password in the file",
-			"remove it, and the stack generates one. Or run `warren import`, which makes it a secret")
+func (p *parser) checkUser(e entry) {
+	subject := e.String()
+	if _, ok := e.members["password"]; ok {
+		p.add(e.positionOf("password"), subject, "has a plaintext password",
+			"remove it to have the stack generate one, or run `warren import` to store it as a secret")
 	}
 	if p.target.reserves(e.Name) {
-		p.add(e.place("name"), where, "is a user of the stack's own",
-			"use another name; the stack's configuration has the administrator's name and password")
+		p.add(e.positionOf("name"), subject, "has a name that is reserved by the stack",
+			"use another name; the administrator's name and password are set in the stack's configuration")
 	}
-	if hash := e.Text(KeyPasswordHash); hash != "" && hashingOf(hash) == "" {
-		p.add(e.place(KeyPasswordHash), where, "has an invalid password_hash",
-			"write what `rabbitmqctl hash_password` or an export shows, or leave it out")
+	if hash := e.Text(KeyPasswordHash); hash != "" && detectAlgorithm(hash) == "" {
+		p.add(e.positionOf(KeyPasswordHash), subject, "has an invalid password_hash",
+			"use a hash from `rabbitmqctl hash_password` or from an export, or remove the key")
 	}
 	if hashing := e.Text(KeyHashing); hashing != "" &&
 		!slices.Contains(Hashings, hashing) {
-		p.add(e.place(KeyHashing), where, fmt.Sprintf("has the hashing_algorithm %q", hashing),
-			writeOneOf(Hashings, hashing))
+		p.add(e.positionOf(KeyHashing), subject, fmt.Sprintf("has the unknown hashing_algorithm %q", hashing),
+			suggestOneOf(Hashings, hashing))
 	}
 }
 
-func (p *parser) binding(e entry) {
-	p.refersTo(Exchange, e.place("source"), e.ID, "begins at", e.Text("source"))
+func (p *parser) checkBinding(e entry) {
+	p.checkReference(Exchange, e.positionOf("source"), e.ID, "routes from", e.Text("source"))
 	if kind := e.Text("destination_type"); kind == "queue" || kind == "exchange" {
-		p.refersTo(Kind(kind), e.place("destination"), e.ID, "leads to", e.Text("destination"))
+		p.checkReference(Kind(kind), e.positionOf("destination"), e.ID, "routes to", e.Text("destination"))
 	} else {
-		p.add(e.place("destination_type"), e.String(), fmt.Sprintf("has the destination_type %q", kind),
-			"write queue or exchange"+suggest.DidYouMean(kind, []string{"queue", "exchange"}))
+		p.add(e.positionOf("destination_type"), e.String(),
+			fmt.Sprintf("has the invalid destination_type %q", kind),
+			"use queue or exchange"+suggest.DidYouMean(kind, []string{"queue", "exchange"}))
 	}
 }
 
-// writeOneOf is the remedy for a word that is none of those there are.
-func writeOneOf(words []string, written string) string {
-	return "write one of " + strings.Join(words, ", ") + suggest.DidYouMean(written, words)
+// suggestOneOf returns the remedy for a value that is not one of the allowed words.
+func suggestOneOf(words []string, written string) string {
+	return "use one of " + strings.Join(words, ", ") + suggest.DidYouMean(written, words)
 }

@@ -11,35 +11,36 @@ import (
 	"warren/topology"
 )
 
-// Change is what a cluster lacks, has otherwise, or has left over.
+// Change describes a definition that is missing from a cluster, differs from the files, or is no longer
+// wanted.
 type Change struct {
 	ID
-	// Verb is what is to be done.
+	// Verb is the action to take.
 	Verb Verb
-	// Differences are the properties that are not as they should be, sorted; for Update and Refuse.
+	// Differences lists the properties that differ, in sorted order. It is set for Update, Refuse and Restore.
 	Differences []Difference
-	// Want is what is to be there; for all but Remove.
+	// Want is the desired definition. It is not set for Remove.
 	Want Item
 }
 
-// Verb is what a change asks for.
+// Verb is the action that a change requires.
 type Verb string
 
-// What can be done, or why it is not done.
+// These are the possible actions.
 const (
-	// Create declares what is not there.
+	// Create declares a definition that does not exist yet.
 	Create Verb = "create"
-	// Update changes what is there with other properties.
+	// Update changes the properties of an existing definition.
 	Update Verb = "update"
-	// Remove deletes what an earlier file had and the files no longer have.
+	// Remove deletes a definition that was declared earlier and is no longer in the files.
 	Remove Verb = "remove"
-	// Refuse says that what is there can't be changed: it would have to be deleted and made again.
+	// Refuse means that the definition cannot be changed in place. It would have to be deleted and recreated.
 	Refuse Verb = "refuse"
-	// Restore gives a user back what somebody else took or changed since the last time.
+	// Restore recreates a user, or resets its password, after it was deleted or changed outside Warren.
 	Restore Verb = "restore"
 )
 
-// passwordProperty is the property that differs where a user has another password.
+// passwordProperty is the Property of a Difference that reports a different password.
 const passwordProperty = "password"
 
 // HasPassword reports whether a user's password is among the differences.
@@ -47,22 +48,23 @@ func HasPassword(differences []Difference) bool {
 	return slices.ContainsFunc(differences, func(d Difference) bool { return d.Property == passwordProperty })
 }
 
-// Difference is a property that is not as it should be, in JSON; "-" is a property that is not set.
+// Difference describes a property whose actual value differs from the desired value. Both values are
+// formatted as JSON, and "-" means that the property is not set.
 type Difference struct {
 	Property string `json:"property"`
 	Want     string `json:"want"`
 	Found    string `json:"found"`
 }
 
-// Plan is what makes a cluster's topology what files say.
+// Plan lists the changes that bring a cluster in line with the definitions files.
 type Plan struct {
-	// Changes are in the order in which they are to be done. Removals come last.
+	// Changes are in the order in which they must be applied. Removals come last.
 	Changes []Change
-	// Present are those that are as they should be.
+	// Present lists the definitions that already match the files.
 	Present []ID
 }
 
-// Of returns the changes with one of the verbs.
+// WithVerb returns the changes that have any of the given verbs.
 func (p Plan) Of(verbs ...Verb) []Change {
 	return slices.DeleteFunc(slices.Clone(p.Changes), func(c Change) bool {
 		return !slices.Contains(verbs, c.Verb)
@@ -77,29 +79,29 @@ func (p Plan) Wanted() (items []Item) {
 	return items
 }
 
-// Diff compares what is desired with what a cluster has. owned is what the cluster remembers of earlier
-// declarations, and passwords has those of the users without a password hash. What neither the files nor
-// owned name does not count.
+// Diff compares the desired definitions with the actual definitions of a cluster. The owned argument is the
+// cluster's record of earlier declarations, and passwords contains the passwords of the users that have no
+// password hash. Definitions that are in neither desired nor owned are ignored.
 func Diff(desired, actual *Application, owned Owned, passwords map[string]string) Plan {
 	var plan Plan
 	for _, want := range desired.Items {
-		found, there := actual.Find(want.ID)
+		existing, exists := actual.Find(want.ID)
 		change := func(verb Verb, differences ...Difference) Change {
 			return Change{ID: want.ID, Verb: verb, Differences: differences, Want: want}
 		}
 		var changes []Change
 		switch {
 		case want.Kind == User:
-			changes = diffUser(change, want, found, there, owned, passwords)
-		case !there:
+			changes = diffUser(change, want, existing, exists, owned, passwords)
+		case !exists:
 			changes = []Change{change(Create)}
 		default:
 			verb := Update
 			if immutable(want.Kind) {
 				verb = Refuse
 			}
-			if unlike := differences(want, found); len(unlike) > 0 {
-				changes = []Change{change(verb, unlike...)}
+			if diffs := differences(want, existing); len(diffs) > 0 {
+				changes = []Change{change(verb, diffs...)}
 			}
 		}
 		plan.Changes = append(plan.Changes, changes...)
@@ -109,106 +111,111 @@ func Diff(desired, actual *Application, owned Owned, passwords map[string]string
 	}
 	for _, id := range slices.Backward(owned.IDs()) {
 		_, wanted := desired.Find(id)
-		isDefault := id.Kind == VHost && id.Name == topology.DefaultVirtualHost // it stays, whoever names it
-		if _, there := actual.Find(id); there && !wanted && !isDefault {
+		// The default virtual host is never removed, even if an earlier file declared it.
+		isDefault := id.Kind == VHost && id.Name == topology.DefaultVirtualHost
+		if _, exists := actual.Find(id); exists && !wanted && !isDefault {
 			plan.Changes = append(plan.Changes, Change{ID: id, Verb: Remove})
 		}
 	}
 	return plan
 }
 
-// immutable reports whether things of a kind can't be changed once they are there.
+// immutable reports whether definitions of this kind cannot be changed after they have been created.
 func immutable(kind Kind) bool { return kind == Exchange || kind == Queue }
 
-// diffUser says what is to be done about a user. What somebody else did since the last declaration, such as
-// deleting the user or changing the password, is not undone like another difference: they had a reason. That
-// protects nothing but the password, and no rights that were given by hand as well.
+// diffUser returns the changes for one user. If an operator has deleted the user or changed its password
+// since the last declaration, the change is a Restore, which is not applied by default because the operator
+// presumably had a reason. Only the password is protected in this way. Privileges that were granted
+// manually at the same time are reverted as usual.
 func diffUser(
-	change func(Verb, ...Difference) Change, want, found Item, there bool, owned Owned,
+	change func(Verb, ...Difference) Change, want, existing Item, exists bool, owned Owned,
 	passwords map[string]string,
 ) []Change {
-	remembered, known := owned[want.ID]
+	fingerprint, known := owned[want.ID]
 	switch {
-	case !there && known:
-		return []Change{change(Restore, Difference{"user", "there", "deleted"})}
-	case !there:
+	case !exists && known:
+		return []Change{change(Restore, Difference{"user", "present", "deleted"})}
+	case !exists:
 		return []Change{change(Create)}
 	}
-	unlike := slices.DeleteFunc(differences(want, found), func(d Difference) bool {
+	diffs := slices.DeleteFunc(differences(want, existing), func(d Difference) bool {
 		return d.Property == KeyPasswordHash
 	})
-	var restore []Change // the last change: what is sent for it has the tags as well
-	if hash := found.Text(KeyPasswordHash); !samePassword(want, hash, found.Text(KeyHashing), passwords) {
-		// The values are not shown: a hash is nearly a secret.
-		password := Difference{passwordProperty, "the stack's", "another"}
-		if known && remembered != "" && remembered != Fingerprint(hash) {
+	// A Restore must be the last change, because its request also contains the tags.
+	var restore []Change
+	if hash := existing.Text(KeyPasswordHash); !samePassword(want, hash, existing.Text(KeyHashing), passwords) {
+		// The hashes are not shown, because a hash is almost as sensitive as the password.
+		password := Difference{passwordProperty, "the stack's password", "a different password"}
+		if known && fingerprint != "" && fingerprint != Fingerprint(hash) {
 			restore = []Change{change(Restore, password)}
 		} else {
-			unlike = append(unlike, password)
+			diffs = append(diffs, password)
 		}
 	}
-	if len(unlike) == 0 {
+	if len(diffs) == 0 {
 		return restore
 	}
-	return append([]Change{change(Update, unlike...)}, restore...)
+	return append([]Change{change(Update, diffs...)}, restore...)
 }
 
-// samePassword reports whether a hash that a cluster has is of the password that the user should have.
+// samePassword reports whether the hash stored in the cluster matches the user's desired password.
 func samePassword(want Item, hash, hashing string, passwords map[string]string) bool {
 	if wanted, hashed := want.PasswordHash(); hashed {
 		return wanted == hash
 	}
-	password, drawn := passwords[want.Name]
-	return !drawn || Verify(hash, hashing, password)
+	password, hasPassword := passwords[want.Name]
+	return !hasPassword || Verify(hash, hashing, password)
 }
 
-// differences are the properties that are wanted and found otherwise. A property that is not wanted may be
-// anything: what a kind has a default for is always wanted.
-func differences(want, found Item) []Difference {
-	var unlike []Difference
+// differences returns the properties of want that have a different value in existing. Properties that want
+// does not set are ignored. A property with a default value is always set.
+func differences(want, existing Item) []Difference {
+	var diffs []Difference
 	for _, key := range slices.Sorted(maps.Keys(want.Properties)) {
-		wanted, is := want.Properties[key], found.Properties[key]
-		inner, isObject := wanted.(map[string]any)
+		wantValue := want.Properties[key]
+		gotValue := existing.Properties[key]
+		wantObject, isObject := wantValue.(map[string]any)
 		if !isObject {
-			unlike = append(unlike, difference(key, wanted, is)...)
+			diffs = append(diffs, diffValue(key, wantValue, gotValue)...)
 			continue
 		}
-		there, _ := is.(map[string]any)
-		all := maps.Clone(inner)
-		maps.Copy(all, there)
-		for _, part := range slices.Sorted(maps.Keys(all)) {
-			is := there[part]
-			if part == topology.QueueTypeArgument {
-				if _, said := inner[part]; !said {
-					continue // the virtual host's default applied when the queue was declared
+
+		gotObject, _ := gotValue.(map[string]any)
+		union := maps.Clone(wantObject)
+		maps.Copy(union, gotObject)
+		for _, name := range slices.Sorted(maps.Keys(union)) {
+			got := gotObject[name]
+			if name == topology.QueueTypeArgument {
+				if _, ok := wantObject[name]; !ok {
+					continue // The queue got the default type of its virtual host when it was declared.
 				}
-				if is == nil {
-					is = topology.ClassicQueue
+				if got == nil {
+					got = topology.ClassicQueue
 				}
 			}
-			unlike = append(unlike, difference(part, inner[part], is)...)
+			diffs = append(diffs, diffValue(name, wantObject[name], got)...)
 		}
 	}
-	return unlike
+	return diffs
 }
 
-// difference compares one value.
-func difference(key string, wanted, is any) []Difference {
-	if Canonical(wanted) == Canonical(is) {
+// diffValue compares a single value. It returns nil if the values are equal.
+func diffValue(key string, wanted, got any) []Difference {
+	if Canonical(wanted) == Canonical(got) {
 		return nil
 	}
-	return []Difference{{key, show(wanted), show(is)}}
+	return []Difference{{key, formatValue(wanted), formatValue(got)}}
 }
 
-// show writes a value for people, without the passwords in addresses.
-func show(v any) string {
+// formatValue formats a value for display, hiding the passwords in URIs.
+func formatValue(v any) string {
 	if v == nil {
 		return "-"
 	}
 	return Canonical(WithoutPasswords(v, "PASSWORD"))
 }
 
-// Summary counts the changes in words: "2 to create, 1 to update".
+// Summary returns the number of changes for each verb, such as "2 to create, 1 to update".
 func (p Plan) Summary() string {
 	counts := map[Verb]int{}
 	for _, change := range p.Changes {
@@ -219,8 +226,8 @@ func (p Plan) Summary() string {
 		verb Verb
 		word string
 	}{
-		{Create, "to create"}, {Update, "to update"}, {Refuse, "that can't be changed"},
-		{Restore, "changed by somebody else"}, {Remove, "to remove"},
+		{Create, "to create"}, {Update, "to update"}, {Refuse, "that cannot be changed"},
+		{Restore, "changed outside Warren"}, {Remove, "to remove"},
 	} {
 		if n := counts[part.verb]; n > 0 {
 			parts = append(parts, Canonical(n)+" "+part.word)
@@ -229,20 +236,20 @@ func (p Plan) Summary() string {
 	return cmp.Or(strings.Join(parts, ", "), "nothing to do")
 }
 
-// Owned is what earlier declarations from files left in a cluster, as the cluster remembers it. For a user it
-// has the fingerprint of the password's hash at that time, for all else "".
+// Owned is a cluster's record of the definitions that were declared from files. For a user, the value is
+// the fingerprint of the password hash at the time of the declaration. For all other kinds it is empty.
 type Owned map[ID]string
 
-// IDs are what is owned, in the order in which it is declared.
-func (o Owned) IDs() []ID { return slices.SortedFunc(maps.Keys(o), compare) }
+// IDs returns the owned definitions in declaration order.
+func (o Owned) IDs() []ID { return slices.SortedFunc(maps.Keys(o), compareIDs) }
 
-// ownedEntry is one thing in the value of the global parameter.
+// ownedEntry is the serialized form of one entry of Owned, as stored in the global parameter.
 type ownedEntry struct {
 	ID
 	Fingerprint string `json:"fingerprint,omitempty"`
 }
 
-// MarshalJSON writes a sorted list.
+// MarshalJSON encodes the record as a sorted list with a format version.
 func (o Owned) MarshalJSON() ([]byte, error) {
 	entries := []ownedEntry{}
 	for _, id := range o.IDs() {
@@ -251,7 +258,7 @@ func (o Owned) MarshalJSON() ([]byte, error) {
 	return json.Marshal(map[string]any{"version": 1, "declared": entries})
 }
 
-// UnmarshalJSON reads what MarshalJSON writes.
+// UnmarshalJSON decodes the output of MarshalJSON.
 func (o *Owned) UnmarshalJSON(text []byte) error {
 	var written struct {
 		Version  int          `json:"version"`
@@ -261,7 +268,8 @@ func (o *Owned) UnmarshalJSON(text []byte) error {
 		return err
 	}
 	if written.Version != 1 {
-		return fmt.Errorf("it has version %d, and this program knows version 1", written.Version)
+		return fmt.Errorf("the record has format version %d, but this release of Warren supports only version 1",
+			written.Version)
 	}
 	*o = Owned{}
 	for _, entry := range written.Declared {
@@ -270,7 +278,7 @@ func (o *Owned) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// Add adds a thing that was declared. hashes are those of the users' passwords.
+// Add records a declared definition. The hashes map contains password hashes by user name.
 func (o Owned) Add(id ID, hashes map[string]string) {
 	o[id] = ""
 	if hash, known := hashes[id.Name]; known && id.Kind == User {
@@ -278,20 +286,21 @@ func (o Owned) Add(id ID, hashes map[string]string) {
 	}
 }
 
-// Remember returns what is owned after a plan was carried out: the files' things that are there, and what is
-// still to be removed. left are the changes that were not made, and hashes those of the users' passwords.
-func (o Owned) Remember(plan Plan, left []Change, hashes map[string]string) Owned {
+// AfterPlan returns the record as it is after a plan has been applied. It contains the definitions from the
+// files that now exist, and those that have yet to be removed. The skipped changes were not applied, and
+// hashes contains password hashes by user name.
+func (o Owned) Remember(plan Plan, skipped []Change, hashes map[string]string) Owned {
 	owned := Owned{}
 	for _, id := range plan.Present {
 		owned.Add(id, hashes)
 	}
 	for _, change := range plan.Changes {
-		undone := slices.ContainsFunc(left, func(c Change) bool { return c.ID == change.ID })
-		_, before := o[change.ID]
+		wasSkipped := slices.ContainsFunc(skipped, func(c Change) bool { return c.ID == change.ID })
+		_, wasOwned := o[change.ID]
 		switch {
-		case undone && before:
+		case wasSkipped && wasOwned:
 			owned[change.ID] = o[change.ID]
-		case undone || change.Verb == Remove:
+		case wasSkipped || change.Verb == Remove:
 		default:
 			owned.Add(change.ID, hashes)
 		}

@@ -12,14 +12,14 @@ import (
 	"warren/topology"
 )
 
-// parse reads a file that has no mistakes.
-// diffTarget is a cluster of the current series with the plugins that files here use.
+// diffTarget is a cluster of the current release series with the plugins that these tests use.
 var diffTarget = definitions.Target{
 	Series:   topology.Series{Major: 4, Minor: 3},
 	Plugins:  []string{"rabbitmq_federation", "rabbitmq_shovel_management"},
 	Reserved: []string{"admin"},
 }
 
+// parse parses a definitions file that is expected to be valid.
 func parse(t *testing.T, text string) *definitions.Application {
 	t.Helper()
 	app, err := definitions.Parse(diffTarget, definitions.Source{Name: "app.yaml", Text: []byte(text)})
@@ -27,7 +27,7 @@ func parse(t *testing.T, text string) *definitions.Application {
 	return app
 }
 
-// shop has something of every kind.
+// shop contains a definition of every kind.
 const shop = `
 vhosts:
   - name: shop
@@ -72,7 +72,7 @@ global_parameters:
   - {name: region, value: {name: north}}
 `
 
-func exported(t *testing.T, series string) *definitions.Application {
+func loadExport(t *testing.T, series string) *definitions.Application {
 	t.Helper()
 	loaded, err := os.ReadFile("testdata/definitions-" + series + ".json")
 	require.NoError(t, err)
@@ -85,7 +85,7 @@ func exported(t *testing.T, series string) *definitions.Application {
 	return app
 }
 
-func TestNothingIsToBeDoneWhereAllIsThere(t *testing.T) {
+func TestDiffOfIdenticalDefinitionsIsEmpty(t *testing.T) {
 	app := parse(t, shop)
 	plan := definitions.Diff(app, app, nil, nil)
 	assert.Empty(t, plan.Changes)
@@ -94,14 +94,14 @@ func TestNothingIsToBeDoneWhereAllIsThere(t *testing.T) {
 	assert.Len(t, app.Items, 17)
 }
 
-func TestAllIsCreatedInTheOrderInWhichItDepends(t *testing.T) {
+func TestDefinitionsAreCreatedInDependencyOrder(t *testing.T) {
 	app := parse(t, shop)
 	plan := definitions.Diff(app, &definitions.Application{}, nil, nil)
 	require.Len(t, plan.Changes, len(app.Items))
-	place := map[string]int{}
+	position := map[string]int{}
 	for i, change := range plan.Changes {
 		assert.Equal(t, definitions.Create, change.Verb)
-		place[change.String()] = i
+		position[change.String()] = i
 	}
 	for _, order := range [][2]string{
 		{"vhost shop", "vhost limits shop"}, {"user orders", "permission orders in vhost shop"},
@@ -111,13 +111,13 @@ func TestAllIsCreatedInTheOrderInWhichItDepends(t *testing.T) {
 		{"queue orders in vhost shop", `binding orders -> queue orders, routing key "order.#" in vhost shop`},
 		{"parameter federation-upstream north in vhost shop", "policy federate in vhost shop"},
 	} {
-		require.Contains(t, place, order[0])
-		require.Contains(t, place, order[1])
-		assert.Less(t, place[order[0]], place[order[1]])
+		require.Contains(t, position, order[0])
+		require.Contains(t, position, order[1])
+		assert.Less(t, position[order[0]], position[order[1]])
 	}
 }
 
-func TestWhatCannotBeChangedIsRefused(t *testing.T) {
+func TestChangesToQueuesAndExchangesAreRefused(t *testing.T) {
 	actual := parse(t, "exchanges: [{name: e, type: topic}]\nqueues: [{name: q, type: classic, arguments: "+
 		"{x-max-length: 5}}, {name: r}]")
 	desired := parse(t, "exchanges: [{name: e, type: fanout}]\nqueues: [{name: q, type: quorum}, {name: r, "+
@@ -131,22 +131,22 @@ func TestWhatCannotBeChangedIsRefused(t *testing.T) {
 		{Property: "x-max-length", Want: "-", Found: "5"},
 		{Property: "x-queue-type", Want: `"quorum"`, Found: `"classic"`},
 	}, plan.Changes[1].Differences)
-	assert.Equal(t, "2 that can't be changed", plan.Summary())
-	// A queue without a type is a classic one, and who does not ask for a type gets what is there.
+	assert.Equal(t, "2 that cannot be changed", plan.Summary())
+	// An existing queue without a type is a classic queue. A file that specifies no type matches any type.
 	assert.Contains(t, plan.Present, definitions.ID{Kind: definitions.Queue, VHost: "/", Name: "r"})
 	assert.Empty(t, definitions.Diff(parse(t, "queues: [{name: q, arguments: {x-max-length: 5}}]"), actual, nil,
 		nil).Changes)
 }
 
-// TestDifferencesHidePasswords compares a shovel with another password.
+// TestDifferencesHidePasswords compares two federation upstreams that differ only in their passwords.
 func TestDifferencesHidePasswords(t *testing.T) {
 	const file = "parameters: [{component: federation-upstream, name: u, value: {uri: 'amqp://u:${P}@h'}}]"
-	with := func(password string) *definitions.Application {
+	withPassword := func(password string) *definitions.Application {
 		app, err := parse(t, file).ExpandSecrets(func(string) (string, bool) { return password, true })
 		require.NoError(t, err)
 		return app
 	}
-	plan := definitions.Diff(with("one"), with("two"), nil, nil)
+	plan := definitions.Diff(withPassword("one"), withPassword("two"), nil, nil)
 	require.Len(t, plan.Of(definitions.Update), 1)
 	assert.Equal(t, []definitions.Difference{
 		{Property: "uri", Want: `"amqp://u:${PASSWORD}@h"`, Found: `"amqp://u:${PASSWORD}@h"`},
@@ -163,8 +163,8 @@ func TestPoliciesAreUpdated(t *testing.T) {
 	}, plan.Changes[0].Differences)
 }
 
-// TestOnlyWhatIsOwnedIsRemoved has a queue that nobody's file ever named.
-func TestOnlyWhatIsOwnedIsRemoved(t *testing.T) {
+// The queue "theirs" was never in a definitions file, so it must not be removed.
+func TestOnlyOwnedDefinitionsAreRemoved(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: /}]\nexchanges: [{name: e, type: topic}]\nqueues: [{name: old}, "+
 		"{name: new}, {name: theirs}]\nbindings: [{source: e, destination: old}]")
 	before := parse(t, "vhosts: [{name: /}]\nexchanges: [{name: e, type: topic}]\nqueues: [{name: "+
@@ -179,9 +179,9 @@ func TestOnlyWhatIsOwnedIsRemoved(t *testing.T) {
 	assert.Equal(t, []string{"binding e -> queue old in vhost /", "queue old in vhost /",
 		"exchange e in vhost /"}, removed)
 
-	// What could not be removed is still owned, and what was is not.
-	left := plan.Of(definitions.Remove)[1:2]
-	owned = owned.Remember(plan, left, nil)
+	// A definition stays owned until it has actually been removed.
+	skipped := plan.Of(definitions.Remove)[1:2]
+	owned = owned.Remember(plan, skipped, nil)
 	assert.Equal(t, []definitions.ID{
 		{Kind: definitions.Queue, VHost: "/", Name: "new"}, {Kind: definitions.Queue, VHost: "/", Name: "old"},
 	}, owned.IDs())
@@ -192,35 +192,38 @@ func TestOwnedSurvivesJSON(t *testing.T) {
 	owned := definitions.Owned{id: "abc", {Kind: definitions.Queue, VHost: "/", Name: "q"}: ""}
 	text, err := json.Marshal(owned)
 	require.NoError(t, err)
-	var again definitions.Owned
-	require.NoError(t, json.Unmarshal(text, &again))
-	assert.Equal(t, owned, again)
-	assert.ErrorContains(t, json.Unmarshal([]byte(`{"version":2}`), &again), "version 2")
+	var decoded definitions.Owned
+	require.NoError(t, json.Unmarshal(text, &decoded))
+	assert.Equal(t, owned, decoded)
+	assert.ErrorContains(t, json.Unmarshal([]byte(`{"version":2}`), &decoded), "version 2")
 }
 
 func TestUsers(t *testing.T) {
 	id := definitions.ID{Kind: definitions.User, Name: "orders"}
 	desired := parse(t, "users: [{name: orders}]")
-	with := func(hash string) *definitions.Application {
+	withHash := func(hash string) *definitions.Application {
 		return parse(t, "users: [{name: orders, password_hash: '"+hash+
 			"', hashing_algorithm: rabbit_password_hashing_sha256}]")
 	}
-	mine, other := definitions.Hash("mine"), definitions.Hash("other")
+	stackHash := definitions.Hash("mine")
+	otherHash := definitions.Hash("other")
 	none := &definitions.Application{}
 	for name, test := range map[string]struct {
 		actual *definitions.Application
 		owned  definitions.Owned
-		want   definitions.Verb // "" if nothing is to be done
+		want   definitions.Verb // empty if no change is expected
 	}{
-		"never seen": {none, nil, definitions.Create},
-		"deleted by somebody": {none, definitions.Owned{id: definitions.Fingerprint(mine)},
+		"new user": {none, nil, definitions.Create},
+		"deleted manually": {none, definitions.Owned{id: definitions.Fingerprint(stackHash)},
 			definitions.Restore},
-		"as it should be": {with(mine), definitions.Owned{id: definitions.Fingerprint(mine)}, ""},
-		"the stack's password is new": {with(other), definitions.Owned{id: definitions.Fingerprint(other)},
+		"up to date": {withHash(stackHash), definitions.Owned{id: definitions.Fingerprint(stackHash)}, ""},
+		"password changed in the stack": {withHash(otherHash),
+			definitions.Owned{id: definitions.Fingerprint(otherHash)},
 			definitions.Update},
-		"somebody changed it": {with(other), definitions.Owned{id: definitions.Fingerprint(mine)},
+		"password changed manually": {withHash(otherHash),
+			definitions.Owned{id: definitions.Fingerprint(stackHash)},
 			definitions.Restore},
-		"there before the stack": {with(other), nil, definitions.Update},
+		"user that predates the stack": {withHash(otherHash), nil, definitions.Update},
 	} {
 		t.Run(name, func(t *testing.T) {
 			plan := definitions.Diff(desired, test.actual, test.owned, map[string]string{"orders": "mine"})
@@ -230,30 +233,31 @@ func TestUsers(t *testing.T) {
 			}
 			require.Len(t, plan.Changes, 1)
 			assert.Equal(t, test.want, plan.Changes[0].Verb)
-			assert.NotContains(t, plan.Changes[0].Differences, mine)
+			assert.NotContains(t, plan.Changes[0].Differences, stackHash)
 		})
 	}
-	// Somebody who changes the password can't keep other tags that way.
-	escalated := parse(t, "users: [{name: orders, tags: administrator, password_hash: '"+other+
+	// Changing the password manually does not protect tags that were changed at the same time.
+	escalated := parse(t, "users: [{name: orders, tags: administrator, password_hash: '"+otherHash+
 		"', hashing_algorithm: rabbit_password_hashing_sha256}]")
-	plan := definitions.Diff(desired, escalated, definitions.Owned{id: definitions.Fingerprint(mine)},
+	plan := definitions.Diff(desired, escalated, definitions.Owned{id: definitions.Fingerprint(stackHash)},
 		map[string]string{"orders": "mine"})
 	require.Len(t, plan.Changes, 2)
 	assert.Equal(t, "tags", plan.Of(definitions.Update)[0].Differences[0].Property)
 	assert.Equal(t, "password", plan.Of(definitions.Restore)[0].Differences[0].Property)
-	assert.Equal(t, definitions.Restore, plan.Changes[1].Verb, "so that --restore-users has the last word")
+	assert.Equal(t, definitions.Restore, plan.Changes[1].Verb, "the restore must be applied last")
 
-	// A hash that is written and empty is no password, whatever the stack would have.
+	// An explicitly empty hash means that the user has no password, even if the stack has one for it.
 	certificate := parse(t, "users: [{name: orders, password_hash: ''}]")
-	assert.Len(t, definitions.Diff(certificate, with(mine), nil, nil).Of(definitions.Update), 1)
-	assert.Empty(t, definitions.Diff(certificate, with(""), nil, map[string]string{"orders": "mine"}).Changes)
+	assert.Len(t, definitions.Diff(certificate, withHash(stackHash), nil, nil).Of(definitions.Update), 1)
+	assert.Empty(t,
+		definitions.Diff(certificate, withHash(""), nil, map[string]string{"orders": "mine"}).Changes)
 
-	// Who is not told a password leaves it alone.
-	assert.Empty(t, definitions.Diff(desired, with(other), nil, nil).Changes)
+	// If no password is given for a user, the existing password is left unchanged.
+	assert.Empty(t, definitions.Diff(desired, withHash(otherHash), nil, nil).Changes)
 }
 
 func TestHashes(t *testing.T) {
-	// From RabbitMQ's documentation of its own algorithm: salt 908DC60A, password "test12".
+	// This example is from RabbitMQ's documentation of the algorithm. The salt is 908DC60A.
 	const documented = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"
 	assert.True(t, definitions.Verify(documented, "rabbit_password_hashing_sha256", "test12"))
 	assert.False(t, definitions.Verify(documented, "rabbit_password_hashing_sha256", "test13"))
@@ -261,25 +265,26 @@ func TestHashes(t *testing.T) {
 	assert.NotEqual(t, definitions.Hash("a"), definitions.Hash("a"))
 }
 
-// TestExportsAreRead compares exports of real clusters with a file that says the same.
+// TestExportsAreRead renders the exports of real clusters as files, and compares the files with the
+// exports.
 func TestExportsAreRead(t *testing.T) {
 	for _, series := range []string{"3.10", "4.3"} {
 		t.Run(series, func(t *testing.T) {
-			actual := exported(t, series)
+			actual := loadExport(t, series)
 			text, err := definitions.Render(actual.Portable([]string{"t", "guest"}, topology.ManagedTag))
 			require.NoError(t, err)
 			assert.NotContains(t, string(text), "password_hash")
 			assert.NotContains(t, string(text), ":pw@")
 			assert.Contains(t, string(text), "amqp://u:${SH_DEST_PASSWORD}@h")
-			again, err := definitions.Parse(diffTarget, definitions.Source{Name: "again", Text: text})
+			reparsed, err := definitions.Parse(diffTarget, definitions.Source{Name: "reparsed", Text: text})
 			require.NoError(t, err, "%s", text)
-			filled, err := again.ExpandSecrets(func(name string) (string, bool) {
+			filled, err := reparsed.ExpandSecrets(func(name string) (string, bool) {
 				return "pw", name == "SH_DEST_PASSWORD"
 			})
 			require.NoError(t, err)
 			assert.Empty(t, definitions.Diff(filled, actual, nil, nil).Changes, "%s", text)
 			for _, set := range []bool{false, true} {
-				_, err = again.ExpandSecrets(func(string) (string, bool) { return "", set })
+				_, err = reparsed.ExpandSecrets(func(string) (string, bool) { return "", set })
 				assert.ErrorContains(t, err, "not set or empty: SH_DEST_PASSWORD")
 			}
 		})
@@ -300,12 +305,12 @@ func TestProtectionOfVirtualHosts(t *testing.T) {
 
 	text, err := definitions.Render(cluster("true"))
 	require.NoError(t, err)
-	assert.Equal(t, withoutPlaces(desired), withoutPlaces(parse(t, string(text))), "%s", text)
+	assert.Equal(t, withoutPositions(desired), withoutPositions(parse(t, string(text))), "%s", text)
 }
 
-// TestWhatNewerSeriesExportByHalf has an internal exchange, which the definitions lack, and a client's
-// exclusive queue, of which they have the binding.
-func TestWhatNewerSeriesExportByHalf(t *testing.T) {
+// Newer release series omit internal exchanges from their exports, and include the bindings of exclusive
+// queues without the queues themselves.
+func TestIncompleteExportsOfNewerSeries(t *testing.T) {
 	actual, err := definitions.FromExport([]byte(`{"exchanges": [], "queues": [], "bindings": [
 			{"source": "e", "vhost": "/", "destination": "theirs", "destination_type": "queue"},
 			{"source": "amq.topic", "vhost": "/", "destination": "e", "destination_type": "exchange"}]}`),
@@ -320,29 +325,29 @@ func TestWhatNewerSeriesExportByHalf(t *testing.T) {
 
 	text, err := definitions.Render(actual.Portable(nil, topology.ManagedTag))
 	require.NoError(t, err)
-	assert.Equal(t, withoutPlaces(desired), withoutPlaces(parse(t, string(text)))[1:], "%s", text)
+	assert.Equal(t, withoutPositions(desired), withoutPositions(parse(t, string(text)))[1:], "%s", text)
 }
 
-// TestRawExportIsAnApplication reads what a cluster exports without a change to it.
-func TestRawExportIsAnApplication(t *testing.T) {
+// An unmodified export from RabbitMQ is a valid definitions file, except for the passwords in its URIs.
+func TestParseAcceptsUnmodifiedExport(t *testing.T) {
 	text, err := os.ReadFile("testdata/definitions-4.3.json")
 	require.NoError(t, err)
 	_, err = definitions.Parse(diffTarget, definitions.Source{Name: "export.json", Text: text})
-	var mistakes topology.Problems
-	require.ErrorAs(t, err, &mistakes)
-	for _, problem := range mistakes { // all else is fine
-		assert.Regexp(t, "has a password in an address", problem.String())
+	var problems topology.Problems
+	require.ErrorAs(t, err, &problems)
+	for _, problem := range problems {
+		assert.Regexp(t, "contains a URI with a password", problem.String())
 	}
 }
 
-func TestRenderedAndReadAgainIsTheSame(t *testing.T) {
+func TestRenderAndParseRoundTrip(t *testing.T) {
 	app := parse(t, shop)
 	text, err := definitions.Render(app)
 	require.NoError(t, err)
-	assert.Equal(t, withoutPlaces(app), withoutPlaces(parse(t, string(text))), "%s", text)
+	assert.Equal(t, withoutPositions(app), withoutPositions(parse(t, string(text))), "%s", text)
 }
 
-func withoutPlaces(app *definitions.Application) []definitions.Item {
+func withoutPositions(app *definitions.Application) []definitions.Item {
 	var items []definitions.Item
 	for _, item := range app.Items {
 		item.At = definitions.Position{}
@@ -351,7 +356,7 @@ func withoutPlaces(app *definitions.Application) []definitions.Item {
 	return items
 }
 
-func TestDrawnUsersAndTheirVHost(t *testing.T) {
+func TestUsersWithGeneratedPasswordsAndTheirVHosts(t *testing.T) {
 	app := parse(t, shop)
 	assert.Equal(t, []string{"orders"}, app.UsersWithoutHash())
 	assert.Equal(t, "shop", app.VHostOf("orders"))

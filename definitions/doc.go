@@ -1,9 +1,10 @@
-// Package definitions says what an application needs of a cluster: virtual hosts, users and their
+// Package definitions describes the resources that an application needs in a cluster: virtual hosts, users,
 // permissions, policies, limits, exchanges, queues, bindings, federation upstreams and shovels.
 //
-// An application is written in the vocabulary of RabbitMQ's own definitions, in YAML or as RabbitMQ exports
-// it in JSON. [Parse] reads such files and reports every mistake in them at once, with its line. [FromExport]
-// reads what a cluster has, [Diff] compares the two, and [Render] writes a file. [Import] makes the
-// definitions of another cluster fit. All this is pure; package definitions/live asks clusters and changes
-// them.
+// A definitions file uses RabbitMQ's own definitions format, either in YAML or in the JSON that RabbitMQ
+// exports. [Parse] reads such files and reports all of their errors at once, with line numbers.
+// [FromExport] reads the definitions that a cluster exports, [Diff] compares the two, and [Render] writes a
+// file. [Import] adapts the definitions of another cluster to a stack.
+//
+// This package performs no I/O. Package definitions/live queries and changes running clusters.
 package definitions

@@ -12,31 +12,33 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// FromExport reads what a cluster exports at /api/definitions. vhosts and exchanges are its answers at
-// /api/vhosts and /api/exchanges: older series leave properties of virtual hosts out of the export, and newer
-// ones internal exchanges.
+// FromExport parses a cluster's response to /api/definitions. It also needs the responses to /api/vhosts
+// and /api/exchanges, because older release series omit some properties of virtual hosts from the export,
+// and newer series omit internal exchanges.
 //
-// Nothing is checked: what is there may be other than an application could ask for.
+// The definitions are not validated, because a cluster can contain definitions that a file may not declare.
 func FromExport(definitions, vhosts, exchanges []byte) (*Application, error) {
 	var export map[string]json.RawMessage
 	if err := json.Unmarshal(definitions, &export); err != nil {
-		return nil, fmt.Errorf("read the cluster's definitions: %w", err)
+		return nil, fmt.Errorf("reading the cluster's definitions: %w", err)
 	}
-	export["vhosts"], export["exchanges"] = vhosts, exchanges
+	export["vhosts"] = vhosts
+	export["exchanges"] = exchanges
 	seen := map[ID]Item{}
 	for _, s := range sections {
-		text, there := export[s.Key]
-		if !there {
+		text, exists := export[s.Key]
+		if !exists {
 			continue
 		}
 		var entries []map[string]any
 		decoder := json.NewDecoder(bytes.NewReader(text))
-		decoder.UseNumber() // a float64 would round a large limit
+		// A float64 would round a large limit.
+		decoder.UseNumber()
 		if err := decoder.Decode(&entries); err != nil {
-			return nil, fmt.Errorf("read the cluster's %s: %w", s.Key, err)
+			return nil, fmt.Errorf("reading the cluster's %s: %w", s.Key, err)
 		}
 		for _, properties := range entries {
-			for _, item := range s.Normalize(Item{Properties: s.known(properties)}) {
+			for _, item := range s.Normalize(Item{Properties: s.knownProperties(properties)}) {
 				if !item.Internal() {
 					seen[item.ID] = item
 				}
@@ -46,25 +48,26 @@ func FromExport(definitions, vhosts, exchanges []byte) (*Application, error) {
 	return New(maps.Values(seen)), nil
 }
 
-// known returns the properties that the section knows, complete and in the forms in which files have them.
-func (s section) known(properties map[string]any) map[string]any {
+// knownProperties drops the properties that the section does not define, converts the others to the form
+// that files use, and fills in the defaults.
+func (s section) knownProperties(properties map[string]any) map[string]any {
 	result := map[string]any{}
 	for key, f := range s.Fields {
-		raw, said := properties[key]
-		if !said || raw == nil {
+		raw, ok := properties[key]
+		if !ok || raw == nil {
 			continue
 		}
-		data := normal(raw)
-		if converted, ok := f.Read(data); ok {
+		data := normalizeNumbers(raw)
+		if converted, ok := f.convert(data); ok {
 			data = converted
 		}
 		result[key] = data
 	}
-	s.Complete(result)
+	s.applyDefaults(result)
 	return result
 }
 
-// OwnedInExport finds what the cluster remembers of earlier declarations in what it exports.
+// OwnedInExport extracts the record of earlier declarations from a cluster's export.
 func OwnedInExport(definitions []byte) (Owned, error) {
 	var export struct {
 		Parameters []struct {
@@ -73,7 +76,7 @@ func OwnedInExport(definitions []byte) (Owned, error) {
 		} `json:"global_parameters"`
 	}
 	if err := json.Unmarshal(definitions, &export); err != nil {
-		return nil, fmt.Errorf("read the cluster's definitions: %w", err)
+		return nil, fmt.Errorf("reading the cluster's definitions: %w", err)
 	}
 	owned := Owned{}
 	for _, parameter := range export.Parameters {
@@ -81,100 +84,104 @@ func OwnedInExport(definitions []byte) (Owned, error) {
 			continue
 		}
 		if err := json.Unmarshal(parameter.Value, &owned); err != nil {
-			return nil, fmt.Errorf("read the global parameter %s, in which the cluster remembers what was "+
-				"declared: %w",
+			return nil, fmt.Errorf("reading the global parameter %s, which records earlier declarations: %w",
 				OwnersParameter, err)
 		}
 	}
 	return owned, nil
 }
 
-// predeclared are the exchanges that are there without being declared.
+// predeclared lists the exchanges that RabbitMQ creates itself.
 var predeclared = []string{
 	"amq.direct", "amq.fanout", "amq.headers", "amq.match", "amq.topic", "amq.rabbitmq.trace",
 	"amq.rabbitmq.log",
 	"amq.rabbitmq.event",
 }
 
-// Predeclared reports whether an exchange is there without being declared.
+// Predeclared reports whether RabbitMQ creates the exchange itself.
 func Predeclared(exchange string) bool { return slices.Contains(predeclared, exchange) }
 
-// federationPrefix begins the names of what federation declares for itself.
+// federationPrefix is the name prefix of the internal queues and exchanges of the federation plugin.
 const federationPrefix = "federation: "
 
-// generated reports whether RabbitMQ gave a queue or an exchange its name.
-func generated(name string) bool {
+// isGeneratedName reports whether the name of a queue or an exchange was generated by RabbitMQ.
+func isGeneratedName(name string) bool {
 	return strings.HasPrefix(name, "amq.") || strings.HasPrefix(name, federationPrefix)
 }
 
-// Portable returns an application without password hashes, and without what can't be declared elsewhere: the
-// users in reserved and others with one of the tags, with all that is theirs, the links of a migration, and
-// queues and exchanges with names that RabbitMQ gave them. Bindings go with their ends. The definitions of
-// newer series have those to exclusive queues, but not the queues. An empty hash stays: it says that a user
-// has no password.
+// Portable returns the definitions that can be declared on another cluster. It omits:
+//
+//   - password hashes, except for empty hashes, which mean that a user has no password
+//   - users that are in reserved or have the tag ownTag, with their permissions and limits
+//   - the definitions that a migration created for itself
+//   - queues and exchanges whose names RabbitMQ generated
+//   - bindings whose source or destination is missing, such as the bindings of exclusive queues, which
+//     newer release series export without the queues
 func (a *Application) Portable(reserved []string, ownTag string) *Application {
-	foreign := map[string]bool{}
+	omittedUsers := map[string]bool{}
 	for _, user := range a.Of(User) {
-		foreign[user.Name] = slices.Contains(reserved, user.Name) || slices.Contains(user.Tags(), ownTag)
+		omittedUsers[user.Name] = slices.Contains(reserved, user.Name) || slices.Contains(user.Tags(), ownTag)
 	}
 	var kept Application
 	for _, item := range a.Items {
-		var leave bool
+		var omit bool
 		switch item.Kind {
 		case User, UserLimits:
-			leave = foreign[item.Name]
+			omit = omittedUsers[item.Name]
 		case Permission, TopicPermission:
-			leave = foreign[item.Text("user")]
+			omit = omittedUsers[item.Text("user")]
 		case Exchange, Queue:
-			leave = generated(item.Name)
+			omit = isGeneratedName(item.Name)
 		case Binding:
-			leave = !kept.joins(item)
+			omit = !kept.hasBothEnds(item)
 		}
-		if hash, _ := item.PasswordHash(); item.Kind == User {
+		if item.Kind == User {
+			hash, _ := item.PasswordHash()
 			item.Properties = maps.Clone(item.Properties)
 			delete(item.Properties, KeyHashing)
 			if hash != "" {
 				delete(item.Properties, KeyPasswordHash)
 			}
 		}
-		if !leave && !item.OfMigration() {
+		if !omit && !item.OfMigration() {
 			kept.Items = append(kept.Items, item)
 		}
 	}
 	return &kept
 }
 
-// joins reports whether both ends of a binding are there.
-func (a *Application) joins(binding Item) bool {
-	there := func(kind Kind, name string) bool {
+// hasBothEnds reports whether the source and the destination of a binding exist.
+func (a *Application) hasBothEnds(binding Item) bool {
+	exists := func(kind Kind, name string) bool {
 		_, declared := a.Find(ID{Kind: kind, VHost: binding.VHost, Name: name})
 		return declared || kind == Exchange && Predeclared(name)
 	}
-	return there(Exchange, binding.Text("source")) &&
-		there(Kind(binding.Text("destination_type")), binding.Text("destination"))
+	return exists(Exchange, binding.Text("source")) &&
+		exists(Kind(binding.Text("destination_type")), binding.Text("destination"))
 }
 
-// BindingsOf reads the bindings of a queue as the management API lists them. It leaves out the one that every
-// queue has by its name.
+// BindingsOf converts a queue's bindings, as listed by the management API, to items. It omits the implicit
+// binding to the default exchange.
 func BindingsOf(listed []map[string]any) []Item {
 	section := sectionOf(Binding)
 	var items []Item
 	for _, properties := range listed {
 		if Text(properties["source"]) != "" {
-			items = append(items, section.Normalize(Item{Properties: section.known(properties)})...)
+			items = append(items, section.Normalize(Item{Properties: section.knownProperties(properties)})...)
 		}
 	}
 	return items
 }
 
-// LeadingTo returns a binding like this one that leads to another queue.
+// WithDestination returns a copy of the binding that routes to another queue.
 func (i Item) LeadingTo(queue string) Item {
 	properties := maps.Clone(i.Properties)
 	properties["destination"] = queue
 	return Item{ID: sectionOf(Binding).Identify(properties), Properties: properties}
 }
 
-// SameBinding reports whether a binding has a routing key and arguments as the management API shows them.
+// SameBinding reports whether a binding has the given routing key and arguments, as returned by the
+// management API.
 func SameBinding(binding Item, routingKey string, arguments map[string]any) bool {
 	if arguments == nil {
 		arguments = map[string]any{}
@@ -183,23 +190,23 @@ func SameBinding(binding Item, routingKey string, arguments map[string]any) bool
 		Canonical(binding.Object("arguments")) == Canonical(arguments)
 }
 
-// keyOrder is the order of keys in a rendered entry; others follow by name.
+// keyOrder is the order of the keys in a rendered entry. Any other keys follow in alphabetical order.
 var keyOrder = []string{
 	"user", "component", "name", "source", "vhost", "description", "tags", "type", "destination",
 	"destination_type", "routing_key", "pattern", keyApplyTo, "priority",
 }
 
-// Render writes an application as a file that Parse reads. Passwords in addresses are written as ${NAME}.
-// What has its default value is left out.
+// Render formats an application as a definitions file that [Parse] can read. It replaces the passwords in
+// URIs with ${NAME} placeholders, and omits properties that have their default value.
 func Render(a *Application) ([]byte, error) {
 	root := &yaml.Node{Kind: yaml.MappingNode}
-	passwords := variables{}
+	passwords := passwordVariables{}
 	for _, s := range sections {
 		entries := &yaml.Node{Kind: yaml.SequenceNode}
 		for _, item := range a.Of(s.Kind) {
 			node, err := entryNode(s, item, a, passwords)
 			if err != nil {
-				return nil, fmt.Errorf("render %s: %w", item.ID, err)
+				return nil, fmt.Errorf("rendering %s: %w", item.ID, err)
 			}
 			entries.Content = append(entries.Content, node)
 		}
@@ -211,7 +218,7 @@ func Render(a *Application) ([]byte, error) {
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)
 	if err := encoder.Encode(root); err != nil {
-		return nil, fmt.Errorf("render the application: %w", err)
+		return nil, fmt.Errorf("rendering the definitions: %w", err)
 	}
 	return out.Bytes(), encoder.Close()
 }
@@ -222,9 +229,9 @@ func textNode(s string) *yaml.Node {
 	return node
 }
 
-// entryNode is the node of one entry.
+// entryNode returns the YAML node for one entry.
 func entryNode(
-	s section, item Item, a *Application, passwords variables,
+	s section, item Item, a *Application, passwords passwordVariables,
 ) (*yaml.Node, error) {
 	properties := maps.Clone(item.Properties)
 	switch item.Kind {
@@ -238,7 +245,7 @@ func entryNode(
 		}
 	}
 	keys := slices.SortedFunc(maps.Keys(properties), func(a, b string) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), strings.Compare(a, b))
+		return cmp.Or(cmp.Compare(keyRank(a), keyRank(b)), strings.Compare(a, b))
 	})
 	node := &yaml.Node{Kind: yaml.MappingNode}
 	for _, key := range keys {
@@ -256,7 +263,7 @@ func entryNode(
 	return node, nil
 }
 
-func rank(key string) int {
+func keyRank(key string) int {
 	if i := slices.Index(keyOrder, key); i >= 0 {
 		return i
 	}
@@ -269,11 +276,11 @@ func addLimits(properties map[string]any, a *Application, kind Kind, name string
 	}
 }
 
-// variables are the variables of the environment that a file names, with the password that each stands for.
-type variables map[string]string
+// passwordVariables maps the environment variables that a rendered file refers to, to their passwords.
+type passwordVariables map[string]string
 
-// hide puts ${NAME} in the place of the passwords in a parameter's addresses.
-func (v variables) hide(parameter string, value map[string]any) map[string]any {
+// hide replaces the passwords in the URIs of a parameter with ${NAME} placeholders.
+func (v passwordVariables) hide(parameter string, value map[string]any) map[string]any {
 	result := maps.Clone(value)
 	for key, uri := range value {
 		if !strings.HasSuffix(key, "uri") {
@@ -283,18 +290,19 @@ func (v variables) hide(parameter string, value map[string]any) map[string]any {
 		if addresses, isList := uri.([]any); isList {
 			hidden := make([]any, len(addresses))
 			for i, address := range addresses {
-				hidden[i] = v.hideIn(Text(address), name)
+				hidden[i] = v.hideInURI(Text(address), name)
 			}
 			result[key] = hidden
 		} else {
-			result[key] = v.hideIn(Text(uri), name)
+			result[key] = v.hideInURI(Text(uri), name)
 		}
 	}
 	return result
 }
 
-// hideIn does so in one address. If the name stands for another password already, it gets a number.
-func (v variables) hideIn(address, name string) string {
+// hideInURI replaces the password in one URI. If the variable name is already used for a different
+// password, a number is appended to it.
+func (v passwordVariables) hideInURI(address, name string) string {
 	u, hasPassword, err := ParseAddress(address)
 	if err != nil || !hasPassword {
 		return hidePassword(address, name)
@@ -312,8 +320,8 @@ func (v variables) hideIn(address, name string) string {
 	return hidePassword(address, numbered)
 }
 
-// variableName makes a name of an environment's variable: capitals, digits and underscores, but no digit
-// first.
+// variableName converts s to a valid environment variable name, which consists of uppercase letters, digits
+// and underscores, and does not start with a digit.
 func variableName(s string) string {
 	name := strings.Map(func(r rune) rune {
 		if r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {

@@ -9,8 +9,8 @@ import (
 	"warren/definitions"
 )
 
-// TestEachPasswordHasAVariable has parameters of the same name with different passwords, and one whose name
-// begins with a digit.
+// The file contains parameters with the same name but different passwords, and a parameter whose name
+// starts with a digit.
 func TestEachPasswordHasAVariable(t *testing.T) {
 	const file = `
 vhosts: [{name: a}, {name: b}]
@@ -37,13 +37,13 @@ parameters:
 	actual := read(file, map[string]string{"ONE": "1", "TWO": "2", "THREE": "3", "FOUR": "4"})
 	text, err := definitions.Render(actual)
 	require.NoError(t, err)
-	again := read(string(text), map[string]string{"NORTH_PASSWORD": "1", "NORTH_PASSWORD_2": "2",
+	reparsed := read(string(text), map[string]string{"NORTH_PASSWORD": "1", "NORTH_PASSWORD_2": "2",
 		"NORTH_PASSWORD_3": "3", "_2ND_DC_SRC_PASSWORD": "4"})
-	assert.Empty(t, definitions.Diff(again, actual, nil, nil).Changes, "%s", text)
+	assert.Empty(t, definitions.Diff(reparsed, actual, nil, nil).Changes, "%s", text)
 }
 
-// TestUsersWithoutAPasswordStaySo keeps an export from giving them one.
-func TestUsersWithoutAPasswordStaySo(t *testing.T) {
+// Exporting and redeclaring a user without a password must not give that user a password.
+func TestExportKeepsUsersPasswordless(t *testing.T) {
 	file := "users: [{name: a, password_hash: ''}, {name: b, password_hash: " + definitions.Hash("b") + "}]"
 	app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(file)})
 	require.NoError(t, err)

@@ -10,71 +10,78 @@ import (
 	"warren/topology"
 )
 
-// Note says what an import has changed of a thing, and why.
+// Note explains how and why an import changed a definition.
 type Note struct {
-	// Thing is such as "queue orders in vhost /". Text continues the sentence.
+	// Subject names the definition, such as "queue orders in vhost /". Text completes the sentence.
 	Thing string `json:"thing"`
 	Text  string `json:"text"`
-	// Care reports that programs may stop working, or messages be dropped, unless somebody acts.
+	// NeedsAction is true if applications may stop working, or messages may be dropped, unless the operator
+	// acts on the note.
 	Care bool `json:"care,omitempty"`
 }
 
 func (n Note) String() string { return n.Thing + " " + n.Text }
 
-const leftOut = "it is left out"
+const notImported = "it was not imported"
 
-// ParseExport reads definitions as RabbitMQ exports them since 3.6, and as people then edit them. The notes
-// say what it has overlooked. The error is [topology.Problems], with what RabbitMQ can't import either.
+// ParseExport parses definitions exported by RabbitMQ 3.6 or later, which may have been edited by hand. The
+// notes describe the problems that it tolerated. The error is a [topology.Problems] that lists the problems
+// for which RabbitMQ would also reject the file.
 //
-// The export of a single virtual host does not name it in its entries. They get vhost, or else the name that
-// the export has for it, or else "/".
+// In the export of a single virtual host, the entries do not name their virtual host. They are assigned to
+// vhost if it is not empty, otherwise to the virtual host recorded in the export, and otherwise to "/".
 func ParseExport(source Source, vhost string) (*Application, []Note, error) {
 	p := &parser{seen: map[ID]Item{}, lenient: true}
-	root := p.document(source)
+	root := p.parseDocument(source)
 	vhost = cmp.Or(vhost, Text(root.object["original_vhost_name"].data), topology.DefaultVirtualHost)
-	named := member{value: value{data: vhost}}
+	vhostName := member{value: value{data: vhost}}
 	for _, s := range sections {
 		for _, v := range root.object[s.Key].list {
 			if _, inVHost := s.Fields["vhost"]; inVHost && v.object != nil && v.object["vhost"].data == nil {
-				v.object["vhost"] = named
+				v.object["vhost"] = vhostName
 			}
 		}
 	}
-	if _, single := root.object["original_vhost_name"]; single { // it has the virtual host's own keys on top
-		own := value{at: root.at, object: map[string]member{"name": named}}
+	// The export of a single virtual host has the properties of that virtual host at the top level.
+	if _, single := root.object["original_vhost_name"]; single {
+		vhostEntry := value{position: root.position, object: map[string]member{"name": vhostName}}
 		for _, key := range []string{"description", "metadata", KeyLimits} {
-			own.object[key] = root.object[key]
+			vhostEntry.object[key] = root.object[key]
 			delete(root.object, key)
 		}
 		delete(root.object, "original_vhost_name")
-		p.entry(sectionOf(VHost), own)
+		p.parseEntry(sectionOf(VHost), vhostEntry)
 	}
-	p.sections(root)
+	p.parseSections(root)
 	app, err := p.result()
 	return app, p.notes, err
 }
 
-// Imported is an application that was made of another cluster's definitions.
+// Imported is the result of importing the definitions of another cluster.
 type Imported struct {
 	*Application `json:"-"`
-	// Notes say what differs from the definitions, and why.
+	// Notes explain how and why the result differs from the original definitions.
 	Notes []Note `json:"notes"`
-	// Passwords are those that the definitions had in plain text, by user. The application has none of them.
+	// Passwords contains the plaintext passwords from the original definitions, by user name. They have been
+	// removed from Application.
 	Passwords map[string]string `json:"-"`
-	// Plugins are those that the application needs and the cluster lacks, sorted.
+	// Plugins lists the required plugins that the target cluster has not enabled, in sorted order.
 	Plugins []string `json:"plugins"`
 }
 
-// Import makes the definitions of another cluster fit a target, in which some things exist already. Those
-// are not in the result, which may refer to them. Whatever else it changes or leaves out has a note.
+// Import adapts the definitions of another cluster to a target that already has the existing definitions.
+// The result does not repeat the existing definitions, but may refer to them. Every other change or
+// omission is explained in a note.
 func Import(old *Application, target Target, existing *Application) Imported {
 	m := &importer{
 		Imported: Imported{Passwords: map[string]string{}}, old: old, target: target, existing: existing,
 		kept: map[ID]Item{}, users: map[string]string{},
-		policies: policiesOf(old.Of(Policy)), operatorPolicies: policiesOf(old.Of(OperatorPolicy)),
+		policies: compilePolicies(old.Of(Policy)), operatorPolicies: compilePolicies(old.Of(OperatorPolicy)),
 	}
-	for _, item := range old.Items { // each refers only to those before it
-		item.Properties, _ = mapText(item.Properties, func(s string) string { return s }).(map[string]any)
+	// The items are in declaration order, so each item refers only to earlier items.
+	for _, item := range old.Items {
+		// Work on a deep copy, because the conversion modifies the properties.
+		item.Properties, _ = mapStrings(item.Properties, func(s string) string { return s }).(map[string]any)
 		if !item.OfMigration() && m.convert(&item) {
 			m.keep(item)
 		}
@@ -85,31 +92,32 @@ func Import(old *Application, target Target, existing *Application) Imported {
 	return m.Imported
 }
 
-// importer is an import under way.
+// importer holds the state of an import.
 type importer struct {
 	Imported
 	old, existing *Application
 	target        Target
 	kept          map[ID]Item
-	// users are the new names of the old users, and empty for those that are left out.
+	// users maps each old user name to its new name, or to "" if the user is not imported.
 	users map[string]string
-	// policies and operatorPolicies are the old ones, and remaining the policies that the queues get.
-	policies, operatorPolicies, remaining policies
+	// policies and operatorPolicies are the policies of the old cluster. newPolicies are the policies that
+	// will apply to the queues after the import.
+	policies, operatorPolicies, newPolicies policies
 }
 
 func (m *importer) note(item Item, format string, args ...any) {
 	m.Notes = append(m.Notes, Note{Thing: item.String(), Text: fmt.Sprintf(format, args...)})
 }
 
-// warn is note for what needs care.
+// warn adds a note that the operator needs to act on.
 func (m *importer) warn(item Item, format string, args ...any) {
 	m.note(item, format, args...)
 	m.Notes[len(m.Notes)-1].Care = true
 }
 
-// leave notes why an item is left out, and returns false.
-func (m *importer) leave(item Item, why string) bool {
-	m.note(item, "%s: %s", why, leftOut)
+// skip adds a note that explains why an item is not imported. It always returns false.
+func (m *importer) skip(item Item, reason string) bool {
+	m.note(item, "%s: %s", reason, notImported)
 	return false
 }
 
@@ -120,17 +128,19 @@ func (m *importer) has(id ID) bool {
 		id == ID{Kind: VHost, Name: topology.DefaultVirtualHost}
 }
 
-// keep adds an item, with its virtual host, unless the target has it.
+// keep adds an item to the result unless it already exists in the target. It also adds the item's virtual
+// host if that is missing.
 func (m *importer) keep(item Item) {
-	if found, exists := m.existing.Find(item.ID); exists {
-		unlike := differences(item, found)
-		if item.Kind == User && (len(unlike) > 0 || m.Passwords[item.Name] != "") {
+	if current, exists := m.existing.Find(item.ID); exists {
+		diffs := differences(item, current)
+		if item.Kind == User && (len(diffs) > 0 || m.Passwords[item.Name] != "") {
 			delete(m.Passwords, item.Name)
-			m.warn(item, "is in the stack already, and keeps the password and the tags that it has there")
+			m.warn(item, "already exists in the stack, and keeps its current password and tags")
 			return
 		}
-		for _, d := range unlike {
-			m.note(item, "is in the stack already, where its %s stays %s instead of %s", d.Property, d.Found, d.Want)
+		for _, d := range diffs {
+			m.note(item, "already exists in the stack, so its %s remains %s instead of %s", d.Property, d.Found,
+				d.Want)
 		}
 		return
 	}
@@ -138,21 +148,23 @@ func (m *importer) keep(item Item) {
 	if item.Kind == VHostLimits {
 		vhost = item.Name
 	}
-	// A file has limits in the entry of their owner.
+	// In a definitions file, limits are part of the entry of their user or virtual host.
 	owner := ID{Kind: map[Kind]Kind{VHostLimits: VHost, UserLimits: User}[item.Kind], Name: item.Name}
 	if _, exists := m.existing.Find(owner); exists {
-		m.warn(item, "are left out, because the stack has that %s already: write %s into its entry", owner.Kind,
+		m.warn(item, "were not imported, because that %s already exists in the stack: add %s to its entry",
+			owner.Kind,
 			Canonical(item.Object(KeyLimits)))
 		return
 	}
 	if item.Kind == Parameter {
 		m.warn(item,
-			"works as soon as it is declared, beside the old cluster's: leave it out until its clients move")
+			"starts running as soon as it is declared, in addition to its counterpart on the old cluster: remove "+
+				"it from the file until its clients have moved")
 	}
-	missing := NewItem(VHost, map[string]any{"name": vhost})
-	if vhost != "" && !m.has(missing.ID) || owner == missing.ID && m.kept[owner].Name == "" {
-		m.note(missing, "is used and not defined: it is added")
-		m.kept[missing.ID] = missing
+	vhostItem := NewItem(VHost, map[string]any{"name": vhost})
+	if vhost != "" && !m.has(vhostItem.ID) || owner == vhostItem.ID && m.kept[owner].Name == "" {
+		m.note(vhostItem, "is used but not defined: it was added")
+		m.kept[vhostItem.ID] = vhostItem
 	}
 	if plugin := item.MissingPlugin(m.target); plugin != "" {
 		m.note(item, "needs the plugin %s", plugin)
@@ -161,21 +173,21 @@ func (m *importer) keep(item Item) {
 	m.kept[item.ID] = item
 }
 
-// convert changes an item to fit the target, and reports whether anything is left of it.
+// convert adapts an item to the target, and reports whether the item should be imported.
 func (m *importer) convert(item *Item) bool {
 	switch item.Kind {
 	case User:
-		return m.user(item)
+		return m.convertUser(item)
 	case UserLimits, Permission, TopicPermission:
-		return m.rights(item)
+		return m.convertUserReference(item)
 	case Policy, OperatorPolicy:
-		return m.policy(item)
+		return m.convertPolicy(item)
 	case Exchange, Queue:
-		if generated(item.Name) {
-			return m.leave(*item, "has a name that only RabbitMQ can give")
+		if isGeneratedName(item.Name) {
+			return m.skip(*item, "has a name that is reserved by RabbitMQ")
 		}
 		if item.Kind == Queue {
-			m.queue(*item)
+			m.convertQueue(*item)
 		}
 	case Binding:
 		for _, end := range []ID{
@@ -183,51 +195,54 @@ func (m *importer) convert(item *Item) bool {
 			{Kind(item.Text("destination_type")), item.VHost, item.Text("destination")},
 		} {
 			if !m.has(end) {
-				return m.leave(*item, fmt.Sprintf("lacks its %s %q", end.Kind, end.Name))
+				return m.skip(*item, fmt.Sprintf("refers to the missing %s %q", end.Kind, end.Name))
 			}
 		}
 	}
 	return true
 }
 
-func (m *importer) user(user *Item) bool {
-	p, name := user.Properties, user.Name
+func (m *importer) convertUser(user *Item) bool {
+	properties := user.Properties
+	name := user.Name
 	password := user.Text("password")
 	hash, hashed := user.PasswordHash()
-	delete(p, "password")
-	delete(p, KeyHashing)
+	delete(properties, "password")
+	delete(properties, KeyHashing)
 	m.users[name] = ""
 	switch {
 	case slices.Contains(user.Tags(), topology.ManagedTag) || name == topology.AgentUsername:
-		m.note(*user, "is Warren's own in the old cluster: %s, with its permissions", leftOut)
+		m.note(*user, "is an internal Warren user of the old cluster: %s, nor were its permissions", notImported)
 		return false
-	case name == "guest" && (password == name || Verify(hash, hashingOf(hash), name)):
-		m.warn(*user, "has the password that everybody knows: %s, with its permissions. Its programs need "+
-			"another user", leftOut)
+	case name == "guest" && (password == name || Verify(hash, detectAlgorithm(hash), name)):
+		m.warn(*user, "has the well-known default password: %s, nor were its permissions. Applications that log "+
+			"in as guest need another user", notImported)
 		return false
 	case m.target.reserves(name):
-		m.warn(*user, "has the name of the stack's administrator: it becomes %s-imported", name)
-		p["name"], user.Name = name+"-imported", name+"-imported"
+		m.warn(*user, "has the same name as the stack's administrator: it was renamed to %s-imported", name)
+		user.Name = name + "-imported"
+		properties["name"] = user.Name
 	}
 	m.users[name] = user.Name
 	switch {
-	case hashingOf(hash) != "":
-		p[KeyHashing] = hashingOf(hash)
+	case detectAlgorithm(hash) != "":
+		properties[KeyHashing] = detectAlgorithm(hash)
 	case password != "":
-		delete(p, KeyPasswordHash)
+		delete(properties, KeyPasswordHash)
 		m.Passwords[user.Name] = password
-		m.note(*user, "has its password in plain text: that becomes a secret of the stack")
+		m.note(*user, "has a plaintext password: the password becomes a secret in the stack's configuration")
 	case hash != "":
-		delete(p, KeyPasswordHash)
-		m.warn(*user, "has a password_hash that is no hash: the stack generates a password")
+		delete(properties, KeyPasswordHash)
+		m.warn(*user, "has an invalid password_hash: the stack will generate a password")
 	case !hashed:
-		m.note(*user, "has no password: the stack generates one")
+		m.note(*user, "has no password: the stack will generate one")
 	}
 	return true
 }
 
-// rights gives permissions and limits to their user under its new name.
-func (m *importer) rights(item *Item) bool {
+// convertUserReference points a permission or a user limit at the new name of its user, and reports whether
+// the item should be imported.
+func (m *importer) convertUserReference(item *Item) bool {
 	key := "user"
 	if item.Kind == UserLimits {
 		key = "name"
@@ -235,9 +250,12 @@ func (m *importer) rights(item *Item) bool {
 	user, converted := m.users[item.Text(key)]
 	switch {
 	case !converted:
-		return m.has(ID{Kind: User, Name: item.Text(key)}) && !m.target.reserves(item.Text(key)) ||
-			m.leave(*item, "is for a user that is not defined")
-	case user == "": // whose note says so
+		if m.has(ID{Kind: User, Name: item.Text(key)}) && !m.target.reserves(item.Text(key)) {
+			return true
+		}
+		return m.skip(*item, "is for a user that is not defined")
+	case user == "":
+		// The user was not imported, and the note about the user covers this item too.
 		return false
 	}
 	item.Name = user + strings.TrimPrefix(item.Name, item.Text(key))
@@ -245,133 +263,147 @@ func (m *importer) rights(item *Item) bool {
 	return true
 }
 
-func (m *importer) policy(policy *Item) bool {
+func (m *importer) convertPolicy(policy *Item) bool {
 	definition := policy.Object(keyDefinition)
-	var gone []string
+	var obsolete []string
 	for _, key := range slices.Sorted(maps.Keys(definition)) {
 		// RabbitMQ does not apply a policy to a quorum queue if one of its keys is for classic queues.
-		if strings.HasPrefix(key, "ha-") || OfOtherQueues(topology.QuorumQueue, "x-"+key) &&
-			!OfOtherQueues(topology.ClassicQueue, "x-"+key) {
-			gone = append(gone, key)
+		argument := "x-" + key
+		isClassicKey := OfOtherQueues(topology.QuorumQueue, argument) &&
+			!OfOtherQueues(topology.ClassicQueue, argument)
+		if strings.HasPrefix(key, "ha-") || isClassicKey {
+			obsolete = append(obsolete, key)
 			delete(definition, key)
 		}
 	}
 	switch {
-	case len(definition) == 0 && len(gone) == 0:
-		return m.leave(*policy, "sets nothing")
+	case len(definition) == 0 && len(obsolete) == 0:
+		return m.skip(*policy, "has an empty definition")
 	case len(definition) == 0:
-		return m.leave(*policy, "sets only what is gone ("+strings.Join(gone, ", ")+")")
-	case len(gone) > 0:
-		m.note(*policy, "loses what is gone: %s", strings.Join(gone, ", "))
+		return m.skip(*policy, "contains only obsolete keys ("+strings.Join(obsolete, ", ")+")")
+	case len(obsolete) > 0:
+		m.note(*policy, "contains obsolete keys, which were removed: %s", strings.Join(obsolete, ", "))
 	}
-	if slices.Contains(gone, "ha-mode") && policy.Text(keyApplyTo) == "classic_queues" {
+	if slices.Contains(obsolete, "ha-mode") && policy.Text(keyApplyTo) == "classic_queues" {
 		policy.Properties[keyApplyTo] = "queues"
-		m.note(*policy, "applies to all types of queues now, because its own become quorum queues")
+		m.note(*policy, "now applies to all queue types, because the queues that it mirrored become quorum queues")
 	}
 	return true
 }
 
-// queue gives a queue its type, and takes from it what that type or the target's series refuses.
-func (m *importer) queue(queue Item) {
+// convertQueue chooses the type of a queue, and removes the arguments that this type or the target's
+// release series does not support.
+func (m *importer) convertQueue(queue Item) {
 	arguments := queue.Object("arguments")
-	was := m.old.defaultQueueType(queue.VHost)
-	usual := was // the type that the queue's programs get if they name none
+	oldDefault := m.old.defaultQueueType(queue.VHost)
+	// newDefault is the type that applications get if they declare the queue without a type.
+	newDefault := oldDefault
 	if _, exists := m.existing.Find(ID{Kind: VHost, Name: queue.VHost}); exists {
-		usual = m.existing.defaultQueueType(queue.VHost)
+		newDefault = m.existing.defaultQueueType(queue.VHost)
 	}
 	queueType := queue.QueueType()
 	if queueType == "" || queueType == "undefined" {
 		queueType = topology.ClassicQueue
 	}
-	if m.remaining == nil { // policies come before queues
-		m.remaining = policiesOf(slices.Concat(m.existing.Of(Policy), New(maps.Values(m.kept)).Of(Policy)))
+	// Policies come before queues in declaration order, so all policies have been converted by now.
+	if m.newPolicies == nil {
+		m.newPolicies = compilePolicies(slices.Concat(m.existing.Of(Policy), New(maps.Values(m.kept)).Of(Policy)))
 	}
-	before := m.policies.of(queue.ID, queueType)
+	oldPolicy := m.policies.match(queue.ID, queueType)
 	if queueType == topology.ClassicQueue {
-		deliberate := queue.QueueType() == topology.ClassicQueue && was == topology.QuorumQueue
-		queueType = m.replicate(queue, before, usual == topology.QuorumQueue && !deliberate)
+		// A queue that overrides a default of quorum was made classic on purpose.
+		deliberate := queue.QueueType() == topology.ClassicQueue && oldDefault == topology.QuorumQueue
+		queueType = m.chooseQueueType(queue, oldPolicy, newDefault == topology.QuorumQueue && !deliberate)
 	}
 	arguments[topology.QueueTypeArgument] = queueType
 	for _, name := range slices.Sorted(maps.Keys(arguments)) {
 		switch {
 		case OfOtherQueues(queueType, name):
-			m.note(queue, "loses %s, which a %s queue does not have", name, queueType)
-		case denied(m.target.Series, name, arguments[name]):
-			m.warn(queue, "loses %s, which RabbitMQ %s refuses. Its programs must not declare that either", name,
-				m.target.Series)
+			m.note(queue, "has the argument %s, which a %s queue does not support: the argument was removed", name,
+				queueType)
+		case isUnsupported(m.target.Series, name, arguments[name]):
+			m.warn(queue, "has the argument %s, which RabbitMQ %s rejects: the argument was removed. Applications "+
+				"must stop using it when they declare the queue", name, m.target.Series)
 		default:
 			continue
 		}
 		delete(arguments, name)
 	}
-	now := m.remaining.of(queue.ID, queueType)
-	if now.Name != "" && now.Name != before.Name && !now.OfMigration() {
-		m.warn(queue, "gets the policy %s, which it did not have: %s", now.Name,
-			Canonical(now.Object(keyDefinition)))
+	newPolicy := m.newPolicies.match(queue.ID, queueType)
+	if newPolicy.Name != "" && newPolicy.Name != oldPolicy.Name && !newPolicy.OfMigration() {
+		m.warn(queue, "is now matched by the policy %s, which did not apply to it before: %s", newPolicy.Name,
+			Canonical(newPolicy.Object(keyDefinition)))
 	}
 }
 
-// replicate returns the type that a classic queue is to have. expected reports that its programs get a quorum
-// queue when they declare it without a type.
-func (m *importer) replicate(queue, policy Item, expected bool) (queueType string) {
+// chooseQueueType returns the type that a classic queue should have after the import. defaultsToQuorum is
+// true if applications get a quorum queue when they declare the queue without a type.
+func (m *importer) chooseQueueType(queue, policy Item, defaultsToQuorum bool) (queueType string) {
 	mirrored := func(policy Item) bool { return policy.Object(keyDefinition)["ha-mode"] != nil }
-	var why, whyNot, more string
-	switch operator := m.operatorPolicies.of(queue.ID, topology.ClassicQueue); {
+	var reason, obstacle, advice string
+	operator := m.operatorPolicies.match(queue.ID, topology.ClassicQueue)
+	switch {
 	case mirrored(policy):
-		why = "is mirrored by the policy " + policy.Name
+		reason = "is mirrored by the policy " + policy.Name
 	case mirrored(operator):
-		why = "is mirrored by the operator policy " + operator.Name
-	case expected:
-		why = "is in a vhost whose default_queue_type is quorum"
+		reason = "is mirrored by the operator policy " + operator.Name
+	case defaultsToQuorum:
+		reason = "is in a vhost whose default_queue_type is quorum"
 	default:
 		return topology.ClassicQueue
 	}
-	if expected {
-		more = ". Programs that declare it are refused, unless they say x-queue-type: classic or you set the " +
-			"vhost's default_queue_type to classic"
+	if defaultsToQuorum {
+		advice = ". RabbitMQ will reject applications that declare it, unless they specify x-queue-type: " +
+			"classic or you set the vhost's default_queue_type to classic"
 	}
 	switch {
 	case queue.Properties["durable"] != true:
-		whyNot, more = "is not durable", ""
+		obstacle = "is not durable"
+		advice = ""
 	case queue.Properties["auto_delete"] == true:
-		whyNot, more = "deletes itself", ""
-	case setting(queue, policy, "max-priority") != nil:
-		whyNot = "has x-max-priority"
-	case setting(queue, policy, "overflow") == "reject-publish-dlx":
-		whyNot = "overflows by reject-publish-dlx"
+		obstacle = "is an auto-delete queue"
+		advice = ""
+	case effectiveSetting(queue, policy, "max-priority") != nil:
+		obstacle = "has x-max-priority"
+	case effectiveSetting(queue, policy, "overflow") == "reject-publish-dlx":
+		obstacle = "uses the overflow mode reject-publish-dlx"
 	case m.expires(queue, policy):
-		whyNot = "expires, and redeclaring a quorum queue would not renew its expiry"
-		if expected {
-			more += ". Similar queues that they declare later become quorum queues, and can expire with delayed " +
-				"messages in them"
+		obstacle = "expires, and redeclaring a quorum queue would not renew its expiry"
+		if defaultsToQuorum {
+			advice += ". Similar queues that applications declare later will be quorum queues, and can expire with " +
+				"delayed messages in them"
 		}
 	}
-	if whyNot != "" {
-		m.note(queue, "%s, but %s: it stays classic, without replicas%s", why, whyNot, more)
-		m.Notes[len(m.Notes)-1].Care = more != ""
+	if obstacle != "" {
+		m.note(queue, "%s, but %s: it remains a classic queue, without replicas%s", reason, obstacle, advice)
+		m.Notes[len(m.Notes)-1].Care = advice != ""
 		return topology.ClassicQueue
 	}
-	// RabbitMQ compares this argument only with programs that ask for a quorum queue.
-	if more = ""; !expected && m.target.Series.LimitsDeliveries() {
+
+	// RabbitMQ compares x-delivery-limit only when an application explicitly declares a quorum queue.
+	suffix := ""
+	if !defaultsToQuorum && m.target.Series.LimitsDeliveries() {
 		queue.Object("arguments")["x-delivery-limit"] = int64(-1)
-		more = ", still without a delivery limit"
+		suffix = ", still without a delivery limit"
 	}
-	m.note(queue, "%s: it becomes a quorum queue%s", why, more)
+	m.note(queue, "%s: it becomes a quorum queue%s", reason, suffix)
 	return topology.QuorumQueue
 }
 
 // expires reports whether a classic queue has an expiry, or would get one from a policy as a quorum queue.
 func (m *importer) expires(queue, policy Item) bool {
 	candidates := []Item{
-		policy, m.remaining.of(queue.ID, topology.QuorumQueue),
-		m.operatorPolicies.of(queue.ID, topology.ClassicQueue),
-		m.operatorPolicies.of(queue.ID, topology.QuorumQueue),
+		policy, m.newPolicies.match(queue.ID, topology.QuorumQueue),
+		m.operatorPolicies.match(queue.ID, topology.ClassicQueue),
+		m.operatorPolicies.match(queue.ID, topology.QuorumQueue),
 	}
-	return slices.ContainsFunc(candidates, func(p Item) bool { return setting(queue, p, "expires") != nil })
+	return slices.ContainsFunc(candidates,
+		func(p Item) bool { return effectiveSetting(queue, p, "expires") != nil })
 }
 
-// denied reports whether a series refuses an argument of a queue or a key of a policy that older ones took.
-func denied(series topology.Series, name string, value any) bool {
+// isUnsupported reports whether a release series rejects a queue argument or a policy key that older series
+// accepted.
+func isUnsupported(series topology.Series, name string, value any) bool {
 	switch key := strings.TrimPrefix(name, "x-"); {
 	case strings.HasPrefix(name, "ha-"):
 		return !series.HasMirroredQueues()
@@ -381,25 +413,28 @@ func denied(series topology.Series, name string, value any) bool {
 	return false
 }
 
-// Denied returns what the queues and policies of a cluster have, and a newer series no longer takes.
+// Unsupported returns a problem for each queue argument and policy key that the given release series no
+// longer accepts.
 func (a *Application) Denied(series topology.Series) (problems topology.Problems) {
 	for _, item := range slices.Concat(a.Of(Policy), a.Of(OperatorPolicy), a.Of(Queue)) {
-		settings, remedy := item.Object(keyDefinition), "remove that from the policy"
+		settings := item.Object(keyDefinition)
+		remedy := "remove the key from the policy"
 		if item.Kind == Queue {
-			settings, remedy = item.Object("arguments"), "move it to a queue without, by `warren move-queue`"
+			settings = item.Object("arguments")
+			remedy = "use `warren move-queue` to move it to a queue without that argument"
 		}
 		for _, name := range slices.Sorted(maps.Keys(settings)) {
-			if denied(series, name, settings[name]) {
+			if isUnsupported(series, name, settings[name]) {
 				problems = append(problems,
-					item.Problem(fmt.Sprintf("has %s, which RabbitMQ %s refuses", name, series), remedy))
+					item.Problem(fmt.Sprintf("has %s, which RabbitMQ %s rejects", name, series), remedy))
 			}
 		}
 	}
 	return problems
 }
 
-// plugins bring the types of exchanges, components of parameters and keys of policies that begin with these
-// words.
+// plugins maps the prefixes of exchange types, parameter components and policy keys to the plugins that
+// provide them.
 var plugins = map[string]string{
 	"federation-": federationPlugin, "shovel": "rabbitmq_shovel", "shards-per-node": "rabbitmq_sharding",
 	"x-consistent-hash": "rabbitmq_consistent_hash_exchange", "x-random": "rabbitmq_random_exchange",
@@ -408,7 +443,8 @@ var plugins = map[string]string{
 	"x-message-deduplication": "rabbitmq_message_deduplication", "x-lvc": "rabbitmq_lvc_exchange",
 }
 
-// MissingPlugin returns the plugin that an item is known to need and a cluster lacks; empty if there is none.
+// MissingPlugin returns the name of a plugin that the item is known to require and that the target has not
+// enabled. It returns "" if there is none.
 func (i Item) MissingPlugin(target Target) string {
 	words := append(slices.Sorted(maps.Keys(i.Object(keyDefinition))), i.Text("type"), i.Text("component"))
 	for _, word := range words {
@@ -421,7 +457,8 @@ func (i Item) MissingPlugin(target Target) string {
 	return ""
 }
 
-// Variables returns the names of the environment's variables that stand for passwords in a file, sorted.
+// Variables returns the sorted names of the environment variables that a file uses as password
+// placeholders.
 func Variables(file []byte) (names []string) {
 	for _, match := range placeholder.FindAllSubmatch(file, -1) {
 		names = append(names, string(match[1]))

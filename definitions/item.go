@@ -11,10 +11,10 @@ import (
 	"warren/topology"
 )
 
-// Kind is a kind of thing that an application consists of.
+// Kind is the type of a definition, such as a queue or a user.
 type Kind string
 
-// The kinds, in the order in which they are declared: each refers only to those before it.
+// These are the kinds of definitions. [Kinds] lists them in declaration order.
 const (
 	VHost           Kind = "vhost"
 	User            Kind = "user"
@@ -31,28 +31,29 @@ const (
 	Binding         Kind = "binding"
 )
 
-// Kinds are all kinds in the order in which they are declared. They are deleted in the opposite order.
+// Kinds lists all kinds in the order in which they are declared. They are deleted in reverse order.
 //
-// Nobody has permissions before the topic permissions that limit them. An upstream must be there before the
-// policy that uses it, and a policy before the queues that need its dead-letter exchange. A policy may say
-// that queues reject messages when they reach the limit of an operator policy.
+// Topic permissions come before the permissions that they restrict. An upstream must exist before the
+// policy that uses it, and a policy before the queues that rely on its dead-letter exchange. Policies come
+// before operator policies, because a policy may make queues reject new messages when they reach the limit
+// that an operator policy sets.
 var Kinds = []Kind{
 	VHost, User, VHostLimits, UserLimits, GlobalParameter,
 	Exchange, TopicPermission, Permission, Parameter, Policy, OperatorPolicy, Queue, Binding,
 }
 
-// ID names one thing in a cluster.
+// ID identifies one definition in a cluster.
 type ID struct {
 	Kind Kind `json:"kind"`
-	// VHost is empty for what belongs to no virtual host.
+	// VHost is empty for definitions that do not belong to a virtual host.
 	VHost string `json:"vhost,omitempty"`
-	// Name is unique among things of a kind in a virtual host. A permission has the user's name, a topic
-	// permission the user's and the exchange's, a parameter the component's and its own, and a binding is
-	// named by all that tells it from others.
+	// Name is unique among the definitions of one kind in a virtual host. For a permission it is the user
+	// name. For a topic permission it combines the user and the exchange, for a parameter the component and
+	// the parameter name, and for a binding all properties that distinguish it from other bindings.
 	Name string `json:"name"`
 }
 
-// String names the thing for people: `queue orders in vhost shop`.
+// String returns a description such as "queue orders in vhost shop".
 func (id ID) String() string {
 	if id.VHost == "" || id.Kind == VHost || id.Kind == VHostLimits {
 		return fmt.Sprintf("%s %s", id.Kind, id.Name)
@@ -60,8 +61,8 @@ func (id ID) String() string {
 	return fmt.Sprintf("%s %s in vhost %s", id.Kind, id.Name, id.VHost)
 }
 
-// compare orders things as they are declared.
-func compare(a, b ID) int {
+// compareIDs sorts IDs in declaration order.
+func compareIDs(a, b ID) int {
 	return cmp.Or(
 		cmp.Compare(slices.Index(Kinds, a.Kind), slices.Index(Kinds, b.Kind)),
 		strings.Compare(a.VHost, b.VHost),
@@ -69,56 +70,58 @@ func compare(a, b ID) int {
 	)
 }
 
-// Item is one thing, as it is to be or as it is.
+// Item is one definition, either from a file or from a cluster.
 type Item struct {
 	ID
-	// Properties are what RabbitMQ's definitions say of the thing, its names included. Whole numbers are
-	// int64, lists []any, and what the kind has a default for is never left out.
+	// Properties contains the definition's fields in RabbitMQ's format, including its name. Integers are
+	// stored as int64 and lists as []any. A property that has a default value is always present.
 	Properties map[string]any
-	// At is where the thing is written; zero for what a cluster has.
+	// Position is the location of the definition in a file. It is zero for definitions read from a cluster.
 	At Position
 }
 
-// Text is a property that is text.
+// Text returns a string property, or "" if the property is missing or not a string.
 func (i Item) Text(key string) string {
 	value, _ := i.Properties[key].(string)
 	return value
 }
 
-// Object is a property that is an object.
+// Object returns a map property, or nil if the property is missing or not a map.
 func (i Item) Object(key string) map[string]any {
 	value, _ := i.Properties[key].(map[string]any)
 	return value
 }
 
-// QueueType is the type of a queue, "" if it is not said.
+// QueueType returns the type of a queue, or "" if the definition does not specify one.
 func (i Item) QueueType() string {
 	value, _ := i.Object("arguments")[topology.QueueTypeArgument].(string)
 	return value
 }
 
-// Application is what files or a cluster say. Items are sorted, and there is one for each ID.
+// Application is a set of definitions, read from files or from a cluster. Items is sorted in declaration
+// order, and its IDs are unique.
 type Application struct {
 	Items []Item
-	// secrets are the values that ExpandSecrets has put in, with the placeholder that each took the place of.
+	// secrets maps each value that ExpandSecrets inserted to the placeholder that it replaced.
 	secrets map[string]string
 }
 
-// New makes an application of items with different IDs.
+// New returns an application that contains the items, whose IDs must be unique.
 func New(items iter.Seq[Item]) *Application {
-	return &Application{Items: slices.SortedFunc(items, func(a, b Item) int { return compare(a.ID, b.ID) })}
+	return &Application{Items: slices.SortedFunc(items, func(a, b Item) int { return compareIDs(a.ID, b.ID) })}
 }
 
-// Find returns the item with an ID.
+// Find returns the item with the given ID, and reports whether it exists.
 func (a *Application) Find(id ID) (Item, bool) {
-	i, found := slices.BinarySearchFunc(a.Items, id, func(item Item, id ID) int { return compare(item.ID, id) })
+	i, found := slices.BinarySearchFunc(a.Items, id,
+		func(item Item, id ID) int { return compareIDs(item.ID, id) })
 	if !found {
 		return Item{}, false
 	}
 	return a.Items[i], true
 }
 
-// Of returns the items of a kind.
+// OfKind returns the items of the given kind.
 func (a *Application) Of(kind Kind) []Item {
 	var items []Item
 	for _, item := range a.Items {
@@ -129,14 +132,15 @@ func (a *Application) Of(kind Kind) []Item {
 	return items
 }
 
-// PasswordHash is the hash of a user's password, if one is written. An empty one says that the user has no
-// password, and logs in with a certificate only.
-func (i Item) PasswordHash() (hash string, written bool) {
-	hash, written = i.Properties[KeyPasswordHash].(string)
-	return hash, written
+// PasswordHash returns a user's password hash, and reports whether the definition specifies one. An empty
+// hash means that the user has no password and can log in only with a certificate.
+func (i Item) PasswordHash() (hash string, ok bool) {
+	hash, ok = i.Properties[KeyPasswordHash].(string)
+	return hash, ok
 }
 
-// UsersWithoutHash are the names of the users whose password the stack draws: those without a password hash.
+// UsersWithoutHash returns the names of the users that have no password hash. The stack generates their
+// passwords.
 func (a *Application) UsersWithoutHash() []string {
 	var names []string
 	for _, user := range a.Of(User) {
@@ -147,8 +151,8 @@ func (a *Application) UsersWithoutHash() []string {
 	return names
 }
 
-// VHostOf is the virtual host that a user works in: the first of those that it has permissions in, "/" before
-// others.
+// PrimaryVHost returns the first virtual host, in alphabetical order, in which the user has permissions. It
+// returns "/" if there is none.
 func (a *Application) VHostOf(user string) string {
 	var vhosts []string
 	for _, permission := range a.Of(Permission) {
@@ -159,28 +163,28 @@ func (a *Application) VHostOf(user string) string {
 	if len(vhosts) == 0 {
 		return topology.DefaultVirtualHost
 	}
-	return slices.Min(vhosts) // "/" sorts before letters and digits
+	return slices.Min(vhosts) // "/" sorts before letters and digits.
 }
 
-// Canonical writes a value as JSON, in which equal values are equal text.
+// Canonical encodes a value as JSON, such that equal values produce equal strings.
 func Canonical(value any) string {
 	text, err := json.Marshal(value)
 	if err != nil {
-		return fmt.Sprint(value) // everything here came from YAML or JSON
+		return fmt.Sprint(value) // This is not expected, because all values were decoded from YAML or JSON.
 	}
 	return string(text)
 }
 
-// Position is a place in a file. Lines count from 1.
+// Position is a location in a file. Line numbers start at 1.
 type Position struct {
 	File string `json:"file,omitempty"`
 	Line int    `json:"line,omitempty"`
 }
 
-// String writes the position as compilers do.
+// String formats the position as file:line.
 func (p Position) String() string { return fmt.Sprintf("%s:%d", p.File, p.Line) }
 
-// Tags are the tags of a user.
+// Tags returns the tags of a user.
 func (i Item) Tags() []string {
 	var names []string
 	list, _ := i.Properties["tags"].([]any)

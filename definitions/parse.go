@@ -18,46 +18,48 @@ import (
 	"warren/topology"
 )
 
-// Source is the text of a file.
+// Source is the content of a definitions file.
 type Source struct {
-	// Name is how messages call the file.
+	// Name identifies the file in error messages.
 	Name string
 	Text []byte
 }
 
-// Target is the cluster that an application is written for.
+// Target describes the cluster that the definitions are meant for.
 type Target struct {
-	// Series decides what an import leaves out, and what is warned of.
+	// Series determines what an import omits, and which warnings apply.
 	Series topology.Series
-	// Plugins are those that are enabled.
+	// Plugins lists the enabled plugins.
 	Plugins []string
-	// Reserved are the users that an application can't have: the administrator and Warren's own.
+	// Reserved lists the user names that an application must not declare, which are those of the administrator
+	// and of Warren's internal users.
 	Reserved []string
 }
 
-// federationPlugin brings federation of exchanges and of queues. Since 4.2 each is also a plugin by itself,
-// with the same parameters.
+// federationPlugin provides both exchange federation and queue federation. Since RabbitMQ 4.2, each of them
+// is also available as a separate plugin that uses the same parameters.
 const federationPlugin = "rabbitmq_federation"
 
 func (t Target) reserves(user string) bool {
 	return slices.Contains(t.Reserved, user) || user == topology.AgentUsername
 }
 
-// Enables reports whether the cluster has what a plugin brings.
+// HasPlugin reports whether the features of a plugin are available on the cluster.
 func (t Target) Enables(plugin string) bool {
-	return slices.ContainsFunc(t.Plugins, func(on string) bool {
-		half := on == "rabbitmq_exchange_federation" || on == "rabbitmq_queue_federation"
-		// A plugin's management extension enables the plugin.
-		return strings.HasPrefix(on, plugin) || plugin == federationPlugin && half
+	return slices.ContainsFunc(t.Plugins, func(enabled string) bool {
+		isFederationPart := enabled == "rabbitmq_exchange_federation" || enabled == "rabbitmq_queue_federation"
+		// Enabling a plugin's management extension also enables the plugin itself.
+		return strings.HasPrefix(enabled, plugin) || plugin == federationPlugin && isFederationPart
 	})
 }
 
-// Parse reads an application from files. The error is [topology.Problems], with every mistake in their form
-// and in the names that they use. Which arguments and policies there are, it leaves to RabbitMQ.
+// Parse reads an application from definitions files. The error is a [topology.Problems] that lists every
+// syntax error and every invalid name or reference. Validating arguments and policy keys is left to
+// RabbitMQ.
 func Parse(target Target, sources ...Source) (*Application, error) {
 	p := &parser{target: target, seen: map[ID]Item{}}
 	for _, source := range sources {
-		p.sections(p.document(source))
+		p.parseSections(p.parseDocument(source))
 	}
 	p.check()
 	return p.result()
@@ -70,205 +72,213 @@ func (p *parser) result() (*Application, error) {
 	return New(maps.Values(p.seen)), nil
 }
 
-// entry is an item with the positions of what is written of it.
+// entry is an item together with the source positions of its keys.
 type entry struct {
 	Item
-	written map[string]member
+	members map[string]member
 }
 
-// place is where a key of the entry is written, or else where the entry begins.
-func (e entry) place(key string) Position {
-	if m, ok := e.written[key]; ok {
-		return m.at
+// positionOf returns the position of a key, or the position of the entry if the key is absent.
+func (e entry) positionOf(key string) Position {
+	if m, ok := e.members[key]; ok {
+		return m.position
 	}
 	return e.At
 }
 
-// parser collects what files say, and what is wrong with it.
+// parser collects the entries of definitions files and the problems in them.
 type parser struct {
 	target   Target
 	problems topology.Problems
 	entries  []entry
 	seen     map[ID]Item
-	// own are users of Warren's own that an export names; nothing of theirs is the application's.
-	own []string
-	// lenient is set for exports: what RabbitMQ's own import overlooks gets a note, and is no mistake.
+	// internalUsers lists Warren's internal users that appear in an export. Their permissions and limits are
+	// not part of the application.
+	internalUsers []string
+	// lenient is set when parsing an export. Problems that RabbitMQ's own import tolerates then produce notes
+	// instead of errors.
 	lenient bool
 	notes   []Note
 }
 
-// tolerate reports a problem of which an export only gets a note.
-func (p *parser) tolerate(at Position, thing, wrong, remedy, instead string) {
+// tolerate reports a problem, or in lenient mode adds a note that describes the problem and the fallback.
+func (p *parser) tolerate(position Position, subject, problem, remedy, fallback string) {
 	if p.lenient {
-		p.notes = append(p.notes, Note{Thing: thing, Text: wrong + ": " + instead})
+		p.notes = append(p.notes, Note{Thing: subject, Text: problem + ": " + fallback})
 		return
 	}
-	p.add(at, thing, wrong, remedy)
+	p.add(position, subject, problem, remedy)
 }
 
-// add reports a problem of a thing, such as "queue orders".
-func (p *parser) add(at Position, thing, wrong, remedy string) {
+// add reports a problem with a subject such as "queue orders".
+func (p *parser) add(position Position, subject, problem, remedy string) {
 	p.problems = append(p.problems,
-		topology.Problem{File: at.File, Line: at.Line, Key: thing, Wrong: wrong, Remedy: remedy})
+		topology.Problem{File: position.File, Line: position.Line, Key: subject, Wrong: problem, Remedy: remedy})
 }
 
-// document reads one file. It has no keys if the file is empty or can't be read.
-func (p *parser) document(source Source) (root value) {
+// parseDocument parses one file. The result has no keys if the file is empty or invalid.
+func (p *parser) parseDocument(source Source) (root value) {
 	text := bytes.TrimPrefix(source.Text, []byte("\ufeff"))
-	if json.Valid(text) { // not all JSON is YAML
-		return p.root(source, jsonNode(text))
+	// JSON is parsed separately, because not all JSON is valid YAML.
+	if json.Valid(text) {
+		return p.parseRoot(source, jsonNode(text))
 	}
-	var document, more yaml.Node
+	var document, extra yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
-		return root // an empty file asks for nothing
-	} else if err != nil {
-		p.add(Position{File: source.Name, Line: lineOf(err)}, "the file",
+	err := decoder.Decode(&document)
+	if errors.Is(err, io.EOF) {
+		return root // An empty file declares nothing.
+	}
+	if err != nil {
+		p.add(Position{File: source.Name, Line: errorLine(err)}, "the file",
 			"is neither YAML nor JSON",
 			strings.TrimPrefix(err.Error(), "yaml: "))
 		return root
 	}
-	// What follows would be ignored, and --prune would remove it.
-	if err := decoder.Decode(&more); !errors.Is(err, io.EOF) {
-		line := more.Line
+	// A second document would be ignored silently, and --prune would then remove its definitions.
+	if err := decoder.Decode(&extra); !errors.Is(err, io.EOF) {
+		line := extra.Line
 		if err != nil {
-			line = lineOf(err)
+			line = errorLine(err)
 		}
-		p.add(Position{File: source.Name, Line: line}, "the file", "has a second document",
-			"remove the line `---` before it")
+		p.add(Position{File: source.Name, Line: line}, "the file", "contains a second YAML document",
+			"remove the `---` line that starts it")
 	}
-	return p.root(source, document.Content[0])
+	return p.parseRoot(source, document.Content[0])
 }
 
-func (p *parser) root(source Source, node *yaml.Node) value {
-	root := reader{p, source.Name, new(int)}.value(node, 0)
+func (p *parser) parseRoot(source Source, node *yaml.Node) value {
+	root := reader{p, source.Name, new(int)}.readValue(node, 0)
 	if root.object == nil {
-		p.add(root.at, "the file", "is no map", "write sections such as `queues:` with a list each")
+		p.add(root.position, "the file", "is not a map", "use sections such as `queues:`, each containing a list")
 	}
 	return root
 }
 
-// sections reads the sections of a file.
-func (p *parser) sections(root value) {
+// parseSections parses the sections of a file.
+func (p *parser) parseSections(root value) {
 	for _, key := range slices.Sorted(maps.Keys(root.object)) {
 		m := root.object[key]
 		i := slices.IndexFunc(sections, func(s section) bool { return s.Key == key })
 		switch {
 		case i >= 0:
-			p.section(sections[i], m)
-		case !slices.Contains(ignored, key):
-			p.tolerate(m.at, "the key "+strconv.Quote(key), "is unknown",
-				"remove it"+suggest.DidYouMean(key, sectionKeys()), leftOut)
+			p.parseSection(sections[i], m)
+		case !slices.Contains(ignoredKeys, key):
+			p.tolerate(m.position, "the key "+strconv.Quote(key), "is unknown",
+				"remove it"+suggest.DidYouMean(key, sectionKeys()), notImported)
 		}
 	}
 }
 
 var linePattern = regexp.MustCompile(`line (\d+)`)
 
-// lineOf is the line that an error of the YAML library names, 1 if it names none.
-func lineOf(err error) int {
+// errorLine returns the line number in an error from the YAML library, or 1 if the error contains none.
+func errorLine(err error) int {
 	if m := linePattern.FindStringSubmatch(err.Error()); m != nil {
-		line, _ := strconv.Atoi(m[1]) // the pattern admits digits only
+		line, _ := strconv.Atoi(m[1]) // The pattern matches only digits.
 		return line
 	}
 	return 1
 }
 
-// section reads the entries of one section.
-func (p *parser) section(s section, m member) {
+// parseSection parses the entries of one section.
+func (p *parser) parseSection(s section, m member) {
 	if m.data == nil {
-		return // `queues:` with nothing below asks for none
+		return // An empty section declares nothing.
 	}
 	if _, isList := m.data.([]any); !isList && Canonical(m.data) != "{}" {
-		p.add(m.at, "the section "+s.Key, "is no list", "write one entry a line, each with a `-`")
+		p.add(m.position, "the section "+s.Key, "is not a list", "start each entry on a new line with `-`")
 		return
 	}
 	for _, v := range m.list {
 		if v.object == nil {
-			p.add(v.at, "an entry of "+s.Key, "is no map",
-				"write its keys, such as {"+strings.Join(s.RequiredKeys(), ": ..., ")+": ...}")
+			p.add(v.position, "an entry of "+s.Key, "is not a map",
+				"use keys and values, such as {"+strings.Join(s.RequiredKeys(), ": ..., ")+": ...}")
 			continue
 		}
-		p.entry(s, v)
+		p.parseEntry(s, v)
 	}
 }
 
-// entry reads one entry.
-func (p *parser) entry(s section, v value) {
-	e := entry{Item: Item{Properties: map[string]any{}, At: v.at}, written: v.object}
-	where := describe(s, v)
-	sound := true
+// parseEntry parses one entry of a section.
+func (p *parser) parseEntry(s section, v value) {
+	e := entry{Item: Item{Properties: map[string]any{}, At: v.position}, members: v.object}
+	subject := describeEntry(s, v)
+	valid := true
 	for _, key := range slices.Sorted(maps.Keys(v.object)) {
 		m := v.object[key]
 		f, known := s.Fields[key]
 		if !known {
-			p.tolerate(m.at, where, "has the unknown key "+strconv.Quote(key),
-				"remove it"+suggest.DidYouMean(key, s.Keys()), "the key is left out")
+			p.tolerate(m.position, subject, "has the unknown key "+strconv.Quote(key),
+				"remove it"+suggest.DidYouMean(key, s.Keys()), "the key was ignored")
 			continue
 		}
 		if m.data == nil && !f.Required && p.lenient {
 			continue
 		}
-		data, ok := f.Read(m.data)
+		data, ok := f.convert(m.data)
 		if !ok && p.lenient {
-			data, ok = f.Read(f.coerce(m.data))
+			data, ok = f.convert(f.coerce(m.data))
 		}
 		if !ok {
-			p.add(m.at, where, fmt.Sprintf("has %s as %q", Canonical(m.data), key),
-				"write "+string(f.Form))
-			sound = false
+			p.add(m.position, subject, fmt.Sprintf("has the invalid value %s for %q", Canonical(m.data), key),
+				"specify "+string(f.Type))
+			valid = false
 			continue
 		}
-		if empty, isText := data.(string); isText && empty == "" && f.Required && !f.MayBeEmpty {
-			p.tolerate(m.at, where, fmt.Sprintf("has an empty %q", key), "write "+string(f.Form), leftOut)
-			sound = false
+		if text, isText := data.(string); isText && text == "" && f.Required && !f.MayBeEmpty {
+			p.tolerate(m.position, subject, fmt.Sprintf("has an empty %q", key), "specify "+string(f.Type),
+				notImported)
+			valid = false
 		}
 		e.Properties[key] = data
 	}
 	for _, key := range s.RequiredKeys() {
 		if _, set := v.object[key]; !set {
-			p.add(v.at, where, fmt.Sprintf("has no %q", key), "write "+string(s.Fields[key].Form))
-			sound = false
+			p.add(v.position, subject, fmt.Sprintf("is missing the key %q", key),
+				"specify "+string(s.Fields[key].Type))
+			valid = false
 		}
 	}
-	if !sound {
-		p.remember(s, e)
+	if !valid {
+		p.recordInvalid(s, e)
 		return
 	}
-	s.Complete(e.Properties)
+	s.applyDefaults(e.Properties)
 	for _, item := range s.Normalize(e.Item) {
-		p.accept(entry{item, e.written})
+		p.accept(entry{item, e.members})
 	}
 }
 
-// remember keeps the names of an entry with mistakes, so that what refers to it is not reported as well.
-func (p *parser) remember(s section, e entry) {
-	s.Complete(e.Properties)
+// recordInvalid records the ID of an invalid entry, so that references to it are not reported as further
+// problems.
+func (p *parser) recordInvalid(s section, e entry) {
+	s.applyDefaults(e.Properties)
 	id := s.Identify(e.Properties)
-	if _, twice := p.seen[id]; !twice && id.Name != "" && !p.lenient {
+	if _, duplicate := p.seen[id]; !duplicate && id.Name != "" && !p.lenient {
 		p.seen[id] = Item{ID: id, Properties: e.Properties, At: e.At}
 	}
 }
 
-// accept takes an entry up, unless it is there twice or Warren's own.
+// accept adds an entry to the result, unless it is a duplicate or internal to RabbitMQ or Warren.
 func (p *parser) accept(e entry) {
 	if e.Kind == User && slices.Contains(e.Tags(), topology.ManagedTag) && !p.lenient {
-		p.own = append(p.own, e.Name)
+		p.internalUsers = append(p.internalUsers, e.Name)
 		return
 	}
-	// An export has these, and nobody can declare them.
+	// Exports contain internal definitions, but they cannot be declared.
 	if e.Internal() {
 		if p.lenient && e.Kind == GlobalParameter {
-			p.notes = append(p.notes, Note{Thing: e.String(), Text: "belongs to the old cluster: " + leftOut})
+			p.notes = append(p.notes, Note{Thing: e.String(), Text: "belongs to the old cluster: " + notImported})
 		}
 		return
 	}
-	if first, twice := p.seen[e.ID]; twice {
-		// An export has a virtual host's limits in two places.
+	if first, duplicate := p.seen[e.ID]; duplicate {
+		// An export lists the limits of a virtual host in two places.
 		if e.Kind != VHostLimits ||
 			Canonical(first.Properties) != Canonical(e.Properties) {
-			p.tolerate(e.At, e.String(), "was written before, in "+first.At.String(), "keep one of them",
-				"the first one is kept")
+			p.tolerate(e.At, e.String(), "is already defined in "+first.At.String(), "keep only one of them",
+				"the first definition was kept")
 		}
 		return
 	}
@@ -276,8 +286,8 @@ func (p *parser) accept(e entry) {
 	p.entries = append(p.entries, e)
 }
 
-// describe names an entry for messages, as far as its name can be read.
-func describe(s section, v value) string {
+// describeEntry returns the kind and, if it can be read, the name of an entry for use in error messages.
+func describeEntry(s section, v value) string {
 	for _, key := range []string{"name", "user", "source"} {
 		if m, ok := v.object[key]; ok && Text(m.data) != "" {
 			return string(s.Kind) + " " + Text(m.data)
@@ -286,13 +296,13 @@ func describe(s section, v value) string {
 	return string(s.Kind)
 }
 
-// ignored are the keys of RabbitMQ's export that say nothing of the application.
-var ignored = []string{
+// ignoredKeys lists the top-level keys of RabbitMQ's exports that contain only metadata.
+var ignoredKeys = []string{
 	"rabbit_version", "rabbitmq_version", "product_name", "product_version", "rabbitmq_definition_format",
 	"original_cluster_name", "explanation",
 }
 
-// sectionKeys are the keys that a file may have.
+// sectionKeys returns the valid top-level keys of a file.
 func sectionKeys() []string {
 	var keys []string
 	for _, s := range sections {

@@ -12,43 +12,43 @@ import (
 	"warren/topology"
 )
 
-// form is the form of a value.
-type form string
+// valueType is the type of value that a field accepts.
+type valueType string
 
-// The forms, in the words of messages.
+// The values of these constants are used in error messages.
 const (
-	formText    form = "text"
-	formNumber  form = "a whole number"
-	formFlag    form = "true or false"
-	formObject  form = "a map of keys and values"
-	formWords   form = "a list of words, or words with commas between them"
-	formPattern form = "a regular expression"
-	formAny     form = "a value"
+	typeString  valueType = "a string"
+	typeInteger valueType = "an integer"
+	typeBool    valueType = "true or false"
+	typeMap     valueType = "a map of keys and values"
+	typeTags    valueType = "a list of strings or a comma-separated string"
+	typePattern valueType = "a regular expression"
+	typeAny     valueType = "a value"
 )
 
-// field is a key of an entry.
+// field describes one key of an entry.
 type field struct {
-	// Form is the form of its value.
-	Form form
-	// Required fields must be written. Others have a default, or, if that is nil, are not compared unless
-	// they are written.
+	// Type is the type of the key's value.
+	Type valueType
+	// Required fields must be present. Optional fields get the value Default. If Default is nil, the field is
+	// compared only when it is present.
 	Required bool
 	Default  any
-	// MayBeEmpty is for text that may be "".
+	// MayBeEmpty allows the empty string as a value.
 	MayBeEmpty bool
 }
 
-// section is a list of entries of one kind.
+// section describes a top-level list of entries of one kind.
 type section struct {
 	// Key is the key of the section in a file.
 	Key    string
 	Kind   Kind
 	Fields map[string]field
-	// name is what names an entry among others of its kind in its virtual host.
+	// name returns the name that distinguishes an entry from others of its kind in its virtual host.
 	name func(properties map[string]any) string
 }
 
-// Keys that more than one place needs.
+// These property keys are used in several places.
 const (
 	KeyPasswordHash = "password_hash"
 	KeyHashing      = "hashing_algorithm"
@@ -59,77 +59,78 @@ const (
 )
 
 var (
-	vhostField = field{Form: formText, Default: topology.DefaultVirtualHost}
-	nameField  = field{Form: formText, Required: true}
-	// rightsField may be empty: RabbitMQ then matches nothing.
-	rightsField    = field{Form: formPattern, Required: true, MayBeEmpty: true}
-	argumentsField = field{Form: formObject, Default: map[string]any{}}
-	durableField   = field{Form: formFlag, Default: true}
-	falseField     = field{Form: formFlag, Default: false}
+	vhostField = field{Type: typeString, Default: topology.DefaultVirtualHost}
+	nameField  = field{Type: typeString, Required: true}
+	// A permission pattern may be empty, in which case it matches nothing.
+	permissionField = field{Type: typePattern, Required: true, MayBeEmpty: true}
+	argumentsField  = field{Type: typeMap, Default: map[string]any{}}
+	durableField    = field{Type: typeBool, Default: true}
+	falseField      = field{Type: typeBool, Default: false}
 )
 
 func byName(properties map[string]any) string { return Text(properties["name"]) }
 
-// Text is a value that is text, or "".
+// Text returns v if it is a string, and "" otherwise.
 func Text(v any) string {
 	s, _ := v.(string)
 	return s
 }
 
-// policyFields are those of policies and operator policies.
+// policyFields are the fields of policies and operator policies.
 var policyFields = map[string]field{
 	"vhost": vhostField, "name": nameField,
-	"pattern":  {Form: formPattern, Required: true, MayBeEmpty: true},
-	keyApplyTo: {Form: formText, Default: "all"}, keyDefinition: {Form: formObject, Required: true},
-	"priority": {Form: formNumber, Default: int64(0)},
+	"pattern":  {Type: typePattern, Required: true, MayBeEmpty: true},
+	keyApplyTo: {Type: typeString, Default: "all"}, keyDefinition: {Type: typeMap, Required: true},
+	"priority": {Type: typeInteger, Default: int64(0)},
 }
 
-// sections are the sections of a file.
+// sections describes the sections of a definitions file.
 var sections = []section{
 	{"vhosts", VHost, map[string]field{
-		"name": nameField, "description": {Form: formText, MayBeEmpty: true}, "tags": {Form: formWords},
-		"default_queue_type": {Form: formText, MayBeEmpty: true}, "metadata": {Form: formObject},
-		"tracing": {Form: formFlag}, KeyLimits: {Form: formAny}, KeyProtected: {Form: formFlag},
-		"cluster_state": {Form: formObject},
+		"name": nameField, "description": {Type: typeString, MayBeEmpty: true}, "tags": {Type: typeTags},
+		"default_queue_type": {Type: typeString, MayBeEmpty: true}, "metadata": {Type: typeMap},
+		"tracing": {Type: typeBool}, KeyLimits: {Type: typeAny}, KeyProtected: {Type: typeBool},
+		"cluster_state": {Type: typeMap},
 	}, byName},
 	{"users", User, map[string]field{
-		"name": nameField, "tags": {Form: formWords, Default: []any{}},
-		KeyPasswordHash: {Form: formText, MayBeEmpty: true}, KeyHashing: {Form: formText},
-		KeyLimits:  {Form: formObject},
-		"password": {Form: formText, MayBeEmpty: true},
+		"name": nameField, "tags": {Type: typeTags, Default: []any{}},
+		KeyPasswordHash: {Type: typeString, MayBeEmpty: true}, KeyHashing: {Type: typeString},
+		KeyLimits:  {Type: typeMap},
+		"password": {Type: typeString, MayBeEmpty: true},
 	}, byName},
 	{"permissions", Permission, map[string]field{
-		"user": nameField, "vhost": vhostField, "configure": rightsField, "write": rightsField, "read": rightsField,
+		"user": nameField, "vhost": vhostField, "configure": permissionField, "write": permissionField,
+		"read": permissionField,
 	}, func(p map[string]any) string { return Text(p["user"]) }},
 	{"topic_permissions", TopicPermission, map[string]field{
-		"user": nameField, "vhost": vhostField, "exchange": {Form: formText, Required: true, MayBeEmpty: true},
-		"write": rightsField, "read": rightsField,
+		"user": nameField, "vhost": vhostField, "exchange": {Type: typeString, Required: true, MayBeEmpty: true},
+		"write": permissionField, "read": permissionField,
 	}, func(p map[string]any) string { return Text(p["user"]) + " on " + Text(p["exchange"]) }},
 	{"policies", Policy, policyFields, byName},
 	{"operator_policies", OperatorPolicy, policyFields, byName},
 	{"parameters", Parameter, map[string]field{
-		"vhost": vhostField, "component": nameField, "name": nameField, "value": {Form: formAny, Required: true},
+		"vhost": vhostField, "component": nameField, "name": nameField, "value": {Type: typeAny, Required: true},
 	}, func(p map[string]any) string { return Text(p["component"]) + " " + Text(p["name"]) }},
 	{"global_parameters", GlobalParameter, map[string]field{
-		"name": nameField, "value": {Form: formAny, Required: true},
+		"name": nameField, "value": {Type: typeAny, Required: true},
 	}, byName},
 	{"exchanges", Exchange, map[string]field{
-		"name": nameField, "vhost": vhostField, "type": {Form: formText, Required: true}, "durable": durableField,
+		"name": nameField, "vhost": vhostField, "type": {Type: typeString, Required: true}, "durable": durableField,
 		"auto_delete": falseField, "internal": falseField, "arguments": argumentsField,
 	}, byName},
 	{"queues", Queue, map[string]field{
-		"name": nameField, "vhost": vhostField, "type": {Form: formText}, "durable": durableField,
+		"name": nameField, "vhost": vhostField, "type": {Type: typeString}, "durable": durableField,
 		"auto_delete": falseField,
 		"arguments":   argumentsField,
 	}, byName},
 	{"bindings", Binding, map[string]field{
 		"source": nameField, "vhost": vhostField, "destination": nameField,
-		"destination_type": {Form: formText, Default: "queue"},
-		"routing_key":      {Form: formText, Default: "", MayBeEmpty: true}, "arguments": argumentsField,
+		"destination_type": {Type: typeString, Default: "queue"},
+		"routing_key":      {Type: typeString, Default: "", MayBeEmpty: true}, "arguments": argumentsField,
 	}, bindingName},
 }
 
-// bindingName names a binding by everything that tells it from others.
+// bindingName builds a name from all properties that distinguish a binding from other bindings.
 func bindingName(p map[string]any) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s -> %s %s", p["source"], p["destination_type"], p["destination"])
@@ -142,8 +143,8 @@ func bindingName(p map[string]any) string {
 	return b.String()
 }
 
-// Complete gives properties the defaults of their kind.
-func (s section) Complete(properties map[string]any) {
+// applyDefaults adds the default value of each missing property.
+func (s section) applyDefaults(properties map[string]any) {
 	for key, f := range s.Fields {
 		if _, set := properties[key]; !set && f.Default != nil {
 			properties[key] = f.Default
@@ -151,10 +152,10 @@ func (s section) Complete(properties map[string]any) {
 	}
 }
 
-// Keys are the keys that an entry may have.
+// Keys returns the valid keys of an entry, in sorted order.
 func (s section) Keys() []string { return slices.Sorted(maps.Keys(s.Fields)) }
 
-// Identify names an entry whose properties are complete.
+// Identify returns the ID of an entry. The defaults must already have been applied.
 func (s section) Identify(properties map[string]any) ID {
 	id := ID{Kind: s.Kind, Name: s.name(properties)}
 	if _, inVHost := s.Fields["vhost"]; inVHost {
@@ -163,7 +164,7 @@ func (s section) Identify(properties map[string]any) ID {
 	return id
 }
 
-// RequiredKeys are the keys that an entry must have.
+// RequiredKeys returns the keys that an entry must have.
 func (s section) RequiredKeys() []string {
 	var keys []string
 	for _, key := range s.Keys() {
@@ -174,38 +175,39 @@ func (s section) RequiredKeys() []string {
 	return keys
 }
 
-// Read returns a value in its field's form, and whether it has that form.
-func (f field) Read(value any) (any, bool) {
-	switch f.Form {
-	case formText, formPattern:
+// convert returns the value as the field's type, and reports whether the value is valid for that type.
+func (f field) convert(value any) (any, bool) {
+	switch f.Type {
+	case typeString, typePattern:
 		s, ok := value.(string)
 		return s, ok
-	case formNumber:
+	case typeInteger:
 		n, ok := value.(int64)
 		return n, ok
-	case formFlag:
+	case typeBool:
 		b, ok := value.(bool)
 		return b, ok
-	case formObject:
+	case typeMap:
 		if list, isList := value.([]any); isList && len(list) == 0 {
-			return map[string]any{}, true // some series export an empty map as an empty list
+			return map[string]any{}, true // Some release series export an empty map as an empty list.
 		}
 		_, ok := value.(map[string]any)
 		return value, ok
-	case formWords:
-		return wordList(value)
+	case typeTags:
+		return parseTags(value)
 	default:
 		return value, value != nil
 	}
 }
 
-// coerce returns what an export means by a value in another form, such as "true" for true.
+// coerce converts a loosely typed value in an export to the field's type, for example "true" to true.
 func (f field) coerce(value any) any {
-	switch text, isText := value.(string); {
-	case isText && (f.Form == formFlag || f.Form == formNumber):
+	text, isText := value.(string)
+	switch {
+	case isText && (f.Type == typeBool || f.Type == typeInteger):
 		return Scalar(text)
 	case value == nil || text == "" && isText:
-		return map[form]any{formObject: map[string]any{}, formPattern: ""}[f.Form]
+		return map[valueType]any{typeMap: map[string]any{}, typePattern: ""}[f.Type]
 	}
 	if n, isNumber := value.(int64); isNumber {
 		return strconv.FormatInt(n, 10)
@@ -213,20 +215,20 @@ func (f field) coerce(value any) any {
 	return value
 }
 
-// Scalar reads a number, true or false; everything else is text.
-func Scalar(written string) any {
+// ParseScalar parses a number or a boolean. It returns any other input unchanged, as a string.
+func Scalar(text string) any {
 	var value any
-	if err := json.Unmarshal([]byte(written), &value); err == nil {
+	if err := json.Unmarshal([]byte(text), &value); err == nil {
 		switch value.(type) {
 		case float64, bool:
 			return NormalNumber(value)
 		}
 	}
-	return written
+	return text
 }
 
-// wordList reads tags, which older series export as text with commas.
-func wordList(data any) (any, bool) {
+// parseTags parses a list of tags. Older release series export tags as a comma-separated string.
+func parseTags(data any) (any, bool) {
 	if s, ok := data.(string); ok {
 		result := []any{}
 		for word := range strings.SplitSeq(s, ",") {
@@ -245,13 +247,14 @@ func wordList(data any) (any, bool) {
 	return elements, ok
 }
 
-// The components of parameters that have kinds of their own here.
+// RabbitMQ exports these components as parameters, but this package treats them as separate kinds.
 const (
 	vHostLimitsComponent    = "vhost-limits"
 	operatorPolicyComponent = "operator_policy"
 )
 
-// OwnersParameter is the global parameter in which a cluster remembers what was declared from files.
+// OwnersParameter is the name of the global parameter that records which definitions were declared from
+// files. See [Owned].
 const OwnersParameter = "warren_application"
 
 // MigrationName is the prefix of the names of everything that a migration creates for itself, and
@@ -263,7 +266,7 @@ const (
 
 var migrationNames = regexp.MustCompile(MigrationPattern)
 
-// OfMigration reports whether a migration has created the item for itself.
+// BelongsToMigration reports whether a migration created the item for its own use.
 func (i Item) OfMigration() bool {
 	switch i.Kind {
 	case User, Permission, GlobalParameter, Policy, OperatorPolicy, Exchange, Queue:
@@ -276,7 +279,8 @@ func (i Item) OfMigration() bool {
 	return false
 }
 
-// Internal reports whether a thing is RabbitMQ's own or Warren's, so that no application declares it.
+// Internal reports whether the item belongs to RabbitMQ or Warren, and therefore cannot be declared by an
+// application.
 func (i Item) Internal() bool {
 	switch i.Kind {
 	case GlobalParameter:
@@ -292,9 +296,9 @@ func (i Item) Internal() bool {
 	}
 }
 
-// Normalize writes one entry in the one way in which everything is compared, whichever of RabbitMQ's ways it
-// was written in. The properties are complete. An entry may say more than one thing, such as a user and its
-// limits.
+// Normalize converts an entry from any of RabbitMQ's notations to the single form that is used for
+// comparisons. The defaults must already have been applied. One entry can result in several items, such as
+// a user and its limits.
 func (s section) Normalize(item Item) []Item {
 	p := maps.Clone(item.Properties)
 	item.Properties = p
@@ -305,7 +309,7 @@ func (s section) Normalize(item Item) []Item {
 	case User:
 		limits, limited := p[KeyLimits].(map[string]any)
 		delete(p, KeyLimits)
-		p["tags"] = sortedWords(p["tags"])
+		p["tags"] = sortedTags(p["tags"])
 		items := []Item{item}
 		if limited && len(limits) > 0 {
 			items = append(items, limitsItem(item, UserLimits, limits))
@@ -316,7 +320,7 @@ func (s section) Normalize(item Item) []Item {
 	case Queue:
 		if kind := Text(p["type"]); kind != "" {
 			arguments := maps.Clone(p["arguments"].(map[string]any))
-			if _, said := arguments[topology.QueueTypeArgument]; !said {
+			if _, ok := arguments[topology.QueueTypeArgument]; !ok {
 				arguments[topology.QueueTypeArgument] = kind
 			}
 			p["arguments"] = arguments
@@ -326,13 +330,13 @@ func (s section) Normalize(item Item) []Item {
 	return []Item{item}
 }
 
-// normalizeVHost takes what metadata repeats to where it was before there were any, and splits the limits
-// off.
+// normalizeVHost moves the properties under "metadata" to the top level, where older release series have
+// them, and turns the limits into a separate item.
 func normalizeVHost(item Item) []Item {
 	p := item.Properties
 	if metadata, ok := p["metadata"].(map[string]any); ok {
 		for _, key := range []string{"description", "tags", "default_queue_type", KeyProtected} {
-			if inner, said := metadata[key]; said && p[key] == nil && inner != nil {
+			if inner, ok := metadata[key]; ok && p[key] == nil && inner != nil {
 				p[key] = inner
 			}
 		}
@@ -340,14 +344,15 @@ func normalizeVHost(item Item) []Item {
 	for _, key := range []string{"metadata", "tracing", "cluster_state"} {
 		delete(p, key)
 	}
-	if p[KeyProtected] != true { // only an operator ends the protection
+	// Warren never turns off deletion protection. Only an operator does that.
+	if p[KeyProtected] != true {
 		delete(p, KeyProtected)
 	}
 	if kind := Text(p["default_queue_type"]); kind == "" || kind == "undefined" {
 		delete(p, "default_queue_type")
 	}
-	if tags, ok := wordList(p["tags"]); ok {
-		p["tags"] = sortedWords(tags)
+	if tags, ok := parseTags(p["tags"]); ok {
+		p["tags"] = sortedTags(tags)
 	}
 	limits := limitMap(p[KeyLimits])
 	delete(p, KeyLimits)
@@ -357,7 +362,8 @@ func normalizeVHost(item Item) []Item {
 	return []Item{item, limitsItem(item, VHostLimits, limits)}
 }
 
-// limitMap reads limits, which are a map in files and a list of names and values in some exports.
+// limitMap converts limits to a map. They are a map in files, but a list of names and values in some
+// exports.
 func limitMap(limits any) map[string]any {
 	result := map[string]any{}
 	switch l := limits.(type) {
@@ -374,14 +380,15 @@ func limitMap(limits any) map[string]any {
 	return result
 }
 
-func limitsItem(of Item, kind Kind, limits map[string]any) Item {
+func limitsItem(owner Item, kind Kind, limits map[string]any) Item {
 	return Item{
-		ID: ID{Kind: kind, Name: of.Name}, At: of.At,
-		Properties: map[string]any{"name": of.Name, KeyLimits: limits},
+		ID: ID{Kind: kind, Name: owner.Name}, At: owner.At,
+		Properties: map[string]any{"name": owner.Name, KeyLimits: limits},
 	}
 }
 
-// normalizeParameter finds the kinds that RabbitMQ exports among the parameters.
+// normalizeParameter converts virtual host limits and operator policies, which RabbitMQ exports as
+// parameters, to their own kinds.
 func normalizeParameter(item Item) []Item {
 	p := item.Properties
 	inner, isObject := p["value"].(map[string]any)
@@ -400,15 +407,15 @@ func normalizeParameter(item Item) []Item {
 	return []Item{item}
 }
 
-// AsExport returns definitions, as RabbitMQ imports them, that have nothing but the item.
+// AsExport returns a document in RabbitMQ's import format that contains only this item.
 func (i Item) AsExport() map[string]any {
 	return map[string]any{sectionOf(i.Kind).Key: []any{i.Properties}}
 }
 
-// NewItem returns an item with some properties, and the defaults of the others.
+// NewItem returns an item with the given properties, and with default values for the remaining properties.
 func NewItem(kind Kind, properties map[string]any) Item {
 	s := sectionOf(kind)
-	s.Complete(properties)
+	s.applyDefaults(properties)
 	return Item{ID: s.Identify(properties), Properties: properties}
 }
 
@@ -416,21 +423,21 @@ func sectionOf(kind Kind) section {
 	return sections[slices.IndexFunc(sections, func(s section) bool { return s.Kind == kind })]
 }
 
-// sortedWords sorts tags, whose order says nothing.
-func sortedWords(tags any) []any {
+// sortedTags returns a sorted copy of a list of tags, because their order is not significant.
+func sortedTags(tags any) []any {
 	words := slices.Clone(tags.([]any))
 	slices.SortFunc(words, func(a, b any) int { return strings.Compare(Text(a), Text(b)) })
 	return words
 }
 
-// NormalNumber makes an int64 of every number that is whole.
+// NormalizeNumber converts a number to an int64 if it is an integer.
 func NormalNumber(data any) any {
 	switch n := data.(type) {
 	case json.Number:
 		if whole, err := n.Int64(); err == nil {
 			return whole
 		}
-		fraction, _ := n.Float64() // it is a number
+		fraction, _ := n.Float64() // A json.Number is always a valid number.
 		return NormalNumber(fraction)
 	case int:
 		return int64(n)
@@ -444,19 +451,19 @@ func NormalNumber(data any) any {
 	return data
 }
 
-// normal makes whole numbers int64 in a value that was decoded from JSON.
-func normal(data any) any {
+// normalizeNumbers applies NormalizeNumber recursively to a value that was decoded from JSON.
+func normalizeNumbers(data any) any {
 	switch v := data.(type) {
 	case map[string]any:
 		object := make(map[string]any, len(v))
 		for key, inner := range v {
-			object[key] = normal(inner)
+			object[key] = normalizeNumbers(inner)
 		}
 		return object
 	case []any:
 		list := make([]any, len(v))
 		for i, inner := range v {
-			list[i] = normal(inner)
+			list[i] = normalizeNumbers(inner)
 		}
 		return list
 	default:
@@ -464,23 +471,23 @@ func normal(data any) any {
 	}
 }
 
-// FileSchema returns the JSON Schema of an application's file.
+// FileSchema returns the JSON Schema of a definitions file.
 func FileSchema() *topology.Schema {
-	types := map[form]string{
-		formText: "string", formPattern: "string", formNumber: "integer", formFlag: "boolean", formObject: "object",
+	types := map[valueType]string{
+		typeString: "string", typePattern: "string", typeInteger: "integer", typeBool: "boolean", typeMap: "object",
 	}
 	file := &topology.Schema{
 		Dialect: topology.SchemaDialect, Type: "object", Properties: map[string]*topology.Schema{}, Others: false,
 	}
-	for _, key := range ignored {
-		file.Properties[key] = &topology.Schema{Description: "in RabbitMQ's exports; ignored"}
+	for _, key := range ignoredKeys {
+		file.Properties[key] = &topology.Schema{Description: "appears in RabbitMQ's exports and is ignored"}
 	}
 	for _, s := range sections {
 		entry := &topology.Schema{
 			Type: "object", Properties: map[string]*topology.Schema{}, Others: false, Required: s.RequiredKeys(),
 		}
 		for key, f := range s.Fields {
-			entry.Properties[key] = &topology.Schema{Type: types[f.Form], Description: string(f.Form),
+			entry.Properties[key] = &topology.Schema{Type: types[f.Type], Description: string(f.Type),
 				Default: f.Default}
 		}
 		file.Properties[s.Key] = &topology.Schema{Type: "array", Items: entry}

@@ -18,82 +18,85 @@ import (
 	"warren/topology"
 )
 
-// placeholder is what stands for a password in an address: ${NAME}.
+// placeholder matches ${NAME}, which takes the place of a password in a URI.
 var placeholder = regexp.MustCompile(`\$\{([A-Za-z_][A-Za-z0-9_]*)\}`)
 
-// missingVariablesError says that addresses in the files name variables of the environment that are not set
-// or empty.
+// missingVariablesError reports that URIs in the definitions files refer to environment variables that are
+// unset or empty.
 type missingVariablesError struct {
-	// Names are sorted.
+	// Names contains the names of the variables, in sorted order.
 	Names []string
 }
 
 func (e *missingVariablesError) Error() string {
-	return fmt.Sprintf("addresses in the application's files name variables that are not set or empty: %s",
+	return fmt.Sprintf("URIs in the definitions files refer to environment variables that are not set or "+
+		"empty: %s",
 		strings.Join(e.Names, ", "))
 }
 
-// ExpandSecrets returns the application with the passwords that its parameters' addresses leave to variables.
-// The error is a *missingVariablesError.
+// ExpandSecrets returns a copy of the application in which the placeholders in parameters are replaced with
+// the values that lookup returns. It returns a *missingVariablesError if a variable is unset or empty.
 func (a *Application) ExpandSecrets(lookup func(string) (string, bool)) (*Application, error) {
 	var missing []string
-	filled := Application{Items: slices.Clone(a.Items), secrets: map[string]string{}}
-	fill := func(s string) string {
+	expanded := Application{Items: slices.Clone(a.Items), secrets: map[string]string{}}
+	expand := func(s string) string {
 		return placeholder.ReplaceAllStringFunc(s, func(match string) string {
 			name := placeholder.FindStringSubmatch(match)[1]
 			secret, set := lookup(name)
-			if !set || secret == "" { // else an address without its password would replace one that works
+			// An empty value is an error, because a URI without a password would replace a working URI.
+			if !set || secret == "" {
 				missing = append(missing, name)
 			}
 			escaped := strings.ReplaceAll(url.QueryEscape(secret), "+", "%20")
-			filled.secrets[secret], filled.secrets[escaped] = match, match
+			expanded.secrets[secret] = match
+			expanded.secrets[escaped] = match
 			return escaped
 		})
 	}
-	for i, item := range filled.Items {
+	for i, item := range expanded.Items {
 		if item.Kind != Parameter {
 			continue
 		}
 		properties := map[string]any{}
 		for key, v := range item.Properties {
-			properties[key] = mapText(v, fill)
+			properties[key] = mapStrings(v, expand)
 		}
-		filled.Items[i].Properties = properties
+		expanded.Items[i].Properties = properties
 	}
 	if len(missing) > 0 {
 		slices.Sort(missing)
 		return nil, &missingVariablesError{slices.Compact(missing)}
 	}
-	return &filled, nil
+	return &expanded, nil
 }
 
-// Redact puts the placeholders back into a text that may quote what ExpandSecrets has put in, such as
-// RabbitMQ's reason for refusing a parameter.
+// Redact replaces the secrets that ExpandSecrets inserted with their placeholders. Use it on any text that
+// may quote a secret, such as RabbitMQ's reason for rejecting a parameter.
 func (a *Application) Redact(text string) string {
+	// Longer secrets are replaced first, because a shorter secret may be a prefix of a longer one.
+	longestFirst := func(a, b string) int { return len(b) - len(a) }
 	var pairs []string
-	for _, secret := range slices.SortedFunc(maps.Keys(a.secrets), func(a, b string) int {
-		return len(b) - len(a) // a secret may begin with a shorter one
-	}) {
+	for _, secret := range slices.SortedFunc(maps.Keys(a.secrets), longestFirst) {
 		pairs = append(pairs, secret, a.secrets[secret])
 	}
 	return strings.NewReplacer(pairs...).Replace(text)
 }
 
-// mapText applies a function to all text in a value but keys.
-func mapText(v any, f func(string) string) any {
+// mapStrings returns a deep copy of v in which f has been applied to every string, except for map keys.
+func mapStrings(v any, f func(string) string) any {
 	switch v := v.(type) {
 	case string:
 		return f(v)
 	case []any:
 		result := make([]any, len(v))
 		for i, element := range v {
-			result[i] = mapText(element, f)
+			result[i] = mapStrings(element, f)
 		}
 		return result
 	case map[string]any:
 		result := map[string]any{}
 		for key, inner := range v {
-			result[key] = mapText(inner, f)
+			result[key] = mapStrings(inner, f)
 		}
 		return result
 	default:
@@ -101,11 +104,10 @@ func mapText(v any, f func(string) string) any {
 	}
 }
 
-// placeholderStandIn stands for a placeholder, whose braces no address may have.
+// placeholderStandIn temporarily replaces a placeholder, because braces are not valid in a URI.
 const placeholderStandIn = "placeholder"
 
-// ParseAddress reads an address in which placeholders may stand for a password, and reports whether it has a
-// password that is not left to the environment.
+// ParseURI parses a URI that may contain placeholders, and reports whether it contains a literal password.
 func ParseAddress(address string) (u *url.URL, hasPassword bool, err error) {
 	u, err = url.Parse(placeholder.ReplaceAllString(address, placeholderStandIn))
 	if err != nil {
@@ -115,11 +117,11 @@ func ParseAddress(address string) (u *url.URL, hasPassword bool, err error) {
 	return u, set && password != placeholderStandIn, nil
 }
 
-// hidePassword puts a placeholder for a variable in the place of the password in an address.
+// hidePassword replaces the password in a URI with a placeholder for the given variable.
 func hidePassword(address, variable string) string {
 	u, hasPassword, err := ParseAddress(address)
 	switch {
-	case err != nil && strings.Contains(address, "@"): // whatever it is, it may have a password
+	case err != nil && strings.Contains(address, "@"): // Even an invalid URI may contain a password.
 		return "amqp://user:${" + variable + "}" + address[strings.LastIndex(address, "@"):]
 	case !hasPassword:
 		return address
@@ -128,9 +130,9 @@ func hidePassword(address, variable string) string {
 	return strings.Replace(u.String(), ":"+placeholderStandIn+"@", ":${"+variable+"}@", 1)
 }
 
-// WithoutPasswords returns a value with ${variable} in the place of the passwords in its addresses.
+// WithoutPasswords returns a copy of value in which the passwords in URIs are replaced with ${variable}.
 func WithoutPasswords(value any, variable string) any {
-	return mapText(value, func(s string) string {
+	return mapStrings(value, func(s string) string {
 		if !strings.HasPrefix(s, "amqp") {
 			return s
 		}
@@ -138,47 +140,51 @@ func WithoutPasswords(value any, variable string) any {
 	})
 }
 
-// hasPassword reports whether an address in the item has a password that is not left to the environment.
+// hasPassword reports whether any URI in the item contains a literal password.
 func (i Item) hasPassword() bool {
 	return Canonical(WithoutPasswords(i.Properties, "")) != Canonical(i.Properties)
 }
 
-// Hashings are the ways in which RabbitMQ hashes passwords, of which the last is broken.
+// HashingAlgorithms lists RabbitMQ's password hashing algorithms. The last one, MD5, is insecure.
 var Hashings = []string{
 	topology.PasswordHashing, "rabbit_password_hashing_sha512", "rabbit_password_hashing_md5",
 }
 
-// Hash hashes a password as RabbitMQ does, with a random salt.
+// HashPassword hashes a password as RabbitMQ does, with a random salt.
 func Hash(password string) string {
 	salt := make([]byte, topology.SaltLength)
-	_, _ = rand.Read(salt) // never fails
+	_, _ = rand.Read(salt) // rand.Read never fails.
 	return topology.HashPassword(salt, password)
 }
 
-// hashingOf returns the one of Hashings that makes hashes of this form: a salt and a digest, in base64. It is
-// empty if none does.
-func hashingOf(hash string) string {
+// detectAlgorithm infers the hashing algorithm from the length of a hash, which is a salt followed by a
+// digest, encoded in base64. It returns "" if no algorithm matches.
+func detectAlgorithm(hash string) string {
 	decoded, err := base64.StdEncoding.DecodeString(hash)
+	if err != nil {
+		return ""
+	}
 	i := slices.Index([]int{sha256.Size, sha512.Size, md5.Size}, len(decoded)-topology.SaltLength)
-	if err != nil || i < 0 {
+	if i < 0 {
 		return ""
 	}
 	return Hashings[i]
 }
 
-// Verify reports whether a hash is of a password.
-func Verify(hash, hashing, password string) bool {
+// VerifyPassword reports whether a hash matches a password.
+func Verify(hash, algorithm, password string) bool {
 	decoded, err := base64.StdEncoding.DecodeString(hash)
 	if err != nil || len(decoded) <= topology.SaltLength {
 		return false
 	}
-	salt, digest := decoded[:topology.SaltLength], decoded[topology.SaltLength:]
-	return subtle.ConstantTimeCompare(digest, sum(hashing, salt, password)) == 1
+	salt := decoded[:topology.SaltLength]
+	digest := decoded[topology.SaltLength:]
+	return subtle.ConstantTimeCompare(digest, saltedDigest(algorithm, salt, password)) == 1
 }
 
-func sum(hashing string, salt []byte, password string) []byte {
+func saltedDigest(algorithm string, salt []byte, password string) []byte {
 	salted := slices.Concat(salt, []byte(password))
-	switch hashing {
+	switch algorithm {
 	case Hashings[1]:
 		digest := sha512.Sum512(salted)
 		return digest[:]
@@ -190,7 +196,7 @@ func sum(hashing string, salt []byte, password string) []byte {
 	return digest[:]
 }
 
-// Fingerprint tells one hash of a password from another without being of use to anybody who reads it.
+// Fingerprint returns a short digest that distinguishes password hashes without revealing them.
 func Fingerprint(hash string) string {
 	digest := sha256.Sum256([]byte(hash))
 	return hex.EncodeToString(digest[:8])

@@ -13,7 +13,7 @@ import (
 	"warren/topology"
 )
 
-// Sets of types of queues.
+// These sets of queue types are used in queueArguments.
 var (
 	queueTypes       = []string{topology.ClassicQueue, topology.QuorumQueue, topology.StreamQueue}
 	classicAndQuorum = queueTypes[:2]
@@ -22,8 +22,9 @@ var (
 	streamOnly       = queueTypes[2:]
 )
 
-// queueArguments are the types of queues that have each argument. The list refuses nothing: it finds misspelt
-// names, and says what a queue leaves behind when its type changes.
+// queueArguments maps each known queue argument to the queue types that support it. It is not used to
+// reject arguments, only to detect misspellings and to decide which arguments to drop when a queue changes
+// its type.
 var queueArguments = map[string][]string{
 	topology.QueueTypeArgument: queueTypes, "x-max-length-bytes": queueTypes,
 	"x-queue-leader-locator": queueTypes,
@@ -45,21 +46,22 @@ var queueArguments = map[string][]string{
 	"x-initial-cluster-size": streamOnly, "x-stream-filter-size-bytes": streamOnly,
 }
 
-// OfOtherQueues reports whether an argument belongs to other types of queues only.
+// IsForOtherQueueTypes reports whether an argument is known and is not supported by the given queue type.
 func OfOtherQueues(queueType, argument string) bool {
 	types, known := queueArguments[argument]
 	return known && !slices.Contains(types, queueType)
 }
 
-// policies are an application's policies of one kind, with compiled patterns, the highest priority first.
+// policies is a list of policies of one kind with their compiled patterns, sorted by descending priority.
 type policies []policy
 
 type policy struct {
 	Item
-	pattern *regexp2.Regexp // RabbitMQ's patterns often look ahead, which Go's own can't
+	// Policy patterns often use lookahead, which Go's regexp package does not support.
+	pattern *regexp2.Regexp
 }
 
-func policiesOf(items []Item) (all policies) {
+func compilePolicies(items []Item) (all policies) {
 	for _, item := range items {
 		if pattern, err := regexp2.Compile(item.Text("pattern"), regexp2.RE2); err == nil {
 			pattern.MatchTimeout = time.Second
@@ -70,14 +72,14 @@ func policiesOf(items []Item) (all policies) {
 	return all
 }
 
-// of returns the one policy that applies to a queue of a type. It is the zero Item if none does.
-func (all policies) of(queue ID, queueType string) Item {
-	own := queueType + "_queues"
+// match returns the policy that applies to a queue of the given type, or the zero Item if there is none.
+func (all policies) match(queue ID, queueType string) Item {
+	applyTo := queueType + "_queues"
 	if queueType == topology.StreamQueue {
-		own = "streams"
+		applyTo = "streams"
 	}
 	for _, p := range all {
-		if p.VHost != queue.VHost || !slices.Contains([]string{"all", "queues", own}, p.Text(keyApplyTo)) {
+		if p.VHost != queue.VHost || !slices.Contains([]string{"all", "queues", applyTo}, p.Text(keyApplyTo)) {
 			continue
 		}
 		if matches, _ := p.pattern.MatchString(queue.Name); matches {
@@ -87,54 +89,55 @@ func (all policies) of(queue ID, queueType string) Item {
 	return Item{}
 }
 
-// Priority is that of a policy.
+// Priority returns the priority of a policy.
 func (i Item) Priority() int64 {
 	priority, _ := NormalNumber(i.Properties["priority"]).(int64)
 	return priority
 }
 
-// setting returns what an argument of a queue says, such as "overflow" for x-overflow, or else its policy.
-func setting(queue, policy Item, name string) any {
-	if value, said := queue.Object("arguments")["x-"+name]; said {
+// effectiveSetting returns the value of a setting such as "overflow". The queue argument (x-overflow) takes
+// precedence over the policy.
+func effectiveSetting(queue, policy Item, name string) any {
+	if value, ok := queue.Object("arguments")["x-"+name]; ok {
 		return value
 	}
 	return policy.Object(keyDefinition)[name]
 }
 
-// defaultQueueType returns the type of the queues in a virtual host that name none.
+// defaultQueueType returns the type of the queues that are declared in a virtual host without a type.
 func (a *Application) defaultQueueType(vhost string) string {
 	item, _ := a.Find(ID{Kind: VHost, Name: vhost})
 	return cmp.Or(item.Text("default_queue_type"), topology.ClassicQueue)
 }
 
-// hasExchange reports whether messages can be sent to an exchange.
+// hasExchange reports whether an exchange is either defined or built in.
 func (a *Application) hasExchange(vhost, name string) bool {
 	_, declared := a.Find(ID{Kind: Exchange, VHost: vhost, Name: name})
 	return declared || name == "" || Predeclared(name)
 }
 
-// maxWarnings is how many warnings are shown before the rest is only counted.
+// maxWarnings is the number of warnings that are shown in full. Further warnings are only counted.
 const maxWarnings = 10
 
-// Warnings returns a line for each of the first [Application.Regrets], and one for the rest.
+// Warnings formats the first few results of [Application.Lint], followed by a count of the remaining ones.
 func (a *Application) Warnings(series topology.Series, items []Item) (lines []string) {
 	problems := a.Regrets(series, items)
 	for _, problem := range problems[:min(len(problems), maxWarnings)] {
 		lines = append(lines, problem.String())
 	}
-	if more := len(problems) - maxWarnings; more > 0 {
-		lines = append(lines, "and "+topology.Plural(more, "other warning"))
+	if remaining := len(problems) - maxWarnings; remaining > 0 {
+		lines = append(lines, "and "+topology.Plural(remaining, "other warning"))
 	}
 	return lines
 }
 
-// Regrets returns what RabbitMQ accepts of some items and people regret: a misspelt argument, or a queue that
-// drops messages.
+// Lint finds definitions that RabbitMQ accepts but that are probably mistakes, such as a misspelled
+// argument or a queue that drops messages.
 func (a *Application) Regrets(series topology.Series, items []Item) (problems topology.Problems) {
-	all := policiesOf(a.Of(Policy))
+	all := compilePolicies(a.Of(Policy))
 	for _, item := range items {
-		warn := func(wrong, remedy string) {
-			problems = append(problems, item.Problem(wrong, remedy))
+		warn := func(problem, remedy string) {
+			problems = append(problems, item.Problem(problem, remedy))
 		}
 		switch item.Kind {
 		case User:
@@ -143,33 +146,35 @@ func (a *Application) Regrets(series topology.Series, items []Item) (problems to
 			}
 		case TopicPermission:
 			if !a.hasExchange(item.VHost, item.Text("exchange")) {
-				warn("names an exchange that is not in the files", "check its name")
+				warn("refers to an exchange that is not in the definitions files", "check its name")
 			}
 		case Exchange:
-			misspelt(item, []string{"alternate-exchange"}, warn)
+			warnAboutTypos(item, []string{"alternate-exchange"}, warn)
 			if name := Text(item.Object("arguments")["alternate-exchange"]); !a.hasExchange(item.VHost, name) {
-				warn(fmt.Sprintf("has the alternate exchange %q, which is not in the files", name), "add it")
+				warn(fmt.Sprintf("has the alternate exchange %q, which is not in the definitions files", name), "add it")
 			}
 		case Queue:
-			misspelt(item, slices.Sorted(maps.Keys(queueArguments)), warn)
+			warnAboutTypos(item, slices.Sorted(maps.Keys(queueArguments)), warn)
 			queueType := cmp.Or(item.QueueType(), a.defaultQueueType(item.VHost))
-			if wrong, remedy := a.drops(series, item, queueType, all.of(item.ID, queueType)); wrong != "" {
-				warn(wrong, remedy)
+			if problem,
+				remedy := a.findMessageLoss(series, item, queueType, all.match(item.ID, queueType)); problem != "" {
+				warn(problem, remedy)
 			}
 		}
 	}
 	return problems.Sorted()
 }
 
-// Problem returns a problem of the item, at the place where it is written.
-func (i Item) Problem(wrong, remedy string) topology.Problem {
+// Problem returns a problem that is located at the item's position.
+func (i Item) Problem(problem, remedy string) topology.Problem {
 	return topology.Problem{
-		File: cmp.Or(i.At.File, "the cluster"), Line: i.At.Line, Key: i.String(), Wrong: wrong, Remedy: remedy,
+		File: cmp.Or(i.At.File, "the cluster"), Line: i.At.Line, Key: i.String(), Wrong: problem, Remedy: remedy,
 	}
 }
 
-// misspelt warns of arguments that look like known ones. RabbitMQ ignores those that it does not know.
-func misspelt(item Item, known []string, warn func(wrong, remedy string)) {
+// warnAboutTypos warns about arguments that resemble known arguments. RabbitMQ silently ignores unknown
+// arguments.
+func warnAboutTypos(item Item, known []string, warn func(problem, remedy string)) {
 	for _, name := range slices.Sorted(maps.Keys(item.Object("arguments"))) {
 		if similar := suggest.DidYouMean(name, known); similar != "" && !slices.Contains(known, name) {
 			warn("has the argument "+name+", which RabbitMQ ignores", "remove it"+similar)
@@ -177,16 +182,18 @@ func misspelt(item Item, known []string, warn func(wrong, remedy string)) {
 	}
 }
 
-// drops says why a queue drops messages that nobody meant it to, and what to do; nothing if it does not.
-func (a *Application) drops(
+// findMessageLoss explains why a queue may drop messages unintentionally, and how to prevent that. It
+// returns empty strings if it finds no such risk.
+func (a *Application) findMessageLoss(
 	series topology.Series, queue Item, queueType string, policy Item,
-) (wrong, remedy string) {
-	get := func(name string) any { return setting(queue, policy, name) }
+) (problem, remedy string) {
+	get := func(name string) any { return effectiveSetting(queue, policy, name) }
 	exchange, deadLetters := get("dead-letter-exchange").(string)
 	key := Text(get("dead-letter-routing-key"))
 	_, hasQueue := a.Find(ID{Kind: Queue, VHost: queue.VHost, Name: key})
 	limit, limited := get("delivery-limit").(int64)
-	switch quorum := queueType == topology.QuorumQueue; {
+	quorum := queueType == topology.QuorumQueue
+	switch {
 	case quorum && get("expires") != nil && (deadLetters || get("message-ttl") != nil):
 		remedy = "make it a classic queue, or remove the expiry"
 		if a.defaultQueueType(queue.VHost) == topology.QuorumQueue {
@@ -195,15 +202,16 @@ func (a *Application) drops(
 		return "can expire with delayed messages in it, because redeclaring a quorum queue does not renew its " +
 			"expiry", remedy
 	case deadLetters && !a.hasExchange(queue.VHost, exchange):
-		return fmt.Sprintf("dead-letters to the exchange %q, which is not in the files", exchange),
-			"add it, or RabbitMQ drops those messages"
+		return fmt.Sprintf("dead-letters to the exchange %q, which is not in the definitions files", exchange),
+			"add it, or RabbitMQ will drop those messages"
 	case deadLetters && exchange == "" && key != "" && !hasQueue:
-		return fmt.Sprintf("dead-letters to the queue %q, which is not in the files", key),
-			"add it, or RabbitMQ drops those messages"
+		return fmt.Sprintf("dead-letters to the queue %q, which is not in the definitions files", key),
+			"add it, or RabbitMQ will drop those messages"
 	case get("dead-letter-strategy") == "at-least-once" && get("overflow") != "reject-publish":
-		return "can lose dead letters although its strategy is at-least-once", "set overflow to reject-publish"
+		return "can lose dead-lettered messages although its dead-letter strategy is at-least-once",
+			"set overflow to reject-publish"
 	case quorum && limit < 0 && !series.LimitsDeliveries():
-		return "drops every message that comes back, because its delivery limit is negative",
+		return "drops every message that is requeued, because its delivery limit is negative",
 			"remove the limit: RabbitMQ " + series.String() + " has none by default"
 	case quorum && !limited && !deadLetters && series.LimitsDeliveries():
 		return "drops a message that fails more than 20 times",

@@ -9,57 +9,58 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// value is a value in a file: what it says, and where. Objects and lists have the positions of what is in
-// them.
+// value is a parsed value with its position in the file. For maps and lists, object and list contain the
+// elements with their own positions.
 type value struct {
-	at     Position
-	data   any
-	object map[string]member
-	list   []value
+	position Position
+	data     any
+	object   map[string]member
+	list     []value
 }
 
-// member is a key of an object with its value.
+// member is a value in a map, with the position of its key.
 type member struct {
-	at Position
+	position Position
 	value
 }
 
-// maxDepth is how deep values may be nested, and maxValues how many a file may have. An alias within itself
-// would go on forever, and aliases of aliases nearly so.
+// maxDepth limits the nesting of values, and maxValues limits their number in one file. Without these
+// limits, a recursive alias would expand forever, and aliases of aliases would expand exponentially.
 const (
 	maxDepth  = 64
 	maxValues = 10_000_000
 )
 
-// reader makes values of the nodes of one file.
+// reader converts the YAML nodes of one file to values.
 type reader struct {
 	*parser
 	file  string
 	count *int
 }
 
-func (r reader) at(node *yaml.Node) Position {
+func (r reader) positionOf(node *yaml.Node) Position {
 	return Position{File: r.file, Line: node.Line}
 }
 
-// value reads a node with everything in it.
-func (r reader) value(node *yaml.Node, depth int) value {
-	v := value{at: r.at(node)}
-	if *r.count++; depth > maxDepth || *r.count > maxValues {
-		if *r.count <= maxValues { // once is enough
+// readValue converts a node and all of its children.
+func (r reader) readValue(node *yaml.Node, depth int) value {
+	v := value{position: r.positionOf(node)}
+	*r.count++
+	if depth > maxDepth || *r.count > maxValues {
+		if *r.count <= maxValues { // Report the problem only once.
 			*r.count = maxValues
-			r.add(v.at, "the value", "is nested too deep", "write it without aliases within themselves")
+			r.add(v.position, "the value", "is nested too deeply", "remove any aliases that refer to themselves")
 		}
 		return v
 	}
 	switch node.Kind {
 	case yaml.AliasNode:
-		aliased := r.value(node.Alias, depth+1)
-		aliased.at = v.at
+		aliased := r.readValue(node.Alias, depth+1)
+		aliased.position = v.position
 		return aliased
 	case yaml.MappingNode:
 		v.object = map[string]member{}
-		r.members(v.object, node, depth)
+		r.readMembers(v.object, node, depth)
 		data := map[string]any{}
 		for key, m := range v.object {
 			data[key] = m.data
@@ -68,38 +69,41 @@ func (r reader) value(node *yaml.Node, depth int) value {
 	case yaml.SequenceNode:
 		data := []any{}
 		for _, element := range node.Content {
-			item := r.value(element, depth+1)
+			item := r.readValue(element, depth+1)
 			v.list = append(v.list, item)
 			data = append(data, item.data)
 		}
 		v.data = data
 	default:
-		v.data = r.scalar(node)
+		v.data = r.readScalar(node)
 	}
 	return v
 }
 
-// members reads the keys of a mapping. What is merged into it (<<) gives way to what it says itself.
-func (r reader) members(object map[string]member, node *yaml.Node, depth int) {
+// readMembers adds the keys of a mapping to object. The mapping's own keys take precedence over merged (<<)
+// keys.
+func (r reader) readMembers(object map[string]member, node *yaml.Node, depth int) {
 	var merged []*yaml.Node
 	for i := 0; i+1 < len(node.Content); i += 2 {
-		key, content := node.Content[i], node.Content[i+1]
+		key := node.Content[i]
+		content := node.Content[i+1]
 		if key.Tag == "!!merge" {
 			merged = append(merged, content)
 			continue
 		}
-		if first, twice := object[key.Value]; twice {
-			r.tolerate(r.at(key), "the key "+strconv.Quote(key.Value),
-				fmt.Sprintf("was written before, in line %d", first.at.Line), "keep one of them", "the first one is kept")
+		if first, duplicate := object[key.Value]; duplicate {
+			r.tolerate(r.positionOf(key), "the key "+strconv.Quote(key.Value),
+				fmt.Sprintf("is already defined on line %d", first.position.Line), "keep only one of them",
+				"the first value was kept")
 			continue
 		}
-		object[key.Value] = member{at: r.at(key), value: r.value(content, depth+1)}
+		object[key.Value] = member{position: r.positionOf(key), value: r.readValue(content, depth+1)}
 	}
 	for _, content := range merged {
-		v := r.value(content, depth+1)
+		v := r.readValue(content, depth+1)
 		for _, source := range append(v.list, v) {
 			for key, m := range source.object {
-				if _, own := object[key]; !own {
+				if _, exists := object[key]; !exists {
 					object[key] = m
 				}
 			}
@@ -107,8 +111,9 @@ func (r reader) members(object map[string]member, node *yaml.Node, depth int) {
 	}
 }
 
-// scalar reads text, a number, a truth value or nothing. A number that no int64 holds stays a float64.
-func (r reader) scalar(node *yaml.Node) any {
+// readScalar converts a string, a number, a boolean or null. A number that does not fit in an int64 becomes
+// a float64.
+func (r reader) readScalar(node *yaml.Node) any {
 	switch node.ShortTag() {
 	case "!!null":
 		return nil
@@ -117,20 +122,21 @@ func (r reader) scalar(node *yaml.Node) any {
 	}
 	var data any
 	if err := node.Decode(&data); err != nil {
-		r.add(r.at(node), "the value "+strconv.Quote(node.Value), "can't be read", err.Error())
+		r.add(r.positionOf(node), "the value "+strconv.Quote(node.Value), "cannot be read", err.Error())
 		return nil
 	}
 	return NormalNumber(data)
 }
 
-// jsonNode reads valid JSON into the nodes that YAML has, with their lines.
+// jsonNode converts valid JSON to YAML nodes with line numbers.
 func jsonNode(text []byte) *yaml.Node {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()
-	line, counted := 1, int64(0)
+	line := 1
+	var counted int64 // the offset up to which newlines have been counted
 	var next func() *yaml.Node
 	next = func() *yaml.Node {
-		token, _ := decoder.Token() // the text is valid
+		token, _ := decoder.Token() // The text is known to be valid.
 		line += bytes.Count(text[counted:decoder.InputOffset()], []byte("\n"))
 		counted = decoder.InputOffset()
 		node := &yaml.Node{Kind: yaml.ScalarNode, Line: line, Value: fmt.Sprint(token)}
@@ -144,7 +150,7 @@ func jsonNode(text []byte) *yaml.Node {
 			for decoder.More() {
 				node.Content = append(node.Content, next())
 			}
-			_, _ = decoder.Token() // its end
+			_, _ = decoder.Token() // Skip the closing delimiter.
 		}
 		return node
 	}

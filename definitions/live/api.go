@@ -11,10 +11,10 @@ import (
 	"warren/topology"
 )
 
-// This file contains what other packages need in order to work with a cluster's definitions directly, outside
-// of an application's files.
+// This file contains the functions that other packages use to work with a cluster's definitions directly,
+// without a definitions file.
 
-// Path joins names to a path of the management API, relative to /api/. It escapes each name.
+// Path escapes the names and joins them into a management API path, relative to /api/.
 func Path(names ...string) string { return pathOf(names...) }
 
 // Outputs returns the outputs of the stack. For a [Remote], they contain only the user and the addresses.
@@ -23,19 +23,19 @@ func (s *State) Outputs() topology.Outputs { return s.cluster.Outputs() }
 // Node returns the node that requests are sent to.
 func (s *State) Node() topology.NodeOutput { return s.node }
 
-// Get reads a path of the management API and decodes the response.
+// Get sends a GET request to the management API and decodes the response.
 func (s *State) Get(ctx context.Context, path string, into any) error {
 	return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, changeTimeout, http.MethodGet, path, nil, into)
 }
 
-// Find is like [State.Get] for something that may not exist. It reports whether it was found.
+// Find is like [State.Get] for a resource that may not exist. It reports whether the resource was found.
 func (s *State) Find(ctx context.Context, path string, into any) (found bool, err error) {
 	err = s.Get(ctx, path, into)
 	return err == nil, ignoreNotFound(err)
 }
 
-// List is like [State.Get] for a response that may be long. If the current node does not answer, it tries the
-// other nodes, and later requests go to the one that answered.
+// List is like [State.Get] for a response that may be long. If the current node does not respond, it tries
+// the other nodes, and later requests go to the node that responded.
 func (s *State) List(ctx context.Context, path string, into any) error {
 	nodes := slices.Compact(append([]topology.NodeOutput{s.node}, s.cluster.Outputs().Nodes...))
 	return s.onAnyNode(ctx, nodes, func() error {
@@ -43,41 +43,42 @@ func (s *State) List(ctx context.Context, path string, into any) error {
 	})
 }
 
-// Post sends a body to a path of the management API and decodes the response, unless into is nil.
+// Post sends a POST request to the management API and decodes the response, unless into is nil.
 func (s *State) Post(ctx context.Context, path string, body, into any) error {
 	return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, changeTimeout, http.MethodPost, path, body, into)
 }
 
-// Delete deletes a path of the management API without any check. It is not an error if nothing is there.
+// Delete deletes a resource through the management API without any safety checks. It is not an error if the
+// resource does not exist.
 func (s *State) Delete(ctx context.Context, path string) error { return s.delete(ctx, path) }
 
 // Declare creates or changes items in a safe order. They do not become part of the application, so pruning
 // leaves them alone. It does not update Actual.
 func (s *State) Declare(ctx context.Context, items []definitions.Item) error {
-	r := &run{state: s, desired: &definitions.Application{}, hashes: map[string]string{}}
-	for _, group := range inOrder(creations(items), wanted) {
-		if err := r.all(ctx, group); err != nil {
+	r := &applier{state: s, desired: &definitions.Application{}, hashes: map[string]string{}}
+	for _, group := range groupInSafeOrder(creations(items), desiredItem) {
+		if err := r.declareAll(ctx, group); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// Remove deletes definitions in the opposite of the order in which they are declared. It skips those that are
-// not in Actual, so call [State.Refresh] first if they were declared since. It fails rather than delete a
+// Remove deletes definitions in reverse declaration order. It skips definitions that are not in Actual, so
+// call [State.Refresh] first if they were declared after the state was read. It fails rather than delete a
 // queue that has messages or consumers, or an exchange that still has bindings. It does not update Actual.
 func (s *State) Remove(ctx context.Context, ids []definitions.ID) error {
-	return (&run{state: s}).removeAll(ctx, s.removals(ids))
+	return (&applier{state: s}).removeAll(ctx, s.removals(ids))
 }
 
 // InUse returns one error for each definition whose removal would lose messages, take a queue away from its
 // consumers, or also delete something that is not in ids.
 func (s *State) InUse(ctx context.Context, ids []definitions.ID) ([]error, error) {
 	removals := s.removals(ids)
-	return s.uses(ctx, removals, idsOf(removals))
+	return s.findInUse(ctx, removals, idsOf(removals))
 }
 
-// removals returns the changes that remove those of ids that exist.
+// removals returns a removal for each of the given definitions that exists.
 func (s *State) removals(ids []definitions.ID) []definitions.Change {
 	var changes []definitions.Change
 	for _, id := range ids {
@@ -88,13 +89,17 @@ func (s *State) removals(ids []definitions.ID) []definitions.Change {
 	return changes
 }
 
-// GlobalPrefetch returns a line for each user whose channels share their prefetch among their consumers.
+// GlobalPrefetch returns a line for each user that has channels with a global prefetch limit, which is
+// shared by all consumers on the channel.
 func (s *State) GlobalPrefetch(ctx context.Context) (lines []string, err error) {
 	var channels []struct {
 		User, VHost string
 		Prefetch    int `json:"global_prefetch_count"`
 	}
-	err = s.List(ctx, "channels?columns=user,vhost,global_prefetch_count", &channels)
+	if err := s.List(ctx, "channels?columns=user,vhost,global_prefetch_count", &channels); err != nil {
+		return nil, err
+	}
+
 	count := map[string]int{}
 	for _, c := range channels {
 		if c.Prefetch > 0 {
@@ -104,5 +109,5 @@ func (s *State) GlobalPrefetch(ctx context.Context) (lines []string, err error) 
 	for _, user := range slices.Sorted(maps.Keys(count)) {
 		lines = append(lines, user+" has "+topology.Plural(count[user], "channel"))
 	}
-	return lines, err
+	return lines, nil
 }

@@ -18,66 +18,71 @@ import (
 	"warren/topology"
 )
 
-// concurrency is how many changes of a kind are made at the same time.
+// concurrency is the maximum number of changes that are applied at the same time.
 const concurrency = 8
 
-// Options are what an operator wants done beyond declaring what is missing.
+// Options controls what [State.Apply] does in addition to declaring missing definitions.
 type Options struct {
-	// Passwords are those of the users without a password hash.
+	// Passwords contains the passwords of the users that have no password hash, by user name.
 	Passwords map[string]string
-	// Prune removes what an earlier declaration had and this one does not.
+	// Prune removes definitions that were declared earlier and are no longer in the files.
 	Prune bool
-	// RestoreUsers gives users back what somebody else took or changed.
+	// RestoreUsers recreates users that were deleted outside Warren, and resets passwords that were changed
+	// outside Warren.
 	RestoreUsers bool
-	// Trial judges what is new or changed, before the cluster gets any of it.
+	// Trial validates new and changed definitions before they are applied to the cluster.
 	Trial Trial
 }
 
-// Result is what became of one thing.
+// Result reports what happened to one definition.
 type Result struct {
 	definitions.ID
-	// Done says what was done.
+	// Outcome is the action that was taken.
 	Done Outcome `json:"done"`
-	// Reason says why something was left as it is.
+	// Reason explains why the definition was skipped.
 	Reason string `json:"reason,omitempty"`
-	// Differences are the properties that were, or are, not as they should be.
+	// Differences lists the properties that differed from the files.
 	Differences []definitions.Difference `json:"differences,omitempty"`
 }
 
-// Outcome is what was done about a thing.
+// Outcome is the action that was taken for a definition.
 type Outcome string
 
-// The outcomes.
+// These are the possible outcomes.
 const (
 	Present Outcome = "present"
 	Created Outcome = "created"
 	Updated Outcome = "updated"
 	Removed Outcome = "removed"
-	// Skipped is for a difference from the files that was left as it is.
+	// Skipped means that the definition differs from the files but was left unchanged.
 	Skipped Outcome = "skipped"
 )
 
-// CheckPasswords fails if the stack's outputs show a password that the cluster does not accept.
+// CheckPasswords returns an error if the stack outputs contain a password that the cluster does not accept.
 func CheckPasswords(results []Result, passwords map[string]string) error {
 	var users []string
 	for _, r := range results {
-		_, shown := passwords[r.Name]
-		if shown && r.Done == Skipped && r.Kind == definitions.User && len(r.Differences) > 0 {
+		_, inOutputs := passwords[r.Name]
+		if inOutputs && r.Done == Skipped && r.Kind == definitions.User && len(r.Differences) > 0 {
 			users = append(users, r.Name)
 		}
 	}
 	if len(users) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the cluster does not accept the passwords that the stack's outputs show for %s: "+
-		"somebody has changed or deleted these users. Either run `warren declare --restore-users`, or give new "+
-		"passwords to the stack in warren:userPasswords", strings.Join(users, ", "))
+	return fmt.Errorf("the cluster does not accept the passwords in the stack outputs for %s, because these "+
+		"users were changed or deleted outside Warren. Either run `warren declare --restore-users`, or set "+
+		"their new passwords in warren:userPasswords", strings.Join(users, ", "))
 }
 
-// Apply gives a cluster what an application desires. It changes nothing except users' passwords if something
-// there can't be changed, a password is missing, or something to be pruned is in use. Passwords are changed
-// even then, because the stack's outputs show the new ones already. The error says what is wrong and how to
-// go on. The results are of what was done until then, and the cluster remembers that.
+// Apply brings the cluster in line with the desired definitions.
+//
+// If an existing definition cannot be changed, a password is missing, or a definition that would be pruned
+// is in use, Apply changes only user passwords. Passwords are always changed, because the stack outputs
+// already contain the new ones.
+//
+// After an error, the results describe the changes that were applied before it, and the cluster records
+// those definitions as owned.
 func (s *State) Apply(
 	ctx context.Context, desired *definitions.Application, options Options,
 ) ([]Result, error) {
@@ -87,30 +92,35 @@ func (s *State) Apply(
 			return nil, err
 		}
 	}
-	run := &run{state: s, desired: desired, options: options, hashes: map[string]string{}}
-	left, err := run.apply(ctx, plan)
+	r := &applier{state: s, desired: desired, options: options, hashes: map[string]string{}}
+	skipped, err := r.apply(ctx, plan)
 	if err != nil {
-		return run.results, errors.Join(err, run.rememberDone(ctx))
+		saveErr := r.recordResults(ctx)
+		return r.results, errors.Join(err, saveErr)
 	}
-	return run.results, s.remember(ctx, plan, left, run.hashes)
+	return r.results, s.recordPlan(ctx, plan, skipped, r.hashes)
 }
 
-// apply carries a plan out, and returns the changes that it left.
-func (r *run) apply(ctx context.Context, plan definitions.Plan) (left []definitions.Change, err error) {
+// apply applies a plan and returns the changes that it skipped.
+func (r *applier) apply(
+	ctx context.Context, plan definitions.Plan,
+) (skipped []definitions.Change, err error) {
 	passwords := slices.DeleteFunc(slices.Clone(plan.Changes), func(c definitions.Change) bool {
 		return !changesPassword(c)
 	})
-	if err := r.all(ctx, passwords); err != nil {
+	if err := r.declareAll(ctx, passwords); err != nil {
 		return nil, err
 	}
-	if len(passwords) > 0 { // if that is not remembered, they seem to be changed by somebody else
-		if err := r.rememberDone(ctx); err != nil {
+	// Record the new passwords right away. Otherwise a later run would assume that they were changed outside
+	// Warren.
+	if len(passwords) > 0 {
+		if err := r.recordResults(ctx); err != nil {
 			return nil, err
 		}
 	}
 	if err := r.state.Check(ctx, plan, r.options); err != nil {
 		if len(passwords) > 0 {
-			return nil, fmt.Errorf("nothing but passwords was changed:\n%w", err)
+			return nil, fmt.Errorf("only passwords were changed:\n%w", err)
 		}
 		return nil, fmt.Errorf("nothing was changed:\n%w", err)
 	}
@@ -120,33 +130,35 @@ func (r *run) apply(ctx context.Context, plan definitions.Plan) (left []definiti
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Done: Present})
 	}
-	for _, group := range inOrder(slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval), wanted) {
-		var now []definitions.Change
+	for _,
+	group := range groupInSafeOrder(slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval), desiredItem) {
+		var batch []definitions.Change
 		for _, change := range group {
 			switch {
 			case changesPassword(change):
-			case change.Verb == definitions.Restore && !r.options.RestoreUsers, r.lacksUser(change):
-				r.leave(change)
-				left = append(left, change)
+				// Password changes were applied above.
+			case change.Verb == definitions.Restore && !r.options.RestoreUsers, r.needsDeletedUser(change):
+				r.skip(change)
+				skipped = append(skipped, change)
 			default:
-				now = append(now, change)
+				batch = append(batch, change)
 			}
 		}
-		if err := r.all(ctx, now); err != nil {
+		if err := r.declareAll(ctx, batch); err != nil {
 			return nil, err
 		}
 	}
 	removals := plan.Of(definitions.Remove)
 	if !r.options.Prune {
 		for _, change := range removals {
-			r.leave(change)
+			r.skip(change)
 		}
-		return append(left, removals...), nil
+		return append(skipped, removals...), nil
 	}
-	return left, r.removeAll(ctx, removals)
+	return skipped, r.removeAll(ctx, removals)
 }
 
-// creations returns the changes that declare some items.
+// creations returns a Create change for each item.
 func creations(items []definitions.Item) (changes []definitions.Change) {
 	for _, item := range items {
 		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
@@ -154,40 +166,43 @@ func creations(items []definitions.Item) (changes []definitions.Change) {
 	return changes
 }
 
-func wanted(change definitions.Change) definitions.Item { return change.Want }
+func desiredItem(change definitions.Change) definitions.Item { return change.Want }
 
 func isRemoval(change definitions.Change) bool { return change.Verb == definitions.Remove }
 
-// GrantAdministrator gives the administrator the permissions that it lacks in virtual hosts. Without them,
-// RabbitMQ refuses all changes there. It gives permissions only to the user who creates a virtual host, and
-// that may have been another administrator.
+// GrantAdministrator gives the administrator full permissions in every virtual host. Without them, RabbitMQ
+// rejects all changes in that virtual host. RabbitMQ grants permissions only to the user that creates a
+// virtual host, which may have been a different administrator.
 func (s *State) GrantAdministrator(ctx context.Context) error {
 	administrator := s.cluster.Outputs().Username
-	all := map[string]any{"configure": ".*", "write": ".*", "read": ".*"}
+	fullAccess := map[string]any{"configure": ".*", "write": ".*", "read": ".*"}
 	for _, vhost := range s.Actual.Of(definitions.VHost) {
 		id := definitions.ID{Kind: definitions.Permission, VHost: vhost.Name, Name: administrator}
-		found, _ := s.Actual.Find(id)
-		if maps.Equal(body(found), all) {
+		existing, _ := s.Actual.Find(id)
+		if maps.Equal(requestBody(existing), fullAccess) {
 			continue
 		}
 		err := s.send(ctx, request{
-			method: http.MethodPut, path: pathOf("permissions", vhost.Name, administrator), body: all})
+			method: http.MethodPut, path: pathOf("permissions", vhost.Name, administrator), body: fullAccess})
 		if err != nil {
-			return fmt.Errorf("let %s change vhost %s: %w", administrator, vhost.Name, err)
+			return fmt.Errorf("granting %s permissions in vhost %s: %w", administrator, vhost.Name, err)
 		}
 	}
 	return nil
 }
 
-// Check returns the reasons for which a plan can't be carried out in full. It changes nothing.
+// Check returns an error that lists every reason why a plan cannot be applied completely. It changes
+// nothing.
 func (s *State) Check(ctx context.Context, plan definitions.Plan, options Options) error {
 	var refusals []error
 	for _, change := range plan.Of(definitions.Refuse) {
 		refusals = append(refusals, &UnchangeableError{change, s.cluster.Outputs().Stack})
 	}
 	for _, change := range plan.Changes {
-		fresh := change.Verb == definitions.Create || change.Verb == definitions.Restore && options.RestoreUsers
-		if _, hashed := change.Want.PasswordHash(); change.Kind != definitions.User || !fresh || hashed {
+		createsUser := change.Kind == definitions.User &&
+			(change.Verb == definitions.Create || change.Verb == definitions.Restore && options.RestoreUsers)
+		_, hasHash := change.Want.PasswordHash()
+		if !createsUser || hasHash {
 			continue
 		}
 		if options.Passwords[change.Name] == "" {
@@ -197,7 +212,7 @@ func (s *State) Check(ctx context.Context, plan definitions.Plan, options Option
 	if options.Prune {
 		removals := plan.Of(definitions.Remove)
 		if len(removals) > 0 {
-			uses, err := s.uses(ctx, removals, idsOf(removals))
+			uses, err := s.findInUse(ctx, removals, idsOf(removals))
 			if err != nil {
 				return err
 			}
@@ -207,7 +222,8 @@ func (s *State) Check(ctx context.Context, plan definitions.Plan, options Option
 	return errors.Join(refusals...)
 }
 
-// UnchangeableError says that an exchange or a queue is there with properties that RabbitMQ can't change.
+// UnchangeableError reports that an existing exchange or queue differs from the files in properties that
+// RabbitMQ cannot change.
 type UnchangeableError struct {
 	Change definitions.Change
 	// Stack is the name of the stack.
@@ -216,31 +232,31 @@ type UnchangeableError struct {
 
 func (e *UnchangeableError) Error() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %s exists already, and RabbitMQ can't change these properties of it:", e.Change.Want.At,
+	fmt.Fprintf(&b, "%s: %s already exists, and RabbitMQ cannot change these properties:", e.Change.Want.At,
 		e.Change.ID)
 	for _, d := range e.Change.Differences {
-		fmt.Fprintf(&b, "\n    %s is %s, the file says %s", d.Property, d.Found, d.Want)
+		fmt.Fprintf(&b, "\n    %s is %s, but the file specifies %s", d.Property, d.Found, d.Want)
 	}
 	if e.Change.Kind == definitions.Exchange {
 		b.WriteString("\n  Declare an exchange with another name and the same bindings, move the publishers to " +
 			"it, and remove this one.")
 		return b.String()
 	}
-	b.WriteString("\n  Either delete the queue once it is empty and unused, and declare again,")
-	if e.wasStream() {
-		b.WriteString("\n  or declare a stream with another name, and read this one to its end.")
+	b.WriteString("\n  Either delete the queue once it is empty and unused, and then declare it again,")
+	if e.existingIsStream() {
+		b.WriteString("\n  or declare a stream with another name, and let the consumers finish reading this one.")
 		return b.String()
 	}
 	other := e.Change.Name + "-2"
-	fmt.Fprintf(&b, "\n  or call it %s in the file, also in its bindings, and move the messages "+
-		"before you declare again:", other)
+	fmt.Fprintf(&b, "\n  or rename it to %s in the file, including in its bindings, and move the messages "+
+		"before you declare it again:", other)
 	b.WriteString("\n    " + terminal.ShellJoin("warren", "move-queue", e.Change.Name, other,
 		"--vhost", e.Change.VHost, "--stack", e.Stack))
 	return b.String()
 }
 
-// wasStream reports whether the queue that is there is a stream.
-func (e *UnchangeableError) wasStream() bool {
+// existingIsStream reports whether the existing queue is a stream.
+func (e *UnchangeableError) existingIsStream() bool {
 	for _, d := range e.Change.Differences {
 		if d.Property == topology.QueueTypeArgument {
 			return d.Found == definitions.Canonical(topology.StreamQueue)
@@ -249,36 +265,36 @@ func (e *UnchangeableError) wasStream() bool {
 	return e.Change.Want.QueueType() == topology.StreamQueue
 }
 
-// run is an application being applied.
-type run struct {
+// applier holds the state of one call to Apply, Declare or Remove.
+type applier struct {
 	state   *State
 	desired *definitions.Application
 	options Options
 	results []Result
-	// hashes are the hashes of the passwords that users have now.
+	// hashes contains the current password hashes, by user name.
 	hashes map[string]string
-	// missing are the users that were not restored.
-	missing []string
+	// deletedUsers lists the users that were deleted outside Warren and have not been restored.
+	deletedUsers []string
 }
 
-// changesPassword reports whether a change gives a user that is there another password.
+// changesPassword reports whether a change updates the password of an existing user.
 func changesPassword(change definitions.Change) bool {
 	return change.Kind == definitions.User && change.Verb == definitions.Update &&
 		definitions.HasPassword(change.Differences)
 }
 
-// rememberDone has the cluster remember what was changed so far, beside what it remembers already. Without
-// that, nobody would know after a failure that the application owns it.
-func (r *run) rememberDone(ctx context.Context) error {
+// recordResults adds the changes applied so far to the cluster's record of owned definitions. Without this,
+// a run that fails would leave definitions that no later run recognizes as owned.
+func (r *applier) recordResults(ctx context.Context) error {
 	owned := definitions.Owned{}
 	maps.Copy(owned, r.state.Owned)
 	for _, result := range r.results {
 		switch result.Done {
 		case Created, Updated:
-			hash, given := r.state.Owned[result.ID]
+			hash, wasOwned := r.state.Owned[result.ID]
 			owned.Add(result.ID, r.hashes)
-			if given && result.Kind == definitions.User && !definitions.HasPassword(result.Differences) {
-				owned[result.ID] = hash // somebody else may have changed the password
+			if wasOwned && result.Kind == definitions.User && !definitions.HasPassword(result.Differences) {
+				owned[result.ID] = hash // The password may have been changed outside Warren.
 			}
 		case Removed:
 			delete(owned, result.ID)
@@ -287,71 +303,74 @@ func (r *run) rememberDone(ctx context.Context) error {
 	return r.state.saveOwned(ctx, owned)
 }
 
-// lacksUser reports whether a change needs a user that somebody deleted and that is not to come back.
-func (r *run) lacksUser(change definitions.Change) bool {
+// needsDeletedUser reports whether a change depends on a user that was deleted and is not being restored.
+func (r *applier) needsDeletedUser(change definitions.Change) bool {
 	user := change.Want.Text("user")
 	if change.Kind == definitions.UserLimits {
 		user = change.Name
 	}
-	return user != "" && slices.Contains(r.missing, user)
+	return user != "" && slices.Contains(r.deletedUsers, user)
 }
 
-// leave reports a change that is not made.
-func (r *run) leave(change definitions.Change) {
-	reason := "the files no longer have it: --prune removes it"
+// skip records that a change was not applied, and why.
+func (r *applier) skip(change definitions.Change) {
+	reason := "no longer in the definitions files: use --prune to remove it"
 	switch {
 	case change.Verb == definitions.Restore &&
 		slices.ContainsFunc(change.Differences, func(d definitions.Difference) bool {
 			return d.Property == "user"
 		}):
-		r.missing = append(r.missing, change.Name)
-		reason = "somebody deleted it: --restore-users brings it back"
+		r.deletedUsers = append(r.deletedUsers, change.Name)
+		reason = "deleted outside Warren: use --restore-users to recreate it"
 	case change.Verb == definitions.Restore:
-		reason = "somebody changed its password: --restore-users sets the stack's again"
+		reason = "its password was changed outside Warren: use --restore-users to reset it"
 	case change.Verb != definitions.Remove:
-		reason = "its user was deleted: --restore-users brings both back"
+		reason = "its user was deleted: use --restore-users to recreate both"
 	}
 	r.results = append(r.results,
 		Result{ID: change.ID, Done: Skipped, Reason: reason, Differences: change.Differences})
 }
 
-// all makes changes that need no order.
-func (r *run) all(ctx context.Context, changes []definitions.Change) error {
+// declareAll applies changes that do not depend on each other.
+func (r *applier) declareAll(ctx context.Context, changes []definitions.Change) error {
 	requests := map[definitions.ID][]request{}
 	for _, change := range changes {
-		hash, hashing := r.hash(change)
-		requests[change.ID] = put(change.Want, r.state.Actual, hash, hashing)
+		hash, algorithm := r.passwordHash(change)
+		requests[change.ID] = declareRequests(change.Want, r.state.Actual, hash, algorithm)
 	}
-	return r.each(ctx, changes, func(ctx context.Context, change definitions.Change) error {
+	return r.applyConcurrently(ctx, changes, func(ctx context.Context, change definitions.Change) error {
 		err := r.state.send(ctx, requests[change.ID]...)
-		var refused *rabbitmq.StatusError
-		if errors.As(err, &refused) {
-			refused.Reason = r.desired.Redact(refused.Reason) // it may quote an address with its password
+		if err == nil {
+			return nil
 		}
-		if err != nil && change.Kind == definitions.Queue {
-			err = errors.Join(err, r.state.deleteIncomplete(ctx, change.ID, err))
+
+		var statusErr *rabbitmq.StatusError
+		if errors.As(err, &statusErr) {
+			// The reason may quote a URI that contains a password.
+			statusErr.Reason = r.desired.Redact(statusErr.Reason)
 		}
-		if err != nil {
-			if at := change.Want.At; at.Line > 0 {
-				return fmt.Errorf("declare %s (%s): %w", change.ID, at, err)
-			}
-			return fmt.Errorf("declare %s: %w", change.ID, err)
+		if change.Kind == definitions.Queue {
+			cleanupErr := r.state.deleteIncomplete(ctx, change.ID, err)
+			err = errors.Join(err, cleanupErr)
 		}
-		return nil
+		if position := change.Want.At; position.Line > 0 {
+			return fmt.Errorf("declaring %s (%s): %w", change.ID, position, err)
+		}
+		return fmt.Errorf("declaring %s: %w", change.ID, err)
 	})
 }
 
-// removeAll removes things in the opposite of the order in which they are declared.
-func (r *run) removeAll(ctx context.Context, removals []definitions.Change) error {
-	going := idsOf(removals)
-	found := func(change definitions.Change) definitions.Item {
+// removeAll removes definitions in reverse declaration order.
+func (r *applier) removeAll(ctx context.Context, removals []definitions.Change) error {
+	removing := idsOf(removals)
+	existing := func(change definitions.Change) definitions.Item {
 		item, _ := r.state.Actual.Find(change.ID)
 		return item
 	}
-	for _, now := range slices.Backward(inOrder(removals, found)) {
-		err := r.each(ctx, now, func(ctx context.Context, change definitions.Change) error {
-			if err := r.state.remove(ctx, found(change), going); err != nil {
-				return fmt.Errorf("remove %s: %w", change.ID, err)
+	for _, batch := range slices.Backward(groupInSafeOrder(removals, existing)) {
+		err := r.applyConcurrently(ctx, batch, func(ctx context.Context, change definitions.Change) error {
+			if err := r.state.remove(ctx, existing(change), removing); err != nil {
+				return fmt.Errorf("removing %s: %w", change.ID, err)
 			}
 			return nil
 		})
@@ -362,32 +381,33 @@ func (r *run) removeAll(ctx context.Context, removals []definitions.Change) erro
 	return nil
 }
 
-// each makes changes, some at the same time, until one fails. It reports those that were made in their order.
-func (r *run) each(
-	ctx context.Context, changes []definitions.Change, do func(context.Context, definitions.Change) error,
+// applyConcurrently calls apply for each change, and starts no further calls after a failure. It records
+// the results of the successful changes in their original order.
+func (r *applier) applyConcurrently(
+	ctx context.Context, changes []definitions.Change, apply func(context.Context, definitions.Change) error,
 ) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrency)
-	// RabbitMQ matches all queues anew for each policy. Several at once took 30 s with 1,000 queues, and left
-	// some of them without their federation links.
+	// RabbitMQ re-evaluates all queues for every policy change. Applying several policies at once took 30 s
+	// with 1,000 queues, and left some queues without their federation links.
 	policies := []definitions.Kind{definitions.Policy, definitions.OperatorPolicy}
 	if len(changes) > 0 && slices.Contains(policies, changes[0].Kind) {
 		group.SetLimit(1)
 	}
-	made := make([]bool, len(changes))
+	applied := make([]bool, len(changes))
 	for i, change := range changes {
 		group.Go(func() error {
 			if ctx.Err() != nil {
-				return context.Cause(ctx) // another change has failed, and this one has not begun
+				return context.Cause(ctx) // Another change failed before this one started.
 			}
-			err := do(ctx, change)
-			made[i] = err == nil
+			err := apply(ctx, change)
+			applied[i] = err == nil
 			return err
 		})
 	}
 	err := group.Wait()
 	for i, change := range changes {
-		if made[i] {
+		if applied[i] {
 			r.results = append(r.results,
 				Result{ID: change.ID, Done: outcomeOf(change.Verb), Differences: change.Differences})
 		}
@@ -395,7 +415,7 @@ func (r *run) each(
 	return err
 }
 
-// outcomeOf is what becomes of a thing by a change that is made.
+// outcomeOf returns the outcome of a successful change with the given verb.
 func outcomeOf(verb definitions.Verb) Outcome {
 	switch verb {
 	case definitions.Create:
@@ -414,42 +434,46 @@ func idsOf(changes []definitions.Change) map[definitions.ID]bool {
 	return ids
 }
 
-// hash is the hash of the password that a user is to have, and how it was calculated: the file's, that of the
-// stack's password, or the one that the user has, if only something else is to change.
-func (r *run) hash(change definitions.Change) (hash, hashing string) {
+// passwordHash returns the password hash and the hashing algorithm that a user should have. It uses the
+// hash from the file, or else hashes the stack's password for the user. If the change does not affect the
+// password, it returns the user's current hash.
+func (r *applier) passwordHash(change definitions.Change) (hash, algorithm string) {
 	if change.Kind != definitions.User {
 		return "", ""
 	}
-	found, _ := r.state.Actual.Find(change.ID)
-	hash, hashing = found.Text(definitions.KeyPasswordHash), found.Text(definitions.KeyHashing)
-	written, hashed := change.Want.PasswordHash()
-	password, drawn := r.options.Passwords[change.Name]
+	existing, _ := r.state.Actual.Find(change.ID)
+	hash = existing.Text(definitions.KeyPasswordHash)
+	algorithm = existing.Text(definitions.KeyHashing)
+	fileHash, hashed := change.Want.PasswordHash()
+	password, hasPassword := r.options.Passwords[change.Name]
 	switch {
 	case change.Verb == definitions.Update && !changesPassword(change):
-		// Somebody may have changed the password, and that is not undone together with other things.
+		// The password may have been changed outside Warren. Updating other properties must not revert it.
 	case hashed:
-		hash, hashing = written, change.Want.Text(definitions.KeyHashing)
-	case drawn:
-		hash, hashing = definitions.Hash(password), definitions.Hashings[0]
+		hash = fileHash
+		algorithm = change.Want.Text(definitions.KeyHashing)
+	case hasPassword:
+		hash = definitions.Hash(password)
+		algorithm = definitions.Hashings[0]
 	}
 	r.hashes[change.Name] = hash
-	return hash, hashing
+	return hash, algorithm
 }
 
-// remember has the cluster remember what is owned after a plan was carried out.
-func (s *State) remember(
-	ctx context.Context, plan definitions.Plan, left []definitions.Change, hashes map[string]string,
+// recordPlan updates the cluster's record of owned definitions after a plan has been applied.
+func (s *State) recordPlan(
+	ctx context.Context, plan definitions.Plan, skipped []definitions.Change, hashes map[string]string,
 ) error {
 	for _, user := range s.Actual.Of(definitions.User) {
 		if _, changed := hashes[user.Name]; !changed {
 			hashes[user.Name] = user.Text("password_hash")
 		}
 	}
-	return s.saveOwned(ctx, s.Owned.Remember(plan, left, hashes))
+	return s.saveOwned(ctx, s.Owned.Remember(plan, skipped, hashes))
 }
 
-// saveOwned writes what is owned into the cluster, if it is not what it remembers. It does so even when ctx
-// has ended, because what was changed until then is owned.
+// saveOwned stores the record of owned definitions in the cluster if it has changed. It does so even if ctx
+// has been canceled, because the changes that were applied before the cancellation must be recorded.
 func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
 	if fmt.Sprint(owned) == fmt.Sprint(s.Owned) {
 		return nil
@@ -458,15 +482,15 @@ func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
 	path := pathOf("global-parameters", definitions.OwnersParameter)
 	err := s.send(context.WithoutCancel(ctx), request{method: http.MethodPut, path: path, body: value})
 	if err != nil {
-		return fmt.Errorf("remember what was declared: %w", err)
+		return fmt.Errorf("recording the declared definitions: %w", err)
 	}
 	s.Owned = owned
 	return nil
 }
 
-// RestoreQueues declares those of some queues that the cluster lacks as an export of its definitions has
-// them, with their bindings. It also declares their virtual host and the exchanges of these bindings, if they
-// are missing. It returns what it has declared, which does not become the application's.
+// RestoreQueues declares the named queues and their bindings from an export, skipping queues that already
+// exist. It also declares their virtual host and the source exchanges of the bindings if these are missing.
+// It returns the definitions that it declared, which do not become part of the application.
 func (s *State) RestoreQueues(
 	ctx context.Context, export []byte, vhost string, names []string,
 ) (declared []definitions.ID, err error) {
@@ -480,9 +504,10 @@ func (s *State) RestoreQueues(
 	}
 	missing := map[definitions.ID]definitions.Item{}
 	add := func(id definitions.ID) {
-		_, there := s.Actual.Find(id)
-		if item, known := saved.Find(id); known && !there && missing[id].Kind == "" {
-			missing[id], declared = item, append(declared, id)
+		_, exists := s.Actual.Find(id)
+		if item, known := saved.Find(id); known && !exists && missing[id].Kind == "" {
+			missing[id] = item
+			declared = append(declared, id)
 		}
 	}
 	add(definitions.ID{Kind: definitions.VHost, Name: vhost})

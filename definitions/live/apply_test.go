@@ -12,29 +12,31 @@ import (
 	"warren/definitions"
 )
 
-// remembers is the change by which a cluster remembers what is owned.
-const remembers = "PUT global-parameters/" + definitions.OwnersParameter
+// saveOwnedRequest is the request that updates the record of owned definitions.
+const saveOwnedRequest = "PUT global-parameters/" + definitions.OwnersParameter
 
-// declare declares all of an application in a cluster that has none of it.
-func declare(t *testing.T, b *broker, app *definitions.Application) error {
+// declare declares an application on an empty cluster.
+func declare(t *testing.T, b *fakeBroker, app *definitions.Application) error {
 	t.Helper()
 	_, err := b.state(t, &definitions.Application{}).Apply(t.Context(), app, Options{})
 	return err
 }
 
-// TestAFailureLeavesOtherRequestsAlone has a queue that takes long, and one that is refused meanwhile.
-func TestAFailureLeavesOtherRequestsAlone(t *testing.T) {
-	begun, refused, finished := make(chan struct{}), make(chan struct{}), make(chan bool, 1)
-	b := &broker{before: func(r *http.Request, change string) int {
+// One declaration is rejected while another is still in progress. The slow request must not be canceled.
+func TestFailureDoesNotCancelRunningRequests(t *testing.T) {
+	started := make(chan struct{})
+	refused := make(chan struct{})
+	finished := make(chan bool, 1)
+	b := &fakeBroker{onChange: func(r *http.Request, change string) int {
 		switch change {
 		case "PUT queues/%2F/refused":
-			<-begun
+			<-started
 			defer close(refused)
 			return http.StatusBadRequest
-		case remembers:
+		case saveOwnedRequest:
 			return http.StatusCreated
 		}
-		close(begun)
+		close(started)
 		<-refused
 		select {
 		case <-r.Context().Done():
@@ -45,13 +47,13 @@ func TestAFailureLeavesOtherRequestsAlone(t *testing.T) {
 		return http.StatusCreated
 	}}
 	err := declare(t, b, parse(t, "queues: [{name: refused}, {name: slow}]"))
-	require.ErrorContains(t, err, "declare queue refused in vhost /")
-	assert.True(t, <-finished, "the request was given up")
+	require.ErrorContains(t, err, "declaring queue refused in vhost /")
+	assert.True(t, <-finished, "the slow request was canceled")
 }
 
-// TestWhatWasDoneIsRememberedAfterAFailure has a declaration that ends halfway: one change is refused, or
-// Ctrl-C is pressed. Else no --prune would ever remove what was created.
-func TestWhatWasDoneIsRememberedAfterAFailure(t *testing.T) {
+// A declaration can stop halfway because a change is rejected or the user presses Ctrl-C. The definitions
+// created until then must be recorded as owned, or --prune would never remove them.
+func TestAppliedChangesAreRecordedAfterAFailure(t *testing.T) {
 	hash := definitions.Hash("password")
 	file := "users: [{name: u, password_hash: " + hash + "}]\nqueues: [{name: q}]"
 	user := definitions.ID{Kind: definitions.User, Name: "u"}
@@ -59,7 +61,7 @@ func TestWhatWasDoneIsRememberedAfterAFailure(t *testing.T) {
 	for _, interrupted := range []bool{false, true} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
-		b := &broker{before: func(_ *http.Request, change string) int {
+		b := &fakeBroker{onChange: func(_ *http.Request, change string) int {
 			if interrupted {
 				interrupt()
 			}
@@ -74,29 +76,29 @@ func TestWhatWasDoneIsRememberedAfterAFailure(t *testing.T) {
 		require.Error(t, err)
 		assert.Equal(t, []Result{{ID: user, Done: Created}}, results)
 		assert.Equal(t, definitions.Owned{old: "abc", user: definitions.Fingerprint(hash)}, state.Owned)
-		assert.Equal(t, remembers, b.changes[len(b.changes)-1])
+		assert.Equal(t, saveOwnedRequest, b.changes[len(b.changes)-1])
 	}
 }
 
-// TestNothingBeginsAfterAFailure has more queues than are declared or removed at the same time.
-func TestNothingBeginsAfterAFailure(t *testing.T) {
+// The application has more queues than are declared or removed concurrently.
+func TestNoRequestStartsAfterAFailure(t *testing.T) {
 	app := &definitions.Application{}
 	for _, name := range "abcdefghijklmnopqrstuvwxyz" {
 		app.Items = append(app.Items, parse(t, "queues: [{name: "+string(name)+"}]").Items...)
 	}
 	fail := func(*http.Request, string) int { return http.StatusInternalServerError }
-	b := &broker{before: fail}
+	b := &fakeBroker{onChange: fail}
 	require.Error(t, declare(t, b, app))
 	assert.Less(t, len(b.changes), len(app.Items))
-	assert.Less(t, int(b.asked.Load()), len(app.Items), "only queues that were begun are looked for")
+	assert.Less(t, int(b.getCount.Load()), len(app.Items),
+		"only queues whose declaration started should be looked up")
 
-	b = &broker{before: fail}
-	require.Error(t, (&run{state: b.state(t, app)}).removeAll(t.Context(), removalsOf(app)))
+	b = &fakeBroker{onChange: fail}
+	require.Error(t, (&applier{state: b.state(t, app)}).removeAll(t.Context(), removalsOf(app)))
 	assert.Less(t, len(b.changes), len(app.Items))
 }
 
-// TestAFailureLeavesNoQueueWithoutReplicas fails to declare a quorum queue after RabbitMQ has written its
-// record.
+// The declaration of a quorum queue fails after RabbitMQ has stored the queue's metadata.
 func TestAFailureLeavesNoQueueWithoutReplicas(t *testing.T) {
 	const record = `{"vhost":"/","name":"q","type":"quorum","state":"running","leader":"rabbit@rabbit1",
 		"members":["rabbit@rabbit1"],"online":["rabbit@rabbit1"]}`
@@ -105,18 +107,18 @@ func TestAFailureLeavesNoQueueWithoutReplicas(t *testing.T) {
 		replica string
 		deleted bool
 	}{
-		"no replica runs":     {http.StatusInternalServerError, "noproc", true},
-		"the replica runs":    {http.StatusInternalServerError, "leader", false},
-		"refused, not failed": {http.StatusBadRequest, "noproc", false},
+		"no replica runs":         {http.StatusInternalServerError, "noproc", true},
+		"the replica runs":        {http.StatusInternalServerError, "leader", false},
+		"the request is rejected": {http.StatusBadRequest, "noproc", false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := &broker{
-				answers: map[string]string{
+			b := &fakeBroker{
+				responses: map[string]string{
 					"queues/%2F/q": record,
 					"queues/quorum/%2F/q/status": `[{"Node Name":"rabbit@rabbit1","Raft State":"` + test.replica +
 						`","Membership":"voter","Last Written":0,"Commit Index":0}]`,
 				},
-				before: func(r *http.Request, _ string) int {
+				onChange: func(r *http.Request, _ string) int {
 					if r.Method == http.MethodPut {
 						return test.status
 					}
@@ -133,7 +135,7 @@ func TestAFailureLeavesNoQueueWithoutReplicas(t *testing.T) {
 	}
 }
 
-// TestRefusalsHidePasswords has RabbitMQ quote an address that it can't read.
+// RabbitMQ quotes an invalid URI, including its password, in the error response.
 func TestRefusalsHidePasswords(t *testing.T) {
 	app, err := parse(t, `
 parameters:
@@ -142,22 +144,22 @@ parameters:
     value: {uri: 'amqp://u:${NORTH_PASSWORD}@north:99999'}`).
 		ExpandSecrets(func(string) (string, bool) { return "s3cret word", true })
 	require.NoError(t, err)
-	b := &broker{
-		before: func(*http.Request, string) int { return http.StatusBadRequest },
-		reason: `"amqp://u:s3cret%20word@north:99999" not a valid URI: {port_out_of_range,99999}`,
+	b := &fakeBroker{
+		onChange: func(*http.Request, string) int { return http.StatusBadRequest },
+		reason:   `"amqp://u:s3cret%20word@north:99999" not a valid URI: {port_out_of_range,99999}`,
 	}
 	err = declare(t, b, app)
 	require.ErrorContains(t, err, `"amqp://u:${NORTH_PASSWORD}@north:99999" not a valid URI`)
 	assert.NotContains(t, err.Error(), "s3cret")
 }
 
-// TestTheAdministratorGetsPermissionsFirst has a virtual host that another administrator has created.
+// The virtual host "shop" was created by a different administrator.
 func TestTheAdministratorGetsPermissionsFirst(t *testing.T) {
 	actual := parse(t, `
 vhosts: [{name: mine}, {name: shop}]
 users: [{name: admin}]
 permissions: [{user: admin, vhost: mine, configure: .*, write: .*, read: .*}]`)
-	b := &broker{}
+	b := &fakeBroker{}
 	_, err := b.state(t, actual).Apply(t.Context(),
 		parse(t, "vhosts: [{name: shop}]\nqueues: [{name: q, vhost: shop}]"), Options{})
 	require.NoError(t, err)
@@ -165,42 +167,47 @@ permissions: [{user: admin, vhost: mine, configure: .*, write: .*, read: .*}]`)
 		"PUT permissions/shop/admin", "PUT queues/shop/q", "PUT global-parameters/warren_application",
 	}, b.changes)
 
-	b = &broker{}
+	b = &fakeBroker{}
 	_, err = b.state(t, actual).Apply(t.Context(), parse(t, "vhosts: [{name: shop}]"), Options{})
 	require.NoError(t, err)
-	assert.NotContains(t, b.changes, "PUT permissions/shop/admin", "nothing is to be changed there")
+	assert.NotContains(t, b.changes, "PUT permissions/shop/admin",
+		"permissions are not needed when nothing changes")
 }
 
-// The outputs of a stack show a new password before it is declared, so that it must work whatever is refused.
-func TestPasswordsChangeWhateverIsRefused(t *testing.T) {
-	b := &broker{}
+// The stack outputs contain a new password before it is declared, so the password must be applied even if
+// other changes are refused.
+func TestPasswordsChangeEvenIfOtherChangesAreRefused(t *testing.T) {
+	b := &fakeBroker{}
 	state := b.state(t, parse(t, "users: [{name: app, password_hash: "+definitions.Hash("old")+", "+
 		"hashing_algorithm: rabbit_password_hashing_sha512}]\nqueues: [{name: q, arguments: {x-max-length: 1}}]"))
-	desired, options := parse(t, "users: [{name: app}]\nqueues: [{name: q, arguments: {x-max-length: 2}}]"),
-		Options{Passwords: map[string]string{"app": "new"}}
+	desired := parse(t, "users: [{name: app}]\nqueues: [{name: q, arguments: {x-max-length: 2}}]")
+	options := Options{Passwords: map[string]string{"app": "new"}}
 	results, err := state.Apply(t.Context(), desired, options)
-	require.ErrorContains(t, err, "nothing but passwords was changed:")
+	require.ErrorContains(t, err, "only passwords were changed:")
 	require.Len(t, results, 1)
 	assert.Equal(t, Updated, results[0].Done)
-	assert.Equal(t, []string{"PUT users/app", remembers}, b.changes)
+	assert.Equal(t, []string{"PUT users/app", saveOwnedRequest}, b.changes)
 
 	id := definitions.ID{Kind: definitions.User, Name: "app"}
 	want, _ := desired.Find(id)
-	hash, hashing := (&run{state: state, options: options, hashes: map[string]string{}}).hash(
+	hash, algorithm := (&applier{state: state, options: options, hashes: map[string]string{}}).passwordHash(
 		definitions.Change{ID: id, Want: want})
-	assert.True(t, definitions.Verify(hash, hashing, "new"), "RabbitMQ may be set to hash in another way")
+	assert.True(t, definitions.Verify(hash, algorithm, "new"),
+		"the algorithm must be explicit, because RabbitMQ's default may differ")
 	assert.NotEmpty(t, state.Owned[id])
 }
 
-// TestWhatCannotChangeShowsTheWay has a queue of another type than the file says.
-func TestWhatCannotChangeShowsTheWay(t *testing.T) {
-	refusal := func(there string) string {
+// The existing queue has a different type than the file specifies.
+func TestUnchangeableErrorExplainsTheRemedy(t *testing.T) {
+	refusal := func(existingType string) string {
 		const file = "vhosts: [{name: shop}]\nqueues: [{name: orders, vhost: shop, type: "
-		plan := definitions.Diff(parse(t, file+"quorum}]"), parse(t, file+there+"}]"), nil, nil)
+		plan := definitions.Diff(parse(t, file+"quorum}]"), parse(t, file+existingType+"}]"), nil, nil)
 		return (&UnchangeableError{plan.Of(definitions.Refuse)[0], "prod"}).Error()
 	}
-	assert.Contains(t, refusal("classic"), "or call it orders-2 in the file, also in its bindings, and move "+
-		"the messages before you declare again:\n    warren move-queue orders orders-2 --vhost shop --stack prod")
+	assert.Contains(t, refusal("classic"),
+		"or rename it to orders-2 in the file, including in its bindings, and move "+
+			"the messages before you declare it again:\n    warren move-queue orders orders-2 --vhost shop --stack "+
+			"prod")
 	assert.Contains(t, refusal("stream"), "declare a stream with another name")
 	assert.NotContains(t, refusal("stream"), "move-queue")
 }

@@ -23,38 +23,41 @@ import (
 	"warren/topology"
 )
 
-// broker is a node as far as changes need one. Its queues say over AMQP that they are empty and unused.
-type broker struct {
-	// answers are those to GET, by path. Everything else is not found.
-	answers map[string]string
-	// refuses lets it answer 401 to GET.
-	refuses bool
-	// withoutStatistics is for how many requests by GET it has no statistics of itself.
+// fakeBroker simulates as much of a node as is needed to apply changes. Over AMQP, it reports every queue
+// as empty and unused.
+type fakeBroker struct {
+	// responses contains the response bodies for GET requests, by path. Other paths return 404.
+	responses map[string]string
+	// unauthorized makes every GET request return 401.
+	unauthorized bool
+	// withoutStatistics is the number of initial GET requests during which the node has no statistics yet.
 	withoutStatistics int32
-	// before is called before a change is answered, if it is set. It returns the status.
-	before func(r *http.Request, change string) int
-	// reason is what refusals say.
+	// onChange, if set, is called for every request other than GET. It returns the response status.
+	onChange func(r *http.Request, change string) int
+	// reason is included in the response to every change, if it is set.
 	reason string
 
-	// asked counts the requests by GET.
-	asked atomic.Int32
-	mutex sync.Mutex // guards changes
-	// changes are the requests other than GET.
+	// getCount is the number of GET requests received.
+	getCount atomic.Int32
+	mutex    sync.Mutex // guards changes
+	// changes records the requests other than GET.
 	changes []string
 }
 
-func (b *broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (b *fakeBroker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := strings.TrimPrefix(r.URL.EscapedPath(), "/api/")
 	if r.Method == http.MethodGet {
-		answer, there := b.answers[path]
-		if b.asked.Add(1) <= b.withoutStatistics && strings.HasPrefix(path, "nodes/") {
-			if answer = "[]"; strings.Contains(r.URL.Query().Get("columns"), "name") {
+		answer, exists := b.responses[path]
+		count := b.getCount.Add(1)
+		if count <= b.withoutStatistics && strings.HasPrefix(path, "nodes/") {
+			answer = "[]"
+			if strings.Contains(r.URL.Query().Get("columns"), "name") {
 				answer = `{"name": "rabbit@rabbit1"}`
 			}
 		}
-		if b.refuses {
+		if b.unauthorized {
 			w.WriteHeader(http.StatusUnauthorized)
-		} else if !there {
+		} else if !exists {
 			w.WriteHeader(http.StatusNotFound)
 		}
 		_, _ = io.WriteString(w, answer)
@@ -67,23 +70,24 @@ func (b *broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.mutex.Lock()
 	b.changes = append(b.changes, change)
 	b.mutex.Unlock()
-	_, _ = io.Copy(io.Discard, r.Body) // only then the server notices that a client gives up
-	if b.before != nil {
-		w.WriteHeader(b.before(r, change))
+	// The server notices a canceled request only after it has read the body.
+	_, _ = io.Copy(io.Discard, r.Body)
+	if b.onChange != nil {
+		w.WriteHeader(b.onChange(r, change))
 	}
 	if b.reason != "" {
 		_ = json.NewEncoder(w).Encode(map[string]string{"reason": b.reason})
 	}
 }
 
-// state returns what a cluster of that node has, and of others if there are any.
-func (b *broker) state(t *testing.T, actual *definitions.Application, others ...*broker) *State {
+// state starts b and the other brokers, and returns a State for the cluster that they form.
+func (b *fakeBroker) state(t *testing.T, actual *definitions.Application, others ...*fakeBroker) *State {
 	t.Helper()
 	outputs := topology.Outputs{
 		Username: "admin", Password: "secret", AMQPURLs: []string{serveAMQP(t)},
 		RabbitMQSeries: topology.NewestSeries.String(),
 	}
-	for i, node := range append([]*broker{b}, others...) {
+	for i, node := range append([]*fakeBroker{b}, others...) {
 		server := httptest.NewServer(node)
 		t.Cleanup(server.Close)
 		address, err := url.Parse(server.URL)
@@ -101,8 +105,9 @@ func (b *broker) state(t *testing.T, actual *definitions.Application, others ...
 	return &State{Actual: actual, cluster: c, node: outputs.Nodes[0]}
 }
 
-// answers are AMQP's answers to the methods that asking a queue needs. Both begin with class and method.
-var answers = map[string]string{
+// amqpReplies maps the AMQP methods that are needed to inspect a queue to their replies. Keys and values
+// both start with the class ID and the method ID.
+var amqpReplies = map[string]string{
 	"\x00\x0a\x00\x0b": "\x00\x0a\x00\x1e\x07\xff\x00\x02\x00\x00\x00\x00",           // start-ok: tune
 	"\x00\x0a\x00\x28": "\x00\x0a\x00\x29\x00",                                       // connection.open
 	"\x00\x0a\x00\x32": "\x00\x0a\x00\x33",                                           // connection.close
@@ -111,7 +116,7 @@ var answers = map[string]string{
 	"\x00\x32\x00\x0a": "\x00\x32\x00\x0b\x01q\x00\x00\x00\x00" + "\x00\x00\x00\x00", // queue.declare
 }
 
-// serveAMQP answers clients until the test ends, and returns its address.
+// serveAMQP runs a minimal AMQP server until the test ends, and returns its URL.
 func serveAMQP(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -123,13 +128,13 @@ func serveAMQP(t *testing.T) string {
 			if err != nil {
 				return
 			}
-			go answerAMQP(client)
+			go handleAMQP(client)
 		}
 	}()
 	return "amqp://" + listener.Addr().String()
 }
 
-func answerAMQP(client net.Conn) {
+func handleAMQP(client net.Conn) {
 	defer client.Close()
 	in := bufio.NewReader(client)
 	send := func(channel []byte, method string) {
@@ -142,7 +147,7 @@ func answerAMQP(client net.Conn) {
 	}
 	send([]byte{0, 0}, "\x00\x0a\x00\x0a\x00\x09\x00\x00\x00\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x05en_US")
 	for {
-		head := make([]byte, 7) // kind, channel and size of a frame
+		head := make([]byte, 7) // the frame's type, channel and size
 		if _, err := io.ReadFull(in, head); err != nil {
 			return
 		}
@@ -150,7 +155,7 @@ func answerAMQP(client net.Conn) {
 		if _, err := io.ReadFull(in, payload); err != nil {
 			return
 		}
-		if answer := answers[string(payload[:min(4, len(payload))])]; answer != "" {
+		if answer := amqpReplies[string(payload[:min(4, len(payload))])]; answer != "" {
 			send(head[1:3], answer)
 		}
 	}

@@ -24,15 +24,18 @@ import (
 	"warren/test/livetest"
 )
 
-// passwords are those of the users of the large application.
+// passwords contains the passwords of the users in largeDefinitions.
 var passwords = map[string]string{"u0": "pass-0", "u1": "pass-1", "u2": "pass-2", "u3": "pass-3",
 	"u4": "pass-4"}
 
-const vhosts, queues = 3, 200
+const (
+	vhosts = 3
+	queues = 200
+)
 
-// large is an application of three virtual hosts, five users, 200 queues, policies, a federation upstream and
-// a shovel.
-func large() string {
+// largeDefinitions returns a definitions file with three virtual hosts, five users, 200 queues, policies, a
+// federation upstream and a shovel.
+func largeDefinitions() string {
 	var b strings.Builder
 	section := func(name string) { fmt.Fprintf(&b, "%s:\n", name) }
 	entry := func(format string, args ...any) { fmt.Fprintf(&b, "  - {"+format+"}\n", args...) }
@@ -107,15 +110,18 @@ func enablePlugins(t *testing.T, c *cluster.Cluster) {
 	require.NoError(t, wait.Within(t.Context(), time.Minute, time.Second, "the plugins",
 		func(ctx context.Context) error {
 			state, err := live.Read(ctx, c)
-			if err == nil && !strings.Contains(strings.Join(state.Plugins, " "), "rabbitmq_shovel") {
-				err = errors.New("the statistics do not show them yet")
+			if err != nil {
+				return err
 			}
-			return err
+			if !strings.Contains(strings.Join(state.Plugins, " "), "rabbitmq_shovel") {
+				return errors.New("the node's statistics do not list the plugins yet")
+			}
+			return nil
 		}))
 }
 
-// look asks the cluster what it has, and parses a file for it.
-func look(t *testing.T, c *cluster.Cluster, file string) (*live.State, *definitions.Application) {
+// readAndParse reads the cluster's state, and parses a definitions file for that cluster.
+func readAndParse(t *testing.T, c *cluster.Cluster, file string) (*live.State, *definitions.Application) {
 	t.Helper()
 	state, err := live.Read(t.Context(), c)
 	require.NoError(t, err)
@@ -126,13 +132,13 @@ func look(t *testing.T, c *cluster.Cluster, file string) (*live.State, *definiti
 	return state, app
 }
 
-// apply declares a file, and counts what became of its things.
+// apply declares a file and returns the number of definitions with each outcome.
 func apply(
 	t *testing.T, c *cluster.Cluster, file string, options live.Options,
 ) (map[live.Outcome]int, error) {
 	t.Helper()
 	options.Passwords = passwords
-	state, app := look(t, c, file)
+	state, app := readAndParse(t, c, file)
 	results, err := state.Apply(t.Context(), app, options)
 	count := map[live.Outcome]int{}
 	for _, r := range results {
@@ -144,30 +150,33 @@ func apply(
 	return count, err
 }
 
-// plan is what is to be done to declare a file.
+// plan returns the changes that are needed to declare a file.
 func plan(t *testing.T, c *cluster.Cluster, file string) definitions.Plan {
 	t.Helper()
-	state, app := look(t, c, file)
+	state, app := readAndParse(t, c, file)
 	return definitions.Diff(app, state.Actual, state.Owned, passwords)
 }
 
-func ask(t *testing.T, c *cluster.Cluster, request func(*rabbithole.Client) (*http.Response, error)) {
+func callAPI(t *testing.T, c *cluster.Cluster, request func(*rabbithole.Client) (*http.Response, error)) {
 	t.Helper()
 	require.NoError(t, livetest.Ask(t.Context(), c, request))
 }
 
-// login opens a user's connection to a virtual host.
+// login connects to a virtual host as the given user.
 func login(c *cluster.Cluster, user, password, vhost string) (*amqp.Connection, error) {
 	u, err := url.Parse(c.Outputs().AMQPURL)
 	if err != nil {
 		return nil, err
 	}
-	u.User, u.Path, u.RawPath = url.UserPassword(user, password), "/"+vhost, "/"+url.PathEscape(vhost)
+	u.User = url.UserPassword(user, password)
+	u.Path = "/" + vhost
+	u.RawPath = "/" + url.PathEscape(vhost)
 	return amqp.Dial(u.String())
 }
 
-// getsIn waits until a user can log in: nodes learn of users one after the other.
-func getsIn(t *testing.T, c *cluster.Cluster, user, password, vhost string) {
+// requireLogin waits until a user can log in. It retries because a new user does not reach all nodes at
+// once.
+func requireLogin(t *testing.T, c *cluster.Cluster, user, password, vhost string) {
 	t.Helper()
 	require.NoError(t, wait.Within(t.Context(), time.Minute, time.Second, "a login",
 		func(context.Context) error {
@@ -179,14 +188,14 @@ func getsIn(t *testing.T, c *cluster.Cluster, user, password, vhost string) {
 		}))
 }
 
-// staysOut waits until a user is refused.
-func staysOut(t *testing.T, c *cluster.Cluster, user, password, vhost string) {
+// requireLoginRefused waits until a user's login is refused.
+func requireLoginRefused(t *testing.T, c *cluster.Cluster, user, password, vhost string) {
 	t.Helper()
 	require.NoError(t, wait.Within(t.Context(), time.Minute, time.Second, "a refusal",
 		func(context.Context) error {
 			connection, err := login(c, user, password, vhost)
 			if err == nil {
-				return errors.Join(errors.New("it got in"), connection.Close())
+				return errors.Join(errors.New("the login succeeded"), connection.Close())
 			}
 			return nil
 		}))
@@ -195,45 +204,45 @@ func staysOut(t *testing.T, c *cluster.Cluster, user, password, vhost string) {
 func TestLargeApplication(t *testing.T) {
 	c := livetest.Open(t)
 	enablePlugins(t, c)
-	pruneAll(t, c) // the deployment has declared the stack's application
-	t.Cleanup(func() { emptyAll(c) })
-	file := large()
+	pruneAll(t, c) // Remove the definitions that the deployment declared.
+	t.Cleanup(func() { deleteTestDefinitions(c) })
+	file := largeDefinitions()
 
 	start := time.Now()
 	count, err := apply(t, c, file, live.Options{})
 	require.NoError(t, err)
-	_, app := look(t, c, file)
+	_, app := readAndParse(t, c, file)
 	assert.Equal(t, map[live.Outcome]int{live.Created: len(app.Items)}, count)
-	t.Logf("%d things declared in %.1f s", len(app.Items), time.Since(start).Seconds())
+	t.Logf("%d definitions declared in %.1f s", len(app.Items), time.Since(start).Seconds())
 	start = time.Now()
 	count, err = apply(t, c, file, live.Options{})
 	require.NoError(t, err)
 	assert.Equal(t, map[live.Outcome]int{live.Present: len(app.Items)}, count,
 		"declaring is idempotent")
-	t.Logf("found to be there in %.1f s", time.Since(start).Seconds())
+	t.Logf("declared a second time in %.1f s", time.Since(start).Seconds())
 
-	getsIn(t, c, "u3", "pass-3", "v2")
-	staysOut(t, c, "u3", "pass-3", "/") // where the user has no rights
+	requireLogin(t, c, "u3", "pass-3", "v2")
+	requireLoginRefused(t, c, "u3", "pass-3", "/") // The user has no permissions in this virtual host.
 
-	t.Run("drift", func(t *testing.T) { drift(t, c, file) })
-	t.Run("refused", func(t *testing.T) { refuse(t, c, file) })
-	t.Run("pruned", func(t *testing.T) { prune(t, c, file) })
-	t.Run("exported and restored", func(t *testing.T) { exportAndRestore(t, c, file) })
+	t.Run("drift", func(t *testing.T) { testDrift(t, c, file) })
+	t.Run("refused", func(t *testing.T) { testRefusedChange(t, c, file) })
+	t.Run("pruned", func(t *testing.T) { testPrune(t, c, file) })
+	t.Run("exported and restored", func(t *testing.T) { testExportAndRestore(t, c, file) })
 }
 
-// drift changes by hand what an operator may change, and declares again.
-func drift(t *testing.T, c *cluster.Cluster, file string) {
-	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteQueue("v2", "q002") })
-	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+// testDrift makes manual changes of the kind that an operator might make, and then declares the file again.
+func testDrift(t *testing.T, c *cluster.Cluster, file string) {
+	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteQueue("v2", "q002") })
+	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.PutPolicy("v1", "expire", rabbithole.Policy{Pattern: "^q", ApplyTo: "classic_queues",
 			Definition: rabbithole.PolicyDefinition{"message-ttl": 5000000}, Priority: 2})
 	})
-	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.PutUser("u1",
 			rabbithole.UserSettings{Password: "by hand", Tags: rabbithole.UserTags{"monitoring"}})
 	})
-	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteUser("u2") })
-	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteUser("u2") })
+	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareQueue("v0", "theirs", rabbithole.QueueSettings{Durable: true})
 	})
 
@@ -245,32 +254,33 @@ func drift(t *testing.T, c *cluster.Cluster, file string) {
 	assert.Equal(t, definitions.Update, verbs["policy expire in vhost v1"])
 	assert.Equal(t, definitions.Restore, verbs["user u1"])
 	assert.Equal(t, definitions.Restore, verbs["user u2"])
-	assert.NotContains(t, verbs, "queue theirs in vhost v0", "nobody named it")
+	assert.NotContains(t, verbs, "queue theirs in vhost v0", "the queue was never in the file")
 
 	count, err := apply(t, c, file, live.Options{})
 	require.NoError(t, err)
-	// The two users, and the limits and the three rights of the one that is gone.
+	// The skipped definitions are the two users, plus the limits and the three permissions of the deleted
+	// user.
 	assert.Equal(t, 6, count[live.Skipped])
-	getsIn(t, c, "u1", "by hand", "v0") // what somebody set by hand stays
-	staysOut(t, c, "u2", "pass-2", "v0")
+	requireLogin(t, c, "u1", "by hand", "v0") // A manually set password is kept.
+	requireLoginRefused(t, c, "u2", "pass-2", "v0")
 
 	_, err = apply(t, c, file, live.Options{RestoreUsers: true})
 	require.NoError(t, err)
-	getsIn(t, c, "u1", "pass-1", "v0")
-	getsIn(t, c, "u2", "pass-2", "v0")
+	requireLogin(t, c, "u1", "pass-1", "v0")
+	requireLogin(t, c, "u2", "pass-2", "v0")
 	assert.Empty(t, plan(t, c, file).Changes)
 
-	// Another password of the stack's is given to the user, while nothing else changes.
+	// When the stack's password for a user changes, only that user is updated.
 	passwords["u1"] = "rotated"
 	count, err = apply(t, c, file, live.Options{})
 	require.NoError(t, err)
 	assert.Equal(t, 1, count[live.Updated])
-	getsIn(t, c, "u1", "rotated", "v0")
-	staysOut(t, c, "u1", "pass-1", "v0")
+	requireLogin(t, c, "u1", "rotated", "v0")
+	requireLoginRefused(t, c, "u1", "pass-1", "v0")
 }
 
-// refuse wants another type of a queue.
-func refuse(t *testing.T, c *cluster.Cluster, file string) {
+// testRefusedChange tries to change the type of a queue.
+func testRefusedChange(t *testing.T, c *cluster.Cluster, file string) {
 	other := strings.Replace(file, "name: q005, vhost: v2, arguments: {x-queue-type: classic",
 		"name: q005, vhost: v2, arguments: {x-queue-type: quorum", 1)
 	other = strings.Replace(other, "max-queues: 1002", "max-queues: 2002", 1)
@@ -278,19 +288,19 @@ func refuse(t *testing.T, c *cluster.Cluster, file string) {
 	var unchangeable *live.UnchangeableError
 	require.ErrorAs(t, err, &unchangeable)
 	require.ErrorContains(t, err, "nothing was changed")
-	require.ErrorContains(t, err, `x-queue-type is "classic", the file says "quorum"`)
-	assert.Empty(t, plan(t, c, file).Changes, "not even what could be changed was")
+	require.ErrorContains(t, err, `x-queue-type is "classic", but the file specifies "quorum"`)
+	assert.Empty(t, plan(t, c, file).Changes, "the valid changes must not be applied either")
 }
 
-// prune declares less, while a queue that goes holds messages and another has a consumer.
-func prune(t *testing.T, c *cluster.Cluster, file string) {
+// testPrune removes three queues from the file, of which one contains a message and another has a consumer.
+func testPrune(t *testing.T, c *cluster.Cluster, file string) {
 	var kept []string
 	for line := range strings.Lines(file) {
-		gone := false
+		removed := false
 		for _, name := range []string{"q003", "q010", "q016"} {
-			gone = gone || strings.Contains(line, name)
+			removed = removed || strings.Contains(line, name)
 		}
-		if !gone && !strings.Contains(line, "user: u0, vhost: v0, exchange: amq.topic") {
+		if !removed && !strings.Contains(line, "user: u0, vhost: v0, exchange: amq.topic") {
 			kept = append(kept, line)
 		}
 	}
@@ -318,11 +328,11 @@ func prune(t *testing.T, c *cluster.Cluster, file string) {
 	count, err := apply(t, c, smaller, live.Options{})
 	require.NoError(t, err)
 	assert.Equal(t, 7, count[live.Skipped],
-		"without --prune nothing goes: three queues, their bindings, a right")
+		"without --prune, three queues, their bindings and a topic permission must be skipped")
 
 	_, err = apply(t, c, smaller, live.Options{Prune: true})
-	require.ErrorContains(t, err, "queue q003 in vhost v0 is not removed: it holds 1 message")
-	require.ErrorContains(t, err, "queue q010 in vhost v1 is not removed: it has 1 consumer")
+	require.ErrorContains(t, err, "queue q003 in vhost v0 cannot be removed: it contains 1 message")
+	require.ErrorContains(t, err, "queue q010 in vhost v1 cannot be removed: it has 1 consumer")
 	assert.NotContains(t, err.Error(), "q016")
 	assert.Len(t, plan(t, c, smaller).Of(definitions.Remove), 7, "nothing was removed")
 
@@ -335,24 +345,26 @@ func prune(t *testing.T, c *cluster.Cluster, file string) {
 			return err
 		}))
 	assert.Equal(t, 7, count[live.Removed])
-	state, _ := look(t, c, "")
-	_, there := state.Actual.Find(definitions.ID{Kind: definitions.Queue, VHost: "v0", Name: "theirs"})
-	assert.True(t, there, "what the file never named is not touched")
-	_, there = state.Actual.Find(
+	state, _ := readAndParse(t, c, "")
+	_, exists := state.Actual.Find(definitions.ID{Kind: definitions.Queue, VHost: "v0", Name: "theirs"})
+	assert.True(t, exists, "a queue that was never in the file must be kept")
+	_, exists = state.Actual.Find(
 		definitions.ID{Kind: definitions.TopicPermission, VHost: "v0", Name: "u0 on e0"})
-	assert.True(t, there, "the user's other topic permission stays")
+	assert.True(t, exists, "the user's other topic permission must be kept")
 
-	// A virtual host with something of somebody else's is not removed with it.
+	// A virtual host is not removed while it contains a queue that was never in the file.
 	_, err = apply(t, c, "users: []", live.Options{Prune: true})
-	require.ErrorContains(t, err, "vhost v0 is not removed: it has 1 queue that the files never named")
+	require.ErrorContains(t, err,
+		"vhost v0 cannot be removed: it has 1 queue not declared by the definitions files")
 	_, err = apply(t, c, file, live.Options{})
 	require.NoError(t, err)
 }
 
-// exportAndRestore takes everything away and brings it back.
-func exportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
-	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteQueue("v0", "theirs") })
-	state, _ := look(t, c, "")
+// testExportAndRestore exports the definitions, removes them all, and declares the export.
+func testExportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
+	callAPI(t, c,
+		func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteQueue("v0", "theirs") })
+	state, _ := readAndParse(t, c, "")
 	exported, err := state.Export()
 	require.NoError(t, err)
 	for _, secret := range append([]string{"password", "hash", c.Outputs().Username}, "pass-3") {
@@ -362,28 +374,29 @@ func exportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 
 	_, err = apply(t, c, string(exported), live.Options{})
 	require.NoError(t, err)
-	again, restored := look(t, c, string(exported))
-	assert.Empty(t, again.Foreign(restored), "a restore can be run again")
-	text, err := again.Export()
+	restoredState, restored := readAndParse(t, c, string(exported))
+	assert.Empty(t, restoredState.Foreign(restored), "it must be possible to repeat a restore")
+	text, err := restoredState.Export()
 	require.NoError(t, err)
 	assert.Equal(t, string(exported), string(text))
 	assert.Len(t, plan(t, c, file).Changes, 0)
 }
 
-// pruneAll removes all that files have declared, which must leave an empty cluster.
+// pruneAll removes every definition that was declared from a file, and checks that the cluster is then
+// empty.
 func pruneAll(t *testing.T, c *cluster.Cluster) {
 	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "an empty cluster",
 		func(context.Context) error {
 			_, err := apply(t, c, "users: []", live.Options{Prune: true})
 			return err
 		}))
-	empty, _ := look(t, c, "")
+	empty, _ := readAndParse(t, c, "")
 	require.Empty(t, empty.Foreign(&definitions.Application{}))
 	assert.Empty(t, empty.Owned)
 }
 
-// emptyAll removes what the test declared, whatever state it is in.
-func emptyAll(c *cluster.Cluster) {
+// deleteTestDefinitions deletes everything that the test declared, without any safety checks.
+func deleteTestDefinitions(c *cluster.Cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	for v := range vhosts {
@@ -403,9 +416,9 @@ func emptyAll(c *cluster.Cluster) {
 	}
 }
 
-// TestNobodyIsGuest makes sure that RabbitMQ's well-known default user does not exist.
-func TestNobodyIsGuest(t *testing.T) {
-	state, _ := look(t, livetest.Open(t), "")
+// RabbitMQ's well-known default user must not exist.
+func TestGuestUserDoesNotExist(t *testing.T) {
+	state, _ := readAndParse(t, livetest.Open(t), "")
 	for _, user := range state.Actual.Of(definitions.User) {
 		assert.NotEqual(t, "guest", user.Name)
 	}

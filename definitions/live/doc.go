@@ -1,4 +1,4 @@
 // Package live works with the definitions of a running cluster. It reads and exports them, declares an
-// application after a temporary node has validated it, and prunes what the application's files no longer
-// contain. Package definitions decides what differs.
+// application after the trial node has validated it, and prunes definitions that are no longer in the
+// application's files. Package definitions computes the differences.
 package live

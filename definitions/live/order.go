@@ -7,63 +7,66 @@ import (
 	"warren/definitions"
 )
 
-// inOrder groups changes by when they are made, so that messages are safe at any moment between them. Changes
-// of one group may be made at the same time. Things are removed in the opposite order. item returns what a
-// change is about.
+// groupInSafeOrder sorts changes into groups, such that no messages are lost at any point between two
+// groups. The changes within a group may be applied concurrently. Removals use the reverse order. The item
+// function returns the definition that a change applies to.
 //
-// Kinds follow each other as in definitions.Kinds. A shovel would create its queues with properties of its
-// own, so it comes last. A policy for some queues comes before one of a lower priority for more, whose limits
-// would apply to them. A binding to an exchange comes after those that lead on from there: RabbitMQ passes a
-// message to an alternate exchange only if no binding matches.
-func inOrder(
+// Kinds follow the order of [definitions.Kinds], with these refinements:
+//
+//   - Shovels come last, because a shovel would otherwise create its queues with its own properties.
+//   - Policies are sorted by descending priority. Otherwise the limits of a broad policy would briefly apply
+//     to queues that a more specific policy covers.
+//   - A binding to an exchange comes after the bindings from that exchange, because RabbitMQ passes a message
+//     to an alternate exchange only if no binding matches.
+func groupInSafeOrder(
 	changes []definitions.Change, item func(definitions.Change) definitions.Item,
 ) [][]definitions.Change {
-	onward := map[string][]string{} // from an exchange to others
+	destinations := map[string][]string{} // destination exchanges, by source exchange
 	for _, change := range changes {
-		if from, to := exchangesOf(item(change)); to != "" {
-			onward[from] = append(onward[from], to)
+		if from, to := boundExchanges(item(change)); to != "" {
+			destinations[from] = append(destinations[from], to)
 		}
 	}
-	ahead := lengths(onward, len(onward))
+	chainLength := chainLengths(destinations, len(destinations))
 	groups := map[[2]int][]definitions.Change{}
 	for _, change := range changes {
 		i := item(change)
-		place := [2]int{slices.Index(definitions.Kinds, i.Kind)}
-		_, to := exchangesOf(i)
+		rank := [2]int{slices.Index(definitions.Kinds, i.Kind)}
+		_, to := boundExchanges(i)
 		switch {
 		case i.Kind == definitions.Parameter && i.Text("component") == "shovel":
-			place[0] = len(definitions.Kinds)
+			rank[0] = len(definitions.Kinds)
 		case i.Kind == definitions.Policy || i.Kind == definitions.OperatorPolicy:
-			place[1] = -int(i.Priority())
+			rank[1] = -int(i.Priority())
 		case to != "":
-			place[1] = 1 + ahead[to]
+			rank[1] = 1 + chainLength[to]
 		}
-		groups[place] = append(groups[place], change)
+		groups[rank] = append(groups[rank], change)
 	}
+	compareRanks := func(a, b [2]int) int { return slices.Compare(a[:], b[:]) }
 	var ordered [][]definitions.Change
-	for _, place := range slices.SortedFunc(maps.Keys(groups), func(a, b [2]int) int {
-		return slices.Compare(a[:], b[:])
-	}) {
-		ordered = append(ordered, groups[place])
+	for _, rank := range slices.SortedFunc(maps.Keys(groups), compareRanks) {
+		ordered = append(ordered, groups[rank])
 	}
 	return ordered
 }
 
-// exchangesOf are the two exchanges that a binding joins; empty for anything else.
-func exchangesOf(i definitions.Item) (from, to string) {
+// boundExchanges returns the source and the destination of an exchange-to-exchange binding. It returns
+// empty strings for any other item.
+func boundExchanges(i definitions.Item) (from, to string) {
 	if i.Kind != definitions.Binding || i.Text("destination_type") != "exchange" {
 		return "", ""
 	}
 	return i.VHost + "/" + i.Text("source"), i.VHost + "/" + i.Text("destination")
 }
 
-// lengths are how many bindings lead on from each exchange, one after the other. Bindings may go in a circle,
-// so at most so many count.
-func lengths(onward map[string][]string, most int) map[string]int {
+// chainLengths returns, for each exchange, the length of the longest chain of bindings that starts there.
+// Bindings can form cycles, so the length is capped at limit.
+func chainLengths(destinations map[string][]string, limit int) map[string]int {
 	longest := map[string]int{}
-	for range most {
+	for range limit {
 		next := map[string]int{}
-		for from, exchanges := range onward {
+		for from, exchanges := range destinations {
 			for _, to := range exchanges {
 				next[from] = max(next[from], 1+longest[to])
 			}

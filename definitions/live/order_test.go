@@ -9,7 +9,8 @@ import (
 	"warren/definitions"
 )
 
-// TestChangesComeInASafeOrder because messages flow, and a declaration may end between any two changes.
+// The order matters because messages keep flowing, and a declaration can be interrupted between any two
+// changes.
 func TestChangesComeInASafeOrder(t *testing.T) {
 	app := parse(t, `
 exchanges: [{name: in, type: topic}, {name: middle, type: topic}, {name: out, type: topic}]
@@ -32,7 +33,8 @@ parameters:
 		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
 	}
 	var order [][]string
-	for _, group := range inOrder(changes, func(c definitions.Change) definitions.Item { return c.Want }) {
+	for _,
+	group := range groupInSafeOrder(changes, func(c definitions.Change) definitions.Item { return c.Want }) {
 		var names []string
 		for _, change := range group {
 			names = append(names, string(change.Kind)+" "+change.Name)
@@ -48,18 +50,17 @@ parameters:
 	}, order)
 }
 
-func TestBindingsMayGoInACircle(t *testing.T) {
-	assert.Equal(t, 3, lengths(map[string][]string{"a": {"b"}, "b": {"a"}}, 3)["a"])
+func TestBindingsMayFormACycle(t *testing.T) {
+	assert.Equal(t, 3, chainLengths(map[string][]string{"a": {"b"}, "b": {"a"}}, 3)["a"])
 }
 
-// TestManyBindingsBetweenExchangesAreOrderedAtOnce because there are more ways through them than can be
-// followed.
-func TestManyBindingsBetweenExchangesAreOrderedAtOnce(t *testing.T) {
-	onward := map[string][]string{}
+// Fifty fully connected exchanges have far too many paths to enumerate.
+func TestDenselyBoundExchangesAreOrderedQuickly(t *testing.T) {
+	destinations := map[string][]string{}
 	for from := range 50 {
 		for to := range 50 {
-			onward[strconv.Itoa(from)] = append(onward[strconv.Itoa(from)], strconv.Itoa(to))
+			destinations[strconv.Itoa(from)] = append(destinations[strconv.Itoa(from)], strconv.Itoa(to))
 		}
 	}
-	assert.Equal(t, 50, lengths(onward, 50)["0"])
+	assert.Equal(t, 50, chainLengths(destinations, 50)["0"])
 }

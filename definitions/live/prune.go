@@ -18,78 +18,84 @@ import (
 	"warren/topology"
 )
 
-// inUseError says that something is not to be removed, and why.
+// inUseError explains why a definition cannot be removed.
 type inUseError struct {
 	ID definitions.ID
-	// Why has at least one reason.
-	Why []string
+	// Reasons contains at least one reason.
+	Reasons []string
 }
 
 func (e *inUseError) Error() string {
-	return fmt.Sprintf("%s is not removed: it %s", e.ID, strings.Join(e.Why, ", and "))
+	return fmt.Sprintf("%s cannot be removed: it %s", e.ID, strings.Join(e.Reasons, ", and "))
 }
 
-// uses returns an *inUseError for each thing whose removal would lose messages, take a queue from its
-// consumers, or take along what the files never named. going has all that is removed.
-func (s *State) uses(
-	ctx context.Context, removals []definitions.Change, going map[definitions.ID]bool,
+// findInUse returns an *inUseError for each removal that would lose messages, take a queue away from its
+// consumers, or also delete a definition that was never in the files. The removing set contains all
+// definitions that are being removed.
+func (s *State) findInUse(
+	ctx context.Context, removals []definitions.Change, removing map[definitions.ID]bool,
 ) ([]error, error) {
 	var refusals []error
-	live := queueInspector{state: s}
-	defer live.close()
+	inspector := queueInspector{state: s}
+	defer inspector.close()
 	for _, removal := range removals {
-		var why []string
+		var reasons []string
 		var err error
 		switch removal.Kind {
 		case definitions.Queue:
-			why, err = s.usesOfQueue(ctx, &live, removal.ID, s.shovelsFrom(removal.ID, going))
+			reasons, err = s.usesOfQueue(ctx, &inspector, removal.ID, s.countRemovedShovels(removal.ID, removing))
 		case definitions.Exchange:
-			why, err = s.usesOfExchange(ctx, removal.ID, going)
+			reasons, err = s.usesOfExchange(ctx, removal.ID, removing)
 		case definitions.VHost:
-			why, err = s.usesOfVHost(ctx, removal.ID, going)
+			reasons, err = s.usesOfVHost(ctx, removal.ID, removing)
 		}
 		if err != nil {
 			return nil, err
 		}
-		if len(why) > 0 {
-			refusals = append(refusals, &inUseError{removal.ID, why})
+		if len(reasons) > 0 {
+			refusals = append(refusals, &inUseError{removal.ID, reasons})
 		}
 	}
 	return refusals, nil
 }
 
-// statisticsDelay is how long RabbitMQ's statistics can still show a consumer that has left.
+// statisticsDelay is how long RabbitMQ's statistics can still show a consumer that has disconnected.
 const statisticsDelay = 20 * time.Second
 
-// stillUnused looks into a queue again right before it is deleted. Much may have happened since the first
-// look. The shovels that went before the queue may need a moment to leave it.
-func (s *State) stillUnused(ctx context.Context, queue definitions.ID, going map[definitions.ID]bool) error {
-	look := func(ctx context.Context) error {
-		refusals, err := s.uses(ctx, []definitions.Change{{ID: queue}}, nil)
+// checkStillUnused inspects a queue again immediately before it is deleted, because it may have changed
+// since the first check. If shovels that consumed from the queue were just removed, it waits for them to
+// disconnect.
+func (s *State) checkStillUnused(
+	ctx context.Context, queue definitions.ID, removing map[definitions.ID]bool,
+) error {
+	check := func(ctx context.Context) error {
+		refusals, err := s.findInUse(ctx, []definitions.Change{{ID: queue}}, nil)
 		return errors.Join(append(refusals, err)...)
 	}
-	if s.shovelsFrom(queue, going) == 0 {
-		return look(ctx)
+	if s.countRemovedShovels(queue, removing) == 0 {
+		return check(ctx)
 	}
-	return wait.Within(ctx, statisticsDelay, time.Second, "shovels to leave "+queue.String(), look)
+	return wait.Within(ctx, statisticsDelay, time.Second, "shovels to disconnect from "+queue.String(), check)
 }
 
-// shovelsFrom counts the shovels that go and consume from a queue. They go before it.
-func (s *State) shovelsFrom(queue definitions.ID, going map[definitions.ID]bool) int {
+// countRemovedShovels returns the number of shovels that consume from a queue and are being removed.
+// Shovels are removed before queues.
+func (s *State) countRemovedShovels(queue definitions.ID, removing map[definitions.ID]bool) int {
 	n := 0
 	for _, parameter := range s.Actual.Of(definitions.Parameter) {
 		value, _ := parameter.Properties["value"].(map[string]any)
-		reads := definitions.Text(value["src-queue"]) == queue.Name && readsHere(value["src-uri"], queue.VHost)
-		if going[parameter.ID] && reads {
+		consumes := definitions.Text(value["src-queue"]) == queue.Name &&
+			isLocalSource(value["src-uri"], queue.VHost)
+		if removing[parameter.ID] && consumes {
 			n++
 		}
 	}
 	return n
 }
 
-// readsHere reports whether a shovel certainly reads from a virtual host of its own cluster. It picks any of
-// its addresses, and one with a host may be another cluster's.
-func readsHere(uri any, vhost string) bool {
+// isLocalSource reports whether a shovel is certain to read from the given virtual host of its own cluster.
+// A shovel can pick any of its URIs, and a URI with a host name may refer to another cluster.
+func isLocalSource(uri any, vhost string) bool {
 	addresses, isList := uri.([]any)
 	if !isList {
 		addresses = []any{uri}
@@ -99,18 +105,19 @@ func readsHere(uri any, vhost string) bool {
 		if err != nil || u.Host != "" {
 			return true
 		}
-		named := topology.DefaultVirtualHost
+		uriVHost := topology.DefaultVirtualHost
 		if u.Path != "" {
-			named = strings.TrimPrefix(u.Path, "/")
+			uriVHost = strings.TrimPrefix(u.Path, "/")
 		}
-		return named != vhost
+		return uriVHost != vhost
 	})
 }
 
-// usesOfQueue asks the queue itself, and the statistics, which also count what consumers hold. Consumers of
-// shovels that are removed too are not counted.
+// usesOfQueue returns the reasons why a queue cannot be removed. It queries both the queue itself and its
+// statistics, because only the statistics count unacknowledged messages. The given number of shovels is
+// subtracted from the consumer count.
 func (s *State) usesOfQueue(
-	ctx context.Context, live *queueInspector, id definitions.ID, shovels int,
+	ctx context.Context, inspector *queueInspector, id definitions.ID, shovels int,
 ) ([]string, error) {
 	var queue struct {
 		Type      string         `json:"type"`
@@ -118,86 +125,90 @@ func (s *State) usesOfQueue(
 		Messages  int            `json:"messages"`
 		Consumers int            `json:"consumers"`
 	}
-	queue.Messages = unknown // the answer leaves them out where there are no statistics
-	// Not with ?columns=: a queue without statistics yet would be answered as an empty list, not as an object.
-	there, err := s.Find(ctx, pathOf("queues", id.VHost, id.Name), &queue)
+	queue.Messages = unknown // The response omits this field if there are no statistics.
+	// Do not use ?columns= here. RabbitMQ would return an empty list instead of an object for a queue that has
+	// no statistics yet.
+	exists, err := s.Find(ctx, pathOf("queues", id.VHost, id.Name), &queue)
 	if err != nil {
-		return nil, fmt.Errorf("look into %s: %w", id, err)
+		return nil, fmt.Errorf("inspecting %s: %w", id, err)
 	}
-	if !there {
+	if !exists {
 		return nil, nil
 	}
-	// Without its leader, a replicated queue says that it is empty. RabbitMQ would then delete all its messages.
+	// A replicated queue without a leader appears to be empty. Deleting it would delete all of its messages.
 	if queue.Type != topology.ClassicQueue && (queue.Messages == unknown || !queue.State.Runs()) {
-		return []string{"may hold messages, which RabbitMQ can't count just now: try again in a few seconds, and " +
-			"run `warren doctor` if that does not help"}, nil
+		return []string{"may contain messages, which RabbitMQ cannot count at the moment: try again in a few " +
+			"seconds, and run `warren doctor` if the problem persists"}, nil
 	}
-	messages, consumers, err := live.inspect(ctx, id)
+	messages, consumers, err := inspector.inspect(ctx, id)
 	if err != nil {
-		return nil, fmt.Errorf("look into %s: %w", id, err) // what can't be seen is not taken for empty
+		return nil, fmt.Errorf("inspecting %s: %w", id, err) // Never assume that an unreadable queue is empty.
 	}
-	var why []string
-	if messages = max(messages, queue.Messages); messages > 0 {
-		why = append(why, "holds "+topology.Plural(messages, "message"))
+	var reasons []string
+	messages = max(messages, queue.Messages)
+	if messages > 0 {
+		reasons = append(reasons, "contains "+topology.Plural(messages, "message"))
 	}
-	if consumers = max(consumers, queue.Consumers) - shovels; consumers > 0 {
-		why = append(why, "has "+topology.Plural(consumers, "consumer"))
+	consumers = max(consumers, queue.Consumers) - shovels
+	if consumers > 0 {
+		reasons = append(reasons, "has "+topology.Plural(consumers, "consumer"))
 	}
-	return why, nil
+	return reasons, nil
 }
 
-// usesOfExchange finds bindings that the files never had. It asks for those that begin at the exchange: the
-// definitions leave out what leads to exclusive queues.
+// usesOfExchange reports the bindings of an exchange that are not being removed. It queries the bindings
+// from the exchange separately, because the exported definitions omit bindings to exclusive queues.
 func (s *State) usesOfExchange(
-	ctx context.Context, id definitions.ID, going map[definitions.ID]bool,
+	ctx context.Context, id definitions.ID, removing map[definitions.ID]bool,
 ) ([]string, error) {
-	var from []struct{}
+	var outgoing []struct{}
 	path := pathOf("exchanges", id.VHost, id.Name, "bindings", "source")
-	if err := s.Get(ctx, path, &from); err != nil {
-		return nil, fmt.Errorf("look into %s: %w", id, err)
+	if err := s.Get(ctx, path, &outgoing); err != nil {
+		return nil, fmt.Errorf("inspecting %s: %w", id, err)
 	}
-	others := len(from)
+	others := len(outgoing)
 	for _, binding := range s.Actual.Of(definitions.Binding) {
-		begins := binding.Text("source") == id.Name
-		leads := binding.Text("destination_type") == "exchange" &&
+		isSource := binding.Text("source") == id.Name
+		isDestination := binding.Text("destination_type") == "exchange" &&
 			binding.Text("destination") == id.Name
 		switch {
 		case binding.VHost != id.VHost:
-		case begins && going[binding.ID]:
+		case isSource && removing[binding.ID]:
 			others--
-		case !begins && leads && !going[binding.ID]:
+		case !isSource && isDestination && !removing[binding.ID]:
 			others++
 		}
 	}
 	if others <= 0 {
 		return nil, nil
 	}
-	return []string{"has " + topology.Plural(others, "binding") + " that the files never named"}, nil
+	return []string{"has " + topology.Plural(others, "binding") + " not declared by the definitions files"}, nil
 }
 
-// usesOfVHost finds what is in a virtual host and was never in the files. Exchanges that RabbitMQ has named,
-// and the rights of the administrator and of Warren's own users, go with the rest. Queues that RabbitMQ has
-// named do not: they may hold messages.
+// usesOfVHost reports the contents of a virtual host that were never in the files. Permissions, and
+// exchanges whose names RabbitMQ generated, do not prevent the removal. Server-named queues do prevent it,
+// because they may contain messages.
 func (s *State) usesOfVHost(
-	ctx context.Context, id definitions.ID, going map[definitions.ID]bool,
+	ctx context.Context, id definitions.ID, removing map[definitions.ID]bool,
 ) ([]string, error) {
-	var why []string
+	var reasons []string
 	if vhost, _ := s.Actual.Find(id); vhost.Properties[definitions.KeyProtected] == true {
-		why = append(why, "is protected from deletion, until you run `"+
+		reasons = append(reasons, "is protected from deletion until you run `"+
 			terminal.ShellJoin("rabbitmqctl", "disable_vhost_deletion_protection", id.Name)+"`")
 	}
-	exclusive, queues, err := s.queuesIn(ctx, id, going)
+	exclusive, queues, err := s.countQueues(ctx, id, removing)
 	if err != nil {
 		return nil, err
 	}
 	if exclusive > 0 {
-		why = append(why, "has "+topology.Plural(exclusive, "exclusive queue")+" of connected clients")
+		reasons = append(reasons,
+			"has "+topology.Plural(exclusive, "exclusive queue")+" owned by connected clients")
 	}
 	actual := s.Actual.Portable(nil, topology.ManagedTag)
 	for _, kind := range definitions.Kinds {
 		others := 0
 		for _, item := range actual.Of(kind) {
-			if item.VHost == id.Name && !going[item.ID] {
+			if item.VHost == id.Name && !removing[item.ID] {
 				others++
 			}
 		}
@@ -208,68 +219,74 @@ func (s *State) usesOfVHost(
 			others = queues
 		}
 		if others > 0 {
-			why = append(why, "has "+topology.Plural(others, string(kind))+" that the files never named")
+			reasons = append(reasons,
+				"has "+topology.Plural(others, string(kind))+" not declared by the definitions files")
 		}
 	}
-	return why, nil
+	return reasons, nil
 }
 
-// queuesIn counts the queues in a virtual host that are not in going, exclusive ones apart. It asks for them:
-// the definitions leave out exclusive queues, and are as old as the first look.
-func (s *State) queuesIn(
-	ctx context.Context, vhost definitions.ID, going map[definitions.ID]bool,
+// countQueues counts the exclusive queues in a virtual host, and the other queues that are not being
+// removed. It queries the cluster, because the exported definitions omit exclusive queues and may be out of
+// date.
+func (s *State) countQueues(
+	ctx context.Context, vhost definitions.ID, removing map[definitions.ID]bool,
 ) (exclusive, others int, err error) {
 	var queues []struct {
 		Name      string `json:"name"`
 		Exclusive bool   `json:"exclusive"`
 	}
 	if _, err := s.Find(ctx, pathOf("queues", vhost.Name)+"?disable_stats=true", &queues); err != nil {
-		return 0, 0, fmt.Errorf("look into %s: %w", vhost, err)
+		return 0, 0, fmt.Errorf("inspecting %s: %w", vhost, err)
 	}
 	for _, queue := range queues {
 		switch {
 		case queue.Exclusive:
 			exclusive++
-		case !going[definitions.ID{Kind: definitions.Queue, VHost: vhost.Name, Name: queue.Name}]:
+		case !removing[definitions.ID{Kind: definitions.Queue, VHost: vhost.Name, Name: queue.Name}]:
 			others++
 		}
 	}
 	return exclusive, others, nil
 }
 
-// stillEmpty looks into a virtual host again right before it is deleted. The queues that were to go have gone
-// by then, so that each one there is new.
-func (s *State) stillEmpty(ctx context.Context, vhost definitions.ID) error {
-	exclusive, others, err := s.queuesIn(ctx, vhost, nil)
-	if n := exclusive + others; err == nil && n > 0 {
-		err = &inUseError{vhost, []string{"has " + topology.Plural(n, "queue") + " that came in the meantime"}}
+// checkStillEmpty inspects a virtual host again immediately before it is deleted. The pruned queues have
+// been deleted by then, so any remaining queue is new.
+func (s *State) checkStillEmpty(ctx context.Context, vhost definitions.ID) error {
+	exclusive, others, err := s.countQueues(ctx, vhost, nil)
+	if err != nil {
+		return err
 	}
-	return err
+	if n := exclusive + others; n > 0 {
+		return &inUseError{vhost, []string{"has " + topology.Plural(n, "queue") + " created in the meantime"}}
+	}
+	return nil
 }
 
-// connectTimeout bounds opening a connection to a virtual host.
+// connectTimeout is the timeout for opening a connection to a virtual host.
 const connectTimeout = 30 * time.Second
 
-// queueInspector look into queues over connections that they keep, one for each virtual host.
+// queueInspector inspects queues over AMQP. It keeps one connection open for each virtual host.
 type queueInspector struct {
 	state       *State
 	connections map[string]*amqp.Connection
 }
 
-// inspect asks a queue itself how many messages wait in it and how many consumers it has: statistics are
-// seconds old. What consumers hold without having acknowledged it is not counted.
-func (l *queueInspector) inspect(
+// inspect returns the number of ready messages and consumers. It queries the queue itself, because the
+// statistics are several seconds old. Unacknowledged messages are not counted.
+func (q *queueInspector) inspect(
 	ctx context.Context, id definitions.ID,
 ) (messages, consumers int, err error) {
-	connection, open := l.connections[id.VHost]
+	connection, open := q.connections[id.VHost]
 	if !open {
-		if connection, err = l.state.connect(ctx, id.VHost); err != nil {
+		connection, err = q.state.connect(ctx, id.VHost)
+		if err != nil {
 			return 0, 0, err
 		}
-		if l.connections == nil {
-			l.connections = map[string]*amqp.Connection{}
+		if q.connections == nil {
+			q.connections = map[string]*amqp.Connection{}
 		}
-		l.connections[id.VHost] = connection
+		q.connections[id.VHost] = connection
 	}
 	channel, err := connection.Channel()
 	if err != nil {
@@ -277,36 +294,40 @@ func (l *queueInspector) inspect(
 	}
 	queue, err := channel.QueueDeclarePassive(id.Name, true, false, false, false, nil)
 	if err != nil {
-		return 0, 0, err // which has closed the channel
+		return 0, 0, err // The error has already closed the channel.
 	}
 	return queue.Messages, queue.Consumers, channel.Close()
 }
 
-func (l *queueInspector) close() {
-	for _, connection := range l.connections {
-		_ = connection.Close() // it was only looked through
+func (q *queueInspector) close() {
+	for _, connection := range q.connections {
+		_ = connection.Close() // The connection was only used for reading.
 	}
 }
 
-// connect opens an administrator's connection to a virtual host of the node.
+// connect opens an AMQP connection to a virtual host on the current node, as the administrator.
 func (s *State) connect(ctx context.Context, vhost string) (*amqp.Connection, error) {
+	outputs := s.cluster.Outputs()
 	endpoint := ""
-	for i, node := range s.cluster.Outputs().Nodes {
-		if outputs := s.cluster.Outputs(); node.Name == s.node.Name && i < len(outputs.AMQPURLs) {
+	for i, node := range outputs.Nodes {
+		if node.Name == s.node.Name && i < len(outputs.AMQPURLs) {
 			endpoint = outputs.AMQPURLs[i]
 		}
 	}
 	u, err := url.Parse(endpoint)
 	if err != nil || u.Host == "" {
-		return nil, errors.New("an AMQP endpoint of the stack is not a URI") // the error would show the password
+		// The parse error is not wrapped, because it would reveal the password.
+		return nil, errors.New("an AMQP endpoint in the stack outputs is not a valid URI")
 	}
-	u.Path, u.RawPath = "/"+vhost, "/"+url.PathEscape(vhost)
-	u.User = url.UserPassword(s.cluster.Outputs().Username, s.cluster.Outputs().Password)
+	u.Path = "/" + vhost
+	u.RawPath = "/" + url.PathEscape(vhost)
+	u.User = url.UserPassword(outputs.Username, outputs.Password)
+
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	connection, err := s.cluster.DialAMQP(ctx, u.String(), nil)
 	if err != nil {
-		return nil, fmt.Errorf("open an AMQP connection to vhost %s: %w", vhost, err)
+		return nil, fmt.Errorf("opening an AMQP connection to vhost %s: %w", vhost, err)
 	}
 	return connection, nil
 }

@@ -19,30 +19,33 @@ import (
 	"warren/topology"
 )
 
-// Remote is a cluster of which only the management interface and an administrator are known.
+// Remote describes a cluster that is not a Warren stack. It is accessed only through its management API,
+// with the credentials of an administrator.
 type Remote struct {
-	// URLs are addresses of the management interface, of which one must answer.
+	// URLs are the addresses of the management API. At least one of them must respond.
 	URLs               []*url.URL
 	Username, Password string
-	// TLS is how to recognise the cluster. It may be nil.
+	// TLS is used to verify the cluster's certificate. It may be nil.
 	TLS *tls.Config
 }
 
-// Read asks the cluster what it has.
+// Read reads the cluster's definitions.
 func (r Remote) Read(ctx context.Context) (*State, error) {
 	if r.Username == definitions.MigrationName {
-		return nil, errors.New("a migration makes a user " + r.Username + " for itself: name another in --from")
+		return nil, errors.New("the user name " + r.Username +
+			" is reserved for migrations: specify a different user in --from")
 	}
 	c := remote{outputs: topology.Outputs{Username: r.Username}}
-	at := map[string]*url.URL{}
+	urlByHost := map[string]*url.URL{}
 	for _, u := range r.URLs {
-		at[u.Host] = u
+		urlByHost[u.Host] = u
 		c.outputs.Nodes = append(c.outputs.Nodes, topology.NodeOutput{Name: u.Host, NodeName: "rabbit@" + u.Host})
 	}
 	c.client = rabbitmq.New(rabbitmq.Config{
 		Username: r.Username, Password: r.Password, Timeout: changeTimeout, ListTimeout: listTimeout,
 		Locate: func(host string, _ int) (string, bool, error) {
-			return host + strings.TrimSuffix(at[host].EscapedPath(), "/"), at[host].Scheme == "https", nil
+			return host + strings.TrimSuffix(urlByHost[host].EscapedPath(), "/"), urlByHost[host].Scheme == "https",
+				nil
 		},
 		Transport: &http.Transport{
 			TLSClientConfig: r.TLS, TLSHandshakeTimeout: dialTimeout, IdleConnTimeout: time.Second,
@@ -50,32 +53,33 @@ func (r Remote) Read(ctx context.Context) (*State, error) {
 		},
 	})
 	s := &State{cluster: c}
-	var user struct{ Tags any } // a list, or text with commas
+	var user struct{ Tags any } // either a list or a comma-separated string
 	err := s.onAnyNode(ctx, c.outputs.Nodes, func() error { return s.Get(ctx, "whoami", &user) })
 	tags := strings.FieldsFunc(fmt.Sprint(user.Tags),
 		func(c rune) bool { return strings.ContainsRune("[], ", c) })
-	var refused *rabbitmq.StatusError
+	var statusErr *rabbitmq.StatusError
 	switch {
-	case errors.As(err, &refused) && strings.Contains(refused.Reason, "management user"),
+	case errors.As(err, &statusErr) && strings.Contains(statusErr.Reason, "management user"),
 		err == nil && !slices.Contains(tags, "administrator"):
-		return nil, fmt.Errorf("%s is no administrator of the old cluster: name a user with that tag in --from",
+		return nil, fmt.Errorf("%s is not an administrator of the old cluster: specify a user with the "+
+			"administrator tag in --from",
 			r.Username)
 	case rabbitmq.IsUnauthorized(err):
-		return nil, fmt.Errorf("the old cluster refuses the name or the password of %s", r.Username)
+		return nil, fmt.Errorf("the old cluster rejected the user name or password of %s", r.Username)
 	case err != nil:
-		return nil, fmt.Errorf("no management interface answers at the address of --from. Check its scheme and "+
-			"port, and with TLS --ca:\n%w", err)
+		return nil, fmt.Errorf("no management API responds at the address in --from. Check the scheme and the "+
+			"port, and check --ca if you use TLS:\n%w", err)
 	}
 	if err := s.Refresh(ctx); err != nil {
-		return nil, fmt.Errorf("read what the old cluster has: %w", err)
+		return nil, fmt.Errorf("reading the old cluster's definitions: %w", err)
 	}
 	return s, nil
 }
 
-// dialTimeout bounds a connection to another cluster.
+// dialTimeout is the timeout for connecting to a remote cluster.
 const dialTimeout = 10 * time.Second
 
-// remote is the [Cluster] of a [Remote]. Its addresses are its nodes.
+// remote implements [Cluster] for a [Remote]. It treats each URL as a node.
 type remote struct {
 	outputs topology.Outputs
 	client  *rabbitmq.Client

@@ -19,18 +19,19 @@ import (
 	"warren/topology"
 )
 
-// request is one call of the management API.
+// request is one request to the management API.
 type request struct {
 	method, path string
 	body         any
-	// after is how long to wait before.
-	after time.Duration
+	// delay is the time to wait before sending the request.
+	delay time.Duration
 }
 
-// defaultExchange is how paths name the default exchange, whose name is empty.
+// defaultExchange is the name that management API paths use for the default exchange, whose real name is
+// empty.
 const defaultExchange = "amq.default"
 
-// pathOf joins names to a path below /api/.
+// pathOf escapes the names and joins them into a path relative to /api/.
 func pathOf(names ...string) string {
 	escaped := make([]string, len(names))
 	for i, name := range names {
@@ -39,19 +40,19 @@ func pathOf(names ...string) string {
 	return strings.Join(escaped, "/")
 }
 
-// body returns what a declaration sends of an item.
-func body(item definitions.Item) map[string]any {
+// requestBody returns the properties of an item that are sent when it is declared.
+func requestBody(item definitions.Item) map[string]any {
 	result := map[string]any{}
 	for _, key := range bodyKeys[item.Kind] {
-		if v, said := item.Properties[key]; said {
+		if v, ok := item.Properties[key]; ok {
 			result[key] = v
 		}
 	}
 	return result
 }
 
-// commas writes tags as the API takes them in every series.
-func commas(tags any) string {
+// joinTags formats tags as a comma-separated string, which the API accepts in every release series.
+func joinTags(tags any) string {
 	list, _ := tags.([]any)
 	words := make([]string, len(list))
 	for i, tag := range list {
@@ -60,7 +61,7 @@ func commas(tags any) string {
 	return strings.Join(words, ",")
 }
 
-// itemPath returns the path at which a thing is declared, and deleted.
+// itemPath returns the path that is used to declare and delete an item.
 func itemPath(item definitions.Item) string {
 	switch item.Kind {
 	case definitions.VHost:
@@ -83,7 +84,7 @@ func itemPath(item definitions.Item) string {
 		return pathOf("exchanges", item.VHost, item.Name)
 	case definitions.Queue:
 		return pathOf("queues", item.VHost, item.Name)
-	case definitions.Binding: // with all others between the same ends
+	case definitions.Binding: // All bindings with the same source and destination share one path.
 		kind := "q"
 		if item.Text("destination_type") == "exchange" {
 			kind = "e"
@@ -93,7 +94,7 @@ func itemPath(item definitions.Item) string {
 	panic("live: no path for a " + string(item.Kind))
 }
 
-// bodyKeys are the properties that a declaration sends as they are.
+// bodyKeys lists, for each kind, the properties that are sent unchanged in a declaration.
 var bodyKeys = map[definitions.Kind][]string{
 	definitions.VHost:           {"description", "default_queue_type", "tags"},
 	definitions.Permission:      {"configure", "write", "read"},
@@ -106,75 +107,84 @@ var bodyKeys = map[definitions.Kind][]string{
 	definitions.Binding:         {"routing_key", "arguments"},
 }
 
-// put returns the requests that make a thing what it is to be. hash is the hash of a user's password, and
-// hashing how it was calculated; empty for the way that RabbitMQ is set to.
-func put(item definitions.Item, actual *definitions.Application, hash, hashing string) []request {
-	found, _ := actual.Find(item.ID)
-	method, settings := http.MethodPut, body(item)
-	var more []request
-	// Only an import takes names that can't be part of a path, and a topic permission whose exchange is gone.
+// declareRequests returns the requests that create or update an item. For a user, hash is the password hash
+// and algorithm is the hashing algorithm. An empty algorithm selects RabbitMQ's configured default.
+func declareRequests(
+	item definitions.Item, actual *definitions.Application, hash, algorithm string,
+) []request {
+	existing, _ := actual.Find(item.ID)
+	method := http.MethodPut
+	settings := requestBody(item)
+	var followUps []request
+	// Only the import endpoint accepts names that cannot appear in a path, and topic permissions for an
+	// exchange that does not exist.
 	if item.Kind == definitions.TopicPermission || hasNoPath(item) {
 		return []request{{method: http.MethodPost, path: "definitions", body: item.AsExport()}}
 	}
 	switch item.Kind {
 	case definitions.VHostLimits, definitions.UserLimits:
-		return limits(item, found)
+		return limitRequests(item, existing)
 	case definitions.Policy:
-		return putPolicy(item, found, hasClassicQueues(actual, item.VHost))
+		return policyRequests(item, existing, hasClassicQueues(actual, item.VHost))
 	case definitions.VHost:
-		settings = body(found) // RabbitMQ resets what a request leaves out
-		maps.Copy(settings, body(item))
-		if tags, said := settings["tags"]; said {
-			settings["tags"] = commas(tags)
+		settings = requestBody(existing) // RabbitMQ resets any property that the request omits.
+		maps.Copy(settings, requestBody(item))
+		if tags, ok := settings["tags"]; ok {
+			settings["tags"] = joinTags(tags)
 		}
 		if item.Properties[definitions.KeyProtected] == true {
 			path := itemPath(item) + "/deletion/protection"
-			more = []request{{method: http.MethodPost, path: path, body: map[string]any{}}}
+			followUps = []request{{method: http.MethodPost, path: path, body: map[string]any{}}}
 		}
 	case definitions.User:
-		settings[definitions.KeyPasswordHash], settings["tags"] = hash, commas(item.Properties["tags"])
-		if hashing != "" {
-			settings[definitions.KeyHashing] = hashing
+		settings[definitions.KeyPasswordHash] = hash
+		settings["tags"] = joinTags(item.Properties["tags"])
+		if algorithm != "" {
+			settings[definitions.KeyHashing] = algorithm
 		}
 	case definitions.Binding:
 		method = http.MethodPost
 	}
-	return append([]request{{method: method, path: itemPath(item), body: settings}}, more...)
+	return append([]request{{method: method, path: itemPath(item), body: settings}}, followUps...)
 }
 
-// hasNoPath reports whether the path of an exchange, a queue or a binding would name something else.
+// hasNoPath reports whether an exchange, a queue or a binding has a name that cannot be used in a path,
+// because the path would refer to a different resource.
 func hasNoPath(item definitions.Item) bool {
-	routes := slices.Index(definitions.Kinds, item.Kind) >= slices.Index(definitions.Kinds, definitions.Queue)
-	return (routes || item.Kind == definitions.Exchange) &&
+	isQueueOrBinding := slices.Index(definitions.Kinds, item.Kind) >= slices.Index(definitions.Kinds,
+		definitions.Queue)
+	return (isQueueOrBinding || item.Kind == definitions.Exchange) &&
 		slices.ContainsFunc(strings.Split(itemPath(item), "/"), rabbitmq.HasNoPath)
 }
 
-// limits sets the limits that are wanted and deletes the others.
-func limits(want, found definitions.Item) []request {
+// limitRequests returns the requests that set the desired limits and delete all other limits.
+func limitRequests(want, existing definitions.Item) []request {
 	path := "vhost-limits"
 	if want.Kind == definitions.UserLimits {
 		path = "user-limits"
 	}
-	wanted, there := want.Object(definitions.KeyLimits), found.Object(definitions.KeyLimits)
+	wanted := want.Object(definitions.KeyLimits)
+	current := existing.Object(definitions.KeyLimits)
 	var requests []request
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		requests = append(requests, request{method: http.MethodPut, path: pathOf(path, want.Name, name),
 			body: map[string]any{"value": wanted[name]}})
 	}
-	for _, name := range slices.Sorted(maps.Keys(there)) {
-		if _, said := wanted[name]; !said {
+	for _, name := range slices.Sorted(maps.Keys(current)) {
+		if _, ok := wanted[name]; !ok {
 			requests = append(requests, request{method: http.MethodDelete, path: pathOf(path, want.Name, name)})
 		}
 	}
 	return requests
 }
 
-// send makes the requests one after another. When ctx ends, no further request begins, but the current one is
-// finished: if the declaration of a quorum queue is interrupted, the queue may be left without replicas.
+// send sends the requests in order. When ctx is canceled, it finishes the current request but starts no
+// further ones, because interrupting the declaration of a quorum queue can leave the queue without
+// replicas.
 func (s *State) send(ctx context.Context, requests ...request) error {
 	for _, r := range requests {
-		if wait.Sleep(ctx, r.after) != nil {
-			return context.Cause(ctx)
+		if err := wait.Sleep(ctx, r.delay); err != nil {
+			return err
 		}
 		err := s.cluster.RabbitMQ().Do(context.WithoutCancel(ctx), s.node.NodeName, changeTimeout,
 			r.method, r.path, r.body, nil)
@@ -185,11 +195,11 @@ func (s *State) send(ctx context.Context, requests ...request) error {
 	return nil
 }
 
-// deleteIncomplete deletes a queue without replicas that a failed declaration may have left. The next
-// declaration would take it for complete.
-func (s *State) deleteIncomplete(ctx context.Context, id definitions.ID, failure error) error {
-	if code := rabbitmq.StatusCode(failure); code != 0 && code < http.StatusInternalServerError {
-		return nil // the queue was never begun, or is somebody else's
+// deleteIncomplete deletes a quorum queue that a failed declaration has left without replicas. The next
+// declaration would otherwise assume that the queue is complete.
+func (s *State) deleteIncomplete(ctx context.Context, id definitions.ID, declareErr error) error {
+	if code := rabbitmq.StatusCode(declareErr); code != 0 && code < http.StatusInternalServerError {
+		return nil // The request was rejected, so it did not create a queue.
 	}
 	ctx = context.WithoutCancel(ctx)
 	queue, err := observe.Queue(ctx, s.cluster.RabbitMQ(), s.node.NodeName,
@@ -203,32 +213,33 @@ func (s *State) deleteIncomplete(ctx context.Context, id definitions.ID, failure
 		err = s.delete(ctx, pathOf("queues", id.VHost, id.Name))
 	}
 	if err != nil {
-		return fmt.Errorf("the queue may be there without replicas; delete it before you declare it again: %w", err)
+		return fmt.Errorf("the queue may exist without replicas; delete it before you declare it again: %w", err)
 	}
 	return nil
 }
 
-// remove deletes a thing that is there. going has all that is removed.
-func (s *State) remove(ctx context.Context, item definitions.Item, going map[definitions.ID]bool) error {
+// remove deletes an existing definition. The removing set contains all definitions that are being removed.
+func (s *State) remove(ctx context.Context, item definitions.Item, removing map[definitions.ID]bool) error {
 	suffix := ""
 	switch item.Kind {
 	case definitions.VHostLimits, definitions.UserLimits:
-		return s.send(ctx, limits(definitions.Item{ID: item.ID}, item)...)
+		return s.send(ctx, limitRequests(definitions.Item{ID: item.ID}, item)...)
 	case definitions.Binding:
 		return s.removeBinding(ctx, item)
 	case definitions.VHost:
-		if err := s.stillEmpty(ctx, item.ID); err != nil {
+		if err := s.checkStillEmpty(ctx, item.ID); err != nil {
 			return err
 		}
 	case definitions.TopicPermission:
-		// Without an exchange, RabbitMQ would delete all that the user has in the virtual host.
+		// If the path named no exchange, RabbitMQ would delete all of the user's topic permissions in the virtual
+		// host.
 		suffix = "/" + url.PathEscape(cmp.Or(item.Text("exchange"), defaultExchange))
 	case definitions.Exchange:
-		suffix = "?if-unused=true" // its bindings have gone before it
+		suffix = "?if-unused=true" // Its bindings have already been removed.
 	case definitions.Queue:
 		if item.QueueType() == "" || item.QueueType() == topology.ClassicQueue {
-			suffix = "?if-empty=true&if-unused=true" // quorum queues and streams don't know these
-		} else if err := s.stillUnused(ctx, item.ID, going); err != nil {
+			suffix = "?if-empty=true&if-unused=true" // Only classic queues support these conditions.
+		} else if err := s.checkStillUnused(ctx, item.ID, removing); err != nil {
 			return err
 		}
 	}
@@ -239,7 +250,7 @@ func (s *State) delete(ctx context.Context, path string) error {
 	return ignoreNotFound(s.send(ctx, request{method: http.MethodDelete, path: path}))
 }
 
-// ignoreNotFound takes it for no error that something is not there.
+// ignoreNotFound returns nil if err is a 404 response, and err otherwise.
 func ignoreNotFound(err error) error {
 	if rabbitmq.IsNotFound(err) {
 		return nil
@@ -247,18 +258,18 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// removeBinding finds the key by which the API knows a binding, and deletes it.
+// removeBinding looks up the key that identifies a binding in the management API, and deletes the binding.
 func (s *State) removeBinding(ctx context.Context, item definitions.Item) error {
-	var there []struct {
+	var bindings []struct {
 		RoutingKey string         `json:"routing_key"`
 		Arguments  map[string]any `json:"arguments"`
 		Key        string         `json:"properties_key"`
 	}
 	path := itemPath(item)
-	if err := s.Get(ctx, path, &there); err != nil {
+	if err := s.Get(ctx, path, &bindings); err != nil {
 		return err
 	}
-	for _, binding := range there {
+	for _, binding := range bindings {
 		if definitions.SameBinding(item, binding.RoutingKey, binding.Arguments) {
 			return s.delete(ctx, path+"/"+url.PathEscape(binding.Key))
 		}
@@ -266,36 +277,38 @@ func (s *State) removeBinding(ctx context.Context, item definitions.Item) error 
 	return nil
 }
 
-// errNoPassword says that a user's password is not among the stack's outputs.
+// errNoPassword returns the error for a user whose password is not in the stack outputs.
 func errNoPassword(user, stack string) error {
 	return fmt.Errorf("user %s has no password yet: run `warren up --stack %s`, which generates it", user, stack)
 }
 
-// overflowDelay is how long a classic queue gets to learn that it rejects messages when it is full, before it
-// gets a limit.
+// overflowDelay is the time that classic queues are given to apply a new overflow setting before their
+// length limit is set.
 const overflowDelay = 5 * time.Second
 
-// putPolicy returns the requests that make a policy what it is to be.
+// policyRequests returns the requests that create or update a policy.
 //
-// A classic queue applies the limits of a new policy before it looks whether it is to reject messages when it
-// is full (rabbit_amqqueue_process:process_args_policy). It would drop what is over the limit. So it first
-// gets the policy without the limits.
-func putPolicy(policy, found definitions.Item, hasClassic bool) []request {
-	path, whole := itemPath(policy), body(policy)
-	requests := []request{{method: http.MethodPut, path: path, body: whole}}
+// A classic queue applies the length limits of a new policy before its overflow setting (see
+// rabbit_amqqueue_process:process_args_policy). It would therefore drop the messages over the limit, even
+// if the policy makes it reject new messages instead. To prevent this, the policy is first declared without
+// the limits.
+func policyRequests(policy, existing definitions.Item, hasClassic bool) []request {
+	path := itemPath(policy)
+	fullBody := requestBody(policy)
+	requests := []request{{method: http.MethodPut, path: path, body: fullBody}}
 	rejects := func(i definitions.Item) bool {
 		return strings.HasPrefix(definitions.Text(i.Object("definition")["overflow"]), "reject")
 	}
 	unlimited := maps.Clone(policy.Object("definition"))
 	maps.DeleteFunc(unlimited, func(key string, _ any) bool { return strings.HasPrefix(key, "max-length") })
 	limited := len(unlimited) < len(policy.Object("definition"))
-	known := rejects(found) && found.Text("pattern") == policy.Text("pattern")
-	if !hasClassic || !limited || !rejects(policy) || known {
+	alreadyRejects := rejects(existing) && existing.Text("pattern") == policy.Text("pattern")
+	if !hasClassic || !limited || !rejects(policy) || alreadyRejects {
 		return requests
 	}
-	first := maps.Clone(whole)
+	first := maps.Clone(fullBody)
 	first["definition"] = unlimited
-	requests[0].after = overflowDelay
+	requests[0].delay = overflowDelay
 	return append([]request{{method: http.MethodPut, path: path, body: first}}, requests...)
 }
 

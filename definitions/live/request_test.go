@@ -19,7 +19,7 @@ func parse(t *testing.T, file string) *definitions.Application {
 	return app
 }
 
-// TestEveryKindHasItsRequest has one thing of each kind, whose names need escaping.
+// There is a case for every kind of definition, and some of the names need escaping.
 func TestEveryKindHasItsRequest(t *testing.T) {
 	for _, test := range []struct {
 		file  string
@@ -57,7 +57,7 @@ func TestEveryKindHasItsRequest(t *testing.T) {
 		items := parse(t, test.file).Of(test.kind)
 		require.Len(t, items, 1, test.file)
 		var paths []string
-		for _, r := range put(items[0], &definitions.Application{}, "hash", "") {
+		for _, r := range declareRequests(items[0], &definitions.Application{}, "hash", "") {
 			paths = append(paths, r.method+" "+r.path)
 			assert.NotNil(t, r.body)
 		}
@@ -65,19 +65,19 @@ func TestEveryKindHasItsRequest(t *testing.T) {
 	}
 }
 
-// TestAVirtualHostKeepsWhatTheFileDoesNotName because RabbitMQ resets what a request leaves out.
-func TestAVirtualHostKeepsWhatTheFileDoesNotName(t *testing.T) {
+// RabbitMQ resets any property that a request omits, so the request must repeat the existing values.
+func TestVirtualHostKeepsUnspecifiedProperties(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: v, description: old, default_queue_type: quorum, tags: [a, b]}]")
 	want := parse(t, "vhosts: [{name: v, description: new}]").Items[0]
 	assert.Equal(t, map[string]any{"description": "new", "default_queue_type": "quorum", "tags": "a,b"},
-		put(want, actual, "", "")[0].body)
+		declareRequests(want, actual, "", "")[0].body)
 }
 
 func TestLimitsThatAreNotWantedAreDeleted(t *testing.T) {
 	actual := parse(t, "users: [{name: u, limits: {max-channels: 5, max-connections: 6}}]")
 	want := parse(t, "users: [{name: u, limits: {max-channels: 7}}]").Of(definitions.UserLimits)[0]
 	var paths []string
-	for _, r := range put(want, actual, "", "") {
+	for _, r := range declareRequests(want, actual, "", "") {
 		paths = append(paths, r.method+" "+r.path)
 	}
 	assert.Equal(t, []string{"PUT user-limits/u/max-channels", "DELETE user-limits/u/max-connections"}, paths)
@@ -90,23 +90,25 @@ func TestFallbackGivesEachNewUserAPassword(t *testing.T) {
 	assert.Equal(t, "known", all["a"])
 	assert.GreaterOrEqual(t, len(all["b"]), 20)
 	assert.NotEqual(t, all["b"], s.WithRandomPasswords(nil, app)["b"])
-	assert.NotContains(t, all, "old", "its clients would be locked out")
+	assert.NotContains(t, all, "old", "a new password would lock out the clients of an existing user")
 }
 
-// TestAClassicQueueRejectsBeforeItHasALimit because it would drop what is over the limit.
-func TestAClassicQueueRejectsBeforeItHasALimit(t *testing.T) {
+// If the limit took effect first, a classic queue would drop the messages over the limit.
+func TestClassicQueueGetsOverflowSettingBeforeLimit(t *testing.T) {
 	policy := func(definitions string) definitions.Item {
 		return parse(t, `policies: [{name: p, pattern: '.*', definition: `+definitions+`}]`).Items[0]
 	}
 	full := policy("{max-length: 9, overflow: reject-publish, message-ttl: 1}")
-	requests := putPolicy(full, definitions.Item{}, true)
+	requests := policyRequests(full, definitions.Item{}, true)
 	assert.Len(t, requests, 2)
 	assert.Equal(t, map[string]any{"overflow": "reject-publish", "message-ttl": int64(1)},
 		requests[0].body.(map[string]any)["definition"])
 	assert.Equal(t, full.Object("definition"), requests[1].body.(map[string]any)["definition"])
-	assert.Equal(t, overflowDelay, requests[1].after)
+	assert.Equal(t, overflowDelay, requests[1].delay)
 
-	assert.Len(t, putPolicy(full, definitions.Item{}, false), 1, "quorum queues apply both at once")
-	assert.Len(t, putPolicy(full, policy("{overflow: reject-publish}"), true), 1, "it rejects already")
-	assert.Len(t, putPolicy(policy("{max-length: 9}"), definitions.Item{}, true), 1, "it is to drop messages")
+	assert.Len(t, policyRequests(full, definitions.Item{}, false), 1, "quorum queues apply both at once")
+	assert.Len(t, policyRequests(full, policy("{overflow: reject-publish}"), true), 1,
+		"the overflow setting is already in effect")
+	assert.Len(t, policyRequests(policy("{max-length: 9}"), definitions.Item{}, true), 1,
+		"this policy is meant to drop messages")
 }

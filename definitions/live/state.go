@@ -20,18 +20,18 @@ import (
 )
 
 const (
-	// listTimeout bounds the export of a whole cluster's definitions. It is one answer: RabbitMQ sorts all
-	// queues for every page of a paged one.
+	// listTimeout is the timeout for exporting all definitions of a cluster. The export is not paginated,
+	// because RabbitMQ sorts all queues again for every page.
 	listTimeout = time.Minute
-	// changeTimeout bounds one change. A busy cluster takes seconds to found a quorum queue, and what is given
-	// up on half way leaves a record whose members do not run.
+	// changeTimeout is the timeout for one change. A busy cluster takes seconds to create a quorum queue, and
+	// an abandoned request can leave a queue whose replicas are not running.
 	changeTimeout = 30 * time.Second
 )
 
-// unknown stands for a number that RabbitMQ does not tell just now.
+// unknown represents a count that RabbitMQ does not currently report.
 const unknown = -1
 
-// Cluster is the way to a running cluster. The handle of package operate/cluster is one.
+// Cluster provides access to a running cluster. Package operate/cluster implements it.
 type Cluster interface {
 	Outputs() topology.Outputs
 	// RabbitMQ returns a client that logs in as the administrator.
@@ -39,54 +39,56 @@ type Cluster interface {
 	DialAMQP(ctx context.Context, endpoint string, properties amqp.Table) (*amqp.Connection, error)
 }
 
-// State is what a cluster has, as one node knows it.
+// State contains the definitions of a cluster, as read from one node.
 type State struct {
 	Actual *definitions.Application
-	// Owned is what the cluster remembers of earlier declarations.
+	// Owned is the cluster's record of earlier declarations.
 	Owned definitions.Owned
-	// Plugins are those that the node has enabled.
+	// Plugins lists the plugins that are enabled on the node.
 	Plugins []string
 
 	cluster Cluster
 	node    topology.NodeOutput
 }
 
-// Read asks the first node that answers what the cluster has. All later requests go to the same node, so that
-// its answers fit together.
+// Read reads the cluster's definitions and plugins from the first node that responds. All later requests go
+// to the same node, so that the responses are consistent.
 func Read(ctx context.Context, c Cluster) (*State, error) { return read(ctx, c, true) }
 
-// ReadDefinitions is [Read] without the plugins, which a node that has just started does not tell.
+// ReadDefinitions is like [Read] but omits the plugins, which a node does not report right after it has
+// started.
 func ReadDefinitions(ctx context.Context, c Cluster) (*State, error) { return read(ctx, c, false) }
 
-func read(ctx context.Context, c Cluster, plugins bool) (*State, error) {
+func read(ctx context.Context, c Cluster, withPlugins bool) (*State, error) {
 	s := &State{cluster: c}
-	var refusal error
+	var authErr error
 	err := s.onAnyNode(ctx, c.Outputs().Nodes, func() error {
 		err := s.Refresh(ctx)
-		if err == nil && plugins {
+		if err == nil && withPlugins {
 			err = s.readPlugins(ctx)
 		}
 		if rabbitmq.IsUnauthorized(err) {
-			// Another node may accept them: one that has lost its data knows no users.
-			refusal = fmt.Errorf("%s refuses the name or the password of the administrator %s. If somebody has "+
-				"changed this user in RabbitMQ, `pulumi up` does not undo that: `warren doctor --stack %s` shows "+
-				"the commands that fix it", s.node.Name, c.Outputs().Username, c.Outputs().Stack)
+			// Another node may still accept the credentials, because a node that has lost its data has no users.
+			authErr = fmt.Errorf("%s rejected the user name or password of the administrator %s. If this user was "+
+				"changed in RabbitMQ, `pulumi up` does not undo the change. Run `warren doctor --stack %s` to see the "+
+				"commands that fix it", s.node.Name, c.Outputs().Username, c.Outputs().Stack)
 		}
 		return err
 	})
 	switch {
 	case err == nil:
 		return s, nil
-	case refusal != nil && ctx.Err() == nil:
-		return nil, refusal
+	case authErr != nil && ctx.Err() == nil:
+		return nil, authErr
 	}
-	return nil, fmt.Errorf("read what the cluster has: %w", err)
+	return nil, fmt.Errorf("reading the cluster's definitions: %w", err)
 }
 
-// onAnyNode makes one node after the other the one that is asked, until try succeeds.
+// onAnyNode calls try with each node in turn as the current node, until try succeeds.
 func (s *State) onAnyNode(ctx context.Context, nodes []topology.NodeOutput, try func() error) error {
 	failures := []error{observe.ErrNoNodeAnswers}
-	for _, s.node = range nodes {
+	for _, node := range nodes {
+		s.node = node
 		err := try()
 		if err == nil {
 			return nil
@@ -102,74 +104,79 @@ func (s *State) onAnyNode(ctx context.Context, nodes []topology.NodeOutput, try 
 // Refresh reads the definitions again, which updates Actual and Owned.
 func (s *State) Refresh(ctx context.Context) (err error) {
 	var export, vhosts, exchanges json.RawMessage
-	for _, list := range []struct {
-		path string
-		into any
-	}{
-		{"definitions", &export},
-		{"vhosts", &vhosts},
-		{"exchanges?disable_stats=true", &exchanges},
-	} {
-		err := s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, listTimeout, http.MethodGet, list.path, nil, list.into)
-		if err != nil {
-			return err
-		}
+	get := func(path string, into any) error {
+		return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, listTimeout, http.MethodGet, path, nil, into)
 	}
-	if s.Owned, err = definitions.OwnedInExport(export); err != nil {
+	if err := get("definitions", &export); err != nil {
+		return err
+	}
+	if err := get("vhosts", &vhosts); err != nil {
+		return err
+	}
+	if err := get("exchanges?disable_stats=true", &exchanges); err != nil {
+		return err
+	}
+
+	s.Owned, err = definitions.OwnedInExport(export)
+	if err != nil {
 		return err
 	}
 	s.Actual, err = definitions.FromExport(export, vhosts, exchanges)
 	return err
 }
 
-// readPlugins waits until the node tells its plugins. They are among its statistics, which it collects for
-// the first time five seconds after it has started.
+// readPlugins waits until the node reports its plugins. They are part of its statistics, which it first
+// collects five seconds after it starts.
 func (s *State) readPlugins(ctx context.Context) error {
 	const interval = 250 * time.Millisecond
-	return wait.Within(ctx, listTimeout, interval, "its statistics", func(ctx context.Context) error {
+	return wait.Within(ctx, listTimeout, interval, "the node's statistics", func(ctx context.Context) error {
 		var node struct {
 			Plugins []string `json:"enabled_plugins"`
 		}
-		// With the name, because RabbitMQ writes an object without fields as [].
+		// The name is requested too, because RabbitMQ encodes an object without fields as [].
 		path := pathOf("nodes", s.node.NodeName) + "?columns=name,enabled_plugins"
 		if err := s.Get(ctx, path, &node); err != nil {
 			return wait.Abort(err)
 		}
-		if s.Plugins = node.Plugins; s.Plugins == nil {
-			return errors.New("they do not show its plugins")
+		s.Plugins = node.Plugins
+		if s.Plugins == nil {
+			return errors.New("the statistics do not list the plugins yet")
 		}
 		return nil
 	})
 }
 
-// Target is the cluster as one that an application is written for.
+// Target returns the description of the cluster that is needed to parse definitions files for it.
 func (s *State) Target() (definitions.Target, error) {
 	series, err := topology.ParseSeries(s.cluster.Outputs().RabbitMQSeries)
-	return definitions.Target{Series: series, Plugins: s.Plugins, Reserved: s.reserved()}, err
+	return definitions.Target{Series: series, Plugins: s.Plugins, Reserved: s.reservedUsers()}, err
 }
 
-// reserved are the users that no application may declare: the administrator and Warren's own.
-func (s *State) reserved() []string {
+// reservedUsers returns the users that an application must not declare, which are the administrator and the
+// agent's user.
+func (s *State) reservedUsers() []string {
 	return []string{s.cluster.Outputs().Username, topology.AgentUsername}
 }
 
-// Export writes what the cluster has as an application's file, without passwords and Warren's own users.
+// Export returns the cluster's definitions as a definitions file, without passwords and without Warren's
+// internal users.
 func (s *State) Export() ([]byte, error) {
-	return definitions.Render(s.Actual.Portable(s.reserved(), topology.ManagedTag))
+	return definitions.Render(s.Actual.Portable(s.reservedUsers(), topology.ManagedTag))
 }
 
-// maxListed is how many names are listed before the rest is only counted.
+// maxListed is the number of names that are listed. Further names are only counted.
 const maxListed = 5
 
-// Foreign names what the cluster has that another application than own could have brought: what own lacks, or
-// describes differently. It is empty for a new cluster, and for one in which a part of own was declared.
+// Foreign lists the cluster's definitions that are missing from own or differ from it, and that may
+// therefore belong to another application. The result is empty for a new cluster, and for a cluster that
+// contains only a subset of own.
 func (s *State) Foreign(own *definitions.Application) []string {
 	same := map[definitions.ID]bool{{Kind: definitions.VHost, Name: "/"}: true}
 	for _, id := range definitions.Diff(own, s.Actual, s.Owned, nil).Present {
 		same[id] = true
 	}
 	var names []string
-	for _, item := range s.Actual.Portable(s.reserved(), topology.ManagedTag).Items {
+	for _, item := range s.Actual.Portable(s.reservedUsers(), topology.ManagedTag).Items {
 		if !same[item.ID] {
 			names = append(names, item.String())
 		}
@@ -180,7 +187,7 @@ func (s *State) Foreign(own *definitions.Application) []string {
 	return names
 }
 
-// Passwords are those that the stack has for the application's users.
+// Passwords returns the passwords of the application's users from the stack outputs, by user name.
 func Passwords(outputs topology.Outputs) map[string]string {
 	result := map[string]string{}
 	for name, user := range outputs.Users {
@@ -189,8 +196,8 @@ func Passwords(outputs topology.Outputs) map[string]string {
 	return result
 }
 
-// WithRandomPasswords returns the passwords, and random ones for the new users that have none. A user that
-// exists keeps the password that it has.
+// WithRandomPasswords returns a copy of passwords, with a random password added for each new user that has
+// none. Existing users keep their current passwords.
 func (s *State) WithRandomPasswords(
 	passwords map[string]string, app *definitions.Application,
 ) map[string]string {

@@ -20,18 +20,19 @@ import (
 	"warren/topology"
 )
 
-// Trial is a stack's throw-away node. It has the image and the settings of the others, but neither data nor a
-// network, and runs only while it is asked something. The zero value accepts everything.
+// Trial represents a stack's trial node. The trial node has the same image and settings as the other nodes,
+// but no data and no network, and it runs only while it validates something. The zero value accepts all
+// definitions.
 type Trial struct {
-	// Engines are where to look for it, and Stack is the name of its stack.
+	// Engines are the Docker engines that may host the trial node, and Stack is the name of its stack.
 	Engines engine.Group
 	Stack   string
-	// Begins is called before it boots, which takes seconds. It may be nil.
+	// OnStart is called before the node boots, which takes several seconds. It may be nil.
 	Begins func()
 }
 
-// Judge declares some items on the node, together with what they need of known. The error is
-// [topology.Problems], with all that RabbitMQ has refused of them.
+// Validate declares the items on the trial node, together with their dependencies from known. If RabbitMQ
+// rejects any of the items, the error is a [topology.Problems] that lists them all.
 func (t Trial) Judge(ctx context.Context, items []definitions.Item, known ...*definitions.Application) error {
 	probes := probesFor(items, known)
 	if len(probes) == 0 || len(t.Engines) == 0 || os.Getenv(topology.SkipTrialVariable) == "1" {
@@ -44,37 +45,39 @@ func (t Trial) Judge(ctx context.Context, items []definitions.Item, known ...*de
 	for _, p := range probes {
 		requests = append(requests, p.Request)
 	}
-	answers, err := t.ask(ctx, requests)
+	answers, err := t.send(ctx, requests)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("try the definitions on a throw-away node: %w\nRun `warren up --stack %s` to repair "+
-			"that node, or set %s=1 to go on without it", err, t.Stack, topology.SkipTrialVariable)
+		return fmt.Errorf("validating the definitions on the trial node: %w\nRun `warren up --stack %s` to "+
+			"repair the trial node, or set %s=1 to continue without it", err, t.Stack, topology.SkipTrialVariable)
 	}
-	return complaints(probes, answers).Err()
+	return rejectedItems(probes, answers).Err()
 }
 
-// probe is a request that tells whether RabbitMQ takes some items. It is for none if others only need it.
+// probe is a request that tests whether RabbitMQ accepts a definition.
 type probe struct {
 	rabbitmq.Request
-	// of is the thing that it declares.
-	of    definitions.ID
+	// id identifies the definition that the request declares.
+	id definitions.ID
+	// items are the definitions that this probe validates. It is empty if the probe only declares a dependency.
 	items []definitions.Item
 }
 
-// probesFor returns the requests that try some items, in their order. Queues that differ only in their names
-// are tried once, and all bindings lead to one queue, because there may be thousands. No request has a
-// password or a hash.
+// probesFor returns the probes that validate the items, in declaration order. There may be thousands of
+// queues, so queues that differ only in their names share one probe, and all bindings are redirected to a
+// single queue. The requests contain no passwords or password hashes.
 func probesFor(items []definitions.Item, known []*definitions.Application) (probes []probe) {
-	tried, stands, alike := map[definitions.ID]definitions.Item{}, map[definitions.ID][]definitions.Item{},
-		map[string]definitions.ID{}
+	toSend := map[definitions.ID]definitions.Item{}        // the definitions to send
+	represented := map[definitions.ID][]definitions.Item{} // the items that each sent definition represents
+	firstQueue := map[string]definitions.ID{}              // the first queue with each set of properties
 	var add func(item definitions.Item)
 	add = func(item definitions.Item) {
-		tried[item.ID] = item
-		for _, id := range needs(item) {
+		toSend[item.ID] = item
+		for _, id := range dependencies(item) {
 			for _, app := range known {
-				if needed, found := app.Find(id); found && tried[id].Name == "" {
+				if needed, found := app.Find(id); found && toSend[id].Name == "" {
 					add(needed)
 				}
 			}
@@ -83,42 +86,44 @@ func probesFor(items []definitions.Item, known []*definitions.Application) (prob
 	for _, item := range items {
 		sent := item
 		switch {
-		case item.Kind == definitions.User: // RabbitMQ takes any
+		case item.Kind == definitions.User: // RabbitMQ accepts any user.
 			continue
 		case item.Kind == definitions.Binding && item.Text("destination_type") == "queue":
 			sent = item.LeadingTo("warren-trial")
 			add(definitions.NewItem(definitions.Queue, map[string]any{"vhost": item.VHost, "name": "warren-trial"}))
 		case item.Kind == definitions.Queue:
-			form := definitions.Canonical([]any{item.VHost, body(item)})
-			if first, seen := alike[form]; seen {
-				sent = tried[first]
+			properties := definitions.Canonical([]any{item.VHost, requestBody(item)})
+			if first, seen := firstQueue[properties]; seen {
+				sent = toSend[first]
 			}
-			alike[form] = sent.ID
+			firstQueue[properties] = sent.ID
 		}
 		add(sent)
-		stands[sent.ID] = append(stands[sent.ID], item)
+		represented[sent.ID] = append(represented[sent.ID], item)
 	}
-	ordered := definitions.New(maps.Values(tried)).Items
-	for _, limits := range []bool{false, true} { // they come last: the trial has queues of its own
+	ordered := definitions.New(maps.Values(toSend)).Items
+	// Virtual host limits are sent last, so that the extra queue of the trial cannot exceed them.
+	for _, limitsPass := range []bool{false, true} {
 		for _, item := range ordered {
-			if (item.Kind == definitions.VHostLimits) != limits {
+			if (item.Kind == definitions.VHostLimits) != limitsPass {
 				continue
 			}
-			for _, r := range put(item, &definitions.Application{}, "", "") {
+			for _, r := range declareRequests(item, &definitions.Application{}, "", "") {
 				text := definitions.Canonical(definitions.WithoutPasswords(r.body, "PASSWORD"))
 				request := rabbitmq.Request{
 					Method: r.method, Path: r.path, Body: json.RawMessage(strings.ReplaceAll(text, "${PASSWORD}", "x")),
 				}
-				probes = append(probes, probe{request, item.ID, stands[item.ID]})
+				probes = append(probes, probe{request, item.ID, represented[item.ID]})
 			}
 		}
 	}
 	return probes
 }
 
-// needs returns what has to be there before an item.
-func needs(item definitions.Item) []definitions.ID {
-	vhost, user := item.VHost, item.Text("user")
+// dependencies returns the definitions that must exist before an item can be declared.
+func dependencies(item definitions.Item) []definitions.ID {
+	vhost := item.VHost
+	user := item.Text("user")
 	switch item.Kind {
 	case definitions.VHostLimits:
 		vhost = item.Name
@@ -129,10 +134,10 @@ func needs(item definitions.Item) []definitions.ID {
 	for _, key := range []string{"source", "destination"} {
 		ids = append(ids, definitions.ID{Kind: definitions.Exchange, VHost: item.VHost, Name: item.Text(key)})
 	}
-	// RabbitMQ checks that a shovel may use the virtual hosts of its own cluster.
+	// RabbitMQ checks that a shovel has access to the local virtual hosts in its URIs.
 	value := definitions.Canonical(item.Properties["value"])
 	for _, match := range localAddress.FindAllStringSubmatch(value, -1) {
-		name, _ := url.PathUnescape(match[1]) // else it is empty
+		name, _ := url.PathUnescape(match[1]) // The name is empty if it is invalid.
 		ids = append(ids, definitions.ID{Kind: definitions.VHost, Name: name})
 	}
 	return ids
@@ -140,34 +145,35 @@ func needs(item definitions.Item) []definitions.ID {
 
 var localAddress = regexp.MustCompile(`"amqp://(?:[^"/]*@)?/([^"?]+)`)
 
-// complaints returns a problem for each item whose probe was refused, unless what it needs was refused too.
-func complaints(probes []probe, answers []string) (problems topology.Problems) {
-	refused := map[definitions.ID]bool{}
+// rejectedItems returns a problem for each item whose probe was rejected, unless one of the item's
+// dependencies was rejected too.
+func rejectedItems(probes []probe, answers []string) (problems topology.Problems) {
+	rejected := map[definitions.ID]bool{}
 	for i, p := range probes {
-		if answers[i] == "" || refused[p.of] {
+		if answers[i] == "" || rejected[p.id] {
 			continue
 		}
-		refused[p.of] = true
+		rejected[p.id] = true
 		for _, item := range p.items {
-			if slices.ContainsFunc(needs(item), func(id definitions.ID) bool { return refused[id] }) {
+			if slices.ContainsFunc(dependencies(item), func(id definitions.ID) bool { return rejected[id] }) {
 				continue
 			}
 			reason := strings.Join(strings.Fields(answers[i]), " ")
 			if item.Kind == definitions.Queue {
-				reason = strings.ReplaceAll(reason, "'"+p.of.Name+"'", "'"+item.Name+"'")
+				reason = strings.ReplaceAll(reason, "'"+p.id.Name+"'", "'"+item.Name+"'")
 			}
 			if plugin := item.MissingPlugin(definitions.Target{}); plugin != "" {
 				reason += " (it needs " + plugin + " in warren:plugins)"
 			}
-			problems = append(problems, item.Problem("is refused by RabbitMQ", reason))
+			problems = append(problems, item.Problem("is rejected by RabbitMQ", reason))
 		}
 	}
 	return problems.Sorted()
 }
 
-// ask boots the node, and returns its reason for refusing each request; empty for those that it took. The
-// node ends by itself, also if this process does not wait for it.
-func (t Trial) ask(ctx context.Context, requests []rabbitmq.Request) (answers []string, err error) {
+// send boots the trial node and returns its reason for rejecting each request, or "" for a request that it
+// accepted. The node exits by itself, even if this process stops waiting for it.
+func (t Trial) send(ctx context.Context, requests []rabbitmq.Request) (answers []string, err error) {
 	name := (&topology.Cluster{Stack: t.Stack}).TrialContainerName()
 	i := slices.IndexFunc(t.Engines, func(docker *engine.Client) bool {
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
@@ -178,38 +184,55 @@ func (t Trial) ask(ctx context.Context, requests []rabbitmq.Request) (answers []
 	if i < 0 {
 		return nil, err
 	}
-	docker, status := t.Engines[i], 0
-	ended := func() error {
-		return wait.Until(ctx, 100*time.Millisecond, name+" to end", func(ctx context.Context) error {
-			c, err := docker.Inspect(ctx, name)
-			if err != nil {
-				return wait.Abort(err)
-			}
-			if status = c.State.ExitCode; c.State.Running {
-				return errors.New("it still runs")
-			}
-			return nil
-		})
-	}
-	file := engine.File{Path: topology.TrialRequestsPath, Content: definitions.Canonical(requests)}
-	for _, step := range []func() error{
-		ended, func() error { return docker.CopyTo(ctx, name, file) },
-		func() error { return docker.Start(ctx, name) }, ended,
-	} {
-		if err := step(); err != nil {
-			return nil, err
-		}
-	}
-	if status != 0 {
-		return nil, fmt.Errorf("it has failed: `docker logs %s` says why", name)
-	}
-	asked, err := docker.ReadFile(ctx, name, topology.TrialRequestsPath)
-	text, unread := docker.ReadFile(ctx, name, topology.TrialAnswersPath)
-	if err := errors.Join(err, unread); err != nil {
+	docker := t.Engines[i]
+
+	// Another command may still be using the node.
+	if _, err := waitForExit(ctx, docker, name); err != nil {
 		return nil, err
 	}
-	if json.Unmarshal(text, &answers) != nil || string(asked) != file.Content || len(answers) != len(requests) {
-		return nil, errors.New("another command was using it")
+	file := engine.File{Path: topology.TrialRequestsPath, Content: definitions.Canonical(requests)}
+	if err := docker.CopyTo(ctx, name, file); err != nil {
+		return nil, err
+	}
+	if err := docker.Start(ctx, name); err != nil {
+		return nil, err
+	}
+	exitCode, err := waitForExit(ctx, docker, name)
+	if err != nil {
+		return nil, err
+	}
+	if exitCode != 0 {
+		return nil, fmt.Errorf("the node failed: see `docker logs %s`", name)
+	}
+
+	// Read the requests back to verify that the answers belong to them.
+	storedRequests, err := docker.ReadFile(ctx, name, topology.TrialRequestsPath)
+	if err != nil {
+		return nil, err
+	}
+	text, err := docker.ReadFile(ctx, name, topology.TrialAnswersPath)
+	if err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(text, &answers)
+	if err != nil || string(storedRequests) != file.Content || len(answers) != len(requests) {
+		return nil, errors.New("another command was using the node at the same time")
 	}
 	return answers, nil
+}
+
+// waitForExit waits until a container is not running, and returns its exit code.
+func waitForExit(ctx context.Context, docker *engine.Client, name string) (exitCode int, err error) {
+	err = wait.Until(ctx, 100*time.Millisecond, name+" to exit", func(ctx context.Context) error {
+		container, err := docker.Inspect(ctx, name)
+		if err != nil {
+			return wait.Abort(err)
+		}
+		if container.State.Running {
+			return errors.New("the container is still running")
+		}
+		exitCode = container.State.ExitCode
+		return nil
+	})
+	return exitCode, err
 }

@@ -9,7 +9,7 @@ import (
 	"warren/definitions"
 )
 
-func TestATrialGetsLittleAndBlamesTheCause(t *testing.T) {
+func TestTrialSendsMinimalProbesAndReportsRootCauses(t *testing.T) {
 	app, err := parse(t, `
 vhosts: [{name: v}, {name: unused}]
 exchanges: [{name: e, vhost: v, type: x-random}]
@@ -34,9 +34,9 @@ parameters: [{component: federation-upstream, name: u, value: {uri: 'amqp://u:${
 		"vhosts/v", "exchanges/v/e", "parameters/federation-upstream/%2F/u", "queues/v/a", "queues/v/warren-trial",
 		"bindings/v/e/e/q/warren-trial",
 	}, paths)
-	assert.EqualError(t, complaints(probes, answers), `the application has 3 mistakes; nothing was changed:
-  app.yaml:3: exchange e in vhost v is refused by RabbitMQ: unknown type (it needs rabbitmq_random_exchange in `+
+	assert.EqualError(t, rejectedItems(probes, answers), `the application has 3 mistakes; nothing was changed:
+  app.yaml:3: exchange e in vhost v is rejected by RabbitMQ: unknown type (it needs rabbitmq_random_exchange in `+
 		`warren:plugins)
-  app.yaml:5: queue a in vhost v is refused by RabbitMQ: invalid arg for queue 'a'
-  app.yaml:6: queue b in vhost v is refused by RabbitMQ: invalid arg for queue 'b'`)
+  app.yaml:5: queue a in vhost v is rejected by RabbitMQ: invalid arg for queue 'a'
+  app.yaml:6: queue b in vhost v is rejected by RabbitMQ: invalid arg for queue 'b'`)
 }

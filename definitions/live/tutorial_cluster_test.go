@@ -16,8 +16,9 @@ import (
 	"warren/test/livetest"
 )
 
-// TestTutorialsSetupRuns declares the application of stack tutorial on its series. The requests of the
-// tutorial's own script then find all that they declare, and change nothing.
+// TestTutorialsSetupRuns declares the definitions of the tutorial stack on the release series that the
+// tutorial uses. The requests in the tutorial's own setup script must then succeed without changing
+// anything.
 func TestTutorialsSetupRuns(t *testing.T) {
 	stack := livestack.New(t, map[string]any{
 		"warren:image": "warren/rabbitmq:3.10", "warren:application": "examples/application/tutorial.yaml",
@@ -29,18 +30,19 @@ func TestTutorialsSetupRuns(t *testing.T) {
 	require.NoError(t, err)
 	count, err := apply(t, c, string(file), live.Options{})
 	require.NoError(t, err)
-	assert.Equal(t, map[live.Outcome]int{live.Present: 3}, count, "the deployment has declared it")
+	assert.Equal(t, map[live.Outcome]int{live.Present: 3}, count,
+		"the deployment should have declared all definitions")
 
-	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareQueue("/", "ha_queue", rabbithole.QueueSettings{Durable: true, Arguments: map[string]any{
 			"x-queue-type": "quorum", "x-quorum-initial-group-size": 3,
 			"x-max-length": 10_000, "x-overflow": "reject-publish",
 		}})
 	})
-	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareExchange("/", "ha_exchange", rabbithole.ExchangeSettings{Type: "direct", Durable: true})
 	})
-	ask(t, c, func(api *rabbithole.Client) (*http.Response, error) {
+	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareBinding("/", rabbithole.BindingInfo{
 			Source: "ha_exchange", Destination: "ha_queue", DestinationType: "queue", RoutingKey: "ha_route",
 		})

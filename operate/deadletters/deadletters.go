@@ -9,22 +9,23 @@ import (
 	"slices"
 	"time"
 
+	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/operate/messages"
 	"warren/topology"
 )
 
-// Selection chooses messages. A message is chosen if it matches all fields that are set.
+// Selection selects messages. A message is selected if it matches all fields that are set.
 type Selection struct {
-	// Queue is the queue that dead-lettered the message last, and Reason is why it did so.
+	// Queue is the queue that most recently dead-lettered the message, and Reason is the reason why it did so.
 	Queue, Reason string
 	// IDs are message IDs.
 	IDs []string
 	// Before and After bound the time at which the message was dead-lettered.
 	Before, After time.Time
-	// Among are the digests of the messages.
+	// Digests restricts the selection to the messages with these digests.
 	Among map[Digest]bool
-	// Count is the largest number of messages that are chosen, starting at the head of the queue.
+	// Count is the maximum number of messages to select, starting at the head of the queue.
 	Count int
 }
 
@@ -45,8 +46,8 @@ func (s Selection) matches(m messages.Message) bool {
 	return s.Among == nil || s.Among[DigestOf(m)]
 }
 
-// DeathOf returns the last death of a message. It is empty if the message was published to the dead-letter
-// queue directly.
+// DeathOf returns the most recent x-death entry of a message. It returns the zero value if the message was
+// published directly to the dead-letter queue.
 func DeathOf(m messages.Message) messages.Death {
 	if m.Death == nil {
 		return messages.Death{}
@@ -57,8 +58,8 @@ func DeathOf(m messages.Message) messages.Death {
 // Digest identifies a message by its content.
 type Digest [sha256.Size]byte
 
-// DigestOf returns the digest of a message's routing keys, properties and body. It leaves out the headers
-// that count deliveries, because looking at a message changes them.
+// DigestOf returns a digest of a message's routing keys, properties and body. It excludes the headers that
+// count deliveries, because reading a message changes them.
 func DigestOf(m messages.Message) Digest {
 	properties := maps.Clone(m.Properties)
 	if headers, ok := properties["headers"].(map[string]any); ok {
@@ -74,34 +75,35 @@ func DigestOf(m messages.Message) Digest {
 type Queue struct {
 	Broker *messages.Broker
 	Name   rabbitmq.QueueName
-	// Progress receives a sentence every few seconds. It can be nil.
-	Progress func(string)
+	// Progress receives a report every few seconds.
+	Progress progress.Func
 }
 
-// Look calls a function with each chosen message. All messages stay in the queue, but their order can change.
-func (q Queue) Look(ctx context.Context, s Selection, see func(messages.Message)) error {
-	if err := q.check(ctx); err != nil {
+// Inspect calls visit for each selected message. All messages stay in the queue, but their order may
+// change.
+func (q Queue) Look(ctx context.Context, s Selection, visit func(messages.Message)) error {
+	if err := q.checkNotStream(ctx); err != nil {
 		return err
 	}
-	seen := 0
+	count := 0
 	return messages.Scan(ctx, q.Broker, q.Name, q.Progress, func(m messages.Message) bool {
 		if s.matches(m) {
-			see(m)
-			seen++
+			visit(m)
+			count++
 		}
-		return s.Count == 0 || seen < s.Count
+		return s.Count == 0 || count < s.Count
 	})
 }
 
-// Resend moves each chosen message back to the queue that dead-lettered it, and to no other queue. The
-// message gets back the routing key and the TTL that it had there.
+// Resend moves each selected message back to the queue that dead-lettered it, and to no other queue. It
+// restores the routing key and the TTL that the message had there.
 func (q Queue) Resend(ctx context.Context, s Selection) (messages.Result, error) {
 	if err := q.Broker.CheckResources(ctx, 0); err != nil {
 		return messages.Result{}, err
 	}
 	return q.transfer(ctx, s, nil, func(m messages.Message) messages.Decision {
 		if m.Death == nil {
-			return messages.Keep("they have no header x-death that names a queue")
+			return messages.Keep("they have no x-death header that names a queue")
 		}
 		death := *m.Death
 		death.RoutingKeys = keysAtDeath(m)
@@ -109,11 +111,13 @@ func (q Queue) Resend(ctx context.Context, s Selection) (messages.Result, error)
 	})
 }
 
-// ResendTo moves each chosen message to a queue in the same virtual host, wherever the message has failed.
+// ResendTo moves each selected message to the given queue in the same virtual host, regardless of which
+// queue dead-lettered it.
 func (q Queue) ResendTo(ctx context.Context, s Selection, queue string) (messages.Result, error) {
 	to := rabbitmq.QueueName{VHost: q.Name.VHost, Name: queue}
 	if to == q.Name {
-		return messages.Result{}, fmt.Errorf("the messages are already in %q: name another queue with --to", queue)
+		return messages.Result{},
+			fmt.Errorf("the messages are already in %q: specify a different queue with --to", queue)
 	}
 	destination, err := q.Broker.Describe(ctx, to)
 	if err != nil {
@@ -130,7 +134,7 @@ func (q Queue) ResendTo(ctx context.Context, s Selection, queue string) (message
 	})
 }
 
-// checkDestination returns an error if a queue would alter the messages, or could vanish with them.
+// checkDestination returns an error if a queue would alter the messages, or could be deleted with them.
 func checkDestination(to messages.Queue) error {
 	if to.Type == topology.StreamQueue {
 		return fmt.Errorf("%s is a stream, which would drop headers that contain tables or arrays. Choose a "+
@@ -142,9 +146,9 @@ func checkDestination(to messages.Queue) error {
 	return nil
 }
 
-// originalRoutingKeys returns the routing keys that a message had when it failed, or nil if it does not say.
-// Spring AMQP's RepublishMessageRecoverer records the key in a header of its own. The x-death of a message
-// that was republished is from an earlier retry, and says nothing about its last failure.
+// originalRoutingKeys returns the routing keys that a message had when it failed, or nil if they are
+// unknown. Spring AMQP's RepublishMessageRecoverer records the key in its own header. If a message was
+// republished, its x-death header is from an earlier retry and does not describe the latest failure.
 func originalRoutingKeys(m messages.Message) []string {
 	if key, ok := m.Header("x-original-routingKey").(string); ok {
 		return []string{key}
@@ -155,9 +159,9 @@ func originalRoutingKeys(m messages.Message) []string {
 	return keysAtDeath(m)
 }
 
-// keysAtDeath returns the routing keys that a dead-lettered message had in the queue in which it died. Its
-// x-death leaves out the keys of a BCC header, but the message still has these unless the queue has replaced
-// all keys with its dead-letter routing key.
+// keysAtDeath returns the routing keys that a message had in the queue that dead-lettered it. The x-death
+// header omits BCC keys, but the message still has them, unless the queue replaced all keys with its
+// dead-letter routing key.
 func keysAtDeath(m messages.Message) []string {
 	recorded := m.Death.RoutingKeys
 	hasMore := len(recorded) > 0 && len(m.RoutingKeys) > len(recorded)
@@ -167,7 +171,8 @@ func keysAtDeath(m messages.Message) []string {
 	return recorded
 }
 
-// Drop deletes the chosen messages in batches. It deletes a batch only after save has succeeded with it.
+// Drop deletes the selected messages in batches. It passes each batch to save first, and deletes the batch
+// only if save succeeds.
 func (q Queue) Drop(
 	ctx context.Context, s Selection, save func([]messages.Message) error,
 ) (messages.Result, error) {
@@ -178,7 +183,7 @@ func (q Queue) transfer(
 	ctx context.Context, s Selection, save func([]messages.Message) error,
 	decide func(messages.Message) messages.Decision,
 ) (messages.Result, error) {
-	if err := q.check(ctx); err != nil {
+	if err := q.checkNotStream(ctx); err != nil {
 		return messages.Result{}, err
 	}
 	return messages.Transfer{
@@ -193,13 +198,13 @@ func (q Queue) transfer(
 	}.Run(ctx)
 }
 
-func (q Queue) check(ctx context.Context) error {
-	found, err := q.Broker.Describe(ctx, q.Name)
+func (q Queue) checkNotStream(ctx context.Context) error {
+	queue, err := q.Broker.Describe(ctx, q.Name)
 	if err != nil {
 		return err
 	}
-	if found.Type == topology.StreamQueue {
-		return fmt.Errorf("%s is a stream, from which no message can be removed", found)
+	if queue.Type == topology.StreamQueue {
+		return fmt.Errorf("%s is a stream, and messages cannot be removed from a stream", queue)
 	}
 	return nil
 }

@@ -13,29 +13,30 @@ import (
 type settings = map[string]any
 
 func TestSelectionsMatchEveryFieldThatIsSet(t *testing.T) {
-	died := time.Unix(1000, 0)
-	later := died.Add(time.Second)
+	deadLetteredAt := time.Unix(1000, 0)
+	later := deadLetteredAt.Add(time.Second)
 	m := messages.Message{
 		Properties: settings{"message_id": "7"},
-		Death:      &messages.Death{Queue: "work", Reason: "rejected", Time: died},
+		Death:      &messages.Death{Queue: "work", Reason: "rejected", Time: deadLetteredAt},
 	}
 	all := Selection{Queue: "work", Reason: "rejected", IDs: []string{"6", "7"}, Before: later}
 	assert.True(t, all.matches(m))
 	for _, s := range []Selection{
-		{Queue: "retry"}, {Reason: "expired"}, {IDs: []string{"6"}}, {Before: died}, {After: later},
+		{Queue: "retry"}, {Reason: "expired"}, {IDs: []string{"6"}}, {Before: deadLetteredAt}, {After: later},
 		{Among: map[Digest]bool{DigestOf(messages.Message{}): true}},
 	} {
 		assert.False(t, s.matches(m), "%+v", s)
 	}
-	assert.False(t, Selection{Before: later}.matches(messages.Message{}), "its age is not known")
+	assert.False(t, Selection{Before: later}.matches(messages.Message{}),
+		"a message without an x-death header has no known age")
 }
 
-func TestLookingDoesNotChangeADigest(t *testing.T) {
-	with := func(headers settings) Digest {
+func TestDigestIgnoresDeliveryCounts(t *testing.T) {
+	digest := func(headers settings) Digest {
 		return DigestOf(messages.Message{Properties: settings{"headers": headers}})
 	}
-	assert.Equal(t, with(settings{"own": 1}), with(settings{"own": 1, "x-acquired-count": 2}))
-	assert.NotEqual(t, with(settings{"own": 1}), with(settings{"own": 2}))
+	assert.Equal(t, digest(settings{"own": 1}), digest(settings{"own": 1, "x-acquired-count": 2}))
+	assert.NotEqual(t, digest(settings{"own": 1}), digest(settings{"own": 2}))
 }
 
 func TestOriginalRoutingKeys(t *testing.T) {
@@ -49,7 +50,7 @@ func TestOriginalRoutingKeys(t *testing.T) {
 	assert.Equal(t, []string{"user.created"}, originalRoutingKeys(m))
 }
 
-func TestMessagesAreNotSentWhereTheyWouldChangeOrVanish(t *testing.T) {
+func TestUnsafeDestinationsAreRefused(t *testing.T) {
 	assert.NoError(t, checkDestination(messages.Queue{Durable: true}))
 	assert.NoError(t, checkDestination(messages.Queue{Durable: true, AutoDelete: true, Consumers: 1}))
 	assert.ErrorContains(t, checkDestination(messages.Queue{Durable: true, AutoDelete: true}), "last client")
@@ -75,9 +76,9 @@ func TestDeadLetterQueuesAreFound(t *testing.T) {
 }
 
 func TestAResentMessageKeepsItsBCCKeys(t *testing.T) {
-	died := func(keys ...string) messages.Message {
+	deadLettered := func(keys ...string) messages.Message {
 		return messages.Message{RoutingKeys: keys, Death: &messages.Death{RoutingKeys: []string{"key", "cc"}}}
 	}
-	assert.Equal(t, []string{"key", "cc", "bcc"}, keysAtDeath(died("key", "cc", "bcc")))
-	assert.Equal(t, []string{"key", "cc"}, keysAtDeath(died("dead")), "the queue has replaced the keys")
+	assert.Equal(t, []string{"key", "cc", "bcc"}, keysAtDeath(deadLettered("key", "cc", "bcc")))
+	assert.Equal(t, []string{"key", "cc"}, keysAtDeath(deadLettered("dead")), "the queue has replaced the keys")
 }

@@ -10,7 +10,7 @@ import (
 	"warren/topology"
 )
 
-// binding is a binding as the management API lists it.
+// binding is a binding as returned by the management API.
 type binding struct {
 	VHost, Source, Destination string
 	DestinationType            string `json:"destination_type"`
@@ -37,11 +37,11 @@ func Find(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueName, error)
 	})
 }
 
-// route is where a queue sends its dead-lettered messages. The key is nil if they keep their own routing
-// keys.
+// route is the exchange and routing key that a queue dead-letters to. The key is nil if the messages keep
+// their own routing keys.
 type route struct{ vhost, exchange, key any }
 
-// mayUse reports whether messages on the route can follow a binding.
+// mayUse reports whether messages on this route could match a binding.
 func (r route) mayUse(b binding) bool {
 	if r.vhost != b.VHost || r.exchange != b.Source || b.DestinationType != "queue" {
 		return false
@@ -52,13 +52,13 @@ func (r route) mayUse(b binding) bool {
 	return b.Source != "" && (r.key == nil || b.RoutingKey == "" || strings.ContainsAny(b.RoutingKey, "#*"))
 }
 
-// deadLetterQueues returns the queues in which dead-lettered messages stay: other queues dead-letter into
-// them, and they do not pass the messages on after a delay.
+// deadLetterQueues returns the queues in which dead-lettered messages accumulate. Other queues dead-letter
+// into them, and they do not forward the messages after a delay.
 func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.QueueName {
 	routes := map[route]bool{}
 	for _, q := range queues {
-		if exchange := setting(q, "dead-letter-exchange"); exchange != nil {
-			routes[route{q.VHost, exchange, setting(q, "dead-letter-routing-key")}] = true
+		if exchange := effectiveSetting(q, "dead-letter-exchange"); exchange != nil {
+			routes[route{q.VHost, exchange, effectiveSetting(q, "dead-letter-routing-key")}] = true
 		}
 	}
 	targets := map[rabbitmq.QueueName]bool{}
@@ -69,19 +69,20 @@ func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.Qu
 			}
 		}
 	}
-	var found []rabbitmq.QueueName
+	var names []rabbitmq.QueueName
 	for _, q := range queues {
-		delays := setting(q, "message-ttl") != nil && setting(q, "dead-letter-exchange") != nil
-		if targets[q.FullName()] && !delays && q.Type != topology.StreamQueue {
-			found = append(found, q.FullName())
+		isDelayQueue := effectiveSetting(q, "message-ttl") != nil &&
+			effectiveSetting(q, "dead-letter-exchange") != nil
+		if targets[q.FullName()] && !isDelayQueue && q.Type != topology.StreamQueue {
+			names = append(names, q.FullName())
 		}
 	}
-	return found
+	return names
 }
 
-// setting returns a queue's argument or, if it has none, the value of its policy. That is RabbitMQ's order
-// for the dead-letter exchange and its routing key.
-func setting(q rabbitmq.Queue, name string) any {
+// effectiveSetting returns the value of a queue argument, or the value from the queue's policy if the
+// argument is not set. RabbitMQ uses this precedence for the dead-letter exchange and routing key.
+func effectiveSetting(q rabbitmq.Queue, name string) any {
 	if argument, set := q.Arguments["x-"+name]; set {
 		return argument
 	}

@@ -11,23 +11,25 @@ import (
 	"warren/topology"
 )
 
-// item is a message of a batch, with the decision about it.
-type item struct {
+// batchItem is a message in a batch, together with the decision about it.
+type batchItem struct {
 	Message
 	Decision
-	// targets are the queues that have to confirm the message before it leaves the source.
+	// targets are the queues that must confirm the message before it is removed from the source.
 	targets []rabbitmq.QueueName
-	// unconfirmed says that a target has neither confirmed nor rejected the message.
+	// unconfirmed is true if a target has neither confirmed nor rejected the message.
 	unconfirmed bool
 }
 
-func (it *item) keep(format string, args ...any) {
-	it.Decision, it.targets = Keep(fmt.Sprintf(format, args...)), nil
+// keep changes the decision, so that the message stays in the source for the given reason.
+func (it *batchItem) keep(format string, args ...any) {
+	it.Decision = Keep(fmt.Sprintf(format, args...))
+	it.targets = nil
 }
 
-// carryOut decides about the pending messages, puts them into their destinations, and then acknowledges them
-// in the source. After an error, the messages that are not done are still pending.
-func (r *run) carryOut(ctx context.Context) error {
+// processBatch makes a decision for each pending message, publishes the messages to their destinations, and
+// then acknowledges them in the source. After an error, the unfinished messages remain pending.
+func (r *transferRun) processBatch(ctx context.Context) error {
 	batch := r.decide()
 	queues, err := r.describeDestinations(ctx, batch)
 	if err != nil {
@@ -36,41 +38,43 @@ func (r *run) carryOut(ctx context.Context) error {
 	if err := r.route(ctx, batch, queues); err != nil {
 		return err
 	}
-	reserveRoom(batch, queues)
-	if err := r.put(ctx, batch); err != nil {
+	reserveCapacity(batch, queues)
+	if err := r.publish(ctx, batch); err != nil {
 		return err
 	}
 	if err := r.acknowledge(ctx, batch); err != nil {
 		return err
 	}
 	if len(r.pending) > 0 {
-		// A new connection finds the current leaders of the queues.
-		return errors.Join(fmt.Errorf("the destination has not confirmed %s",
-			topology.Plural(len(r.pending), "message")), r.To.Close())
+		// Reconnect, because a new connection looks up the current queue leaders.
+		closeErr := r.To.Close()
+		err := fmt.Errorf("the destination has not confirmed %s", topology.Plural(len(r.pending), "message"))
+		return errors.Join(err, closeErr)
 	}
 	return nil
 }
 
-func (r *run) decide() []*item {
-	var batch []*item
-	leaving := r.result.left()
+// decide calls Decide for each pending message. Once the limit is reached, it keeps the remaining messages.
+func (r *transferRun) decide() []*batchItem {
+	var batch []*batchItem
+	removed := r.result.removedFromSource()
 	for _, m := range r.pending {
-		it := &item{Message: m, Decision: Keep("")}
-		if r.Limit == 0 || leaving < r.Limit {
+		it := &batchItem{Message: m, Decision: Keep("")}
+		if r.Limit == 0 || removed < r.Limit {
 			it.Decision = r.Decide(m)
 		}
 		if it.action != keep {
-			leaving++
+			removed++
 		}
 		batch = append(batch, it)
 	}
 	return batch
 }
 
-// queueSet contains the queues that a batch uses. A queue that does not exist is nil.
+// queueSet contains the queues that a batch uses. The entry for a queue that does not exist is nil.
 type queueSet map[rabbitmq.QueueName]*Queue
 
-// add describes a queue, unless the set already contains it.
+// add queries a queue and adds it to the set, unless it is already there.
 func (s queueSet) add(ctx context.Context, b *Broker, name rabbitmq.QueueName) error {
 	if _, known := s[name]; known {
 		return nil
@@ -87,9 +91,9 @@ func (s queueSet) add(ctx context.Context, b *Broker, name rabbitmq.QueueName) e
 	return nil
 }
 
-// describeDestinations describes the queues that the decisions name, and keeps the messages for queues that
-// do not exist.
-func (r *run) describeDestinations(ctx context.Context, batch []*item) (queueSet, error) {
+// describeDestinations queries the queues that the decisions refer to, and sets the targets of the
+// messages. A message whose destination is missing or unusable stays in the source.
+func (r *transferRun) describeDestinations(ctx context.Context, batch []*batchItem) (queueSet, error) {
 	queues := queueSet{}
 	for _, it := range batch {
 		if it.action == keep || it.action == remove {
@@ -102,7 +106,7 @@ func (r *run) describeDestinations(ctx context.Context, batch []*item) (queueSet
 		case queues[it.queue] == nil:
 			it.keep("%s does not exist", describeName(it.queue))
 		case queues[it.queue].Type == "other":
-			it.keep("%s is the special queue of a plugin", describeName(it.queue))
+			it.keep("%s has a special queue type that belongs to a plugin", describeName(it.queue))
 		case it.action != expire:
 			it.targets = []rabbitmq.QueueName{it.queue}
 		}
@@ -110,24 +114,27 @@ func (r *run) describeDestinations(ctx context.Context, batch []*item) (queueSet
 	return queues, nil
 }
 
-// route asks RabbitMQ where queues would dead-letter messages to. The answer gives the targets of an expired
-// message, and shows whether a message that is sent back can really have come from that queue.
-func (r *run) route(ctx context.Context, batch []*item, queues queueSet) error {
-	var routed []*item
+// route queries RabbitMQ for the queues that messages would be dead-lettered to. For an expired message,
+// these queues become its targets. For a message that is being sent back, they show whether it can really
+// have come from the queue that its x-death header names.
+func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queueSet) error {
+	var routed []*batchItem
 	var edits []edit
 	var blobs [][]byte
 	for _, it := range batch {
 		if it.action != expire && it.action != sendBack {
 			continue
 		}
-		dying := it.edit
+		deadLetterEdit := it.edit
 		if it.action == sendBack {
-			dying.DeadLetter = &deadLetter{Queue: it.queue, Reason: DeathReasons[0]}
+			deadLetterEdit.DeadLetter = &deadLetter{Queue: it.queue, Reason: DeathReasons[0]}
 			if slices.Contains(DeathReasons, it.reason) {
-				dying.DeadLetter.Reason = it.reason
+				deadLetterEdit.DeadLetter.Reason = it.reason
 			}
 		}
-		routed, edits, blobs = append(routed, it), append(edits, dying), append(blobs, it.stored)
+		routed = append(routed, it)
+		edits = append(edits, deadLetterEdit)
+		blobs = append(blobs, it.stored)
 	}
 	if len(routed) == 0 {
 		return nil
@@ -137,19 +144,20 @@ func (r *run) route(ctx context.Context, batch []*item, queues queueSet) error {
 		return err
 	}
 	if len(response.Routes) != len(routed) {
-		return errors.New("the node has not routed every message")
+		return errors.New("the node did not return a route for every message")
 	}
 	for i, it := range routed {
 		if it.action == sendBack {
 			if !slices.Contains(response.Routes[i], r.Queue.Name) {
-				it.keep("their header x-death names %s, which does not dead-letter them into this queue",
+				it.keep("their x-death header names %s, which does not dead-letter them into this queue",
 					describeName(it.queue))
 			}
 			continue
 		}
 		if len(response.Routes[i]) == 0 && queues[it.queue].DeadLettersAtLeastOnce {
-			// Such a queue keeps an expired message until there is a route for it.
-			it.action, it.edit = move, edit{TTL: new(int64(0))}
+			// With at-least-once dead-lettering, a queue keeps an expired message until it can be routed.
+			it.action = move
+			it.edit = edit{TTL: new(int64(0))}
 			it.targets = []rabbitmq.QueueName{it.queue}
 		}
 		for _, name := range response.Routes[i] {
@@ -163,8 +171,9 @@ func (r *run) route(ctx context.Context, batch []*item, queues queueSet) error {
 	return nil
 }
 
-// reserveRoom adds the messages of a batch to the counts of their targets, and keeps those that do not fit.
-func reserveRoom(batch []*item, queues queueSet) {
+// reserveCapacity adds the messages of a batch to the counts of their targets. A message that does not fit
+// into all of its targets stays in the source.
+func reserveCapacity(batch []*batchItem, queues queueSet) {
 	for _, it := range batch {
 		for _, name := range it.targets {
 			q := queues[name]
@@ -181,25 +190,27 @@ func reserveRoom(batch []*item, queues queueSet) {
 	}
 }
 
-// put delivers the messages to their targets, and waits for the confirms. It keeps rejected messages.
-func (r *run) put(ctx context.Context, batch []*item) error {
-	type publish struct {
+// publish delivers the messages to their targets and waits for the confirms. Rejected messages stay in the
+// source.
+func (r *transferRun) publish(ctx context.Context, batch []*batchItem) error {
+	type publication struct {
 		Queue rabbitmq.QueueName `json:"queue"`
 		Edit  edit               `json:"edit"`
-		item  *item
+		item  *batchItem
 	}
-	var publishes []publish
+	var publishes []publication
 	var blobs [][]byte
 	for _, it := range batch {
 		for _, target := range it.targets {
-			publishes, blobs = append(publishes, publish{target, it.edit, it}), append(blobs, it.stored)
+			publishes = append(publishes, publication{target, it.edit, it})
+			blobs = append(blobs, it.stored)
 		}
 	}
 	if len(publishes) == 0 {
 		return nil
 	}
 	if err := r.To.checkAlarms(ctx, "memory", "disk"); err != nil {
-		if errors.Is(err, ErrAlarm) && r.result.left() == 0 {
+		if errors.Is(err, ErrAlarm) && r.result.removedFromSource() == 0 {
 			return wait.Abort(err) // Nothing has been changed yet.
 		}
 		return err
@@ -209,13 +220,13 @@ func (r *run) put(ctx context.Context, batch []*item) error {
 		return err
 	}
 	if len(response.Outcomes) != len(publishes) {
-		return errors.New("the node has not answered every publish")
+		return errors.New("the node did not return an outcome for every published message")
 	}
 	for i, p := range publishes {
 		switch response.Outcomes[i] {
 		case "confirmed":
 		case "rejected":
-			p.item.keep("%s has rejected them", describeName(p.Queue))
+			p.item.keep("%s rejected them", describeName(p.Queue))
 		default:
 			p.item.unconfirmed = true
 		}
@@ -223,9 +234,9 @@ func (r *run) put(ctx context.Context, batch []*item) error {
 	return nil
 }
 
-// acknowledge removes the messages that are done from the source, and counts the batch. If the
-// acknowledgement fails, the source delivers the messages again, and they are counted then.
-func (r *run) acknowledge(ctx context.Context, batch []*item) error {
+// acknowledge removes the finished messages from the source, and adds the batch to the result. If the
+// acknowledgement fails, the source redelivers the messages, and they are counted at that point.
+func (r *transferRun) acknowledge(ctx context.Context, batch []*batchItem) error {
 	ids := []int64{}
 	var removed []Message
 	for _, it := range batch {
@@ -255,7 +266,7 @@ func (r *run) acknowledge(ctx context.Context, batch []*item) error {
 	return nil
 }
 
-func (r *Result) count(it *item) {
+func (r *Result) count(it *batchItem) {
 	switch {
 	case it.action == keep:
 		if it.reason != "" {

@@ -6,10 +6,10 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestOnlyKeysThatAreNotVisibleCountAsBCC(t *testing.T) {
-	copied := map[string]any{"headers": map[string]any{"CC": []any{"cc"}}}
+func TestOnlyHiddenRoutingKeysCountAsBCC(t *testing.T) {
+	withCC := map[string]any{"headers": map[string]any{"CC": []any{"cc"}}}
 	assert.False(t, Message{}.HasBCC())
-	assert.False(t, Message{RoutingKeys: []string{"key", "cc"}, Properties: copied}.HasBCC())
-	assert.True(t, Message{RoutingKeys: []string{"key", "cc", "bcc"}, Properties: copied}.HasBCC())
+	assert.False(t, Message{RoutingKeys: []string{"key", "cc"}, Properties: withCC}.HasBCC())
+	assert.True(t, Message{RoutingKeys: []string{"key", "cc", "bcc"}, Properties: withCC}.HasBCC())
 	assert.True(t, Message{RoutingKeys: []string{"key", "bcc"}}.HasBCC())
 }

@@ -15,8 +15,8 @@ import (
 	"warren/topology"
 )
 
-// Broker is a cluster, or a single node, whose queues a [Transfer] can use. It connects when it is first
-// used, and again after an error. It is not safe for concurrent use.
+// Broker is a cluster or a single node whose queues a [Transfer] can use. It connects on first use, and
+// reconnects after an error. It is not safe for concurrent use.
 type Broker struct {
 	// cluster is nil for a single node.
 	cluster *cluster.Cluster
@@ -24,8 +24,8 @@ type Broker struct {
 	session *session
 }
 
-// OnCluster returns the broker of a running stack. It works through one node at a time, and turns to the
-// next node after an error.
+// OnCluster returns a broker for a running stack. It uses one node at a time, and switches to the next node
+// after an error.
 func OnCluster(c *cluster.Cluster) *Broker {
 	nodes := c.Nodes()
 	connect := func(ctx context.Context) (*session, error) {
@@ -40,7 +40,8 @@ func OnCluster(c *cluster.Cluster) *Broker {
 	return &Broker{cluster: c, connect: connect}
 }
 
-// InContainer returns the broker of the single node that runs in a container, such as a copy from a backup.
+// InContainer returns a broker for the single node in a container, such as a temporary node that runs on
+// data from a backup.
 func InContainer(docker *engine.Client, id string) *Broker {
 	return &Broker{connect: func(ctx context.Context) (*session, error) { return openSession(ctx, docker, id) }}
 }
@@ -55,7 +56,8 @@ func (b *Broker) Close() error {
 	return conn.Close()
 }
 
-// call makes a request. An error closes the connection, so that the node gives back all held messages.
+// call sends a request, connecting first if necessary. On error it closes the connection, which makes the
+// node requeue all unacknowledged messages.
 func (b *Broker) call(
 	ctx context.Context, op string, fields request, blobs [][]byte, response any,
 ) ([][]byte, error) {
@@ -73,19 +75,19 @@ func (b *Broker) call(
 	return received, nil
 }
 
-// ErrNoQueue is the error for a queue that does not exist.
+// ErrNoQueue indicates that a queue does not exist.
 var ErrNoQueue = errors.New("does not exist")
 
-// Describe asks a queue for its contents and for the settings that are in effect. The error matches
-// [ErrNoQueue] if the queue does not exist. A queue that is not running is an error too, and never looks
-// empty.
+// Describe returns the current message counts and effective settings of a queue. The error matches
+// [ErrNoQueue] if the queue does not exist. A queue that is not running also results in an error, so it is
+// never mistaken for an empty queue.
 func (b *Broker) Describe(ctx context.Context, name rabbitmq.QueueName) (Queue, error) {
 	var response struct {
 		Queue       *queueFields
 		Unavailable bool
 	}
 	if _, err := b.call(ctx, "describe", request{"queue": name}, nil, &response); err != nil {
-		return Queue{}, fmt.Errorf("query %s: %w", describeName(name), err)
+		return Queue{}, fmt.Errorf("querying %s: %w", describeName(name), err)
 	}
 	if response.Unavailable {
 		return Queue{}, fmt.Errorf("%s is not running, or has no leader", describeName(name))
@@ -96,11 +98,11 @@ func (b *Broker) Describe(ctx context.Context, name rabbitmq.QueueName) (Queue, 
 	return response.Queue.toQueue(name), nil
 }
 
-// ErrAlarm is the error for a memory alarm or a disk alarm.
+// ErrAlarm indicates that a memory or disk alarm is in effect.
 var ErrAlarm = errors.New("RabbitMQ accepts no messages during a resource alarm")
 
-// CheckResources returns an error if the broker has a resource alarm, or if storing so many more bytes of
-// messages on every node would cause a disk alarm.
+// CheckResources returns an error if the broker has a resource alarm, or if storing the given number of
+// additional bytes on every node would cause a disk alarm.
 func (b *Broker) CheckResources(ctx context.Context, bytes int64) error {
 	if err := b.checkAlarms(ctx, "memory", "disk"); err != nil {
 		return err
@@ -111,12 +113,12 @@ func (b *Broker) CheckResources(ctx context.Context, bytes int64) error {
 	}
 	var problems []error
 	for _, d := range response.Disks {
-		problems = append(problems, d.checkRoom(bytes*int64(b.nodesSharingDisk(d.Node))))
+		problems = append(problems, d.checkCapacity(bytes*int64(b.nodesSharingDisk(d.Node))))
 	}
 	return errors.Join(problems...)
 }
 
-// checkAlarms returns an error if there is an alarm for one of some resources.
+// checkAlarms returns an error if there is an alarm for any of the given resources.
 func (b *Broker) checkAlarms(ctx context.Context, resources ...string) error {
 	var response struct {
 		Alarms []struct{ Resource, Node string }
@@ -133,8 +135,8 @@ func (b *Broker) checkAlarms(ctx context.Context, resources ...string) error {
 	return nil
 }
 
-// nodesSharingDisk counts the nodes on the same host as a node, including that node. Each of them can store
-// its own replica of a message.
+// nodesSharingDisk returns the number of nodes on the given node's host, including the node itself. Each of
+// them may store its own replica of a message.
 func (b *Broker) nodesSharingDisk(nodeName string) int {
 	if b.cluster == nil {
 		return 1
@@ -152,17 +154,17 @@ func (b *Broker) nodesSharingDisk(nodeName string) int {
 	return count
 }
 
-// disk is the disk of a node. Free is the free space in bytes, and Limit is the free space below which the
-// node raises an alarm. They are nil if the node does not know them.
+// disk describes the disk of a node. Free is the free space in bytes, and Limit is the free space below
+// which the node raises an alarm. Either is nil if the node cannot determine it.
 type disk struct {
 	Node        string
 	Free, Limit *int64
 }
 
-func (d disk) checkRoom(bytes int64) error {
+func (d disk) checkCapacity(bytes int64) error {
 	name := topology.HostOfNode(d.Node)
 	if d.Free == nil || d.Limit == nil {
-		return fmt.Errorf("%s can't tell how much disk space is free. Run `warren doctor`", name)
+		return fmt.Errorf("%s cannot determine how much disk space is free. Run `warren doctor`", name)
 	}
 	if available := *d.Free - *d.Limit; available < bytes {
 		return fmt.Errorf("the messages need %s on the disk of %s, which has %s left before its disk alarm. "+

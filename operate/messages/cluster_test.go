@@ -23,45 +23,45 @@ import (
 	"warren/topology"
 )
 
-// TestTransfers runs the Erlang module on every series of RabbitMQ that there is an image for, because the
-// functions that it calls differ between them.
+// TestTransfers runs the Erlang module on several RabbitMQ release series, because the internal functions
+// that it calls differ between them.
 func TestTransfers(t *testing.T) {
 	for _, series := range []string{"3.10", "4.0", "4.3"} {
 		t.Run(series, func(t *testing.T) {
 			n := startNode(t, "warren/rabbitmq:"+series)
-			t.Run("commands start at the same time", func(t *testing.T) { testConcurrentStarts(n.in(t)) })
+			t.Run("commands start at the same time", func(t *testing.T) { testConcurrentStarts(n.forTest(t)) })
 			for _, queueType := range []string{topology.ClassicQueue, topology.QuorumQueue} {
-				for name, test := range map[string]func(*node, string){
-					"messages move unchanged":               testMessagesMoveUnchanged,
-					"limits are never exceeded":             testLimitsAreNeverExceeded,
-					"only real dead letters are sent back":  testOnlyRealDeadLettersAreSentBack,
-					"a lost connection loses nothing":       testALostConnectionLosesNothing,
-					"expired messages go where they belong": testExpiredMessages,
+				for name, test := range map[string]func(*testNode, string){
+					"messages move unchanged":                         testMessagesMoveUnchanged,
+					"limits are never exceeded":                       testLimitsAreNeverExceeded,
+					"forged x-death headers are not followed":         testForgedDeathsAreNotSentBack,
+					"a lost connection loses nothing":                 testALostConnectionLosesNothing,
+					"expired messages are dead-lettered or discarded": testExpiredMessages,
 				} {
-					t.Run(queueType+"/"+name, func(t *testing.T) { test(n.in(t), queueType) })
+					t.Run(queueType+"/"+name, func(t *testing.T) { test(n.forTest(t), queueType) })
 				}
 			}
-			t.Run("messages at the delivery limit", func(t *testing.T) { testMessagesAtTheLimitSurvive(n.in(t)) })
-			t.Run("streams", func(t *testing.T) { testStreams(n.in(t)) })
-			t.Run("alarms", func(t *testing.T) { testAlarms(n.in(t)) })
+			t.Run("messages at the delivery limit", func(t *testing.T) { testMessagesAtTheLimitSurvive(n.forTest(t)) })
+			t.Run("streams", func(t *testing.T) { testStreams(n.forTest(t)) })
+			t.Run("alarms", func(t *testing.T) { testAlarms(n.forTest(t)) })
 		})
 	}
 }
 
-// node is a single RabbitMQ node without a network.
-type node struct {
+// testNode is a single RabbitMQ node without a network.
+type testNode struct {
 	t      *testing.T
 	docker *engine.Client
 	id     string
 	broker *Broker
-	// connection is a client's connection, and channel is the current test's channel on it.
+	// connection is an ordinary AMQP connection, and channel is the current test's channel on it.
 	connection *amqp.Connection
 	channel    *amqp.Channel
-	// hasContainers says that the node stores messages as message containers, as it does from 3.13 on.
-	hasContainers bool
+	// hasMessageContainers is true if the node uses the message container format of RabbitMQ 3.13 and later.
+	hasMessageContainers bool
 }
 
-func startNode(t *testing.T, image string) *node {
+func startNode(t *testing.T, image string) *testNode {
 	docker, err := engine.Connect(topology.Host{})
 	require.NoError(t, err)
 	id, release, err := docker.RunTethered(context.WithoutCancel(t.Context()),
@@ -69,9 +69,10 @@ func startNode(t *testing.T, image string) *node {
 		&container.HostConfig{NetworkMode: network.NetworkNone})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, errors.Join(release(), docker.Close())) })
-	n := &node{t: t, docker: docker, id: id, broker: InContainer(docker, id)}
-	n.hasContainers = image != "warren/rabbitmq:3.10"
-	go func() { _ = n.run("bash", "-c", "rabbitmq-server >/tmp/log 2>&1") }() // It ends with the container.
+	n := &testNode{t: t, docker: docker, id: id, broker: InContainer(docker, id)}
+	n.hasMessageContainers = image != "warren/rabbitmq:3.10"
+	// The server exits with the container.
+	go func() { _ = n.run("bash", "-c", "rabbitmq-server >/tmp/log 2>&1") }()
 	t.Cleanup(func() {
 		if t.Failed() {
 			result, err := docker.Exec(context.Background(), id, "grep", "-m60", `\[error\]`, "/tmp/log")
@@ -91,28 +92,32 @@ func startNode(t *testing.T, image string) *node {
 	return n
 }
 
-func (n *node) run(command ...string) error {
+func (n *testNode) run(command ...string) error {
 	result, err := n.docker.ExecWith(context.Background(), n.id, client.ExecCreateOptions{
 		Cmd: command, User: "rabbitmq", Env: []string{"HOME=" + topology.DataPath},
 	})
-	if err == nil && result.ExitCode != 0 {
-		err = errors.New(result.Output())
+	if err != nil {
+		return err
 	}
-	return err
+	if result.ExitCode != 0 {
+		return errors.New(result.Output())
+	}
+	return nil
 }
 
-// in returns the node for a subtest, with a channel of its own.
-func (n *node) in(t *testing.T) *node {
+// forTest returns a copy of the node for a subtest, with a channel of its own.
+func (n *testNode) forTest(t *testing.T) *testNode {
 	channel, err := n.connection.Channel()
 	require.NoError(t, err)
 	require.NoError(t, channel.Confirm(false))
-	inner := *n
-	inner.t, inner.channel = t, channel
-	return &inner
+	clone := *n
+	clone.t = t
+	clone.channel = channel
+	return &clone
 }
 
-// queue declares a queue for the duration of the test.
-func (n *node) queue(name, queueType string, arguments amqp.Table) rabbitmq.QueueName {
+// declareQueue declares a queue for the duration of the test.
+func (n *testNode) declareQueue(name, queueType string, arguments amqp.Table) rabbitmq.QueueName {
 	all := amqp.Table{topology.QueueTypeArgument: queueType}
 	for key, value := range arguments {
 		all[key] = value
@@ -127,11 +132,12 @@ func (n *node) queue(name, queueType string, arguments amqp.Table) rabbitmq.Queu
 }
 
 // publish publishes copies of a message to a queue, with the routing key "user.created".
-func (n *node) publish(queue rabbitmq.QueueName, count int, m amqp.Publishing) {
+func (n *testNode) publish(queue rabbitmq.QueueName, count int, m amqp.Publishing) {
 	require.NoError(n.t, n.channel.QueueBind(queue.Name, "", "amq.fanout", false, nil))
 	var confirms []*amqp.DeferredConfirmation
 	for i := range count {
-		m.MessageId, m.DeliveryMode = fmt.Sprint(i), amqp.Persistent
+		m.MessageId = fmt.Sprint(i)
+		m.DeliveryMode = amqp.Persistent
 		confirm, err := n.channel.PublishWithDeferredConfirm("amq.fanout", "user.created", false, false, m)
 		require.NoError(n.t, err)
 		confirms = append(confirms, confirm)
@@ -142,49 +148,50 @@ func (n *node) publish(queue rabbitmq.QueueName, count int, m amqp.Publishing) {
 	require.NoError(n.t, n.channel.QueueUnbind(queue.Name, "", "amq.fanout", nil))
 }
 
-func (n *node) describe(queue rabbitmq.QueueName) Queue {
+func (n *testNode) describe(queue rabbitmq.QueueName) Queue {
 	q, err := n.broker.Describe(n.t.Context(), queue)
 	require.NoError(n.t, err)
 	return q
 }
 
-// awaitReady waits until a queue contains so many messages, all of them ready.
-func (n *node) awaitReady(queue rabbitmq.QueueName, count int) {
+// awaitReady waits until a queue contains exactly count messages, all of which are ready.
+func (n *testNode) awaitReady(queue rabbitmq.QueueName, count int) {
 	n.t.Helper()
 	require.NoError(n.t, wait.Within(n.t.Context(), time.Minute, 20*time.Millisecond, queue.Name,
 		func(context.Context) error {
 			if q := n.describe(queue); q.Ready != count || q.Unacknowledged != 0 {
-				return fmt.Errorf("it has %d ready and %d other messages, not %d", q.Ready, q.Unacknowledged, count)
+				return fmt.Errorf("the queue has %d ready and %d unacknowledged messages, want %d ready", q.Ready,
+					q.Unacknowledged, count)
 			}
 			return nil
 		}))
 }
 
-func (n *node) get(queue rabbitmq.QueueName) amqp.Delivery {
+func (n *testNode) get(queue rabbitmq.QueueName) amqp.Delivery {
 	d, found, err := n.channel.Get(queue.Name, false)
 	require.NoError(n.t, err)
 	require.True(n.t, found)
 	return d
 }
 
-func (n *node) transfer(from rabbitmq.QueueName, decide func(Message) Decision) Transfer {
+func (n *testNode) transfer(from rabbitmq.QueueName, decide func(Message) Decision) Transfer {
 	return Transfer{From: n.broker, Queue: from, To: n.broker, Decide: decide}
 }
 
-func (n *node) mustRun(t Transfer) Result {
+func (n *testNode) mustRun(t Transfer) Result {
 	result, err := t.Run(n.t.Context())
 	require.NoError(n.t, err)
 	return result
 }
 
-func allTo(queue rabbitmq.QueueName) func(Message) Decision {
+func moveAllTo(queue rabbitmq.QueueName) func(Message) Decision {
 	return func(Message) Decision { return MoveTo(queue) }
 }
 
-// testConcurrentStarts needs a node that does not have the module yet. Erlang keeps two versions of a module,
-// so loading it a third time would end the first session.
-func testConcurrentStarts(n *node) {
-	queue := n.queue("shared", topology.ClassicQueue, nil)
+// testConcurrentStarts must run before the module has been loaded into the node. Erlang keeps only two
+// versions of a module, so loading it a third time would kill the first session.
+func testConcurrentStarts(n *testNode) {
+	queue := n.declareQueue("shared", topology.ClassicQueue, nil)
 	brokers := []*Broker{InContainer(n.docker, n.id), InContainer(n.docker, n.id), InContainer(n.docker, n.id)}
 	var started sync.WaitGroup
 	for _, broker := range brokers {
@@ -201,14 +208,15 @@ func testConcurrentStarts(n *node) {
 	}
 }
 
-func testMessagesMoveUnchanged(n *node, queueType string) {
+func testMessagesMoveUnchanged(n *testNode, queueType string) {
 	const count = 2500
 	var arguments amqp.Table
 	if queueType == topology.ClassicQueue {
 		arguments = amqp.Table{"x-max-priority": int32(5)}
 	}
-	from, to := n.queue("from", queueType, arguments), n.queue("to", queueType, nil)
-	other := n.queue("other", queueType, nil)
+	from := n.declareQueue("from", queueType, arguments)
+	to := n.declareQueue("to", queueType, nil)
+	other := n.declareQueue("other", queueType, nil)
 	sent := amqp.Publishing{
 		Body: []byte("body"), Priority: 3, Expiration: "600000", UserId: "guest", ReplyTo: "replies",
 		Headers: amqp.Table{
@@ -217,18 +225,18 @@ func testMessagesMoveUnchanged(n *node, queueType string) {
 	}
 	n.publish(from, count, sent)
 
-	var seen []Message
+	var scanned []Message
 	require.NoError(n.t, Scan(n.t.Context(), n.broker, from, nil, func(m Message) bool {
-		seen = append(seen, m)
-		return len(seen) < 20
+		scanned = append(scanned, m)
+		return len(scanned) < 20
 	}))
-	require.Len(n.t, seen, 20)
-	assert.Equal(n.t, "19", seen[19].ID())
-	assert.Equal(n.t, sent.Body, seen[0].Body)
-	assert.ElementsMatch(n.t, []string{"user.created", other.Name}, seen[0].RoutingKeys)
+	require.Len(n.t, scanned, 20)
+	assert.Equal(n.t, "19", scanned[19].ID())
+	assert.Equal(n.t, sent.Body, scanned[0].Body)
+	assert.ElementsMatch(n.t, []string{"user.created", other.Name}, scanned[0].RoutingKeys)
 	n.awaitReady(from, count)
 
-	assert.Equal(n.t, count, n.mustRun(n.transfer(from, allTo(to))).Moved)
+	assert.Equal(n.t, count, n.mustRun(n.transfer(from, moveAllTo(to))).Moved)
 	n.awaitReady(from, 0)
 	n.awaitReady(to, count)
 	n.awaitReady(other, 0)
@@ -240,35 +248,35 @@ func testMessagesMoveUnchanged(n *node, queueType string) {
 	assert.Subset(n.t, got.Headers, sent.Headers)
 }
 
-func testLimitsAreNeverExceeded(n *node, queueType string) {
-	from := n.queue("from", queueType, nil)
+func testLimitsAreNeverExceeded(n *testNode, queueType string) {
+	from := n.declareQueue("from", queueType, nil)
 	n.publish(from, 20, amqp.Publishing{Body: make([]byte, 1000)})
 	require.NoError(n.t, n.run("rabbitmqctl", "set_policy", "short", "^short$", `{"max-length": 5}`))
-	short := n.queue("short", queueType, amqp.Table{"x-max-length": 1000})
+	short := n.declareQueue("short", queueType, amqp.Table{"x-max-length": 1000})
 	n.publish(short, 2, amqp.Publishing{Body: []byte("live")})
 
-	result := n.mustRun(n.transfer(from, allTo(short)))
+	result := n.mustRun(n.transfer(from, moveAllTo(short)))
 	assert.Equal(n.t, 3, result.Moved)
 	assert.Equal(n.t, map[string]int{`queue "short" in vhost / is full`: 17}, result.Kept)
 	live := n.get(short)
 	require.NoError(n.t, live.Ack(false))
 	assert.Equal(n.t, "live", string(live.Body))
 
-	small := n.queue("small", queueType, amqp.Table{"x-max-length-bytes": 4900})
-	assert.Equal(n.t, 4, n.mustRun(n.transfer(from, allTo(small))).Moved)
+	small := n.declareQueue("small", queueType, amqp.Table{"x-max-length-bytes": 4900})
+	assert.Equal(n.t, 4, n.mustRun(n.transfer(from, moveAllTo(small))).Moved)
 	n.awaitReady(small, 4)
 
 	missing := rabbitmq.QueueName{VHost: "/", Name: "missing"}
 	assert.Equal(n.t, map[string]int{`queue "missing" in vhost / does not exist`: 13},
-		n.mustRun(n.transfer(from, allTo(missing))).Kept)
+		n.mustRun(n.transfer(from, moveAllTo(missing))).Kept)
 	n.awaitReady(from, 13)
 }
 
-func testOnlyRealDeadLettersAreSentBack(n *node, queueType string) {
-	dead := n.queue("dead", topology.ClassicQueue, nil)
-	work := n.queue("work", queueType,
+func testForgedDeathsAreNotSentBack(n *testNode, queueType string) {
+	dead := n.declareQueue("dead", topology.ClassicQueue, nil)
+	work := n.declareQueue("work", queueType,
 		amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.Name})
-	private := n.queue("private", queueType, nil)
+	private := n.declareQueue("private", queueType, nil)
 	n.publish(work, 1, amqp.Publishing{Expiration: "600000"})
 	require.NoError(n.t, n.get(work).Reject(false))
 	n.publish(dead, 1, amqp.Publishing{Headers: amqp.Table{"x-death": []any{amqp.Table{"queue": private.Name}}}})
@@ -286,20 +294,22 @@ func testOnlyRealDeadLettersAreSentBack(n *node, queueType string) {
 	assert.Equal(n.t, 1, result.Moved)
 	assert.Len(n.t, result.Kept, 2)
 	n.awaitReady(private, 0)
-	again := n.get(work)
-	assert.Equal(n.t, "user.created", again.RoutingKey)
-	assert.Equal(n.t, "600000", again.Expiration)
-	assert.NotContains(n.t, again.Headers, "x-death")
-	require.NoError(n.t, again.Reject(false))
+	resent := n.get(work)
+	assert.Equal(n.t, "user.created", resent.RoutingKey)
+	assert.Equal(n.t, "600000", resent.Expiration)
+	assert.NotContains(n.t, resent.Headers, "x-death")
+	require.NoError(n.t, resent.Reject(false))
 	n.awaitReady(dead, 3)
 }
 
-func testALostConnectionLosesNothing(n *node, queueType string) {
-	from, to := n.queue("from", queueType, nil), n.queue("to", queueType, nil)
+func testALostConnectionLosesNothing(n *testNode, queueType string) {
+	from := n.declareQueue("from", queueType, nil)
+	to := n.declareQueue("to", queueType, nil)
 	n.publish(from, 200, amqp.Publishing{})
 	decided := 0
 	result := n.mustRun(n.transfer(from, func(Message) Decision {
-		if decided++; decided == 50 {
+		decided++
+		if decided == 50 {
 			require.NoError(n.t, n.broker.session.conn.Close())
 		}
 		return MoveTo(to)
@@ -309,11 +319,11 @@ func testALostConnectionLosesNothing(n *node, queueType string) {
 	n.awaitReady(to, 200)
 }
 
-// A dead-lettered message brings its failed deliveries along, and RabbitMQ drops it when it is returned to a
-// queue whose limit it has reached.
-func testMessagesAtTheLimitSurvive(n *node) {
-	dead := n.queue("dead", topology.QuorumQueue, amqp.Table{"x-delivery-limit": 0})
-	work := n.queue("work", topology.QuorumQueue,
+// A dead-lettered message keeps its count of failed deliveries. RabbitMQ drops such a message when it is
+// requeued in a queue whose delivery limit it has already reached.
+func testMessagesAtTheLimitSurvive(n *testNode) {
+	dead := n.declareQueue("dead", topology.QuorumQueue, amqp.Table{"x-delivery-limit": 0})
+	work := n.declareQueue("work", topology.QuorumQueue,
 		amqp.Table{"x-delivery-limit": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.Name})
 	n.publish(work, 3, amqp.Publishing{})
 	for range 3 {
@@ -326,15 +336,16 @@ func testMessagesAtTheLimitSurvive(n *node) {
 	}
 }
 
-func testExpiredMessages(n *node, queueType string) {
-	if !n.hasContainers {
-		return // Only restores resume messages, and they need RabbitMQ 4.3.
+func testExpiredMessages(n *testNode, queueType string) {
+	if !n.hasMessageContainers {
+		return // Resume is used only for restoring backups, which requires RabbitMQ 4.3.
 	}
-	saved, work := n.queue("saved", queueType, nil), n.queue("work", queueType, nil)
+	saved := n.declareQueue("saved", queueType, nil)
+	work := n.declareQueue("work", queueType, nil)
 	require.NoError(n.t, n.channel.QueueBind(work.Name, "user.*", "amq.topic", false, nil))
-	retry := n.queue("retry", queueType,
+	retry := n.declareQueue("retry", queueType,
 		amqp.Table{"x-message-ttl": 600_000, "x-dead-letter-exchange": "amq.topic"})
-	cache := n.queue("cache", queueType, amqp.Table{"x-message-ttl": 600_000})
+	cache := n.declareQueue("cache", queueType, amqp.Table{"x-message-ttl": 600_000})
 	resume := func(queue rabbitmq.QueueName, after time.Duration) Result {
 		n.publish(saved, 3, amqp.Publishing{})
 		q := n.describe(queue)
@@ -352,13 +363,14 @@ func testExpiredMessages(n *node, queueType string) {
 	assert.Equal(n.t, retry.Name, due.Headers["x-first-death-queue"])
 }
 
-func testStreams(n *node) {
-	if !n.hasContainers {
-		return // Only restores read streams, and they need RabbitMQ 4.3.
+func testStreams(n *testNode) {
+	if !n.hasMessageContainers {
+		return // Streams are read only for restoring backups, which requires RabbitMQ 4.3.
 	}
-	from, to := n.queue("from", topology.StreamQueue, nil), n.queue("to", topology.StreamQueue, nil)
+	from := n.declareQueue("from", topology.StreamQueue, nil)
+	to := n.declareQueue("to", topology.StreamQueue, nil)
 	n.publish(from, 3000, amqp.Publishing{Body: []byte("body")})
-	assert.Equal(n.t, 3000, n.mustRun(n.transfer(from, allTo(to))).Moved)
+	assert.Equal(n.t, 3000, n.mustRun(n.transfer(from, moveAllTo(to))).Moved)
 	next := 0
 	require.NoError(n.t, Scan(n.t.Context(), n.broker, to, nil, func(m Message) bool {
 		require.Equal(n.t, fmt.Sprint(next), m.ID())
@@ -369,14 +381,15 @@ func testStreams(n *node) {
 	assert.Equal(n.t, 3000, next)
 }
 
-func testAlarms(n *node) {
-	from, to := n.queue("from", topology.ClassicQueue, nil), n.queue("to", topology.ClassicQueue, nil)
+func testAlarms(n *testNode) {
+	from := n.declareQueue("from", topology.ClassicQueue, nil)
+	to := n.declareQueue("to", topology.ClassicQueue, nil)
 	n.publish(from, 1, amqp.Publishing{})
 	require.NoError(n.t, n.broker.CheckResources(n.t.Context(), 1000))
 	require.ErrorContains(n.t, n.broker.CheckResources(n.t.Context(), 1<<55), "before its disk alarm")
 
 	require.NoError(n.t, n.run("rabbitmqctl", "set_disk_free_limit", fmt.Sprint(1<<55)))
-	_, err := n.transfer(from, allTo(to)).Run(n.t.Context())
+	_, err := n.transfer(from, moveAllTo(to)).Run(n.t.Context())
 	require.ErrorIs(n.t, err, ErrAlarm)
 	require.ErrorIs(n.t, n.broker.CheckResources(n.t.Context(), 0), ErrAlarm)
 	require.NoError(n.t, n.run("rabbitmqctl", "set_disk_free_limit", "1000000"))

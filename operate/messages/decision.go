@@ -6,13 +6,15 @@ import (
 	"warren/internal/rabbitmq"
 )
 
-// Decision says what a [Transfer] does with a message. The functions below return decisions.
+// Decision specifies what a [Transfer] does with a message. Use [Keep], [Remove], [MoveTo], [Enqueue],
+// [Resume], [SendTo] or [SendBack] to create one.
 type Decision struct {
 	action action
-	// queue is the destination or, for the action expire, the queue in which the message expires.
+	// queue is the destination. For the expire action, it is the queue in which the message expires.
 	queue rabbitmq.QueueName
 	edit  edit
-	// reason says why the message is kept.
+	// reason explains why the message is kept. For the sendBack action, it is the reason why the message was
+	// dead-lettered.
 	reason string
 }
 
@@ -21,24 +23,24 @@ type action int
 const (
 	keep action = iota
 	move
-	// sendBack moves a message if its destination really dead-letters it into the source queue.
+	// sendBack moves a message only if the destination would dead-letter it into the source queue.
 	sendBack
-	// expire dead-letters a message as its queue would, or discards it if it has nowhere to go.
+	// expire dead-letters a message as its queue would, or discards it if it cannot be routed.
 	expire
 	remove
 )
 
-// edit contains the changes that warren_transfer.erl makes to a message before it delivers or routes it.
-// In addition, every message starts with a delivery count of zero.
+// edit lists the changes that warren_transfer.erl makes to a message before it delivers or routes it. In
+// addition, the delivery count of every message is reset to zero.
 type edit struct {
-	// ForgetDeaths removes the history of deaths.
+	// ForgetDeaths removes the message's dead-lettering history.
 	ForgetDeaths bool     `json:"forgetDeaths,omitempty"`
 	RoutingKeys  [][]byte `json:"routingKeys,omitempty"`
 	// TTL is the message's new time to live, in milliseconds.
 	TTL *int64 `json:"ttl,omitempty"`
-	// ArrivesNow records that the message's time to live starts again.
+	// ArrivesNow resets the message's arrival time, which restarts its TTL.
 	ArrivesNow bool `json:"arrivesNow,omitempty"`
-	// DeadLetter changes the message as a queue does when it dead-letters it.
+	// DeadLetter applies the changes that a queue makes when it dead-letters a message.
 	DeadLetter *deadLetter `json:"deadLetter,omitempty"`
 }
 
@@ -47,40 +49,40 @@ type deadLetter struct {
 	Reason string             `json:"reason"`
 }
 
-// Keep leaves a message in its queue. [Result.Kept] counts it under the reason, unless the reason is empty.
+// Keep leaves a message in its queue. If the reason is not empty, the message is counted under that reason
+// in [Result.Kept].
 func Keep(reason string) Decision { return Decision{action: keep, reason: reason} }
 
 // Remove deletes a message.
 func Remove() Decision { return Decision{action: remove} }
 
-// MoveTo moves a message into a queue without any change. The message also keeps the time at which it arrived
-// in its original queue, so that [Resume] can later put it back there.
+// MoveTo moves a message to a queue unchanged. The message also keeps the time at which it arrived in its
+// original queue, so that [Resume] can later put it back there.
 func MoveTo(queue rabbitmq.QueueName) Decision { return Decision{action: move, queue: queue} }
 
-// Enqueue moves a message into a queue without any change, as if it were published there now. If the message
-// or the queue has a TTL, it starts again.
+// Enqueue moves a message to a queue unchanged, as if it had just been published there. Any TTL of the
+// message or the queue restarts.
 func Enqueue(queue rabbitmq.QueueName) Decision {
 	return Decision{action: move, queue: queue, edit: edit{ArrivesNow: true}}
 }
 
-// MaxLateness is how much later than planned a message may be dead-lettered because its TTL has started
-// again.
+// MaxLateness is the longest acceptable delay in dead-lettering a message because its TTL was restarted.
 const MaxLateness = time.Hour
 
-// Resume lets a message go on as if it had been in a queue ever since it arrived in its original queue.
+// Resume treats a message as if it had been in q ever since it arrived in its original queue.
 //
-// If the message has expired by now, it is dead-lettered as the queue would have done it, but with confirms.
-// It is discarded if the queue has no dead-letter exchange, or if that exchange routes it nowhere.
+// If the message has expired by now, it is dead-lettered as q would have done, but with publisher confirms.
+// It is discarded if q has no dead-letter exchange, or if that exchange cannot route it.
 //
-// Otherwise it is moved into the queue. A queue starts the TTL of every message that it receives, and the
-// only way to shorten that TTL is the message's expiration property, which consumers see. So the message is
-// normally left unchanged, and expires later than it would have. Only if that would delay its dead-lettering
-// by more than [MaxLateness] does it get its remaining time as its expiration.
+// Otherwise the message is moved to q. A queue restarts the TTL of every message that it receives, and the
+// only way to shorten the TTL is the message's expiration property, which is visible to consumers. The
+// message is therefore normally left unchanged, and expires later than it would have. Its expiration is set
+// to its remaining time only if its dead-lettering would otherwise be delayed by more than [MaxLateness].
 func Resume(q Queue, m Message, now time.Time) Decision {
 	deadline, expires := q.Deadline(m)
 	if expires && !deadline.After(now) {
-		dying := edit{DeadLetter: &deadLetter{Queue: q.QueueName, Reason: "expired"}}
-		return Decision{action: expire, queue: q.QueueName, edit: dying}
+		deadLetterEdit := edit{DeadLetter: &deadLetter{Queue: q.QueueName, Reason: "expired"}}
+		return Decision{action: expire, queue: q.QueueName, edit: deadLetterEdit}
 	}
 	d := Enqueue(q.QueueName)
 	if expires && q.DeadLetterExchange != nil && now.Sub(m.Arrived) > MaxLateness {
@@ -89,26 +91,29 @@ func Resume(q Queue, m Message, now time.Time) Decision {
 	return d
 }
 
-// maxRoutingKey is the length of the longest routing key that AMQP 0-9-1 can carry, in bytes.
+// maxRoutingKey is the maximum length of a routing key in AMQP 0-9-1, in bytes.
 const maxRoutingKey = 255
 
-// SendTo moves a message that has failed into a queue for a new attempt. The message starts without a history
-// of deaths. If routingKeys is not empty, it replaces the message's keys.
+// SendTo moves a failed message to a queue for another attempt, and clears its dead-lettering history. If
+// routingKeys is not empty, it replaces the message's routing keys.
 func SendTo(queue rabbitmq.QueueName, routingKeys []string) Decision {
 	d := Enqueue(queue)
 	d.edit.ForgetDeaths = true
 	for _, key := range routingKeys {
-		if len(key) > maxRoutingKey { // It comes from a header, and would close the connection of every consumer.
-			return Keep("their headers name a routing key that is longer than 255 bytes")
+		// The key comes from a header, which any publisher can set. An oversized key would close the connection
+		// of every consumer that receives the message.
+		if len(key) > maxRoutingKey {
+			return Keep("their headers contain a routing key that is longer than 255 bytes")
 		}
 		d.edit.RoutingKeys = append(d.edit.RoutingKeys, []byte(key))
 	}
 	return d
 }
 
-// SendBack is [SendTo] for the queue in which a message has died, and restores the routing keys and the TTL
-// that the message had there. Because a publisher can forge a death, the transfer first asks RabbitMQ whether
-// that queue would dead-letter this message into the source queue, and keeps the message otherwise.
+// SendBack is like [SendTo] for the queue that dead-lettered the message, and restores the routing keys and
+// the TTL that the message had there. Because a publisher can forge an x-death header, the transfer first
+// checks with RabbitMQ that this queue would dead-letter the message into the source queue. If not, the
+// message stays in the source.
 func SendBack(vhost string, death Death) Decision {
 	d := SendTo(rabbitmq.QueueName{VHost: vhost, Name: death.Queue}, death.RoutingKeys)
 	if d.action == keep {

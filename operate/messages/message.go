@@ -9,27 +9,27 @@ import (
 	"time"
 )
 
-// The protocols in whose format RabbitMQ stores messages. STOMP messages are stored as AMQP 0-9-1, and so is
-// every message before RabbitMQ 3.13. A stream stores every message as AMQP 1.0.
+// These are the formats in which RabbitMQ stores messages. STOMP messages are stored as AMQP 0-9-1, as are
+// all messages before RabbitMQ 3.13. Streams store every message as AMQP 1.0.
 const (
 	AMQP091 = "AMQP 0-9-1"
 	AMQP10  = "AMQP 1.0"
 	MQTT    = "MQTT"
 )
 
-// protocols are the protocols by the names of RabbitMQ's modules for them.
+// protocols maps the names of RabbitMQ's message container modules to protocol names.
 var protocols = map[string]string{"mc_amqpl": AMQP091, "mc_amqp": AMQP10, "mc_mqtt": MQTT}
 
-// Message describes a message that was taken from a queue. The description is only used to decide and to
-// display. What a [Transfer] moves is RabbitMQ's own form of the message.
+// Message describes a message that was read from a queue. The description is used only for decisions and
+// for display. A [Transfer] moves the message in RabbitMQ's internal format.
 type Message struct {
 	// Protocol is [AMQP091], [AMQP10] or [MQTT].
 	Protocol string `json:"protocol"`
-	// RoutingKeys contains the routing key, followed by the keys of the headers CC and BCC.
+	// RoutingKeys contains the routing key, followed by the keys from the CC and BCC headers.
 	RoutingKeys []string `json:"routingKeys"`
 	// Size is the size of the body in bytes.
 	Size int `json:"size"`
-	// Arrived is when the message entered its queue. It is zero if RabbitMQ has not recorded that.
+	// Arrived is the time at which the message entered its queue. It is zero if RabbitMQ did not record it.
 	Arrived time.Time `json:"arrived,omitzero"`
 	// TTL is the message's own time to live, or nil.
 	TTL *time.Duration `json:"-"`
@@ -37,31 +37,31 @@ type Message struct {
 	// The following fields are only set if details were requested. They show the message as an AMQP 0-9-1
 	// consumer would receive it.
 
-	// Properties contains the properties that are set, by names such as "message_id" and "headers". A string
-	// that is not valid UTF-8 is encoded, and begins with "base64:".
+	// Properties contains the properties that are set, under names such as "message_id" and "headers". A
+	// string that is not valid UTF-8 is encoded in base64 and prefixed with "base64:".
 	Properties map[string]any `json:"properties,omitempty"`
 	Body       []byte         `json:"body"`
-	// Death is nil if the message has no header x-death.
+	// Death is nil if the message has no x-death header.
 	Death *Death `json:"death,omitempty"`
 
-	// id identifies the message within its session, and stored is RabbitMQ's form of it.
+	// id identifies the message within its session, and stored is the message in RabbitMQ's internal format.
 	id           int64
 	stored       []byte
 	metadataSize int
 }
 
-// Death is the latest entry in the header x-death of a message. Any publisher can set that header, so a
-// Death is only a claim.
+// Death is the most recent entry in the x-death header of a message. Any publisher can set that header, so
+// its content must not be trusted.
 type Death struct {
 	// Queue is the queue that dead-lettered the message.
 	Queue  string    `json:"queue"`
 	Reason string    `json:"reason"`
 	Time   time.Time `json:"time,omitzero"`
-	// RoutingKeys and TTL are what the message had in that queue.
+	// RoutingKeys and TTL are the values that the message had in that queue.
 	RoutingKeys []string       `json:"routingKeys"`
 	TTL         *time.Duration `json:"-"`
-	// Republished says that a client or a shovel has published the message since this death, or has forged the
-	// death. Before 3.13, RabbitMQ can't tell, and it is false.
+	// Republished is true if a client or a shovel has republished the message since it was dead-lettered, or
+	// has forged the header. It is always false before RabbitMQ 3.13, which cannot detect this.
 	Republished bool `json:"republished,omitempty"`
 }
 
@@ -71,14 +71,14 @@ func (m Message) Header(name string) any {
 	return headers[name]
 }
 
-// ID returns the property message_id, or an empty string.
+// ID returns the message_id property, or an empty string.
 func (m Message) ID() string {
 	id, _ := m.Properties["message_id"].(string)
 	return id
 }
 
-// messageFields is a message as warren_transfer.erl describes it. Times and durations are in milliseconds,
-// except for the time of a death, which is in seconds.
+// messageFields is the JSON description of a message that warren_transfer.erl sends. Times and durations
+// are in milliseconds, except for Death.Time, which is in seconds.
 type messageFields struct {
 	ID                 int64
 	Protocol           string
@@ -139,7 +139,7 @@ func (e *exactJSON) UnmarshalJSON(text []byte) error {
 }
 
 // HasBCC reports whether the message has routing keys from a BCC header, which RabbitMQ removes from the
-// message's properties. It needs the details of the message.
+// message's properties. The message must have been read with [Transfer.Details].
 func (m Message) HasBCC() bool {
 	visible := slices.Clone(m.RoutingKeys[:min(1, len(m.RoutingKeys))])
 	cc, _ := m.Header("CC").([]any)

@@ -18,52 +18,57 @@ import (
 
 var now = time.Unix(1_000_000, 0)
 
-func arrived(ago time.Duration) Message { return Message{Arrived: now.Add(-ago)} }
+func arrivedAgo(ago time.Duration) Message { return Message{Arrived: now.Add(-ago)} }
 
-func TestTheShorterTTLDecides(t *testing.T) {
-	m, q := arrived(0), Queue{}
+func TestDeadlineUsesTheShorterTTL(t *testing.T) {
+	m := arrivedAgo(0)
+	q := Queue{}
 	_, expires := q.Deadline(m)
 	assert.False(t, expires)
 	for _, ttls := range [][2]*time.Duration{
 		{new(time.Second), nil}, {nil, new(time.Second)},
 		{new(time.Second), new(time.Hour)}, {new(time.Hour), new(time.Second)},
 	} {
-		m.TTL, q.MessageTTL = ttls[0], ttls[1]
+		m.TTL = ttls[0]
+		q.MessageTTL = ttls[1]
 		deadline, _ := q.Deadline(m)
 		assert.Equal(t, now.Add(time.Second), deadline)
 	}
 	_, expires = q.Deadline(Message{})
-	assert.False(t, expires, "a message of unknown age is never taken for expired")
+	assert.False(t, expires, "a message of unknown age must never be treated as expired")
 }
 
 func TestResume(t *testing.T) {
 	retry := Queue{MessageTTL: new(3 * time.Hour), DeadLetterExchange: new("")}
 	assert.Equal(t, Decision{action: move, edit: edit{ArrivesNow: true}},
-		Resume(retry, arrived(time.Minute), now))
-	assert.Equal(t, time.Hour.Milliseconds(), *Resume(retry, arrived(2*time.Hour), now).edit.TTL,
-		"starting the TTL again would make the message two hours late")
-	assert.Equal(t, expire, Resume(retry, arrived(3*time.Hour), now).action)
+		Resume(retry, arrivedAgo(time.Minute), now))
+	assert.Equal(t, time.Hour.Milliseconds(), *Resume(retry, arrivedAgo(2*time.Hour), now).edit.TTL,
+		"restarting the TTL would make the message two hours late")
+	assert.Equal(t, expire, Resume(retry, arrivedAgo(3*time.Hour), now).action)
 
 	retry.DeadLetterExchange = nil
-	assert.Nil(t, Resume(retry, arrived(2*time.Hour), now).edit.TTL, "nobody waits for this expiry")
+	assert.Nil(t, Resume(retry, arrivedAgo(2*time.Hour), now).edit.TTL,
+		"without a dead-letter exchange, a late expiry is harmless")
 }
 
-func TestAForgedRoutingKeyThatNoConsumerCouldReceiveIsRefused(t *testing.T) {
+func TestOversizedRoutingKeyIsRefused(t *testing.T) {
 	assert.Equal(t, sendBack, SendBack("/", Death{RoutingKeys: []string{strings.Repeat("k", 255)}}).action)
 	assert.Equal(t, keep, SendBack("/", Death{RoutingKeys: []string{strings.Repeat("k", 256)}}).action)
 }
 
-func TestRoomIsReservedForEveryTargetOrForNone(t *testing.T) {
-	a, b := rabbitmq.QueueName{VHost: "/", Name: "a"}, rabbitmq.QueueName{VHost: "/", Name: "b"}
+func TestCapacityIsReservedInAllTargetsOrNone(t *testing.T) {
+	a := rabbitmq.QueueName{VHost: "/", Name: "a"}
+	b := rabbitmq.QueueName{VHost: "/", Name: "b"}
 	queues := queueSet{
 		a: {QueueName: a, Ready: 1, Unacknowledged: 1, MaxLength: new(int64(3))},
 		b: {QueueName: b, Type: topology.ClassicQueue, MaxBytes: new(int64(20))},
 	}
-	to := func(targets ...rabbitmq.QueueName) *item {
-		return &item{Message: Message{Size: 10, metadataSize: 5}, Decision: MoveTo(targets[0]), targets: targets}
+	to := func(targets ...rabbitmq.QueueName) *batchItem {
+		return &batchItem{Message: Message{Size: 10, metadataSize: 5}, Decision: MoveTo(targets[0]),
+			targets: targets}
 	}
-	batch := []*item{to(a, b), to(b, a), to(b), to(b)}
-	reserveRoom(batch, queues)
+	batch := []*batchItem{to(a, b), to(b, a), to(b), to(b)}
+	reserveCapacity(batch, queues)
 	result := Result{Kept: map[string]int{}}
 	for _, it := range batch {
 		result.count(it)
@@ -73,15 +78,19 @@ func TestRoomIsReservedForEveryTargetOrForNone(t *testing.T) {
 	}}, result)
 }
 
-func TestADiskOfUnknownSizeHasNoRoom(t *testing.T) {
+func TestDiskCapacityCheck(t *testing.T) {
 	known := disk{Node: "rabbit@rabbit1", Free: new(int64(100)), Limit: new(int64(60))}
-	assert.NoError(t, known.checkRoom(40))
-	assert.ErrorContains(t, known.checkRoom(41), "rabbit1, which has 40B left")
-	assert.ErrorContains(t, disk{Node: "rabbit@rabbit1"}.checkRoom(0), "can't tell")
+	assert.NoError(t, known.checkCapacity(40))
+	assert.ErrorContains(t, known.checkCapacity(41), "rabbit1, which has 40B left")
+	assert.ErrorContains(t, disk{Node: "rabbit@rabbit1"}.checkCapacity(0), "cannot determine")
 }
 
-func TestWhenADeliveryLimitIsRaised(t *testing.T) {
-	const leave, raise, refuse = "leave", "raise", "refuse"
+func TestNeedsHigherLimit(t *testing.T) {
+	const (
+		leave  = "leave"
+		raise  = "raise"
+		refuse = "refuse"
+	)
 	type settings = map[string]any
 	for name, test := range map[string]struct {
 		series     string
@@ -89,11 +98,13 @@ func TestWhenADeliveryLimitIsRaised(t *testing.T) {
 		definition rabbitmq.Queue
 		want       string
 	}{
-		"the default":              {"4.3", 20, rabbitmq.Queue{}, raise},
-		"where returns count":      {"4.0", 20, rabbitmq.Queue{}, refuse},
-		"a high limit":             {"4.0", 1e6, rabbitmq.Queue{Policy: settings{"delivery-limit": 1e6}}, leave},
-		"a low policy":             {"4.3", 5, rabbitmq.Queue{Policy: settings{"delivery-limit": 5}}, refuse},
-		"a low argument":           {"4.3", 5, rabbitmq.Queue{Arguments: settings{"x-delivery-limit": 5}}, refuse},
+		"the default":                   {"4.3", 20, rabbitmq.Queue{}, raise},
+		"a series that counts requeues": {"4.0", 20, rabbitmq.Queue{}, refuse},
+		"a high limit": {"4.0", 1e6, rabbitmq.Queue{Policy: settings{"delivery-limit": 1e6}},
+			leave},
+		"a low policy": {"4.3", 5, rabbitmq.Queue{Policy: settings{"delivery-limit": 5}}, refuse},
+		"a low argument": {"4.3", 5, rabbitmq.Queue{Arguments: settings{"x-delivery-limit": 5}},
+			refuse},
 		"an operator's own policy": {"4.3", 20, rabbitmq.Queue{OperatorPolicy: "limits"}, refuse},
 		"another command's policy": {"4.3", 1e6, rabbitmq.Queue{OperatorPolicy: policyName(now)}, raise},
 	} {
@@ -105,21 +116,21 @@ func TestWhenADeliveryLimitIsRaised(t *testing.T) {
 	}
 }
 
-// The node of a backup runs on data from an archive, so its responses are untrusted.
+// The temporary node of a backup runs on data from an archive, so its responses are untrusted.
 func TestResponsesCannotExhaustMemory(t *testing.T) {
 	frame := func(size uint32, content string) []byte {
 		return append(binary.BigEndian.AppendUint32(nil, size), content...)
 	}
 	manyBlobs := `{"blobs":1000000000}`
-	for says, response := range map[string][]byte{
+	for wantErr, response := range map[string][]byte{
 		"a frame of":                 frame(1<<31, ""),
-		"announces 1000000000 blobs": frame(uint32(len(manyBlobs)), manyBlobs),
+		"announced 1000000000 blobs": frame(uint32(len(manyBlobs)), manyBlobs),
 	} {
-		near, far := net.Pipe()
-		go func() { _, _ = io.Copy(io.Discard, far) }()
-		go func() { _, _ = io.Copy(far, bytes.NewReader(response)) }()
-		_, err := newSession(near).call(t.Context(), "take", nil, nil, nil)
-		assert.ErrorContains(t, err, says)
-		assert.NoError(t, near.Close())
+		client, server := net.Pipe()
+		go func() { _, _ = io.Copy(io.Discard, server) }()
+		go func() { _, _ = io.Copy(server, bytes.NewReader(response)) }()
+		_, err := newSession(client).call(t.Context(), "take", nil, nil, nil)
+		assert.ErrorContains(t, err, wantErr)
+		assert.NoError(t, client.Close())
 	}
 }

@@ -18,26 +18,27 @@ import (
 )
 
 const (
-	// callTimeout bounds one request. The module gives up on a queue after 30 seconds.
+	// callTimeout is the timeout for one request. The Erlang module itself stops waiting for a queue after 30
+	// seconds.
 	callTimeout = 90 * time.Second
-	// cancelGrace is how long a request can go on after its context has ended. If a put and its acknowledgement
-	// are allowed to finish, Ctrl-C causes no duplicates.
+	// cancelGrace is how long a request may continue after its context is canceled. Letting a publish and its
+	// acknowledgement finish means that Ctrl-C causes no duplicates.
 	cancelGrace = 10 * time.Second
-	// maxResponse bounds the bytes of a response. RabbitMQ can be configured to accept messages of 512 MiB, and
-	// a response can contain the body twice.
+	// maxResponse is the maximum size of a response in bytes. RabbitMQ can be configured to accept messages of
+	// 512 MiB, and a response can contain the body twice.
 	maxResponse = 1100 << 20
-	// maxBlobs is the number of blobs in the largest response: two for each message of a batch.
+	// maxBlobs is the maximum number of binary frames in a response, which is two for each message of a batch.
 	maxBlobs = 2 * maxBatch
 )
 
-// session is a connection to the module warren_transfer on one node. When it ends, the node gives back the
-// messages that the session has taken and not acknowledged.
+// session is a connection to the warren_transfer module on one node. When it closes, the node requeues the
+// messages that the session has received but not acknowledged.
 type session struct {
 	conn   net.Conn
 	reader *bufio.Reader
 	writer *bufio.Writer
-	// allowance is how many more bytes the current response can have.
-	allowance int64
+	// remainingBytes is the number of bytes that may still be read for the current response.
+	remainingBytes int64
 }
 
 // openSession loads the module into the node in a container, and connects to it.
@@ -49,7 +50,7 @@ func openSession(ctx context.Context, docker *engine.Client, container string) (
 		Token string
 	}
 	if err := erlang.Transfer("listen", nil).Run(ctx, docker.Evaluator(container), &listener); err != nil {
-		return nil, fmt.Errorf("RabbitMQ is not running, or does not accept Warren's module: %w", err)
+		return nil, fmt.Errorf("RabbitMQ is not running, or cannot load Warren's Erlang module: %w", err)
 	}
 	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(listener.Port))
 	conn, err := docker.Dial(context.WithoutCancel(ctx), container, address)
@@ -57,7 +58,8 @@ func openSession(ctx context.Context, docker *engine.Client, container string) (
 		return nil, err
 	}
 	s := newSession(conn)
-	if err := s.writeFrame([]byte(listener.Token)); err != nil { // It is sent together with the first request.
+	// The token is buffered, and is sent together with the first request.
+	if err := s.writeFrame([]byte(listener.Token)); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
 	return s, nil
@@ -73,8 +75,8 @@ func newSession(conn net.Conn) *session {
 // request contains the fields of a request, other than its operation and its blobs.
 type request map[string]any
 
-// call sends a request, decodes the response into a value unless that is nil, and returns the response's
-// blobs. After an error, the session can't be used any more.
+// call sends a request, decodes the reply into response unless that is nil, and returns the reply's blobs.
+// After an error, the session must not be used again.
 func (s *session) call(
 	ctx context.Context, op string, fields request, blobs [][]byte, response any,
 ) ([][]byte, error) {
@@ -86,14 +88,14 @@ func (s *session) call(
 	if err := s.send(op, fields, blobs); err != nil {
 		return nil, fmt.Errorf("the connection to the node was lost: %w", err)
 	}
-	s.allowance = maxResponse
+	s.remainingBytes = maxResponse
 	text, err := s.readFrame()
 	if err != nil {
 		return nil, fmt.Errorf("the connection to the node was lost: %w", err)
 	}
 	var header struct {
 		Error string
-		// Unsupported says that the module has called a function which this version of RabbitMQ does not have.
+		// Unsupported is true if the module called a function that this version of RabbitMQ does not have.
 		Unsupported bool
 		Blobs       int
 	}
@@ -105,14 +107,15 @@ func (s *session) call(
 			header.Error))
 	}
 	if header.Error != "" {
-		return nil, fmt.Errorf("RabbitMQ could not carry out the request %q: %s", op, header.Error)
+		return nil, fmt.Errorf("the %q request failed in RabbitMQ: %s", op, header.Error)
 	}
 	if header.Blobs < 0 || header.Blobs > maxBlobs {
-		return nil, fmt.Errorf("the node announces %d blobs", header.Blobs)
+		return nil, fmt.Errorf("the node announced %d blobs, which is out of range", header.Blobs)
 	}
 	received := make([][]byte, header.Blobs)
 	for i := range received {
-		if received[i], err = s.readFrame(); err != nil {
+		received[i], err = s.readFrame()
+		if err != nil {
 			return nil, fmt.Errorf("the connection to the node was lost: %w", err)
 		}
 	}
@@ -126,7 +129,8 @@ func (s *session) send(op string, fields request, blobs [][]byte) error {
 	if fields == nil {
 		fields = request{}
 	}
-	fields["op"], fields["blobs"] = op, len(blobs)
+	fields["op"] = op
+	fields["blobs"] = len(blobs)
 	text, err := json.Marshal(fields)
 	if err != nil {
 		return err
@@ -152,9 +156,9 @@ func (s *session) readFrame() ([]byte, error) {
 	if err := binary.Read(s.reader, binary.BigEndian, &size); err != nil {
 		return nil, err
 	}
-	s.allowance -= int64(size)
-	if s.allowance < 0 {
-		return nil, fmt.Errorf("the node announces a frame of %d bytes", size)
+	s.remainingBytes -= int64(size)
+	if s.remainingBytes < 0 {
+		return nil, fmt.Errorf("the node announced a frame of %d bytes, which exceeds the size limit", size)
 	}
 	frame := make([]byte, size)
 	_, err := io.ReadFull(s.reader, frame)

@@ -6,149 +6,173 @@ import (
 	"fmt"
 	"time"
 
+	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/topology"
 )
 
 const (
-	// A batch has at most maxBatch messages, and about maxBatchBytes judging by the messages seen so far.
+	// A batch contains at most maxBatch messages. Its size is also limited to about maxBatchBytes, estimated
+	// from the sizes of earlier messages.
 	maxBatch      = 1000
 	maxBatchBytes = 16 << 20
-	// stallTimeout is how long one batch is attempted again before a transfer gives up.
+	// stallTimeout is how long a batch is retried before the transfer fails.
 	stallTimeout = 3 * time.Minute
-	// returnTimeout is how long a transfer waits for the messages that it held when its node failed. By default,
-	// a quorum queue takes them back after a minute.
+	// returnTimeout is how long a transfer waits for its unacknowledged messages to be requeued after a node
+	// has failed. By default, a quorum queue requeues them after a minute.
 	returnTimeout = 90 * time.Second
-	// maxRestarts is how often a transfer starts again at the head of the queue without removing a message.
+	// maxRestarts is the number of times that a transfer may restart from the head of the queue without having
+	// removed a message.
 	maxRestarts = 3
-	// progressInterval is the time between two reports of progress.
+	// progressInterval is the minimum time between two progress reports.
 	progressInterval = 3 * time.Second
 )
 
-// Transfer goes once through the messages that are ready in a queue, and does with each message what a
-// function decides. It does not get to messages that arrive meanwhile.
+// Transfer makes one pass over the ready messages of a queue, and handles each message as Decide specifies.
+// It does not process messages that arrive in the meantime.
 type Transfer struct {
-	// From and Queue are the source. To is the broker of the destinations, and can be the same as From.
+	// From and Queue identify the source. To is the broker of the destination queues, and may be the same as
+	// From.
 	From  *Broker
 	Queue rabbitmq.QueueName
 	To    *Broker
-	// Decide is called for each message. After a node has failed, it can be called again for the same message.
+	// Decide is called for each message. After a node failure, it may be called again for the same message.
 	Decide func(Message) Decision
 
-	// Details requests the properties, the body and the last death of each message.
+	// Details requests the properties, the body and the most recent x-death entry of each message.
 	Details bool
-	// Drains says that Decide keeps no message. The transfer then stops as soon as a destination does not accept
-	// a message, and is allowed on a queue whose delivery limit can't be raised.
+	// Drains must be true only if Decide never keeps a message. The transfer then stops as soon as a
+	// destination does not accept a message, and it may run on a queue whose delivery limit cannot be raised.
 	Drains bool
-	// Limit is the largest number of messages that leave the source. Zero means that there is no limit.
+	// Limit is the maximum number of messages to remove from the source. Zero means no limit.
 	Limit int
-	// Done, if it is set, is called after each batch, and ends the transfer by returning true.
+	// Done, if set, is called after each batch. The transfer stops when it returns true.
 	Done func() bool
-	// BeforeRemove, if it is set, receives the messages that are about to be deleted. Its error ends the
-	// transfer, and the messages stay.
+	// BeforeRemove, if set, receives the messages that are about to be deleted. If it returns an error, the
+	// transfer stops and these messages stay in the queue.
 	BeforeRemove func([]Message) error
-	// Progress, if it is set, receives a sentence every few seconds, and when the transfer has to wait.
-	Progress func(string)
+	// Progress receives a report every few seconds, including the reason if the transfer has to wait.
+	Progress progress.Func
 }
 
-// Result counts what a transfer has done.
+// Result contains the message counts of a transfer.
 type Result struct {
 	Moved int `json:"moved"`
-	// DeadLettered counts the messages that had expired and were dead-lettered. DeadLetteredTo counts them by
-	// the queues that received them, which can be several for one message.
+	// DeadLettered counts the expired messages that were dead-lettered. DeadLetteredTo counts them by
+	// destination queue, and one message can have several destinations.
 	DeadLettered   int            `json:"deadLettered,omitempty"`
 	DeadLetteredTo map[string]int `json:"deadLetteredTo,omitempty"`
-	// Discarded counts the messages that had expired and had nowhere to be dead-lettered to.
+	// Discarded counts the expired messages that had no dead-letter destination.
 	Discarded int `json:"discarded,omitempty"`
 	// Removed counts the messages that were deleted on request.
 	Removed int `json:"removed,omitempty"`
-	// Kept counts the messages that stay in the source, by the reason.
+	// Kept counts the messages that stay in the source, by reason.
 	Kept map[string]int `json:"kept,omitempty"`
 }
 
-// left counts the messages that have left the source.
-func (r Result) left() int { return r.Moved + r.DeadLettered + r.Discarded + r.Removed }
+// removedFromSource returns the number of messages that are no longer in the source.
+func (r Result) removedFromSource() int { return r.Moved + r.DeadLettered + r.Discarded + r.Removed }
 
-// Run runs the transfer. It reconnects when a node fails, and gives up after three minutes without progress.
-// The result is valid even if there is an error. Messages that a destination did not accept are not an error:
-// the caller finds them in [Result.Kept].
+// Run runs the transfer. It reconnects when a node fails, and gives up after three minutes without
+// progress. The result is valid even if there is an error. Messages that a destination did not accept do
+// not cause an error, and are reported in [Result.Kept].
 func (t Transfer) Run(ctx context.Context) (Result, error) {
-	r := &run{Transfer: t, reported: time.Now()}
+	r := &transferRun{Transfer: t, lastReport: time.Now()}
 	r.result = Result{DeadLetteredTo: map[string]int{}, Kept: map[string]int{}}
-	err := r.all(ctx, true)
+	err := r.execute(ctx, true)
 	return r.result, err
 }
 
-// Scan calls a function for the messages that are ready in a queue, with their details, until it returns
-// false. All messages stay in the queue. Scan fails if it loses its connection, so that no message is seen
-// twice.
+// Scan calls visit for each ready message in a queue, including its details, until visit returns false. All
+// messages stay in the queue. Scan does not reconnect after a failure, so that no message is visited twice.
 func Scan(
-	ctx context.Context, b *Broker, queue rabbitmq.QueueName, progress func(string), see func(Message) bool,
+	ctx context.Context, b *Broker, queue rabbitmq.QueueName, report progress.Func, visit func(Message) bool,
 ) error {
 	more := true
-	r := &run{reported: time.Now(), Transfer: Transfer{
-		From: b, Queue: queue, To: b, Details: true, Progress: progress,
+	r := &transferRun{lastReport: time.Now(), Transfer: Transfer{
+		From: b, Queue: queue, To: b, Details: true, Progress: report,
 		Done: func() bool { return !more },
 		Decide: func(m Message) Decision {
-			more = more && see(m)
+			if more {
+				more = visit(m)
+			}
 			return Keep("")
 		},
 	}}
-	return r.all(ctx, false)
+	return r.execute(ctx, false)
 }
 
-// run is a transfer in progress.
-type run struct {
+// transferRun holds the state of a running transfer.
+type transferRun struct {
 	Transfer
 	result Result
-	// source is the source as it was before the first message was taken.
+	// source describes the source queue before the first message was read.
 	source Queue
-	// session is the connection that holds the taken messages. It is nil before the first batch.
+	// session is the connection that holds the unacknowledged messages. It is nil before the first batch.
 	session *session
-	// total is the number of messages that this pass goes through, and taken is how many it has taken.
+	// total is the number of messages in the current pass, and taken is the number that have been read so far.
 	total, taken int
 	// batchSize is the size of the next batch.
 	batchSize int
-	// pending are messages that were taken, and for which no decision has been carried out yet.
+	// pending contains the messages that have been read but not yet processed.
 	pending []Message
-	// lost is the last time at which a connection was lost while it held messages.
-	lost time.Time
-	// restarts counts the lost connections since the number of messages that have left was leftAtRestart.
-	restarts, leftAtRestart int
-	reported                time.Time
-	finished                bool
+	// disconnectedAt is the last time that a connection was lost while it held messages.
+	disconnectedAt time.Time
+	// restarts counts the connections that were lost since the transfer last made progress. removedAtRestart
+	// is the number of messages that had been removed from the source at that point.
+	restarts, removedAtRestart int
+	lastReport                 time.Time
+	finished                   bool
 }
 
-// all runs the transfer from the first batch to the last. If retry is false, the first error ends it.
-func (r *run) all(ctx context.Context, retry bool) (err error) {
-	if r.source, err = r.From.Describe(ctx, r.Queue); err != nil {
+// execute runs the transfer from start to end. If retry is false, it stops at the first error.
+func (r *transferRun) execute(ctx context.Context, retry bool) error {
+	source, err := r.From.Describe(ctx, r.Queue)
+	if err != nil {
 		return err
 	}
+	r.source = source
+
+	// A transfer that drains the queue may proceed even if the delivery limit cannot be raised.
 	restoreLimit, err := r.From.raiseDeliveryLimit(ctx, r.source)
 	if err != nil && (!r.Drains || !errors.Is(err, errDeliveryLimit)) {
 		return err
 	}
-	for err = nil; err == nil && !r.finished; {
+
+	err = r.runBatches(ctx, retry)
+	if r.session != nil && r.session != r.From.session {
+		// The connection was lost and its messages will be requeued later, so the delivery limit must stay high.
+		return err
+	}
+	if finishErr := r.finish(context.WithoutCancel(ctx)); finishErr != nil {
+		return errors.Join(err, finishErr)
+	}
+	restoreErr := restoreLimit()
+	return errors.Join(err, restoreErr)
+}
+
+// runBatches processes batches until the transfer is finished or fails.
+func (r *transferRun) runBatches(ctx context.Context, retry bool) error {
+	for !r.finished {
+		var err error
 		if retry {
 			err = wait.Within(ctx, stallTimeout, time.Second, "the messages of "+r.source.String(), r.attempt)
 		} else {
 			err = r.step(ctx)
 		}
+		if err != nil {
+			return err
+		}
 	}
-	if r.session != nil && r.session != r.From.session {
-		return err // The messages come back later, so the delivery limit has to stay high.
-	}
-	if finishErr := r.finish(context.WithoutCancel(ctx)); finishErr != nil {
-		return errors.Join(err, finishErr)
-	}
-	return errors.Join(err, restoreLimit())
+	return nil
 }
 
-// attempt runs one step, and reports at once why it has to be repeated.
-func (r *run) attempt(ctx context.Context) error {
+// attempt runs one step. If the step fails, attempt either reports why it will be retried, or aborts the
+// retries.
+func (r *transferRun) attempt(ctx context.Context) error {
 	err := r.step(ctx)
-	// A new connection would read a stream from its beginning again.
+	// A new connection would read a stream from the beginning again.
 	lostPosition := err != nil && r.source.Type == topology.StreamQueue && r.session != r.From.session
 	if lostPosition || errors.Is(err, ErrNoQueue) {
 		return wait.Abort(err)
@@ -159,8 +183,8 @@ func (r *run) attempt(ctx context.Context) error {
 	return err
 }
 
-// step takes one batch, and carries out the decisions about its messages.
-func (r *run) step(ctx context.Context) error {
+// step reads and processes one batch.
+func (r *transferRun) step(ctx context.Context) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
@@ -178,52 +202,67 @@ func (r *run) step(ctx context.Context) error {
 		r.finished = true
 		return nil
 	}
-	if err := r.carryOut(ctx); err != nil {
+	if err := r.processBatch(ctx); err != nil {
 		return err
 	}
-	r.finished = r.Limit > 0 && r.result.left() >= r.Limit ||
-		r.Drains && len(r.result.Kept) > 0 ||
-		r.Done != nil && r.Done()
+
+	reachedLimit := r.Limit > 0 && r.result.removedFromSource() >= r.Limit
+	cannotDrain := r.Drains && len(r.result.Kept) > 0
+	if reachedLimit || cannotDrain {
+		r.finished = true
+	} else if r.Done != nil {
+		r.finished = r.Done()
+	}
 	r.report("Read %d of %s.", r.taken, topology.Plural(r.total, "message"))
 	return nil
 }
 
-// beginPass starts at the head of the queue: for the first time, or again on a new connection.
-func (r *run) beginPass(ctx context.Context) error {
+// beginPass starts reading at the head of the queue, either for the first time or after a reconnect.
+func (r *transferRun) beginPass(ctx context.Context) error {
 	if r.session != nil {
-		if r.result.left() > r.leftAtRestart {
-			r.restarts, r.leftAtRestart = 0, r.result.left()
+		if r.result.removedFromSource() > r.removedAtRestart {
+			r.restarts = 0
+			r.removedAtRestart = r.result.removedFromSource()
 		}
 		r.restarts++
 		if r.restarts > maxRestarts {
-			return wait.Abort(errors.New("the transfer keeps failing at the same place. Run `warren doctor`"))
+			return wait.Abort(errors.New("the transfer keeps failing at the same point. Run `warren doctor`"))
 		}
-		r.session, r.pending, r.lost = nil, nil, time.Now()
+		r.session = nil
+		r.pending = nil
+		r.disconnectedAt = time.Now()
 	}
-	now, err := r.From.Describe(ctx, r.Queue)
+
+	current, err := r.From.Describe(ctx, r.Queue)
 	if err != nil {
 		return err
 	}
-	// If the queue has other consumers, the additional unacknowledged messages can be theirs.
-	if now.Unacknowledged > r.source.Unacknowledged && time.Since(r.lost) < returnTimeout {
-		return errors.New("the messages of a lost connection are not back in the queue yet")
+	// The wait is limited, because the additional unacknowledged messages may belong to other consumers.
+	if current.Unacknowledged > r.source.Unacknowledged && time.Since(r.disconnectedAt) < returnTimeout {
+		return errors.New("the messages of a lost connection have not been requeued yet")
 	}
-	r.session, r.total, r.taken, r.batchSize = r.From.session, now.Ready, 0, 1
+
+	r.session = r.From.session
+	r.total = current.Ready
+	r.taken = 0
+	r.batchSize = 1
 	clear(r.result.Kept)
 	return nil
 }
 
-// take takes the next batch. It leaves no message pending if the pass is complete.
-func (r *run) take(ctx context.Context) error {
+// take reads the next batch into pending. If the pass is complete, pending stays empty.
+func (r *transferRun) take(ctx context.Context) error {
 	count := min(r.batchSize, r.total-r.taken)
 	if count <= 0 {
 		return nil
 	}
-	// The messages that are kept take up memory in their queue until the transfer ends.
-	if held := r.taken - r.result.left(); held > maxBatch {
-		if err := r.From.checkAlarms(ctx, "memory"); errors.Is(err, ErrAlarm) {
+	// Messages that are kept stay unacknowledged, and use memory in their queue until the transfer ends.
+	if held := r.taken - r.result.removedFromSource(); held > maxBatch {
+		err := r.From.checkAlarms(ctx, "memory")
+		if errors.Is(err, ErrAlarm) {
 			return wait.Abort(fmt.Errorf("stopped after reading %d messages, to free their memory: %w", r.taken, err))
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -241,7 +280,8 @@ func (r *run) take(ctx context.Context) error {
 		blobsPerMessage = 2
 	}
 	if len(blobs) != blobsPerMessage*len(response.Messages) {
-		return errors.Join(errors.New("the node has sent an incomplete batch"), r.From.Close())
+		closeErr := r.From.Close()
+		return errors.Join(errors.New("the node sent an incomplete batch"), closeErr)
 	}
 	largest := max(1, int(r.source.Bytes)/max(1, r.source.Messages()))
 	for i, fields := range response.Messages {
@@ -257,37 +297,40 @@ func (r *run) take(ctx context.Context) error {
 	return nil
 }
 
-// checkExhausted asks a queue that has delivered nothing whether it has any messages left. Silence alone does
-// not mean that it is empty. The remaining offsets of a stream are entries that are not messages.
-func (r *run) checkExhausted(ctx context.Context) error {
-	now, err := r.From.Describe(ctx, r.Queue)
+// checkExhausted verifies that a queue which delivered nothing has no ready messages, because an empty
+// batch alone does not prove that. Streams are exempt, because their remaining offsets are entries other
+// than messages.
+func (r *transferRun) checkExhausted(ctx context.Context) error {
+	current, err := r.From.Describe(ctx, r.Queue)
 	if err != nil {
 		return err
 	}
-	if now.Ready > 0 && now.Type != topology.StreamQueue {
-		return fmt.Errorf("%s has messages but delivers none, as it does while another client is its single "+
-			"active consumer", now)
+	if current.Ready > 0 && current.Type != topology.StreamQueue {
+		return fmt.Errorf("%s contains messages but does not deliver them, which happens while another client "+
+			"is its single active consumer", current)
 	}
 	return nil
 }
 
-// finish returns the messages that were kept, and waits until the source has applied all acknowledgements.
-func (r *run) finish(ctx context.Context) error {
+// finish requeues the messages that were kept, and waits until the source has applied all acknowledgements.
+func (r *transferRun) finish(ctx context.Context) error {
 	if r.To != r.From && r.To.session != nil {
-		_, _ = r.To.call(ctx, "finish", nil, nil, nil) // If it fails, the connection is closed, which does as well.
+		// The error can be ignored, because a failed call closes the connection, which has the same effect.
+		_, _ = r.To.call(ctx, "finish", nil, nil, nil)
 	}
 	if r.session == nil {
 		return nil
 	}
 	if _, err := r.From.call(ctx, "finish", nil, nil, nil); err != nil {
-		return fmt.Errorf("return the remaining messages to %s: %w", r.source, err)
+		return fmt.Errorf("requeuing the remaining messages in %s: %w", r.source, err)
 	}
 	return nil
 }
 
-func (r *run) report(format string, args ...any) {
-	if r.Progress != nil && time.Since(r.reported) >= progressInterval {
-		r.Progress(fmt.Sprintf(format, args...))
-		r.reported = time.Now()
+// report reports progress, at most once per progressInterval.
+func (r *transferRun) report(format string, args ...any) {
+	if time.Since(r.lastReport) >= progressInterval {
+		r.Progress.Printf(format, args...)
+		r.lastReport = time.Now()
 	}
 }

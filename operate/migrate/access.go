@@ -24,13 +24,15 @@ import (
 )
 
 const (
-	// caPath is where the nodes keep [Migration.CA]. It is in their volumes, so it survives a rolling restart.
+	// caPath is where the nodes store [Migration.CA]. It is on their volumes, so it survives a rolling
+	// restart.
 	caPath = topology.DataPath + "/warren-migration-ca.pem"
-	// dialTimeout bounds a test connection to the old cluster.
+	// dialTimeout is the timeout for a test connection to the old cluster.
 	dialTimeout = 10 * time.Second
 )
 
-// password returns the password of the links' user in the old cluster. Every run derives the same one.
+// password returns the password of the migration's user in the old cluster. It is derived from the stack's
+// administrator password, so it is the same in every run.
 func (m *Migration) password() string {
 	mac := hmac.New(sha256.New, []byte(m.New.Outputs().Password))
 	mac.Write([]byte(definitions.MigrationName))
@@ -41,13 +43,14 @@ func (m *Migration) redact(text string) string {
 	return strings.ReplaceAll(text, m.password(), "xxxxx")
 }
 
-// oldURIs returns the addresses with which a shovel connects to a virtual host of the old cluster.
+// oldURIs returns the URIs that a shovel uses to connect to a virtual host of the old cluster.
 func (m *Migration) oldURIs(vhost string) []any {
 	var uris []any
 	for _, address := range m.AMQP {
 		uri := *address
 		uri.User = url.UserPassword(definitions.MigrationName, m.password())
-		uri.Path, uri.RawPath = "/"+vhost, "/"+url.PathEscape(vhost)
+		uri.Path = "/" + vhost
+		uri.RawPath = "/" + url.PathEscape(vhost)
 		defaults := map[string]string{"heartbeat": "10", "connection_timeout": "10000"}
 		if uri.Scheme == "amqps" {
 			defaults["verify"] = "verify_peer"
@@ -66,9 +69,9 @@ func (m *Migration) oldURIs(vhost string) []any {
 	return uris
 }
 
-// grantAccess lets the links into both clusters. They get a user of their own in the old cluster, so that the
-// stack does not store the administrator's password. As an impersonator, that user can pass on messages that
-// carry the user IDs of others.
+// grantAccess gives the links access to both clusters. It creates a dedicated user in the old cluster, so
+// that the stack does not store the password of the old cluster's administrator. The impersonator tag lets
+// that user forward messages that carry the IDs of other users.
 func (m *Migration) grantAccess(ctx context.Context) error {
 	items := []definitions.Item{definitions.NewItem(definitions.User, map[string]any{
 		"name": definitions.MigrationName, "tags": []any{"impersonator"},
@@ -87,7 +90,7 @@ func (m *Migration) grantAccess(ctx context.Context) error {
 		for _, node := range m.Stack.Nodes() {
 			err := m.Stack.DockerOn(node.Host).CopyTo(ctx, node.Container, engine.File{Path: caPath, Content: m.CA})
 			if err != nil {
-				return fmt.Errorf("copy the old cluster's CA certificate to %s: %w", node.Name, err)
+				return fmt.Errorf("copying the old cluster's CA certificate to %s: %w", node.Name, err)
 			}
 		}
 	}
@@ -108,7 +111,7 @@ func (m *Migration) revokeAccess(ctx context.Context) error {
 	return nil
 }
 
-// checkDistinct fails if the old cluster is the stack itself.
+// checkDistinct returns an error if the old cluster is the stack itself.
 func (m *Migration) checkDistinct(ctx context.Context) error {
 	const path = "global-parameters/internal_cluster_id"
 	var oldID, newID struct{ Value string }
@@ -119,38 +122,40 @@ func (m *Migration) checkDistinct(ctx context.Context) error {
 		return err
 	}
 	if oldID.Value != "" && oldID == newID {
-		return errors.New("--from is the address of the stack itself: give the address of the old cluster")
+		return errors.New("--from is the address of the stack itself: specify the address of the old cluster")
 	}
 	return nil
 }
 
-// checkReachable fails unless a node of the stack gets an answer at one of the old cluster's AMQP addresses.
+// checkReachable returns an error unless a node of the stack can reach at least one of the old cluster's
+// AMQP addresses.
 func (m *Migration) checkReachable(ctx context.Context) error {
 	var failures []string
 	for _, address := range m.AMQP {
-		if m.leadsToStack(address.Hostname()) {
-			return fmt.Errorf("at %s, the stack's nodes would reach the stack itself. Use --amqp to give an "+
-				"address at which their containers reach the old cluster", address.Host)
+		if m.resolvesToStack(address.Hostname()) {
+			return fmt.Errorf("from the stack's nodes, %s refers to the stack itself. Use --amqp to specify an "+
+				"address at which their containers can reach the old cluster", address.Host)
 		}
-		if err := m.greet(ctx, address); err != nil {
+		if err := m.probeAMQP(ctx, address); err != nil {
 			failures = append(failures, fmt.Sprintf("%s://%s: %v", address.Scheme, address.Host, err))
 		}
 	}
 	if len(failures) < len(m.AMQP) {
 		return nil
 	}
-	return refuse(m.New.Node().Name+" gets no AMQP answer from the old cluster. Use --amqp to give an address "+
-		"that its container can reach", failures...)
+	return refuse(m.New.Node().Name+" cannot reach the old cluster over AMQP. Use --amqp to specify an "+
+		"address that its container can reach", failures...)
 }
 
-// leadsToStack reports whether a host name refers to the stack when one of its nodes resolves it.
-func (m *Migration) leadsToStack(host string) bool {
+// resolvesToStack reports whether a host name refers to the stack itself when one of its nodes resolves it.
+func (m *Migration) resolvesToStack(host string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback() || host == topology.LoadBalancerHost ||
 		slices.ContainsFunc(m.Stack.Nodes(), func(node topology.NodeOutput) bool { return node.Name == host })
 }
 
-// greet starts an AMQP handshake with an address, from inside the container of one of the stack's nodes.
-func (m *Migration) greet(ctx context.Context, address *url.URL) error {
+// probeAMQP starts an AMQP handshake with an address, from inside the container of one of the stack's
+// nodes.
+func (m *Migration) probeAMQP(ctx context.Context, address *url.URL) error {
 	node := m.New.Node()
 	dial := func(ctx context.Context, _, hostPort string) (net.Conn, error) {
 		conn, err := m.Stack.DockerOn(node.Host).Dial(ctx, node.Container, hostPort)

@@ -20,7 +20,8 @@ func testQueue(series topology.Series, messages int) queue {
 }
 
 func makeDelayQueue(q *queue) {
-	q.Arguments["x-message-ttl"], q.Arguments["x-dead-letter-exchange"] = 9.0, ""
+	q.Arguments["x-message-ttl"] = 9.0
+	q.Arguments["x-dead-letter-exchange"] = ""
 }
 
 func TestDecide(t *testing.T) {
@@ -35,12 +36,19 @@ func TestDecide(t *testing.T) {
 		published = func(s *situation) { s.from.Stats.Publishes.Rate = 1 }
 		wasPolled = func(s *situation) { s.from.Stats.Get = 3 }
 		rpc       = func(s *situation) { s.sample = sample{Taken: true, ReplyTo: directReplyTo} }
-		delays    = func(s *situation) { makeDelayQueue(&s.from); makeDelayQueue(&s.to) }
-		quorum    = func(s *situation) { s.from.Type = topology.QuorumQueue }
-		limited   = func(s *situation) { quorum(s); s.from.Policy["delivery-limit"] = 5.0 }
+		delays    = func(s *situation) {
+			makeDelayQueue(&s.from)
+			makeDelayQueue(&s.to)
+		}
+		quorum  = func(s *situation) { s.from.Type = topology.QuorumQueue }
+		limited = func(s *situation) {
+			quorum(s)
+			s.from.Policy["delivery-limit"] = 5.0
+		}
 		big       = func(s *situation) { s.from.Bytes = 20 << 20 }
 		rejecting = func(s *situation) {
-			s.to.Arguments["x-max-length"], s.to.Arguments["x-overflow"] = 99.0, "reject-publish"
+			s.to.Arguments["x-max-length"] = 99.0
+			s.to.Arguments["x-overflow"] = "reject-publish"
 		}
 	)
 	series := func(major, minor int) change {
@@ -52,7 +60,7 @@ func TestDecide(t *testing.T) {
 	newSetting := func(name string, value any) change {
 		return func(s *situation) { s.to.Policy[name] = value }
 	}
-	const link = "" // A queue that is linked has no reason.
+	const link = "" // The reason is empty when a queue should be linked.
 	check := func(name, reason string, changes ...change) {
 		t.Run(name, func(t *testing.T) {
 			s := situation{from: testQueue(oldSeries, 10), to: testQueue(topology.NewestSeries, 0)}
@@ -69,7 +77,7 @@ func TestDecide(t *testing.T) {
 	check("no clients", link)
 	check("no clients, empty", link, empty)
 	check("old consumers", "move its consumers", linked, requested, func(s *situation) { s.from.consumers = 1 })
-	check("clients, not consumed", "nobody consumes from it in the stack", inUse)
+	check("clients, not consumed", "it has no consumers in the stack", inUse)
 	check("clients, requested", link, inUse, requested)
 	check("clients, already linked", link, inUse, linked)
 
@@ -78,7 +86,8 @@ func TestDecide(t *testing.T) {
 	check("polled in the stack", link, wasPolled, func(s *situation) { s.to.Stats.GetEmpty = 1 })
 	check("polled now", "poll it", requested, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 })
 	check("sampled just now", link, linked, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 })
-	check("poller back", "poll it", linked, wasPolled, func(s *situation) { s.from.Stats.GetEmptyRate.Rate = 1 })
+	check("polling consumer returns", "poll it", linked, wasPolled,
+		func(s *situation) { s.from.Stats.GetEmptyRate.Rate = 1 })
 
 	check("delay queue", "delay queue", delays)
 	check("delay queue, requested", link, delays, requested)
@@ -93,12 +102,14 @@ func TestDecide(t *testing.T) {
 	check("sample refused", "(401)", inUse, consumed, sampled, func(s *situation) { s.sample.Failure = "401" })
 	check("delivery limit", "cannot be checked", inUse, consumed, limited)
 	check("default delivery limit", "cannot be checked", inUse, consumed, quorum, series(4, 0))
-	check("dead letters can be over the limit", "cannot be checked", inUse, consumed, limited, series(4, 3))
+	check("dead-lettered messages may exceed the limit", "cannot be checked", inUse, consumed, limited,
+		series(4, 3))
 	check("requeues do not count", link, inUse, consumed, quorum, series(4, 3), sampled,
 		oldSetting("delivery-limit", 1e6))
 
 	check("exactly fits", link, newSetting("max-length", 10))
-	check("policy below argument", "max-length of 9", linked, requested, rejecting, newSetting("max-length", 9))
+	check("policy limit lower than the argument", "max-length of 9", linked, requested, rejecting,
+		newSetting("max-length", 9))
 	check("too many bytes", "max-length-bytes", newSetting("max-length-bytes", 999))
 	check("rejecting", link, rejecting, published)
 	check("rejecting, delivery limit", "would use up", requested, rejecting, limited, published)
@@ -106,25 +117,29 @@ func TestDecide(t *testing.T) {
 
 	check("shorter TTL", "shorter message TTL", newSetting("message-ttl", 5))
 	check("no DLX", "does not dead-letter", oldSetting("dead-letter-exchange", ""))
-	check("another key", "does not dead-letter", delays, consumed, newSetting("dead-letter-routing-key", "k"))
+	check("different dead-letter routing key", "does not dead-letter", delays, consumed,
+		newSetting("dead-letter-routing-key", "k"))
 	check("no priorities", "priorities", oldSetting("max-priority", 5))
 	check("expires", "would expire", newSetting("expires", 5))
 	check("expires, consumed", link, consumed, newSetting("expires", 5))
 	check("not declared", "not in the stack", linked, func(s *situation) { s.to = queue{} })
-	check("now a stream", "is a stream", requested, func(s *situation) { s.to.Type = topology.StreamQueue })
+	check("destination is a stream", "is a stream", requested,
+		func(s *situation) { s.to.Type = topology.StreamQueue })
 	check("auto-delete", "single client", requested, func(s *situation) { s.from.AutoDelete = true })
 	check("old queue down", "cannot count", func(s *situation) { s.from.Messages = unknown })
 	check("new queue down", "cannot count", linked, limited, func(s *situation) { s.to.Messages = unknown })
 
 	check("sizes not checked", "have not been checked", requested, big)
 	check("sizes checked", link, big, sampled)
-	check("one too large", "max_message_size", linked, big, func(s *situation) { s.sample.Largest = 17 << 20 })
+	check("one message too large", "max_message_size", linked, big,
+		func(s *situation) { s.sample.Largest = 17 << 20 })
 	check("too large on average", "max_message_size", requested, func(s *situation) { s.from.Bytes = 170 << 20 })
 	check("may be too large, delivery limit", "max_message_size = 134217728", big, limited)
 }
 
 func TestALinkSurvivesANodeThatIsDown(t *testing.T) {
-	up, down := testQueue(oldSeries, 1), testQueue(oldSeries, unknown)
+	up := testQueue(oldSeries, 1)
+	down := testQueue(oldSeries, unknown)
 	assert.True(t, decide(situation{from: down, to: up, linked: true}).link)
 	assert.True(t, decide(situation{from: up, to: down, linked: true}).link)
 }

@@ -37,17 +37,18 @@ const (
 	// purposeArgument is the consumer argument that distinguishes a link from an application's consumer.
 	purposeArgument = "x-purpose"
 
-	// maxPrefetch is the default prefetch of a shovel. prefetchBytes is roughly how much one link may hold.
+	// maxPrefetch is the default prefetch count of a shovel. prefetchBytes is the approximate limit for the
+	// total size of the messages that one link prefetches.
 	maxPrefetch   = 1000
 	prefetchBytes = 64 << 20
 )
 
 // link is the state of a queue's shovel.
 type link struct {
-	// back is set for a link from the stack to the old cluster, which abort creates.
+	// back is true for a link from the stack to the old cluster, which Abort creates.
 	back     bool
 	prefetch int64
-	// problem says why the shovel is not running. It is empty if it is.
+	// problem explains why the shovel is not running. It is empty while the shovel runs.
 	problem string
 }
 
@@ -61,73 +62,77 @@ func linkName(prefix, queue string) string {
 	return prefix + queue
 }
 
-// stackURI returns the address with which a shovel connects to a virtual host of its own cluster.
+// stackURI returns the URI that a shovel uses to connect to a virtual host of its own cluster.
 func stackURI(vhost string) []any { return []any{"amqp:///" + url.PathEscape(vhost)} }
 
-// shovel returns the shovel that takes messages out of a queue. Without an exchange, it publishes each
-// message to the exchange that the message was published to before.
+// shovel returns the definition of a shovel that consumes from a queue and publishes to the given exchange.
+// If exchange is empty, each message is republished to the exchange that it was last published to.
 func (s snapshot) shovel(name string, from queue, fromURIs, toURIs []any, exchange string) definitions.Item {
-	prefetch := s.links[from.id()].prefetch // Changing it would restart the shovel.
+	// Keep the prefetch count of an existing link, because changing it would restart the shovel.
+	prefetch := s.links[from.id()].prefetch
 	if prefetch == 0 {
 		prefetch = max(1, min(maxPrefetch, prefetchBytes/max(1, from.averageSize())))
 	}
 	value := map[string]any{
 		"src-uri": fromURIs, "src-queue": from.Name, "dest-uri": toURIs, "ack-mode": "on-confirm",
 		"src-prefetch-count": prefetch,
-		// With a low priority, the link gives way to an application's consumer that comes back.
+		// The low priority lets an application's consumer take precedence if it reconnects.
 		"src-consumer-args": map[string]any{"x-priority": int64(-1), purposeArgument: definitions.MigrationName},
 	}
 	if exchange != "" {
 		value["dest-exchange"] = exchange
 	}
-	if s.stack.series.HasPredeclaredQueues() { // Otherwise the shovel would declare a deleted queue again.
+	// Without src-predeclared, the shovel would redeclare a queue that has been deleted.
+	if s.stack.series.HasPredeclaredQueues() {
 		value["src-predeclared"] = true
 	}
 	return definitions.NewItem(definitions.Parameter,
 		map[string]any{"component": "shovel", "vhost": from.VHost, "name": name, "value": value})
 }
 
-// reroute returns the shovels that empty the catch-all queues of one cluster, and the queues that need their
-// routes for that. Such a shovel publishes each message to the exchange of its link again, so that every
-// message reaches its own queue.
+// reroute returns the shovels that empty the catch-all queues of one cluster, and the queues whose routes
+// these shovels need. Such a shovel republishes each message to the exchange of its link, so that every
+// message reaches its intended queue.
 func (s snapshot) reroute(
-	destination side, prefix string, uris func(vhost string) []any,
+	destination clusterView, prefix string, uris func(vhost string) []any,
 ) (shovels []definitions.Item, queues []queue) {
-	for vhost, caught := range destination.catchAll {
-		if caught.Messages <= 0 {
+	for vhost, catchAllQueue := range destination.catchAll {
+		if catchAllQueue.Messages <= 0 {
 			continue
 		}
-		if targets, ready := destination.linkTargets(caught, prefix); ready {
-			shovels = append(shovels, s.shovel(catchAllName, caught, uris(vhost), uris(vhost), ""))
+		if targets, ready := destination.linkTargets(catchAllQueue, prefix); ready {
+			shovels = append(shovels, s.shovel(catchAllName, catchAllQueue, uris(vhost), uris(vhost), ""))
 			queues = append(queues, targets...)
 		}
 	}
 	return shovels, queues
 }
 
-// linkTargets returns the queues that have a link's exchange in the virtual host of a catch-all queue. ready
-// says that each such exchange has its queue, and that the queue is available and has room for the caught
-// messages.
-func (s side) linkTargets(caught queue, prefix string) (targets []queue, ready bool) {
+// linkTargets returns the queues that have a link exchange in the virtual host of a catch-all queue. ready
+// is true if the queue behind every link exchange exists, is available, and has capacity for the messages
+// in the catch-all queue.
+func (s clusterView) linkTargets(catchAllQueue queue, prefix string) (targets []queue, ready bool) {
 	exchanges := map[string]bool{}
 	for _, exchange := range s.definitions.Of(definitions.Exchange) {
-		if exchange.VHost == caught.VHost && strings.HasPrefix(exchange.Name, prefix) {
+		if exchange.VHost == catchAllQueue.VHost && strings.HasPrefix(exchange.Name, prefix) {
 			exchanges[exchange.Name] = true
 		}
 	}
 	for _, q := range s.sortedQueues() {
-		if q.VHost == caught.VHost && exchanges[linkName(prefix, q.Name)] && returnBlocker(caught, q) == "" {
+		if q.VHost == catchAllQueue.VHost && exchanges[linkName(prefix, q.Name)] &&
+			returnBlocker(catchAllQueue, q) == "" {
 			targets = append(targets, q)
 		}
 	}
 	return targets, len(targets) == len(exchanges)
 }
 
-// routes returns the exchanges, bindings and catch-all queues that links to some queues need in the
-// destination cluster.
-func routes(destination side, prefix string, queues []queue) []definitions.Item {
+// routes returns the exchanges, bindings and catch-all queues that the destination cluster needs for links
+// to the given queues.
+func routes(destination clusterView, prefix string, queues []queue) []definitions.Item {
 	var items []definitions.Item
-	hasCatchAll, hasRoute := map[string]bool{}, map[definitions.ID]bool{}
+	hasCatchAll := map[string]bool{}
+	hasRoute := map[definitions.ID]bool{}
 	for _, q := range queues {
 		if hasRoute[q.id()] {
 			continue
@@ -155,11 +160,12 @@ func fanoutTo(vhost, exchange, queue string, arguments map[string]any) []definit
 	}
 }
 
-// catchAll returns the catch-all exchange and queue of a virtual host.
+// catchAll returns the definitions of the catch-all exchange and queue of a virtual host.
 //
 // Only the policy with the highest priority applies to a queue or an exchange. If the virtual host has
-// policies, the result includes a harmless one that keeps their TTLs, limits and federation away.
-func catchAll(destination side, vhost string) []definitions.Item {
+// policies, the result therefore includes a harmless policy with a higher priority, which shields the
+// migration's queues and exchanges from their TTLs, limits and federation settings.
+func catchAll(destination clusterView, vhost string) []definitions.Item {
 	arguments := map[string]any{topology.QueueTypeArgument: topology.ClassicQueue}
 	if destination.series.HasQuorumQueues() {
 		arguments[topology.QueueTypeArgument] = topology.QuorumQueue
@@ -190,20 +196,21 @@ func catchAll(destination side, vhost string) []definitions.Item {
 	return items
 }
 
-// ownShovels returns the shovels that a migration has created.
-func ownShovels(all *definitions.Application) []definitions.Item {
+// migrationShovels returns the shovels that a migration has created.
+func migrationShovels(all *definitions.Application) []definitions.Item {
 	return slices.DeleteFunc(all.Of(definitions.Parameter), func(item definitions.Item) bool {
 		return !item.OfMigration() || item.Text("component") != "shovel"
 	})
 }
 
-// setLinks makes the given shovels the only ones of the migration. Before it adds any, it removes the others,
-// so that messages never go in a circle, and declares the routes in the destination.
+// setLinks replaces the migration's shovels with the given shovels. It first removes the obsolete shovels,
+// so that messages never move in a loop, then declares the routes in the destination, and finally adds the
+// new shovels.
 func (m *Migration) setLinks(
 	ctx context.Context, shovels []definitions.Item, destination *live.State, routes []definitions.Item,
 ) error {
 	existing := definitions.Owned{}
-	for _, shovel := range ownShovels(m.New.Actual) {
+	for _, shovel := range migrationShovels(m.New.Actual) {
 		existing[shovel.ID] = ""
 	}
 	changes := definitions.Diff(definitions.New(slices.Values(shovels)), m.New.Actual, existing, nil)
@@ -219,7 +226,7 @@ func (m *Migration) setLinks(
 		return err
 	}
 	if err := m.New.Declare(ctx, changes.Wanted()); err != nil {
-		return errors.New(m.redact(err.Error())) // RabbitMQ may quote an address with its password.
+		return errors.New(m.redact(err.Error())) // RabbitMQ may quote a URI that contains the password.
 	}
 	return nil
 }
@@ -232,9 +239,9 @@ func (m *Migration) removeShovels(ctx context.Context) error {
 	return m.setLinks(ctx, nil, m.New, nil)
 }
 
-// removeRoutes removes the exchanges, bindings, catch-all queues and policies of the links from one cluster.
-// No shovel may be using them. In a virtual host whose catch-all queue holds messages it removes nothing, and
-// it returns these virtual hosts.
+// removeRoutes removes the exchanges, bindings, catch-all queues and policies of the links from one
+// cluster. The shovels must have been removed already. It skips virtual hosts whose catch-all queue
+// contains messages, and returns their names.
 func removeRoutes(ctx context.Context, state *live.State) (kept []string, err error) {
 	if err := state.Refresh(ctx); err != nil {
 		return nil, err
@@ -243,19 +250,21 @@ func removeRoutes(ctx context.Context, state *live.State) (kept []string, err er
 		if q.Name != catchAllName {
 			continue
 		}
-		messages, err := peek(ctx, state, q.ID, 1) // The statistics may be seconds old.
+		// Query the queue itself, because the statistics may be several seconds old.
+		messages, err := peek(ctx, state, q.ID, 1)
 		if err != nil {
-			return nil, fmt.Errorf("check that %s is empty: %w", q.ID, err)
+			return nil, fmt.Errorf("checking that %s is empty: %w", q.ID, err)
 		}
 		if len(messages) > 0 {
 			kept = append(kept, q.VHost)
 			continue
 		}
 		if err := state.Delete(ctx, live.Path("queues", q.VHost, q.Name)); err != nil {
-			return nil, fmt.Errorf("remove %s: %w", q.ID, err)
+			return nil, fmt.Errorf("removing %s: %w", q.ID, err)
 		}
 	}
-	if err := state.Refresh(ctx); err != nil { // The bindings of the deleted queues are gone.
+	// Deleting the queues has also deleted their bindings.
+	if err := state.Refresh(ctx); err != nil {
 		return nil, err
 	}
 	kinds := []definitions.Kind{

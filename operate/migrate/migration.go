@@ -11,25 +11,26 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/internal/progress"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 )
 
 const (
-	// pollInterval is the pause between two observations. Each lists all queues of both clusters.
+	// pollInterval is the pause between two snapshots. Each snapshot lists all queues of both clusters.
 	pollInterval = 2 * time.Second
 	// statisticsDelay is how far RabbitMQ's statistics can lag. Queues and connections report every five
 	// seconds, and the management plugin collects the reports every five seconds.
 	statisticsDelay = 10 * time.Second
 	// quietPeriod is how long queues must stay empty before a migration ends.
 	quietPeriod = 2 * statisticsDelay
-	// linkTimeout is how long start and finish wait without any progress.
+	// linkTimeout is how long Start and Finish wait without any progress.
 	linkTimeout = time.Minute
-	// drainTimeout is how long abort waits without any message moving.
+	// drainTimeout is how long Abort waits without any message being moved.
 	drainTimeout = 5 * time.Minute
 )
 
-// Migration is the move of an old cluster into a stack.
+// Migration moves an old cluster into a stack.
 type Migration struct {
 	// Old and New are the definitions of the old cluster and of the stack.
 	Old, New *live.State
@@ -37,47 +38,48 @@ type Migration struct {
 	Stack *cluster.Cluster
 	// AMQP lists the addresses at which the stack's nodes reach the old cluster, without a user or a path.
 	AMQP []*url.URL
-	// CA is the PEM certificate of the old cluster's certificate authority. It is empty for a public one.
+	// CA is the PEM-encoded CA certificate of the old cluster. It is empty if the cluster uses a public CA.
 	CA string
-	// Trial validates definitions before the stack gets them.
+	// Trial validates definitions before they are declared in the stack.
 	Trial live.Trial
-	// Progress is told what a step is doing or waiting for.
-	Progress func(string)
+	// Progress receives reports of what the migration is doing or waiting for.
+	Progress progress.Func
 	Options
 
-	// declared holds the time at which this process declared each queue in the stack.
-	declared map[definitions.ID]time.Time
+	// declaredAt records when this process declared each queue in the stack.
+	declaredAt map[definitions.ID]time.Time
 }
 
-// Options are the decisions that only the operator can make. Queues and exchanges are given by name, and a
-// name matches in every virtual host.
+// Options contains the decisions that only the operator can make. Queues and exchanges are specified by
+// name, and a name matches in every virtual host.
 type Options struct {
-	// Move names queues to link even though Warren cannot tell that this is safe. MoveAll names all queues.
+	// Move lists queues to link even though Warren cannot verify that this is safe. MoveAll selects all
+	// queues.
 	Move    []string
 	MoveAll bool
-	// AcceptChanges allows start and abort to go ahead although something cannot be preserved.
+	// AcceptChanges allows Start and Abort to proceed even if something cannot be preserved.
 	AcceptChanges bool
-	// Leave names the queues and exchanges whose messages finish may leave in the old cluster.
+	// Leave lists the queues and exchanges whose messages Finish may leave in the old cluster.
 	Leave []string
-	// Force makes finish end the migration whatever is left in the old cluster.
+	// Force makes Finish end the migration regardless of what remains in the old cluster.
 	Force bool
 }
 
-func (o Options) moves(queue string) bool { return o.MoveAll || slices.Contains(o.Move, queue) }
+func (o Options) requestsMove(queue string) bool { return o.MoveAll || slices.Contains(o.Move, queue) }
 
-// record is what the stack remembers about a migration, in a global parameter.
+// record is the persistent state of a migration. It is stored in a global parameter in the stack.
 type record struct {
 	// exists is false if no migration was started, or if it has ended.
 	exists bool
-	// Created lists the definitions that start has declared, which abort removes again.
+	// Created lists the definitions that Start declared. Abort removes them.
 	Created []definitions.ID `json:"created,omitempty"`
-	// Accepted lists the changes that the operator has accepted, so that start asks only once.
+	// Accepted lists the changes that the operator has accepted, so that each must be accepted only once.
 	Accepted []string `json:"accepted,omitempty"`
-	// Samples holds what start has found out about the messages in old queues.
+	// Samples contains the results of inspecting the messages in old queues.
 	Samples []sample `json:"samples,omitempty"`
 	// MaxMessageSize is the size of the largest message body that the stack accepts.
 	MaxMessageSize int64 `json:"maxMessageSize"`
-	// Aborting and Finishing are set once abort or finish has passed its checks.
+	// Aborting and Finishing are set once Abort or Finish has passed its checks.
 	Aborting  bool `json:"aborting"`
 	Finishing bool `json:"finishing"`
 }
@@ -88,14 +90,14 @@ func (m *Migration) readRecord(ctx context.Context) (record, error) {
 	var parameter struct{ Value record }
 	exists, err := m.New.Find(ctx, recordPath, &parameter)
 	if err != nil {
-		return record{}, fmt.Errorf("read the record of the migration: %w", err)
+		return record{}, fmt.Errorf("reading the migration's record: %w", err)
 	}
 	parameter.Value.exists = exists
 	return parameter.Value, nil
 }
 
-// updateRecord changes the record, or creates it. It reads it again first, because `start --follow` may be
-// running beside another command.
+// updateRecord changes or creates the record. It rereads the record first, because `start --follow` may be
+// running at the same time as another command.
 func (m *Migration) updateRecord(ctx context.Context, change func(*record)) error {
 	current, err := m.readRecord(ctx)
 	if err != nil {
@@ -106,9 +108,10 @@ func (m *Migration) updateRecord(ctx context.Context, change func(*record)) erro
 		map[string]any{"name": definitions.MigrationName, "value": current})})
 }
 
-// until observes both clusters repeatedly until step returns nil. An error from step says what it is waiting
-// for, unless it is a refusal, which ends the wait. It gives up when nothing has progressed for stall.
-func (m *Migration) until(
+// waitUntil takes snapshots of both clusters until step returns nil. An error from step describes what is
+// being waited for, except for a *refusalError, which ends the wait. The wait also fails if there is no
+// progress for the stall duration.
+func (m *Migration) waitUntil(
 	ctx context.Context, stall time.Duration, goal string, step func(snapshot) error,
 ) error {
 	err := wait.Progress(ctx, stall, pollInterval, goal, m.poll(step))
@@ -116,36 +119,36 @@ func (m *Migration) until(
 		return refusal
 	}
 	if err != nil {
-		return fmt.Errorf("%w\nNo message is lost. Run the same command again to continue", err)
+		return fmt.Errorf("%w\nNo messages were lost. Run the same command again to continue", err)
 	}
 	return nil
 }
 
-// poll turns a step into a check for package wait.
+// poll adapts a step to the check function that package wait expects.
 func (m *Migration) poll(step func(snapshot) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		seen, err := m.observe(ctx)
+		snap, err := m.observe(ctx)
 		if err == nil {
-			err = step(seen)
+			err = step(snap)
 		}
 		if _, refused := errors.AsType[*refusalError](err); refused {
 			return wait.Abort(err)
 		}
 		if err != nil && ctx.Err() == nil {
-			m.Progress(err.Error())
+			m.Progress.Printf("%v", err)
 		}
 		return err
 	}
 }
 
-// refusalError says why a step does not go ahead. Waiting would not help.
+// refusalError explains why a step cannot proceed. Retrying would not help.
 type refusalError struct {
 	heading string
 	reasons []string
 }
 
 func (e *refusalError) Error() string {
-	return e.heading + ":\n  " + strings.Join(shorten(e.reasons), "\n  ")
+	return e.heading + ":\n  " + strings.Join(truncateLines(e.reasons), "\n  ")
 }
 
 // refuse returns an error that lists the reasons under a heading, or nil if there are no reasons.
@@ -156,8 +159,8 @@ func refuse(heading string, reasons ...string) error {
 	return &refusalError{heading, reasons}
 }
 
-// shorten replaces the end of a long list of lines with their number.
-func shorten(lines []string) []string {
+// truncateLines replaces the end of a long list with the number of omitted lines.
+func truncateLines(lines []string) []string {
 	const maxLines = 40
 	if len(lines) <= maxLines {
 		return lines

@@ -24,23 +24,24 @@ func parse(t *testing.T, text string) *definitions.Application {
 	return app
 }
 
-// testSnapshot returns a migration of one queue, which has the given number of messages in each cluster.
+// testSnapshot returns a snapshot with one queue, which contains the given number of messages in each
+// cluster.
 func testSnapshot(t *testing.T, old, stack int) snapshot {
-	makeSide := func(series topology.Series, messages int) side {
-		return side{
+	makeView := func(series topology.Series, messages int) clusterView {
+		return clusterView{
 			definitions: parse(t, `{vhosts: [{name: /}], queues: [{name: q}]}`), series: series,
 			queues: map[definitions.ID]queue{testID: testQueue(series, messages)}, catchAll: map[string]queue{},
 		}
 	}
 	return snapshot{
-		old: makeSide(oldSeries, old), stack: makeSide(topology.NewestSeries, stack),
+		old: makeView(oldSeries, old), stack: makeView(topology.NewestSeries, stack),
 		target: definitions.Target{Series: topology.NewestSeries}, links: map[definitions.ID]link{},
 		record: record{MaxMessageSize: 16 << 20},
 	}
 }
 
 // add adds a queue with one message.
-func (s side) add(name string, change func(*queue)) {
+func (s clusterView) add(name string, change func(*queue)) {
 	q := testQueue(s.series, 1)
 	q.Name = name
 	change(&q)
@@ -50,10 +51,13 @@ func (s side) add(name string, change func(*queue)) {
 func TestObstaclesToFinishing(t *testing.T) {
 	assert.Empty(t, makeStatus(testSnapshot(t, 0, 5), Options{}).Obstacles())
 	for expected, change := range map[string]func(*snapshot){
-		"holds 1 message: it is ready to be linked": func(s *snapshot) { s.old.add("q", func(*queue) {}) },
+		"contains 1 message: it is ready to be linked": func(s *snapshot) { s.old.add("q", func(*queue) {}) },
 		"cannot count": func(s *snapshot) { s.old.add("q", func(q *queue) { q.Messages = unknown }) },
 		"move its producers": func(s *snapshot) {
-			s.old.add("q", func(q *queue) { q.Messages, q.Stats.Publishes.Rate = 0, 1 })
+			s.old.add("q", func(q *queue) {
+				q.Messages = 0
+				q.Stats.Publishes.Rate = 1
+			})
 			s.links[testID] = link{}
 		},
 		"its link is not running: refused": func(s *snapshot) {
@@ -62,7 +66,8 @@ func TestObstaclesToFinishing(t *testing.T) {
 		},
 		"blocked, because n has a disk alarm": func(s *snapshot) {
 			s.old.add("q", func(*queue) {})
-			s.links[testID], s.stack.nodes = link{}, []rabbitmq.Node{{Name: "n", DiskAlarm: true}}
+			s.links[testID] = link{}
+			s.stack.nodes = []rabbitmq.Node{{Name: "n", DiskAlarm: true}}
 		},
 		"migrate abort": func(s *snapshot) { s.links[testID] = link{back: true} },
 		"--leave log": func(s *snapshot) {
@@ -78,41 +83,41 @@ func TestObstaclesToFinishing(t *testing.T) {
 		"migrate start":    func(s *snapshot) { s.stack.catchAll["/"] = testQueue(oldSeries, 1) },
 		"has 1 connection": func(s *snapshot) { s.old.clients = []Client{{User: "u"}} },
 	} {
-		seen := testSnapshot(t, 0, 0)
-		change(&seen)
-		assert.Contains(t, fmt.Sprint(makeStatus(seen, Options{}).Obstacles()), expected)
+		snap := testSnapshot(t, 0, 0)
+		change(&snap)
+		assert.Contains(t, fmt.Sprint(makeStatus(snap, Options{}).Obstacles()), expected)
 	}
 }
 
-func TestLeaveNamesWhatStays(t *testing.T) {
-	seen := testSnapshot(t, 3, 0)
-	seen.old.add("log", func(q *queue) { q.Type = topology.StreamQueue })
-	rest, left := makeStatus(seen, Options{}).without([]string{"log"})
-	assert.Regexp(t, `^\[queue q [^\n]*\]$`, fmt.Sprint(rest.Obstacles()))
-	assert.Len(t, rest.Obstacles(), 1)
-	assert.Regexp(t, "queue log .* holds 1 message", fmt.Sprint(left))
+func TestLeaveExcludesQueuesAndReportsTheirContents(t *testing.T) {
+	snap := testSnapshot(t, 3, 0)
+	snap.old.add("log", func(q *queue) { q.Type = topology.StreamQueue })
+	remaining, leftovers := makeStatus(snap, Options{}).without([]string{"log"})
+	assert.Regexp(t, `^\[queue q [^\n]*\]$`, fmt.Sprint(remaining.Obstacles()))
+	assert.Len(t, remaining.Obstacles(), 1)
+	assert.Regexp(t, "queue log .* contains 1 message", fmt.Sprint(leftovers))
 }
 
 func TestAnExpiredQueueIsNotMissing(t *testing.T) {
-	seen := testSnapshot(t, 0, 0)
-	seen.old.definitions = parse(t, `{queues: [{name: tmp}], bindings: [{source: amq.topic, destination: tmp}]}`)
-	assert.Len(t, missingDefinitions(seen), 2)
-	seen.old.add("tmp", func(q *queue) { q.Arguments["x-expires"] = 9.0 })
-	assert.Empty(t, missingDefinitions(seen))
+	snap := testSnapshot(t, 0, 0)
+	snap.old.definitions = parse(t, `{queues: [{name: tmp}], bindings: [{source: amq.topic, destination: tmp}]}`)
+	assert.Len(t, missingDefinitions(snap), 2)
+	snap.old.add("tmp", func(q *queue) { q.Arguments["x-expires"] = 9.0 })
+	assert.Empty(t, missingDefinitions(snap))
 }
 
 func TestPlan(t *testing.T) {
-	seen := testSnapshot(t, 1, 0)
-	seen.old.definitions = parse(t, `
+	snap := testSnapshot(t, 1, 0)
+	snap.old.definitions = parse(t, `
 exchanges: [{name: ring, type: x-consistent-hash}, {name: warren-migration-back q, type: fanout}]
 queues: [{name: mine, auto_delete: true}]
 bindings: [{source: ring, destination: mine}]
 policies: [{name: p, pattern: e, definition: {federation-upstream-set: all}}]
 parameters: [{component: shovel, name: s, value: {}}]`)
-	seen.old.add("mine", func(q *queue) { q.AutoDelete = true })
-	seen.old.add("q", func(q *queue) { q.Bytes = 1 << 30 })
-	seen.old.clients = []Client{{User: "u", Protocol: "Web MQTT 3.1.1"}}
-	plan := makePlan(seen, Options{})
+	snap.old.add("mine", func(q *queue) { q.AutoDelete = true })
+	snap.old.add("q", func(q *queue) { q.Bytes = 1 << 30 })
+	snap.old.clients = []Client{{User: "u", Protocol: "Web MQTT 3.1.1"}}
+	plan := makePlan(snap, Options{})
 	assert.Equal(t, map[definitions.Kind]int{definitions.Exchange: 1}, plan.Declares)
 	assert.Regexp(t, "shovel s.*single client.*max_message_size.*RPC server.*add rabbitmq_web_mqtt",
 		fmt.Sprint(plan.Notes))
@@ -120,34 +125,35 @@ parameters: [{component: shovel, name: s, value: {}}]`)
 	assert.NoError(t, (&Migration{Options: Options{AcceptChanges: true}}).checkChanges(plan))
 	assert.ErrorContains(t, (&Migration{Options: Options{Move: []string{"q", "typo"}}}).checkNames(plan), "typo")
 
-	seen.record.Accepted = plan.Changes
-	assert.Empty(t, changes(seen))
-	seen.old.series = topology.Series{Major: 3, Minor: 13}
-	assert.Contains(t, fmt.Sprint(changes(seen)), "AMQP 1.0")
+	snap.record.Accepted = plan.Changes
+	assert.Empty(t, unacceptedChanges(snap))
+	snap.old.series = topology.Series{Major: 3, Minor: 13}
+	assert.Contains(t, fmt.Sprint(unacceptedChanges(snap)), "AMQP 1.0")
 }
 
 func TestVHostLimits(t *testing.T) {
-	seen := testSnapshot(t, 1, 0)
-	assert.Empty(t, exceededVHostLimits(seen, nil))
-	seen.old.definitions = parse(t, `vhosts: [{name: /, limits: {max-connections: 0, max-queues: 1}}]`)
-	assert.Len(t, exceededVHostLimits(seen, seen.old.definitions.Of(definitions.VHostLimits)), 3)
+	snap := testSnapshot(t, 1, 0)
+	assert.Empty(t, exceededVHostLimits(snap, nil))
+	snap.old.definitions = parse(t, `vhosts: [{name: /, limits: {max-connections: 0, max-queues: 1}}]`)
+	assert.Len(t, exceededVHostLimits(snap, snap.old.definitions.Of(definitions.VHostLimits)), 3)
 }
 
 func TestALinkKeepsRoutingKeysAndDropsNothing(t *testing.T) {
-	seen := testSnapshot(t, 1, 0)
-	seen.stack.definitions = parse(t, `
+	snap := testSnapshot(t, 1, 0)
+	snap.stack.definitions = parse(t, `
 policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
 	from := testQueue(oldSeries, 2)
-	from.Name, from.Bytes = strings.Repeat("n", 255), 16<<20
+	from.Name = strings.Repeat("n", 255)
+	from.Bytes = 16 << 20
 	name := linkName(forwardPrefix, from.Name)
 	assert.LessOrEqual(t, len(name), 255)
 
-	shovel := seen.shovel(name, from, nil, nil, name)
+	shovel := snap.shovel(name, from, nil, nil, name)
 	assert.NotContains(t, shovel.Object("value"), "dest-queue")
 	assert.NotContains(t, shovel.Object("value"), "dest-exchange-key")
 	assert.EqualValues(t, 8, shovel.Object("value")["src-prefetch-count"])
 
-	items := append(routes(seen.stack, forwardPrefix, []queue{from}), shovel)
+	items := append(routes(snap.stack, forwardPrefix, []queue{from}), shovel)
 	for _, item := range items {
 		assert.True(t, item.OfMigration(), item.String())
 	}
@@ -180,64 +186,64 @@ func TestReadableShovelErrors(t *testing.T) {
 		`"failed to connect to source"`: "failed to connect to source",
 		`{missing_queue,<<"q">>}`:       "{missing_queue,q}",
 	} {
-		assert.Equal(t, text, readable(term))
+		assert.Equal(t, text, extractReason(term))
 	}
-	assert.EqualValues(t, 17825792, link{problem: tooLarge}.refusedSize())
+	assert.EqualValues(t, 17825792, link{problem: tooLarge}.rejectedSize())
 }
 
 func TestAbortAccountsForEveryQueue(t *testing.T) {
-	seen := testSnapshot(t, 0, 0)
-	seen.stack.add("delay", makeDelayQueue)
-	seen.stack.add("new", func(*queue) {})
-	seen.stack.add("own", func(*queue) {})
-	seen.stack.add("elsewhere", func(q *queue) { q.VHost = "other" })
-	queues := sortReturns(seen, definitions.Owned{queueID("/", "own"): ""})
+	snap := testSnapshot(t, 0, 0)
+	snap.stack.add("delay", makeDelayQueue)
+	snap.stack.add("new", func(*queue) {})
+	snap.stack.add("own", func(*queue) {})
+	snap.stack.add("elsewhere", func(q *queue) { q.VHost = "other" })
+	queues := planAbort(snap, definitions.Owned{queueID("/", "own"): ""})
 	assert.Len(t, queues.linkable, 1)
-	_, waitingFor := undrained(seen, queues)
+	_, waitingFor := undrained(snap, queues)
 	assert.Contains(t, waitingFor, "queue delay")
-	require.Len(t, abortChanges(seen, queues), 1)
-	assert.Contains(t, abortChanges(seen, queues)[0], "queue new")
+	require.Len(t, abortChanges(snap, queues), 1)
+	assert.Contains(t, abortChanges(snap, queues)[0], "queue new")
 }
 
-func TestNothingGoesBackToAQueueThatWouldLoseIt(t *testing.T) {
-	seen := testSnapshot(t, 1, 1)
-	from := seen.stack.queues[testID]
-	assert.True(t, seen.shouldLinkBack(from))
-	assert.Empty(t, abortObstacles(seen, sortReturns(seen, nil)))
+func TestAbortDoesNotLinkToAnUnavailableOrFullQueue(t *testing.T) {
+	snap := testSnapshot(t, 1, 1)
+	from := snap.stack.queues[testID]
+	assert.True(t, snap.shouldLinkBack(from))
+	assert.Empty(t, abortObstacles(snap, planAbort(snap, nil)))
 
-	seen.old.add("q", func(q *queue) { q.Messages = unknown })
-	assert.False(t, seen.shouldLinkBack(from))
+	snap.old.add("q", func(q *queue) { q.Messages = unknown })
+	assert.False(t, snap.shouldLinkBack(from))
 
-	seen.old.add("q", func(q *queue) { q.Policy["max-length"] = 1.0 })
-	seen.old.nodes = []rabbitmq.Node{{Name: "n", DiskFree: 150, DiskFreeLimit: 100}}
-	assert.False(t, seen.shouldLinkBack(from))
-	assert.Regexp(t, "do not fit.*room for 50 bytes", fmt.Sprint(abortObstacles(seen, sortReturns(seen, nil))))
+	snap.old.add("q", func(q *queue) { q.Policy["max-length"] = 1.0 })
+	snap.old.nodes = []rabbitmq.Node{{Name: "n", DiskFree: 150, DiskFreeLimit: 100}}
+	assert.False(t, snap.shouldLinkBack(from))
+	assert.Regexp(t, "do not fit.*room for 50 bytes", fmt.Sprint(abortObstacles(snap, planAbort(snap, nil))))
 }
 
-func TestNothingGoesBackToAQueueThatExpires(t *testing.T) {
-	seen := testSnapshot(t, 0, 1)
-	seen.old.add("q", func(q *queue) { q.Arguments["x-expires"] = 19.0 })
-	assert.Contains(t, fmt.Sprint(abortChanges(seen, sortReturns(seen, nil))),
+func TestAbortDoesNotLinkToAnExpiringQueue(t *testing.T) {
+	snap := testSnapshot(t, 0, 1)
+	snap.old.add("q", func(q *queue) { q.Arguments["x-expires"] = 19.0 })
+	assert.Contains(t, fmt.Sprint(abortChanges(snap, planAbort(snap, nil))),
 		"would expire with these messages")
 
-	seen.stack.add("q", makeDelayQueue)
-	queues := sortReturns(seen, nil)
+	snap.stack.add("q", makeDelayQueue)
+	queues := planAbort(snap, nil)
 	assert.Empty(t, queues.linkable)
 	assert.Len(t, queues.expiring, 1)
 }
 
-func TestCaughtMessagesWaitForTheirQueue(t *testing.T) {
+func TestUnroutedMessagesWaitForTheirQueue(t *testing.T) {
 	old := testSnapshot(t, 0, 0).old
-	caught := testQueue(oldSeries, 1)
+	catchAllQueue := testQueue(oldSeries, 1)
 	old.definitions = definitions.New(slices.Values(routes(old, backPrefix, old.sortedQueues())))
-	_, ready := old.linkTargets(caught, backPrefix)
+	_, ready := old.linkTargets(catchAllQueue, backPrefix)
 	assert.True(t, ready)
 	old.add("q", func(q *queue) { q.Messages = unknown })
-	_, ready = old.linkTargets(caught, backPrefix)
+	_, ready = old.linkTargets(catchAllQueue, backPrefix)
 	assert.False(t, ready)
 }
 
-func TestQueuesThatWouldDeadLetterByBCCKeysAreNamed(t *testing.T) {
+func TestQueuesAffectedByLostBCCKeysAreListed(t *testing.T) {
 	queues := map[definitions.ID]queue{}
 	for name, arguments := range map[string]map[string]any{
 		"plain":    nil,
@@ -247,11 +253,13 @@ func TestQueuesThatWouldDeadLetterByBCCKeysAreNamed(t *testing.T) {
 		q := queue{VHost: "/", Name: name, Type: "classic", Arguments: arguments, exists: true}
 		queues[q.id()] = q
 	}
-	var seen snapshot
-	seen.old.queues, seen.old.definitions = queues, &definitions.Application{}
+	var snap snapshot
+	snap.old.queues = queues
+	snap.old.definitions = &definitions.Application{}
 	assert.Equal(t, []string{
-		bccChange, "BCC matters for a queue without a dead-letter routing key: queue own-keys in vhost /",
-	}, changes(seen))
-	seen.record.Accepted = []string{bccChange}
-	assert.Empty(t, changes(seen))
+		bccChange, "the loss of BCC keys affects these queues, which have no dead-letter routing key: queue " +
+			"own-keys in vhost /",
+	}, unacceptedChanges(snap))
+	snap.record.Accepted = []string{bccChange}
+	assert.Empty(t, unacceptedChanges(snap))
 }

@@ -18,9 +18,10 @@ import (
 	"warren/topology"
 )
 
-// snapshot is one observation of a migration. All decisions follow from it and from the options.
+// snapshot is the observed state of both clusters. All decisions are derived from a snapshot and the
+// options.
 type snapshot struct {
-	old, stack side
+	old, stack clusterView
 	// target describes what the stack supports.
 	target definitions.Target
 	links  map[definitions.ID]link
@@ -29,18 +30,18 @@ type snapshot struct {
 	samples map[definitions.ID]sample
 }
 
-// side is one observation of one cluster.
-type side struct {
+// clusterView is the observed state of one cluster.
+type clusterView struct {
 	definitions *definitions.Application
 	series      topology.Series
-	// queues does not include the catch-all queues, which catchAll holds by virtual host.
+	// queues excludes the catch-all queues, which are in catchAll, indexed by virtual host.
 	queues   map[definitions.ID]queue
 	catchAll map[string]queue
 	clients  []Client
 	nodes    []rabbitmq.Node
 }
 
-// Client is a connection of an application.
+// Client is an application's connection.
 type Client struct {
 	User     string `json:"user"`
 	VHost    string `json:"vhost"`
@@ -67,18 +68,18 @@ func DescribeClients(clients []Client) []string {
 }
 
 // sortedQueues returns the queues, ordered by virtual host and name.
-func (s side) sortedQueues() []queue {
+func (s clusterView) sortedQueues() []queue {
 	return slices.SortedFunc(maps.Values(s.queues), func(a, b queue) int {
 		return cmp.Or(strings.Compare(a.VHost, b.VHost), strings.Compare(a.Name, b.Name))
 	})
 }
 
-func (s side) hasClientsIn(vhost string) bool {
+func (s clusterView) hasClientsIn(vhost string) bool {
 	return slices.ContainsFunc(s.clients, func(c Client) bool { return c.VHost == vhost })
 }
 
 // alarms returns one line for each resource alarm. An alarm on any node blocks publishers on all nodes.
-func (s side) alarms() []string {
+func (s clusterView) alarms() []string {
 	var lines []string
 	for _, node := range s.nodes {
 		if node.MemoryAlarm {
@@ -93,33 +94,33 @@ func (s side) alarms() []string {
 
 // observe reads the definitions and statistics of both clusters, and the state of the links.
 func (m *Migration) observe(ctx context.Context) (snapshot, error) {
-	var seen snapshot
+	var snap snapshot
 	var err error
-	seen.old, err = observeSide(ctx, m.Old)
+	snap.old, err = observeCluster(ctx, m.Old)
 	if err != nil {
-		return snapshot{}, fmt.Errorf("query the old cluster: %w", err)
+		return snapshot{}, fmt.Errorf("querying the old cluster: %w", err)
 	}
-	seen.stack, err = observeSide(ctx, m.New)
+	snap.stack, err = observeCluster(ctx, m.New)
 	if err != nil {
-		return snapshot{}, fmt.Errorf("query the stack: %w", err)
+		return snapshot{}, fmt.Errorf("querying the stack: %w", err)
 	}
-	seen.target, err = m.New.Target()
+	snap.target, err = m.New.Target()
 	if err != nil {
 		return snapshot{}, err
 	}
-	seen.links, err = m.observeLinks(ctx)
+	snap.links, err = m.observeLinks(ctx)
 	if err != nil {
-		return snapshot{}, fmt.Errorf("query the stack's shovels: %w", err)
+		return snapshot{}, fmt.Errorf("querying the stack's shovels: %w", err)
 	}
 	current, err := m.readRecord(ctx)
 	if err != nil {
 		return snapshot{}, err
 	}
-	seen.setRecord(current)
-	return seen, nil
+	snap.setRecord(current)
+	return snap, nil
 }
 
-// setRecord adds what the record knows to the snapshot.
+// setRecord stores the record and its samples in the snapshot.
 func (s *snapshot) setRecord(r record) {
 	s.record = r
 	s.samples = map[definitions.ID]sample{}
@@ -132,46 +133,48 @@ func (s *snapshot) setRecord(r record) {
 	}
 }
 
-func observeSide(ctx context.Context, state *live.State) (side, error) {
-	// This comes first, because List moves on to another node if the current one is down.
+func observeCluster(ctx context.Context, state *live.State) (clusterView, error) {
+	// This request comes first, because List switches to another node if the current node is down.
 	var overview struct {
 		Version string `json:"rabbitmq_version"`
 	}
 	if err := state.List(ctx, "overview?columns=rabbitmq_version", &overview); err != nil {
-		return side{}, err
+		return clusterView{}, err
 	}
 	series, known := topology.SeriesOfTag(overview.Version)
 	if !known {
-		return side{}, fmt.Errorf("cannot read its RabbitMQ version %q", overview.Version)
+		return clusterView{}, fmt.Errorf("cannot parse the RabbitMQ version %q", overview.Version)
 	}
 	if err := state.Refresh(ctx); err != nil {
-		return side{}, err
+		return clusterView{}, err
 	}
-	seen := side{definitions: state.Actual, series: series}
-	err := state.List(ctx, "nodes?columns=name,mem_alarm,disk_free_alarm,disk_free,disk_free_limit", &seen.nodes)
+	snap := clusterView{definitions: state.Actual, series: series}
+	err := state.List(ctx, "nodes?columns=name,mem_alarm,disk_free_alarm,disk_free,disk_free_limit", &snap.nodes)
 	if err != nil {
-		return side{}, err
+		return clusterView{}, err
 	}
-	if err := seen.readQueues(ctx, state); err != nil {
-		return side{}, err
+	if err := snap.readQueues(ctx, state); err != nil {
+		return clusterView{}, err
 	}
-	if err := seen.readConsumers(ctx, state); err != nil {
-		return side{}, err
+	if err := snap.readConsumers(ctx, state); err != nil {
+		return clusterView{}, err
 	}
-	if err := seen.readClients(ctx, state); err != nil {
-		return side{}, err
+	if err := snap.readClients(ctx, state); err != nil {
+		return clusterView{}, err
 	}
-	return seen, nil
+	return snap, nil
 }
 
-func (s *side) readQueues(ctx context.Context, state *live.State) error {
+func (s *clusterView) readQueues(ctx context.Context, state *live.State) error {
 	queues, err := list(ctx, state, "queues?columns="+queueColumns, queue{Messages: unknown})
 	if err != nil {
 		return err
 	}
-	s.queues, s.catchAll = map[definitions.ID]queue{}, map[string]queue{}
+	s.queues = map[definitions.ID]queue{}
+	s.catchAll = map[string]queue{}
 	for _, q := range queues {
-		q.exists, q.series = true, s.series
+		q.exists = true
+		q.series = s.series
 		if !q.State.Runs() {
 			q.Messages = unknown
 		}
@@ -184,7 +187,7 @@ func (s *side) readQueues(ctx context.Context, state *live.State) error {
 	return nil
 }
 
-func (s *side) readConsumers(ctx context.Context, state *live.State) error {
+func (s *clusterView) readConsumers(ctx context.Context, state *live.State) error {
 	type consumer struct {
 		Queue     rabbitmq.QueueName
 		Arguments map[string]any
@@ -204,7 +207,7 @@ func (s *side) readConsumers(ctx context.Context, state *live.State) error {
 }
 
 // readClients lists the connections, except those of the links and of Warren's agents.
-func (s *side) readClients(ctx context.Context, state *live.State) error {
+func (s *clusterView) readClients(ctx context.Context, state *live.State) error {
 	clients, err := list(ctx, state, "connections?columns=user,vhost,peer_host,protocol", Client{})
 	if err != nil {
 		return err
@@ -216,7 +219,8 @@ func (s *side) readClients(ctx context.Context, state *live.State) error {
 }
 
 // list reads a list from the management API. Each element starts as a copy of initial. A field of the wrong
-// type keeps its initial value, because RabbitMQ writes empty objects as [] and some missing values as words.
+// type keeps its initial value, because RabbitMQ encodes empty objects as [] and some missing values as
+// strings.
 func list[T any](ctx context.Context, state *live.State, path string, initial T) ([]T, error) {
 	var texts []json.RawMessage
 	if err := state.List(ctx, path, &texts); err != nil {
@@ -235,7 +239,7 @@ func list[T any](ctx context.Context, state *live.State, path string, initial T)
 
 // observeLinks combines the shovels in the stack's definitions with their state.
 func (m *Migration) observeLinks(ctx context.Context) (map[definitions.ID]link, error) {
-	shovels := ownShovels(m.New.Actual)
+	shovels := migrationShovels(m.New.Actual)
 	links := map[definitions.ID]link{}
 	if len(shovels) == 0 {
 		return links, nil
@@ -254,12 +258,13 @@ func (m *Migration) observeLinks(ctx context.Context) (map[definitions.ID]link, 
 		switch {
 		case slices.Contains([]string{"running", "flow", "blocked"}, s.State):
 			problems[key] = ""
-		case !listed || problem != "": // A node keeps listing a shovel that now runs on another node.
-			problems[key] = readable(m.redact(cmp.Or(s.Reason, s.State)))
+		case !listed || problem != "": // A stale entry must not hide a shovel that runs on another node.
+			problems[key] = extractReason(m.redact(cmp.Or(s.Reason, s.State)))
 		}
 	}
 	for _, shovel := range shovels {
-		name, value := shovel.Text("name"), shovel.Object("value")
+		name := shovel.Text("name")
+		value := shovel.Object("value")
 		l := link{back: strings.HasPrefix(name, backPrefix), problem: "it has not started yet"}
 		l.prefetch, _ = definitions.NormalNumber(value["src-prefetch-count"]).(int64)
 		if problem, listed := problems[[2]string{shovel.VHost, name}]; listed {
@@ -273,15 +278,16 @@ func (m *Migration) observeLinks(ctx context.Context) (map[definitions.ID]link, 
 // erlangText matches a quoted string in an Erlang term.
 var erlangText = regexp.MustCompile(`"((?:[^"\\]|\\.)*)"`)
 
-// readable extracts the text from the Erlang term that RabbitMQ gives as the reason for a shovel's failure.
-func readable(reason string) string {
+// extractReason extracts the readable text from the Erlang term that RabbitMQ reports when a shovel fails.
+func extractReason(reason string) string {
 	longest := ""
 	for _, match := range erlangText.FindAllStringSubmatch(reason, -1) {
 		if len(match[1]) > len(longest) {
 			longest = match[1]
 		}
 	}
-	if !strings.Contains(longest, " ") { // It is only a name, so the explanation is in the rest of the term.
+	// A string without spaces is only a name, so the explanation must be in the rest of the term.
+	if !strings.Contains(longest, " ") {
 		longest = strings.NewReplacer(`<<"`, "", `">>`, "", `"/utf8>>`, "").Replace(reason)
 	}
 	return strings.Join(strings.Fields(longest), " ")

@@ -13,64 +13,67 @@ import (
 	"warren/topology"
 )
 
-// linkPlugin runs the links and reports their state.
+// linkPlugin is the plugin that runs the links and reports their state.
 const linkPlugin = "rabbitmq_shovel_management"
 
 const delayedExchange = "x-delayed-message"
 
-// statefulExchanges says what is lost with each type of exchange whose routing depends on state.
+// statefulExchanges describes what a migration loses for each exchange type whose routing depends on state.
 var statefulExchanges = map[string]string{
 	"x-consistent-hash":       "may send a routing key to a different queue in the stack",
 	"x-modulus-hash":          "may send a routing key to a different queue in the stack",
 	"x-recent-history":        "starts without its history in the stack",
 	"x-lvc":                   "starts without its cached values in the stack",
 	"x-message-deduplication": "starts with an empty cache in the stack, so it lets duplicates through",
-	delayedExchange: "holds delayed messages that cannot be moved or counted: keep the migration running " +
+	delayedExchange: "contains delayed messages that cannot be moved or counted: keep the migration running " +
 		"until the longest delay has passed",
 }
 
-// Plan is what a migration would do. Its notes say what changes on the way and what needs attention.
+// Plan describes what a migration would do. Its notes explain which definitions change and what needs
+// attention.
 type Plan struct {
 	definitions.Imported
 	// Declares counts the definitions that the stack does not have yet, by kind.
 	Declares map[definitions.Kind]int `json:"declares"`
-	// Changes lists what cannot be preserved. Start refuses these unless the operator accepts them.
+	// Changes lists what cannot be preserved. Start refuses to run until the operator accepts these changes.
 	Changes []string `json:"changes,omitempty"`
 	Status  Status   `json:"status"`
 
 	maxMessageSize int64
 }
 
-func (p *Plan) warn(thing any, text string) {
-	p.Notes = append(p.Notes, definitions.Note{Thing: fmt.Sprint(thing), Text: text, Care: true})
+func (p *Plan) warn(subject any, text string) {
+	p.Notes = append(p.Notes, definitions.Note{Thing: fmt.Sprint(subject), Text: text, Care: true})
 }
 
-// Plan changes nothing. Its error says why the migration cannot start. Even then, the plan is valid unless
-// its Application is nil.
+// Plan computes and validates the migration plan without changing anything. The error explains why the
+// migration cannot start. The plan is valid even then, unless its Application is nil.
 func (m *Migration) Plan(ctx context.Context) (Plan, error) {
-	seen, err := m.observe(ctx)
+	snap, err := m.observe(ctx)
 	if err != nil {
 		return Plan{}, err
 	}
-	seen.record.MaxMessageSize, err = m.Stack.RabbitMQ().MaxMessageSize(ctx, m.New.Node().NodeName)
+	snap.record.MaxMessageSize, err = m.Stack.RabbitMQ().MaxMessageSize(ctx, m.New.Node().NodeName)
 	if err != nil {
-		return Plan{}, fmt.Errorf("read the stack's max_message_size: %w", err)
+		return Plan{}, fmt.Errorf("reading the stack's max_message_size: %w", err)
 	}
-	prefetching, err := m.Old.GlobalPrefetch(ctx)
+	globalPrefetchUsers, err := m.Old.GlobalPrefetch(ctx)
 	if err != nil {
-		return Plan{}, fmt.Errorf("query the old cluster's channels: %w", err)
+		return Plan{}, fmt.Errorf("querying the old cluster's channels: %w", err)
 	}
-	plan := makePlan(seen, m.Options)
-	for _, client := range prefetching {
+	plan := makePlan(snap, m.Options)
+	for _, client := range globalPrefetchUsers {
 		plan.warn(client, "with a global prefetch, which RabbitMQ 4.3 applies to each consumer instead. Before "+
-			"4.3, quorum queues refuse such consumers")
+			"4.3, quorum queues reject such consumers")
 	}
+
+	// These checks are independent, so all of them run and their errors are reported together.
 	err = errors.Join(
-		m.checkPlugins(seen.target, plan.Plugins),
+		m.checkPlugins(snap.target, plan.Plugins),
 		m.checkDistinct(ctx),
 		m.checkReachable(ctx),
-		m.checkResources(ctx, seen.old),
-		refuse("the links would exceed a limit", exceededVHostLimits(seen, plan.Items)...),
+		m.checkResources(ctx, snap.old),
+		refuse("the links would exceed a limit", exceededVHostLimits(snap, plan.Items)...),
 	)
 	if err != nil {
 		return plan, err
@@ -87,11 +90,12 @@ func (m *Migration) checkPlugins(target definitions.Target, needed []string) err
 		"run `warren up --stack %[1]s`:\n  warren:plugins: [%s]", m.Stack.Stack(), strings.Join(missing, ", "))
 }
 
-// checkResources fails if the stack has a resource alarm, or too little disk space for the old backlog.
-func (m *Migration) checkResources(ctx context.Context, old side) error {
+// checkResources returns an error if the stack has a resource alarm, or not enough disk space for the old
+// cluster's backlog.
+func (m *Migration) checkResources(ctx context.Context, old clusterView) error {
 	var backlog int64
 	for _, q := range old.queues {
-		if q.immovable() == "" {
+		if q.immovableReason() == "" {
 			backlog += q.Bytes
 		}
 	}
@@ -100,20 +104,22 @@ func (m *Migration) checkResources(ctx context.Context, old side) error {
 	return broker.CheckResources(ctx, backlog)
 }
 
-// exceededVHostLimits returns one line for each limit of a virtual host that leaves no room for the links.
-// declared lists what the stack is about to get.
-func exceededVHostLimits(seen snapshot, declared []definitions.Item) []string {
-	future := definitions.New(slices.Values(slices.Concat(seen.stack.definitions.Items, declared)))
-	links, oldClients, stackQueues := map[string]int{}, map[string]int{}, map[string]int{}
-	for _, q := range seen.old.queues {
-		if q.immovable() == "" {
+// exceededVHostLimits returns a line for each virtual host limit that the links would exceed. The declared
+// items are about to be added to the stack.
+func exceededVHostLimits(snap snapshot, declared []definitions.Item) []string {
+	planned := definitions.New(slices.Values(slices.Concat(snap.stack.definitions.Items, declared)))
+	links := map[string]int{}
+	oldClients := map[string]int{}
+	stackQueues := map[string]int{}
+	for _, q := range snap.old.queues {
+		if q.immovableReason() == "" {
 			links[q.VHost]++
 		}
 	}
-	for _, client := range seen.old.clients {
+	for _, client := range snap.old.clients {
 		oldClients[client.VHost]++
 	}
-	for _, q := range future.Of(definitions.Queue) {
+	for _, q := range planned.Of(definitions.Queue) {
 		if !q.OfMigration() {
 			stackQueues[q.VHost]++
 		}
@@ -129,95 +135,97 @@ func exceededVHostLimits(seen snapshot, declared []definitions.Item) []string {
 			}
 		}
 		// Each link has a connection to both clusters, and the links share one catch-all queue.
-		check(seen.old.definitions, "the old cluster", "max-connections", links[vhost]+oldClients[vhost])
-		check(future, "the stack", "max-connections", links[vhost]+oldClients[vhost])
-		check(future, "the stack", "max-queues", stackQueues[vhost]+1)
+		check(snap.old.definitions, "the old cluster", "max-connections", links[vhost]+oldClients[vhost])
+		check(planned, "the stack", "max-connections", links[vhost]+oldClients[vhost])
+		check(planned, "the stack", "max-queues", stackQueues[vhost]+1)
 	}
 	return lines
 }
 
-// makePlan decides what to declare, and what to tell the operator.
-func makePlan(seen snapshot, options Options) Plan {
+// makePlan determines which definitions to declare and which warnings to show.
+func makePlan(snap snapshot, options Options) Plan {
 	plan := Plan{
-		Imported: importDefinitions(seen), Declares: map[definitions.Kind]int{}, Changes: changes(seen),
-		Status: makeStatus(seen, options), maxMessageSize: seen.record.MaxMessageSize,
+		Imported: importDefinitions(snap), Declares: map[definitions.Kind]int{}, Changes: unacceptedChanges(snap),
+		Status: makeStatus(snap, options), maxMessageSize: snap.record.MaxMessageSize,
 	}
 	for i, item := range plan.Items {
 		plan.Items[i].At.File = "the old cluster"
 		plan.Declares[item.Kind]++
 	}
-	future := definitions.New(slices.Values(slices.Concat(seen.stack.definitions.Items, plan.Items)))
-	for _, problem := range future.Regrets(seen.target.Series, plan.Items) {
+	planned := definitions.New(slices.Values(slices.Concat(snap.stack.definitions.Items, plan.Items)))
+	for _, problem := range planned.Regrets(snap.target.Series, plan.Items) {
 		plan.warn(problem.Key, problem.Wrong+": "+problem.Remedy)
 	}
-	plan.warnAboutQueues(seen)
-	plan.warnAboutClients(seen)
+	plan.warnAboutQueues(snap)
+	plan.warnAboutClients(snap)
 	return plan
 }
 
-func (p *Plan) warnAboutQueues(seen snapshot) {
-	for _, q := range seen.old.sortedQueues() {
+func (p *Plan) warnAboutQueues(snap snapshot) {
+	for _, q := range snap.old.sortedQueues() {
 		switch {
 		case q.Type == topology.StreamQueue:
-			p.warn(q.id(), q.immovable()+": let its consumers read it to the end before you move them")
+			p.warn(q.id(), q.immovableReason()+": let its consumers read it to the end before you move them")
 		case q.belongsToClient():
-			p.warn(q.id(), q.immovable()+": move that client together with its producers")
+			p.warn(q.id(), q.immovableReason()+": move that client together with its producers")
 		case q.Bytes > p.maxMessageSize && q.series.DefaultMaxMessageSize() > p.maxMessageSize:
-			p.warn(q.id(), fmt.Sprintf("could hold messages that are larger than the stack's limit of %d bytes, at "+
-				"which its link would stop. To rule that out, set max_message_size = %d in warren:rabbitmqConf",
+			p.warn(q.id(), fmt.Sprintf("may contain messages that exceed the stack's limit of %d bytes, and its "+
+				"link would stop at such a message. To prevent this, set max_message_size = %d in warren:rabbitmqConf",
 				p.maxMessageSize, q.series.DefaultMaxMessageSize()))
 		}
 	}
 }
 
-func (p *Plan) warnAboutClients(seen snapshot) {
-	if len(seen.old.clients) > 0 {
+func (p *Plan) warnAboutClients(snap snapshot) {
+	if len(snap.old.clients) > 0 {
 		p.warn("an RPC server", "cannot reply to callers in the other cluster. If you have one, run it in both "+
 			"clusters, move its callers, and only then stop it in the old cluster")
 	}
 	warned := map[Client]bool{}
-	for _, client := range seen.old.clients {
+	for _, client := range snap.old.clients {
 		protocol, _, _ := strings.Cut(strings.ReplaceAll(strings.ToLower(client.Protocol), "web ", "web_"), " ")
 		plugin := "rabbitmq_" + protocol
 		_, shipped := topology.ShippedPlugins[plugin]
-		if shipped && !seen.target.Enables(plugin) && !warned[client] {
+		if shipped && !snap.target.Enables(plugin) && !warned[client] {
 			p.warn(client, "uses "+client.Protocol+": add "+plugin+" to warren:plugins")
 			warned[client] = true
 		}
 	}
 }
 
-// changes returns one line for each thing that a migration cannot preserve, unless it was accepted earlier.
-func changes(seen snapshot) []string {
+// unacceptedChanges describes everything that the migration cannot preserve, except for the changes that
+// the operator has already accepted.
+func unacceptedChanges(snap snapshot) []string {
 	var lines []string
-	for _, exchange := range seen.old.definitions.Of(definitions.Exchange) {
+	for _, exchange := range snap.old.definitions.Of(definitions.Exchange) {
 		if loss, stateful := statefulExchanges[exchange.Text("type")]; stateful {
 			lines = append(lines, fmt.Sprintf("%s (%s) %s", exchange.ID, exchange.Text("type"), loss))
 		}
 	}
-	if seen.old.series.StoresNativeMessages() && len(seen.old.queues) > 0 {
+	if snap.old.series.StoresNativeMessages() && len(snap.old.queues) > 0 {
 		lines = append(lines, "messages that were published with AMQP 1.0, MQTT 5 or a stream client are "+
-			"converted to AMQP 0-9-1, and lose the properties that it does not have. Warren cannot see whether "+
-			"the old cluster holds any")
+			"converted to AMQP 0-9-1, and lose the properties that AMQP 0-9-1 does not support. Warren cannot "+
+			"detect whether the old cluster contains such messages")
 	}
-	if !slices.Contains(seen.record.Accepted, bccChange) {
-		lines = append(lines, bccChanges(seen.old.queues)...)
+	if !slices.Contains(snap.record.Accepted, bccChange) {
+		lines = append(lines, bccChanges(snap.old.queues)...)
 	}
 	return slices.DeleteFunc(lines, func(line string) bool {
-		return slices.Contains(seen.record.Accepted, line)
+		return slices.Contains(snap.record.Accepted, line)
 	})
 }
 
 // bccChange does not name queues, so that it stays accepted when applications declare more of them.
 const bccChange = "messages that were published with a BCC header lose those routing keys, and can then be " +
-	"dead-lettered to another queue or to none. Warren cannot see whether the old cluster holds any. Nothing " +
+	"dead-lettered to another queue or to none. Warren cannot detect whether the old cluster contains such " +
+	"messages. Nothing " +
 	"changes if your publishers do not use BCC"
 
-// bccChanges returns bccChange and a line with the queues that it applies to, or nothing if there are none.
+// bccChanges returns bccChange and a line that lists the affected queues, or nil if no queue is affected.
 func bccChanges(queues map[definitions.ID]queue) []string {
 	var names []string
 	for id, q := range queues {
-		if q.deadLettersByOwnKeys() && q.immovable() == "" {
+		if q.deadLettersByOwnKeys() && q.immovableReason() == "" {
 			names = append(names, id.String())
 		}
 	}
@@ -230,37 +238,41 @@ func bccChanges(queues map[definitions.ID]queue) []string {
 		names = append(names[:shown], fmt.Sprintf("and %d more", len(names)-shown))
 	}
 	return []string{
-		bccChange, "BCC matters for a queue without a dead-letter routing key: " + strings.Join(names, ", "),
+		bccChange, "the loss of BCC keys affects these queues, which have no dead-letter routing key: " +
+			strings.Join(names, ", "),
 	}
 }
 
 // importDefinitions converts the old cluster's definitions that the stack does not have yet.
-func importDefinitions(seen snapshot) definitions.Imported {
+func importDefinitions(snap snapshot) definitions.Imported {
 	var notes Plan
 	var items []definitions.Item
-	for _, item := range seen.old.definitions.Items {
-		// The definitions are read before the queues are listed, so a temporary queue may be in only one of them.
-		defined, _ := seen.old.definitions.Find(queueOf(item))
-		temporary := defined.Properties["auto_delete"] == true || seen.old.queues[queueOf(item)].belongsToClient()
+	for _, item := range snap.old.definitions.Items {
+		// The definitions and the queue list are read at different times, so a temporary queue may appear in only
+		// one of them.
+		defined, _ := snap.old.definitions.Find(queueOf(item))
+		temporary := defined.Properties["auto_delete"] == true || snap.old.queues[queueOf(item)].belongsToClient()
 		switch {
 		case item.OfMigration(), temporary:
 			continue
 		case item.Kind == definitions.Parameter:
-			notes.warn(item.ID, "is not declared, because it would run in both clusters. Move it like a client: "+
-				"`warren import` writes it to a file")
+			notes.warn(item.ID, "is not declared, because it would then run in both clusters. Move it as you would "+
+				"a client. `warren import` writes its definition to a file")
 			continue
 		case item.Kind == definitions.Policy && item.MissingPlugin(definitions.Target{}) == "rabbitmq_federation":
-			notes.warn(item.ID, "is declared without its federation upstreams, or not at all if it sets nothing else")
+			notes.warn(item.ID,
+				"is declared without its federation upstreams, or is omitted if it has no other settings")
 			item = withoutFederation(item)
 		}
 		items = append(items, item)
 	}
-	imported := definitions.Import(&definitions.Application{Items: items}, seen.target, seen.stack.definitions)
+	imported := definitions.Import(&definitions.Application{Items: items}, snap.target, snap.stack.definitions)
 	imported.Notes = append(imported.Notes, notes.Notes...)
 	return imported
 }
 
-// queueOf returns the queue that an item defines or binds. It is the zero ID for other items.
+// queueOf returns the ID of the queue that an item defines or binds to. It returns the zero ID for other
+// items.
 func queueOf(item definitions.Item) definitions.ID {
 	switch {
 	case item.Kind == definitions.Queue:

@@ -11,10 +11,10 @@ import (
 	"warren/topology"
 )
 
-// unknown stands for a number of messages that RabbitMQ cannot report at the moment.
+// unknown represents a message count that RabbitMQ cannot currently report.
 const unknown = -1
 
-// queue is a queue of either cluster, as the management API lists it with its statistics.
+// queue is a queue in either cluster, with its statistics, as returned by the management API.
 type queue struct {
 	VHost      string         `json:"vhost"`
 	Name       string         `json:"name"`
@@ -23,10 +23,10 @@ type queue struct {
 	AutoDelete bool           `json:"auto_delete"`
 	Exclusive  bool           `json:"exclusive"`
 	Arguments  map[string]any `json:"arguments"`
-	// Policy is the policy and the operator policy, as RabbitMQ has merged them.
+	// Policy is the effective combination of the policy and the operator policy.
 	Policy map[string]any `json:"effective_policy_definition"`
 	// Messages and Bytes include unacknowledged messages, and dead-lettered messages that a quorum queue has
-	// not yet handed over. Messages may be unknown.
+	// not yet delivered. Messages may be unknown.
 	Messages int   `json:"messages"`
 	Bytes    int64 `json:"message_bytes"`
 	Ready    int   `json:"messages_ready"`
@@ -47,18 +47,18 @@ type queue struct {
 	series topology.Series
 	// consumers counts the consumers of applications, but not those of links.
 	consumers int
-	// ownGets is how often Warren itself has used basic.get on the queue, to sample its messages.
+	// ownGets is the number of basic.get calls that Warren itself has made to sample the queue.
 	ownGets int
 }
 
-// queueColumns are the fields of queue, in the form that the management API expects.
+// queueColumns lists the JSON fields of queue, for the columns parameter of the management API.
 const queueColumns = "vhost,name,type,state,auto_delete,exclusive,arguments,effective_policy_definition," +
 	"messages,message_bytes,messages_ready,messages_details,message_stats.publish_details," +
 	"message_stats.get,message_stats.get_no_ack,message_stats.get_empty," +
 	"message_stats.get_details,message_stats.get_no_ack_details,message_stats.get_empty_details"
 
-// deadLettersByOwnKeys reports whether the queue dead-letters a message with the routing keys that it was
-// published with. These include the keys of its BCC header, which no consumer and no link receives.
+// deadLettersByOwnKeys reports whether the queue dead-letters messages with their original routing keys.
+// These include BCC keys, which neither consumers nor links receive.
 func (q queue) deadLettersByOwnKeys() bool {
 	return q.has("dead-letter-exchange") && !q.has("dead-letter-routing-key")
 }
@@ -72,8 +72,9 @@ func queueID(vhost, name string) definitions.ID {
 
 func (q queue) id() definitions.ID { return queueID(q.VHost, q.Name) }
 
-// immovable says why a shovel cannot move the queue's messages. It is empty if a shovel can.
-func (q queue) immovable() string {
+// immovableReason explains why a shovel cannot move the queue's messages. It returns "" if they can be
+// moved.
+func (q queue) immovableReason() string {
 	switch {
 	case q.Type == topology.StreamQueue:
 		return "is a stream, whose messages and offsets cannot be moved"
@@ -99,25 +100,26 @@ func (q queue) isPolled() bool {
 
 func (q queue) isPublishedTo() bool { return q.Stats.Publishes.Rate > 0 }
 
-// isIdle reports whether the queue is empty and nobody uses it.
+// isIdle reports whether the queue is empty and has no consumers or publishers.
 func (q queue) isIdle() bool {
 	return q.Messages == 0 && q.consumers == 0 && !q.isPolled() && !q.isPublishedTo()
 }
 
-// limit returns a numeric setting such as max-length or message-ttl. RabbitMQ applies the lowest of the
-// argument and the policies. A negative number means no limit.
+// limit returns a numeric setting such as max-length or message-ttl. If both the argument and a policy set
+// it, RabbitMQ applies the lower value. A negative number means no limit.
 func (q queue) limit(name string) (limit int64, limited bool) {
 	for _, value := range []any{q.Arguments["x-"+name], q.Policy[name]} {
 		n, isNumber := definitions.NormalNumber(value).(int64)
 		if isNumber && n >= 0 && (!limited || n < limit) {
-			limit, limited = n, true
+			limit = n
+			limited = true
 		}
 	}
 	return limit, limited
 }
 
-// text returns a setting for which the argument overrides the policies.
-func (q queue) text(name string) (value string, isSet bool) {
+// stringSetting returns a string setting. The queue argument takes precedence over the policies.
+func (q queue) stringSetting(name string) (value string, isSet bool) {
 	value, isSet = q.Arguments["x-"+name].(string)
 	if !isSet {
 		value, isSet = q.Policy[name].(string)
@@ -125,18 +127,18 @@ func (q queue) text(name string) (value string, isSet bool) {
 	return value, isSet
 }
 
-// has reports whether an argument or a policy sets something.
+// has reports whether a setting is present in the queue's arguments or policies.
 func (q queue) has(name string) bool { return q.Arguments["x-"+name] != nil || q.Policy[name] != nil }
 
-// isDelayQueue reports whether all messages expire after a time and are then dead-lettered. That is how
-// applications schedule retries.
+// isDelayQueue reports whether all messages expire after a time and are then dead-lettered. Applications
+// use such queues to schedule retries.
 func (q queue) isDelayQueue() bool { return q.has("message-ttl") && q.has("dead-letter-exchange") }
 
 func (q queue) hasLengthLimit() bool { return q.has("max-length") || q.has("max-length-bytes") }
 
-// rejectsWhenFull reports whether the queue refuses new messages at its length limit.
+// rejectsWhenFull reports whether the queue rejects new messages when it reaches its length limit.
 func (q queue) rejectsWhenFull() bool {
-	overflow, _ := q.text("overflow")
+	overflow, _ := q.stringSetting("overflow")
 	if q.Type == topology.QuorumQueue { // For quorum queues, the policy overrides the argument.
 		fromPolicy, _ := q.Policy["overflow"].(string)
 		overflow = cmp.Or(fromPolicy, overflow)
@@ -152,20 +154,21 @@ func (q queue) hasDeliveryLimit() bool {
 	return limited || !q.has("delivery-limit") && q.series.LimitsDeliveries()
 }
 
-// dropsRequeued reports whether giving a message back with basic.nack can make the queue drop it. Before 4.3,
-// that counts as a delivery. From 4.3 on it does not, but a dead-lettered message brings its failed
-// deliveries along, so it can be over a low limit already.
+// dropsRequeued reports whether requeuing a message with basic.nack can make the queue drop it. Before
+// RabbitMQ 4.3, a requeue counts as a delivery. From 4.3 on it does not, but a dead-lettered message keeps
+// its count of failed deliveries, so it may already be over a low limit.
 func (q queue) dropsRequeued() bool {
 	limit, isExplicit := q.limit("delivery-limit")
 	isHigh := isExplicit && limit >= messages.SafeDeliveryLimit
 	return q.hasDeliveryLimit() && (q.series.DropsReturnedMessages() || !isHigh)
 }
 
-// expiresUnused reports whether RabbitMQ is going to delete the queue. Publishing does not prevent that.
+// expiresUnused reports whether RabbitMQ will delete the queue because it is unused. Publishing to a queue
+// does not count as use.
 func (q queue) expiresUnused() bool { return q.has("expires") && q.consumers == 0 && !q.isPolled() }
 
-// exceededLimit names the length limit that the queue would exceed if it got all messages of another queue.
-// It is empty if they fit.
+// exceededLimit describes the length limit that the queue would exceed if it received all messages of
+// another queue. It returns "" if they fit.
 func (q queue) exceededLimit(other queue) string {
 	if other.Messages <= 0 {
 		return ""
@@ -187,9 +190,9 @@ func (q queue) averageSize() int64 {
 	return q.Bytes / int64(q.Messages)
 }
 
-// difference says how the destination would treat a message worse than the source does, as a phrase that
-// continues "the destination". It is empty if there is no such difference.
-func difference(from, to queue) string {
+// behaviorChange describes how the destination would treat messages worse than the source does, in a phrase
+// such as "has a shorter message TTL". It returns "" if there is no such difference.
+func behaviorChange(from, to queue) string {
 	fromTTL, fromExpires := from.limit("message-ttl")
 	toTTL, toExpires := to.limit("message-ttl")
 	fromPriority, _ := from.limit("max-priority")
@@ -207,7 +210,7 @@ func difference(from, to queue) string {
 
 // deadLetterTarget describes where a queue sends dead-lettered messages, in a form that can be compared.
 func deadLetterTarget(q queue) [4]any {
-	exchange, hasExchange := q.text("dead-letter-exchange")
-	key, hasKey := q.text("dead-letter-routing-key")
+	exchange, hasExchange := q.stringSetting("dead-letter-exchange")
+	key, hasKey := q.stringSetting("dead-letter-routing-key")
 	return [4]any{exchange, hasExchange, key, hasKey}
 }

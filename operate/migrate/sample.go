@@ -17,24 +17,27 @@ import (
 )
 
 const (
-	// maxSampleMessages and maxSampleBytes bound what a node of the old cluster loads for one sample.
+	// maxSampleMessages and maxSampleBytes limit how much a node of the old cluster has to load for one
+	// sample.
 	maxSampleMessages = 100
 	maxSampleBytes    = 128 << 20
 	// directReplyTo is the prefix of the reply addresses that belong to a channel instead of a queue.
 	directReplyTo = "amq.rabbitmq.reply-to"
 )
 
-// sample is what the first messages of an old queue have shown. Each run of start takes at most one.
+// sample is the result of inspecting the first messages of an old queue. Each run of Start samples a queue
+// at most once.
 type sample struct {
 	Queue definitions.ID `json:"queue"`
-	// Gets counts the basic.get calls of all samples so far, which the statistics attribute to consumers.
+	// Gets counts the basic.get calls of all samples so far. RabbitMQ's statistics do not distinguish them
+	// from the calls of applications.
 	Gets  int  `json:"gets"`
 	Taken bool `json:"taken,omitempty"`
 	// ReplyTo describes a reply address that exists only in the old cluster, if a message had one.
 	ReplyTo string `json:"replyTo,omitempty"`
 	// Largest is the size of the largest message body.
 	Largest int64 `json:"largest,omitempty"`
-	// Failure is the reason for which RabbitMQ refused to show the messages.
+	// Failure is the error that RabbitMQ returned instead of the messages.
 	Failure string `json:"failure,omitempty"`
 }
 
@@ -49,7 +52,7 @@ func (q queue) sampleSize() int {
 	return max(1, min(q.Ready, maxSampleMessages, int(maxSampleBytes/max(1, q.averageSize()))))
 }
 
-// sampleOf returns the queue's entry in the record, which it adds if necessary.
+// sampleOf returns the queue's entry in the record, adding one if necessary.
 func (r *record) sampleOf(id definitions.ID) *sample {
 	i := slices.IndexFunc(r.Samples, func(s sample) bool { return s.Queue == id })
 	if i < 0 {
@@ -59,8 +62,8 @@ func (r *record) sampleOf(id definitions.ID) *sample {
 	return &r.Samples[i]
 }
 
-// takeSamples samples some old queues, and stores the results in the record and in the snapshot.
-func (m *Migration) takeSamples(ctx context.Context, seen *snapshot, queues []queue) error {
+// takeSamples samples the given old queues, and stores the results in the record and in the snapshot.
+func (m *Migration) takeSamples(ctx context.Context, snap *snapshot, queues []queue) error {
 	if len(queues) == 0 {
 		return nil
 	}
@@ -75,23 +78,23 @@ func (m *Migration) takeSamples(ctx context.Context, seen *snapshot, queues []qu
 	}
 	var samples []sample
 	for _, q := range queues {
-		taken, err := m.takeSample(ctx, seen.old, q)
+		result, err := m.takeSample(ctx, snap.old, q)
 		if err != nil {
-			return fmt.Errorf("look at the messages of %s in the old cluster: %w", q.id(), err)
+			return fmt.Errorf("sampling the messages of %s in the old cluster: %w", q.id(), err)
 		}
-		samples = append(samples, taken)
+		samples = append(samples, result)
 	}
 	return m.updateRecord(ctx, func(r *record) {
-		for _, taken := range samples {
-			entry := r.sampleOf(taken.Queue)
-			taken.Gets = entry.Gets
-			*entry = taken
+		for _, result := range samples {
+			entry := r.sampleOf(result.Queue)
+			result.Gets = entry.Gets
+			*entry = result
 		}
-		seen.setRecord(*r)
+		snap.setRecord(*r)
 	})
 }
 
-// sampledMessage is a message as the management API shows it.
+// sampledMessage is a message as returned by the management API.
 type sampledMessage struct {
 	Size int64 `json:"payload_bytes"`
 	// Properties is an object, or an empty list if the message has no properties.
@@ -106,7 +109,7 @@ func peek(ctx context.Context, state *live.State, id definitions.ID, count int) 
 	return messages, err
 }
 
-func (m *Migration) takeSample(ctx context.Context, old side, q queue) (sample, error) {
+func (m *Migration) takeSample(ctx context.Context, old clusterView, q queue) (sample, error) {
 	messages, err := peek(ctx, m.Old, q.id(), q.sampleSize())
 	if status, refused := errors.AsType[*rabbitmq.StatusError](err); refused {
 		return sample{Queue: q.id(), Taken: true, Failure: status.Error()}, nil
@@ -118,7 +121,7 @@ func (m *Migration) takeSample(ctx context.Context, old side, q queue) (sample, 
 }
 
 // summarize turns the messages fetched from a queue into a sample.
-func summarize(old side, id definitions.ID, messages []sampledMessage) sample {
+func summarize(old clusterView, id definitions.ID, messages []sampledMessage) sample {
 	result := sample{Queue: id, Taken: len(messages) > 0}
 	for _, message := range messages {
 		result.Largest = max(result.Largest, message.Size)
@@ -139,29 +142,30 @@ func summarize(old side, id definitions.ID, messages []sampledMessage) sample {
 	return result
 }
 
-// oversizeError matches the error with which RabbitMQ refuses a message that is too large.
+// oversizeError matches RabbitMQ's error for a message that is too large.
 var oversizeError = regexp.MustCompile(`message size (\d+) is larger`)
 
-// refusedSize returns the size of the message at which a link has failed, or 0 if that is not its problem.
-func (l link) refusedSize() int64 {
+// rejectedSize returns the size of the oversized message that made the link fail, or 0 if the link did not
+// fail for that reason.
+func (l link) rejectedSize() int64 {
 	match := oversizeError.FindStringSubmatch(l.problem)
 	if match == nil {
 		return 0
 	}
-	size, _ := strconv.ParseInt(match[1], 10, 64) // The pattern admits only digits.
+	size, _ := strconv.ParseInt(match[1], 10, 64) // The pattern matches only digits.
 	return size
 }
 
-// recordRefusedSizes records the messages that the stack has refused as too large. Their links would
+// recordRejectedSizes records the sizes of messages that the stack rejected as too large. Their links would
 // otherwise fail and restart forever.
-func (m *Migration) recordRefusedSizes(ctx context.Context, seen *snapshot) error {
-	for id, l := range seen.links {
-		if l.back || l.refusedSize() <= seen.samples[id].Largest {
+func (m *Migration) recordRejectedSizes(ctx context.Context, snap *snapshot) error {
+	for id, l := range snap.links {
+		if l.back || l.rejectedSize() <= snap.samples[id].Largest {
 			continue
 		}
 		err := m.updateRecord(ctx, func(r *record) {
-			r.sampleOf(id).Largest = l.refusedSize()
-			seen.setRecord(*r)
+			r.sampleOf(id).Largest = l.rejectedSize()
+			snap.setRecord(*r)
 		})
 		if err != nil {
 			return err

@@ -15,25 +15,28 @@ import (
 	"warren/topology"
 )
 
-// newQueueDelay is how long a new queue is left alone. RabbitMQ can lose the messages of a quorum queue whose
-// nodes are killed within about a second of its declaration.
+// newQueueDelay is how long a new queue is left unused. RabbitMQ can lose the messages of a quorum queue
+// whose nodes are killed within about a second of its declaration.
 const newQueueDelay = 5 * time.Second
 
-// Start declares the definitions that the stack does not have, and then links and unlinks queues according to
-// where their consumers are. It returns when the links are running. The status in the plan says which queues
-// were left, and why.
+// Start declares the definitions that the stack does not have, and then links and unlinks queues according
+// to where their consumers are. It returns when the links are running. The status in the returned plan
+// explains which queues were not linked, and why.
 func (m *Migration) Start(ctx context.Context) (Plan, error) {
-	began := time.Now()
+	startedAt := time.Now()
 	plan, err := m.Plan(ctx)
-	if err == nil {
-		err = errors.Join(m.checkNames(plan), m.checkChanges(plan))
-	}
 	if err != nil {
 		return plan, fmt.Errorf("nothing was changed:\n%w", err)
 	}
+	if err := errors.Join(m.checkNames(plan), m.checkChanges(plan)); err != nil {
+		return plan, fmt.Errorf("nothing was changed:\n%w", err)
+	}
+
 	err = m.updateRecord(ctx, func(r *record) {
-		r.Aborting, r.Finishing = false, false
-		for i, old := range r.Samples { // The queues may hold other messages by now.
+		r.Aborting = false
+		r.Finishing = false
+		// Discard the results of earlier samples, because the queues may contain different messages by now.
+		for i, old := range r.Samples {
 			r.Samples[i] = sample{Queue: old.Queue, Gets: old.Gets}
 		}
 	})
@@ -44,26 +47,29 @@ func (m *Migration) Start(ctx context.Context) (Plan, error) {
 		return plan, err
 	}
 	plan.Changes = nil
-	err = m.until(ctx, linkTimeout, "the queues to be linked", func(seen snapshot) error {
-		if err := refuseAlarms(seen.alarms()); err != nil {
+
+	err = m.waitUntil(ctx, linkTimeout, "the queues to be linked", func(snap snapshot) error {
+		if err := refuseAlarms(snap.alarms()); err != nil {
 			return err
 		}
-		if err := m.awaitStatistics(seen, began); err != nil {
+		if err := m.checkStatisticsCurrent(snap, startedAt); err != nil {
 			return err
 		}
-		return m.reconcile(ctx, seen)
+		return m.reconcile(ctx, snap)
 	})
 	if err != nil {
 		return plan, err
 	}
-	err = m.until(ctx, linkTimeout, "the links to run", func(seen snapshot) error {
-		plan.Status = makeStatus(seen, m.Options)
-		return m.awaitLinks(ctx, seen)
+
+	err = m.waitUntil(ctx, linkTimeout, "the links to run", func(snap snapshot) error {
+		plan.Status = makeStatus(snap, m.Options)
+		return m.checkLinksRunning(ctx, snap)
 	})
 	return plan, err
 }
 
-// checkNames fails if --move names a queue that the old cluster does not have, or that cannot be linked.
+// checkNames returns an error if --move names a queue that the old cluster does not have, or that cannot be
+// linked.
 func (m *Migration) checkNames(plan Plan) error {
 	var lines []string
 	for _, name := range m.Move {
@@ -79,13 +85,13 @@ func (m *Migration) checkChanges(plan Plan) error {
 	if m.AcceptChanges {
 		return nil
 	}
-	return refuse("the migration cannot preserve everything. To go ahead anyway, use --accept-changes",
+	return refuse("the migration cannot preserve everything. To proceed anyway, use --accept-changes",
 		plan.Changes...)
 }
 
-// declare declares the definitions of a plan, and lets the links into both clusters.
+// declare declares the definitions of a plan, and gives the links access to both clusters.
 func (m *Migration) declare(ctx context.Context, plan Plan) error {
-	// The record comes first, so that abort knows about everything that may have been declared.
+	// The record is written first, so that Abort can find everything that may have been declared.
 	err := m.updateRecord(ctx, func(r *record) {
 		created := definitions.Owned{}
 		for _, id := range r.Created {
@@ -102,7 +108,7 @@ func (m *Migration) declare(ctx context.Context, plan Plan) error {
 		return err
 	}
 	if len(plan.Items) > 0 {
-		m.Progress("declaring " + topology.Plural(len(plan.Items), "definition"))
+		m.Progress.Printf("declaring %s", topology.Plural(len(plan.Items), "definition"))
 	}
 	if err := m.New.GrantAdministrator(ctx); err != nil {
 		return err
@@ -110,70 +116,73 @@ func (m *Migration) declare(ctx context.Context, plan Plan) error {
 	if err := m.New.Declare(ctx, plan.Items); err != nil {
 		return err
 	}
-	if m.declared == nil {
-		m.declared = map[definitions.ID]time.Time{}
+	if m.declaredAt == nil {
+		m.declaredAt = map[definitions.ID]time.Time{}
 	}
 	for _, q := range plan.Of(definitions.Queue) {
-		m.declared[q.ID] = time.Now()
+		m.declaredAt[q.ID] = time.Now()
 	}
 	return m.grantAccess(ctx)
 }
 
-func (m *Migration) isNew(id definitions.ID) bool { return time.Since(m.declared[id]) < newQueueDelay }
+func (m *Migration) isNew(id definitions.ID) bool {
+	return time.Since(m.declaredAt[id]) < newQueueDelay
+}
 
-// awaitStatistics returns nil once the statistics show everything that happened before the command began, and
-// the queues that it has declared are ready.
-func (m *Migration) awaitStatistics(seen snapshot, began time.Time) error {
+// checkStatisticsCurrent returns nil once the statistics reflect everything that happened before the
+// command started, and the newly declared queues are ready.
+func (m *Migration) checkStatisticsCurrent(snap snapshot, startedAt time.Time) error {
 	starting := 0
-	for id, from := range seen.old.queues {
-		if from.immovable() == "" && (m.isNew(id) || seen.stack.queues[id].Messages == unknown) {
+	for id, from := range snap.old.queues {
+		if from.immovableReason() == "" && (m.isNew(id) || snap.stack.queues[id].Messages == unknown) {
 			starting++
 		}
 	}
 	if starting > 0 {
 		return wait.At(starting, errors.New("waiting for the stack's queues to start"))
 	}
-	if time.Since(began) < statisticsDelay {
+	if time.Since(startedAt) < statisticsDelay {
 		return errors.New("waiting for current statistics")
 	}
 	return nil
 }
 
-// awaitLinks returns nil once all links are running.
-func (m *Migration) awaitLinks(ctx context.Context, seen snapshot) error {
-	if err := refuseAlarms(seen.alarms()); err != nil {
+// checkLinksRunning returns nil once all links are running. If a link failed at an oversized message, it
+// reconciles the links.
+func (m *Migration) checkLinksRunning(ctx context.Context, snap snapshot) error {
+	if err := refuseAlarms(snap.alarms()); err != nil {
 		return err
 	}
 	var stopped []definitions.ID
-	for _, from := range seen.old.sortedQueues() {
-		if seen.links[from.id()].problem != "" {
+	for _, from := range snap.old.sortedQueues() {
+		if snap.links[from.id()].problem != "" {
 			stopped = append(stopped, from.id())
 		}
 	}
 	if len(stopped) == 0 {
 		return nil
 	}
-	if slices.ContainsFunc(stopped, func(id definitions.ID) bool { return seen.links[id].refusedSize() > 0 }) {
-		if err := m.reconcile(ctx, seen); err != nil {
+	if slices.ContainsFunc(stopped, func(id definitions.ID) bool { return snap.links[id].rejectedSize() > 0 }) {
+		if err := m.reconcile(ctx, snap); err != nil {
 			return err
 		}
 	}
 	return wait.At(len(stopped), fmt.Errorf("waiting for %s to run, such as the link of %s: %s",
-		topology.Plural(len(stopped), "link"), stopped[0], seen.links[stopped[0]].problem))
+		topology.Plural(len(stopped), "link"), stopped[0], snap.links[stopped[0]].problem))
 }
 
 // reconcile links the queues that should be linked, and unlinks all others.
-func (m *Migration) reconcile(ctx context.Context, seen snapshot) error {
-	if err := m.recordRefusedSizes(ctx, &seen); err != nil {
+func (m *Migration) reconcile(ctx context.Context, snap snapshot) error {
+	if err := m.recordRejectedSizes(ctx, &snap); err != nil {
 		return err
 	}
 	var unchecked []queue
-	for _, from := range seen.old.sortedQueues() {
-		if decide(seen.situation(from, m.Options)).needsSample {
+	for _, from := range snap.old.sortedQueues() {
+		if decide(snap.situation(from, m.Options)).needsSample {
 			unchecked = append(unchecked, from)
 		}
 	}
-	if err := m.takeSamples(ctx, &seen, unchecked); err != nil {
+	if err := m.takeSamples(ctx, &snap, unchecked); err != nil {
 		return err
 	}
 
@@ -182,11 +191,11 @@ func (m *Migration) reconcile(ctx context.Context, seen snapshot) error {
 	var linked []queue
 	var shovels []definitions.Item
 	var report []string
-	for _, from := range seen.old.sortedQueues() {
-		s := seen.situation(from, m.Options)
+	for _, from := range snap.old.sortedQueues() {
+		s := snap.situation(from, m.Options)
 		next := decide(s)
 		if next.link && !s.linked && s.to.hasLengthLimit() {
-			// The statistics are seconds old, so ask the queue itself how full it is.
+			// The statistics are several seconds old, so query the queue itself for its length.
 			current, err := broker.Describe(ctx, rabbitmq.QueueName{VHost: from.VHost, Name: from.Name})
 			if err != nil {
 				return err
@@ -204,36 +213,37 @@ func (m *Migration) reconcile(ctx context.Context, seen snapshot) error {
 		}
 		name := linkName(forwardPrefix, from.Name)
 		linked = append(linked, from)
-		shovels = append(shovels, seen.shovel(name, from, m.oldURIs(from.VHost), stackURI(from.VHost), name))
+		shovels = append(shovels, snap.shovel(name, from, m.oldURIs(from.VHost), stackURI(from.VHost), name))
 	}
-	for _, line := range shorten(report) {
-		m.Progress(line)
+	for _, line := range truncateLines(report) {
+		m.Progress.Printf("%s", line)
 	}
-	rerouting, destinations := seen.reroute(seen.stack, forwardPrefix, stackURI)
+	rerouting, destinations := snap.reroute(snap.stack, forwardPrefix, stackURI)
 	return m.setLinks(ctx, append(shovels, rerouting...), m.New,
-		routes(seen.stack, forwardPrefix, append(linked, destinations...)))
+		routes(snap.stack, forwardPrefix, append(linked, destinations...)))
 }
 
 // Follow continues after [Migration.Start]. It declares new definitions, and links and unlinks queues as
-// their consumers move, until nothing is left to move or ctx ends. It reports failures and tries again.
+// their consumers move, until nothing is left to move or ctx is canceled. It reports failures and retries.
 func (m *Migration) Follow(ctx context.Context) error {
 	reported := map[definitions.ID]string{}
-	err := wait.Until(ctx, pollInterval, "the old cluster to be unused", m.poll(func(seen snapshot) error {
-		if !seen.record.exists || seen.record.Aborting || seen.record.Finishing {
+	err := wait.Until(ctx, pollInterval, "the old cluster to be unused", m.poll(func(snap snapshot) error {
+		if !snap.record.exists || snap.record.Aborting || snap.record.Finishing {
 			return refuse("stopped following the migration", "another command has finished or aborted it")
 		}
-		status := makeStatus(seen, m.Options)
+		status := makeStatus(snap, m.Options)
 		if len(status.Pending()) == 0 {
 			return nil
 		}
 		m.reportChanges(status, reported)
-		if err := m.reconcile(ctx, seen); err != nil {
+		if err := m.reconcile(ctx, snap); err != nil {
 			return err
 		}
 		if len(status.Alarms) > 0 {
-			return errors.New(status.AlarmError().Error()) // It is not a refusal here: the alarm may clear.
+			// The alarm may clear, so strip the *refusalError type, which would end the wait.
+			return errors.New(status.AlarmError().Error())
 		}
-		if len(status.Missing) > 0 || m.needsDeclarations(seen) {
+		if len(status.Missing) > 0 || m.needsDeclarations(snap) {
 			if err := m.declareMissing(ctx); err != nil {
 				return err
 			}
@@ -250,18 +260,17 @@ func (m *Migration) Follow(ctx context.Context) error {
 	return err
 }
 
-// needsDeclarations reports whether a queue that is in use cannot be linked because the stack does not have
-// it.
-func (m *Migration) needsDeclarations(seen snapshot) bool {
-	for _, from := range seen.old.queues {
-		if !from.isIdle() && decide(seen.situation(from, m.Options)).needsDeclaration {
+// needsDeclarations reports whether an active queue cannot be linked because it is missing from the stack.
+func (m *Migration) needsDeclarations(snap snapshot) bool {
+	for _, from := range snap.old.queues {
+		if !from.isIdle() && decide(snap.situation(from, m.Options)).needsDeclaration {
 			return true
 		}
 	}
 	return false
 }
 
-// declareMissing declares the definitions that the old cluster has gained since the migration started.
+// declareMissing declares the definitions that were added to the old cluster since the migration started.
 func (m *Migration) declareMissing(ctx context.Context) error {
 	plan, err := m.Plan(ctx)
 	if err != nil {
@@ -278,24 +287,24 @@ func (m *Migration) reportChanges(status Status, reported map[definitions.ID]str
 	var lines []string
 	for _, q := range status.Queues {
 		id := queueID(q.VHost, q.Name)
-		automatic := strings.HasSuffix(q.ToDo, runStart) // Follow does that by itself.
+		automatic := strings.HasSuffix(q.ToDo, runStartHint) // Follow performs this step itself.
 		if q.ToDo != "" && q.ToDo != reported[id] && !automatic {
 			lines = append(lines, q.String())
 			reported[id] = q.ToDo
 		}
 	}
-	for _, line := range shorten(lines) {
-		m.Progress(line)
+	for _, line := range truncateLines(lines) {
+		m.Progress.Printf("%s", line)
 	}
 }
 
 func summary(status Status) string {
-	open := 0
+	active := 0
 	for _, q := range status.Queues {
 		if q.ToDo != "" {
-			open++
+			active++
 		}
 	}
-	return fmt.Sprintf("the old cluster has %s in use and %s", topology.Plural(open, "queue"),
+	return fmt.Sprintf("the old cluster has %s in use and %s", topology.Plural(active, "queue"),
 		topology.Plural(len(status.Clients), "client"))
 }

@@ -11,32 +11,33 @@ import (
 	"warren/topology"
 )
 
-// The values of [QueueStatus.Link].
+// These are the values of [QueueStatus.Link].
 const (
 	LinkForward = "shovel"
 	LinkBack    = "shovel back"
 )
 
-// Status says how far a migration has come. It is based on statistics, which are a few seconds old.
+// Status describes the progress of a migration. It is based on statistics, which are a few seconds old.
 type Status struct {
 	// Queues lists the old cluster's queues whose messages can be moved.
 	Queues []QueueStatus `json:"queues"`
-	// Immovable lists the old cluster's queues and exchanges that hold messages which cannot be moved.
+	// Immovable lists the old cluster's queues and exchanges that contain messages which cannot be moved.
 	Immovable []Immovable `json:"immovable"`
 	// Clients lists the connections to the old cluster.
 	Clients []Client `json:"clients"`
 	// Missing lists the old cluster's definitions that the stack does not have.
 	Missing []definitions.ID `json:"missing"`
-	// Unrouted has one line for each catch-all queue that holds messages.
+	// Unrouted has a line for each catch-all queue that contains messages.
 	Unrouted []string `json:"unrouted"`
 	// Alarms lists the resource alarms that block the links.
 	Alarms []string `json:"alarms"`
-	// Messages counts the messages in Queues in the old cluster, and Rate is by how many they shrink per second.
+	// Messages is the number of messages that Queues still contain in the old cluster. Rate is the decrease of
+	// that number per second.
 	Messages int     `json:"messages"`
 	Rate     float64 `json:"rate"`
 }
 
-// QueueStatus says how far one queue has moved.
+// QueueStatus describes the progress of one queue.
 type QueueStatus struct {
 	VHost string     `json:"vhost"`
 	Name  string     `json:"name"`
@@ -44,19 +45,19 @@ type QueueStatus struct {
 	New   QueueUsage `json:"new"`
 	// Link is [LinkForward] or [LinkBack], or empty if the queue is not linked.
 	Link string `json:"link,omitempty"`
-	// ToDo says what has to happen next. It is empty if the old queue is empty and unused.
+	// ToDo describes the next step. It is empty if the old queue is empty and unused.
 	ToDo string `json:"toDo,omitempty"`
 }
 
 // String describes the queue and what has to happen next.
 func (q QueueStatus) String() string {
 	if q.Old.Messages > 0 {
-		return holds(queue{VHost: q.VHost, Name: q.Name, Messages: q.Old.Messages}) + ": " + q.ToDo
+		return describeContents(queue{VHost: q.VHost, Name: q.Name, Messages: q.Old.Messages}) + ": " + q.ToDo
 	}
 	return queueID(q.VHost, q.Name).String() + ": " + q.ToDo
 }
 
-// QueueUsage says how a queue is used in one cluster.
+// QueueUsage describes how a queue is used in one cluster.
 type QueueUsage struct {
 	// Messages is -1 if RabbitMQ cannot count them.
 	Messages int `json:"messages"`
@@ -69,7 +70,7 @@ type QueueUsage struct {
 // Immovable is a queue or an exchange whose messages stay in the old cluster.
 type Immovable struct {
 	definitions.ID
-	// Description names it, and says what it holds and why that cannot be moved.
+	// Description explains what the queue or exchange contains, and why that cannot be moved.
 	Description string `json:"description"`
 }
 
@@ -77,31 +78,31 @@ func (i Immovable) String() string {
 	return i.Description + ". To finish without them, use `" + terminal.ShellJoin("--leave", i.Name) + "`"
 }
 
-// Status changes nothing.
+// Status returns the current status of the migration. It changes nothing.
 func (m *Migration) Status(ctx context.Context) (Status, error) {
-	seen, err := m.observe(ctx)
+	snap, err := m.observe(ctx)
 	if err != nil {
 		return Status{}, err
 	}
-	return makeStatus(seen, m.Options), nil
+	return makeStatus(snap, m.Options), nil
 }
 
-func makeStatus(seen snapshot, options Options) Status {
+func makeStatus(snap snapshot, options Options) Status {
 	status := Status{
-		Queues: []QueueStatus{}, Immovable: []Immovable{}, Clients: append([]Client{}, seen.old.clients...),
-		Missing: missingDefinitions(seen), Unrouted: unrouted(seen), Alarms: append([]string{}, seen.alarms()...),
+		Queues: []QueueStatus{}, Immovable: []Immovable{}, Clients: append([]Client{}, snap.old.clients...),
+		Missing: missingDefinitions(snap), Unrouted: unrouted(snap), Alarms: append([]string{}, snap.alarms()...),
 	}
-	for _, from := range seen.old.sortedQueues() {
-		if from.immovable() == "" {
-			status.Queues = append(status.Queues, queueStatus(seen, from, options))
+	for _, from := range snap.old.sortedQueues() {
+		if from.immovableReason() == "" {
+			status.Queues = append(status.Queues, queueStatus(snap, from, options))
 			status.Messages += max(from.Messages, 0)
 			status.Rate -= from.Growth.Rate
 		} else if from.Messages != 0 {
 			status.Immovable = append(status.Immovable,
-				Immovable{from.id(), holds(from) + ". It " + from.immovable()})
+				Immovable{from.id(), describeContents(from) + ". It " + from.immovableReason()})
 		}
 	}
-	for _, exchange := range seen.old.definitions.Of(definitions.Exchange) {
+	for _, exchange := range snap.old.definitions.Of(definitions.Exchange) {
 		if exchange.Text("type") == delayedExchange {
 			status.Immovable = append(status.Immovable, Immovable{exchange.ID,
 				exchange.String() + " delays messages, which cannot be moved or counted"})
@@ -122,17 +123,17 @@ func (s snapshot) alarms() []string {
 func (s Status) AlarmError() error { return refuseAlarms(s.Alarms) }
 
 func refuseAlarms(alarms []string) error {
-	return refuse("a resource alarm blocks the links. No message is lost, but none can move until you free "+
-		"memory or disk space", alarms...)
+	return refuse("a resource alarm is blocking the links. No messages are lost, but none can move until you "+
+		"free memory or disk space", alarms...)
 }
 
-func queueStatus(seen snapshot, from queue, options Options) QueueStatus {
+func queueStatus(snap snapshot, from queue, options Options) QueueStatus {
 	usage := func(q queue) QueueUsage { return QueueUsage{q.Messages, q.consumers, q.Stats.Publishes.Rate} }
 	status := QueueStatus{
-		VHost: from.VHost, Name: from.Name, Old: usage(from), New: usage(seen.stack.queues[from.id()]),
-		ToDo: toDo(seen, from, options),
+		VHost: from.VHost, Name: from.Name, Old: usage(from), New: usage(snap.stack.queues[from.id()]),
+		ToDo: nextStep(snap, from, options),
 	}
-	if l, linked := seen.links[from.id()]; linked {
+	if l, linked := snap.links[from.id()]; linked {
 		status.Link = LinkForward
 		if l.back {
 			status.Link = LinkBack
@@ -141,13 +142,13 @@ func queueStatus(seen snapshot, from queue, options Options) QueueStatus {
 	return status
 }
 
-// toDo says what has to happen next for an old queue. It is empty if nothing has to.
-func toDo(seen snapshot, from queue, options Options) string {
-	l, linked := seen.links[from.id()]
-	next := decide(seen.situation(from, options))
+// nextStep describes the next step for an old queue. It returns "" if there is nothing to do.
+func nextStep(snap snapshot, from queue, options Options) string {
+	l, linked := snap.links[from.id()]
+	next := decide(snap.situation(from, options))
 	switch {
 	case l.back:
-		return "its messages are going back: run `warren migrate abort` until it ends"
+		return "its messages are being moved back: run `warren migrate abort` until it completes"
 	case from.isIdle():
 		return ""
 	case next.reason != "" && linked && !next.link:
@@ -155,29 +156,29 @@ func toDo(seen snapshot, from queue, options Options) string {
 	case next.reason != "":
 		return next.reason
 	case !linked:
-		return "it is ready to be linked: " + runStart
-	case l.refusedSize() > 0:
+		return "it is ready to be linked: " + runStartHint
+	case l.rejectedSize() > 0:
 		return "its link stops at a message that is too large (" + l.problem + "): raise max_message_size in " +
 			"warren:rabbitmqConf"
 	case l.problem != "":
 		return "its link is not running: " + l.problem
-	case len(seen.alarms()) > 0:
-		return "its link is blocked, because " + seen.alarms()[0]
+	case len(snap.alarms()) > 0:
+		return "its link is blocked, because " + snap.alarms()[0]
 	case from.isPublishedTo():
 		return "move its producers"
 	}
 	return "wait for its messages to move"
 }
 
-// missingDefinitions returns the old definitions that the stack does not have, except those that RabbitMQ
-// deletes when nobody uses them.
-func missingDefinitions(seen snapshot) []definitions.ID {
+// missingDefinitions returns the old cluster's definitions that the stack does not have, except for those
+// that RabbitMQ deletes automatically when they are unused.
+func missingDefinitions(snap snapshot) []definitions.ID {
 	missing := []definitions.ID{}
-	for _, item := range importDefinitions(seen).Items {
-		source, _ := seen.old.definitions.Find(
+	for _, item := range importDefinitions(snap).Items {
+		source, _ := snap.old.definitions.Find(
 			definitions.ID{Kind: definitions.Exchange, VHost: item.VHost, Name: item.Text("source")})
 		temporary := item.Properties["auto_delete"] == true || source.Properties["auto_delete"] == true ||
-			seen.old.queues[queueOf(item)].has("expires")
+			snap.old.queues[queueOf(item)].has("expires")
 		if !temporary {
 			missing = append(missing, item.ID)
 		}
@@ -185,11 +186,11 @@ func missingDefinitions(seen snapshot) []definitions.ID {
 	return missing
 }
 
-// unrouted returns one line for each of the stack's catch-all queues that holds messages.
-func unrouted(seen snapshot) []string {
+// unrouted returns a line for each of the stack's catch-all queues that contains messages.
+func unrouted(snap snapshot) []string {
 	lines := []string{}
-	for _, vhost := range slices.Sorted(maps.Keys(seen.stack.catchAll)) {
-		if q := seen.stack.catchAll[vhost]; q.Messages > 0 {
+	for _, vhost := range slices.Sorted(maps.Keys(snap.stack.catchAll)) {
+		if q := snap.stack.catchAll[vhost]; q.Messages > 0 {
 			lines = append(lines, describeUnrouted(vhost, topology.Plural(q.Messages, "message")))
 		}
 	}
@@ -197,11 +198,11 @@ func unrouted(seen snapshot) []string {
 }
 
 func describeUnrouted(vhost, messages string) string {
-	return fmt.Sprintf("the stack's %s holds %s whose queue was missing. `warren migrate start` declares it "+
-		"again and puts them back", queueID(vhost, catchAllName), messages)
+	return fmt.Sprintf("the stack's %s contains %s whose destination queue was missing. Run `warren migrate "+
+		"start` to redeclare that queue and deliver them", queueID(vhost, catchAllName), messages)
 }
 
-// Pending returns one line for each thing that still has to move.
+// Pending returns a line for each queue, definition and client that still has to move.
 func (s Status) Pending() []string {
 	var lines []string
 	for _, q := range s.Queues {
@@ -210,7 +211,7 @@ func (s Status) Pending() []string {
 		}
 	}
 	for _, id := range s.Missing {
-		lines = append(lines, id.String()+" is not in the stack: "+runStart)
+		lines = append(lines, id.String()+" is not in the stack: "+runStartHint)
 	}
 	return append(lines, DescribeClients(s.Clients)...)
 }

@@ -12,28 +12,28 @@ import (
 	"warren/topology"
 )
 
-// checkSource returns an error if the messages of a queue can't be moved to any other queue.
+// checkSource returns an error if the messages of a queue cannot be moved, regardless of the destination.
 func checkSource(from messages.Queue) error {
 	if from.Type == topology.StreamQueue {
 		return errors.New("it is a stream, and reading a stream does not empty it. Publish new messages to " +
-			"another stream, read this one to its end, and delete it")
+			"another stream, let the consumers finish reading this one, and then delete it")
 	}
 	if from.Exclusive || from.AutoDelete {
-		return errors.New("RabbitMQ deletes it, with its messages, when its last client leaves")
+		return errors.New("RabbitMQ deletes it, with its messages, when its last client disconnects")
 	}
 	return nil
 }
 
-// check returns all reasons against moving the messages of one queue to another.
+// check returns an error that lists every reason not to move the messages from one queue to the other.
 func (m Move) check(from, to messages.Queue, actual *definitions.Application) error {
-	problems := []error{checkRoom(from, to)}
+	problems := []error{checkCapacity(from, to)}
 	if err := to.CheckPermanent(); err != nil {
-		problems = append(problems, fmt.Errorf("%w. Choose a queue that stays", err))
+		problems = append(problems, fmt.Errorf("%w. Choose a permanent queue", err))
 	}
 	if m.New != nil && m.New.QueueType() != "" && m.New.QueueType() != to.Type {
 		problems = append(problems, fmt.Errorf("%s already exists as a %s queue. Choose another name", to, to.Type))
 	}
-	if changes := m.changes(from, to, actual); len(changes) > 0 && !m.AcceptChanges {
+	if changes := m.behaviorChanges(from, to, actual); len(changes) > 0 && !m.AcceptChanges {
 		problems = append(problems, fmt.Errorf("messages would be treated differently than before:\n  %s\n"+
 			"Correct the arguments of %s or the patterns of your policies, or pass --accept-changes",
 			strings.Join(changes, "\n  "), m.To))
@@ -41,16 +41,16 @@ func (m Move) check(from, to messages.Queue, actual *definitions.Application) er
 	return errors.Join(problems...)
 }
 
-func checkRoom(from, to messages.Queue) error {
+func checkCapacity(from, to messages.Queue) error {
 	if err := to.CheckRoom(from.Ready, from.Bytes); err != nil {
 		return fmt.Errorf("%w. Raise the limit, or let consumers make room first", err)
 	}
 	return nil
 }
 
-// changes returns a sentence for each way in which messages would fare differently after the move, apart from
-// those that the operator has requested.
-func (m Move) changes(from, to messages.Queue, actual *definitions.Application) []string {
+// behaviorChanges returns a sentence for each way in which messages would be treated differently after the
+// move, except for the changes that the operator requested.
+func (m Move) behaviorChanges(from, to messages.Queue, actual *definitions.Application) []string {
 	var changes []string
 	compare := func(setting, before, after string) {
 		if before != after && !slices.Contains(m.Requested, "x-"+setting) {
@@ -58,20 +58,21 @@ func (m Move) changes(from, to messages.Queue, actual *definitions.Application) 
 				m.To))
 		}
 	}
-	compare("dead-letter-exchange", describe("%q", from.DeadLetterExchange),
-		describe("%q", to.DeadLetterExchange))
-	compare("dead-letter-routing-key", describe("%q", from.DeadLetterRoutingKey),
-		describe("%q", to.DeadLetterRoutingKey))
-	compare("message-ttl", describe("%s", from.MessageTTL), describe("%s", to.MessageTTL))
-	compare("delivery-limit", describe("%d", from.DeliveryLimit), describe("%d", to.DeliveryLimit))
+	compare("dead-letter-exchange", formatSetting("%q", from.DeadLetterExchange),
+		formatSetting("%q", to.DeadLetterExchange))
+	compare("dead-letter-routing-key", formatSetting("%q", from.DeadLetterRoutingKey),
+		formatSetting("%q", to.DeadLetterRoutingKey))
+	compare("message-ttl", formatSetting("%s", from.MessageTTL), formatSetting("%s", to.MessageTTL))
+	compare("delivery-limit", formatSetting("%d", from.DeliveryLimit), formatSetting("%d", to.DeliveryLimit))
 	compare("dead-letter-strategy", deadLetterStrategy(from), deadLetterStrategy(to))
 	compare("delayed-retry-type", cmp.Or(from.DelayedRetry, "not set"), cmp.Or(to.DelayedRetry, "not set"))
 	if from.MaxLength != nil || from.MaxBytes != nil || to.MaxLength != nil || to.MaxBytes != nil {
 		compare("overflow", from.Overflow, to.Overflow)
 	}
-	if ttl := to.MessageTTL; ttl != nil && *ttl > messages.MaxLateness && to.DeadLetterExchange != nil &&
-		from.MessageTTL != nil && from.Messages() > 0 {
-		changes = append(changes, fmt.Sprintf("The TTL of the moved messages starts again, so they are "+
+	ttl := to.MessageTTL
+	hasLongDelay := ttl != nil && *ttl > messages.MaxLateness && to.DeadLetterExchange != nil
+	if hasLongDelay && from.MessageTTL != nil && from.Messages() > 0 {
+		changes = append(changes, fmt.Sprintf("The TTL of the moved messages restarts, so they are "+
 			"dead-lettered up to %s later than planned.", *ttl))
 	}
 	if to.Type == topology.StreamQueue {
@@ -89,8 +90,8 @@ func (m Move) changes(from, to messages.Queue, actual *definitions.Application) 
 	return slices.Compact(changes)
 }
 
-// statelessExchangeTypes are the types of exchanges that route by their bindings alone. The empty type stands
-// for the exchanges that RabbitMQ declares itself, which the definitions leave out.
+// statelessExchangeTypes lists the exchange types whose routing depends only on their bindings. The empty
+// type represents RabbitMQ's predeclared exchanges, which the definitions omit.
 var statelessExchangeTypes = []string{"", "direct", "fanout", "topic", "headers"}
 
 func deadLetterStrategy(q messages.Queue) string {
@@ -100,7 +101,7 @@ func deadLetterStrategy(q messages.Queue) string {
 	return "at-most-once"
 }
 
-func describe[T any](format string, setting *T) string {
+func formatSetting[T any](format string, setting *T) string {
 	if setting == nil {
 		return "not set"
 	}

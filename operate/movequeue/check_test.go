@@ -23,45 +23,58 @@ func queueNamed(name string) messages.Queue {
 func TestSourcesThatCannotBeMoved(t *testing.T) {
 	assert.NoError(t, checkSource(queueNamed("old")))
 	assert.ErrorContains(t, checkSource(messages.Queue{Type: topology.StreamQueue}), "it is a stream")
-	assert.ErrorContains(t, checkSource(messages.Queue{AutoDelete: true}), "when its last client leaves")
+	assert.ErrorContains(t, checkSource(messages.Queue{AutoDelete: true}), "when its last client disconnects")
 }
 
 func TestMovesThatWouldLoseOrChangeMessagesAreRefused(t *testing.T) {
 	type queue = messages.Queue
 	for _, test := range []struct {
-		change func(from, to *queue)
-		says   string
-		// acceptable says that --accept-changes allows the move.
+		change  func(from, to *queue)
+		wantErr string
+		// acceptable is true if --accept-changes allows the move.
 		acceptable bool
 	}{
 		{func(_, to *queue) { to.Expires = new(time.Minute) }, "no consumer for 1m0s", false},
-		{func(_, to *queue) { to.AutoDelete = true }, "when its last client leaves", false},
+		{func(_, to *queue) { to.AutoDelete = true }, "when its last client disconnects", false},
 		{func(_, to *queue) { to.Durable = false }, "is not durable", false},
-		{func(from, to *queue) { from.Ready, to.Ready, to.MaxLength = 3, 3, new(int64(5)) },
-			"3 more do not fit", false},
-		{func(from, to *queue) { from.Ready, from.Bytes, to.MaxBytes = 1, 9, new(int64(5)) },
-			"max-length-bytes", false},
+		{func(from, to *queue) {
+			from.Ready = 3
+			to.Ready = 3
+			to.MaxLength = new(int64(5))
+		}, "3 more do not fit", false},
+		{func(from, to *queue) {
+			from.Ready = 1
+			from.Bytes = 9
+			to.MaxBytes = new(int64(5))
+		}, "max-length-bytes", false},
 		{func(from, _ *queue) { from.DeadLetterExchange = new("") }, `is "" for old, but not set for new`, true},
 		{func(_, to *queue) { to.DeadLetterRoutingKey = new("key") }, "dead-letter-routing-key is not set", true},
 		{func(_, to *queue) { to.MessageTTL = new(time.Second) }, "message-ttl is not set for old, but 1s", true},
 		{func(_, to *queue) { to.DeliveryLimit = new(int64(20)) }, "delivery-limit is not set", true},
-		{func(from, _ *queue) { from.MaxLength, from.Overflow = new(int64(5)), "reject-publish" },
-			"overflow", true},
+		{func(from, _ *queue) {
+			from.MaxLength = new(int64(5))
+			from.Overflow = "reject-publish"
+		}, "overflow", true},
 		{func(from, _ *queue) { from.DeadLettersAtLeastOnce = true }, "is at-least-once for old", true},
 		{func(from, _ *queue) { from.DelayedRetry = "all, 1 to 2 ms" }, "delayed-retry-type is all", true},
 		{func(from, to *queue) {
-			from.Ready, from.MessageTTL, from.DeadLetterExchange = 1, new(24*time.Hour), new("")
-			to.MessageTTL, to.DeadLetterExchange = from.MessageTTL, from.DeadLetterExchange
+			from.Ready = 1
+			from.MessageTTL = new(24 * time.Hour)
+			from.DeadLetterExchange = new("")
+			to.MessageTTL = from.MessageTTL
+			to.DeadLetterExchange = from.DeadLetterExchange
 		}, "up to 24h0m0s later", true},
 		{func(_, to *queue) { to.Type = topology.StreamQueue }, "new is a stream", true},
 	} {
-		from, to := queueNamed("old"), queueNamed("new")
-		move, none := Move{VHost: "/", From: "old", To: "new"}, &definitions.Application{}
-		assert.NoError(t, move.check(from, to, none))
+		from := queueNamed("old")
+		to := queueNamed("new")
+		move := Move{VHost: "/", From: "old", To: "new"}
+		noDefinitions := &definitions.Application{}
+		assert.NoError(t, move.check(from, to, noDefinitions))
 		test.change(&from, &to)
-		assert.ErrorContains(t, move.check(from, to, none), test.says)
+		assert.ErrorContains(t, move.check(from, to, noDefinitions), test.wantErr)
 		move.AcceptChanges = true
-		assert.Equal(t, test.acceptable, move.check(from, to, none) == nil, test.says)
+		assert.Equal(t, test.acceptable, move.check(from, to, noDefinitions) == nil, test.wantErr)
 	}
 }
 

@@ -24,41 +24,41 @@ import (
 	"warren/topology"
 )
 
-// TestAQueueMovesWhileMessagesFlow moves a classic queue to a quorum queue, and interrupts that once.
-// Messages come through an exchange all the time, and for a while by the old queue's name.
+// TestAQueueMovesWhileMessagesFlow moves a classic queue to a quorum queue, and interrupts the move once.
+// Messages are published through an exchange throughout, and for a while also directly to the old queue.
 func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 	c := livetest.Open(t)
-	move := moving(t, c)
-	producer := producerFor(t, c)
+	move := setUpMove(t, c)
+	producer := newProducer(t, c)
 	confirmed := publish(t.Context(), t, producer, "", move.From, 5000)
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	var flowing sync.WaitGroup
-	var through, byName []string
-	flowing.Go(func() { through = publish(ctx, t, producer, "amq.topic", "moving.on", 0) })
+	var publishers sync.WaitGroup
+	var viaExchange, direct []string
+	publishers.Go(func() { viaExchange = publish(ctx, t, producer, "amq.topic", "moving.on", 0) })
 
 	interrupted, interrupt := context.WithCancel(t.Context())
 	move.Progress = func(string) { interrupt() }
 	_, err := move.Run(interrupted, c, readState(t, c))
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorContains(t, err, "Run the same command again")
-	flowing.Go(func() { byName = publish(t.Context(), t, producer, "", move.From, 500) })
+	publishers.Go(func() { direct = publish(t.Context(), t, producer, "", move.From, 500) })
 
 	move.Progress = func(line string) { t.Log(line) }
 	result, err := move.Run(t.Context(), c, readState(t, c))
 	require.NoError(t, err)
 	assert.Contains(t, result.NextSteps, "Point the consumers of moving-old at moving-new.")
 	stop()
-	flowing.Wait()
+	publishers.Wait()
 
-	t.Logf("%d messages came through the exchange during the move", len(through))
-	again := receive(t, c, move.To, slices.Concat(confirmed, through, byName))
-	t.Logf("%d messages arrived twice", again)
+	t.Logf("%d messages were published through the exchange during the move", len(viaExchange))
+	duplicates := receive(t, c, move.To, slices.Concat(confirmed, viaExchange, direct))
+	t.Logf("%d messages arrived twice", duplicates)
 }
 
-// moving declares a classic queue with a binding. Its new queue is not there yet.
-func moving(t *testing.T, c *cluster.Cluster) movequeue.Move {
+// setUpMove declares a classic queue with a binding, and returns a move to a queue that does not exist yet.
+func setUpMove(t *testing.T, c *cluster.Cluster) movequeue.Move {
 	t.Helper()
 	move := movequeue.Move{VHost: "/", From: "moving-old", To: "moving-new"}
 	livetest.Queue(t, c, move.From, map[string]any{
@@ -86,7 +86,7 @@ func readState(t *testing.T, c *cluster.Cluster) *live.State {
 	return state
 }
 
-func producerFor(t *testing.T, c *cluster.Cluster) *clients.Producer {
+func newProducer(t *testing.T, c *cluster.Cluster) *clients.Producer {
 	t.Helper()
 	producer, err := clients.NewProducer(c.Outputs().AMQPURLs, clients.WithTLSConfig(c.TLS()))
 	require.NoError(t, err)
@@ -94,8 +94,9 @@ func producerFor(t *testing.T, c *cluster.Cluster) *clients.Producer {
 	return producer
 }
 
-// publish publishes n messages, or one after another until ctx ends if n is 0, and returns their IDs. Each
-// must be confirmed. One that reaches no queue is not, so that the exchange must lead to a queue at any time.
+// publish publishes n messages and returns their IDs. If n is 0, it publishes one message at a time until
+// ctx is canceled. Every message must be confirmed. An unroutable message counts as a failure, so this also
+// verifies that the exchange routes to a queue at all times.
 func publish(
 	ctx context.Context, t *testing.T, producer *clients.Producer, exchange, key string, n int,
 ) []string {
@@ -120,28 +121,29 @@ func publish(
 	return ids
 }
 
-// receive consumes a queue until all of these messages have arrived, and counts those that arrived again.
-func receive(t *testing.T, c *cluster.Cluster, queue string, ids []string) (again int) {
+// receive consumes from a queue until all of the given messages have arrived, and returns the number of
+// duplicates.
+func receive(t *testing.T, c *cluster.Cluster, queue string, ids []string) (duplicates int) {
 	t.Helper()
 	missing := map[string]bool{}
 	for _, id := range ids {
 		missing[id] = true
 	}
-	var mutex sync.Mutex // guards missing and again
+	var mutex sync.Mutex // guards missing and duplicates
 	consumer, err := clients.NewConsumer(c.Outputs().AMQPURLs, queue,
 		func(_ context.Context, d clients.Delivery) error {
 			mutex.Lock()
 			defer mutex.Unlock()
 			if !missing[d.ID] {
-				again++
+				duplicates++
 			}
 			delete(missing, d.ID)
 			return nil
 		}, clients.WithTLSConfig(c.TLS()))
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	running.Go(func() { assert.NoError(t, consumer.Run(ctx)) })
+	var consuming sync.WaitGroup
+	consuming.Go(func() { assert.NoError(t, consumer.Run(ctx)) })
 	err = wait.Progress(t.Context(), time.Minute, time.Second, "all messages", func(context.Context) error {
 		mutex.Lock()
 		defer mutex.Unlock()
@@ -151,7 +153,7 @@ func receive(t *testing.T, c *cluster.Cluster, queue string, ids []string) (agai
 		return nil
 	})
 	cancel()
-	running.Wait()
+	consuming.Wait()
 	require.NoError(t, err)
-	return again
+	return duplicates
 }

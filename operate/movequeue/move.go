@@ -1,6 +1,6 @@
-// Package movequeue moves the messages and the bindings of a queue to another queue in the same cluster,
-// while applications keep publishing. That is the way to change what RabbitMQ can't change: the type and the
-// arguments of a queue.
+// Package movequeue moves the messages and bindings of a queue to another queue in the same cluster, while
+// applications keep publishing. This is how to change the type or the arguments of a queue, which RabbitMQ
+// cannot change in place.
 package movequeue
 
 import (
@@ -12,6 +12,7 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
@@ -25,57 +26,59 @@ const (
 	newQueueDelay = 5 * time.Second
 	// quietPeriod is how long the old queue has to stay empty before a move ends.
 	quietPeriod = 5 * time.Second
-	// stallTimeout is how long a move waits for messages that it can't take.
+	// stallTimeout is how long a move waits for messages that other consumers hold, and how long it keeps
+	// moving newly arriving messages after the backlog.
 	stallTimeout = 5 * time.Minute
 )
 
 // Move describes the move of a queue.
 type Move struct {
 	VHost, From, To string
-	// New is the definition of the new queue. It is nil if that queue has to exist already.
+	// New is the definition of the new queue. If it is nil, that queue must already exist.
 	New *definitions.Item
-	// Requested names the arguments that the operator has set or removed explicitly, such as "x-message-ttl".
-	// A change of those needs no further acceptance.
+	// Requested lists the arguments that the operator has explicitly set or removed, such as "x-message-ttl".
+	// Changes to these arguments do not require AcceptChanges.
 	Requested []string
 	// AcceptChanges allows a move after which messages are treated differently than before.
 	AcceptChanges bool
-	// Progress receives a sentence whenever there is news. It must not be nil.
-	Progress func(string)
+	// Progress receives reports of what the move is doing or waiting for.
+	Progress progress.Func
 }
 
-// Result is what a move has done.
+// Result describes the outcome of a move.
 type Result struct {
-	// Changes are the definitions that were created and removed, in this order.
+	// Changes lists the definitions that were created and removed, in chronological order.
 	Changes []live.Result `json:"changes"`
 	// Messages counts the messages that were moved.
 	Messages int `json:"messages"`
-	// NextSteps are what the operator has to do after a move that has succeeded.
+	// NextSteps lists what the operator must do after a successful move.
 	NextSteps []string `json:"nextSteps,omitempty"`
 }
 
-// Run declares the new queue if it is missing, gives it the old queue's bindings, removes the old queue's
-// bindings, and then moves messages until the old queue stays empty. It does not delete the old queue.
+// Run declares the new queue if it is missing, copies the old queue's bindings to it, removes the old
+// queue's bindings, and then moves messages until the old queue stays empty. It does not delete the old
+// queue.
 //
-// Every step follows from the state of the cluster. So a move can be interrupted at any time without losing a
-// message, and the next run continues it. The result is valid even if there is an error.
+// Every step is derived from the state of the cluster, so a move can be interrupted at any time without
+// losing a message, and the next run continues it. The result is valid even if there is an error.
 func (m Move) Run(ctx context.Context, c *cluster.Cluster, state *live.State) (Result, error) {
-	r := &run{Move: m, state: state, broker: messages.OnCluster(c), result: Result{Changes: []live.Result{}}}
+	r := &moveRun{Move: m, state: state, broker: messages.OnCluster(c), result: Result{Changes: []live.Result{}}}
 	defer r.broker.Close()
 	if err := r.prepare(ctx); err != nil {
 		return r.result, fmt.Errorf("%s was not moved:\n%w", m.ID(m.From), err)
 	}
 	if err := r.moveBindings(ctx); err != nil {
-		return r.result, resumable(err)
+		return r.result, withResumeHint(err)
 	}
 	if err := r.moveMessages(ctx); err != nil {
-		return r.result, resumable(err)
+		return r.result, withResumeHint(err)
 	}
 	_, inFiles := state.Owned[m.ID(m.From)]
 	r.result.NextSteps = m.nextSteps(inFiles)
 	return r.result, nil
 }
 
-func resumable(err error) error {
+func withResumeHint(err error) error {
 	return fmt.Errorf("%w\nThe remaining messages are still in the old queue. Run the same command again to "+
 		"finish the move", err)
 }
@@ -89,18 +92,18 @@ func (m Move) name(queue string) rabbitmq.QueueName {
 	return rabbitmq.QueueName{VHost: m.VHost, Name: queue}
 }
 
-// run is a move in progress.
-type run struct {
+// moveRun holds the state of a running move.
+type moveRun struct {
 	Move
 	state  *live.State
 	broker *messages.Broker
 	result Result
 }
 
-// prepare finds every reason against the move before any binding or message is touched. Only RabbitMQ knows
-// which policies apply to the new queue, so that queue is declared for the check, and is removed again if the
-// move is refused.
-func (r *run) prepare(ctx context.Context) error {
+// prepare runs all checks before any binding or message is touched. The policies that apply to the new
+// queue can only be determined once it exists, so the queue is declared for the check, and is deleted again
+// if the move is refused.
+func (r *moveRun) prepare(ctx context.Context) error {
 	if r.From == r.To {
 		return errors.New("the new queue needs a different name")
 	}
@@ -108,7 +111,9 @@ func (r *run) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(checkSource(from), r.broker.CheckResources(ctx, from.Bytes)); err != nil {
+	sourceErr := checkSource(from)
+	resourcesErr := r.broker.CheckResources(ctx, from.Bytes)
+	if err := errors.Join(sourceErr, resourcesErr); err != nil {
 		return err
 	}
 	declared, err := r.declare(ctx)
@@ -119,20 +124,21 @@ func (r *run) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	refusal := r.check(from, to, r.state.Actual)
-	if refusal != nil && declared {
+	if err := r.check(from, to, r.state.Actual); err != nil {
+		if !declared {
+			return err
+		}
 		r.result.Changes = r.result.Changes[:0]
-		return errors.Join(refusal, r.removeNewQueue(ctx))
+		removeErr := r.removeNewQueue(ctx)
+		return errors.Join(err, removeErr)
 	}
-	if refusal != nil {
-		return refusal
-	}
-	// An interrupted run can have declared the queue a moment ago, too.
+
+	// Wait even if the queue already existed, because an interrupted run may have declared it a moment ago.
 	return wait.Sleep(ctx, newQueueDelay)
 }
 
-// declare declares the new queue unless it exists, and reports whether it has done so.
-func (r *run) declare(ctx context.Context) (bool, error) {
+// declare declares the new queue if it does not exist, and reports whether it did so.
+func (r *moveRun) declare(ctx context.Context) (bool, error) {
 	if err := r.state.GrantAdministrator(ctx); err != nil {
 		return false, err
 	}
@@ -140,7 +146,7 @@ func (r *run) declare(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	if r.New == nil {
-		return false, fmt.Errorf("%s does not exist. Either add it to the application's files, or name its type "+
+		return false, fmt.Errorf("%s does not exist. Either add it to the definitions files, or specify its type "+
 			"with --type", r.ID(r.To))
 	}
 	if err := r.state.Declare(ctx, []definitions.Item{*r.New}); err != nil {
@@ -150,18 +156,21 @@ func (r *run) declare(ctx context.Context) (bool, error) {
 	return true, r.state.Refresh(ctx)
 }
 
-// removeNewQueue deletes the queue that this run has declared, unless somebody has started to use it.
-func (r *run) removeNewQueue(ctx context.Context) error {
+// removeNewQueue deletes the queue that this run declared, unless it has messages or consumers by now.
+func (r *moveRun) removeNewQueue(ctx context.Context) error {
 	to, err := r.broker.Describe(ctx, r.name(r.To))
-	if err != nil || to.Messages()+to.Consumers > 0 {
+	if err != nil {
 		return err
+	}
+	if to.Messages()+to.Consumers > 0 {
+		return nil
 	}
 	return r.state.Delete(ctx, "queues/"+url.PathEscape(r.VHost)+"/"+url.PathEscape(r.To))
 }
 
-// moveBindings gives the new queue all bindings before the old queue loses any. So every message reaches at
-// least one of the queues, and those that are published in between reach both.
-func (r *run) moveBindings(ctx context.Context) error {
+// moveBindings adds all bindings to the new queue before it removes any from the old queue. Every message
+// therefore reaches at least one of the queues, and messages that are published in between reach both.
+func (r *moveRun) moveBindings(ctx context.Context) error {
 	if err := r.state.Refresh(ctx); err != nil {
 		return err
 	}
@@ -190,17 +199,17 @@ func (r *run) moveBindings(ctx context.Context) error {
 }
 
 func bindingsOf(actual *definitions.Application, queue definitions.ID) []definitions.Item {
-	var found []definitions.Item
+	var bindings []definitions.Item
 	for _, b := range actual.Of(definitions.Binding) {
 		if b.VHost == queue.VHost && b.Text("destination_type") == "queue" && b.Text("destination") == queue.Name {
-			found = append(found, b)
+			bindings = append(bindings, b)
 		}
 	}
-	return found
+	return bindings
 }
 
 // moveMessages moves messages until the old queue has been empty for the quiet period.
-func (r *run) moveMessages(ctx context.Context) error {
+func (r *moveRun) moveMessages(ctx context.Context) error {
 	var deadline time.Time
 	for {
 		from, done, err := r.awaitMessages(ctx)
@@ -214,7 +223,8 @@ func (r *run) moveMessages(ctx context.Context) error {
 		if err := r.transfer(ctx, from); err != nil {
 			return err
 		}
-		if deadline.IsZero() { // The backlog has been moved, however long that took.
+		// The deadline starts only after the backlog has been moved, however long that takes.
+		if deadline.IsZero() {
 			deadline = time.Now().Add(stallTimeout)
 		}
 	}
@@ -222,9 +232,10 @@ func (r *run) moveMessages(ctx context.Context) error {
 
 // awaitMessages waits until the old queue has messages that are ready, or until it has been empty for the
 // quiet period. done is true in the second case.
-func (r *run) awaitMessages(ctx context.Context) (from messages.Queue, done bool, err error) {
-	emptySince, reported := time.Now(), ""
-	look := func(ctx context.Context) (err error) {
+func (r *moveRun) awaitMessages(ctx context.Context) (from messages.Queue, done bool, err error) {
+	emptySince := time.Now()
+	lastReport := ""
+	check := func(ctx context.Context) (err error) {
 		from, err = r.broker.Describe(ctx, r.name(r.From))
 		switch {
 		case errors.Is(err, messages.ErrNoQueue):
@@ -246,28 +257,29 @@ func (r *run) awaitMessages(ctx context.Context) (from messages.Queue, done bool
 	}
 	goal := r.From + " to stay empty"
 	err = wait.Progress(ctx, stallTimeout, time.Second, goal, func(ctx context.Context) error {
-		err := look(ctx)
-		if err != nil && err.Error() != reported {
-			reported = err.Error()
-			r.Progress(fmt.Sprintf("Waiting for %s: %v.", r.From, err))
+		err := check(ctx)
+		if err != nil && err.Error() != lastReport {
+			lastReport = err.Error()
+			r.Progress.Printf("Waiting for %s: %v.", r.From, err)
 		}
 		return err
 	})
 	return from, done, err
 }
 
-// transfer moves the messages that are ready in the old queue. It only starts if all of them fit, because
-// putting messages back into a quorum queue can count against their delivery limit.
-func (r *run) transfer(ctx context.Context, from messages.Queue) error {
+// transfer moves the ready messages of the old queue. It starts only if all of them fit, because requeuing
+// messages in a quorum queue can count against their delivery limit.
+func (r *moveRun) transfer(ctx context.Context, from messages.Queue) error {
 	to, err := r.broker.Describe(ctx, r.name(r.To))
 	if errors.Is(err, messages.ErrNoQueue) {
-		return fmt.Errorf("%s was deleted together with its bindings, so new messages can reach no queue. Declare "+
-			"and bind it again at once; `warren up` does that if it is in the application's files", r.ID(r.To))
+		return fmt.Errorf("%s was deleted together with its bindings, so new messages are not routed to any "+
+			"queue. Declare and bind it again immediately. `warren up` does this if the queue is in the "+
+			"definitions files", r.ID(r.To))
 	}
 	if err != nil {
 		return err
 	}
-	if err := checkRoom(from, to); err != nil {
+	if err := checkCapacity(from, to); err != nil {
 		return err
 	}
 	result, err := messages.Transfer{
@@ -284,12 +296,12 @@ func (r *run) transfer(ctx context.Context, from messages.Queue) error {
 	return nil
 }
 
-// nextSteps says what the operator has to do once the old queue stays empty. inFiles says whether that queue
-// is in the application's files.
+// nextSteps returns the instructions for the operator once the old queue stays empty. inFiles is true if
+// the old queue is in the definitions files.
 func (m Move) nextSteps(inFiles bool) []string {
 	var steps []string
 	if inFiles {
-		steps = append(steps, fmt.Sprintf("Replace %s with %s in the application's files, including the bindings. "+
+		steps = append(steps, fmt.Sprintf("Replace %s with %s in the definitions files, including the bindings. "+
 			"Otherwise `warren up` binds the old queue again.", m.From, m.To))
 	}
 	steps = append(steps,

@@ -9,17 +9,18 @@ import (
 	"warren/topology"
 )
 
-// Successor returns the definition of a queue that takes the place of an old one.
+// Successor returns the definition of a queue that replaces an old queue.
 //
-// The new queue has the given type or, if that is empty, the old queue's type. It inherits the old queue's
-// arguments, except for those in overrides: an override replaces an argument, or removes it if its value is
-// empty. dropped lists the arguments that the new queue can't have: x-expires, and those of other queue
-// types.
+// The new queue has the given type, or the old queue's type if queueType is empty. It inherits the old
+// queue's arguments. An entry in overrides replaces an argument, or removes it if the value is empty. The
+// dropped result lists the arguments that the new queue cannot have, which are x-expires and the arguments
+// of other queue types.
 func Successor(
 	old definitions.Item, name, queueType string, overrides map[string]string, series topology.Series,
 ) (queue definitions.Item, dropped []string) {
 	queueType = cmp.Or(queueType, old.QueueType(), topology.ClassicQueue)
-	inherited, arguments := old.Object("arguments"), map[string]any{}
+	inherited := old.Object("arguments")
+	arguments := map[string]any{}
 	for _, key := range slices.Sorted(maps.Keys(inherited)) {
 		_, overridden := overrides[key]
 		switch {
@@ -41,7 +42,8 @@ func Successor(
 	_, limitOverridden := overrides[limit]
 	becomesQuorum := queueType == topology.QuorumQueue && old.QueueType() != topology.QuorumQueue
 	if becomesQuorum && series.LimitsDeliveries() && !limitOverridden {
-		arguments[limit] = int64(-1) // The old queue never drops a message because it has failed too often.
+		// The old queue had no delivery limit, so disable the default limit of quorum queues.
+		arguments[limit] = int64(-1)
 	}
 	arguments[topology.QueueTypeArgument] = queueType
 	return definitions.NewItem(definitions.Queue, map[string]any{

@@ -23,19 +23,20 @@ import (
 	"warren/internal/wait"
 )
 
-// application is one run of a pattern. Its steps collect their errors instead of returning them, so that a
-// pattern that fails does not hide the results of the others.
+// application is one run of a pattern. Its steps collect their errors instead of returning them, so that
+// one failing pattern does not hide the results of the others.
 type application struct {
 	*pattern
 	ctx   context.Context
 	vhost string
-	// patience is how long the application waits without progress.
-	patience time.Duration
-	// aliases contains queues that stand in for one of the pattern's queues after the command.
+	// idleTimeout is how long the application waits without progress.
+	idleTimeout time.Duration
+	// aliases maps each queue that the command created as a replacement to the pattern's original queue.
 	aliases map[string]string
-	// refused is set if the command has left messages where they were, and has explained why.
+	// refused is true if the command left the messages where they were and explained why.
 	refused bool
-	// published is the number of messages so far. If publishFailed is set, some of them will never arrive.
+	// published is the number of messages published so far. If publishFailed is true, some of them will never
+	// arrive.
 	published     int
 	publishFailed bool
 
@@ -51,7 +52,7 @@ type application struct {
 
 const pollInterval = 250 * time.Millisecond
 
-// check notes an error, and reports whether there was none.
+// check records err if it is not nil, and reports whether the step succeeded.
 func (a *application) check(step string, err error) bool {
 	if err != nil {
 		a.mutex.Lock()
@@ -67,8 +68,8 @@ func (a *application) declare(b broker) {
 		a.check("set the policy", b.request(a.ctx, http.MethodPut, "policies/"+a.vhost+"/"+a.name,
 			map[string]any{"pattern": "^" + regexp.QuoteMeta(a.subject), "definition": a.policy}, nil))
 	}
-	// A node may not know yet about a queue that was just created on another node, and then refuses to bind it.
-	a.check("declare", wait.Within(a.ctx, a.patience, time.Second, "the declarations",
+	// A queue that was just created may not have reached every node yet, in which case binding it fails.
+	a.check("declare", wait.Within(a.ctx, a.idleTimeout, time.Second, "the declarations",
 		func(context.Context) error { return b.withChannel(a.vhost, a.declareOn) }))
 }
 
@@ -98,14 +99,14 @@ func (a *application) declareOn(channel *amqp.Channel) error {
 	return nil
 }
 
-// starting limits how many applications start at once. RabbitMQ gives a client only ten seconds to log in,
-// which a slow machine exceeds if it has to create all queues at the same time.
-var starting = make(chan struct{}, 8)
+// startSlots limits how many applications start at once. RabbitMQ gives a client only ten seconds to log
+// in, which a slow machine exceeds if it has to create all queues at the same time.
+var startSlots = make(chan struct{}, 8)
 
-// start declares the pattern, and publishes the batches that wait in its subject during the command.
+// start declares the pattern, and publishes the messages that wait in its subject queue during the command.
 func (a *application) start(b broker) {
-	starting <- struct{}{}
-	defer func() { <-starting }()
+	startSlots <- struct{}{}
+	defer func() { <-startSlots }()
 	a.declare(b)
 	a.publishBatch(b)
 	if a.secondBatch == beforeCommand {
@@ -135,11 +136,11 @@ func (a *application) publishBatch(b broker) {
 	}
 }
 
-// body returns the body of the nth message. It begins with that number, which identifies the message even if
-// all its properties were altered.
+// body returns the body of the nth message. The body starts with n, which identifies the message even if
+// all of its properties have been altered.
 func body(n, size int) []byte {
 	content := make([]byte, size)
-	_, _ = rand.NewChaCha8([32]byte{byte(n)}).Read(content) // never fails
+	_, _ = rand.NewChaCha8([32]byte{byte(n)}).Read(content) // Read never fails.
 	copy(content, strconv.Itoa(n)+"\n")
 	return content
 }
@@ -149,7 +150,7 @@ func messageNumber(body []byte) string {
 	return string(number)
 }
 
-// record notes that a consumer has received a message.
+// record records that a consumer received a message.
 func (a *application) record(queue, outcome string, body []byte, fields map[string]string) {
 	a.mutex.Lock()
 	defer a.mutex.Unlock()
@@ -157,13 +158,13 @@ func (a *application) record(queue, outcome string, body []byte, fields map[stri
 	fields["body"] = digest(body)
 	// RabbitMQ rounds its clock to milliseconds.
 	if outcome == accepted && time.Until(a.due[number]) > 10*time.Millisecond {
-		fields["arrival"] = "before the delay had run out"
+		fields["arrival"] = "before the delay expired"
 	}
-	a.deliveries = append(a.deliveries, delivery{event{number, a.role(queue), outcome}, fields})
+	a.deliveries = append(a.deliveries, delivery{event{number, a.originalQueue(queue), outcome}, fields})
 }
 
-// role returns the queue of the pattern for which a queue stands.
-func (a *application) role(queue string) string { return cmp.Or(a.aliases[queue], queue) }
+// originalQueue returns the pattern's queue that the given queue replaces, or the queue itself.
+func (a *application) originalQueue(queue string) string { return cmp.Or(a.aliases[queue], queue) }
 
 func (a *application) received() []delivery {
 	a.mutex.Lock()
@@ -181,15 +182,15 @@ func (a *application) consumedQueues() []string {
 // startConsumers connects all consumers to a broker.
 func (a *application) startConsumers(b broker) {
 	for _, queue := range a.consumedQueues() {
-		behave := a.consumers[a.role(queue)]
-		if behave == nil {
-			continue // a delay queue
+		consumerBehavior := a.consumers[a.originalQueue(queue)]
+		if consumerBehavior == nil {
+			continue // Delay queues have no consumer.
 		}
 		consume := a.consume
-		if consume == nil || a.role(queue) != a.work {
+		if consume == nil || a.originalQueue(queue) != a.work {
 			consume = consumeAMQP091
 		}
-		stop, err := consume(a, b, queue, behave)
+		stop, err := consume(a, b, queue, consumerBehavior)
 		if a.check("consume from "+queue, err) {
 			a.stopConsumers = append(a.stopConsumers, stop)
 		}
@@ -204,7 +205,7 @@ func (a *application) disconnectConsumers() {
 	a.stopConsumers = nil
 }
 
-// disconnect stops all clients. Messages that one of them holds return to their queue.
+// disconnect stops all clients. Their unacknowledged messages are requeued.
 func (a *application) disconnect() {
 	a.disconnectConsumers()
 	for _, stop := range a.stopOthers {
@@ -213,8 +214,9 @@ func (a *application) disconnect() {
 	a.stopOthers = nil
 }
 
-// missing returns an error unless the consumers have seen as many events as so many messages cause.
-func (a *application) missing(messages int) error {
+// checkReceived returns an error unless the consumers have recorded all events for the given number of
+// messages.
+func (a *application) checkReceived(messages int) error {
 	events := map[event]bool{}
 	for _, d := range a.received() {
 		events[d.event] = true
@@ -222,14 +224,15 @@ func (a *application) missing(messages int) error {
 	if len(events) >= messages*a.eventsPerMessage {
 		return nil
 	}
-	return wait.At(len(events), fmt.Errorf("%d of %d have arrived", len(events), messages*a.eventsPerMessage))
+	return wait.At(len(events),
+		fmt.Errorf("%d of %d deliveries have arrived", len(events), messages*a.eventsPerMessage))
 }
 
-// await waits until the consumers have received so many messages.
+// await waits until the consumers have received the given number of messages.
 func (a *application) await(messages int) {
-	a.check("consume", wait.Progress(a.ctx, a.patience, pollInterval, "deliveries",
+	a.check("consume", wait.Progress(a.ctx, a.idleTimeout, pollInterval, "deliveries",
 		func(context.Context) error {
-			err := a.missing(messages)
+			err := a.checkReceived(messages)
 			if err != nil && a.publishFailed {
 				return wait.Abort(err)
 			}
@@ -237,17 +240,17 @@ func (a *application) await(messages int) {
 		}))
 }
 
-// finish publishes the second batch unless that was done before, and lets the running consumers receive
-// everything.
+// finish publishes the second batch if it has not been published yet, waits until the running consumers
+// have received everything, and disconnects them.
 func (a *application) finish(b broker) {
 	if a.published == a.batchSize {
 		a.await(a.published)
 		a.publishBatch(b)
 	}
 	a.await(a.published)
-	// Messages that should not be there must be seen too.
+	// Drain every queue, so that unexpected messages are recorded too.
 	for _, queue := range a.consumedQueues() {
-		if !a.isStream() && a.consumers[a.role(queue)] != nil {
+		if !a.isStream() && a.consumers[a.originalQueue(queue)] != nil {
 			a.check("drain", a.awaitLength(b, queue, 0))
 		}
 	}
@@ -256,26 +259,28 @@ func (a *application) finish(b broker) {
 
 func (a *application) isStream() bool { return a.queues[a.subject]["x-queue-type"] == stream }
 
-// awaitLength waits until exactly so many messages are ready in a queue.
+// awaitLength waits until a queue contains exactly the given number of ready messages.
 func (a *application) awaitLength(b broker, queue string, length int) error {
-	return wait.Progress(a.ctx, a.patience, 2*pollInterval, fmt.Sprintf("%d messages in %s", length, queue),
+	return wait.Progress(a.ctx, a.idleTimeout, 2*pollInterval, fmt.Sprintf("%d messages in %s", length, queue),
 		func(context.Context) error {
 			ready, err := b.ready(a.vhost, queue)
 			if err != nil || ready == length {
 				return err
 			}
-			return wait.At(ready, fmt.Errorf("it has %d", ready))
+			return wait.At(ready, fmt.Errorf("the queue has %d ready messages", ready))
 		})
 }
 
-// checkPending fails the pattern if its delay has already run out, because the run would then prove nothing.
-func (a *application) checkPending() {
+// checkDelayPending fails the pattern if its delay has already expired, because the run would then prove
+// nothing.
+func (a *application) checkDelayPending() {
 	if a.delay > 0 && time.Now().After(a.due["0"]) {
 		a.check("the test's delay", fmt.Errorf("%s was too short for this machine", a.delay))
 	}
 }
 
-// hold gets so many messages from a queue, and does not acknowledge them until the application disconnects.
+// hold receives count messages from a queue, and leaves them unacknowledged until the application
+// disconnects.
 func (a *application) hold(b broker, queue string, count int) error {
 	channel, disconnect, err := b.channel(a.vhost)
 	if err != nil {
@@ -293,23 +298,23 @@ func (a *application) hold(b broker, queue string, count int) error {
 	for range count {
 		select {
 		case <-deliveries:
-		case <-time.After(a.patience):
+		case <-time.After(a.idleTimeout):
 			return fmt.Errorf("%s did not deliver %d messages", queue, count)
 		}
 	}
 	return nil
 }
 
-// reject gets so many messages from a queue and rejects them, without recording them.
+// reject fetches count messages from a queue and rejects them, without recording them.
 func (a *application) reject(channel *amqp.Channel, queue string, count int) error {
-	return wait.Progress(a.ctx, a.patience, pollInterval, "messages in "+queue, func(context.Context) error {
+	return wait.Progress(a.ctx, a.idleTimeout, pollInterval, "messages in "+queue, func(context.Context) error {
 		for ; count > 0; count-- {
 			message, found, err := channel.Get(queue, false)
 			if err != nil {
 				return wait.Abort(err)
 			}
 			if !found {
-				return wait.At(count, fmt.Errorf("%d are missing", count))
+				return wait.At(count, fmt.Errorf("%d messages are missing", count))
 			}
 			err = message.Reject(false)
 			if err != nil {
@@ -320,15 +325,15 @@ func (a *application) reject(channel *amqp.Channel, queue string, count int) err
 	})
 }
 
-// isRefusedIn reports whether a command's output names one of the pattern's queues or exchanges together with
-// the reason for which the pattern may be refused.
+// isRefusedIn reports whether a command's output mentions one of the pattern's queues or exchanges together
+// with the pattern's permitted reason for a refusal.
 func (a *application) isRefusedIn(output string) bool {
 	if a.refusal == nil {
 		return false
 	}
-	// The names must not count as an explanation.
+	// The names are removed before matching, because they may contain the expected words themselves.
 	names := regexp.MustCompile(`(^|[^\w-])` + regexp.QuoteMeta(a.name) + `\.[\w.-]+`)
-	// A line that ends with a colon continues in the next one.
+	// A line that ends with a colon continues on the next line.
 	for line := range strings.Lines(strings.ReplaceAll(output, ":\n", ": ")) {
 		if names.MatchString(line) && a.refusal.explanation.MatchString(names.ReplaceAllString(line, " ")) {
 			return true
@@ -337,8 +342,8 @@ func (a *application) isRefusedIn(output string) bool {
 	return false
 }
 
-// noteResult notes how a command that was given only this pattern has ended.
-func (a *application) noteResult(output string, err error) {
+// recordCommandResult records the result of a command that was run for this pattern only.
+func (a *application) recordCommandResult(output string, err error) {
 	if err != nil && a.isRefusedIn(output) {
 		a.refused = true
 		return

@@ -31,19 +31,20 @@ import (
 const (
 	localhost = "127.0.0.1"
 
-	applicationUser, applicationPassword = "shop", "s3cret"
+	applicationUser     = "shop"
+	applicationPassword = "s3cret"
 )
 
 // protocolPlugins are the plugins that the patterns need.
 var protocolPlugins = []string{"rabbitmq_consistent_hash_exchange", "rabbitmq_mqtt", "rabbitmq_stream"}
 
-// broker says how to reach a stack, or the cluster from which a stack migrates.
+// broker contains the connection details of a stack, or of the old cluster in a migration.
 type broker struct {
 	amqpPort, managementPort, mqttPort, streamPort int
 	administrator, password                        string
 	// container is the name of a node's container.
 	container string
-	// isRabbitMQ3 is set if the broker is too old for some patterns.
+	// isRabbitMQ3 is true for RabbitMQ 3.x, which does not support all patterns.
 	isRabbitMQ3 bool
 }
 
@@ -53,7 +54,7 @@ func (b broker) amqpURL(vhost string) string {
 	return fmt.Sprintf("amqp://%s:%s@%s/%s", applicationUser, applicationPassword, address(b.amqpPort), vhost)
 }
 
-// channel opens a channel on a new connection of the application's user.
+// channel opens a connection as the application's user, and a channel on that connection.
 func (b broker) channel(vhost string) (channel *amqp.Channel, disconnect func(), err error) {
 	connection, err := amqp.DialConfig(b.amqpURL(vhost), amqp.Config{Heartbeat: time.Minute})
 	if err != nil {
@@ -66,7 +67,7 @@ func (b broker) channel(vhost string) (channel *amqp.Channel, disconnect func(),
 		return nil, nil, err
 	}
 	return channel, func() {
-		_ = channel.Close() // this waits until the broker has processed the acknowledgements
+		_ = channel.Close() // This waits until the broker has processed the acknowledgements.
 		closeConnection()
 	}, nil
 }
@@ -82,12 +83,12 @@ func (b broker) withChannel(vhost string, use func(*amqp.Channel) error) error {
 
 // ready returns the number of messages that are ready in a queue.
 func (b broker) ready(vhost, queue string) (int, error) {
-	var found amqp.Queue
+	var info amqp.Queue
 	err := b.withChannel(vhost, func(channel *amqp.Channel) (err error) {
-		found, err = channel.QueueDeclarePassive(queue, true, false, false, false, nil)
+		info, err = channel.QueueDeclarePassive(queue, true, false, false, false, nil)
 		return err
 	})
-	return found.Messages, err
+	return info.Messages, err
 }
 
 // request calls the management API. It decodes the response into result, unless that is nil.
@@ -107,7 +108,7 @@ func (b broker) request(ctx context.Context, method, path string, body, result a
 	}
 	request.SetBasicAuth(b.administrator, b.password)
 	request.Header.Set("Content-Type", "application/json")
-	request.Close = true // nodes restart during the tests
+	request.Close = true // Do not reuse connections, because nodes restart during the tests.
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return err
@@ -133,7 +134,7 @@ func (b broker) addApplicationUser(t *testing.T) {
 		map[string]any{"password": applicationPassword, "tags": ""}, nil))
 }
 
-// addVHost creates a virtual host in which the application's user may do everything.
+// addVHost creates a virtual host in which the application's user has full permissions.
 func (b broker) addVHost(t *testing.T, vhost string) {
 	t.Helper()
 	require.NoError(t, b.request(t.Context(), http.MethodPut, "vhosts/"+vhost, map[string]any{}, nil))
@@ -141,7 +142,7 @@ func (b broker) addVHost(t *testing.T, vhost string) {
 		map[string]any{"configure": ".*", "write": ".*", "read": ".*"}, nil))
 }
 
-// docker runs the Docker command line, and returns its output.
+// docker runs the docker command and returns its output.
 func docker(t *testing.T, args ...string) string {
 	t.Helper()
 	output, err := exec.Command("docker", args...).CombinedOutput()
@@ -149,13 +150,13 @@ func docker(t *testing.T, args ...string) string {
 	return strings.TrimSpace(string(output))
 }
 
-// stack is a running stack in a project that `warren init` has written.
+// stack is a running stack in a project that was created with `warren init`.
 type stack struct {
 	broker
 	livestack.Workstation
 	name    string
 	outputs topology.Outputs
-	// delay is long enough to outlast the start of any command on this machine.
+	// delay is a message delay that is longer than any command takes to start on this machine.
 	delay time.Duration
 }
 
@@ -178,10 +179,11 @@ func newStack(t *testing.T) *stack {
 	content = bytes.Replace(content, []byte("warren:nodes: 3"), []byte(strings.Join(settings, "\n  ")), 1)
 	require.NoError(t, os.WriteFile(file, content, 0o600))
 
-	// Like most commands, a deployment spends its time booting nodes, so it measures the machine's speed.
-	began := time.Now()
+	// Like most commands, a deployment spends its time booting nodes, so its duration is a good measure of the
+	// machine's speed.
+	startedAt := time.Now()
 	s.mustRun(t, "up")
-	s.delay = max(30*time.Second, time.Since(began)*3/2).Round(time.Second)
+	s.delay = max(30*time.Second, time.Since(startedAt)*3/2).Round(time.Second)
 	t.Logf("Messages are delayed by %s.", s.delay)
 
 	require.NoError(t, json.Unmarshal([]byte(s.mustRun(t, "output", "--json")), &s.outputs))
@@ -195,17 +197,19 @@ func newStack(t *testing.T) *stack {
 	return s
 }
 
-// run runs warren in the project, and returns everything that it printed. The error includes that too.
+// run runs warren in the project directory and returns its combined output.
 func (s *stack) run(t *testing.T, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	command := exec.CommandContext(ctx, filepath.Join(s.Bin, "warren"), args...)
-	command.Dir, command.Env, command.WaitDelay = s.Dir, s.Env, time.Minute
-	began := time.Now()
+	command.Dir = s.Dir
+	command.Env = s.Env
+	command.WaitDelay = time.Minute
+	startedAt := time.Now()
 	output, err := command.CombinedOutput()
 	line := "warren " + strings.Join(args, " ")
-	if args[0] != "output" { // which prints passwords
-		t.Logf("%s (%.0f s, %s)\n%s", line, time.Since(began).Seconds(), command.ProcessState, output)
+	if args[0] != "output" { // `warren output` prints passwords.
+		t.Logf("%s (%.0f s, %s)\n%s", line, time.Since(startedAt).Seconds(), command.ProcessState, output)
 	}
 	if err != nil {
 		return string(output), fmt.Errorf("%s: %w", line, err)
@@ -237,8 +241,8 @@ func (s *stack) destroy(t *testing.T) {
 	s.Dir = t.TempDir()
 }
 
-// archive returns the arguments of a command that writes or reads the stack's archive.
-func (s *stack) archive(command string, flags ...string) []string {
+// archiveArgs returns the arguments for a command that writes or reads the stack's backup archive.
+func (s *stack) archiveArgs(command string, flags ...string) []string {
 	return append([]string{command, filepath.Join(s.Home, "archive"), "--key", filepath.Join(s.Home, "key")},
 		flags...)
 }
@@ -277,8 +281,8 @@ func newOldCluster(t *testing.T, s *stack, series string) oldCluster {
 		docker(t, "cp", file, old.container+":/etc/rabbitmq/"+name)
 	}
 	docker(t, "start", old.container)
-	for inside, published := range ports {
-		_, port, err := net.SplitHostPort(docker(t, "port", old.container, inside))
+	for containerPort, published := range ports {
+		_, port, err := net.SplitHostPort(docker(t, "port", old.container, containerPort))
 		require.NoError(t, err)
 		*published, err = strconv.Atoi(port)
 		require.NoError(t, err)
@@ -301,7 +305,8 @@ func (old oldCluster) migrate(t *testing.T, args ...string) (string, error) {
 		"--amqp", "amqp://"+old.container+":5672")...)
 }
 
-// migrateEventually repeats a step that depends on the statistics of both clusters, which are seconds old.
+// migrateEventually retries a step until it succeeds. It is for steps that depend on the statistics of both
+// clusters, which lag by several seconds.
 func (old oldCluster) migrateEventually(t *testing.T, args ...string) error {
 	return wait.Until(withTimeout(t, 3*old.stack.delay), 5*time.Second, "migrate "+args[0],
 		func(context.Context) error {

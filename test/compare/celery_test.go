@@ -24,7 +24,7 @@ import (
 // celeryTasks is the number of tasks that each application sends.
 const celeryTasks = 30
 
-// TestCelery requires that every task of a real Celery application runs, although a command has moved it
+// TestCelery checks that every task of a real Celery application runs, even though a command moved the task
 // while its countdown was pending.
 func TestCelery(t *testing.T) {
 	s := newStack(t)
@@ -40,37 +40,37 @@ func TestCelery(t *testing.T) {
 		for _, app := range apps {
 			app.startWorker(t, s.broker)
 		}
-		require.NoError(t, wait.Progress(t.Context(), 2*s.patience(), 15*time.Second, "the tasks",
+		require.NoError(t, wait.Progress(t.Context(), 2*s.idleTimeout(), 15*time.Second, "the tasks",
 			func(context.Context) error {
 				// This links the queues whose consumers have moved.
 				_, err := old.migrate(t, "start")
 				if err != nil {
 					return wait.Abort(err)
 				}
-				return missingTasks(t, apps)
+				return checkTasksCompleted(t, apps)
 			}))
 		assert.NoError(t, old.migrateEventually(t, "finish"))
 	})
 
 	t.Run("restore", func(t *testing.T) {
 		apps := startCelery(t, s, s.broker, "restore")
-		due := time.Now().Add(s.patience())
-		s.mustRun(t, s.archive("backup", "--yes")...)
+		due := time.Now().Add(s.idleTimeout())
+		s.mustRun(t, s.archiveArgs("backup", "--yes")...)
 		for _, app := range apps {
 			app.stopWorkerEarly(t)
 		}
 		s.destroy(t)
 		require.NoError(t, wait.Sleep(t.Context(), time.Until(due)))
-		s.mustRun(t, s.archive("restore")...)
+		s.mustRun(t, s.archiveArgs("restore")...)
 		for _, app := range apps {
 			app.startWorker(t, s.broker)
 		}
-		require.NoError(t, wait.Progress(t.Context(), s.patience(), 2*time.Second, "the tasks",
-			func(context.Context) error { return missingTasks(t, apps) }))
+		require.NoError(t, wait.Progress(t.Context(), s.idleTimeout(), 2*time.Second, "the tasks",
+			func(context.Context) error { return checkTasksCompleted(t, apps) }))
 	})
 }
 
-// celery is testdata/celery_app.py, which runs in containers in the stack's network.
+// celery runs testdata/celery_app.py in containers on the stack's network.
 type celery struct {
 	stack            *stack
 	vhost, queueType string
@@ -88,12 +88,12 @@ func startCelery(t *testing.T, s *stack, b broker, name string) []*celery {
 		apps = append(apps, app)
 	}
 	for _, app := range apps {
-		app.run(t, b, "--rm", "send", strconv.Itoa(celeryTasks), fmt.Sprint(int(s.patience().Seconds())))
+		app.run(t, b, "--rm", "send", strconv.Itoa(celeryTasks), fmt.Sprint(int(s.idleTimeout().Seconds())))
 	}
 	return apps
 }
 
-// run runs the application with a flag for `docker run`, and returns what that prints.
+// run runs the application with an additional flag for `docker run`, and returns the output.
 func (c *celery) run(t *testing.T, b broker, flag string, args ...string) string {
 	program, err := os.ReadFile("testdata/celery_app.py")
 	require.NoError(t, err)
@@ -110,14 +110,14 @@ func (c *celery) startWorker(t *testing.T, b broker) {
 	livestack.CleanUp(t, func() {
 		if t.Failed() {
 			log, _ := exec.Command("docker", "logs", "--tail", "40", worker).CombinedOutput()
-			t.Logf("The end of the log of a worker in %s:\n%s", c.vhost, log)
+			t.Logf("Last log lines of the worker in vhost %s:\n%s", c.vhost, log)
 		}
 		assert.NoError(t, exec.Command("docker", "rm", "--force", worker).Run())
 	})
-	require.NoError(t, wait.Within(t.Context(), c.stack.patience(), time.Second, "the worker",
+	require.NoError(t, wait.Within(t.Context(), c.stack.idleTimeout(), time.Second, "the worker",
 		func(context.Context) error {
 			if !strings.Contains(docker(t, "logs", worker), " ready.") {
-				return errors.New("it is not ready")
+				return errors.New("the worker is not ready")
 			}
 			return nil
 		}))
@@ -126,11 +126,11 @@ func (c *celery) startWorker(t *testing.T, b broker) {
 // stopWorkerEarly stops the worker, which must not have run any task yet.
 func (c *celery) stopWorkerEarly(t *testing.T) {
 	docker(t, "stop", c.worker)
-	require.Empty(t, c.done(t), "the countdown was too short for this machine")
+	require.Empty(t, c.completedTasks(t), "the countdown was too short for this machine")
 }
 
-// done returns the numbers of the tasks that the current worker has completed.
-func (c *celery) done(t *testing.T) map[string]bool {
+// completedTasks returns the numbers of the tasks that the current worker has completed.
+func (c *celery) completedTasks(t *testing.T) map[string]bool {
 	numbers := map[string]bool{}
 	log := docker(t, "logs", c.worker)
 	for _, match := range regexp.MustCompile(`done (\d+)`).FindAllStringSubmatch(log, -1) {
@@ -139,15 +139,15 @@ func (c *celery) done(t *testing.T) map[string]bool {
 	return numbers
 }
 
-// missingTasks returns an error unless all tasks have been completed.
-func missingTasks(t *testing.T, apps []*celery) error {
+// checkTasksCompleted returns an error unless all tasks have been completed.
+func checkTasksCompleted(t *testing.T, apps []*celery) error {
 	var errs []error
 	total := 0
 	for _, app := range apps {
-		done := len(app.done(t))
+		done := len(app.completedTasks(t))
 		total += done
 		if done < celeryTasks {
-			errs = append(errs, fmt.Errorf("%s has run %d of %d", app.vhost, done, celeryTasks))
+			errs = append(errs, fmt.Errorf("%s has run %d of %d tasks", app.vhost, done, celeryTasks))
 		}
 	}
 	return wait.At(total, errors.Join(errs...))

@@ -29,12 +29,14 @@ import (
 type publishFunc func(a *application, b broker, numbers []int) error
 
 // consumeFunc starts a consumer that records what it receives until stop is called.
-type consumeFunc func(a *application, b broker, queue string, behave behavior) (stop func(), err error)
+type consumeFunc func(a *application, b broker, queue string, consumerBehavior behavior) (stop func(),
+	err error)
 
-// behavior decides what a consumer does with a message. seenBefore is set if it has had the message already.
+// behavior decides what a consumer does with a message. seenBefore is true if the consumer has received the
+// message before.
 type behavior func(message amqp.Delivery, seenBefore bool) (outcome string)
 
-// What a consumer can do with a message.
+// These are the possible outcomes of a delivery.
 const (
 	accepted = "accepted"
 	rejected = "rejected"
@@ -53,7 +55,8 @@ func requeueOnce(_ amqp.Delivery, seenBefore bool) string {
 	return requeued
 }
 
-// rejectUntilRetried accepts a message once its x-death says that it was rejected and has waited for a retry.
+// rejectUntilRetried rejects a message until its x-death header shows that it has been rejected and has
+// waited for a retry.
 func rejectUntilRetried(message amqp.Delivery, _ bool) string {
 	reasons := map[any]bool{}
 	deaths, _ := message.Headers["x-death"].([]any)
@@ -67,14 +70,14 @@ func rejectUntilRetried(message amqp.Delivery, _ bool) string {
 	return rejected
 }
 
-// created is the timestamp of all messages.
-var created = time.Date(2020, time.February, 3, 4, 5, 6, 0, time.UTC)
+// messageTimestamp is the timestamp property of all messages.
+var messageTimestamp = time.Date(2020, time.February, 3, 4, 5, 6, 0, time.UTC)
 
 func digest(body []byte) string {
 	return fmt.Sprintf("%d bytes with the SHA-256 %x", len(body), sha256.Sum256(body))
 }
 
-// format returns a value with its type. It follows pointers and looks into tables and arrays.
+// format formats a value together with its type. It follows pointers and descends into tables and arrays.
 func format(value any) string {
 	switch value := value.(type) {
 	case time.Time:
@@ -103,7 +106,7 @@ func format(value any) string {
 	}
 }
 
-// addStruct adds the fields of a struct that are not zero.
+// addStruct adds the exported, non-zero fields of a struct to fields.
 func addStruct(fields map[string]string, properties any) {
 	v := reflect.Indirect(reflect.ValueOf(properties))
 	if !v.IsValid() {
@@ -116,7 +119,7 @@ func addStruct(fields map[string]string, properties any) {
 	}
 }
 
-// addMap adds the entries of a map, with a prefix before their keys.
+// addMap adds the entries of a map to fields, with a prefix in front of each key.
 func addMap[Map ~map[Key]any, Key comparable](fields map[string]string, prefix string, entries Map) {
 	for key, value := range entries {
 		fields[fmt.Sprint(prefix, " ", key)] = format(value)
@@ -129,7 +132,8 @@ const directReplyQueue = "amq.rabbitmq.reply-to"
 
 // describe returns the fields of an AMQP 0-9-1 message, except for its body.
 func describe(message amqp.Delivery) map[string]string {
-	// The address for a direct reply is different for each channel. The reply shows whether it still works.
+	// A direct reply-to address is different for each channel, so only its prefix is compared. The arrival of
+	// the reply shows whether the address still works.
 	withoutChannel := func(address string) string {
 		if strings.HasPrefix(address, directReplyQueue) {
 			return directReplyQueue
@@ -151,7 +155,7 @@ func publishAMQP091(a *application, b broker, numbers []int) error {
 	return b.withChannel(a.vhost, func(channel *amqp.Channel) error { return a.send(channel, numbers, "") })
 }
 
-// send publishes messages that have every property, and headers of many types.
+// send publishes messages that have every property set, and headers of many types.
 func (a *application) send(channel *amqp.Channel, numbers []int, replyTo string) error {
 	err := channel.Confirm(false)
 	if err != nil {
@@ -162,11 +166,11 @@ func (a *application) send(channel *amqp.Channel, numbers []int, replyTo string)
 		message := amqp.Publishing{
 			Body: body(n, bodySize), DeliveryMode: amqp.Persistent, ContentType: "application/octet-stream",
 			ContentEncoding: "identity", Priority: 2, MessageId: fmt.Sprint("message-", n), ReplyTo: replyTo,
-			CorrelationId: fmt.Sprint("call-", n), Timestamp: created, Type: "UserCreated", AppId: "shop",
+			CorrelationId: fmt.Sprint("call-", n), Timestamp: messageTimestamp, Type: "UserCreated", AppId: "shop",
 			UserId: applicationUser,
 			Headers: amqp.Table{
 				"tenant": "acme", "attempt": int32(n), "small": int16(-3), "urgent": true, "ratio": 0.25,
-				"since": created, "nothing": nil, "raw": []byte{0, 255}, "x-trace": "abc",
+				"since": messageTimestamp, "nothing": nil, "raw": []byte{0, 255}, "x-trace": "abc",
 				"price": amqp.Decimal{Scale: 2, Value: 1999}, "nested": amqp.Table{"ids": []any{int64(1), "two"}},
 			},
 		}
@@ -184,7 +188,7 @@ func (a *application) send(channel *amqp.Channel, numbers []int, replyTo string)
 	return nil
 }
 
-// publishAndAwaitReplies stays connected, and records the direct replies to its messages.
+// publishAndAwaitReplies publishes requests, and stays connected to record the direct replies.
 func publishAndAwaitReplies(a *application, b broker, numbers []int) error {
 	channel, disconnect, err := b.channel(a.vhost)
 	if err != nil {
@@ -204,11 +208,13 @@ func publishAndAwaitReplies(a *application, b broker, numbers []int) error {
 }
 
 // handler returns a function that records a message and settles it according to a behavior.
-func (a *application) handler(channel *amqp.Channel, queue string, behave behavior) func(amqp.Delivery) {
+func (a *application) handler(
+	channel *amqp.Channel, queue string, consumerBehavior behavior,
+) func(amqp.Delivery) {
 	seen := map[string]bool{}
 	return func(message amqp.Delivery) {
 		number := messageNumber(message.Body)
-		outcome := behave(message, seen[number])
+		outcome := consumerBehavior(message, seen[number])
 		seen[number] = true
 		if outcome == answered {
 			a.check("reply", channel.Publish("", message.ReplyTo, false, false,
@@ -237,7 +243,7 @@ func inBackground(ctx context.Context, work func(context.Context)) (stop func())
 	}
 }
 
-func consumeAMQP091(a *application, b broker, queue string, behave behavior) (func(), error) {
+func consumeAMQP091(a *application, b broker, queue string, consumerBehavior behavior) (func(), error) {
 	channel, disconnect, err := b.channel(a.vhost)
 	if err != nil {
 		return nil, err
@@ -248,10 +254,10 @@ func consumeAMQP091(a *application, b broker, queue string, behave behavior) (fu
 		disconnect()
 		return nil, err
 	}
-	handle := a.handler(channel, queue, behave)
+	handle := a.handler(channel, queue, consumerBehavior)
 	return inBackground(a.ctx, func(ctx context.Context) {
 		defer disconnect()
-		// After a cancellation, the loop still gets the messages that were on their way.
+		// After the consumer is canceled, the loop still receives the messages that were in flight.
 		context.AfterFunc(ctx, func() { _ = channel.Cancel(tag, false) })
 		for message := range deliveries {
 			handle(message)
@@ -259,12 +265,12 @@ func consumeAMQP091(a *application, b broker, queue string, behave behavior) (fu
 	}), nil
 }
 
-func consumeByPolling(a *application, b broker, queue string, behave behavior) (func(), error) {
+func consumeByPolling(a *application, b broker, queue string, consumerBehavior behavior) (func(), error) {
 	channel, disconnect, err := b.channel(a.vhost)
 	if err != nil {
 		return nil, err
 	}
-	handle := a.handler(channel, queue, behave)
+	handle := a.handler(channel, queue, consumerBehavior)
 	return inBackground(a.ctx, func(ctx context.Context) {
 		defer disconnect()
 		for wait.Sleep(ctx, pollInterval) == nil {
@@ -306,18 +312,25 @@ func consumeWithPika(a *application, b broker, queue string, _ behavior) (func()
 		var stderr strings.Builder
 		command.Stderr = &stderr
 		stdout, err := command.StdoutPipe()
-		if !a.check("pika", err) || !a.check("pika", command.Start()) {
+		if !a.check("pika", err) {
 			return
 		}
-		for lines := bufio.NewScanner(stdout); lines.Scan(); {
+		err = command.Start()
+		if !a.check("pika", err) {
+			return
+		}
+
+		lines := bufio.NewScanner(stdout)
+		for lines.Scan() {
 			var fields map[string]string
-			if a.check("pika", json.Unmarshal(lines.Bytes(), &fields)) {
+			err := json.Unmarshal(lines.Bytes(), &fields)
+			if a.check("pika", err) {
 				a.record(queue, accepted, []byte(fields["body"]), fields)
 			}
 		}
 		err = command.Wait()
 		if ctx.Err() == nil {
-			a.check("pika", fmt.Errorf("it exited: %w: %s", err, &stderr))
+			a.check("pika", fmt.Errorf("the consumer exited: %w: %s", err, &stderr))
 		}
 	}), nil
 }
@@ -355,7 +368,7 @@ func publishAMQP10(a *application, b broker, numbers []int) error {
 			Annotations: amqp10.Annotations{"x-opt-partition": int32(7)},
 			Properties: &amqp10.MessageProperties{
 				MessageID: uint64(n), CorrelationID: amqp10.UUID{1, 2, 3}, Subject: new("temperature"),
-				GroupID: new("sensors"), GroupSequence: new(uint32(n)), CreationTime: &created,
+				GroupID: new("sensors"), GroupSequence: new(uint32(n)), CreationTime: &messageTimestamp,
 			},
 			ApplicationProperties: map[string]any{"tenant": "acme", "reading": uint64(21)},
 			Data:                  [][]byte{body(n, bodySize)},
@@ -386,7 +399,7 @@ func consumeAMQP10(a *application, b broker, queue string, _ behavior) (func(), 
 			}
 			fields := map[string]string{}
 			if message.Header != nil {
-				// The rest of the header is RabbitMQ's count of deliveries.
+				// The other header fields contain RabbitMQ's delivery count, which may differ.
 				addStruct(fields, amqp10.MessageHeader{
 					Durable: message.Header.Durable, Priority: message.Header.Priority, TTL: message.Header.TTL,
 				})
@@ -460,7 +473,7 @@ func publishToStream(a *application, b broker, numbers []int) error {
 		if err != nil {
 			return err
 		}
-		statuses := <-confirmations // the client reports a timeout as a status
+		statuses := <-confirmations // The client reports a timeout as a status too.
 		if len(statuses) != 1 || !statuses[0].IsConfirmed() {
 			return fmt.Errorf("message %d was not confirmed", n)
 		}

@@ -14,7 +14,8 @@ type delivery struct {
 	Fields map[string]string
 }
 
-// event says which message arrived in which queue, and what the consumer did with it.
+// event identifies a delivery by the message, the queue that it came from, and what the consumer did with
+// it.
 type event struct {
 	Message, Queue, Outcome string
 }
@@ -35,15 +36,16 @@ var permittedDifferences = []string{
 	"header x-exchange", "header x-opt-deaths",
 }
 
-// The possible results of a comparison.
+// These are the possible results of a comparison.
 const (
 	same    = "same"
 	lost    = "lost"
 	altered = "altered"
 )
 
-// compare returns whether the consumers of two runs received the same, and describes each difference. The
-// order of deliveries and duplicates make no difference, but every duplicate must be unaltered.
+// compare compares the deliveries of two runs. It returns same, lost or altered, and a description of each
+// difference. The order of deliveries is ignored and duplicates are allowed, but every duplicate must be
+// unaltered.
 func compare(undisturbed, disturbed []delivery) (result string, differences []string) {
 	result = same
 	expected := map[event]delivery{}
@@ -72,7 +74,8 @@ func compare(undisturbed, disturbed []delivery) (result string, differences []st
 	return result, slices.Compact(differences)
 }
 
-// changedFields describes the differences between two deliveries of a message that are not permitted.
+// changedFields describes the differences between two deliveries of a message, except for the permitted
+// ones.
 func changedFields(want, got map[string]string) []string {
 	var changes []string
 	for name, wanted := range want {

@@ -9,8 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// sample returns the deliveries of two messages. The second one is rejected and then dead-lettered.
-func sample() []delivery {
+// sampleDeliveries returns the deliveries of two messages. The second message is rejected and then
+// dead-lettered.
+func sampleDeliveries() []delivery {
 	var deliveries []delivery
 	for _, e := range []event{{"1", "work", "accepted"}, {"2", "work", "rejected"}, {"2", "dead", "accepted"}} {
 		deliveries = append(deliveries, delivery{e, map[string]string{
@@ -33,34 +34,35 @@ func TestCompare(t *testing.T) {
 		disturb            func([]delivery) []delivery
 		result, difference string
 	}{
-		{"another order", func(d []delivery) []delivery { return []delivery{d[2], d[0], d[1]} }, same, ""},
+		{"different order", func(d []delivery) []delivery { return []delivery{d[2], d[0], d[1]} }, same, ""},
 		{"duplicates", func(d []delivery) []delivery { return append(d, d...) }, same, ""},
-		{"another exchange", set("exchange", ""), same, ""},
-		{"a header of the broker", set("header x-delivery-count", "1"), same, ""},
+		{"different exchange", set("exchange", ""), same, ""},
+		{"a header set by the broker", set("header x-delivery-count", "1"), same, ""},
 		{"nothing arrives", func([]delivery) []delivery { return nil }, lost, "message 1"},
-		{"a dead letter vanishes", func(d []delivery) []delivery { return d[:2] }, lost,
+		{"a dead-lettered message is lost", func(d []delivery) []delivery { return d[:2] }, lost,
 			"message 2 (accepted in dead) is missing"},
-		{"another queue", func(d []delivery) []delivery {
+		{"different queue", func(d []delivery) []delivery {
 			d[0].Queue = "dead"
 			return d
 		}, lost, "message 1 (accepted in dead) is unexpected"},
 		{"an additional queue", func(d []delivery) []delivery {
 			return append(d, delivery{event{"1", "audit", "accepted"}, d[0].Fields})
 		}, altered, "message 1 (accepted in audit) is unexpected"},
-		{"another routing key", set("routing key", "work"), altered, "routing key is work instead of user.created"},
-		{"another body", set("body", "ab"), altered, "body is ab"},
-		{"another type", set("header x-tenant", "int64(7)"), altered, "header x-tenant is int64(7)"},
+		{"different routing key", set("routing key", "work"), altered,
+			"routing key is work instead of user.created"},
+		{"different body", set("body", "ab"), altered, "body is ab"},
+		{"different type", set("header x-tenant", "int64(7)"), altered, "header x-tenant is int64(7)"},
 		{"an additional header", set("header x-shovelled", "yes"), altered, "header x-shovelled was added"},
 		{"a missing property", func(d []delivery) []delivery {
 			delete(d[0].Fields, "priority")
 			return d
 		}, altered, "priority was removed"},
 		{"an altered duplicate", func(d []delivery) []delivery {
-			return append(set("routing key", "work")(d), sample()...)
+			return append(set("routing key", "work")(d), sampleDeliveries()...)
 		}, altered, "routing key is work"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			result, differences := compare(sample(), test.disturb(sample()))
+			result, differences := compare(sampleDeliveries(), test.disturb(sampleDeliveries()))
 			assert.Equal(t, test.result, result)
 			assert.Equal(t, test.result == same, len(differences) == 0, "%q", differences)
 			assert.Contains(t, strings.Join(differences, "\n"), test.difference)
@@ -91,7 +93,8 @@ func TestDocumentation(t *testing.T) {
 	page, err := os.ReadFile(docsPath)
 	require.NoError(t, err)
 	for _, field := range permittedDifferences {
-		assert.Contains(t, string(page), strings.TrimPrefix(field, "header "), "a permitted difference")
+		assert.Contains(t, string(page), strings.TrimPrefix(field, "header "),
+			"the page must list every permitted difference")
 	}
 	documented, err := parseTable(string(page))
 	require.NoError(t, err)

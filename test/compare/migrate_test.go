@@ -17,7 +17,7 @@ import (
 	"warren/internal/wait"
 )
 
-// TestMigration covers a migration from RabbitMQ 3.10, and the way back.
+// TestMigration covers a migration from RabbitMQ 3.10, and an aborted migration.
 func TestMigration(t *testing.T) {
 	testMigration(t, newStack(t), "3.10")
 }
@@ -30,7 +30,7 @@ func TestMigrationFromRabbitMQ4(t *testing.T) {
 func testMigration(t *testing.T, s *stack, series string) {
 	old := newOldCluster(t, s, series)
 	expected := s.runUndisturbed(t, old.broker)
-	// A migration covers all virtual hosts, so the two cannot run at the same time.
+	// A migration covers all virtual hosts, so the two subtests cannot run at the same time.
 	for _, test := range []struct {
 		name, column string
 		play         func(*testing.T, oldCluster, run)
@@ -42,13 +42,13 @@ func testMigration(t *testing.T, s *stack, series string) {
 			r := s.newDisturbedRun(t, old.broker, test.name)
 			defer func() {
 				if t.Failed() {
-					_, _ = old.migrate(t, "finish", "--force") // there may be no migration to finish
+					_, _ = old.migrate(t, "finish", "--force") // This fails if no migration is in progress.
 				}
 				r.deleteVHosts(t, s.broker)
 				r.deleteVHosts(t, old.broker)
 			}()
 			test.play(t, old, r)
-			r.judge(t, test.column, expected)
+			r.verify(t, test.column, expected)
 		})
 	}
 }
@@ -61,7 +61,7 @@ func migrate(t *testing.T, old oldCluster, r run) {
 	r.where(func(a *application) bool { return !a.polls && a.published == 0 }).start(old.broker)
 	r.where(func(a *application) bool { return a.retriesLater }).each((*application).disconnect)
 
-	r.each((*application).checkPending)
+	r.each((*application).checkDelayPending)
 	output, err := old.migrate(t, "start")
 	if err != nil {
 		// The applications that were refused stay on the old cluster, where their messages must still be.
@@ -80,7 +80,7 @@ func migrate(t *testing.T, old oldCluster, r run) {
 
 	r.each(func(a *application) {
 		if a.polls {
-			// The consumer that still polls the old cluster must keep getting that cluster's messages.
+			// A consumer that still polls the old cluster must keep receiving that cluster's messages.
 			a.publishBatch(old.broker)
 			a.await(a.published)
 			a.disconnect()
@@ -89,13 +89,13 @@ func migrate(t *testing.T, old oldCluster, r run) {
 		a.startConsumers(s.broker)
 	})
 
-	// Queues are linked once their consumers have moved. For some, the command explains why they are not.
+	// Queues are linked once their consumers have moved. If a queue is not linked, the command explains why.
 	output = ""
 	isWaiting := func(a *application) bool {
-		// A full queue is no reason to stay, because its consumer is making room.
-		return a.missing(a.published) != nil && (a.secondBatch == intoDestination || !a.isRefusedIn(output))
+		// A full destination is only a temporary obstacle, because its consumer is emptying it.
+		return a.checkReceived(a.published) != nil && (a.secondBatch == intoDestination || !a.isRefusedIn(output))
 	}
-	assert.NoError(t, wait.Progress(t.Context(), s.patience(), 10*time.Second, "the messages",
+	assert.NoError(t, wait.Progress(t.Context(), s.idleTimeout(), 10*time.Second, "the messages",
 		func(context.Context) error {
 			if len(r.where(isWaiting)) == 0 {
 				return nil
@@ -109,33 +109,33 @@ func migrate(t *testing.T, old oldCluster, r run) {
 		}))
 
 	r.each(func(a *application) {
-		if a.missing(a.published) == nil {
+		if a.checkReceived(a.published) == nil {
 			a.finish(s.broker)
 			return
 		}
 		if isWaiting(a) {
 			a.check("migrate", errors.New("not all messages reached the stack"))
-			a.patience = 5 * time.Second // it has waited long enough
+			a.idleTimeout = 5 * time.Second // The full timeout has already passed once.
 		}
 		a.refused = a.isRefusedIn(output)
 		a.disconnectConsumers()
 		a.startConsumers(old.broker)
 		a.finish(old.broker)
 	})
-	finish := []string{"finish"}
+	finishArgs := []string{"finish"}
 	for _, a := range r.where((*application).isStream) {
-		finish = append(finish, "--leave", a.subject)
+		finishArgs = append(finishArgs, "--leave", a.subject)
 	}
-	assert.NoError(t, old.migrateEventually(t, finish...))
+	assert.NoError(t, old.migrateEventually(t, finishArgs...))
 }
 
-// abort moves the producers to the stack, and then goes back to the old cluster.
+// abort moves the producers to the stack, and then aborts the migration.
 func abort(t *testing.T, old oldCluster, r run) {
 	s := old.stack
 	fillDestinations(t, old, r)
 	r.where(func(a *application) bool { return a.published == 0 }).each(func(a *application) {
 		a.declare(old.broker)
-		// What the migration would refuse to move is only published in the stack.
+		// Messages that the migration would refuse to move are published only in the stack.
 		if !a.usesOtherProtocol {
 			a.publishBatch(old.broker)
 		}
@@ -148,7 +148,7 @@ func abort(t *testing.T, old oldCluster, r run) {
 	awaitFirstMessages(t, old, r)
 	r.where(func(a *application) bool { return a.secondBatch == beforeCommand }).each(func(a *application) {
 		if a.queues[a.subject]["x-expires"] != nil {
-			a.declare(s.broker) // such applications renew their queue whenever they publish
+			a.declare(s.broker) // Such applications redeclare their queue whenever they publish.
 		}
 		for a.published < 2*a.batchSize {
 			a.publishBatch(s.broker)
@@ -156,9 +156,9 @@ func abort(t *testing.T, old oldCluster, r run) {
 		a.disconnect()
 	})
 
-	// After each refusal, the applications that it names consume their messages where they are.
+	// After each refusal, the affected applications consume their messages in the cluster that contains them.
 	args := []string{"abort"}
-	assert.NoError(t, wait.Progress(t.Context(), s.patience()+s.delay, 5*time.Second, "the abort",
+	assert.NoError(t, wait.Progress(t.Context(), s.idleTimeout()+s.delay, 5*time.Second, "the abort",
 		func(context.Context) error {
 			output, err := old.migrate(t, args...)
 			if err == nil {
@@ -169,15 +169,15 @@ func abort(t *testing.T, old oldCluster, r run) {
 				a.refused = true
 				a.startConsumers(old.broker)
 				if a.secondBatch == intoDestination {
-					a.await(a.batchSize) // that makes room for the messages in the stack
+					a.await(a.batchSize) // This makes room for the messages that are in the stack.
 				} else {
 					a.startConsumers(s.broker)
 					a.await(a.published)
 				}
 				a.disconnect()
 			})
-			// Consuming does not end these two refusals. A stream keeps the messages that were read, and the
-			// messages of a queue with an x-delivery-limit cannot be examined without using up deliveries.
+			// Consuming does not resolve these two refusals. A stream keeps messages after they have been read, and
+			// the messages in a queue with an x-delivery-limit cannot be examined without using up deliveries.
 			if len(refused.where((*application).isStream)) > 0 || strings.Contains(output, "could not be checked") {
 				args = []string{"abort", "--accept-changes"}
 			}
@@ -189,8 +189,8 @@ func abort(t *testing.T, old oldCluster, r run) {
 	})
 }
 
-// fillDestinations starts the applications with a length limit. Some of their producers have moved too early,
-// so their queues are full in both clusters.
+// fillDestinations starts the applications that have a length limit. It simulates producers that moved too
+// early, so that their queues are full in both clusters.
 func fillDestinations(t *testing.T, old oldCluster, r run) {
 	full := r.where(func(a *application) bool { return a.secondBatch == intoDestination })
 	old.stack.addVHost(t, full[0].vhost)
@@ -203,7 +203,7 @@ func startPollers(t *testing.T, old oldCluster, r run) {
 	for _, a := range r.where(func(a *application) bool { return a.polls }) {
 		a.declare(old.broker)
 		a.startConsumers(old.broker)
-		require.NoError(t, wait.Within(t.Context(), a.patience, time.Second, "statistics about polling",
+		require.NoError(t, wait.Within(t.Context(), a.idleTimeout, time.Second, "statistics about polling",
 			func(ctx context.Context) error {
 				var queue struct {
 					Statistics struct {
@@ -211,10 +211,13 @@ func startPollers(t *testing.T, old oldCluster, r run) {
 					} `json:"message_stats"`
 				}
 				err := old.request(ctx, http.MethodGet, "queues/"+a.vhost+"/"+a.work, nil, &queue)
-				if err == nil && queue.Statistics.EmptyGets == 0 {
-					return errors.New("there are none yet")
+				if err != nil {
+					return err
 				}
-				return err
+				if queue.Statistics.EmptyGets == 0 {
+					return errors.New("the statistics show no basic.get calls yet")
+				}
+				return nil
 			}))
 	}
 }

@@ -16,44 +16,44 @@ import (
 func TestWithinACluster(t *testing.T) {
 	s := newStack(t)
 	expected := s.runUndisturbed(t, s.broker)
-	// Each pattern needs a command of its own. These mostly wait, so a few can run at once.
-	turns := make(chan struct{}, 3)
+	// Each pattern needs its own command. The commands mostly wait, so a few can run at once.
+	slots := make(chan struct{}, 3)
 
 	var subtests sync.WaitGroup
 	subtests.Go(func() {
 		t.Run("move-queue", func(t *testing.T) {
 			r := s.newDisturbedRun(t, s.broker, "move-queue")
 			r.each(func(a *application) {
-				turns <- struct{}{}
+				slots <- struct{}{}
 				moveQueue(t, s, a)
-				<-turns
+				<-slots
 				a.startConsumers(s.broker)
 				a.finish(s.broker)
 			})
-			r.judge(t, "move-queue", expected)
+			r.verify(t, "move-queue", expected)
 		})
 	})
 	subtests.Go(func() {
 		t.Run("resend", func(t *testing.T) {
-			// Only retry queues need a long delay here, because messages are resent from them.
+			// Only the retry queues need a long delay, so that their messages are still there to be resent.
 			d := delays{pending: time.Second, afterFailure: s.delay, delayedRetry: time.Second}
-			r := newRun(t, s.broker, "resend", d, s.patience()).where(func(a *application) bool {
+			r := newRun(t, s.broker, "resend", d, s.idleTimeout()).where(func(a *application) bool {
 				return a.deadLetters != "" && (a.subject != a.deadLetters || a.delay == 0)
 			})
 			r.each(func(a *application) {
-				turns <- struct{}{}
+				slots <- struct{}{}
 				resend(t, s, a)
-				<-turns
+				<-slots
 				a.finish(s.broker)
 			})
-			r.judge(t, "resend", expected)
+			r.verify(t, "resend", expected)
 		})
 	})
 	subtests.Wait()
 }
 
-// moveQueue moves the subject to a queue of the same type. The consumers then read both, so a refusal is
-// only accepted if the messages are still in the old queue.
+// moveQueue moves the subject queue to a new queue of the same type. The consumers then read from both
+// queues, so a refusal passes only if the messages are still in the old queue.
 func moveQueue(t *testing.T, s *stack, a *application) {
 	a.start(s.broker)
 	if a.retriesLater {
@@ -67,13 +67,14 @@ func moveQueue(t *testing.T, s *stack, a *application) {
 		args = append(args, "--type", fmt.Sprint(a.queues[a.subject]["x-queue-type"]))
 	}
 
-	a.checkPending()
+	a.checkDelayPending()
 	output, err := s.run(t, args...)
-	a.noteResult(output, err)
+	a.recordCommandResult(output, err)
 	if err == nil {
-		left, err := s.ready(a.vhost, a.subject)
-		if err == nil && left > 0 {
-			a.check("move-queue", fmt.Errorf("it succeeded, but left %d messages in the old queue", left))
+		remaining, err := s.ready(a.vhost, a.subject)
+		if err == nil && remaining > 0 {
+			a.check("move-queue",
+				fmt.Errorf("the command succeeded, but left %d messages in the old queue", remaining))
 		}
 	}
 	_, err = s.ready(a.vhost, successor)
@@ -82,7 +83,8 @@ func moveQueue(t *testing.T, s *stack, a *application) {
 	}
 }
 
-// fillSuccessor declares a queue like the subject, and publishes the second batch to it.
+// fillSuccessor declares a queue with the same arguments as the subject queue, and publishes the second
+// batch to it.
 func fillSuccessor(b broker, a *application, successor string) {
 	original := a.pattern
 	defer func() { a.pattern = original }()
@@ -96,8 +98,8 @@ func fillSuccessor(b broker, a *application, successor string) {
 	a.publishBatch(b)
 }
 
-// resend lets a faulty consumer reject all messages, resends them, and starts the regular consumers. These
-// must receive what they would have received if the faulty consumer had never run.
+// resend has a faulty consumer reject all messages, resends them, and starts the regular consumers. These
+// must receive the same deliveries as if the faulty consumer had never run.
 func resend(t *testing.T, s *stack, a *application) {
 	a.start(s.broker)
 	if a.retriesLater {
@@ -112,21 +114,23 @@ func resend(t *testing.T, s *stack, a *application) {
 
 	args := []string{"dead-letters", "resend", "--all", "--vhost", a.vhost, "--queue", a.deadLetters}
 	if a.resendTo != "" {
-		// The messages now belong where the undisturbed run, which reads the error queue, never looks.
+		// The undisturbed run reads these messages from the error queue, so treat the destination as an alias of
+		// that queue.
 		args = append(args, "--to", a.resendTo)
 		a.aliases = map[string]string{a.resendTo: a.deadLetters}
 	}
 	output, err := s.run(t, args...)
-	a.noteResult(output, err)
+	a.recordCommandResult(output, err)
 	if err == nil {
-		left, err := s.ready(a.vhost, a.deadLetters)
-		if a.check("count", err) && left > 0 {
-			a.check("resend", fmt.Errorf("it succeeded, but left %d messages", left))
+		remaining, err := s.ready(a.vhost, a.deadLetters)
+		if a.check("count", err) && remaining > 0 {
+			a.check("resend", fmt.Errorf("the command succeeded, but left %d messages", remaining))
 		}
 	}
 
 	if a.refused && a.secondBatch == intoDestination {
-		// The dead letters must still be there, so that the command succeeds once there is room.
+		// The dead-lettered messages must still be there, so that the command succeeds once the destination has
+		// room.
 		stop, err := consumeAMQP091(a, s.broker, a.work, accept)
 		if a.check("consume", err) {
 			a.await(a.batchSize)
@@ -141,7 +145,8 @@ func resend(t *testing.T, s *stack, a *application) {
 // rejectAll rejects the messages of the work queue, and waits until they are in the dead-letter queue.
 func rejectAll(b broker, a *application) {
 	count := a.published
-	if a.exchanges[a.exchange] == "x-consistent-hash" { // the work queue has only a share of them
+	// With a consistent-hash exchange, the work queue receives only some of the messages.
+	if a.exchanges[a.exchange] == "x-consistent-hash" {
 		var err error
 		count, err = b.ready(a.vhost, a.work)
 		if err == nil && count == 0 {
@@ -154,7 +159,8 @@ func rejectAll(b broker, a *application) {
 		if err != nil {
 			return err
 		}
-		// Closing the channel can overtake a rejection on its way to another node.
+		// Keep the channel open until then, because closing it can overtake a rejection that is still on its way
+		// to another node.
 		return a.awaitLength(b, a.deadLetters, count)
 	}))
 }

@@ -17,50 +17,51 @@ import (
 	"warren/internal/wait"
 )
 
-// pattern describes a small application: what it declares, publishes and consumes. All its names begin with
-// the name of the pattern, so that many patterns can share a virtual host.
+// pattern describes what a small application declares, publishes and consumes. The names of its queues and
+// exchanges start with the name of the pattern, so that many patterns can share a virtual host.
 type pattern struct {
 	// title is the heading of the pattern's row in the table.
 	name, title string
 
-	// exchanges contains the type of each exchange, by its name.
+	// exchanges maps the name of each exchange to its type.
 	exchanges map[string]string
 	queues    map[string]amqp.Table
 	bindings  []binding
-	// policy, if there is one, applies to the subject.
+	// policy, if set, is the definition of a policy for the subject queue.
 	policy map[string]any
 
 	// The application publishes two batches of messages, to this exchange and with this routing key.
 	exchange, key string
 	batchSize     int
 	secondBatch   timing
-	// customize, if there is one, changes the nth message and its routing key before it is published.
+	// customize, if set, modifies the nth message and its routing key before it is published.
 	customize func(n int, key *string, message *amqp.Publishing)
 	// publish and consume replace the AMQP 0-9-1 client, if they are set.
 	publish publishFunc
 	consume consumeFunc
-	// prepare, if there is one, is called after each batch has been published.
+	// prepare, if set, is called after each batch has been published.
 	prepare func(a *application, b broker) error
 
-	// consumers contains the behavior of each queue's consumer. They start after the command.
+	// consumers contains the behavior of each queue's consumer. The consumers start after the command.
 	consumers map[string]behavior
-	// eventsPerMessage is the number of different deliveries that each message causes.
+	// eventsPerMessage is the number of distinct deliveries that each message causes.
 	eventsPerMessage int
 
 	// subject is the queue in which the messages wait while the command runs.
 	subject string
-	// delay is how long the messages wait in the subject before they move on by themselves, if they do.
+	// delay is how long the messages wait in the subject queue before they expire and are dead-lettered. It is
+	// zero if they do not expire.
 	delay time.Duration
 	// work is the queue of the main consumer, and deadLetters is where its rejected messages go.
 	work, deadLetters string
-	// resendTo is the queue for `resend --to`, if the messages do not say where they came from.
+	// resendTo is the queue for `resend --to`, for messages that do not record where they came from.
 	resendTo string
 
-	// needsRabbitMQ4 is set if RabbitMQ 3.10 does not support the pattern.
+	// needsRabbitMQ4 is true if RabbitMQ 3.10 does not support the pattern.
 	needsRabbitMQ4 bool
-	// These mark the patterns for which some commands need additional steps.
+	// These flags mark the patterns for which some commands need additional steps.
 	polls, callsDirectly, retriesLater, usesOtherProtocol bool
-	// refusal is the only reason for which a command may refuse the pattern.
+	// refusal is the only reason for which a command may refuse to move the pattern's messages.
 	refusal *refusal
 }
 
@@ -71,16 +72,17 @@ type binding struct {
 	arguments   amqp.Table
 }
 
-// timing says when the second batch of messages is published.
+// timing specifies when the second batch of messages is published.
 type timing int
 
 const (
-	// beforeCommand makes both batches wait in the subject.
+	// beforeCommand publishes both batches before the command, so both wait in the subject queue.
 	beforeCommand timing = iota
 	// intoDestination fills the queue into which the command is about to move the first batch. In an
 	// undisturbed run, the first batch has been consumed by then.
 	intoDestination
-	// afterCommand shows whether new messages are still routed and consumed as before.
+	// afterCommand publishes the second batch after the command, to show that new messages are still routed
+	// and consumed as before.
 	afterCommand
 )
 
@@ -89,8 +91,8 @@ type refusal struct {
 	// label is shown in the table, and explanation must match what the command prints.
 	label       string
 	explanation *regexp.Regexp
-	// beforeMigration is set if the reason may keep a whole migration from starting. The command then need not
-	// name a queue.
+	// beforeMigration is true if this reason may prevent the whole migration from starting. The command then
+	// does not have to name a queue.
 	beforeMigration bool
 }
 
@@ -100,7 +102,7 @@ func refusedAs(label, explanation string) *refusal {
 
 // delays are the durations that the patterns use in one run.
 type delays struct {
-	// pending is for delays that begin before the command, and must not run out before it has begun.
+	// pending is for delays that start before the command, and must not expire until the command has started.
 	pending time.Duration
 	// afterFailure is for delays that begin when a consumer rejects a message after the command.
 	afterFailure time.Duration
@@ -125,8 +127,8 @@ func patterns(d delays) []*pattern {
 		messageTTL("expiration-quorum", "message TTL, quorum", quorum, d),
 		delayLevels(d),
 		expiringDelayQueue(d),
-		retryUnderWay(d),
-		retryAfterwards(d),
+		retryInProgress(d),
+		retryAfterCommand(d),
 		delayedRetries(d),
 		unexpiredMessages(),
 		deliveryLimit(),
@@ -142,14 +144,16 @@ func patterns(d delays) []*pattern {
 		forgedDeath(),
 		priorities("priority-classic", "priorities, classic", classic),
 		priorities("priority-quorum", "priorities, quorum", quorum),
-		lengthLimit("drop-head", "drop-head, argument", quorum, amqp.Table{"x-max-length": batchSize}, nil),
-		lengthLimit("lower-policy", "drop-head, lower policy", classic, amqp.Table{"x-max-length": 1000},
+		lengthLimit("drop-head", "max-length argument, drop-head", quorum, amqp.Table{"x-max-length": batchSize},
+			nil),
+		lengthLimit("lower-policy", "max-length policy below the argument, drop-head", classic,
+			amqp.Table{"x-max-length": 1000},
 			map[string]any{"max-length": batchSize}),
-		lengthLimit("bytes", "drop-head, bytes", classic, nil,
+		lengthLimit("bytes", "max-length-bytes policy, drop-head", classic, nil,
 			map[string]any{"max-length-bytes": batchSize*bodySize + bodySize/2}),
-		lengthLimit("reject", "reject-publish, policy", quorum, nil,
+		lengthLimit("reject", "max-length policy, reject-publish", quorum, nil,
 			map[string]any{"max-length": batchSize, "overflow": "reject-publish"}),
-		lengthLimit("reject-dlx", "reject-publish-dlx", classic,
+		lengthLimit("reject-dlx", "max-length argument, reject-publish-dlx", classic,
 			amqp.Table{"x-max-length": batchSize, "x-overflow": "reject-publish-dlx"}, nil),
 		polling(),
 		replyQueue(),
@@ -180,13 +184,20 @@ func selectedPatterns(d delays) []*pattern {
 	})
 }
 
-// The usual number of messages in a batch, and the usual size of their bodies.
-const batchSize, bodySize = 5, 200
+const (
+	// batchSize is the default number of messages in a batch.
+	batchSize = 5
+	// bodySize is the default size of a message body in bytes.
+	bodySize = 200
+)
 
-// newPattern returns the application that the other patterns modify. It publishes to a topic exchange and
+// newPattern returns the basic pattern that the other patterns modify. It publishes to a topic exchange and
 // consumes from a work queue, whose rejected messages go to a dead-letter queue.
 func newPattern(name, title, queueType string) *pattern {
-	work, dead, events, dlx := name+".work", name+".dead", name+".events", name+".dlx"
+	work := name + ".work"
+	dead := name + ".dead"
+	events := name + ".events"
+	dlx := name + ".dlx"
 	return &pattern{
 		name: name, title: title,
 		exchanges: map[string]string{events: "topic", dlx: "fanout"},
@@ -211,7 +222,8 @@ func (p *pattern) bind(exchange, key, destination string) {
 
 // addDelayQueue declares a queue in which the messages wait during the command, and returns its name.
 func (p *pattern) addDelayQueue(delay time.Duration, arguments amqp.Table) string {
-	p.subject, p.delay = p.name+".delay", delay
+	p.subject = p.name + ".delay"
+	p.delay = delay
 	p.queues[p.subject] = arguments
 	return p.subject
 }
@@ -220,14 +232,15 @@ func (p *pattern) addDelayQueue(delay time.Duration, arguments amqp.Table) strin
 // dead-letters to the default exchange, so a message that loses its routing key is dropped.
 func queueTTL(name, title, queueType string, d delays) *pattern {
 	p := newPattern(name, title, queueType)
-	p.exchange, p.key = "amq.direct", p.work
+	p.exchange = "amq.direct"
+	p.key = p.work
 	p.bind(p.exchange, p.key, p.addDelayQueue(d.pending, amqp.Table{
 		"x-queue-type": queueType, "x-message-ttl": d.pending.Milliseconds(), "x-dead-letter-exchange": "",
 	}))
 	return p
 }
 
-// messageTTL gives each message an expiration, and the delay queue has no TTL of its own.
+// messageTTL gives each message an expiration. The delay queue has no TTL of its own.
 func messageTTL(name, title, queueType string, d delays) *pattern {
 	p := newPattern(name, title, quorum)
 	events := p.exchange
@@ -241,12 +254,15 @@ func messageTTL(name, title, queueType string, d delays) *pattern {
 	return p
 }
 
-// delayLevels is how Celery and NServiceBus schedule messages. Each level has a topic exchange and a quorum
-// queue with a TTL, and one word of the routing key says whether the message waits at that level.
+// delayLevels schedules messages as Celery and NServiceBus do. Each level has a topic exchange and a quorum
+// queue with a TTL, and one word of the routing key determines whether the message waits at that level.
 func delayLevels(d delays) *pattern {
 	p := newPattern("levels", "delay levels", quorum)
-	level1, level0, short := p.name+".level-1", p.name+".level-0", p.name+".short"
-	p.exchanges[level1], p.exchanges[level0] = "topic", "topic"
+	level1 := p.name + ".level-1"
+	level0 := p.name + ".level-0"
+	short := p.name + ".short"
+	p.exchanges[level1] = "topic"
+	p.exchanges[level0] = "topic"
 	level := func(ttl time.Duration, next string) amqp.Table {
 		return amqp.Table{
 			"x-queue-type": quorum, "x-message-ttl": ttl.Milliseconds(), "x-dead-letter-exchange": next,
@@ -264,8 +280,8 @@ func delayLevels(d delays) *pattern {
 	return p
 }
 
-// expiringDelayQueue is how Symfony Messenger delays messages: in a queue that deletes itself ten seconds
-// after its messages are due.
+// expiringDelayQueue delays messages as Symfony Messenger does, in a queue that expires ten seconds after
+// its messages are due.
 func expiringDelayQueue(d delays) *pattern {
 	p := newPattern("expires", "expiring delay queue", classic)
 	delayQueue := p.addDelayQueue(d.pending, amqp.Table{
@@ -273,13 +289,15 @@ func expiringDelayQueue(d delays) *pattern {
 		"x-expires":              (d.pending + 10*time.Second).Milliseconds(),
 		"x-dead-letter-exchange": p.exchange, "x-dead-letter-routing-key": p.key,
 	})
-	p.exchange, p.key = "amq.direct", delayQueue
+	p.exchange = "amq.direct"
+	p.key = delayQueue
 	p.bind(p.exchange, p.key, delayQueue)
 	return p
 }
 
-// retryCycle is common with Spring AMQP. A rejected message waits in a retry queue and then returns to the
-// exchange with its own routing key. The consumer reads x-death to recognize a retry.
+// retryCycle is a retry pattern that is common with Spring AMQP. A rejected message waits in a retry queue
+// and then returns to the exchange with its original routing key. The consumer uses the x-death header to
+// recognize a retry.
 func retryCycle(name, title, queueType string, ttl time.Duration) *pattern {
 	p := newPattern(name, title, queueType)
 	p.queues[p.deadLetters] = amqp.Table{
@@ -290,23 +308,25 @@ func retryCycle(name, title, queueType string, ttl time.Duration) *pattern {
 	return p
 }
 
-// retryUnderWay has its messages fail before the command.
-func retryUnderWay(d delays) *pattern {
-	p := retryCycle("retrying", "retry cycle, waiting", classic, d.pending)
-	p.subject, p.delay = p.deadLetters, d.pending
+// retryInProgress is a retry cycle whose messages fail before the command runs.
+func retryInProgress(d delays) *pattern {
+	p := retryCycle("retrying", "retry cycle, failed before the command", classic, d.pending)
+	p.subject = p.deadLetters
+	p.delay = d.pending
 	p.prepare = func(a *application, b broker) error {
 		a.startConsumers(b)
 		defer a.disconnectConsumers()
-		return wait.Within(a.ctx, a.patience, pollInterval, "the failures", func(context.Context) error {
-			others := func(d delivery) bool { return d.Outcome != rejected }
-			failures := len(slices.DeleteFunc(a.received(), others))
+		return wait.Within(a.ctx, a.idleTimeout, pollInterval, "the failures", func(context.Context) error {
+			isNotRejected := func(d delivery) bool { return d.Outcome != rejected }
+			failures := len(slices.DeleteFunc(a.received(), isNotRejected))
 			if failures < a.published {
 				return fmt.Errorf("%d of %d messages were rejected", failures, a.published)
 			}
-			// Disconnecting can overtake a rejection on its way to another node.
+			// Wait for the retry queue, because disconnecting can overtake a rejection that is still on its way to
+			// another node.
 			waiting, err := b.ready(a.vhost, p.subject)
 			if err == nil && waiting < a.published && time.Now().Before(a.due["0"]) {
-				return fmt.Errorf("%d of %d messages wait for their retry", waiting, a.published)
+				return fmt.Errorf("%d of %d messages are waiting for their retry", waiting, a.published)
 			}
 			return err
 		})
@@ -314,29 +334,31 @@ func retryUnderWay(d delays) *pattern {
 	return p
 }
 
-// retryAfterwards has its messages fail after the command.
-func retryAfterwards(d delays) *pattern {
-	return retryCycle("retry-later", "retry cycle, failing later", quorum, d.afterFailure)
+// retryAfterCommand is a retry cycle whose messages fail after the command has run.
+func retryAfterCommand(d delays) *pattern {
+	return retryCycle("retry-later", "retry cycle, fails after the command", quorum, d.afterFailure)
 }
 
-// delayedRetries has a consumer hold the messages of a quorum queue that delays every redelivery.
+// delayedRetries uses a quorum queue that delays every redelivery. A consumer holds its messages
+// unacknowledged.
 func delayedRetries(d delays) *pattern {
 	p := newPattern("held", "delayed retries", quorum)
 	p.queues[p.work]["x-delayed-retry-type"] = "all"
 	p.queues[p.work]["x-delayed-retry-min"] = d.delayedRetry.Milliseconds()
-	p.needsRabbitMQ4, p.retriesLater = true, true
+	p.needsRabbitMQ4 = true
+	p.retriesLater = true
 	p.prepare = func(a *application, b broker) error { return a.hold(b, p.work, p.batchSize) }
 	return p
 }
 
-// unexpiredMessages have an expiration that does not run out during the test.
+// unexpiredMessages publishes messages with an expiration that is longer than the test.
 func unexpiredMessages() *pattern {
-	p := newPattern("unexpired", "message TTL, not due", classic)
+	p := newPattern("unexpired", "message TTL, not yet expired", classic)
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) { message.Expiration = "86400000" }
 	return p
 }
 
-// deliveryLimit has a consumer that needs every delivery that its queue allows.
+// deliveryLimit has a consumer that needs every delivery attempt that its queue allows.
 func deliveryLimit() *pattern {
 	p := newPattern("attempts", "delivery limit", quorum)
 	p.queues[p.work]["x-delivery-limit"] = 1
@@ -345,22 +367,25 @@ func deliveryLimit() *pattern {
 	return p
 }
 
-// deadLettering has a consumer that rejects every message, into an exchange of the given type.
-func deadLettering(exchangeType string, ownKey bool, queueType string) *pattern {
-	name, title := "dlx-"+exchangeType, exchangeType+" DLX"
-	if ownKey {
-		name, title = "keyed-"+exchangeType, title+" with a key"
+// deadLettering has a consumer that rejects every message. The messages are dead-lettered to an exchange of
+// the given type, with a dead-letter routing key if hasRoutingKey is true.
+func deadLettering(exchangeType string, hasRoutingKey bool, queueType string) *pattern {
+	name := "dlx-" + exchangeType
+	title := exchangeType + " DLX"
+	if hasRoutingKey {
+		name = "keyed-" + exchangeType
+		title = title + " with a routing key"
 	}
 	p := newPattern(name, title, queueType)
-	toDead := &p.bindings[0]
-	p.exchanges[toDead.exchange] = exchangeType
-	toDead.key = p.key
-	if ownKey {
-		toDead.key = "failed"
-		p.queues[p.work]["x-dead-letter-routing-key"] = toDead.key
+	deadLetterBinding := &p.bindings[0]
+	p.exchanges[deadLetterBinding.exchange] = exchangeType
+	deadLetterBinding.key = p.key
+	if hasRoutingKey {
+		deadLetterBinding.key = "failed"
+		p.queues[p.work]["x-dead-letter-routing-key"] = deadLetterBinding.key
 	}
 	if exchangeType == "headers" {
-		toDead.arguments = amqp.Table{"x-match": "all", "tenant": "acme"}
+		deadLetterBinding.arguments = amqp.Table{"x-match": "all", "tenant": "acme"}
 	}
 	p.queues[p.deadLetters]["x-queue-type"] = queueType
 	p.consumers[p.work] = reject
@@ -368,12 +393,15 @@ func deadLettering(exchangeType string, ownKey bool, queueType string) *pattern 
 	return p
 }
 
-// errorQueue is how MassTransit, NServiceBus and Spring's RepublishMessageRecoverer handle failures. They
-// publish a copy with headers of their own to an error queue, so it has no x-death.
+// errorQueue handles failures as MassTransit, NServiceBus and Spring's RepublishMessageRecoverer do. They
+// publish a copy of the message with their own headers to an error queue, so the copy has no x-death
+// header.
 func errorQueue() *pattern {
 	p := newPattern("faults", "error queue", quorum)
 	delete(p.queues[p.work], "x-dead-letter-exchange")
-	p.exchange, p.subject, p.resendTo = p.bindings[0].exchange, p.deadLetters, p.work
+	p.exchange = p.bindings[0].exchange
+	p.subject = p.deadLetters
+	p.resendTo = p.work
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) {
 		message.Headers["MT-Reason"] = "fault"
 		message.Headers["NServiceBus.FailedQ"] = p.work
@@ -382,13 +410,15 @@ func errorQueue() *pattern {
 	return p
 }
 
-// forgedDeath publishes to a dead-letter queue with an x-death that names an unrelated queue.
+// forgedDeath publishes directly to a dead-letter queue, with an x-death header that names an unrelated
+// queue.
 func forgedDeath() *pattern {
 	p := newPattern("forged", "forged x-death", classic)
 	victim := p.name + ".payments"
 	p.queues[victim] = amqp.Table{"x-queue-type": classic}
 	p.consumers[victim] = accept
-	p.exchange, p.subject = p.bindings[0].exchange, p.deadLetters
+	p.exchange = p.bindings[0].exchange
+	p.subject = p.deadLetters
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) {
 		message.Headers["x-death"] = []any{amqp.Table{
 			"queue": victim, "reason": "rejected", "count": int64(1), "exchange": "",
@@ -399,21 +429,25 @@ func forgedDeath() *pattern {
 	return p
 }
 
-// priorities uses pika, because amqp091-go cannot tell a priority of 0 from no priority.
+// priorities publishes messages with priorities. It uses pika, because amqp091-go cannot distinguish
+// priority 0 from no priority.
 func priorities(name, title, queueType string) *pattern {
 	p := newPattern(name, title, queueType)
 	if queueType == classic {
 		p.queues[p.work]["x-max-priority"] = 9
 	}
-	p.publish, p.consume = publishWithPika, consumeWithPika
+	p.publish = publishWithPika
+	p.consume = consumeWithPika
 	return p
 }
 
-// lengthLimit has a work queue with room for one batch, which already holds one when the command runs.
+// lengthLimit uses a work queue that has room for one batch, and that is already full when the command
+// runs.
 func lengthLimit(name, title, queueType string, arguments amqp.Table, policy map[string]any) *pattern {
 	p := newPattern("limit-"+name, title, queueType)
 	maps.Copy(p.queues[p.work], arguments)
-	p.policy, p.secondBatch = policy, intoDestination
+	p.policy = policy
+	p.secondBatch = intoDestination
 	p.refusal = refusedAs("full", `\b(full|room|fit|limit|max-length)`)
 	return p
 }
@@ -421,41 +455,49 @@ func lengthLimit(name, title, queueType string, arguments amqp.Table, policy map
 // polling has a consumer that uses basic.get, as Symfony Messenger does.
 func polling() *pattern {
 	p := newPattern("poller", "basic.get", classic)
-	p.consume, p.polls, p.secondBatch = consumeByPolling, true, afterCommand
+	p.consume = consumeByPolling
+	p.polls = true
+	p.secondBatch = afterCommand
 	return p
 }
 
-// replyQueue is an RPC whose replies go to a durable queue.
+// replyQueue is an RPC pattern whose replies go to a durable queue.
 func replyQueue() *pattern {
 	p := newPattern("rpc", "RPC, reply queue", quorum)
 	replies := p.name + ".replies"
 	p.queues[replies] = amqp.Table{"x-queue-type": classic}
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) { message.ReplyTo = replies }
-	p.consumers[p.work], p.consumers[replies] = reply, accept
+	p.consumers[p.work] = reply
+	p.consumers[replies] = accept
 	p.eventsPerMessage = 2
 	return p
 }
 
-// directReplyTo is an RPC whose caller stays connected, and waits for replies on its own channel.
+// directReplyTo is an RPC pattern whose caller stays connected and waits for replies on its own channel.
 func directReplyTo() *pattern {
 	p := newPattern("caller", "RPC, direct reply-to", classic)
-	p.publish, p.callsDirectly, p.secondBatch = publishAndAwaitReplies, true, afterCommand
+	p.publish = publishAndAwaitReplies
+	p.callsDirectly = true
+	p.secondBatch = afterCommand
 	p.consumers[p.work] = reply
 	p.eventsPerMessage = 2
 	p.refusal = refusedAs("reply-to", `reply`)
 	return p
 }
 
-// carbonCopies reach the work queue only through their CC header, and are dead-lettered by it too.
+// carbonCopies publishes messages that reach the work queue only through their CC header. Dead-lettering
+// them depends on that header too.
 func carbonCopies() *pattern {
 	p := newPattern("copies", "CC header", classic)
 	audit := p.name + ".audit"
 	p.queues[audit] = amqp.Table{"x-queue-type": classic}
-	p.consumers[audit], p.consumers[p.work] = accept, reject
+	p.consumers[audit] = accept
+	p.consumers[p.work] = reject
 	p.key = "audit"
 	p.bind(p.exchange, p.key, audit)
-	toDead := &p.bindings[0]
-	p.exchanges[toDead.exchange], toDead.key = "direct", "user.created"
+	deadLetterBinding := &p.bindings[0]
+	p.exchanges[deadLetterBinding.exchange] = "direct"
+	deadLetterBinding.key = "user.created"
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) {
 		message.Headers["CC"] = []any{"user.created"}
 	}
@@ -463,24 +505,26 @@ func carbonCopies() *pattern {
 	return p
 }
 
-// consistentHash spreads messages over three queues. Which one gets a key depends on the order in which they
-// were bound, so that order is deliberately not alphabetical.
+// consistentHash spreads messages over three queues. The mapping of keys to queues depends on the order in
+// which the queues were bound, so that order is deliberately not alphabetical.
 func consistentHash() *pattern {
 	p := newPattern("shards", "consistent hash", classic)
 	p.exchanges[p.exchange] = "x-consistent-hash"
 	p.bindings = p.bindings[:1]
 	for _, queue := range []string{p.name + ".z", p.work, p.name + ".a"} {
-		p.queues[queue], p.consumers[queue] = p.queues[p.work], accept
+		p.queues[queue] = p.queues[p.work]
+		p.consumers[queue] = accept
 		p.bind(p.exchange, "1", queue)
 	}
-	p.batchSize, p.secondBatch = 20, afterCommand
+	p.batchSize = 20
+	p.secondBatch = afterCommand
 	p.customize = func(n int, key *string, _ *amqp.Publishing) { *key = fmt.Sprint("customer-", n%p.batchSize) }
 	p.refusal = refusedAs("hash", "consistent-hash")
 	p.refusal.beforeMigration = true
 	return p
 }
 
-// largeMessages are close to RabbitMQ's default limit of 16 MiB.
+// largeMessages publishes messages that are close to RabbitMQ's default size limit of 16 MiB.
 func largeMessages() *pattern {
 	p := newPattern("large", "15 MiB messages", quorum)
 	p.batchSize = 1
@@ -488,20 +532,27 @@ func largeMessages() *pattern {
 	return p
 }
 
-// otherProtocol publishes with another protocol, and consumes with AMQP 1.0, which shows every detail.
+// otherProtocol publishes with a protocol other than AMQP 0-9-1. It consumes with AMQP 1.0, which exposes
+// every detail of a message.
 func otherProtocol(name, title string, publish publishFunc) *pattern {
 	p := newPattern(name, title, quorum)
-	p.exchange, p.key = "amq.topic", name+".sensor.temperature" // MQTT publishes to this exchange
+	// RabbitMQ routes MQTT messages through amq.topic.
+	p.exchange = "amq.topic"
+	p.key = name + ".sensor.temperature"
 	p.bind(p.exchange, name+".#", p.work)
-	p.publish, p.consume, p.needsRabbitMQ4 = publish, consumeAMQP10, true
+	p.publish = publish
+	p.consume = consumeAMQP10
+	p.needsRabbitMQ4 = true
 	p.refusal = refusedAs("protocol", `AMQP 1\.0|MQTT`)
-	p.refusal.beforeMigration, p.usesOtherProtocol = true, true
+	p.refusal.beforeMigration = true
+	p.usesOtherProtocol = true
 	return p
 }
 
 // streamProtocol uses RabbitMQ's stream client.
 func streamProtocol() *pattern {
-	const name, log = "events", "events.log"
+	const name = "events"
+	const log = "events.log"
 	return &pattern{
 		name: name, title: "stream client", queues: map[string]amqp.Table{log: {"x-queue-type": stream}},
 		batchSize: batchSize, publish: publishToStream, consume: consumeStream,

@@ -14,15 +14,17 @@ import (
 	"warren/topology"
 )
 
-// TestBackups covers both ways to restore from one archive. The delays run out between backup and restore.
+// TestBackups covers both a full restore and a restore of individual queues, from the same archive. The
+// message delays expire between the backup and the restore.
 func TestBackups(t *testing.T) {
 	s := newStack(t)
 	expected := s.runUndisturbed(t, s.broker)
-	queues, whole := s.newRunWithRestart(t, "restore-queue"), s.newRunWithRestart(t, "restore")
-	both := slices.Concat(queues, whole)
+	queueRun := s.newRunWithRestart(t, "restore-queue")
+	stackRun := s.newRunWithRestart(t, "restore")
+	both := slices.Concat(queueRun, stackRun)
 	both.start(s.broker)
-	both.each((*application).checkPending)
-	s.mustRun(t, s.archive("backup", "--yes")...)
+	both.each((*application).checkDelayPending)
+	s.mustRun(t, s.archiveArgs("backup", "--yes")...)
 	both.each(func(a *application) {
 		a.disconnect()
 		if a.delay > 0 {
@@ -31,19 +33,19 @@ func TestBackups(t *testing.T) {
 	})
 
 	t.Run("restore-queue", func(t *testing.T) {
-		restoreQueues(t, s, queues)
-		queues.judge(t, "restore --queue", expected)
+		restoreQueues(t, s, queueRun)
+		queueRun.verify(t, "restore --queue", expected)
 	})
 	t.Run("restore", func(t *testing.T) {
 		s.destroy(t)
-		_, err := s.run(t, s.archive("restore")...)
+		_, err := s.run(t, s.archiveArgs("restore")...)
 		assert.NoError(t, err)
-		whole.finishAfterRestore(t, s)
-		whole.judge(t, "restore", expected)
+		stackRun.finishAfterRestore(t, s)
+		stackRun.verify(t, "restore", expected)
 	})
 }
 
-// TestRecover loses two of three nodes with their data.
+// TestRecover destroys two of three nodes with their data, and then recovers the stack.
 func TestRecover(t *testing.T) {
 	s := newStack(t)
 	expected := s.runUndisturbed(t, s.broker)
@@ -53,21 +55,22 @@ func TestRecover(t *testing.T) {
 		docker(t, "rm", "--force", node.Container)
 		docker(t, "volume", "rm", node.Container+topology.VolumeSuffix)
 	}
-	r.each((*application).checkPending)
-	_, err := s.run(t, s.archive("recover", "--yes")...)
+	r.each((*application).checkDelayPending)
+	_, err := s.run(t, s.archiveArgs("recover", "--yes")...)
 	assert.NoError(t, err)
 	r.finishAfterRestore(t, s)
-	r.judge(t, "recover", expected)
+	r.verify(t, "recover", expected)
 }
 
-// newRunWithRestart returns a run for a command that restarts nodes. That disconnects the caller of an RPC,
-// and a direct reply can only reach the connection that made the call.
+// newRunWithRestart returns a run for a command that restarts nodes. It omits the direct reply-to pattern,
+// because a restart disconnects the caller, and a direct reply can reach only the connection that made the
+// call.
 func (s *stack) newRunWithRestart(t *testing.T, name string) run {
 	t.Helper()
 	d := delays{pending: s.delay, afterFailure: time.Second, delayedRetry: time.Hour}
-	r := newRun(t, s.broker, name, d, s.patience())
-	// The first node gets the classic queues and the leaders of the others. A backup then restarts only that
-	// node, and it is the one that survives for a recovery.
+	r := newRun(t, s.broker, name, d, s.idleTimeout())
+	// Place the classic queues and all queue leaders on the first node. A backup then restarts only that node,
+	// and it is the node that survives in TestRecover.
 	for _, a := range r {
 		for _, arguments := range a.queues {
 			arguments["x-queue-leader-locator"] = "client-local"
@@ -76,10 +79,10 @@ func (s *stack) newRunWithRestart(t *testing.T, name string) run {
 	return r.where(func(a *application) bool { return !a.callsDirectly })
 }
 
-// finishAfterRestore lets the consumers receive everything.
+// finishAfterRestore starts the consumers and waits until they have received everything.
 func (r run) finishAfterRestore(t *testing.T, s *stack) {
 	for _, a := range r.where(func(a *application) bool { return a.retriesLater }) {
-		// Waiting for a delay that outlasts every restore would take too long, so RabbitMQ is told to end it.
+		// The retry delay is an hour so that it outlasts every restore. End it early instead of waiting for it.
 		docker(t, "exec", "--user", "rabbitmq", s.container, "rabbitmqctl", "eval", fmt.Sprintf(`
 			case rabbit_amqqueue:lookup(rabbit_misc:r(<<%q>>, queue, <<%q>>)) of
 				{ok, Queue} -> rabbit_quorum_queue:retry_delayed(Queue, all);
@@ -93,17 +96,17 @@ func (r run) finishAfterRestore(t *testing.T, s *stack) {
 	})
 }
 
-// restoreQueues loses the messages of every pattern, and restores their subjects from the archive.
+// restoreQueues deletes the messages of every pattern, and restores the subject queues from the archive.
 func restoreQueues(t *testing.T, s *stack, r run) {
 	r.each(func(a *application) {
-		a.check("lose the messages", s.withChannel(a.vhost, func(channel *amqp.Channel) error {
+		a.check("delete the messages", s.withChannel(a.vhost, func(channel *amqp.Channel) error {
 			if a.delay > 0 {
 				_, err := channel.QueuePurge(a.work, false)
 				if err != nil {
 					return err
 				}
 			}
-			// A queue that gets a second batch must keep its place in the topology.
+			// A queue that will receive a second batch must keep its bindings, so it is purged instead of deleted.
 			if a.secondBatch != beforeCommand {
 				_, err := channel.QueuePurge(a.subject, false)
 				return err
@@ -113,7 +116,7 @@ func restoreQueues(t *testing.T, s *stack, r run) {
 		}))
 	})
 	restore := func(r run) (string, error) {
-		args := s.archive("restore", "--vhost", r[0].vhost)
+		args := s.archiveArgs("restore", "--vhost", r[0].vhost)
 		for _, a := range r {
 			args = append(args, "--queue", a.subject)
 		}
@@ -124,13 +127,13 @@ func restoreQueues(t *testing.T, s *stack, r run) {
 	full.each(func(a *application) { a.publishBatch(s.broker) })
 	output, err := restore(full)
 	full.each(func(a *application) {
-		a.noteResult(output, err)
+		a.recordCommandResult(output, err)
 		a.startConsumers(s.broker)
 		a.await(a.batchSize)
 		a.disconnect()
 	})
 
-	// The queues that were refused have room now, so they are restored together with all the others.
+	// The queues whose restore was refused have room now, so they are restored together with all the others.
 	for _, vhost := range r.vhosts() {
 		_, err := restore(r.where(func(a *application) bool {
 			return a.vhost == vhost && (a.refused || a.secondBatch != intoDestination)

@@ -19,12 +19,12 @@ import (
 
 var update = flag.Bool("update", false, "write the results into docs/message-safety.md")
 
-// run contains the applications that go through the same command.
+// run is a group of applications that are subjected to the same command.
 type run []*application
 
 // newRun creates virtual hosts with the given name, and an application for each pattern that the broker
 // supports. Nothing is declared yet.
-func newRun(t *testing.T, b broker, name string, d delays, patience time.Duration) run {
+func newRun(t *testing.T, b broker, name string, d delays, idleTimeout time.Duration) run {
 	t.Helper()
 	var r run
 	for _, p := range selectedPatterns(d) {
@@ -32,7 +32,7 @@ func newRun(t *testing.T, b broker, name string, d delays, patience time.Duratio
 			continue
 		}
 		a := &application{
-			pattern: p, ctx: t.Context(), vhost: name, patience: patience, due: map[string]time.Time{},
+			pattern: p, ctx: t.Context(), vhost: name, idleTimeout: idleTimeout, due: map[string]time.Time{},
 		}
 		// A migration treats a virtual host differently while it has clients.
 		if p.polls || p.callsDirectly {
@@ -51,11 +51,11 @@ func newRun(t *testing.T, b broker, name string, d delays, patience time.Duratio
 func (s *stack) newDisturbedRun(t *testing.T, b broker, name string) run {
 	t.Helper()
 	d := delays{pending: s.delay, afterFailure: time.Second, delayedRetry: s.delay}
-	return newRun(t, b, name, d, s.patience())
+	return newRun(t, b, name, d, s.idleTimeout())
 }
 
-// patience is how long an application waits for its next message.
-func (s *stack) patience() time.Duration { return 2 * s.delay }
+// idleTimeout returns how long an application waits for its next message.
+func (s *stack) idleTimeout() time.Duration { return 2 * s.delay }
 
 func (r run) vhosts() []string {
 	var vhosts []string
@@ -67,7 +67,7 @@ func (r run) vhosts() []string {
 	return vhosts
 }
 
-// deleteVHosts removes the run from a broker, so that later commands do not see it.
+// deleteVHosts deletes the run's virtual hosts from a broker, so that they do not affect later commands.
 func (r run) deleteVHosts(t *testing.T, b broker) {
 	for _, vhost := range r.vhosts() {
 		assert.NoError(t, b.request(context.Background(), http.MethodDelete, "vhosts/"+vhost, nil, nil))
@@ -83,24 +83,25 @@ func (r run) each(step func(*application)) {
 	group.Wait()
 }
 
-// where returns the applications that meet a condition.
+// where returns the applications that satisfy a condition.
 func (r run) where(condition func(*application) bool) run {
 	return slices.DeleteFunc(slices.Clone(r), func(a *application) bool { return !condition(a) })
 }
 
-// start starts all applications. Those with a delay come last, to leave as much of it as possible.
+// start starts all applications. Applications with a delay start last, so that as much of the delay as
+// possible remains.
 func (r run) start(b broker) {
 	r.where(func(a *application) bool { return a.delay == 0 }).each(func(a *application) { a.start(b) })
 	r.where(func(a *application) bool { return a.delay > 0 }).each(func(a *application) { a.start(b) })
 }
 
-// reference contains what the consumers of each pattern receive if no command disturbs them.
+// reference contains the deliveries of each pattern in an undisturbed run, by pattern name.
 type reference map[string][]delivery
 
-// runUndisturbed runs all patterns on a broker that is left alone.
+// runUndisturbed runs all patterns on a broker without running any command.
 func (s *stack) runUndisturbed(t *testing.T, b broker) reference {
 	t.Helper()
-	r := newRun(t, b, "undisturbed", delays{time.Second, time.Second, time.Second}, s.patience())
+	r := newRun(t, b, "undisturbed", delays{time.Second, time.Second, time.Second}, s.idleTimeout())
 	defer r.deleteVHosts(t, b)
 	r.each(func(a *application) {
 		a.start(b)
@@ -119,12 +120,12 @@ func (s *stack) runUndisturbed(t *testing.T, b broker) reference {
 	return expected
 }
 
-// docsMutex protects the page with the table, because subtests run concurrently.
+// docsMutex guards the documentation page, because subtests run concurrently.
 var docsMutex sync.Mutex
 
-// judge compares a run with the undisturbed one, and the results with a column of the table in the docs.
-// Patterns that are not part of the run do not apply to that column.
-func (r run) judge(t *testing.T, column string, expected reference) {
+// verify compares a run with the undisturbed run, and then compares the results with a column of the table
+// in the documentation. Patterns that are not part of the run are marked as not applicable in that column.
+func (r run) verify(t *testing.T, column string, expected reference) {
 	t.Helper()
 	require.Contains(t, columns, column)
 	cells := map[string]string{}
@@ -157,7 +158,8 @@ func (r run) judge(t *testing.T, column string, expected reference) {
 		if *update {
 			documented.set(p.title, column, cell)
 		} else if cell != documented[p.title][column] {
-			t.Errorf("%s: the result is %q, but the docs say %q. If the result is right, run the test with -update",
+			t.Errorf("%s: the result is %q, but the documentation lists %q. If the result is correct, run the test "+
+				"with -update",
 				p.title, cell, documented[p.title][column])
 		}
 	}

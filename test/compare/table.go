@@ -6,23 +6,24 @@ import (
 	"strings"
 )
 
-// The page with the table, and the comments that enclose the table there.
+// docsPath is the page that contains the table. tableBegin and tableEnd are the comments that enclose the
+// table.
 const (
 	docsPath   = "../../docs/message-safety.md"
 	tableBegin = "<!-- Generated: tools/cluster-tests ./test/compare -update -->\n\n"
 	tableEnd   = "\n<!-- End of what is generated. -->"
 )
 
-// notApplicable is the cell of a pattern to which a command cannot be applied.
+// notApplicable is the cell for a command that does not apply to a pattern.
 const notApplicable = "-"
 
-// columns are the headings of the table after the first one.
+// columns are the column headings of the table, except for the first.
 var columns = []string{
 	"migrate from 3.10", "abort to 3.10", "migrate from 4.3", "abort to 4.3",
 	"move-queue", "restore", "restore --queue", "recover", "resend",
 }
 
-// table contains the cells by the title of their row and the heading of their column.
+// table contains the cells of the table, indexed by row title and column heading.
 type table map[string]map[string]string
 
 func (t table) set(row, column, cell string) {
@@ -59,7 +60,7 @@ func parseTable(page string) (table, error) {
 	return parsed, nil
 }
 
-// replaceTable returns the page with the given rows of a table in place of its own table.
+// replaceTable returns the page with its table replaced by the given rows of t.
 func replaceTable(page string, t table, rows []string) (string, error) {
 	before, _, after, err := splitPage(page)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -18,27 +19,29 @@ import (
 	"warren/test/livetest"
 )
 
-// measureBacklog prints how fast a migration moves a backlog, beside a shovel with RabbitMQ's defaults
-// between the same queues. They take turns. As a benchmark, it judges nothing and needs a quiet machine.
-func measureBacklog(p pair) {
+// measureBacklog reports how fast a migration moves a backlog, compared with a shovel that has RabbitMQ's
+// default settings and connects the same queues. The two run alternately. This is a benchmark, so it does
+// not assert on the rates, and it needs an otherwise idle machine.
+func measureBacklog(p clusterPair) {
 	if os.Getenv("WARREN_BENCH") == "" {
-		p.t.Skip("a benchmark: set WARREN_BENCH=1")
+		p.t.Skip("this is a benchmark: set WARREN_BENCH=1 to run it")
 	}
-	const messages, rounds = 100_000, 3
+	const messages = 100_000
+	const rounds = 3
 	p.declare(backlog, 1)
 	p.migrate("start")
 	p.migrate("finish", "--force")
-	bare := "parameters/shovel/a/bare"
-	sides := []struct {
+	shovelPath := "parameters/shovel/a/bare"
+	methods := []struct {
 		name       string
 		start, end func()
 		rates      []float64
 	}{
 		{name: "warren migrate", start: func() { _ = p.command("start", "--move-all").Run() },
 			end: func() { p.migrate("finish", "--force") }},
-		{name: "a bare shovel", end: func() { p.send(p.new, http.MethodDelete, bare, nil) }, start: func() {
-			from := fmt.Sprintf("amqp://%s:%s@%s/a", user, password, p.flags[3][len("amqp://"):])
-			_ = p.new.Send(p.t.Context(), p.new.Nodes()[0], time.Minute, http.MethodPut, bare, map[string]any{
+		{name: "a plain shovel", end: func() { p.send(p.new, http.MethodDelete, shovelPath, nil) }, start: func() {
+			from := fmt.Sprintf("amqp://%s:%s@%s/a", user, password, strings.TrimPrefix(p.oldAMQP(), "amqp://"))
+			_ = p.new.Send(p.t.Context(), p.new.Nodes()[0], time.Minute, http.MethodPut, shovelPath, map[string]any{
 				"value": map[string]any{
 					"src-uri": from, "src-queue": backlog.Name, "dest-uri": "amqp:///a", "dest-queue": backlog.Name,
 				}})
@@ -49,30 +52,36 @@ func measureBacklog(p pair) {
 	defer connection.Close()
 	channel, err := connection.Channel()
 	require.NoError(p.t, err)
-	reach := func(n int) time.Time { // a side that does not start fails here
+	// awaitLength returns the time at which the destination contained n messages. It fails the test if the
+	// move did not start.
+	awaitLength := func(n int) time.Time {
 		require.NoError(p.t, wait.Progress(p.t.Context(), livetest.Patience, 50*time.Millisecond, "the backlog",
 			func(context.Context) error {
 				queue, err := channel.QueueDeclarePassive(backlog.Name, true, false, false, false, nil)
-				if err == nil && queue.Messages < n {
-					err = wait.At(queue.Messages, errors.New("it is on its way"))
+				if err != nil {
+					return err
 				}
-				return err
+				if queue.Messages < n {
+					return wait.At(queue.Messages, errors.New("messages are still moving"))
+				}
+				return nil
 			}))
 		return time.Now()
 	}
 	for round := range 2 * rounds {
-		side := &sides[round%2]
-		newPrograms(p.t, p.old).fill(backlog, messages)
-		go side.start()
-		first := reach(1)
-		side.rates = append(side.rates, messages/reach(messages).Sub(first).Seconds())
-		side.end()
+		method := &methods[round%2]
+		newWorkload(p.t, p.old).fill(backlog, messages)
+		go method.start()
+		first := awaitLength(1)
+		last := awaitLength(messages)
+		method.rates = append(method.rates, messages/last.Sub(first).Seconds())
+		method.end()
 		_, err := channel.QueuePurge(backlog.Name, false)
 		require.NoError(p.t, err)
 	}
-	for _, side := range sides {
-		slices.Sort(side.rates)
-		p.t.Logf("%s: %.0f messages a second", side.name, side.rates)
+	for _, method := range methods {
+		slices.Sort(method.rates)
+		p.t.Logf("%s: %.0f messages per second", method.name, method.rates)
 	}
-	p.t.Logf("ratio of the medians: %.2f", sides[0].rates[rounds/2]/sides[1].rates[rounds/2])
+	p.t.Logf("ratio of the medians: %.2f", methods[0].rates[rounds/2]/methods[1].rates[rounds/2])
 }

@@ -5,7 +5,6 @@ package migrate
 import (
 	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"os/exec"
@@ -27,31 +26,40 @@ import (
 	"warren/topology"
 )
 
-// ledger has the messages of one protocol that were acknowledged, and those that arrived.
+// ledger records, for one protocol, the messages that the broker acknowledged and the messages that were
+// received.
 type ledger struct {
-	mutex     sync.Mutex
-	sent, got map[string]bool
+	mutex          sync.Mutex
+	sent, received map[string]bool
 }
 
-func (l *ledger) note(word, id string) {
+// record records that a message was "sent" or received ("got").
+func (l *ledger) record(event, id string) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	map[string]map[string]bool{"sent": l.sent, "got": l.got}[word][id] = true
+	switch event {
+	case "sent":
+		l.sent[id] = true
+	case "got":
+		l.received[id] = true
+	default:
+		panic("unknown event " + event)
+	}
 }
 
 func (l *ledger) count() (sent, missing int) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	for id := range l.sent {
-		if !l.got[id] {
+		if !l.received[id] {
 			missing++
 		}
 	}
 	return len(l.sent), missing
 }
 
-// TestProtocolsSurviveANode kills each node in turn, while other people's clients work through the load
-// balancer. Only plugins are named that turn the protocols' own on.
+// TestProtocolsSurviveANode kills each node in turn while third-party clients work through the load
+// balancer. The stack lists only plugins that enable the protocol plugins as their dependencies.
 func TestProtocolsSurviveANode(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:plugins":      []string{"rabbitmq_web_mqtt", "rabbitmq_web_stomp", "rabbitmq_stream_management"},
@@ -66,31 +74,32 @@ func TestProtocolsSurviveANode(t *testing.T) {
 	ports := out.LoadBalancer.ProtocolPorts
 	require.Len(t, ports, 5)
 	ports["amqp10"] = out.LoadBalancer.AMQPPort
-	ledgers, stops := map[string]*ledger{}, []func(){}
+	ledgers := map[string]*ledger{}
+	stops := []func(){}
 	for _, protocol := range []string{"mqtt", "web_mqtt", "stomp", "amqp10", "stream"} {
-		start := pythonClient
+		start := startPythonClient
 		if protocol == topology.StreamProtocol {
-			start = streamClient
+			start = startStreamClient
 		}
-		ledgers[protocol] = &ledger{sent: map[string]bool{}, got: map[string]bool{}}
+		ledgers[protocol] = &ledger{sent: map[string]bool{}, received: map[string]bool{}}
 		stops = append(stops, start(t, out, protocol, ports[protocol], ledgers[protocol]))
 	}
-	work := func() {
+	awaitTraffic := func() {
 		for protocol, l := range ledgers {
 			before, _ := l.count()
 			require.NoError(t, wait.Within(t.Context(), livetest.Patience, time.Second, protocol+" to work",
 				func(context.Context) error {
 					if sent, missing := l.count(); sent < before+50 || missing > 25 {
-						return fmt.Errorf("%d more were sent, and %d have not arrived", sent-before, missing)
+						return fmt.Errorf("%d more messages were sent, and %d have not arrived", sent-before, missing)
 					}
 					return nil
 				}))
 		}
 	}
-	work()
+	awaitTraffic()
 	for _, node := range out.Nodes {
 		require.NoError(t, s.Docker.Kill(t.Context(), node.Container, "KILL"))
-		work()
+		awaitTraffic()
 		require.NoError(t, s.Docker.Start(t.Context(), node.Container))
 		livetest.Healthy(t, c)
 	}
@@ -109,26 +118,34 @@ func TestProtocolsSurviveANode(t *testing.T) {
 	}
 }
 
-// pythonClient starts testdata/protocols.py. stop ends its publishing.
-func pythonClient(t *testing.T, out topology.Outputs, protocol string, port int, l *ledger) (stop func()) {
+// startPythonClient starts testdata/protocols.py. The returned function stops it from publishing.
+func startPythonClient(
+	t *testing.T, out topology.Outputs, protocol string, port int, l *ledger,
+) (stop func()) {
 	command := exec.CommandContext(t.Context(), "/usr/bin/python3", "testdata/protocols.py", protocol,
 		strconv.Itoa(port))
-	command.Env, command.Stderr = []string{"USER=" + out.Username, "PASSWORD=" + out.Password}, t.Output()
+	command.Env = []string{"USER=" + out.Username, "PASSWORD=" + out.Password}
+	command.Stderr = t.Output()
 	input, err := command.StdinPipe()
-	output, other := command.StdoutPipe()
-	require.NoError(t, errors.Join(err, other, command.Start()))
-	t.Cleanup(func() { _ = command.Wait() }) // it is killed
+	require.NoError(t, err)
+	output, err := command.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, command.Start())
+	t.Cleanup(func() { _ = command.Wait() }) // The process is killed when the test's context ends.
+
 	go func() {
-		for lines := bufio.NewScanner(output); lines.Scan(); {
-			word, id, _ := strings.Cut(lines.Text(), " ")
-			l.note(word, id)
+		lines := bufio.NewScanner(output)
+		for lines.Scan() {
+			event, id, _ := strings.Cut(lines.Text(), " ")
+			l.record(event, id)
 		}
 	}()
 	return func() { assert.NoError(t, input.Close()) }
 }
 
-// streamClient is the same with RabbitMQ's client of streams, which is told to use no other address.
-func streamClient(t *testing.T, out topology.Outputs, name string, port int, l *ledger) (stop func()) {
+// startStreamClient is like startPythonClient for RabbitMQ's stream client. The address resolver makes the
+// client connect only through the load balancer.
+func startStreamClient(t *testing.T, out topology.Outputs, name string, port int, l *ledger) (stop func()) {
 	environment, err := stream.NewEnvironment(stream.NewEnvironmentOptions().SetHost("127.0.0.1").SetPort(port).
 		SetAddressResolver(stream.AddressResolver{Host: "127.0.0.1", Port: port}).
 		SetUser(out.Username).SetPassword(out.Password))
@@ -136,22 +153,29 @@ func streamClient(t *testing.T, out topology.Outputs, name string, port int, l *
 	require.NoError(t, environment.DeclareStream(name, nil))
 	consumer, err := ha.NewReliableConsumer(environment, name,
 		stream.NewConsumerOptions().SetOffset(stream.OffsetSpecification{}.First()),
-		func(_ stream.ConsumerContext, message *streamamqp.Message) { l.note("got", string(message.GetData())) })
+		func(_ stream.ConsumerContext, message *streamamqp.Message) {
+			l.record("got", string(message.GetData()))
+		})
 	require.NoError(t, err)
 	producer, err := ha.NewReliableProducer(environment, name, stream.NewProducerOptions(),
 		func(statuses []*stream.ConfirmationStatus) {
 			for _, status := range statuses {
 				if status.IsConfirmed() {
-					l.note("sent", string(status.GetMessage().GetData()[0]))
+					l.record("sent", string(status.GetMessage().GetData()[0]))
 				}
 			}
 		})
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = errors.Join(producer.Close(), consumer.Close(), environment.Close()) })
+	t.Cleanup(func() {
+		_ = producer.Close()
+		_ = consumer.Close()
+		_ = environment.Close()
+	})
 	ctx, stop := context.WithCancel(t.Context())
 	go func() {
 		for n := 0; wait.Sleep(ctx, 20*time.Millisecond) == nil; n++ {
-			_ = producer.Send(streamamqp.NewMessage([]byte(strconv.Itoa(n)))) // then it is not confirmed
+			// The error can be ignored, because a message that fails is never recorded as sent.
+			_ = producer.Send(streamamqp.NewMessage([]byte(strconv.Itoa(n))))
 		}
 	}()
 	return stop

@@ -22,8 +22,8 @@ import (
 	"warren/test/livetest"
 )
 
-// channel opens a channel of the application's user in the virtual host b, with publisher confirms.
-func (p pair) channel(c *cluster.Cluster) (channel *amqp.Channel, disconnect func()) {
+// channel opens a channel with publisher confirms in virtual host b, as the application's user.
+func (p clusterPair) channel(c *cluster.Cluster) (channel *amqp.Channel, disconnect func()) {
 	connection, err := amqp.Dial(endpoint(c, "b"))
 	require.NoError(p.t, err)
 	disconnect = func() { _ = connection.Close() }
@@ -34,8 +34,10 @@ func (p pair) channel(c *cluster.Cluster) (channel *amqp.Channel, disconnect fun
 	return channel, disconnect
 }
 
-// put declares a durable queue and publishes messages to it.
-func (p pair) put(channel *amqp.Channel, queue string, arguments amqp.Table, messages ...amqp.Publishing) {
+// declareAndPublish declares a durable queue and publishes messages to it.
+func (p clusterPair) declareAndPublish(
+	channel *amqp.Channel, queue string, arguments amqp.Table, messages ...amqp.Publishing,
+) {
 	_, err := channel.QueueDeclare(queue, true, false, false, false, arguments)
 	require.NoError(p.t, err)
 	for _, message := range messages {
@@ -45,45 +47,50 @@ func (p pair) put(channel *amqp.Channel, queue string, arguments amqp.Table, mes
 	}
 }
 
-// awaitMessages waits until a queue holds a number of messages.
-func (p pair) awaitMessages(c *cluster.Cluster, queue rabbitmq.QueueName, count int) {
+// awaitMessages waits until a queue contains the given number of messages.
+func (p clusterPair) awaitMessages(c *cluster.Cluster, queue rabbitmq.QueueName, count int) {
 	p.t.Helper()
 	require.NoError(p.t, wait.Within(p.t.Context(), livetest.Patience, time.Second, "queue "+queue.Name,
 		func(ctx context.Context) error {
-			found, err := c.RabbitMQ().QueueWithStats(ctx, c.Nodes()[0].NodeName, queue)
-			if err == nil && found.Messages != count {
-				err = fmt.Errorf("it holds %d instead of %d", found.Messages, count)
+			stats, err := c.RabbitMQ().QueueWithStats(ctx, c.Nodes()[0].NodeName, queue)
+			if err != nil {
+				return err
 			}
-			return err
+			if stats.Messages != count {
+				return fmt.Errorf("the queue contains %d messages, want %d", stats.Messages, count)
+			}
+			return nil
 		}))
 }
 
-// awaitToDo waits until the next steps of some queues contain some texts.
-func (p pair) awaitToDo(texts map[string]string) {
+// awaitToDo waits until each queue in texts is unlinked and its next step contains the given text.
+func (p clusterPair) awaitToDo(texts map[string]string) {
 	p.t.Helper()
 	p.await(fmt.Sprint(texts), func(s migrate.Status) bool {
-		return count(s, func(q migrate.QueueStatus) bool {
+		return countQueues(s, func(q migrate.QueueStatus) bool {
 			text, expected := texts[q.Name]
 			return expected && q.Link == "" && strings.Contains(q.ToDo, text)
 		}) == len(texts)
 	})
 }
 
-// leaveAlone checks the rules that depend on what a real cluster reports.
-func leaveAlone(p pair) {
-	small, large := amqp.Publishing{Body: []byte("x")}, amqp.Publishing{Body: make([]byte, 17<<20)}
+// testLinkRules checks the linking rules that depend on what a real cluster reports.
+func testLinkRules(p clusterPair) {
+	small := amqp.Publishing{Body: []byte("x")}
+	large := amqp.Publishing{Body: make([]byte, 17<<20)}
 	longName := strings.Repeat("n", 255)
 	old, disconnectOld := p.channel(p.old)
-	p.put(old, "rpc", nil, amqp.Publishing{ReplyTo: "amq.gen-caller"})
-	p.put(old, "delay", amqp.Table{"x-message-ttl": 3_600_000, "x-dead-letter-exchange": ""}, small)
-	p.put(old, "large", nil, small, small, large)
-	p.put(old, "stream", amqp.Table{"x-queue-type": "stream"}, small)
-	p.put(old, longName, nil, small)
-	p.put(old, "late", nil)
-	p.put(old, "polled", nil, small, small)
+	p.declareAndPublish(old, "rpc", nil, amqp.Publishing{ReplyTo: "amq.gen-caller"})
+	p.declareAndPublish(old, "delay", amqp.Table{"x-message-ttl": 3_600_000, "x-dead-letter-exchange": ""},
+		small)
+	p.declareAndPublish(old, "large", nil, small, small, large)
+	p.declareAndPublish(old, "stream", amqp.Table{"x-queue-type": "stream"}, small)
+	p.declareAndPublish(old, longName, nil, small)
+	p.declareAndPublish(old, "late", nil)
+	p.declareAndPublish(old, "polled", nil, small, small)
 	_, _, err := old.Get("polled", true)
 	require.NoError(p.t, err)
-	p.refused("queue delay in vhost", "start") // It dead-letters with the keys of a BCC header too.
+	p.requireRefusal("queue delay in vhost", "start") // This queue would be affected by lost BCC keys.
 	p.migrate("start", "--accept-changes")
 
 	stack, disconnectStack := p.channel(p.new)
@@ -91,12 +98,14 @@ func leaveAlone(p pair) {
 	require.NoError(p.t, err)
 	awaitExit := p.follow("--move", "large", "--move", "late")
 	p.await("the link of the empty queue", func(s migrate.Status) bool {
-		return count(s, func(q migrate.QueueStatus) bool { return q.Link != "" }) == 1
+		return countQueues(s, func(q migrate.QueueStatus) bool { return q.Link != "" }) == 1
 	})
-	p.put(old, "late", nil, large, small, small) // Only the failure of its link reveals this message.
+	// Only the failure of its link reveals this message.
+	p.declareAndPublish(old, "late", nil, large, small, small)
 	p.awaitToDo(map[string]string{
 		"rpc": "carries RPC requests", "delay": "delay queue", "large": "larger than the stack's limit",
-		"late": "larger than the stack's limit", "polled": "polled with basic.get", longName: "nobody consumes",
+		"late": "larger than the stack's limit", "polled": "polled with basic.get",
+		longName: "has no consumers in the stack",
 	})
 
 	for _, queue := range []string{"large", "late"} {
@@ -111,12 +120,13 @@ func leaveAlone(p pair) {
 
 	p.migrate("start", "--move", "polled", "--move", "delay")
 	awaitExit()
-	p.refused("--leave stream", "finish")
+	p.requireRefusal("--leave stream", "finish")
 	p.migrate("finish", "--leave", "stream")
 }
 
-// deleteDestination deletes a linked queue in each cluster, and checks that no message is dropped.
-func deleteDestination(p pair) {
+// testDeletedDestination deletes the destination of a link in each cluster, and checks that no message is
+// dropped.
+func testDeletedDestination(p clusterPair) {
 	const catchAll = definitions.MigrationName + "-unrouted"
 	p.send(p.old, http.MethodPut, "policies/b/short",
 		map[string]any{"pattern": "^warren", "definition": map[string]any{"message-ttl": 1}})
@@ -125,26 +135,27 @@ func deleteDestination(p pair) {
 	before := p.definitions(p.old)
 	p.migrate("start")
 	p.send(p.new, http.MethodDelete, "queues/b/q", nil)
-	programs := newPrograms(p.t, p.old)
-	programs.fill(queue, 10)
+	apps := newWorkload(p.t, p.old)
+	apps.fill(queue, 10)
 	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: catchAll}, 10)
-	p.refused("queue "+catchAll, "finish")
-	p.refused("queue "+catchAll, "abort")
+	p.requireRefusal("queue "+catchAll, "finish")
+	p.requireRefusal("queue "+catchAll, "abort")
 
 	p.migrate("start")
 	p.awaitMessages(p.new, queue, 10)
 	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: catchAll}, 0)
 
 	stack, disconnect := p.channel(p.new)
-	p.put(stack, "new", nil, amqp.Publishing{})
+	p.declareAndPublish(stack, "new", nil, amqp.Publishing{})
 	disconnect()
-	p.refused("queue new in vhost b holds 1 message that would stay in the stack", "abort")
+	p.requireRefusal("queue new in vhost b contains 1 message that would stay in the stack", "abort")
 	p.send(p.new, http.MethodDelete, "queues/b/new", nil)
 
-	// While abort runs, the link loses its way to the old queue.
+	// While the abort is running, remove the binding between the link's exchange and the old queue.
 	const exchange = definitions.MigrationName + "-back q"
 	abort := p.command("abort")
-	abort.Stdout, abort.Stderr = p.t.Output(), p.t.Output()
+	abort.Stdout = p.t.Output()
+	abort.Stderr = p.t.Output()
 	require.NoError(p.t, abort.Start())
 	p.awaitMessages(p.old, queue, 10)
 	old, _ := p.channel(p.old)
@@ -156,16 +167,16 @@ func deleteDestination(p pair) {
 		_, _, err := old.Get(queue.Name, false)
 		require.NoError(p.t, err)
 	}
-	caught, _, err := old.Get(queue.Name, true)
+	unrouted, _, err := old.Get(queue.Name, true)
 	require.NoError(p.t, err)
-	assert.Equal(p.t, "key", caught.RoutingKey)
+	assert.Equal(p.t, "key", unrouted.RoutingKey)
 	require.NoError(p.t, old.Close()) // This requeues the other messages.
-	assert.Empty(p.t, programs.judge(time.Minute, queue).Violations)
+	assert.Empty(p.t, apps.verify(time.Minute, queue).Violations)
 	assert.Equal(p.t, before, p.definitions(p.old))
 }
 
-// raiseAlarm checks that a disk alarm is reported instead of waited for.
-func raiseAlarm(p pair) {
+// testDiskAlarm checks that the commands report a disk alarm instead of waiting for it to clear.
+func testDiskAlarm(p clusterPair) {
 	setLimit := func(c *cluster.Cluster, limit string) {
 		_, err := c.Run(context.Background(), c.Nodes()[0].Container, "rabbitmqctl", "set_disk_free_limit", limit)
 		require.NoError(p.t, err)
@@ -175,14 +186,17 @@ func raiseAlarm(p pair) {
 			func(ctx context.Context) error {
 				var nodes []rabbitmq.Node
 				err := c.Get(ctx, c.Nodes()[0], "nodes?columns=name,disk_free_alarm", &nodes)
-				raised := slices.ContainsFunc(nodes, func(n rabbitmq.Node) bool { return n.DiskAlarm })
-				if err == nil && raised != expected {
-					err = fmt.Errorf("it is not %t", expected)
+				if err != nil {
+					return err
 				}
-				return err
+				raised := slices.ContainsFunc(nodes, func(n rabbitmq.Node) bool { return n.DiskAlarm })
+				if raised != expected {
+					return fmt.Errorf("the disk alarm is %t, want %t", raised, expected)
+				}
+				return nil
 			}))
 	}
-	during := func(c *cluster.Cluster, do func()) {
+	withDiskAlarm := func(c *cluster.Cluster, do func()) {
 		setLimit(c, "1000000GB")
 		defer awaitAlarms(c, false)
 		defer setLimit(c, "50MB")
@@ -191,12 +205,12 @@ func raiseAlarm(p pair) {
 	}
 	p.declare(dead, 0)
 	empty := p.definitions(p.new)
-	during(p.new, func() {
-		p.refused("alarm", "start")
-		p.refused("has a disk alarm", "status")
+	withDiskAlarm(p.new, func() {
+		p.requireRefusal("alarm", "start")
+		p.requireRefusal("has a disk alarm", "status")
 	})
 	assert.Equal(p.t, empty, p.definitions(p.new))
 	p.migrate("start")
-	during(p.old, func() { p.refused("has a disk alarm", "abort") })
+	withDiskAlarm(p.old, func() { p.requireRefusal("has a disk alarm", "abort") })
 	p.migrate("abort")
 }

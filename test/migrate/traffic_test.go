@@ -23,46 +23,53 @@ import (
 	"warren/verify/history"
 )
 
-// endpoint is where the user of the old cluster reaches a virtual host of either cluster.
+// endpoint returns the AMQP URL that the applications use for a virtual host of either cluster.
 func endpoint(c *cluster.Cluster, vhost string) string {
-	u, _ := url.Parse(c.Outputs().AMQPURL) // Warren has written it
-	u.User, u.Path, u.RawPath = url.UserPassword(user, password), "/"+vhost, ""
+	u, _ := url.Parse(c.Outputs().AMQPURL) // Warren generated the URL, so it is valid.
+	u.User = url.UserPassword(user, password)
+	u.Path = "/" + vhost
+	u.RawPath = ""
 	return u.String()
 }
 
-// programs are producers and consumers as people have them: they declare their queues without a type, connect
-// again after an error, and move by a change of their address.
-type programs struct {
+// workload simulates typical producers and consumers. They declare their queues without a type, reconnect
+// after an error, and move to another cluster by changing their URL.
+type workload struct {
 	t        *testing.T
 	recorder *history.Recorder
-	// producers and consumers are the clusters that these use.
+	// producers and consumers are the clusters that the producers and the consumers currently connect to.
 	producers, consumers atomic.Pointer[cluster.Cluster]
 	stops                []func()
 }
 
-func newPrograms(t *testing.T, at *cluster.Cluster) *programs {
-	p := &programs{t: t, recorder: history.NewRecorder(t.Name(), history.LoadBalancer)}
-	p.producers.Store(at)
-	p.consumers.Store(at)
+func newWorkload(t *testing.T, target *cluster.Cluster) *workload {
+	p := &workload{t: t, recorder: history.NewRecorder(t.Name(), history.LoadBalancer)}
+	p.producers.Store(target)
+	p.consumers.Store(target)
 	p.recorder.TrafficStarts()
 	return p
 }
 
-// run works on a channel until the test ends or stop is called, in whichever cluster at names.
-func (p *programs) run(
-	at *atomic.Pointer[cluster.Cluster], vhost string, work func(*amqp.Channel) error,
+// run calls work with a channel to the cluster in target, until the test ends or stop is called. It
+// reconnects after an error and when target changes.
+func (p *workload) run(
+	target *atomic.Pointer[cluster.Cluster], vhost string, work func(*amqp.Channel) error,
 ) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		for wait.Sleep(ctx, 100*time.Millisecond) == nil {
-			c := at.Load()
+			c := target.Load()
 			connection, err := amqp.Dial(endpoint(c, vhost))
 			if err != nil {
 				continue
 			}
 			go func() {
-				for at.Load() == c && !connection.IsClosed() && wait.Sleep(ctx, 50*time.Millisecond) == nil {
+				// Close the connection when the target changes or the client is stopped.
+				for target.Load() == c && !connection.IsClosed() {
+					if err := wait.Sleep(ctx, 50*time.Millisecond); err != nil {
+						break
+					}
 				}
 				_ = connection.CloseDeadline(time.Now().Add(time.Second))
 			}()
@@ -70,21 +77,25 @@ func (p *programs) run(
 			if err == nil {
 				err = work(channel)
 			}
-			if refused, ok := errors.AsType[*amqp.Error](err); ok && refused.Code == amqp.PreconditionFailed {
-				p.t.Errorf("a program is refused: %v", err)
+			if amqpErr, ok := errors.AsType[*amqp.Error](err); ok && amqpErr.Code == amqp.PreconditionFailed {
+				p.t.Errorf("the broker rejected an application's request: %v", err)
 				return
 			}
 			_ = connection.CloseDeadline(time.Now().Add(time.Second))
 		}
 	})
-	stop = func() { cancel(); running.Wait() }
+	stop = func() {
+		cancel()
+		wg.Wait()
+	}
 	p.t.Cleanup(stop)
 	return stop
 }
 
-// publish publishes some messages with the user's ID, and waits for their confirms.
-func (p *programs) publish(channel *amqp.Channel, path, queue string, ids ...string) (err error) {
-	attempts, confirms := make([]history.Attempt, len(ids)), make([]*amqp.DeferredConfirmation, len(ids))
+// publish publishes messages with the user_id property set, and waits for their confirms.
+func (p *workload) publish(channel *amqp.Channel, path, queue string, ids ...string) (err error) {
+	attempts := make([]history.Attempt, len(ids))
+	confirms := make([]*amqp.DeferredConfirmation, len(ids))
 	for i, id := range ids {
 		attempts[i] = p.recorder.Attempt(queue, path, id)
 		if err == nil {
@@ -96,34 +107,46 @@ func (p *programs) publish(channel *amqp.Channel, path, queue string, ids ...str
 		if confirms[i] != nil && confirms[i].Wait() {
 			attempt.Done(history.Confirmed, nil)
 		} else {
-			err = errors.New("no confirm")
+			err = errors.New("the message was not confirmed")
 			attempt.Done(history.Unknown, err)
 		}
 	}
 	return err
 }
 
-// use starts a producer and a consumer of a queue, which declare it with some arguments.
-func (p *programs) use(queue rabbitmq.QueueName, arguments amqp.Table) {
+// startClients starts a producer and a consumer for a queue. Both declare the queue with the given
+// arguments.
+func (p *workload) startClients(queue rabbitmq.QueueName, arguments amqp.Table) {
 	declare := func(channel *amqp.Channel) error {
 		_, err := channel.QueueDeclare(queue.Name, true, false, false, false, arguments)
 		return err
 	}
 	sent := 0
 	p.stops = append(p.stops, p.run(&p.producers, queue.VHost, func(channel *amqp.Channel) error {
-		err := errors.Join(declare(channel), channel.Confirm(false))
-		for ; err == nil; time.Sleep(50 * time.Millisecond) {
-			sent++
-			err = p.publish(channel, history.LoadBalancer, queue.Name, fmt.Sprint(queue.Name, "-", sent))
+		if err := declare(channel); err != nil {
+			return err
 		}
-		return err
+		if err := channel.Confirm(false); err != nil {
+			return err
+		}
+		for {
+			sent++
+			err := p.publish(channel, history.LoadBalancer, queue.Name, fmt.Sprint(queue.Name, "-", sent))
+			if err != nil {
+				return err
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
 	}))
 	p.consume(queue, declare)
 }
 
-func (p *programs) consume(queue rabbitmq.QueueName, prepare func(*amqp.Channel) error) {
+func (p *workload) consume(queue rabbitmq.QueueName, prepare func(*amqp.Channel) error) {
 	p.run(&p.consumers, queue.VHost, func(channel *amqp.Channel) error {
-		if err := errors.Join(prepare(channel), channel.Qos(500, 0, false)); err != nil {
+		if err := prepare(channel); err != nil {
+			return err
+		}
+		if err := channel.Qos(500, 0, false); err != nil {
 			return err
 		}
 		deliveries, err := channel.Consume(queue.Name, "", false, false, false, false, nil)
@@ -134,14 +157,14 @@ func (p *programs) consume(queue rabbitmq.QueueName, prepare func(*amqp.Channel)
 			p.recorder.Received(history.Delivery{
 				ID: d.MessageId, Consumer: queue.Name, Path: history.LoadBalancer, Redelivered: d.Redelivered,
 			})
-			_ = d.Ack(false) // else it comes again
+			_ = d.Ack(false) // If this fails, the message is redelivered.
 		}
 		return nil
 	})
 }
 
-// fill publishes so many messages to a queue.
-func (p *programs) fill(queue rabbitmq.QueueName, messages int) {
+// fill publishes the given number of messages to a queue.
+func (p *workload) fill(queue rabbitmq.QueueName, messages int) {
 	connection, err := amqp.Dial(endpoint(p.producers.Load(), queue.VHost))
 	require.NoError(p.t, err)
 	defer connection.Close()
@@ -150,15 +173,17 @@ func (p *programs) fill(queue rabbitmq.QueueName, messages int) {
 	require.NoError(p.t, channel.Confirm(false))
 	var batch []string
 	for i := range messages {
-		if batch = append(batch, fmt.Sprint(queue.Name, "-", i)); len(batch) == 1000 || i == messages-1 {
+		batch = append(batch, fmt.Sprint(queue.Name, "-", i))
+		if len(batch) == 1000 || i == messages-1 {
 			require.NoError(p.t, p.publish(channel, history.Stored, queue.Name, batch...))
 			batch = nil
 		}
 	}
 }
 
-// judge stops the producers, empties some queues that had no consumers, and judges all that has happened.
-func (p *programs) judge(stall time.Duration, stored ...rabbitmq.QueueName) checker.Result {
+// verify stops the producers, drains the given queues, which had no consumers, and checks the recorded
+// history.
+func (p *workload) verify(stall time.Duration, stored ...rabbitmq.QueueName) checker.Result {
 	for _, stop := range p.stops {
 		stop()
 	}
@@ -166,10 +191,11 @@ func (p *programs) judge(stall time.Duration, stored ...rabbitmq.QueueName) chec
 	for _, queue := range stored {
 		p.consume(queue, func(*amqp.Channel) error { return nil })
 	}
+	// The error is ignored, because the checker reports which messages are missing.
 	_ = wait.Progress(p.t.Context(), min(stall, livetest.Patience), time.Second, "the messages",
-		func(context.Context) error { // the checker says what is missing
+		func(context.Context) error {
 			if missing := p.recorder.Missing(); missing > 0 {
-				return wait.At(missing, errors.New("some are missing"))
+				return wait.At(missing, errors.New("some messages are missing"))
 			}
 			return nil
 		})

@@ -1,6 +1,6 @@
 """A Celery application with countdown tasks and retries.
 
-    celery_app.py worker             prints "done NUMBER" for each task that has run to its end
+    celery_app.py worker             prints "done NUMBER" for each task that has completed
     celery_app.py send COUNT DELAY   sends tasks, each with a countdown of DELAY seconds
 
 With classic queues, the worker holds countdown tasks unacknowledged. With quorum queues, they wait in the
@@ -19,7 +19,7 @@ if os.environ["QUEUE_TYPE"] == "quorum":
 
 @app.task(name="work", bind=True)
 def work(self, number):
-    """Two of three tasks fail once or twice before they succeed."""
+    """Two out of three tasks fail once or twice before they succeed."""
     if self.request.retries < number % 3:
         raise self.retry(countdown=3)
     os.write(1, f"done {number}\n".encode())

@@ -1,4 +1,4 @@
-"""Publishes or consumes messages with priorities. Unlike amqp091-go, pika can tell priority 0 from none.
+"""Publishes or consumes messages with priorities. Unlike amqp091-go, pika distinguishes priority 0 from none.
 
     priorities.py publish EXCHANGE KEY NUMBER...
     priorities.py consume QUEUE        prints each message as a line of JSON

@@ -1,7 +1,7 @@
-"""Publishes and consumes by one protocol, and connects again after errors.
+"""Publishes and consumes with one protocol, and reconnects after errors.
 
-It prints "sent ID" for each message that the broker has acknowledged, and "got ID" for each that arrives. It
-stops publishing when its standard input ends.
+It prints "sent ID" for each message that the broker has acknowledged, and "got ID" for each message that it
+receives. It stops publishing when its standard input is closed.
 """
 import itertools
 import os
@@ -9,21 +9,24 @@ import sys
 import threading
 import time
 
-PROTOCOL, PORT = sys.argv[1], int(sys.argv[2])
-HOST, USER, PASSWORD = "127.0.0.1", os.environ["USER"], os.environ["PASSWORD"]
+PROTOCOL = sys.argv[1]
+PORT = int(sys.argv[2])
+HOST = "127.0.0.1"
+USER = os.environ["USER"]
+PASSWORD = os.environ["PASSWORD"]
 publishing = threading.Event()
 ids = (f"{PROTOCOL}-{n}" for n in itertools.count())
 
 
-def say(word, id):
-    os.write(1, f"{word} {id}\n".encode())
+def report(event, id):
+    os.write(1, f"{event} {id}\n".encode())
 
 
 def publish(send):
     while publishing.wait():
         id = next(ids)
         send(id)
-        say("sent", id)
+        report("sent", id)
         time.sleep(0.02)
 
 
@@ -43,7 +46,7 @@ def mqtt_consumer():
     client = mqtt("consumer")
     client.on_connect = lambda *_: client.subscribe(PROTOCOL, qos=1)
     client.on_subscribe = lambda *_: ready.set()
-    client.on_message = lambda _, __, message: say("got", message.payload.decode())
+    client.on_message = lambda _, __, message: report("got", message.payload.decode())
     client.loop_forever()
 
 
@@ -66,7 +69,8 @@ def mqtt_producer():
 def stomp_connection(**callbacks):
     import stomp
 
-    connection, listener = stomp.Connection12([(HOST, PORT)], vhost="/"), stomp.ConnectionListener()
+    connection = stomp.Connection12([(HOST, PORT)], vhost="/")
+    listener = stomp.ConnectionListener()
     vars(listener).update(callbacks)
     connection.set_listener("", listener)
     connection.connect(USER, PASSWORD, wait=True)
@@ -74,11 +78,11 @@ def stomp_connection(**callbacks):
 
 
 def stomp_consumer():
-    def take(frame):
-        say("got", frame.body)
+    def on_message(frame):
+        report("got", frame.body)
         connection.ack(frame.headers["ack"])
 
-    connection = stomp_connection(on_message=take)
+    connection = stomp_connection(on_message=on_message)
     connection.subscribe("/amq/queue/stomp", "1", ack="client-individual", headers={"prefetch-count": 100})
     ready.set()
     while connection.is_connected():
@@ -107,7 +111,7 @@ def amqp10_consumer():
     receiver = amqp10_connection().create_receiver("/queues/amqp10", credit=100)
     ready.set()
     while True:
-        say("got", receiver.receive().body)
+        report("got", receiver.receive().body)
         receiver.accept()
 
 
@@ -118,7 +122,7 @@ def amqp10_producer():
     publish(lambda id: sender.send(Message(id, durable=True)))
 
 
-def forever(work):
+def retry_forever(work):
     while True:
         try:
             work()
@@ -130,7 +134,7 @@ def forever(work):
 ready = threading.Event()
 for role in "consumer", "producer":
     work = globals()[PROTOCOL.removeprefix("web_") + "_" + role]
-    threading.Thread(target=forever, args=[work], daemon=True).start()
+    threading.Thread(target=retry_forever, args=[work], daemon=True).start()
 ready.wait()
 publishing.set()
 sys.stdin.read()

@@ -1,4 +1,7 @@
-"""Programs that know nothing but their broker's address. They note each task that is sent, and each that is done."""
+"""Celery and pika clients that are configured only with their broker's URL.
+
+They append the ID of each task to the file "sent" when they publish it, and to "done" when they complete it.
+"""
 import os
 import signal
 import sys
@@ -12,28 +15,28 @@ app = celery.Celery("tasks", broker=os.environ["URL"])
 app.conf.update(task_acks_late=True, broker_transport_options={"confirm_publish": True})
 
 
-def note(file, task):
-    with open(os.path.join(os.environ["FOLDER"], file), "a") as notes:
-        notes.write(task + "\n")
+def record(file, task):
+    with open(os.path.join(os.environ["RECORD_DIR"], file), "a") as records:
+        records.write(task + "\n")
 
 
 @app.task(name="work")
 def work(task):
-    note("done", task)
+    record("done", task)
 
 
-def channel():
-    opened = pika.BlockingConnection(pika.URLParameters(os.environ["URL"])).channel()
-    opened.queue_declare("jobs", durable=True)
-    opened.confirm_delivery()
-    return opened
+def open_channel():
+    channel = pika.BlockingConnection(pika.URLParameters(os.environ["URL"])).channel()
+    channel.queue_declare("jobs", durable=True)
+    channel.confirm_delivery()
+    return channel
 
 
 def produce(send):
     while True:
         task = uuid.uuid4().hex
         send(task)
-        note("sent", task)
+        record("sent", task)
         time.sleep(0.05)
 
 
@@ -43,10 +46,10 @@ if sys.argv[1] == "celery-consumer":
 elif sys.argv[1] == "celery-producer":
     produce(work.delay)
 elif sys.argv[1] == "pika-producer":
-    jobs = channel()
+    jobs = open_channel()
     produce(lambda task: jobs.basic_publish("", "jobs", task, pika.BasicProperties(delivery_mode=2)))
 else:
-    jobs = channel()
+    jobs = open_channel()
     for method, _, body in jobs.consume("jobs"):
-        note("done", body.decode())
+        record("done", body.decode())
         jobs.basic_ack(method.delivery_tag)

@@ -14,28 +14,29 @@ import (
 	"warren/operate/cluster"
 )
 
-// haproxy is the container of the load balancer.
+// haproxy returns the name of the load balancer's container.
 func haproxy(c *cluster.Cluster) string { return c.Outputs().LoadBalancer.Container }
 
-// reloadEvery is the time between two reloads.
-const reloadEvery = 2 * time.Second
+// reloadInterval is the time between two reloads.
+const reloadInterval = 2 * time.Second
 
-// reloadLoadBalancer has HAProxy read its configuration again and again: each time a new process takes the
-// new connections, and the old one goes when its connections have ended, or there are too many old ones.
+// reloadLoadBalancer makes HAProxy reload its configuration repeatedly. After each reload, a new worker
+// accepts the new connections. The old worker exits when its connections have closed, or when there are too
+// many old workers.
 func reloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
-	// A fault goes on when Inject has returned, and ends when it is healed.
-	looping, stop := context.WithCancel(context.WithoutCancel(ctx))
+	// The loop must outlive ctx, because the fault continues until it is healed.
+	loopCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var loop sync.WaitGroup
-	var failure error
-	return Inject(ctx, fmt.Sprintf("reloaded the load balancer every %s", reloadEvery),
+	var reloadErr error
+	return Inject(ctx, fmt.Sprintf("reloaded the load balancer every %s", reloadInterval),
 		func(ctx context.Context) error {
 			if err := reloadHAProxy(ctx, c); err != nil {
 				return err
 			}
 			loop.Go(func() {
-				for failure == nil && wait.Sleep(looping, reloadEvery) == nil {
-					if err := reloadHAProxy(looping, c); looping.Err() == nil {
-						failure = err
+				for reloadErr == nil && wait.Sleep(loopCtx, reloadInterval) == nil {
+					if err := reloadHAProxy(loopCtx, c); loopCtx.Err() == nil {
+						reloadErr = err
 					}
 				}
 			})
@@ -44,18 +45,19 @@ func reloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (*Inj
 		func(ctx context.Context) error {
 			stop()
 			loop.Wait()
-			if failure != nil {
-				err := failure
-				failure = nil // it is told once
+			if reloadErr != nil {
+				err := reloadErr
+				reloadErr = nil // Report the error only once.
 				return err
 			}
 			return startAll(ctx, c, haproxy(c))
 		})
 }
 
-// reloadScript sends HAProxy's master the signal to reload. The master is a child of the container's first
-// process, a script that does not get such a signal. The engine would take one for a request to stop, and not
-// start the container again when HAProxy crashes.
+// reloadScript sends the reload signal to HAProxy's master process. The master is a child of the
+// container's first process, which is a script and does not receive this signal. Sending the signal through
+// Docker is not an option: the engine would treat it as a request to stop, and would no longer restart the
+// container when HAProxy crashes.
 const reloadScript = `
 for process in /proc/[0-9]*; do
 	read -r _ name _ parent _ <"$process/stat" || continue
@@ -63,38 +65,42 @@ for process in /proc/[0-9]*; do
 	kill -USR2 "${process#/proc/}"
 	exit
 done
-echo "HAProxy does not run"
+echo "HAProxy is not running"
 exit 1`
 
-// reloadHAProxy has HAProxy's master reload, and waits until it has a worker that it had not before.
+// reloadHAProxy reloads HAProxy and waits until a new worker process appears.
 func reloadHAProxy(ctx context.Context, c *cluster.Cluster) error {
 	before, err := haproxyProcesses(ctx, c)
 	if err != nil {
 		return err
 	}
-	err = await(ctx, effectTimeout, func(ctx context.Context) error { // it may be starting
+	err = await(ctx, effectTimeout, func(ctx context.Context) error { // HAProxy may still be starting.
 		_, err := c.Run(ctx, haproxy(c), "sh", "-c", reloadScript)
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("reload the load balancer: %w", err)
+		return fmt.Errorf("reloading the load balancer: %w", err)
 	}
 	return await(ctx, effectTimeout, func(ctx context.Context) error {
-		now, err := haproxyProcesses(ctx, c)
-		if err == nil && !slices.ContainsFunc(now, func(id string) bool { return !slices.Contains(before, id) }) {
-			err = fmt.Errorf("HAProxy has no new process (%s)", strings.Join(now, ", "))
+		current, err := haproxyProcesses(ctx, c)
+		if err != nil {
+			return err
 		}
-		return err
+		isNew := func(id string) bool { return !slices.Contains(before, id) }
+		if !slices.ContainsFunc(current, isNew) {
+			return fmt.Errorf("HAProxy has no new process (%s)", strings.Join(current, ", "))
+		}
+		return nil
 	})
 }
 
-// haproxyProcesses are the IDs of HAProxy's processes. There are others in its container, and new ones all
-// the time.
+// haproxyProcesses returns the IDs of HAProxy's processes. It ignores the other processes in the container,
+// which come and go all the time.
 func haproxyProcesses(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 	top, err := c.DockerOf(haproxy(c)).ContainerTop(ctx, haproxy(c),
 		client.ContainerTopOptions{Arguments: []string{"-eo", "pid,comm"}})
 	if err != nil {
-		return nil, fmt.Errorf("list the processes of the load balancer: %w", err)
+		return nil, fmt.Errorf("listing the processes of the load balancer: %w", err)
 	}
 	var ids []string
 	for _, process := range top.Processes {

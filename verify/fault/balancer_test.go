@@ -15,16 +15,16 @@ import (
 	"warren/topology"
 )
 
-// The script in HAProxy's container starts a process every second, which is no sign of a reload.
-func TestOnlyHAProxysProcessesTellOfAReload(t *testing.T) {
-	var looks, workers atomic.Int64
+// The script in HAProxy's container starts a process every second. That must not be mistaken for a reload.
+func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
+	var listCalls, workers atomic.Int64
 	reloads := true
 	engine := enginetest.Fake{
 		Answers: map[string]http.HandlerFunc{
 			"GET /containers/{name}/top": func(w http.ResponseWriter, r *http.Request) {
 				assert.Equal(t, "-eo pid,comm", r.URL.Query().Get("ps_args"))
 				fmt.Fprintf(w, `{"Titles": ["PID", "COMMAND"], "Processes": [["1", "sh"], ["7", "haproxy"], `+
-					`["%d", "haproxy"], ["%d", "sleep"]]}`, 1000+workers.Load(), 2000+looks.Add(1))
+					`["%d", "haproxy"], ["%d", "sleep"]]}`, 1000+workers.Load(), 2000+listCalls.Add(1))
 			},
 		},
 		Run: func(command []string) (string, int) {
@@ -44,5 +44,5 @@ func TestOnlyHAProxysProcessesTellOfAReload(t *testing.T) {
 	defer cancel()
 	require.ErrorContains(t, reloadHAProxy(ctx, c), "HAProxy has no new process (7, 1001)")
 	assert.NotContains(t, engine.Requests(), "POST /containers/"+haproxy(c)+"/kill",
-		"the engine would not start it again by itself")
+		"after a signal through Docker, the engine would no longer restart the container")
 }

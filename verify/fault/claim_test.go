@@ -10,7 +10,7 @@ import (
 	"warren/topology"
 )
 
-func TestOneRunAtATimeBreaksAStack(t *testing.T) {
+func TestClaimIsExclusivePerStack(t *testing.T) {
 	owner := rand.Text()
 	claim := func(stack string) (func(), error) {
 		c, err := cluster.Open(topology.Outputs{
@@ -23,7 +23,7 @@ func TestOneRunAtATimeBreaksAStack(t *testing.T) {
 	release, err := claim("dev")
 	require.NoError(t, err)
 	_, err = claim("dev")
-	require.ErrorContains(t, err, "another run of warren is breaking or healing stack dev")
+	require.ErrorContains(t, err, "another warren command is injecting or healing faults in stack dev")
 
 	releaseOther, err := claim("staging")
 	require.NoError(t, err)

@@ -15,76 +15,83 @@ import (
 	"warren/topology"
 )
 
-// The faults in this file give a node another clock than its machine has.
+// The faults in this file make a node's clock differ from the clock of its machine.
 //
-// Linux has no namespace for the wall clock. So RabbitMQ's Erlang VM is started with a library that it asks
-// for the time instead (libfaketime). The monotonic clock, by which Erlang measures how long something takes,
-// stays as it is, as when an operator or NTP sets a machine's clock.
+// Linux has no namespace for the wall clock, so RabbitMQ's Erlang VM is started with libfaketime, which
+// intercepts requests for the time. The monotonic clock, which Erlang uses to measure durations, is not
+// affected. The same is true when an operator or NTP sets a machine's clock.
 
-// What is in the node's container while it has another clock.
+// These files and settings exist in a node's container while the node has a fake clock.
 const (
 	clockLibrary = "/usr/local/lib/warren-clock.so"
-	clockSetting = "/run/warren-clock" // what the clock does; the library reads it every second
-	// rabbitmqEnv is a shell script that rabbitmq-server runs first. The line that loads the library has a mark.
-	rabbitmqEnv   = "/etc/rabbitmq/rabbitmq-env.conf"
-	clockLineMark = "# warren-clock"
-	clockPreload  = "export LD_PRELOAD=" + clockLibrary + " FAKETIME_TIMESTAMP_FILE=" + clockSetting +
+	// clockSetting is the file that contains the offset and speed of the clock. The library reads it every
+	// second.
+	clockSetting = "/run/warren-clock"
+	// rabbitmqEnv is a shell script that rabbitmq-server runs at startup. The line that loads the library ends
+	// with clockLineMarker.
+	rabbitmqEnv     = "/etc/rabbitmq/rabbitmq-env.conf"
+	clockLineMarker = "# warren-clock"
+	clockPreload    = "export LD_PRELOAD=" + clockLibrary + " FAKETIME_TIMESTAMP_FILE=" + clockSetting +
 		" FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_XRESET=1 NO_FAKE_STAT=1 " +
-		clockLineMark
+		clockLineMarker
 )
 
-// clockChange is something that a clock does.
+// clockChange describes how a node's clock is changed.
 type clockChange struct {
-	// what says what is done, with a %s for the node.
-	what    string
-	setting string // as the library reads it
-	// least is how far the clock must be from the machine's for the change to be in effect. A negative one is
-	// behind.
-	least time.Duration
+	// description is a format string that describes the change, with a %s for the node.
+	description string
+	setting     string // in the format of libfaketime
+	// minOffset is how far the node's clock must differ from the machine's for the change to count as in
+	// effect. A negative offset means that the node's clock is behind.
+	minOffset time.Duration
 }
 
-// The changes.
+// These are the clock changes that faults use.
 var (
 	clockJump = clockChange{
-		what: "put the clock of %s an hour ahead", setting: "+3600", least: 59 * time.Minute,
+		description: "set the clock of %s an hour ahead", setting: "+3600", minOffset: 59 * time.Minute,
 	}
 	clockDrift = clockChange{
-		what: "made the clock of %s lose six seconds a minute", setting: "+0 x0.9", least: -2 * time.Second,
+		description: "made the clock of %s lose six seconds a minute", setting: "+0 x0.9",
+		minOffset: -2 * time.Second,
 	}
 )
 
-func (c clockChange) change() nodeChange {
+func (c clockChange) toNodeChange() nodeChange {
 	set := func(ctx context.Context, cl *cluster.Cluster, node topology.NodeOutput) error {
 		return setClock(ctx, cl, node, c)
 	}
-	return nodeChange{mark: "clock", what: c.what, do: set, undo: restoreClock}
+	return nodeChange{marker: "clock", description: c.description, do: set, undo: restoreClock}
 }
 
-// shows returns nil if a clock that is so far ahead of its machine's shows the change.
-func (c clockChange) shows(ahead time.Duration) error {
-	if c.least > 0 && ahead < c.least || c.least < 0 && ahead > c.least {
-		return fmt.Errorf("the node's clock differs from its machine's by %s, and should by %s or more", ahead,
-			c.least)
+// checkOffset returns nil if the change is in effect, given how far the node's clock is ahead of the
+// machine's.
+func (c clockChange) checkOffset(ahead time.Duration) error {
+	if c.minOffset > 0 && ahead < c.minOffset || c.minOffset < 0 && ahead > c.minOffset {
+		return fmt.Errorf("the node's clock differs from its machine's by %s, but should differ by at least %s",
+			ahead,
+			c.minOffset)
 	}
 	return nil
 }
 
-// needsFakeClock returns nil if the clock of a node can be changed, else an error that says why not.
+// needsFakeClock returns an error if the clocks of the cluster's nodes cannot be changed.
 func needsFakeClock(c *cluster.Cluster) error {
 	series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries)
 	if err != nil {
 		return err
 	}
 	if series.Major < 4 {
-		return fmt.Errorf("needs the C library of an image of RabbitMQ 4.0 or later, and this is %s", series)
+		return fmt.Errorf("needs the C library in the images of RabbitMQ 4.0 or later, but the stack runs %s",
+			series)
 	}
-	return haveTools(context.Background(), c, topology.ClockToolsImage)
+	return checkTools(context.Background(), c, topology.ClockToolsImage)
 }
 
-// setClock restarts a node with a clock that can be changed, and then changes it.
-func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, to clockChange) error {
+// setClock restarts a node with libfaketime, applies the change, and waits until it is in effect.
+func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, change clockChange) error {
 	if err := copyLibrary(ctx, c, node); err != nil {
-		return fmt.Errorf("copy the library of clocks to %s: %w", node.Name, err)
+		return fmt.Errorf("copying libfaketime to %s: %w", node.Name, err)
 	}
 	const prepare = `echo "+0" >"$0"; printf '\n%s\n' "$1" >>"$2"`
 	_, err := c.Run(ctx, node.Container, "bash", "-euc", prepare, clockSetting, clockPreload, rabbitmqEnv)
@@ -97,7 +104,7 @@ func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	if err := awaitServing(ctx, c, node); err != nil {
 		return err
 	}
-	_, err = c.Run(ctx, node.Container, "bash", "-euc", `echo "$1" >"$0"`, clockSetting, to.setting)
+	_, err = c.Run(ctx, node.Container, "bash", "-euc", `echo "$1" >"$0"`, clockSetting, change.setting)
 	if err != nil {
 		return err
 	}
@@ -106,22 +113,24 @@ func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 		if err != nil {
 			return err
 		}
-		return to.shows(ahead)
+		return change.checkOffset(ahead)
 	})
 }
 
-// restoreClock gives a node its machine's clock again, and restarts it if it has another one.
+// restoreClock removes libfaketime from a node. It restarts the node unless the node is already serving
+// clients with the real clock.
 func restoreClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	const forget = `[[ ! -e $0 ]] || sed -i "/$1\$/d" "$0"`
-	if _, err := c.Run(ctx, node.Container, "bash", "-euc", forget, rabbitmqEnv, clockLineMark); err != nil {
+	const removePreload = `[[ ! -e $0 ]] || sed -i "/$1\$/d" "$0"`
+	if _, err := c.Run(ctx, node.Container, "bash", "-euc", removePreload, rabbitmqEnv,
+		clockLineMarker); err != nil {
 		return err
 	}
-	if hasRealClock(ctx, c, node) != nil {
+	if checkRealClock(ctx, c, node) != nil {
 		if err := c.Restart(ctx, node.Container, stopGrace); err != nil {
 			return err
 		}
 		err := await(ctx, bootTimeout, func(ctx context.Context) error {
-			return hasRealClock(ctx, c, node)
+			return checkRealClock(ctx, c, node)
 		})
 		if err != nil {
 			return err
@@ -131,8 +140,8 @@ func restoreClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	return err
 }
 
-// hasRealClock returns nil if a node serves clients, and has its machine's clock.
-func hasRealClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+// checkRealClock returns nil if a node is serving clients and uses its machine's clock.
+func checkRealClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	if err := checkServing(ctx, c, node); err != nil {
 		return err
 	}
@@ -150,12 +159,12 @@ func hasRealClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 func clockOffset(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (time.Duration, error) {
 	var ahead int
 	if err := c.Call(ctx, node, erlang.Fault("clock_offset", nil), &ahead); err != nil {
-		return 0, fmt.Errorf("compare the clock of %s with its machine's: %w", node.Name, err)
+		return 0, fmt.Errorf("comparing the clock of %s with its machine's: %w", node.Name, err)
 	}
 	return time.Duration(ahead) * time.Millisecond, nil
 }
 
-// copyLibrary copies the library from its image into the container of a node.
+// copyLibrary copies libfaketime from the tools image into a node's container.
 func copyLibrary(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (err error) {
 	docker := c.Docker()
 	id, err := docker.Create(ctx, &container.Config{
@@ -166,12 +175,12 @@ func copyLibrary(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 		return err
 	}
 	defer func() { err = errors.Join(err, docker.Discard(ctx, id)) }()
-	packed, err := docker.CopyFromContainer(ctx, id, client.CopyFromContainerOptions{SourcePath: clockLibrary})
+	archive, err := docker.CopyFromContainer(ctx, id, client.CopyFromContainerOptions{SourcePath: clockLibrary})
 	if err != nil {
 		return err
 	}
-	defer packed.Content.Close()
+	defer archive.Content.Close()
 	_, err = docker.CopyToContainer(ctx, node.Container,
-		client.CopyToContainerOptions{DestinationPath: path.Dir(clockLibrary), Content: packed.Content})
+		client.CopyToContainerOptions{DestinationPath: path.Dir(clockLibrary), Content: archive.Content})
 	return err
 }

@@ -15,22 +15,23 @@ import (
 	"warren/topology"
 )
 
-func TestChangeWithoutEffectIsSeen(t *testing.T) {
-	assert.Error(t, clockJump.shows(0))
-	assert.Error(t, clockJump.shows(-time.Hour))
-	assert.NoError(t, clockJump.shows(time.Hour))
-	assert.Error(t, clockDrift.shows(0))
-	assert.Error(t, clockDrift.shows(time.Minute))
-	assert.NoError(t, clockDrift.shows(-3*time.Second))
+func TestClockChangeWithoutEffectIsDetected(t *testing.T) {
+	assert.Error(t, clockJump.checkOffset(0))
+	assert.Error(t, clockJump.checkOffset(-time.Hour))
+	assert.NoError(t, clockJump.checkOffset(time.Hour))
+	assert.Error(t, clockDrift.checkOffset(0))
+	assert.Error(t, clockDrift.checkOffset(time.Minute))
+	assert.NoError(t, clockDrift.checkOffset(-3*time.Second))
 }
 
-// What a run has left that was killed is in the file that the node reads when it starts.
-func TestNodeWithAnotherClockIsRestarted(t *testing.T) {
-	ctx, end := context.WithCancel(t.Context())
+// A killed run leaves the preload line in the file that the node reads at startup. The line must be
+// removed, and the node restarted.
+func TestNodeWithFakeClockIsRestarted(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
 	var commands []string
 	engine := enginetest.Fake{
 		Answers: map[string]http.HandlerFunc{
-			"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { end() },
+			"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { cancel() },
 		},
 		Run: func(command []string) (string, int) {
 			commands = append(commands, strings.Join(command, " "))
@@ -40,9 +41,9 @@ func TestNodeWithAnotherClockIsRestarted(t *testing.T) {
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{Ports: livestack.FreePorts(t)})
 	node := c.Nodes()[0]
-	require.Error(t, restoreClock(ctx, c, node), "the test does not wait for it to serve")
+	require.Error(t, restoreClock(ctx, c, node), "the test cancels the wait for the node to serve clients")
 	require.NotEmpty(t, commands)
-	assert.Contains(t, commands[0], rabbitmqEnv+" "+clockLineMark)
+	assert.Contains(t, commands[0], rabbitmqEnv+" "+clockLineMarker)
 	requests := strings.Join(engine.Requests(), "\n")
 	_, after, stopped := strings.Cut(requests, "POST /containers/"+node.Container+"/stop")
 	assert.True(t, stopped, requests)

@@ -24,8 +24,8 @@ import (
 	"warren/verify/fault"
 )
 
-// TestEveryFaultTakesEffectAndIsHealed relies on Inject and Heal, which verify that themselves, and looks
-// that the cluster suffers meanwhile and recovers.
+// Inject and Heal verify their own effect. In addition, this test checks that the cluster becomes unhealthy
+// during each fault and recovers afterwards.
 func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.QuorumQueue(t, c)
@@ -42,23 +42,26 @@ func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 				assert.NoError(t, awaitProblem(t.Context(), c))
 			}
 			require.NoError(t, injection.Heal(t.Context()))
-			assert.NoError(t, injection.Heal(t.Context()), "healing twice does no harm")
+			assert.NoError(t, injection.Heal(t.Context()), "healing must be idempotent")
 			livetest.Healthy(t, c)
-			left, err := fault.Leftovers(t.Context(), c)
+			leftovers, err := fault.Leftovers(t.Context(), c)
 			require.NoError(t, err)
-			assert.Empty(t, left)
+			assert.Empty(t, leftovers)
 		})
 	}
 }
 
-// awaitProblem waits until something is wrong with the cluster.
+// awaitProblem waits until the cluster is unhealthy.
 func awaitProblem(ctx context.Context, c *cluster.Cluster) error {
 	return wait.Within(ctx, time.Minute, time.Second, "a problem", func(ctx context.Context) error {
 		status, err := doctor.Observe(ctx, c)
-		if err == nil && status.Healthy() {
-			err = errors.New("nothing is wrong with the cluster")
+		if err != nil {
+			return err
 		}
-		return err
+		if status.Healthy() {
+			return errors.New("the cluster is healthy")
+		}
+		return nil
 	})
 }
 
@@ -68,13 +71,13 @@ func TestFaultWithoutEffectIsAnError(t *testing.T) {
 	assert.ErrorContains(t, err, "rabbit1 still reaches")
 	_, err = fault.RaiseNoAlarm(t.Context(), c)
 	assert.ErrorContains(t, err, "expected a memory alarm, found none")
-	left, err := fault.Leftovers(t.Context(), c)
+	leftovers, err := fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	assert.Empty(t, left, "a fault without effect is healed all the same")
+	assert.Empty(t, leftovers, "a fault that had no effect must still be healed")
 }
 
-// TestHealAllHealsWhatNobodyHealed injects faults of every sort and forgets about them.
-func TestHealAllHealsWhatNobodyHealed(t *testing.T) {
+// This test injects faults of every kind and discards the injections, so that only HealAll can heal them.
+func TestHealAllHealsAbandonedFaults(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.QuorumQueue(t, c)
 	for _, name := range []string{
@@ -91,44 +94,45 @@ func TestHealAllHealsWhatNobodyHealed(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, fault.HealAll(t.Context(), c))
 			livetest.Healthy(t, c)
-			left, err := fault.Leftovers(t.Context(), c)
+			leftovers, err := fault.Leftovers(t.Context(), c)
 			require.NoError(t, err)
-			assert.Empty(t, left)
+			assert.Empty(t, leftovers)
 		})
 	}
 }
 
-// TestFaultyDisksAreTakenOff leaves nodes on faulty disks, as a run that was killed does. One
-// of the disks has lost its process, and so the node all its files.
-func TestFaultyDisksAreTakenOff(t *testing.T) {
+// This test leaves the nodes on faulty disks, as a killed run would. It also removes the process of one
+// disk, so that its node cannot access any files.
+func TestFaultyDisksAreUnmounted(t *testing.T) {
 	c := livetest.Open(t)
 	if err := fault.CanMountDisks(t.Context(), c); err != nil {
 		t.Skip(err)
 	}
 	require.NoError(t, fault.UseFaultyDisks(t.Context(), c))
-	left, err := fault.Leftovers(t.Context(), c)
+	leftovers, err := fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	assert.Len(t, left, len(c.Nodes()), "%v", left)
+	assert.Len(t, leftovers, len(c.Nodes()), "%v", leftovers)
 
 	disks, err := fault.ContainersByRole(t.Context(), c, topology.RoleFaultyDisk, "")
 	require.NoError(t, err)
 	require.Len(t, disks, len(c.Nodes()))
 	require.NoError(t, c.Docker().Remove(t.Context(), disks[0].ID))
-	left, err = fault.Leftovers(t.Context(), c)
+	leftovers, err = fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	assert.Len(t, left, len(c.Nodes()), "a disk without a process is still mounted: %v", left)
+	assert.Len(t, leftovers, len(c.Nodes()), "a disk without a process is still mounted: %v", leftovers)
 
 	require.NoError(t, fault.HealAll(t.Context(), c))
 	livetest.Healthy(t, c)
-	left, err = fault.Leftovers(t.Context(), c)
+	leftovers, err = fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	assert.Empty(t, left)
+	assert.Empty(t, leftovers)
 }
 
-// injectVariable is set in a process that injects a fault and waits to be killed.
+// injectVariable is the environment variable that names the fault for TestInject to inject.
 const injectVariable = "WARREN_TEST_INJECT"
 
-// TestInject is no test: it is what the process does that TestKilledRunIsHealed kills.
+// TestInject is not a real test. TestKilledRunIsHealed runs it as a subprocess, which injects a fault and
+// waits to be killed.
 func TestInject(t *testing.T) {
 	name, set := os.LookupEnv(injectVariable)
 	if !set {
@@ -160,17 +164,17 @@ func TestKilledRunIsHealed(t *testing.T) {
 	for lines.Scan() && lines.Text() != "injected" {
 		t.Log(lines.Text())
 	}
-	require.NoError(t, run.Process.Kill(), "in the middle of the partition")
+	require.NoError(t, run.Process.Kill(), "killing the subprocess during the partition")
 	require.Error(t, run.Wait())
 
-	left, err := fault.Leftovers(t.Context(), c)
+	leftovers, err := fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	assert.Contains(t, strings.Join(left, "\n"), "rabbit1: packet filters")
+	assert.Contains(t, strings.Join(leftovers, "\n"), "rabbit1: packet filters")
 	require.NoError(t, awaitProblem(t.Context(), c))
 
 	require.NoError(t, fault.HealAll(t.Context(), c))
 	livetest.Healthy(t, c)
-	left, err = fault.Leftovers(t.Context(), c)
+	leftovers, err = fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	assert.Empty(t, left)
+	assert.Empty(t, leftovers)
 }

@@ -10,17 +10,17 @@ import (
 	"warren/topology"
 )
 
-// The cookie's mark holds the cookie that was there before. Cookies never leave the node: not even its own
-// process list shows one.
+// The marker file of the cookie fault contains the original cookie. Cookies never leave the node, and do
+// not appear in its process list.
 const (
-	markCookie = "cookie"
-	cookieFile = topology.DataCookiePath
-	savedFile  = markDirectory + "/" + markCookie
-	newFile    = markDirectory + "/cookie.new"
+	cookieMarker    = "cookie"
+	cookieFile      = topology.DataCookiePath
+	savedCookieFile = markerDirectory + "/" + cookieMarker
+	newCookieFile   = markerDirectory + "/cookie.new"
 )
 
-// useCookie returns the call that makes a node use the cookie in a file. If peers are given, at least one of
-// them must then accept a connection.
+// useCookie returns the call that makes a node use the cookie in a file. If peers are given, the call fails
+// unless at least one of them then accepts a connection from the node.
 func useCookie(file string, peers ...topology.NodeOutput) erlang.Call {
 	names := []string{}
 	for _, peer := range peers {
@@ -30,53 +30,60 @@ func useCookie(file string, peers ...topology.NodeOutput) erlang.Call {
 }
 
 var cookieChanged = nodeChange{
-	mark: markCookie, what: "changed the Erlang cookie of %s", do: changeCookie, undo: restoreCookie,
+	marker: cookieMarker, description: "changed the Erlang cookie of %s", do: changeCookie, undo: restoreCookie,
 }
 
-// changeCookie gives a node another Erlang cookie, in its file and in the running node. Its peers refuse
-// it.
+// changeCookie gives a node a different Erlang cookie, both in the cookie file and in the running node. It
+// waits until the node's peers no longer see it running.
 func changeCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	const prepare = `
 cp --preserve=ownership "$0" "$1.tmp" && chmod 0400 "$1.tmp" && mv "$1.tmp" "$1"
 (umask 077; head -c 16 /dev/urandom | od -A n -t x1 | tr -d ' \n' >"$2")
 chown --reference="$0" "$2" && chmod 0400 "$2"`
-	if _, err := c.Run(ctx, node.Container, "bash", "-euc", prepare, cookieFile, savedFile,
-		newFile); err != nil {
+	if _, err := c.Run(ctx, node.Container, "bash", "-euc", prepare, cookieFile, savedCookieFile,
+		newCookieFile); err != nil {
 		return err
 	}
-	if err := c.Call(ctx, node, useCookie(newFile), nil); err != nil {
+	if err := c.Call(ctx, node, useCookie(newCookieFile), nil); err != nil {
 		return err
 	}
-	if _, err := c.Run(ctx, node.Container, "mv", "-f", newFile, cookieFile); err != nil {
+	if _, err := c.Run(ctx, node.Container, "mv", "-f", newCookieFile, cookieFile); err != nil {
 		return err
 	}
 	return await(ctx, effectTimeout, func(ctx context.Context) error {
-		return checkUnseen(ctx, c, node)
+		return checkSeenAsDown(ctx, c, node)
 	})
 }
 
-// restoreCookie gives a node back the cookie that its mark holds, and makes sure that a peer accepts it. That
-// the peers see it running again depends on how the cluster handles partitions, in series before 4.3.
+// restoreCookie restores the cookie that is saved in the marker file, and checks that a peer accepts it.
+// Before RabbitMQ 4.3, whether the peers then see the node running again depends on the cluster's partition
+// handling.
 func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	saved, err := c.Run(ctx, node.Container, "bash", "-c", `[[ -s $0 ]] && echo yes || echo no`, savedFile)
-	if err != nil || saved == "no" { // ended before it had changed anything
+	saved, err := c.Run(ctx, node.Container, "bash", "-c", `[[ -s $0 ]] && echo yes || echo no`, savedCookieFile)
+	if err != nil {
 		return err
 	}
-	// A run that was killed may have changed the node and not the file, or the reverse, and rabbitmqctl
-	// reaches the node only with the cookie that it has. So try with the new one, and then with the old one.
-	if _, err := c.Run(ctx, node.Container, "bash", "-c", `[[ ! -e $0 ]] || mv -f "$0" "$1"`, newFile,
+	if saved == "no" { // The injection ended before it changed anything.
+		return nil
+	}
+
+	// A killed run may have changed the cookie of the running node but not the file, or vice versa, and
+	// rabbitmqctl can reach the node only if the two match. So try first with the new cookie in the file, and
+	// then with the original.
+	if _, err := c.Run(ctx, node.Container, "bash", "-c", `[[ ! -e $0 ]] || mv -f "$0" "$1"`, newCookieFile,
 		cookieFile); err != nil {
 		return err
 	}
-	restore := func() error { return c.Call(ctx, node, useCookie(savedFile, peersOf(c, node)...), nil) }
-	failed := restore()
-	if _, err := c.Run(ctx, node.Container, "cp", "--preserve=all", savedFile, cookieFile); err != nil {
+	restore := func() error { return c.Call(ctx, node, useCookie(savedCookieFile, peersOf(c, node)...), nil) }
+	firstErr := restore()
+	if _, err := c.Run(ctx, node.Container, "cp", "--preserve=all", savedCookieFile, cookieFile); err != nil {
 		return err
 	}
-	if failed == nil || restore() == nil {
+	if firstErr == nil || restore() == nil {
 		return nil
 	}
-	// The node runs with a cookie that is in no file any more. It gets the right one when it starts.
+	// The node is running with a cookie that is no longer in any file. It reads the original cookie when it
+	// restarts.
 	if err := c.Kill(ctx, node.Container); err != nil {
 		return err
 	}
@@ -86,8 +93,9 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 	return awaitServing(ctx, c, node)
 }
 
-// checkUnseen returns nil if a node's peers answer, and none of those that do sees it running.
-func checkUnseen(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+// checkSeenAsDown returns nil if at least one peer of a node responds, and no responding peer sees the node
+// running.
+func checkSeenAsDown(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	answered := false
 	for _, peer := range peersOf(c, node) {
 		_, running, err := c.Members(ctx, peer)
@@ -100,7 +108,7 @@ func checkUnseen(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 		}
 	}
 	if !answered {
-		return fmt.Errorf("no peer of %s answers", node.Name)
+		return fmt.Errorf("no peer of %s responds", node.Name)
 	}
 	return nil
 }

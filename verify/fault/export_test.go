@@ -7,7 +7,7 @@ import (
 	"warren/operate/cluster"
 )
 
-// CutNothing is a partition whose packet filter lets everything pass.
+// CutNothing injects a partition whose packet filter accepts all packets, so that it has no effect.
 func CutNothing(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
 	node := c.Nodes()[0]
 	peers, err := locatePeers(ctx, c, peersOf(c, node))
@@ -15,13 +15,13 @@ func CutNothing(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
 		return nil, err
 	}
 	pass := func(peer netip.Addr) []string { return []string{"-s " + peer.String() + " -j ACCEPT"} }
-	return interfere(ctx, c, "cut nothing", []filter{{Node: node, Peers: peers, Rule: pass}},
-		proveCut)
+	return injectFilters(ctx, c, "cut nothing", []filter{{Node: node, Peers: peers, Rule: pass}},
+		verifyPartition)
 }
 
-// RaiseNoAlarm waits for a memory alarm that nothing raises.
+// RaiseNoAlarm injects a memory alarm fault that does not change the limit, so that no alarm is raised.
 func RaiseNoAlarm(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
-	idle := memoryAlarm
-	idle.do = setLimit("memory", true, runCommand("ping"))
-	return idle.inject(ctx, c, nodeVictims("", c.Nodes()[0]))
+	ineffective := memoryAlarm
+	ineffective.do = setLimit("memory", true, runCommand("ping"))
+	return ineffective.inject(ctx, c, nodeVictims("", c.Nodes()[0]))
 }

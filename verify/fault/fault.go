@@ -1,10 +1,10 @@
-// Package fault breaks a running cluster on purpose, in the ways that clusters break: processes die or
-// freeze, networks split, lose packets or slow down, memory and disks run full, operators restart and reset
-// nodes. It is what Jepsen calls the nemesis.
+// Package fault injects faults into a running cluster. Processes crash or freeze, networks partition, lose
+// packets or slow down, memory and disks fill up, and operators restart and reset nodes. In Jepsen's terms,
+// this package is the nemesis.
 //
-// A Fault is one value in faults.go. Injecting it and healing it both verify, by a measurement of their own,
-// that they took effect: a partition that cuts nothing is an error, not a pass. What a killed process left
-// behind is found by Leftovers, and healed by HealAll.
+// Each [Fault] is defined as a single value in faults.go. Injecting and healing both measure that they took
+// effect, so a partition that cuts nothing is an error rather than a pass. [Leftovers] finds the faults
+// that a killed process left behind, and [HealAll] heals them.
 package fault
 
 import (
@@ -18,55 +18,61 @@ import (
 	"warren/verify/checker"
 )
 
-// Fault is one way to break a cluster, with all that is known about it.
+// Fault describes one way to break a cluster, and how the cluster is expected to behave meanwhile.
 type Fault struct {
-	// Name is what the user calls it by, such as "leader-killed".
+	// Name identifies the fault on the command line, for example "leader-killed".
 	Name string
-	// Description is one sentence that says what is done.
+	// Description explains in one sentence what the fault does.
 	Description string
-	// Hold is the shortest time the fault must stay in for its consequences to show; 0 where they show at once.
+	// Hold is the minimum time that the fault must stay in effect for its consequences to show. It is 0 if
+	// they show immediately.
 	Hold time.Duration
-	// Expect is what the cluster owes its clients meanwhile, beyond losing nothing that it confirmed.
+	// Expect is what the cluster must provide during the fault, in addition to keeping all confirmed messages.
 	Expect checker.Expectation
-	// Alerts are those that must fire, and those that may. No other one may.
+	// Alerts lists the alerts that must or may fire. Any other alert is a false alarm.
 	Alerts checker.AlertExpectation
-	// StaysHealthy says that the cluster may count as healthy meanwhile: it works, only not well, or the fault
-	// is over when Inject returns.
+	// StaysHealthy is true if the cluster may be reported as healthy during the fault, either because it is
+	// only degraded or because the fault is over when Inject returns.
 	StaysHealthy bool
-	// Overlap, unless it is zero, lets plans have the fault in effect at the same time as others.
+	// Overlap allows a plan to inject the fault at the same time as other faults. The zero value forbids that.
 	Overlap Overlap
-	// FaultyDisks says that the nodes must be on faulty disks: see UseFaultyDisks.
+	// FaultyDisks is true if the nodes must be on faulty disks. See UseFaultyDisks.
 	FaultyDisks bool
-	// Requires returns an error that says why a cluster can't have the fault. It is nil if any cluster can.
+	// Requires returns an error if the fault cannot be injected into a cluster. A nil Requires accepts any
+	// cluster.
 	Requires func(*cluster.Cluster) error
 	// Inject breaks the cluster.
 	Inject Injector
 
-	// leaves is what the fault changes inside nodes, and HealAll must know how to undo: see inside.
-	leaves nodeChange
+	// change is the change that the fault makes inside nodes, if any. HealAll uses it to undo the change. See
+	// withChange.
+	change nodeChange
 }
 
-// Injector breaks a cluster and returns when that is seen to have taken effect. On an error it has healed
-// what it did, as far as that was possible, or it returns an injection as well, which is to be healed. Faults
-// that are an action, such as a rolling restart, happen within it.
+// Injector injects a fault into a cluster and returns once it has observed the effect. A fault that is an
+// action, such as a rolling restart, is complete by then.
+//
+// If an Injector fails, it either heals its own changes as far as possible, or returns an Injection along
+// with the error, which the caller must heal.
 type Injector = func(context.Context, *cluster.Cluster, Target) (*Injection, error)
 
-// Overlap says how a fault takes part in plans of overlapping faults. Such a fault must not take a node's
-// data.
+// Overlap describes how a fault is used in plans of overlapping faults. Such a fault must not destroy a
+// node's data.
 type Overlap struct {
-	// OnNode says that it impairs Target.Node, which is drawn. Others impair no node by themselves.
+	// OnNode is true if the fault impairs Target.Node, which the plan chooses at random. Other faults do not
+	// impair any particular node.
 	OnNode bool
-	// Group names what the fault uses for itself: two of the same group are never in effect at the same time.
-	// Empty for nothing.
+	// Group names a resource that the fault needs exclusively, if any. Two faults of the same group are never
+	// in effect at the same time.
 	Group string
-	// Shortest and Longest bound how long it stays in effect.
+	// Shortest and Longest are the bounds on how long the fault stays in effect.
 	Shortest, Longest time.Duration
-	// Gentler is for a fault that restarts a container. It names one that does not, and takes its place while
-	// a soak watches whether memory grows.
-	Gentler string
+	// WithoutRestart is set for a fault that restarts a container. It names a similar fault that does not,
+	// which is used instead while a soak test checks for memory growth.
+	WithoutRestart string
 }
 
-// Available returns nil if the fault can be injected into a cluster, else an error that says why not.
+// Available returns nil if the fault can be injected into a cluster, and the reason why not otherwise.
 func (f Fault) Available(c *cluster.Cluster) error {
 	if f.Requires == nil {
 		return nil
@@ -74,19 +80,19 @@ func (f Fault) Available(c *cluster.Cluster) error {
 	return f.Requires(c)
 }
 
-// All returns all faults that can be asked for by name.
+// All returns all faults that a user can select by name.
 func All() []Fault { return slices.Concat(Usual(), Storage(), Harmless(), OfHosts()) }
 
-// OfHosts returns the faults of hosts.
+// HostFaults returns the faults that affect whole hosts.
 func OfHosts() []Fault { return slices.Clone(hostFaults) }
 
-// Usual returns the faults that need no other disks, the simple ones first.
+// Standard returns the faults that need neither faulty disks nor several hosts, with the simplest first.
 func Usual() []Fault {
 	return slices.Concat(processFaults, networkFaults, resourceFaults, membershipFaults, overloadFaults)
 }
 
-// Storage returns the faults of disks. The nodes have to be put on other disks for them: all are killed for
-// that, and once more when they are taken off.
+// Storage returns the disk faults. These need the nodes on faulty disks, so all nodes are killed once to
+// mount the disks and once more to unmount them.
 func Storage() []Fault {
 	faults := slices.Clone(storageFaults)
 	for i := range faults {
@@ -95,17 +101,17 @@ func Storage() []Fault {
 	return faults
 }
 
-// Harmless returns what is no failure: no alert may fire.
+// Harmless returns the faults that are not failures, and during which no alert may fire.
 func Harmless() []Fault { return slices.Clone(harmlessFaults) }
 
 // Overlapping returns the faults that may be in effect at the same time as others.
 func Overlapping() []Fault {
-	return slices.DeleteFunc(slices.Concat(drawnNodeFaults, Usual()), func(f Fault) bool {
+	return slices.DeleteFunc(slices.Concat(plannedNodeFaults, Usual()), func(f Fault) bool {
 		return f.Overlap == Overlap{}
 	})
 }
 
-// Names returns the names of faults.
+// Names returns the names of the given faults.
 func Names(faults []Fault) []string {
 	names := make([]string, len(faults))
 	for i, f := range faults {
@@ -114,17 +120,17 @@ func Names(faults []Fault) []string {
 	return names
 }
 
-// Find returns the fault of a name, among All and Overlapping.
+// Find returns the fault with the given name. It searches both All and Overlapping.
 func Find(name string) (Fault, error) {
-	for _, f := range slices.Concat(All(), drawnNodeFaults) {
+	for _, f := range slices.Concat(All(), plannedNodeFaults) {
 		if f.Name == name {
 			return f, nil
 		}
 	}
-	return Fault{}, fmt.Errorf("there is no fault %q", name)
+	return Fault{}, fmt.Errorf("unknown fault %q", name)
 }
 
-// needsNodes returns a Requires that asks for a number of nodes.
+// needsNodes returns a Requires function that checks for a minimum number of nodes.
 func needsNodes(nodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
 		if len(c.Nodes()) < nodes {
@@ -134,13 +140,13 @@ func needsNodes(nodes int) func(*cluster.Cluster) error {
 	}
 }
 
-// needsNodesAndTools returns a Requires that asks for a number of nodes, and the tools for their networks and
-// volumes.
+// needsNodesAndTools returns a Requires function that checks for a minimum number of nodes, and for the
+// tools image that is used to change their networks and volumes.
 func needsNodesAndTools(nodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
 		if err := needsNodes(nodes)(c); err != nil {
 			return err
 		}
-		return haveTools(context.Background(), c, topology.NetworkToolsImage)
+		return checkTools(context.Background(), c, topology.NetworkToolsImage)
 	}
 }

@@ -18,51 +18,53 @@ func TestFaultsAreComplete(t *testing.T) {
 	for _, f := range All() {
 		t.Run(f.Name, func(t *testing.T) {
 			assert.Regexp(t, `^[a-z]+(-[a-z0-9]+)*$`, f.Name)
-			assert.False(t, seen[f.Name], "the name is taken")
-			assert.True(t, strings.HasSuffix(f.Description, "."), "the description is a sentence")
+			assert.False(t, seen[f.Name], "duplicate name")
+			assert.True(t, strings.HasSuffix(f.Description, "."), "the description must be a sentence")
 			assert.NotNil(t, f.Inject)
 			for path, bound := range f.Expect.MaxOutage {
-				assert.Positive(t, bound, "of path %q", path)
+				assert.Positive(t, bound, "limit for path %q", path)
 			}
 			seen[f.Name] = true
 		})
 	}
 }
 
-// What is said to be spared can't be blamed on the fault.
+// The checker does not excuse losses on a node that a fault spares, so each fault must declare that
+// correctly.
 func TestFaultsSpareWhatTheyDoNotTouch(t *testing.T) {
-	ofFollowers := regexp.MustCompile(`^(follower-killed|node-reset|volume-lost|clock-.*|.*-bit-flipped)$`)
+	followerFaults := regexp.MustCompile(`^(follower-killed|node-reset|volume-lost|clock-.*|.*-bit-flipped)$`)
 	for _, f := range All() {
 		var want checker.Spared
 		switch {
 		case strings.Contains(f.Name, "load-balancer"):
 			want = checker.AllNodes
-		case ofFollowers.MatchString(f.Name):
+		case followerFaults.MatchString(f.Name):
 			want = checker.QueueNode
 		}
 		assert.Equal(t, want, f.Expect.Spares, f.Name)
 	}
 }
 
-func TestFindTellsWhichFaultThereIsNot(t *testing.T) {
-	found, err := Find("pair-cut")
+func TestFindReportsUnknownFault(t *testing.T) {
+	f, err := Find("pair-cut")
 	require.NoError(t, err)
-	assert.Equal(t, "pair-cut", found.Name)
+	assert.Equal(t, "pair-cut", f.Name)
 	_, err = Find("earthquake")
-	assert.ErrorContains(t, err, `no fault "earthquake"`)
+	assert.ErrorContains(t, err, `unknown fault "earthquake"`)
 }
 
 func TestRaftChaosNeedsItsSeries(t *testing.T) {
 	f, err := Find("raft-chaos")
 	require.NoError(t, err)
-	for series, says := range map[string]string{"4.3": "", "4.2": "this is 4.2", "?": "not a RabbitMQ series"} {
+	for series,
+	wantErr := range map[string]string{"4.3": "", "4.2": "the stack runs 4.2", "?": "not a RabbitMQ series"} {
 		c, err := cluster.Open(topology.Outputs{ManagementURL: "http://127.0.0.1:15671", RabbitMQSeries: series})
 		require.NoError(t, err)
 		defer c.Close()
-		if says == "" {
+		if wantErr == "" {
 			assert.NoError(t, f.Available(c))
 		} else {
-			assert.ErrorContains(t, f.Available(c), says)
+			assert.ErrorContains(t, f.Available(c), wantErr)
 		}
 	}
 }

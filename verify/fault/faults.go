@@ -8,107 +8,114 @@ import (
 	"warren/verify/history"
 )
 
-// This file has all faults, each as one value.
+// This file defines all faults, each as a single value.
 
-// expectWithin promises that some path confirms again after anyPath at most. The load balancer, and a client
-// that knows all nodes, may take as long as balanced. The numbers are for nodes that notice each other's
-// failure fast, as they do by default, and leave some room. A slow machine gets more: see checker.Limit.
+// expectWithin limits the pause in confirms. At least one path must confirm again within anyPath. The path
+// through the load balancer, and a client that can connect to every node, must each confirm again within
+// balanced.
+//
+// The limits assume that nodes detect each other's failure quickly, as they do by default, and include a
+// margin. They are extended on a slow machine. See checker.ScaleLimit.
 func expectWithin(anyPath, balanced time.Duration) checker.Expectation {
 	return checker.Expectation{MaxOutage: map[string]time.Duration{
 		"": anyPath, history.AnyNode: balanced, history.LoadBalancer: balanced,
 	}}
 }
 
-// expectDirect is for faults of the load balancer: clients that know the nodes go on without it.
+// expectDirect is the expectation for load balancer faults. Clients that connect directly to the nodes keep
+// working.
 var expectDirect = checker.Expectation{MaxOutage: map[string]time.Duration{history.AnyNode: 5 * time.Second}}.
 	Sparing(checker.AllNodes)
 
-// expectNoConfirms promises that nothing is confirmed.
+// expectNoConfirms requires that no message is confirmed during the fault.
 var expectNoConfirms = checker.Expectation{NoConfirms: true}
 
-// expectUnsyncedLost is expectNoConfirms where most nodes lose what they have not synced.
+// expectUnsyncedLost is like expectNoConfirms, for faults in which a majority of the nodes lose their
+// unsynced data.
 var expectUnsyncedLost = checker.Expectation{NoConfirms: true, UnsyncedLost: true}
 
-// expectOnHosts promises that clients that know several endpoints have confirms again after several at most,
-// and those that know the virtual address only after one.
-func expectOnHosts(several, one time.Duration) checker.Expectation {
+// expectOnHosts limits the pause in confirms to withFailover for clients that have several endpoints, and
+// to virtualAddress for clients that use only the virtual address.
+func expectOnHosts(withFailover, virtualAddress time.Duration) checker.Expectation {
 	return checker.Expectation{MaxOutage: map[string]time.Duration{
-		history.AnyNode: several, history.LoadBalancer: several, history.VirtualAddress: one,
+		history.AnyNode: withFailover, history.LoadBalancer: withFailover, history.VirtualAddress: virtualAddress,
 	}}
 }
 
-// The alerts that several faults have in common.
+// These alert expectations are shared by several faults.
 var (
 	nodeDown    = checker.MustFire("NodeDown", checker.AfterRestart)
 	partitioned = checker.MustFire("NodesSeparated", checker.Soon, "ServerDown")
-	// A link that comes and goes, or loses packets, may be seen cut.
+	// A link that flaps or loses packets may be detected as a partition.
 	mayLookPartitioned = checker.MayFire("NodesSeparated")
-	// A node that gets too little time may look dead to others.
+	// A node that gets too little CPU time may appear dead to its peers.
 	mayLookDead = checker.MayFire("NodeDown", "NodesSeparated", "ServerDown")
 
 	noMajority = checker.MustFire("NoMajority", checker.Soon, "NodeDown", "QueueDown").
 			And("NoServers", checker.Soon)
-	allGone      = noMajority.Allowing("QueueWithoutLeader")
-	majorityGone = noMajority.Allowing("NothingConfirmed", "ServerDown").
+	allNodesDown = noMajority.Allowing("QueueWithoutLeader")
+	majorityDown = noMajority.Allowing("NothingConfirmed", "ServerDown").
 			And("QueueWithoutLeader", checker.AfterTwoPolls)
-	majorityFrozen = noMajority.Allowing("NothingConfirmed", "ServerDown", "QueueWithoutLeader")
+	majorityPaused = noMajority.Allowing("NothingConfirmed", "ServerDown", "QueueWithoutLeader")
 
-	// A node whose disk fails ends, or stays up without its queues until it is restarted. docs/storage.md says
-	// which faults do what.
+	// A node whose disk fails either exits, or stays up without its queues until it is restarted.
+	// docs/storage.md lists the outcome of each fault.
 	badDisk = checker.AlertExpectation{
 		Must: []checker.RequiredAlert{
 			{Alert: "NodeDown", Or: []string{"ServerDown"}, Within: checker.AfterRestart},
 			{Alert: "ReplicasOffline", Or: []string{"NodeDown"}, Within: checker.AfterRestartPolled},
 		},
 	}
-	// The other nodes do without a slow disk, and a node that has started may not have noticed a flipped bit.
+	// The other nodes can continue without a node whose disk is slow, and a restarted node may not notice a
+	// flipped bit, so no alert is required.
 	badDiskUnnoticed = badDisk.Lenient()
-	// The nodes of a host are seen down from the other hosts. If the host is only cut off and has a Prometheus,
-	// that Prometheus sees the other hosts down.
-	hostGone = nodeDown.Allowing("NodeDown", "NodesSeparated", "NoMajority", "LoadBalancerDown", "NoServers",
+	// The other hosts see the nodes of the affected host as down. If that host is only isolated and runs a
+	// Prometheus server, that server also sees the other hosts as down.
+	hostDown = nodeDown.Allowing("NodeDown", "NodesSeparated", "NoMajority", "LoadBalancerDown", "NoServers",
 		"VirtualAddressDown", "ServerDown", "NothingConfirmed", "QueueWithoutLeader", "PrometheusDown",
 		"AlertmanagerDown")
-	// The node and its replicas are missing for as long as it takes to come back with nothing.
-	dataGone = checker.MayFire("NodeDown", "TooFewReplicas", "ReplicasOffline")
+	// The node and its replicas are missing until the node has rejoined with an empty data directory.
+	dataLost = checker.MayFire("NodeDown", "TooFewReplicas", "ReplicasOffline")
 )
 
-// The groups of faults that exclude each other in a plan, by what they use.
+// These are the values of Overlap.Group. Each names a resource that only one fault can use at a time.
 const (
-	usesNetwork  = "the filters of packets"
+	usesNetwork  = "the packet filters"
 	usesBalancer = "the load balancer"
 )
 
 var networkOverlap = Overlap{Group: usesNetwork, Shortest: 5 * time.Second, Longest: 20 * time.Second}
 
-// processFaults are those in which processes end, freeze or restart.
+// processFaults kill, freeze or restart processes.
 var processFaults = []Fault{
 	{
 		Name:        "leader-killed",
-		Description: "The node that leads the queue is killed (SIGKILL).",
+		Description: "The queue's leader is killed (SIGKILL).",
 		Expect:      expectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
 		Inject:      on(leader, kill),
 	},
 	{
 		Name:        "follower-killed",
-		Description: "A node that follows in the queue is killed (SIGKILL).",
+		Description: "A follower of the queue is killed (SIGKILL).",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      nodeDown,
 		Inject:      on(follower, kill),
 	},
 	{
 		Name:        "load-balancer-killed",
-		Description: "HAProxy is killed (SIGKILL); clients that know the nodes go on.",
+		Description: "HAProxy is killed (SIGKILL). Clients that connect directly to the nodes keep working.",
 		Expect:      expectDirect,
 		Alerts:      checker.MustFire("LoadBalancerDown", checker.Soon),
 		Overlap: Overlap{
-			Group: usesBalancer, Shortest: time.Second, Longest: 10 * time.Second, Gentler: "load-balancer-paused",
+			Group: usesBalancer, Shortest: time.Second, Longest: 10 * time.Second,
+			WithoutRestart: "load-balancer-paused",
 		},
 		Inject: on(loadBalancer, kill),
 	},
 	{
 		Name:        "leader-killed-without-dns",
-		Description: "The leader is killed, and no name server answers the other nodes about it.",
+		Description: "The leader is killed, and DNS lookups of its name from the other nodes get no response.",
 		Hold:        20 * time.Second,
 		Expect:      expectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
@@ -117,14 +124,14 @@ var processFaults = []Fault{
 	},
 	{
 		Name:        "leader-stopped",
-		Description: "The leader's container is stopped as an operator would (SIGTERM): it drains and leaves.",
+		Description: "The leader's container is stopped gracefully (SIGTERM), so the node drains and shuts down.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
 		Inject:      on(leader, stop),
 	},
 	{
 		Name:        "leader-paused",
-		Description: "All processes of the leader freeze; its connections stay open and silent.",
+		Description: "All processes of the leader are paused. Its connections stay open but unresponsive.",
 		Hold:        12 * time.Second,
 		Expect:      expectWithin(15*time.Second, 20*time.Second),
 		Alerts:      nodeDown.Allowing("NodesSeparated"),
@@ -132,51 +139,52 @@ var processFaults = []Fault{
 	},
 	Fault{
 		Name:        "app-stopped",
-		Description: "RabbitMQ is stopped on the leader (rabbitmqctl stop_app); its Erlang node stays.",
+		Description: "RabbitMQ is stopped on the leader (rabbitmqctl stop_app). Its Erlang VM keeps running.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second),
 		Alerts:      nodeDown,
-	}.inside(leader, appStopped),
+	}.withChange(leader, appStopped),
 	{
 		Name:        "two-nodes-killed",
-		Description: "A majority of the queue's replicas is killed: without a quorum nothing may be confirmed.",
+		Description: "A majority of the queue's replicas is killed. Without a quorum, no message may be confirmed.",
 		Expect:      expectNoConfirms,
-		Alerts:      majorityGone,
+		Alerts:      majorityDown,
 		Requires:    needsNodes(3),
 		Inject:      on(majority, kill),
 	},
 	{
 		Name:        "all-nodes-killed",
-		Description: "All nodes are killed at once, as by a power loss.",
+		Description: "All nodes are killed at once, as in a power failure.",
 		Expect:      expectNoConfirms,
-		Alerts:      allGone,
-		Inject:      on(everyone, kill),
+		Alerts:      allNodesDown,
+		Inject:      on(allNodes, kill),
 	},
 	{
-		Name:         "rolling-restart",
-		Description:  "Every node is restarted gracefully, one after the other, each when the last is back.",
+		Name: "rolling-restart",
+		Description: "Every node is restarted gracefully, one at a time, each after the previous node has " +
+			"recovered.",
 		Expect:       expectWithin(5*time.Second, 10*time.Second),
 		StaysHealthy: true,
 		Requires:     needsNodes(3),
-		Inject:       on(everyone, restart),
+		Inject:       on(allNodes, restart),
 	},
 	Fault{
 		Name: "raft-chaos",
-		Description: "RabbitMQ's own chaos: each node kills or restarts some of the Raft processes of its " +
-			"quorum queues every few seconds.",
+		Description: "RabbitMQ's built-in chaos testing makes each node kill or restart some of the Raft " +
+			"processes of its quorum queues every few seconds.",
 		Hold: 30 * time.Second,
-		// Queues lose leaders and replicas for moments, and nodes are flooded by others.
+		// Queues briefly lose leaders and replicas, and nodes flood each other.
 		Alerts: checker.MayFire("QueueWithoutLeader", "ReplicasOffline", "NodesSeparated", "NothingConfirmed",
 			"ElectionsRepeat"),
 		StaysHealthy: true,
 		Requires:     needsRaftChaos,
-	}.inside(everyone, raftChaos),
+	}.withChange(allNodes, raftChaos),
 }
 
-// networkFaults are those in which networks split or get bad.
+// networkFaults partition or degrade the network between the nodes.
 var networkFaults = []Fault{
 	{
 		Name:        "leader-isolated",
-		Description: "The leader is cut off from its peers; clients and load balancer still reach it.",
+		Description: "The leader is partitioned from its peers. Clients and the load balancer can still reach it.",
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned.Allowing("NothingConfirmed"),
@@ -185,7 +193,7 @@ var networkFaults = []Fault{
 	},
 	{
 		Name:        "follower-isolated",
-		Description: "A follower is cut off from its peers; clients and load balancer still reach it.",
+		Description: "A follower is partitioned from its peers. Clients and the load balancer can still reach it.",
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
@@ -194,40 +202,41 @@ var networkFaults = []Fault{
 	},
 	{
 		Name:        "pair-cut",
-		Description: "The first two nodes are cut off from each other; the others see both.",
+		Description: "The first two nodes are partitioned from each other. The other nodes can still reach both.",
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
 		Requires:    needsNodesAndTools(3),
-		Inject:      cutPair,
+		Inject:      partitionPair,
 	},
 	{
 		Name:        "majorities-ring",
-		Description: "Every node sees a majority, and no two see the same one.",
+		Description: "Every node can reach a majority, but no two nodes reach the same majority.",
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(30*time.Second, 45*time.Second),
 		Alerts:      partitioned,
 		Requires:    needsNodesAndTools(minimumRing),
-		Inject:      cutRing,
+		Inject:      partitionRing,
 	},
 	{
 		Name:        "one-way-loss",
-		Description: "All that the leader sends to its peers is lost; it still hears them.",
+		Description: "All packets from the leader to its peers are dropped. It still receives their packets.",
 		Hold:        15 * time.Second,
 		Expect:      expectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
 		Requires:    needsNodesAndTools(3),
-		Inject:      on(leader, loseOneWay),
+		Inject:      on(leader, dropOutgoing),
 	},
 	{
-		Name:         "cut-from-load-balancer",
-		Description:  "The leader and the load balancer are cut off from each other; the nodes see each other.",
+		Name: "cut-from-load-balancer",
+		Description: "The leader and the load balancer are partitioned from each other. The nodes can still " +
+			"reach each other.",
 		Hold:         10 * time.Second,
 		Expect:       expectWithin(5*time.Second, 10*time.Second).Sparing(checker.AllNodes),
 		Alerts:       checker.MustFire("ServerDown", checker.AfterRestart),
 		StaysHealthy: true,
 		Requires:     needsNodesAndTools(2),
-		Inject:       on(leader, cutFromLoadBalancer),
+		Inject:       on(leader, partitionFromLoadBalancer),
 	},
 	{
 		Name:         "slow-network",
@@ -252,7 +261,7 @@ var networkFaults = []Fault{
 	},
 	{
 		Name:         "flapping-link",
-		Description:  "The leader is cut off from its peers for three seconds of every six.",
+		Description:  "The leader is partitioned from its peers for three seconds out of every six.",
 		Hold:         18 * time.Second,
 		Alerts:       mayLookPartitioned,
 		StaysHealthy: true,
@@ -261,72 +270,73 @@ var networkFaults = []Fault{
 	},
 }
 
-// resourceFaults are those in which resources run out.
+// resourceFaults raise RabbitMQ's resource alarms.
 var resourceFaults = []Fault{
 	Fault{
 		Name:        "memory-alarm",
-		Description: "The leader uses more memory than it may: publishers are blocked in the whole cluster.",
+		Description: "The leader exceeds its memory watermark, which blocks publishers in the whole cluster.",
 		Hold:        5 * time.Second,
 		Expect:      expectNoConfirms,
 		Alerts:      checker.MustFire("MemoryAlarm", checker.AtOnce, "NothingConfirmed"),
-	}.inside(leader, memoryAlarm),
+	}.withChange(leader, memoryAlarm),
 	Fault{
-		Name:        "disk-alarm",
-		Description: "The leader has less disk free than it must: publishers are blocked in the whole cluster.",
-		Hold:        5 * time.Second,
-		Expect:      expectNoConfirms,
-		Alerts:      checker.MustFire("DiskAlarm", checker.AtOnce, "NothingConfirmed"),
-	}.inside(leader, diskAlarm),
+		Name: "disk-alarm",
+		Description: "The leader falls below its free disk space limit, which blocks publishers in the whole " +
+			"cluster.",
+		Hold:   5 * time.Second,
+		Expect: expectNoConfirms,
+		Alerts: checker.MustFire("DiskAlarm", checker.AtOnce, "NothingConfirmed"),
+	}.withChange(leader, diskAlarm),
 }
 
-// membershipFaults are those in which a node loses its place in the cluster.
+// membershipFaults make a node lose its cluster membership or its ability to connect to its peers.
 var membershipFaults = []Fault{
 	Fault{
-		Name: "node-reset",
-		Description: "A follower is reset (rabbitmqctl reset): it leaves the cluster with nothing, and " +
-			"joins again.",
-		Expect:   expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
-		Alerts:   dataGone,
-		Requires: needsNodes(3),
-	}.inside(follower, nodeReset),
+		Name:        "node-reset",
+		Description: "A follower is reset (rabbitmqctl reset). It leaves the cluster, loses its data, and rejoins.",
+		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
+		Alerts:      dataLost,
+		Requires:    needsNodes(3),
+	}.withChange(follower, nodeReset),
 	Fault{
 		Name:        "volume-lost",
 		Description: "A follower is killed and comes back with an empty volume.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
-		Alerts:      dataGone,
+		Alerts:      dataLost,
 		Requires:    needsNodesAndTools(3),
-	}.inside(follower, volumeLost),
+	}.withChange(follower, volumeLost),
 	Fault{
 		Name:        "cookie-changed",
-		Description: "The Erlang cookie of a follower is changed: its peers refuse it.",
+		Description: "The Erlang cookie of a follower is changed, so its peers reject its connections.",
 		Hold:        10 * time.Second,
 		Expect:      expectWithin(20*time.Second, 30*time.Second),
 		Alerts:      partitioned,
 		Requires:    needsNodes(3),
-	}.inside(follower, cookieChanged),
+	}.withChange(follower, cookieChanged),
 }
 
-// overloadFaults are those of machines and networks that are overloaded rather than broken. Nothing dies, or
-// it comes back by itself.
+// overloadFaults simulate machines and networks that are overloaded rather than broken. Processes either
+// keep running or are restarted automatically.
 var overloadFaults = []Fault{
-	// Time stands still.
+	// These faults pause processes or change clocks.
 	{
 		Name:         "leader-blinks",
-		Description:  "All processes of the leader freeze for a tenth of a second.",
+		Description:  "All processes of the leader are paused for a tenth of a second.",
 		Expect:       expectWithin(5*time.Second, 10*time.Second),
 		StaysHealthy: true,
 		Inject:       on(leader, pauseFor(100*time.Millisecond)),
 	},
 	{
-		Name:         "everyone-blinks",
-		Description:  "All processes of all nodes freeze for two seconds, as when their machine is moved.",
+		Name: "everyone-blinks",
+		Description: "All processes of all nodes are paused for two seconds, as when their virtual machine is " +
+			"migrated.",
 		Expect:       expectWithin(10*time.Second, 15*time.Second),
 		StaysHealthy: true,
-		Inject:       on(everyone, pauseFor(2*time.Second)),
+		Inject:       on(allNodes, pauseFor(2*time.Second)),
 	},
 	{
 		Name:        "leader-paused-long",
-		Description: "All processes of the leader freeze for two minutes: its peers give it up.",
+		Description: "All processes of the leader are paused for two minutes, so its peers consider it down.",
 		Hold:        2 * time.Minute,
 		Expect:      expectWithin(15*time.Second, 20*time.Second),
 		Alerts:      nodeDown.Allowing("NodesSeparated", "ServerDown"),
@@ -334,29 +344,30 @@ var overloadFaults = []Fault{
 	},
 	{
 		Name:        "minority-paused",
-		Description: "All processes of as many nodes freeze as the queue can do without.",
+		Description: "All processes are paused on as many nodes as the queue can lose without losing its quorum.",
 		Hold:        12 * time.Second,
 		Expect:      expectWithin(15*time.Second, 20*time.Second),
-		// Two of five nodes may be the majority of an application's queue with three replicas.
+		// Two of five nodes can be a majority for an application's queue that has three replicas.
 		Alerts:   nodeDown.Allowing("NodesSeparated", "ServerDown", "QueueWithoutLeader"),
 		Requires: needsNodes(5),
 		Inject:   on(minority, pause),
 	},
 	{
-		Name:        "majority-paused",
-		Description: "All processes of a majority freeze: without a quorum nothing may be confirmed.",
-		Hold:        12 * time.Second,
-		Expect:      expectNoConfirms,
-		Alerts:      majorityFrozen,
-		Requires:    needsNodes(3),
-		Inject:      on(majority, pause),
+		Name: "majority-paused",
+		Description: "All processes are paused on a majority of the nodes. Without a quorum, no message may be " +
+			"confirmed.",
+		Hold:     12 * time.Second,
+		Expect:   expectNoConfirms,
+		Alerts:   majorityPaused,
+		Requires: needsNodes(3),
+		Inject:   on(majority, pause),
 	},
 	{
 		Name:        "majority-paused-long",
-		Description: "All processes of a majority freeze for two minutes.",
+		Description: "All processes are paused on a majority of the nodes for two minutes.",
 		Hold:        2 * time.Minute,
 		Expect:      expectNoConfirms,
-		Alerts:      majorityFrozen,
+		Alerts:      majorityPaused,
 		Requires:    needsNodes(3),
 		Inject:      on(majority, pause),
 	},
@@ -365,11 +376,11 @@ var overloadFaults = []Fault{
 		Description: "The clock of a follower is an hour ahead. The node is restarted before and after.",
 		Hold:        20 * time.Second,
 		Expect:      checker.Expectation{Spares: checker.QueueNode},
-		// The node's agent tells the alerts its machine's time.
+		// The node's agent reports the machine's real time, so the alerts do not see the fake clock.
 		Alerts:       checker.MayFire("NodeDown"),
 		StaysHealthy: true,
 		Requires:     needsFakeClock,
-	}.inside(follower, clockJump.change()),
+	}.withChange(follower, clockJump.toNodeChange()),
 	Fault{
 		Name: "clock-drifting",
 		Description: "The clock of a follower loses six seconds a minute. The node is restarted before and " +
@@ -379,12 +390,12 @@ var overloadFaults = []Fault{
 		Alerts:       checker.MayFire("NodeDown"),
 		StaysHealthy: true,
 		Requires:     needsFakeClock,
-	}.inside(follower, clockDrift.change()),
+	}.withChange(follower, clockDrift.toNodeChange()),
 
-	// There is too little of it.
+	// These faults leave too little CPU time or memory.
 	{
 		Name:         "leader-starved",
-		Description:  "The leader's container gets a tenth of one processor.",
+		Description:  "The leader's container is limited to a tenth of one CPU.",
 		Hold:         20 * time.Second,
 		Alerts:       mayLookDead,
 		StaysHealthy: true,
@@ -392,22 +403,22 @@ var overloadFaults = []Fault{
 	},
 	{
 		Name:         "everyone-starved",
-		Description:  "The container of each node gets a tenth of one processor.",
+		Description:  "The container of each node is limited to a tenth of one CPU.",
 		Hold:         20 * time.Second,
 		Alerts:       mayLookDead.Allowing("NoServers", "NoMajority", "NothingConfirmed"),
 		StaysHealthy: true,
-		Inject:       on(everyone, throttle),
+		Inject:       on(allNodes, throttle),
 	},
 	{
 		Name:        "leader-out-of-memory",
-		Description: "The leader uses more memory than its container may: the kernel kills it.",
+		Description: "The leader exceeds its container's memory limit, and the kernel kills it.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).OnceInEffect(), // see docs/outages.md
 		Alerts:      checker.MayFire("NodeDown", "MemoryAlarm"),
 		Requires:    needsMemoryLimit,
 		Inject:      on(leader, runOutOfMemory),
 	},
 
-	// Networks get bad in other ways.
+	// These faults degrade the network in other ways.
 	{
 		Name:         "packets-duplicated",
 		Description:  "One in ten packets between any two nodes arrives twice.",
@@ -420,7 +431,7 @@ var overloadFaults = []Fault{
 	},
 	{
 		Name:         "packets-reordered",
-		Description:  "One in four packets between any two nodes is overtaken by those after it.",
+		Description:  "One in four packets between any two nodes is overtaken by later packets.",
 		Hold:         10 * time.Second,
 		Expect:       expectWithin(10*time.Second, 15*time.Second),
 		Alerts:       mayLookPartitioned,
@@ -441,7 +452,7 @@ var overloadFaults = []Fault{
 	},
 	{
 		Name:         "bandwidth-limited",
-		Description:  "Only 256 KiB a second get through between any two nodes.",
+		Description:  "The bandwidth between any two nodes is limited to 256 KiB per second.",
 		Hold:         20 * time.Second,
 		Alerts:       mayLookPartitioned.Allowing("ServerDown", "NothingConfirmed"),
 		StaysHealthy: true,
@@ -449,10 +460,10 @@ var overloadFaults = []Fault{
 		Inject:       limitBandwidth(256).inject,
 	},
 
-	// The load balancer does not die.
+	// These faults disturb the load balancer without killing it.
 	{
 		Name:        "load-balancer-paused",
-		Description: "HAProxy freezes: its connections stay open and silent.",
+		Description: "HAProxy is paused. Its connections stay open but unresponsive.",
 		Hold:        12 * time.Second,
 		Expect:      expectDirect,
 		Alerts:      checker.MustFire("LoadBalancerDown", checker.Soon),
@@ -461,7 +472,7 @@ var overloadFaults = []Fault{
 	},
 	{
 		Name:         "load-balancer-starved",
-		Description:  "HAProxy gets a tenth of one processor.",
+		Description:  "HAProxy is limited to a tenth of one CPU.",
 		Hold:         12 * time.Second,
 		Expect:       expectDirect,
 		Alerts:       checker.MayFire("LoadBalancerDown", "ServerDown"),
@@ -470,7 +481,7 @@ var overloadFaults = []Fault{
 	},
 	{
 		Name:         "load-balancer-reloading",
-		Description:  "HAProxy reads its configuration again every two seconds.",
+		Description:  "HAProxy reloads its configuration every two seconds.",
 		Hold:         20 * time.Second,
 		Expect:       expectDirect,
 		Alerts:       checker.MayFire("LoadBalancerDown"),
@@ -480,68 +491,69 @@ var overloadFaults = []Fault{
 	},
 }
 
-// storageFaults are those of disks. Storage adds what all of them require.
+// storageFaults are the disk faults. Storage adds the requirements that they have in common.
 var storageFaults = []Fault{
 	{
 		Name:        "leader-power-lost",
-		Description: "The leader's machine loses its power: what the leader had not synced is gone.",
-		Expect:      expectWithin(15*time.Second, 20*time.Second), // some calls lie between the cut and the kill
-		Alerts:      nodeDown,
-		Inject:      on(leader, damageDisks("cut the power of %s", losePower)),
+		Description: "The leader's machine loses power, and the leader's unsynced writes are lost.",
+		// The limits allow for the calls between cutting the power and killing the node.
+		Expect: expectWithin(15*time.Second, 20*time.Second),
+		Alerts: nodeDown,
+		Inject: on(leader, damageDisks("cut the power of %s", losePower)),
 	},
 	{
 		Name:        "majority-power-lost",
-		Description: "The machines of a majority lose their power at once: what they had not synced is gone.",
+		Description: "A majority of the machines lose power at once, and their unsynced writes are lost.",
 		Expect:      expectUnsyncedLost,
-		Alerts:      majorityGone,
+		Alerts:      majorityDown,
 		Inject:      on(majority, damageDisks("cut the power of %s", losePower)),
 	},
 	{
 		Name:        "all-power-lost",
-		Description: "All machines lose their power at once: what was not synced is gone.",
+		Description: "All machines lose power at once, and their unsynced writes are lost.",
 		Expect:      expectUnsyncedLost,
-		Alerts:      allGone,
-		Inject:      on(everyone, damageDisks("cut the power of %s", losePower)),
+		Alerts:      allNodesDown,
+		Inject:      on(allNodes, damageDisks("cut the power of %s", losePower)),
 	},
 	{
 		Name: "write-torn",
-		Description: "The leader's machine loses its power in the middle of a write: half of it is in " +
-			"the journal.",
+		Description: "The leader's machine loses power in the middle of a write, so only half of it reaches the " +
+			"write-ahead log.",
 		Expect: expectWithin(15*time.Second, 20*time.Second),
 		Alerts: nodeDown,
-		Inject: on(leader, damageDisks("tore a write of %s", tearWrite)),
+		Inject: on(leader, damageDisks("tore a write on %s", tearWrite)),
 	},
 	{
 		Name:        "all-writes-torn",
-		Description: "All machines lose their power, each in the middle of a write to its journal.",
+		Description: "All machines lose power, each in the middle of a write to its write-ahead log.",
 		Expect:      expectUnsyncedLost,
-		Alerts:      allGone,
-		Inject:      on(everyone, damageDisks("tore a write of each of %s", tearWrite)),
+		Alerts:      allNodesDown,
+		Inject:      on(allNodes, damageDisks("tore a write on each of %s", tearWrite)),
 	},
 	{
 		Name:        "journal-bit-flipped",
-		Description: "A follower is killed, a bit in its journal flips, and it starts again.",
+		Description: "A follower is killed, a bit in its write-ahead log is flipped, and it is restarted.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
-		Inject:      on(follower, damageDisks("flipped a bit in the journal of %s", flipJournal)),
+		Inject:      on(follower, damageDisks("flipped a bit in the write-ahead log of %s", flipWAL)),
 	},
 	{
 		Name:        "segment-bit-flipped",
-		Description: "A follower is killed, a bit in a segment of a queue flips, and it starts again.",
+		Description: "A follower is killed, a bit in a segment file of a queue is flipped, and it is restarted.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
-		Inject:      on(follower, damageDisks("flipped a bit in a segment of %s", flipSegment)),
+		Inject:      on(follower, damageDisks("flipped a bit in a segment file of %s", flipSegment)),
 	},
 	{
 		Name:        "snapshot-bit-flipped",
-		Description: "A follower is killed, a bit in a snapshot of a queue flips, and it starts again.",
+		Description: "A follower is killed, a bit in a snapshot of a queue is flipped, and it is restarted.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(follower, damageDisks("flipped a bit in a snapshot of %s", flipSnapshot)),
 	},
 	{
 		Name:        "metadata-bit-flipped",
-		Description: "A follower is killed, a bit in its metadata store flips, and it starts again.",
+		Description: "A follower is killed, a bit in its metadata store is flipped, and it is restarted.",
 		Expect:      expectWithin(5*time.Second, 10*time.Second).Sparing(checker.QueueNode),
 		Alerts:      badDiskUnnoticed,
 		Inject:      on(follower, damageDisks("flipped a bit in the metadata store of %s", flipMetadata)),
@@ -573,7 +585,7 @@ var storageFaults = []Fault{
 		Description: "Syncs on the leader's disk hang.",
 		Hold:        15 * time.Second,
 		Alerts:      badDiskUnnoticed,
-		Inject: on(leader, damageDisks("let the syncs of %s hang",
+		Inject: on(leader, damageDisks("made the syncs of %s hang",
 			impairDisk(disk.Command{Do: disk.Hang, Op: "fsync"}))),
 	},
 	{
@@ -581,7 +593,7 @@ var storageFaults = []Fault{
 		Description: "Every write to the leader's disk fails (EIO).",
 		Hold:        10 * time.Second,
 		Alerts:      badDisk,
-		Inject: on(leader, damageDisks("let the writes of %s fail",
+		Inject: on(leader, damageDisks("made the writes of %s fail",
 			impairDisk(disk.Command{Do: disk.Fail, Op: "write"}))),
 	},
 	{
@@ -589,7 +601,7 @@ var storageFaults = []Fault{
 		Description: "Every sync of the leader's disk fails (EIO).",
 		Hold:        10 * time.Second,
 		Alerts:      badDisk,
-		Inject: on(leader, damageDisks("let the syncs of %s fail",
+		Inject: on(leader, damageDisks("made the syncs of %s fail",
 			impairDisk(disk.Command{Do: disk.Fail, Op: "fsync"}))),
 	},
 	{
@@ -597,21 +609,21 @@ var storageFaults = []Fault{
 		Description: "Every read from the leader's disk fails (EIO).",
 		Hold:        10 * time.Second,
 		Alerts:      badDisk,
-		Inject: on(leader, damageDisks("let the reads of %s fail",
+		Inject: on(leader, damageDisks("made the reads of %s fail",
 			impairDisk(disk.Command{Do: disk.Fail, Op: "read"}))),
 	},
 	{
 		Name:        "disk-full",
-		Description: "The leader's disk is full, and has space again.",
+		Description: "The leader's disk fills up, and space is freed later.",
 		Hold:        15 * time.Second,
-		// A node looks at its disk every ten seconds.
+		// A node checks its free disk space every ten seconds.
 		Alerts: checker.MustFire("DiskAlarm", checker.Soon, "NothingConfirmed").Allowing(badDiskUnnoticed.May...),
 		Inject: on(leader, damageDisks("filled the disk of %s",
 			impairDisk(disk.Command{Do: disk.Full}))),
 	},
 }
 
-// harmlessFaults are no failures: no alert may fire.
+// harmlessFaults are not failures, so no alert may fire during them.
 var harmlessFaults = []Fault{
 	{
 		Name:        history.Nothing,
@@ -622,58 +634,58 @@ var harmlessFaults = []Fault{
 	},
 	{
 		Name:        "short-pause",
-		Description: "All processes of the leader freeze for two seconds, which is no failure.",
+		Description: "All processes of the leader are paused for two seconds, which must not count as a failure.",
 		Hold:        30 * time.Second,
 		Expect:      expectWithin(5*time.Second, 10*time.Second),
 		Inject:      on(leader, pauseFor(2*time.Second)),
 	},
 }
 
-// hostFaults are those of the hosts of a stack that has several.
+// hostFaults affect whole hosts, in a stack that runs on several hosts.
 var hostFaults = []Fault{
 	{
 		Name:        "host-lost",
-		Description: "The host of the queue's leader loses its power: all its processes and its network, at once.",
+		Description: "The host of the queue's leader loses power. Its processes and its network stop at once.",
 		Hold:        10 * time.Second,
 		Expect:      expectOnHosts(5*time.Second, 10*time.Second),
-		Alerts:      hostGone,
+		Alerts:      hostDown,
 		Requires:    needsLab,
-		Inject:      loseHost,
+		Inject:      powerOffLeaderHost,
 	},
 	{
 		Name:        "virtual-address-lost",
-		Description: "The host that has the virtual address loses its power.",
+		Description: "The host that has the virtual address loses power.",
 		Hold:        10 * time.Second,
 		Expect:      expectOnHosts(5*time.Second, 10*time.Second),
-		Alerts:      checker.MustFire("LoadBalancerDown", checker.Soon).Allowing(hostGone.May...),
+		Alerts:      checker.MustFire("LoadBalancerDown", checker.Soon).Allowing(hostDown.May...),
 		Requires:    needsVirtualAddress,
-		Inject:      loseVirtualAddress,
+		Inject:      powerOffVirtualAddressHost,
 	},
 	{
 		Name:        "host-unplugged",
-		Description: "The network cable of the leader's host is pulled; its processes go on.",
+		Description: "The network cable of the leader's host is unplugged. Its processes keep running.",
 		Hold:        15 * time.Second,
 		Expect:      expectOnHosts(15*time.Second, 20*time.Second),
-		Alerts:      hostGone,
+		Alerts:      hostDown,
 		Requires:    needsLab,
 		Inject:      unplugHost,
 	},
 	{
 		Name: "host-isolated",
-		Description: "The leader's host is cut off from all other hosts, with its load balancer; clients reach " +
-			"all of them.",
+		Description: "The leader's host, including its load balancer, is partitioned from all other hosts. " +
+			"Clients can still reach every host.",
 		Hold:     15 * time.Second,
 		Expect:   expectOnHosts(15*time.Second, 30*time.Second),
-		Alerts:   hostGone,
-		Requires: needsOutsider,
+		Alerts:   hostDown,
+		Requires: needsOutsideMachine,
 		Inject:   isolateHost,
 	},
 	{
 		Name:        "zone-isolated",
-		Description: "All hosts of the leader's zone are cut off from those of the other zones.",
+		Description: "All hosts in the leader's zone are partitioned from the hosts in the other zones.",
 		Hold:        15 * time.Second,
 		Expect:      expectOnHosts(15*time.Second, 30*time.Second),
-		Alerts:      hostGone,
+		Alerts:      hostDown,
 		Requires:    needsZones,
 		Inject:      isolateZone,
 	},
@@ -695,54 +707,55 @@ var hostFaults = []Fault{
 	},
 	{
 		Name:        "engine-restarted",
-		Description: "The Docker engine of the leader's host is restarted under its running containers.",
+		Description: "The Docker engine of the leader's host is restarted while its containers are running.",
 		Expect:      expectOnHosts(15*time.Second, 20*time.Second),
-		// The engine is back before anybody must know.
-		Alerts:   checker.MayFire(hostGone.May...),
+		// The engine is back before any alert is due.
+		Alerts:   checker.MayFire(hostDown.May...),
 		Requires: needsLab,
 		Inject:   restartEngine,
 	},
 }
 
-// drawnNodeFaults exist only in plans, which draw the node for them.
-var drawnNodeFaults = []Fault{
+// plannedNodeFaults are used only in plans of overlapping faults, which choose the node at random.
+var plannedNodeFaults = []Fault{
 	{
 		Name: "node-killed",
 		Overlap: Overlap{
-			OnNode: true, Shortest: 2 * time.Second, Longest: 20 * time.Second, Gentler: "node-paused",
+			OnNode: true, Shortest: 2 * time.Second, Longest: 20 * time.Second, WithoutRestart: "node-paused",
 		},
-		Inject: on(drawnNode, kill),
+		Inject: on(plannedNode, kill),
 	},
 	{
 		Name:    "node-paused",
 		Overlap: Overlap{OnNode: true, Shortest: time.Second, Longest: 25 * time.Second},
-		Inject:  on(drawnNode, pause),
+		Inject:  on(plannedNode, pause),
 	},
 	{
 		Name:    "node-starved",
 		Overlap: Overlap{OnNode: true, Shortest: 5 * time.Second, Longest: 20 * time.Second},
-		Inject:  on(drawnNode, throttle),
+		Inject:  on(plannedNode, throttle),
 	},
 	{
-		Name:     "node-out-of-memory",
-		Overlap:  Overlap{OnNode: true, Shortest: time.Second, Longest: 2 * time.Second, Gentler: "node-starved"},
+		Name: "node-out-of-memory",
+		Overlap: Overlap{OnNode: true, Shortest: time.Second, Longest: 2 * time.Second,
+			WithoutRestart: "node-starved"},
 		Requires: needsMemoryLimit,
-		Inject:   on(drawnNode, runOutOfMemory),
+		Inject:   on(plannedNode, runOutOfMemory),
 	},
 	{
 		Name:     "node-isolated",
 		Overlap:  Overlap{OnNode: true, Group: usesNetwork, Shortest: 5 * time.Second, Longest: 25 * time.Second},
 		Requires: needsNodesAndTools(3),
-		Inject:   on(drawnNode, isolate),
+		Inject:   on(plannedNode, isolate),
 	},
 }
 
-// Restart is no failure, and measures the machine: injecting it takes as long as one node needs to come back
-// with all its replicas.
+// Restart returns a graceful restart of the leader, which is used to measure the machine's speed. Injecting
+// it takes as long as one node needs to come back with all its replicas.
 func Restart() Fault {
 	return Fault{
 		Name:        "node-restarted",
-		Description: "The leader is restarted as an operator would. That measures how fast the machine is.",
+		Description: "The leader is restarted gracefully, to measure how fast the machine is.",
 		Inject:      on(leader, restart),
 	}
 }

@@ -17,12 +17,12 @@ import (
 	"warren/topology"
 )
 
-// chain is the iptables chain, for IPv4 and IPv6, that holds all that is done to a node's network. So it can
-// be found and undone, whoever did it. It comes before every other rule, and applies to established
-// connections too.
+// chain is the iptables chain, for both IPv4 and IPv6, that contains all rules that faults add to a node's
+// network. A single chain lets any process find and remove the rules. It comes before every other rule, and
+// also applies to established connections.
 const chain = "WARREN-FAULT"
 
-// clearScript removes the chain and whatever leads into it, and makes sure of that.
+// clearScript removes the chain and the rules that jump to it, and verifies that they are gone.
 const clearScript = `
 for iptables in iptables ip6tables; do
   for hook in INPUT OUTPUT; do
@@ -32,15 +32,15 @@ for iptables in iptables ip6tables; do
   $iptables -w 5 -X ` + chain + `
 done
 ` + findScript + `
-[[ -z $found ]] || { echo "rules are left: $found"; exit 1; }
+[[ -z $found ]] || { echo "some rules were not removed: $found"; exit 1; }
 `
 
-// findScript looks for the chain. A kernel without IPv6 has none there.
+// findScript sets $found to the rules that mention the chain. It tolerates a kernel without IPv6.
 const findScript = `
 found=$( { iptables -w 5 -S; ip6tables -w 5 -S 2>/dev/null || true; } | grep -e ` + chain + ` || true)
 `
 
-// applyScript puts the rules of $1 (IPv4) and $2 (IPv6, may be empty) in effect, in the format of
+// applyScript installs the IPv4 rules in $1 and the optional IPv6 rules in $2. Both are in the format of
 // iptables-restore.
 const applyScript = clearScript + `
 iptables-restore -w 5 --noflush <<<"$1"
@@ -50,10 +50,10 @@ ip6tables-restore -w 5 --noflush <<<"$2"
 for hook in INPUT OUTPUT; do ip6tables -w 5 -I "$hook" -j ` + chain + `; done
 `
 
-// probeScript connects to port $2 of address $1 for at most $3 seconds and prints after how many microseconds
-// it got an answer, or "silent". A refusal is an answer: the packets went both ways. Another failure, such as
-// "No route to host", is none. The time does not include the start of a process, since some faults add only
-// milliseconds.
+// probeScript connects to address $1 on port $2, with a timeout of $3 seconds. It prints the response time
+// in microseconds, or "silent" if there is no response. A refused connection counts as a response, because
+// packets went both ways. Other failures, such as "No route to host", do not. The time excludes process
+// startup, because some faults add only milliseconds.
 const probeScript = `
 reply=$(timeout "$3" bash -c '
 start=${EPOCHREALTIME/[.,]/}
@@ -66,7 +66,8 @@ else
 fi
 `
 
-// flapScript cuts and heals until it is killed. The filter is in effect when it starts.
+// flapScript alternately keeps the rules in $1 and $2 for $3 seconds and removes them for $4 seconds, until
+// it is killed. The rules must be installed when it starts.
 const flapScript = `
 while sleep "$3"; do
   iptables -w 5 -F ` + chain + `
@@ -77,35 +78,35 @@ while sleep "$3"; do
 done
 `
 
-// endpoint is a host that a node talks to.
+// endpoint is a peer that a node communicates with: another node or the load balancer.
 type endpoint struct {
 	Name      string
 	Addresses []netip.Addr
-	// Port is one that the host listens on for the node.
+	// Port is a port on which the peer accepts connections from the node.
 	Port int
 }
 
-// locate returns where a container is now in the cluster's network. A container that does not run has no
-// address.
+// locate returns the current addresses of a container in the cluster's network. A container that is not
+// running has no addresses.
 func locate(ctx context.Context, c *cluster.Cluster, name, containerName string, port int) (endpoint, error) {
 	inspected, err := c.Inspect(ctx, containerName)
 	if err != nil {
 		return endpoint{}, err
 	}
-	located := endpoint{Name: name, Port: port}
+	result := endpoint{Name: name, Port: port}
 	network, attached := inspected.NetworkSettings.Networks[c.Outputs().Network]
 	if !attached {
 		return endpoint{}, fmt.Errorf("container %s is not in network %s", containerName, c.Outputs().Network)
 	}
 	for _, address := range []netip.Addr{network.IPAddress, network.GlobalIPv6Address} {
 		if address.IsValid() {
-			located.Addresses = append(located.Addresses, address)
+			result.Addresses = append(result.Addresses, address)
 		}
 	}
-	return located, nil
+	return result, nil
 }
 
-// locatePeers returns where nodes are; those that do not run are left out.
+// locatePeers returns the endpoints of the given nodes, omitting nodes that are not running.
 func locatePeers(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) ([]endpoint, error) {
 	var peers []endpoint
 	for _, node := range nodes {
@@ -123,18 +124,18 @@ func locatePeers(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeO
 	return peers, nil
 }
 
-// filterRule says what becomes of the packets between a node and an address: options of iptables, such as
-// "-s 172.18.0.3 -j DROP".
+// filterRule returns the iptables rules for the packets between a node and an address, such as "-s
+// 172.18.0.3 -j DROP".
 type filterRule func(netip.Addr) []string
 
-// dropAll loses all packets in both directions.
+// dropAll drops all packets in both directions.
 func dropAll(peer netip.Addr) []string {
 	return []string{fmt.Sprintf("-s %s -j DROP", peer), fmt.Sprintf("-d %s -j DROP", peer)}
 }
 
-// rulesFor renders a rule for peers in the format of iptables-restore, per address family; a family without
-// peers is empty.
-func rulesFor(apply filterRule, peers []endpoint) (ipv4, ipv6 string) {
+// rulesFor renders the rules for the given peers in the format of iptables-restore. The result for an
+// address family is empty if no peer has an address in that family.
+func rulesFor(rule filterRule, peers []endpoint) (ipv4, ipv6 string) {
 	var lines [2][]string
 	for _, peer := range peers {
 		for _, address := range peer.Addresses {
@@ -142,7 +143,7 @@ func rulesFor(apply filterRule, peers []endpoint) (ipv4, ipv6 string) {
 			if address.Is6() {
 				family = 1
 			}
-			for _, options := range apply(address) {
+			for _, options := range rule(address) {
 				lines[family] = append(lines[family], "-A "+chain+" "+options)
 			}
 		}
@@ -151,140 +152,148 @@ func rulesFor(apply filterRule, peers []endpoint) (ipv4, ipv6 string) {
 		if len(lines) == 0 {
 			return ""
 		}
-		// Naming the chain creates it, or empties it.
+		// Declaring the chain creates it, or flushes it if it exists.
 		return "*filter\n:" + chain + " - [0:0]\n" + strings.Join(lines, "\n") + "\nCOMMIT"
 	}
 	return render(lines[0]), render(lines[1])
 }
 
-// filter is a rule in effect on one node's network.
+// filter is a rule to apply to the traffic between one node and some of its peers.
 type filter struct {
 	Node  topology.NodeOutput
 	Peers []endpoint
 	Rule  filterRule
 }
 
-// Apply puts the filter in effect through a sidecar.
+// Apply installs the filter using the node's sidecar.
 func (f filter) Apply(ctx context.Context, s *sidecar) error {
 	ipv4, ipv6 := rulesFor(f.Rule, f.Peers)
 	if ipv4 == "" && ipv6 == "" {
-		return fmt.Errorf("nothing to do to the network of %s: no peer has an address", f.Node.Name)
+		return fmt.Errorf("cannot filter the network of %s: no peer has an address", f.Node.Name)
 	}
 	if _, err := s.Run(ctx, applyScript, ipv4, ipv6); err != nil {
-		return fmt.Errorf("set packet filters of %s: %w", f.Node.Name, err)
+		return fmt.Errorf("setting the packet filters of %s: %w", f.Node.Name, err)
 	}
 	return nil
 }
 
-// hasNetwork reports whether a node's container has a network, as it does while it runs or is paused.
+// hasNetwork reports whether a node's container has a network, which is the case while it is running or
+// paused.
 func hasNetwork(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (bool, error) {
 	state, err := c.State(ctx, node.Container)
 	return state == container.StateRunning || state == container.StatePaused, err
 }
 
-// onFilters runs a script about the packet filters of a node, unless the node can't have any.
-func onFilters(
+// runFilterScript runs a script in a node's network namespace and returns its output. It does nothing if
+// the node cannot have packet filters, because it has no network or the tools image is missing.
+func runFilterScript(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, script string,
 ) (output string, err error) {
-	has, err := hasNetwork(ctx, c, node)
-	if err != nil || !has || lacksTools(ctx, c, topology.NetworkToolsImage) {
+	networked, err := hasNetwork(ctx, c, node)
+	if err != nil {
 		return "", err
 	}
-	err = inSidecar(ctx, c, node, func(s *sidecar) (err error) {
+	if !networked || toolsUnavailable(ctx, c, topology.NetworkToolsImage) {
+		return "", nil
+	}
+	err = withSidecar(ctx, c, node, func(s *sidecar) (err error) {
 		output, err = s.Run(ctx, script)
 		return err
 	})
 	return output, err
 }
 
-// isFiltered reports whether faults have put packet filters into the network of a node.
+// isFiltered reports whether a fault has installed packet filters in a node's network.
 func isFiltered(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (bool, error) {
-	rules, err := onFilters(ctx, c, node, findScript+`echo "$found"`)
+	rules, err := runFilterScript(ctx, c, node, findScript+`echo "$found"`)
 	return rules != "", err
 }
 
-// clearFilters removes the sidecars and packet filters of a node. One that does not run has none.
+// clearFilters removes the sidecars and packet filters of a node. A node that is not running has no
+// filters.
 func clearFilters(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	// The sidecars first: one of them may be about to change the filters.
+	// Remove the sidecars first, because one of them may be about to change the filters.
 	if err := removeSidecars(ctx, c, node.Name); err != nil {
 		return err
 	}
-	if _, err := onFilters(ctx, c, node, clearScript); err != nil {
-		return fmt.Errorf("clear packet filters of %s: %w", node.Name, err)
+	if _, err := runFilterScript(ctx, c, node, clearScript); err != nil {
+		return fmt.Errorf("clearing the packet filters of %s: %w", node.Name, err)
 	}
 	return nil
 }
 
-// removeSidecars removes the containers of role fault that belong to a node, or with no name all there are.
+// removeSidecars removes the containers with the fault role that belong to a node. If node is empty, it
+// removes all of them.
 func removeSidecars(ctx context.Context, c *cluster.Cluster, node string) error {
 	sidecars, err := ContainersByRole(ctx, c, topology.RoleFault, node)
 	if err != nil {
 		return err
 	}
-	for _, found := range sidecars {
-		if err := c.Docker().Remove(ctx, found.ID); err != nil {
+	for _, summary := range sidecars {
+		if err := c.Docker().Remove(ctx, summary.ID); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// errSilent says that a connection got no answer, not even a refusal.
-var errSilent = errors.New("no answer")
+// errNoResponse means that a connection attempt was neither accepted nor refused.
+var errNoResponse = errors.New("no response")
 
-// connectTimeout is long for one network, where an answer takes less than a millisecond, and as long as a
-// slowed one needs several times over.
+// connectTimeout is generous. A response normally takes less than a millisecond, and a fraction of this
+// timeout on a network that a fault has slowed down.
 const connectTimeout = time.Second
 
-// Connect returns how long it took to connect from the sidecar's network to an endpoint, the longest of its
-// addresses.
+// Connect connects from the sidecar's network to each address of an endpoint, and returns the longest time
+// that a connection took.
 func (s *sidecar) Connect(ctx context.Context, to endpoint) (time.Duration, error) {
 	var longest time.Duration
 	for _, address := range to.Addresses {
 		output, err := s.Run(ctx, probeScript, address.String(), strconv.Itoa(to.Port),
 			strconv.FormatFloat(connectTimeout.Seconds(), 'f', -1, 64))
 		if err != nil {
-			return 0, fmt.Errorf("connect to %s: %w", to.Name, err)
+			return 0, fmt.Errorf("connecting to %s: %w", to.Name, err)
 		}
 		if output == "silent" {
-			return 0, fmt.Errorf("connect to %s at %s: %w within %s", to.Name, address, errSilent, connectTimeout)
+			return 0,
+				fmt.Errorf("connecting to %s at %s: %w within %s", to.Name, address, errNoResponse, connectTimeout)
 		}
 		micros, err := strconv.ParseInt(output, 10, 64)
 		if err != nil {
-			return 0, fmt.Errorf("connect to %s: the probe printed %q", to.Name, output)
+			return 0, fmt.Errorf("connecting to %s: the probe printed %q", to.Name, output)
 		}
 		longest = max(longest, time.Duration(micros)*time.Microsecond)
 	}
 	return longest, nil
 }
 
-// Separated returns nil if none of the endpoints answers.
-func (s *sidecar) Separated(ctx context.Context, from string, peers []endpoint) error {
+// CheckUnreachable returns nil if none of the peers responds.
+func (s *sidecar) CheckUnreachable(ctx context.Context, from string, peers []endpoint) error {
 	return parallel.Each(peers, func(peer endpoint) error {
 		took, err := s.Connect(ctx, peer)
-		if errors.Is(err, errSilent) {
+		if errors.Is(err, errNoResponse) {
 			return nil
 		}
-		if err == nil {
-			err = fmt.Errorf("%s still reaches %s (in %s)", from, peer.Name, took)
+		if err != nil {
+			return err
 		}
-		return err
+		return fmt.Errorf("%s still reaches %s (in %s)", from, peer.Name, took)
 	})
 }
 
-// Connected waits until all the endpoints answer.
-func (s *sidecar) Connected(ctx context.Context, from string, peers []endpoint) error {
+// AwaitReachable waits until all of the peers respond.
+func (s *sidecar) AwaitReachable(ctx context.Context, from string, peers []endpoint) error {
 	return parallel.Each(peers, func(peer endpoint) error {
 		return await(ctx, effectTimeout, func(ctx context.Context) error {
 			if _, err := s.Connect(ctx, peer); err != nil {
-				return fmt.Errorf("%s does not reach its peer: %w", from, err)
+				return fmt.Errorf("%s cannot reach its peer: %w", from, err)
 			}
 			return nil
 		})
 	})
 }
 
-// countScript adds up the packets that matched the rules of the chain that contain $1.
+// countScript prints the total number of packets matched by those rules of the chain that contain $1.
 //
 //nolint:lll // a script
 const countScript = `
@@ -292,11 +301,11 @@ const countScript = `
   awk -v want=" $1 " '/^-A/ && index($0 " ", want) { for (i = 1; i < NF; i++) if ($i == "-c") n += $(i + 1) } END { print n + 0 }'
 `
 
-// Count returns how many packets matched the filter's rules that have an option.
+// Count returns the number of packets matched by the filter rules that contain the given option.
 func (s *sidecar) Count(ctx context.Context, option string) (int, error) {
 	output, err := s.Run(ctx, countScript, option)
 	if err != nil {
-		return 0, fmt.Errorf("read packet counters: %w", err)
+		return 0, fmt.Errorf("reading the packet counters: %w", err)
 	}
 	return strconv.Atoi(output)
 }

@@ -37,10 +37,10 @@ func TestFamilyWithoutPeersHasNoRules(t *testing.T) {
 func TestFilterWithoutPeersIsAnError(t *testing.T) {
 	err := filter{Node: topology.NodeOutput{Name: "rabbit1"}, Rule: dropAll}.Apply(t.Context(),
 		nil)
-	assert.ErrorContains(t, err, "nothing to do to the network of rabbit1")
+	assert.ErrorContains(t, err, "cannot filter the network of rabbit1")
 }
 
-// scripts are the shell programs that faults run in containers.
+// scripts contains the shell scripts that faults run in containers.
 var scripts = map[string]string{
 	"clearScript": clearScript, "findScript": findScript + `echo "$found"`, "applyScript": applyScript,
 	"probeScript": probeScript, "countScript": countScript, "flapScript": flapScript,
@@ -52,7 +52,7 @@ func shellcheck(t *testing.T, script string) (string, error) {
 	if err != nil {
 		t.Skip("shellcheck is not installed")
 	}
-	// SC2016: the inner shell expands what stands between single quotes.
+	// SC2016 is excluded because the inner shell expands the text in single quotes.
 	cmd := exec.CommandContext(t.Context(), path, "--shell=bash", "--exclude=SC2016", "-")
 	cmd.Stdin = strings.NewReader(script)
 	out, err := cmd.CombinedOutput()
@@ -65,12 +65,12 @@ func TestScriptsPassShellcheck(t *testing.T) {
 		assert.NoError(t, err, "%s: %s", name, out)
 	}
 	_, err := shellcheck(t, `rm $1`)
-	assert.Error(t, err, "shellcheck accepts what it must refuse")
+	assert.Error(t, err, "shellcheck must reject a faulty script")
 }
 
-// A port at which nobody listens is refused, which is an answer. No connection goes to all hosts at once:
-// that fails immediately, and nobody has answered.
-func TestOnlyAHostCanAnswer(t *testing.T) {
+// A connection to a closed port is refused, which counts as a response. A connection to the broadcast
+// address fails locally, which does not.
+func TestProbeDistinguishesRefusalFromLocalFailure(t *testing.T) {
 	for address, want := range map[string]string{"127.0.0.1": `^\d+\n$`, "255.255.255.255": "^silent\n$"} {
 		output, err := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", probeScript, "warren",
 			address, "1", "1").Output()

@@ -11,34 +11,34 @@ import (
 	"warren/topology"
 )
 
-// The network of any host can be broken, from a container on it. Only simulated hosts lose their power or
-// their engine: see host_power.go.
+// Network faults can be injected on any host, from a container on that host. Power failures and engine
+// restarts work only on simulated hosts. See host_power.go.
 
-// needsHosts is the Requires of faults that any hosts can have.
+// needsHosts is the Requires function of faults that work on any stack with several hosts.
 func needsHosts(c *cluster.Cluster) error {
 	hosts := c.Outputs().Hosts
 	if len(hosts) < 2 {
-		return errors.New("needs several hosts, and the stack runs on one engine")
+		return errors.New("needs several hosts, but the stack runs on a single Docker engine")
 	}
 	return parallel.Each(hosts, func(h topology.Host) error {
 		ctx, cancel := context.WithTimeout(context.Background(), effectTimeout)
 		defer cancel()
-		err := haveImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
-		if errors.Is(err, errNoImage) { // it may be on this machine only
+		err := checkImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
+		if errors.Is(err, errNoImage) { // The image may exist only on this machine.
 			err = fmt.Errorf("%w %s: run `warren images --fault-tools --stack %s`", errNoImage,
 				topology.NetworkToolsImage,
 				c.Stack())
 		}
 		if err != nil {
-			err = fmt.Errorf("host %s: %w", h.Name, err)
+			return fmt.Errorf("host %s: %w", h.Name, err)
 		}
-		return err
+		return nil
 	})
 }
 
-// needsZones is the Requires of faults that cut zones off.
+// needsZones is the Requires function of faults that isolate a zone.
 func needsZones(c *cluster.Cluster) error {
-	if err := needsOutsider(c); err != nil {
+	if err := needsOutsideMachine(c); err != nil {
 		return err
 	}
 	hosts := c.Outputs().Hosts
@@ -50,10 +50,10 @@ func needsZones(c *cluster.Cluster) error {
 	return errors.New("needs several zones")
 }
 
-// needsLab is the Requires of faults of power and of engines.
+// needsLab is the Requires function of faults that need simulated hosts.
 func needsLab(c *cluster.Cluster) error {
 	if len(c.Outputs().Hosts) < 2 {
-		return errors.New("needs several hosts, and the stack runs on one engine")
+		return errors.New("needs several hosts, but the stack runs on a single Docker engine")
 	}
 	return parallel.Each(c.Outputs().Hosts, func(h topology.Host) error {
 		_, err := findLabHost(context.Background(), h.Address)
@@ -83,7 +83,7 @@ func leaderHost(ctx context.Context, c *cluster.Cluster, target Target) (topolog
 		leader.Host)
 }
 
-// describeResidents lists what is on a host, for people.
+// describeResidents lists the nodes and load balancers on a host, for use in a message.
 func describeResidents(c *cluster.Cluster, host string) string {
 	var parts []string
 	for _, n := range c.Nodes() {
@@ -99,14 +99,15 @@ func describeResidents(c *cluster.Cluster, host string) string {
 	return strings.Join(parts, " and ")
 }
 
-// healHosts undoes what faults have done to the hosts of a stack: simulated hosts without power or with their
-// cable pulled, and packet filters on any hosts. It heals the others also if one does not answer.
+// healHosts heals all host faults. It restores the power and network of simulated hosts, and removes the
+// packet filters from all hosts. A host that does not respond does not prevent the others from being
+// healed.
 func healHosts(ctx context.Context, c *cluster.Cluster) error {
 	return parallel.Each(c.Outputs().Hosts, func(h topology.Host) error {
-		var failure error
+		var restoreErr error
 		if simulated, err := findLabHost(ctx, h.Address); err == nil {
-			failure = simulated.restore(ctx)
+			restoreErr = simulated.restore(ctx)
 		}
-		return errors.Join(failure, shellOn(c, h).clear(ctx))
+		return errors.Join(restoreErr, shellOn(c, h).clear(ctx))
 	})
 }

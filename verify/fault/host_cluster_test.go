@@ -21,11 +21,11 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// bareHosts opens a stack on three hosts of a lab that have engines and nothing else.
+// bareHosts opens a stack on three simulated hosts that run a Docker engine and nothing else.
 func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("a lab of hosts needs root")
+		t.Skip("simulating hosts needs root")
 	}
 	livestack.InstallLab(t)
 	l, err := hosts.Up(t.Context(), "bare", netip.Prefix{}, 3)
@@ -38,33 +38,35 @@ func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 			Name: h.Name, Engine: h.Engine, Address: h.Address.String(), Zone: string(rune('a' + i/2)),
 		})
 	}
-	described, err := stackconfig.New("bare", topology.Config{Hosts: hosts})
+	stack, err := stackconfig.New("bare", topology.Config{Hosts: hosts})
 	require.NoError(t, err)
-	c, err := cluster.Open(described.Outputs(topology.Secrets{}))
+	c, err := cluster.Open(stack.Outputs(topology.Secrets{}))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return l, c
 }
 
-// TestNetworksOfHosts cuts hosts off and slows them down. Each fault proves by itself that it takes effect,
-// and that it is gone.
+// This test partitions hosts and adds latency between them. Each fault verifies by itself that it takes
+// effect and that it is healed.
 func TestNetworksOfHosts(t *testing.T) {
 	_, c := bareHosts(t)
 	hosts := c.Outputs().Hosts
 	require.NoError(t, needsHosts(c))
 	require.NoError(t, needsLab(c))
-	first := func(h topology.Host) bool { return h.Zone == "a" } // h1 and h2
+	inZoneA := func(h topology.Host) bool { return h.Zone == "a" } // h1 and h2
 
-	cut, err := isolateHosts(t.Context(), c, "cut zone a off", first)
+	cut, err := isolateHosts(t.Context(), c, "cut zone a off", inZoneA)
 	require.NoError(t, err)
-	require.NoError(t, awaitLink(t.Context(), c, hosts[0], hosts[1], 0), "hosts of one zone see each other")
-	require.NoError(t, awaitNoLink(t.Context(), c, hosts[2], hosts[0]), "in the other direction, too")
+	require.NoError(t, awaitLink(t.Context(), c, hosts[0], hosts[1], 0),
+		"hosts in the same zone must still reach each other")
+	require.NoError(t, awaitNoLink(t.Context(), c, hosts[2], hosts[0]),
+		"the partition must apply in both directions")
 	require.NoError(t, cut.Heal(t.Context()))
 
-	usual, answered, err := probeHost(t.Context(), c, hosts[1], hosts[2])
+	baseline, answered, err := probeHost(t.Context(), c, hosts[1], hosts[2])
 	require.NoError(t, err)
 	assert.True(t, answered)
-	assert.Less(t, usual, 50*time.Millisecond, "a connection that nobody slows")
+	assert.Less(t, baseline, 50*time.Millisecond, "connection time without added latency")
 	for _, delay := range []time.Duration{5 * time.Millisecond, 50 * time.Millisecond} {
 		slow, err := delayHosts(delay)(t.Context(), c, Target{})
 		require.NoError(t, err)
@@ -76,25 +78,25 @@ func TestNetworksOfHosts(t *testing.T) {
 		require.NoError(t, slow.Heal(t.Context()))
 	}
 
-	t.Log("what a killed run has left is found")
-	_, err = isolateHosts(t.Context(), c, "cut zone a off", first)
+	t.Log("filters left behind by a killed run are removed")
+	_, err = isolateHosts(t.Context(), c, "cut zone a off", inZoneA)
 	require.NoError(t, err)
 	require.NoError(t, clearHosts(t.Context(), c, hosts))
 	require.NoError(t, awaitLink(t.Context(), c, hosts[0], hosts[2], 0))
 
-	t.Log("what has no effect is an error")
+	t.Log("a fault that has no effect is an error")
 	_, err = isolateHosts(t.Context(), c, "cut nobody off", func(topology.Host) bool { return false })
-	require.ErrorContains(t, err, "there is nothing to cut")
+	require.ErrorContains(t, err, "cannot partition the hosts")
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
-	require.Error(t, awaitNoLink(ctx, c, hosts[0], hosts[1]), "they are not cut off")
+	require.Error(t, awaitNoLink(ctx, c, hosts[0], hosts[1]), "the hosts are not partitioned")
 	ctx, cancel = context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
-	require.Error(t, awaitLink(ctx, c, hosts[0], hosts[1], time.Second), "they are not slow")
+	require.Error(t, awaitLink(ctx, c, hosts[0], hosts[1], time.Second), "the link has no added latency")
 }
 
-// listenOn starts a container on every host that listens where a node's agent does, and has a node's name.
-func listenOn(t *testing.T, c *cluster.Cluster) {
+// startFakeNodes starts a container on every host that has a node's name and listens on the agent's port.
+func startFakeNodes(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	const conf = "defaults\n mode http\n timeout client 5s\nfrontend agent\n bind :15700\n " +
 		"http-request return status 204\n"
@@ -115,7 +117,8 @@ func listenOn(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// awaitContainer waits until the container of a host listens. The host answers before.
+// awaitContainer waits until the container on a host is listening, which happens later than the host
+// responding.
 func awaitContainer(t *testing.T, h hosts.Host) {
 	t.Helper()
 	require.NoError(t, await(t.Context(), effectTimeout, func(ctx context.Context) error {
@@ -123,41 +126,42 @@ func awaitContainer(t *testing.T, h hosts.Host) {
 	}))
 }
 
-// TestPowerOfHosts takes power, cables and engines away, and gives them back.
+// This test powers hosts off, unplugs them and restarts their engines, and heals each fault.
 func TestPowerOfHosts(t *testing.T) {
 	l, c := bareHosts(t)
 	require.NoError(t, l.Load(t.Context(), topology.DefaultHAProxyImage))
-	listenOn(t, c)
+	startFakeNodes(t, c)
 	hosts := c.Outputs().Hosts
 	for _, h := range l.Hosts {
 		awaitContainer(t, h)
 	}
 
-	lost, err := silenceHost(t.Context(), hosts[0], "off", "took the power of host h1")
+	powerOff, err := takeHostOffline(t.Context(), hosts[0], "off", "powered off host h1")
 	require.NoError(t, err)
 	require.Error(t, l.Hosts[0].Dial(t.Context(), topology.AgentPort))
 	err = c.DockerOn("h1").Ping(t.Context())
-	require.Error(t, err, "its engine is gone")
-	require.NoError(t, l.Hosts[1].Dial(t.Context(), topology.AgentPort), "the others are there")
-	_, err = silenceHost(t.Context(), hosts[0], "off", "took the power of host h1 again")
-	require.Error(t, err, "it had none")
-	require.NoError(t, lost.Heal(t.Context()), "it is back, although it was healed before")
+	require.Error(t, err, "the host's engine must be down")
+	require.NoError(t, l.Hosts[1].Dial(t.Context(), topology.AgentPort), "the other hosts must stay up")
+	_, err = takeHostOffline(t.Context(), hosts[0], "off", "powered off host h1 again")
+	require.Error(t, err, "the host was already powered off")
+	require.NoError(t, powerOff.Heal(t.Context()),
+		"healing succeeds even though the failed injection already healed the host")
 	awaitContainer(t, l.Hosts[0])
 
-	cut, err := silenceHost(t.Context(), hosts[1], "unplug", "pulled the cable of host h2")
+	cut, err := takeHostOffline(t.Context(), hosts[1], "unplug", "unplugged host h2")
 	require.NoError(t, err)
 	err = c.DockerOn("h2").Ping(t.Context())
-	require.NoError(t, err, "its engine goes on")
+	require.NoError(t, err, "the host's engine must keep running")
 	require.NoError(t, cut.Heal(t.Context()))
 
 	restarted, err := restartEngineOf(t.Context(), c, hosts[2], "restarted the engine of host h3")
 	require.NoError(t, err)
 	require.NoError(t, restarted.Heal(t.Context()))
 
-	t.Log("what a killed run has left is healed")
-	_, err = silenceHost(t.Context(), hosts[0], "off", "took the power of host h1")
+	t.Log("faults left behind by a killed run are healed")
+	_, err = takeHostOffline(t.Context(), hosts[0], "off", "powered off host h1")
 	require.NoError(t, err)
-	_, err = silenceHost(t.Context(), hosts[1], "unplug", "pulled the cable of host h2")
+	_, err = takeHostOffline(t.Context(), hosts[1], "unplug", "pulled the cable of host h2")
 	require.NoError(t, err)
 	require.NoError(t, healHosts(t.Context(), c))
 	for _, h := range l.Hosts {

@@ -15,101 +15,103 @@ import (
 	"warren/topology"
 )
 
-// hostQueueNumber is the netfilter queue of slowed packets on a host.
+// hostQueueNumber is the netfilter queue that delays packets on a host.
 const hostQueueNumber = 4242
 
-// needsOutsider is the Available of faults that cut hosts off.
-func needsOutsider(c *cluster.Cluster) error {
-	own, err := net.InterfaceAddrs()
+// needsOutsideMachine is the Requires function of faults that partition hosts.
+func needsOutsideMachine(c *cluster.Cluster) error {
+	localAddresses, err := net.InterfaceAddrs()
 	if err != nil {
-		return fmt.Errorf("look for this machine's addresses: %w", err)
+		return fmt.Errorf("listing this machine's addresses: %w", err)
 	}
-	if err := checkOutsider(own, c.Outputs().Hosts); err != nil {
+	if err := checkOutsideMachine(localAddresses, c.Outputs().Hosts); err != nil {
 		return err
 	}
 	return needsHosts(c)
 }
 
-// checkOutsider returns nil unless the machine with some addresses is one of the hosts, and reaches the
-// engines of others over the network: it could not heal a host that is cut off from it.
-func checkOutsider(own []net.Addr, hosts []topology.Host) error {
+// checkOutsideMachine returns an error if this machine, whose addresses are given, is one of the hosts and
+// reaches any engine over the network. It would then be unable to heal a host that is partitioned from it.
+func checkOutsideMachine(localAddresses []net.Addr, hosts []topology.Host) error {
 	overNetwork := slices.ContainsFunc(hosts, func(h topology.Host) bool {
 		return !strings.HasPrefix(h.Engine, "unix://")
 	})
 	for _, h := range hosts {
-		for _, address := range own {
+		for _, address := range localAddresses {
 			network, ok := address.(*net.IPNet)
 			if ok && overNetwork && network.IP.Equal(net.ParseIP(h.Address)) {
-				return fmt.Errorf("needs a machine that is none of the hosts: this one is host %s, and could not "+
-					"heal those that are cut off from it", h.Name)
+				return fmt.Errorf("must be run from a machine outside the stack: this machine is host %s, and could "+
+					"not heal the hosts that are partitioned from it", h.Name)
 			}
 		}
 	}
 	return nil
 }
 
-// isolateHost cuts the leader's host off from all others.
+// isolateHost partitions the leader's host from all other hosts.
 func isolateHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
-	what := fmt.Sprintf("cut host %s with %s, whose node led %s, off from all other hosts", host.Name,
+	description := fmt.Sprintf("partitioned host %s (running %s), which had the leader of %s, from all other "+
+		"hosts", host.Name,
 		describeResidents(c, host.Name), target.Queue)
-	return isolateHosts(ctx, c, what, func(h topology.Host) bool { return h.Name == host.Name })
+	return isolateHosts(ctx, c, description, func(h topology.Host) bool { return h.Name == host.Name })
 }
 
-// isolateZone cuts the hosts of the leader's zone off from those of other zones.
+// isolateZone partitions the hosts in the leader's zone from the hosts in other zones.
 func isolateZone(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
-	what := fmt.Sprintf("cut zone %s, where the leader of %s was, off from the others", host.Zone, target.Queue)
-	return isolateHosts(ctx, c, what, func(h topology.Host) bool { return h.Zone == host.Zone })
+	description := fmt.Sprintf("partitioned zone %s, which had the leader of %s, from the other zones",
+		host.Zone, target.Queue)
+	return isolateHosts(ctx, c, description, func(h topology.Host) bool { return h.Zone == host.Zone })
 }
 
-// isolateHosts cuts some hosts off from the others.
+// isolateHosts partitions the hosts for which shouldIsolate returns true from the other hosts.
 func isolateHosts(
-	ctx context.Context, c *cluster.Cluster, what string, inside func(topology.Host) bool,
+	ctx context.Context, c *cluster.Cluster, description string, shouldIsolate func(topology.Host) bool,
 ) (*Injection, error) {
-	var in, out []topology.Host
+	var isolated, others []topology.Host
 	for _, h := range c.Outputs().Hosts {
-		if inside(h) {
-			in = append(in, h)
+		if shouldIsolate(h) {
+			isolated = append(isolated, h)
 		} else {
-			out = append(out, h)
+			others = append(others, h)
 		}
 	}
-	if len(in) == 0 || len(out) == 0 {
-		return nil, errors.New("there is nothing to cut: all hosts are on one side")
+	if len(isolated) == 0 || len(others) == 0 {
+		return nil, errors.New("cannot partition the hosts: all of them are on the same side")
 	}
-	return Inject(ctx, what, func(ctx context.Context) error {
-		err := parallel.Each(in, func(h topology.Host) error {
-			args := append([]string{hostRuleComment}, hostAddresses(out)...)
+	return Inject(ctx, description, func(ctx context.Context) error {
+		err := parallel.Each(isolated, func(h topology.Host) error {
+			args := append([]string{hostRuleComment}, hostAddresses(others)...)
 			_, err := shellOn(c, h).run(ctx, hostCutScript, args...)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		return eachPair(in, out, func(from, to topology.Host) error { return awaitNoLink(ctx, c, from, to) })
+		return eachPair(isolated, others,
+			func(from, to topology.Host) error { return awaitNoLink(ctx, c, from, to) })
 	}, func(ctx context.Context) error {
-		if err := clearHosts(ctx, c, in); err != nil {
+		if err := clearHosts(ctx, c, isolated); err != nil {
 			return err
 		}
-		return eachPair(in, out, func(from, to topology.Host) error { return awaitLink(ctx, c, from, to, 0) })
+		return eachPair(isolated, others,
+			func(from, to topology.Host) error { return awaitLink(ctx, c, from, to, 0) })
 	})
 }
 
-// delayHosts returns an Inject that makes every packet between hosts take longer.
-func delayHosts(
-	delay time.Duration,
-) func(context.Context, *cluster.Cluster, Target) (*Injection, error) {
+// delayHosts returns an Injector that delays every packet between hosts.
+func delayHosts(delay time.Duration) Injector {
 	return func(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 		hosts := c.Outputs().Hosts
-		what := fmt.Sprintf("slowed the network between all hosts down to %s there and back", 2*delay)
-		return Inject(ctx, what, func(ctx context.Context) error {
+		description := fmt.Sprintf("increased the round-trip time between all hosts to %s", 2*delay)
+		return Inject(ctx, description, func(ctx context.Context) error {
 			err := parallel.Each(hosts, func(h topology.Host) error {
 				args := append([]string{hostRuleComment, strconv.Itoa(hostQueueNumber), delay.String()},
 					hostAddresses(otherHosts(hosts, h))...)
@@ -136,13 +138,13 @@ func clearHosts(ctx context.Context, c *cluster.Cluster, hosts []topology.Host) 
 }
 
 func otherHosts(hosts []topology.Host, host topology.Host) []topology.Host {
-	var rest []topology.Host
+	var others []topology.Host
 	for _, h := range hosts {
 		if h.Name != host.Name {
-			rest = append(rest, h)
+			others = append(others, h)
 		}
 	}
-	return rest
+	return others
 }
 
 func hostAddresses(hosts []topology.Host) []string {
@@ -153,7 +155,8 @@ func hostAddresses(hosts []topology.Host) []string {
 	return list
 }
 
-// eachPair calls do for all pairs of different hosts, for all that begin at the same host in turn.
+// eachPair calls do for every pair of different hosts. Pairs with the same source run sequentially, and
+// different sources run in parallel.
 func eachPair(from, to []topology.Host, do func(from, to topology.Host) error) error {
 	return parallel.Each(from, func(a topology.Host) error {
 		for _, b := range otherHosts(to, a) {
@@ -165,46 +168,53 @@ func eachPair(from, to []topology.Host, do func(from, to topology.Host) error) e
 	})
 }
 
-// hostProbeSeconds is how long a host may take to answer. A slowed one needs a tenth of that.
+// hostProbeSeconds is how long a host may take to respond. With added latency, it needs a tenth of that.
 const hostProbeSeconds = "1"
 
-// probeHost returns how long it takes to connect from one host to the agent on another, which need not
-// listen: a refusal is an answer. It reports false if there is none.
+// probeHost returns how long it takes to connect from one host to the agent's port on another, and whether
+// there was a response. The agent does not have to be listening, because a refused connection counts as a
+// response.
 func probeHost(ctx context.Context, c *cluster.Cluster, from, to topology.Host) (time.Duration, bool, error) {
-	printed, err := shellOn(c, from).run(ctx, probeScript, to.Address,
+	output, err := shellOn(c, from).run(ctx, probeScript, to.Address,
 		strconv.Itoa(topology.AgentPort), hostProbeSeconds)
 	if err != nil {
 		return 0, false, err
 	}
-	if printed == "silent" {
+	if output == "silent" {
 		return 0, false, nil
 	}
-	micros, err := strconv.Atoi(strings.TrimSpace(printed))
+	micros, err := strconv.Atoi(strings.TrimSpace(output))
 	return time.Duration(micros) * time.Microsecond, true, err
 }
 
-// awaitNoLink waits until a host does not reach another.
+// awaitNoLink waits until one host cannot reach another.
 func awaitNoLink(ctx context.Context, c *cluster.Cluster, from, to topology.Host) error {
 	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		took, answered, err := probeHost(ctx, c, from, to)
-		if err == nil && answered {
-			err = fmt.Errorf("host %s still reaches host %s (in %s)", from.Name, to.Name, took)
+		if err != nil {
+			return err
 		}
-		return err
+		if answered {
+			return fmt.Errorf("host %s still reaches host %s (in %s)", from.Name, to.Name, took)
+		}
+		return nil
 	})
 }
 
-// awaitLink waits until a host reaches another, and takes so long for it at least.
-func awaitLink(ctx context.Context, c *cluster.Cluster, from, to topology.Host, least time.Duration) error {
+// awaitLink waits until one host reaches another, with a round-trip time of at least minRoundTrip.
+func awaitLink(
+	ctx context.Context, c *cluster.Cluster, from, to topology.Host, minRoundTrip time.Duration,
+) error {
 	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		took, answered, err := probeHost(ctx, c, from, to)
 		switch {
 		case err != nil:
 			return err
 		case !answered:
-			return fmt.Errorf("host %s does not reach host %s", from.Name, to.Name)
-		case took < least:
-			return fmt.Errorf("host %s reaches host %s in %s, and should need %s", from.Name, to.Name, took, least)
+			return fmt.Errorf("host %s cannot reach host %s", from.Name, to.Name)
+		case took < minRoundTrip:
+			return fmt.Errorf("host %s reaches host %s in %s, but should take at least %s", from.Name, to.Name, took,
+				minRoundTrip)
 		}
 		return nil
 	})

@@ -18,51 +18,54 @@ import (
 	"warren/topology"
 )
 
-// labProgram simulates hosts. Faults run it as they would a real host's management controller, so that the
-// simulator is not part of this program.
+// labProgram is the command that simulates hosts. Faults call it as they would call a real host's
+// management controller, which keeps the simulator out of this binary.
 const labProgram = "warren-lab"
 
-// runLab runs `warren-lab hosts` and returns what it printed. It prefers the program beside this one to that
-// on PATH.
+// runLab runs `warren-lab hosts` and returns its output. It prefers a warren-lab binary in the directory of
+// this executable to one on the PATH.
 func runLab(ctx context.Context, args ...string) (string, error) {
 	program := labProgram
 	if self, err := os.Executable(); err == nil {
-		if beside, err := exec.LookPath(filepath.Join(filepath.Dir(self), labProgram)); err == nil {
-			program = beside
+		if sibling, err := exec.LookPath(filepath.Join(filepath.Dir(self), labProgram)); err == nil {
+			program = sibling
 		}
 	}
 	cmd := exec.CommandContext(ctx, program, append([]string{"hosts"}, args...)...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end the healing
-	printed, err := cmd.Output()
-	if exit := new(exec.ExitError); errors.As(err, &exit) && len(exit.Stderr) > 0 {
-		err = errors.New(strings.TrimSpace(string(exit.Stderr)))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not interrupt healing.
+	output, err := cmd.Output()
+	var exitErr *exec.ExitError
+	if errors.As(err, &exitErr) && len(exitErr.Stderr) > 0 {
+		err = errors.New(strings.TrimSpace(string(exitErr.Stderr)))
 	}
-	return string(printed), err
+	return string(output), err
 }
 
 // labHost is a simulated host on this machine.
 type labHost struct{ lab, name, address string }
 
-// findLabHost returns the simulated host that has an address, which may be a virtual one.
+// findLabHost returns the simulated host that has the given address, which may be a virtual address.
 func findLabHost(ctx context.Context, address string) (labHost, error) {
-	var h labHost
-	printed, err := runLab(ctx, "find", address)
-	if err == nil {
-		_, err = fmt.Sscan(printed, &h.lab, &h.name, &h.address)
-	}
+	const requirement = "needs simulated hosts (`bin/warren-lab hosts up`)"
+	output, err := runLab(ctx, "find", address)
 	if err != nil {
-		return h, fmt.Errorf("needs simulated hosts (`bin/warren-lab hosts up`): %w", err)
+		return labHost{}, fmt.Errorf("%s: %w", requirement, err)
+	}
+	var h labHost
+	if _, err := fmt.Sscan(output, &h.lab, &h.name, &h.address); err != nil {
+		return labHost{}, fmt.Errorf("%s: %w", requirement, err)
 	}
 	return h, nil
 }
 
-// do runs a command of the lab for the host, such as "off".
-func (h labHost) do(ctx context.Context, command string) error {
+// run runs a warren-lab command, such as "off", for the host.
+func (h labHost) run(ctx context.Context, command string) error {
 	_, err := runLab(ctx, command, h.lab, h.name)
 	return err
 }
 
-// ping returns nil if the host answers. A refusal is an answer: its node may not run, or it has none.
+// ping returns nil if the host responds. A refused connection counts as a response, because the host may
+// have no node, or its node may be stopped.
 func (h labHost) ping(ctx context.Context) error {
 	dialer := net.Dialer{Timeout: time.Second}
 	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(h.address, strconv.Itoa(topology.AgentPort)))
@@ -75,26 +78,27 @@ func (h labHost) ping(ctx context.Context) error {
 	return conn.Close()
 }
 
-// restore gives the host its power and its network back, and waits until it answers.
+// restore restores the host's power and network, and waits until it responds.
 func (h labHost) restore(ctx context.Context) error {
-	if err := h.do(ctx, "on"); err != nil {
+	if err := h.run(ctx, "on"); err != nil {
 		return err
 	}
 	return await(ctx, effectTimeout, h.ping)
 }
 
-// loseHost takes the power of the leader's host.
-func loseHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
+// powerOffLeaderHost powers off the leader's host.
+func powerOffLeaderHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
-	return silenceHost(ctx, host, "off", fmt.Sprintf("took the power of host %s with %s, whose node led %s",
-		host.Name, describeResidents(c, host.Name), target.Queue))
+	return takeHostOffline(ctx, host, "off",
+		fmt.Sprintf("powered off host %s (running %s), which had the leader of %s",
+			host.Name, describeResidents(c, host.Name), target.Queue))
 }
 
-// loseVirtualAddress takes the power of the host that has the virtual address.
-func loseVirtualAddress(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
+// powerOffVirtualAddressHost powers off the host that has the virtual address.
+func powerOffVirtualAddressHost(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 	outputs := c.Outputs()
 	owner, err := findLabHost(ctx, outputs.VirtualAddress)
 	if err != nil {
@@ -102,59 +106,63 @@ func loseVirtualAddress(ctx context.Context, c *cluster.Cluster, _ Target) (*Inj
 	}
 	for _, host := range outputs.Hosts {
 		if host.Address == owner.address {
-			return silenceHost(ctx, host, "off", fmt.Sprintf("took the power of host %s with %s, which had the "+
+			return takeHostOffline(ctx, host, "off", fmt.Sprintf("powered off host %s (running %s), which had the "+
 				"address %s", host.Name, describeResidents(c, host.Name), outputs.VirtualAddress))
 		}
 	}
 	return nil, fmt.Errorf("no host of the stack has the address %s", outputs.VirtualAddress)
 }
 
-// unplugHost pulls the network cable of the leader's host.
+// unplugHost disconnects the leader's host from the network.
 func unplugHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
-	return silenceHost(ctx, host, "unplug", fmt.Sprintf("pulled the network cable of host %s with %s, whose "+
-		"node led %s", host.Name, describeResidents(c, host.Name), target.Queue))
+	return takeHostOffline(ctx, host, "unplug", fmt.Sprintf("unplugged host %s (running %s), which had the "+
+		"leader of %s", host.Name, describeResidents(c, host.Name), target.Queue))
 }
 
-// silenceHost runs a command of the lab after which a host answers nobody.
-func silenceHost(ctx context.Context, host topology.Host, command, what string) (*Injection, error) {
+// takeHostOffline runs a warren-lab command that makes a host unreachable, and waits until it no longer
+// responds.
+func takeHostOffline(
+	ctx context.Context, host topology.Host, command, description string,
+) (*Injection, error) {
 	h, err := findLabHost(ctx, host.Address)
 	if err != nil {
 		return nil, err
 	}
-	return Inject(ctx, what, func(ctx context.Context) error {
+	return Inject(ctx, description, func(ctx context.Context) error {
 		if err := h.ping(ctx); err != nil {
-			return fmt.Errorf("host %s did not answer before: %w", host.Name, err)
+			return fmt.Errorf("host %s was not responding before the fault: %w", host.Name, err)
 		}
-		if err := h.do(ctx, command); err != nil {
+		if err := h.run(ctx, command); err != nil {
 			return err
 		}
 		return await(ctx, effectTimeout, func(ctx context.Context) error {
 			if h.ping(ctx) == nil {
-				return fmt.Errorf("host %s still answers", host.Name)
+				return fmt.Errorf("host %s still responds", host.Name)
 			}
 			return nil
 		})
 	}, h.restore)
 }
 
-// restartEngine restarts the engine of the leader's host.
+// restartEngine restarts the Docker engine on the leader's host.
 func restartEngine(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
 	host, err := leaderHost(ctx, c, target)
 	if err != nil {
 		return nil, err
 	}
-	what := fmt.Sprintf("restarted the engine of host %s with %s, whose node led %s", host.Name,
+	description := fmt.Sprintf("restarted the Docker engine on host %s (running %s), which had the leader of %s",
+		host.Name,
 		describeResidents(c, host.Name), target.Queue)
-	return restartEngineOf(ctx, c, host, what)
+	return restartEngineOf(ctx, c, host, description)
 }
 
-// restartEngineOf restarts the engine of a host with a node, and waits until the node has been started again.
+// restartEngineOf restarts the Docker engine on a host, and waits until the host's node has been restarted.
 func restartEngineOf(
-	ctx context.Context, c *cluster.Cluster, host topology.Host, what string,
+	ctx context.Context, c *cluster.Cluster, host topology.Host, description string,
 ) (*Injection, error) {
 	h, err := findLabHost(ctx, host.Address)
 	if err != nil {
@@ -164,24 +172,24 @@ func restartEngineOf(
 	if i < 0 {
 		return nil, fmt.Errorf("host %s has no node", host.Name)
 	}
-	leader := c.Nodes()[i]
-	return Inject(ctx, what, func(ctx context.Context) error {
-		before, err := c.Inspect(ctx, leader.Container)
+	node := c.Nodes()[i]
+	return Inject(ctx, description, func(ctx context.Context) error {
+		before, err := c.Inspect(ctx, node.Container)
 		if err != nil {
 			return err
 		}
-		if err := h.do(ctx, "restart-engine"); err != nil {
+		if err := h.run(ctx, "restart-engine"); err != nil {
 			return err
 		}
 		return await(ctx, effectTimeout, func(ctx context.Context) error {
-			after, err := c.Inspect(ctx, leader.Container)
+			after, err := c.Inspect(ctx, node.Container)
 			switch {
 			case err != nil:
 				return err
 			case !after.State.Running:
-				return errors.New(leader.Name + " does not run")
+				return errors.New(node.Name + " is not running")
 			case after.State.StartedAt == before.State.StartedAt:
-				return errors.New(leader.Name + " was not started again")
+				return errors.New(node.Name + " was not restarted")
 			}
 			return nil
 		})

@@ -14,10 +14,10 @@ import (
 	"warren/topology"
 )
 
-// hostRuleComment marks the packet filters on hosts.
+// hostRuleComment is the iptables comment that identifies the rules that faults add on hosts.
 const hostRuleComment = "warren-fault"
 
-// hostShell runs scripts on a host, in containers of the tools image on the host's own network.
+// hostShell runs scripts on a host, in containers of the tools image that use the host's network.
 type hostShell struct {
 	host   topology.Host
 	docker *engine.Client
@@ -28,103 +28,107 @@ func shellOn(c *cluster.Cluster, host topology.Host) hostShell {
 	return hostShell{host, c.DockerOn(host.Name), c.Stack()}
 }
 
-// start starts a container that runs a bash script with arguments on the host's network.
-func (t hostShell) start(ctx context.Context, script string, args ...string) (id string, err error) {
-	id, err = t.docker.RunDetached(ctx, t.config(script, args), hostNetwork())
+// start starts a bash script in the background on the host's network, and returns the ID of its container.
+func (s hostShell) start(ctx context.Context, script string, args ...string) (id string, err error) {
+	id, err = s.docker.RunDetached(ctx, s.config(script, args), hostNetwork())
 	if err != nil {
-		return "", fmt.Errorf("a container on host %s: %w", t.host.Name, err)
+		return "", fmt.Errorf("starting a container on host %s: %w", s.host.Name, err)
 	}
 	return id, nil
 }
 
-// run runs a bash script with arguments on the host's network, and returns what it printed.
-func (t hostShell) run(ctx context.Context, script string, args ...string) (printed string, err error) {
-	ended, err := t.docker.Run(ctx, t.config(script, args), hostNetwork())
+// run runs a bash script on the host's network and returns its output.
+func (s hostShell) run(ctx context.Context, script string, args ...string) (output string, err error) {
+	result, err := s.docker.Run(ctx, s.config(script, args), hostNetwork())
 	if err != nil {
-		return "", fmt.Errorf("a container on host %s: %w", t.host.Name, err)
+		return "", fmt.Errorf("running a container on host %s: %w", s.host.Name, err)
 	}
-	if ended.ExitCode != 0 {
-		return "", fmt.Errorf("on host %s: exit status %d: %s", t.host.Name, ended.ExitCode, ended.Output())
+	if result.ExitCode != 0 {
+		return "", fmt.Errorf("on host %s: exit status %d: %s", s.host.Name, result.ExitCode, result.Output())
 	}
-	return strings.TrimSpace(ended.Stdout), nil
+	return strings.TrimSpace(result.Stdout), nil
 }
 
-// config returns a container for a bash script with arguments.
-func (t hostShell) config(script string, args []string) *container.Config {
+// config returns the configuration of a container that runs a bash script.
+func (s hostShell) config(script string, args []string) *container.Config {
 	return &container.Config{
 		Image:      topology.NetworkToolsImage,
 		Entrypoint: bash(script, args...),
-		Labels:     labels(t.stack, topology.RoleFault, t.host.Name),
+		Labels:     labels(s.stack, topology.RoleFault, s.host.Name),
 	}
 }
 
-// hostNetwork gives such a container the host's network.
+// hostNetwork returns the configuration that lets a container use and change the host's network.
 func hostNetwork() *container.HostConfig {
 	return &container.HostConfig{
 		NetworkMode: "host", CapDrop: []string{"ALL"}, CapAdd: []string{"NET_ADMIN", "NET_RAW"},
 	}
 }
 
-// containers returns those that faults have started on the host.
-func (t hostShell) containers(ctx context.Context) ([]container.Summary, error) {
-	return t.docker.Containers(ctx,
-		engine.Labeled(topology.StackLabel(t.stack), topology.RoleLabel(topology.RoleFault)))
+// containers returns the containers that faults have started on the host.
+func (s hostShell) containers(ctx context.Context) ([]container.Summary, error) {
+	return s.docker.Containers(ctx,
+		engine.Labeled(topology.StackLabel(s.stack), topology.RoleLabel(topology.RoleFault)))
 }
 
-// rules runs a script that prints the packet filters which faults have left on the host.
-func (t hostShell) rules(ctx context.Context, script string) (string, error) {
-	if err := haveImage(ctx, t.docker, topology.NetworkToolsImage); errors.Is(err, errNoImage) {
-		return "", nil // so nobody can have filtered anything
+// rules runs a script that prints the packet filters that faults have left on the host.
+func (s hostShell) rules(ctx context.Context, script string) (string, error) {
+	if err := checkImage(ctx, s.docker, topology.NetworkToolsImage); errors.Is(err, errNoImage) {
+		return "", nil // Without the image, no fault can have added filters.
 	}
-	return t.run(ctx, script, hostRuleComment)
+	return s.run(ctx, script, hostRuleComment)
 }
 
-// clear removes what faults have done to the host's network: containers first, for one may be about to change
-// filters.
-func (t hostShell) clear(ctx context.Context) error {
-	found, err := t.containers(ctx)
+// clear undoes all changes that faults have made to the host's network. It removes the containers first,
+// because one of them may be about to change the filters.
+func (s hostShell) clear(ctx context.Context) error {
+	containers, err := s.containers(ctx)
 	if err != nil {
 		return err
 	}
-	for _, f := range found {
-		if err := t.docker.Remove(ctx, f.ID); err != nil {
+	for _, summary := range containers {
+		if err := s.docker.Remove(ctx, summary.ID); err != nil {
 			return err
 		}
 	}
-	left, err := t.rules(ctx, hostClearScript)
-	if err == nil && left != "" {
-		err = fmt.Errorf("host %s: packet filters are left: %s", t.host.Name, left)
+
+	remaining, err := s.rules(ctx, hostClearScript)
+	if err != nil {
+		return err
 	}
-	return err
+	if remaining != "" {
+		return fmt.Errorf("host %s: some packet filters were not removed: %s", s.host.Name, remaining)
+	}
+	return nil
 }
 
 // engineTimeout is how long an engine may take to list containers.
 const engineTimeout = 10 * time.Second
 
-// leftovers says what clear would remove. Nothing is known of a host whose engine does not answer.
-func (t hostShell) leftovers(ctx context.Context) ([]string, error) {
-	asking, cancel := context.WithTimeout(ctx, engineTimeout)
+// leftovers describes what clear would remove. It returns nothing for a host whose engine does not respond.
+func (s hostShell) leftovers(ctx context.Context) ([]string, error) {
+	listCtx, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
-	found, err := t.containers(asking)
+	containers, err := s.containers(listCtx)
 	if err != nil {
 		return nil, ctx.Err()
 	}
-	var left []string
-	for _, f := range found {
-		left = append(left, fmt.Sprintf("a container %.12s that injects a fault", f.ID))
+	var leftovers []string
+	for _, summary := range containers {
+		leftovers = append(leftovers, fmt.Sprintf("a container %.12s that injects a fault", summary.ID))
 	}
-	rules, err := t.rules(ctx, hostFindScript)
+	rules, err := s.rules(ctx, hostFindScript)
 	if err == nil && rules != "" {
-		left = append(left, "packet filters with the comment "+hostRuleComment)
+		leftovers = append(leftovers, "packet filters with the comment "+hostRuleComment)
 	}
-	return left, err
+	return leftovers, err
 }
 
-// hostFindScript prints the packet filters with a comment. The addresses of hosts are IPv4 ones.
+// hostFindScript prints the packet filters that have the comment $1. Hosts have only IPv4 addresses.
 const hostFindScript = `
 for table in raw mangle; do iptables -w -t $table -S | grep -- "--comment $1" || true; done`
 
-// hostClearScript removes the packet filters with a comment, and prints those that are left.
+// hostClearScript removes the packet filters that have the comment $1, and prints any that remain.
 const hostClearScript = `
 for table in raw mangle; do
 	iptables -w -t $table -S | grep -- "--comment $1" | sed 's/^-A/-D/' | while read -r rule; do
@@ -132,7 +136,7 @@ for table in raw mangle; do
 	done || true
 done` + hostFindScript
 
-// hostCutScript loses all packets from and to addresses.
+// hostCutScript drops all packets to and from the given addresses.
 const hostCutScript = `
 mark=$1; shift
 for address; do
@@ -140,7 +144,8 @@ for address; do
 	iptables -w -t mangle -I POSTROUTING -d "$address" -m comment --comment "$mark" -j DROP
 done`
 
-// hostDelayScript holds all packets to addresses for a while. Without netfault they pass at once.
+// hostDelayScript delays all packets to the given addresses. If netfault is not running, packets pass
+// without delay.
 const hostDelayScript = `
 mark=$1 queue=$2 delay=$3; shift 3
 for address; do

@@ -16,51 +16,50 @@ import (
 	"warren/topology"
 )
 
-// nowhere is where no engine answers.
-const nowhere = "unix:///nosuch"
+// unreachableEngine is an address at which no Docker engine is listening.
+const unreachableEngine = "unix:///nosuch"
 
-// A fault that can't be injected says why.
-func TestFaultsOfHostsSayWhatTheyNeed(t *testing.T) {
-	single := enginetest.Open(t, topology.Config{})
-	spread := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(nowhere)})
+func TestHostFaultsAreUnavailableWithoutWorkingHosts(t *testing.T) {
+	singleEngine := enginetest.Open(t, topology.Config{})
+	multiHost := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(unreachableEngine)})
 	for _, f := range OfHosts() {
-		assert.Error(t, f.Available(single), f.Name)
-		assert.Error(t, f.Available(spread), "%s: the hosts are no lab and do not answer", f.Name)
+		assert.Error(t, f.Available(singleEngine), f.Name)
+		assert.Error(t, f.Available(multiHost), "%s: the hosts are not simulated and do not respond", f.Name)
 	}
-	assert.NoError(t, healHosts(t.Context(), single), "there is nothing to heal")
-	assert.Error(t, healHosts(t.Context(), spread), "nobody knows what is left on them")
+	assert.NoError(t, healHosts(t.Context(), singleEngine), "there is nothing to heal")
+	assert.Error(t, healHosts(t.Context(), multiHost), "hosts that do not respond may still have faults")
 }
 
-// A host that refuses connections is there, also if no agent listens on it.
-func TestARefusalIsAnAnswer(t *testing.T) {
+// A host that refuses connections is up, even though no agent is listening on it.
+func TestRefusedConnectionCountsAsResponse(t *testing.T) {
 	assert.NoError(t, labHost{address: "127.0.0.1"}.ping(t.Context()))
 }
 
-// The doctor finds what is left on the hosts that answer.
-func TestWhatIsLeftOnHostsIsFound(t *testing.T) {
+// Leftovers are found on the hosts that respond, even if other hosts do not.
+func TestLeftoversOnHostsAreFound(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /containers/json": enginetest.Says(`[{"Id": "0123456789abcdef"}]`),
 	}}
 	c := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(engine.Start(t))})
-	left, err := Leftovers(t.Context(), c)
+	leftovers, err := Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	assert.Equal(t, []string{"host h1: a container 0123456789ab that injects a fault"}, left)
-	require.Error(t, healHosts(t.Context(), c), "two of the hosts are gone")
+	assert.Equal(t, []string{"host h1: a container 0123456789ab that injects a fault"}, leftovers)
+	require.Error(t, healHosts(t.Context(), c), "two of the hosts are unreachable")
 	assert.Contains(t, engine.Requests(), "DELETE /containers/0123456789abcdef")
 }
 
-// Whoever runs on one of the hosts could not heal another one that drops all its packets. Engines at sockets
-// are reached all the same, as those of a lab are.
-func TestACutMustNotKeepOutWhoHealsIt(t *testing.T) {
-	hosts := enginetest.Hosts(nowhere)
-	first := []net.Addr{&net.IPNet{IP: net.ParseIP(hosts[0].Address), Mask: net.CIDRMask(24, 32)}}
-	require.NoError(t, checkOutsider(first, hosts))
+// A process on one of the hosts could not heal another host that drops all its packets. Engines that are
+// reached through Unix sockets, like those of simulated hosts, are not affected by the partition.
+func TestPartitionMustNotPreventHealing(t *testing.T) {
+	hosts := enginetest.Hosts(unreachableEngine)
+	firstHostAddresses := []net.Addr{&net.IPNet{IP: net.ParseIP(hosts[0].Address), Mask: net.CIDRMask(24, 32)}}
+	require.NoError(t, checkOutsideMachine(firstHostAddresses, hosts))
 	hosts[1].Engine = "ssh://root@192.0.2.2"
-	require.ErrorContains(t, checkOutsider(first, hosts), "this one is host h1")
-	require.NoError(t, checkOutsider(nil, hosts))
+	require.ErrorContains(t, checkOutsideMachine(firstHostAddresses, hosts), "this machine is host h1")
+	require.NoError(t, checkOutsideMachine(nil, hosts))
 }
 
-// fakeHostIptables keeps the rules of each table in a file beside itself.
+// fakeHostIptables imitates iptables. It stores the rules of each table in a file next to the script.
 const fakeHostIptables = `#!/bin/bash
 rules=$0-$3
 touch "$rules"
@@ -71,23 +70,23 @@ case $1 in
 -D) sed -i "\|^-A ${*:2}\$|d" "$rules" ;;
 esac`
 
-// TestFiltersOfHostsAreFoundAndCleared changes tables that are none of the kernel's.
+// This test uses a fake iptables, so it does not change the kernel's tables.
 func TestFiltersOfHostsAreFoundAndCleared(t *testing.T) {
-	folder := t.TempDir()
+	dir := t.TempDir()
 	for name, program := range map[string]string{"iptables": fakeHostIptables, "netfault": "#!/bin/bash"} {
-		require.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(program), 0o700))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(program), 0o700))
 	}
-	t.Setenv("PATH", folder+":"+os.Getenv("PATH"))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	run := func(script string, args ...string) string {
 		command := append([]string{"-euo", "pipefail", "-c", script, "warren", hostRuleComment}, args...)
-		said, err := exec.CommandContext(t.Context(), "bash", command...).CombinedOutput()
-		require.NoError(t, err, "%s", said)
-		return string(said)
+		output, err := exec.CommandContext(t.Context(), "bash", command...).CombinedOutput()
+		require.NoError(t, err, "%s", output)
+		return string(output)
 	}
 	const address = "192.0.2.1"
 	run(hostCutScript, address)
 	run(hostDelayScript, "42", "5ms", address)
-	rules, err := os.ReadFile(filepath.Join(folder, "iptables-mangle"))
+	rules, err := os.ReadFile(filepath.Join(dir, "iptables-mangle"))
 	require.NoError(t, err)
 	assert.Equal(t, 2, strings.Count(string(rules), "-d "+address), "%s", rules)
 	assert.Equal(t, 3, strings.Count(run(hostFindScript), "\n"))
@@ -95,14 +94,13 @@ func TestFiltersOfHostsAreFoundAndCleared(t *testing.T) {
 	assert.Empty(t, run(hostFindScript))
 }
 
-// TestHostScriptsAreWellFormed returns well formed.
 func TestHostScriptsAreWellFormed(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	require.NoError(t, err)
 	for name, script := range map[string]string{
 		"clear": hostClearScript, "cut": hostCutScript, "slow": hostDelayScript,
 	} {
-		said, err := exec.CommandContext(t.Context(), bash, "-n", "-c", script).CombinedOutput()
-		assert.NoErrorf(t, err, "%s: %s", name, said)
+		output, err := exec.CommandContext(t.Context(), bash, "-n", "-c", script).CombinedOutput()
+		assert.NoErrorf(t, err, "%s: %s", name, output)
 	}
 }

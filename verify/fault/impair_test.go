@@ -8,11 +8,12 @@ import (
 )
 
 func TestCorruptionIsProvedByNewErrorsOnly(t *testing.T) {
-	// prove runs the proof with a kernel whose count of wrong checksums grows by so many in a second.
+	// prove runs the script against a fake kernel whose checksum error count increases by growth each second.
 	prove := func(growth string) error {
 		const kernel = `errors=7; nstat() { echo "TcpInCsumErrors $errors"; }; sleep() { ((errors += $growth)); }`
-		return exec.CommandContext(t.Context(), "bash", "-c", "growth="+growth+"; "+kernel+"\n"+damageScript).Run()
+		return exec.CommandContext(t.Context(), "bash", "-c",
+			"growth="+growth+"; "+kernel+"\n"+checksumErrorScript).Run()
 	}
 	assert.NoError(t, prove("1"))
-	assert.Error(t, prove("0"), "the errors are those of an earlier fault")
+	assert.Error(t, prove("0"), "errors from an earlier fault must not count")
 }

@@ -18,81 +18,88 @@ import (
 	"warren/verify/history"
 )
 
-// Target is the queue that carries the traffic: "the leader" is its leader.
+// Target identifies the queue that carries the traffic. "The leader" in a fault's description is the leader
+// of this queue.
 type Target struct {
 	VHost, Queue string
-	// Seed is what a fault draws from if something about it is random.
+	// Seed is the seed for any random choices that the fault makes.
 	Seed uint64
-	// Node is the node that a plan has drawn, for a fault whose Overlap is OnNode.
+	// Node is the node that a plan has chosen, for a fault with Overlap.OnNode.
 	Node topology.NodeOutput
 }
 
 // Injection is a fault that is in effect.
 type Injection struct {
-	// What says what was done to whom, such as "killed rabbit2, which led ha_queue".
+	// Description records what was done, such as "killed rabbit2, which led ha_queue".
 	What string
-	// Undo is what Heal does.
+	// Undo reverts the fault. It is called by Heal.
 	Undo func(context.Context) error
-	// Aftermath is what healing has found that a reader of the report must know; empty if nothing.
-	Aftermath string
+	// HealingNote records anything found during healing that belongs in the report. It is usually empty.
+	HealingNote string
 }
 
 func (i *Injection) String() string { return i.What }
 
-// Heal undoes the fault and returns when that is seen to have taken effect, which is before the cluster has
-// recovered. It may be called again. Give it a context that outlives an interrupt.
+// Heal undoes the fault and returns once it has observed that the fault is gone. The cluster may not have
+// recovered by then. Heal can be called more than once. Pass a context that is not canceled by an
+// interrupt.
 func (i *Injection) Heal(ctx context.Context) error {
 	if err := i.Undo(ctx); err != nil {
-		return fmt.Errorf("heal (%s): %w", i.What, err)
+		return fmt.Errorf("undoing %q: %w", i.What, err)
 	}
 	return nil
 }
 
-// ErrNotHealed says that an injection has failed, and that what it had done could not be undone.
-var ErrNotHealed = errors.New("it may still be in effect")
+// ErrNotHealed means that an injection failed and its changes could not be undone.
+var ErrNotHealed = errors.New("the fault may still be in effect")
 
-// ErrUnknown says that nobody knows whether a cluster can have a fault, because its engine has not answered.
-var ErrUnknown = errors.New("the Docker engine did not answer, so it is not known whether the fault is " +
-	"possible")
+// ErrAvailabilityUnknown means that the Docker engine did not respond, so it is unknown whether a fault can
+// be injected.
+var ErrUnknown = errors.New("cannot check whether the fault is available, because the Docker engine did " +
+	"not respond")
 
-// unanswered is err, an error of the engine's. It also matches ErrUnknown, unless it is nil or says that
-// something does not exist, which is an answer.
-func unanswered(err error) error {
+// wrapEngineError wraps an error from the Docker engine in ErrAvailabilityUnknown. It returns nil and "not
+// found" errors unchanged, because those are definite responses.
+func wrapEngineError(err error) error {
 	if err == nil || errdefs.IsNotFound(err) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrUnknown, err)
 }
 
-// errNoImage says that an engine does not have the image with the tools of a fault.
-var errNoImage = errors.New("there is no image")
+// errNoImage means that a Docker engine does not have the tools image that a fault needs.
+var errNoImage = errors.New("missing image")
 
-// haveImage returns nil if an engine has one of Warren's images. An error that matches errNoImage says how to
-// build it.
-func haveImage(ctx context.Context, docker *engine.Client, image string) error {
+// checkImage returns nil if a Docker engine has the given image. If the image is missing, the error matches
+// errNoImage and explains how to build it.
+func checkImage(ctx context.Context, docker *engine.Client, image string) error {
 	_, err := docker.ImageInspect(ctx, image)
 	if errdefs.IsNotFound(err) {
 		return fmt.Errorf("%w %s: run `warren images --fault-tools`", errNoImage, image)
 	}
-	return unanswered(err)
+	return wrapEngineError(err)
 }
 
-// Inject runs do, and heals if it fails. If that fails as well, the error matches ErrNotHealed.
-func Inject(ctx context.Context, what string, do, heal func(context.Context) error) (*Injection, error) {
-	return (&Injection{What: what, Undo: heal}).by(ctx, do)
+// Inject calls do to inject a fault, and returns an Injection that is undone by heal. If do fails, Inject
+// calls heal itself. If that fails too, the error matches ErrNotHealed.
+func Inject(
+	ctx context.Context, description string, do, heal func(context.Context) error,
+) (*Injection, error) {
+	injection := &Injection{What: description, Undo: heal}
+	return injection.apply(ctx, do)
 }
 
-// by is Inject for those who add to what the injection says.
-func (i *Injection) by(ctx context.Context, do func(context.Context) error) (*Injection, error) {
+// apply is like Inject, for callers that update the Injection while it is injected or healed.
+func (i *Injection) apply(ctx context.Context, do func(context.Context) error) (*Injection, error) {
 	err := do(ctx)
 	if err == nil {
 		return i, nil
 	}
-	err = fmt.Errorf("inject (%s): %w", i.What, err)
-	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stretched(ctx, healTimeout))
+	err = fmt.Errorf("applying %q: %w", i.What, err)
+	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scaleTimeout(ctx, healTimeout))
 	defer cancel()
-	if failure := i.Heal(healCtx); failure != nil {
-		err = errors.Join(err, fmt.Errorf("%w: %w", ErrNotHealed, failure))
+	if healErr := i.Heal(healCtx); healErr != nil {
+		err = errors.Join(err, fmt.Errorf("%w: %w", ErrNotHealed, healErr))
 	}
 	return nil, err
 }
@@ -109,21 +116,24 @@ func checkServing(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	return nil
 }
 
-// awaitState waits until a container is in a state.
+// awaitState waits until a container is in the given state.
 func awaitState(
 	ctx context.Context, c *cluster.Cluster, containerName string, want container.ContainerState,
 ) error {
 	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		state, err := c.State(ctx, containerName)
-		if err == nil && state != want {
-			err = fmt.Errorf("container %s is %s and should be %s", containerName, state, want)
+		if err != nil {
+			return err
 		}
-		return err
+		if state != want {
+			return fmt.Errorf("container %s is %s, but should be %s", containerName, state, want)
+		}
+		return nil
 	})
 }
 
-// startAll starts containers that do not run, all at once: nodes that were killed together may wait for each
-// other.
+// startAll starts the containers that are not running. It starts them in parallel, because nodes that were
+// killed together may wait for each other.
 func startAll(ctx context.Context, c *cluster.Cluster, names ...string) error {
 	return parallel.Each(names, func(name string) error {
 		if err := c.Start(ctx, name); err != nil {
@@ -133,40 +143,41 @@ func startAll(ctx context.Context, c *cluster.Cluster, names ...string) error {
 	})
 }
 
-// Bounds on injecting and healing. They are for a cluster that is slow, not for one that hangs. Bound
-// stretches them on a slow machine.
+// These timeouts for injecting and healing are long enough for a slow cluster, so they only expire if it
+// hangs. scaleTimeout extends them on a slow machine.
 const (
-	// effectTimeout is how long a fault may take to be seen. One look may start a command-line tool of RabbitMQ,
-	// which took 48 s on an overloaded machine.
+	// effectTimeout is how long it may take to observe a fault's effect. A single check may run one of
+	// RabbitMQ's command-line tools, which has taken 48 s on an overloaded machine.
 	effectTimeout = 2 * time.Minute
-	// stopGrace is how long a node may take to drain and stop by itself, as long as its container gives it.
+	// stopGrace is how long a node may take to drain and shut down. It matches the stop timeout of its
+	// container.
 	stopGrace = 3 * time.Minute
-	// bootTimeout is how long a node may take to come back and serve.
+	// bootTimeout is how long a node may take to start and serve clients.
 	bootTimeout = 5 * time.Minute
-	// healTimeout bounds healing what a failed injection had done.
+	// healTimeout is how long it may take to undo a failed injection.
 	healTimeout = 5 * time.Minute
 )
 
-// speedKey is the key of a history.Speed in a context.
+// speedKey is the context key for a history.Speed.
 type speedKey struct{}
 
-// OnMachine returns a context for faults on a machine of the given speed. Like a deadline, the speed reaches
-// every wait under that context. Unlike one, it also reaches the healing after an interrupt.
+// WithMachineSpeed returns a context that carries the machine's speed, which scales the timeouts of all
+// faults that use the context. Unlike a deadline, the speed also applies to healing after an interrupt.
 func OnMachine(ctx context.Context, speed history.Speed) context.Context {
 	return context.WithValue(ctx, speedKey{}, speed)
 }
 
-// stretched is how long something may take on the machine of ctx. If that was not measured, it is the usual
-// time.
-func stretched(ctx context.Context, usual time.Duration) time.Duration {
+// scaleTimeout scales a timeout to the machine speed in ctx. It returns the timeout unchanged if the speed
+// was not measured.
+func scaleTimeout(ctx context.Context, timeout time.Duration) time.Duration {
 	speed, _ := ctx.Value(speedKey{}).(history.Speed)
-	return checker.Limit(usual, speed)
+	return checker.Limit(timeout, speed)
 }
 
-// pollEvery is short, because what is measured begins when a fault takes effect.
-const pollEvery = 100 * time.Millisecond
+// pollInterval is short because measurements start when a fault is observed to be in effect.
+const pollInterval = 100 * time.Millisecond
 
-// await polls until check returns nil. It gives up after the Bound of the usual time.
-func await(ctx context.Context, usual time.Duration, check func(context.Context) error) error {
-	return wait.Within(ctx, stretched(ctx, usual), pollEvery, "the effect", check)
+// await polls until check returns nil. It gives up after the timeout, scaled to the machine's speed.
+func await(ctx context.Context, timeout time.Duration, check func(context.Context) error) error {
+	return wait.Within(ctx, scaleTimeout(ctx, timeout), pollInterval, "the effect", check)
 }

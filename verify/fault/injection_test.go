@@ -14,51 +14,60 @@ import (
 )
 
 func TestFailedInjectionIsHealed(t *testing.T) {
-	failed, healed := errors.New("no effect"), false
+	injectErr := errors.New("no effect")
+	healed := false
 	injection, err := Inject(t.Context(), "broke it",
-		func(context.Context) error { return failed },
-		func(context.Context) error { healed = true; return nil })
-	assert.ErrorIs(t, err, failed)
-	assert.ErrorContains(t, err, "inject (broke it): no effect")
+		func(context.Context) error { return injectErr },
+		func(context.Context) error {
+			healed = true
+			return nil
+		})
+	assert.ErrorIs(t, err, injectErr)
+	assert.ErrorContains(t, err, `applying "broke it": no effect`)
 	assert.NotErrorIs(t, err, ErrNotHealed)
 	assert.Nil(t, injection)
 	assert.True(t, healed)
 }
 
-func TestFailedInjectionThatIsNotHealedSaysSo(t *testing.T) {
-	failed, stuck := errors.New("no effect"), errors.New("stuck")
+func TestFailedInjectionThatCannotBeHealedReturnsErrNotHealed(t *testing.T) {
+	injectErr := errors.New("no effect")
+	healErr := errors.New("stuck")
 	_, err := Inject(t.Context(), "broke it",
-		func(context.Context) error { return failed },
-		func(context.Context) error { return stuck })
+		func(context.Context) error { return injectErr },
+		func(context.Context) error { return healErr })
 	assert.ErrorIs(t, err, ErrNotHealed)
-	assert.ErrorIs(t, err, failed)
-	assert.ErrorIs(t, err, stuck)
+	assert.ErrorIs(t, err, injectErr)
+	assert.ErrorIs(t, err, healErr)
 }
 
 func TestFailedInjectionIsHealedAfterAnInterrupt(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	_, err := Inject(ctx, "broke it",
-		func(ctx context.Context) error { interrupt(); return ctx.Err() },
+		func(ctx context.Context) error {
+			interrupt()
+			return ctx.Err()
+		},
 		func(ctx context.Context) error { return ctx.Err() })
 	require.ErrorIs(t, err, context.Canceled)
-	assert.NotContains(t, err.Error(), "heal")
+	assert.NotErrorIs(t, err, ErrNotHealed)
+	assert.NotContains(t, err.Error(), "undoing")
 }
 
 func TestFailureToHealIsReported(t *testing.T) {
-	stuck := errors.New("stuck")
+	healErr := errors.New("stuck")
 	injection, err := Inject(t.Context(), "broke it",
 		func(context.Context) error { return nil },
-		func(context.Context) error { return stuck })
+		func(context.Context) error { return healErr })
 	require.NoError(t, err)
 	assert.Equal(t, "broke it", injection.String())
-	assert.ErrorIs(t, injection.Heal(t.Context()), stuck)
+	assert.ErrorIs(t, injection.Heal(t.Context()), healErr)
 }
 
-func TestAwaitTellsWhatIsNotSo(t *testing.T) {
+func TestAwaitReportsLastError(t *testing.T) {
 	err := await(t.Context(), 10*time.Millisecond, func(context.Context) error {
-		return errors.New("the link is whole")
+		return errors.New("the link is still up")
 	})
-	assert.EqualError(t, err, "wait for the effect: the link is whole (timed out after 10ms)")
+	assert.EqualError(t, err, "wait for the effect: the link is still up (timed out after 10ms)")
 }
 
 func TestAwaitWaitsLongerOnASlowMachine(t *testing.T) {
@@ -67,11 +76,11 @@ func TestAwaitWaitsLongerOnASlowMachine(t *testing.T) {
 		time.Hour: 10 * effectTimeout,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			healing := context.WithoutCancel(OnMachine(t.Context(), history.Speed{Restart: restart}))
+			healCtx := context.WithoutCancel(OnMachine(t.Context(), history.Speed{Restart: restart}))
 			began := time.Now()
-			err := await(healing, effectTimeout, func(context.Context) error { return errors.New("not yet") })
+			err := await(healCtx, effectTimeout, func(context.Context) error { return errors.New("not yet") })
 			require.Error(t, err)
-			assert.Equal(t, want, time.Since(began), "where a restart takes %s", restart)
+			assert.Equal(t, want, time.Since(began), "when a restart takes %s", restart)
 		})
 	}
 }

@@ -17,15 +17,15 @@ import (
 	"warren/topology"
 )
 
-// Leftovers returns what HealAll would undo, a line each. Nodes that do not run are left out: those may have
-// been stopped by an operator.
+// Leftovers returns one line for each thing that HealAll would undo. It does not report stopped nodes,
+// because an operator may have stopped them.
 func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 	var mutex sync.Mutex
-	var found []string
+	var lines []string
 	add := func(where, format string, args ...any) {
 		mutex.Lock()
 		defer mutex.Unlock()
-		found = append(found, where+": "+fmt.Sprintf(format, args...))
+		lines = append(lines, where+": "+fmt.Sprintf(format, args...))
 	}
 	sidecars, err := ContainersByRole(ctx, c, topology.RoleFault, "")
 	if err != nil {
@@ -40,9 +40,9 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 		return nil, err
 	}
 	for _, node := range onDisks {
-		add(node.Name, "its volume is on the faulty disk of a fault")
+		add(node.Name, "its volume is on a faulty disk")
 	}
-	err = parallel.Each(breakable(c), func(containerName string) error {
+	err = parallel.Each(targetContainers(c), func(containerName string) error {
 		state, err := c.State(ctx, containerName)
 		if err != nil {
 			return err
@@ -50,9 +50,9 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 		if state == container.StatePaused {
 			add(containerName, "the container is paused")
 		}
-		throttled, err := throttled(ctx, c, containerName)
-		if throttled {
-			add(containerName, "the container gets only a part of one processor")
+		limited, err := isThrottled(ctx, c, containerName)
+		if limited {
+			add(containerName, "the container is throttled to a fraction of one CPU")
 		}
 		return err
 	})
@@ -60,80 +60,83 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 		return nil, err
 	}
 	err = parallel.Each(c.Nodes(), func(node topology.NodeOutput) error {
-		left, err := leftoversInNode(ctx, c, node)
-		for _, what := range left {
-			add(node.Name, "%s", what)
+		leftovers, err := leftoversInNode(ctx, c, node)
+		for _, leftover := range leftovers {
+			add(node.Name, "%s", leftover)
 		}
 		return err
 	})
 	err = errors.Join(err, parallel.Each(c.Outputs().Hosts, func(h topology.Host) error {
-		left, err := shellOn(c, h).leftovers(ctx)
-		for _, what := range left {
-			add("host "+h.Name, "%s", what)
+		leftovers, err := shellOn(c, h).leftovers(ctx)
+		for _, leftover := range leftovers {
+			add("host "+h.Name, "%s", leftover)
 		}
 		return err
 	}))
-	slices.Sort(found)
-	return found, err
+	slices.Sort(lines)
+	return lines, err
 }
 
-// leftoversInNode returns what faults have left inside the container of a node. It finds nothing in a
-// container that does not run or exits meanwhile, as one in a restart loop does.
+// leftoversInNode describes what faults have left inside a node's container. It does not fail if the
+// container is stopped or exits during the check, as happens in a restart loop.
 func leftoversInNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) ([]string, error) {
 	before, err := c.Condition(ctx, node.Container)
 	if err != nil || before.State != container.StateRunning {
 		return nil, err
 	}
-	var left []string
+	var leftovers []string
 	filtered, filterErr := isFiltered(ctx, c, node)
 	if filtered {
-		left = append(left, "packet filters in the chain "+chain)
+		leftovers = append(leftovers, "packet filters in the chain "+chain)
 	}
-	found, marksErr := marks(ctx, c, node)
-	for _, mark := range found {
-		left = append(left, fmt.Sprintf("the mark %s/%s of a fault inside the node", markDirectory, mark))
+	markers, marksErr := listMarkers(ctx, c, node)
+	for _, marker := range markers {
+		leftovers = append(leftovers,
+			fmt.Sprintf("the fault marker %s/%s inside the node", markerDirectory, marker))
 	}
-	failure := errors.Join(filterErr, marksErr)
-	if failure == nil {
-		return left, nil
+	checkErr := errors.Join(filterErr, marksErr)
+	if checkErr == nil {
+		return leftovers, nil
 	}
-	// The engine refuses commands a moment before it reports that the container has exited.
+	// The engine starts rejecting commands shortly before it reports that the container has exited.
 	if err := wait.Sleep(ctx, time.Second); err != nil {
 		return nil, err
 	}
 	after, err := c.Condition(ctx, node.Container)
 	if err == nil && (after.State != container.StateRunning || after.Restarts != before.Restarts) {
-		return left, nil
+		return leftovers, nil
 	}
-	return left, failure
+	return leftovers, checkErr
 }
 
-// HealAll undoes all that faults have done to a cluster, whoever injected them, and returns when that is seen
-// to be done: containers that are paused, throttled or stopped, packet filters, faulty disks, limits,
-// cookies, nodes out of the cluster. Whether the cluster has recovered is for doctor.WaitHealthy to say.
+// HealAll heals all faults in a cluster, including those injected by other processes, and returns once it
+// has observed that they are gone. This covers paused, throttled and stopped containers, packet filters,
+// faulty disks, changed limits and cookies, and nodes that have left the cluster. It continues after
+// errors, to heal as much as possible. It does not wait for the cluster to recover. Use doctor.WaitHealthy
+// for that.
 func HealAll(ctx context.Context, c *cluster.Cluster) error {
 	err := errors.Join(
-		healHosts(ctx, c),          // first: what is on a host without power can't be healed
-		removeSidecars(ctx, c, ""), // also those of no node
-		parallel.Each(breakable(c), func(containerName string) error {
+		healHosts(ctx, c),          // This comes first, because nothing on a powered-off host can be healed.
+		removeSidecars(ctx, c, ""), // This includes sidecars that belong to no node.
+		parallel.Each(targetContainers(c), func(containerName string) error {
 			return errors.Join(unpause(ctx, c, containerName), unthrottle(ctx, c, containerName))
 		}),
 		parallel.Each(c.Nodes(), func(node topology.NodeOutput) error { return clearFilters(ctx, c, node) }),
 	)
 	err = errors.Join(err, unmountDisks(ctx, c))
-	// With the network whole, nodes that wait for each other at boot can find each other, and start together.
-	err = errors.Join(err, startAll(ctx, c, breakable(c)...))
+	// Now that the network is healed, nodes that wait for each other at boot can start together.
+	err = errors.Join(err, startAll(ctx, c, targetContainers(c)...))
 	for _, node := range c.Nodes() {
 		err = errors.Join(err, repairMarked(ctx, c, node))
 	}
 	if err != nil {
-		return fmt.Errorf("heal what faults have left: %w", err)
+		return fmt.Errorf("healing leftover faults: %w", err)
 	}
 	return nil
 }
 
-// breakable returns the containers of the stack that a fault may have paused or killed.
-func breakable(c *cluster.Cluster) []string {
+// targetContainers returns the stack's containers that a fault may have paused or killed.
+func targetContainers(c *cluster.Cluster) []string {
 	list := []string{c.Outputs().LoadBalancer.Container}
 	for _, node := range c.Nodes() {
 		list = append(list, node.Container)

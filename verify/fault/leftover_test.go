@@ -11,9 +11,8 @@ import (
 	"warren/topology"
 )
 
-// TestContainersThatAreGoneHaveNothingLeft: the doctor asks for leftovers, and a missing container may be
-// what is wrong.
-func TestContainersThatAreGoneHaveNothingLeft(t *testing.T) {
+// `warren doctor` checks for leftovers, and must still work when the problem is a missing container.
+func TestMissingContainersHaveNoLeftovers(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /images/":                enginetest.Missing,
 		"GET /containers/{name}/json": enginetest.Missing,
@@ -21,22 +20,22 @@ func TestContainersThatAreGoneHaveNothingLeft(t *testing.T) {
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
 
-	left, err := Leftovers(t.Context(), c)
+	leftovers, err := Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	assert.Empty(t, left)
+	assert.Empty(t, leftovers)
 }
 
-// A run that was killed while it looked for faulty disks leaves a container that belongs to no node.
-func TestWhatBelongsToNoNodeIsHealed(t *testing.T) {
+// A run that is killed while it lists faulty disks leaves behind a container that belongs to no node.
+func TestContainerWithoutNodeIsRemoved(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /images/":         enginetest.Missing,
 		"GET /containers/json": enginetest.Says(`[{"Id": "probe"}]`),
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
-	left, err := Leftovers(t.Context(), c)
+	leftovers, err := Leftovers(t.Context(), c)
 	require.NoError(t, err)
-	assert.Equal(t, []string{"engine: a container probe that injects a fault"}, left)
+	assert.Equal(t, []string{"engine: a container probe that injects a fault"}, leftovers)
 	require.NoError(t, HealAll(t.Context(), c))
 	assert.Contains(t, engine.Requests(), "DELETE /containers/probe")
 	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Container+"/start")

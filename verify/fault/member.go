@@ -17,13 +17,13 @@ import (
 )
 
 var (
-	nodeReset  = nodeChange{mark: "member-lost", what: "reset %s", do: resetNode, undo: rejoin}
+	nodeReset  = nodeChange{marker: "member-lost", description: "reset %s", do: resetNode, undo: rejoin}
 	volumeLost = nodeChange{
-		mark: nodeReset.mark, what: "killed %s and emptied its volume", do: loseVolume, undo: rejoin,
+		marker: nodeReset.marker, description: "killed %s and emptied its volume", do: loseVolume, undo: rejoin,
 	}
 )
 
-// resetNode makes a node forget everything and leave the cluster.
+// resetNode resets a node, which deletes its data and removes it from the cluster.
 func resetNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	for _, command := range []string{"stop_app", "reset"} {
 		if err := rabbitmqctl(ctx, c, node, command); err != nil {
@@ -31,11 +31,14 @@ func resetNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput
 		}
 	}
 	return await(ctx, effectTimeout, func(ctx context.Context) error {
-		in, err := isMember(ctx, c, node)
-		if err == nil && in {
-			err = fmt.Errorf("the peers of %s still count it as a member", node.Name)
+		member, err := isMember(ctx, c, node)
+		if err != nil {
+			return err
 		}
-		return err
+		if member {
+			return fmt.Errorf("the peers of %s still list it as a member", node.Name)
+		}
+		return nil
 	})
 }
 
@@ -47,7 +50,7 @@ func loseVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutpu
 	return emptyVolume(ctx, c, node)
 }
 
-// emptyVolume removes all that is in a stopped node's volume.
+// emptyVolume deletes the contents of a stopped node's volume.
 func emptyVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (err error) {
 	inspected, err := c.Inspect(ctx, node.Container)
 	if err != nil {
@@ -63,36 +66,48 @@ func emptyVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 		return err
 	}
 	defer func() { err = errors.Join(err, cleaner.Close(context.WithoutCancel(ctx))) }()
-	// A data directory keeps the files that identify it, or the node would wait for its disk to be mounted.
+	// Keep the files that identify a data directory. Without them, the node would wait for its disk to be
+	// mounted.
 	const find = `find "$1" -mindepth 1 ! -name ` + topology.OwnerFile + ` ! -name ` + topology.TokenFile
-	left, err := cleaner.Run(ctx, find+" -delete; "+find, topology.DataPath)
-	if err == nil && left != "" {
-		err = fmt.Errorf("these are left in the volume of %s: %s", node.Name, left)
+	remaining, err := cleaner.Run(ctx, find+" -delete; "+find, topology.DataPath)
+	if err != nil {
+		return err
 	}
-	return err
+	if remaining != "" {
+		return fmt.Errorf("some files in the volume of %s were not deleted: %s", node.Name, remaining)
+	}
+	return nil
 }
 
-// rejoin brings a node back that was reset or lost its data: it becomes a member again, of the type it should
-// be, and its replicas take part again.
+// rejoin brings back a node that was reset or has lost its data. The node becomes a cluster member again,
+// with the correct node type, and its replicas come back online.
 func rejoin(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	state, err := c.State(ctx, node.Container)
 	if err != nil {
 		return err
 	}
 	if state == container.StateRunning {
-		err = startApp(ctx, c, node)
-	} else if err = startAll(ctx, c, node.Container); err == nil {
-		err = awaitServing(ctx, c, node)
-	}
-	if err != nil {
-		return err
-	}
-	err = await(ctx, bootTimeout, func(ctx context.Context) error {
-		in, err := isMember(ctx, c, node)
-		if err == nil && !in {
-			err = fmt.Errorf("the peers of %s do not count it as a member", node.Name)
+		if err := startApp(ctx, c, node); err != nil {
+			return err
 		}
-		return err
+	} else {
+		if err := startAll(ctx, c, node.Container); err != nil {
+			return err
+		}
+		if err := awaitServing(ctx, c, node); err != nil {
+			return err
+		}
+	}
+
+	err = await(ctx, bootTimeout, func(ctx context.Context) error {
+		member, err := isMember(ctx, c, node)
+		if err != nil {
+			return err
+		}
+		if !member {
+			return fmt.Errorf("the peers of %s do not list it as a member", node.Name)
+		}
+		return nil
 	})
 	if err != nil {
 		return err
@@ -103,16 +118,17 @@ func rejoin(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) e
 	return runJoinJob(ctx, c, node)
 }
 
-// replicaTimeout is how long replicas may take that come back by themselves, as they do in series 4.3 after a
-// reset.
+// replicaTimeout is how long to wait for replicas to come back by themselves, as they do in RabbitMQ 4.3
+// after a reset.
 const replicaTimeout = time.Minute
 
-// restoreReplicas waits until the node's replicas take part. Those that do not, because the cluster knows
-// them and the node does not, are taken out of their queues; those that queues lack are put back.
+// restoreReplicas waits until the node's replicas are online. If they do not come back by themselves, it
+// removes the stale replicas, which the cluster still lists but the node has lost. It then adds a replica
+// on the node to each queue that has too few.
 func restoreReplicas(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	peer := peersOf(c, node)[0]
 	err := await(ctx, replicaTimeout, func(ctx context.Context) error {
-		return replicasOnline(ctx, c, peer, node)
+		return checkReplicasOnline(ctx, c, peer, node)
 	})
 	if err == nil {
 		return nil
@@ -124,16 +140,17 @@ func restoreReplicas(ctx context.Context, c *cluster.Cluster, node topology.Node
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(queues, func(q plan.Queue) bool { return offline(q, node) }) {
+	if slices.ContainsFunc(queues, func(q plan.Queue) bool { return hasOfflineReplica(q, node) }) {
 		if _, err := c.Run(ctx, peer.Container, "rabbitmq-queues", "shrink", node.NodeName,
 			"--errors-only"); err != nil {
 			return err
 		}
-		if queues, err = c.Queues(ctx, peer); err != nil {
+		queues, err = c.Queues(ctx, peer)
+		if err != nil {
 			return err
 		}
 	}
-	for vhost, names := range lacking(queues, len(c.Nodes())) {
+	for vhost, names := range underReplicatedQueues(queues, len(c.Nodes())) {
 		_, err := c.Run(ctx, peer.Container, "rabbitmq-queues", "grow", node.NodeName, "all", "--errors-only",
 			"--vhost-pattern", exactPattern(vhost), "--queue-pattern", exactPattern(names...))
 		if err != nil {
@@ -141,44 +158,45 @@ func restoreReplicas(ctx context.Context, c *cluster.Cluster, node topology.Node
 		}
 	}
 	return await(ctx, bootTimeout, func(ctx context.Context) error {
-		return replicasOnline(ctx, c, peer, node)
+		return checkReplicasOnline(ctx, c, peer, node)
 	})
 }
 
-// replicasOnline returns nil if all replicas that a node should have take part.
-func replicasOnline(ctx context.Context, c *cluster.Cluster, peer, node topology.NodeOutput) error {
+// checkReplicasOnline returns nil if all replicas on a node are online and no quorum queue has too few
+// replicas.
+func checkReplicasOnline(ctx context.Context, c *cluster.Cluster, peer, node topology.NodeOutput) error {
 	queues, err := c.Queues(ctx, peer)
 	if err != nil {
 		return err
 	}
 	for _, queue := range queues {
-		if offline(queue, node) {
-			return fmt.Errorf("the replica of %s on %s does not take part", queue.QueueID, node.Name)
+		if hasOfflineReplica(queue, node) {
+			return fmt.Errorf("the replica of %s on %s is offline", queue.QueueID, node.Name)
 		}
 	}
-	for vhost, names := range lacking(queues, len(c.Nodes())) {
-		return fmt.Errorf("queues in vhost %q lack replicas: %s", vhost, strings.Join(names, ", "))
+	for vhost, names := range underReplicatedQueues(queues, len(c.Nodes())) {
+		return fmt.Errorf("queues in vhost %q have too few replicas: %s", vhost, strings.Join(names, ", "))
 	}
 	return nil
 }
 
-// offline reports whether a queue counts on a replica on a node, which does not take part.
-func offline(queue plan.Queue, node topology.NodeOutput) bool {
+// hasOfflineReplica reports whether a queue has an offline replica on the given node.
+func hasOfflineReplica(queue plan.Queue, node topology.NodeOutput) bool {
 	return slices.Contains(queue.Offline(), plan.NodeName(node.NodeName))
 }
 
-// lacking returns the quorum queues that have fewer replicas than they should, by vhost.
-func lacking(queues []plan.Queue, nodes int) map[string][]string {
-	found := map[string][]string{}
+// underReplicatedQueues returns the names of the quorum queues that have too few replicas, by virtual host.
+func underReplicatedQueues(queues []plan.Queue, nodes int) map[string][]string {
+	byVHost := map[string][]string{}
 	for _, queue := range queues {
 		if queue.Type == topology.QuorumQueue && queue.MissingReplicas(nodes) > 0 {
-			found[queue.VHost] = append(found[queue.VHost], queue.Name)
+			byVHost[queue.VHost] = append(byVHost[queue.VHost], queue.Name)
 		}
 	}
-	return found
+	return byVHost
 }
 
-// exactPattern is a regular expression that matches names and nothing else.
+// exactPattern returns a regular expression that matches exactly the given names.
 func exactPattern(names ...string) string {
 	quoted := make([]string, len(names))
 	for i, name := range names {
@@ -187,7 +205,7 @@ func exactPattern(names ...string) string {
 	return "^(" + strings.Join(quoted, "|") + ")$"
 }
 
-// isMember reports whether the first other node that answers counts a node as a member.
+// isMember reports whether a node is a cluster member, according to the first of its peers that responds.
 func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (bool, error) {
 	var failures []error
 	for _, peer := range peersOf(c, node) {
@@ -197,24 +215,31 @@ func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 		}
 		failures = append(failures, err)
 	}
-	return false, fmt.Errorf("no peer of %s answers: %w", node.Name, errors.Join(failures...))
+	return false, fmt.Errorf("no peer of %s responds: %w", node.Name, errors.Join(failures...))
 }
 
-// runJoinJob runs the node's join job again, unless it was pruned. After a loss of data, the cluster
-// remembers the node's replicas until that job has seen them back, and the next deployment would have work to
-// do.
+// runJoinJob reruns the node's join job, unless its container was pruned. After a node loses its data, the
+// cluster keeps a record of the node's replicas until the join job has seen them come back. Without this
+// run, the next deployment would have work to do.
 func runJoinJob(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	if state, err := c.State(ctx, node.JoinJob); err != nil || state != container.StateExited {
+	state, err := c.State(ctx, node.JoinJob)
+	if err != nil {
 		return err
+	}
+	if state != container.StateExited {
+		return nil
 	}
 	if err := c.Start(ctx, node.JoinJob); err != nil {
 		return err
 	}
 	return await(ctx, bootTimeout, func(ctx context.Context) error {
 		state, err := c.State(ctx, node.JoinJob)
-		if err == nil && state != container.StateExited {
-			err = fmt.Errorf("the join job of %s is %s", node.Name, state)
+		if err != nil {
+			return err
 		}
-		return err
+		if state != container.StateExited {
+			return fmt.Errorf("the join job of %s is %s", node.Name, state)
+		}
+		return nil
 	})
 }

@@ -16,9 +16,10 @@ import (
 	"warren/topology"
 )
 
-// A node has no packet filters once it has ended, also if that happens while they are removed. No container
-// can join its network: the first try is to inject a fault, and the second to heal it.
-func TestNodeThatEndsMeanwhileIsHealed(t *testing.T) {
+// A node that has exited has no packet filters, even if it exits while they are being removed. In this
+// test, no sidecar can join the node's network. The first attempt is made to inject the fault, and the
+// second to heal it.
+func TestNodeThatExitsDuringHealingIsHealed(t *testing.T) {
 	var tries atomic.Int64
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /images/":            enginetest.Says("{}"),
@@ -39,13 +40,13 @@ func TestNodeThatEndsMeanwhileIsHealed(t *testing.T) {
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
 
-	_, err := interfere(t.Context(), c, "cut it off", []filter{{Node: c.Nodes()[0]}}, proveCut)
+	_, err := injectFilters(t.Context(), c, "cut it off", []filter{{Node: c.Nodes()[0]}}, verifyPartition)
 	require.ErrorContains(t, err, "cannot join network")
 	assert.NotErrorIs(t, err, ErrNotHealed)
 }
 
-// A node that restarts gets a new network, without the filters of faults.
-func TestAFaultThatEndedWithItsNodeIsTold(t *testing.T) {
+// A node that restarts gets a new network namespace, without the fault's packet filters.
+func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 	var filtered atomic.Bool
 	engine := enginetest.Fake{
 		Answers: map[string]http.HandlerFunc{
@@ -57,7 +58,7 @@ func TestAFaultThatEndedWithItsNodeIsTold(t *testing.T) {
 		},
 		Run: func(command []string) (string, int) {
 			switch script := command[4]; {
-			case strings.Contains(script, "/dev/tcp/"): // it connects to a peer
+			case strings.Contains(script, "/dev/tcp/"): // The script connects to a peer.
 				if filtered.Load() {
 					return "silent", 0
 				}
@@ -66,7 +67,7 @@ func TestAFaultThatEndedWithItsNodeIsTold(t *testing.T) {
 				if filtered.Load() {
 					return "-N " + chain, 0
 				}
-			default: // it sets the filters, or removes them
+			default: // The script installs or removes the filters.
 				filtered.Store(strings.Contains(script, "iptables-restore"))
 			}
 			return "", 0
@@ -78,36 +79,36 @@ func TestAFaultThatEndedWithItsNodeIsTold(t *testing.T) {
 	address := netip.MustParseAddr("192.0.2.3")
 	peers := []endpoint{{Name: "the load balancer", Addresses: []netip.Addr{address}}}
 	for _, restarted := range []bool{false, true} {
-		injection, err := interfere(t.Context(), c, "cut it off",
-			[]filter{{Node: node, Peers: peers, Rule: dropAll}}, proveCut)
+		injection, err := injectFilters(t.Context(), c, "cut it off",
+			[]filter{{Node: node, Peers: peers, Rule: dropAll}}, verifyPartition)
 		require.NoError(t, err)
 		if restarted {
 			filtered.Store(false)
 		}
 		require.NoError(t, injection.Heal(t.Context()))
-		after := injection.Aftermath
+		note := injection.HealingNote
 		if restarted {
-			assert.Contains(t, after, "on rabbit1, the fault ended before it was healed")
+			assert.Contains(t, note, "on rabbit1, the fault ended before it was healed")
 		} else {
-			assert.Empty(t, after)
+			assert.Empty(t, note)
 		}
 		require.NoError(t, injection.Heal(t.Context()))
-		assert.Equal(t, after, injection.Aftermath, "healing again says nothing new")
+		assert.Equal(t, note, injection.HealingNote, "healing again must not change the note")
 	}
 }
 
 func TestRingLeavesEveryNodeAMajorityOfItsOwn(t *testing.T) {
 	for _, n := range []int{5, 7, 9} {
 		majorities := map[string]bool{}
-		for i, unseen := range ring(n) {
-			assert.NotContains(t, unseen, i)
-			assert.GreaterOrEqual(t, n-len(unseen), n/2+1, "node %d of %d", i, n)
-			assert.NotEmpty(t, unseen)
-			for _, j := range unseen {
+		for i, blocked := range ring(n) {
+			assert.NotContains(t, blocked, i)
+			assert.GreaterOrEqual(t, n-len(blocked), n/2+1, "node %d of %d", i, n)
+			assert.NotEmpty(t, blocked)
+			for _, j := range blocked {
 				assert.Contains(t, ring(n)[j], i, "%d does not see %d, so %d must not see %d", i, j, j, i)
 			}
-			slices.Sort(unseen)
-			majorities[fmt.Sprint(unseen)] = true
+			slices.Sort(blocked)
+			majorities[fmt.Sprint(blocked)] = true
 		}
 		assert.Len(t, majorities, n, "no two nodes see the same majority")
 	}

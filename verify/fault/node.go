@@ -14,9 +14,10 @@ import (
 	"warren/topology"
 )
 
-var appStopped = nodeChange{mark: "app-stopped", what: "stopped RabbitMQ on %s", do: stopApp, undo: startApp}
+var appStopped = nodeChange{marker: "app-stopped", description: "stopped RabbitMQ on %s", do: stopApp,
+	undo: startApp}
 
-// stopApp stops RabbitMQ on a node, and leaves the Erlang node up.
+// stopApp stops the RabbitMQ application on a node, and leaves the Erlang VM running.
 func stopApp(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	if err := rabbitmqctl(ctx, c, node, "stop_app"); err != nil {
 		return err
@@ -29,8 +30,8 @@ func stopApp(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) 
 	})
 }
 
-// startApp starts RabbitMQ on a node whose container runs, and waits until it serves. If the container was
-// only just started, its Erlang node may still be on its way up, and start RabbitMQ by itself.
+// startApp starts RabbitMQ on a node whose container is running, and waits until it serves clients. If the
+// container has only just started, the Erlang VM may still be booting, and may start RabbitMQ by itself.
 func startApp(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	err := await(ctx, bootTimeout, func(ctx context.Context) error {
 		if c.Serves(ctx, node) {
@@ -51,20 +52,20 @@ func awaitServing(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	})
 }
 
-// The alarms are raised by limits that every node violates. Healing gives a node back the limit that it is
-// configured with.
+// These changes raise an alarm by setting a limit that any node violates. Healing restores the node's
+// configured limit.
 var (
 	memoryAlarm = nodeChange{
-		mark: "memory-watermark",
-		what: "set the memory limit of %s to 1MB",
-		do:   setLimit("memory", true, runCommand("set_vm_memory_high_watermark", "absolute", "1MB")),
-		undo: setLimit("memory", false, callFault("restore_memory_limit", nil)),
+		marker:      "memory-watermark",
+		description: "set the memory limit of %s to 1MB",
+		do:          setLimit("memory", true, runCommand("set_vm_memory_high_watermark", "absolute", "1MB")),
+		undo:        setLimit("memory", false, callFault("restore_memory_limit", nil)),
 	}
 	diskAlarm = nodeChange{
-		mark: "disk-limit",
-		what: "set the free disk limit of %s to 1000000GB",
-		do:   setLimit("disk", true, runCommand("set_disk_free_limit", "1000000GB")),
-		undo: setLimit("disk", false, callFault("restore_disk_limit", nil)),
+		marker:      "disk-limit",
+		description: "set the free disk limit of %s to 1000000GB",
+		do:          setLimit("disk", true, runCommand("set_disk_free_limit", "1000000GB")),
+		undo:        setLimit("disk", false, callFault("restore_disk_limit", nil)),
 	}
 )
 
@@ -82,7 +83,8 @@ func callFault(function string, argument any) nodeFunc {
 	}
 }
 
-// setLimit changes a limit, and waits until the alarm of a resource is raised, or no longer.
+// setLimit returns a function that changes a limit and waits until the resource's alarm is raised or
+// cleared.
 func setLimit(resource string, raised bool, change nodeFunc) nodeFunc {
 	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 		if err := change(ctx, c, node); err != nil {
@@ -97,19 +99,20 @@ func rabbitmqctl(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	return err
 }
 
-// awaitAlarm waits until a node's own health check shows an alarm, or shows it no more.
+// awaitAlarm waits until a node's local health check reports an alarm for the resource if want is true, or
+// no such alarm if want is false.
 func awaitAlarm(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, resource string, want bool,
 ) error {
 	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		check, err := c.Management(ctx, node).HealthCheckLocalAlarms()
 		if err != nil {
-			return fmt.Errorf("ask %s for its alarms: %w", node.Name, err)
+			return fmt.Errorf("querying the alarms of %s: %w", node.Name, err)
 		}
-		shown := slices.ContainsFunc(check.Alarms, func(alarm rabbithole.AlarmInEffect) bool {
+		raised := slices.ContainsFunc(check.Alarms, func(alarm rabbithole.AlarmInEffect) bool {
 			return strings.HasPrefix(alarm.Resource, resource) // "memory", "disk space"
 		})
-		if shown != want {
+		if raised != want {
 			if want {
 				return fmt.Errorf("%s: expected a %s alarm, found none", node.Name, resource)
 			}
@@ -120,38 +123,45 @@ func awaitAlarm(
 }
 
 const (
-	// chaosEvery is the time between two strikes of RabbitMQ's chaos on a node. Supervisors give up on what ends
-	// again and again within five seconds, and a process that they gave up stays away.
-	chaosEvery = 6 * time.Second
-	// chaosShows is how long the first process may take to end. One strike in four floods another node instead.
-	chaosShows = 2 * time.Minute
+	// chaosInterval is the time between two chaos events on a node. A supervisor gives up on a process that
+	// exits repeatedly within five seconds, and does not restart it afterwards.
+	chaosInterval = 6 * time.Second
+	// chaosTimeout is how long it may take until the first process is killed. One in four chaos events floods
+	// another node instead.
+	chaosTimeout = 2 * time.Minute
 )
 
 var raftChaos = nodeChange{
-	mark: "raft-chaos", what: "had %s kill their own Raft processes", do: beginRaftChaos, undo: endRaftChaos,
+	marker: "raft-chaos", description: "made %s kill their own Raft processes", do: beginRaftChaos,
+	undo: endRaftChaos,
 }
 
-// beginRaftChaos has a node kill and restart its own Raft processes. It has lost one when this returns.
+// beginRaftChaos makes a node kill and restart its own Raft processes. It returns after the first process
+// has exited.
 func beginRaftChaos(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	times := map[string]int64{"interval": chaosEvery.Milliseconds(), "timeout": chaosShows.Milliseconds()}
+	times := map[string]int64{"interval": chaosInterval.Milliseconds(), "timeout": chaosTimeout.Milliseconds()}
 	return c.Call(ctx, node, erlang.Fault("begin_raft_chaos", times), nil)
 }
 
-// endRaftChaos ends the chaos on a node, starts the members of queues that it has left stopped, and makes
-// sure that no Raft process ends any more. The node may be on its way up, or in the middle of a strike, which
-// takes it up to eleven seconds: then it does not listen.
+// endRaftChaos stops the chaos on a node, starts the replicas that it left stopped, and verifies that no
+// more Raft processes exit. It retries, because the node does not respond while it is booting or during a
+// chaos event, which takes up to eleven seconds.
 func endRaftChaos(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	end := erlang.Fault("end_raft_chaos", (chaosEvery + time.Second).Milliseconds())
+	end := erlang.Fault("end_raft_chaos", (chaosInterval + time.Second).Milliseconds())
 	return await(ctx, bootTimeout, func(ctx context.Context) error {
 		return c.Call(ctx, node, end, nil)
 	})
 }
 
-// needsRaftChaos is the Requires of the chaos: older nodes do not have it.
+// needsRaftChaos is the Requires function of the Raft chaos fault, which older RabbitMQ versions do not
+// support.
 func needsRaftChaos(c *cluster.Cluster) error {
 	series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries)
-	if err == nil && !series.HasRaftChaos() {
-		err = fmt.Errorf("needs a RabbitMQ that has rabbit_chaos, as 4.3 does, and this is %s", series)
+	if err != nil {
+		return err
 	}
-	return err
+	if !series.HasRaftChaos() {
+		return fmt.Errorf("needs a RabbitMQ version with rabbit_chaos, such as 4.3, but the stack runs %s", series)
+	}
+	return nil
 }

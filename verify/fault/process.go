@@ -15,9 +15,9 @@ import (
 	"warren/topology"
 )
 
-// kill ends containers as a crash or a power loss would.
+// kill kills containers, which simulates a crash or a power failure.
 func kill(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-	return untilStarted(ctx, c, v, v.say("killed %s"), func(ctx context.Context) error {
+	return injectContainerExit(ctx, c, v, v.describe("killed %s"), func(ctx context.Context) error {
 		return parallel.Each(v.containers, func(name string) error {
 			if err := c.Kill(ctx, name); err != nil {
 				return err
@@ -27,39 +27,40 @@ func kill(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error
 	})
 }
 
-// untilStarted injects a fault that ends containers, and is healed by starting them.
-func untilStarted(
-	ctx context.Context, c *cluster.Cluster, v victims, what string, do func(context.Context) error,
+// injectContainerExit injects a fault that makes containers exit, and that is healed by starting them.
+func injectContainerExit(
+	ctx context.Context, c *cluster.Cluster, v victims, description string, do func(context.Context) error,
 ) (*Injection, error) {
-	return Inject(ctx, what, do, func(ctx context.Context) error { return startAll(ctx, c, v.containers...) })
+	return Inject(ctx, description, do,
+		func(ctx context.Context) error { return startAll(ctx, c, v.containers...) })
 }
 
-// killWithoutDNS kills a node, and no name server answers the others about it.
+// killWithoutDNS kills a node and blocks the other nodes' DNS lookups of its name.
 func killWithoutDNS(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-	hidden, err := hideName(ctx, c, v.nodes[0])
+	dnsFault, err := blockDNS(ctx, c, v.nodes[0])
 	if err != nil {
 		return nil, err
 	}
-	killed, err := kill(ctx, c, v)
+	killFault, err := kill(ctx, c, v)
 	if err != nil {
-		return nil, errors.Join(err, hidden.Heal(context.WithoutCancel(ctx)))
+		return nil, errors.Join(err, dnsFault.Heal(context.WithoutCancel(ctx)))
 	}
 	return &Injection{
-		What: hidden.String() + " and " + killed.String(),
-		Undo: func(ctx context.Context) error { return errors.Join(killed.Heal(ctx), hidden.Heal(ctx)) },
+		What: dnsFault.String() + " and " + killFault.String(),
+		Undo: func(ctx context.Context) error { return errors.Join(killFault.Heal(ctx), dnsFault.Heal(ctx)) },
 	}, nil
 }
 
 // stop stops a node gracefully.
 func stop(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-	return untilStarted(ctx, c, v, v.say("stopped %s gracefully"), func(ctx context.Context) error {
+	return injectContainerExit(ctx, c, v, v.describe("stopped %s gracefully"), func(ctx context.Context) error {
 		return stopNode(ctx, c, v.nodes[0])
 	})
 }
 
-// restart stops and starts nodes one after the other, each when the cluster has recovered from the last.
+// restart restarts nodes one at a time, and waits for the cluster to recover after each.
 func restart(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-	return untilStarted(ctx, c, v, "restarted "+v.name, func(ctx context.Context) error {
+	return injectContainerExit(ctx, c, v, "restarted "+v.name, func(ctx context.Context) error {
 		for _, node := range v.nodes {
 			if err := stopNode(ctx, c, node); err != nil {
 				return err
@@ -80,7 +81,7 @@ func awaitRecovered(ctx context.Context, c *cluster.Cluster) error {
 	return doctor.WaitRecovered(ctx, c, bootTimeout)
 }
 
-// stopNode stops a node and makes sure that it went by itself.
+// stopNode stops a node, and returns an error if it did not shut down in time and had to be killed.
 func stopNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	if err := c.Stop(ctx, node.Container, stopGrace); err != nil {
 		return err
@@ -96,10 +97,10 @@ func stopNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 	return awaitState(ctx, c, node.Container, container.StateExited)
 }
 
-// pause freezes all processes of containers until it is healed: their peers and clients hear nothing, and no
-// connection breaks.
+// pause freezes all processes in the containers until the fault is healed. Connections stay open, but peers
+// and clients receive nothing.
 func pause(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-	return Inject(ctx, "froze "+v.name,
+	return Inject(ctx, "paused "+v.name,
 		func(ctx context.Context) error {
 			return parallel.Each(v.containers, func(name string) error {
 				if err := c.Pause(ctx, name); err != nil {
@@ -111,28 +112,30 @@ func pause(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, erro
 		func(ctx context.Context) error { return unpauseAll(ctx, c, v.containers) })
 }
 
-// PauseFor freezes all processes of Target.Node for some time.
-func PauseFor(length time.Duration) Injector { return on(drawnNode, pauseFor(length)) }
+// PauseFor returns an Injector that freezes all processes of Target.Node for the given time.
+func PauseFor(length time.Duration) Injector { return on(plannedNode, pauseFor(length)) }
 
-// pauseFor is a pause that is over when it returns, and says how long it really took.
+// pauseFor returns an action that pauses containers and unpauses them before it returns. The description of
+// the injection includes the actual length of the pause.
 func pauseFor(length time.Duration) action {
 	return func(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 		i := &Injection{
-			What: "froze " + v.name,
+			What: "paused " + v.name,
 			Undo: func(ctx context.Context) error { return unpauseAll(ctx, c, v.containers) },
 		}
-		return i.by(ctx, func(ctx context.Context) error {
+		return i.apply(ctx, func(ctx context.Context) error {
 			if err := parallel.Each(v.containers, func(name string) error { return c.Pause(ctx, name) }); err != nil {
 				return err
 			}
-			// Asking the engine for the state would take as long as the shortest pauses. It has said that they
-			// are frozen. How long before is not known, so the time counts from now.
-			frozen := time.Now()
+			// Querying the containers' state would take as long as the shortest pauses, so rely on the engine's
+			// response to the pause request. The containers may have been frozen slightly earlier, but the time is
+			// counted from now.
+			pausedAt := time.Now()
 			if err := wait.Sleep(ctx, length); err != nil {
 				return err
 			}
 			err := i.Undo(context.WithoutCancel(ctx))
-			i.What += " for " + time.Since(frozen).Round(time.Millisecond).String()
+			i.What += " for " + time.Since(pausedAt).Round(time.Millisecond).String()
 			return err
 		})
 	}
@@ -144,17 +147,24 @@ func unpauseAll(ctx context.Context, c *cluster.Cluster, containers []string) er
 
 // unpause unpauses a container if it is paused.
 func unpause(ctx context.Context, c *cluster.Cluster, name string) error {
-	if state, err := c.State(ctx, name); err != nil || state != container.StatePaused {
+	state, err := c.State(ctx, name)
+	if err != nil {
 		return err
+	}
+	if state != container.StatePaused {
+		return nil
 	}
 	if err := c.Unpause(ctx, name); err != nil {
 		return err
 	}
 	return await(ctx, effectTimeout, func(ctx context.Context) error {
 		state, err := c.State(ctx, name)
-		if err == nil && state == container.StatePaused {
-			err = fmt.Errorf("container %s is still %s", name, state)
+		if err != nil {
+			return err
 		}
-		return err
+		if state == container.StatePaused {
+			return fmt.Errorf("container %s is still %s", name, state)
+		}
+		return nil
 	})
 }

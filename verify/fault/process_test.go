@@ -16,22 +16,23 @@ import (
 	"warren/topology"
 )
 
-// The engine does not start a container that was killed and has not ended yet: it still counts as running.
-func TestInterruptedKillIsHealedOnceTheNodeHasEnded(t *testing.T) {
+// The engine ignores a request to start a container that was killed but has not exited yet, because the
+// container still counts as running.
+func TestInterruptedKillIsHealedOnceTheNodeHasExited(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	var ended, started atomic.Bool
+	var exited, started atomic.Bool
 	killed := make(chan struct{})
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"POST /containers/{name}/wait": func(w http.ResponseWriter, r *http.Request) {
-			_ = http.NewResponseController(w).Flush() // as the engine does, so that the client goes on
+			_ = http.NewResponseController(w).Flush() // Send the headers as the engine does, to unblock the client.
 			<-killed
 			interrupt()
 			time.Sleep(50 * time.Millisecond)
-			ended.Store(true)
+			exited.Store(true)
 			_, _ = io.WriteString(w, `{"StatusCode": 137}`)
 		},
 		"POST /containers/{name}/kill":  func(http.ResponseWriter, *http.Request) { close(killed) },
-		"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { started.Store(ended.Load()) },
+		"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { started.Store(exited.Load()) },
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
@@ -40,24 +41,24 @@ func TestInterruptedKillIsHealedOnceTheNodeHasEnded(t *testing.T) {
 	assert.True(t, started.Load())
 }
 
-// A busy engine needs longer to freeze a node than the node is to be frozen.
-func TestPauseLastsAsLongAsItSays(t *testing.T) {
+// A busy engine can take longer to pause a node than the pause should last. That time must not be counted.
+func TestPauseLastsAsLongAsRequested(t *testing.T) {
 	const length = 100 * time.Millisecond
 	var mu sync.Mutex
 	state := "running"
-	var frozen time.Time
-	var lasted time.Duration
+	var pausedAt time.Time
+	var pauseLength time.Duration
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"POST /containers/{name}/pause": func(http.ResponseWriter, *http.Request) {
 			time.Sleep(length)
 			mu.Lock()
 			defer mu.Unlock()
-			state, frozen = "paused", time.Now()
+			state, pausedAt = "paused", time.Now()
 		},
 		"POST /containers/{name}/unpause": func(http.ResponseWriter, *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
-			state, lasted = "running", time.Since(frozen)
+			state, pauseLength = "running", time.Since(pausedAt)
 		},
 		"GET /containers/{name}/json": func(w http.ResponseWriter, r *http.Request) {
 			mu.Lock()
@@ -69,5 +70,5 @@ func TestPauseLastsAsLongAsItSays(t *testing.T) {
 	c := enginetest.Open(t, topology.Config{})
 	_, err := PauseFor(length)(t.Context(), c, Target{Node: c.Nodes()[0]})
 	require.NoError(t, err)
-	assert.GreaterOrEqual(t, lasted, length)
+	assert.GreaterOrEqual(t, pauseLength, length)
 }

@@ -20,19 +20,20 @@ import (
 	"warren/topology"
 )
 
-// tenth is the part of one processor that is left.
-const tenth = 0.1
+// throttleShare is the fraction of one CPU that a throttled container gets.
+const throttleShare = 0.1
 
-// throttle leaves containers a tenth of one processor until it is healed.
+// throttle limits containers to a tenth of one CPU until the fault is healed.
 func throttle(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-	return ThrottleContainers(ctx, c, "left "+v.name+" a tenth of one processor", v.containers, tenth)
+	return ThrottleContainers(ctx, c, "limited "+v.name+" to a tenth of one CPU", v.containers, throttleShare)
 }
 
-// ThrottleContainers leaves each of some containers a share of one processor until it is healed. It is in
-// effect when the kernel has held each of them back.
-func ThrottleContainers(ctx context.Context, c *cluster.Cluster, what string, names []string, share float64) (
+// ThrottleContainers limits each of the named containers to a share of one CPU until the fault is healed.
+// It returns once the kernel has throttled each of them.
+func ThrottleContainers(ctx context.Context, c *cluster.Cluster, description string, names []string,
+	share float64) (
 	*Injection, error) {
-	return Inject(ctx, what,
+	return Inject(ctx, description,
 		func(ctx context.Context) error {
 			return parallel.Each(names, func(name string) error { return throttleContainer(ctx, c, name, share) })
 		},
@@ -47,8 +48,8 @@ func throttleContainer(ctx context.Context, c *cluster.Cluster, name string, sha
 		return err
 	}
 	if !isRestorable(inspected.HostConfig.Resources) {
-		return fmt.Errorf("container %s has a CPU limit that the fault could not give back exactly: use one in "+
-			"hundredths of a processor, such as `docker update --cpus 0.5`", name)
+		return fmt.Errorf("container %s has a CPU limit that the fault could not restore exactly: use a "+
+			"multiple of 0.01 CPUs, such as `docker update --cpus 0.5`", name)
 	}
 	before, err := throttledPeriods(ctx, c, name)
 	if err != nil {
@@ -58,28 +59,31 @@ func throttleContainer(ctx context.Context, c *cluster.Cluster, name string, sha
 		return err
 	}
 	return await(ctx, effectTimeout, func(ctx context.Context) error {
-		// What is idle is not held back.
+		// An idle container is never throttled, so generate some load.
 		if _, err := c.Exec(ctx, name, "timeout", "0.5", "sh", "-c", "while :; do :; done"); err != nil {
 			return err
 		}
-		now, err := throttledPeriods(ctx, c, name)
-		if err == nil && now <= before {
-			err = fmt.Errorf("the kernel has not held container %s back", name)
+		after, err := throttledPeriods(ctx, c, name)
+		if err != nil {
+			return err
 		}
-		return err
+		if after <= before {
+			return fmt.Errorf("the kernel has not throttled container %s", name)
+		}
+		return nil
 	})
 }
 
-// throttled reports whether a container has the limit that throttle sets.
-func throttled(ctx context.Context, c *cluster.Cluster, name string) (bool, error) {
-	_, is, err := beforeThrottle(ctx, c, name)
-	return is, err
+// isThrottled reports whether a container has a CPU limit that a fault has set.
+func isThrottled(ctx context.Context, c *cluster.Cluster, name string) (bool, error) {
+	_, limited, err := originalLimit(ctx, c, name)
+	return limited, err
 }
 
-// beforeThrottle is the limit that a container had before throttle. It returns false if the container is not
-// throttled. One that is not there is not, nor is one on a host that does not answer, as far as is known.
-func beforeThrottle(ctx context.Context, c *cluster.Cluster, name string) (
-	before container.Resources, is bool, err error) {
+// originalLimit returns the CPU limit that a container had before a fault throttled it, and whether it is
+// throttled. A container that is missing, or whose host does not respond, counts as not throttled.
+func originalLimit(ctx context.Context, c *cluster.Cluster, name string) (
+	before container.Resources, limited bool, err error) {
 	state, err := c.State(ctx, name)
 	if err != nil || state == cluster.StateMissing || state == cluster.StateUnreachable {
 		return before, false, err
@@ -88,36 +92,40 @@ func beforeThrottle(ctx context.Context, c *cluster.Cluster, name string) (
 	if err != nil {
 		return before, false, err
 	}
-	before, is = limitBeforeThrottle(inspected.HostConfig.Resources)
-	return before, is, nil
+	before, limited = decodeOriginalLimit(inspected.HostConfig.Resources)
+	return before, limited, nil
 }
 
-// unthrottle gives a container the limit that it had before throttle, or none, and is content if it is not
-// throttled.
+// unthrottle restores a container's original CPU limit, which may be no limit. It does nothing if the
+// container is not throttled.
 func unthrottle(ctx context.Context, c *cluster.Cluster, name string) error {
-	before, is, err := beforeThrottle(ctx, c, name)
-	if err != nil || !is {
+	before, limited, err := originalLimit(ctx, c, name)
+	if err != nil || !limited {
 		return err
 	}
 	if err := limitCPU(ctx, c, name, before); err != nil {
 		return err
 	}
-	if is, err = throttled(ctx, c, name); err == nil && is {
-		err = fmt.Errorf("container %s still has the CPU limit that a fault set", name)
-	}
-	return err
-}
-
-// limitCPU sets the processor time that a container may use.
-func limitCPU(ctx context.Context, c *cluster.Cluster, name string, to container.Resources) error {
-	_, err := c.DockerOf(name).ContainerUpdate(ctx, name, client.ContainerUpdateOptions{Resources: &to})
+	limited, err = isThrottled(ctx, c, name)
 	if err != nil {
-		return fmt.Errorf("limit the processor time of container %s: %w", name, err)
+		return err
+	}
+	if limited {
+		return fmt.Errorf("container %s still has the CPU limit that a fault set", name)
 	}
 	return nil
 }
 
-// throttledPeriods is in how many periods the kernel has held a container back.
+// limitCPU sets a container's CPU limit.
+func limitCPU(ctx context.Context, c *cluster.Cluster, name string, limit container.Resources) error {
+	_, err := c.DockerOf(name).ContainerUpdate(ctx, name, client.ContainerUpdateOptions{Resources: &limit})
+	if err != nil {
+		return fmt.Errorf("setting the CPU limit of container %s: %w", name, err)
+	}
+	return nil
+}
+
+// throttledPeriods returns the number of scheduler periods in which the kernel has throttled a container.
 func throttledPeriods(ctx context.Context, c *cluster.Cluster, name string) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
@@ -125,76 +133,81 @@ func throttledPeriods(ctx context.Context, c *cluster.Cluster, name string) (uin
 	return stats.CPUStats.ThrottlingData.ThrottledPeriods, err
 }
 
-// statsTimeout is how long the engine may take to tell what a container uses.
+// statsTimeout is how long the engine may take to report a container's resource usage.
 const statsTimeout = 10 * time.Second
 
-// An engine limits processor time in two ways, and does not let a container change from one to the other: by
-// a number of processors (`docker update --cpus`), and by a quota of each period.
+// Docker limits CPU time in one of two ways, and a container cannot switch between them: as a number of
+// CPUs (`docker update --cpus`), or as a quota per period.
 //
-// The limit of a fault has in its last digits the limit that the container had before, in hundredths of one
-// processor. So it is there for as long as the fault is, whoever injected it.
+// A fault encodes the container's original limit, in hundredths of a CPU, in the last digits of the limit
+// that it sets. The original limit is therefore available for as long as the fault is in effect, even to
+// another process.
 const (
-	// hundredth of one processor, in the billionths that the engine counts.
+	// hundredth is a hundredth of one CPU, in Docker's unit of NanoCPUs.
 	hundredth = 10_000_000
-	// maxHundredths is the largest number of hundredths that is remembered. It is too little for the kernel to
-	// notice.
+	// maxHundredths is the largest original limit that can be encoded. As a number of NanoCPUs, it is too
+	// small for the kernel to notice.
 	maxHundredths = 9_999
-	// usualPeriod is the engine's default, in microseconds.
-	usualPeriod = 100_000
-	// throttlePeriod is the period of a fault, with ten microseconds more for each hundredth of one processor
-	// that the container had before. Nobody else uses a period that ends with 1.
-	throttlePeriod = usualPeriod + 1
+	// defaultPeriod is Docker's default CPU period, in microseconds.
+	defaultPeriod = 100_000
+	// throttlePeriod is the base period that a fault sets. Ten microseconds are added for each hundredth of a
+	// CPU in the original limit. The final digit 1 identifies the period as set by a fault.
+	throttlePeriod = defaultPeriod + 1
 )
 
-// throttledLimit is the limit with which a container gets a share of one processor, or what it has if that is
-// less.
-func throttledLimit(now container.Resources, share float64) container.Resources {
-	if before, is := limitBeforeThrottle(now); is {
-		now = before
+// throttledLimit returns the limit that gives a container a share of one CPU, or its original limit if that
+// is lower. The result encodes the original limit.
+func throttledLimit(current container.Resources, share float64) container.Resources {
+	if before, limited := decodeOriginalLimit(current); limited {
+		current = before
 	}
-	if now.NanoCPUs > 0 {
-		had := remembered(hundredths(now))
-		left := min(int64(math.Round(100*share)), had)
-		return container.Resources{NanoCPUs: left*hundredth + had}
+	if current.NanoCPUs > 0 {
+		originalHundredths := clampHundredths(hundredths(current))
+		allowed := min(int64(math.Round(100*share)), originalHundredths)
+		return container.Resources{NanoCPUs: allowed*hundredth + originalHundredths}
 	}
-	had := int64(0)
-	if now.CPUQuota > 0 {
-		had = remembered(hundredths(now))
-		share = min(share, float64(had)/100)
+	originalHundredths := int64(0)
+	if current.CPUQuota > 0 {
+		originalHundredths = clampHundredths(hundredths(current))
+		share = min(share, float64(originalHundredths)/100)
 	}
-	period := throttlePeriod + 10*had
+	period := throttlePeriod + 10*originalHundredths
 	return container.Resources{CPUPeriod: period, CPUQuota: int64(share * float64(period))}
 }
 
-// isRestorable reports whether a fault can remember a limit exactly.
-func isRestorable(now container.Resources) bool {
-	_, is := limitBeforeThrottle(now)
-	had := hundredths(now)
-	return is || had <= maxHundredths && had == math.Trunc(had)
+// isRestorable reports whether a fault can encode a limit exactly.
+func isRestorable(current container.Resources) bool {
+	_, limited := decodeOriginalLimit(current)
+	originalHundredths := hundredths(current)
+	return limited || originalHundredths <= maxHundredths && originalHundredths == math.Trunc(originalHundredths)
 }
 
-// hundredths is a limit in hundredths of one processor; 0 if there is none.
+// hundredths returns a limit in hundredths of one CPU, or 0 if there is no limit.
 func hundredths(limit container.Resources) float64 {
 	if limit.CPUQuota > 0 {
-		return 100 * float64(limit.CPUQuota) / float64(cmp.Or(limit.CPUPeriod, usualPeriod))
+		return 100 * float64(limit.CPUQuota) / float64(cmp.Or(limit.CPUPeriod, defaultPeriod))
 	}
 	return float64(limit.NanoCPUs) / hundredth
 }
 
-func remembered(had float64) int64 { return min(max(1, int64(math.Round(had))), maxHundredths) }
+// clampHundredths rounds a limit in hundredths of one CPU to the nearest value that can be encoded.
+func clampHundredths(originalHundredths float64) int64 {
+	return min(max(1, int64(math.Round(originalHundredths))), maxHundredths)
+}
 
-// limitBeforeThrottle is the limit that a container had before it got that of a fault. It returns false if
-// its limit is none of a fault.
-func limitBeforeThrottle(now container.Resources) (before container.Resources, is bool) {
-	if had := now.NanoCPUs % hundredth; had > 0 && had <= maxHundredths {
-		return container.Resources{NanoCPUs: had * hundredth}, true
+// decodeOriginalLimit returns the original limit that is encoded in a fault's limit. It returns false if
+// the limit was not set by a fault.
+func decodeOriginalLimit(current container.Resources) (before container.Resources, limited bool) {
+	if originalHundredths := current.NanoCPUs % hundredth; originalHundredths > 0 &&
+		originalHundredths <= maxHundredths {
+		return container.Resources{NanoCPUs: originalHundredths * hundredth}, true
 	}
-	if now.CPUPeriod%10 != 1 {
+	if current.CPUPeriod%10 != 1 {
 		return container.Resources{}, false
 	}
-	before = container.Resources{CPUPeriod: usualPeriod, CPUQuota: -1} // no limit
-	if had := (now.CPUPeriod - throttlePeriod) / 10; had > 0 {
-		before.CPUQuota = had * usualPeriod / 100
+	before = container.Resources{CPUPeriod: defaultPeriod, CPUQuota: -1} // no limit
+	if originalHundredths := (current.CPUPeriod - throttlePeriod) / 10; originalHundredths > 0 {
+		before.CPUQuota = originalHundredths * defaultPeriod / 100
 	}
 	return before, true
 }
@@ -202,57 +215,60 @@ func limitBeforeThrottle(now container.Resources) (before container.Resources, i
 // oomTimeout is how long a node may take to use up its memory.
 const oomTimeout = 2 * time.Minute
 
-// runOutOfMemory lets nodes use more memory than their containers may have, so that the kernel kills them.
-// The engine starts them again.
+// runOutOfMemory makes nodes exceed the memory limit of their containers, so that the kernel kills them.
+// The Docker engine then restarts them.
 func runOutOfMemory(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-	what := v.name + " used more memory than it may, and was killed by the kernel"
-	return untilStarted(ctx, c, v, what, func(ctx context.Context) error {
+	description := v.name + " exceeded its memory limit and was killed by the kernel"
+	return injectContainerExit(ctx, c, v, description, func(ctx context.Context) error {
 		return parallel.Each(v.nodes, func(node topology.NodeOutput) error { return exhaustMemory(ctx, c, node) })
 	})
 }
 
-// needsMemoryLimit returns nil if every node's container has a memory limit: without one it would take the
-// memory of the machine.
+// needsMemoryLimit returns an error unless every node's container has a memory limit. Without a limit, the
+// fault would exhaust the memory of the whole machine.
 func needsMemoryLimit(c *cluster.Cluster) error {
 	for _, node := range c.Nodes() {
 		inspected, err := c.Inspect(context.Background(), node.Container)
 		if err != nil {
-			return unanswered(err)
+			return wrapEngineError(err)
 		}
 		if inspected.HostConfig.Memory == 0 {
-			return fmt.Errorf("needs a memory limit (warren:memoryLimit), and %s has none", node.Name)
+			return fmt.Errorf("needs a memory limit (warren:memoryLimit), but %s has none", node.Name)
 		}
 	}
 	return nil
 }
 
-// exhaustMemory fills a node's memory and waits until the engine has seen the kernel kill it.
+// exhaustMemory fills a node's memory and waits until the engine reports that the kernel has killed it.
 func exhaustMemory(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	began := time.Now()
 	if err := c.Call(ctx, node, erlang.Fault("exhaust_memory", nil), nil); err != nil {
-		// It may be dead before it has answered.
-		if killed, _ := outOfMemory(ctx, c, node, began); !killed {
+		// The node may have been killed before it could respond.
+		if killed, _ := wasOOMKilled(ctx, c, node, began); !killed {
 			return err
 		}
 	}
 	return await(ctx, oomTimeout, func(ctx context.Context) error {
-		killed, err := outOfMemory(ctx, c, node, began)
-		if err == nil && !killed {
-			err = fmt.Errorf("the kernel has not killed %s", node.Name)
+		killed, err := wasOOMKilled(ctx, c, node, began)
+		if err != nil {
+			return err
 		}
-		return err
+		if !killed {
+			return fmt.Errorf("the kernel has not killed %s", node.Name)
+		}
+		return nil
 	})
 }
 
-// outOfMemory reports whether a container has ended since a moment because it had no memory left.
-func outOfMemory(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, since time.Time) (
+// wasOOMKilled reports whether a node's container has run out of memory and exited since the given time.
+func wasOOMKilled(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, since time.Time) (
 	bool, error) {
 	docker := c.DockerOf(node.Container)
-	now, err := docker.Info(ctx) // the engine's clock counts
+	info, err := docker.Info(ctx) // Events are timestamped by the engine's clock.
 	if err != nil {
 		return false, err
 	}
-	until := now.SystemTime
+	until := info.SystemTime
 	stream := docker.Events(ctx, client.EventsListOptions{
 		Since: strconv.FormatInt(since.Unix()-1, 10), Until: until,
 		Filters: client.Filters{}.Add("container", node.Container).Add("event", "oom", "die"),
@@ -266,7 +282,7 @@ func outOfMemory(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 			if errors.Is(err, io.EOF) || err == nil {
 				return seen[events.ActionOOM] && seen[events.ActionDie], nil
 			}
-			return false, fmt.Errorf("ask the engine what became of %s: %w", node.Name, err)
+			return false, fmt.Errorf("reading the Docker events of %s: %w", node.Name, err)
 		}
 	}
 }

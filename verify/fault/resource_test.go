@@ -14,11 +14,11 @@ import (
 	"warren/topology"
 )
 
-func TestLimitOfAFaultRemembersTheFormerOne(t *testing.T) {
+func TestThrottledLimitEncodesOriginalLimit(t *testing.T) {
 	none := container.Resources{CPUPeriod: 100_000, CPUQuota: -1}
-	for name, test := range map[string]struct{ had, squeezed, back container.Resources }{
+	for name, test := range map[string]struct{ original, throttled, restored container.Resources }{
 		"no limit": {container.Resources{}, container.Resources{CPUPeriod: 100_001, CPUQuota: 10_000}, none},
-		"a limit that was taken away": {none,
+		"a limit that was removed": {none,
 			container.Resources{CPUPeriod: 100_001, CPUQuota: 10_000}, none},
 		"--cpus 0.5": {container.Resources{NanoCPUs: 500_000_000}, container.Resources{NanoCPUs: 100_000_050},
 			container.Resources{NanoCPUs: 500_000_000}},
@@ -27,38 +27,39 @@ func TestLimitOfAFaultRemembersTheFormerOne(t *testing.T) {
 		"--cpu-quota 25000": {container.Resources{CPUQuota: 25_000},
 			container.Resources{CPUPeriod: 100_251, CPUQuota: 10_025},
 			container.Resources{CPUPeriod: 100_000, CPUQuota: 25_000}},
-		"two processors, by another period": {container.Resources{CPUPeriod: 50_000, CPUQuota: 100_000},
+		"two CPUs with a non-default period": {container.Resources{CPUPeriod: 50_000, CPUQuota: 100_000},
 			container.Resources{CPUPeriod: 102_001, CPUQuota: 10_200},
 			container.Resources{CPUPeriod: 100_000, CPUQuota: 200_000}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, is := limitBeforeThrottle(test.had)
-			assert.False(t, is, "an operator's limit is none of a fault")
-			now := throttledLimit(test.had, tenth)
-			assert.Equal(t, test.squeezed, now)
-			assert.Equal(t, now, throttledLimit(now, tenth), "a second fault forgets nothing")
-			back, is := limitBeforeThrottle(now)
-			assert.True(t, is)
-			assert.Equal(t, test.back, back)
+			_, limited := decodeOriginalLimit(test.original)
+			assert.False(t, limited, "an operator's limit must not be mistaken for a fault")
+			now := throttledLimit(test.original, throttleShare)
+			assert.Equal(t, test.throttled, now)
+			assert.Equal(t, now, throttledLimit(now, throttleShare), "a second fault must preserve the original limit")
+			restored, limited := decodeOriginalLimit(now)
+			assert.True(t, limited)
+			assert.Equal(t, test.restored, restored)
 		})
 	}
 }
 
-func TestLimitsThatCanNotBeGivenBackAreRefused(t *testing.T) {
-	for _, had := range []container.Resources{{NanoCPUs: 125_000_000}, {CPUQuota: 12_500}, {NanoCPUs: 1e12}} {
-		assert.False(t, isRestorable(had), "%+v", had)
+func TestLimitsThatCannotBeRestoredAreRejected(t *testing.T) {
+	for _, limit := range []container.Resources{{NanoCPUs: 125_000_000}, {CPUQuota: 12_500}, {NanoCPUs: 1e12}} {
+		assert.False(t, isRestorable(limit), "%+v", limit)
 	}
-	for _, had := range []container.Resources{
-		{}, {NanoCPUs: 500_000_000}, {CPUQuota: 25_000}, throttledLimit(container.Resources{}, tenth),
+	for _, limit := range []container.Resources{
+		{}, {NanoCPUs: 500_000_000}, {CPUQuota: 25_000}, throttledLimit(container.Resources{}, throttleShare),
 	} {
-		assert.True(t, isRestorable(had), "%+v", had)
+		assert.True(t, isRestorable(limit), "%+v", limit)
 	}
 }
 
-// A run that was killed has left a container throttled. The next one knows nothing but what the engine says.
+// A killed run has left a container throttled. The next run must restore the limit using only what the
+// engine reports.
 func TestContainerGetsItsLimitBack(t *testing.T) {
 	var mu sync.Mutex
-	limits := throttledLimit(container.Resources{NanoCPUs: 500_000_000}, tenth)
+	limits := throttledLimit(container.Resources{NanoCPUs: 500_000_000}, throttleShare)
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /containers/{name}/json": func(w http.ResponseWriter, _ *http.Request) {
 			mu.Lock()
@@ -77,9 +78,9 @@ func TestContainerGetsItsLimitBack(t *testing.T) {
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
-	is, err := throttled(t.Context(), c, "x")
+	limited, err := isThrottled(t.Context(), c, "x")
 	require.NoError(t, err)
-	require.True(t, is)
+	require.True(t, limited)
 	require.NoError(t, unthrottle(t.Context(), c, "x"))
 	assert.Equal(t, int64(500_000_000), limits.NanoCPUs)
 }

@@ -15,25 +15,27 @@ import (
 	"warren/topology"
 )
 
-// errSeveralHosts says that a fault needs all nodes on one engine.
-var errSeveralHosts = errors.New("needs one engine, and the stack runs on several hosts: use the faults of " +
-	"hosts (--list shows them)")
+// errSeveralHosts means that a fault needs all nodes to run on one Docker engine.
+var errSeveralHosts = errors.New("needs a single Docker engine, but the stack runs on several hosts: use " +
+	"the host faults instead (--list shows them)")
 
-// haveTools returns nil if the nodes are on one engine, and that has an image with the tools of faults.
-func haveTools(ctx context.Context, c *cluster.Cluster, image string) error {
+// checkTools returns nil if all nodes run on one Docker engine, and that engine has the given tools image.
+func checkTools(ctx context.Context, c *cluster.Cluster, image string) error {
 	if len(c.Outputs().Hosts) > 0 {
 		return errSeveralHosts
 	}
-	return haveImage(ctx, c.Docker(), image)
+	return checkImage(ctx, c.Docker(), image)
 }
 
-// lacksTools reports whether nobody can have used the tools of an image, so that they have left nothing.
-func lacksTools(ctx context.Context, c *cluster.Cluster, image string) bool {
-	err := haveTools(ctx, c, image)
+// toolsUnavailable reports whether a tools image is known to be unusable, in which case no fault that needs
+// it can have left anything behind.
+func toolsUnavailable(ctx context.Context, c *cluster.Cluster, image string) bool {
+	err := checkTools(ctx, c, image)
 	return errors.Is(err, errNoImage) || errors.Is(err, errSeveralHosts)
 }
 
-// labels are those by which a container of a fault is found again. The node is empty if it belongs to none.
+// labels returns the labels that identify a fault's container. The node is empty if the container belongs
+// to no node.
 func labels(stack, role, node string) map[string]string {
 	l := map[string]string{topology.LabelStack: stack, topology.LabelRole: role}
 	if node != "" {
@@ -42,19 +44,20 @@ func labels(stack, role, node string) map[string]string {
 	return l
 }
 
-// bash is the command that runs a script with arguments, and ends at its first error.
+// bash returns the command line that runs a script with arguments, and exits at the first error.
 func bash(script string, args ...string) []string {
 	return append([]string{"bash", "-euo", "pipefail", "-c", script, "warren"}, args...)
 }
 
-// sidecar is a container that shares a node's network namespace and may change what happens there, and
+// sidecar is a helper container that has access to either a node's network namespace or its volumes, and to
 // nothing else.
 type sidecar struct {
 	cluster *cluster.Cluster
 	id      string
 }
 
-// openSidecar starts a sidecar for a node that runs. It lives until it is closed, or found by HealAll.
+// openSidecar starts a sidecar in the network namespace of a running node. The sidecar runs until it is
+// closed or HealAll removes it.
 func openSidecar(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (*sidecar, error) {
 	s, err := startSidecar(ctx, c, node, &container.HostConfig{
 		NetworkMode: container.NetworkMode("container:" + node.Container),
@@ -62,24 +65,26 @@ func openSidecar(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 		CapAdd:      []string{"NET_ADMIN"},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("start a container in the network of %s: %w", node.Name, err)
+		return nil, fmt.Errorf("starting a container in the network of %s: %w", node.Name, err)
 	}
 	return s, nil
 }
 
-// inSidecar does something with a sidecar of a node, and closes that.
-func inSidecar(
+// withSidecar starts a sidecar for a node, calls do, and removes the sidecar.
+func withSidecar(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, do func(*sidecar) error,
 ) error {
 	s, err := openSidecar(ctx, c, node)
 	if err != nil {
 		return err
 	}
-	return errors.Join(do(s), s.Close(context.WithoutCancel(ctx)))
+	err = do(s)
+	closeErr := s.Close(context.WithoutCancel(ctx))
+	return errors.Join(err, closeErr)
 }
 
-// openVolume starts a container that may change the files in the volumes of a node, which need not run, and
-// nothing else.
+// openVolume starts a sidecar that can change the files in a node's volumes. The node does not have to be
+// running.
 func openVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (*sidecar, error) {
 	s, err := startSidecar(ctx, c, node, &container.HostConfig{
 		NetworkMode: "none",
@@ -88,16 +93,16 @@ func openVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutpu
 		CapAdd:      []string{"DAC_OVERRIDE", "FOWNER"}, // the files belong to another user
 	})
 	if err != nil {
-		return nil, fmt.Errorf("open the volume of %s: %w", node.Name, err)
+		return nil, fmt.Errorf("opening the volume of %s: %w", node.Name, err)
 	}
 	return s, nil
 }
 
-// startSidecar starts a container of the tools image for a node, labelled so that it is found again.
+// startSidecar starts a container of the tools image for a node, with labels that let HealAll find it.
 func startSidecar(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, host *container.HostConfig,
 ) (*sidecar, error) {
-	host.Init = new(true) // reaps what is left of probes that timed out
+	host.Init = new(true) // The init process reaps probes that timed out.
 	id, err := c.Docker().RunDetached(ctx, &container.Config{
 		Image:  topology.NetworkToolsImage,
 		Cmd:    []string{"sleep", "infinity"},
@@ -121,7 +126,7 @@ func (s *sidecar) Run(ctx context.Context, script string, args ...string) (strin
 	return strings.TrimSpace(result.Stdout), nil
 }
 
-// Launch starts a bash script with arguments in the sidecar, which ends with it.
+// Launch starts a bash script in the background. The script runs until it exits or the sidecar is removed.
 func (s *sidecar) Launch(ctx context.Context, script string, args ...string) error {
 	docker := s.cluster.Docker()
 	created, err := docker.ExecCreate(ctx, s.id, client.ExecCreateOptions{Cmd: bash(script, args...)})
@@ -137,8 +142,9 @@ func (s *sidecar) Close(ctx context.Context) error {
 	return s.cluster.Docker().Remove(ctx, s.id)
 }
 
-// ContainersByRole returns the containers of a role that faults have started for a node, running or not; for
-// all nodes and none if its name is empty. What is on several hosts is for hostShell to find.
+// ContainersByRole returns the running and stopped containers with a role that faults have started for a
+// node. If node is empty, it returns all containers with that role. It returns nothing for a stack on
+// several hosts, whose containers hostShell finds.
 func ContainersByRole(
 	ctx context.Context, c *cluster.Cluster, role, node string,
 ) ([]container.Summary, error) {
@@ -148,9 +154,9 @@ func ContainersByRole(
 	list, err := c.Docker().Containers(ctx,
 		engine.Labeled(topology.StackLabel(c.Stack()), topology.RoleLabel(role)))
 	if err != nil {
-		return nil, fmt.Errorf("list containers of role %q: %w", role, err)
+		return nil, fmt.Errorf("listing the containers with role %q: %w", role, err)
 	}
-	return slices.DeleteFunc(list, func(found container.Summary) bool {
-		return node != "" && found.Labels[topology.LabelNode] != node
+	return slices.DeleteFunc(list, func(summary container.Summary) bool {
+		return node != "" && summary.Labels[topology.LabelNode] != node
 	}), nil
 }

@@ -21,36 +21,39 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// damageDisks breaks the disks of nodes. what says what is done, with a %s for the nodes.
-func damageDisks(what string, do damage) action {
+// damageDisks returns an action that damages the victims' disks. The description is a format string with a
+// %s for the nodes.
+func damageDisks(description string, do diskFault) action {
 	return func(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-		i := &Injection{What: fmt.Sprintf(what, v.name)}
+		i := &Injection{What: fmt.Sprintf(description, v.name)}
 		i.Undo = func(ctx context.Context) error { return healDisks(ctx, c, v, i) }
-		return i.by(ctx, func(ctx context.Context) error {
+		return i.apply(ctx, func(ctx context.Context) error {
 			evidence, err := do(ctx, c, v)
-			if err == nil {
-				i.What += ": " + evidence
+			if err != nil {
+				return err
 			}
-			return err
+			i.What += ": " + evidence
+			return nil
 		})
 	}
 }
 
-// healDisks makes disks whole and starts the nodes that do not run. What does not recover is restarted, as an
-// operator would do, and that is told.
+// healDisks clears the faults of the victims' disks and starts the nodes that are not running. If the
+// cluster does not recover, it restarts the victims, as an operator would, and records that in the
+// injection's HealingNote.
 func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injection) error {
-	if err := tellDisks(ctx, c, v.nodes, disk.Command{Do: disk.Clear}); err != nil {
+	if err := sendDiskCommands(ctx, c, v.nodes, disk.Command{Do: disk.Clear}); err != nil {
 		return err
 	}
 	if err := startAll(ctx, c, v.containers...); err != nil {
 		return err
 	}
-	failure := doctor.WaitRecovered(ctx, c, bootTimeout, doctor.NodeWithoutQueues)
-	if failure == nil || ctx.Err() != nil {
-		return failure
+	recoveryErr := doctor.WaitRecovered(ctx, c, bootTimeout, doctor.NodeWithoutQueues)
+	if recoveryErr == nil || ctx.Err() != nil {
+		return recoveryErr
 	}
-	i.Aftermath = fmt.Sprintf("with its disk whole again, the cluster did not recover by itself (%v), so %s "+
-		"was restarted", failure, v.name)
+	i.HealingNote = fmt.Sprintf("after the disk was healed, the cluster did not recover by itself (%v), so %s "+
+		"was restarted", recoveryErr, v.name)
 	if err := killRunning(ctx, c, v.nodes...); err != nil {
 		return err
 	}
@@ -60,7 +63,8 @@ func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injection)
 	return awaitRecovered(ctx, c)
 }
 
-// needsFaultyDisks returns a Requires that asks for a number of nodes, and for faulty disks.
+// needsFaultyDisks returns a Requires function that checks for a minimum number of nodes, and that faulty
+// disks can be mounted.
 func needsFaultyDisks(nodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
 		if err := needsNodes(nodes)(c); err != nil {
@@ -70,42 +74,46 @@ func needsFaultyDisks(nodes int) func(*cluster.Cluster) error {
 	}
 }
 
-// Files of a node, by their paths in its volume.
+// These patterns match a node's files by their path in its volume.
 const (
-	// journalFiles are those of the queues.
-	journalFiles  = `.*/quorum/[^/]*/[^/]*\.wal`
+	// walFiles matches the write-ahead log (WAL) of the quorum queues.
+	walFiles      = `.*/quorum/[^/]*/[^/]*\.wal`
 	segmentFiles  = `.*/quorum/.*\.segment`
 	snapshotFiles = `.*/quorum/.*/snapshots/.*`
-	// metadataFiles are those of the metadata store.
+	// metadataFiles matches the files of the metadata store.
 	metadataFiles = `.*/coordination/.*\.(wal|segment)`
 )
 
-// damage damages the disks of nodes and returns the evidence that it took effect.
-type damage func(ctx context.Context, c *cluster.Cluster, v victims) (string, error)
+// diskFault damages the victims' disks and returns a description of the evidence that it took effect.
+type diskFault func(ctx context.Context, c *cluster.Cluster, v victims) (string, error)
 
-// laggingSync delays syncs for so long that there is something to lose when the power fails.
-const laggingSync = 300 * time.Millisecond
+// syncDelay is added to each sync, so that there is unsynced data to lose when the power fails.
+const syncDelay = 300 * time.Millisecond
 
-// maxCuts is how often the power is cut at most until something is lost with it.
+// maxCuts is the maximum number of attempts to cut the power while there is unsynced data.
 const maxCuts = 10
 
-// What may not be synced: isJournal matches journalFiles.
-var isJournal, isAnyFile = regexp.MustCompile("^(?:" + journalFiles + ")$"), regexp.MustCompile("")
+// These patterns select the files that must have unsynced data when the power is cut.
+var (
+	walPattern     = regexp.MustCompile("^(?:" + walFiles + ")$")
+	anyFilePattern = regexp.MustCompile("")
+)
 
-// losePower cuts the power of nodes while each has something in its journal that is not synced. Where nobody
-// writes to a quorum queue, anything that is not synced will do. On a slow machine, the command to cut can
-// take longer than the sync. If all nodes have synced by then, they get their power back, and it is cut
+// losePower cuts the power of nodes while each has unsynced data in its WAL. If nothing is being written to
+// a quorum queue, any unsynced file is accepted instead. On a slow machine, the command to cut the power
+// can take longer than the sync. If all nodes have synced by then, losePower restores the power and tries
 // again.
 func losePower(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
-	files := isJournal
-	slow := disk.Command{Do: disk.Slow, Op: "fsync", Delay: laggingSync}
+	files := walPattern
+	slow := disk.Command{Do: disk.Slow, Op: "fsync", Delay: syncDelay}
 	for range maxCuts {
-		err := tellDisks(ctx, c, v.nodes, slow)
+		err := sendDiskCommands(ctx, c, v.nodes, slow)
 		if err != nil {
 			return "", err
 		}
-		if err = awaitUnsynced(ctx, c, v.nodes, files); err != nil && files == isJournal {
-			files = isAnyFile
+		err = awaitUnsynced(ctx, c, v.nodes, files)
+		if err != nil && files == walPattern {
+			files = anyFilePattern
 			err = awaitUnsynced(ctx, c, v.nodes, files)
 		}
 		if err != nil {
@@ -116,49 +124,55 @@ func losePower(ctx context.Context, c *cluster.Cluster, v victims) (string, erro
 			return "", err
 		}
 		if unsynced {
-			return killAndLose(ctx, c, v.nodes)
+			return killAndDiscardUnsynced(ctx, c, v.nodes)
 		}
-		if err := tellDisks(ctx, c, v.nodes, disk.Command{Do: disk.Clear}); err != nil {
+		if err := sendDiskCommands(ctx, c, v.nodes, disk.Command{Do: disk.Clear}); err != nil {
 			return "", err
 		}
 	}
-	return "", fmt.Errorf("the power was cut %d times, and each time %s had synced all that queues had written",
+	return "", fmt.Errorf("the power was cut %d times, but each time %s had already synced all queue writes",
 		maxCuts, v.name)
 }
 
-// cutPower cuts the power of nodes, and tells whether any of them has a file of a kind that is not synced.
-// That stays so, because the disks stand still.
+// cutPower cuts the power of nodes, and reports whether any of them has a matching file with unsynced data.
+// The result stays valid, because the disks block all operations while the power is cut.
 func cutPower(
 	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, files *regexp.Regexp,
 ) (unsynced bool, err error) {
-	var found atomic.Bool
+	var anyUnsynced atomic.Bool
 	err = parallel.Each(nodes, func(node topology.NodeOutput) error {
-		r, err := tellDisk(ctx, c, node, disk.Command{Do: disk.Cut})
-		if slices.ContainsFunc(r.Unsynced, files.MatchString) {
-			found.Store(true)
+		report, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Cut})
+		if slices.ContainsFunc(report.Unsynced, files.MatchString) {
+			anyUnsynced.Store(true)
 		}
 		return err
 	})
-	return found.Load(), err
+	return anyUnsynced.Load(), err
 }
 
-// awaitUnsynced waits until each node has a file of a kind that is not synced.
+// awaitUnsynced waits until each node has a matching file with unsynced data.
 func awaitUnsynced(
 	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, files *regexp.Regexp,
 ) error {
 	return await(ctx, effectTimeout/2, func(ctx context.Context) error {
 		return parallel.Each(nodes, func(node topology.NodeOutput) error {
-			r, err := tellDisk(ctx, c, node, disk.Command{Do: disk.Status})
-			if err == nil && !slices.ContainsFunc(r.Unsynced, files.MatchString) {
-				err = fmt.Errorf("%s has synced all that it has written", node.Name)
+			report, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Status})
+			if err != nil {
+				return err
 			}
-			return err
+			if !slices.ContainsFunc(report.Unsynced, files.MatchString) {
+				return fmt.Errorf("%s has no unsynced writes", node.Name)
+			}
+			return nil
 		})
 	})
 }
 
-// killAndLose kills nodes whose power is cut, and loses what they had not synced.
-func killAndLose(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput) (string, error) {
+// killAndDiscardUnsynced kills nodes whose power is cut, and discards their unsynced writes. It returns a
+// description of what was lost.
+func killAndDiscardUnsynced(
+	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput,
+) (string, error) {
 	if err := killRunning(ctx, c, nodes...); err != nil {
 		return "", err
 	}
@@ -166,10 +180,10 @@ func killAndLose(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeO
 	var evidence []string
 	lost := 0
 	err := parallel.Each(nodes, func(node topology.NodeOutput) error {
-		var r disk.Report
-		// The kernel closes the files of a process that was killed when it gets to it.
+		var report disk.Report
+		// Retry, because the kernel can take a moment to close the files of a killed process.
 		err := await(ctx, effectTimeout, func(ctx context.Context) (err error) {
-			r, err = tellDisk(ctx, c, node, disk.Command{Do: disk.Lose})
+			report, err = sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Lose})
 			return err
 		})
 		if err != nil {
@@ -177,81 +191,84 @@ func killAndLose(ctx context.Context, c *cluster.Cluster, nodes []topology.NodeO
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		lost += len(r.Lost.Files) + len(r.Lost.Names)
-		text := fmt.Sprintf("%s lost %d bytes of %d files and %d directory entries",
-			node.Name, r.Lost.Bytes, len(r.Lost.Files), len(r.Lost.Names))
+		lost += len(report.Lost.Files) + len(report.Lost.Names)
+		text := fmt.Sprintf("%s lost %d bytes in %d files and %d directory entries",
+			node.Name, report.Lost.Bytes, len(report.Lost.Files), len(report.Lost.Names))
 		switch {
-		case r.Lost.Torn != "":
+		case report.Lost.Torn != "":
 			lost++
-			text += ", and has half of the last write to " + r.Lost.Torn
-		case slices.ContainsFunc(r.Lost.Files, isJournal.MatchString):
-			text += ", its journal among them"
+			text += ", and kept half of the last write to " + report.Lost.Torn
+		case slices.ContainsFunc(report.Lost.Files, walPattern.MatchString):
+			text += ", including part of its write-ahead log"
 		default:
-			text += ", and nothing of its journal"
+			text += ", but nothing in its write-ahead log"
 		}
 		evidence = append(evidence, text)
 		return nil
 	})
 	if err == nil && lost == 0 {
-		err = errors.New("nothing was lost: all was synced")
+		err = errors.New("nothing was lost, because all writes had been synced")
 	}
 	return strings.Join(evidence, "; "), err
 }
 
-// tearWrite cuts the power of a node in the middle of a write to its journal.
+// tearWrite cuts the power of each victim in the middle of a write to its WAL.
 func tearWrite(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
-	tear := disk.Command{Do: disk.Tear, Files: journalFiles}
-	if err := tellDisks(ctx, c, v.nodes, tear); err != nil {
+	tear := disk.Command{Do: disk.Tear, Files: walFiles}
+	if err := sendDiskCommands(ctx, c, v.nodes, tear); err != nil {
 		return "", err
 	}
 	err := await(ctx, effectTimeout, func(ctx context.Context) error {
 		return parallel.Each(v.nodes, func(node topology.NodeOutput) error {
-			r, err := tellDisk(ctx, c, node, disk.Command{Do: disk.Status})
-			if err == nil && r.Power {
-				err = fmt.Errorf("%s has not written to its journal", node.Name)
+			report, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Status})
+			if err != nil {
+				return err
 			}
-			return err
+			if report.Power {
+				return fmt.Errorf("%s has not written to its write-ahead log", node.Name)
+			}
+			return nil
 		})
 	})
 	if err != nil {
 		return "", err
 	}
-	return killAndLose(ctx, c, v.nodes)
+	return killAndDiscardUnsynced(ctx, c, v.nodes)
 }
 
-// impairDisk gives the disks of nodes a command that makes them bad, and waits until that has hit an
-// operation.
-func impairDisk(cmd disk.Command) damage {
+// impairDisk returns a diskFault that sends a command to the victims' disks, and waits until it has
+// affected an operation on each disk.
+func impairDisk(cmd disk.Command) diskFault {
 	return func(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
-		if err := tellDisks(ctx, c, v.nodes, cmd); err != nil {
+		if err := sendDiskCommands(ctx, c, v.nodes, cmd); err != nil {
 			return "", err
 		}
 		var hits int64
 		err := await(ctx, effectTimeout, func(ctx context.Context) error {
 			hits = 0
 			for _, node := range v.nodes {
-				r, err := tellDisk(ctx, c, node, disk.Command{Do: disk.Status})
+				report, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Status})
 				if err != nil {
 					return err
 				}
-				if r.Hit == 0 {
+				if report.Hit == 0 {
 					return fmt.Errorf("no operation on the disk of %s was affected yet", node.Name)
 				}
-				hits += r.Hit
+				hits += report.Hit
 			}
 			return nil
 		})
-		return fmt.Sprintf("%d operations were affected at once", hits), err
+		return fmt.Sprintf("%d operations were affected initially", hits), err
 	}
 }
 
-func slowSyncs(by time.Duration) damage {
-	return impairDisk(disk.Command{Do: disk.Slow, Op: "fsync", Delay: by})
+func slowSyncs(delay time.Duration) diskFault {
+	return impairDisk(disk.Command{Do: disk.Slow, Op: "fsync", Delay: delay})
 }
 
-// servesOrFails waits until a node that was started serves, and gives up when the engine has started it again
-// and again.
-func servesOrFails(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+// awaitServingOrCrashLoop waits until a started node serves clients. It gives up early if the engine has
+// restarted the node repeatedly.
+func awaitServingOrCrashLoop(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	const tries = 2
 	return await(ctx, bootTimeout, func(ctx context.Context) error {
 		inspected, err := c.Inspect(ctx, node.Container)
@@ -259,47 +276,53 @@ func servesOrFails(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 			return err
 		}
 		if inspected.RestartCount >= tries {
-			return wait.Abort(fmt.Errorf("it failed %d times to start", tries))
+			return wait.Abort(fmt.Errorf("the node failed to start %d times", tries))
 		}
 		return checkServing(ctx, c, node)
 	})
 }
 
-// The damages that flip a bit in each kind of file.
+// These faults flip a bit in each kind of file.
 var (
-	flipJournal  = flipBit(journalFiles, nil)
+	flipWAL      = flipBit(walFiles, nil)
 	flipMetadata = flipBit(metadataFiles, nil)
-	// What queues have is in their node's journal until that is full, so it is rolled over first.
+	// Queue data stays in the node's WAL until the WAL is full, so roll it over first to get segment files.
 	flipSegment = flipBit(segmentFiles, writeFiles("roll_over_wal",
 		"-path", "*/quorum/*", "-name", "*.segment", "-size", "+1"))
 	flipSnapshot = flipBit(snapshotFiles, writeFiles("force_checkpoints",
 		"-path", "*/quorum/*/snapshots/*", "-type", "f", "-size", "+0"))
 )
 
-// writeFiles calls a function of warren_fault.erl, and waits until find(1) finds some files in its data.
+// writeFiles returns a function that calls a function of warren_fault.erl on a node, and then waits until
+// find(1) with the given options matches files in the node's data directory.
 func writeFiles(function string, findOptions ...string) nodeFunc {
 	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 		if err := c.Call(ctx, node, erlang.Fault(function, nil), nil); err != nil {
 			return err
 		}
 		return await(ctx, effectTimeout, func(ctx context.Context) error {
-			found, err := c.Run(ctx, node.Container, append([]string{"find", topology.DataPath}, findOptions...)...)
-			if err == nil && found == "" {
-				err = fmt.Errorf("%s has no files with %s", node.Name, strings.Join(findOptions, " "))
+			command := append([]string{"find", topology.DataPath}, findOptions...)
+			output, err := c.Run(ctx, node.Container, command...)
+			if err != nil {
+				return err
 			}
-			return err
+			if output == "" {
+				return fmt.Errorf("%s has no files that match %s", node.Name, strings.Join(findOptions, " "))
+			}
+			return nil
 		})
 	}
 }
 
-// flipTries is how many bits are flipped, one after the other, until a node has read one: much of what is on
-// its disk is never read again.
+// flipTries is the maximum number of bits to flip, one at a time, until the node reads one. Much of the
+// data on a node's disk is never read again.
 const flipTries = 5
 
-// flipBit kills a node, flips a bit in one of some files, and starts the node again. It is in effect when the
-// node has read the bit. What comes of that is the evidence. The same seed and files give the same bits.
-// prepare, unless it is nil, sees to it that there are such files.
-func flipBit(files string, prepare nodeFunc) damage {
+// flipBit returns a diskFault that kills a node, flips a bit in one of the matching files, and restarts the
+// node. The fault is in effect once the node has read the bit, and the evidence describes the outcome. The
+// same seed and files give the same bits. If prepare is not nil, it is called first to create matching
+// files.
+func flipBit(files string, prepare nodeFunc) diskFault {
 	return func(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
 		node := v.nodes[0]
 		if prepare != nil {
@@ -313,10 +336,10 @@ func flipBit(files string, prepare nodeFunc) damage {
 
 func flipUntilRead(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, files string,
 	random *rand.Rand) (evidence string, err error) {
-	var last string
+	var lastFile string
 	for range flipTries {
 		bit := disk.Command{Do: disk.Flip, Files: files, Seed: random.Uint64()}
-		flipped, outcome, err := flip(ctx, c, node, bit)
+		flipped, outcome, err := flipAndRestart(ctx, c, node, bit)
 		if err != nil {
 			return "", err
 		}
@@ -324,35 +347,35 @@ func flipUntilRead(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 			return fmt.Sprintf("byte %d of %s went from %#x to %#x; it was read %d times, and %s %s",
 				flipped.Offset, flipped.File, flipped.Before, flipped.After, flipped.Read, node.Name, outcome), nil
 		}
-		last = flipped.File
+		lastFile = flipped.File
 	}
-	return "", fmt.Errorf("%s has read none of %d flipped bits, the last of which was in %s: nothing can come "+
-		"of them", node.Name, flipTries, last)
+	return "", fmt.Errorf("%s read none of the %d flipped bits (the last was in %s), so the fault has no effect",
+		node.Name, flipTries, lastFile)
 }
 
-// flip kills a node, flips a bit, and none but that, and starts the node again. The outcome is whether it
-// serves.
-func flip(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, bit disk.Command) (
-	flipped disk.Flipped, outcome string, err error) {
+// flipAndRestart kills a node, restores any bit that was flipped earlier, flips a new bit, and restarts the
+// node. The outcome describes whether the node serves clients afterwards.
+func flipAndRestart(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, bit disk.Command) (
+	flipped disk.FlippedBit, outcome string, err error) {
 	if err := killRunning(ctx, c, node); err != nil {
 		return flipped, "", err
 	}
-	if _, err := tellDisk(ctx, c, node, disk.Command{Do: disk.Clear}); err != nil {
+	if _, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Clear}); err != nil {
 		return flipped, "", err
 	}
-	if _, err := tellDisk(ctx, c, node, bit); err != nil {
+	if _, err := sendDiskCommand(ctx, c, node, bit); err != nil {
 		return flipped, "", err
 	}
 	if err := c.Start(ctx, node.Container); err != nil {
 		return flipped, "", err
 	}
-	outcome = "serves"
-	if err := servesOrFails(ctx, c, node); err != nil {
-		outcome = fmt.Sprintf("does not serve (%v)", err)
+	outcome = "serves clients"
+	if err := awaitServingOrCrashLoop(ctx, c, node); err != nil {
+		outcome = fmt.Sprintf("does not serve clients (%v)", err)
 	}
-	r, err := tellDisk(ctx, c, node, disk.Command{Do: disk.Status})
+	report, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Status})
 	if err != nil {
 		return flipped, "", err
 	}
-	return r.Flips[len(r.Flips)-1], outcome, nil
+	return report.Flips[len(report.Flips)-1], outcome, nil
 }

@@ -22,8 +22,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestFaultyDisksUnderTraffic plays every fault of disks, or those that WARREN_TEST_FAULTS names. They take
-// effect only where something is written.
+// This test runs every disk fault, or the faults named in WARREN_TEST_FAULTS. It needs traffic, because
+// these faults only take effect when a node writes to its disk.
 func TestFaultyDisksUnderTraffic(t *testing.T) {
 	c := livetest.Open(t)
 	rig := scenario.ClusterRig{

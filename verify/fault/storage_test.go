@@ -14,20 +14,23 @@ import (
 	"warren/topology"
 )
 
-// A power failure that costs no message shows nothing, so it comes while the journal is not synced.
-func TestPowerIsCutWhileTheJournalIsNotSynced(t *testing.T) {
+// A power failure that cannot lose a message proves nothing, so it must happen while the WAL has unsynced
+// data.
+func TestPowerIsCutWhileWALIsUnsynced(t *testing.T) {
 	const metadata, wal = "coordination/x/1.wal", "quorum/x/1.wal"
-	unsynced, looks := metadata, 0
-	var atCut string
+	unsynced := metadata
+	statusCalls := 0
+	var unsyncedAtCut string
 	engine := enginetest.Fake{
 		Run: func(command []string) (string, int) {
 			switch sent := strings.Join(command, " "); {
 			case strings.Contains(sent, `"do":"status"`):
-				if looks++; looks == 3 {
+				statusCalls++
+				if statusCalls == 3 {
 					unsynced = wal
 				}
 			case strings.Contains(sent, `"do":"cut"`):
-				atCut = unsynced
+				unsyncedAtCut = unsynced
 			}
 			return `{"unsynced": ["mnesia/` + unsynced + `"], "lost": {"files": ["mnesia/` + unsynced + `"]}}`, 0
 		},
@@ -40,34 +43,36 @@ func TestPowerIsCutWhileTheJournalIsNotSynced(t *testing.T) {
 	c := enginetest.Open(t, topology.Config{})
 	evidence, err := losePower(t.Context(), c, nodeVictims("", c.Nodes()[0]))
 	require.NoError(t, err)
-	assert.Equal(t, wal, atCut)
-	assert.Contains(t, evidence, "lost 0 bytes of 1 files and 0 directory entries, its journal among them")
+	assert.Equal(t, wal, unsyncedAtCut)
+	assert.Contains(t, evidence,
+		"lost 0 bytes in 1 files and 0 directory entries, including part of its write-ahead log")
 }
 
-// On a slow machine, all may be synced when the command to cut the power arrives. Then nothing of a journal
-// would be lost, and the fault would show nothing.
-func TestPowerIsCutAgainIfTheJournalWasSynced(t *testing.T) {
+// On a slow machine, everything may be synced by the time the power is cut. Nothing in the WAL would be
+// lost then, and the fault would prove nothing.
+func TestPowerIsCutAgainIfWALWasSynced(t *testing.T) {
 	for _, test := range []struct {
 		name    string
-		inTime  int // the number of the cut that comes while the journal is not synced
+		inTime  int // which cut happens while the WAL is unsynced, or 0 for none
 		cuts    int
-		refused string
+		wantErr string
 	}{
-		{"the third is in time", 3, 3, ""},
-		{"none is in time", 0, maxCuts, "the power was cut 10 times, and each time rabbit1 had synced all"},
+		{"the third cut is in time", 3, 3, ""},
+		{"no cut is in time", 0, maxCuts,
+			"the power was cut 10 times, but each time rabbit1 had already synced all"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			var did []string
+			var commands []string
 			engine := enginetest.Fake{
 				Run: func(command []string) (string, int) {
 					sent := strings.Join(command, " ")
 					unsynced := "quorum/x/1.wal"
 					for _, do := range []string{"cut", "clear", "lose"} {
 						if strings.Contains(sent, `"do":"`+do+`"`) {
-							did = append(did, do)
+							commands = append(commands, do)
 						}
 					}
-					if strings.Contains(sent, `"do":"cut"`) && strings.Count(strings.Join(did, " "), "cut") != test.inTime {
+					if strings.Contains(sent, `"do":"cut"`) && strings.Count(strings.Join(commands, " "), "cut") != test.inTime {
 						unsynced = "rabbit.log"
 					}
 					return `{"unsynced": ["mnesia/` + unsynced + `"], "lost": {"files": ["mnesia/` + unsynced + `"]}}`, 0
@@ -81,24 +86,25 @@ func TestPowerIsCutAgainIfTheJournalWasSynced(t *testing.T) {
 			c := enginetest.Open(t, topology.Config{})
 			_, err := losePower(t.Context(), c, nodeVictims("", c.Nodes()[0]))
 			want := slices.Repeat([]string{"cut", "clear"}, test.cuts)
-			if test.refused != "" {
-				require.ErrorContains(t, err, test.refused)
+			if test.wantErr != "" {
+				require.ErrorContains(t, err, test.wantErr)
 			} else {
 				require.NoError(t, err)
 				want[len(want)-1] = "lose"
 			}
-			assert.Equal(t, want, did)
+			assert.Equal(t, want, commands)
 		})
 	}
 }
 
-// flipInJournal flips bits in a journal of which the node reads the n-th, and returns what the disk was told.
-func flipInJournal(t *testing.T, seed uint64, n int) (evidence string, flips []string, err error) {
+// flipInWAL runs the WAL bit flip fault against a fake node that reads only the nth flipped bit. It also
+// returns the flip commands that the disk received.
+func flipInWAL(t *testing.T, seed uint64, n int) (evidence string, flips []string, err error) {
 	t.Helper()
 	engine := enginetest.Fake{
 		Run: func(command []string) (string, int) {
-			if told := command[len(command)-1]; strings.Contains(told, `"do":"flip"`) {
-				flips = append(flips, told)
+			if diskCommand := command[len(command)-1]; strings.Contains(diskCommand, `"do":"flip"`) {
+				flips = append(flips, diskCommand)
 			}
 			read := 0
 			if len(flips) == n {
@@ -109,7 +115,7 @@ func flipInJournal(t *testing.T, seed uint64, n int) (evidence string, flips []s
 		Answers: map[string]http.HandlerFunc{
 			"GET /containers/json": enginetest.Says(
 				`[{"Id": "disk", "Labels": {"` + topology.LabelNode + `": "rabbit1"}}]`),
-			// A node that the engine has started in vain is not waited for.
+			// The restart count makes the fault stop waiting for the node to serve clients.
 			"GET /containers/{name}/json": enginetest.Says(
 				`{"State": {"Status": "exited"}, "HostConfig": {}, "RestartCount": 2}`),
 			"POST /containers/{name}/start": enginetest.Says(""),
@@ -117,37 +123,37 @@ func flipInJournal(t *testing.T, seed uint64, n int) (evidence string, flips []s
 	}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
-	evidence, err = flipJournal(t.Context(), c, victims{nodes: c.Nodes()[:1], seed: seed})
+	evidence, err = flipWAL(t.Context(), c, victims{nodes: c.Nodes()[:1], seed: seed})
 	return evidence, flips, err
 }
 
 func TestSameSeedFlipsTheSameBits(t *testing.T) {
-	_, flips, err := flipInJournal(t, 7, 2)
+	_, flips, err := flipInWAL(t, 7, 2)
 	require.NoError(t, err)
 	require.Len(t, flips, 2)
 	assert.NotEqual(t, flips[0], flips[1])
-	_, again, _ := flipInJournal(t, 7, 2)
-	assert.Equal(t, flips, again)
-	_, others, _ := flipInJournal(t, 8, 2)
-	assert.NotEqual(t, flips, others)
+	_, sameSeedFlips, _ := flipInWAL(t, 7, 2)
+	assert.Equal(t, flips, sameSeedFlips)
+	_, otherSeedFlips, _ := flipInWAL(t, 8, 2)
+	assert.NotEqual(t, flips, otherSeedFlips)
 }
 
-// A bit that nobody reads breaks nothing: another one is flipped, and in the end the fault is refused.
+// A flipped bit that is never read has no effect, so the fault flips another bit, and eventually fails.
 func TestFlippedBitMustBeRead(t *testing.T) {
 	for _, test := range []struct {
 		name    string
-		readAt  int // the number of the flip whose byte the node reads
+		readAt  int // which flipped bit the node reads, or 0 for none
 		flips   int
-		refused string
+		wantErr string
 	}{
-		{"the third is read", 3, 3, ""},
-		{"none is read", 0, 5, "rabbit1 has read none of 5 flipped bits, the last of which was in a.wal"},
+		{"the third bit is read", 3, 3, ""},
+		{"no bit is read", 0, 5, "rabbit1 read none of the 5 flipped bits (the last was in a.wal)"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			evidence, flips, err := flipInJournal(t, 7, test.readAt)
+			evidence, flips, err := flipInWAL(t, 7, test.readAt)
 			assert.Len(t, flips, test.flips)
-			if test.refused != "" {
-				require.ErrorContains(t, err, test.refused)
+			if test.wantErr != "" {
+				require.ErrorContains(t, err, test.wantErr)
 				return
 			}
 			require.NoError(t, err)
@@ -156,13 +162,14 @@ func TestFlippedBitMustBeRead(t *testing.T) {
 	}
 }
 
-// On several hosts, the nodes would be killed for nothing: the volumes of most are on engines of others.
-func TestVolumesAreSwappedOnOneEngineOnly(t *testing.T) {
+// On several hosts, the nodes would be killed for nothing, because most of their volumes are on other
+// engines.
+func TestFaultyDisksNeedSingleEngine(t *testing.T) {
 	var engine enginetest.Fake
 	c := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(engine.Start(t))})
-	require.ErrorContains(t, CanMountDisks(t.Context(), c), "needs one engine")
-	on, err := nodesOnFaultyDisks(t.Context(), c)
+	require.ErrorContains(t, CanMountDisks(t.Context(), c), "needs a single Docker engine")
+	nodes, err := nodesOnFaultyDisks(t.Context(), c)
 	require.NoError(t, err)
-	assert.Empty(t, on)
+	assert.Empty(t, nodes)
 	assert.Empty(t, engine.Requests())
 }

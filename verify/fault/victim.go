@@ -10,27 +10,27 @@ import (
 	"warren/topology"
 )
 
-// victims are those whom a fault hits.
+// victims describes the containers that a fault is injected into.
 type victims struct {
-	// name is what people call them, and role why they were chosen, if there is a reason.
+	// name identifies the victims in messages. role explains why they were chosen, and may be empty.
 	name, role string
 	containers []string
-	// nodes is empty for what is no node.
+	// nodes is empty if the victim is not a node.
 	nodes []topology.NodeOutput
-	// seed is that of the target.
+	// seed is a copy of Target.Seed.
 	seed uint64
 }
 
-// A selector chooses victims, and an action does something to them. Most faults are one of each.
+// A selector chooses victims, and an action injects a fault into them. Most faults combine one of each.
 type (
 	selector func(context.Context, *cluster.Cluster, Target) (victims, error)
 	action   func(context.Context, *cluster.Cluster, victims) (*Injection, error)
 )
 
-// on returns the injector that does something to those whom a selector chooses.
-func on(who selector, do action) Injector {
+// on returns an Injector that applies an action to the victims that a selector chooses.
+func on(selectVictims selector, do action) Injector {
 	return func(ctx context.Context, c *cluster.Cluster, target Target) (*Injection, error) {
-		v, err := who(ctx, c, target)
+		v, err := selectVictims(ctx, c, target)
 		if err != nil {
 			return nil, err
 		}
@@ -47,21 +47,21 @@ func nodeVictims(role string, nodes ...topology.NodeOutput) victims {
 	return v
 }
 
-// say puts the victims, with their role, in the place of the %s in a sentence.
-func (v victims) say(format string) string {
+// describe replaces the %s in format with the victims' name and role.
+func (v victims) describe(format string) string {
 	if v.role == "" {
 		return fmt.Sprintf(format, v.name)
 	}
 	return strings.TrimSuffix(fmt.Sprintf(format, v.name+", "+v.role+","), ",")
 }
 
-// leader is the node that leads the target queue.
+// leader selects the node that leads the target queue.
 func leader(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
 	node, err := c.Leader(ctx, target.VHost, target.Queue)
 	return nodeVictims("which led "+target.Queue, node), err
 }
 
-// replicas returns the leader of the target queue, and after it the followers.
+// replicas returns the nodes that have a replica of the target queue, with the leader first.
 func replicas(ctx context.Context, c *cluster.Cluster, target Target) ([]topology.NodeOutput, error) {
 	node, err := c.Leader(ctx, target.VHost, target.Queue)
 	if err != nil {
@@ -71,8 +71,8 @@ func replicas(ctx context.Context, c *cluster.Cluster, target Target) ([]topolog
 	return slices.Insert(followers, 0, node), err
 }
 
-// follower is a node that follows in the target queue. If the queue is on one node only, as a classic one is,
-// it is another node.
+// follower selects a follower of the target queue. If the queue exists on only one node, as a classic queue
+// does, it selects another node.
 func follower(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
 	nodes, err := replicas(ctx, c, target)
 	if err != nil {
@@ -85,17 +85,17 @@ func follower(ctx context.Context, c *cluster.Cluster, target Target) (victims, 
 	return nodeVictims("which does not lead "+target.Queue, others[0]), nil
 }
 
-// majority is the leader and as many followers as it takes for the target queue to lose its quorum.
+// majority selects the leader and just enough followers for the target queue to lose its quorum.
 func majority(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
 	nodes, err := replicas(ctx, c, target)
 	if err != nil {
 		return victims{}, err
 	}
-	// A queue of n replicas goes on with n/2+1 of them; leave it one fewer.
+	// A queue with n replicas needs n/2+1 of them, so leave it one fewer.
 	return nodeVictims("a majority of the replicas of "+target.Queue, nodes[:len(nodes)-len(nodes)/2]...), nil
 }
 
-// minority is the leader and as many followers as the target queue can do without.
+// minority selects the leader and as many followers as the target queue can lose without losing its quorum.
 func minority(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
 	v, err := majority(ctx, c, target)
 	if err != nil {
@@ -104,11 +104,11 @@ func minority(ctx context.Context, c *cluster.Cluster, target Target) (victims, 
 	return nodeVictims("", v.nodes[:max(1, len(v.nodes)-1)]...), nil
 }
 
-func everyone(_ context.Context, c *cluster.Cluster, _ Target) (victims, error) {
+func allNodes(_ context.Context, c *cluster.Cluster, _ Target) (victims, error) {
 	return nodeVictims("", c.Nodes()...), nil
 }
 
-func drawnNode(_ context.Context, _ *cluster.Cluster, target Target) (victims, error) {
+func plannedNode(_ context.Context, _ *cluster.Cluster, target Target) (victims, error) {
 	return nodeVictims("", target.Node), nil
 }
 
@@ -116,14 +116,14 @@ func loadBalancer(_ context.Context, c *cluster.Cluster, _ Target) (victims, err
 	return victims{name: "the load balancer", containers: []string{haproxy(c)}}, nil
 }
 
-// peersOf returns the stack's nodes but one.
+// peersOf returns all nodes of the stack except the given node.
 func peersOf(c *cluster.Cluster, node topology.NodeOutput) []topology.NodeOutput {
 	return slices.DeleteFunc(slices.Clone(c.Nodes()), func(n topology.NodeOutput) bool {
 		return n.Name == node.Name
 	})
 }
 
-// nameList lists nodes for people.
+// nameList returns the names of nodes, separated by commas.
 func nameList(nodes []topology.NodeOutput) string {
 	list := make([]string, len(nodes))
 	for i, node := range nodes {

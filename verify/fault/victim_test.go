@@ -15,16 +15,17 @@ import (
 	"warren/topology"
 )
 
-// open opens a cluster of some nodes whose management API describes one queue.
-func open(t *testing.T, queue string, names ...string) *cluster.Cluster {
+// openWithQueue opens a cluster with the named nodes, whose management API responds with the given queue in
+// JSON.
+func openWithQueue(t *testing.T, queue string, names ...string) *cluster.Cluster {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, queue)
 	}))
 	t.Cleanup(server.Close)
-	at, err := url.Parse(server.URL)
+	serverURL, err := url.Parse(server.URL)
 	require.NoError(t, err)
-	port, err := strconv.Atoi(at.Port())
+	port, err := strconv.Atoi(serverURL.Port())
 	require.NoError(t, err)
 	var nodes []topology.NodeOutput
 	for _, name := range names {
@@ -42,17 +43,17 @@ func TestFollowerIsNotTheLeader(t *testing.T) {
 		`{"name": "q", "type": "quorum", "leader": "rabbit@a", "members": ["rabbit@c", "rabbit@a"]}`: "c",
 		classic: "b",
 	} {
-		v, err := follower(t.Context(), open(t, queue, "a", "b", "c"), Target{VHost: "/", Queue: "q"})
+		v, err := follower(t.Context(), openWithQueue(t, queue, "a", "b", "c"), Target{VHost: "/", Queue: "q"})
 		require.NoError(t, err)
 		assert.Equal(t, want, v.name, queue)
 	}
-	_, err := follower(t.Context(), open(t, classic, "a"), Target{VHost: "/", Queue: "q"})
+	_, err := follower(t.Context(), openWithQueue(t, classic, "a"), Target{VHost: "/", Queue: "q"})
 	assert.EqualError(t, err, `queue "q" is on the only node`)
 }
 
 func TestVictimsAreNamedWithTheirRole(t *testing.T) {
 	v := victims{name: "a", role: "which led q"}
-	assert.Equal(t, "killed a, which led q", v.say("killed %s"))
-	assert.Equal(t, "stopped a, which led q, gracefully", v.say("stopped %s gracefully"))
-	assert.Equal(t, "cut a off", victims{name: "a"}.say("cut %s off"))
+	assert.Equal(t, "killed a, which led q", v.describe("killed %s"))
+	assert.Equal(t, "stopped a, which led q, gracefully", v.describe("stopped %s gracefully"))
+	assert.Equal(t, "cut a off", victims{name: "a"}.describe("cut %s off"))
 }

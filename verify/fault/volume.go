@@ -22,44 +22,44 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// A faulty disk is a file system of the container that serves it, mounted over the volume's directory on the
-// engine's machine: the node's container, when it is started the next time, gets it in place of the volume.
-// Nothing of the stack is changed for that. All that a node writes goes through to its volume at once, so
-// that the volume is whole whenever the disk is taken away.
+// A faulty disk is a FUSE file system that is served by a helper container, and mounted over the volume's
+// directory on the Docker host. The next time the node's container starts, it sees the faulty disk in place
+// of the volume, so the stack itself does not have to change. Every write goes through to the volume
+// immediately, so the volume is intact whenever the disk is unmounted.
 
-// Limits of waiting. The first is for a container that starts on a slow machine.
 const (
+	// startTimeout is how long a disk's container may take to start on a slow machine.
 	startTimeout = 2 * time.Minute
 	// unmountGrace is how long a disk may take to be unmounted.
 	unmountGrace = 30 * time.Second
 )
 
-// backingPath is where the container of a disk has the node's volume.
+// backingPath is where the node's volume is mounted in the disk's container.
 const backingPath = "/backing"
 
-// canMount are the engines, by stack, on which a disk could be mounted.
-var canMount sync.Map
+// mountableStacks caches the names of the stacks on whose engine a faulty disk was mounted successfully.
+var mountableStacks sync.Map
 
-// CanMountDisks returns nil if nodes can be put on faulty disks, else an error that says why not. It mounts
-// one to see.
+// CanMountDisks returns nil if the nodes can be put on faulty disks, and the reason why not otherwise. It
+// finds out by mounting a disk.
 func CanMountDisks(ctx context.Context, c *cluster.Cluster) error {
 	if slices.ContainsFunc(c.Nodes(), func(n topology.NodeOutput) bool { return n.DataDirectory != "" }) {
-		return errors.New("faulty disks only work with volumes, and the stack has a dataDirectory")
+		return errors.New("faulty disks only work with volumes, but the stack has a dataDirectory")
 	}
-	if _, known := canMount.Load(c.Stack()); known {
+	if _, known := mountableStacks.Load(c.Stack()); known {
 		return nil
 	}
-	if err := haveTools(ctx, c, topology.DiskToolsImage); err != nil {
+	if err := checkTools(ctx, c, topology.DiskToolsImage); err != nil {
 		return err
 	}
 	if _, err := runDiskTool(ctx, c, "", "faultydisk", "probe"); err != nil {
-		return fmt.Errorf("the engine can't mount a file system from a container: %w", err)
+		return fmt.Errorf("the Docker engine cannot mount a file system from a container: %w", err)
 	}
-	canMount.Store(c.Stack(), true)
+	mountableStacks.Store(c.Stack(), true)
 	return nil
 }
 
-// dataVolume is the volume of a node's data, and where the engine has it.
+// dataVolume returns the name of a node's data volume and its path on the Docker host.
 func dataVolume(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 ) (name, path string, err error) {
@@ -73,20 +73,20 @@ func dataVolume(
 	if i < 0 {
 		return "", "", fmt.Errorf("container %s has no volume at %s", node.Container, topology.DataPath)
 	}
-	found, err := c.Docker().VolumeInspect(ctx, inspected.Mounts[i].Name, client.VolumeInspectOptions{})
+	result, err := c.Docker().VolumeInspect(ctx, inspected.Mounts[i].Name, client.VolumeInspectOptions{})
 	if err != nil {
 		return "", "", err
 	}
-	if found.Volume.Driver != "local" || len(found.Volume.Options) > 0 {
-		return "", "", fmt.Errorf("the volume of %s is not a directory of the engine's machine", node.Name)
+	if result.Volume.Driver != "local" || len(result.Volume.Options) > 0 {
+		return "", "", fmt.Errorf("the volume of %s is not a directory on the Docker host", node.Name)
 	}
-	return found.Volume.Name, found.Volume.Mountpoint, nil
+	return result.Volume.Name, result.Volume.Mountpoint, nil
 }
 
-// mountSource is what the table of mounts says that a node's disk is of.
+// mountSource returns the name of a node's faulty disk in the mount table.
 func mountSource(c *cluster.Cluster, node string) string { return "warren:" + c.Stack() + ":" + node }
 
-// mountDisk puts the volume of a node on a faulty disk. The node must not run.
+// mountDisk puts a node's volume on a faulty disk. The node must be stopped.
 func mountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	if err := checkStopped(ctx, c, node); err != nil {
 		return err
@@ -100,14 +100,14 @@ func mountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput
 		Cmd: []string{"faultydisk", "mount", "--source", mountSource(c, node.Name), backingPath, path},
 	}, diskHostConfig(name))
 	if err != nil {
-		return fmt.Errorf("put %s on a faulty disk: %w", node.Name, err)
+		return fmt.Errorf("putting %s on a faulty disk: %w", node.Name, err)
 	}
-	err = wait.Within(ctx, startTimeout, pollEvery, "the faulty disk of "+node.Name,
+	err = wait.Within(ctx, startTimeout, pollInterval, "the faulty disk of "+node.Name,
 		func(ctx context.Context) error {
 			if err := checkRunning(ctx, c, id); err != nil {
 				return wait.Abort(err)
 			}
-			_, err := tellDisk(ctx, c, node, disk.Command{Do: disk.Status})
+			_, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Status})
 			return err
 		})
 	if err != nil {
@@ -116,59 +116,62 @@ func mountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput
 	return nil
 }
 
-// checkRunning says why a container has ended that should run.
+// checkRunning returns an error that includes the container's logs if a disk's container has exited.
 func checkRunning(ctx context.Context, c *cluster.Cluster, id string) error {
 	state, err := c.State(ctx, id)
 	if err != nil || state == container.StateRunning || state == container.StateCreated {
 		return err
 	}
-	printed, err := c.Docker().Logs(ctx, id, 0)
-	return errors.Join(fmt.Errorf("the container of the disk is %s: %s", state, printed), err)
+	logs, err := c.Docker().Logs(ctx, id, 0)
+	return errors.Join(fmt.Errorf("the container of the disk is %s: %s", state, logs), err)
 }
 
-// checkStopped refuses to change the disk under a node that runs.
+// checkStopped returns an error if a node is running or paused, because its disk must not be changed then.
 func checkStopped(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	state, err := c.State(ctx, node.Container)
-	if err == nil && (state == container.StateRunning || state == container.StatePaused) {
-		err = fmt.Errorf("%s is %s: its disk can't be changed", node.Name, state)
+	if err != nil {
+		return err
 	}
-	return err
+	if state == container.StateRunning || state == container.StatePaused {
+		return fmt.Errorf("cannot change the disk of %s while the node is %s", node.Name, state)
+	}
+	return nil
 }
 
-// tellDisk gives the disk of a node a command. What the disk refuses is an error.
-func tellDisk(
+// sendDiskCommand sends a command to a node's disk. It returns an error if the disk rejects the command.
+func sendDiskCommand(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, cmd disk.Command,
 ) (disk.Report, error) {
-	var r disk.Report
+	var report disk.Report
 	fail := func(err error) (disk.Report, error) {
-		return r, fmt.Errorf("tell the disk of %s to %s: %w", node.Name, cmd.Do, err)
+		return report, fmt.Errorf("sending the command %q to the disk of %s: %w", cmd.Do, node.Name, err)
 	}
 	disks, err := ContainersByRole(ctx, c, topology.RoleFaultyDisk, node.Name)
 	if err != nil {
 		return fail(err)
 	}
 	if len(disks) == 0 {
-		return fail(errors.New("the node is on no faulty disk"))
+		return fail(errors.New("the node is not on a faulty disk"))
 	}
 	text, err := json.Marshal(cmd)
 	if err != nil {
 		return fail(err)
 	}
-	said, err := c.Run(ctx, disks[0].ID, "faultydisk", "tell", string(text))
+	output, err := c.Run(ctx, disks[0].ID, "faultydisk", "tell", string(text))
 	if err != nil {
 		return fail(err)
 	}
-	if err := json.Unmarshal([]byte(said), &r); err != nil {
+	if err := json.Unmarshal([]byte(output), &report); err != nil {
 		return fail(err)
 	}
-	if r.Error != "" {
-		return fail(errors.New(r.Error))
+	if report.Error != "" {
+		return fail(errors.New(report.Error))
 	}
-	return r, nil
+	return report, nil
 }
 
-// unmountDisk takes the volume of a node off its faulty disk, also off one whose process is gone. The node
-// must not run.
+// unmountDisk takes a node's volume off its faulty disk, even if the disk's process has exited. The node
+// must be stopped.
 func unmountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	if err := checkStopped(ctx, c, node); err != nil {
 		return err
@@ -179,7 +182,7 @@ func unmountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	}
 	for _, d := range disks {
 		seconds := int(unmountGrace.Seconds())
-		// It unmounts when it stops. Whether it has is looked at below.
+		// The disk unmounts itself when it stops. If it does not, the unmount command below takes care of it.
 		_, _ = c.Docker().ContainerStop(ctx, d.ID, client.ContainerStopOptions{Timeout: &seconds})
 		if err := c.Docker().Remove(ctx, d.ID); err != nil {
 			return err
@@ -190,50 +193,49 @@ func unmountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 		return err
 	}
 	if _, err := runDiskTool(ctx, c, "", "faultydisk", "unmount", path); err != nil {
-		return fmt.Errorf("take %s off its faulty disk: %w", node.Name, err)
+		return fmt.Errorf("unmounting the faulty disk of %s: %w", node.Name, err)
 	}
 	if _, err := runDiskTool(ctx, c, name, "rm", "-rf", backingPath+"/"+disk.Graveyard); err != nil {
-		return fmt.Errorf("clean up after the faulty disk of %s: %w", node.Name, err)
+		return fmt.Errorf("cleaning up after the faulty disk of %s: %w", node.Name, err)
 	}
 	return nil
 }
 
-// nodesOnFaultyDisks returns the nodes whose volumes are on faulty disks, as far as those are mounted or have
-// a container.
+// nodesOnFaultyDisks returns the nodes that have a faulty disk that is mounted or still has a container.
 func nodesOnFaultyDisks(ctx context.Context, c *cluster.Cluster) ([]topology.NodeOutput, error) {
-	if lacksTools(ctx, c, topology.DiskToolsImage) {
+	if toolsUnavailable(ctx, c, topology.DiskToolsImage) {
 		return nil, nil
 	}
-	said, err := runDiskTool(ctx, c, "", "faultydisk", "list")
+	output, err := runDiskTool(ctx, c, "", "faultydisk", "list")
 	if err != nil {
 		if CanMountDisks(ctx, c) != nil {
-			return nil, nil //nolint:nilerr // where disks can't be mounted, none is
+			return nil, nil //nolint:nilerr // If disks cannot be mounted, none is mounted.
 		}
-		return nil, fmt.Errorf("look for faulty disks: %w", err)
+		return nil, fmt.Errorf("listing faulty disks: %w", err)
 	}
 	var mounted []struct{ Source string }
-	if err := json.Unmarshal([]byte(said), &mounted); err != nil {
-		return nil, fmt.Errorf("the list of faulty disks: %w", err)
+	if err := json.Unmarshal([]byte(output), &mounted); err != nil {
+		return nil, fmt.Errorf("parsing the list of faulty disks: %w", err)
 	}
 	disks, err := ContainersByRole(ctx, c, topology.RoleFaultyDisk, "")
 	if err != nil {
 		return nil, err
 	}
-	on := map[string]bool{} // by the source of a mount
+	hasDisk := map[string]bool{} // by mount source
 	for _, m := range mounted {
-		on[m.Source] = true
+		hasDisk[m.Source] = true
 	}
 	for _, d := range disks {
-		on[mountSource(c, d.Labels[topology.LabelNode])] = true
+		hasDisk[mountSource(c, d.Labels[topology.LabelNode])] = true
 	}
 	return slices.DeleteFunc(slices.Clone(c.Nodes()), func(node topology.NodeOutput) bool {
-		return !on[mountSource(c, node.Name)]
+		return !hasDisk[mountSource(c, node.Name)]
 	}), nil
 }
 
-// diskHostConfig is what a container needs to mount something on the engine's machine: to see the machine's
-// processes, one of which has the mount namespace, and to enter that. A volume, if one is named, is at
-// backingPath.
+// diskHostConfig returns the configuration that lets a container mount a file system on the Docker host.
+// The container must see the host's processes, and be allowed to enter the mount namespace of one of them.
+// If volume is not empty, it is mounted at backingPath.
 func diskHostConfig(volume string) *container.HostConfig {
 	var mounts []mount.Mount
 	if volume != "" {
@@ -246,63 +248,70 @@ func diskHostConfig(volume string) *container.HostConfig {
 		PidMode:     "host",
 		CapDrop:     []string{"ALL"},
 		CapAdd: []string{
-			"SYS_ADMIN", "SYS_PTRACE", "SYS_CHROOT", // to mount there
-			"DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID", "CHOWN", // files of others
+			"SYS_ADMIN", "SYS_PTRACE", "SYS_CHROOT", // to mount in the host's namespace
+			"DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID", "CHOWN", // to manage the files of other users
 		},
-		SecurityOpt: []string{"apparmor=unconfined"}, // whose default profile forbids to mount
+		SecurityOpt: []string{"apparmor=unconfined"}, // The default profile forbids mounting.
 		Resources: container.Resources{Devices: []container.DeviceMapping{
 			{PathOnHost: "/dev/fuse", PathInContainer: "/dev/fuse", CgroupPermissions: "rwm"},
 		}},
 	}
 }
 
-// runDiskTool runs a command in a container of its own and returns what it said.
+// runDiskTool runs a command in a new container of the disk tools image, and returns its output.
 func runDiskTool(
 	ctx context.Context, c *cluster.Cluster, volume string, args ...string,
-) (said string, err error) {
-	ended, err := c.Docker().Run(ctx, &container.Config{
+) (output string, err error) {
+	result, err := c.Docker().Run(ctx, &container.Config{
 		Image: topology.DiskToolsImage, Cmd: args, Labels: labels(c.Stack(), topology.RoleFault, ""),
 	}, diskHostConfig(volume))
 	switch {
-	case err != nil && !errors.Is(err, engine.ErrStart): // such as without /dev/fuse
-		err = unanswered(err)
-	case err == nil && ended.ExitCode != 0:
-		err = fmt.Errorf("%s: exit status %d: %s", strings.Join(args, " "), ended.ExitCode, ended.Output())
+	// A failure to start, as without /dev/fuse, is a definite result.
+	case err != nil && !errors.Is(err, engine.ErrStart):
+		err = wrapEngineError(err)
+	case err == nil && result.ExitCode != 0:
+		err = fmt.Errorf("%s: exit status %d: %s", strings.Join(args, " "), result.ExitCode, result.Output())
 	}
-	return ended.Output(), err
+	return result.Output(), err
 }
 
-// UseFaultyDisks puts the volumes of all nodes on faulty disks, and returns when the
-// cluster has recovered: nodes that are not on one yet are killed for that, all at once, and started again.
-// HealAll undoes it.
+// UseFaultyDisks puts the volumes of all nodes on faulty disks, and returns when the cluster has recovered.
+// The nodes that are not yet on a faulty disk are killed, all at once, and restarted. HealAll unmounts the
+// disks again.
 func UseFaultyDisks(ctx context.Context, c *cluster.Cluster) error {
-	on, err := nodesOnFaultyDisks(ctx, c)
+	mounted, err := nodesOnFaultyDisks(ctx, c)
 	if err != nil {
 		return err
 	}
-	var off []topology.NodeOutput
+	var pending []topology.NodeOutput
 	for _, node := range c.Nodes() {
-		if !slices.ContainsFunc(on, func(n topology.NodeOutput) bool { return n.Name == node.Name }) {
-			off = append(off, node)
+		if !slices.ContainsFunc(mounted, func(n topology.NodeOutput) bool { return n.Name == node.Name }) {
+			pending = append(pending, node)
 		}
 	}
-	if len(off) == 0 {
+	if len(pending) == 0 {
 		return nil
 	}
-	for _, step := range []func(topology.NodeOutput) error{
-		func(node topology.NodeOutput) error { return killRunning(ctx, c, node) },
-		func(node topology.NodeOutput) error { return mountDisk(ctx, c, node) },
-		func(node topology.NodeOutput) error { return c.Start(ctx, node.Container) },
-		func(node topology.NodeOutput) error { return checkMounted(ctx, c, node) },
-	} {
-		if err := parallel.Each(off, step); err != nil {
-			return err
-		}
+
+	if err := killRunning(ctx, c, pending...); err != nil {
+		return err
+	}
+	err = parallel.Each(pending, func(node topology.NodeOutput) error { return mountDisk(ctx, c, node) })
+	if err != nil {
+		return err
+	}
+	err = parallel.Each(pending, func(node topology.NodeOutput) error { return c.Start(ctx, node.Container) })
+	if err != nil {
+		return err
+	}
+	err = parallel.Each(pending, func(node topology.NodeOutput) error { return checkMounted(ctx, c, node) })
+	if err != nil {
+		return err
 	}
 	return awaitRecovered(ctx, c)
 }
 
-// checkMounted makes sure that a node's data is on its faulty disk.
+// checkMounted returns an error unless a node's data directory is on a faulty disk.
 func checkMounted(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	mounted := " " + topology.DataPath + " " + disk.MountType + " "
 	if _, err := c.Run(ctx, node.Container, "grep", "-q", mounted, "/proc/mounts"); err != nil {
@@ -311,20 +320,21 @@ func checkMounted(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	return nil
 }
 
-// unmountDisks takes all nodes off their disks. Those do not run afterwards.
+// unmountDisks takes all nodes off their faulty disks. The affected nodes are killed, and are not
+// restarted.
 func unmountDisks(ctx context.Context, c *cluster.Cluster) error {
-	on, err := nodesOnFaultyDisks(ctx, c)
-	if err != nil || len(on) == 0 {
+	nodes, err := nodesOnFaultyDisks(ctx, c)
+	if err != nil || len(nodes) == 0 {
 		return err
 	}
-	return parallel.Each(on, func(node topology.NodeOutput) error {
-		// A disk whose process is gone has nothing to clear.
-		_, _ = tellDisk(ctx, c, node, disk.Command{Do: disk.Clear})
+	return parallel.Each(nodes, func(node topology.NodeOutput) error {
+		// This fails if the disk's process has exited, but then there are no faults to clear.
+		_, _ = sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Clear})
 		return errors.Join(killRunning(ctx, c, node), unmountDisk(ctx, c, node))
 	})
 }
 
-// killRunning kills those of the nodes that run, all at once, and returns when they are gone.
+// killRunning kills the given nodes in parallel if they are running, and returns when they have exited.
 func killRunning(ctx context.Context, c *cluster.Cluster, nodes ...topology.NodeOutput) error {
 	return parallel.Each(nodes, func(node topology.NodeOutput) error {
 		state, err := c.State(ctx, node.Container)
@@ -335,12 +345,12 @@ func killRunning(ctx context.Context, c *cluster.Cluster, nodes ...topology.Node
 	})
 }
 
-// tellDisks gives the disks of nodes a command, all at once.
-func tellDisks(
+// sendDiskCommands sends a command to the disks of several nodes in parallel.
+func sendDiskCommands(
 	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, cmd disk.Command,
 ) error {
 	return parallel.Each(nodes, func(node topology.NodeOutput) error {
-		_, err := tellDisk(ctx, c, node, cmd)
+		_, err := sendDiskCommand(ctx, c, node, cmd)
 		return err
 	})
 }

@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// Attributes are those to change; what is nil stays.
+// Attributes contains the inode attributes to change. A nil field is left unchanged.
 type Attributes struct {
 	Mode, UID, GID     *uint32
 	Accessed, Modified *time.Time
 }
 
-// Set changes an inode's attributes, durably.
+// Set changes an inode's attributes. The change is durable immediately.
 func (d *Disk) Set(n *Inode, change Attributes) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -25,31 +25,32 @@ func (d *Disk) Set(n *Inode, change Attributes) error {
 		}
 	}
 	if change.UID != nil || change.GID != nil {
-		if err := os.Lchown(path, owned(change.UID), owned(change.GID)); err != nil {
+		if err := os.Lchown(path, chownID(change.UID), chownID(change.GID)); err != nil {
 			return err
 		}
 	}
 	if n.Kind != syscall.S_IFLNK && (change.Accessed != nil || change.Modified != nil) {
-		return os.Chtimes(path, timeOr(change.Accessed), timeOr(change.Modified))
+		return os.Chtimes(path, timeOrZero(change.Accessed), timeOrZero(change.Modified))
 	}
 	return nil
 }
 
-// owned is an ID as chown takes it.
-func owned(id *uint32) int {
+// chownID converts an optional ID to an argument of chown, for which -1 means no change.
+func chownID(id *uint32) int {
 	if id == nil {
 		return -1
 	}
 	return int(*id)
 }
 
-// timeOr is a time as os.Chtimes takes it.
-func timeOr(t *time.Time) time.Time {
+// timeOrZero converts an optional time to an argument of os.Chtimes, for which the zero time means no
+// change.
+func timeOrZero(t *time.Time) time.Time {
 	if t == nil {
 		return time.Time{}
 	}
 	return *t
 }
 
-// Backing is the directory that has the disk's contents.
+// Backing returns the path of the directory that stores the disk's contents.
 func (d *Disk) Backing() string { return d.backing }

@@ -2,106 +2,110 @@ package disk
 
 import "time"
 
-// A disk takes a Command and answers with a Report. Both are one line of JSON.
+// A disk receives a Command and responds with a Report. Each is encoded as one line of JSON.
 
-// What others see of a disk.
+// These names are visible outside the disk's process.
 const (
-	// MountType is the type of its mount in the table of mounts.
+	// MountType is the file system type of a faulty disk in the mount table.
 	MountType = "fuse.faultydisk"
-	// Graveyard is the directory, in the root of the backing directory, for what is deleted and not yet durably
-	// so. The disk does not show it.
+	// Graveyard is a directory in the root of the backing directory. It contains deleted files whose deletion
+	// is not yet durable. It is not visible through the disk.
 	Graveyard = ".warren-faulty-disk"
 )
 
-// Command tells a disk what to do. Do is one of the constants; the other fields are its arguments.
+// Command is an instruction for a disk. Do is one of the command names below, and the other fields are its
+// arguments.
 type Command struct {
 	Do string `json:"do"`
-	// Files is a regular expression. It selects files by their paths below the root of the disk, such as
-	// "mnesia/rabbit@rabbit1/quorum/.*/0000000000000001.wal". Empty selects all.
+	// Files is a regular expression that selects files by their path relative to the root of the disk, such as
+	// "mnesia/rabbit@rabbit1/quorum/.*/0000000000000001.wal". If it is empty, all files are selected.
 	Files string `json:"files,omitempty"`
-	// Op is the operation that a rule is for: "write", "read", "fsync", or empty for all three.
+	// Op is the affected operation: "write", "read", "fsync", or empty for all three.
 	Op string `json:"op,omitempty"`
-	// Delay is how long operations under a rule of Slow take longer.
+	// Delay is the latency that Slow adds to each operation.
 	Delay time.Duration `json:"delay,omitempty"`
-	// Free is the space that is left under Full, in bytes.
+	// Free is the number of bytes that Full leaves available.
 	Free int64 `json:"free,omitempty"`
-	// Seed chooses the file and the bit under Flip.
+	// Seed determines which file and which bit Flip chooses.
 	Seed uint64 `json:"seed,omitempty"`
 }
 
-// What a disk can be told to do.
+// These are the names of the commands.
 const (
-	// Status changes nothing.
+	// Status only returns a report.
 	Status = "status"
-	// Cut cuts the power: operations hang until Lose.
+	// Cut cuts the power. Operations then block until Lose or Clear.
 	Cut = "cut"
-	// Tear cuts the power in the middle of the next write to one of Files: its first half is written. That
-	// half, and what was written to the file before, survives Lose.
+	// Tear cuts the power in the middle of the next write to one of Files, so that only the first half is
+	// written. That half, and everything written to the file earlier, survives Lose.
 	Tear = "tear"
-	// Lose loses all that was not synced, and gives the power back. It is refused while files are open.
+	// Lose discards all unsynced changes and restores the power. It fails while files are open.
 	Lose = "lose"
-	// Flip flips a bit in one of Files, in a place that is not all zeros.
+	// Flip flips a bit in one of Files, in a region that is not all zeros.
 	Flip = "flip"
-	// Slow delays an Op on Files by Delay.
+	// Slow delays each Op on Files by Delay.
 	Slow = "slow"
-	// Hang lets an Op on Files hang.
+	// Hang makes each Op on Files block.
 	Hang = "hang"
-	// Fail lets an Op on Files fail with EIO.
+	// Fail makes each Op on Files fail with EIO.
 	Fail = "fail"
-	// Full leaves Free bytes of space.
+	// Full limits the available space to Free bytes.
 	Full = "full"
-	// Strict makes names durable only with a sync of their directory, until Lose or Clear.
+	// Strict makes directory entries durable only when their directory is synced. It applies until Lose or
+	// Clear.
 	Strict = "strict"
-	// Clear ends Slow, Hang, Fail and Full, and flips back what Flip has flipped unless it was overwritten. It
-	// gives the power back as well, without a loss.
+	// Clear cancels Slow, Hang, Fail and Full, and restores flipped bits that have not been overwritten. It
+	// also restores the power, without losing any data.
 	Clear = "clear"
 )
 
-// Report is a disk's answer: what it is like after the command.
+// Report describes the state of a disk after a command.
 type Report struct {
-	// Error says why the command was not carried out.
+	// Error is the reason why the command failed. It is empty on success.
 	Error string `json:"error,omitempty"`
-	// Power is false after a cut.
+	// Power is false while the power is cut.
 	Power bool `json:"power"`
-	// OpenFiles counts open files.
+	// OpenFiles is the number of open files.
 	OpenFiles int `json:"openFiles"`
-	// Reads, Writes and Syncs count what was asked for since the disk was mounted; DirSyncs are those of
-	// directories.
+	// Reads, Writes and Syncs count the requests on files since the disk was mounted. DirSyncs counts the
+	// syncs of directories.
 	Reads    int64 `json:"reads"`
 	Writes   int64 `json:"writes"`
 	Syncs    int64 `json:"syncs"`
 	DirSyncs int64 `json:"dirSyncs"`
-	// Hit counts operations that a rule, a cut or the lack of space has impaired, since the last Clear or Lose.
+	// Hit counts the operations affected by a rule, a power cut or a lack of space since the last Clear or
+	// Lose.
 	Hit int64 `json:"hit"`
-	// Torn is the file that a write was torn in.
+	// Torn is the path of the file in which a write was torn, if any.
 	Torn string `json:"torn,omitempty"`
-	// Unsynced are the files and directories with something to lose.
+	// Unsynced lists the files and directories that have unsynced changes.
 	Unsynced []string `json:"unsynced,omitempty"`
-	// Lost is the last loss.
+	// Lost describes what the last Lose command discarded.
 	Lost *Loss `json:"lost,omitempty"`
-	// Flips are the bits flipped since the disk was mounted.
-	Flips []Flipped `json:"flips,omitempty"`
+	// Flips lists the bits that are currently flipped or were overwritten since they were flipped.
+	Flips []FlippedBit `json:"flips,omitempty"`
 }
 
-// Loss is what a power failure cost.
+// Loss describes the changes that were lost in a power failure.
 type Loss struct {
-	// Files are those whose contents went back to what was synced, Bytes how much had been written to them
-	// since.
+	// Files lists the files that were reverted to their synced contents. Bytes is the amount of data that had
+	// been written to them since they were last synced.
 	Files []string `json:"files,omitempty"`
 	Bytes int64    `json:"bytes"`
-	// Names are the directory entries that went back.
+	// Names lists the directory entries that were reverted.
 	Names []string `json:"names,omitempty"`
 	// Torn is the file that kept half of its last write.
 	Torn string `json:"torn,omitempty"`
 }
 
-// Flipped is a bit that was flipped.
-type Flipped struct {
+// FlippedBit describes a flipped bit.
+type FlippedBit struct {
 	File   string `json:"file"`
 	Offset int64  `json:"offset"`
 	Before byte   `json:"before"`
 	After  byte   `json:"after"`
-	// Read counts how often the byte was read since, and Overwritten that it was written again.
+	// Read counts how often the byte has been read since the flip. Overwritten is true if the byte has been
+	// written since.
 	Read        int  `json:"read"`
 	Overwritten bool `json:"overwritten,omitempty"`
 }

@@ -11,27 +11,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// blockSize is the unit in which a file's former contents are kept, and in which space is counted.
+// blockSize is the unit, in bytes, in which a file's previous contents are saved and disk space is counted.
 const blockSize = 4096
 
-// contents is what a file goes back to. While it is not dirty, that is what it has.
-type contents struct {
-	// size is the synced size of a file that is dirty.
+// undoLog contains the information needed to revert a file to its synced contents. It is empty while the
+// file has no unsynced changes.
+type undoLog struct {
+	// size is the size of the file when it was last synced.
 	size int64
-	// blocks are the former contents of blocks that were changed, as far as they lie within size.
+	// blocks contains the synced contents of each changed block, by block number, up to size.
 	blocks map[int64][]byte
-	// written is how much was written since the last sync.
+	// written is the number of bytes written since the last sync.
 	written int64
-	// torn keeps a loss away from the file.
+	// torn is true if a write to the file was torn. A power failure does not revert such a file.
 	torn bool
 }
 
 // Handle is an open file.
 type Handle struct {
-	disk *Disk
-	n    *Inode
-	file *os.File
-	sync bool
+	disk  *Disk
+	inode *Inode
+	file  *os.File
+	sync  bool
 }
 
 // Open opens a file with the flags of open(2).
@@ -42,16 +43,16 @@ func (d *Disk) Open(n *Inode, flags int) (*Handle, error) {
 }
 
 func (d *Disk) open(n *Inode, flags int) (*Handle, error) {
-	how := os.O_RDONLY
+	mode := os.O_RDONLY
 	if flags&syscall.O_ACCMODE != syscall.O_RDONLY {
-		how = os.O_RDWR // what is overwritten is read first
+		mode = os.O_RDWR // Blocks are read and saved before they are overwritten.
 	}
-	file, err := os.OpenFile(d.path(n), how, 0)
+	file, err := os.OpenFile(d.path(n), mode, 0)
 	if err != nil {
 		return nil, err
 	}
 	h := &Handle{d, n, file, flags&(syscall.O_SYNC|syscall.O_DSYNC) != 0}
-	if flags&syscall.O_TRUNC != 0 && how == os.O_RDWR {
+	if flags&syscall.O_TRUNC != 0 && mode == os.O_RDWR {
 		if err := h.truncate(0); err != nil {
 			return nil, errors.Join(err, file.Close())
 		}
@@ -61,53 +62,54 @@ func (d *Disk) open(n *Inode, flags int) (*Handle, error) {
 	return h, nil
 }
 
-// Close closes the file. It never waits, also while the power is cut.
+// Close closes the file. It never blocks, even while the power is cut.
 func (h *Handle) Close() error {
 	h.disk.mu.Lock()
 	defer h.disk.mu.Unlock()
-	h.n.handles--
+	h.inode.handles--
 	h.disk.report.OpenFiles--
-	return errors.Join(h.file.Close(), h.disk.reap(h.n))
+	return errors.Join(h.file.Close(), h.disk.reap(h.inode))
 }
 
-// ReadAt reads at an offset. At the end of the file it returns what there is, without an error.
+// ReadAt reads from the file at an offset. Unlike io.ReaderAt, it does not return an error for a short read
+// at the end of the file.
 func (h *Handle) ReadAt(p []byte, offset int64, cancel <-chan struct{}) (int, error) {
 	d := h.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.report.Reads++
-	if err := d.impede(opRead, h.n, cancel); err != nil {
+	if err := d.impede(opRead, h.inode, cancel); err != nil {
 		return 0, err
 	}
-	got, err := h.file.ReadAt(p, offset)
+	count, err := h.file.ReadAt(p, offset)
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
 	for _, f := range d.flips {
-		if f.in(h.n, offset, got) {
+		if f.within(h.inode, offset, count) {
 			f.Read++
 		}
 	}
-	return got, err
+	return count, err
 }
 
-// WriteAt writes at an offset.
+// WriteAt writes to the file at an offset.
 func (h *Handle) WriteAt(p []byte, offset int64, cancel <-chan struct{}) (int, error) {
 	d := h.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.report.Writes++
-	if err := d.impede(opWrite, h.n, cancel); err != nil {
+	if err := d.impede(opWrite, h.inode, cancel); err != nil {
 		return 0, err
 	}
-	if d.tears(h.n) {
+	if d.shouldTear(h.inode) {
 		return 0, h.tear(p, offset, cancel)
 	}
 	if err := h.write(p, offset); err != nil {
 		return 0, err
 	}
 	if h.sync {
-		if err := d.settleContents(h.n); err != nil {
+		if err := d.commitFile(h.inode); err != nil {
 			return 0, err
 		}
 	}
@@ -116,59 +118,61 @@ func (h *Handle) WriteAt(p []byte, offset int64, cancel <-chan struct{}) (int, e
 
 func (h *Handle) write(p []byte, offset int64) error {
 	d := h.disk
-	if err := d.spend(offset + int64(len(p)) - d.length(h.n)); err != nil {
+	if err := d.useSpace(offset + int64(len(p)) - d.length(h.inode)); err != nil {
 		return err
 	}
-	if err := h.keep(offset, offset+int64(len(p))); err != nil {
+	if err := h.saveBlocks(offset, offset+int64(len(p))); err != nil {
 		return err
 	}
 	for _, f := range d.flips {
-		if f.in(h.n, offset, len(p)) {
+		if f.within(h.inode, offset, len(p)) {
 			f.Overwritten = true
 		}
 	}
-	h.n.file.written += int64(len(p))
+	h.inode.undo.written += int64(len(p))
 	_, err := h.file.WriteAt(p, offset)
 	return err
 }
 
-// tear writes the first half, cuts the power, and waits with whoever wrote.
+// tear writes the first half of p, cuts the power, and blocks until the power is restored or the call is
+// canceled.
 func (h *Handle) tear(p []byte, offset int64, cancel <-chan struct{}) error {
 	d := h.disk
 	if err := h.write(p[:(len(p)+1)/2], offset); err != nil {
 		return err
 	}
-	h.n.file.torn = true
-	d.report.Torn = d.shown(h.n)
+	h.inode.undo.torn = true
+	d.report.Torn = d.relativePath(h.inode)
 	d.impaired.tear = nil
 	d.impaired.power = false
-	if err := d.impede(opWrite, h.n, cancel); err != nil {
+	if err := d.impede(opWrite, h.inode, cancel); err != nil {
 		return err
 	}
-	return syscall.EIO // the power came back without a loss
+	return syscall.EIO // The power was restored by Clear.
 }
 
-// keep remembers what a range of a file has before it is changed.
-func (h *Handle) keep(from, to int64) error {
-	d, c := h.disk, h.n.file
-	if !d.dirty[h.n] {
-		*c = contents{size: d.length(h.n), blocks: map[int64][]byte{}}
-		d.dirty[h.n] = true
+// saveBlocks saves the synced contents of a byte range before the range is changed.
+func (h *Handle) saveBlocks(from, to int64) error {
+	d := h.disk
+	c := h.inode.undo
+	if !d.dirtyFiles[h.inode] {
+		*c = undoLog{size: d.length(h.inode), blocks: map[int64][]byte{}}
+		d.dirtyFiles[h.inode] = true
 	}
 	for block := from / blockSize; block*blockSize < min(to, c.size); block++ {
 		if c.blocks[block] != nil {
 			continue
 		}
-		former := make([]byte, min(blockSize, c.size-block*blockSize))
-		if _, err := h.file.ReadAt(former, block*blockSize); err != nil {
+		previous := make([]byte, min(blockSize, c.size-block*blockSize))
+		if _, err := h.file.ReadAt(previous, block*blockSize); err != nil {
 			return err
 		}
-		c.blocks[block] = former
+		c.blocks[block] = previous
 	}
 	return nil
 }
 
-// length is a file's size as it is now.
+// length returns a file's current size, or 0 if the size cannot be read.
 func (d *Disk) length(n *Inode) int64 {
 	info, err := os.Lstat(d.path(n))
 	if err != nil {
@@ -191,19 +195,19 @@ func (d *Disk) Truncate(n *Inode, size int64) error {
 
 func (h *Handle) truncate(size int64) error {
 	d := h.disk
-	now := d.length(h.n)
-	if err := d.spend(size - now); err != nil {
+	current := d.length(h.inode)
+	if err := d.useSpace(size - current); err != nil {
 		return err
 	}
-	if err := h.keep(min(size, now), now); err != nil {
+	if err := h.saveBlocks(min(size, current), current); err != nil {
 		return err
 	}
-	d.gain(now - size)
-	h.n.file.written += max(now-size, size-now)
+	d.releaseSpace(current - size)
+	h.inode.undo.written += max(current-size, size-current)
 	return h.file.Truncate(size)
 }
 
-// Allocate reserves space, and makes the file so long.
+// Allocate reserves space like fallocate(2). It extends the file unless mode is FALLOC_FL_KEEP_SIZE.
 func (h *Handle) Allocate(mode uint32, offset, length int64) error {
 	d := h.disk
 	d.mu.Lock()
@@ -211,13 +215,13 @@ func (h *Handle) Allocate(mode uint32, offset, length int64) error {
 	if mode != 0 && mode != unix.FALLOC_FL_KEEP_SIZE {
 		return syscall.EOPNOTSUPP
 	}
-	if err := d.spend(offset + length - d.length(h.n)); err != nil {
+	if err := d.useSpace(offset + length - d.length(h.inode)); err != nil {
 		return err
 	}
 	if mode == unix.FALLOC_FL_KEEP_SIZE {
 		return nil
 	}
-	if err := h.keep(offset, offset); err != nil {
+	if err := h.saveBlocks(offset, offset); err != nil {
 		return err
 	}
 	return unix.Fallocate(int(h.file.Fd()), mode, offset, length)
@@ -229,31 +233,31 @@ func (h *Handle) Sync(cancel <-chan struct{}) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.report.Syncs++
-	if err := d.impede(opSync, h.n, cancel); err != nil {
+	if err := d.impede(opSync, h.inode, cancel); err != nil {
 		return err
 	}
-	return d.settleContents(h.n)
+	return d.commitFile(h.inode)
 }
 
-func (d *Disk) settleContents(n *Inode) error {
-	delete(d.dirty, n)
-	*n.file = contents{}
-	return d.settleNames(n)
+func (d *Disk) commitFile(n *Inode) error {
+	delete(d.dirtyFiles, n)
+	*n.undo = undoLog{}
+	return d.commitEntries(n)
 }
 
-// revert gives a file back what it had when it was synced.
+// revert restores the contents that a file had when it was last synced.
 func (d *Disk) revert(n *Inode) error {
 	file, err := os.OpenFile(d.path(n), os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
-	for block, former := range n.file.blocks {
-		if _, err := file.WriteAt(former, block*blockSize); err != nil {
+	for block, previous := range n.undo.blocks {
+		if _, err := file.WriteAt(previous, block*blockSize); err != nil {
 			return errors.Join(err, file.Close())
 		}
 	}
-	err = file.Truncate(n.file.size)
-	delete(d.dirty, n)
-	*n.file = contents{}
+	err = file.Truncate(n.undo.size)
+	delete(d.dirtyFiles, n)
+	*n.undo = undoLog{}
 	return errors.Join(err, file.Close())
 }

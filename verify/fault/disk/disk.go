@@ -1,25 +1,26 @@
 //go:build linux
 
-// Package disk simulates a disk with faults, over a directory of a real one.
+// Package disk simulates a faulty disk on top of a directory on a real disk, called the backing directory.
 //
-// All that is written goes through to the directory at once, so that it always holds what a reader of the
-// disk sees: if the process of the disk is killed, nothing is lost. What is kept is the way back: of each
-// file, what it was when it was last synced, and of each directory its entries. A power failure goes that
-// way.
+// Every write goes to the backing directory immediately, so that directory always contains what a reader of
+// the disk sees, and nothing is lost if the disk's process is killed. The disk also keeps undo information:
+// the contents of each file and the entries of each directory as of their last sync. A simulated power
+// failure reverts to that state.
 //
-// What a sync makes durable:
+// Changes become durable according to these rules:
 //
-//   - fsync and fdatasync of a file, and a write to a file opened with O_SYNC or O_DSYNC: the file's
-//     contents.
-//   - Journaled: a sync of anything makes every change of names before it durable, as the journals of ext4
-//     and XFS do. A rename that no sync followed is undone, and both names are as they were.
-//   - Strict: only the sync of a directory makes its entries durable, which is all that POSIX promises. A
-//     file that was synced, and whose directory was not, is gone. A rename from one directory to another is
-//     durable in both as soon as one of them is synced.
-//   - In both, a rename makes nothing of a file's contents durable. ext4 is kinder.
-//   - Modes, owners and times are durable at once.
-//   - Nothing becomes durable by itself with time, nor by closing a file.
-//   - A failed sync makes nothing durable; one that succeeds later does. Linux is harsher.
+//   - The contents of a file become durable with fsync or fdatasync, or with a write if the file was opened
+//     with O_SYNC or O_DSYNC.
+//   - On a [Journaled] disk, any sync makes all earlier changes to directory entries durable, as the
+//     journals of ext4 and XFS do. A rename that was not followed by a sync is undone, which restores both
+//     names.
+//   - On a [PosixOnly] disk, the entries of a directory become durable only when that directory is synced,
+//     which is all that POSIX guarantees. A new file that was synced is lost if its directory was not. A
+//     rename between two directories becomes durable in both as soon as either is synced.
+//   - In both modes, a rename does not make the file's contents durable. ext4 guarantees more.
+//   - Modes, owners and timestamps are durable immediately.
+//   - Nothing becomes durable because time passes or a file is closed.
+//   - A failed sync makes nothing durable, but a later successful sync does. Linux guarantees less.
 package disk
 
 import (
@@ -36,25 +37,26 @@ import (
 	"syscall"
 )
 
-// Promise is what a sync makes durable of directories.
-type Promise int
+// Durability determines which syncs make directory entries durable.
+type Durability int
 
-// The promises of the package's comment.
+// The package documentation describes these modes.
 const (
-	Journaled Promise = iota
+	Journaled Durability = iota
 	PosixOnly
 )
 
-// Disk is a disk that can be told to lie. It is safe for concurrent use.
+// Disk is a simulated disk into which faults can be injected. It is safe for concurrent use.
 type Disk struct {
-	promise Promise
-	backing string
+	durability Durability
+	backing    string
 
-	mu   sync.Mutex
-	root *Inode
-	next uint64
-	// changed are the directories with entries that are not durable, dirty the files with such contents.
-	changed, dirty map[*Inode]bool
+	mu     sync.Mutex
+	root   *Inode
+	lastID uint64
+	// dirtyDirs contains the directories with unsynced entries, and dirtyFiles the files with unsynced
+	// contents.
+	dirtyDirs, dirtyFiles map[*Inode]bool
 
 	impaired impairment
 	report   Report
@@ -63,39 +65,40 @@ type Disk struct {
 
 // Inode is a file, a directory or a symbolic link. Its fields are guarded by the disk's lock.
 type Inode struct {
-	// ID is never used again.
+	// ID is the inode number. It is never reused.
 	ID uint64
-	// Kind is one of syscall.S_IFREG and its like.
+	// Kind is the file type, such as syscall.S_IFREG.
 	Kind uint32
 
-	names   map[name]bool // in the entries of directories
-	durable int           // how many durable entries of directories it has
-	handles int
-	gone    bool
+	names       map[dirEntry]bool // the directory entries that currently refer to the inode
+	durableRefs int               // the number of durable directory entries that refer to the inode
+	handles     int
+	deleted     bool
 
 	dir  *directory
-	file *contents
+	undo *undoLog
 }
 
-// name is a directory's entry.
-type name struct {
+// dirEntry identifies an entry in a directory.
+type dirEntry struct {
 	dir  *Inode
 	name string
 }
 
 type directory struct {
 	entries, durable map[string]*Inode
-	// tied are the directories that a rename has moved something to or from, since either was synced.
+	// tied contains the directories that share an unsynced rename with this directory. Syncing either
+	// directory makes the entries of both durable.
 	tied map[*Inode]bool
 }
 
-// New returns a disk whose contents are those of a directory, all of them durable. Nobody else may change the
-// directory.
-func New(backing string, promise Promise) (*Disk, error) {
+// New returns a disk that contains the files of the backing directory, all of them durable. Nothing else
+// may change that directory while the disk is in use.
+func New(backing string, durability Durability) (*Disk, error) {
 	d := &Disk{
-		promise: promise, backing: backing,
-		changed: map[*Inode]bool{}, dirty: map[*Inode]bool{},
-		impaired: impairment{again: make(chan struct{}), power: true},
+		durability: durability, backing: backing,
+		dirtyDirs: map[*Inode]bool{}, dirtyFiles: map[*Inode]bool{},
+		impaired: impairment{changed: make(chan struct{}), power: true},
 	}
 	if err := os.RemoveAll(filepath.Join(backing, Graveyard)); err != nil {
 		return nil, err
@@ -103,22 +106,23 @@ func New(backing string, promise Promise) (*Disk, error) {
 	if err := os.Mkdir(filepath.Join(backing, Graveyard), 0o700); err != nil {
 		return nil, err
 	}
-	d.root = d.inode(syscall.S_IFDIR)
-	d.root.durable = 1
+	d.root = d.newInode(syscall.S_IFDIR)
+	d.root.durableRefs = 1
 	return d, d.scan(d.root, map[uint64]*Inode{})
 }
 
-// Close removes what the disk has kept in the backing directory to go back to.
+// Close removes the disk's undo information from the backing directory.
 func (d *Disk) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return os.RemoveAll(filepath.Join(d.backing, Graveyard))
 }
 
-// Root is the root directory.
+// Root returns the root directory.
 func (d *Disk) Root() *Inode { return d.root }
 
-// scan takes a directory in as it is. Links are the names of files that were seen before.
+// scan recursively loads the entries of a directory from the backing directory, and marks them durable. To
+// recognize hard links, links maps the real inode numbers seen so far to their inodes.
 func (d *Disk) scan(dir *Inode, links map[uint64]*Inode) error {
 	list, err := os.ReadDir(d.path(dir))
 	if err != nil {
@@ -134,36 +138,36 @@ func (d *Disk) scan(dir *Inode, links map[uint64]*Inode) error {
 		}
 		stat, ok := info.Sys().(*syscall.Stat_t)
 		if !ok {
-			return fmt.Errorf("%s: not a file of Linux", entry.Name())
+			return fmt.Errorf("%s: no Linux file status is available", entry.Name())
 		}
 		n := links[stat.Ino]
 		if n == nil {
-			n = d.inode(stat.Mode & syscall.S_IFMT)
+			n = d.newInode(stat.Mode & syscall.S_IFMT)
 			links[stat.Ino] = n
 		}
-		d.enter(dir, entry.Name(), n)
+		d.addEntry(dir, entry.Name(), n)
 		if n.dir != nil {
 			if err := d.scan(n, links); err != nil {
 				return err
 			}
 		}
 	}
-	return d.settle(dir)
+	return d.commitDir(dir)
 }
 
-func (d *Disk) inode(kind uint32) *Inode {
-	d.next++
-	n := &Inode{ID: d.next, Kind: kind, names: map[name]bool{}}
+func (d *Disk) newInode(kind uint32) *Inode {
+	d.lastID++
+	n := &Inode{ID: d.lastID, Kind: kind, names: map[dirEntry]bool{}}
 	switch kind {
 	case syscall.S_IFDIR:
 		n.dir = &directory{entries: map[string]*Inode{}, durable: map[string]*Inode{}, tied: map[*Inode]bool{}}
 	case syscall.S_IFREG:
-		n.file = &contents{}
+		n.undo = &undoLog{}
 	}
 	return n
 }
 
-// path is where an inode is in the backing directory.
+// path returns the location of an inode in the backing directory.
 func (d *Disk) path(n *Inode) string {
 	if n == d.root {
 		return d.backing
@@ -171,16 +175,18 @@ func (d *Disk) path(n *Inode) string {
 	for entry := range n.names {
 		return filepath.Join(d.path(entry.dir), entry.name)
 	}
-	return d.grave(n)
+	return d.graveyardPath(n)
 }
 
-// grave is where an inode is that has no name, and that a loss or an open file may need.
-func (d *Disk) grave(n *Inode) string {
+// graveyardPath returns the location of an inode that has no name, but may still be needed for an open file
+// or to undo its deletion.
+func (d *Disk) graveyardPath(n *Inode) string {
 	return filepath.Join(d.backing, Graveyard, strconv.FormatUint(n.ID, 10))
 }
 
-// shown is the path of an inode below the root, for people and for regular expressions.
-func (d *Disk) shown(n *Inode) string {
+// relativePath returns the path of an inode relative to the root. It is used in reports and matched against
+// Command.Files.
+func (d *Disk) relativePath(n *Inode) string {
 	if n == d.root {
 		return "."
 	}
@@ -188,60 +194,61 @@ func (d *Disk) shown(n *Inode) string {
 }
 
 // needed reports whether an inode must be kept even if it has no name.
-func (n *Inode) needed() bool { return n.durable > 0 || n.handles > 0 }
+func (n *Inode) needed() bool { return n.durableRefs > 0 || n.handles > 0 }
 
-// enter makes an entry of a directory, in the books only.
-func (d *Disk) enter(dir *Inode, entry string, n *Inode) {
+// addEntry records a directory entry in memory. It does not change the backing directory.
+func (d *Disk) addEntry(dir *Inode, entry string, n *Inode) {
 	dir.dir.entries[entry] = n
-	n.names[name{dir, entry}] = true
-	d.changed[dir] = true
+	n.names[dirEntry{dir, entry}] = true
+	d.dirtyDirs[dir] = true
 }
 
-// leave removes an entry of a directory, in the books only.
-func (d *Disk) leave(dir *Inode, entry string) {
+// dropEntry removes a directory entry from memory. It does not change the backing directory.
+func (d *Disk) dropEntry(dir *Inode, entry string) {
 	n := dir.dir.entries[entry]
 	delete(dir.dir.entries, entry)
-	delete(n.names, name{dir, entry})
-	d.changed[dir] = true
+	delete(n.names, dirEntry{dir, entry})
+	d.dirtyDirs[dir] = true
 }
 
-// remove removes an entry of a directory. What may be needed without a name goes to the graveyard.
+// remove removes a directory entry. If this is the last name of an inode that is still needed, the inode is
+// moved to the graveyard.
 func (d *Disk) remove(dir *Inode, entry string) error {
 	n := dir.dir.entries[entry]
 	path := filepath.Join(d.path(dir), entry)
 	last := len(n.names) == 1
 	var err error
 	if last && n.needed() {
-		err = os.Rename(path, d.grave(n))
+		err = os.Rename(path, d.graveyardPath(n))
 	} else {
 		err = os.Remove(path)
 	}
 	if err != nil {
 		return err
 	}
-	d.leave(dir, entry)
+	d.dropEntry(dir, entry)
 	if last && !n.needed() {
 		return d.forget(n)
 	}
 	return nil
 }
 
-// reap removes an inode from the graveyard when nothing needs it any more. What is in a directory may have
-// other names, or be needed.
+// reap deletes an inode from the graveyard if it is no longer needed. The children of a directory survive
+// if they have other names or are still needed.
 func (d *Disk) reap(n *Inode) error {
-	if n.gone || len(n.names) > 0 || n.needed() {
+	if n.deleted || len(n.names) > 0 || n.needed() {
 		return nil
 	}
-	n.gone = true // what is given up below may have been what needed it
-	err := d.empty(n)
+	n.deleted = true // Set this first, because releasing the children can lead back to n.
+	err := d.removeChildren(n)
 	if err == nil {
-		err = os.Remove(d.grave(n))
+		err = os.Remove(d.graveyardPath(n))
 	}
 	return errors.Join(err, d.forget(n))
 }
 
-// empty removes the entries of an inode that is a directory.
-func (d *Disk) empty(n *Inode) error {
+// removeChildren removes all entries of a directory. It does nothing for other inodes.
+func (d *Disk) removeChildren(n *Inode) error {
 	if n.dir == nil {
 		return nil
 	}
@@ -253,21 +260,21 @@ func (d *Disk) empty(n *Inode) error {
 	return nil
 }
 
-// removeAll is remove for a directory that may have entries.
+// removeAll is like remove, but also accepts a directory that is not empty.
 func (d *Disk) removeAll(dir *Inode, entry string) error {
 	if n := dir.dir.entries[entry]; !n.needed() {
-		if err := d.empty(n); err != nil {
+		if err := d.removeChildren(n); err != nil {
 			return err
 		}
 	}
 	return d.remove(dir, entry)
 }
 
-// forget drops what is known of an inode that is gone, and what only it needed.
+// forget discards the state of a deleted inode, and releases the inodes that only it needed.
 func (d *Disk) forget(n *Inode) error {
-	n.gone = true
-	delete(d.changed, n)
-	delete(d.dirty, n)
+	n.deleted = true
+	delete(d.dirtyDirs, n)
+	delete(d.dirtyFiles, n)
 	if n.dir == nil {
 		return nil
 	}
@@ -277,11 +284,11 @@ func (d *Disk) forget(n *Inode) error {
 	return d.release(n.dir.durable)
 }
 
-// release gives up durable entries.
+// release drops one durable reference to each of the inodes, and deletes those that are no longer needed.
 func (d *Disk) release(entries map[string]*Inode) error {
 	var failures []error
 	for _, n := range entries {
-		n.durable--
+		n.durableRefs--
 	}
 	for _, n := range entries {
 		failures = append(failures, d.reap(n))
@@ -289,14 +296,14 @@ func (d *Disk) release(entries map[string]*Inode) error {
 	return errors.Join(failures...)
 }
 
-// settle makes the entries of a directory durable as they are.
-func (d *Disk) settle(dir *Inode) error {
+// commitDir makes the current entries of a directory durable.
+func (d *Disk) commitDir(dir *Inode) error {
 	before := dir.dir.durable
 	dir.dir.durable = maps.Clone(dir.dir.entries)
 	for _, n := range dir.dir.durable {
-		n.durable++
+		n.durableRefs++
 	}
-	delete(d.changed, dir)
+	delete(d.dirtyDirs, dir)
 	for tied := range dir.dir.tied {
 		delete(tied.dir.tied, dir)
 	}
@@ -304,25 +311,26 @@ func (d *Disk) settle(dir *Inode) error {
 	return d.release(before)
 }
 
-// settleNames makes durable what the promise says that the sync of an inode makes durable of names.
-func (d *Disk) settleNames(n *Inode) error {
+// commitEntries makes directory entries durable after a sync of n. Which entries these are depends on the
+// disk's durability mode.
+func (d *Disk) commitEntries(n *Inode) error {
 	var dirs []*Inode
 	switch {
-	case d.promise == Journaled && !d.impaired.strict:
-		dirs = slices.Collect(maps.Keys(d.changed))
+	case d.durability == Journaled && !d.impaired.strict:
+		dirs = slices.Collect(maps.Keys(d.dirtyDirs))
 	case n.dir != nil:
 		dirs = tiedTo(n, map[*Inode]bool{})
 	}
 	var failures []error
 	for _, dir := range dirs {
-		if !dir.gone {
-			failures = append(failures, d.settle(dir))
+		if !dir.deleted {
+			failures = append(failures, d.commitDir(dir))
 		}
 	}
 	return errors.Join(failures...)
 }
 
-// tiedTo are a directory and all that a rename ties to it.
+// tiedTo returns a directory and all directories that are tied to it by renames, directly or indirectly.
 func tiedTo(dir *Inode, seen map[*Inode]bool) []*Inode {
 	if seen[dir] {
 		return nil
@@ -335,7 +343,7 @@ func tiedTo(dir *Inode, seen map[*Inode]bool) []*Inode {
 	return list
 }
 
-// Errno is the error number of an error of this package or of package os.
+// Errno converts an error from this package or from package os to an error number.
 func Errno(err error) syscall.Errno {
 	var number syscall.Errno
 	switch {

@@ -15,30 +15,31 @@ import (
 	"time"
 )
 
-// The operations that rules are for.
+// These are the operations that can be impaired.
 const (
 	opRead  = "read"
 	opWrite = "write"
 	opSync  = "fsync"
-	// opNames fails for the lack of power only.
+	// opNames is any change to directory entries or attributes. Only a power cut affects it.
 	opNames = "names"
 )
 
-// impairment is what is wrong with the disk.
+// impairment contains the faults that are currently in effect on the disk.
 type impairment struct {
 	power bool
 	rules []rule
-	// tear selects the file whose next write is torn; nil none.
+	// tear selects the files whose next write is torn. It is nil if no write is to be torn.
 	tear *regexp.Regexp
-	// strict makes names durable only with their directory, whatever the disk's promise.
+	// strict makes the disk behave as PosixOnly, regardless of its durability mode.
 	strict bool
-	// free is the space that is left; nil is no limit.
+	// free is the remaining space in bytes. It is nil if there is no limit.
 	free *int64
-	// again is closed when something of this has changed: those who wait look again.
-	again chan struct{}
+	// changed is closed when the impairment changes, so that blocked operations check it again.
+	changed chan struct{}
 }
 
-// rule impairs operations on files. Without a delay they hang, or fail.
+// rule impairs an operation on the matching files. The operation is delayed if delay is set, fails if fail
+// is set, and blocks otherwise.
 type rule struct {
 	op    string
 	files *regexp.Regexp
@@ -46,22 +47,24 @@ type rule struct {
 	fail  bool
 }
 
-// flip is a bit that was flipped.
+// flip records a flipped bit and the inode that contains it.
 type flip struct {
-	Flipped
-	n *Inode
+	FlippedBit
+	inode *Inode
 }
 
-func (f *flip) in(n *Inode, offset int64, length int) bool {
-	return f.n == n && !f.Overwritten && offset <= f.Offset && f.Offset < offset+int64(length)
+func (f *flip) within(n *Inode, offset int64, length int) bool {
+	return f.inode == n && !f.Overwritten && offset <= f.Offset && f.Offset < offset+int64(length)
 }
 
-// impede does to an operation what is wrong with the disk. The lock must be held; it is given up while
-// waiting. Cancel ends the wait.
+// impede applies the disk's faults to an operation, by delaying it, blocking it or returning an error. The
+// caller must hold the lock, which is released while the operation waits. Closing cancel ends the wait with
+// EINTR.
 func (d *Disk) impede(op string, n *Inode, cancel <-chan struct{}) error {
-	hit, waited := false, map[rule]bool{}
+	hit := false
+	waited := map[rule]bool{}
 	for {
-		r, found := d.obstacle(op, n, waited)
+		r, found := d.nextRule(op, n, waited)
 		if !found {
 			return nil
 		}
@@ -72,17 +75,17 @@ func (d *Disk) impede(op string, n *Inode, cancel <-chan struct{}) error {
 		if r.fail {
 			return syscall.EIO
 		}
-		var timer <-chan time.Time // never, without a delay
+		var timer <-chan time.Time // Without a delay, this channel is nil and blocks forever.
 		if r.delay > 0 {
 			timer = time.After(r.delay)
 			waited[r] = true
 		}
-		again := d.impaired.again
+		changed := d.impaired.changed
 		d.mu.Unlock()
 		var err error
 		select {
 		case <-timer:
-		case <-again:
+		case <-changed:
 		case <-cancel:
 			err = syscall.EINTR
 		}
@@ -93,8 +96,9 @@ func (d *Disk) impede(op string, n *Inode, cancel <-chan struct{}) error {
 	}
 }
 
-// obstacle is what happens to the next operation.
-func (d *Disk) obstacle(op string, n *Inode, waited map[rule]bool) (rule, bool) {
+// nextRule returns the next rule that applies to an operation, skipping the delays that it has already
+// waited for. While the power is cut, it returns a rule that blocks.
+func (d *Disk) nextRule(op string, n *Inode, waited map[rule]bool) (rule, bool) {
 	if !d.impaired.power {
 		return rule{}, true
 	}
@@ -102,27 +106,28 @@ func (d *Disk) obstacle(op string, n *Inode, waited map[rule]bool) (rule, bool) 
 		return rule{}, false
 	}
 	for _, r := range d.impaired.rules {
-		if (r.op == "" || r.op == op) && !waited[r] && r.files.MatchString(d.shown(n)) {
+		if (r.op == "" || r.op == op) && !waited[r] && r.files.MatchString(d.relativePath(n)) {
 			return r, true
 		}
 	}
 	return rule{}, false
 }
 
-// Powered waits until the power is on. What changes names or sizes calls it first.
-func (d *Disk) Powered(cancel <-chan struct{}) error {
+// AwaitPower blocks until the power is on. Operations that change directory entries or file sizes call it
+// first.
+func (d *Disk) AwaitPower(cancel <-chan struct{}) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.impede(opNames, nil, cancel)
 }
 
-// tears reports whether the next write to a file is to be torn.
-func (d *Disk) tears(n *Inode) bool {
-	return d.impaired.tear != nil && d.impaired.tear.MatchString(d.shown(n))
+// shouldTear reports whether the next write to a file is to be torn.
+func (d *Disk) shouldTear(n *Inode) bool {
+	return d.impaired.tear != nil && d.impaired.tear.MatchString(d.relativePath(n))
 }
 
-// spend takes space for growth.
-func (d *Disk) spend(growth int64) error {
+// useSpace subtracts growth from the free space. It returns ENOSPC if there is not enough.
+func (d *Disk) useSpace(growth int64) error {
 	if d.impaired.free == nil || growth <= 0 {
 		return nil
 	}
@@ -134,14 +139,14 @@ func (d *Disk) spend(growth int64) error {
 	return nil
 }
 
-// gain gives space back.
-func (d *Disk) gain(size int64) {
+// releaseSpace adds size to the free space.
+func (d *Disk) releaseSpace(size int64) {
 	if d.impaired.free != nil && size > 0 {
 		*d.impaired.free += size
 	}
 }
 
-// Free is the space left on a disk that is nearly full.
+// Free returns the remaining space, and whether the Full command has limited it.
 func (d *Disk) Free() (bytes int64, limited bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -151,23 +156,23 @@ func (d *Disk) Free() (bytes int64, limited bool) {
 	return *d.impaired.free, true
 }
 
-// Execute carries out a command and reports how the disk is then.
+// Execute carries out a command and returns the resulting state of the disk.
 func (d *Disk) Execute(cmd Command) Report {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	err := d.execute(cmd)
 	r := d.report
 	r.Power = d.impaired.power
-	for n := range d.dirty {
-		r.Unsynced = append(r.Unsynced, d.shown(n))
+	for n := range d.dirtyFiles {
+		r.Unsynced = append(r.Unsynced, d.relativePath(n))
 	}
-	for n := range d.changed {
-		r.Unsynced = append(r.Unsynced, d.shown(n)+"/")
+	for n := range d.dirtyDirs {
+		r.Unsynced = append(r.Unsynced, d.relativePath(n)+"/")
 	}
 	slices.Sort(r.Unsynced)
 	r.Flips = nil
 	for _, f := range d.flips {
-		r.Flips = append(r.Flips, f.Flipped)
+		r.Flips = append(r.Flips, f.FlippedBit)
 	}
 	if err != nil {
 		r.Error = err.Error()
@@ -209,67 +214,70 @@ func (d *Disk) execute(cmd Command) error {
 	case Clear:
 		d.clearImpairments()
 		d.wake()
-		return d.flipBack()
+		return d.restoreFlips()
 	default:
-		return fmt.Errorf("there is no command %q", cmd.Do)
+		return fmt.Errorf("unknown command %q", cmd.Do)
 	}
 	d.wake()
 	return nil
 }
 
-// clearImpairments ends all that is wrong.
+// clearImpairments removes all impairments and restores the power.
 func (d *Disk) clearImpairments() {
-	d.impaired = impairment{power: true, again: d.impaired.again}
+	d.impaired = impairment{power: true, changed: d.impaired.changed}
 	d.report.Hit, d.report.Torn = 0, ""
 }
 
-// wake lets those who wait look again.
+// wake makes blocked operations check the impairment again.
 func (d *Disk) wake() {
-	close(d.impaired.again)
-	d.impaired.again = make(chan struct{})
+	close(d.impaired.changed)
+	d.impaired.changed = make(chan struct{})
 }
 
-// flipTries is how many places are looked at for one that is not all zeros.
+// flipTries is the number of random offsets that flip tries in search of a region that is not all zeros.
 const flipTries = 1000
 
-// flip flips a bit of one of the files, in a place that somebody has written to.
+// flip flips a random bit in one of the matching files, in a region that contains data.
 func (d *Disk) flip(files *regexp.Regexp, seed uint64) error {
 	random := rand.New(rand.NewPCG(seed, 0))
 	seen := map[*Inode]bool{}
 	d.collect(d.root, files, seen)
 	candidates := slices.SortedFunc(maps.Keys(seen), func(a, b *Inode) int { return cmp.Compare(a.ID, b.ID) })
 	if len(candidates) == 0 {
-		return fmt.Errorf("no file with anything in it matches %s", files)
+		return fmt.Errorf("no non-empty file matches %s", files)
 	}
 	for range flipTries {
 		n := candidates[random.IntN(len(candidates))]
 		offset := random.Int64N(d.length(n))
-		done, err := d.flipAt(n, offset, byte(1)<<random.IntN(8))
-		if done || err != nil {
+		flipped, err := d.flipAt(n, offset, byte(1)<<random.IntN(8))
+		if err != nil {
 			return err
+		}
+		if flipped {
+			return nil
 		}
 	}
 	return fmt.Errorf("the files that match %s are all zeros", files)
 }
 
-// flipAt flips a bit, unless all around it is zero.
-func (d *Disk) flipAt(n *Inode, offset int64, bit byte) (done bool, err error) {
+// flipAt flips a bit unless the surrounding bytes are all zeros. It reports whether it flipped the bit.
+func (d *Disk) flipAt(n *Inode, offset int64, bit byte) (flipped bool, err error) {
 	file, err := os.OpenFile(d.path(n), os.O_RDWR, 0)
 	if err != nil {
 		return false, err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
-	const around = 16
-	neighbours := make([]byte, 2*around)
-	got, _ := file.ReadAt(neighbours, max(0, offset-around))
-	if !slices.ContainsFunc(neighbours[:got], func(b byte) bool { return b != 0 }) {
+	const radius = 16
+	neighbors := make([]byte, 2*radius)
+	count, _ := file.ReadAt(neighbors, max(0, offset-radius))
+	if !slices.ContainsFunc(neighbors[:count], func(b byte) bool { return b != 0 }) {
 		return false, nil
 	}
-	var former [1]byte
-	if _, err := file.ReadAt(former[:], offset); err != nil {
+	var original [1]byte
+	if _, err := file.ReadAt(original[:], offset); err != nil {
 		return false, err
 	}
-	f := Flipped{File: d.shown(n), Offset: offset, Before: former[0], After: former[0] ^ bit}
+	f := FlippedBit{File: d.relativePath(n), Offset: offset, Before: original[0], After: original[0] ^ bit}
 	if _, err := file.WriteAt([]byte{f.After}, offset); err != nil {
 		return false, err
 	}
@@ -277,32 +285,33 @@ func (d *Disk) flipAt(n *Inode, offset int64, bit byte) (done bool, err error) {
 	return true, nil
 }
 
-// flipBack gives files back the bits that were flipped, where nobody has written since.
-func (d *Disk) flipBack() error {
+// restoreFlips restores the flipped bits that have not been overwritten.
+func (d *Disk) restoreFlips() error {
 	var failures []error
 	for _, f := range d.flips {
-		if f.Overwritten || f.n.gone {
+		if f.Overwritten || f.inode.deleted {
 			continue
 		}
-		file, err := os.OpenFile(d.path(f.n), os.O_WRONLY, 0)
-		if err == nil {
-			_, err = file.WriteAt([]byte{f.Before}, f.Offset)
-			err = errors.Join(err, file.Close())
+		file, err := os.OpenFile(d.path(f.inode), os.O_WRONLY, 0)
+		if err != nil {
+			failures = append(failures, err)
+			continue
 		}
-		failures = append(failures, err)
+		_, writeErr := file.WriteAt([]byte{f.Before}, f.Offset)
+		failures = append(failures, errors.Join(writeErr, file.Close()))
 	}
 	d.flips = nil
 	return errors.Join(failures...)
 }
 
-// collect finds the files below a directory that match and are not empty.
-func (d *Disk) collect(dir *Inode, files *regexp.Regexp, found map[*Inode]bool) {
+// collect adds the matching, non-empty files below a directory to matches.
+func (d *Disk) collect(dir *Inode, files *regexp.Regexp, matches map[*Inode]bool) {
 	for _, n := range dir.dir.entries {
 		switch {
 		case n.dir != nil:
-			d.collect(n, files, found)
-		case n.file != nil && files.MatchString(d.shown(n)) && d.length(n) > 0:
-			found[n] = true
+			d.collect(n, files, matches)
+		case n.undo != nil && files.MatchString(d.relativePath(n)) && d.length(n) > 0:
+			matches[n] = true
 		}
 	}
 }

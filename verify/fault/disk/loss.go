@@ -10,35 +10,35 @@ import (
 	"slices"
 )
 
-// lose is the power failure: all that was not synced is gone. It is refused while files are open, since a
-// process that lives on would notice.
+// lose simulates the effect of a power failure by discarding all unsynced changes. It fails while files are
+// open, because a process that survived the power failure would notice the change.
 func (d *Disk) lose() (Loss, error) {
 	var loss Loss
 	if d.report.OpenFiles > 0 {
-		return loss, fmt.Errorf("%d files are open: stop what uses the disk first", d.report.OpenFiles)
+		return loss, fmt.Errorf("%d files are open: stop the processes that use the disk first", d.report.OpenFiles)
 	}
-	if err := d.loseContents(&loss); err != nil {
-		return loss, fmt.Errorf("lose contents: %w", err)
+	if err := d.revertFiles(&loss); err != nil {
+		return loss, fmt.Errorf("reverting file contents: %w", err)
 	}
-	if err := d.loseNames(&loss); err != nil {
-		return loss, fmt.Errorf("lose directory entries: %w", err)
+	if err := d.revertDirs(&loss); err != nil {
+		return loss, fmt.Errorf("reverting directory entries: %w", err)
 	}
 	slices.Sort(loss.Files)
 	slices.Sort(loss.Names)
 	return loss, nil
 }
 
-// loseContents gives files back what was synced of them.
-func (d *Disk) loseContents(loss *Loss) error {
-	for n := range maps.Clone(d.dirty) {
-		if n.file.torn {
-			loss.Torn = d.shown(n)
-			delete(d.dirty, n)
-			*n.file = contents{}
+// revertFiles restores the synced contents of all files, except for a file with a torn write.
+func (d *Disk) revertFiles(loss *Loss) error {
+	for n := range maps.Clone(d.dirtyFiles) {
+		if n.undo.torn {
+			loss.Torn = d.relativePath(n)
+			delete(d.dirtyFiles, n)
+			*n.undo = undoLog{}
 			continue
 		}
-		loss.Files = append(loss.Files, d.shown(n))
-		loss.Bytes += n.file.written
+		loss.Files = append(loss.Files, d.relativePath(n))
+		loss.Bytes += n.undo.written
 		if err := d.revert(n); err != nil {
 			return err
 		}
@@ -46,54 +46,55 @@ func (d *Disk) loseContents(loss *Loss) error {
 	return nil
 }
 
-// loseNames gives directories back the entries that were synced: first all that are not so are removed, then
-// all that are missing are made.
-func (d *Disk) loseNames(loss *Loss) error {
-	changed := slices.Collect(maps.Keys(d.changed))
+// revertDirs restores the synced entries of all directories. It first removes the entries that are not
+// durable, and then recreates the durable entries that are missing.
+func (d *Disk) revertDirs(loss *Loss) error {
+	changed := slices.Collect(maps.Keys(d.dirtyDirs))
 	for _, dir := range changed {
-		if dir.gone {
+		if dir.deleted {
 			continue
 		}
 		for entry, n := range maps.Clone(dir.dir.entries) {
-			if dir.gone || dir.dir.durable[entry] == n {
-				continue // what is removed may have been all that needed the directory
+			if dir.deleted || dir.dir.durable[entry] == n {
+				continue // An earlier removal may have deleted the directory itself.
 			}
-			loss.Names = append(loss.Names, filepath.Join(d.shown(dir), entry))
+			loss.Names = append(loss.Names, filepath.Join(d.relativePath(dir), entry))
 			if err := d.removeAll(dir, entry); err != nil {
 				return err
 			}
 		}
 	}
 	for _, dir := range changed {
-		if dir.gone {
+		if dir.deleted {
 			continue
 		}
 		for entry, n := range dir.dir.durable {
 			if dir.dir.entries[entry] == n {
 				continue
 			}
-			loss.Names = append(loss.Names, filepath.Join(d.shown(dir), entry))
+			loss.Names = append(loss.Names, filepath.Join(d.relativePath(dir), entry))
 			if err := d.restore(dir, entry, n); err != nil {
 				return err
 			}
 		}
 		clear(dir.dir.tied)
 	}
-	clear(d.changed)
+	clear(d.dirtyDirs)
 	return nil
 }
 
-// restore makes an entry that is durable.
+// restore recreates a durable directory entry.
 func (d *Disk) restore(dir *Inode, entry string, n *Inode) error {
 	path := filepath.Join(d.path(dir), entry)
 	var err error
 	if len(n.names) == 0 {
-		err = os.Rename(d.grave(n), path)
+		err = os.Rename(d.graveyardPath(n), path)
 	} else {
 		err = os.Link(d.path(n), path)
 	}
-	if err == nil {
-		d.enter(dir, entry, n)
+	if err != nil {
+		return err
 	}
-	return err
+	d.addEntry(dir, entry, n)
+	return nil
 }

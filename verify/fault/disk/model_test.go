@@ -15,41 +15,42 @@ import (
 	"pgregory.net/rapid"
 )
 
-// model is a disk as one would write it down: nothing but what there is, and what is durable of it.
+// model is a simple in-memory specification of a disk. It stores the current and the durable state of each
+// file and directory.
 type model struct {
-	promise Promise
-	root    *thing
+	durability Durability
+	root       *modelInode
 }
 
-// thing is a file or a directory of the model.
-type thing struct {
+// modelInode is a file or a directory in the model.
+type modelInode struct {
 	isDir bool
 
-	now, synced []byte
+	current, synced []byte
 
-	entries, durable map[string]*thing
-	tied             map[*thing]bool
+	entries, durable map[string]*modelInode
+	tied             map[*modelInode]bool
 }
 
-func newDirectory() *thing {
-	return &thing{isDir: true, entries: map[string]*thing{}, durable: map[string]*thing{},
-		tied: map[*thing]bool{}}
+func newDirectory() *modelInode {
+	return &modelInode{isDir: true, entries: map[string]*modelInode{}, durable: map[string]*modelInode{},
+		tied: map[*modelInode]bool{}}
 }
 
-// syncNames makes entries durable.
-func (m *model) syncNames(of *thing) {
+// syncNames makes directory entries durable after a sync of the given file or directory.
+func (m *model) syncNames(synced *modelInode) {
 	switch {
-	case m.promise == Journaled:
-		m.walk(m.root, func(dir *thing) { dir.settle() })
-		// Directories that have no name any more do not count.
-	case of.isDir:
-		for dir := range reach(of) {
-			dir.settle()
+	case m.durability == Journaled:
+		// This skips directories that no longer have a name.
+		m.walk(m.root, func(dir *modelInode) { dir.commit() })
+	case synced.isDir:
+		for dir := range tiedDirectories(synced) {
+			dir.commit()
 		}
 	}
 }
 
-func (m *model) walk(dir *thing, do func(*thing)) {
+func (m *model) walk(dir *modelInode, do func(*modelInode)) {
 	do(dir)
 	for _, t := range dir.entries {
 		if t.isDir {
@@ -58,18 +59,18 @@ func (m *model) walk(dir *thing, do func(*thing)) {
 	}
 }
 
-func (t *thing) settle() {
+func (t *modelInode) commit() {
 	t.durable = maps.Clone(t.entries)
 	for other := range t.tied {
 		delete(other.tied, t)
 	}
-	t.tied = map[*thing]bool{}
+	t.tied = map[*modelInode]bool{}
 }
 
-func reach(from *thing) map[*thing]bool {
-	seen := map[*thing]bool{}
-	var visit func(*thing)
-	visit = func(t *thing) {
+func tiedDirectories(from *modelInode) map[*modelInode]bool {
+	seen := map[*modelInode]bool{}
+	var visit func(*modelInode)
+	visit = func(t *modelInode) {
 		if !seen[t] {
 			seen[t] = true
 			for other := range t.tied {
@@ -81,39 +82,39 @@ func reach(from *thing) map[*thing]bool {
 	return seen
 }
 
-// lose goes back to what is durable.
+// lose reverts the model to its durable state.
 func (m *model) lose() {
-	seen := map[*thing]bool{}
-	var back func(*thing)
-	back = func(t *thing) {
+	seen := map[*modelInode]bool{}
+	var revert func(*modelInode)
+	revert = func(t *modelInode) {
 		if seen[t] {
 			return
 		}
 		seen[t] = true
 		if !t.isDir {
-			t.now = slices.Clone(t.synced)
+			t.current = slices.Clone(t.synced)
 			return
 		}
-		t.entries, t.tied = maps.Clone(t.durable), map[*thing]bool{}
+		t.entries, t.tied = maps.Clone(t.durable), map[*modelInode]bool{}
 		for _, inner := range t.entries {
-			back(inner)
+			revert(inner)
 		}
 	}
-	back(m.root)
+	revert(m.root)
 }
 
-// tree is what a reader sees: a line for each path.
+// tree returns the visible contents of the model, as one line for each path.
 func (m *model) tree() []string {
 	var lines []string
-	var list func(dir *thing, path string)
-	list = func(dir *thing, path string) {
+	var list func(dir *modelInode, path string)
+	list = func(dir *modelInode, path string) {
 		for entry, t := range dir.entries {
 			inner := filepath.Join(path, entry)
 			if t.isDir {
 				lines = append(lines, inner+"/")
 				list(t, inner)
 			} else {
-				lines = append(lines, fmt.Sprintf("%s %x", inner, t.now))
+				lines = append(lines, fmt.Sprintf("%s %x", inner, t.current))
 			}
 		}
 	}
@@ -122,8 +123,8 @@ func (m *model) tree() []string {
 	return lines
 }
 
-// shownTree is the same of a directory of the machine.
-func shownTree(t require.TestingT, root string) []string {
+// readTree returns the contents of a real directory, in the same format as model.tree.
+func readTree(t require.TestingT, root string) []string {
 	var lines []string
 	require.NoError(t, filepath.WalkDir(root, func(path string, entry os.DirEntry, err error) error {
 		if err != nil {
@@ -149,19 +150,19 @@ func shownTree(t require.TestingT, root string) []string {
 	return lines
 }
 
-// run is a disk and its model, to which the same is done.
-type run struct {
-	disk  *Disk
-	model *model
-	pairs map[*thing]*Inode
+// stateMachine applies each operation to both a disk and its model.
+type stateMachine struct {
+	disk   *Disk
+	model  *model
+	inodes map[*modelInode]*Inode
 }
 
-// choose draws one of the things of the model.
-func (r *run) choose(t *rapid.T, dirs bool, label string) *thing {
-	var list []*thing
+// choose draws a random directory from the model if dirs is true, and a random file otherwise.
+func (r *stateMachine) choose(t *rapid.T, dirs bool, label string) *modelInode {
+	var list []*modelInode
 	var paths []string
-	var collect func(dir *thing, path string)
-	collect = func(dir *thing, path string) {
+	var collect func(dir *modelInode, path string)
+	collect = func(dir *modelInode, path string) {
 		if dirs {
 			list, paths = append(list, dir), append(paths, path)
 		}
@@ -176,7 +177,7 @@ func (r *run) choose(t *rapid.T, dirs bool, label string) *thing {
 	}
 	collect(r.model.root, ".")
 	if len(list) == 0 {
-		t.Skip("there is none")
+		t.Skip("there is nothing to choose from")
 	}
 	i := rapid.IntRange(0, len(list)-1).Draw(t, label)
 	t.Logf("%s: %s", label, paths[i])
@@ -187,77 +188,77 @@ func drawName(t *rapid.T, label string) string {
 	return rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, label)
 }
 
-func (r *run) create(t *rapid.T) {
+func (r *stateMachine) create(t *rapid.T) {
 	dir, entry := r.choose(t, true, "in"), drawName(t, "name")
-	n, err := r.disk.Mknod(r.pairs[dir], entry, 0o644, me())
+	n, err := r.disk.Mknod(r.inodes[dir], entry, 0o644, currentOwner())
 	if dir.entries[entry] != nil {
 		require.ErrorIs(t, err, syscall.EEXIST)
 		return
 	}
 	require.NoError(t, err)
-	file := &thing{}
-	dir.entries[entry], r.pairs[file] = file, n
+	file := &modelInode{}
+	dir.entries[entry], r.inodes[file] = file, n
 }
 
-func (r *run) mkdir(t *rapid.T) {
+func (r *stateMachine) mkdir(t *rapid.T) {
 	dir, entry := r.choose(t, true, "in"), drawName(t, "name")
-	n, err := r.disk.Mkdir(r.pairs[dir], entry, 0o755, me())
+	n, err := r.disk.Mkdir(r.inodes[dir], entry, 0o755, currentOwner())
 	if dir.entries[entry] != nil {
 		require.ErrorIs(t, err, syscall.EEXIST)
 		return
 	}
 	require.NoError(t, err)
-	made := newDirectory()
-	dir.entries[entry], r.pairs[made] = made, n
+	created := newDirectory()
+	dir.entries[entry], r.inodes[created] = created, n
 }
 
-func (r *run) write(t *rapid.T) {
+func (r *stateMachine) write(t *rapid.T) {
 	file := r.choose(t, false, "file")
 	offset := rapid.SampledFrom([]int{0, 1, 4095, 4096, 5000}).Draw(t, "offset")
 	data := rapid.SliceOfN(rapid.Byte(), 1, 20).Draw(t, "data")
-	h, err := r.disk.Open(r.pairs[file], syscall.O_WRONLY)
+	h, err := r.disk.Open(r.inodes[file], syscall.O_WRONLY)
 	require.NoError(t, err)
 	_, err = h.WriteAt(data, int64(offset), nil)
 	require.NoError(t, err)
 	require.NoError(t, h.Close())
-	grown := make([]byte, max(len(file.now), offset+len(data)))
-	copy(grown, file.now)
+	grown := make([]byte, max(len(file.current), offset+len(data)))
+	copy(grown, file.current)
 	copy(grown[offset:], data)
-	file.now = grown
+	file.current = grown
 }
 
-func (r *run) truncate(t *rapid.T) {
+func (r *stateMachine) truncate(t *rapid.T) {
 	file := r.choose(t, false, "file")
 	size := rapid.SampledFrom([]int{0, 3, 4096, 6000}).Draw(t, "size")
-	require.NoError(t, r.disk.Truncate(r.pairs[file], int64(size)))
+	require.NoError(t, r.disk.Truncate(r.inodes[file], int64(size)))
 	resized := make([]byte, size)
-	copy(resized, file.now)
-	file.now = resized
+	copy(resized, file.current)
+	file.current = resized
 }
 
-func (r *run) syncFile(t *rapid.T) {
+func (r *stateMachine) syncFile(t *rapid.T) {
 	file := r.choose(t, false, "file")
-	h, err := r.disk.Open(r.pairs[file], syscall.O_RDONLY)
+	h, err := r.disk.Open(r.inodes[file], syscall.O_RDONLY)
 	require.NoError(t, err)
 	require.NoError(t, h.Sync(nil))
 	require.NoError(t, h.Close())
-	file.synced = slices.Clone(file.now)
+	file.synced = slices.Clone(file.current)
 	r.model.syncNames(file)
 }
 
-func (r *run) syncDir(t *rapid.T) {
+func (r *stateMachine) syncDir(t *rapid.T) {
 	dir := r.choose(t, true, "directory")
-	require.NoError(t, r.disk.SyncDir(r.pairs[dir], nil))
+	require.NoError(t, r.disk.SyncDir(r.inodes[dir], nil))
 	r.model.syncNames(dir)
 }
 
-func (r *run) unlink(t *rapid.T) {
+func (r *stateMachine) unlink(t *rapid.T) {
 	dir, entry := r.choose(t, true, "in"), drawName(t, "name")
-	err := r.disk.Unlink(r.pairs[dir], entry)
-	switch found := dir.entries[entry]; {
-	case found == nil:
+	err := r.disk.Unlink(r.inodes[dir], entry)
+	switch existing := dir.entries[entry]; {
+	case existing == nil:
 		require.ErrorIs(t, err, syscall.ENOENT)
-	case found.isDir:
+	case existing.isDir:
 		require.ErrorIs(t, err, syscall.EISDIR)
 	default:
 		require.NoError(t, err)
@@ -265,35 +266,36 @@ func (r *run) unlink(t *rapid.T) {
 	}
 }
 
-func (r *run) rmdir(t *rapid.T) {
+func (r *stateMachine) rmdir(t *rapid.T) {
 	dir, entry := r.choose(t, true, "in"), drawName(t, "name")
-	err := r.disk.Rmdir(r.pairs[dir], entry)
-	switch found := dir.entries[entry]; {
-	case found == nil:
+	err := r.disk.Rmdir(r.inodes[dir], entry)
+	switch existing := dir.entries[entry]; {
+	case existing == nil:
 		require.ErrorIs(t, err, syscall.ENOENT)
-	case !found.isDir:
+	case !existing.isDir:
 		require.ErrorIs(t, err, syscall.ENOTDIR)
-	case len(found.entries) > 0:
+	case len(existing.entries) > 0:
 		require.ErrorIs(t, err, syscall.ENOTEMPTY)
 	default:
 		require.NoError(t, err)
-		r.drop(found)
+		r.untieIfDeleted(existing)
 		delete(dir.entries, entry)
 	}
 }
 
-// drop forgets what ties a directory that is gone to others.
-func (r *run) drop(dir *thing) {
-	if r.pairs[dir].gone {
+// untieIfDeleted removes the ties between a directory and other directories if the disk has deleted it.
+func (r *stateMachine) untieIfDeleted(dir *modelInode) {
+	if r.inodes[dir].deleted {
 		for other := range dir.tied {
 			delete(other.tied, dir)
 		}
 	}
 }
 
-func (r *run) link(t *rapid.T) {
-	file, dir, entry := r.choose(t, false, "file"), r.choose(t, true, "in"), drawName(t, "name")
-	err := r.disk.Link(r.pairs[file], r.pairs[dir], entry)
+func (r *stateMachine) link(t *rapid.T) {
+	file := r.choose(t, false, "file")
+	dir, entry := r.choose(t, true, "in"), drawName(t, "name")
+	err := r.disk.Link(r.inodes[file], r.inodes[dir], entry)
 	if dir.entries[entry] != nil {
 		require.ErrorIs(t, err, syscall.EEXIST)
 		return
@@ -302,18 +304,18 @@ func (r *run) link(t *rapid.T) {
 	dir.entries[entry] = file
 }
 
-func (r *run) rename(t *rapid.T) {
+func (r *stateMachine) rename(t *rapid.T) {
 	from, entry := r.choose(t, true, "from"), drawName(t, "name")
 	to, newEntry := r.choose(t, true, "to"), drawName(t, "new name")
 	moved, target := from.entries[entry], to.entries[newEntry]
 	if moved != nil && moved.isDir {
 		inside := false
-		r.model.walk(moved, func(dir *thing) { inside = inside || dir == to })
+		r.model.walk(moved, func(dir *modelInode) { inside = inside || dir == to })
 		if inside {
 			t.Skip("the kernel refuses to move a directory into itself")
 		}
 	}
-	err := r.disk.Rename(r.pairs[from], entry, r.pairs[to], newEntry, false)
+	err := r.disk.Rename(r.inodes[from], entry, r.inodes[to], newEntry, false)
 	switch {
 	case moved == nil:
 		require.ErrorIs(t, err, syscall.ENOENT)
@@ -327,7 +329,7 @@ func (r *run) rename(t *rapid.T) {
 	}
 	require.NoError(t, err)
 	if target != nil && target.isDir {
-		r.drop(target)
+		r.untieIfDeleted(target)
 	}
 	delete(from.entries, entry)
 	to.entries[newEntry] = moved
@@ -336,43 +338,44 @@ func (r *run) rename(t *rapid.T) {
 	}
 }
 
-// beStrict is the command that makes the disk strict until the next loss.
-func (r *run) beStrict(t *rapid.T) {
+// beStrict sends the Strict command, which applies until the next power failure.
+func (r *stateMachine) beStrict(t *rapid.T) {
 	require.Empty(t, r.disk.Execute(Command{Do: Strict}).Error)
-	r.model.promise = PosixOnly
+	r.model.durability = PosixOnly
 }
 
-func (r *run) lose(t *rapid.T) {
+func (r *stateMachine) lose(t *rapid.T) {
 	require.Empty(t, r.disk.Execute(Command{Do: Lose}).Error)
 	r.model.lose()
-	r.model.promise = r.disk.promise
+	r.model.durability = r.disk.durability
 }
 
-func me() Owner { return Owner{uint32(os.Getuid()), uint32(os.Getgid())} }
+func currentOwner() Owner { return Owner{uint32(os.Getuid()), uint32(os.Getgid())} }
 
-// TestDiskIsLikeItsModel does the same to a disk and to its model, and has the power fail now and then.
-func TestDiskIsLikeItsModel(t *testing.T) {
-	for _, promise := range []Promise{Journaled, PosixOnly} {
-		t.Run(fmt.Sprint(promise), func(t *testing.T) {
+// This test applies random operations, including power failures, to a disk and its model, and compares
+// them.
+func TestDiskMatchesModel(t *testing.T) {
+	for _, durability := range []Durability{Journaled, PosixOnly} {
+		t.Run(fmt.Sprint(durability), func(t *testing.T) {
 			rapid.Check(t, func(t *rapid.T) {
 				backing, err := os.MkdirTemp("", "warren-disk-")
 				require.NoError(t, err)
 				defer os.RemoveAll(backing)
-				d, err := New(backing, promise)
+				d, err := New(backing, durability)
 				require.NoError(t, err)
-				r := &run{disk: d, model: &model{promise: promise, root: newDirectory()}}
-				r.pairs = map[*thing]*Inode{r.model.root: d.Root()}
+				r := &stateMachine{disk: d, model: &model{durability: durability, root: newDirectory()}}
+				r.inodes = map[*modelInode]*Inode{r.model.root: d.Root()}
 				t.Repeat(map[string]func(*rapid.T){
 					"create": r.create, "mkdir": r.mkdir, "write": r.write, "truncate": r.truncate,
 					"sync a file": r.syncFile, "sync a directory": r.syncDir, "unlink": r.unlink, "rmdir": r.rmdir,
 					"link": r.link, "rename": r.rename, "lose": r.lose, "be strict": r.beStrict,
-					"": func(t *rapid.T) { require.Equal(t, r.model.tree(), shownTree(t, backing)) },
+					"": func(t *rapid.T) { require.Equal(t, r.model.tree(), readTree(t, backing)) },
 				})
 				r.lose(t)
-				require.Equal(t, r.model.tree(), shownTree(t, backing))
-				left, err := os.ReadDir(filepath.Join(backing, Graveyard))
+				require.Equal(t, r.model.tree(), readTree(t, backing))
+				remaining, err := os.ReadDir(filepath.Join(backing, Graveyard))
 				require.NoError(t, err)
-				require.Empty(t, left, "after a loss, nothing is kept that nothing needs")
+				require.Empty(t, remaining, "the graveyard must be empty after a power failure")
 			})
 		})
 	}

@@ -12,7 +12,7 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// Listen takes commands for a disk over a socket until the listener that it returns is closed.
+// Listen accepts commands for a disk on a Unix socket until the returned listener is closed.
 func Listen(ctx context.Context, d *disk.Disk, socket string) (net.Listener, error) {
 	if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -30,22 +30,24 @@ func Listen(ctx context.Context, d *disk.Disk, socket string) (net.Listener, err
 			if err != nil {
 				return
 			}
-			go answer(d, connection)
+			go serveConnection(d, connection)
 		}
 	}()
 	return listener, nil
 }
 
-// answer takes the commands of one connection.
-func answer(d *disk.Disk, connection net.Conn) {
+// serveConnection executes the commands that arrive on one connection, and responds to each with a report.
+func serveConnection(d *disk.Disk, connection net.Conn) {
 	defer connection.Close()
-	in, out := json.NewDecoder(connection), json.NewEncoder(connection)
+	decoder := json.NewDecoder(connection)
+	encoder := json.NewEncoder(connection)
 	for {
 		var cmd disk.Command
-		if in.Decode(&cmd) != nil {
+		if err := decoder.Decode(&cmd); err != nil {
 			return
 		}
-		if out.Encode(d.Execute(cmd)) != nil {
+		report := d.Execute(cmd)
+		if err := encoder.Encode(report); err != nil {
 			return
 		}
 	}
@@ -59,9 +61,12 @@ func Send(ctx context.Context, socket string, cmd disk.Command) (disk.Report, er
 		return r, err
 	}
 	defer connection.Close()
-	defer context.AfterFunc(ctx, func() { connection.Close() })()
+	stopClosing := context.AfterFunc(ctx, func() { connection.Close() })
+	defer stopClosing()
+
 	if err := json.NewEncoder(connection).Encode(cmd); err != nil {
 		return r, err
 	}
-	return r, json.NewDecoder(connection).Decode(&r)
+	err = json.NewDecoder(connection).Decode(&r)
+	return r, err
 }

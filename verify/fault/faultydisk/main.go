@@ -1,16 +1,16 @@
 //go:build linux
 
-// Command faultydisk mounts a disk that can be told to break its promises, and tells it to:
+// Command faultydisk mounts a simulated disk and injects faults into it:
 //
-//	faultydisk mount [--strict] [--source NAME] BACKING TARGET    until it is killed or told to stop
-//	faultydisk tell COMMAND                                       a command as JSON; prints the report
-//	faultydisk list                                               the disks mounted on the engine's machine
-//	faultydisk unmount TARGET                                     also a disk whose process is gone
-//	faultydisk probe                                              exits 0 where all this is possible
+//	faultydisk mount [--strict] [--source NAME] BACKING TARGET    serve a disk until stopped or killed
+//	faultydisk tell COMMAND                                       send a JSON command and print the report
+//	faultydisk list                                               list the disks on the Docker host
+//	faultydisk unmount TARGET                                     unmount a disk, even if its process is gone
+//	faultydisk probe                                              exit with 0 if disks can be mounted
 //
-// TARGET is a directory of the engine's machine, and BACKING one of the container's. It runs in a container
-// that shares the machine's process IDs, with /dev/fuse, CAP_SYS_ADMIN and CAP_SYS_PTRACE. images/build puts
-// it into the disktools image.
+// TARGET is a directory on the Docker host, and BACKING is a directory in the container. The command runs
+// in a container that shares the host's PID namespace and has /dev/fuse, CAP_SYS_ADMIN and CAP_SYS_PTRACE.
+// images/build adds it to the disktools image.
 package main
 
 import (
@@ -29,7 +29,7 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// socket is where the disk of a container takes its commands.
+// socket is the path at which the container's disk accepts commands.
 const socket = "/run/faultydisk"
 
 func main() {
@@ -44,22 +44,23 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	flags := pflag.NewFlagSet("faultydisk", pflag.ContinueOnError)
-	strict := flags.Bool("strict", false, "entries are durable only when their directory was synced")
-	source := flags.String("source", "faultydisk", "what the table of mounts calls the disk")
+	strict := flags.Bool("strict", false, "make directory entries durable only when their directory is synced")
+	source := flags.String("source", "faultydisk", "name of the disk in the mount table")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	switch args := flags.Args(); {
+	args = flags.Args()
+	switch {
 	case len(args) == 3 && args[0] == "mount":
-		promise := disk.Journaled
+		durability := disk.Journaled
 		if *strict {
-			promise = disk.PosixOnly
+			durability = disk.PosixOnly
 		}
-		return serve(ctx, args[1], args[2], *source, promise)
+		return serve(ctx, args[1], args[2], *source, durability)
 	case len(args) == 2 && args[0] == "tell":
-		return tell(ctx, args[1])
+		return sendCommand(ctx, args[1])
 	case len(args) == 1 && args[0] == "list":
-		return list()
+		return printMounts()
 	case len(args) == 2 && args[0] == "unmount":
 		namespace, err := EngineNamespace()
 		if err != nil {
@@ -73,18 +74,18 @@ func run(ctx context.Context, args []string) error {
 		"list | unmount TARGET | probe")
 }
 
-// serve mounts a disk until the context ends or somebody unmounts it.
-func serve(ctx context.Context, backing, target, source string, promise disk.Promise) error {
+// serve mounts a disk and serves it until ctx is done or the disk is unmounted.
+func serve(ctx context.Context, backing, target, source string, durability disk.Durability) error {
 	namespace, err := EngineNamespace()
 	if err != nil {
 		return err
 	}
-	// Where the engine's directories are shared mounts, the disk would appear over its own backing directory,
-	// and wait for itself.
+	// If the engine's directories are shared mounts, the disk would also be mounted over its own backing
+	// directory, and would deadlock.
 	if err := unix.Mount("", backing, "", unix.MS_PRIVATE, ""); err != nil {
-		return fmt.Errorf("keep %s apart from the machine's mounts: %w", backing, err)
+		return fmt.Errorf("making the mount at %s private: %w", backing, err)
 	}
-	d, err := disk.New(backing, promise)
+	d, err := disk.New(backing, durability)
 	if err != nil {
 		return err
 	}
@@ -97,7 +98,10 @@ func serve(ctx context.Context, backing, target, source string, promise disk.Pro
 		return errors.Join(err, m.Close(), d.Close())
 	}
 	unmounted := make(chan struct{})
-	go func() { m.Wait(); close(unmounted) }()
+	go func() {
+		m.Wait()
+		close(unmounted)
+	}()
 	select {
 	case <-unmounted:
 	case <-ctx.Done():
@@ -106,11 +110,11 @@ func serve(ctx context.Context, backing, target, source string, promise disk.Pro
 	return errors.Join(err, listener.Close(), d.Close())
 }
 
-// tell gives the disk of this container a command.
-func tell(ctx context.Context, text string) error {
+// sendCommand sends a JSON command to this container's disk and prints the report.
+func sendCommand(ctx context.Context, text string) error {
 	var cmd disk.Command
 	if err := json.Unmarshal([]byte(text), &cmd); err != nil {
-		return fmt.Errorf("command: %w", err)
+		return fmt.Errorf("parsing the command: %w", err)
 	}
 	report, err := Send(ctx, socket, cmd)
 	if err != nil {
@@ -119,8 +123,8 @@ func tell(ctx context.Context, text string) error {
 	return json.NewEncoder(os.Stdout).Encode(report)
 }
 
-// list prints the mounted disks as JSON.
-func list() error {
+// printMounts prints the mounted disks as JSON.
+func printMounts() error {
 	namespace, err := EngineNamespace()
 	if err != nil {
 		return err
@@ -132,20 +136,21 @@ func list() error {
 	return json.NewEncoder(os.Stdout).Encode(mounted)
 }
 
-// probe mounts a disk in this container, and looks that it could on the machine.
+// probe checks that the host's mount namespace can be entered, and that a disk can be mounted inside this
+// container.
 func probe() error {
 	if _, err := EngineNamespace(); err != nil {
 		return err
 	}
-	if err := list(); err != nil {
+	if err := printMounts(); err != nil {
 		return err
 	}
-	folder, err := os.MkdirTemp("", "faultydisk-")
+	tempDir, err := os.MkdirTemp("", "faultydisk-")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(folder)
-	backing, target := filepath.Join(folder, "backing"), filepath.Join(folder, "target")
+	defer os.RemoveAll(tempDir)
+	backing, target := filepath.Join(tempDir, "backing"), filepath.Join(tempDir, "target")
 	for _, dir := range []string{backing, target} {
 		if err := os.Mkdir(dir, 0o700); err != nil {
 			return err

@@ -18,38 +18,39 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// maxWrite is the largest write that is passed on in one piece, in bytes.
+// maxWrite is the size in bytes of the largest write that the kernel passes on without splitting it.
 const maxWrite = 1 << 20
 
-// Mounted is a disk that is mounted.
+// Mounted is a mounted disk.
 type Mounted struct {
 	server    *fuse.Server
 	target    string
 	namespace string
 }
 
-// Mount mounts a disk at a directory. Namespace is the mount namespace that the directory is in, a path such
-// as /proc/1/ns/mnt; empty is the process's own. Source is what the table of mounts says that the mount is
-// of. It needs CAP_SYS_ADMIN, and CAP_SYS_PTRACE for another namespace.
+// Mount mounts a disk at the target directory. The namespace is the path of the mount namespace that
+// contains the directory, such as /proc/1/ns/mnt, or empty for the namespace of this process. The source is
+// the name of the disk in the mount table. Mount needs CAP_SYS_ADMIN, and also CAP_SYS_PTRACE to enter
+// another namespace.
 func Mount(d *disk.Disk, target, namespace, source string) (*Mounted, error) {
 	device, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, fmt.Errorf("open /dev/fuse: %w", err)
+		return nil, fmt.Errorf("opening /dev/fuse: %w", err)
 	}
 	options := fmt.Sprintf(
 		"fd=%d,rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,max_read=%d",
 		device, maxWrite)
-	err = inside(namespace, func() error {
+	err = inNamespace(namespace, func() error {
 		return unix.Mount(source, target, disk.MountType, unix.MS_NOSUID|unix.MS_NODEV, options)
 	})
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("mount at %s: %w", target, err), unix.Close(device))
+		return nil, errors.Join(fmt.Errorf("mounting the disk at %s: %w", target, err), unix.Close(device))
 	}
 	m := &Mounted{target: target, namespace: namespace}
-	never := time.Duration(0)
-	root := &node{disk: d, n: d.Root()}
+	noCaching := time.Duration(0)
+	root := &node{disk: d, inode: d.Root()}
 	raw := fs.NewNodeFS(root, &fs.Options{
-		EntryTimeout: &never, AttrTimeout: &never, NegativeTimeout: &never, NullPermissions: true,
+		EntryTimeout: &noCaching, AttrTimeout: &noCaching, NegativeTimeout: &noCaching, NullPermissions: true,
 		RootStableAttr: &fs.StableAttr{Ino: d.Root().ID},
 	})
 	m.server, err = fuse.NewServer(raw, fmt.Sprintf("/dev/fd/%d", device), &fuse.MountOptions{
@@ -60,15 +61,16 @@ func Mount(d *disk.Disk, target, namespace, source string) (*Mounted, error) {
 	}
 	go m.server.Serve()
 	if namespace == "" {
-		err = settlePoll(target)
+		err = disablePolling(target)
 	}
 	return m, err
 }
 
-// settlePoll lets the kernel ask once whether files can be polled, and learn that they can't. Go's runtime
-// polls files that are opened, in a way that stops all else: a process that opened a file of the disk that it
-// serves would wait for itself forever. The library answers for a file of this name.
-func settlePoll(target string) error {
+// disablePolling triggers one poll request, from which the kernel learns that files on this disk cannot be
+// polled. The Go runtime polls every file that it opens, in a way that blocks all other goroutines. Without
+// this function, a process that opened a file on the disk that it serves would deadlock. go-fuse handles
+// requests for this special file name itself.
+func disablePolling(target string) error {
 	file, err := unix.Open(filepath.Join(target, ".go-fuse-epoll-hack"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -77,15 +79,15 @@ func settlePoll(target string) error {
 	return errors.Join(err, unix.Close(file))
 }
 
-// Wait returns when the disk is no longer mounted.
+// Wait blocks until the disk is unmounted.
 func (m *Mounted) Wait() { m.server.Wait() }
 
 // Close unmounts the disk.
 func (m *Mounted) Close() error { return Unmount(m.target, m.namespace) }
 
-// Unmount unmounts the faulty disks at a directory, also those whose process is gone.
+// Unmount unmounts all faulty disks at a directory, including disks whose process has exited.
 func Unmount(target, namespace string) error {
-	return inside(namespace, func() error {
+	return inNamespace(namespace, func() error {
 		for {
 			mounts, err := os.ReadFile("/proc/thread-self/mountinfo")
 			if err != nil {
@@ -95,14 +97,14 @@ func Unmount(target, namespace string) error {
 				return nil
 			}
 			if err := unix.Unmount(target, unix.MNT_DETACH); err != nil {
-				return fmt.Errorf("unmount %s: %w", target, err)
+				return fmt.Errorf("unmounting %s: %w", target, err)
 			}
 		}
 	})
 }
 
-// inside calls do in a mount namespace.
-func inside(namespace string, do func() error) error {
+// inNamespace calls do in a mount namespace. An empty namespace means that of this process.
+func inNamespace(namespace string, do func() error) error {
 	if namespace == "" {
 		return do()
 	}
@@ -113,14 +115,14 @@ func inside(namespace string, do func() error) error {
 	defer file.Close()
 	result := make(chan error, 1)
 	go func() {
-		// The thread changes its namespace, and so ends with the goroutine: it is never unlocked.
+		// The thread is never unlocked, so it exits with the goroutine and is not reused in the wrong namespace.
 		runtime.LockOSThread()
 		if err := unix.Unshare(unix.CLONE_FS); err != nil {
 			result <- fmt.Errorf("unshare: %w", err)
 			return
 		}
 		if err := unix.Setns(int(file.Fd()), unix.CLONE_NEWNS); err != nil {
-			result <- fmt.Errorf("enter the mount namespace %s: %w", namespace, err)
+			result <- fmt.Errorf("entering the mount namespace %s: %w", namespace, err)
 			return
 		}
 		result <- do()
@@ -128,12 +130,14 @@ func inside(namespace string, do func() error) error {
 	return <-result
 }
 
-// The main thread is kept for the main goroutine, so that it never enters another namespace. Go does not end
-// that thread, and its namespaces count as those of the process: `docker exec` would run on the machine.
+// init reserves the main thread for the main goroutine, so that it never enters another namespace. Go never
+// terminates the main thread, and its namespaces count as the namespaces of the process. If they changed,
+// `docker exec` would run commands on the host.
 func init() { runtime.LockOSThread() }
 
-// EngineNamespace is the mount namespace in which the engine makes containers, seen from one of them that
-// shares the machine's process IDs: that of the nearest ancestor that has another one than this process.
+// EngineNamespace returns the path of the mount namespace in which the Docker engine creates containers. It
+// must be called in a container that shares the host's PID namespace. It returns the namespace of the
+// nearest ancestor process whose mount namespace differs from this process's.
 func EngineNamespace() (string, error) {
 	own, err := os.Readlink("/proc/self/ns/mnt")
 	if err != nil {
@@ -143,7 +147,7 @@ func EngineNamespace() (string, error) {
 		path := fmt.Sprintf("/proc/%d/ns/mnt", pid)
 		namespace, err := os.Readlink(path)
 		if errors.Is(err, syscall.EACCES) || errors.Is(err, syscall.EPERM) {
-			return "", fmt.Errorf("look at process %d: %w (needs CAP_SYS_PTRACE)", pid, err)
+			return "", fmt.Errorf("inspecting process %d: %w (needs CAP_SYS_PTRACE)", pid, err)
 		}
 		if err != nil {
 			return "", err
@@ -151,10 +155,11 @@ func EngineNamespace() (string, error) {
 		if namespace != own {
 			return path, nil
 		}
-		if pid, err = parent(pid); err != nil {
+		pid, err = parentPID(pid)
+		if err != nil {
 			return "", err
 		}
 	}
-	return "", errors.New("no process above has another mount namespace: this container does not share the " +
-		"machine's process IDs")
+	return "", errors.New("no ancestor process has a different mount namespace: this container does not " +
+		"share the host's PID namespace")
 }

@@ -17,15 +17,15 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// mounted is a disk at a directory of its own.
-type mounted struct {
+// testDisk is a disk that is mounted at a temporary directory.
+type testDisk struct {
 	*testing.T
 	disk *disk.Disk
 	dir  string
 }
 
-// open mounts a disk for the time of the test.
-func open(t *testing.T, promise disk.Promise) mounted {
+// mountTestDisk mounts a disk for the duration of the test.
+func mountTestDisk(t *testing.T, durability disk.Durability) testDisk {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("mounting needs root")
@@ -34,7 +34,7 @@ func open(t *testing.T, promise disk.Promise) mounted {
 		t.Skip("mounting needs /dev/fuse:", err)
 	}
 	dir := t.TempDir()
-	d, err := disk.New(t.TempDir(), promise)
+	d, err := disk.New(t.TempDir(), durability)
 	require.NoError(t, err)
 	m, err := Mount(d, dir, "", "warren-test")
 	require.NoError(t, err)
@@ -43,25 +43,25 @@ func open(t *testing.T, promise disk.Promise) mounted {
 		require.NoError(t, m.Close())
 		m.Wait()
 	})
-	return mounted{t, d, dir}
+	return testDisk{t, d, dir}
 }
 
-// The namespace of the main thread is the one that `docker exec` enters.
+// `docker exec` enters the namespaces of the main thread, so these must never change.
 func TestTheMainThreadEntersNoNamespace(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("entering a namespace needs root")
 	}
 	for range 200 {
-		require.NoError(t, inside("/proc/self/ns/mnt", func() error {
+		require.NoError(t, inNamespace("/proc/self/ns/mnt", func() error {
 			assert.NotEqual(t, os.Getpid(), syscall.Gettid())
 			return nil
 		}))
 	}
 }
 
-func (m mounted) path(name string) string { return filepath.Join(m.dir, name) }
+func (m testDisk) path(name string) string { return filepath.Join(m.dir, name) }
 
-func (m mounted) write(name, text string, sync bool) {
+func (m testDisk) write(name, text string, sync bool) {
 	m.Helper()
 	file, err := os.OpenFile(m.path(name), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)
 	require.NoError(m, err)
@@ -73,7 +73,7 @@ func (m mounted) write(name, text string, sync bool) {
 	require.NoError(m, file.Close())
 }
 
-func (m mounted) syncDir(name string) {
+func (m testDisk) syncDir(name string) {
 	m.Helper()
 	dir, err := os.Open(m.path(name))
 	require.NoError(m, err)
@@ -81,15 +81,15 @@ func (m mounted) syncDir(name string) {
 	require.NoError(m, dir.Close())
 }
 
-func (m mounted) read(name string) string {
+func (m testDisk) read(name string) string {
 	m.Helper()
 	data, err := os.ReadFile(m.path(name))
 	require.NoError(m, err)
 	return string(data)
 }
 
-// lose waits until the kernel has closed all files.
-func (m mounted) lose() disk.Loss {
+// lose simulates a power failure. It retries until the kernel has closed all files.
+func (m testDisk) lose() disk.Loss {
 	m.Helper()
 	var r disk.Report
 	require.Eventually(m, func() bool {
@@ -100,24 +100,24 @@ func (m mounted) lose() disk.Loss {
 	return *r.Lost
 }
 
-func TestWhatWasSyncedIsThereAndWhatWasNotIsGone(t *testing.T) {
-	m := open(t, disk.Journaled)
+func TestOnlySyncedChangesSurvivePowerFailure(t *testing.T) {
+	m := mountTestDisk(t, disk.Journaled)
 	m.write("log", "synced,", true)
 	m.write("log", "not synced", false)
 	m.write("new", "never synced", false)
-	require.NoError(t, os.Mkdir(m.path("folder"), 0o755))
-	assert.Equal(t, "synced,not synced", m.read("log"), "a reader sees what was written")
+	require.NoError(t, os.Mkdir(m.path("dir"), 0o755))
+	assert.Equal(t, "synced,not synced", m.read("log"), "unsynced writes are visible before the power failure")
 	loss := m.lose()
 	assert.Equal(t, "synced,", m.read("log"))
 	assert.NoFileExists(t, m.path("new"))
-	assert.NoDirExists(t, m.path("folder"))
+	assert.NoDirExists(t, m.path("dir"))
 	assert.Equal(t, []string{"log", "new"}, loss.Files)
-	assert.Equal(t, []string{"folder", "new"}, loss.Names)
+	assert.Equal(t, []string{"dir", "new"}, loss.Names)
 	assert.EqualValues(t, len("not syncednever synced"), loss.Bytes)
 }
 
-func TestOverwrittenBytesComeBack(t *testing.T) {
-	m := open(t, disk.Journaled)
+func TestOverwrittenBytesAreRestored(t *testing.T) {
+	m := mountTestDisk(t, disk.Journaled)
 	m.write("file", strings.Repeat("a", 10_000), true)
 	file, err := os.OpenFile(m.path("file"), os.O_WRONLY, 0)
 	require.NoError(t, err)
@@ -131,7 +131,7 @@ func TestOverwrittenBytesComeBack(t *testing.T) {
 }
 
 func TestRenameIsLostWithoutASync(t *testing.T) {
-	m := open(t, disk.Journaled)
+	m := mountTestDisk(t, disk.Journaled)
 	m.write("current", "old", true)
 	m.write("next", "new", true)
 	require.NoError(t, os.Rename(m.path("next"), m.path("current")))
@@ -141,8 +141,8 @@ func TestRenameIsLostWithoutASync(t *testing.T) {
 	assert.Equal(t, "new", m.read("next"))
 }
 
-func TestJournalKeepsNamesWithAnySync(t *testing.T) {
-	m := open(t, disk.Journaled)
+func TestAnySyncMakesEntriesDurableOnJournaledDisk(t *testing.T) {
+	m := mountTestDisk(t, disk.Journaled)
 	m.write("next", "new", true)
 	require.NoError(t, os.Rename(m.path("next"), m.path("current")))
 	m.write("another", "synced", true)
@@ -150,8 +150,8 @@ func TestJournalKeepsNamesWithAnySync(t *testing.T) {
 	assert.Equal(t, "new", m.read("current"))
 }
 
-func TestStrictDiskKeepsNamesOnlyWithTheirDirectory(t *testing.T) {
-	m := open(t, disk.PosixOnly)
+func TestStrictDiskNeedsDirectorySync(t *testing.T) {
+	m := mountTestDisk(t, disk.PosixOnly)
 	m.write("file", "synced", true)
 	m.lose()
 	assert.NoFileExists(t, m.path("file"))
@@ -162,15 +162,15 @@ func TestStrictDiskKeepsNamesOnlyWithTheirDirectory(t *testing.T) {
 }
 
 func TestDiskLosesNothingWhileFilesAreOpen(t *testing.T) {
-	m := open(t, disk.Journaled)
+	m := mountTestDisk(t, disk.Journaled)
 	file, err := os.Create(m.path("file"))
 	require.NoError(t, err)
 	defer file.Close()
 	assert.Contains(t, m.disk.Execute(disk.Command{Do: disk.Lose}).Error, "1 files are open")
 }
 
-func TestSyncedWriteNeedsNoSync(t *testing.T) {
-	m := open(t, disk.Journaled)
+func TestWriteWithDSyncIsDurable(t *testing.T) {
+	m := mountTestDisk(t, disk.Journaled)
 	file, err := os.OpenFile(m.path("file"), os.O_CREATE|os.O_WRONLY|syscall.O_DSYNC, 0o600)
 	require.NoError(t, err)
 	_, err = file.WriteString("durable")
@@ -180,8 +180,8 @@ func TestSyncedWriteNeedsNoSync(t *testing.T) {
 	assert.Equal(t, "durable", m.read("file"))
 }
 
-func TestErrorsReachWhoeverAsks(t *testing.T) {
-	m := open(t, disk.Journaled)
+func TestInjectedErrorsReachTheCaller(t *testing.T) {
+	m := mountTestDisk(t, disk.Journaled)
 	m.write("log", "text", true)
 	file, err := os.OpenFile(m.path("log"), os.O_RDWR, 0)
 	require.NoError(t, err)
@@ -206,8 +206,8 @@ func TestErrorsReachWhoeverAsks(t *testing.T) {
 	assert.EqualValues(t, 1, m.disk.Execute(disk.Command{Do: disk.Status}).Hit)
 }
 
-func TestFullDiskHasSpaceAgain(t *testing.T) {
-	m := open(t, disk.Journaled)
+func TestFullDiskRejectsWritesUntilCleared(t *testing.T) {
+	m := mountTestDisk(t, disk.Journaled)
 	m.write("log", "text", true)
 	m.disk.Execute(disk.Command{Do: disk.Full, Free: 2})
 	m.write("log", "12", false)
@@ -220,8 +220,8 @@ func TestFullDiskHasSpaceAgain(t *testing.T) {
 	require.NoError(t, os.WriteFile(m.path("other"), []byte("text"), 0o600))
 }
 
-func TestFlippedBitIsReadByOthers(t *testing.T) {
-	m := open(t, disk.Journaled)
+func TestFlippedBitIsVisibleToReaders(t *testing.T) {
+	m := mountTestDisk(t, disk.Journaled)
 	m.write("log", "some text that is long enough", true)
 	r := m.disk.Execute(disk.Command{Do: disk.Flip, Files: "log", Seed: 7})
 	require.Empty(t, r.Error)
@@ -233,30 +233,31 @@ func TestFlippedBitIsReadByOthers(t *testing.T) {
 	assert.Equal(t, 1, flip.Read)
 	m.write("empty", "", true)
 	assert.Contains(t, m.disk.Execute(disk.Command{Do: disk.Flip, Files: "empty"}).Error,
-		"no file with anything in it")
+		"no non-empty file")
 }
 
 func TestTornWriteKeepsItsFirstHalf(t *testing.T) {
-	m := open(t, disk.Journaled)
+	m := mountTestDisk(t, disk.Journaled)
 	m.write("log", "synced,", true)
 	m.write("log", "not synced,", false)
 	m.write("other", "not synced", false)
 	m.disk.Execute(disk.Command{Do: disk.Tear, Files: "log"})
-	ended := make(chan error, 1)
+	writeResult := make(chan error, 1)
 	go func() {
 		file, err := os.OpenFile(m.path("log"), os.O_WRONLY|os.O_APPEND, 0)
-		if err == nil {
-			_, err = file.WriteString("12345678")
-			err = errors.Join(err, file.Close())
+		if err != nil {
+			writeResult <- err
+			return
 		}
-		ended <- err
+		_, err = file.WriteString("12345678")
+		writeResult <- errors.Join(err, file.Close())
 	}()
 	require.Eventually(t, func() bool { return !m.disk.Execute(disk.Command{Do: disk.Status}).Power },
 		time.Minute, time.Millisecond)
-	assert.Empty(t, ended, "who wrote waits")
-	// Nobody can kill this process for its write, so the power comes back, and the write fails.
+	assert.Empty(t, writeResult, "the write must block while the power is cut")
+	// The writer is this process and cannot be killed, so restore the power instead, which fails the write.
 	m.disk.Execute(disk.Command{Do: disk.Clear})
-	require.ErrorIs(t, <-ended, syscall.EIO)
+	require.ErrorIs(t, <-writeResult, syscall.EIO)
 	loss := m.lose()
 	assert.Equal(t, "log", loss.Torn)
 	assert.Equal(t, "synced,not synced,1234", m.read("log"))
@@ -264,7 +265,7 @@ func TestTornWriteKeepsItsFirstHalf(t *testing.T) {
 }
 
 func TestSlowAndHangingSyncs(t *testing.T) {
-	m := open(t, disk.Journaled)
+	m := mountTestDisk(t, disk.Journaled)
 	file, err := os.Create(m.path("log"))
 	require.NoError(t, err)
 	defer file.Close()
@@ -274,18 +275,18 @@ func TestSlowAndHangingSyncs(t *testing.T) {
 	assert.GreaterOrEqual(t, time.Since(start), 50*time.Millisecond)
 
 	m.disk.Execute(disk.Command{Do: disk.Hang, Op: "fsync"})
-	ended := make(chan error, 1)
-	go func() { ended <- file.Sync() }()
+	syncResult := make(chan error, 1)
+	go func() { syncResult <- file.Sync() }()
 	require.Eventually(t, func() bool { return m.disk.Execute(disk.Command{Do: disk.Status}).Hit == 2 },
 		time.Minute, time.Millisecond)
-	assert.Empty(t, ended)
+	assert.Empty(t, syncResult)
 	m.disk.Execute(disk.Command{Do: disk.Clear})
-	assert.NoError(t, <-ended)
+	assert.NoError(t, <-syncResult)
 }
 
-// TestDiskIsAFileSystem does what programs do to files.
+// This test checks that ordinary file operations work on the disk.
 func TestDiskIsAFileSystem(t *testing.T) {
-	m := open(t, disk.Journaled)
+	m := mountTestDisk(t, disk.Journaled)
 	require.NoError(t, os.MkdirAll(m.path("a/b"), 0o750))
 	m.write("a/b/file", "text", false)
 	require.NoError(t, os.Link(m.path("a/b/file"), m.path("a/link")))
@@ -299,11 +300,11 @@ func TestDiskIsAFileSystem(t *testing.T) {
 	assert.Equal(t, os.FileMode(0o604), info.Mode())
 	assert.EqualValues(t, 2, info.Sys().(*syscall.Stat_t).Nlink)
 	require.NoError(t, os.Chown(m.path("c/file"), 12, 34))
-	then := time.Unix(1_000_000_000, 0)
-	require.NoError(t, os.Chtimes(m.path("c/file"), then, then))
+	timestamp := time.Unix(1_000_000_000, 0)
+	require.NoError(t, os.Chtimes(m.path("c/file"), timestamp, timestamp))
 	info, err = os.Stat(m.path("c/file"))
 	require.NoError(t, err)
-	assert.True(t, then.Equal(info.ModTime()))
+	assert.True(t, timestamp.Equal(info.ModTime()))
 	assert.EqualValues(t, 12, info.Sys().(*syscall.Stat_t).Uid)
 
 	file, err := os.Open(m.path("c/file"))
@@ -312,13 +313,13 @@ func TestDiskIsAFileSystem(t *testing.T) {
 	require.NoError(t, os.Remove(m.path("a/link")))
 	buffer := make([]byte, 4)
 	_, err = file.ReadAt(buffer, 0)
-	require.NoError(t, err, "an open file is there until it is closed")
+	require.NoError(t, err, "a deleted file stays readable until it is closed")
 	assert.Equal(t, "text", string(buffer))
 	require.NoError(t, file.Close())
 
 	names, err := os.ReadDir(m.dir)
 	require.NoError(t, err)
-	require.Len(t, names, 2, "the disk does not show its graveyard")
+	require.Len(t, names, 2, "the graveyard must be hidden")
 	require.NoError(t, os.RemoveAll(m.path("a")))
 	require.NoError(t, os.RemoveAll(m.path("c")))
 	m.lose()
@@ -327,7 +328,7 @@ func TestDiskIsAFileSystem(t *testing.T) {
 	assert.Empty(t, names)
 }
 
-func TestOrdersOverTheSocket(t *testing.T) {
+func TestCommandsOverTheSocket(t *testing.T) {
 	d, err := disk.New(t.TempDir(), disk.Journaled)
 	require.NoError(t, err)
 	socket := filepath.Join(t.TempDir(), "socket")
@@ -339,7 +340,7 @@ func TestOrdersOverTheSocket(t *testing.T) {
 	assert.False(t, r.Power)
 	r, err = Send(t.Context(), socket, disk.Command{Do: "explode"})
 	require.NoError(t, err)
-	assert.Equal(t, `there is no command "explode"`, r.Error)
+	assert.Equal(t, `unknown command "explode"`, r.Error)
 }
 
 func TestMountsAreFoundInTheTable(t *testing.T) {
@@ -349,7 +350,7 @@ func TestMountsAreFoundInTheTable(t *testing.T) {
 `
 	assert.Equal(t, []MountEntry{
 		{"warren:dev:rabbit1", "/var/lib/docker/volumes/x/_data"}, {"other", "/a b"},
-	}, entries(table))
+	}, parseMountInfo(table))
 	assert.True(t, mountedAt(table, "/a b"))
 	assert.False(t, mountedAt(table, "/"))
 }

@@ -10,38 +10,39 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// MountEntry is a mounted disk in the table of mounts.
+// MountEntry is a faulty disk's entry in the mount table.
 type MountEntry struct {
-	// Source is what the disk was mounted as, Target where.
+	// Source is the name of the disk, and Target is its mount point.
 	Source, Target string
 }
 
 // List returns the faulty disks that are mounted in a namespace.
 func List(namespace string) ([]MountEntry, error) {
 	var list []MountEntry
-	err := inside(namespace, func() error {
+	err := inNamespace(namespace, func() error {
 		mounts, err := os.ReadFile("/proc/thread-self/mountinfo")
-		list = entries(string(mounts))
+		list = parseMountInfo(string(mounts))
 		return err
 	})
 	return list, err
 }
 
-// entries picks the faulty disks out of /proc/self/mountinfo (proc_pid_mountinfo(5)).
-func entries(mountinfo string) []MountEntry {
+// parseMountInfo returns the faulty disks in the contents of /proc/self/mountinfo. See
+// proc_pid_mountinfo(5).
+func parseMountInfo(mountinfo string) []MountEntry {
 	var list []MountEntry
 	for line := range strings.Lines(mountinfo) {
 		before, after, found := strings.Cut(strings.TrimSpace(line), " - ")
-		where, what := strings.Fields(before), strings.Fields(after)
-		if found && len(where) > 4 && len(what) > 1 && what[0] == disk.MountType {
-			list = append(list, MountEntry{Source: unescape(what[1]), Target: unescape(where[4])})
+		mountFields, fsFields := strings.Fields(before), strings.Fields(after)
+		if found && len(mountFields) > 4 && len(fsFields) > 1 && fsFields[0] == disk.MountType {
+			list = append(list, MountEntry{Source: unescape(fsFields[1]), Target: unescape(mountFields[4])})
 		}
 	}
 	return list
 }
 
 func mountedAt(mountinfo, target string) bool {
-	for _, entry := range entries(mountinfo) {
+	for _, entry := range parseMountInfo(mountinfo) {
 		if entry.Target == target {
 			return true
 		}
@@ -49,22 +50,23 @@ func mountedAt(mountinfo, target string) bool {
 	return false
 }
 
-// unescape undoes what the kernel does to blanks in names.
+// unescape decodes the octal escapes that the kernel uses for whitespace and backslashes in the mount
+// table.
 func unescape(text string) string {
 	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(text)
 }
 
-// parent is the process above another one.
-func parent(pid int) (int, error) {
+// parentPID returns the ID of a process's parent.
+func parentPID(pid int) (int, error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
 	for line := range strings.Lines(string(status)) {
-		var above int
-		if n, _ := fmt.Sscanf(line, "PPid:\t%d", &above); n == 1 {
-			return above, nil
+		var ppid int
+		if n, _ := fmt.Sscanf(line, "PPid:\t%d", &ppid); n == 1 {
+			return ppid, nil
 		}
 	}
-	return 0, fmt.Errorf("/proc/%d/status names no parent", pid)
+	return 0, fmt.Errorf("/proc/%d/status does not contain a parent process ID", pid)
 }

@@ -15,14 +15,14 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// node is an inode of the disk as the kernel knows it.
+// node exposes an inode of the disk to the kernel through FUSE.
 //
-// The kernel caches nothing: attributes and entries expire at once, and files are read and written directly.
-// What is lost is lost for every reader, and a command to fail reads reaches every read.
+// The kernel caches nothing, because attributes and entries expire immediately and files use direct I/O. As
+// a result, lost data is lost for every reader, and an injected read error affects every read.
 type node struct {
 	fs.Inode
-	disk *disk.Disk
-	n    *disk.Inode
+	disk  *disk.Disk
+	inode *disk.Inode
 }
 
 var (
@@ -48,7 +48,8 @@ var (
 	_ fs.NodeAllocater  = (*node)(nil)
 )
 
-// child is the node of an inode that was found or made in a directory.
+// child returns the FUSE node for an inode that was looked up or created in this directory. If err, the
+// error of that operation, is not nil, child returns its error number instead.
 func (p *node) child(
 	ctx context.Context, n *disk.Inode, err error, out *fuse.EntryOut,
 ) (*fs.Inode, syscall.Errno) {
@@ -60,24 +61,24 @@ func (p *node) child(
 		return nil, disk.Errno(err)
 	}
 	out.FromStat(&stat)
-	return p.NewInode(ctx, &node{disk: p.disk, n: n}, fs.StableAttr{Mode: n.Kind, Ino: n.ID}), 0
+	return p.NewInode(ctx, &node{disk: p.disk, inode: n}, fs.StableAttr{Mode: n.Kind, Ino: n.ID}), 0
 }
 
 func (p *node) Lookup(ctx context.Context, name string, out *fuse.EntryOut) (*fs.Inode, syscall.Errno) {
-	n, err := p.disk.Lookup(p.n, name)
+	n, err := p.disk.Lookup(p.inode, name)
 	return p.child(ctx, n, err, out)
 }
 
 func (p *node) Readdir(context.Context) (fs.DirStream, syscall.Errno) {
 	var entries []fuse.DirEntry
-	for _, e := range p.disk.List(p.n) {
+	for _, e := range p.disk.List(p.inode) {
 		entries = append(entries, fuse.DirEntry{Name: e.Name, Ino: e.Inode.ID, Mode: e.Inode.Kind})
 	}
 	return fs.NewListDirStream(entries), 0
 }
 
 func (p *node) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
-	stat, err := p.disk.Stat(p.n)
+	stat, err := p.disk.Stat(p.inode)
 	if err != nil {
 		return disk.Errno(err)
 	}
@@ -88,7 +89,7 @@ func (p *node) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) sy
 func (p *node) Setattr(
 	ctx context.Context, f fs.FileHandle, in *fuse.SetAttrIn, out *fuse.AttrOut,
 ) syscall.Errno {
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return disk.Errno(err)
 	}
 	var change disk.Attributes
@@ -107,11 +108,11 @@ func (p *node) Setattr(
 	if modified, ok := in.GetMTime(); ok {
 		change.Modified = &modified
 	}
-	if err := p.disk.Set(p.n, change); err != nil {
+	if err := p.disk.Set(p.inode, change); err != nil {
 		return disk.Errno(err)
 	}
 	if size, ok := in.GetSize(); ok {
-		if err := p.disk.Truncate(p.n, int64(size)); err != nil {
+		if err := p.disk.Truncate(p.inode, int64(size)); err != nil {
 			return disk.Errno(err)
 		}
 	}
@@ -131,8 +132,8 @@ func (p *node) Statfs(_ context.Context, out *fuse.StatfsOut) syscall.Errno {
 	return 0
 }
 
-// owner is whoever asks.
-func owner(ctx context.Context) disk.Owner {
+// callerOwner returns the user and group of the process that made the request.
+func callerOwner(ctx context.Context) disk.Owner {
 	if caller, ok := fuse.FromContext(ctx); ok {
 		return disk.Owner{UID: caller.Uid, GID: caller.Gid}
 	}
@@ -142,10 +143,10 @@ func owner(ctx context.Context) disk.Owner {
 func (p *node) Mkdir(
 	ctx context.Context, name string, mode uint32, out *fuse.EntryOut,
 ) (*fs.Inode, syscall.Errno) {
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return nil, disk.Errno(err)
 	}
-	n, err := p.disk.Mkdir(p.n, name, mode, owner(ctx))
+	n, err := p.disk.Mkdir(p.inode, name, mode, callerOwner(ctx))
 	return p.child(ctx, n, err, out)
 }
 
@@ -155,22 +156,22 @@ func (p *node) Mknod(
 	if mode&syscall.S_IFMT != syscall.S_IFREG {
 		return nil, syscall.EOPNOTSUPP
 	}
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return nil, disk.Errno(err)
 	}
-	n, err := p.disk.Mknod(p.n, name, mode, owner(ctx))
+	n, err := p.disk.Mknod(p.inode, name, mode, callerOwner(ctx))
 	return p.child(ctx, n, err, out)
 }
 
 func (p *node) Create(
 	ctx context.Context, name string, flags, mode uint32, out *fuse.EntryOut,
 ) (*fs.Inode, fs.FileHandle, uint32, syscall.Errno) {
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return nil, nil, 0, disk.Errno(err)
 	}
-	n, err := p.disk.Mknod(p.n, name, mode, owner(ctx))
+	n, err := p.disk.Mknod(p.inode, name, mode, callerOwner(ctx))
 	if errors.Is(err, syscall.EEXIST) && flags&syscall.O_EXCL == 0 {
-		n, err = p.disk.Lookup(p.n, name)
+		n, err = p.disk.Lookup(p.inode, name)
 	}
 	inode, errno := p.child(ctx, n, err, out)
 	if errno != 0 {
@@ -186,41 +187,41 @@ func (p *node) Create(
 func (p *node) Link(
 	ctx context.Context, target fs.InodeEmbedder, name string, out *fuse.EntryOut,
 ) (*fs.Inode, syscall.Errno) {
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return nil, disk.Errno(err)
 	}
-	n := target.(*node).n
-	err := p.disk.Link(n, p.n, name)
+	n := target.(*node).inode
+	err := p.disk.Link(n, p.inode, name)
 	return p.child(ctx, n, err, out)
 }
 
 func (p *node) Symlink(
 	ctx context.Context, target, name string, out *fuse.EntryOut,
 ) (*fs.Inode, syscall.Errno) {
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return nil, disk.Errno(err)
 	}
-	n, err := p.disk.Symlink(p.n, name, target, owner(ctx))
+	n, err := p.disk.Symlink(p.inode, name, target, callerOwner(ctx))
 	return p.child(ctx, n, err, out)
 }
 
 func (p *node) Readlink(context.Context) ([]byte, syscall.Errno) {
-	target, err := p.disk.Readlink(p.n)
+	target, err := p.disk.Readlink(p.inode)
 	return []byte(target), disk.Errno(err)
 }
 
 func (p *node) Unlink(ctx context.Context, name string) syscall.Errno {
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return disk.Errno(err)
 	}
-	return disk.Errno(p.disk.Unlink(p.n, name))
+	return disk.Errno(p.disk.Unlink(p.inode, name))
 }
 
 func (p *node) Rmdir(ctx context.Context, name string) syscall.Errno {
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return disk.Errno(err)
 	}
-	return disk.Errno(p.disk.Rmdir(p.n, name))
+	return disk.Errno(p.disk.Rmdir(p.inode, name))
 }
 
 func (p *node) Rename(
@@ -229,17 +230,18 @@ func (p *node) Rename(
 	if flags&^unix.RENAME_NOREPLACE != 0 {
 		return syscall.EINVAL
 	}
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return disk.Errno(err)
 	}
-	return disk.Errno(p.disk.Rename(p.n, name, parent.(*node).n, newName, flags&unix.RENAME_NOREPLACE != 0))
+	return disk.Errno(p.disk.Rename(p.inode, name, parent.(*node).inode, newName,
+		flags&unix.RENAME_NOREPLACE != 0))
 }
 
 func (p *node) Open(ctx context.Context, flags uint32) (fs.FileHandle, uint32, syscall.Errno) {
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return nil, 0, disk.Errno(err)
 	}
-	h, err := p.disk.Open(p.n, int(flags))
+	h, err := p.disk.Open(p.inode, int(flags))
 	if err != nil {
 		return nil, 0, disk.Errno(err)
 	}
@@ -250,14 +252,14 @@ func (p *node) Fsync(ctx context.Context, f fs.FileHandle, _ uint32) syscall.Err
 	if h, ok := f.(*disk.Handle); ok {
 		return disk.Errno(h.Sync(ctx.Done()))
 	}
-	return disk.Errno(p.disk.SyncDir(p.n, ctx.Done()))
+	return disk.Errno(p.disk.SyncDir(p.inode, ctx.Done()))
 }
 
 func (p *node) Read(
 	ctx context.Context, f fs.FileHandle, dest []byte, offset int64,
 ) (fuse.ReadResult, syscall.Errno) {
-	got, err := f.(*disk.Handle).ReadAt(dest, offset, ctx.Done())
-	return fuse.ReadResultData(dest[:got]), disk.Errno(err)
+	count, err := f.(*disk.Handle).ReadAt(dest, offset, ctx.Done())
+	return fuse.ReadResultData(dest[:count]), disk.Errno(err)
 }
 
 func (p *node) Write(
@@ -274,7 +276,7 @@ func (p *node) Release(_ context.Context, f fs.FileHandle) syscall.Errno {
 func (p *node) Allocate(
 	ctx context.Context, f fs.FileHandle, offset, size uint64, mode uint32,
 ) syscall.Errno {
-	if err := p.disk.Powered(ctx.Done()); err != nil {
+	if err := p.disk.AwaitPower(ctx.Done()); err != nil {
 		return disk.Errno(err)
 	}
 	return disk.Errno(f.(*disk.Handle).Allocate(mode, int64(offset), int64(size)))

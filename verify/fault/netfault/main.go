@@ -1,12 +1,12 @@
 //go:build linux
 
-// Command netfault delays or damages the packets of a netfilter queue, and lets them go on:
+// Command netfault delays or corrupts the packets in a netfilter queue, and then forwards them:
 //
 //	netfault 42 delay 100ms
 //	netfault 42 corrupt
 //
-// It needs CAP_NET_ADMIN in the network namespace it runs in, where a rule sends packets to the queue
-// (iptables -j NFQUEUE --queue-num 42). images/build puts it into the nettools image.
+// It needs CAP_NET_ADMIN in its network namespace, and a rule that sends packets to the queue (iptables -j
+// NFQUEUE --queue-num 42). images/build adds it to the nettools image.
 package main
 
 import (
@@ -34,32 +34,32 @@ func run(args []string) error {
 	}
 	number, err := strconv.ParseUint(args[0], 10, 16)
 	if err != nil {
-		return fmt.Errorf("queue: %w", err)
+		return fmt.Errorf("parsing the queue number: %w", err)
 	}
 	switch {
 	case args[1] == "corrupt" && len(args) == 2:
 		return corrupt(uint16(number))
 	case args[1] == "delay" && len(args) == 3:
-		by, err := time.ParseDuration(args[2])
+		duration, err := time.ParseDuration(args[2])
 		if err != nil {
-			return fmt.Errorf("delay: %w", err)
+			return fmt.Errorf("parsing the delay: %w", err)
 		}
-		return delay(uint16(number), by)
+		return delay(uint16(number), duration)
 	}
 	return errUsage
 }
 
-// delay lets every packet wait for the same time, so they leave in the order they came in. It needs no
-// contents, and large segments need not be split for it.
-func delay(number uint16, by time.Duration) error {
+// delay holds every packet for the same duration, which preserves their order. It does not need the
+// packets' contents, so the kernel does not have to split large segments.
+func delay(number uint16, duration time.Duration) error {
 	config := nfqueue.Config{NfQueue: number, Copymode: nfqueue.NfQnlCopyMeta, Flags: nfqueue.NfQaCfgFlagGSO}
 	return serve(config, func(queue *nfqueue.Nfqueue, p packet) error {
-		time.Sleep(time.Until(p.arrived.Add(by)))
+		time.Sleep(time.Until(p.arrived.Add(duration)))
 		return queue.SetVerdict(*p.PacketID, nfqueue.NfAccept)
 	})
 }
 
-// corrupt flips the last bit of every packet. The kernel has computed the checksums before.
+// corrupt flips the last bit of every packet, after the kernel has computed the checksums.
 func corrupt(number uint16) error {
 	config := nfqueue.Config{NfQueue: number, Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: 1<<16 - 1}
 	return serve(config, func(queue *nfqueue.Nfqueue, p packet) error {

@@ -12,59 +12,69 @@ import (
 	"github.com/florianl/go-nfqueue/v2"
 )
 
-// maxPackets is how many packets may wait: a tenth of a second of far more than a test sends.
+// maxPackets is the capacity of the queue. It is far more than a test sends in a tenth of a second.
 const maxPackets = 1 << 14
 
-// packet is one that the kernel keeps until it gets a verdict.
+// packet is a packet that the kernel holds until it receives a verdict.
 type packet struct {
 	nfqueue.Attribute
 	arrived time.Time
 }
 
-// serve hands the packets of a queue to release, one after the other, until something fails. Packets for
-// which the queue has no room pass as they are.
+// serve passes the packets in a queue to release, one at a time, until an error occurs. When the queue is
+// full, further packets pass unchanged.
 func serve(config nfqueue.Config, release func(*nfqueue.Nfqueue, packet) error) error {
 	config.MaxQueueLen = maxPackets
 	config.Flags |= nfqueue.NfQaCfgFlagFailOpen
-	waiting, failed := make(chan packet, maxPackets), make(chan error, 1)
-	const goOn, stop = 0, 1
-	take := func(a nfqueue.Attribute) int {
+	waiting := make(chan packet, maxPackets)
+	receiveErrors := make(chan error, 1)
+
+	// These are the return values of nfqueue's callbacks.
+	const (
+		keepReceiving = 0
+		stopReceiving = 1
+	)
+	onPacket := func(a nfqueue.Attribute) int {
 		waiting <- packet{a, time.Now()}
-		return goOn
+		return keepReceiving
 	}
-	queue, err := bind(config, take, func(err error) int {
-		if errors.Is(err, syscall.ENOBUFS) { // more came in than there was room for
-			return goOn
+	onError := func(err error) int {
+		if errors.Is(err, syscall.ENOBUFS) { // The receive buffer overflowed.
+			return keepReceiving
 		}
-		failed <- err
-		return stop
-	})
+		receiveErrors <- err
+		return stopReceiving
+	}
+
+	queue, err := bind(config, onPacket, onError)
 	if err != nil {
-		return fmt.Errorf("open queue %d: %w", config.NfQueue, err)
+		return fmt.Errorf("opening queue %d: %w", config.NfQueue, err)
 	}
 	for {
 		select {
 		case p := <-waiting:
 			if err := release(queue, p); err != nil {
-				return fmt.Errorf("release a packet: %w", err)
+				return fmt.Errorf("releasing a packet: %w", err)
 			}
-		case err := <-failed:
-			return fmt.Errorf("receive packets: %w", err)
+		case err := <-receiveErrors:
+			return fmt.Errorf("receiving packets: %w", err)
 		}
 	}
 }
 
-// bind opens a queue. It tries many times, because the library fails if a packet arrives between two of its
-// settings.
+// bind opens a queue and registers the callbacks. It retries, because the library fails if a packet arrives
+// between two of its configuration steps.
 func bind(
-	config nfqueue.Config, take nfqueue.HookFunc, fail nfqueue.ErrorFunc,
+	config nfqueue.Config, onPacket nfqueue.HookFunc, onError nfqueue.ErrorFunc,
 ) (queue *nfqueue.Nfqueue, err error) {
 	const tries = 100
 	for range tries {
-		if queue, err = nfqueue.Open(&config); err != nil {
+		queue, err = nfqueue.Open(&config)
+		if err != nil {
 			return nil, err
 		}
-		if err = queue.RegisterWithErrorFunc(context.Background(), take, fail); err == nil {
+		err = queue.RegisterWithErrorFunc(context.Background(), onPacket, onError)
+		if err == nil {
 			return queue, nil
 		}
 		err = errors.Join(err, queue.Close())

@@ -21,11 +21,16 @@ import (
 	"warren/verify/fault"
 )
 
-// TestQueuesThatWereJustDeclared kills all nodes at once, moments after a message was confirmed in each of
-// some new queues. RabbitMQ may lose it: docs/storage.md says why. A queue that is older keeps everything.
+// This test kills all nodes at once, moments after a message was confirmed in each of several new queues.
+// RabbitMQ may lose the message in a very new queue (docs/storage.md explains why), but an older queue must
+// keep it.
 func TestQueuesThatWereJustDeclared(t *testing.T) {
-	const rounds, each, settled = 3, 4, 5 * time.Second
-	ages := []time.Duration{settled, 2 * time.Second, time.Second, 500 * time.Millisecond, 0}
+	const (
+		rounds       = 3
+		queuesPerAge = 4
+		safeAge      = 5 * time.Second
+	)
+	ages := []time.Duration{safeAge, 2 * time.Second, time.Second, 500 * time.Millisecond, 0}
 	c := livetest.Open(t)
 	crash, err := fault.Find("all-nodes-killed")
 	require.NoError(t, err)
@@ -33,7 +38,7 @@ func TestQueuesThatWereJustDeclared(t *testing.T) {
 	for round := range rounds {
 		queues := map[string]time.Duration{}
 		for i, age := range ages {
-			for n := range each {
+			for n := range queuesPerAge {
 				name := fmt.Sprintf("just-declared-%d-%s-%d", round, age, n)
 				livetest.Queue(t, c, name, map[string]any{topology.QueueTypeArgument: topology.QuorumQueue})
 				publishOne(t, c, name)
@@ -58,9 +63,9 @@ func TestQueuesThatWereJustDeclared(t *testing.T) {
 	}
 	for _, age := range ages {
 		t.Logf("declared at least %v before the crash: %d of %d queues lost their message", age, lost[age],
-			rounds*each)
+			rounds*queuesPerAge)
 	}
-	assert.Zero(t, lost[settled])
+	assert.Zero(t, lost[safeAge])
 }
 
 func publishOne(t *testing.T, c *cluster.Cluster, queue string) {
@@ -71,7 +76,8 @@ func publishOne(t *testing.T, c *cluster.Cluster, queue string) {
 	require.NoError(t, producer.Close(t.Context()))
 }
 
-// hasMessage consumes a message. What the management API counts may be older than the crash.
+// hasMessage reports whether a message can be consumed from a queue. It does not use the management API,
+// whose message count may date from before the crash.
 func hasMessage(t *testing.T, c *cluster.Cluster, queue string) bool {
 	t.Helper()
 	const timeout = 20 * time.Second
@@ -85,6 +91,6 @@ func hasMessage(t *testing.T, c *cluster.Cluster, queue string) bool {
 			return nil
 		}, clients.WithTLSConfig(c.TLS()))
 	require.NoError(t, err)
-	_ = consumer.Run(ctx) // it ends with ctx
+	_ = consumer.Run(ctx) // Run returns when ctx is done.
 	return found
 }

@@ -10,7 +10,7 @@ import (
 	"syscall"
 )
 
-// Owner is who a new file belongs to.
+// Owner is the user and group that own a new file.
 type Owner struct{ UID, GID uint32 }
 
 // Lookup returns the inode of a directory's entry.
@@ -27,13 +27,13 @@ func (d *Disk) lookup(dir *Inode, entry string) (*Inode, error) {
 	return nil, syscall.ENOENT
 }
 
-// Entry is what List says of an entry of a directory.
+// Entry is a directory entry, as returned by List.
 type Entry struct {
 	Name  string
 	Inode *Inode
 }
 
-// List returns the entries of a directory by name.
+// List returns the entries of a directory, sorted by name.
 func (d *Disk) List(dir *Inode) []Entry {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -44,7 +44,8 @@ func (d *Disk) List(dir *Inode) []Entry {
 	return list
 }
 
-// Stat returns what the backing directory says of an inode, with the inode's own number and links.
+// Stat returns the status of an inode in the backing directory, with the disk's own inode number and link
+// count.
 func (d *Disk) Stat(n *Inode) (syscall.Stat_t, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -60,7 +61,7 @@ func (d *Disk) stat(n *Inode) (stat syscall.Stat_t, err error) {
 	return stat, err
 }
 
-// setInt sets a field whose size depends on the processor.
+// setInt sets a field whose integer type depends on the CPU architecture.
 func setInt[T uint16 | uint32 | uint64](field *T, value int) { *field = T(value) }
 
 // Mkdir creates a directory.
@@ -94,13 +95,13 @@ func (d *Disk) create(
 ) (*Inode, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if dir.gone || (dir != d.root && len(dir.names) == 0) {
+	if dir.deleted || (dir != d.root && len(dir.names) == 0) {
 		return nil, syscall.ENOENT
 	}
 	if dir.dir.entries[entry] != nil || (dir == d.root && entry == Graveyard) {
 		return nil, syscall.EEXIST
 	}
-	if err := d.spend(blockSize); err != nil {
+	if err := d.useSpace(blockSize); err != nil {
 		return nil, err
 	}
 	path := filepath.Join(d.path(dir), entry)
@@ -112,12 +113,12 @@ func (d *Disk) create(
 			return nil, err
 		}
 	}
-	n := d.inode(kind)
-	d.enter(dir, entry, n)
+	n := d.newInode(kind)
+	d.addEntry(dir, entry, n)
 	return n, nil
 }
 
-// Link gives a file another name.
+// Link creates a hard link to a file.
 func (d *Disk) Link(n, dir *Inode, entry string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -130,7 +131,7 @@ func (d *Disk) Link(n, dir *Inode, entry string) error {
 	if err := os.Link(d.path(n), filepath.Join(d.path(dir), entry)); err != nil {
 		return err
 	}
-	d.enter(dir, entry, n)
+	d.addEntry(dir, entry, n)
 	return nil
 }
 
@@ -153,13 +154,13 @@ func (d *Disk) Unlink(dir *Inode, entry string) error {
 		return syscall.EISDIR
 	}
 	size := int64(0)
-	if n.file != nil && len(n.names) == 1 {
+	if n.undo != nil && len(n.names) == 1 {
 		size = d.length(n)
 	}
 	if err := d.remove(dir, entry); err != nil {
 		return err
 	}
-	d.gain(size + blockSize)
+	d.releaseSpace(size + blockSize)
 	return nil
 }
 
@@ -180,8 +181,9 @@ func (d *Disk) Rmdir(dir *Inode, entry string) error {
 	return d.remove(dir, entry)
 }
 
-// Rename moves an entry and replaces what has the new name. Keep refuses to replace.
-func (d *Disk) Rename(dir *Inode, entry string, newDir *Inode, newEntry string, keep bool) error {
+// Rename moves a directory entry. It replaces an existing entry with the new name, unless noReplace is
+// true.
+func (d *Disk) Rename(dir *Inode, entry string, newDir *Inode, newEntry string, noReplace bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n, err := d.lookup(dir, entry)
@@ -194,9 +196,9 @@ func (d *Disk) Rename(dir *Inode, entry string, newDir *Inode, newEntry string, 
 	target := newDir.dir.entries[newEntry]
 	switch {
 	case target == n:
-		return nil // POSIX: two names of the same file stay
+		return nil // POSIX keeps both names if they refer to the same file.
 	case target == nil:
-	case keep:
+	case noReplace:
 		return syscall.EEXIST
 	case target.dir == nil && n.dir != nil:
 		return syscall.ENOTDIR
@@ -214,8 +216,8 @@ func (d *Disk) Rename(dir *Inode, entry string, newDir *Inode, newEntry string, 
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	d.leave(dir, entry)
-	d.enter(newDir, newEntry, n)
+	d.dropEntry(dir, entry)
+	d.addEntry(newDir, newEntry, n)
 	if dir != newDir {
 		dir.dir.tied[newDir], newDir.dir.tied[dir] = true, true
 	}
@@ -230,5 +232,5 @@ func (d *Disk) SyncDir(dir *Inode, cancel <-chan struct{}) error {
 	if err := d.impede(opSync, dir, cancel); err != nil {
 		return err
 	}
-	return d.settleNames(dir)
+	return d.commitEntries(dir)
 }

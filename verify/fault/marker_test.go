@@ -14,7 +14,8 @@ import (
 	"warren/topology"
 )
 
-// A command that nobody waits for goes on in its container, and could take effect after the healing.
+// An abandoned command would keep running in its container, and could take effect after the fault was
+// healed.
 func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
 	var engine enginetest.Fake
 	engine.Start(t)
@@ -24,26 +25,28 @@ func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
 		interrupt()
 		return ctx.Err()
 	}
-	_, err := nodeChange{mark: "test", what: "broke %s", do: do}.inject(ctx, c, nodeVictims("", c.Nodes()[0]))
+	_, err := nodeChange{marker: "test", description: "broke %s", do: do}.inject(ctx, c,
+		nodeVictims("", c.Nodes()[0]))
 	require.NoError(t, err)
 }
 
-// A run that was killed while it changed a cookie leaves the new one beside the mark.
-func TestFilesThatBelongToAMarkAreNone(t *testing.T) {
+// A run that is killed while it changes a cookie leaves the new cookie in a file next to the marker.
+func TestAuxiliaryFilesAreNotMarkers(t *testing.T) {
 	engine := enginetest.Fake{Run: func([]string) (string, int) { return "cookie\ncookie.new\n", 0 }}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
-	found, err := marks(t.Context(), c, c.Nodes()[0])
+	markers, err := listMarkers(t.Context(), c, c.Nodes()[0])
 	require.NoError(t, err)
-	assert.Equal(t, []string{markCookie}, found)
+	assert.Equal(t, []string{cookieMarker}, markers)
 }
 
-// A node may run with a cookie that is in no file any more, so that rabbitmqctl does not reach it.
-func TestANodeThatNoCookieFitsIsRestarted(t *testing.T) {
-	ctx, end := context.WithCancel(t.Context())
+// A node may be running with a cookie that is no longer in any file, so that rabbitmqctl cannot connect to
+// it.
+func TestNodeWithUnknownCookieIsRestarted(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
 	engine := enginetest.Fake{
 		Answers: map[string]http.HandlerFunc{
-			"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { end() },
+			"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { cancel() },
 		},
 		Run: func(command []string) (string, int) {
 			if command[0] == "rabbitmqctl" {
@@ -55,7 +58,7 @@ func TestANodeThatNoCookieFitsIsRestarted(t *testing.T) {
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
 	node := c.Nodes()[0]
-	require.Error(t, restoreCookie(ctx, c, node), "the test does not wait for it to serve")
+	require.Error(t, restoreCookie(ctx, c, node), "the test cancels the wait for the node to serve clients")
 	requests := strings.Join(engine.Requests(), "\n")
 	_, after, killed := strings.Cut(requests, "POST /containers/"+node.Container+"/kill")
 	assert.True(t, killed, requests)

@@ -14,8 +14,9 @@ import (
 	"warren/topology"
 )
 
-// An engine that is too busy to run a command in a node says nothing about the node.
-func TestABusyEngineMakesNoNodeLookBroken(t *testing.T) {
+// If the Docker engine is too busy to run a command in a node's container, that is not a problem of the
+// node.
+func TestBusyEngineDoesNotMakeNodeLookBroken(t *testing.T) {
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer listener.Close()
@@ -35,7 +36,7 @@ func TestABusyEngineMakesNoNodeLookBroken(t *testing.T) {
 
 	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)
-	assert.True(t, status.Nodes[0].AMQP, "it greets clients")
+	assert.True(t, status.Nodes[0].AMQP, "the node completes the AMQP greeting")
 	for _, p := range status.Problems() {
 		assert.NotEqual(t, "cookie-unreadable", p.Kind)
 	}

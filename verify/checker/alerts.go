@@ -11,135 +11,153 @@ import (
 	"warren/verify/history"
 )
 
-// RequiredAlert is an alert that must fire under a fault.
+// RequiredAlert is an alert that must fire during a fault.
 type RequiredAlert struct {
 	Alert string
-	// Or are alerts of which one will do as well.
+	// Or lists alternative alerts, any of which satisfies the requirement.
 	Or []string
-	// Within is how long after the fault took effect.
+	// Within is the deadline for the alert, measured from when the fault took effect.
 	Within time.Duration
 }
 
-// names are the alerts of which one must fire.
-func (m RequiredAlert) names() []string { return append([]string{m.Alert}, m.Or...) }
-
-// first is the alert that fired first, of those of which one must, and false if none did.
-func (m RequiredAlert) first(fired map[string]time.Duration) (alert string, there bool) {
-	alert = m.Alert
-	for _, name := range m.names() {
-		if at, found := fired[name]; found && (!there || at < fired[alert]) {
-			alert, there = name, true
-		}
-	}
-	return alert, there
+// names returns the alert and its alternatives.
+func (required RequiredAlert) names() []string {
+	return append([]string{required.Alert}, required.Or...)
 }
 
-// AlertExpectation is what a fault owes those who watch. What it does not name must not fire.
+// earliest returns whichever of the alert and its alternatives fired first, and whether any of them fired.
+// firstFired maps each alert to the time at which it first fired.
+func (required RequiredAlert) earliest(firstFired map[string]time.Duration) (alert string, fired bool) {
+	alert = required.Alert
+	for _, name := range required.names() {
+		firedAt, ok := firstFired[name]
+		if ok && (!fired || firedAt < firstFired[alert]) {
+			alert = name
+			fired = true
+		}
+	}
+	return alert, fired
+}
+
+// AlertExpectation lists the alerts that are expected during a fault. Any other alert is a false alarm.
 type AlertExpectation struct {
-	// Must are the alerts that must fire.
+	// Must lists the alerts that must fire.
 	Must []RequiredAlert
-	// May are the alerts that may fire as well: consequences that depend on where clients and leaders are.
+	// May lists additional alerts that are allowed to fire, depending on where the clients and leaders are.
 	May []string
 }
 
-// How soon alerts must fire: what a rule waits, and a multiple of what was measured beyond that, on two cores
-// with ten times as much to do as they can. docs/monitoring.md has the figures.
+// These are the deadlines for alerts. Each is the rule's waiting period, plus a multiple of the additional
+// delay that was measured on two cores under a tenfold overload. docs/monitoring.md lists the measurements.
 const (
-	// AtOnce is for rules that do not wait: 4 to 7 s were measured.
+	// AtOnce is for rules without a waiting period. These were measured to fire after 4 to 7 s.
 	AtOnce = 25 * time.Second
-	// Soon is for rules that wait for 15 s: 13 to 27 s were measured, of which the cluster takes some to notice
-	// the failure by itself.
+	// Soon is for rules that wait for 15 s. These were measured to fire after 13 to 27 s, which includes the
+	// time that the cluster takes to detect the failure.
 	Soon = 60 * time.Second
-	// AfterTwoPolls is for the rule that waits for two polls of the queues: 48 s were measured.
+	// AfterTwoPolls is for the rule that waits for two polls of the queues. It was measured to fire after 48
+	// s.
 	AfterTwoPolls = 90 * time.Second
-	// AfterRestart is for rules that let a node restart, for two minutes: 125 to 133 s were measured.
+	// AfterRestart is for rules that allow two minutes for a node to restart. These were measured to fire
+	// after 125 to 133 s.
 	AfterRestart = 170 * time.Second
-	// AfterRestartPolled is for the same rules if an agent must first see it at its next poll of the queues.
+	// AfterRestartPolled is for the same rules, when an agent first has to see the problem in its next poll of
+	// the queues.
 	AfterRestartPolled = 200 * time.Second
 )
 
-// AlertsLate is how long after a fault alerts may still begin to fire, except those whose rule waits longer
-// to ignore peaks.
+// LateAlertWindow is how long after a fault an alert can still start to fire. It does not cover rules that
+// wait even longer in order to ignore short peaks.
 const AlertsLate = AfterRestart
 
-// MustFire expects an alert within some time, and allows others.
+// MustFire returns an expectation that requires one alert within a deadline, and allows the alerts in may.
 func MustFire(alert string, within time.Duration, may ...string) AlertExpectation {
 	return AlertExpectation{Must: []RequiredAlert{{Alert: alert, Within: within}}, May: may}
 }
 
-// And is the expectation with another alert that must fire.
+// And returns a copy of the expectation that also requires the given alert.
 func (e AlertExpectation) And(alert string, within time.Duration) AlertExpectation {
 	e.Must = append(slices.Clip(e.Must), RequiredAlert{Alert: alert, Within: within})
 	return e
 }
 
-// MayFire allows alerts, and expects none.
+// MayFire returns an expectation that allows the given alerts and requires none.
 func MayFire(alerts ...string) AlertExpectation { return AlertExpectation{May: alerts} }
 
-// Allowing is the expectation with more alerts that may fire.
+// Allowing returns a copy of the expectation that also allows the given alerts.
 func (e AlertExpectation) Allowing(alerts ...string) AlertExpectation {
 	e.May = slices.Concat(e.May, alerts)
 	return e
 }
 
-// Hold is how long a fault must stay at most for its alerts to fire.
+// LongestDeadline returns the latest deadline of any required alert. A fault never has to stay in effect
+// for longer than this for its alerts to fire.
 func (e AlertExpectation) Hold() time.Duration {
 	var longest time.Duration
-	for _, m := range e.Must {
-		longest = max(longest, m.Within)
+	for _, required := range e.Must {
+		longest = max(longest, required.Within)
 	}
 	return longest
 }
 
-// On is what is expected on a machine of some speed. Some alerts may fire if its nodes need longer to restart
-// than these wait.
+// ScaledTo returns the expectation with its deadlines extended for a machine of the given speed. If a node
+// takes longer to restart than the restart alerts wait, those alerts are allowed too.
 func (e AlertExpectation) On(speed history.Speed) AlertExpectation {
 	e.Must = slices.Clone(e.Must)
-	for i, m := range e.Must {
-		e.Must[i].Within = Limit(m.Within, speed)
+	for i, required := range e.Must {
+		e.Must[i].Within = Limit(required.Within, speed)
 	}
-	if speed.Restart > usualRestart {
-		e.May = slices.Concat(e.May, ofSlowRestarts)
+	if speed.Restart > restartAlertDelay {
+		e.May = slices.Concat(e.May, restartAlerts)
 	}
 	return e
 }
 
-// Met reports whether all alerts that must fire have fired.
+// SatisfiedBy reports whether every required alert, or one of its alternatives, has fired.
 func (e AlertExpectation) Met(fired []FiredAlert) bool {
-	return !slices.ContainsFunc(e.Must, func(m RequiredAlert) bool {
-		return !slices.ContainsFunc(fired, func(f FiredAlert) bool { return slices.Contains(m.names(), f.Alert) })
-	})
+	for _, required := range e.Must {
+		matches := func(f FiredAlert) bool { return slices.Contains(required.names(), f.Alert) }
+		if !slices.ContainsFunc(fired, matches) {
+			return false
+		}
+	}
+	return true
 }
 
-// Lenient is an expectation in which what must fire may fire.
+// Lenient returns an expectation that allows the same alerts, but requires none of them.
 func (e AlertExpectation) Lenient() AlertExpectation {
 	may := slices.Clone(e.May)
-	for _, m := range e.Must {
-		may = append(may, m.names()...)
+	for _, required := range e.Must {
+		may = append(may, required.names()...)
 	}
 	return AlertExpectation{May: may}
 }
 
-// FiredAlert is an alert that fired in a run, from its first evaluation to its last.
+// FiredAlert is an alert that fired during a run. Span runs from the first to the last evaluation at which
+// it was firing.
 type FiredAlert struct {
 	Alert string       `json:"alert"`
 	Span  history.Span `json:"span"`
 }
 
-// AlertOutcome is how long after a fault an alert fired.
+// AlertOutcome records whether an alert fired for a fault, and how soon.
 type AlertOutcome struct {
 	Fault string `json:"fault"`
 	Alert string `json:"alert"`
-	// After is the time from when the fault took effect; Fired is false if the alert did not fire.
+	// After is the time from when the fault took effect until the alert fired. Fired is false if it never
+	// fired.
 	After time.Duration `json:"after"`
 	Fired bool          `json:"fired"`
-	// Within is what is promised; 0 if the alert need not fire.
+	// Within is the deadline for the alert, or 0 if the alert was not required.
 	Within time.Duration `json:"within,omitempty"`
 }
 
-// CheckAlerts compares what fired during the faults of a history with what is expected of them, by the
-// fault's name. An alert that fired before a fault began is not the fault's, and a false one if the fault is
-// that nothing is done. What comes after a fault is its doing, until the next one begins.
+// CheckAlerts compares the alerts that fired during a history with the expectations, which are keyed by
+// fault name.
+//
+// An alert is attributed to a fault if it started firing between the start of that fault and the start of
+// the next. An alert that started before the first fault is ignored, unless that fault does nothing to the
+// cluster, in which case it is checked like any other.
 func CheckAlerts(
 	h history.History, fired []FiredAlert, expected map[string]AlertExpectation,
 ) ([]AlertOutcome, []Violation) {
@@ -148,11 +166,12 @@ func CheckAlerts(
 	report := func(kind Kind, format string, args ...any) {
 		violations = append(violations, Violation{Kind: kind, Text: fmt.Sprintf(format, args...)})
 	}
-	workload, _ := GuaranteeOf(h.Workload) // Check says if it is not known
+	workload, _ := GuaranteeOf(h.Workload) // Check reports an unknown workload.
 	for i, f := range h.Faults {
 		if f.Injected == 0 {
-			continue // it never took effect, for which the run fails anyway
+			continue // The fault never took effect, which already fails the run.
 		}
+
 		until := h.End()
 		if i+1 < len(h.Faults) {
 			until = h.Faults[i+1].Begun
@@ -161,60 +180,63 @@ func CheckAlerts(
 		if i == 0 && f.Harmless() {
 			since = 0
 		}
-		first := firstIn(fired, history.Span{From: since, To: until})
+		firstFired := firstFiringTimes(fired, history.Span{From: since, To: until})
 		expectation := expected[f.Fault].On(h.Speed)
-		may := slices.Concat(expectation.May, workload.ExplainedAlerts, ofTheMachine)
+		allowed := slices.Concat(expectation.May, workload.ExplainedAlerts, environmentAlerts)
 		counted := map[string]bool{}
+
 		for _, must := range expectation.Must {
-			may = append(may, must.names()...)
+			allowed = append(allowed, must.names()...)
 			if slices.Contains(workload.ImpossibleAlerts, must.Alert) {
 				continue
 			}
-			alert, there := must.first(first)
+			alert, didFire := must.earliest(firstFired)
 			if counted[alert] {
-				continue // it does for several
+				continue // One alert can satisfy several requirements.
 			}
-			counted[alert] = there
-			after := max(0, first[alert]-f.Injected)
-			outcomes = append(outcomes, AlertOutcome{f.Fault, alert, after, there, must.Within})
+			counted[alert] = didFire
+			after := max(0, firstFired[alert]-f.Injected)
+			outcomes = append(outcomes, AlertOutcome{f.Fault, alert, after, didFire, must.Within})
 			switch {
-			case !there:
-				report(AlertMissing, "Under %q the alert %s did not fire. It must fire within %s.",
+			case !didFire:
+				report(AlertMissing, "During %q, the alert %s did not fire. It must fire within %s.",
 					f.Fault, strings.Join(must.names(), " or "), must.Within)
 			case after > must.Within:
-				report(AlertMissing, "Under %q the alert %s fired after %s. It must fire within %s.",
+				report(AlertMissing, "During %q, the alert %s fired after %s. It must fire within %s.",
 					f.Fault, alert, after.Round(time.Second), must.Within)
 			}
 		}
-		maps.DeleteFunc(first, func(alert string, _ time.Duration) bool { return counted[alert] })
-		for _, alert := range sortedByTime(first) {
-			outcomes = append(outcomes, AlertOutcome{f.Fault, alert, max(0, first[alert]-f.Injected), true, 0})
-			if !slices.Contains(may, alert) {
-				report(FalseAlarm, "During %q, the alert %s fired without a reason.", f.Fault, alert)
+
+		maps.DeleteFunc(firstFired, func(alert string, _ time.Duration) bool { return counted[alert] })
+		for _, alert := range sortedByTime(firstFired) {
+			outcomes = append(outcomes, AlertOutcome{f.Fault, alert, max(0, firstFired[alert]-f.Injected), true, 0})
+			if !slices.Contains(allowed, alert) {
+				report(FalseAlarm, "During %q, the alert %s fired unexpectedly.", f.Fault, alert)
 			}
 		}
 	}
 	return outcomes, violations
 }
 
-// ofTheMachine are alerts that no fault fires, and that may be true of the machine or of what is around it at
-// any time: somebody else fills the disk, or a receiver of alerts does not answer, for example. That they do
-// not fire for nothing, the rules' own tests show.
-var ofTheMachine = []string{
+// environmentAlerts are never caused by a fault, but can legitimately fire at any time because of the
+// machine or its surroundings. For example, another process may fill the disk, or an alert receiver may not
+// respond. The unit tests of the rules check that these alerts do not fire without cause.
+var environmentAlerts = []string{
 	"DiskFillsUp", "ClockSkew", "CertificateEnds", "CertificateEnded", "NotificationsFail",
 }
 
-// usualRestart is how long alerts wait for a node that restarts, and ofSlowRestarts are those that do.
-const usualRestart = 2 * time.Minute
+// restartAlertDelay is how long the restartAlerts wait for a node to restart before they fire.
+const restartAlertDelay = 2 * time.Minute
 
-var ofSlowRestarts = []string{"NodeDown", "ServerDown", "TooFewReplicas", "ReplicasOffline"}
+// restartAlerts fire if a node takes longer than restartAlertDelay to restart.
+var restartAlerts = []string{"NodeDown", "ServerDown", "TooFewReplicas", "ReplicasOffline"}
 
-// firstIn are the alerts that begin to fire within a span, with when they do.
-func firstIn(fired []FiredAlert, span history.Span) map[string]time.Duration {
+// firstFiringTimes returns the time at which each alert first started firing within a span.
+func firstFiringTimes(fired []FiredAlert, span history.Span) map[string]time.Duration {
 	first := map[string]time.Duration{}
 	for _, f := range fired {
-		at, seen := first[f.Alert]
-		if f.Span.From >= span.From && f.Span.From < span.To && (!seen || f.Span.From < at) {
+		earliest, seen := first[f.Alert]
+		if f.Span.From >= span.From && f.Span.From < span.To && (!seen || f.Span.From < earliest) {
 			first[f.Alert] = f.Span.From
 		}
 	}

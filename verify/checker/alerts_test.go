@@ -15,8 +15,8 @@ import (
 
 const sec = time.Second
 
-// alertRun is a history in which a fault takes effect after 10 s and is healed after 100 s.
-func alertRun(name string) history.History {
+// historyWithAlertFault returns a history in which a fault takes effect at 10 s and is healed at 100 s.
+func historyWithAlertFault(name string) history.History {
 	return history.History{
 		Traffic: history.Span{To: 120 * sec},
 		Faults: []history.FaultWindow{{Fault: name, Begun: 9 * sec, Injected: 10 * sec, Healing: 100 * sec,
@@ -29,14 +29,14 @@ func fires(alert string, from, to time.Duration) FiredAlert {
 }
 
 func violationKinds(violations []Violation) []Kind {
-	var found []Kind
+	var result []Kind
 	for _, v := range violations {
-		found = append(found, v.Kind)
+		result = append(result, v.Kind)
 	}
-	return found
+	return result
 }
 
-func TestJudge(t *testing.T) {
+func TestCheckAlerts(t *testing.T) {
 	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec, "NodeDown")}
 	for name, tc := range map[string]struct {
 		fault string
@@ -44,76 +44,82 @@ func TestJudge(t *testing.T) {
 		want  []Kind
 	}{
 		"in time": {"broken", []FiredAlert{fires("NoMajority", 35*sec, 100*sec)}, nil},
-		"in time, with a consequence": {"broken",
+		"in time, with an allowed alert": {"broken",
 			[]FiredAlert{fires("NoMajority", 35*sec, 100*sec), fires("NodeDown", 90*sec, 99*sec)}, nil},
-		"never": {"broken", nil, []Kind{AlertMissing}},
+		"never fired": {"broken", nil, []Kind{AlertMissing}},
 		"too late": {"broken", []FiredAlert{fires("NoMajority", 41*sec, 100*sec)},
 			[]Kind{AlertMissing}},
 		"before the fault": {"broken", []FiredAlert{fires("NoMajority", 2*sec, 100*sec)},
 			[]Kind{AlertMissing}},
-		"another one": {"broken", []FiredAlert{fires("NoMajority", 35*sec, 99*sec),
+		"an unexpected alert": {"broken", []FiredAlert{fires("NoMajority", 35*sec, 99*sec),
 			fires("DiskAlarm", 50*sec, 60*sec)}, []Kind{FalseAlarm}},
-		"a quiet fault": {"harmless", nil, nil},
-		"a quiet fault with an alert": {"harmless", []FiredAlert{fires("NodeDown", 50*sec, 60*sec)},
+		"no alert expected or fired": {"harmless", nil, nil},
+		"an alert during a fault that expects none": {"harmless", []FiredAlert{fires("NodeDown", 50*sec, 60*sec)},
 			[]Kind{FalseAlarm}},
-		"an alert after a quiet fault": {"harmless", []FiredAlert{fires("NodeDown", 110*sec, 115*sec)},
+		"an alert after a fault that expects none": {"harmless", []FiredAlert{fires("NodeDown", 110*sec, 115*sec)},
 			[]Kind{FalseAlarm}},
-		"somebody fills the disk":     {"harmless", []FiredAlert{fires("DiskFillsUp", 50*sec, 60*sec)}, nil},
-		"a receiver does not answer":  {"harmless", []FiredAlert{fires("NotificationsFail", 50*sec, 60*sec)}, nil},
-		"an alert before a quiet one": {"harmless", []FiredAlert{fires("NodeDown", 1*sec, 60*sec)}, nil},
+		"another process fills the disk": {"harmless",
+			[]FiredAlert{fires("DiskFillsUp", 50*sec, 60*sec)}, nil},
+		"a receiver does not respond": {"harmless",
+			[]FiredAlert{fires("NotificationsFail", 50*sec, 60*sec)}, nil},
+		"an alert before a fault that expects none": {"harmless", []FiredAlert{fires("NodeDown", 1*sec, 60*sec)},
+			nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, violations := CheckAlerts(alertRun(tc.fault), tc.fired, expected)
+			_, violations := CheckAlerts(historyWithAlertFault(tc.fault), tc.fired, expected)
 			assert.Equal(t, tc.want, violationKinds(violations))
 		})
 	}
 }
 
-// TestNothingExcusesAnAlertOfAQuietRun because a rule that is always true fires before anything is done.
-func TestNothingExcusesAnAlertOfAQuietRun(t *testing.T) {
-	h := alertRun(history.Nothing)
-	always := []FiredAlert{fires("NodeDown", 0, 120*sec)}
-	outcomes, violations := CheckAlerts(h, always, nil)
+// A broken rule that is always true fires before any fault starts. A run without faults must catch that.
+func TestAnyAlertFailsARunWithoutFaults(t *testing.T) {
+	h := historyWithAlertFault(history.Nothing)
+	alwaysFiring := []FiredAlert{fires("NodeDown", 0, 120*sec)}
+	outcomes, violations := CheckAlerts(h, alwaysFiring, nil)
 	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
 	assert.Equal(t, []AlertOutcome{{history.Nothing, "NodeDown", 0, true, 0}}, outcomes)
-	h.Faults = append(alertRun("broken").Faults, h.Faults...)
-	_, violations = CheckAlerts(h, always, map[string]AlertExpectation{"broken": {May: []string{"NodeDown"}}})
-	assert.Empty(t, violations, "it is of the fault before")
+	h.Faults = append(historyWithAlertFault("broken").Faults, h.Faults...)
+	_, violations = CheckAlerts(h, alwaysFiring,
+		map[string]AlertExpectation{"broken": {May: []string{"NodeDown"}}})
+	assert.Empty(t, violations, "the alert is not attributed to a harmless fault that follows a real one")
 }
 
-func TestOneOfSeveralAlertsWillDo(t *testing.T) {
+func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 	expected := map[string]AlertExpectation{
 		"broken": {Must: []RequiredAlert{{Alert: "NodeDown", Or: []string{"ServerDown"}, Within: 60 * sec}}},
 	}
-	either := []FiredAlert{fires("ServerDown", 40*sec, 99*sec), fires("NodeDown", 90*sec, 99*sec)}
-	assert.True(t, expected["broken"].Met(either[:1]))
-	outcomes, violations := CheckAlerts(alertRun("broken"), either, expected)
+	fired := []FiredAlert{fires("ServerDown", 40*sec, 99*sec), fires("NodeDown", 90*sec, 99*sec)}
+	assert.True(t, expected["broken"].Met(fired[:1]))
+	outcomes, violations := CheckAlerts(historyWithAlertFault("broken"), fired, expected)
 	assert.Empty(t, violations)
 	assert.Equal(t, []AlertOutcome{
 		{"broken", "ServerDown", 30 * sec, true, 60 * sec}, {"broken", "NodeDown", 80 * sec, true, 0},
 	}, outcomes)
-	_, violations = CheckAlerts(alertRun("broken"), nil, expected)
+	_, violations = CheckAlerts(historyWithAlertFault("broken"), nil, expected)
 	assert.Contains(t, violations[0].Text, "NodeDown or ServerDown did not fire")
 }
 
-// On a slow machine alerts may take longer, and some fire because a node needs so long to restart.
+// On a slow machine, alerts may take longer to fire, and some are allowed because a node is slow to
+// restart.
 func TestSlowMachinesGetMoreTime(t *testing.T) {
 	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)}
-	h := alertRun("broken")
-	judge := func(restart time.Duration, fired ...FiredAlert) []Kind {
+	h := historyWithAlertFault("broken")
+	check := func(restart time.Duration, fired ...FiredAlert) []Kind {
 		h.Speed.Restart = restart
 		_, violations := CheckAlerts(h, fired, expected)
 		return violationKinds(violations)
 	}
-	late, down := fires("NoMajority", 60*sec, 100*sec), fires("NodeDown", 90*sec, 99*sec)
-	assert.Equal(t, []Kind{AlertMissing}, judge(15*sec, late))
-	assert.Empty(t, judge(30*sec, late))
-	assert.Equal(t, []Kind{FalseAlarm}, judge(30*sec, late, down))
-	assert.Empty(t, judge(130*sec, late, down))
+	late := fires("NoMajority", 60*sec, 100*sec)
+	down := fires("NodeDown", 90*sec, 99*sec)
+	assert.Equal(t, []Kind{AlertMissing}, check(15*sec, late))
+	assert.Empty(t, check(30*sec, late))
+	assert.Equal(t, []Kind{FalseAlarm}, check(30*sec, late, down))
+	assert.Empty(t, check(130*sec, late, down))
 }
 
 func TestAWorkloadExplainsItsOwnAlerts(t *testing.T) {
-	h := alertRun("harmless")
+	h := historyWithAlertFault("harmless")
 	fired := []FiredAlert{fires("DeadLetters", 50*sec, 60*sec)}
 	_, violations := CheckAlerts(h, fired, nil)
 	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
@@ -122,8 +128,8 @@ func TestAWorkloadExplainsItsOwnAlerts(t *testing.T) {
 	assert.Empty(t, violations)
 }
 
-func TestAFaultThatNeverTookEffectOwesNothing(t *testing.T) {
-	h := alertRun("broken")
+func TestAFaultThatNeverTookEffectRequiresNoAlerts(t *testing.T) {
+	h := historyWithAlertFault("broken")
 	h.Faults[0].Injected = 0
 	outcomes, violations := CheckAlerts(h, nil,
 		map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)})
@@ -131,8 +137,8 @@ func TestAFaultThatNeverTookEffectOwesNothing(t *testing.T) {
 	assert.Empty(t, violations)
 }
 
-func TestOutcomesTellTheTimeFromTheFault(t *testing.T) {
-	outcomes, _ := CheckAlerts(alertRun("broken"),
+func TestAlertOutcomesAreTimedFromTheInjection(t *testing.T) {
+	outcomes, _ := CheckAlerts(historyWithAlertFault("broken"),
 		[]FiredAlert{fires("NodeDown", 90*sec, 95*sec), fires("NoMajority", 35*sec, 100*sec)},
 		map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec, "NodeDown")})
 	assert.Equal(t, []AlertOutcome{
@@ -151,17 +157,17 @@ func TestAFaultStaysUntilAllItsAlertsFire(t *testing.T) {
 	assert.True(t, AlertExpectation{}.Met(nil))
 }
 
-// A typing mistake must not make an exception that holds for nothing.
-func TestExceptionsNameAlertsThatThereAre(t *testing.T) {
+// A typo in an alert name would create an exception that never applies.
+func TestExceptionsNameExistingAlerts(t *testing.T) {
 	alerts := map[string]monitoring.Rule{}
 	for _, r := range monitoring.Rules(monitoring.Of(topology.Outputs{Stack: "test"})) {
 		alerts[r.Name] = r
 	}
-	for _, alert := range ofTheMachine {
+	for _, alert := range environmentAlerts {
 		assert.Contains(t, alerts, alert)
 	}
-	for _, alert := range ofSlowRestarts {
-		assert.Equal(t, usualRestart, alerts[alert].For, alert)
+	for _, alert := range restartAlerts {
+		assert.Equal(t, restartAlertDelay, alerts[alert].For, alert)
 	}
 	for _, g := range guarantees {
 		assert.Subset(t, slices.Collect(maps.Keys(alerts)), slices.Concat(g.ExplainedAlerts, g.ImpossibleAlerts))

@@ -9,29 +9,29 @@ import (
 )
 
 const (
-	// MinOutage is the shortest pause that is listed as an outage. Steady traffic has pauses of its own, as
-	// long as the interval between messages and a garbage collection.
+	// MinOutage is the shortest pause that counts as an outage. Even steady traffic has short pauses, caused
+	// by the interval between messages and by garbage collection.
 	MinOutage = 250 * time.Millisecond
-	// maxOutages is how many outages a result lists; it measures all of them.
+	// maxOutages is the maximum number of outages that a result lists. The totals include all outages.
 	maxOutages = 500
 )
 
-// Availability tells when something happened steadily and when it paused. Pauses at the start and the end of
-// traffic count: from the moment traffic began to the first confirm, from the last confirm to the moment
-// traffic stopped.
+// Availability summarizes the pauses in a series of events, such as confirms or deliveries. The time from
+// the start of traffic to the first event counts as a pause, as does the time from the last event to the
+// end of traffic.
 type Availability struct {
-	// Count is how often it happened while traffic ran.
+	// Count is the number of events while traffic was running.
 	Count int `json:"count"`
-	// Longest is the longest pause, however short.
+	// Longest is the longest pause, even if it is shorter than MinOutage.
 	Longest history.Span `json:"longest"`
-	// Outages are the pauses of MinOutage and longer, in order; the first maxOutages of them.
+	// Outages lists the first maxOutages pauses that lasted at least MinOutage, in order.
 	Outages []history.Span `json:"outages,omitempty"`
-	// Down is the length of all outages together.
+	// Down is the total length of all outages.
 	Down time.Duration `json:"down"`
 }
 
-// measure sums up the pauses that gaps tells.
-func measure(gaps []history.Span) Availability {
+// measureAvailability summarizes the result of gaps.
+func measureAvailability(gaps []history.Span) Availability {
 	a := Availability{Count: len(gaps) - 1}
 	for _, gap := range gaps {
 		if gap.Length() > a.Longest.Length() {
@@ -47,8 +47,8 @@ func measure(gaps []history.Span) Availability {
 	return a
 }
 
-// gaps are the spans between neighbouring moments within the traffic, in order, from its start to its end.
-// The moments need not be sorted; those outside the traffic do not count.
+// gaps returns the spans between consecutive moments, in order, covering the whole traffic period. The
+// moments do not have to be sorted, and moments outside the traffic period are ignored.
 func gaps(moments []time.Duration, traffic history.Span) []history.Span {
 	var spans []history.Span
 	last := traffic.From
@@ -62,14 +62,14 @@ func gaps(moments []time.Duration, traffic history.Span) []history.Span {
 	return append(spans, history.Span{From: last, To: traffic.To})
 }
 
-// service is when each path served, as the gaps between confirms and between deliveries; "" is all paths
-// together. Stored is none of them: no client waits for its queue, which may have its leader on another node
-// and go on.
-type service struct {
+// serviceGaps contains the gaps between confirms and between deliveries, by path. The key "" stands for all
+// paths together. Confirms on the history.Stored path are excluded, because no client waits for that queue,
+// and its leader may be on a node that the fault does not affect.
+type serviceGaps struct {
 	confirms, deliveries map[string][]history.Span
 }
 
-func newService(h history.History) service {
+func findServiceGaps(h history.History) serviceGaps {
 	confirms, deliveries := map[string][]time.Duration{}, map[string][]time.Duration{}
 	for _, p := range h.Publishes {
 		if p.Outcome == history.Confirmed && p.Path != history.Stored {
@@ -78,13 +78,13 @@ func newService(h history.History) service {
 		}
 	}
 	for _, d := range h.Deliveries {
-		if d.Unfinished { // whoever refuses a message is not served
+		if d.Unfinished { // A message that the consumer did not finish is not a successful delivery.
 			continue
 		}
 		deliveries[d.Path] = append(deliveries[d.Path], d.At)
 		deliveries[""] = append(deliveries[""], d.At)
 	}
-	s := service{map[string][]history.Span{}, map[string][]history.Span{}}
+	s := serviceGaps{map[string][]history.Span{}, map[string][]history.Span{}}
 	for _, path := range append([]string{""}, h.Paths...) {
 		s.confirms[path] = gaps(confirms[path], h.Traffic)
 		s.deliveries[path] = gaps(deliveries[path], h.Traffic)
@@ -92,40 +92,41 @@ func newService(h history.History) service {
 	return s
 }
 
-// since is the service as if traffic had begun at a moment.
-func (s service) since(moment time.Duration) service {
-	cut := func(byPath map[string][]history.Span) map[string][]history.Span {
-		left := map[string][]history.Span{}
+// since returns the gaps as if traffic had started at the given moment.
+func (s serviceGaps) since(moment time.Duration) serviceGaps {
+	clip := func(byPath map[string][]history.Span) map[string][]history.Span {
+		clipped := map[string][]history.Span{}
 		for path, gaps := range byPath {
 			for _, gap := range gaps {
-				left[path] = append(left[path], history.Span{From: max(gap.From, moment), To: max(gap.To, moment)})
+				clipped[path] = append(clipped[path], history.Span{From: max(gap.From, moment), To: max(gap.To, moment)})
 			}
 		}
-		return left
+		return clipped
 	}
-	return service{cut(s.confirms), cut(s.deliveries)}
+	return serviceGaps{clip(s.confirms), clip(s.deliveries)}
 }
 
-// judgePath measures the service of one path; "" is all paths together.
-func judgePath(h history.History, s service, path string) PathResult {
-	v := PathResult{Path: path, Confirms: measure(s.confirms[path]), Deliveries: measure(s.deliveries[path])}
+// measurePath measures the availability and latency of one path, or of all paths together if path is "".
+func measurePath(h history.History, s serviceGaps, path string) PathResult {
+	result := PathResult{Path: path, Confirms: measureAvailability(s.confirms[path]),
+		Deliveries: measureAvailability(s.deliveries[path])}
 	var latencies []time.Duration
 	for _, p := range h.Publishes {
 		if p.Path == history.Stored || path != "" && p.Path != path {
 			continue
 		}
-		v.Attempted++
+		result.Attempted++
 		if p.Outcome == history.Confirmed {
-			v.Acknowledged++
+			result.Acknowledged++
 			latencies = append(latencies, p.Done-p.At)
 		}
 	}
-	v.ConfirmLatency = Percentiles(latencies)
-	return v
+	result.ConfirmLatency = Percentiles(latencies)
+	return result
 }
 
-// Latency describes a distribution of durations by its percentiles. All are zero when there was nothing to
-// measure.
+// Latency describes a distribution of durations by its percentiles. All fields are zero if there were no
+// samples.
 type Latency struct {
 	Median time.Duration `json:"median"`
 	P95    time.Duration `json:"p95"`
@@ -133,7 +134,8 @@ type Latency struct {
 	Max    time.Duration `json:"max"`
 }
 
-// Percentiles measures durations, by the nearest-rank method: every figure is a duration that occurred.
+// Percentiles computes percentiles using the nearest-rank method, so every result is one of the given
+// durations.
 func Percentiles(durations []time.Duration) Latency {
 	if len(durations) == 0 {
 		return Latency{}

@@ -7,73 +7,74 @@ import (
 	"warren/verify/history"
 )
 
-// Check judges a history. Promises are the expectations of the faults in it, by the fault's name; a fault
-// without one is held to what is promised always: the Guarantee of the history's workload. So are faults that
-// overlap, since each promise is for a fault by itself. Limits of outages follow from the machine's speed.
-func Check(h history.History, promises map[string]Expectation) Result {
-	v := Result{Scenario: h.Scenario, Workload: h.Workload}
+// Check evaluates a history against the Guarantee of its workload, and against the expectations of its
+// faults, which are keyed by fault name. A fault without an expectation is checked only against the
+// Guarantee. The same applies to overlapping faults, because each expectation assumes that its fault is the
+// only one. Outage limits are scaled to the machine speed recorded in the history.
+func Check(h history.History, expectations map[string]Expectation) Result {
+	result := Result{Scenario: h.Scenario, Workload: h.Workload}
 	if h.Overlapping {
-		promises = nil
+		expectations = nil
 	}
 	guarantee, known := GuaranteeOf(h.Workload)
-	countPublishes(&v, h)
-	countDeliveries(&v, h, guarantee)
+	countPublishes(&result, h)
+	countDeliveries(&result, h, guarantee)
 
-	served := newService(h)
-	v.Overall = judgePath(h, served, "")
+	gapsByPath := findServiceGaps(h)
+	result.Overall = measurePath(h, gapsByPath, "")
 	for _, path := range h.Paths {
-		v.Paths = append(v.Paths, judgePath(h, served, path))
+		result.Paths = append(result.Paths, measurePath(h, gapsByPath, path))
 	}
 	for i := range h.Faults {
-		v.Faults = append(v.Faults, judgeFault(h, served, i))
+		result.Faults = append(result.Faults, measureFault(h, gapsByPath, i))
 	}
 
 	if h.Error != "" {
-		v.Violations = append(v.Violations, Violation{Kind: RunFailed, Text: h.Error})
+		result.Violations = append(result.Violations, Violation{Kind: RunFailed, Text: h.Error})
 	}
-	v.Violations = append(v.Violations, checkEvidence(h, v)...)
+	result.Violations = append(result.Violations, checkEvidence(h, result)...)
 	if !known {
-		v.Violations = append(v.Violations, Violation{Kind: Inconclusive, Text: fmt.Sprintf(
-			"Nothing is known of what the workload %q is promised. Judge it with the version that recorded it.",
+		result.Violations = append(result.Violations, Violation{Kind: Inconclusive, Text: fmt.Sprintf(
+			"The workload %q is unknown. Check this history with the version of Warren that recorded it.",
 			h.Workload)})
 	}
-	v.Violations = append(v.Violations, checkGuarantee(h, v, guarantee, promises)...)
-	for i, f := range v.Faults {
-		promise := promises[f.Fault].On(h.Speed)
-		if guarantee.Unreplicated { // limits are for queues with replicas
-			promise = Expectation{}
+	result.Violations = append(result.Violations, checkGuarantee(h, result, guarantee, expectations)...)
+	for i, f := range result.Faults {
+		expectation := expectations[f.Fault].On(h.Speed)
+		if guarantee.Unreplicated { // Outage limits apply only to replicated queues.
+			expectation = Expectation{}
 		}
-		if promise.SlowOnset {
-			f = judgeFault(h, served.since(f.Injected), i)
+		if expectation.SlowOnset {
+			f = measureFault(h, gapsByPath.since(f.Injected), i)
 		}
-		v.Violations = append(v.Violations, checkFault(h, f, promise, guarantee)...)
+		result.Violations = append(result.Violations, checkFault(h, f, expectation, guarantee)...)
 	}
-	return v
+	return result
 }
 
-// checkEvidence refuses a history in which nothing could have gone wrong.
-func checkEvidence(h history.History, v Result) []Violation {
+// checkEvidence reports a history as inconclusive if it could not have revealed a lost message.
+func checkEvidence(h history.History, result Result) []Violation {
 	switch {
-	case v.Attempted == 0:
+	case result.Attempted == 0:
 		return []Violation{{Kind: Inconclusive, Text: "No message was published at all."}}
-	case v.Acknowledged == 0:
+	case result.Acknowledged == 0:
 		return []Violation{{Kind: Inconclusive, Text: fmt.Sprintf(
-			"Of %d messages published, none was confirmed.", v.Attempted)}}
+			"None of the %d published messages was confirmed.", result.Attempted)}}
 	case !h.Drained:
-		return []Violation{{Kind: Inconclusive, Text: "The run ended before everything could be delivered, " +
-			"so that messages which were lost cannot be told from those which were still on their way."}}
+		return []Violation{{Kind: Inconclusive, Text: "The run ended before all messages could be delivered, so " +
+			"lost messages cannot be distinguished from messages that were still in transit."}}
 	}
 	var violations []Violation
-	for _, path := range silentPaths(h) {
+	for _, path := range pathsWithoutConfirms(h) {
 		violations = append(violations, Violation{Kind: Inconclusive, Text: fmt.Sprintf(
-			"Nothing that was published over %q was confirmed, so that nothing could be lost there.", path)})
+			"No message published through %q was confirmed, so that path could not have revealed a loss.", path)})
 	}
 	return violations
 }
 
-// silentPaths are the paths over which no message was confirmed, in the order of the history. The queue that
-// is filled until the drain is one of them, if anything was published to it.
-func silentPaths(h history.History) []string {
+// pathsWithoutConfirms returns the paths on which no message was confirmed, in the order in which the
+// history lists them. The history.Stored path is included if any message was published on it.
+func pathsWithoutConfirms(h history.History) []string {
 	confirmed := map[string]bool{}
 	paths := slices.Clone(h.Paths)
 	for _, p := range h.Publishes {

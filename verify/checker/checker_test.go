@@ -13,9 +13,10 @@ import (
 
 const ms = time.Millisecond
 
-// run is a hand-made history: one producer and one consumer on each of two paths, a message every 100 ms on
-// each for ten seconds, confirmed after 5 ms and delivered after 8 ms. Tests break it in one way each.
-func run() history.History {
+// healthyHistory returns a history without any violations. It has two paths, each with one producer and one
+// consumer. Each producer publishes a message every 100 ms for ten seconds, which is confirmed after 5 ms
+// and delivered after 8 ms. Each test breaks this history in one way.
+func healthyHistory() history.History {
 	h := history.History{
 		Scenario: "test",
 		Paths:    []string{history.LoadBalancer, history.AnyNode},
@@ -23,13 +24,13 @@ func run() history.History {
 		Drained:  true,
 	}
 	for i := range 100 {
-		at := time.Second + time.Duration(i)*100*ms
+		sentAt := time.Second + time.Duration(i)*100*ms
 		for _, path := range h.Paths {
 			id := fmt.Sprintf("%s-%d", path, i)
 			h.Publishes = append(h.Publishes, history.Publish{
-				ID: id, Producer: "to " + path, Path: path, At: at, Done: at + 5*ms, Outcome: history.Confirmed})
+				ID: id, Producer: "to " + path, Path: path, At: sentAt, Done: sentAt + 5*ms, Outcome: history.Confirmed})
 			h.Deliveries = append(h.Deliveries, history.Delivery{
-				ID: id, Consumer: "from " + path, Path: path, At: at + 8*ms})
+				ID: id, Consumer: "from " + path, Path: path, At: sentAt + 8*ms})
 		}
 	}
 	return h
@@ -42,19 +43,19 @@ func withFault(h history.History, name string) history.History {
 	return h
 }
 
-// silence makes what would have been confirmed on a path within the span unknown, and takes away its
-// deliveries.
-func silence(h history.History, path string, span history.Span) history.History {
-	gone := map[string]bool{}
+// withOutage adds an outage on a path, or on all paths if path is "". The messages that would have been
+// confirmed within the span get an unknown outcome, and are not delivered.
+func withOutage(h history.History, path string, span history.Span) history.History {
+	unconfirmedIDs := map[string]bool{}
 	for i, p := range h.Publishes {
 		if (path == "" || p.Path == path) && p.Done >= span.From && p.Done < span.To {
 			h.Publishes[i].Outcome, h.Publishes[i].Done = history.Unknown, 0
-			gone[p.ID] = true
+			unconfirmedIDs[p.ID] = true
 		}
 	}
 	var kept []history.Delivery
 	for _, d := range h.Deliveries {
-		if !gone[d.ID] {
+		if !unconfirmedIDs[d.ID] {
 			kept = append(kept, d)
 		}
 	}
@@ -62,215 +63,219 @@ func silence(h history.History, path string, span history.Span) history.History 
 	return h
 }
 
-func kinds(v Result) []Kind {
+func kinds(result Result) []Kind {
 	var kinds []Kind
-	for _, violation := range v.Violations {
+	for _, violation := range result.Violations {
 		kinds = append(kinds, violation.Kind)
 	}
 	return kinds
 }
 
 func TestFaultlessRunPasses(t *testing.T) {
-	v := Check(run(), nil)
-	assert.True(t, v.Passed(), "%v", v.Violations)
-	assert.Equal(t, 200, v.Attempted)
-	assert.Equal(t, 200, v.Acknowledged)
-	assert.Equal(t, 200, v.Delivered)
-	assert.Equal(t, 200, v.Deliveries)
-	for name, m := range map[string]Messages{"lost": v.Lost, "unexpected": v.Unexpected,
-		"duplicated": v.Duplicated,
-		"recovered":  v.Recovered, "reordered": v.Reordered} {
+	result := Check(healthyHistory(), nil)
+	assert.True(t, result.Passed(), "%v", result.Violations)
+	assert.Equal(t, 200, result.Attempted)
+	assert.Equal(t, 200, result.Acknowledged)
+	assert.Equal(t, 200, result.Delivered)
+	assert.Equal(t, 200, result.Deliveries)
+	for name, m := range map[string]Messages{"lost": result.Lost, "unexpected": result.Unexpected,
+		"duplicated": result.Duplicated,
+		"recovered":  result.Recovered, "reordered": result.Reordered} {
 		assert.Zero(t, m.Count, name)
 	}
-	assert.Zero(t, v.Overall.Confirms.Down)
-	assert.Equal(t, Latency{Median: 5 * ms, P95: 5 * ms, P99: 5 * ms, Max: 5 * ms}, v.Overall.ConfirmLatency)
+	assert.Zero(t, result.Overall.Confirms.Down)
+	assert.Equal(t, Latency{Median: 5 * ms, P95: 5 * ms, P99: 5 * ms, Max: 5 * ms},
+		result.Overall.ConfirmLatency)
 }
 
 func TestConfirmedButNeverDeliveredIsLost(t *testing.T) {
-	h := run()
-	gone := h.Deliveries[42]
+	h := healthyHistory()
+	lost := h.Deliveries[42]
 	h.Deliveries = append(h.Deliveries[:42:42], h.Deliveries[43:]...)
-	v := Check(h, nil)
-	require.Equal(t, []Kind{Lost}, kinds(v))
-	assert.Equal(t, Messages{Count: 1, IDs: []string{gone.ID}}, v.Lost)
-	assert.Equal(t, v.Lost, v.Violations[0].Messages, "the violation names the message")
+	result := Check(h, nil)
+	require.Equal(t, []Kind{Lost}, kinds(result))
+	assert.Equal(t, Messages{Count: 1, IDs: []string{lost.ID}}, result.Lost)
+	assert.Equal(t, result.Lost, result.Violations[0].Messages, "the violation names the message")
 }
 
 func TestUnconfirmedAndUndeliveredIsNotLost(t *testing.T) {
 	for _, outcome := range []history.Outcome{history.Unknown, history.Nacked, history.Returned,
 		history.Unsent} {
-		h := run()
+		h := healthyHistory()
 		h.Publishes[42].Outcome = outcome
 		h.Deliveries = append(h.Deliveries[:42:42], h.Deliveries[43:]...)
-		v := Check(h, nil)
-		assert.True(t, v.Passed(), "%s: %v", outcome, v.Violations)
-		assert.Equal(t, 199, v.Acknowledged)
-		assert.Equal(t, 1, v.Unknown+v.Nacked+v.Returned+v.Unsent)
-		assert.Zero(t, v.Recovered.Count)
+		result := Check(h, nil)
+		assert.True(t, result.Passed(), "%s: %v", outcome, result.Violations)
+		assert.Equal(t, 199, result.Acknowledged)
+		assert.Equal(t, 1, result.Unknown+result.Nacked+result.Returned+result.Unsent)
+		assert.Zero(t, result.Recovered.Count)
 	}
 }
 
-func TestOutcomesAreCountedApart(t *testing.T) {
-	h := run()
+func TestOutcomesAreCountedSeparately(t *testing.T) {
+	h := healthyHistory()
 	h.Publishes[0].Outcome = history.Nacked
 	h.Publishes[1].Outcome = history.Returned
 	h.Publishes[2].Outcome = history.Unknown
 	h.Publishes[3].Outcome = history.Unsent
 	h.Deliveries = h.Deliveries[4:]
-	v := Check(h, nil)
-	assert.Equal(t, []int{196, 1, 1, 1, 1}, []int{v.Acknowledged, v.Nacked, v.Returned, v.Unknown, v.Unsent})
-	assert.True(t, v.Passed())
+	result := Check(h, nil)
+	assert.Equal(t, []int{196, 1, 1, 1, 1},
+		[]int{result.Acknowledged, result.Nacked, result.Returned, result.Unknown, result.Unsent})
+	assert.True(t, result.Passed())
 }
 
 func TestDeliveredButNeverPublishedIsUnexpected(t *testing.T) {
-	h := run()
+	h := healthyHistory()
 	h.Deliveries = append(h.Deliveries,
-		history.Delivery{ID: "stranger", Consumer: "c", Path: history.AnyNode, At: 5 * time.Second})
-	v := Check(h, nil)
-	require.Equal(t, []Kind{Unexpected}, kinds(v))
-	assert.Equal(t, []string{"stranger"}, v.Violations[0].Messages.IDs)
+		history.Delivery{ID: "never-published", Consumer: "c", Path: history.AnyNode, At: 5 * time.Second})
+	result := Check(h, nil)
+	require.Equal(t, []Kind{Unexpected}, kinds(result))
+	assert.Equal(t, []string{"never-published"}, result.Violations[0].Messages.IDs)
 }
 
 func TestDeliveredButNeverSentIsUnexpected(t *testing.T) {
-	h := run()
+	h := healthyHistory()
 	h.Publishes[9].Outcome = history.Unsent
-	v := Check(h, nil)
-	require.Equal(t, []Kind{Unexpected}, kinds(v))
-	assert.Equal(t, []string{h.Publishes[9].ID}, v.Violations[0].Messages.IDs)
+	result := Check(h, nil)
+	require.Equal(t, []Kind{Unexpected}, kinds(result))
+	assert.Equal(t, []string{h.Publishes[9].ID}, result.Violations[0].Messages.IDs)
 }
 
 func TestDeliveredTwiceIsDuplicatedAndAllowed(t *testing.T) {
-	h := run()
-	again := h.Deliveries[7]
-	again.Redelivered = true
-	h.Deliveries = append(h.Deliveries, again, again)
-	v := Check(h, nil)
-	assert.True(t, v.Passed())
-	assert.Equal(t, Messages{Count: 1, IDs: []string{again.ID}}, v.Duplicated,
-		"a message counts once, however often it came")
-	assert.Equal(t, 200, v.Delivered)
-	assert.Equal(t, 202, v.Deliveries)
+	h := healthyHistory()
+	duplicate := h.Deliveries[7]
+	duplicate.Redelivered = true
+	h.Deliveries = append(h.Deliveries, duplicate, duplicate)
+	result := Check(h, nil)
+	assert.True(t, result.Passed())
+	assert.Equal(t, Messages{Count: 1, IDs: []string{duplicate.ID}}, result.Duplicated,
+		"a message counts once, however often it was delivered")
+	assert.Equal(t, 200, result.Delivered)
+	assert.Equal(t, 202, result.Deliveries)
 }
 
 func TestUnknownOutcomeButDeliveredIsRecovered(t *testing.T) {
-	h := run()
+	h := healthyHistory()
 	h.Publishes[9].Outcome, h.Publishes[9].Done = history.Unknown, 0
-	v := Check(h, nil)
-	assert.True(t, v.Passed())
-	assert.Equal(t, Messages{Count: 1, IDs: []string{h.Publishes[9].ID}}, v.Recovered)
+	result := Check(h, nil)
+	assert.True(t, result.Passed())
+	assert.Equal(t, Messages{Count: 1, IDs: []string{h.Publishes[9].ID}}, result.Recovered)
 }
 
 func TestOvertakenMessageIsReordered(t *testing.T) {
-	h := run()
+	h := healthyHistory()
 	h.Deliveries[20], h.Deliveries[22] = h.Deliveries[22], h.Deliveries[20] // both from the same producer
-	v := Check(h, nil)
-	assert.True(t, v.Passed())
-	assert.Equal(t, 1, v.Reordered.Count)
+	result := Check(h, nil)
+	assert.True(t, result.Passed())
+	assert.Equal(t, 1, result.Reordered.Count)
 
 	h.Deliveries[22].Redelivered = true
-	assert.Zero(t, Check(h, nil).Reordered.Count, "a redelivered message has an excuse")
+	assert.Zero(t, Check(h, nil).Reordered.Count, "a redelivered message may arrive out of order")
 
 	h.Deliveries[20].Redelivered, h.Deliveries[22].Redelivered = true, false
-	assert.Equal(t, 1, Check(h, nil).Reordered.Count, "that it was overtaken by one is none")
+	assert.Equal(t, 1, Check(h, nil).Reordered.Count,
+		"a message that a redelivered message overtakes still counts")
 }
 
 func TestDifferentConsumersDoNotReorder(t *testing.T) {
-	h := run()
+	h := healthyHistory()
 	h.Deliveries[20], h.Deliveries[22] = h.Deliveries[22], h.Deliveries[20]
 	h.Deliveries[22].Consumer = "another"
 	assert.Zero(t, Check(h, nil).Reordered.Count)
 }
 
-func TestOnlyTheFirstMessagesAreNamed(t *testing.T) {
-	h := run()
+func TestOnlyTheFirstMessagesAreListed(t *testing.T) {
+	h := healthyHistory()
 	h.Deliveries = nil
-	v := Check(h, nil)
-	assert.Equal(t, 200, v.Lost.Count)
-	assert.Len(t, v.Lost.IDs, maxNamed)
-	assert.Equal(t, h.Publishes[0].ID, v.Lost.IDs[0])
+	result := Check(h, nil)
+	assert.Equal(t, 200, result.Lost.Count)
+	assert.Len(t, result.Lost.IDs, maxListedIDs)
+	assert.Equal(t, h.Publishes[0].ID, result.Lost.IDs[0])
 }
 
-func TestSilentRunProvesNothing(t *testing.T) {
-	nothing := history.History{Traffic: history.Span{To: time.Second}}
-	assert.Equal(t, []Kind{Inconclusive}, kinds(Check(nothing, nil)))
+func TestRunWithoutConfirmsIsInconclusive(t *testing.T) {
+	empty := history.History{Traffic: history.Span{To: time.Second}}
+	assert.Equal(t, []Kind{Inconclusive}, kinds(Check(empty, nil)))
 
-	unconfirmed := silence(run(), "", history.Span{To: time.Hour})
+	unconfirmed := withOutage(healthyHistory(), "", history.Span{To: time.Hour})
 	assert.Equal(t, []Kind{Inconclusive}, kinds(Check(unconfirmed, nil)))
 }
 
-// TestPathWithoutAConfirmProvesNothing: also that of the queue that is filled until the drain.
-func TestPathWithoutAConfirmProvesNothing(t *testing.T) {
-	silent := silence(run(), history.LoadBalancer, history.Span{To: time.Hour})
-	require.NotEmpty(t, silentPaths(silent))
+// This also applies to the path of the stored messages, which are not consumed until the final drain.
+func TestPathWithoutConfirmsIsInconclusive(t *testing.T) {
+	silent := withOutage(healthyHistory(), history.LoadBalancer, history.Span{To: time.Hour})
+	require.NotEmpty(t, pathsWithoutConfirms(silent))
 	assert.Contains(t, kinds(Check(silent, nil)), Inconclusive)
 
-	stored := run()
+	stored := healthyHistory()
 	stored.Publishes = append(stored.Publishes,
 		history.Publish{ID: "s/1", Path: history.Stored, Outcome: history.Unknown})
-	v := Check(stored, nil)
-	require.Equal(t, []Kind{Inconclusive}, kinds(v))
-	assert.Contains(t, v.Violations[0].Text, history.Stored)
+	result := Check(stored, nil)
+	require.Equal(t, []Kind{Inconclusive}, kinds(result))
+	assert.Contains(t, result.Violations[0].Text, history.Stored)
 
 	stored.Publishes[len(stored.Publishes)-1].Outcome = history.Confirmed
 	stored.Deliveries = append(stored.Deliveries, history.Delivery{ID: "s/1"})
 	assert.Empty(t, kinds(Check(stored, nil)))
 }
 
-func TestUndrainedRunCannotTellWhatIsLost(t *testing.T) {
-	h := run()
+func TestUndrainedRunIsInconclusive(t *testing.T) {
+	h := healthyHistory()
 	h.Drained = false
 	h.Deliveries = h.Deliveries[:100]
-	v := Check(h, nil)
-	assert.Equal(t, []Kind{Inconclusive}, kinds(v))
-	assert.Zero(t, v.Lost.Count)
+	result := Check(h, nil)
+	assert.Equal(t, []Kind{Inconclusive}, kinds(result))
+	assert.Zero(t, result.Lost.Count)
 }
 
 func TestOutageIsMeasuredPerPathAndOverall(t *testing.T) {
-	out := history.Span{From: 4 * time.Second, To: 6 * time.Second}
-	v := Check(silence(run(), history.LoadBalancer, out), nil)
-	assert.Zero(t, v.Overall.Confirms.Outages, "the other path went on")
-	require.Len(t, v.Paths[0].Confirms.Outages, 1)
-	// From the last confirm before to the first after: 3.905 s to 6.005 s.
-	assert.Equal(t, history.Span{From: 3905 * ms, To: 6005 * ms}, v.Paths[0].Confirms.Longest)
-	assert.Equal(t, 2100*ms, v.Paths[0].Confirms.Down)
-	assert.Equal(t, history.Span{From: 3908 * ms, To: 6008 * ms}, v.Paths[0].Deliveries.Longest)
-	assert.Empty(t, v.Paths[1].Confirms.Outages)
+	outage := history.Span{From: 4 * time.Second, To: 6 * time.Second}
+	result := Check(withOutage(healthyHistory(), history.LoadBalancer, outage), nil)
+	assert.Zero(t, result.Overall.Confirms.Outages, "the other path kept working")
+	require.Len(t, result.Paths[0].Confirms.Outages, 1)
+	// The outage runs from the last confirm before it (3.905 s) to the first confirm after it (6.005 s).
+	assert.Equal(t, history.Span{From: 3905 * ms, To: 6005 * ms}, result.Paths[0].Confirms.Longest)
+	assert.Equal(t, 2100*ms, result.Paths[0].Confirms.Down)
+	assert.Equal(t, history.Span{From: 3908 * ms, To: 6008 * ms}, result.Paths[0].Deliveries.Longest)
+	assert.Empty(t, result.Paths[1].Confirms.Outages)
 
-	v = Check(silence(run(), "", out), nil)
-	assert.Equal(t, 2100*ms, v.Overall.Confirms.Longest.Length())
+	result = Check(withOutage(healthyHistory(), "", outage), nil)
+	assert.Equal(t, 2100*ms, result.Overall.Confirms.Longest.Length())
 }
 
-// The queue of the stored messages goes on without the leader of the other one, and serves no client.
-func TestStoredMessagesHideNoOutage(t *testing.T) {
-	h := silence(run(), "", history.Span{From: 4 * time.Second, To: 6 * time.Second})
+// The queue of stored messages can keep confirming while the main queue has no leader, but it serves no
+// client.
+func TestStoredMessagesDoNotHideAnOutage(t *testing.T) {
+	h := withOutage(healthyHistory(), "", history.Span{From: 4 * time.Second, To: 6 * time.Second})
 	for at := h.Traffic.From; at < h.Traffic.To; at += 100 * ms {
 		id := "stored at " + at.String()
 		h.Publishes = append(h.Publishes, history.Publish{
 			ID: id, Path: history.Stored, At: at, Done: at + 50*ms, Outcome: history.Confirmed})
 		h.Deliveries = append(h.Deliveries, history.Delivery{ID: id, Path: history.Stored, At: 12 * time.Second})
 	}
-	v := Check(h, nil)
-	assert.True(t, v.Passed(), "%v", v.Violations)
-	assert.Equal(t, 2100*ms, v.Overall.Confirms.Longest.Length())
-	assert.Equal(t, 200, v.Overall.Attempted, "those of the two paths")
+	result := Check(h, nil)
+	assert.True(t, result.Passed(), "%v", result.Violations)
+	assert.Equal(t, 2100*ms, result.Overall.Confirms.Longest.Length())
+	assert.Equal(t, 200, result.Overall.Attempted, "stored messages are not counted")
 }
 
 func TestOutageAtStartAndEndCounts(t *testing.T) {
-	v := Check(silence(run(), "", history.Span{To: 3 * time.Second}), nil)
-	assert.Equal(t, history.Span{From: time.Second, To: 3005 * ms}, v.Overall.Confirms.Longest)
+	result := Check(withOutage(healthyHistory(), "", history.Span{To: 3 * time.Second}), nil)
+	assert.Equal(t, history.Span{From: time.Second, To: 3005 * ms}, result.Overall.Confirms.Longest)
 
-	v = Check(silence(run(), "", history.Span{From: 8 * time.Second, To: time.Hour}), nil)
-	assert.Equal(t, history.Span{From: 7905 * ms, To: 11 * time.Second}, v.Overall.Confirms.Longest)
+	result = Check(withOutage(healthyHistory(), "", history.Span{From: 8 * time.Second, To: time.Hour}), nil)
+	assert.Equal(t, history.Span{From: 7905 * ms, To: 11 * time.Second}, result.Overall.Confirms.Longest)
 }
 
 func TestPathWithoutAnyConfirmIsDownAllTheTime(t *testing.T) {
-	v := Check(silence(run(), history.LoadBalancer, history.Span{To: time.Hour}), nil)
-	assert.Equal(t, 10*time.Second, v.Paths[0].Confirms.Down)
-	assert.Zero(t, v.Paths[0].Confirms.Count)
+	result := Check(withOutage(healthyHistory(), history.LoadBalancer, history.Span{To: time.Hour}), nil)
+	assert.Equal(t, 10*time.Second, result.Paths[0].Confirms.Down)
+	assert.Zero(t, result.Paths[0].Confirms.Count)
 }
 
-func TestWhatHappensOutsideTrafficDoesNotCount(t *testing.T) {
-	a := measure(gaps([]time.Duration{0, 2 * time.Second, 20 * time.Second},
+func TestEventsOutsideTrafficAreIgnored(t *testing.T) {
+	a := measureAvailability(gaps([]time.Duration{0, 2 * time.Second, 20 * time.Second},
 		history.Span{From: time.Second, To: 3 * time.Second}))
 	assert.Equal(t, 1, a.Count)
 	assert.Equal(t, 2*time.Second, a.Down)
@@ -287,91 +292,93 @@ func TestPercentilesAreDurationsThatOccurred(t *testing.T) {
 }
 
 func TestConfirmWithoutQuorumIsAViolation(t *testing.T) {
-	promises := map[string]Expectation{"quorum lost": {NoConfirms: true}}
+	expectations := map[string]Expectation{"quorum lost": {NoConfirms: true}}
 
-	kept := silence(withFault(run(), "quorum lost"), "",
+	withoutConfirms := withOutage(withFault(healthyHistory(), "quorum lost"), "",
 		history.Span{From: 4 * time.Second, To: 7 * time.Second})
-	assert.Empty(t, Check(kept, promises).Violations)
+	assert.Empty(t, Check(withoutConfirms, expectations).Violations)
 
-	broken := withFault(run(), "quorum lost")
-	v := Check(broken, promises)
-	require.Equal(t, []Kind{ConfirmedWithoutQuorum}, kinds(v))
-	assert.Equal(t, 40, v.Violations[0].Messages.Count, "two paths, from 5 s (after the grace) to 7 s")
-	assert.Equal(t, "load balancer-40", v.Violations[0].Messages.IDs[0])
+	withConfirms := withFault(healthyHistory(), "quorum lost")
+	result := Check(withConfirms, expectations)
+	require.Equal(t, []Kind{ConfirmedWithoutQuorum}, kinds(result))
+	assert.Equal(t, 40, result.Violations[0].Messages.Count,
+		"two paths, from 5 s (after the grace period) to 7 s")
+	assert.Equal(t, "load balancer-40", result.Violations[0].Messages.IDs[0])
 }
 
 func TestConfirmWithinGraceIsAllowed(t *testing.T) {
-	h := silence(withFault(run(), "quorum lost"), "", history.Span{From: 4900 * ms, To: 7 * time.Second})
+	h := withOutage(withFault(healthyHistory(), "quorum lost"), "",
+		history.Span{From: 4900 * ms, To: 7 * time.Second})
 	assert.Empty(t, Check(h, map[string]Expectation{"quorum lost": {NoConfirms: true}}).Violations)
-	v := Check(h, map[string]Expectation{"quorum lost": {NoConfirms: true, Grace: 500 * ms}})
-	assert.Equal(t, []Kind{ConfirmedWithoutQuorum}, kinds(v))
+	result := Check(h, map[string]Expectation{"quorum lost": {NoConfirms: true, Grace: 500 * ms}})
+	assert.Equal(t, []Kind{ConfirmedWithoutQuorum}, kinds(result))
 }
 
-func TestFaultShorterThanTheGraceProvesNothing(t *testing.T) {
-	h := withFault(run(), "quorum lost")
-	v := Check(h, map[string]Expectation{"quorum lost": {NoConfirms: true, Grace: 3 * time.Second}})
-	assert.Equal(t, []Kind{Inconclusive}, kinds(v))
+func TestFaultShorterThanTheGracePeriodIsInconclusive(t *testing.T) {
+	h := withFault(healthyHistory(), "quorum lost")
+	result := Check(h, map[string]Expectation{"quorum lost": {NoConfirms: true, Grace: 3 * time.Second}})
+	assert.Equal(t, []Kind{Inconclusive}, kinds(result))
 }
 
 func TestOutageBeyondTheBoundIsAViolation(t *testing.T) {
-	h := silence(withFault(run(), "leader killed"), history.LoadBalancer,
+	h := withOutage(withFault(healthyHistory(), "leader killed"), history.LoadBalancer,
 		history.Span{From: 4 * time.Second, To: 5 * time.Second})
 	bound := func(d time.Duration) map[string]Expectation {
 		return map[string]Expectation{"leader killed": {MaxOutage: map[string]time.Duration{history.LoadBalancer: d,
 			"": 200 * ms}}}
 	}
 	assert.Empty(t, Check(h, bound(1200*ms)).Violations)
-	v := Check(h, bound(time.Second))
-	require.Equal(t, []Kind{OutageTooLong}, kinds(v))
-	assert.Contains(t, v.Violations[0].Text, "load balancer for 1.1s; the limit is 1s")
+	result := Check(h, bound(time.Second))
+	require.Equal(t, []Kind{OutageTooLong}, kinds(result))
+	assert.Contains(t, result.Violations[0].Text, "load balancer for 1.1s; the limit is 1s")
 }
 
-func TestASlowOnsetIsReportedAndNotJudged(t *testing.T) {
-	judge := func(until time.Duration, e Expectation) Result {
-		h := withFault(run(), "out of memory")
+func TestSlowOnsetIsReportedButNotLimited(t *testing.T) {
+	check := func(until time.Duration, e Expectation) Result {
+		h := withFault(healthyHistory(), "out of memory")
 		h.Faults[0].Begun = 1500 * ms
-		h = silence(h, "", history.Span{From: 2 * time.Second, To: until})
+		h = withOutage(h, "", history.Span{From: 2 * time.Second, To: until})
 		return Check(h, map[string]Expectation{"out of memory": e})
 	}
 	e := Expectation{MaxOutage: map[string]time.Duration{"": time.Second}}
-	assert.Equal(t, []Kind{OutageTooLong}, kinds(judge(4500*ms, e)))
-	v := judge(4500*ms, e.OnceInEffect())
-	assert.Empty(t, v.Violations)
-	assert.Equal(t, 2600*ms, v.Faults[0].Confirms[""], "the report has the whole outage")
-	assert.Equal(t, []Kind{OutageTooLong}, kinds(judge(5500*ms, e.OnceInEffect())))
+	assert.Equal(t, []Kind{OutageTooLong}, kinds(check(4500*ms, e)))
+	result := check(4500*ms, e.OnceInEffect())
+	assert.Empty(t, result.Violations)
+	assert.Equal(t, 2600*ms, result.Faults[0].Confirms[""], "the result still contains the whole outage")
+	assert.Equal(t, []Kind{OutageTooLong}, kinds(check(5500*ms, e.OnceInEffect())))
 }
 
-// Consumers that get nothing until everything is over are not served, though no message is lost.
-func TestConsumersMustBeServed(t *testing.T) {
-	promises := map[string]Expectation{"killed": {MaxOutage: map[string]time.Duration{
+// If consumers receive nothing until the run is over, that is an outage, even though no message is lost.
+func TestDeliveryOutageIsAViolation(t *testing.T) {
+	expectations := map[string]Expectation{"killed": {MaxOutage: map[string]time.Duration{
 		"": time.Second, history.AnyNode: time.Second,
 	}}}
-	starve := func(path string, length time.Duration) []Kind {
-		h := withFault(run(), "killed")
+	checkDeliveryOutage := func(path string, length time.Duration) []Kind {
+		h := withFault(healthyHistory(), "killed")
 		for i, d := range h.Deliveries {
 			if (path == "" || d.Path == path) && d.At > 4*time.Second && d.At < 4*time.Second+length {
 				h.Deliveries[i].At = 12 * time.Second
 			}
 		}
-		return kinds(Check(h, promises))
+		return kinds(Check(h, expectations))
 	}
-	assert.Empty(t, starve("", 1500*ms), "for twice as long as confirms")
-	assert.Equal(t, []Kind{OutageTooLong}, starve(history.AnyNode, time.Hour))
-	assert.Equal(t, []Kind{OutageTooLong, OutageTooLong}, starve("", time.Hour))
+	assert.Empty(t, checkDeliveryOutage("", 1500*ms), "deliveries may pause for twice as long as confirms")
+	assert.Equal(t, []Kind{OutageTooLong}, checkDeliveryOutage(history.AnyNode, time.Hour))
+	assert.Equal(t, []Kind{OutageTooLong, OutageTooLong}, checkDeliveryOutage("", time.Hour))
 
-	// Where one consumer is active, the others wait.
-	h := withFault(using("single-active-consumer"), "killed")
+	// With a single active consumer, the consumers on the other paths receive nothing.
+	h := withFault(workloadHistory("single-active-consumer"), "killed")
 	require.NotEqual(t, history.AnyNode, h.Deliveries[0].Path)
-	assert.Empty(t, Check(h, promises).Violations)
+	assert.Empty(t, Check(h, expectations).Violations)
 }
 
-// Consumers that refuse messages go on while nobody gets the dead letters.
-func TestRefusedMessagesHideNoOutage(t *testing.T) {
-	h := withFault(run(), "killed")
+// Consumers can keep rejecting messages while the dead-lettered messages are not being delivered.
+func TestRejectedMessagesDoNotHideAnOutage(t *testing.T) {
+	h := withFault(healthyHistory(), "killed")
 	for i, d := range h.Deliveries {
-		refused := d
-		refused.Unfinished = true
-		h.Deliveries = append(h.Deliveries, refused)
+		rejected := d
+		rejected.Unfinished = true
+		h.Deliveries = append(h.Deliveries, rejected)
 		if d.At > 4*time.Second && d.At < 7*time.Second {
 			h.Deliveries[i].At = 12 * time.Second
 		}
@@ -380,55 +387,56 @@ func TestRefusedMessagesHideNoOutage(t *testing.T) {
 		"killed": {MaxOutage: map[string]time.Duration{"": time.Second}}})))
 }
 
-// RabbitMQ sends no dead letters for minutes after their queue has refused some.
+// RabbitMQ stops dead-lettering for several minutes after the target queue has rejected some messages.
 func TestDeadLettersMayBeLate(t *testing.T) {
-	promises := map[string]Expectation{"killed": {MaxOutage: map[string]time.Duration{"": time.Second}}}
+	expectations := map[string]Expectation{"killed": {MaxOutage: map[string]time.Duration{"": time.Second}}}
 	for workload, want := range map[string][]Kind{"dead-letters": nil, "quorum": {OutageTooLong}} {
-		h := withFault(using(workload), "killed")
+		h := withFault(workloadHistory(workload), "killed")
 		for i, d := range h.Deliveries {
 			if d.At > 4*time.Second {
 				h.Deliveries[i].At = 12 * time.Second
 			}
 		}
-		assert.Equal(t, want, kinds(Check(h, promises)), workload)
+		assert.Equal(t, want, kinds(Check(h, expectations)), workload)
 	}
 }
 
-func TestOutageOfAnotherFaultIsNotHeldAgainstThisOne(t *testing.T) {
-	h := withFault(run(), "first")
+func TestOutageIsAttributedToTheRightFault(t *testing.T) {
+	h := withFault(healthyHistory(), "first")
 	h.Faults = append(h.Faults, history.FaultWindow{
 		Fault: "second", Begun: 8 * time.Second, Injected: 8100 * ms, Healing: 9 * time.Second, Healed: 9100 * ms})
-	h = silence(h, "", history.Span{From: 8500 * ms, To: 9500 * ms})
-	v := Check(h, nil)
-	require.Len(t, v.Faults, 2)
-	assert.Equal(t, 100*ms, v.Faults[0].Confirms[""])
-	assert.Equal(t, 1100*ms, v.Faults[1].Confirms[""])
+	h = withOutage(h, "", history.Span{From: 8500 * ms, To: 9500 * ms})
+	result := Check(h, nil)
+	require.Len(t, result.Faults, 2)
+	assert.Equal(t, 100*ms, result.Faults[0].Confirms[""])
+	assert.Equal(t, 1100*ms, result.Faults[1].Confirms[""])
 }
 
-// What is promised under a fault by itself does not hold for several at once.
-func TestOverlappingFaultsAreHeldToNoPromiseOfOne(t *testing.T) {
-	h := silence(withFault(run(), "packet-loss"), "", history.Span{From: 4 * time.Second, To: 6 * time.Second})
-	promises := map[string]Expectation{"packet-loss": {MaxOutage: map[string]time.Duration{"": time.Second}}}
-	require.Equal(t, []Kind{OutageTooLong}, kinds(Check(h, promises)))
+// The expectation of a single fault does not apply when several faults overlap.
+func TestExpectationsAreIgnoredForOverlappingFaults(t *testing.T) {
+	h := withOutage(withFault(healthyHistory(), "packet-loss"), "",
+		history.Span{From: 4 * time.Second, To: 6 * time.Second})
+	expectations := map[string]Expectation{"packet-loss": {MaxOutage: map[string]time.Duration{"": time.Second}}}
+	require.Equal(t, []Kind{OutageTooLong}, kinds(Check(h, expectations)))
 	h.Overlapping = true
-	assert.Empty(t, Check(h, promises).Violations)
+	assert.Empty(t, Check(h, expectations).Violations)
 }
 
 func TestFaultLeftInTheClusterIsAViolation(t *testing.T) {
-	h := withFault(run(), "pair cut")
+	h := withFault(healthyHistory(), "pair cut")
 	h.Faults[0].Healed = 0
-	v := Check(h, nil)
-	require.Equal(t, []Kind{NotHealed}, kinds(v))
-	assert.Contains(t, v.Violations[0].Text, "pair cut")
+	result := Check(h, nil)
+	require.Equal(t, []Kind{NotHealed}, kinds(result))
+	assert.Contains(t, result.Violations[0].Text, "pair cut")
 }
 
-func TestExpectationSaysWhatIsPromised(t *testing.T) {
-	assert.Equal(t, "No confirmed message is lost and none appears that was not sent.",
+func TestExpectationString(t *testing.T) {
+	assert.Equal(t, "No confirmed message is lost and every delivered message was actually sent.",
 		Guarantee{}.With(Expectation{}))
 	e := Expectation{NoConfirms: true,
 		MaxOutage: map[string]time.Duration{history.LoadBalancer: 600 * ms, "": time.Second}}
-	assert.Contains(t, e.String(), "Nothing is confirmed while the fault is in effect (confirms on their way "+
-		"may arrive for 1s)")
+	assert.Contains(t, e.String(), "No message is confirmed while the fault is in effect (confirms already "+
+		"in transit may arrive for up to 1s)")
 	assert.Contains(t, e.String(), "Through the load balancer, confirms pause for no longer than 600ms. "+
 		"Deliveries may pause for twice as long.")
 	assert.Contains(t, e.String(), "Through all paths together, confirms pause for no longer than 1s.")

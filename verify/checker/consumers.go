@@ -10,54 +10,60 @@ import (
 	"warren/verify/history"
 )
 
-// handover is how long two consumers may both handle messages when one takes over from the other: what the
-// first has received already, it still handles.
-const handover = time.Second
+// handoverGrace is how long two consumers may both handle messages when one takes over from the other. The
+// previous consumer still handles the messages that it has already received.
+const handoverGrace = time.Second
 
-// checkSingleActiveConsumer finds deliveries to a second consumer while the active one was still connected
-// and no fault was in effect.
+// checkSingleActiveConsumer finds deliveries to a second consumer while the active consumer was still
+// connected and no fault was in effect.
 func checkSingleActiveConsumer(h history.History) []Violation {
 	var shared Messages
 	var active string
-	var last, replaced time.Duration // the last delivery, and when another consumer took over for a reason
+	var lastDelivery time.Duration
+	var lastFailover time.Duration // when the active consumer last changed for a legitimate reason
 	for _, d := range h.Deliveries {
 		if d.Path == history.Stored {
 			continue
 		}
+		sinceLastDelivery := history.Span{From: lastDelivery - handoverGrace, To: d.At + handoverGrace}
 		switch {
 		case d.Consumer == active:
-		case active == "", disturbed(h, active, history.Span{From: last - handover, To: d.At + handover}):
-			replaced = d.At
-		case d.At-replaced > handover:
+		case active == "", wasDisrupted(h, active, sinceLastDelivery):
+			lastFailover = d.At
+		case d.At-lastFailover > handoverGrace:
 			shared.add(d.ID)
 		}
-		active, last = d.Consumer, d.At
+		active = d.Consumer
+		lastDelivery = d.At
 	}
 	if shared.Count == 0 {
 		return nil
 	}
 	return []Violation{{Kind: TwoActiveConsumers, Messages: shared, Text: fmt.Sprintf(
-		"%d messages went to a second consumer while the active one was still connected.", shared.Count)}}
+		"%d messages went to a second consumer while the active consumer was still connected.", shared.Count)}}
 }
 
-// disturbed reports whether something happened to a consumer within a span: to its connection, or by a fault.
-func disturbed(h history.History, consumer string, within history.Span) bool {
-	return slices.ContainsFunc(h.Events, func(e history.Event) bool {
+// wasDisrupted reports whether a consumer's connection changed, or a fault was in effect, within a span.
+func wasDisrupted(h history.History, consumer string, within history.Span) bool {
+	connectionChanged := slices.ContainsFunc(h.Events, func(e history.Event) bool {
 		return e.Kind == history.Client && e.Subject == consumer && e.At >= within.From && e.At <= within.To
-	}) || slices.ContainsFunc(h.Faults, func(f history.FaultWindow) bool {
+	})
+	faultInEffect := slices.ContainsFunc(h.Faults, func(f history.FaultWindow) bool {
 		return !f.Harmless() && f.Begun <= within.To && (f.Healed == 0 || f.Healed >= within.From)
 	})
+	return connectionChanged || faultInEffect
 }
 
-// urgent reports whether a message has a priority.
-func urgent(p history.Publish) bool { return p.Priority > 0 }
+// hasPriority reports whether a message was published with a priority.
+func hasPriority(p history.Publish) bool { return p.Priority > 0 }
 
-// checkPrioritiesFirst looks at the messages that were stored and then consumed in one go. As long as some
-// with a priority are left, no more without than with one may have been delivered. In a queue that ignores
-// priorities it is as many as were sent, which is more.
+// checkPrioritiesFirst checks the order of the stored messages, which accumulate in a queue and are then
+// consumed all at once. While messages with a priority remain in the queue, the number of delivered
+// messages without a priority must not exceed the number with one. A queue that ignores priorities fails
+// this check, because most messages are sent without a priority.
 func checkPrioritiesFirst(h history.History) []Violation {
 	stored := map[string]history.Publish{}
-	left := 0 // urgent messages that are still to come
+	priorityRemaining := 0 // messages with a priority that have not been delivered yet
 	for _, p := range h.Publishes {
 		if p.Path == history.Stored {
 			stored[p.ID] = p
@@ -72,26 +78,28 @@ func checkPrioritiesFirst(h history.History) []Violation {
 		}
 		seen[d.ID] = true
 		order = append(order, p)
-		if urgent(p) {
-			left++
+		if hasPriority(p) {
+			priorityRemaining++
 		}
 	}
-	if left == 0 || left == len(order) {
-		return []Violation{{Kind: Inconclusive, Text: "There were not both messages with and without a priority " +
-			"in a queue, so that none could overtake another."}}
+	if priorityRemaining == 0 || priorityRemaining == len(order) {
+		return []Violation{{Kind: Inconclusive, Text: "The queue did not contain messages both with and without " +
+			"a priority, so priorities could not be checked."}}
 	}
+
 	var late Messages
-	before, behind := 0, 0
+	var priorityDelivered, normalDelivered int
 	for _, p := range order {
-		if left == 0 {
+		if priorityRemaining == 0 {
 			break
 		}
-		if urgent(p) {
-			before++
-			left--
+		if hasPriority(p) {
+			priorityDelivered++
+			priorityRemaining--
 			continue
 		}
-		if behind++; behind > before {
+		normalDelivered++
+		if normalDelivered > priorityDelivered {
 			late.add(p.ID)
 		}
 	}
@@ -99,93 +107,104 @@ func checkPrioritiesFirst(h history.History) []Violation {
 		return nil
 	}
 	return []Violation{{Kind: OutOfOrder, Messages: late, Text: fmt.Sprintf(
-		"%d messages without a priority came before others that have one and were waiting as well.", late.Count)}}
+		"%d messages without a priority were delivered before waiting messages that had a priority.", late.Count)}}
 }
 
-// checkRetries finds messages that were delivered again too soon after their handling had failed. A message
-// that was published twice is in the queue twice, and nobody can tell which of the two comes again. So what
-// counts is when the first of them had failed as often as was needed. If a message came again more often than
-// anybody has seen it fail, a connection was lost with it on the way, and nobody can tell when it failed.
-func checkRetries(h history.History, after time.Duration) []Violation {
+// checkRetries finds messages that were redelivered less than minDelay after a failed delivery attempt.
+//
+// A message that was published twice is in the queue twice, and its copies cannot be told apart. The delay
+// is therefore measured from the first time that any copy failed the previous attempt. If an attempt was
+// retried more often than consumers saw it fail, a connection was lost while the message was in transit.
+// The time of that failure is unknown, so the retry is not checked.
+func checkRetries(h history.History, minDelay time.Duration) []Violation {
 	type attempt struct {
 		id       string
-		failures int64 // before it
+		failures int64 // the number of failed attempts before this one
 	}
-	unseen := map[attempt]int{}
+	unobservedFailures := map[attempt]int{}
 	for _, d := range h.Deliveries {
 		if d.Failures > 0 {
-			unseen[attempt{d.ID, d.Failures - 1}]++
+			unobservedFailures[attempt{d.ID, d.Failures - 1}]++
 		}
 		if d.Unfinished {
-			unseen[attempt{d.ID, d.Failures}]--
+			unobservedFailures[attempt{d.ID, d.Failures}]--
 		}
 	}
-	failed := map[attempt]time.Duration{}
-	var soon Messages
+
+	firstFailure := map[attempt]time.Duration{}
+	var tooSoon Messages
 	retried := 0
 	for _, d := range h.Deliveries {
-		last := attempt{d.ID, d.Failures - 1}
-		if at, again := failed[last]; again && unseen[last] <= 0 {
+		previous := attempt{d.ID, d.Failures - 1}
+		failedAt, isRetry := firstFailure[previous]
+		if isRetry && unobservedFailures[previous] <= 0 {
 			retried++
-			if d.At-at < after {
-				soon.add(d.ID)
+			if d.At-failedAt < minDelay {
+				tooSoon.add(d.ID)
 			}
 		}
-		this := attempt{d.ID, d.Failures}
-		if _, before := failed[this]; d.Unfinished && !before {
-			failed[this] = d.At
+
+		current := attempt{d.ID, d.Failures}
+		_, alreadyFailed := firstFailure[current]
+		if d.Unfinished && !alreadyFailed {
+			firstFailure[current] = d.At
 		}
 	}
+
 	switch {
 	case retried == 0:
-		return []Violation{{Kind: Inconclusive, Text: "No message was delivered again after its handling had " +
-			"failed."}}
-	case soon.Count == 0:
+		return []Violation{{Kind: Inconclusive,
+			Text: "No message was redelivered after a failed attempt, so the retry delay could not be checked."}}
+	case tooSoon.Count == 0:
 		return nil
 	}
-	return []Violation{{Kind: RetriedTooSoon, Messages: soon, Text: fmt.Sprintf(
-		"%d of %d messages that had failed were delivered again within less than %s.", soon.Count, retried, after)}}
+	return []Violation{{Kind: RetriedTooSoon, Messages: tooSoon, Text: fmt.Sprintf(
+		"%d of %d failed messages were redelivered after less than %s.", tooSoon.Count, retried, minDelay)}}
 }
 
-// mostRepeated is how many messages a consumer may get again for each change of its connection: as many as
-// the broker sends ahead. Traffic's consumers keep their offset in memory.
-const mostRepeated = 32
+// maxRepeatsPerReconnect is the number of messages that a consumer may receive again each time its
+// connection changes. It equals the prefetch count. The consumers in package traffic keep their offset in
+// memory.
+const maxRepeatsPerReconnect = 32
 
-// checkOffsets finds the consumers of a stream that forgot where they were. All of them get twice what was
-// published twice, so what counts is what one consumer got more often than another.
+// checkOffsets finds stream consumers that lost their offset. Every consumer receives two copies of a
+// message that was published twice, so only messages that one consumer received more often than another
+// count as repeats.
 func checkOffsets(h history.History) []Violation {
-	times := map[receipt]int{}
-	consumers := map[string]int{} // with the changes of their connections
+	deliveryCounts := map[receipt]int{}
+	consumers := map[string]int{} // the number of connection changes, by consumer
 	for _, d := range h.Deliveries {
 		if d.Path != history.Stored {
-			times[receipt{d.ID, d.Consumer}]++
+			deliveryCounts[receipt{d.ID, d.Consumer}]++
 			consumers[d.Consumer] = 0
 		}
 	}
 	for _, e := range h.Events {
-		if _, consumes := consumers[e.Subject]; consumes && e.Kind == history.Client {
+		if _, isConsumer := consumers[e.Subject]; isConsumer && e.Kind == history.Client {
 			consumers[e.Subject]++
 		}
 	}
-	again := map[string]Messages{}
+
+	repeats := map[string]Messages{}
 	for _, p := range h.Publishes {
 		fewest := math.MaxInt
 		for consumer := range consumers {
-			fewest = min(fewest, max(1, times[receipt{p.ID, consumer}]))
+			fewest = min(fewest, max(1, deliveryCounts[receipt{p.ID, consumer}]))
 		}
 		for consumer := range consumers {
-			if times[receipt{p.ID, consumer}] > fewest {
-				messages := again[consumer]
+			if deliveryCounts[receipt{p.ID, consumer}] > fewest {
+				messages := repeats[consumer]
 				messages.add(p.ID)
-				again[consumer] = messages
+				repeats[consumer] = messages
 			}
 		}
 	}
+
 	var violations []Violation
-	for _, consumer := range slices.Sorted(maps.Keys(again)) {
-		if messages := again[consumer]; messages.Count > mostRepeated*consumers[consumer] {
+	for _, consumer := range slices.Sorted(maps.Keys(repeats)) {
+		if messages := repeats[consumer]; messages.Count > maxRepeatsPerReconnect*consumers[consumer] {
 			violations = append(violations, Violation{Kind: OffsetLost, Messages: messages, Text: fmt.Sprintf(
-				"The %s got %d messages again that it had handled: it did not go on where it was.", consumer,
+				"The %s received %d messages that it had already handled, so it did not resume at its offset.", consumer,
 				messages.Count)})
 		}
 	}

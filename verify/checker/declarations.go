@@ -12,62 +12,65 @@ import (
 	"warren/verify/history"
 )
 
-// searchTimeout is how long the search for an order may take. It takes milliseconds unless very many calls
+// searchTimeout limits the search for a linearization. The search takes milliseconds unless very many calls
 // overlap.
 const searchTimeout = 30 * time.Second
 
-// settles is how long after an answer a node may still see what was there before. It answers from a copy of
-// its own (Khepri's projections), which follows when the node has the time: on an overloaded machine, an
-// exchange was there for 256 ms after its deletion had been confirmed.
-const settles = time.Second
+// visibilityDelay is how long after a response a node may still see the previous state. A node reads from
+// its own copy of the metadata (Khepri's projections), which is updated asynchronously. On an overloaded
+// machine, an exchange was still visible 256 ms after its deletion was confirmed.
+const visibilityDelay = time.Second
 
-// checkDeclarations looks for an order of all calls in which each answer is right, and in which a call that
-// had ended before another began comes first.
+// checkDeclarations checks that the calls on each exchange, queue and policy are linearizable. That is,
+// there must be an order of the calls that explains every response, and in which a call that ended before
+// another started comes first.
 func checkDeclarations(h history.History) []Violation {
 	calls := map[string][]porcupine.Operation{} // by name
 	answered := 0
 	for _, d := range h.Declarations {
 		op := porcupine.Operation{
-			Input: modelCall{d, ignored(h, d)}, Output: d.Answer, Call: int64(d.At), Return: int64(d.Done),
+			Input: modelCall{d, mayHaveBeenIgnored(h, d)}, Output: d.Answer, Call: int64(d.At), Return: int64(d.Done),
 		}
 		if d.Answer == history.NoAnswer {
 			if d.Call == history.Inspect {
 				continue
 			}
-			op.Return = math.MaxInt64 // it may take effect at any time, or never
+			op.Return = math.MaxInt64 // The call may take effect at any later time, or never.
 		} else {
 			answered++
 			if d.Call != history.Inspect {
-				op.Return += int64(settles)
+				op.Return += int64(visibilityDelay)
 			}
 		}
 		calls[d.Name] = append(calls[d.Name], op)
 	}
 	if answered == 0 {
-		return []Violation{{Kind: Inconclusive, Text: "No declaration was answered."}}
+		return []Violation{{Kind: Inconclusive, Text: "No declaration received a response."}}
 	}
 	var violations []Violation
 	for _, name := range slices.Sorted(maps.Keys(calls)) {
 		operations := calls[name]
 		if operations[0].Input.(modelCall).Of == history.Queue {
-			operations = append(operations, goneWithNode(h)...)
+			operations = append(operations, possibleQueueDeletions(h)...)
 		}
-		switch porcupine.CheckOperationsTimeout(declaredModel, operations, searchTimeout) {
+		switch porcupine.CheckOperationsTimeout(declarationModel, operations, searchTimeout) {
 		case porcupine.Illegal:
 			violations = append(violations, Violation{Kind: NotLinearizable, Text: fmt.Sprintf(
-				"There is no order of the %d calls about %q in which every answer is right.", len(calls[name]), name)})
+				"The %d calls on %q are not linearizable: no order of the calls explains all of the responses.",
+				len(calls[name]), name)})
 		case porcupine.Unknown:
 			violations = append(violations, Violation{Kind: Inconclusive, Text: fmt.Sprintf(
-				"The %d calls about %q could not be checked within %s: too many overlap.", len(calls[name]), name,
+				"The %d calls on %q could not be checked within %s, because too many of them overlap.", len(calls[name]),
+				name,
 				searchTimeout)})
 		}
 	}
 	return violations
 }
 
-// goneWithNode is a deletion for each fault, which may have taken effect or not: a classic queue is on one
-// node, and the cluster forgets it with that node.
-func goneWithNode(h history.History) []porcupine.Operation {
+// possibleQueueDeletions returns one deletion for each fault, which may or may not have taken effect. A
+// classic queue exists on only one node, and is deleted when that node is removed from the cluster.
+func possibleQueueDeletions(h history.History) []porcupine.Operation {
 	var deletions []porcupine.Operation
 	for _, f := range h.Faults {
 		if !f.Harmless() {
@@ -80,51 +83,63 @@ func goneWithNode(h history.History) []porcupine.Operation {
 	return deletions
 }
 
-// modelCall is a call as the model sees it.
+// modelCall is the input of one operation in the model.
 type modelCall struct {
 	history.Declaration
-	// mayBeIgnored says that RabbitMQ may have answered "done" without doing anything.
+	// mayBeIgnored is true if RabbitMQ may have reported success without doing anything.
 	mayBeIgnored bool
 }
 
-// ignored reports whether an exchange may have been declared in vain. While a client deletes an exchange,
-// RabbitMQ ignores others that declare it, and answers them as if it had not (rabbit_exchange:declare/7).
-func ignored(h history.History, d history.Declaration) bool {
-	return d.Of == history.Exchange && d.Call == history.Declare && d.Answer == history.Done &&
-		slices.ContainsFunc(h.Declarations, func(other history.Declaration) bool {
-			return other.Name == d.Name && other.Call == history.Delete && other.At <= d.Done &&
-				(other.Done >= d.At || other.Answer == history.NoAnswer)
-		})
+// mayHaveBeenIgnored reports whether the declaration of an exchange overlapped with its deletion. While a
+// client is deleting an exchange, RabbitMQ ignores declarations of that exchange but still reports success
+// (rabbit_exchange:declare/7).
+func mayHaveBeenIgnored(h history.History, d history.Declaration) bool {
+	if d.Of != history.Exchange || d.Call != history.Declare || d.Answer != history.Done {
+		return false
+	}
+	return slices.ContainsFunc(h.Declarations, func(other history.Declaration) bool {
+		overlaps := other.At <= d.Done && (other.Done >= d.At || other.Answer == history.NoAnswer)
+		return other.Name == d.Name && other.Call == history.Delete && overlaps
+	})
 }
 
-// declaredModel is something that is declared, as its clients see it. The state is its type; empty if it is
-// not there. Whoever declares an exchange or a queue that is there gets it as it is, or an error. A policy is
-// a register: who declares it overwrites it.
-var declaredModel = (&porcupine.NondeterministicModel{
+// declarationModel models one exchange, queue or policy as its clients see it. The state is the object's
+// type, or "" if it does not exist. Declaring an existing exchange or queue leaves it unchanged, and fails
+// if the type differs. A policy behaves like a register, so declaring it overwrites it.
+var declarationModel = (&porcupine.NondeterministicModel{
 	Init: func() []any { return []any{""} },
 	Step: func(state, input, output any) []any {
-		is, call, answer := state.(string), input.(modelCall), output.(history.Answer)
-		var next []any
-		if right, becomes := step(is, call.Declaration, answer); right {
-			next = append(next, becomes)
+		current := state.(string)
+		call := input.(modelCall)
+		var nextStates []any
+		if valid, next := step(current, call.Declaration, output.(history.Answer)); valid {
+			nextStates = append(nextStates, next)
 		}
 		if call.mayBeIgnored {
-			next = append(next, is)
+			nextStates = append(nextStates, current)
 		}
-		return next
+		return nextStates
 	},
 }).ToModel()
 
-// step reports whether an answer to a call is right, and what the state is after it.
-func step(is string, call history.Declaration, answer history.Answer) (right bool, becomes string) {
+// step reports whether a response to a call is valid in the current state, and returns the next state.
+func step(current string, call history.Declaration, answer history.Answer) (valid bool, next string) {
+	exists := current != ""
+	succeeded := answer == history.Done
+	unanswered := answer == history.NoAnswer
+
 	switch call.Call {
 	case history.Delete:
-		return answer == history.Done || answer == history.NoAnswer, ""
+		return succeeded || unanswered, ""
 	case history.Inspect:
-		return (answer == history.Done) == (is != "") && (call.Type == "" || call.Type == is), is
+		typeMatches := call.Type == "" || call.Type == current
+		return succeeded == exists && typeMatches, current
 	}
-	if is == "" || call.Of == history.Policy {
-		return answer == history.Done || answer == history.NoAnswer, call.Type
+
+	// The call is a declaration.
+	if !exists || call.Of == history.Policy {
+		return succeeded || unanswered, call.Type
 	}
-	return answer == history.NoAnswer || (answer == history.Done) == (is == call.Type), is
+	sameType := current == call.Type
+	return unanswered || succeeded == sameType, current
 }

@@ -9,59 +9,63 @@ import (
 	"warren/verify/history"
 )
 
-// defaultGrace is the time at the edges of a fault during which a confirm that was already on its way may
-// still arrive.
+// defaultGrace is how long after a fault takes effect a confirm that was already in transit may still
+// arrive.
 const defaultGrace = time.Second
 
-// deliveryFactor is how many times longer than confirms deliveries may pause: a consumer that gets nothing
-// can't tell at once whether there is something to get.
+// deliveryFactor is how many times longer deliveries may pause than confirms. A consumer that receives
+// nothing cannot tell immediately whether the queue is empty or its connection is broken.
 const deliveryFactor = 2
 
-// Expectation is what is promised while a fault is in effect, beyond what is promised always: that no
-// confirmed message is lost and none is made up. The zero value promises nothing more.
+// Expectation describes what the cluster must provide while a fault is in effect. It adds to the workload's
+// Guarantee, which normally means that no confirmed message is lost and every delivered message was
+// actually sent. The zero value adds nothing.
 type Expectation struct {
-	// Spares is what the fault does not touch. A classic queue loses nothing while its node is spared.
+	// Spares is the part of the cluster that the fault does not affect. A classic queue must not lose messages
+	// if its node is spared.
 	Spares Spared `json:"spares,omitempty"`
-	// UnsyncedLost: most nodes lose what they have not synced. It promises less, where a Guarantee says so.
+	// UnsyncedLost is true if a majority of the nodes lose their unsynced data. A workload whose Guarantee is
+	// Unsynced may then lose messages.
 	UnsyncedLost bool `json:"unsyncedLost,omitempty"`
-	// NoConfirms: no broker may take responsibility for a message, because no majority could keep it.
+	// NoConfirms is true if no message may be confirmed during the fault, because no majority could store it.
 	NoConfirms bool `json:"noConfirms,omitempty"`
-	// Grace is how long after the fault took effect confirms may still arrive under NoConfirms. Zero is
+	// Grace is how long after the fault took effect confirms may still arrive despite NoConfirms. Zero means
 	// defaultGrace.
 	Grace time.Duration `json:"grace,omitempty"`
-	// MaxOutage bounds, per path, the longest time without a confirm while the fault is coming, in effect, or
-	// going. Deliveries may pause for twice as long. The path "" stands for all paths together. A path not named
-	// has no bound.
+	// MaxOutage limits the longest time without a confirm, by path, while the fault is being injected, in
+	// effect, or being healed. Deliveries may pause for twice as long. The key "" stands for all paths
+	// together. A path that is not listed has no limit.
 	MaxOutage map[string]time.Duration `json:"maxOutage,omitempty"`
-	// SlowOnset: the cluster suffers for an unknown time before the fault takes effect. MaxOutage counts only
-	// from then on.
+	// SlowOnset is true if the cluster is degraded for an unknown time before the fault takes effect.
+	// MaxOutage then applies only from the moment that it takes effect.
 	SlowOnset bool `json:"slowOnset,omitempty"`
 }
 
-// Spared is what a fault does not touch. Nothing is known to be spared if it is empty.
+// Spared is a part of the cluster that a fault does not affect. The empty value means that the fault may
+// affect anything.
 type Spared string
 
-// What faults spare.
+// These are the parts of the cluster that a fault can spare.
 const (
-	// QueueNode is the node of the queue that carries the traffic.
+	// QueueNode is the node that hosts the queue that carries the traffic.
 	QueueNode Spared = "the queue's node"
-	// AllNodes are all nodes, and the network between them.
+	// AllNodes stands for all nodes and the network between them.
 	AllNodes Spared = "all nodes"
 )
 
-// Sparing is the expectation of a fault that does not touch something.
-func (e Expectation) Sparing(what Spared) Expectation {
-	e.Spares = what
+// Sparing returns a copy of the expectation with Spares set.
+func (e Expectation) Sparing(spared Spared) Expectation {
+	e.Spares = spared
 	return e
 }
 
-// OnceInEffect is the expectation of a fault with a SlowOnset.
+// WithSlowOnset returns a copy of the expectation with SlowOnset set.
 func (e Expectation) OnceInEffect() Expectation {
 	e.SlowOnset = true
 	return e
 }
 
-// grace is Grace or its default.
+// grace returns Grace, or defaultGrace if it is not set.
 func (e Expectation) grace() time.Duration {
 	if e.Grace > 0 {
 		return e.Grace
@@ -69,15 +73,17 @@ func (e Expectation) grace() time.Duration {
 	return defaultGrace
 }
 
-// Timed reports whether something is promised that depends on how fast the machine is.
+// HasTimeLimits reports whether the expectation depends on the speed of the machine.
 func (e Expectation) Timed() bool { return e.NoConfirms || len(e.MaxOutage) > 0 }
 
-// String says in plain words what is promised beyond a Guarantee; nothing if that is all.
+// String describes the expectation in plain English. It is empty if the expectation adds nothing to the
+// Guarantee.
 func (e Expectation) String() string {
-	var promises []string
+	var sentences []string
 	if e.NoConfirms {
-		promises = append(promises, fmt.Sprintf(
-			"Nothing is confirmed while the fault is in effect (confirms on their way may arrive for %s).",
+		sentences = append(sentences, fmt.Sprintf(
+			"No message is confirmed while the fault is in effect (confirms already in transit may arrive for up "+
+				"to %s).",
 			e.grace().Round(time.Millisecond)))
 	}
 	paths := make([]string, 0, len(e.MaxOutage))
@@ -86,19 +92,19 @@ func (e Expectation) String() string {
 	}
 	slices.Sort(paths)
 	for _, path := range paths {
-		promises = append(promises, fmt.Sprintf("Through %s, confirms pause for no longer than %s.",
+		sentences = append(sentences, fmt.Sprintf("Through %s, confirms pause for no longer than %s.",
 			pathName(path), e.MaxOutage[path]))
 	}
 	if len(paths) > 0 {
-		promises = append(promises, "Deliveries may pause for twice as long.")
+		sentences = append(sentences, "Deliveries may pause for twice as long.")
 	}
 	if e.SlowOnset {
-		promises = append(promises, "The time until the fault is in effect does not count.")
+		sentences = append(sentences, "The time until the fault is in effect does not count.")
 	}
-	return strings.Join(promises, " ")
+	return strings.Join(sentences, " ")
 }
 
-// pathName names a path in a sentence; "" stands for all of them.
+// pathName returns the name of a path for use in a sentence. The path "" stands for all paths.
 func pathName(path string) string {
 	switch path {
 	case "":

@@ -9,34 +9,35 @@ import (
 	"warren/verify/history"
 )
 
-// judgeFault measures what the i-th fault of a history did to the service. What comes after a fault is its
-// doing as well, until the next one begins.
-func judgeFault(h history.History, s service, i int) FaultResult {
-	v := FaultResult{
+// measureFault measures the outages caused by the ith fault in a history. All outages from the start of the
+// fault until the start of the next fault are attributed to it.
+func measureFault(h history.History, s serviceGaps, i int) FaultResult {
+	result := FaultResult{
 		FaultWindow: h.Faults[i],
 		Confirms:    map[string]time.Duration{},
 		Deliveries:  map[string]time.Duration{},
 	}
-	span := reach(h, v.FaultWindow)
+	span := attributedSpan(h, result.FaultWindow)
 	for path := range s.confirms {
-		v.Confirms[path] = longestWithin(s.confirms[path], span)
-		v.Deliveries[path] = longestWithin(s.deliveries[path], span)
+		result.Confirms[path] = longestWithin(s.confirms[path], span)
+		result.Deliveries[path] = longestWithin(s.deliveries[path], span)
 	}
 	if g, _ := GuaranteeOf(h.Workload); g.EachQueue {
-		v.QueuePause = LongestPause(h, span)
+		result.QueuePause = LongestPause(h, span)
 	}
-	return v
+	return result
 }
 
-// reach is the time from the beginning of a fault to that of the next one, or to the end of the traffic.
-func reach(h history.History, f history.FaultWindow) history.Span {
+// attributedSpan returns the time from the start of a fault to the start of the next fault, or to the end
+// of traffic.
+func attributedSpan(h history.History, f history.FaultWindow) history.Span {
 	if next := slices.Index(h.Faults, f) + 1; next < len(h.Faults) {
 		return history.Span{From: f.Begun, To: h.Faults[next].Begun}
 	}
 	return history.Span{From: f.Begun, To: h.Traffic.To}
 }
 
-// longestWithin is the length of the longest gap that reaches into the span; it counts whole.
+// longestWithin returns the full length of the longest gap that overlaps the span.
 func longestWithin(gaps []history.Span, span history.Span) time.Duration {
 	var longest time.Duration
 	for _, g := range gaps {
@@ -47,13 +48,13 @@ func longestWithin(gaps []history.Span, span history.Span) time.Duration {
 	return longest
 }
 
-// checkFault holds the run to what is promised under one fault. Where one consumer is active, a path may have
-// no deliveries.
+// checkFault checks the result of one fault against its expectation. With a single active consumer, the
+// delivery limit applies only to all paths together, because an individual path may get no deliveries.
 func checkFault(h history.History, f FaultResult, e Expectation, g Guarantee) []Violation {
 	var violations []Violation
 	if f.Healed == 0 {
 		violations = append(violations, Violation{Kind: NotHealed, Text: fmt.Sprintf(
-			"The fault %q was still in the cluster when the history ended.", f.Fault)})
+			"The fault %q had not been healed when the history ended.", f.Fault)})
 	}
 	if e.NoConfirms {
 		violations = append(violations, checkNoConfirms(h, f.FaultWindow, e.grace())...)
@@ -61,25 +62,25 @@ func checkFault(h history.History, f FaultResult, e Expectation, g Guarantee) []
 	if g.EachQueue {
 		return append(violations, checkQueuePauses(h, f, e)...)
 	}
-	tooLong := func(path, what string, got, allowed time.Duration) {
+	tooLong := func(path, verb string, got, allowed time.Duration) {
 		violations = append(violations, Violation{Kind: OutageTooLong, Text: fmt.Sprintf(
 			"During %q, nothing was %s through %s for %s; the limit is %s.",
-			f.Fault, what, pathName(path), got.Round(time.Millisecond), allowed)})
+			f.Fault, verb, pathName(path), got.Round(time.Millisecond), allowed)})
 	}
 	for _, path := range slices.Sorted(maps.Keys(e.MaxOutage)) {
 		allowed := e.MaxOutage[path]
-		served := deliveryFactor*allowed + g.Late
+		allowedForDeliveries := deliveryFactor*allowed + g.Late
 		switch {
-		case f.Confirms[path] > allowed: // without which there is nothing to deliver
+		case f.Confirms[path] > allowed: // Without confirms there is nothing to deliver, so report only this.
 			tooLong(path, "confirmed", f.Confirms[path], allowed)
-		case f.Deliveries[path] > served && (path == "" || !g.SingleActiveConsumer):
-			tooLong(path, "delivered", f.Deliveries[path], served)
+		case f.Deliveries[path] > allowedForDeliveries && (path == "" || !g.SingleActiveConsumer):
+			tooLong(path, "delivered", f.Deliveries[path], allowedForDeliveries)
 		}
 	}
 	return violations
 }
 
-// checkNoConfirms finds the confirms that arrived while no majority could have kept the message.
+// checkNoConfirms finds the confirms that arrived while no majority could have stored the message.
 func checkNoConfirms(h history.History, f history.FaultWindow, grace time.Duration) []Violation {
 	forbidden := history.Span{From: f.Injected + grace, To: f.Healing}
 	if f.Healing == 0 {
@@ -87,8 +88,8 @@ func checkNoConfirms(h history.History, f history.FaultWindow, grace time.Durati
 	}
 	if f.Injected == 0 || forbidden.Length() <= 0 {
 		return []Violation{{Kind: Inconclusive, Text: fmt.Sprintf(
-			"The fault %q was not in effect for longer than the grace of %s, so that confirms could not be seen "+
-				"to cease.",
+			"The fault %q was not in effect for longer than the grace period of %s, so the run cannot show that "+
+				"confirms stopped.",
 			f.Fault, grace)}}
 	}
 	var confirmed Messages
@@ -101,5 +102,5 @@ func checkNoConfirms(h history.History, f history.FaultWindow, grace time.Durati
 		return nil
 	}
 	return []Violation{{Kind: ConfirmedWithoutQuorum, Messages: confirmed, Text: fmt.Sprintf(
-		"%d messages were confirmed under %q, while no majority could keep them.", confirmed.Count, f.Fault)}}
+		"%d messages were confirmed during %q, while no majority could store them.", confirmed.Count, f.Fault)}}
 }

@@ -10,79 +10,81 @@ import (
 	"warren/verify/history"
 )
 
-// Guarantee is what a kind of queue, and a way to use it, is promised whatever fails. That nothing appears
-// which nobody sent is promised always.
+// Guarantee describes what a workload, which is a queue type and a way of using it, can rely on during any
+// fault. Every workload is guaranteed that each delivered message was actually sent.
 type Guarantee struct {
-	// Workload is the name of the way to use it, as in history.History.
+	// Workload is the name of the workload, as in history.History.
 	Workload string
-	// Unreplicated says that the messages are on one node only. What was in the queue while a fault hit that
-	// node may be lost, and nobody is served while it is down.
+	// Unreplicated is true if the messages are stored on only one node. Messages that are in the queue when a
+	// fault affects that node may be lost, and the queue is unavailable while the node is down.
 	Unreplicated bool
-	// Unsynced says that messages are confirmed before they are synced. Those that are in the queue when most
-	// nodes lose what they have not synced may be lost.
+	// Unsynced is true if messages are confirmed before they are synced to disk. Messages may then be lost if
+	// a majority of the nodes lose their unsynced data.
 	Unsynced bool
-	// Everyone says that the consumer of each path gets every message, not one of them all. After a lost
-	// connection it goes on where it was.
+	// FanOut is true if the consumer on each path receives every message, rather than sharing the messages
+	// with the other consumers. After losing its connection, a consumer resumes at its offset.
 	Everyone bool
-	// Ordered says that messages of one producer arrive in the order in which they were sent. Those that the
-	// broker marks as redelivered are left out. Producers wait for each confirm before the next message, since
-	// one that is published again may be overtaken. Those of other queues do not wait, so Verdict.Reordered is
-	// only counted there.
+	// Ordered is true if the messages of each producer must arrive in the order in which they were sent,
+	// except for messages that the broker marks as redelivered. Producers then wait for each confirm before
+	// they publish the next message, because a republished message could otherwise be overtaken. Producers in
+	// other workloads do not wait, so Result.Reordered is only informational for them.
 	Ordered bool
-	// SingleActiveConsumer says that one consumer at a time gets messages, and that the others wait until it is
-	// gone.
+	// SingleActiveConsumer is true if only one consumer at a time receives messages, and the others wait until
+	// it disconnects.
 	SingleActiveConsumer bool
-	// PrioritiesFirst says that messages with a priority overtake those without, where messages wait.
+	// PrioritiesFirst is true if, in a backlog, messages with a priority overtake messages without one.
 	PrioritiesFirst bool
-	// RetryAfter is how long a message whose handling has failed waits at least until it is delivered again.
+	// RetryAfter is the minimum time before a message is redelivered after a failed attempt.
 	RetryAfter time.Duration
-	// Late is how much longer deliveries may pause than those of other workloads.
+	// ExtraDeliveryPause is how much longer deliveries may pause than in other workloads.
 	Late time.Duration
-	// Linearizable says that the clients of a node see declarations take effect one after the other. Between
-	// nodes that is not promised: each answers by its own copy.
+	// Linearizable is true if declarations are linearizable for the clients of one node. This is not
+	// guaranteed across nodes, because each node reads from its own copy of the metadata.
 	Linearizable bool
-	// EachQueue says that there are many queues, whose pauses are judged one by one, and that the cluster
-	// returns to its former rate.
+	// PerQueueLimits is true if the workload has many queues. Outage limits then apply to each queue, and the
+	// cluster must return to its previous rate after the fault.
 	EachQueue bool
-	// ExplainedAlerts may fire because of the workload, whatever the fault. ImpossibleAlerts need not fire under
-	// any, because the workload has no queue to which that happens.
+	// ExplainedAlerts may fire because of the workload, regardless of the fault. ImpossibleAlerts are never
+	// required, because the workload has no queue that could trigger them.
 	ExplainedAlerts, ImpossibleAlerts []string
 }
 
-// guarantees are what is promised, by workload. The results follow from this table.
+// guarantees lists the guarantee of each workload. This table determines which checks are run.
 var guarantees = []Guarantee{
 	{Workload: "quorum"},
 	{
 		Workload: "classic", Unreplicated: true,
-		ExplainedAlerts:  []string{"QueueDown", "NothingConfirmed"}, // its queue is down with its node
+		ExplainedAlerts:  []string{"QueueDown", "NothingConfirmed"}, // The queue is down while its node is.
 		ImpossibleAlerts: []string{"QueueWithoutLeader", "ReplicasOffline"},
 	},
 	{Workload: "stream", Unsynced: true, Everyone: true, Ordered: true},
-	{Workload: "dead-letters", Late: deadLetterRetried, ExplainedAlerts: []string{"DeadLetters"}},
-	{Workload: "single-active-consumer", Ordered: true, SingleActiveConsumer: true, Late: lostConsumerNoticed},
+	{Workload: "dead-letters", Late: deadLetterRetryDelay, ExplainedAlerts: []string{"DeadLetters"}},
+	{Workload: "single-active-consumer", Ordered: true, SingleActiveConsumer: true, Late: consumerFailoverDelay},
 	{Workload: "priorities", PrioritiesFirst: true},
 	{Workload: "delayed-retry", RetryAfter: RetryDelay},
 	{Workload: "hanging-consumers"},
 	{Workload: "flood"},
-	// The queues that its clients contest are down with their node.
+	// The queues that this workload's clients declare are down while their node is.
 	{Workload: "declarations", Linearizable: true, ExplainedAlerts: []string{"QueueDown"}},
 	{Workload: "many-queues", EachQueue: true},
 }
 
 const (
-	// deadLetterRetried is after how long RabbitMQ has tried a dead letter again that its new queue has refused,
-	// as while that elects a leader. Every three minutes, it tries those again that have waited for as long
-	// (dead_letter_worker_publisher_confirm_timeout). With 32 of them, it sends no others.
-	deadLetterRetried = 6 * time.Minute
-	// lostConsumerNoticed is how long the broker may take to notice, by missing heartbeats, that the active
-	// consumer is gone. Then it activates another one.
-	lostConsumerNoticed = 15 * time.Second
+	// deadLetterRetryDelay is the longest time until RabbitMQ retries a dead-lettered message that the target
+	// queue has rejected, for example during a leader election. Every three minutes, RabbitMQ retries the
+	// messages that have waited for at least three minutes (dead_letter_worker_publisher_confirm_timeout).
+	// While 32 messages are waiting, it does not dead-letter any others.
+	deadLetterRetryDelay = 6 * time.Minute
+	// consumerFailoverDelay is how long the broker may take to detect, through missed heartbeats, that the
+	// active consumer is gone. It then activates another consumer.
+	consumerFailoverDelay = 15 * time.Second
 )
 
-// RetryDelay is how long the queue of the workload "delayed-retry" is told to keep what has failed.
+// RetryDelay is the retry delay that is configured on the queue of the "delayed-retry" workload.
 const RetryDelay = time.Second
 
-// GuaranteeOf returns what a workload is promised. The empty name is that of the usual one, a quorum queue.
+// GuaranteeOf returns the guarantee of a workload, and whether the workload is known. The empty name stands
+// for the default workload, which uses a quorum queue.
 func GuaranteeOf(workload string) (Guarantee, bool) {
 	if workload == "" {
 		return guarantees[0], true
@@ -94,37 +96,50 @@ func GuaranteeOf(workload string) (Guarantee, bool) {
 	return guarantees[i], true
 }
 
-// String says in plain words what is promised.
+// String describes the guarantee in plain English.
 func (g Guarantee) String() string {
-	promises := []string{"No confirmed message is lost and none appears that was not sent."}
+	var sentences []string
 	if g.Unreplicated {
-		promises[0] = "No message appears that was not sent. Confirmed messages that are in the queue while a " +
-			"fault hits its node may be lost; all others are delivered."
+		sentences = append(sentences, "Every delivered message was actually sent. Confirmed messages that are "+
+			"in the queue when a fault affects its node may be lost, but all others are delivered.")
+	} else {
+		sentences = append(sentences, "No confirmed message is lost and every delivered message was actually sent.")
 	}
-	for _, p := range []struct {
-		made bool
-		text string
-	}{
-		{g.Unsynced, "If most nodes lose their power, confirmed messages may be lost: they are not synced."},
-		{g.Everyone, "Each consumer gets every message, and after a lost connection goes on where it was."},
-		{g.Ordered, "The messages of a producer arrive in order."},
-		{g.SingleActiveConsumer, "One consumer at a time gets messages."},
-		{g.PrioritiesFirst, "Messages with a priority overtake those without."},
-		{g.RetryAfter > 0, fmt.Sprintf("A message that has failed is not tried again for %s.", g.RetryAfter)},
-		{g.Late > 0, fmt.Sprintf("Deliveries may pause for %s longer than usual.", g.Late)},
-		{g.Linearizable, "The clients of a node see declarations take effect one after the other, within a " +
-			"second."},
-		{g.EachQueue, fmt.Sprintf("The cluster returns to its former rate. Limits are for each queue's "+
-			"confirms through the load balancer, and %s longer than stated.", PlainConfirmTimeout)},
-	} {
-		if p.made {
-			promises = append(promises, p.text)
-		}
+	if g.Unsynced {
+		sentences = append(sentences, "If a majority of the nodes lose power, confirmed messages may be lost, "+
+			"because they are not synced to disk.")
 	}
-	return strings.Join(promises, " ")
+	if g.Everyone {
+		sentences = append(sentences,
+			"Each consumer receives every message, and resumes at its offset after losing its connection.")
+	}
+	if g.Ordered {
+		sentences = append(sentences, "The messages of each producer arrive in order.")
+	}
+	if g.SingleActiveConsumer {
+		sentences = append(sentences, "Only one consumer at a time receives messages.")
+	}
+	if g.PrioritiesFirst {
+		sentences = append(sentences, "Messages with a priority overtake those without.")
+	}
+	if g.RetryAfter > 0 {
+		sentences = append(sentences, fmt.Sprintf("A failed message is not retried for at least %s.", g.RetryAfter))
+	}
+	if g.Late > 0 {
+		sentences = append(sentences, fmt.Sprintf("Deliveries may pause for %s longer than usual.", g.Late))
+	}
+	if g.Linearizable {
+		sentences = append(sentences,
+			"For the clients of one node, declarations take effect in a consistent order, within a second.")
+	}
+	if g.EachQueue {
+		sentences = append(sentences, fmt.Sprintf("The cluster returns to its previous rate. Limits apply to "+
+			"each queue's confirms through the load balancer, and are %s longer than stated.", PlainConfirmTimeout))
+	}
+	return strings.Join(sentences, " ")
 }
 
-// With says what is promised under a fault in words, with what is expected of that fault.
+// Describe describes the guarantee together with the expectation of a fault, in plain English.
 func (g Guarantee) With(e Expectation) string {
 	if g.Unreplicated {
 		return g.String()
@@ -132,17 +147,19 @@ func (g Guarantee) With(e Expectation) string {
 	return strings.TrimSpace(g.String() + " " + e.String())
 }
 
-// checkGuarantee holds the run to what its queues are promised.
-func checkGuarantee(h history.History, v Result, g Guarantee, promises map[string]Expectation) []Violation {
-	excuses := excusesOf(h, g, promises)
-	violations := checkMessages(h, v, g, excuses)
+// checkGuarantee checks a history against the guarantee of its workload.
+func checkGuarantee(
+	h history.History, result Result, g Guarantee, expectations map[string]Expectation,
+) []Violation {
+	lossyFaults := findLossyFaults(h, g, expectations)
+	violations := checkMessages(h, result, g, lossyFaults)
 	if g.Everyone && h.Drained {
-		violations = append(violations, checkEveryone(h, excuses)...)
+		violations = append(violations, checkFanOut(h, lossyFaults)...)
 		violations = append(violations, checkOffsets(h)...)
 	}
-	if n := v.Reordered.Count; n > 0 && g.Ordered {
-		violations = append(violations, Violation{Kind: OutOfOrder, Messages: v.Reordered, Text: fmt.Sprintf(
-			"%d messages arrived after a later message of the same producer.", n)})
+	if n := result.Reordered.Count; n > 0 && g.Ordered {
+		violations = append(violations, Violation{Kind: OutOfOrder, Messages: result.Reordered, Text: fmt.Sprintf(
+			"%d messages arrived after a later message from the same producer.", n)})
 	}
 	if g.SingleActiveConsumer {
 		violations = append(violations, checkSingleActiveConsumer(h)...)
@@ -162,63 +179,72 @@ func checkGuarantee(h history.History, v Result, g Guarantee, promises map[strin
 	return violations
 }
 
-// checkMessages holds the run to what is promised of each message.
-func checkMessages(h history.History, v Result, g Guarantee, excuses []excuse) []Violation {
+// checkMessages checks that no confirmed message was lost, and that every delivered message was actually
+// sent.
+func checkMessages(h history.History, result Result, g Guarantee, lossyFaults []lossyFault) []Violation {
 	var violations []Violation
-	if lost := lostWithoutExcuse(h, g, excuses); lost.Count > 0 {
+	if lost := unexplainedLosses(h, g, lossyFaults); lost.Count > 0 {
 		violations = append(violations, Violation{Kind: Lost, Messages: lost, Text: fmt.Sprintf(
-			"%d of %d confirmed messages were never delivered.", lost.Count, v.Acknowledged)})
+			"%d of %d confirmed messages were never delivered.", lost.Count, result.Acknowledged)})
 	}
-	if n := v.Unexpected.Count; n > 0 {
-		violations = append(violations, Violation{Kind: Unexpected, Messages: v.Unexpected, Text: fmt.Sprintf(
-			"%d messages were delivered that nobody published, or that their producers reported as never sent.", n)})
+	if n := result.Unexpected.Count; n > 0 {
+		violations = append(violations, Violation{Kind: Unexpected, Messages: result.Unexpected, Text: fmt.Sprintf(
+			"%d delivered messages were never published, or were reported as never sent by their producers.", n)})
 	}
 	return violations
 }
 
-// finished are the messages that a consumer has received and did not give back.
-func finished(h history.History) map[string]bool {
-	finished := make(map[string]bool, len(h.Publishes))
+// finishedMessages returns the IDs of the messages that a consumer received and finished handling.
+func finishedMessages(h history.History) map[string]bool {
+	ids := make(map[string]bool, len(h.Publishes))
 	for _, d := range h.Deliveries {
 		if !d.Unfinished {
-			finished[d.ID] = true
+			ids[d.ID] = true
 		}
 	}
-	return finished
+	return ids
 }
 
-// checkEveryone finds the consumers that have not received every confirmed message. Where there are excuses,
-// it judges only what a consumer had passed before the first of them began: it had received a later message
-// of the same producer.
-func checkEveryone(h history.History, excuses []excuse) []Violation {
-	before := time.Duration(math.MaxInt64)
-	for _, e := range excuses {
-		before = min(before, e.Begun)
+// checkFanOut finds the consumers that missed a confirmed message that another consumer received. If there
+// are lossy faults, it checks only the messages that a consumer had passed before the first such fault
+// started, meaning that it had received a later message from the same producer.
+func checkFanOut(h history.History, lossyFaults []lossyFault) []Violation {
+	firstLossyFault := time.Duration(math.MaxInt64)
+	for _, e := range lossyFaults {
+		firstLossyFault = min(firstLossyFault, e.Begun)
 	}
-	received := make(map[receipt]time.Duration, len(h.Deliveries)) // when first, by the path of the consumer
+
+	// receivedAt records when the consumer on each path first received each message.
+	receivedAt := make(map[receipt]time.Duration, len(h.Deliveries))
 	for _, d := range slices.Backward(h.Deliveries) {
-		received[receipt{d.ID, d.Path}] = d.At
+		receivedAt[receipt{d.ID, d.Path}] = d.At
 	}
-	anyone := finished(h)
+	delivered := finishedMessages(h)
+
 	var violations []Violation
 	for _, path := range h.Paths {
-		passed := map[string]time.Duration{} // by producer: when the last message was published that came before
+		// passedUntil records, for each producer, the publish time of the latest message that the consumer
+		// received before the first lossy fault.
+		passedUntil := map[string]time.Duration{}
 		for _, p := range h.Publishes {
-			if at, ok := received[receipt{p.ID, path}]; ok && at < before {
-				passed[p.Producer] = p.At
+			if firstReceipt, ok := receivedAt[receipt{p.ID, path}]; ok && firstReceipt < firstLossyFault {
+				passedUntil[p.Producer] = p.At
 			}
 		}
+
 		var missed Messages
 		for _, p := range h.Publishes {
-			_, got := received[receipt{p.ID, path}]
-			if p.Outcome == history.Confirmed && p.Path != history.Stored && anyone[p.ID] && !got &&
-				(len(excuses) == 0 || p.At < passed[p.Producer]) {
+			_, received := receivedAt[receipt{p.ID, path}]
+			expected := p.Outcome == history.Confirmed && p.Path != history.Stored && delivered[p.ID]
+			excused := len(lossyFaults) > 0 && p.At >= passedUntil[p.Producer]
+			if expected && !received && !excused {
 				missed.add(p.ID)
 			}
 		}
 		if missed.Count > 0 {
 			violations = append(violations, Violation{Kind: Lost, Messages: missed, Text: fmt.Sprintf(
-				"%d messages that others received did not reach the consumer over %q.", missed.Count, path)})
+				"%d messages that other consumers received did not reach the consumer on the path %q.", missed.Count,
+				path)})
 		}
 	}
 	return violations

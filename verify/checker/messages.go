@@ -2,39 +2,41 @@ package checker
 
 import "warren/verify/history"
 
-// countPublishes counts attempts by how they ended.
-func countPublishes(v *Result, h history.History) {
-	v.Attempted = len(h.Publishes)
+// countPublishes counts the publish attempts by outcome.
+func countPublishes(result *Result, h history.History) {
+	result.Attempted = len(h.Publishes)
 	for _, p := range h.Publishes {
 		switch p.Outcome {
 		case history.Confirmed:
-			v.Acknowledged++
+			result.Acknowledged++
 		case history.Nacked:
-			v.Nacked++
+			result.Nacked++
 		case history.Returned:
-			v.Returned++
+			result.Returned++
 		case history.Unsent:
-			v.Unsent++
+			result.Unsent++
 		default:
-			v.Unknown++
+			result.Unknown++
 		}
 	}
 }
 
-// receipt is the receipt of a message, by the consumer if there is one for each, else by any.
+// receipt identifies the delivery of a message to a consumer. The consumer is empty if it does not matter
+// which consumer received the message.
 type receipt struct{ id, consumer string }
 
-// countDeliveries compares what was delivered with what was published.
-func countDeliveries(v *Result, h history.History, g Guarantee) {
-	v.Deliveries = len(h.Deliveries)
-	sequence := make(map[string]int, len(h.Publishes)) // place among all publishes; in order for each producer
+// countDeliveries compares the deliveries with the publishes, and fills in the lost, unexpected,
+// duplicated, recovered and reordered messages.
+func countDeliveries(result *Result, h history.History, g Guarantee) {
+	result.Deliveries = len(h.Deliveries)
+	sequence := make(map[string]int, len(h.Publishes)) // the index of each message in h.Publishes
 	for i, p := range h.Publishes {
 		sequence[p.ID] = i
 	}
 
-	type stream struct{ producer, consumer string }
-	newest := map[stream]int{}
-	times := make(map[receipt]int, len(h.Publishes))
+	type flow struct{ producer, consumer string }
+	newest := map[flow]int{}
+	deliveryCounts := make(map[receipt]int, len(h.Publishes))
 	for _, d := range h.Deliveries {
 		if d.Unfinished {
 			continue
@@ -43,44 +45,45 @@ func countDeliveries(v *Result, h history.History, g Guarantee) {
 		if g.Everyone {
 			r.consumer = d.Consumer
 		}
-		times[r]++
-		switch times[r] {
-		case 1:
-		case 2:
-			v.Duplicated.add(d.ID)
-			continue
-		default:
+		deliveryCounts[r]++
+		if deliveryCounts[r] == 2 {
+			result.Duplicated.add(d.ID)
+		}
+		if deliveryCounts[r] > 1 {
 			continue
 		}
+
 		i, attempted := sequence[d.ID]
 		if !attempted {
-			v.Unexpected.add(d.ID)
+			result.Unexpected.add(d.ID)
 			continue
 		}
-		s := stream{h.Publishes[i].Producer, d.Consumer}
-		if g.SingleActiveConsumer { // the next one goes on where the last one was
+		s := flow{h.Publishes[i].Producer, d.Consumer}
+		if g.SingleActiveConsumer { // The order must also hold when another consumer takes over.
 			s.consumer = ""
 		}
 		if last, seen := newest[s]; seen && i < last {
 			if !d.Redelivered {
-				v.Reordered.add(d.ID)
+				result.Reordered.add(d.ID)
 			}
 			continue
 		}
 		newest[s] = i
 	}
-	received := finished(h)
-	v.Delivered = len(received)
+
+	received := finishedMessages(h)
+	result.Delivered = len(received)
 
 	for _, p := range h.Publishes {
 		delivered := received[p.ID]
-		switch confirmed := p.Outcome == history.Confirmed; {
+		confirmed := p.Outcome == history.Confirmed
+		switch {
 		case confirmed && !delivered && h.Drained:
-			v.Lost.add(p.ID)
+			result.Lost.add(p.ID)
 		case p.Outcome == history.Unsent && delivered:
-			v.Unexpected.add(p.ID)
+			result.Unexpected.add(p.ID)
 		case !confirmed && delivered:
-			v.Recovered.add(p.ID)
+			result.Recovered.add(p.ID)
 		}
 	}
 }

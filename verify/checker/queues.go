@@ -2,41 +2,40 @@ package checker
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"warren/verify/history"
 )
 
 const (
-	// PlainConfirmTimeout is how long the clients of many queues wait for a confirm before they connect again. A
-	// queue may pause for so much longer than the path.
+	// PlainConfirmTimeout is how long the clients of the many-queues workload wait for a confirm before they
+	// reconnect. An individual queue may pause for this much longer than its path.
 	PlainConfirmTimeout = 10 * time.Second
-	// RateWindow is over how long the rates before and after the faults are taken.
+	// RateWindow is the period over which the confirm rate is measured before and after the faults.
 	RateWindow = 10 * time.Second
-	// formerRate is the share of its former rate to which a cluster must return.
-	formerRate = 0.8
+	// minRecoveredRate is the fraction of its previous rate to which the cluster must return.
+	minRecoveredRate = 0.8
 )
 
-// queuePauses has the longest pause of each queue, of those that reach into a span. A pause lasts from a
-// publish to the queue's next confirm, so it does not depend on how often the queue gets a message. Each
-// queue must have a producer of its own, which publishes one message at a time.
+// queuePauses returns the longest pause of each queue, among the pauses that overlap a span. A pause lasts
+// from a publish until the queue's next confirm, so it does not depend on how often the queue receives a
+// message. Each queue must have its own producer, which publishes one message at a time.
 func queuePauses(h history.History, within history.Span) map[string]time.Duration {
-	longest, since := map[string]time.Duration{}, map[string]time.Duration{}
+	longest := map[string]time.Duration{}
+	waitingSince := map[string]time.Duration{}
 	for _, p := range h.Publishes {
-		if _, waits := since[p.Producer]; !waits {
-			since[p.Producer] = p.At
+		if _, isWaiting := waitingSince[p.Producer]; !isWaiting {
+			waitingSince[p.Producer] = p.At
 		}
-		pause := history.Span{From: since[p.Producer], To: p.Done}
+		pause := history.Span{From: waitingSince[p.Producer], To: p.Done}
 		if p.Outcome == history.Confirmed {
-			delete(since, p.Producer)
+			delete(waitingSince, p.Producer)
 			if pause.Overlaps(within) {
 				longest[p.Producer] = max(longest[p.Producer], pause.Length())
 			}
 		}
 	}
-	for queue, from := range since {
+	for queue, from := range waitingSince {
 		if pause := (history.Span{From: from, To: h.Traffic.To}); pause.Overlaps(within) {
 			longest[queue] = max(longest[queue], pause.Length())
 		}
@@ -44,26 +43,26 @@ func queuePauses(h history.History, within history.Span) map[string]time.Duratio
 	return longest
 }
 
-// checkQueuePauses holds each queue to the limit of the load balancer's path. The path itself does not pause
-// as long as any queue confirms.
+// checkQueuePauses checks each queue against the outage limit for the load balancer path. Checking the path
+// is not enough, because it does not pause as long as any queue is confirming.
 func checkQueuePauses(h history.History, f FaultResult, e Expectation) []Violation {
 	limit, limited := e.MaxOutage[history.LoadBalancer]
 	limit += PlainConfirmTimeout
-	late := 0
-	for _, pause := range queuePauses(h, reach(h, f.FaultWindow)) {
+	slowQueues := 0
+	for _, pause := range queuePauses(h, attributedSpan(h, f.FaultWindow)) {
 		if pause > limit {
-			late++
+			slowQueues++
 		}
 	}
-	if !limited || late == 0 {
+	if !limited || slowQueues == 0 {
 		return nil
 	}
 	return []Violation{{Kind: OutageTooLong, Text: fmt.Sprintf(
 		"During %q, %d queues confirmed nothing for longer than the limit of %s; the longest pause was %s.",
-		f.Fault, late, limit, f.QueuePause.Round(time.Millisecond))}}
+		f.Fault, slowQueues, limit, f.QueuePause.Round(time.Millisecond))}}
 }
 
-// checkRecovery compares the confirms at the end of the traffic with those before the first fault.
+// checkRecovery compares the confirm rate at the end of traffic with the rate before the first fault.
 func checkRecovery(h history.History) []Violation {
 	if len(h.Faults) == 0 {
 		return nil
@@ -77,18 +76,25 @@ func checkRecovery(h history.History) []Violation {
 		}
 		return float64(n) / window.Seconds()
 	}
-	// Clients that catch up after a slow start exceed their rate for a while, but not on average.
-	begun := h.Faults[0].Begun
-	before := min(rate(begun, RateWindow), rate(begun, max(RateWindow, begun-h.Traffic.From)))
+	// Clients that are catching up after a slow start briefly exceed their average rate, so use the lower of
+	// the recent rate and the average.
+	faultStart := h.Faults[0].Begun
+	before := min(rate(faultStart, RateWindow), rate(faultStart, max(RateWindow, faultStart-h.Traffic.From)))
 	after := rate(h.Traffic.To, RateWindow)
-	if after >= formerRate*before {
+	if after >= minRecoveredRate*before {
 		return nil
 	}
 	return []Violation{{Kind: NotRecovered, Text: fmt.Sprintf(
-		"The cluster confirmed %.1f messages a second before the fault, and only %.1f at the end.", before, after)}}
+		"The cluster confirmed %.1f messages per second before the fault, and only %.1f at the end.", before,
+		after)}}
 }
 
-// LongestPause is the longest of the queuePauses.
+// LongestPause returns the longest time that any queue waited for a confirm, among the pauses that overlap
+// a span.
 func LongestPause(h history.History, within history.Span) time.Duration {
-	return slices.Max(append(slices.Collect(maps.Values(queuePauses(h, within))), 0))
+	var longest time.Duration
+	for _, pause := range queuePauses(h, within) {
+		longest = max(longest, pause)
+	}
+	return longest
 }

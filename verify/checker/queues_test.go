@@ -10,7 +10,8 @@ import (
 	"warren/verify/history"
 )
 
-// manyQueues is a minute of ten queues that get a message every second, with a fault from 15 s to 20 s.
+// manyQueues returns a one-minute history of ten queues that each receive a message every second, with a
+// fault from 15 s to 20 s. The confirms function determines which messages are confirmed.
 func manyQueues(confirms func(queue, second int) bool) history.History {
 	h := history.History{
 		Workload: "many-queues", Paths: []string{history.LoadBalancer}, Drained: true,
@@ -20,9 +21,9 @@ func manyQueues(confirms func(queue, second int) bool) history.History {
 	}
 	for second := range 60 {
 		for queue := range 10 {
-			at := time.Duration(second) * time.Second
+			sentAt := time.Duration(second) * time.Second
 			p := history.Publish{ID: fmt.Sprint(queue, "/", second), Producer: fmt.Sprint(queue),
-				Path: history.LoadBalancer, At: at, Done: at + 5*ms, Outcome: history.Unknown}
+				Path: history.LoadBalancer, At: sentAt, Done: sentAt + 5*ms, Outcome: history.Unknown}
 			if confirms(queue, second) {
 				p.Outcome = history.Confirmed
 				h.Deliveries = append(h.Deliveries, history.Delivery{ID: p.ID, Path: p.Path, At: p.Done})
@@ -33,8 +34,8 @@ func manyQueues(confirms func(queue, second int) bool) history.History {
 	return h
 }
 
-func TestEachOfManyQueuesIsJudged(t *testing.T) {
-	promises := map[string]Expectation{
+func TestOutageLimitAppliesToEachQueue(t *testing.T) {
+	expectations := map[string]Expectation{
 		"kill": {MaxOutage: map[string]time.Duration{history.LoadBalancer: 10 * time.Second}},
 	}
 	for name, test := range map[string]struct {
@@ -42,22 +43,23 @@ func TestEachOfManyQueuesIsJudged(t *testing.T) {
 		pause    time.Duration
 		want     []Kind
 	}{
-		"all pause briefly": {func(_, s int) bool { return s < 16 || s >= 19 }, 3005 * ms, nil},
-		"one pauses for long": {func(q, s int) bool { return q > 0 || s < 16 || s >= 40 }, 24005 * ms,
+		"all queues pause briefly": {func(_, s int) bool { return s < 16 || s >= 19 }, 3005 * ms, nil},
+		"one queue pauses for too long": {func(q, s int) bool { return q > 0 || s < 16 || s >= 40 }, 24005 * ms,
 			[]Kind{OutageTooLong}},
-		"one never confirms again": {func(q, s int) bool { return q > 0 || s < 16 }, 44 * time.Second,
+		"one queue never confirms again": {func(q, s int) bool { return q > 0 || s < 16 }, 44 * time.Second,
 			[]Kind{OutageTooLong}},
-		"all stay slow": {func(_, s int) bool { return s < 16 || s%2 == 1 }, 1005 * ms, []Kind{NotRecovered}},
+		"all queues stay slow": {func(_, s int) bool { return s < 16 || s%2 == 1 }, 1005 * ms,
+			[]Kind{NotRecovered}},
 	} {
-		v := Check(manyQueues(test.confirms), promises)
-		assert.Equal(t, test.want, kinds(v), name)
-		assert.Equal(t, test.pause, v.Faults[0].QueuePause, name)
+		result := Check(manyQueues(test.confirms), expectations)
+		assert.Equal(t, test.want, kinds(result), name)
+		assert.Equal(t, test.pause, result.Faults[0].QueuePause, name)
 	}
 }
 
-func TestCatchingUpIsNotTheFormerRate(t *testing.T) {
+func TestCatchUpBurstDoesNotRaiseTheBaselineRate(t *testing.T) {
 	h := manyQueues(func(int, int) bool { return true })
-	for i := range h.Publishes[:50] { // those of the first five seconds
+	for i := range h.Publishes[:50] { // the messages of the first five seconds
 		h.Publishes[i].Done = 6 * time.Second
 	}
 	assert.Empty(t, checkRecovery(h))

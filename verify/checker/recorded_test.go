@@ -14,40 +14,40 @@ import (
 	"warren/verify/history"
 )
 
-// record names a folder of reports that TestWorkloads has written (WARREN_TEST_REPORT). The histories in
-// testdata are made of those that are there.
-var record = flag.String("record", "", "make testdata of the reports in this `folder`")
+// record is a directory of reports written by TestWorkloads (see WARREN_TEST_REPORT). If it is set, the
+// histories in testdata are regenerated from these reports.
+var record = flag.String("record", "", "regenerate testdata from the reports in this `directory`")
 
-// mostKept is about how many messages of a run are kept in testdata, with all that became of them.
-const mostKept = 600
+// maxRecordedMessages is the approximate number of messages from each run that are kept in testdata.
+const maxRecordedMessages = 600
 
-// thin is a history with fewer messages. What is promised of messages holds for some of them as well. Those
-// that are kept come in fours, since one in four messages has a priority.
-func thin(h history.History) history.History {
-	one := max(1, len(h.Publishes)/mostKept)
-	kept := func(id string) bool {
+// downsample returns a history with fewer messages. The guarantees for individual messages also hold for
+// any subset of them. Messages are kept in groups of four, because one in four has a priority.
+func downsample(h history.History) history.History {
+	stride := max(1, len(h.Publishes)/maxRecordedMessages)
+	shouldKeep := func(id string) bool {
 		n, err := strconv.Atoi(id[strings.LastIndexByte(id, '/')+1:])
-		return err != nil || n/4%one == 0
+		return err != nil || n/4%stride == 0
 	}
 	full := h
 	h.Publishes, h.Deliveries = nil, nil
 	for _, p := range full.Publishes {
-		if kept(p.ID) {
+		if shouldKeep(p.ID) {
 			h.Publishes = append(h.Publishes, p)
 		}
 	}
 	for _, d := range full.Deliveries {
-		if kept(d.ID) {
+		if shouldKeep(d.ID) {
 			h.Deliveries = append(h.Deliveries, d)
 		}
 	}
 	return h
 }
 
-// Histories of real clusters are judged as they were when they were recorded. Each is of a workload under
-// "leader-killed".
+// Histories from real clusters must still pass, as they did when they were recorded. Each history is one
+// workload under the "leader-killed" fault.
 func TestRecordedHistories(t *testing.T) {
-	const folder = "testdata"
+	const dir = "testdata"
 	if *record != "" {
 		reports, err := filepath.Glob(filepath.Join(*record, "*", "history.jsonl.gz"))
 		require.NoError(t, err)
@@ -55,29 +55,29 @@ func TestRecordedHistories(t *testing.T) {
 			h, err := history.Load(file)
 			require.NoError(t, err)
 			name := filepath.Base(filepath.Dir(file)) + ".jsonl.gz"
-			require.NoError(t, thin(h).Save(filepath.Join(folder, name)))
+			require.NoError(t, downsample(h).Save(filepath.Join(dir, name)))
 		}
 	}
-	files, err := os.ReadDir(folder)
+	files, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
 	for _, file := range files {
 		t.Run(file.Name(), func(t *testing.T) {
-			h, err := history.Load(filepath.Join(folder, file.Name()))
+			h, err := history.Load(filepath.Join(dir, file.Name()))
 			require.NoError(t, err)
-			v := Check(h, nil)
-			assert.Empty(t, v.Violations)
-			assert.Greater(t, v.Acknowledged, 100)
+			result := Check(h, nil)
+			assert.Empty(t, result.Violations)
+			assert.Greater(t, result.Acknowledged, 100)
 
-			// The same run would not have passed if a message had been lost at its end.
+			// The same run must fail if its last message is lost.
 			last := h.Publishes[len(h.Publishes)-1].ID
-			var left []history.Delivery
+			var remaining []history.Delivery
 			for _, d := range h.Deliveries {
 				if d.ID != last {
-					left = append(left, d)
+					remaining = append(remaining, d)
 				}
 			}
-			h.Deliveries = left
+			h.Deliveries = remaining
 			assert.Contains(t, kinds(Check(h, nil)), Lost)
 		})
 	}

@@ -1,10 +1,14 @@
-// Package checker judges the history of a run. It is pure: the same history always gets the same result, and
-// a saved history can be judged again.
+// Package checker evaluates the history of a run. It has no side effects and is deterministic, so a saved
+// history can be checked again with the same result.
 //
-// The vocabulary is Jepsen's: a message is attempted when it is published, acknowledged when the broker
-// confirms it, lost when it was acknowledged and never delivered, unexpected when it was delivered and never
-// attempted, duplicated when it was delivered more than once, recovered when it was delivered although it was
-// not acknowledged.
+// The package uses Jepsen's terms. A message is:
+//
+//   - attempted when it is published,
+//   - acknowledged when the broker confirms it,
+//   - lost if it was acknowledged but never delivered,
+//   - unexpected if it was delivered but never attempted,
+//   - duplicated if it was delivered more than once, and
+//   - recovered if it was delivered although it was not acknowledged.
 package checker
 
 import (
@@ -13,71 +17,72 @@ import (
 	"warren/verify/history"
 )
 
-// maxNamed is how many message ids a result names; it counts all of them.
-const maxNamed = 20
+// maxListedIDs is the maximum number of message IDs that a result lists. The counts include all messages.
+const maxListedIDs = 20
 
-// Messages is a set of messages that deserve a mention.
+// Messages is a set of messages in one category, such as the lost messages.
 type Messages struct {
 	Count int `json:"count"`
-	// IDs names the first of them, in the order in which they came about.
+	// IDs lists the first messages in the set, in the order in which they were found.
 	IDs []string `json:"ids,omitempty"`
 }
 
 func (m *Messages) add(id string) {
 	m.Count++
-	if len(m.IDs) < maxNamed {
+	if len(m.IDs) < maxListedIDs {
 		m.IDs = append(m.IDs, id)
 	}
 }
 
-// Violation is a broken promise.
+// Violation is a failure to meet a guarantee or an expectation.
 type Violation struct {
 	// Kind is one of the Kind constants.
 	Kind Kind `json:"kind"`
-	// Text says what was promised and what happened instead.
+	// Text explains what was expected and what happened instead.
 	Text string `json:"text"`
-	// Messages are those that prove it, if any.
+	// Messages contains the messages that demonstrate the violation, if any.
 	Messages Messages `json:"messages,omitzero"`
 }
 
 // Kind classifies a Violation.
 type Kind string
 
-// The kinds of violations.
+// These are the kinds of violations.
 const (
-	// Lost: a confirmed message was never delivered.
+	// Lost means that a confirmed message was never delivered.
 	Lost Kind = "lost"
-	// Unexpected: a message was delivered that nobody published, or that its producer reported as never sent.
+	// Unexpected means that a delivered message was never published, or that its producer reported it as never
+	// sent.
 	Unexpected Kind = "unexpected"
-	// ConfirmedWithoutQuorum: a message was confirmed while no majority could keep it.
+	// ConfirmedWithoutQuorum means that a message was confirmed while no majority could store it.
 	ConfirmedWithoutQuorum Kind = "confirmed without quorum"
-	// OutOfOrder: messages overtook others that they must not overtake, or the other way round.
+	// OutOfOrder means that messages were delivered out of publish order or out of priority order.
 	OutOfOrder Kind = "out of order"
-	// OffsetLost: a consumer of a stream got messages again that it had long handled.
+	// OffsetLost means that a stream consumer received messages again that it had handled long before.
 	OffsetLost Kind = "offset lost"
-	// TwoActiveConsumers: a second consumer got messages of a queue with a single active one.
+	// TwoActiveConsumers means that a second consumer received messages from a single-active-consumer queue.
 	TwoActiveConsumers Kind = "two active consumers"
-	// RetriedTooSoon: a message that had failed was delivered again before its time.
+	// RetriedTooSoon means that a failed message was redelivered before its retry delay had passed.
 	RetriedTooSoon Kind = "retried too soon"
-	// NotLinearizable: no order of declarations explains the answers.
+	// NotLinearizable means that no order of the declarations explains their responses.
 	NotLinearizable Kind = "not linearizable"
-	// OutageTooLong: confirms or deliveries paused for longer than promised.
+	// OutageTooLong means that confirms or deliveries paused for longer than the limit.
 	OutageTooLong Kind = "outage too long"
-	// NotRecovered: the cluster did not return to its former rate.
+	// NotRecovered means that the cluster did not return to its previous rate.
 	NotRecovered Kind = "not recovered"
-	// NotHealed: a fault was still in the cluster at the end.
+	// NotHealed means that a fault was still in effect at the end of the run.
 	NotHealed Kind = "not healed"
-	// AlertMissing: an alert did not fire under a fault, or not in time.
+	// AlertMissing means that a required alert did not fire, or fired too late.
 	AlertMissing Kind = "alert missing"
-	// FalseAlarm: an alert fired that nothing was there for.
+	// FalseAlarm means that an alert fired that neither the fault nor the workload explains.
 	FalseAlarm Kind = "false alarm"
-	// RunFailed: something went wrong with the run itself.
+	// RunFailed means that the run itself ended with an error.
 	RunFailed Kind = "run failed"
-	// Inconclusive: the run was such that it could not have shown a broken promise.
+	// Inconclusive means that the run could not have revealed a violation.
 	Inconclusive Kind = "inconclusive"
 )
 
-// Result is what a history amounts to.
+// Result is the outcome of checking a history.
 type Result struct {
 	Scenario string `json:"scenario"`
 	Workload string `json:"workload,omitempty"`
@@ -88,51 +93,51 @@ type Result struct {
 	Returned     int `json:"returned"`
 	Unknown      int `json:"unknown"`
 	Unsent       int `json:"unsent"`
-	// Delivered counts messages, Deliveries also the further deliveries of the same message.
+	// Delivered counts distinct messages. Deliveries also counts repeated deliveries of the same message.
 	Delivered  int `json:"delivered"`
 	Deliveries int `json:"deliveries"`
 
-	// Lost messages are a violation unless the Guarantee allows for them.
+	// Lost messages are a violation unless the workload's Guarantee allows them.
 	Lost       Messages `json:"lost"`
 	Unexpected Messages `json:"unexpected"`
 	Duplicated Messages `json:"duplicated"`
 	Recovered  Messages `json:"recovered"`
-	// Reordered messages reached a consumer after a later message of the same producer, although the broker
-	// did not mark them as redelivered.
+	// Reordered messages reached a consumer after a later message from the same producer, and were not marked
+	// as redelivered by the broker.
 	Reordered Messages `json:"reordered"`
 
-	// Overall is the service as a whole: a moment is served when any of Paths was.
+	// Overall describes all paths together. The cluster counts as available whenever any path is.
 	Overall PathResult `json:"overall"`
-	// Paths are in the order of the history.
+	// Paths contains the result of each path, in the order in which the history lists them.
 	Paths  []PathResult  `json:"paths"`
 	Faults []FaultResult `json:"faults"`
 
 	Violations []Violation `json:"violations"`
 }
 
-// Passed reports whether every promise was kept.
-func (v Result) Passed() bool { return len(v.Violations) == 0 }
+// Passed reports whether there are no violations.
+func (r Result) Passed() bool { return len(r.Violations) == 0 }
 
-// PathResult is how one path served its clients.
+// PathResult describes the availability and latency of one path.
 type PathResult struct {
-	// Path is as in the history; empty for all paths together.
+	// Path is the name of the path in the history. It is empty for all paths together.
 	Path         string       `json:"path"`
 	Attempted    int          `json:"attempted"`
 	Acknowledged int          `json:"acknowledged"`
 	Confirms     Availability `json:"confirms"`
 	Deliveries   Availability `json:"deliveries"`
-	// ConfirmLatency is from publish to confirm.
+	// ConfirmLatency is the time from publishing a message until it is confirmed.
 	ConfirmLatency Latency `json:"confirmLatency"`
 }
 
-// FaultResult is what one fault did to the service, from its beginning until the next fault began or traffic
-// stopped.
+// FaultResult describes the outages between the start of a fault and the start of the next fault, or the
+// end of traffic.
 type FaultResult struct {
 	history.FaultWindow
-	// Confirms and Deliveries are the longest outages that the fault had a part in, by path; "" is all paths
-	// together.
+	// Confirms and Deliveries contain the longest pause that overlapped this period, by path. The key ""
+	// stands for all paths together.
 	Confirms   map[string]time.Duration `json:"confirms"`
 	Deliveries map[string]time.Duration `json:"deliveries"`
-	// QueuePause is the longest pause of any queue, where each is judged by itself.
+	// QueuePause is the longest pause of any single queue. It is set only for workloads with per-queue limits.
 	QueuePause time.Duration `json:"queuePause,omitempty"`
 }

@@ -9,75 +9,83 @@ import (
 )
 
 const (
-	// referenceRestart is how long one node takes to restart on the machine for which limits are written: two
-	// cores with little else to do.
+	// referenceRestart is how long one node takes to restart on the reference machine, which has two mostly
+	// idle cores. All limits are written for that machine.
 	referenceRestart = 15 * time.Second
-	// mostStretch is how many times longer a limit gets at most. A machine that is slower still can't show that
-	// a cluster serves.
-	mostStretch = 10
+	// maxScale is the largest factor by which a limit is extended. A machine that is even slower cannot
+	// demonstrate that a cluster stays available.
+	maxScale = 10
 )
 
-// Limit is how long an outage may last on a machine of some speed, if it may last as long as usual on the one
-// for which limits are written.
-func Limit(usual time.Duration, on history.Speed) time.Duration {
-	more := time.Duration((slower(on)-1)*float64(usual)) + Slack(on.Gap)
-	return min(usual+more.Round(100*time.Millisecond), mostStretch*usual)
+// ScaleLimit converts a time limit for the reference machine into the limit for a machine of the given
+// speed.
+func Limit(base time.Duration, speed history.Speed) time.Duration {
+	extra := time.Duration((slowdown(speed)-1)*float64(base)) + Slack(speed.Gap)
+	return min(base+extra.Round(100*time.Millisecond), maxScale*base)
 }
 
-// slower is how many times slower a machine is.
-func slower(on history.Speed) float64 {
-	return min(max(1, float64(on.Restart)/float64(referenceRestart)), mostStretch)
+// slowdown returns how many times slower a machine is than the reference machine, between 1 and maxScale.
+func slowdown(speed history.Speed) float64 {
+	return min(max(1, float64(speed.Restart)/float64(referenceRestart)), maxScale)
 }
 
-// Hold is how long a fault stays on a machine of some speed. Where an outage may last longer, clients that
-// never find another node must still be found out before the fault is healed. So must confirms that do not
-// cease. A fault that outlasts all limits anyway is not stretched.
-func (e Expectation) Hold(usual time.Duration, on history.Speed) time.Duration {
+// ScaleHold returns how long a fault must stay in effect on a machine of the given speed, given its hold
+// time on the reference machine. When the outage limits are extended, the fault must last longer too.
+// Otherwise it would be healed before the run could catch a client that never fails over, or confirms that
+// do not stop. A fault that already outlasts the extended limits is not extended.
+func (e Expectation) Hold(base time.Duration, speed history.Speed) time.Duration {
 	if !e.Timed() {
-		return usual
+		return base
 	}
-	enough := 30 * time.Second // many times the grace of confirms
+	sufficientHold := 30 * time.Second // many times the grace period for confirms
 	for _, limit := range e.MaxOutage {
-		enough = max(enough, limit*3/2)
+		sufficientHold = max(sufficientHold, limit*3/2)
 	}
-	return max(usual, time.Duration(slower(on)*float64(min(usual, enough))))
+	return max(base, time.Duration(slowdown(speed)*float64(min(base, sufficientHold))))
 }
 
-// On is what is expected on a machine of some speed.
+// ScaledTo returns the expectation with its limits extended for a machine of the given speed.
 func (e Expectation) On(speed history.Speed) Expectation {
 	e.MaxOutage = maps.Clone(e.MaxOutage)
-	for path, usual := range e.MaxOutage {
-		e.MaxOutage[path] = Limit(usual, speed)
+	for path, base := range e.MaxOutage {
+		e.MaxOutage[path] = Limit(base, speed)
 	}
 	if e.NoConfirms {
-		e.Grace = time.Duration(slower(speed) * float64(e.grace()))
+		e.Grace = time.Duration(slowdown(speed) * float64(e.grace()))
 	}
 	return e
 }
 
-// Slack is what an outage may be longer on a machine that is so busy that traffic has gaps of its own: a
-// change of leaders takes several steps, each of which waits for the machine.
-func Slack(own time.Duration) time.Duration {
-	const steps, usual = 4, 100 * time.Millisecond
-	return steps * max(0, own-usual)
+// Slack returns the extra outage time that is allowed on a machine that is so busy that even undisturbed
+// traffic has gaps of typicalGap. A leader change takes several steps, and each can be delayed by such a
+// gap.
+func Slack(typicalGap time.Duration) time.Duration {
+	const (
+		leaderChangeSteps = 4
+		idleGap           = 100 * time.Millisecond
+	)
+	return leaderChangeSteps * max(0, typicalGap-idleGap)
 }
 
-// UsualGap is the 90th percentile of the longest gap between two confirms in each second of traffic. Whatever
-// is done to a cluster disturbs it for some seconds only.
+// TypicalGap estimates the gaps between confirms in undisturbed traffic. It takes the longest gap in each
+// second, and returns the 90th percentile of these. That excludes the gaps caused by a fault, which last
+// only a few seconds.
 func UsualGap(h history.History) time.Duration {
 	longest := make([]time.Duration, max(1, int(h.Traffic.Length()/time.Second)))
 	var confirmed []time.Duration
 	for _, p := range h.Publishes {
-		if p.Outcome == history.Confirmed && p.Path != history.Stored && p.Done >= h.Traffic.From &&
-			p.Done <= h.Traffic.To {
+		duringTraffic := p.Done >= h.Traffic.From && p.Done <= h.Traffic.To
+		if p.Outcome == history.Confirmed && p.Path != history.Stored && duringTraffic {
 			confirmed = append(confirmed, p.Done)
 		}
 	}
-	last := h.Traffic.From
-	for _, at := range append(slices.Sorted(slices.Values(confirmed)), h.Traffic.To) {
-		second := min(int((at-h.Traffic.From)/time.Second), len(longest)-1)
-		longest[second] = max(longest[second], at-last)
-		last = at
+	slices.Sort(confirmed)
+
+	previous := h.Traffic.From
+	for _, moment := range append(confirmed, h.Traffic.To) {
+		second := min(int((moment-h.Traffic.From)/time.Second), len(longest)-1)
+		longest[second] = max(longest[second], moment-previous)
+		previous = moment
 	}
 	slices.Sort(longest)
 	return longest[len(longest)*9/10]

@@ -9,59 +9,60 @@ import (
 	"warren/verify/history"
 )
 
-func TestLimitsFollowFromTheMachine(t *testing.T) {
+func TestLimitsScaleWithMachineSpeed(t *testing.T) {
 	const usual = 5 * time.Second
 	for name, test := range map[string]struct {
-		on   history.Speed
-		want time.Duration
+		speed history.Speed
+		want  time.Duration
 	}{
-		"it was not measured":        {history.Speed{}, usual},
-		"the reference":              {history.Speed{Restart: 15 * time.Second, Gap: 90 * ms}, usual},
-		"a faster machine":           {history.Speed{Restart: 5 * time.Second, Gap: 20 * ms}, usual},
-		"half as fast":               {history.Speed{Restart: 30 * time.Second}, 2 * usual},
-		"traffic has gaps by itself": {history.Speed{Restart: 15 * time.Second, Gap: 600 * ms}, 7 * time.Second},
-		"slower than can be judged":  {history.Speed{Restart: time.Hour, Gap: time.Minute}, 10 * usual},
+		"speed not measured":            {history.Speed{}, usual},
+		"the reference machine":         {history.Speed{Restart: 15 * time.Second, Gap: 90 * ms}, usual},
+		"a faster machine":              {history.Speed{Restart: 5 * time.Second, Gap: 20 * ms}, usual},
+		"half as fast":                  {history.Speed{Restart: 30 * time.Second}, 2 * usual},
+		"undisturbed traffic has gaps":  {history.Speed{Restart: 15 * time.Second, Gap: 600 * ms}, 7 * time.Second},
+		"slower than the maximum scale": {history.Speed{Restart: time.Hour, Gap: time.Minute}, 10 * usual},
 	} {
-		assert.Equal(t, test.want, Limit(usual, test.on), name)
+		assert.Equal(t, test.want, Limit(usual, test.speed), name)
 	}
 }
 
-// A slow machine gets more time, and no machine all the time in the world.
+// A slow machine gets longer limits, but never unlimited time.
 func TestOutageCanBeTooLongOnAnyMachine(t *testing.T) {
-	promises := map[string]Expectation{"leader killed": {MaxOutage: map[string]time.Duration{"": 300 * ms}}}
-	outage := func(length time.Duration, on history.Speed) []Kind {
-		h := silence(withFault(run(), "leader killed"), "",
+	expectations := map[string]Expectation{"leader killed": {MaxOutage: map[string]time.Duration{"": 300 * ms}}}
+	outage := func(length time.Duration, speed history.Speed) []Kind {
+		h := withOutage(withFault(healthyHistory(), "leader killed"), "",
 			history.Span{From: 4 * time.Second, To: 4*time.Second + length})
-		h.Speed = on
-		return kinds(Check(h, promises))
+		h.Speed = speed
+		return kinds(Check(h, expectations))
 	}
-	slow, slower := history.Speed{Restart: time.Minute}, history.Speed{Restart: time.Hour, Gap: time.Hour}
+	slow := history.Speed{Restart: time.Minute}
+	verySlow := history.Speed{Restart: time.Hour, Gap: time.Hour}
 	assert.Equal(t, []Kind{OutageTooLong}, outage(time.Second, history.Speed{}))
 	assert.Empty(t, outage(time.Second, slow))
 	assert.Equal(t, []Kind{OutageTooLong}, outage(4*time.Second, slow))
-	assert.Equal(t, []Kind{OutageTooLong}, outage(4*time.Second, slower))
-	assert.Equal(t, 300*ms, promises["leader killed"].MaxOutage[""], "the promise itself stays")
+	assert.Equal(t, []Kind{OutageTooLong}, outage(4*time.Second, verySlow))
+	assert.Equal(t, 300*ms, expectations["leader killed"].MaxOutage[""],
+		"the original expectation must not be modified")
 }
 
-// Clients that never find another node are served again when the fault is healed. It must stay for longer
-// than they may wait.
+// Clients that never fail over work again once the fault is healed, so the fault must outlast their limit.
 func TestFaultsStayLongerOnSlowMachines(t *testing.T) {
 	slow := history.Speed{Restart: 45 * time.Second}
 	e := Expectation{MaxOutage: map[string]time.Duration{"": 5 * time.Second}}
 	assert.Equal(t, 6*time.Second, e.Hold(6*time.Second, history.Speed{}))
 	assert.Equal(t, 18*time.Second, e.Hold(6*time.Second, slow))
 	assert.Greater(t, e.Hold(6*time.Second, slow), e.On(slow).MaxOutage[""])
-	assert.Equal(t, 6*time.Second, Expectation{}.Hold(6*time.Second, slow), "it promises nothing about time")
-	assert.Equal(t, 10*time.Minute, e.Hold(10*time.Minute, slow), "that outlasts the limit anyway")
+	assert.Equal(t, 6*time.Second, Expectation{}.Hold(6*time.Second, slow), "the expectation has no time limits")
+	assert.Equal(t, 10*time.Minute, e.Hold(10*time.Minute, slow), "the fault already outlasts the limit")
 	assert.Equal(t, 90*time.Second, e.Hold(time.Minute, slow))
 
-	cease := Expectation{NoConfirms: true}
-	assert.Equal(t, 3*time.Second, cease.On(slow).grace())
-	assert.Equal(t, 18*time.Second, cease.Hold(6*time.Second, slow))
+	noConfirms := Expectation{NoConfirms: true}
+	assert.Equal(t, 3*time.Second, noConfirms.On(slow).grace())
+	assert.Equal(t, 18*time.Second, noConfirms.Hold(6*time.Second, slow))
 }
 
-// Gaps of the machine's own are in most seconds, what is done to a cluster in few.
-func TestUsualGap(t *testing.T) {
+// A busy machine causes gaps in most seconds, whereas a fault causes them in only a few.
+func TestTypicalGap(t *testing.T) {
 	h := history.History{Traffic: history.Span{To: 20 * time.Second}}
 	for at := time.Duration(0); at < h.Traffic.To; at += 200 * ms {
 		if at > 5*time.Second && at < 6500*ms {
@@ -72,7 +73,7 @@ func TestUsualGap(t *testing.T) {
 	assert.Equal(t, 200*ms, UsualGap(h))
 }
 
-// A busy machine gets more time, an idle one none.
+// A busy machine gets extra time, but an idle machine does not.
 func TestSlack(t *testing.T) {
 	assert.Zero(t, Slack(50*ms))
 	assert.Equal(t, 1600*ms, Slack(500*ms))

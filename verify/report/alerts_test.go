@@ -11,21 +11,21 @@ import (
 	"warren/verify/checker"
 )
 
-func TestReportsTellHowSoonAnAlertFired(t *testing.T) {
-	run := sample()
-	var without bytes.Buffer
-	require.NoError(t, Print(&without, run))
-	assert.NotContains(t, without.String(), "ALERT")
+func TestReportsShowHowSoonAnAlertFired(t *testing.T) {
+	run := sampleRun()
+	var withoutAlerts bytes.Buffer
+	require.NoError(t, Print(&withoutAlerts, run))
+	assert.NotContains(t, withoutAlerts.String(), "ALERT")
 
 	run.Scenarios[0].Alerts = []checker.AlertOutcome{
 		{Fault: "f", Alert: "NoMajority", After: 22 * time.Second, Fired: true, Within: time.Minute},
 		{Fault: "f", Alert: "NodeDown", After: 40 * time.Second, Fired: true},
 	}
-	var with bytes.Buffer
-	require.NoError(t, Print(&with, run))
-	assert.Regexp(t, `RECOVERY +ALERT`, with.String())
-	assert.Contains(t, with.String(), "NoMajority 22.0 s")
-	page, err := html(run)
+	var withAlerts bytes.Buffer
+	require.NoError(t, Print(&withAlerts, run))
+	assert.Regexp(t, `RECOVERY +ALERT`, withAlerts.String())
+	assert.Contains(t, withAlerts.String(), "NoMajority 22.0 s")
+	page, err := renderHTML(run)
 	require.NoError(t, err)
 	assert.Contains(t, string(page), "<td>NoMajority 22.0 s</td>")
 

@@ -8,19 +8,19 @@ import (
 	"warren/verify/history"
 )
 
-// maxBuckets is how finely a chart resolves time at most: more would not be seen.
+// maxBuckets is the maximum number of time intervals in a chart. A finer resolution would not be visible.
 const maxBuckets = 320
 
-// Chart is a history boiled down to what a plot over time shows.
+// Chart contains the data needed to plot a history over time.
 type Chart struct {
-	// Bucket is the width of the intervals that the series count over. The first begins at offset 0.
+	// Bucket is the width of each time interval. The first interval starts at offset 0.
 	Bucket time.Duration `json:"bucket"`
 	// Attempted, Confirmed and Delivered count messages per interval.
 	Attempted []int `json:"attempted"`
 	Confirmed []int `json:"confirmed"`
 	Delivered []int `json:"delivered"`
-	// Median and Max are the confirm latencies of the messages published in an interval, 0 where none was
-	// confirmed.
+	// Median and Max are the confirm latencies of the messages published in each interval. They are 0 if none
+	// of these messages was confirmed.
 	Median []time.Duration `json:"median"`
 	Max    []time.Duration `json:"max"`
 
@@ -36,15 +36,15 @@ type Phase struct {
 	history.Span
 }
 
-// Lane tells when one path was out of service.
+// Lane lists the outages of one path.
 type Lane struct {
 	Path       string         `json:"path"`
 	Confirms   []history.Span `json:"confirmOutages"`
 	Deliveries []history.Span `json:"deliveryOutages"`
 }
 
-// NewChart boils a history down, with the outages that its verdict found.
-func NewChart(h history.History, v checker.Result) *Chart {
+// NewChart builds the chart of a history, including the outages that the checker found.
+func NewChart(h history.History, result checker.Result) *Chart {
 	end := h.End()
 	c := &Chart{Bucket: bucketFor(end), Traffic: h.Traffic, Faults: h.Faults, Phases: phases(h, end)}
 	n := int(end/c.Bucket) + 1
@@ -53,11 +53,11 @@ func NewChart(h history.History, v checker.Result) *Chart {
 
 	latencies := make([][]time.Duration, n)
 	for _, p := range h.Publishes {
-		at := int(p.At / c.Bucket)
-		c.Attempted[at]++
+		bucket := int(p.At / c.Bucket)
+		c.Attempted[bucket]++
 		if p.Outcome == history.Confirmed {
 			c.Confirmed[int(p.Done/c.Bucket)]++
-			latencies[at] = append(latencies[at], p.Done-p.At)
+			latencies[bucket] = append(latencies[bucket], p.Done-p.At)
 		}
 	}
 	for i, l := range latencies {
@@ -67,30 +67,31 @@ func NewChart(h history.History, v checker.Result) *Chart {
 	for _, d := range h.Deliveries {
 		c.Delivered[int(d.At/c.Bucket)]++
 	}
-	for _, p := range append([]checker.PathResult{v.Overall}, v.Paths...) {
+	for _, p := range append([]checker.PathResult{result.Overall}, result.Paths...) {
 		c.Lanes = append(c.Lanes,
 			Lane{Path: p.Path, Confirms: p.Confirms.Outages, Deliveries: p.Deliveries.Outages})
 	}
 	return c
 }
 
-// end is the offset at which the chart ends.
+// end returns the offset at which the chart ends.
 func (c *Chart) end() time.Duration { return time.Duration(len(c.Attempted)) * c.Bucket }
 
-// perSecond turns a count per interval into a rate.
+// perSecond converts a count per interval to a rate.
 func (c *Chart) perSecond(count int) float64 { return float64(count) / c.Bucket.Seconds() }
 
-// bucketFor is the narrowest round interval that resolves the length into at most maxBuckets.
+// bucketFor returns the narrowest round interval that divides length into at most maxBuckets intervals.
 func bucketFor(length time.Duration) time.Duration {
-	for _, width := range []time.Duration{100, 200, 500, 1000, 2000, 5000, 10_000, 30_000} {
-		if width *= time.Millisecond; length/width < maxBuckets {
+	for _, millis := range []int{100, 200, 500, 1000, 2000, 5000, 10_000, 30_000} {
+		width := time.Duration(millis) * time.Millisecond
+		if length/width < maxBuckets {
 			return width
 		}
 	}
 	return (length/maxBuckets + time.Minute).Truncate(time.Minute)
 }
 
-// phases are the spans between the events that begin one.
+// phases returns the phases of a history. Each phase lasts until the next one starts, or until end.
 func phases(h history.History, end time.Duration) []Phase {
 	var all []Phase
 	for _, e := range h.Events {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The parts of a JUnit file that CI systems read.
+// These types contain the parts of a JUnit file that CI systems read.
 type (
 	junitSuite struct {
 		XMLName  xml.Name    `xml:"testsuite"`
@@ -33,8 +33,8 @@ type (
 	}
 )
 
-// junit is the run as a JUnit file.
-func junit(r Run) ([]byte, error) {
+// renderJUnit renders the run as a JUnit XML file.
+func renderJUnit(r Run) ([]byte, error) {
 	suite := junitSuite{
 		Name: "warren verify " + r.Stack, Tests: len(r.Scenarios), Failures: r.Count(Failed),
 		Skipped: r.Count(Skipped),
@@ -46,11 +46,11 @@ func junit(r Run) ([]byte, error) {
 		case Skipped:
 			c.Skipped = &junitMessage{Message: s.Skipped}
 		case Failed:
-			c.Failure = &junitMessage{Message: s.Failures()[0], Text: details(s)}
+			c.Failure = &junitMessage{Message: s.Failures()[0], Text: failureDetails(s)}
 		}
 		if s.Status() != Skipped {
 			c.Output = fmt.Sprintf("attempted %d, confirmed %d, lost %d, unexpected %d, duplicated %d, recovered "+
-				"%d; longest without a confirm %s",
+				"%d; longest time without a confirm %s",
 				s.Verdict.Attempted, s.Verdict.Acknowledged, s.Verdict.Lost.Count, s.Verdict.Unexpected.Count,
 				s.Verdict.Duplicated.Count, s.Verdict.Recovered.Count, Duration(
 					s.Verdict.Overall.Confirms.Longest.Length()))
@@ -65,17 +65,18 @@ func junit(r Run) ([]byte, error) {
 	}
 	body, err := xml.MarshalIndent(suite, "", "  ")
 	if err != nil {
-		return nil, fmt.Errorf("junit: %w", err)
+		return nil, fmt.Errorf("encoding the JUnit report: %w", err)
 	}
 	return append([]byte(xml.Header), append(body, '\n')...), nil
 }
 
-// details says why a scenario failed, one reason a line, with the messages that prove it.
-func details(s Scenario) string {
+// failureDetails lists the reasons why a scenario failed, one per line, followed by the IDs of the affected
+// messages.
+func failureDetails(s Scenario) string {
 	lines := s.Failures()
 	for _, v := range s.Verdict.Violations {
 		if len(v.Messages.IDs) > 0 {
-			lines = append(lines, fmt.Sprintf("%s: %s", v.Kind, named(v.Messages.Count, v.Messages.IDs)))
+			lines = append(lines, fmt.Sprintf("%s: %s", v.Kind, formatIDs(v.Messages.Count, v.Messages.IDs)))
 		}
 	}
 	return strings.Join(lines, "\n")

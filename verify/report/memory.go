@@ -7,46 +7,51 @@ import (
 	"time"
 )
 
-// Memory is what one process or container used over time.
+// Memory is the memory usage of one process or container over time.
 type Memory struct {
-	// Of is a node, the load balancer or the harness.
+	// Name identifies a node, the load balancer or the test harness.
 	Of      string        `json:"of"`
 	Samples []MemoryUsage `json:"samples"`
 }
 
-// MemoryUsage is the memory used at a moment.
+// MemoryUsage is one sample of memory usage.
 type MemoryUsage struct {
 	// At is the time since the run began.
 	At    time.Duration `json:"at"`
 	Bytes uint64        `json:"bytes"`
-	// Start is how often the container had been started again since the run began.
+	// Restarts is the number of times that the container had restarted since the run began.
 	Start int `json:"start,omitempty"`
 }
 
-// The layout of the plot of memory.
+// These constants define the layout of the memory plot.
 const (
 	memoryTop    = 14.0
 	memoryHeight = 200.0
 	memoryLegend = 20.0 // the height of a line of the legend
 )
 
-// MemorySVG draws memory over time, a line each, above the time of each scenario.
+// MemorySVG plots memory usage over time, with one line for each process. The scenarios are shaded in the
+// background.
 func (r Run) MemorySVG() template.HTML {
-	end, most := time.Second, uint64(1<<20)
+	end := time.Second
+	peak := uint64(1 << 20)
 	for _, m := range r.Memory {
 		for _, s := range m.Samples {
-			end, most = max(end, s.At), max(most, s.Bytes)
+			end = max(end, s.At)
+			peak = max(peak, s.Bytes)
 		}
 	}
+
 	const mebibyte = 1 << 20
-	top := niceCeiling(float64(most)/mebibyte, 1, 1.5, 2, 3, 4, 5, 6, 8)
-	x := func(at time.Duration) float64 {
-		return plotLeft + (plotRight-plotLeft)*min(float64(at)/float64(end), 1)
+	top := niceCeiling(float64(peak)/mebibyte, 1, 1.5, 2, 3, 4, 5, 6, 8)
+	x := func(offset time.Duration) float64 {
+		return plotLeft + (plotRight-plotLeft)*min(float64(offset)/float64(end), 1)
 	}
 	y := func(bytes uint64) float64 {
 		return memoryTop + memoryHeight*(1-float64(bytes)/mebibyte/top)
 	}
 	bottom := memoryTop + memoryHeight
+
 	d := &drawing{}
 	fmt.Fprintf(d, `<svg viewBox="0 0 %.0f %.0f" role="img" aria-label="Memory over time">`, plotWidth,
 		bottom+34+memoryLegend)
@@ -62,36 +67,37 @@ func (r Run) MemorySVG() template.HTML {
 		if len(m.Samples) == 0 {
 			continue
 		}
-		colour := memoryColours[i%len(memoryColours)]
-		fmt.Fprintf(d, `<polyline fill="none" stroke="%s" stroke-width="1.5" points="`, colour)
-		for _, s := range thin(m.Samples) {
+		color := memoryColors[i%len(memoryColors)]
+		fmt.Fprintf(d, `<polyline fill="none" stroke="%s" stroke-width="1.5" points="`, color)
+		for _, s := range downsample(m.Samples) {
 			fmt.Fprintf(d, "%.1f,%.1f ", x(s.At), y(s.Bytes))
 		}
 		fmt.Fprintf(d, `"><title>%s</title></polyline>`, template.HTMLEscapeString(m.Of))
-		at := plotLeft + 150*float64(i)
-		fmt.Fprintf(d, `<rect x="%.1f" y="%.1f" width="12" height="12" fill="%s"/>`, at, bottom+26, colour)
-		d.text("memoryname", at+17, bottom+37, m.Of)
+		legendX := plotLeft + 150*float64(i)
+		fmt.Fprintf(d, `<rect x="%.1f" y="%.1f" width="12" height="12" fill="%s"/>`, legendX, bottom+26, color)
+		d.text("memoryname", legendX+17, bottom+37, m.Of)
 	}
+
 	step := niceCeiling(end.Minutes()/12, 1, 2, 5)
 	for minute := 0.0; minute <= end.Minutes(); minute += step {
-		at := x(time.Duration(minute * float64(time.Minute)))
-		d.line("mark", at, bottom+2, at, bottom+7)
-		d.text("second", at, bottom+20, fmt.Sprintf("%g min", minute))
+		tickX := x(time.Duration(minute * float64(time.Minute)))
+		d.line("mark", tickX, bottom+2, tickX, bottom+7)
+		d.text("second", tickX, bottom+20, fmt.Sprintf("%g min", minute))
 	}
 	d.WriteString(`</svg>`)
 	return template.HTML(d.String())
 }
 
-var memoryColours = []string{"#2563eb", "#059669", "#d97706", "#7c3aed", "#db2777", "#0891b2", "#65a30d"}
+var memoryColors = []string{"#2563eb", "#059669", "#d97706", "#7c3aed", "#db2777", "#0891b2", "#65a30d"}
 
-// thin leaves as many samples as a screen can show: of each group, the largest.
-func thin(samples []MemoryUsage) []MemoryUsage {
-	const most = 1000
-	if len(samples) <= most {
+// downsample reduces samples to the number that a screen can show, by keeping the largest of each group.
+func downsample(samples []MemoryUsage) []MemoryUsage {
+	const maxPoints = 1000
+	if len(samples) <= maxPoints {
 		return samples
 	}
 	var kept []MemoryUsage
-	for group := range slices.Chunk(samples, (len(samples)+most-1)/most) {
+	for group := range slices.Chunk(samples, (len(samples)+maxPoints-1)/maxPoints) {
 		kept = append(kept, slices.MaxFunc(group, func(a, b MemoryUsage) int {
 			return int(int64(a.Bytes) - int64(b.Bytes))
 		}))

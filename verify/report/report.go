@@ -1,5 +1,5 @@
-// Package report explains a verification run to people and programs: one HTML page that stands alone, the
-// same as JSON, a JUnit file for CI systems, and a table for the terminal.
+// Package report renders the results of a verification run as a self-contained HTML page, as JSON, as a
+// JUnit file for CI systems, and as a table for the terminal.
 package report
 
 import (
@@ -12,45 +12,47 @@ import (
 	"warren/verify/history"
 )
 
-// Run is everything a report tells: one verification of one stack.
+// Run contains the results of verifying one stack.
 type Run struct {
 	Stack string `json:"stack"`
 	// Series is the RabbitMQ series of the stack, such as "4.3".
 	Series string `json:"rabbitmqSeries"`
-	// Nodes are the host names of the stack's nodes.
+	// Nodes lists the host names of the stack's nodes.
 	Nodes []string `json:"nodes"`
-	// Queue describes the queue that carried the traffic, Traffic who published and consumed at which rate.
+	// Queue describes the queue that carried the traffic. Traffic describes the producers, the consumers and
+	// their rate.
 	Queue   string `json:"queue"`
 	Traffic string `json:"traffic"`
-	// Seed makes a random run reproducible; 0 when nothing was random.
+	// Seed makes a random run reproducible. It is 0 if nothing was random.
 	Seed uint64 `json:"seed,omitempty"`
-	// Speed is that of the machine; zero if it was not measured.
+	// Speed is the measured speed of the machine. It is zero if it was not measured.
 	Speed history.Speed `json:"speed,omitzero"`
 
 	Started   time.Time     `json:"started"`
 	Took      time.Duration `json:"took"`
 	Scenarios []Scenario    `json:"scenarios"`
 
-	// Memory is what nodes and the harness used over time; none unless that was watched.
+	// Memory contains the memory usage of the containers and the test harness, if it was monitored.
 	Memory []Memory `json:"memory,omitempty"`
-	// Problems are those of the run as a whole, which no scenario has: they fail it.
+	// Problems lists the failures that do not belong to any one scenario. Any problem fails the run.
 	Problems []string `json:"problems,omitempty"`
-	// Notes are what else there is to say of the run as a whole.
+	// Notes lists remarks about the whole run that do not fail it.
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Scenario is one fault, or one schedule of faults, played against the cluster under traffic.
+// Scenario is the result of injecting one fault, or one schedule of faults, while traffic was running.
 type Scenario struct {
 	Name string `json:"name"`
-	// Description says what the fault does; Promise what the cluster owes its clients meanwhile.
+	// Description explains what the fault does. Promise describes what the cluster must provide during the
+	// fault.
 	Description string `json:"description"`
 	Promise     string `json:"promise"`
-	// Skipped says why the scenario cannot be played on this cluster, empty if it was played.
+	// Skipped is the reason why the scenario cannot run on this cluster. It is empty if the scenario ran.
 	Skipped string `json:"skipped,omitempty"`
-	// Error says what kept the scenario from its end: a fault that did not take effect, a cluster that did not
-	// recover.
+	// Error is the reason why the scenario could not finish, such as a fault that did not take effect or a
+	// cluster that did not recover.
 	Error string `json:"error,omitempty"`
-	// Injected says what was done to whom, such as "killed rabbit2, which led the queue".
+	// Injected describes what was done to the cluster, such as "killed rabbit2, which led the queue".
 	Injected []string `json:"injected,omitempty"`
 
 	Started time.Time     `json:"started"`
@@ -59,46 +61,47 @@ type Scenario struct {
 	Recovery time.Duration `json:"recovery"`
 
 	Verdict checker.Result `json:"verdict"`
-	// Alerts are those that fired, or should have; none if the stack has no Prometheus.
+	// Alerts lists the alerts that fired or should have fired. It is empty if the stack has no Prometheus.
 	Alerts []checker.AlertOutcome `json:"alerts,omitempty"`
 	Events []history.Event        `json:"events,omitempty"`
 	Chart  *Chart                 `json:"chart,omitempty"`
-	// HistoryFile is the saved history, relative to the report.
+	// HistoryFile is the path of the saved history, relative to the report's directory.
 	HistoryFile string `json:"historyFile,omitempty"`
 	Logs        []Log  `json:"logs,omitempty"`
-	// Smallest says which are the fewest faults that still failed, if that was looked for.
+	// Smallest describes the smallest subset of the faults that still failed, if the plan was shrunk.
 	Smallest string `json:"smallest,omitempty"`
 }
 
-// Log is what one container wrote while a scenario was played.
+// Log is the output of one container during a scenario.
 type Log struct {
 	Container string `json:"container"`
 	Text      string `json:"text"`
 }
 
-// Pace says how fast the machine was, and what follows for the limits of pauses. It is empty if that was not
-// measured.
-func (r Run) Pace() string {
+// SpeedNote describes the speed of the machine and its effect on the outage limits. It is empty if the
+// speed was not measured.
+func (r Run) SpeedNote() string {
 	if r.Speed == (history.Speed{}) {
 		return ""
 	}
 	const usual = 5 * time.Second
-	limits := "So all limits of pauses are as usual."
+	limits := "The standard outage limits apply."
 	if limit := checker.Limit(usual, r.Speed); limit > usual {
-		limits = fmt.Sprintf("Limits on pauses are longer to match: %s instead of %s, others in proportion.",
+		limits = fmt.Sprintf("Outage limits are extended accordingly: %s instead of %s, and other limits in "+
+			"proportion.",
 			Duration(limit), Duration(usual))
 	}
 	return fmt.Sprintf("On this machine, one node took %s to restart, and undisturbed traffic paused for up to "+
 		"%s. %s", Duration(r.Speed.Restart), Duration(r.Speed.Gap), limits)
 }
 
-// Watched reports whether alerts were recorded in any scenario.
-func (r Run) Watched() bool {
+// HasAlerts reports whether any scenario recorded alerts.
+func (r Run) HasAlerts() bool {
 	return slices.ContainsFunc(r.Scenarios, func(s Scenario) bool { return len(s.Alerts) > 0 })
 }
 
-// Alert is the first alert that had to fire, or else the first that fired, with the time from the fault to
-// it; "-" if there is none.
+// Alert returns the name of the first required alert, or otherwise of the first alert that fired, along
+// with how long after the fault it fired. It returns "-" if there are no alerts.
 func (s Scenario) Alert() string {
 	if len(s.Alerts) == 0 {
 		return "-"
@@ -110,17 +113,17 @@ func (s Scenario) Alert() string {
 	return first.Alert + " " + Duration(first.After)
 }
 
-// Status is how a scenario or a run ended.
+// Status is the outcome of a scenario or a run.
 type Status string
 
-// The ways in which a scenario ends.
+// These are the possible outcomes.
 const (
 	Passed  Status = "passed"
 	Failed  Status = "failed"
 	Skipped Status = "skipped"
 )
 
-// Status is how the scenario ended.
+// Status returns the outcome of the scenario.
 func (s Scenario) Status() Status {
 	switch {
 	case s.Skipped != "":
@@ -131,7 +134,7 @@ func (s Scenario) Status() Status {
 	return Passed
 }
 
-// Failures are the sentences that say why the scenario failed.
+// Failures returns the reasons why the scenario failed.
 func (s Scenario) Failures() []string {
 	var failures []string
 	if s.Error != "" {
@@ -146,7 +149,8 @@ func (s Scenario) Failures() []string {
 	return failures
 }
 
-// Status is Failed if any scenario failed, Skipped if none was played, else Passed.
+// Status returns Failed if any scenario failed or the run has problems, Skipped if no scenario ran, and
+// Passed otherwise.
 func (r Run) Status() Status {
 	switch {
 	case r.Count(Failed) > 0, len(r.Problems) > 0:
@@ -157,7 +161,7 @@ func (r Run) Status() Status {
 	return Skipped
 }
 
-// Count is the number of scenarios that ended in a way.
+// Count returns the number of scenarios with the given status.
 func (r Run) Count(status Status) int {
 	n := 0
 	for _, s := range r.Scenarios {
@@ -168,7 +172,7 @@ func (r Run) Count(status Status) int {
 	return n
 }
 
-// Totals adds up the messages of all scenarios.
+// Totals returns the message counts, summed over all scenarios.
 func (r Run) Totals() (acknowledged, lost, unexpected int) {
 	for _, s := range r.Scenarios {
 		acknowledged += s.Verdict.Acknowledged
@@ -178,7 +182,7 @@ func (r Run) Totals() (acknowledged, lost, unexpected int) {
 	return acknowledged, lost, unexpected
 }
 
-// Paths are the paths that any scenario's traffic took, in order.
+// Paths returns the paths used by any scenario, in order of first appearance.
 func (r Run) Paths() []string {
 	var paths []string
 	seen := map[string]bool{}
@@ -193,7 +197,8 @@ func (r Run) Paths() []string {
 	return paths
 }
 
-// path returns the verdict on one path of a scenario; "" is all paths together.
+// path returns the result of one path, or of all paths together if name is "". It reports false if no
+// message was published on the path.
 func (s Scenario) path(name string) (checker.PathResult, bool) {
 	if name == "" {
 		return s.Verdict.Overall, s.Verdict.Attempted > 0
@@ -206,5 +211,5 @@ func (s Scenario) path(name string) (checker.PathResult, bool) {
 	return checker.PathResult{}, false
 }
 
-// pathName is a path as a reader sees it.
+// pathName returns the display name of a path.
 func pathName(path string) string { return cmp.Or(path, "all paths") }

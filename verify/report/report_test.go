@@ -3,7 +3,6 @@ package report
 import (
 	"encoding/json"
 	"encoding/xml"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -22,9 +21,10 @@ import (
 
 const ms = time.Millisecond
 
-// played is a scenario as a run would leave it: a fault between 9 s and 17 s, during which the leader's own
-// path is down throughout and the others for a moment. Drop says which confirmed messages vanish.
-func played(name string, drop func(i int) bool) Scenario {
+// sampleScenario returns a realistic scenario with a fault from 9 s to 17 s. The path to the leader is down
+// for the whole fault, and the other paths only briefly. The drop function selects the confirmed messages
+// that are lost.
+func sampleScenario(name string, drop func(i int) bool) Scenario {
 	random := rand.New(rand.NewPCG(1, 2))
 	h := history.History{
 		Scenario: name,
@@ -84,50 +84,49 @@ func played(name string, drop func(i int) bool) Scenario {
 
 func keepAll(int) bool { return false }
 
-func sample() Run {
-	failed := played("classic-queue-lost", func(i int) bool { return i%500 == 0 })
-	broken := played("pair-cut", keepAll)
-	broken.Error = errors.New("inject pair-cut: rabbit1 still reaches rabbit2: the rule did not " +
-		"take effect").Error()
+func sampleRun() Run {
+	failed := sampleScenario("classic-queue-lost", func(i int) bool { return i%500 == 0 })
+	broken := sampleScenario("pair-cut", keepAll)
+	broken.Error = "injecting pair-cut: rabbit1 still reaches rabbit2: the rule did not take effect"
 	return Run{
 		Stack: "dev", Series: "4.3", Nodes: []string{"rabbit1", "rabbit2", "rabbit3"},
 		Queue: "a quorum queue with 3 members", Traffic: "5 producers and 5 consumers, 100 messages a second each",
 		Started: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), Took: 12*time.Minute + 3*time.Second,
-		Scenarios: []Scenario{played("leader-killed", keepAll), failed, broken,
+		Scenarios: []Scenario{sampleScenario("leader-killed", keepAll), failed, broken,
 			{Name: "ram-node", Description: "d", Skipped: "series 4.3 has no RAM nodes"}},
 	}
 }
 
-func written(t *testing.T, r Run) string {
+func writeReport(t *testing.T, r Run) string {
 	t.Helper()
 	dir := t.TempDir()
-	if keep := os.Getenv("WARREN_TEST_REPORT"); keep != "" { // to look at it
-		dir = keep
+	if outputDir := os.Getenv("WARREN_TEST_REPORT"); outputDir != "" { // Set this to inspect the report.
+		dir = outputDir
 	}
 	require.NoError(t, Write(dir, r))
 	return dir
 }
 
-func read(t *testing.T, dir, name string) string {
+func readFile(t *testing.T, dir, name string) string {
 	t.Helper()
 	body, err := os.ReadFile(filepath.Join(dir, name))
 	require.NoError(t, err)
 	return string(body)
 }
 
-func TestPageStandsAlone(t *testing.T) {
-	page := read(t, written(t, sample()), HTMLFile)
+func TestPageIsSelfContained(t *testing.T) {
+	page := readFile(t, writeReport(t, sampleRun()), HTMLFile)
 	for _, pattern := range []string{`(?i)<(link|script|img|iframe|object|embed)\b`, `(?i)\bsrc\s*=`,
 		`(?i)url\(`, `@import`,
 		`(?i)href\s*=\s*"[^#]`, `(?i)\son\w+\s*=\s*"`} {
 		assert.NotRegexp(t, regexp.MustCompile(pattern), page)
 	}
-	assert.Contains(t, page, "&lt;script&gt;alert(1)", "what a container logged is text, not markup")
+	assert.Contains(t, page, "&lt;script&gt;alert(1)", "container logs must be escaped")
 }
 
 func TestPageExplainsAFailure(t *testing.T) {
-	run := sample()
-	page := read(t, written(t, run), HTMLFile)
+	run := sampleRun()
+	page := readFile(t, writeReport(t, run), HTMLFile)
 	lost := run.Scenarios[1].Verdict.Lost
 	require.Positive(t, lost.Count)
 	assert.Contains(t, page, `<header class="failed">`)
@@ -140,16 +139,16 @@ func TestPageExplainsAFailure(t *testing.T) {
 }
 
 func TestPageOfAPassingRunShowsNoFailure(t *testing.T) {
-	run := sample()
+	run := sampleRun()
 	run.Scenarios = run.Scenarios[:1]
-	page := read(t, written(t, run), HTMLFile)
+	page := readFile(t, writeReport(t, run), HTMLFile)
 	assert.Contains(t, page, `<header class="passed">`)
 	assert.NotContains(t, page, "Why it failed")
 	assert.NotContains(t, page, `class="badge failed"`)
 }
 
-func TestJSONTellsTheSame(t *testing.T) {
-	run := sample()
+func TestJSONMatchesRun(t *testing.T) {
+	run := sampleRun()
 	var got struct {
 		Status    Status
 		Scenarios []struct {
@@ -159,7 +158,7 @@ func TestJSONTellsTheSame(t *testing.T) {
 			Chart   Chart
 		}
 	}
-	require.NoError(t, json.Unmarshal([]byte(read(t, written(t, run), JSONFile)), &got))
+	require.NoError(t, json.Unmarshal([]byte(readFile(t, writeReport(t, run), JSONFile)), &got))
 	assert.Equal(t, Failed, got.Status)
 	require.Len(t, got.Scenarios, 4)
 	assert.Equal(t, []Status{Passed, Failed, Failed, Skipped},
@@ -170,9 +169,9 @@ func TestJSONTellsTheSame(t *testing.T) {
 }
 
 func TestJUnitCountsAndNames(t *testing.T) {
-	run := sample()
+	run := sampleRun()
 	var got junitSuite
-	require.NoError(t, xml.Unmarshal([]byte(read(t, written(t, run), JUnitFile)), &got))
+	require.NoError(t, xml.Unmarshal([]byte(readFile(t, writeReport(t, run), JUnitFile)), &got))
 	assert.Equal(t, []int{4, 2, 1}, []int{got.Tests, got.Failures, got.Skipped})
 	assert.Nil(t, got.Cases[0].Failure)
 	require.NotNil(t, got.Cases[1].Failure)
@@ -180,8 +179,8 @@ func TestJUnitCountsAndNames(t *testing.T) {
 	assert.NotNil(t, got.Cases[3].Skipped)
 }
 
-func TestTableNamesWhatWasLost(t *testing.T) {
-	run := sample()
+func TestTableListsLostMessages(t *testing.T) {
+	run := sampleRun()
 	var b strings.Builder
 	require.NoError(t, Print(&b, run))
 	text := b.String()
@@ -191,9 +190,9 @@ func TestTableNamesWhatWasLost(t *testing.T) {
 	assert.Regexp(t, `leader-killed +PASSED`, text)
 }
 
-// What fails the run and no scenario is told wherever the verdict is.
-func TestProblemsOfTheRunAreTold(t *testing.T) {
-	run := sample()
+// Problems that do not belong to a scenario must appear in the table, the headline and the JUnit file.
+func TestRunLevelProblemsAreReported(t *testing.T) {
+	run := sampleRun()
 	run.Scenarios = run.Scenarios[:1]
 	run.Problems = []string{"The memory of rabbit1 grew.", "The memory of harness grew."}
 	var text strings.Builder
@@ -203,26 +202,27 @@ func TestProblemsOfTheRunAreTold(t *testing.T) {
 	assert.Contains(t, run.Headline(), "The scenario passed, but the run as a whole failed: ")
 
 	var got junitSuite
-	require.NoError(t, xml.Unmarshal([]byte(read(t, written(t, run), JUnitFile)), &got))
+	require.NoError(t, xml.Unmarshal([]byte(readFile(t, writeReport(t, run), JUnitFile)), &got))
 	require.Equal(t, []int{2, 1}, []int{got.Tests, got.Failures})
 	require.NotNil(t, got.Cases[1].Failure)
 	assert.Equal(t, strings.Join(run.Problems, "\n"), got.Cases[1].Failure.Text)
 }
 
-// A slow machine and the limits that follow are told in the terminal and on the page.
-func TestSpeedOfTheMachineIsTold(t *testing.T) {
-	run := sample()
-	assert.Empty(t, run.Pace())
+// The machine's speed and the resulting limits are shown both in the terminal and on the page.
+func TestMachineSpeedIsReported(t *testing.T) {
+	run := sampleRun()
+	assert.Empty(t, run.SpeedNote())
 	run.Speed = history.Speed{Restart: 14 * time.Second, Gap: 12 * ms}
-	assert.Contains(t, run.Pace(), "all limits of pauses are as usual")
+	assert.Contains(t, run.SpeedNote(), "The standard outage limits apply")
 	run.Speed.Restart = 45 * time.Second
 	assert.Equal(t, "On this machine, one node took 45.0 s to restart, and undisturbed traffic paused for up "+
-		"to 12 ms. Limits on pauses are longer to match: 15.0 s instead of 5.00 s, others in proportion.",
-		run.Pace())
+		"to 12 ms. Outage limits are extended accordingly: 15.0 s instead of 5.00 s, and other limits in "+
+		"proportion.",
+		run.SpeedNote())
 	var text strings.Builder
 	require.NoError(t, Print(&text, run))
-	assert.Contains(t, text.String(), run.Pace())
-	assert.Contains(t, read(t, written(t, run), HTMLFile), run.Pace())
+	assert.Contains(t, text.String(), run.SpeedNote())
+	assert.Contains(t, readFile(t, writeReport(t, run), HTMLFile), run.SpeedNote())
 }
 
 func TestEmptyRunIsNotPassed(t *testing.T) {
@@ -238,7 +238,7 @@ func TestChartOfEmptyHistoryIsDrawn(t *testing.T) {
 }
 
 func TestChartCountsEveryMessage(t *testing.T) {
-	c := played("x", keepAll).Chart
+	c := sampleScenario("x", keepAll).Chart
 	total := func(series []int) int {
 		n := 0
 		for _, x := range series {
@@ -246,7 +246,7 @@ func TestChartCountsEveryMessage(t *testing.T) {
 		}
 		return n
 	}
-	v := played("x", keepAll).Verdict
+	v := sampleScenario("x", keepAll).Verdict
 	assert.Equal(t, v.Attempted, total(c.Attempted))
 	assert.Equal(t, v.Acknowledged, total(c.Confirmed))
 	assert.Equal(t, v.Deliveries, total(c.Delivered))
@@ -259,12 +259,18 @@ func TestLongRunsFitTheChart(t *testing.T) {
 	}
 }
 
-func TestDurationsReadWell(t *testing.T) {
+func TestDurationAndNumberFormatting(t *testing.T) {
 	for d, want := range map[time.Duration]string{
-		0: "0", 800 * time.Microsecond: "800 µs", 3456 * time.Microsecond: "3.5 ms", ms: "1 ms", 171 * ms: "171 ms",
+		0:                         "0",
+		800 * time.Microsecond:    "800 µs",
+		ms:                        "1 ms",
+		3456 * time.Microsecond:   "3.5 ms",
+		171 * ms:                  "171 ms",
 		999900 * time.Microsecond: "1000 ms",
-		3300 * ms:                 "3.30 s", 63*time.Second +
-			400*ms: "1 min 03 s", 15 * time.Minute: "15 min 00 s"} {
+		3300 * ms:                 "3.30 s",
+		63400 * ms:                "1 min 03 s",
+		15 * time.Minute:          "15 min 00 s",
+	} {
 		assert.Equal(t, want, Duration(d))
 	}
 	assert.Equal(t, "1,234,567", Number(1234567))

@@ -10,27 +10,29 @@ import (
 	"warren/verify/history"
 )
 
-// The layout of a plot, in units of its view box. The page scales it to the width of the window.
+// These constants define the layout of a plot, in the units of its view box. The page scales the plot to
+// the width of the window.
 const (
-	plotWidth   = 1000.0
-	plotLeft    = 112.0
-	plotRight   = 988.0
-	rateTop     = 40.0
-	rateHeight  = 150.0
-	delayTop    = rateTop + rateHeight + 40
-	delayHeight = 90.0
-	laneTop     = delayTop + delayHeight + 40
-	laneHeight  = 17.0
+	plotWidth     = 1000.0
+	plotLeft      = 112.0
+	plotRight     = 988.0
+	rateTop       = 40.0
+	rateHeight    = 150.0
+	latencyTop    = rateTop + rateHeight + 40
+	latencyHeight = 90.0
+	laneTop       = latencyTop + latencyHeight + 40
+	laneHeight    = 17.0
 )
 
-// drawing is an SVG image under construction. Every text passes through text or title, which escape it.
+// drawing is an SVG image under construction. Its text and rect methods escape the text that they are
+// given.
 type drawing struct {
 	strings.Builder
 	chart *Chart
 }
 
-// SVG draws the chart: rates, latencies, and for each path when it was out of service, over the same time
-// axis.
+// SVG draws the chart. It shows message rates, confirm latencies and the outages of each path, on a shared
+// time axis.
 func (c *Chart) SVG() template.HTML {
 	d := &drawing{chart: c}
 	bottom := laneTop + laneHeight*float64(len(c.Lanes))
@@ -39,7 +41,7 @@ func (c *Chart) SVG() template.HTML {
 	d.faults(bottom)
 	d.phases(bottom)
 	d.rates()
-	d.delays()
+	d.latencies()
 	d.lanes()
 	d.timeAxis(bottom)
 	d.faultNames()
@@ -48,7 +50,7 @@ func (c *Chart) SVG() template.HTML {
 	return template.HTML(d.String())
 }
 
-// x is where a moment lies.
+// x returns the horizontal position of a point in time.
 func (d *drawing) x(t time.Duration) float64 {
 	return plotLeft + (plotRight-plotLeft)*float64(t)/float64(d.chart.end())
 }
@@ -61,7 +63,7 @@ func (d *drawing) line(class string, x1, y1, x2, y2 float64) {
 	fmt.Fprintf(d, `<line class="%s" x1="%.1f" y1="%.1f" x2="%.1f" y2="%.1f"/>`, class, x1, y1, x2, y2)
 }
 
-// rect draws a rectangle with a tooltip; an empty tip is none.
+// rect draws a rectangle, with a tooltip unless tip is empty.
 func (d *drawing) rect(class string, x, y, width, height float64, tip string) {
 	fmt.Fprintf(d, `<rect class="%s" x="%.1f" y="%.1f" width="%.1f" height="%.1f">`, class, x, y, width, height)
 	if tip != "" {
@@ -70,7 +72,8 @@ func (d *drawing) rect(class string, x, y, width, height float64, tip string) {
 	d.WriteString(`</rect>`)
 }
 
-// faults shades the time in which a fault was in effect, and lighter that in which it was coming or going.
+// faults shades the time during which each fault was in effect, and uses a lighter shade while it was being
+// injected or healed.
 func (d *drawing) faults(bottom float64) {
 	for _, f := range d.chart.Faults {
 		healed, healing, injected := f.Healed, f.Healing, f.Injected
@@ -88,36 +91,38 @@ func (d *drawing) faults(bottom float64) {
 	}
 }
 
-// faultNames goes on top of everything else, to be read.
+// faultNames labels the faults. It is called after the plots are drawn, so that they do not cover the
+// labels.
 func (d *drawing) faultNames() {
 	for _, f := range d.chart.Faults {
 		d.text("faultname", d.x(f.Begun)+4, rateTop+13, f.Fault)
 	}
 }
 
-// phases marks where the parts of the run begin, and names those that are wide enough for it.
+// phases marks the start of each phase, and labels the phases that are wide enough.
 func (d *drawing) phases(bottom float64) {
-	const letter = 6.2 // the width of one, near enough
+	const letterWidth = 6.2 // approximate
 	for _, p := range d.chart.Phases {
 		from, to := d.x(p.From), d.x(p.To)
 		d.line("phase", from, rateTop-16, from, bottom)
-		if to-from > letter*float64(len(p.Name))+6 {
+		if to-from > letterWidth*float64(len(p.Name))+6 {
 			d.text("phasename", from+4, rateTop-6, p.Name)
 		}
 	}
 }
 
-// rates draws messages per second.
+// rates plots the number of messages per second.
 func (d *drawing) rates() {
 	c := d.chart
-	// What was published gives the scale: a backlog that is delivered at once would flatten everything else.
+	// The publish rate determines the scale, because a backlog that is delivered at once would flatten the
+	// rest of the plot.
 	published, peak := 1.0, 1.0
 	for i := range c.Attempted {
 		published = max(published, c.perSecond(c.Attempted[i]))
 		peak = max(peak, c.perSecond(c.Confirmed[i]), c.perSecond(c.Delivered[i]))
 	}
 	top := niceCeiling(min(max(published, peak), 1.3*published), 1, 1.5, 2, 3, 4, 5, 6, 8)
-	cut := peak > top
+	clipped := peak > top
 	y := func(rate float64) float64 { return rateTop + rateHeight*(1-min(rate, top)/top) }
 	for _, share := range []float64{0, 0.5, 1} {
 		d.line("grid", plotLeft, y(top*share), plotRight, y(top*share))
@@ -125,8 +130,8 @@ func (d *drawing) rates() {
 	}
 	d.text("axis", 0, rateTop+14, "messages")
 	d.text("axis", 0, rateTop+29, "per second")
-	if cut {
-		d.text("axis", 0, rateTop+44, "(peaks cut)")
+	if clipped {
+		d.text("axis", 0, rateTop+44, "(peaks clipped)")
 	}
 
 	d.steps("attempted", c.Attempted, y)
@@ -134,7 +139,7 @@ func (d *drawing) rates() {
 	d.steps("confirmed", c.Confirmed, y)
 }
 
-// steps draws a series of counts as a line that keeps each interval's level.
+// steps draws a series of counts as a step function.
 func (d *drawing) steps(class string, series []int, y func(float64) float64) {
 	fmt.Fprintf(d, `<path class="%s" d="`, class)
 	for i, n := range series {
@@ -149,8 +154,9 @@ func (d *drawing) steps(class string, series []int, y func(float64) float64) {
 	d.WriteString(`"/>`)
 }
 
-// delays draws confirm latencies on a logarithmic scale: the range from median to maximum of each interval.
-func (d *drawing) delays() {
+// latencies plots the confirm latencies on a logarithmic scale, as the range from the median to the maximum
+// of each interval.
+func (d *drawing) latencies() {
 	c := d.chart
 	low, high := 1.0, 100.0 // milliseconds
 	for i := range c.Median {
@@ -161,15 +167,15 @@ func (d *drawing) delays() {
 	from, to := math.Floor(math.Log10(max(low, 0.1))), math.Ceil(math.Log10(high))
 	y := func(t time.Duration) float64 {
 		share := (math.Log10(max(milliseconds(t), 0.1)) - from) / (to - from)
-		return delayTop + delayHeight*(1-min(max(share, 0), 1))
+		return latencyTop + latencyHeight*(1-min(max(share, 0), 1))
 	}
 	for power := from; power <= to; power++ {
 		t := time.Duration(math.Pow(10, power) * float64(time.Millisecond))
 		d.line("grid", plotLeft, y(t), plotRight, y(t))
 		d.text("tick", plotLeft-8, y(t)+4, decade(power))
 	}
-	d.text("axis", 0, delayTop+14, "publish to")
-	d.text("axis", 0, delayTop+29, "confirm")
+	d.text("axis", 0, latencyTop+14, "publish to")
+	d.text("axis", 0, latencyTop+29, "confirm")
 
 	width := max(1.2, d.x(c.Bucket)-plotLeft-0.6)
 	for i := range c.Median {
@@ -182,7 +188,7 @@ func (d *drawing) delays() {
 	}
 }
 
-// decade names a power of ten of milliseconds.
+// decade returns the axis label for 10^power milliseconds.
 func decade(power float64) string {
 	if power < 3 {
 		return fmt.Sprintf("%g ms", math.Pow(10, power))
@@ -190,11 +196,11 @@ func decade(power float64) string {
 	return fmt.Sprintf("%g s", math.Pow(10, power-3))
 }
 
-// lanes draws for every path when it was out of service: confirms in the upper half of its lane, deliveries
-// below.
+// lanes draws the outages of each path. The upper half of a lane shows confirms, and the lower half shows
+// deliveries.
 func (d *drawing) lanes() {
 	d.text("lanetitle", plotLeft, laneTop-8,
-		"service by path (upper half: confirms, lower half: deliveries; red: none)")
+		"availability by path (upper half: confirms, lower half: deliveries, red: outage)")
 	half := (laneHeight - 5) / 2
 	for i, lane := range d.chart.Lanes {
 		y := laneTop + laneHeight*float64(i)
@@ -207,14 +213,14 @@ func (d *drawing) lanes() {
 	}
 }
 
-func (d *drawing) outages(path, what string, outages []history.Span, y, height float64) {
+func (d *drawing) outages(path, event string, outages []history.Span, y, height float64) {
 	for _, o := range outages {
 		d.rect("down", d.x(o.From), y, max(1, d.x(o.To)-d.x(o.From)), height,
-			fmt.Sprintf("%s: no %s for %s", pathName(path), what, Duration(o.Length())))
+			fmt.Sprintf("%s: no %s for %s", pathName(path), event, Duration(o.Length())))
 	}
 }
 
-// timeAxis numbers the seconds.
+// timeAxis draws the time axis, labeled in seconds.
 func (d *drawing) timeAxis(bottom float64) {
 	step := niceCeiling(d.chart.end().Seconds()/12, 1, 2, 5)
 	for s := 0.0; s <= d.chart.end().Seconds(); s += step {
@@ -224,7 +230,8 @@ func (d *drawing) timeAxis(bottom float64) {
 	}
 }
 
-// tooltips lays an invisible rectangle over every interval of the upper two plots, which tells its numbers.
+// tooltips covers each interval of the two upper plots with an invisible rectangle, whose tooltip shows the
+// interval's numbers.
 func (d *drawing) tooltips() {
 	c := d.chart
 	for i := range c.Attempted {
@@ -235,13 +242,14 @@ func (d *drawing) tooltips() {
 			tip += fmt.Sprintf("\nconfirmed after %s (median), %s (longest)", Duration(c.Median[i]),
 				Duration(c.Max[i]))
 		}
-		d.rect("tip", d.x(from), rateTop, d.x(from+c.Bucket)-d.x(from), delayTop+delayHeight-rateTop, tip)
+		d.rect("tip", d.x(from), rateTop, d.x(from+c.Bucket)-d.x(from), latencyTop+latencyHeight-rateTop, tip)
 	}
 }
 
 func milliseconds(t time.Duration) float64 { return float64(t) / float64(time.Millisecond) }
 
-// niceCeiling is the next number at or above x that is one of the factors times a power of ten.
+// niceCeiling returns the smallest number that is at least x and is one of the factors times a power of
+// ten.
 func niceCeiling(x float64, factors ...float64) float64 {
 	power := math.Pow(10, math.Floor(math.Log10(x)))
 	for _, factor := range factors {

@@ -11,7 +11,7 @@ import (
 	"warren/verify/history"
 )
 
-// Duration writes a length of time as a reader wants it: three digits and a unit.
+// Duration formats a duration for display, with about three significant digits and a unit.
 func Duration(d time.Duration) string {
 	switch {
 	case d == 0:
@@ -31,7 +31,7 @@ func Duration(d time.Duration) string {
 	return fmt.Sprintf("%d min %02d s", int(d.Minutes()), int(d.Seconds())%60)
 }
 
-// Number writes a count with thousands set apart.
+// Number formats an integer with thousands separators.
 func Number(n int) string {
 	digits, negative := strings.CutPrefix(strconv.Itoa(n), "-")
 	for i := len(digits) - 3; i > 0; i -= 3 {
@@ -43,13 +43,13 @@ func Number(n int) string {
 	return digits
 }
 
-// Print writes the run as a table for the terminal, and below it why scenarios failed.
+// Print writes the run as a table for the terminal, followed by the reasons why scenarios failed.
 func Print(w io.Writer, r Run) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	columns := "SCENARIO\tVERDICT\tCONFIRMED\tLOST\tUNKNOWN\tOUTAGE\tVIA BALANCER\tANY NODE\t" +
 		"DELIVERIES\tRECOVERY"
-	watched := r.Watched()
-	if watched {
+	hasAlerts := r.HasAlerts()
+	if hasAlerts {
 		columns += "\tALERT"
 	}
 	fmt.Fprintln(table, columns)
@@ -65,22 +65,24 @@ func Print(w io.Writer, r Run) error {
 			s.pause("", confirmPause), s.pause(history.LoadBalancer, confirmPause),
 			s.pause(history.AnyNode, confirmPause),
 			s.pause("", deliveryPause), s.recovery())
-		if watched {
+		if hasAlerts {
 			fmt.Fprintf(table, "\t%s", s.Alert())
 		}
 		fmt.Fprintln(table)
 	}
 	if err := table.Flush(); err != nil {
-		return fmt.Errorf("print report: %w", err)
+		return fmt.Errorf("printing the report: %w", err)
 	}
-	fmt.Fprintln(w, "\nOUTAGE is the longest time without a confirm over any path, VIA BALANCER through the "+
-		"balancer, ANY NODE straight\nto the nodes with a choice; DELIVERIES the longest time without a "+
-		"delivery; RECOVERY from healing to fully healthy.")
-	if watched {
-		fmt.Fprintln(w, "ALERT is the first alert that must fire, with the time from the fault to the alert.")
+	fmt.Fprintln(w, "\nOUTAGE is the longest time without a confirm on all paths together.")
+	fmt.Fprintln(w,
+		"VIA BALANCER is the same through the load balancer, and ANY NODE for direct connections with failover.")
+	fmt.Fprintln(w, "DELIVERIES is the longest time without a delivery.")
+	fmt.Fprintln(w, "RECOVERY is the time from healing the fault until the cluster was fully healthy.")
+	if hasAlerts {
+		fmt.Fprintln(w, "ALERT is the first required alert, and how long after the fault it fired.")
 	}
-	if pace := r.Pace(); pace != "" {
-		fmt.Fprintln(w, "\n"+pace)
+	if note := r.SpeedNote(); note != "" {
+		fmt.Fprintln(w, "\n"+note)
 	}
 	for _, s := range r.Scenarios {
 		switch s.Status() {
@@ -93,12 +95,12 @@ func Print(w io.Writer, r Run) error {
 			}
 			for _, violation := range s.Verdict.Violations {
 				if ids := violation.Messages.IDs; len(ids) > 0 {
-					fmt.Fprintf(w, "    %s: %s\n", violation.Kind, named(violation.Messages.Count, ids))
+					fmt.Fprintf(w, "    %s: %s\n", violation.Kind, formatIDs(violation.Messages.Count, ids))
 				}
 			}
 		case Passed:
 			if n := s.Verdict.Lost.Count; n > 0 {
-				fmt.Fprintf(w, "\n%s lost %s messages. That is allowed here: %s\n", s.Name, Number(n), s.Promise)
+				fmt.Fprintf(w, "\n%s lost %s messages. The workload allows this: %s\n", s.Name, Number(n), s.Promise)
 			}
 		}
 	}
@@ -112,19 +114,20 @@ func Print(w io.Writer, r Run) error {
 	return err
 }
 
-// PrintJSON writes the run as JSON: what JSONFile holds.
+// PrintJSON writes the run as JSON, in the same format as JSONFile.
 func PrintJSON(w io.Writer, r Run) error {
-	body, err := encode(r)
-	if err == nil {
-		_, err = fmt.Fprintf(w, "%s\n", body)
-	}
+	body, err := renderJSON(r)
 	if err != nil {
-		return fmt.Errorf("print report: %w", err)
+		return fmt.Errorf("encoding the report: %w", err)
+	}
+	if _, err := fmt.Fprintf(w, "%s\n", body); err != nil {
+		return fmt.Errorf("printing the report: %w", err)
 	}
 	return nil
 }
 
-// Remark is what to say of the scenario in a line, after its status.
+// Summary returns a one-line summary of the scenario. It starts with a comma, so that it can follow the
+// status.
 func (s Scenario) Remark() string {
 	switch s.Status() {
 	case Skipped:
@@ -136,26 +139,26 @@ func (s Scenario) Remark() string {
 	for _, f := range s.Verdict.Faults {
 		longest = max(longest, f.QueuePause)
 	}
-	where := "load balancer " + s.pause(history.LoadBalancer, confirmPause)
+	detail := "load balancer " + s.pause(history.LoadBalancer, confirmPause)
 	if longest > 0 {
-		where = "a single queue " + Duration(longest)
+		detail = "a single queue " + Duration(longest)
 	}
-	return fmt.Sprintf(", %s confirmed, %s lost, longest without a confirm %s (%s), recovered in %s",
+	return fmt.Sprintf(", %s confirmed, %s lost, longest time without a confirm %s (%s), recovered in %s",
 		Number(s.Verdict.Acknowledged), Number(s.Verdict.Lost.Count), s.pause("", confirmPause),
-		where, Duration(s.Recovery))
+		detail, Duration(s.Recovery))
 }
 
-// Headline is the run in a sentence.
+// Headline summarizes the run in one sentence.
 func (r Run) Headline() string {
 	acknowledged, lost, unexpected := r.Totals()
-	played := len(r.Scenarios) - r.Count(Skipped)
-	verdict := fmt.Sprintf("All %d scenarios passed", played)
+	executed := len(r.Scenarios) - r.Count(Skipped)
+	verdict := fmt.Sprintf("All %d scenarios passed", executed)
 	switch {
-	case played == 0:
-		return "No scenario was played."
+	case executed == 0:
+		return "No scenario was run."
 	case r.Count(Failed) > 0:
-		verdict = fmt.Sprintf("%d of %d scenarios failed", r.Count(Failed), played)
-	case played == 1:
+		verdict = fmt.Sprintf("%d of %d scenarios failed", r.Count(Failed), executed)
+	case executed == 1:
 		verdict = "The scenario passed"
 	}
 	if n := r.Count(Skipped); n > 0 {
@@ -164,12 +167,12 @@ func (r Run) Headline() string {
 	if r.Count(Failed) == 0 && len(r.Problems) > 0 {
 		verdict += ", but the run as a whole failed"
 	}
-	return fmt.Sprintf("%s: of %s confirmed messages, %s were lost; %s messages appeared that nobody sent.",
+	return fmt.Sprintf("%s: of %s confirmed messages, %s were lost, and %s unexpected messages were delivered.",
 		verdict, Number(acknowledged), Number(lost), Number(unexpected))
 }
 
-// named lists ids, and says how many more there are.
-func named(count int, ids []string) string {
+// formatIDs lists message IDs, followed by the number of messages that are not listed.
+func formatIDs(count int, ids []string) string {
 	list := strings.Join(ids, ", ")
 	if more := count - len(ids); more > 0 {
 		list += fmt.Sprintf(" and %s more", Number(more))
@@ -177,13 +180,13 @@ func named(count int, ids []string) string {
 	return list
 }
 
-// The two kinds of pauses that a table tells.
+// These are the two kinds of pauses that the table shows.
 const (
 	confirmPause = iota
 	deliveryPause
 )
 
-// recovery is the time to full health, "-" where it was not reached.
+// recovery formats the time until the cluster was fully healthy, or returns "-" if it did not recover.
 func (s Scenario) recovery() string {
 	if s.Recovery == 0 {
 		return "-"
@@ -191,7 +194,7 @@ func (s Scenario) recovery() string {
 	return Duration(s.Recovery)
 }
 
-// pause is the longest pause on a path, "-" where the path had no traffic.
+// pause formats the longest pause on a path, or returns "-" if the path had no traffic.
 func (s Scenario) pause(path string, kind int) string {
 	p, ok := s.path(path)
 	switch {

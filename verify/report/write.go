@@ -15,7 +15,7 @@ import (
 	"warren/verify/history"
 )
 
-// The files of a report, in its folder.
+// These are the names of the files in a report's directory.
 const (
 	HTMLFile  = "index.html"
 	JSONFile  = "report.json"
@@ -47,9 +47,9 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 	"more":   func(m checker.Messages) int { return m.Count - len(m.IDs) },
 	"offset": func(d time.Duration) string { return fmt.Sprintf("%.3f", d.Seconds()) },
 	"lines":  func(text string) int { return strings.Count(text, "\n") },
-	"columns": func(r Run) int { // of the summary, after the verdict
+	"columns": func(r Run) int { // the number of columns after the verdict in the summary table
 		columns := 8 + len(r.Paths())
-		if r.Watched() {
+		if r.HasAlerts() {
 			columns++
 		}
 		return columns
@@ -57,18 +57,19 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 	"anchor": func(name string) string { return strings.ReplaceAll(name, " ", "-") },
 }).Parse(pageHTML))
 
-// cell is a duration in a table, coloured by how much it hurts.
+// cell is a table cell that contains a duration. Its CSS class colors it by severity.
 type cell struct {
 	Text, Class string
 }
 
-// cell is the longest pause of a path.
-func (s Scenario) cell(path string, of func(checker.PathResult) checker.Availability) cell {
+// cell returns the table cell for the longest pause on a path. The availability function selects either
+// confirms or deliveries.
+func (s Scenario) cell(path string, availability func(checker.PathResult) checker.Availability) cell {
 	p, ok := s.path(path)
 	if !ok {
 		return cell{Text: "–", Class: "none"}
 	}
-	longest := of(p).Longest.Length()
+	longest := availability(p).Longest.Length()
 	class := "long"
 	switch {
 	case longest < checker.MinOutage:
@@ -81,59 +82,62 @@ func (s Scenario) cell(path string, of func(checker.PathResult) checker.Availabi
 	return cell{Text: Duration(longest), Class: class}
 }
 
-// Write writes the report into a folder, which is made if it is missing. A file is replaced only by a
-// complete one.
+// Write writes the report files into a directory, which it creates if necessary. Each file is replaced
+// atomically.
 func Write(dir string, r Run) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("write report: %w", err)
+		return fmt.Errorf("creating the report directory: %w", err)
 	}
-	renderers := map[string]func(Run) ([]byte, error){HTMLFile: html, JSONFile: encode, JUnitFile: junit}
+	renderers := map[string]func(Run) ([]byte, error){HTMLFile: renderHTML, JSONFile: renderJSON,
+		JUnitFile: renderJUnit}
 	for name, render := range renderers {
+		path := filepath.Join(dir, name)
 		body, err := render(r)
-		if err == nil {
-			err = Replace(filepath.Join(dir, name), body)
-		}
 		if err != nil {
-			return fmt.Errorf("write report %s: %w", filepath.Join(dir, name), err)
+			return fmt.Errorf("rendering %s: %w", path, err)
+		}
+		if err := Replace(path, body); err != nil {
+			return fmt.Errorf("writing %s: %w", path, err)
 		}
 	}
 	return nil
 }
 
-// html renders the page.
-func html(r Run) ([]byte, error) {
+// renderHTML renders the run as an HTML page.
+func renderHTML(r Run) ([]byte, error) {
 	var b bytes.Buffer
 	err := page.Execute(&b, r)
 	return b.Bytes(), err
 }
 
-// encode renders the run as JSON, with each status spelled out. Logs stay in the page.
-func encode(r Run) ([]byte, error) {
-	type judged struct {
+// renderJSON renders the run as JSON, adding the status of the run and of each scenario. It omits the logs,
+// which appear only on the HTML page.
+func renderJSON(r Run) ([]byte, error) {
+	type scenarioWithStatus struct {
 		Status Status `json:"status"`
 		Scenario
 	}
-	scenarios := make([]judged, len(r.Scenarios))
+	scenarios := make([]scenarioWithStatus, len(r.Scenarios))
 	for i, s := range r.Scenarios {
 		s.Logs = nil
-		scenarios[i] = judged{s.Status(), s}
+		scenarios[i] = scenarioWithStatus{s.Status(), s}
 	}
 	return json.MarshalIndent(struct {
 		Status Status `json:"status"`
 		Run
-		Scenarios []judged `json:"scenarios"`
+		Scenarios []scenarioWithStatus `json:"scenarios"`
 	}{r.Status(), r, scenarios}, "", "  ")
 }
 
-// CSS is the style of the page, for other pages that should look the same.
+// CSS returns the report's style sheet, for other pages that should look the same.
 func CSS() template.CSS { return template.CSS(styleCSS) }
 
-// Replace writes a file by way of a new one beside it, so that a reader finds the old one or the new one,
-// whole.
+// WriteFileAtomic writes a file by renaming a temporary file in the same directory, so that a reader always
+// sees either the complete old file or the complete new file.
 func Replace(path string, body []byte) error {
-	next := path + ".new"
-	if err := os.WriteFile(next, body, 0o644); err != nil {
+	tempPath := path + ".new"
+	if err := os.WriteFile(tempPath, body, 0o644); err != nil {
 		return err
 	}
-	return os.Rename(next, path)
+	return os.Rename(tempPath, path)
 }

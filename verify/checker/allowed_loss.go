@@ -1,0 +1,98 @@
+package checker
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"warren/verify/history"
+)
+
+// lossyFault is a fault during which a queue is allowed to lose confirmed messages.
+type lossyFault struct {
+	history.FaultWindow
+	// spares is the part of the cluster that the fault does not affect.
+	spares Spared
+}
+
+// healedAt returns when the fault was healed, or the maximum duration if it never was.
+func (e lossyFault) healedAt() time.Duration {
+	if e.Healed == 0 {
+		return math.MaxInt64
+	}
+	return e.Healed
+}
+
+// findLossyFaults returns the faults in a history during which the workload may lose confirmed messages.
+func findLossyFaults(h history.History, g Guarantee, expectations map[string]Expectation) []lossyFault {
+	var lossyFaults []lossyFault
+	for _, f := range h.Faults {
+		e := expectations[f.Fault]
+		mayLoseOnlyCopy := g.Unreplicated && e.Spares != AllNodes
+		mayLoseUnsynced := g.Unsynced && e.UnsyncedLost
+		if !f.Harmless() && (mayLoseOnlyCopy || mayLoseUnsynced) {
+			lossyFaults = append(lossyFaults, lossyFault{f, e.Spares})
+		}
+	}
+	return lossyFaults
+}
+
+// unexplainedLosses returns the lost messages that none of the lossy faults can account for.
+func unexplainedLosses(h history.History, g Guarantee, lossyFaults []lossyFault) (lost Messages) {
+	if !h.Drained {
+		return lost
+	}
+	delivered := finishedMessages(h)
+	explainsLoss := lossyFault.explainsUnreplicatedLoss
+	if g.Unsynced {
+		explainsLoss = streamLossExplainer(h, delivered)
+	}
+	for _, p := range h.Publishes {
+		if p.Outcome == history.Confirmed && !delivered[p.ID] &&
+			!slices.ContainsFunc(lossyFaults, func(e lossyFault) bool { return explainsLoss(e, p) }) {
+			lost.add(p.ID)
+		}
+	}
+	return lost
+}
+
+// explainsUnreplicatedLoss reports whether the fault can account for the loss of a message from a queue on
+// a single node. The message may have been in the queue even though later messages were delivered, because
+// a broken connection can hold it unacknowledged. The stored messages are in a different queue, which may
+// be on another node.
+func (e lossyFault) explainsUnreplicatedLoss(p history.Publish) bool {
+	return p.At <= e.healedAt() && (e.spares != QueueNode || p.Path == history.Stored)
+}
+
+// streamLossExplainer returns a function that reports whether a power failure can account for the loss of a
+// message from a stream.
+//
+// A power failure truncates the end of a stream. It therefore cannot explain a loss if a later message from
+// the same producer was confirmed before the power failure, and was received by a consumer.
+//
+// After the truncation, new messages reuse the lost offsets. A consumer that had already read further
+// resumes at its old offset, and RabbitMQ skips everything before that offset. Such a consumer can miss
+// messages that were published after the power failure. This does not apply to the stored messages, which
+// are read from the beginning.
+func streamLossExplainer(
+	h history.History, delivered map[string]bool,
+) func(lossyFault, history.Publish) bool {
+	// successorConfirmedAt maps a message ID to the time at which the next delivered message from the same
+	// producer was confirmed.
+	successorConfirmedAt := map[string]time.Duration{}
+	nextConfirmByProducer := map[string]time.Duration{}
+	for _, p := range slices.Backward(h.Publishes) {
+		if confirmedAt, ok := nextConfirmByProducer[p.Producer]; ok {
+			successorConfirmedAt[p.ID] = confirmedAt
+		}
+		if p.Outcome == history.Confirmed && delivered[p.ID] {
+			nextConfirmByProducer[p.Producer] = p.Done
+		}
+	}
+	return func(e lossyFault, p history.Publish) bool {
+		if confirmedAt, ok := successorConfirmedAt[p.ID]; ok && confirmedAt < e.Begun {
+			return false
+		}
+		return p.At <= e.healedAt() || p.Path != history.Stored
+	}
+}

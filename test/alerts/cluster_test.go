@@ -1,11 +1,12 @@
 //go:build cluster
 
-// Package alerts_test plays faults on stacks with monitoring, and judges their alerts.
+// Package alerts_test injects faults into stacks with monitoring, and checks which alerts fire.
 package alerts_test
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -34,11 +35,12 @@ import (
 	"warren/verify/traffic"
 )
 
-// patience is how long an alert may take to reach somebody, on a machine that does other things as well.
-const patience = 2 * time.Minute
+// notificationTimeout is how long an alert may take to reach a receiver on a busy machine.
+const notificationTimeout = 2 * time.Minute
 
-// TestSomebodyIsToldAndABrokenRuleIsCaught takes one stack through both.
-func TestSomebodyIsToldAndABrokenRuleIsCaught(t *testing.T) {
+// This test checks that an alert reaches its receiver, and that a broken alert rule fails a scenario. Both
+// checks share one stack.
+func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
 	out := s.MustUp()
 	c := livetest.Connect(t, out)
@@ -48,19 +50,19 @@ func TestSomebodyIsToldAndABrokenRuleIsCaught(t *testing.T) {
 
 	memoryAlarm, err := fault.Find("memory-alarm")
 	require.NoError(t, err)
-	memoryAlarm.Expect = checker.Expectation{} // nothing about how soon messages flow again
+	memoryAlarm.Expect = checker.Expectation{} // This test is only about alerts.
 
-	t.Log("receivers that Alertmanager does not take are refused before anything is touched")
-	told, address := webhook(t, s, "MemoryAlarm")
-	text := fmt.Sprintf("receivers: [{name: ops, webhook_configs: [{url: '%s'}]}]\n"+
+	t.Log("invalid receivers are rejected before anything is changed")
+	notifications, address := startWebhook(t, s, "MemoryAlarm")
+	receivers := fmt.Sprintf("receivers: [{name: ops, webhook_configs: [{url: '%s'}]}]\n"+
 		"route: {group_wait: 1s}\n", address)
-	s.SetSecret("warren:"+stackconfig.ReceiversKey, strings.Replace(text, "url", "ulr", 1))
+	s.SetSecret("warren:"+stackconfig.ReceiversKey, strings.Replace(receivers, "url", "ulr", 1))
 	_, err = s.Pulumi.Preview(t.Context())
 	require.ErrorContains(t, err, "warren:alertReceivers is refused by Alertmanager (field ulr not found")
 	assert.NotContains(t, err.Error(), address)
 
-	t.Log("others replace Alertmanager alone, and are nowhere to be read")
-	s.SetSecret("warren:"+stackconfig.ReceiversKey, text)
+	t.Log("valid receivers replace only Alertmanager, and are not visible in its container's metadata")
+	s.SetSecret("warren:"+stackconfig.ReceiversKey, receivers)
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, 1, (*result.Summary.ResourceChanges)["replace"])
@@ -70,33 +72,34 @@ func TestSomebodyIsToldAndABrokenRuleIsCaught(t *testing.T) {
 	require.NoError(t, err)
 	assert.NotContains(t, string(raw), address)
 
-	verdict := play(t, c, client, memoryAlarm)
-	require.Equal(t, report.Passed, verdict.Status(), "with the right rule: %v", verdict.Failures())
+	verdict := runFault(t, c, client, memoryAlarm)
+	require.Equal(t, report.Passed, verdict.Status(), "with the correct rule: %v", verdict.Failures())
 	select {
-	case severity := <-told:
+	case severity := <-notifications:
 		assert.Equal(t, string(monitoring.Critical), severity)
-	case <-time.After(patience):
-		t.Error("nobody was told")
+	case <-time.After(notificationTimeout):
+		t.Error("the receiver was not notified")
 	}
 
-	t.Log("a mistake in a rule of the running Prometheus fails the same fault")
+	t.Log("the same scenario fails if the rule in the running Prometheus is broken")
 	rules := monitoring.Rules(monitoring.Of(out))
 	broken := slices.IndexFunc(rules, func(r monitoring.Rule) bool { return r.Name == "MemoryAlarm" })
 	rules[broken].Expr += " + 1 == 1"
 	replaceRules(t, s, c, client, monitoring.RuleFile(c.Stack(), rules))
-	verdict = play(t, c, client, memoryAlarm)
+	verdict = runFault(t, c, client, memoryAlarm)
 	assert.Equal(t, report.Failed, verdict.Status())
 	kinds := map[checker.Kind]int{}
 	for _, v := range verdict.Verdict.Violations {
 		kinds[v.Kind]++
 	}
-	assert.Equal(t, map[checker.Kind]int{checker.AlertMissing: 1}, kinds, "and nothing else")
+	assert.Equal(t, map[checker.Kind]int{checker.AlertMissing: 1}, kinds,
+		"the missing alert must be the only violation")
 	s.Destroy()
 }
 
-// webhook starts what is told of alerts, at an address that the containers of a stack reach. It returns the
-// severity of one alert once it is told of that.
-func webhook(t *testing.T, s *livestack.Stack, name string) (told <-chan string, address string) {
+// startWebhook starts an alert receiver at an address that the stack's containers can reach. The returned
+// channel delivers the severity of the named alert when the receiver is notified of it.
+func startWebhook(t *testing.T, s *livestack.Stack, name string) (severities <-chan string, address string) {
 	t.Helper()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", s.Gateway()+":0")
 	require.NoError(t, err)
@@ -107,7 +110,7 @@ func webhook(t *testing.T, s *livestack.Stack, name string) (told <-chan string,
 				Labels map[string]string `json:"labels"`
 			} `json:"alerts"`
 		}
-		_ = json.NewDecoder(r.Body).Decode(&message) // what is no message has no alerts
+		_ = json.NewDecoder(r.Body).Decode(&message) // An invalid message contains no alerts.
 		for _, a := range message.Alerts {
 			if a.Labels["alertname"] == name && len(severity) == 0 {
 				severity <- a.Labels[monitoring.LabelSeverity]
@@ -115,55 +118,55 @@ func webhook(t *testing.T, s *livestack.Stack, name string) (told <-chan string,
 		}
 	})
 	server := &httptest.Server{
-		Listener: listener, Config: &http.Server{ReadHeaderTimeout: patience, Handler: handler},
+		Listener: listener, Config: &http.Server{ReadHeaderTimeout: notificationTimeout, Handler: handler},
 	}
 	server.Start()
 	t.Cleanup(server.Close)
 	return severity, server.URL + "/alerts"
 }
 
-// TestFaultsFireTheirAlerts plays the faults that WARREN_TEST_FAULTS names, separated by commas, or "all". It
-// logs the rows of the table in docs/monitoring.md. All of them take hours.
+// This test runs the faults named in WARREN_TEST_FAULTS, which is a comma-separated list or "all". Running
+// all faults takes hours. The test logs the rows of the table in docs/monitoring.md.
 func TestFaultsFireTheirAlerts(t *testing.T) {
 	names := os.Getenv("WARREN_TEST_FAULTS")
 	if names == "" {
 		t.Skip("set WARREN_TEST_FAULTS to the names of faults, or to all")
 	}
-	faults := slices.Concat(fault.Usual(), fault.Storage(), fault.Harmless()) // the stack is on one engine
+	faults := slices.Concat(fault.Usual(), fault.Storage(), fault.Harmless()) // Host faults need several hosts.
 	if names != "all" {
 		var err error
 		faults, err = scenario.Select(faults, strings.Split(names, ","))
 		require.NoError(t, err)
 	}
 	var rows strings.Builder
-	ofFive := func(f fault.Fault) bool { return slices.Contains(fiveNodes, f.Name) }
-	if three := slices.DeleteFunc(slices.Clone(faults), ofFive); len(three) > 0 {
+	needsFiveNodes := func(f fault.Fault) bool { return slices.Contains(fiveNodeFaults, f.Name) }
+	if three := slices.DeleteFunc(slices.Clone(faults), needsFiveNodes); len(three) > 0 {
 		t.Run("three nodes", func(t *testing.T) { fireAlerts(t, three, 3, &rows) })
 	}
-	if slices.ContainsFunc(faults, ofFive) {
-		five := slices.DeleteFunc(faults, func(f fault.Fault) bool { return !ofFive(f) })
+	if slices.ContainsFunc(faults, needsFiveNodes) {
+		five := slices.DeleteFunc(faults, func(f fault.Fault) bool { return !needsFiveNodes(f) })
 		t.Run("five nodes", func(t *testing.T) { fireAlerts(t, five, 5, &rows) })
 	}
 	t.Logf("| fault | alert | after | must be within |\n|---|---|---|---|\n%s", rows.String())
 }
 
-// fiveNodes are the faults that a cluster of three can't have.
-var fiveNodes = []string{"majorities-ring", "minority-paused"}
+// fiveNodeFaults lists the faults that need five nodes.
+var fiveNodeFaults = []string{"majorities-ring", "minority-paused"}
 
-// fireAlerts plays faults on a stack of so many nodes, and adds their rows to the table.
+// fireAlerts runs faults on a new stack with the given number of nodes, and adds their rows to the table.
 func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Builder) {
 	out := livestack.New(t, map[string]any{"warren:monitoring": true, "warren:nodes": nodes}).MustUp()
 	c := livetest.Connect(t, out)
 	client, err := prometheus.Of(out)
 	require.NoError(t, err)
 	heal := func(ctx context.Context) { assert.NoError(t, fault.HealAll(ctx, c)) }
-	t.Cleanup(func() { heal(context.Background()) }) // a disk that can lie stays mounted otherwise
+	t.Cleanup(func() { heal(context.Background()) }) // Otherwise, faulty disks would stay mounted.
 	for i, f := range faults {
 		if i > 0 && faults[i-1].FaultyDisks && !f.FaultyDisks {
 			heal(t.Context())
 		}
 		t.Run(f.Name, func(t *testing.T) {
-			result := play(t, c, client, f)
+			result := runFault(t, c, client, f)
 			if result.Skipped != "" {
 				t.Skip(result.Skipped)
 			}
@@ -178,7 +181,7 @@ func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Bui
 				fmt.Fprintf(rows, "| `%s` | `%s` | %s | %s |\n", a.Fault, a.Alert, after, within)
 			}
 			for _, v := range result.Verdict.Violations {
-				if v.Kind == checker.AlertMissing || v.Kind == checker.FalseAlarm { // others are tested elsewhere
+				if v.Kind == checker.AlertMissing || v.Kind == checker.FalseAlarm { // Other kinds are tested elsewhere.
 					assert.Fail(t, v.Text)
 				}
 			}
@@ -187,8 +190,8 @@ func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Bui
 	}
 }
 
-// play plays a fault and judges its alerts.
-func play(t *testing.T, c *cluster.Cluster, client *prometheus.Client, f fault.Fault) report.Scenario {
+// runFault runs the scenario of one fault, and requires its alerts to fire.
+func runFault(t *testing.T, c *cluster.Cluster, client *prometheus.Client, f fault.Fault) report.Scenario {
 	t.Helper()
 	rig := scenario.ClusterRig{
 		Cluster: c, Queue: traffic.Queue{Type: "quorum"},
@@ -203,22 +206,26 @@ func play(t *testing.T, c *cluster.Cluster, client *prometheus.Client, f fault.F
 	return result
 }
 
-// replaceRules gives a running Prometheus other rules and waits until it has read them.
+// replaceRules replaces the rules of a running Prometheus and waits until it has loaded them.
 func replaceRules(
 	t *testing.T, s *livestack.Stack, c *cluster.Cluster, client *prometheus.Client, rules string,
 ) {
 	t.Helper()
-	in := c.Outputs().Monitors()[0].Prometheus
-	require.NoError(t, s.Docker.CopyTo(t.Context(), in, engine.File{Path: monitoring.RulesPath, Content: rules}))
+	containerName := c.Outputs().Monitors()[0].Prometheus
+	require.NoError(t,
+		s.Docker.CopyTo(t.Context(), containerName, engine.File{Path: monitoring.RulesPath, Content: rules}))
 	replaced := time.Now()
-	require.NoError(t, s.Docker.Kill(t.Context(), in, "HUP"))
-	read := fmt.Sprintf("prometheus_config_last_reload_success_timestamp_seconds >= %d", replaced.Unix())
-	require.NoError(t, wait.Within(t.Context(), time.Minute, time.Second, "Prometheus reads its rules",
+	require.NoError(t, s.Docker.Kill(t.Context(), containerName, "HUP"))
+	query := fmt.Sprintf("prometheus_config_last_reload_success_timestamp_seconds >= %d", replaced.Unix())
+	require.NoError(t, wait.Within(t.Context(), time.Minute, time.Second, "Prometheus to reload its rules",
 		func(ctx context.Context) error {
-			found, err := client.Query(ctx, read)
-			if err == nil && len(found) == 0 {
-				err = fmt.Errorf("it has not yet")
+			samples, err := client.Query(ctx, query)
+			if err != nil {
+				return err
 			}
-			return err
+			if len(samples) == 0 {
+				return errors.New("the rules have not been reloaded yet")
+			}
+			return nil
 		}))
 }

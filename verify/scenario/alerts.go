@@ -17,16 +17,17 @@ import (
 	"warren/verify/report"
 )
 
-// alertsTimeout bounds the question for the alerts of a scenario.
+// alertsTimeout is the timeout for querying the alerts of a scenario.
 const alertsTimeout = time.Minute
 
-// AlertStep is the time between two evaluations of Prometheus' rules.
+// AlertStep is the interval at which Prometheus evaluates its rules.
 const AlertStep = 5 * time.Second
 
-// AlertSource returns the alerts that fired between two instants, with times that count from the first.
+// AlertSource returns the alerts that fired between two times. The spans in the result are relative to
+// from.
 type AlertSource func(ctx context.Context, from, to time.Time) ([]checker.FiredAlert, error)
 
-// AlertsFrom returns the source that asks a Prometheus for the alerts of a stack.
+// AlertsFrom returns an AlertSource that queries Prometheus for the alerts of a stack.
 func AlertsFrom(client *prometheus.Client, stack string) AlertSource {
 	query := fmt.Sprintf(`count by (alertname) (ALERTS{alertstate="firing",%s=%q})`,
 		monitoring.LabelStack, stack)
@@ -36,20 +37,20 @@ func AlertsFrom(client *prometheus.Client, stack string) AlertSource {
 	}
 }
 
-// firedAlerts turns series into alerts. A gap between two points that is longer than two steps ends an alert.
+// firedAlerts converts time series to alerts. A gap of more than two steps between samples ends an alert.
 func firedAlerts(series model.Matrix, started time.Time) []checker.FiredAlert {
 	var fired []checker.FiredAlert
 	for _, s := range series {
 		var last *checker.FiredAlert
 		for _, p := range s.Values {
-			at := p.Timestamp.Time().Sub(started)
-			if last == nil || at-last.Span.To > 2*AlertStep {
+			offset := p.Timestamp.Time().Sub(started)
+			if last == nil || offset-last.Span.To > 2*AlertStep {
 				fired = append(fired, checker.FiredAlert{
-					Alert: string(s.Metric[model.AlertNameLabel]), Span: history.Span{From: at, To: at},
+					Alert: string(s.Metric[model.AlertNameLabel]), Span: history.Span{From: offset, To: offset},
 				})
 				last = &fired[len(fired)-1]
 			}
-			last.Span.To = at
+			last.Span.To = offset
 		}
 	}
 	slices.SortStableFunc(fired, func(a, b checker.FiredAlert) int {
@@ -58,14 +59,17 @@ func firedAlerts(series model.Matrix, started time.Time) []checker.FiredAlert {
 	return fired
 }
 
-// hold waits for as long as a fault stays: as long as its step says, and if its alerts must fire, until they
-// have or are overdue.
+// hold waits while a fault is in effect. It waits for the step's hold time, and then, if alerts are
+// required, until they have fired or are overdue.
 func (r Runner) hold(ctx context.Context, step Step) error {
 	injected := time.Now()
-	err := wait.Sleep(ctx, step.Fault.Expect.Hold(step.Hold, r.Speed))
-	if err != nil || !r.MustAlert {
+	if err := wait.Sleep(ctx, step.Fault.Expect.Hold(step.Hold, r.Speed)); err != nil {
 		return err
 	}
+	if !r.MustAlert {
+		return nil
+	}
+
 	expectation := step.Fault.Alerts.On(r.Speed)
 	for time.Since(injected) < expectation.Hold() {
 		if err := wait.Sleep(ctx, AlertStep); err != nil {
@@ -73,28 +77,28 @@ func (r Runner) hold(ctx context.Context, step Step) error {
 		}
 		fired, err := r.Alerts(ctx, injected, time.Now())
 		if err == nil && expectation.Met(fired) {
-			return wait.Sleep(ctx, 2*AlertStep) // so that they are seen when the run is judged
+			return wait.Sleep(ctx, 2*AlertStep) // Make sure that the final query sees the alerts.
 		}
 	}
 	return nil
 }
 
-// coolDown is how long traffic runs undisturbed at the end. Where no alert must fire, none may fire late
-// either.
+// coolDown returns how long traffic runs undisturbed at the end of a scenario. If alerts are checked
+// strictly and the faults require none, it is long enough to catch a false alarm that fires late.
 func (r Runner) coolDown(s Scenario) time.Duration {
-	owesAlerts := slices.ContainsFunc(s.Steps, func(step Step) bool {
+	expectsAlerts := slices.ContainsFunc(s.Steps, func(step Step) bool {
 		return len(step.Fault.Alerts.Must) > 0
 	})
-	if !r.MustAlert || owesAlerts || s.Plan != nil || s.measures {
+	if !r.MustAlert || expectsAlerts || s.Plan != nil || s.measuresSpeed {
 		return r.Limits.CoolDown
 	}
 	return max(r.Limits.CoolDown, checker.AlertsLate)
 }
 
-// judgeAlerts adds to a result which alerts fired when. What fired and should not have is a broken promise
-// in any run; what did not fire is one only if faults were held for it. Of faults that overlap nobody can
-// tell which alerts they explain together: those are recorded only.
-func (r Runner) judgeAlerts(ctx context.Context, s Scenario, h history.History, result *report.Scenario) {
+// checkAlerts records in result which alerts fired and when. An unexpected alert is always a violation. A
+// missing alert is a violation only if the faults were held long enough for it to fire. For overlapping
+// faults, alerts are only recorded, because it is not known which alerts the combination explains.
+func (r Runner) checkAlerts(ctx context.Context, s Scenario, h history.History, result *report.Scenario) {
 	if r.Alerts == nil {
 		return
 	}
@@ -103,14 +107,14 @@ func (r Runner) judgeAlerts(ctx context.Context, s Scenario, h history.History, 
 	fired, err := r.Alerts(ctx, h.Started, h.Started.Add(h.End()))
 	if err != nil {
 		result.Verdict.Violations = append(result.Verdict.Violations, checker.Violation{
-			Kind: checker.Inconclusive, Text: fmt.Sprintf("Which alerts fired is not known: %v.", err),
+			Kind: checker.Inconclusive, Text: fmt.Sprintf("The alerts could not be queried: %v.", err),
 		})
 		return
 	}
 	expected := map[string]checker.AlertExpectation{}
 	for _, step := range s.Steps {
 		expected[step.Fault.Name] = step.Fault.Alerts
-		if !r.MustAlert { // it was healed before they were due
+		if !r.MustAlert { // The fault was healed before its alerts were due.
 			expected[step.Fault.Name] = step.Fault.Alerts.Lenient()
 		}
 	}

@@ -19,26 +19,26 @@ func fires(alert string, from, to time.Duration) checker.FiredAlert {
 	return checker.FiredAlert{Alert: alert, Span: history.Span{From: from, To: to}}
 }
 
-func TestReadFindsWhereAnAlertBegins(t *testing.T) {
+func TestFiredAlertsAreSplitAtGaps(t *testing.T) {
 	const s = time.Second
 	started := time.Unix(1_700_000_000, 0)
-	at := func(seconds ...int64) (points []model.SamplePair) {
+	samplesAt := func(seconds ...int64) (points []model.SamplePair) {
 		for _, second := range seconds {
 			points = append(points, model.SamplePair{Timestamp: model.TimeFromUnix(started.Unix() + second), Value: 1})
 		}
 		return points
 	}
 	fired := firedAlerts(model.Matrix{
-		{Metric: model.Metric{"alertname": "NodeDown"}, Values: at(20, 25, 30, 60, 65)},
-		{Metric: model.Metric{"alertname": "NoMajority"}, Values: at(22)},
+		{Metric: model.Metric{"alertname": "NodeDown"}, Values: samplesAt(20, 25, 30, 60, 65)},
+		{Metric: model.Metric{"alertname": "NoMajority"}, Values: samplesAt(22)},
 	}, started)
 	assert.Equal(t, []checker.FiredAlert{
 		fires("NodeDown", 20*s, 30*s), fires("NoMajority", 22*s, 22*s), fires("NodeDown", 60*s, 65*s),
 	}, fired)
 }
 
-// A disk that fails ends its node or its replicas, and either is told.
-func TestADiskThatFailsEndsItsNodeOrItsReplicas(t *testing.T) {
+// A failing disk takes down either its node or the node's replicas. An alert for either is accepted.
+func TestFailingDiskRequiresNodeOrReplicaAlert(t *testing.T) {
 	const s = time.Second
 	f, err := fault.Find("sync-fails")
 	require.NoError(t, err)
@@ -49,24 +49,25 @@ func TestADiskThatFailsEndsItsNodeOrItsReplicas(t *testing.T) {
 	check := func(fired ...checker.FiredAlert) ([]checker.AlertOutcome, []checker.Violation) {
 		return checker.CheckAlerts(h, fired, map[string]checker.AlertExpectation{f.Name: f.Alerts})
 	}
-	down, unused := fires("NodeDown", 140*s, 230*s), fires("ServerDown", 140*s, 230*s)
-	outcomes, violations := check(down)
+	nodeDown := fires("NodeDown", 140*s, 230*s)
+	serverDown := fires("ServerDown", 140*s, 230*s)
+	outcomes, violations := check(nodeDown)
 	assert.Empty(t, violations)
 	assert.Equal(t, []checker.AlertOutcome{
 		{Fault: f.Name, Alert: "NodeDown", After: 130 * s, Fired: true, Within: checker.AfterRestart},
-	}, outcomes, "once")
-	_, violations = check(unused, fires("ReplicasOffline", 160*s, 230*s))
+	}, outcomes, "an alert that satisfies two requirements is listed once")
+	_, violations = check(serverDown, fires("ReplicasOffline", 160*s, 230*s))
 	assert.Empty(t, violations)
-	_, violations = check(unused)
+	_, violations = check(serverDown)
 	require.Len(t, violations, 1)
 	assert.Contains(t, violations[0].Text, "ReplicasOffline or NodeDown did not fire")
 	h.Workload = "classic"
-	_, violations = check(unused)
-	assert.Empty(t, violations, "its queue has no replicas")
+	_, violations = check(serverDown)
+	assert.Empty(t, violations, "a classic queue has no replicas")
 }
 
-// A typing mistake must not make an expectation that nothing can fail.
-func TestFaultsNameAlertsThatThereAre(t *testing.T) {
+// A typo in an alert name would create an expectation that can never match.
+func TestFaultsNameExistingAlerts(t *testing.T) {
 	alerts := map[string]monitoring.Rule{}
 	for _, r := range monitoring.Rules(monitoring.Of(topology.Outputs{Stack: "test"})) {
 		alerts[r.Name] = r

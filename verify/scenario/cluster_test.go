@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -27,7 +26,7 @@ import (
 	"warren/verify/traffic"
 )
 
-func onCluster(c *cluster.Cluster) ClusterRig {
+func newClusterRig(c *cluster.Cluster) ClusterRig {
 	return ClusterRig{
 		Cluster: c,
 		Queue:   traffic.Queue{Type: "quorum"},
@@ -35,16 +34,18 @@ func onCluster(c *cluster.Cluster) ClusterRig {
 	}
 }
 
-// patient are limits for a machine that runs other tests at the same time: what is tested here is what
-// becomes of the messages, not how soon a node boots.
-func patient() Limits {
+// busyMachineLimits returns limits for a machine that is running other tests at the same time. These tests
+// check what happens to messages, not how fast a node boots.
+func busyMachineLimits() Limits {
 	limits := DefaultLimits()
 	limits.Healthy, limits.Flow = 6*time.Minute, time.Minute
 	return limits
 }
 
-// playOn plays a scenario, and saves its report in the folder that WARREN_TEST_REPORT names, if any.
-func playOn(t *testing.T, rig ClusterRig, s Scenario, limits Limits) (report.Scenario, history.History) {
+// runOnCluster runs a scenario. If WARREN_TEST_REPORT is set, it saves the report in that directory.
+func runOnCluster(
+	t *testing.T, rig ClusterRig, s Scenario, limits Limits,
+) (report.Scenario, history.History) {
 	t.Helper()
 	require.NoError(t, rig.Sweep(t.Context()))
 	runner := Runner{Cluster: rig.Cluster, Rig: rig, Limits: limits, Progress: func(p Progress) {
@@ -68,14 +69,16 @@ func TestShortSelectionPasses(t *testing.T) {
 	c := livetest.Open(t)
 	faults, err := Select(fault.All(), []string{"leader-killed", "pair-cut", "all-nodes-killed", "memory-alarm"})
 	require.NoError(t, err)
-	rig, dir := onCluster(c), filepath.Join(cmp.Or(os.Getenv("WARREN_TEST_REPORT"), t.TempDir()), t.Name())
+	rig := newClusterRig(c)
+	dir := filepath.Join(cmp.Or(os.Getenv("WARREN_TEST_REPORT"), t.TempDir()), t.Name())
 	suite := Suite{
-		Runner: Runner{Cluster: c, Rig: rig, Limits: patient()}, Run: NewRun(rig, 0), Dir: dir, Before: rig.Sweep,
-		Done: func(s report.Scenario) { t.Logf("%s: %s%s", s.Name, s.Status(), s.Remark()) },
+		Runner: Runner{Cluster: c, Rig: rig, Limits: busyMachineLimits()}, Run: NewRun(rig, 0), Dir: dir,
+		Before: rig.Sweep,
+		Done:   func(s report.Scenario) { t.Logf("%s: %s%s", s.Name, s.Status(), s.Remark()) },
 	}
 	run, err := suite.Play(t.Context(), slices.Values(Measured(Table(faults, 0), topology.QuorumQueue)))
 	require.NoError(t, err)
-	t.Log(run.Pace())
+	t.Log(run.SpeedNote())
 	require.Len(t, run.Scenarios, len(faults)+1)
 	for _, result := range run.Scenarios {
 		t.Run(result.Name, func(t *testing.T) {
@@ -92,29 +95,29 @@ func TestShortSelectionPasses(t *testing.T) {
 					stored++
 				}
 			}
-			assert.Greater(t, stored, 100, "the cluster had something to lose")
+			assert.Greater(t, stored, 100, "the cluster must have held messages that it could lose")
 		})
 	}
 }
 
-// Every workload keeps what it is promised when the leader of its queue is killed.
+// Every workload must meet its guarantee when the leader of its queue is killed.
 func TestWorkloads(t *testing.T) {
 	c := livetest.Open(t)
 	killed, err := Select(fault.All(), []string{"leader-killed"})
 	require.NoError(t, err)
-	killed[0].Expect = checker.Expectation{} // nothing about how soon
+	killed[0].Expect = checker.Expectation{} // Do not limit the outage.
 	for _, w := range traffic.Workloads() {
 		t.Run(w.Name, func(t *testing.T) {
-			if why := w.Available(c.Outputs().RabbitMQSeries); why != nil {
-				t.Skip(why)
+			if err := w.Available(c.Outputs().RabbitMQSeries); err != nil {
+				t.Skip(err)
 			}
-			rig := onCluster(c).Using(w)
+			rig := newClusterRig(c).Using(w)
 			rig.Traffic.Rate = 20
-			limits := patient()
+			limits := busyMachineLimits()
 			limits.Drain = 30 * time.Second
-			result, h := playOn(t, rig, Single(killed[0], 0), limits)
+			result, h := runOnCluster(t, rig, Single(killed[0], 0), limits)
 			v := result.Verdict
-			t.Logf("%d confirmed, %d lost, %d refused, %d recovered, %d delivered %d times; no confirm for %s, no "+
+			t.Logf("%d confirmed, %d lost, %d nacked, %d recovered, %d delivered %d times; no confirm for %s, no "+
 				"delivery for %s", v.Acknowledged, v.Lost.Count, v.Nacked, v.Recovered.Count, v.Delivered, v.Deliveries,
 				v.Overall.Confirms.Longest.Length(), v.Overall.Deliveries.Longest.Length())
 			assert.Equal(t, w.Name, h.Workload)
@@ -123,15 +126,15 @@ func TestWorkloads(t *testing.T) {
 	}
 }
 
-// TestStarvedClusterLosesNothing plays faults on a machine that has too little processor time, where clients
-// give up on calls that are answered later. WARREN_TEST_REPEAT says how often; once without it.
+// This test injects a fault on a machine with too little CPU time, where clients time out on calls that are
+// answered later. WARREN_TEST_REPEAT sets the number of repetitions, which is 1 by default.
 func TestStarvedClusterLosesNothing(t *testing.T) {
 	c := livetest.Open(t)
 	repeat, err := strconv.Atoi(cmp.Or(os.Getenv("WARREN_TEST_REPEAT"), "1"))
 	require.NoError(t, err)
 	faults, err := Select(fault.All(), []string{"load-balancer-killed"})
 	require.NoError(t, err)
-	faults[0].Expect = checker.Expectation{} // nothing about how soon
+	faults[0].Expect = checker.Expectation{} // Do not limit the outage.
 	var containers []string
 	for _, node := range c.Nodes() {
 		containers = append(containers, node.Container)
@@ -141,15 +144,15 @@ func TestStarvedClusterLosesNothing(t *testing.T) {
 	t.Cleanup(func() { assert.NoError(t, starved.Heal(context.Background())) })
 	for n := range repeat {
 		t.Run(strconv.Itoa(n), func(t *testing.T) {
-			result, _ := playOn(t, onCluster(c), Single(faults[0], 0), patient())
+			result, _ := runOnCluster(t, newClusterRig(c), Single(faults[0], 0), busyMachineLimits())
 			require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		})
 	}
 }
 
-// diskLost kills the node of a classic queue and deletes the messages it had on disk, as if the disk had been
-// replaced.
-func diskLost() fault.Fault {
+// messageStoreLostFault returns a fault that kills the node of a classic queue and deletes its messages on
+// disk, as if the disk had been replaced.
+func messageStoreLostFault() fault.Fault {
 	return fault.Fault{
 		Name: "message-store-lost",
 		Description: "The node of the queue is killed and its message store deleted; then the node is " +
@@ -167,11 +170,11 @@ func diskLost() fault.Fault {
 
 func TestClassicQueueWhoseDiskIsLostLosesMessages(t *testing.T) {
 	c := livetest.Open(t)
-	rig := onCluster(c)
+	rig := newClusterRig(c)
 	rig.Queue = traffic.Queue{Type: "classic", Node: c.Nodes()[1].NodeName}
-	limits := patient()
+	limits := busyMachineLimits()
 	limits.Drain = 5 * time.Second
-	result, _ := playOn(t, rig, Single(diskLost(), 5*time.Second), limits)
+	result, _ := runOnCluster(t, rig, Single(messageStoreLostFault(), 5*time.Second), limits)
 
 	require.Empty(t, result.Error)
 	requireLost(t, result)
@@ -179,21 +182,21 @@ func TestClassicQueueWhoseDiskIsLostLosesMessages(t *testing.T) {
 
 func TestProducerWithoutConfirmsLosesMessages(t *testing.T) {
 	c := livetest.Open(t)
-	rig := onCluster(c)
+	rig := newClusterRig(c)
 	rig.Traffic.Unconfirmed = true
-	rig.Traffic.Rate = 250 // the more is under way, the more is lost
-	limits := patient()
+	rig.Traffic.Rate = 250 // More messages in flight means more are lost.
+	limits := busyMachineLimits()
 	limits.Drain = 5 * time.Second
 	killed, err := Select(fault.All(), []string{"all-nodes-killed"})
 	require.NoError(t, err)
-	killed[0].Expect = checker.Expectation{} // "sent" is no confirm, and goes on without a quorum
-	result, _ := playOn(t, rig, Single(killed[0], 0), limits)
+	killed[0].Expect = checker.Expectation{} // Without confirms, sending succeeds even without a quorum.
+	result, _ := runOnCluster(t, rig, Single(killed[0], 0), limits)
 
 	require.Empty(t, result.Error)
 	requireLost(t, result)
 }
 
-// requireLost requires that the checker failed the scenario over lost messages, and named them.
+// requireLost requires that the scenario failed because of lost messages, and that the result lists them.
 func requireLost(t *testing.T, result report.Scenario) {
 	t.Helper()
 	require.Equal(t, report.Failed, result.Status())
@@ -203,21 +206,22 @@ func requireLost(t *testing.T, result report.Scenario) {
 	require.Len(t, v.Violations, 1)
 	assert.Equal(t, checker.Lost, v.Violations[0].Kind)
 	assert.Equal(t, v.Lost.IDs, v.Violations[0].Messages.IDs)
-	t.Logf("%s First of them: %s", v.Violations[0].Text, v.Lost.IDs[0])
+	t.Logf("%s First lost message: %s", v.Violations[0].Text, v.Lost.IDs[0])
 }
 
 func TestFaultWithoutEffectIsAnErrorOnTheCluster(t *testing.T) {
 	c := livetest.Open(t)
-	toothless := fault.Fault{Name: "toothless", Requires: func(*cluster.Cluster) error { return nil },
+	ineffective := fault.Fault{Name: "ineffective", Requires: func(*cluster.Cluster) error { return nil },
 		Inject: func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 			return nil, errors.New("rabbit1 still reaches rabbit2")
 		}}
-	result, _ := playOn(t, onCluster(c), Single(toothless, time.Second), patient())
+	result, _ := runOnCluster(t, newClusterRig(c), Single(ineffective, time.Second), busyMachineLimits())
 	require.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "rabbit1 still reaches rabbit2")
 }
 
-// An interrupt heals, also one that comes while the engine is stopping a node, which goes on.
+// An interrupted scenario heals its fault. This includes an interrupt that arrives while the engine is
+// stopping a node, which the engine continues to do.
 func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 	c := livetest.Open(t)
 	for name, phase := range map[string]string{"pair-cut": "hold", "rolling-restart": "inject"} {
@@ -225,16 +229,17 @@ func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 			faults, err := Select(fault.All(), []string{name})
 			require.NoError(t, err)
 			ctx, interrupt := context.WithCancelCause(t.Context())
-			runner := Runner{Cluster: c, Rig: onCluster(c), Limits: patient(), Progress: func(p Progress) {
-				if p.Phase == phase && !p.Changed { // a moment after the phase has begun
-					interrupt(fmt.Errorf("somebody pressed Ctrl-C"))
-				}
-			}}
+			runner := Runner{Cluster: c, Rig: newClusterRig(c), Limits: busyMachineLimits(),
+				Progress: func(p Progress) {
+					if p.Phase == phase && !p.Changed { // The phase started a moment ago.
+						interrupt(errors.New("the user pressed Ctrl-C"))
+					}
+				}}
 			result, _ := runner.Play(ctx, Single(faults[0], time.Hour))
-			assert.Contains(t, result.Error, "somebody pressed Ctrl-C")
-			left, err := fault.Leftovers(t.Context(), c)
+			assert.Contains(t, result.Error, "the user pressed Ctrl-C")
+			leftovers, err := fault.Leftovers(t.Context(), c)
 			require.NoError(t, err)
-			assert.Empty(t, left)
+			assert.Empty(t, leftovers)
 			for _, node := range c.Nodes() {
 				state, err := c.State(t.Context(), node.Container)
 				require.NoError(t, err)

@@ -14,24 +14,27 @@ import (
 	"warren/verify/history"
 )
 
-// Plan is a plan of faults that overlap, and how each of them is injected.
+// Plan is a schedule of overlapping faults, together with the settings for running it.
 type Plan struct {
 	Schedule
-	// MaxImpaired is how many nodes may be impaired at once; 0 leaves that to the plan.
+	// MaxImpaired is the maximum number of nodes that may be impaired at once. If it is 0, only the schedule
+	// limits that number.
 	MaxImpaired int
-	// Find returns how the fault of a name is injected; nil stands for fault.Find.
+	// Find looks up a fault by name. If it is nil, fault.Find is used.
 	Find func(name string) (fault.Fault, error)
-	// Again is the command that plays the plan again, but for the workload; empty if there is none.
-	Again string
+	// ReplayCommand is the command that runs the same plan again, without the --workload flag. It may be
+	// empty.
+	ReplayCommand string
 }
 
-// Overlapping is the scenario of a plan drawn for a rig's cluster: the faults that it can have, at most so
-// many nodes impaired at once. The same seed and cluster give the same plan.
+// Overlapping returns a scenario with a random plan of overlapping faults. The plan uses the faults that
+// are available on the rig's cluster, and impairs at most maxImpaired nodes at once. The same seed and
+// cluster give the same plan.
 func Overlapping(
-	ctx context.Context, rig ClusterRig, most int, length time.Duration, seed uint64,
+	ctx context.Context, rig ClusterRig, maxImpaired int, length time.Duration, seed uint64,
 ) (Scenario, error) {
 	c := rig.Cluster
-	faults, err := possibleOverlapping(ctx, c)
+	faults, err := availableOverlappingFaults(ctx, c)
 	if err != nil {
 		return Scenario{}, err
 	}
@@ -39,29 +42,32 @@ func Overlapping(
 	for _, node := range c.Nodes() {
 		nodes = append(nodes, node.Name)
 	}
-	if most < 0 || most > len(nodes) {
-		return Scenario{}, fmt.Errorf("at most %d nodes impaired at once: the stack has %d", most, len(nodes))
+	if maxImpaired < 0 || maxImpaired > len(nodes) {
+		return Scenario{},
+			fmt.Errorf("cannot impair %d nodes at once: the stack has %d nodes", maxImpaired, len(nodes))
 	}
-	plan := drawSchedule(faults, nodes, most, length, seed)
+	plan := randomSchedule(faults, nodes, maxImpaired, length, seed)
 	if len(plan) == 0 {
 		return Scenario{}, fmt.Errorf("%s is too short for a fault", length)
 	}
 	s := Planned(fmt.Sprintf("overlap-%d", seed), plan)
-	s.Plan.MaxImpaired = most
-	s.Plan.Again = fmt.Sprintf("warren verify --stack %s --overlap %d --duration %s --seed %d --rate %g "+
-		"--size %d", c.Stack(), most, length, seed, rig.Traffic.Rate, rig.Traffic.Size)
+	s.Plan.MaxImpaired = maxImpaired
+	s.Plan.ReplayCommand = fmt.Sprintf("warren verify --stack %s --overlap %d --duration %s --seed %d --rate "+
+		"%g "+
+		"--size %d", c.Stack(), maxImpaired, length, seed, rig.Traffic.Rate, rig.Traffic.Size)
 	if rig.Queue.Count > 0 {
-		s.Plan.Again += fmt.Sprintf(" --queues %d", rig.Queue.Count)
+		s.Plan.ReplayCommand += fmt.Sprintf(" --queues %d", rig.Queue.Count)
 	}
 	return s, nil
 }
 
-// possibleOverlapping are those of the faults that a cluster can have. An engine that does not answer is
-// asked again: without what it has not told of, the same seed would give another plan.
-func possibleOverlapping(ctx context.Context, c *cluster.Cluster) (possible []fault.Fault, err error) {
+// availableOverlappingFaults returns the overlapping faults that are available on a cluster. It retries if
+// the Docker engine does not respond, because omitting a fault would make the same seed give a different
+// plan.
+func availableOverlappingFaults(ctx context.Context, c *cluster.Cluster) (possible []fault.Fault, err error) {
 	const timeout = time.Minute
 	for _, f := range fault.Overlapping() {
-		err := wait.Within(ctx, timeout, time.Second, "an answer of the engine",
+		err := wait.Within(ctx, timeout, time.Second, "a response from the Docker engine",
 			func(context.Context) error {
 				err := f.Available(c)
 				if err == nil {
@@ -73,37 +79,38 @@ func possibleOverlapping(ctx context.Context, c *cluster.Cluster) (possible []fa
 				return nil
 			})
 		if err != nil {
-			return nil, fmt.Errorf("whether the cluster can have %s: %w", f.Name, err)
+			return nil, fmt.Errorf("checking whether the fault %s is available: %w", f.Name, err)
 		}
 	}
 	return possible, nil
 }
 
-// Planned is the scenario of a plan.
+// FromSchedule returns a scenario that runs a schedule of overlapping faults.
 func Planned(name string, plan Schedule) Scenario {
 	return Scenario{
 		Name:        name,
-		Description: fmt.Sprintf("%d faults that overlap: %s.", len(plan), plan),
+		Description: fmt.Sprintf("%d overlapping faults: %s.", len(plan), plan),
 		Plan:        &Plan{Schedule: plan},
 	}
 }
 
-// overlap plays a plan: each fault begins and ends at its time, whatever the others do.
-func (p *play) overlap(ctx context.Context) error {
-	p.phase("overlap")
-	o := overlap{play: p, began: time.Now(), inUse: map[string]chan struct{}{}}
-	if most := p.scenario.Plan.MaxImpaired; most > 0 {
-		o.inUse[impaired] = make(chan struct{}, most)
+// runPlan runs the scenario's plan. Each fault starts and ends at its scheduled time, independently of the
+// others.
+func (p *execution) runPlan(ctx context.Context) error {
+	p.startPhase("overlap")
+	o := planExecution{execution: p, began: time.Now(), inUse: map[string]chan struct{}{}}
+	if maxImpaired := p.scenario.Plan.MaxImpaired; maxImpaired > 0 {
+		o.inUse[impairedSlot] = make(chan struct{}, maxImpaired)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	for _, entry := range p.scenario.Plan.Schedule {
 		o.running.Go(func() {
-			if err := o.entry(ctx, entry); err != nil {
+			if err := o.runEntry(ctx, entry); err != nil {
 				o.mu.Lock()
 				o.failures = append(o.failures, err)
 				o.mu.Unlock()
-				cancel(err) // the others heal as well
+				cancel(err) // This makes the other faults heal too.
 			}
 		})
 	}
@@ -111,35 +118,35 @@ func (p *play) overlap(ctx context.Context) error {
 	err := errors.Join(o.failures...)
 	switch {
 	case err != nil:
-	case interrupted(ctx): // also while a fault was being injected
+	case interrupted(ctx): // The interrupt may have arrived during an injection.
 		err = context.Cause(ctx)
 	case o.effective == 0:
 		err = errors.New("none of the faults took effect")
 	}
-	if err != nil { // nobody knows what is left
-		p.phase("heal")
-		failure := p.healAll(ctx)
-		p.unhealed.Store(failure != nil)
-		return errors.Join(err, failure)
+	if err != nil { // It is unknown which faults are still in effect.
+		p.startPhase("heal")
+		healErr := p.healAll(ctx)
+		p.unhealed.Store(healErr != nil)
+		return errors.Join(err, healErr)
 	}
-	return p.recover(ctx, "the faults")
+	return p.awaitRecovery(ctx, "the faults")
 }
 
-// overlap is a plan being played.
-type overlap struct {
-	*play
+// planExecution is the state of a plan that is being run.
+type planExecution struct {
+	*execution
 	began   time.Time
 	running sync.WaitGroup
 
 	mu        sync.Mutex
-	inUse     map[string]chan struct{} // by what faults use; holds an element for each that uses it
+	inUse     map[string]chan struct{} // a semaphore for each resource that faults reserve
 	failures  []error
 	effective int // how many faults took effect
 }
 
-// entry plays one fault of the plan. One that does not take effect is told, and no failure: another fault may
-// be in its way, such as a node that is down.
-func (o *overlap) entry(ctx context.Context, entry Entry) (err error) {
+// runEntry injects, holds and heals one fault of the plan. A fault that does not take effect is recorded,
+// but is not an error, because another fault may have prevented it, for example by killing its node.
+func (o *planExecution) runEntry(ctx context.Context, entry Entry) (err error) {
 	find := fault.Find
 	if o.scenario.Plan.Find != nil {
 		find = o.scenario.Plan.Find
@@ -152,18 +159,21 @@ func (o *overlap) entry(ctx context.Context, entry Entry) (err error) {
 	var node topology.NodeOutput
 	if entry.Node != "" {
 		name += " " + entry.Node
-		if node, err = o.Cluster.Node(entry.Node); err != nil {
+		node, err = o.Cluster.Node(entry.Node)
+		if err != nil {
 			return err
 		}
 	}
-	if wait.Sleep(ctx, time.Until(o.began.Add(entry.From))) != nil {
-		return nil // somebody else says why
+
+	if err := wait.Sleep(ctx, time.Until(o.began.Add(entry.From))); err != nil {
+		return nil //nolint:nilerr // runPlan reports why the plan was canceled.
 	}
-	// A plan knows when a fault is to be healed, not how long that takes, and how long a node then needs.
-	for _, what := range o.uses(entry, f) {
-		release, err := o.reserve(ctx, what)
+	// The schedule does not account for how long healing and restarting take, so wait until the fault's
+	// resources are really free.
+	for _, resource := range o.resourcesFor(entry, f) {
+		release, err := o.reserve(ctx, resource)
 		if err != nil {
-			return nil // somebody else says why
+			return nil //nolint:nilerr // runPlan reports why the plan was canceled.
 		}
 		defer release()
 	}
@@ -174,15 +184,16 @@ func (o *overlap) entry(ctx context.Context, entry Entry) (err error) {
 			}
 		}()
 	}
-	inject, cancel := context.WithTimeout(ctx, o.Limits.Inject)
+
+	injectCtx, cancel := context.WithTimeout(ctx, o.Limits.Inject)
 	defer cancel()
 	window := o.recorder.FaultBegins(name)
-	injection, err := f.Inject(inject, o.Cluster, fault.Target{Node: node})
+	injection, err := f.Inject(injectCtx, o.Cluster, fault.Target{Node: node})
 	if errors.Is(err, fault.ErrNotHealed) {
-		return fmt.Errorf("inject %s: %w", name, err)
+		return fmt.Errorf("injecting %s: %w", name, err)
 	}
 	if err != nil {
-		window.Healed() // by Inject
+		window.Healed() // Inject has undone its changes.
 		o.record(name, "did not take effect: "+err.Error())
 		return nil
 	}
@@ -192,64 +203,66 @@ func (o *overlap) entry(ctx context.Context, entry Entry) (err error) {
 	o.effective++
 	o.mu.Unlock()
 
-	// It stays for as long as planned, however long it took to inject.
-	_ = wait.Sleep(ctx, entry.To-entry.From) // an interrupt heals
+	// The fault stays in effect for its planned duration, however long it took to inject.
+	_ = wait.Sleep(ctx, entry.To-entry.From) // An interrupt only ends the wait early.
 	window.Healing()
-	heal, cancelHeal := context.WithTimeout(context.WithoutCancel(ctx), o.Limits.Heal)
+	healCtx, cancelHeal := context.WithTimeout(context.WithoutCancel(ctx), o.Limits.Heal)
 	defer cancelHeal()
-	err = injection.Heal(heal)
-	if injection.Aftermath != "" {
-		o.record(name, injection.Aftermath)
+	err = injection.Heal(healCtx)
+	if injection.HealingNote != "" {
+		o.record(name, injection.HealingNote)
 	}
 	if err != nil {
-		return fmt.Errorf("heal %s: %w", name, err)
+		return fmt.Errorf("healing %s: %w", name, err)
 	}
 	window.Healed()
 	o.recorder.Event(history.Fault, name, "healed")
 	return nil
 }
 
-// impaired is what faults of nodes use for themselves: so many may be impaired at once.
-const impaired = "a node's turn"
+// impairedSlot is the resource that limits how many nodes are impaired at once. Every fault on a node
+// reserves one slot.
+const impairedSlot = "a slot for an impaired node"
 
-// uses are what a fault uses for itself. All faults reserve in this order, so that none waits for ever.
-func (o *overlap) uses(entry Entry, f fault.Fault) []string {
-	var uses []string
+// resourcesFor returns the resources that a fault must reserve. All faults reserve them in the same order,
+// which prevents deadlocks.
+func (o *planExecution) resourcesFor(entry Entry, f fault.Fault) []string {
+	var resources []string
 	if entry.Node != "" {
-		uses = append(uses, entry.Node)
+		resources = append(resources, entry.Node)
 		if o.scenario.Plan.MaxImpaired > 0 {
-			uses = append(uses, impaired)
+			resources = append(resources, impairedSlot)
 		}
 	}
 	if f.Overlap.Group != "" {
-		uses = append(uses, f.Overlap.Group)
+		resources = append(resources, f.Overlap.Group)
 	}
-	return uses
+	return resources
 }
 
-// awaitServing waits until a node that was healed takes clients: it counts as impaired until then, however
-// long it boots.
-func (o *overlap) awaitServing(ctx context.Context, node topology.NodeOutput) error {
+// awaitServing waits until a healed node accepts clients. The node counts as impaired until then, however
+// long it takes to boot.
+func (o *planExecution) awaitServing(ctx context.Context, node topology.NodeOutput) error {
 	const interval = 200 * time.Millisecond
-	err := wait.Progress(ctx, recoveryStall, interval, node.Name+" to take clients",
+	err := wait.Progress(ctx, recoveryStallTimeout, interval, node.Name+" to accept clients",
 		func(ctx context.Context) error { return o.Cluster.Greet(ctx, node) })
 	if ctx.Err() != nil {
-		err = nil // somebody else says why
+		return nil //nolint:nilerr // runPlan reports why the plan was canceled.
 	}
 	return err
 }
 
-// reserve waits until no other fault uses something, and returns what gives it back.
-func (o *overlap) reserve(ctx context.Context, what string) (release func(), err error) {
+// reserve waits until a resource is free, reserves it, and returns a function that releases it.
+func (o *planExecution) reserve(ctx context.Context, resource string) (release func(), err error) {
 	o.mu.Lock()
-	if o.inUse[what] == nil {
-		o.inUse[what] = make(chan struct{}, 1)
+	if o.inUse[resource] == nil {
+		o.inUse[resource] = make(chan struct{}, 1)
 	}
-	use := o.inUse[what]
+	semaphore := o.inUse[resource]
 	o.mu.Unlock()
 	select {
-	case use <- struct{}{}:
-		return func() { <-use }, nil
+	case semaphore <- struct{}{}:
+		return func() { <-semaphore }, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -24,8 +24,9 @@ import (
 	"warren/verify/traffic"
 )
 
-// planned is a scenario of two faults that overlap, each injected as the test wants.
-func planned(injections map[string]func() (*fault.Injection, error)) Scenario {
+// twoFaultPlan returns a scenario of two overlapping faults, "first" and "second", which are injected by
+// the given functions.
+func twoFaultPlan(injections map[string]func() (*fault.Injection, error)) Scenario {
 	s := Planned("overlap", Schedule{
 		{Fault: "first", From: 0, To: 60 * time.Millisecond},
 		{Fault: "second", From: 20 * time.Millisecond, To: 40 * time.Millisecond},
@@ -46,14 +47,14 @@ func injecting(i *fakeInjection) func() (*fault.Injection, error) {
 func TestFaultsOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig, first, second := &fakeRig{}, &fakeInjection{}, &fakeInjection{}
-		result, h := quick(rig).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
+		result, h := fastRunner(rig).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(first), "second": injecting(second)}))
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Equal(t, 1, first.healed)
 		assert.Equal(t, 1, second.healed)
 		assert.True(t, h.Overlapping)
 		require.Len(t, h.Faults, 2)
-		assert.Less(t, h.Faults[1].Begun, h.Faults[0].Healing, "the second begins before the first ends")
+		assert.Less(t, h.Faults[1].Begun, h.Faults[0].Healing, "the second fault starts before the first ends")
 		assert.Less(t, h.Faults[1].Healed, h.Faults[0].Healed)
 		assert.ElementsMatch(t, []string{"first: broke it", "second: broke it"}, result.Injected)
 	})
@@ -65,56 +66,58 @@ func TestAFaultThatIsSlowToInjectStaysAsLongAsPlanned(t *testing.T) {
 			<-time.After(100 * time.Millisecond)
 			return new(fakeInjection).injection(), nil
 		}
-		_, h := quick(&fakeRig{}).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
+		_, h := fastRunner(&fakeRig{}).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": slow, "second": injecting(&fakeInjection{})}))
 		require.Len(t, h.Faults, 2)
 		assert.Equal(t, 60*time.Millisecond, h.Faults[0].Healing-h.Faults[0].Injected)
 	})
 }
 
-func TestWhatHealingFindsIsTold(t *testing.T) {
-	ended := &fault.Injection{What: "cut rabbit1 off", Aftermath: "it ended before it was healed",
+func TestHealingNoteIsReported(t *testing.T) {
+	injection := &fault.Injection{What: "cut rabbit1 off", HealingNote: "it ended before it was healed",
 		Undo: func(context.Context) error { return nil }}
 	single := fakeFault("first", nil, nil)
 	single.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
-		return ended, nil
+		return injection, nil
 	}
-	overlapping := planned(map[string]func() (*fault.Injection, error){
-		"first": func() (*fault.Injection, error) { return ended, nil }, "second": injecting(&fakeInjection{})})
+	overlapping := twoFaultPlan(map[string]func() (*fault.Injection, error){
+		"first": func() (*fault.Injection, error) { return injection, nil }, "second": injecting(&fakeInjection{})})
 	for want, s := range map[string]Scenario{
 		"it ended before it was healed":        Single(single, hold),
 		"first: it ended before it was healed": overlapping,
 	} {
-		result, _ := quick(&fakeRig{}).Play(t.Context(), s)
+		result, _ := fastRunner(&fakeRig{}).Play(t.Context(), s)
 		assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Contains(t, result.Injected, want)
 	}
 }
 
-func TestOverlappingFaultWithoutEffectIsTold(t *testing.T) {
+func TestOverlappingFaultWithoutEffectIsReported(t *testing.T) {
 	failing := func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") }
 	first := &fakeInjection{}
-	result, _ := quick(&fakeRig{}).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
+	result,
+		_ := fastRunner(&fakeRig{}).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(first), "second": failing}))
 	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Contains(t, result.Injected, "second: did not take effect: rabbit2 is down")
 
-	result, _ = quick(&fakeRig{}).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
+	result,
+		_ = fastRunner(&fakeRig{}).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": failing, "second": failing}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "none of the faults took effect")
 }
 
-// A fault that has no effect is no failure, but what it may have left is.
+// A fault that has no effect is not a failure, unless its changes could not be undone.
 func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 	rig := &fakeRig{}
-	result, h := quick(rig).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
+	result, h := fastRunner(rig).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(&fakeInjection{}),
 		"second": func() (*fault.Injection, error) {
 			return nil, fmt.Errorf("rabbit2 is down: %w: stuck", fault.ErrNotHealed)
 		}}))
 	assert.Equal(t, report.Failed, result.Status())
-	assert.Contains(t, result.Error, "inject second: rabbit2 is down")
+	assert.Contains(t, result.Error, "injecting second: rabbit2 is down")
 	assert.Equal(t, 1, rig.count("heal all"))
 	require.Len(t, h.Faults, 2)
 	assert.Zero(t, h.Faults[1].Healed)
@@ -122,24 +125,25 @@ func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 
 func TestOverlappingFaultThatDoesNotHealHealsAll(t *testing.T) {
 	rig, first := &fakeRig{}, &fakeInjection{}
-	result, _ := quick(rig).Play(t.Context(), planned(map[string]func() (*fault.Injection, error){
+	result, _ := fastRunner(rig).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(first), "second": injecting(&fakeInjection{err: errors.New("stuck")})}))
 	assert.Equal(t, report.Failed, result.Status())
-	assert.Contains(t, result.Error, "heal second: heal (broke it): stuck")
+	assert.Contains(t, result.Error, `healing second: undoing "broke it": stuck`)
 	assert.Equal(t, 1, first.healed)
 	assert.Equal(t, 1, rig.count("heal all"))
 }
 
-// A fault that was being injected may take effect after it was healed. So everything is healed once more.
+// A fault whose injection was interrupted may still take effect after it was healed, so all faults are
+// healed once more.
 func TestInterruptHealsOverlappingFaults(t *testing.T) {
-	for _, failure := range []error{nil, errors.New("interrupted while rabbit2 was killed")} {
+	for _, injectErr := range []error{nil, errors.New("interrupted while rabbit2 was killed")} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		rig, first := &fakeRig{}, &fakeInjection{}
-		result, _ := quick(rig).Play(ctx, planned(map[string]func() (*fault.Injection, error){
+		result, _ := fastRunner(rig).Play(ctx, twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(first),
 			"second": func() (*fault.Injection, error) {
 				interrupt()
-				return new(fakeInjection).injection(), failure
+				return new(fakeInjection).injection(), injectErr
 			}}))
 		assert.Equal(t, "interrupted: context canceled", result.Error)
 		assert.Equal(t, 1, first.healed)
@@ -147,58 +151,58 @@ func TestInterruptHealsOverlappingFaults(t *testing.T) {
 	}
 }
 
-// A plan that fails because of one of its faults is shrunk to that one.
+// A plan that fails because of one of its faults is shrunk to that fault.
 func TestSuiteShrinksAPlanThatFails(t *testing.T) {
-	failing := planned(map[string]func() (*fault.Injection, error){
+	failing := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first":  injecting(&fakeInjection{}),
 		"second": injecting(&fakeInjection{err: errors.New("stuck")}),
 	})
 	for _, shrink := range []bool{false, true} {
-		suite := Suite{Runner: quick(&fakeRig{}), Dir: t.TempDir(), Shrink: shrink}
+		suite := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(), Shrink: shrink}
 		run, err := suite.Play(t.Context(), slices.Values([]Scenario{failing}))
 		require.NoError(t, err)
 		require.Len(t, run.Scenarios, 1)
 		require.Equal(t, report.Failed, run.Scenarios[0].Status())
 		if shrink {
-			assert.Equal(t, "1 of 2 faults still fail (2 tries): 0s to 0s: second", run.Scenarios[0].Smallest)
+			assert.Equal(t, "1 of 2 faults still fail (2 attempts): 0s to 0s: second", run.Scenarios[0].Smallest)
 		} else {
 			assert.Empty(t, run.Scenarios[0].Smallest)
 		}
 	}
 }
 
-// A fault that has no effect by itself fails as well, but not as the plan did.
-func TestFaultsWithoutEffectAreNoneThatStillFail(t *testing.T) {
-	failing := planned(map[string]func() (*fault.Injection, error){
+// A plan that contains only an ineffective fault fails too, but in a different way than the original plan.
+func TestShrinkIgnoresDifferentFailures(t *testing.T) {
+	failing := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first":  func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") },
 		"second": injecting(&fakeInjection{err: errors.New("stuck")}),
 	})
-	run, err := Suite{Runner: quick(&fakeRig{}), Dir: t.TempDir(), Shrink: true}.Play(t.Context(),
+	run, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(), Shrink: true}.Play(t.Context(),
 		slices.Values([]Scenario{failing}))
 	require.NoError(t, err)
-	assert.Equal(t, "1 of 2 faults still fail (2 tries): 0s to 0s: second", run.Scenarios[0].Smallest)
+	assert.Equal(t, "1 of 2 faults still fail (2 attempts): 0s to 0s: second", run.Scenarios[0].Smallest)
 }
 
-// A cluster that has not recovered fails every part of the plan, whatever is left out.
+// If the cluster has not recovered, every subset of the plan fails, so no fault can be blamed.
 func TestNoFaultIsBlamedInAClusterThatDoesNotRecover(t *testing.T) {
-	rig := &fakeRig{unhealthy: errors.New("rabbit2 is not running"), keeps: true}
-	run, err := Suite{Runner: quick(rig), Dir: t.TempDir(), Shrink: true}.Play(t.Context(),
-		slices.Values([]Scenario{planned(map[string]func() (*fault.Injection, error){
+	rig := &fakeRig{healthErr: errors.New("rabbit2 is not running"), dropsFirst: true}
+	run, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir(), Shrink: true}.Play(t.Context(),
+		slices.Values([]Scenario{twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(&fakeInjection{}), "second": injecting(&fakeInjection{})})}))
 	require.NoError(t, err)
-	assert.Contains(t, run.Scenarios[0].Smallest, "2 of 2 faults still fail (1 tries)")
+	assert.Contains(t, run.Scenarios[0].Smallest, "2 of 2 faults still fail (1 attempts)")
 	assert.Contains(t, run.Scenarios[0].Smallest,
-		"not shrunk to the end: the cluster was not healthy before the fault: rabbit2 is not running")
+		"shrinking stopped early: the cluster was not healthy before the fault: rabbit2 is not running")
 }
 
-// A plan depends on the faults that the cluster can have. One answer that the engine owes changes nothing.
+// A plan depends on which faults are available. One failed request to the engine must not change the plan.
 func TestSameSeedSamePlanOnABusyEngine(t *testing.T) {
 	var plans []string
-	for _, fails := range []int32{0, 1} {
-		var asked atomic.Int32
+	for _, failedRequests := range []int32{0, 1} {
+		var requests atomic.Int32
 		engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 			"GET /images/": func(w http.ResponseWriter, r *http.Request) {
-				if asked.Add(1) <= fails {
+				if requests.Add(1) <= failedRequests {
 					w.WriteHeader(http.StatusInternalServerError)
 				}
 				enginetest.Says("{}")(w, r)
@@ -213,28 +217,28 @@ func TestSameSeedSamePlanOnABusyEngine(t *testing.T) {
 	assert.Equal(t, plans[0], plans[1])
 }
 
-func TestReportSaysHowToPlayAPlanAgain(t *testing.T) {
+func TestReportIncludesReplayCommand(t *testing.T) {
 	var engine enginetest.Fake
 	engine.Start(t)
 	rig := ClusterRig{
 		Cluster: enginetest.Open(t, topology.Config{}), Traffic: traffic.Config{Rate: 50, Size: 1024}}
 	drawn, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 	require.NoError(t, err)
-	s := planned(map[string]func() (*fault.Injection, error){
+	s := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(&fakeInjection{}), "second": injecting(&fakeInjection{})})
-	s.Plan.Again = drawn.Plan.Again
-	result, _ := quick(&fakeRig{}).Play(t.Context(), s)
-	assert.Contains(t, result.Description, "To play it again, run "+
+	s.Plan.ReplayCommand = drawn.Plan.ReplayCommand
+	result, _ := fastRunner(&fakeRig{}).Play(t.Context(), s)
+	assert.Contains(t, result.Description, "To repeat this plan, run "+
 		"`warren verify --stack test --overlap 2 --duration 5m0s --seed 9 --rate 50 --size 1024 "+
 		"--workload quorum`.")
 
 	rig.Queue.Count = 250
 	drawn, err = Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 	require.NoError(t, err)
-	assert.Contains(t, drawn.Plan.Again, "--queues 250")
+	assert.Contains(t, drawn.Plan.ReplayCommand, "--queues 250")
 }
 
-// Faults that use the same thing do not overlap, also if one takes longer to heal than the plan says.
+// Faults in the same group never overlap, even if healing one of them takes longer than planned.
 func TestFaultsOfAGroupWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
@@ -261,23 +265,23 @@ func TestFaultsOfAGroupWaitForEachOther(t *testing.T) {
 				},
 			}, nil
 		}
-		result, _ := quick(&fakeRig{}).Play(t.Context(), s)
+		result, _ := fastRunner(&fakeRig{}).Play(t.Context(), s)
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Equal(t, []string{"injected first", "healed first", "injected second", "healed second"}, log)
 	})
 }
 
-// node is one that answers AMQP clients, or takes their connections with nobody behind them.
-type node struct {
+// fakeNode accepts TCP connections. It responds like an AMQP server only while serves is true.
+type fakeNode struct {
 	topology.NodeOutput
 	serves atomic.Bool
 }
 
-func startNode(t *testing.T, name string) *node {
+func startNode(t *testing.T, name string) *fakeNode {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	n := &node{NodeOutput: topology.NodeOutput{Name: name, AMQPPort: listener.Addr().(*net.TCPAddr).Port}}
+	n := &fakeNode{NodeOutput: topology.NodeOutput{Name: name, AMQPPort: listener.Addr().(*net.TCPAddr).Port}}
 	n.serves.Store(true)
 	var accepting sync.WaitGroup
 	accepting.Go(func() {
@@ -288,42 +292,45 @@ func startNode(t *testing.T, name string) *node {
 			}
 			if n.serves.Load() {
 				_, _ = client.Read(make([]byte, 8))
-				_, _ = client.Write([]byte{1}) // the type of the frame with Connection.Start
+				_, _ = client.Write([]byte{1}) // the frame type of Connection.Start
 			}
 			_ = client.Close()
 		}
 	})
-	t.Cleanup(func() { _ = listener.Close(); accepting.Wait() })
+	t.Cleanup(func() {
+		_ = listener.Close()
+		accepting.Wait()
+	})
 	return n
 }
 
-// A node that boots for longer than the plan allows for is impaired all the same: no other is touched, unless
-// two may be impaired.
+// A node that takes longer to boot than the plan assumes still counts as impaired. No other node is
+// affected until it serves clients, unless two nodes may be impaired at once.
 func TestNodeIsImpairedUntilItServes(t *testing.T) {
 	first, second := startNode(t, "rabbit1"), startNode(t, "rabbit2")
 	c, err := cluster.Open(topology.Outputs{ManagementURL: "http://127.0.0.1:15671",
 		Nodes: []topology.NodeOutput{first.NodeOutput, second.NodeOutput}})
 	require.NoError(t, err)
 	defer c.Close()
-	for most, served := range map[int]bool{1: true, 2: false} {
+	for maxImpaired, wantServing := range map[int]bool{1: true, 2: false} {
 		s := Planned("overlap", Schedule{
 			{Fault: "killed", Node: "rabbit1", From: 0, To: 20 * time.Millisecond},
 			{Fault: "killed", Node: "rabbit2", From: 40 * time.Millisecond, To: 60 * time.Millisecond},
 		})
-		s.Plan.MaxImpaired = most
+		s.Plan.MaxImpaired = maxImpaired
 		s.Plan.Find = func(string) (fault.Fault, error) {
-			return fault.Fault{Inject: func(_ context.Context, _ *cluster.Cluster, at fault.Target) (
+			return fault.Fault{Inject: func(_ context.Context, _ *cluster.Cluster, target fault.Target) (
 				*fault.Injection, error) {
-				if at.Node.Name == "rabbit1" {
+				if target.Node.Name == "rabbit1" {
 					first.serves.Store(false)
-					time.AfterFunc(time.Second, func() { first.serves.Store(true) }) // it is healed long before
+					time.AfterFunc(time.Second, func() { first.serves.Store(true) }) // The fault is healed long before that.
 				} else {
-					assert.Equal(t, served, first.serves.Load(), "at most %d", most)
+					assert.Equal(t, wantServing, first.serves.Load(), "at most %d", maxImpaired)
 				}
 				return new(fakeInjection).injection(), nil
 			}}, nil
 		}
-		runner := quick(&fakeRig{})
+		runner := fastRunner(&fakeRig{})
 		runner.Cluster = c
 		result, _ := runner.Play(t.Context(), s)
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())

@@ -11,30 +11,30 @@ import (
 	"warren/verify/report"
 )
 
-// Progress is a moment of a scenario.
+// Progress is a snapshot of a running scenario.
 type Progress struct {
 	Scenario, Phase string
 	Elapsed         time.Duration
-	// Changed reports that the phase has just begun.
+	// PhaseChanged is true if the phase has just started.
 	Changed bool
 	Counts  history.Counts
 }
 
-// tickInterval is how often progress is told between the changes of phase.
+// tickInterval is how often progress is reported between phase changes.
 const tickInterval = 250 * time.Millisecond
 
-func (p *play) reportProgress(changed bool) {
+func (p *execution) reportProgress(changed bool) {
 	if p.Progress == nil {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.Progress(Progress{Scenario: p.scenario.Name, Phase: p.current, Elapsed: p.recorder.Now(),
+	p.Progress(Progress{Scenario: p.scenario.Name, Phase: p.currentPhase, Elapsed: p.recorder.Now(),
 		Changed: changed, Counts: p.recorder.Counts()})
 }
 
-// tick tells progress until the returned function is called.
-func (p *play) tick() (stop func()) {
+// startProgressTicker reports progress periodically until the returned function is called.
+func (p *execution) startProgressTicker() (stop func()) {
 	done := make(chan struct{})
 	var ticking sync.WaitGroup
 	ticking.Go(func() {
@@ -49,81 +49,88 @@ func (p *play) tick() (stop func()) {
 			}
 		}
 	})
-	return func() { close(done); ticking.Wait() }
+	return func() {
+		close(done)
+		ticking.Wait()
+	}
 }
 
-// Printer shows the progress of a run: on a terminal as one line that changes, elsewhere as a line per phase.
+// Printer shows the progress of a run. On a terminal, it updates a single status line. Otherwise, it prints
+// one line for each phase.
 type Printer struct {
 	out      io.Writer
 	terminal bool
 	total    int
 
-	number   int // of the scenario, from 1
+	number   int // the number of the current scenario, starting at 1
 	scenario string
-	rates    []sample
+	samples  []confirmSample
 	width    int
 }
 
-// sample is a count of confirms at a moment, for the rate.
-type sample struct {
+// confirmSample is the number of confirms at a point in time. Samples are used to compute the confirm rate.
+type confirmSample struct {
 	at        time.Duration
 	confirmed int
 }
 
-// NewPrinter shows the progress of a run of total scenarios; 0 if nobody knows how many there will be.
+// NewPrinter returns a Printer for a run with the given total number of scenarios. Pass 0 if the total is
+// not known.
 func NewPrinter(out io.Writer, terminal bool, total int) *Printer {
 	return &Printer{out: out, terminal: terminal, total: total}
 }
 
-// Show shows a moment.
-func (p *Printer) Show(now Progress) {
-	if now.Scenario != p.scenario || p.number == 0 {
+// Show displays a progress update.
+func (p *Printer) Show(update Progress) {
+	if update.Scenario != p.scenario || p.number == 0 {
 		p.number++
-		p.scenario, p.rates = now.Scenario, nil
+		p.scenario = update.Scenario
+		p.samples = nil
 	}
-	p.rates = append(p.rates, sample{now.Elapsed, now.Counts.Confirmed})
-	for len(p.rates) > 2 && now.Elapsed-p.rates[0].at > time.Second {
-		p.rates = p.rates[1:]
+	p.samples = append(p.samples, confirmSample{update.Elapsed, update.Counts.Confirmed})
+	for len(p.samples) > 2 && update.Elapsed-p.samples[0].at > time.Second {
+		p.samples = p.samples[1:]
 	}
-	line := fmt.Sprintf("%s %s: %s, %.0f s", p.place(), now.Scenario, now.Phase, now.Elapsed.Seconds())
-	if now.Counts.Attempted > 0 {
-		line += fmt.Sprintf(", %.0f confirmed/s, %d unconfirmed", p.rate(), now.Counts.Pending)
+	line := fmt.Sprintf("%s %s: %s, %.0f s", p.position(), update.Scenario, update.Phase,
+		update.Elapsed.Seconds())
+	if update.Counts.Attempted > 0 {
+		line += fmt.Sprintf(", %.0f confirmed/s, %d unconfirmed", p.rate(), update.Counts.Pending)
 	}
 	switch {
 	case p.terminal:
 		padding := strings.Repeat(" ", max(0, p.width-len(line)))
 		p.width = len(line)
 		fmt.Fprintf(p.out, "\r%s%s", line, padding)
-	case now.Changed:
+	case update.Changed:
 		fmt.Fprintln(p.out, line)
 	}
 }
 
-// Done shows how a scenario ended, in a line that stays.
+// Done prints the outcome of a scenario on a line of its own.
 func (p *Printer) Done(result report.Scenario) {
 	if p.terminal {
 		fmt.Fprintf(p.out, "\r%s\r", strings.Repeat(" ", p.width))
 		p.width = 0
 	}
-	if result.Name != p.scenario { // it was skipped, and so never shown
+	if result.Name != p.scenario { // The scenario was skipped, so Show was never called for it.
 		p.number++
 		p.scenario = result.Name
 	}
-	fmt.Fprintf(p.out, "%s %s: %s%s\n", p.place(), result.Name, strings.ToUpper(string(result.Status())),
+	fmt.Fprintf(p.out, "%s %s: %s%s\n", p.position(), result.Name, strings.ToUpper(string(result.Status())),
 		result.Remark())
 }
 
-// place is the number of the scenario, and of how many if that is known.
-func (p *Printer) place() string {
+// position formats the number of the current scenario, and the total if it is known.
+func (p *Printer) position() string {
 	if p.total == 0 {
 		return fmt.Sprintf("[%d]", p.number)
 	}
 	return fmt.Sprintf("[%d/%d]", p.number, p.total)
 }
 
-// rate is confirms per second over the last second.
+// rate returns the number of confirms per second over the last second.
 func (p *Printer) rate() float64 {
-	first, last := p.rates[0], p.rates[len(p.rates)-1]
+	first, last := p.samples[0], p.samples[len(p.samples)-1]
 	if last.at == first.at {
 		return 0
 	}

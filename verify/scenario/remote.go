@@ -28,78 +28,82 @@ import (
 	"warren/verify/traffic"
 )
 
-// remoteStall is how long the same may be wrong with a cluster until it counts as not recovering.
-const remoteStall = 5 * time.Minute
+// remoteStallTimeout is how long a remote cluster may have the same problem before it counts as not
+// recovering.
+const remoteStallTimeout = 5 * time.Minute
 
-// RemoteRig plays scenarios on a cluster that Warren has not made. It knows the addresses at which AMQP
-// clients reach it, and the cluster is broken by commands of the user's: see CommandFault.
+// RemoteRig runs scenarios on a cluster that Warren did not create. It needs only the cluster's AMQP
+// addresses. Faults are injected by commands that the user provides. See CommandFault.
 type RemoteRig struct {
-	// URIs are AMQP URIs with credentials, one for each node or load balancer: never print them.
+	// URIs contains an AMQP URI for each node or load balancer. They include credentials, so never print them.
 	URIs []string
-	// TLS is how clients recognise the nodes, for amqps URIs; nil for the machine's certificates.
+	// TLS configures how clients verify the servers of amqps URIs. If it is nil, the system's CAs are used.
 	TLS *tls.Config
-	// Rate and Size are those of traffic.Config.
+	// Rate and Size have the same meaning as in traffic.Config.
 	Rate float64
 	Size int
-	// Workload is how the queues are used.
+	// Workload determines the queue type and how the queues are used.
 	Workload traffic.Workload
 }
 
 var _ Rig = RemoteRig{}
 
-// Validate says what is wrong with the addresses. None may be there twice: messages are named after the path
-// that they take, and two paths of one name would hide each other's losses.
+// Validate checks the URIs. An address must not appear twice, because message IDs are derived from the path
+// name, and two paths with the same name would hide each other's losses.
 func (c RemoteRig) Validate() error {
 	var problems []error
-	seen := map[string]int{} // the number of the URL by its address
+	seen := map[string]int{} // the position of each address in the list, starting at 1
 	for i, uri := range c.URIs {
 		parsed, err := amqp.ParseURI(uri)
 		if err != nil {
-			problems = append(problems, fmt.Errorf("URL %d is no AMQP URI: %w", i+1, withoutURI(err)))
+			problems = append(problems, fmt.Errorf("URL %d is not a valid AMQP URI: %w", i+1, withoutURI(err)))
 			continue
 		}
 		if parsed.Vhost != traffic.VHost {
-			problems = append(problems, fmt.Errorf("URL %d (%s) names the virtual host %q: queues are made in %q", i+1,
-				parsed.Host, parsed.Vhost, traffic.VHost))
+			problems = append(problems,
+				fmt.Errorf("URL %d (%s) names the virtual host %q, but the test queues are created in %q", i+1,
+					parsed.Host, parsed.Vhost, traffic.VHost))
 		}
-		if n, again := seen[hostPort(parsed)]; again {
-			problems = append(problems, fmt.Errorf("URL %d has the address of URL %d (%s): leave one of them out", i+1,
-				n, hostPort(parsed)))
+		if n, duplicate := seen[hostPort(parsed)]; duplicate {
+			problems = append(problems,
+				fmt.Errorf("URL %d has the same address as URL %d (%s): remove one of them", i+1,
+					n, hostPort(parsed)))
 		}
 		seen[hostPort(parsed)] = i + 1
 	}
 	return errors.Join(problems...)
 }
 
-// hostPort is the host and port of a URI.
+// hostPort returns the host and port of a URI.
 func hostPort(uri amqp.URI) string { return fmt.Sprintf("%s:%d", uri.Host, uri.Port) }
 
-// withoutURI is an error without the URI, which has a password.
+// withoutURI replaces an error that would quote the URI, because the URI contains a password.
 func withoutURI(err error) error {
-	var failed *url.Error
-	if errors.As(err, &failed) {
-		// Even the cause may quote a part of it.
-		return errors.New("it can't be parsed: write characters such as / and % in a password as %2F and %25")
+	var urlErr *url.Error
+	if errors.As(err, &urlErr) {
+		// Even the wrapped error may quote part of the URI.
+		return errors.New("cannot parse the URL: encode characters such as / and % in a password as %2F and %25")
 	}
 	return err
 }
 
-// Available returns nil if the cluster knows the user and has what the workload uses, as far as it tells.
+// Available returns an error if the cluster rejects the credentials or does not support the workload. It
+// ignores addresses that are unreachable, and versions that it does not recognize.
 func (c RemoteRig) Available() error {
 	if c.Workload.Queue.Count > 0 {
-		return fmt.Errorf("workload %s needs a stack of Warren's and its faults: choose another workload, or "+
+		return fmt.Errorf("workload %s needs a Warren stack and its faults: choose another workload, or "+
 			"leave out --url and --no-faults", c.Workload.Name)
 	}
 	for _, path := range c.paths()[1:] {
 		connection, err := c.connect(path.Endpoints[0])
 		if errors.Is(err, amqp.ErrCredentials) {
-			return fmt.Errorf("%s refuses the user or the password: correct its URL", path.Name)
+			return fmt.Errorf("%s rejected the user name or password: correct its URL", path.Name)
 		}
 		if err != nil {
-			continue // WaitHealthy says so
+			continue // WaitHealthy reports unreachable addresses.
 		}
 		version, _ := connection.Properties["version"].(string)
-		_ = connection.Close() // it has told what it is for
+		_ = connection.Close() // The connection was only needed for the version.
 		if series, ok := topology.SeriesOfTag(version); ok {
 			return c.Workload.Available(series.String())
 		}
@@ -107,7 +111,7 @@ func (c RemoteRig) Available() error {
 	return nil
 }
 
-// paths are all addresses together, and each by itself.
+// paths returns one path that uses all addresses, followed by one path for each address.
 func (c RemoteRig) paths() []traffic.Path {
 	paths := []traffic.Path{{Name: history.AnyNode, Endpoints: c.URIs}}
 	for i, uri := range c.URIs {
@@ -124,7 +128,7 @@ func (c RemoteRig) traffic() traffic.Config {
 	return traffic.Config{Paths: c.paths(), Rate: c.Rate, Size: c.Size, TLS: c.TLS, Workload: c.Workload}
 }
 
-// Run is what a report says of the cluster.
+// Run returns a report that describes the cluster and has no scenarios yet.
 func (c RemoteRig) Run() report.Run {
 	run := report.Run{
 		Stack: "at " + c.paths()[1].Name, Queue: c.Workload.Queue.String(),
@@ -136,19 +140,19 @@ func (c RemoteRig) Run() report.Run {
 	return run
 }
 
-// WaitHealthy implements scenario.Rig: every address lets clients in.
+// WaitHealthy implements Rig. It waits until every address accepts clients.
 func (c RemoteRig) WaitHealthy(ctx context.Context) error {
-	return wait.Progress(ctx, remoteStall, time.Second, "all addresses", func(context.Context) error {
-		var open atomic.Int32
+	return wait.Progress(ctx, remoteStallTimeout, time.Second, "all addresses", func(context.Context) error {
+		var reachable atomic.Int32
 		err := parallel.Each(c.paths()[1:], func(path traffic.Path) error {
 			connection, err := c.connect(path.Endpoints[0])
 			if err != nil {
 				return fmt.Errorf("%s: %w", path.Name, withoutURI(err))
 			}
-			open.Add(1)
+			reachable.Add(1)
 			return connection.Close()
 		})
-		return wait.At(open.Load(), err)
+		return wait.At(reachable.Load(), err)
 	})
 }
 
@@ -157,39 +161,40 @@ func (c RemoteRig) connect(uri string) (*amqp.Connection, error) {
 		Heartbeat: 10 * time.Second, TLSClientConfig: c.TLS, Dial: amqp.DefaultDial(traffic.ConnectTimeout)})
 }
 
-// UseFaultyDisks implements scenario.Rig. There are none.
+// UseFaultyDisks implements Rig. It always fails, because a remote cluster's disks cannot be replaced.
 func (RemoteRig) UseFaultyDisks(context.Context) error {
-	return errors.New("the disks of a cluster that Warren has not made cannot be replaced by faulty ones")
+	return errors.New("faulty disks cannot be used on a cluster that Warren did not create")
 }
 
-// remoteQueue is that of the queue that carries the traffic. It is the same for every run: over AMQP, nobody
-// can look for what a run that was killed has left.
+// remoteQueue is the name of the queue that carries the traffic. It is the same for every run, because AMQP
+// offers no way to list the queues that a killed run left behind.
 const remoteQueue = QueuePrefix + "by-url"
 
-// Prepare implements scenario.Rig. What an earlier run has left is deleted first.
+// Prepare implements Rig. It first deletes any queues from an earlier run.
 func (c RemoteRig) Prepare(ctx context.Context, _ string) (fault.Target, error) {
-	return fault.Target{VHost: traffic.VHost, Queue: remoteQueue}, c.persistently(ctx,
-		func(channel *amqp.Channel) error {
-			if err := c.remove(ctx, channel); err != nil {
+	err := c.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error {
+		if err := c.deleteResources(ctx, channel); err != nil {
+			return err
+		}
+		for _, q := range c.queue().Family() {
+			_, err := channel.QueueDeclare(q.Name, true, false, false, false, amqp.Table(q.Table()))
+			if err != nil {
 				return err
 			}
-			for _, q := range c.queue().Family() {
-				_, err := channel.QueueDeclare(q.Name, true, false, false, false, amqp.Table(q.Table()))
-				if err != nil {
-					return err
-				}
-			}
-			return nil
-		})
+		}
+		return nil
+	})
+	return fault.Target{VHost: traffic.VHost, Queue: remoteQueue}, err
 }
 
-// Clear implements scenario.Rig.
+// Clear implements Rig.
 func (c RemoteRig) Clear(ctx context.Context, _ fault.Target) error {
-	return c.persistently(ctx, func(channel *amqp.Channel) error { return c.remove(ctx, channel) })
+	return c.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error { return c.deleteResources(ctx, channel) })
 }
 
-// remove deletes what runs make, whatever their workload was. RabbitMQ is content if it is not there.
-func (c RemoteRig) remove(ctx context.Context, channel *amqp.Channel) error {
+// deleteResources deletes everything that a run with any workload creates. Deleting a queue that does not
+// exist succeeds.
+func (c RemoteRig) deleteResources(ctx context.Context, channel *amqp.Channel) error {
 	for _, q := range (traffic.Queue{Name: remoteQueue, DeadLetters: true}).Family() {
 		if _, err := channel.QueueDelete(q.Name, false, false, false); err != nil {
 			return err
@@ -200,31 +205,33 @@ func (c RemoteRig) remove(ctx context.Context, channel *amqp.Channel) error {
 	return traffic.DeleteDeclared(ctx, config)
 }
 
-// queue is the one that carries the traffic.
+// queue returns the queue that carries the traffic.
 func (c RemoteRig) queue() traffic.Queue {
 	q := c.Workload.Queue
 	q.Name = remoteQueue
 	return q
 }
 
-// persistently does something over the first address at which that works. It tries again until ctx ends or
-// nothing changes, unless the user lacks a permission.
-func (c RemoteRig) persistently(ctx context.Context, do func(*amqp.Channel) error) error {
-	return wait.Progress(ctx, remoteStall, time.Second, "an answer of the cluster", func(context.Context) error {
-		var failures []error
-		for _, path := range c.paths()[1:] {
-			err := c.onChannel(path.Endpoints[0], do)
-			if err == nil {
-				return nil
+// retryOnAnyAddress calls do with a channel to each address in turn, until one call succeeds. It retries
+// until ctx is done or the errors stop changing. It gives up immediately if the user is missing a
+// permission.
+func (c RemoteRig) retryOnAnyAddress(ctx context.Context, do func(*amqp.Channel) error) error {
+	return wait.Progress(ctx, remoteStallTimeout, time.Second, "a response from the cluster",
+		func(context.Context) error {
+			var failures []error
+			for _, path := range c.paths()[1:] {
+				err := c.onChannel(path.Endpoints[0], do)
+				if err == nil {
+					return nil
+				}
+				var amqpErr *amqp.Error
+				if errors.As(err, &amqpErr) && amqpErr.Server && amqpErr.Code == amqp.AccessRefused {
+					return wait.Abort(fmt.Errorf("%w: give the user all permissions in the virtual host /", amqpErr))
+				}
+				failures = append(failures, fmt.Errorf("%s: %w", path.Name, withoutURI(err)))
 			}
-			var refusal *amqp.Error
-			if errors.As(err, &refusal) && refusal.Server && refusal.Code == amqp.AccessRefused {
-				return wait.Abort(fmt.Errorf("%w: give the user all permissions in the virtual host /", refusal))
-			}
-			failures = append(failures, fmt.Errorf("%s: %w", path.Name, withoutURI(err)))
-		}
-		return errors.Join(failures...)
-	})
+			return errors.Join(failures...)
+		})
 }
 
 func (c RemoteRig) onChannel(uri string, do func(*amqp.Channel) error) (err error) {
@@ -240,10 +247,10 @@ func (c RemoteRig) onChannel(uri string, do func(*amqp.Channel) error) (err erro
 	return do(channel)
 }
 
-// Paths implements scenario.Rig.
+// Paths implements Rig.
 func (c RemoteRig) Paths() []string { return traffic.Names(c.paths()) }
 
-// Start implements scenario.Rig.
+// Start implements Rig.
 func (c RemoteRig) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
 	config := c.traffic()
 	config.Queue = target.Queue
@@ -251,63 +258,68 @@ func (c RemoteRig) Start(target fault.Target, recorder *history.Recorder) (Runni
 	return traffic.Start(config, recorder)
 }
 
-// HealAll implements scenario.Rig. A command is healed by its own, and nothing else is known of the cluster.
+// HealAll implements Rig. It does nothing, because a CommandFault is healed by its own command and no other
+// faults are known.
 func (RemoteRig) HealAll(context.Context) error { return nil }
 
-// Logs implements scenario.Rig. There are none to be had.
+// Logs implements Rig. The logs of a remote cluster are not available.
 func (RemoteRig) Logs(context.Context, time.Time, time.Time) []report.Log { return nil }
 
-// interruptGrace is how long the command that breaks a cluster may go on after an interrupt. What it has
-// begun elsewhere could take effect after the cluster was healed.
+// interruptGrace is how long the inject command may keep running after an interrupt. If it were killed
+// immediately, an action that it had started on another machine could take effect after the cluster was
+// healed.
 const interruptGrace = time.Minute
 
-// notFound are the exit statuses of a shell if there is no such command, or it can't be run.
-var notFound = []int{126, 127}
+// cannotRunStatuses are the exit statuses of a shell when a command is not executable or not found.
+var cannotRunStatuses = []int{126, 127}
 
-// CommandFault is a fault that a command injects and another heals; an empty command does nothing. Whether it
-// took effect is what the command says with its exit status. One that has failed may have broken something
-// all the same, so its injection comes with the error. The command that heals is run again until it succeeds,
-// and its first failure is written to warnings.
+// CommandFault returns a fault that is injected by one shell command and healed by another. An empty
+// command does nothing.
+//
+// The exit status of the inject command determines whether the fault took effect. A command that fails may
+// still have broken something, so an Injection is returned along with the error. The heal command is
+// retried until it succeeds, and its first failure is written to warnings.
 func CommandFault(inject, heal string, warnings io.Writer) fault.Fault {
-	breaks := func(ctx context.Context) error {
-		going, end := context.WithCancel(context.WithoutCancel(ctx))
-		defer end()
-		defer context.AfterFunc(ctx, func() { time.AfterFunc(interruptGrace, end) })()
-		return runShell(going, inject)
+	runInject := func(ctx context.Context) error {
+		commandCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		defer cancel()
+		stopWatching := context.AfterFunc(ctx, func() { time.AfterFunc(interruptGrace, cancel) })
+		defer stopWatching()
+		return runShell(commandCtx, inject)
 	}
-	heals := func(ctx context.Context) error {
-		var first sync.Once
-		return wait.Until(ctx, time.Second, "the command that heals", func(ctx context.Context) error {
+	runHeal := func(ctx context.Context) error {
+		var warnOnce sync.Once
+		return wait.Until(ctx, time.Second, "the heal command to succeed", func(ctx context.Context) error {
 			err := runShell(ctx, heal)
-			var ended *exec.ExitError
-			if errors.As(err, &ended) && slices.Contains(notFound, ended.ExitCode()) {
-				return wait.Abort(err) // to try again does not help
+			var exitErr *exec.ExitError
+			if errors.As(err, &exitErr) && slices.Contains(cannotRunStatuses, exitErr.ExitCode()) {
+				return wait.Abort(err) // Retrying would not help.
 			}
 			if err != nil {
-				first.Do(func() { fmt.Fprintf(warnings, "\nNot healed yet, trying again: %v\n", err) })
+				warnOnce.Do(func() { fmt.Fprintf(warnings, "\nThe heal command failed and will be retried: %v\n", err) })
 			}
 			return err
 		})
 	}
 	f := fault.Fault{
-		Name: "command", Description: "A command breaks the cluster, and another heals it.",
+		Name: "command", Description: "One command injects a fault, and another heals it.",
 		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (*fault.Injection, error) {
-			return &fault.Injection{What: "ran the command that breaks the cluster", Undo: heals}, breaks(ctx)
+			return &fault.Injection{What: "ran the inject command", Undo: runHeal}, runInject(ctx)
 		},
 	}
 	if inject == "" {
 		f.Name, f.Description = history.NoFault, "Nothing is done to the cluster."
 		f.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
-			return &fault.Injection{What: "did nothing", Undo: heals}, nil
+			return &fault.Injection{What: "did nothing", Undo: runHeal}, nil
 		}
 	}
 	return f
 }
 
-// runShell runs a command of the user's, in a session of its own: Ctrl-C in the terminal is for Warren, which
-// then heals. What the command prints goes into a file: a pipe would stay open for as long as something runs
-// that the command has left in the background. No error or report quotes the command, which may have a
-// password.
+// runShell runs a user's shell command. The command gets its own session, so that Ctrl-C in the terminal
+// reaches only Warren, which then heals the fault. Its output goes to a file, because a pipe would stay
+// open for as long as any background process of the command is running. Errors and reports never quote the
+// command, because it may contain a password.
 func runShell(ctx context.Context, command string) error {
 	output, err := os.CreateTemp("", "warren-command-")
 	if err != nil {
@@ -320,8 +332,8 @@ func runShell(ctx context.Context, command string) error {
 	shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	shell.Cancel = func() error { return syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }
 	if err := shell.Run(); err != nil {
-		said, _ := os.ReadFile(output.Name()) // the command has failed, whatever it said
-		return fmt.Errorf("the command failed: %w: %s", err, bytes.TrimSpace(said))
+		commandOutput, _ := os.ReadFile(output.Name()) // Report the failure even if the output cannot be read.
+		return fmt.Errorf("the command failed: %w: %s", err, bytes.TrimSpace(commandOutput))
 	}
 	return nil
 }

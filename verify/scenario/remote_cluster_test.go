@@ -18,16 +18,16 @@ import (
 	"warren/verify/traffic"
 )
 
-// A cluster of which only addresses are known is broken by a command, and judged.
+// A cluster can be verified using only its addresses and a pair of commands.
 func TestClusterIsBrokenByACommand(t *testing.T) {
 	c := livetest.Open(t)
-	there := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Rate: 50, Size: 256,
+	rig := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Rate: 50, Size: 256,
 		Workload: traffic.Usual()}
-	require.NoError(t, there.Available())
-	require.NoError(t, there.Validate())
+	require.NoError(t, rig.Available())
+	require.NoError(t, rig.Validate())
 	node := c.Nodes()[0].Container
 	fault := CommandFault("docker kill "+node, "docker start "+node, io.Discard)
-	runner := Runner{Rig: there, Limits: DefaultLimits()}
+	runner := Runner{Rig: rig, Limits: DefaultLimits()}
 	result, h := runner.Play(t.Context(), Single(fault, 10*time.Second))
 	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Zero(t, result.Verdict.Lost.Count)
@@ -37,20 +37,20 @@ func TestClusterIsBrokenByACommand(t *testing.T) {
 		result.Verdict.Overall.Confirms.Longest.Length())
 }
 
-// A wrong password is reported at once. A wait for a healthy cluster would take minutes to say so.
+// A wrong password is reported immediately. Waiting for a healthy cluster would take minutes to report it.
 func TestAWrongPasswordIsReported(t *testing.T) {
 	out := livetest.Open(t).Outputs()
-	wrong := strings.Replace(out.AMQPURLs[0], out.Password, "not-the-password", 1)
-	err := RemoteRig{URIs: []string{wrong}, Workload: traffic.Usual()}.Available()
-	require.ErrorContains(t, err, "refuses the user or the password")
+	badURI := strings.Replace(out.AMQPURLs[0], out.Password, "not-the-password", 1)
+	err := RemoteRig{URIs: []string{badURI}, Workload: traffic.Usual()}.Available()
+	require.ErrorContains(t, err, "rejected the user name or password")
 	assert.NotContains(t, err.Error(), "not-the-password")
 }
 
 func TestAMissingPermissionIsReported(t *testing.T) {
 	c := livetest.Open(t)
 	run := func(args ...string) {
-		said, err := c.Run(context.WithoutCancel(t.Context()), c.Nodes()[0].Container, args...)
-		require.NoError(t, err, said)
+		output, err := c.Run(context.WithoutCancel(t.Context()), c.Nodes()[0].Container, args...)
+		require.NoError(t, err, output)
 	}
 	run("rabbitmqctl", "add_user", "reader", "for-a-test")
 	defer run("rabbitmqctl", "delete_user", "reader")
@@ -62,15 +62,16 @@ func TestAMissingPermissionIsReported(t *testing.T) {
 	assert.ErrorContains(t, err, "give the user all permissions")
 }
 
-// What a run has left that was killed goes before the next one begins, also if that has another workload.
+// The queues of a killed run are deleted before the next run starts, even if that run has a different
+// workload.
 func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	c := livetest.Open(t)
-	letters, err := traffic.FindWorkload("dead-letters")
+	deadLetters, err := traffic.FindWorkload("dead-letters")
 	require.NoError(t, err)
-	killed := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Workload: letters}
+	killed := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Workload: deadLetters}
 	next := killed
 	next.Workload = traffic.Usual()
-	left := func() (names []string) {
+	testQueues := func() (names []string) {
 		queues, err := c.Queues(t.Context(), c.Nodes()[0])
 		require.NoError(t, err)
 		for _, q := range queues {
@@ -82,10 +83,10 @@ func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	}
 	_, err = killed.Prepare(t.Context(), "command")
 	require.NoError(t, err)
-	require.Len(t, left(), 3)
+	require.Len(t, testQueues(), 3)
 	target, err := next.Prepare(t.Context(), "no-fault")
 	require.NoError(t, err)
-	assert.ElementsMatch(t, []string{remoteQueue, remoteQueue + "-stored"}, left())
+	assert.ElementsMatch(t, []string{remoteQueue, remoteQueue + "-stored"}, testQueues())
 	require.NoError(t, next.Clear(t.Context(), target))
-	assert.Empty(t, left())
+	assert.Empty(t, testQueues())
 }

@@ -23,18 +23,18 @@ func TestCommandsBreakAndHeal(t *testing.T) {
 	injection, err := f.Inject(t.Context(), nil, fault.Target{})
 	require.NoError(t, err)
 	assert.FileExists(t, broken)
-	assert.Contains(t, injection.String(), "ran the command")
+	assert.Contains(t, injection.String(), "ran the inject command")
 	require.NoError(t, injection.Heal(t.Context()))
 	assert.NoFileExists(t, broken)
 }
 
-func TestCommandThatFailsCanBeHealedAndIsTold(t *testing.T) {
+func TestFailedCommandIsReportedAndCanBeHealed(t *testing.T) {
 	healed := filepath.Join(t.TempDir(), "healed")
 	failing := CommandFault("echo no such host >&2; exit 3", "touch "+healed, io.Discard)
 	injection, err := failing.Inject(t.Context(), nil, fault.Target{})
 	require.ErrorContains(t, err, "no such host")
 	require.ErrorContains(t, err, "exit status 3")
-	require.NotNil(t, injection, "only who plays the fault knows how long healing may take")
+	require.NotNil(t, injection, "the caller must heal, because only the caller knows the timeout")
 	require.NoError(t, injection.Heal(t.Context()))
 	assert.FileExists(t, healed)
 	injection, err = CommandFault("true", "exit 4", io.Discard).Inject(t.Context(), nil, fault.Target{})
@@ -44,18 +44,18 @@ func TestCommandThatFailsCanBeHealedAndIsTold(t *testing.T) {
 	assert.ErrorContains(t, injection.Heal(ctx), "exit status 4")
 }
 
-// The host that was broken may not be back when it is to be healed.
-func TestHealingIsTriedAgain(t *testing.T) {
+// The affected host may not be reachable yet when the heal command first runs.
+func TestHealingIsRetried(t *testing.T) {
 	tried := filepath.Join(t.TempDir(), "tried")
 	var warnings strings.Builder
 	f := CommandFault("true", "test -e "+tried+" || { touch "+tried+"; echo no route; exit 255; }", &warnings)
 	injection, err := f.Inject(t.Context(), nil, fault.Target{})
 	require.NoError(t, err)
 	assert.NoError(t, injection.Heal(t.Context()))
-	assert.Contains(t, warnings.String(), "no route", "whoever waits learns why")
+	assert.Contains(t, warnings.String(), "no route", "the user is shown why healing is delayed")
 }
 
-// A command that an interrupt ends half-way may have broken something that its end would have told.
+// A command that is killed halfway may have broken something without reporting it.
 func TestAnInterruptLetsTheCommandFinish(t *testing.T) {
 	broken := filepath.Join(t.TempDir(), "broken")
 	ctx, interrupt := context.WithCancel(t.Context())
@@ -66,7 +66,8 @@ func TestAnInterruptLetsTheCommandFinish(t *testing.T) {
 }
 
 func TestACommandMayLeaveSomethingInTheBackground(t *testing.T) {
-	began, file := time.Now(), filepath.Join(t.TempDir(), "pid")
+	began := time.Now()
+	file := filepath.Join(t.TempDir(), "pid")
 	f := CommandFault("sleep 20 & echo $! >"+file, "", io.Discard)
 	injection, err := f.Inject(t.Context(), nil, fault.Target{})
 	require.NoError(t, err)
@@ -75,12 +76,12 @@ func TestACommandMayLeaveSomethingInTheBackground(t *testing.T) {
 
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
-	left, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	require.NoError(t, err)
-	group, err := syscall.Getpgid(left)
+	group, err := syscall.Getpgid(pid)
 	require.NoError(t, err)
-	assert.NotEqual(t, syscall.Getpgrp(), group, "Ctrl-C in the terminal would end it")
-	require.NoError(t, syscall.Kill(left, syscall.SIGKILL))
+	assert.NotEqual(t, syscall.Getpgrp(), group, "Ctrl-C in the terminal would kill the background process")
+	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
 }
 
 func TestWithoutACommandNothingIsDone(t *testing.T) {
@@ -93,19 +94,19 @@ func TestWithoutACommandNothingIsDone(t *testing.T) {
 
 func TestAddressesAreValidated(t *testing.T) {
 	require.NoError(t, RemoteRig{URIs: []string{"amqp://u:p@a/", "amqps://u:p@b:5671"}}.Validate())
-	wrong := []string{"http://u:secret@a/", "amqp://u:secret@b/shop", "amqp://u:secret@c:x/"}
-	err := RemoteRig{URIs: wrong}.Validate()
+	invalidURIs := []string{"http://u:secret@a/", "amqp://u:secret@b/shop", "amqp://u:secret@c:x/"}
+	err := RemoteRig{URIs: invalidURIs}.Validate()
 	require.Error(t, err)
-	assert.ErrorContains(t, err, "URL 1 is no AMQP URI")
+	assert.ErrorContains(t, err, "URL 1 is not a valid AMQP URI")
 	assert.ErrorContains(t, err, `URL 2 (b) names the virtual host "shop"`)
-	assert.ErrorContains(t, err, "URL 3 is no AMQP URI")
+	assert.ErrorContains(t, err, "URL 3 is not a valid AMQP URI")
 	assert.NotContains(t, err.Error(), "secret")
 }
 
-// Messages are named after their path, so that two paths of one name would send the same ones.
-func TestAddressMustNotComeTwice(t *testing.T) {
-	twice := RemoteRig{URIs: []string{"amqp://u:secret@lb", "amqp://u:secret@other", "amqp://u:secret@lb:5672/"}}
-	assert.EqualError(t, twice.Validate(), "URL 3 has the address of URL 1 (lb:5672): leave one of them out")
+// Message IDs are derived from the path name, so two paths with the same name would send the same IDs.
+func TestDuplicateAddressIsRejected(t *testing.T) {
+	rig := RemoteRig{URIs: []string{"amqp://u:secret@lb", "amqp://u:secret@other", "amqp://u:secret@lb:5672/"}}
+	assert.EqualError(t, rig.Validate(), "URL 3 has the same address as URL 1 (lb:5672): remove one of them")
 	assert.NoError(t, RemoteRig{URIs: []string{"amqp://lb", "amqps://lb", "amqp://lb:5673"}}.Validate())
 }
 

@@ -19,31 +19,34 @@ import (
 	"warren/verify/traffic"
 )
 
-// QueuePrefix marks the queues of scenarios, so that those of a run that was killed are found and deleted.
+// QueuePrefix starts the name of every queue that a scenario creates, so that the queues of a killed run
+// can be found and deleted.
 const QueuePrefix = "warren-verify-"
 
-// ClusterRig plays scenarios on a running cluster.
+// ClusterRig runs scenarios on a running Warren stack.
 type ClusterRig struct {
 	Cluster *cluster.Cluster
-	// Queue is the kind of queue that carries the traffic; every scenario gets one of its own, whatever its
-	// Name here.
+	// Queue is a template for the queue that carries the traffic. Its Name is ignored, because every scenario
+	// gets its own queue.
 	Queue traffic.Queue
-	// Traffic is what runs through it; its queues are set for every scenario.
+	// Traffic configures the producers and consumers. Its queue names are set for each scenario.
 	Traffic traffic.Config
 }
 
 var _ Rig = ClusterRig{}
 
-// Using is the rig with another workload.
+// WithWorkload returns a copy of the rig that uses the given workload.
 func (r ClusterRig) Using(w traffic.Workload) ClusterRig {
-	r.Queue, r.Traffic.Workload = w.Queue, w
+	r.Queue = w.Queue
+	r.Traffic.Workload = w
 	if w.Queue.Count > 0 {
-		r.Traffic.Paths = r.Traffic.Paths[:1] // through the load balancer
+		r.Traffic.Paths = r.Traffic.Paths[:1] // Use only the load balancer.
 	}
 	return r
 }
 
-// Limits are the default ones, with the time that the workload needs to show its rate.
+// Limits returns the default limits, extended by the time needed to measure the rate of a workload with
+// many queues.
 func (r ClusterRig) Limits() Limits {
 	limits := DefaultLimits()
 	if r.Queue.Count > 0 {
@@ -53,34 +56,36 @@ func (r ClusterRig) Limits() Limits {
 	return limits
 }
 
-// recoveryStall is how long the same may be wrong with the cluster before it counts as not recovering. The
-// boot of a node shows as one problem for its whole length, which was 46 s on a slow machine under traffic.
-const recoveryStall = 5 * time.Minute
+// recoveryStallTimeout is how long the cluster may have the same problem before it counts as not
+// recovering. A booting node appears as one unchanging problem, and booting has taken 46 s on a slow
+// machine under traffic.
+const recoveryStallTimeout = 5 * time.Minute
 
 // WaitHealthy implements Rig.
 func (r ClusterRig) WaitHealthy(ctx context.Context) error {
-	return doctor.WaitRecovered(ctx, r.Cluster, recoveryStall)
+	return doctor.WaitRecovered(ctx, r.Cluster, recoveryStallTimeout)
 }
 
 // HealAll implements Rig.
 func (r ClusterRig) HealAll(ctx context.Context) error {
 	err := fault.HealAll(ctx, r.Cluster)
-	if off := r.silentHosts(ctx); err != nil && len(off) > 0 {
-		return fmt.Errorf("host %s does not answer, and faults are judged on a whole cluster: start it, then run "+
-			"this again (%w)", strings.Join(off, " and host "), err)
+	silentHosts := r.unreachableHosts(ctx)
+	if err != nil && len(silentHosts) > 0 {
+		return fmt.Errorf("host %s is not responding, but faults can only be tested on a complete cluster: "+
+			"start it, then run this command again (%w)", strings.Join(silentHosts, " and host "), err)
 	}
 	return err
 }
 
-// silentHosts are the hosts of nodes whose engines do not answer.
-func (r ClusterRig) silentHosts(ctx context.Context) []string {
-	var silent []string
+// unreachableHosts returns the hosts of the nodes whose Docker engines do not respond.
+func (r ClusterRig) unreachableHosts(ctx context.Context) []string {
+	var hosts []string
 	for _, node := range r.Cluster.Nodes() {
 		if state, err := r.Cluster.State(ctx, node.Container); err == nil && state == cluster.StateUnreachable {
-			silent = append(silent, node.Host)
+			hosts = append(hosts, node.Host)
 		}
 	}
-	return silent
+	return hosts
 }
 
 // UseFaultyDisks implements Rig.
@@ -91,7 +96,7 @@ func (r ClusterRig) UseFaultyDisks(ctx context.Context) error {
 // Paths implements Rig.
 func (r ClusterRig) Paths() []string { return traffic.Names(r.Traffic.Paths) }
 
-// Prepare implements Rig. It creates a queue for the traffic, and those that belong to it.
+// Prepare implements Rig. It creates the queue for the traffic, and its companion queues.
 func (r ClusterRig) Prepare(ctx context.Context, scenario string) (fault.Target, error) {
 	target := fault.Target{
 		VHost: traffic.VHost,
@@ -105,13 +110,15 @@ func (r ClusterRig) Clear(ctx context.Context, target fault.Target) error {
 	return r.eachQueue(ctx, target, traffic.Queue.Delete)
 }
 
-// eachQueue does something with every queue of a scenario. Of many queues, it takes a few at a time.
+// eachQueue calls do for every queue of a scenario. If there are many queues, it processes up to eight in
+// parallel.
 func (r ClusterRig) eachQueue(
 	ctx context.Context, target fault.Target, do func(traffic.Queue, context.Context, *cluster.Cluster) error,
 ) error {
-	for some := range slices.Chunk(r.queue(target.Queue).Family(), min(1+r.Queue.Count/100, 8)) {
-		err := parallel.Each(some, func(q traffic.Queue) error {
-			return r.persistently(ctx, func(ctx context.Context) error { return do(q, ctx, r.Cluster) })
+	batchSize := min(1+r.Queue.Count/100, 8)
+	for batch := range slices.Chunk(r.queue(target.Queue).Family(), batchSize) {
+		err := parallel.Each(batch, func(q traffic.Queue) error {
+			return r.retry(ctx, func(ctx context.Context) error { return do(q, ctx, r.Cluster) })
 		})
 		if err != nil {
 			return err
@@ -120,14 +127,16 @@ func (r ClusterRig) eachQueue(
 	return nil
 }
 
-// persistently tries again: a management API that is busy, or was just started, may not answer in time.
-func (r ClusterRig) persistently(ctx context.Context, do func(context.Context) error) error {
-	const stall, interval = 2 * time.Minute, time.Second
-	return wait.Progress(ctx, stall, interval, "an answer of the management API", do)
+// retry calls do until it succeeds or stops making progress. The management API may time out if it is busy
+// or has just started.
+func (r ClusterRig) retry(ctx context.Context, do func(context.Context) error) error {
+	const stallTimeout = 2 * time.Minute
+	return wait.Progress(ctx, stallTimeout, time.Second, "a response from the management API", do)
 }
 
-// queue is the queue that carries the traffic. A quorum queue has a replica on each node: a fault that takes
-// the majority of them takes that of the cluster as well, and of the queues that belong to this one.
+// queue returns the queue that carries the traffic. By default, a quorum queue gets a replica on every
+// node. A fault that takes down a majority of its replicas then also takes down a majority of the cluster
+// and of the companion queues.
 func (r ClusterRig) queue(name string) traffic.Queue {
 	q := r.Queue
 	q.Name = name
@@ -137,9 +146,9 @@ func (r ClusterRig) queue(name string) traffic.Queue {
 	return q
 }
 
-// Sweep deletes the queues of scenarios that could not do it themselves.
+// Sweep deletes the queues that earlier scenarios left behind.
 func (r ClusterRig) Sweep(ctx context.Context) error {
-	return r.persistently(ctx, func(ctx context.Context) error {
+	return r.retry(ctx, func(ctx context.Context) error {
 		return traffic.Sweep(ctx, r.Cluster, QueuePrefix)
 	})
 }
@@ -156,12 +165,11 @@ func (r ClusterRig) Start(target fault.Target, recorder *history.Recorder) (Runn
 	return traffic.Start(config, recorder)
 }
 
-// maxLog is how much of a container's log goes into the report, in bytes; of a longer one, its beginning and
-// its end.
-const maxLog = 48 << 10
+// maxLogBytes limits how much of a container's log goes into the report. A longer log is cut in the middle.
+const maxLogBytes = 48 << 10
 
-// Logs implements Rig. A log that cannot be read is replaced by the reason. Passwords are blotted out, should
-// one ever get into a log.
+// Logs implements Rig. If a log cannot be read, the error takes its place. Passwords are redacted, in case
+// one ever appears in a log.
 func (r ClusterRig) Logs(ctx context.Context, since, until time.Time) []report.Log {
 	outputs := r.Cluster.Outputs()
 	names := make([]string, 0, len(outputs.Nodes)+1)
@@ -181,12 +189,12 @@ func (r ClusterRig) Logs(ctx context.Context, since, until time.Time) []report.L
 				text = strings.ReplaceAll(text, secret, "[redacted]")
 			}
 		}
-		logs = append(logs, report.Log{Container: name, Text: shorten(text, maxLog)})
+		logs = append(logs, report.Log{Container: name, Text: shorten(text, maxLogBytes)})
 	}
 	return logs
 }
 
-// shorten leaves out the middle of a text that is longer than limit, by whole lines.
+// shorten removes whole lines from the middle of a text that is longer than limit bytes.
 func shorten(text string, limit int) string {
 	if len(text) <= limit {
 		return text
@@ -194,21 +202,31 @@ func shorten(text string, limit int) string {
 	head, tail := text[:limit/2], text[len(text)-limit/2:]
 	head = head[:strings.LastIndexByte(head, '\n')+1]
 	tail = tail[strings.IndexByte(tail, '\n')+1:]
-	return fmt.Sprintf("%s[... %d bytes left out ...]\n%s", head, len(text)-len(head)-len(tail), tail)
+	return fmt.Sprintf("%s[... %d bytes omitted ...]\n%s", head, len(text)-len(head)-len(tail), tail)
 }
 
-// Heal heals all faults that are in a rig's cluster, whoever put them there. It tries again until nothing is
-// left, or until the same has failed for a minute: the engine may still be stopping a node for a run that was
-// killed. Only limit cuts a try short, and an interrupt does not: nodes that are being taken off their disks
-// would stay dead.
+// Heal heals all faults in a rig's cluster, including those injected by other processes. It retries until
+// it succeeds or the same error has persisted for a minute, because the engine may still be stopping a node
+// for a killed run.
+//
+// Only the limit can cut an attempt short. Heal ignores interrupts, because nodes that are being taken off
+// faulty disks would otherwise stay down.
 func Heal(ctx context.Context, rig Rig, limit time.Duration) error {
-	const stall, interval = time.Minute, time.Second
+	const (
+		stallTimeout = time.Minute
+		interval     = time.Second
+	)
 	return wait.AtMost(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {
 		heal := func(context.Context) error { return rig.HealAll(ctx) }
-		// The first try does not count, so that a slow machine has a second one.
-		if err := heal(ctx); err == nil || wait.Sleep(ctx, interval) != nil {
-			return err
+		// The first attempt does not count towards the stall timeout, so that even a slow machine gets a second
+		// attempt.
+		healErr := heal(ctx)
+		if healErr == nil {
+			return nil
 		}
-		return wait.Progress(ctx, stall, interval, "all faults to be healed", heal)
+		if err := wait.Sleep(ctx, interval); err != nil {
+			return healErr
+		}
+		return wait.Progress(ctx, stallTimeout, interval, "all faults to be healed", heal)
 	})
 }

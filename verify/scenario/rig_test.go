@@ -19,8 +19,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// A fault that takes the majority of one queue's replicas takes that of the others as well. With RabbitMQ's
-// default of three replicas, some queues would keep theirs on five nodes.
+// A fault that takes down a majority of one queue's replicas must do the same to the other queues. With
+// RabbitMQ's default of three replicas, some queues would keep their majority in a five-node cluster.
 func TestQuorumQueuesHaveAReplicaOnEachNode(t *testing.T) {
 	c, err := cluster.Open(topology.Outputs{
 		ManagementURL: "http://127.0.0.1:15671", Nodes: make([]topology.NodeOutput, 5),
@@ -39,7 +39,7 @@ func TestQuorumQueuesHaveAReplicaOnEachNode(t *testing.T) {
 	assert.NotContains(t, rig.queue("x").Table(), "x-quorum-initial-group-size")
 }
 
-func TestAHostThatIsGoneKeepsNoOtherFromBeingHealed(t *testing.T) {
+func TestUnreachableHostDoesNotPreventHealingOthers(t *testing.T) {
 	var engine enginetest.Fake
 	c := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(engine.Start(t))})
 	require.Error(t, ClusterRig{Cluster: c}.HealAll(t.Context()))
@@ -47,10 +47,10 @@ func TestAHostThatIsGoneKeepsNoOtherFromBeingHealed(t *testing.T) {
 	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Container+"/start")
 }
 
-// slowRig takes longer to heal than the same may fail, and leaves the nodes dead if it is cut short.
+// slowRig takes longer to heal than the stall timeout, and leaves the nodes down if it is canceled.
 type slowRig struct {
 	fakeRig
-	tries int // how many it takes
+	tries int // the number of attempts until healing succeeds
 }
 
 func (r *slowRig) HealAll(ctx context.Context) error {
@@ -60,21 +60,22 @@ func (r *slowRig) HealAll(ctx context.Context) error {
 	if err := r.fakeRig.HealAll(ctx); err != nil || r.count("heal all") >= r.tries {
 		return err
 	}
-	return errors.New("the engine does not answer")
+	return errors.New("the engine does not respond")
 }
 
-// On a slow machine, taking nodes off their disks and starting them takes minutes.
+// On a slow machine, it takes minutes to take nodes off their faulty disks and start them.
 func TestHealingAllIsNotCutShort(t *testing.T) {
 	for tries, healed := range map[int]bool{1: true, 2: true, 10: false} {
 		synctest.Test(t, func(t *testing.T) {
 			rig := &slowRig{tries: tries}
-			err := quick(rig).healAll(t.Context())
+			err := fastRunner(rig).healAll(t.Context())
 			if healed {
 				assert.NoError(t, err)
 			} else {
-				assert.ErrorContains(t, err, "the engine does not answer")
+				assert.ErrorContains(t, err, "the engine does not respond")
 			}
-			assert.Equal(t, min(tries, 2), rig.count("heal all"), "it ends if the same fails for a minute")
+			assert.Equal(t, min(tries, 2), rig.count("heal all"),
+				"healing gives up when the same error persists for a minute")
 		})
 	}
 }
@@ -82,13 +83,13 @@ func TestHealingAllIsNotCutShort(t *testing.T) {
 // The engine may still be stopping a node for a run that was killed.
 func TestASuiteStartsIfHealingFailsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		suite := Suite{Runner: quick(&slowRig{tries: 2}), Dir: t.TempDir()}
+		suite := Suite{Runner: fastRunner(&slowRig{tries: 2}), Dir: t.TempDir()}
 		_, err := suite.Play(t.Context(), slices.Values([]Scenario{}))
 		assert.NoError(t, err)
 	})
 }
 
-// interruptedRig is interrupted while it heals for the n-th time.
+// interruptedRig triggers an interrupt during the nth call to HealAll.
 type interruptedRig struct {
 	fakeRig
 	n         int
@@ -102,43 +103,47 @@ func (r *interruptedRig) HealAll(ctx context.Context) error {
 	return r.fakeRig.HealAll(ctx)
 }
 
-// To heal what an earlier run or scenario has left, all nodes may be killed and started again.
-func TestInterruptCutsNoHealingShort(t *testing.T) {
+// Healing the faults of an earlier run or scenario may kill and restart all nodes, so it must not be
+// interrupted.
+func TestInterruptDoesNotCancelHealing(t *testing.T) {
 	broken := Single(fakeFault("broken", nil, errors.New("no effect")), hold)
 	next := Single(fakeFault("next", &fakeInjection{}, nil), hold)
 	for n, test := range map[int]struct {
-		says   string
-		played int
-		healed int
+		wantErr      string
+		scenariosRun int
+		healCalls    int
 	}{
 		1: {"the run ended before its first scenario: context canceled", 0, 1},
-		3: {"", 1, 4}, // the second time is that of the scenario itself, and the fourth ends the run
+		3: {"", 1, 4}, // The scenario itself makes the second call, and the fourth is at the end of the run.
 	} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		rig := &interruptedRig{n: n, interrupt: interrupt}
-		run, err := Suite{Runner: quick(rig), Dir: t.TempDir()}.Play(ctx, slices.Values([]Scenario{broken, next}))
-		if test.says == "" {
+		run, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.Play(ctx,
+			slices.Values([]Scenario{broken, next}))
+		if test.wantErr == "" {
 			assert.NoError(t, err)
 		} else {
-			assert.EqualError(t, err, test.says)
+			assert.EqualError(t, err, test.wantErr)
 		}
-		assert.Len(t, run.Scenarios, test.played)
-		assert.Equal(t, test.healed, rig.count("heal all"))
+		assert.Len(t, run.Scenarios, test.scenariosRun)
+		assert.Equal(t, test.healCalls, rig.count("heal all"))
 	}
 }
 
-// A fault may kill a node several times and then fail, because it could not be measured to be in effect.
+// A fault may kill a node several times and then fail because its effect could not be observed. Messages
+// that were lost meanwhile must still be reported.
 func TestLossUnderAFaultWithoutEffectIsFound(t *testing.T) {
-	for _, unhealthy := range []error{nil, errors.New("rabbit2 is not running")} {
-		rig := &fakeRig{unhealthy: unhealthy, keeps: true}
-		result, _ := quick(rig).Play(t.Context(),
-			Single(fakeFault("bit-flipped", nil, errors.New("nobody has read it")), hold))
-		assert.Contains(t, result.Error, "inject bit-flipped: nobody has read it")
-		if unhealthy == nil {
+	for _, healthErr := range []error{nil, errors.New("rabbit2 is not running")} {
+		rig := &fakeRig{healthErr: healthErr, dropsFirst: true}
+		result, _ := fastRunner(rig).Play(t.Context(),
+			Single(fakeFault("bit-flipped", nil, errors.New("the bit was not read")), hold))
+		assert.Contains(t, result.Error, "injecting bit-flipped: the bit was not read")
+		if healthErr == nil {
 			assert.Equal(t, 1, result.Verdict.Lost.Count)
 		} else {
 			assert.Zero(t, result.Verdict.Lost.Count)
-			assert.Contains(t, result.Error, "the cluster did not recover from that: rabbit2 is not running")
+			assert.Contains(t, result.Error,
+				"the cluster did not recover from the failed scenario: rabbit2 is not running")
 		}
 	}
 }

@@ -17,29 +17,30 @@ import (
 	"warren/verify/report"
 )
 
-// Limits are the times that a scenario takes and may take.
+// Limits contains the durations and timeouts of the phases of a scenario.
 type Limits struct {
-	// Healthy bounds how long the cluster may take to become fully healthy, before and after a fault. It is
-	// for one that changes for ever: a cluster that does not change is given up by its rig.
+	// Healthy is the timeout for the cluster to become fully healthy, before and after a fault. It only
+	// matters if the cluster's state keeps changing, because the rig gives up earlier on a cluster that makes
+	// no progress.
 	Healthy time.Duration
-	// Flow bounds how long traffic may take to flow over every path.
+	// Flow is the timeout for traffic to start flowing on every path.
 	Flow time.Duration
 	// WarmUp and CoolDown are how long traffic runs undisturbed before the first fault and after the recovery.
 	WarmUp, CoolDown time.Duration
-	// Inject and Heal bound those steps. Faults that are a long action, such as a rolling restart, happen
-	// within Inject, and bound each of their own steps.
+	// Inject and Heal are the timeouts for injecting and healing a fault. A fault that is a long action, such
+	// as a rolling restart, must complete within Inject, and has its own timeout for each step.
 	Inject, Heal time.Duration
-	// Clear bounds how long deleting the scenario's queues may take.
+	// Clear is the timeout for deleting the scenario's queues.
 	Clear time.Duration
-	// Settle bounds how long producers wait for the outcome of what they published, once they have stopped.
+	// Settle is how long stopped producers wait for the outcome of the messages that they have published.
 	Settle time.Duration
-	// Drain is how long a drain waits for the next message before it gives up on those that are missing.
-	// RabbitMQ holds what it has sent to a consumer until it notices that the connection is dead, which takes it
-	// several heartbeats. Dead letters get longer.
+	// Drain is how long the final drain waits for another message before it gives up on the missing ones.
+	// RabbitMQ keeps messages assigned to a consumer until it detects that the connection is dead, which takes
+	// several heartbeats. Dead-lettered messages are given longer.
 	Drain time.Duration
 }
 
-// DefaultLimits suit a cluster on one machine.
+// DefaultLimits returns limits that suit a cluster on one machine.
 func DefaultLimits() Limits {
 	return Limits{
 		Healthy:  20 * time.Minute,
@@ -54,71 +55,74 @@ func DefaultLimits() Limits {
 	}
 }
 
-// on stretches the limits that only bound a wait, for a machine of some speed. The others are spent in full.
-func (l Limits) on(speed history.Speed) Limits {
-	for _, bound := range []*time.Duration{&l.Healthy, &l.Flow, &l.Inject, &l.Heal, &l.Clear} {
-		*bound = checker.Limit(*bound, speed)
-	}
+// scaledTo extends the timeouts for a machine of the given speed. It does not extend the other limits,
+// which can be spent in full.
+func (l Limits) scaledTo(speed history.Speed) Limits {
+	l.Healthy = checker.Limit(l.Healthy, speed)
+	l.Flow = checker.Limit(l.Flow, speed)
+	l.Inject = checker.Limit(l.Inject, speed)
+	l.Heal = checker.Limit(l.Heal, speed)
+	l.Clear = checker.Limit(l.Clear, speed)
 	return l
 }
 
-// Runner plays scenarios against one cluster.
+// Runner runs scenarios against one cluster.
 type Runner struct {
 	Cluster *cluster.Cluster
 	Rig     Rig
 	Limits  Limits
-	// Seed is that of the run: what is random about a fault follows from it.
+	// Seed is the seed of the run, from which all random choices of faults are derived.
 	Seed uint64
-	// Speed is that of the machine, from which the limits of outages follow; zero for the usual limits.
+	// Speed is the speed of the machine, which scales the outage limits. If it is zero, the standard limits
+	// apply.
 	Speed history.Speed
-	// Progress is called with every step and, while traffic runs, of its counts. It may be nil.
+	// Progress is called at the start of each phase, and periodically in between. It may be nil.
 	Progress func(Progress)
-	// Alerts is nil if the stack has no Prometheus.
+	// Alerts queries the alerts that fired. It is nil if the stack has no Prometheus.
 	Alerts AlertSource
-	// MustAlert holds faults until their alerts fire or are overdue, and fails a scenario in which one did not
-	// fire.
+	// RequireAlerts keeps each fault in effect until its required alerts have fired or are overdue, and fails
+	// a scenario if one does not fire.
 	MustAlert bool
 }
 
-// Rig is what a scenario needs of the world.
+// Rig is the environment in which a scenario runs. It controls the cluster, its queues and the traffic.
 type Rig interface {
-	// WaitHealthy waits until nothing is wrong with the cluster; the error says what still is.
+	// WaitHealthy waits until the cluster is healthy. The error describes the remaining problems.
 	WaitHealthy(ctx context.Context) error
-	// UseFaultyDisks puts the nodes on faulty disks, if they are not on such disks yet. HealAll
-	// undoes it.
+	// UseFaultyDisks puts the nodes on faulty disks, unless they already are. HealAll undoes this.
 	UseFaultyDisks(ctx context.Context) error
-	// Prepare creates the queues for a scenario, and Clear deletes them. The target is that which most traffic
-	// uses.
+	// Prepare creates the queues for a scenario, and returns the queue that carries most of the traffic.
 	Prepare(ctx context.Context, scenario string) (fault.Target, error)
+	// Clear deletes the queues that Prepare created.
 	Clear(ctx context.Context, target fault.Target) error
-	// Paths are the names of the paths that traffic takes.
+	// Paths returns the names of the paths that the traffic uses.
 	Paths() []string
-	// Start starts traffic through the queue.
+	// Start starts the traffic through the target queue.
 	Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error)
-	// HealAll heals whatever faults are in the cluster, whoever put them there.
+	// HealAll heals all faults in the cluster, including those injected by other processes.
 	HealAll(ctx context.Context) error
-	// Logs returns what the cluster's containers logged between two instants.
+	// Logs returns what the cluster's containers logged between two times.
 	Logs(ctx context.Context, since, until time.Time) []report.Log
 }
 
-// RunningTraffic are the producers and consumers of a scenario.
+// RunningTraffic controls the producers and consumers of a scenario.
 type RunningTraffic interface {
-	// Ready waits until a message was confirmed and delivered over every path. If ctx ends first, the error
-	// says over which paths none was.
+	// Ready waits until a message has been confirmed and delivered on every path. If ctx is done first, the
+	// error lists the paths that are not ready.
 	Ready(ctx context.Context) error
-	// StopProducers stops publishing, and waits until the outcomes of all messages are known or ctx ends.
-	// Consumers go on.
+	// StopProducers stops publishing, and waits until the outcomes of all messages are known or ctx is done.
+	// Consumers keep running.
 	StopProducers(ctx context.Context) error
-	// Drain waits until every confirmed message was delivered, and returns how many are missing. It gives up,
-	// without an error, when nothing has been delivered for the timeout. Every delivery starts that
-	// time again.
+	// Drain waits until every confirmed message has been delivered, and returns the number that are still
+	// missing. It gives up, without an error, when the timeout passes without any delivery.
 	Drain(ctx context.Context, timeout time.Duration) (missing int, err error)
-	// Close stops everything that still runs. The error is of clients that had ended by themselves.
+	// Close stops all remaining clients. It returns the errors of clients that had exited by themselves.
 	Close(ctx context.Context) error
 }
 
-// Play plays a scenario. Whatever happens, the cluster is left without faults, as far as that can be done; an
-// interrupt (the end of ctx) heals first. What went wrong is in the result, and so in the report.
+// Run runs a scenario and checks its history. Whatever happens, it heals the faults as far as possible
+// before it returns, even if ctx is canceled. Errors are recorded in the result, so that they appear in the
+// report.
 func (r Runner) Play(ctx context.Context, s Scenario) (report.Scenario, history.History) {
 	if s.Rig != nil {
 		r.Rig = s.Rig
@@ -126,14 +130,16 @@ func (r Runner) Play(ctx context.Context, s Scenario) (report.Scenario, history.
 	result := report.Scenario{Name: s.Name, Description: s.Description, Started: time.Now()}
 	for _, step := range s.Steps {
 		reason := step.Fault.Available(r.Cluster)
-		if reason != nil && !errors.Is(reason, fault.ErrUnknown) { // what is not known is tried
+		// If availability is unknown, try the fault anyway.
+		if reason != nil && !errors.Is(reason, fault.ErrUnknown) {
 			result.Skipped = reason.Error()
 			return result, history.History{}
 		}
 	}
 
-	r.Limits = r.Limits.on(r.Speed)
-	p := &play{Runner: r, scenario: s, recorder: history.NewRecorder(s.Name, r.Rig.Paths()...), result: &result}
+	r.Limits = r.Limits.scaledTo(r.Speed)
+	p := &execution{Runner: r, scenario: s, recorder: history.NewRecorder(s.Name, r.Rig.Paths()...),
+		result: &result}
 	if err := p.run(fault.OnMachine(ctx, r.Speed)); err != nil {
 		if interrupted(ctx) {
 			err = fmt.Errorf("interrupted: %w", err)
@@ -142,84 +148,94 @@ func (r Runner) Play(ctx context.Context, s Scenario) (report.Scenario, history.
 	}
 
 	h := p.recorder.History()
-	h.Overlapping, h.Speed = s.Plan != nil, r.Speed
-	if s.measures {
-		h.Speed = speedOf(h)
+	h.Overlapping = s.Plan != nil
+	h.Speed = r.Speed
+	if s.measuresSpeed {
+		h.Speed = measuredSpeed(h)
 	}
 	result.Took = time.Since(result.Started)
-	if s.Plan != nil && s.Plan.Again != "" && h.Workload != "" {
-		result.Description += fmt.Sprintf(" To play it again, run `%s --workload %s`.", s.Plan.Again, h.Workload)
+	if s.Plan != nil && s.Plan.ReplayCommand != "" && h.Workload != "" {
+		result.Description += fmt.Sprintf(" To repeat this plan, run `%s --workload %s`.", s.Plan.ReplayCommand,
+			h.Workload)
 	}
-	guarantee, _ := checker.GuaranteeOf(h.Workload) // the checker says if it is not known
-	result.Promise = s.promise(guarantee, h.Speed)
-	result.Verdict = checker.Check(h, s.promises())
-	r.judgeAlerts(ctx, s, h, &result)
+	guarantee, _ := checker.GuaranteeOf(h.Workload) // The checker reports an unknown workload.
+	result.Promise = s.describeGuarantees(guarantee, h.Speed)
+	result.Verdict = checker.Check(h, s.expectations())
+	r.checkAlerts(ctx, s, h, &result)
 	result.Events = h.Events
 	result.Chart = report.NewChart(h, result.Verdict)
-	logs, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+
+	logsCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	result.Logs = r.Rig.Logs(logs, result.Started, time.Now())
-	h.Error = result.Error // the result tells it already; whoever judges the history again must know as well
+	result.Logs = r.Rig.Logs(logsCtx, result.Started, time.Now())
+	// Set the error after checking, because the result already reports it. It is saved so that checking the
+	// history again fails too.
+	h.Error = result.Error
 	return result, h
 }
 
-// play is one scenario being played.
-type play struct {
+// execution is the state of a scenario that is being run.
+type execution struct {
 	Runner
 	scenario Scenario
 	recorder *history.Recorder
 	result   *report.Scenario
-	// unhealed reports that a fault could not be healed.
+	// unhealed is true if a fault could not be healed.
 	unhealed atomic.Bool
 
-	mu      sync.Mutex // guards current, and result.Injected
-	current string     // the phase
+	mu           sync.Mutex // guards currentPhase and result.Injected
+	currentPhase string
 }
 
-// run is the scenario from one healthy moment to the next. The phases are the rows of the plot.
-func (p *play) run(ctx context.Context) (err error) {
-	defer p.tick()()
+// run runs all phases of the scenario, starting and ending with a healthy cluster. The phases are shown in
+// the report's plot.
+func (p *execution) run(ctx context.Context) (err error) {
+	stopTicker := p.startProgressTicker()
+	defer stopTicker()
+
 	if p.scenario.needsFaultyDisks() {
-		p.phase("disks")
+		p.startPhase("disks")
 		if err := wait.AtMost(ctx, p.Limits.Inject, p.Rig.UseFaultyDisks); err != nil {
-			return fmt.Errorf("put the nodes on faulty disks: %w", err)
+			return fmt.Errorf("putting the nodes on faulty disks: %w", err)
 		}
 	}
-	p.phase("check")
+	p.startPhase("check")
 	if err := p.waitHealthy(ctx); err != nil {
 		return fmt.Errorf("the cluster was not healthy before the fault: %w", err)
 	}
 	target, err := p.Rig.Prepare(ctx, p.scenario.Name)
-	defer func() { // also of queues that were prepared only in part
-		clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.Limits.Clear)
+	defer func() { // This also cleans up if Prepare created only some of the queues.
+		clearCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.Limits.Clear)
 		defer cancel()
-		err = errors.Join(err, p.Rig.Clear(clean, target))
+		err = errors.Join(err, p.Rig.Clear(clearCtx, target))
 	}()
 	if err != nil {
-		return fmt.Errorf("prepare the queue: %w", err)
+		return fmt.Errorf("creating the queues: %w", err)
 	}
 
-	p.phase("connect")
+	p.startPhase("connect")
 	flow, err := p.Rig.Start(target, p.recorder)
 	if err != nil {
-		return fmt.Errorf("start traffic: %w", err)
+		return fmt.Errorf("starting the traffic: %w", err)
 	}
 	defer func() {
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.Limits.Settle)
+		closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.Limits.Settle)
 		defer cancel()
-		err = errors.Join(err, flow.Close(end))
+		err = errors.Join(err, flow.Close(closeCtx))
 	}()
 	if err := wait.AtMost(ctx, p.Limits.Flow, flow.Ready); err != nil {
 		return err
 	}
 	p.recorder.TrafficStarts()
-	defer p.recorder.TrafficStops() // in case of an interrupt; finish says so earlier
-	err = p.judged(ctx, target)
-	// What was confirmed and is missing in the end counts as lost only if all nodes are back.
+	defer p.recorder.TrafficStops() // This is for an interrupt. Normally, finish records the stop earlier.
+
+	err = p.runFaults(ctx, target)
+	// Confirmed messages that are missing at the end count as lost only if all nodes are back.
 	recovered := !errors.Is(err, errNotRecovered) && !p.unhealed.Load()
 	if err != nil && ctx.Err() == nil && recovered {
-		failure := p.recover(ctx, "that")
-		recovered, err = failure == nil, errors.Join(err, failure)
+		recoverErr := p.awaitRecovery(ctx, "the failed scenario")
+		recovered = recoverErr == nil
+		err = errors.Join(err, recoverErr)
 	}
 	if ctx.Err() != nil {
 		return err
@@ -227,50 +243,52 @@ func (p *play) run(ctx context.Context) (err error) {
 	return errors.Join(err, p.finish(ctx, flow, recovered))
 }
 
-// judged is the part of the scenario that is judged: undisturbed traffic, the faults, undisturbed traffic.
-func (p *play) judged(ctx context.Context, target fault.Target) error {
-	p.phase("warm-up")
+// runFaults runs the measured part of the scenario: the warm-up, the faults, and the cool-down.
+func (p *execution) runFaults(ctx context.Context, target fault.Target) error {
+	p.startPhase("warm-up")
 	if err := wait.Sleep(ctx, p.Limits.WarmUp); err != nil {
 		return err
 	}
 	if p.scenario.Plan != nil {
-		if err := p.overlap(ctx); err != nil {
+		if err := p.runPlan(ctx); err != nil {
 			return err
 		}
 	}
 	for i, step := range p.scenario.Steps {
 		target.Seed = p.seed(i)
-		if err := p.step(ctx, step, target); err != nil {
+		if err := p.runStep(ctx, step, target); err != nil {
 			return err
 		}
 	}
-	p.phase("cool-down")
+	p.startPhase("cool-down")
 	return wait.Sleep(ctx, p.coolDown(p.scenario))
 }
 
-// seed is that of a step. A scenario that repeats another one has a different name.
-func (p *play) seed(step int) uint64 {
+// seed returns the seed for a step. It depends on the scenario's name, so a repeated scenario, which has a
+// different name, gets different seeds.
+func (p *execution) seed(step int) uint64 {
 	name := fnv.New64a()
-	_, _ = name.Write([]byte(p.scenario.Name)) // it never fails
+	_, _ = name.Write([]byte(p.scenario.Name)) // Writing to a hash never fails.
 	return p.Seed + name.Sum64() + uint64(step)
 }
 
-// step injects one fault, holds it, heals it, and waits until the cluster has recovered.
-func (p *play) step(ctx context.Context, step Step, target fault.Target) error {
+// runStep injects one fault, holds it, heals it, and waits until the cluster has recovered.
+func (p *execution) runStep(ctx context.Context, step Step, target fault.Target) error {
 	if err := wait.Sleep(ctx, step.Pause); err != nil {
 		return err
 	}
 	if err := p.injectAndHeal(ctx, step, target); err != nil {
 		return err
 	}
-	return p.recover(ctx, step.Fault.Name)
+	return p.awaitRecovery(ctx, step.Fault.Name)
 }
 
 var errNotRecovered = errors.New("the cluster did not recover")
 
-// recover waits until the cluster has recovered from what was healed. If not, the error is errNotRecovered.
-func (p *play) recover(ctx context.Context, from string) error {
-	p.phase("recover")
+// awaitRecovery waits until the cluster has recovered after healing. If it does not, the error matches
+// errNotRecovered.
+func (p *execution) awaitRecovery(ctx context.Context, from string) error {
+	p.startPhase("recover")
 	healed := time.Now()
 	if err := p.waitHealthy(ctx); err != nil {
 		return fmt.Errorf("%w from %s: %w", errNotRecovered, from, err)
@@ -279,32 +297,32 @@ func (p *play) recover(ctx context.Context, from string) error {
 	return nil
 }
 
-// injectAndHeal injects one fault, holds it and heals it. It heals on every way out, a panic included.
-func (p *play) injectAndHeal(ctx context.Context, step Step, target fault.Target) (err error) {
+// injectAndHeal injects one fault, holds it and heals it. It always heals the fault, even after a panic.
+func (p *execution) injectAndHeal(ctx context.Context, step Step, target fault.Target) (err error) {
 	name := step.Fault.Name
-	p.phase("inject")
+	p.startPhase("inject")
 	window := p.recorder.FaultBegins(name)
-	inject, cancel := context.WithTimeout(ctx, p.Limits.Inject)
+	injectCtx, cancel := context.WithTimeout(ctx, p.Limits.Inject)
 	defer cancel()
-	injection, err := step.Fault.Inject(inject, p.Cluster, target)
+	injection, err := step.Fault.Inject(injectCtx, p.Cluster, target)
 
 	defer func() {
-		p.phase("heal")
+		p.startPhase("heal")
 		window.Healing()
-		healing := context.WithoutCancel(ctx)
-		var failure error
+		healCtx := context.WithoutCancel(ctx)
+		var healErr error
 		if injection != nil {
-			failure = wait.AtMost(healing, p.Limits.Heal, injection.Heal)
-			if injection.Aftermath != "" {
-				p.record(name, injection.Aftermath)
+			healErr = wait.AtMost(healCtx, p.Limits.Heal, injection.Heal)
+			if injection.HealingNote != "" {
+				p.record(name, injection.HealingNote)
 			}
 		}
-		if err != nil || failure != nil { // nobody knows what is left of it
-			failure = errors.Join(failure, p.healAll(healing))
+		if err != nil || healErr != nil { // Parts of the fault may still be in effect.
+			healErr = errors.Join(healErr, p.healAll(healCtx))
 		}
-		if failure != nil {
+		if healErr != nil {
 			p.unhealed.Store(true)
-			err = errors.Join(err, fmt.Errorf("heal %s: %w", name, failure))
+			err = errors.Join(err, fmt.Errorf("healing %s: %w", name, healErr))
 			return
 		}
 		window.Healed()
@@ -312,17 +330,18 @@ func (p *play) injectAndHeal(ctx context.Context, step Step, target fault.Target
 	}()
 
 	if err != nil {
-		return fmt.Errorf("inject %s: %w", name, err)
+		return fmt.Errorf("injecting %s: %w", name, err)
 	}
 	window.Injected()
 	p.record(name, injection.What)
 
-	p.phase("hold")
+	p.startPhase("hold")
 	return p.hold(ctx, step)
 }
 
-// record puts what became of a fault into the history and the report. In a plan, the report names the fault.
-func (p *play) record(fault, text string) {
+// record adds an event about a fault to the history and the report. For a plan, the report also names the
+// fault.
+func (p *execution) record(fault, text string) {
 	p.recorder.Event(history.Fault, fault, text)
 	if p.scenario.Plan != nil {
 		text = fault + ": " + text
@@ -332,16 +351,16 @@ func (p *play) record(fault, text string) {
 	p.result.Injected = append(p.result.Injected, text)
 }
 
-// healAll is Heal of the runner's cluster.
+// healErr heals all faults in the runner's cluster. See Heal.
 func (r Runner) healAll(ctx context.Context) error { return Heal(ctx, r.Rig, r.Limits.Heal) }
 
-// finish stops the producers and collects what is still in the queue. In a cluster that has not recovered,
-// what is missing may be on the disk of a node that is not back: nobody can say that it is lost.
-func (p *play) finish(ctx context.Context, flow RunningTraffic, recovered bool) error {
-	p.phase("drain")
+// finish stops the producers and drains the queues. If the cluster has not recovered, missing messages may
+// be on the disk of a node that is still down, so they are not counted as lost.
+func (p *execution) finish(ctx context.Context, flow RunningTraffic, recovered bool) error {
+	p.startPhase("drain")
 	p.recorder.TrafficStops()
 	if err := wait.AtMost(ctx, p.Limits.Settle, flow.StopProducers); err != nil {
-		return fmt.Errorf("stop producers: %w", err)
+		return fmt.Errorf("stopping the producers: %w", err)
 	}
 	missing, err := flow.Drain(ctx, p.Limits.Drain)
 	if err != nil {
@@ -349,25 +368,25 @@ func (p *play) finish(ctx context.Context, flow RunningTraffic, recovered bool) 
 	}
 	if missing > 0 {
 		p.recorder.Event(history.Note, "drain", fmt.Sprintf(
-			"given up: %d confirmed messages were not delivered, and nothing has arrived for %s or longer", missing,
+			"gave up: %d confirmed messages were not delivered, and nothing has arrived for %s or longer", missing,
 			p.Limits.Drain))
 	}
 	if missing == 0 || recovered {
 		p.recorder.Drained()
 	}
-	p.phase("end")
+	p.startPhase("end")
 	return nil
 }
 
-// phase records that a part of the scenario begins.
-func (p *play) phase(name string) {
+// startPhase records the start of a phase and reports it as progress.
+func (p *execution) startPhase(name string) {
 	p.recorder.Event(history.Phase, "", name)
 	p.mu.Lock()
-	p.current = name
+	p.currentPhase = name
 	p.mu.Unlock()
 	p.reportProgress(true)
 }
 
-func (p *play) waitHealthy(ctx context.Context) error {
+func (p *execution) waitHealthy(ctx context.Context) error {
 	return wait.AtMost(ctx, p.Limits.Healthy, p.Rig.WaitHealthy)
 }

@@ -1,5 +1,6 @@
-// Package scenario plays faults against a cluster under traffic: wait until it is healthy, let traffic flow,
-// inject, hold, heal, wait until it is healthy again, and judge what became of the messages.
+// Package scenario injects faults into a cluster while traffic is running. A scenario waits until the
+// cluster is healthy, starts the traffic, injects a fault, holds it, heals it, and waits until the cluster
+// is healthy again. It then checks what happened to the messages.
 package scenario
 
 import (
@@ -17,33 +18,33 @@ import (
 	"warren/verify/history"
 )
 
-// defaultHold is how long a fault stays in the cluster unless it asks for longer: long enough for the clients
-// to give up on what does not answer, and to find another way.
+// defaultHold is how long a fault stays in effect unless it needs longer. It gives clients enough time to
+// give up on an unresponsive node and fail over.
 const defaultHold = 6 * time.Second
 
-// Scenario is one or more faults, played one after the other.
+// Scenario is a sequence of one or more faults, or a plan of overlapping faults.
 type Scenario struct {
 	Name        string
 	Description string
 	Steps       []Step
-	// Plan, if there is one, is played instead of steps.
+	// Plan, if set, is run instead of Steps.
 	Plan *Plan
-	// Rig, if there is one, plays the scenario instead of the runner's.
+	// Rig, if set, is used instead of the runner's rig.
 	Rig Rig
-	// measures says that it measures the machine; see Measured.
-	measures bool
+	// measuresSpeed is true if the scenario measures the speed of the machine. See WithCalibration.
+	measuresSpeed bool
 }
 
 // Step is one fault of a scenario.
 type Step struct {
 	Fault fault.Fault
-	// Pause is how long the cluster is left alone before the fault.
+	// Pause is how long the cluster runs undisturbed before the fault.
 	Pause time.Duration
 	// Hold is how long the fault stays in effect.
 	Hold time.Duration
 }
 
-// Single is the scenario of one fault. Hold 0 stands for the default.
+// Single returns a scenario with one fault. If hold is 0, the default hold time is used.
 func Single(f fault.Fault, hold time.Duration) Scenario {
 	if hold == 0 {
 		hold = max(defaultHold, f.Hold)
@@ -51,21 +52,23 @@ func Single(f fault.Fault, hold time.Duration) Scenario {
 	return Scenario{Name: f.Name, Description: f.Description, Steps: []Step{{Fault: f, Hold: hold}}}
 }
 
-// Table is a scenario for each fault, in order. A fault that comes again gets a number.
+// OnePerFault returns one scenario for each fault, in order. If a fault is repeated, its later scenarios
+// get a numeric suffix.
 func Table(faults []fault.Fault, hold time.Duration) []Scenario {
-	table := make([]Scenario, len(faults))
-	times := map[string]int{}
+	scenarios := make([]Scenario, len(faults))
+	counts := map[string]int{}
 	for i, f := range faults {
-		table[i] = Single(f, hold)
-		if times[f.Name]++; times[f.Name] > 1 {
-			table[i].Name += fmt.Sprintf("-%d", times[f.Name])
+		scenarios[i] = Single(f, hold)
+		counts[f.Name]++
+		if counts[f.Name] > 1 {
+			scenarios[i].Name += fmt.Sprintf("-%d", counts[f.Name])
 		}
 	}
-	return table
+	return scenarios
 }
 
-// Select picks faults by name, in the order of the names. The error tells every name that there is no fault
-// of.
+// Select returns the faults with the given names, in the order of the names. The error lists every unknown
+// name.
 func Select(faults []fault.Fault, names []string) ([]fault.Fault, error) {
 	var selected []fault.Fault
 	var problems []error
@@ -73,18 +76,20 @@ func Select(faults []fault.Fault, names []string) ([]fault.Fault, error) {
 		found := false
 		for _, f := range faults {
 			if f.Name == name {
-				selected, found = append(selected, f), true
+				selected = append(selected, f)
+				found = true
 			}
 		}
 		if !found {
-			problems = append(problems, fmt.Errorf("there is no fault %q%s (--list shows all)",
+			problems = append(problems, fmt.Errorf("unknown fault %q%s (--list shows all faults)",
 				name, suggest.DidYouMean(name, fault.Names(faults))))
 		}
 	}
 	return selected, errors.Join(problems...)
 }
 
-// Possible are those of some faults that a cluster can have. The error says why it can't have the others.
+// AvailableFaults returns those of the given faults that are available on a cluster. The error explains why
+// each of the others is not.
 func Possible(c *cluster.Cluster, faults []fault.Fault) ([]fault.Fault, error) {
 	var possible []fault.Fault
 	var reasons []error
@@ -98,15 +103,16 @@ func Possible(c *cluster.Cluster, faults []fault.Fault) ([]fault.Fault, error) {
 	return possible, errors.Join(reasons...)
 }
 
-// The bounds between which Random draws, before it stretches them to the length that is asked for.
+// These are the ranges from which Random draws hold times and pauses, before it scales them to the
+// requested length.
 const (
 	shortestHold, longestHold   = 2 * time.Second, 12 * time.Second
 	shortestPause, longestPause = 500 * time.Millisecond, 5 * time.Second
 )
 
-// Random is a schedule of n faults drawn at random, none twice in a row if there is a choice. The same seed
-// and faults give the same schedule. If length is not 0, pauses and holds are stretched so as to take that
-// long together; what recovery takes comes on top.
+// Random returns a scenario of n random faults in sequence. No fault occurs twice in a row, unless there is
+// only one. The same seed and faults give the same scenario. If length is not 0, the pauses and hold times
+// are scaled to add up to it, not counting the time for recovery.
 func Random(faults []fault.Fault, n int, seed uint64, length time.Duration) Scenario {
 	random := rand.New(rand.NewPCG(seed, 0))
 	between := func(low, high time.Duration) time.Duration {
@@ -150,22 +156,23 @@ func (s Scenario) needsFaultyDisks() bool {
 	return slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.FaultyDisks })
 }
 
-// promises are the expectations of the scenario's faults by name, for the checker.
-func (s Scenario) promises() map[string]checker.Expectation {
-	promises := map[string]checker.Expectation{}
+// expectations returns the expectations of the scenario's faults by name, for the checker.
+func (s Scenario) expectations() map[string]checker.Expectation {
+	expectations := map[string]checker.Expectation{}
 	for _, step := range s.Steps {
-		promises[step.Fault.Name] = step.Fault.Expect
+		expectations[step.Fault.Name] = step.Fault.Expect
 	}
-	return promises
+	return expectations
 }
 
-// promise says what is promised on a machine of some speed, in words.
-func (s Scenario) promise(g checker.Guarantee, on history.Speed) string {
+// describeGuarantees describes in plain English what the cluster must provide during the scenario, on a
+// machine of the given speed.
+func (s Scenario) describeGuarantees(g checker.Guarantee, speed history.Speed) string {
 	switch {
 	case s.Plan == nil && len(s.Steps) == 1:
-		return g.With(s.Steps[0].Fault.Expect.On(on))
+		return g.With(s.Steps[0].Fault.Expect.On(speed))
 	case s.Plan == nil && !g.Unreplicated:
-		return g.String() + " In addition, what each fault promises by itself."
+		return g.String() + " In addition, the limits of each individual fault apply."
 	}
 	return g.String()
 }

@@ -24,21 +24,20 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// Pulumi's SDK, which tests on a real cluster import, logs with glog, and that never ends.
+	// The cluster tests import Pulumi's SDK, which uses glog, whose flush goroutine never exits.
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/golang/glog.(*fileSink).flushDaemon"))
 }
 
-// fakeRig is a world in which messages flow as long as nothing is broken. It writes down what it was asked
-// for.
+// fakeRig is a Rig whose traffic always flows. It records the calls that it receives.
 type fakeRig struct {
-	unhealthy error // what WaitHealthy says after the first time
-	keeps     bool  // the first message is not delivered
-	prepare   error
-	healAll   error
+	healthErr  error // returned by WaitHealthy, except for the first call
+	dropsFirst bool  // if true, the first message is never delivered
+	prepareErr error // returned by Prepare
+	healErr    error // returned by HealAll
 
 	mu    sync.Mutex
 	calls []string
-	flow  *fakeFlow
+	flow  *fakeTraffic
 }
 
 func (r *fakeRig) call(name string) {
@@ -62,41 +61,54 @@ func (r *fakeRig) count(name string) int {
 func (r *fakeRig) WaitHealthy(context.Context) error {
 	r.call("healthy")
 	if r.count("healthy") > 1 {
-		return r.unhealthy
+		return r.healthErr
 	}
 	return nil
 }
+
 func (r *fakeRig) Prepare(_ context.Context, name string) (fault.Target, error) {
 	r.call("prepare")
-	return fault.Target{VHost: "/", Queue: name}, r.prepare
+	return fault.Target{VHost: "/", Queue: name}, r.prepareErr
 }
-func (r *fakeRig) Clear(context.Context, fault.Target) error { r.call("clear"); return nil }
-func (r *fakeRig) UseFaultyDisks(context.Context) error      { r.call("faulty disks"); return nil }
+
+func (r *fakeRig) Clear(context.Context, fault.Target) error {
+	r.call("clear")
+	return nil
+}
+
+func (r *fakeRig) UseFaultyDisks(context.Context) error {
+	r.call("faulty disks")
+	return nil
+}
+
 func (r *fakeRig) HealAll(ctx context.Context) error {
 	r.call("heal all")
-	return errors.Join(r.healAll, ctx.Err())
+	return errors.Join(r.healErr, ctx.Err())
 }
+
 func (r *fakeRig) Paths() []string { return []string{history.AnyNode} }
+
 func (r *fakeRig) Logs(context.Context, time.Time, time.Time) []report.Log {
 	return []report.Log{{Container: "rabbit1", Text: "a line\n"}}
 }
+
 func (r *fakeRig) Start(_ fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
 	recorder.Uses("quorum", history.Anyone)
-	r.flow = &fakeFlow{recorder: recorder, keeps: r.keeps, stop: make(chan struct{})}
+	r.flow = &fakeTraffic{recorder: recorder, dropsFirst: r.dropsFirst, stop: make(chan struct{})}
 	r.flow.running.Go(r.flow.run)
 	return r.flow, nil
 }
 
-// fakeFlow publishes, confirms and delivers a message every millisecond.
-type fakeFlow struct {
-	recorder *history.Recorder
-	keeps    bool
-	stop     chan struct{}
-	once     sync.Once
-	running  sync.WaitGroup
+// fakeTraffic publishes, confirms and delivers a message every millisecond.
+type fakeTraffic struct {
+	recorder   *history.Recorder
+	dropsFirst bool
+	stop       chan struct{}
+	once       sync.Once
+	running    sync.WaitGroup
 }
 
-func (f *fakeFlow) run() {
+func (f *fakeTraffic) run() {
 	ticker := time.NewTicker(time.Millisecond)
 	defer ticker.Stop()
 	for n := 0; ; n++ {
@@ -106,22 +118,26 @@ func (f *fakeFlow) run() {
 		case <-ticker.C:
 			id := fmt.Sprint(n)
 			f.recorder.Attempt("p", history.AnyNode, id).Done(history.Confirmed, nil)
-			if n > 0 || !f.keeps {
+			if n > 0 || !f.dropsFirst {
 				f.recorder.Received(history.Delivery{ID: id, Consumer: "c", Path: history.AnyNode})
 			}
 		}
 	}
 }
-func (f *fakeFlow) Ready(context.Context) error { return nil }
-func (f *fakeFlow) StopProducers(context.Context) error {
+
+func (f *fakeTraffic) Ready(context.Context) error { return nil }
+
+func (f *fakeTraffic) StopProducers(context.Context) error {
 	f.once.Do(func() { close(f.stop) })
 	f.running.Wait()
 	return nil
 }
-func (f *fakeFlow) Drain(context.Context, time.Duration) (int, error) {
+
+func (f *fakeTraffic) Drain(context.Context, time.Duration) (int, error) {
 	return f.recorder.Missing(), nil
 }
-func (f *fakeFlow) Close(ctx context.Context) error { return f.StopProducers(ctx) }
+
+func (f *fakeTraffic) Close(ctx context.Context) error { return f.StopProducers(ctx) }
 
 // fakeInjection counts how often it was healed.
 type fakeInjection struct {
@@ -130,13 +146,16 @@ type fakeInjection struct {
 }
 
 func (i *fakeInjection) injection() *fault.Injection {
-	return &fault.Injection{What: "broke it", Undo: func(context.Context) error { i.healed++; return i.err }}
+	return &fault.Injection{What: "broke it", Undo: func(context.Context) error {
+		i.healed++
+		return i.err
+	}}
 }
 
-func available(*cluster.Cluster) error { return nil }
+func alwaysAvailable(*cluster.Cluster) error { return nil }
 
 func fakeFault(name string, injection *fakeInjection, err error) fault.Fault {
-	return fault.Fault{Name: name, Description: "Breaks it.", Requires: available,
+	return fault.Fault{Name: name, Description: "Breaks it.", Requires: alwaysAvailable,
 		Inject: func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 			if err != nil {
 				return nil, err
@@ -145,7 +164,7 @@ func fakeFault(name string, injection *fakeInjection, err error) fault.Fault {
 		}}
 }
 
-func quick(rig Rig) Runner {
+func fastRunner(rig Rig) Runner {
 	limits := DefaultLimits()
 	limits.WarmUp, limits.CoolDown = 30*time.Millisecond, 30*time.Millisecond
 	return Runner{Rig: rig, Limits: limits}
@@ -163,9 +182,9 @@ func phasesOf(events []history.Event) []string {
 	return names
 }
 
-func TestScenarioPlaysThroughItsPhases(t *testing.T) {
+func TestScenarioRunsThroughItsPhases(t *testing.T) {
 	rig, injection := &fakeRig{}, &fakeInjection{}
-	result, h := quick(rig).Play(t.Context(), Single(fakeFault("broken", injection, nil), hold))
+	result, h := fastRunner(rig).Play(t.Context(), Single(fakeFault("broken", injection, nil), hold))
 
 	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Equal(t, []string{"check", "connect", "warm-up", "inject", "hold", "heal", "recover", "cool-down",
@@ -182,56 +201,57 @@ func TestScenarioPlaysThroughItsPhases(t *testing.T) {
 }
 
 func TestQueuesAreDeletedIfOnlySomeWereDeclared(t *testing.T) {
-	rig := &fakeRig{prepare: context.Canceled}
-	result, _ := quick(rig).Play(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
+	rig := &fakeRig{prepareErr: context.Canceled}
+	result, _ := fastRunner(rig).Play(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Equal(t, []string{"healthy", "prepare", "clear"}, rig.calls)
 }
 
 func TestFaultThatDoesNotTakeEffectFailsTheScenario(t *testing.T) {
 	rig := &fakeRig{}
-	result, _ := quick(rig).Play(t.Context(),
+	result, _ := fastRunner(rig).Play(t.Context(),
 		Single(fakeFault("pair-cut", nil, errors.New("rabbit1 still reaches rabbit2")), hold))
 	assert.Equal(t, report.Failed, result.Status())
-	assert.Contains(t, result.Error, "inject pair-cut: rabbit1 still reaches rabbit2")
-	assert.Equal(t, 1, rig.count("heal all"), "nobody knows what an injection that failed left behind")
+	assert.Contains(t, result.Error, "injecting pair-cut: rabbit1 still reaches rabbit2")
+	assert.Equal(t, 1, rig.count("heal all"), "a failed injection may have left something behind")
 	assert.Equal(t, 1, rig.count("clear"))
 }
 
 func TestFaultThatDoesNotHealFailsTheScenario(t *testing.T) {
-	runner := quick(&fakeRig{healAll: errors.New("still there")})
+	runner := fastRunner(&fakeRig{healErr: errors.New("still there")})
 	runner.Limits.Heal = 10 * time.Millisecond
 	result, h := runner.Play(t.Context(),
 		Single(fakeFault("broken", &fakeInjection{err: errors.New("cannot")}, nil), hold))
 	assert.Equal(t, report.Failed, result.Status())
-	assert.Contains(t, result.Error, "heal broken: heal (broke it): cannot")
+	assert.Contains(t, result.Error, `healing broken: undoing "broke it": cannot`)
 	assert.Contains(t, result.Error, "still there")
 	assert.Zero(t, h.Faults[0].Healed)
 }
 
-// busyRig heals only when it is asked again.
+// busyRig fails the first call to HealAll.
 type busyRig struct{ fakeRig }
 
 func (r *busyRig) HealAll(ctx context.Context) error {
 	if err := r.fakeRig.HealAll(ctx); err != nil || r.count("heal all") > 1 {
 		return err
 	}
-	return errors.New("the engine does not answer")
+	return errors.New("the engine does not respond")
 }
 
-// Nobody else heals after the last scenario.
-func TestHealingAllIsTriedAgain(t *testing.T) {
+// Healing must be retried within the scenario, because no later scenario would heal what the last one
+// leaves.
+func TestHealingAllIsRetried(t *testing.T) {
 	stuck := &fakeInjection{err: errors.New("cannot")}
 	for _, s := range []Scenario{
 		Single(fakeFault("broken", stuck, nil), hold),
-		planned(map[string]func() (*fault.Injection, error){
+		twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(&fakeInjection{}), "second": injecting(stuck)}),
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			rig := &busyRig{}
-			result, _ := quick(rig).Play(t.Context(), s)
+			result, _ := fastRunner(rig).Play(t.Context(), s)
 			assert.Contains(t, result.Error, "cannot")
-			assert.NotContains(t, result.Error, "the engine does not answer")
+			assert.NotContains(t, result.Error, "the engine does not respond")
 			assert.Equal(t, 2, rig.count("heal all"))
 		})
 	}
@@ -242,49 +262,49 @@ func TestHealingThatTimesOutLeavesTimeToHealAll(t *testing.T) {
 	f := fakeFault("broken", nil, nil)
 	f.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 		return &fault.Injection{What: "broke it", Undo: func(ctx context.Context) error {
-			<-ctx.Done() // it takes all the time there is
+			<-ctx.Done() // Use up the whole timeout.
 			return errors.New("stuck")
 		}}, nil
 	}
-	runner := quick(rig)
+	runner := fastRunner(rig)
 	runner.Limits.Heal = time.Second
 	result, _ := runner.Play(t.Context(), Single(f, hold))
 	assert.Equal(t, 1, rig.count("heal all"))
-	assert.Contains(t, result.Error, "heal broken: heal (broke it): stuck")
+	assert.Contains(t, result.Error, `healing broken: undoing "broke it": stuck`)
 	assert.NotContains(t, result.Error, context.DeadlineExceeded.Error())
 }
 
 func TestClusterThatDoesNotRecoverFailsTheScenario(t *testing.T) {
-	rig := &fakeRig{unhealthy: errors.New("rabbit2 is not running")}
-	result, h := quick(rig).Play(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
+	rig := &fakeRig{healthErr: errors.New("rabbit2 is not running")}
+	result, h := fastRunner(rig).Play(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "did not recover from broken: rabbit2 is not running")
-	assert.True(t, h.Drained, "what became of the messages is judged all the same")
+	assert.True(t, h.Drained, "the messages are still checked")
 }
 
-// Messages that are missing may be on the disk of a node that is not back.
+// Missing messages may be on the disk of a node that is still down.
 func TestNothingIsLostInAClusterThatDoesNotRecover(t *testing.T) {
-	for _, unhealthy := range []error{errors.New("rabbit2 is not running"), nil} {
-		rig := &fakeRig{unhealthy: unhealthy, keeps: true}
-		result, h := quick(rig).Play(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
-		recovered := unhealthy == nil
+	for _, healthErr := range []error{errors.New("rabbit2 is not running"), nil} {
+		rig := &fakeRig{healthErr: healthErr, dropsFirst: true}
+		result, h := fastRunner(rig).Play(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
+		recovered := healthErr == nil
 		assert.Equal(t, recovered, h.Drained)
 		assert.Equal(t, recovered, result.Verdict.Lost.Count == 1)
 	}
 }
 
-// An alert that nothing explains may fire minutes after a fault that owes none.
-func TestQuietFaultsAreWatchedForLateAlerts(t *testing.T) {
-	runner := quick(&fakeRig{})
-	after := func(name string) time.Duration {
+// A false alarm may fire minutes after a fault that requires no alerts.
+func TestCoolDownIsExtendedToCatchLateAlerts(t *testing.T) {
+	runner := fastRunner(&fakeRig{})
+	coolDownFor := func(name string) time.Duration {
 		f, err := fault.Find(name)
 		require.NoError(t, err)
 		return runner.coolDown(Single(f, hold))
 	}
-	assert.Equal(t, runner.Limits.CoolDown, after("rolling-restart"), "alerts are not judged so strictly")
+	assert.Equal(t, runner.Limits.CoolDown, coolDownFor("rolling-restart"), "alerts are not required")
 	runner.MustAlert = true
-	assert.Equal(t, checker.AlertsLate, after("rolling-restart"))
-	assert.Equal(t, runner.Limits.CoolDown, after("leader-killed"))
+	assert.Equal(t, checker.AlertsLate, coolDownFor("rolling-restart"))
+	assert.Equal(t, runner.Limits.CoolDown, coolDownFor("leader-killed"))
 }
 
 func TestInterruptHealsFirst(t *testing.T) {
@@ -297,7 +317,7 @@ func TestInterruptHealsFirst(t *testing.T) {
 		return inject(ctx, c, target)
 	}
 	start := time.Now()
-	result, h := quick(rig).Play(ctx, Single(f, time.Hour))
+	result, h := fastRunner(rig).Play(ctx, Single(f, time.Hour))
 	assert.Less(t, time.Since(start), 10*time.Second)
 	assert.Equal(t, 1, injection.healed)
 	assert.Equal(t, 1, rig.count("clear"))
@@ -309,7 +329,7 @@ func TestInterruptHealsFirst(t *testing.T) {
 
 func TestPanicHealsFirst(t *testing.T) {
 	rig, injection := &fakeRig{}, &fakeInjection{}
-	runner := quick(rig)
+	runner := fastRunner(rig)
 	runner.Progress = func(p Progress) {
 		if p.Phase == "hold" && p.Changed {
 			panic("a bug")
@@ -324,16 +344,16 @@ func TestUnavailableFaultIsSkipped(t *testing.T) {
 	f := fakeFault("ram", &fakeInjection{}, nil)
 	f.Requires = func(*cluster.Cluster) error { return errors.New("series 4.3 has no RAM nodes") }
 	rig := &fakeRig{}
-	result, _ := quick(rig).Play(t.Context(), Single(f, hold))
+	result, _ := fastRunner(rig).Play(t.Context(), Single(f, hold))
 	assert.Equal(t, report.Skipped, result.Status())
 	assert.Equal(t, "series 4.3 has no RAM nodes", result.Skipped)
 	assert.Empty(t, rig.calls)
 }
 
-func TestBrokenPromiseFailsTheScenario(t *testing.T) {
+func TestViolationFailsTheScenario(t *testing.T) {
 	f := fakeFault("quorum-lost", &fakeInjection{}, nil)
 	f.Expect = checker.Expectation{NoConfirms: true, Grace: time.Millisecond}
-	result, _ := quick(&fakeRig{}).Play(t.Context(), Single(f, hold))
+	result, _ := fastRunner(&fakeRig{}).Play(t.Context(), Single(f, hold))
 	require.Equal(t, report.Failed, result.Status())
 	assert.Equal(t, checker.ConfirmedWithoutQuorum, result.Verdict.Violations[0].Kind)
 }
@@ -344,13 +364,13 @@ func TestScheduleInjectsEveryStep(t *testing.T) {
 		{Fault: fakeFault("first", first, nil), Hold: hold},
 		{Fault: fakeFault("second", second, nil), Hold: hold, Pause: hold}}}
 	rig := &fakeRig{}
-	result, h := quick(rig).Play(t.Context(), s)
+	result, h := fastRunner(rig).Play(t.Context(), s)
 	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Len(t, h.Faults, 2)
-	assert.Equal(t, 3, rig.count("healthy"), "before, and after each fault")
+	assert.Equal(t, 3, rig.count("healthy"), "once at the start, and once after each fault")
 }
 
-func names(s Scenario) []string {
+func faultNames(s Scenario) []string {
 	var names []string
 	for _, step := range s.Steps {
 		names = append(names, step.Fault.Name)
@@ -367,7 +387,7 @@ func TestSuiteKeepsAReportAndHistories(t *testing.T) {
 	unavailable.Requires = func(*cluster.Cluster) error { return errors.New("none here") }
 	rig, dir := &fakeRig{}, t.TempDir()
 	var done []string
-	suite := Suite{Runner: quick(rig), Dir: dir, Run: report.Run{Stack: "dev", Started: time.Now()},
+	suite := Suite{Runner: fastRunner(rig), Dir: dir, Run: report.Run{Stack: "dev", Started: time.Now()},
 		Done: func(s report.Scenario) { done = append(done, s.Name) }}
 	run, err := suite.Play(t.Context(), slices.Values([]Scenario{
 		Single(fakeFault("one", &fakeInjection{}, nil), hold),
@@ -378,7 +398,7 @@ func TestSuiteKeepsAReportAndHistories(t *testing.T) {
 	assert.Equal(t, []string{"one", "ram", "two"}, done)
 	assert.Equal(t, []int{1, 1, 1},
 		[]int{run.Count(report.Passed), run.Count(report.Skipped), run.Count(report.Failed)})
-	assert.Equal(t, "heal all", rig.calls[0], "what an earlier run left behind")
+	assert.Equal(t, "heal all", rig.calls[0], "faults from an earlier run are healed first")
 	for _, file := range []string{report.HTMLFile, report.JSONFile, report.JUnitFile, "history/two.jsonl.gz"} {
 		assert.FileExists(t, filepath.Join(dir, file))
 	}
@@ -389,14 +409,15 @@ func TestSuiteKeepsAReportAndHistories(t *testing.T) {
 	h, err = history.Load(filepath.Join(dir, run.Scenarios[2].HistoryFile))
 	require.NoError(t, err)
 	require.True(t, h.Drained)
-	again := checker.Check(h, nil)
-	require.Len(t, again.Violations, 1, "so does that of a run that failed though no message was lost")
-	assert.Equal(t, run.Scenarios[2].Error, again.Violations[0].Text)
+	rechecked := checker.Check(h, nil)
+	require.Len(t, rechecked.Violations, 1,
+		"the saved history of a failed run fails too, even if no message was lost")
+	assert.Equal(t, run.Scenarios[2].Error, rechecked.Violations[0].Text)
 }
 
 func TestSuiteEndsWithAnInterrupt(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	runner := quick(&fakeRig{})
+	runner := fastRunner(&fakeRig{})
 	runner.Progress = func(p Progress) {
 		if p.Phase == "hold" {
 			interrupt()
@@ -410,59 +431,58 @@ func TestSuiteEndsWithAnInterrupt(t *testing.T) {
 	assert.Contains(t, run.Scenarios[0].Error, "interrupted")
 }
 
-// An interrupt after the last message was drained fails no scenario, but those that follow are not played.
-func TestSuiteThatWasCutShortIsNoSuccess(t *testing.T) {
-	play := func(scenarios ...Scenario) (report.Run, error) {
+// An interrupt after the drain does not fail the current scenario, but the remaining scenarios are not run.
+func TestInterruptedSuiteReturnsAnError(t *testing.T) {
+	runSuite := func(scenarios ...Scenario) (report.Run, error) {
 		ctx, interrupt := context.WithCancelCause(t.Context())
-		runner := quick(&fakeRig{})
+		runner := fastRunner(&fakeRig{})
 		runner.Progress = func(p Progress) {
 			if p.Phase == "end" {
-				interrupt(errors.New("somebody pressed Ctrl-C"))
+				interrupt(errors.New("the user pressed Ctrl-C"))
 			}
 		}
 		return Suite{Runner: runner, Dir: t.TempDir()}.Play(ctx, slices.Values(scenarios))
 	}
 	one := Single(fakeFault("one", &fakeInjection{}, nil), hold)
 	two := Single(fakeFault("two", &fakeInjection{}, nil), hold)
-	run, err := play(one, two)
-	require.ErrorContains(t, err, "the run ended before two: somebody pressed Ctrl-C")
+	run, err := runSuite(one, two)
+	require.ErrorContains(t, err, "the run ended before two: the user pressed Ctrl-C")
 	require.Len(t, run.Scenarios, 1)
 	assert.Equal(t, report.Passed, run.Status(), "%v", run.Scenarios[0].Failures())
 
-	_, err = play(one)
-	assert.NoError(t, err, "nothing is missing")
+	_, err = runSuite(one)
+	assert.NoError(t, err, "no scenario was left to run")
 }
 
-// TestSuiteHealsAfterAScenarioThatFailed, since nobody knows what that left behind.
+// A failed scenario may have left faults behind.
 func TestSuiteHealsAfterAScenarioThatFailed(t *testing.T) {
 	rig := &fakeRig{}
 	good := Single(fakeFault("good", &fakeInjection{}, nil), hold)
 	stuck := Single(fakeFault("stuck", &fakeInjection{err: errors.New("no effect")}, nil), hold)
-	_, err := Suite{Runner: quick(rig), Dir: t.TempDir()}.Play(t.Context(),
+	_, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.Play(t.Context(),
 		slices.Values([]Scenario{good, good}))
 	require.NoError(t, err)
 	assert.Equal(t, 2, rig.count("heal all"), "before the first scenario, and after the last")
 
 	rig = &fakeRig{}
-	_, err = Suite{Runner: quick(rig), Dir: t.TempDir()}.Play(t.Context(),
+	_, err = Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.Play(t.Context(),
 		slices.Values([]Scenario{stuck, good}))
 	require.NoError(t, err)
-	assert.Equal(t, 4, rig.count("heal all"), "also by the one that failed, and before the next")
+	assert.Equal(t, 4, rig.count("heal all"), "also within the failed scenario, and before the next scenario")
 }
 
-// TestSuitePutsNodesOnFaultyDisksAndTakesThemOff keeps nodes on such disks from one scenario that needs them
-// to the next, and no longer.
+// Nodes stay on faulty disks between consecutive scenarios that need them, but no longer.
 func TestSuitePutsNodesOnFaultyDisksAndTakesThemOff(t *testing.T) {
-	usual := Single(fakeFault("usual", &fakeInjection{}, nil), hold)
+	standard := Single(fakeFault("standard", &fakeInjection{}, nil), hold)
 	faulty := Single(fakeFault("faulty", &fakeInjection{}, nil), hold)
 	faulty.Steps[0].Fault.FaultyDisks = true
 	for want, scenarios := range map[string][]Scenario{
-		"heal all, heal all":                                       {usual},
+		"heal all, heal all":                                       {standard},
 		"heal all, faulty disks, faulty disks, heal all":           {faulty, faulty},
-		"heal all, faulty disks, heal all, faulty disks, heal all": {faulty, usual, faulty},
+		"heal all, faulty disks, heal all, faulty disks, heal all": {faulty, standard, faulty},
 	} {
 		rig := &fakeRig{}
-		_, err := Suite{Runner: quick(rig), Dir: t.TempDir()}.Play(t.Context(),
+		_, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.Play(t.Context(),
 			slices.Values(scenarios))
 		require.NoError(t, err)
 		var calls []string
@@ -475,32 +495,33 @@ func TestSuitePutsNodesOnFaultyDisksAndTakesThemOff(t *testing.T) {
 	}
 }
 
-func TestSuiteDoesNotStartOnALeftoverThatWillNotHeal(t *testing.T) {
+func TestSuiteDoesNotStartOnALeftoverThatCannotBeHealed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, err := Suite{Runner: quick(&fakeRig{healAll: errors.New("stuck")})}.Play(t.Context(),
+		_, err := Suite{Runner: fastRunner(&fakeRig{healErr: errors.New("stuck")})}.Play(t.Context(),
 			slices.Values([]Scenario{}))
 		require.Error(t, err)
 		assert.Contains(t, err.Error(),
-			"heal what an earlier run left behind: wait for all faults to be healed: stuck")
+			"healing the faults left by an earlier run: wait for all faults to be healed: stuck")
 	})
 }
 
 func TestRandomIsReproducible(t *testing.T) {
-	one, same, other := Random(someFaults(), 20, 7, 0), Random(someFaults(), 20, 7,
-		0), Random(someFaults(), 20, 8, 0)
-	assert.Equal(t, names(one), names(same))
+	one := Random(someFaults(), 20, 7, 0)
+	same := Random(someFaults(), 20, 7, 0)
+	other := Random(someFaults(), 20, 8, 0)
+	assert.Equal(t, faultNames(one), faultNames(same))
 	for i := range one.Steps {
 		assert.Equal(t, one.Steps[i].Hold, same.Steps[i].Hold)
 		assert.Equal(t, one.Steps[i].Pause, same.Steps[i].Pause)
 		if i > 0 {
-			assert.NotEqual(t, names(one)[i-1], names(one)[i])
+			assert.NotEqual(t, faultNames(one)[i-1], faultNames(one)[i])
 		}
 	}
-	assert.NotEqual(t, names(one), names(other))
+	assert.NotEqual(t, faultNames(one), faultNames(other))
 	assert.Contains(t, one.Description, "seed 7")
 }
 
-func TestRandomTakesAsLongAsAsked(t *testing.T) {
+func TestRandomTakesAsLongAsRequested(t *testing.T) {
 	var total time.Duration
 	for _, step := range Random(someFaults(), 20, 7, 10*time.Minute).Steps {
 		total += step.Pause + step.Hold
@@ -513,7 +534,7 @@ func TestHoldFollowsTheFault(t *testing.T) {
 	assert.Equal(t, defaultHold, Single(f, 0).Steps[0].Hold)
 	f.Hold = time.Minute
 	assert.Equal(t, time.Minute, Single(f, 0).Steps[0].Hold)
-	assert.Equal(t, time.Second, Single(f, time.Second).Steps[0].Hold, "what the user says counts")
+	assert.Equal(t, time.Second, Single(f, time.Second).Steps[0].Hold, "an explicit hold time takes precedence")
 }
 
 func TestRepeatedFaultsAreNumbered(t *testing.T) {
@@ -548,7 +569,7 @@ func TestPrinterOnATerminalKeepsToOneLine(t *testing.T) {
 	assert.True(t, strings.HasSuffix(b.String(), "[2/2] ram: SKIPPED, none here\n"))
 }
 
-func TestPrinterElsewherePrintsALinePerPhase(t *testing.T) {
+func TestPrinterWithoutTerminalPrintsALinePerPhase(t *testing.T) {
 	var b strings.Builder
 	p := NewPrinter(&b, false, 1)
 	p.Show(Progress{Scenario: "x", Phase: "hold", Changed: true})
@@ -557,7 +578,7 @@ func TestPrinterElsewherePrintsALinePerPhase(t *testing.T) {
 
 	b.Reset()
 	NewPrinter(&b, false, 0).Show(Progress{Scenario: "x", Phase: "hold", Changed: true})
-	assert.Equal(t, "[1] x: hold, 0 s\n", b.String(), "of how many is not known")
+	assert.Equal(t, "[1] x: hold, 0 s\n", b.String(), "the total is not known")
 }
 
 func TestShortenKeepsBothEnds(t *testing.T) {
@@ -570,5 +591,5 @@ func TestShortenKeepsBothEnds(t *testing.T) {
 	assert.Less(t, len(short), 300)
 	assert.True(t, strings.HasPrefix(short, "line 0\nline 1\n"))
 	assert.True(t, strings.HasSuffix(short, "line 998\nline 999\n"))
-	assert.Contains(t, short, "bytes left out")
+	assert.Contains(t, short, "bytes omitted")
 }

@@ -10,28 +10,28 @@ import (
 	"warren/verify/fault"
 )
 
-// Entry is one fault of a plan. The times count from the beginning of the plan.
+// Entry is one fault in a schedule. Its times are relative to the start of the schedule.
 type Entry struct {
 	Fault string `json:"fault"`
-	// Node is the node that it impairs; empty if none.
+	// Node is the name of the node that the fault impairs, if any.
 	Node string        `json:"node,omitempty"`
 	From time.Duration `json:"from"`
 	To   time.Duration `json:"to"`
-	// group is that of its f.Overlap.
+	// group is the fault's Overlap.Group.
 	group string
 }
 
-// String is a line for people, such as "12s to 31s: node-killed on rabbit2".
+// String formats the entry, for example as "12s to 31s: node-killed on rabbit2".
 func (e Entry) String() string {
-	what := e.Fault
+	description := e.Fault
 	if e.Node != "" {
-		what += " on " + e.Node
+		description += " on " + e.Node
 	}
 	const step = 100 * time.Millisecond
-	return fmt.Sprintf("%s to %s: %s", e.From.Round(step), e.To.Round(step), what)
+	return fmt.Sprintf("%s to %s: %s", e.From.Round(step), e.To.Round(step), description)
 }
 
-// Schedule lists faults that overlap, in the order in which they begin.
+// Schedule is a list of overlapping faults, ordered by start time.
 type Schedule []Entry
 
 // String lists the faults.
@@ -43,17 +43,17 @@ func (p Schedule) String() string {
 	return strings.Join(lines, "; ")
 }
 
-// recoveryTime is how long a node counts as impaired after it was healed: it boots, and catches up. Who plays
-// a plan waits longer on a slower machine.
+// recoveryTime is how long a healed node still counts as impaired while it boots and catches up. When the
+// plan is run, the runner waits longer if the node needs more time.
 const recoveryTime = 20 * time.Second
 
-// Bounds on the time between the beginnings of two faults.
+// These are the bounds on the time between the starts of two faults.
 const shortestGap, longestGap = time.Second, 8 * time.Second
 
-// drawSchedule draws a plan of a length in which at most so many nodes are impaired at once. A node has one
-// fault at a time.
-func drawSchedule(
-	faults []fault.Fault, nodes []string, most int, length time.Duration, seed uint64,
+// randomSchedule returns a random schedule of the given length, in which at most maxImpaired nodes are
+// impaired at once. Each node has at most one fault at a time.
+func randomSchedule(
+	faults []fault.Fault, nodes []string, maxImpaired int, length time.Duration, seed uint64,
 ) Schedule {
 	random := rand.New(rand.NewPCG(seed, 0))
 	between := func(low, high time.Duration) time.Duration {
@@ -61,14 +61,15 @@ func drawSchedule(
 	}
 	var plan Schedule
 	for now := between(0, longestGap); now < length; now += between(shortestGap, longestGap) {
-		impaired, busy := plan.at(now)
+		impaired, busyGroups := plan.inUseAt(now)
 		free := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
 			return slices.Contains(impaired, node)
 		})
+		canImpairNode := len(impaired) < maxImpaired && len(free) > 0
 		possible := slices.DeleteFunc(slices.Clone(faults), func(f fault.Fault) bool {
-			k := f.Overlap
-			return slices.Contains(busy, k.Group) || k.OnNode && (len(impaired) >= most || len(free) == 0) ||
-				now+k.Shortest > length
+			groupIsBusy := slices.Contains(busyGroups, f.Overlap.Group)
+			endsTooLate := now+f.Overlap.Shortest > length
+			return groupIsBusy || endsTooLate || (f.Overlap.OnNode && !canImpairNode)
 		})
 		if len(possible) == 0 {
 			continue
@@ -84,8 +85,9 @@ func drawSchedule(
 	return plan
 }
 
-// at are the nodes that are impaired at a moment, or recovering, and the groups that are in use.
-func (p Schedule) at(now time.Duration) (impaired, busy []string) {
+// inUseAt returns the nodes that are impaired or recovering at a given time, and the groups that are in
+// use.
+func (p Schedule) inUseAt(now time.Duration) (impaired, busy []string) {
 	for _, e := range p {
 		if e.Node != "" && now < e.To+recoveryTime {
 			impaired = append(impaired, e.Node)
@@ -97,8 +99,8 @@ func (p Schedule) at(now time.Duration) (impaired, busy []string) {
 	return impaired, busy
 }
 
-// sooner is the plan without the time before its first fault.
-func (p Schedule) sooner() Schedule {
+// startingAtZero returns a copy of the schedule, shifted so that its first fault starts immediately.
+func (p Schedule) startingAtZero() Schedule {
 	if len(p) == 0 {
 		return p
 	}
@@ -111,21 +113,22 @@ func (p Schedule) sooner() Schedule {
 	return moved
 }
 
-// shrinkSchedule looks for the fewest faults of a failing plan that still fail. It plays parts of the plan,
-// each of which leaves some faults out, and goes on with one that fails; it ends when no single fault of what
-// is left can be left out. An error of fails ends it with the smallest plan so far.
+// shrinkSchedule searches for a minimal subset of a failing schedule that still fails, using delta
+// debugging. It tests subsets with the fails function, and continues with any subset that fails. It stops
+// when no single fault can be removed. If fails returns an error, it returns the smallest failing schedule
+// so far.
 //
-// A plan that fails only now and then may be given up too early, never too late: what is returned has failed.
+// If the failure is intermittent, the result may not be minimal, but it has always failed at least once.
 func shrinkSchedule(failing Schedule, fails func(Schedule) (bool, error)) (Schedule, error) {
 	smallest := failing
 	for parts := 2; len(smallest) > 1; {
-		found, err := smallerFailing(smallest, parts, fails)
+		subset, err := findFailingSubset(smallest, parts, fails)
 		if err != nil {
 			return smallest, err
 		}
 		switch {
-		case found != nil:
-			smallest = found
+		case subset != nil:
+			smallest = subset
 			parts = max(2, min(parts-1, len(smallest)))
 		case parts >= len(smallest):
 			return smallest, nil
@@ -136,20 +139,21 @@ func shrinkSchedule(failing Schedule, fails func(Schedule) (bool, error)) (Sched
 	return smallest, nil
 }
 
-// smallerFailing looks for a part of a plan that fails: first one of so many parts by itself, then all but
-// one. It returns nil if none does.
-func smallerFailing(plan Schedule, parts int, fails func(Schedule) (bool, error)) (Schedule, error) {
+// findFailingSubset splits a schedule into the given number of parts, and returns a smaller schedule that
+// fails. It tries each part by itself, and then the schedule without each part. It returns nil if none of
+// these fails.
+func findFailingSubset(plan Schedule, parts int, fails func(Schedule) (bool, error)) (Schedule, error) {
 	var candidates []Schedule
 	var complements []Schedule
 	for i := range parts {
 		from, to := i*len(plan)/parts, (i+1)*len(plan)/parts
 		candidates = append(candidates, plan[from:to])
-		if parts > 2 { // of two, each is the complement of the other
+		if parts > 2 { // With two parts, each is already the complement of the other.
 			complements = append(complements, slices.Concat(plan[:from], plan[to:]))
 		}
 	}
 	for _, candidate := range append(candidates, complements...) {
-		candidate = candidate.sooner()
+		candidate = candidate.startingAtZero()
 		failed, err := fails(candidate)
 		if err != nil {
 			return nil, err

@@ -13,7 +13,7 @@ import (
 	"warren/verify/fault"
 )
 
-var drawable = []fault.Fault{
+var testFaults = []fault.Fault{
 	{Name: "node-killed", Overlap: fault.Overlap{
 		OnNode: true, Shortest: 2 * time.Second, Longest: 20 * time.Second}},
 	{Name: "node-cut", Overlap: fault.Overlap{
@@ -24,49 +24,49 @@ var drawable = []fault.Fault{
 		Group: "balancer", Shortest: time.Second, Longest: 9 * time.Second}},
 }
 
-// drawArgs are the arguments of a draw.
-type drawArgs struct {
-	nodes  []string
-	most   int
-	length time.Duration
-	seed   uint64
+// scheduleArgs contains the arguments of randomSchedule.
+type scheduleArgs struct {
+	nodes       []string
+	maxImpaired int
+	length      time.Duration
+	seed        uint64
 }
 
-func genDrawArgs(t *rapid.T) drawArgs {
+func genScheduleArgs(t *rapid.T) scheduleArgs {
 	all := []string{"rabbit1", "rabbit2", "rabbit3", "rabbit4", "rabbit5"}
-	return drawArgs{
-		nodes:  all[:rapid.IntRange(1, 5).Draw(t, "nodes")],
-		most:   rapid.IntRange(0, 3).Draw(t, "most"),
-		length: time.Duration(rapid.IntRange(1, 3600).Draw(t, "seconds")) * time.Second,
-		seed:   rapid.Uint64().Draw(t, "seed"),
+	return scheduleArgs{
+		nodes:       all[:rapid.IntRange(1, 5).Draw(t, "nodes")],
+		maxImpaired: rapid.IntRange(0, 3).Draw(t, "max impaired"),
+		length:      time.Duration(rapid.IntRange(1, 3600).Draw(t, "seconds")) * time.Second,
+		seed:        rapid.Uint64().Draw(t, "seed"),
 	}
 }
 
 func TestSameSeedSamePlan(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := genDrawArgs(t)
-		assert.Equal(t, drawSchedule(drawable, d.nodes, d.most, d.length, d.seed),
-			drawSchedule(drawable, d.nodes, d.most, d.length, d.seed))
+		d := genScheduleArgs(t)
+		assert.Equal(t, randomSchedule(testFaults, d.nodes, d.maxImpaired, d.length, d.seed),
+			randomSchedule(testFaults, d.nodes, d.maxImpaired, d.length, d.seed))
 	})
 }
 
 func TestPlansKeepTheirBounds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := genDrawArgs(t)
-		plan := drawSchedule(drawable, d.nodes, d.most, d.length, d.seed)
-		assert.Empty(t, brokenBounds(plan, d))
+		d := genScheduleArgs(t)
+		plan := randomSchedule(testFaults, d.nodes, d.maxImpaired, d.length, d.seed)
+		assert.Empty(t, violatedBounds(plan, d))
 	})
 }
 
-// brokenBounds tells which bounds a plan breaks.
-func brokenBounds(plan Schedule, d drawArgs) []string {
+// violatedBounds returns a description of each bound that a schedule violates.
+func violatedBounds(plan Schedule, d scheduleArgs) []string {
 	overlaps := map[string]fault.Overlap{}
-	for _, f := range drawable {
+	for _, f := range testFaults {
 		overlaps[f.Name] = f.Overlap
 	}
 	var problems []string
-	add := func(is bool, problem string) {
-		if is && !slices.Contains(problems, problem) {
+	add := func(violated bool, problem string) {
+		if violated && !slices.Contains(problems, problem) {
 			problems = append(problems, problem)
 		}
 	}
@@ -74,8 +74,8 @@ func brokenBounds(plan Schedule, d drawArgs) []string {
 		kind := overlaps[e.Fault]
 		add(e.To-e.From < kind.Shortest || e.To-e.From > kind.Longest, "a fault is too short or too long")
 		add(e.To > d.length, "a fault ends after the plan")
-		add(i > 0 && e.From < plan[i-1].From, "the order is not that of time")
-		add(kind.OnNode != (e.Node != ""), "a fault has a node that should not, or none")
+		add(i > 0 && e.From < plan[i-1].From, "the faults are not ordered by start time")
+		add(kind.OnNode != (e.Node != ""), "a fault's node does not match OnNode")
 		impaired := map[string]bool{}
 		for j, o := range plan {
 			if o.Node != "" && o.From <= e.From && e.From < o.To+recoveryTime {
@@ -86,36 +86,36 @@ func brokenBounds(plan Schedule, d drawArgs) []string {
 			add(j != i && kind.Group != "" && kind.Group == other.Group && o.From <= e.From && e.From < o.To,
 				"two faults of a group at once")
 		}
-		add(len(impaired) > d.most, "too many nodes are impaired at once")
+		add(len(impaired) > d.maxImpaired, "too many nodes are impaired at once")
 	}
 	return problems
 }
 
-func TestBrokenBoundsAreFound(t *testing.T) {
-	d := drawArgs{most: 1, length: time.Minute}
-	at := func(fault, node string, from, to int) Entry {
+func TestViolatedBoundsAreFound(t *testing.T) {
+	d := scheduleArgs{maxImpaired: 1, length: time.Minute}
+	entry := func(fault, node string, from, to int) Entry {
 		return Entry{Fault: fault, Node: node, From: time.Duration(from) * time.Second,
 			To: time.Duration(to) * time.Second}
 	}
 	for want, plan := range map[string]Schedule{
-		"a fault is too short or too long": {at("node-killed", "rabbit1", 1, 40)},
-		"a fault ends after the plan":      {at("node-killed", "rabbit1", 50, 65)},
-		"the order is not that of time": {at("balancer-killed", "", 9, 12),
-			at("packet-loss", "", 2, 8)},
-		"a node has two faults at once": {at("node-killed", "rabbit1", 1, 5),
-			at("node-cut", "rabbit1", 12, 18)},
-		"two faults of a group at once": {at("node-cut", "rabbit1", 1, 9),
-			at("packet-loss", "", 5, 12)},
-		"too many nodes are impaired at once": {at("node-killed", "rabbit1", 1, 9),
-			at("node-killed", "rabbit2", 5, 9)},
-		"a fault has a node that should not, or none": {at("packet-loss", "rabbit1", 1, 9)},
+		"a fault is too short or too long": {entry("node-killed", "rabbit1", 1, 40)},
+		"a fault ends after the plan":      {entry("node-killed", "rabbit1", 50, 65)},
+		"the faults are not ordered by start time": {entry("balancer-killed", "", 9, 12),
+			entry("packet-loss", "", 2, 8)},
+		"a node has two faults at once": {entry("node-killed", "rabbit1", 1, 5),
+			entry("node-cut", "rabbit1", 12, 18)},
+		"two faults of a group at once": {entry("node-cut", "rabbit1", 1, 9),
+			entry("packet-loss", "", 5, 12)},
+		"too many nodes are impaired at once": {entry("node-killed", "rabbit1", 1, 9),
+			entry("node-killed", "rabbit2", 5, 9)},
+		"a fault's node does not match OnNode": {entry("packet-loss", "rabbit1", 1, 9)},
 	} {
-		assert.Equal(t, []string{want}, brokenBounds(plan, d), "%s", plan)
+		assert.Equal(t, []string{want}, violatedBounds(plan, d), "%s", plan)
 	}
 }
 
 func TestPlansOverlap(t *testing.T) {
-	plan := drawSchedule(drawable, []string{"rabbit1", "rabbit2", "rabbit3"}, 2, 10*time.Minute, 7)
+	plan := randomSchedule(testFaults, []string{"rabbit1", "rabbit2", "rabbit3"}, 2, 10*time.Minute, 7)
 	require.Greater(t, len(plan), 20)
 	overlaps := 0
 	for i, e := range plan {
@@ -128,12 +128,12 @@ func TestPlansOverlap(t *testing.T) {
 	assert.Greater(t, overlaps, 10, "%s", plan)
 }
 
-// A failure that needs some of the faults is shrunk to these.
+// If a failure needs a particular set of faults, the schedule is shrunk to exactly that set.
 func TestShrinkFindsTheCause(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := genDrawArgs(t)
-		d.most, d.length = 2, max(d.length, 2*time.Minute)
-		plan := drawSchedule(drawable, d.nodes, d.most, d.length, d.seed)
+		d := genScheduleArgs(t)
+		d.maxImpaired, d.length = 2, max(d.length, 2*time.Minute)
+		plan := randomSchedule(testFaults, d.nodes, d.maxImpaired, d.length, d.seed)
 		if len(plan) == 0 {
 			return
 		}
@@ -146,29 +146,32 @@ func TestShrinkFindsTheCause(t *testing.T) {
 		tries := 0
 		fails := func(p Schedule) (bool, error) {
 			tries++
-			left := slices.Clone(cause)
+			missingCauses := slices.Clone(cause)
 			for _, e := range p {
-				if i := slices.Index(left, Entry{Fault: e.Fault, Node: e.Node}); i >= 0 {
-					left = slices.Delete(left, i, i+1)
+				if i := slices.Index(missingCauses, Entry{Fault: e.Fault, Node: e.Node}); i >= 0 {
+					missingCauses = slices.Delete(missingCauses, i, i+1)
 				}
 			}
-			return len(left) == 0, nil
+			return len(missingCauses) == 0, nil
 		}
 		smallest, err := shrinkSchedule(plan, fails)
 		require.NoError(t, err)
 		assert.Len(t, smallest, max(len(cause), 1), "%s", smallest)
 		failed, _ := fails(smallest)
 		assert.True(t, failed)
-		assert.Zero(t, min(smallest[0].From, time.Duration(len(plan)-len(smallest))), "it begins at once")
+		assert.Zero(t, min(smallest[0].From, time.Duration(len(plan)-len(smallest))),
+			"a shrunk schedule starts immediately")
 		assert.LessOrEqual(t, tries, len(plan)*len(plan)+3*len(plan)+2)
 	})
 }
 
 func TestShrinkEndsWithTheSmallestSoFar(t *testing.T) {
-	plan := drawSchedule(drawable, []string{"rabbit1", "rabbit2", "rabbit3"}, 1, 10*time.Minute, 7)
-	tries, interrupted := 0, errors.New("interrupted")
+	plan := randomSchedule(testFaults, []string{"rabbit1", "rabbit2", "rabbit3"}, 1, 10*time.Minute, 7)
+	tries := 0
+	interrupted := errors.New("interrupted")
 	smallest, err := shrinkSchedule(plan, func(Schedule) (bool, error) {
-		if tries++; tries > 1 {
+		tries++
+		if tries > 1 {
 			return false, interrupted
 		}
 		return true, nil

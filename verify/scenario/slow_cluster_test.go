@@ -20,9 +20,10 @@ import (
 	"warren/verify/report"
 )
 
-// TestSlowMachines plays faults with limits of outages on machines with half of a processor and a quarter for
-// each node. The limits follow from what is measured, and what is starved gets back what it had.
-// WARREN_TEST_FAULTS names other faults, separated by commas, or "all", which takes hours.
+// This test runs faults that have outage limits, with each node limited first to half a CPU and then to a
+// quarter. It checks that the limits scale with the measured speed, and that throttled containers get their
+// original CPU limit back. WARREN_TEST_FAULTS selects other faults, as a comma-separated list or "all",
+// which takes hours.
 func TestSlowMachines(t *testing.T) {
 	c := livetest.Open(t)
 	faults := fault.Usual()
@@ -33,7 +34,7 @@ func TestSlowMachines(t *testing.T) {
 		require.NoError(t, err)
 	}
 	const period = 100_000
-	give := func(ctx context.Context, quota int64) {
+	setCPUQuota := func(ctx context.Context, quota int64) {
 		for _, node := range c.Nodes() {
 			_, err := c.DockerOf(node.Container).ContainerUpdate(ctx, node.Container, client.ContainerUpdateOptions{
 				Resources: &container.Resources{CPUPeriod: period, CPUQuota: quota},
@@ -41,18 +42,18 @@ func TestSlowMachines(t *testing.T) {
 			require.NoError(t, err)
 		}
 	}
-	t.Cleanup(func() { give(context.Background(), -1) })
+	t.Cleanup(func() { setCPUQuota(context.Background(), -1) })
 	for _, quota := range []int64{period / 2, period / 4} {
-		give(t.Context(), quota)
-		rig := onCluster(c)
+		setCPUQuota(t.Context(), quota)
+		rig := newClusterRig(c)
 		suite := Suite{
-			Runner: Runner{Cluster: c, Rig: rig, Limits: patient()}, Run: NewRun(rig, 0), Dir: t.TempDir(),
+			Runner: Runner{Cluster: c, Rig: rig, Limits: busyMachineLimits()}, Run: NewRun(rig, 0), Dir: t.TempDir(),
 			Before: rig.Sweep,
 			Done:   func(s report.Scenario) { t.Logf("%s: %s%s", s.Name, s.Status(), s.Remark()) },
 		}
 		run, err := suite.Play(t.Context(), slices.Values(Measured(Table(faults, 0), "quorum")))
 		require.NoError(t, err)
-		t.Log(run.Pace())
+		t.Log(run.SpeedNote())
 		assert.Equal(t, report.Passed, run.Status())
 		assert.NotZero(t, run.Speed)
 		for _, node := range c.Nodes() {

@@ -14,78 +14,82 @@ import (
 	"warren/verify/traffic"
 )
 
-// A soak plays plans of overlapping faults, one after the other, for as long as somebody likes, and
-// watches that the memory of nodes and clients does not grow.
+// A soak test runs one plan of overlapping faults after another for a configurable time, and checks that
+// the memory usage of the nodes and clients does not keep growing.
 
-// SoakConfig says how to soak a cluster.
+// SoakConfig configures a soak test.
 type SoakConfig struct {
-	// Rig makes the traffic on the cluster.
+	// Rig generates the traffic on the cluster.
 	Rig ClusterRig
-	// Workloads are how the queues are used: each round takes the next one. None stands for all that the
-	// cluster's series has.
+	// Workloads lists the workloads, which the rounds use in turn. If it is empty, all workloads that the
+	// cluster's RabbitMQ series supports are used.
 	Workloads []traffic.Workload
-	// Suite plays the plans and keeps the report.
+	// Suite runs the plans and writes the report.
 	Suite Suite
-	// For is how long to go on; the plan that is being played then is played to its end.
+	// Duration is how long to keep starting rounds. The last round always runs to completion.
 	For time.Duration
-	// Round is how long each round takes.
+	// Round is the length of each round.
 	Round time.Duration
-	// Seed is that of the first plan. Each next plan has the next number.
+	// Seed is the seed of the first plan. It is incremented for each further plan.
 	Seed uint64
-	// MaxImpaired is how many nodes may be impaired at once.
+	// MaxImpaired is the maximum number of nodes that may be impaired at once.
 	MaxImpaired int
 }
 
-// Soak soaks a cluster. An error means that there is no complete report; how it went is in the run.
+// Soak runs a soak test and returns its results. An error means that the report is incomplete. Failed
+// scenarios are recorded in the results instead.
 func Soak(ctx context.Context, cfg SoakConfig) (report.Run, error) {
 	cluster := cfg.Rig.Cluster
-	// What cannot be drawn at all is said at once.
+	// Fail early if no plan can be generated with this configuration.
 	if _, err := Overlapping(ctx, cfg.Rig, cfg.MaxImpaired, cfg.Round, cfg.Seed); err != nil {
 		return report.Run{}, err
 	}
 	suite := cfg.Suite
 	if len(cfg.Workloads) == 0 {
 		cfg.Workloads = availableWorkloads(cluster.Outputs().RabbitMQSeries)
-		suite.Run.Queue = "a queue of another kind in each round"
+		suite.Run.Queue = "a different kind of queue in each round"
 	}
+
 	memory := watchMemory(ctx, cluster)
 	defer memory.stop()
 	suite.Annotate = func(run *report.Run) {
 		dropDetails(run.Scenarios)
 		run.Memory = memory.usage()
-		run.Problems, run.Notes = judgeMemory(run.Memory, calmTime(run.Scenarios) >= calmEnough)
+		run.Problems, run.Notes = checkMemory(run.Memory, calmTime(run.Scenarios) >= sufficientCalmTime)
 	}
-	var began time.Time // the first round
-	var failure error
+
+	var began time.Time // the start of the first round
+	var planErr error
 	draw := func(seed uint64) (Scenario, bool) {
 		plan, err := Overlapping(ctx, cfg.Rig, cfg.MaxImpaired, cfg.Round, seed)
-		failure = err
+		planErr = err
 		return cfg.round(plan, seed, time.Since(began)), err == nil
 	}
 	run, err := suite.Play(ctx, func(yield func(Scenario) bool) {
-		if yield(measurement()) {
+		if yield(calibrationScenario()) {
 			began = time.Now()
 			rounds(began.Add(cfg.For), cfg.Seed, draw)(yield)
 		}
 	})
-	if failure != nil {
-		failure = fmt.Errorf("draw a plan: %w", failure)
+	if planErr != nil {
+		planErr = fmt.Errorf("generating a plan: %w", planErr)
 	}
-	return run, errors.Join(err, failure)
+	return run, errors.Join(err, planErr)
 }
 
-// availableWorkloads are the workloads that a series has. The usual one is in all of them.
+// availableWorkloads returns the workloads that a RabbitMQ series supports. The default workload is always
+// included.
 func availableWorkloads(series string) []traffic.Workload {
 	return slices.DeleteFunc(traffic.Workloads(), func(w traffic.Workload) bool {
 		return w.Name != traffic.Usual().Name && w.Available(series) != nil
 	})
 }
 
-// round is a plan with the workload whose turn it is, for a round that begins so long after the soak. Its
-// name tells which.
-func (cfg SoakConfig) round(plan Scenario, seed uint64, after time.Duration) Scenario {
-	if plan.Plan != nil && cfg.calm(after) {
-		plan = calmed(plan)
+// round returns the scenario for a round that starts at the given time after the start of the soak test. It
+// combines the plan with the next workload, and adds the workload's name to the scenario's name.
+func (cfg SoakConfig) round(plan Scenario, seed uint64, elapsed time.Duration) Scenario {
+	if plan.Plan != nil && cfg.isCalm(elapsed) {
+		plan = withoutRestarts(plan)
 	}
 	workload := cfg.Workloads[(seed-cfg.Seed)%uint64(len(cfg.Workloads))]
 	plan.Name += "-" + workload.Name
@@ -94,8 +98,8 @@ func (cfg SoakConfig) round(plan Scenario, seed uint64, after time.Duration) Sce
 	return plan
 }
 
-// dropDetails leaves out of a report what it shows of rounds that have passed: with it, this process would
-// grow all the time. Their histories are saved.
+// dropDetails removes the charts, events and logs from the rounds that passed. Otherwise, the memory usage
+// of this process would grow without bound. The histories of these rounds are still saved.
 func dropDetails(rounds []report.Scenario) {
 	for i := range rounds {
 		if rounds[i].Status() == report.Passed {
@@ -104,7 +108,8 @@ func dropDetails(rounds []report.Scenario) {
 	}
 }
 
-// rounds draws plans until it is late, the first in any case.
+// rounds yields scenarios with consecutive seeds until the end time has passed. It always attempts the
+// first.
 func rounds(
 	end time.Time, seed uint64, draw func(uint64) (Scenario, bool),
 ) iter.Seq[Scenario] {
@@ -119,26 +124,27 @@ func rounds(
 }
 
 const (
-	// calmFrom is how long a soak must be to end with calm rounds.
-	calmFrom = 30 * time.Minute
-	// Calm rounds take the last 1/calmShare of the soak, but at least calmLeast.
-	calmLeast = 15 * time.Minute
-	calmShare = 4
-	// calmEnough is how long calm rounds must last before every container's memory can be judged, with two
-	// minutes for one that was just restarted.
-	calmEnough = minWatchTime + 2*time.Minute
+	// minSoakForCalmRounds is the minimum duration of a soak test that ends with calm rounds, in which no
+	// container is restarted.
+	minSoakForCalmRounds = 30 * time.Minute
+	// Calm rounds take up the last 1/calmDivisor of the soak test, but at least minCalmTime.
+	minCalmTime = 15 * time.Minute
+	calmDivisor = 4
+	// sufficientCalmTime is how long calm rounds must last for the memory of every container to be checked. It
+	// includes two minutes for a container that has just been restarted.
+	sufficientCalmTime = minWatchTime + 2*time.Minute
 )
 
-// calm reports whether the round that begins so long after the soak is a calm one: a restart frees memory,
-// and hides that it grows.
-func (cfg SoakConfig) calm(after time.Duration) bool {
-	return cfg.For >= calmFrom && after >= cfg.For-max(cfg.For/calmShare, calmLeast)
+// isCalm reports whether the round that starts at the given time is a calm round. Calm rounds are needed
+// because a restart frees memory, which would hide a leak.
+func (cfg SoakConfig) isCalm(elapsed time.Duration) bool {
+	return cfg.For >= minSoakForCalmRounds && elapsed >= cfg.For-max(cfg.For/calmDivisor, minCalmTime)
 }
 
-// calmPrefix is what the names of calm rounds begin with.
+// calmPrefix starts the name of each calm round.
 const calmPrefix = "calm-"
 
-// calmTime is how long calm rounds have taken together.
+// calmTime returns the total duration of the calm rounds.
 func calmTime(rounds []report.Scenario) time.Duration {
 	isCalm := func(s report.Scenario) bool { return strings.HasPrefix(s.Name, calmPrefix) }
 	first := slices.IndexFunc(rounds, isCalm)
@@ -149,15 +155,17 @@ func calmTime(rounds []report.Scenario) time.Duration {
 	return last.Started.Add(last.Took).Sub(rounds[first].Started)
 }
 
-// calmed is a plan in which no fault restarts a container.
-func calmed(s Scenario) Scenario {
-	plan, most := s.Plan.Schedule, s.Plan.MaxImpaired
+// withoutRestarts returns a plan in which each fault that restarts a container is replaced by one that does
+// not.
+func withoutRestarts(s Scenario) Scenario {
+	plan := s.Plan.Schedule
+	maxImpaired := s.Plan.MaxImpaired
 	for i, entry := range plan {
-		if f, _ := fault.Find(entry.Fault); f.Overlap.Gentler != "" {
-			plan[i].Fault = f.Overlap.Gentler
+		if f, _ := fault.Find(entry.Fault); f.Overlap.WithoutRestart != "" {
+			plan[i].Fault = f.Overlap.WithoutRestart
 		}
 	}
 	s = Planned(calmPrefix+strings.TrimPrefix(s.Name, "overlap-"), plan)
-	s.Plan.MaxImpaired = most
+	s.Plan.MaxImpaired = maxImpaired
 	return s
 }

@@ -21,25 +21,25 @@ import (
 	"warren/verify/traffic"
 )
 
-// A bug that somebody has put in is found under faults that overlap, and these are shrunk to the one that
-// shows it. The plans are short, and the guilty fault begins, so that few of their parts are played.
+// A deliberately seeded bug must be found under overlapping faults, and the plan must be shrunk to the
+// fault that triggers it. The plans are short and start with that fault, so that shrinking needs few runs.
 func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 	c := livetest.Open(t)
 	victim, other := c.Nodes()[1], c.Nodes()[2]
-	plan := func(guilty string) Schedule {
+	plan := func(trigger string) Schedule {
 		const s = time.Second
 		return Schedule{
-			{Fault: guilty, Node: victim.Name, From: 0, To: 3 * s},
+			{Fault: trigger, Node: victim.Name, From: 0, To: 3 * s},
 			{Fault: "packets-duplicated", From: s, To: 4 * s},
 			{Fault: "node-starved", Node: other.Name, From: s, To: 4 * s},
 		}
 	}
 	for name, bug := range map[string]struct {
-		seed   func(*ClusterRig)
-		guilty string
+		seed    func(*ClusterRig)
+		trigger string
 	}{
-		"a producer that lies": {func(r *ClusterRig) {
-			r.Traffic.Unconfirmed, r.Traffic.Rate = true, 400 // the more is under way, the more is lost
+		"a producer that does not wait for confirms": {func(r *ClusterRig) {
+			r.Traffic.Unconfirmed, r.Traffic.Rate = true, 400 // More messages in flight means more are lost.
 		}, "node-killed"},
 		"a consumer that acknowledges early": {func(r *ClusterRig) { r.Traffic.EarlyAck = true },
 			"node-killed"},
@@ -57,8 +57,8 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 			require.NoError(t, rig.Sweep(t.Context()))
 			limits := DefaultLimits()
 			limits.WarmUp, limits.CoolDown, limits.Drain = time.Second, time.Second, 5*time.Second
-			planned := Planned("seeded", plan(bug.guilty))
-			planned.Plan.Find = findOrSwap
+			planned := Planned("seeded", plan(bug.trigger))
+			planned.Plan.Find = findWithVolumeSwap
 			dir := t.TempDir()
 			if reports := os.Getenv("WARREN_TEST_REPORT"); reports != "" {
 				dir = filepath.Join(reports, t.Name())
@@ -77,12 +77,12 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 			assert.Equal(t, checker.Lost, result.Verdict.Violations[0].Kind)
 			t.Log(result.Smallest)
 			assert.Contains(t, result.Smallest, "1 of 3 faults still fail")
-			assert.Contains(t, result.Smallest, bug.guilty)
+			assert.Contains(t, result.Smallest, bug.trigger)
 		})
 	}
 }
 
-// Two rounds with a workload each lose nothing, and everybody's memory is watched in both.
+// Two rounds with different workloads lose no messages, and the memory of every process is sampled in both.
 func TestRoundsLoseNothing(t *testing.T) {
 	c := livetest.Open(t)
 	var workloads []traffic.Workload
@@ -93,9 +93,9 @@ func TestRoundsLoseNothing(t *testing.T) {
 	}
 	rig := ClusterRig{
 		Cluster: c, Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 50, Size: 256}}
-	ctx, end := context.WithCancel(t.Context())
-	defer end()
-	played := 0
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	completed := 0
 	run, err := Soak(ctx, SoakConfig{
 		Rig: rig, Workloads: workloads, For: time.Hour, Round: 20 * time.Second, Seed: 7, MaxImpaired: 1,
 		Suite: Suite{
@@ -103,8 +103,9 @@ func TestRoundsLoseNothing(t *testing.T) {
 			Run:    NewRun(rig, 7), Dir: t.TempDir(), Before: rig.Sweep,
 			Done: func(s report.Scenario) {
 				t.Logf("%s: %s%s, in %s", s.Name, s.Status(), s.Remark(), s.Took.Round(time.Second))
-				if played++; played == 1+len(workloads) {
-					end()
+				completed++
+				if completed == 1+len(workloads) {
+					cancel()
 				}
 			},
 		},
@@ -117,20 +118,21 @@ func TestRoundsLoseNothing(t *testing.T) {
 		assert.Zero(t, s.Verdict.Lost.Count)
 		assert.Greater(t, s.Verdict.Acknowledged, 1000)
 	}
-	require.ErrorIs(t, err, context.Canceled, "it goes on until somebody ends it")
+	require.ErrorIs(t, err, context.Canceled, "the soak test runs until it is canceled")
 
 	require.Len(t, run.Memory, len(c.Nodes())+2, "the nodes, the load balancer and this process")
-	second := run.Scenarios[2].Started.Sub(run.Started)
+	secondRoundStart := run.Scenarios[2].Started.Sub(run.Started)
 	for _, m := range run.Memory {
 		require.NotEmpty(t, m.Samples, m.Of)
-		assert.Less(t, m.Samples[0].At, second, m.Of)
-		assert.Greater(t, m.Samples[len(m.Samples)-1].At, second, m.Of)
+		assert.Less(t, m.Samples[0].At, secondRoundStart, m.Of)
+		assert.Greater(t, m.Samples[len(m.Samples)-1].At, secondRoundStart, m.Of)
 	}
 	assert.Empty(t, run.Problems)
 }
 
-// findOrSwap is fault.Find that knows one more: the node comes back with another message store.
-func findOrSwap(name string) (fault.Fault, error) {
+// findWithVolumeSwap is like fault.Find, with an additional fault that restarts a node without its message
+// store.
+func findWithVolumeSwap(name string) (fault.Fault, error) {
 	if name != "volume-swapped" {
 		return fault.Find(name)
 	}

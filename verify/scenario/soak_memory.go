@@ -15,13 +15,13 @@ import (
 	"warren/verify/report"
 )
 
-// sampleEvery is the time between two looks at the memory.
-const sampleEvery = 5 * time.Second
+// sampleInterval is the time between two memory samples.
+const sampleInterval = 5 * time.Second
 
-// harnessName is the name of this process in the report. The clients run in it.
+// harnessName is the name of this process in the report. The clients run in this process.
 const harnessName = "harness"
 
-// memoryWatch looks at the memory of the cluster's containers and of this process until it is stopped.
+// memoryWatch samples the memory usage of the cluster's containers and of this process until it is stopped.
 type memoryWatch struct {
 	cluster *cluster.Cluster
 	began   time.Time
@@ -29,22 +29,22 @@ type memoryWatch struct {
 	running sync.WaitGroup
 
 	mu      sync.Mutex
-	used    []report.Memory
-	started []string // when the container of each was started last, as the engine writes it
+	series  []report.Memory
+	started []string // the last start time of each container, as reported by Docker
 }
 
 func watchMemory(ctx context.Context, c *cluster.Cluster) *memoryWatch {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &memoryWatch{cluster: c, began: time.Now(), cancel: cancel}
 	for _, node := range c.Nodes() {
-		w.used = append(w.used, report.Memory{Of: node.Name})
+		w.series = append(w.series, report.Memory{Of: node.Name})
 	}
-	w.used = append(w.used, report.Memory{Of: "load balancer"}, report.Memory{Of: harnessName})
-	w.started = make([]string, len(w.used))
+	w.series = append(w.series, report.Memory{Of: "load balancer"}, report.Memory{Of: harnessName})
+	w.started = make([]string, len(w.series))
 	w.running.Go(func() {
 		for {
 			w.sample(ctx)
-			if wait.Sleep(ctx, sampleEvery) != nil {
+			if wait.Sleep(ctx, sampleInterval) != nil {
 				return
 			}
 		}
@@ -57,7 +57,7 @@ func (w *memoryWatch) stop() {
 	w.running.Wait()
 }
 
-// sample takes one look. What does not run, or does not answer, has no sample.
+// sample takes one sample of each process. It skips containers that are not running or cannot be queried.
 func (w *memoryWatch) sample(ctx context.Context) {
 	var containers []string
 	for _, node := range w.cluster.Nodes() {
@@ -73,7 +73,7 @@ func (w *memoryWatch) sample(ctx context.Context) {
 		if err != nil || stats.MemoryStats.Usage == 0 {
 			continue
 		}
-		cached := stats.MemoryStats.Stats["total_inactive_file"] // control groups, version 1
+		cached := stats.MemoryStats.Stats["total_inactive_file"] // cgroups v1
 		if cached == 0 {
 			cached = stats.MemoryStats.Stats["inactive_file"]
 		}
@@ -88,128 +88,134 @@ func (w *memoryWatch) add(i int, started string, bytes uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := report.MemoryUsage{At: time.Since(w.began), Bytes: bytes}
-	if n := len(w.used[i].Samples); n > 0 {
-		now.Start = w.used[i].Samples[n-1].Start
+	if n := len(w.series[i].Samples); n > 0 {
+		now.Start = w.series[i].Samples[n-1].Start
 		if started != w.started[i] {
 			now.Start++
 		}
 	}
 	w.started[i] = started
-	w.used[i].Samples = append(w.used[i].Samples, now)
+	w.series[i].Samples = append(w.series[i].Samples, now)
 }
 
-// usage is what was seen so far.
+// usage returns a copy of the samples taken so far.
 func (w *memoryWatch) usage() []report.Memory {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	used := slices.Clone(w.used)
-	for i := range used {
-		used[i].Samples = slices.Clone(used[i].Samples)
+	series := slices.Clone(w.series)
+	for i := range series {
+		series[i].Samples = slices.Clone(series[i].Samples)
 	}
-	return used
+	return series
 }
 
-// residentMemory is how much memory of the machine this process uses.
+// residentMemory returns the resident set size of this process, in bytes.
 func residentMemory() (uint64, error) {
 	const file = "/proc/self/statm"
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return 0, fmt.Errorf("memory of this process: %w", err)
+		return 0, fmt.Errorf("reading the memory usage of this process: %w", err)
 	}
 	fields := strings.Fields(string(text))
 	if len(fields) < 2 {
-		return 0, fmt.Errorf("memory of this process: %s holds %q", file, text)
+		return 0, fmt.Errorf("reading the memory usage of this process: %s contains %q", file, text)
 	}
 	pages, err := strconv.ParseUint(fields[1], 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("memory of this process: %s: %w", file, err)
+		return 0, fmt.Errorf("reading the memory usage of this process: %s: %w", file, err)
 	}
 	return pages * uint64(os.Getpagesize()), nil
 }
 
 const (
-	// memorySlack is the growth that is put down to chance.
+	// memorySlack is the growth, in bytes, that is treated as noise.
 	memorySlack = 64 << 20
-	// mostGrowth is how many times what was used at first may be used in the end, on top of slack.
-	mostGrowth = 1.25
-	// minWatchTime is how long it takes to tell growth from a busy moment. A node has booted when a quarter of
-	// that is over.
+	// maxGrowthFactor is the factor by which memory usage may grow, in addition to memorySlack.
+	maxGrowthFactor = 1.25
+	// minWatchTime is how long it takes to distinguish growth from a temporary peak. A node finishes booting
+	// within the first quarter of this time.
 	minWatchTime = 8 * time.Minute
-	// minSamples is how many samples it takes.
+	// minSamples is the minimum number of samples needed to detect growth.
 	minSamples = 20
 )
 
-// enoughSamples reports whether samples show whether memory grows.
+// enoughSamples reports whether there are enough samples, over a long enough time, to detect growth.
 func enoughSamples(samples []report.MemoryUsage) bool {
 	n := len(samples)
 	return n >= minSamples && samples[n-1].At-samples[0].At >= minWatchTime
 }
 
-// growth says whose memory grew from the second quarter of its time to the last. It compares the least that
-// was used in each: what traffic needs for the time being comes and goes, and what leaks stays. The first
-// quarter does not count, because caches fill in it. Each start of a container is judged by itself. A short
-// time is not judged.
-func growth(used []report.Memory) []string {
-	var grown []string
-	for _, m := range used {
-		for _, samples := range byStart(m.Samples) {
+// findGrowth returns a message for each process whose memory usage grew between the second and the last
+// quarter of its samples. It compares the minimum of each quarter, because memory that traffic uses
+// temporarily is freed again, whereas leaked memory is not. The first quarter is ignored, because caches
+// are still filling. Each period between two restarts is checked separately, and periods that are too short
+// are skipped.
+func findGrowth(series []report.Memory) []string {
+	var problems []string
+	for _, m := range series {
+		for _, samples := range splitAtRestarts(m.Samples) {
 			if !enoughSamples(samples) {
 				continue
 			}
 			n := len(samples)
 			before, after := minUsage(samples[n/4:n/2]), minUsage(samples[3*n/4:])
-			if float64(after) > mostGrowth*float64(before)+memorySlack {
-				grown = append(grown, fmt.Sprintf("The memory of %s grew from %d MiB to %d MiB.", m.Of, before>>20,
+			if float64(after) > maxGrowthFactor*float64(before)+memorySlack {
+				problems = append(problems, fmt.Sprintf("The memory of %s grew from %d MiB to %d MiB.", m.Of, before>>20,
 					after>>20))
 			}
 		}
 	}
-	return grown
+	return problems
 }
 
-// unjudged says whose memory growth has never judged; empty if nobody's.
-func unjudged(used []report.Memory) string {
+// describeUnchecked returns a message that lists the processes that findGrowth could never check. It is
+// empty if there are none.
+func describeUnchecked(series []report.Memory) string {
 	var names []string
-	for _, m := range used {
-		if !slices.ContainsFunc(byStart(m.Samples), enoughSamples) {
+	for _, m := range series {
+		if !slices.ContainsFunc(splitAtRestarts(m.Samples), enoughSamples) {
 			names = append(names, m.Of)
 		}
 	}
 	if len(names) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("It is not known whether the memory of these grows, because none of them was watched "+
-		"for %s without a restart: %s.", minWatchTime, strings.Join(names, ", "))
+	return fmt.Sprintf("Memory growth could not be checked for the following, because they were never "+
+		"monitored for %s without a restart: %s.", minWatchTime, strings.Join(names, ", "))
 }
 
-// judgeMemory says what is wrong with the use of memory, and what else there is to say. Somebody whose memory
-// was never judged is a problem only if there was the time for it.
-func judgeMemory(used []report.Memory, hadTime bool) (problems, notes []string) {
-	isUnknown := func(m report.Memory) bool { return m.Of != harnessName && len(m.Samples) == 0 }
-	if known := slices.DeleteFunc(slices.Clone(used), isUnknown); len(known) == 1 && known[0].Of == harnessName {
-		used = known
-		notes = append(notes, "The engine does not tell how much memory its containers use.")
+// checkMemory returns the problems with memory usage, and notes that do not fail the run. A process that
+// could not be checked is a problem only if hadEnoughTime is true.
+func checkMemory(series []report.Memory, hadEnoughTime bool) (problems, notes []string) {
+	hasNoSamples := func(m report.Memory) bool { return m.Of != harnessName && len(m.Samples) == 0 }
+	sampled := slices.DeleteFunc(slices.Clone(series), hasNoSamples)
+	if len(sampled) == 1 && sampled[0].Of == harnessName {
+		series = sampled
+		notes = append(notes, "The Docker engine does not report the memory usage of its containers.")
 	}
-	problems = growth(used)
-	if text := unjudged(used); text != "" && hadTime {
-		problems = append(problems, text)
-	} else if text != "" {
-		notes = append(notes, text)
+
+	problems = findGrowth(series)
+	if message := describeUnchecked(series); message != "" {
+		if hadEnoughTime {
+			problems = append(problems, message)
+		} else {
+			notes = append(notes, message)
+		}
 	}
 	return problems, notes
 }
 
-// byStart splits samples where their container was started again.
-func byStart(samples []report.MemoryUsage) [][]report.MemoryUsage {
-	var starts [][]report.MemoryUsage
+// splitAtRestarts splits samples at each restart of their container.
+func splitAtRestarts(samples []report.MemoryUsage) [][]report.MemoryUsage {
+	var periods [][]report.MemoryUsage
 	first := 0
 	for i := range samples {
 		if i+1 == len(samples) || samples[i+1].Start != samples[i].Start {
-			starts = append(starts, samples[first:i+1])
+			periods = append(periods, samples[first:i+1])
 			first = i + 1
 		}
 	}
-	return starts
+	return periods
 }
 
 func minUsage(samples []report.MemoryUsage) uint64 {

@@ -13,88 +13,89 @@ import (
 	"warren/verify/traffic"
 )
 
-// memory is what is used at each of a hundred moments.
-func memory(of string, mebibytes func(i int) int) report.Memory {
-	m := report.Memory{Of: of}
+// memorySeries returns 100 samples, whose values in MiB are computed by a function of the index.
+func memorySeries(name string, mebibytes func(i int) int) report.Memory {
+	m := report.Memory{Of: name}
 	for i := range 100 {
 		m.Samples = append(m.Samples, report.MemoryUsage{
-			At: time.Duration(i) * sampleEvery, Bytes: uint64(mebibytes(i)) << 20})
+			At: time.Duration(i) * sampleInterval, Bytes: uint64(mebibytes(i)) << 20})
 	}
 	return m
 }
 
 func TestGrowth(t *testing.T) {
-	assert.Empty(t, growth([]report.Memory{
-		memory("rabbit1", func(int) int { return 400 }),
-		memory("rabbit2", func(i int) int { return 300 + 200*(i%5) }), // comes and goes
-		memory("rabbit3", func(i int) int { return min(100+20*i, 600) }),
-		memory("harness", func(i int) int { return 100 + i/2 }),
+	assert.Empty(t, findGrowth([]report.Memory{
+		memorySeries("rabbit1", func(int) int { return 400 }),
+		memorySeries("rabbit2", func(i int) int { return 300 + 200*(i%5) }), // fluctuates
+		memorySeries("rabbit3", func(i int) int { return min(100+20*i, 600) }),
+		memorySeries("harness", func(i int) int { return 100 + i/2 }),
 	}))
 	assert.Equal(t, []string{
 		"The memory of rabbit1 grew from 225 MiB to 475 MiB.",
 		"The memory of harness grew from 100 MiB to 300 MiB.",
-	}, growth([]report.Memory{
-		memory("rabbit1", func(i int) int { return 100 + 5*i + 200*(i%5) }),
-		memory("harness", func(i int) int { return 100 + 200*(i/70) }),
+	}, findGrowth([]report.Memory{
+		memorySeries("rabbit1", func(i int) int { return 100 + 5*i + 200*(i%5) }),
+		memorySeries("harness", func(i int) int { return 100 + 200*(i/70) }),
 	}))
 	few := []report.MemoryUsage{{Bytes: 1}, {Bytes: 1 << 40}}
-	assert.Empty(t, growth([]report.Memory{{Of: "harness", Samples: few}}),
-		"too few to tell")
+	assert.Empty(t, findGrowth([]report.Memory{{Of: "harness", Samples: few}}),
+		"there are too few samples")
 }
 
-// A node that has just booted uses little, whatever it used before.
-func TestEachStartIsJudgedByItself(t *testing.T) {
-	started := func(m report.Memory, at int) report.Memory {
-		for i := range m.Samples[at:] {
-			m.Samples[at+i].Start++
+// A node that has just booted uses little memory, regardless of how much it used before.
+func TestPeriodsBetweenRestartsAreCheckedSeparately(t *testing.T) {
+	withRestart := func(m report.Memory, index int) report.Memory {
+		for i := range m.Samples[index:] {
+			m.Samples[index+i].Start++
 		}
 		return m
 	}
-	boots := started(memory("rabbit1", func(i int) int {
+	restarted := withRestart(memorySeries("rabbit1", func(i int) int {
 		if i >= 45 {
 			i -= 45
 		}
 		return 150 + 10*min(i, 30)
 	}), 45)
-	assert.Empty(t, growth([]report.Memory{boots}), "the second quarter has a boot, and the last has none")
+	assert.Empty(t, findGrowth([]report.Memory{restarted}),
+		"a restart in the second quarter must not look like growth")
 
-	leaks := memory("rabbit2", func(i int) int { return 300 + 5*i })
-	leaks.Samples = append(leaks.Samples, memory("", func(int) int { return 150 }).Samples[:20]...)
+	leaking := memorySeries("rabbit2", func(i int) int { return 300 + 5*i })
+	leaking.Samples = append(leaking.Samples, memorySeries("", func(int) int { return 150 }).Samples[:20]...)
 	assert.Equal(t, []string{"The memory of rabbit2 grew from 425 MiB to 675 MiB."},
-		growth([]report.Memory{started(leaks, 100)}), "the boot at the end does not hide it")
+		findGrowth([]report.Memory{withRestart(leaking, 100)}), "a restart at the end must not hide the growth")
 }
 
-// Who is restarted again and again frees memory each time, and can't show that it grows.
-func TestMemoryThatWasNeverJudgedIsTold(t *testing.T) {
-	balancer := memory("load balancer", func(i int) int { return 100 + 10*i })
+// A container that restarts repeatedly frees its memory each time, so a leak cannot be detected.
+func TestUncheckedMemoryIsReported(t *testing.T) {
+	balancer := memorySeries("load balancer", func(i int) int { return 100 + 10*i })
 	for i := range balancer.Samples {
 		balancer.Samples[i].Start = i / 25
 	}
-	used := []report.Memory{memory("rabbit1", func(int) int { return 400 }), balancer, {Of: "rabbit2"}}
-	problems, notes := judgeMemory(used, false)
+	series := []report.Memory{memorySeries("rabbit1", func(int) int { return 400 }), balancer, {Of: "rabbit2"}}
+	problems, notes := checkMemory(series, false)
 	assert.Empty(t, problems, "the soak was too short")
 	require.Len(t, notes, 1)
 	assert.Contains(t, notes[0], "without a restart: load balancer, rabbit2.")
 
-	problems, again := judgeMemory(used, true)
+	problems, laterNotes := checkMemory(series, true)
 	assert.Equal(t, notes, problems)
-	assert.Empty(t, again)
+	assert.Empty(t, laterNotes)
 
-	problems, notes = judgeMemory(used[:1], true)
+	problems, notes = checkMemory(series[:1], true)
 	assert.Empty(t, problems)
 	assert.Empty(t, notes)
 }
 
-// The kernel may count no memory for containers.
-func TestAnEngineThatTellsNoMemoryIsNoProblem(t *testing.T) {
-	used := []report.Memory{
-		{Of: "rabbit1"}, {Of: "load balancer"}, memory(harnessName, func(int) int { return 400 })}
-	problems, notes := judgeMemory(used, true)
+// The kernel may not account for the memory of containers.
+func TestMissingMemoryStatsAreOnlyANote(t *testing.T) {
+	series := []report.Memory{
+		{Of: "rabbit1"}, {Of: "load balancer"}, memorySeries(harnessName, func(int) int { return 400 })}
+	problems, notes := checkMemory(series, true)
 	assert.Empty(t, problems)
-	assert.Equal(t, []string{"The engine does not tell how much memory its containers use."}, notes)
+	assert.Equal(t, []string{"The Docker engine does not report the memory usage of its containers."}, notes)
 }
 
-func TestLongSoaksEndCalmly(t *testing.T) {
+func TestLongSoaksEndWithCalmRounds(t *testing.T) {
 	for length, from := range map[time.Duration]time.Duration{
 		30 * time.Minute: 15 * time.Minute, time.Hour: 45 * time.Minute, 8 * time.Hour: 6 * time.Hour,
 	} {
@@ -107,7 +108,7 @@ func TestLongSoaksEndCalmly(t *testing.T) {
 		assert.Equal(t, "calm-0-quorum", name(from), length)
 		assert.Equal(t, "calm-0-quorum", name(length), length)
 	}
-	assert.False(t, SoakConfig{For: 29 * time.Minute}.calm(29*time.Minute))
+	assert.False(t, SoakConfig{For: 29 * time.Minute}.isCalm(29*time.Minute))
 }
 
 func TestCalmRoundsAreTimed(t *testing.T) {
@@ -122,7 +123,7 @@ func TestCalmRoundsAreTimed(t *testing.T) {
 	assert.Equal(t, 110*time.Minute, calmTime(rounds))
 }
 
-// A calm round is that of its seed, with faults that leave containers running.
+// A calm round uses the plan of its seed, but with faults that leave the containers running.
 func TestCalmRoundsRestartNothing(t *testing.T) {
 	plan := func(faults ...string) (p Schedule) {
 		for i, f := range faults {
@@ -134,9 +135,9 @@ func TestCalmRoundsRestartNothing(t *testing.T) {
 	for _, f := range fault.Overlapping() {
 		all = append(all, f.Name)
 	}
-	stormy := Planned("overlap-9", plan(all...))
-	stormy.Plan.MaxImpaired = 2
-	calm := calmed(stormy)
+	original := Planned("overlap-9", plan(all...))
+	original.Plan.MaxImpaired = 2
+	calm := withoutRestarts(original)
 	assert.Equal(t, "calm-9", calm.Name)
 	assert.Equal(t, 2, calm.Plan.MaxImpaired)
 	require.Len(t, calm.Plan.Schedule, len(all))
@@ -153,8 +154,8 @@ func TestCalmRoundsRestartNothing(t *testing.T) {
 	}
 }
 
-func TestStartsAreCounted(t *testing.T) {
-	w := memoryWatch{used: make([]report.Memory, 1), started: make([]string, 1)}
+func TestRestartsAreCounted(t *testing.T) {
+	w := memoryWatch{series: make([]report.Memory, 1), started: make([]string, 1)}
 	for _, started := range []string{"12:00", "12:00", "12:07", "12:07", "12:09"} {
 		w.add(0, started, 1)
 	}
@@ -172,7 +173,7 @@ func TestMemoryOfThisProcess(t *testing.T) {
 	assert.Less(t, bytes, uint64(1<<34))
 }
 
-func TestRoundsEndWhenItIsLate(t *testing.T) {
+func TestRoundsEndAtTheDeadline(t *testing.T) {
 	var seeds []uint64
 	draw := func(seed uint64) (Scenario, bool) {
 		seeds = append(seeds, seed)
@@ -180,11 +181,12 @@ func TestRoundsEndWhenItIsLate(t *testing.T) {
 	}
 	for range rounds(time.Now().Add(-time.Hour), 7, draw) {
 	}
-	assert.Equal(t, []uint64{7}, seeds, "one in any case")
+	assert.Equal(t, []uint64{7}, seeds, "the first round always runs")
 	seeds = nil
 	n := 0
 	for range rounds(time.Now().Add(time.Hour), 7, draw) {
-		if n++; n == 3 {
+		n++
+		if n == 3 {
 			break
 		}
 	}
@@ -205,16 +207,16 @@ func TestRoundsTakeTheWorkloadsInTurn(t *testing.T) {
 	for _, w := range availableWorkloads("3.10") {
 		assert.NoError(t, w.Available("3.10"))
 	}
-	assert.Less(t, len(availableWorkloads("3.10")), len(cfg.Workloads), "some need a newer series")
+	assert.Less(t, len(availableWorkloads("3.10")), len(cfg.Workloads), "some workloads need a newer series")
 }
 
-// A report that grew with every round would be taken for a leak of the clients.
+// A report that grew with every round would be mistaken for a memory leak in the clients.
 func TestRoundsThatPassedTakeNoMemory(t *testing.T) {
-	seen := report.Scenario{Name: "round", Chart: &report.Chart{}, Events: make([]history.Event, 9),
+	passed := report.Scenario{Name: "round", Chart: &report.Chart{}, Events: make([]history.Event, 9),
 		Logs: make([]report.Log, 4), HistoryFile: "history/round.jsonl.gz"}
-	failed := seen
+	failed := passed
 	failed.Error = "the cluster did not recover"
-	rounds := []report.Scenario{seen, failed}
+	rounds := []report.Scenario{passed, failed}
 	dropDetails(rounds)
-	assert.Equal(t, []report.Scenario{{Name: seen.Name, HistoryFile: seen.HistoryFile}, failed}, rounds)
+	assert.Equal(t, []report.Scenario{{Name: passed.Name, HistoryFile: passed.HistoryFile}, failed}, rounds)
 }

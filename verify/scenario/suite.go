@@ -16,28 +16,29 @@ import (
 	"warren/verify/report"
 )
 
-// historyFolder is where the histories are, in the folder of the report.
-const historyFolder = "history"
+// historyDir is the subdirectory of the report that contains the histories.
+const historyDir = "history"
 
-// Suite plays scenarios one after the other, and keeps a report of them.
+// Suite runs scenarios in sequence and writes a report of their results.
 type Suite struct {
 	Runner Runner
-	// Run is what the report says of the stack; the suite adds the scenarios.
+	// Report is the initial report, which describes the stack. The suite adds the scenarios to it.
 	Run report.Run
-	// Dir is the folder of the report.
+	// Dir is the directory in which the report is written.
 	Dir string
 	// Before is called before each scenario. It may be nil.
 	Before func(context.Context) error
 	// Done is called with the result of each scenario. It may be nil.
 	Done func(report.Scenario)
-	// Annotate adds to the run, before it is written, what is no scenario's. It may be nil.
+	// Annotate is called before the report is written, to add information that does not belong to a scenario.
+	// It may be nil.
 	Annotate func(*report.Run)
-	// Shrink has a plan of overlapping faults that fails played in parts, to find the fewest faults that still
-	// fail.
+	// Shrink enables shrinking. When a plan of overlapping faults fails, the suite runs subsets of it to find
+	// the fewest faults that still fail.
 	Shrink bool
 }
 
-// NewRun describes a rig for a report.
+// NewRun returns a report that describes a rig and has no scenarios yet.
 func NewRun(rig ClusterRig, seed uint64) report.Run {
 	outputs := rig.Cluster.Outputs()
 	run := report.Run{
@@ -51,48 +52,55 @@ func NewRun(rig ClusterRig, seed uint64) report.Run {
 	return run
 }
 
-// Play plays the scenarios. It writes the report, and the history of the scenario beside it, after each of
-// them, so that a run that is cut short leaves one. The end of ctx ends the run after the scenario that is
-// being played, which is interrupted. An error means that there is no complete report, or that scenarios are
-// missing in it though none failed; how the scenarios ended is in the run.
+// RunAll runs the scenarios in order and returns their results. After each scenario, it saves the history
+// and rewrites the report, so that even an aborted run leaves a report. Canceling ctx interrupts the
+// current scenario and ends the run.
+//
+// A failed scenario is recorded in the results, and is not an error. An error means that the report is
+// incomplete, or that some scenarios were not run although none failed.
 func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run report.Run, err error) {
 	run = s.Run
 	s.Runner.Seed = run.Seed
-	// What an earlier run left behind when it was killed would spoil this one.
+	// Faults that a killed run left behind would distort the results of this run.
 	if err := s.Runner.healAll(ctx); err != nil {
-		return run, fmt.Errorf("heal what an earlier run left behind: %w", err)
+		return run, fmt.Errorf("healing the faults left by an earlier run: %w", err)
 	}
 	if interrupted(ctx) {
 		return run, fmt.Errorf("the run ended before its first scenario: %w", context.Cause(ctx))
 	}
-	defer func() { err = errors.Join(err, s.Runner.healAll(ctx)) }() // also disks and sidecars
-	faulty := false                                                  // the nodes may be on faulty disks
+	// The final healing also removes faulty disks and sidecars.
+	defer func() { err = errors.Join(err, s.Runner.healAll(ctx)) }()
+
+	onFaultyDisks := false
 	for scenario := range scenarios {
-		played := len(run.Scenarios)
-		failed := played > 0 && run.Scenarios[played-1].Error != ""
-		if failed && !interrupted(ctx) {
-			// Nobody knows what is left of it. What cannot be healed now is what the next scenario fails with.
+		completed := len(run.Scenarios)
+		previousFailed := completed > 0 && run.Scenarios[completed-1].Error != ""
+		if previousFailed && !interrupted(ctx) {
+			// The failed scenario may have left faults behind. If they cannot be healed now, the next scenario fails
+			// and reports the problem.
 			_ = s.Runner.healAll(ctx)
 		}
-		if played > 0 && interrupted(ctx) {
-			if failed {
-				break // the run has failed, and says why
+		if completed > 0 && interrupted(ctx) {
+			if previousFailed {
+				break // The report already explains why the run failed.
 			}
 			return run, fmt.Errorf("the run ended before %s: %w", scenario.Name, context.Cause(ctx))
 		}
-		if faulty && !scenario.needsFaultyDisks() {
+
+		if onFaultyDisks && !scenario.needsFaultyDisks() {
 			if err := s.Runner.healAll(ctx); err != nil {
 				return run, err
 			}
 		}
-		faulty = scenario.needsFaultyDisks()
+		onFaultyDisks = scenario.needsFaultyDisks()
 		if s.Before != nil {
 			if err := s.Before(ctx); err != nil {
 				return run, err
 			}
 		}
+
 		result, h := s.Runner.Play(ctx, scenario)
-		if scenario.measures {
+		if scenario.measuresSpeed {
 			run.Speed = h.Speed
 			s.Runner.Speed = h.Speed
 		}
@@ -100,8 +108,9 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 		if s.Shrink && injected && result.Status() == report.Failed && !interrupted(ctx) {
 			result.Smallest = s.shrink(ctx, scenario, result)
 		}
+
 		if result.Status() != report.Skipped {
-			result.HistoryFile = filepath.Join(historyFolder, scenario.Name+".jsonl.gz")
+			result.HistoryFile = filepath.Join(historyDir, scenario.Name+".jsonl.gz")
 			if err := h.Save(filepath.Join(s.Dir, result.HistoryFile)); err != nil {
 				return run, err
 			}
@@ -121,23 +130,27 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 	return run, nil
 }
 
-// interrupted reports whether somebody wants to end it.
+// interrupted reports whether ctx has been canceled.
 func interrupted(ctx context.Context) bool { return ctx.Err() != nil }
 
-// shrink says which are the fewest faults of a failed plan that still fail in a way in which the plan did.
-func (s Suite) shrink(ctx context.Context, failed Scenario, how report.Scenario) string {
-	tries, ways := 0, waysToFail(how)
-	if len(ways) == 0 {
-		return "the plan was not shrunk, because it broke no promise"
+// shrink finds the fewest faults of a failed plan that still fail in the same way, and describes them.
+func (s Suite) shrink(ctx context.Context, failed Scenario, original report.Scenario) string {
+	modes := failureModes(original)
+	if len(modes) == 0 {
+		return "the plan was not shrunk, because it caused no violation"
 	}
+
+	tries := 0
 	smallest, err := shrinkSchedule(failed.Plan.Schedule, func(part Schedule) (bool, error) {
 		tries++
-		again := Planned(fmt.Sprintf("%s-part-%d", failed.Name, tries), part)
-		again.Plan.MaxImpaired, again.Plan.Find, again.Rig = failed.Plan.MaxImpaired, failed.Plan.Find, failed.Rig
+		subset := Planned(fmt.Sprintf("%s-part-%d", failed.Name, tries), part)
+		subset.Plan.MaxImpaired = failed.Plan.MaxImpaired
+		subset.Plan.Find = failed.Plan.Find
+		subset.Rig = failed.Rig
 		if err := s.Runner.healAll(ctx); err != nil {
 			return false, err
 		}
-		result, h := s.Runner.Play(ctx, again)
+		result, h := s.Runner.Play(ctx, subset)
 		if interrupted(ctx) {
 			return false, context.Cause(ctx)
 		}
@@ -147,60 +160,64 @@ func (s Suite) shrink(ctx context.Context, failed Scenario, how report.Scenario)
 		if len(h.Faults) == 0 {
 			return false, errors.New(result.Error)
 		}
-		same := func(way string) bool { return slices.Contains(ways, way) }
-		return slices.ContainsFunc(waysToFail(result), same), nil
+		matchesOriginal := func(mode string) bool { return slices.Contains(modes, mode) }
+		return slices.ContainsFunc(failureModes(result), matchesOriginal), nil
 	})
-	text := fmt.Sprintf("%d of %d faults still fail (%d tries): %s", len(smallest), len(failed.Plan.Schedule),
+	text := fmt.Sprintf("%d of %d faults still fail (%d attempts): %s", len(smallest), len(failed.Plan.Schedule),
 		tries, smallest)
 	if err != nil {
-		text += fmt.Sprintf(" (not shrunk to the end: %v)", err)
+		text += fmt.Sprintf(" (shrinking stopped early: %v)", err)
 	}
 	return text
 }
 
-// waysToFail are the kinds of promises that a scenario has broken, and what went wrong with the run itself.
-// Its error begins with that, as in "heal node-paused rabbit2: it is still paused". That a run is
-// inconclusive is no way to fail: it may follow from any other.
-func waysToFail(s report.Scenario) []string {
-	var ways []string
+// failureModes returns the ways in which a scenario failed: the kinds of its violations, and the part of
+// its error before the first colon. For the error "healing node-paused rabbit2: it is still paused", that
+// is "healing node-paused rabbit2". Inconclusive is omitted, because it can be a consequence of any other
+// failure.
+func failureModes(s report.Scenario) []string {
+	var modes []string
 	for _, v := range s.Verdict.Violations {
 		if v.Kind != checker.Inconclusive {
-			ways = append(ways, string(v.Kind))
+			modes = append(modes, string(v.Kind))
 		}
 	}
 	if s.Error != "" {
-		ways = append(ways, s.Error[:strings.IndexAny(s.Error+":", ":\n")])
+		modes = append(modes, s.Error[:strings.IndexAny(s.Error+":", ":\n")])
 	}
-	return ways
+	return modes
 }
 
-// Measured puts Measurement before the first scenario whose limits follow from it. Workloads that nobody is
-// served with while a node is down have no such limits. With many queues, a restart measures their number
-// and not the machine.
+// WithCalibration inserts a scenario that measures the machine's speed before the first scenario whose
+// limits depend on it. It inserts nothing for an unreplicated workload, which has no such limits. Nor does
+// it for a workload with many queues, where the restart time depends on the number of queues rather than on
+// the machine.
 func Measured(scenarios []Scenario, workload string) []Scenario {
-	first := slices.IndexFunc(scenarios, Scenario.timed)
-	if g, _ := checker.GuaranteeOf(workload); first < 0 || g.Unreplicated || g.EachQueue {
+	first := slices.IndexFunc(scenarios, Scenario.dependsOnSpeed)
+	guarantee, _ := checker.GuaranteeOf(workload)
+	if first < 0 || guarantee.Unreplicated || guarantee.EachQueue {
 		return scenarios
 	}
-	return slices.Insert(slices.Clone(scenarios), first, measurement())
+	return slices.Insert(slices.Clone(scenarios), first, calibrationScenario())
 }
 
-// measurement is the scenario by which a Suite learns how fast the machine is.
-func measurement() Scenario {
+// calibrationScenario returns the scenario that a Suite uses to measure the machine's speed.
+func calibrationScenario() Scenario {
 	s := Single(fault.Restart(), 0)
-	s.measures = true
+	s.measuresSpeed = true
 	return s
 }
 
-// timed reports whether a scenario depends on the machine's speed. The faults of a plan slow each other down.
-func (s Scenario) timed() bool {
+// dependsOnSpeed reports whether a scenario depends on the machine's speed. A plan always does, because its
+// faults slow each other down.
+func (s Scenario) dependsOnSpeed() bool {
 	return s.Plan != nil ||
 		slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.Expect.Timed() })
 }
 
-// speedOf is how fast the machine was in the history of a scenario that measures it; zero if the node did not
-// come back.
-func speedOf(h history.History) history.Speed {
+// measuredSpeed returns the machine's speed from the history of the calibration scenario. It returns zero
+// if the node did not come back.
+func measuredSpeed(h history.History) history.Speed {
 	if len(h.Faults) == 0 || h.Faults[0].Injected == 0 {
 		return history.Speed{}
 	}

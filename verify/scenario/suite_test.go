@@ -17,37 +17,39 @@ import (
 	"warren/verify/report"
 )
 
-// What is random about a fault follows from the seed of the run.
-func TestFaultsDrawFromTheSeedOfTheRun(t *testing.T) {
+// The random choices of a fault are derived from the seed of the run.
+func TestFaultSeedsAreDerivedFromTheRunSeed(t *testing.T) {
 	var seeds []uint64
 	f := fakeFault("a", nil, nil)
 	f.Inject = func(_ context.Context, _ *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
 		seeds = append(seeds, target.Seed)
 		return new(fakeInjection).injection(), nil
 	}
-	play := func(seed uint64, names ...string) []uint64 {
+	seedsOf := func(seed uint64, names ...string) []uint64 {
 		seeds = nil
 		var scenarios []Scenario
 		for _, name := range names {
 			scenarios = append(scenarios, Scenario{Name: name, Steps: []Step{{Fault: f}, {Fault: f}}})
 		}
-		_, err := Suite{Runner: quick(&fakeRig{}), Dir: t.TempDir(), Run: report.Run{Seed: seed}}.Play(t.Context(),
+		_, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(),
+			Run: report.Run{Seed: seed}}.Play(t.Context(),
 			slices.Values(scenarios))
 		require.NoError(t, err)
 		return seeds
 	}
-	first := play(7, "a", "a-2")
+	first := seedsOf(7, "a", "a-2")
 	require.Len(t, first, 4)
 	slices.Sort(first)
-	assert.Len(t, slices.Compact(slices.Clone(first)), 4, "also in a scenario that repeats another")
-	again := play(7, "a-2", "a")
-	slices.Sort(again)
-	assert.Equal(t, first, again)
-	assert.NotContains(t, play(8, "b"), first[0])
+	assert.Len(t, slices.Compact(slices.Clone(first)), 4,
+		"every step gets a distinct seed, even in a repeated scenario")
+	reordered := seedsOf(7, "a-2", "a")
+	slices.Sort(reordered)
+	assert.Equal(t, first, reordered)
+	assert.NotContains(t, seedsOf(8, "b"), first[0])
 }
 
-// limited is a scenario of a fault under which nothing may be confirmed for five seconds at most.
-func limited() Scenario {
+// scenarioWithOutageLimit returns a scenario whose fault limits the pause in confirms to five seconds.
+func scenarioWithOutageLimit() Scenario {
 	f := fakeFault("limited", &fakeInjection{}, nil)
 	f.Expect = checker.Expectation{MaxOutage: map[string]time.Duration{"": 5 * time.Second}}
 	return Single(f, hold)
@@ -62,23 +64,25 @@ func TestMachineIsMeasuredBeforeTheFirstLimit(t *testing.T) {
 		return names
 	}
 	assert.Equal(t, []string{"free", "node-restarted", "limited", "limited"},
-		names("quorum", free, limited(), limited()))
+		names("quorum", free, scenarioWithOutageLimit(), scenarioWithOutageLimit()))
 	assert.Equal(t, []string{"node-restarted", "plan"}, names("quorum", Planned("plan", nil)))
-	assert.Equal(t, []string{"free"}, names("quorum", free), "nothing follows from the speed")
-	assert.Equal(t, []string{"limited"}, names("classic", limited()), "a classic queue has no limits")
+	assert.Equal(t, []string{"free"}, names("quorum", free), "no scenario depends on the speed")
+	assert.Equal(t, []string{"limited"}, names("classic", scenarioWithOutageLimit()),
+		"a classic queue has no limits")
 }
 
-// On a machine on which a node takes twice as long to restart, an outage may be twice as long.
-func TestLimitsFollowFromTheMeasurement(t *testing.T) {
+// If a node takes twice as long to restart as on the reference machine, an outage may be twice as long.
+func TestLimitsScaleWithMeasuredSpeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		scenarios := Measured([]Scenario{limited()}, "quorum")
+		scenarios := Measured([]Scenario{scenarioWithOutageLimit()}, "quorum")
 		slow := fakeFault("node-restarted", nil, nil)
 		slow.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 			time.Sleep(30 * time.Second)
 			return new(fakeInjection).injection(), nil
 		}
 		scenarios[0].Steps[0].Fault = slow
-		run, err := Suite{Runner: quick(&fakeRig{}), Dir: t.TempDir()}.Play(t.Context(), slices.Values(scenarios))
+		run, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir()}.Play(t.Context(),
+			slices.Values(scenarios))
 		require.NoError(t, err)
 		require.Equal(t, report.Passed, run.Status(), "%v", run.Scenarios[0].Failures())
 		assert.Equal(t, 30*time.Second, run.Speed.Restart)
@@ -87,6 +91,6 @@ func TestLimitsFollowFromTheMeasurement(t *testing.T) {
 }
 
 func TestNodeThatDoesNotComeBackMeasuresNothing(t *testing.T) {
-	assert.Zero(t, speedOf(history.History{}))
-	assert.Zero(t, speedOf(history.History{Faults: []history.FaultWindow{{Begun: time.Second}}}))
+	assert.Zero(t, measuredSpeed(history.History{}))
+	assert.Zero(t, measuredSpeed(history.History{Faults: []history.FaultWindow{{Begun: time.Second}}}))
 }

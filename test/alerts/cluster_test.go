@@ -171,7 +171,8 @@ func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Bui
 				t.Skip(result.Skipped)
 			}
 			for _, a := range result.Alerts {
-				after, within := "never", ""
+				after := "never"
+				within := ""
 				if a.Fired {
 					after = a.After.Round(time.Second).String()
 				}

@@ -21,15 +21,13 @@ type RequiredAlert struct {
 }
 
 // names returns the alert and its alternatives.
-func (required RequiredAlert) names() []string {
-	return append([]string{required.Alert}, required.Or...)
-}
+func (r RequiredAlert) names() []string { return append([]string{r.Alert}, r.Or...) }
 
 // earliest returns whichever of the alert and its alternatives fired first, and whether any of them fired.
 // firstFired maps each alert to the time at which it first fired.
-func (required RequiredAlert) earliest(firstFired map[string]time.Duration) (alert string, fired bool) {
-	alert = required.Alert
-	for _, name := range required.names() {
+func (r RequiredAlert) earliest(firstFired map[string]time.Duration) (alert string, fired bool) {
+	alert = r.Alert
+	for _, name := range r.names() {
 		firedAt, ok := firstFired[name]
 		if ok && (!fired || firedAt < firstFired[alert]) {
 			alert = name

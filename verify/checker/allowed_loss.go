@@ -16,11 +16,11 @@ type lossyFault struct {
 }
 
 // healedAt returns when the fault was healed, or the maximum duration if it never was.
-func (e lossyFault) healedAt() time.Duration {
-	if e.Healed == 0 {
+func (f lossyFault) healedAt() time.Duration {
+	if f.Healed == 0 {
 		return math.MaxInt64
 	}
-	return e.Healed
+	return f.Healed
 }
 
 // findLossyFaults returns the faults in a history during which the workload may lose confirmed messages.
@@ -49,7 +49,7 @@ func unexplainedLosses(h history.History, g Guarantee, lossyFaults []lossyFault)
 	}
 	for _, p := range h.Publishes {
 		if p.Outcome == history.Confirmed && !delivered[p.ID] &&
-			!slices.ContainsFunc(lossyFaults, func(e lossyFault) bool { return explainsLoss(e, p) }) {
+			!slices.ContainsFunc(lossyFaults, func(f lossyFault) bool { return explainsLoss(f, p) }) {
 			lost.add(p.ID)
 		}
 	}
@@ -60,8 +60,8 @@ func unexplainedLosses(h history.History, g Guarantee, lossyFaults []lossyFault)
 // a single node. The message may have been in the queue even though later messages were delivered, because
 // a broken connection can hold it unacknowledged. The stored messages are in a different queue, which may
 // be on another node.
-func (e lossyFault) explainsUnreplicatedLoss(p history.Publish) bool {
-	return p.At <= e.healedAt() && (e.spares != QueueNode || p.Path == history.Stored)
+func (f lossyFault) explainsUnreplicatedLoss(p history.Publish) bool {
+	return p.At <= f.healedAt() && (f.spares != QueueNode || p.Path == history.Stored)
 }
 
 // streamLossExplainer returns a function that reports whether a power failure can account for the loss of a
@@ -89,10 +89,10 @@ func streamLossExplainer(
 			nextConfirmByProducer[p.Producer] = p.Done
 		}
 	}
-	return func(e lossyFault, p history.Publish) bool {
-		if confirmedAt, ok := successorConfirmedAt[p.ID]; ok && confirmedAt < e.Begun {
+	return func(f lossyFault, p history.Publish) bool {
+		if confirmedAt, ok := successorConfirmedAt[p.ID]; ok && confirmedAt < f.Begun {
 			return false
 		}
-		return p.At <= e.healedAt() || p.Path != history.Stored
+		return p.At <= f.healedAt() || p.Path != history.Stored
 	}
 }

@@ -248,10 +248,10 @@ func TestOutageIsMeasuredPerPathAndOverall(t *testing.T) {
 // client.
 func TestStoredMessagesDoNotHideAnOutage(t *testing.T) {
 	h := withOutage(healthyHistory(), "", history.Span{From: 4 * time.Second, To: 6 * time.Second})
-	for at := h.Traffic.From; at < h.Traffic.To; at += 100 * ms {
-		id := "stored at " + at.String()
+	for offset := h.Traffic.From; offset < h.Traffic.To; offset += 100 * ms {
+		id := "stored at " + offset.String()
 		h.Publishes = append(h.Publishes, history.Publish{
-			ID: id, Path: history.Stored, At: at, Done: at + 50*ms, Outcome: history.Confirmed})
+			ID: id, Path: history.Stored, At: offset, Done: offset + 50*ms, Outcome: history.Confirmed})
 		h.Deliveries = append(h.Deliveries, history.Delivery{ID: id, Path: history.Stored, At: 12 * time.Second})
 	}
 	result := Check(h, nil)

@@ -60,9 +60,8 @@ func checkDeclarations(h history.History) []Violation {
 				len(calls[name]), name)})
 		case porcupine.Unknown:
 			violations = append(violations, Violation{Kind: Inconclusive, Text: fmt.Sprintf(
-				"The %d calls on %q could not be checked within %s, because too many of them overlap.", len(calls[name]),
-				name,
-				searchTimeout)})
+				"The %d calls on %q could not be checked within %s, because too many of them overlap.",
+				len(calls[name]), name, searchTimeout)})
 		}
 	}
 	return violations

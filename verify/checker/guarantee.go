@@ -210,8 +210,8 @@ func finishedMessages(h history.History) map[string]bool {
 // started, meaning that it had received a later message from the same producer.
 func checkFanOut(h history.History, lossyFaults []lossyFault) []Violation {
 	firstLossyFault := time.Duration(math.MaxInt64)
-	for _, e := range lossyFaults {
-		firstLossyFault = min(firstLossyFault, e.Begun)
+	for _, f := range lossyFaults {
+		firstLossyFault = min(firstLossyFault, f.Begun)
 	}
 
 	// receivedAt records when the consumer on each path first received each message.

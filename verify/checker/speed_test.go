@@ -10,19 +10,19 @@ import (
 )
 
 func TestLimitsScaleWithMachineSpeed(t *testing.T) {
-	const usual = 5 * time.Second
+	const baseLimit = 5 * time.Second
 	for name, test := range map[string]struct {
 		speed history.Speed
 		want  time.Duration
 	}{
-		"speed not measured":            {history.Speed{}, usual},
-		"the reference machine":         {history.Speed{Restart: 15 * time.Second, Gap: 90 * ms}, usual},
-		"a faster machine":              {history.Speed{Restart: 5 * time.Second, Gap: 20 * ms}, usual},
-		"half as fast":                  {history.Speed{Restart: 30 * time.Second}, 2 * usual},
+		"speed not measured":            {history.Speed{}, baseLimit},
+		"the reference machine":         {history.Speed{Restart: 15 * time.Second, Gap: 90 * ms}, baseLimit},
+		"a faster machine":              {history.Speed{Restart: 5 * time.Second, Gap: 20 * ms}, baseLimit},
+		"half as fast":                  {history.Speed{Restart: 30 * time.Second}, 2 * baseLimit},
 		"undisturbed traffic has gaps":  {history.Speed{Restart: 15 * time.Second, Gap: 600 * ms}, 7 * time.Second},
-		"slower than the maximum scale": {history.Speed{Restart: time.Hour, Gap: time.Minute}, 10 * usual},
+		"slower than the maximum scale": {history.Speed{Restart: time.Hour, Gap: time.Minute}, 10 * baseLimit},
 	} {
-		assert.Equal(t, test.want, Limit(usual, test.speed), name)
+		assert.Equal(t, test.want, Limit(baseLimit, test.speed), name)
 	}
 }
 
@@ -64,11 +64,11 @@ func TestFaultsStayLongerOnSlowMachines(t *testing.T) {
 // A busy machine causes gaps in most seconds, whereas a fault causes them in only a few.
 func TestTypicalGap(t *testing.T) {
 	h := history.History{Traffic: history.Span{To: 20 * time.Second}}
-	for at := time.Duration(0); at < h.Traffic.To; at += 200 * ms {
-		if at > 5*time.Second && at < 6500*ms {
+	for offset := time.Duration(0); offset < h.Traffic.To; offset += 200 * ms {
+		if offset > 5*time.Second && offset < 6500*ms {
 			continue
 		}
-		h.Publishes = append(h.Publishes, history.Publish{Done: at, Outcome: history.Confirmed})
+		h.Publishes = append(h.Publishes, history.Publish{Done: offset, Outcome: history.Confirmed})
 	}
 	assert.Equal(t, 200*ms, UsualGap(h))
 }

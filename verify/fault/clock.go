@@ -69,8 +69,7 @@ func (c clockChange) toNodeChange() nodeChange {
 func (c clockChange) checkOffset(ahead time.Duration) error {
 	if c.minOffset > 0 && ahead < c.minOffset || c.minOffset < 0 && ahead > c.minOffset {
 		return fmt.Errorf("the node's clock differs from its machine's by %s, but should differ by at least %s",
-			ahead,
-			c.minOffset)
+			ahead, c.minOffset)
 	}
 	return nil
 }

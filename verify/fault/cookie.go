@@ -70,18 +70,23 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 	// A killed run may have changed the cookie of the running node but not the file, or vice versa, and
 	// rabbitmqctl can reach the node only if the two match. So try first with the new cookie in the file, and
 	// then with the original.
-	if _, err := c.Run(ctx, node.Container, "bash", "-c", `[[ ! -e $0 ]] || mv -f "$0" "$1"`, newCookieFile,
-		cookieFile); err != nil {
+	const installNewCookie = `[[ ! -e $0 ]] || mv -f "$0" "$1"`
+	_, err = c.Run(ctx, node.Container, "bash", "-c", installNewCookie, newCookieFile, cookieFile)
+	if err != nil {
 		return err
 	}
-	restore := func() error { return c.Call(ctx, node, useCookie(savedCookieFile, peersOf(c, node)...), nil) }
-	firstErr := restore()
+	useSavedCookie := useCookie(savedCookieFile, peersOf(c, node)...)
+	restoreErr := c.Call(ctx, node, useSavedCookie, nil)
 	if _, err := c.Run(ctx, node.Container, "cp", "--preserve=all", savedCookieFile, cookieFile); err != nil {
 		return err
 	}
-	if firstErr == nil || restore() == nil {
+	if restoreErr != nil {
+		restoreErr = c.Call(ctx, node, useSavedCookie, nil)
+	}
+	if restoreErr == nil {
 		return nil
 	}
+
 	// The node is running with a cookie that is no longer in any file. It reads the original cookie when it
 	// restarts.
 	if err := c.Kill(ctx, node.Container); err != nil {

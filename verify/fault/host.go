@@ -25,9 +25,8 @@ func needsHosts(c *cluster.Cluster) error {
 		defer cancel()
 		err := checkImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
 		if errors.Is(err, errNoImage) { // The image may exist only on this machine.
-			err = fmt.Errorf("%w %s: run `warren images --fault-tools --stack %s`", errNoImage,
-				topology.NetworkToolsImage,
-				c.Stack())
+			err = fmt.Errorf("%w %s: run `warren images --fault-tools --stack %s`",
+				errNoImage, topology.NetworkToolsImage, c.Stack())
 		}
 		if err != nil {
 			return fmt.Errorf("host %s: %w", h.Name, err)

@@ -48,7 +48,7 @@ func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 
 // This test partitions hosts and adds latency between them. Each fault verifies by itself that it takes
 // effect and that it is healed.
-func TestNetworksOfHosts(t *testing.T) {
+func TestHostNetworkFaults(t *testing.T) {
 	_, c := bareHosts(t)
 	hosts := c.Outputs().Hosts
 	require.NoError(t, needsHosts(c))
@@ -127,7 +127,7 @@ func awaitContainer(t *testing.T, h hosts.Host) {
 }
 
 // This test powers hosts off, unplugs them and restarts their engines, and heals each fault.
-func TestPowerOfHosts(t *testing.T) {
+func TestHostPowerFaults(t *testing.T) {
 	l, c := bareHosts(t)
 	require.NoError(t, l.Load(t.Context(), topology.DefaultHAProxyImage))
 	startFakeNodes(t, c)

@@ -155,8 +155,7 @@ func restartEngine(ctx context.Context, c *cluster.Cluster, target Target) (*Inj
 		return nil, err
 	}
 	description := fmt.Sprintf("restarted the Docker engine on host %s (running %s), which had the leader of %s",
-		host.Name,
-		describeResidents(c, host.Name), target.Queue)
+		host.Name, describeResidents(c, host.Name), target.Queue)
 	return restartEngineOf(ctx, c, host, description)
 }
 

@@ -118,10 +118,13 @@ func (s hostShell) leftovers(ctx context.Context) ([]string, error) {
 		leftovers = append(leftovers, fmt.Sprintf("a container %.12s that injects a fault", summary.ID))
 	}
 	rules, err := s.rules(ctx, hostFindScript)
-	if err == nil && rules != "" {
+	if err != nil {
+		return leftovers, err
+	}
+	if rules != "" {
 		leftovers = append(leftovers, "packet filters with the comment "+hostRuleComment)
 	}
-	return leftovers, err
+	return leftovers, nil
 }
 
 // hostFindScript prints the packet filters that have the comment $1. Hosts have only IPv4 addresses.

@@ -71,7 +71,7 @@ case $1 in
 esac`
 
 // This test uses a fake iptables, so it does not change the kernel's tables.
-func TestFiltersOfHostsAreFoundAndCleared(t *testing.T) {
+func TestHostFiltersAreFoundAndCleared(t *testing.T) {
 	dir := t.TempDir()
 	for name, program := range map[string]string{"iptables": fakeHostIptables, "netfault": "#!/bin/bash"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(program), 0o700))

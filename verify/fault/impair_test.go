@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestCorruptionIsProvedByNewErrorsOnly(t *testing.T) {
+func TestCorruptionCheckCountsOnlyNewErrors(t *testing.T) {
 	// prove runs the script against a fake kernel whose checksum error count increases by growth each second.
 	prove := func(growth string) error {
 		const kernel = `errors=7; nstat() { echo "TcpInCsumErrors $errors"; }; sleep() { ((errors += $growth)); }`

@@ -81,9 +81,13 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 // container is stopped or exits during the check, as happens in a restart loop.
 func leftoversInNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) ([]string, error) {
 	before, err := c.Condition(ctx, node.Container)
-	if err != nil || before.State != container.StateRunning {
+	if err != nil {
 		return nil, err
 	}
+	if before.State != container.StateRunning {
+		return nil, nil
+	}
+
 	var leftovers []string
 	filtered, filterErr := isFiltered(ctx, c, node)
 	if filtered {

@@ -39,24 +39,24 @@ func injectFilters(ctx context.Context, c *cluster.Cluster, description string, 
 		// An overlapping fault can stop and restart a node at any moment. If that causes an error, retry with the
 		// nodes that are running then.
 		return await(ctx, networkHealTimeout, func(ctx context.Context) error {
-			if err := parallel.Each(filters, func(f filter) error {
-				return clearFilters(ctx, c, f.Node)
-			}); err != nil {
+			err := parallel.Each(filters, func(f filter) error { return clearFilters(ctx, c, f.Node) })
+			if err != nil {
 				return err
 			}
 			return parallel.Each(filters, func(f filter) error { return awaitReconnected(ctx, c, f) })
 		})
 	}
 	return injection.apply(ctx, func(ctx context.Context) error {
-		err := applyFilters(ctx, c, filters, verify)
-		inEffect = err == nil
-		return err
+		if err := applyFilters(ctx, c, filters, verify); err != nil {
+			return err
+		}
+		inEffect = true
+		return nil
 	})
 }
 
 // applyFilters installs all filters in parallel, and returns once their effect is verified.
-func applyFilters(ctx context.Context, c *cluster.Cluster, filters []filter,
-	verify effectCheck) error {
+func applyFilters(ctx context.Context, c *cluster.Cluster, filters []filter, verify effectCheck) error {
 	sidecars := make([]*sidecar, len(filters))
 	var sidecarGroup errgroup.Group
 	for i, f := range filters {
@@ -68,6 +68,7 @@ func applyFilters(ctx context.Context, c *cluster.Cluster, filters []filter,
 	if err := sidecarGroup.Wait(); err != nil {
 		return err
 	}
+
 	// All sidecars are running before the first filter is installed.
 	var group errgroup.Group
 	for i, f := range filters {
@@ -97,17 +98,20 @@ func unfilteredNodes(ctx context.Context, c *cluster.Cluster, filters []filter) 
 	return slices.DeleteFunc(nodes, func(node topology.NodeOutput) bool { return node.Name == "" })
 }
 
-// networkHealTimeout is how long healing may take. Each attempt gives up after half a minute if a node
-// cannot be reached.
+// networkHealTimeout is how long healing may take, including retries.
 const networkHealTimeout = 3 * time.Minute
 
 // awaitReconnected waits until a node can reach the filter's peers again. It skips containers that are not
 // running, and looks up the addresses again because they may have changed.
 func awaitReconnected(ctx context.Context, c *cluster.Cluster, f filter) error {
 	state, err := c.State(ctx, f.Node.Container)
-	if err != nil || state != container.StateRunning {
+	if err != nil {
 		return err
 	}
+	if state != container.StateRunning {
+		return nil
+	}
+
 	var peers []endpoint
 	for _, peer := range f.Peers {
 		containerName := haproxy(c)
@@ -203,8 +207,8 @@ func dropOutgoing(ctx context.Context, c *cluster.Cluster, v victims) (*Injectio
 		return []string{fmt.Sprintf("-d %s -j DROP", peer), fmt.Sprintf("-s %s", peer)}
 	}
 	node := v.nodes[0]
-	return filterPeers(ctx, c, v.describe("dropped all packets from %s to its peers"), node, peersOf(c, node),
-		rule,
+	description := v.describe("dropped all packets from %s to its peers")
+	return filterPeers(ctx, c, description, node, peersOf(c, node), rule,
 		func(ctx context.Context, s *sidecar, f filter) error {
 			if err := verifyPartition(ctx, s, f); err != nil {
 				return err

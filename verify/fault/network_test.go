@@ -97,7 +97,7 @@ func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 	}
 }
 
-func TestRingLeavesEveryNodeAMajorityOfItsOwn(t *testing.T) {
+func TestRingGivesEveryNodeADifferentMajority(t *testing.T) {
 	for _, n := range []int{5, 7, 9} {
 		majorities := map[string]bool{}
 		for i, blocked := range ring(n) {

@@ -30,9 +30,9 @@ func throttle(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, e
 
 // ThrottleContainers limits each of the named containers to a share of one CPU until the fault is healed.
 // It returns once the kernel has throttled each of them.
-func ThrottleContainers(ctx context.Context, c *cluster.Cluster, description string, names []string,
-	share float64) (
-	*Injection, error) {
+func ThrottleContainers(
+	ctx context.Context, c *cluster.Cluster, description string, names []string, share float64,
+) (*Injection, error) {
 	return Inject(ctx, description,
 		func(ctx context.Context) error {
 			return parallel.Each(names, func(name string) error { return throttleContainer(ctx, c, name, share) })
@@ -82,26 +82,31 @@ func isThrottled(ctx context.Context, c *cluster.Cluster, name string) (bool, er
 
 // originalLimit returns the CPU limit that a container had before a fault throttled it, and whether it is
 // throttled. A container that is missing, or whose host does not respond, counts as not throttled.
-func originalLimit(ctx context.Context, c *cluster.Cluster, name string) (
-	before container.Resources, limited bool, err error) {
+func originalLimit(ctx context.Context, c *cluster.Cluster, name string) (container.Resources, bool, error) {
 	state, err := c.State(ctx, name)
-	if err != nil || state == cluster.StateMissing || state == cluster.StateUnreachable {
-		return before, false, err
+	if err != nil {
+		return container.Resources{}, false, err
+	}
+	if state == cluster.StateMissing || state == cluster.StateUnreachable {
+		return container.Resources{}, false, nil
 	}
 	inspected, err := c.Inspect(ctx, name)
 	if err != nil {
-		return before, false, err
+		return container.Resources{}, false, err
 	}
-	before, limited = decodeOriginalLimit(inspected.HostConfig.Resources)
-	return before, limited, nil
+	original, throttled := decodeOriginalLimit(inspected.HostConfig.Resources)
+	return original, throttled, nil
 }
 
 // unthrottle restores a container's original CPU limit, which may be no limit. It does nothing if the
 // container is not throttled.
 func unthrottle(ctx context.Context, c *cluster.Cluster, name string) error {
 	before, limited, err := originalLimit(ctx, c, name)
-	if err != nil || !limited {
+	if err != nil {
 		return err
+	}
+	if !limited {
+		return nil
 	}
 	if err := limitCPU(ctx, c, name, before); err != nil {
 		return err
@@ -177,9 +182,11 @@ func throttledLimit(current container.Resources, share float64) container.Resour
 
 // isRestorable reports whether a fault can encode a limit exactly.
 func isRestorable(current container.Resources) bool {
-	_, limited := decodeOriginalLimit(current)
-	originalHundredths := hundredths(current)
-	return limited || originalHundredths <= maxHundredths && originalHundredths == math.Trunc(originalHundredths)
+	if _, throttled := decodeOriginalLimit(current); throttled {
+		return true
+	}
+	value := hundredths(current)
+	return value <= maxHundredths && value == math.Trunc(value)
 }
 
 // hundredths returns a limit in hundredths of one CPU, or 0 if there is no limit.
@@ -191,23 +198,24 @@ func hundredths(limit container.Resources) float64 {
 }
 
 // clampHundredths rounds a limit in hundredths of one CPU to the nearest value that can be encoded.
-func clampHundredths(originalHundredths float64) int64 {
-	return min(max(1, int64(math.Round(originalHundredths))), maxHundredths)
+func clampHundredths(value float64) int64 {
+	return min(max(1, int64(math.Round(value))), maxHundredths)
 }
 
 // decodeOriginalLimit returns the original limit that is encoded in a fault's limit. It returns false if
 // the limit was not set by a fault.
 func decodeOriginalLimit(current container.Resources) (before container.Resources, limited bool) {
-	if originalHundredths := current.NanoCPUs % hundredth; originalHundredths > 0 &&
-		originalHundredths <= maxHundredths {
-		return container.Resources{NanoCPUs: originalHundredths * hundredth}, true
+	encoded := current.NanoCPUs % hundredth
+	if encoded > 0 && encoded <= maxHundredths {
+		return container.Resources{NanoCPUs: encoded * hundredth}, true
 	}
 	if current.CPUPeriod%10 != 1 {
 		return container.Resources{}, false
 	}
 	before = container.Resources{CPUPeriod: defaultPeriod, CPUQuota: -1} // no limit
-	if originalHundredths := (current.CPUPeriod - throttlePeriod) / 10; originalHundredths > 0 {
-		before.CPUQuota = originalHundredths * defaultPeriod / 100
+	encoded = (current.CPUPeriod - throttlePeriod) / 10
+	if encoded > 0 {
+		before.CPUQuota = encoded * defaultPeriod / 100
 	}
 	return before, true
 }
@@ -261,8 +269,9 @@ func exhaustMemory(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 }
 
 // wasOOMKilled reports whether a node's container has run out of memory and exited since the given time.
-func wasOOMKilled(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, since time.Time) (
-	bool, error) {
+func wasOOMKilled(
+	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, since time.Time,
+) (bool, error) {
 	docker := c.DockerOf(node.Container)
 	info, err := docker.Info(ctx) // Events are timestamped by the engine's clock.
 	if err != nil {

@@ -206,10 +206,13 @@ func killAndDiscardUnsynced(
 		evidence = append(evidence, text)
 		return nil
 	})
-	if err == nil && lost == 0 {
-		err = errors.New("nothing was lost, because all writes had been synced")
+	if err != nil {
+		return "", err
 	}
-	return strings.Join(evidence, "; "), err
+	if lost == 0 {
+		return "", errors.New("nothing was lost, because all writes had been synced")
+	}
+	return strings.Join(evidence, "; "), nil
 }
 
 // tearWrite cuts the power of each victim in the middle of a write to its WAL.

@@ -119,8 +119,11 @@ func mountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput
 // checkRunning returns an error that includes the container's logs if a disk's container has exited.
 func checkRunning(ctx context.Context, c *cluster.Cluster, id string) error {
 	state, err := c.State(ctx, id)
-	if err != nil || state == container.StateRunning || state == container.StateCreated {
+	if err != nil {
 		return err
+	}
+	if state == container.StateRunning || state == container.StateCreated {
+		return nil
 	}
 	logs, err := c.Docker().Logs(ctx, id, 0)
 	return errors.Join(fmt.Errorf("the container of the disk is %s: %s", state, logs), err)
@@ -324,13 +327,15 @@ func checkMounted(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 // restarted.
 func unmountDisks(ctx context.Context, c *cluster.Cluster) error {
 	nodes, err := nodesOnFaultyDisks(ctx, c)
-	if err != nil || len(nodes) == 0 {
+	if err != nil {
 		return err
 	}
 	return parallel.Each(nodes, func(node topology.NodeOutput) error {
 		// This fails if the disk's process has exited, but then there are no faults to clear.
 		_, _ = sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Clear})
-		return errors.Join(killRunning(ctx, c, node), unmountDisk(ctx, c, node))
+		killErr := killRunning(ctx, c, node)
+		unmountErr := unmountDisk(ctx, c, node)
+		return errors.Join(killErr, unmountErr)
 	})
 }
 
@@ -338,8 +343,11 @@ func unmountDisks(ctx context.Context, c *cluster.Cluster) error {
 func killRunning(ctx context.Context, c *cluster.Cluster, nodes ...topology.NodeOutput) error {
 	return parallel.Each(nodes, func(node topology.NodeOutput) error {
 		state, err := c.State(ctx, node.Container)
-		if err != nil || (state != container.StateRunning && state != container.StateRestarting) {
+		if err != nil {
 			return err
+		}
+		if state != container.StateRunning && state != container.StateRestarting {
+			return nil
 		}
 		return c.Kill(ctx, node.Container)
 	})

@@ -84,12 +84,12 @@ func (r Run) SpeedNote() string {
 	if r.Speed == (history.Speed{}) {
 		return ""
 	}
-	const usual = 5 * time.Second
+	const baseLimit = 5 * time.Second
 	limits := "The standard outage limits apply."
-	if limit := checker.Limit(usual, r.Speed); limit > usual {
+	if limit := checker.Limit(baseLimit, r.Speed); limit > baseLimit {
 		limits = fmt.Sprintf("Outage limits are extended accordingly: %s instead of %s, and other limits in "+
 			"proportion.",
-			Duration(limit), Duration(usual))
+			Duration(limit), Duration(baseLimit))
 	}
 	return fmt.Sprintf("On this machine, one node took %s to restart, and undisturbed traffic paused for up to "+
 		"%s. %s", Duration(r.Speed.Restart), Duration(r.Speed.Gap), limits)

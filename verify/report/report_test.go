@@ -35,12 +35,12 @@ func sampleScenario(name string, drop func(i int) bool) Scenario {
 		Faults: []history.FaultWindow{{Fault: name, Begun: 8500 * ms, Injected: 9 * time.Second,
 			Healing: 17 * time.Second, Healed: 19 * time.Second}},
 	}
-	for at, phase := range map[time.Duration]string{
+	for offset, phase := range map[time.Duration]string{
 		0: "connect", 500 * ms: "warm-up", 8500 * ms: "inject", 9 * time.Second: "hold",
 		17 * time.Second: "heal", 19 * time.Second: "recover", 22 * time.Second: "cool-down",
 		25 * time.Second: "drain",
 	} {
-		h.Events = append(h.Events, history.Event{At: at, Kind: history.Phase, Text: phase})
+		h.Events = append(h.Events, history.Event{At: offset, Kind: history.Phase, Text: phase})
 	}
 	outages := map[string]history.Span{
 		history.LoadBalancer: {From: 8600 * ms, To: 9 * time.Second},
@@ -50,15 +50,15 @@ func sampleScenario(name string, drop func(i int) bool) Scenario {
 		"rabbit3":            {From: 8600 * ms, To: 8850 * ms},
 	}
 	n := 0
-	for at := h.Traffic.From; at < h.Traffic.To; at += 10 * ms {
+	for offset := h.Traffic.From; offset < h.Traffic.To; offset += 10 * ms {
 		for _, path := range h.Paths {
 			n++
-			p := history.Publish{ID: fmt.Sprintf("%s/%d", path, n), Producer: path, Path: path, At: at,
+			p := history.Publish{ID: fmt.Sprintf("%s/%d", path, n), Producer: path, Path: path, At: offset,
 				Outcome: history.Confirmed}
-			if o := outages[path]; at >= o.From && at < o.To {
-				p.Outcome, p.Done, p.Error = history.Unknown, at+1500*ms, "connection reset by peer"
+			if o := outages[path]; offset >= o.From && offset < o.To {
+				p.Outcome, p.Done, p.Error = history.Unknown, offset+1500*ms, "connection reset by peer"
 			} else {
-				p.Done = at + time.Duration(2+random.ExpFloat64()*4)*ms
+				p.Done = offset + time.Duration(2+random.ExpFloat64()*4)*ms
 			}
 			h.Publishes = append(h.Publishes, p)
 			if p.Outcome == history.Confirmed && !drop(n) {

@@ -43,8 +43,7 @@ func Overlapping(
 		nodes = append(nodes, node.Name)
 	}
 	if maxImpaired < 0 || maxImpaired > len(nodes) {
-		return Scenario{},
-			fmt.Errorf("cannot impair %d nodes at once: the stack has %d nodes", maxImpaired, len(nodes))
+		return Scenario{}, fmt.Errorf("cannot impair %d nodes at once: the stack has %d", maxImpaired, len(nodes))
 	}
 	plan := randomSchedule(faults, nodes, maxImpaired, length, seed)
 	if len(plan) == 0 {
@@ -52,9 +51,9 @@ func Overlapping(
 	}
 	s := Planned(fmt.Sprintf("overlap-%d", seed), plan)
 	s.Plan.MaxImpaired = maxImpaired
-	s.Plan.ReplayCommand = fmt.Sprintf("warren verify --stack %s --overlap %d --duration %s --seed %d --rate "+
-		"%g "+
-		"--size %d", c.Stack(), maxImpaired, length, seed, rig.Traffic.Rate, rig.Traffic.Size)
+	s.Plan.ReplayCommand = fmt.Sprintf(
+		"warren verify --stack %s --overlap %d --duration %s --seed %d --rate %g --size %d",
+		c.Stack(), maxImpaired, length, seed, rig.Traffic.Rate, rig.Traffic.Size)
 	if rig.Queue.Count > 0 {
 		s.Plan.ReplayCommand += fmt.Sprintf(" --queues %d", rig.Queue.Count)
 	}
@@ -96,40 +95,40 @@ func Planned(name string, plan Schedule) Scenario {
 
 // runPlan runs the scenario's plan. Each fault starts and ends at its scheduled time, independently of the
 // others.
-func (p *execution) runPlan(ctx context.Context) error {
-	p.startPhase("overlap")
-	o := planExecution{execution: p, began: time.Now(), inUse: map[string]chan struct{}{}}
-	if maxImpaired := p.scenario.Plan.MaxImpaired; maxImpaired > 0 {
-		o.inUse[impairedSlot] = make(chan struct{}, maxImpaired)
+func (e *execution) runPlan(ctx context.Context) error {
+	e.startPhase("overlap")
+	p := planExecution{execution: e, began: time.Now(), inUse: map[string]chan struct{}{}}
+	if maxImpaired := e.scenario.Plan.MaxImpaired; maxImpaired > 0 {
+		p.inUse[impairedSlot] = make(chan struct{}, maxImpaired)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	for _, entry := range p.scenario.Plan.Schedule {
-		o.running.Go(func() {
-			if err := o.runEntry(ctx, entry); err != nil {
-				o.mu.Lock()
-				o.failures = append(o.failures, err)
-				o.mu.Unlock()
+	for _, entry := range e.scenario.Plan.Schedule {
+		p.running.Go(func() {
+			if err := p.runEntry(ctx, entry); err != nil {
+				p.mu.Lock()
+				p.failures = append(p.failures, err)
+				p.mu.Unlock()
 				cancel(err) // This makes the other faults heal too.
 			}
 		})
 	}
-	o.running.Wait()
-	err := errors.Join(o.failures...)
+	p.running.Wait()
+	err := errors.Join(p.failures...)
 	switch {
 	case err != nil:
 	case interrupted(ctx): // The interrupt may have arrived during an injection.
 		err = context.Cause(ctx)
-	case o.effective == 0:
+	case p.effective == 0:
 		err = errors.New("none of the faults took effect")
 	}
 	if err != nil { // It is unknown which faults are still in effect.
-		p.startPhase("heal")
-		healErr := p.healAll(ctx)
-		p.unhealed.Store(healErr != nil)
+		e.startPhase("heal")
+		healErr := e.healAll(ctx)
+		e.unhealed.Store(healErr != nil)
 		return errors.Join(err, healErr)
 	}
-	return p.awaitRecovery(ctx, "the faults")
+	return e.awaitRecovery(ctx, "the faults")
 }
 
 // planExecution is the state of a plan that is being run.
@@ -146,10 +145,10 @@ type planExecution struct {
 
 // runEntry injects, holds and heals one fault of the plan. A fault that does not take effect is recorded,
 // but is not an error, because another fault may have prevented it, for example by killing its node.
-func (o *planExecution) runEntry(ctx context.Context, entry Entry) (err error) {
+func (p *planExecution) runEntry(ctx context.Context, entry Entry) (err error) {
 	find := fault.Find
-	if o.scenario.Plan.Find != nil {
-		find = o.scenario.Plan.Find
+	if p.scenario.Plan.Find != nil {
+		find = p.scenario.Plan.Find
 	}
 	f, err := find(entry.Fault)
 	if err != nil {
@@ -159,64 +158,64 @@ func (o *planExecution) runEntry(ctx context.Context, entry Entry) (err error) {
 	var node topology.NodeOutput
 	if entry.Node != "" {
 		name += " " + entry.Node
-		node, err = o.Cluster.Node(entry.Node)
+		node, err = p.Cluster.Node(entry.Node)
 		if err != nil {
 			return err
 		}
 	}
 
-	if err := wait.Sleep(ctx, time.Until(o.began.Add(entry.From))); err != nil {
-		return nil //nolint:nilerr // runPlan reports why the plan was canceled.
+	if err := wait.Sleep(ctx, time.Until(p.began.Add(entry.From))); err != nil {
+		return nil // runPlan reports why the plan was canceled.
 	}
 	// The schedule does not account for how long healing and restarting take, so wait until the fault's
 	// resources are really free.
-	for _, resource := range o.resourcesFor(entry, f) {
-		release, err := o.reserve(ctx, resource)
+	for _, resource := range p.resourcesFor(entry, f) {
+		release, err := p.reserve(ctx, resource)
 		if err != nil {
-			return nil //nolint:nilerr // runPlan reports why the plan was canceled.
+			return nil // runPlan reports why the plan was canceled.
 		}
 		defer release()
 	}
 	if entry.Node != "" {
 		defer func() {
 			if err == nil {
-				err = o.awaitServing(ctx, node)
+				err = p.awaitServing(ctx, node)
 			}
 		}()
 	}
 
-	injectCtx, cancel := context.WithTimeout(ctx, o.Limits.Inject)
+	injectCtx, cancel := context.WithTimeout(ctx, p.Limits.Inject)
 	defer cancel()
-	window := o.recorder.FaultBegins(name)
-	injection, err := f.Inject(injectCtx, o.Cluster, fault.Target{Node: node})
+	window := p.recorder.FaultBegins(name)
+	injection, err := f.Inject(injectCtx, p.Cluster, fault.Target{Node: node})
 	if errors.Is(err, fault.ErrNotHealed) {
 		return fmt.Errorf("injecting %s: %w", name, err)
 	}
 	if err != nil {
 		window.Healed() // Inject has undone its changes.
-		o.record(name, "did not take effect: "+err.Error())
+		p.record(name, "did not take effect: "+err.Error())
 		return nil
 	}
 	window.Injected()
-	o.record(name, injection.What)
-	o.mu.Lock()
-	o.effective++
-	o.mu.Unlock()
+	p.record(name, injection.What)
+	p.mu.Lock()
+	p.effective++
+	p.mu.Unlock()
 
 	// The fault stays in effect for its planned duration, however long it took to inject.
 	_ = wait.Sleep(ctx, entry.To-entry.From) // An interrupt only ends the wait early.
 	window.Healing()
-	healCtx, cancelHeal := context.WithTimeout(context.WithoutCancel(ctx), o.Limits.Heal)
+	healCtx, cancelHeal := context.WithTimeout(context.WithoutCancel(ctx), p.Limits.Heal)
 	defer cancelHeal()
 	err = injection.Heal(healCtx)
 	if injection.HealingNote != "" {
-		o.record(name, injection.HealingNote)
+		p.record(name, injection.HealingNote)
 	}
 	if err != nil {
 		return fmt.Errorf("healing %s: %w", name, err)
 	}
 	window.Healed()
-	o.recorder.Event(history.Fault, name, "healed")
+	p.recorder.Event(history.Fault, name, "healed")
 	return nil
 }
 
@@ -226,11 +225,11 @@ const impairedSlot = "a slot for an impaired node"
 
 // resourcesFor returns the resources that a fault must reserve. All faults reserve them in the same order,
 // which prevents deadlocks.
-func (o *planExecution) resourcesFor(entry Entry, f fault.Fault) []string {
+func (p *planExecution) resourcesFor(entry Entry, f fault.Fault) []string {
 	var resources []string
 	if entry.Node != "" {
 		resources = append(resources, entry.Node)
-		if o.scenario.Plan.MaxImpaired > 0 {
+		if p.scenario.Plan.MaxImpaired > 0 {
 			resources = append(resources, impairedSlot)
 		}
 	}
@@ -242,10 +241,10 @@ func (o *planExecution) resourcesFor(entry Entry, f fault.Fault) []string {
 
 // awaitServing waits until a healed node accepts clients. The node counts as impaired until then, however
 // long it takes to boot.
-func (o *planExecution) awaitServing(ctx context.Context, node topology.NodeOutput) error {
+func (p *planExecution) awaitServing(ctx context.Context, node topology.NodeOutput) error {
 	const interval = 200 * time.Millisecond
 	err := wait.Progress(ctx, recoveryStallTimeout, interval, node.Name+" to accept clients",
-		func(ctx context.Context) error { return o.Cluster.Greet(ctx, node) })
+		func(ctx context.Context) error { return p.Cluster.Greet(ctx, node) })
 	if ctx.Err() != nil {
 		return nil //nolint:nilerr // runPlan reports why the plan was canceled.
 	}
@@ -253,13 +252,13 @@ func (o *planExecution) awaitServing(ctx context.Context, node topology.NodeOutp
 }
 
 // reserve waits until a resource is free, reserves it, and returns a function that releases it.
-func (o *planExecution) reserve(ctx context.Context, resource string) (release func(), err error) {
-	o.mu.Lock()
-	if o.inUse[resource] == nil {
-		o.inUse[resource] = make(chan struct{}, 1)
+func (p *planExecution) reserve(ctx context.Context, resource string) (release func(), err error) {
+	p.mu.Lock()
+	if p.inUse[resource] == nil {
+		p.inUse[resource] = make(chan struct{}, 1)
 	}
-	semaphore := o.inUse[resource]
-	o.mu.Unlock()
+	semaphore := p.inUse[resource]
+	p.mu.Unlock()
 	select {
 	case semaphore <- struct{}{}:
 		return func() { <-semaphore }, nil

@@ -32,10 +32,10 @@ func twoFaultPlan(injections map[string]func() (*fault.Injection, error)) Scenar
 		{Fault: "second", From: 20 * time.Millisecond, To: 40 * time.Millisecond},
 	})
 	s.Plan.Find = func(name string) (fault.Fault, error) {
-		return fault.Fault{Inject: func(context.Context, *cluster.Cluster, fault.Target) (
-			*fault.Injection, error) {
+		inject := func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 			return injections[name]()
-		}}, nil
+		}
+		return fault.Fault{Inject: inject}, nil
 	}
 	return s
 }

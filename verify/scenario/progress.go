@@ -23,18 +23,18 @@ type Progress struct {
 // tickInterval is how often progress is reported between phase changes.
 const tickInterval = 250 * time.Millisecond
 
-func (p *execution) reportProgress(changed bool) {
-	if p.Progress == nil {
+func (e *execution) reportProgress(changed bool) {
+	if e.Progress == nil {
 		return
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.Progress(Progress{Scenario: p.scenario.Name, Phase: p.currentPhase, Elapsed: p.recorder.Now(),
-		Changed: changed, Counts: p.recorder.Counts()})
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.Progress(Progress{Scenario: e.scenario.Name, Phase: e.currentPhase, Elapsed: e.recorder.Now(),
+		Changed: changed, Counts: e.recorder.Counts()})
 }
 
 // startProgressTicker reports progress periodically until the returned function is called.
-func (p *execution) startProgressTicker() (stop func()) {
+func (e *execution) startProgressTicker() (stop func()) {
 	done := make(chan struct{})
 	var ticking sync.WaitGroup
 	ticking.Go(func() {
@@ -45,7 +45,7 @@ func (p *execution) startProgressTicker() (stop func()) {
 			case <-done:
 				return
 			case <-ticker.C:
-				p.reportProgress(false)
+				e.reportProgress(false)
 			}
 		}
 	})

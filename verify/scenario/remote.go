@@ -50,10 +50,10 @@ var _ Rig = RemoteRig{}
 
 // Validate checks the URIs. An address must not appear twice, because message IDs are derived from the path
 // name, and two paths with the same name would hide each other's losses.
-func (c RemoteRig) Validate() error {
+func (r RemoteRig) Validate() error {
 	var problems []error
 	seen := map[string]int{} // the position of each address in the list, starting at 1
-	for i, uri := range c.URIs {
+	for i, uri := range r.URIs {
 		parsed, err := amqp.ParseURI(uri)
 		if err != nil {
 			problems = append(problems, fmt.Errorf("URL %d is not a valid AMQP URI: %w", i+1, withoutURI(err)))
@@ -89,13 +89,13 @@ func withoutURI(err error) error {
 
 // Available returns an error if the cluster rejects the credentials or does not support the workload. It
 // ignores addresses that are unreachable, and versions that it does not recognize.
-func (c RemoteRig) Available() error {
-	if c.Workload.Queue.Count > 0 {
+func (r RemoteRig) Available() error {
+	if r.Workload.Queue.Count > 0 {
 		return fmt.Errorf("workload %s needs a Warren stack and its faults: choose another workload, or "+
-			"leave out --url and --no-faults", c.Workload.Name)
+			"leave out --url and --no-faults", r.Workload.Name)
 	}
-	for _, path := range c.paths()[1:] {
-		connection, err := c.connect(path.Endpoints[0])
+	for _, path := range r.paths()[1:] {
+		connection, err := r.connect(path.Endpoints[0])
 		if errors.Is(err, amqp.ErrCredentials) {
 			return fmt.Errorf("%s rejected the user name or password: correct its URL", path.Name)
 		}
@@ -105,16 +105,16 @@ func (c RemoteRig) Available() error {
 		version, _ := connection.Properties["version"].(string)
 		_ = connection.Close() // The connection was only needed for the version.
 		if series, ok := topology.SeriesOfTag(version); ok {
-			return c.Workload.Available(series.String())
+			return r.Workload.Available(series.String())
 		}
 	}
 	return nil
 }
 
 // paths returns one path that uses all addresses, followed by one path for each address.
-func (c RemoteRig) paths() []traffic.Path {
-	paths := []traffic.Path{{Name: history.AnyNode, Endpoints: c.URIs}}
-	for i, uri := range c.URIs {
+func (r RemoteRig) paths() []traffic.Path {
+	paths := []traffic.Path{{Name: history.AnyNode, Endpoints: r.URIs}}
+	for i, uri := range r.URIs {
 		name := fmt.Sprintf("address %d", i+1)
 		if parsed, err := amqp.ParseURI(uri); err == nil {
 			name = hostPort(parsed)
@@ -124,28 +124,28 @@ func (c RemoteRig) paths() []traffic.Path {
 	return paths
 }
 
-func (c RemoteRig) traffic() traffic.Config {
-	return traffic.Config{Paths: c.paths(), Rate: c.Rate, Size: c.Size, TLS: c.TLS, Workload: c.Workload}
+func (r RemoteRig) traffic() traffic.Config {
+	return traffic.Config{Paths: r.paths(), Rate: r.Rate, Size: r.Size, TLS: r.TLS, Workload: r.Workload}
 }
 
 // Run returns a report that describes the cluster and has no scenarios yet.
-func (c RemoteRig) Run() report.Run {
+func (r RemoteRig) Run() report.Run {
 	run := report.Run{
-		Stack: "at " + c.paths()[1].Name, Queue: c.Workload.Queue.String(),
-		Traffic: c.traffic().String(), Started: time.Now(), Series: "unknown",
+		Stack: "at " + r.paths()[1].Name, Queue: r.Workload.Queue.String(),
+		Traffic: r.traffic().String(), Started: time.Now(), Series: "unknown",
 	}
-	for _, path := range c.paths()[1:] {
+	for _, path := range r.paths()[1:] {
 		run.Nodes = append(run.Nodes, path.Name)
 	}
 	return run
 }
 
 // WaitHealthy implements Rig. It waits until every address accepts clients.
-func (c RemoteRig) WaitHealthy(ctx context.Context) error {
+func (r RemoteRig) WaitHealthy(ctx context.Context) error {
 	return wait.Progress(ctx, remoteStallTimeout, time.Second, "all addresses", func(context.Context) error {
 		var reachable atomic.Int32
-		err := parallel.Each(c.paths()[1:], func(path traffic.Path) error {
-			connection, err := c.connect(path.Endpoints[0])
+		err := parallel.Each(r.paths()[1:], func(path traffic.Path) error {
+			connection, err := r.connect(path.Endpoints[0])
 			if err != nil {
 				return fmt.Errorf("%s: %w", path.Name, withoutURI(err))
 			}
@@ -156,9 +156,9 @@ func (c RemoteRig) WaitHealthy(ctx context.Context) error {
 	})
 }
 
-func (c RemoteRig) connect(uri string) (*amqp.Connection, error) {
+func (r RemoteRig) connect(uri string) (*amqp.Connection, error) {
 	return amqp.DialConfig(uri, amqp.Config{
-		Heartbeat: 10 * time.Second, TLSClientConfig: c.TLS, Dial: amqp.DefaultDial(traffic.ConnectTimeout)})
+		Heartbeat: 10 * time.Second, TLSClientConfig: r.TLS, Dial: amqp.DefaultDial(traffic.ConnectTimeout)})
 }
 
 // UseFaultyDisks implements Rig. It always fails, because a remote cluster's disks cannot be replaced.
@@ -171,12 +171,12 @@ func (RemoteRig) UseFaultyDisks(context.Context) error {
 const remoteQueue = QueuePrefix + "by-url"
 
 // Prepare implements Rig. It first deletes any queues from an earlier run.
-func (c RemoteRig) Prepare(ctx context.Context, _ string) (fault.Target, error) {
-	err := c.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error {
-		if err := c.deleteResources(ctx, channel); err != nil {
+func (r RemoteRig) Prepare(ctx context.Context, _ string) (fault.Target, error) {
+	err := r.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error {
+		if err := r.deleteResources(ctx, channel); err != nil {
 			return err
 		}
-		for _, q := range c.queue().Family() {
+		for _, q := range r.queue().Family() {
 			_, err := channel.QueueDeclare(q.Name, true, false, false, false, amqp.Table(q.Table()))
 			if err != nil {
 				return err
@@ -188,26 +188,26 @@ func (c RemoteRig) Prepare(ctx context.Context, _ string) (fault.Target, error) 
 }
 
 // Clear implements Rig.
-func (c RemoteRig) Clear(ctx context.Context, _ fault.Target) error {
-	return c.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error { return c.deleteResources(ctx, channel) })
+func (r RemoteRig) Clear(ctx context.Context, _ fault.Target) error {
+	return r.retryOnAnyAddress(ctx, func(channel *amqp.Channel) error { return r.deleteResources(ctx, channel) })
 }
 
 // deleteResources deletes everything that a run with any workload creates. Deleting a queue that does not
 // exist succeeds.
-func (c RemoteRig) deleteResources(ctx context.Context, channel *amqp.Channel) error {
+func (r RemoteRig) deleteResources(ctx context.Context, channel *amqp.Channel) error {
 	for _, q := range (traffic.Queue{Name: remoteQueue, DeadLetters: true}).Family() {
 		if _, err := channel.QueueDelete(q.Name, false, false, false); err != nil {
 			return err
 		}
 	}
-	config := c.traffic()
+	config := r.traffic()
 	config.Queue = remoteQueue
 	return traffic.DeleteDeclared(ctx, config)
 }
 
 // queue returns the queue that carries the traffic.
-func (c RemoteRig) queue() traffic.Queue {
-	q := c.Workload.Queue
+func (r RemoteRig) queue() traffic.Queue {
+	q := r.Workload.Queue
 	q.Name = remoteQueue
 	return q
 }
@@ -215,12 +215,12 @@ func (c RemoteRig) queue() traffic.Queue {
 // retryOnAnyAddress calls do with a channel to each address in turn, until one call succeeds. It retries
 // until ctx is done or the errors stop changing. It gives up immediately if the user is missing a
 // permission.
-func (c RemoteRig) retryOnAnyAddress(ctx context.Context, do func(*amqp.Channel) error) error {
+func (r RemoteRig) retryOnAnyAddress(ctx context.Context, do func(*amqp.Channel) error) error {
 	return wait.Progress(ctx, remoteStallTimeout, time.Second, "a response from the cluster",
 		func(context.Context) error {
 			var failures []error
-			for _, path := range c.paths()[1:] {
-				err := c.onChannel(path.Endpoints[0], do)
+			for _, path := range r.paths()[1:] {
+				err := r.onChannel(path.Endpoints[0], do)
 				if err == nil {
 					return nil
 				}
@@ -234,8 +234,8 @@ func (c RemoteRig) retryOnAnyAddress(ctx context.Context, do func(*amqp.Channel)
 		})
 }
 
-func (c RemoteRig) onChannel(uri string, do func(*amqp.Channel) error) (err error) {
-	connection, err := c.connect(uri)
+func (r RemoteRig) onChannel(uri string, do func(*amqp.Channel) error) (err error) {
+	connection, err := r.connect(uri)
 	if err != nil {
 		return err
 	}
@@ -248,13 +248,13 @@ func (c RemoteRig) onChannel(uri string, do func(*amqp.Channel) error) (err erro
 }
 
 // Paths implements Rig.
-func (c RemoteRig) Paths() []string { return traffic.Names(c.paths()) }
+func (r RemoteRig) Paths() []string { return traffic.Names(r.paths()) }
 
 // Start implements Rig.
-func (c RemoteRig) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
-	config := c.traffic()
+func (r RemoteRig) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
+	config := r.traffic()
 	config.Queue = target.Queue
-	config.Stored = traffic.Stored{Queue: c.queue().Stored().Name, Endpoints: c.URIs}
+	config.Stored = traffic.Stored{Queue: r.queue().Stored().Name, Endpoints: r.URIs}
 	return traffic.Start(config, recorder)
 }
 

@@ -138,16 +138,16 @@ func (r Runner) Play(ctx context.Context, s Scenario) (report.Scenario, history.
 	}
 
 	r.Limits = r.Limits.scaledTo(r.Speed)
-	p := &execution{Runner: r, scenario: s, recorder: history.NewRecorder(s.Name, r.Rig.Paths()...),
-		result: &result}
-	if err := p.run(fault.OnMachine(ctx, r.Speed)); err != nil {
+	recorder := history.NewRecorder(s.Name, r.Rig.Paths()...)
+	e := &execution{Runner: r, scenario: s, recorder: recorder, result: &result}
+	if err := e.run(fault.OnMachine(ctx, r.Speed)); err != nil {
 		if interrupted(ctx) {
 			err = fmt.Errorf("interrupted: %w", err)
 		}
 		result.Error = err.Error()
 	}
 
-	h := p.recorder.History()
+	h := e.recorder.History()
 	h.Overlapping = s.Plan != nil
 	h.Speed = r.Speed
 	if s.measuresSpeed {
@@ -189,204 +189,204 @@ type execution struct {
 
 // run runs all phases of the scenario, starting and ending with a healthy cluster. The phases are shown in
 // the report's plot.
-func (p *execution) run(ctx context.Context) (err error) {
-	stopTicker := p.startProgressTicker()
+func (e *execution) run(ctx context.Context) (err error) {
+	stopTicker := e.startProgressTicker()
 	defer stopTicker()
 
-	if p.scenario.needsFaultyDisks() {
-		p.startPhase("disks")
-		if err := wait.AtMost(ctx, p.Limits.Inject, p.Rig.UseFaultyDisks); err != nil {
+	if e.scenario.needsFaultyDisks() {
+		e.startPhase("disks")
+		if err := wait.AtMost(ctx, e.Limits.Inject, e.Rig.UseFaultyDisks); err != nil {
 			return fmt.Errorf("putting the nodes on faulty disks: %w", err)
 		}
 	}
-	p.startPhase("check")
-	if err := p.waitHealthy(ctx); err != nil {
+	e.startPhase("check")
+	if err := e.waitHealthy(ctx); err != nil {
 		return fmt.Errorf("the cluster was not healthy before the fault: %w", err)
 	}
-	target, err := p.Rig.Prepare(ctx, p.scenario.Name)
+	target, err := e.Rig.Prepare(ctx, e.scenario.Name)
 	defer func() { // This also cleans up if Prepare created only some of the queues.
-		clearCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.Limits.Clear)
+		clearCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), e.Limits.Clear)
 		defer cancel()
-		err = errors.Join(err, p.Rig.Clear(clearCtx, target))
+		err = errors.Join(err, e.Rig.Clear(clearCtx, target))
 	}()
 	if err != nil {
 		return fmt.Errorf("creating the queues: %w", err)
 	}
 
-	p.startPhase("connect")
-	flow, err := p.Rig.Start(target, p.recorder)
+	e.startPhase("connect")
+	flow, err := e.Rig.Start(target, e.recorder)
 	if err != nil {
 		return fmt.Errorf("starting the traffic: %w", err)
 	}
 	defer func() {
-		closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.Limits.Settle)
+		closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), e.Limits.Settle)
 		defer cancel()
 		err = errors.Join(err, flow.Close(closeCtx))
 	}()
-	if err := wait.AtMost(ctx, p.Limits.Flow, flow.Ready); err != nil {
+	if err := wait.AtMost(ctx, e.Limits.Flow, flow.Ready); err != nil {
 		return err
 	}
-	p.recorder.TrafficStarts()
-	defer p.recorder.TrafficStops() // This is for an interrupt. Normally, finish records the stop earlier.
+	e.recorder.TrafficStarts()
+	defer e.recorder.TrafficStops() // This is for an interrupt. Normally, finish records the stop earlier.
 
-	err = p.runFaults(ctx, target)
+	err = e.runFaults(ctx, target)
 	// Confirmed messages that are missing at the end count as lost only if all nodes are back.
-	recovered := !errors.Is(err, errNotRecovered) && !p.unhealed.Load()
+	recovered := !errors.Is(err, errNotRecovered) && !e.unhealed.Load()
 	if err != nil && ctx.Err() == nil && recovered {
-		recoverErr := p.awaitRecovery(ctx, "the failed scenario")
+		recoverErr := e.awaitRecovery(ctx, "the failed scenario")
 		recovered = recoverErr == nil
 		err = errors.Join(err, recoverErr)
 	}
 	if ctx.Err() != nil {
 		return err
 	}
-	return errors.Join(err, p.finish(ctx, flow, recovered))
+	return errors.Join(err, e.finish(ctx, flow, recovered))
 }
 
 // runFaults runs the measured part of the scenario: the warm-up, the faults, and the cool-down.
-func (p *execution) runFaults(ctx context.Context, target fault.Target) error {
-	p.startPhase("warm-up")
-	if err := wait.Sleep(ctx, p.Limits.WarmUp); err != nil {
+func (e *execution) runFaults(ctx context.Context, target fault.Target) error {
+	e.startPhase("warm-up")
+	if err := wait.Sleep(ctx, e.Limits.WarmUp); err != nil {
 		return err
 	}
-	if p.scenario.Plan != nil {
-		if err := p.runPlan(ctx); err != nil {
+	if e.scenario.Plan != nil {
+		if err := e.runPlan(ctx); err != nil {
 			return err
 		}
 	}
-	for i, step := range p.scenario.Steps {
-		target.Seed = p.seed(i)
-		if err := p.runStep(ctx, step, target); err != nil {
+	for i, step := range e.scenario.Steps {
+		target.Seed = e.seed(i)
+		if err := e.runStep(ctx, step, target); err != nil {
 			return err
 		}
 	}
-	p.startPhase("cool-down")
-	return wait.Sleep(ctx, p.coolDown(p.scenario))
+	e.startPhase("cool-down")
+	return wait.Sleep(ctx, e.coolDown(e.scenario))
 }
 
 // seed returns the seed for a step. It depends on the scenario's name, so a repeated scenario, which has a
 // different name, gets different seeds.
-func (p *execution) seed(step int) uint64 {
-	name := fnv.New64a()
-	_, _ = name.Write([]byte(p.scenario.Name)) // Writing to a hash never fails.
-	return p.Seed + name.Sum64() + uint64(step)
+func (e *execution) seed(step int) uint64 {
+	nameHash := fnv.New64a()
+	_, _ = nameHash.Write([]byte(e.scenario.Name)) // Writing to a hash never fails.
+	return e.Seed + nameHash.Sum64() + uint64(step)
 }
 
 // runStep injects one fault, holds it, heals it, and waits until the cluster has recovered.
-func (p *execution) runStep(ctx context.Context, step Step, target fault.Target) error {
+func (e *execution) runStep(ctx context.Context, step Step, target fault.Target) error {
 	if err := wait.Sleep(ctx, step.Pause); err != nil {
 		return err
 	}
-	if err := p.injectAndHeal(ctx, step, target); err != nil {
+	if err := e.injectAndHeal(ctx, step, target); err != nil {
 		return err
 	}
-	return p.awaitRecovery(ctx, step.Fault.Name)
+	return e.awaitRecovery(ctx, step.Fault.Name)
 }
 
 var errNotRecovered = errors.New("the cluster did not recover")
 
 // awaitRecovery waits until the cluster has recovered after healing. If it does not, the error matches
 // errNotRecovered.
-func (p *execution) awaitRecovery(ctx context.Context, from string) error {
-	p.startPhase("recover")
+func (e *execution) awaitRecovery(ctx context.Context, from string) error {
+	e.startPhase("recover")
 	healed := time.Now()
-	if err := p.waitHealthy(ctx); err != nil {
+	if err := e.waitHealthy(ctx); err != nil {
 		return fmt.Errorf("%w from %s: %w", errNotRecovered, from, err)
 	}
-	p.result.Recovery = max(p.result.Recovery, time.Since(healed))
+	e.result.Recovery = max(e.result.Recovery, time.Since(healed))
 	return nil
 }
 
 // injectAndHeal injects one fault, holds it and heals it. It always heals the fault, even after a panic.
-func (p *execution) injectAndHeal(ctx context.Context, step Step, target fault.Target) (err error) {
+func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.Target) (err error) {
 	name := step.Fault.Name
-	p.startPhase("inject")
-	window := p.recorder.FaultBegins(name)
-	injectCtx, cancel := context.WithTimeout(ctx, p.Limits.Inject)
+	e.startPhase("inject")
+	window := e.recorder.FaultBegins(name)
+	injectCtx, cancel := context.WithTimeout(ctx, e.Limits.Inject)
 	defer cancel()
-	injection, err := step.Fault.Inject(injectCtx, p.Cluster, target)
+	injection, err := step.Fault.Inject(injectCtx, e.Cluster, target)
 
 	defer func() {
-		p.startPhase("heal")
+		e.startPhase("heal")
 		window.Healing()
 		healCtx := context.WithoutCancel(ctx)
 		var healErr error
 		if injection != nil {
-			healErr = wait.AtMost(healCtx, p.Limits.Heal, injection.Heal)
+			healErr = wait.AtMost(healCtx, e.Limits.Heal, injection.Heal)
 			if injection.HealingNote != "" {
-				p.record(name, injection.HealingNote)
+				e.record(name, injection.HealingNote)
 			}
 		}
 		if err != nil || healErr != nil { // Parts of the fault may still be in effect.
-			healErr = errors.Join(healErr, p.healAll(healCtx))
+			healErr = errors.Join(healErr, e.healAll(healCtx))
 		}
 		if healErr != nil {
-			p.unhealed.Store(true)
+			e.unhealed.Store(true)
 			err = errors.Join(err, fmt.Errorf("healing %s: %w", name, healErr))
 			return
 		}
 		window.Healed()
-		p.recorder.Event(history.Fault, name, "healed")
+		e.recorder.Event(history.Fault, name, "healed")
 	}()
 
 	if err != nil {
 		return fmt.Errorf("injecting %s: %w", name, err)
 	}
 	window.Injected()
-	p.record(name, injection.What)
+	e.record(name, injection.What)
 
-	p.startPhase("hold")
-	return p.hold(ctx, step)
+	e.startPhase("hold")
+	return e.hold(ctx, step)
 }
 
 // record adds an event about a fault to the history and the report. For a plan, the report also names the
 // fault.
-func (p *execution) record(fault, text string) {
-	p.recorder.Event(history.Fault, fault, text)
-	if p.scenario.Plan != nil {
+func (e *execution) record(fault, text string) {
+	e.recorder.Event(history.Fault, fault, text)
+	if e.scenario.Plan != nil {
 		text = fault + ": " + text
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.result.Injected = append(p.result.Injected, text)
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.result.Injected = append(e.result.Injected, text)
 }
 
-// healErr heals all faults in the runner's cluster. See Heal.
+// healAll heals all faults in the runner's cluster. See Heal.
 func (r Runner) healAll(ctx context.Context) error { return Heal(ctx, r.Rig, r.Limits.Heal) }
 
 // finish stops the producers and drains the queues. If the cluster has not recovered, missing messages may
 // be on the disk of a node that is still down, so they are not counted as lost.
-func (p *execution) finish(ctx context.Context, flow RunningTraffic, recovered bool) error {
-	p.startPhase("drain")
-	p.recorder.TrafficStops()
-	if err := wait.AtMost(ctx, p.Limits.Settle, flow.StopProducers); err != nil {
+func (e *execution) finish(ctx context.Context, flow RunningTraffic, recovered bool) error {
+	e.startPhase("drain")
+	e.recorder.TrafficStops()
+	if err := wait.AtMost(ctx, e.Limits.Settle, flow.StopProducers); err != nil {
 		return fmt.Errorf("stopping the producers: %w", err)
 	}
-	missing, err := flow.Drain(ctx, p.Limits.Drain)
+	missing, err := flow.Drain(ctx, e.Limits.Drain)
 	if err != nil {
 		return err
 	}
 	if missing > 0 {
-		p.recorder.Event(history.Note, "drain", fmt.Sprintf(
+		e.recorder.Event(history.Note, "drain", fmt.Sprintf(
 			"gave up: %d confirmed messages were not delivered, and nothing has arrived for %s or longer", missing,
-			p.Limits.Drain))
+			e.Limits.Drain))
 	}
 	if missing == 0 || recovered {
-		p.recorder.Drained()
+		e.recorder.Drained()
 	}
-	p.startPhase("end")
+	e.startPhase("end")
 	return nil
 }
 
 // startPhase records the start of a phase and reports it as progress.
-func (p *execution) startPhase(name string) {
-	p.recorder.Event(history.Phase, "", name)
-	p.mu.Lock()
-	p.currentPhase = name
-	p.mu.Unlock()
-	p.reportProgress(true)
+func (e *execution) startPhase(name string) {
+	e.recorder.Event(history.Phase, "", name)
+	e.mu.Lock()
+	e.currentPhase = name
+	e.mu.Unlock()
+	e.reportProgress(true)
 }
 
-func (p *execution) waitHealthy(ctx context.Context) error {
-	return wait.AtMost(ctx, p.Limits.Healthy, p.Rig.WaitHealthy)
+func (e *execution) waitHealthy(ctx context.Context) error {
+	return wait.AtMost(ctx, e.Limits.Healthy, e.Rig.WaitHealthy)
 }

@@ -529,7 +529,7 @@ func TestRandomTakesAsLongAsRequested(t *testing.T) {
 	assert.InDelta(t, 10*time.Minute, total, float64(time.Second))
 }
 
-func TestHoldFollowsTheFault(t *testing.T) {
+func TestHoldTimeDefaults(t *testing.T) {
 	f := fakeFault("a", nil, nil)
 	assert.Equal(t, defaultHold, Single(f, 0).Steps[0].Hold)
 	f.Hold = time.Minute

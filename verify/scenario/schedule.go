@@ -35,9 +35,9 @@ func (e Entry) String() string {
 type Schedule []Entry
 
 // String lists the faults.
-func (p Schedule) String() string {
-	lines := make([]string, len(p))
-	for i, e := range p {
+func (s Schedule) String() string {
+	lines := make([]string, len(s))
+	for i, e := range s {
 		lines[i] = e.String()
 	}
 	return strings.Join(lines, "; ")
@@ -87,8 +87,8 @@ func randomSchedule(
 
 // inUseAt returns the nodes that are impaired or recovering at a given time, and the groups that are in
 // use.
-func (p Schedule) inUseAt(now time.Duration) (impaired, busy []string) {
-	for _, e := range p {
+func (s Schedule) inUseAt(now time.Duration) (impaired, busy []string) {
+	for _, e := range s {
 		if e.Node != "" && now < e.To+recoveryTime {
 			impaired = append(impaired, e.Node)
 		}
@@ -100,12 +100,12 @@ func (p Schedule) inUseAt(now time.Duration) (impaired, busy []string) {
 }
 
 // startingAtZero returns a copy of the schedule, shifted so that its first fault starts immediately.
-func (p Schedule) startingAtZero() Schedule {
-	if len(p) == 0 {
-		return p
+func (s Schedule) startingAtZero() Schedule {
+	if len(s) == 0 {
+		return s
 	}
-	earliest := p[0].From
-	moved := slices.Clone(p)
+	earliest := s[0].From
+	moved := slices.Clone(s)
 	for i := range moved {
 		moved[i].From -= earliest
 		moved[i].To -= earliest

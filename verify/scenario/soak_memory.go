@@ -158,10 +158,11 @@ func findGrowth(series []report.Memory) []string {
 				continue
 			}
 			n := len(samples)
-			before, after := minUsage(samples[n/4:n/2]), minUsage(samples[3*n/4:])
+			before := minUsage(samples[n/4 : n/2])
+			after := minUsage(samples[3*n/4:])
 			if float64(after) > maxGrowthFactor*float64(before)+memorySlack {
-				problems = append(problems, fmt.Sprintf("The memory of %s grew from %d MiB to %d MiB.", m.Of, before>>20,
-					after>>20))
+				problems = append(problems,
+					fmt.Sprintf("The memory of %s grew from %d MiB to %d MiB.", m.Of, before>>20, after>>20))
 			}
 		}
 	}

@@ -211,7 +211,7 @@ func TestRoundsTakeTheWorkloadsInTurn(t *testing.T) {
 }
 
 // A report that grew with every round would be mistaken for a memory leak in the clients.
-func TestRoundsThatPassedTakeNoMemory(t *testing.T) {
+func TestDetailsOfPassedRoundsAreDropped(t *testing.T) {
 	passed := report.Scenario{Name: "round", Chart: &report.Chart{}, Events: make([]history.Event, 9),
 		Logs: make([]report.Log, 4), HistoryFile: "history/round.jsonl.gz"}
 	failed := passed

@@ -22,7 +22,7 @@ const historyDir = "history"
 // Suite runs scenarios in sequence and writes a report of their results.
 type Suite struct {
 	Runner Runner
-	// Report is the initial report, which describes the stack. The suite adds the scenarios to it.
+	// Run is the initial report, which describes the stack. The suite adds the scenarios to it.
 	Run report.Run
 	// Dir is the directory in which the report is written.
 	Dir string
@@ -140,10 +140,10 @@ func (s Suite) shrink(ctx context.Context, failed Scenario, original report.Scen
 		return "the plan was not shrunk, because it caused no violation"
 	}
 
-	tries := 0
+	attempts := 0
 	smallest, err := shrinkSchedule(failed.Plan.Schedule, func(part Schedule) (bool, error) {
-		tries++
-		subset := Planned(fmt.Sprintf("%s-part-%d", failed.Name, tries), part)
+		attempts++
+		subset := Planned(fmt.Sprintf("%s-part-%d", failed.Name, attempts), part)
 		subset.Plan.MaxImpaired = failed.Plan.MaxImpaired
 		subset.Plan.Find = failed.Plan.Find
 		subset.Rig = failed.Rig
@@ -164,7 +164,7 @@ func (s Suite) shrink(ctx context.Context, failed Scenario, original report.Scen
 		return slices.ContainsFunc(failureModes(result), matchesOriginal), nil
 	})
 	text := fmt.Sprintf("%d of %d faults still fail (%d attempts): %s", len(smallest), len(failed.Plan.Schedule),
-		tries, smallest)
+		attempts, smallest)
 	if err != nil {
 		text += fmt.Sprintf(" (shrinking stopped early: %v)", err)
 	}

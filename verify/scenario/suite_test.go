@@ -90,7 +90,7 @@ func TestLimitsScaleWithMeasuredSpeed(t *testing.T) {
 	})
 }
 
-func TestNodeThatDoesNotComeBackMeasuresNothing(t *testing.T) {
+func TestSpeedIsZeroIfTheNodeDoesNotComeBack(t *testing.T) {
 	assert.Zero(t, measuredSpeed(history.History{}))
 	assert.Zero(t, measuredSpeed(history.History{Faults: []history.FaultWindow{{Begun: time.Second}}}))
 }

@@ -47,7 +47,7 @@ func mountTestDisk(t *testing.T, durability disk.Durability) testDisk {
 }
 
 // `docker exec` enters the namespaces of the main thread, so these must never change.
-func TestTheMainThreadEntersNoNamespace(t *testing.T) {
+func TestMainThreadNeverEntersANamespace(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("entering a namespace needs root")
 	}

@@ -16,8 +16,8 @@ import (
 	"warren/test/livetest"
 )
 
-// balanced is what the load balancer has of a node for AMQP.
-func balanced(ctx context.Context, c *cluster.Cluster, node string) (cluster.Server, error) {
+// amqpServer returns a node's entry in the load balancer's AMQP proxy.
+func amqpServer(ctx context.Context, c *cluster.Cluster, node string) (cluster.Server, error) {
 	servers, err := c.Servers(ctx)
 	if err != nil {
 		return cluster.Server{}, err
@@ -27,34 +27,35 @@ func balanced(ctx context.Context, c *cluster.Cluster, node string) (cluster.Ser
 			return s, nil
 		}
 	}
-	return cluster.Server{}, fmt.Errorf("the load balancer does not know %s", node)
+	return cluster.Server{}, fmt.Errorf("the load balancer has no entry for %s", node)
 }
 
-// becomes waits until the load balancer has a node in a state for a reason, and logs how long that took.
-func becomes(t *testing.T, c *cluster.Cluster, node, state, reason string) {
+// waitForServerState waits until the load balancer reports the given state and reason for a node, and logs
+// how long that took.
+func waitForServerState(t *testing.T, c *cluster.Cluster, node, state, reason string) {
 	t.Helper()
 	start := time.Now()
 	require.NoError(t, wait.Within(t.Context(), livetest.Patience, 20*time.Millisecond, node+" to be "+state,
 		func(ctx context.Context) error {
-			s, err := balanced(ctx, c, node)
+			s, err := amqpServer(ctx, c, node)
 			switch {
 			case err != nil:
 				return err
 			case !strings.HasPrefix(s.Status, state) || !strings.Contains(s.Why(), reason):
-				return fmt.Errorf("it is %s (check %s, agent %s)", s.Status, s.Check, s.Agent)
+				return fmt.Errorf("the server is %s (check %s, agent %s)", s.Status, s.Check, s.Agent)
 			}
 			return nil
 		}))
 	t.Logf("%s is %s (%s) after %s", node, state, reason, time.Since(start).Round(10*time.Millisecond))
 }
 
-// signalVM sends a signal to the virtual machine in a container. Not every image has pkill.
+// signalVM is a script that sends a signal to the Erlang VM in a container. Not every image has pkill.
 const signalVM = `for process in /proc/[0-9]*; do
 	[ "$(cat "$process/comm" 2>/dev/null)" != beam.smp ] || kill -"$1" "${process#/proc/}"
 done`
 
-// TestTheLoadBalancerFollowsReadiness does to a node, one after the other, what its agent or HAProxy must
-// notice.
+// TestTheLoadBalancerFollowsReadiness disrupts a node in several ways, and checks that its agent or HAProxy
+// detects each of them.
 func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
 	c := livetest.Open(t)
 	ctx := t.Context()
@@ -64,60 +65,63 @@ func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
 		_, err := c.Run(ctx, node.Container, command...)
 		require.NoError(t, err)
 	}
-	becomes(t, c, node.Name, "UP", "")
-	require.NoError(t, wait.Within(ctx, livetest.Patience, 100*time.Millisecond, "HAProxy to ask the agent",
-		func(ctx context.Context) error { // it may have started a moment ago
-			s, err := balanced(ctx, c, node.Name)
-			if err == nil && !strings.Contains(s.Agent, "via agent : up") {
-				err = fmt.Errorf("the agent's answer is %q", s.Agent)
+	waitForServerState(t, c, node.Name, "UP", "")
+	require.NoError(t, wait.Within(ctx, livetest.Patience, 100*time.Millisecond, "HAProxy to query the agent",
+		func(ctx context.Context) error { // HAProxy may have only just started.
+			s, err := amqpServer(ctx, c, node.Name)
+			if err != nil {
+				return err
 			}
-			return err
+			if !strings.Contains(s.Agent, "via agent : up") {
+				return fmt.Errorf("the agent's response is %q", s.Agent)
+			}
+			return nil
 		}))
 
-	t.Log("killed")
+	t.Log("killing the node")
 	require.NoError(t, c.Kill(ctx, node.Container))
-	becomes(t, c, node.Name, "DOWN", "")
+	waitForServerState(t, c, node.Name, "DOWN", "")
 	require.NoError(t, c.Start(ctx, node.Container))
-	becomes(t, c, node.Name, "UP", "")
+	waitForServerState(t, c, node.Name, "UP", "")
 	livetest.Healthy(t, c)
 
-	t.Log("frozen")
+	t.Log("pausing the container")
 	require.NoError(t, c.Pause(ctx, node.Container))
-	becomes(t, c, node.Name, "DOWN", "")
+	waitForServerState(t, c, node.Name, "DOWN", "")
 	require.NoError(t, c.Unpause(ctx, node.Container))
-	becomes(t, c, node.Name, "UP", "")
+	waitForServerState(t, c, node.Name, "UP", "")
 	livetest.Healthy(t, c)
 
-	t.Log("its virtual machine frozen, the agent not")
+	t.Log("freezing the Erlang VM while the agent keeps running")
 	run("bash", "-c", signalVM, "signal", "STOP")
-	becomes(t, c, node.Name, "DOWN (agent)", "has not answered")
+	waitForServerState(t, c, node.Name, "DOWN (agent)", "has not answered")
 	run("bash", "-c", signalVM, "signal", "CONT")
-	becomes(t, c, node.Name, "UP", "")
+	waitForServerState(t, c, node.Name, "UP", "")
 	livetest.Healthy(t, c)
 
-	t.Log("drained by hand")
+	t.Log("draining the node by hand")
 	run("rabbitmq-upgrade", "drain")
-	becomes(t, c, node.Name, "DOWN", "")
+	waitForServerState(t, c, node.Name, "DOWN", "")
 	run("rabbitmq-upgrade", "revive")
-	becomes(t, c, node.Name, "UP", "")
+	waitForServerState(t, c, node.Name, "UP", "")
 	livetest.Healthy(t, c)
 
-	t.Log("without its queues")
-	// The supervisors start a journal again until it has stopped too often.
+	t.Log("crashing the node's queues")
+	// Kill the write-ahead log process repeatedly, until its supervisor stops restarting it.
 	run("rabbitmqctl", "eval",
 		`[begin catch exit(whereis(maps:get(wal, maps:get(names, ra_system:fetch(S)))), kill), timer:sleep(20) end
 		|| S <- [coordination, quorum_queues], _ <- lists:seq(1, 100)].`)
-	becomes(t, c, node.Name, "DOWN (agent)", "without its queues")
+	waitForServerState(t, c, node.Name, "DOWN (agent)", "without its queues")
 	require.NoError(t, c.Restart(ctx, node.Container, time.Minute))
-	becomes(t, c, node.Name, "UP", "")
+	waitForServerState(t, c, node.Name, "UP", "")
 	livetest.Healthy(t, c)
 
-	t.Log("told to stop")
+	t.Log("stopping the node gracefully")
 	stopped := make(chan error, 1)
 	go func() { stopped <- c.Stop(ctx, node.Container, 3*time.Minute) }()
-	becomes(t, c, node.Name, "DRAIN", "")
-	becomes(t, c, node.Name, "DOWN", "")
+	waitForServerState(t, c, node.Name, "DRAIN", "")
+	waitForServerState(t, c, node.Name, "DOWN", "")
 	require.NoError(t, <-stopped)
 	require.NoError(t, c.Start(ctx, node.Container))
-	becomes(t, c, node.Name, "UP", "")
+	waitForServerState(t, c, node.Name, "UP", "")
 }

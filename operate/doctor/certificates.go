@@ -13,37 +13,37 @@ import (
 	"warren/topology/monitoring"
 )
 
-// CertificateStatus is the certificate that a node or a load balancer presents to clients.
+// CertificateStatus describes the certificate that a node or a load balancer presents to clients.
 type CertificateStatus struct {
-	// Subject is the node, or the load balancer's container.
+	// Subject is the name of the node, or the container name of the load balancer.
 	Subject string `json:"subject"`
-	// Ends is when it ends, or one between it and the authority's; zero if it could not be seen.
+	// Expires is the earliest expiry time in the presented chain. It is zero if the chain could not be read.
 	Ends time.Time `json:"ends,omitzero"`
-	// Warning is the time from which it counts as expiring soon.
+	// WarnAfter is the time after which the certificate counts as expiring soon.
 	Warning time.Time `json:"-"`
-	// Refused says why clients refuse it.
+	// VerifyError is the reason why clients reject the certificate. It is empty if they accept it.
 	Refused string `json:"refused,omitempty"`
 }
 
-// observeCertificates looks at all certificates. Those that can't be seen are left out: what keeps them from
-// being seen is a problem of its own.
+// observeCertificates fetches the certificates of all nodes and load balancers. It skips servers that
+// cannot be reached, because other rules report those.
 func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateStatus {
 	if c.TLS() == nil {
 		return nil
 	}
-	var all []CertificateStatus
+	var statuses []CertificateStatus
 	add := func(subject string, presented []*x509.Certificate, err error) {
 		status := CertificateStatus{
 			Subject: subject, Ends: rabbitmq.Expiry(presented), Warning: certificate.WarningTime(presented),
 		}
-		var refused *tls.CertificateVerificationError
+		var verifyErr *tls.CertificateVerificationError
 		switch {
-		case errors.As(err, &refused):
-			status.Refused = refused.Err.Error()
+		case errors.As(err, &verifyErr):
+			status.Refused = verifyErr.Err.Error()
 		case err != nil || len(presented) == 0:
 			return
 		}
-		all = append(all, status)
+		statuses = append(statuses, status)
 	}
 	for _, node := range c.Nodes() {
 		presented, err := c.CertificateOf(ctx, node)
@@ -53,25 +53,25 @@ func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateS
 		presented, err := c.CertificateOfBalancer(ctx, balancer)
 		add(balancer.Container, presented, err)
 	}
-	return all
+	return statuses
 }
 
-// certificateRules find certificates that clients refuse, or will soon.
+// certificateRules detect certificates that clients reject or that expire soon.
 var certificateRules = []rule[CertificateStatus]{
 	{
 		kind: "certificate-refused", final: true,
 		check: func(_ *Status, c CertificateStatus) string {
-			return when(c.Refused != "", "clients refuse its certificate: %s", c.Refused)
+			return reportIf(c.Refused != "", "clients reject its certificate: %s", c.Refused)
 		},
 		explain: explainCertificate,
 	},
 	{
 		kind: "certificate-ends", warning: true,
 		check: func(s *Status, c CertificateStatus) string {
-			left := c.Ends.Sub(s.Time)
-			return when(s.Time.After(c.Warning),
+			remaining := c.Ends.Sub(s.Time)
+			return reportIf(s.Time.After(c.Warning),
 				"its certificate expires on %s, in %d days",
-				c.Ends.UTC().Format(time.DateOnly), int(left.Hours()/24))
+				c.Ends.UTC().Format(time.DateOnly), int(remaining.Hours()/24))
 		},
 		explain: explainCertificate,
 	},
@@ -80,9 +80,9 @@ var certificateRules = []rule[CertificateStatus]{
 func explainCertificate(e *Examination, _ CertificateStatus) (string, []string) {
 	return monitoring.RunbookCertificateFails,
 		[]string{
-			"# if the stack has a certificate of yours, add --certificate chain.pem --key key.pem:",
-			shell("warren", "renew", "--stack", e.Stack),
-			"# if a certificate is refused for its names, correct warren:tlsNames, and deploy:",
+			"# If the stack uses your own certificate, add --certificate chain.pem --key key.pem to this command:",
+			shellCommand("warren", "renew", "--stack", e.Stack),
+			"# If a certificate is rejected because of its host names, correct warren:tlsNames and deploy:",
 			e.upCommand(),
 		}
 }

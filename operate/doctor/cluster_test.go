@@ -29,7 +29,7 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 	examination, err := doctor.Examine(t.Context(), c, fault.Leftovers)
 	require.NoError(t, err)
 	for _, d := range doctor.Diagnose(examination) {
-		// What other tests leave behind: leaders gather on nodes that were not restarted.
+		// Earlier tests can leave the leaders concentrated on the nodes that they did not restart.
 		assert.Equal(t, "leaders-not-spread", d.Name, d.Found)
 	}
 	require.NotNil(t, examination.Status.Spread)
@@ -38,7 +38,7 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 	}
 }
 
-// TestFaultsAreDiagnosed provokes what a fault can provoke.
+// TestFaultsAreDiagnosed injects faults and checks that the doctor makes the expected diagnoses.
 func TestFaultsAreDiagnosed(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.QuorumQueue(t, c)
@@ -66,7 +66,7 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 			injection, err := f.Inject(t.Context(), c, target)
 			require.NoError(t, err)
 			for _, name := range test.diagnoses {
-				diagnosed(t, c, name)
+				waitForDiagnosis(t, c, name)
 			}
 			require.NoError(t, injection.Heal(t.Context()))
 			livetest.Healthy(t, c)
@@ -74,7 +74,8 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 	}
 }
 
-// TestMishapsAreDiagnosedAndFixed provokes what no fault does, and fixes it by the doctor's own commands.
+// TestMishapsAreDiagnosedAndFixed causes problems that no fault covers, and fixes them with the commands
+// that the doctor suggests.
 func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	c := livetest.Open(t)
 	node, other := c.Nodes()[2], c.Nodes()[0]
@@ -86,24 +87,24 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 
 	t.Run("node-drained", func(t *testing.T) {
 		run(t, "rabbitmq-upgrade", "drain")
-		fix(t, diagnosed(t, c, "node-drained"))
+		runDockerFixes(t, waitForDiagnosis(t, c, "node-drained"))
 		livetest.Healthy(t, c)
 	})
 	t.Run("node-down", func(t *testing.T) {
 		require.NoError(t, c.Stop(t.Context(), node.Container, time.Minute))
-		start(t, c, diagnosed(t, c, "node-down"), node.Name, node)
+		runStartFix(t, c, waitForDiagnosis(t, c, "node-down"), node.Name, node)
 		livetest.Healthy(t, c)
 	})
 	t.Run("app-stopped", func(t *testing.T) {
 		run(t, "rabbitmqctl", "stop_app")
-		fix(t, diagnosed(t, c, "app-stopped"))
+		runDockerFixes(t, waitForDiagnosis(t, c, "app-stopped"))
 		livetest.Healthy(t, c)
 	})
 	t.Run("not-replicated", func(t *testing.T) {
 		livetest.Queue(t, c, "warren-test-classic", map[string]any{"x-queue-type": "classic"})
-		diagnosis := diagnosed(t, c, "not-replicated")
+		diagnosis := waitForDiagnosis(t, c, "not-replicated")
 		assert.Contains(t, diagnosis.Found, "warren-test-classic")
-		fix(t, diagnosis)
+		runDockerFixes(t, diagnosis)
 		for _, d := range livetest.Diagnoses(t, c) {
 			assert.NotEqual(t, "not-replicated", d.Name, d.Found)
 		}
@@ -111,7 +112,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	t.Run("too-few-replicas", func(t *testing.T) {
 		target := livetest.QuorumQueue(t, c)
 		run(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
-		fix(t, diagnosed(t, c, "too-few-replicas"))
+		runDockerFixes(t, waitForDiagnosis(t, c, "too-few-replicas"))
 		livetest.Healthy(t, c)
 	})
 	t.Run("queue-half-deleted", func(t *testing.T) {
@@ -124,18 +125,18 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 			run(t, "rabbitmqctl", "eval", fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`,
 				name, n.NodeName))
 		}
-		diagnosis := diagnosed(t, c, "queue-half-deleted")
+		diagnosis := waitForDiagnosis(t, c, "queue-half-deleted")
 		assert.Contains(t, diagnosis.Found, name)
-		fix(t, diagnosis)
+		runDockerFixes(t, diagnosis)
 		livetest.Healthy(t, c)
 	})
 	t.Run("stream with too few replicas", func(t *testing.T) {
 		const name = "--warren-test-stream"
 		livetest.Queue(t, c, name, map[string]any{"x-queue-type": "stream"})
 		run(t, "rabbitmq-streams", "delete_replica", "--vhost", "/", "--", name, node.NodeName)
-		diagnosis := diagnosed(t, c, "too-few-replicas")
+		diagnosis := waitForDiagnosis(t, c, "too-few-replicas")
 		assert.Contains(t, diagnosis.Found, name)
-		fix(t, diagnosis)
+		runDockerFixes(t, diagnosis)
 		livetest.Healthy(t, c)
 	})
 	t.Run("replica-not-voting", func(t *testing.T) {
@@ -143,12 +144,12 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		run(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
 		run(t, "rabbitmq-queues", "add_member", "--vhost", "/", "--membership", "non_voter", target.Queue,
 			node.NodeName)
-		assert.Contains(t, diagnosed(t, c, "replica-not-voting").Found, node.Name)
+		assert.Contains(t, waitForDiagnosis(t, c, "replica-not-voting").Found, node.Name)
 	})
 	t.Run("management-refuses", func(t *testing.T) {
 		outputs := c.Outputs()
 		run(t, "rabbitmqctl", "change_password", outputs.Username, "another")
-		diagnosis := diagnosed(t, c, "management-refuses")
+		diagnosis := waitForDiagnosis(t, c, "management-refuses")
 		run(t, "rabbitmqctl", "change_password", outputs.Username, outputs.Password)
 		assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), "list_users")
 		livetest.Healthy(t, c)
@@ -169,8 +170,8 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 					}))
 			})
 		}
-		start(t, c, diagnosed(t, c, "leaders-not-spread"), "--all", c.Nodes()...)
-		require.NoError(t, wait.Until(patient(t), time.Second, "leaders to be spread",
+		runStartFix(t, c, waitForDiagnosis(t, c, "leaders-not-spread"), "--all", c.Nodes()...)
+		require.NoError(t, wait.Until(contextWithTimeout(t), time.Second, "leaders to be spread",
 			func(ctx context.Context) error {
 				status, err := doctor.Observe(ctx, c)
 				for _, problem := range status.Problems() {
@@ -190,42 +191,46 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		require.NoError(t, err)
 		_, err = c.Run(t.Context(), peer.Container, "rabbitmqctl", "forget_cluster_node", follower.NodeName)
 		require.NoError(t, err)
-		diagnosis := diagnosed(t, c, doctor.Inconsistent)
+		diagnosis := waitForDiagnosis(t, c, doctor.Inconsistent)
 		assert.Contains(t, diagnosis.Found, follower.Name)
-		fix(t, diagnosis)
+		runDockerFixes(t, diagnosis)
 		assert.NotContains(t, strings.Join(diagnosis.Fix, "\n"), "reset")
-		// As the doctor says, its replicas are left to do. Which queues lack one depends on what the node got
-		// back by itself.
-		require.NoError(t, wait.Until(patient(t), time.Second, "the node to be back",
+		// As the diagnosis warns, the node's replicas still have to be restored. Which queues are missing a
+		// replica depends on what the node recovered by itself.
+		require.NoError(t, wait.Until(contextWithTimeout(t), time.Second, "the node to be back",
 			func(ctx context.Context) error {
 				status, err := doctor.Observe(ctx, c)
+				if err != nil {
+					return err
+				}
 				for _, p := range status.Problems() {
-					if err == nil && p.Severity == doctor.Failure && p.Kind != "too-few-replicas" {
-						err = fmt.Errorf("%s", p)
+					if p.Severity == doctor.Failure && p.Kind != "too-few-replicas" {
+						return fmt.Errorf("%s", p)
 					}
 				}
-				return err
+				return nil
 			}))
 		for _, d := range livetest.Diagnoses(t, c) {
 			if d.Name == "too-few-replicas" {
-				fix(t, d)
+				runDockerFixes(t, d)
 			}
 		}
-		require.NoError(t, fault.HealAll(t.Context(), c)) // thaws what was held
+		require.NoError(t, fault.HealAll(t.Context(), c)) // Resume anything that is still paused.
 		livetest.Healthy(t, c)
 	})
 }
 
-func patient(t *testing.T) context.Context {
+func contextWithTimeout(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), livetest.Patience)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// diagnosed waits until the doctor makes a diagnosis: nodes need some seconds to notice things.
-func diagnosed(t *testing.T, c *cluster.Cluster, name string) doctor.Diagnosis {
+// waitForDiagnosis waits until the doctor makes the named diagnosis, and returns it. Nodes need a few
+// seconds to detect a problem.
+func waitForDiagnosis(t *testing.T, c *cluster.Cluster, name string) doctor.Diagnosis {
 	t.Helper()
-	var found doctor.Diagnosis
+	var diagnosis doctor.Diagnosis
 	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "the diagnosis",
 		func(ctx context.Context) error {
 			examination, err := doctor.Examine(ctx, c, fault.Leftovers)
@@ -235,18 +240,18 @@ func diagnosed(t *testing.T, c *cluster.Cluster, name string) doctor.Diagnosis {
 			var names []string
 			for _, d := range doctor.Diagnose(examination) {
 				if d.Name == name {
-					found = d
+					diagnosis = d
 					return nil
 				}
 				names = append(names, d.Name)
 			}
 			return fmt.Errorf("no diagnosis %q among %q", name, names)
 		}))
-	return found
+	return diagnosis
 }
 
-// fix runs the commands of a diagnosis; those of Pulumi and of warren itself are left to other tests.
-func fix(t *testing.T, d doctor.Diagnosis) {
+// runDockerFixes runs the docker commands of a diagnosis. Other tests cover the pulumi and warren commands.
+func runDockerFixes(t *testing.T, d doctor.Diagnosis) {
 	t.Helper()
 	for _, line := range d.Fix {
 		if strings.HasPrefix(line, "docker ") {
@@ -256,9 +261,9 @@ func fix(t *testing.T, d doctor.Diagnosis) {
 	}
 }
 
-// start requires that the fix of a diagnosis is `warren start` with an argument, and does what that command
-// does.
-func start(
+// runStartFix requires the diagnosis to suggest `warren start` with the given argument, and then does the
+// equivalent of that command.
+func runStartFix(
 	t *testing.T, c *cluster.Cluster, d doctor.Diagnosis, argument string, nodes ...topology.NodeOutput,
 ) {
 	t.Helper()

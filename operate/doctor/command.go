@@ -8,89 +8,105 @@ import (
 	"warren/operate/cluster"
 )
 
-// shell is a command line of bash that runs a command with these words as they are.
-func shell(words ...string) string {
+// shellCommand quotes words and joins them into a bash command line. A NUL byte cannot be passed as an
+// argument, so if a word contains one, the result is a shell comment that explains this.
+func shellCommand(words ...string) string {
 	for _, word := range words {
 		if strings.ContainsRune(word, 0) {
-			return "# no command line can hold a name with a NUL byte: use the management interface for " +
+			return "# A command line cannot contain a NUL byte. Use the management UI for " +
 				terminal.ShellQuote(word)
 		}
 	}
 	return terminal.ShellJoin(words...)
 }
 
-// dockerExec is a command line that runs a command in a node's container.
+// dockerExec returns a command line that runs a command in a node's container.
 func dockerExec(node NodeStatus, words ...string) string {
-	return shell(append([]string{"docker", "exec", node.Container}, words...)...)
+	return shellCommand(append([]string{"docker", "exec", node.Container}, words...)...)
 }
 
-// queueCommand is a command line that runs a command of one of RabbitMQ's tools about a queue in a node's
-// container. What follows "--" is no option, whatever a queue is called.
+// queueCommand returns a command line that runs a RabbitMQ CLI command on a queue, in a node's container.
+// The queue name follows "--", so that it is never mistaken for an option.
 func queueCommand(
-	node NodeStatus, queue plan.QueueID, tool, command string, options []string, more ...string,
+	node NodeStatus, queue plan.QueueID, tool, command string, options []string, args ...string,
 ) string {
 	words := append([]string{tool, command, "--vhost", queue.VHost}, options...)
-	return dockerExec(node, append(append(words, "--", queue.Name), more...)...)
+	words = append(words, "--", queue.Name)
+	words = append(words, args...)
+	return dockerExec(node, words...)
 }
 
-// onHosts has commands for Docker ask the engine that has the container.
-func (e *Examination) onHosts(commands []string) []string {
+// withEngineOptions rewrites each docker command so that it addresses the Docker engine that runs the
+// container named in the command.
+func (e *Examination) withEngineOptions(commands []string) []string {
 	const docker = "docker "
-	there := make([]string, len(commands))
+	rewritten := make([]string, len(commands))
 	for i, command := range commands {
-		there[i] = command
+		rewritten[i] = command
 		before, arguments, found := strings.Cut(command, docker)
-		if !found || before != "" && !strings.HasSuffix(before, "| ") { // a pipe may lead into a container
+		// The docker command starts the line or follows a pipe.
+		isDockerCommand := found && (before == "" || strings.HasSuffix(before, "| "))
+		if !isDockerCommand {
 			continue
 		}
 		for _, word := range strings.Fields(arguments) {
 			if options := e.EngineOptions[word]; len(options) > 0 {
-				there[i] = before + docker + terminal.ShellJoin(options...) + " " + arguments
+				rewritten[i] = before + docker + terminal.ShellJoin(options...) + " " + arguments
 				break
 			}
 		}
 	}
-	return there
+	return rewritten
 }
 
-// dockerLogs are the last lines that a container wrote.
-func dockerLogs(container string) string { return shell("docker", "logs", "--tail", "50", container) }
+// dockerLogs returns a command line that prints the end of a container's log.
+func dockerLogs(container string) string {
+	return shellCommand("docker", "logs", "--tail", "50", container)
+}
 
-// start starts a container, or the host that it is on if that is off.
-func start(container, state, host string) []string {
+// startContainerCommands returns the steps to start a container, or to recover its host if the host is
+// unreachable.
+func startContainerCommands(container, state, host string) []string {
 	if state == cluster.StateUnreachable {
-		return []string{"# start host " + host + ", or its Docker engine if the host runs",
-			`# if the host is lost for good, replace it: docs/hosts.md, "Replace a host"`,
-			"# if half of the hosts or more are lost for good: warren recover"}
+		return []string{
+			"# Start host " + host + ". If the host is running, start its Docker engine.",
+			`# If the host is permanently lost, replace it: see "Replace a host" in docs/hosts.md.`,
+			"# If half or more of the hosts are permanently lost, run `warren recover`.",
+		}
 	}
-	return []string{dockerLogs(container), shell("docker", "start", container)}
+	return []string{dockerLogs(container), shellCommand("docker", "start", container)}
 }
 
-// upCommand deploys the stack.
-func (e *Examination) upCommand() string { return shell("warren", "up", "--stack", e.Stack) }
+// upCommand returns the command line that deploys the stack.
+func (e *Examination) upCommand() string { return shellCommand("warren", "up", "--stack", e.Stack) }
 
-// doctorCommand asks the doctor again.
-func (e *Examination) doctorCommand() string { return shell("warren", "doctor", "--stack", e.Stack) }
+// doctorCommand returns the command line that runs the doctor again.
+func (e *Examination) doctorCommand() string {
+	return shellCommand("warren", "doctor", "--stack", e.Stack)
+}
 
-// replicaStatus shows the replicas of a queue.
-func (e *Examination) replicaStatus(q *plan.Queue) string {
+// replicaStatusCommand returns a command line that shows the state of a queue's replicas.
+func (e *Examination) replicaStatusCommand(q *plan.Queue) string {
 	if q.Type == plan.Stream {
 		return queueCommand(e.anyNode(), q.QueueID, "rabbitmq-streams", "stream_status", nil)
 	}
 	return queueCommand(e.anyNode(), q.QueueID, "rabbitmq-queues", "quorum_status", nil)
 }
 
-// addReplica adds a replica of a queue on a node.
-func (e *Examination) addReplica(queue plan.QueueID, queueType plan.QueueType, on string) string {
+// addReplicaCommand returns a command line that adds a replica of a queue on the node with the given Erlang
+// node name.
+func (e *Examination) addReplicaCommand(
+	queue plan.QueueID, queueType plan.QueueType, nodeName string,
+) string {
 	if queueType == plan.Stream {
-		return queueCommand(e.anyNode(), queue, "rabbitmq-streams", "add_replica", nil, on)
+		return queueCommand(e.anyNode(), queue, "rabbitmq-streams", "add_replica", nil, nodeName)
 	}
-	return queueCommand(e.anyNode(), queue, "rabbitmq-queues", "add_member", nil, on)
+	return queueCommand(e.anyNode(), queue, "rabbitmq-queues", "add_member", nil, nodeName)
 }
 
-// perform is a command that does an action of the planner, for a cluster that has no agents; empty if there
-// is none.
-func (e *Examination) perform(a plan.Action) string {
+// actionCommand returns a command line that performs a planner action by hand, for a cluster that has no
+// agents. It returns "" if the action has no such command.
+func (e *Examination) actionCommand(a plan.Action) string {
 	node := string(a.Node)
 	remote := func(tool string, words ...string) string {
 		return dockerExec(e.peerOf(node), append([]string{tool, "-n", node}, words...)...)
@@ -107,7 +123,7 @@ func (e *Examination) perform(a plan.Action) string {
 	case plan.ForgetNode:
 		return dockerExec(e.peerOf(node), "rabbitmqctl", "forget_cluster_node", node)
 	case plan.AddReplica:
-		return e.addReplica(a.Queue, a.QueueType, node)
+		return e.addReplicaCommand(a.Queue, a.QueueType, node)
 	case plan.RemoveReplica:
 		if a.QueueType == plan.Stream {
 			return queueCommand(e.peerOf(node), a.Queue, "rabbitmq-streams", "delete_replica", nil, node)
@@ -118,10 +134,10 @@ func (e *Examination) perform(a plan.Action) string {
 	}
 }
 
-// anyNode returns a node that answers, if there is one.
+// anyNode returns a node to run commands on, preferring a node that responds.
 func (e *Examination) anyNode() NodeStatus { return e.peerOf("") }
 
-// peerOf returns a node other than the one with an Erlang name that answers, if there is one.
+// peerOf returns any node except the one with the given Erlang node name, preferring a node that responds.
 func (e *Examination) peerOf(nodeName string) NodeStatus {
 	var peer NodeStatus
 	for _, node := range e.Status.Nodes {

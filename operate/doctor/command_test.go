@@ -18,39 +18,42 @@ import (
 	"warren/operate/cluster"
 )
 
-// stub makes a docker command that prints its arguments, and returns a function that runs command lines as
-// they are pasted into a shell, all at once, and returns the arguments of each.
-func stub(t *testing.T) (run func(lines []string) ([][]string, error)) {
+// stubDocker installs a fake docker command that prints its arguments. It returns a function that runs
+// command lines in a single shell, as if they had been pasted, and returns the arguments of each docker
+// call.
+func stubDocker(t *testing.T) (run func(lines []string) ([][]string, error)) {
 	t.Helper()
 	dir := t.TempDir()
 	script := "#!/bin/bash\nprintf '%s\\0' $# \"$@\"\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "docker"), []byte(script), 0o700))
-	work := t.TempDir() // where a command that slipped through would leave its traces
+	workDir := t.TempDir() // An injected command would create its files here.
 	return func(lines []string) ([][]string, error) {
 		cmd := exec.CommandContext(t.Context(), "bash", "-e", "-c", strings.Join(lines, "\n"))
-		cmd.Env, cmd.Dir = append(os.Environ(), "PATH="+dir), work
+		cmd.Env = append(os.Environ(), "PATH="+dir)
+		cmd.Dir = workDir
 		output, err := cmd.CombinedOutput()
 		if err != nil {
 			return nil, fmt.Errorf("%w: %q", err, output)
 		}
-		if left, _ := os.ReadDir(work); len(left) > 0 {
-			return nil, fmt.Errorf("they left %v", left)
+		if files, _ := os.ReadDir(workDir); len(files) > 0 {
+			return nil, fmt.Errorf("the commands created the files %v", files)
 		}
 		words := strings.Split(strings.TrimSuffix(string(output), "\x00"), "\x00")
 		var calls [][]string
 		for len(words) > 0 {
 			n, err := strconv.Atoi(words[0])
 			if err != nil || n >= len(words) {
-				return nil, fmt.Errorf("they printed %q", output)
+				return nil, fmt.Errorf("unexpected output %q", output)
 			}
-			calls, words = append(calls, words[1:n+1]), words[n+1:]
+			calls = append(calls, words[1:n+1])
+			words = words[n+1:]
 		}
 		return calls, nil
 	}
 }
 
-// hostile are names that a shell or a terminal would take for something else.
-var hostile = []string{
+// hostileNames are names that a shell or a terminal could misinterpret.
+var hostileNames = []string{
 	"$(touch pwned)", "`touch pwned`", "; touch pwned #", "a\nb", "it's", `say "hi"`, `back\slash\`,
 	"\x1b[2J\x1b[31mred", "\u009b31m",
 	"--if-empty", "-n", "--", "#comment", "~", "*", "{a,b}", "!!", "$HOME", " leading and trailing ", "",
@@ -58,15 +61,17 @@ var hostile = []string{
 	"\xff\xfe", strings.Repeat("x", 255), strings.Repeat("'", 255), "\t\r\n", "=x", "%2F",
 }
 
-// commandsAbout makes every problem there is of a queue of some name, and returns the commands that name it.
-func commandsAbout(vhost, name string) []string {
-	e := healthy()
+// commandsForQueue causes every kind of queue problem for the given name, and returns the suggested
+// commands that contain the name.
+func commandsForQueue(vhost, name string) []string {
+	e := healthyExamination()
 	nodes := e.Status.Queues[0].Members
 	half := queue{VHost: vhost, Name: name, Type: cluster.Quorum, GroupSize: 3, Members: nodes}
 	short := queue{VHost: vhost + "2", Name: name, Type: cluster.Quorum, GroupSize: 3, Leader: nodes[0],
 		Members: nodes[:2], Online: nodes[:1]}
 	stream := short
-	stream.Type, stream.VHost = cluster.Stream, vhost+"3"
+	stream.Type = cluster.Stream
+	stream.VHost = vhost + "3"
 	classic := queue{VHost: vhost + "4", Name: name, Type: cluster.Classic, State: "running", Durable: true,
 		Members: nodes[:1]}
 	e.Status.Queues = []queue{half, short, stream, classic}
@@ -81,11 +86,12 @@ func commandsAbout(vhost, name string) []string {
 	return commands
 }
 
-// checkCommands runs the commands about a queue.
+// checkCommands runs the suggested commands for a queue, and checks that its name and virtual host reach
+// docker unchanged.
 func checkCommands(
 	t interface{ Fatalf(string, ...any) }, run func([]string) ([][]string, error), vhost, name string,
 ) {
-	lines := commandsAbout(vhost, name)
+	lines := commandsForQueue(vhost, name)
 	for _, line := range lines {
 		if strings.ContainsFunc(line, func(r rune) bool { return !unicode.IsPrint(r) }) {
 			t.Fatalf("%q is not printable", line)
@@ -93,35 +99,35 @@ func checkCommands(
 	}
 	calls, err := run(lines)
 	if err != nil || len(calls) != len(lines) || len(lines) != 10 {
-		t.Fatalf("%d calls of %d lines: %v: %q", len(calls), len(lines), err, lines)
+		t.Fatalf("got %d calls from %d lines: %v: %q", len(calls), len(lines), err, lines)
 	}
 	for i, arguments := range calls {
-		at := slices.Index(arguments, "--vhost")
-		if at < 0 || !slices.Contains([]string{vhost, vhost + "2", vhost + "3", vhost + "4"}, arguments[at+1]) {
-			t.Fatalf("%q: the virtual host %q arrives in %q", lines[i], vhost, arguments)
+		pos := slices.Index(arguments, "--vhost")
+		if pos < 0 || !slices.Contains([]string{vhost, vhost + "2", vhost + "3", vhost + "4"}, arguments[pos+1]) {
+			t.Fatalf("%q: the virtual host %q is not intact in %q", lines[i], vhost, arguments)
 		}
-		at += 2
-		for at < len(arguments) && (arguments[at] == "--if-empty" || arguments[at] == "--if-unused") {
-			at++
+		pos += 2
+		for pos < len(arguments) && (arguments[pos] == "--if-empty" || arguments[pos] == "--if-unused") {
+			pos++
 		}
-		if at+1 >= len(arguments) || arguments[at] != "--" || arguments[at+1] != name {
-			t.Fatalf("%q: the name %q arrives in %q", lines[i], name, arguments)
+		if pos+1 >= len(arguments) || arguments[pos] != "--" || arguments[pos+1] != name {
+			t.Fatalf("%q: the name %q is not intact in %q", lines[i], name, arguments)
 		}
 	}
 }
 
 func TestHostileNamesArriveIntact(t *testing.T) {
-	run := stub(t)
-	for _, name := range hostile {
+	run := stubDocker(t)
+	for _, name := range hostileNames {
 		checkCommands(t, run, "/", name)
 		checkCommands(t, run, name, "queue")
 	}
 }
 
 func TestAnyNameArrivesIntact(t *testing.T) {
-	run := stub(t)
+	run := stubDocker(t)
 	names := rapid.OneOf(
-		rapid.SampledFrom(hostile),
+		rapid.SampledFrom(hostileNames),
 		rapid.StringMatching("[$`'\"\\\\;&|<>(){}*?!#~ a-z\n-]{1,40}"),
 		rapid.StringN(1, 60, 255),
 		rapid.Map(rapid.SliceOfN(rapid.Byte(), 1, 60), func(b []byte) string { return string(b) }),
@@ -131,8 +137,8 @@ func TestAnyNameArrivesIntact(t *testing.T) {
 	})
 }
 
-func TestNameThatNoCommandLineCanHold(t *testing.T) {
-	line := shell("docker", "exec", "a\x00b")
+func TestNameWithNULByteBecomesAComment(t *testing.T) {
+	line := shellCommand("docker", "exec", "a\x00b")
 	assert.True(t, strings.HasPrefix(line, "#"), line)
 	assert.NotContains(t, line, "\x00")
 }

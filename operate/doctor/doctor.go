@@ -1,9 +1,9 @@
-// Package doctor is a troubleshooting guide as code. It looks at a running cluster and says what is wrong,
-// what that means, and which commands fix it.
+// Package doctor is a troubleshooting guide in the form of code. It examines a running cluster and reports
+// each problem, its impact, and the commands that fix it.
 //
-// Its commands are safe to paste: names are quoted for the shell, and a warning comes before any command that
-// may lose something. If a node would leave its cluster or give up its data, the doctor shows what the
-// planner decides, as `warren up` does.
+// The suggested commands are safe to paste: names are quoted for the shell, and a warning precedes any
+// command that can lose data. If a fix would remove a node from its cluster or discard its data, the doctor
+// shows the planner's decision, which is the same decision that `warren up` would make.
 package doctor
 
 import (
@@ -18,56 +18,57 @@ import (
 	"warren/operate/cluster"
 )
 
-// Diagnosis is one thing that is wrong.
+// Diagnosis describes a problem, its impact and how to fix it.
 type Diagnosis struct {
 	// Name is the kind of the problem, such as "cookie-mismatch".
 	Name     string   `json:"name"`
 	Severity Severity `json:"severity"`
-	// Found says what was seen, and where.
+	// Found describes what was observed, and where.
 	Found string `json:"found"`
-	// Means says what that does to the cluster and its clients, and where it comes from.
+	// Means explains the likely cause, and the impact on the cluster and its clients.
 	Means string `json:"means"`
-	// Fix are the commands that fix it, in order. Lines that start with "#" explain.
+	// Fix lists the commands that fix the problem, in order. Lines that start with "#" are comments.
 	Fix []string `json:"fix"`
-	// Consequence is set if another diagnosis explains this one, which goes away with it.
+	// Consequence is true if the problem is explained by another diagnosis, and should disappear when that one
+	// is fixed.
 	Consequence bool `json:"consequence"`
 }
 
-// Diagnoses that take more than the cluster's status.
+// The names of the diagnoses that are not produced by a single rule.
 const (
-	// Inconsistent means that nodes disagree about who is a member of the cluster.
+	// InconsistentMembership means that the nodes disagree about which nodes are members of the cluster.
 	Inconsistent = "inconsistent-membership"
 	// LeftByFault means that a fault was injected and never healed.
 	LeftByFault = "left-by-fault"
 )
 
-// Diagnose says what is wrong, causes before their consequences.
+// Diagnose returns a diagnosis for each problem in the examination. Causes come before their consequences.
 func Diagnose(e Examination) []Diagnosis {
 	var diagnoses []Diagnosis
-	found := map[Kind]bool{LeftByFault: len(e.Leftovers) > 0}
-	if found[LeftByFault] {
-		diagnoses = append(diagnoses, leftByFault(e))
+	detectedKinds := map[Kind]bool{LeftByFault: len(e.Leftovers) > 0}
+	if detectedKinds[LeftByFault] {
+		diagnoses = append(diagnoses, diagnoseLeftovers(e))
 	}
 	problems := e.Status.Problems()
-	diagnoses = append(diagnoses, e.inconsistent(problems)...)
+	diagnoses = append(diagnoses, e.diagnoseMembership(problems)...)
 	for _, p := range problems {
-		found[p.Kind] = true
+		detectedKinds[p.Kind] = true
 	}
 	for _, p := range problems {
 		if p.Kind == membershipDiffers {
-			continue // said in one piece by inconsistent
+			continue // diagnoseMembership has already combined these problems.
 		}
 		means, fix := p.explain(&e)
 		diagnoses = append(diagnoses, Diagnosis{
-			Name: string(p.Kind), Severity: p.Severity, Found: p.String(), Means: means, Fix: e.onHosts(fix),
-			Consequence: slices.ContainsFunc(p.causes, func(cause Kind) bool { return found[cause] }),
+			Name: string(p.Kind), Severity: p.Severity, Found: p.String(), Means: means, Fix: e.withEngineOptions(fix),
+			Consequence: slices.ContainsFunc(p.causes, func(cause Kind) bool { return detectedKinds[cause] }),
 		})
 	}
 	slices.SortStableFunc(diagnoses, func(a, b Diagnosis) int { return rank(a) - rank(b) })
 	return diagnoses
 }
 
-// rank sorts causes before consequences, and failures before warnings.
+// rank returns a sort key that puts causes before consequences, and failures before warnings.
 func rank(d Diagnosis) int {
 	switch {
 	case d.Consequence:
@@ -79,39 +80,40 @@ func rank(d Diagnosis) int {
 	}
 }
 
-func leftByFault(e Examination) Diagnosis {
+func diagnoseLeftovers(e Examination) Diagnosis {
 	return Diagnosis{
 		Name: LeftByFault, Severity: Failure,
 		Found: strings.Join(e.Leftovers, "; "),
-		Means: "`warren verify` leaves this behind if it is killed before it has repaired a fault. Ignore it if " +
-			"a run is in progress, or if somebody did it on purpose.",
-		Fix: []string{shell("warren", "doctor", "--heal", "--stack", e.Stack)},
+		Means: "`warren verify` injected a fault and was killed before it could heal it. Ignore this if a run " +
+			"is still in progress, or if the change was made on purpose.",
+		Fix: []string{shellCommand("warren", "doctor", "--heal", "--stack", e.Stack)},
 	}
 }
 
-// Examination is what the doctor looks at.
+// Examination contains the observations that [Diagnose] works from.
 type Examination struct {
 	Status Status
-	// Leftovers are what injected faults have left behind, a line each.
+	// Leftovers describes the effects of injected faults that were never healed, one per line.
 	Leftovers []string
-	// Stack is the stack's name, for commands.
+	// Stack is the name of the stack. It is used in suggested commands.
 	Stack string
-	// Network is the name of the cluster's network, for commands.
+	// Network is the name of the cluster's Docker network. It is used in suggested commands.
 	Network string
-	// EngineOptions are the options with which the command docker reaches a container, by its name, for
-	// commands. A container that is not in it is on this machine.
+	// EngineOptions maps a container name to the docker CLI options that select the container's engine.
+	// Containers that are not in the map run on the local engine.
 	EngineOptions map[string][]string
 }
 
-// FindLeftovers finds what injected faults have left behind, a line each. Package fault, which doctor can't
-// import, has one.
+// FindLeftovers returns a line for each effect of an injected fault that was never healed. Package fault
+// implements it. It is passed in because this package cannot import fault.
 type FindLeftovers func(context.Context, *cluster.Cluster) ([]string, error)
 
-// Examine looks at a cluster. What cannot be looked at because of what is wrong is left out.
+// Examine collects the observations for [Diagnose]. It omits anything that cannot be observed because of a
+// problem in the cluster.
 func Examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (Examination, error) {
 	e, err := examine(ctx, c, leftovers)
 	if err != nil {
-		return e, fmt.Errorf("examine stack %q: %w", c.Stack(), err)
+		return e, fmt.Errorf("examining stack %q: %w", c.Stack(), err)
 	}
 	return e, nil
 }
@@ -130,14 +132,16 @@ func examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (
 	if err := group.Wait(); err != nil {
 		return e, err
 	}
-	// Where connections land says something only if a node could be left out.
+	// Measuring how connections are spread is only meaningful if more than one node accepts clients.
 	serving := e.Status.nodeNames(func(n NodeStatus) bool { return n.AMQP })
 	if len(serving) > 1 && e.Status.LoadBalancer.Error == "" {
 		spread, err := MeasureSpread(ctx, c)
 		if ctx.Err() != nil {
 			return e, context.Cause(ctx)
 		}
-		if err == nil { // else the load balancer or the cluster has a problem that its status shows
+		// An error here comes from a problem with the load balancer or the cluster, which the status already
+		// shows.
+		if err == nil {
 			e.Status.Spread = spread
 		}
 	}

@@ -12,43 +12,47 @@ import (
 
 	"warren/operate/cluster"
 	"warren/topology"
+	"warren/topology/monitoring"
 	"warren/topology/stackconfig"
 )
 
-// healthy is the examination of a cluster of three nodes with nothing wrong.
-func healthy() exam {
-	erlang := []string{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"}
-	var e exam
-	e.Status.Series, e.Status.Username, e.Status.own = "4.3", "admin", map[string][]queue{}
+// healthyExamination returns an examination of a three-node cluster without any problems.
+func healthyExamination() examinationFixture {
+	nodeNames := []string{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"}
+	var e examinationFixture
+	e.Status.Series = "4.3"
+	e.Status.Username = "admin"
+	e.Status.separateQueues = map[string][]queue{}
 	balancer := LoadBalancerStatus{
 		LoadBalancerOutput: topology.LoadBalancerOutput{Container: "warren-test-haproxy"},
 	}
-	for _, nodeName := range erlang {
+	for _, nodeName := range nodeNames {
 		name := strings.TrimPrefix(nodeName, "rabbit@")
 		e.Status.Nodes = append(e.Status.Nodes, NodeStatus{
 			NodeOutput: topology.NodeOutput{Name: name, NodeName: nodeName, Container: "warren-test-" + name,
 				Type: topology.Disc},
 			State: "running", Runtime: true, AMQP: true, ActualType: topology.Disc,
-			Members: erlang, Running: erlang, CookieDigest: "a digest", ClusterID: "home", Version: "4.3.6",
+			Members: nodeNames, Running: nodeNames, CookieDigest: "a digest", ClusterID: "home", Version: "4.3.6",
 			FeatureFlags: []string{"khepri_db"},
 		})
 		balancer.Servers = append(balancer.Servers,
 			cluster.Server{Proxy: "amqp", Mode: "tcp", Name: name, Status: "UP"})
 	}
-	e.Status.LoadBalancer, e.Status.LoadBalancers = balancer, []LoadBalancerStatus{balancer}
+	e.Status.LoadBalancer = balancer
+	e.Status.LoadBalancers = []LoadBalancerStatus{balancer}
 	e.Status.Deployed = true
 	e.Status.Sidecars = append(e.Status.Sidecars, SidecarStatus{
 		Container: "warren-test-keepalived", Role: topology.RoleVirtualAddress, State: "running", Health: "healthy",
 	})
 	e.Status.Queues = []queue{{
-		VHost: "/", Name: "ha_queue", Type: "quorum", Durable: true, GroupSize: 3, Leader: erlang[0],
-		Members: erlang, Online: erlang,
+		VHost: "/", Name: "ha_queue", Type: "quorum", Durable: true, GroupSize: 3, Leader: nodeNames[0],
+		Members: nodeNames, Online: nodeNames,
 	}}
 	return e
 }
 
-// gone makes rabbit2 a node that does not answer.
-func gone(e *exam, state string, runtime bool) {
+// takeDownRabbit2 makes rabbit2 unresponsive, with the given container state.
+func takeDownRabbit2(e *examinationFixture, state string, runtime bool) {
 	const i = 1
 	n := &e.Status.Nodes[i]
 	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, Runtime: runtime, Error: "no answer"}
@@ -62,324 +66,351 @@ func gone(e *exam, state string, runtime bool) {
 }
 
 func except(names []string, name string) []string {
-	var rest []string
+	var remaining []string
 	for _, n := range names {
 		if n != name {
-			rest = append(rest, n)
+			remaining = append(remaining, n)
 		}
 	}
-	return rest
+	return remaining
 }
 
 func TestHealthyClusterGetsNoDiagnosis(t *testing.T) {
-	assert.Empty(t, healthy().diagnose())
+	assert.Empty(t, healthyExamination().diagnose())
 }
 
-// diagnosisTest is a diagnosis, and what makes a healthy cluster have it.
+// diagnosisTest describes an expected diagnosis, and how to cause it in a healthy cluster.
 type diagnosisTest struct {
-	name  string
-	found string // part of what was found
-	fix   string // part of the commands
-	spoil func(*exam)
+	name   string
+	found  string // a substring of Diagnosis.Found
+	fix    string // a substring of Diagnosis.Fix
+	mutate func(*examinationFixture)
 }
 
-// diagnosisTests provoke every diagnosis.
+// diagnosisTests returns at least one test case for every diagnosis.
 func diagnosisTests() []diagnosisTest {
 	return []diagnosisTest{
-		{"node-missing", "rabbit2", "warren up --stack test", func(e *exam) {
-			gone(e, cluster.StateMissing, false)
+		{"node-missing", "rabbit2", "warren up --stack test", func(e *examinationFixture) {
+			takeDownRabbit2(e, cluster.StateMissing, false)
 		}},
 		{"majority-lost", "rabbit2, rabbit3", "warren recover --stack test", loseMajority},
-		{"feature-disabled", "prompt elections: is turned off", "warren up --stack test", func(e *exam) {
-			e.Status.DisabledFeatures = []topology.FeatureFailure{{Feature: topology.FeaturePromptElection}}
+		{"feature-disabled", "prompt elections: is disabled", "warren up --stack test",
+			func(e *examinationFixture) {
+				e.Status.DisabledFeatures = []topology.FeatureFailure{{Feature: topology.FeaturePromptElection}}
+			}},
+		{"disk-missing", "rabbit2", "findmnt --target /mnt/data/warren-test-rabbit2", func(e *examinationFixture) {
+			takeDownRabbit2(e, "restarting", false)
+			e.Status.Nodes[1].DataMissing = true
+			e.Status.Nodes[1].DataDirectory = "/mnt/data/warren-test-rabbit2"
 		}},
-		{"disk-missing", "rabbit2", "findmnt --target /mnt/data/warren-test-rabbit2", func(e *exam) {
-			gone(e, "restarting", false)
-			e.Status.Nodes[1].DataMissing, e.Status.Nodes[1].DataDirectory = true, "/mnt/data/warren-test-rabbit2"
+		{"node-down", "rabbit2", "warren start rabbit2 --stack test", func(e *examinationFixture) {
+			takeDownRabbit2(e, "exited", false)
 		}},
-		{"node-down", "rabbit2", "warren start rabbit2 --stack test", func(e *exam) {
-			gone(e, "exited", false)
+		{"node-paused", "rabbit2", "docker unpause warren-test-rabbit2", func(e *examinationFixture) {
+			takeDownRabbit2(e, "paused", false)
 		}},
-		{"node-paused", "rabbit2", "docker unpause warren-test-rabbit2", func(e *exam) {
-			gone(e, "paused", false)
+		{"node-not-up", "rabbit2", "docker logs --tail 50 warren-test-rabbit2", func(e *examinationFixture) {
+			takeDownRabbit2(e, "running", false)
 		}},
-		{"node-not-up", "rabbit2", "docker logs --tail 50 warren-test-rabbit2", func(e *exam) {
-			gone(e, "running", false)
+		{"app-stopped", "rabbit2", "docker restart warren-test-rabbit2", func(e *examinationFixture) {
+			takeDownRabbit2(e, "running", true)
 		}},
-		{"app-stopped", "rabbit2", "docker restart warren-test-rabbit2", func(e *exam) {
-			gone(e, "running", true)
-		}},
-		{"amqp-silent", "rabbit2", "rabbitmq-diagnostics listeners", func(e *exam) {
+		{"amqp-silent", "rabbit2", "rabbitmq-diagnostics listeners", func(e *examinationFixture) {
 			e.Status.Nodes[1].AMQP = false
 		}},
-		{"node-drained", "rabbit2", "rabbitmq-upgrade revive", func(e *exam) {
+		{"node-drained", "rabbit2", "rabbitmq-upgrade revive", func(e *examinationFixture) {
 			e.Status.Nodes[1].Drained = true
 		}},
-		{"wrong-type", "rabbit2", "with a new one instead of rabbit2", func(e *exam) {
+		{"wrong-type", "rabbit2", "with a new node in place of rabbit2", func(e *examinationFixture) {
 			e.Status.Nodes[1].Type = topology.RAM
 		}},
 		{"partition", "rabbit2: has no connection to rabbit1, rabbit3", "docker network inspect warren-test",
-			func(e *exam) {
+			func(e *examinationFixture) {
 				e.Status.Nodes[1].Running = []string{"rabbit@rabbit2"}
 			}},
 		{"partition", "recorded a partition from rabbit1", "docker restart warren-test-rabbit2",
-			func(e *exam) {
+			func(e *examinationFixture) {
 				e.Status.Nodes[1].Partitions = []string{"rabbit@rabbit1"}
 			}},
-		{"memory-alarm", "rabbit2", "memory_breakdown", func(e *exam) {
+		{"memory-alarm", "rabbit2", "memory_breakdown", func(e *examinationFixture) {
 			e.Status.Nodes[1].MemoryAlarm = true
 		}},
 		{"disk-alarm", "rabbit2", "docker exec warren-test-rabbit2 df -h /var/lib/rabbitmq",
-			func(e *exam) { e.Status.Nodes[1].DiskAlarm = true }},
-		{"memory-low", "rabbit2", "warren:memoryLimit", func(e *exam) {
-			e.Status.Nodes[1].MemoryUsed, e.Status.Nodes[1].MemoryLimit = 9, 10
+			func(e *examinationFixture) { e.Status.Nodes[1].DiskAlarm = true }},
+		{"memory-low", "rabbit2", "warren:memoryLimit", func(e *examinationFixture) {
+			e.Status.Nodes[1].MemoryUsed = 9
+			e.Status.Nodes[1].MemoryLimit = 10
 		}},
-		{"disk-low", "rabbit2", "df -h", func(e *exam) {
-			e.Status.Nodes[1].DiskFree, e.Status.Nodes[1].DiskFreeLimit = 11, 10
+		{"disk-low", "rabbit2", "df -h", func(e *examinationFixture) {
+			e.Status.Nodes[1].DiskFree = 11
+			e.Status.Nodes[1].DiskFreeLimit = 10
 		}},
-		{"descriptors-low", "rabbit2", "warren:connectionMax", func(e *exam) {
+		{"descriptors-low", "rabbit2", "warren:connectionMax", func(e *examinationFixture) {
 			e.Status.Nodes[1].Descriptors = Usage{Used: 9, Limit: 10}
 		}},
-		{"processes-low", "rabbit2", "list_connections", func(e *exam) {
+		{"processes-low", "rabbit2", "list_connections", func(e *examinationFixture) {
 			e.Status.Nodes[1].Processes = Usage{Used: 9, Limit: 10}
 		}},
-		{"connections-low", "rabbit2", "warren:connectionMax", func(e *exam) {
-			e.Status.Nodes[1].Connections, e.Status.ConnectionMax = 9, 10
+		{"connections-low", "rabbit2", "warren:connectionMax", func(e *examinationFixture) {
+			e.Status.Nodes[1].Connections = 9
+			e.Status.ConnectionMax = 10
 		}},
-		{"nothing-confirmed", "get no confirms", "warren status --queues", func(e *exam) {
+		{"nothing-confirmed", "are not receiving confirms", "warren status --queues", func(e *examinationFixture) {
 			e.Status.Publishers = Publishers{Active: 1, Unconfirmed: 1}
 		}},
 		{"cookie-mismatch", "rabbit2", "docker restart warren-test-rabbit2",
-			func(e *exam) { e.Status.Nodes[1].CookieDigest = "another" }},
+			func(e *examinationFixture) { e.Status.Nodes[1].CookieDigest = "another" }},
 		{"cookie-unreadable", "rabbit2", "docker restart warren-test-rabbit2",
-			func(e *exam) { e.Status.Nodes[1].CookieDigest = "" }},
+			func(e *examinationFixture) { e.Status.Nodes[1].CookieDigest = "" }},
 		{"inconsistent-membership", "rabbit2: does not count rabbit1, rabbit3", "warren up --stack test",
-			func(e *exam) {
-				away(e, nil)
+			func(e *examinationFixture) {
+				splitOffRabbit2(e, nil)
 			}},
-		{"inconsistent-membership", "rabbit1: does not count rabbit2", "warren up --stack test", forget},
+		{"inconsistent-membership", "rabbit1: does not count rabbit2", "warren up --stack test", forgetRabbit2},
 		{"inconsistent-membership", "rabbit1: does not count rabbit2", "docker restart warren-test-rabbit2",
-			func(e *exam) {
-				gone(e, "running", true)
-				forget(e)
+			func(e *examinationFixture) {
+				takeDownRabbit2(e, "running", true)
+				forgetRabbit2(e)
 			}},
 		{"not-in-stack", "rabbit@rabbit9: is a member of the cluster according to", "warren up --stack test",
-			func(e *exam) {
-				stray(e, true)
+			func(e *examinationFixture) {
+				addStrayMember(e, true)
 			}},
 		{"management-refuses", "rabbit2", "pulumi stack output password --show-secrets --stack test | " +
 			"docker exec -i warren-test-rabbit2 rabbitmqctl change_password admin",
-			func(e *exam) {
-				gone(e, "running", true)
-				e.Status.Nodes[1].AMQP, e.Status.Nodes[1].Refuses = true, true
+			func(e *examinationFixture) {
+				takeDownRabbit2(e, "running", true)
+				e.Status.Nodes[1].AMQP = true
+				e.Status.Nodes[1].Refuses = true
 			}},
-		{"node-without-queues", "rabbit2", "docker restart warren-test-rabbit2", func(e *exam) {
-			gone(e, "running", true)
-			e.Status.Nodes[1].AMQP, e.Status.Nodes[1].Refuses, e.Status.Nodes[1].WithoutQueues = true, true, true
+		{"node-without-queues", "rabbit2", "docker restart warren-test-rabbit2", func(e *examinationFixture) {
+			takeDownRabbit2(e, "running", true)
+			e.Status.Nodes[1].AMQP = true
+			e.Status.Nodes[1].Refuses = true
+			e.Status.Nodes[1].WithoutQueues = true
 		}},
-		{"management-silent", "rabbit2", "rabbitmq-diagnostics check_running", func(e *exam) {
-			gone(e, "running", true)
+		{"management-silent", "rabbit2", "rabbitmq-diagnostics check_running", func(e *examinationFixture) {
+			takeDownRabbit2(e, "running", true)
 			e.Status.Nodes[1].AMQP = true
 		}},
-		{"version-mismatch", "rabbit2", "warren up --stack test", func(e *exam) {
+		{"version-mismatch", "rabbit2", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Nodes[1].Version = "4.2.1"
 		}},
-		{"series-differs", "rabbit2: runs RabbitMQ 4.3.6", "warren up --stack test", func(e *exam) {
+		{"series-differs", "rabbit2: runs RabbitMQ 4.3.6", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Series = "4.4"
 		}},
-		{"feature-flag-mismatch", "rabbit2", "rabbitmqctl enable_feature_flag all", func(e *exam) {
+		{"feature-flag-mismatch", "rabbit2", "rabbitmqctl enable_feature_flag all", func(e *examinationFixture) {
 			e.Status.Nodes[1].FeatureFlags = []string{"quorum_queue"}
 		}},
-		{"queues-unknown", "no node answers", "fix the problems of the nodes", func(e *exam) {
+		{"queues-unknown", "no node answers", "Fix the node problems first", func(e *examinationFixture) {
 			e.Status.QueuesError = "no node answers"
 		}},
 		{"queue-half-deleted", "ha_queue: is half deleted", "rabbitmqctl delete_queue --vhost / -- ha_queue",
-			func(e *exam) {
-				e.Status.Queues[0].Leader, e.Status.Queues[0].Online = "", nil
+			func(e *examinationFixture) {
+				e.Status.Queues[0].Leader = ""
+				e.Status.Queues[0].Online = nil
 			}},
-		{"delay-queue-expires", "ha_queue: is a quorum queue that can expire", "default_queue_type", func(e *exam) {
-			e.Status.Queues[0].Policy = map[string]any{"expires": 13000, "message-ttl": 3000}
-		}},
-		{"queue-down", "legacy: is down", "docker logs --tail 50 warren-test-rabbit1", func(e *exam) {
+		{"delay-queue-expires", "ha_queue: is a quorum queue that can expire", "default_queue_type",
+			func(e *examinationFixture) {
+				e.Status.Queues[0].Policy = map[string]any{"expires": 13000, "message-ttl": 3000}
+			}},
+		{"queue-down", "legacy: is down", "docker logs --tail 50 warren-test-rabbit1", func(e *examinationFixture) {
 			e.Status.Queues = append(e.Status.Queues,
 				queue{VHost: "/", Name: "legacy", Type: "classic", State: "down",
 					Members: []string{"rabbit@rabbit1"}})
 		}},
-		{"replica-not-voting", "rabbit3 do not vote", "quorum_status --vhost / -- ha_queue", func(e *exam) {
-			e.Status.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
-		}},
-		{"elections-repeat", "began an election", "docker stats", func(e *exam) {
-			e.Status.Queues[0].Elects = true
+		{"replica-not-voting", "rabbit3 are not voters", "quorum_status --vhost / -- ha_queue",
+			func(e *examinationFixture) {
+				e.Status.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
+			}},
+		{"elections-repeat", "started an election", "docker stats", func(e *examinationFixture) {
+			e.Status.Queues[0].Electing = true
 			e.Status.Queues = slices.Repeat(e.Status.Queues[:1], 10)
 		}},
-		{"replica-behind", "rabbit3 lacks 1000", "quorum_status --vhost / -- ha_queue", func(e *exam) {
-			e.Status.Queues[0].Behind = map[string]int64{"rabbit@rabbit3": 1000}
-		}},
+		{"replica-behind", "rabbit3 is missing 1000", "quorum_status --vhost / -- ha_queue",
+			func(e *examinationFixture) {
+				e.Status.Queues[0].Behind = map[string]int64{"rabbit@rabbit3": 1000}
+			}},
 		{"replica-offline", "events: its replicas on rabbit3", "rabbitmq-streams stream_status --vhost / -- " +
-			"events", func(e *exam) {
-			e.Status.Queues = append(e.Status.Queues, e.Status.Queues[0])
-			e.Status.Queues[1].Type, e.Status.Queues[1].Name, e.Status.Queues[1].Online =
-				"stream", "events", e.Status.Queues[0].Online[:2]
+			"events", func(e *examinationFixture) {
+			stream := e.Status.Queues[0]
+			stream.Type = "stream"
+			stream.Name = "events"
+			stream.Online = stream.Online[:2]
+			e.Status.Queues = append(e.Status.Queues, stream)
 		}},
 		{"too-few-replicas", "events: has 2 of 3", "rabbitmq-streams add_replica --vhost / -- events " +
-			"rabbit@rabbit3", func(e *exam) {
+			"rabbit@rabbit3", func(e *examinationFixture) {
 			e.Status.Queues = append(e.Status.Queues, e.Status.Queues[0])
 			q := &e.Status.Queues[1]
-			q.Type, q.Name, q.Members, q.Online = "stream", "events", q.Members[:2], q.Online[:2]
+			q.Type = "stream"
+			q.Name = "events"
+			q.Members = q.Members[:2]
+			q.Online = q.Online[:2]
 		}},
-		{"helper-missing", "warren-test-keepalived", "warren up --stack test", func(e *exam) {
+		{"helper-missing", "warren-test-keepalived", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Sidecars[0].State = "missing"
 		}},
-		{"helper-down", "warren-test-keepalived", "warren up --stack test", func(e *exam) {
+		{"helper-down", "warren-test-keepalived", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Sidecars[0].State = "exited"
 		}},
-		{"helper-down", "warren-test-keepalived", "docker unpause warren-test-keepalived", func(e *exam) {
-			e.Status.Sidecars[0].State = "paused"
-		}},
+		{"helper-down", "warren-test-keepalived", "docker unpause warren-test-keepalived",
+			func(e *examinationFixture) {
+				e.Status.Sidecars[0].State = "paused"
+			}},
 		{"helper-unhealthy", "warren-test-keepalived", "logs --tail 50 warren-test-keepalived",
-			func(e *exam) { e.Status.Sidecars[0].Health = "unhealthy" }},
-		{"certificate-ends", "certificate expires on", "warren renew --stack test", func(e *exam) {
+			func(e *examinationFixture) { e.Status.Sidecars[0].Health = "unhealthy" }},
+		{"certificate-ends", "certificate expires on", "warren renew --stack test", func(e *examinationFixture) {
 			e.Status.Certificates = []CertificateStatus{
 				{Subject: "rabbit1", Ends: e.Status.Time.Add(time.Hour), Warning: e.Status.Time.Add(-time.Hour)},
 			}
 		}},
-		{"certificate-refused", "clients refuse", "warren up --stack test", func(e *exam) {
+		{"certificate-refused", "clients reject", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Refused: "it has expired"}}
 		}},
 		{"queue-without-leader", "ha_queue", "rabbitmq-queues quorum_status --vhost / -- ha_queue",
-			func(e *exam) { e.Status.Queues[0].Leader = "" }},
-		{"replica-offline", "rabbit3", "docker restart warren-test-rabbit3", func(e *exam) {
+			func(e *examinationFixture) { e.Status.Queues[0].Leader = "" }},
+		{"replica-offline", "rabbit3", "docker restart warren-test-rabbit3", func(e *examinationFixture) {
 			e.Status.Queues[0].Online = e.Status.Queues[0].Online[:2]
 		}},
 		{"too-few-replicas", "has 1 of 3 replicas", "add_member --vhost / -- ha_queue rabbit@rabbit3",
-			func(e *exam) {
-				e.Status.Queues[0].Members, e.Status.Queues[0].Online =
-					e.Status.Queues[0].Members[:1], e.Status.Queues[0].Online[:1]
+			func(e *examinationFixture) {
+				q := &e.Status.Queues[0]
+				q.Members = q.Members[:1]
+				q.Online = q.Online[:1]
 			}},
-		{"not-replicated", "legacy: a classic queue", "rabbitmqctl delete_queue --vhost / --if-empty --if-unused " +
-			"-- legacy", func(e *exam) {
-			e.Status.Queues = append(e.Status.Queues,
-				queue{VHost: "/", Name: "legacy", Type: "classic", State: "running",
-					Durable: true,
-					Members: []string{"rabbit@rabbit1"}})
-		}},
-		{"leaders-not-spread", "rabbit1", "warren start --all", func(e *exam) {
+		{"not-replicated", "legacy: is a classic queue",
+			"rabbitmqctl delete_queue --vhost / --if-empty --if-unused " +
+				"-- legacy", func(e *examinationFixture) {
+				e.Status.Queues = append(e.Status.Queues,
+					queue{VHost: "/", Name: "legacy", Type: "classic", State: "running",
+						Durable: true,
+						Members: []string{"rabbit@rabbit1"}})
+			}},
+		{"leaders-not-spread", "rabbit1", "warren start --all", func(e *examinationFixture) {
 			e.Status.Queues = append(e.Status.Queues, e.Status.Queues[0], e.Status.Queues[0])
 		}},
-		{"load-balancer-down", "exited", "docker start warren-test-haproxy", func(e *exam) {
-			e.Status.LoadBalancers[0].State, e.Status.LoadBalancers[0].Error = "exited", "container exited"
+		{"load-balancer-down", "exited", "docker start warren-test-haproxy", func(e *examinationFixture) {
+			e.Status.LoadBalancers[0].State = "exited"
+			e.Status.LoadBalancers[0].Error = "container exited"
 		}},
-		{"load-balancer-down", "paused", "docker unpause warren-test-haproxy", func(e *exam) {
-			e.Status.LoadBalancers[0].State, e.Status.LoadBalancers[0].Error = "paused", "container paused"
+		{"load-balancer-down", "paused", "docker unpause warren-test-haproxy", func(e *examinationFixture) {
+			e.Status.LoadBalancers[0].State = "paused"
+			e.Status.LoadBalancers[0].Error = "container paused"
 		}},
-		{"load-balancer-down", "missing", "warren up --stack test", func(e *exam) {
-			e.Status.LoadBalancers[0].State, e.Status.LoadBalancers[0].Error = "missing", "container missing"
+		{"load-balancer-down", "missing", "warren up --stack test", func(e *examinationFixture) {
+			e.Status.LoadBalancers[0].State = "missing"
+			e.Status.LoadBalancers[0].Error = "container missing"
 		}},
-		{"load-balancer-down", "401", "warren up --stack test", func(e *exam) {
-			e.Status.LoadBalancers[0].State, e.Status.LoadBalancers[0].Error = "running", "401 Unauthorized"
+		{"load-balancer-down", "401", "warren up --stack test", func(e *examinationFixture) {
+			e.Status.LoadBalancers[0].State = "running"
+			e.Status.LoadBalancers[0].Error = "401 Unauthorized"
 		}},
-		{"server-down", "rabbit2: serves", "docker restart warren-test-haproxy", func(e *exam) {
+		{"server-down", "rabbit2: accepts", "docker restart warren-test-haproxy", func(e *examinationFixture) {
 			e.Status.LoadBalancers[0].Servers[1].Status = "DOWN"
 		}},
-		{"server-wrongly-up", "rabbit2: does not serve", "docker restart warren-test-haproxy",
-			func(e *exam) {
+		{"server-wrongly-up", "rabbit2: does not accept", "docker restart warren-test-haproxy",
+			func(e *examinationFixture) {
 				e.Status.Nodes[1].AMQP = false
 			}},
-		{"server-missing", "rabbit3", "warren up --stack test", func(e *exam) {
+		{"server-missing", "rabbit3", "warren up --stack test", func(e *examinationFixture) {
 			e.Status.LoadBalancers[0].Servers = e.Status.LoadBalancers[0].Servers[:2]
 		}},
-		{"connections-not-spread", "rabbit2", "docker restart warren-test-haproxy", func(e *exam) {
+		{"connections-not-spread", "rabbit2", "docker restart warren-test-haproxy", func(e *examinationFixture) {
 			e.Status.Spread = &Spread{Opened: 4,
 				Nodes: []NodeSpread{{Node: "rabbit1", Landed: 4}, {Node: "rabbit2"}}}
 		}},
-		{"left-by-fault", "rabbit2: packet filters", "warren doctor --heal --stack test", func(e *exam) {
-			e.Leftovers = []string{"rabbit2: packet filters in the chain WARREN-FAULT"}
-		}},
+		{"left-by-fault", "rabbit2: packet filters", "warren doctor --heal --stack test",
+			func(e *examinationFixture) {
+				e.Leftovers = []string{"rabbit2: packet filters in the chain WARREN-FAULT"}
+			}},
 	}
 }
 
 func TestDiagnoses(t *testing.T) {
 	for _, test := range diagnosisTests() {
 		t.Run(test.name+" "+test.found, func(t *testing.T) {
-			e := healthy()
-			test.spoil(&e)
-			diagnosis := find(t, e.diagnose(), test.name, test.found)
+			e := healthyExamination()
+			test.mutate(&e)
+			diagnosis := findDiagnosis(t, e.diagnose(), test.name, test.found)
 			assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), test.fix)
 			assert.NotEmpty(t, diagnosis.Means)
 		})
 	}
 }
 
-// TestASidecarsRoleSaysWhatIsMissingWithoutIt for each kind of sidecar.
-func TestASidecarsRoleSaysWhatIsMissingWithoutIt(t *testing.T) {
+func TestSidecarDiagnosisDependsOnItsRole(t *testing.T) {
 	for role, means := range map[string]string{
 		topology.RoleVirtualAddress: "The address does not move",
 		topology.RolePrometheus:     "need one Prometheus", topology.RoleAlertmanager: "one Alertmanager",
 		topology.RoleGrafana: "Grafana is not needed",
 	} {
 		for state, name := range map[string]string{"missing": "helper-missing", "exited": "helper-down"} {
-			e := healthy()
+			e := healthyExamination()
 			e.Status.Sidecars = append(e.Status.Sidecars,
 				SidecarStatus{Container: "warren-test-sidecar", Role: role, State: state})
-			assert.Contains(t, find(t, e.diagnose(), name, "warren-test-sidecar").Means, means)
+			assert.Contains(t, findDiagnosis(t, e.diagnose(), name, "warren-test-sidecar").Means, means)
 		}
 	}
 }
 
-// TestHostsThatAreOff: their engines can't be asked for the logs of nodes that do not answer.
+// The engine of a host that is switched off cannot return logs, so the fix must not suggest reading them.
 func TestHostsThatAreOff(t *testing.T) {
-	described, err := stackconfig.New("test", topology.Config{Hosts: []topology.Host{
+	config, err := stackconfig.New("test", topology.Config{Hosts: []topology.Host{
 		{Name: "h1", Engine: "unix:///nosuch1", Address: "192.0.2.1"},
 		{Name: "h2", Engine: "unix:///nosuch2", Address: "192.0.2.2"},
 		{Name: "h3", Engine: "unix:///nosuch3", Address: "192.0.2.3"},
 	}})
 	require.NoError(t, err)
-	c, err := cluster.Open(described.Outputs(topology.Secrets{}))
+	c, err := cluster.Open(config.Outputs(topology.Secrets{}))
 	require.NoError(t, err)
 	defer c.Close()
-	nothing := func(context.Context, *cluster.Cluster) ([]string, error) { return nil, nil }
-	e, err := Examine(t.Context(), c, nothing)
+	noLeftovers := func(context.Context, *cluster.Cluster) ([]string, error) { return nil, nil }
+	e, err := Examine(t.Context(), c, noLeftovers)
 	require.NoError(t, err)
 	diagnoses := Diagnose(e)
 	for name, found := range map[string]string{"node-down": "rabbit1", "load-balancer-down": "haproxy-h1"} {
-		fix := find(t, diagnoses, name, found).Fix
+		fix := findDiagnosis(t, diagnoses, name, found).Fix
 		require.Len(t, fix, 3)
-		assert.Contains(t, fix[0], "# start host h1")
+		assert.Contains(t, fix[0], "# Start host h1")
 		assert.Contains(t, fix[1], "replace it")
 	}
 }
 
-func TestNodesThatAreDownSayWhetherTheOthersServe(t *testing.T) {
-	e := healthy()
-	for i, means := range []string{"The others serve", "no majority", "no majority"} {
-		unanswered(&e.Status.Nodes[i], "exited", false, false)
-		assert.Contains(t, find(t, e.diagnose(), "node-down", "rabbit1").Means, means)
+func TestNodeDownDiagnosisMentionsALostMajority(t *testing.T) {
+	e := healthyExamination()
+	for i, means := range []string{monitoring.RunbookNodeDown, "Without a majority", "Without a majority"} {
+		setUnresponsive(&e.Status.Nodes[i], "exited", false, false)
+		assert.Contains(t, findDiagnosis(t, e.diagnose(), "node-down", "rabbit1").Means, means)
 	}
 }
 
-// TestEachLoadBalancerHasItsOwnProblems: the commands are about the one that has the problem.
+// The suggested commands must name the load balancer that has the problem.
 func TestEachLoadBalancerHasItsOwnProblems(t *testing.T) {
-	e := healthy()
+	e := healthyExamination()
 	second := e.Status.LoadBalancers[0]
-	second.Container, second.Servers = "warren-test-haproxy-h2", slices.Clone(second.Servers)
+	second.Container = "warren-test-haproxy-h2"
+	second.Servers = slices.Clone(second.Servers)
 	second.Servers[1].Status = "DOWN"
 	e.Status.LoadBalancers = append(e.Status.LoadBalancers, second)
-	assert.Contains(t, find(t, e.diagnose(), "server-down", "rabbit2").Fix,
+	assert.Contains(t, findDiagnosis(t, e.diagnose(), "server-down", "rabbit2").Fix,
 		"docker restart warren-test-haproxy-h2")
-	e.Status.LoadBalancers[1].State, e.Status.LoadBalancers[1].Error = "exited", "container exited"
-	assert.Contains(t, find(t, e.diagnose(), "load-balancer-down", "haproxy-h2").Fix,
+	e.Status.LoadBalancers[1].State = "exited"
+	e.Status.LoadBalancers[1].Error = "container exited"
+	assert.Contains(t, findDiagnosis(t, e.diagnose(), "load-balancer-down", "haproxy-h2").Fix,
 		"docker start warren-test-haproxy-h2")
 }
 
-// find returns the diagnosis of a name that found something.
-func find(t *testing.T, diagnoses []Diagnosis, name, found string) Diagnosis {
+// findDiagnosis returns the diagnosis with the given name whose Found field contains found. It fails the
+// test if there is none.
+func findDiagnosis(t *testing.T, diagnoses []Diagnosis, name, found string) Diagnosis {
 	t.Helper()
 	for _, d := range diagnoses {
 		if d.Name == name && strings.Contains(d.Found, found) {
 			return d
 		}
 	}
-	require.Failf(t, "not diagnosed", "%s with %q among %+v", name, found, diagnoses)
+	require.Failf(t, "diagnosis not found", "%s with %q among %+v", name, found, diagnoses)
 	return Diagnosis{}
 }
 
@@ -390,13 +421,13 @@ func TestEveryKindOfProblemIsTested(t *testing.T) {
 	}
 	for _, kind := range allKinds() {
 		if kind == "membership-differs" {
-			kind = Inconsistent // which it becomes
+			kind = Inconsistent // Diagnose reports the problem under this name.
 		}
 		assert.True(t, tested[string(kind)], kind)
 	}
 }
 
-func loseMajority(e *exam) {
+func loseMajority(e *examinationFixture) {
 	for i := 1; i < len(e.Status.Nodes); i++ {
 		n := &e.Status.Nodes[i]
 		*n = NodeStatus{
@@ -406,47 +437,51 @@ func loseMajority(e *exam) {
 }
 
 func TestALostMajorityIsTheFirstDiagnosis(t *testing.T) {
-	e := healthy()
+	e := healthyExamination()
 	loseMajority(&e)
 	diagnoses := e.diagnose()
 	assert.Equal(t, "majority-lost", diagnoses[0].Name)
-	assert.True(t, find(t, diagnoses, "node-missing", "rabbit2").Consequence)
+	assert.True(t, findDiagnosis(t, diagnoses, "node-missing", "rabbit2").Consequence)
 }
 
 func TestCausesComeBeforeTheirConsequences(t *testing.T) {
-	e := healthy()
-	gone(&e, "exited", false)
+	e := healthyExamination()
+	takeDownRabbit2(&e, "exited", false)
 	e.Status.LoadBalancers[0].Servers[1].Status = "UP"
 	diagnoses := e.diagnose()
 	require.Len(t, diagnoses, 3)
 	assert.Equal(t, "node-down", diagnoses[0].Name)
 	assert.False(t, diagnoses[0].Consequence)
-	assert.True(t, find(t, diagnoses, "replica-offline", "rabbit2").Consequence)
-	assert.True(t, find(t, diagnoses, "server-wrongly-up", "rabbit2").Consequence)
+	assert.True(t, findDiagnosis(t, diagnoses, "replica-offline", "rabbit2").Consequence)
+	assert.True(t, findDiagnosis(t, diagnoses, "server-wrongly-up", "rabbit2").Consequence)
 }
 
 // A load balancer that has stopped does not come back when a certificate is renewed.
-func TestAStoppedLoadBalancerIsNoConsequenceOfACertificate(t *testing.T) {
-	for state, follows := range map[string]bool{"running": true, "exited": false} {
-		e := healthy()
+func TestStoppedLoadBalancerIsNotBlamedOnItsCertificate(t *testing.T) {
+	for state, isConsequence := range map[string]bool{"running": true, "exited": false} {
+		e := healthyExamination()
 		balancer := &e.Status.LoadBalancers[0]
-		balancer.State, balancer.Error = state, "does not answer"
+		balancer.State = state
+		balancer.Error = "does not answer"
 		e.Status.Certificates = []CertificateStatus{{Subject: balancer.Container, Refused: "it has expired"}}
-		assert.Equal(t, follows, find(t, e.diagnose(), "load-balancer-down", balancer.Container).Consequence, state)
+		assert.Equal(t, isConsequence,
+			findDiagnosis(t, e.diagnose(), "load-balancer-down", balancer.Container).Consequence, state)
 	}
 }
 
 func TestPartitionIsAConsequenceOfAnotherCookie(t *testing.T) {
-	e := healthy()
-	e.Status.Nodes[1].CookieDigest, e.Status.Nodes[1].Running = "another", []string{"rabbit@rabbit2"}
+	e := healthyExamination()
+	e.Status.Nodes[1].CookieDigest = "another"
+	e.Status.Nodes[1].Running = []string{"rabbit@rabbit2"}
 	diagnoses := e.diagnose()
 	assert.Equal(t, "cookie-mismatch", diagnoses[0].Name)
-	assert.True(t, find(t, diagnoses, "partition", "rabbit2").Consequence)
+	assert.True(t, findDiagnosis(t, diagnoses, "partition", "rabbit2").Consequence)
 }
 
-func TestNodeOfItsOwnClusterIsToldOnce(t *testing.T) {
-	e := healthy()
-	e.Status.Nodes[1].Members, e.Status.Nodes[1].Running = []string{"rabbit@rabbit2"}, []string{"rabbit@rabbit2"}
+func TestNodeInASeparateClusterIsReportedOnce(t *testing.T) {
+	e := healthyExamination()
+	e.Status.Nodes[1].Members = []string{"rabbit@rabbit2"}
+	e.Status.Nodes[1].Running = []string{"rabbit@rabbit2"}
 	for _, i := range []int{0, 2} {
 		e.Status.Nodes[i].Members = []string{"rabbit@rabbit1", "rabbit@rabbit3"}
 		e.Status.Nodes[i].Running = e.Status.Nodes[i].Members

@@ -11,25 +11,26 @@ import (
 	"warren/internal/rabbitmq"
 )
 
-// fixture is a cluster as a test describes it. The observer reads its queues as it reads those of a real one.
+// fixture describes a cluster for a test. Its queues pass through the real observer, by way of fakeBroker.
 type fixture struct {
 	Status
 	Queues []queue
-	// own are the queues of nodes that are in a cluster of their own; one that is not in it can't list them.
-	own map[string][]queue
+	// separateQueues contains the queues of each node that is in a separate cluster. A node without an entry
+	// fails to list its queues.
+	separateQueues map[string][]queue
 }
 
-// queue is a queue of a fixture.
+// queue describes a queue in a fixture.
 type queue struct {
 	VHost, Name, Type, State, Leader string
 	Members, Online, NonVoters       []string
 	Behind                           map[string]int64
-	Durable, Elects                  bool
+	Durable, Electing                bool
 	GroupSize                        int
 	Policy                           map[string]any
 }
 
-// observed returns the status of the cluster.
+// observed runs the observer on the fixture and returns the resulting status.
 func (f fixture) observed() Status {
 	s := f.Status
 	s.Nodes = slices.Clone(s.Nodes)
@@ -38,11 +39,11 @@ func (f fixture) observed() Status {
 		p := observe.Probe{Name: plan.NodeName(n.NodeName), VM: n.Runtime, AMQP: n.AMQP}
 		if n.Answers() {
 			p.Identity = &rabbitmq.Identity{ClusterID: n.ClusterID, Version: n.Version}
-			p.Members, _ = broker{fixture: f}.Nodes(context.Background(), n.NodeName)
+			p.Members, _ = fakeBroker{fixture: f}.Nodes(context.Background(), n.NodeName)
 		}
 		probes = append(probes, p)
 	}
-	s.setState(observe.FromOutside(context.Background(), broker{fixture: f}, probes, observe.Full))
+	s.setState(observe.FromOutside(context.Background(), fakeBroker{fixture: f}, probes, observe.Full))
 	return s
 }
 
@@ -50,25 +51,25 @@ func (f fixture) Problems() []Problem { return f.observed().Problems() }
 func (f fixture) Healthy() bool       { return f.observed().Healthy() }
 func (f fixture) Serves() bool        { return f.observed().Serves() }
 
-// exam is an examination of a fixture.
-type exam struct {
+// examinationFixture describes an Examination for a test.
+type examinationFixture struct {
 	Status    fixture
 	Leftovers []string
 }
 
-func (p exam) diagnose() []Diagnosis {
+func (p examinationFixture) diagnose() []Diagnosis {
 	return Diagnose(Examination{
 		Status: p.Status.observed(), Leftovers: p.Leftovers, Stack: "test", Network: "warren-test",
 	})
 }
 
-// broker answers for the nodes of a fixture.
-type broker struct {
+// fakeBroker implements the observer's RabbitMQ client from a fixture.
+type fakeBroker struct {
 	observe.RabbitMQ
 	fixture fixture
 }
 
-func (b broker) node(name string) NodeStatus {
+func (b fakeBroker) node(name string) NodeStatus {
 	for _, n := range b.fixture.Nodes {
 		if n.NodeName == name {
 			return n
@@ -77,7 +78,7 @@ func (b broker) node(name string) NodeStatus {
 	return NodeStatus{}
 }
 
-func (b broker) Nodes(_ context.Context, node string) (members []rabbitmq.Node, _ error) {
+func (b fakeBroker) Nodes(_ context.Context, node string) (members []rabbitmq.Node, _ error) {
 	for _, name := range b.node(node).Members {
 		drained := b.node(name).Drained
 		members = append(members, rabbitmq.Node{Name: name, Type: "disc", BeingDrained: &drained,
@@ -86,12 +87,12 @@ func (b broker) Nodes(_ context.Context, node string) (members []rabbitmq.Node, 
 	return members, nil
 }
 
-func (b broker) Queues(_ context.Context, node string) (listed []rabbitmq.Queue, _ error) {
-	queues, tells := b.fixture.Queues, true
-	if b.node(node).ClusterID == "its own" {
-		queues, tells = b.fixture.own[b.node(node).Name]
+func (b fakeBroker) Queues(_ context.Context, node string) (listed []rabbitmq.Queue, _ error) {
+	queues, canList := b.fixture.Queues, true
+	if b.node(node).ClusterID == "separate" {
+		queues, canList = b.fixture.separateQueues[b.node(node).Name]
 	}
-	if !tells || b.fixture.QueuesError != "" {
+	if !canList || b.fixture.QueuesError != "" {
 		return nil, errors.New(b.fixture.QueuesError)
 	}
 	for _, q := range queues {
@@ -107,14 +108,14 @@ func (b broker) Queues(_ context.Context, node string) (listed []rabbitmq.Queue,
 	return listed, nil
 }
 
-func (b broker) QuorumStatuses(
+func (b fakeBroker) QuorumStatuses(
 	ctx context.Context, node string, _ []rabbitmq.QueueName,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
 	groups, _, err := b.QuorumGroups(ctx, node)
 	return groups, err
 }
 
-func (b broker) QuorumGroups(
+func (b fakeBroker) QuorumGroups(
 	context.Context, string,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, map[rabbitmq.QueueName]int, error) {
 	const committed = 5000
@@ -132,7 +133,7 @@ func (b broker) QuorumGroups(
 			case slices.Contains(q.NonVoters, node):
 				r.Membership = "promotable"
 			}
-			if q.Elects {
+			if q.Electing {
 				r.Term = 2
 			}
 			group.Replicas = append(group.Replicas, r)
@@ -142,17 +143,17 @@ func (b broker) QuorumGroups(
 	return groups, nil, nil
 }
 
-// What follows tells nothing.
+// The remaining methods return empty results.
 
 type counts = map[rabbitmq.QueueName]int
 
-func (broker) Streams(context.Context, string) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error) {
+func (fakeBroker) Streams(context.Context, string) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error) {
 	return nil, nil
 }
-func (broker) LostReplicas(context.Context, string) (map[string][]rabbitmq.QueueName, error) {
+func (fakeBroker) LostReplicas(context.Context, string) (map[string][]rabbitmq.QueueName, error) {
 	return nil, nil
 }
-func (broker) Alarms(context.Context, string) (map[string][]string, error) { return nil, nil }
-func (broker) CountQueues(context.Context, string) (int, error)            { return 0, nil }
-func (broker) Messages(context.Context, string) (counts, error)            { return nil, nil }
-func (broker) Consumers(context.Context, string) (counts, error)           { return nil, nil }
+func (fakeBroker) Alarms(context.Context, string) (map[string][]string, error) { return nil, nil }
+func (fakeBroker) CountQueues(context.Context, string) (int, error)            { return 0, nil }
+func (fakeBroker) Messages(context.Context, string) (counts, error)            { return nil, nil }
+func (fakeBroker) Consumers(context.Context, string) (counts, error)           { return nil, nil }

@@ -9,21 +9,21 @@ import (
 	"warren/topology"
 )
 
-// memberRules are about a member of the cluster, by its Erlang name.
+// memberRules apply to each member of the cluster. The subject is the member's Erlang node name.
 var memberRules = []rule[string]{
 	{
 		kind: "not-in-stack",
 		check: func(s *Status, member string) string {
-			ours := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.NodeName == member })
+			inStack := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.NodeName == member })
 			countedBy := s.nodeNames(func(n NodeStatus) bool { return slices.Contains(n.Members, member) })
-			return when(!ours, "is a member of the cluster according to %s, but not a node of the stack",
-				join(countedBy))
+			return reportIf(!inStack, "is a member of the cluster according to %s, but is not a node of the stack",
+				joinNodeNames(countedBy))
 		},
-		explain: (*Examination).notInStack,
+		explain: (*Examination).explainNotInStack,
 	},
 }
 
-// members returns those whom any node counts as members.
+// members returns the sorted Erlang node names that at least one node lists as cluster members.
 func (s *Status) members() []string {
 	var all []string
 	for _, n := range s.Nodes {
@@ -33,119 +33,131 @@ func (s *Status) members() []string {
 	return slices.Compact(all)
 }
 
-// inconsistent finds the nodes about whose membership others disagree.
-func (e *Examination) inconsistent(problems []Problem) []Diagnosis {
+// diagnoseMembership combines the membership problems into one diagnosis for each node whose membership is
+// disputed.
+func (e *Examination) diagnoseMembership(problems []Problem) []Diagnosis {
 	var diagnoses []Diagnosis
 	for _, node := range e.Status.Nodes {
-		var found []string
+		var findings []string
 		for _, problem := range problems {
-			if problem.Kind == membershipDiffers && oddOneOut(e.Status, problem.Subject) == node.Name {
-				found = append(found, problem.String())
+			if problem.Kind == membershipDiffers && disputedNode(e.Status, problem.Subject) == node.Name {
+				findings = append(findings, problem.String())
 			}
 		}
-		if len(found) > 0 {
-			diagnoses = append(diagnoses, e.inconsistentNode(node, found))
+		if len(findings) > 0 {
+			diagnoses = append(diagnoses, e.diagnoseDisputedNode(node, findings))
 		}
 	}
 	return diagnoses
 }
 
-// oddOneOut returns the node to blame for a membership problem of a node (both by host name): the node
-// itself if it is in a cluster of its own, else the one that it does not count, or that most do not.
-func oddOneOut(status Status, subject string) string {
+// disputedNode returns the node that causes the membership problem reported for subject. Both are host
+// names. The result is subject itself unless a majority counts it as a member. Otherwise it is a node that
+// is missing from subject's member list and that no majority counts as a member.
+func disputedNode(status Status, subject string) string {
 	i := slices.IndexFunc(status.Nodes, func(n NodeStatus) bool { return n.Name == subject })
 	if i < 0 {
 		return subject
 	}
-	complaining := status.Nodes[i]
-	if countedBy(status, complaining) <= len(status.Nodes)/2 {
+	reporter := status.Nodes[i]
+	if membershipVotes(status, reporter) <= len(status.Nodes)/2 {
 		return subject
 	}
 	for _, other := range status.Nodes {
-		if !slices.Contains(complaining.Members, other.NodeName) &&
-			countedBy(status, other) <= len(status.Nodes)/2 {
+		if !slices.Contains(reporter.Members, other.NodeName) &&
+			membershipVotes(status, other) <= len(status.Nodes)/2 {
 			return other.Name
 		}
 	}
 	return subject
 }
 
-// countedBy returns how many nodes count a node as a member of their cluster; those that do not answer
-// count for it.
-func countedBy(status Status, node NodeStatus) int {
+// membershipVotes returns the number of nodes that count node as a member of their cluster. Nodes that do
+// not respond are assumed to count it. The node counts itself unless it is the only member of its cluster.
+func membershipVotes(status Status, node NodeStatus) int {
 	n := 0
 	for _, other := range status.Nodes {
 		if other.Name != node.Name && (!other.Answers() || slices.Contains(other.Members, node.NodeName)) {
 			n++
 		}
 	}
-	if node.Answers() && len(node.Members) > 1 || !node.Answers() {
+	if !node.Answers() || len(node.Members) > 1 {
 		n++
 	}
 	return n
 }
 
-// inconsistentNode is the diagnosis of a node whose membership is disputed. The planner decides what happens
-// to it, because it may hold the only copy of everything.
-func (e *Examination) inconsistentNode(node NodeStatus, found []string) Diagnosis {
-	means, fix := e.settle(node)
+// diagnoseDisputedNode returns the diagnosis for a node whose membership is disputed. The planner decides
+// what happens to the node, because the node may have the only copy of the data.
+func (e *Examination) diagnoseDisputedNode(node NodeStatus, findings []string) Diagnosis {
+	means, fix := e.explainRejoin(node)
 	return Diagnosis{
-		Name: Inconsistent, Severity: Failure, Found: strings.Join(found, "; "), Fix: fix,
-		Means: fmt.Sprintf("%s and its peers disagree about who is in the cluster: one was reset, or forgotten, "+
-			"while the other did not "+
-			"know. Until that is settled, %s can't start, or is a cluster of its own, which clients may take for "+
-			"the real one. %s",
+		Name: Inconsistent, Severity: Failure, Found: strings.Join(findings, "; "), Fix: fix,
+		Means: fmt.Sprintf("%s and its peers disagree about which nodes are in the cluster. A node was reset or "+
+			"removed without the other side noticing. Until this is resolved, %s either cannot start or forms a "+
+			"separate cluster, which clients may mistake for the real one. %s",
 			node.Name, node.Name, means),
 	}
 }
 
-// holds asks the planner whether something is certain of a node.
-func (e *Examination) holds(predicate plan.Predicate, node NodeStatus) bool {
+// predicateHolds reports whether the planner knows a predicate to be true for a node.
+func (e *Examination) predicateHolds(predicate plan.Predicate, node NodeStatus) bool {
 	name := plan.NodeName(node.NodeName)
-	needs := plan.Action{Node: name, Needs: []plan.Condition{{Predicate: predicate, Node: name}}}
-	return len(needs.Unmet(e.Status.state, e.desired(plan.ScopeJoin, node.NodeName))) == 0
+	action := plan.Action{Node: name, Needs: []plan.Condition{{Predicate: predicate, Node: name}}}
+	return len(action.Unmet(e.Status.state, e.desired(plan.ScopeJoin, node.NodeName))) == 0
 }
 
-// settle says how a node comes back into the cluster, or why nothing is done to it.
-func (e *Examination) settle(node NodeStatus) (means string, fix []string) {
+// explainRejoin explains how a node can rejoin the cluster, or why Warren leaves the node unchanged.
+func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string) {
 	decision := e.decide(plan.ScopeJoin, node.NodeName)
-	if texts := refusals(plan.NodeName(node.NodeName), decision); len(texts) > 0 {
-		return "Nothing is done to it: " + strings.Join(texts, " "), []string{
-			"# compare what is on either side, before you decide:",
+	if texts := refusalTexts(plan.NodeName(node.NodeName), decision); len(texts) > 0 {
+		return "Warren leaves the node unchanged: " + strings.Join(texts, " "), []string{
+			"# Compare both sides before you decide:",
 			dockerExec(node, "rabbitmqctl", "cluster_status"),
 			dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
-			"# then do what is said above, and look again:", e.doctorCommand(),
+			"# Then follow the advice above, and check again:", e.doctorCommand(),
 		}
 	}
 	switch {
 	case !node.Answers() && e.deployed():
-		return "Its data are kept.", []string{
-			"# when it starts, it joins as a new member if its former cluster runs and has let it go, and then " +
-				"keeps its old data",
-			"# aside on its volume; otherwise it says why it does not start",
-			shell("docker", "restart", node.Container), dockerLogs(node.Container), "# if it does not come back:",
+		return "The node's data is kept.", []string{
+			"# Restart the node. If its previous cluster is running and has removed it, it joins as a new member,",
+			"# and its old data is set aside on its volume. Otherwise its log explains why it does not start.",
+			shellCommand("docker", "restart", node.Container),
+			dockerLogs(node.Container),
+			"# If the node does not come back:",
 			e.upCommand(),
-			"# when it is back, look at its replicas:", e.doctorCommand(),
+			"# When the node is back, check its replicas:",
+			e.doctorCommand(),
 		}
 	case !node.Answers():
-		return "While it does not run, nobody can tell what it has. So no command is shown that would delete it.",
-			[]string{dockerLogs(node.Container), dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status")}
+		means = "The node's data cannot be inspected while it is down, so no command that would delete it is " +
+			"suggested."
+		return means, []string{
+			dockerLogs(node.Container),
+			dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
+		}
 	case e.deployed():
-		means = "`warren up` settles it, and refuses if something would be lost."
-		if next := steps(decision); next != "" {
+		means = "`warren up` resolves this, and refuses to continue if data would be lost."
+		if next := describeNextSteps(decision); next != "" {
 			means += " Next: " + next + "."
 		}
-		return means,
-			[]string{e.upCommand(), "# its queues may lack its replicas now; look again:", e.doctorCommand()}
-	case e.holds(plan.NothingOwn, node) && e.holds(plan.ClusterServes, node) && len(decision.Actions) > 0:
+		return means, []string{
+			e.upCommand(),
+			"# Queues may now be missing their replica on this node. Check again:",
+			e.doctorCommand(),
+		}
+	case e.predicateHolds(plan.NothingOwn, node) && e.predicateHolds(plan.ClusterServes, node) &&
+		len(decision.Actions) > 0:
 		join := []string{"rabbitmqctl", "join_cluster", e.peerOf(node.NodeName).NodeName}
 		if node.Type == topology.RAM {
 			join = append(join, "--ram")
 		}
-		return "It is alone in a cluster that has no queues, and the others serve.", []string{
-			"# this deletes what only " + node.Name + " has: the users, virtual hosts, policies and exchanges of " +
-				"its cluster of one.",
-			"# It has no queues and no messages. Export the rest first if it is needed:",
+		means = "The node is the only member of a cluster without queues, and the main cluster is serving clients."
+		return means, []string{
+			"# These commands delete the users, virtual hosts, policies and exchanges that exist only on " +
+				node.Name + ".",
+			"# The node has no queues and no messages. If you need its definitions, export them first:",
 			dockerExec(node, "rabbitmqctl", "export_definitions", "-"),
 			dockerExec(node, "rabbitmqctl", "stop_app"),
 			dockerExec(node, "rabbitmqctl", "reset"),
@@ -153,33 +165,35 @@ func (e *Examination) settle(node NodeStatus) (means string, fix []string) {
 			dockerExec(node, "rabbitmqctl", "start_app"),
 		}
 	default:
-		return "It may have the only copy of something. So no command is shown that would delete it.", []string{
+		means = "The node may have the only copy of some data, so no command that would delete it is suggested."
+		return means, []string{
 			dockerExec(node, "rabbitmqctl", "cluster_status"),
 			dockerExec(e.peerOf(node.NodeName), "rabbitmqctl", "cluster_status"),
 		}
 	}
 }
 
-// steps says what a decision does next, for a sentence.
-func steps(d plan.Decision) string {
-	var words []string
+// describeNextSteps summarizes the first few actions of a decision or, if there are none, the conditions
+// that it is waiting for.
+func describeNextSteps(d plan.Decision) string {
+	var steps []string
 	for _, a := range d.Actions {
-		words = append(words, a.String())
+		steps = append(steps, a.String())
 	}
-	if len(words) == 0 {
+	if len(steps) == 0 {
 		for _, w := range d.Waiting {
-			words = append(words, "wait until "+w.String())
+			steps = append(steps, "wait until "+w.String())
 		}
 	}
-	const few = 3
-	if len(words) > few {
-		words = append(words[:few:few], fmt.Sprintf("and %d more", len(words)-few))
+	const maxSteps = 3
+	if len(steps) > maxSteps {
+		steps = append(steps[:maxSteps:maxSteps], fmt.Sprintf("and %d more", len(steps)-maxSteps))
 	}
-	return strings.Join(words, "; ")
+	return strings.Join(steps, "; ")
 }
 
-// refusals are those of some decisions that concern a node, each once.
-func refusals(node plan.NodeName, decisions ...plan.Decision) []string {
+// refusalTexts returns the distinct messages of the refusals that concern a node.
+func refusalTexts(node plan.NodeName, decisions ...plan.Decision) []string {
 	var texts []string
 	for _, d := range decisions {
 		for _, r := range d.Refusals {
@@ -193,49 +207,49 @@ func refusals(node plan.NodeName, decisions ...plan.Decision) []string {
 	return texts
 }
 
-// notInStack explains a member of the cluster that is none of the stack's nodes. Whether it can leave is
-// for the planner to say.
-func (e *Examination) notInStack(member string) (string, []string) {
+// explainNotInStack explains a cluster member that is not one of the stack's nodes. The planner decides
+// whether the member can be removed safely.
+func (e *Examination) explainNotInStack(member string) (string, []string) {
 	node := plan.NodeName(member)
-	const origin = "The cluster has this node, but the stack does not: the removal of the node was refused or " +
-		"interrupted, or the stack's outputs are old. The node still counts for majorities, and may have the " +
-		"only copy of some data. "
-	formation := e.decide(plan.ScopeReconcile, "")
-	if texts := refusals(node, e.decide(plan.ScopeDeployment, ""), formation); len(texts) > 0 {
-		return origin + "It is not removed: " + strings.Join(texts, " "),
-			[]string{"# do what is said above, or give the stack its node back in warren:nodes; then:", e.upCommand()}
+	const origin = "This node is a member of the cluster but is not part of the stack. Either its removal " +
+		"was refused or interrupted, or the stack outputs are out of date. The node still counts towards " +
+		"majorities, and may have the only copy of some data. "
+	reconcile := e.decide(plan.ScopeReconcile, "")
+	if texts := refusalTexts(node, e.decide(plan.ScopeDeployment, ""), reconcile); len(texts) > 0 {
+		return origin + "Warren will not remove it: " + strings.Join(texts, " "),
+			[]string{"# Follow the advice above, or add the node back to warren:nodes. Then deploy:", e.upCommand()}
 	}
 	if e.deployed() {
-		means := origin + "At present nothing is on it alone. `warren up` removes it step by step, and checks " +
-			"again before each step."
-		if next := steps(formation); next != "" {
+		means := origin + "At the moment, no data exists only on this node. `warren up` removes the node step " +
+			"by step, and checks this again before each step."
+		if next := describeNextSteps(reconcile); next != "" {
 			means += " Next: " + next + "."
 		}
 		return means, []string{e.upCommand()}
 	}
 	var fix []string
-	for _, a := range formation.Actions {
-		if command := e.perform(a); command != "" && a.Node == node {
+	for _, a := range reconcile.Actions {
+		if command := e.actionCommand(a); command != "" && a.Node == node {
 			fix = append(fix, command)
 		}
 	}
 	if len(fix) == 0 {
-		return origin + "It can't leave yet: " +
-			steps(formation) + ".", []string{dockerExec(e.anyNode(), "rabbitmqctl", "cluster_status")}
+		means := origin + "It cannot be removed yet: " + describeNextSteps(reconcile) + "."
+		return means, []string{dockerExec(e.anyNode(), "rabbitmqctl", "cluster_status")}
 	}
-	return origin + "It can leave without a loss, step by step.", append(fix, "# look again before the next "+
-		"step:", e.doctorCommand())
+	fix = append(fix, "# Check again before the next step:", e.doctorCommand())
+	return origin + "It can be removed step by step without losing data.", fix
 }
 
-// deployed reports whether the cluster is one that Pulumi deployed, so that `warren up` brings it into order.
+// deployed reports whether Pulumi deployed the cluster, in which case `warren up` can repair it.
 func (e *Examination) deployed() bool { return e.Status.Deployed }
 
-// decide asks the planner.
+// decide returns the planner's decision for the examined state.
 func (e *Examination) decide(scope plan.Scope, self string) plan.Decision {
 	return plan.Plan(e.Status.state, e.desired(scope, self))
 }
 
-// desired is what the stack's outputs ask for, in a scope.
+// desired returns the state that the stack outputs describe, as the planner's input for the given scope.
 func (e *Examination) desired(scope plan.Scope, self string) plan.Desired {
 	d := plan.Desired{Scope: scope, Self: plan.NodeName(self)}
 	for i, node := range e.Status.Nodes {

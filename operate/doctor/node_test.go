@@ -6,19 +6,36 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestANodeThatDoesNotServeSaysWhy(t *testing.T) {
+func TestDescribeNode(t *testing.T) {
 	for want, change := range map[string]func(*NodeStatus){
-		"serving":          func(*NodeStatus) {},
-		"paused":           func(n *NodeStatus) { n.State = "paused" },
-		"exited":           func(n *NodeStatus) { n.State, n.Error = "exited", "container exited" },
-		"drained":          func(n *NodeStatus) { n.Drained, n.AMQP, n.Error = true, false, "timeout" },
-		"memory alarm":     func(n *NodeStatus) { n.MemoryAlarm = true },
-		"disk alarm":       func(n *NodeStatus) { n.DiskAlarm = true },
-		"takes no clients": func(n *NodeStatus) { n.AMQP = false },
-		"refuses login":    func(n *NodeStatus) { n.Refuses, n.Error = true, "status 401" },
-		"does not answer":  func(n *NodeStatus) { n.Error = "timeout" },
-		"app down":         func(n *NodeStatus) { n.AMQP, n.Error = false, "timeout" },
-		"starting":         func(n *NodeStatus) { n.Runtime, n.AMQP, n.Error = false, false, "timeout" },
+		"serving": func(*NodeStatus) {},
+		"paused":  func(n *NodeStatus) { n.State = "paused" },
+		"exited": func(n *NodeStatus) {
+			n.State = "exited"
+			n.Error = "container exited"
+		},
+		"drained": func(n *NodeStatus) {
+			n.Drained = true
+			n.AMQP = false
+			n.Error = "timeout"
+		},
+		"memory alarm":  func(n *NodeStatus) { n.MemoryAlarm = true },
+		"disk alarm":    func(n *NodeStatus) { n.DiskAlarm = true },
+		"not listening": func(n *NodeStatus) { n.AMQP = false },
+		"login rejected": func(n *NodeStatus) {
+			n.Refuses = true
+			n.Error = "status 401"
+		},
+		"not responding": func(n *NodeStatus) { n.Error = "timeout" },
+		"app down": func(n *NodeStatus) {
+			n.AMQP = false
+			n.Error = "timeout"
+		},
+		"starting": func(n *NodeStatus) {
+			n.Runtime = false
+			n.AMQP = false
+			n.Error = "timeout"
+		},
 	} {
 		n := NodeStatus{State: "running", Runtime: true, AMQP: true}
 		change(&n)

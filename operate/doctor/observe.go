@@ -20,20 +20,21 @@ import (
 	"warren/topology"
 )
 
-// execTimeout bounds what is asked inside one container, so that a cluster is observed in little more than
-// cluster.RequestTimeout whatever state it is in.
+// execTimeout limits a command that runs inside a container. It keeps a whole observation close to
+// cluster.RequestTimeout, whatever state the cluster is in.
 const execTimeout = 5 * time.Second
 
-// Observe looks at every node, queue and load-balanced server. Nodes that do not answer are part of the
-// answer, not an error: it fails only when the Docker Engine does or ctx ends.
+// Observe returns the status of every node, queue and load balancer. A node that does not respond is
+// recorded in the status and is not an error. Observe fails only if a Docker engine returns an error or ctx
+// is done.
 func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) {
 	return observeStatus(ctx, c, observe.Quick, true)
 }
 
-// observeStatus is Observe that may leave out the publishers, whose statistics are costly and some seconds
-// old.
+// observeStatus implements [Observe]. Publishers are optional, because their statistics are expensive to
+// collect and several seconds old.
 func observeStatus(
-	ctx context.Context, c *cluster.Cluster, detail observe.Detail, publishers bool,
+	ctx context.Context, c *cluster.Cluster, detail observe.Detail, withPublishers bool,
 ) (Status, error) {
 	status := Status{
 		Time: time.Now(), Nodes: make([]NodeStatus, len(c.Nodes())),
@@ -41,6 +42,7 @@ func observeStatus(
 		ConnectionMax: c.Outputs().ConnectionMax, Deployed: c.Outputs().ReconcileJob != "",
 		DisabledFeatures: c.Outputs().SelfTest.Failures,
 	}
+
 	probes := make([]observe.Probe, len(c.Nodes()))
 	nonce := rand.Text()
 	group, groupCtx := errgroup.WithContext(ctx)
@@ -66,23 +68,25 @@ func observeStatus(
 		return err
 	})
 	if err := group.Wait(); err != nil {
-		return Status{}, fmt.Errorf("observe the cluster: %w", err)
+		return Status{}, fmt.Errorf("observing the cluster: %w", err)
 	}
 	status.LoadBalancer = status.LoadBalancers[0]
+
 	var connections map[string]int
-	var asking sync.WaitGroup
-	answering := status.answering()
-	asking.Go(func() { connections, _ = countConnections(ctx, c, answering, "") }) // else there seem to be none
-	if publishers && len(answering) > 0 {
-		asking.Go(func() { status.Publishers = observePublishers(ctx, c, answering[0]) })
+	var wg sync.WaitGroup
+	responding := status.respondingNodes()
+	// If the connections cannot be listed, they are counted as zero.
+	wg.Go(func() { connections, _ = countConnections(ctx, c, responding, "") })
+	if withPublishers && len(responding) > 0 {
+		wg.Go(func() { status.Publishers = observePublishers(ctx, c, responding[0]) })
 	}
 	status.setState(observe.FromOutside(ctx, c.RabbitMQ(), probes, detail))
-	asking.Wait()
+	wg.Wait()
 	for i, n := range status.Nodes {
 		status.Nodes[i].Connections = connections[n.NodeName]
 	}
 	if err := ctx.Err(); err != nil {
-		return Status{}, fmt.Errorf("observe the cluster: %w", context.Cause(ctx))
+		return Status{}, fmt.Errorf("observing the cluster: %w", context.Cause(ctx))
 	}
 	return status, nil
 }
@@ -92,14 +96,16 @@ func observeLoadBalancer(
 ) (LoadBalancerStatus, error) {
 	status := LoadBalancerStatus{LoadBalancerOutput: balancer}
 	state, err := c.State(ctx, status.Container)
-	if status.State = string(state); err != nil {
+	status.State = string(state)
+	if err != nil {
 		return status, err
 	}
 	if status.State != stateRunning {
 		status.Error = "container " + status.State
 		return status, nil
 	}
-	if status.Servers, err = c.ServersOf(ctx, balancer); err != nil {
+	status.Servers, err = c.ServersOf(ctx, balancer)
+	if err != nil {
 		status.Error = err.Error()
 	} else {
 		status.Connections.Used, status.Connections.Limit = c.ConnectionsOf(ctx, balancer)
@@ -107,8 +113,8 @@ func observeLoadBalancer(
 	return status, nil
 }
 
-// observeNode probes a node by its Docker engine, and asks its own management API how it sees itself and its
-// peers.
+// observeNode probes a node through its Docker engine, and queries the node's own management API for its
+// view of itself and its peers.
 func observeNode(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string,
 ) (NodeStatus, observe.Probe, error) {
@@ -127,31 +133,40 @@ func observeNode(
 		}
 		return status, probe, err
 	}
-	var inside sync.WaitGroup
-	inside.Go(func() {
+
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		if output, err := runProbe(ctx, c, node, nonce); err == nil {
 			status.CookieDigest = parseProbe(output, &probe)
 			return
 		}
-		// A busy engine says nothing about the node: ask it as a client does.
+		// The probe can fail just because the engine is busy. Fall back to connecting as a client would.
 		serves := c.Serves(ctx, node)
-		probe.VM, probe.AMQP, status.unprobed = serves, serves, true
+		probe.VM = serves
+		probe.AMQP = serves
+		status.probeFailed = true
 	})
 	overview, err := c.RabbitMQ().Overview(ctx, node.NodeName)
-	inside.Wait()
-	status.Runtime, status.AMQP, status.WithoutQueues = probe.VM, probe.AMQP, probe.AMQP && probe.WithoutQueues()
+	wg.Wait()
+	status.Runtime = probe.VM
+	status.AMQP = probe.AMQP
+	status.WithoutQueues = probe.AMQP && probe.WithoutQueues()
 	if err != nil {
-		status.Error, status.Refuses = err.Error(), rabbitmq.IsUnauthorized(err)
+		status.Error = err.Error()
+		status.Refuses = rabbitmq.IsUnauthorized(err)
 		return status, probe, nil
 	}
-	probe.Identity, probe.Members = &overview.Identity, overview.Members
+	probe.Identity = &overview.Identity
+	probe.Members = overview.Members
 	status.setOverview(overview)
 	return status, probe, nil
 }
 
-// setOverview fills in what the node's management API has said.
+// setOverview fills in the fields that come from the node's management API.
 func (n *NodeStatus) setOverview(o rabbitmq.Overview) {
-	n.Version, n.ErlangVersion, n.ClusterID = o.Version, o.ErlangVersion, o.ClusterID
+	n.Version = o.Version
+	n.ErlangVersion = o.ErlangVersion
+	n.ClusterID = o.ClusterID
 	for _, flag := range o.Flags {
 		if flag.State == "enabled" {
 			n.FeatureFlags = append(n.FeatureFlags, flag.Name)
@@ -165,9 +180,14 @@ func (n *NodeStatus) setOverview(o rabbitmq.Overview) {
 		if m.Name != n.NodeName {
 			continue
 		}
-		n.ActualType, n.Partitions = m.Type, m.Partitions
-		n.MemoryAlarm, n.MemoryUsed, n.MemoryLimit = m.MemoryAlarm, int64(m.MemoryUsed), int64(m.MemoryLimit)
-		n.DiskAlarm, n.DiskFree, n.DiskFreeLimit = m.DiskAlarm, int64(m.DiskFree), int64(m.DiskFreeLimit)
+		n.ActualType = m.Type
+		n.Partitions = m.Partitions
+		n.MemoryAlarm = m.MemoryAlarm
+		n.MemoryUsed = int64(m.MemoryUsed)
+		n.MemoryLimit = int64(m.MemoryLimit)
+		n.DiskAlarm = m.DiskAlarm
+		n.DiskFree = int64(m.DiskFree)
+		n.DiskFreeLimit = int64(m.DiskFreeLimit)
 		n.Uptime = time.Duration(m.UptimeMillis) * time.Millisecond
 		n.Descriptors = Usage{int64(m.Descriptors), int64(m.MaxDescriptors)}
 		n.Processes = Usage{int64(m.Processes), int64(m.MaxProcesses)}
@@ -177,9 +197,11 @@ func (n *NodeStatus) setOverview(o rabbitmq.Overview) {
 	slices.Sort(n.Running)
 }
 
-// setState fills in what the observer has made of the nodes' probes, which are in the order of the nodes.
+// setState stores the observer's state and fills in the fields derived from it. state.Nodes must be in the
+// same order as s.Nodes.
 func (s *Status) setState(state plan.State, queuesError error) {
-	s.state, s.Queues = state, state.Queues
+	s.state = state
+	s.Queues = state.Queues
 	if queuesError != nil {
 		s.QueuesError = queuesError.Error()
 	}
@@ -188,35 +210,37 @@ func (s *Status) setState(state plan.State, queuesError error) {
 		observed.Container = plan.Known(n.State != cluster.StateMissing)
 		n.Drained = observed.State == plan.Maintenance
 		for _, q := range s.Queues {
-			home := slices.Contains(homes(&q), observed.Name)
-			if home {
+			hostsQueue := slices.Contains(hostingNodes(&q), observed.Name)
+			if hostsQueue {
 				n.Replicas++
 			}
-			if q.Leader == observed.Name || home && !q.Replicated() {
+			if q.Leader == observed.Name || hostsQueue && !q.Replicated() {
 				n.Leaders++
 			}
 		}
 	}
 }
 
-// answering returns the nodes that answer, those first that see most of the others.
-func (s *Status) answering() []topology.NodeOutput {
+// respondingNodes returns the nodes whose management API responded. Nodes that see more running peers come
+// first.
+func (s *Status) respondingNodes() []topology.NodeOutput {
 	nodes := slices.Clone(s.Nodes)
 	slices.SortStableFunc(nodes, func(a, b NodeStatus) int { return len(b.Running) - len(a.Running) })
-	var answering []topology.NodeOutput
+	var responding []topology.NodeOutput
 	for _, n := range nodes {
 		if n.Answers() {
-			answering = append(answering, n.NodeOutput)
+			responding = append(responding, n.NodeOutput)
 		}
 	}
-	return answering
+	return responding
 }
 
-// probeScript sees what can be seen inside a node's container without an Erlang virtual machine of its own.
-// It prints a line each: "up" or "down" for two ports, the answer of the agent at a third port if there is
-// one, and a digest of the Erlang cookie in the file that is its name. The cookie stays in the container, and
-// out of the arguments of commands. The nonce makes the digest one that nobody can look up or compare with
-// another one later.
+// probeScript inspects a node from inside its container, without starting an Erlang VM. It prints four
+// lines: "up" or "down" for the ports $2 and $3, the status from the agent on port $4 (empty if there is no
+// agent), and a digest of the Erlang cookie in the file $0.
+//
+// The cookie never leaves the container and never appears in a command's arguments. The digest is salted
+// with the nonce $1, so it cannot be looked up or compared with a digest from another observation.
 const probeScript = `nonce=$1
 for port in "$2" "$3"; do
   (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null && echo up || echo down
@@ -226,9 +250,10 @@ answer=$(exec 2>/dev/null 3<>"/dev/tcp/127.0.0.1/$4" && printf 'GET /status HTTP
 printf '%s\n' "${answer##*$'\n'}"
 cookie=$(<"$0") && [[ $cookie ]] && printf '%s %s' "$nonce" "$cookie" | sha256sum`
 
-// runProbe runs probeScript in a node's container. A published port accepts connections even when nothing
-// listens behind it, so the listeners are tried from inside; and RabbitMQ logs a warning about clients that
-// leave after the greeting, so they leave before it.
+// runProbe runs probeScript in a node's container and returns its output. The listeners are tested from
+// inside because a published port accepts connections even when nothing listens behind it. The script
+// disconnects without sending the AMQP protocol header, because RabbitMQ logs a warning for clients that
+// disconnect after it.
 func runProbe(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string,
 ) (string, error) {
@@ -239,31 +264,33 @@ func runProbe(
 	return result.Stdout, err
 }
 
-// parseProbe reads what probeScript prints.
+// parseProbe parses the output of probeScript into probe, and returns the cookie digest.
 func parseProbe(output string, probe *observe.Probe) (cookieDigest string) {
 	lines := strings.SplitN(output, "\n", 4)
 	if len(lines) < 4 {
 		return ""
 	}
-	probe.VM, probe.AMQP = lines[0] == "up", lines[1] == "up"
-	if json.Unmarshal([]byte(lines[2]), &probe.Agent) != nil {
+	probe.VM = lines[0] == "up"
+	probe.AMQP = lines[1] == "up"
+	if err := json.Unmarshal([]byte(lines[2]), &probe.Agent); err != nil {
 		probe.Agent = nil
 	}
 	digest, _, _ := strings.Cut(lines[3], " ")
 	return strings.TrimSpace(digest)
 }
 
-// Publishers counts the channels that publish with confirms just now, and those of them that get none.
+// Publishers counts the channels that are currently publishing with confirms (Active), and how many of them
+// are not receiving any confirms (Unconfirmed).
 type Publishers struct {
 	Active      int `json:"active"`
 	Unconfirmed int `json:"unconfirmed"`
 }
 
-// channel is a channel as the management API lists it.
+// channel is an entry in the management API's list of channels.
 type channel struct {
 	Confirms    bool `json:"confirm"`
 	Outstanding int  `json:"messages_unconfirmed"`
-	// IdleSince is there once nothing has happened in the channel for a second or more.
+	// IdleSince is set once the channel has been idle for a second or more.
 	IdleSince  any  `json:"idle_since"`
 	Reductions rate `json:"reductions_details"`
 	Stats      struct {
@@ -273,19 +300,21 @@ type channel struct {
 	} `json:"message_stats"`
 }
 
-// rate is per second: over the last five seconds, and on average over the last ten.
+// rate is a rate per second. Rate covers the last five seconds, and Average the last ten.
 type rate struct {
 	Rate    float64
 	Average float64 `json:"avg_rate"`
 }
 
-// observePublishers counts none if the statistics can't be had, as while a node is frozen.
+// observePublishers counts the publishing channels. It returns zero counts if the statistics are
+// unavailable, for example while a node is frozen.
 func observePublishers(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) Publishers {
 	var channels []channel
-	if c.Get(ctx, node, "channels?msg_rates_age=10&msg_rates_incr=5&"+
-		"columns=confirm,messages_unconfirmed,idle_since,reductions_details.rate,message_stats.publish,"+
-		"message_stats.confirm,message_stats.publish_details.rate,message_stats.confirm_details.rate,"+
-		"message_stats.confirm_details.avg_rate", &channels) != nil {
+	const path = "channels?msg_rates_age=10&msg_rates_incr=5&" +
+		"columns=confirm,messages_unconfirmed,idle_since,reductions_details.rate,message_stats.publish," +
+		"message_stats.confirm,message_stats.publish_details.rate,message_stats.confirm_details.rate," +
+		"message_stats.confirm_details.avg_rate"
+	if err := c.Get(ctx, node, path, &channels); err != nil {
 		return Publishers{}
 	}
 	return countPublishers(channels)
@@ -293,18 +322,19 @@ func observePublishers(ctx context.Context, c *cluster.Cluster, node topology.No
 
 func countPublishers(channels []channel) (p Publishers) {
 	for _, c := range channels {
-		// A single message may have been on its way when the sample was taken.
+		// A single message may have been in flight when the sample was taken, so it does not count as waiting.
 		published := c.Stats.Published.Rate
-		waits := published >= 1 || c.Outstanding > 0 && (published > 0 || c.IdleSince != nil)
-		// A channel that hangs in a call to a queue reports nothing any more, so only its totals are right. These
-		// alone prove nothing, because they also differ by every message that was ever rejected.
-		hangs := c.IdleSince == nil && c.Reductions.Rate == 0
+		waiting := published >= 1 || c.Outstanding > 0 && (published > 0 || c.IdleSince != nil)
+		// A channel that is blocked in a call to a queue stops reporting statistics, so only its totals are
+		// reliable. The totals alone prove nothing, because every message that was ever rejected also makes them
+		// differ.
+		blocked := c.IdleSince == nil && c.Reductions.Rate == 0
 		stalled := c.Stats.Publish > c.Stats.Confirm && c.Stats.Confirmed.Average == 0 &&
-			(hangs || c.Outstanding > 0)
+			(blocked || c.Outstanding > 0)
 		switch {
 		case c.Stats.Confirmed.Rate > 0:
 			p.Active++
-		case c.Confirms && (waits || stalled):
+		case c.Confirms && (waiting || stalled):
 			p.Active++
 			p.Unconfirmed++
 		}

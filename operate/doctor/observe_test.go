@@ -17,8 +17,8 @@ import (
 	"warren/internal/observe"
 )
 
-// TestProbeTellsCookiesApartWithoutShowingThem runs the probe as a container would.
-func TestProbeTellsCookiesApartWithoutShowingThem(t *testing.T) {
+// The test runs the probe script locally, with the same command line as in a container.
+func TestProbeDistinguishesCookiesWithoutRevealingThem(t *testing.T) {
 	probe := func(nonce, cookie string) string {
 		file := filepath.Join(t.TempDir(), "cookie")
 		require.NoError(t, os.WriteFile(file, []byte(cookie), 0o600))
@@ -28,33 +28,33 @@ func TestProbeTellsCookiesApartWithoutShowingThem(t *testing.T) {
 			require.NoError(t, err)
 			assert.NotContains(t, string(output), "SECRET")
 		}
-		var found observe.Probe
-		digest := parseProbe(string(output), &found)
-		assert.Zero(t, found, "nothing listens")
+		var result observe.Probe
+		digest := parseProbe(string(output), &result)
+		assert.Zero(t, result, "no port is listening")
 		return digest
 	}
-	one := probe("a nonce", "SECRETCOOKIE")
-	assert.Len(t, one, 64)
-	assert.Equal(t, one, probe("a nonce", "SECRETCOOKIE\n"))
-	assert.NotEqual(t, one, probe("a nonce", "SECRETCOOKIE2"))
-	assert.NotEqual(t, one, probe("another nonce", "SECRETCOOKIE"))
+	digest := probe("a nonce", "SECRETCOOKIE")
+	assert.Len(t, digest, 64)
+	assert.Equal(t, digest, probe("a nonce", "SECRETCOOKIE\n"))
+	assert.NotEqual(t, digest, probe("a nonce", "SECRETCOOKIE2"))
+	assert.NotEqual(t, digest, probe("another nonce", "SECRETCOOKIE"))
 	assert.Empty(t, probe("a nonce", ""))
 }
 
-func TestWhichPublishersGetNoConfirms(t *testing.T) {
+func TestCountPublishers(t *testing.T) {
 	const publishes = `"message_stats":{"publish_details":{"rate":20}`
-	const owed = `{"confirm":true,"message_stats":{"publish":1058,"confirm":930`
+	const behind = `{"confirm":true,"message_stats":{"publish":1058,"confirm":930`
 	for listed, want := range map[string]Publishers{
-		owed + `}}`: {1, 1}, // it hangs
-		owed + `},"messages_unconfirmed":9,"reductions_details":{"rate":7}}`: {1, 1}, // in flow control
-		owed + `},"idle_since":"10:00"}`:                                     {},     // some were rejected
-		owed + `},"reductions_details":{"rate":7}}`:                          {},     // and it consumes
-		owed + `,"confirm_details":{"avg_rate":0.1}}}`:                       {},     // or is slow
+		behind + `}}`: {1, 1}, // blocked
+		behind + `},"messages_unconfirmed":9,"reductions_details":{"rate":7}}`: {1, 1}, // in flow control
+		behind + `},"idle_since":"10:00"}`:                                     {},     // some messages were rejected
+		behind + `},"reductions_details":{"rate":7}}`:                          {},     // the same, but busy consuming
+		behind + `,"confirm_details":{"avg_rate":0.1}}}`:                       {},     // the same, but publishing slowly
 
 		`{"confirm":true,` + publishes + `,"confirm_details":{"rate":19}}}`: {1, 0},
-		`{"confirm":true,` + publishes + `}}`:                               {1, 1}, // its queue rejects
-		`{"confirm":true,"messages_unconfirmed":1,"idle_since":"10:00"}`:    {1, 1}, // it waits
-		`{"confirm":true,"messages_unconfirmed":50}`:                        {},     // it has just begun
+		`{"confirm":true,` + publishes + `}}`:                               {1, 1}, // the queue rejects messages
+		`{"confirm":true,"messages_unconfirmed":1,"idle_since":"10:00"}`:    {1, 1}, // waiting for a confirm
+		`{"confirm":true,"messages_unconfirmed":50}`:                        {},     // just started
 		`{"confirm":true,"idle_since":"10:00"}`:                             {},
 		`{"confirm":true,"message_stats":{"publish_details":{"rate":0.2}}}`: {},
 		`{"confirm":false,` + publishes + `}}`:                              {},
@@ -65,19 +65,19 @@ func TestWhichPublishersGetNoConfirms(t *testing.T) {
 	}
 }
 
-func TestProbeAsksTheAgent(t *testing.T) {
+func TestProbeQueriesTheAgent(t *testing.T) {
 	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintln(w, `{"phase":"running","reason":"a\nb","node":{"withoutQueues":true}}`)
 	}))
 	defer agent.Close()
 	_, port, err := net.SplitHostPort(agent.Listener.Addr().String())
 	require.NoError(t, err)
-	// It fails for want of a cookie.
+	// The script exits with an error because there is no cookie, but it still prints the other lines.
 	output, _ := exec.CommandContext(t.Context(), "bash", "-c", probeScript, os.DevNull, "", port, "2",
 		port).Output()
-	var found observe.Probe
-	parseProbe(string(output), &found)
-	assert.True(t, found.VM)
-	assert.False(t, found.AMQP)
-	assert.True(t, found.WithoutQueues())
+	var result observe.Probe
+	parseProbe(string(output), &result)
+	assert.True(t, result.VM)
+	assert.False(t, result.AMQP)
+	assert.True(t, result.WithoutQueues())
 }

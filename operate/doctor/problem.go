@@ -7,23 +7,23 @@ import (
 	"warren/internal/plan"
 )
 
-// Kind says what is wrong, such as "cookie-mismatch".
+// Kind identifies a type of problem, such as "cookie-mismatch".
 type Kind string
 
-// The kinds that code acts on. The others are written in their rules only.
+// The kinds that other code refers to. All other kinds appear only as literals in their rules.
 const (
 	NodeWithoutQueues Kind = "node-without-queues"
 	NotReplicated     Kind = "not-replicated"
 	membershipDiffers Kind = "membership-differs"
 )
 
-// Severity says how much a problem matters.
+// Severity indicates how serious a problem is.
 type Severity string
 
 const (
-	// Failure means that the cluster is not as it should be.
+	// Failure means that the cluster is not working as it should.
 	Failure Severity = "failure"
-	// Warning means that it works as it is and could do better.
+	// Warning means that the cluster works, but needs attention.
 	Warning Severity = "warning"
 )
 
@@ -31,22 +31,23 @@ const (
 type Problem struct {
 	Kind     Kind     `json:"kind"`
 	Severity Severity `json:"severity"`
-	// Subject is the node, queue ("vhost name" if the vhost is not "/") or container it is wrong with, for
-	// people.
+	// Subject is the display name of the affected node, queue or container. A queue outside the default
+	// virtual host is shown as "vhost name".
 	Subject string `json:"subject"`
-	// Queue is the queue that it is wrong with, if it is one. Two queues may have the same subject.
+	// Queue identifies the affected queue, if any. It is needed because two queues can have the same Subject.
 	Queue plan.QueueID `json:"queue,omitzero"`
-	// Container is the load balancer that has it with a node.
+	// Container names the load balancer, if the problem is between a load balancer and a node.
 	Container string `json:"container,omitempty"`
-	// Detail says what was seen.
+	// Detail describes what was observed.
 	Detail string `json:"detail"`
 
-	// explain and causes are those of the rule that has found it.
+	// explain and causes come from the rule that detected the problem.
 	explain func(*Examination) (means string, fix []string)
 	causes  []Kind
 }
 
-// String is one line for people. It may hold what queues are called; see package terminal.
+// String returns a one-line description. It can contain queue names, so escape it with package terminal
+// before printing it.
 func (p Problem) String() string {
 	if p.Subject == "" {
 		return p.Detail
@@ -54,108 +55,116 @@ func (p Problem) String() string {
 	return p.Subject + ": " + p.Detail
 }
 
-// rule finds one kind of problem with a subject, such as a node, and explains it. A new diagnosis is one more
-// rule in the list for its subject.
+// rule detects and explains one kind of problem with a subject, such as a node. To add a diagnosis, add a
+// rule to the list for its subject.
 type rule[Subject any] struct {
 	kind Kind
-	// warning is set if the cluster works with the problem.
+	// warning is true if the cluster keeps working despite the problem.
 	warning bool
-	// final is set if the rules after it in its list have nothing to add once it has found something.
+	// final is true if the remaining rules in the list are skipped once this rule has matched.
 	final bool
-	// causes are the kinds that it may be a mere consequence of.
+	// causes lists the kinds of problem that can cause this one.
 	causes []Kind
-	// check says what was seen; nothing if all is well.
+	// check describes the problem, or returns "" if the subject does not have it.
 	check func(*Status, Subject) string
-	// explain says what the problem means, and which commands fix it.
+	// explain returns the impact of the problem and the commands that fix it.
 	explain func(*Examination, Subject) (means string, fix []string)
 }
 
-// when is for a check: it says something if a condition holds.
-func when(condition bool, format string, args ...any) string {
+// reportIf returns the formatted message if condition is true, and "" otherwise. It is a helper for checks.
+func reportIf(condition bool, format string, args ...any) string {
 	if !condition {
 		return ""
 	}
 	return fmt.Sprintf(format, args...)
 }
 
-// apply appends the problems that rules find with a subject, which about names.
-func apply[Subject any](
-	found []Problem, s *Status, rules []rule[Subject], subject Subject, about Problem,
+// applyRules runs rules against a subject and appends the detected problems to problems. Each new problem
+// starts as a copy of template, which identifies the subject.
+func applyRules[Subject any](
+	problems []Problem, s *Status, rules []rule[Subject], subject Subject, template Problem,
 ) []Problem {
 	for _, r := range rules {
-		p := about
-		if p.Detail = r.check(s, subject); p.Detail == "" {
+		p := template
+		p.Detail = r.check(s, subject)
+		if p.Detail == "" {
 			continue
 		}
-		p.Kind, p.Severity, p.causes = r.kind, Failure, r.causes
+		p.Kind = r.kind
+		p.causes = r.causes
+		p.Severity = Failure
 		if r.warning {
 			p.Severity = Warning
 		}
 		p.explain = func(e *Examination) (string, []string) { return r.explain(e, subject) }
-		if found = append(found, p); r.final {
+		problems = append(problems, p)
+		if r.final {
 			break
 		}
 	}
-	return found
+	return problems
 }
 
-// Problems returns all that is wrong, nodes first.
+// Problems returns all problems in the status, starting with the problems of nodes.
 func (s Status) Problems() []Problem {
-	found := s.clusterProblems()
-	for _, h := range s.Sidecars {
-		found = apply(found, &s, sidecarRules, h, Problem{Subject: h.Container})
+	problems := s.clusterProblems()
+	for _, sidecar := range s.Sidecars {
+		problems = applyRules(problems, &s, sidecarRules, sidecar, Problem{Subject: sidecar.Container})
 	}
-	return found
+	return problems
 }
 
-// clusterProblems returns what is wrong with the cluster itself, its sidecars left out.
-func (s *Status) clusterProblems() (found []Problem) {
-	found = apply(found, s, majorityRules, struct{}{}, Problem{})
+// clusterProblems returns all problems except the problems of sidecars.
+func (s *Status) clusterProblems() (problems []Problem) {
+	problems = applyRules(problems, s, majorityRules, struct{}{}, Problem{})
 	for _, n := range s.Nodes {
-		found = apply(found, s, nodeRules, n, Problem{Subject: n.Name})
+		problems = applyRules(problems, s, nodeRules, n, Problem{Subject: n.Name})
 	}
 	for _, member := range s.members() {
-		found = apply(found, s, memberRules, member, Problem{Subject: member})
+		problems = applyRules(problems, s, memberRules, member, Problem{Subject: member})
 	}
 	for _, n := range s.Nodes {
-		found = apply(found, s, uniformityRules, n, Problem{Subject: n.Name})
+		problems = applyRules(problems, s, uniformityRules, n, Problem{Subject: n.Name})
 	}
 	for i := range s.Queues {
-		q, rules := &s.Queues[i], classicRules
+		q := &s.Queues[i]
+		rules := classicRules
 		if q.Replicated() {
 			rules = replicaRules
 		}
-		found = apply(found, s, rules, q, Problem{Subject: QueueName(q.QueueID), Queue: q.QueueID})
+		problems = applyRules(problems, s, rules, q, Problem{Subject: QueueName(q.QueueID), Queue: q.QueueID})
 	}
-	found = apply(found, s, clusterRules, struct{}{}, Problem{})
+	problems = applyRules(problems, s, clusterRules, struct{}{}, Problem{})
 	for _, n := range s.Nodes {
-		found = apply(found, s, nodeWarnings, n, Problem{Subject: n.Name})
+		problems = applyRules(problems, s, nodeWarnings, n, Problem{Subject: n.Name})
 	}
 	for _, b := range s.LoadBalancers {
-		found = apply(found, s, balancerRules, b, Problem{Subject: b.Container})
-		for _, v := range s.servers(b) {
-			found = apply(found, s, serverRules, v, Problem{Subject: v.node.Name, Container: b.Container})
+		problems = applyRules(problems, s, balancerRules, b, Problem{Subject: b.Container})
+		for _, entry := range s.servers(b) {
+			problems = applyRules(problems, s, serverRules, entry,
+				Problem{Subject: entry.node.Name, Container: b.Container})
 		}
 	}
 	if s.Spread != nil {
 		for _, n := range s.Spread.Nodes {
-			found = apply(found, s, spreadRules, n, Problem{Subject: n.Node, Container: s.LoadBalancer.Container})
+			problems = applyRules(problems, s, spreadRules, n,
+				Problem{Subject: n.Node, Container: s.LoadBalancer.Container})
 		}
 	}
 	for _, c := range s.Certificates {
-		found = apply(found, s, certificateRules, c, Problem{Subject: c.Subject})
+		problems = applyRules(problems, s, certificateRules, c, Problem{Subject: c.Subject})
 	}
 	for _, failure := range s.DisabledFeatures {
-		found = apply(found, s, featureRules, failure, Problem{Subject: string(failure.Feature)})
+		problems = applyRules(problems, s, featureRules, failure, Problem{Subject: string(failure.Feature)})
 	}
-	return found
+	return problems
 }
 
-// Healthy reports whether nothing is wrong that matters; warnings do not count.
+// Healthy reports whether the status has no failures. Warnings are ignored.
 func (s Status) Healthy() bool { return !anyFailure(s.Problems()) }
 
-// Serves reports whether nothing is wrong that matters with the cluster itself. Its sidecars do not count:
-// what a fault has left of them comes back with the next deployment only.
+// ClusterHealthy is like Healthy, but ignores sidecars. A sidecar that a fault has stopped only comes back
+// with the next deployment.
 func (s Status) Serves() bool { return !anyFailure(s.clusterProblems()) }
 
 func anyFailure(problems []Problem) bool {

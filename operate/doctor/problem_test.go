@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,38 +18,42 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// healthyStatus is a cluster of three nodes with nothing wrong.
+// healthyStatus returns a three-node cluster without any problems.
 func healthyStatus() fixture {
 	names := []string{"rabbit1", "rabbit2", "rabbit3"}
-	erlang := []string{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"}
+	nodeNames := []string{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"}
 	status := fixture{Status: Status{Time: time.Unix(0, 0)}}
 	balancer := LoadBalancerStatus{
 		LoadBalancerOutput: topology.LoadBalancerOutput{Container: "warren-test-haproxy"}, State: "running",
 	}
 	for i, name := range names {
 		status.Nodes = append(status.Nodes, NodeStatus{
-			NodeOutput: topology.NodeOutput{Name: name, NodeName: erlang[i], Container: "warren-test-" + name,
+			NodeOutput: topology.NodeOutput{Name: name, NodeName: nodeNames[i], Container: "warren-test-" + name,
 				Type: topology.Disc},
 			State: "running", Runtime: true, AMQP: true,
 			Version: "4.3.6", ErlangVersion: "29.1", ActualType: topology.Disc,
-			Members: erlang, Running: erlang,
+			Members: nodeNames, Running: nodeNames,
 			FeatureFlags: []string{"khepri_db", "quorum_queue"}, CookieDigest: "a digest",
 			MemoryUsed: 1 << 27, MemoryLimit: 1 << 30, DiskFree: 1 << 36, DiskFreeLimit: 1 << 31,
 		})
 		for _, proxy := range []cluster.Server{{Proxy: "amqp", Mode: "tcp"}, {Proxy: "management", Mode: "http"}} {
-			proxy.Name, proxy.Status, proxy.Check = name, "UP", "L7OK"
+			proxy.Name = name
+			proxy.Status = "UP"
+			proxy.Check = "L7OK"
 			balancer.Servers = append(balancer.Servers, proxy)
 		}
 	}
-	status.LoadBalancer, status.LoadBalancers = balancer, []LoadBalancerStatus{balancer}
+	status.LoadBalancer = balancer
+	status.LoadBalancers = []LoadBalancerStatus{balancer}
 	status.Sidecars = []SidecarStatus{
 		{Container: "warren-test-keepalived", Role: topology.RoleVirtualAddress, State: "running",
 			Health: "starting"},
 	}
-	status.Series, status.Username = "4.3", "admin"
+	status.Series = "4.3"
+	status.Username = "admin"
 	status.Queues = []queue{{
 		VHost: "/", Name: "ha_queue", Type: "quorum", State: "running", GroupSize: 3,
-		Leader: erlang[0], Members: erlang, Online: erlang,
+		Leader: nodeNames[0], Members: nodeNames, Online: nodeNames,
 	}}
 	return status
 }
@@ -58,8 +63,8 @@ func TestHealthyClusterHasNoProblems(t *testing.T) {
 	assert.True(t, healthyStatus().Healthy())
 }
 
-// unanswered is what is known of a node whose management API gives no answer.
-func unanswered(n *NodeStatus, state string, runtime, amqp bool) {
+// setUnresponsive resets a node to what is known when its management API does not respond.
+func setUnresponsive(n *NodeStatus, state string, runtime, amqp bool) {
 	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, Runtime: runtime, AMQP: amqp,
 		CookieDigest: n.CookieDigest,
 		Error:        "GET /api/nodes: context deadline exceeded"}
@@ -68,49 +73,54 @@ func unanswered(n *NodeStatus, state string, runtime, amqp bool) {
 	}
 }
 
-// problemTest is a problem, and what makes a healthy cluster have it.
+// problemTest describes an expected problem, and how to cause it in a healthy cluster.
 type problemTest struct {
 	kind     Kind
 	subject  string
 	severity Severity
 	detail   string
-	spoil    func(*fixture)
+	mutate   func(*fixture)
 }
 
-// problemTests pin the severity and the text of problems, where diagnosisTests do not.
+// problemTests returns test cases for the severity and text of problems, which diagnosisTests does not
+// check.
 func problemTests() []problemTest {
 	const node, ha = "rabbit2", "ha_queue"
 	return []problemTest{
 		{"node-missing", node, Failure, "does not exist", func(s *fixture) {
-			unanswered(&s.Nodes[1], cluster.StateMissing, false, false)
+			setUnresponsive(&s.Nodes[1], cluster.StateMissing, false, false)
 		}},
 		{"node-down", node, Failure, "is exited",
-			func(s *fixture) { unanswered(&s.Nodes[1], "exited", false, false) }},
+			func(s *fixture) { setUnresponsive(&s.Nodes[1], "exited", false, false) }},
 		{"node-paused", node, Failure, "is paused", func(s *fixture) {
-			unanswered(&s.Nodes[1], "paused", false, false)
+			setUnresponsive(&s.Nodes[1], "paused", false, false)
 		}},
-		{"node-not-up", node, Failure, "no Erlang node", func(s *fixture) {
-			unanswered(&s.Nodes[1], "running", false, false)
+		{"node-not-up", node, Failure, "the Erlang VM does not accept", func(s *fixture) {
+			setUnresponsive(&s.Nodes[1], "running", false, false)
 		}},
-		{"app-stopped", node, Failure, "RabbitMQ on it does not", func(s *fixture) {
-			unanswered(&s.Nodes[1], "running", true, false)
+		{"app-stopped", node, Failure, "but RabbitMQ is not", func(s *fixture) {
+			setUnresponsive(&s.Nodes[1], "running", true, false)
 		}},
 		{"management-silent", node, Failure, "deadline", func(s *fixture) {
-			unanswered(&s.Nodes[1], "running", true, true)
+			setUnresponsive(&s.Nodes[1], "running", true, true)
 		}},
-		{"management-refuses", node, Failure, `refuses user "admin"`,
-			func(s *fixture) { unanswered(&s.Nodes[1], "running", true, true); s.Nodes[1].Refuses = true }},
-		{NodeWithoutQueues, node, Failure, "runs without its queues", func(s *fixture) {
-			unanswered(&s.Nodes[1], "running", true, true)
-			s.Nodes[1].Refuses, s.Nodes[1].WithoutQueues = true, true
+		{"management-refuses", node, Failure, `rejects user "admin"`,
+			func(s *fixture) {
+				setUnresponsive(&s.Nodes[1], "running", true, true)
+				s.Nodes[1].Refuses = true
+			}},
+		{NodeWithoutQueues, node, Failure, "is running without its queues", func(s *fixture) {
+			setUnresponsive(&s.Nodes[1], "running", true, true)
+			s.Nodes[1].Refuses = true
+			s.Nodes[1].WithoutQueues = true
 		}},
 		{"amqp-silent", node, Failure, "does not listen", func(s *fixture) { s.Nodes[1].AMQP = false }},
 		{"node-drained", node, Failure, "maintenance", func(s *fixture) { s.Nodes[1].Drained = true }},
 		{"node-drained", node, Failure, "maintenance", func(s *fixture) {
-			unanswered(&s.Nodes[1], "running", true, false)
+			setUnresponsive(&s.Nodes[1], "running", true, false)
 			s.Nodes[1].Drained = true
 		}},
-		{"wrong-type", node, Failure, "a disc node and should be a ram node", func(s *fixture) {
+		{"wrong-type", node, Failure, "a disc node but should be a ram node", func(s *fixture) {
 			s.Nodes[1].Type = topology.RAM
 		}},
 		{"membership-differs", node, Failure, "does not count rabbit1, rabbit3",
@@ -126,13 +136,14 @@ func problemTests() []problemTest {
 			func(s *fixture) { s.Nodes[1].Running = []string{"rabbit@rabbit1", "rabbit@rabbit2"} }},
 		{"partition", node, Failure, "has recorded a partition from rabbit1",
 			func(s *fixture) { s.Nodes[1].Partitions = []string{"rabbit@rabbit1"} }},
-		{"memory-alarm", node, Failure, "uses 128.0 MiB of memory, the limit is 1.0 GiB", func(s *fixture) {
+		{"memory-alarm", node, Failure, "uses 128.0 MiB of memory and the limit is 1.0 GiB", func(s *fixture) {
 			s.Nodes[1].MemoryAlarm = true
 		}},
-		{"disk-alarm", node, Failure, "has 64.0 GiB of free disk space, the minimum is 2.0 GiB", func(s *fixture) {
-			s.Nodes[1].DiskAlarm = true
-		}},
-		{"memory-low", node, Warning, "uses 900.0 MiB of memory, and blocks publishers at 1.0 GiB",
+		{"disk-alarm", node, Failure, "has 64.0 GiB of free disk space and the minimum is 2.0 GiB",
+			func(s *fixture) {
+				s.Nodes[1].DiskAlarm = true
+			}},
+		{"memory-low", node, Warning, "uses 900.0 MiB of memory, and will block publishers at 1.0 GiB",
 			func(s *fixture) {
 				s.Nodes[1].MemoryUsed = 900 << 20
 			}},
@@ -144,18 +155,24 @@ func problemTests() []problemTest {
 			s.Nodes[1].Processes = Usage{80, 100}
 		}},
 		{"connections-low", node, Warning, "80 of at most 100 connections", func(s *fixture) {
-			s.ConnectionMax, s.Nodes[1].Connections = 100, 80
+			s.ConnectionMax = 100
+			s.Nodes[1].Connections = 80
 		}},
-		{"connections-low", "", Warning, "has 180 connections, and accepts 200 while one node", func(s *fixture) {
-			s.ConnectionMax, s.Nodes[0].Connections, s.Nodes[1].Connections, s.Nodes[2].Connections = 100, 60, 60, 60
-		}},
+		{"connections-low", "", Warning, "has 180 connections, but can accept only 200 while one node",
+			func(s *fixture) {
+				s.ConnectionMax = 100
+				for i := range s.Nodes {
+					s.Nodes[i].Connections = 60
+				}
+			}},
 		{"connections-low", "warren-test-haproxy", Warning, "80 of at most 100 connections", func(s *fixture) {
 			s.LoadBalancers[0].Connections = Usage{80, 100}
 		}},
-		{"nothing-confirmed", "", Failure, "2 of 3 publishing channels get no confirms", func(s *fixture) {
-			s.Publishers = Publishers{Active: 3, Unconfirmed: 2}
-		}},
-		{"cookie-mismatch", node, Failure, "not that of the other nodes", func(s *fixture) {
+		{"nothing-confirmed", "", Failure, "2 of 3 publishing channels are not receiving confirms",
+			func(s *fixture) {
+				s.Publishers = Publishers{Active: 3, Unconfirmed: 2}
+			}},
+		{"cookie-mismatch", node, Failure, "differs from the cookie of the other nodes", func(s *fixture) {
 			s.Nodes[1].CookieDigest = "another"
 		}},
 		{"cookie-unreadable", node, Failure, "cannot be read", func(s *fixture) { s.Nodes[1].CookieDigest = "" }},
@@ -165,64 +182,70 @@ func problemTests() []problemTest {
 		{"version-mismatch", node, Failure, "Erlang version is 27.0", func(s *fixture) {
 			s.Nodes[1].ErlangVersion = "27.0"
 		}},
-		{"series-differs", node, Warning, "runs RabbitMQ 4.3.6, but the stack's outputs say 4.4", func(s *fixture) {
-			s.Series = "4.4"
-		}},
-		{"feature-flag-mismatch", node, Failure, "lacks the feature flags khepri_db",
+		{"series-differs", node, Warning, "runs RabbitMQ 4.3.6, but the stack outputs specify 4.4",
+			func(s *fixture) {
+				s.Series = "4.4"
+			}},
+		{"feature-flag-mismatch", node, Failure, "is missing the feature flags khepri_db",
 			func(s *fixture) { s.Nodes[1].FeatureFlags = []string{"quorum_queue"} }},
 		{"feature-flag-mismatch", node, Failure, "has the feature flags new_flag enabled",
 			func(s *fixture) { s.Nodes[1].FeatureFlags = []string{"khepri_db", "new_flag", "quorum_queue"} }},
 		{"queues-unknown", "", Failure, "no node answers", func(s *fixture) {
-			s.Queues, s.QueuesError = nil, observe.ErrNoNodeAnswers.Error()
+			s.Queues = nil
+			s.QueuesError = observe.ErrNoNodeAnswers.Error()
 		}},
 		{"queue-without-leader", ha, Failure, "has no leader", func(s *fixture) { s.Queues[0].Leader = "" }},
 		{"queue-without-leader", ha, Failure, "online: rabbit2, rabbit3", func(s *fixture) {
 			s.Queues[0].Online = s.Queues[0].Online[1:]
 		}},
 		{"queue-without-leader", ha, Failure, "online: rabbit1)", func(s *fixture) {
-			s.Queues[0].Online = s.Queues[0].Online[:1] // the leader is left alone
+			s.Queues[0].Online = s.Queues[0].Online[:1] // Only the leader is online.
 		}},
 		{"replica-offline", ha, Failure, "replicas on rabbit3", func(s *fixture) {
 			s.Queues[0].Online = s.Queues[0].Online[:2]
 		}},
 		{"too-few-replicas", ha, Failure, "has 2 of 3 replicas, on rabbit1, rabbit2", func(s *fixture) {
-			s.Queues[0].Members, s.Queues[0].Online = s.Queues[0].Members[:2], s.Queues[0].Online[:2]
+			s.Queues[0].Members = s.Queues[0].Members[:2]
+			s.Queues[0].Online = s.Queues[0].Online[:2]
 		}},
 		{"too-few-replicas", "events", Failure, "has 1 of 3 replicas", func(s *fixture) {
-			s.Queues = append(s.Queues, stream(s.Nodes[:1]))
+			s.Queues = append(s.Queues, streamOn(s.Nodes[:1]))
 		}},
 		{"queue-without-leader", "events", Failure, "online: rabbit1, rabbit2, rabbit3", func(s *fixture) {
-			s.Queues = append(s.Queues, stream(s.Nodes))
+			s.Queues = append(s.Queues, streamOn(s.Nodes))
 			s.Queues[1].Leader = ""
 		}},
 		{"replica-offline", "events", Failure, "replicas on rabbit3", func(s *fixture) {
-			s.Queues = append(s.Queues, stream(s.Nodes))
+			s.Queues = append(s.Queues, streamOn(s.Nodes))
 			s.Queues[1].Online = s.Queues[1].Online[:2]
 		}},
-		{"queue-half-deleted", ha, Failure, "its nodes run (rabbit1, rabbit2, rabbit3)",
+		{"queue-half-deleted", ha, Failure, "its nodes (rabbit1, rabbit2, rabbit3) are running",
 			func(s *fixture) {
-				s.Queues[0].Leader, s.Queues[0].Online = "", nil
+				s.Queues[0].Leader = ""
+				s.Queues[0].Online = nil
 			}},
-		{"elections-repeat", "", Failure, "10 of 11 quorum queues began an election", func(s *fixture) {
+		{"elections-repeat", "", Failure, "10 of 11 quorum queues started an election", func(s *fixture) {
 			for i := range 10 {
 				electing := s.Queues[0]
-				electing.Name, electing.Elects, electing.Leader = strconv.Itoa(i), true, electing.Members[i%3]
+				electing.Name = strconv.Itoa(i)
+				electing.Electing = true
+				electing.Leader = electing.Members[i%3]
 				s.Queues = append(s.Queues, electing)
 			}
 		}},
-		{"replica-not-voting", ha, Warning, "replicas on rabbit3 do not vote", func(s *fixture) {
+		{"replica-not-voting", ha, Warning, "replicas on rabbit3 are not voters", func(s *fixture) {
 			s.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
 		}},
-		{"replica-behind", ha, Warning, "rabbit2 lacks 7, rabbit3 lacks 1000 of the log's entries",
+		{"replica-behind", ha, Warning, "rabbit2 is missing 7, rabbit3 is missing 1000 log entries",
 			func(s *fixture) {
 				s.Queues[0].Behind = map[string]int64{"rabbit@rabbit3": 1000, "rabbit@rabbit2": 7}
 			}},
-		{"queue-down", "legacy", Failure, "is crashed; it lives on rabbit3 alone", func(s *fixture) {
+		{"queue-down", "legacy", Failure, "is crashed, and exists only on rabbit3", func(s *fixture) {
 			s.Queues = append(s.Queues, queue{
 				VHost: "/", Name: "legacy", Type: "classic", State: "crashed", Members: []string{"rabbit@rabbit3"},
 			})
 		}},
-		{NotReplicated, "orders legacy", Warning, "lives on rabbit3 alone", func(s *fixture) {
+		{NotReplicated, "orders legacy", Warning, "exists only on rabbit3", func(s *fixture) {
 			s.Queues = append(s.Queues, queue{VHost: "orders", Name: "legacy", Type: "classic", State: "running",
 				Durable: true,
 				Members: []string{"rabbit@rabbit3"}})
@@ -231,13 +254,15 @@ func problemTests() []problemTest {
 			func(s *fixture) { s.Queues = append(s.Queues, s.Queues[0], s.Queues[0]) }},
 		{"load-balancer-down", "warren-test-haproxy", Failure, "container exited",
 			func(s *fixture) { s.LoadBalancers[0].Servers, s.LoadBalancers[0].Error = nil, "container exited" }},
-		{"server-down", node, Failure, "amqp lists it as DOWN (L4CON)",
+		{"server-down", node, Failure, "amqp proxy lists it as DOWN (L4CON)",
 			func(s *fixture) {
 				server := &s.LoadBalancers[0].Servers[2]
-				server.Status, server.Check = "DOWN", "L4CON"
+				server.Status = "DOWN"
+				server.Check = "L4CON"
 			}},
-		{"server-wrongly-up", node, Failure, "amqp lists it as UP", func(s *fixture) { s.Nodes[1].AMQP = false }},
-		{"server-missing", node, Failure, "amqp does not know it",
+		{"server-wrongly-up", node, Failure, "amqp proxy lists it as UP",
+			func(s *fixture) { s.Nodes[1].AMQP = false }},
+		{"server-missing", node, Failure, "missing from the load balancer's amqp proxy",
 			func(s *fixture) {
 				s.LoadBalancers[0].Servers = slices.Delete(s.LoadBalancers[0].Servers, 2, 3)
 			}},
@@ -247,7 +272,7 @@ func problemTests() []problemTest {
 		{"helper-unhealthy", "warren-test-keepalived", Failure, "its health check fails: no such file",
 			func(s *fixture) { s.Sidecars[0].Health, s.Sidecars[0].Reason = "unhealthy", "no such\n file" }},
 		{"helper-down", "warren-test-alertmanager", Failure,
-			"Alertmanager, which tells people of alerts, is exited",
+			"Alertmanager, which sends alert notifications, is exited",
 			func(s *fixture) {
 				s.Sidecars = append(s.Sidecars, SidecarStatus{Container: "warren-test-alertmanager",
 					Role: topology.RoleAlertmanager, State: "exited"})
@@ -262,7 +287,7 @@ func problemTests() []problemTest {
 				{Subject: "rabbit2", Ends: s.Time.Add(31 * 24 * time.Hour)},
 			}
 		}},
-		{"connections-not-spread", node, Failure, "none of 6 connections, but 3 to rabbit1, 3 to rabbit3",
+		{"connections-not-spread", node, Failure, "none of 6 test connections, but sent 3 to rabbit1, 3 to rabbit3",
 			func(s *fixture) {
 				s.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 0, 0}, {"rabbit3", 0, 3}}}
 			}},
@@ -273,32 +298,33 @@ func TestProblems(t *testing.T) {
 	for _, test := range problemTests() {
 		t.Run(string(test.kind)+" "+test.detail, func(t *testing.T) {
 			status := healthyStatus()
-			test.spoil(&status)
-			var found []string
+			test.mutate(&status)
+			var details []string
 			for _, problem := range status.Problems() {
 				if problem.Kind == test.kind && problem.Subject == test.subject {
 					assert.Equal(t, test.severity, problem.Severity)
-					found = append(found, problem.Detail)
+					details = append(details, problem.Detail)
 				}
 			}
-			assert.NotEmpty(t, found, "all problems: %v", status.Problems())
-			assert.Contains(t, joinLines(found), test.detail)
+			assert.NotEmpty(t, details, "all problems: %v", status.Problems())
+			assert.Contains(t, strings.Join(details, "\n"), test.detail)
 			assert.Equal(t, test.severity == Warning, status.Healthy())
 		})
 	}
 }
 
-// stream is a stream with a replica on each of some nodes.
-func stream(nodes []NodeStatus) queue {
+// streamOn returns a stream with a replica on each of the given nodes.
+func streamOn(nodes []NodeStatus) queue {
 	queue := queue{VHost: "/", Name: "events", Type: cluster.Stream, State: "running", GroupSize: 3}
 	for _, node := range nodes {
 		queue.Members = append(queue.Members, node.NodeName)
 	}
-	queue.Leader, queue.Online = queue.Members[0], queue.Members
+	queue.Leader = queue.Members[0]
+	queue.Online = queue.Members
 	return queue
 }
 
-// kindsOf returns the kinds of some rules, and their causes.
+// kindsOf returns the kinds of the given rules, and the kinds that they list as causes.
 func kindsOf[Subject any](lists ...[]rule[Subject]) (kinds []Kind) {
 	for _, r := range slices.Concat(lists...) {
 		kinds = append(append(kinds, r.kind), r.causes...)
@@ -306,8 +332,8 @@ func kindsOf[Subject any](lists ...[]rule[Subject]) (kinds []Kind) {
 	return kinds
 }
 
-// allKinds are the kinds that rules name, also as a cause: one that is misspelled there is provoked by no
-// test.
+// allKinds returns every kind that a rule mentions. It includes causes, so that a misspelled cause shows up
+// as a kind without a test.
 func allKinds() []Kind {
 	return slices.Concat(kindsOf(nodeRules, uniformityRules, nodeWarnings), kindsOf(memberRules),
 		kindsOf(classicRules, replicaRules), kindsOf(majorityRules, clusterRules), kindsOf(balancerRules),
@@ -318,7 +344,9 @@ func allKinds() []Kind {
 func TestQueuesInJSON(t *testing.T) {
 	status := healthyStatus()
 	q := &status.Queues[0]
-	q.Online, q.NonVoters, q.Behind = q.Online[:2], q.Online[1:2], map[string]int64{"rabbit@rabbit2": 7}
+	q.Online = q.Online[:2]
+	q.NonVoters = q.Online[1:2]
+	q.Behind = map[string]int64{"rabbit@rabbit2": 7}
 	status.Queues = append(status.Queues,
 		queue{VHost: "/", Name: "legacy", Type: "classic", State: "down", Members: []string{"rabbit@rabbit3"}})
 	text, err := json.Marshal(status.observed().Queues)
@@ -336,7 +364,7 @@ func TestQueueIsNamedWithItsVHostUnlessThatIsTheDefault(t *testing.T) {
 	assert.Equal(t, "orders q", QueueName(plan.QueueID{VHost: "orders", Name: "q"}))
 }
 
-// TestHealthWithoutSidecars: a cluster without sidecars is not healthy, and serves.
+// A missing sidecar fails Healthy, but not ClusterHealthy.
 func TestHealthWithoutSidecars(t *testing.T) {
 	status := healthyStatus()
 	status.Sidecars[0].State = cluster.StateMissing
@@ -346,7 +374,7 @@ func TestHealthWithoutSidecars(t *testing.T) {
 	assert.False(t, status.Serves())
 }
 
-func TestSidecarsAreThoseThatTheOutputsName(t *testing.T) {
+func TestSidecarsComeFromTheStackOutputs(t *testing.T) {
 	outputsOf := func(monitoring topology.MonitoringConfig) topology.Outputs {
 		c, err := stackconfig.New("test", topology.Config{Monitoring: monitoring})
 		require.NoError(t, err)
@@ -355,28 +383,28 @@ func TestSidecarsAreThoseThatTheOutputsName(t *testing.T) {
 	names := func(outputs topology.Outputs) []string {
 		var names []string
 		for _, sidecar := range sidecarsOf(outputs) {
-			assert.NotEmpty(t, descriptions[sidecar.Role], sidecar.Role)
+			assert.NotEmpty(t, sidecarDescriptions[sidecar.Role], sidecar.Role)
 			names = append(names, sidecar.Container)
 		}
 		return names
 	}
 	outputs := outputsOf(topology.MonitoringConfig{})
-	assert.Empty(t, names(outputs), "jobs are not meant to run")
-	watched := outputsOf(topology.MonitoringConfig{Enabled: true, GrafanaImage: "grafana/grafana:12.2.0"})
+	assert.Empty(t, names(outputs), "jobs are not sidecars")
+	monitored := outputsOf(topology.MonitoringConfig{Enabled: true, GrafanaImage: "grafana/grafana:12.2.0"})
 	assert.Equal(t, []string{"warren-test-prometheus", "warren-test-alertmanager", "warren-test-grafana"},
-		names(watched))
-	elsewhere := outputsOf(topology.MonitoringConfig{
+		names(monitored))
+	external := outputsOf(topology.MonitoringConfig{
 		Enabled: true, Remote: "http://prometheus.example.com:9090",
 	})
-	assert.Empty(t, names(elsewhere), "nothing of it is the stack's")
+	assert.Empty(t, names(external), "an external Prometheus is not part of the stack")
 
 	foreign := topology.Outputs{Nodes: outputs.Nodes, Network: "by-hand"}
 	foreign.Nodes = nil
 	assert.Empty(t, sidecarsOf(foreign))
 }
 
-// TestQueueOfTwoNames: the subject of two queues may be the same, and is not what tells them apart.
-func TestQueueOfTwoNames(t *testing.T) {
+// Two queues can have the same Subject, so the Queue field must distinguish them.
+func TestQueuesWithTheSameSubjectAreDistinct(t *testing.T) {
 	status := healthyStatus()
 	status.Queues = []queue{
 		{VHost: "a", Name: "b c", Type: "classic", State: "down"},
@@ -390,27 +418,20 @@ func TestQueueOfTwoNames(t *testing.T) {
 
 func TestQueueWhoseNodeIsDownIsNotHalfDeleted(t *testing.T) {
 	status := healthyStatus()
-	unanswered(&status.Nodes[1], "exited", false, false)
+	setUnresponsive(&status.Nodes[1], "exited", false, false)
 	for _, i := range []int{0, 2} {
 		status.Nodes[i].Running = []string{"rabbit@rabbit1", "rabbit@rabbit3"}
 	}
-	status.Queues[0].Leader, status.Queues[0].Online = "", nil
+	status.Queues[0].Leader = ""
+	status.Queues[0].Online = nil
 	for _, problem := range status.Problems() {
 		assert.NotEqual(t, "queue-half-deleted", problem.Kind, problem)
 	}
 }
 
-func joinLines(lines []string) string {
-	var text string
-	for _, line := range lines {
-		text += line + "\n"
-	}
-	return text
-}
-
 func TestNodeThatIsDownIsNotCalledPartitioned(t *testing.T) {
 	status := healthyStatus()
-	unanswered(&status.Nodes[1], "exited", false, false)
+	setUnresponsive(&status.Nodes[1], "exited", false, false)
 	for _, i := range []int{0, 2} {
 		status.Nodes[i].Running = []string{"rabbit@rabbit1", "rabbit@rabbit3"}
 	}
@@ -433,17 +454,18 @@ func TestNodeWithMoreSessionsMayGetNoConnections(t *testing.T) {
 	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 9, 0}, {"rabbit3", 0, 3}}}
 	assert.Empty(t, status.Problems())
 	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 5, 0}, {"rabbit2", 5, 1}, {"rabbit3", 0, 5}}}
-	assert.Empty(t, status.Problems(), "the last one could go to any node")
+	assert.Empty(t, status.Problems(), "the last connection could go to any node")
 }
 
 func TestQueueMayHaveFewerReplicasThanNodes(t *testing.T) {
 	status := healthyStatus()
 	status.Queues[0].GroupSize = 1
-	status.Queues[0].Members, status.Queues[0].Online = status.Queues[0].Members[:1], status.Queues[0].Online[:1]
+	status.Queues[0].Members = status.Queues[0].Members[:1]
+	status.Queues[0].Online = status.Queues[0].Online[:1]
 	assert.Empty(t, status.Problems())
 }
 
-func TestUnhealthyErrorTellsFailuresOnly(t *testing.T) {
+func TestUnhealthyErrorListsOnlyFailures(t *testing.T) {
 	err := &UnhealthyError{[]Problem{
 		{Kind: "node-down", Severity: Failure, Subject: "rabbit2", Detail: "container is exited"},
 		{Kind: NotReplicated, Severity: Warning, Subject: "legacy", Detail: "a classic queue"},
@@ -451,30 +473,31 @@ func TestUnhealthyErrorTellsFailuresOnly(t *testing.T) {
 	assert.EqualError(t, err, "the cluster is not healthy: rabbit2: container is exited")
 }
 
-func TestBytes(t *testing.T) {
+func TestFormatBytes(t *testing.T) {
 	assert.Equal(t, "512 B", Bytes(512))
 	assert.Equal(t, "1.5 KiB", Bytes(1536))
 	assert.Equal(t, "14.1 GiB", Bytes(15165901209))
 	assert.Equal(t, "909.5 TiB", Bytes(1e15))
 }
 
-func TestLeadersMayBeUnevenByAShare(t *testing.T) {
+func TestSlightlyUnevenLeadersAreTolerated(t *testing.T) {
 	for led, warnings := range map[int]int{672: 0, 802: 0, 803: 1} {
 		s := Status{Nodes: make([]NodeStatus, 3), Queues: slices.Repeat(Queues{{Type: plan.Quorum}}, 2002)}
 		for i := range led {
 			s.Queues[i].Leader = "first"
 		}
 		s.Nodes[0].NodeName = "first"
-		assert.Len(t, apply(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), warnings, led)
-		for _, gone := range []NodeStatus{{Error: "container exited"}, {Drained: true}} {
-			s.Nodes[2] = gone
-			assert.Empty(t, apply(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), "two nodes share all leaders")
+		assert.Len(t, applyRules(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), warnings, led)
+		for _, unavailable := range []NodeStatus{{Error: "container exited"}, {Drained: true}} {
+			s.Nodes[2] = unavailable
+			assert.Empty(t, applyRules(nil, &s, nodeWarnings, s.Nodes[0], Problem{}),
+				"the two remaining nodes share all leaders")
 		}
 	}
 }
 
-// Celery's and OpenStack's queues for replies and broadcasts can't be quorum queues, and need not be.
-func TestQueuesThatAreTransientOnPurposeAreNoProblem(t *testing.T) {
+// The reply and broadcast queues of Celery and OpenStack cannot be quorum queues, and do not need to be.
+func TestTransientClassicQueuesAreNotReported(t *testing.T) {
 	i := slices.IndexFunc(classicRules, func(r rule[*plan.Queue]) bool { return r.kind == NotReplicated })
 	status := &Status{Nodes: make([]NodeStatus, 3)}
 	for _, q := range []plan.Queue{{}, {Durable: true, AutoDelete: true}, {Durable: true, Expires: true}} {

@@ -19,9 +19,9 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestWhatDoesNotRunIsSeen kills two of three nodes. The queues that do not run then are seen by name: lists
-// of queues with their messages leave them out.
-func TestWhatDoesNotRunIsSeen(t *testing.T) {
+// The test kills two of three nodes. The queues that stop must still be reported by name, although RabbitMQ
+// omits them from queue lists that include message counts.
+func TestStoppedQueuesAreReported(t *testing.T) {
 	c := livetest.Open(t)
 	dead := c.Nodes()[1:3]
 	quorum := livetest.QuorumQueue(t, c).Queue
@@ -29,38 +29,39 @@ func TestWhatDoesNotRunIsSeen(t *testing.T) {
 	require.NoError(t, classic.Declare(t.Context(), c))
 	t.Cleanup(func() { assert.NoError(t, classic.Delete(context.Background(), c)) })
 	livetest.Healthy(t, c)
-	writeRegistrations(t, c)
+	syncRaDirectory(t, c)
 
 	for _, node := range dead {
 		require.NoError(t, c.Kill(t.Context(), node.Container))
 	}
-	missing := map[string]doctor.Kind{quorum: "queue-without-leader", classic.Name: "queue-down"}
-	require.NoError(t, wait.Progress(t.Context(), livetest.Patience, time.Second, "the queues to be seen",
-		func(ctx context.Context) error {
-			status, err := doctor.Observe(ctx, c)
-			if err != nil {
-				return err
-			}
-			problems := status.Problems()
-			for name, kind := range missing {
-				if !slices.ContainsFunc(problems, func(p doctor.Problem) bool {
-					return p.Kind == kind && p.Queue.Name == name
-				}) {
-					return fmt.Errorf("no problem %s of %s among %v", kind, name, problems)
+	wantProblems := map[string]doctor.Kind{quorum: "queue-without-leader", classic.Name: "queue-down"}
+	require.NoError(t,
+		wait.Progress(t.Context(), livetest.Patience, time.Second, "the queue problems to be reported",
+			func(ctx context.Context) error {
+				status, err := doctor.Observe(ctx, c)
+				if err != nil {
+					return err
 				}
-			}
-			return nil
-		}))
+				problems := status.Problems()
+				for name, kind := range wantProblems {
+					if !slices.ContainsFunc(problems, func(p doctor.Problem) bool {
+						return p.Kind == kind && p.Queue.Name == name
+					}) {
+						return fmt.Errorf("no %s problem for queue %s among %v", kind, name, problems)
+					}
+				}
+				return nil
+			}))
 	for _, node := range dead {
 		require.NoError(t, c.Start(t.Context(), node.Container))
 	}
 	livetest.Healthy(t, c)
 }
 
-// writeRegistrations has every node write down which queues it has replicas of. RabbitMQ does so half a
-// second after a queue was declared, and a majority that is killed before that loses the queue's messages
-// (docs/storage.md).
-func writeRegistrations(t *testing.T, c *cluster.Cluster) {
+// syncRaDirectory makes every node flush its list of queue replicas to disk. RabbitMQ does this half a
+// second after a queue is declared. If a majority is killed before then, the queue's messages are lost (see
+// docs/storage.md).
+func syncRaDirectory(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	for _, node := range c.Nodes() {
 		_, err := c.Run(t.Context(), node.Container, "rabbitmqctl", "eval",

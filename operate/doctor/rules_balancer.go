@@ -10,17 +10,17 @@ import (
 	"warren/topology/monitoring"
 )
 
-// balancerRules are about a load balancer itself.
+// balancerRules apply to each load balancer.
 var balancerRules = []rule[LoadBalancerStatus]{
 	{
-		// It runs, and can't be asked because of its certificate.
+		// The load balancer is running, but its statistics cannot be read because its certificate is rejected.
 		kind: "load-balancer-down", final: true,
 		causes: []Kind{"certificate-refused"},
 		check: func(s *Status, b LoadBalancerStatus) string {
-			refused := slices.ContainsFunc(s.Certificates, func(c CertificateStatus) bool {
+			certificateRejected := slices.ContainsFunc(s.Certificates, func(c CertificateStatus) bool {
 				return c.Subject == b.Container && c.Refused != ""
 			})
-			return when(b.State == stateRunning && refused, "%s", b.Error)
+			return reportIf(b.State == stateRunning && certificateRejected, "%s", b.Error)
 		},
 		explain: explainBalancerDown,
 	},
@@ -34,7 +34,7 @@ var balancerRules = []rule[LoadBalancerStatus]{
 	{
 		kind: "connections-low", warning: true,
 		check: func(_ *Status, b LoadBalancerStatus) string {
-			return b.Connections.warn("connections")
+			return b.Connections.warnIfNearLimit("connections")
 		},
 		explain: explainConnectionsLow[LoadBalancerStatus],
 	},
@@ -43,90 +43,96 @@ var balancerRules = []rule[LoadBalancerStatus]{
 func explainBalancerDown(e *Examination, b LoadBalancerStatus) (string, []string) {
 	switch b.State {
 	case stateRunning:
-		return "The load balancer runs, and its statistics can't be read. It may still serve clients, for " +
-				"example with its earlier configuration after a deployment that failed.",
-			[]string{dockerLogs(b.Container), e.upCommand()}
+		means := "The load balancer is running, but its statistics cannot be read. It may still be serving " +
+			"clients, for example with its previous configuration after a failed deployment."
+		return means, []string{dockerLogs(b.Container), e.upCommand()}
 	case cluster.StateMissing:
 		return monitoring.RunbookLoadBalancerDown, []string{e.upCommand()}
 	case "paused":
-		return monitoring.RunbookLoadBalancerDown, []string{shell("docker", "unpause", b.Container)}
+		return monitoring.RunbookLoadBalancerDown, []string{shellCommand("docker", "unpause", b.Container)}
 	}
-	return monitoring.RunbookLoadBalancerDown, start(b.Container, b.State, b.Host)
+	return monitoring.RunbookLoadBalancerDown, startContainerCommands(b.Container, b.State, b.Host)
 }
 
-// server is a node as one proxy of a load balancer has it.
+// server is a node's entry in one proxy of a load balancer.
 type server struct {
 	cluster.Server
-	// listed is false if the proxy does not know the node. Of Server, only Proxy is set then.
+	// listed is false if the proxy has no entry for the node. In that case, Proxy is the only field of Server
+	// that is set.
 	listed   bool
 	node     NodeStatus
 	balancer string
 }
 
-// servers returns every node in every proxy of a load balancer.
+// servers returns an entry for every combination of a node and a proxy of the load balancer.
 func (s *Status) servers(b LoadBalancerStatus) []server {
 	proxies := map[string]bool{}
-	for _, known := range b.Servers {
-		proxies[known.Proxy] = true
+	for _, listed := range b.Servers {
+		proxies[listed.Proxy] = true
 	}
 	var all []server
 	for _, node := range s.Nodes {
 		for _, proxy := range slices.Sorted(maps.Keys(proxies)) {
-			v := server{Server: cluster.Server{Proxy: proxy}, node: node, balancer: b.Container}
-			for _, known := range b.Servers {
-				if known.Proxy == proxy && known.Name == node.Name {
-					v.Server, v.listed = known, true
+			entry := server{Server: cluster.Server{Proxy: proxy}, node: node, balancer: b.Container}
+			for _, listed := range b.Servers {
+				if listed.Proxy == proxy && listed.Name == node.Name {
+					entry.Server = listed
+					entry.listed = true
 				}
 			}
-			all = append(all, v)
+			all = append(all, entry)
 		}
 	}
 	return all
 }
 
-// serverRules compare what a load balancer takes a node for with what the node is.
+// serverRules compare a load balancer's view of a node with the node's actual state.
 var serverRules = []rule[server]{
 	{
 		kind: "server-missing", final: true,
-		check: func(_ *Status, v server) string {
-			return when(!v.listed, "the load balancer's %s does not know it", v.Proxy)
+		check: func(_ *Status, entry server) string {
+			return reportIf(!entry.listed, "is missing from the load balancer's %s proxy", entry.Proxy)
 		},
 		explain: func(e *Examination, _ server) (string, []string) {
-			return "The load balancer does not know all nodes of the cluster.", []string{e.upCommand()}
+			means := "The load balancer's configuration does not include all nodes of the cluster."
+			return means, []string{e.upCommand()}
 		},
 	},
 	{
 		kind:   "server-down",
 		causes: []Kind{LeftByFault},
-		check: func(s *Status, v server) string {
-			// A node without its queues or in a minority is kept from clients, and has a problem of its own.
-			fit := v.node.AMQP && !v.node.WithoutQueues && len(v.node.Running) > len(s.Nodes)/2
-			return when(fit && !v.Up(),
-				"serves clients, but the load balancer's %s lists it as %s (%s)", v.Proxy, v.Status, v.Why())
+		check: func(s *Status, entry server) string {
+			// The load balancer is right to exclude a node that has no queues or is in a minority. Other rules
+			// report those problems.
+			eligible := entry.node.AMQP && !entry.node.WithoutQueues && len(entry.node.Running) > len(s.Nodes)/2
+			return reportIf(eligible && !entry.Up(),
+				"accepts clients, but the load balancer's %s proxy lists it as %s (%s)", entry.Proxy, entry.Status,
+				entry.Why())
 		},
-		explain: func(_ *Examination, v server) (string, []string) {
-			return monitoring.RunbookServerDown, restartIfItLasts(v.balancer)
+		explain: func(_ *Examination, entry server) (string, []string) {
+			return monitoring.RunbookServerDown, restartBalancerIfPersistent(entry.balancer)
 		},
 	},
 	{
 		kind:   "server-wrongly-up",
-		causes: nodeGone,
-		check: func(_ *Status, v server) string {
-			return when(!v.node.AMQP && v.Up(),
-				"does not serve clients, but the load balancer's %s lists it as %s (%s)",
-				v.Proxy, v.Status, v.Why())
+		causes: nodeUnavailableKinds,
+		check: func(_ *Status, entry server) string {
+			return reportIf(!entry.node.AMQP && entry.Up(),
+				"does not accept clients, but the load balancer's %s proxy lists it as %s (%s)",
+				entry.Proxy, entry.Status, entry.Why())
 		},
-		explain: func(_ *Examination, v server) (string, []string) {
-			return "The load balancer sends clients to a node that does not serve. Its health check has not noticed " +
-				"the failure yet, or does not work.", restartIfItLasts(v.balancer)
+		explain: func(_ *Examination, entry server) (string, []string) {
+			means := "The load balancer is sending clients to a node that does not accept them. Its health check " +
+				"has not detected the failure yet, or is not working."
+			return means, restartBalancerIfPersistent(entry.balancer)
 		},
 	},
 }
 
-// spreadRules are about where new connections have landed.
+// spreadRules check how the load balancer distributed the test connections.
 var spreadRules = []rule[NodeSpread]{
 	{
-		// The node got none of the new connections, while another one with as many sessions before did.
+		// The node received no test connection, although a node that already had more sessions received one.
 		kind: "connections-not-spread",
 		check: func(s *Status, n NodeSpread) string {
 			var preferred []string
@@ -136,23 +142,25 @@ var spreadRules = []rule[NodeSpread]{
 					preferred = append(preferred, fmt.Sprintf("%d to %s", other.Landed, other.Node))
 				}
 			}
-			return when(n.Landed == 0 && len(preferred) > 0,
-				"the load balancer gave it none of %d connections, but %s",
+			return reportIf(n.Landed == 0 && len(preferred) > 0,
+				"the load balancer sent it none of %d test connections, but sent %s",
 				s.Spread.Opened, strings.Join(preferred, ", "))
 		},
 		explain: func(e *Examination, _ NodeSpread) (string, []string) {
-			return "The load balancer counts the node as healthy, but sends it no connections. The other nodes " +
-				"carry its load.", restartBalancer(e.Status.LoadBalancer.Container)
+			means := "The load balancer considers the node healthy, but sends it no connections. The other nodes " +
+				"are carrying its share of the load."
+			return means, restartBalancerCommands(e.Status.LoadBalancer.Container)
 		},
 	},
 }
 
-func restartBalancer(container string) []string {
+func restartBalancerCommands(container string) []string {
 	return []string{dockerLogs(container),
-		"# this closes the connections of all its clients, which connect again:",
-		shell("docker", "restart", container)}
+		"# Restarting the load balancer closes all its client connections, so the clients have to reconnect:",
+		shellCommand("docker", "restart", container)}
 }
 
-func restartIfItLasts(container string) []string {
-	return append([]string{"# look again in some seconds; if it lasts:"}, restartBalancer(container)...)
+func restartBalancerIfPersistent(container string) []string {
+	return append([]string{"# Check again in a few seconds. If the problem persists:"},
+		restartBalancerCommands(container)...)
 }

@@ -6,10 +6,11 @@ import (
 	"warren/topology/monitoring"
 )
 
-// nodeWarnings warn of what is about to run out on a node.
+// nodeWarnings detect nodes that are overloaded or about to run out of a resource.
 var nodeWarnings = []rule[NodeStatus]{
 	{
-		// A node may lead a fifth and one more than its even share, which is larger while others are down.
+		// A node may exceed its even share of leaders by 20% plus one. The share is larger while other nodes are
+		// down.
 		kind: "leaders-not-spread", warning: true,
 		check: func(s *Status, n NodeStatus) string {
 			queues, led := 0, 0
@@ -21,94 +22,96 @@ var nodeWarnings = []rule[NodeStatus]{
 					}
 				}
 			}
-			serving := max(1, len(s.nodeNames(func(n NodeStatus) bool { return !n.silent() && !n.Drained })))
+			serving := max(1, len(s.nodeNames(func(n NodeStatus) bool { return !n.unresponsive() && !n.Drained })))
 			share := (queues + serving - 1) / serving
-			return when(led > share+share/5+1,
+			return reportIf(led > share+share/5+1,
 				"leads %d of %d quorum queues; an even share is %d", led, queues, share)
 		},
 		explain: func(e *Examination, _ NodeStatus) (string, []string) {
 			return monitoring.RunbookLeadersNotSpread,
-				[]string{"# this also starts the nodes that are stopped:",
-					shell("warren", "start", "--all", "--stack", e.Stack)}
+				[]string{"# This rebalances the leaders, and also starts any stopped nodes:",
+					shellCommand("warren", "start", "--all", "--stack", e.Stack)}
 		},
 	},
 	{
-		// The watermark is a share of the container's limit, so it comes first.
+		// The high watermark is a fraction of the container's memory limit, so it is reached first.
 		kind: "memory-low", warning: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return when(!n.MemoryAlarm && Usage{n.MemoryUsed, n.MemoryLimit}.near(),
-				"uses %s of memory, and blocks publishers at %s", Bytes(n.MemoryUsed), Bytes(n.MemoryLimit))
+			return reportIf(!n.MemoryAlarm && Usage{n.MemoryUsed, n.MemoryLimit}.nearLimit(),
+				"uses %s of memory, and will block publishers at %s", Bytes(n.MemoryUsed), Bytes(n.MemoryLimit))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			return "At its high watermark, a node blocks publishers in the whole cluster. At its container's limit, " +
-					"it is killed. When another node fails, it needs more memory for that one's clients and queues.",
-				[]string{
-					dockerExec(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
-					"# consume the queued messages; or raise warren:memoryLimit, and then:", e.upCommand(),
-				}
+			means := "When a node reaches its memory high watermark, it blocks publishers in the whole cluster. " +
+				"When it reaches its container's memory limit, it is killed. If another node fails, this node needs " +
+				"more memory to take over that node's clients and queues."
+			return means, []string{
+				dockerExec(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
+				"# Consume the queued messages, or raise warren:memoryLimit and deploy:", e.upCommand(),
+			}
 		},
 	},
 	{
 		kind: "disk-low", warning: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return when(!n.DiskAlarm && n.DiskFree > 0 && n.DiskFree < 2*n.DiskFreeLimit,
-				"has %s of free disk space, and blocks publishers at %s",
+			return reportIf(!n.DiskAlarm && n.DiskFree > 0 && n.DiskFree < 2*n.DiskFreeLimit,
+				"has %s of free disk space, and will block publishers at %s",
 				Bytes(n.DiskFree), Bytes(n.DiskFreeLimit))
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "At its limit of free disk space, a node blocks publishers in the whole cluster.",
-				[]string{
-					dockerExec(n, "df", "-h", topology.DataPath),
-					"# free space on that host, but never by `docker system prune` or `docker volume prune`: they can",
-					"# delete a node that is down, with its messages",
-				}
+			means := "When free disk space falls below the limit, the node blocks publishers in the whole cluster."
+			return means, []string{
+				dockerExec(n, "df", "-h", topology.DataPath),
+				"# Free up space on the node's host. Do not use `docker system prune` or `docker volume prune`:",
+				"# they can delete a stopped node together with its messages.",
+			}
 		},
 	},
 	{
 		kind: "descriptors-low", warning: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return n.Descriptors.warn("open files")
+			return n.Descriptors.warnIfNearLimit("open files")
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			return "A node that can open no more files accepts no connections, and its queues fail.",
-				[]string{
-					dockerExec(n, "rabbitmq-diagnostics", "status"),
-					"# close connections or delete queues; or raise warren:connectionMax, which raises the limit, and then:",
-					e.upCommand(),
-				}
+			means := "A node that runs out of file descriptors stops accepting connections, and its queues fail."
+			return means, []string{
+				dockerExec(n, "rabbitmq-diagnostics", "status"),
+				"# Close connections or delete queues. Or raise warren:connectionMax, which raises this limit, and " +
+					"deploy:",
+				e.upCommand(),
+			}
 		},
 	},
 	{
 		kind: "processes-low", warning: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return n.Processes.warn("Erlang processes")
+			return n.Processes.warnIfNearLimit("Erlang processes")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "A node that can start no more Erlang processes crashes. Every connection, channel and queue " +
-					"takes some. Most likely a client opens channels and does not close them.",
-				[]string{dockerExec(n, "rabbitmqctl", "list_connections", "user", "peer_host", "channels")}
+			means := "A node that runs out of Erlang processes crashes. Every connection, channel and queue uses " +
+				"several. The most likely cause is a client that opens channels and never closes them."
+			return means, []string{dockerExec(n, "rabbitmqctl", "list_connections", "user", "peer_host", "channels")}
 		},
 	},
 	{
 		kind: "connections-low", warning: true,
 		check: func(s *Status, n NodeStatus) string {
-			return Usage{int64(n.Connections), int64(s.ConnectionMax)}.warn("connections")
+			return Usage{int64(n.Connections), int64(s.ConnectionMax)}.warnIfNearLimit("connections")
 		},
 		explain: explainConnectionsLow[NodeStatus],
 	},
 }
 
-// clusterRules are about the cluster as a whole.
+// clusterRules apply to the cluster as a whole.
 var clusterRules = []rule[struct{}]{
 	{
 		kind:   "queues-unknown",
-		causes: append([]Kind{"management-refuses", "certificate-refused"}, nodeGone...),
+		causes: append([]Kind{"management-refuses", "certificate-refused"}, nodeUnavailableKinds...),
 		check: func(s *Status, _ struct{}) string {
-			return when(s.QueuesError != "", "the queues are not known: %s", s.QueuesError)
+			return reportIf(s.QueuesError != "", "the queues cannot be listed: %s", s.QueuesError)
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
-			return "No node could list the queues.",
-				[]string{"# fix the problems of the nodes first; then:", e.doctorCommand()}
+			means := "No node could list the queues."
+			return means, []string{"# Fix the node problems first, and then check again:", e.doctorCommand()}
 		},
 	},
 	{
@@ -123,16 +126,17 @@ var clusterRules = []rule[struct{}]{
 					electing++
 				}
 			}
-			// Replicas are asked twice, a moment apart. An election that is held once falls between in few queues.
-			return when(electing >= max(10, quorum/20),
-				"%d of %d quorum queues began an election within a moment", electing, quorum)
+			// The replicas are queried twice, a moment apart. A one-time election falls between the two queries for
+			// only a few queues, so a high count means that elections are repeating.
+			return reportIf(electing >= max(10, quorum/20),
+				"%d of %d quorum queues started an election during this check", electing, quorum)
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
 			return monitoring.RunbookElectionsRepeat, []string{
-				"# if a node has just failed or stopped, look again in a minute:", e.doctorCommand(),
-				"# if it lasts, give the nodes more processors or faster disks, or pause " +
-					"publishers. This shows the load:",
-				shell("docker", "stats", "--no-stream", e.anyNode().Container),
+				"# If a node has just failed or stopped, check again in a minute:", e.doctorCommand(),
+				"# If the problem persists, give the nodes more CPUs or faster disks, or pause publishers. To see the " +
+					"load:",
+				shellCommand("docker", "stats", "--no-stream", e.anyNode().Container),
 			}
 		},
 	},
@@ -141,15 +145,16 @@ var clusterRules = []rule[struct{}]{
 		causes: []Kind{"queue-without-leader", "elections-repeat", "memory-alarm", "disk-alarm"},
 		check: func(s *Status, _ struct{}) string {
 			p := s.Publishers
-			return when(p.Unconfirmed > 0 && 2*p.Unconfirmed >= p.Active,
-				"%d of %d publishing channels get no confirms", p.Unconfirmed, p.Active)
+			return reportIf(p.Unconfirmed > 0 && 2*p.Unconfirmed >= p.Active,
+				"%d of %d publishing channels are not receiving confirms", p.Unconfirmed, p.Active)
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
 			return monitoring.RunbookNothingConfirmed, []string{
-				"# if a node has just failed or stopped, look again in a minute:", e.doctorCommand(),
-				"# if it lasts, look for a queue that is full:",
-				shell("warren", "status", "--queues", "--stack", e.Stack),
-				"# or for nodes that are overloaded:", shell("docker", "stats", "--no-stream", e.anyNode().Container),
+				"# If a node has just failed or stopped, check again in a minute:", e.doctorCommand(),
+				"# If the problem persists, look for a full queue:",
+				shellCommand("warren", "status", "--queues", "--stack", e.Stack),
+				"# Also look for overloaded nodes:",
+				shellCommand("docker", "stats", "--no-stream", e.anyNode().Container),
 			}
 		},
 	},
@@ -160,34 +165,36 @@ var clusterRules = []rule[struct{}]{
 			for _, n := range s.Nodes {
 				u.Used += int64(n.Connections)
 			}
-			return when(u.near(),
-				"the cluster has %d connections, and accepts %d while one node is down", u.Used, u.Limit)
+			return reportIf(u.nearLimit(),
+				"the cluster has %d connections, but can accept only %d while one node is down", u.Used, u.Limit)
 		},
 		explain: explainConnectionsLow[struct{}],
 	},
 }
 
 func explainConnectionsLow[T any](e *Examination, _ T) (string, []string) {
-	return "At the limit, nodes refuse new clients, and the load balancer lets them wait. The clients of a " +
-			"node that fails or restarts need room on the others.",
-		[]string{
-			"# look for a client that does not close its connections:",
-			dockerExec(e.anyNode(), "rabbitmqctl", "list_connections", "user", "peer_host"),
-			"# or raise warren:connectionMax. A load balancer also needs two open files for each connection, which",
-			"# its Docker engine must grant. Then:", e.upCommand(),
-		}
+	means := "At the connection limit, nodes refuse new clients and the load balancer makes them wait. When " +
+		"a node fails or restarts, the other nodes need spare capacity for its clients."
+	return means, []string{
+		"# Look for a client that does not close its connections:",
+		dockerExec(e.anyNode(), "rabbitmqctl", "list_connections", "user", "peer_host"),
+		"# Or raise warren:connectionMax and deploy. The load balancer needs two file descriptors per connection,",
+		"# so its Docker engine must allow that many.",
+		e.upCommand(),
+	}
 }
 
-// Usage is how much of something is in use, and how much there is; 0 if that is not known.
+// Usage is the amount of a resource that is in use, and its limit. A value is 0 if it is unknown.
 type Usage struct {
 	Used  int64 `json:"used"`
 	Limit int64 `json:"limit"`
 }
 
-// near reports whether four fifths or more are in use.
-func (u Usage) near() bool { return u.Limit > 0 && 5*u.Used >= 4*u.Limit }
+// nearLimit reports whether at least 80% of the resource is in use.
+func (u Usage) nearLimit() bool { return u.Limit > 0 && 5*u.Used >= 4*u.Limit }
 
-// warn says how much of something is in use if that is near its limit.
-func (u Usage) warn(what string) string {
-	return when(u.near(), "has %d of at most %d %s", u.Used, u.Limit, what)
+// warnIfNearLimit describes the usage of the named resource if it is near its limit, and returns ""
+// otherwise.
+func (u Usage) warnIfNearLimit(resource string) string {
+	return reportIf(u.nearLimit(), "uses %d of at most %d %s", u.Used, u.Limit, resource)
 }

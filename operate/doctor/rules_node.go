@@ -11,140 +11,154 @@ import (
 	"warren/topology/monitoring"
 )
 
-// nodeGone are the kinds of problem by which a node is of no use to the others.
-var nodeGone = []Kind{
+// nodeUnavailableKinds are the kinds of problem that make a node unavailable to its peers.
+var nodeUnavailableKinds = []Kind{
 	"node-missing", "disk-missing", "node-down", "node-paused", "node-not-up", "app-stopped", NodeWithoutQueues,
 	"node-drained", "cookie-mismatch", "partition", membershipDiffers,
 }
 
-// majorityRules come before all others, because nothing else can be repaired without a majority.
+// majorityRules run before all other rules, because nothing else can be repaired without a majority.
 var majorityRules = []rule[struct{}]{
 	{
 		kind: "majority-lost",
 		check: func(s *Status, _ struct{}) string {
 			lost := s.nodeNames(func(n NodeStatus) bool { return n.VolumeMissing })
-			// If no node is left, the stack most likely runs on another machine.
-			return when(2*len(lost) >= len(s.Nodes) && len(lost) < len(s.Nodes),
-				"the cluster has lost its majority: the containers and volumes of %s are gone", join(lost))
+			// If every node is missing, the stack most likely runs on another machine.
+			return reportIf(2*len(lost) >= len(s.Nodes) && len(lost) < len(s.Nodes),
+				"the cluster has lost its majority: the containers and volumes of %s are gone", joinNodeNames(lost))
 		},
 		explain: func(e *Examination, _ struct{}) (string, []string) {
 			var fix []string
 			if e.Status.Nodes[0].DataDirectory != "" {
 				fix = []string{
-					"# if the nodes' data directories are intact, this is enough:", e.upCommand(), "# otherwise:",
+					"# If the nodes' data directories are intact, a deployment is enough:", e.upCommand(), "# Otherwise:",
 				}
 			}
-			return "The remaining nodes cannot elect leaders, so quorum queues confirm and deliver nothing. `warren " +
-					"up` cannot repair that. `warren recover` rebuilds the cluster from the data of the remaining " +
-					"nodes. It first reports which messages may be lost, and asks for confirmation.",
-				append(fix,
-					"# do not delete the remaining nodes: they have the only copy of the messages",
-					shell("warren", "recover", "--stack", e.Stack))
+			means := "The remaining nodes cannot elect leaders, so quorum queues cannot confirm or deliver " +
+				"messages. `warren up` cannot repair this. `warren recover` rebuilds the cluster from the data on the " +
+				"remaining nodes. It first reports which messages may be lost, and asks for confirmation."
+			return means, append(fix,
+				"# Do not delete the remaining nodes. They have the only copy of the messages.",
+				shellCommand("warren", "recover", "--stack", e.Stack))
 		},
 	},
 }
 
-// featureRules report the features that the self-test has turned off.
+// featureRules report the features that were disabled because they failed the self-test.
 var featureRules = []rule[topology.FeatureFailure]{
 	{
 		kind: "feature-disabled", warning: true,
 		check: func(_ *Status, f topology.FeatureFailure) string {
-			return "is turned off for this RabbitMQ image, so " + f.Feature.Consequence()
+			return "is disabled for this RabbitMQ image, so " + f.Feature.Consequence()
 		},
 		explain: func(e *Examination, f topology.FeatureFailure) (string, []string) {
-			return "The feature needs an internal function of RabbitMQ that is missing from the nodes' image, or " +
-					"behaves differently there. Warren's self-test has found: " + f.Reason,
-				[]string{"# update Warren, or set warren:image to another release of RabbitMQ; then:", e.upCommand()}
+			means := "The feature relies on an internal RabbitMQ function that is missing from the nodes' image or " +
+				"behaves differently there. Warren's self-test reported: " + f.Reason
+			return means, []string{
+				"# Update Warren, or set warren:image to another RabbitMQ release. Then deploy:",
+				e.upCommand(),
+			}
 		},
 	},
 }
 
-// nodeRules say whether a node serves, from its container inwards.
+// nodeRules check each node layer by layer, from its container to its cluster membership.
 var nodeRules = []rule[NodeStatus]{
 	{
 		kind: "node-missing", final: true,
 		causes: []Kind{"majority-lost"},
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.State == cluster.StateMissing, "container %s does not exist", n.Container)
+			return reportIf(n.State == cluster.StateMissing, "container %s does not exist", n.Container)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			there := func(n NodeStatus) bool { return n.State != cluster.StateMissing }
-			if !slices.ContainsFunc(e.Status.Nodes, there) {
-				return "This machine has no container of any node. Most likely the stack runs on another machine.",
-					[]string{"# run this on the machine of the stack. Only if this is the one:",
-						shell("make", "up", "STACK="+e.Stack)}
+			hasContainer := func(n NodeStatus) bool { return n.State != cluster.StateMissing }
+			if !slices.ContainsFunc(e.Status.Nodes, hasContainer) {
+				means := "None of the nodes has a container on this machine. The stack most likely runs on another " +
+					"machine."
+				return means, []string{
+					"# Run warren on the machine that hosts the stack. Deploy only if this is the right machine:",
+					e.upCommand(),
+				}
 			}
-			return "The node's container is missing: somebody removed it, or a deployment did not finish. `warren " +
-					"up` makes a new one. If the volume is still there, the node keeps its data.",
-				[]string{e.upCommand()}
+			means := "The node's container was removed, or a deployment did not finish. `warren up` creates a new " +
+				"container. If the node's volume still exists, the node keeps its data."
+			return means, []string{e.upCommand()}
 		},
 	},
 	{
 		kind: "node-paused", final: true,
 		causes: []Kind{LeftByFault},
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.State == "paused", "container %s is paused", n.Container)
+			return reportIf(n.State == "paused", "container %s is paused", n.Container)
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "The node's container is paused. Its connections stay open without an answer, so that clients " +
-					"hang until they give up.",
-				[]string{shell("docker", "unpause", n.Container)}
+			means := "The node's container is paused. Its connections stay open but get no response, so clients " +
+				"hang until they time out."
+			return means, []string{shellCommand("docker", "unpause", n.Container)}
 		},
 	},
 	{
 		kind: "disk-missing", final: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.DataMissing, "does not start, because the directory %s does not contain its data",
+			return reportIf(n.DataMissing, "does not start, because the directory %s does not contain its data",
 				n.DataDirectory)
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "The node's disk is probably not mounted. The node does not start with an empty directory, so it " +
-					"remains a member and nothing is lost. Docker tries to start it again at least once a minute.",
-				[]string{
-					"# on the node's host, see which file system has the directory, and mount the right one:",
-					shell("findmnt", "--target", n.DataDirectory),
-					`# if the disk is lost for good: docs/day-two.md, "The data are lost or damaged"`,
-				}
+			means := "The node's disk is probably not mounted. The node refuses to start with an empty directory, " +
+				"so it remains a cluster member and nothing is lost. Docker retries the start at least once a minute."
+			return means, []string{
+				"# On the node's host, check which file system contains the directory, and mount the correct one:",
+				shellCommand("findmnt", "--target", n.DataDirectory),
+				`# If the disk is permanently lost, see "The data is lost or damaged" in docs/day-two.md.`,
+			}
 		},
 	},
 	{
 		kind: "node-down", final: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.State != stateRunning, "container %s is %s", n.Container, n.State)
+			return reportIf(n.State != stateRunning, "container %s is %s", n.Container, n.State)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			means := monitoring.RunbookNodeDown
-			if 2*len(e.Status.answering()) <= len(e.Status.Nodes) {
-				means = "The node does not run, and no majority of the nodes answers. Without one, quorum queues " +
-					"confirm and deliver nothing. Their messages stay on the volumes."
+			if 2*len(e.Status.respondingNodes()) <= len(e.Status.Nodes) {
+				means = "The node is down, and too few nodes respond to form a majority. Without a majority, quorum " +
+					"queues cannot confirm or deliver messages. The messages remain on the nodes' volumes."
 			}
 			if n.State == "exited" {
-				return means, []string{dockerLogs(n.Container), shell("warren", "start", n.Name, "--stack", e.Stack)}
+				return means, []string{
+					dockerLogs(n.Container),
+					shellCommand("warren", "start", n.Name, "--stack", e.Stack),
+				}
 			}
-			return means, start(n.Container, n.State, n.Host)
+			return means, startContainerCommands(n.Container, n.State, n.Host)
 		},
 	},
 	{
-		// Such a node refuses every user, too.
+		// This rule must precede management-refuses, because a node in this state also rejects every login.
 		kind: NodeWithoutQueues, final: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.WithoutQueues, "runs without its queues")
+			return reportIf(n.WithoutQueues, "is running without its queues")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "The node's replicas have stopped, usually because its disk was full or had errors. Their data " +
-					"are still on the disk. The node confirms nothing, and may refuse every user, until it is restarted.",
-				[]string{dockerLogs(n.Container), "# when the disk works and has space:",
-					shell("docker", "restart", n.Container)}
+			means := "The node's queue replicas have stopped, usually because its disk was full or had errors. " +
+				"Their data is still on the disk. Until the node is restarted, it cannot confirm messages and may " +
+				"reject every login."
+			return means, []string{
+				dockerLogs(n.Container),
+				"# Once the disk works and has free space, restart the node:",
+				shellCommand("docker", "restart", n.Container),
+			}
 		},
 	},
 	{
 		kind: "management-refuses",
 		check: func(s *Status, n NodeStatus) string {
-			return when(n.Refuses,
-				"the management API refuses user %q with the password of the stack's outputs", s.Username)
+			return reportIf(n.Refuses,
+				"the management API rejects user %q with the password from the stack outputs", s.Username)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			// Users are the cluster's, so that the same commands serve for all nodes that refuse.
+			// Users are shared by the whole cluster. Using the first affected node gives every node the same
+			// commands.
 			for _, node := range e.Status.Nodes {
 				if node.Refuses {
 					n = node
@@ -152,140 +166,153 @@ var nodeRules = []rule[NodeStatus]{
 				}
 			}
 			admin := e.Status.Username
-			password := shell("pulumi", "stack", "output", "password", "--show-secrets", "--stack", e.Stack) + " | "
-			return "The node refuses the administrator's name or password. Clients that use the stack's AMQP URLs " +
-					"are refused too. Either somebody changed the user with rabbitmqctl, or a deployment with a new " +
-					"password was refused or interrupted before it reached the node.",
-				[]string{
-					"# is the user there?",
-					dockerExec(n, "rabbitmqctl", "list_users"),
-					"# if its password was changed by mistake, give it the stack's again:",
-					password + shell("docker", "exec", "-i", n.Container, "rabbitmqctl", "change_password", admin),
-					"# if its password was changed on purpose, tell the stack (it asks for the password):",
-					shell("pulumi", "config", "set", "--secret", "warren:adminPassword", "--stack", e.Stack),
-					e.upCommand(),
-					"# if the user is gone, make it again:",
-					password + shell("docker", "exec", "-i", n.Container, "rabbitmqctl", "add_user", admin),
-					dockerExec(n, "rabbitmqctl", "set_user_tags", admin, "administrator", topology.ManagedTag),
-					dockerExec(n, "rabbitmqctl", "set_permissions", admin, ".*", ".*", ".*"),
-				}
+			password := shellCommand("pulumi", "stack", "output", "password", "--show-secrets", "--stack", e.Stack) +
+				" | "
+			means := "The node rejects the administrator's username or password, so clients that use the stack's " +
+				"AMQP URLs are rejected too. Either the user was changed with rabbitmqctl, or a deployment with a new " +
+				"password was refused or interrupted before it reached the node."
+			return means, []string{
+				"# Check whether the user exists:",
+				dockerExec(n, "rabbitmqctl", "list_users"),
+				"# If the password was changed by mistake, reset it to the stack's password:",
+				password + shellCommand("docker", "exec", "-i", n.Container, "rabbitmqctl", "change_password", admin),
+				"# If the password was changed on purpose, store it in the stack (you are prompted for it), and deploy:",
+				shellCommand("pulumi", "config", "set", "--secret", "warren:adminPassword", "--stack", e.Stack),
+				e.upCommand(),
+				"# If the user was deleted, recreate it:",
+				password + shellCommand("docker", "exec", "-i", n.Container, "rabbitmqctl", "add_user", admin),
+				dockerExec(n, "rabbitmqctl", "set_user_tags", admin, "administrator", topology.ManagedTag),
+				dockerExec(n, "rabbitmqctl", "set_permissions", admin, ".*", ".*", ".*"),
+			}
 		},
 	},
 	{
 		kind: "node-not-up", final: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.silent() && !n.Runtime,
-				"the container runs, but no Erlang node in it accepts connections: it is starting, or cannot start")
+			return reportIf(n.unresponsive() && !n.Runtime,
+				"the container is running, but the Erlang VM does not accept connections: it is starting or cannot start")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "RabbitMQ has not started in this container yet. If it takes longer than two minutes, the log " +
-					"says why.",
-				[]string{dockerLogs(n.Container)}
+			means := "RabbitMQ has not started in this container yet. If it takes longer than two minutes, check " +
+				"the log for the reason."
+			return means, []string{dockerLogs(n.Container)}
 		},
 	},
 	{
 		kind: "app-stopped", final: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.silent() && !n.AMQP && !n.Drained,
-				"the Erlang node runs, but RabbitMQ on it does not: it is starting, stopped or waiting for its peers")
+			return reportIf(n.unresponsive() && !n.AMQP && !n.Drained,
+				"the Erlang VM is running, but RabbitMQ is not: it is starting, stopped or waiting for its peers")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "The Erlang VM runs, but RabbitMQ does not. It is still starting, it waits for other nodes, or " +
-					"somebody stopped it with `rabbitmqctl stop_app`.",
-				[]string{dockerLogs(n.Container), "# if it does not start by itself:",
-					shell("docker", "restart", n.Container)}
+			means := "The Erlang VM is running, but RabbitMQ is not. It is still starting, is waiting for other " +
+				"nodes, or was stopped with `rabbitmqctl stop_app`."
+			return means, []string{
+				dockerLogs(n.Container),
+				"# If RabbitMQ does not start by itself:",
+				shellCommand("docker", "restart", n.Container),
+			}
 		},
 	},
 	{
 		kind: "management-silent", final: true,
-		causes: append([]Kind{"certificate-refused"}, nodeGone...),
+		causes: append([]Kind{"certificate-refused"}, nodeUnavailableKinds...),
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.silent() && n.AMQP, "the management API gives no answer: %s", n.Error)
+			return reportIf(n.unresponsive() && n.AMQP, "the management API does not respond: %s", n.Error)
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "The node serves AMQP clients, but its management API does not answer in time. Either it still " +
-					"waits for another node that is gone, or it is overloaded.",
-				[]string{"# look again in a minute; if it lasts:", dockerExec(n, "rabbitmq-diagnostics", "check_running")}
+			means := "The node accepts AMQP clients, but its management API does not respond in time. The node is " +
+				"either overloaded or still waiting for a peer that is down."
+			return means, []string{
+				"# Check again in a minute. If the problem persists:",
+				dockerExec(n, "rabbitmq-diagnostics", "check_running"),
+			}
 		},
 	},
 	{
 		kind: "amqp-silent",
 		check: func(_ *Status, n NodeStatus) string {
-			return when(!n.silent() && !n.AMQP, "RabbitMQ runs, but does not listen for AMQP clients")
+			return reportIf(!n.unresponsive() && !n.AMQP, "RabbitMQ is running, but does not listen for AMQP clients")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "RabbitMQ runs, but clients can't connect: its listeners are closed, or the port is not published.",
-				[]string{dockerExec(n, "rabbitmq-diagnostics", "listeners"), shell("docker", "port", n.Container)}
+			means := "RabbitMQ is running, but clients cannot connect. Its listeners are closed, or the port is " +
+				"not published."
+			return means, []string{
+				dockerExec(n, "rabbitmq-diagnostics", "listeners"),
+				shellCommand("docker", "port", n.Container),
+			}
 		},
 	},
 	{
 		kind: "node-drained",
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.Drained, "is drained for maintenance")
+			return reportIf(n.Drained, "is in maintenance mode")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "The node is in maintenance mode: it takes no clients and leads no queues. Somebody drained it, " +
-					"or its restart was interrupted.",
-				[]string{dockerExec(n, "rabbitmq-upgrade", "revive")}
+			means := "A node in maintenance mode accepts no clients and leads no queues. Either it was drained by " +
+				"hand, or a restart was interrupted."
+			return means, []string{dockerExec(n, "rabbitmq-upgrade", "revive")}
 		},
 	},
 	{
 		kind: "wrong-type",
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.Answers() && n.ActualType != n.Type,
-				"is a %s node and should be a %s node", n.ActualType, n.Type)
+			return reportIf(n.Answers() && n.ActualType != n.Type,
+				"is a %s node but should be a %s node", n.ActualType, n.Type)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			return "A disc node keeps the cluster's metadata on disk, a RAM node takes it from the disc nodes when " +
-					"it starts. To change the type of a node, RabbitMQ deletes all that it has.",
-				[]string{
-					"# set nodeTypes to what the node is. Or list the nodes by name in warren:nodes, with a new one " +
-						"instead of " + n.Name,
-					e.upCommand(),
-				}
+			means := "A disc node stores the cluster's metadata on disk, while a RAM node loads it from the disc " +
+				"nodes at startup. To change the type of a node, RabbitMQ has to delete all of the node's data."
+			return means, []string{
+				"# Either set nodeTypes to the node's actual type, or list the nodes by name in warren:nodes",
+				"# with a new node in place of " + n.Name + ". Then deploy:",
+				e.upCommand(),
+			}
 		},
 	},
 	{
 		kind: "memory-alarm",
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.MemoryAlarm,
-				"uses %s of memory, the limit is %s: publishers are blocked in the whole cluster",
+			return reportIf(n.MemoryAlarm,
+				"uses %s of memory and the limit is %s, so publishers are blocked in the whole cluster",
 				Bytes(n.MemoryUsed), Bytes(n.MemoryLimit))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			return monitoring.RunbookMemoryAlarm,
 				[]string{
 					dockerExec(n, "rabbitmq-diagnostics", "memory_breakdown", "--unit", "mb"),
-					"# consume the queued messages; or raise the limit:",
-					shell("pulumi", "config", "set", "warren:memoryHighWatermark", "0.7", "--stack", e.Stack), e.upCommand(),
+					"# Consume the queued messages, or raise the high watermark and deploy:",
+					shellCommand("pulumi", "config", "set", "warren:memoryHighWatermark", "0.7", "--stack", e.Stack),
+					e.upCommand(),
 				}
 		},
 	},
 	{
 		kind: "disk-alarm",
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.DiskAlarm,
-				"has %s of free disk space, the minimum is %s: publishers are blocked in the whole cluster",
+			return reportIf(n.DiskAlarm,
+				"has %s of free disk space and the minimum is %s, so publishers are blocked in the whole cluster",
 				Bytes(n.DiskFree), Bytes(n.DiskFreeLimit))
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return monitoring.RunbookDiskAlarm,
 				[]string{
 					dockerExec(n, "df", "-h", topology.DataPath),
-					"# free space on that host, but never by `docker system prune` or `docker volume prune`: they can",
-					"# delete a node that is down, with its messages. If publishers can't wait, lower the limit until the",
-					"# node restarts:",
+					"# Free up space on the node's host. Do not use `docker system prune` or `docker volume prune`:",
+					"# they can delete a stopped node together with its messages.",
+					"# If publishers cannot wait, lower the limit. The change lasts until the node restarts:",
 					dockerExec(n, "rabbitmqctl", "set_disk_free_limit", "1GB"),
 				}
 		},
 	},
 	{
-		// The problems of all nodes are explained in one piece, as the diagnosis Inconsistent.
+		// This rule has no explain function, because diagnoseMembership combines its problems into
+		// InconsistentMembership diagnoses.
 		kind: membershipDiffers,
 		check: func(s *Status, n NodeStatus) string {
 			unknown := s.nodeNames(func(peer NodeStatus) bool { return !slices.Contains(n.Members, peer.NodeName) })
-			return when(n.Answers() && len(unknown) > 0,
-				"does not count %s as a member of its cluster", join(unknown))
+			return reportIf(n.Answers() && len(unknown) > 0,
+				"does not count %s as a member of its cluster", joinNodeNames(unknown))
 		},
 	},
 	{
@@ -295,7 +322,7 @@ var nodeRules = []rule[NodeStatus]{
 			unseen := s.nodeNames(func(peer NodeStatus) bool {
 				return slices.Contains(n.Members, peer.NodeName) && !n.Sees(peer) && peer.Answers()
 			})
-			return when(len(unseen) > 0, "has no connection to %s", join(unseen))
+			return reportIf(len(unseen) > 0, "has no connection to %s", joinNodeNames(unseen))
 		},
 		explain: explainPartition,
 	},
@@ -303,71 +330,72 @@ var nodeRules = []rule[NodeStatus]{
 		kind:   "partition",
 		causes: []Kind{"cookie-mismatch", membershipDiffers, LeftByFault},
 		check: func(_ *Status, n NodeStatus) string {
-			return when(len(n.Partitions) > 0, "has recorded a partition from %s", join(n.Partitions))
+			return reportIf(len(n.Partitions) > 0, "has recorded a partition from %s", joinNodeNames(n.Partitions))
 		},
 		explain: explainPartition,
 	},
 }
 
-// explainPartition explains nodes that run and do not see each other.
+// explainPartition explains why running nodes cannot reach each other.
 func explainPartition(e *Examination, n NodeStatus) (string, []string) {
 	if len(n.Partitions) > 0 {
-		return "The network between nodes was cut, and both sides kept working (split brain). Now they differ, " +
-				"and one side must give up its changes. With cluster_partition_handling = autoheal or pause_minority, " +
-				"RabbitMQ does that by itself within a minute.",
-			[]string{
-				fmt.Sprintf("# if it lasts, choose the side to give up. A node that restarts takes over what the other "+
-					"side has: %s loses the", n.Name),
-				"# declarations that were made, and the messages that were published to classic queues, on its side " +
-					"during the partition",
-				shell("docker", "restart", n.Container),
-			}
+		means := "The network between the nodes was cut, and both sides kept running (split brain). Their state " +
+			"has diverged, so one side must discard its changes. With cluster_partition_handling = autoheal or " +
+			"pause_minority, RabbitMQ does this automatically within a minute."
+		return means, []string{
+			"# If the partition persists, choose which side to discard. A restarted node adopts the other side's " +
+				"state.",
+			fmt.Sprintf("# Declarations and classic queue messages from the side of %s during the partition are "+
+				"lost:", n.Name),
+			shellCommand("docker", "restart", n.Container),
+		}
 	}
 	return monitoring.RunbookNodesSeparated,
-		[]string{shell("docker", "network", "inspect", e.Network), dockerExec(n, "rabbitmqctl", "cluster_status")}
+		[]string{shellCommand("docker", "network", "inspect", e.Network),
+			dockerExec(n, "rabbitmqctl", "cluster_status")}
 }
 
-// uniformityRules compare what must be the same on all nodes.
+// uniformityRules detect nodes that differ in something that must be the same on all nodes.
 var uniformityRules = []rule[NodeStatus]{
 	{
 		kind: "cookie-mismatch",
 		check: func(s *Status, n NodeStatus) string {
-			_, odd := s.oddOut(n, func(n NodeStatus) string { return n.CookieDigest })
-			return when(odd, "its Erlang cookie is not that of the other nodes")
+			_, differs := s.compareWithPeers(n, func(n NodeStatus) string { return n.CookieDigest })
+			return reportIf(differs, "its Erlang cookie differs from the cookie of the other nodes")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "The node has another Erlang cookie than the stack. The other nodes refuse it now or after its " +
-					"next restart, and log 'Invalid challenge reply'. A restart of the container gives it the stack's " +
-					"cookie again.",
-				restartOne(n)
+			means := "The node's Erlang cookie differs from the stack's. The other nodes reject its connections, " +
+				"either now or after its next restart, and log 'Invalid challenge reply'. Restarting the container " +
+				"restores the stack's cookie."
+			return means, restartNodeCommands(n)
 		},
 	},
 	{
 		kind: "version-mismatch",
 		check: func(s *Status, n NodeStatus) string {
-			common, odd := s.oddOut(n, func(n NodeStatus) string { return n.Version })
-			return when(odd, "its RabbitMQ version is %s, but other nodes have %s", n.Version, common)
+			common, differs := s.compareWithPeers(n, func(n NodeStatus) string { return n.Version })
+			return reportIf(differs, "its RabbitMQ version is %s, but other nodes have %s", n.Version, common)
 		},
 		explain: explainVersionMismatch,
 	},
 	{
 		kind: "version-mismatch",
 		check: func(s *Status, n NodeStatus) string {
-			common, odd := s.oddOut(n, func(n NodeStatus) string { return n.ErlangVersion })
-			return when(odd, "its Erlang version is %s, but other nodes have %s", n.ErlangVersion, common)
+			common, differs := s.compareWithPeers(n, func(n NodeStatus) string { return n.ErlangVersion })
+			return reportIf(differs, "its Erlang version is %s, but other nodes have %s", n.ErlangVersion, common)
 		},
 		explain: explainVersionMismatch,
 	},
 	{
 		kind: "cookie-unreadable",
 		check: func(_ *Status, n NodeStatus) string {
-			return when(n.State == stateRunning && n.CookieDigest == "" && !n.unprobed,
+			return reportIf(n.State == stateRunning && n.CookieDigest == "" && !n.probeFailed,
 				"its Erlang cookie cannot be read")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
-			return "Without its Erlang cookie the node can't join the others, and rabbitmqctl can't talk to it. A " +
-					"restart of the container writes the cookie again.",
-				restartOne(n)
+			means := "Without its Erlang cookie, the node cannot connect to its peers and rabbitmqctl cannot " +
+				"connect to the node. Restarting the container writes the cookie again."
+			return means, restartNodeCommands(n)
 		},
 	},
 	{
@@ -375,49 +403,52 @@ var uniformityRules = []rule[NodeStatus]{
 		causes: []Kind{"version-mismatch"},
 		check: func(s *Status, n NodeStatus) string {
 			series, known := plan.SeriesOf(n.Version)
-			return when(known && s.Series != "" && series.String() != s.Series,
-				"runs RabbitMQ %s, but the stack's outputs say %s", n.Version, s.Series)
+			return reportIf(known && s.Series != "" && series.String() != s.Series,
+				"runs RabbitMQ %s, but the stack outputs specify %s", n.Version, s.Series)
 		},
 		explain: func(e *Examination, _ NodeStatus) (string, []string) {
-			return "The node runs another RabbitMQ series than the stack's outputs say. An upgrade was refused or " +
-					"interrupted, or an image's tag now names another version. `warren up` completes the upgrade, or says " +
-					"why it can't.",
-				[]string{e.upCommand()}
+			means := "The node runs a different RabbitMQ release series than the stack outputs specify. Either an " +
+				"upgrade was refused or interrupted, or an image tag now points to another version. `warren up` " +
+				"completes the upgrade, or explains why it cannot."
+			return means, []string{e.upCommand()}
 		},
 	},
 	{
 		kind: "feature-flag-mismatch",
 		check: func(s *Status, n NodeStatus) string {
-			lacks := without(s.commonFlags(), n.FeatureFlags)
-			return when(len(n.FeatureFlags) > 0 && len(lacks) > 0,
-				"lacks the feature flags %s, which others have enabled", join(lacks))
+			missing := difference(s.commonFlags(), n.FeatureFlags)
+			return reportIf(len(n.FeatureFlags) > 0 && len(missing) > 0,
+				"is missing the feature flags %s, which other nodes have enabled", joinNodeNames(missing))
 		},
 		explain: explainFeatureFlags,
 	},
 	{
 		kind: "feature-flag-mismatch",
 		check: func(s *Status, n NodeStatus) string {
-			adds := without(n.FeatureFlags, s.commonFlags())
-			return when(len(adds) > 0, "has the feature flags %s enabled, which others lack", join(adds))
+			extra := difference(n.FeatureFlags, s.commonFlags())
+			return reportIf(len(extra) > 0, "has the feature flags %s enabled, which other nodes do not",
+				joinNodeNames(extra))
 		},
 		explain: explainFeatureFlags,
 	},
 }
 
 func explainVersionMismatch(e *Examination, _ NodeStatus) (string, []string) {
-	return "Nodes run different versions of RabbitMQ, which is meant for the time of an upgrade only. An " +
-			"upgrade was interrupted, or an image's tag now names another version. `warren up` completes the upgrade.",
-		[]string{e.upCommand()}
+	means := "The nodes run different versions, which should only happen during an upgrade. Either an " +
+		"upgrade was interrupted, or an image tag now points to another version. `warren up` completes the upgrade."
+	return means, []string{e.upCommand()}
 }
 
 func explainFeatureFlags(_ *Examination, n NodeStatus) (string, []string) {
-	return "A node without a feature flag that others have enabled can't stay in the cluster.",
-		[]string{dockerExec(n, "rabbitmqctl", "enable_feature_flag", "all")}
+	means := "A node cannot stay in the cluster without a feature flag that the other nodes have enabled."
+	return means, []string{dockerExec(n, "rabbitmqctl", "enable_feature_flag", "all")}
 }
 
-// oddOut returns the value that most nodes have, and reports whether a node is known to have another. Nodes
-// of which it is not known are left out; of several values, that of the node that comes first counts.
-func (s *Status) oddOut(node NodeStatus, value func(NodeStatus) string) (common string, odd bool) {
+// compareWithPeers returns the most common value among all nodes, and reports whether node has a different
+// one. An empty value means unknown and is ignored. In a tie, the value of the earlier node wins.
+func (s *Status) compareWithPeers(
+	node NodeStatus, value func(NodeStatus) string,
+) (common string, differs bool) {
 	count := map[string]int{}
 	for _, n := range s.Nodes {
 		count[value(n)]++
@@ -432,11 +463,12 @@ func (s *Status) oddOut(node NodeStatus, value func(NodeStatus) string) (common 
 
 // commonFlags returns the feature flags that most nodes have enabled.
 func (s *Status) commonFlags() []string {
-	common, _ := s.oddOut(NodeStatus{}, func(n NodeStatus) string { return strings.Join(n.FeatureFlags, " ") })
+	common, _ := s.compareWithPeers(NodeStatus{},
+		func(n NodeStatus) string { return strings.Join(n.FeatureFlags, " ") })
 	return strings.Fields(common)
 }
 
-// nodeNames returns the names of some nodes.
+// nodeNames returns the names of the nodes for which keep returns true.
 func (s *Status) nodeNames(keep func(NodeStatus) bool) []string {
 	var names []string
 	for _, n := range s.Nodes {
@@ -447,10 +479,10 @@ func (s *Status) nodeNames(keep func(NodeStatus) bool) []string {
 	return names
 }
 
-// restartOne restarts a node.
-func restartOne(n NodeStatus) []string {
+// restartNodeCommands returns the steps to restart a node.
+func restartNodeCommands(n NodeStatus) []string {
 	return []string{
-		"# one node at a time: `warren status` shows when it is back",
-		shell("docker", "restart", n.Container),
+		"# Restart one node at a time. `warren status` shows when the node is back.",
+		shellCommand("docker", "restart", n.Container),
 	}
 }

@@ -9,18 +9,19 @@ import (
 	"warren/topology/monitoring"
 )
 
-// classicRules are for queues that live on one node.
+// classicRules apply to queues that are not replicated.
 var classicRules = []rule[*plan.Queue]{
 	{
 		kind: "queue-down", final: true,
-		causes: nodeGone,
+		causes: nodeUnavailableKinds,
 		check: func(_ *Status, q *plan.Queue) string {
-			return when(q.Down(), "is %s; it lives on %s alone", q.Status, join(homes(q)))
+			return reportIf(q.Down(), "is %s, and exists only on %s", q.Status, joinNodeNames(hostingNodes(q)))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			fix := []string{"# start its node; if it runs, its log says why the queue does not:"}
+			fix := []string{"# Start the queue's node. If the node is already running, its log shows why the queue " +
+				"is not:"}
 			for _, node := range e.Status.Nodes {
-				if slices.Contains(homes(q), plan.NodeName(node.NodeName)) {
+				if slices.Contains(hostingNodes(q), plan.NodeName(node.NodeName)) {
 					fix = append(fix, dockerLogs(node.Container))
 				}
 			}
@@ -30,76 +31,81 @@ var classicRules = []rule[*plan.Queue]{
 	{
 		kind: NotReplicated, warning: true,
 		check: func(s *Status, q *plan.Queue) string {
-			lasts := q.Durable && !q.AutoDelete && !q.Expires // programs declare the others again, as reply queues
-			return when(q.Type == plan.Classic && lasts && len(s.Nodes) > 1,
-				"a classic queue, which lives on %s alone", join(homes(q)))
+			// Applications redeclare transient queues, such as reply queues, so those need no replicas.
+			longLived := q.Durable && !q.AutoDelete && !q.Expires
+			return reportIf(q.Type == plan.Classic && longLived && len(s.Nodes) > 1,
+				"is a classic queue, so it exists only on %s", joinNodeNames(hostingNodes(q)))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			return "A classic queue lives on one node. It is unavailable while that node is down, and lost with its " +
-					"disk. A quorum queue (x-queue-type=quorum) has replicas. The type of an " +
-					"existing queue can't be changed.",
-				[]string{
-					"# stop its clients, then delete the queue and its bindings. This refuses if there are messages or " +
-						"consumers:",
-					queueCommand(e.anyNode(), q.QueueID, "rabbitmqctl", "delete_queue",
-						[]string{"--if-empty", "--if-unused"}),
-					"# then let the application declare it as a quorum queue; for the queues of the " +
-						"stack's own application:",
-					shell("warren", "declare", "--stack", e.Stack),
-				}
+			means := "A classic queue is stored on a single node. It is unavailable while that node is down, and " +
+				"is lost if the node's disk fails. A quorum queue (x-queue-type=quorum) is replicated. The type of an " +
+				"existing queue cannot be changed."
+			return means, []string{
+				"# Stop the queue's clients, then delete it with its bindings. This fails if it has messages or " +
+					"consumers:",
+				queueCommand(e.anyNode(), q.QueueID, "rabbitmqctl", "delete_queue",
+					[]string{"--if-empty", "--if-unused"}),
+				"# Then have the application declare it as a quorum queue. If it is in the stack's definitions " +
+					"files, run:",
+				shellCommand("warren", "declare", "--stack", e.Stack),
+			}
 		},
 	},
 }
 
-// replicaRules are for quorum queues and streams.
+// replicaRules apply to quorum queues and streams.
 var replicaRules = []rule[*plan.Queue]{
 	{
-		// Deleting such a queue loses what its replicas have on disk, if they have anything: that they do not run
-		// may have another cause.
+		// Deleting such a queue discards any data that its replicas still have on disk. The fix warns about this,
+		// because the replicas may have stopped for a reason other than a deletion.
 		kind: "queue-half-deleted", final: true,
 		check: func(s *Status, q *plan.Queue) string {
-			return when(len(q.Replicas) > 0 && s.state.HalfDeleted(q),
-				"is half deleted: its nodes run (%s), but none of its replicas does", join(q.Members()))
+			return reportIf(len(q.Replicas) > 0 && s.state.HalfDeleted(q),
+				"is half deleted: its nodes (%s) are running, but none of its replicas is", joinNodeNames(q.Members()))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			return "The queue exists, but none of its replicas runs, although their nodes do. Most likely somebody " +
-					"deleted it, the deletion was interrupted, and its messages are gone. The queue takes no messages. It " +
-					"does not hold up anything else.",
-				[]string{
-					"# if nobody deleted it, do not delete it now: its messages may still be on disk. This log may say",
-					"# why its replicas do not run:",
-					dockerLogs(e.anyNode().Container),
-					"# if somebody meant to delete it, this finishes the deletion, with all that is left of its messages:",
-					queueCommand(e.anyNode(), q.QueueID, "rabbitmqctl", "delete_queue", nil),
-				}
+			means := "The queue exists, but none of its replicas is running even though their nodes are. Most " +
+				"likely a deletion of the queue was interrupted, and its messages are gone. The queue accepts no " +
+				"messages, but it does not block anything else."
+			return means, []string{
+				"# If nobody deleted the queue, do not delete it now, because its messages may still be on disk.",
+				"# The log may show why its replicas are not running:",
+				dockerLogs(e.anyNode().Container),
+				"# If the queue was meant to be deleted, this completes the deletion and discards any remaining " +
+					"messages:",
+				queueCommand(e.anyNode(), q.QueueID, "rabbitmqctl", "delete_queue", nil),
+			}
 		},
 	},
 	{
 		kind:   "queue-without-leader",
-		causes: nodeGone,
+		causes: nodeUnavailableKinds,
 		check: func(_ *Status, q *plan.Queue) string {
-			return when(!q.HasLeader(),
-				"has no leader with a majority (replicas on %s; online: %s)", join(q.Members()), join(q.Online()))
+			return reportIf(!q.HasLeader(),
+				"has no leader with a majority (replicas on %s; online: %s)", joinNodeNames(q.Members()),
+				joinNodeNames(q.Online()))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
 			return monitoring.RunbookQueueNoLeader,
-				[]string{"# start the nodes of its replicas; if they run:", e.replicaStatus(q)}
+				[]string{"# Start the nodes that host its replicas. If they are already running, inspect the replicas:",
+					e.replicaStatusCommand(q)}
 		},
 	},
 	{
 		kind:   "replica-offline",
-		causes: nodeGone,
+		causes: nodeUnavailableKinds,
 		check: func(_ *Status, q *plan.Queue) string {
 			offline := q.Offline()
-			return when(len(offline) > 0, "its replicas on %s are offline", join(offline))
+			return reportIf(len(offline) > 0, "its replicas on %s are offline", joinNodeNames(offline))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			fix := []string{"# start the nodes of its replicas; if they run:", e.replicaStatus(q)}
+			fix := []string{"# Start the nodes that host its replicas. If they are already running, inspect the " +
+				"replicas:", e.replicaStatusCommand(q)}
 			for _, node := range e.Status.Nodes {
 				if slices.Contains(q.Offline(), plan.NodeName(node.NodeName)) && node.Answers() {
-					fix = append(fix, "# if "+node.Name+" has run for minutes without its replica, restart it, "+
-						"and deploy:",
-						shell("docker", "restart", node.Container), e.upCommand())
+					fix = append(fix,
+						"# If "+node.Name+" has been running for minutes without its replica, restart it and deploy:",
+						shellCommand("docker", "restart", node.Container), e.upCommand())
 				}
 			}
 			return monitoring.RunbookReplicaOffline, fix
@@ -109,12 +115,12 @@ var replicaRules = []rule[*plan.Queue]{
 		kind: "replica-not-voting", warning: true,
 		check: func(_ *Status, q *plan.Queue) string {
 			nonVoters := q.NonVoters()
-			return when(len(nonVoters) > 0, "its replicas on %s do not vote yet", join(nonVoters))
+			return reportIf(len(nonVoters) > 0, "its replicas on %s are not voters yet", joinNodeNames(nonVoters))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			return "A new replica counts for the majority only when it has caught up. Until then, do not stop or " +
-					"remove nodes with the queue's other replicas.",
-				[]string{"# look again in a minute; if it lasts:", e.replicaStatus(q)}
+			means := "A new replica only counts towards the majority once it has caught up. Until then, do not " +
+				"stop or remove the nodes that host the queue's other replicas."
+			return means, []string{"# Check again in a minute. If the problem persists:", e.replicaStatusCommand(q)}
 		},
 	},
 	{
@@ -123,55 +129,58 @@ var replicaRules = []rule[*plan.Queue]{
 			var lags []string
 			for _, r := range q.Replicas {
 				if r.Lag > 0 {
-					lags = append(lags, fmt.Sprintf("%s lacks %d", r.Node.Host(), r.Lag))
+					lags = append(lags, fmt.Sprintf("%s is missing %d", r.Node.Host(), r.Lag))
 				}
 			}
-			return when(len(lags) > 0,
-				"its replicas have not caught up: %s of the log's entries", strings.Join(lags, ", "))
+			return reportIf(len(lags) > 0,
+				"its replicas have not caught up: %s log entries", strings.Join(lags, ", "))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			return "A replica lacks messages that the others have: it was offline, or its node or network is slow. " +
-					"Until it has caught up, do not stop nodes with the queue's other replicas.",
-				[]string{
-					"# look again in a minute; if the number does not fall, its node is overloaded or its disk is slow:",
-					e.replicaStatus(q),
-				}
+			means := "A replica is missing messages that the others have. It was offline, or its node or network " +
+				"is slow. Until it has caught up, do not stop the nodes that host the queue's other replicas."
+			return means, []string{
+				"# Check again in a minute. If the lag is not shrinking, the node is overloaded or its disk is slow:",
+				e.replicaStatusCommand(q),
+			}
 		},
 	},
 	{
 		kind: "too-few-replicas",
 		check: func(s *Status, q *plan.Queue) string {
-			has, missing := len(q.Replicas), q.MissingReplicas(len(s.Nodes))
-			return when(missing > 0, "has %d of %d replicas, on %s", has, has+missing, join(q.Members()))
+			actual := len(q.Replicas)
+			missing := q.MissingReplicas(len(s.Nodes))
+			return reportIf(missing > 0, "has %d of %d replicas, on %s", actual, actual+missing,
+				joinNodeNames(q.Members()))
 		},
 		explain: func(e *Examination, q *plan.Queue) (string, []string) {
-			fix := []string{e.replicaStatus(q)}
-			lacks := q.MissingReplicas(len(e.Status.Nodes))
+			fix := []string{e.replicaStatusCommand(q)}
+			missing := q.MissingReplicas(len(e.Status.Nodes))
 			for _, node := range e.Status.Nodes {
-				if lacks > 0 && !q.Has(plan.NodeName(node.NodeName)) {
-					fix = append(fix, e.addReplica(q.QueueID, q.Type, node.NodeName))
-					lacks--
+				if missing > 0 && !q.Has(plan.NodeName(node.NodeName)) {
+					fix = append(fix, e.addReplicaCommand(q.QueueID, q.Type, node.NodeName))
+					missing--
 				}
 			}
-			return monitoring.RunbookTooFewReplicas + " The commands add what is missing, and each takes effect " +
-					"once the new replica has caught up.",
+			return monitoring.RunbookTooFewReplicas +
+					" The commands below add the missing replicas. Each replica takes effect once it has caught up.",
 				fix
 		},
 	},
 	{
 		kind: "delay-queue-expires", warning: true,
 		check: func(_ *Status, q *plan.Queue) string {
-			return when(q.Type == plan.Quorum && q.Expires && q.Delays,
-				"is a quorum queue that can expire with delayed messages in it")
+			return reportIf(q.Type == plan.Quorum && q.Expires && q.Delays,
+				"is a quorum queue that can expire while it contains delayed messages")
 		},
 		explain: func(e *Examination, _ *plan.Queue) (string, []string) {
-			return "Frameworks such as Symfony Messenger and Laravel declare a delay queue with x-expires before " +
-					"each publish. That renews the expiry of a classic queue, but a quorum queue still expires. RabbitMQ " +
-					"then deletes the queue with the messages that are waiting in it, and does not dead-letter them.",
-				[]string{
-					"# let the application declare the queue as classic, or without an expiry. If the virtual host has",
-					"# default_queue_type: quorum, set that to classic in the application's file, and then:", e.upCommand(),
-				}
+			means := "Frameworks such as Symfony Messenger and Laravel declare a delay queue with x-expires before " +
+				"each publish. That renews the expiry of a classic queue, but a quorum queue still expires. RabbitMQ " +
+				"then deletes the queue with the messages that are waiting in it, and does not dead-letter them."
+			return means, []string{
+				"# Have the application declare the queue as a classic queue, or without an expiry. If the virtual host",
+				"# has default_queue_type: quorum, change that to classic in the definitions file and deploy:",
+				e.upCommand(),
+			}
 		},
 	},
 }

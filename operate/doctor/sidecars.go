@@ -12,22 +12,22 @@ import (
 	"warren/topology/monitoring"
 )
 
-// SidecarStatus is the state of a container that runs beside nodes and load balancers: keepalived, or one of
-// the monitoring.
+// SidecarStatus is the state of a container that runs alongside the nodes and load balancers. That is
+// either keepalived or a part of the monitoring.
 type SidecarStatus struct {
 	Container string `json:"container"`
 	// Role is a value of topology.LabelRole.
 	Role string `json:"role"`
-	// State is the container's, such as "running", "exited" or "missing".
+	// State is the state of the container, such as "running", "exited" or "missing".
 	State string `json:"state"`
-	// Health is what the container's health check has found: "healthy", "unhealthy", "starting", or empty if
-	// it has none.
+	// Health is the result of the container's health check: "healthy", "unhealthy" or "starting". It is empty
+	// if the container has no health check.
 	Health string `json:"health,omitempty"`
-	// Reason is what a health check that failed has said.
+	// Reason is the output of the failed health check.
 	Reason string `json:"reason,omitempty"`
 }
 
-// sidecarsOf are the sidecars that outputs name.
+// sidecarsOf returns the sidecars listed in the stack outputs, with only Container and Role set.
 func sidecarsOf(outputs topology.Outputs) []SidecarStatus {
 	var sidecars []SidecarStatus
 	add := func(container, role string) {
@@ -53,7 +53,8 @@ func observeSidecars(ctx context.Context, c *cluster.Cluster) ([]SidecarStatus, 
 		sidecar := &sidecars[i]
 		group.Go(func() error {
 			condition, err := c.Condition(ctx, sidecar.Container)
-			sidecar.State, sidecar.Health = string(condition.State), string(condition.Health)
+			sidecar.State = string(condition.State)
+			sidecar.Health = string(condition.Health)
 			if !sidecar.OK() {
 				sidecar.Reason = condition.Said
 			}
@@ -63,81 +64,88 @@ func observeSidecars(ctx context.Context, c *cluster.Cluster) ([]SidecarStatus, 
 	return sidecars, group.Wait()
 }
 
-// OK reports whether the sidecar is at work.
-func (h SidecarStatus) OK() bool { return h.State == stateRunning && h.Health != "unhealthy" }
+// OK reports whether the sidecar is running and is not unhealthy.
+func (sidecar SidecarStatus) OK() bool {
+	return sidecar.State == stateRunning && sidecar.Health != "unhealthy"
+}
 
-// sidecarRules say whether a sidecar is at work.
+// sidecarRules apply to each sidecar.
 var sidecarRules = []rule[SidecarStatus]{
 	{
 		kind: "helper-missing", final: true,
-		check: func(_ *Status, h SidecarStatus) string {
-			return when(h.State == cluster.StateMissing, "%s does not exist", descriptions[h.Role])
+		check: func(_ *Status, sidecar SidecarStatus) string {
+			return reportIf(sidecar.State == cluster.StateMissing, "%s does not exist",
+				sidecarDescriptions[sidecar.Role])
 		},
-		explain: func(e *Examination, h SidecarStatus) (string, []string) {
-			return withoutSidecar(h.Role), []string{e.upCommand()}
+		explain: func(e *Examination, sidecar SidecarStatus) (string, []string) {
+			return sidecarRunbook(sidecar.Role), []string{e.upCommand()}
 		},
 	},
 	{
 		kind: "helper-down", final: true,
 		causes: []Kind{LeftByFault},
-		check: func(_ *Status, h SidecarStatus) string {
-			return when(h.State != stateRunning, "%s is %s", descriptions[h.Role], h.State)
+		check: func(_ *Status, sidecar SidecarStatus) string {
+			return reportIf(sidecar.State != stateRunning, "%s is %s", sidecarDescriptions[sidecar.Role],
+				sidecar.State)
 		},
-		explain: func(e *Examination, h SidecarStatus) (string, []string) {
-			means := withoutSidecar(h.Role)
-			switch h.State {
+		explain: func(e *Examination, sidecar SidecarStatus) (string, []string) {
+			means := sidecarRunbook(sidecar.Role)
+			switch sidecar.State {
 			case "paused":
-				return means, []string{shell("docker", "unpause", h.Container)}
+				return means, []string{shellCommand("docker", "unpause", sidecar.Container)}
 			case cluster.StateUnreachable:
-				return means, []string{"# start the host that it is on"}
+				return means, []string{"# Start the host that runs this container."}
 			}
-			if watches(h.Role) {
-				return means, []string{dockerLogs(h.Container), shell("docker", "start", h.Container)}
+			if isMonitoringRole(sidecar.Role) {
+				return means, []string{dockerLogs(sidecar.Container), shellCommand("docker", "start", sidecar.Container)}
 			}
-			return means, []string{dockerLogs(h.Container), e.upCommand()}
+			return means, []string{dockerLogs(sidecar.Container), e.upCommand()}
 		},
 	},
 	{
 		kind: "helper-unhealthy",
-		check: func(_ *Status, h SidecarStatus) string {
-			return when(!h.OK(), "%s runs, but its health check fails%s", descriptions[h.Role], because(h.Reason))
+		check: func(_ *Status, sidecar SidecarStatus) string {
+			return reportIf(!sidecar.OK(), "%s is running, but its health check fails%s",
+				sidecarDescriptions[sidecar.Role], reasonSuffix(sidecar.Reason))
 		},
-		explain: func(e *Examination, h SidecarStatus) (string, []string) {
-			return monitoring.RunbookSidecarUnhealthy, []string{dockerLogs(h.Container), e.upCommand()}
+		explain: func(e *Examination, sidecar SidecarStatus) (string, []string) {
+			return monitoring.RunbookSidecarUnhealthy, []string{dockerLogs(sidecar.Container), e.upCommand()}
 		},
 	},
 }
 
-// withoutSidecar says what it means that a sidecar of a role is gone.
-func withoutSidecar(role string) string {
+// sidecarRunbook explains the impact of losing a sidecar with the given role.
+func sidecarRunbook(role string) string {
 	if role == topology.RoleVirtualAddress {
 		return monitoring.RunbookKeepalivedDown
 	}
 	return monitoring.RunbookMonitoringDown
 }
 
-// watches reports whether a container is part of the stack's monitoring.
-func watches(role string) bool {
+// isMonitoringRole reports whether a container with the given role is part of the stack's monitoring.
+func isMonitoringRole(role string) bool {
 	return slices.Contains([]string{topology.RolePrometheus, topology.RoleAlertmanager, topology.RoleGrafana},
 		role)
 }
 
-// because appends what a health check has said to a sentence.
-func because(said string) string {
-	const most = 300 // a refusal says what to do as well
+// reasonSuffix formats the output of a health check as a single-line suffix that starts with ": ". It
+// returns "" if there is no output.
+func reasonSuffix(output string) string {
+	// The limit is generous because the output can also include advice on what to do.
+	const maxLength = 300
 	switch {
-	case said == "":
+	case output == "":
 		return ""
-	case len(said) > most:
-		said = said[:most] + "..."
+	case len(output) > maxLength:
+		output = output[:maxLength] + "..."
 	}
-	return ": " + strings.Join(strings.Fields(said), " ")
+	return ": " + strings.Join(strings.Fields(output), " ")
 }
 
-// descriptions of the sidecars, by their roles.
-var descriptions = map[string]string{
+// sidecarDescriptions maps each sidecar role to the phrase that names it in a problem.
+var sidecarDescriptions = map[string]string{
 	topology.RoleVirtualAddress: "keepalived, which takes over the virtual address,",
-	topology.RolePrometheus:     "Prometheus, which finds what to alert about,",
-	topology.RoleAlertmanager:   "Alertmanager, which tells people of alerts,",
+	topology.RolePrometheus:     "Prometheus, which evaluates the alert rules,",
+	topology.RoleAlertmanager:   "Alertmanager, which sends alert notifications,",
 	topology.RoleGrafana:        "Grafana",
 }

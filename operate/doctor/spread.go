@@ -13,38 +13,39 @@ import (
 	"warren/topology"
 )
 
-// Spread is where connections opened through the load balancer landed.
+// Spread describes how the load balancer distributed a set of test connections across the nodes.
 type Spread struct {
-	// Opened is how many connections were opened, all at the same time.
+	// Opened is the number of test connections, which were all open at the same time.
 	Opened int `json:"opened"`
-	// Nodes are the nodes that the load balancer held for up.
+	// Nodes lists the nodes that the load balancer considered up.
 	Nodes []NodeSpread `json:"nodes"`
 }
 
-// NodeSpread is one node's part of the connections.
+// NodeSpread is one node's share of the test connections.
 type NodeSpread struct {
 	Node string `json:"node"`
-	// Before is how many sessions the load balancer had with the node already, by its statistics.
+	// Before is the number of sessions that the node had before the test, according to the load balancer.
 	Before int `json:"before"`
-	// Landed is how many of the connections the node has, by the management API.
+	// Landed is the number of test connections that reached the node, according to the management API.
 	Landed int `json:"landed"`
 }
 
 const (
 	// connectionsPerNode is how many connections are opened for each node.
 	connectionsPerNode = 2
-	// spreadTimeout bounds opening the connections, and then finding them: the management API shows a
-	// connection only some seconds after it was opened.
+	// spreadTimeout limits the time to open the connections and find them. The management API only lists a
+	// connection several seconds after it was opened.
 	spreadTimeout = 20 * time.Second
 )
 
-// MeasureSpread opens connections through the load balancer, looks where they land, and closes them.
+// MeasureSpread opens test connections through the load balancer, records which nodes they reach, and
+// closes them.
 func MeasureSpread(ctx context.Context, c *cluster.Cluster) (*Spread, error) {
 	ctx, cancel := context.WithTimeout(ctx, spreadTimeout)
 	defer cancel()
 	spread, err := measureSpread(ctx, c)
 	if err != nil {
-		return nil, fmt.Errorf("see where connections through the load balancer land: %w", err)
+		return nil, fmt.Errorf("measuring how the load balancer spreads connections: %w", err)
 	}
 	return spread, nil
 }
@@ -54,41 +55,49 @@ func measureSpread(ctx context.Context, c *cluster.Cluster) (*Spread, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	name := "warren-spread-" + rand.Text()
 	opened := connectionsPerNode * len(c.Nodes())
 	for range opened {
-		connection, err := dial(ctx, c, name)
+		connection, err := dialFirstBalancer(ctx, c, name)
 		if err != nil {
 			return nil, err
 		}
-		defer connection.Close() // all stay open until they have been seen
+		defer connection.Close() // All connections must stay open until they have been counted.
 	}
+
 	var landed map[string]int
-	err = wait.Until(ctx, observeEvery, "every connection to be listed", func(ctx context.Context) (err error) {
-		landed, err = countConnections(ctx, c, c.Nodes(), name)
-		found := 0
-		for _, n := range landed {
-			found += n
-		}
-		if err == nil && found != opened {
-			err = fmt.Errorf("the management API shows %d of %d connections", found, opened)
-		}
-		return err
-	})
+	err = wait.Until(ctx, observeInterval, "every connection to be listed",
+		func(ctx context.Context) (err error) {
+			landed, err = countConnections(ctx, c, c.Nodes(), name)
+			if err != nil {
+				return err
+			}
+			listed := 0
+			for _, n := range landed {
+				listed += n
+			}
+			if listed != opened {
+				return fmt.Errorf("the management API shows %d of %d connections", listed, opened)
+			}
+			return nil
+		})
 	if err != nil {
 		return nil, err
 	}
+
 	spread := &Spread{Opened: opened}
 	for _, node := range c.Nodes() {
-		if sessions, up := sessions(before, node.Name); up {
+		if sessions, up := amqpSessions(before, node.Name); up {
 			spread.Nodes = append(spread.Nodes, NodeSpread{node.Name, sessions, landed[node.NodeName]})
 		}
 	}
 	return spread, nil
 }
 
-// sessions returns a server's AMQP sessions, and whether it is up in all proxies that carry AMQP.
-func sessions(servers []cluster.Server, name string) (open int, up bool) {
+// amqpSessions returns the number of open AMQP sessions of the named server, and whether the server is up
+// in every proxy that carries AMQP.
+func amqpSessions(servers []cluster.Server, name string) (open int, up bool) {
 	up = true
 	for _, server := range servers {
 		if server.Name == name && server.Mode == "tcp" {
@@ -99,14 +108,14 @@ func sessions(servers []cluster.Server, name string) (open int, up bool) {
 	return open, up
 }
 
-// countConnections counts the connections of a name, or all if it is empty, per node (Erlang name). It asks
-// the first of some nodes that answers.
+// countConnections counts the connections with the given client-provided name, keyed by Erlang node name.
+// An empty name counts all connections. It uses the first of nodes that responds.
 func countConnections(
 	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, name string,
 ) (map[string]int, error) {
 	type connection struct {
 		Node string `json:"node"`
-		Name any    `json:"user_provided_name"` // whatever a client has sent
+		Name any    `json:"user_provided_name"` // A client can send a value of any type.
 	}
 	connections, err := cluster.FirstAnswer(ctx, nodes,
 		func(node topology.NodeOutput) (connections []connection, err error) {
@@ -122,14 +131,15 @@ func countConnections(
 	return count, err
 }
 
-// dial opens a named AMQP connection through the first load balancer, whose sessions are counted. AMQPURL may
-// have a virtual address, which leads to another one at times.
-func dial(ctx context.Context, c *cluster.Cluster, name string) (*amqp.Connection, error) {
+// dialFirstBalancer opens a named AMQP connection through the first load balancer, which is the one whose
+// sessions are counted. It avoids AMQPURL, which can be a virtual address that currently points to another
+// load balancer.
+func dialFirstBalancer(ctx context.Context, c *cluster.Cluster, name string) (*amqp.Connection, error) {
 	properties := amqp.NewConnectionProperties()
 	properties.SetClientConnectionName(name)
 	connection, err := c.DialAMQP(ctx, c.Outputs().BalancedAMQPURLs[0], properties)
 	if err != nil {
-		return nil, fmt.Errorf("open an AMQP connection: %w", err)
+		return nil, fmt.Errorf("opening an AMQP connection: %w", err)
 	}
 	return connection, nil
 }

@@ -11,7 +11,7 @@ import (
 	"warren/topology"
 )
 
-// TestConnectionsAreOpenedWhereSessionsAreCounted: the virtual address may lead to another load balancer.
+// The virtual address may point to a different load balancer than the one whose sessions are counted.
 func TestConnectionsAreOpenedWhereSessionsAreCounted(t *testing.T) {
 	balancer, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -29,8 +29,8 @@ func TestConnectionsAreOpenedWhereSessionsAreCounted(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer c.Close()
-	_, err = dial(t.Context(), c, "test")
-	require.Error(t, err, "nobody speaks AMQP there")
+	_, err = dialFirstBalancer(t.Context(), c, "test")
+	require.Error(t, err, "the listener does not speak AMQP")
 	require.NoError(t, balancer.Close())
 	assert.NoError(t, <-accepted)
 }

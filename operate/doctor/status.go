@@ -10,40 +10,41 @@ import (
 	"warren/topology"
 )
 
-// Status is what state a cluster is in, at one moment, from outside and as each of its nodes sees it.
+// Status is a snapshot of a cluster, both as seen from outside and as each of its nodes sees it.
 type Status struct {
 	Time time.Time `json:"time"`
-	// Nodes are those that the stack should have, in its order.
+	// Nodes lists the nodes that the stack should have, in the order of the stack outputs.
 	Nodes []NodeStatus `json:"nodes"`
-	// Queues are the cluster's, exclusive ones left out, sorted by vhost and name. QueuesError says why they
-	// are not known.
+	// Queues lists all queues except exclusive ones, sorted by virtual host and name. If they could not be
+	// listed, QueuesError contains the reason.
 	Queues      Queues `json:"queues"`
 	QueuesError string `json:"queuesError,omitempty"`
-	// Publishers are those of all queues.
+	// Publishers counts the publishing channels of the whole cluster.
 	Publishers Publishers `json:"publishers"`
-	// ConnectionMax is how many connections a node accepts; 0 if that is not known.
+	// ConnectionMax is the connection limit of each node, or 0 if it is unknown.
 	ConnectionMax int `json:"connectionMax"`
 
-	// LoadBalancer is the first load balancer, LoadBalancers are all.
+	// LoadBalancer is the first element of LoadBalancers.
 	LoadBalancer  LoadBalancerStatus   `json:"loadBalancer"`
 	LoadBalancers []LoadBalancerStatus `json:"loadBalancers,omitempty"`
-	// Deployed reports that Pulumi has made the cluster.
+	// Deployed is true if Pulumi deployed the cluster.
 	Deployed bool `json:"-"`
-	// Sidecars are keepalived and the monitoring, if the stack has them.
+	// Sidecars lists the keepalived and monitoring containers, if the stack has any.
 	Sidecars []SidecarStatus `json:"helpers"`
-	// Certificates are those that nodes and load balancers present; none without TLS.
+	// Certificates lists the certificates of the nodes and load balancers. It is empty without TLS.
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
-	// Series is the RabbitMQ series, and Username the administrator, that the stack's outputs name.
+	// Series is the RabbitMQ release series, and Username is the administrator. Both come from the stack
+	// outputs.
 	Series   string `json:"series"`
 	Username string `json:"-"`
 
 	// DisabledFeatures are the features of Warren that have failed the self-test with the nodes' image.
 	DisabledFeatures []topology.FeatureFailure `json:"disabledFeatures,omitempty"`
 
-	// Spread is where connections through the load balancer land, if that was tried.
+	// Spread is the result of [MeasureSpread], or nil if the spread was not measured.
 	Spread *Spread `json:"spread,omitempty"`
 
-	// state is the cluster as the observer has it, and the planner takes it.
+	// state is the observer's view of the cluster, which is the input of the planner.
 	state plan.State
 }
 
@@ -51,90 +52,95 @@ type Status struct {
 type NodeStatus struct {
 	topology.NodeOutput
 
-	// State is the container's: "running", "paused", "exited", "missing", ...
+	// State is the state of the container, such as "running", "paused", "exited" or "missing".
 	State string `json:"state"`
-	// VolumeMissing reports that the node has neither a container nor a volume, so that its data are lost.
+	// VolumeMissing is true if the node has neither a container nor a volume, which means that its data is
+	// lost.
 	VolumeMissing bool `json:"volumeMissing,omitempty"`
-	// DataMissing reports that the node refuses to start, because its data directory does not have its data.
+	// DataMissing is true if the node refuses to start because its data directory does not contain its data.
 	DataMissing bool `json:"dataMissing,omitempty"`
-	// Runtime reports whether the Erlang virtual machine accepts connections from other nodes. It does so while
-	// the application is stopped, too.
+	// VMListening is true if the Erlang VM accepts connections from other nodes. The VM does so even while the
+	// RabbitMQ application is stopped.
 	Runtime bool `json:"runtime"`
-	// AMQP reports whether the node listens for AMQP clients.
+	// AMQP is true if the node listens for AMQP clients.
 	AMQP bool `json:"amqp"`
-	// Error says why the node's management API gave no answer; the fields below are then not known.
+	// Error is the reason why the request to the node's management API failed. If it is set, the fields that
+	// come from that API are unknown.
 	Error string `json:"error,omitempty"`
-	// WithoutQueues reports that RabbitMQ runs, and that the node's agent has seen its replicas end.
+	// WithoutQueues is true if RabbitMQ is running, but the node's agent has detected that the queue replicas
+	// have stopped.
 	WithoutQueues bool `json:"withoutQueues,omitempty"`
-	// Refuses reports that it answered, and refuses the credentials of the stack's outputs.
+	// LoginRejected is true if the management API rejected the credentials from the stack outputs.
 	Refuses bool `json:"refuses,omitempty"`
 
 	Version       string `json:"version,omitempty"`
 	ErlangVersion string `json:"erlangVersion,omitempty"`
-	// ClusterID is the permanent ID of the cluster that the node is in, empty if it is not known.
+	// ClusterID is the permanent ID of the node's cluster. It is empty if it is unknown.
 	ClusterID string `json:"clusterId,omitempty"`
-	// ActualType is the type the node has, where Type is the one it should have.
+	// ActualType is the type that the node has. Type is the type that it should have.
 	ActualType topology.NodeType `json:"actualType,omitempty"`
-	// Members are the nodes (Erlang names) that this node counts as members of its cluster, and Running those
-	// of them that it sees running, itself included.
+	// Members lists the Erlang node names that this node counts as members of its cluster. Running lists the
+	// members that it sees as running, including itself.
 	Members []string `json:"members,omitempty"`
 	Running []string `json:"running,omitempty"`
 	// Partitions are the nodes that this node has recorded a partition from (series before 4.3).
 	Partitions []string `json:"partitions,omitempty"`
-	// FeatureFlags are those enabled.
+	// FeatureFlags lists the enabled feature flags.
 	FeatureFlags []string `json:"-"`
-	// CookieDigest is a digest of the Erlang cookie, for comparison within this one status. It is empty if the
-	// cookie cannot be read.
+	// CookieDigest is a digest of the Erlang cookie. It can only be compared with other digests in the same
+	// Status. It is empty if the cookie could not be read.
 	CookieDigest string `json:"-"`
-	// unprobed reports that the engine did not run a command in the container in time. Nothing is known of the
-	// cookie then.
-	unprobed bool
+	// probeFailed is true if the Docker engine did not run the probe in time. The cookie is unknown in that
+	// case.
+	probeFailed bool
 
-	// Drained reports whether the node is in maintenance mode. It then serves nobody, not even its management
-	// API; its peers know.
+	// Drained is true if the node is in maintenance mode. A drained node does not even serve its management
+	// API, so this information comes from its peers.
 	Drained     bool `json:"drained"`
 	MemoryAlarm bool `json:"memoryAlarm"`
 	DiskAlarm   bool `json:"diskAlarm"`
-	// Memory and disk are in bytes, the limits those at which alarms are raised.
+	// Memory and disk values are in bytes. The limits are the thresholds at which RabbitMQ raises an alarm.
 	MemoryUsed    int64         `json:"memoryUsed"`
 	MemoryLimit   int64         `json:"memoryLimit"`
 	DiskFree      int64         `json:"diskFree"`
 	DiskFreeLimit int64         `json:"diskFreeLimit"`
 	Uptime        time.Duration `json:"uptime"` // in nanoseconds in JSON
-	// Descriptors are open files and sockets, Processes those of Erlang.
+	// Descriptors counts open files and sockets. Processes counts Erlang processes.
 	Descriptors Usage `json:"descriptors"`
 	Processes   Usage `json:"processes"`
-	// Connections are of AMQP clients. Leaders counts the queues led here, Replicas those with a replica here.
+	// Connections counts AMQP clients. Leaders counts the queues that this node leads, and Replicas counts the
+	// queues that have a replica on it.
 	Connections int `json:"connections"`
 	Leaders     int `json:"leaders"`
 	Replicas    int `json:"replicas"`
 }
 
-// Answers reports whether the node's management API answered.
+// Responds reports whether the request to the node's management API succeeded.
 func (n NodeStatus) Answers() bool { return n.Error == "" }
 
-// silent reports whether it gave no answer at all, not even a refusal.
-func (n NodeStatus) silent() bool { return !n.Answers() && !n.Refuses }
+// unresponsive reports whether the management API did not respond at all, not even by rejecting the login.
+func (n NodeStatus) unresponsive() bool { return !n.Answers() && !n.Refuses }
 
-// Sees reports whether the node sees another one running.
+// Sees reports whether the node sees other as running.
 func (n NodeStatus) Sees(other NodeStatus) bool { return slices.Contains(n.Running, other.NodeName) }
 
 // LoadBalancerStatus is the state of a load balancer.
 type LoadBalancerStatus struct {
 	topology.LoadBalancerOutput
-	// State is the container's.
+	// State is the state of the container.
 	State string `json:"state"`
-	// Error says why the statistics could not be read.
+	// Error is the reason why the statistics could not be read.
 	Error   string           `json:"error,omitempty"`
 	Servers []cluster.Server `json:"servers"`
-	// Connections are those of all its ports.
+	// Connections counts the connections on all ports of the load balancer.
 	Connections Usage `json:"connections"`
 }
 
-// stateRunning is the state of a container that runs.
+// stateRunning is the state of a running container.
 const stateRunning = "running"
 
-// Describe says in a word or two how a node is, and whether it serves clients as it should.
+// Describe returns a short label for the node's state, and reports whether the node is serving clients
+// normally.
 func (n NodeStatus) Describe() (state string, serves bool) {
 	switch {
 	case n.DataMissing:
@@ -152,22 +158,22 @@ func (n NodeStatus) Describe() (state string, serves bool) {
 	case n.Answers() && n.AMQP:
 		return "serving", true
 	case n.Answers():
-		return "takes no clients", false
+		return "not listening", false
 	case n.Refuses:
-		return "refuses login", false
+		return "login rejected", false
 	case n.AMQP:
-		return "does not answer", false
+		return "not responding", false
 	case n.Runtime:
 		return "app down", false
 	}
 	return "starting", false
 }
 
-// Queues are queues of the cluster's state.
+// Queues is a list of queues with a custom JSON encoding.
 type Queues []plan.Queue
 
-// MarshalJSON writes the queues as `warren status --json` has them: with lists of nodes, and with -1 for a
-// number that is not known.
+// MarshalJSON encodes the queues in the format of `warren status --json`. Replicas become lists of node
+// names, and an unknown number becomes -1.
 func (queues Queues) MarshalJSON() ([]byte, error) {
 	type row struct {
 		plan.QueueID
@@ -190,7 +196,8 @@ func (queues Queues) MarshalJSON() ([]byte, error) {
 		q := &queues[i]
 		r := row{
 			QueueID: q.QueueID, Type: q.Type, Durable: q.Durable, AutoDelete: q.AutoDelete, State: q.Status,
-			Leader: q.Leader, Members: homes(q), Online: q.Online(), NonVoters: q.NonVoters(), Elects: q.NewTerm,
+			Leader: q.Leader, Members: hostingNodes(q), Online: q.Online(), NonVoters: q.NonVoters(),
+			Elects: q.NewTerm,
 			Behind: map[plan.NodeName]int64{}, GroupSize: q.GroupSize(),
 			Messages: q.Messages.Or(-1), Consumers: q.Consumers.Or(-1),
 		}
@@ -199,8 +206,10 @@ func (queues Queues) MarshalJSON() ([]byte, error) {
 				r.Behind[replica.Node] = replica.Lag
 			}
 		}
-		if !q.Replicated() { // its one node is its leader, also while it is down
-			r.GroupSize, r.Online = len(r.Members), r.Online[:min(len(r.Online), 1)]
+		if !q.Replicated() {
+			// The only node of a classic queue counts as its leader, even while that node is down.
+			r.GroupSize = len(r.Members)
+			r.Online = r.Online[:min(len(r.Online), 1)]
 			if len(r.Members) > 0 {
 				r.Leader = r.Members[0]
 			}
@@ -210,8 +219,8 @@ func (queues Queues) MarshalJSON() ([]byte, error) {
 	return json.Marshal(rows)
 }
 
-// homes returns the nodes that a queue lives on. Mirrors of a classic queue do not count.
-func homes(q *plan.Queue) []plan.NodeName {
+// hostingNodes returns the nodes that host a queue, ignoring the mirrors of a classic queue.
+func hostingNodes(q *plan.Queue) []plan.NodeName {
 	members := q.Members()
 	if !q.Replicated() && len(members) > 1 {
 		return members[:1]
@@ -219,7 +228,7 @@ func homes(q *plan.Queue) []plan.NodeName {
 	return members
 }
 
-// QueueName names a queue for people; the default vhost goes without saying.
+// QueueName returns the display name of a queue. It includes the virtual host unless that is "/".
 func QueueName(id plan.QueueID) string {
 	if id.VHost == "/" {
 		return id.Name

@@ -5,6 +5,7 @@ package doctor_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,21 +22,22 @@ func TestObservationIsComplete(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.QuorumQueue(t, c)
 	var status doctor.Status
-	// A node that has just started has told no other of its memory and its disk yet.
-	require.NoError(t, wait.Within(t.Context(), time.Minute, 500*time.Millisecond, "a full account",
+	// A node that has just started has not reported its memory and disk statistics yet.
+	require.NoError(t, wait.Within(t.Context(), time.Minute, 500*time.Millisecond, "complete node statistics",
 		func(ctx context.Context) (err error) {
-			if status, err = doctor.Observe(ctx, c); err != nil {
+			status, err = doctor.Observe(ctx, c)
+			if err != nil {
 				return err
 			}
 			for _, node := range status.Nodes {
 				if node.DiskFree == 0 {
-					return fmt.Errorf("%s has told nothing of its disk yet", node.Name)
+					return fmt.Errorf("%s has not reported its free disk space yet", node.Name)
 				}
 			}
 			return nil
 		}))
 	for _, node := range status.Nodes {
-		assert.Equal(t, c.Outputs().RabbitMQSeries, series(node.Version), node.Name)
+		assert.Equal(t, c.Outputs().RabbitMQSeries, majorMinor(node.Version), node.Name)
 		assert.NotEmpty(t, node.ErlangVersion, node.Name)
 		assert.NotEmpty(t, node.FeatureFlags, node.Name)
 		assert.NotEmpty(t, node.CookieDigest, node.Name)
@@ -57,17 +59,10 @@ func TestObservationIsComplete(t *testing.T) {
 	assert.GreaterOrEqual(t, len(status.LoadBalancer.Servers), 2*len(c.Nodes()))
 }
 
-// series is the first two numbers of a version.
-func series(version string) string {
-	dots := 0
-	for i, r := range version {
-		if r == '.' {
-			if dots++; dots == 2 {
-				return version[:i]
-			}
-		}
-	}
-	return version
+// majorMinor returns the first two components of a version, such as "4.3" for "4.3.6".
+func majorMinor(version string) string {
+	parts := strings.SplitN(version, ".", 3)
+	return strings.Join(parts[:min(len(parts), 2)], ".")
 }
 
 func TestConnectionsLandOnEveryNode(t *testing.T) {
@@ -80,28 +75,28 @@ func TestConnectionsLandOnEveryNode(t *testing.T) {
 		landed += node.Landed
 	}
 	assert.Equal(t, spread.Opened, landed)
-	// The cluster's own connections are few, so two new ones for each node reach every node.
+	// The cluster has few other connections, so two new connections per node are enough to reach every node.
 	for _, node := range spread.Nodes {
 		assert.Positive(t, node.Landed, "on %s", node.Node)
 	}
 }
 
-// TestObservationIsBoundedWhileNodesAreSilent: a frozen node answers nothing, and its peers answer late.
+// A frozen node never responds, and it makes its peers respond slowly.
 func TestObservationIsBoundedWhileNodesAreSilent(t *testing.T) {
 	c := livetest.Open(t)
 	frozen := c.Nodes()[1]
 	require.NoError(t, c.Pause(t.Context(), frozen.Container))
 	start := time.Now()
 	status, err := doctor.Observe(t.Context(), c)
-	took := time.Since(start)
+	elapsed := time.Since(start)
 	require.NoError(t, c.Unpause(t.Context(), frozen.Container))
 	require.NoError(t, err)
-	assert.Less(t, took, 25*time.Second)
+	assert.Less(t, elapsed, 25*time.Second)
 	assert.Equal(t, "paused", status.Nodes[1].State)
 	assert.False(t, status.Healthy())
 }
 
-func TestWaitHealthyTellsWhatIsWrong(t *testing.T) {
+func TestWaitHealthyReportsTheProblems(t *testing.T) {
 	c := livetest.Open(t)
 	node := c.Nodes()[0]
 	require.NoError(t, c.Kill(t.Context(), node.Container))
@@ -119,8 +114,8 @@ func TestKilledContainerStaysDeadUntilItIsStarted(t *testing.T) {
 	node := c.Nodes()[0]
 	inspected, err := c.Inspect(t.Context(), node.Container)
 	require.NoError(t, err)
-	require.False(t, inspected.HostConfig.RestartPolicy.IsNone(), "the node has no restart policy, so this "+
-		"shows nothing")
+	require.False(t, inspected.HostConfig.RestartPolicy.IsNone(),
+		"the test is meaningless without a restart policy")
 	require.NoError(t, c.Kill(t.Context(), node.Container))
 	after, err := c.Inspect(t.Context(), node.Container)
 	require.NoError(t, err)

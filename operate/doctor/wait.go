@@ -12,10 +12,11 @@ import (
 	"warren/operate/cluster"
 )
 
-// observeEvery is how often a wait looks. Observing costs each node a few requests and one small process.
-const observeEvery = time.Second
+// observeInterval is the time between observations while waiting. An observation costs each node a few
+// requests and one small process.
+const observeInterval = time.Second
 
-// UnhealthyError says what is wrong with a cluster that did not become healthy in time.
+// UnhealthyError lists the problems of a cluster that did not become healthy in time.
 type UnhealthyError struct {
 	Problems []Problem
 }
@@ -30,47 +31,52 @@ func (e *UnhealthyError) Error() string {
 	return "the cluster is not healthy: " + strings.Join(failures, "; ")
 }
 
-// WaitHealthy returns when the cluster itself works, see [Status.Serves]. If ctx ends first, the error wraps
-// an UnhealthyError with the last problems seen.
+// WaitHealthy waits until [Status.ClusterHealthy] is true. If ctx is done first, the error wraps an
+// [UnhealthyError] with the most recent problems.
 func WaitHealthy(ctx context.Context, c *cluster.Cluster) error {
-	return wait.Until(ctx, observeEvery, healthyCluster, checkHealth(c))
+	return wait.Until(ctx, observeInterval, healthyCluster, checkHealth(c))
 }
 
-// WaitRecovered is WaitHealthy for machines of any speed. It gives up when it has seen nothing new for stall,
-// and at once at a problem of a hopeless kind.
-func WaitRecovered(ctx context.Context, c *cluster.Cluster, stall time.Duration, hopeless ...Kind) error {
-	return wait.Progress(ctx, stall, observeEvery, healthyCluster, checkHealth(c, hopeless...))
+// WaitRecovered is like WaitHealthy, but adapts to the speed of the machine. It gives up after stallTimeout
+// without progress, or immediately if it finds a problem of one of the fatalKinds.
+func WaitRecovered(
+	ctx context.Context, c *cluster.Cluster, stallTimeout time.Duration, fatalKinds ...Kind,
+) error {
+	return wait.Progress(ctx, stallTimeout, observeInterval, healthyCluster, checkHealth(c, fatalKinds...))
 }
 
 const healthyCluster = "a healthy cluster"
 
-// checkHealth returns a check that fails with what is wrong. With thousands of queues, a look takes seconds
-// of the processors that the cluster needs to recover. So it then rests for twice as long as it has looked.
-func checkHealth(c *cluster.Cluster, hopeless ...Kind) func(context.Context) error {
-	const many = 500
-	var rest time.Duration
+// checkHealth returns a check that fails with the cluster's current problems. With thousands of queues, an
+// observation uses seconds of CPU time that the cluster needs for its recovery. In that case, the check
+// first pauses for twice the duration of the previous observation.
+func checkHealth(c *cluster.Cluster, fatalKinds ...Kind) func(context.Context) error {
+	const manyQueues = 500
+	var pause time.Duration
 	queues := 0
 	return func(ctx context.Context) error {
-		_ = wait.Sleep(ctx, rest) // the end of ctx is seen below
-		began := time.Now()
+		_ = wait.Sleep(ctx, pause) // If ctx is done, observeStatus reports it.
+		start := time.Now()
 		status, err := observeStatus(ctx, c, observe.Quick, false)
-		if queues = max(queues, len(status.Queues)); queues >= many {
-			rest = 2 * time.Since(began)
+		queues = max(queues, len(status.Queues))
+		if queues >= manyQueues {
+			pause = 2 * time.Since(start)
 		}
 		if err != nil || status.Serves() {
 			return err
 		}
-		return unhealthy(status.clusterProblems(), hopeless)
+		return newCheckError(status.clusterProblems(), fatalKinds)
 	}
 }
 
-// unhealthy is the error of a check that found problems. One of a hopeless kind ends the wait.
-func unhealthy(problems []Problem, hopeless []Kind) error {
+// newCheckError returns the error for a check that found problems. The error aborts the wait if a problem
+// has one of the fatalKinds.
+func newCheckError(problems []Problem, fatalKinds []Kind) error {
 	err := &UnhealthyError{problems}
-	if slices.ContainsFunc(problems, func(p Problem) bool { return slices.Contains(hopeless, p.Kind) }) {
+	if slices.ContainsFunc(problems, func(p Problem) bool { return slices.Contains(fatalKinds, p.Kind) }) {
 		return wait.Abort(err)
 	}
-	// The cluster gets further when it has other failures, or fewer of a kind.
+	// Any change in the number of failures of each kind counts as progress.
 	failures := map[Kind]int{}
 	for _, p := range problems {
 		if p.Severity == Failure {

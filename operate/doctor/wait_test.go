@@ -11,15 +11,16 @@ import (
 	"warren/internal/wait"
 )
 
-func TestAHopelessProblemEndsTheWaitAtOnce(t *testing.T) {
+func TestFatalProblemAbortsTheWait(t *testing.T) {
 	for kind, want := range map[Kind]time.Duration{"node-not-up": time.Minute, NodeWithoutQueues: 0} {
 		synctest.Test(t, func(t *testing.T) {
-			began := time.Now()
-			err := wait.Progress(t.Context(), time.Minute, observeEvery, healthyCluster, func(context.Context) error {
-				return unhealthy([]Problem{{Kind: "node-down"}, {Kind: kind}}, []Kind{NodeWithoutQueues})
-			})
+			start := time.Now()
+			err := wait.Progress(t.Context(), time.Minute, observeInterval, healthyCluster,
+				func(context.Context) error {
+					return newCheckError([]Problem{{Kind: "node-down"}, {Kind: kind}}, []Kind{NodeWithoutQueues})
+				})
 			assert.ErrorAs(t, err, new(*UnhealthyError))
-			assert.Equal(t, want, time.Since(began), kind)
+			assert.Equal(t, want, time.Since(start), kind)
 		})
 	}
 }

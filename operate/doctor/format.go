@@ -9,8 +9,9 @@ import (
 	"warren/topology"
 )
 
-// join lists node names for people: the "rabbit@" that all share is noise.
-func join[T ~string](names []T) string {
+// joinNodeNames returns a comma-separated list of node names, without the "rabbit@" prefix that they all
+// share.
+func joinNodeNames[T ~string](names []T) string {
 	if len(names) == 0 {
 		return "none"
 	}
@@ -21,12 +22,12 @@ func join[T ~string](names []T) string {
 	return strings.Join(short, ", ")
 }
 
-// without returns the elements of a that b lacks.
-func without(a, b []string) []string {
+// difference returns the elements of a that are not in b.
+func difference(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(element string) bool { return slices.Contains(b, element) })
 }
 
-// Bytes is an amount of memory or disk for people, in binary units.
+// FormatBytes formats a size in binary units, such as "1.5 KiB".
 func Bytes(n int64) string {
 	const unit = 1024
 	if n < unit {

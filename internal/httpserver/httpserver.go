@@ -1,4 +1,5 @@
-// Package httpserver serves HTTP to callers without credentials, at a bounded cost.
+// Package httpserver serves HTTP to unauthenticated clients, with limits on the resources that they can
+// use.
 package httpserver
 
 import (
@@ -13,114 +14,121 @@ import (
 )
 
 const (
-	// maxConnections and maxHeaderBytes bound the memory. A browser sends the cookies of all of localhost.
-	maxConnections, maxHeaderBytes = 128, 8 << 10
-	// ioTimeout bounds the reading of a header, and each write. A handler may take long to answer.
+	// maxConnections and maxHeaderBytes limit the memory usage. The header limit must leave room for
+	// cookies, because a browser sends the cookies of every application on localhost.
+	maxConnections = 128
+	maxHeaderBytes = 8 << 10
+	// ioTimeout limits reading the request header, and each write. It does not limit the handler.
 	ioTimeout = 10 * time.Second
-	// idleTimeout is longer than Warren's clients keep a connection that they don't use.
+	// idleTimeout is longer than the time for which Warren's clients keep an idle connection.
 	idleTimeout = 75 * time.Second
-	// young is how long a connection is safe from newer ones of its own address.
-	young = time.Second
+	// gracePeriod is how long a connection is protected from eviction by newer connections from the same
+	// address.
+	gracePeriod = time.Second
 )
 
-// Serve answers requests until ctx ends. It refuses those that have a body.
+// Serve serves requests until ctx is done. It rejects requests that have a body.
 func Serve(ctx context.Context, l net.Listener, handler http.Handler) error {
-	server := &http.Server{Handler: withoutBody(handler), MaxHeaderBytes: maxHeaderBytes,
+	server := &http.Server{Handler: rejectBodies(handler), MaxHeaderBytes: maxHeaderBytes,
 		ReadHeaderTimeout: ioTimeout, IdleTimeout: idleTimeout, DisableGeneralOptionsHandler: true}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
-	err := server.Serve(&listener{Listener: l, count: map[netip.Addr]int{}})
+	err := server.Serve(&evictingListener{Listener: l, count: map[netip.Addr]int{}})
 	if !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
 }
 
-func withoutBody(next http.Handler) http.Handler {
+func rejectBodies(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength == 0 {
 			next.ServeHTTP(w, r)
 			return
 		}
-		// Otherwise net/http waits for the body, to discard it.
+		// Without this deadline, net/http would wait for the body in order to discard it.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now())
 		w.Header().Set("Connection", "close")
-		http.Error(w, "no request to this server has a body", http.StatusRequestEntityTooLarge)
+		http.Error(w, "this server does not accept a request body", http.StatusRequestEntityTooLarge)
 	})
 }
 
-func host(address string) netip.Addr {
-	parsed, _ := netip.ParseAddrPort(address) // all that have no address count as one stranger
+func ipOf(address string) netip.Addr {
+	parsed, _ := netip.ParseAddrPort(address) // Clients without an IP address all share the zero address.
 	return parsed.Addr().Unmap()
 }
 
-// listener makes room for a new connection by closing another. One that stopped accepting instead would let
-// whoever holds its connections keep the health checks out.
-type listener struct {
+// evictingListener limits the number of connections by closing an existing one to make room for a new one.
+// If it stopped accepting instead, a client that holds connections open could lock out the health checks.
+type evictingListener struct {
 	net.Listener
 	mu    sync.Mutex
-	open  []*conn // the oldest first
+	open  []*conn // oldest first
 	count map[netip.Addr]int
 }
 
-func (l *listener) Accept() (net.Conn, error) {
+func (l *evictingListener) Accept() (net.Conn, error) {
 	for {
 		accepted, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
-		c := &conn{Conn: accepted, from: host(accepted.RemoteAddr().String()), since: time.Now(), listener: l}
-		surplus := l.add(c)
-		if surplus != nil {
-			_ = surplus.Close()
+		c := &conn{Conn: accepted, remoteIP: ipOf(accepted.RemoteAddr().String()), acceptedAt: time.Now(),
+			listener: l}
+		evicted := l.add(c)
+		if evicted != nil {
+			_ = evicted.Close()
 		}
-		if surplus != c {
+		if evicted != c {
 			return c, nil
 		}
 	}
 }
 
-// add returns the connection that has to go for c, if any: the oldest of the address that has the most.
-// If that is c's own address and all its connections are young, it is c. Closing a connection unread costs
-// least, and so a health check does not wait long in the kernel's queue behind a flood.
-func (l *listener) add(c *conn) *conn {
+// add registers c. If that exceeds the limit, it returns the connection to close, which is the oldest
+// connection of the address that has the most. If that is the address of c, and all its connections are
+// within the grace period, it returns c itself. Closing a connection without reading from it is cheapest,
+// so a health check does not wait long behind a flood in the kernel's accept queue.
+func (l *evictingListener) add(c *conn) *conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.count[c.from]++
-	if l.open = append(l.open, c); len(l.open) <= maxConnections {
+	l.count[c.remoteIP]++
+	l.open = append(l.open, c)
+	if len(l.open) <= maxConnections {
 		return nil
 	}
-	most := 0
+	maxCount := 0
 	for from := range l.count {
-		most = max(most, l.count[from])
+		maxCount = max(maxCount, l.count[from])
 	}
-	oldest := l.open[slices.IndexFunc(l.open, func(c *conn) bool { return l.count[c.from] == most })]
-	if oldest.from == c.from && c.since.Sub(oldest.since) < young {
+	oldest := l.open[slices.IndexFunc(l.open, func(c *conn) bool { return l.count[c.remoteIP] == maxCount })]
+	if oldest.remoteIP == c.remoteIP && c.acceptedAt.Sub(oldest.acceptedAt) < gracePeriod {
 		return c
 	}
 	return oldest
 }
 
-func (l *listener) remove(c *conn) {
+func (l *evictingListener) remove(c *conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if i := slices.Index(l.open, c); i >= 0 {
 		l.open = slices.Delete(l.open, i, i+1)
-		if l.count[c.from]--; l.count[c.from] == 0 {
-			delete(l.count, c.from)
+		l.count[c.remoteIP]--
+		if l.count[c.remoteIP] == 0 {
+			delete(l.count, c.remoteIP)
 		}
 	}
 }
 
 type conn struct {
 	net.Conn
-	from     netip.Addr
-	since    time.Time
-	listener *listener
+	remoteIP   netip.Addr
+	acceptedAt time.Time
+	listener   *evictingListener
 }
 
 func (c *conn) Write(p []byte) (int, error) {
-	_ = c.SetWriteDeadline(time.Now().Add(ioTimeout)) // if it is closed, Write says so
+	_ = c.SetWriteDeadline(time.Now().Add(ioTimeout)) // If the connection is closed, Write reports that.
 	return c.Conn.Write(p)
 }
 

@@ -29,36 +29,39 @@ func TestBodiesAndLargeHeadersAreRefusedWhileConnectionsAreHeld(t *testing.T) {
 	for range 2 * maxConnections {
 		send("GET /")
 	}
-	_, _ = io.ReadAll(send("GET / HTTP/1.0\r\n\r\n")) // all have been accepted
-	time.Sleep(young)
+	// Once this request has completed, the server has accepted all earlier connections.
+	_, _ = io.ReadAll(send("GET / HTTP/1.0\r\n\r\n"))
+	time.Sleep(gracePeriod)
 	for header, status := range map[string]string{
 		"Connection: close": "404", "Content-Length: 1": "413", "Transfer-Encoding: chunked": "413",
 		"X: " + strings.Repeat("x", 2*maxHeaderBytes): "431",
 	} {
-		answer, err := io.ReadAll(send("GET / HTTP/1.1\r\nHost: a\r\n" + header + "\r\n\r\n"))
-		assert.Contains(t, string(answer), "HTTP/1.1 "+status)
-		if status != "431" { // which may end with a reset
+		response, err := io.ReadAll(send("GET / HTTP/1.1\r\nHost: a\r\n" + header + "\r\n\r\n"))
+		assert.Contains(t, string(response), "HTTP/1.1 "+status)
+		if status != "431" { // A 431 response may end with a connection reset.
 			assert.NoError(t, err, "the server closes the connection")
 		}
 	}
 }
 
-func TestWhoHasMostConnectionsLosesTheOldest(t *testing.T) {
+func TestBusiestAddressLosesItsOldestConnection(t *testing.T) {
 	for name, test := range map[string]struct {
-		from func(i int) netip.Addr
-		goes int
+		from         func(i int) netip.Addr
+		evictedIndex int
 	}{
-		"one stranger":   {func(int) netip.Addr { return netip.MustParseAddr("192.0.2.2") }, 2},
-		"many strangers": {func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}) }, 0},
+		"one flooding address": {func(int) netip.Addr { return netip.MustParseAddr("192.0.2.2") }, 2},
+		"many addresses":       {func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}) }, 0},
 	} {
-		l := &listener{count: map[netip.Addr]int{}}
-		l.add(&conn{from: host("127.0.0.1:1")})
-		l.add(&conn{from: host("192.0.2.1:1")})
+		l := &evictingListener{count: map[netip.Addr]int{}}
+		l.add(&conn{remoteIP: ipOf("127.0.0.1:1")})
+		l.add(&conn{remoteIP: ipOf("192.0.2.1:1")})
 		for i := range maxConnections - 2 {
-			require.Nil(t, l.add(&conn{from: test.from(i)}))
+			require.Nil(t, l.add(&conn{remoteIP: test.from(i)}))
 		}
-		assert.Same(t, l.open[test.goes], l.add(&conn{from: test.from(255), since: time.Now()}), name)
-		again := &conn{from: test.from(0)}
-		assert.Same(t, again, l.add(again), "%s: who reconnects at once is not read", name)
+		assert.Same(t, l.open[test.evictedIndex], l.add(&conn{remoteIP: test.from(255), acceptedAt: time.Now()}),
+			name)
+		reconnect := &conn{remoteIP: test.from(0)}
+		assert.Same(t, reconnect, l.add(reconnect), "%s: a client that reconnects immediately must be dropped",
+			name)
 	}
 }

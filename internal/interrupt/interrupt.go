@@ -1,4 +1,4 @@
-// Package interrupt lets a program that is told to end clean up first.
+// Package interrupt lets a command clean up before it exits on a signal.
 package interrupt
 
 import (
@@ -10,29 +10,29 @@ import (
 	"syscall"
 )
 
-// Context returns a context that the first signal cancels, so that faults are healed and connections closed;
-// the second one kills.
+// Context returns a context that is canceled by the first SIGINT, SIGTERM or SIGHUP, so that the command
+// can heal faults and close connections. A second SIGINT or SIGTERM kills the process.
 func Context(parent context.Context) (context.Context, context.CancelFunc) {
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
-	if !signal.Ignored(syscall.SIGHUP) { // nohup
+	if !signal.Ignored(syscall.SIGHUP) { // SIGHUP is ignored under nohup.
 		signals = append(signals, syscall.SIGHUP)
 	}
 	ctx, stop := signal.NotifyContext(parent, signals...)
 	context.AfterFunc(ctx, func() {
-		// A terminal that closes sends this signal twice, and also ends programs that read the output, such as
-		// tee.
+		// A closing terminal sends SIGHUP twice. It also kills any process that reads the output, such as tee,
+		// which causes SIGPIPE.
 		signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
 		stop()
 	})
 	return ctx, stop
 }
 
-// Explain says at the first signal that the program repairs the cluster before it ends. It does so until stop
-// is called.
+// Explain prints a notice when ctx is canceled, saying that the cluster is being repaired before the
+// command exits. Calling stop disables the notice.
 func Explain(ctx context.Context, out io.Writer) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
-		// The terminal has written ^C into the last line.
-		fmt.Fprintln(out, "\nInterrupted. The cluster is repaired first, which may take minutes. If you press "+
-			"Ctrl-C again, it may stay broken.")
+		// Start a new line, because the terminal has echoed ^C on the current one.
+		fmt.Fprintln(out, "\nInterrupted. Repairing the cluster before exiting, which may take several minutes. "+
+			"If you press Ctrl-C again, the cluster may stay broken.")
 	})
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What was broken on purpose is healed before the end. The shell tells it twice that its terminal is gone.
+// The shell sends SIGHUP twice when its terminal closes. The process must survive both to heal its faults.
 func TestAClosedTerminalIsAnInterrupt(t *testing.T) {
 	if signal.Ignored(syscall.SIGHUP) {
-		t.Skip("this runs under nohup")
+		t.Skip("SIGHUP is ignored, probably because of nohup")
 	}
 	ctx, stop := Context(t.Context())
 	defer stop()
@@ -37,7 +37,7 @@ func TestAnInterruptIsExplained(t *testing.T) {
 			}
 			interrupt()
 			synctest.Wait()
-			assert.Equal(t, !stopped, strings.Contains(out.String(), "The cluster is repaired first"))
+			assert.Equal(t, !stopped, strings.Contains(out.String(), "Repairing the cluster before exiting"))
 		}
 	})
 }

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Each calls do with every element at the same time. It waits for all of them and returns the first error.
+// Each calls do concurrently for every element. It waits for all calls to finish and returns the first
+// error.
 func Each[T any](elements []T, do func(T) error) error {
 	var group errgroup.Group
 	for _, element := range elements {
@@ -17,13 +18,13 @@ func Each[T any](elements []T, do func(T) error) error {
 	return group.Wait()
 }
 
-// All is [Each], but returns the errors of all elements, in their order.
+// All is like [Each], but joins the errors of all calls, in the order of the elements.
 func All[T any](elements []T, do func(T) error) error {
-	failures := make([]error, len(elements))
-	var working sync.WaitGroup
+	errs := make([]error, len(elements))
+	var wg sync.WaitGroup
 	for i, element := range elements {
-		working.Go(func() { failures[i] = do(element) })
+		wg.Go(func() { errs[i] = do(element) })
 	}
-	working.Wait()
-	return errors.Join(failures...)
+	wg.Wait()
+	return errors.Join(errs...)
 }

@@ -1,4 +1,4 @@
-// Package release says which version of Warren this is.
+// Package release contains the version of Warren.
 package release
 
 import (
@@ -7,15 +7,16 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// Version is this build's, without a "v". `make release` reads it here.
+// Version is the version of this build, without a leading "v". `make release` reads it from this file.
 var Version = "0.1.0"
 
-// Check returns an error if a stack was deployed by a newer version than this one, which may not understand
-// it. deployed is empty for a stack that was not deployed.
-func Check(stack, deployed string) error {
-	if semver.Compare("v"+deployed, "v"+Version) <= 0 {
+// Check returns an error if a stack was deployed by a newer version of Warren, because this version may not
+// understand it. deployedVersion is empty if the stack has not been deployed.
+func Check(stack, deployedVersion string) error {
+	if semver.Compare("v"+deployedVersion, "v"+Version) <= 0 {
 		return nil
 	}
-	return fmt.Errorf("stack %s was deployed by Warren %s, and this is %s. Nothing was changed: install %[2]s "+
-		"or later", stack, deployed, Version)
+	return fmt.Errorf("stack %s was deployed by Warren %s, but this is version %s. Nothing was changed: "+
+		"install %[2]s "+
+		"or later", stack, deployedVersion, Version)
 }

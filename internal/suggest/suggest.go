@@ -1,4 +1,4 @@
-// Package suggest finds the word that somebody probably meant, for "did you mean".
+// Package suggest produces "did you mean" hints for misspelled names.
 package suggest
 
 import (
@@ -9,27 +9,28 @@ import (
 	"github.com/agext/levenshtein"
 )
 
-// DidYouMean asks "did you mean" the word that was abbreviated, or else the one closest to what was written.
-// It is to be appended to an error, and empty if no word is close.
-func DidYouMean[T ~string](written T, words []T) string {
+// DidYouMean returns a hint such as `; did you mean "x"?` to append to an error message. It suggests the
+// first word that starts with input or, if there is none, the most similar word. It returns "" if no word
+// is similar.
+func DidYouMean[T ~string](input T, words []T) string {
 	if len(words) == 0 {
 		return ""
 	}
 	closest := slices.MinFunc(words, func(a, b T) int {
-		return editDistance(written, a) - editDistance(written, b)
+		return editDistance(input, a) - editDistance(input, b)
 	})
-	abbreviated := slices.IndexFunc(words, func(w T) bool {
-		return written != "" && strings.HasPrefix(string(w), string(written))
+	prefixMatch := slices.IndexFunc(words, func(w T) bool {
+		return input != "" && strings.HasPrefix(string(w), string(input))
 	})
-	if abbreviated >= 0 {
-		closest = words[abbreviated]
-	} else if editDistance(written, closest) > 1+len(written)/3 {
+	if prefixMatch >= 0 {
+		closest = words[prefixMatch]
+	} else if editDistance(input, closest) > 1+len(input)/3 {
 		return ""
 	}
 	return "; did you mean " + strconv.Quote(string(closest)) + "?"
 }
 
-// editDistance is the Levenshtein distance of two words, regardless of case.
+// editDistance returns the case-insensitive Levenshtein distance between two words.
 func editDistance[T ~string](a, b T) int {
 	return levenshtein.Distance(strings.ToLower(string(a)), strings.ToLower(string(b)), nil)
 }

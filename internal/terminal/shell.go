@@ -10,11 +10,11 @@ import (
 
 var plainWord = regexp.MustCompile(`^[A-Za-z0-9@%+=:,./_-]+$`)
 
-// IsShellWord reports whether a name means the same to a shell with quotes and without.
+// IsShellWord reports whether name can be used in a shell command without quoting.
 func IsShellWord(name string) bool { return plainWord.MatchString(name) }
 
-// ShellQuote quotes a name for a command that is pasted into a shell: what comes out is one word, and has no
-// control characters in it.
+// ShellQuote quotes name for a command that will be pasted into a shell. The result is a single word that
+// contains no control characters.
 func ShellQuote(name string) string {
 	switch {
 	case IsShellWord(name):
@@ -42,7 +42,7 @@ func ShellQuote(name string) string {
 	return b.String()
 }
 
-// ShellJoin returns a command line of these words.
+// ShellJoin quotes words and joins them into a command line.
 func ShellJoin(words ...string) string {
 	quoted := make([]string, len(words))
 	for i, word := range words {

@@ -1,5 +1,5 @@
-// Package terminal makes text that comes from elsewhere safe for a terminal: to be shown there, or to be
-// pasted into a shell. Names of queues may hold anything.
+// Package terminal makes untrusted text safe to print in a terminal or to paste into a shell. A queue name,
+// for example, can contain any character.
 package terminal
 
 import (
@@ -17,11 +17,11 @@ func Is(stream any) bool {
 	return ok && term.IsTerminal(int(file.Fd()))
 }
 
-// Escape replaces what is not printable by Go's escape sequences: control characters, line breaks,
-// characters that change the direction of text, bytes that are not UTF-8. All else stays as it is, blanks
-// included.
+// Escape replaces unprintable characters with Go escape sequences. These include control characters, line
+// breaks, characters that change the text direction, and invalid UTF-8. Everything else, including spaces,
+// is left unchanged.
 func Escape(text string) string {
-	if !strings.ContainsFunc(text, hidden) {
+	if !strings.ContainsFunc(text, needsEscape) {
 		return text
 	}
 	var b strings.Builder
@@ -30,7 +30,7 @@ func Escape(text string) string {
 		switch {
 		case r == utf8.RuneError && size == 1:
 			fmt.Fprintf(&b, `\x%02x`, text[0])
-		case !hidden(r):
+		case !needsEscape(r):
 			b.WriteRune(r)
 		case r == '\n':
 			b.WriteString(`\n`)
@@ -48,6 +48,6 @@ func Escape(text string) string {
 	return b.String()
 }
 
-// hidden reports whether a character is not to be written as it is. A byte that is not UTF-8 decodes to the
-// replacement character, as does that character itself.
-func hidden(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError }
+// needsEscape reports whether r must be escaped. It includes the replacement character, because invalid
+// UTF-8 decodes to it.
+func needsEscape(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError }

@@ -26,7 +26,7 @@ func TestEscape(t *testing.T) {
 	}
 }
 
-func TestWhatIsEscapedIsPrintable(t *testing.T) {
+func TestEscapedTextIsPrintable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := rapid.OneOf(rapid.String(), rapid.Map(rapid.SliceOf(rapid.Byte()), func(b []byte) string {
 			return string(b)
@@ -37,11 +37,11 @@ func TestWhatIsEscapedIsPrintable(t *testing.T) {
 		}
 		for _, r := range escaped {
 			if !unicode.IsPrint(r) {
-				t.Fatalf("%q has %U", escaped, r)
+				t.Fatalf("%q contains the unprintable character %U", escaped, r)
 			}
 		}
 		if Escape(escaped) != escaped {
-			t.Fatalf("%q is escaped again", escaped)
+			t.Fatalf("escaping %q a second time changed it", escaped)
 		}
 	})
 }

@@ -12,12 +12,12 @@ import (
 	"warren/topology"
 )
 
-// DialAMQP opens an AMQP connection to an endpoint of the stack, with the client's properties or, if they are
-// nil, the library's. The caller closes it.
+// DialAMQP opens an AMQP connection to an endpoint of the stack. If properties is nil, the library's
+// default client properties are used. The caller must close the connection.
 //
-// Opening it ends with the deadline of ctx, which should have one. The client library takes no context, and
-// waits without end for a server that accepts and says nothing. So the deadline is set on the TCP connection,
-// until the library lifts it from one that is open.
+// ctx should have a deadline. The client library does not accept a context, and waits forever for a server
+// that accepts the connection but never responds. The deadline is therefore set on the TCP connection. The
+// library clears it once the handshake is complete.
 func (c *Cluster) DialAMQP(
 	ctx context.Context, endpoint string, properties amqp.Table,
 ) (*amqp.Connection, error) {
@@ -35,15 +35,15 @@ func (c *Cluster) DialAMQP(
 	})
 }
 
-// greetTimeout is how long a broker may take to answer a greeting.
+// greetTimeout is how long a broker may take to respond to the AMQP protocol header.
 const greetTimeout = time.Second
 
-// Greet returns nil if a node takes AMQP clients; see [rabbitmq.Greet].
+// Greet returns nil if a node accepts AMQP clients. See [rabbitmq.Greet].
 func (c *Cluster) Greet(ctx context.Context, node topology.NodeOutput) error {
 	return c.greet(ctx, c.amqpAddress(node))
 }
 
-// GreetBalanced is Greet through the load balancer.
+// GreetBalanced is like Greet, but connects through the load balancer.
 func (c *Cluster) GreetBalanced(ctx context.Context) error {
 	return c.greet(ctx, c.balancedAMQPAddress())
 }
@@ -58,7 +58,7 @@ func (c *Cluster) greet(ctx context.Context, address string) error {
 	return rabbitmq.Greet(ctx, dial, address)
 }
 
-// Serves reports whether a node takes AMQP clients.
+// Serves reports whether a node accepts AMQP clients.
 func (c *Cluster) Serves(ctx context.Context, node topology.NodeOutput) bool {
 	return c.Greet(ctx, node) == nil
 }

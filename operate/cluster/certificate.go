@@ -8,20 +8,22 @@ import (
 	"warren/topology"
 )
 
-// CertificateOf returns the certificates that a node presents to AMQP clients, its own first. The error says
-// why clients would refuse them, or why none could be seen. Without TLS there are none.
+// CertificateOf returns the certificate chain that a node presents to AMQP clients, leaf first. It returns
+// an error if the node is unreachable or the chain fails verification, and nil if the stack does not use
+// TLS.
 func (c *Cluster) CertificateOf(ctx context.Context, node topology.NodeOutput) ([]*x509.Certificate, error) {
 	return c.CertificateAt(ctx, c.amqpAddress(node))
 }
 
-// CertificateOfBalancer returns those that a load balancer presents itself. For AMQP it presents the nodes'.
+// CertificateOfBalancer returns the load balancer's own certificate chain, from its statistics port. On the
+// AMQP port, clients see the certificates of the nodes instead.
 func (c *Cluster) CertificateOfBalancer(
 	ctx context.Context, balancer topology.LoadBalancerOutput,
 ) ([]*x509.Certificate, error) {
 	return c.CertificateAt(ctx, c.address(balancer.Host, balancer.StatsPort))
 }
 
-// CertificateAt returns the certificates that a server of the stack presents at an address.
+// CertificateAt returns the certificate chain that one of the stack's servers presents at address.
 func (c *Cluster) CertificateAt(ctx context.Context, address string) ([]*x509.Certificate, error) {
 	if c.tls == nil {
 		return nil, nil

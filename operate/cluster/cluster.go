@@ -1,5 +1,5 @@
-// Package cluster is the handle of a running cluster. It works through the interfaces that operators have:
-// the Docker Engine's API, the management API of RabbitMQ, and HAProxy's statistics.
+// Package cluster provides access to a running cluster. It uses the same interfaces as an operator would:
+// the Docker Engine API, the RabbitMQ management API, and the HAProxy statistics.
 package cluster
 
 import (
@@ -19,19 +19,20 @@ import (
 // Cluster is a running cluster. It is safe for concurrent use.
 type Cluster struct {
 	outputs topology.Outputs
-	host    string // where the published ports are, if there is one engine
+	// host is the address of the published ports if the stack runs on a single Docker engine.
+	host    string
 	engines engine.Group
-	// places are the names of the hosts that containers are on.
-	places map[string]string
-	http   *http.Transport
-	rabbit *rabbitmq.Client
-	// tls is how clients recognise the stack; nil if it has no TLS.
+	// containerHosts maps each container name to the name of its host.
+	containerHosts map[string]string
+	http           *http.Transport
+	rabbit         *rabbitmq.Client
+	// tls is the client TLS configuration, or nil if the stack does not use TLS.
 	tls *tls.Config
 }
 
-// Open prepares to work with the cluster that the outputs describe. Nothing has to be running yet; that the
-// engines answer is checked. They are those of the stack's hosts; of a stack without hosts, it is the one
-// that DOCKER_HOST names, else the local one. The endpoints of its outputs are the administrator's.
+// Open returns the cluster that the stack outputs describe. The containers do not have to be running. Open
+// connects to the Docker engines of the stack's hosts. For a stack without hosts, it uses the engine in
+// DOCKER_HOST, or the local engine. The URLs in [Cluster.Outputs] are rewritten to use the administrator.
 func Open(outputs topology.Outputs) (*Cluster, error) {
 	outputs = outputs.AsAdministrator()
 	management, err := url.Parse(outputs.ManagementURL)
@@ -44,19 +45,19 @@ func Open(outputs topology.Outputs) (*Cluster, error) {
 	}
 	engines, err := engine.ConnectHosts(hostsOf(outputs)...)
 	if err != nil {
-		return nil, fmt.Errorf("open Docker client: %w", err)
+		return nil, fmt.Errorf("connecting to Docker: %w", err)
 	}
 	c := &Cluster{
-		outputs: outputs,
-		host:    management.Hostname(),
-		engines: engines,
-		places:  places(outputs),
-		tls:     config,
+		outputs:        outputs,
+		host:           management.Hostname(),
+		engines:        engines,
+		containerHosts: hostsByContainer(outputs),
+		tls:            config,
 		http: &http.Transport{
 			TLSClientConfig: config,
 			DialContext:     (&net.Dialer{Timeout: 2 * time.Second}).DialContext,
-			// A node may be paused or killed at any time, and an idle connection to it would only mislead. So a
-			// connection is kept for requests in a row, and no longer.
+			// A node can be paused or killed at any time, and a stale idle connection would give misleading results.
+			// Connections are therefore only kept long enough for consecutive requests.
 			IdleConnTimeout: 100 * time.Millisecond, MaxIdleConnsPerHost: rabbitmq.Concurrency,
 		},
 	}
@@ -73,23 +74,23 @@ func (c *Cluster) Close() error {
 // Outputs returns the stack outputs that the cluster was opened with.
 func (c *Cluster) Outputs() topology.Outputs { return c.outputs }
 
-// TLS returns how clients recognise the stack; nil if it has no TLS.
+// TLS returns the TLS configuration for clients of the stack, or nil if the stack does not use TLS.
 func (c *Cluster) TLS() *tls.Config { return c.tls.Clone() }
 
-// Nodes returns the nodes that the stack should have, running or not.
+// Nodes returns the nodes that the stack should have, whether or not they are running.
 func (c *Cluster) Nodes() []topology.NodeOutput { return c.outputs.Nodes }
 
-// Docker returns the client of the Docker engine that the cluster runs on; of a cluster on several hosts, the
-// engine of the first load balancer's host.
+// Docker returns the client of the cluster's Docker engine. With several hosts, that is the engine of the
+// first load balancer's host.
 func (c *Cluster) Docker() *engine.Client { return c.DockerOf(c.outputs.LoadBalancer.Container) }
 
-// Stack returns the name of the stack, by which its containers are labelled.
+// Stack returns the name of the stack, which is also a label on its containers.
 func (c *Cluster) Stack() string { return c.outputs.Stack }
 
-// ErrUnknownNode says that a node is not one of the stack's.
+// ErrUnknownNode means that the stack has no node with the given name.
 var ErrUnknownNode = errors.New("no such node in the stack")
 
-// Node returns the node with a host name ("rabbit1") or Erlang node name ("rabbit@rabbit1").
+// Node looks up a node by its host name ("rabbit1") or its Erlang node name ("rabbit@rabbit1").
 func (c *Cluster) Node(name string) (topology.NodeOutput, error) {
 	for _, node := range c.outputs.Nodes {
 		if node.Name == name || node.NodeName == name {
@@ -99,12 +100,12 @@ func (c *Cluster) Node(name string) (topology.NodeOutput, error) {
 	return topology.NodeOutput{}, fmt.Errorf("%w: %q", ErrUnknownNode, name)
 }
 
-// amqpAddress returns where a node's AMQP port is published.
+// amqpAddress returns the address of a node's published AMQP port.
 func (c *Cluster) amqpAddress(node topology.NodeOutput) string {
 	return c.address(node.Host, node.AMQPPort)
 }
 
-// balancedAMQPAddress returns where the load balancer's AMQP port is published.
+// balancedAMQPAddress returns the address of the load balancer's published AMQP port.
 func (c *Cluster) balancedAMQPAddress() string {
 	return c.address(c.outputs.LoadBalancer.Host, c.outputs.LoadBalancer.AMQPPort)
 }

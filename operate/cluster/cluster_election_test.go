@@ -21,20 +21,20 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestFollowersCallElectionsAtOnce kills a node that leads queues. For each queue, a follower on one of the
-// other nodes must call an election at once. Without the module prompt_election the queues get new leaders as
-// well, but no such call may be logged: that shows that the test can fail.
+// TestFollowersCallElectionsAtOnce kills a node that leads several queues. For each queue, a follower on
+// another node must start an election immediately. As a control, the test then disables the prompt_election
+// module. The queues still get new leaders, but no immediate election may be logged.
 func TestFollowersCallElectionsAtOnce(t *testing.T) {
 	c := livetest.Open(t)
-	dead, left := c.Nodes()[2], c.Nodes()[:2]
+	dead, survivors := c.Nodes()[2], c.Nodes()[:2]
 	const queues = 12
 
 	elections := killLeader(t, c, dead, queues)
-	assert.Positive(t, elections[left[0].Name], "%v", elections)
-	assert.Positive(t, elections[left[1].Name], "%v", elections)
-	assert.GreaterOrEqual(t, elections[left[0].Name]+elections[left[1].Name], queues, "%v", elections)
+	assert.Positive(t, elections[survivors[0].Name], "%v", elections)
+	assert.Positive(t, elections[survivors[1].Name], "%v", elections)
+	assert.GreaterOrEqual(t, elections[survivors[0].Name]+elections[survivors[1].Name], queues, "%v", elections)
 
-	for _, node := range left {
+	for _, node := range survivors {
 		_, err := c.Run(t.Context(), node.Container, "rabbitmqctl", "eval", "exit(whereis(prompt_election), kill).")
 		require.NoError(t, err)
 		t.Cleanup(func() {
@@ -46,8 +46,9 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 	assert.Empty(t, killLeader(t, c, dead, queues))
 }
 
-// A node dies while its consumers have messages. Other consumers must get them before the node is back. The
-// control is a queue that waits nearly as long as RabbitMQ 4.3 does by itself: it must not be the first.
+// A node dies while its consumers hold unacknowledged messages. Other consumers must receive those messages
+// before the node returns. The control queue waits almost as long as RabbitMQ 4.3 does by default, so its
+// message must not arrive first.
 func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 	c := livetest.Open(t)
 	open := func(node int) *amqp.Channel {
@@ -96,17 +97,18 @@ func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 	livetest.Healthy(t, c)
 }
 
-// called is what a node logs when its followers call elections, with the number of groups.
-var called = regexp.MustCompile(`Node rabbit@\S+ is gone: calling an election in (\d+) of the Raft groups that it led`)
+// electionLogLine matches the line that a node logs when its followers start elections, and captures the
+// number of Raft groups.
+var electionLogLine = regexp.MustCompile(`Node rabbit@\S+ is gone: calling an election in (\d+) of the Raft groups that it led`)
 
-// killLeader kills a node that leads so many queues, waits until others lead them, and starts it again. It
-// returns in how many groups each of the others called an election at once, by the name of the node.
+// killLeader declares queues that are led by victim, kills victim, waits for new leaders, and starts it
+// again. It returns the number of immediate elections that each node started, keyed by node name.
 func killLeader(t *testing.T, c *cluster.Cluster, victim topology.NodeOutput, queues int) map[string]int {
 	t.Helper()
-	began := time.Now()
+	start := time.Now()
 	names := make([]string, queues)
 	for i := range names {
-		names[i] = fmt.Sprintf("warren-test-%d-%d", began.Unix(), i)
+		names[i] = fmt.Sprintf("warren-test-%d-%d", start.Unix(), i)
 		q := traffic.Queue{Name: names[i], Type: "quorum", Replicas: 3, Node: victim.NodeName}
 		require.NoError(t, q.Declare(t.Context(), c))
 		defer func() { assert.NoError(t, q.Delete(context.Background(), c)) }()
@@ -117,11 +119,11 @@ func killLeader(t *testing.T, c *cluster.Cluster, victim topology.NodeOutput, qu
 		func(ctx context.Context) error {
 			for _, name := range names {
 				leader, err := c.Leader(ctx, traffic.VHost, name)
-				if err == nil && leader.Name == victim.Name {
-					err = fmt.Errorf("queue %s is still led by %s", name, leader.Name)
-				}
 				if err != nil {
 					return err
+				}
+				if leader.Name == victim.Name {
+					return fmt.Errorf("queue %s is still led by %s", name, leader.Name)
 				}
 			}
 			return nil
@@ -129,9 +131,9 @@ func killLeader(t *testing.T, c *cluster.Cluster, victim topology.NodeOutput, qu
 
 	elections := map[string]int{}
 	for _, node := range c.Nodes() {
-		text, err := c.Logs(t.Context(), node.Container, began, time.Now())
+		text, err := c.Logs(t.Context(), node.Container, start, time.Now())
 		require.NoError(t, err)
-		for _, match := range called.FindAllStringSubmatch(text, -1) {
+		for _, match := range electionLogLine.FindAllStringSubmatch(text, -1) {
 			groups, err := strconv.Atoi(match[1])
 			require.NoError(t, err)
 			elections[node.Name] += groups

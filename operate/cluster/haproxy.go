@@ -16,21 +16,24 @@ import (
 	"warren/topology"
 )
 
-// Server is one server of one of the load balancer's proxies, as its statistics tell.
+// Server is an entry in the HAProxy statistics. It describes one node in one proxy.
 type Server struct {
-	// Proxy is the section of haproxy.cfg, and Mode what it carries: "tcp" (AMQP) or "http" (management).
+	// Proxy is the name of the section in haproxy.cfg. Mode is "tcp" for AMQP and "http" for the management
+	// API.
 	Proxy string `json:"proxy"`
 	Mode  string `json:"mode"`
 	// Name is the node's host name.
 	Name string `json:"name"`
-	// Status is "UP", "DOWN", "UP 1/3" (up, and checks have begun to fail), "MAINT", ...
+	// Status is HAProxy's status, such as "UP", "DOWN", "MAINT" or "UP 1/3" (up, but checks have started to
+	// fail).
 	Status string `json:"status"`
-	// Check is what the last health check found, such as "L4CON" or "Layer4 check passed".
+	// Check is the result of the last health check, such as "L4CON" or "Layer4 check passed".
 	Check string `json:"check"`
-	// Agent is what the node's agent said about the node last, such as "ready down (it has no majority)"; empty
-	// if it is not asked.
+	// Agent is the last response of the node's agent, such as "ready down (it has no majority)". It is empty
+	// if the proxy has no agent check.
 	Agent string `json:"agent,omitempty"`
-	// Sessions are those open now; SessionsTotal those since the load balancer started.
+	// Sessions is the number of open sessions. SessionsTotal counts all sessions since the load balancer
+	// started.
 	Sessions      int `json:"sessions"`
 	SessionsTotal int `json:"sessionsTotal"`
 }
@@ -38,8 +41,8 @@ type Server struct {
 // Up reports whether the load balancer sends connections to the server.
 func (s Server) Up() bool { return s.Status == "UP" || strings.HasPrefix(s.Status, "UP ") }
 
-// Why says what the load balancer found out about the server: its agent's word if that is what counts, or the
-// last check.
+// StatusReason returns the reason for the server's status. That is the agent's response if the agent
+// determined the status, and the result of the last health check otherwise.
 func (s Server) Why() string {
 	if strings.Contains(s.Status, "agent") && s.Agent != "" {
 		return s.Agent
@@ -60,29 +63,29 @@ func (c *Cluster) ServersOf(ctx context.Context, balancer topology.LoadBalancerO
 	}
 	servers, err := parseServers(bytes.NewReader(text))
 	if err != nil {
-		return nil, fmt.Errorf("read the statistics of %s: %w", balancer.Container, err)
+		return nil, fmt.Errorf("parsing the statistics of %s: %w", balancer.Container, err)
 	}
 	return servers, nil
 }
 
-// processConnections finds the limit and the number of connections in the head of the statistics page. The
-// CSV has neither.
+// processConnections extracts the connection limit and the current number of connections from the header of
+// the HTML statistics page. The CSV format contains neither.
 var processConnections = regexp.MustCompile(`(?s)maxconn = </b> *(\d+).*?current conns = (\d+)`)
 
-// ConnectionsOf returns how many connections a load balancer has, and how many it accepts; 0 if it does not
-// tell. The limit is lower than the configuration asks for if the engine grants too few open files.
+// ConnectionsOf returns a load balancer's number of open connections and its connection limit, or zeros if
+// they cannot be read. The limit is lower than configured if the Docker engine allows too few open files.
 func (c *Cluster) ConnectionsOf(
 	ctx context.Context, balancer topology.LoadBalancerOutput,
 ) (open, limit int64) {
-	page, _ := c.statistics(ctx, balancer, "") // no page has no match
+	page, _ := c.statistics(ctx, balancer, "") // After an error, the page is empty and does not match.
 	if match := processConnections.FindSubmatch(page); match != nil {
-		limit, _ = strconv.ParseInt(string(match[1]), 10, 64) // they are digits
+		limit, _ = strconv.ParseInt(string(match[1]), 10, 64) // The pattern only matches digits.
 		open, _ = strconv.ParseInt(string(match[2]), 10, 64)
 	}
 	return open, limit
 }
 
-// statistics reads the statistics page of a load balancer, with options such as ";csv".
+// statistics fetches the statistics page of a load balancer. options is a URL suffix such as ";csv".
 func (c *Cluster) statistics(
 	ctx context.Context, balancer topology.LoadBalancerOutput, options string,
 ) ([]byte, error) {
@@ -96,25 +99,25 @@ func (c *Cluster) statistics(
 	if err != nil {
 		return nil, fmt.Errorf("stack output statsUrl: %w", err)
 	}
-	request.Close = true // or the load balancer would count it as a client
+	request.Close = true // An idle connection would count as a client of the load balancer.
 	request.SetBasicAuth(c.outputs.Username, c.outputs.StatsPassword)
 	response, err := c.http.RoundTrip(request)
 	if err != nil {
-		return nil, fmt.Errorf("read HAProxy's statistics at %s: %w", page, err)
+		return nil, fmt.Errorf("reading the HAProxy statistics at %s: %w", page, err)
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("read HAProxy's statistics at %s: %s", page, response.Status)
+		return nil, fmt.Errorf("reading the HAProxy statistics at %s: %s", page, response.Status)
 	}
 	text, err := io.ReadAll(response.Body)
 	if err != nil {
-		return nil, fmt.Errorf("read HAProxy's statistics at %s: %w", page, err)
+		return nil, fmt.Errorf("reading the HAProxy statistics at %s: %w", page, err)
 	}
 	return text, nil
 }
 
-// statsURL is the statistics page of a load balancer: that of the stack's outputs, on the load balancer's
-// host.
+// statsURL returns the URL of a load balancer's statistics page. It is the statsUrl output with the address
+// of that load balancer's host.
 func (c *Cluster) statsURL(balancer topology.LoadBalancerOutput) (string, error) {
 	page, err := url.Parse(c.outputs.StatsURL)
 	if err != nil {
@@ -126,14 +129,14 @@ func (c *Cluster) statsURL(balancer topology.LoadBalancerOutput) (string, error)
 	return page.String(), nil
 }
 
-// parseServers reads the CSV format of HAProxy's statistics (management guide, section 9.1). It leaves out
-// the server that is no node.
+// parseServers parses HAProxy's CSV statistics (see section 9.1 of the HAProxy management guide). It skips
+// the rows that do not describe a server.
 func parseServers(r io.Reader) ([]Server, error) {
 	reader := csv.NewReader(r)
-	reader.LazyQuotes = true // check descriptions are free text
+	reader.LazyQuotes = true // Check descriptions are free text.
 	header, err := reader.Read()
 	if err != nil {
-		return nil, fmt.Errorf("CSV header: %w", err)
+		return nil, fmt.Errorf("reading the CSV header: %w", err)
 	}
 	column := make(map[string]int, len(header))
 	for i, name := range header {
@@ -144,6 +147,7 @@ func parseServers(r io.Reader) ([]Server, error) {
 			return nil, fmt.Errorf("CSV has no column %q", name)
 		}
 	}
+
 	const typeServer = "2" // 0 is a frontend, 1 a backend, 3 a listening socket
 	var servers []Server
 	for {
@@ -152,7 +156,7 @@ func parseServers(r io.Reader) ([]Server, error) {
 			return servers, nil
 		}
 		if err != nil {
-			return nil, fmt.Errorf("CSV: %w", err)
+			return nil, fmt.Errorf("reading a CSV row: %w", err)
 		}
 		if record[column["type"]] != typeServer {
 			continue
@@ -164,14 +168,16 @@ func parseServers(r io.Reader) ([]Server, error) {
 			Status: record[column["status"]],
 			Check:  record[column["check_status"]],
 		}
-		if i, told := column["last_agt"]; told {
+		if i, ok := column["last_agt"]; ok {
 			server.Agent = record[i]
 		}
-		if server.Sessions, err = strconv.Atoi(record[column["scur"]]); err != nil {
-			return nil, fmt.Errorf("CSV: sessions of %s/%s: %w", server.Proxy, server.Name, err)
+		server.Sessions, err = strconv.Atoi(record[column["scur"]])
+		if err != nil {
+			return nil, fmt.Errorf("parsing the sessions of %s/%s: %w", server.Proxy, server.Name, err)
 		}
-		if server.SessionsTotal, err = strconv.Atoi(record[column["stot"]]); err != nil {
-			return nil, fmt.Errorf("CSV: total sessions of %s/%s: %w", server.Proxy, server.Name, err)
+		server.SessionsTotal, err = strconv.Atoi(record[column["stot"]])
+		if err != nil {
+			return nil, fmt.Errorf("parsing the total sessions of %s/%s: %w", server.Proxy, server.Name, err)
 		}
 		servers = append(servers, server)
 	}

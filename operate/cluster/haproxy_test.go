@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// statistics are those of HAProxy 3.2, with most columns left out.
+// statistics is CSV output of HAProxy 3.2, with most columns removed.
 const statistics = `# pxname,svname,scur,stot,status,check_status,type,mode,last_chk,last_agt,
 statistics,FRONTEND,1,7,OPEN,,0,http,,,
 amqp,FRONTEND,4,9,OPEN,,0,tcp,,,

@@ -8,7 +8,7 @@ import (
 	"warren/topology"
 )
 
-// hostsOf are the hosts of a stack. One that runs on a single engine has a host without a name.
+// hostsOf returns the hosts of a stack. A stack on a single Docker engine has one unnamed host.
 func hostsOf(outputs topology.Outputs) []topology.Host {
 	if len(outputs.Hosts) == 0 {
 		return []topology.Host{{Engine: outputs.Engine}}
@@ -16,12 +16,12 @@ func hostsOf(outputs topology.Outputs) []topology.Host {
 	return outputs.Hosts
 }
 
-// places are the hosts of a stack's containers, by the containers' names.
-func places(outputs topology.Outputs) map[string]string {
-	places := map[string]string{}
+// hostsByContainer maps the name of each of the stack's containers to the name of its host.
+func hostsByContainer(outputs topology.Outputs) map[string]string {
+	hosts := map[string]string{}
 	add := func(host string, containers ...string) {
 		for _, name := range containers {
-			places[name] = host
+			hosts[name] = host
 		}
 	}
 	add(outputs.ReconcileJobHost, outputs.ReconcileJob)
@@ -34,15 +34,15 @@ func places(outputs topology.Outputs) map[string]string {
 	for _, m := range outputs.Monitors() {
 		add(m.Host, m.Containers()...)
 	}
-	delete(places, "") // what the stack has not
-	return places
+	delete(hosts, "") // Containers that the stack does not use have an empty name.
+	return hosts
 }
 
-// EngineOptions are the options with which the command docker reaches the engines of the stack's containers,
-// by the containers' names. An engine that the environment names needs none.
+// EngineOptions maps each container name to the docker CLI options that select the container's engine. It
+// omits containers whose engine is selected by the environment.
 func (c *Cluster) EngineOptions() map[string][]string {
 	options := map[string][]string{}
-	for name, host := range c.places {
+	for name, host := range c.containerHosts {
 		for _, h := range hostsOf(c.outputs) {
 			if h.Name != host || h.Engine == "" {
 				continue
@@ -57,9 +57,9 @@ func (c *Cluster) EngineOptions() map[string][]string {
 	return options
 }
 
-// DockerOf returns the client of the Docker engine that has a container of the stack.
+// DockerOf returns the client of the Docker engine that runs the named container.
 func (c *Cluster) DockerOf(containerName string) *engine.Client {
-	return c.engines.On(c.places[containerName])
+	return c.engines.On(c.containerHosts[containerName])
 }
 
 // Engines returns the clients of all the stack's Docker engines.
@@ -68,10 +68,10 @@ func (c *Cluster) Engines() engine.Group { return c.engines }
 // DockerOn returns the client of the Docker engine of a host.
 func (c *Cluster) DockerOn(host string) *engine.Client { return c.engines.On(host) }
 
-// LoadBalancers are the stack's load balancers.
+// LoadBalancers returns the stack's load balancers.
 func (c *Cluster) LoadBalancers() []topology.LoadBalancerOutput { return c.outputs.LoadBalancers }
 
-// address is where a port that is published on a host is reached.
+// address returns the network address of a port that is published on the named host.
 func (c *Cluster) address(host string, port int) string {
 	address := c.host
 	for _, h := range c.outputs.Hosts {

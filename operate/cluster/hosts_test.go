@@ -10,8 +10,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-func TestPlacesOfTheMonitoring(t *testing.T) {
-	described, err := stackconfig.New("test", topology.Config{
+func TestHostsOfMonitoringContainers(t *testing.T) {
+	config, err := stackconfig.New("test", topology.Config{
 		Hosts: []topology.Host{
 			{Name: "h1", Engine: "ssh://a", Address: "192.0.2.1"},
 			{Name: "h2", Engine: "ssh://b", Address: "192.0.2.2"},
@@ -20,11 +20,11 @@ func TestPlacesOfTheMonitoring(t *testing.T) {
 		Monitoring: topology.MonitoringConfig{Enabled: true},
 	})
 	require.NoError(t, err)
-	on := places(described.Outputs(topology.Secrets{}))
-	require.Len(t, described.Monitors(), 2)
-	for _, monitor := range described.Monitors() {
-		assert.Equal(t, monitor.Host, on[monitor.ContainerName(topology.PrometheusHost)])
-		assert.Equal(t, monitor.Host, on[monitor.ContainerName(topology.AlertmanagerHost)])
+	hosts := hostsByContainer(config.Outputs(topology.Secrets{}))
+	require.Len(t, config.Monitors(), 2)
+	for _, monitor := range config.Monitors() {
+		assert.Equal(t, monitor.Host, hosts[monitor.ContainerName(topology.PrometheusHost)])
+		assert.Equal(t, monitor.Host, hosts[monitor.ContainerName(topology.AlertmanagerHost)])
 	}
-	assert.NotContains(t, on, "", "there is no Grafana")
+	assert.NotContains(t, hosts, "", "there is no Grafana")
 }

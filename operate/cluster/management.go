@@ -16,35 +16,36 @@ import (
 )
 
 const (
-	// RequestTimeout bounds one request to a management API. A node that has lost its peers answers late, since
-	// it asks them first; one that is paused never answers.
+	// RequestTimeout limits a single management API request. A node that has lost its peers responds slowly
+	// because it queries them first, and a paused node never responds.
 	RequestTimeout = 5 * time.Second
-	// listTimeout bounds a list of all queues. RabbitMQ 4.3 took 2 s for 11,000 on two busy cores.
+	// listTimeout limits a request that lists all queues. RabbitMQ 4.3 took 2 s to list 11,000 queues on two
+	// busy cores.
 	listTimeout = 20 * time.Second
 )
 
-// RabbitMQ returns the client of the stack's nodes, which acts as the administrator. It reaches their
-// management API by the published ports, and their command-line tools by the Docker engines.
+// RabbitMQ returns a client for the stack's nodes that logs in as the administrator. It reaches the
+// management API through the published ports, and runs CLI tools through the Docker engines.
 func (c *Cluster) RabbitMQ() *rabbitmq.Client { return c.rabbit }
 
 func (c *Cluster) newRabbitMQ() *rabbitmq.Client {
 	return rabbitmq.New(rabbitmq.Config{
-		Username: c.outputs.Username, Password: c.outputs.Password, Locate: c.locate, Transport: c.http,
+		Username: c.outputs.Username, Password: c.outputs.Password, Locate: c.managementAddress, Transport: c.http,
 		Tools: containerTools{c}, Timeout: RequestTimeout, ListTimeout: listTimeout,
 	})
 }
 
-// locate returns where the management API of a node is published.
-func (c *Cluster) locate(host string, port int) (address string, overTLS bool, err error) {
+// managementAddress returns the published address of a node's management API.
+func (c *Cluster) managementAddress(host string, port int) (address string, overTLS bool, err error) {
 	for _, node := range c.outputs.Nodes {
 		if topology.HostOfNode(node.NodeName) == host && port == topology.ManagementPort {
 			return c.address(node.Host, node.ManagementPort), c.tls != nil, nil
 		}
 	}
-	return "", false, fmt.Errorf("the stack publishes no port %d of a node %q", port, host)
+	return "", false, fmt.Errorf("the stack does not publish port %d of node %q", port, host)
 }
 
-// containerTools run RabbitMQ's command-line tools in the container of the node that they talk to.
+// containerTools runs RabbitMQ's CLI tools inside the container of the target node.
 type containerTools struct{ cluster *Cluster }
 
 func (t containerTools) Run(ctx context.Context, command rabbitmq.Command) (string, error) {
@@ -62,7 +63,7 @@ func (t containerTools) Run(ctx context.Context, command rabbitmq.Command) (stri
 	return output, nil
 }
 
-// Call makes a call on a node, and decodes its result into a value unless that is nil.
+// Call runs an Erlang call on a node, and decodes the return value into result unless result is nil.
 func (c *Cluster) Call(ctx context.Context, node topology.NodeOutput, call erlang.Call, result any) error {
 	if err := call.Run(ctx, c.DockerOn(node.Host).Evaluator(node.Container), result); err != nil {
 		return fmt.Errorf("%s: %w", node.Name, err)
@@ -70,60 +71,62 @@ func (c *Cluster) Call(ctx context.Context, node topology.NodeOutput, call erlan
 	return nil
 }
 
-// Management returns rabbit-hole's client of a node's own management API, whose requests end with ctx.
+// Management returns a rabbit-hole client for a node's management API. Its requests are canceled with ctx.
 func (c *Cluster) Management(ctx context.Context, node topology.NodeOutput) *rabbithole.Client {
 	return c.rabbit.API(ctx, node.NodeName)
 }
 
-// Get decodes what a node's management API answers to GET /api/{path}. Another answer than success is a
-// [rabbitmq.StatusError].
-func (c *Cluster) Get(ctx context.Context, node topology.NodeOutput, path string, into any) error {
-	return c.rabbit.Get(ctx, node.NodeName, path, into)
+// Get sends GET /api/{path} to a node's management API and decodes the response into result. An
+// unsuccessful status is returned as a [rabbitmq.StatusError].
+func (c *Cluster) Get(ctx context.Context, node topology.NodeOutput, path string, result any) error {
+	return c.rabbit.Get(ctx, node.NodeName, path, result)
 }
 
-// Send asks a node's management API for a change. A body that is not nil is sent as JSON.
+// Send sends a modifying request to a node's management API. If body is not nil, it is sent as JSON.
 func (c *Cluster) Send(
 	ctx context.Context, node topology.NodeOutput, timeout time.Duration, method, path string, body any,
 ) error {
 	return c.rabbit.Do(ctx, node.NodeName, timeout, method, path, body, nil)
 }
 
-// FirstAnswer asks nodes in turn until one gives an answer. If none does, the error joins
-// [observe.ErrNoNodeAnswers] and those of all nodes; if ctx ends, it is the cause of that.
+// FirstAnswer calls query for each node in turn, and returns the first successful result. If every call
+// fails, the error joins [observe.ErrNoNodeAnswers] with the errors of all nodes. If ctx is done, the error
+// is its cause.
 func FirstAnswer[T any](
-	ctx context.Context, nodes []topology.NodeOutput, ask func(topology.NodeOutput) (T, error),
+	ctx context.Context, nodes []topology.NodeOutput, query func(topology.NodeOutput) (T, error),
 ) (T, error) {
-	var none T
+	var zero T
 	failures := []error{observe.ErrNoNodeAnswers}
 	for _, node := range nodes {
-		answer, err := ask(node)
+		result, err := query(node)
 		if err == nil {
-			return answer, nil
+			return result, nil
 		}
 		if ctx.Err() != nil {
-			return none, context.Cause(ctx)
+			return zero, context.Cause(ctx)
 		}
 		failures = append(failures, fmt.Errorf("%s: %w", node.Name, err))
 	}
-	return none, errors.Join(failures...)
+	return zero, errors.Join(failures...)
 }
 
-// AskAny is [FirstAnswer] of all nodes, for what is asked with a management client.
-func (c *Cluster) AskAny(ctx context.Context, ask func(*rabbithole.Client) error) error {
+// QueryAnyNode calls query with the management client of each node in turn, until one call succeeds. See
+// [FirstAnswer].
+func (c *Cluster) AskAny(ctx context.Context, query func(*rabbithole.Client) error) error {
 	_, err := FirstAnswer(ctx, c.outputs.Nodes, func(node topology.NodeOutput) (struct{}, error) {
-		return struct{}{}, ask(c.Management(ctx, node))
+		return struct{}{}, query(c.Management(ctx, node))
 	})
 	return err
 }
 
-// Members returns the nodes that one node counts as members of its cluster, and those of them that it sees
-// running, by their Erlang names.
+// Members returns the Erlang node names that a node lists as members of its cluster, and the subset that it
+// sees as running.
 func (c *Cluster) Members(
 	ctx context.Context, node topology.NodeOutput,
 ) (members, running []string, err error) {
 	nodes, err := c.rabbit.Nodes(ctx, node.NodeName)
 	if err != nil {
-		return nil, nil, fmt.Errorf("ask %s for the members of its cluster: %w", node.Name, err)
+		return nil, nil, fmt.Errorf("querying %s for its cluster members: %w", node.Name, err)
 	}
 	for _, n := range nodes {
 		members = append(members, n.Name)

@@ -9,8 +9,8 @@ import (
 	"warren/internal/rabbitmq"
 )
 
-// Questions and changes are refused in the same way.
-func TestRefusalsSayWhatWasAskedAndWhy(t *testing.T) {
+// Reading and modifying requests report errors in the same way.
+func TestStatusErrorsIncludeRequestAndReason(t *testing.T) {
 	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			http.Error(w, `{"error":"not_authorized","reason":"Login failed"}`, http.StatusUnauthorized)
@@ -26,5 +26,5 @@ func TestRefusalsSayWhatWasAskedAndWhy(t *testing.T) {
 	assert.Equal(t, &rabbitmq.StatusError{Method: "DELETE", Path: "users/u", Code: 503,
 		Reason: "Service Unavailable"}, err)
 	_, err = c.Management(t.Context(), node).ListUsers()
-	assert.True(t, rabbitmq.IsUnauthorized(err), "by rabbit-hole, too")
+	assert.True(t, rabbitmq.IsUnauthorized(err), "errors from rabbit-hole are recognized too")
 }

@@ -17,8 +17,8 @@ import (
 const savedOutputs = `{"managementUrl": "http://127.0.0.1:15671", "password": "secret",
  "nodes": [{"name": "rabbit1", "nodeName": "rabbit@rabbit1", "amqpPort": 5672}]}`
 
-// newProject makes a Pulumi project whose own toolchain has a pulumi command that runs a script. PATH has
-// none.
+// newProject creates a Pulumi project whose bundled pulumi command runs the given shell script. It also
+// ensures that there is no pulumi on the PATH.
 func newProject(t *testing.T, script string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -26,7 +26,7 @@ func newProject(t *testing.T, script string) string {
 	tools := filepath.Join(dir, ".warren", "tools")
 	require.NoError(t, os.MkdirAll(tools, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(tools, "pulumi"), []byte("#!/bin/sh\n"+script), 0o700))
-	t.Setenv("PATH", filepath.Join(dir, "no-such-folder"))
+	t.Setenv("PATH", filepath.Join(dir, "no-such-directory"))
 	for _, name := range []string{"PULUMI_BACKEND_URL", "PULUMI_CONFIG_PASSPHRASE",
 		"PULUMI_CONFIG_PASSPHRASE_FILE", "PULUMI_HOME"} {
 		t.Setenv(name, "")
@@ -39,9 +39,9 @@ func TestOutputsComeFromPulumi(t *testing.T) {
 	dir := newProject(t,
 		`[ "$*" = "stack output --json --show-secrets --non-interactive --color never --stack dev" ] || exit 9
 echo '`+savedOutputs+`'`)
-	below := filepath.Join(dir, "clients")
-	require.NoError(t, os.Mkdir(below, 0o700))
-	read, err := StackOutputs(t.Context(), below, "dev", "")
+	subdir := filepath.Join(dir, "clients")
+	require.NoError(t, os.Mkdir(subdir, 0o700))
+	read, err := StackOutputs(t.Context(), subdir, "dev", "")
 	require.NoError(t, err)
 	assert.Equal(t, "secret", read.Password)
 	assert.Equal(t, 5672, read.Nodes[0].AMQPPort)
@@ -62,7 +62,7 @@ func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
 	assert.ErrorContains(t, err, "s3://mine ()")
 }
 
-// TestPulumiOnPathKeepsItsOwnBackend unless the project's own state holds the stack.
+// A Pulumi on the PATH uses its own backend, unless the stack is in the project's own state directory.
 func TestPulumiOnPathKeepsItsOwnBackend(t *testing.T) {
 	dir := newProject(t, `echo "backend=[$PULUMI_BACKEND_URL]" >&2; exit 1`)
 	t.Setenv("PATH", filepath.Join(dir, ".warren", "tools"))
@@ -78,8 +78,8 @@ func TestPulumiOnPathKeepsItsOwnBackend(t *testing.T) {
 
 func TestErrorsSayWhatToDo(t *testing.T) {
 	for _, test := range []struct {
-		script, says string
-		is           error
+		script, wantErr string
+		is              error
 	}{
 		{`echo "error: no stack named 'dev' found" >&2; exit 255`, "warren up --stack dev", ErrNoStack},
 		{`echo '{}'`, "warren up --stack dev", ErrNotUp},
@@ -87,11 +87,11 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 			"set PULUMI_CONFIG_PASSPHRASE_FILE", nil},
 		{`echo "error: something else" >&2; exit 255`, "something else", nil},
 		{`exit 7`, "exit status 7", nil},
-		{`echo 'not JSON'`, "decode the stack's state", nil},
+		{`echo 'not JSON'`, "decoding the stack's state", nil},
 	} {
 		t.Run(test.script, func(t *testing.T) {
 			_, err := StackOutputs(t.Context(), newProject(t, test.script), "dev", "")
-			require.ErrorContains(t, err, test.says)
+			require.ErrorContains(t, err, test.wantErr)
 			if test.is != nil {
 				assert.ErrorIs(t, err, test.is)
 			}
@@ -111,7 +111,7 @@ func TestNoProject(t *testing.T) {
 	assert.ErrorContains(t, err, "no Pulumi.yaml")
 }
 
-func TestReadFile(t *testing.T) {
+func TestReadOutputs(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "outputs.json")
 	require.NoError(t, os.WriteFile(path, []byte(savedOutputs), 0o600))
 	read, err := ReadOutputs(path)
@@ -122,19 +122,19 @@ func TestReadFile(t *testing.T) {
 	assert.True(t, errors.Is(err, os.ErrNotExist))
 }
 
-func TestOutputsWithoutNodesAreOfAStackThatIsNotUp(t *testing.T) {
+func TestOutputsWithoutNodesMeanNotUp(t *testing.T) {
 	_, err := DecodeOutputs(strings.NewReader("{}"))
 	assert.ErrorIs(t, err, ErrNotUp)
 }
 
-func TestOutputsWithoutANameHaveThatOfTheirStack(t *testing.T) {
+func TestStackNameDefaultsToThePulumiStack(t *testing.T) {
 	dir := newProject(t, "echo '"+savedOutputs+"'")
 	read, err := StackOutputs(t.Context(), dir, "dev", "")
 	require.NoError(t, err)
 	assert.Equal(t, "dev", read.Stack)
 }
 
-// Somebody's own program need not export anything.
+// A user's own Pulumi program does not have to export any outputs.
 func TestOutputsOfAComponent(t *testing.T) {
 	component := func(name, version string) string {
 		return `{"urn": "urn:pulumi:dev::shop::warren:index:Cluster::` + name + `", "type": "warren:index:Cluster",
@@ -154,7 +154,7 @@ func TestOutputsOfAComponent(t *testing.T) {
 
 	both := []string{component("orders", ""), component("mail", "")}
 	_, err = read("", both...)
-	require.ErrorContains(t, err, "by --cluster: mail, orders")
+	require.ErrorContains(t, err, "with --cluster: mail, orders")
 	outputs, err = read("mail", both...)
 	require.NoError(t, err)
 	assert.Equal(t, "shop-mail", outputs.Stack)

@@ -14,32 +14,33 @@ import (
 	"warren/topology"
 )
 
-// The types of queues.
+// The queue types.
 const (
 	Classic = topology.ClassicQueue
 	Quorum  = topology.QuorumQueue
 	Stream  = topology.StreamQueue
 )
 
-// Queues returns the queues of the cluster, exclusive ones left out, as one node knows them, with the
-// replicas as they are themselves.
+// Queues returns all queues except exclusive ones, as listed by one node. The state of each replica comes
+// from the replica itself.
 func (c *Cluster) Queues(ctx context.Context, node topology.NodeOutput) ([]plan.Queue, error) {
 	return observe.Queues(ctx, c.rabbit, node.NodeName)
 }
 
-// Queue returns RabbitMQ's record of a queue, from the first node that answers. The record keeps the last
-// leader until there is another one. A classic queue has its one node as leader and member.
+// Queue returns RabbitMQ's record of a queue, from the first node that responds. The record names the
+// previous leader until a new one is elected. For a classic queue, its node is reported as the leader and
+// the only member.
 func (c *Cluster) Queue(ctx context.Context, vhost, name string) (rabbitmq.Queue, error) {
 	queue, err := FirstAnswer(ctx, c.outputs.Nodes, func(node topology.NodeOutput) (rabbitmq.Queue, error) {
 		return c.getQueue(ctx, node, vhost, name)
 	})
 	if err != nil {
-		return queue, fmt.Errorf("find queue %q in vhost %q: %w", name, vhost, err)
+		return queue, fmt.Errorf("looking up queue %q in vhost %q: %w", name, vhost, err)
 	}
 	return queue, nil
 }
 
-// Leader returns the node that leads a queue. It is an error if there is none just now.
+// Leader returns the node that leads a queue. It returns an error if the queue currently has no leader.
 func (c *Cluster) Leader(ctx context.Context, vhost, name string) (topology.NodeOutput, error) {
 	queue, err := c.Queue(ctx, vhost, name)
 	if err != nil {
@@ -51,57 +52,61 @@ func (c *Cluster) Leader(ctx context.Context, vhost, name string) (topology.Node
 	return c.Node(queue.Leader)
 }
 
-// Locate returns a function for clients.WithAffinity: it finds the node that leads a queue, by its Erlang
-// name. It asks all nodes, and fails unless more than half name the same one. A node that was cut off still
-// answers, and may name itself.
+// Locate returns a function for clients.WithAffinity that finds the Erlang node name of a queue's leader.
+// The function queries all nodes and fails unless a majority agrees, because a node that is partitioned
+// from the others still responds and may report itself as the leader.
 func (c *Cluster) Locate(vhost, name string) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		queues := make([]rabbitmq.Queue, len(c.outputs.Nodes))
 		failures := make([]error, len(c.outputs.Nodes))
-		var asking sync.WaitGroup
+		var wg sync.WaitGroup
 		for i, node := range c.outputs.Nodes {
-			asking.Go(func() { queues[i], failures[i] = c.getQueue(ctx, node, vhost, name) })
+			wg.Go(func() { queues[i], failures[i] = c.getQueue(ctx, node, vhost, name) })
 		}
-		asking.Wait()
-		if leader := agreed(queues); leader != "" {
+		wg.Wait()
+		if leader := majorityLeader(queues); leader != "" {
 			return leader, nil
 		}
-		disagree := fmt.Errorf("no majority of the nodes names a leader of queue %q in vhost %q", name, vhost)
-		return "", errors.Join(append([]error{disagree}, failures...)...)
+		noMajorityErr := fmt.Errorf("no majority of the nodes agrees on the leader of queue %q in vhost %q", name,
+			vhost)
+		return "", errors.Join(append([]error{noMajorityErr}, failures...)...)
 	}
 }
 
-// agreed is the leader that more than half of the accounts name.
-func agreed(accounts []rabbitmq.Queue) string {
+// majorityLeader returns the leader that more than half of the records name, or "" if there is none.
+func majorityLeader(records []rabbitmq.Queue) string {
 	votes := map[string]int{}
-	for _, account := range accounts {
-		votes[account.Leader]++
-		if account.Leader != "" && votes[account.Leader] > len(accounts)/2 {
-			return account.Leader
+	for _, record := range records {
+		votes[record.Leader]++
+		if record.Leader != "" && votes[record.Leader] > len(records)/2 {
+			return record.Leader
 		}
 	}
 	return ""
 }
 
-// getQueue asks one node for its record of a queue.
+// getQueue fetches one node's record of a queue.
 func (c *Cluster) getQueue(
 	ctx context.Context, node topology.NodeOutput, vhost, name string,
 ) (rabbitmq.Queue, error) {
 	q, err := c.rabbit.QueueWithStats(ctx, node.NodeName, rabbitmq.QueueName{VHost: vhost, Name: name})
 	switch {
 	case q.Type == Classic && q.Node != "":
-		if q.Leader, q.Members = q.Node, []string{q.Node}; q.State.Runs() {
+		q.Leader = q.Node
+		q.Members = []string{q.Node}
+		if q.State.Runs() {
 			q.Online = q.Members
 		}
 	case q.Type == Stream && q.Leader == "":
-		q.Leader = q.Node // that is what 3.10 calls it
+		q.Leader = q.Node // RabbitMQ 3.10 reports a stream's leader in this field.
 	}
 	slices.Sort(q.Members)
 	slices.Sort(q.Online)
 	return q, err
 }
 
-// Followers returns the nodes with a replica of a queue other than its leader's, in the stack's order.
+// Followers returns the nodes that host a replica of a queue but do not lead it, in the order of
+// [Cluster.Nodes].
 func (c *Cluster) Followers(ctx context.Context, vhost, name string) ([]topology.NodeOutput, error) {
 	queue, err := c.Queue(ctx, vhost, name)
 	if err != nil {
@@ -116,10 +121,12 @@ func (c *Cluster) Followers(ctx context.Context, vhost, name string) ([]topology
 	return followers, nil
 }
 
-// countTimeout bounds counting the messages for a refusal, which holds without the number.
+// countTimeout limits the time spent counting messages for a refusal. The refusal is valid without the
+// count.
 const countTimeout = 15 * time.Second
 
-// AtStake says how many messages the cluster has, for somebody who is about to lose them: "its 120 messages".
+// DescribeMessages returns a phrase such as "its 120 messages", for warnings about commands that would put
+// the cluster's messages at risk.
 func (c *Cluster) AtStake(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
@@ -127,23 +134,24 @@ func (c *Cluster) AtStake(ctx context.Context) string {
 		return c.Queues(ctx, node)
 	})
 	if err != nil {
-		return "its messages (no node tells how many there are)"
+		return "its messages (no node could report how many there are)"
 	}
-	return atStake(queues)
+	return describeMessageCount(queues)
 }
 
-// atStake counts the messages of queues. One that does not run has messages too, whatever the statistics say.
-func atStake(queues []plan.Queue) string {
-	messages, silent := 0, 0
+// describeMessageCount implements DescribeMessages. A queue without a majority counts as unknown, because
+// it can contain messages even if its statistics show none.
+func describeMessageCount(queues []plan.Queue) string {
+	messages, unknown := 0, 0
 	for _, q := range queues {
 		if n, known := q.Messages.Get(); known && q.HasMajority() {
 			messages += n
 		} else {
-			silent++
+			unknown++
 		}
 	}
-	if silent > 0 {
-		return fmt.Sprintf("its messages (%d of %d queues can't tell how many they have)", silent, len(queues))
+	if unknown > 0 {
+		return fmt.Sprintf("its messages (%d of %d queues cannot report their message count)", unknown, len(queues))
 	}
 	return fmt.Sprintf("its %d messages", messages)
 }

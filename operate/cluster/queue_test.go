@@ -20,8 +20,9 @@ import (
 	"warren/topology"
 )
 
-// answering opens a cluster whose node has one queue, and answers nothing else.
-func answering(t *testing.T, record string) (*Cluster, topology.NodeOutput) {
+// clusterWithQueue returns a cluster whose management API serves the given record for the queue "q", and
+// 404 for everything else.
+func clusterWithQueue(t *testing.T, record string) (*Cluster, topology.NodeOutput) {
 	t.Helper()
 	return serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/api/queues///q" {
@@ -32,16 +33,16 @@ func answering(t *testing.T, record string) (*Cluster, topology.NodeOutput) {
 	})
 }
 
-func decode(t *testing.T, record string) rabbitmq.Queue {
+func decodeQueue(t *testing.T, record string) rabbitmq.Queue {
 	t.Helper()
-	c, _ := answering(t, record)
+	c, _ := clusterWithQueue(t, record)
 	queue, err := c.Queue(t.Context(), "/", "q")
 	require.NoError(t, err)
 	return queue
 }
 
 func TestQuorumQueueFromTheManagementAPI(t *testing.T) {
-	queue := decode(t,
+	queue := decodeQueue(t,
 		`{"name":"ha_queue","vhost":"/","type":"quorum","state":"running","exclusive":null,"leader":"rabbit@b",
 		"members":["rabbit@c","rabbit@b","rabbit@a"],"online":["rabbit@c","rabbit@b"],"messages":7,
 		"arguments":{"x-quorum-initial-group-size":5}}`)
@@ -51,7 +52,7 @@ func TestQuorumQueueFromTheManagementAPI(t *testing.T) {
 	assert.Equal(t, 7, queue.Messages)
 }
 
-func TestHowManyReplicasAQueueAsksFor(t *testing.T) {
+func TestTargetGroupSize(t *testing.T) {
 	for text, want := range map[string]int{
 		`{"type":"quorum"}`:                     3,
 		`{"type":"stream","leader":"rabbit@a"}`: 3,
@@ -60,36 +61,36 @@ func TestHowManyReplicasAQueueAsksFor(t *testing.T) {
 		`{"type":"quorum","arguments":{"x-quorum-initial-group-size":3},
 			"effective_policy_definition":{"target-group-size":7}}`: 7,
 	} {
-		c, node := answering(t, text)
+		c, node := clusterWithQueue(t, text)
 		queue, err := observe.Queue(t.Context(), c.RabbitMQ(), node.NodeName, plan.QueueID{VHost: "/", Name: "q"})
 		require.NoError(t, err)
 		assert.Equal(t, want, queue.GroupSize(), text)
 	}
 }
 
-func TestClassicQueueIsWhereItsNodeIs(t *testing.T) {
-	queue := decode(t, `{"type":"classic","node":"rabbit@b","state":"down","online":null}`)
+func TestClassicQueueIsLedByItsNode(t *testing.T) {
+	queue := decodeQueue(t, `{"type":"classic","node":"rabbit@b","state":"down","online":null}`)
 	assert.Equal(t, "rabbit@b", queue.Leader)
 	assert.Equal(t, []string{"rabbit@b"}, queue.Members)
 	assert.Empty(t, queue.Online)
 }
 
-// RabbitMQ 3.10 names the node that leads a stream like that of a classic queue.
+// RabbitMQ 3.10 reports a stream's leader in the "node" field, as it does for a classic queue.
 func TestStreamIsLedByItsNode(t *testing.T) {
-	queue := decode(t, `{"type":"stream","node":"rabbit@b","members":["rabbit@b","rabbit@a"],"online":["rabbit@b"]}`)
+	queue := decodeQueue(t, `{"type":"stream","node":"rabbit@b","members":["rabbit@b","rabbit@a"],"online":["rabbit@b"]}`)
 	assert.Equal(t, "rabbit@b", queue.Leader)
 	assert.Equal(t, []string{"rabbit@a", "rabbit@b"}, queue.Members)
 }
 
-func TestAgreed(t *testing.T) {
+func TestMajorityLeader(t *testing.T) {
 	type Queue = rabbitmq.Queue
 	a, b, none := Queue{Leader: "rabbit@a"}, Queue{Leader: "rabbit@b"}, Queue{}
 	for _, test := range []struct {
-		accounts []Queue
-		want     string
+		records []Queue
+		want    string
 	}{
 		{[]Queue{a, a, a}, "rabbit@a"},
-		{[]Queue{a, b, b}, "rabbit@b"}, // a is cut off, and names itself
+		{[]Queue{a, b, b}, "rabbit@b"}, // a is partitioned and reports itself as the leader.
 		{[]Queue{b, none, b}, "rabbit@b"},
 		{[]Queue{a, b, none}, ""},
 		{[]Queue{none, none, none}, ""},
@@ -97,33 +98,34 @@ func TestAgreed(t *testing.T) {
 		{[]Queue{a}, "rabbit@a"},
 		{nil, ""},
 	} {
-		assert.Equal(t, test.want, agreed(test.accounts), test.accounts)
+		assert.Equal(t, test.want, majorityLeader(test.records), test.records)
 	}
 }
 
-func TestAQueueWithoutAMajorityIsNotTakenForEmpty(t *testing.T) {
+func TestQueueWithoutAMajorityDoesNotCountAsEmpty(t *testing.T) {
 	type Queue = plan.Queue
 	on, off := plan.Replica{Online: plan.Known(true)}, plan.Replica{Online: plan.Known(false)}
-	whole := Queue{Group: plan.Group{Replicas: []plan.Replica{on, on, on}}, Messages: plan.Known(50)}
-	alone := Queue{Group: plan.Group{Replicas: []plan.Replica{on, off, off}}, Messages: plan.Known(0)}
-	assert.Equal(t, "its 100 messages", atStake([]Queue{whole, whole}))
-	assert.Equal(t, "its messages (1 of 2 queues can't tell how many they have)", atStake([]Queue{whole, alone}))
+	healthy := Queue{Group: plan.Group{Replicas: []plan.Replica{on, on, on}}, Messages: plan.Known(50)}
+	minority := Queue{Group: plan.Group{Replicas: []plan.Replica{on, off, off}}, Messages: plan.Known(0)}
+	assert.Equal(t, "its 100 messages", describeMessageCount([]Queue{healthy, healthy}))
+	assert.Equal(t, "its messages (1 of 2 queues cannot report their message count)",
+		describeMessageCount([]Queue{healthy, minority}))
 }
 
-// member is a replica as the API shows one that runs; it has written all of the log up to an index.
-func member(node, state, membership string, written, commit int) string {
+// runningReplica returns the management API's JSON for a running replica, with the given log indexes.
+func runningReplica(node, state, membership string, written, commit int) string {
 	return fmt.Sprintf(`{"Node Name":"rabbit@%s","Raft State":"%s","Membership":"%s","Last Written":%d,"Commit Index":%d}`,
 		node, state, membership, written, commit)
 }
 
-// absent is one that does not run.
-func absent(node string) string {
+// stoppedReplica returns the management API's JSON for a replica that is not running.
+func stoppedReplica(node string) string {
 	return fmt.Sprintf(`{"Node Name":"rabbit@%s","Raft State":"noproc","Membership":"","Last Written":"","Commit Index":""}`, node)
 }
 
 type nodes = []plan.NodeName
 
-func TestReplicasSayHowTheyAre(t *testing.T) {
+func TestReplicaStates(t *testing.T) {
 	type group struct {
 		Leader            plan.NodeName
 		Online, NonVoters nodes
@@ -134,23 +136,24 @@ func TestReplicasSayHowTheyAre(t *testing.T) {
 		replicas []string
 		want     group
 	}{
-		{"all well", []string{
-			member("a", "leader", "voter", 9, 9), member("b", "follower", "voter", 9, 8),
-			member("c", "follower", "voter", 9, 9),
+		{"all replicas are healthy", []string{
+			runningReplica("a", "leader", "voter", 9, 9), runningReplica("b", "follower", "voter", 9, 8),
+			runningReplica("c", "follower", "voter", 9, 9),
 		}, group{Leader: "rabbit@a", Online: nodes{"rabbit@a", "rabbit@b", "rabbit@c"}}},
-		{"one got a snapshot, and nothing since", []string{
-			member("a", "leader", "voter", 9, 9), member("b", "follower", "voter", 9, 9),
+		{"a replica has received only a snapshot", []string{
+			runningReplica("a", "leader", "voter", 9, 9), runningReplica("b", "follower", "voter", 9, 9),
 			`{"Node Name":"rabbit@c","Raft State":"follower","Membership":"voter","Last Written":5,"Snapshot Index":9,"Commit Index":9}`,
 		}, group{Leader: "rabbit@a", Online: nodes{"rabbit@a", "rabbit@b", "rabbit@c"}}},
-		{"half deleted", []string{absent("a"), absent("b"), absent("c")}, group{}},
-		{"a node is away", []string{member("a", "leader", "voter", 9, 9), absent("b")},
+		{"half deleted", []string{stoppedReplica("a"), stoppedReplica("b"), stoppedReplica("c")}, group{}},
+		{"a node is down", []string{runningReplica("a", "leader", "voter", 9, 9), stoppedReplica("b")},
 			group{Leader: "rabbit@a", Online: nodes{"rabbit@a"}}},
-		{"a new replica", []string{member("a", "leader", "voter", 900, 900),
-			member("b", "follower", "promotable", 100, 90)}, group{
+		{"a new replica", []string{runningReplica("a", "leader", "voter", 900, 900),
+			runningReplica("b", "follower", "promotable", 100, 90)}, group{
 			Leader: "rabbit@a", Online: nodes{"rabbit@a", "rabbit@b"}, NonVoters: nodes{"rabbit@b"},
 			Lag: 800,
 		}},
-		{"an election", []string{member("a", "candidate", "voter", 9, 9), member("b", "follower", "voter", 9, 9)},
+		{"an election", []string{runningReplica("a", "candidate", "voter", 9, 9),
+			runningReplica("b", "follower", "voter", 9, 9)},
 			group{Online: nodes{"rabbit@a", "rabbit@b"}}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -169,14 +172,14 @@ func TestReplicasSayHowTheyAre(t *testing.T) {
 	}
 }
 
-// serve opens a cluster of one node whose management API is a handler.
+// serve returns a single-node cluster whose management API is served by handler.
 func serve(t *testing.T, handler http.HandlerFunc) (*Cluster, topology.NodeOutput) {
 	t.Helper()
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
-	at, err := url.Parse(server.URL)
+	serverURL, err := url.Parse(server.URL)
 	require.NoError(t, err)
-	_, port, err := net.SplitHostPort(at.Host)
+	_, port, err := net.SplitHostPort(serverURL.Host)
 	require.NoError(t, err)
 	node := topology.NodeOutput{Name: "a", NodeName: "rabbit@a"}
 	node.ManagementPort, err = strconv.Atoi(port)
@@ -187,16 +190,16 @@ func serve(t *testing.T, handler http.HandlerFunc) (*Cluster, topology.NodeOutpu
 	return c, node
 }
 
-// TestQueuesAreAskedOneByOneOnlyForTheirReplicas lists a queue of each type. The quorum queue is busy: a
-// follower lags when it is asked first, and has by the second time what was committed then.
-func TestQueuesAreAskedOneByOneOnlyForTheirReplicas(t *testing.T) {
-	asked := map[string]int{}
-	var mu sync.Mutex // guards asked
+// The test lists one queue of each type. The quorum queue is busy: a follower lags at the first query, and
+// by the second query it has everything that was committed at the first.
+func TestQueuesAreQueriedIndividuallyOnlyForReplicaState(t *testing.T) {
+	requests := map[string]int{}
+	var mu sync.Mutex // guards requests
 	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		path := r.URL.EscapedPath()
-		asked[path]++
+		requests[path]++
 		switch path {
 		case "/api/queues":
 			assert.Equal(t, "true", r.URL.Query().Get("disable_stats"))
@@ -219,11 +222,11 @@ func TestQueuesAreAskedOneByOneOnlyForTheirReplicas(t *testing.T) {
 			fmt.Fprint(w,
 				`[{"queue":{"vhost":"b","name":"q/1"}},{"queue":{"vhost":"/","name":"s"}},{"queue":{"vhost":"b","name":"q/1"}}]`)
 		case "/api/queues/quorum/b/q%2F1/status":
-			commit := 10 * asked[path]
-			fmt.Fprintf(w, "[%s,%s]", member("a", "leader", "voter", commit, commit),
-				member("b", "follower", "voter", commit-5, 0))
+			commit := 10 * requests[path]
+			fmt.Fprintf(w, "[%s,%s]", runningReplica("a", "leader", "voter", commit, commit),
+				runningReplica("b", "follower", "voter", commit-5, 0))
 		default:
-			t.Errorf("asked for %s", path)
+			t.Errorf("unexpected request for %s", path)
 		}
 	})
 	queues, err := c.Queues(t.Context(), node)
@@ -233,15 +236,15 @@ func TestQueuesAreAskedOneByOneOnlyForTheirReplicas(t *testing.T) {
 	assert.EqualValues(t, "rabbit@a", queues[1].Leader)
 	assert.Equal(t, nodes{"rabbit@a", "rabbit@b"}, queues[1].Members())
 	assert.Equal(t, plan.Known(1), queues[1].Consumers)
-	assert.Equal(t, plan.Known(3), queues[1].Messages, "totals have 0 for a stream")
+	assert.Equal(t, plan.Known(3), queues[1].Messages, "the list with totals reports 0 for a stream")
 	assert.Equal(t, nodes{"rabbit@a", "rabbit@b"}, queues[2].Online())
 	assert.Zero(t, queues[2].Replicas[1].Lag)
 	assert.Equal(t, plan.Known(2), queues[2].Consumers)
 	assert.Equal(t, plan.Known(7), queues[2].Messages)
-	assert.Equal(t, 2, asked["/api/queues/quorum/b/q%2F1/status"])
+	assert.Equal(t, 2, requests["/api/queues/quorum/b/q%2F1/status"])
 }
 
-func TestQueueThatIsGoneWhenItIsAskedKeepsWhatTheListSaid(t *testing.T) {
+func TestQueueDeletedAfterListingKeepsItsListedState(t *testing.T) {
 	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/api/queues":
@@ -256,10 +259,10 @@ func TestQueueThatIsGoneWhenItIsAskedKeepsWhatTheListSaid(t *testing.T) {
 	queues, err := c.Queues(t.Context(), node)
 	require.NoError(t, err)
 	assert.EqualValues(t, "rabbit@a", queues[0].Leader)
-	assert.Zero(t, queues[0].Consumers) // nobody could be asked
+	assert.Zero(t, queues[0].Consumers) // The request for the consumers failed.
 }
 
-func TestManyQueuesAreNeverAskedOneByOne(t *testing.T) {
+func TestManyQueuesAreQueriedInBulk(t *testing.T) {
 	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		assert.NotContains(t, r.URL.Path, "/status")
 		switch r.URL.Path {
@@ -275,8 +278,8 @@ func TestManyQueuesAreNeverAskedOneByOne(t *testing.T) {
 	require.ErrorContains(t, err, "rabbitmqctl")
 }
 
-// RabbitMQ 4.3 leaves queues that do not run out of a list with totals: here a classic queue, and a quorum
-// queue and a stream that have lost two of three nodes.
+// RabbitMQ 4.3 omits queues that are not running from a list with totals. Here those are a classic queue,
+// and a quorum queue and a stream that have each lost two of three nodes.
 func TestQueuesThatDoNotRunAreListed(t *testing.T) {
 	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -294,7 +297,7 @@ func TestQueuesThatDoNotRunAreListed(t *testing.T) {
 			fmt.Fprintf(w, `[%s,
 {"Node Name":"rabbit@b","Raft State":"noconnection","Membership":"","Last Written":"","Commit Index":""},
 {"Node Name":"rabbit@c","Raft State":"noconnection","Membership":"","Last Written":"","Commit Index":""}]`,
-				member("a", "pre_vote", "voter", 6, 6))
+				runningReplica("a", "pre_vote", "voter", 6, 6))
 		default:
 			fmt.Fprint(w, "[]")
 		}

@@ -13,8 +13,8 @@ import (
 	"warren/test/livetest"
 )
 
-// TestQueuesAskedTogetherSayTheSameAsOneByOne looks at queues of each type in both ways.
-func TestQueuesAskedTogetherSayTheSameAsOneByOne(t *testing.T) {
+// The test observes queues of each type one by one and in bulk, and compares the results.
+func TestBulkAndIndividualQueriesAgree(t *testing.T) {
 	c := livetest.Open(t)
 	for name, queueType := range map[string]string{
 		"it's $(one)": cluster.Quorum, "--two": cluster.Quorum, "東京": cluster.Stream, "classic": cluster.Classic,
@@ -23,9 +23,9 @@ func TestQueuesAskedTogetherSayTheSameAsOneByOne(t *testing.T) {
 	}
 	single, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
-	was := observe.ManyCounted
+	original := observe.ManyCounted
 	observe.ManyCounted = 1
-	t.Cleanup(func() { observe.ManyCounted = was })
+	t.Cleanup(func() { observe.ManyCounted = original })
 	together, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
 	assert.Equal(t, single, together)

@@ -9,20 +9,22 @@ import (
 	"warren/topology"
 )
 
-// RecordTask stores in the cluster that a run of a task, which began at a time, has succeeded. An alert fires
-// if no other run has succeeded alertAfter later. With 0, no other run is expected.
+// RecordTask records in the cluster that a run of a task, which started at the given time, has succeeded.
+// An alert fires unless another run succeeds within alertAfter of that time. If alertAfter is 0, no further
+// run is expected.
 func (c *Cluster) RecordTask(
-	ctx context.Context, task topology.Task, began time.Time, alertAfter time.Duration,
+	ctx context.Context, task topology.Task, start time.Time, alertAfter time.Duration,
 ) error {
 	return c.updateTask(ctx, task, func(record *rabbitmq.TaskRecord) {
-		*record = rabbitmq.TaskRecord{Began: began}
+		*record = rabbitmq.TaskRecord{Began: start}
 		if alertAfter > 0 {
-			record.Due = began.Add(alertAfter)
+			record.Due = start.Add(alertAfter)
 		}
 	})
 }
 
-// ExpectTask makes an alert fire unless a task succeeds in time. An earlier deadline is kept.
+// ExpectTask makes an alert fire unless the task succeeds by the due time. It keeps an existing earlier
+// deadline.
 func (c *Cluster) ExpectTask(ctx context.Context, task topology.Task, due time.Time) error {
 	return c.updateTask(ctx, task, func(record *rabbitmq.TaskRecord) {
 		if record.Due.IsZero() || due.Before(record.Due) {
@@ -31,7 +33,7 @@ func (c *Cluster) ExpectTask(ctx context.Context, task topology.Task, due time.T
 	})
 }
 
-// StopExpectingTask ends the alert for a task that is no longer meant to run.
+// StopExpectingTask removes the deadline of a task, so that its alert no longer fires.
 func (c *Cluster) StopExpectingTask(ctx context.Context, task topology.Task) error {
 	return c.updateTask(ctx, task, func(record *rabbitmq.TaskRecord) { record.Due = time.Time{} })
 }
@@ -52,7 +54,7 @@ func (c *Cluster) updateTask(
 		return struct{}{}, c.rabbit.SetTask(ctx, node.NodeName, task, record)
 	})
 	if err != nil {
-		return fmt.Errorf("record the task %s in the cluster: %w", task, err)
+		return fmt.Errorf("recording the task %s in the cluster: %w", task, err)
 	}
 	return nil
 }

@@ -22,19 +22,19 @@ import (
 	"warren/verify/fault"
 )
 
-// TestThePageShowsAKilledLeader from the Prometheus of a real stack, with clients. WARREN_SCREENSHOTS names a
-// folder to write screenshots to.
+// TestThePageShowsAKilledLeader runs the dashboard against a real stack with clients. Set
+// WARREN_SCREENSHOTS to a directory to save screenshots.
 func TestThePageShowsAKilledLeader(t *testing.T) {
-	needsChromium(t)
+	findChromium(t)
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
 	out := s.MustUp()
 	c := livetest.Connect(t, out)
 	client, err := prometheus.Of(out)
 	require.NoError(t, err)
-	said, err := s.Warren("declare").CombinedOutput()
-	require.NoErrorf(t, err, "%s", said)
+	output, err := s.Warren("declare").CombinedOutput()
+	require.NoErrorf(t, err, "%s", output)
 	livetest.Healthy(t, c)
-	require.NoError(t, s.Warren("consume").Start()) // both end with the test
+	require.NoError(t, s.Warren("consume").Start()) // Both clients are stopped when the test ends.
 	require.NoError(t, s.Warren("produce", "--count", "0", "--rate", "100").Start())
 	page := Server{
 		Stack: monitoring.WatchedBy(out), Source: client,
@@ -43,8 +43,8 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 			return Draw(status), err
 		},
 	}
-	require.NoError(t, wait.Sleep(t.Context(), 2*time.Minute)) // for something to see in the plots
-	screenshots(t, page, "healthy")
+	require.NoError(t, wait.Sleep(t.Context(), 2*time.Minute)) // Collect some data for the plots.
+	saveScreenshots(t, page, "healthy")
 
 	kill, err := fault.Find("leader-killed")
 	require.NoError(t, err)
@@ -53,17 +53,19 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "an alert",
 		func(ctx context.Context) error {
 			alerts, err := client.Alerts(ctx)
-			down := func(a prometheus.Alert) bool { return a.Name == "NodeDown" }
-			if err == nil && !slices.ContainsFunc(alerts, down) {
-				err = errors.New("the node is not taken for down")
+			if err != nil {
+				return err
 			}
-			return err
+			if !slices.ContainsFunc(alerts, func(a prometheus.Alert) bool { return a.Name == "NodeDown" }) {
+				return errors.New("there is no NodeDown alert")
+			}
+			return nil
 		}))
 	dom := browse(t, page, "", "--dump-dom")
 	assert.Contains(t, dom, `class="box bad"`, "the node that was killed")
 	assert.Contains(t, dom, "does not answer.", "the alert")
 	assert.Regexp(t, `<b>[0-9.]+( k)?/s</b><span>confirmed</span>`, dom)
-	screenshots(t, page, "killed-leader")
+	saveScreenshots(t, page, "killed-leader")
 	require.NoError(t, killed.Heal(t.Context()))
 	s.Destroy()
 }

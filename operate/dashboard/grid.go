@@ -8,24 +8,26 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// timespan is what a plot shows: a time in equal steps.
-type timespan struct {
+// timeGrid is the time range of a plot, divided into equal steps.
+type timeGrid struct {
 	from, to time.Time
 	step     time.Duration
 }
 
-// grid is the time until now, in whole steps, so that the points of one answer are those of the next.
-func grid(now time.Time, length time.Duration) timespan {
-	step := max(shortestStep, (length / pointsShown).Round(shortestStep))
-	to := time.Unix(now.Unix()/int64(step.Seconds())*int64(step.Seconds()), 0)
-	return timespan{to.Add(-length.Truncate(step)), to, step}
+// newTimeGrid returns a grid of the given length that ends at the last whole step before now. The alignment
+// ensures that consecutive responses use the same timestamps.
+func newTimeGrid(now time.Time, length time.Duration) timeGrid {
+	step := max(shortestStep, (length / maxPoints).Round(shortestStep))
+	stepSeconds := int64(step.Seconds())
+	to := time.Unix(now.Unix()/stepSeconds*stepSeconds, 0)
+	return timeGrid{to.Add(-length.Truncate(step)), to, step}
 }
 
-// count is the number of points.
-func (t timespan) count() int { return int(t.to.Sub(t.from)/t.step) + 1 }
+// count returns the number of points in the grid.
+func (t timeGrid) count() int { return int(t.to.Sub(t.from)/t.step) + 1 }
 
-// align puts points into the places of their steps. What is not there, and what is no number, is nil.
-func (t timespan) align(points []model.SamplePair) []*float64 {
+// align returns one value for each point of the grid. Missing, NaN and infinite samples become nil.
+func (t timeGrid) align(points []model.SamplePair) []*float64 {
 	values := make([]*float64, t.count())
 	for _, p := range points {
 		i := int((p.Timestamp.Time().Sub(t.from) + t.step/2) / t.step)
@@ -38,8 +40,9 @@ func (t timespan) align(points []model.SamplePair) []*float64 {
 
 var labelInLegend = regexp.MustCompile(`\{\{(\w+)\}\}`)
 
-// legend is what a series is called.
-func legend(template string, labels model.Metric) string {
+// formatLegend returns the name of a series, by replacing each {{label}} in template with the label's
+// value.
+func formatLegend(template string, labels model.Metric) string {
 	return labelInLegend.ReplaceAllStringFunc(template, func(label string) string {
 		return string(labels[model.LabelName(labelInLegend.FindStringSubmatch(label)[1])])
 	})

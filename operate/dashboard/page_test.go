@@ -21,27 +21,28 @@ import (
 	"warren/topology/monitoring"
 )
 
-// screenshotsVariable names a folder to write screenshots of the page to, for people to look at.
+// screenshotsVariable is the environment variable that names a directory for screenshots of the page.
 const screenshotsVariable = "WARREN_SCREENSHOTS"
 
-// waves is a source with three series that go up and down, and a gap a while ago.
-type waves struct{ alerts []prometheus.Alert }
+// waveSource is a Source that returns up to three sine waves. The second one has a gap.
+type waveSource struct{ alerts []prometheus.Alert }
 
-func (waves) Range(
+func (waveSource) Range(
 	_ context.Context, expr string, from, to time.Time, step time.Duration,
 ) (model.Matrix, error) {
 	var series model.Matrix
 	for i, node := range []model.LabelValue{"rabbit1", "rabbit2", "rabbit3"} {
-		one := &model.SampleStream{Metric: model.Metric{"node": node, "server": node, "balancer": "haproxy"}}
-		for at := from; !at.After(to); at = at.Add(step) {
-			ago := to.Sub(at)
+		stream := &model.SampleStream{Metric: model.Metric{"node": node, "server": node, "balancer": "haproxy"}}
+		for timestamp := from; !timestamp.After(to); timestamp = timestamp.Add(step) {
+			ago := to.Sub(timestamp)
 			if i == 1 && ago > 3*time.Minute && ago < 5*time.Minute {
-				continue // the node was away
+				continue // The node was down.
 			}
-			value := float64(len(expr)) * (3 + float64(i) + math.Sin(float64(at.Unix())/90+float64(i)))
-			one.Values = append(one.Values, model.SamplePair{Timestamp: stamp(at), Value: model.SampleValue(value)})
+			value := float64(len(expr)) * (3 + float64(i) + math.Sin(float64(timestamp.Unix())/90+float64(i)))
+			stream.Values = append(stream.Values,
+				model.SamplePair{Timestamp: modelTime(timestamp), Value: model.SampleValue(value)})
 		}
-		series = append(series, one)
+		series = append(series, stream)
 		if !strings.Contains(expr, "node") && !strings.HasPrefix(expr, "rabbitmq_") {
 			break
 		}
@@ -49,12 +50,12 @@ func (waves) Range(
 	return series, nil
 }
 
-func (w waves) Alerts(context.Context) ([]prometheus.Alert, error) { return w.alerts, nil }
+func (w waveSource) Alerts(context.Context) ([]prometheus.Alert, error) { return w.alerts, nil }
 
-// hurt is a stack whose second node was killed.
-var hurt = Server{
+// degradedServer serves a stack whose second node was killed.
+var degradedServer = Server{
 	Stack: monitoring.Stack{Name: "dev"},
-	Source: waves{[]prometheus.Alert{
+	Source: waveSource{[]prometheus.Alert{
 		{
 			Name: "NoServers", Severity: monitoring.Critical, State: prometheus.Firing,
 			Since:   time.Now().Add(-40 * time.Second),
@@ -83,10 +84,11 @@ var hurt = Server{
 	},
 }
 
-// large is the picture of five nodes, the last of which takes no clients. They are spread over the hosts.
-func large(hosts ...string) Picture {
+// fiveNodePicture returns a picture of five nodes that are spread over the given hosts. The last node does
+// not accept clients.
+func fiveNodePicture(hosts ...string) Picture {
 	p := Picture{Problems: []string{}}
-	on := func(i int) string {
+	hostOf := func(i int) string {
 		if len(hosts) == 0 {
 			return ""
 		}
@@ -95,11 +97,11 @@ func large(hosts ...string) Picture {
 	names := []string{"rabbit1", "rabbit2", "rabbit3", "rabbit4", "rabbit5"}
 	for i, name := range names {
 		p.Nodes = append(p.Nodes, Node{
-			Name: name, Host: on(i), State: "serving", Good: true, Leaders: 12, Connections: 1024, Memory: 0.4,
+			Name: name, Host: hostOf(i), State: "serving", Good: true, Leaders: 12, Connections: 1024, Memory: 0.4,
 			Peers: names[:4],
 		})
 	}
-	p.Nodes[4] = Node{Name: names[4], Host: on(4), State: "takes no clients", Peers: []string{}}
+	p.Nodes[4] = Node{Name: names[4], Host: hostOf(4), State: "not listening", Peers: []string{}}
 	p.Balancers = []Balancer{{Name: "haproxy", State: "running", Good: true, Servers: names[:4]}}
 	if len(hosts) > 0 {
 		p.Balancers = []Balancer{
@@ -110,15 +112,15 @@ func large(hosts ...string) Picture {
 	return p
 }
 
-// withPicture is a stack with that picture.
+// withPicture returns a copy of degradedServer that serves the given picture.
 func withPicture(p Picture) Server {
-	s := hurt
+	s := degradedServer
 	s.Look = func(context.Context) (Picture, error) { return p, nil }
 	return s
 }
 
-// needsChromium is where Chromium is. It skips the test if there is none.
-func needsChromium(t *testing.T) string {
+// findChromium returns the path of Chromium, or skips the test if it is not installed.
+func findChromium(t *testing.T) string {
 	t.Helper()
 	chromium, err := exec.LookPath("chromium")
 	if err != nil {
@@ -127,18 +129,20 @@ func needsChromium(t *testing.T) string {
 	return chromium
 }
 
-// browse loads a page of the server in headless Chromium and returns what is then on it.
+// browse loads the page in headless Chromium and returns the browser's output.
 func browse(t *testing.T, s Server, fragment string, flags ...string) string {
 	t.Helper()
-	output, err := chromium(t, s.Handler(), fragment, append(flags, "--virtual-time-budget=4000")...).Output()
+	output,
+		err := chromiumCommand(t, s.Handler(), fragment, append(flags, "--virtual-time-budget=4000")...).Output()
 	require.NoError(t, err)
 	return string(output)
 }
 
-// chromium is a browser that will load a page of a server. It ends with the test at the latest.
-func chromium(t *testing.T, handler http.Handler, fragment string, flags ...string) *exec.Cmd {
+// chromiumCommand returns a command that opens the handler's page in Chromium. The browser is killed when
+// the test ends.
+func chromiumCommand(t *testing.T, handler http.Handler, fragment string, flags ...string) *exec.Cmd {
 	t.Helper()
-	program := needsChromium(t)
+	program := findChromium(t)
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -152,7 +156,7 @@ func chromium(t *testing.T, handler http.Handler, fragment string, flags ...stri
 
 func TestTheBrowserDrawsEveryPanel(t *testing.T) {
 	for _, d := range monitoring.Dashboards(monitoring.Stack{}) {
-		dom := browse(t, hurt, "#"+d.Name, "--dump-dom")
+		dom := browse(t, degradedServer, "#"+d.Name, "--dump-dom")
 		for _, p := range d.Panels {
 			assert.Contains(t, dom, "<h2>"+p.Title+"</h2>")
 		}
@@ -164,10 +168,10 @@ func TestTheBrowserDrawsEveryPanel(t *testing.T) {
 }
 
 func TestTheBrowserShowsAlertsAndThePicture(t *testing.T) {
-	dom := browse(t, hurt, "", "--dump-dom")
-	assert.Contains(t, dom, "1 alert fires, 1 critical; 1 thing is wrong")
+	dom := browse(t, degradedServer, "", "--dump-dom")
+	assert.Contains(t, dom, "1 alert is firing, 1 critical; 1 problem")
 	assert.Contains(t, dom, "Load balancer haproxy has no node to send clients to.")
-	assert.Contains(t, dom, "&lt;b&gt;rabbit2&lt;/b&gt;", "what alerts say is text")
+	assert.Contains(t, dom, "&lt;b&gt;rabbit2&lt;/b&gt;", "HTML in an alert must be escaped")
 	assert.Contains(t, dom, "critical, for ")
 	assert.Contains(t, dom, "pending for ")
 	assert.Contains(t, dom, "<span>leaders: 5</span><span>connections: 12</span>")
@@ -176,135 +180,137 @@ func TestTheBrowserShowsAlertsAndThePicture(t *testing.T) {
 	assert.Contains(t, dom, `<span id="stack">dev</span>`)
 }
 
-// without is a source in which some metrics are 0.
-type without struct {
-	waves
+// zeroedSource is a waveSource that returns 0 for the given metrics.
+type zeroedSource struct {
+	waveSource
 	metrics []string
 }
 
-func (w without) Range(
+func (w zeroedSource) Range(
 	ctx context.Context, expr string, from, to time.Time, step time.Duration,
 ) (model.Matrix, error) {
-	series, err := w.waves.Range(ctx, expr, from, to, step)
+	series, err := w.waveSource.Range(ctx, expr, from, to, step)
 	if slices.ContainsFunc(w.metrics, func(metric string) bool { return strings.Contains(expr, metric) }) {
-		for _, one := range series {
-			for i := range one.Values {
-				one.Values[i].Value = 0
+		for _, stream := range series {
+			for i := range stream.Values {
+				stream.Values[i].Value = 0
 			}
 		}
 	}
 	return series, err
 }
 
-// TestNoConfirmsAreBadIfSomebodyWaitsForThem because publishers need not ask for any.
-func TestNoConfirmsAreBadIfSomebodyWaitsForThem(t *testing.T) {
-	const asked, confirmed = "messages_received_confirm_total", "messages_confirmed_total"
-	s := hurt
-	s.Source = without{metrics: []string{confirmed}}
+// Publishers do not have to use confirms, so a confirm rate of zero is only a problem if confirms were
+// requested.
+func TestZeroConfirmsAreFlaggedOnlyIfRequested(t *testing.T) {
+	const requested, confirmed = "messages_received_confirm_total", "messages_confirmed_total"
+	s := degradedServer
+	s.Source = zeroedSource{metrics: []string{confirmed}}
 	assert.Contains(t, browse(t, s, "", "--dump-dom"), `<div class="bad"><b>0/s</b><span>confirmed</span>`)
-	s.Source = without{metrics: []string{confirmed, asked}}
+	s.Source = zeroedSource{metrics: []string{confirmed, requested}}
 	dom := browse(t, s, "", "--dump-dom")
 	assert.Contains(t, dom, `<b>0/s</b><span>confirmed</span>`)
 	assert.NotContains(t, dom, `<div class="bad"><b>0/s</b><span>confirmed</span>`)
 }
 
-// TestThePictureFitsTheScreen and has hosts around their nodes.
+// The test also checks that each node is drawn inside its host.
 func TestThePictureFitsTheScreen(t *testing.T) {
-	dom := browse(t, withPicture(large()), "", "--dump-dom", "--window-size=1280,800")
+	dom := browse(t, withPicture(fiveNodePicture()), "", "--dump-dom", "--window-size=1280,800")
 	assert.Contains(t, dom, `class="map across"`)
 	assert.NotContains(t, dom, `class="host"`)
-	hosts := withPicture(large("worker-1", "worker-2", "worker-3"))
+	hosts := withPicture(fiveNodePicture("worker-1", "worker-2", "worker-3"))
 	dom = browse(t, hosts, "", "--dump-dom", "--window-size=360,800")
 	assert.Contains(t, dom, `class="map down"`)
 	assert.Equal(t, 3, strings.Count(dom, `class="host"`))
 	assert.Regexp(t, `<h2>worker-2</h2><div class="balancers"><div class="box bad"><b>haproxy</b>.*`+
 		`<b>rabbit2</b>.*<b>rabbit5</b>.*<h2>worker-3</h2>`, dom)
-	assert.Equal(t, 4, strings.Count(dom, `class="way"`))
+	assert.Equal(t, 4, strings.Count(dom, `class="route"`))
 	assert.Equal(t, 4, strings.Count(dom, `class="peer bad"`))
 }
 
-// TestNothingCountsAsWellBeforeItAnswers notes every text of the summary.
-func TestNothingCountsAsWellBeforeItAnswers(t *testing.T) {
-	const note = `new MutationObserver(changes => { for (const change of changes) for (const text of change.addedNodes)
+// The test records every text that the summary shows, to catch a healthy summary that appears only briefly.
+func TestSummaryIsNotHealthyBeforeDataArrives(t *testing.T) {
+	const recorder = `new MutationObserver(changes => { for (const change of changes) for (const text of change.addedNodes)
 		document.body.append("[" + text.data + "]"); }).observe(document.getElementById("summary"), { childList: true });`
-	said := func(s Server) string {
+	summaries := func(s Server) string {
 		script, err := page.ReadFile("page/plot.js")
 		require.NoError(t, err)
 		mux := http.NewServeMux()
 		mux.Handle("/", s.Handler())
 		mux.HandleFunc("/plot.js", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/javascript")
-			_, _ = w.Write(append(script, note...))
+			_, _ = w.Write(append(script, recorder...))
 		})
-		dom, err := chromium(t, mux, "", "--dump-dom", "--virtual-time-budget=4000").Output()
+		dom, err := chromiumCommand(t, mux, "", "--dump-dom", "--virtual-time-budget=4000").Output()
 		require.NoError(t, err)
 		return string(dom)
 	}
-	const well = "[Nothing is wrong, and no alert fires.]"
-	assert.NotContains(t, said(hurt), well)
+	const healthySummary = "[Nothing is wrong, and no alerts are firing.]"
+	assert.NotContains(t, summaries(degradedServer), healthySummary)
 	healthy := withPicture(Picture{Nodes: []Node{}, Balancers: []Balancer{}, Problems: []string{}})
-	healthy.Source = waves{}
-	assert.Contains(t, said(healthy), well)
+	healthy.Source = waveSource{}
+	assert.Contains(t, summaries(healthy), healthySummary)
 }
 
-// countedAlerts tells when somebody asks for the alerts.
-type countedAlerts struct {
-	waves
-	asked chan<- struct{}
+// notifyingSource signals on a channel whenever the alerts are requested.
+type notifyingSource struct {
+	waveSource
+	requested chan<- struct{}
 }
 
-func (c countedAlerts) Alerts(context.Context) ([]prometheus.Alert, error) {
-	c.asked <- struct{}{}
+func (c notifyingSource) Alerts(context.Context) ([]prometheus.Alert, error) {
+	c.requested <- struct{}{}
 	return nil, nil
 }
 
-func TestAHostThatIsSilentHoldsUpNoAlerts(t *testing.T) {
-	asked := make(chan struct{}, 100)
-	s := hurt
-	s.Source = countedAlerts{asked: asked}
+func TestUnresponsiveHostDoesNotDelayAlerts(t *testing.T) {
+	requested := make(chan struct{}, 100)
+	s := degradedServer
+	s.Source = notifyingSource{requested: requested}
 	s.Look = func(ctx context.Context) (Picture, error) {
 		<-ctx.Done()
 		return Picture{}, ctx.Err()
 	}
-	browser := chromium(t, s.Handler(), "", "--remote-debugging-port=0") // which keeps it open
+	// This flag keeps the browser open.
+	browser := chromiumCommand(t, s.Handler(), "", "--remote-debugging-port=0")
 	browser.Cancel = func() error { return browser.Process.Signal(os.Interrupt) }
 	require.NoError(t, browser.Start())
 	defer func() {
 		assert.NoError(t, browser.Cancel())
-		_ = browser.Wait() // it was interrupted
+		_ = browser.Wait() // The browser was interrupted, so an error is expected.
 	}()
 	for range 2 {
 		select {
-		case <-asked:
+		case <-requested:
 		case <-time.After(50 * time.Second):
-			require.Fail(t, "nobody asks for the alerts again")
+			require.Fail(t, "the page stopped requesting the alerts")
 		}
 	}
 }
 
-// TestScreenshots are for people to look at.
+// TestScreenshots saves screenshots for manual review.
 func TestScreenshots(t *testing.T) {
 	if os.Getenv(screenshotsVariable) == "" {
-		t.Skip("set " + screenshotsVariable + " to a folder to have screenshots of the page")
+		t.Skip("set " + screenshotsVariable + " to a directory to save screenshots of the page")
 	}
-	screenshots(t, hurt, "example")
-	screenshots(t, withPicture(large()), "five-nodes")
-	screenshots(t, withPicture(large("worker-1", "worker-2", "worker-3")), "hosts")
+	saveScreenshots(t, degradedServer, "example")
+	saveScreenshots(t, withPicture(fiveNodePicture()), "five-nodes")
+	saveScreenshots(t, withPicture(fiveNodePicture("worker-1", "worker-2", "worker-3")), "hosts")
 }
 
-// screenshots writes what the page looks like on a desktop and on a phone, light and dark, if somebody wants
-// it.
-func screenshots(t *testing.T, s Server, name string) {
+// saveScreenshots saves desktop and phone screenshots of the page, in light and dark mode. It does nothing
+// unless screenshotsVariable is set.
+func saveScreenshots(t *testing.T, s Server, name string) {
 	t.Helper()
-	folder := os.Getenv(screenshotsVariable)
-	if folder == "" {
+	dir := os.Getenv(screenshotsVariable)
+	if dir == "" {
 		return
 	}
 	for device, size := range map[string]string{"desktop": "1280,1500", "phone": "360,2600"} {
 		for shade, flags := range map[string][]string{
 			"light": nil, "dark": {"--blink-settings=preferredColorScheme=0"},
 		} {
-			file := filepath.Join(folder, name+"-"+device+"-"+shade+".png")
+			file := filepath.Join(dir, name+"-"+device+"-"+shade+".png")
 			browse(t, s, "", append([]string{"--window-size=" + size, "--screenshot=" + file}, flags...)...)
 		}
 	}

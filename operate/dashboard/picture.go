@@ -7,14 +7,15 @@ import (
 	"warren/operate/doctor"
 )
 
-// Picture is who is there and who reaches whom.
+// Picture contains the data for the diagram of the cluster: its nodes, its load balancers, and the
+// connections between them.
 type Picture struct {
 	Nodes     []Node     `json:"nodes"`
 	Balancers []Balancer `json:"balancers"`
-	// Sidecars are how many are at work, of all.
+	// Sidecars is the number of working sidecars, and AllSidecars is the total number.
 	Sidecars    int `json:"helpers"`
 	AllSidecars int `json:"allHelpers"`
-	// Problems are what is wrong, as `warren status` says it.
+	// Problems lists the cluster's problems, as `warren status` prints them.
 	Problems []string `json:"problems"`
 }
 
@@ -22,15 +23,15 @@ type Picture struct {
 type Node struct {
 	Name string `json:"name"`
 	Host string `json:"host,omitempty"`
-	// State is the node's by health.NodeStatus.Describe, such as "serving" or "memory alarm".
+	// State is the result of [doctor.NodeStatus.Describe], such as "serving" or "memory alarm".
 	State string `json:"state"`
 	Good  bool   `json:"good"`
-	// Leaders are the queues that it leads, Connections its clients.
+	// Leaders is the number of queues that the node leads, and Connections is the number of its clients.
 	Leaders     int `json:"leaders"`
 	Connections int `json:"connections"`
-	// Memory is the share of its limit that it takes.
+	// Memory is the node's memory usage as a fraction of its limit.
 	Memory float64 `json:"memory"`
-	// Peers are the names of the nodes that it sees.
+	// Peers lists the names of the other nodes that this node sees as running.
 	Peers []string `json:"peers"`
 }
 
@@ -40,11 +41,11 @@ type Balancer struct {
 	Host  string `json:"host,omitempty"`
 	State string `json:"state"`
 	Good  bool   `json:"good"`
-	// Servers are the nodes that it sends AMQP clients to.
+	// Servers lists the nodes that the load balancer sends AMQP clients to.
 	Servers []string `json:"servers"`
 }
 
-// Draw makes the picture of a status.
+// NewPicture converts a status into a Picture.
 func Draw(status doctor.Status) Picture {
 	p := Picture{Nodes: []Node{}, Balancers: []Balancer{}, Problems: []string{}}
 	for _, n := range status.Nodes {
@@ -64,20 +65,21 @@ func Draw(status doctor.Status) Picture {
 	}
 	for _, b := range status.LoadBalancers {
 		balancer := Balancer{
-			Name: nameOf(b), Host: b.Host, State: b.State, Good: b.State == "running" && b.Error == "",
+			Name: balancerName(b), Host: b.Host, State: b.State, Good: b.State == "running" && b.Error == "",
 			Servers: []string{},
 		}
 		for _, s := range b.Servers {
-			// The servers that stand for a node while no node has a majority have other names.
+			// Skip the fallback servers that HAProxy uses while no node has a majority. Their names are not node
+			// names.
 			if s.Proxy == "amqp" && s.Up() && isNode(status, s.Name) {
 				balancer.Servers = append(balancer.Servers, s.Name)
 			}
 		}
 		p.Balancers = append(p.Balancers, balancer)
 	}
-	for _, h := range status.Sidecars {
+	for _, sidecar := range status.Sidecars {
 		p.AllSidecars++
-		if h.OK() {
+		if sidecar.OK() {
 			p.Sidecars++
 		}
 	}
@@ -87,12 +89,13 @@ func Draw(status doctor.Status) Picture {
 	return p
 }
 
-// isNode reports whether a node has that name.
+// isNode reports whether name is the name of a node.
 func isNode(status doctor.Status, name string) bool {
 	return slices.ContainsFunc(status.Nodes, func(n doctor.NodeStatus) bool { return n.Name == name })
 }
 
-func nameOf(b doctor.LoadBalancerStatus) string {
+// balancerName returns the container name of a load balancer without the stack's prefix.
+func balancerName(b doctor.LoadBalancerStatus) string {
 	if i := strings.Index(b.Container, "haproxy"); i >= 0 {
 		return b.Container[i:]
 	}

@@ -10,7 +10,7 @@ import (
 	"warren/topology"
 )
 
-func TestThePictureSaysWhoReachesWhom(t *testing.T) {
+func TestPictureShowsConnections(t *testing.T) {
 	node := func(name string, sees ...string) doctor.NodeStatus {
 		n := doctor.NodeStatus{
 			NodeOutput: topology.NodeOutput{Name: name, NodeName: "rabbit@" + name},
@@ -21,13 +21,13 @@ func TestThePictureSaysWhoReachesWhom(t *testing.T) {
 		}
 		return n
 	}
-	gone := doctor.NodeStatus{
+	exited := doctor.NodeStatus{
 		NodeOutput: topology.NodeOutput{Name: "rabbit3", NodeName: "rabbit@rabbit3"}, State: "exited",
 		Error: "exited",
 	}
 	picture := Draw(doctor.Status{
 		Nodes: []doctor.NodeStatus{node("rabbit1", "rabbit1", "rabbit2"),
-			node("rabbit2", "rabbit1", "rabbit2"), gone},
+			node("rabbit2", "rabbit1", "rabbit2"), exited},
 		LoadBalancers: []doctor.LoadBalancerStatus{{
 			LoadBalancerOutput: topology.LoadBalancerOutput{Container: "warren-dev-haproxy"}, State: "running",
 			Servers: []cluster.Server{

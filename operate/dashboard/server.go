@@ -1,6 +1,6 @@
-// Package dashboard serves a page that shows how a stack is doing: its picture, the alerts, and the panels
-// that Grafana has as well, from the stack's own Prometheus. The page asks this server, which has the
-// password; the browser never sees it.
+// Package dashboard serves a web page that shows the health of a stack: a diagram of the cluster, its
+// alerts, and the same panels as in Grafana. The data comes from the stack's Prometheus. The browser only
+// talks to this server, so it never sees the Prometheus password.
 package dashboard
 
 import (
@@ -25,7 +25,7 @@ import (
 //go:embed page
 var page embed.FS
 
-// Source answers for a Prometheus.
+// Source provides metrics and alerts. It is implemented by [prometheus.Client].
 type Source interface {
 	Range(ctx context.Context, expr string, from, to time.Time, step time.Duration) (model.Matrix, error)
 	Alerts(ctx context.Context) ([]prometheus.Alert, error)
@@ -35,18 +35,19 @@ type Source interface {
 type Server struct {
 	Stack  monitoring.Stack
 	Source Source
-	// Look looks at the cluster.
+	// Observe returns the current picture of the cluster.
 	Look func(context.Context) (Picture, error)
 }
 
-// Handler answers a browser. Only names of this machine are answered: a page of another site that has its
-// name lead here must not read what the stack's password protects.
+// Handler returns the dashboard's HTTP handler. It only accepts requests that are addressed to localhost or
+// to an IP address. This prevents another site from reading the stack's data through DNS rebinding.
 func (s Server) Handler() http.Handler {
 	files, err := fs.Sub(page, "page")
 	if err != nil {
-		panic("dashboard: " + err.Error()) // the folder is embedded
+		panic("dashboard: " + err.Error()) // This cannot happen, because the directory is embedded.
 	}
-	var looking singleflight.Group // a look asks every node, so callers share one
+	// An observation queries every node, so concurrent requests share one.
+	var observations singleflight.Group
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(files))
 	mux.HandleFunc("GET /api/dashboards", func(w http.ResponseWriter, _ *http.Request) {
@@ -57,13 +58,13 @@ func (s Server) Handler() http.Handler {
 		reply(w, append([]prometheus.Alert{}, alerts...), err)
 	})
 	mux.HandleFunc("GET /api/picture", func(w http.ResponseWriter, r *http.Request) {
-		picture, err, _ := looking.Do("", func() (any, error) { return s.Look(r.Context()) })
+		picture, err, _ := observations.Do("", func() (any, error) { return s.Look(r.Context()) })
 		reply(w, picture, err)
 	})
-	mux.HandleFunc("GET /api/series", s.series)
+	mux.HandleFunc("GET /api/series", s.serveSeries)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !local(r.Host) {
-			http.Error(w, "ask for this page by the address that `warren dashboard` printed", http.StatusForbidden)
+		if !isAllowedHost(r.Host) {
+			http.Error(w, "open this page at the address that `warren dashboard` printed", http.StatusForbidden)
 			return
 		}
 		header := w.Header()
@@ -75,8 +76,9 @@ func (s Server) Handler() http.Handler {
 	})
 }
 
-// local reports whether a host of a request is an address, which no other site's name is, or this machine.
-func local(hostPort string) bool {
+// isAllowedHost reports whether the Host header of a request is localhost or an IP address, neither of
+// which can be another site's domain name.
+func isAllowedHost(hostPort string) bool {
 	host, _, err := net.SplitHostPort(hostPort)
 	if err != nil {
 		host = hostPort
@@ -84,37 +86,44 @@ func local(hostPort string) bool {
 	return host == "localhost" || net.ParseIP(host) != nil
 }
 
-// What a page may ask for.
+// The limits and the default of the time range that the page can request, in minutes.
 const (
-	shortestRange, defaultRange, longestRange = 5, 15, 7 * 24 * 60 // minutes
-	// pointsShown is how many values a plot has at most; a screen shows no more.
-	pointsShown = 240
-	// shortestStep is that of the readings.
+	shortestRange = 5
+	defaultRange  = 15
+	longestRange  = 7 * 24 * 60
+)
+
+const (
+	// maxPoints is the approximate limit on the number of values in a plot. A screen cannot show more.
+	maxPoints = 240
+	// shortestStep is the scrape interval of Prometheus.
 	shortestStep = 5 * time.Second
-	// shortestWindow is the time of a rate, which needs several readings.
+	// shortestWindow is the minimum window for a rate, which needs several samples.
 	shortestWindow = 30 * time.Second
 )
 
-// Plot is a panel with the values of its series, one for each step.
+// Plot contains the series of one panel.
 type Plot struct {
 	Title  string `json:"title"`
 	Series []Line `json:"series"`
 	Error  string `json:"error,omitempty"`
 }
 
-// Line is a series. A value that is not there is nil.
+// Line is a series with one value for each step. Missing values are nil.
 type Line struct {
 	Name   string     `json:"name"`
 	Values []*float64 `json:"values"`
 }
 
-// series answers with the plots of a dashboard.
-func (s Server) series(w http.ResponseWriter, r *http.Request) {
+// serveSeries responds with the plots of a dashboard.
+func (s Server) serveSeries(w http.ResponseWriter, r *http.Request) {
 	minutes, err := strconv.Atoi(r.FormValue("minutes"))
 	if err != nil {
 		minutes = defaultRange
 	}
-	span := grid(time.Now(), time.Duration(min(max(minutes, shortestRange), longestRange))*time.Minute)
+	minutes = min(max(minutes, shortestRange), longestRange)
+	span := newTimeGrid(time.Now(), time.Duration(minutes)*time.Minute)
+
 	var panels []monitoring.Panel
 	for _, d := range monitoring.Dashboards(s.Stack) {
 		if d.Name == r.FormValue("dashboard") {
@@ -125,13 +134,14 @@ func (s Server) series(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "there is no such dashboard", http.StatusNotFound)
 		return
 	}
+
 	plots := make([]Plot, len(panels))
-	const atATime = 4
+	const maxConcurrentQueries = 4
 	group, ctx := errgroup.WithContext(r.Context())
-	group.SetLimit(atATime)
+	group.SetLimit(maxConcurrentQueries)
 	for i, panel := range panels {
 		group.Go(func() error {
-			plots[i] = s.plot(ctx, panel, span)
+			plots[i] = s.queryPlot(ctx, panel, span)
 			return nil
 		})
 	}
@@ -141,9 +151,9 @@ func (s Server) series(w http.ResponseWriter, r *http.Request) {
 	}, err)
 }
 
-// plot asks for the series of a panel. An error is shown in the panel's place, and the others are as they
-// are.
-func (s Server) plot(ctx context.Context, panel monitoring.Panel, span timespan) Plot {
+// queryPlot queries the series of a panel. An error is stored in the plot, so that it does not affect the
+// other panels.
+func (s Server) queryPlot(ctx context.Context, panel monitoring.Panel, span timeGrid) Plot {
 	plot := Plot{Title: panel.Title, Series: []Line{}}
 	window := fmt.Sprintf("%.0fs", max(shortestWindow, span.step).Seconds())
 	for _, query := range panel.Queries {
@@ -152,19 +162,20 @@ func (s Server) plot(ctx context.Context, panel monitoring.Panel, span timespan)
 			plot.Error = err.Error()
 			return plot
 		}
-		for _, one := range series {
-			plot.Series = append(plot.Series, Line{legend(query.Legend, one.Metric), span.align(one.Values)})
+		for _, stream := range series {
+			plot.Series = append(plot.Series,
+				Line{formatLegend(query.Legend, stream.Metric), span.align(stream.Values)})
 		}
 	}
 	return plot
 }
 
-// reply answers with a value as JSON, or with an error.
+// reply responds with value as JSON, or with err if it is not nil.
 func reply(w http.ResponseWriter, value any, err error) {
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(value) // the browser has left
+	_ = json.NewEncoder(w).Encode(value) // An error means that the browser has disconnected.
 }

@@ -19,20 +19,20 @@ import (
 	"warren/topology/monitoring"
 )
 
-func stamp(t time.Time) model.Time { return model.Time(t.UnixMilli()) }
+func modelTime(t time.Time) model.Time { return model.Time(t.UnixMilli()) }
 
-// fakeSource has one series for every expression, and fails for some.
-type fakeSource struct{ fails string }
+// fakeSource returns one series for every expression, and an error for expressions that contain failOn.
+type fakeSource struct{ failOn string }
 
 func (f fakeSource) Range(
 	_ context.Context, expr string, from, to time.Time, step time.Duration,
 ) (model.Matrix, error) {
-	if f.fails != "" && strings.Contains(expr, f.fails) {
+	if f.failOn != "" && strings.Contains(expr, f.failOn) {
 		return nil, errors.New("too many samples")
 	}
 	var points []model.SamplePair
-	for at := from; !at.After(to); at = at.Add(step) {
-		points = append(points, model.SamplePair{Timestamp: stamp(at), Value: 1})
+	for timestamp := from; !timestamp.After(to); timestamp = timestamp.Add(step) {
+		points = append(points, model.SamplePair{Timestamp: modelTime(timestamp), Value: 1})
 	}
 	return model.Matrix{{Metric: model.Metric{"node": "rabbit1"}, Values: points}}, nil
 }
@@ -55,17 +55,17 @@ var testServer = Server{
 	Look: func(context.Context) (Picture, error) { return Picture{Nodes: []Node{{Name: "rabbit1"}}}, nil },
 }
 
-func TestThePageComesWithAllItNeeds(t *testing.T) {
+func TestThePageIsSelfContained(t *testing.T) {
 	page := get(t, testServer, "127.0.0.1:8900", "/").Body.String()
 	for _, file := range []string{"style.css", "plot.js", "picture.js", "page.js"} {
 		assert.Contains(t, page, `"`+file+`"`)
 		assert.Equal(t, 200, get(t, testServer, "127.0.0.1:8900", "/"+file).Code)
 	}
-	assert.NotContains(t, page, "http", "nothing is loaded from elsewhere")
+	assert.NotContains(t, page, "http", "the page must not load external resources")
 }
 
-// TestOtherSitesGetNothing even if a browser takes their name for this address.
-func TestOtherSitesGetNothing(t *testing.T) {
+// Requests for another site's domain name are rejected, even if that name resolves to this server.
+func TestForeignHostHeadersAreRejected(t *testing.T) {
 	for host, want := range map[string]int{
 		"127.0.0.1:8900": 200, "localhost:8900": 200, "[::1]:8900": 200, "192.0.2.1": 200,
 		"evil.example:8900": 403, "evil.example": 403, "localhost.evil.example": 403, "": 403,
@@ -76,13 +76,13 @@ func TestOtherSitesGetNothing(t *testing.T) {
 
 func TestEveryPanelHasItsSeries(t *testing.T) {
 	for _, d := range monitoring.Dashboards(monitoring.Stack{}) {
-		answer := get(t, testServer, "localhost", "/api/series?dashboard="+d.Name+"&minutes=15")
-		require.Equal(t, 200, answer.Code)
+		response := get(t, testServer, "localhost", "/api/series?dashboard="+d.Name+"&minutes=15")
+		require.Equal(t, 200, response.Code)
 		var data struct {
 			Step, Count int
 			Plots       []Plot
 		}
-		require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &data))
+		require.NoError(t, json.Unmarshal(response.Body.Bytes(), &data))
 		assert.Equal(t, 5, data.Step)
 		assert.Equal(t, 181, data.Count)
 		require.Len(t, data.Plots, len(d.Panels))
@@ -95,26 +95,26 @@ func TestEveryPanelHasItsSeries(t *testing.T) {
 	assert.Equal(t, 404, get(t, testServer, "localhost", "/api/series?dashboard=nosuch").Code)
 }
 
-func TestAPanelThatFailsLeavesTheOthers(t *testing.T) {
+func TestFailingPanelDoesNotAffectOthers(t *testing.T) {
 	failing := testServer
-	failing.Source = fakeSource{fails: "rabbitmq_connections{"}
+	failing.Source = fakeSource{failOn: "rabbitmq_connections{"}
 	var data struct{ Plots []Plot }
-	answer := get(t, failing, "localhost", "/api/series?dashboard=overview")
-	require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &data))
+	response := get(t, failing, "localhost", "/api/series?dashboard=overview")
+	require.NoError(t, json.Unmarshal(response.Body.Bytes(), &data))
 	assert.Equal(t, "too many samples", data.Plots[3].Error)
 	assert.Empty(t, data.Plots[0].Error)
 	assert.NotEmpty(t, data.Plots[0].Series)
 }
 
-// TestALongRangeLeavesNothingOut because an outage between two points would not be seen.
-func TestALongRangeLeavesNothingOut(t *testing.T) {
+// The rate window must grow with the step, or an outage between two points would be invisible.
+func TestRateWindowCoversTheWholeStep(t *testing.T) {
 	for minutes, window := range map[string]string{"15": "[30s]", "360": "[90s]"} {
 		failing := testServer
-		failing.Source = fakeSource{fails: window}
+		failing.Source = fakeSource{failOn: window}
 		var data struct{ Plots []Plot }
-		answer := get(t, failing, "localhost", "/api/series?dashboard=overview&minutes="+minutes)
-		require.NoError(t, json.Unmarshal(answer.Body.Bytes(), &data))
-		assert.NotEmpty(t, data.Plots[0].Error, "rates are over %s", window)
+		response := get(t, failing, "localhost", "/api/series?dashboard=overview&minutes="+minutes)
+		require.NoError(t, json.Unmarshal(response.Body.Bytes(), &data))
+		assert.NotEmpty(t, data.Plots[0].Error, "the query must use the window %s", window)
 	}
 }
 
@@ -124,23 +124,23 @@ func TestARangeHasNoMorePointsThanAScreen(t *testing.T) {
 		5 * time.Minute: 5 * time.Second, 15 * time.Minute: 5 * time.Second, time.Hour: 15 * time.Second,
 		6 * time.Hour: 90 * time.Second, 7 * 24 * time.Hour: 2520 * time.Second,
 	} {
-		span := grid(now, length)
+		span := newTimeGrid(now, length)
 		assert.Equal(t, step, span.step, length)
-		assert.LessOrEqual(t, span.count(), pointsShown+5, length)
-		assert.Zero(t, span.to.Unix()%int64(step.Seconds()), "the next answer has the same points")
+		assert.LessOrEqual(t, span.count(), maxPoints+5, length)
+		assert.Zero(t, span.to.Unix()%int64(step.Seconds()), "the grid must be aligned to whole steps")
 	}
 }
 
-func TestPointsFindTheirPlaces(t *testing.T) {
-	span := grid(time.Unix(1_700_000_000, 0), time.Minute)
+func TestAlignSamplesToGrid(t *testing.T) {
+	span := newTimeGrid(time.Unix(1_700_000_000, 0), time.Minute)
 	values := span.align([]model.SamplePair{
-		{Timestamp: stamp(span.from), Value: 1},
-		{Timestamp: stamp(span.from.Add(10 * time.Second)), Value: model.SampleValue(math.NaN())},
-		{Timestamp: stamp(span.to), Value: 3}, {Timestamp: stamp(span.to.Add(time.Hour)), Value: 4},
+		{Timestamp: modelTime(span.from), Value: 1},
+		{Timestamp: modelTime(span.from.Add(10 * time.Second)), Value: model.SampleValue(math.NaN())},
+		{Timestamp: modelTime(span.to), Value: 3}, {Timestamp: modelTime(span.to.Add(time.Hour)), Value: 4},
 	})
 	require.Len(t, values, 13)
 	assert.InDelta(t, 1, *values[0], 0)
-	assert.Nil(t, values[2], "no number")
-	assert.Nil(t, values[5], "not there")
+	assert.Nil(t, values[2], "NaN sample")
+	assert.Nil(t, values[5], "missing sample")
 	assert.InDelta(t, 3, *values[12], 0)
 }

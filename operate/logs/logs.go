@@ -1,4 +1,4 @@
-// Package logs merges what the containers of a stack have logged into one story, in the order of time.
+// Package logs merges the logs of a stack's containers in chronological order.
 package logs
 
 import (
@@ -17,7 +17,7 @@ import (
 	"warren/topology"
 )
 
-// Line is a line that a container has logged.
+// Line is one line of a container's log.
 type Line struct {
 	Time time.Time `json:"time"`
 	// Container is the container's name.
@@ -25,7 +25,8 @@ type Line struct {
 	Text      string `json:"text"`
 }
 
-// Containers are the names of a stack's containers: of all, or of one node and its join job.
+// Containers returns the names of all containers of a stack. If node is not empty, it returns only the
+// containers of that node and its join job.
 func Containers(outputs topology.Outputs, node string) ([]string, error) {
 	var names []string
 	add := func(name string) {
@@ -57,21 +58,21 @@ func Containers(outputs topology.Outputs, node string) ([]string, error) {
 	return names, nil
 }
 
-// Read passes the lines that containers have logged since a time to a function, in the order of time. missing
-// is called for each container whose log can't be read, or not to its end.
+// Read calls onLine, in chronological order, for each line that the containers have logged since the given
+// time. It calls onError for each container whose log cannot be read completely.
 func Read(
 	ctx context.Context, c *cluster.Cluster, containers []string, since time.Time,
-	each func(Line) error, missing func(container string, err error),
+	onLine func(Line) error, onError func(container string, err error),
 ) error {
-	reading, cancel := context.WithCancel(ctx)
-	defer cancel() // ends what is still being read
+	readCtx, cancel := context.WithCancel(ctx)
+	defer cancel() // Stop any reads that are still in progress.
 	var sources []*source
-	failures := reach(ctx, c, containers)
+	failures := checkReachable(ctx, c, containers)
 	for i, name := range containers {
 		var body io.ReadCloser
 		err := failures[i]
 		if err == nil {
-			body, err = c.DockerOf(name).ContainerLogs(reading, name, client.ContainerLogsOptions{
+			body, err = c.DockerOf(name).ContainerLogs(readCtx, name, client.ContainerLogsOptions{
 				ShowStdout: true, ShowStderr: true, Timestamps: true, Since: since.Format(time.RFC3339Nano),
 			})
 		}
@@ -79,48 +80,48 @@ func Read(
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			missing(name, err)
+			onError(name, err)
 			continue
 		}
 		defer body.Close()
-		sources = append(sources, read(reading, name, body))
+		sources = append(sources, newSource(readCtx, name, body))
 	}
-	if err := merge(sources, each, missing); err != nil {
+	if err := merge(sources, onLine, onError); err != nil {
 		return err
 	}
-	return context.Cause(ctx) // which has cut the logs short
+	return context.Cause(ctx) // If ctx was canceled, the logs are incomplete.
 }
 
-// reach asks for the state of containers, all at once: that has a limit of time, and a request for a log has
-// none. It returns why the logs of those can't be read whose engines do not answer.
-func reach(ctx context.Context, c *cluster.Cluster, containers []string) []error {
+// checkReachable returns, for each container, an error if its Docker engine does not respond. It queries
+// the containers' states concurrently, because that request has a timeout and a log request does not.
+func checkReachable(ctx context.Context, c *cluster.Cluster, containers []string) []error {
 	failures := make([]error, len(containers))
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, name := range containers {
-		all.Go(func() {
+		wg.Go(func() {
 			state, err := c.State(ctx, name)
 			if state == cluster.StateUnreachable {
-				err = errors.New("the engine of its host does not answer")
+				err = errors.New("the Docker engine on its host does not respond")
 			}
 			failures[i] = err
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	return failures
 }
 
-// source gives the lines of a container.
+// source streams the log lines of one container.
 type source struct {
 	container string
 	lines     chan Line
-	// err is why the rest of the log is missing. It is there once lines is closed.
+	// err is the reason why the log ended early. It is only valid after lines has been closed.
 	err error
 }
 
-// read reads the log of a container as the engine sends it.
-func read(ctx context.Context, container string, log io.Reader) *source {
+// newSource starts decoding a container's log from the Docker engine's multiplexed stream.
+func newSource(ctx context.Context, container string, log io.Reader) *source {
 	s := &source{container: container, lines: make(chan Line)}
-	pass := func(line Line) error {
+	emit := func(line Line) error {
 		select {
 		case s.lines <- line:
 			return nil
@@ -130,65 +131,70 @@ func read(ctx context.Context, container string, log io.Reader) *source {
 	}
 	go func() {
 		defer close(s.lines)
-		stdout := &joiner{pass: pass, line: Line{Container: container}}
-		stderr := &joiner{pass: pass, line: Line{Container: container}}
-		_, err := stdcopy.StdCopy(stdout, stderr, log)
-		err = errors.Join(err, stdout.end(), stderr.end())
+		stdout := &lineAssembler{emit: emit, line: Line{Container: container}}
+		stderr := &lineAssembler{emit: emit, line: Line{Container: container}}
+		_, copyErr := stdcopy.StdCopy(stdout, stderr, log)
+		// Flush any unterminated lines, even after an error.
+		stdoutErr := stdout.flush()
+		stderrErr := stderr.flush()
+		err := errors.Join(copyErr, stdoutErr, stderrErr)
 		if err != nil && ctx.Err() == nil {
-			s.err = errors.New("the rest of its log can't be read: " + strings.TrimSpace(err.Error()))
+			s.err = errors.New("cannot read the rest of the log: " + strings.TrimSpace(err.Error()))
 		}
 	}()
 	return s
 }
 
-// joiner makes lines of what a container has written to one stream. The engine cuts a line after each 16 KiB.
-// It sends each part by itself, after the time of the whole line. Only the last part ends the line.
-type joiner struct {
-	pass func(Line) error
+// lineAssembler reassembles the lines of one output stream. The Docker engine splits long lines into parts
+// of 16 KiB, and prefixes each part with the timestamp of the whole line. Only the last part ends with a
+// newline.
+type lineAssembler struct {
+	emit func(Line) error
 	line Line
 	text strings.Builder
 }
 
-// Write takes one part, as stdcopy.StdCopy writes it.
-func (j *joiner) Write(part []byte) (int, error) {
+// Write accepts one part of a line. stdcopy.StdCopy calls it once for each part.
+func (j *lineAssembler) Write(part []byte) (int, error) {
 	stamp, text, _ := strings.Cut(string(part), " ")
-	at, err := time.Parse(time.RFC3339Nano, stamp)
+	timestamp, err := time.Parse(time.RFC3339Nano, stamp)
 	if err != nil {
 		return 0, err
 	}
-	if !at.Equal(j.line.Time) { // the process died before it had ended the line before
-		if err := j.end(); err != nil {
+	// A new timestamp starts a new line, even if the process died before it finished the previous one.
+	if !timestamp.Equal(j.line.Time) {
+		if err := j.flush(); err != nil {
 			return 0, err
 		}
 	}
-	j.line.Time = at
+	j.line.Time = timestamp
 	j.text.WriteString(text)
 	if strings.HasSuffix(text, "\n") {
-		err = j.end()
+		err = j.flush()
 	}
 	return len(part), err
 }
 
-// end passes the line that was begun, if there is one.
-func (j *joiner) end() error {
+// flush emits the buffered line, if there is one.
+func (j *lineAssembler) flush() error {
 	if j.text.Len() == 0 {
 		return nil
 	}
 	j.line.Text = strings.TrimRight(j.text.String(), "\r\n")
 	j.text.Reset()
-	return j.pass(j.line)
+	return j.emit(j.line)
 }
 
-// merge gives the lines of sources, each of which is in order, to a function, in the order of all. missing is
-// called for each source that ends too early.
-func merge(sources []*source, each func(Line) error, missing func(container string, err error)) error {
+// merge calls onLine for the lines of all sources in chronological order. Each source must already be in
+// order. It calls onError for each source that ends early.
+func merge(sources []*source, onLine func(Line) error, onError func(container string, err error)) error {
 	heads := make([]*Line, len(sources))
 	next := func(i int) {
 		heads[i] = nil
 		if line, ok := <-sources[i].lines; ok {
 			heads[i] = &line
 		} else if err := sources[i].err; err != nil {
-			missing(sources[i].container, err)
+			onError(sources[i].container, err)
 		}
 	}
 	for i := range sources {
@@ -204,7 +210,7 @@ func merge(sources []*source, each func(Line) error, missing func(container stri
 		if first < 0 {
 			return nil
 		}
-		if err := each(*heads[first]); err != nil {
+		if err := onLine(*heads[first]); err != nil {
 			return err
 		}
 		next(first)

@@ -19,29 +19,29 @@ import (
 
 // The states of an alert.
 const (
-	// Pending alerts have not lasted long enough to fire.
+	// A pending alert is active, but has not been active for long enough to fire.
 	Pending = "pending"
 	Firing  = "firing"
 )
 
-// Alert is an alert that is pending or fires.
+// Alert is a pending or firing alert.
 type Alert struct {
 	Name     string              `json:"name"`
 	Severity monitoring.Severity `json:"severity"`
 	State    string              `json:"state"`
-	// Since is when its expression became true.
+	// Since is the time at which the alert's expression became true.
 	Since time.Time `json:"since"`
-	// Summary says what was seen, Means what that does, and Fix which commands to run first.
+	// Summary describes what was observed, Means explains the impact, and Fix lists the first commands to run.
 	Summary string            `json:"summary"`
 	Means   string            `json:"means"`
 	Fix     []string          `json:"fix"`
 	Labels  map[string]string `json:"labels"`
 }
 
-// Alerts returns the alerts of the stack that are pending or fire, those that matter most first. It fails if
-// none could fire.
+// Alerts returns the stack's pending and firing alerts, most important first. It fails if an external
+// Prometheus has not loaded the stack's rules, because no alert could fire in that case.
 func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
-	answers, err := askAll(ctx, c.servers, func(ctx context.Context, s server) ([]v1.Alert, error) {
+	results, err := queryAll(ctx, c.servers, func(ctx context.Context, s server) ([]v1.Alert, error) {
 		if err := c.checkRules(ctx, s); err != nil {
 			return nil, err
 		}
@@ -51,19 +51,20 @@ func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
 	if err != nil {
 		return nil, err
 	}
-	// If several servers have an alert, the one that has seen it first counts.
-	all := slices.Concat(answers...)
+
+	// If several servers report the same alert, use the one that became active first.
+	all := slices.Concat(results...)
 	slices.SortStableFunc(all, func(a, b v1.Alert) int { return a.ActiveAt.Compare(b.ActiveAt) })
 	seen := map[model.Fingerprint]bool{}
 	var alerts []Alert
 	for _, a := range all {
-		labels, annotations := plain(a.Labels), plain(a.Annotations)
+		labels, annotations := labelsToMap(a.Labels), labelsToMap(a.Annotations)
 		if seen[a.Labels.Fingerprint()] || labels["alertname"] == monitoring.Watchdog {
 			continue
 		}
 		seen[a.Labels.Fingerprint()] = true
 		if c.remote && labels[monitoring.LabelStack] != c.stack {
-			continue // It is about something else that the same Prometheus watches.
+			continue // The alert belongs to another system that this Prometheus monitors.
 		}
 		alert := Alert{
 			Name:     labels["alertname"],
@@ -85,7 +86,7 @@ func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
 	return alerts, nil
 }
 
-func plain(labels model.LabelSet) map[string]string {
+func labelsToMap(labels model.LabelSet) map[string]string {
 	m := make(map[string]string, len(labels))
 	for name, value := range labels {
 		m[string(name)] = string(value)
@@ -93,13 +94,14 @@ func plain(labels model.LabelSet) map[string]string {
 	return m
 }
 
-// checkRules fails if a Prometheus elsewhere does not have the alerts of the stack.
+// checkRules returns an error if an external Prometheus has not loaded the stack's alert rules.
 func (c *Client) checkRules(ctx context.Context, s server) error {
 	if !c.remote {
 		return nil
 	}
-	// The library can only ask for all rules, of which a shared Prometheus may have thousands.
-	group, address := monitoring.RuleGroup(c.stack), s.URL("/api/v1/rules", nil)
+	// The client library can only request all rules, and a shared Prometheus may have thousands.
+	group := monitoring.RuleGroup(c.stack)
+	address := s.URL("/api/v1/rules", nil)
 	address.RawQuery = url.Values{"type": {"alert"}, "rule_group[]": {group}}.Encode()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
 	if err != nil {
@@ -109,22 +111,27 @@ func (c *Client) checkRules(ctx context.Context, s server) error {
 	if err != nil {
 		return err
 	}
-	var answer struct {
+	var rules struct {
 		Data struct{ Groups []struct{ Name string } }
 	}
-	if response.StatusCode != http.StatusOK || json.Unmarshal(body, &answer) != nil {
-		return fmt.Errorf("no rules in its answer (%s)", response.Status)
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("listing the alert rules: %s", response.Status)
 	}
-	for _, g := range answer.Data.Groups { // an older Prometheus answers with all groups
+	if err := json.Unmarshal(body, &rules); err != nil {
+		return fmt.Errorf("decoding the alert rules: %w", err)
+	}
+	// An older Prometheus ignores the filter and returns all groups.
+	for _, g := range rules.Data.Groups {
 		if g.Name == group {
 			return nil
 		}
 	}
-	return fmt.Errorf("it has no alerts of this stack: run "+
-		"`warren monitoring export --stack %s`, and let it load the files", c.stack)
+	return fmt.Errorf("the alert rules of this stack are not loaded: run `warren monitoring export --stack "+
+		"%s`, and add the files to the Prometheus configuration", c.stack)
 }
 
-// rank sorts what fires before what is pending, and what is critical before what is not.
+// rank returns a sort key that puts firing alerts before pending ones, and critical alerts first within
+// each.
 func rank(a Alert) int {
 	rank := 0
 	if a.State != Firing {
@@ -136,7 +143,7 @@ func rank(a Alert) int {
 	return rank
 }
 
-// OnlyFiring are those alerts that fire.
+// OnlyFiring returns the alerts that are firing.
 func OnlyFiring(alerts []Alert) []Alert {
 	return slices.DeleteFunc(slices.Clone(alerts), func(a Alert) bool { return a.State != Firing })
 }

@@ -19,40 +19,41 @@ import (
 	"warren/topology"
 )
 
-// ErrOff says that the stack has no Prometheus.
-var ErrOff = errors.New("the stack has no Prometheus: set warren:monitoring to true, and deploy it")
+// ErrNoMonitoring means that the stack has no Prometheus.
+var ErrOff = errors.New("the stack has no Prometheus: set warren:monitoring to true, and run `warren up`")
 
 const (
-	// requestTimeout bounds a request. Prometheus itself gives up on a query after 20 s.
+	// requestTimeout limits a request. Prometheus itself aborts a query after 20 s.
 	requestTimeout = 25 * time.Second
-	// stragglerTimeout is how long the other servers are waited for once one has answered. A host that is
-	// switched off never answers.
+	// stragglerTimeout is how long to wait for the other servers once one has responded. A host that is
+	// switched off never responds.
 	stragglerTimeout = 2 * time.Second
 )
 
-// Client queries all Prometheus servers of a stack, and combines the answers that it gets. It is safe for
-// concurrent use.
+// Client queries all Prometheus servers of a stack and combines their responses. It is safe for concurrent
+// use.
 type Client struct {
 	servers []server
 	stack   string
-	// remote says that somebody else runs the Prometheus, which may have other alerts too.
+	// remote is true for an external Prometheus, which may also have alerts that are unrelated to the stack.
 	remote bool
 }
 
 // server is a Prometheus or an Alertmanager.
 type server struct {
 	api.Client
-	// name is what errors call the server.
+	// name identifies the server in error messages.
 	name string
 }
 
-// Of returns a client for the Prometheus servers that watch the stack with these outputs.
+// NewClient returns a client for the Prometheus servers that monitor a stack, or [ErrNoMonitoring] if there
+// are none.
 func Of(outputs topology.Outputs) (*Client, error) {
 	if m := outputs.Monitoring; m != nil && m.Remote != "" {
-		// It knows neither the stack's password nor its CA.
+		// An external Prometheus uses neither the stack's password nor its CA.
 		remote, err := api.NewClient(api.Config{Address: m.Remote, Client: &http.Client{Timeout: requestTimeout}})
 		if err != nil {
-			return nil, fmt.Errorf("the address of the stack's Prometheus: %w", err)
+			return nil, fmt.Errorf("invalid address of the external Prometheus: %w", err)
 		}
 		servers := []server{{remote, "Prometheus at " + m.Remote}}
 		return &Client{servers: servers, stack: outputs.Stack, remote: true}, nil
@@ -66,7 +67,8 @@ func Of(outputs topology.Outputs) (*Client, error) {
 	return &Client{servers: servers, stack: outputs.Stack}, nil
 }
 
-// ownServers returns a server for each of the stack's monitors, or [ErrOff] if there are none.
+// ownServers returns a server for each of the stack's own monitoring hosts, or [ErrNoMonitoring] if there
+// are none.
 func ownServers(
 	outputs topology.Outputs, program string, addressOf func(topology.MonitorOutput) string,
 ) ([]server, error) {
@@ -79,7 +81,7 @@ func ownServers(
 	for _, monitor := range outputs.Monitors() {
 		address, err := url.Parse(addressOf(monitor))
 		if err != nil {
-			return nil, fmt.Errorf("the address of the stack's monitoring: %w", err)
+			return nil, fmt.Errorf("invalid address of the stack's monitoring: %w", err)
 		}
 		address.User = url.UserPassword(outputs.Username, outputs.StatsPassword) // net/http hides it in errors.
 		client, err := api.NewClient(api.Config{Address: address.String(), Client: httpClient})
@@ -94,34 +96,35 @@ func ownServers(
 	return servers, nil
 }
 
-// askAll sends a request to all servers at the same time, and returns the answers in the order of the
-// servers. It only fails if none answers.
-func askAll[T any](
-	ctx context.Context, servers []server, ask func(context.Context, server) (T, error),
+// queryAll calls query concurrently for all servers, and returns the successful results in the order of the
+// servers. It only fails if every call fails.
+func queryAll[T any](
+	ctx context.Context, servers []server, query func(context.Context, server) (T, error),
 ) ([]T, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers, failures := make([]T, len(servers)), make([]error, len(servers))
-	var asking sync.WaitGroup
+	results, failures := make([]T, len(servers)), make([]error, len(servers))
+	var wg sync.WaitGroup
 	for i, s := range servers {
-		asking.Go(func() {
-			answers[i], failures[i] = ask(ctx, s)
+		wg.Go(func() {
+			results[i], failures[i] = query(ctx, s)
 			if failures[i] == nil {
 				time.AfterFunc(stragglerTimeout, cancel)
 			}
 		})
 	}
-	asking.Wait()
+	wg.Wait()
+
 	var received []T
 	for i, err := range failures {
 		if err == nil {
-			received = append(received, answers[i])
+			received = append(received, results[i])
 			continue
 		}
-		if failed, ok := errors.AsType[*url.Error](err); ok {
-			err = failed.Err // The URL may have a long query.
+		if urlErr, ok := errors.AsType[*url.Error](err); ok {
+			err = urlErr.Err // Omit the URL, which can contain a long query.
 		}
-		failures[i] = fmt.Errorf("ask %s: %w", servers[i].name, err)
+		failures[i] = fmt.Errorf("querying %s: %w", servers[i].name, err)
 	}
 	if len(received) == 0 {
 		return nil, errors.Join(failures...)
@@ -129,25 +132,26 @@ func askAll[T any](
 	return received, nil
 }
 
-// Query returns the series of an expression with their current values, from the first server that answers.
+// Query evaluates an expression at the current time. It returns the result of the first server that
+// succeeds.
 func (c *Client) Query(ctx context.Context, expr string) (model.Vector, error) {
-	answers, err := askAll(ctx, c.servers, func(ctx context.Context, s server) (model.Value, error) {
+	results, err := queryAll(ctx, c.servers, func(ctx context.Context, s server) (model.Value, error) {
 		value, _, err := v1.NewAPI(s).Query(ctx, expr, time.Time{})
 		return value, err
 	})
 	if err != nil {
 		return nil, err
 	}
-	vector, _ := answers[0].(model.Vector)
+	vector, _ := results[0].(model.Vector)
 	return vector, nil
 }
 
-// Range returns the series of an expression, with a value for every step of a time. Where one server has a
-// gap, because its host was down, the values come from another.
+// Range evaluates an expression at every step of a time range. If one server has a gap because its host was
+// down, the values are taken from another server.
 func (c *Client) Range(
 	ctx context.Context, expr string, from, to time.Time, step time.Duration,
 ) (model.Matrix, error) {
-	answers, err := askAll(ctx, c.servers, func(ctx context.Context, s server) (model.Value, error) {
+	results, err := queryAll(ctx, c.servers, func(ctx context.Context, s server) (model.Value, error) {
 		value, _, err := v1.NewAPI(s).QueryRange(ctx, expr, v1.Range{Start: from, End: to, Step: step})
 		return value, err
 	})
@@ -156,8 +160,8 @@ func (c *Client) Range(
 	}
 	var merged model.Matrix
 	known := map[model.Fingerprint]*model.SampleStream{}
-	for _, answer := range answers {
-		matrix, _ := answer.(model.Matrix)
+	for _, result := range results {
+		matrix, _ := result.(model.Matrix)
 		for _, series := range matrix {
 			if first := known[series.Metric.Fingerprint()]; first != nil {
 				first.Values = mergeSamples(first.Values, series.Values)
@@ -170,7 +174,7 @@ func (c *Client) Range(
 	return merged, nil
 }
 
-// mergeSamples adds those of the other samples whose times are missing from the preferred ones.
+// mergeSamples merges two lists of samples by time. If both contain a timestamp, the preferred sample wins.
 func mergeSamples(preferred, others []model.SamplePair) []model.SamplePair {
 	all := slices.Concat(preferred, others)
 	slices.SortStableFunc(all, func(a, b model.SamplePair) int { return cmp.Compare(a.Timestamp, b.Timestamp) })

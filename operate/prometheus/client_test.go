@@ -14,13 +14,14 @@ import (
 	"warren/topology"
 )
 
-// serve is a client of a Prometheus that gives one answer.
-func serve(t *testing.T, status int, text string) (*Client, *[]http.Request) {
+// clientWithResponse returns a client of a Prometheus that always sends the same response, and the list in
+// which its requests are recorded.
+func clientWithResponse(t *testing.T, status int, text string) (*Client, *[]http.Request) {
 	t.Helper()
-	var asked []http.Request
+	var requests []http.Request
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		assert.NoError(t, r.ParseForm())
-		asked = append(asked, *r)
+		requests = append(requests, *r)
 		w.WriteHeader(status)
 		_, _ = w.Write([]byte(text))
 	}))
@@ -30,21 +31,21 @@ func serve(t *testing.T, status int, text string) (*Client, *[]http.Request) {
 		Monitoring: monitorsAt(server.URL),
 	})
 	require.NoError(t, err)
-	return client, &asked
+	return client, &requests
 }
 
-func TestAStackWithoutPrometheusSaysHowToHaveOne(t *testing.T) {
+func TestStackWithoutPrometheusExplainsHowToEnableIt(t *testing.T) {
 	_, err := Of(topology.Outputs{})
 	require.ErrorIs(t, err, ErrOff)
 	assert.ErrorContains(t, err, "warren:monitoring")
 }
 
-func TestPrometheusIsAskedOverTLS(t *testing.T) {
+func TestPrometheusIsQueriedOverTLS(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte(`{"status":"success","data":{"alerts":[]}}`))
 	}))
 	defer server.Close()
-	ask := func(authority string) error {
+	queryAlerts := func(authority string) error {
 		client, err := Of(topology.Outputs{
 			CACertificate: authority, Monitoring: monitorsAt(server.URL),
 		})
@@ -53,13 +54,13 @@ func TestPrometheusIsAskedOverTLS(t *testing.T) {
 		return err
 	}
 	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
-	require.NoError(t, ask(string(authority)))
-	require.Error(t, ask(""), "nobody says that its certificate is the stack's")
+	require.NoError(t, queryAlerts(string(authority)))
+	require.Error(t, queryAlerts(""), "the certificate must be rejected without the stack's CA")
 }
 
 func TestAlertsThatMatterMostComeFirst(t *testing.T) {
 	//nolint:lll // test data
-	client, asked := serve(t, 200, `{"status":"success","data":{"alerts":[
+	client, requests := clientWithResponse(t, 200, `{"status":"success","data":{"alerts":[
 		{"labels":{"alertname":"NodeDown","severity":"warning"},"state":"firing","activeAt":"2026-01-02T03:04:05Z",
 		 "annotations":{"summary":"Node rabbit1 does not answer.","description":"It does not run.","fix":"one\ntwo"}},
 		{"labels":{"alertname":"NoServers","severity":"critical"},"state":"pending","annotations":{}},
@@ -75,12 +76,12 @@ func TestAlertsThatMatterMostComeFirst(t *testing.T) {
 	assert.Equal(t, "It does not run.", alerts[1].Means)
 	assert.Equal(t, time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), alerts[1].Since)
 	assert.Len(t, OnlyFiring(alerts), 2)
-	user, password, _ := (*asked)[0].BasicAuth()
+	user, password, _ := (*requests)[0].BasicAuth()
 	assert.Equal(t, "admin:secret", user+":"+password)
 }
 
 func TestQueryReadsVectors(t *testing.T) {
-	client, _ := serve(t, 200, `{"status":"success","data":{"resultType":"vector","result":[
+	client, _ := clientWithResponse(t, 200, `{"status":"success","data":{"resultType":"vector","result":[
 		{"metric":{"node":"rabbit1"},"value":[1700000000.5,"1.5"]}]}}`)
 	vector, err := client.Query(t.Context(), "up")
 	require.NoError(t, err)
@@ -89,24 +90,24 @@ func TestQueryReadsVectors(t *testing.T) {
 	}, vector)
 }
 
-func TestRangeAsksForATime(t *testing.T) {
-	client, asked := serve(t, 200, `{"status":"success","data":{"resultType":"matrix","result":[
+func TestRangeSendsTheTimeRange(t *testing.T) {
+	client, requests := clientWithResponse(t, 200, `{"status":"success","data":{"resultType":"matrix","result":[
 		{"metric":{"node":"rabbit1"},"values":[[1700000000,"1"],[1700000005,"2"]]}]}}`)
 	from := time.Unix(1_700_000_000, 0)
 	series, err := client.Range(t.Context(), "up", from, from.Add(time.Minute), 5*time.Second)
 	require.NoError(t, err)
 	require.Len(t, series, 1)
 	assert.Len(t, series[0].Values, 2)
-	assert.Equal(t, "end=1700000060&query=up&start=1700000000&step=5", (*asked)[0].Form.Encode())
+	assert.Equal(t, "end=1700000060&query=up&start=1700000000&step=5", (*requests)[0].Form.Encode())
 }
 
-func TestErrorsSayWhatPrometheusSaid(t *testing.T) {
-	client, _ := serve(t, 400, `{"status":"error","error":"parse error: unexpected end"}`)
+func TestErrorsIncludeTheResponseButNotThePassword(t *testing.T) {
+	client, _ := clientWithResponse(t, 400, `{"status":"error","error":"parse error: unexpected end"}`)
 	_, err := client.Query(t.Context(), "sum(")
 	require.ErrorContains(t, err, "parse error: unexpected end")
 	assert.NotContains(t, err.Error(), "secret")
 
-	client, _ = serve(t, 401, "Unauthorized\n")
+	client, _ = clientWithResponse(t, 401, "Unauthorized\n")
 	_, err = client.Alerts(t.Context())
 	assert.ErrorContains(t, err, "401")
 
@@ -119,12 +120,13 @@ func TestErrorsSayWhatPrometheusSaid(t *testing.T) {
 	assert.NotContains(t, err.Error(), "secret")
 }
 
-// elsewhere is a client of a Prometheus that watches other things as well, and has some groups of alerts.
-func elsewhere(t *testing.T, groups string) *Client {
+// externalClient returns a client of an external Prometheus that has the given rule groups, and that also
+// monitors other systems.
+func externalClient(t *testing.T, groups string) *Client {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, _, asked := r.BasicAuth()
-		assert.False(t, asked, "the stack's password is none of its business")
+		_, _, requests := r.BasicAuth()
+		assert.False(t, requests, "the stack's password must not be sent to an external Prometheus")
 		data := `{"groups":` + groups + `}`
 		if r.URL.Path == "/api/v1/alerts" {
 			data = `{"alerts":[
@@ -143,22 +145,22 @@ func elsewhere(t *testing.T, groups string) *Client {
 	return client
 }
 
-// TestNoAlertIsNoGoodNewsWithoutRules because nothing can fire then.
-func TestNoAlertIsNoGoodNewsWithoutRules(t *testing.T) {
+// Without the rules no alert can fire, so an empty list of alerts would be misleading.
+func TestAlertsFailIfRulesAreNotLoaded(t *testing.T) {
 	for _, groups := range []string{`[]`, `[{"name":"warren-staging"},{"name":"hosts"}]`} {
-		_, err := elsewhere(t, groups).Alerts(t.Context())
+		_, err := externalClient(t, groups).Alerts(t.Context())
 		assert.ErrorContains(t, err, "run `warren monitoring export --stack dev`")
 	}
 }
 
 func TestAlertsOfOtherStacksAreLeftOut(t *testing.T) {
-	alerts, err := elsewhere(t, `[{"name":"warren-staging"},{"name":"warren-dev"}]`).Alerts(t.Context())
+	alerts, err := externalClient(t, `[{"name":"warren-staging"},{"name":"warren-dev"}]`).Alerts(t.Context())
 	require.NoError(t, err)
 	require.Len(t, alerts, 1)
 	assert.Equal(t, "dev", alerts[0].Labels["stack"])
 }
 
-// monitorsAt describes a stack's own Prometheus servers.
+// monitorsAt returns the monitoring output of a stack with its own Prometheus servers at the given URLs.
 func monitorsAt(urls ...string) *topology.MonitoringOutput {
 	monitoring := &topology.MonitoringOutput{}
 	for _, url := range urls {
@@ -167,8 +169,9 @@ func monitorsAt(urls ...string) *topology.MonitoringOutput {
 	return monitoring
 }
 
-// answering starts a Prometheus that answers every request with the same data, and returns its URL.
-func answering(t *testing.T, data string) string {
+// startPrometheus starts a fake Prometheus that responds to every request with the same data, and returns
+// its URL.
+func startPrometheus(t *testing.T, data string) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte(`{"status":"success","data":` + data + `}`))
@@ -180,21 +183,21 @@ func answering(t *testing.T, data string) string {
 func TestAlertsOfAllServersAreListedOnceWithoutTheWatchdog(t *testing.T) {
 	client, err := Of(topology.Outputs{Monitoring: monitorsAt(
 		"http://127.0.0.1:1",
-		answering(t, `{"alerts":[{"labels":{"alertname":"Watchdog"},"state":"firing"},
+		startPrometheus(t, `{"alerts":[{"labels":{"alertname":"Watchdog"},"state":"firing"},
 			{"labels":{"alertname":"NodeDown"},"state":"pending","activeAt":"2026-01-02T03:05:00Z"}]}`),
-		answering(t, `{"alerts":[
+		startPrometheus(t, `{"alerts":[
 			{"labels":{"alertname":"NodeDown"},"state":"firing","activeAt":"2026-01-02T03:04:00Z"}]}`),
 	)})
 	require.NoError(t, err)
 	alerts, err := client.Alerts(t.Context())
 	require.NoError(t, err)
 	require.Len(t, alerts, 1)
-	assert.Equal(t, Firing, alerts[0].State, "the server that was restarted has not seen it for long enough")
+	assert.Equal(t, Firing, alerts[0].State, "the alert that became active first must win")
 }
 
 func TestAGapOfOneServerIsFilledByTheOther(t *testing.T) {
 	withValues := func(values string) string {
-		return answering(t, `{"resultType":"matrix","result":[{"metric":{"node":"a"},"values":[`+values+`]}]}`)
+		return startPrometheus(t, `{"resultType":"matrix","result":[{"metric":{"node":"a"},"values":[`+values+`]}]}`)
 	}
 	client, err := Of(topology.Outputs{
 		Monitoring: monitorsAt(withValues(`[10,"1"],[30,"1"]`), withValues(`[10,"2"],[20,"2"]`)),

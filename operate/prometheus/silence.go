@@ -15,7 +15,7 @@ import (
 // Alertmanagers is a client of a stack's own Alertmanagers. It uses version 2 of their API.
 type Alertmanagers struct{ servers []server }
 
-// AlertmanagersOf returns a client for the Alertmanagers of a stack, or [ErrOff] if it has none.
+// AlertmanagersOf returns a client for the Alertmanagers of a stack, or [ErrNoMonitoring] if it has none.
 func AlertmanagersOf(outputs topology.Outputs) (*Alertmanagers, error) {
 	servers, err := ownServers(outputs, "Alertmanager", func(m topology.MonitorOutput) string {
 		return m.AlertmanagerURL
@@ -26,25 +26,25 @@ func AlertmanagersOf(outputs topology.Outputs) (*Alertmanagers, error) {
 	return &Alertmanagers{servers}, nil
 }
 
-// Matcher selects the alerts that have a label whose value matches a regular expression as a whole.
+// Matcher selects the alerts whose Label has a value that fully matches the regular expression Pattern.
 type Matcher struct {
 	Label, Pattern string
 }
 
-// silenceAuthor identifies Warren's silences, together with their comments.
+// silenceAuthor is the author of Warren's silences. The author and the comment together identify a silence.
 const silenceAuthor = "warren"
 
-// Silence keeps notifications about the alerts that match any of the matchers from being sent until a time.
-// The comment identifies the silences in the other methods.
+// Silence suppresses notifications for the alerts that match any of the matchers, until the given time.
+// Pass the same comment to the other methods to refer to these silences.
 //
-// The Alertmanagers would copy silences to each other, but the host of one may be about to be switched off.
-// So each of them gets its own.
+// The silences are created on every Alertmanager. The Alertmanagers do replicate silences to each other,
+// but the host of one of them may be about to be switched off.
 func (a *Alertmanagers) Silence(ctx context.Context, comment string, until time.Time, anyOf []Matcher) error {
-	_, err := askAll(ctx, a.servers, func(ctx context.Context, s server) (struct{}, error) {
+	_, err := queryAll(ctx, a.servers, func(ctx context.Context, s server) (struct{}, error) {
 		for _, m := range anyOf {
 			silence := map[string]any{
 				"matchers": []map[string]any{{"name": m.Label, "value": m.Pattern, "isRegex": true}},
-				// Alertmanager moves a start in the past to its own present, so clocks need not agree.
+				// Alertmanager replaces a start time in the past with its current time, so clock skew does not matter.
 				"startsAt": time.Now().Add(-time.Hour), "endsAt": until, "createdBy": silenceAuthor, "comment": comment,
 			}
 			if err := s.call(ctx, http.MethodPost, "silences", silence, nil); err != nil {
@@ -56,10 +56,11 @@ func (a *Alertmanagers) Silence(ctx context.Context, comment string, until time.
 	return err
 }
 
-// Silenced returns the names of the firing alerts that the silences with one of some comments hold back.
+// Silenced returns the names of the firing alerts that are suppressed by a silence with one of the
+// comments.
 func (a *Alertmanagers) Silenced(ctx context.Context, comments []string) ([]string, error) {
-	answers, err := askAll(ctx, a.servers, func(ctx context.Context, s server) ([]string, error) {
-		ids, err := s.silences(ctx, comments)
+	results, err := queryAll(ctx, a.servers, func(ctx context.Context, s server) ([]string, error) {
+		ids, err := s.silenceIDs(ctx, comments)
 		if err != nil {
 			return nil, err
 		}
@@ -78,15 +79,15 @@ func (a *Alertmanagers) Silenced(ctx context.Context, comments []string) ([]stri
 		}
 		return names, nil
 	})
-	names := slices.Concat(answers...)
+	names := slices.Concat(results...)
 	slices.Sort(names)
 	return slices.Compact(names), err
 }
 
-// Unsilence ends the silences with one of some comments.
+// Unsilence expires the silences that have one of the comments.
 func (a *Alertmanagers) Unsilence(ctx context.Context, comments []string) error {
-	_, err := askAll(ctx, a.servers, func(ctx context.Context, s server) (struct{}, error) {
-		ids, err := s.silences(ctx, comments)
+	_, err := queryAll(ctx, a.servers, func(ctx context.Context, s server) (struct{}, error) {
+		ids, err := s.silenceIDs(ctx, comments)
 		if err != nil {
 			return struct{}{}, err
 		}
@@ -100,8 +101,8 @@ func (a *Alertmanagers) Unsilence(ctx context.Context, comments []string) error 
 	return err
 }
 
-// silences returns the IDs of Warren's silences that have one of some comments and have not expired.
-func (s server) silences(ctx context.Context, comments []string) ([]string, error) {
+// silenceIDs returns the IDs of Warren's unexpired silences that have one of the comments.
+func (s server) silenceIDs(ctx context.Context, comments []string) ([]string, error) {
 	var all []struct {
 		ID, CreatedBy, Comment string
 		Status                 struct{ State string }
@@ -132,15 +133,15 @@ func (s server) call(ctx context.Context, method, path string, body, result any)
 		return err
 	}
 	request.Header.Set("Content-Type", "application/json")
-	response, answer, err := s.Do(ctx, request) //nolint:bodyclose // Do has read and closed it.
+	response, responseBody, err := s.Do(ctx, request) //nolint:bodyclose // Do has read and closed it.
 	if err != nil {
 		return err
 	}
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s %s: %s: %.200s", method, path, response.Status, answer)
+		return fmt.Errorf("%s %s: %s: %.200s", method, path, response.Status, responseBody)
 	}
 	if result == nil {
 		return nil
 	}
-	return json.Unmarshal(answer, result)
+	return json.Unmarshal(responseBody, result)
 }

@@ -1,61 +1,88 @@
 "use strict";
-// Draws the cluster's picture: hosts with their load balancers and nodes, and who reaches whom.
+// Draws the diagram of the cluster: the hosts, their load balancers and nodes, and the connections between them.
 
-// showPicture shows a picture and, below it, what is wrong.
+// showPicture renders the diagram, followed by the list of problems.
 function showPicture(picture) {
-  const { nodes, balancers, problems } = picture, elements = new Map();
-  const box = (one, name, ...content) => {
-    const element = tag("div", "box " + (one.good ? "good" : "bad"), tag("b", "", name), ...content);
-    elements.set(one, element);
+  const { nodes, balancers, problems } = picture;
+  const boxes = new Map(); // The element of each node and load balancer.
+  const box = (item, name, ...content) => {
+    const element = htmlElement("div", "box " + (item.good ? "good" : "bad"), htmlElement("b", "", name), ...content);
+    boxes.set(item, element);
     return element;
   };
-  const balancerBox = one => box(one, one.name.replace("-" + one.host, ""), // the host is named around it
-    tag("span", "", one.good ? `${one.servers.length} of ${nodes.length} nodes` : one.state));
-  const nodeBox = one => {
-    const load = one.good ? [`leaders: ${one.leaders}`, `connections: ${one.connections}`] : [];
-    const memory = tag("div", "memory", tag("i"));
-    memory.title = `memory: ${Math.round(one.memory * 100)}% of its limit`;
-    memory.firstChild.style.width = Math.min(1, one.memory) * 100 + "%";
-    return box(one, one.name, ...[one.state, ...load].map(text => tag("span", "", text)), memory);
+  const balancerBox = balancer => {
+    const name = balancer.name.replace("-" + balancer.host, ""); // The surrounding section names the host.
+    const state = balancer.good ? `${balancer.servers.length} of ${nodes.length} nodes` : balancer.state;
+    return box(balancer, name, htmlElement("span", "", state));
   };
-  const hosts = [...new Set([...nodes, ...balancers].map(one => one.host))], on = host => one => one.host === host;
-  const map = tag("div", "", shape("svg", { "aria-hidden": "true" }), ...hosts.map(host =>
-    tag("section", host ? "host" : "", tag("h2", "", host || ""),
-      tag("div", "balancers", ...balancers.filter(on(host)).map(balancerBox)),
-      tag("div", "nodes", ...nodes.filter(on(host)).map(nodeBox)))));
-  const shown = problems.length > 9 ? 8 : 9, list = tag("ul", "", ...problems.slice(0, shown).map(text => tag("li", "", text)));
-  if (problems.length > shown) list.append(tag("li", "", `and ${problems.length - shown} more, which warren status tells`));
-  byId("picture").replaceChildren(map, ...(problems.length ? [list] : []));
-  const arrange = () => connect(map, picture, elements);
+  const nodeBox = node => {
+    const load = node.good ? [`leaders: ${node.leaders}`, `connections: ${node.connections}`] : [];
+    const memory = htmlElement("div", "memory", htmlElement("i"));
+    memory.title = `memory: ${Math.round(node.memory * 100)}% of its limit`;
+    memory.firstChild.style.width = Math.min(1, node.memory) * 100 + "%";
+    return box(node, node.name, ...[node.state, ...load].map(text => htmlElement("span", "", text)), memory);
+  };
+  const hostSection = host => htmlElement("section", host ? "host" : "",
+    htmlElement("h2", "", host || ""),
+    htmlElement("div", "balancers", ...balancers.filter(balancer => balancer.host === host).map(balancerBox)),
+    htmlElement("div", "nodes", ...nodes.filter(node => node.host === host).map(nodeBox)));
+
+  const hosts = [...new Set([...nodes, ...balancers].map(item => item.host))];
+  const map = htmlElement("div", "", svgElement("svg", { "aria-hidden": "true" }), ...hosts.map(hostSection));
+  byId("picture").replaceChildren(map, ...(problems.length ? [problemList(problems)] : []));
+
+  const arrange = () => drawConnections(map, picture, boxes);
   arrange();
   onresize = arrange;
 }
 
-// connect arranges a picture's boxes, and draws lines between them. Load balancers are above the nodes, or to the left
-// of them where the screen is too narrow for that.
-function connect(map, { nodes, balancers }, elements) {
-  map.className = "map across";
-  const down = map.scrollWidth > map.clientWidth, origin = map.getBoundingClientRect();
-  if (down) map.className = "map down";
-  // A point is first its place along the row or column of nodes, then across it.
-  const point = (one, side) => {
-    const { left, right, top, bottom } = elements.get(one).getBoundingClientRect();
-    return down ? [(top + bottom) / 2 - origin.top, (side ? right : left) - origin.left]
-      : [(left + right) / 2 - origin.left, (side ? bottom : top) - origin.top];
-  };
-  const line = (name, good, ...points) => {
-    const [from, ...curve] = points.map(([along, beyond]) => (down ? [beyond, along] : [along, beyond]).join(" "));
-    return shape("path", { class: name + (good ? "" : " bad"), d: `M${from} C${curve.join(" ")}` });
-  };
-  const lines = [], inOrder = nodes.toSorted((one, other) => point(one)[0] - point(other)[0]);
-  for (const balancer of balancers) for (const node of nodes) {
-    const from = point(balancer, true), to = point(node, false), middle = (from[1] + to[1]) / 2;
-    lines.push(line("way", balancer.good && balancer.servers.includes(node.name), from, [from[0], middle], [to[0], middle], to));
+// problemList returns a list of the problems that is at most nine lines long.
+function problemList(problems) {
+  const limit = problems.length > 9 ? 8 : 9;
+  const list = htmlElement("ul", "", ...problems.slice(0, limit).map(text => htmlElement("li", "", text)));
+  if (problems.length > limit) {
+    list.append(htmlElement("li", "", `and ${problems.length - limit} more (see warren status)`));
   }
-  inOrder.forEach((one, i) => inOrder.slice(i + 1).forEach((other, j) => {
-    const from = point(one, true), to = point(other, true), depth = 12 + 36 * (j + 1) / (nodes.length - 1);
-    lines.push(line("peer", one.peers.includes(other.name) && other.peers.includes(one.name),
-      from, [from[0], from[1] + depth], [to[0], to[1] + depth], to));
+  return list;
+}
+
+// drawConnections chooses the layout of the boxes, and draws the lines between them. The load balancers are
+// placed above the nodes, or to their left if the screen is too narrow.
+function drawConnections(map, { nodes, balancers }, boxes) {
+  map.className = "map across";
+  const vertical = map.scrollWidth > map.clientWidth;
+  const origin = map.getBoundingClientRect();
+  if (vertical) map.className = "map down";
+
+  // anchor returns the middle of a box's near side (top or left) or far side (bottom or right). A point is
+  // [position along the row or column of nodes, position across it].
+  const anchor = (item, farSide) => {
+    const { left, right, top, bottom } = boxes.get(item).getBoundingClientRect();
+    if (vertical) return [(top + bottom) / 2 - origin.top, (farSide ? right : left) - origin.left];
+    return [(left + right) / 2 - origin.left, (farSide ? bottom : top) - origin.top];
+  };
+  const curve = (className, good, ...points) => {
+    const [start, ...rest] = points.map(([along, across]) => (vertical ? [across, along] : [along, across]).join(" "));
+    return svgElement("path", { class: className + (good ? "" : " bad"), d: `M${start} C${rest.join(" ")}` });
+  };
+
+  const lines = [];
+  for (const balancer of balancers) {
+    for (const node of nodes) {
+      const from = anchor(balancer, true);
+      const to = anchor(node, false);
+      const middle = (from[1] + to[1]) / 2;
+      const good = balancer.good && balancer.servers.includes(node.name);
+      lines.push(curve("route", good, from, [from[0], middle], [to[0], middle], to));
+    }
+  }
+  const sortedNodes = nodes.toSorted((a, b) => anchor(a)[0] - anchor(b)[0]);
+  sortedNodes.forEach((node, i) => sortedNodes.slice(i + 1).forEach((peer, j) => {
+    const from = anchor(node, true);
+    const to = anchor(peer, true);
+    const depth = 12 + 36 * (j + 1) / (nodes.length - 1); // Lines between distant nodes bend further out.
+    const good = node.peers.includes(peer.name) && peer.peers.includes(node.name);
+    lines.push(curve("peer", good, from, [from[0], from[1] + depth], [to[0], to[1] + depth], to));
   }));
   map.firstChild.replaceChildren(...lines);
 }

@@ -12,7 +12,7 @@ import (
 	"warren/topology"
 )
 
-// Desired returns the stack's nodes as the planner takes them.
+// Desired returns the stack's nodes as input for the planner.
 func (c *Cluster) Desired() plan.Desired {
 	var d plan.Desired
 	for _, n := range c.Nodes() {
@@ -21,31 +21,32 @@ func (c *Cluster) Desired() plan.Desired {
 	return d
 }
 
-// Look has the agent of a node observe the cluster. It fails if the agent cannot list all queues.
+// ObserveFromNode returns the cluster state as observed by a node's agent. It fails if the agent cannot
+// list all queues.
 func (c *Cluster) Look(ctx context.Context, node topology.NodeOutput) (plan.State, error) {
 	desired, err := json.Marshal(c.Desired())
 	if err != nil {
 		return plan.State{}, err
 	}
-	printed, err := c.DockerOn(node.Host).RunAsRabbitMQ(ctx, node.Container, "",
+	output, err := c.DockerOn(node.Host).RunAsRabbitMQ(ctx, node.Container, "",
 		"env", topology.DesiredVariable+"="+string(desired), topology.AgentPath, "look")
 	if err != nil {
 		return plan.State{}, err
 	}
 	var state plan.State
-	if err := json.Unmarshal([]byte(printed), &state); err != nil {
+	if err := json.Unmarshal([]byte(output), &state); err != nil {
 		return plan.State{}, err
 	}
 	if !state.QueuesKnown {
-		return plan.State{}, errors.New("it can't list the queues")
+		return plan.State{}, errors.New("the node's agent cannot list the queues")
 	}
 	return state, nil
 }
 
-// bootTimeout bounds the start of a node. A join job waits as long.
+// bootTimeout limits how long a node may take to start. A join job uses the same limit.
 const bootTimeout = 15 * time.Minute
 
-// AwaitServing waits until a node whose container was started accepts AMQP clients.
+// AwaitServing waits until a node accepts AMQP clients. The node's container must have been started.
 func (c *Cluster) AwaitServing(ctx context.Context, node topology.NodeOutput) error {
 	return wait.Within(ctx, bootTimeout, 250*time.Millisecond, node.Name+" to serve",
 		func(ctx context.Context) error {

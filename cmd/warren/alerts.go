@@ -13,40 +13,40 @@ import (
 	"warren/topology"
 )
 
-// alertsTimeout bounds the question for alerts: a Prometheus that is busy must not hold up the status.
+// alertsTimeout limits the query for alerts, so that a busy Prometheus does not delay the status.
 const alertsTimeout = 3 * time.Second
 
-// firingAlerts are the alerts that fire, if the stack has a Prometheus.
+// firingAlerts is the part of the status that comes from Prometheus.
 type firingAlerts struct {
-	// Firing is nil if the stack has no Prometheus, or if AlertsError says why they are not known.
-	Firing      []prometheus.Alert `json:"alerts,omitempty"`
-	AlertsError string             `json:"alertsError,omitempty"`
-	watched     bool
+	// Firing is nil if the stack has no Prometheus, or if the query failed with AlertsError.
+	Firing        []prometheus.Alert `json:"alerts,omitempty"`
+	AlertsError   string             `json:"alertsError,omitempty"`
+	hasPrometheus bool
 }
 
-// fetchAlerts asks for the alerts of a stack that fire.
+// fetchAlerts queries the stack's Prometheus for the alerts that are firing.
 func fetchAlerts(ctx context.Context, outputs topology.Outputs) firingAlerts {
 	client, err := prometheus.Of(outputs)
 	if errors.Is(err, prometheus.ErrOff) {
 		return firingAlerts{}
 	}
 	if err != nil {
-		return firingAlerts{AlertsError: err.Error(), watched: true}
+		return firingAlerts{AlertsError: err.Error(), hasPrometheus: true}
 	}
 	ctx, cancel := context.WithTimeout(ctx, alertsTimeout)
 	defer cancel()
 	alerts, err := client.Alerts(ctx)
 	if err != nil {
-		return firingAlerts{AlertsError: err.Error(), watched: true}
+		return firingAlerts{AlertsError: err.Error(), hasPrometheus: true}
 	}
-	return firingAlerts{Firing: prometheus.OnlyFiring(alerts), watched: true}
+	return firingAlerts{Firing: prometheus.OnlyFiring(alerts), hasPrometheus: true}
 }
 
-// Print shows the alerts to people. It shows nothing of a stack without Prometheus.
+// Print writes the alerts as text. It writes nothing if the stack has no Prometheus.
 func (s firingAlerts) Print(out io.Writer, now time.Time) error {
 	var text strings.Builder
 	switch {
-	case !s.watched:
+	case !s.hasPrometheus:
 		return nil
 	case s.AlertsError != "":
 		fmt.Fprintf(&text, "Could not read the alerts: %s\n", terminal.Escape(s.AlertsError))

@@ -13,11 +13,11 @@ import (
 	"warren/topology"
 )
 
-// watchedBy are outputs of a stack whose Prometheus gives an answer.
-func watchedBy(t *testing.T, answer string) topology.Outputs {
+// outputsWithPrometheus returns the outputs of a stack whose Prometheus always sends the given response.
+func outputsWithPrometheus(t *testing.T, response string) topology.Outputs {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write([]byte(answer))
+		_, _ = w.Write([]byte(response))
 	}))
 	t.Cleanup(server.Close)
 	monitors := []topology.MonitorOutput{{PrometheusURL: server.URL}}
@@ -31,13 +31,13 @@ func TestStatusShowsTheAlertsThatFire(t *testing.T) {
 		want    string
 	}{
 		"no Prometheus": {topology.Outputs{}, ""},
-		"nothing fires": {watchedBy(t, `{"status":"success","data":{"alerts":[
+		"no alert is firing": {outputsWithPrometheus(t, `{"status":"success","data":{"alerts":[
 			{"labels":{"alertname":"NodeDown"},"state":"pending"}]}}`), "No alerts are firing.\n"},
-		"one fires": {watchedBy(t, `{"status":"success","data":{"alerts":[
+		"one alert is firing": {outputsWithPrometheus(t, `{"status":"success","data":{"alerts":[
 			{"labels":{"alertname":"NodeDown","severity":"warning"},"state":"firing","activeAt":"2026-01-02T03:04:05Z",
 			 "annotations":{"summary":"Node rabbit1 does not answer."}}]}}`),
 			"\nALERT    NodeDown (warning, for 30s): Node rabbit1 does not answer.\n"},
-		"it fails": {watchedBy(t, `{"status":"error","error":"too busy"}`), "Could not read the alerts: "},
+		"the query fails": {outputsWithPrometheus(t, `{"status":"error","error":"too busy"}`), "Could not read the alerts: "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out bytes.Buffer

@@ -12,44 +12,46 @@ import (
 	"warren/topology"
 )
 
-// applicationFiles are the files of a stack's application, found in the project's folder or else the working
-// one.
+// applicationFiles returns the paths of the stack's definitions files. They are resolved against the
+// project directory, or against the working directory if there is no project.
 func applicationFiles(outputs topology.Outputs) []string {
-	folder, err := project.Find(".")
+	dir, err := project.Find(".")
 	if err != nil {
-		folder = "."
+		dir = "."
 	}
 	var files []string
 	for _, file := range outputs.Application {
-		files = append(files, filepath.Join(folder, file))
+		files = append(files, filepath.Join(dir, file))
 	}
 	return files
 }
 
-// checkPrune refuses to prune with files that are not all of the stack's: what the others declare would go.
-func checkPrune(files, ofStack []string) error {
-	named := map[string]bool{}
+// checkPrune returns an error unless files includes all of stackFiles. Pruning with an incomplete list
+// would remove everything that the missing files declare.
+func checkPrune(files, stackFiles []string) error {
+	passed := map[string]bool{}
 	for _, file := range files {
 		if path, err := filepath.Abs(file); err == nil {
-			named[path] = true
+			passed[path] = true
 		}
 	}
-	for _, file := range ofStack {
-		if path, err := filepath.Abs(file); err != nil || !named[path] {
-			return fmt.Errorf("--prune would remove what %s declares: name that file too, or leave out --prune",
+	for _, file := range stackFiles {
+		path, err := filepath.Abs(file)
+		if err != nil || !passed[path] {
+			return fmt.Errorf("--prune would remove everything that %s declares: pass that file too, or omit --prune",
 				shortestPath(file))
 		}
 	}
 	return nil
 }
 
-// readApplication reads an application for the cluster whose state it is given.
+// readApplication reads definitions files and validates them for the cluster with the given state.
 func readApplication(state *live.State, files []string) (*definitions.Application, error) {
 	var sources []definitions.Source
 	for _, file := range files {
 		text, err := readFile(file)
 		if err != nil {
-			return nil, fmt.Errorf("read the application: %w", err)
+			return nil, fmt.Errorf("reading the definitions file: %w", err)
 		}
 		sources = append(sources, definitions.Source{Name: shortestPath(file), Text: text})
 	}
@@ -60,16 +62,17 @@ func readApplication(state *live.State, files []string) (*definitions.Applicatio
 	return definitions.Parse(target, sources...)
 }
 
-// missingQueue is a queue that the files describe and the cluster does not have; nil if there is none.
+// missingQueue returns the definition of a queue that is in the definitions files but not in the cluster.
+// It returns nil if the queue already exists, or if the files do not define it.
 func missingQueue(state *live.State, id definitions.ID, files []string) (*definitions.Item, error) {
-	if _, there := state.Actual.Find(id); there {
+	if _, exists := state.Actual.Find(id); exists {
 		return nil, nil
 	}
 	app, err := readApplication(state, files)
 	if err != nil {
-		return nil, fmt.Errorf("find out what %s is to be: %w", id, err)
+		return nil, fmt.Errorf("looking up the definition of %s: %w", id, err)
 	}
-	if queue, written := app.Find(id); written {
+	if queue, defined := app.Find(id); defined {
 		return &queue, nil
 	}
 	return nil, nil
@@ -83,9 +86,9 @@ func readFile(name string) ([]byte, error) {
 	return os.ReadFile(name)
 }
 
-// shortestPath is a file's name as somebody in the working directory would write it.
+// shortestPath returns the path of file relative to the working directory, unless that would be longer.
 func shortestPath(file string) string {
-	here, err := os.Getwd()
+	workingDir, err := os.Getwd()
 	if err != nil {
 		return file
 	}
@@ -93,7 +96,7 @@ func shortestPath(file string) string {
 	if err != nil {
 		return file
 	}
-	relative, err := filepath.Rel(here, absolute)
+	relative, err := filepath.Rel(workingDir, absolute)
 	if err != nil || len(relative) > len(file) {
 		return file
 	}

@@ -10,18 +10,21 @@ import (
 func newCA(opts *options) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ca",
-		Short: "Print the certificate authority that clients must trust",
-		Long: "Print the certificate of the stack's authority, in PEM. Clients that connect over TLS must trust " +
-			"it.\nIt is not secret.",
-		Example: "  warren ca --stack staging >ca.pem",
-		Args:    cobra.NoArgs,
+		Short: "Print the CA certificate that clients must trust",
+		Long: `Print the certificate of the stack's certificate authority (CA) in PEM format.
+
+Clients that connect over TLS must trust this certificate. It is not a secret.`,
+		Example: `  # Save the CA certificate for your applications
+  warren ca --stack staging >ca.pem`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			outputs, err := opts.read(cmd.Context())
 			if err != nil {
 				return err
 			}
 			if outputs.CACertificate == "" {
-				return errors.New("the stack has no TLS: set warren:tls to optional or required, and run `pulumi up`")
+				return errors.New("TLS is not enabled for this stack: set warren:tls to optional or required, and run " +
+					"`warren up`")
 			}
 			out := cmd.OutOrStdout()
 			if opts.json {

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// proposed is what the shell is told to propose for a command line.
-func proposed(t *testing.T, args ...string) string {
+// completions returns the shell completions for a command line.
+func completions(t *testing.T, args ...string) string {
 	t.Helper()
 	var out bytes.Buffer
 	root := newRoot()
@@ -22,11 +22,11 @@ func proposed(t *testing.T, args ...string) string {
 	return out.String()
 }
 
-func TestCompletionKnowsStacksFaultsAndWorkloads(t *testing.T) {
+func TestCompletionSuggestsStacksFaultsAndWorkloads(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "Pulumi.mine.yaml"), nil, 0o600))
 	t.Chdir(dir)
-	assert.Contains(t, proposed(t, "status", "--stack", ""), "mine\n")
-	assert.Contains(t, proposed(t, "verify", "--fault", "leader-k"), "leader-killed\tThe node that leads")
-	assert.Contains(t, proposed(t, "verify", "--workload", "str"), "stream\tConsumers read a stream")
+	assert.Contains(t, completions(t, "status", "--stack", ""), "mine\n")
+	assert.Contains(t, completions(t, "verify", "--fault", "leader-k"), "leader-killed\tThe node that leads")
+	assert.Contains(t, completions(t, "verify", "--workload", "str"), "stream\tConsumers read a stream")
 }

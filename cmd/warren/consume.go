@@ -15,29 +15,37 @@ import (
 	"warren/topology"
 )
 
-// consumeFlags is what the flags of `warren consume` say.
+// consumeFlags contains the flags of `warren consume`.
 type consumeFlags struct {
 	*options
-	endpoints   endpoints
+	endpoints   endpointFlags
 	queue       string
 	count       int
 	prefetch    int
 	concurrency int
 	dedup       int
 	work        time.Duration
-	bodies      bool
+	printBodies bool
 }
 
 func newConsume(opts *options) *cobra.Command {
 	c := &consumeFlags{options: opts}
 	cmd := &cobra.Command{
 		Use:   "consume",
-		Short: "Read messages from a queue until interrupted",
-		Long: "Read messages from a queue and acknowledge each, until interrupted or until --count messages are " +
-			"handled.\nIt reconnects when a connection is lost.\n\nAfter the first interrupt, the command takes " +
-			"no more messages and finishes those it has.\nA second interrupt ends it at once.",
-		Example: "  warren consume\n  warren consume --dedup 100000 --concurrency 4 --print\n  warren consume " +
-			"--queue ha_dead_letters --count 10",
+		Short: "Consume messages from a queue",
+		Long: `Consume and acknowledge messages from a queue, until you interrupt the command or it has handled
+--count messages. The consumer reconnects automatically if its connection is lost.
+
+Press Ctrl-C once to stop receiving and finish the messages in progress. Press it again to exit
+immediately.`,
+		Example: `  # Consume from the default queue until interrupted
+  warren consume
+
+  # Print the bodies of ten messages from the queue "orders", which removes them from the queue
+  warren consume --queue orders --count 10 --print
+
+  # Handle four messages at a time, and skip duplicates
+  warren consume --concurrency 4 --dedup 100000`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return c.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr())
@@ -45,14 +53,15 @@ func newConsume(opts *options) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	c.endpoints.register(flags)
-	flags.StringVar(&c.queue, "queue", cmp.Or(initialQueue(), topology.DefaultQueue), "queue to consume")
-	flags.IntVar(&c.count, "count", 0, "end after this many handled messages; 0 for no end")
-	flags.IntVar(&c.prefetch, "prefetch", 32, "how many messages may be unacknowledged at once")
-	flags.IntVar(&c.concurrency, "concurrency", 1, "how many messages are handled at once")
+	flags.StringVar(&c.queue, "queue", cmp.Or(initialQueue(), topology.DefaultQueue),
+		"`NAME` of the queue to consume from")
+	flags.IntVar(&c.count, "count", 0, "exit after handling `N` messages (default: no limit)")
+	flags.IntVar(&c.prefetch, "prefetch", 32, "maximum number of unacknowledged messages")
+	flags.IntVar(&c.concurrency, "concurrency", 1, "number of messages to handle concurrently")
 	flags.IntVar(&c.dedup, "dedup", 0,
-		"skip a message if its id is among the last `N` that were handled; 0 for off")
-	flags.DurationVar(&c.work, "work", 0, "pretend that handling a message takes this long")
-	flags.BoolVar(&c.bodies, "print", false, "print each message's body on a line")
+		"skip a message if its ID matches one of the last `N` handled messages (default: off)")
+	flags.DurationVar(&c.work, "work", 0, "simulated processing time for each message")
+	flags.BoolVar(&c.printBodies, "print", false, "print the body of each message on its own line")
 	return cmd
 }
 
@@ -65,33 +74,42 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	consumer, err := clients.NewConsumer(urls, c.queue, c.handler(out, stop),
 		clients.WithPrefetch(c.prefetch), clients.WithConcurrency(c.concurrency),
 		clients.WithDeduplication(c.dedup),
-		clients.WithConnectionName("warren consume"), clients.WithLogger(stateLogger(errOut)),
+		clients.WithConnectionName("warren consume"), clients.WithLogger(connectionLogger(errOut)),
 		clients.WithTLSConfig(config))
 	if err != nil {
 		return err
 	}
-	stopLive := c.live(out, func() string { return consumerLine(consumer.Stats()) })
+
+	stopLive := c.startLiveStats(out, func() string { return consumerProgressLine(consumer.Stats()) })
 	start := time.Now()
 	runErr := consumer.Run(ctx)
 	stopLive()
-	stats, elapsed := consumer.Stats(), time.Since(start).Seconds()
-	err = c.print(out, struct {
+
+	stats := consumer.Stats()
+	elapsed := time.Since(start).Seconds()
+	summary := struct {
 		clients.ConsumerStats
 		Seconds float64 `json:"seconds"`
-	}{stats, elapsed}, func() error { return printConsumption(out, stats, elapsed) })
-	return cmp.Or(runErr, err)
+	}{stats, elapsed}
+	// The summary is printed even after a failure, because it shows how far the consumer got.
+	printErr := c.print(out, summary, func() error { return printConsumerSummary(out, stats, elapsed) })
+	if runErr != nil {
+		return runErr
+	}
+	return printErr
 }
 
-// handler handles a message the way the flags say, and calls stop after the last one.
+// handler returns the message handler that the flags describe. It calls stop after --count messages.
 func (c *consumeFlags) handler(out io.Writer, stop func()) clients.Handler {
 	var handled atomic.Int64
 	return func(ctx context.Context, d clients.Delivery) error {
-		if c.bodies {
+		if c.printBodies {
 			if _, err := fmt.Fprintf(out, "%s\n", d.Body); err != nil {
 				return err
 			}
@@ -106,8 +124,8 @@ func (c *consumeFlags) handler(out io.Writer, stop func()) clients.Handler {
 	}
 }
 
-// printConsumption shows the account as a sum.
-func printConsumption(out io.Writer, s clients.ConsumerStats, seconds float64) error {
+// printConsumerSummary prints the outcomes of all deliveries, as a sum.
+func printConsumerSummary(out io.Writer, s clients.ConsumerStats, seconds float64) error {
 	_, err := fmt.Fprintf(out, "\ndelivered %d = handled %d + failed %d + dead-lettered %d + duplicates %d\n"+
 		"%d redelivered, %d acknowledgements lost with their connection, %d reconnects, in %.1f s: %.0f handled "+
 		"per second\n",
@@ -116,8 +134,8 @@ func printConsumption(out io.Writer, s clients.ConsumerStats, seconds float64) e
 	return err
 }
 
-// consumerLine is the live line.
-func consumerLine(s clients.ConsumerStats) string {
+// consumerProgressLine formats the statistics that are printed every second.
+func consumerProgressLine(s clients.ConsumerStats) string {
 	return fmt.Sprintf("consumed %d, redelivered %d, duplicates %d, failed %d, reconnects %d",
 		s.Handled, s.Redelivered, s.Duplicates, s.Failed, s.Reconnects)
 }

@@ -19,10 +19,16 @@ func newDashboard(opts *options) *cobra.Command {
 	var listen string
 	cmd := &cobra.Command{
 		Use:   "dashboard",
-		Short: "Serve a web page with a drawing of the cluster, alerts and live plots",
-		Long: "Serve a web page with a drawing of the cluster, alerts and live plots, until interrupted.\n" +
-			"The stack needs warren:monitoring.\n\n" +
-			"Everybody who reaches the address sees the page without a password.",
+		Short: "Serve a web dashboard with the cluster's topology, alerts and live charts",
+		Long: `Serve a web dashboard that shows the cluster's topology, its alerts and live charts. The command runs
+until you interrupt it. It requires the warren:monitoring setting.
+
+The dashboard has no login, so anyone who can reach the --listen address can see it.`,
+		Example: `  # Serve the dashboard at http://127.0.0.1:8900
+  warren dashboard
+
+  # Use another port
+  warren dashboard --stack prod --listen 127.0.0.1:9000`,
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			ctx := cmd.Context()
@@ -45,6 +51,6 @@ func newDashboard(opts *options) *cobra.Command {
 			return httpserver.Serve(ctx, listener, page.Handler())
 		}),
 	}
-	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:8900", "the `ADDRESS` to serve the page at")
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:8900", "`ADDRESS` to serve the dashboard on")
 	return cmd
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
 	"warren/operate/cluster"
@@ -24,7 +25,7 @@ import (
 	"warren/topology"
 )
 
-// deadLetterFlags say which messages a subcommand of dead-letters works on.
+// deadLetterFlags select the messages that a dead-letters subcommand works on.
 type deadLetterFlags struct {
 	queue                rabbitmq.QueueName
 	selection            deadletters.Selection
@@ -32,97 +33,165 @@ type deadLetterFlags struct {
 	all                  bool
 }
 
-// deadLetterFunc is what a subcommand does with the chosen messages. Only list gets more than one queue.
-type deadLetterFunc = func(cmd *cobra.Command, queues []deadletters.Queue, chosen deadletters.Selection) error
+// deadLetterFunc implements a dead-letters subcommand. Only list receives more than one queue.
+type deadLetterFunc = func(cmd *cobra.Command, queues []deadletters.Queue,
+	selection deadletters.Selection) error
 
 func newDeadLetters(opts *options) *cobra.Command {
-	var to string
-	resend := opts.deadLetterCommand("resend", "Move messages back to the queues that dead-lettered them",
-		func(cmd *cobra.Command, queues []deadletters.Queue, chosen deadletters.Selection) error {
-			return opts.resendDeadLetters(cmd, queues[0], chosen, to)
-		})
-	resend.Flags().StringVar(&to, "to", "",
-		"move them to this `QUEUE` instead; needed for messages without the header x-death")
-
-	var yes bool
-	var save string
-	drop := opts.deadLetterCommand("drop", "Delete dead-lettered messages",
-		func(cmd *cobra.Command, queues []deadletters.Queue, chosen deadletters.Selection) error {
-			return opts.dropDeadLetters(cmd, queues[0], chosen, save, yes)
-		})
-	drop.Flags().StringVar(&save, "save", "", "first append them to `FILE`, as lines of JSON")
-	drop.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
-
 	cmd := &cobra.Command{
 		Use:   "dead-letters",
 		Short: "Inspect, resend or delete dead-lettered messages",
-		Long: "Inspect dead-lettered messages, send them back to their queues, or delete them. Inspecting them " +
-			"does not\nuse up a delivery limit. If a command is killed, no message is lost, but some can be " +
-			"resent twice.",
-		Example: "  warren dead-letters list\n  warren dead-letters resend --from orders --reason rejected\n" +
-			"  warren dead-letters resend --queue orders_error --to orders --all",
+		Long: `Inspect dead-lettered messages, send them back to their original queues, or delete them.
+
+Inspecting messages does not count against their delivery limit. If a command is killed, no message
+is lost, but some may be resent twice.`,
+		Example: `  # See which queues have dead-lettered messages, and why
+  warren dead-letters list
+
+  # Send the messages that consumers of "orders" rejected back to that queue
+  warren dead-letters resend --from orders --reason rejected`,
 	}
 	cmd.AddCommand(
-		opts.deadLetterCommand("list", "Count dead-lettered messages by queue, reason and age",
-			opts.listDeadLetters),
-		opts.deadLetterCommand("show", "Print the headers and bodies of dead-lettered messages",
-			opts.showDeadLetters),
-		resend, drop)
+		newDeadLettersList(opts), newDeadLettersShow(opts), newDeadLettersResend(opts), newDeadLettersDrop(opts))
 	return cmd
 }
 
-func (o *options) deadLetterCommand(name, short string, run deadLetterFunc) *cobra.Command {
-	var f deadLetterFlags
-	removes := name == "resend" || name == "drop"
+func newDeadLettersList(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: name, Short: short, Args: cobra.NoArgs,
-		RunE: o.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
-			chosen, err := f.chosen()
-			if err != nil {
-				return err
-			}
-			if removes && !f.all && reflect.ValueOf(chosen).IsZero() {
-				return errors.New("choose messages with --from, --reason, --id, --older-than, --newer-than or " +
-					"--count, or pass --all")
-			}
-			names, err := f.queueNames(cmd, c, name == "list")
-			if err != nil {
-				return err
-			}
-			broker := messages.OnCluster(c)
-			defer broker.Close()
-			var queues []deadletters.Queue
-			for _, name := range names {
-				queues = append(queues, deadletters.Queue{Broker: broker, Name: name, Progress: progressLines(cmd)})
-			}
-			return run(cmd, queues, chosen)
-		}),
+		Use:   "list",
+		Short: "Count dead-lettered messages by queue, reason and age",
+		Long: `Count the messages in the dead-letter queues, grouped by the queue that dead-lettered them and by the
+reason. The messages stay in their queues.`,
+		Example: `  # Summarize all dead-letter queues
+  warren dead-letters list
+
+  # Count only the messages that "orders" dead-lettered in the last hour
+  warren dead-letters list --from orders --newer-than 1h`,
+	}
+	return opts.deadLetterCommand(cmd, opts.listDeadLetters)
+}
+
+func newDeadLettersShow(opts *options) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "show",
+		Short: "Print the headers and bodies of dead-lettered messages",
+		Long: "Print the properties, headers and bodies of dead-lettered messages. The messages stay in their " +
+			"queue.",
+		Example: `  # Show the first ten messages
+  warren dead-letters show
+
+  # Show three messages that exceeded their delivery limit, as JSON
+  warren dead-letters show --reason delivery_limit --count 3 --json`,
+	}
+	return opts.deadLetterCommand(cmd, opts.showDeadLetters)
+}
+
+func newDeadLettersResend(opts *options) *cobra.Command {
+	var to string
+	cmd := &cobra.Command{
+		Use:   "resend",
+		Short: "Move messages back to the queues that dead-lettered them",
+		Long: `Move dead-lettered messages back to the queues that dead-lettered them, or to the queue given by --to.
+
+You must select the messages with at least one filter, or pass --all.`,
+		Example: `  # Retry the messages that consumers of "orders" rejected
+  warren dead-letters resend --from orders --reason rejected
+
+  # Move everything from an application's own error queue to "orders"
+  warren dead-letters resend --queue orders_error --to orders --all`,
+	}
+	cmd.Flags().StringVar(&to, "to", "",
+		"move the messages to this `QUEUE` instead (required for messages without an x-death header)")
+	return opts.deadLetterCommand(cmd,
+		func(cmd *cobra.Command, queues []deadletters.Queue, selection deadletters.Selection) error {
+			return opts.resendDeadLetters(cmd, queues[0], selection, to)
+		})
+}
+
+func newDeadLettersDrop(opts *options) *cobra.Command {
+	var yes bool
+	var saveFile string
+	cmd := &cobra.Command{
+		Use:   "drop",
+		Short: "Delete dead-lettered messages",
+		Long: `Delete dead-lettered messages permanently. The command shows a summary of the selected messages and
+asks for confirmation first.
+
+You must select the messages with at least one filter, or pass --all.`,
+		Example: `  # Delete the messages that were dead-lettered more than 30 days ago
+  warren dead-letters drop --older-than 720h
+
+  # Delete all messages without a prompt, but keep a copy in a file
+  warren dead-letters drop --all --save dropped.jsonl --yes`,
+	}
+	cmd.Flags().StringVar(&saveFile, "save", "",
+		"append the messages to `FILE` as JSON lines before deleting them")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
+	return opts.deadLetterCommand(cmd,
+		func(cmd *cobra.Command, queues []deadletters.Queue, selection deadletters.Selection) error {
+			return opts.dropDeadLetters(cmd, queues[0], selection, saveFile, yes)
+		})
+}
+
+// deadLetterCommand adds the selection flags to cmd and makes it call run. It returns cmd.
+func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cobra.Command {
+	var f deadLetterFlags
+	name := cmd.Name()
+	removesMessages := name == "resend" || name == "drop"
+
+	cmd.Args = cobra.NoArgs
+	cmd.RunE = o.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
+		selection, err := f.buildSelection()
+		if err != nil {
+			return err
+		}
+		if removesMessages && !f.all && reflect.ValueOf(selection).IsZero() {
+			return errors.New("select messages with --from, --reason, --id, --older-than, --newer-than or --count, " +
+				"or pass --all")
+		}
+		queueNames, err := f.queueNames(cmd, c, name == "list")
+		if err != nil {
+			return err
+		}
+
+		broker := messages.OnCluster(c)
+		defer broker.Close()
+		report := progress.To(cmd.ErrOrStderr())
+		var queues []deadletters.Queue
+		for _, queueName := range queueNames {
+			queues = append(queues, deadletters.Queue{Broker: broker, Name: queueName, Progress: report})
+		}
+		return run(cmd, queues, selection)
+	})
+
+	defaultCount := 0
+	if name == "show" {
+		defaultCount = 10
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.queue.Name, "queue", "", "`NAME` of the dead-letter queue (default: find it)")
-	flags.StringVar(&f.queue.VHost, "vhost", topology.DefaultVirtualHost, "its virtual host")
-	flags.StringVar(&f.selection.Queue, "from", "", "only messages that `QUEUE` has dead-lettered")
+	flags.StringVar(&f.queue.Name, "queue", "",
+		"`NAME` of the dead-letter queue (default: detected automatically)")
+	flags.StringVar(&f.queue.VHost, "vhost", topology.DefaultVirtualHost,
+		"virtual host of the dead-letter queue")
+	flags.StringVar(&f.selection.Queue, "from", "", "select messages that were dead-lettered by `QUEUE`")
 	flags.StringVar(&f.selection.Reason, "reason", "",
-		"only messages with this `REASON`: "+strings.Join(messages.DeathReasons, ", "))
-	flags.StringArrayVar(&f.selection.IDs, "id", nil, "only the message with this `ID`; can be repeated")
-	flags.DurationVar(&f.olderThan, "older-than", 0, "only messages that were dead-lettered longer ago")
-	flags.DurationVar(&f.newerThan, "newer-than", 0, "only messages that were dead-lettered more recently")
-	flags.IntVar(&f.selection.Count, "count", map[string]int{"show": 10}[name],
-		"at most this many messages; 0 for no limit")
-	if removes {
-		flags.BoolVar(&f.all, "all", false, "all messages")
+		"select messages that were dead-lettered for this `REASON`: "+strings.Join(messages.DeathReasons, ", "))
+	flags.StringArrayVar(&f.selection.IDs, "id", nil, "select the message with this `ID` (can be repeated)")
+	flags.DurationVar(&f.olderThan, "older-than", 0,
+		"select messages that were dead-lettered more than this long ago")
+	flags.DurationVar(&f.newerThan, "newer-than", 0,
+		"select messages that were dead-lettered less than this long ago")
+	flags.IntVar(&f.selection.Count, "count", defaultCount,
+		"select at most `N` messages, or 0 for no limit")
+	if removesMessages {
+		flags.BoolVar(&f.all, "all", false, "select all messages")
 	}
 	complete(cmd, "reason", cobra.FixedCompletions(messages.DeathReasons, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }
 
-// progressLines returns a function that prints a line of progress.
-func progressLines(cmd *cobra.Command) func(string) {
-	return func(line string) { cmd.PrintErrln(terminal.Escape(line)) }
-}
-
-// chosen validates the flags, and returns the selection that they describe.
-func (f deadLetterFlags) chosen() (deadletters.Selection, error) {
+// buildSelection validates the flags and returns the selection that they describe.
+func (f deadLetterFlags) buildSelection() (deadletters.Selection, error) {
 	s := f.selection
 	problems := []error{
 		notNegative("count", s.Count), notNegative("older-than", f.olderThan),
@@ -141,7 +210,8 @@ func (f deadLetterFlags) chosen() (deadletters.Selection, error) {
 	return s, errors.Join(problems...)
 }
 
-// queueNames returns the queue that the flags name, or else the cluster's dead-letter queues.
+// queueNames returns the queue given by --queue. Without that flag, it finds the cluster's dead-letter
+// queues.
 func (f deadLetterFlags) queueNames(
 	cmd *cobra.Command, c *cluster.Cluster, allowSeveral bool,
 ) ([]rabbitmq.QueueName, error) {
@@ -156,32 +226,32 @@ func (f deadLetterFlags) queueNames(
 		names = slices.DeleteFunc(names, func(q rabbitmq.QueueName) bool { return q.VHost != f.queue.VHost })
 	}
 	if len(names) == 0 {
-		return nil, errors.New("no dead-letter queue without consumers was found: name one with --queue")
+		return nil, errors.New("no dead-letter queue without consumers was found: specify the queue with --queue")
 	}
 	if len(names) > 1 && !allowSeveral {
 		var choices strings.Builder
 		for _, q := range names {
 			fmt.Fprintf(&choices, "\n  --vhost %q --queue %q", q.VHost, q.Name)
 		}
-		return nil, fmt.Errorf("choose a dead-letter queue:%s", &choices)
+		return nil, fmt.Errorf("there are several dead-letter queues, so choose one with these flags:%s", &choices)
 	}
 	return names, nil
 }
 
-// deadLetterGroup counts the messages in a dead-letter queue that come from one queue for one reason.
+// deadLetterGroup counts the messages in a dead-letter queue that have the same source queue and reason.
 type deadLetterGroup struct {
 	rabbitmq.QueueName
 	From     string `json:"from"`
 	Reason   string `json:"reason"`
 	Messages int    `json:"messages"`
-	// LastHour, LastDay and Older divide the messages by their age, as far as that is known.
+	// LastHour, LastDay and Older break the count down by age. They omit messages of unknown age.
 	LastHour int       `json:"lastHour"`
 	LastDay  int       `json:"lastDay"`
 	Older    int       `json:"older"`
 	Oldest   time.Time `json:"oldest,omitzero"`
 }
 
-// deadLetterCounter sorts messages into groups, by their dead-letter queue, their origin and their reason.
+// deadLetterCounter groups messages by virtual host, dead-letter queue, source queue and reason.
 type deadLetterCounter map[[4]string]*deadLetterGroup
 
 func (c deadLetterCounter) add(queue rabbitmq.QueueName, m messages.Message) {
@@ -209,9 +279,8 @@ func (c deadLetterCounter) add(queue rabbitmq.QueueName, m messages.Message) {
 
 func (c deadLetterCounter) groups() []deadLetterGroup {
 	groups := []deadLetterGroup{}
-	for _, key := range slices.SortedFunc(maps.Keys(c), func(a, b [4]string) int {
-		return slices.Compare(a[:], b[:])
-	}) {
+	keys := slices.SortedFunc(maps.Keys(c), func(a, b [4]string) int { return slices.Compare(a[:], b[:]) })
+	for _, key := range keys {
 		groups = append(groups, *c[key])
 	}
 	return groups
@@ -219,7 +288,7 @@ func (c deadLetterCounter) groups() []deadLetterGroup {
 
 func printDeadLetterGroups(out io.Writer, groups []deadLetterGroup) error {
 	if len(groups) == 0 {
-		_, err := fmt.Fprintln(out, "There are no such messages.")
+		_, err := fmt.Fprintln(out, "No matching messages were found.")
 		return err
 	}
 	table := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
@@ -238,13 +307,14 @@ func printDeadLetterGroups(out io.Writer, groups []deadLetterGroup) error {
 }
 
 func (o *options) listDeadLetters(
-	cmd *cobra.Command, queues []deadletters.Queue, chosen deadletters.Selection,
+	cmd *cobra.Command, queues []deadletters.Queue, selection deadletters.Selection,
 ) error {
 	all := []deadLetterGroup{}
 	var failures []error
 	for _, q := range queues {
 		counter := deadLetterCounter{}
-		if err := q.Look(cmd.Context(), chosen, func(m messages.Message) { counter.add(q.Name, m) }); err != nil {
+		if err := q.Look(cmd.Context(), selection,
+			func(m messages.Message) { counter.add(q.Name, m) }); err != nil {
 			failures = append(failures, err)
 			continue
 		}
@@ -261,20 +331,21 @@ func (o *options) listDeadLetters(
 }
 
 func (o *options) showDeadLetters(
-	cmd *cobra.Command, queues []deadletters.Queue, chosen deadletters.Selection,
+	cmd *cobra.Command, queues []deadletters.Queue, selection deadletters.Selection,
 ) error {
-	// The messages are printed after the queue has them back, because a pager could block the output for hours.
-	found := []messages.Message{}
-	err := queues[0].Look(cmd.Context(), chosen, func(m messages.Message) { found = append(found, m) })
+	// Collect the messages and print them only after they are back in the queue, because a pager could block
+	// the output for hours.
+	matches := []messages.Message{}
+	err := queues[0].Look(cmd.Context(), selection, func(m messages.Message) { matches = append(matches, m) })
 	if err != nil {
 		return err
 	}
 	out := cmd.OutOrStdout()
-	return o.print(out, found, func() error {
-		if len(found) == 0 {
+	return o.print(out, matches, func() error {
+		if len(matches) == 0 {
 			return printDeadLetterGroups(out, nil)
 		}
-		for _, m := range found {
+		for _, m := range matches {
 			printDeadLetter(out, m)
 		}
 		return nil
@@ -296,7 +367,7 @@ func printDeadLetter(out io.Writer, m messages.Message) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(headers)) {
-		value, _ := json.Marshal(headers[name]) // It was decoded from JSON.
+		value, _ := json.Marshal(headers[name]) // This cannot fail, because the value was decoded from JSON.
 		line("  %s: %s", name, value)
 	}
 	line("  Body, %s:", topology.Plural(len(m.Body), "byte"))
@@ -307,21 +378,22 @@ func printDeadLetter(out io.Writer, m messages.Message) {
 }
 
 func (o *options) resendDeadLetters(
-	cmd *cobra.Command, q deadletters.Queue, chosen deadletters.Selection, to string,
+	cmd *cobra.Command, q deadletters.Queue, selection deadletters.Selection, to string,
 ) error {
 	var result messages.Result
 	var err error
 	if to == "" {
-		result, err = q.Resend(cmd.Context(), chosen)
+		result, err = q.Resend(cmd.Context(), selection)
 	} else {
-		result, err = q.ResendTo(cmd.Context(), chosen, to)
+		result, err = q.ResendTo(cmd.Context(), selection, to)
 	}
 	if err != nil && result.Moved == 0 {
 		return err
 	}
-	problems := []error{err, o.printTransfer(cmd, result, "Resent", result.Moved)}
+	printErr := o.printTransfer(cmd, result, "Resent", result.Moved)
+	problems := []error{err, printErr}
 	for _, reason := range slices.Sorted(maps.Keys(result.Kept)) {
-		problems = append(problems, fmt.Errorf("%s kept %s: %s", q.Name.Name,
+		problems = append(problems, fmt.Errorf("%s still contains %s: %s", q.Name.Name,
 			topology.Plural(result.Kept[reason], "message"), reason))
 	}
 	if len(result.Kept) > 0 && to == "" {
@@ -337,12 +409,14 @@ func (o *options) printTransfer(cmd *cobra.Command, result messages.Result, verb
 	})
 }
 
-// dropDeadLetters shows what is chosen, asks, and then deletes only the messages that it has shown.
+// dropDeadLetters summarizes the selected messages and asks for confirmation. It then deletes only the
+// messages that were in the summary.
 func (o *options) dropDeadLetters(
-	cmd *cobra.Command, q deadletters.Queue, chosen deadletters.Selection, saveFile string, yes bool,
+	cmd *cobra.Command, q deadletters.Queue, selection deadletters.Selection, saveFile string, yes bool,
 ) error {
-	counter, shown := deadLetterCounter{}, deadletters.Selection{Among: map[deadletters.Digest]bool{}}
-	err := q.Look(cmd.Context(), chosen, func(m messages.Message) {
+	counter := deadLetterCounter{}
+	shown := deadletters.Selection{Among: map[deadletters.Digest]bool{}}
+	err := q.Look(cmd.Context(), selection, func(m messages.Message) {
 		counter.add(q.Name, m)
 		shown.Among[deadletters.DigestOf(m)] = true
 		shown.Count++
@@ -353,12 +427,14 @@ func (o *options) dropDeadLetters(
 	if shown.Count == 0 {
 		return o.printTransfer(cmd, messages.Result{}, "Dropped", 0)
 	}
+
 	if err := printDeadLetterGroups(cmd.ErrOrStderr(), counter.groups()); err != nil {
 		return err
 	}
 	if err := confirm(cmd, yes, "These messages will be deleted permanently."); err != nil {
 		return err
 	}
+
 	var save func([]messages.Message) error
 	if saveFile != "" {
 		file, err := os.OpenFile(saveFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
@@ -372,10 +448,11 @@ func (o *options) dropDeadLetters(
 	if err != nil && result.Removed == 0 {
 		return err
 	}
-	return errors.Join(o.printTransfer(cmd, result, "Dropped", result.Removed), err)
+	printErr := o.printTransfer(cmd, result, "Dropped", result.Removed)
+	return errors.Join(printErr, err)
 }
 
-// appendMessages writes messages as lines of JSON, and waits until they are on the disk.
+// appendMessages writes messages as JSON lines, and syncs the file to disk.
 func appendMessages(file *os.File, batch []messages.Message) error {
 	encoder := json.NewEncoder(file)
 	for _, m := range batch {

@@ -15,9 +15,9 @@ import (
 	"warren/topology"
 )
 
-// errDrift says that a cluster does not have what the application's files say.
-var errDrift = errors.New("the cluster differs from the files: run `warren declare` to apply them, with " +
-	"--prune to remove items, and with --restore-users to undo changes made to users by hand")
+// errDrift is returned by `warren declare --check` if the cluster differs from the definitions files.
+var errDrift = errors.New("the cluster differs from the definitions files: run `warren declare` to apply " +
+	"them, adding --prune to remove items or --restore-users to undo manual changes to users")
 
 type declareFlags struct {
 	check, prune, restoreUsers bool
@@ -27,54 +27,71 @@ func newDeclare(opts *options) *cobra.Command {
 	var flags declareFlags
 	command := &cobra.Command{
 		Use:   "declare [FILE...]",
-		Short: "Create the queues, users and policies that the application's files describe",
-		Long: "Create what the application's files describe: virtual hosts, users and their rights, limits, " +
-			"exchanges,\nqueues, bindings, parameters and policies. The stack's settings name the files, unless you " +
-			"name some here.\n\nWhat exists already stays. Policies, limits and rights are changed if they differ. " +
-			"RabbitMQ can't change\nexchanges and queues: if one differs, nothing is declared, and the differences " +
-			"are shown.\n\nWhat the files do not name is left alone. Only --prune removes things, and only if an " +
-			"earlier version of\nthe files had them.",
-		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, names []string) error {
-			return opts.declare(cmd, c, flags, names)
+		Short: "Apply definitions files: create queues, users and policies",
+		Long: `Create the virtual hosts, users, permissions, limits, exchanges, queues, bindings, parameters and
+policies that the definitions files describe. By default, the command reads the files listed in the
+warren:application setting.
+
+Policies, limits and permissions are updated if they differ from the files. RabbitMQ cannot change an
+existing exchange or queue, so if one differs, the command prints the differences and declares nothing.
+
+Items that the files do not mention are left alone. Nothing is removed unless you pass --prune, which
+only removes items that an earlier version of the files declared.`,
+		Example: `  # Apply the stack's definitions files
+  warren declare
+
+  # Check for drift without changing anything, for example in CI
+  warren declare --check
+
+  # Apply the files, and remove the items that were deleted from them
+  warren declare --prune
+
+  # Apply one additional file
+  warren declare reports.yaml`,
+		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, files []string) error {
+			return opts.declare(cmd, c, flags, files)
 		}),
 	}
 	command.Flags().BoolVar(&flags.check, "check", false,
-		"change nothing; exit with 1 if the cluster differs from the files")
+		"only report differences, and exit with status 1 if there are any")
 	command.Flags().BoolVar(&flags.prune, "prune", false,
-		"remove what earlier files had and these don't; refused where messages or consumers are")
+		"remove items that are no longer in the files (refused if they have messages or consumers)")
 	command.Flags().BoolVar(&flags.restoreUsers, "restore-users", false,
-		"restore users that were deleted by hand, and passwords that were changed by hand")
+		"recreate users that were deleted manually, and reset passwords that were changed manually")
 	command.MarkFlagsMutuallyExclusive("check", "prune")
 	command.MarkFlagsMutuallyExclusive("check", "restore-users")
 	return command
 }
 
-func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareFlags, names []string) error {
-	if len(names) == 0 {
-		names = applicationFiles(c.Outputs())
+func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareFlags, files []string) error {
+	if len(files) == 0 {
+		files = applicationFiles(c.Outputs())
 	}
 	if flags.prune {
 		if c.Outputs().InlineDefinitions {
-			return fmt.Errorf("--prune would remove what the Pulumi program defines: run `%s=1 pulumi up` instead",
+			return fmt.Errorf("--prune would remove the items that the Pulumi program defines: run `%s=1 pulumi "+
+				"up` instead",
 				topology.PruneVariable)
 		}
-		if err := checkPrune(names, applicationFiles(c.Outputs())); err != nil {
+		if err := checkPrune(files, applicationFiles(c.Outputs())); err != nil {
 			return err
 		}
 	}
+
 	state, err := live.Read(cmd.Context(), c)
 	if err != nil {
 		return err
 	}
-	desired, err := desiredBy(state, names)
+	desired, err := desiredBy(state, files)
 	if err != nil {
 		return err
 	}
 	passwords := live.Passwords(c.Outputs())
 	plan := definitions.Diff(desired, state.Actual, state.Owned, passwords)
 	if flags.check {
-		return o.check(cmd.OutOrStdout(), plan)
+		return o.reportDrift(cmd.OutOrStdout(), plan)
 	}
+
 	target, err := state.Target()
 	if err != nil {
 		return err
@@ -85,34 +102,38 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 	results, err := state.Apply(cmd.Context(), desired, live.Options{
 		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers, Trial: trialOf(cmd, c),
 	})
-	return errors.Join(o.printResults(cmd.OutOrStdout(), results), err, live.CheckPasswords(results, passwords))
+	// Apply can fail halfway, so its results are printed and checked even after an error.
+	printErr := o.printResults(cmd.OutOrStdout(), results)
+	passwordErr := live.CheckPasswords(results, passwords)
+	return errors.Join(printErr, err, passwordErr)
 }
 
-// trialOf returns the throw-away node of a stack.
+// newTrial returns a trial that validates definitions on a temporary node of the stack.
 func trialOf(cmd *cobra.Command, c *cluster.Cluster) live.Trial {
 	return live.Trial{Engines: c.Engines(), Stack: c.Stack(), Begins: func() {
-		cmd.PrintErrln("Trying the definitions on a throw-away node.")
+		cmd.PrintErrln("Validating the definitions on a temporary node.")
 	}}
 }
 
-// desiredBy reads an application for a cluster with that state, and fills in the environment's values.
-func desiredBy(state *live.State, names []string) (*definitions.Application, error) {
-	app, err := readApplication(state, names)
+// readDesiredDefinitions reads definitions files for the cluster with the given state, and expands the
+// environment variables in them.
+func desiredBy(state *live.State, files []string) (*definitions.Application, error) {
+	app, err := readApplication(state, files)
 	if err != nil {
 		return nil, err
 	}
 	return app.ExpandSecrets(os.LookupEnv)
 }
 
-// drift is what --check tells programs.
+// drift is one entry in the JSON output of --check.
 type drift struct {
 	definitions.ID
 	Verb        definitions.Verb         `json:"verb"`
 	Differences []definitions.Difference `json:"differences,omitempty"`
 }
 
-// check tells what a declaration would do.
-func (o *options) check(w io.Writer, plan definitions.Plan) error {
+// reportDrift prints the changes that the plan would make. It returns errDrift if there are any.
+func (o *options) reportDrift(w io.Writer, plan definitions.Plan) error {
 	drifts := []drift{}
 	for _, change := range plan.Changes {
 		drifts = append(drifts, drift{change.ID, change.Verb, change.Differences})
@@ -137,7 +158,7 @@ func (o *options) check(w io.Writer, plan definitions.Plan) error {
 	return nil
 }
 
-// printResults prints what became of each thing.
+// printResults prints the outcome for each definition, as text or as JSON.
 func (o *options) printResults(w io.Writer, results []live.Result) error {
 	if o.json {
 		return printJSON(w, slices.Concat([]live.Result{}, results))
@@ -145,7 +166,7 @@ func (o *options) printResults(w io.Writer, results []live.Result) error {
 	return printDeclared(w, results)
 }
 
-// printDeclared shows what became of each thing that was declared. What was there already is only counted.
+// printDeclared prints a line for each definition that was not already present, and a count of the others.
 func printDeclared(w io.Writer, results []live.Result) error {
 	present := 0
 	for _, r := range results {
@@ -164,14 +185,14 @@ func printDeclared(w io.Writer, results []live.Result) error {
 	return err
 }
 
-// printChange shows one thing that was changed, or should be: word says how, and reason why not.
+// printChange prints one applied or planned change. If the change was not made, reason explains why.
 func printChange(
-	w io.Writer, word string, id definitions.ID, reason string, differences []definitions.Difference,
+	w io.Writer, verb string, id definitions.ID, reason string, differences []definitions.Difference,
 ) error {
 	if reason != "" {
 		reason = ": " + reason
 	}
-	if _, err := fmt.Fprintf(w, "%-7s  %s%s\n", word, id, reason); err != nil {
+	if _, err := fmt.Fprintf(w, "%-7s  %s%s\n", verb, id, reason); err != nil {
 		return err
 	}
 	for _, d := range differences {

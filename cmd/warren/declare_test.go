@@ -11,7 +11,7 @@ import (
 	"warren/definitions"
 )
 
-func TestCheckFailsIfSomethingIsToBeDone(t *testing.T) {
+func TestCheckFailsOnDrift(t *testing.T) {
 	id := definitions.ID{Kind: definitions.Policy, VHost: "/", Name: "p"}
 	plan := definitions.Plan{
 		Changes: []definitions.Change{{ID: id, Verb: definitions.Update,
@@ -19,18 +19,18 @@ func TestCheckFailsIfSomethingIsToBeDone(t *testing.T) {
 		Present: []definitions.ID{id},
 	}
 	var text bytes.Buffer
-	require.ErrorIs(t, (&options{}).check(&text, plan), errDrift)
+	require.ErrorIs(t, (&options{}).reportDrift(&text, plan), errDrift)
 	assert.Equal(t, "update   policy p in vhost /\n         max-length: 5, wanted 6\n"+
 		"1 up to date, 1 to update\n", text.String())
 
 	text.Reset()
-	require.ErrorIs(t, (&options{json: true}).check(&text, plan), errDrift)
+	require.ErrorIs(t, (&options{json: true}).reportDrift(&text, plan), errDrift)
 	var drifts []map[string]any
 	require.NoError(t, json.Unmarshal(text.Bytes(), &drifts))
 	assert.Equal(t, "policy", drifts[0]["kind"])
 	assert.Equal(t, "update", drifts[0]["verb"])
 
 	text.Reset()
-	require.NoError(t, (&options{json: true}).check(&text, definitions.Plan{}))
+	require.NoError(t, (&options{json: true}).reportDrift(&text, definitions.Plan{}))
 	assert.Equal(t, "[]\n", text.String())
 }

@@ -22,7 +22,16 @@ func newPreview(opts *options) *cobra.Command {
 	var flags deploy.Options
 	cmd := opts.stackCommand(&flags, &cobra.Command{
 		Use:   "preview [flags] [-- PULUMI_FLAG...]",
-		Short: "Show what `warren up` would change, or why it would be refused",
+		Short: "Show the changes that \"warren up\" would make",
+		Long: `Show the changes that "warren up" would make to the cluster, or the reason why it would refuse to
+make them. The command fetches the stack's images, but does not change the cluster.
+
+Arguments after "--" are passed to Pulumi.`,
+		Example: `  # Preview the next deployment
+  warren preview --stack prod
+
+  # Include Pulumi's detailed diff
+  warren preview --stack prod -- --diff`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
 		if err := s.Images(cmd.Context()); err != nil {
 			return err
@@ -37,11 +46,23 @@ func newUp(opts *options) *cobra.Command {
 	var flags deploy.Options
 	cmd := opts.stackCommand(&flags, &cobra.Command{
 		Use:   "up [flags] [-- PULUMI_FLAG...]",
-		Short: "Create or update the cluster and its queues",
-		Long: "Create or update the cluster that Pulumi.<stack>.yaml describes, with the application's queues " +
-			"and users:\nget the images, repair what a killed run has left, and run `pulumi up`. It can be " +
-			"repeated at any time.\n\nThe deployment of a protected stack is shown and asked for first. Without a " +
-			"terminal, one that restarts\nnodes needs --yes.",
+		Short: "Create or update the cluster and its definitions",
+		Long: `Create or update the cluster that Pulumi.<stack>.yaml describes, including the queues and users in its
+definitions files. The command fetches the images, cleans up after any deployment that was killed, and
+runs "pulumi up". It is safe to run again at any time.
+
+For a protected stack, the command shows the changes and asks for confirmation first. Without a
+terminal, a deployment that restarts nodes of a protected stack requires --yes.
+
+Arguments after "--" are passed to Pulumi.`,
+		Example: `  # Deploy the project's only stack
+  warren up
+
+  # Deploy a protected stack from a script
+  warren up --stack prod --yes
+
+  # Upgrade to the images that the stack's tags currently point to
+  warren up --stack prod --upgrade`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
 		if err := s.Images(cmd.Context()); err != nil {
 			return err
@@ -55,7 +76,8 @@ func newUp(opts *options) *cobra.Command {
 		}
 		if len(outputs.Monitors()) > 0 {
 			if err := opts.endMaintenance(cmd); err != nil {
-				cmd.PrintErrf("If `warren stop` has silenced alerts, run `warren start --all` to end that: %v\n", err)
+				cmd.PrintErrf("If `warren stop` has silenced alerts, run `warren start --all` to remove the silences: "+
+					"%v\n", err)
 			}
 		}
 		return printAddresses(cmd.OutOrStdout(), outputs, opts.stack)
@@ -67,25 +89,35 @@ func newUp(opts *options) *cobra.Command {
 
 func addDeploymentFlags(cmd *cobra.Command, flags *deploy.Options) {
 	cmd.Flags().StringArrayVarP(&flags.Config, "config", "c", nil,
-		"a setting for this run only, as `KEY=VALUE`; the next run without it takes it back")
-	cmd.Flags().BoolVar(&flags.Upgrade, "upgrade", false, "deploy the images that have the stack's tags now")
+		"override a setting for this run only, as `KEY=VALUE` (the next run without it reverts the change)")
+	cmd.Flags().BoolVar(&flags.Upgrade, "upgrade", false,
+		"deploy the images that the stack's tags currently point to")
 	cmd.Flags().BoolVar(&flags.Prune, "prune", false,
-		"remove what the application's files no longer have; refused where messages or consumers are")
+		"remove items that are no longer in the definitions files (refused if they have messages or consumers)")
 	cmd.Flags().BoolVar(&flags.Lost, "lost", false,
-		"confirm that all containers and volumes of the stack are lost, and make a new cluster")
+		"confirm that all of the stack's containers and volumes are lost, and create a new cluster")
 }
 
 func newDown(opts *options) *cobra.Command {
 	var flags deploy.Options
 	cmd := opts.stackCommand(&flags, &cobra.Command{
 		Use:   "down [flags] [-- PULUMI_FLAG...]",
-		Short: "Delete the cluster with all its messages",
-		Long: "Delete the cluster with all its messages, and the stack's state. Its file stays.\n\n" +
-			"A stack is protected from this unless its file says `warren:protect: false`.",
+		Short: "Delete the cluster and all its messages",
+		Long: `Delete the cluster, all its messages and the stack's Pulumi state. Pulumi.<stack>.yaml is kept.
+
+Stacks are protected from deletion unless warren:protect is set to false.
+
+Arguments after "--" are passed to Pulumi.`,
+		Example: `  # Delete the stack "dev"
+  warren down --stack dev
+
+  # Remove the state of a stack whose containers and volumes no longer exist
+  warren down --stack staging --lost`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
 		err := s.Down(cmd.Context())
 		if protected, ok := errors.AsType[*deploy.ProtectedError](err); ok {
-			if c, err := opts.open(cmd.Context()); err == nil {
+			// The number of messages only adds detail to the refusal, so a failure to get it is ignored.
+			if c, openErr := opts.open(cmd.Context()); openErr == nil {
 				defer c.Close()
 				protected.AtStake = c.AtStake(cmd.Context())
 			}
@@ -93,7 +125,7 @@ func newDown(opts *options) *cobra.Command {
 		return err
 	})
 	cmd.Flags().BoolVar(&flags.Lost, "lost", false,
-		"confirm that all containers and volumes of the stack are lost, and forget it")
+		"confirm that all of the stack's containers and volumes are lost, and remove its state")
 	return cmd
 }
 
@@ -101,8 +133,15 @@ func newImages(opts *options) *cobra.Command {
 	var faultTools bool
 	cmd := opts.stackCommand(&deploy.Options{}, &cobra.Command{
 		Use:   "images",
-		Short: "Get the stack's container images, and copy them to its hosts",
-		Args:  cobra.NoArgs,
+		Short: "Fetch the stack's container images and copy them to its hosts",
+		Long: `Fetch the container images that the stack uses, and copy them to its hosts. "warren up" does this
+automatically, so you only need this command to prepare a deployment or a fault test in advance.`,
+		Example: `  # Fetch the images ahead of a deployment
+  warren images --stack prod
+
+  # Prepare the additional images that "warren verify" uses
+  warren images --fault-tools`,
+		Args: cobra.NoArgs,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
 		if faultTools {
 			return s.FaultTools(cmd.Context())
@@ -110,55 +149,61 @@ func newImages(opts *options) *cobra.Command {
 		return s.Images(cmd.Context())
 	})
 	cmd.Flags().BoolVar(&faultTools, "fault-tools", false,
-		"the images that faults of the network, of disks and of clocks need")
+		"prepare the images for network, disk and clock faults instead")
 	return cmd
 }
 
-// stackCommand completes a command that works on a stack with Pulumi. What follows "--" is for Pulumi.
+// stackCommand makes cmd open the Pulumi stack and call run with it. Arguments after "--" are passed to
+// Pulumi. It returns cmd.
 func (o *options) stackCommand(
-	flags *deploy.Options, cmd *cobra.Command, work func(*cobra.Command, *deploy.Stack) error,
+	flags *deploy.Options, cmd *cobra.Command, run func(*cobra.Command, *deploy.Stack) error,
 ) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := o.checkStackIsMeant(cmd, args); err != nil {
+		if err := o.checkStackSelection(cmd, args); err != nil {
 			return err
 		}
-		flags.PulumiFlags, flags.Stdout, flags.Stderr = args, cmd.OutOrStdout(), cmd.ErrOrStderr()
+		flags.PulumiFlags = args
+		flags.Stdout = cmd.OutOrStdout()
+		flags.Stderr = cmd.ErrOrStderr()
 		s, err := deploy.Open(cmd.Context(), ".", o.stack, *flags)
 		if err != nil {
 			return err
 		}
-		defer context.AfterFunc(cmd.Context(), func() {
-			cmd.PrintErrln("\nInterrupted. Ctrl-C and SIGTERM stop Pulumi; a SIGINT to warren alone does not.")
-		})()
-		return work(cmd, s)
+		stopNotice := context.AfterFunc(cmd.Context(), func() {
+			cmd.PrintErrln("\nInterrupted. Ctrl-C and SIGTERM stop Pulumi, but a SIGINT sent only to warren does not.")
+		})
+		defer stopNotice()
+		return run(cmd, s)
 	}
 	return cmd
 }
 
-// checkStackIsMeant refuses every other way to name a stack than --stack: a slip must not hit the default
-// one.
-func (o *options) checkStackIsMeant(cmd *cobra.Command, args []string) error {
+// checkStackSelection rejects every way of selecting a stack other than --stack. Otherwise a mistake such
+// as `warren down prod` would act on the default stack.
+func (o *options) checkStackSelection(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
-		return fmt.Errorf("%s takes no argument %s: a stack is named by --stack", cmd.Name(), args[0])
+		return fmt.Errorf("%s does not accept the argument %s: select a stack with --stack", cmd.Name(), args[0])
 	}
 	for _, flag := range []string{"outputs", "json", "cluster"} {
 		if cmd.Flags().Changed(flag) {
-			return fmt.Errorf("%s takes no --%s", cmd.Name(), flag)
+			return fmt.Errorf("%s does not accept --%s", cmd.Name(), flag)
 		}
 	}
 	for _, variable := range []string{"STACK", "PULUMI_STACK"} {
 		if name := os.Getenv(variable); name != "" && name != o.stack && !cmd.Flags().Changed("stack") {
-			return fmt.Errorf("%s is set in the environment, and does not count: name the stack by --stack", variable)
+			return fmt.Errorf("%s is set in the environment, but warren does not use it: select the stack with "+
+				"--stack", variable)
 		}
 	}
 	return nil
 }
 
-// newLanguagePlugin returns the command by which Pulumi runs the program of a project that init has made.
+// newLanguagePlugin returns the hidden command that Pulumi runs as the language plugin of a project created
+// by `warren init`.
 func newLanguagePlugin(*options) *cobra.Command {
 	return &cobra.Command{
 		Use: "pulumi-language [FLAG...] ENGINE", Hidden: true, Args: cobra.MinimumNArgs(1),
-		DisableFlagParsing: true, // they are for logs and traces
+		DisableFlagParsing: true, // Pulumi passes flags for logging and tracing, which are ignored.
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return program.ServeLanguage(cmd.Context(), args[len(args)-1], cmd.OutOrStdout())
 		},
@@ -167,9 +212,15 @@ func newLanguagePlugin(*options) *cobra.Command {
 
 func newPulumi(*options) *cobra.Command {
 	return &cobra.Command{
-		Use:                "pulumi ARGUMENT...",
-		Short:              "Run one of Pulumi's own commands, with the project's state and passphrase",
-		Example:            "  warren pulumi config set --secret warren:adminPassword --stack prod",
+		Use:   "pulumi ARGUMENT...",
+		Short: "Run a Pulumi command with the project's state and passphrase",
+		Long: `Run the Pulumi CLI with the state backend and the passphrase of this project. All arguments are
+passed to Pulumi unchanged.`,
+		Example: `  # Store a secret setting (Pulumi prompts for the value)
+  warren pulumi config set --secret warren:adminPassword --stack prod
+
+  # List the project's stacks
+  warren pulumi stack ls`,
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, _, err := deploy.Activate(cmd.Context(), ".", cmd.ErrOrStderr()); err != nil {
@@ -186,10 +237,13 @@ func newPulumi(*options) *cobra.Command {
 
 func newEnv(*options) *cobra.Command {
 	return &cobra.Command{
-		Use:     "env",
-		Short:   "Print the environment in which Pulumi's own commands work on the project's stacks",
-		Example: `  eval "$(warren env)"`,
-		Args:    cobra.NoArgs,
+		Use:   "env",
+		Short: "Print the environment variables that Pulumi needs for this project",
+		Long: `Print shell commands that set up the environment for this project, so that you can run "pulumi"
+directly on its stacks.`,
+		Example: `  # Set up the current shell for Pulumi
+  eval "$(warren env)"`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, env, err := deploy.Activate(cmd.Context(), ".", cmd.ErrOrStderr())
 			for _, name := range slices.Sorted(maps.Keys(env)) {

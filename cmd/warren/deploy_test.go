@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestASlipDoesNotHitTheDefaultStack(t *testing.T) {
-	t.Chdir(t.TempDir()) // where there is nothing to hit
+func TestMistakenStackSelectionIsRejected(t *testing.T) {
+	t.Chdir(t.TempDir()) // An empty directory has no stack that the commands could damage.
 	run := func(line string) error {
 		root := newRoot()
 		root.SetArgs(strings.Fields(line))
@@ -18,18 +18,18 @@ func TestASlipDoesNotHitTheDefaultStack(t *testing.T) {
 		return root.ExecuteContext(t.Context())
 	}
 	for _, command := range []string{"preview", "up", "down"} {
-		for slip, says := range map[string]string{
-			"prod":                "takes no argument prod",
-			"STACK=prod":          "takes no argument STACK=prod",
-			"prod -- --diff":      "takes no argument prod",
+		for args, wantErr := range map[string]string{
+			"prod":                "does not accept the argument prod",
+			"STACK=prod":          "does not accept the argument STACK=prod",
+			"prod -- --diff":      "does not accept the argument prod",
 			"-- prod":             "prod is no flag",
 			"-- --stack prod":     "can't be passed on",
 			"-- --diff -s=prod":   "can't be passed on",
 			"--stack=":            "not the name of a stack",
-			"--outputs prod.json": "takes no --outputs",
+			"--outputs prod.json": "does not accept --outputs",
 			"-- --diff":           "no Pulumi.yaml",
 		} {
-			assert.ErrorContains(t, run(command+" "+slip), says, command+" "+slip)
+			assert.ErrorContains(t, run(command+" "+args), wantErr, command+" "+args)
 		}
 	}
 	t.Setenv("STACK", "prod")

@@ -10,17 +10,17 @@ import (
 	"warren/operate/doctor"
 )
 
-// shownDiagnoses bounds how many diagnoses of a kind are shown: thousands of queues may have the same
-// problem.
-const shownDiagnoses = 5
+// maxDiagnosesPerGroup limits how many similar diagnoses are shown, because thousands of queues can have
+// the same problem.
+const maxDiagnosesPerGroup = 5
 
-// PrintDiagnoses shows diagnoses to people. Those that mean the same are told once.
-func PrintDiagnoses(out io.Writer, diagnoses []doctor.Diagnosis) error {
+// printDiagnoses writes diagnoses as text. Diagnoses with the same explanation are grouped together.
+func printDiagnoses(out io.Writer, diagnoses []doctor.Diagnosis) error {
 	var text strings.Builder
 	if len(diagnoses) == 0 {
 		text.WriteString("Nothing is wrong.\n")
 	}
-	causes, consequences := alike(diagnoses)
+	causes, consequences := groupDiagnoses(diagnoses)
 	for _, group := range causes {
 		writeDiagnosis(&text, group)
 	}
@@ -38,8 +38,9 @@ func PrintDiagnoses(out io.Writer, diagnoses []doctor.Diagnosis) error {
 	return err
 }
 
-// alike groups diagnoses that mean the same, in their order, causes apart from consequences.
-func alike(diagnoses []doctor.Diagnosis) (causes, consequences [][]doctor.Diagnosis) {
+// groupDiagnoses groups the diagnoses that have the same name and explanation, preserving their order. It
+// returns causes and consequences separately.
+func groupDiagnoses(diagnoses []doctor.Diagnosis) (causes, consequences [][]doctor.Diagnosis) {
 	type key struct {
 		name, means string
 		consequence bool
@@ -64,24 +65,26 @@ func alike(diagnoses []doctor.Diagnosis) (causes, consequences [][]doctor.Diagno
 }
 
 func writeDiagnosis(text *strings.Builder, group []doctor.Diagnosis) {
-	var found, fix []string
-	left := 0
+	var findings, fix []string
+	omitted := 0
 	for i, d := range group {
-		if i < shownDiagnoses {
-			found = append(found, d.Found)
-			fix = append(fix, without(d.Fix, fix)...)
-		} else if len(without(d.Fix, fix)) > 0 {
-			left++
+		if i < maxDiagnosesPerGroup {
+			findings = append(findings, d.Found)
+			fix = append(fix, unseenLines(d.Fix, fix)...)
+		} else if len(unseenLines(d.Fix, fix)) > 0 {
+			omitted++
 		}
 	}
-	if more := len(group) - shownDiagnoses; more > 0 {
-		found = append(found, fmt.Sprintf("and %d more", more))
+	if more := len(group) - maxDiagnosesPerGroup; more > 0 {
+		findings = append(findings, fmt.Sprintf("and %d more", more))
 	}
-	if left > 0 {
-		fix = append(fix, fmt.Sprintf("# for the other %d, `warren doctor --json` has the commands", left))
+	if omitted > 0 {
+		fix = append(fix,
+			fmt.Sprintf("# Run `warren doctor --json` to see the commands for the other %d.", omitted))
 	}
+
 	fmt.Fprintf(text, "%s %s\n", strings.ToUpper(string(group[0].Severity)), group[0].Name)
-	for i, line := range found {
+	for i, line := range findings {
 		writeLine(text, "Found", i == 0, line)
 	}
 	for i, paragraph := range strings.Split(group[0].Means, "\n") {
@@ -93,12 +96,12 @@ func writeDiagnosis(text *strings.Builder, group []doctor.Diagnosis) {
 	text.WriteString("\n")
 }
 
-// without returns the lines that are not shown yet.
-func without(lines, shown []string) []string {
+// unseenLines returns the lines that are not in shown.
+func unseenLines(lines, shown []string) []string {
 	return slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return slices.Contains(shown, line) })
 }
 
-// writeLine writes a line under a label, which only the first has.
+// writeLine writes one line of a labeled section. The label appears only on the first line.
 func writeLine(text *strings.Builder, label string, first bool, line string) {
 	if !first {
 		label = ""

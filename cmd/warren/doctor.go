@@ -30,74 +30,94 @@ func newDoctor(opts *options) *cobra.Command {
 	var heal bool
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Say what is wrong, what it means, and which commands fix it",
-		Long: "Say what is wrong with the cluster, what it means, and which commands fix it.\n\nThe exit status " +
-			"is 1 if anything was found, warnings included. If a `warren verify` was killed, --heal\nfirst repairs " +
-			"what it broke: packet filters, paused or stopped containers, limits, cookies.",
+		Short: "Diagnose problems and suggest commands that fix them",
+		Long: `Examine the cluster, explain each problem and its impact, and suggest commands that fix it. The
+suggested commands are only printed, never run.
+
+If "warren verify" was killed, use --heal to undo the faults that it left behind: packet filters,
+paused or stopped containers, resource limits and changed Erlang cookies.
+
+The exit status is 1 if any problem was found, including warnings.`,
+		Example: `  # Find out what is wrong with a cluster
+  warren doctor --stack prod
+
+  # Clean up after a "warren verify" run that was killed
+  warren doctor --heal`,
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			ctx := cmd.Context()
 			if heal {
-				if err := repair(ctx, c, cmd.ErrOrStderr()); err != nil {
+				if err := healLeftoverFaults(ctx, c, cmd.ErrOrStderr()); err != nil {
 					return err
 				}
 			}
-			answered := explainDelay(cmd.ErrOrStderr())
+
+			stopNotice := explainDelay(cmd.ErrOrStderr())
 			examination, err := doctor.Examine(ctx, c, fault.Leftovers)
-			answered()
+			stopNotice()
 			if err != nil {
 				return err
 			}
+
 			diagnoses := doctor.Diagnose(examination)
 			if opts.json {
 				err = printJSON(cmd.OutOrStdout(), slices.Concat([]doctor.Diagnosis{}, diagnoses))
 			} else {
-				err = PrintDiagnoses(cmd.OutOrStdout(), diagnoses)
-				noteDeadLetters(ctx, cmd.OutOrStdout(), c, examination.Status.Queues)
+				err = printDiagnoses(cmd.OutOrStdout(), diagnoses)
+				printDeadLetterHint(ctx, cmd.OutOrStdout(), c, examination.Status.Queues)
 			}
-			if err == nil && len(diagnoses) > 0 {
-				err = errDiagnosed
+			if err != nil {
+				return err
 			}
-			return err
+			if len(diagnoses) > 0 {
+				return errDiagnosed
+			}
+			return nil
 		}),
 	}
-	cmd.Flags().BoolVar(&heal, "heal", false, "first undo what an interrupted warren verify has left")
+	cmd.Flags().BoolVar(&heal, "heal", false,
+		"first heal the faults that an interrupted \"warren verify\" left behind")
 	return cmd
 }
 
-// noteDeadLetters says which dead-letter queues have messages. That is no fault of the cluster.
-func noteDeadLetters(ctx context.Context, out io.Writer, c *cluster.Cluster, queues doctor.Queues) {
+// printDeadLetterHint lists the dead-letter queues that contain messages. This is not a diagnosis, because
+// dead-lettered messages are not a problem of the cluster.
+func printDeadLetterHint(ctx context.Context, out io.Writer, c *cluster.Cluster, queues doctor.Queues) {
 	if !slices.ContainsFunc(queues, func(q plan.Queue) bool { return q.Messages.Or(0) > 0 }) {
 		return
 	}
-	found, _ := deadletters.Find(ctx, c) // the diagnoses say why not
+	deadLetterQueues, _ := deadletters.Find(ctx, c) // If this fails, the diagnoses already explain why.
 	for _, q := range queues {
-		if n := q.Messages.Or(0); n > 0 && slices.Contains(found, rabbitmq.QueueName(q.QueueID)) {
-			fmt.Fprintf(out, "%s has %s: `warren dead-letters list%s` says why they died.\n",
-				terminal.Escape(doctor.QueueName(q.QueueID)), topology.Plural(n, "dead letter"), stackFlag(c.Stack()))
+		if n := q.Messages.Or(0); n > 0 && slices.Contains(deadLetterQueues, rabbitmq.QueueName(q.QueueID)) {
+			fmt.Fprintf(out, "%s contains %s. Run `warren dead-letters list%s` to see the reasons.\n",
+				terminal.Escape(doctor.QueueName(q.QueueID)), topology.Plural(n, "dead-lettered message"),
+				stackFlag(c.Stack()))
 		}
 	}
 }
 
-// repair undoes what a `warren verify` that was killed has left, and waits until the cluster has recovered.
-// What is still wrong after that is for the diagnoses to say. An error means that it was interrupted, or that
-// the faults belong to a run that is still going on.
-func repair(ctx context.Context, c *cluster.Cluster, out io.Writer) error {
+// healLeftoverFaults undoes the faults that a killed `warren verify` left behind, and waits for the cluster
+// to recover. Remaining problems are left to the diagnoses. It only returns an error if it was interrupted,
+// or if the faults belong to a run that is still in progress.
+func healLeftoverFaults(ctx context.Context, c *cluster.Cluster, out io.Writer) error {
 	release, err := fault.Claim(ctx, c)
 	if err != nil {
 		return err
 	}
 	defer release()
-	defer interrupt.Explain(ctx, out)()
-	err = scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal)
-	recovered := func(ctx context.Context) error { return doctor.WaitHealthy(ctx, c) }
-	if err != nil {
-		fmt.Fprintln(out, "could not heal all earlier faults:", err)
-	} else if wait.AtMost(ctx, recoveryTimeout, recovered) != nil {
-		fmt.Fprintln(out, "healed earlier faults; the cluster has not recovered yet")
+	stopNotice := interrupt.Explain(ctx, out)
+	defer stopNotice()
+
+	if err := scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {
+		fmt.Fprintln(out, "Could not heal all leftover faults:", err)
+		return context.Cause(ctx)
+	}
+	waitHealthy := func(ctx context.Context) error { return doctor.WaitHealthy(ctx, c) }
+	if err := wait.AtMost(ctx, recoveryTimeout, waitHealthy); err != nil {
+		fmt.Fprintln(out, "Healed the leftover faults, but the cluster has not recovered yet.")
 	}
 	return context.Cause(ctx)
 }
 
-// errDiagnosed makes the exit status say what the diagnoses have said already.
+// errDiagnosed makes `warren doctor` exit with status 1 after it has printed its diagnoses.
 var errDiagnosed = errors.New("the doctor found problems")

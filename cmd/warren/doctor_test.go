@@ -13,7 +13,8 @@ import (
 	"warren/topology"
 )
 
-// Nodes that a killed run has left on faulty disks are killed to take them off, and started again.
+// Healing kills the nodes to move them off faulty disks. They must be started again even after an
+// interrupt.
 func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
@@ -25,7 +26,7 @@ func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
-	require.ErrorIs(t, repair(ctx, c, io.Discard), context.Canceled)
+	require.ErrorIs(t, healLeftoverFaults(ctx, c, io.Discard), context.Canceled)
 	for _, node := range c.Nodes() {
 		assert.Contains(t, engine.Requests(), "POST /containers/"+node.Container+"/start")
 	}

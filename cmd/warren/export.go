@@ -10,11 +10,14 @@ import (
 func newExport(opts *options) *cobra.Command {
 	return &cobra.Command{
 		Use:   "export",
-		Short: "Print the cluster's queues, users and policies as a file, without passwords",
-		Long: "Print what the running cluster has, as a file that `warren declare` and `warren restore` read: " +
-			"virtual hosts,\nusers, rights, limits, exchanges, queues, bindings, parameters and " +
-			"policies.\n\nMessages and passwords are not in it. Passwords in addresses are written as ${NAME}. " +
-			"Warren's own users\nare left out.",
+		Short: "Print the cluster's definitions, without passwords",
+		Long: `Print the definitions of the running cluster: its virtual hosts, users, permissions, limits, exchanges,
+queues, bindings, parameters and policies. "warren declare" and "warren restore" can read the output.
+
+The output does not include messages, passwords or Warren's own users. A password inside a URI is
+replaced with a ${NAME} placeholder.`,
+		Example: `  # Save the definitions to a file
+  warren export --stack prod >definitions.yaml`,
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			state, err := live.Read(cmd.Context(), c)

@@ -15,18 +15,18 @@ import (
 	"warren/verify/traffic"
 )
 
-// number is what a flag may count or measure.
+// number is the constraint for numeric flag values, including durations.
 type number interface{ ~int | ~int64 | ~float64 }
 
-// positive returns an error if the value of a flag is not more than 0.
+// checkPositive returns an error unless the value of a flag is greater than 0.
 func positive[T number](flag string, value T) error {
 	if value > 0 {
 		return nil
 	}
-	return fmt.Errorf("--%s %v: must be more than 0", flag, value)
+	return fmt.Errorf("--%s %v: must be greater than 0", flag, value)
 }
 
-// notNegative returns an error if the value of a flag is less than 0.
+// checkNotNegative returns an error if the value of a flag is less than 0.
 func notNegative[T number](flag string, value T) error {
 	if value >= 0 {
 		return nil
@@ -34,71 +34,72 @@ func notNegative[T number](flag string, value T) error {
 	return fmt.Errorf("--%s %v: must be at least 0", flag, value)
 }
 
-// completeStacks proposes the stacks that have a Pulumi.<name>.yaml in the working directory.
+// completeStacks suggests the stacks that have a Pulumi.<name>.yaml in the working directory.
 func completeStacks(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return project.Stacks("."), cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeFaults proposes faults, with what they do.
+// completeFaults suggests fault names, with their descriptions.
 func completeFaults(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	var proposals []string
+	var suggestions []string
 	for _, f := range fault.All() {
-		proposals = append(proposals, f.Name+"\t"+f.Description)
+		suggestions = append(suggestions, f.Name+"\t"+f.Description)
 	}
-	return proposals, cobra.ShellCompDirectiveNoFileComp
+	return suggestions, cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeWorkloads proposes workloads, with what clients do.
+// completeWorkloads suggests workload names, with their descriptions.
 func completeWorkloads(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	var proposals []string
+	var suggestions []string
 	for _, w := range traffic.AllWorkloads() {
-		proposals = append(proposals, w.Name+"\t"+w.String())
+		suggestions = append(suggestions, w.Name+"\t"+w.String())
 	}
-	return proposals, cobra.ShellCompDirectiveNoFileComp
+	return suggestions, cobra.ShellCompDirectiveNoFileComp
 }
 
-// complete registers what a flag is completed with. The flag must exist.
-func complete(cmd *cobra.Command, flag string, proposals cobra.CompletionFunc) {
-	if err := cmd.RegisterFlagCompletionFunc(flag, proposals); err != nil {
+// registerCompletion sets the shell completion for a flag. It panics if the flag does not exist.
+func complete(cmd *cobra.Command, flag string, suggestions cobra.CompletionFunc) {
+	if err := cmd.RegisterFlagCompletionFunc(flag, suggestions); err != nil {
 		panic(err)
 	}
 }
 
-// endpoints are the flags that say where a client connects.
-type endpoints struct {
+// endpointFlags select the addresses that a client connects to.
+type endpointFlags struct {
 	urls   []string
 	direct bool
 }
 
-func (e *endpoints) register(flags *pflag.FlagSet) {
-	flags.StringArrayVar(&e.urls, "url", nil,
-		"connect to `AMQP-URL` instead of the stack's load balancers; may be given many times, for several "+
-			"endpoints")
-	flags.BoolVar(&e.direct, "direct", false, "connect to the nodes themselves, not through the load balancer")
+func (f *endpointFlags) register(flags *pflag.FlagSet) {
+	flags.StringArrayVar(&f.urls, "url", nil,
+		"connect to this `AMQP-URL` instead of the stack's load balancers (can be repeated)")
+	flags.BoolVar(&f.direct, "direct", false, "connect directly to the nodes, bypassing the load balancer")
 }
 
-// resolve returns the AMQP URLs to connect to, which hold passwords: never print them. Those of a stack are
-// the administrator's, who may use every queue. It also returns the outputs they are from, nil if the user
-// gave URLs, for which the machine's own authorities count.
-func (e *endpoints) resolve(ctx context.Context, opts *options) ([]string, *topology.Outputs, error) {
-	if len(e.urls) > 0 {
-		if e.direct {
-			return nil, nil, errors.New("--url and --direct exclude each other")
+// resolve returns the AMQP URLs to connect to. They contain passwords, so never print them.
+//
+// URLs from a stack use the administrator, who can access every queue, and are returned with the stack
+// outputs. For URLs given with --url, the outputs are nil and the system's CAs apply.
+func (f *endpointFlags) resolve(ctx context.Context, opts *options) ([]string, *topology.Outputs, error) {
+	if len(f.urls) > 0 {
+		if f.direct {
+			return nil, nil, errors.New("--url and --direct cannot be used together")
 		}
-		return e.urls, nil, nil
+		return f.urls, nil, nil
 	}
 	outputs, err := opts.read(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	outputs = outputs.AsAdministrator()
-	if e.direct {
+	if f.direct {
 		return outputs.AMQPURLs, &outputs, nil
 	}
 	return outputs.BalancedAMQPURLs, &outputs, nil
 }
 
-// tlsConfig is how clients recognise what they connect to; nil for the defaults.
+// tlsConfig returns the TLS configuration for clients of a stack. It returns nil, which selects the
+// defaults, if outputs is nil.
 func tlsConfig(outputs *topology.Outputs) (*tls.Config, error) {
 	if outputs == nil {
 		return nil, nil

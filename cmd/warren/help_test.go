@@ -9,20 +9,19 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// Help shows what is in backquotes in a flag's description as the name of its value. So a flag without a
-// value must have none, and a name is one word.
-func TestHelpNamesValuesOfFlags(t *testing.T) {
+// pflag uses a backquoted word in a flag's description as the placeholder for its value. A boolean flag
+// must therefore have no backquotes, and a placeholder must be a single word.
+func TestFlagPlaceholdersAreValid(t *testing.T) {
 	eachCommand(newRoot(), func(cmd *cobra.Command) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			assert.Empty(t, misnamed(f), "%s --%s", cmd.CommandPath(), f.Name)
+			assert.Empty(t, placeholderProblem(f), "%s --%s", cmd.CommandPath(), f.Name)
 		})
 	})
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.Bool("heal", false, "undo what `warren verify` has left")
-	assert.NotEmpty(t, misnamed(flags.Lookup("heal")))
+	assert.NotEmpty(t, placeholderProblem(flags.Lookup("heal")))
 }
 
-// Help is read in a terminal.
 func TestHelpFitsATerminal(t *testing.T) {
 	eachCommand(newRoot(), func(cmd *cobra.Command) {
 		for _, line := range strings.Split(cmd.Long+"\n"+cmd.UsageString(), "\n") {
@@ -31,7 +30,7 @@ func TestHelpFitsATerminal(t *testing.T) {
 	})
 }
 
-// Whoever reads the help of a command that breaks the stack must know it.
+// The help of a command that disrupts the cluster must warn about that.
 func TestHelpWarnsOfCommandsThatBreakTheStack(t *testing.T) {
 	for _, command := range []func(*options) *cobra.Command{newVerify, newSoak} {
 		cmd := command(&options{})
@@ -40,14 +39,14 @@ func TestHelpWarnsOfCommandsThatBreakTheStack(t *testing.T) {
 	}
 }
 
-// misnamed says what is wrong with the name of a flag's value, or nothing.
-func misnamed(f *pflag.Flag) string {
+// placeholderProblem describes what is wrong with a flag's value placeholder, or returns "" if it is valid.
+func placeholderProblem(f *pflag.Flag) string {
 	name, _ := pflag.UnquoteUsage(f)
 	switch {
 	case f.Value.Type() == "bool" && name != "":
-		return "takes no value, and has the name " + name + " for it"
+		return "a boolean flag has the placeholder " + name
 	case strings.Contains(name, " "):
-		return "has more than a word for its value: " + name
+		return "the placeholder has more than one word: " + name
 	}
 	return ""
 }

@@ -21,7 +21,7 @@ import (
 )
 
 type importFlags struct {
-	oldCluster
+	oldClusterFlags
 	vhost, to string
 }
 
@@ -29,32 +29,40 @@ func newImport(opts *options) *cobra.Command {
 	var flags importFlags
 	command := &cobra.Command{
 		Use:   "import (FILE | --from URL)",
-		Short: "Turn another cluster's definitions into a file for this stack",
-		Long: "Turn what RabbitMQ 3.6 or later has exported into an application's file for the running stack, " +
-			"and print\neach change with its reason. Users keep their passwords. The cluster is not changed.\n\n" +
-			"What the stack's own files have already is not written again. Passwords in plain text become secrets " +
-			"in the\nstack's file.",
-		Example: "  warren import definitions.json\n  warren import --from http://admin@old.example:15672",
-		Args:    cobra.MaximumNArgs(1),
+		Short: "Convert another cluster's definitions into a definitions file",
+		Long: `Convert the definitions of another cluster (RabbitMQ 3.6 or later) into a definitions file for the
+running stack. The command reads an exported file, or queries the other cluster with --from. It prints
+every adjustment that it makes, with the reason. Neither cluster is changed.
+
+Users keep their passwords. Plain-text passwords are stored as secrets in Pulumi.<stack>.yaml. Items
+that are already in the stack's definitions files are skipped.`,
+		Example: `  # Convert the output of "rabbitmqctl export_definitions"
+  warren import definitions.json
+
+  # Read the definitions from a running cluster, and choose the output file
+  warren import --from http://admin@old.example.com:15672 --to legacy.yaml`,
+		Args: cobra.MaximumNArgs(1),
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, files []string) error {
 			return opts.importDefinitions(cmd, c, flags, files)
 		}),
 	}
-	flags.add(command.Flags())
-	command.Flags().StringVar(&flags.to, "to", "imported.yaml", "the `FILE` to write, which must not exist")
+	flags.register(command.Flags())
+	command.Flags().StringVar(&flags.to, "to", "imported.yaml", "`FILE` to write, which must not exist yet")
 	command.Flags().StringVar(&flags.vhost, "vhost", "",
-		"the virtual host that an export of a single one is for (default: the one that it names, else /)")
+		"target virtual host for an export of a single virtual host (default: the one in the export, or /)")
 	return command
 }
 
-// read returns the definitions that are to be imported.
+// read returns the definitions to import, from either a file or the old cluster.
 func (f importFlags) read(
 	cmd *cobra.Command, files []string,
 ) (*definitions.Application, []definitions.Note, error) {
-	if len(files) == min(len(f.from), 1) {
-		return nil, nil, errors.New("name either a file or a cluster by --from")
+	hasFile := len(files) > 0
+	hasCluster := len(f.from) > 0
+	if hasFile == hasCluster {
+		return nil, nil, errors.New("specify either a file or --from, but not both")
 	}
-	if len(files) == 0 {
+	if hasCluster {
 		old, _, err := f.open(cmd)
 		if err != nil {
 			return nil, nil, err
@@ -72,7 +80,8 @@ func (o *options) importDefinitions(
 	cmd *cobra.Command, c *cluster.Cluster, flags importFlags, files []string,
 ) error {
 	if _, err := os.Stat(flags.to); err == nil {
-		return fmt.Errorf("%s exists, and nothing was changed: remove it, or name another file by --to", flags.to)
+		return fmt.Errorf("%s already exists, so nothing was changed: remove it, or choose another file with --to",
+			flags.to)
 	}
 	old, notes, err := flags.read(cmd, files)
 	if err != nil {
@@ -86,11 +95,12 @@ func (o *options) importDefinitions(
 	if err != nil {
 		return err
 	}
-	own := applicationFiles(c.Outputs())
-	existing, err := readApplication(state, own)
+	stackFiles := applicationFiles(c.Outputs())
+	existing, err := readApplication(state, stackFiles)
 	if err != nil {
 		return err
 	}
+
 	imported := definitions.Import(old, target, existing)
 	imported.Notes = slices.Concat([]definitions.Note{}, notes, imported.Notes)
 	text, err := definitions.Render(imported.Application)
@@ -100,81 +110,89 @@ func (o *options) importDefinitions(
 	if err := o.setPasswords(cmd, imported.Passwords); err != nil {
 		return err
 	}
-	header := "# Written by `warren import`. Its password hashes can be guessed at: keep it from strangers.\n"
+	header := "# Written by `warren import`. Keep this file private, because password hashes can be cracked.\n"
 	if err := os.WriteFile(flags.to, append([]byte(header), text...), 0o600); err != nil {
 		return err
 	}
+
 	out := cmd.OutOrStdout()
-	if err := o.print(out, imported, func() error {
+	err = o.print(out, imported, func() error {
 		printNotes(out, imported.Notes)
 		return printImported(out, imported, flags.to, definitions.Variables(text), c.Outputs())
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
-	// The file is read again for its lines.
-	written, err := readApplication(state, append(own, flags.to))
-	if err == nil {
-		items := slices.DeleteFunc(slices.Clone(written.Items), func(item definitions.Item) bool {
-			_, isNew := imported.Find(item.ID)
-			return !isNew || item.MissingPlugin(target) != ""
-		})
-		for _, warning := range written.Warnings(target.Series, items) {
-			cmd.PrintErrln("warning:", warning)
-		}
-		err = trialOf(cmd, c).Judge(cmd.Context(), items, written)
-	}
+
+	// Parse the new file from disk, so that warnings and errors refer to its line numbers.
+	const needsCorrections = "%s was written, but needs corrections:\n%w"
+	written, err := readApplication(state, append(stackFiles, flags.to))
 	if err != nil {
-		return fmt.Errorf("%s was written, but needs corrections:\n%w", flags.to, err)
+		return fmt.Errorf(needsCorrections, flags.to, err)
+	}
+	items := slices.DeleteFunc(slices.Clone(written.Items), func(item definitions.Item) bool {
+		_, isNew := imported.Find(item.ID)
+		return !isNew || item.MissingPlugin(target) != ""
+	})
+	for _, warning := range written.Warnings(target.Series, items) {
+		cmd.PrintErrln("warning:", warning)
+	}
+	if err := trialOf(cmd, c).Judge(cmd.Context(), items, written); err != nil {
+		return fmt.Errorf(needsCorrections, flags.to, err)
 	}
 	return nil
 }
 
-// setPasswords makes the passwords of users secrets in the stack's file.
+// setPasswords stores the users' passwords as secrets in the stack's configuration file.
 func (o *options) setPasswords(cmd *cobra.Command, passwords map[string]string) error {
 	if len(passwords) == 0 {
 		return nil
 	}
 	stack, err := deploy.Open(cmd.Context(), ".", o.stack, deploy.Options{Stderr: cmd.ErrOrStderr()})
-	for _, user := range slices.Sorted(maps.Keys(passwords)) {
-		if err == nil {
-			err = stack.SetSecret(cmd.Context(), "warren:userPasswords["+strconv.Quote(user)+"]", passwords[user])
-		}
-	}
 	if err != nil {
-		return fmt.Errorf("make the export's passwords secrets of the stack: %w", err)
+		return fmt.Errorf("opening the stack to store the imported passwords: %w", err)
+	}
+	for _, user := range slices.Sorted(maps.Keys(passwords)) {
+		key := "warren:userPasswords[" + strconv.Quote(user) + "]"
+		if err := stack.SetSecret(cmd.Context(), key, passwords[user]); err != nil {
+			return fmt.Errorf("storing the password of user %q as a stack secret: %w", user, err)
+		}
 	}
 	return nil
 }
 
-// printNotes shows notes, and last those that need care.
+// printNotes prints the informational notes, followed by the notes that need action.
 func printNotes(w io.Writer, notes []definitions.Note) {
-	printSomeNotes(w, "What changes on the way", false, notes)
-	printSomeNotes(w, "What needs your care", true, notes)
+	printNoteSection(w, "Adjusted automatically", false, notes)
+	printNoteSection(w, "Needs your attention", true, notes)
 }
 
-// printSomeNotes shows the notes of one kind, if there are any. Many with the same text take one line.
-func printSomeNotes(w io.Writer, heading string, care bool, notes []definitions.Note) {
-	notes = slices.DeleteFunc(slices.Clone(notes), func(n definitions.Note) bool { return n.Care != care })
+// printNoteSection prints either the notes that need action or the informational ones under a heading. If
+// many notes have the same text, the surplus is summarized in one line.
+func printNoteSection(w io.Writer, heading string, needsAction bool, notes []definitions.Note) {
+	notes = slices.DeleteFunc(slices.Clone(notes),
+		func(n definitions.Note) bool { return n.Care != needsAction })
 	if len(notes) == 0 {
 		return
 	}
-	const most = 10
+	const maxPerText = 10
 	fmt.Fprintf(w, "%s:\n", heading)
-	same := map[string]int{}
+	countByText := map[string]int{}
 	for _, note := range notes {
-		if same[note.Text]++; same[note.Text] <= most {
+		countByText[note.Text]++
+		if countByText[note.Text] <= maxPerText {
 			fmt.Fprintf(w, "  %s\n", note)
 		}
 	}
-	for _, text := range slices.Sorted(maps.Keys(same)) {
-		if more := same[text] - most; more > 0 {
-			fmt.Fprintf(w, "  and each of %d more, which --json lists, %s\n", more, text)
+	for _, text := range slices.Sorted(maps.Keys(countByText)) {
+		if more := countByText[text] - maxPerText; more > 0 {
+			fmt.Fprintf(w, "  and %d more (listed by --json), each of which %s\n", more, text)
 		}
 	}
 	fmt.Fprintln(w)
 }
 
-// printImported shows what a file has, and what to do with it.
+// printImported summarizes the new definitions file and explains how to deploy it.
 func printImported(
 	w io.Writer, imported definitions.Imported, file string, variables []string, outputs topology.Outputs,
 ) error {
@@ -182,8 +200,8 @@ func printImported(
 	for _, item := range imported.Items {
 		kinds[item.Kind]++
 	}
-	fmt.Fprintf(w, "%s has %s. To declare it, write this into Pulumi.%s.yaml, and run `warren up%s`:\n", file,
-		countKinds(kinds), outputs.Stack, stackFlag(outputs.Stack))
+	fmt.Fprintf(w, "%s contains %s. To deploy it, add this to Pulumi.%s.yaml and run `warren up%s`:\n", file,
+		formatKindCounts(kinds), outputs.Stack, stackFlag(outputs.Stack))
 	files := strings.Join(append(outputs.Application, file), ", ")
 	_, err := fmt.Fprintf(w, "  warren:application: [%s]\n", files)
 	if len(imported.Plugins) > 0 {
@@ -191,18 +209,18 @@ func printImported(
 	}
 	for _, plugin := range imported.Plugins {
 		if _, shipped := topology.ShippedPlugins[plugin]; !shipped {
-			fmt.Fprintf(w, "%s does not come with RabbitMQ: bring it by warren:pluginFiles\n", plugin)
+			fmt.Fprintf(w, "%s is not included with RabbitMQ: provide it with warren:pluginFiles\n", plugin)
 		}
 	}
 	if len(variables) > 0 {
-		fmt.Fprintf(w, "The passwords in its addresses are left out. Deployments need these variables: %s\n",
+		fmt.Fprintf(w, "Passwords in URIs were omitted. Set these environment variables when you deploy: %s\n",
 			strings.Join(variables, ", "))
 	}
 	return err
 }
 
-// countKinds returns "2 users, 1 queue".
-func countKinds(count map[definitions.Kind]int) string {
+// formatKindCounts returns a summary such as "2 users, 1 queue".
+func formatKindCounts(count map[definitions.Kind]int) string {
 	var parts []string
 	for _, kind := range definitions.Kinds {
 		if count[kind] > 0 {

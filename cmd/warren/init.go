@@ -21,70 +21,96 @@ import (
 
 func newInit(opts *options) *cobra.Command {
 	var choices deploy.Choices
-	var unasked bool
+	var yes bool
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags.StringArrayVar(&choices.Hosts, "host", nil, "a `HOST` for one node, as USER@MACHINE for SSH, or as "+
-		"the URL of its Docker engine; add =ADDRESS if it is reached at another one. Give three or more, or "+
-		"none for this machine")
+	flags.StringArrayVar(&choices.Hosts, "host", nil, "`HOST` to run a node on, as USER@MACHINE for SSH or "+
+		"as a Docker engine URL, with =ADDRESS appended if it is reached at another address (repeat for three "+
+		"or more hosts; default: this machine)")
 	flags.StringVar((*string)(&choices.TLS), "tls", "",
-		"off, optional or required (default: required on several hosts, else off)")
-	flags.BoolVar(&choices.Monitoring, "monitoring", false, "add Prometheus and Alertmanager")
-	flags.StringVar(&choices.Image, "image", topology.OfficialImage, "the RabbitMQ image")
-	flags.StringVar(&choices.HAProxyImage, "haproxy-image", topology.OfficialHAProxyImage, "the HAProxy image")
-	flags.StringVar(&choices.Backend, "backend", "", "the `URL` at which Pulumi keeps the state of a new "+
-		"project (default: PULUMI_BACKEND_URL, else a folder in ~/.warren)")
+		"TLS `MODE`: off, optional or required (default: required with --host, otherwise off)")
+	flags.BoolVar(&choices.Monitoring, "monitoring", false,
+		"deploy Prometheus and Alertmanager with the cluster")
+	flags.StringVar(&choices.Image, "image", topology.OfficialImage, "RabbitMQ container `IMAGE`")
+	flags.StringVar(&choices.HAProxyImage, "haproxy-image", topology.OfficialHAProxyImage,
+		"HAProxy container `IMAGE`")
+	flags.StringVar(&choices.Backend, "backend", "", "`URL` of the Pulumi state backend for a new project "+
+		"(default: PULUMI_BACKEND_URL, or a directory in ~/.warren)")
+
 	cmd := &cobra.Command{
 		Use:   "init STACK",
-		Short: "Write the files of a new cluster into this folder",
-		Long: "Write a Pulumi project with one stack into this folder, which must be empty, or add a stack to " +
-			"the project\nhere. In a terminal, it asks for what the flags do not say. Nothing is deployed.\n\n" +
-			"A stack that has its file already is only created in Pulumi, to set secrets or to import a state.",
-		Example: "  warren init prod\n" +
-			"  warren init prod --host root@192.0.2.1 --host root@192.0.2.2 --host root@192.0.2.3 --monitoring",
+		Short: "Create the configuration files for a new cluster",
+		Long: `Create a Pulumi project with one stack in the current directory, which must be empty. If the directory
+already contains a project, add a stack to it. Nothing is deployed until you run "warren up".
+
+In a terminal, the command prompts for any choices that you did not give as flags.
+
+If Pulumi.<stack>.yaml already exists, the command only creates the stack in Pulumi. This lets you set
+secrets or import a state before the first deployment.`,
+		Example: `  # Set up a cluster on this machine, with the default choices
+  warren init dev --yes
+
+  # Set up a monitored cluster on three hosts that are reachable over SSH
+  warren init prod --monitoring \
+    --host root@192.0.2.1 --host root@192.0.2.2 --host root@192.0.2.3`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx, out := cmd.Context(), cmd.OutOrStdout()
+			ctx := cmd.Context()
+			out := cmd.OutOrStdout()
 			if len(args) == 0 && !cmd.Flags().Changed("stack") {
-				return errors.New("name the stack, as in `warren init prod`")
+				return errors.New("specify a name for the stack, as in `warren init prod`")
 			}
-			stack := append(args, opts.stack)[0]
-			var written []string
+			stack := opts.stack
+			if len(args) > 0 {
+				stack = args[0]
+			}
+
 			if slices.Contains(project.Stacks("."), stack) {
-				chosen := false
-				flags.VisitAll(func(f *pflag.Flag) { chosen = chosen || f.Changed })
-				if chosen {
-					return fmt.Errorf("%s is there already, and was not changed: edit it", project.StackFile(stack))
+				if anyFlagChanged(flags) {
+					return fmt.Errorf("%s already exists and was not changed: edit the file instead",
+						project.StackFile(stack))
 				}
 			} else {
-				err := deploy.CheckFolder(".")
-				if err == nil && !unasked && terminal.Is(os.Stdin) {
-					err = ask(ctx, cmd.InOrStdin(), out, &choices, flags.Changed)
+				if err := deploy.CheckFolder("."); err != nil {
+					return err
 				}
-				if err == nil {
-					written, err = deploy.Create(ctx, ".", stack, choices, cmd.ErrOrStderr())
+				if !yes && terminal.Is(os.Stdin) {
+					if err := promptForChoices(ctx, cmd.InOrStdin(), out, &choices, flags.Changed); err != nil {
+						return err
+					}
 				}
+				files, err := deploy.Create(ctx, ".", stack, choices, cmd.ErrOrStderr())
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(out, "Wrote %s.\n", strings.Join(written, ", "))
+				fmt.Fprintf(out, "Wrote %s.\n", strings.Join(files, ", "))
 			}
+
 			s, err := deploy.Open(ctx, ".", stack, deploy.Options{Stdout: out, Stderr: cmd.ErrOrStderr()})
-			if err == nil {
-				err = s.Init(ctx)
+			if err != nil {
+				return err
 			}
-			if err == nil {
-				_, err = fmt.Fprintf(out, "Stack %s is in %s. `warren up%s` deploys it.\n", stack, s.Backend(),
-					stackFlag(stack))
+			if err := s.Init(ctx); err != nil {
+				return err
 			}
+			_, err = fmt.Fprintf(out, "The state of stack %s is stored in %s. Run `warren up%s` to deploy it.\n",
+				stack, s.Backend(), stackFlag(stack))
 			return err
 		},
 	}
 	cmd.Flags().AddFlagSet(flags)
-	cmd.Flags().BoolVarP(&unasked, "yes", "y", false, "ask nothing, and take the defaults")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "accept the defaults instead of prompting")
 	return cmd
 }
 
-// initialQueue returns the queue that init writes into app.yaml, if it has made the project here.
+// anyFlagChanged reports whether any of the flags was set on the command line.
+func anyFlagChanged(flags *pflag.FlagSet) bool {
+	changed := false
+	flags.VisitAll(func(f *pflag.Flag) { changed = changed || f.Changed })
+	return changed
+}
+
+// initialQueue returns the name of the sample queue that `warren init` writes to app.yaml. It returns ""
+// outside a project created by `warren init`.
 func initialQueue() string {
 	if root, err := project.Find("."); err == nil && project.Read(root).Installed() {
 		return "orders"
@@ -92,7 +118,7 @@ func initialQueue() string {
 	return ""
 }
 
-// stackFlag returns what commands need to work on a stack: nothing for the default one.
+// stackFlag returns the " --stack NAME" suffix for a suggested command, or "" for the default stack.
 func stackFlag(stack string) string {
 	if stack == defaultStack() {
 		return ""
@@ -100,41 +126,61 @@ func stackFlag(stack string) string {
 	return " --stack " + stack
 }
 
-// ask asks for the choices whose flags were not given.
-func ask(
-	ctx context.Context, in io.Reader, out io.Writer, c *deploy.Choices, given func(flag string) bool,
-) (err error) {
-	lines := make(chan string, 3) // as many as there are questions
+// promptForChoices prompts for each choice whose flag was not given, and stores the answers in choices.
+func promptForChoices(
+	ctx context.Context, in io.Reader, out io.Writer, choices *deploy.Choices, isFlagSet func(flag string) bool,
+) error {
 	scanner := bufio.NewScanner(in)
-	answer := func(flag, question string) string {
-		if given(flag) || err != nil {
-			return ""
+	// prompt returns the user's answer, or "" without prompting if the flag was given.
+	prompt := func(flag, question string) (string, error) {
+		if isFlagSet(flag) {
+			return "", nil
 		}
 		fmt.Fprint(out, question+" ")
-		go func() { scanner.Scan(); lines <- scanner.Text() }()
+		lines := make(chan string, 1)
+		go func() {
+			scanner.Scan()
+			lines <- scanner.Text()
+		}()
 		select {
 		case line := <-lines:
-			return strings.TrimSpace(line)
+			return strings.TrimSpace(line), nil
 		case <-ctx.Done():
-			err = context.Cause(ctx)
-			return ""
+			return "", context.Cause(ctx)
 		}
 	}
-	yes := func(text string) bool { return strings.HasPrefix(strings.ToLower(text), "y") }
-	hosts := answer("host", "Hosts, three or more such as root@192.0.2.1, or Enter for this machine:")
-	c.Hosts = append(c.Hosts, strings.Fields(strings.ReplaceAll(hosts, ",", " "))...)
-	question := "TLS? [y/N]"
-	if len(c.Hosts) > 0 {
-		question = "TLS? [Y/n]"
+
+	hosts, err := prompt("host", "Hosts (three or more, such as root@192.0.2.1), or Enter for this machine:")
+	if err != nil {
+		return err
 	}
-	switch text := strings.ToLower(answer("tls", question)); {
-	case yes(text):
-		c.TLS = topology.TLSRequired
-	case strings.HasPrefix(text, "n"):
-		c.TLS = topology.TLSOff
-	case text != "": // such as optional; Create refuses what is none of the ways
-		c.TLS = topology.TLS(text)
+	choices.Hosts = append(choices.Hosts, strings.Fields(strings.ReplaceAll(hosts, ",", " "))...)
+
+	question := "Enable TLS? [y/N]"
+	if len(choices.Hosts) > 0 {
+		question = "Enable TLS? [Y/n]"
 	}
-	c.Monitoring = yes(answer("monitoring", "Prometheus and Alertmanager? [y/N]")) || c.Monitoring
-	return err
+	answer, err := prompt("tls", question)
+	if err != nil {
+		return err
+	}
+	answer = strings.ToLower(answer)
+	switch {
+	case strings.HasPrefix(answer, "y"):
+		choices.TLS = topology.TLSRequired
+	case strings.HasPrefix(answer, "n"):
+		choices.TLS = topology.TLSOff
+	case answer != "":
+		// The answer can be a mode such as "optional". deploy.Create rejects invalid modes.
+		choices.TLS = topology.TLS(answer)
+	}
+
+	answer, err = prompt("monitoring", "Deploy Prometheus and Alertmanager? [y/N]")
+	if err != nil {
+		return err
+	}
+	if strings.HasPrefix(strings.ToLower(answer), "y") {
+		choices.Monitoring = true
+	}
+	return nil
 }

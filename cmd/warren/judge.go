@@ -14,22 +14,29 @@ import (
 func newJudge(opts *options) *cobra.Command {
 	return &cobra.Command{
 		Use:   "judge FILE...",
-		Short: "Judge the saved history of a verify run again",
-		Long: "Read what became of every message of a run, and say whether a confirmed message was lost.\n" +
-			"It needs no cluster, so that others can check a verdict.",
-		Example: "  warren judge report/history/leader-killed.jsonl.gz",
-		Args:    cobra.MinimumNArgs(1),
+		Short: "Check the saved history of a \"warren verify\" run",
+		Long: `Check the message histories that "warren verify" saved, and report whether a confirmed message was
+lost. The command does not need a cluster, so anyone can use it to reproduce a result.
+
+The exit status is 1 if a history fails the check.`,
+		Example: `  # Check the history of one scenario
+  warren judge report/history/leader-killed.jsonl.gz
+
+  # Check all histories of a run
+  warren judge report/history/*.jsonl.gz`,
+		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, files []string) error {
-			return opts.judge(cmd.OutOrStdout(), files)
+			return opts.checkHistories(cmd.OutOrStdout(), files)
 		},
 	}
 }
 
-// judge judges saved histories. It fails if one of them shows a broken promise.
-func (o *options) judge(out io.Writer, files []string) error {
-	promises := map[string]checker.Expectation{}
+// checkHistories checks saved histories and prints the results. It returns errVerificationFailed unless
+// they all pass.
+func (o *options) checkHistories(out io.Writer, files []string) error {
+	expectations := map[string]checker.Expectation{}
 	for _, f := range fault.All() {
-		promises[f.Name] = f.Expect
+		expectations[f.Name] = f.Expect
 	}
 	var run report.Run
 	results := make([]checker.Result, len(files))
@@ -38,12 +45,14 @@ func (o *options) judge(out io.Writer, files []string) error {
 		if err != nil {
 			return err
 		}
-		results[i] = checker.Check(h, promises)
+		results[i] = checker.Check(h, expectations)
 		run.Scenarios = append(run.Scenarios, report.Scenario{Name: h.Scenario, Verdict: results[i]})
 	}
-	err := o.print(out, results, func() error { return report.Print(out, run) })
-	if err == nil && run.Status() != report.Passed {
-		err = errPromiseBroken
+	if err := o.print(out, results, func() error { return report.Print(out, run) }); err != nil {
+		return err
 	}
-	return err
+	if run.Status() != report.Passed {
+		return errVerificationFailed
+	}
+	return nil
 }

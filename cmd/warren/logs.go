@@ -19,9 +19,15 @@ func newLogs(opts *options) *cobra.Command {
 	var since time.Duration
 	cmd := &cobra.Command{
 		Use:   "logs",
-		Short: "Show what nodes, jobs and load balancers have logged, merged by time",
-		Long: "Show what nodes, jobs, load balancers and the monitoring have logged, merged by time.\n\n" +
-			"The engine keeps the last 30 MB of each container. A container that was replaced has no older lines.",
+		Short: "Show the logs of all containers, merged by time",
+		Long: `Show the logs of the nodes, jobs, load balancers and monitoring containers as one list, ordered by time.
+
+Docker keeps the last 30 MB of each container's log. When a container is replaced, its log is lost.`,
+		Example: `  # Show the last ten minutes
+  warren logs
+
+  # Show the last two hours of one node
+  warren logs --node rabbit2 --since 2h`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := positive("since", since); err != nil {
@@ -36,27 +42,29 @@ func newLogs(opts *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			out := bufio.NewWriter(cmd.OutOrStdout())
-			show := logPrinter(out, c.Outputs().Network+"-", containers)
+			printLine := logPrinter(out, c.Outputs().Network+"-", containers)
 			if opts.json {
 				encoder := json.NewEncoder(out)
 				encoder.SetEscapeHTML(false)
-				show = func(line logs.Line) error { return encoder.Encode(line) }
+				printLine = func(line logs.Line) error { return encoder.Encode(line) }
 			}
-			missing := func(container string, err error) {
+			reportError := func(container string, err error) {
 				fmt.Fprintf(cmd.ErrOrStderr(), "%s: %v\n", container, err)
 			}
-			err = logs.Read(cmd.Context(), c, containers, time.Now().Add(-since), show, missing)
-			return errors.Join(err, out.Flush())
+			err = logs.Read(cmd.Context(), c, containers, time.Now().Add(-since), printLine, reportError)
+			flushErr := out.Flush() // Print the lines that were read, even after an error.
+			return errors.Join(err, flushErr)
 		},
 	}
-	cmd.Flags().DurationVar(&since, "since", 10*time.Minute, "how far to look back")
-	cmd.Flags().StringVar(&node, "node", "", "only the node of that `NAME`, and its join job")
+	cmd.Flags().DurationVar(&since, "since", 10*time.Minute, "show lines that are newer than this")
+	cmd.Flags().StringVar(&node, "node", "", "show only the node with this `NAME` and its join job")
 	return cmd
 }
 
-// logPrinter prints lines for people: the time of day, the container without what all have in common, the
-// text.
+// logPrinter returns a function that prints a log line as text: the time of day, the container name without
+// the common prefix, and the message.
 func logPrinter(out *bufio.Writer, prefix string, containers []string) func(logs.Line) error {
 	width := 0
 	for _, name := range containers {

@@ -1,5 +1,6 @@
-// Command warren deploys a stack and works with it: it shows the cluster's state, declares the application's
-// queues, sends and receives messages, injects faults and judges what became of the messages.
+// Command warren deploys and operates a highly available RabbitMQ cluster. It shows the cluster's status,
+// applies definitions, sends and receives messages, makes backups, and injects faults to verify that no
+// confirmed message is lost.
 package main
 
 import (
@@ -13,8 +14,7 @@ import (
 	"warren/internal/interrupt"
 )
 
-// Exit statuses: 0 all is well, 1 something is wrong or failed, 130 interrupted by a signal, as a shell
-// counts it.
+// The exit statuses other than 0. By shell convention, 130 means that the command was interrupted.
 const (
 	exitFailure     = 1
 	exitInterrupted = 130
@@ -24,7 +24,7 @@ func main() {
 	os.Exit(run())
 }
 
-// run keeps os.Exit out of the way of deferred calls.
+// run returns the exit status. It is separate from main because os.Exit does not run deferred calls.
 func run() int {
 	if filepath.Base(os.Args[0]) == program.ProviderFile {
 		return exitStatus(context.Background(), program.ServeProvider())
@@ -34,7 +34,7 @@ func run() int {
 	return exitStatus(ctx, newRoot().ExecuteContext(ctx))
 }
 
-// exitStatus prints an error, if there is one, and returns the status to end with.
+// exitStatus prints err, if it is not nil, and returns the corresponding exit status.
 func exitStatus(ctx context.Context, err error) int {
 	if err == nil {
 		return 0

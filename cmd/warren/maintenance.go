@@ -20,7 +20,7 @@ func nodeOrAll(all *bool) cobra.PositionalArgs {
 		if *all && len(args) == 0 || !*all && len(args) == 1 {
 			return nil
 		}
-		return errors.New("name one node, such as rabbit1, or pass --all")
+		return errors.New("specify one node, such as rabbit1, or pass --all")
 	}
 }
 
@@ -30,18 +30,26 @@ func newStop(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "stop NODE | --all",
 		Short: "Stop a node, or the whole cluster, for maintenance",
-		Long: "Wait until the cluster can spare a node, silence its alerts, transfer its leaders and stop it. " +
-			"The node\nstays stopped, even across a reboot, until `warren start` or `warren up`.\n\n" +
-			"The stop is refused if another node is down, or if a queue would lose its majority. If the node has\n" +
-			"classic queues, they are listed and you are asked first.\n\n" +
-			"With --all, all nodes stop at once and clients have to wait. The messages are kept.",
-		Example: "  warren stop rabbit2\n  warren stop --all --yes",
-		Args:    nodeOrAll(&all),
+		Long: `Stop a node safely. The command waits until the cluster can spare the node, silences its alerts,
+transfers its queue leaders to other nodes, and stops it. The node stays stopped, even after a reboot,
+until you run "warren start" or "warren up".
+
+The command refuses to stop a node if another node is down, or if a queue would lose its majority. If
+the node hosts classic queues, the command lists them and asks for confirmation.
+
+With --all, all nodes stop at once. Clients must wait until the cluster is started again, but
+persistent messages in durable queues are kept.`,
+		Example: `  # Stop one node before you reboot its host
+  warren stop rabbit2
+
+  # Stop the whole cluster without a prompt, and silence its alerts for up to eight hours
+  warren stop --all --yes --silence 8h`,
+		Args: nodeOrAll(&all),
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, args []string) error {
 			if err := notNegative("silence", silence); err != nil {
 				return err
 			}
-			stopped, err := stop(cmd, c, args, maintenance.StopOptions{
+			stopped, err := stopNodes(cmd, c, args, maintenance.StopOptions{
 				Silence: silence, Confirm: func(question string) error { return confirm(cmd, yes, question) },
 			})
 			if err != nil {
@@ -49,14 +57,14 @@ func newStop(opts *options) *cobra.Command {
 			}
 			out := cmd.OutOrStdout()
 			return opts.print(out, stopped, func() error {
-				what := "--all"
+				startArg := "--all"
 				if !all {
-					what = stopped.Nodes[0]
+					startArg = stopped.Nodes[0]
 				}
 				fmt.Fprintf(out, "Stopped %s. Run `warren start %s%s` after the maintenance.\n",
-					strings.Join(stopped.Nodes, ", "), what, stackFlag(opts.stack))
+					strings.Join(stopped.Nodes, ", "), startArg, stackFlag(opts.stack))
 				if !stopped.SilencedUntil.IsZero() {
-					fmt.Fprintf(out, "Alerts are silenced until then, or until %s.\n",
+					fmt.Fprintf(out, "Alerts are silenced until you do, or until %s at the latest.\n",
 						stopped.SilencedUntil.Format(timeLayout))
 				}
 				return nil
@@ -64,29 +72,30 @@ func newStop(opts *options) *cobra.Command {
 		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "stop all nodes")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask before queues become unavailable")
-	cmd.Flags().DurationVar(&silence, "silence", 4*time.Hour, "silence the alerts for at most this time")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation before making queues unavailable")
+	cmd.Flags().DurationVar(&silence, "silence", 4*time.Hour, "maximum time to silence the alerts for")
 	return cmd
 }
 
-// stop stops the node that args name, or all nodes if there is none.
-func stop(
-	cmd *cobra.Command, c *cluster.Cluster, args []string, how maintenance.StopOptions,
+// stopNodes stops the node named in args, or all nodes if args is empty.
+func stopNodes(
+	cmd *cobra.Command, c *cluster.Cluster, args []string, stopOptions maintenance.StopOptions,
 ) (maintenance.Stopped, error) {
 	m := maintenance.Maintenance{Cluster: c, Progress: cmd.ErrOrStderr()}
 	if len(args) == 0 {
-		err := how.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable. Classic queues lose their "+
+		err := stopOptions.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable. Classic queues lose "+
+			"their "+
 			"transient messages,\nand queues that are not durable are deleted.", c.Stack()))
 		if err != nil {
 			return maintenance.Stopped{}, err
 		}
-		return m.StopAll(cmd.Context(), how.Silence)
+		return m.StopAll(cmd.Context(), stopOptions.Silence)
 	}
 	node, err := c.Node(args[0])
 	if err != nil {
 		return maintenance.Stopped{}, err
 	}
-	return m.Stop(cmd.Context(), node, how)
+	return m.Stop(cmd.Context(), node, stopOptions)
 }
 
 func newStart(opts *options) *cobra.Command {
@@ -94,10 +103,16 @@ func newStart(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "start NODE | --all",
 		Short: "Start a node, or the whole cluster, after maintenance",
-		Long: "Start a node, wait until its replicas have caught up, balance the leaders of all quorum queues, " +
-			"and end\nthe silences of `warren stop`. Nodes that already run are not restarted.",
-		Example: "  warren start rabbit2\n  warren start --all",
-		Args:    nodeOrAll(&all),
+		Long: `Start a stopped node and wait until its replicas have caught up. The command then rebalances the
+leaders of all quorum queues, and removes the alert silences that "warren stop" created.
+
+Nodes that are already running are not restarted.`,
+		Example: `  # Start one node after maintenance
+  warren start rabbit2
+
+  # Start all stopped nodes, or just rebalance the leaders if none is stopped
+  warren start --all`,
+		Args: nodeOrAll(&all),
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, args []string) error {
 			nodes := c.Nodes()
 			if !all {
@@ -128,7 +143,7 @@ func newStart(opts *options) *cobra.Command {
 	return cmd
 }
 
-// endMaintenance ends the silences of the stopped nodes that a deployment has started again.
+// endMaintenance removes the alert silences of stopped nodes that a deployment has started again.
 func (o *options) endMaintenance(cmd *cobra.Command) error {
 	c, err := o.open(cmd.Context())
 	if err != nil {

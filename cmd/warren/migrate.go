@@ -22,6 +22,7 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/internal/progress"
 	"warren/internal/terminal"
 	"warren/operate/cluster"
 	"warren/operate/migrate"
@@ -31,44 +32,47 @@ import (
 // passwordVariable is the environment variable for the password of the old cluster's administrator.
 const passwordVariable = "WARREN_FROM_PASSWORD"
 
-// oldCluster are the flags that name a cluster to move from.
-type oldCluster struct {
+// oldClusterFlags identify the cluster to import or migrate from.
+type oldClusterFlags struct {
 	from []string
 	ca   string
 }
 
-func (f *oldCluster) add(flags *pflag.FlagSet) {
-	flags.StringArrayVar(&f.from, "from", nil, "`URL` of the old cluster's management API, with the name of an "+
-		"administrator, such as https://admin@old.example:15671; repeat it for each node. Warren prompts for the "+
-		"password unless "+passwordVariable+" is set")
+func (f *oldClusterFlags) register(flags *pflag.FlagSet) {
+	flags.StringArrayVar(&f.from, "from", nil, "`URL` of the old cluster's management API, including an "+
+		"administrator's username, such as https://admin@old.example.com:15671 (repeat for each node; the "+
+		"password is read from "+passwordVariable+" or prompted for)")
 	flags.StringVar(&f.ca, "ca", "", "PEM `FILE` with the CA certificate of the old cluster")
 }
 
-// addresses reads the URLs of a flag. An error does not show one, because it may have a password.
-func addresses(flag string, written []string, schemes ...string) (urls []*url.URL, err error) {
-	for _, text := range written {
+// parseURLs parses the values of a URL flag. Its errors never include a URL, which could contain a
+// password.
+func parseURLs(flag string, values []string, schemes ...string) (urls []*url.URL, err error) {
+	for _, text := range values {
 		u, err := url.Parse(text)
 		if err != nil || u.Hostname() == "" || !slices.Contains(schemes, u.Scheme) {
 			return nil, fmt.Errorf("--%s must be a URL that begins with %s://", flag, strings.Join(schemes, ":// or "))
 		}
-		if _, has := u.User.Password(); has {
-			return nil, fmt.Errorf("--%s has a password, which other users of this machine can see. Leave it out: "+
-				"it is asked for, or taken from %s", flag, passwordVariable)
+		if _, hasPassword := u.User.Password(); hasPassword {
+			return nil, fmt.Errorf("--%s contains a password, which other users of this machine can see: remove "+
+				"it, and enter it at the prompt or set %s", flag, passwordVariable)
 		}
 		urls = append(urls, u)
 	}
 	return urls, nil
 }
 
-// open reads the old cluster's definitions. It also returns the certificate in --ca, if there is one.
-func (f oldCluster) open(cmd *cobra.Command) (old *live.State, ca string, err error) {
-	urls, err := addresses("from", f.from, "http", "https")
+// open reads the old cluster's definitions. It also returns the contents of the --ca file, if any.
+func (f oldClusterFlags) open(cmd *cobra.Command) (old *live.State, ca string, err error) {
+	urls, err := parseURLs("from", f.from, "http", "https")
 	if err != nil {
 		return nil, "", err
 	}
 	if len(urls) == 0 || urls[0].User.Username() == "" {
-		return nil, "", errors.New("name the old cluster and its administrator: --from http://admin@HOST:15672")
+		return nil, "",
+			errors.New("specify the old cluster and its administrator, as in --from http://admin@HOST:15672")
 	}
+
 	remote := live.Remote{URLs: urls, Username: urls[0].User.Username()}
 	if f.ca != "" {
 		text, err := os.ReadFile(f.ca)
@@ -81,7 +85,7 @@ func (f oldCluster) open(cmd *cobra.Command) (old *live.State, ca string, err er
 		}
 		ca = string(text)
 	}
-	remote.Password, err = oldPassword(cmd, urls[0])
+	remote.Password, err = readOldPassword(cmd, urls[0])
 	if err != nil {
 		return nil, "", err
 	}
@@ -89,87 +93,160 @@ func (f oldCluster) open(cmd *cobra.Command) (old *live.State, ca string, err er
 	return old, ca, err
 }
 
-// oldPassword returns the password of the user in a URL, from the environment or from the terminal.
-func oldPassword(cmd *cobra.Command, from *url.URL) (string, error) {
+// readOldPassword returns the password for the user in a URL, from the environment or from a prompt.
+func readOldPassword(cmd *cobra.Command, from *url.URL) (string, error) {
 	if password := os.Getenv(passwordVariable); password != "" {
 		return password, nil
 	}
 	if !terminal.Is(os.Stdin) {
 		return "", fmt.Errorf("set %s to the password of %s", passwordVariable, from.User.Username())
 	}
-	cmd.PrintErrf("Password of %s at %s: ", from.User.Username(), from.Host)
-	typed, err := term.ReadPassword(int(os.Stdin.Fd()))
+	cmd.PrintErrf("Password for %s at %s: ", from.User.Username(), from.Host)
+	password, err := term.ReadPassword(int(os.Stdin.Fd()))
 	cmd.PrintErrln()
-	return string(typed), err
+	return string(password), err
 }
 
 // migrateCommand holds the flags of `warren migrate` and its subcommands.
 type migrateCommand struct {
 	opts    *options
-	old     oldCluster
+	old     oldClusterFlags
 	amqp    []string
 	follow  bool
-	choices migrate.Options
+	options migrate.Options
 }
 
 func newMigrate(opts *options) *cobra.Command {
 	c := &migrateCommand{opts: opts}
 	command := &cobra.Command{
 		Use:   "migrate (plan | start | status | finish | abort) --from URL",
-		Short: "Move another cluster into this stack while messages keep flowing",
-		Long: "Move the users, queues and messages of a running cluster into this stack while messages keep " +
-			"flowing.\n\n" +
-			"Run plan, and then start --follow. While that is running, point your consumers at the stack, and " +
-			"then your\nproducers. When it exits, run finish. No message is lost, but some may arrive twice. You " +
-			"can interrupt any\nstep and run it again.",
+		Short: "Migrate another cluster into this stack while messages keep flowing",
+		Long: `Migrate the users, queues and messages of a running cluster into this stack, while messages keep
+flowing.
+
+Run "warren migrate plan", and then "warren migrate start --follow". While that is running, point your
+consumers at the new cluster, and then your producers. When it exits, run "warren migrate finish".
+
+No message is lost, but some may be delivered twice. You can interrupt any step and run it again.`,
+		Example: `  # 1. Review what will be migrated
+  warren migrate plan --from http://admin@old.example.com:15672
+
+  # 2. Move the messages, while you switch your consumers and then your producers
+  warren migrate start --follow --from http://admin@old.example.com:15672
+
+  # 3. Disconnect the clusters
+  warren migrate finish --from http://admin@old.example.com:15672`,
 	}
-	c.old.add(command.PersistentFlags())
+	c.old.register(command.PersistentFlags())
 	command.PersistentFlags().StringArrayVar(&c.amqp, "amqp", nil,
-		"`URL` at which the stack's nodes reach the old cluster; repeat it for each node (default: the hosts of "+
-			"--from, at port 5672, or 5671 with TLS)")
-
-	plan := c.step("plan", "Show what would change, and what cannot be moved", c.plan)
-
-	start := c.step("start", "Declare the definitions, and link the queues whose consumers have moved", c.start)
-	start.Flags().BoolVar(&c.follow, "follow", false,
-		"keep linking queues as their consumers move, until nothing is left to move")
-	start.Flags().StringArrayVar(&c.choices.Move, "move", nil,
-		"link this `QUEUE` once it has no consumers in the old cluster, even if Warren would leave it")
-	start.Flags().BoolVar(&c.choices.MoveAll, "move-all", false, "like --move for every queue")
-	start.Flags().BoolVar(&c.choices.AcceptChanges, "accept-changes", false,
-		"start although the plan lists something that cannot be preserved")
-
-	status := c.step("status", "Show where messages, consumers and producers are, and what is left to do",
-		c.status)
-
-	finish := c.step("finish", "Remove the links once the old cluster has no messages and no clients", c.finish)
-	finish.Flags().StringArrayVar(&c.choices.Leave, "leave", nil,
-		"leave the messages of the queue, stream or exchange with this `NAME` in the old cluster")
-	finish.Flags().BoolVar(&c.choices.Force, "force", false,
-		"finish whatever is left in the old cluster, and even if it does not answer")
-
-	abort := c.step("abort", "Move the messages back, and remove what start has declared", c.abort)
-	abort.Flags().BoolVar(&c.choices.AcceptChanges, "accept-changes", false,
-		"abort although some messages would be changed or would stay in the stack")
-
-	command.AddCommand(plan, start, status, finish, abort)
+		"AMQP `URL` at which the stack's nodes can reach the old cluster (repeat for each node; default: the "+
+			"--from hosts on port 5672, or 5671 with TLS)")
+	command.AddCommand(c.newPlan(), c.newStart(), c.newStatus(), c.newFinish(), c.newAbort())
 	return command
 }
 
-// step returns a subcommand that connects to both clusters and then calls run.
-func (c *migrateCommand) step(
-	use, short string, run func(*cobra.Command, *migrate.Migration) error,
-) *cobra.Command {
+func (c *migrateCommand) newPlan() *cobra.Command {
 	return &cobra.Command{
-		Use: use, Short: short, Args: cobra.NoArgs,
-		RunE: c.opts.withCluster(func(cmd *cobra.Command, stack *cluster.Cluster, _ []string) error {
-			m, err := c.connect(cmd, stack)
-			if err != nil {
-				return err
-			}
-			return run(cmd, m)
-		}),
+		Use:   "plan",
+		Short: "Show what a migration would change, and what it cannot move",
+		Long: `Show the definitions that a migration would add to the stack, the adjustments that they need, and
+anything that cannot be preserved.`,
+		Example: `  # Review the migration of a cluster that uses TLS
+  warren migrate plan --from https://admin@old.example.com:15671 --ca old-ca.pem`,
+		Args: cobra.NoArgs,
+		RunE: c.withMigration(c.plan),
 	}
+}
+
+func (c *migrateCommand) newStart() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "start",
+		Short: "Declare the definitions, and link the queues whose consumers have moved",
+		Long: `Declare the old cluster's definitions in the stack, and link each queue whose consumers have moved to
+the stack. A link is a shovel that moves the queue's messages from the old cluster to the new one.
+
+Run the command again after more consumers have moved, or use --follow to keep it running.`,
+		Example: `  # Keep linking queues as their consumers move
+  warren migrate start --follow --from http://admin@old.example.com:15672
+
+  # Also link a queue that has no consumers
+  warren migrate start --move audit --from http://admin@old.example.com:15672`,
+		Args: cobra.NoArgs,
+		RunE: c.withMigration(c.start),
+	}
+	flags := cmd.Flags()
+	flags.BoolVar(&c.follow, "follow", false,
+		"keep linking queues as their consumers move, until nothing is left to move")
+	flags.StringArrayVar(&c.options.Move, "move", nil,
+		"link this `QUEUE` as soon as it has no consumers in the old cluster, even if it would not be linked "+
+			"automatically (can be repeated)")
+	flags.BoolVar(&c.options.MoveAll, "move-all", false, "apply --move to every queue")
+	flags.BoolVar(&c.options.AcceptChanges, "accept-changes", false,
+		"start even if the plan lists something that cannot be preserved")
+	return cmd
+}
+
+func (c *migrateCommand) newStatus() *cobra.Command {
+	return &cobra.Command{
+		Use:   "status",
+		Short: "Show the progress of a migration",
+		Long: `Show the messages, consumers and incoming message rate of each queue in both clusters, and list what
+is left to do before the migration can finish.`,
+		Example: `  # See which queues and clients still use the old cluster
+  warren migrate status --from http://admin@old.example.com:15672`,
+		Args: cobra.NoArgs,
+		RunE: c.withMigration(c.status),
+	}
+}
+
+func (c *migrateCommand) newFinish() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "finish",
+		Short: "Remove the links once the old cluster has no messages and no clients",
+		Long: `Complete the migration by removing the links between the clusters. The command refuses if the old
+cluster still has messages or clients. The old cluster keeps its own definitions.`,
+		Example: `  # Complete the migration
+  warren migrate finish --from http://admin@old.example.com:15672
+
+  # Complete it, but leave the messages of one queue in the old cluster
+  warren migrate finish --leave debug-log --from http://admin@old.example.com:15672`,
+		Args: cobra.NoArgs,
+		RunE: c.withMigration(c.finish),
+	}
+	cmd.Flags().StringArrayVar(&c.options.Leave, "leave", nil,
+		"leave the messages of the queue, stream or exchange with this `NAME` in the old cluster (can be repeated)")
+	cmd.Flags().BoolVar(&c.options.Force, "force", false,
+		"finish even if the old cluster still has messages or clients, or is unreachable")
+	return cmd
+}
+
+func (c *migrateCommand) newAbort() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "abort",
+		Short: "Cancel a migration and move the messages back",
+		Long: `Cancel the migration. The command moves the messages back to the old cluster, and removes the
+definitions that "warren migrate start" declared.`,
+		Example: `  # Return to the old cluster
+  warren migrate abort --from http://admin@old.example.com:15672`,
+		Args: cobra.NoArgs,
+		RunE: c.withMigration(c.abort),
+	}
+	cmd.Flags().BoolVar(&c.options.AcceptChanges, "accept-changes", false,
+		"abort even if some messages would be altered or would stay in the stack")
+	return cmd
+}
+
+// withMigration returns a RunE function that connects to both clusters and then calls run.
+func (c *migrateCommand) withMigration(
+	run func(*cobra.Command, *migrate.Migration) error,
+) func(*cobra.Command, []string) error {
+	return c.opts.withCluster(func(cmd *cobra.Command, stack *cluster.Cluster, _ []string) error {
+		m, err := c.connect(cmd, stack)
+		if err != nil {
+			return err
+		}
+		return run(cmd, m)
+	})
 }
 
 // connect reads the definitions of both clusters.
@@ -179,37 +256,44 @@ func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*m
 		return nil, err
 	}
 	old, ca, err := c.old.open(cmd)
-	if err != nil && !c.choices.Force {
+	if err != nil && !c.options.Force {
 		return nil, err
 	}
 	if err != nil {
-		cmd.PrintErrf("warning: the old cluster keeps its user %s: %v\n", definitions.MigrationName, err)
+		cmd.PrintErrf("warning: cannot remove the user %s from the old cluster: %v\n", definitions.MigrationName,
+			err)
 	}
 	state, err := live.Read(cmd.Context(), stack)
 	if err != nil {
 		return nil, err
 	}
-	var previous string
-	progress := func(line string) {
-		if line != previous {
-			cmd.PrintErrln(time.Now().Format(time.TimeOnly), line)
-		}
-		previous = line
-	}
 	return &migrate.Migration{
-		Old: old, New: state, Stack: stack, AMQP: amqp, CA: ca, Trial: trialOf(cmd, stack), Progress: progress,
-		Options: c.choices,
+		Old: old, New: state, Stack: stack, AMQP: amqp, CA: ca, Trial: trialOf(cmd, stack),
+		Progress: withTimestamps(progress.To(cmd.ErrOrStderr())), Options: c.options,
 	}, nil
 }
 
-// amqpAddresses returns the addresses in --amqp, or else those of the hosts in --from, each with a port.
+// withTimestamps returns a progress function that prefixes each line with the time of day. It drops a line
+// that repeats the previous one.
+func withTimestamps(report progress.Func) progress.Func {
+	var previous string
+	return func(line string) {
+		if line != previous {
+			report.Printf("%s %s", time.Now().Format(time.TimeOnly), line)
+		}
+		previous = line
+	}
+}
+
+// amqpAddresses returns the old cluster's AMQP URLs, each with an explicit port. They come from --amqp, or
+// are derived from the hosts in --from.
 func (c *migrateCommand) amqpAddresses() ([]*url.URL, error) {
-	urls, err := addresses("amqp", c.amqp, "amqp", "amqps")
+	urls, err := parseURLs("amqp", c.amqp, "amqp", "amqps")
 	if err != nil {
 		return nil, err
 	}
 	if len(urls) == 0 {
-		from, err := addresses("from", c.old.from, "http", "https")
+		from, err := parseURLs("from", c.old.from, "http", "https")
 		if err != nil {
 			return nil, err
 		}
@@ -233,7 +317,7 @@ func (c *migrateCommand) plan(cmd *cobra.Command, m *migrate.Migration) error {
 	out := cmd.OutOrStdout()
 	printErr := c.opts.print(out, plan, func() error {
 		printMigrationPlan(out, plan)
-		printLines(out, "\nThis cannot be preserved, so start needs --accept-changes:", plan.Changes)
+		printLines(out, "\nThe following cannot be preserved, so start requires --accept-changes:", plan.Changes)
 		return nil
 	})
 	return errors.Join(err, printErr)
@@ -277,23 +361,23 @@ func (c *migrateCommand) status(cmd *cobra.Command, m *migrate.Migration) error 
 }
 
 func (c *migrateCommand) finish(cmd *cobra.Command, m *migrate.Migration) error {
-	left, err := m.Finish(cmd.Context())
+	leftovers, err := m.Finish(cmd.Context())
 	if err != nil {
 		return err
 	}
-	printLines(cmd.ErrOrStderr(), "Left behind:", left)
+	printLines(cmd.ErrOrStderr(), "Left behind:", leftovers)
 	cmd.PrintErrln("The migration is finished. The old cluster keeps its own definitions.")
 	return nil
 }
 
 func (c *migrateCommand) abort(cmd *cobra.Command, m *migrate.Migration) error {
-	left, err := m.Abort(cmd.Context())
+	leftovers, err := m.Abort(cmd.Context())
 	if err != nil {
 		return err
 	}
-	printLines(cmd.ErrOrStderr(), "Left in the stack:", left)
-	cmd.PrintErrln("The migration is aborted. The messages of the queues that both clusters have are in " +
-		"the old cluster.")
+	printLines(cmd.ErrOrStderr(), "Left in the stack:", leftovers)
+	cmd.PrintErrln("The migration was aborted. For queues that exist in both clusters, the messages are now " +
+		"in the old cluster.")
 	return nil
 }
 
@@ -308,7 +392,7 @@ func printMigrationPlan(w io.Writer, plan migrate.Plan) {
 	printNotes(w, plan.Notes)
 	fmt.Fprintf(w, "The old cluster has %s with %s to move, and %s.\nNew to the stack: %s.\n",
 		topology.Plural(len(plan.Status.Queues), "queue"), topology.Plural(plan.Status.Messages, "message"),
-		topology.Plural(len(plan.Status.Clients), "client"), countKinds(plan.Declares))
+		topology.Plural(len(plan.Status.Clients), "client"), formatKindCounts(plan.Declares))
 }
 
 // maxMigrationRows is the number of queues and clients that the status shows without --json.
@@ -316,27 +400,27 @@ const maxMigrationRows = 40
 
 // printMigrationStatus prints a table of the queues, the progress, and everything that is left to do.
 func printMigrationStatus(w io.Writer, status migrate.Status) error {
-	var open, moved []migrate.QueueStatus
+	var pending, moved []migrate.QueueStatus
 	for _, q := range status.Queues {
 		if q.ToDo == "" {
 			moved = append(moved, q)
 		} else {
-			open = append(open, q)
+			pending = append(pending, q)
 		}
 	}
-	if err := printMigrationQueues(w, slices.Concat(open, moved)); err != nil {
+	if err := printMigrationQueues(w, slices.Concat(pending, moved)); err != nil {
 		return err
 	}
 	fmt.Fprintf(w, "\nQueues that are empty and unused in the old cluster: %d of %d. It holds %s", len(moved),
 		len(status.Queues), topology.Plural(status.Messages, "message"))
 	if status.Rate >= 1 && status.Messages > 0 {
-		fmt.Fprintf(w, ", %.0f fewer each second, so there is about %s to go", status.Rate,
+		fmt.Fprintf(w, ", decreasing by %.0f per second (about %s remaining)", status.Rate,
 			time.Duration(float64(status.Messages)/status.Rate+1)*time.Second)
 	}
 	fmt.Fprintln(w, ".")
 
 	var unlinked, linked, immovable []string
-	for _, q := range open[:min(len(open), maxMigrationRows)] {
+	for _, q := range pending[:min(len(pending), maxMigrationRows)] {
 		if q.Link == "" {
 			unlinked = append(unlinked, q.String())
 		} else {
@@ -380,7 +464,7 @@ func printMigrationQueues(w io.Writer, queues []migrate.QueueStatus) error {
 		return err
 	}
 	if len(queues) > maxMigrationRows {
-		fmt.Fprintf(w, "and %d more, which --json lists\n", len(queues)-maxMigrationRows)
+		fmt.Fprintf(w, "and %d more (use --json to list all)\n", len(queues)-maxMigrationRows)
 	}
 	return nil
 }

@@ -15,34 +15,48 @@ import (
 func newMonitoring(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "monitoring",
-		Short: "Watch the stack with a Prometheus of your own",
+		Short: "Integrate the stack with your own Prometheus and Grafana",
+		Long: `Integrate the stack with a Prometheus and a Grafana that you already run. To have Warren deploy the
+monitoring instead, use the warren:monitoring setting.`,
+		Example: `  # Write the configuration files for your Prometheus and Grafana
+  warren monitoring export --stack prod`,
 	}
 	cmd.AddCommand(newMonitoringExport(opts))
 	return cmd
 }
 
 func newMonitoringExport(opts *options) *cobra.Command {
-	var folder string
+	var dir string
 	cmd := &cobra.Command{
 		Use:   "export",
-		Short: "Write scrape jobs, alerts and dashboards for your own Prometheus and Grafana",
-		Long: "Write files for your own Prometheus and Grafana:\n\n  warren-STACK.scrape.yml   for " +
-			"scrape_config_files\n  warren-STACK.rules.yml    for rule_files\n  warren-STACK.ca.pem       the " +
-			"certificate authority, if the stack has TLS\n  warren-STACK.*.json       dashboards for Grafana to " +
-			"import\n\nOn one engine, attach the container of Prometheus to the stack's network, because the " +
-			"metrics are only there.\nOn several hosts, Prometheus reads them at the hosts' addresses.",
+		Short: "Write scrape jobs, alert rules and dashboards to files",
+		Long: `Write configuration files for your own Prometheus and Grafana:
+
+  warren-STACK.scrape.yml   scrape jobs, for scrape_config_files
+  warren-STACK.rules.yml    alert rules, for rule_files
+  warren-STACK.ca.pem       the CA certificate, if the stack uses TLS
+  warren-STACK.*.json       dashboards to import into Grafana
+
+If the stack runs on a single Docker engine, attach the Prometheus container to the stack's network,
+because the metrics are only reachable there. If it runs on several hosts, Prometheus scrapes the
+hosts' addresses.`,
+		Example: `  # Write the files to ./monitoring
+  warren monitoring export --stack prod
+
+  # Write them to the configuration directory of Prometheus
+  warren monitoring export --stack prod --dir /etc/prometheus/warren`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			outputs, err := opts.read(cmd.Context())
 			if err != nil {
 				return err
 			}
-			if err := os.MkdirAll(folder, 0o755); err != nil {
+			if err := os.MkdirAll(dir, 0o755); err != nil {
 				return err
 			}
 			files := monitoring.Exported(outputs)
 			for _, name := range slices.Sorted(maps.Keys(files)) {
-				path := filepath.Join(folder, name)
+				path := filepath.Join(dir, name)
 				if err := os.WriteFile(path, []byte(files[name]), 0o644); err != nil {
 					return err
 				}
@@ -51,6 +65,6 @@ func newMonitoringExport(opts *options) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&folder, "dir", "monitoring", "the `FOLDER` to write to")
+	cmd.Flags().StringVar(&dir, "dir", "monitoring", "`DIRECTORY` to write the files to")
 	return cmd
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/definitions/live"
+	"warren/internal/progress"
 	"warren/operate/cluster"
 	"warren/operate/movequeue"
 	"warren/topology"
@@ -26,23 +27,30 @@ func newMoveQueue(opts *options) *cobra.Command {
 	var flags moveFlags
 	command := &cobra.Command{
 		Use:   "move-queue OLD NEW",
-		Short: "Move a queue's messages and bindings to a new queue, while messages flow",
-		Long: "Move a queue's messages and bindings to a new queue, while messages flow. This is the way to " +
-			"change the\ntype or the arguments of a queue.\n\nIf NEW does not exist, it is declared as the " +
-			"application's files describe it, or as a copy of OLD with\n--type and --argument. NEW gets the " +
-			"bindings of OLD, then OLD loses them, and then the messages are moved\nwith their routing keys and " +
-			"properties. The command refuses if they would not fit, or if NEW would treat\nthem differently.\n\n" +
-			"No message is lost, but some can arrive twice. You can interrupt the command and run it again.",
-		Example: "  warren move-queue orders orders-2 --type quorum",
-		Args:    cobra.ExactArgs(2),
+		Short: "Move a queue's messages and bindings to a new queue",
+		Long: `Move a queue's messages and bindings to a new queue while messages keep flowing. Use this command to
+change the type or the arguments of a queue.
+
+If NEW does not exist, it is declared from the stack's definitions files, or as a copy of OLD that is
+modified by --type and --argument. The command adds the bindings of OLD to NEW, removes them from OLD,
+and then moves the messages with their routing keys and properties. It refuses if the messages would
+not fit in NEW, or if NEW would treat them differently.
+
+No message is lost, but some may be delivered twice. You can interrupt the command and run it again.`,
+		Example: `  # Replace a classic queue with a quorum queue
+  warren move-queue orders orders-v2 --type quorum
+
+  # Replace a queue with a copy that has a length limit
+  warren move-queue events events-v2 --vhost shop --argument x-max-length=100000`,
+		Args: cobra.ExactArgs(2),
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, names []string) error {
 			return opts.moveQueue(cmd, c, flags, names[0], names[1])
 		}),
 	}
 	command.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost, "virtual host of both queues")
-	command.Flags().StringVar(&flags.queueType, "type", "", "type of NEW: classic, quorum or stream")
+	command.Flags().StringVar(&flags.queueType, "type", "", "`TYPE` of the new queue: classic, quorum or stream")
 	command.Flags().StringToStringVar(&flags.arguments, "argument", nil,
-		"an argument of NEW, as `NAME=VALUE`; without a value, NEW does not copy this argument from OLD")
+		"set an argument of the new queue, as `NAME=VALUE` (an empty value omits an argument of the old queue)")
 	command.Flags().BoolVar(&flags.acceptChanges, "accept-changes", false,
 		"move even if messages will expire, be dead-lettered or be routed differently")
 	complete(command, "type", cobra.FixedCompletions(
@@ -56,7 +64,7 @@ func (o *options) moveQueue(cmd *cobra.Command, c *cluster.Cluster, flags moveFl
 		return err
 	}
 	move := movequeue.Move{
-		VHost: flags.vhost, From: from, To: to, Progress: progressLines(cmd),
+		VHost: flags.vhost, From: from, To: to, Progress: progress.To(cmd.ErrOrStderr()),
 		Requested: slices.Collect(maps.Keys(flags.arguments)), AcceptChanges: flags.acceptChanges,
 	}
 	if flags.queueType != "" || len(flags.arguments) > 0 {
@@ -64,10 +72,10 @@ func (o *options) moveQueue(cmd *cobra.Command, c *cluster.Cluster, flags moveFl
 		if err != nil {
 			return err
 		}
-		old, _ := state.Actual.Find(move.ID(from)) // If it is missing, the move says so.
+		old, _ := state.Actual.Find(move.ID(from)) // If the queue is missing, move.Run reports that.
 		queue, dropped := movequeue.Successor(old, to, flags.queueType, flags.arguments, target.Series)
 		if len(dropped) > 0 {
-			cmd.PrintErrf("%s does not get these arguments of %s: %s\n", to, from, strings.Join(dropped, ", "))
+			cmd.PrintErrf("%s will not inherit these arguments from %s: %s\n", to, from, strings.Join(dropped, ", "))
 		}
 		move.New = &queue
 	} else {
@@ -76,12 +84,15 @@ func (o *options) moveQueue(cmd *cobra.Command, c *cluster.Cluster, flags moveFl
 			return err
 		}
 	}
+
 	result, err := move.Run(cmd.Context(), c, state)
+	// A move can fail halfway, so its result is printed even after an error.
 	out := cmd.OutOrStdout()
-	return errors.Join(o.print(out, result, func() error { return printMove(out, result) }), err)
+	printErr := o.print(out, result, func() error { return printMove(out, result) })
+	return errors.Join(printErr, err)
 }
 
-// printMove shows what a move has changed, and what is left to do.
+// printMove prints the changes that a move has made, and the remaining steps.
 func printMove(w io.Writer, result movequeue.Result) error {
 	if err := printDeclared(w, result.Changes); err != nil {
 		return err

@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -21,9 +20,19 @@ import (
 func newOutput(opts *options) *cobra.Command {
 	return &cobra.Command{
 		Use:   "output [NAME]",
-		Short: "Show where things are, or print one of the stack's outputs with its secrets",
-		Example: "  warren output\n  warren output amqpUrl\n  warren output password\n" +
-			"  warren output --json >outputs.json   # all of them, with all passwords",
+		Short: "Show the stack's addresses, or print one of its outputs",
+		Long: `Show the addresses of the stack's endpoints, with the passwords hidden.
+
+With NAME, print the value of that stack output, including any secret that it contains. With --json and
+no NAME, print all outputs, including all passwords.`,
+		Example: `  # Show the addresses
+  warren output
+
+  # Print the AMQP URL for an application, including its password
+  warren output amqpUrl
+
+  # Save all outputs, including the passwords, for use with --outputs
+  warren output --json >outputs.json`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			outputs, err := opts.read(cmd.Context())
@@ -34,14 +43,19 @@ func newOutput(opts *options) *cobra.Command {
 			if len(args) == 0 {
 				return opts.print(out, outputs, func() error { return printAddresses(out, outputs, opts.stack) })
 			}
-			var all map[string]any
+
+			// Convert the outputs to a map, so that one can be looked up by its JSON name.
 			text, err := json.Marshal(outputs)
-			if err := errors.Join(err, json.Unmarshal(text, &all)); err != nil {
+			if err != nil {
+				return err
+			}
+			var all map[string]any
+			if err := json.Unmarshal(text, &all); err != nil {
 				return err
 			}
 			value, exists := all[args[0]]
 			if !exists {
-				return fmt.Errorf("stack %s has no output %s. It has %s", opts.stack, args[0],
+				return fmt.Errorf("stack %s has no output named %s: choose one of %s", opts.stack, args[0],
 					strings.Join(slices.Sorted(maps.Keys(all)), ", "))
 			}
 			if text, isText := value.(string); isText && !opts.json {
@@ -53,12 +67,14 @@ func newOutput(opts *options) *cobra.Command {
 	}
 }
 
-// printAddresses shows where the things of a stack are, and which commands print their passwords.
+// printAddresses prints the addresses of a stack's endpoints, each with the command that prints its
+// password.
 func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
 	table := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
-	row := func(what, address, login, output string) {
+	row := func(label, address, login, output string) {
 		if u, err := url.Parse(address); err == nil && address != "" {
-			fmt.Fprintf(table, "%s\t%s\t%s`warren output %s%s`\n", what, u.Redacted(), login, output, stackFlag(stack))
+			fmt.Fprintf(table, "%s\t%s\t%s`warren output %s%s`\n", label, u.Redacted(), login, output,
+				stackFlag(stack))
 		}
 	}
 	admin := o.Username + ", password: "
@@ -81,8 +97,11 @@ func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
 		row("Alertmanager", m.AlertmanagerURL, admin, "statsPassword")
 		row("Grafana", m.GrafanaURL, admin, "statsPassword")
 	}
-	if err := table.Flush(); err != nil || o.CACertificate == "" {
+	if err := table.Flush(); err != nil {
 		return err
+	}
+	if o.CACertificate == "" {
+		return nil
 	}
 	_, err := fmt.Fprintf(out, "Clients must trust the certificate that `warren ca%s` prints.\n",
 		stackFlag(stack))

@@ -27,10 +27,10 @@ import (
 	"warren/verify/traffic"
 )
 
-// produceFlags is what the flags of `warren produce` say.
+// produceFlags contains the flags of `warren produce`.
 type produceFlags struct {
 	*options
-	endpoints  endpoints
+	endpoints  endpointFlags
 	count      int
 	rate       float64
 	size       string
@@ -48,12 +48,22 @@ func newProduce(opts *options) *cobra.Command { return (&produceFlags{options: o
 func (p *produceFlags) command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "produce",
-		Short: "Publish messages and say what became of each",
-		Long: "Publish messages, wait for the broker's confirm of each, and say what became of them. It " +
-			"reconnects when a\nconnection is lost.\n\nThe first interrupt stops publishing and waits for open " +
-			"confirms. The second one ends it at once.\nThe exit status is 1 if any message was not confirmed.",
-		Example: "  warren produce --count 100 --rate 10 --size 1KiB\n  warren produce --count 0 --rate 1000 " +
-			"--direct\n  warren produce --queue orders --json",
+		Short: "Publish test messages and report the outcomes",
+		Long: `Publish test messages, wait for the broker to confirm each one, and print a summary of the outcomes.
+The producer reconnects automatically if its connection is lost.
+
+Press Ctrl-C once to stop publishing and wait for the outstanding confirms. Press it again to exit
+immediately.
+
+The exit status is 1 if any message was not confirmed.`,
+		Example: `  # Publish 100 messages to the default queue, at 10 per second
+  warren produce
+
+  # Publish 1000 messages of 1 KiB to the queue "orders", as fast as possible
+  warren produce --queue orders --count 1000 --size 1KiB --rate 0
+
+  # Publish until interrupted, bypassing the load balancer
+  warren produce --count 0 --rate 1000 --direct`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("exchange") && !cmd.Flags().Changed("routing-key") {
@@ -64,19 +74,20 @@ func (p *produceFlags) command() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	p.endpoints.register(flags)
-	flags.IntVar(&p.count, "count", 100, "how many messages; 0 for no end")
-	flags.Float64Var(&p.rate, "rate", 10, "messages per second; 0 for as fast as they are confirmed")
+	flags.IntVar(&p.count, "count", 100, "number of messages to publish, or 0 for no limit")
+	flags.Float64Var(&p.rate, "rate", 10, "messages per second, or 0 to publish as fast as they are confirmed")
 	flags.StringVar(&p.size, "size", "", "pad each message to `SIZE`, such as 1KiB")
-	flags.IntVar(&p.window, "window", 256, "how many messages may wait for their confirms at once")
+	flags.IntVar(&p.window, "window", 256, "maximum number of unconfirmed messages")
 	flags.DurationVar(&p.timeout, "timeout", 30*time.Second,
-		"how long to try a message before it is reported as not confirmed")
-	flags.StringVar(&p.exchange, "exchange", topology.DefaultExchange, "exchange to publish to")
-	flags.StringVar(&p.routingKey, "routing-key", topology.DefaultRoutingKey, "routing key")
-	flags.StringVar(&p.queue, "queue", "", "publish to this queue by its name, not through an exchange")
+		"how long to retry a message before reporting it as unconfirmed")
+	flags.StringVar(&p.exchange, "exchange", topology.DefaultExchange, "`NAME` of the exchange to publish to")
+	flags.StringVar(&p.routingKey, "routing-key", topology.DefaultRoutingKey, "routing `KEY` of the messages")
+	flags.StringVar(&p.queue, "queue", "",
+		"publish directly to the queue with this `NAME`, instead of to an exchange")
 	flags.BoolVar(&p.affinity, "affinity", true,
-		"connect to the node that leads the queue (ignored with --url, --exchange or --routing-key)")
+		"connect to the node that hosts the queue's leader (ignored with --url, --exchange or --routing-key)")
 	flags.StringVar(&p.metrics, "metrics", "",
-		"serve Prometheus metrics at `ADDRESS`, such as 192.0.2.1:9100")
+		"serve Prometheus metrics on `ADDRESS`, such as 192.0.2.1:9100")
 	cmd.MarkFlagsMutuallyExclusive("queue", "exchange")
 	cmd.MarkFlagsMutuallyExclusive("queue", "routing-key")
 	return cmd
@@ -95,50 +106,66 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	var locate clients.Locator
-	if queue := p.soleQueue(); p.affinity && queue != "" && outputs != nil {
+	if queue := p.targetQueue(); p.affinity && queue != "" && outputs != nil {
 		c, err := cluster.Open(*outputs)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		const vhost = "/" // that of the stack's URLs
+		const vhost = "/" // The administrator's URLs use the default virtual host.
 		locate = c.Locate(vhost, queue)
 	}
-	collector, registry := metrics.NewCollector(), prometheus.NewRegistry()
+
+	collector := metrics.NewCollector()
+	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector)
-	stopServing, err := serveAt(ctx, p.metrics, promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	stopServing, err := serveInBackground(ctx, p.metrics, promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	if err != nil {
 		return fmt.Errorf("--metrics: %w", err)
 	}
 	defer stopServing()
+
 	producer, err := clients.NewProducer(urls, clients.WithWindow(p.window),
 		clients.WithPublishTimeout(p.timeout), clients.WithPublishHook(collector.TimeConfirms),
-		clients.WithConnectionName("warren produce"), clients.WithLogger(stateLogger(errOut)),
+		clients.WithConnectionName("warren produce"), clients.WithLogger(connectionLogger(errOut)),
 		clients.WithAffinity(locate),
 		clients.WithTLSConfig(config))
 	if err != nil {
 		return err
 	}
 	collector.AddProducer("warren produce", producer)
-	stopLive := p.live(out, func() string { return producerLine(producer.Stats()) })
+	stopLive := p.startLiveStats(out, func() string { return producerProgressLine(producer.Stats()) })
 	summary, publishErr := traffic.Produce(ctx, producer, p.count, p.rate, func(n int) clients.Message {
 		return clients.Message{
 			Exchange: p.exchange, RoutingKey: p.routingKey, ContentType: "application/json",
 			Body: sampleMessage(n, size),
 		}
 	})
-	// Publishing has its own deadline, which all that is in flight meets.
+
+	// Every message in flight completes within the publish timeout, so Close needs only slightly longer.
 	closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.timeout+5*time.Second)
 	defer cancel()
 	closeErr := producer.Close(closeCtx)
 	stopLive()
-	err = p.print(out, summary, func() error { return printSummary(out, summary) })
-	return cmp.Or(publishErr, closeErr, summary.Err(), err)
+
+	// The summary is printed even after a failure, because it shows what happened to each message.
+	printErr := p.print(out, summary, func() error { return printProducerSummary(out, summary) })
+	if publishErr != nil {
+		return publishErr
+	}
+	if closeErr != nil {
+		return closeErr
+	}
+	if err := summary.Err(); err != nil {
+		return err
+	}
+	return printErr
 }
 
-// serveAt answers requests at an address, if there is one, until it is stopped.
-func serveAt(ctx context.Context, address string, handler http.Handler) (stop func(), err error) {
+// serveInBackground serves HTTP on address until stop is called. It does nothing if address is empty.
+func serveInBackground(ctx context.Context, address string, handler http.Handler) (stop func(), err error) {
 	if address == "" {
 		return func() {}, nil
 	}
@@ -146,12 +173,14 @@ func serveAt(ctx context.Context, address string, handler http.Handler) (stop fu
 	if err != nil {
 		return nil, err
 	}
-	ctx, stop = context.WithCancel(context.WithoutCancel(ctx)) // what is in flight still counts
+	// Keep serving after an interrupt, because the messages in flight still update the metrics.
+	ctx, stop = context.WithCancel(context.WithoutCancel(ctx))
 	go func() { _ = httpserver.Serve(ctx, listener, handler) }()
 	return stop, nil
 }
 
-// validate checks the flags and returns the size in bytes.
+// validate checks the flags and returns the message size in bytes. It also translates --queue into the
+// default exchange and a routing key.
 func (p *produceFlags) validate() (size int, err error) {
 	err = errors.Join(notNegative("count", p.count), notNegative("rate", p.rate),
 		positive("timeout", p.timeout))
@@ -159,7 +188,8 @@ func (p *produceFlags) validate() (size int, err error) {
 		return 0, err
 	}
 	if p.queue != "" {
-		p.exchange, p.routingKey = "", p.queue
+		p.exchange = ""
+		p.routingKey = p.queue
 	}
 	if p.size == "" {
 		return 0, nil
@@ -171,8 +201,8 @@ func (p *produceFlags) validate() (size int, err error) {
 	return int(bytes), nil
 }
 
-// soleQueue is the queue that all messages go to, as far as the flags tell; empty if they do not.
-func (p *produceFlags) soleQueue() string {
+// targetQueue returns the queue that receives all messages, or "" if the flags do not determine one.
+func (p *produceFlags) targetQueue() string {
 	switch {
 	case p.exchange == "":
 		return p.routingKey
@@ -182,7 +212,8 @@ func (p *produceFlags) soleQueue() string {
 	return ""
 }
 
-// sampleMessage is the n-th message, as the tutorial's producer sends it, padded to at least size bytes.
+// sampleMessage returns the body of the nth message, padded to size bytes. It has the same format as the
+// messages of the tutorial's producer.
 func sampleMessage(n, size int) []byte {
 	message := struct {
 		ID        int    `json:"id"`
@@ -193,27 +224,33 @@ func sampleMessage(n, size int) []byte {
 	}{
 		ID:        n,
 		Text:      fmt.Sprintf("Cluster message #%d", n),
-		Timestamp: time.Now().Format("2006-01-02T15:04:05.000000"), // as Python's isoformat
+		Timestamp: time.Now().Format("2006-01-02T15:04:05.000000"), // the format of Python's isoformat
 		Priority:  rand.IntN(10) + 1,
 	}
-	body, err := json.Marshal(message)
-	const withPadding = len(`,"padding":""`)
-	if missing := size - len(body) - withPadding; err == nil && missing > 0 {
-		message.Padding = strings.Repeat("x", missing)
-		body, err = json.Marshal(message)
+	marshal := func() []byte {
+		body, err := json.Marshal(message)
+		if err != nil {
+			panic(err) // Numbers and strings always marshal.
+		}
+		return body
 	}
-	if err != nil {
-		panic(err) // numbers and strings always marshal
+
+	body := marshal()
+	const paddingOverhead = len(`,"padding":""`)
+	missing := size - len(body) - paddingOverhead
+	if missing <= 0 {
+		return body
 	}
-	return body
+	message.Padding = strings.Repeat("x", missing)
+	return marshal()
 }
 
-// printSummary shows the account as a sum.
-func printSummary(out io.Writer, s *traffic.Summary) error {
+// printProducerSummary prints the outcomes of all messages, as a sum.
+func printProducerSummary(out io.Writer, s *traffic.Summary) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	row := func(what string, n int64) { fmt.Fprintf(table, "%s\t%d\t\n", what, n) }
+	row := func(label string, n int64) { fmt.Fprintf(table, "%s\t%d\t\n", label, n) }
 	fmt.Fprintln(table)
-	row("asked for", s.Asked)
+	row("requested", s.Asked)
 	row("= confirmed", s.Confirmed)
 	row("+ returned (unroutable)", s.Returned)
 	row("+ nacked (queue full)", s.Nacked)
@@ -232,10 +269,10 @@ func printSummary(out io.Writer, s *traffic.Summary) error {
 	return err
 }
 
-// producerLine is the live line.
-func producerLine(s clients.ProducerStats) string {
-	return fmt.Sprintf("asked for %d, confirmed %d, returned %d, channel exceptions %d, unconfirmed %d, "+
-		"in flight %d; repeated %d, negative confirms %d, reconnects %d",
+// producerProgressLine formats the statistics that are printed every second.
+func producerProgressLine(s clients.ProducerStats) string {
+	return fmt.Sprintf("requested %d, confirmed %d, returned %d, channel exceptions %d, unconfirmed %d, "+
+		"in flight %d; republished %d, negative confirms %d, reconnects %d",
 		s.Accepted, s.Confirmed, s.Returned, s.ChannelExceptions, s.Unconfirmed, s.InFlight,
 		max(0, s.Published-s.Accepted), s.NegativeConfirms, s.Reconnects)
 }

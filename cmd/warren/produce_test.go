@@ -32,36 +32,38 @@ func TestTutorialMessage(t *testing.T) {
 func TestEndpointFlags(t *testing.T) {
 	outputs := t.TempDir() + "/none.json"
 	opts := &options{outputs: outputs}
-	urls, from, err := (&endpoints{urls: []string{"amqp://a", "amqp://b"}}).resolve(context.Background(), opts)
+	urls, resolved,
+		err := (&endpointFlags{urls: []string{"amqp://a", "amqp://b"}}).resolve(context.Background(), opts)
 	require.NoError(t, err)
 	require.Equal(t, []string{"amqp://a", "amqp://b"}, urls)
-	require.Nil(t, from, "no stack was asked")
-	_, _, err = (&endpoints{urls: []string{"amqp://a"}, direct: true}).resolve(context.Background(), opts)
-	require.ErrorContains(t, err, "exclude each other")
-	_, _, err = (&endpoints{}).resolve(context.Background(), opts)
+	require.Nil(t, resolved, "--url must not read the stack outputs")
+	_, _, err = (&endpointFlags{urls: []string{"amqp://a"}, direct: true}).resolve(context.Background(), opts)
+	require.ErrorContains(t, err, "cannot be used together")
+	_, _, err = (&endpointFlags{}).resolve(context.Background(), opts)
 	require.Error(t, errors.Unwrap(err))
 
 	const text = `{"username": "admin", "password": "p", "nodes": [{}],
 		"balancedAmqpUrls": ["amqp://app:a@h/shop"], "amqpUrls": ["amqp://app:a@h/shop"]}`
 	require.NoError(t, os.WriteFile(outputs, []byte(text), 0o600))
 	for _, direct := range []bool{false, true} {
-		urls, _, err = (&endpoints{direct: direct}).resolve(context.Background(), opts)
+		urls, _, err = (&endpointFlags{direct: direct}).resolve(context.Background(), opts)
 		require.NoError(t, err)
-		require.Equal(t, []string{"amqp://admin:p@h/%2F"}, urls, "an application's user may not use every queue")
+		require.Equal(t, []string{"amqp://admin:p@h/%2F"}, urls,
+			"the URLs must use the administrator, who can access every queue")
 	}
 }
 
-func TestProduceSaysIfItCantShowItsMetrics(t *testing.T) {
+func TestProduceRejectsAnInvalidMetricsAddress(t *testing.T) {
 	_, err := execute(t, "produce", "--url", "amqp://u:p@127.0.0.1:1/", "--metrics", "nowhere")
 	require.ErrorContains(t, err, "--metrics: ")
 }
 
-func TestProduceTellsAllWrongNumbers(t *testing.T) {
+func TestProduceReportsAllInvalidFlags(t *testing.T) {
 	_, err := execute(t, "produce", "--count", "-1", "--timeout", "0s")
-	require.EqualError(t, err, "--count -1: must be at least 0\n--timeout 0s: must be more than 0")
+	require.EqualError(t, err, "--count -1: must be at least 0\n--timeout 0s: must be greater than 0")
 }
 
-func TestProduceKnowsItsQueue(t *testing.T) {
+func TestProduceTargetQueue(t *testing.T) {
 	for _, test := range []struct {
 		args []string
 		want string
@@ -76,13 +78,13 @@ func TestProduceKnowsItsQueue(t *testing.T) {
 		require.NoError(t, p.command().ParseFlags(test.args))
 		_, err := p.validate()
 		require.NoError(t, err)
-		require.Equal(t, test.want, p.soleQueue(), test.args)
+		require.Equal(t, test.want, p.targetQueue(), test.args)
 	}
 }
 
 func TestSummaryIsShownAsASum(t *testing.T) {
 	var out strings.Builder
 	summary := traffic.Summary{Asked: 110, ProducerStats: clients.ProducerStats{Confirmed: 100}}
-	require.NoError(t, printSummary(&out, &summary))
+	require.NoError(t, printProducerSummary(&out, &summary))
 	require.Contains(t, out.String(), "= confirmed  100")
 }

@@ -33,19 +33,24 @@ func newRenew(opts *options) *cobra.Command {
 	var flags renewFlags
 	cmd := &cobra.Command{
 		Use:   "renew",
-		Short: "Renew the TLS certificates, and change nothing else",
-		Long: "Renew the certificates that the stack's own CA has issued, if half of their lifetime has passed. " +
-			"Nothing\nrestarts, no connection is closed, and other changes in the project's files are not " +
-			"deployed.\n\nIf the stack has a certificate of yours, pass the new one with --certificate. It is " +
-			"checked, stored\nencrypted in the stack's file, and installed. As a deploy hook of certbot, the " +
-			"command finds it\nthrough " + lineageVariable + ".",
-		Example: "  warren renew\n  warren renew --certificate fullchain.pem --key privkey.pem",
-		Args:    cobra.NoArgs,
+		Short: "Renew the TLS certificates without a deployment",
+		Long: `Renew the certificates that the stack's own CA issued, once half of their lifetime has passed. Nothing
+is restarted, no connection is closed, and other changes in the project's files are not deployed.
+
+If the stack uses your own certificate, pass the new one with --certificate. The command validates it,
+stores it encrypted in Pulumi.<stack>.yaml, and installs it. When the command runs as a certbot deploy
+hook, it finds the certificate through the ` + lineageVariable + ` environment variable.`,
+		Example: `  # Renew the certificates that are due
+  warren renew
+
+  # Install a new certificate from your own CA
+  warren renew --certificate fullchain.pem --key privkey.pem`,
+		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			if !c.Outputs().HasTLS() {
-				return fmt.Errorf("stack %s has no TLS, and so no certificates", c.Stack())
+				return fmt.Errorf("stack %s does not use TLS, so it has no certificates to renew", c.Stack())
 			}
-			began := time.Now()
+			start := time.Now()
 			renewal, err := flags.prepare(cmd, opts.stack, c.Outputs())
 			if err != nil {
 				return fmt.Errorf("no certificate was renewed: %w", err)
@@ -61,23 +66,24 @@ func newRenew(opts *options) *cobra.Command {
 			if !cmd.Flags().Changed("alert-after") {
 				return nil
 			}
-			return c.RecordTask(cmd.Context(), topology.TaskRenew, began, flags.alertAfter)
+			return c.RecordTask(cmd.Context(), topology.TaskRenew, start, flags.alertAfter)
 		}),
 	}
 	cmd.Flags().StringVar(&flags.certificate, "certificate", "",
-		"`FILE` with your new certificate and its intermediates, and maybe its key; - for standard input")
-	cmd.Flags().StringVar(&flags.key, "key", "", "`FILE` with the key of --certificate")
+		"`FILE` with your new certificate, its intermediates and optionally its key (- for standard input)")
+	cmd.Flags().StringVar(&flags.key, "key", "", "`FILE` with the private key for --certificate")
 	cmd.Flags().DurationVar(&flags.alertAfter, "alert-after", 0,
-		"fire an alert if this command has not succeeded again with this flag after this time")
+		"fire an alert unless another run with this flag succeeds within this time")
 	return cmd
 }
 
-// prepare gathers the stack's CA and the operator's certificate, and stores that certificate if it is new.
+// prepare loads the stack's CA and the user's own certificate. If a new certificate was passed, it
+// validates it and stores it in the stack's configuration.
 func (f renewFlags) prepare(
 	cmd *cobra.Command, stack string, outputs topology.Outputs,
 ) (renew.Renewal, error) {
 	ctx := cmd.Context()
-	given, err := f.read(cmd.InOrStdin())
+	newPair, err := f.read(cmd.InOrStdin())
 	if err != nil {
 		return renew.Renewal{}, err
 	}
@@ -92,37 +98,40 @@ func (f renewFlags) prepare(
 	if authority != nil {
 		authority.Lifetime = cmp.Or(outputs.TLSLifetime.Value(), certificate.Lifetime)
 	}
+
 	renewal := renew.Renewal{Authority: authority}
-	hasOwn := authority == nil || authority.Certificate != outputs.CACertificate
+	usesOwnCertificate := authority == nil || authority.Certificate != outputs.CACertificate
 	check := func(pair certificate.Pair) error {
 		own := certificate.Own{Certificate: pair.Chain, Key: pair.Key, Authority: outputs.CACertificate}
 		return own.Check(outputs.TLSNames, time.Now()).Err()
 	}
 	switch {
-	case given != (certificate.Pair{}) && !hasOwn:
-		return renewal, errors.New("the stack uses its own CA. To move to a certificate of yours, set " +
+	case newPair != (certificate.Pair{}) && !usesOwnCertificate:
+		return renewal, errors.New("the stack uses its own CA. To move to your own certificate, set " +
 			"warren:tlsCertificate, warren:tlsKey and warren:tlsCaCertificate, and run `warren up`")
-	case given != (certificate.Pair{}):
-		if err := check(given); err != nil {
+	case newPair != (certificate.Pair{}):
+		if err := check(newPair); err != nil {
 			return renewal, err
 		}
-		if err := s.SetOwnCertificate(ctx, given); err != nil {
+		if err := s.SetOwnCertificate(ctx, newPair); err != nil {
 			return renewal, err
 		}
 		cmd.PrintErrf("Stored the certificate in %s. Commit that file, or a deployment from another checkout "+
-			"installs the old one again.\n", project.StackFile(stack))
-		renewal.Own, renewal.Force = given, true
-	case hasOwn: // An earlier run may have stored a certificate without reaching every host.
+			"will reinstall the old certificate.\n", project.StackFile(stack))
+		renewal.Own = newPair
+		renewal.Force = true
+	case usesOwnCertificate: // An earlier run may have stored a certificate without reaching every host.
 		stored, err := s.OwnCertificate(ctx)
 		if err != nil {
 			return renewal, err
 		}
-		if _, err := tls.X509KeyPair([]byte(stored.Chain), []byte(stored.Key)); err != nil && stored.Key != "" {
-			return renewal, fmt.Errorf("the certificate and the key in %s do not belong together, as after an "+
+		_, pairErr := tls.X509KeyPair([]byte(stored.Chain), []byte(stored.Key))
+		if pairErr != nil && stored.Key != "" {
+			return renewal, fmt.Errorf("the certificate and the key in %s do not match, which can happen after an "+
 				"interrupted renewal: pass them again with --certificate and --key", project.StackFile(stack))
 		}
 		if err := check(stored); err != nil {
-			cmd.PrintErrf("The certificate in %s does not fit the deployed stack, and is not installed: %v\n",
+			cmd.PrintErrf("The certificate in %s is not valid for the deployed stack, so it was not installed: %v\n",
 				project.StackFile(stack), err)
 			break
 		}
@@ -131,10 +140,12 @@ func (f renewFlags) prepare(
 	return renewal, nil
 }
 
-// read returns the certificate and the key that the flags or certbot name. They are empty if there are none.
+// read returns the certificate and key from the files given by the flags or by certbot. The result is empty
+// if no files were given.
 func (f renewFlags) read(stdin io.Reader) (certificate.Pair, error) {
 	if lineage := os.Getenv(lineageVariable); lineage != "" && f.certificate == "" && f.key == "" {
-		f.certificate, f.key = filepath.Join(lineage, "fullchain.pem"), filepath.Join(lineage, "privkey.pem")
+		f.certificate = filepath.Join(lineage, "fullchain.pem")
+		f.key = filepath.Join(lineage, "privkey.pem")
 	}
 	var text []byte
 	for _, name := range []string{f.certificate, f.key} {
@@ -151,11 +162,13 @@ func (f renewFlags) read(stdin io.Reader) (certificate.Pair, error) {
 		if err != nil {
 			return certificate.Pair{}, err
 		}
-		text = append(append(text, content...), '\n')
+		text = append(text, content...)
+		text = append(text, '\n')
 	}
 	pair := certificate.SplitPEM(string(text))
 	if len(text) > 0 && (pair.Chain == "" || pair.Key == "") {
-		return certificate.Pair{}, errors.New("--certificate and --key need a certificate and its key in PEM")
+		return certificate.Pair{},
+			errors.New("--certificate and --key must provide a certificate and its private key in PEM format")
 	}
 	return pair, nil
 }

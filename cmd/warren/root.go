@@ -16,7 +16,7 @@ import (
 	"warren/verify/fault"
 )
 
-// options are the flags that all commands share.
+// options contains the global flags.
 type options struct {
 	stack   string
 	cluster string
@@ -27,7 +27,8 @@ type options struct {
 // newCommand builds a subcommand.
 type newCommand = func(*options) *cobra.Command
 
-// commandGroups are the subcommands by task, in the order in which the help lists them.
+// commandGroups groups the subcommands by task, in the order in which the help and docs/commands.md list
+// them.
 var commandGroups = []struct {
 	title    string
 	commands []newCommand
@@ -39,8 +40,8 @@ var commandGroups = []struct {
 		newProduce, newConsume, newDeclare, newDeadLetters, newMoveQueue,
 	}},
 	{"Back up and restore:", []newCommand{newBackup, newRestore, newRecover, newExport}},
-	{"Move in from another cluster:", []newCommand{newImport, newMigrate}},
-	{"Test with faults:", []newCommand{newVerify, newSoak, newJudge}},
+	{"Migrate from another cluster:", []newCommand{newImport, newMigrate}},
+	{"Test fault tolerance:", []newCommand{newVerify, newSoak, newJudge}},
 	{"Other commands:", []newCommand{newPulumi, newEnv, newVersion, newLanguagePlugin}},
 }
 
@@ -49,23 +50,35 @@ func init() { cobra.EnableCommandSorting = false }
 func newRoot() *cobra.Command {
 	opts := &options{}
 	root := &cobra.Command{
-		Use:           "warren",
-		Short:         "Operate a highly available RabbitMQ cluster, and test that it loses no confirmed message",
-		SilenceErrors: true, // main prints them
+		Use:   "warren",
+		Short: "Deploy and operate a highly available RabbitMQ cluster",
+		Long: `Warren deploys and operates a highly available RabbitMQ cluster, and verifies that it loses no confirmed
+message when nodes, disks or networks fail.
+
+Each cluster is a Pulumi stack. Run the commands in the project directory that "warren init" created,
+and select a stack with --stack if the project has several.`,
+		Example: `  # Create a cluster on this machine, and check its health
+  warren init dev
+  warren up
+  warren status`,
+		SilenceErrors: true, // exitStatus prints errors.
 	}
 	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
-		cmd.SilenceUsage = true // from here on an error is not a matter of usage
+		cmd.SilenceUsage = true // The command line was parsed, so later errors are not usage errors.
 		if !cmd.Flags().Changed("stack") {
 			opts.stack = defaultStack()
 		}
 	}
 	flags := root.PersistentFlags()
-	flags.StringVarP(&opts.stack, "stack", "s", "", "name of the Pulumi stack (default: the only one, else dev)")
-	flags.StringVar(&opts.cluster, "cluster", "", "name of the component, in a stack of your own with several")
+	flags.StringVarP(&opts.stack, "stack", "s", "",
+		"`NAME` of the Pulumi stack (default: the project's only stack, or dev)")
+	flags.StringVar(&opts.cluster, "cluster", "",
+		"`NAME` of the cluster, if your own Pulumi program deploys several in one stack")
 	flags.StringVar(&opts.outputs, "outputs", "",
-		"read the stack's outputs from `FILE` (- for standard input) instead of from Pulumi")
-	flags.BoolVar(&opts.json, "json", false, "print JSON, for programs")
+		"read the stack outputs from `FILE` (- for standard input) instead of from Pulumi")
+	flags.BoolVar(&opts.json, "json", false, "print the output as JSON")
 	complete(root, "stack", completeStacks)
+
 	for _, group := range commandGroups {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
 		for _, build := range group.commands {
@@ -77,20 +90,24 @@ func newRoot() *cobra.Command {
 	other := commandGroups[len(commandGroups)-1].title
 	root.SetHelpCommandGroupID(other)
 	root.SetCompletionCommandGroupID(other)
+
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
 	return root
 }
 
-// defaultStack returns the only stack that has a file in the project, or else dev.
+// defaultStack returns the name of the project's only stack, or "dev" if there is not exactly one.
 func defaultStack() string {
 	root, err := project.Find(".")
-	if stacks := project.Stacks(root); err == nil && len(stacks) == 1 {
+	if err != nil {
+		return "dev"
+	}
+	if stacks := project.Stacks(root); len(stacks) == 1 {
 		return stacks[0]
 	}
 	return "dev"
 }
 
-// read returns the outputs of the stack the flags name.
+// readOutputs returns the outputs of the selected stack, from Pulumi or from the --outputs file.
 func (o *options) read(ctx context.Context) (topology.Outputs, error) {
 	switch o.outputs {
 	case "":
@@ -102,7 +119,7 @@ func (o *options) read(ctx context.Context) (topology.Outputs, error) {
 	}
 }
 
-// open returns the running cluster of the stack the flags name. The caller closes it.
+// open returns the cluster of the selected stack. The caller must close it.
 func (o *options) open(ctx context.Context) (*cluster.Cluster, error) {
 	outputs, err := o.read(ctx)
 	if err != nil {
@@ -111,10 +128,10 @@ func (o *options) open(ctx context.Context) (*cluster.Cluster, error) {
 	return cluster.Open(outputs)
 }
 
-// clusterFunc is what a command does with a running cluster.
+// clusterFunc implements a command that needs a running cluster.
 type clusterFunc = func(cmd *cobra.Command, c *cluster.Cluster, args []string) error
 
-// withCluster returns the RunE of a command that works with the cluster of the stack.
+// withCluster returns a RunE function that opens the selected stack's cluster, calls run, and closes it.
 func (o *options) withCluster(run clusterFunc) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := o.open(cmd.Context())
@@ -126,41 +143,46 @@ func (o *options) withCluster(run clusterFunc) func(*cobra.Command, []string) er
 	}
 }
 
-// openToBreak is open for commands that inject faults: one at a time may, and none into a protected stack.
-// Call done at the end.
-func (o *options) openToBreak(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
-	if c, err = o.open(ctx); err != nil {
+// openForFaults is like open, for commands that inject faults. It refuses a protected stack, and claims the
+// cluster so that only one such command runs at a time. The caller must call done when it is finished.
+func (o *options) openForFaults(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
+	c, err = o.open(ctx)
+	if err != nil {
 		return nil, nil, err
 	}
 	if c.Outputs().Protected {
 		defer c.Close()
-		return nil, nil, fmt.Errorf("stack %s is protected, and was left alone. This command breaks it on "+
-			"purpose, which hits all clients and puts %s at stake. To allow that, write `warren:protect: false` "+
-			"into Pulumi.%[1]s.yaml, and run `warren up --stack %[1]s`", c.Stack(), c.AtStake(ctx))
+		return nil, nil, fmt.Errorf("stack %s is protected, so nothing was changed. This command injects "+
+			"faults, which disrupts all clients and puts %s at risk. To allow that, set `warren:protect: false` in "+
+			"Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack(), c.AtStake(ctx))
 	}
 	release, err := fault.Claim(ctx, c)
 	if err != nil {
 		c.Close()
 		return nil, nil, err
 	}
-	return c, func() { c.Close(); release() }, nil
+	done = func() {
+		c.Close()
+		release()
+	}
+	return c, done, nil
 }
 
-// print writes a value as JSON if the flags say so, and else has text write it for people.
-func (o *options) print(w io.Writer, value any, text func() error) error {
+// print writes value as JSON if --json is set. Otherwise it calls printText.
+func (o *options) print(w io.Writer, value any, printText func() error) error {
 	if o.json {
 		return printJSON(w, value)
 	}
-	return text()
+	return printText()
 }
 
-// printJSON writes a value for programs.
+// printJSON writes value as indented JSON.
 func printJSON(w io.Writer, value any) error {
 	encoder := json.NewEncoder(w)
 	encoder.SetIndent("", "  ")
-	encoder.SetEscapeHTML(false) // it is for programs and terminals
+	encoder.SetEscapeHTML(false) // The output is never embedded in HTML.
 	if err := encoder.Encode(value); err != nil {
-		return fmt.Errorf("write JSON: %w", err)
+		return fmt.Errorf("writing JSON: %w", err)
 	}
 	return nil
 }

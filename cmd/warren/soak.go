@@ -17,29 +17,40 @@ func newSoak(opts *options) *cobra.Command {
 	var cfg scenario.SoakConfig
 	cmd := &cobra.Command{
 		Use:   "soak",
-		Short: "Break the cluster at random for hours, and watch its memory",
-		Long: "Break the running cluster with random, overlapping faults while messages flow, and judge each " +
-			"round as\n`warren verify` does. It also fails if the memory of a node or of the clients " +
-			"grows.\n\nNever run it against a cluster in use: it hits all clients. Ctrl-C repairs the cluster first.",
-		Example: "  warren soak --for 1h --seed 7",
-		Args:    cobra.NoArgs,
+		Short: "Inject random faults for hours, and watch for lost messages and leaks",
+		Long: `Inject random, overlapping faults into the running cluster while messages flow, and check each round as
+"warren verify" does. The run also fails if the memory usage of a node or of the clients keeps growing.
+
+Never run it against a cluster in use, because the faults disrupt all clients. If you press Ctrl-C, the
+command heals the cluster before it exits.`,
+		Example: `  # Run overnight
+  warren soak --for 8h
+
+  # Repeat the faults of an earlier run by reusing its seed
+  warren soak --for 1h --seed 7`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			workload, err := v.checkTraffic()
+			workload, err := v.selectWorkload()
 			if err != nil {
 				return err
 			}
 			if v.workload != "" {
 				cfg.Workloads = []traffic.Workload{workload}
 			}
-			defer interrupt.Explain(cmd.Context(), os.Stderr)()
+
+			stopNotice := interrupt.Explain(cmd.Context(), os.Stderr)
+			defer stopNotice()
 			c, done, err := v.openHealed(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer done()
+
 			v.seed = cmp.Or(v.seed, newSeed())
-			cfg.Rig, cfg.Seed = v.rig(c, workload), v.seed
-			if cfg.Suite, err = v.suite(cfg.Rig, 0); err != nil {
+			cfg.Rig = v.rig(c, workload)
+			cfg.Seed = v.seed
+			cfg.Suite, err = v.suite(cfg.Rig, 0)
+			if err != nil {
 				return err
 			}
 			run, err := scenario.Soak(cmd.Context(), cfg)
@@ -47,11 +58,12 @@ func newSoak(opts *options) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.DurationVar(&cfg.For, "for", time.Hour, "how long to go on")
-	flags.DurationVar(&cfg.Round, "round", 2*time.Minute, "how long each round takes")
-	flags.IntVar(&cfg.MaxImpaired, "overlap", 1, "how many nodes may be impaired at once")
-	flags.Uint64Var(&v.seed, "seed", 0, "seed of the first plan (default: a new one, which is printed)")
-	v.trafficFlags(cmd, "")
-	flags.Lookup("workload").Usage += " (default: each round takes the next one)"
+	flags.DurationVar(&cfg.For, "for", time.Hour, "total duration of the run")
+	flags.DurationVar(&cfg.Round, "round", 2*time.Minute, "duration of each round")
+	flags.IntVar(&cfg.MaxImpaired, "overlap", 1, "maximum number of nodes that are impaired at the same time")
+	flags.Uint64Var(&v.seed, "seed", 0,
+		"random seed for the first round (default: a new seed, which is printed)")
+	v.addTrafficFlags(cmd, "")
+	flags.Lookup("workload").Usage += " (default: a different workload in each round)"
 	return cmd
 }

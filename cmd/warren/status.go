@@ -16,37 +16,53 @@ import (
 	"warren/operate/doctor"
 )
 
-// errUnhealthy makes the exit status say what the table has said already.
+// errUnhealthy makes `warren status` exit with status 1 after it has printed a failure.
 var errUnhealthy = errors.New("the cluster is not healthy")
 
 func newStatus(opts *options) *cobra.Command {
 	var watch, spread, queues bool
-	var every time.Duration
+	var interval time.Duration
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show nodes, queues, load balancer and sidecars, and what is wrong",
-		Long: "Show nodes, queues, load balancers and sidecars, and what is wrong.\n\n" +
-			"Queues are counted by type. Those with a problem are listed, and all with --queues.\n" +
-			"The exit status is 1 if there is a failure. Warnings do not count.",
+		Short: "Show the state of the nodes, queues and load balancers",
+		Long: `Show the state of the nodes, queues, load balancers and sidecars, followed by any problems and firing
+alerts. Run "warren doctor" for an explanation of the problems.
+
+Queues are summarized by type. If there are more than ten, only the queues with a problem are listed,
+unless you pass --queues.
+
+The exit status is 1 if there is a failure. Warnings do not affect it.`,
+		Example: `  # Check the health of a cluster
+  warren status --stack prod
+
+  # Follow a rolling restart or an outage
+  warren status --watch
+
+  # List every queue
+  warren status --queues`,
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			out := cmd.OutOrStdout()
-			shown := display{json: opts.json, queues: queues}
+			format := statusFormat{json: opts.json, allQueues: queues}
 			if watch {
-				return watchStatus(cmd.Context(), out, c, every, shown)
+				return watchStatus(cmd.Context(), out, c, interval, format)
 			}
-			answered := explainDelay(cmd.ErrOrStderr())
+
+			stopNotice := explainDelay(cmd.ErrOrStderr())
 			status, err := doctor.Observe(cmd.Context(), c)
-			answered()
+			stopNotice()
 			if err != nil {
 				return err
 			}
 			if spread {
-				if status.Spread, err = doctor.MeasureSpread(cmd.Context(), c); err != nil {
+				status.Spread, err = doctor.MeasureSpread(cmd.Context(), c)
+				if err != nil {
 					return err
 				}
 			}
-			if err := shown.status(out, status, fetchAlerts(cmd.Context(), c.Outputs())); err != nil {
+
+			alerts := fetchAlerts(cmd.Context(), c.Outputs())
+			if err := format.print(out, status, alerts); err != nil {
 				return err
 			}
 			if !status.Healthy() {
@@ -57,47 +73,48 @@ func newStatus(opts *options) *cobra.Command {
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh the status until interrupted")
 	cmd.Flags().BoolVar(&queues, "queues", false, "list all queues")
-	cmd.Flags().BoolVar(&spread, "spread", false, "open connections through the load balancer, and show where "+
-		"they land")
+	cmd.Flags().BoolVar(&spread, "spread", false,
+		"open test connections through the load balancer, and show which nodes they reach")
 	cmd.MarkFlagsMutuallyExclusive("watch", "spread")
-	cmd.Flags().DurationVar(&every, "every", 2*time.Second, "time between two refreshes, with --watch")
+	cmd.Flags().DurationVar(&interval, "every", 2*time.Second, "refresh interval for --watch")
 	return cmd
 }
 
-// explainDelay tells a person at a terminal why nothing is shown yet, unless stop is called soon.
+// explainDelay prints a notice if the nodes are slow to respond and out is a terminal. Call stop once they
+// have responded.
 func explainDelay(out io.Writer) (stop func() bool) {
 	return time.AfterFunc(cluster.RequestTimeout, func() {
 		if terminal.Is(out) {
-			fmt.Fprintln(out, "Waiting for the nodes to answer. If they are busy, this can take a minute.")
+			fmt.Fprintln(out, "Waiting for the nodes to respond. If they are busy, this can take a minute.")
 		}
 	}).Stop
 }
 
-// watchStatus shows the status until ctx ends. A terminal is cleared before each; JSON is one document
-// after another.
+// watchStatus prints the status repeatedly until ctx is done. It clears a terminal before each refresh.
+// With --json, it prints a sequence of JSON documents.
 func watchStatus(
-	ctx context.Context, out io.Writer, c *cluster.Cluster, every time.Duration, shown display,
+	ctx context.Context, out io.Writer, c *cluster.Cluster, interval time.Duration, format statusFormat,
 ) error {
-	if err := positive("every", every); err != nil {
+	if err := positive("every", interval); err != nil {
 		return err
 	}
-	clear := ""
-	if !shown.json && terminal.Is(out) {
-		clear = "\x1b[H\x1b[2J" // cursor home, erase display
+	clearScreen := ""
+	if !format.json && terminal.Is(out) {
+		clearScreen = "\x1b[H\x1b[2J" // cursor home, erase display
 	}
-	ticker := time.NewTicker(every)
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for {
 		status, err := doctor.Observe(ctx, c)
 		if ctx.Err() != nil {
-			return nil // being interrupted is how watching ends
+			return nil // An interrupt is the normal way to stop watching.
 		}
 		if err != nil {
 			return err
 		}
 		var screen strings.Builder
-		screen.WriteString(clear)
-		if err := shown.status(&screen, status, fetchAlerts(ctx, c.Outputs())); err != nil {
+		screen.WriteString(clearScreen)
+		if err := format.print(&screen, status, fetchAlerts(ctx, c.Outputs())); err != nil {
 			return err
 		}
 		if _, err := io.WriteString(out, screen.String()); err != nil {
@@ -111,16 +128,16 @@ func watchStatus(
 	}
 }
 
-// display says how a status is shown.
-type display struct {
+// statusFormat selects how a status is printed.
+type statusFormat struct {
 	json bool
-	// queues lists all queues, whatever is wrong with them and however many they are.
-	queues bool
+	// allQueues lists every queue, instead of only those with a problem.
+	allQueues bool
 }
 
-func (d display) status(out io.Writer, status doctor.Status, alerts firingAlerts) error {
+func (d statusFormat) print(out io.Writer, status doctor.Status, alerts firingAlerts) error {
 	if !d.json {
-		if err := PrintStatus(out, status, d.queues); err != nil {
+		if err := printStatus(out, status, d.allQueues); err != nil {
 			return err
 		}
 		return alerts.Print(out, status.Time)

@@ -12,9 +12,9 @@ import (
 	"warren/topology"
 )
 
-func TestStatusForPrograms(t *testing.T) {
+func TestStatusAsJSON(t *testing.T) {
 	both := []string{"rabbit@rabbit1", "rabbit@rabbit2"}
-	ailing := doctor.Status{Nodes: []doctor.NodeStatus{
+	degraded := doctor.Status{Nodes: []doctor.NodeStatus{
 		{
 			NodeOutput: topology.NodeOutput{Name: "rabbit1", NodeName: both[0], Type: topology.Disc},
 			State:      "running", Runtime: true, AMQP: true, ActualType: topology.Disc,
@@ -26,7 +26,7 @@ func TestStatusForPrograms(t *testing.T) {
 		},
 	}}
 	var out bytes.Buffer
-	require.NoError(t, display{json: true}.status(&out, ailing, firingAlerts{}))
+	require.NoError(t, statusFormat{json: true}.print(&out, degraded, firingAlerts{}))
 	var status struct {
 		Healthy  bool
 		Problems []doctor.Problem

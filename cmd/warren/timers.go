@@ -32,15 +32,21 @@ func newTimers(opts *options) *cobra.Command {
 	var flags timerFlags
 	cmd := &cobra.Command{
 		Use:   "timers",
-		Short: "Write systemd timers for backups, their checks and the renewal of certificates",
-		Long: "Write systemd units that run routine tasks as this user, in this project:\n\n" +
-			"  backup         every night at 03:00, with --backups\n" +
-			"  backup-check   every Sunday at 05:00, with --backups\n" +
-			"  renew          every hour, if the stack has TLS\n\n" +
-			"From then on, the alert TaskOverdue fires if one of these tasks fails or does not run, even if " +
-			"the units\nare never installed. The command prints how to install them.",
-		Example: "  warren timers --backups /mnt/backups --keep 14",
-		Args:    cobra.NoArgs,
+		Short: "Generate systemd timers for backups and certificate renewal",
+		Long: `Generate systemd units that run routine tasks as the current user, in the current project:
+
+  backup         every night at 03:00, with --backups
+  backup-check   every Sunday at 05:00, with --backups
+  renew          every hour, if the stack uses TLS
+
+The command writes the units to a directory and prints how to install them. From then on, the
+TaskOverdue alert fires if one of these tasks fails or does not run, even if you never install the units.`,
+		Example: `  # Schedule nightly backups, and keep the last 14 archives
+  warren timers --backups /mnt/backups --keep 14
+
+  # Stop alerting about the tasks, and print how to disable the timers
+  warren timers --remove`,
+		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			if opts.outputs != "" || opts.cluster != "" {
 				return errors.New("timers only work in a project that `warren up` deploys")
@@ -51,23 +57,26 @@ func newTimers(opts *options) *cobra.Command {
 			return opts.writeTimers(cmd, c, flags)
 		}),
 	}
-	cmd.Flags().StringVar(&flags.directory, "dir", "systemd", "the `DIRECTORY` to write the units to")
-	cmd.Flags().StringVar(&flags.backups, "backups", "", "the existing `DIRECTORY` for the archives")
-	cmd.Flags().IntVar(&flags.keep, "keep", 7, "the `NUMBER` of archives to keep")
+	cmd.Flags().StringVar(&flags.directory, "dir", "systemd", "`DIRECTORY` to write the units to")
+	cmd.Flags().StringVar(&flags.backups, "backups", "",
+		"schedule backups to this `DIRECTORY`, which must exist")
+	cmd.Flags().IntVar(&flags.keep, "keep", 7, "`NUMBER` of backup archives to keep")
 	cmd.Flags().StringVar(&flags.key, "key", "", "`FILE` with the backup key (default ~/.warren/backup.key)")
 	cmd.Flags().BoolVar(&flags.noCheck, "no-check", false,
-		"leave out the check, which needs the backup key and a Docker engine on this machine")
+		"do not schedule the weekly backup check, which needs the backup key and a Docker engine on this machine")
 	cmd.Flags().BoolVar(&flags.remove, "remove", false,
-		"stop expecting the tasks, and print how to remove the units")
+		"stop alerting about the tasks, and print how to disable the timers")
 	return cmd
 }
 
-// choose returns the timers that the flags ask for and the stack needs.
-func (f timerFlags) choose(outputs topology.Outputs) ([]timers.Timer, error) {
-	var chosen []timers.Timer
+// selectTimers returns the backup timers that the flags request, and the renewal timer if the stack uses
+// TLS.
+func (f timerFlags) selectTimers(outputs topology.Outputs) ([]timers.Timer, error) {
+	var selected []timers.Timer
 	if f.backups != "" {
-		if series, err := topology.ParseSeries(outputs.RabbitMQSeries); err != nil || !series.HasBackups() {
-			return nil, fmt.Errorf("--backups needs RabbitMQ 4.3, and the stack runs %s", outputs.RabbitMQSeries)
+		series, err := topology.ParseSeries(outputs.RabbitMQSeries)
+		if err != nil || !series.HasBackups() {
+			return nil, fmt.Errorf("--backups requires RabbitMQ 4.3, but the stack runs %s", outputs.RabbitMQSeries)
 		}
 		if err := positive("keep", f.keep); err != nil {
 			return nil, err
@@ -86,28 +95,30 @@ func (f timerFlags) choose(outputs topology.Outputs) ([]timers.Timer, error) {
 				return nil, err
 			}
 		}
-		chosen = append(chosen, timers.Backup(directory, f.keep, key))
+		selected = append(selected, timers.Backup(directory, f.keep, key))
 		if !f.noCheck {
-			chosen = append(chosen, timers.BackupCheck(directory, key))
+			selected = append(selected, timers.BackupCheck(directory, key))
 		}
 	}
 	if outputs.HasTLS() {
-		chosen = append(chosen, timers.Renewal())
+		selected = append(selected, timers.Renewal())
 	}
-	if len(chosen) == 0 {
+	if len(selected) == 0 {
 		return nil, errors.New("the stack has no certificates to renew: pass --backups to schedule backups")
 	}
-	return chosen, nil
+	return selected, nil
 }
 
-// inheritedVariables say where warren finds its tools, its engine and its state. They contain no secrets.
+// inheritedVariables are the environment variables that are copied into the units. They locate warren's
+// tools, Docker engine and state, and normally contain no secrets.
 var inheritedVariables = []string{
 	"PATH", "HOME", "DOCKER_HOST", "DOCKER_CONFIG", "DOCKER_CERT_PATH", "DOCKER_TLS_VERIFY", "PULUMI_HOME",
 	"PULUMI_BACKEND_URL", "PULUMI_CONFIG_PASSPHRASE_FILE", "AWS_PROFILE", "AWS_REGION",
 }
 
-// timerEnvironment describes how this process runs. It also returns the names of the variables that are set,
-// and that a service needs but a unit must not contain.
+// timerEnvironment captures the user, project and environment of this process, for use in the units. It
+// also returns the names of the variables that the services need, but that contain secrets and so must not
+// be written to a unit.
 func timerEnvironment(stack string) (e timers.Environment, secrets []string, err error) {
 	e = timers.Environment{Stack: stack, Variables: map[string]string{}}
 	e.Project, err = project.Find(".")
@@ -126,9 +137,12 @@ func timerEnvironment(stack string) (e timers.Environment, secrets []string, err
 		return e, nil, err
 	}
 	e.User = account.Username
+
 	for _, name := range inheritedVariables {
 		value := os.Getenv(name)
-		if address, err := url.Parse(value); err == nil && address.Redacted() != address.String() {
+		address, err := url.Parse(value)
+		hasPassword := err == nil && address.Redacted() != address.String()
+		if hasPassword {
 			secrets = append(secrets, name)
 		} else if value != "" {
 			e.Variables[name] = value
@@ -143,7 +157,7 @@ func timerEnvironment(stack string) (e timers.Environment, secrets []string, err
 }
 
 func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags timerFlags) error {
-	chosen, err := flags.choose(c.Outputs())
+	selected, err := flags.selectTimers(c.Outputs())
 	if err != nil {
 		return err
 	}
@@ -151,11 +165,12 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(flags.directory, 0o755); err != nil {
 		return err
 	}
 	var files []string
-	for _, timer := range chosen {
+	for _, timer := range selected {
 		units := timer.Units(environment)
 		for _, name := range slices.Sorted(maps.Keys(units)) {
 			file := filepath.Join(flags.directory, name)
@@ -168,6 +183,7 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 			return err
 		}
 	}
+
 	if flags.backups == "" {
 		cmd.PrintErrln("No backups are scheduled. To schedule them, pass --backups.")
 	}
@@ -179,20 +195,21 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 			"by root.\n", strings.Join(secrets, ", "), timers.SecretsFile(o.stack))
 	}
 	if len(c.Outputs().Hosts) > 0 && os.Getenv("SSH_AUTH_SOCK") != "" {
-		cmd.PrintErrln("The services have no SSH agent. They need a key without a passphrase to reach the hosts.")
+		cmd.PrintErrln("The services cannot use your SSH agent. They need a key without a passphrase to reach " +
+			"the hosts.")
 	}
 	out := cmd.OutOrStdout()
-	return o.print(out, files, func() error { return printInstallation(out, o.stack, chosen, files) })
+	return o.print(out, files, func() error { return printInstallation(out, o.stack, selected, files) })
 }
 
-func printInstallation(out io.Writer, stack string, chosen []timers.Timer, files []string) error {
+func printInstallation(out io.Writer, stack string, selected []timers.Timer, files []string) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "Wrote %d units. Install them, and try each service once:\n\n  sudo cp", len(files))
 	for _, file := range files {
 		fmt.Fprintf(&text, " \\\n    %s", terminal.ShellJoin(file))
 	}
 	text.WriteString(" \\\n    /etc/systemd/system/\n  sudo systemctl daemon-reload\n")
-	for _, timer := range chosen {
+	for _, timer := range selected {
 		name := timer.Name(stack)
 		fmt.Fprintf(&text, "  sudo systemctl enable --now %s.timer && sudo systemctl start %[1]s\n", name)
 	}

@@ -28,10 +28,10 @@ import (
 	"warren/verify/traffic"
 )
 
-// errPromiseBroken is what the command fails with when a scenario failed; the report says what happened.
-var errPromiseBroken = errors.New("verification failed")
+// errVerificationFailed is returned if a scenario fails. The report contains the details.
+var errVerificationFailed = errors.New("verification failed")
 
-// verifyFlags is what the flags of the command say.
+// verifyFlags contains the flags of `warren verify`. `warren soak` shares some of them.
 type verifyFlags struct {
 	*options
 	faults   []string
@@ -48,96 +48,115 @@ type verifyFlags struct {
 	shrink   bool
 	workload string
 	queues   int
-	remoteTarget
+	remoteFlags
 }
 
 func newVerify(opts *options) *cobra.Command {
 	v := &verifyFlags{options: opts}
 	cmd := &cobra.Command{
 		Use:   "verify",
-		Short: "Break the cluster on purpose while messages flow, and judge whether any was lost",
-		Long: "Send messages through the running cluster, break the cluster on purpose in one way after the " +
-			"other, and\nrepair it each time. Then say whether a confirmed message was lost, and how long clients " +
-			"had to wait.\nIt writes a report, and fails if a scenario fails.\n\nNever run it against a cluster in " +
-			"use: it hits all clients. Ctrl-C repairs the cluster first.",
-		Example: "  warren verify\n  warren verify --fault leader-killed --fault pair-cut --duration 20s\n" +
-			"  warren verify --random 20 --seed 7 --duration 10m\n" +
-			"  warren verify --overlap 1 --seed 7 --shrink",
+		Short: "Inject faults into the cluster, and check that no message is lost",
+		Long: `Send messages through the running cluster while injecting one fault after another, and healing each.
+Then check whether any confirmed message was lost, and how long clients had to wait. The command writes
+an HTML report, and exits with status 1 if a scenario fails.
+
+Never run it against a cluster in use, because the faults disrupt all clients. If you press Ctrl-C, the
+command heals the cluster before it exits.`,
+		Example: `  # Run the standard set of faults
+  warren verify
+
+  # List the available faults and workloads
+  warren verify --list
+
+  # Run two specific faults for 20 seconds each
+  warren verify --fault leader-killed --fault pair-cut --duration 20s
+
+  # Run a reproducible sequence of 20 random faults
+  warren verify --random 20 --seed 7 --duration 10m
+
+  # Run overlapping faults, and reduce a failure to the fewest faults that cause it
+  warren verify --overlap 1 --seed 7 --shrink`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return v.run(cmd.Context(), cmd.OutOrStdout()) },
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVar(&v.faults, "fault", nil, "inject only the fault `NAME`; may be given many times")
+	flags.StringArrayVar(&v.faults, "fault", nil, "inject only the fault with this `NAME` (can be repeated)")
 	flags.BoolVar(&v.storage, "storage", false,
-		"inject faults of disks instead of the usual ones. All nodes are killed to put them on faulty disks, "+
-			"and once more to take them off")
+		"inject disk faults instead of the standard ones (kills all nodes to move them onto faulty disks, and "+
+			"again to move them back)")
 	flags.BoolVar(&v.alerts, "alerts", false,
-		"also judge the alerts: hold each fault until its alerts are due, after ten quiet minutes in which "+
-			"none may fire. The stack needs warren:monitoring")
-	flags.BoolVar(&v.list, "list", false, "list the faults and the workloads, and do nothing else")
+		"also check the alerts: none may fire during ten quiet minutes, and each fault lasts until its alerts "+
+			"are due (requires warren:monitoring)")
+	flags.BoolVar(&v.list, "list", false, "list the faults and workloads, and exit")
 	flags.DurationVar(&v.duration, "duration", 0,
-		"how long each fault lasts, or with --random the whole schedule (default: by fault)")
-	flags.IntVar(&v.random, "random", 0, "inject `N` random faults in one scenario, instead of each fault in "+
-		"its own")
-	flags.Uint64Var(&v.seed, "seed", 0, "seed of --random, --overlap and --storage; the same seed gives "+
-		"the same faults (default: a new one, which is printed)")
-	flags.IntVar(&v.overlap, "overlap", -1, "play a random plan of faults that overlap, with at most `N` nodes "+
-		"impaired at once, for --duration (default 2m)")
-	v.trafficFlags(cmd, traffic.Usual().Name)
-	v.remoteFlags(cmd)
+		"duration of each fault, or of the whole schedule with --random (default: depends on the fault)")
+	flags.IntVar(&v.random, "random", 0,
+		"inject `N` random faults in a single scenario, instead of one scenario per fault")
+	flags.Uint64Var(&v.seed, "seed", 0, "random seed that makes --random, --overlap and --storage "+
+		"reproducible (default: a new seed, which is printed)")
+	flags.IntVar(&v.overlap, "overlap", -1, "inject random overlapping faults that impair at most `N` nodes "+
+		"at a time, for --duration or 2 minutes; -1 disables this")
+	v.addTrafficFlags(cmd, traffic.Usual().Name)
+	v.addRemoteFlags(cmd)
 	complete(cmd, "fault", completeFaults)
 	cmd.MarkFlagsMutuallyExclusive("fault", "storage", "overlap")
 	cmd.MarkFlagsMutuallyExclusive("random", "overlap")
 	return cmd
 }
 
-// trafficFlags are those of every command that plays faults under traffic, with the workload that it usually
-// has.
-func (v *verifyFlags) trafficFlags(cmd *cobra.Command, workload string) {
+// addTrafficFlags registers the flags that verify and soak share. defaultWorkload is the default of
+// --workload.
+func (v *verifyFlags) addTrafficFlags(cmd *cobra.Command, defaultWorkload string) {
 	flags := cmd.Flags()
-	flags.StringVar(&v.workload, "workload", workload, "how the queues are used: `NAME` is one of "+
+	flags.StringVar(&v.workload, "workload", defaultWorkload, "`NAME` of the client workload: "+
 		strings.Join(traffic.WorkloadNames(), ", "))
 	complete(cmd, "workload", completeWorkloads)
-	flags.Float64Var(&v.rate, "rate", 100, "messages per second and path; at least a fifth of --queues")
+	flags.Float64Var(&v.rate, "rate", 100,
+		"messages per second on each client path, at least a fifth of --queues")
 	cmd.PreRun = func(*cobra.Command, []string) {
 		if !flags.Changed("rate") {
 			v.rate = max(v.rate, traffic.MinRate(v.queues))
 		}
 	}
 	flags.IntVar(&v.queues, "queues", 0, fmt.Sprintf(
-		"how many queues share the rate in the workload many-queues (default %d)", traffic.DefaultQueues))
-	flags.IntVar(&v.size, "size", 256, "size of a message in bytes")
-	flags.StringVar(&v.report, "report", "report", "folder to write the report to")
+		"number of queues in the many-queues workload, which share the rate (default %d)", traffic.DefaultQueues))
+	flags.IntVar(&v.size, "size", 256, "message size in bytes")
+	flags.StringVar(&v.report, "report", "report", "`DIRECTORY` to write the report to")
 	flags.BoolVar(&v.shrink, "shrink", false,
-		"if a plan of --overlap fails, repeat parts of it to find the fewest faults that still fail")
+		"if an --overlap run fails, repeat parts of it to find the fewest faults that still cause the failure")
 }
 
-// checkTraffic says what is wrong with trafficFlags, and returns the workload that they name.
-func (v *verifyFlags) checkTraffic() (traffic.Workload, error) {
+// selectWorkload validates the traffic flags and returns the workload that they select.
+func (v *verifyFlags) selectWorkload() (traffic.Workload, error) {
 	if math.IsNaN(v.rate) || v.rate <= 0 || v.rate > 10_000 {
 		return traffic.Workload{}, fmt.Errorf(
-			"--rate %g: must be more than 0 and at most 10000 messages a second", v.rate)
+			"--rate %g: must be greater than 0 and at most 10000 messages per second", v.rate)
 	}
 	if err := errors.Join(notNegative("size", v.size), notNegative("queues", v.queues)); err != nil {
 		return traffic.Workload{}, err
 	}
+
 	workload, err := traffic.FindWorkload(cmp.Or(v.workload, traffic.Usual().Name))
-	queues := cmp.Or(v.queues, workload.Queue.Count)
-	switch least := traffic.MinRate(queues); {
-	case err != nil || queues == 0:
+	if err != nil {
 		return workload, err
-	case workload.Queue.Count == 0:
-		return workload, errors.New("--queues needs --workload many-queues")
-	case v.rate < least:
-		return workload, fmt.Errorf("--rate %g is too low to see a pause in each of %d queues: "+
-			"use at least --rate %g, or fewer --queues", v.rate, queues, least)
+	}
+	queues := cmp.Or(v.queues, workload.Queue.Count)
+	if queues == 0 {
+		return workload, nil
+	}
+	if workload.Queue.Count == 0 {
+		return workload, errors.New("--queues requires --workload many-queues")
+	}
+	if minRate := traffic.MinRate(queues); v.rate < minRate {
+		return workload, fmt.Errorf("--rate %g is too low to detect a pause in each of %d queues: use at least "+
+			"--rate %g, or fewer --queues", v.rate, queues, minRate)
 	}
 	return traffic.ManyQueues(queues), nil
 }
 
-// table are the faults that are injected or listed if none is named. A schedule drawn at random has no
-// harmless ones: the longest lasts for ten minutes, whatever --duration says.
-func (v *verifyFlags) table() []fault.Fault {
+// defaultFaults returns the faults to inject or list if --fault is not given. A random schedule excludes
+// the harmless faults, because the longest of them lasts ten minutes regardless of --duration.
+func (v *verifyFlags) defaultFaults() []fault.Fault {
 	faults := fault.Usual()
 	switch {
 	case v.storage:
@@ -152,32 +171,35 @@ func (v *verifyFlags) table() []fault.Fault {
 }
 
 func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
-	faults := v.table()
+	faults := v.defaultFaults()
 	if len(v.faults) > 0 {
 		var err error
-		if faults, err = scenario.Select(fault.All(), v.faults); err != nil {
+		faults, err = scenario.Select(fault.All(), v.faults)
+		if err != nil {
 			return err
 		}
 	}
-	workload, err := v.checkTraffic()
+	workload, err := v.selectWorkload()
 	err = errors.Join(err, notNegative("random", v.random), notNegative("duration", v.duration))
 	switch {
 	case err != nil:
 		return err
 	case v.shrink && v.overlap < 0:
-		return errors.New("--shrink needs --overlap: it looks for the fewest faults of such a plan that still fail")
+		return errors.New("--shrink requires --overlap, because it reduces a failing plan of overlapping faults")
 	case v.list:
 		return v.printFaults(out, faults)
-	case v.byAddresses():
+	case v.isRemote():
 		return v.verifyRemote(ctx, out, workload)
 	}
 
-	defer interrupt.Explain(ctx, os.Stderr)()
+	stopNotice := interrupt.Explain(ctx, os.Stderr)
+	defer stopNotice()
 	c, done, err := v.openHealed(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	if len(v.faults) == 0 && !v.storage && len(c.Outputs().Hosts) > 0 {
 		faults = append(faults, fault.OfHosts()...)
 	}
@@ -195,79 +217,88 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 	return v.finish(ctx, out, run, err)
 }
 
-// openHealed opens the cluster, and heals what an earlier run left behind when it was killed. Otherwise a
-// host that is still off could not tell which faults the cluster can have.
+// openHealed opens the cluster and heals any faults that a killed run left behind. This must happen first,
+// because a host that is still switched off cannot report which faults it supports.
 func (v *verifyFlags) openHealed(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
-	if c, done, err = v.openToBreak(ctx); err != nil {
+	c, done, err = v.openForFaults(ctx)
+	if err != nil {
 		return nil, nil, err
 	}
-	if left, _ := fault.Leftovers(ctx, c); len(left) > 0 { // healing reports what it can't reach
-		fmt.Fprintf(os.Stderr, "Healing what an earlier run left behind. That may restart all nodes.\n  %s\n",
-			strings.Join(left, "\n  "))
+	// The error is ignored because Heal reports anything that it cannot reach.
+	leftovers, _ := fault.Leftovers(ctx, c)
+	if len(leftovers) > 0 {
+		fmt.Fprintf(os.Stderr,
+			"Healing the faults that an earlier run left behind. This may restart all nodes.\n  %s\n",
+			strings.Join(leftovers, "\n  "))
 	}
 	err = scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal)
 	if err != nil {
 		done()
-		return nil, nil, fmt.Errorf("heal what an earlier run left behind: %w", err)
+		return nil, nil, fmt.Errorf("healing the faults that an earlier run left behind: %w", err)
 	}
 	return c, done, nil
 }
 
-// finish prints how a run ended. An error with which it ended early is returned with it.
+// finish prints the result of a run. err is the error that ended the run early, if any, and is included in
+// the returned error.
 func (v *verifyFlags) finish(ctx context.Context, out io.Writer, run report.Run, err error) error {
 	if err != nil && len(run.Scenarios) == 0 {
 		return err
 	}
-	err = errors.Join(err, v.conclude(out, run))
+	resultErr := v.printResult(out, run)
+	err = errors.Join(err, resultErr)
 	if err != nil && ctx.Err() != nil {
 		err = fmt.Errorf("%w: interrupted (%w)", err, ctx.Err())
 	}
 	return err
 }
 
-// scenarios are those that the flags ask for. A fault that was asked for by name must be available.
+// scenarios returns the scenarios that the flags select. It fails if a fault given with --fault is not
+// available on this cluster.
 func (v *verifyFlags) scenarios(
 	ctx context.Context, rig scenario.ClusterRig, faults []fault.Fault,
 ) ([]scenario.Scenario, error) {
-	flips := slices.ContainsFunc(faults, func(f fault.Fault) bool { return f.FaultyDisks }) // bits at random
-	if v.seed == 0 && (v.random > 0 || v.overlap >= 0 || flips) {
+	// Faulty disks flip bits at random, so they need a seed too.
+	needsSeed := slices.ContainsFunc(faults, func(f fault.Fault) bool { return f.FaultyDisks })
+	if v.seed == 0 && (v.random > 0 || v.overlap >= 0 || needsSeed) {
 		v.seed = newSeed()
 	}
 	if v.overlap >= 0 {
 		s, err := scenario.Overlapping(ctx, rig, v.overlap, cmp.Or(v.duration, 2*time.Minute), v.seed)
 		return []scenario.Scenario{s}, err
 	}
-	possible, unavailable := scenario.Possible(rig.Cluster, faults)
+	possible, unavailableErr := scenario.Possible(rig.Cluster, faults)
 	harmless := fault.Names(fault.Harmless())
-	breaks := func(f fault.Fault) bool { return !slices.Contains(harmless, f.Name) }
+	isHarmful := func(f fault.Fault) bool { return !slices.Contains(harmless, f.Name) }
 	switch {
-	case errors.Is(unavailable, fault.ErrUnknown):
-		return nil, unavailable
-	case unavailable != nil && (len(v.faults) > 0 || !slices.ContainsFunc(possible, breaks)):
-		return nil, fmt.Errorf("the cluster can't have these faults:\n%w", unavailable)
+	case errors.Is(unavailableErr, fault.ErrUnknown):
+		return nil, unavailableErr
+	case unavailableErr != nil && (len(v.faults) > 0 || !slices.ContainsFunc(possible, isHarmful)):
+		return nil, fmt.Errorf("these faults are not available on this cluster:\n%w", unavailableErr)
 	}
 	if v.random > 0 {
 		return []scenario.Scenario{scenario.Random(possible, v.random, v.seed, v.duration)}, nil
 	}
-	return scenario.Table(faults, v.duration), nil // the report says which are skipped, and why
+	return scenario.Table(faults, v.duration), nil // The report lists the skipped faults with the reasons.
 }
 
-// newSeed is a short one, to be typed again.
+// newSeed returns a random seed that is short enough to retype.
 func newSeed() uint64 { return rand.Uint64N(1_000_000) + 1 }
 
-// rig makes the traffic that the flags ask for.
+// rig returns a rig that generates the traffic that the flags describe.
 func (v *verifyFlags) rig(c *cluster.Cluster, workload traffic.Workload) scenario.ClusterRig {
-	return scenario.ClusterRig{Cluster: c, Traffic: traffic.Config{
-		Paths: traffic.Paths(c.Outputs()), Rate: v.rate, Size: v.size}}.Using(workload)
+	config := traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: v.rate, Size: v.size}
+	return scenario.ClusterRig{Cluster: c, Traffic: config}.Using(workload)
 }
 
-// suite plays scenarios, of which there are so many, and shows how far it is.
+// suite returns a suite that runs scenarios and prints its progress. total is the number of scenarios, or 0
+// if it is not known in advance.
 func (v *verifyFlags) suite(rig scenario.ClusterRig, total int) (scenario.Suite, error) {
 	c := rig.Cluster
 	if err := rig.Traffic.Workload.Available(c.Outputs().RabbitMQSeries); err != nil {
 		return scenario.Suite{}, err
 	}
-	printer := newProgress(total)
+	printer := newScenarioPrinter(total)
 	runner := scenario.Runner{
 		Cluster: c, Rig: rig, Limits: rig.Limits(), Progress: printer.Show, MustAlert: v.alerts,
 	}
@@ -288,64 +319,72 @@ func (v *verifyFlags) suite(rig scenario.ClusterRig, total int) (scenario.Suite,
 	}, nil
 }
 
-// newProgress shows how far a run of so many scenarios is.
-func newProgress(total int) *scenario.Printer {
+// newScenarioPrinter returns a printer for the progress of a run with total scenarios.
+func newScenarioPrinter(total int) *scenario.Printer {
 	return scenario.NewPrinter(os.Stderr, terminal.Is(os.Stderr), total)
 }
 
-// conclude prints the result and says where the report is.
-func (v *verifyFlags) conclude(out io.Writer, run report.Run) error {
-	var err error
+// printResult prints the result of a run and the location of its report. It returns errVerificationFailed
+// unless the run passed.
+func (v *verifyFlags) printResult(out io.Writer, run report.Run) error {
 	if v.json {
-		err = report.PrintJSON(out, run)
-	} else if err = report.Print(out, run); err == nil {
-		_, err = fmt.Fprintf(out, "The report is in %s.\n", filepath.Join(v.report, report.HTMLFile))
+		if err := report.PrintJSON(out, run); err != nil {
+			return err
+		}
+	} else {
+		if err := report.Print(out, run); err != nil {
+			return err
+		}
+		if _,
+			err := fmt.Fprintf(out, "The report is in %s.\n", filepath.Join(v.report, report.HTMLFile)); err != nil {
+			return err
+		}
 	}
-	if err == nil && run.Status() != report.Passed {
-		err = errPromiseBroken
+	if run.Status() != report.Passed {
+		return errVerificationFailed
 	}
-	return err
+	return nil
 }
 
-// printFaults lists the faults, and the workloads unless only some faults were asked for.
+// printFaults implements --list. It omits the workloads if --fault is given.
 func (v *verifyFlags) printFaults(out io.Writer, faults []fault.Fault) error {
 	var workloads []traffic.Workload
 	if len(v.faults) == 0 {
 		workloads = traffic.AllWorkloads()
 	}
-	choices := choicesOf(faults, workloads)
-	return v.print(out, choices, func() error { return printChoices(out, choices) })
+	entries := listEntries(faults, workloads)
+	return v.print(out, entries, func() error { return printListEntries(out, entries) })
 }
 
-// choice is a fault or a workload of `warren verify`.
-type choice struct {
+// listEntry is a fault or a workload in the output of `warren verify --list`.
+type listEntry struct {
 	Name        string `json:"name"`
 	Description string `json:"description"`
 	Promise     string `json:"promise"`
-	// Workload says that it is a workload and not a fault.
+	// Workload is true for a workload, and false for a fault.
 	Workload bool `json:"workload,omitempty"`
 }
 
-// choicesOf are faults, and after them workloads, with what is promised.
-func choicesOf(faults []fault.Fault, workloads []traffic.Workload) []choice {
-	choices := make([]choice, len(faults))
-	usual, _ := checker.GuaranteeOf("")
+// listEntries returns an entry for each fault and then for each workload, with its guarantee.
+func listEntries(faults []fault.Fault, workloads []traffic.Workload) []listEntry {
+	entries := make([]listEntry, len(faults))
+	defaultGuarantee, _ := checker.GuaranteeOf("")
 	for i, f := range faults {
-		choices[i] = choice{Name: f.Name, Description: f.Description, Promise: usual.With(f.Expect)}
+		entries[i] = listEntry{Name: f.Name, Description: f.Description, Promise: defaultGuarantee.With(f.Expect)}
 	}
 	for _, w := range workloads {
 		guarantee, _ := checker.GuaranteeOf(w.Name)
-		choices = append(choices, choice{w.Name, w.String(), guarantee.String(), true})
+		entries = append(entries, listEntry{w.Name, w.String(), guarantee.String(), true})
 	}
-	return choices
+	return entries
 }
 
-// printChoices lists faults and workloads for people.
-func printChoices(out io.Writer, choices []choice) error {
+// printListEntries prints faults and workloads as a table.
+func printListEntries(out io.Writer, entries []listEntry) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "FAULT\t")
-	for i, c := range choices {
-		if c.Workload && !choices[max(0, i-1)].Workload {
+	for i, c := range entries {
+		if c.Workload && !entries[max(0, i-1)].Workload {
 			fmt.Fprintln(table, "\t\nWORKLOAD\t")
 		}
 		fmt.Fprintf(table, "%s\t%s\n", c.Name, c.Description)

@@ -17,23 +17,24 @@ import (
 	"warren/verify/traffic"
 )
 
-// remoteTarget is a cluster of which only the addresses are used, and how it is broken.
-type remoteTarget struct {
+// addRemoteFlags describe a cluster that is only reached through its AMQP addresses, and how to inject a
+// fault into it.
+type remoteFlags struct {
 	urls         []string
 	inject, heal string
 	noFaults     bool
 }
 
-// byAddresses reports whether the flags ask for that.
-func (e *remoteTarget) byAddresses() bool { return len(e.urls) > 0 || e.inject != "" || e.noFaults }
+// isRemote reports whether the flags select such a cluster.
+func (f *remoteFlags) isRemote() bool { return len(f.urls) > 0 || f.inject != "" || f.noFaults }
 
-func (e *remoteTarget) remoteFlags(cmd *cobra.Command) {
+func (f *remoteFlags) addRemoteFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringArrayVar(&e.urls, "url", nil, "instead of a stack, verify the cluster that has an AMQP `URL`; "+
-		"may be given many times, one for each node. --outputs keeps passwords off the command line")
-	flags.BoolVar(&e.noFaults, "no-faults", false, "break nothing, and judge only the traffic")
-	flags.StringVar(&e.inject, "inject", "", "break the cluster by the shell command `CMD`, and in no other way")
-	flags.StringVar(&e.heal, "heal", "", "the shell command `CMD` that undoes --inject")
+	flags.StringArrayVar(&f.urls, "url", nil, "verify the cluster at this AMQP `URL` instead of a stack "+
+		"(repeat for each node; use --outputs to keep passwords off the command line)")
+	flags.BoolVar(&f.noFaults, "no-faults", false, "inject no faults, and only check the traffic")
+	flags.StringVar(&f.inject, "inject", "", "run this shell `COMMAND` as the only fault")
+	flags.StringVar(&f.heal, "heal", "", "shell `COMMAND` that undoes --inject")
 	cmd.MarkFlagsRequiredTogether("inject", "heal")
 	for _, other := range []string{"fault", "storage", "random", "overlap", "alerts"} {
 		cmd.MarkFlagsMutuallyExclusive("url", other)
@@ -41,34 +42,42 @@ func (e *remoteTarget) remoteFlags(cmd *cobra.Command) {
 	}
 }
 
-// verifyRemote plays the one scenario that can be played on a cluster that Warren has not made.
+// verifyRemote runs a single scenario, which is all that is possible on a cluster that Warren did not
+// deploy.
 func (v *verifyFlags) verifyRemote(ctx context.Context, out io.Writer, workload traffic.Workload) error {
-	c := scenario.RemoteRig{URIs: v.urls, Rate: v.rate, Size: v.size, Workload: workload}
-	if len(c.URIs) == 0 {
+	rig := scenario.RemoteRig{URIs: v.urls, Rate: v.rate, Size: v.size, Workload: workload}
+	if len(rig.URIs) == 0 {
 		var err error
-		if c.URIs, c.TLS, err = v.addresses(ctx); err != nil {
+		rig.URIs, rig.TLS, err = v.nodeURLs(ctx)
+		if err != nil {
 			return err
 		}
 	}
-	if err := c.Validate(); err != nil {
+	if err := rig.Validate(); err != nil {
 		return err
 	}
-	if err := c.Available(); err != nil {
+	if err := rig.Available(); err != nil {
 		return err
 	}
-	printer := newProgress(1)
-	defer interrupt.Explain(ctx, os.Stderr)()
-	run, err := scenario.Suite{
-		Runner: scenario.Runner{Rig: c, Limits: scenario.DefaultLimits(), Progress: printer.Show},
-		Run:    c.Run(), Dir: v.report, Done: printer.Done,
-	}.Play(ctx, slices.Values([]scenario.Scenario{
-		scenario.Single(scenario.CommandFault(v.inject, v.heal, os.Stderr), max(v.duration, 10*time.Second)),
-	}))
+
+	printer := newScenarioPrinter(1)
+	stopNotice := interrupt.Explain(ctx, os.Stderr)
+	defer stopNotice()
+	suite := scenario.Suite{
+		Runner: scenario.Runner{Rig: rig, Limits: scenario.DefaultLimits(), Progress: printer.Show},
+		Run:    rig.Run(),
+		Dir:    v.report,
+		Done:   printer.Done,
+	}
+	commandFault := scenario.CommandFault(v.inject, v.heal, os.Stderr)
+	scenarios := []scenario.Scenario{scenario.Single(commandFault, max(v.duration, 10*time.Second))}
+	run, err := suite.Play(ctx, slices.Values(scenarios))
 	return v.finish(ctx, out, run, err)
 }
 
-// addresses are those of the nodes in the outputs, which somebody may have written by hand.
-func (o *options) addresses(ctx context.Context) ([]string, *tls.Config, error) {
+// nodeURLs returns the nodes' AMQP URLs and the TLS configuration from the stack outputs. It also accepts a
+// hand-written outputs file that contains only URLs.
+func (o *options) nodeURLs(ctx context.Context) ([]string, *tls.Config, error) {
 	outputs, err := o.read(ctx)
 	if err == nil {
 		outputs = outputs.AsAdministrator()

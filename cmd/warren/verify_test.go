@@ -22,7 +22,7 @@ import (
 	"warren/verify/traffic"
 )
 
-// execute runs the command line and returns what it printed.
+// execute runs warren with the given arguments and returns its combined output.
 func execute(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	root := newRoot()
@@ -53,26 +53,26 @@ func TestVerifyListsEveryFault(t *testing.T) {
 	assert.NotEmpty(t, rows[0].Promise)
 }
 
-func TestVerifyRefusesNonsense(t *testing.T) {
-	for says, args := range map[string][]string{
+func TestVerifyRejectsInvalidFlags(t *testing.T) {
+	for wantErr, args := range map[string][]string{
 		`there is no fault "leader-kiled"`: {"--fault", "leader-kiled"},
 		`there is no workload "streem"`:    {"--workload", "streem"},
 		"--rate":                           {"--rate", "0"},
 		"--random -1: must be at least 0":  {"--random", "-1"},
 		"none of the others can be":        {"--overlap", "1", "--fault", "leader-killed"},
-		"--shrink needs --overlap":         {"--random", "20", "--shrink"},
+		"--shrink requires --overlap":      {"--random", "20", "--shrink"},
 		"[inject no-faults] were all set":  {"--no-faults", "--inject", "true", "--heal", "true"},
 		"missing [heal]":                   {"--url", "amqp://a/", "--inject", "true"},
 		"URL 1 is no AMQP URI":             {"--url", "localhost"},
 	} {
 		_, err := execute(t, append([]string{"verify"}, args...)...)
 		require.Error(t, err)
-		assert.Contains(t, err.Error(), says)
+		assert.Contains(t, err.Error(), wantErr)
 	}
 }
 
-// A queue that gets no message during a fault would pass unseen.
-func TestEachOfManyQueuesIsActive(t *testing.T) {
+// A queue that receives no message during a fault would pass without being tested.
+func TestRateMustKeepEveryQueueActive(t *testing.T) {
 	verify := func(args ...string) error {
 		_, err := execute(t, append([]string{"verify", "--list", "--workload", "many-queues"}, args...)...)
 		return err
@@ -83,27 +83,27 @@ func TestEachOfManyQueuesIsActive(t *testing.T) {
 	assert.ErrorContains(t, verify("--rate", "1"), "at least --rate 20")
 }
 
-// TestARandomScheduleIsNeverQuiet because the quiet ten minutes last longer than most --duration.
-func TestARandomScheduleIsNeverQuiet(t *testing.T) {
-	assert.Contains(t, fault.Names((&verifyFlags{alerts: true}).table()), history.Nothing)
-	assert.NotContains(t, fault.Names((&verifyFlags{alerts: true, random: 3}).table()), history.Nothing)
-	assert.NotContains(t, fault.Names((&verifyFlags{}).table()), history.Nothing)
+// The ten quiet minutes of --alerts would exceed most values of --duration.
+func TestRandomScheduleOmitsTheQuietPeriod(t *testing.T) {
+	assert.Contains(t, fault.Names((&verifyFlags{alerts: true}).defaultFaults()), history.Nothing)
+	assert.NotContains(t, fault.Names((&verifyFlags{alerts: true, random: 3}).defaultFaults()), history.Nothing)
+	assert.NotContains(t, fault.Names((&verifyFlags{}).defaultFaults()), history.Nothing)
 }
 
-func TestSoakRefusesNonsense(t *testing.T) {
-	for says, args := range map[string][]string{
+func TestSoakRejectsInvalidFlags(t *testing.T) {
+	for wantErr, args := range map[string][]string{
 		"--rate 0":                      {"--rate", "0"},
 		"--rate NaN":                    {"--rate", "NaN"},
 		"--size -1":                     {"--size", "-1"},
 		`there is no workload "streem"`: {"--workload", "streem"},
 	} {
 		_, err := execute(t, append([]string{"soak"}, args...)...)
-		assert.ErrorContains(t, err, says)
+		assert.ErrorContains(t, err, wantErr)
 	}
 }
 
-// One fault that the cluster can't have would skip the whole schedule.
-func TestRandomDrawsWhatTheClusterCanHave(t *testing.T) {
+// A single unavailable fault would cause the whole schedule to be skipped.
+func TestRandomScheduleUsesOnlyAvailableFaults(t *testing.T) {
 	c, err := cluster.Open(topology.Outputs{
 		ManagementURL: "http://127.0.0.1:15671", Nodes: make([]topology.NodeOutput, 3),
 	})
@@ -123,7 +123,7 @@ func TestRandomDrawsWhatTheClusterCanHave(t *testing.T) {
 	assert.ErrorContains(t, err, "majorities-ring: needs 5 nodes, but the stack has 3")
 }
 
-// A fault that was asked for and skipped would count as passed.
+// If a requested fault were skipped, the run would still count as passed.
 func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 	c, err := cluster.Open(topology.Outputs{
 		ManagementURL: "http://127.0.0.1:15671", Nodes: make([]topology.NodeOutput, 3),
@@ -142,21 +142,21 @@ func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 	assert.Len(t, scenarios, 2)
 }
 
-// What passes in a run without a fault proves nothing: the restart that measures the machine, and the quiet
-// minutes of --alerts.
-func TestFaultsOfDisksNeedTheirImage(t *testing.T) {
+// Without the image, only the scenarios without a real fault would run: the restart that measures the
+// machine's speed, and the quiet minutes of --alerts. Passing those proves nothing.
+func TestDiskFaultsRequireTheirImage(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{"GET /images/": enginetest.Missing}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
 	for _, alerts := range []bool{false, true} {
 		v := verifyFlags{storage: true, alerts: alerts, overlap: -1}
-		_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
+		_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.defaultFaults())
 		assert.ErrorContains(t, err, "disk-full: there is no image warren/disktools:3", "alerts: %t", alerts)
 	}
 }
 
-// Whoever asks for a schedule of a seed again would get another one.
-func TestAnEngineThatDoesNotAnswerLeavesNoFaultOut(t *testing.T) {
+// If faults were dropped because of an engine error, the same seed would produce a different schedule.
+func TestEngineErrorDoesNotSkipFaults(t *testing.T) {
 	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /images/": func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusInternalServerError)
@@ -165,12 +165,13 @@ func TestAnEngineThatDoesNotAnswerLeavesNoFaultOut(t *testing.T) {
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
 	v := verifyFlags{random: 20, seed: 7, overlap: -1}
-	_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.table())
+	_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.defaultFaults())
 	assert.ErrorIs(t, err, fault.ErrUnknown)
 }
 
-// saved saves a history in which one confirmed message was delivered, and another not.
-func saved(t *testing.T, lost bool) string {
+// saveHistory saves a history with one confirmed and delivered message, and returns its path. If lost is
+// true, the history also contains a confirmed message that was never delivered.
+func saveHistory(t *testing.T, lost bool) string {
 	t.Helper()
 	h := history.History{
 		Scenario: "leader-killed", Started: time.Now().UTC(), Paths: []string{history.AnyNode},
@@ -189,17 +190,17 @@ func saved(t *testing.T, lost bool) string {
 	return path
 }
 
-func TestJudgeJudgesSavedHistories(t *testing.T) {
-	out, err := execute(t, "judge", saved(t, false), saved(t, false))
+func TestJudgeChecksSavedHistories(t *testing.T) {
+	out, err := execute(t, "judge", saveHistory(t, false), saveHistory(t, false))
 	require.NoError(t, err)
 	assert.Contains(t, out, "PASSED")
 
-	out, err = execute(t, "judge", saved(t, true))
-	require.ErrorIs(t, err, errPromiseBroken)
+	out, err = execute(t, "judge", saveHistory(t, true))
+	require.ErrorIs(t, err, errVerificationFailed)
 	assert.Contains(t, out, "lost: gone")
 
-	out, err = execute(t, "judge", "--json", saved(t, true))
-	require.ErrorIs(t, err, errPromiseBroken)
+	out, err = execute(t, "judge", "--json", saveHistory(t, true))
+	require.ErrorIs(t, err, errVerificationFailed)
 	var verdicts []checker.Result
 	require.NoError(t, json.Unmarshal([]byte(out), &verdicts))
 	require.Len(t, verdicts, 1)

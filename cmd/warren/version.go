@@ -12,10 +12,13 @@ import (
 func newVersion(opts *options) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
-		Short: "Show which build this is",
-		Args:  cobra.NoArgs,
+		Short: "Print the version of warren",
+		Long:  "Print the version of warren, the commit that it was built from, and the Go version that built it.",
+		Example: `  # Print the version, for example for a bug report
+  warren version`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			b := readBuild()
+			b := readBuildInfo()
 			b.Version = release.Version
 			if opts.json {
 				return printJSON(cmd.OutOrStdout(), b)
@@ -26,26 +29,27 @@ func newVersion(opts *options) *cobra.Command {
 	}
 }
 
-// build is what the build recorded of itself.
-type build struct {
+// buildInfo identifies a build of warren.
+type buildInfo struct {
 	Version string `json:"version"`
-	// Revision is the commit, with ", modified" if the sources differed from it; "unknown" without a record.
+	// Revision is the commit, followed by ", modified" if the working tree had changes. It is "unknown" if the
+	// binary contains no build information.
 	Revision string `json:"revision"`
 	// Go is the version of Go that built the program.
 	Go string `json:"go"`
 }
 
-// readBuild returns what is recorded in the running program.
-func readBuild() build {
-	info, found := debug.ReadBuildInfo()
-	if !found {
-		return build{Revision: "unknown", Go: "unknown"}
+// readBuildInfo returns the build information that is embedded in the running binary.
+func readBuildInfo() buildInfo {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return buildInfo{Revision: "unknown", Go: "unknown"}
 	}
-	return buildOf(info)
+	return parseBuildInfo(info)
 }
 
-func buildOf(info *debug.BuildInfo) build {
-	b := build{Revision: info.Main.Version, Go: info.GoVersion}
+func parseBuildInfo(info *debug.BuildInfo) buildInfo {
+	b := buildInfo{Revision: info.Main.Version, Go: info.GoVersion}
 	modified := false
 	for _, setting := range info.Settings {
 		switch setting.Key {

@@ -18,7 +18,8 @@ import (
 	"warren/topology/monitoring"
 )
 
-// runningQueue has replicas on some nodes, of which the first leads, and asks for two.
+// runningQueue returns a queue with a target of two replicas. It has a replica on each of the given nodes,
+// and the first node is the leader.
 func runningQueue(name string, queueType plan.QueueType, nodes ...string) plan.Queue {
 	q := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: name}, Type: queueType, Status: "running", Wanted: 2,
 		Group: plan.Group{Leader: plan.NodeName(nodes[0])}, Consumers: plan.Known(0), Durable: true}
@@ -28,11 +29,13 @@ func runningQueue(name string, queueType plan.QueueType, nodes ...string) plan.Q
 	return q
 }
 
-// ailing is a cluster of two nodes, one of which is down.
-func ailing() doctor.Status {
+// degradedStatus returns the status of a two-node cluster with one node down.
+func degradedStatus() doctor.Status {
 	both := []string{"rabbit@rabbit1", "rabbit@rabbit2"}
 	queue := runningQueue("ha_queue", plan.Quorum, both...)
-	queue.Replicas[1].Online, queue.Messages, queue.Consumers = plan.Known(false), plan.Known(12), plan.Known(3)
+	queue.Replicas[1].Online = plan.Known(false)
+	queue.Messages = plan.Known(12)
+	queue.Consumers = plan.Known(3)
 	return doctor.Status{
 		Nodes: []doctor.NodeStatus{
 			{
@@ -63,27 +66,29 @@ func ailing() doctor.Status {
 }
 
 func TestStatusOfANodeThatHasMeasuredNothingYet(t *testing.T) {
-	status := ailing()
-	status.Nodes[0].Uptime, status.Nodes[0].MemoryUsed, status.Nodes[0].DiskFree = 0, 0, 0
+	status := degradedStatus()
+	status.Nodes[0].Uptime = 0
+	status.Nodes[0].MemoryUsed = 0
+	status.Nodes[0].DiskFree = 0
 	var out bytes.Buffer
-	require.NoError(t, PrintStatus(&out, status, false))
+	require.NoError(t, printStatus(&out, status, false))
 	assert.Regexp(t, `rabbit1 +disc +serving +4\.3\.6 +- +- +- +4 `, out.String())
 }
 
-// In an outage, a total of 0 would read as if the messages were gone.
-func TestMessagesThatAreNotKnownDoNotCountAsNone(t *testing.T) {
-	status := ailing()
+// During an outage, a total of 0 would suggest that the messages are lost.
+func TestUnknownMessageCountsAreNotShownAsZero(t *testing.T) {
+	status := degradedStatus()
 	status.Queues = append(status.Queues, runningQueue("silent", plan.Quorum, "rabbit@rabbit2"),
 		runningQueue("log", plan.Stream, "rabbit@rabbit2"))
 	var out bytes.Buffer
-	require.NoError(t, PrintStatus(&out, status, false))
+	require.NoError(t, printStatus(&out, status, false))
 	assert.Regexp(t, `(?m)^quorum +2 +\d +12 or more +3$`, out.String())
 	assert.Regexp(t, `(?m)^stream +1 +\d +- +0$`, out.String())
 }
 
 func TestStatusIsOneTable(t *testing.T) {
 	var out bytes.Buffer
-	require.NoError(t, PrintStatus(&out, ailing(), false))
+	require.NoError(t, printStatus(&out, degradedStatus(), false))
 	assert.Equal(t,
 		//nolint:lll // the output is compared as it is
 		`NODE     TYPE  STATE    VERSION  UPTIME  MEMORY                  DISK FREE  CONNECTIONS  LEADERS  REPLICAS  IN HAPROXY
@@ -96,21 +101,22 @@ quorum  1      0        12        3
 QUEUE     TYPE    STATE    LEADER   ONLINE  MESSAGES  CONSUMERS
 ha_queue  quorum  running  rabbit1  1 of 2  12        3
 
-Sidecars: 1 of 2 at work.
+Sidecars: 1 of 2 running.
 FAILURE  rabbit2: container warren-test-rabbit2 is exited
 FAILURE  ha_queue: has no leader with a majority (replicas on rabbit1, rabbit2; online: rabbit1)
 FAILURE  ha_queue: its replicas on rabbit2 are offline
 FAILURE  warren-test-grafana: Grafana does not exist
 
-`+"`warren doctor` says what this means and what to do.\n", out.String())
+`+"Run `warren doctor` for explanations and fixes.\n", out.String())
 }
 
-// On several hosts, commands for a container have to run on the right one.
+// With several hosts, the operator needs to know on which host to run docker commands.
 func TestStatusNamesTheHostOfEachNode(t *testing.T) {
-	status := ailing()
-	status.Nodes[0].Host, status.Nodes[1].Host = "left", "right"
+	status := degradedStatus()
+	status.Nodes[0].Host = "left"
+	status.Nodes[1].Host = "right"
 	var out bytes.Buffer
-	require.NoError(t, PrintStatus(&out, status, false))
+	require.NoError(t, printStatus(&out, status, false))
 	assert.Regexp(t, `(?m)^NODE .* IN HAPROXY +HOST$`, out.String())
 	assert.Regexp(t, `(?m)^rabbit1 .* UP +left$`, out.String())
 	assert.Regexp(t, `(?m)^rabbit2 .* DOWN +right$`, out.String())
@@ -118,12 +124,12 @@ func TestStatusNamesTheHostOfEachNode(t *testing.T) {
 
 func TestDiagnosesAreShownWithTheirConsequences(t *testing.T) {
 	var out bytes.Buffer
-	require.NoError(t, PrintDiagnoses(&out,
-		doctor.Diagnose(doctor.Examination{Status: ailing(), Stack: "test"})))
+	require.NoError(t, printDiagnoses(&out,
+		doctor.Diagnose(doctor.Examination{Status: degradedStatus(), Stack: "test"})))
 	//nolint:lll // the output is compared as it is
 	assert.Equal(t, `FAILURE node-down
   Found  rabbit2: container warren-test-rabbit2 is exited
-  Means  The node does not run, and no majority of the nodes answers. Without one, quorum queues confirm and deliver nothing. Their messages stay on the volumes.
+  Means  The node is down, and too few nodes respond to form a majority. Without a majority, quorum queues cannot confirm or deliver messages. The messages remain on the nodes' volumes.
   Fix    docker logs --tail 50 warren-test-rabbit2
          warren start rabbit2 --stack test
 
@@ -138,21 +144,25 @@ These should disappear once the problems above are fixed:
 `, out.String())
 }
 
-func TestNothingWrongIsSaid(t *testing.T) {
+func TestEmptyDiagnosesPrintNothingIsWrong(t *testing.T) {
 	var out bytes.Buffer
-	require.NoError(t, PrintDiagnoses(&out, nil))
+	require.NoError(t, printDiagnoses(&out, nil))
 	assert.Equal(t, "Nothing is wrong.\n", out.String())
 }
 
-// crowded is a cluster with many queues, of which some have hostile names and some lack replicas.
-func crowded() doctor.Status {
-	status := ailing()
+// statusWithManyQueues returns a status with 11,000 queues. Every tenth quorum queue is missing a replica
+// and has control characters in its name.
+func statusWithManyQueues() doctor.Status {
+	status := degradedStatus()
 	nodes := status.Nodes[0].Members
 	status.Nodes[1] = status.Nodes[0]
 	status.Nodes[1].NodeOutput = topology.NodeOutput{Name: "rabbit2", NodeName: nodes[1],
 		Container: "warren-test-rabbit2", Type: topology.Disc}
-	status.Nodes[0].Running, status.Nodes[1].Running = nodes, nodes
-	status.Sidecars, status.LoadBalancer.Servers, status.Queues = nil, nil, nil
+	status.Nodes[0].Running = nodes
+	status.Nodes[1].Running = nodes
+	status.Sidecars = nil
+	status.LoadBalancer.Servers = nil
+	status.Queues = nil
 	for i := range 1000 {
 		queue := runningQueue(fmt.Sprintf("quorum-%04d", i), plan.Quorum, nodes[i%2], nodes[1-i%2])
 		queue.Messages = plan.Known(1)
@@ -170,58 +180,59 @@ func crowded() doctor.Status {
 
 func TestStatusOfManyQueuesIsReadable(t *testing.T) {
 	var out bytes.Buffer
-	require.NoError(t, PrintStatus(&out, crowded(), false))
+	require.NoError(t, printStatus(&out, statusWithManyQueues(), false))
 	text := out.String()
 	assert.Less(t, strings.Count(text, "\n"), 60)
 	assert.Regexp(t, `(?m)^quorum +1000 +900 +1000 +0$`, text)
 	assert.Regexp(t, `(?m)^classic +10000 +10000 +- +0$`, text)
-	assert.Contains(t, text, "and 80 more; --queues lists all")
+	assert.Contains(t, text, "and 80 more (use --queues to list all)")
 	assert.Contains(t, text, "FAILURE  and 95 more of this kind (too-few-replicas)")
 	assert.Contains(t, text, "WARNING  and 9995 more of this kind (not-replicated)")
 	assert.NotContains(t, text, "quorum-0001")
 
 	out.Reset()
-	require.NoError(t, PrintStatus(&out, crowded(), true))
+	require.NoError(t, printStatus(&out, statusWithManyQueues(), true))
 	assert.Contains(t, out.String(), "quorum-0001")
 	assert.NotContains(t, out.String(), "of this kind")
 }
 
 func TestQueuesWithoutALeaderAreListedFirst(t *testing.T) {
-	status := crowded()
+	status := statusWithManyQueues()
 	status.Queues[999].Leader = ""
 	var out bytes.Buffer
-	require.NoError(t, PrintStatus(&out, status, false))
+	require.NoError(t, printStatus(&out, status, false))
 	assert.Regexp(t, `(?m)^QUEUE .*\nquorum-0999 `, out.String())
 }
 
-func TestLongNamesAreCutUnlessAllIsAskedFor(t *testing.T) {
-	status, long := ailing(), strings.Repeat("東", 255)
+func TestLongNamesAreTruncatedByDefault(t *testing.T) {
+	status := degradedStatus()
+	long := strings.Repeat("東", 255)
 	status.Queues[0].Name = long
 	var out bytes.Buffer
-	require.NoError(t, PrintStatus(&out, status, false))
+	require.NoError(t, printStatus(&out, status, false))
 	assert.Contains(t, out.String(), "\n"+strings.Repeat("東", nameWidth-1)+"…  quorum")
 	out.Reset()
-	require.NoError(t, PrintStatus(&out, status, true))
+	require.NoError(t, printStatus(&out, status, true))
 	assert.Contains(t, out.String(), "\n"+long+"  quorum")
 }
 
 func TestDiagnosesOfManyQueuesAreReadable(t *testing.T) {
 	var out bytes.Buffer
-	require.NoError(t, PrintDiagnoses(&out,
-		doctor.Diagnose(doctor.Examination{Status: crowded(), Stack: "test"})))
+	require.NoError(t, printDiagnoses(&out,
+		doctor.Diagnose(doctor.Examination{Status: statusWithManyQueues(), Stack: "test"})))
 	text := out.String()
 	assert.Less(t, strings.Count(text, "\n"), 50)
 	assert.Contains(t, text, "and 95 more")
-	assert.Contains(t, text, "# for the other 95, `warren doctor --json` has the commands")
+	assert.Contains(t, text, "# Run `warren doctor --json` to see the commands for the other 95.")
 }
 
-func TestNothingInAnOutputHarmsATerminal(t *testing.T) {
-	status := crowded()
+func TestControlCharactersAreEscaped(t *testing.T) {
+	status := statusWithManyQueues()
 	status.Nodes[0].Partitions = []string{"rabbit@\x1b]0;title\a"}
 	status.QueuesError = ""
 	var out bytes.Buffer
-	require.NoError(t, PrintStatus(&out, status, true))
-	require.NoError(t, PrintDiagnoses(&out, doctor.Diagnose(doctor.Examination{
+	require.NoError(t, printStatus(&out, status, true))
+	require.NoError(t, printDiagnoses(&out, doctor.Diagnose(doctor.Examination{
 		Status: status, Stack: "test", Leftovers: []string{"\x1b[31mred"},
 	})))
 	for _, r := range out.String() {

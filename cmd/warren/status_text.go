@@ -1,0 +1,259 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"warren/internal/plan"
+	"warren/internal/terminal"
+	"warren/operate/doctor"
+)
+
+// These limits keep the status short. They do not apply with --queues.
+const (
+	// fewQueues is the largest number of queues that are all listed. With more, only those with a problem are.
+	fewQueues = 10
+	// maxListedQueues is the maximum number of rows in the list of queues.
+	maxListedQueues = 20
+	// maxProblemsPerKind is the maximum number of problems of one kind that are printed.
+	maxProblemsPerKind = 5
+)
+
+// printStatus writes a status as text. If all is true, it lists every queue and every problem.
+func printStatus(out io.Writer, status doctor.Status, all bool) error {
+	problems := status.Problems()
+	table := &statusTable{tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)}
+	table.writeNodes(status)
+	table.writeQueues(status.Queues, problems, all)
+	if status.Spread != nil {
+		table.row()
+		table.row("NODE", "SESSIONS BEFORE", fmt.Sprintf("OF %d NEW CONNECTIONS", status.Spread.Opened))
+		for _, node := range status.Spread.Nodes {
+			table.row(node.Node, node.Before, node.Landed)
+		}
+	}
+	table.row()
+	if err := table.Flush(); err != nil {
+		return err
+	}
+	var text strings.Builder
+	if len(status.Sidecars) > 0 {
+		fmt.Fprintf(&text, "Sidecars: %d of %d running.\n", countRunningSidecars(status.Sidecars),
+			len(status.Sidecars))
+	}
+	writeProblems(&text, problems, all)
+	_, err := io.WriteString(out, text.String())
+	return err
+}
+
+func countRunningSidecars(sidecars []doctor.SidecarStatus) int {
+	n := 0
+	for _, sidecar := range sidecars {
+		if sidecar.OK() {
+			n++
+		}
+	}
+	return n
+}
+
+// writeProblems writes a line for each problem. Unless all is true, it summarizes the problems of a kind
+// that exceed maxProblemsPerKind.
+func writeProblems(text *strings.Builder, problems []doctor.Problem, all bool) {
+	if len(problems) == 0 {
+		text.WriteString("Nothing is wrong.\n")
+		return
+	}
+	written := map[doctor.Kind]int{}
+	omitted := map[doctor.Kind]int{}
+	line := func(severity doctor.Severity, message string) {
+		fmt.Fprintf(text, "%-8s %s\n", strings.ToUpper(string(severity)), terminal.Escape(message))
+	}
+	// The summary of the omitted problems of a kind is written at the position of the last one.
+	lastIndex := map[doctor.Kind]int{}
+	for i, problem := range problems {
+		lastIndex[problem.Kind] = i
+	}
+	for i, problem := range problems {
+		if all || written[problem.Kind] < maxProblemsPerKind {
+			written[problem.Kind]++
+			line(problem.Severity, problem.String())
+		} else {
+			omitted[problem.Kind]++
+		}
+		if n := omitted[problem.Kind]; n > 0 && lastIndex[problem.Kind] == i {
+			line(problem.Severity, fmt.Sprintf("and %d more of this kind (%s)", n, problem.Kind))
+		}
+	}
+	text.WriteString("\nRun `warren doctor` for explanations and fixes.\n")
+}
+
+// statusTable writes aligned rows, and escapes the control characters in their cells.
+type statusTable struct{ *tabwriter.Writer }
+
+func (t *statusTable) row(cells ...any) {
+	words := make([]string, len(cells))
+	for i, cell := range cells {
+		words[i] = terminal.Escape(fmt.Sprint(cell))
+	}
+	fmt.Fprintln(t, strings.Join(words, "\t"))
+}
+
+func (t *statusTable) writeNodes(status doctor.Status) {
+	header := []any{
+		"NODE", "TYPE", "STATE", "VERSION", "UPTIME", "MEMORY", "DISK FREE", "CONNECTIONS", "LEADERS",
+		"REPLICAS", "IN HAPROXY"}
+	hasHosts := slices.ContainsFunc(status.Nodes, func(n doctor.NodeStatus) bool { return n.Host != "" })
+	if hasHosts {
+		header = append(header, "HOST")
+	}
+	t.row(header...)
+	for _, node := range status.Nodes {
+		state, _ := node.Describe()
+		cells := []any{node.Name, node.Type, state, "-", "-", "-", "-", "-", "-", "-"}
+		if node.Answers() {
+			uptime, memory, disk := formatResources(node)
+			cells = []any{node.Name, node.ActualType, state, node.Version, uptime, memory, disk,
+				node.Connections, node.Leaders, node.Replicas}
+		}
+		cells = append(cells, balancerStates(status.LoadBalancer, node.Name))
+		if hasHosts {
+			cells = append(cells, node.Host)
+		}
+		t.row(cells...)
+	}
+}
+
+// writeQueues writes the totals for each queue type, followed by the list of queues.
+func (t *statusTable) writeQueues(queues []plan.Queue, problems []doctor.Problem, all bool) {
+	if len(queues) == 0 {
+		return
+	}
+	failing, hasProblem := map[plan.QueueID]bool{}, map[plan.QueueID]bool{}
+	for _, problem := range problems {
+		failing[problem.Queue] = failing[problem.Queue] || problem.Severity == doctor.Failure
+		// Every classic queue has the NotReplicated warning, so that warning is no reason to list a queue.
+		hasProblem[problem.Queue] = hasProblem[problem.Queue] || problem.Kind != doctor.NotReplicated
+	}
+	var types []plan.QueueType
+	count := map[plan.QueueType]int{}
+	healthy := map[plan.QueueType]int{}
+	messages := map[plan.QueueType]int{}
+	uncounted := map[plan.QueueType]int{}
+	consumers := map[plan.QueueType]int{}
+	var listed []plan.Queue
+	for _, queue := range queues {
+		if !slices.Contains(types, queue.Type) {
+			types = append(types, queue.Type)
+		}
+		count[queue.Type]++
+		if n, counted := queue.Messages.Get(); counted {
+			messages[queue.Type] += n
+		} else {
+			uncounted[queue.Type]++
+		}
+		consumers[queue.Type] += queue.Consumers.Or(-1)
+		if !failing[queue.QueueID] {
+			healthy[queue.Type]++
+		}
+		if all || len(queues) <= fewQueues || hasProblem[queue.QueueID] {
+			listed = append(listed, queue)
+		}
+	}
+
+	slices.Sort(types)
+	t.row()
+	t.row("QUEUES", "COUNT", "HEALTHY", "MESSAGES", "CONSUMERS")
+	for _, kind := range types {
+		total := fmt.Sprint(messages[kind])
+		if uncounted[kind] == count[kind] {
+			total = "-"
+		} else if uncounted[kind] > 0 {
+			total += " or more"
+		}
+		t.row(kind, count[kind], healthy[kind], total, formatCount(consumers[kind]))
+	}
+	t.writeQueueList(listed, all)
+}
+
+func (t *statusTable) writeQueueList(queues []plan.Queue, all bool) {
+	if len(queues) == 0 {
+		return
+	}
+	more := 0
+	if !all && len(queues) > maxListedQueues {
+		// When a node is down, every queue is missing a replica. List the queues without a leader first.
+		queues = slices.Concat(
+			slices.DeleteFunc(slices.Clone(queues), func(q plan.Queue) bool { return q.HasLeader() }),
+			slices.DeleteFunc(slices.Clone(queues), func(q plan.Queue) bool { return !q.HasLeader() }))
+		more = len(queues) - maxListedQueues
+		queues = queues[:maxListedQueues]
+	}
+	t.row()
+	t.row("QUEUE", "TYPE", "STATE", "LEADER", "ONLINE", "MESSAGES", "CONSUMERS")
+	for _, queue := range queues {
+		name := doctor.QueueName(queue.QueueID)
+		if !all {
+			name = truncateName(name)
+		}
+		t.row(name, queue.Type, orDash(queue.Status), orDash(queue.Leader.Host()),
+			fmt.Sprintf("%d of %d", len(queue.Online()), len(queue.Replicas)), formatCount(queue.Messages.Or(-1)),
+			formatCount(queue.Consumers.Or(-1)))
+	}
+	if more > 0 {
+		t.row(fmt.Sprintf("and %d more (use --queues to list all)", more))
+	}
+}
+
+// nameWidth is the number of characters at which a queue name is truncated, unless --queues is set.
+const nameWidth = 64
+
+func truncateName(name string) string {
+	if runes := []rune(name); len(runes) > nameWidth {
+		return string(runes[:nameWidth-1]) + "…"
+	}
+	return name
+}
+
+// formatCount formats n, or returns a dash if n is negative, which means unknown.
+func formatCount(n int) string {
+	if n < 0 {
+		return "-"
+	}
+	return strconv.Itoa(n)
+}
+
+// formatResources formats a node's uptime, memory usage and free disk space. It returns dashes for a node
+// that has just started and has not measured them yet.
+func formatResources(node doctor.NodeStatus) (uptime, memory, disk string) {
+	if node.Uptime == 0 {
+		return "-", "-", "-"
+	}
+	return node.Uptime.Round(time.Second).String(),
+		fmt.Sprintf("%v of %v", doctor.Bytes(node.MemoryUsed), doctor.Bytes(node.MemoryLimit)),
+		doctor.Bytes(node.DiskFree)
+}
+
+// balancerStates returns the states of a node in the load balancer's proxies, in the order of the HAProxy
+// statistics (AMQP, then management). Repeated states are merged.
+func balancerStates(balancer doctor.LoadBalancerStatus, node string) string {
+	var states []string
+	for _, server := range balancer.Servers {
+		if server.Name == node {
+			states = append(states, server.Status)
+		}
+	}
+	return orDash(strings.Join(slices.Compact(states), ", "))
+}
+
+// orDash returns s, or a dash if s is empty.
+func orDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}
